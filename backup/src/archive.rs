@@ -11,7 +11,7 @@ use meridian_proto::sqlstate::{DATA_CORRUPTED, OBJECT_NOT_IN_PREREQUISITE_STATE,
 use meridian_proto::time_index::TimeIndexEntry;
 use meridian_proto::transfer::{LAST_BACKUP, TransferKind};
 use meridian_proto::wire::{CatalogCheckpoint, StepDescriptor};
-use meridian_proto::{Refusal, TimeUs, Ts};
+use meridian_proto::{Rejection, TimeUs, Ts};
 use meridian_store::{ARCHIVE_FORMAT_VERSION, ArchiveFiles, step_nonce};
 use prost::Message;
 use tokio::time::Instant;
@@ -69,7 +69,7 @@ impl BackupRunner {
     }
 
     /// Returns when all earlier commits are in the archive, with the cut of the new step.
-    pub async fn archive_now(&self) -> Result<TimeIndexEntry, Refusal> {
+    pub async fn archive_now(&self) -> Result<TimeIndexEntry, Rejection> {
         if !self.has_archive(&*self.cluster.confirmed_view(deadline()).await?) {
             let hint = "Give the backup policy an archive_every.".to_owned();
             return Err(with_hint(OBJECT_NOT_IN_PREREQUISITE_STATE, "the archive is not enabled".to_owned(), hint));
@@ -85,7 +85,7 @@ impl BackupRunner {
     }
 
     /// Steps restore nothing without the backup before them.
-    async fn wait_for_first_backup(&self) -> Result<(), Refusal> {
+    async fn wait_for_first_backup(&self) -> Result<(), Rejection> {
         let mut until = deadline();
         while Instant::now() < until {
             let view = self.cluster.catalog.current();
@@ -101,7 +101,7 @@ impl BackupRunner {
     }
 
     /// Takes a cut, and returns it with the step that has its state.
-    pub(crate) async fn write_step(&self, reason: StepReason) -> Result<(BackupCut, StepName), Refusal> {
+    pub(crate) async fn write_step(&self, reason: StepReason) -> Result<(BackupCut, StepName), Rejection> {
         let mut last_step = self.last_step.lock().await;
         let (store, cluster) = self.open_mounted().await?;
         let (files, until, mut attempts) = (store.archive(cluster), deadline(), 0);
@@ -118,7 +118,7 @@ impl BackupRunner {
                 }
                 Err(error) if may_pass(&error) && (attempts < ATTEMPTS_MIN || Instant::now() < until) => {
                     debug!(%error, "retrying archive step at a new cut");
-                    if reason != StepReason::Period && matches!(error, Refusal::Conflict(_)) {
+                    if reason != StepReason::Period && matches!(error, Rejection::Conflict(_)) {
                         let wait = (started.elapsed() + RETRY_PAUSE) * CLAIM_FACTOR;
                         let claim = format!("{} {}", step_nonce()?, wait.as_micros());
                         self.change_catalog(vec![set(ARCHIVE_CLAIM, claim)]).await?;
@@ -132,7 +132,7 @@ impl BackupRunner {
     }
 
     /// Makes the next backup begin a new chain.
-    pub(crate) async fn end_chain(&self, view: &CatalogView) -> Result<(), Refusal> {
+    pub(crate) async fn end_chain(&self, view: &CatalogView) -> Result<(), Rejection> {
         if view.setting(ARCHIVE_START).is_some() {
             self.change_catalog(vec![if_same(view, ARCHIVE_START), unset(ARCHIVE_START)]).await?;
         }
@@ -140,7 +140,7 @@ impl BackupRunner {
     }
 
     /// A view whose claim, if any, has expired.
-    async fn unclaimed_view(&self) -> Result<Arc<CatalogView>, Refusal> {
+    async fn unclaimed_view(&self) -> Result<Arc<CatalogView>, Rejection> {
         let mut view = self.cluster.confirmed_view(deadline()).await?;
         let mut expired = None;
         while let Some(claim) = view.setting(ARCHIVE_CLAIM).filter(|claim| expired.as_deref() != Some(*claim)) {
@@ -161,7 +161,7 @@ impl BackupRunner {
         files: &ArchiveFiles,
         reason: StepReason,
         last_step: &mut Option<ArchivedStep>,
-    ) -> Result<(BackupCut, StepName), Refusal> {
+    ) -> Result<(BackupCut, StepName), Rejection> {
         let view = match reason {
             StepReason::Period => self.unclaimed_view().await?,
             _ => self.cluster.confirmed_view(deadline()).await?,
@@ -196,7 +196,7 @@ impl BackupRunner {
 
 impl StepWriter<'_> {
     /// Returns the new head.
-    async fn write(self, cut: &BackupCut) -> Result<ArchivedStep, Refusal> {
+    async fn write(self, cut: &BackupCut) -> Result<ArchivedStep, Rejection> {
         let objects = |has_chunks| cut.catalog(cut.chunks().take_while(|_| has_chunks).map(|chunk| unplaced(chunk)));
         let catalog =
             Arc::new(StepCatalog::of_view(&cut.view, self.head.as_ref().map(|head| &*head.catalog), objects)?);
@@ -224,7 +224,7 @@ impl StepWriter<'_> {
         self.publish(&step).await.map(|()| step)
     }
 
-    fn name(&self, cut: &BackupCut) -> Result<StepName, Refusal> {
+    fn name(&self, cut: &BackupCut) -> Result<StepName, Rejection> {
         let last = head_of(&self.view);
         Ok(StepName {
             number: last.map_or(1, |last| last.number + 1),
@@ -240,7 +240,7 @@ impl StepWriter<'_> {
     }
 
     /// Writes a checkpoint once the changes since the last one have cost as much as a new one would.
-    async fn store_catalog(&self, step: &mut ArchivedStep) -> Result<(), Refusal> {
+    async fn store_catalog(&self, step: &mut ArchivedStep) -> Result<(), Rejection> {
         if let Some(head) = self.head.as_ref().filter(|_| !matches!(self.reason, StepReason::Backup { .. })) {
             let spent = head.descriptor.bytes_since_checkpoint + change_bytes(&head.descriptor);
             if head.descriptor.checkpoint.as_ref().is_some_and(|checkpoint| spent < checkpoint.bytes) {
@@ -258,7 +258,7 @@ impl StepWriter<'_> {
         Ok(())
     }
 
-    async fn publish(&self, step: &ArchivedStep) -> Result<(), Refusal> {
+    async fn publish(&self, step: &ArchivedStep) -> Result<(), Rejection> {
         let objects = step.descriptor.objects.iter().filter_map(|object| object.object.as_ref());
         // Data nodes whose share is not mounted write into the mount point without an error.
         self.files.check_written(objects.collect()).await?;
@@ -305,8 +305,8 @@ pub(crate) fn is_backup_running(view: &CatalogView) -> bool {
         .any(|transfer| transfer.kind == TransferKind::Backup)
 }
 
-fn no_first_backup() -> Refusal {
-    Refusal::Unavailable("the archive waits for the backup that begins it".to_owned())
+fn no_first_backup() -> Rejection {
+    Rejection::Unavailable("the archive waits for the backup that begins it".to_owned())
 }
 
 /// Also writes the head's marker, since its writer may have died first. `None` if no step can follow this one.
@@ -314,7 +314,7 @@ async fn read_head(
     files: &ArchiveFiles,
     name: StepName,
     known: Option<&ArchivedStep>,
-) -> Result<Option<ArchivedStep>, Refusal> {
+) -> Result<Option<ArchivedStep>, Rejection> {
     match ArchivedStep::read(files, name, known).await {
         Ok(head) => files.publish(&name).await.map(|()| Some(head)),
         Err(error) if [UNDEFINED_FILE, DATA_CORRUPTED].contains(&error.sqlstate()) => {
@@ -331,6 +331,6 @@ fn change_bytes(descriptor: &StepDescriptor) -> u64 {
 }
 
 /// Whether a new cut may succeed. Requests to the store have had their own repetitions.
-pub(crate) fn may_pass(refusal: &Refusal) -> bool {
-    !matches!(refusal, Refusal::Statement { .. } | Refusal::Catalog { .. } | Refusal::Protocol(_))
+pub(crate) fn may_pass(rejection: &Rejection) -> bool {
+    !matches!(rejection, Rejection::Statement { .. } | Rejection::Catalog { .. } | Rejection::Protocol(_))
 }

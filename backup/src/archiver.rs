@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use meridian_cluster::CatalogView;
-use meridian_proto::Refusal;
+use meridian_proto::Rejection;
 use meridian_proto::archive::{ARCHIVE_FAILURES, ARCHIVE_START, ArchiveFailures};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, info, warn};
@@ -74,7 +74,7 @@ impl BackupRunner {
             && !is_backup_running(view)
     }
 
-    async fn note_failure(&self, error: &Refusal) {
+    async fn note_failure(&self, error: &Rejection) {
         let earlier = self.cluster.catalog.current().setting(ARCHIVE_FAILURES).and_then(ArchiveFailures::parse);
         let failures = ArchiveFailures {
             count: earlier.map_or(0, |earlier| earlier.count) + 1,

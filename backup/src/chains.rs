@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use meridian_proto::archive::StepName;
 use meridian_proto::sqlstate::DATA_CORRUPTED;
 use meridian_proto::timeline::CatalogTimeline;
-use meridian_proto::{Refusal, TimeUs};
+use meridian_proto::{Rejection, TimeUs};
 
 use crate::runner::{format_time, with_hint};
 
@@ -50,7 +50,7 @@ impl StepTree {
     ///
     /// # Errors
     /// XX001 if a step is missing in between. No later state can be restored then.
-    pub fn chain_upto(&self, mut time: TimeUs) -> Result<Option<StepChain>, Refusal> {
+    pub fn chain_upto(&self, mut time: TimeUs) -> Result<Option<StepChain>, Rejection> {
         while let Some(last) = self.steps.values().filter(|step| step.time <= time).max_by_key(|step| step.time) {
             let next = self.steps.range((last.number + 1, 0)..).next().map(|(_, step)| step);
             let after_gap = next.filter(|next| next.number > last.number + 1);
@@ -80,13 +80,13 @@ impl StepTree {
     }
 
     /// The chain to the step with this number among the ancestors of `later`, if a backup lies before it.
-    pub fn chain_to_ancestor(&self, later: StepName, number: u64) -> Result<Option<StepChain>, Refusal> {
+    pub fn chain_to_ancestor(&self, later: StepName, number: u64) -> Result<Option<StepChain>, Rejection> {
         let ancestor = std::iter::successors(Some(later), |step| self.parent(step)).find(|step| step.number == number);
         ancestor.map_or(Ok(None), |ancestor| self.chain_upto(ancestor.time))
     }
 
     /// The end of the chain before the one to which `later` belongs.
-    pub fn chain_before(&self, later: StepName) -> Result<Option<StepChain>, Refusal> {
+    pub fn chain_before(&self, later: StepName) -> Result<Option<StepChain>, Rejection> {
         let first =
             std::iter::successors(Some(later), |step| self.parent(step)).last().filter(|first| first.parent == 0);
         first.map_or(Ok(None), |first| self.chain_upto(TimeUs(first.time.0 - 1)))
@@ -110,7 +110,7 @@ impl StepTree {
 }
 
 /// The error of a replay that cannot go on. No step is ever skipped.
-pub(crate) fn broken_chain(flaw: &str, last_good: TimeUs) -> Refusal {
+pub(crate) fn broken_chain(flaw: &str, last_good: TimeUs) -> Rejection {
     let time = format_time(last_good);
     let hint = format!("as_of => '{time}', or --as-of, restores that state.");
     with_hint(DATA_CORRUPTED, format!("the archive is damaged: {flaw}; its last good time is {time}"), hint)

@@ -1,7 +1,7 @@
 //! The chunks that a running backup has uploaded, saved for the next backup in case this one fails (R51).
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use meridian_proto::Refusal;
+use meridian_proto::Rejection;
 use meridian_proto::command::MetaCommand;
 use meridian_proto::wire::{BackupContents, ChunkImage, StoredObject};
 use meridian_store::objects_of;
@@ -18,7 +18,7 @@ pub(crate) const UPLOAD_RATIO: u64 = 10;
 
 impl StoreWriter<'_> {
     /// Saves the chunk backups that no complete backup has. Returns the checkpoint's size.
-    pub async fn write_checkpoint(&self, mut chunk_backups: Vec<ChunkImage>, is_full: bool) -> Result<u64, Refusal> {
+    pub async fn write_checkpoint(&self, mut chunk_backups: Vec<ChunkImage>, is_full: bool) -> Result<u64, Rejection> {
         let complete = self.listing.last_number();
         chunk_backups.retain(|chunk_backup| objects_of(chunk_backup).any(|object| object.number > complete));
         let contents = BackupContents { images: chunk_backups, ..BackupContents::default() };

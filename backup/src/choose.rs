@@ -12,7 +12,7 @@ use meridian_proto::role::{EVERYBODY, PREDEFINED};
 use meridian_proto::sqlstate::{AMBIGUOUS_PARAMETER, SNAPSHOT_TOO_OLD, UNDEFINED_OBJECT};
 use meridian_proto::time_index::TimeIndexEntry;
 use meridian_proto::timeline::CatalogTimeline;
-use meridian_proto::{ClusterId, Refusal, RoleId, TableId, TimeUs, Ts, wire};
+use meridian_proto::{ClusterId, Rejection, RoleId, TableId, TimeUs, Ts, wire};
 use meridian_store::{Backup, BlobStore, UrlSetting};
 
 use crate::runner::{BackupRunner, format_time, with_hint};
@@ -35,7 +35,7 @@ pub struct AvailableBackups {
     /// Oldest first, each with its store.
     pub backups: Vec<(UrlSetting, Backup)>,
     /// The errors of descriptors that could not be read, each with its cluster.
-    pub unreadable: Vec<(ClusterId, Refusal)>,
+    pub unreadable: Vec<(ClusterId, Rejection)>,
     /// The notice that the choice has passed over backups of other timelines.
     pub(crate) fork_notice: Option<String>,
 }
@@ -60,14 +60,14 @@ pub(crate) struct RestoreSource {
 }
 
 impl BackupRunner {
-    pub async fn list(&self) -> Result<AvailableBackups, Refusal> {
+    pub async fn list(&self) -> Result<AvailableBackups, Rejection> {
         let mut listed = AvailableBackups::default();
         for url in self.locations.readable() {
             let store = self.locations.open(url).await?;
             for cluster in store.clusters().await? {
                 let listing = store.backups(cluster).await?;
                 listed.backups.extend(listing.backups.into_iter().map(|backup| (url, backup)));
-                listed.unreadable.extend(listing.unreadable.into_iter().map(|(_, refusal)| (cluster, refusal)));
+                listed.unreadable.extend(listing.unreadable.into_iter().map(|(_, rejection)| (cluster, rejection)));
             }
         }
         // One store may be a copy of the other.
@@ -81,7 +81,7 @@ impl BackupRunner {
         &self,
         point: &RecoveryTarget,
         own: Option<ClusterId>,
-    ) -> Result<(AvailableBackups, Vec<usize>), Refusal> {
+    ) -> Result<(AvailableBackups, Vec<usize>), Rejection> {
         let mut listed = self.list().await?;
         let named = point.cluster.or_else(|| point.backup.as_ref()?.split_once('/')?.0.parse().ok());
         listed.unreadable.retain(|(cluster, _)| named.is_none_or(|named| named == *cluster));
@@ -92,11 +92,15 @@ impl BackupRunner {
         let clusters = listed.backups.iter().filter(|(_, backup)| is_meant(backup)).map(|(_, backup)| backup.cluster);
         let cluster = match one_cluster(clusters.collect(), own)? {
             Some(cluster) => cluster,
-            None => return Err(listed.unreadable.pop().map_or_else(|| missing(point), |(_, refusal)| refusal)),
+            None => return Err(listed.unreadable.pop().map_or_else(|| missing(point), |(_, rejection)| rejection)),
         };
         // Another cluster's damaged backup may be the one that is meant.
-        if let Some((_, refusal)) = listed.unreadable.iter().find(|(of, _)| *of != cluster && own != Some(cluster)) {
-            return Err(with_hint(refusal.sqlstate(), refusal.to_string(), "Name the cluster to restore.".to_owned()));
+        if let Some((_, rejection)) = listed.unreadable.iter().find(|(of, _)| *of != cluster && own != Some(cluster)) {
+            return Err(with_hint(
+                rejection.sqlstate(),
+                rejection.to_string(),
+                "Name the cluster to restore.".to_owned(),
+            ));
         }
         listed.unreadable.retain(|(of, _)| *of == cluster);
         listed.backups.retain(|(_, backup)| backup.cluster == cluster);
@@ -105,10 +109,10 @@ impl BackupRunner {
         let meant = (0..listed.backups.len()).filter(|at| is_meant(&listed.backups[*at].1));
         let Some(time) = point.as_of else {
             // The damaged one may be the newest.
-            if let Some((_, refusal)) = listed.unreadable.pop().filter(|_| point.backup.is_none()) {
+            if let Some((_, rejection)) = listed.unreadable.pop().filter(|_| point.backup.is_none()) {
                 return Err(with_hint(
-                    refusal.sqlstate(),
-                    refusal.to_string(),
+                    rejection.sqlstate(),
+                    rejection.to_string(),
                     "Name the backup to restore.".to_owned(),
                 ));
             }
@@ -119,7 +123,7 @@ impl BackupRunner {
         Ok((listed, Vec::from_iter(covering)))
     }
 
-    pub(crate) async fn open_source(&self, listed: &AvailableBackups, at: usize) -> Result<RestoreSource, Refusal> {
+    pub(crate) async fn open_source(&self, listed: &AvailableBackups, at: usize) -> Result<RestoreSource, Rejection> {
         let (url, backup) = listed.backups[at].clone();
         let store = self.locations.open(url).await?;
         let mut contents = store.contents(&backup).await?;
@@ -143,7 +147,7 @@ impl BackupRunner {
 
 impl AvailableBackups {
     /// The error for a time after all backups and steps.
-    pub(crate) fn too_early_for(&self, point: &RecoveryTarget, time: TimeUs) -> Refusal {
+    pub(crate) fn too_early_for(&self, point: &RecoveryTarget, time: TimeUs) -> Rejection {
         let is_meant = |backup: &&Backup| point.backup.as_ref().is_none_or(|name| backup.is_called(name));
         let newest =
             self.backups.iter().map(|(_, backup)| backup).rfind(is_meant).map(describe_backup).unwrap_or_default();
@@ -152,7 +156,7 @@ impl AvailableBackups {
     }
 
     /// Keeps the backups on the timeline of the named one, else on the `own` timeline, else on the newest one's (R45).
-    fn keep_one_timeline(&mut self, name: Option<&str>, own: Option<CatalogTimeline>) -> Result<(), Refusal> {
+    fn keep_one_timeline(&mut self, name: Option<&str>, own: Option<CatalogTimeline>) -> Result<(), Rejection> {
         let backups = || self.backups.iter().map(|(_, backup)| backup);
         let meant = || backups().filter(|backup| name.is_none_or(|name| backup.is_called(name)));
         let own = own.filter(|own| name.is_none() || meant().any(|backup| !backup.is_foreign_to(own)));
@@ -213,7 +217,7 @@ impl RestoreSource {
     }
 
     /// The time index entry at which one table, or the whole cluster, is restored.
-    pub fn time_entry(&self, as_of: Option<TimeUs>, table: Option<TableId>) -> Result<TimeIndexEntry, Refusal> {
+    pub fn time_entry(&self, as_of: Option<TimeUs>, table: Option<TableId>) -> Result<TimeIndexEntry, Rejection> {
         let cut = self.cut;
         let Some(time) = as_of.filter(|time| *time < cut.time) else { return Ok(cut) };
         let (older, newer) = self.contents.marks.split_at(self.contents.marks.partition_point(|of| of.time <= time.0));
@@ -254,7 +258,7 @@ impl RestoreSource {
     }
 
     /// The error for a table or a database that the state at a time lacks.
-    pub fn lacks_at(&self, time: TimeUs, what: &str) -> Refusal {
+    pub fn lacks_at(&self, time: TimeUs, what: &str) -> Rejection {
         if self.cut.time > time {
             return self.out_of_reach(time, &format!("the next backup has no {what}"));
         }
@@ -262,7 +266,7 @@ impl RestoreSource {
         with_hint(SNAPSHOT_TOO_OLD, message, format!("Its last step before then is of {}.", format_time(self.cut.time)))
     }
 
-    fn out_of_reach(&self, time: TimeUs, reason: &str) -> Refusal {
+    fn out_of_reach(&self, time: TimeUs, reason: &str) -> Rejection {
         let hint = match &self.earlier {
             Some(earlier) => {
                 format!("The nearest backups are {} and {}.", describe_backup(earlier), describe_backup(&self.backup))
@@ -273,7 +277,7 @@ impl RestoreSource {
     }
 }
 
-fn one_cluster(clusters: Vec<ClusterId>, own: Option<ClusterId>) -> Result<Option<ClusterId>, Refusal> {
+fn one_cluster(clusters: Vec<ClusterId>, own: Option<ClusterId>) -> Result<Option<ClusterId>, Rejection> {
     let names: BTreeSet<String> = clusters.iter().map(ToString::to_string).collect();
     match own.filter(|own| clusters.contains(own)) {
         None if names.len() > 1 => {
@@ -284,7 +288,7 @@ fn one_cluster(clusters: Vec<ClusterId>, own: Option<ClusterId>) -> Result<Optio
     }
 }
 
-fn missing(point: &RecoveryTarget) -> Refusal {
+fn missing(point: &RecoveryTarget) -> Rejection {
     let message =
         point.backup.as_ref().map_or("there is no backup".to_owned(), |of| format!("backup \"{of}\" does not exist"));
     with_hint(UNDEFINED_OBJECT, message, "The view meridian_information.backups lists the backups.".to_owned())

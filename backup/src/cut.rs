@@ -13,7 +13,7 @@ use meridian_proto::job::Job;
 use meridian_proto::object::{ObjectComment, ObjectKind, SchemaObject, Sequence};
 use meridian_proto::pending_ddl::pending_ddl_of;
 use meridian_proto::time_index::TimeIndexEntry;
-use meridian_proto::{DatabaseId, FIRST_OID, Refusal, Ts, wire};
+use meridian_proto::{DatabaseId, FIRST_OID, Rejection, Ts, wire};
 
 use crate::runner::{BackupRunner, deadline, now};
 
@@ -27,7 +27,7 @@ pub(crate) struct BackupCut {
 
 impl BackupRunner {
     /// The time index entries reach back to the timestamp `marks_from`.
-    pub(crate) async fn cut(&self, marks_from: Ts) -> Result<BackupCut, Refusal> {
+    pub(crate) async fn cut(&self, marks_from: Ts) -> Result<BackupCut, Rejection> {
         let until = deadline();
         while tokio::time::Instant::now() < until {
             if let Some(cut) = self.try_cut(marks_from).await? {
@@ -35,10 +35,10 @@ impl BackupRunner {
             }
             tokio::time::sleep(RETRY_PAUSE).await;
         }
-        Err(Refusal::Unavailable("a change of the schema stays undecided, so no backup can begin".to_owned()))
+        Err(Rejection::Unavailable("a change of the schema stays undecided, so no backup can begin".to_owned()))
     }
 
-    async fn try_cut(&self, marks_from: Ts) -> Result<Option<BackupCut>, Refusal> {
+    async fn try_cut(&self, marks_from: Ts) -> Result<Option<BackupCut>, Rejection> {
         let before = self.cluster.catalog.current();
         let (snapshot, version, view) = self.transactions.snapshot(deadline()).await?;
         view.check_replayed()?;
@@ -79,14 +79,14 @@ impl BackupCut {
     }
 
     /// The backup's contents, given the backup of each chunk.
-    pub fn contents(&self, chunk_backups: Vec<wire::ChunkImage>) -> Result<wire::BackupContents, Refusal> {
+    pub fn contents(&self, chunk_backups: Vec<wire::ChunkImage>) -> Result<wire::BackupContents, Rejection> {
         let wire::CutFacts { marks, alterations, gaps, .. } = self.facts.clone();
         let catalog =
             self.catalog(self.chunks().map(|chunk| Chunk::clone(chunk)))?.into_iter().map(Into::into).collect();
         Ok(wire::BackupContents { catalog, images: chunk_backups, marks, alterations, gaps })
     }
 
-    pub fn catalog(&self, chunks: impl IntoIterator<Item = Chunk>) -> Result<Vec<CatalogObject>, Refusal> {
+    pub fn catalog(&self, chunks: impl IntoIterator<Item = Chunk>) -> Result<Vec<CatalogObject>, Rejection> {
         let view = &self.view;
         let mut oids: BTreeSet<u32> = view.databases().flat_map(|of| [of.id.0, of.id.public_schema()]).collect();
         oids.extend(self.tables().map(|table| table.id.0).chain(self.objects().map(|object| object.oid)));
@@ -115,12 +115,12 @@ impl BackupCut {
         Ok(catalog)
     }
 
-    fn with_position(&self, object: &SchemaObject) -> Result<SchemaObject, Refusal> {
+    fn with_position(&self, object: &SchemaObject) -> Result<SchemaObject, Rejection> {
         if !is_sequence(object) {
             return Ok(object.clone());
         }
         let found = self.facts.sequences.binary_search_by_key(&object.oid, |sequence| sequence.oid);
-        let at = found.map_err(|_| Refusal::Protocol(format!("sequence \"{}\" has no position", object.name)))?;
+        let at = found.map_err(|_| Rejection::Protocol(format!("sequence \"{}\" has no position", object.name)))?;
         Ok(self.facts.sequences[at].clone().try_into()?)
     }
 }

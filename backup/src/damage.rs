@@ -3,7 +3,7 @@
 use meridian_proto::catalog::{CatalogObject, Chunk, Table};
 use meridian_proto::sqlstate::{DATA_CORRUPTED, IO_ERROR, UNDEFINED_FILE};
 use meridian_proto::wire::{ChunkImage, StoredObject};
-use meridian_proto::{ChunkId, Refusal, SqlType, TimeUs};
+use meridian_proto::{ChunkId, Rejection, SqlType, TimeUs};
 use meridian_store::objects_of;
 
 use crate::choose::RestoreSource;
@@ -14,7 +14,7 @@ pub(crate) type DamagedChunks<'a> = std::collections::BTreeMap<ChunkId, (&'a Chu
 
 impl RestoreSource {
     /// Finds missing objects before hours are spent on the others.
-    pub async fn listed_flaws<'a>(&self, chunks: &[(&'a Chunk, &ChunkImage)]) -> Result<DamagedChunks<'a>, Refusal> {
+    pub async fn listed_flaws<'a>(&self, chunks: &[(&'a Chunk, &ChunkImage)]) -> Result<DamagedChunks<'a>, Rejection> {
         let objects: Vec<&StoredObject> =
             chunks.iter().flat_map(|(_, chunk_backup)| objects_of(chunk_backup)).collect();
         let inventory = self.store.inventory_of(self.backup.cluster, &objects).await?;
@@ -29,20 +29,20 @@ impl RestoreSource {
     }
 
     /// Reads a chunk backup on which a data node has failed. Neither an outage nor one node's configuration is damage.
-    pub async fn confirm_flaw(&self, chunk_backup: &ChunkImage) -> Result<Option<String>, Refusal> {
+    pub async fn confirm_flaw(&self, chunk_backup: &ChunkImage) -> Result<Option<String>, Rejection> {
         let (cluster, contents) = (self.backup.cluster, self.backup.descriptor.contents.clone().unwrap_or_default());
         self.store.probe(cluster, &contents).await?;
         let objects: Vec<&StoredObject> = objects_of(chunk_backup).collect();
         for object in objects {
-            let Err(refusal) = self.store.download(cluster, object).verify().await else { continue };
-            let is_flaw = match refusal.sqlstate() {
+            let Err(rejection) = self.store.download(cluster, object).verify().await else { continue };
+            let is_flaw = match rejection.sqlstate() {
                 IO_ERROR => self.store.is_unreadable_for_good(cluster, object).await,
                 sqlstate => [DATA_CORRUPTED, UNDEFINED_FILE].contains(&sqlstate),
             };
             if !is_flaw {
-                return Err(refusal);
+                return Err(rejection);
             }
-            return self.store.probe(cluster, &contents).await.map(|()| Some(refusal.to_string()));
+            return self.store.probe(cluster, &contents).await.map(|()| Some(rejection.to_string()));
         }
         Ok(None)
     }

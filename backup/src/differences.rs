@@ -8,7 +8,7 @@ use meridian_cluster::data::is_dead;
 use meridian_proto::catalog::Table;
 use meridian_proto::wire::archive_client::ArchiveClient;
 use meridian_proto::wire::{ChunkToArchive, DifferencesRequest, StepObject, StepTable};
-use meridian_proto::{ChunkId, NodeId, Refusal, TableId, WIRE_VERSION};
+use meridian_proto::{ChunkId, NodeId, Rejection, TableId, WIRE_VERSION};
 
 use crate::cut::BackupCut;
 use crate::runner::BackupRunner;
@@ -21,7 +21,7 @@ impl BackupRunner {
         head: &ArchivedStep,
         cut: &BackupCut,
         key_id: u64,
-    ) -> Result<(Vec<StepObject>, Vec<StepTable>), Refusal> {
+    ) -> Result<(Vec<StepObject>, Vec<StepTable>), Rejection> {
         let mut by_node = BTreeMap::<NodeId, (Vec<ChunkToArchive>, Vec<TableId>)>::new();
         let has_same_chunks = head.catalog.has_chunks_of(&cut.view);
         for chunk in cut.chunks() {
@@ -54,7 +54,7 @@ impl BackupRunner {
         node: NodeId,
         request: DifferencesRequest,
         cut: &BackupCut,
-    ) -> Result<Vec<StepObject>, Refusal> {
+    ) -> Result<Vec<StepObject>, Rejection> {
         let channel = self.cluster.channels.node_channel(node, &self.cluster.address_of(node)?);
         let mut client = ArchiveClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
         let mut views = self.cluster.catalog.subscribe();
@@ -63,13 +63,13 @@ impl BackupRunner {
         let name = cut.view.node(node).map_or_else(|| node.to_string(), |known| known.name.clone());
         tokio::select! {
             biased;
-            () = has_died => Err(Refusal::NodeDown(format!("data node {name} is down{}", first_chunk_on(cut, node)))),
-            answer = client.write_differences(request) => match answer.map_err(Refusal::from_status) {
+            () = has_died => Err(Rejection::NodeDown(format!("data node {name} is down{}", first_chunk_on(cut, node)))),
+            answer = client.write_differences(request) => match answer.map_err(Rejection::from_status) {
                 Ok(answer) => Ok(answer.into_inner().objects),
-                Err(Refusal::Statement { sqlstate, message }) => {
-                    Err(Refusal::Statement { sqlstate, message: format!("data node {name}: {message}") })
+                Err(Rejection::Statement { sqlstate, message }) => {
+                    Err(Rejection::Statement { sqlstate, message: format!("data node {name}: {message}") })
                 }
-                Err(refusal) => Err(refusal),
+                Err(rejection) => Err(rejection),
             },
         }
     }

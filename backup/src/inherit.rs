@@ -1,7 +1,7 @@
 //! Chooses the chunk backups of earlier backups that a new one can share: those that the store still gives out (R36).
 
 use futures::{StreamExt, stream};
-use meridian_proto::Refusal;
+use meridian_proto::Rejection;
 use meridian_proto::wire::{ChunkImage, StoredObject};
 use meridian_store::objects_of;
 
@@ -14,7 +14,7 @@ const PROBES_AT_ONCE: usize = 16;
 
 impl StoreWriter<'_> {
     /// Removes the chunk backups that have another key or a flaw. Returns one of the flaws.
-    pub async fn keep_shareable(&self, chunk_backups: &mut Vec<ChunkImage>) -> Result<Option<String>, Refusal> {
+    pub async fn keep_shareable(&self, chunk_backups: &mut Vec<ChunkImage>) -> Result<Option<String>, Rejection> {
         chunk_backups
             .retain(|chunk_backup| objects_of(chunk_backup).all(|object| object.key_id == self.store.key_id()));
         let objects: Vec<&StoredObject> = chunk_backups.iter().flat_map(objects_of).collect();
@@ -31,7 +31,7 @@ impl StoreWriter<'_> {
         Ok(Some(unreadable.to_string()))
     }
 
-    async fn if_readable(&self, chunk_backup: ChunkImage) -> Result<Option<ChunkImage>, Refusal> {
+    async fn if_readable(&self, chunk_backup: ChunkImage) -> Result<Option<ChunkImage>, Rejection> {
         let objects = objects_of(&chunk_backup).cloned().collect();
         match self.probe(objects).await {
             Ok(()) => Ok(Some(chunk_backup)),
@@ -40,7 +40,7 @@ impl StoreWriter<'_> {
         }
     }
 
-    async fn probe(&self, objects: Vec<StoredObject>) -> Result<(), Refusal> {
+    async fn probe(&self, objects: Vec<StoredObject>) -> Result<(), Rejection> {
         for object in objects {
             self.store.probe(self.cluster, &object).await?;
         }

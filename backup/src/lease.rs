@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use meridian_cluster::{Cluster, PendingDdlGuard};
-use meridian_proto::Refusal;
+use meridian_proto::Rejection;
 use meridian_proto::catalog::Table;
 use meridian_proto::command::{CommandReply, MetaCommand};
 use meridian_proto::pending_ddl::{PendingDdlStep, TableFence};
@@ -34,7 +34,7 @@ impl BackupRunner {
         name: &str,
         floors: CounterFloors,
         resumption: Option<ResumeKey>,
-    ) -> Result<TransferLease, Refusal> {
+    ) -> Result<TransferLease, Rejection> {
         loop {
             let progress = TransferProgress::default();
             let transfer = BackupTransfer {
@@ -54,10 +54,10 @@ impl BackupRunner {
                     let begun = view.pending_ddl(lease.pending_ddl.oid()).and_then(|of| of.transfer.as_ref());
                     return Ok(TransferLease { number: begun.ok_or_else(lost)?.number, ..lease });
                 }
-                Err(refusal) => {
+                Err(rejection) => {
                     lease.end().await;
-                    if !kind.writes() || refusal.sqlstate() != OBJECT_IN_USE {
-                        return Err(refusal);
+                    if !kind.writes() || rejection.sqlstate() != OBJECT_IN_USE {
+                        return Err(rejection);
                     }
                 }
             }
@@ -71,27 +71,27 @@ impl BackupRunner {
 
 impl TransferLease {
     /// Returns when this node's view shows the step.
-    pub async fn step(&self, step: TransferStep) -> Result<CommandReply, Refusal> {
+    pub async fn step(&self, step: TransferStep) -> Result<CommandReply, Rejection> {
         self.propose(PendingDdlStep::Transfer(step)).await
     }
 
     /// Gives a table of the pending DDL other columns.
-    pub async fn store_columns(&self, table: &Table, columns: Vec<Column>) -> Result<(), Refusal> {
+    pub async fn store_columns(&self, table: &Table, columns: Vec<Column>) -> Result<(), Rejection> {
         let schema = TableSchema { version: table.schema.version, columns };
         self.propose(PendingDdlStep::Fence(TableFence { table: table.id, schema })).await.map(drop)
     }
 
-    async fn propose(&self, step: PendingDdlStep) -> Result<CommandReply, Refusal> {
+    async fn propose(&self, step: PendingDdlStep) -> Result<CommandReply, Rejection> {
         let command = MetaCommand::PendingDdl { oid: self.pending_ddl.oid(), step };
         match self.cluster.meta.propose(command, deadline()).await {
             Ok((reply, version)) => self.cluster.catalog.wait_for(version, deadline()).await.map(|_| reply),
-            Err(Refusal::Aborted(_)) => Err(lost()),
-            Err(refusal) => Err(refusal),
+            Err(Rejection::Aborted(_)) => Err(lost()),
+            Err(rejection) => Err(rejection),
         }
     }
 
     /// Succeeds only if no other node has ended the lease so far.
-    pub async fn confirm(&self) -> Result<(), Refusal> {
+    pub async fn confirm(&self) -> Result<(), Rejection> {
         self.step(TransferStep::KeepDropped(false)).await.map(drop)
     }
 
@@ -100,7 +100,7 @@ impl TransferLease {
     }
 }
 
-pub(crate) fn lost() -> Refusal {
+pub(crate) fn lost() -> Rejection {
     let causes = "this access node was declared dead, or a data node has lost its disk";
-    Refusal::Unavailable(format!("the backup or restore was ended: {causes}"))
+    Rejection::Unavailable(format!("the backup or restore was ended: {causes}"))
 }

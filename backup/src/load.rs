@@ -15,7 +15,7 @@ use meridian_proto::sqlstate::{DATA_CORRUPTED, DISK_FULL, READ_ONLY_SQL_TRANSACT
 use meridian_proto::time_index::TimeIndexEntry;
 use meridian_proto::transfer::{CounterFloors, ResumeKey, TransferKind, TransferStep};
 use meridian_proto::wire::ChunkImage;
-use meridian_proto::{ChunkId, ColumnId, Refusal, TableId, TimeUs, Ts, WIRE_VERSION, wire};
+use meridian_proto::{ChunkId, ColumnId, Rejection, TableId, TimeUs, Ts, WIRE_VERSION, wire};
 use meridian_store::{UrlSetting, objects_of};
 use tracing::{info, warn};
 
@@ -48,7 +48,7 @@ pub struct RestoreOutcome {
 
 /// Fits an aggregate's refresh state to rows that were loaded up to an earlier timestamp. Only the planner reads them.
 pub type RewindProgress =
-    for<'a> fn(&'a Cluster, &'a ContinuousView, Ts) -> BoxFuture<'a, Result<RefreshState, Refusal>>;
+    for<'a> fn(&'a Cluster, &'a ContinuousView, Ts) -> BoxFuture<'a, Result<RefreshState, Rejection>>;
 
 /// The objects that a restore creates.
 pub(crate) struct RestorePlan {
@@ -79,9 +79,9 @@ struct ChunkLoads<'a> {
 }
 
 impl BackupRunner {
-    pub(crate) async fn load(&self, mut source: RestoreSource, plan: RestorePlan) -> Result<RestoreOutcome, Refusal> {
+    pub(crate) async fn load(&self, mut source: RestoreSource, plan: RestorePlan) -> Result<RestoreOutcome, Rejection> {
         if self.cluster.catalog.current().is_standby() {
-            return Err(Refusal::catalog(READ_ONLY_SQL_TRANSACTION, "cannot restore during recovery"));
+            return Err(Rejection::catalog(READ_ONLY_SQL_TRANSACTION, "cannot restore during recovery"));
         }
         source.read_chunk_backups().await?;
         let source = &source;
@@ -102,7 +102,7 @@ impl BackupRunner {
         let restored = self.load_under(&lease, source, plan).await;
         // A full disk must not stay full for a restore that does not fit on it.
         if is_resumable
-            && restored.as_ref().is_err_and(|refusal| refusal.sqlstate() == DISK_FULL)
+            && restored.as_ref().is_err_and(|rejection| rejection.sqlstate() == DISK_FULL)
             && let Err(error) = lease.step(TransferStep::Discard).await
         {
             warn!(%error, "could not free the chunks of a failed restore");
@@ -117,7 +117,7 @@ impl BackupRunner {
         lease: &TransferLease,
         source: &RestoreSource,
         mut plan: RestorePlan,
-    ) -> Result<RestoreOutcome, Refusal> {
+    ) -> Result<RestoreOutcome, Rejection> {
         let chunks: Vec<_> = source.chunks().filter(|(chunk, _)| plan.tables.contains_key(&chunk.table)).collect();
         let flaws = source.listed_flaws(&chunks).await?;
         if let Some((chunk, flaw)) = flaws.values().next().filter(|_| !plan.skips_damaged) {
@@ -157,7 +157,7 @@ impl BackupRunner {
     }
 
     /// Keeps the chunks of an interrupted restore, except those on dead nodes.
-    async fn take_over_chunks(&self, lease: &TransferLease, plan: &mut RestorePlan) -> Result<(), Refusal> {
+    async fn take_over_chunks(&self, lease: &TransferLease, plan: &mut RestorePlan) -> Result<(), Rejection> {
         let view = self.cluster.catalog.current();
         let chunks: Vec<_> = plan.tables.values().flat_map(|table| view.chunks_of(table.id)).collect();
         plan.notices.extend((!chunks.is_empty()).then(|| "an interrupted restore was resumed".to_owned()));
@@ -165,7 +165,7 @@ impl BackupRunner {
         drop_chunks(lease, &lost).await
     }
 
-    async fn rewind_aggregates(&self, plan: &mut RestorePlan) -> Result<(), Refusal> {
+    async fn rewind_aggregates(&self, plan: &mut RestorePlan) -> Result<(), Rejection> {
         let Some(rewind) = plan.rewind else { return Ok(()) };
         for object in &mut plan.objects {
             if let CatalogObject::Object(object) = object
@@ -221,20 +221,20 @@ async fn add_chunks<'a>(
     lease: &TransferLease,
     plan: &RestorePlan,
     chunks: &[StoredChunk<'a>],
-) -> Result<BTreeMap<ChunkId, StoredChunk<'a>>, Refusal> {
+) -> Result<BTreeMap<ChunkId, StoredChunk<'a>>, Rejection> {
     let mut by_new_id = BTreeMap::new();
     for chunks in chunks.chunks(ENTRY_CHUNKS_MAX) {
         let cell = |of: &Chunk| ChunkCell { table: plan.tables[&of.table].id, slot: of.slot, start: of.range.start };
         let cells = chunks.iter().map(|(chunk, _)| (cell(chunk), chunk.created)).collect();
         let CommandReply::Chunks(added) = lease.step(TransferStep::AddChunks(cells)).await? else {
-            return Err(Refusal::Protocol("the catalog returned no chunks".to_owned()));
+            return Err(Rejection::Protocol("the catalog returned no chunks".to_owned()));
         };
         by_new_id.extend(added.into_iter().zip(chunks.iter().copied()));
     }
     Ok(by_new_id)
 }
 
-async fn drop_chunks(lease: &TransferLease, chunks: &[ChunkId]) -> Result<(), Refusal> {
+async fn drop_chunks(lease: &TransferLease, chunks: &[ChunkId]) -> Result<(), Rejection> {
     for chunks in chunks.chunks(ENTRY_CHUNKS_MAX) {
         lease.step(TransferStep::DropChunks(chunks.to_vec())).await?;
     }
@@ -243,14 +243,14 @@ async fn drop_chunks(lease: &TransferLease, chunks: &[ChunkId]) -> Result<(), Re
 
 impl ChunkLoads<'_> {
     /// Fills the sound chunks and drops the others. Returns the size of the former.
-    async fn run(&mut self, cluster: &Cluster, lease: &TransferLease) -> Result<u64, Refusal> {
+    async fn run(&mut self, cluster: &Cluster, lease: &TransferLease) -> Result<u64, Rejection> {
         let due = self.sound().map(|(id, _)| id).collect();
         let spread = ChunkDispatcher::of_loads(cluster, lease, due, self.sound_bytes());
-        spread.run(self).await.map_err(|refusal| match refusal {
-            Refusal::Statement { sqlstate, message } if sqlstate == DATA_CORRUPTED && !self.skips_damaged => {
+        spread.run(self).await.map_err(|rejection| match rejection {
+            Rejection::Statement { sqlstate, message } if sqlstate == DATA_CORRUPTED && !self.skips_damaged => {
                 with_hint(DATA_CORRUPTED, message, SKIP_HINT.to_owned())
             }
-            refusal => refusal,
+            rejection => rejection,
         })?;
         let mut skipped: Vec<ChunkId> = self.chunks.keys().copied().collect();
         skipped.retain(|id| self.flaws.contains_key(&self.chunks[id].0.id));
@@ -299,7 +299,7 @@ impl ChunkWork for ChunkLoads<'_> {
         self.chunks.get(&chunk).map(|(chunk, _)| self.source.describe(chunk))
     }
 
-    async fn try_skip(&mut self, id: ChunkId) -> Result<bool, Refusal> {
+    async fn try_skip(&mut self, id: ChunkId) -> Result<bool, Rejection> {
         let Some((chunk, chunk_backup)) = self.chunks.get(&id).copied().filter(|_| self.skips_damaged) else {
             return Ok(false);
         };

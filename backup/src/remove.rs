@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use meridian_cluster::CatalogView;
-use meridian_proto::Refusal;
+use meridian_proto::Rejection;
 use meridian_proto::sqlstate::{OBJECT_IN_USE, UNDEFINED_OBJECT};
 use meridian_proto::transfer::TransferKind;
 use meridian_store::{Backup, BackupRetention};
@@ -18,46 +18,46 @@ const STANDBY_GRACE: Duration = Duration::from_secs(3);
 
 impl BackupRunner {
     /// Drops a backup of this cluster, also a damaged one. Returns a warning if its space could not be freed yet.
-    pub async fn drop_backup(&self, name: &str) -> Result<Option<String>, Refusal> {
+    pub async fn drop_backup(&self, name: &str) -> Result<Option<String>, Rejection> {
         let mut writer = self.store_writer(TransferKind::Removal, name).await?;
         let dropped = writer.drop_backup(name).await;
         writer.lease.end().await;
         dropped
     }
 
-    async fn is_being_restored(&self, number: u64) -> Result<bool, Refusal> {
+    async fn is_being_restored(&self, number: u64) -> Result<bool, Rejection> {
         Ok(is_being_restored(&*self.cluster.confirmed_view(deadline()).await?, number))
     }
 }
 
 impl StoreWriter<'_> {
-    async fn drop_backup(&mut self, name: &str) -> Result<Option<String>, Refusal> {
+    async fn drop_backup(&mut self, name: &str) -> Result<Option<String>, Rejection> {
         let number = self.find(name)?;
         if !self.ownership.is_exclusive(number) {
             let message = format!("another timeline of this cluster may need backup \"{name}\"");
             return Err(with_hint(OBJECT_IN_USE, message, self.store.release_hint(self.cluster)));
         }
         if self.runner.is_being_restored(number).await? {
-            return Err(Refusal::catalog(OBJECT_IN_USE, format!("backup \"{name}\" is being restored")));
+            return Err(Rejection::catalog(OBJECT_IN_USE, format!("backup \"{name}\" is being restored")));
         }
         self.store.withdraw(self.cluster, number).await?;
         let freed = async { self.collect(None).await.and(self.expire_steps(None).await) };
-        Ok(freed.await.err().map(|refusal| uncollected(&refusal)))
+        Ok(freed.await.err().map(|rejection| uncollected(&rejection)))
     }
 
     /// Two timelines may have given one name at the same moment. The own backup is meant then.
-    fn find(&self, name: &str) -> Result<u64, Refusal> {
+    fn find(&self, name: &str) -> Result<u64, Rejection> {
         let named = self.listing.backups.iter().filter(|backup| backup.is_called(name));
         let whole = named.min_by_key(|backup| backup.is_foreign_to(&self.ownership.timelines.own)).map(Backup::number);
         let is_unreadable = |number: &u64| self.listing.unreadable.iter().any(|(damaged, _)| damaged == number);
         whole
             .or(Backup::number_in(name).filter(is_unreadable))
-            .ok_or_else(|| Refusal::catalog(UNDEFINED_OBJECT, format!("this cluster has no backup \"{name}\"")))
+            .ok_or_else(|| Rejection::catalog(UNDEFINED_OBJECT, format!("this cluster has no backup \"{name}\"")))
     }
 
     /// Drops the expired backups before `newest`. Those of released timelines are judged apart, so that none of them
     /// takes the place of an own daily backup.
-    pub(crate) async fn expire(&self, retention: BackupRetention, newest: &Backup) -> Result<(), Refusal> {
+    pub(crate) async fn expire(&self, retention: BackupRetention, newest: &Backup) -> Result<(), Rejection> {
         let (foreign, own): (Vec<_>, Vec<_>) = self
             .listing
             .backups
@@ -80,7 +80,7 @@ impl StoreWriter<'_> {
     }
 
     /// Deletes the archived steps before the oldest backup, or before the one that `keep_all` begins with.
-    pub(crate) async fn expire_steps(&self, keep_all: Option<Duration>) -> Result<(), Refusal> {
+    pub(crate) async fn expire_steps(&self, keep_all: Option<Duration>) -> Result<(), Rejection> {
         let view = self.runner.cluster.confirmed_view(deadline()).await?;
         // Two timelines give the same numbers to different steps.
         let Some(head) = head_of(&view).filter(|_| !self.ownership.timelines.is_forked()) else { return Ok(()) };
@@ -102,7 +102,7 @@ impl StoreWriter<'_> {
         self.store.archive(self.cluster).delete_below(oldest.map_or(head.number + 1, |(number, _)| number)).await
     }
 
-    pub(crate) async fn collect(&mut self, needed: Option<u64>) -> Result<(), Refusal> {
+    pub(crate) async fn collect(&mut self, needed: Option<u64>) -> Result<(), Rejection> {
         let garbage = self.store.find_garbage(self.cluster, self.lease.number, needed, &self.ownership).await?;
         // A backup that began before the search might share objects with one that was withdrawn since.
         self.confirm().await?;
@@ -127,6 +127,6 @@ fn is_being_restored(view: &CatalogView, number: u64) -> bool {
     running.flat_map(|of| &of.transfer).any(|of| !of.kind.writes() && of.number == number)
 }
 
-pub(crate) fn uncollected(refusal: &Refusal) -> String {
-    format!("the space of old backups was not freed: {refusal}")
+pub(crate) fn uncollected(rejection: &Rejection) -> String {
+    format!("the space of old backups was not freed: {rejection}")
 }

@@ -11,7 +11,7 @@ use meridian_proto::catalog::Table;
 use meridian_proto::rows::decode_rows;
 use meridian_proto::schema::{Column, TableSchema, nullable_schema};
 use meridian_proto::wire::{DeletedRows, StepDescriptor, StepRecord, StepRecords, StoredObject};
-use meridian_proto::{ChunkId, CommandId, Refusal, TableId};
+use meridian_proto::{ChunkId, CommandId, Rejection, TableId};
 use meridian_store::ArchiveFiles;
 
 use crate::runner::{BackupRunner, deadline};
@@ -45,7 +45,7 @@ impl BackupRunner {
         files: &ArchiveFiles,
         step: &StepDescriptor,
         targets: ReplayTargets,
-    ) -> Result<Transaction, Refusal> {
+    ) -> Result<Transaction, Rejection> {
         let is_wanted = |chunk: &u64| targets.contains_key(chunk);
         let objects = step.objects.iter().filter(|object| object.chunks.iter().any(is_wanted));
         let objects: Vec<StoredObject> = objects.filter_map(|object| object.object.clone()).collect();
@@ -67,9 +67,9 @@ impl BackupRunner {
         };
         match written.await {
             Ok(()) => Ok(transaction),
-            Err(refusal) => {
+            Err(rejection) => {
                 transaction.abort().await;
-                Err(refusal)
+                Err(rejection)
             }
         }
     }
@@ -77,8 +77,8 @@ impl BackupRunner {
 
 impl RecordDecoder {
     /// Works in a task of its own, so that it goes on while the caller waits for room to write.
-    async fn read(self: Arc<Self>, files: ArchiveFiles, object: StoredObject) -> Result<Vec<DecodedRecord>, Refusal> {
-        let stopped = |_| Refusal::Unavailable("the node is stopping".to_owned());
+    async fn read(self: Arc<Self>, files: ArchiveFiles, object: StoredObject) -> Result<Vec<DecodedRecord>, Rejection> {
+        let stopped = |_| Rejection::Unavailable("the node is stopping".to_owned());
         let task = tokio::spawn(async move {
             let StepRecords { records } = files.read(&object).await?;
             let decode = move || records.into_iter().filter_map(|record| self.decode(record).transpose()).collect();
@@ -87,7 +87,7 @@ impl RecordDecoder {
         task.await.map_err(stopped)?
     }
 
-    fn decode(&self, record: StepRecord) -> Result<Option<DecodedRecord>, Refusal> {
+    fn decode(&self, record: StepRecord) -> Result<Option<DecodedRecord>, Rejection> {
         let Some(target) = self.targets.get(&record.chunk) else { return Ok(None) };
         let columns = &target.table.schema.columns;
         if record.tombstone.is_some() {
@@ -101,7 +101,7 @@ impl RecordDecoder {
     }
 }
 
-pub(crate) fn schemas_of(step: &StepDescriptor) -> Result<HashMap<TableId, TableSchema>, Refusal> {
+pub(crate) fn schemas_of(step: &StepDescriptor) -> Result<HashMap<TableId, TableSchema>, Rejection> {
     let stored = step.tables.iter().filter_map(|table| Some((TableId(table.table), table.schema.clone()?)));
     stored.map(|(table, schema)| Ok((table, schema.try_into()?))).collect()
 }
@@ -121,6 +121,6 @@ fn with_columns(rows: &RecordBatch, schema: &TableSchema, columns: &[Column]) ->
     RecordBatch::try_new(nullable_schema(columns), columns.iter().map(values).collect::<Result<Vec<ArrayRef>, _>>()?)
 }
 
-fn unreadable(reason: impl std::fmt::Display) -> Refusal {
-    Refusal::Protocol(format!("could not read a record of the archive: {reason}"))
+fn unreadable(reason: impl std::fmt::Display) -> Rejection {
+    Rejection::Protocol(format!("could not read a record of the archive: {reason}"))
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use meridian_proto::Refusal;
+use meridian_proto::Rejection;
 use meridian_proto::archive::{ReplayPhase, STANDBY_POSITION, STANDBY_SOURCE, StandbyPosition, StandbySource};
 use meridian_proto::catalog::{CatalogObject, ClusterSetting, Table};
 use meridian_proto::job::{Job, JobHistory};
@@ -31,7 +31,7 @@ pub struct ClusterRestore {
 }
 
 impl BackupRunner {
-    pub async fn restore(&self, asked: &ClusterRestore) -> Result<RestoreOutcome, Refusal> {
+    pub async fn restore(&self, asked: &ClusterRestore) -> Result<RestoreOutcome, Rejection> {
         let ClusterRestore { ref point, replicas, is_standby, rewind } = *asked;
         let view = self.cluster.confirmed_view(deadline()).await?;
         check_replicas(replicas, view.data_nodes().count())?;
@@ -39,7 +39,7 @@ impl BackupRunner {
             view.cluster_version().require(ClusterVersion::SECOND, "a standby")?;
             if point.as_of.is_some() || point.skips_damaged {
                 let message = "a standby cannot be restored with as_of or skip_damaged";
-                return Err(Refusal::catalog(INVALID_PARAMETER_VALUE, message));
+                return Err(Rejection::catalog(INVALID_PARAMETER_VALUE, message));
             }
         }
         let (source, time_entry) = self.cluster_source(point).await?;
@@ -80,20 +80,20 @@ impl BackupRunner {
         self.load(source, plan).await
     }
 
-    async fn cluster_source(&self, point: &RecoveryTarget) -> Result<(RestoreSource, TimeIndexEntry), Refusal> {
+    async fn cluster_source(&self, point: &RecoveryTarget) -> Result<(RestoreSource, TimeIndexEntry), Rejection> {
         let mut sources = self.sources(point, None).await?;
         while let Some(source) = sources.next().await? {
             match source.time_entry(point.as_of, None) {
                 Ok(mark) => return Ok((source, mark)),
-                Err(refusal) => sources.pass_over(refusal)?,
+                Err(rejection) => sources.pass_over(rejection)?,
             }
         }
-        Err(Refusal::Protocol("a restore has no source".to_owned()))
+        Err(Rejection::Protocol("a restore has no source".to_owned()))
     }
 }
 
 /// The settings that make the restored cluster a standby.
-fn standby_settings(source: &RestoreSource) -> Result<[CatalogObject; 2], Refusal> {
+fn standby_settings(source: &RestoreSource) -> Result<[CatalogObject; 2], Rejection> {
     let Some(step) = source.steps.last().copied().or(source.backup.step()) else {
         let message = format!("backup \"{}\" has no archive that a standby could follow", source.backup.name());
         let hint = "Give the source's backup policy an archive_every.".to_owned();
@@ -119,12 +119,12 @@ fn paused_jobs(catalog: &[CatalogObject]) -> Option<String> {
     ))
 }
 
-fn check_replicas(copies: Option<u16>, nodes: usize) -> Result<(), Refusal> {
+fn check_replicas(copies: Option<u16>, nodes: usize) -> Result<(), Rejection> {
     match copies.map_or(1, usize::from) {
-        0 => Err(Refusal::catalog(INVALID_PARAMETER_VALUE, "invalid replication factor")),
+        0 => Err(Rejection::catalog(INVALID_PARAMETER_VALUE, "invalid replication factor")),
         copies if copies > nodes => {
             let message = format!("the restore needs {copies} data nodes, and the cluster has {nodes}");
-            Err(Refusal::catalog(INSUFFICIENT_NUM_DATA_NODES, message))
+            Err(Rejection::catalog(INSUFFICIENT_NUM_DATA_NODES, message))
         }
         _ => Ok(()),
     }

@@ -13,7 +13,7 @@ use meridian_proto::renumbering::{OidMapping, oids_of};
 use meridian_proto::role::{DefaultGrant, Grant, ObjectAcl, Role};
 use meridian_proto::sqlstate::{DUPLICATE_DATABASE, INVALID_CATALOG_NAME, UNDEFINED_OBJECT};
 use meridian_proto::transfer::{CounterFloors, TransferKind};
-use meridian_proto::{DatabaseId, Refusal, RoleId};
+use meridian_proto::{DatabaseId, Rejection, RoleId};
 
 use crate::choose::{RecoveryTarget, RestoreSource};
 use crate::load::{RestoreOutcome, RestorePlan, RewindProgress};
@@ -41,7 +41,7 @@ struct DatabaseRemap<'a> {
 }
 
 impl BackupRunner {
-    pub async fn restore_database(&self, asked: &DatabaseRestore) -> Result<RestoreOutcome, Refusal> {
+    pub async fn restore_database(&self, asked: &DatabaseRestore) -> Result<RestoreOutcome, Rejection> {
         let (view, name) = (self.cluster.confirmed_view(deadline()).await?, &asked.name);
         view.cluster_version().require(ClusterVersion::SECOND, "restore_database")?;
         if view.database_by_name(&asked.new_name).is_ok() {
@@ -58,7 +58,7 @@ impl BackupRunner {
             };
             match plan {
                 Ok(plan) => return self.load(source, plan).await,
-                Err(refusal) => sources.pass_over(refusal)?,
+                Err(rejection) => sources.pass_over(rejection)?,
             }
         }
         let message = match &asked.point.backup {
@@ -74,7 +74,7 @@ impl BackupRunner {
         source: &RestoreSource,
         old: &Database,
         asked: &DatabaseRestore,
-    ) -> Result<RestorePlan, Refusal> {
+    ) -> Result<RestorePlan, Rejection> {
         let time_entry = source.time_entry(asked.point.as_of, None)?;
         let tables: Vec<Table> = source.tables().filter(|table| table.database == old.id).cloned().collect();
         let objects: Vec<SchemaObject> = source.objects().filter(|object| object.database == old.id).cloned().collect();
@@ -183,7 +183,7 @@ impl DatabaseRemap<'_> {
 
     /// Returns the notice about lost grants. A missing owner is an error, since its views, routines and jobs would
     /// otherwise run with the privileges of a superuser.
-    fn check_roles(&self) -> Result<Option<String>, Refusal> {
+    fn check_roles(&self) -> Result<Option<String>, Rejection> {
         let names = |are_owners: bool| {
             let missing = self.missing_roles.borrow();
             let roles = missing.iter().filter(|(_, is_owner)| **is_owner == are_owners);

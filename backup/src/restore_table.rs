@@ -14,7 +14,7 @@ use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::{DUPLICATE_TABLE, INVALID_SCHEMA_NAME, UNDEFINED_OBJECT, UNDEFINED_TABLE};
 use meridian_proto::time_index::TimeIndexEntry;
 use meridian_proto::transfer::{CounterFloors, TransferKind};
-use meridian_proto::{ClusterId, Refusal, RoleId, SqlType, TableId};
+use meridian_proto::{ClusterId, Rejection, RoleId, SqlType, TableId};
 
 use crate::choose::{RecoveryTarget, RestoreSource};
 use crate::load::{RestoreOutcome, RestorePlan};
@@ -48,7 +48,7 @@ pub struct TableRestore {
     /// Makes a table's expressions name the second sequence of each pair instead of the first. It takes a parser.
     pub redirect_sequences: fn(&mut Table, &[(&SchemaObject, SchemaObject)]),
     /// Makes a table's policies follow its new name, given the old one. It takes a parser too.
-    pub rename_row: fn(&mut Table, &str) -> Result<(), Refusal>,
+    pub rename_row: fn(&mut Table, &str) -> Result<(), Rejection>,
 }
 
 /// A table of a backup on its way into a catalog.
@@ -64,7 +64,7 @@ struct TableRemap<'a> {
 }
 
 impl BackupRunner {
-    pub async fn restore_table(&self, asked: &TableRestore) -> Result<RestoreOutcome, Refusal> {
+    pub async fn restore_table(&self, asked: &TableRestore) -> Result<RestoreOutcome, Rejection> {
         let own = self.cluster_id().await?;
         let (mut sources, name) = (self.sources(&asked.point, Some(own)).await?, &asked.table.name);
         while let Some(mut source) = sources.next().await? {
@@ -76,7 +76,7 @@ impl BackupRunner {
             };
             match plan {
                 Ok(plan) => return self.load(source, plan).await,
-                Err(refusal) => sources.pass_over(refusal)?,
+                Err(rejection) => sources.pass_over(rejection)?,
             }
         }
         let message = match &asked.point.backup {
@@ -97,7 +97,7 @@ impl BackupRunner {
         old: &Table,
         new: RestoreTableName,
         asked: &TableRestore,
-    ) -> Result<RestorePlan, Refusal> {
+    ) -> Result<RestorePlan, Rejection> {
         let time_entry = source.time_entry(asked.point.as_of, Some(old.id))?;
         let view = self.cluster.confirmed_view(deadline()).await?.of_database(asked.target.id);
         let mut adoption = TableRemap::try_new(source, &view, old, new)?;
@@ -169,7 +169,7 @@ impl<'a> TableRemap<'a> {
         view: &'a CatalogView,
         old: &'a Table,
         new: RestoreTableName,
-    ) -> Result<Self, Refusal> {
+    ) -> Result<Self, Rejection> {
         let (namespace, name) = (new.schema.unwrap_or_default(), new.name);
         if namespace != "public" && !view.objects().any(|of| of.kind == ObjectKind::Schema && of.name == namespace) {
             let hint = "Create the schema, or give new_name with another one.".to_owned();
@@ -199,7 +199,7 @@ impl<'a> TableRemap<'a> {
     }
 
     /// Gives columns the types of this cluster that have the names of theirs.
-    fn adopt_types(&mut self) -> Result<(), Refusal> {
+    fn adopt_types(&mut self) -> Result<(), Rejection> {
         let (stored, view): (Vec<_>, _) = (self.objects().collect(), self.view);
         for column in &mut self.table.schema.columns {
             let oids = match &mut column.modifier {

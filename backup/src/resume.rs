@@ -5,7 +5,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
 use meridian_cluster::CatalogView;
-use meridian_proto::Refusal;
+use meridian_proto::Rejection;
 use meridian_proto::catalog::CatalogObject;
 use meridian_proto::command::{CommandReply, MetaCommand};
 use meridian_proto::pending_ddl::{PendingDdlStep, pending_ddl_of};
@@ -31,7 +31,7 @@ impl BackupRunner {
         mark: TimeIndexEntry,
         target: &str,
         oid_count: u32,
-    ) -> Result<ResumeKey, Refusal> {
+    ) -> Result<ResumeKey, Rejection> {
         let (backup, finished) = (&source.backup, source.backup.descriptor.finished);
         let (cluster, number, state) = (backup.cluster, backup.number(), loaded_state(source, mark));
         let key = format!("{cluster} {number} {finished} {state} {oid_count} {target}");
@@ -47,7 +47,7 @@ impl BackupRunner {
         }
         match self.cluster.meta.propose(MetaCommand::AllocateOids { count: oid_count }, deadline()).await? {
             (CommandReply::Oid(first_oid), _) => Ok(ResumeKey { key, first_oid }),
-            _ => Err(Refusal::Protocol("the catalog returned no OIDs".to_owned())),
+            _ => Err(Rejection::Protocol("the catalog returned no OIDs".to_owned())),
         }
     }
 
@@ -57,7 +57,7 @@ impl BackupRunner {
     }
 
     /// Frees the chunks of all interrupted restores, and returns how many restores there were.
-    pub async fn discard_interrupted_restores(&self) -> Result<usize, Refusal> {
+    pub async fn discard_interrupted_restores(&self) -> Result<usize, Rejection> {
         let pending_ddls = interrupted(&*self.cluster.confirmed_view(deadline()).await?);
         for pending_ddl in &pending_ddls {
             self.discard(*pending_ddl).await?;
@@ -85,12 +85,12 @@ impl BackupRunner {
         }
     }
 
-    async fn discard(&self, oid: u32) -> Result<(), Refusal> {
+    async fn discard(&self, oid: u32) -> Result<(), Rejection> {
         let command = MetaCommand::PendingDdl { oid, step: PendingDdlStep::Transfer(TransferStep::Discard) };
         match self.cluster.meta.propose(command, deadline()).await {
             // The restore was resumed or discarded meanwhile.
-            Ok(_) | Err(Refusal::Aborted(_)) => Ok(()),
-            Err(refusal) => Err(refusal),
+            Ok(_) | Err(Rejection::Aborted(_)) => Ok(()),
+            Err(rejection) => Err(rejection),
         }
     }
 }

@@ -12,7 +12,7 @@ use futures::{FutureExt, StreamExt, stream};
 use meridian_proto::catalog::Table;
 use meridian_proto::schema::Column;
 use meridian_proto::wire::StepDescriptor;
-use meridian_proto::{ChunkId, ColumnId, Refusal, TableId, TimeUs};
+use meridian_proto::{ChunkId, ColumnId, Rejection, TableId, TimeUs};
 use meridian_store::ArchiveFiles;
 use tracing::debug;
 
@@ -47,14 +47,14 @@ struct ColumnHistory {
 
 impl RollForward {
     /// Reads all descriptors, so that a damaged one is found before any chunk is loaded.
-    pub async fn read(source: &RestoreSource, tables: &BTreeMap<TableId, Table>) -> Result<Self, Refusal> {
+    pub async fn read(source: &RestoreSource, tables: &BTreeMap<TableId, Table>) -> Result<Self, Rejection> {
         let files = source.store.archive(source.backup.cluster);
         let reads: Vec<_> = source.steps.iter().map(|name| files.descriptor(name).boxed()).collect();
         let mut descriptors = stream::iter(reads).buffered(DESCRIPTORS_AT_ONCE);
         let (mut steps, mut histories) = (Vec::new(), BTreeMap::<TableId, ColumnHistory>::new());
         let (mut last_good, mut names) = (source.backup.cut().time, source.steps.iter());
         while let Some((descriptor, name)) = descriptors.next().await.zip(names.next()) {
-            let descriptor = descriptor.map_err(|refusal| in_chain(refusal, last_good))?;
+            let descriptor = descriptor.map_err(|rejection| in_chain(rejection, last_good))?;
             let mut schemas = schemas_of(&descriptor)?;
             schemas.retain(|id, _| tables.contains_key(id));
             for (id, schema) in &schemas {
@@ -89,7 +89,7 @@ impl RollForward {
         lease: &TransferLease,
         tables: &BTreeMap<TableId, Table>,
         chunks: &HashMap<u64, (TableId, ChunkId)>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         for (position, (step, last_good)) in self.steps.iter().enumerate() {
             let (mut stored, mut targets) = (BTreeMap::new(), ReplayTargets::new());
             for source_chunk in chunks_of(step) {
@@ -105,7 +105,7 @@ impl RollForward {
                 targets.insert(source_chunk, ReplayTarget { source_table, table: Arc::clone(table), chunk });
             }
             if !targets.is_empty() {
-                self.replay(runner, step, targets).await.map_err(|refusal| in_chain(refusal, *last_good))?;
+                self.replay(runner, step, targets).await.map_err(|rejection| in_chain(rejection, *last_good))?;
             }
         }
         for id in self.histories.keys() {
@@ -119,11 +119,11 @@ impl RollForward {
         runner: &BackupRunner,
         step: &StepDescriptor,
         targets: ReplayTargets,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         let mut attempts = 1;
         loop {
             match runner.write_step_intents(&self.files, step, targets.clone()).await {
-                Err(Refusal::Memory(_)) if attempts < ATTEMPTS_WITHOUT_MEMORY_MAX => {}
+                Err(Rejection::Memory(_)) if attempts < ATTEMPTS_WITHOUT_MEMORY_MAX => {}
                 Err(error) if may_pass(&error) && attempts < ATTEMPTS_MAX => {
                     debug!(%error, "retrying replay of archive step")
                 }
@@ -161,7 +161,7 @@ async fn store_columns(
     lease: &TransferLease,
     id: TableId,
     columns: Vec<Column>,
-) -> Result<Arc<Table>, Refusal> {
+) -> Result<Arc<Table>, Rejection> {
     let current = || runner.cluster.catalog.current().table(id).cloned().ok_or_else(lost);
     let table = current()?;
     if table.schema.columns != columns {

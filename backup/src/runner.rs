@@ -8,7 +8,7 @@ use meridian_proto::catalog::{NodeRole, NodeState};
 use meridian_proto::command::MetaCommand;
 use meridian_proto::job::Job;
 use meridian_proto::timeline::CatalogTimeline;
-use meridian_proto::{CatalogVersion, ClusterId, NodeId, Refusal, TimeUs};
+use meridian_proto::{CatalogVersion, ClusterId, NodeId, Rejection, TimeUs};
 use meridian_store::StoreLocations;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
@@ -52,17 +52,17 @@ impl BackupRunner {
     }
 
     /// Applies commands as one, and returns a view that shows them.
-    pub(crate) async fn change_catalog(&self, commands: Vec<MetaCommand>) -> Result<Arc<CatalogView>, Refusal> {
+    pub(crate) async fn change_catalog(&self, commands: Vec<MetaCommand>) -> Result<Arc<CatalogView>, Rejection> {
         let (_, version) = self.cluster.meta.propose(MetaCommand::Batch(commands), deadline()).await?;
         self.cluster.catalog.wait_for(version, deadline()).await
     }
 
-    pub async fn cluster_id(&self) -> Result<ClusterId, Refusal> {
+    pub async fn cluster_id(&self) -> Result<ClusterId, Rejection> {
         Ok(self.cluster.meta.lineage(CatalogVersion(0), deadline()).await?.cluster_id.parse()?)
     }
 
     /// The cluster's timeline, with every change that was acknowledged before the call.
-    pub async fn timeline(&self) -> Result<CatalogTimeline, Refusal> {
+    pub async fn timeline(&self) -> Result<CatalogTimeline, Rejection> {
         Ok(self.cluster.confirmed_view(deadline()).await?.timeline())
     }
 }
@@ -82,8 +82,8 @@ pub fn format_time(time: TimeUs) -> String {
     known.map_or_else(|| "that time".to_owned(), |time| time.format("%Y-%m-%d %H:%M:%S%.6f+00").to_string())
 }
 
-pub(crate) fn with_hint(sqlstate: &str, message: String, hint: String) -> Refusal {
-    Refusal::Catalog { sqlstate: sqlstate.to_owned(), message, hint: Some(hint) }
+pub(crate) fn with_hint(sqlstate: &str, message: String, hint: String) -> Rejection {
+    Rejection::Catalog { sqlstate: sqlstate.to_owned(), message, hint: Some(hint) }
 }
 
 pub(crate) fn set(name: &str, value: impl ToString) -> MetaCommand {

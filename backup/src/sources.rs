@@ -6,7 +6,7 @@ use meridian_proto::archive::StepName;
 use meridian_proto::catalog::CatalogObject;
 use meridian_proto::sqlstate::{DATA_CORRUPTED, SNAPSHOT_TOO_OLD, UNDEFINED_FILE};
 use meridian_proto::wire::{BackupContents, ChunkImage};
-use meridian_proto::{ClusterId, Refusal, TimeUs};
+use meridian_proto::{ClusterId, Rejection, TimeUs};
 
 use crate::archive::head_of;
 use crate::chains::{StepChain, StepTree, broken_chain};
@@ -27,7 +27,7 @@ pub(crate) struct RestoreSources<'a> {
     /// `None` without an archive.
     tree: Option<StepTree>,
     /// The next chain, or the error that says why there is none.
-    chain: Option<Result<StepChain, Refusal>>,
+    chain: Option<Result<StepChain, Rejection>>,
     last_step: Option<ArchivedStep>,
 }
 
@@ -37,7 +37,7 @@ impl BackupRunner {
         &'a self,
         point: &'a RecoveryTarget,
         own: Option<ClusterId>,
-    ) -> Result<RestoreSources<'a>, Refusal> {
+    ) -> Result<RestoreSources<'a>, Rejection> {
         let (listed, backups) = self.candidates(point, own).await?;
         let tree = if point.backup.is_none() { self.step_tree(&listed, own).await? } else { None };
         let time = point.as_of.unwrap_or(TimeUs::INFINITY);
@@ -54,7 +54,11 @@ impl BackupRunner {
         Ok(RestoreSources { runner: self, point, listed, backups: backups.into(), tree, chain, last_step: None })
     }
 
-    async fn step_tree(&self, listed: &AvailableBackups, own: Option<ClusterId>) -> Result<Option<StepTree>, Refusal> {
+    async fn step_tree(
+        &self,
+        listed: &AvailableBackups,
+        own: Option<ClusterId>,
+    ) -> Result<Option<StepTree>, Rejection> {
         let Some((url, newest)) = listed.backups.iter().rfind(|(_, backup)| backup.step().is_some()) else {
             return Ok(None);
         };
@@ -71,9 +75,9 @@ impl BackupRunner {
 }
 
 impl RestoreSources<'_> {
-    pub async fn next(&mut self) -> Result<Option<RestoreSource>, Refusal> {
+    pub async fn next(&mut self) -> Result<Option<RestoreSource>, Rejection> {
         let backup_time = self.backups.front().map(|position| self.listed.backups[*position].1.cut().time);
-        let is_first = |chain: &mut Result<StepChain, Refusal>| match (backup_time, chain) {
+        let is_first = |chain: &mut Result<StepChain, Rejection>| match (backup_time, chain) {
             (None, _) => true,
             _ if self.point.as_of.is_some() => false,
             (Some(time), Ok(chain)) => end_of(chain, &self.listed) > time,
@@ -103,18 +107,21 @@ impl RestoreSources<'_> {
     }
 
     /// Returns the error of a source, unless it is one of reach and the archive may do better.
-    pub fn pass_over(&self, refusal: Refusal) -> Result<(), Refusal> {
-        if refusal.sqlstate() == SNAPSHOT_TOO_OLD && self.chain.is_some() { Ok(()) } else { Err(refusal) }
+    pub fn pass_over(&self, rejection: Rejection) -> Result<(), Rejection> {
+        if rejection.sqlstate() == SNAPSHOT_TOO_OLD && self.chain.is_some() { Ok(()) } else { Err(rejection) }
     }
 
     /// The source lacks its chunk backups until [`RestoreSource::read_chunk_backups`].
-    async fn open_chain(&mut self, StepChain { backup: position, steps }: StepChain) -> Result<RestoreSource, Refusal> {
+    async fn open_chain(
+        &mut self,
+        StepChain { backup: position, steps }: StepChain,
+    ) -> Result<RestoreSource, Rejection> {
         let Some(name) = steps.last().copied() else { return self.runner.open_source(&self.listed, position).await };
         let (url, backup) = self.listed.backups[position].clone();
         let store = self.runner.locations.open(url).await?;
         let last_good = steps.iter().rev().nth(1).map_or(backup.cut().time, |parent| parent.time);
         let step = ArchivedStep::read(&store.archive(backup.cluster), name, self.last_step.as_ref()).await;
-        let step = step.map_err(|refusal| in_chain(refusal, last_good))?;
+        let step = step.map_err(|rejection| in_chain(rejection, last_good))?;
         if self.point.as_of.is_none() {
             self.chain = self.chain_before_removal(name, step.descriptor.last_removal);
         }
@@ -139,7 +146,7 @@ impl RestoreSources<'_> {
     }
 
     /// `removal` is 0 if no name was lost within the chain. Names may also have gone between two chains.
-    fn chain_before_removal(&self, later: StepName, removal: u64) -> Option<Result<StepChain, Refusal>> {
+    fn chain_before_removal(&self, later: StepName, removal: u64) -> Option<Result<StepChain, Rejection>> {
         let tree = self.tree.as_ref()?;
         removal
             .checked_sub(1)
@@ -150,7 +157,7 @@ impl RestoreSources<'_> {
 
 impl RestoreSource {
     /// Gives the chunks at the last step their chunk backups. A chunk that is newer than the backup gets an empty one.
-    pub async fn read_chunk_backups(&mut self) -> Result<(), Refusal> {
+    pub async fn read_chunk_backups(&mut self) -> Result<(), Rejection> {
         if self.steps.is_empty() {
             return Ok(());
         }
@@ -167,11 +174,11 @@ impl RestoreSource {
 }
 
 /// Tells of a missing or damaged file as of the end of the archive.
-pub(crate) fn in_chain(refusal: Refusal, last_good: TimeUs) -> Refusal {
-    if [UNDEFINED_FILE, DATA_CORRUPTED].contains(&refusal.sqlstate()) {
-        broken_chain(&refusal.to_string(), last_good)
+pub(crate) fn in_chain(rejection: Rejection, last_good: TimeUs) -> Rejection {
+    if [UNDEFINED_FILE, DATA_CORRUPTED].contains(&rejection.sqlstate()) {
+        broken_chain(&rejection.to_string(), last_good)
     } else {
-        refusal
+        rejection
     }
 }
 

@@ -15,7 +15,7 @@ use meridian_proto::sqlstate::{DATA_CORRUPTED, IO_ERROR, UNDEFINED_FILE};
 use meridian_proto::transfer::{TransferProgress, TransferStep};
 use meridian_proto::wire::image_report::News;
 use meridian_proto::wire::images_client::ImagesClient;
-use meridian_proto::{ChunkId, NodeId, Refusal, wire};
+use meridian_proto::{ChunkId, NodeId, Rejection, wire};
 use tokio::time::{Instant, MissedTickBehavior};
 
 use crate::lease::TransferLease;
@@ -49,12 +49,12 @@ pub(crate) trait ChunkWork: Send {
     }
 
     /// Whether the work goes on without a chunk for which the store has failed.
-    async fn try_skip(&mut self, _: ChunkId) -> Result<bool, Refusal> {
+    async fn try_skip(&mut self, _: ChunkId) -> Result<bool, Rejection> {
         Ok(false)
     }
 
     /// Is called before each report of the progress.
-    async fn save_progress(&mut self) -> Result<(), Refusal> {
+    async fn save_progress(&mut self) -> Result<(), Rejection> {
         Ok(())
     }
 }
@@ -68,11 +68,11 @@ pub(crate) struct ChunkDispatcher<'a> {
     /// The moment at which the catalog may forget dropped chunks again.
     keeps_until: Option<Instant>,
     /// The last failure that another try may mend.
-    trouble: Option<Refusal>,
+    trouble: Option<Rejection>,
     /// The chunk of that failure, unless a whole node has failed.
     troubled: Option<ChunkId>,
     /// The reason why a chunk can never be captured at this cut.
-    outdated: Option<Refusal>,
+    outdated: Option<Rejection>,
     /// The chunks for which the store has failed once.
     retried: BTreeSet<ChunkId>,
     /// The first failure of the store since a chunk was finished, with the number of chunks that were left then.
@@ -104,7 +104,7 @@ impl<'a> ChunkDispatcher<'a> {
 
     /// # Errors
     /// `Conflict` if a chunk has changed in a way that needs a new cut. The other chunks are finished first.
-    pub async fn run(mut self, work: &mut impl ChunkWork) -> Result<(), Refusal> {
+    pub async fn run(mut self, work: &mut impl ChunkWork) -> Result<(), Rejection> {
         let mut failing_since = None;
         while !self.left.is_empty() {
             let before = self.left.len();
@@ -122,7 +122,7 @@ impl<'a> ChunkDispatcher<'a> {
         self.outdated.map_or(Ok(()), Err)
     }
 
-    async fn round(&mut self, work: &mut impl ChunkWork) -> Result<(), Refusal> {
+    async fn round(&mut self, work: &mut impl ChunkWork) -> Result<(), Rejection> {
         let view = self.cluster.catalog.current();
         let mut calls = Vec::new();
         for (node, chunks) in self.by_primary(&view) {
@@ -133,12 +133,12 @@ impl<'a> ChunkDispatcher<'a> {
         let mut reports = stream::select_all(calls);
         let mut ticks = tokio::time::interval_at(Instant::now() + FIRST_REPORT, REPORT_EVERY);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        self.trouble = Some(Refusal::Unavailable("a data node gave no answer for a chunk".to_owned()));
+        self.trouble = Some(Rejection::Unavailable("a data node gave no answer for a chunk".to_owned()));
         loop {
             tokio::select! {
                 report = reports.next() => match report {
                     Some((node, Ok(report))) => self.note(node, report, work).await?,
-                    Some((node, Err(refusal))) => self.note_refusal(node, None, refusal)?,
+                    Some((node, Err(rejection))) => self.note_rejection(node, None, rejection)?,
                     None => return Ok(()),
                 },
                 _ = ticks.tick() => {
@@ -155,7 +155,7 @@ impl<'a> ChunkDispatcher<'a> {
             let chunk = view.chunk(*id).or_else(|| view.dropping(*id));
             match chunk {
                 Some(chunk) => nodes.entry(chunk.primary).or_default().push(Arc::clone(chunk)),
-                None => self.outdated = Some(Refusal::Conflict(format!("chunk {id} was dropped"))),
+                None => self.outdated = Some(Rejection::Conflict(format!("chunk {id} was dropped"))),
             }
             chunk.is_some()
         });
@@ -167,9 +167,9 @@ impl<'a> ChunkDispatcher<'a> {
         node: NodeId,
         report: wire::ImageReport,
         work: &mut impl ChunkWork,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         let chunk = ChunkId(report.chunk);
-        match report.news.ok_or_else(|| Refusal::Protocol("a data node sent an empty progress report".to_owned()))? {
+        match report.news.ok_or_else(|| Rejection::Protocol("a data node sent an empty progress report".to_owned()))? {
             News::BytesDue(bytes) => self.progress.bytes += bytes,
             News::BytesDone(bytes) => {
                 self.progress.bytes_done = self.progress.bytes.min(self.progress.bytes_done + bytes)
@@ -179,19 +179,21 @@ impl<'a> ChunkDispatcher<'a> {
                 self.progress.chunks_done += u64::from(self.left.remove(&chunk));
             }
             News::Loaded(_) => self.progress.chunks_done += u64::from(self.left.remove(&chunk)),
-            News::Refusal(refusal) => match Refusal::try_from(refusal)? {
-                Refusal::Snapshot { reason, .. } => {
+            News::Refusal(rejection) => match Rejection::try_from(rejection)? {
+                Rejection::Snapshot { reason, .. } => {
                     self.left.remove(&chunk);
-                    self.outdated = Some(Refusal::Conflict(format!("chunk {chunk} has changed: {reason}")));
+                    self.outdated = Some(Rejection::Conflict(format!("chunk {chunk} has changed: {reason}")));
                 }
-                refusal if is_of_store(&refusal) && work.try_skip(chunk).await? => {
+                rejection if is_of_store(&rejection) && work.try_skip(chunk).await? => {
                     self.progress.chunks_done += u64::from(self.left.remove(&chunk));
                 }
-                refusal if is_of_store(&refusal) && refusal.sqlstate() != DATA_CORRUPTED && self.may_retry(chunk) => {
-                    (self.trouble, self.troubled) = (Some(refusal), Some(chunk));
+                rejection
+                    if is_of_store(&rejection) && rejection.sqlstate() != DATA_CORRUPTED && self.may_retry(chunk) =>
+                {
+                    (self.trouble, self.troubled) = (Some(rejection), Some(chunk));
                 }
-                refusal => self
-                    .note_refusal(node, Some(chunk), refusal)
+                rejection => self
+                    .note_rejection(node, Some(chunk), rejection)
                     .map_err(|fatal| at_rows(fatal, work.describe(chunk)))?,
             },
         }
@@ -205,28 +207,28 @@ impl<'a> ChunkDispatcher<'a> {
         since.elapsed() < PATIENCE && self.retried.insert(chunk)
     }
 
-    fn note_refusal(&mut self, node: NodeId, chunk: Option<ChunkId>, refusal: Refusal) -> Result<(), Refusal> {
+    fn note_rejection(&mut self, node: NodeId, chunk: Option<ChunkId>, rejection: Rejection) -> Result<(), Rejection> {
         self.troubled = chunk;
         let name = self.cluster.catalog.current().node(node).map_or_else(|| node.to_string(), |of| of.name.clone());
         let at_node = |text: &str| format!("data node {name}: {text}");
-        self.trouble = Some(match refusal {
-            Refusal::Statement { sqlstate, message } => {
-                return Err(Refusal::Statement { sqlstate, message: at_node(&message) });
+        self.trouble = Some(match rejection {
+            Rejection::Statement { sqlstate, message } => {
+                return Err(Rejection::Statement { sqlstate, message: at_node(&message) });
             }
-            Refusal::Catalog { sqlstate, message, hint } => {
-                return Err(Refusal::Catalog { sqlstate, message: at_node(&message), hint });
+            Rejection::Catalog { sqlstate, message, hint } => {
+                return Err(Rejection::Catalog { sqlstate, message: at_node(&message), hint });
             }
-            Refusal::Protocol(text) => return Err(Refusal::Protocol(at_node(&text))),
-            Refusal::DiskFull(text) => return Err(Refusal::DiskFull(at_node(&text))),
+            Rejection::Protocol(text) => return Err(Rejection::Protocol(at_node(&text))),
+            Rejection::DiskFull(text) => return Err(Rejection::DiskFull(at_node(&text))),
             // The node looks for a sound replica meanwhile.
-            Refusal::Corruption(text) => Refusal::Corruption(at_node(&text)),
-            Refusal::Unavailable(text) | Refusal::NodeDown(text) => Refusal::Unavailable(at_node(&text)),
-            refusal => Refusal::Unavailable(at_node(&refusal.to_string())),
+            Rejection::Corruption(text) => Rejection::Corruption(at_node(&text)),
+            Rejection::Unavailable(text) | Rejection::NodeDown(text) => Rejection::Unavailable(at_node(&text)),
+            rejection => Rejection::Unavailable(at_node(&rejection.to_string())),
         });
         Ok(())
     }
 
-    async fn report(&mut self) -> Result<(), Refusal> {
+    async fn report(&mut self) -> Result<(), Rejection> {
         if self.keeps_until.take_if(|until| *until <= Instant::now()).is_some() {
             self.lease.step(TransferStep::KeepDropped(false)).await?;
         }
@@ -237,19 +239,19 @@ impl<'a> ChunkDispatcher<'a> {
     }
 }
 
-fn is_of_store(refusal: &Refusal) -> bool {
-    matches!(refusal, Refusal::Statement { .. })
-        && [IO_ERROR, UNDEFINED_FILE, DATA_CORRUPTED].contains(&refusal.sqlstate())
+fn is_of_store(rejection: &Rejection) -> bool {
+    matches!(rejection, Rejection::Statement { .. })
+        && [IO_ERROR, UNDEFINED_FILE, DATA_CORRUPTED].contains(&rejection.sqlstate())
 }
 
-fn at_rows(mut refusal: Refusal, rows: Option<String>) -> Refusal {
+fn at_rows(mut rejection: Rejection, rows: Option<String>) -> Rejection {
     if let Some(rows) = rows
-        && let Refusal::Statement { message, .. } | Refusal::Unavailable(message) | Refusal::Corruption(message) =
-            &mut refusal
+        && let Rejection::Statement { message, .. } | Rejection::Unavailable(message) | Rejection::Corruption(message) =
+            &mut rejection
     {
         *message = format!("{message}; this concerns {rows}");
     }
-    refusal
+    rejection
 }
 
 /// The reports of one node. They end with an error when the node fails, since a hung one closes no connection.
@@ -257,7 +259,7 @@ fn call(
     cluster: &Cluster,
     node: NodeId,
     request: ChunkWorkRequest,
-) -> BoxStream<'static, Result<wire::ImageReport, Refusal>> {
+) -> BoxStream<'static, Result<wire::ImageReport, Rejection>> {
     let (channel, mut views) =
         (cluster.address_of(node).map(|of| cluster.channels.node_channel(node, &of)), cluster.catalog.subscribe());
     let reports = stream::once(async move {
@@ -266,8 +268,8 @@ fn call(
             ChunkWorkRequest::Capture(request) => client.capture(request).await,
             ChunkWorkRequest::Load(request) => client.load(request).await,
         };
-        Ok::<_, Refusal>(
-            answer.map_err(Refusal::from_status)?.into_inner().map(|report| report.map_err(Refusal::from_status)),
+        Ok::<_, Rejection>(
+            answer.map_err(Rejection::from_status)?.into_inner().map(|report| report.map_err(Rejection::from_status)),
         )
     });
     let has_died = Box::pin(async move { drop(views.wait_for(|view| is_dead(view, node)).await) });
@@ -276,8 +278,8 @@ fn call(
         let mut reports = reports?;
         match reports.next().await {
             Some(Ok(report)) => Some((Ok(report), Some(reports))),
-            Some(Err(refusal)) => Some((Err(refusal), None)),
-            None => reports.take_result().map(|()| (Err(Refusal::NodeDown("it is down".to_owned())), None)),
+            Some(Err(rejection)) => Some((Err(rejection), None)),
+            None => reports.take_result().map(|()| (Err(Rejection::NodeDown("it is down".to_owned())), None)),
         }
     });
     next.boxed()

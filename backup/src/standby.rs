@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_cluster::CatalogView;
-use meridian_proto::Refusal;
+use meridian_proto::Rejection;
 use meridian_proto::archive::{
     ReplayPhase, STANDBY_END, STANDBY_ERROR, STANDBY_PAUSE, STANDBY_POSITION, STANDBY_PROMOTION, STANDBY_SOURCE,
     StandbyPosition, StandbySource, StepName,
@@ -60,32 +60,32 @@ impl BackupRunner {
         }
     }
 
-    pub async fn pause_replay(&self, pauses: bool) -> Result<(), Refusal> {
+    pub async fn pause_replay(&self, pauses: bool) -> Result<(), Rejection> {
         let view = self.standby_view().await?;
         if view.setting(STANDBY_PROMOTION).is_some() {
-            return Err(Refusal::catalog(OBJECT_NOT_IN_PREREQUISITE_STATE, "standby promotion is ongoing"));
+            return Err(Rejection::catalog(OBJECT_NOT_IN_PREREQUISITE_STATE, "standby promotion is ongoing"));
         }
         self.change_standby(&view, if pauses { set(STANDBY_PAUSE, true) } else { unset(STANDBY_PAUSE) }).await
     }
 
     /// Has the standby replay the steps that the store has now, and then take writes.
-    pub async fn request_promotion(&self) -> Result<(), Refusal> {
+    pub async fn request_promotion(&self) -> Result<(), Rejection> {
         self.change_standby(&*self.standby_view().await?, set(STANDBY_PROMOTION, true)).await
     }
 
-    async fn standby_view(&self) -> Result<Arc<CatalogView>, Refusal> {
+    async fn standby_view(&self) -> Result<Arc<CatalogView>, Rejection> {
         let view = Some(self.cluster.confirmed_view(deadline()).await?).filter(|view| view.is_standby());
-        view.ok_or_else(|| Refusal::catalog(OBJECT_NOT_IN_PREREQUISITE_STATE, "recovery is not in progress"))
+        view.ok_or_else(|| Rejection::catalog(OBJECT_NOT_IN_PREREQUISITE_STATE, "recovery is not in progress"))
     }
 
-    async fn change_standby(&self, view: &CatalogView, command: MetaCommand) -> Result<(), Refusal> {
+    async fn change_standby(&self, view: &CatalogView, command: MetaCommand) -> Result<(), Rejection> {
         self.change_catalog(vec![if_same(view, STANDBY_SOURCE), command]).await.map(drop)
     }
 }
 
 impl ArchiveFollower<'_> {
     /// Returns whether anything was done.
-    async fn advance(&mut self) -> Result<bool, Refusal> {
+    async fn advance(&mut self) -> Result<bool, Rejection> {
         let view = self.runner.cluster.confirmed_view(deadline()).await?;
         let Some(position) = view.setting(STANDBY_POSITION).and_then(StandbyPosition::parse) else { return Ok(true) };
         // R18: all participants must have logged the last step's commit before the next one drops a column.
@@ -107,7 +107,7 @@ impl ArchiveFollower<'_> {
     }
 
     /// Whether the store has nothing more to give. Any other failure passes, and must not cost the remaining steps.
-    fn has_ended(&mut self, replayed: &Result<bool, Refusal>) -> bool {
+    fn has_ended(&mut self, replayed: &Result<bool, Rejection>) -> bool {
         let Some(error) = replayed.as_ref().err().filter(|error| !may_pass(error)) else {
             self.failing_since = None;
             return matches!(replayed, Ok(false));
@@ -122,7 +122,7 @@ impl ArchiveFollower<'_> {
         view: &Arc<CatalogView>,
         position: StandbyPosition,
         is_promoting: bool,
-    ) -> Result<bool, Refusal> {
+    ) -> Result<bool, Rejection> {
         let (runner, files, view) = (self.runner, &self.open(view).await?, Arc::clone(view));
         if position.phase != ReplayPhase::Done {
             let step = StandbyStep { runner, files, step: &self.read(files, position.step).await?, view };
@@ -141,12 +141,12 @@ impl ArchiveFollower<'_> {
         Ok(true)
     }
 
-    async fn open(&mut self, view: &CatalogView) -> Result<ArchiveFiles, Refusal> {
+    async fn open(&mut self, view: &CatalogView) -> Result<ArchiveFiles, Rejection> {
         if let Some(files) = &self.files {
             return Ok(files.clone());
         }
         let source = view.setting(STANDBY_SOURCE).and_then(StandbySource::parse);
-        let source = source.ok_or_else(|| Refusal::Protocol("the standby has no source".to_owned()))?;
+        let source = source.ok_or_else(|| Rejection::Protocol("the standby has no source".to_owned()))?;
         let store = self
             .runner
             .locations
@@ -155,7 +155,7 @@ impl ArchiveFollower<'_> {
         Ok(self.files.insert(store.archive(source.cluster)).clone())
     }
 
-    async fn read(&mut self, files: &ArchiveFiles, name: StepName) -> Result<ArchivedStep, Refusal> {
+    async fn read(&mut self, files: &ArchiveFiles, name: StepName) -> Result<ArchivedStep, Rejection> {
         if let Some(known) = self.last_read.as_ref().filter(|known| known.name == name) {
             return Ok(known.clone());
         }
@@ -168,7 +168,7 @@ impl ArchiveFollower<'_> {
         files: &ArchiveFiles,
         position: StepName,
         is_promoting: bool,
-    ) -> Result<Option<StepName>, Refusal> {
+    ) -> Result<Option<StepName>, Rejection> {
         let number = position.number + 1;
         // The last number is listed first: its step proves that the marker of each earlier one was written.
         let checks_gap = is_promoting || self.next_gap_check <= Instant::now();
@@ -179,7 +179,7 @@ impl ArchiveFollower<'_> {
             ([], _) if !listed.is_empty() => "the source has begun its archive again".to_owned(),
             ([], Some(last)) if last > number => format!("step {number} is missing or has expired"),
             ([], Some(last)) if last < position.number => {
-                return Err(Refusal::catalog(UNDEFINED_FILE, "the store lacks the source's archive"));
+                return Err(Rejection::catalog(UNDEFINED_FILE, "the store lacks the source's archive"));
             }
             (next, _) => {
                 if checks_gap {
@@ -188,11 +188,11 @@ impl ArchiveFollower<'_> {
                 return Ok(next.first().map(|next| **next));
             }
         };
-        Err(Refusal::catalog(DATA_CORRUPTED, flaw))
+        Err(Rejection::catalog(DATA_CORRUPTED, flaw))
     }
 
     /// Logs each change of state once.
-    async fn note_error(&self, view: &CatalogView, error: Option<String>) -> Result<(), Refusal> {
+    async fn note_error(&self, view: &CatalogView, error: Option<String>) -> Result<(), Rejection> {
         match (view.setting(STANDBY_ERROR), &error) {
             (None, Some(error)) => warn!(error, "the standby could not replay the next step"),
             (Some(_), None) => info!("the standby follows its source again"),
@@ -203,7 +203,7 @@ impl ArchiveFollower<'_> {
     }
 
     /// The error stays, since it tells why the replay has ended early.
-    async fn promote(&mut self, view: &CatalogView, last: StepName) -> Result<(), Refusal> {
+    async fn promote(&mut self, view: &CatalogView, last: StepName) -> Result<(), Rejection> {
         let mut commands = vec![if_same(view, STANDBY_POSITION), set(STANDBY_END, last.time.0)];
         commands.extend([STANDBY_POSITION, STANDBY_SOURCE, STANDBY_PAUSE, STANDBY_PROMOTION].map(unset));
         self.runner.change_catalog(commands).await?;
@@ -213,7 +213,7 @@ impl ArchiveFollower<'_> {
     }
 }
 
-fn describe(error: &Refusal, position: StandbyPosition) -> String {
+fn describe(error: &Rejection, position: StandbyPosition) -> String {
     let time = format_time(position.step.time);
     if position.phase == ReplayPhase::Rows {
         format!("{error}; the standby has the tables of {time}, but not the rows that were changed in that last step")
@@ -224,6 +224,6 @@ fn describe(error: &Refusal, position: StandbyPosition) -> String {
     }
 }
 
-fn is_damage(error: &Refusal) -> bool {
+fn is_damage(error: &Rejection) -> bool {
     [UNDEFINED_FILE, DATA_CORRUPTED].contains(&error.sqlstate())
 }

@@ -9,7 +9,7 @@ use meridian_proto::catalog::{CatalogObject, CatalogObjectKey, Chunk, ChunkCell,
 use meridian_proto::command::MetaCommand;
 use meridian_proto::role::BOOTSTRAP;
 use meridian_proto::transfer::{CatalogReplay, CounterFloors};
-use meridian_proto::{ChunkId, Refusal};
+use meridian_proto::{ChunkId, Rejection};
 use meridian_store::{ArchiveFiles, VerifyDepth};
 
 use crate::replay::{ReplayTarget, ReplayTargets, chunks_of};
@@ -27,7 +27,7 @@ pub(crate) struct StandbyStep<'a> {
 
 impl StandbyStep<'_> {
     /// Leaves the state of the step before. A step with DDL and rows only reaches its first phase.
-    pub async fn begin(mut self, earlier: &ArchivedStep) -> Result<(), Refusal> {
+    pub async fn begin(mut self, earlier: &ArchivedStep) -> Result<(), Rejection> {
         let CatalogChanges { mut changed, removed } = self.step.catalog.changes_since(&earlier.catalog);
         changed.iter_mut().for_each(|object| self.keep_password(object, earlier));
         // Rows commit above the source's cut, so each refresh of an aggregate finds them as the source's would.
@@ -56,21 +56,21 @@ impl StandbyStep<'_> {
         self.commit_rows(CatalogReplay { floors, removed, changed }, ReplayPhase::Done).await
     }
 
-    pub async fn finish_rows(self) -> Result<(), Refusal> {
+    pub async fn finish_rows(self) -> Result<(), Rejection> {
         let phase = if self.relaxed_tables().is_empty() { ReplayPhase::Done } else { ReplayPhase::Constraints };
         self.commit_rows(CatalogReplay::default(), phase).await
     }
 
-    pub async fn finish_constraints(self) -> Result<(), Refusal> {
+    pub async fn finish_constraints(self) -> Result<(), Rejection> {
         self.advance(CatalogReplay { changed: self.relaxed_tables(), ..CatalogReplay::default() }, ReplayPhase::Done)
             .await
     }
 
-    async fn advance(&self, replay: CatalogReplay, phase: ReplayPhase) -> Result<(), Refusal> {
+    async fn advance(&self, replay: CatalogReplay, phase: ReplayPhase) -> Result<(), Rejection> {
         self.runner.change_catalog(self.commands(replay, phase)).await.map(drop)
     }
 
-    async fn commit_rows(&self, replay: CatalogReplay, phase: ReplayPhase) -> Result<(), Refusal> {
+    async fn commit_rows(&self, replay: CatalogReplay, phase: ReplayPhase) -> Result<(), Rejection> {
         let transaction = self.runner.write_step_intents(self.files, &self.step.descriptor, self.targets()?).await?;
         let pending_ddl = self.runner.transactions.open_pending_ddl(self.runner.node).await?;
         transaction.commit_with(pending_ddl, self.commands(replay, phase)).await
@@ -81,13 +81,13 @@ impl StandbyStep<'_> {
         vec![if_same(&self.view, STANDBY_POSITION), MetaCommand::Replay(replay), set(STANDBY_POSITION, position)]
     }
 
-    fn targets(&self) -> Result<ReplayTargets, Refusal> {
+    fn targets(&self) -> Result<ReplayTargets, Rejection> {
         let target = |id: u64| {
             let chunk = self.own_chunk(self.step.catalog.chunk(ChunkId(id))?)?;
             let table = Arc::clone(self.view.table(chunk.table)?);
             Some((id, ReplayTarget { source_table: chunk.table, table, chunk: chunk.id }))
         };
-        let lost = |id| Refusal::Protocol(format!("the standby has lost chunk {id} of its source; restore it anew"));
+        let lost = |id| Rejection::Protocol(format!("the standby has lost chunk {id} of its source; restore it anew"));
         chunks_of(&self.step.descriptor).map(|id| target(id).ok_or_else(|| lost(id))).collect()
     }
 

@@ -11,7 +11,7 @@ use meridian_proto::job::JobHistory;
 use meridian_proto::role::Role;
 use meridian_proto::time_index::TimeIndexEntry;
 use meridian_proto::wire::{CatalogCheckpoint, StepDescriptor};
-use meridian_proto::{ChunkId, Epoch, NodeId, Refusal, RoleId};
+use meridian_proto::{ChunkId, Epoch, NodeId, Rejection, RoleId};
 use meridian_store::ArchiveFiles;
 
 #[derive(Clone)]
@@ -43,7 +43,7 @@ pub(crate) struct CatalogChanges {
 
 impl ArchivedStep {
     /// `known` spares the read of its checkpoint.
-    pub async fn read(files: &ArchiveFiles, name: StepName, known: Option<&Self>) -> Result<Self, Refusal> {
+    pub async fn read(files: &ArchiveFiles, name: StepName, known: Option<&Self>) -> Result<Self, Rejection> {
         let descriptor = files.descriptor(&name).await?;
         let checkpoint = match known.filter(|known| known.descriptor.checkpoint == descriptor.checkpoint) {
             Some(known) => Arc::clone(&known.checkpoint),
@@ -85,8 +85,8 @@ impl StepCatalog {
     pub fn of_view(
         view: &Arc<CatalogView>,
         earlier: Option<&Self>,
-        objects: impl FnOnce(bool) -> Result<Vec<CatalogObject>, Refusal>,
-    ) -> Result<Self, Refusal> {
+        objects: impl FnOnce(bool) -> Result<Vec<CatalogObject>, Rejection>,
+    ) -> Result<Self, Rejection> {
         let known = earlier.filter(|earlier| earlier.has_chunks_of(view)).map(|earlier| Arc::clone(&earlier.chunks));
         let Self { chunks, others, .. } = Self::new(objects(known.is_none())?);
         Ok(Self { chunks: known.unwrap_or(chunks), others, view: Some(Arc::clone(view)) })

@@ -12,7 +12,7 @@ use meridian_proto::catalog::Chunk;
 use meridian_proto::sqlstate::{DUPLICATE_OBJECT, INVALID_PARAMETER_VALUE, IO_ERROR};
 use meridian_proto::transfer::{LAST_BACKUP, TransferKind, TransferStep};
 use meridian_proto::wire::{BackupDescriptor, ChunkImage};
-use meridian_proto::{ChunkId, Refusal, Ts, WIRE_VERSION, wire};
+use meridian_proto::{ChunkId, Rejection, Ts, WIRE_VERSION, wire};
 use meridian_store::{Backup, BackupRetention, objects_of};
 use prost::Message;
 use tracing::{info, warn};
@@ -73,7 +73,7 @@ struct ChunkCaptures<'a> {
 
 impl BackupRunner {
     /// Waits for a backup that is running, and then takes one.
-    pub async fn backup(&self, options: &BackupOptions) -> Result<BackupOutcome, Refusal> {
+    pub async fn backup(&self, options: &BackupOptions) -> Result<BackupOutcome, Rejection> {
         options.name.as_deref().map(check_name).transpose()?;
         let writer = self.store_writer(TransferKind::Backup, options.name.as_deref().unwrap_or_default()).await?;
         let mut taking =
@@ -87,10 +87,10 @@ impl BackupRunner {
 }
 
 impl RunningBackup<'_> {
-    async fn run(&mut self, options: &BackupOptions) -> Result<Backup, Refusal> {
+    async fn run(&mut self, options: &BackupOptions) -> Result<Backup, Rejection> {
         let mut earlier = self.writer.listing.backups.clone();
         if let Some(name) = options.name.as_ref().filter(|name| earlier.iter().any(|backup| backup.is_called(name))) {
-            return Err(Refusal::catalog(DUPLICATE_OBJECT, format!("backup \"{name}\" already exists")));
+            return Err(Rejection::catalog(DUPLICATE_OBJECT, format!("backup \"{name}\" already exists")));
         }
         earlier.retain(|backup| !backup.is_foreign_to(&self.writer.ownership.timelines.own));
         if let Some(base) = self.pick_base(&earlier).filter(|_| !options.is_full) {
@@ -108,8 +108,8 @@ impl RunningBackup<'_> {
         self.writer.note_store().await;
         let BackupDescriptor { bytes, bytes_sent, .. } = backup.descriptor;
         info!(task = "backup", name = backup.name(), bytes, bytes_sent, "took a backup");
-        if let Err(refusal) = self.clean_up(options.retention, &backup).await {
-            self.warnings.push(uncollected(&refusal));
+        if let Err(rejection) = self.clean_up(options.retention, &backup).await {
+            self.warnings.push(uncollected(&rejection));
         }
         Ok(backup)
     }
@@ -124,10 +124,10 @@ impl RunningBackup<'_> {
     }
 
     /// Takes over the chunk backups of an earlier backup, as far as the store still has them.
-    async fn inherit(&mut self, earlier: &Backup) -> Result<(), Refusal> {
+    async fn inherit(&mut self, earlier: &Backup) -> Result<(), Rejection> {
         let flaw = match self.writer.store.contents(earlier).await {
             Ok(contents) => self.share(contents.images).await?,
-            Err(refusal) => Some(refusal.to_string()),
+            Err(rejection) => Some(rejection.to_string()),
         };
         let name = earlier.name();
         self.warnings.extend(flaw.map(|flaw| format!("backup \"{name}\" is damaged, unlike the new one: {flaw}")));
@@ -135,14 +135,14 @@ impl RunningBackup<'_> {
     }
 
     /// Returns the flaw of a chunk backup that cannot be shared.
-    async fn share(&mut self, mut chunk_backups: Vec<ChunkImage>) -> Result<Option<String>, Refusal> {
+    async fn share(&mut self, mut chunk_backups: Vec<ChunkImage>) -> Result<Option<String>, Rejection> {
         let flaw = self.writer.keep_shareable(&mut chunk_backups).await?;
         self.chunk_backups
             .extend(chunk_backups.into_iter().map(|chunk_backup| (ChunkId(chunk_backup.chunk), chunk_backup)));
         Ok(flaw)
     }
 
-    async fn capture(&mut self, marks_from: Ts, is_full: bool) -> Result<BackupCut, Refusal> {
+    async fn capture(&mut self, marks_from: Ts, is_full: bool) -> Result<BackupCut, Rejection> {
         let mut cuts = 0;
         loop {
             self.writer.lease.step(TransferStep::KeepDropped(true)).await?;
@@ -167,14 +167,14 @@ impl RunningBackup<'_> {
                 let _ = tokio::time::timeout(LAST_CHECKPOINT_WAIT, captures.save(0)).await;
             }
             match captured {
-                Err(Refusal::Conflict(reason)) if cuts < CUTS_MAX => info!(reason, "retrying backup at a new cut"),
+                Err(Rejection::Conflict(reason)) if cuts < CUTS_MAX => info!(reason, "retrying backup at a new cut"),
                 captured => return captured.map(|()| cut),
             }
         }
     }
 
     /// With an archive, the cut ends a step, from which a restore goes on (R54).
-    async fn cut(&mut self, marks_from: Ts) -> Result<BackupCut, Refusal> {
+    async fn cut(&mut self, marks_from: Ts) -> Result<BackupCut, Rejection> {
         let (runner, view) = (self.writer.runner, self.writer.runner.cluster.catalog.current());
         self.step = None;
         if !runner.has_archive(&view) {
@@ -187,9 +187,9 @@ impl RunningBackup<'_> {
     }
 
     /// Writes the contents, and checks that the store shows every object that they name.
-    async fn describe(&mut self, cut: &BackupCut, name: String) -> Result<Backup, Refusal> {
+    async fn describe(&mut self, cut: &BackupCut, name: String) -> Result<Backup, Rejection> {
         let number = self.writer.lease.number;
-        let lacks = |chunk: &Chunk| Refusal::Protocol(format!("chunk {} has no chunk backup", chunk.id));
+        let lacks = |chunk: &Chunk| Rejection::Protocol(format!("chunk {} has no chunk backup", chunk.id));
         let chunk_backups = cut.chunks().map(|chunk| self.chunk_backups.remove(&chunk.id).ok_or_else(|| lacks(chunk)));
         let contents = cut.contents(chunk_backups.collect::<Result<_, _>>()?)?;
         let stored = self.writer.store.write(self.writer.cluster, number, contents.encode_to_vec().into()).await?;
@@ -219,7 +219,7 @@ impl RunningBackup<'_> {
         Ok(Backup { cluster: self.writer.cluster, descriptor })
     }
 
-    async fn publish(&self, backup: &Backup) -> Result<(), Refusal> {
+    async fn publish(&self, backup: &Backup) -> Result<(), Rejection> {
         let published = async {
             self.writer.store.publish(backup).await?;
             // A later collector may have missed the descriptor, and deleted its objects.
@@ -233,7 +233,7 @@ impl RunningBackup<'_> {
         published
     }
 
-    async fn clean_up(&mut self, retention: Option<BackupRetention>, taken: &Backup) -> Result<(), Refusal> {
+    async fn clean_up(&mut self, retention: Option<BackupRetention>, taken: &Backup) -> Result<(), Rejection> {
         if let Some(retention) = retention {
             self.writer.expire(retention, taken).await?;
         }
@@ -244,7 +244,7 @@ impl RunningBackup<'_> {
 
 impl ChunkCaptures<'_> {
     /// Writes a checkpoint if more than so many bytes would otherwise be lost.
-    async fn save(&mut self, unsaved_bytes_max: u64) -> Result<(), Refusal> {
+    async fn save(&mut self, unsaved_bytes_max: u64) -> Result<(), Rejection> {
         if self.unsaved_bytes > unsaved_bytes_max {
             let chunk_backups = self.chunk_backups.values().cloned().collect();
             self.checkpoint_bytes = self.writer.write_checkpoint(chunk_backups, self.is_full).await?;
@@ -296,7 +296,7 @@ impl ChunkWork for ChunkCaptures<'_> {
         ))
     }
 
-    async fn save_progress(&mut self) -> Result<(), Refusal> {
+    async fn save_progress(&mut self) -> Result<(), Rejection> {
         self.save(self.checkpoint_bytes * UPLOAD_RATIO).await
     }
 }
@@ -308,7 +308,7 @@ fn time_index_start(earlier: &[Backup]) -> Ts {
     old.map_or(Ts(0), |cut| cut.snapshot)
 }
 
-fn check_name(name: &str) -> Result<(), Refusal> {
+fn check_name(name: &str) -> Result<(), Rejection> {
     let is_forbidden = |letter: char| letter == '/' || letter.is_control();
     if name.is_empty()
         || name.len() > NAME_BYTES_MAX

@@ -1,7 +1,7 @@
 //! Checks that the archive of a cluster is whole, without a cluster.
 
 use futures::{FutureExt, StreamExt, stream};
-use meridian_proto::Refusal;
+use meridian_proto::Rejection;
 use meridian_proto::archive::StepName;
 use meridian_store::{ArchiveFiles, VerifyDepth};
 
@@ -15,7 +15,7 @@ pub struct ArchiveReport {
     pub flaws: Vec<String>,
 }
 
-pub async fn verify_archive(files: &ArchiveFiles, depth: VerifyDepth) -> Result<ArchiveReport, Refusal> {
+pub async fn verify_archive(files: &ArchiveFiles, depth: VerifyDepth) -> Result<ArchiveReport, Rejection> {
     let steps = files.steps().await?;
     let is_listed = |number: u64, nonce: u64| {
         let from = &steps[steps.partition_point(|step| step.number < number)..];
@@ -32,7 +32,7 @@ pub async fn verify_archive(files: &ArchiveFiles, depth: VerifyDepth) -> Result<
     Ok(ArchiveReport { steps, flaws })
 }
 
-async fn check_step(files: &ArchiveFiles, step: &StepName, depth: VerifyDepth) -> Result<(), Refusal> {
+async fn check_step(files: &ArchiveFiles, step: &StepName, depth: VerifyDepth) -> Result<(), Rejection> {
     let descriptor = files.descriptor(step).await?;
     // A checkpoint is checked with the step that has written it.
     let checkpoint = descriptor.checkpoint.filter(|checkpoint| checkpoint.number == step.number);

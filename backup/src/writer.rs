@@ -8,7 +8,7 @@ use meridian_proto::release::ClusterVersion;
 use meridian_proto::sqlstate::IO_ERROR;
 use meridian_proto::timeline::CatalogTimeline;
 use meridian_proto::transfer::{CounterFloors, LAST_BACKUP, TransferKind};
-use meridian_proto::{ClusterId, Refusal};
+use meridian_proto::{ClusterId, Rejection};
 use meridian_store::{BackupListing, BackupOwnership, BlobStore, NumberClaim, UrlSetting};
 use tracing::{debug, warn};
 
@@ -35,7 +35,7 @@ pub(crate) struct StoreWriter<'a> {
 
 impl BackupRunner {
     /// Waits for the turn to write. The caller ends the writer's lease.
-    pub(crate) async fn store_writer(&self, kind: TransferKind, name: &str) -> Result<StoreWriter<'_>, Refusal> {
+    pub(crate) async fn store_writer(&self, kind: TransferKind, name: &str) -> Result<StoreWriter<'_>, Rejection> {
         let (store, cluster) = self.open_mounted().await?;
         if store.key_id() != 0 {
             self.cluster.catalog.current().cluster_version().require(ClusterVersion::SECOND, "backup.key_file")?;
@@ -58,7 +58,7 @@ impl BackupRunner {
             // Two timelines in step would collide again, but the nonces of their segments differ.
             skipped = (claim.origin.segment.0 >> attempt) & 1;
         }
-        Err(Refusal::Unavailable(format!("another timeline of this cluster keeps writing to {}", store.url())))
+        Err(Rejection::Unavailable(format!("another timeline of this cluster keeps writing to {}", store.url())))
     }
 
     /// Announces the timeline of a starting node, so that a copy made before this start spares the shared backups.
@@ -72,7 +72,7 @@ impl BackupRunner {
         }
     }
 
-    async fn try_announce(&self) -> Result<(), Refusal> {
+    async fn try_announce(&self) -> Result<(), Rejection> {
         let view = self.cluster.confirmed_view(deadline()).await?;
         let (store, cluster) = self.open_mounted().await?;
         if view.setting(LAST_BACKUP).is_some() {
@@ -85,7 +85,7 @@ impl BackupRunner {
     }
 
     /// Rejects a directory that has held the cluster's backups and is empty now, as the mount point of a share is.
-    pub(crate) async fn open_mounted(&self) -> Result<(BlobStore, ClusterId), Refusal> {
+    pub(crate) async fn open_mounted(&self) -> Result<(BlobStore, ClusterId), Rejection> {
         let (store, cluster) = (self.locations.open(UrlSetting::Backup).await?, self.cluster_id().await?);
         let has_backups = self.cluster.confirmed_view(deadline()).await?.setting(LAST_BACKUP).is_some();
         let is_same_store = self.last_store().is_none_or(|(_, url)| url == store.url());
@@ -112,7 +112,7 @@ impl BackupRunner {
 
 impl StoreWriter<'_> {
     /// Every timeline writes before it lists, so at least one of two sees the other's claim.
-    async fn try_claim(&mut self, timeline: &CatalogTimeline) -> Result<bool, Refusal> {
+    async fn try_claim(&mut self, timeline: &CatalogTimeline) -> Result<bool, Rejection> {
         let (store, cluster, own) = (&self.store, self.cluster, self.claim);
         store.announce(cluster, timeline).await?;
         store.write_claim(cluster, own).await?;
@@ -128,14 +128,14 @@ impl StoreWriter<'_> {
 
     /// Succeeds only if the lease stands, and no running copy of the cluster takes this writer's number for its own.
     /// Returns a timeline whose tip no copy has that was made before this call.
-    pub async fn confirm(&mut self) -> Result<CatalogTimeline, Refusal> {
+    pub async fn confirm(&mut self) -> Result<CatalogTimeline, Rejection> {
         self.lease.confirm().await?;
         let timeline = self.runner.cluster.catalog.current().timeline();
         self.store.announce(self.cluster, &timeline).await?;
         self.ownership.timelines = self.store.timelines(self.cluster, self.runner.timeline()).await?;
         if !self.ownership.timelines.is_after_forks(self.claim.origin) {
             let reason = "a copy of this cluster was started while the store of backups was being changed";
-            return Err(Refusal::Unavailable(reason.to_owned()));
+            return Err(Rejection::Unavailable(reason.to_owned()));
         }
         Ok(timeline)
     }

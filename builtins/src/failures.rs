@@ -337,9 +337,9 @@ mod tests {
     #[test]
     fn regex_errors_get_postgresql_messages() {
         let check = |pattern: &str, sqlstate: &str, message: &str| {
-            let refusal = regex::Regex::new(pattern).unwrap_err();
-            super::tests::check(arrow(ArrowError::ComputeError(refusal.to_string())), sqlstate, message);
-            super::tests::check(DataFusionError::External(Box::new(refusal)), sqlstate, message);
+            let rejection = regex::Regex::new(pattern).unwrap_err();
+            super::tests::check(arrow(ArrowError::ComputeError(rejection.to_string())), sqlstate, message);
+            super::tests::check(DataFusionError::External(Box::new(rejection)), sqlstate, message);
         };
         check("[", "2201B", "invalid regular expression: brackets [] not balanced");
         check("a(", "2201B", "invalid regular expression: parentheses () not balanced");

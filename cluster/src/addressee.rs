@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 use std::task::{Context, Poll};
 
 use futures::future::BoxFuture;
-use meridian_proto::{ClusterId, NodeId, Refusal};
+use meridian_proto::{ClusterId, NodeId, Rejection};
 use tonic::body::Body;
 use tonic::codegen::Service;
 use tonic::codegen::http::{HeaderMap, HeaderValue, Request, Response};
@@ -65,7 +65,7 @@ impl OwnNodes {
         if is_own_cluster && is_own_node {
             return None;
         }
-        let mut response: Response<Body> = Status::from(Refusal::Unavailable(MISDIRECTED.to_owned())).into_http();
+        let mut response: Response<Body> = Status::from(Rejection::Unavailable(MISDIRECTED.to_owned())).into_http();
         response.headers_mut().insert(MISDIRECTED_HEADER, node.clone());
         Some(response)
     }

@@ -9,7 +9,7 @@ use arrow::array::RecordBatch;
 use arrow::compute::kernels::cmp::eq;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::Constraint;
-use meridian_proto::{ChunkId, Refusal, TransactionId, wire};
+use meridian_proto::{ChunkId, Rejection, TransactionId, wire};
 use tokio::sync::{Notify, watch};
 
 use super::coordinator::BatchHeader;
@@ -118,7 +118,7 @@ impl BufferedChanges {
         &self,
         request: &wire::ScanRequest,
         fragment: &dyn SendableFragment,
-    ) -> Result<Option<RecordBatch>, Refusal> {
+    ) -> Result<Option<RecordBatch>, Rejection> {
         let Some(id) = request.transaction.and_then(|own| own.try_into().ok()) else { return Ok(None) };
         let mut needed = self.of(id);
         needed.retain(|late| request.chunks.iter().any(|read| read.chunk == late.batch.chunk.0));
@@ -147,20 +147,20 @@ impl BufferedChanges {
     }
 
     /// Waits until a transaction's changes in some chunks are stored.
-    pub async fn wait(&self, id: TransactionId, is_needed: impl Fn(ChunkId) -> bool) -> Result<(), Refusal> {
+    pub async fn wait(&self, id: TransactionId, is_needed: impl Fn(ChunkId) -> bool) -> Result<(), Rejection> {
         let mut needed = self.of(id);
         needed.retain(|late| is_needed(late.batch.chunk));
         self.wait_for(id, needed).await
     }
 
     /// Waits until the earlier changes of a row are stored. Changes of different rows may be logged in any order.
-    pub async fn wait_for_row(&self, id: TransactionId, chunk: ChunkId, key: u64) -> Result<(), Refusal> {
+    pub async fn wait_for_row(&self, id: TransactionId, chunk: ChunkId, key: u64) -> Result<(), Rejection> {
         let mut needed = self.of(id);
         needed.retain(|late| (late.batch.chunk, late.row.key) == (chunk, key));
         self.wait_for(id, needed).await
     }
 
-    async fn wait_for(&self, id: TransactionId, needed: Vec<Arc<BufferedChange>>) -> Result<(), Refusal> {
+    async fn wait_for(&self, id: TransactionId, needed: Vec<Arc<BufferedChange>>) -> Result<(), Rejection> {
         for change in needed {
             if change.is_stored.borrow().is_none() {
                 self.hurry(id);
@@ -228,8 +228,8 @@ impl Drop for SendPermit {
     }
 }
 
-pub(super) fn lost() -> Refusal {
-    Refusal::Aborted("the change of an earlier statement could not be stored".to_owned())
+pub(super) fn lost() -> Rejection {
+    Rejection::Aborted("the change of an earlier statement could not be stored".to_owned())
 }
 
 #[cfg(test)]

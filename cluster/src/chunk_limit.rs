@@ -10,7 +10,7 @@ use meridian_proto::row_hash::numbers_of_times;
 use meridian_proto::rows::batch_bytes;
 use meridian_proto::sqlstate::PROGRAM_LIMIT_EXCEEDED;
 use meridian_proto::time::{US_PER_DAY, US_PER_SECOND};
-use meridian_proto::{Refusal, SqlType, TimeUs};
+use meridian_proto::{Rejection, SqlType, TimeUs};
 
 use super::split::RowsByCell;
 use super::view::CatalogView;
@@ -52,7 +52,7 @@ pub struct SparseRowBuffer {
 
 impl NewCells {
     /// Adds all of the distinct cells, or fails with 54000 and adds none.
-    pub fn admit(&mut self, table: &Table, view: &CatalogView, cells: &[ChunkCell]) -> Result<(), Refusal> {
+    pub fn admit(&mut self, table: &Table, view: &CatalogView, cells: &[ChunkCell]) -> Result<(), Rejection> {
         let starts: HashSet<_> =
             cells.iter().map(|cell| cell.start).filter(|start| !self.starts.contains(start)).collect();
         let chunk_count = self.cells.len() + cells.iter().filter(|cell| !self.cells.contains(cell)).count();
@@ -85,7 +85,12 @@ impl SparseRowBuffer {
     ///
     /// # Errors
     /// 54000 if the statement needs too many chunks.
-    pub fn push(&mut self, table: &Table, view: &CatalogView, batch: RecordBatch) -> Result<Vec<RecordBatch>, Refusal> {
+    pub fn push(
+        &mut self,
+        table: &Table,
+        view: &CatalogView,
+        batch: RecordBatch,
+    ) -> Result<Vec<RecordBatch>, Rejection> {
         self.needed.row_count += batch.num_rows();
         if self.batches.is_empty() && !is_sparse(table, view, &batch) {
             return Ok(vec![batch]);
@@ -135,12 +140,12 @@ fn is_subsecond(table: &Table) -> bool {
     interval_of(table).is_some_and(|(interval, time_type)| interval < US_PER_SECOND && !time_type.arrow().is_integer())
 }
 
-fn too_many_chunks(table: &Table, count: usize) -> Refusal {
+fn too_many_chunks(table: &Table, count: usize) -> Rejection {
     let interval = interval_of(table).map(|(interval, time_type)| match time_type.arrow().is_integer() {
         true => format!("{interval}, in the unit of the time column"),
         false => format!("{} s; a number without INTERVAL counts microseconds", interval as f64 / US_PER_SECOND as f64),
     });
-    Refusal::Catalog {
+    Rejection::Catalog {
         sqlstate: PROGRAM_LIMIT_EXCEEDED.to_owned(),
         message: format!("too many new chunks: the transaction needs at least {count} in \"{}\"", table.name),
         hint: interval.map(|interval| {

@@ -13,7 +13,7 @@ use futures::future::BoxFuture;
 use meridian_proto::catalog::{Chunk, NodeState};
 use meridian_proto::wire::SealState;
 use meridian_proto::wire::data_node_client::DataNodeClient;
-use meridian_proto::{NodeId, Refusal, WIRE_VERSION, wire};
+use meridian_proto::{NodeId, Rejection, WIRE_VERSION, wire};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 use tonic::{ConnectError, Response, Status, Streaming};
@@ -30,7 +30,7 @@ const DEAD_GRACE: Duration = Duration::from_secs(2);
 /// A failed call. `sent`: the request may have been applied all the same.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SendError {
-    pub refusal: Refusal,
+    pub rejection: Rejection,
     pub sent: bool,
 }
 
@@ -42,19 +42,19 @@ pub(super) struct WireRows {
 }
 
 impl SendError {
-    fn unsent(refusal: Refusal) -> Self {
-        Self { refusal, sent: false }
+    fn unsent(rejection: Rejection) -> Self {
+        Self { rejection, sent: false }
     }
 
     fn not_applied(self) -> Self {
-        Self { refusal: self.refusal.not_applied(), ..self }
+        Self { rejection: self.rejection.not_applied(), ..self }
     }
 
     pub(super) fn of_status(status: Status) -> Self {
         // A rejection with details comes from the node itself: it applied nothing, or says that it does not know.
         let answered = !status.details().is_empty();
         let sent = !answered && !never_connected(&status);
-        Self { refusal: Refusal::from_status(status), sent }
+        Self { rejection: Rejection::from_status(status), sent }
     }
 }
 
@@ -281,7 +281,7 @@ impl Cluster {
         &self,
         node: NodeId,
         request: wire::ScanRequest,
-    ) -> BoxFuture<'_, Result<WireRows, Refusal>> {
+    ) -> BoxFuture<'_, Result<WireRows, Rejection>> {
         Box::pin(async move {
             let ScanChannel { channel, window } = self.channels.scan_channel(node, &self.address_of(node)?);
             let mut client = client_over(channel);
@@ -295,7 +295,7 @@ impl Cluster {
         &self,
         node: NodeId,
         rows: &mut WireRows,
-    ) -> Result<Option<wire::ScanResponse>, Refusal> {
+    ) -> Result<Option<wire::ScanResponse>, Rejection> {
         self.unless_down(node, rows.messages.message()).await
     }
 
@@ -352,14 +352,14 @@ impl Cluster {
         self.channels.data_node(&self.catalog.current().node(node)?.address)
     }
 
-    fn data_node(&self, node: NodeId) -> Result<DataNodeClient<NodeChannel>, Refusal> {
+    fn data_node(&self, node: NodeId) -> Result<DataNodeClient<NodeChannel>, Rejection> {
         Ok(client_over(self.channels.node_channel(node, &self.address_of(node)?)))
     }
 
-    pub fn address_of(&self, node: NodeId) -> Result<String, Refusal> {
+    pub fn address_of(&self, node: NodeId) -> Result<String, Rejection> {
         let view = self.catalog.current();
         let known = view.node(node).map(|known| known.address.clone());
-        known.ok_or_else(|| Refusal::Unavailable(format!("node {node} is not in the catalog")))
+        known.ok_or_else(|| Rejection::Unavailable(format!("node {node} is not in the catalog")))
     }
 
     async fn in_time<T>(
@@ -370,12 +370,12 @@ impl Cluster {
     ) -> Result<T, SendError> {
         let answered = tokio::select! {
             answered = tokio::time::timeout_at(deadline, call) => answered,
-            refusal = self.down(node) => return Err(SendError { refusal, sent: true }),
+            rejection = self.down(node) => return Err(SendError { rejection, sent: true }),
         };
         match answered {
             Ok(Ok(response)) => Ok(response.into_inner()),
             Ok(Err(status)) => Err(self.error_of(node, status)),
-            Err(_) => Err(SendError { refusal: self.timeout_error(node), sent: true }),
+            Err(_) => Err(SendError { rejection: self.timeout_error(node), sent: true }),
         }
     }
 
@@ -384,29 +384,33 @@ impl Cluster {
         &self,
         node: NodeId,
         deadline: Instant,
-        call: impl Future<Output = Result<T, Refusal>>,
+        call: impl Future<Output = Result<T, Rejection>>,
     ) -> Result<T, SendError> {
         match tokio::time::timeout_at(deadline, call).await {
             Ok(answered) => answered.map_err(SendError::unsent),
-            Err(_) => Err(SendError { refusal: self.timeout_error(node), sent: true }),
+            Err(_) => Err(SendError { rejection: self.timeout_error(node), sent: true }),
         }
     }
 
-    fn timeout_error(&self, node: NodeId) -> Refusal {
-        Refusal::Unavailable(format!("{} gave no answer in time", self.describe_node(node)))
+    fn timeout_error(&self, node: NodeId) -> Rejection {
+        Rejection::Unavailable(format!("{} gave no answer in time", self.describe_node(node)))
     }
 
     /// Awaits a call of a read.
-    async fn unless_down<T>(&self, node: NodeId, call: impl Future<Output = Result<T, Status>>) -> Result<T, Refusal> {
+    async fn unless_down<T>(
+        &self,
+        node: NodeId,
+        call: impl Future<Output = Result<T, Status>>,
+    ) -> Result<T, Rejection> {
         tokio::select! {
-            answered = call => answered.map_err(|status| self.error_of(node, status).refusal.not_applied()),
-            refusal = self.down(node) => Err(refusal),
+            answered = call => answered.map_err(|status| self.error_of(node, status).rejection.not_applied()),
+            rejection = self.down(node) => Err(rejection),
         }
     }
 
     /// Returns when the node has been marked as dead for [`DEAD_GRACE`]. A node that is only late with its heartbeats
     /// is given time to recover.
-    async fn down(&self, node: NodeId) -> Refusal {
+    async fn down(&self, node: NodeId) -> Rejection {
         let mut views = self.catalog.subscribe();
         loop {
             let has_died = views.wait_for(|view| is_dead(view, node)).await.is_ok();
@@ -416,7 +420,7 @@ impl Cluster {
                 // The catalog watch has ended, so no further node will be reported as dead.
                 Ok(_) => return std::future::pending().await,
                 Err(_) => {
-                    return Refusal::NodeDown(format!("{} is down: it does not answer", self.describe_node(node)));
+                    return Rejection::NodeDown(format!("{} is down: it does not answer", self.describe_node(node)));
                 }
             }
         }
@@ -426,16 +430,16 @@ impl Cluster {
     fn error_of(&self, node: NodeId, status: Status) -> SendError {
         let answered = !status.details().is_empty();
         let error = SendError::of_status(status);
-        let refusal = match error.refusal {
-            Refusal::Unavailable(reason) if !answered && is_dead(&self.catalog.current(), node) => {
-                Refusal::NodeDown(format!("{} is down: {reason}", self.describe_node(node)))
+        let rejection = match error.rejection {
+            Rejection::Unavailable(reason) if !answered && is_dead(&self.catalog.current(), node) => {
+                Rejection::NodeDown(format!("{} is down: {reason}", self.describe_node(node)))
             }
-            Refusal::Unavailable(reason) if !answered => {
-                Refusal::Unavailable(format!("{} cannot be reached: {reason}", self.describe_node(node)))
+            Rejection::Unavailable(reason) if !answered => {
+                Rejection::Unavailable(format!("{} cannot be reached: {reason}", self.describe_node(node)))
             }
-            refusal => refusal,
+            rejection => rejection,
         };
-        SendError { refusal, ..error }
+        SendError { rejection, ..error }
     }
 
     pub(super) fn describe_node(&self, node: NodeId) -> String {
@@ -463,8 +467,8 @@ pub fn is_dead(view: &CatalogView, node: NodeId) -> bool {
 pub fn never_connected(status: &Status) -> bool {
     let mut source: Option<&(dyn Error + 'static)> = Some(status);
     while let Some(error) = source {
-        let is_refused = |e: &io::Error| e.kind() == io::ErrorKind::ConnectionRefused;
-        if error.is::<ConnectError>() || error.downcast_ref::<io::Error>().is_some_and(is_refused) {
+        let is_rejected = |e: &io::Error| e.kind() == io::ErrorKind::ConnectionRefused;
+        if error.is::<ConnectError>() || error.downcast_ref::<io::Error>().is_some_and(is_rejected) {
             return true;
         }
         source = error.source();

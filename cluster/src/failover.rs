@@ -1,7 +1,7 @@
 //! Calls to a primary that may be replaced while they run.
 
 use futures::TryFutureExt;
-use meridian_proto::{ChunkId, NodeId, Refusal};
+use meridian_proto::{ChunkId, NodeId, Rejection};
 
 use super::Cluster;
 use super::data::{SendError, is_dead};
@@ -23,14 +23,14 @@ impl Cluster {
             answer = call => answer,
             // A node that hangs or is cut off closes no connection.
             true = replaced => {
-                Err(SendError { refusal: Refusal::Unavailable(format!("{} is down", self.describe_node(node))), sent: true })
+                Err(SendError { rejection: Rejection::Unavailable(format!("{} is down", self.describe_node(node))), sent: true })
             }
         };
-        answer.map_err(|error| match error.refusal {
-            Refusal::NodeDown(reason) if has_successor(&self.catalog.current(), node, chunk) => {
-                SendError { refusal: Refusal::Unavailable(reason), sent: error.sent }
+        answer.map_err(|error| match error.rejection {
+            Rejection::NodeDown(reason) if has_successor(&self.catalog.current(), node, chunk) => {
+                SendError { rejection: Rejection::Unavailable(reason), sent: error.sent }
             }
-            refusal => SendError { refusal, sent: error.sent },
+            rejection => SendError { rejection, sent: error.sent },
         })
     }
 
@@ -39,10 +39,10 @@ impl Cluster {
         &self,
         node: NodeId,
         chunk: ChunkId,
-        call: impl Future<Output = Result<T, Refusal>>,
-    ) -> Result<T, Refusal> {
-        let call = call.map_err(|refusal| SendError { refusal, sent: false });
-        self.at_primary(node, chunk, call).await.map_err(|error| error.refusal)
+        call: impl Future<Output = Result<T, Rejection>>,
+    ) -> Result<T, Rejection> {
+        let call = call.map_err(|rejection| SendError { rejection, sent: false });
+        self.at_primary(node, chunk, call).await.map_err(|error| error.rejection)
     }
 }
 

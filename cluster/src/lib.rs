@@ -31,7 +31,7 @@ pub mod watch;
 
 use std::sync::Arc;
 
-use meridian_proto::{DatabaseId, Refusal};
+use meridian_proto::{DatabaseId, Rejection};
 use tokio::time::Instant;
 
 pub use addressee::NodeChannel;
@@ -74,7 +74,7 @@ impl Cluster {
     }
 
     /// A view with every change that was acknowledged before this call.
-    pub async fn confirmed_view(&self, deadline: Instant) -> Result<Arc<CatalogView>, Refusal> {
+    pub async fn confirmed_view(&self, deadline: Instant) -> Result<Arc<CatalogView>, Rejection> {
         let (_, version) = self.meta.timestamp(deadline).await?;
         self.catalog.wait_for(version, deadline).await
     }

@@ -7,29 +7,29 @@ use std::sync::{Arc, Weak};
 use arrow::array::{ArrayRef, RecordBatch, Scalar};
 use bytes::Bytes;
 use futures::stream::BoxStream;
-use meridian_proto::{CatalogVersion, Refusal, Ts, wire};
+use meridian_proto::{CatalogVersion, Rejection, Ts, wire};
 
 /// The calls of the data path, as the data node's service offers them.
 #[tonic::async_trait]
 pub trait LocalDataNode: Send + Sync {
-    async fn write(&self, request: wire::WriteRequest) -> Result<wire::WriteResponse, Refusal>;
+    async fn write(&self, request: wire::WriteRequest) -> Result<wire::WriteResponse, Rejection>;
 
     async fn write_many(&self, request: wire::WriteManyRequest) -> wire::WriteManyResponse;
 
     async fn resolve_many(&self, request: wire::ResolveManyRequest) -> wire::ResolveManyResponse;
 
-    async fn decide(&self, request: wire::DecideRequest) -> Result<wire::DecideResponse, Refusal>;
+    async fn decide(&self, request: wire::DecideRequest) -> Result<wire::DecideResponse, Rejection>;
 
-    async fn resolve(&self, request: wire::ResolveRequest) -> Result<wire::ResolveResponse, Refusal>;
+    async fn resolve(&self, request: wire::ResolveRequest) -> Result<wire::ResolveResponse, Rejection>;
 
-    async fn lock(&self, request: wire::LockRequest) -> Result<wire::LockResponse, Refusal>;
+    async fn lock(&self, request: wire::LockRequest) -> Result<wire::LockResponse, Rejection>;
 
     async fn lock_many(&self, request: wire::LockManyRequest) -> wire::LockManyResponse;
 
-    fn unlock(&self, transactions: Vec<wire::Transaction>) -> Result<(), Refusal>;
+    fn unlock(&self, transactions: Vec<wire::Transaction>) -> Result<(), Rejection>;
 
     /// Dropping the stream ends the scan. With a `plan` object, the request's own plan is empty.
-    async fn scan(&self, request: wire::ScanRequest, plan: Option<PlanObject>) -> Result<ScanParts, Refusal>;
+    async fn scan(&self, request: wire::ScanRequest, plan: Option<PlanObject>) -> Result<ScanParts, Rejection>;
 }
 
 /// A fragment that is passed as an object. Only its maker and the data node know its type.
@@ -40,7 +40,7 @@ pub trait SendableFragment: Send + Sync {
     /// The form for a data node in this process; `None` for a plan that cannot be shared between executions.
     fn object(&self) -> Option<PlanObject>;
 
-    fn encoded(&self) -> Result<Bytes, Refusal>;
+    fn encoded(&self) -> Result<Bytes, Rejection>;
 
     /// The read that the fragment amounts to, if it only selects rows by their values.
     fn point_read(&self) -> Option<PointRead<'_>> {
@@ -58,7 +58,7 @@ pub struct PointRead<'a> {
 /// Weak, so that a node can shut down while callers still know it.
 pub type WeakDataNode = Weak<dyn LocalDataNode>;
 
-pub type ScanParts = BoxStream<'static, Result<ScanPart, Refusal>>;
+pub type ScanParts = BoxStream<'static, Result<ScanPart, Rejection>>;
 
 /// A member of the meta group.
 #[tonic::async_trait]

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 use meridian_proto::catalog::{Chunk, ChunkState};
-use meridian_proto::{ChunkId, ColumnId, NodeId, Refusal, Ts, WIRE_VERSION, wire};
+use meridian_proto::{ChunkId, ColumnId, NodeId, Rejection, Ts, WIRE_VERSION, wire};
 use tokio::time::Instant;
 use tracing::debug;
 
@@ -105,13 +105,13 @@ impl Cluster {
         &self,
         chunk: ChunkId,
         maintenance: MaintenanceKind,
-    ) -> Result<MaintenanceOutcome, Refusal> {
+    ) -> Result<MaintenanceOutcome, Rejection> {
         let mut routing = RouteRetry::default();
         // A request whose answer was lost may have been carried out.
         let mut may_be_done = false;
         loop {
             let view = self.catalog.current();
-            let known = view.chunk(chunk).ok_or_else(|| Refusal::Conflict(format!("chunk {chunk} was dropped")))?;
+            let known = view.chunk(chunk).ok_or_else(|| Rejection::Conflict(format!("chunk {chunk} was dropped")))?;
             let request = wire::MaintainRequest {
                 wire_version: WIRE_VERSION,
                 catalog_version: view.version().0,
@@ -128,7 +128,7 @@ impl Cluster {
                 }
                 Err(error) => {
                     may_be_done |= error.sent;
-                    routing.again(error.refusal).await?;
+                    routing.again(error.rejection).await?;
                 }
             }
         }
@@ -138,14 +138,14 @@ impl Cluster {
     ///
     /// # Errors
     /// When a node does not answer: a sum without it would be wrong.
-    pub async fn sizes_of(&self, chunks: &[ChunkId]) -> Result<BTreeMap<ChunkId, ChunkSizes>, Refusal> {
+    pub async fn sizes_of(&self, chunks: &[ChunkId]) -> Result<BTreeMap<ChunkId, ChunkSizes>, Rejection> {
         let mut routing = RouteRetry::default();
         loop {
             let view = self.catalog.current();
             let asked = by_primary(&view, chunks).into_iter().map(|(node, chunks)| self.ask_sizes(&view, node, chunks));
             match try_join_all(asked).await {
                 Ok(answers) => return Ok(answers.into_iter().flatten().collect()),
-                Err(refusal) => routing.again(refusal).await?,
+                Err(rejection) => routing.again(rejection).await?,
             }
         }
     }
@@ -157,7 +157,7 @@ impl Cluster {
         chunks: &[ChunkId],
         since: Ts,
         snapshot: Ts,
-    ) -> Result<Vec<wire::ChangedTimes>, Refusal> {
+    ) -> Result<Vec<wire::ChangedTimes>, Rejection> {
         let mut routing = RouteRetry::default();
         loop {
             let view = self.catalog.current();
@@ -173,7 +173,7 @@ impl Cluster {
             });
             match try_join_all(asked).await {
                 Ok(answers) => return Ok(answers.into_iter().flat_map(|answer| answer.changes).collect()),
-                Err(error) => routing.again(error.refusal).await?,
+                Err(error) => routing.again(error.rejection).await?,
             }
         }
     }
@@ -183,17 +183,17 @@ impl Cluster {
         view: &CatalogView,
         node: NodeId,
         chunks: Vec<Arc<Chunk>>,
-    ) -> Result<Vec<(ChunkId, ChunkSizes)>, Refusal> {
+    ) -> Result<Vec<(ChunkId, ChunkSizes)>, Rejection> {
         let request = wire::ChunkSizesRequest {
             wire_version: WIRE_VERSION,
             catalog_version: view.version().0,
             chunks: chunks.iter().map(|chunk| reference(chunk)).collect(),
         };
         let response = self.chunk_sizes(node, request, Instant::now() + SIZES_WAIT);
-        let response = self.at_primary(node, chunks[0].id, response).await.map_err(|error| error.refusal)?;
+        let response = self.at_primary(node, chunks[0].id, response).await.map_err(|error| error.rejection)?;
         if response.chunks.len() != chunks.len() {
             let (asked, answered) = (chunks.len(), response.chunks.len());
-            return Err(Refusal::Protocol(format!("sizes of {answered} chunks for {asked}")));
+            return Err(Rejection::Protocol(format!("sizes of {answered} chunks for {asked}")));
         }
         Ok(response.chunks.into_iter().map(|sizes| (ChunkId(sizes.chunk), sizes.into())).collect())
     }
@@ -220,12 +220,12 @@ struct RouteRetry {
 
 impl RouteRetry {
     /// Waits before the next attempt. Returns the rejection if there is to be none.
-    async fn again(&mut self, refusal: Refusal) -> Result<(), Refusal> {
+    async fn again(&mut self, rejection: Rejection) -> Result<(), Rejection> {
         let deadline = *self.deadline.get_or_insert_with(|| Instant::now() + ROUTE_TIMEOUT);
-        if !refusal.is_routing() || Instant::now() >= deadline {
-            return Err(refusal);
+        if !rejection.is_routing() || Instant::now() >= deadline {
+            return Err(rejection);
         }
-        debug!(error = %refusal, "rerouting maintenance request");
+        debug!(error = %rejection, "rerouting maintenance request");
         tokio::time::sleep(ROUTE_PAUSE).await;
         Ok(())
     }

@@ -14,7 +14,7 @@ use meridian_proto::replicas::InSyncProposal;
 use meridian_proto::time_index::{TimeIndexEntry, TimeIndexGap};
 use meridian_proto::wire::meta_client::MetaClient as WireClient;
 use meridian_proto::wire::past_request::Question;
-use meridian_proto::{CatalogVersion, ChunkId, DatabaseId, NodeId, Refusal, TimeUs, Ts, wire};
+use meridian_proto::{CatalogVersion, ChunkId, DatabaseId, NodeId, Rejection, TimeUs, Ts, wire};
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 use tonic::transport::Channel;
@@ -56,7 +56,7 @@ struct Members {
     next: usize,
 }
 
-type TimestampAnswer = Result<(Ts, CatalogVersion), Refusal>;
+type TimestampAnswer = Result<(Ts, CatalogVersion), Rejection>;
 
 #[derive(Default)]
 struct TimestampQueue {
@@ -130,7 +130,7 @@ impl MetaClient {
         &self,
         command: MetaCommand,
         deadline: Instant,
-    ) -> BoxFuture<'_, Result<(CommandReply, CatalogVersion), Refusal>> {
+    ) -> BoxFuture<'_, Result<(CommandReply, CatalogVersion), Rejection>> {
         Box::pin(async move {
             let (producer, sequence) = self.next_proposal();
             let request = wire::ProposeRequest {
@@ -151,29 +151,30 @@ impl MetaClient {
                     }
                 })
                 .await
-                .map_err(|error| match error.refusal {
+                .map_err(|error| match error.rejection {
                     // An earlier leader may have taken the proposal, even if the current leader rejects it because its
                     // disk is full.
-                    Refusal::Unavailable(reason) | Refusal::DiskFull(reason) if error.sent => {
-                        Refusal::OutcomeUnknown(reason)
+                    Rejection::Unavailable(reason) | Rejection::DiskFull(reason) if error.sent => {
+                        Rejection::OutcomeUnknown(reason)
                     }
-                    refusal => refusal,
+                    rejection => rejection,
                 })?;
             match outcome {
                 Some(wire::propose_response::Outcome::Reply(reply)) => {
-                    let reply = CommandReply::try_from(reply).map_err(|error| Refusal::Protocol(error.to_string()))?;
+                    let reply =
+                        CommandReply::try_from(reply).map_err(|error| Rejection::Protocol(error.to_string()))?;
                     Ok((reply, CatalogVersion(version)))
                 }
-                Some(wire::propose_response::Outcome::Refusal(refusal)) => {
-                    Err(Refusal::try_from(refusal).unwrap_or_else(|error| Refusal::Protocol(error.to_string())))
+                Some(wire::propose_response::Outcome::Refusal(rejection)) => {
+                    Err(Rejection::try_from(rejection).unwrap_or_else(|error| Rejection::Protocol(error.to_string())))
                 }
-                _ => Err(Refusal::Protocol("the response has no outcome".to_owned())),
+                _ => Err(Rejection::Protocol("the response has no outcome".to_owned())),
             }
         })
     }
 
     /// Proposes a change of placement, and returns the catalog version that shows its outcome.
-    pub async fn place(&self, command: PlacementCommand, deadline: Instant) -> Result<CatalogVersion, Refusal> {
+    pub async fn place(&self, command: PlacementCommand, deadline: Instant) -> Result<CatalogVersion, Rejection> {
         Ok(self.propose(MetaCommand::Placement(command), deadline).await?.1)
     }
 
@@ -183,7 +184,7 @@ impl MetaClient {
         node: NodeId,
         proposals: Vec<(ChunkId, InSyncProposal)>,
         deadline: Instant,
-    ) -> Result<CatalogVersion, Refusal> {
+    ) -> Result<CatalogVersion, Rejection> {
         self.place(PlacementCommand::Propose { node, proposals }, deadline).await
     }
 
@@ -193,14 +194,14 @@ impl MetaClient {
         chunk: ChunkId,
         node: NodeId,
         deadline: Instant,
-    ) -> Result<CatalogVersion, Refusal> {
+    ) -> Result<CatalogVersion, Rejection> {
         self.place(PlacementCommand::DiscardReplica { chunk, node }, deadline).await
     }
 
     /// A timestamp with the catalog version that a statement at it needs (R1).
     ///
     /// Waiting callers share one call. No caller joins a call that was sent before the caller came.
-    pub async fn timestamp(&self, deadline: Instant) -> Result<(Ts, CatalogVersion), Refusal> {
+    pub async fn timestamp(&self, deadline: Instant) -> Result<(Ts, CatalogVersion), Rejection> {
         let leader = self.members().leader.clone();
         if let Some(stamp) = leader.and_then(|leader| self.inner.channels.member(&leader)?.timestamp_at_once()) {
             // A loop of statements that never wait must still let other tasks run.
@@ -218,8 +219,8 @@ impl MetaClient {
         }
         match tokio::time::timeout_at(deadline, receiver).await {
             Ok(Ok(answer)) => answer,
-            Ok(Err(_)) => Err(Refusal::Unavailable("the timestamp request was canceled".to_owned())),
-            Err(_) => Err(Refusal::Unavailable("no timestamp from the meta group in time".to_owned())),
+            Ok(Err(_)) => Err(Rejection::Unavailable("the timestamp request was canceled".to_owned())),
+            Err(_) => Err(Rejection::Unavailable("no timestamp from the meta group in time".to_owned())),
         }
     }
 
@@ -254,7 +255,7 @@ impl MetaClient {
                 None => Answer::Done((Ts(response.timestamp), CatalogVersion(response.version))),
             })
         });
-        asked.await.map_err(|error| error.refusal)
+        asked.await.map_err(|error| error.rejection)
     }
 
     /// A timestamp from the leader, if the leader is known and runs in this process.
@@ -273,7 +274,7 @@ impl MetaClient {
         &self,
         time: TimeUs,
         deadline: Instant,
-    ) -> BoxFuture<'_, Result<Result<TimeIndexEntry, TimeIndexGap>, Refusal>> {
+    ) -> BoxFuture<'_, Result<Result<TimeIndexEntry, TimeIndexGap>, Rejection>> {
         Box::pin(async move {
             let wire::PastResponse { mark, earlier, later, .. } =
                 self.ask_past(Question::Time(time.0), deadline).await?;
@@ -286,11 +287,11 @@ impl MetaClient {
         &self,
         version: CatalogVersion,
         deadline: Instant,
-    ) -> BoxFuture<'_, Result<Vec<u32>, Refusal>> {
+    ) -> BoxFuture<'_, Result<Vec<u32>, Rejection>> {
         Box::pin(async move { Ok(self.ask_past(Question::UnalteredSince(version.0), deadline).await?.unaltered) })
     }
 
-    async fn ask_past(&self, question: Question, deadline: Instant) -> Result<wire::PastResponse, Refusal> {
+    async fn ask_past(&self, question: Question, deadline: Instant) -> Result<wire::PastResponse, Rejection> {
         let asked = self.at_leader(deadline, CALL_TIMEOUT, |mut client| async move {
             let response = client.past(wire::PastRequest { question: Some(question) }).await?.into_inner();
             Ok(match response.not_leader {
@@ -298,7 +299,7 @@ impl MetaClient {
                 None => Answer::Done(response),
             })
         });
-        asked.await.map_err(|error| error.refusal)
+        asked.await.map_err(|error| error.rejection)
     }
 
     /// Asks for admission to the cluster. `Unavailable` while the cluster is not initialised.
@@ -306,7 +307,7 @@ impl MetaClient {
         &self,
         request: wire::JoinRequest,
         deadline: Instant,
-    ) -> BoxFuture<'_, Result<wire::JoinResponse, Refusal>> {
+    ) -> BoxFuture<'_, Result<wire::JoinResponse, Rejection>> {
         Box::pin(async move {
             let response = self
                 .at_leader(deadline, CALL_TIMEOUT * 4, |mut client| {
@@ -323,7 +324,7 @@ impl MetaClient {
                     }
                 })
                 .await
-                .map_err(|error| error.refusal)?;
+                .map_err(|error| error.rejection)?;
             self.learn_addresses(response.access_nodes.iter().cloned());
             Ok(response)
         })
@@ -334,7 +335,7 @@ impl MetaClient {
         &self,
         version: CatalogVersion,
         deadline: Instant,
-    ) -> BoxFuture<'_, Result<wire::LineageResponse, Refusal>> {
+    ) -> BoxFuture<'_, Result<wire::LineageResponse, Rejection>> {
         Box::pin(async move {
             let asked = self.at_leader(deadline, CALL_TIMEOUT, |mut client| async move {
                 let response = client.lineage(wire::LineageRequest { version: version.0 }).await?.into_inner();
@@ -343,12 +344,12 @@ impl MetaClient {
                     None => Answer::Done(response),
                 })
             });
-            asked.await.map_err(|error| error.refusal)
+            asked.await.map_err(|error| error.rejection)
         })
     }
 
     /// The parts of the confirmed catalog that a backup needs and that no view has.
-    pub fn cut(&self, marks_from: Ts, deadline: Instant) -> BoxFuture<'_, Result<wire::CutFacts, Refusal>> {
+    pub fn cut(&self, marks_from: Ts, deadline: Instant) -> BoxFuture<'_, Result<wire::CutFacts, Rejection>> {
         Box::pin(async move {
             let asked = self.at_leader(deadline, CALL_TIMEOUT * 4, |mut client| async move {
                 let response = client.cut(wire::CutRequest { marks_from: marks_from.0 }).await?.into_inner();
@@ -357,12 +358,12 @@ impl MetaClient {
                     None => Answer::Done(response.facts.unwrap_or_default()),
                 })
             });
-            asked.await.map_err(|error| error.refusal)
+            asked.await.map_err(|error| error.rejection)
         })
     }
 
     /// Removes a node from the cluster.
-    pub fn leave(&self, node: u64, deadline: Instant) -> BoxFuture<'_, Result<(), Refusal>> {
+    pub fn leave(&self, node: u64, deadline: Instant) -> BoxFuture<'_, Result<(), Rejection>> {
         Box::pin(async move {
             let asked = self.at_leader(deadline, CALL_TIMEOUT * 8, |mut client| async move {
                 let response = client.leave(wire::LeaveRequest { node }).await?.into_inner();
@@ -371,17 +372,17 @@ impl MetaClient {
                     None => Answer::Done(()),
                 })
             });
-            asked.await.map_err(|error| error.refusal)
+            asked.await.map_err(|error| error.rejection)
         })
     }
 
     /// The status as the leader sees it; without a leader, as any member sees it.
-    pub async fn status(&self, deadline: Instant) -> Result<wire::StatusResponse, Refusal> {
+    pub async fn status(&self, deadline: Instant) -> Result<wire::StatusResponse, Rejection> {
         self.ask_status(wire::StatusRequest::default(), deadline).await
     }
 
     /// The status with the health of the chunks and their moves.
-    pub async fn placement_status(&self, deadline: Instant) -> Result<wire::StatusResponse, Refusal> {
+    pub async fn placement_status(&self, deadline: Instant) -> Result<wire::StatusResponse, Rejection> {
         self.ask_status(wire::StatusRequest { with_placement: true, ..Default::default() }, deadline).await
     }
 
@@ -389,7 +390,7 @@ impl MetaClient {
         &self,
         request: wire::StatusRequest,
         deadline: Instant,
-    ) -> BoxFuture<'_, Result<wire::StatusResponse, Refusal>> {
+    ) -> BoxFuture<'_, Result<wire::StatusResponse, Rejection>> {
         Box::pin(async move {
             let mut last = None;
             let mut backoff = BACKOFF_MIN;
@@ -398,9 +399,9 @@ impl MetaClient {
                 addresses.sort_by_key(|address| Some(address) != leader.as_ref());
                 for address in addresses {
                     let answer = timed(CALL_TIMEOUT, self.client(&address).status(request.clone())).await;
-                    let status = match answer.map_err(Refusal::from_status) {
+                    let status = match answer.map_err(Rejection::from_status) {
                         Ok(response) => response.into_inner(),
-                        Err(denied @ Refusal::Catalog { .. }) => return Err(denied),
+                        Err(denied @ Rejection::Catalog { .. }) => return Err(denied),
                         Err(_) => continue,
                     };
                     // A leader that may have been replaced leaves out the placement.
@@ -414,7 +415,7 @@ impl MetaClient {
                     last = Some(status);
                 }
                 if Instant::now() + backoff >= deadline {
-                    return last.ok_or_else(|| Refusal::Unavailable("no access node answers".to_owned()));
+                    return last.ok_or_else(|| Rejection::Unavailable("no access node answers".to_owned()));
                 }
                 tokio::time::sleep(backoff).await;
                 backoff = (backoff * 2).min(BACKOFF_MAX);
@@ -502,9 +503,9 @@ impl MetaClient {
         let mut is_anybody_there = false;
         let mut backoff = BACKOFF_MIN;
         loop {
-            let unavailable = |reason: &str| Refusal::Unavailable(reason.to_owned());
+            let unavailable = |reason: &str| Rejection::Unavailable(reason.to_owned());
             let Some(address) = self.pick_member() else {
-                return Err(SendError { refusal: unavailable("no access node is known"), sent });
+                return Err(SendError { rejection: unavailable("no access node is known"), sent });
             };
             let call_deadline = deadline.min(Instant::now() + call_timeout);
             let answer = tokio::select! {
@@ -525,10 +526,10 @@ impl MetaClient {
                     self.forget_leader(&address);
                     is_anybody_there |= !status.details().is_empty();
                     let error = SendError::of_status(status);
-                    let is_unknown = matches!(error.refusal, Refusal::OutcomeUnknown(_));
+                    let is_unknown = matches!(error.rejection, Rejection::OutcomeUnknown(_));
                     sent |= error.sent || is_unknown;
-                    if !is_unknown && !matches!(error.refusal, Refusal::Unavailable(_)) {
-                        return Err(SendError { refusal: error.refusal, sent });
+                    if !is_unknown && !matches!(error.rejection, Rejection::Unavailable(_)) {
+                        return Err(SendError { rejection: error.rejection, sent });
                     }
                 }
                 // The call may have timed out before it was connected, but this cannot be told here.
@@ -543,7 +544,7 @@ impl MetaClient {
                     (false, true) => "the meta group has no leader",
                     (false, false) => "no access node answers",
                 };
-                return Err(SendError { refusal: unavailable(reason), sent });
+                return Err(SendError { rejection: unavailable(reason), sent });
             }
             tokio::time::sleep(backoff).await;
             backoff = (backoff * 2).min(BACKOFF_MAX);

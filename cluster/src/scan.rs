@@ -4,7 +4,7 @@ use arrow::array::{RecordBatch, RecordBatchOptions};
 use arrow::datatypes::SchemaRef;
 use futures::{TryStreamExt, stream};
 use meridian_proto::rows::decode_rows;
-use meridian_proto::{NodeId, Refusal, wire};
+use meridian_proto::{NodeId, Rejection, wire};
 
 use super::Cluster;
 use super::data::WireRows;
@@ -32,7 +32,7 @@ impl Cluster {
         request: wire::ScanRequest,
         fragment: &dyn SendableFragment,
         schema: &SchemaRef,
-    ) -> Result<ScanStream, Refusal> {
+    ) -> Result<ScanStream, Rejection> {
         if let Some(row) = self.buffered_changes.before_scan(&request, fragment).await? {
             let source = Source::Local(Box::pin(stream::iter([Ok(ScanPart::Rows(row))])));
             return Ok(ScanStream { cluster: self.clone(), node, schema: SchemaRef::clone(schema), source, bytes: 0 });
@@ -52,11 +52,11 @@ impl Cluster {
 
 impl ScanStream {
     /// The next part; `None` after the end of the fragment.
-    pub async fn next(&mut self) -> Result<Option<ScanPart>, Refusal> {
+    pub async fn next(&mut self) -> Result<Option<ScanPart>, Rejection> {
         let stream = match &mut self.source {
             Source::Wire(stream) => stream,
             Source::Local(parts) => {
-                let Some(part) = parts.try_next().await.map_err(Refusal::not_applied)? else { return Ok(None) };
+                let Some(part) = parts.try_next().await.map_err(Rejection::not_applied)? else { return Ok(None) };
                 return Ok(Some(match part {
                     ScanPart::Rows(batch) => ScanPart::Rows(with_schema(&batch, &self.schema)?),
                     other => other,
@@ -82,8 +82,8 @@ impl ScanStream {
 }
 
 /// Replaces the node's schema, whose fields have other names.
-pub fn with_schema(batch: &RecordBatch, schema: &SchemaRef) -> Result<RecordBatch, Refusal> {
+pub fn with_schema(batch: &RecordBatch, schema: &SchemaRef) -> Result<RecordBatch, Rejection> {
     let options = RecordBatchOptions::new().with_row_count(Some(batch.num_rows()));
     RecordBatch::try_new_with_options(SchemaRef::clone(schema), batch.columns().to_vec(), &options)
-        .map_err(|error| Refusal::Protocol(format!("a fragment returned other rows than those asked for: {error}")))
+        .map_err(|error| Rejection::Protocol(format!("a fragment returned other rows than those asked for: {error}")))
 }

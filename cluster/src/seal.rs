@@ -11,7 +11,7 @@ use futures::future::join_all;
 use meridian_proto::catalog::Chunk;
 use meridian_proto::command::MetaCommand;
 use meridian_proto::wire::SealState;
-use meridian_proto::{CatalogVersion, ChunkId, Epoch, Refusal, TableId};
+use meridian_proto::{CatalogVersion, ChunkId, Epoch, Rejection, TableId};
 use tokio::time::Instant;
 use tracing::{debug, warn};
 
@@ -47,7 +47,7 @@ impl Cluster {
         table: TableId,
         version: CatalogVersion,
         deadline: Instant,
-    ) -> Result<SealOutcome, Refusal> {
+    ) -> Result<SealOutcome, Rejection> {
         let view = self.catalog.wait_for(version, deadline).await?;
         let chunks: Vec<Arc<Chunk>> = view.chunks_of(table).cloned().collect();
         let mut sealed = Vec::with_capacity(chunks.len());
@@ -60,9 +60,9 @@ impl Cluster {
                     let has_rows = state == SealState::Rows;
                     return Ok(if has_rows { SealOutcome::Rows } else { SealOutcome::Undecided });
                 }
-                Err(refusal) => {
+                Err(rejection) => {
                     self.reopen(sealed);
-                    return Err(refusal);
+                    return Err(rejection);
                 }
             }
         }
@@ -70,7 +70,7 @@ impl Cluster {
     }
 
     /// Drops the empty ones among the chunks. Other transactions may have written to some of them.
-    pub(super) async fn drop_empty_chunks(&self, chunks: &[ChunkId]) -> Result<(), Refusal> {
+    pub(super) async fn drop_empty_chunks(&self, chunks: &[ChunkId]) -> Result<(), Rejection> {
         for group in chunks.chunks(DROPPED_AT_ONCE) {
             let (mut pending, deadline) = (group.to_vec(), Instant::now() + DROP_TIMEOUT);
             while !pending.is_empty() && Instant::now() < deadline {
@@ -81,7 +81,7 @@ impl Cluster {
     }
 
     /// Returns the chunks to try again: those with rows of open transactions, and those whose seal a move has ended.
-    async fn seal_and_drop(&self, chunks: Vec<ChunkId>, deadline: Instant) -> Result<Vec<ChunkId>, Refusal> {
+    async fn seal_and_drop(&self, chunks: Vec<ChunkId>, deadline: Instant) -> Result<Vec<ChunkId>, Rejection> {
         let states = join_all(chunks.iter().map(|id| self.seal_chunk(self.catalog.current(), *id, deadline))).await;
         let (mut sealed, mut pending) = (Vec::new(), Vec::new());
         for (chunk, state) in chunks.into_iter().zip(states) {
@@ -110,18 +110,18 @@ impl Cluster {
         mut view: Arc<CatalogView>,
         id: ChunkId,
         deadline: Instant,
-    ) -> Result<(SealState, Epoch), Refusal> {
+    ) -> Result<(SealState, Epoch), Rejection> {
         loop {
-            let chunk = view.chunk(id).ok_or_else(|| Refusal::Conflict(format!("chunk {id} was dropped")))?;
-            let refusal = match self.at_primary(chunk.primary, id, self.seal(&view, chunk, deadline)).await {
+            let chunk = view.chunk(id).ok_or_else(|| Rejection::Conflict(format!("chunk {id} was dropped")))?;
+            let rejection = match self.at_primary(chunk.primary, id, self.seal(&view, chunk, deadline)).await {
                 Ok(state) => return Ok((state, chunk.epoch)),
                 // A seal whose acknowledgement was lost does no harm: the chunk's node ends it.
-                Err(error) => error.refusal,
+                Err(error) => error.rejection,
             };
-            if !refusal.is_routing() || Instant::now() + RETRY_PAUSE >= deadline {
-                return Err(refusal);
+            if !rejection.is_routing() || Instant::now() + RETRY_PAUSE >= deadline {
+                return Err(rejection);
             }
-            debug!(chunk = %id, error = %refusal, "sealing again");
+            debug!(chunk = %id, error = %rejection, "sealing again");
             let next = CatalogVersion(view.version().0 + 1);
             // Ask again as soon as a newer view arrives, or after the pause.
             let _ = self.catalog.wait_for(next, Instant::now() + RETRY_PAUSE).await;

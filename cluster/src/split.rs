@@ -11,7 +11,7 @@ use meridian_proto::slot::{hash_array, slot_of};
 use meridian_proto::sqlstate::NOT_NULL_VIOLATION;
 use meridian_proto::time::US_PER_DAY;
 use meridian_proto::uuidv7::Uuid;
-use meridian_proto::{Refusal, Slot, TimeRange, TimeUs};
+use meridian_proto::{Rejection, Slot, TimeRange, TimeUs};
 
 use super::view::CatalogView;
 
@@ -29,7 +29,7 @@ pub struct CellRows {
 ///
 /// # Errors
 /// 23502 for a NULL time; 22023 for a uuid without one; `Protocol` when the batch is not of the table's schema.
-pub fn split(table: &Table, batch: &RecordBatch) -> Result<Vec<CellRows>, Refusal> {
+pub fn split(table: &Table, batch: &RecordBatch) -> Result<Vec<CellRows>, Rejection> {
     RowsByCell::try_new(table, batch)?.take(table, batch)
 }
 
@@ -51,7 +51,7 @@ struct Interval {
 }
 
 impl RowsByCell {
-    pub(super) fn try_new(table: &Table, batch: &RecordBatch) -> Result<Self, Refusal> {
+    pub(super) fn try_new(table: &Table, batch: &RecordBatch) -> Result<Self, Rejection> {
         let Some(hypertable) = table.hypertable() else {
             return Ok(Self { cells: vec![(Slot(0), TimeRange::ALL, Vec::new())], ..Self::default() });
         };
@@ -95,39 +95,39 @@ impl RowsByCell {
         self.cells[index].2.push(row);
     }
 
-    pub(super) fn take(self, table: &Table, batch: &RecordBatch) -> Result<Vec<CellRows>, Refusal> {
+    pub(super) fn take(self, table: &Table, batch: &RecordBatch) -> Result<Vec<CellRows>, Rejection> {
         let whole = self.cells.len() == 1;
         let part = |(slot, range, rows): (Slot, TimeRange, Vec<u32>)| {
             let cell = ChunkCell { table: table.id, slot, start: range.start };
             let rows = if whole { Ok(batch.clone()) } else { take_record_batch(batch, &UInt32Array::from(rows)) };
-            rows.map(|rows| CellRows { cell, rows }).map_err(|error| Refusal::Protocol(error.to_string()))
+            rows.map(|rows| CellRows { cell, rows }).map_err(|error| Rejection::Protocol(error.to_string()))
         };
         self.cells.into_iter().map(part).collect()
     }
 }
 
-fn position(table: &Table, column: meridian_proto::ColumnId) -> Result<usize, Refusal> {
+fn position(table: &Table, column: meridian_proto::ColumnId) -> Result<usize, Rejection> {
     table
         .schema
         .position_of(column)
-        .ok_or_else(|| Refusal::Protocol(format!("table {} has no column {column}", table.name)))
+        .ok_or_else(|| Rejection::Protocol(format!("table {} has no column {column}", table.name)))
 }
 
 /// The hashes of each space dimension.
-fn hashes(table: &Table, batch: &RecordBatch) -> Result<Vec<Vec<u64>>, Refusal> {
+fn hashes(table: &Table, batch: &RecordBatch) -> Result<Vec<Vec<u64>>, Rejection> {
     let of = |dimension: &SpaceDimension| {
         let position = position(table, dimension.column)?;
         let column = hash_array(batch.column(position).as_ref(), &table.schema.columns[position].sql_type);
-        column.ok_or_else(|| Refusal::Protocol("a space key of a type without hash".to_owned()))
+        column.ok_or_else(|| Rejection::Protocol("a space key of a type without hash".to_owned()))
     };
     table.hypertable().into_iter().flat_map(|hypertable| &hypertable.space).map(of).collect()
 }
 
 /// Values of a time column as [`TimeUs`].
-fn times(array: &dyn Array, name: &str) -> Result<Vec<TimeUs>, Refusal> {
+fn times(array: &dyn Array, name: &str) -> Result<Vec<TimeUs>, Rejection> {
     if array.null_count() > 0 {
         let message = format!("null value in column \"{name}\" violates not-null constraint");
-        return Err(Refusal::Statement { sqlstate: NOT_NULL_VIOLATION.to_owned(), message });
+        return Err(Rejection::Statement { sqlstate: NOT_NULL_VIOLATION.to_owned(), message });
     }
     let times = match array.data_type() {
         DataType::Timestamp(TimeUnit::Microsecond, _) => {
@@ -141,7 +141,7 @@ fn times(array: &dyn Array, name: &str) -> Result<Vec<TimeUs>, Refusal> {
             let uuids = array.as_fixed_size_binary().iter().flatten().filter_map(Uuid::of_bytes);
             uuids.map(|uuid| uuid.checked_time(name)).collect::<Result<_, _>>()?
         }
-        other => return Err(Refusal::Protocol(format!("a time column of type {other}"))),
+        other => return Err(Rejection::Protocol(format!("a time column of type {other}"))),
     };
     Ok(times)
 }
@@ -238,7 +238,7 @@ mod tests {
     #[test]
     fn a_null_time_is_rejected() {
         let table = table(vec![]);
-        let refusal = split(&table, &batch(vec![None], vec!["a"], &table)).unwrap_err();
-        assert_eq!(refusal.sqlstate(), "23502");
+        let rejection = split(&table, &batch(vec![None], vec!["a"], &table)).unwrap_err();
+        assert_eq!(rejection.sqlstate(), "23502");
     }
 }

@@ -6,7 +6,7 @@
 
 use std::fmt;
 
-use meridian_proto::Refusal;
+use meridian_proto::Rejection;
 use meridian_proto::catalog::NodeRole;
 use meridian_proto::command::MetaCommand;
 use meridian_proto::placement::{NodeChange, PlacementCommand};
@@ -69,7 +69,7 @@ impl CertificateSubject {
     }
 
     /// Checks a call of the gRPC `path` on a node of `cluster`.
-    pub fn check_call(&self, cluster: &str, path: &str) -> Result<(), Refusal> {
+    pub fn check_call(&self, cluster: &str, path: &str) -> Result<(), Rejection> {
         self.check(self.cluster == cluster, format_args!("call a node of cluster \"{cluster}\""))?;
         let call = path.trim_start_matches("/meridian.v1.");
         let is_allowed = match (self.kind, call.split_once('/')) {
@@ -89,12 +89,12 @@ impl CertificateSubject {
     }
 
     /// Checks that the subject joins or starts a node of its own role.
-    pub fn check_role(&self, role: NodeRole) -> Result<(), Refusal> {
+    pub fn check_role(&self, role: NodeRole) -> Result<(), Rejection> {
         self.check(self.kind.may_be(role), format_args!("act as a node of another role"))
     }
 
     /// Checks a proposal. A data node looks after its chunks, but never changes roles, privileges or users' tables.
-    pub fn check_proposal(&self, command: &MetaCommand) -> Result<(), Refusal> {
+    pub fn check_proposal(&self, command: &MetaCommand) -> Result<(), Rejection> {
         if self.kind == SubjectKind::Client {
             use PlacementCommand::{AlterNode, PauseBalancing};
             let is_allowed = matches!(
@@ -127,11 +127,11 @@ impl CertificateSubject {
         )
     }
 
-    fn check(&self, is_allowed: bool, what: fmt::Arguments) -> Result<(), Refusal> {
+    fn check(&self, is_allowed: bool, what: fmt::Arguments) -> Result<(), Rejection> {
         if is_allowed {
             Ok(())
         } else {
-            Err(Refusal::catalog(INSUFFICIENT_PRIVILEGE, format!("{self} may not {what}")))
+            Err(Rejection::catalog(INSUFFICIENT_PRIVILEGE, format!("{self} may not {what}")))
         }
     }
 }

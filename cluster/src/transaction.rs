@@ -33,7 +33,7 @@ use meridian_proto::catalog::{Chunk, Table};
 use meridian_proto::rows::encode_rows;
 use meridian_proto::sqlstate::READ_ONLY_SQL_TRANSACTION;
 use meridian_proto::{
-    CatalogVersion, ChunkId, CommandId, DatabaseId, NodeId, ProducerId, Refusal, SchemaVersion, Sequence, TableId,
+    CatalogVersion, ChunkId, CommandId, DatabaseId, NodeId, ProducerId, Rejection, SchemaVersion, Sequence, TableId,
     TransactionId, Ts, WIRE_VERSION, wire,
 };
 pub use pending_ddl::PendingDdlGuard;
@@ -70,7 +70,7 @@ const IN_FLIGHT_KIB: usize = 32 << 10;
 const BATCHES_MAX: usize = 128;
 
 /// The result of a write batch: its chunk, and the chunk's `max_read` or the rejection.
-type IntentResult = (ChunkId, Result<Ts, Refusal>);
+type IntentResult = (ChunkId, Result<Ts, Rejection>);
 
 /// The transactions of one gateway. Cheap to clone.
 #[derive(Clone)]
@@ -93,17 +93,17 @@ struct Inner {
 pub enum CommitError {
     /// The transaction was surely not applied.
     #[error("{0}")]
-    Aborted(Refusal),
+    Aborted(Rejection),
     /// The transaction may have been applied (R25).
     #[error("the outcome of the commit is unknown: {0}")]
-    Unknown(Refusal),
+    Unknown(Rejection),
 }
 
-impl From<CommitError> for Refusal {
+impl From<CommitError> for Rejection {
     fn from(error: CommitError) -> Self {
         match error {
-            CommitError::Aborted(refusal) => refusal,
-            CommitError::Unknown(refusal) => Self::OutcomeUnknown(refusal.to_string()),
+            CommitError::Aborted(rejection) => rejection,
+            CommitError::Unknown(rejection) => Self::OutcomeUnknown(rejection.to_string()),
         }
     }
 }
@@ -132,7 +132,7 @@ pub struct Transaction {
     /// The transaction's place among the running commits of its table, behind which others form a group.
     commit_slot: Option<OwnedSemaphorePermit>,
     /// The first rejection of a write batch. After it the transaction can only be aborted.
-    failed: Option<Refusal>,
+    failed: Option<Rejection>,
     /// The commit record's chunk, which gets renewals until it has decided.
     record_chunk: Option<ChunkId>,
     /// The newest command that has sent a write intent.
@@ -224,7 +224,7 @@ async fn renew(inner: Weak<Inner>) {
             by_node.into_iter().map(|(node, transactions)| inner.cluster.renew(node, transactions, deadline));
         for renewed in join_all(renewals).await {
             if let Err(error) = renewed {
-                debug!(error = %error.refusal, "could not renew open transactions");
+                debug!(error = %error.rejection, "could not renew open transactions");
             }
         }
     }
@@ -262,7 +262,7 @@ impl Transaction {
         table: &Arc<Table>,
         batch: RecordBatch,
         stamp: StatementStamp,
-    ) -> Result<u64, Refusal> {
+    ) -> Result<u64, Rejection> {
         let rows = self.send(table, batch, stamp).await?;
         self.wait_durable().await?;
         Ok(rows)
@@ -275,7 +275,7 @@ impl Transaction {
         table: &Arc<Table>,
         batch: RecordBatch,
         stamp: StatementStamp,
-    ) -> Result<u64, Refusal> {
+    ) -> Result<u64, Rejection> {
         self.check_failed()?;
         let rows = batch.num_rows() as u64;
         if rows > 0 {
@@ -294,14 +294,14 @@ impl Transaction {
         table: &Arc<Table>,
         batch: RecordBatch,
         stamp: StatementStamp,
-    ) -> Result<u64, Refusal> {
+    ) -> Result<u64, Rejection> {
         self.check_failed()?;
         if batch.num_rows() == 0 {
             return Ok(0);
         }
         let parts = RowsByCell::try_new(table, &batch)?;
         let grouped = self.commit_in_group(table, &batch, &parts, stamp).await;
-        match grouped.inspect_err(|refusal| self.failed = Some(refusal.clone()))? {
+        match grouped.inspect_err(|rejection| self.failed = Some(rejection.clone()))? {
             Some(commit) => self.core.committed_at_once(commit),
             None => Box::pin(self.write_last(table, &batch, parts, stamp)).await?,
         }
@@ -309,7 +309,7 @@ impl Transaction {
     }
 
     /// Waits until everything sent is durable.
-    pub async fn wait_durable(&mut self) -> Result<(), Refusal> {
+    pub async fn wait_durable(&mut self) -> Result<(), Rejection> {
         self.join_batches().await;
         self.check_failed()
     }
@@ -371,9 +371,9 @@ impl Transaction {
         locks::unlock_now(&self.inner, self.id, std::mem::take(&mut self.held)).await;
     }
 
-    fn check_failed(&self) -> Result<(), Refusal> {
+    fn check_failed(&self) -> Result<(), Rejection> {
         if self.is_on_standby {
-            return Err(Refusal::catalog(READ_ONLY_SQL_TRANSACTION, "cannot write during recovery"));
+            return Err(Rejection::catalog(READ_ONLY_SQL_TRANSACTION, "cannot write during recovery"));
         }
         self.failed.clone().map_or(Ok(()), Err)
     }
@@ -387,13 +387,13 @@ impl Transaction {
         }
     }
 
-    async fn room_for(&self, bytes: usize) -> Result<OwnedSemaphorePermit, Refusal> {
+    async fn room_for(&self, bytes: usize) -> Result<OwnedSemaphorePermit, Rejection> {
         let kib = (bytes >> 10).clamp(IN_FLIGHT_KIB / BATCHES_MAX, IN_FLIGHT_KIB);
         let permit = Arc::clone(&self.in_flight).acquire_many_owned(kib as u32).await;
-        permit.map_err(|_| Refusal::Unavailable("the transaction is over".to_owned()))
+        permit.map_err(|_| Rejection::Unavailable("the transaction is over".to_owned()))
     }
 
-    fn collect_finished(&mut self) -> Result<(), Refusal> {
+    fn collect_finished(&mut self) -> Result<(), Rejection> {
         while let Some(joined) = self.batches.try_join_next() {
             self.note(joined);
         }
@@ -402,24 +402,24 @@ impl Transaction {
 
     fn note(&mut self, joined: Result<Vec<IntentResult>, tokio::task::JoinError>) {
         let ends = joined.unwrap_or_else(|error| {
-            self.failed.get_or_insert(Refusal::Unavailable(error.to_string()));
+            self.failed.get_or_insert(Rejection::Unavailable(error.to_string()));
             Vec::new()
         });
         for (chunk, end) in ends {
             match end {
                 Ok(max_read) => self.core.note_acknowledged(max_read),
-                Err(refusal) => {
-                    if is_surely_not_there(&refusal) {
+                Err(rejection) => {
+                    if is_surely_not_there(&rejection) {
                         self.core.note_rejected(chunk);
                     }
-                    self.failed.get_or_insert(refusal);
+                    self.failed.get_or_insert(rejection);
                 }
             }
         }
     }
 
     /// Fails if the commit record's chunk has aborted the transaction (R13). A missing answer proves nothing.
-    pub async fn check_not_aborted(&self) -> Result<(), Refusal> {
+    pub async fn check_not_aborted(&self) -> Result<(), Rejection> {
         let view = self.inner.cluster.catalog.current();
         let Some(Ok(to)) = self.record_chunk.map(|record_chunk| route(&view, record_chunk)) else { return Ok(()) };
         let request = wire::OutcomeRequest {
@@ -431,7 +431,7 @@ impl Transaction {
         };
         match self.inner.cluster.outcome(to.node, request, Instant::now() + RENEW_EVERY).await {
             Ok(answer) if answer.state() == wire::OutcomeState::Aborted => {
-                Err(Refusal::Aborted("by its commit record's chunk".to_owned()))
+                Err(Rejection::Aborted("by its commit record's chunk".to_owned()))
             }
             _ => Ok(()),
         }
@@ -441,7 +441,7 @@ impl Transaction {
     ///
     /// # Errors
     /// After an error the transaction can only be aborted.
-    pub async fn undo(&mut self, from: CommandId) -> Result<(), Refusal> {
+    pub async fn undo(&mut self, from: CommandId) -> Result<(), Rejection> {
         // A statement that is repeated before it has written leaves the earlier changes in the buffer.
         if self.has_buffered
             && self.failed.is_none()
@@ -454,8 +454,8 @@ impl Transaction {
         if self.has_buffered && self.inner.cluster.buffered_changes.has_lost(self.id) {
             return Err(self.failed.insert(buffered_changes::lost()).clone());
         }
-        if !self.core.is_known() || matches!(self.failed, Some(Refusal::Aborted(_))) {
-            return Err(self.failed.clone().unwrap_or_else(|| Refusal::Aborted("an intent may be lost".to_owned())));
+        if !self.core.is_known() || matches!(self.failed, Some(Rejection::Aborted(_))) {
+            return Err(self.failed.clone().unwrap_or_else(|| Rejection::Aborted("an intent may be lost".to_owned())));
         }
         self.failed = None;
         if self.last_command.is_none_or(|last| last < from) {
@@ -464,7 +464,7 @@ impl Transaction {
         let undone =
             self.core.participants().map(|chunk| self.inner.undo(self.id, chunk, from, self.core.batches_of(chunk)));
         let undone = join_all(undone).await.into_iter().find_map(Result::err);
-        self.failed = undone.map(|error| error.refusal);
+        self.failed = undone.map(|error| error.rejection);
         self.check_failed()
     }
 }
@@ -498,7 +498,7 @@ impl Inner {
         rows: &RecordBatch,
         schema_version: SchemaVersion,
         stamp: StatementStamp,
-    ) -> Result<wire::WriteRequest, Refusal> {
+    ) -> Result<wire::WriteRequest, Rejection> {
         Ok(wire::WriteRequest {
             rows: encode_rows(rows)?,
             ..self.request_without_rows(id, header, schema_version, stamp)
@@ -538,7 +538,7 @@ impl Inner {
         &self,
         header: BatchHeader,
         request: wire::WriteRequest,
-    ) -> Result<wire::WriteResponse, Refusal> {
+    ) -> Result<wire::WriteResponse, Rejection> {
         self.send_batch_with(RetryBudget::statement(), header, request).await
     }
 
@@ -547,7 +547,7 @@ impl Inner {
         patience: RetryBudget,
         header: BatchHeader,
         request: wire::WriteRequest,
-    ) -> Result<wire::WriteResponse, Refusal> {
+    ) -> Result<wire::WriteResponse, Rejection> {
         let attempt = |route: Route, deadline| {
             let mut request = request.clone();
             request.chunk = Some(route.chunk);
@@ -557,9 +557,9 @@ impl Inner {
         let result = self.retry_at_primary(header.chunk, patience, attempt).await;
         result.map_err(|error| match header.record_chunk {
             // R25: a one-phase commit may have been applied.
-            None if error.sent => Refusal::OutcomeUnknown(error.refusal.to_string()),
+            None if error.sent => Rejection::OutcomeUnknown(error.rejection.to_string()),
             // A write intent without a decision is never applied.
-            _ => error.refusal,
+            _ => error.rejection,
         })
     }
 
@@ -578,8 +578,8 @@ impl Inner {
         let result = self.retry_at_primary(decide.record_chunk, patience, attempt).await;
         match result {
             Ok(response) => Ok(Ts(response.commit)),
-            Err(error) if error.sent => Err(CommitError::Unknown(error.refusal)),
-            Err(error) => Err(CommitError::Aborted(error.refusal)),
+            Err(error) if error.sent => Err(CommitError::Unknown(error.rejection)),
+            Err(error) => Err(CommitError::Aborted(error.rejection)),
         }
     }
 
@@ -629,25 +629,25 @@ impl Inner {
         let mut pause = RETRY_PAUSE_MIN;
         loop {
             let view = self.cluster.catalog.current();
-            let to = route(&view, chunk).map_err(|refusal| SendError { refusal, sent: sent_in.is_some() })?;
+            let to = route(&view, chunk).map_err(|rejection| SendError { rejection, sent: sent_in.is_some() })?;
             let error = match self.cluster.at_primary(to.node, chunk, attempt(to, patience.deadline)).await {
                 Ok(response) => return Ok(response),
                 // R25: a primary was deposed with the record in its log. Its successor knows the outcome.
-                Err(SendError { refusal: Refusal::OutcomeUnknown(reason), .. }) if to.is_replicated => {
-                    SendError { refusal: Refusal::Unavailable(reason), sent: true }
+                Err(SendError { rejection: Rejection::OutcomeUnknown(reason), .. }) if to.is_replicated => {
+                    SendError { rejection: Rejection::Unavailable(reason), sent: true }
                 }
                 Err(error) => error,
             };
             if error.sent {
                 sent_in = Some(to.chunk.epoch);
-            } else if matches!(error.refusal, Refusal::Aborted(_)) {
+            } else if matches!(error.rejection, Rejection::Aborted(_)) {
                 // This primary has looked into its log, which no attempt of an earlier epoch can reach any more.
                 sent_in.take_if(|epoch| *epoch < to.chunk.epoch);
             }
-            if !patience.allows(&error.refusal) || Instant::now() + pause >= patience.deadline {
-                return Err(SendError { refusal: error.refusal, sent: sent_in.is_some() });
+            if !patience.allows(&error.rejection) || Instant::now() + pause >= patience.deadline {
+                return Err(SendError { rejection: error.rejection, sent: sent_in.is_some() });
             }
-            debug!(%chunk, error = %error.refusal, "trying again");
+            debug!(%chunk, error = %error.rejection, "trying again");
             self.newer_view_or_pause(&view, pause).await;
             pause = (pause * 2).min(RETRY_PAUSE_MAX);
         }
@@ -685,8 +685,8 @@ impl RetryBudget {
         Self { deadline: Instant::now() + RESOLVE_TIMEOUT, outlasts_nodes: true }
     }
 
-    fn allows(self, refusal: &Refusal) -> bool {
-        refusal.is_routing() || (self.outlasts_nodes && matches!(refusal, Refusal::NodeDown(_)))
+    fn allows(self, rejection: &Rejection) -> bool {
+        rejection.is_routing() || (self.outlasts_nodes && matches!(rejection, Rejection::NodeDown(_)))
     }
 }
 
@@ -699,10 +699,10 @@ struct Route {
     is_replicated: bool,
 }
 
-fn route(view: &CatalogView, chunk: ChunkId) -> Result<Route, Refusal> {
+fn route(view: &CatalogView, chunk: ChunkId) -> Result<Route, Rejection> {
     // A chunk that is being dropped still answers for its decisions (R14).
     let known = view.chunk(chunk).or_else(|| view.dropping(chunk));
-    let chunk: &Arc<Chunk> = known.ok_or_else(|| Refusal::Conflict(format!("chunk {chunk} was dropped")))?;
+    let chunk: &Arc<Chunk> = known.ok_or_else(|| Rejection::Conflict(format!("chunk {chunk} was dropped")))?;
     Ok(Route {
         node: chunk.primary,
         chunk: wire::ChunkRef { chunk: chunk.id.0, epoch: chunk.epoch.0 },
@@ -712,15 +712,15 @@ fn route(view: &CatalogView, chunk: ChunkId) -> Result<Route, Refusal> {
 }
 
 /// Whether the node itself rejected the write batch, so that no other attempt can have stored it.
-fn is_surely_not_there(refusal: &Refusal) -> bool {
+fn is_surely_not_there(rejection: &Rejection) -> bool {
     matches!(
-        refusal,
-        Refusal::Conflict(_)
-            | Refusal::SchemaVersion { .. }
-            | Refusal::Memory(_)
-            | Refusal::Overloaded(_)
-            | Refusal::DiskFull(_)
-            | Refusal::Statement { .. }
+        rejection,
+        Rejection::Conflict(_)
+            | Rejection::SchemaVersion { .. }
+            | Rejection::Memory(_)
+            | Rejection::Overloaded(_)
+            | Rejection::DiskFull(_)
+            | Rejection::Statement { .. }
     )
 }
 

@@ -24,7 +24,7 @@ use meridian_proto::role::{BOOTSTRAP, ObjectAcl, PUBLIC_SCHEMA_OID, Role};
 use meridian_proto::slot::shard_of;
 use meridian_proto::timeline::CatalogTimeline;
 use meridian_proto::{
-    CatalogVersion, ChunkId, ColumnId, DatabaseId, GroupId, JobId, NodeId, Refusal, RoleId, ShardId, Slot, StartMark,
+    CatalogVersion, ChunkId, ColumnId, DatabaseId, GroupId, JobId, NodeId, Rejection, RoleId, ShardId, Slot, StartMark,
     TableId, TimeUs, timeline_segment,
 };
 
@@ -122,7 +122,7 @@ impl CatalogView {
 
     /// # Errors
     /// 3D000 if there is none.
-    pub fn database_by_name(&self, name: &str) -> Result<&Arc<Database>, Refusal> {
+    pub fn database_by_name(&self, name: &str) -> Result<&Arc<Database>, Rejection> {
         self.databases().find(|database| database.name == name).ok_or_else(|| no_database(name))
     }
 
@@ -251,9 +251,9 @@ impl CatalogView {
     }
 
     /// Rejects a read of rows that the standby's source has never had together.
-    pub fn check_replayed(&self) -> Result<(), Refusal> {
+    pub fn check_replayed(&self) -> Result<(), Rejection> {
         if self.lacks_replayed_rows() {
-            return Err(Refusal::Unavailable("the standby is replaying a change of a table".to_owned()));
+            return Err(Rejection::Unavailable("the standby is replaying a change of a table".to_owned()));
         }
         Ok(())
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_proto::catalog::{CatalogDelta, CatalogObject, CatalogObjectKey, NodeRole};
-use meridian_proto::{CatalogVersion, DatabaseId, Refusal, wire};
+use meridian_proto::{CatalogVersion, DatabaseId, Rejection, wire};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tracing::{debug, warn};
@@ -62,7 +62,7 @@ impl CatalogWatch {
     ///
     /// # Errors
     /// `Unavailable` when it does not come before `deadline`.
-    pub async fn wait_for(&self, version: CatalogVersion, deadline: Instant) -> Result<Arc<CatalogView>, Refusal> {
+    pub async fn wait_for(&self, version: CatalogVersion, deadline: Instant) -> Result<Arc<CatalogView>, Rejection> {
         if let Some(view) = Some(self.current()).filter(|view| view.version() >= version) {
             return Ok(view);
         }
@@ -70,8 +70,8 @@ impl CatalogWatch {
         let newer = receiver.wait_for(|view| view.version() >= version);
         match tokio::time::timeout_at(deadline, newer).await {
             Ok(Ok(view)) => Ok(self.narrowed(&view)),
-            Ok(Err(_)) => Err(Refusal::Unavailable("the catalog watch has ended".to_owned())),
-            Err(_) => Err(Refusal::Unavailable(format!(
+            Ok(Err(_)) => Err(Rejection::Unavailable("the catalog watch has ended".to_owned())),
+            Err(_) => Err(Rejection::Unavailable(format!(
                 "catalog version {version} has not arrived, have {}",
                 self.current().version()
             ))),

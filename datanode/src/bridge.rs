@@ -22,7 +22,7 @@ use meridian_engine::pace;
 use meridian_engine::pace::event_loop::{EventLoop, LoopChoice};
 use meridian_engine::pace::executor::{QueueLatency, TaskQueue};
 use meridian_proto::sqlstate::INTERNAL_ERROR;
-use meridian_proto::{Refusal, ShardId};
+use meridian_proto::{Rejection, ShardId};
 use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
 use nix::time::ClockId;
 use nix::unistd::Pid;
@@ -81,7 +81,7 @@ pub enum ShardLane {
 type Job<S> = Box<dyn FnOnce(S) -> LocalBoxFuture<'static, ()> + Send>;
 
 /// A boxed request. The code that sends and answers it is compiled for each type of answer, not for each caller.
-type Request<S, T> = Box<dyn FnOnce(S) -> LocalBoxFuture<'static, Result<T, Refusal>> + Send>;
+type Request<S, T> = Box<dyn FnOnce(S) -> LocalBoxFuture<'static, Result<T, Rejection>> + Send>;
 
 /// The room that a request occupies in its lane.
 #[derive(Default)]
@@ -137,14 +137,14 @@ impl ScanSlot {
     }
 
     /// Exchanges the place for one among the scans of tiered chunks. A store that hangs then holds back no other scan.
-    pub async fn move_to_tier(&mut self) -> Result<(), Refusal> {
+    pub async fn move_to_tier(&mut self) -> Result<(), Rejection> {
         self.leave();
         self.scans = Arc::clone(&self.tiered_scans);
         self.enter().await
     }
 
     /// Waits for a place. Scans get places in the order in which they asked.
-    pub async fn enter(&mut self) -> Result<(), Refusal> {
+    pub async fn enter(&mut self) -> Result<(), Rejection> {
         if self.held.is_none() {
             let permit = Arc::clone(&self.scans).acquire_owned().await.map_err(|_| stopping(self.shard))?;
             self.held = Some(permit);
@@ -155,13 +155,13 @@ impl ScanSlot {
 
 /// The pending answer of a request.
 pub struct ShardReply<T> {
-    receiver: oneshot::Receiver<Result<T, Refusal>>,
+    receiver: oneshot::Receiver<Result<T, Rejection>>,
     lane: ShardLane,
     shard: ShardId,
 }
 
 impl<T> Future for ShardReply<T> {
-    type Output = Result<T, Refusal>;
+    type Output = Result<T, Rejection>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         self.receiver.poll_unpin(context).map(|answer| match answer {
@@ -233,11 +233,11 @@ impl<S: Clone + 'static> ShardHandle<S> {
     }
 
     /// Sends a request and waits for its answer. The request continues if the caller stops waiting.
-    pub fn call<T, F, Fut>(&self, lane: ShardLane, request: F) -> BoxFuture<'_, Result<T, Refusal>>
+    pub fn call<T, F, Fut>(&self, lane: ShardLane, request: F) -> BoxFuture<'_, Result<T, Rejection>>
     where
         T: Send + 'static,
         F: FnOnce(S) -> Fut + Send + 'static,
-        Fut: Future<Output = Result<T, Refusal>> + 'static,
+        Fut: Future<Output = Result<T, Rejection>> + 'static,
     {
         self.call_boxed(lane, Box::new(|owned| Box::pin(request(owned))))
     }
@@ -247,11 +247,11 @@ impl<S: Clone + 'static> ShardHandle<S> {
     /// # Errors
     /// `Overloaded` when there is no room for [`ROOM_WAIT`], `Unavailable` when the shard has stopped. In both cases
     /// the request was not applied.
-    pub async fn submit<T, F, Fut>(&self, lane: ShardLane, request: F) -> Result<ShardReply<T>, Refusal>
+    pub async fn submit<T, F, Fut>(&self, lane: ShardLane, request: F) -> Result<ShardReply<T>, Rejection>
     where
         T: Send + 'static,
         F: FnOnce(S) -> Fut + Send + 'static,
-        Fut: Future<Output = Result<T, Refusal>> + 'static,
+        Fut: Future<Output = Result<T, Rejection>> + 'static,
     {
         let admission = self.admit(lane).await?;
         self.start(lane, admission, Box::new(|owned| Box::pin(request(owned))))
@@ -259,11 +259,11 @@ impl<S: Clone + 'static> ShardHandle<S> {
 
     /// Sends a scan once it has a place. The scan may give up its place while its results wait to be read. There is no
     /// timeout for the place: a caller that gives up drops the future.
-    pub async fn submit_scan<T, F, Fut>(&self, scan: F) -> Result<ShardReply<T>, Refusal>
+    pub async fn submit_scan<T, F, Fut>(&self, scan: F) -> Result<ShardReply<T>, Rejection>
     where
         T: Send + 'static,
         F: FnOnce(S, ScanSlot) -> Fut + Send + 'static,
-        Fut: Future<Output = Result<T, Refusal>> + 'static,
+        Fut: Future<Output = Result<T, Rejection>> + 'static,
     {
         let place = self.take_place().await?;
         self.start(ShardLane::Scan, Admission::default(), Box::new(|owned| Box::pin(scan(owned, place))))
@@ -273,14 +273,14 @@ impl<S: Clone + 'static> ShardHandle<S> {
         &self,
         lane: ShardLane,
         request: Request<S, T>,
-    ) -> BoxFuture<'_, Result<T, Refusal>> {
+    ) -> BoxFuture<'_, Result<T, Rejection>> {
         Box::pin(async move {
             let admission = self.admit(lane).await?;
             self.start(lane, admission, request)?.await
         })
     }
 
-    async fn admit(&self, lane: ShardLane) -> Result<Admission, Refusal> {
+    async fn admit(&self, lane: ShardLane) -> Result<Admission, Rejection> {
         let mut admission = Admission::default();
         match lane {
             ShardLane::Scan => admission.place = Some(self.take_place().await?),
@@ -293,7 +293,7 @@ impl<S: Clone + 'static> ShardHandle<S> {
         Ok(admission)
     }
 
-    async fn take_place(&self) -> Result<ScanSlot, Refusal> {
+    async fn take_place(&self) -> Result<ScanSlot, Rejection> {
         let open = self.room(&self.0.scans_open).await?;
         let (scans, tiered_scans) = (Arc::clone(&self.0.scans), Arc::clone(&self.0.tiered_scans));
         let mut place = ScanSlot { shard: self.0.shard, scans, tiered_scans, held: None, _open: open };
@@ -306,7 +306,7 @@ impl<S: Clone + 'static> ShardHandle<S> {
         lane: ShardLane,
         admission: Admission,
         request: Request<S, T>,
-    ) -> Result<ShardReply<T>, Refusal> {
+    ) -> Result<ShardReply<T>, Rejection> {
         let shard = self.0.shard;
         let (sender, receiver) = oneshot::channel();
         let job: Job<S> = Box::new(move |owned| {
@@ -325,11 +325,11 @@ impl<S: Clone + 'static> ShardHandle<S> {
         Ok(ShardReply { receiver, lane, shard })
     }
 
-    async fn room(&self, room: &Arc<Semaphore>) -> Result<OwnedSemaphorePermit, Refusal> {
+    async fn room(&self, room: &Arc<Semaphore>) -> Result<OwnedSemaphorePermit, Rejection> {
         match tokio::time::timeout(ROOM_WAIT, Arc::clone(room).acquire_owned()).await {
             Ok(Ok(permit)) => Ok(permit),
             Ok(Err(_)) => Err(stopping(self.0.shard)),
-            Err(_) => Err(Refusal::Overloaded(format!("shard {} had no room for {ROOM_WAIT:?}", self.0.shard))),
+            Err(_) => Err(Rejection::Overloaded(format!("shard {} had no room for {ROOM_WAIT:?}", self.0.shard))),
         }
     }
 
@@ -345,10 +345,14 @@ impl<S: Clone + 'static> ShardHandle<S> {
         ClockId::from_raw(clock).now().ok().map(Duration::from)
     }
 
-    fn send(&self, message: Message<S>) -> Result<(), Refusal> {
+    fn send(&self, message: Message<S>) -> Result<(), Rejection> {
         self.0.inbox.try_send(message).map_err(|error| match error {
-            flume::TrySendError::Full(_) => Refusal::Overloaded(format!("the inbox of shard {} is full", self.0.shard)),
-            flume::TrySendError::Disconnected(_) => Refusal::Unavailable(format!("shard {} has stopped", self.0.shard)),
+            flume::TrySendError::Full(_) => {
+                Rejection::Overloaded(format!("the inbox of shard {} is full", self.0.shard))
+            }
+            flume::TrySendError::Disconnected(_) => {
+                Rejection::Unavailable(format!("shard {} has stopped", self.0.shard))
+            }
         })
     }
 
@@ -498,22 +502,22 @@ pub fn core_count() -> usize {
     *COUNT
 }
 
-fn stopping(shard: ShardId) -> Refusal {
-    Refusal::Unavailable(format!("shard {shard} is stopping"))
+fn stopping(shard: ShardId) -> Rejection {
+    Rejection::Unavailable(format!("shard {shard} is stopping"))
 }
 
-fn panicked(shard: ShardId, lane: ShardLane, panic: &(dyn Any + Send)) -> Refusal {
+fn panicked(shard: ShardId, lane: ShardLane, panic: &(dyn Any + Send)) -> Rejection {
     let reason = panic_message(panic);
     error!(%shard, ?lane, reason, "request panicked");
     lost(lane, format!("shard {shard} failed: {reason}"))
 }
 
 /// The rejection for a request that may or may not have run.
-fn lost(lane: ShardLane, reason: String) -> Refusal {
+fn lost(lane: ShardLane, reason: String) -> Rejection {
     match lane {
-        ShardLane::Write | ShardLane::Replication => Refusal::OutcomeUnknown(reason),
+        ShardLane::Write | ShardLane::Replication => Rejection::OutcomeUnknown(reason),
         ShardLane::Scan | ShardLane::Control => {
-            Refusal::Statement { sqlstate: INTERNAL_ERROR.to_owned(), message: reason }
+            Rejection::Statement { sqlstate: INTERNAL_ERROR.to_owned(), message: reason }
         }
     }
 }
@@ -556,8 +560,8 @@ mod tests {
         }
         assert_eq!(handle.call(ShardLane::Scan, |count| async move { Ok(count.get()) }).await, Ok(500));
         stop(&handle).await;
-        let refused = handle.call(ShardLane::Write, |_| async { Ok(()) }).await;
-        assert!(matches!(refused, Err(Refusal::Unavailable(_))), "{refused:?}");
+        let rejected = handle.call(ShardLane::Write, |_| async { Ok(()) }).await;
+        assert!(matches!(rejected, Err(Rejection::Unavailable(_))), "{rejected:?}");
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -580,11 +584,11 @@ mod tests {
     async fn a_panic_is_contained_and_answered() {
         let handle = counter().await;
         let scan = handle.call(ShardLane::Scan, |_| async { if true { panic!("planted") } else { Ok(()) } }).await;
-        let Err(Refusal::Statement { sqlstate, message }) = scan else { panic!("{scan:?}") };
+        let Err(Rejection::Statement { sqlstate, message }) = scan else { panic!("{scan:?}") };
         assert_eq!(sqlstate, "XX000");
         assert!(message.contains("planted"), "{message}");
         let write = handle.call(ShardLane::Write, |_| async { if true { panic!("planted") } else { Ok(()) } }).await;
-        assert!(matches!(write, Err(Refusal::OutcomeUnknown(_))), "{write:?}");
+        assert!(matches!(write, Err(Rejection::OutcomeUnknown(_))), "{write:?}");
         assert_eq!(handle.call(ShardLane::Write, |count| async move { Ok(count.get()) }).await, Ok(0));
         stop(&handle).await;
     }
@@ -619,8 +623,8 @@ mod tests {
         for _ in 0..MAILBOX_MESSAGES_MAX {
             waiting.push(handle.submit(ShardLane::Write, wait_for(&released)).await.unwrap());
         }
-        let refused = handle.call(ShardLane::Write, |_| async { Ok(()) }).await;
-        assert!(matches!(refused, Err(Refusal::Overloaded(_))), "{refused:?}");
+        let rejected = handle.call(ShardLane::Write, |_| async { Ok(()) }).await;
+        assert!(matches!(rejected, Err(Rejection::Overloaded(_))), "{rejected:?}");
         drop(release);
         for answer in waiting {
             answer.await.unwrap();
@@ -629,7 +633,7 @@ mod tests {
         stop(&handle).await;
     }
 
-    type BlockedRequest = LocalBoxFuture<'static, Result<(), Refusal>>;
+    type BlockedRequest = LocalBoxFuture<'static, Result<(), Rejection>>;
 
     /// A request that ends when the sender is dropped.
     fn wait_for<S>(released: &flume::Receiver<()>) -> impl FnOnce(S) -> BlockedRequest + use<S> {

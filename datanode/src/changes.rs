@@ -21,7 +21,7 @@ use meridian_proto::key_hash::{as_referenced, key_hashes};
 use meridian_proto::row_hash::{numbers_of_times, row_hashes};
 use meridian_proto::rows::{batch_bytes, encode_rows};
 use meridian_proto::time_cover::TimeCover;
-use meridian_proto::{ChunkId, Refusal, TransactionId, Ts, wire};
+use meridian_proto::{ChunkId, Rejection, TransactionId, Ts, wire};
 use tokio::sync::oneshot;
 use tracing::debug;
 
@@ -29,7 +29,7 @@ use crate::pending_rows::{PendingKey, PendingRows};
 use crate::reads::ScanResults;
 use crate::request::ScanCall;
 use crate::service::DataServiceState;
-use crate::statement_error::refusal_of;
+use crate::statement_error::rejection_of;
 
 /// Size of the found rows at which a round ends. Twice as much stays well below the 64 MiB of a write.
 const ROUND_BYTES: usize = 8 << 20;
@@ -83,7 +83,7 @@ impl DataServiceState {
         self: &Arc<Self>,
         call: ScanCall,
         layout: wire::RowChange,
-    ) -> Result<ScanParts, Refusal> {
+    ) -> Result<ScanParts, Rejection> {
         let (transaction, _) = call.own.ok_or_else(|| malformed("no transaction"))?;
         let view = self.roles.view(call.version).await?;
         let results = self.scan(call.clone()).await?;
@@ -109,7 +109,7 @@ impl DataServiceState {
 }
 
 impl Change {
-    async fn next(&mut self) -> Result<Option<ScanPart>, Refusal> {
+    async fn next(&mut self) -> Result<Option<ScanPart>, Rejection> {
         self.wait_until_written().await?;
         if self.phase == Phase::Done {
             return Ok(None);
@@ -126,7 +126,7 @@ impl Change {
         self.offer().map(|round| Some(ScanPart::Round(round)))
     }
 
-    async fn wait_until_written(&mut self) -> Result<(), Refusal> {
+    async fn wait_until_written(&mut self) -> Result<(), Rejection> {
         if self.offered.is_empty() {
             return Ok(());
         }
@@ -139,14 +139,14 @@ impl Change {
         tokio::select! {
             biased;
             _ = join_all(self.offered.iter_mut().map(|(_, removed)| removed)) => {}
-            true = deposed => return Err(Refusal::Conflict("a chunk was moved or dropped".to_owned())),
+            true = deposed => return Err(Rejection::Conflict("a chunk was moved or dropped".to_owned())),
         }
         self.offered.clear();
         Ok(())
     }
 
     /// Takes the next part of the scan. Statistics are passed on.
-    async fn read(&mut self) -> Result<Option<ScanPart>, Refusal> {
+    async fn read(&mut self) -> Result<Option<ScanPart>, Rejection> {
         match self.results.next().await? {
             Some(ScanPart::Rows(rows)) if self.phase == Phase::Picking => {
                 let bytes =
@@ -180,9 +180,9 @@ impl Change {
     }
 
     /// Adds rows to the round. Returns their columns for RETURNING, or a violation.
-    fn collect(&mut self, rows: &RecordBatch, bytes: usize) -> Result<Option<ScanPart>, Refusal> {
+    fn collect(&mut self, rows: &RecordBatch, bytes: usize) -> Result<Option<ScanPart>, Rejection> {
         self.round.bytes += bytes;
-        self.memory.try_resize(self.round.bytes + self.twins.memory_bytes()).map_err(|error| refusal_of(&error))?;
+        self.memory.try_resize(self.round.bytes + self.twins.memory_bytes()).map_err(|error| rejection_of(&error))?;
         if self.phase == Phase::Sparing {
             for (chunk, rows) in self.by_chunk(rows)? {
                 self.round.chunks.entry(chunk).or_default().inserted.push(rows);
@@ -206,7 +206,7 @@ impl Change {
     }
 
     /// The first new row that violates a constraint, encoded.
-    fn violation(&self, rows: &RecordBatch) -> Result<Option<Vec<u8>>, Refusal> {
+    fn violation(&self, rows: &RecordBatch) -> Result<Option<Vec<u8>>, Rejection> {
         let Some(position) = self.layout.is_valid else { return Ok(None) };
         let is_valid = rows.columns().get(position as usize).and_then(|column| column.as_boolean_opt());
         let is_valid = is_valid.ok_or_else(|| malformed("no boolean column"))?;
@@ -214,7 +214,7 @@ impl Change {
         Ok(Some(encode_rows(&project(&rows.slice(row, 1), &self.layout.new_columns)?)?.to_vec()))
     }
 
-    fn by_chunk(&self, rows: &RecordBatch) -> Result<Vec<(ChunkId, RecordBatch)>, Refusal> {
+    fn by_chunk(&self, rows: &RecordBatch) -> Result<Vec<(ChunkId, RecordBatch)>, Rejection> {
         if rows.num_columns() < self.table.schema.columns.len() {
             return Err(malformed("too few columns"));
         }
@@ -223,12 +223,12 @@ impl Change {
         }
         let locate = |part: CellRows| match self.view.chunk_at(part.cell) {
             Some(chunk) => Ok((chunk.id, part.rows)),
-            None => Err(Refusal::Conflict(format!("table {} was changed", self.table.name))),
+            None => Err(Rejection::Conflict(format!("table {} was changed", self.table.name))),
         };
         split(&self.table, rows)?.into_iter().map(locate).collect()
     }
 
-    fn offer(&mut self) -> Result<wire::Round, Refusal> {
+    fn offer(&mut self) -> Result<wire::Round, Rejection> {
         let Round { chunks, row_count, bytes } = take(&mut self.round);
         debug!(query = self.call.query, chunks = chunks.len(), row_count, bytes, "rows to change found");
         for (chunk, found) in chunks {
@@ -254,7 +254,7 @@ impl CollectedRows {
         layout: &wire::RowChange,
         rows: &RecordBatch,
         hashes: Vec<u128>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         self.hashes.extend(hashes);
         if let Some(time) = table.hypertable().and_then(|of| table.schema.position_of(of.time_column)) {
             let times = numbers_of_times(rows.column(time)).map_err(malformed)?;
@@ -267,7 +267,7 @@ impl CollectedRows {
     }
 
     /// R21: a transaction that wants to reuse a deleted key, or to refer to it, must wait.
-    fn add_key(&mut self, table: &Table, key: &wire::LockedKey, rows: &RecordBatch) -> Result<(), Refusal> {
+    fn add_key(&mut self, table: &Table, key: &wire::LockedKey, rows: &RecordBatch) -> Result<(), Rejection> {
         let part = |position: &u32| {
             let column = table.schema.columns.get(*position as usize)?;
             Some((Arc::clone(rows.column(*position as usize)), &column.sql_type))
@@ -281,7 +281,7 @@ impl CollectedRows {
         Ok(())
     }
 
-    fn finish(self, table: &Table, snapshot: Ts) -> Result<PendingRows, Refusal> {
+    fn finish(self, table: &Table, snapshot: Ts) -> Result<PendingRows, Rejection> {
         let Self { mut hashes, cover, keys, inserted } = self;
         let time = cover.hull();
         hashes.sort_unstable();
@@ -300,14 +300,14 @@ impl CollectedRows {
 }
 
 /// The hashes of rows whose first columns are the table's.
-fn hashes_of(table: &Table, rows: &RecordBatch) -> Result<Vec<u128>, Refusal> {
+fn hashes_of(table: &Table, rows: &RecordBatch) -> Result<Vec<u128>, Rejection> {
     row_hashes(&table.schema.columns, rows.columns(), rows.num_rows()).map_err(malformed)
 }
 
-fn project(rows: &RecordBatch, positions: &[u32]) -> Result<RecordBatch, Refusal> {
+fn project(rows: &RecordBatch, positions: &[u32]) -> Result<RecordBatch, Rejection> {
     rows.project(&positions.iter().map(|position| *position as usize).collect::<Vec<_>>()).map_err(malformed)
 }
 
-fn malformed(reason: impl Display) -> Refusal {
-    Refusal::Protocol(format!("a change does not fit its plan: {reason}"))
+fn malformed(reason: impl Display) -> Rejection {
+    Rejection::Protocol(format!("a change does not fit its plan: {reason}"))
 }

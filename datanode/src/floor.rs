@@ -4,7 +4,7 @@ use std::pin::pin;
 
 use futures::FutureExt;
 use meridian_engine::{OutcomeQuery, ReplicaWrite, Shard};
-use meridian_proto::{Refusal, Ts};
+use meridian_proto::{Rejection, Ts};
 
 use crate::replica_roles::ReplicaRoles;
 
@@ -12,8 +12,8 @@ use crate::replica_roles::ReplicaRoles;
 pub async fn after_wait(
     roles: &ReplicaRoles,
     floor: Option<Ts>,
-    wait: impl Future<Output = Result<(), Refusal>>,
-) -> Result<Option<Ts>, Refusal> {
+    wait: impl Future<Output = Result<(), Rejection>>,
+) -> Result<Option<Ts>, Rejection> {
     let mut wait = pin!(wait);
     if let Some(done) = wait.as_mut().now_or_never() {
         return done.map(|()| floor);
@@ -24,7 +24,7 @@ pub async fn after_wait(
 
 /// Has the chunk promise that the write commits above `floor` (R12). The write's snapshot cannot carry the floor, since
 /// it says which rows a tombstone has seen.
-pub async fn raise(shard: &Shard, write: &ReplicaWrite, floor: Option<Ts>) -> Result<(), Refusal> {
+pub async fn raise(shard: &Shard, write: &ReplicaWrite, floor: Option<Ts>) -> Result<(), Rejection> {
     let Some(snapshot) = floor else { return Ok(()) };
     if !shard.has_write(write)? {
         let ReplicaWrite { chunk, epoch, transaction, .. } = *write;

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use meridian_proto::{ChunkId, Epoch, Refusal};
+use meridian_proto::{ChunkId, Epoch, Rejection};
 use tokio::sync::{OwnedRwLockReadGuard, RwLock};
 
 use crate::request::ChunkRef;
@@ -53,12 +53,12 @@ impl WriteGate {
 
 impl WriteGates {
     /// Lets a writer in, unless the gate is closed in the writer's epoch.
-    pub async fn enter(&self, chunk: ChunkRef) -> Result<GatePass, Refusal> {
+    pub async fn enter(&self, chunk: ChunkRef) -> Result<GatePass, Rejection> {
         let pass = self.gate(chunk.chunk).read_owned().await;
         if pass.is_closed_in(chunk.epoch) {
             // Either the chunk is removed or its epoch is raised. In both cases the writer must look up its route
             // again.
-            return Err(Refusal::Unavailable(format!("chunk {} is sealed, its table is being changed", chunk.chunk)));
+            return Err(Rejection::Unavailable(format!("chunk {} is sealed, its table is being changed", chunk.chunk)));
         }
         Ok(pass)
     }

@@ -12,7 +12,7 @@ use meridian_cluster::{LocalDataNode, PlanObject, ScanPart, ScanParts};
 use meridian_engine::TransactionOutcome as Outcome;
 use meridian_proto::rows::encode_rows;
 use meridian_proto::wire::data_node_server::DataNode as DataNodeService;
-use meridian_proto::{Refusal, wire};
+use meridian_proto::{Rejection, wire};
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
@@ -164,15 +164,15 @@ impl DataNodeService for DataService {
 
 #[tonic::async_trait]
 impl LocalDataNode for DataService {
-    async fn decide(&self, request: wire::DecideRequest) -> Result<wire::DecideResponse, Refusal> {
+    async fn decide(&self, request: wire::DecideRequest) -> Result<wire::DecideResponse, Rejection> {
         self.0.decide(DecideCall::try_from(request)?).await
     }
 
-    async fn resolve(&self, request: wire::ResolveRequest) -> Result<wire::ResolveResponse, Refusal> {
+    async fn resolve(&self, request: wire::ResolveRequest) -> Result<wire::ResolveResponse, Rejection> {
         self.0.resolve(ResolveCall::try_from(request)?).await.map(|()| wire::ResolveResponse {})
     }
 
-    async fn lock(&self, request: wire::LockRequest) -> Result<wire::LockResponse, Refusal> {
+    async fn lock(&self, request: wire::LockRequest) -> Result<wire::LockResponse, Rejection> {
         self.0.lock(LockCall::try_from(request)?).await
     }
 
@@ -180,13 +180,13 @@ impl LocalDataNode for DataService {
         self.0.lock_many(request).await
     }
 
-    fn unlock(&self, transactions: Vec<wire::Transaction>) -> Result<(), Refusal> {
+    fn unlock(&self, transactions: Vec<wire::Transaction>) -> Result<(), Rejection> {
         let named = transactions.into_iter().map(|named| transaction(Some(named)));
         self.0.unlock(named.collect::<Result<Vec<_>, _>>()?);
         Ok(())
     }
 
-    async fn write(&self, request: wire::WriteRequest) -> Result<wire::WriteResponse, Refusal> {
+    async fn write(&self, request: wire::WriteRequest) -> Result<wire::WriteResponse, Rejection> {
         self.0.write(WriteCall::try_from(request)?).await
     }
 
@@ -198,7 +198,7 @@ impl LocalDataNode for DataService {
         self.0.resolve_many(request).await
     }
 
-    async fn scan(&self, request: wire::ScanRequest, plan: Option<PlanObject>) -> Result<ScanParts, Refusal> {
+    async fn scan(&self, request: wire::ScanRequest, plan: Option<PlanObject>) -> Result<ScanParts, Rejection> {
         let call = match plan {
             Some(plan) => ScanCall::of_object(request, &plan)?,
             None => ScanCall::try_from(request)?,
@@ -208,7 +208,7 @@ impl LocalDataNode for DataService {
 }
 
 impl DataService {
-    async fn scan_parts(&self, mut call: ScanCall) -> Result<ScanParts, Refusal> {
+    async fn scan_parts(&self, mut call: ScanCall) -> Result<ScanParts, Rejection> {
         if let Some(change) = call.change.take() {
             return Box::pin(self.0.change(call, change)).await;
         }
@@ -246,8 +246,8 @@ impl Messages {
 }
 
 /// Encodes a batch into messages of at most [`RESPONSE_BYTES_MAX`], or of one row.
-fn encode_batch(batch: &RecordBatch, ready: &mut VecDeque<Bytes>) -> Result<(), Refusal> {
-    let bytes = encode_rows(batch).map_err(|error| Refusal::Protocol(error.to_string()))?;
+fn encode_batch(batch: &RecordBatch, ready: &mut VecDeque<Bytes>) -> Result<(), Rejection> {
+    let bytes = encode_rows(batch).map_err(|error| Rejection::Protocol(error.to_string()))?;
     if bytes.len() <= RESPONSE_BYTES_MAX || batch.num_rows() <= 1 {
         ready.push_back(bytes);
         return Ok(());

@@ -9,7 +9,7 @@ use futures::future::join_all;
 use meridian_cluster::Cluster;
 use meridian_proto::catalog::{Chunk, NodeState};
 use meridian_proto::placement::{HandOver, HandoverReason, PlacementCommand};
-use meridian_proto::{ChunkId, Incarnation, NodeId, Refusal, wire};
+use meridian_proto::{ChunkId, Incarnation, NodeId, Rejection, wire};
 use tokio::sync::{Mutex, mpsc};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, info};
@@ -76,7 +76,7 @@ impl PrimaryHandover {
     }
 
     /// Marks the node as stopping. Returns false if no other data node stays, so that nothing can be handed over.
-    pub async fn begin_stop(&self) -> Result<bool, Refusal> {
+    pub async fn begin_stop(&self) -> Result<bool, Rejection> {
         if !self.cluster.catalog.current().data_nodes().any(|other| self.is_staying(other.id)) {
             return Ok(false);
         }
@@ -84,7 +84,7 @@ impl PrimaryHandover {
     }
 
     /// Prepares a stop. Waits until `deadline` for transactions, for scans, and for replicas that are catching up.
-    pub async fn stop(&self, deadline: Instant) -> Result<(), Refusal> {
+    pub async fn stop(&self, deadline: Instant) -> Result<(), Rejection> {
         if !self.begin_stop().await? {
             return Ok(());
         }
@@ -114,7 +114,7 @@ impl PrimaryHandover {
     }
 
     /// Hands over those of the chunks whose locks end soon, and returns their number.
-    async fn round(&self, rounds: &mut Rounds, chunks: &[ChunkId], peers: Vec<NodeId>) -> Result<usize, Refusal> {
+    async fn round(&self, rounds: &mut Rounds, chunks: &[ChunkId], peers: Vec<NodeId>) -> Result<usize, Rejection> {
         let _round = self.round.lock().await;
         let (locks, started) = (&self.roles.locks, Instant::now());
         locks.close_to_newcomers(chunks);
@@ -157,7 +157,12 @@ impl PrimaryHandover {
     }
 
     /// Returns when this node's view shows the step.
-    async fn propose(&self, occasion: HandoverReason, chunks: Vec<ChunkId>, peers: Vec<NodeId>) -> Result<(), Refusal> {
+    async fn propose(
+        &self,
+        occasion: HandoverReason,
+        chunks: Vec<ChunkId>,
+        peers: Vec<NodeId>,
+    ) -> Result<(), Rejection> {
         let step = HandOver { node: self.node, incarnation: self.incarnation, peers, chunks, occasion };
         let deadline = Instant::now() + STEP_WAIT;
         let version = self.cluster.meta.place(PlacementCommand::HandOver(step), deadline).await?;

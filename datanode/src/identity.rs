@@ -248,10 +248,10 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let held = DataDirectory::lock(directory.path()).unwrap();
         held.begin(CLUSTER, NODE, 4).unwrap();
-        let refusal = held.begin(ClusterId(1), NODE, 4).unwrap_err().to_string();
-        assert!(refusal.contains("belongs to cluster 0123456789abcdef0011223344556677"), "{refusal}");
-        let refusal = held.begin(CLUSTER, NodeId(8), 4).unwrap_err().to_string();
-        assert!(refusal.contains("belongs to node 7, not to node 8"), "{refusal}");
+        let rejection = held.begin(ClusterId(1), NODE, 4).unwrap_err().to_string();
+        assert!(rejection.contains("belongs to cluster 0123456789abcdef0011223344556677"), "{rejection}");
+        let rejection = held.begin(CLUSTER, NodeId(8), 4).unwrap_err().to_string();
+        assert!(rejection.contains("belongs to node 7, not to node 8"), "{rejection}");
         assert!(held.check(CLUSTER, NodeId(8)).is_err() && held.check(CLUSTER, NODE).is_ok());
         assert_eq!(held.read().unwrap().unwrap().incarnation, Incarnation(1), "untouched");
     }
@@ -263,8 +263,8 @@ mod tests {
         let mut bytes = Vec::new();
         frame::encode(RECORD_TYPE, &[9, 0, 0, 0, 1, 2, 3], &mut bytes);
         fs::write(directory.path().join(IDENTITY_FILE), bytes).unwrap();
-        let refusal = held.read().unwrap_err().to_string();
-        assert!(refusal.ends_with("has format version 9; this release reads versions up to 1"), "{refusal}");
+        let rejection = held.read().unwrap_err().to_string();
+        assert!(rejection.ends_with("has format version 9; this release reads versions up to 1"), "{rejection}");
     }
 
     #[test]

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use futures::{StreamExt, stream};
 use meridian_engine::{CommitDecision, OpenIntent, Shard, TransactionOutcome as Outcome};
-use meridian_proto::{ChunkId, Refusal, TransactionId, Ts};
+use meridian_proto::{ChunkId, Rejection, TransactionId, Ts};
 use tokio::time::Instant;
 use tracing::{debug, info};
 
@@ -68,7 +68,7 @@ impl DataServiceState {
             if self.is_primary_of(record_chunk)
                 && let Err(error) = self.abort_here(record_chunk, transaction).await
                 // A question may overtake the write intent of a transaction that is resolved by now.
-                && !matches!(error, Refusal::OutcomeUnknown(_))
+                && !matches!(error, Rejection::OutcomeUnknown(_))
             {
                 debug!(%transaction, %record_chunk, %error, "could not abort transaction yet");
                 self.renewals.note_unknown(record_chunk, transaction, now - SILENCE_MAX);
@@ -88,7 +88,7 @@ impl DataServiceState {
         join_all(asked).await.into_iter().flatten().flatten().collect()
     }
 
-    async fn resolve_abandoned(&self, intent: OpenIntent) -> Result<(), Refusal> {
+    async fn resolve_abandoned(&self, intent: OpenIntent) -> Result<(), Rejection> {
         let OpenIntent { chunk, transaction, record_chunk, is_old } = intent;
         if record_chunk == chunk {
             return self.abort_here(chunk, transaction).await;
@@ -116,13 +116,13 @@ impl DataServiceState {
         chunk: ChunkId,
         transaction: TransactionId,
         commit: Option<Ts>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         let (version, chunk) = self.reference(chunk)?;
         self.resolve(ResolveCall { version, chunk, transaction, commit }).await
     }
 
     /// Aborts an undecided transaction whose commit record's chunk is on this node.
-    async fn abort_here(&self, record_chunk: ChunkId, transaction: TransactionId) -> Result<(), Refusal> {
+    async fn abort_here(&self, record_chunk: ChunkId, transaction: TransactionId) -> Result<(), Rejection> {
         let (version, record_chunk) = self.reference(record_chunk)?;
         let abort = DecideCall {
             version,
@@ -140,9 +140,9 @@ impl DataServiceState {
         Ok(())
     }
 
-    fn reference(&self, chunk: ChunkId) -> Result<(meridian_proto::CatalogVersion, ChunkRef), Refusal> {
+    fn reference(&self, chunk: ChunkId) -> Result<(meridian_proto::CatalogVersion, ChunkRef), Rejection> {
         let view = self.cluster.catalog.current();
-        let known = view.chunk(chunk).ok_or(Refusal::Dropping(chunk))?;
+        let known = view.chunk(chunk).ok_or(Rejection::Dropping(chunk))?;
         Ok((view.version(), ChunkRef { chunk, epoch: known.epoch }))
     }
 
@@ -151,7 +151,7 @@ impl DataServiceState {
         &self,
         record_chunk: ChunkId,
         transaction: TransactionId,
-    ) -> Result<CommitDecision, Refusal> {
+    ) -> Result<CommitDecision, Rejection> {
         self.roles.take_dropped(record_chunk).await?;
         for shard in self.roles.shards() {
             let abandon = move |shard: Shard| async move { shard.abandon(record_chunk, transaction).await };
@@ -169,23 +169,23 @@ impl DataServiceState {
         shard: &ShardHandle<Shard>,
         chunk: ChunkRef,
         transaction: TransactionId,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         let id = chunk.chunk;
         let is_old = move |shard: Shard| async move { Ok(shard.is_old_intent(id, transaction)) };
         if shard.call(ShardLane::Write, is_old).await? {
-            return Err(Refusal::Unavailable(format!(
+            return Err(Rejection::Unavailable(format!(
                 "transaction {transaction} of an older release is being resolved"
             )));
         }
         match resolve_at(shard, chunk, transaction, None).await {
             // In the meantime the chunk was told of a commit.
-            Err(Refusal::Protocol(_)) => Ok(()),
+            Err(Rejection::Protocol(_)) => Ok(()),
             resolved => resolved,
         }
     }
 
     /// How a transaction ended, as far as any chunk of this node knows.
-    pub(crate) async fn recall_here(&self, transaction: TransactionId) -> Result<Option<CommitDecision>, Refusal> {
+    pub(crate) async fn recall_here(&self, transaction: TransactionId) -> Result<Option<CommitDecision>, Rejection> {
         let mut known = None;
         for shard in self.roles.shards() {
             let recall = move |shard: Shard| async move { Ok(shard.recall(transaction)) };
@@ -195,13 +195,13 @@ impl DataServiceState {
     }
 
     /// How a transaction ended, as far as any node knows. Fails if a node does not answer.
-    async fn recall(&self, transaction: TransactionId) -> Result<Option<CommitDecision>, Refusal> {
+    async fn recall(&self, transaction: TransactionId) -> Result<Option<CommitDecision>, Rejection> {
         let mut known = self.recall_here(transaction).await?;
         let view = self.cluster.catalog.current();
         for node in view.data_nodes().filter(|node| node.id != self.node) {
             let deadline = Instant::now() + RECALL_WAIT;
             let answer = self.cluster.recall(node.id, transaction.into(), deadline).await;
-            known = known.or(match outcome_of(answer.map_err(|error| error.refusal)?)? {
+            known = known.or(match outcome_of(answer.map_err(|error| error.rejection)?)? {
                 Outcome::Committed { commit, .. } => Some(CommitDecision::Committed(commit)),
                 Outcome::Aborted => Some(CommitDecision::Aborted),
                 Outcome::Undecided | Outcome::Unknown => None,

@@ -2,7 +2,7 @@
 
 use futures::{StreamExt, TryStreamExt, stream};
 use meridian_engine::Shard;
-use meridian_proto::{CatalogVersion, ChunkId, Epoch, Refusal, Ts, wire};
+use meridian_proto::{CatalogVersion, ChunkId, Epoch, Rejection, Ts, wire};
 
 use crate::bridge::ShardLane;
 use crate::request::{ChunkRef, check_wire_version};
@@ -15,7 +15,7 @@ impl DataServiceState {
     pub(crate) async fn invalidations(
         &self,
         request: wire::InvalidationsRequest,
-    ) -> Result<wire::InvalidationsResponse, Refusal> {
+    ) -> Result<wire::InvalidationsResponse, Rejection> {
         check_wire_version(request.wire_version)?;
         let version = CatalogVersion(request.catalog_version);
         let (since, snapshot) = (Ts(request.since), Ts(request.snapshot));
@@ -36,7 +36,7 @@ impl DataServiceState {
         reference: ChunkRef,
         since: Ts,
         snapshot: Ts,
-    ) -> Result<Vec<wire::ChangedTimes>, Refusal> {
+    ) -> Result<Vec<wire::ChangedTimes>, Rejection> {
         let ChunkRef { chunk, epoch } = reference;
         let read = move |shard: Shard| async move {
             // R4: a change that is not listed now commits above the snapshot, so the next refresh finds it.

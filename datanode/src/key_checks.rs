@@ -13,7 +13,7 @@ use meridian_proto::catalog::Table;
 use meridian_proto::key_hash::key_hashes;
 use meridian_proto::rows::decode_rows;
 use meridian_proto::schema::Column;
-use meridian_proto::{ChunkId, Refusal, ShardId, TransactionId, wire};
+use meridian_proto::{ChunkId, Rejection, ShardId, TransactionId, wire};
 
 use crate::locks::{NodeLocks, ReleaseGuard, RequestedLocks};
 use crate::replica_roles::LocalChunk;
@@ -52,7 +52,7 @@ impl KeyCheck {
     }
 
     /// Runs on the shard, right before the append. The result must live until the write is acknowledged.
-    pub async fn run(&self, shard: &Shard, write: &ReplicaWrite) -> Result<KeyLocks, Refusal> {
+    pub async fn run(&self, shard: &Shard, write: &ReplicaWrite) -> Result<KeyLocks, Rejection> {
         // R10: a repeated write would find its own rows.
         if self.keys.is_empty() || shard.has_write(write)? {
             return Ok(KeyLocks::None);
@@ -73,10 +73,10 @@ impl KeyCheck {
         if is_free || shard.has_write(write)? { Ok(held) } else { Err(not_free()) }
     }
 
-    fn prepare(&self, shard: &Shard, write: &ReplicaWrite) -> Result<(RequestedLocks, Vec<KeySearch>), Refusal> {
+    fn prepare(&self, shard: &Shard, write: &ReplicaWrite) -> Result<(RequestedLocks, Vec<KeySearch>), Rejection> {
         let (asked, current) = (write.schema_version, self.table.schema.version);
         if asked != current {
-            return Err(Refusal::SchemaVersion { asked, current });
+            return Err(Rejection::SchemaVersion { asked, current });
         }
         let rows = decode_rows(&write.rows, &shard.arrow_schema(write.chunk, asked)?)?;
         let (mut wanted, mut searches) = (RequestedLocks::default(), Vec::new());
@@ -135,15 +135,15 @@ impl KeyLocks {
 }
 
 /// The columns that a request names by their positions.
-pub(crate) fn key_columns<'a>(table: &'a Table, positions: &[u32]) -> Result<(Vec<usize>, Vec<&'a Column>), Refusal> {
+pub(crate) fn key_columns<'a>(table: &'a Table, positions: &[u32]) -> Result<(Vec<usize>, Vec<&'a Column>), Rejection> {
     let columns = positions.iter().map(|at| Some((*at as usize, table.schema.columns.get(*at as usize)?)));
     columns.collect::<Option<_>>().ok_or_else(|| malformed("no such column"))
 }
 
-pub(crate) fn malformed(reason: impl std::fmt::Display) -> Refusal {
-    Refusal::Protocol(format!("could not check a key: {reason}"))
+pub(crate) fn malformed(reason: impl std::fmt::Display) -> Rejection {
+    Rejection::Protocol(format!("could not check a key: {reason}"))
 }
 
-fn not_free() -> Refusal {
-    Refusal::Aborted("a key of its rows is locked or taken".to_owned())
+fn not_free() -> Rejection {
+    Rejection::Aborted("a key of its rows is locked or taken".to_owned())
 }

@@ -10,7 +10,7 @@ use meridian_engine::visibility::ReaderView;
 use meridian_engine::{KeyMatches, KeySearch, Shard, TransactionOutcome};
 use meridian_proto::rows::{decode_rows, encode_rows};
 use meridian_proto::schema::nullable_schema;
-use meridian_proto::{CommandId, Refusal, SchemaVersion, TransactionId, Ts, wire};
+use meridian_proto::{CommandId, Rejection, SchemaVersion, TransactionId, Ts, wire};
 
 use crate::bridge::ShardLane;
 use crate::key_checks::{key_columns, malformed};
@@ -30,10 +30,10 @@ impl DataServiceState {
         transaction: TransactionId,
         search: &wire::KeySearch,
         bytes_max: usize,
-    ) -> Result<wire::KeyMatches, Refusal> {
+    ) -> Result<wire::KeyMatches, Rejection> {
         let (asked, current) = (SchemaVersion(search.schema_version), local.table.schema.version);
         if asked != current {
-            return Err(Refusal::SchemaVersion { asked, current });
+            return Err(Rejection::SchemaVersion { asked, current });
         }
         self.roles.check_snapshot(Ts(search.snapshot.unwrap_or(0))).await?;
         if search.time_min.is_some_and(|time| self.locks.is_above_time_ceiling(local.chunk.id, local.chunk.epoch, time))
@@ -48,9 +48,11 @@ impl DataServiceState {
             .map(|keys| self.rows_with_keys(local, search, keys, &view, bytes_max / search.keys.len()));
         let rows: Option<Vec<Bytes>> = match try_join_all(each).await {
             // The gateway repeats the search at a new snapshot.
-            Err(Refusal::Snapshot { .. }) if !search.is_snapshot_read => None,
-            Err(Refusal::Corruption(damage)) if self.healer.heal_for_scan(&local.shard, &[reference(local)]).await => {
-                return Err(Refusal::Unavailable(format!("another replica takes over, since {damage}")));
+            Err(Rejection::Snapshot { .. }) if !search.is_snapshot_read => None,
+            Err(Rejection::Corruption(damage))
+                if self.healer.heal_for_scan(&local.shard, &[reference(local)]).await =>
+            {
+                return Err(Rejection::Unavailable(format!("another replica takes over, since {damage}")));
             }
             found => found?.into_iter().collect(),
         };
@@ -65,7 +67,7 @@ impl DataServiceState {
         keys: &wire::SoughtKeys,
         view: &ReaderView,
         bytes_max: usize,
-    ) -> Result<Option<Bytes>, Refusal> {
+    ) -> Result<Option<Bytes>, Rejection> {
         let (positions, columns) = key_columns(&local.table, &keys.columns)?;
         let values = decode_rows(&keys.values, &nullable_schema(columns))?;
         let search_in = |view: ReaderView| KeySearch {
@@ -94,7 +96,7 @@ impl DataServiceState {
         Ok(Some(encode_rows(&concat_batches(&schema, &matches.rows).map_err(malformed)?)?))
     }
 
-    async fn find_keys(&self, local: &LocalChunk, search: KeySearch) -> Result<KeyMatches, Refusal> {
+    async fn find_keys(&self, local: &LocalChunk, search: KeySearch) -> Result<KeyMatches, Rejection> {
         let locks = local.table.hypertable().map(|_| Arc::clone(&self.locks));
         let find = move |shard: Shard| async move {
             if let Some(locks) = locks {
@@ -108,7 +110,7 @@ impl DataServiceState {
     }
 
     /// The view with the commits of the chunk's foreign write intents (R12).
-    async fn with_outcomes(&self, local: &LocalChunk, view: &ReaderView) -> Result<ReaderView, Refusal> {
+    async fn with_outcomes(&self, local: &LocalChunk, view: &ReaderView) -> Result<ReaderView, Rejection> {
         let (chunk, snapshot) = (reference(local), view.snapshot);
         let list = move |shard: Shard| async move { shard.begin_read(chunk.chunk, chunk.epoch, snapshot).await };
         let mut intents = local.shard.call(ShardLane::Write, list).await?;

@@ -12,7 +12,7 @@ use std::time::Duration;
 use meridian_cluster::{CatalogView, CatalogWatch, Cluster};
 use meridian_engine::Shard;
 use meridian_proto::timeline_segment::OlderCatalog;
-use meridian_proto::{CatalogVersion, ChunkId, ClusterId, Epoch, NodeId, Refusal, StartMark, TableId, wire};
+use meridian_proto::{CatalogVersion, ChunkId, ClusterId, Epoch, NodeId, Rejection, StartMark, TableId, wire};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -208,7 +208,7 @@ pub async fn check_chunks(
     evidence.map_or(Ok(()), |evidence| Err(OlderCatalog(evidence)))
 }
 
-async fn stored_on(shard: &ShardHandle<Shard>) -> Result<Vec<StoredReplica>, Refusal> {
+async fn stored_on(shard: &ShardHandle<Shard>) -> Result<Vec<StoredReplica>, Rejection> {
     let list = |shard: Shard| async move {
         let stored =
             |chunk| Some(StoredReplica { chunk, table: shard.table_of(chunk)?, epoch: shard.log_end(chunk)?.0 });

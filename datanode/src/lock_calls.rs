@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use meridian_engine::{ReplicaWrite, Shard};
-use meridian_proto::{Refusal, TransactionId, wire};
+use meridian_proto::{Rejection, TransactionId, wire};
 use tokio::time::Instant;
 
 use crate::bridge::ShardLane;
@@ -24,7 +24,7 @@ const INTENTS_PAUSE: Duration = Duration::from_millis(5);
 const ROWS_WAIT: Duration = Duration::from_secs(10);
 
 impl DataServiceState {
-    pub(crate) async fn lock(&self, call: LockCall) -> Result<wire::LockResponse, Refusal> {
+    pub(crate) async fn lock(&self, call: LockCall) -> Result<wire::LockResponse, Rejection> {
         self.lock_and_search(call, FOUND_BYTES_MAX).await
     }
 
@@ -37,7 +37,7 @@ impl DataServiceState {
         wire::LockManyResponse { responses: join_all(each).await.into_iter().map(Result::unwrap_or_default).collect() }
     }
 
-    async fn lock_and_search(&self, mut call: LockCall, bytes_max: usize) -> Result<wire::LockResponse, Refusal> {
+    async fn lock_and_search(&self, mut call: LockCall, bytes_max: usize) -> Result<wire::LockResponse, Rejection> {
         let (transaction, search) = (call.transaction, call.search.take());
         if let Some(round) = call.round.filter(|_| call.revokes) {
             self.locks.revoke(call.chunk.chunk, transaction, round);
@@ -55,17 +55,21 @@ impl DataServiceState {
         Ok(response)
     }
 
-    async fn lock_keeping_priority(&self, local: &LocalChunk, call: LockCall) -> Result<wire::LockResponse, Refusal> {
+    async fn lock_keeping_priority(&self, local: &LocalChunk, call: LockCall) -> Result<wire::LockResponse, Rejection> {
         let turn = call.queue_entry;
         let answer = self.lock_in_queue_order(local, call).await;
         match answer {
-            Err(Refusal::Conflict(_)) => self.lock_queue.keep(turn),
+            Err(Rejection::Conflict(_)) => self.lock_queue.keep(turn),
             _ => self.lock_queue.give_up(turn),
         }
         answer
     }
 
-    async fn lock_in_queue_order(&self, local: &LocalChunk, mut call: LockCall) -> Result<wire::LockResponse, Refusal> {
+    async fn lock_in_queue_order(
+        &self,
+        local: &LocalChunk,
+        mut call: LockCall,
+    ) -> Result<wire::LockResponse, Rejection> {
         let (chunk, transaction) = (call.chunk, call.transaction);
         if let Some(id) = call.portion {
             (call.wanted, call.rows) = self.pending.locks((transaction, chunk.chunk, id))?;
@@ -84,14 +88,14 @@ impl DataServiceState {
         // The wait may have ended because this node has lost the chunk, and its locks with it.
         let view = self.cluster.catalog.current();
         if view.chunk(chunk.chunk).is_some_and(|known| known.primary != self.node) {
-            return Err(Refusal::NotPrimary { chunk: chunk.chunk, known: view.version() });
+            return Err(Rejection::NotPrimary { chunk: chunk.chunk, known: view.version() });
         }
         check_unchanged(local, &call).await?;
         let time_max = if call.wants_time_max { Some(time_max(local, chunk).await?) } else { None };
         Ok(wire::LockResponse { is_locked: true, time_max, ..Default::default() })
     }
 
-    async fn acquire(&self, local: &LocalChunk, call: &LockCall, deadline: Instant) -> Result<LockAttempt, Refusal> {
+    async fn acquire(&self, local: &LocalChunk, call: &LockCall, deadline: Instant) -> Result<LockAttempt, Rejection> {
         let LockCall { chunk: ChunkRef { chunk, .. }, transaction, ref wanted, has_locks, queue_entry, .. } = *call;
         if call.round.is_some() {
             let is_free = || {
@@ -128,7 +132,7 @@ impl DataServiceState {
         write: &ReplicaWrite,
         wanted: &RequestedLocks,
         turn: LockQueueEntry,
-    ) -> Result<Option<ReleaseGuard>, Refusal> {
+    ) -> Result<Option<ReleaseGuard>, Rejection> {
         if self.lock_queue.is_preceded(turn) {
             return Ok(None);
         }
@@ -146,13 +150,13 @@ impl DataServiceState {
         local: &LocalChunk,
         own: TransactionId,
         deadline: Instant,
-    ) -> Result<LockAttempt, Refusal> {
+    ) -> Result<LockAttempt, Rejection> {
         let with_intents = || async {
             let intents =
                 local.shard.call(ShardLane::Write, |shard: Shard| async move { Ok(shard.open_intents()) }).await?;
             let others =
                 intents.into_iter().filter(|intent| intent.chunk == local.chunk.id && intent.transaction != own);
-            Ok::<Vec<_>, Refusal>(others.map(|intent| intent.transaction).collect())
+            Ok::<Vec<_>, Rejection>(others.map(|intent| intent.transaction).collect())
         };
         let mut awaited = with_intents().await?;
         while !awaited.is_empty() {
@@ -169,14 +173,14 @@ impl DataServiceState {
 
     /// Waits for other transactions' locks on the rows that a write deletes. Only a write that is a whole transaction
     /// needs this: any other has locked its rows before.
-    pub(crate) async fn wait_for_rows(&self, write: &ReplicaWrite) -> Result<(), Refusal> {
+    pub(crate) async fn wait_for_rows(&self, write: &ReplicaWrite) -> Result<(), Rejection> {
         let Some(deleted) = &write.deleted else { return Ok(()) };
         let exclusive = deleted.hashes.iter().flatten().map(|hash| *hash as u64).collect();
         let wanted = RequestedLocks { exclusive, shared: Vec::new(), all: deleted.hashes.is_none() };
         let deadline = Instant::now() + ROWS_WAIT;
         match self.locks.wait_free(write.chunk, write.transaction, &wanted, deadline).await {
             LockAttempt::Yes => Ok(()),
-            LockAttempt::Busy(_) => Err(Refusal::Conflict("rows are locked by another transaction".to_owned())),
+            LockAttempt::Busy(_) => Err(Rejection::Conflict("rows are locked by another transaction".to_owned())),
         }
     }
 
@@ -200,7 +204,7 @@ impl DataServiceState {
     }
 }
 
-async fn check_unchanged(local: &LocalChunk, call: &LockCall) -> Result<(), Refusal> {
+async fn check_unchanged(local: &LocalChunk, call: &LockCall) -> Result<(), Rejection> {
     let Some((rows, snapshot)) = call.rows.clone() else { return Ok(()) };
     let (ChunkRef { chunk, epoch }, transaction) = (call.chunk, call.transaction);
     let check = move |shard: Shard| async move { shard.check_unchanged(chunk, epoch, transaction, snapshot, &rows) };
@@ -208,6 +212,6 @@ async fn check_unchanged(local: &LocalChunk, call: &LockCall) -> Result<(), Refu
 }
 
 /// A time that no row of the chunk exceeds. Gateways ask for it while some node has release 0.2.0.
-async fn time_max(local: &LocalChunk, ChunkRef { chunk, epoch }: ChunkRef) -> Result<i64, Refusal> {
+async fn time_max(local: &LocalChunk, ChunkRef { chunk, epoch }: ChunkRef) -> Result<i64, Rejection> {
     local.shard.call(ShardLane::Write, move |shard: Shard| async move { shard.time_max(chunk, epoch) }).await
 }

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use meridian_engine::locks::LockTable;
 pub use meridian_engine::locks::RequestedLocks;
-use meridian_proto::{ChunkId, Epoch, Refusal, TransactionId};
+use meridian_proto::{ChunkId, Epoch, Rejection, TransactionId};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -68,7 +68,7 @@ impl NodeLocks {
         wanted: &RequestedLocks,
         has_locks: bool,
         deadline: Instant,
-    ) -> Result<LockAttempt, Refusal> {
+    ) -> Result<LockAttempt, Rejection> {
         if has_locks && !self.holds(chunk, transaction) {
             return Err(lost_locks());
         }
@@ -79,7 +79,7 @@ impl NodeLocks {
         };
         let locked =
             self.wait_until(transaction, deadline, take).await.map_or_else(LockAttempt::Busy, |()| LockAttempt::Yes);
-        if is_closed { Err(Refusal::Unavailable(format!("chunk {chunk} is being handed over"))) } else { Ok(locked) }
+        if is_closed { Err(Rejection::Unavailable(format!("chunk {chunk} is being handed over"))) } else { Ok(locked) }
     }
 
     /// Locks all that is wanted if it is free now. The new locks of a `round` can be revoked.
@@ -239,6 +239,6 @@ impl NodeLocks {
     }
 }
 
-pub fn lost_locks() -> Refusal {
-    Refusal::Aborted("its locks were lost when a data node restarted or a chunk got another primary".to_owned())
+pub fn lost_locks() -> Rejection {
+    Rejection::Aborted("its locks were lost when a data node restarted or a chunk got another primary".to_owned())
 }

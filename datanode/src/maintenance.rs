@@ -4,7 +4,7 @@ use meridian_cluster::{MaintenanceKind, MaintenanceOutcome};
 use meridian_engine::{CompressOutcome, CompressionOrder, DecompressOutcome, OrderBy, Shard};
 use meridian_proto::catalog::{Hypertable, Table};
 use meridian_proto::sqlstate::FEATURE_NOT_SUPPORTED;
-use meridian_proto::{ChunkId, ColumnId, Refusal, Ts, wire};
+use meridian_proto::{ChunkId, ColumnId, Rejection, Ts, wire};
 
 use crate::request::ChunkRef;
 
@@ -19,11 +19,11 @@ pub struct ChunkRewrite {
 impl ChunkRewrite {
     /// # Errors
     /// 0A000 when compression is not enabled.
-    pub fn try_new(maintenance: MaintenanceKind, chunk: ChunkRef, table: &Table) -> Result<Self, Refusal> {
+    pub fn try_new(maintenance: MaintenanceKind, chunk: ChunkRef, table: &Table) -> Result<Self, Rejection> {
         let order = table.hypertable().and_then(|hypertable| order_of(table, hypertable));
         // A compressed chunk can be decompressed even if compression was disabled since.
         if order.is_none() && maintenance != MaintenanceKind::Decompress {
-            return Err(Refusal::catalog(
+            return Err(Rejection::catalog(
                 FEATURE_NOT_SUPPORTED,
                 format!("compression not enabled on \"{}\"", table.name),
             ));
@@ -33,7 +33,7 @@ impl ChunkRewrite {
 
     /// Runs the rewrite on the shard. Returns when the manifest lists the new segments. A compression merges the commit
     /// timestamps up to `floor` (R38).
-    pub async fn run(self, shard: Shard, floor: Ts) -> Result<MaintenanceOutcome, Refusal> {
+    pub async fn run(self, shard: Shard, floor: Ts) -> Result<MaintenanceOutcome, Rejection> {
         let ChunkRef { chunk, epoch } = self.chunk;
         let before = shard.chunk_sizes(chunk);
         let was_compressed = before.as_ref().is_some_and(|sizes| sizes.is_compressed);
@@ -177,8 +177,8 @@ mod tests {
     #[test]
     fn only_a_table_with_compression_enabled_is_compressed() {
         let chunk = ChunkRef { chunk: ChunkId(1), epoch: Epoch(1) };
-        let refusal = ChunkRewrite::try_new(MaintenanceKind::Compress, chunk, &table(None)).err().unwrap();
-        assert_eq!(refusal.to_string(), "compression not enabled on \"cpu\"");
+        let rejection = ChunkRewrite::try_new(MaintenanceKind::Compress, chunk, &table(None)).err().unwrap();
+        assert_eq!(rejection.to_string(), "compression not enabled on \"cpu\"");
         assert!(ChunkRewrite::try_new(MaintenanceKind::Decompress, chunk, &table(None)).is_ok());
     }
 }

@@ -22,7 +22,7 @@ use meridian_proto::wire::archive_server::ArchiveServer;
 use meridian_proto::wire::data_node_server::DataNodeServer;
 use meridian_proto::wire::images_server::ImagesServer;
 use meridian_proto::wire::replication_server::ReplicationServer;
-use meridian_proto::{CatalogVersion, ClusterId, Incarnation, NodeId, Refusal, ShardId, wire};
+use meridian_proto::{CatalogVersion, ClusterId, Incarnation, NodeId, Rejection, ShardId, wire};
 use meridian_store::StoreLocations;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use tokio::sync::{Notify, mpsc, watch};
@@ -113,8 +113,8 @@ pub enum DataNodeError {
     #[error("{0}")]
     Lineage(String),
     /// The catalog rejects this start of the node.
-    #[error("the catalog rejected the start of node {node}: {refusal}")]
-    Rejected { node: NodeId, refusal: Refusal },
+    #[error("the catalog rejected the start of node {node}: {rejection}")]
+    Rejected { node: NodeId, rejection: Rejection },
 }
 
 /// A running data node.
@@ -545,7 +545,7 @@ async fn end_with(handle: &ShardHandle<Shard>) -> Result<(), DataNodeError> {
         #[expect(unreachable_code, reason = "gives the request its type")]
         Ok(())
     });
-    watched.await.map(drop).map_err(|refusal| DataNodeError::Shard(refusal.to_string()))
+    watched.await.map(drop).map_err(|rejection| DataNodeError::Shard(rejection.to_string()))
 }
 
 fn shard_options(options: &DataNodeOptions, shard: ShardId) -> ShardOptions {
@@ -619,10 +619,10 @@ async fn announce(
                 }
             }
             // The command is idempotent, so it can be repeated after a lost answer.
-            Err(Refusal::Unavailable(reason) | Refusal::OutcomeUnknown(reason)) => {
+            Err(Rejection::Unavailable(reason) | Rejection::OutcomeUnknown(reason)) => {
                 warn!(reason, "the meta group does not answer yet");
             }
-            Err(refusal) => return Err(DataNodeError::Rejected { node: identity.node, refusal }),
+            Err(rejection) => return Err(DataNodeError::Rejected { node: identity.node, rejection }),
         }
     }
 }

@@ -14,7 +14,7 @@ use meridian_engine::Shard;
 use meridian_proto::catalog::{ChunkState, NodeRole};
 use meridian_proto::series::UNKEYED_CHUNK_ROWS_MAX;
 use meridian_proto::timeline_segment::OlderCatalog;
-use meridian_proto::{ChunkId, ClusterId, Epoch, Incarnation, NodeId, Refusal, StartMark, wire};
+use meridian_proto::{ChunkId, ClusterId, Epoch, Incarnation, NodeId, Rejection, StartMark, wire};
 
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior};
@@ -89,7 +89,7 @@ impl HeartbeatLoop {
         }
     }
 
-    async fn observe(&self) -> Result<ShardObservations, Refusal> {
+    async fn observe(&self) -> Result<ShardObservations, Rejection> {
         let (mut is_full, mut log_ends) = (false, self.suspected_logs());
         for shard in self.roles.shards() {
             let look = move |shard: Shard| async move {
@@ -106,7 +106,7 @@ impl HeartbeatLoop {
     }
 
     /// The chunks whose tables should get a space key. A table's two newest chunks show its present rate.
-    async fn large_chunks(&self) -> Result<Vec<u64>, Refusal> {
+    async fn large_chunks(&self) -> Result<Vec<u64>, Rejection> {
         let (view, mut recent) = (self.cluster.catalog.current(), Vec::new());
         for table in
             view.tables().filter(|table| table.hypertable().is_some_and(|hypertable| hypertable.space.is_empty()))
@@ -308,7 +308,7 @@ impl ReplicaSweeper {
     }
 
     /// One sweep. Returns true when some work is left and must be retried.
-    async fn sweep_once(&self, moved: &mut MovedReplicas) -> Result<bool, Refusal> {
+    async fn sweep_once(&self, moved: &mut MovedReplicas) -> Result<bool, Rejection> {
         let view = self.cluster.catalog.current();
         let mut is_rest = retire_dropped(self.node, &self.cluster, &self.roles, &view).await?;
         let view = self.cluster.catalog.current();
@@ -354,7 +354,7 @@ impl ReplicaSweeper {
     }
 
     /// Removes a replica that is not listed in this epoch, or whose chunk is dropped.
-    async fn remove(&self, shard: &ShardHandle<Shard>, chunk: ChunkId, epoch: Option<Epoch>) -> Result<(), Refusal> {
+    async fn remove(&self, shard: &ShardHandle<Shard>, chunk: ChunkId, epoch: Option<Epoch>) -> Result<(), Rejection> {
         let remove = move |shard: Shard| async move {
             // R15: in a later epoch the chunk may have come back.
             if shard.log_end(chunk).zip(epoch).is_some_and(|((known, _), unlisted)| known > unlisted) {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 use meridian_engine::{ReplicaWrite, Shard, TransactionOutcome};
-use meridian_proto::{ChunkId, Refusal, TransactionId, Ts};
+use meridian_proto::{ChunkId, Rejection, TransactionId, Ts};
 
 use crate::bridge::{ShardHandle, ShardLane};
 use crate::request::ChunkRef;
@@ -24,26 +24,26 @@ impl DataServiceState {
         chunks: &[ChunkRef],
         (transaction, record_chunk): (TransactionId, ChunkId),
         snapshot: Ts,
-    ) -> Result<RecordChunkAnswer, Refusal> {
+    ) -> Result<RecordChunkAnswer, Rejection> {
         let heard = tokio::select! {
             heard = self.ask_record_chunk(transaction, record_chunk, snapshot) => heard,
             Ok(()) = until_resolved(shard, chunks, transaction) => Ok(RecordChunkAnswer::Outcome(TransactionOutcome::Unknown)),
         };
-        if matches!(heard, Err(Refusal::OutcomeUnknown(_))) && !has_open_intent(shard, chunks, transaction).await? {
+        if matches!(heard, Err(Rejection::OutcomeUnknown(_))) && !has_open_intent(shard, chunks, transaction).await? {
             return Ok(RecordChunkAnswer::Outcome(TransactionOutcome::Unknown));
         }
         heard
     }
 
-    pub(crate) async fn log_outcomes(&self, shard: &ShardHandle<Shard>, write: &ReplicaWrite) -> Result<(), Refusal> {
+    pub(crate) async fn log_outcomes(&self, shard: &ShardHandle<Shard>, write: &ReplicaWrite) -> Result<(), Rejection> {
         match self.log_seen_commits(shard, write).await {
             // The write itself is rejected then, as a conflict that the gateway can retry.
-            Err(Refusal::Snapshot { .. }) => Ok(()),
-            logged => logged.map_err(Refusal::not_applied),
+            Err(Rejection::Snapshot { .. }) => Ok(()),
+            logged => logged.map_err(Rejection::not_applied),
         }
     }
 
-    async fn log_seen_commits(&self, shard: &ShardHandle<Shard>, write: &ReplicaWrite) -> Result<(), Refusal> {
+    async fn log_seen_commits(&self, shard: &ShardHandle<Shard>, write: &ReplicaWrite) -> Result<(), Rejection> {
         let ReplicaWrite { chunk, epoch, snapshot, .. } = *write;
         let list = move |shard: Shard| async move { shard.begin_read(chunk, epoch, snapshot).await };
         let mut intents = shard.call(ShardLane::Write, list).await?;
@@ -61,7 +61,7 @@ impl DataServiceState {
     }
 }
 
-async fn until_resolved(shard: &ShardHandle<Shard>, chunks: &[ChunkRef], id: TransactionId) -> Result<(), Refusal> {
+async fn until_resolved(shard: &ShardHandle<Shard>, chunks: &[ChunkRef], id: TransactionId) -> Result<(), Rejection> {
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
         if !has_open_intent(shard, chunks, id).await? {
@@ -70,7 +70,11 @@ async fn until_resolved(shard: &ShardHandle<Shard>, chunks: &[ChunkRef], id: Tra
     }
 }
 
-async fn has_open_intent(shard: &ShardHandle<Shard>, chunks: &[ChunkRef], id: TransactionId) -> Result<bool, Refusal> {
+async fn has_open_intent(
+    shard: &ShardHandle<Shard>,
+    chunks: &[ChunkRef],
+    id: TransactionId,
+) -> Result<bool, Rejection> {
     let chunks: Vec<ChunkId> = chunks.iter().map(|reference| reference.chunk).collect();
     let look = move |shard: Shard| async move {
         // A replica that is being replaced by a copy may get the write intent back.

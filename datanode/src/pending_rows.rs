@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 use datafusion::execution::memory_pool::{GreedyMemoryPool, MemoryConsumer, MemoryPool, MemoryReservation};
 use meridian_engine::ReplicaWrite;
-use meridian_proto::{ChunkId, Incarnation, Refusal, TransactionId};
+use meridian_proto::{ChunkId, Incarnation, Rejection, TransactionId};
 use tokio::sync::oneshot;
 
 use crate::locks::RequestedLocks;
@@ -63,8 +63,8 @@ impl PendingRowsStore {
     }
 
     /// The locks of pending rows, and the rows that must be unchanged. If they are lost, their statement runs again.
-    pub fn locks(&self, key: PendingKey) -> Result<(RequestedLocks, Option<SeenRows>), Refusal> {
-        let lost = || Refusal::Conflict(format!("the primary of chunk {} has lost the rows to change", key.1));
+    pub fn locks(&self, key: PendingKey) -> Result<(RequestedLocks, Option<SeenRows>), Rejection> {
+        let lost = || Rejection::Conflict(format!("the primary of chunk {} has lost the rows to change", key.1));
         let pending = self.get(key).ok_or_else(lost)?;
         Ok((RequestedLocks { exclusive: pending.locks.clone(), ..RequestedLocks::default() }, pending.deleted.clone()))
     }

@@ -13,7 +13,7 @@ use meridian_cluster::ScanPart;
 use meridian_engine::{ResolveIntent, ScanStatistics, Shard, TransactionOutcome as Outcome};
 use meridian_fragment::{MemoryAccount, OperatorTiming, is_one_step, leaves_of, measured, timed};
 use meridian_proto::catalog::Table;
-use meridian_proto::{Refusal, Slot, TableId, TransactionId, Ts, wire};
+use meridian_proto::{Rejection, Slot, TableId, TransactionId, Ts, wire};
 use tokio::time::Instant;
 use tracing::debug;
 
@@ -25,15 +25,15 @@ use crate::replica_roles::LocalChunk;
 use crate::request::{ChunkRef, ScanCall};
 use crate::scan::{ChunkRead, RESULT_BATCHES_MAX, ScanAttempt, ScanWork, UndecidedIntents, begin_and_run, run_scan};
 use crate::service::{DataServiceState, RecordChunkAnswer};
-use crate::statement_error::refusal_of;
+use crate::statement_error::rejection_of;
 
 /// Questions for outcomes that one read has in flight.
 const OUTCOMES_MAX: usize = 16;
 
 impl DataServiceState {
-    pub(crate) async fn scan(self: &Arc<Self>, mut call: ScanCall) -> Result<ScanResults, Refusal> {
+    pub(crate) async fn scan(self: &Arc<Self>, mut call: ScanCall) -> Result<ScanResults, Rejection> {
         if call.is_measured {
-            call.plan = timed(&call.plan, &is_one_step).map_err(|error| refusal_of(&error))?;
+            call.plan = timed(&call.plan, &is_one_step).map_err(|error| rejection_of(&error))?;
         }
         let (started, _reading) = (Instant::now(), self.roles.readers.enter());
         let locals = self.scanned_chunks(&call).await?;
@@ -85,13 +85,13 @@ impl DataServiceState {
     }
 
     /// Promotes the replicas of a scan's chunks. All must belong to its tables and lie on the shard that it names.
-    async fn scanned_chunks(&self, call: &ScanCall) -> Result<Vec<LocalChunk>, Refusal> {
+    async fn scanned_chunks(&self, call: &ScanCall) -> Result<Vec<LocalChunk>, Rejection> {
         self.admit()?;
         let view = self.roles.view(call.version).await?;
         let locals = try_join_all(call.chunks.iter().map(|chunk| self.roles.local_chunk(&view, *chunk))).await?;
         for local in &locals {
             if local.shard.shard() != call.shard {
-                return Err(Refusal::Protocol(format!(
+                return Err(Rejection::Protocol(format!(
                     "chunk {} lies on shard {}, not {}",
                     local.chunk.id,
                     local.shard.shard(),
@@ -110,7 +110,7 @@ impl DataServiceState {
         shard: &ShardHandle<Shard>,
         begun: Vec<UndecidedIntents>,
         call: &ScanCall,
-    ) -> Result<Vec<ChunkRead>, Refusal> {
+    ) -> Result<Vec<ChunkRead>, Rejection> {
         let own = call.own.map(|(transaction, _)| transaction);
         let mut questions: Vec<_> = begun.iter().flat_map(|chunk| chunk.intents.iter().copied()).collect();
         questions.retain(|(transaction, _)| Some(*transaction) != own);
@@ -120,7 +120,7 @@ impl DataServiceState {
             .map(|(transaction, record_chunk)| async move {
                 let heard =
                     self.ask_about_intent(shard, &call.chunks, (transaction, record_chunk), call.snapshot).await?;
-                Ok::<_, Refusal>((transaction, heard))
+                Ok::<_, Rejection>((transaction, heard))
             })
             .buffer_unordered(OUTCOMES_MAX)
             .try_collect()
@@ -173,7 +173,7 @@ pub(crate) struct ScanResults {
 }
 
 impl ScanResults {
-    pub(crate) async fn next(&mut self) -> Result<Option<ScanPart>, Refusal> {
+    pub(crate) async fn next(&mut self) -> Result<Option<ScanPart>, Rejection> {
         loop {
             if let Some(batch) = self.rest.pop_front() {
                 return Ok(Some(ScanPart::Rows(batch)));
@@ -186,10 +186,10 @@ impl ScanResults {
                 ran = answer => ran,
             };
             self.answer = None;
-            if let Err(Refusal::Corruption(damage)) = &ran
+            if let Err(Rejection::Corruption(damage)) = &ran
                 && self.service.healer.heal_for_scan(&self.shard, &self.call.chunks).await
             {
-                return Err(Refusal::Unavailable(format!("another replica takes over, since {damage}")));
+                return Err(Rejection::Unavailable(format!("another replica takes over, since {damage}")));
             }
             let ran = ran.inspect_err(|error| debug!(query = self.call.query, %error, "scan failed"))?;
             match ran {
@@ -211,7 +211,7 @@ impl ScanResults {
     }
 
     /// Runs the scan after the outcomes of its foreign write intents were learned.
-    async fn run_resolved(&mut self, begun: Vec<UndecidedIntents>) -> Result<(), Refusal> {
+    async fn run_resolved(&mut self, begun: Vec<UndecidedIntents>) -> Result<(), Rejection> {
         let chunks = self.service.learn_outcomes(&self.shard, begun, &self.call).await?;
         let work = self.service.work(&self.call, chunks, &self.cells, &self.table);
         let (sender, batches) = flume::bounded(RESULT_BATCHES_MAX);
@@ -224,23 +224,23 @@ impl ScanResults {
 }
 
 /// Checks that the fragment was planned for the table's current schema (R18).
-fn check_table(local: &LocalChunk, call: &ScanCall) -> Result<(), Refusal> {
+fn check_table(local: &LocalChunk, call: &ScanCall) -> Result<(), Rejection> {
     let (mut leaves, schema) = (leaves_of(&call.plan), &local.table.schema);
     let Some(read) = leaves.first().map(|leaf| leaf.table()) else {
-        return Err(Refusal::Protocol("no chunk scan".to_owned()));
+        return Err(Rejection::Protocol("no chunk scan".to_owned()));
     };
     leaves.retain(|leaf| leaf.table() == local.table.id);
     if leaves.is_empty() {
         let (chunk, table) = (local.chunk.id, local.table.id);
-        return Err(Refusal::Protocol(format!("chunk {chunk} belongs to table {table}, the plan reads {read}")));
+        return Err(Rejection::Protocol(format!("chunk {chunk} belongs to table {table}, the plan reads {read}")));
     }
     for leaf in leaves {
         if leaf.schema_version() != schema.version {
-            return Err(Refusal::SchemaVersion { asked: leaf.schema_version(), current: schema.version });
+            return Err(Rejection::SchemaVersion { asked: leaf.schema_version(), current: schema.version });
         }
         let planned = leaf.table_schema().fields().iter().map(|field| field.data_type().clone());
         if planned.ne(schema.columns.iter().map(|column| column.sql_type.arrow())) {
-            return Err(Refusal::Protocol(format!("the plan has other columns than table {}", local.table.id)));
+            return Err(Rejection::Protocol(format!("the plan has other columns than table {}", local.table.id)));
         }
     }
     Ok(())

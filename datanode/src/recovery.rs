@@ -14,7 +14,7 @@ use meridian_cluster::CatalogView;
 use meridian_cluster::channel::CATALOG_BYTES_MAX;
 use meridian_proto::sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE;
 use meridian_proto::wire::recovery_server::{Recovery, RecoveryServer};
-use meridian_proto::{Refusal, frame, wire};
+use meridian_proto::{Rejection, frame, wire};
 use prost::Message;
 use tokio::sync::watch;
 use tonic::{Request, Response, Status};
@@ -90,17 +90,17 @@ impl RecoveryService {
     }
 
     /// The view in the directory; the empty one if there is none.
-    pub async fn stored_view(&self) -> Result<CatalogView, Refusal> {
+    pub async fn stored_view(&self) -> Result<CatalogView, Rejection> {
         self.on_files(|inner| stored_view::read(&inner.directory).map_err(to_rejection)).await
     }
 
     async fn on_files<T: Send + 'static>(
         &self,
-        work: impl FnOnce(&Inner) -> Result<T, Refusal> + Send + 'static,
-    ) -> Result<T, Refusal> {
+        work: impl FnOnce(&Inner) -> Result<T, Rejection> + Send + 'static,
+    ) -> Result<T, Rejection> {
         let inner = Arc::clone(&self.0);
         let done = tokio::task::spawn_blocking(move || work(&inner)).await;
-        done.map_err(|error| Refusal::Unavailable(error.to_string()))?
+        done.map_err(|error| Rejection::Unavailable(error.to_string()))?
     }
 }
 
@@ -132,13 +132,13 @@ impl Recovery for RecoveryService {
 }
 
 impl Inner {
-    fn identity(&self) -> Result<DataNodeIdentity, Refusal> {
+    fn identity(&self) -> Result<DataNodeIdentity, Rejection> {
         identity::read(&self.directory)
             .map_err(to_rejection)?
             .ok_or_else(|| to_rejection("its data directory is empty"))
     }
 
-    fn survey(&self) -> Result<wire::SurveyResponse, Refusal> {
+    fn survey(&self) -> Result<wire::SurveyResponse, Rejection> {
         // The files are read against the order of their writes. A running node's view is then never behind `seen`.
         let (fence, identity) = (self.fence.borrow().clone(), self.identity()?);
         let seen = seen::read(&self.directory).map_err(to_rejection)?;
@@ -155,7 +155,10 @@ impl Inner {
         })
     }
 
-    fn change(&self, next: impl FnOnce(wire::FenceState) -> Result<wire::FenceState, Refusal>) -> Result<(), Refusal> {
+    fn change(
+        &self,
+        next: impl FnOnce(wire::FenceState) -> Result<wire::FenceState, Rejection>,
+    ) -> Result<(), Rejection> {
         let _changing = self.changing.lock().unwrap_or_else(PoisonError::into_inner);
         let before = self.fence.borrow().clone();
         let next = next(before.clone())?;
@@ -177,7 +180,7 @@ fn fenced(
     fence: wire::FenceState,
     own: &DataNodeIdentity,
     request: wire::FenceRequest,
-) -> Result<wire::FenceState, Refusal> {
+) -> Result<wire::FenceState, Rejection> {
     let wire::FenceRequest { cluster_id, node, generation } = request;
     if cluster_id != own.cluster.to_string() || node != own.node.0 {
         return Err(to_rejection(format!("it is node {} of cluster {}", own.node, own.cluster)));
@@ -190,19 +193,19 @@ fn fenced(
 }
 
 /// The fence after the new group was named.
-fn directed(fence: wire::FenceState, group: wire::RecoveredGroup) -> Result<wire::FenceState, Refusal> {
+fn directed(fence: wire::FenceState, group: wire::RecoveredGroup) -> Result<wire::FenceState, Rejection> {
     if fence.generation != group.generation || !fence.is_stopped {
         return Err(other_recovery(&fence));
     }
     Ok(if fence.is_waiting() { wire::FenceState { group: Some(group), ..fence } } else { fence })
 }
 
-fn other_recovery(fence: &wire::FenceState) -> Refusal {
+fn other_recovery(fence: &wire::FenceState) -> Rejection {
     to_rejection(format!("it takes part in another recovery, number {}", fence.generation.unwrap_or_default().number))
 }
 
-fn to_rejection(reason: impl ToString) -> Refusal {
-    Refusal::catalog(OBJECT_NOT_IN_PREREQUISITE_STATE, reason.to_string())
+fn to_rejection(reason: impl ToString) -> Rejection {
+    Rejection::catalog(OBJECT_NOT_IN_PREREQUISITE_STATE, reason.to_string())
 }
 
 fn read_fence(directory: &Path) -> Result<wire::FenceState, IdentityError> {

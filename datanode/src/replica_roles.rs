@@ -13,7 +13,7 @@ use meridian_cluster::{CatalogView, CatalogWatch, Cluster, MetaClient};
 use meridian_engine::{ChunkSpec, Shard, SortKey};
 use meridian_proto::catalog::{Chunk, ChunkState, Table};
 use meridian_proto::replicas::ReplicaSet;
-use meridian_proto::{CatalogVersion, ChunkId, Epoch, NodeId, Refusal, SchemaVersion, Ts};
+use meridian_proto::{CatalogVersion, ChunkId, Epoch, NodeId, Rejection, SchemaVersion, Ts};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 use tracing::debug;
@@ -84,7 +84,7 @@ struct Oracle {
 }
 
 impl Oracle {
-    async fn timestamp(&self, wait: Duration) -> Result<(Ts, CatalogVersion), Refusal> {
+    async fn timestamp(&self, wait: Duration) -> Result<(Ts, CatalogVersion), Rejection> {
         let (timestamp, version) = self.meta.timestamp(Instant::now() + wait).await?;
         self.seen.fetch_max(timestamp.0, Ordering::Relaxed);
         Ok((timestamp, version))
@@ -100,7 +100,7 @@ struct OpenAttempt {
 }
 
 /// The outcome of an opening, which runs whether or not this is awaited.
-pub type OpenOutcome = Shared<BoxFuture<'static, Result<(), Refusal>>>;
+pub type OpenOutcome = Shared<BoxFuture<'static, Result<(), Rejection>>>;
 
 impl ReplicaRoles {
     #[must_use]
@@ -126,7 +126,7 @@ impl ReplicaRoles {
     }
 
     /// A view at least as new as the one behind a request (R2).
-    pub async fn view(&self, version: CatalogVersion) -> Result<Arc<CatalogView>, Refusal> {
+    pub async fn view(&self, version: CatalogVersion) -> Result<Arc<CatalogView>, Rejection> {
         let view = self.cluster.catalog.current();
         if view.version() >= version {
             return Ok(view);
@@ -136,31 +136,31 @@ impl ReplicaRoles {
 
     /// Rejects a snapshot that the oracle has not issued. A snapshot in the future would raise commit timestamps above
     /// the snapshots of new statements, which would not see those commits (R4).
-    pub async fn check_snapshot(&self, snapshot: Ts) -> Result<(), Refusal> {
+    pub async fn check_snapshot(&self, snapshot: Ts) -> Result<(), Rejection> {
         let trusted = self.oracle.seen.load(Ordering::Relaxed).saturating_add(SNAPSHOT_TRUST);
         if snapshot.0 <= trusted || snapshot <= self.oracle.timestamp(CATALOG_WAIT).await?.0 {
             return Ok(());
         }
-        Err(Refusal::Snapshot { snapshot, reason: "the oracle has not issued it".to_owned() })
+        Err(Rejection::Snapshot { snapshot, reason: "the oracle has not issued it".to_owned() })
     }
 
     /// A new timestamp.
-    pub async fn timestamp(&self) -> Result<Ts, Refusal> {
+    pub async fn timestamp(&self) -> Result<Ts, Rejection> {
         Ok(self.oracle.timestamp(ORACLE_WAIT).await?.0)
     }
 
     /// The chunk, after this replica was promoted to primary. A rejection tells the sender to refresh its route.
-    pub async fn local_chunk(&self, view: &CatalogView, reference: ChunkRef) -> Result<LocalChunk, Refusal> {
+    pub async fn local_chunk(&self, view: &CatalogView, reference: ChunkRef) -> Result<LocalChunk, Rejection> {
         let local = self.locate(view, reference).await?;
         self.take(&local).await?;
         Ok(local)
     }
 
     /// The chunk, if this node leads it in the epoch that the sender names.
-    pub async fn locate(&self, view: &CatalogView, reference: ChunkRef) -> Result<LocalChunk, Refusal> {
+    pub async fn locate(&self, view: &CatalogView, reference: ChunkRef) -> Result<LocalChunk, Rejection> {
         match view.chunk(reference.chunk) {
             Some(chunk) if chunk.epoch >= reference.epoch => self.find(view, reference),
-            None if view.dropping(reference.chunk).is_some() => Err(Refusal::Dropping(reference.chunk)),
+            None if view.dropping(reference.chunk).is_some() => Err(Rejection::Dropping(reference.chunk)),
             // The chunk is unknown here, or its epoch is newer than our view. The newest view decides before anything
             // is rejected.
             _ => {
@@ -170,16 +170,16 @@ impl ReplicaRoles {
         }
     }
 
-    fn find(&self, view: &CatalogView, reference: ChunkRef) -> Result<LocalChunk, Refusal> {
+    fn find(&self, view: &CatalogView, reference: ChunkRef) -> Result<LocalChunk, Rejection> {
         let ChunkRef { chunk: id, epoch } = reference;
-        let elsewhere = || Refusal::NotPrimary { chunk: id, known: view.version() };
+        let elsewhere = || Rejection::NotPrimary { chunk: id, known: view.version() };
         if view.dropping(id).is_some() {
-            return Err(Refusal::Dropping(id));
+            return Err(Rejection::Dropping(id));
         }
         let chunk = view.chunk(id).ok_or_else(elsewhere)?;
         // R15: a request made under an older configuration of the chunk is rejected under this one.
         if chunk.epoch != epoch {
-            return Err(Refusal::StaleEpoch { chunk: id, asked: epoch, current: chunk.epoch });
+            return Err(Rejection::StaleEpoch { chunk: id, asked: epoch, current: chunk.epoch });
         }
         self.place(view, chunk).filter(|_| self.leads(chunk)).ok_or_else(elsewhere)
     }
@@ -219,10 +219,10 @@ impl ReplicaRoles {
     }
 
     /// Promotes the replica of a dropped chunk, which still answers for its commit records (R14).
-    pub async fn take_dropped(&self, id: ChunkId) -> Result<(), Refusal> {
+    pub async fn take_dropped(&self, id: ChunkId) -> Result<(), Rejection> {
         let view = self.cluster.catalog.current();
         let chunk = view.dropping(id).filter(|chunk| self.leads(chunk));
-        self.follow(&view, chunk.ok_or(Refusal::NotPrimary { chunk: id, known: view.version() })?).await
+        self.follow(&view, chunk.ok_or(Rejection::NotPrimary { chunk: id, known: view.version() })?).await
     }
 
     /// Opens replicas as the catalog changes, for as long as the node runs.
@@ -270,7 +270,7 @@ impl ReplicaRoles {
         &self,
         chunk: &Chunk,
         schema: Option<SchemaVersion>,
-        open: impl FnOnce() -> BoxFuture<'static, Result<(), Refusal>>,
+        open: impl FnOnce() -> BoxFuture<'static, Result<(), Rejection>>,
     ) -> OpenOutcome {
         let (id, epoch) = (chunk.id, chunk.epoch);
         let mut openings = self.openings();
@@ -317,7 +317,7 @@ async fn open(
     oracle: Option<Arc<Oracle>>,
     locks: Arc<NodeLocks>,
     local: LocalChunk,
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     // R3: the timestamp is asked for only after the epoch is known. Any read at a lower timestamp went through the
     // former primary and is in order with its writes.
     let max_read = match oracle {
@@ -334,7 +334,7 @@ async fn open(
         // now would stay in the old epoch, and ignore its primary for ever.
         let (asked, current) = (spec.replicas.epoch, catalog.current().chunk(id).map(|chunk| chunk.epoch));
         if let Some(current) = current.filter(|current| *current > asked && shard.role(id).is_none()) {
-            return Err(Refusal::StaleEpoch { chunk: id, asked, current });
+            return Err(Rejection::StaleEpoch { chunk: id, asked, current });
         }
         // The catalog allocates a chunk without its nodes, so the first opening may come in any epoch.
         let opened = shard.create_chunk(spec).await;
@@ -346,11 +346,11 @@ async fn open(
         opened
     };
     // R25: the request that waits for the opening has sent nothing to the log yet.
-    local.shard.call(ShardLane::Replication, open).await.map_err(Refusal::not_applied)
+    local.shard.call(ShardLane::Replication, open).await.map_err(Rejection::not_applied)
 }
 
 /// Opens a dropped chunk on whichever shard has it. Without its table the catalog cannot name that shard.
-async fn open_dropped(shards: Vec<ShardHandle<Shard>>, chunk: Arc<Chunk>) -> Result<(), Refusal> {
+async fn open_dropped(shards: Vec<ShardHandle<Shard>>, chunk: Arc<Chunk>) -> Result<(), Rejection> {
     for shard in shards {
         let (id, replicas) = (chunk.id, chunk.replicas());
         shard

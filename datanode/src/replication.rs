@@ -34,7 +34,7 @@ use meridian_cluster::channel::MESSAGE_BYTES_MAX;
 use meridian_engine::Shard;
 use meridian_engine::replica::{OutboxEntry, PeerMessage, ReplicaRole};
 use meridian_proto::wire::replication_server::ReplicationServer;
-use meridian_proto::{ChunkId, Refusal, wire};
+use meridian_proto::{ChunkId, Rejection, wire};
 
 use self::copies::CopyScheduler;
 use self::links::PeerLinks;
@@ -169,7 +169,7 @@ impl NodeReplication {
     }
 
     /// Gives ticks, and empties the outbox. Runs on the shard.
-    async fn serve_shard(self: Arc<Self>, shard: Shard) -> Result<(), Refusal> {
+    async fn serve_shard(self: Arc<Self>, shard: Shard) -> Result<(), Rejection> {
         join(shard.tick_until_closed(), self.empty_outbox(&shard)).await;
         Ok(())
     }

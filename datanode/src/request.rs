@@ -9,7 +9,7 @@ use meridian_engine::{DecideTransaction, DeletedRows, ReplicaWrite, ResolvedSequ
 use meridian_fragment::{BARE_VERSION, SharedFragment, decode, decode_bare, fragment_version, leaf_of, leaves_of};
 use meridian_proto::convert::ConvertError;
 use meridian_proto::{
-    CatalogVersion, ChunkId, CommandId, Epoch, Refusal, SchemaVersion, Sequence, ShardId, TransactionId, Ts,
+    CatalogVersion, ChunkId, CommandId, Epoch, Rejection, SchemaVersion, Sequence, ShardId, TransactionId, Ts,
     WIRE_VERSION, wire,
 };
 
@@ -127,9 +127,9 @@ pub struct ScanCall {
 }
 
 impl TryFrom<wire::WriteRequest> for WriteCall {
-    type Error = Refusal;
+    type Error = Rejection;
 
-    fn try_from(wire: wire::WriteRequest) -> Result<Self, Refusal> {
+    fn try_from(wire: wire::WriteRequest) -> Result<Self, Rejection> {
         check_wire_version(wire.wire_version)?;
         let (mode, floor) = match required(wire.mode, "a write without mode")? {
             wire::write_request::Mode::OnePhase(at_once) => (WriteMode::OnePhase, Some(Ts(at_once.floor))),
@@ -168,9 +168,9 @@ impl TryFrom<wire::WriteRequest> for WriteCall {
 }
 
 impl TryFrom<wire::LockRequest> for LockCall {
-    type Error = Refusal;
+    type Error = Rejection;
 
-    fn try_from(wire: wire::LockRequest) -> Result<Self, Refusal> {
+    fn try_from(wire: wire::LockRequest) -> Result<Self, Rejection> {
         check_wire_version(wire.wire_version)?;
         let snapshot = Ts(wire.snapshot);
         let chunk = chunk_ref(wire.chunk)?;
@@ -194,15 +194,15 @@ impl TryFrom<wire::LockRequest> for LockCall {
     }
 }
 
-fn locks_of(wire: &wire::LockRequest, chunk: ChunkId) -> Result<(RequestedLocks, LockQueueEntry), Refusal> {
+fn locks_of(wire: &wire::LockRequest, chunk: ChunkId) -> Result<(RequestedLocks, LockQueueEntry), Rejection> {
     let wanted = RequestedLocks { exclusive: hashes(&wire.exclusive)?, shared: hashes(&wire.shared)?, all: wire.all };
     Ok((wanted, LockQueueEntry { chunk, row_key: wire.row_key, priority: wire.ticket }))
 }
 
 impl TryFrom<wire::UndoRequest> for UndoCall {
-    type Error = Refusal;
+    type Error = Rejection;
 
-    fn try_from(wire: wire::UndoRequest) -> Result<Self, Refusal> {
+    fn try_from(wire: wire::UndoRequest) -> Result<Self, Rejection> {
         check_wire_version(wire.wire_version)?;
         Ok(Self {
             version: CatalogVersion(wire.catalog_version),
@@ -215,9 +215,9 @@ impl TryFrom<wire::UndoRequest> for UndoCall {
 }
 
 impl TryFrom<wire::DecideRequest> for DecideCall {
-    type Error = Refusal;
+    type Error = Rejection;
 
-    fn try_from(wire: wire::DecideRequest) -> Result<Self, Refusal> {
+    fn try_from(wire: wire::DecideRequest) -> Result<Self, Rejection> {
         check_wire_version(wire.wire_version)?;
         Ok(Self {
             version: CatalogVersion(wire.catalog_version),
@@ -247,9 +247,9 @@ impl From<DecideCall> for DecideTransaction {
 }
 
 impl TryFrom<wire::ResolveRequest> for ResolveCall {
-    type Error = Refusal;
+    type Error = Rejection;
 
-    fn try_from(wire: wire::ResolveRequest) -> Result<Self, Refusal> {
+    fn try_from(wire: wire::ResolveRequest) -> Result<Self, Rejection> {
         check_wire_version(wire.wire_version)?;
         Ok(Self {
             version: CatalogVersion(wire.catalog_version),
@@ -261,9 +261,9 @@ impl TryFrom<wire::ResolveRequest> for ResolveCall {
 }
 
 impl TryFrom<wire::OutcomeRequest> for OutcomeCall {
-    type Error = Refusal;
+    type Error = Rejection;
 
-    fn try_from(wire: wire::OutcomeRequest) -> Result<Self, Refusal> {
+    fn try_from(wire: wire::OutcomeRequest) -> Result<Self, Rejection> {
         check_wire_version(wire.wire_version)?;
         Ok(Self {
             version: CatalogVersion(wire.catalog_version),
@@ -275,18 +275,18 @@ impl TryFrom<wire::OutcomeRequest> for OutcomeCall {
 }
 
 impl TryFrom<wire::SealRequest> for SealCall {
-    type Error = Refusal;
+    type Error = Rejection;
 
-    fn try_from(wire: wire::SealRequest) -> Result<Self, Refusal> {
+    fn try_from(wire: wire::SealRequest) -> Result<Self, Rejection> {
         check_wire_version(wire.wire_version)?;
         Ok(Self { version: CatalogVersion(wire.catalog_version), chunk: chunk_ref(wire.chunk)? })
     }
 }
 
 impl TryFrom<wire::MaintainRequest> for MaintainCall {
-    type Error = Refusal;
+    type Error = Rejection;
 
-    fn try_from(wire: wire::MaintainRequest) -> Result<Self, Refusal> {
+    fn try_from(wire: wire::MaintainRequest) -> Result<Self, Rejection> {
         check_wire_version(wire.wire_version)?;
         let maintenance = match wire.action() {
             wire::MaintainAction::Compress => MaintenanceKind::Compress,
@@ -300,9 +300,9 @@ impl TryFrom<wire::MaintainRequest> for MaintainCall {
 }
 
 impl TryFrom<wire::ChunkSizesRequest> for ChunkSizesCall {
-    type Error = Refusal;
+    type Error = Rejection;
 
-    fn try_from(wire: wire::ChunkSizesRequest) -> Result<Self, Refusal> {
+    fn try_from(wire: wire::ChunkSizesRequest) -> Result<Self, Rejection> {
         check_wire_version(wire.wire_version)?;
         let chunks = wire.chunks.into_iter().map(|chunk| chunk_ref(Some(chunk))).collect::<Result<_, _>>()?;
         Ok(Self { version: CatalogVersion(wire.catalog_version), chunks })
@@ -310,39 +310,39 @@ impl TryFrom<wire::ChunkSizesRequest> for ChunkSizesCall {
 }
 
 impl TryFrom<wire::ScanRequest> for ScanCall {
-    type Error = Refusal;
+    type Error = Rejection;
 
-    fn try_from(wire: wire::ScanRequest) -> Result<Self, Refusal> {
+    fn try_from(wire: wire::ScanRequest) -> Result<Self, Rejection> {
         let plan = match wire.fragment_version {
             BARE_VERSION => decode_bare(&wire.plan),
             version if version == fragment_version() => decode(&wire.plan),
             // R43: the gateway's next view shows this node's release.
             version => {
                 let own = fragment_version();
-                return Err(Refusal::Unavailable(format!(
+                return Err(Rejection::Unavailable(format!(
                     "the plan has fragment version {version}, this node reads {own}"
                 )));
             }
         };
-        Self::new(wire, plan.map_err(|error| Refusal::Protocol(error.strip_backtrace())))
+        Self::new(wire, plan.map_err(|error| Rejection::Protocol(error.strip_backtrace())))
     }
 }
 
 impl ScanCall {
     /// Parses a request whose plan is passed as an object.
-    pub fn of_object(wire: wire::ScanRequest, plan: &PlanObject) -> Result<Self, Refusal> {
+    pub fn of_object(wire: wire::ScanRequest, plan: &PlanObject) -> Result<Self, Rejection> {
         let plan = match plan.downcast_ref::<SharedFragment>() {
             Some(shared) => shared.instantiate().map_err(|error| error.strip_backtrace()),
             None => Err("the plan has an unexpected type".to_owned()),
         };
-        Self::new(wire, plan.map_err(Refusal::Protocol))
+        Self::new(wire, plan.map_err(Rejection::Protocol))
     }
 
-    fn new(wire: wire::ScanRequest, plan: Result<Arc<dyn ExecutionPlan>, Refusal>) -> Result<Self, Refusal> {
+    fn new(wire: wire::ScanRequest, plan: Result<Arc<dyn ExecutionPlan>, Rejection>) -> Result<Self, Rejection> {
         check_wire_version(wire.wire_version)?;
 
         let own = wire.transaction.map(TransactionId::try_from).transpose();
-        let shard = u16::try_from(wire.shard).map_err(|_| Refusal::Protocol(format!("shard {}", wire.shard)))?;
+        let shard = u16::try_from(wire.shard).map_err(|_| Rejection::Protocol(format!("shard {}", wire.shard)))?;
         let chunks: Vec<_> = wire.chunks.into_iter().map(|chunk| chunk_ref(Some(chunk))).collect::<Result<_, _>>()?;
         if chunks.is_empty() {
             return protocol("a scan of no chunks");
@@ -369,7 +369,7 @@ impl ScanCall {
     }
 }
 
-pub fn deleted_rows(wire: wire::DeletedRows) -> Result<Arc<DeletedRows>, Refusal> {
+pub fn deleted_rows(wire: wire::DeletedRows) -> Result<Arc<DeletedRows>, Rejection> {
     let (hashes, rest) = wire.hashes.as_chunks::<16>();
     if !rest.is_empty() {
         return protocol("a row hash is truncated");
@@ -382,7 +382,7 @@ pub fn deleted_rows(wire: wire::DeletedRows) -> Result<Arc<DeletedRows>, Refusal
     Ok(Arc::new(DeletedRows { time, cover, hashes: (!wire.all).then_some(hashes) }))
 }
 
-fn hashes(bytes: &[u8]) -> Result<Vec<u64>, Refusal> {
+fn hashes(bytes: &[u8]) -> Result<Vec<u64>, Rejection> {
     let (hashes, rest) = bytes.as_chunks::<8>();
     if !rest.is_empty() {
         return protocol("a lock hash is truncated");
@@ -390,29 +390,29 @@ fn hashes(bytes: &[u8]) -> Result<Vec<u64>, Refusal> {
     Ok(hashes.iter().map(|hash| u64::from_le_bytes(*hash)).collect())
 }
 
-pub fn check_wire_version(version: u32) -> Result<(), Refusal> {
+pub fn check_wire_version(version: u32) -> Result<(), Rejection> {
     if version == WIRE_VERSION {
         return Ok(());
     }
     protocol(format!("the message has wire version {version}, this node speaks {WIRE_VERSION}"))
 }
 
-pub fn chunk_ref(wire: Option<wire::ChunkRef>) -> Result<ChunkRef, Refusal> {
+pub fn chunk_ref(wire: Option<wire::ChunkRef>) -> Result<ChunkRef, Rejection> {
     let wire = required(wire, "a message without chunk")?;
     Ok(ChunkRef { chunk: ChunkId(wire.chunk), epoch: Epoch(wire.epoch) })
 }
 
-pub fn transaction(wire: Option<wire::Transaction>) -> Result<TransactionId, Refusal> {
+pub fn transaction(wire: Option<wire::Transaction>) -> Result<TransactionId, Rejection> {
     let wire = required(wire, "a message without transaction")?;
     TransactionId::try_from(wire).map_err(|error: ConvertError| error.into())
 }
 
-fn required<T>(value: Option<T>, otherwise: &str) -> Result<T, Refusal> {
-    value.ok_or_else(|| Refusal::Protocol(otherwise.to_owned()))
+fn required<T>(value: Option<T>, otherwise: &str) -> Result<T, Rejection> {
+    value.ok_or_else(|| Rejection::Protocol(otherwise.to_owned()))
 }
 
-fn protocol<T>(reason: impl Into<String>) -> Result<T, Refusal> {
-    Err(Refusal::Protocol(reason.into()))
+fn protocol<T>(reason: impl Into<String>) -> Result<T, Rejection> {
+    Err(Rejection::Protocol(reason.into()))
 }
 
 /// Rows with the snapshot at which they were read.
@@ -432,16 +432,16 @@ mod tests {
     }
 
     fn check(request: wire::ScanRequest, expected: &str) {
-        let Err(refusal) = ScanCall::try_from(request) else { panic!("accepted") };
-        assert!(refusal.to_string().contains(expected), "{refusal}");
-        assert_eq!(refusal.sqlstate(), "08P01");
+        let Err(rejection) = ScanCall::try_from(request) else { panic!("accepted") };
+        assert!(rejection.to_string().contains(expected), "{rejection}");
+        assert_eq!(rejection.sqlstate(), "08P01");
     }
 
     #[test]
     fn other_versions_are_rejected_by_name() {
         check(wire::ScanRequest { wire_version: 9, ..scan() }, "wire version 9");
         let other = ScanCall::try_from(wire::ScanRequest { fragment_version: 99, ..scan() });
-        assert!(other.is_err_and(|refusal| refusal.is_routing()));
+        assert!(other.is_err_and(|rejection| rejection.is_routing()));
     }
 
     #[test]

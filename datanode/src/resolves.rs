@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::join_all;
 use meridian_engine::{ResolveIntent, Shard};
-use meridian_proto::{Refusal, ShardId, wire};
+use meridian_proto::{Rejection, ShardId, wire};
 
 use crate::bridge::ShardLane;
 use crate::request::{ChunkRef, ResolveCall};
@@ -13,7 +13,7 @@ use crate::service::DataServiceState;
 impl DataServiceState {
     pub(crate) async fn resolve_many(&self, request: wire::ResolveManyRequest) -> wire::ResolveManyResponse {
         let wire::ResolveManyRequest { resolves, is_deferred } = request;
-        let mut refused: BTreeSet<u32> = (0..).take(resolves.len()).collect();
+        let mut rejected: BTreeSet<u32> = (0..).take(resolves.len()).collect();
         let mut by_shard: BTreeMap<ShardId, Vec<(u32, ResolveIntent)>> = BTreeMap::new();
         let admitted = join_all(resolves.into_iter().map(|resolve| self.admit_resolve(resolve))).await;
         for (position, admitted) in (0..).zip(admitted) {
@@ -38,13 +38,13 @@ impl DataServiceState {
         for (position, resolve, logged) in appended.into_iter().rev() {
             if logged.await.is_ok() {
                 self.locks.end_intent(resolve.chunk, resolve.transaction);
-                refused.remove(&position);
+                rejected.remove(&position);
             }
         }
-        wire::ResolveManyResponse { refused: refused.into_iter().collect() }
+        wire::ResolveManyResponse { refused: rejected.into_iter().collect() }
     }
 
-    async fn admit_resolve(&self, request: wire::ResolveRequest) -> Result<(ShardId, ResolveIntent), Refusal> {
+    async fn admit_resolve(&self, request: wire::ResolveRequest) -> Result<(ShardId, ResolveIntent), Rejection> {
         let ResolveCall { version, chunk: reference @ ChunkRef { chunk, epoch }, transaction, commit } =
             request.try_into()?;
         let local = self.local_chunk(version, reference).await?;

@@ -7,7 +7,7 @@ use futures::{StreamExt, stream};
 use meridian_cluster::{CatalogView, Cluster, SendError};
 use meridian_engine::{CommitRecord, Shard};
 use meridian_proto::command::MetaCommand;
-use meridian_proto::{ChunkId, NodeId, Refusal, WIRE_VERSION, wire};
+use meridian_proto::{ChunkId, NodeId, Rejection, WIRE_VERSION, wire};
 use tokio::time::Instant;
 use tracing::debug;
 
@@ -25,7 +25,7 @@ pub async fn retire_dropped(
     cluster: &Cluster,
     roles: &ReplicaRoles,
     view: &CatalogView,
-) -> Result<bool, Refusal> {
+) -> Result<bool, Rejection> {
     let dropped: Vec<ChunkId> =
         view.all_dropping().filter(|chunk| chunk.primary == node).map(|chunk| chunk.id).collect();
     let count = dropped.len();
@@ -45,7 +45,7 @@ pub async fn retire_dropped(
     Ok(is_rest)
 }
 
-async fn retire(cluster: &Cluster, roles: &ReplicaRoles, chunk: ChunkId) -> Result<(), Refusal> {
+async fn retire(cluster: &Cluster, roles: &ReplicaRoles, chunk: ChunkId) -> Result<(), Rejection> {
     roles.take_dropped(chunk).await?;
     for shard in roles.shards() {
         let retire = move |shard: Shard| async move { shard.retire_chunk(chunk).await };
@@ -59,7 +59,7 @@ async fn retire(cluster: &Cluster, roles: &ReplicaRoles, chunk: ChunkId) -> Resu
     Ok(())
 }
 
-async fn tell(cluster: &Cluster, verdict: &CommitRecord) -> Result<(), Refusal> {
+async fn tell(cluster: &Cluster, verdict: &CommitRecord) -> Result<(), Rejection> {
     for participant in &verdict.participants {
         let view = cluster.catalog.current();
         // A participant that was dropped needs no outcome.
@@ -72,8 +72,8 @@ async fn tell(cluster: &Cluster, verdict: &CommitRecord) -> Result<(), Refusal> 
             commit: verdict.commit.map_or(0, |commit| commit.0),
         };
         match cluster.resolve(chunk.primary, request, Instant::now() + TELL_WAIT).await {
-            Ok(_) | Err(SendError { refusal: Refusal::Dropping(_), .. }) => {}
-            Err(error) => return Err(error.refusal),
+            Ok(_) | Err(SendError { rejection: Rejection::Dropping(_), .. }) => {}
+            Err(error) => return Err(error.rejection),
         }
     }
     Ok(())

@@ -24,10 +24,10 @@ use datafusion::physical_plan::sorts::sort::SortExec;
 use datafusion::scalar::ScalarValue;
 use futures::StreamExt;
 use futures::future::{BoxFuture, Either, select, try_join_all};
-use meridian_engine::leaf::EncodedRows;
 use meridian_engine::pace::breathe;
 use meridian_engine::scan::BATCH_ROWS_MAX;
 use meridian_engine::shard::PointFilter;
+use meridian_engine::strategies::EncodedRows;
 use meridian_engine::{
     BucketSearch, FactAnswer, FactAnswers, GroupMemory, ReadStrategy, ScanMemory, ScanSpec, ScanStatistics, ScanStream,
     SeriesPredicate, SeriesSearch, Shard, SortColumn, SortedScan, SummaryAggregate, ZoneValue,
@@ -38,13 +38,13 @@ use meridian_fragment::{
     VectorStream, any_of, decode_vectors, key_predicate, paced, row_predicates, split_long_rows, task_context,
     top_rows,
 };
-use meridian_proto::{ChunkId, CommandId, Epoch, Refusal, Slot, TableId, TransactionId, Ts, numeric};
+use meridian_proto::{ChunkId, CommandId, Epoch, Rejection, Slot, TableId, TransactionId, Ts, numeric};
 
 use crate::bridge::ScanSlot;
 use crate::read_locks::ReadLock;
 use crate::request::ChunkRef;
 use crate::scan_threads::{BusyCore, ROWS_PER_THREAD, ScanThreads};
-use crate::statement_error::refusal_of;
+use crate::statement_error::rejection_of;
 use crate::vectors::vectors_of;
 
 /// Batches in flight between a leaf and the plan above it: one is read while another is processed.
@@ -94,16 +94,20 @@ pub struct UndecidedIntents {
 
 /// The DataFusion runtime that all scans of a shard share. It never spills: that would need tokio, and the gateway can
 /// spill instead.
-pub fn shard_runtime(memory_bytes_max: usize) -> Result<Arc<RuntimeEnv>, Refusal> {
+pub fn shard_runtime(memory_bytes_max: usize) -> Result<Arc<RuntimeEnv>, Rejection> {
     RuntimeEnvBuilder::new()
         .with_memory_pool(Arc::new(OperatorPool::new(memory_bytes_max, OPERATOR_BYTES_MIN)))
         .with_disk_manager_builder(DiskManagerBuilder::default().with_mode(DiskManagerMode::Disabled))
         .build_arc()
-        .map_err(|error| refusal_of(&error))
+        .map_err(|error| rejection_of(&error))
 }
 
 /// Begins a read of all chunks at the snapshot. Runs on the shard.
-async fn begin_reads(shard: &Shard, chunks: Vec<ChunkRef>, work: &ScanWork) -> Result<Vec<UndecidedIntents>, Refusal> {
+async fn begin_reads(
+    shard: &Shard,
+    chunks: Vec<ChunkRef>,
+    work: &ScanWork,
+) -> Result<Vec<UndecidedIntents>, Rejection> {
     let leaf = work.plan.downcast_ref::<ChunkScanExec>();
     let filter = &leaf
         .and_then(|leaf| Some(PointFilter { schema_version: leaf.schema_version(), values: leaf.point_values()? }));
@@ -142,7 +146,7 @@ pub async fn begin_and_run(
     work: ScanWork,
     chunks: Vec<ChunkRef>,
     results: flume::Sender<RecordBatch>,
-) -> Result<ScanAttempt, Refusal> {
+) -> Result<ScanAttempt, Rejection> {
     let begun = begin_reads(&shard, chunks, &work).await?;
     let own = work.own.map(|(transaction, _)| transaction);
     if begun.iter().flat_map(|chunk| &chunk.intents).any(|(transaction, _)| Some(*transaction) != own) {
@@ -166,7 +170,7 @@ pub async fn run_scan(
     mut place: ScanSlot,
     work: ScanWork,
     results: flume::Sender<RecordBatch>,
-) -> Result<ScanAttempt, Refusal> {
+) -> Result<ScanAttempt, Rejection> {
     if work.chunks.iter().any(|chunk| shard.is_tiered(chunk.chunk)) {
         place.move_to_tier().await?;
     }
@@ -178,7 +182,7 @@ pub async fn run_scan(
     let batch_rows = if keeps_top(&work.plan) { TOP_BATCH_ROWS } else { BATCH_ROWS_MAX };
     let context = task_context(source, Arc::clone(&work.runtime), batch_rows);
     let core = Some(BusyCore::take());
-    let (stream, threads) = start_plan(&shard, &work, context).map_err(|error| refusal_of(&error))?;
+    let (stream, threads) = start_plan(&shard, &work, context).map_err(|error| rejection_of(&error))?;
 
     let statistics = RefCell::new(ScanStatistics::default());
     let group_memory = Rc::new(MemoryConsumer::new("groups").register(&work.runtime.memory_pool));
@@ -233,11 +237,11 @@ async fn send_results(
     mut stream: SendableRecordBatchStream,
     mut outlet: ResultOutlet<'_>,
     memory: MemoryReservation,
-) -> Result<(u64, Vec<RecordBatch>), Refusal> {
+) -> Result<(u64, Vec<RecordBatch>), Rejection> {
     let (mut rows, mut kept) = (0, Vec::new());
     while let Some(batch) = stream.next().await {
-        let batch = batch.map_err(|error| refusal_of(&error));
-        if batch.as_ref().is_err_and(|refusal| meridian_fragment::is_data_exception(refusal.sqlstate())) {
+        let batch = batch.map_err(|error| rejection_of(&error));
+        if batch.as_ref().is_err_and(|rejection| meridian_fragment::is_data_exception(rejection.sqlstate())) {
             // With those of other shards, the rows before the failing one may fill a LIMIT.
             for batch in kept.drain(..) {
                 outlet.send(batch).await?;
@@ -270,22 +274,22 @@ struct ResultOutlet<'a> {
 }
 
 impl ResultOutlet<'_> {
-    async fn send(&mut self, batch: RecordBatch) -> Result<(), Refusal> {
+    async fn send(&mut self, batch: RecordBatch) -> Result<(), Rejection> {
         match self.results.try_send(batch) {
             Ok(()) => Ok(()),
-            Err(flume::TrySendError::Disconnected(_)) => Err(Refusal::Canceled),
+            Err(flume::TrySendError::Disconnected(_)) => Err(Rejection::Canceled),
             Err(flume::TrySendError::Full(batch)) => self.wait_for_reader(batch).await,
         }
     }
 
     /// Sends a batch as soon as the client makes room for it. Meanwhile other scans run.
-    async fn wait_for_reader(&mut self, batch: RecordBatch) -> Result<(), Refusal> {
+    async fn wait_for_reader(&mut self, batch: RecordBatch) -> Result<(), Rejection> {
         self.place.leave();
         self.core = None;
         let unread = self.memory.begin_unread((RESULT_BATCHES_MAX + 1) * row_bytes(&batch));
         match select(self.results.send_async(batch), pin!(unread.given_up())).await {
-            Either::Left((sent, _)) => sent.map_err(|_| Refusal::Canceled)?,
-            Either::Right(_) => return Err(Refusal::Memory(UNREAD.to_owned())),
+            Either::Left((sent, _)) => sent.map_err(|_| Rejection::Canceled)?,
+            Either::Right(_) => return Err(Rejection::Memory(UNREAD.to_owned())),
         }
         self.core = Some(BusyCore::take());
         self.place.enter().await
@@ -353,7 +357,7 @@ impl ChunkRows {
 }
 
 fn canceled() -> DataFusionError {
-    DataFusionError::External(Box::new(Refusal::Canceled))
+    DataFusionError::External(Box::new(Rejection::Canceled))
 }
 
 impl ChunkSource for ChunkRows {
@@ -453,7 +457,7 @@ impl LeafReader<'_> {
                     )
                     .await
                 }
-                Err(refusal) => self.hand_over(&open, Err(refusal)).await.map(|()| None),
+                Err(rejection) => self.hand_over(&open, Err(rejection)).await.map(|()| None),
             };
             match (read, &mut facts) {
                 (Ok(Some(of_chunk)), Some(facts)) => facts.add_all(of_chunk),
@@ -521,7 +525,7 @@ impl LeafReader<'_> {
         let mut stream = match self.shard.scan_sorted(scan) {
             Ok(stream) => stream.counted_in(&self.memory),
             // Sending fails only if the plan wants no more rows.
-            Err(refusal) => return drop(self.hand_over(open, Err(refusal)).await),
+            Err(rejection) => return drop(self.hand_over(open, Err(rejection)).await),
         };
         let mut counted = ScanStatistics::default();
         while let Some(batch) = stream.next_batch().await {
@@ -631,7 +635,7 @@ impl LeafReader<'_> {
     fn hand_over_groups(&self, search: &BucketSearch, open: &RowsRequest) -> DataFusionResult<()> {
         let types: Vec<_> = open.table_schema.fields().iter().map(|field| field.data_type().clone()).collect();
         let states =
-            search.take_states(&types).map_err(|error| DataFusionError::External(Box::new(Refusal::from(error))))?;
+            search.take_states(&types).map_err(|error| DataFusionError::External(Box::new(Rejection::from(error))))?;
         let states = states.map(|states| BucketStates {
             keys: states.keys,
             buckets: Arc::new(states.buckets),
@@ -651,7 +655,7 @@ impl LeafReader<'_> {
         Ok(())
     }
 
-    async fn hand_over(&self, open: &RowsRequest, batch: Result<RecordBatch, Refusal>) -> Result<(), ConsumerClosed> {
+    async fn hand_over(&self, open: &RowsRequest, batch: Result<RecordBatch, Rejection>) -> Result<(), ConsumerClosed> {
         // A plan whose filter rejects all rows sends nothing, so it would not notice that its receiver is gone.
         if self.results.is_disconnected() {
             return Err(ConsumerClosed);
@@ -667,7 +671,7 @@ impl LeafReader<'_> {
                     None => Ok(batch),
                 }
             }),
-            Err(refusal) => Err(DataFusionError::External(Box::new(refusal))),
+            Err(rejection) => Err(DataFusionError::External(Box::new(rejection))),
         };
         let batch = match batch {
             Ok(batch) => batch,

@@ -14,9 +14,9 @@ use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use futures::executor::block_on_stream;
 use futures::{StreamExt, stream};
 use meridian_engine::ScanStream;
-use meridian_engine::leaf::EncodedRows;
 use meridian_engine::scan::BATCH_ROWS_MAX;
 use meridian_engine::shard::ScanPermit;
+use meridian_engine::strategies::EncodedRows;
 use meridian_fragment::{
     ChunkScanExec, ChunkSource, MemoryAccount, VectorStream, charged, decode_vectors, execute, over_threads,
     task_context, thread_part,

@@ -13,7 +13,7 @@ use meridian_cluster::Cluster;
 use meridian_engine::{ScanSpec, Shard};
 use meridian_proto::command::MetaCommand;
 use meridian_proto::wire::SealState;
-use meridian_proto::{Refusal, Ts};
+use meridian_proto::{Rejection, Ts};
 use tokio::time::Instant;
 use tracing::{info, warn};
 
@@ -31,7 +31,7 @@ const CHANGE_WAIT: Duration = Duration::from_secs(10);
 const REOPEN_WAIT: Duration = Duration::from_secs(5);
 
 /// Seals the chunk in its epoch if it is empty. This future must run to its end, even if the caller is gone.
-pub async fn seal(gates: Arc<WriteGates>, cluster: Cluster, local: LocalChunk) -> Result<SealState, Refusal> {
+pub async fn seal(gates: Arc<WriteGates>, cluster: Cluster, local: LocalChunk) -> Result<SealState, Rejection> {
     let chunk = ChunkRef { chunk: local.chunk.id, epoch: local.chunk.epoch };
     let gate = gates.gate(chunk.chunk);
     let closed = {
@@ -39,7 +39,7 @@ pub async fn seal(gates: Arc<WriteGates>, cluster: Cluster, local: LocalChunk) -
         gate.close(chunk.epoch).then_some(()).ok_or(gate.epoch)
     };
     if let Err(current) = closed {
-        return Err(Refusal::StaleEpoch { chunk: chunk.chunk, asked: chunk.epoch, current });
+        return Err(Rejection::StaleEpoch { chunk: chunk.chunk, asked: chunk.epoch, current });
     }
     let looked = look_until_decided(&cluster, &local, chunk).await;
     let seals = matches!(looked, Ok(SealState::Sealed));
@@ -51,7 +51,7 @@ pub async fn seal(gates: Arc<WriteGates>, cluster: Cluster, local: LocalChunk) -
     looked
 }
 
-async fn look_until_decided(cluster: &Cluster, local: &LocalChunk, chunk: ChunkRef) -> Result<SealState, Refusal> {
+async fn look_until_decided(cluster: &Cluster, local: &LocalChunk, chunk: ChunkRef) -> Result<SealState, Rejection> {
     let deadline = Instant::now() + UNDECIDED_WAIT;
     // A commit passes no gate, so intents must end before the timestamp. One could commit above it otherwise.
     let has_intents = move |shard: Shard| async move { Ok(!shard.intents_of(chunk.chunk).is_empty()) };
@@ -68,7 +68,7 @@ async fn look_until_decided(cluster: &Cluster, local: &LocalChunk, chunk: ChunkR
 }
 
 /// Whether the snapshot sees a row. Deleted rows that await their purge do not count. Runs on the shard.
-async fn has_rows(shard: Shard, chunk: ChunkRef, snapshot: Ts) -> Result<bool, Refusal> {
+async fn has_rows(shard: Shard, chunk: ChunkRef, snapshot: Ts) -> Result<bool, Rejection> {
     let ChunkRef { chunk, epoch } = chunk;
     shard.begin_read(chunk, epoch, snapshot).await?;
     let scan = ScanSpec {

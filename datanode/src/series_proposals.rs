@@ -12,7 +12,7 @@ use meridian_proto::command::MetaCommand;
 use meridian_proto::constraint::{Constraint, ConstraintKind};
 use meridian_proto::release::ClusterVersion;
 use meridian_proto::series::SeriesReason;
-use meridian_proto::{ChunkId, ColumnId, Refusal, TableId};
+use meridian_proto::{ChunkId, ColumnId, Rejection, TableId};
 use tokio::time::Instant;
 use tracing::{debug, info};
 
@@ -101,7 +101,7 @@ async fn attempt_on(
     }
 }
 
-async fn attempt(cluster: &Cluster, roles: &ReplicaRoles, table: &Table, chunk: ChunkId) -> Result<(), Refusal> {
+async fn attempt(cluster: &Cluster, roles: &ReplicaRoles, table: &Table, chunk: ChunkId) -> Result<(), Rejection> {
     let view = cluster.catalog.current();
     let Some(epoch) = view.chunk(chunk).map(|chunk| chunk.epoch) else { return Ok(()) };
     // A chunk gets its table's new schema only when it is used.

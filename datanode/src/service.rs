@@ -17,7 +17,7 @@ use meridian_proto::ClusterId;
 use meridian_proto::catalog::ChunkState;
 use meridian_proto::time_index::TimeIndexGap;
 use meridian_proto::{
-    CatalogVersion, ChunkId, Incarnation, NodeId, Refusal, ShardId, TimeUs, TransactionId, Ts, WIRE_VERSION, wire,
+    CatalogVersion, ChunkId, Incarnation, NodeId, Rejection, ShardId, TimeUs, TransactionId, Ts, WIRE_VERSION, wire,
 };
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::Instant;
@@ -138,9 +138,9 @@ impl DataService {
 }
 
 impl DataServiceState {
-    pub(crate) async fn decide(&self, call: DecideCall) -> Result<wire::DecideResponse, Refusal> {
+    pub(crate) async fn decide(&self, call: DecideCall) -> Result<wire::DecideResponse, Rejection> {
         let local = match self.local_chunk(call.version, call.record_chunk).await {
-            Err(Refusal::Dropping(chunk)) => {
+            Err(Rejection::Dropping(chunk)) => {
                 return Ok(wire::DecideResponse { commit: commit_of(self.abandon(chunk, call.transaction).await?) });
             }
             local => local?,
@@ -158,30 +158,31 @@ impl DataServiceState {
         Ok(wire::DecideResponse { commit: commit_of(decision) })
     }
 
-    pub(crate) async fn resolve(&self, call: ResolveCall) -> Result<(), Refusal> {
+    pub(crate) async fn resolve(&self, call: ResolveCall) -> Result<(), Rejection> {
         let local = self.local_chunk(call.version, call.chunk).await?;
         resolve_at(&local.shard, call.chunk, call.transaction, call.commit).await?;
         self.locks.end_intent(call.chunk.chunk, call.transaction);
         Ok(())
     }
 
-    pub(crate) async fn undo(&self, call: UndoCall) -> Result<(), Refusal> {
+    pub(crate) async fn undo(&self, call: UndoCall) -> Result<(), Rejection> {
         let local = self.local_chunk(call.version, call.chunk).await?;
         let UndoCall { chunk: ChunkRef { chunk, epoch }, transaction, from, batch_count, .. } = call;
         let undo = UndoCommands { chunk, epoch, transaction, from, batch_count };
         local.shard.call(ShardLane::Write, move |shard: Shard| async move { shard.undo(undo).await }).await
     }
 
-    pub(crate) async fn seal(&self, call: SealCall) -> Result<wire::SealResponse, Refusal> {
+    pub(crate) async fn seal(&self, call: SealCall) -> Result<wire::SealResponse, Rejection> {
         let local = self.local_chunk(call.version, call.chunk).await?;
         let sealing = tokio::spawn(seal(Arc::clone(&self.roles.gates), self.cluster.clone(), local));
-        let sealed = sealing.await.map_err(|error| Refusal::Unavailable(format!("the seal was canceled: {error}")))?;
+        let sealed =
+            sealing.await.map_err(|error| Rejection::Unavailable(format!("the seal was canceled: {error}")))?;
         Ok(wire::SealResponse { state: sealed?.into() })
     }
 
-    pub(crate) async fn outcome(&self, call: OutcomeCall) -> Result<Outcome, Refusal> {
+    pub(crate) async fn outcome(&self, call: OutcomeCall) -> Result<Outcome, Rejection> {
         let local = match self.local_chunk(call.version, call.record_chunk).await {
-            Err(Refusal::Dropping(chunk)) => {
+            Err(Rejection::Dropping(chunk)) => {
                 return Ok(outcome_of_decision(self.abandon(chunk, call.transaction).await?));
             }
             local => local?,
@@ -204,14 +205,14 @@ impl DataServiceState {
     }
 
     /// Rewrites a chunk, in the lane for long requests.
-    pub(crate) async fn maintain(&self, call: MaintainCall) -> Result<wire::MaintainResponse, Refusal> {
+    pub(crate) async fn maintain(&self, call: MaintainCall) -> Result<wire::MaintainResponse, Rejection> {
         let local = self.local_chunk(call.version, call.chunk).await?;
         let maintained = if call.maintenance == MaintenanceKind::Tier {
             self.tier_chunk(&local).await?
         } else {
             let rewrite = ChunkRewrite::try_new(call.maintenance, call.chunk, &local.table)?;
             let turn = self.rewrites[usize::from(local.shard.shard().0)].acquire().await;
-            let _turn = turn.map_err(|_| Refusal::Unavailable(format!("node {} is stopping", self.node)))?;
+            let _turn = turn.map_err(|_| Rejection::Unavailable(format!("node {} is stopping", self.node)))?;
             self.admit()?;
             let floor = self.commit_floor().await;
             local.shard.call(ShardLane::Scan, move |shard: Shard| rewrite.run(shard, floor)).await?
@@ -231,7 +232,7 @@ impl DataServiceState {
         mark.ok().and_then(Result::ok).map_or(Ts(0), |mark| mark.snapshot)
     }
 
-    pub(crate) async fn chunk_sizes(&self, call: ChunkSizesCall) -> Result<wire::ChunkSizesResponse, Refusal> {
+    pub(crate) async fn chunk_sizes(&self, call: ChunkSizesCall) -> Result<wire::ChunkSizesResponse, Rejection> {
         self.admit()?;
         let view = self.roles.view(call.version).await?;
         let locals = try_join_all(call.chunks.iter().map(|chunk| self.roles.locate(&view, *chunk))).await?;
@@ -252,25 +253,25 @@ impl DataServiceState {
         Ok(wire::ChunkSizesResponse { chunks: in_order.collect() })
     }
 
-    pub(crate) async fn local_chunk(&self, version: CatalogVersion, chunk: ChunkRef) -> Result<LocalChunk, Refusal> {
+    pub(crate) async fn local_chunk(&self, version: CatalogVersion, chunk: ChunkRef) -> Result<LocalChunk, Rejection> {
         self.admit()?;
         let view = self.roles.view(version).await?;
         self.roles.local_chunk(&view, chunk).await
     }
 
-    pub(crate) fn admit(&self) -> Result<(), Refusal> {
+    pub(crate) fn admit(&self) -> Result<(), Rejection> {
         if self.draining.load(Ordering::Relaxed) {
-            return Err(Refusal::Unavailable(format!("node {} is stopping", self.node)));
+            return Err(Rejection::Unavailable(format!("node {} is stopping", self.node)));
         }
         Ok(())
     }
 
-    pub(crate) async fn write_room(&self, local: &LocalChunk, bytes: usize) -> Result<SemaphorePermit<'_>, Refusal> {
+    pub(crate) async fn write_room(&self, local: &LocalChunk, bytes: usize) -> Result<SemaphorePermit<'_>, Rejection> {
         let room = &self.write_bytes[usize::from(local.shard.shard().0)];
         let units = bytes.div_ceil(WRITE_BYTES_UNIT).min(WRITE_BYTES_MAX / WRITE_BYTES_UNIT);
         match tokio::time::timeout(WRITE_ROOM_WAIT, room.acquire_many(units as u32)).await {
             Ok(Ok(permit)) => Ok(permit),
-            _ => Err(Refusal::Overloaded(format!("shard {} has too many rows to write", local.shard.shard()))),
+            _ => Err(Rejection::Overloaded(format!("shard {} has too many rows to write", local.shard.shard()))),
         }
     }
 
@@ -280,18 +281,19 @@ impl DataServiceState {
         transaction: TransactionId,
         record_chunk: ChunkId,
         snapshot: Ts,
-    ) -> Result<RecordChunkAnswer, Refusal> {
+    ) -> Result<RecordChunkAnswer, Rejection> {
         let deadline = Instant::now() + OUTCOME_WAIT;
         loop {
             let view = self.cluster.catalog.current();
-            let refusal = match self.ask_record_chunk_once(&view, transaction, record_chunk, snapshot, deadline).await {
+            let rejection = match self.ask_record_chunk_once(&view, transaction, record_chunk, snapshot, deadline).await
+            {
                 Ok(heard) => return Ok(heard),
-                Err(refusal) => refusal,
+                Err(rejection) => rejection,
             };
-            if !refusal.is_routing() || Instant::now() + OUTCOME_PAUSE >= deadline {
-                return Err(refusal);
+            if !rejection.is_routing() || Instant::now() + OUTCOME_PAUSE >= deadline {
+                return Err(rejection);
             }
-            debug!(%transaction, %record_chunk, error = %refusal, "asking the commit record's chunk again");
+            debug!(%transaction, %record_chunk, error = %rejection, "asking the commit record's chunk again");
             // A newer view or the end of the pause: either is a reason to ask again.
             let next = CatalogVersion(view.version().0 + 1);
             let _ = self.cluster.catalog.wait_for(next, Instant::now() + OUTCOME_PAUSE).await;
@@ -305,7 +307,7 @@ impl DataServiceState {
         record_chunk: ChunkId,
         snapshot: Ts,
         deadline: Instant,
-    ) -> Result<RecordChunkAnswer, Refusal> {
+    ) -> Result<RecordChunkAnswer, Rejection> {
         let Some(chunk) = view.chunk(record_chunk).or_else(|| view.dropping(record_chunk)) else {
             // Our view may be older than the commit record's chunk. Only a confirmed view that lacks the chunk proves
             // that it was dropped.
@@ -313,7 +315,7 @@ impl DataServiceState {
             let view = self.cluster.catalog.wait_for(version, deadline).await?;
             let is_known = view.chunk(record_chunk).is_some() || view.dropping(record_chunk).is_some();
             return if is_known {
-                Err(Refusal::Unavailable("a newer view".to_owned()))
+                Err(Rejection::Unavailable("a newer view".to_owned()))
             } else {
                 Ok(RecordChunkAnswer::ChunkDropped)
             };
@@ -338,7 +340,7 @@ impl DataServiceState {
         };
         let response = self.cluster.outcome(chunk.primary, request, deadline);
         let response = self.cluster.at_primary(chunk.primary, record_chunk, response).await;
-        outcome_of(response.map_err(|error| error.refusal)?).map(heard)
+        outcome_of(response.map_err(|error| error.rejection)?).map(heard)
     }
 
     async fn shard_statuses(&self) -> Vec<ShardStatus> {
@@ -375,7 +377,7 @@ pub(crate) async fn resolve_at(
     chunk: ChunkRef,
     transaction: TransactionId,
     commit: Option<Ts>,
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     let resolve = ResolveIntent { chunk: chunk.chunk, epoch: chunk.epoch, transaction, commit };
     shard.call(ShardLane::Write, move |shard: Shard| async move { shard.resolve(resolve).await }).await
 }
@@ -394,14 +396,14 @@ pub(crate) fn outcome_of_decision(decision: CommitDecision) -> Outcome {
     }
 }
 
-pub(crate) fn outcome_of(response: wire::OutcomeResponse) -> Result<Outcome, Refusal> {
+pub(crate) fn outcome_of(response: wire::OutcomeResponse) -> Result<Outcome, Rejection> {
     use wire::OutcomeState;
     Ok(match response.state() {
         OutcomeState::Undecided => Outcome::Undecided,
         OutcomeState::Committed => Outcome::Committed { commit: Ts(response.commit), row_count: response.row_count },
         OutcomeState::Aborted => Outcome::Aborted,
         OutcomeState::Unknown => Outcome::Unknown,
-        OutcomeState::Unspecified => return Err(Refusal::Protocol("an outcome without state".to_owned())),
+        OutcomeState::Unspecified => return Err(Rejection::Protocol("an outcome without state".to_owned())),
     })
 }
 
@@ -419,7 +421,7 @@ fn wire_status(status: &ShardStatus) -> wire::ShardStatus {
         page_cache_bytes: status.page_cache.bytes,
         page_cache_hits: status.page_cache.hits,
         page_cache_misses: status.page_cache.misses,
-        leaf_cache_bytes: status.leaf_cache_bytes,
+        leaf_cache_bytes: status.scan_cache_bytes,
         scan_bytes: status.scan_bytes,
         page_read_ahead: status.page_cache.read_ahead,
     }

@@ -10,7 +10,7 @@ use meridian_engine::Shard;
 use meridian_proto::catalog::Table;
 use meridian_proto::command::{CommandReply, CreateTable, MetaCommand};
 use meridian_proto::schema::Column;
-use meridian_proto::{ChunkId, CommandId, Refusal, TransactionId};
+use meridian_proto::{ChunkId, CommandId, Rejection, TransactionId};
 use tokio::time::Instant;
 use tracing::warn;
 
@@ -22,11 +22,11 @@ const STEP_WAIT: Duration = Duration::from_secs(10);
 impl DataServiceState {
     /// Copies the rows into the table `undecided_<name>`, then removes them from the chunk. After a crash in between,
     /// the next start copies them again.
-    pub(crate) async fn set_aside(&self, chunk: ChunkId, transaction: TransactionId) -> Result<(), Refusal> {
+    pub(crate) async fn set_aside(&self, chunk: ChunkId, transaction: TransactionId) -> Result<(), Rejection> {
         let view = self.cluster.catalog.current();
-        let known = view.chunk(chunk).ok_or(Refusal::Dropping(chunk))?;
-        let table = view.table(known.table).ok_or(Refusal::Dropping(chunk))?;
-        let shard = view.shard_on(known, self.node).ok_or(Refusal::Dropping(chunk))?;
+        let known = view.chunk(chunk).ok_or(Rejection::Dropping(chunk))?;
+        let table = view.table(known.table).ok_or(Rejection::Dropping(chunk))?;
+        let shard = view.shard_on(known, self.node).ok_or(Rejection::Dropping(chunk))?;
         let shard = &self.roles.shards()[usize::from(shard.0)];
         let read = move |shard: Shard| async move { shard.intent_rows(chunk, transaction).await };
         let batches = shard.call(ShardLane::Scan, read).await?;
@@ -40,7 +40,7 @@ impl DataServiceState {
         self.resolve_intent(chunk, transaction, None).await
     }
 
-    async fn copy_into(&self, name: &str, like: &Table, batches: Vec<RecordBatch>) -> Result<(), Refusal> {
+    async fn copy_into(&self, name: &str, like: &Table, batches: Vec<RecordBatch>) -> Result<(), Rejection> {
         let deadline = Instant::now() + STEP_WAIT;
         let free = |column: &Column| Column { not_null: false, default: None, missing: None, ..column.clone() };
         let create = CreateTable {
@@ -53,11 +53,11 @@ impl DataServiceState {
         let (_, version) = self.cluster.meta.propose(MetaCommand::CreateTable(create), deadline).await?;
         let view = self.cluster.catalog.wait_for(version, deadline).await?;
         let table = view.table_by_name(&like.namespace, name);
-        let table = table.ok_or_else(|| Refusal::Conflict(format!("table {name} was dropped")))?;
+        let table = table.ok_or_else(|| Rejection::Conflict(format!("table {name} was dropped")))?;
         let CommandReply::Producer(producer) =
             self.cluster.meta.propose(MetaCommand::AllocateProducer, deadline).await?.0
         else {
-            return Err(Refusal::Protocol("the catalog returned no producer number".to_owned()));
+            return Err(Rejection::Protocol("the catalog returned no producer number".to_owned()));
         };
         let (snapshot, version) = self.cluster.meta.timestamp(deadline).await?;
         let stamp = StatementStamp { snapshot, version, command: CommandId(0) };
@@ -65,7 +65,8 @@ impl DataServiceState {
         for batch in batches {
             let columns = batch.columns().to_vec();
             let batch = RecordBatch::try_new(table.schema.arrow(), columns);
-            let batch = batch.map_err(|error| Refusal::Conflict(format!("table {name} has other columns: {error}")))?;
+            let batch =
+                batch.map_err(|error| Rejection::Conflict(format!("table {name} has other columns: {error}")))?;
             copy.insert(table, batch, stamp).await?;
         }
         copy.commit().await.map(drop).map_err(|error: CommitError| error.into())

@@ -2,17 +2,17 @@
 
 use datafusion::error::DataFusionError;
 use meridian_hyperfunctions::failures::failure_of;
-use meridian_proto::Refusal;
+use meridian_proto::Rejection;
 use meridian_proto::sqlstate::{INTERNAL_ERROR, OUT_OF_MEMORY};
 
 /// The rejection for a failed fragment. A rejection that a plan wrapped in its error is returned unchanged.
 #[must_use]
-pub fn refusal_of(error: &DataFusionError) -> Refusal {
+pub fn rejection_of(error: &DataFusionError) -> Rejection {
     let root = error.find_root();
     if let DataFusionError::External(inner) = root
-        && let Some(refusal) = inner.downcast_ref::<Refusal>()
+        && let Some(rejection) = inner.downcast_ref::<Rejection>()
     {
-        return refusal.clone();
+        return rejection.clone();
     }
     if let DataFusionError::ResourcesExhausted(message) = root {
         return statement(OUT_OF_MEMORY, format!("out of memory on a data node: {message}"));
@@ -23,8 +23,8 @@ pub fn refusal_of(error: &DataFusionError) -> Refusal {
     }
 }
 
-fn statement(sqlstate: &str, message: impl Into<String>) -> Refusal {
-    Refusal::Statement { sqlstate: sqlstate.to_owned(), message: message.into() }
+fn statement(sqlstate: &str, message: impl Into<String>) -> Rejection {
+    Rejection::Statement { sqlstate: sqlstate.to_owned(), message: message.into() }
 }
 
 #[cfg(test)]
@@ -38,7 +38,7 @@ mod tests {
     fn errors_have_postgres_sqlstates() {
         let check = |error: DataFusionError, expected: &str| {
             let wrapped = error.context("while it ran");
-            assert_eq!(refusal_of(&wrapped).sqlstate(), expected, "{wrapped}");
+            assert_eq!(rejection_of(&wrapped).sqlstate(), expected, "{wrapped}");
         };
         let arrow = |error| DataFusionError::ArrowError(Box::new(error), None);
         check(arrow(ArrowError::DivideByZero), "22012");
@@ -50,6 +50,6 @@ mod tests {
         check(undefined(), "2201E");
         check(arrow(ArrowError::from(undefined())), "2201E");
         check(DataFusionError::Execution("else".to_owned()), "XX000");
-        check(DataFusionError::External(Box::new(Refusal::Dropping(ChunkId(3)))), "40001");
+        check(DataFusionError::External(Box::new(Rejection::Dropping(ChunkId(3)))), "40001");
     }
 }

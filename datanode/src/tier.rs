@@ -21,7 +21,7 @@ use meridian_proto::command::MetaCommand;
 use meridian_proto::release::ClusterVersion;
 use meridian_proto::sqlstate::{CANNOT_CONNECT_NOW, INSUFFICIENT_PRIVILEGE, IO_ERROR, UNDEFINED_FILE};
 use meridian_proto::timeline::{CatalogTimeline, StoreTimelines, TIER_ANNOUNCEMENT, TimelinePoint};
-use meridian_proto::{ChunkId, ClusterId, NodeId, Refusal, WIRE_VERSION, wire};
+use meridian_proto::{ChunkId, ClusterId, NodeId, Rejection, WIRE_VERSION, wire};
 use meridian_store::{BlobStore, StoreLocation, TierObject};
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::OnceCell;
@@ -81,7 +81,7 @@ struct TierState {
     /// The outcome of the last [`CachedTier::check_mounted`].
     is_mounted: AtomicBool,
     /// The last failure that was not one object's, and its time.
-    outage: Mutex<Option<(Instant, Refusal)>>,
+    outage: Mutex<Option<(Instant, Rejection)>>,
     /// The objects in which a read has met damage.
     suspects: Mutex<Vec<TieredSegment>>,
 }
@@ -136,7 +136,7 @@ impl CachedTier {
     }
 
     /// Fails with 57P03 while a directory's share is not mounted.
-    pub async fn check_mounted(&self) -> Result<(), Refusal> {
+    pub async fn check_mounted(&self) -> Result<(), Rejection> {
         let (cluster, seen) = (self.0.cluster, self.0.seen.clone());
         let is_new = self.attached()?.0.catalog.current().setting(TIER_ANNOUNCEMENT).is_none();
         let checked = self.run(move |store| async move { store.check_mounted(cluster, seen, is_new).await }).await;
@@ -145,40 +145,40 @@ impl CachedTier {
     }
 
     /// Announces a point of the cluster's timeline that no copy made before this call has (R44).
-    pub async fn announce(&self) -> Result<TimelinePoint, Refusal> {
+    pub async fn announce(&self) -> Result<TimelinePoint, Rejection> {
         self.check_mounted().await?;
         let ((cluster, runtime), id) = (self.attached()?, self.0.cluster);
         let advanced = runtime.spawn(advance_timeline(cluster, self.random())).await.map_err(lost)?;
-        let timeline = advanced.map_err(|refusal| unavailable(&refusal))?;
+        let timeline = advanced.map_err(|rejection| unavailable(&rejection))?;
         // The share may have gone during an election, and an upload would create the tier in its mount point.
         self.check_mounted().await?;
         self.run(move |store| async move { store.announce(id, &timeline).await.map(|()| timeline.tip()) }).await
     }
 
     /// The timelines that use the tier.
-    pub async fn timelines(&self) -> Result<StoreTimelines, Refusal> {
+    pub async fn timelines(&self) -> Result<StoreTimelines, Rejection> {
         let ((cluster, runtime), id) = (self.attached()?, self.0.cluster);
         let view = async move { cluster.confirmed_view(tokio::time::Instant::now() + META_WAIT).await };
         let confirmed = async move { Ok(runtime.spawn(view).await.map_err(lost)??.timeline()) };
         self.run(move |store| async move { store.timelines(id, confirmed).await }).await
     }
 
-    fn attached(&self) -> Result<(Cluster, Handle), Refusal> {
+    fn attached(&self) -> Result<(Cluster, Handle), Rejection> {
         self.0.attached.get().cloned().ok_or_else(|| unavailable(&"the node is starting"))
     }
 
     /// Checks that the store has the object.
-    pub async fn find(&self, object: TieredSegment) -> Result<(), Refusal> {
+    pub async fn find(&self, object: TieredSegment) -> Result<(), Rejection> {
         let name = self.name_of(object);
         self.run(move |store| async move { store.check_tiered(name, object.bytes).await }).await
     }
 
     /// Starts work with the store, which runs to its end.
-    pub fn run<T, W, F>(&self, work: W) -> impl Future<Output = Result<T, Refusal>> + use<T, W, F>
+    pub fn run<T, W, F>(&self, work: W) -> impl Future<Output = Result<T, Rejection>> + use<T, W, F>
     where
         T: Send + 'static,
         W: FnOnce(BlobStore) -> F + Send + 'static,
-        F: Future<Output = Result<T, Refusal>> + Send,
+        F: Future<Output = Result<T, Rejection>> + Send,
     {
         let shared = Arc::clone(&self.0);
         RUNTIME.spawn(async move { shared.with_store(work).await }).map(|ended| ended.map_err(lost)?)
@@ -188,7 +188,7 @@ impl CachedTier {
         TierObject { cluster: self.0.cluster, chunk, segment }
     }
 
-    fn request(&self, object: TieredSegment, number: u64) -> impl Future<Output = Result<Bytes, Refusal>> + use<> {
+    fn request(&self, object: TieredSegment, number: u64) -> impl Future<Output = Result<Bytes, Rejection>> + use<> {
         let (name, range) = (self.name_of(object), number * BLOCK_BYTES..object.bytes.min((number + 1) * BLOCK_BYTES));
         self.run(move |store| async move { store.read_tiered(name, object.bytes, range).await })
     }
@@ -214,7 +214,7 @@ impl CachedTier {
         number: u64,
         block: BlockSource,
         range: Range<u64>,
-    ) -> Result<Vec<u8>, Refusal> {
+    ) -> Result<Vec<u8>, Rejection> {
         let (start, length) = (range.start % BLOCK_BYTES, (range.end - range.start) as usize);
         let whole = match block {
             BlockSource::Requested(fetch) => fetch.await?,
@@ -238,15 +238,15 @@ impl TierBackend for CachedTier {
     fn write<'a>(
         &'a self,
         object: TieredSegment,
-        mut parts: LocalBoxStream<'a, Result<Bytes, Refusal>>,
-    ) -> LocalBoxFuture<'a, Result<(), Refusal>> {
+        mut parts: LocalBoxStream<'a, Result<Bytes, Rejection>>,
+    ) -> LocalBoxFuture<'a, Result<(), Rejection>> {
         let name = self.name_of(object);
         // `None` ends the object. An upload that loses its sender before is given up.
         let (sender, received) = flume::bounded::<Option<Bytes>>(1);
         let upload = self.announce().and_then(move |origin| {
             self.run(move |store| async move {
                 let mut upload = store.upload_tiered(name, origin).await?;
-                while let Some(part) = received.recv_async().await.map_err(|_| Refusal::Canceled)? {
+                while let Some(part) = received.recv_async().await.map_err(|_| Rejection::Canceled)? {
                     upload.write(part).await?;
                 }
                 upload.finish().await.map(drop)
@@ -258,20 +258,20 @@ impl TierBackend for CachedTier {
                 let is_last = part.is_none();
                 // An upload that takes no more parts has the reason.
                 if sender.send_async(part).await.is_err() || is_last {
-                    return Ok::<_, Refusal>(());
+                    return Ok::<_, Rejection>(());
                 }
             }
         };
         join(send, upload).map(|(sent, uploaded)| sent.and(uploaded)).boxed_local()
     }
 
-    fn checksum(&self, object: TieredSegment) -> LocalBoxFuture<'_, Result<u32, Refusal>> {
+    fn checksum(&self, object: TieredSegment) -> LocalBoxFuture<'_, Result<u32, Rejection>> {
         let blocks = stream::iter(0..block_count(object)).map(move |number| self.request(object, number));
         let add = |checksum, block: Bytes| std::future::ready(Ok(crc32c::crc32c_append(checksum, &block)));
         blocks.buffered(READ_BACK_BLOCKS).try_fold(0, add).boxed_local()
     }
 
-    fn read(&self, object: TieredSegment, range: Range<u64>) -> LocalBoxFuture<'_, Result<Vec<u8>, Refusal>> {
+    fn read(&self, object: TieredSegment, range: Range<u64>) -> LocalBoxFuture<'_, Result<Vec<u8>, Rejection>> {
         let read = async move {
             let numbers = range.start / BLOCK_BYTES..range.end.div_ceil(BLOCK_BYTES);
             let find = |number| (number, self.0.cache.find(object, number, |number| self.fetch(object, number)));
@@ -309,16 +309,16 @@ impl TierBackend for UncachedTier {
     fn write<'a>(
         &'a self,
         object: TieredSegment,
-        parts: LocalBoxStream<'a, Result<Bytes, Refusal>>,
-    ) -> LocalBoxFuture<'a, Result<(), Refusal>> {
+        parts: LocalBoxStream<'a, Result<Bytes, Rejection>>,
+    ) -> LocalBoxFuture<'a, Result<(), Rejection>> {
         self.0.write(object, parts)
     }
 
-    fn checksum(&self, object: TieredSegment) -> LocalBoxFuture<'_, Result<u32, Refusal>> {
+    fn checksum(&self, object: TieredSegment) -> LocalBoxFuture<'_, Result<u32, Rejection>> {
         self.0.checksum(object)
     }
 
-    fn read(&self, object: TieredSegment, range: Range<u64>) -> LocalBoxFuture<'_, Result<Vec<u8>, Refusal>> {
+    fn read(&self, object: TieredSegment, range: Range<u64>) -> LocalBoxFuture<'_, Result<Vec<u8>, Rejection>> {
         let (name, end) = (self.0.name_of(object), range.end);
         let read = move |start: u64| {
             let block = start..end.min(start + BLOCK_BYTES);
@@ -333,28 +333,28 @@ impl TierBackend for UncachedTier {
 }
 
 impl TierState {
-    async fn with_store<T, F>(&self, work: impl FnOnce(BlobStore) -> F) -> Result<T, Refusal>
+    async fn with_store<T, F>(&self, work: impl FnOnce(BlobStore) -> F) -> Result<T, Rejection>
     where
-        F: Future<Output = Result<T, Refusal>>,
+        F: Future<Output = Result<T, Rejection>>,
     {
         let outage = || self.outage.lock().unwrap_or_else(PoisonError::into_inner);
         let known = outage().clone();
-        if let Some((_, refusal)) = known.filter(|(since, _)| since.elapsed() < OUTAGE) {
-            return Err(refusal);
+        if let Some((_, rejection)) = known.filter(|(since, _)| since.elapsed() < OUTAGE) {
+            return Err(rejection);
         }
         let (started, done) = (
             Instant::now(),
             match self.store.get_or_try_init(|| self.options.location.open()).await {
                 Ok(store) => work(store.clone()).await,
-                Err(refusal) => Err(refusal),
+                Err(rejection) => Err(rejection),
             },
         );
         match done {
-            Err(refusal) if [IO_ERROR, UNDEFINED_FILE].contains(&refusal.sqlstate()) => {
-                let refusal = unavailable(&refusal);
+            Err(rejection) if [IO_ERROR, UNDEFINED_FILE].contains(&rejection.sqlstate()) => {
+                let rejection = unavailable(&rejection);
                 // A store that refuses at once makes nobody wait, and is asked again.
-                *outage() = (started.elapsed() >= OUTAGE).then(|| (Instant::now(), refusal.clone()));
-                Err(refusal)
+                *outage() = (started.elapsed() >= OUTAGE).then(|| (Instant::now(), rejection.clone()));
+                Err(rejection)
             }
             done => done,
         }
@@ -373,20 +373,20 @@ pub async fn find_on(
     node: NodeId,
     chunk: ChunkId,
     objects: &[TieredSegment],
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     let objects = objects.iter().map(|object| (object.segment.0, object.bytes)).collect();
     let request = wire::FindObjectsRequest { wire_version: WIRE_VERSION, chunk: chunk.0, objects };
-    cluster.find_objects(node, request, tokio::time::Instant::now() + FIND_WAIT).await.map_err(|error| error.refusal)
+    cluster.find_objects(node, request, tokio::time::Instant::now() + FIND_WAIT).await.map_err(|error| error.rejection)
 }
 
 /// Changes the catalog. Rounds alone do not, so a snapshot of a running cluster would still have the newest point.
-async fn advance_timeline(cluster: Cluster, random: u64) -> Result<CatalogTimeline, Refusal> {
+async fn advance_timeline(cluster: Cluster, random: u64) -> Result<CatalogTimeline, Rejection> {
     let deadline = tokio::time::Instant::now() + META_WAIT;
     let command = MetaCommand::SetSetting { name: TIER_ANNOUNCEMENT.to_owned(), value: Some(random.to_string()) };
     let is_upgrading = cluster.catalog.current().cluster_version() < ClusterVersion::SECOND;
     let view = match cluster.meta.propose(command, deadline).await {
         // A leader of 0.2.0 takes no setting from the certificate of a data node.
-        Err(refusal) if is_upgrading && refusal.sqlstate() == INSUFFICIENT_PRIVILEGE => {
+        Err(rejection) if is_upgrading && rejection.sqlstate() == INSUFFICIENT_PRIVILEGE => {
             cluster.confirmed_view(deadline).await?
         }
         proposed => cluster.catalog.wait_for(proposed?.1, deadline).await?,
@@ -394,17 +394,17 @@ async fn advance_timeline(cluster: Cluster, random: u64) -> Result<CatalogTimeli
     Ok(view.timeline())
 }
 
-fn unavailable(reason: &dyn fmt::Display) -> Refusal {
+fn unavailable(reason: &dyn fmt::Display) -> Rejection {
     let message = format!("the tier is not available: {reason}");
-    Refusal::Statement { sqlstate: CANNOT_CONNECT_NOW.to_owned(), message }
+    Rejection::Statement { sqlstate: CANNOT_CONNECT_NOW.to_owned(), message }
 }
 
 fn block_count(object: TieredSegment) -> u64 {
     object.bytes.div_ceil(BLOCK_BYTES)
 }
 
-fn lost(error: JoinError) -> Refusal {
-    Refusal::Statement {
+fn lost(error: JoinError) -> Rejection {
+    Rejection::Statement {
         sqlstate: CANNOT_CONNECT_NOW.to_owned(),
         message: format!("a request to the tier ended: {error}"),
     }

@@ -12,7 +12,7 @@ use meridian_cluster::{CatalogView, Cluster, MaintenanceOutcome};
 use meridian_engine::{Shard, TierOutcome, TieredSegment};
 use meridian_proto::catalog::Chunk;
 use meridian_proto::sqlstate::{DATA_CORRUPTED, OBJECT_NOT_IN_PREREQUISITE_STATE};
-use meridian_proto::{ChunkId, NodeId, Refusal, SegmentId, wire};
+use meridian_proto::{ChunkId, NodeId, Rejection, SegmentId, wire};
 use meridian_store::ListedObject;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
@@ -44,16 +44,16 @@ impl DataService {
 
 impl DataServiceState {
     /// Runs a round. A shard runs one at a time, since its new objects lie on the disk until it ends.
-    pub(crate) async fn tier_chunk(&self, local: &LocalChunk) -> Result<MaintenanceOutcome, Refusal> {
+    pub(crate) async fn tier_chunk(&self, local: &LocalChunk) -> Result<MaintenanceOutcome, Rejection> {
         let turn = self.rounds[usize::from(local.shard.shard().0)].acquire().await;
-        let _turn = turn.map_err(|_| Refusal::Unavailable(format!("node {} is stopping", self.node)))?;
+        let _turn = turn.map_err(|_| Rejection::Unavailable(format!("node {} is stopping", self.node)))?;
         self.admit()?;
         let order = local.table.hypertable().and_then(|hypertable| order_of(&local.table, hypertable));
         let (cluster, chunk, runtime) = (self.cluster.clone(), Arc::clone(&local.chunk), Handle::current());
         let (id, epoch, floor) = (chunk.id, chunk.epoch, self.commit_floor().await);
         let confirm = async move |objects| {
             let confirmed = runtime.spawn(confirm(cluster, chunk, objects)).await;
-            confirmed.map_err(|error| Refusal::Unavailable(error.to_string()))?
+            confirmed.map_err(|error| Rejection::Unavailable(error.to_string()))?
         };
         let round = move |shard: Shard| async move {
             let was_tiered = shard.is_tiered(id);
@@ -73,10 +73,10 @@ impl DataServiceState {
         Ok(maintained)
     }
 
-    pub(crate) async fn find_objects(&self, request: wire::FindObjectsRequest) -> Result<(), Refusal> {
+    pub(crate) async fn find_objects(&self, request: wire::FindObjectsRequest) -> Result<(), Rejection> {
         check_wire_version(request.wire_version)?;
         let name = self.cluster.catalog.current().node(self.node).map(|node| node.name.clone()).unwrap_or_default();
-        let misconfigured = |what: &str| Refusal::Catalog {
+        let misconfigured = |what: &str| Rejection::Catalog {
             sqlstate: OBJECT_NOT_IN_PREREQUISITE_STATE.to_owned(),
             message: format!("data node {name} {what}"),
             hint: Some("Set tier.url on every data node to the same shared directory or S3 prefix.".to_owned()),
@@ -85,12 +85,12 @@ impl DataServiceState {
         let object =
             |(segment, bytes)| TieredSegment { chunk: ChunkId(request.chunk), segment: SegmentId(segment), bytes };
         match try_join_all(request.objects.into_iter().map(|named| tier.find(object(named)))).await {
-            Err(refusal) if refusal.sqlstate() == DATA_CORRUPTED => {
-                Err(misconfigured(&format!("does not see what another node has written to the tier: {refusal}")))
+            Err(rejection) if rejection.sqlstate() == DATA_CORRUPTED => {
+                Err(misconfigured(&format!("does not see what another node has written to the tier: {rejection}")))
             }
-            Err(refusal) => Err(Refusal::Statement {
-                sqlstate: refusal.sqlstate().to_owned(),
-                message: format!("data node {name}: {refusal}"),
+            Err(rejection) => Err(Rejection::Statement {
+                sqlstate: rejection.sqlstate().to_owned(),
+                message: format!("data node {name}: {rejection}"),
             }),
             Ok(_) => Ok(()),
         }
@@ -114,10 +114,10 @@ impl DataServiceState {
     }
 
     /// The chunk after its promotion, if this node is its primary.
-    async fn led(&self, view: &CatalogView, id: ChunkId) -> Result<LocalChunk, Refusal> {
+    async fn led(&self, view: &CatalogView, id: ChunkId) -> Result<LocalChunk, Rejection> {
         let led =
             view.chunk(id).filter(|chunk| self.roles.leads(chunk)).and_then(|chunk| self.roles.place(view, chunk));
-        let local = led.ok_or(Refusal::NotPrimary { chunk: id, known: view.version() })?;
+        let local = led.ok_or(Rejection::NotPrimary { chunk: id, known: view.version() })?;
         self.roles.take(&local).await.map(|()| local)
     }
 
@@ -141,7 +141,7 @@ impl DataServiceState {
         }
     }
 
-    async fn announce(&self, tier: &CachedTier) -> Result<(), Refusal> {
+    async fn announce(&self, tier: &CachedTier) -> Result<(), Rejection> {
         tier.announce().await?;
         if tier.timelines().await?.is_forked() {
             let cluster = self.cluster_id;
@@ -184,7 +184,7 @@ impl DataServiceState {
     }
 
     /// R40: the listing comes before the view. A primary that this view confirms knows the fate of all listed objects.
-    async fn find_garbage(&self, tier: &CachedTier) -> Result<Vec<ListedObject>, Refusal> {
+    async fn find_garbage(&self, tier: &CachedTier) -> Result<Vec<ListedObject>, Rejection> {
         tier.check_mounted().await?;
         let (cluster, mut by_chunk) = (self.cluster_id, BTreeMap::<ChunkId, Vec<ListedObject>>::new());
         for listed in tier.run(move |store| async move { store.list_tiered(cluster).await }).await? {
@@ -223,7 +223,7 @@ impl DataServiceState {
 }
 
 /// The garbage of this timeline that no other timeline can name (R44).
-async fn keep_exclusive(tier: &CachedTier, mut garbage: Vec<ListedObject>) -> Result<Vec<ListedObject>, Refusal> {
+async fn keep_exclusive(tier: &CachedTier, mut garbage: Vec<ListedObject>) -> Result<Vec<ListedObject>, Rejection> {
     if !garbage.is_empty() {
         let timelines = tier.timelines().await?;
         garbage.retain(|listed| timelines.is_exclusive(listed.origin));
@@ -233,7 +233,7 @@ async fn keep_exclusive(tier: &CachedTier, mut garbage: Vec<ListedObject>) -> Re
 
 /// Fails unless the other replicas find the objects. A directory that only this node has would hold the only copy. A
 /// chunk without other replicas asks any live node, since it may be moved there.
-async fn confirm(cluster: Cluster, chunk: Arc<Chunk>, objects: Vec<TieredSegment>) -> Result<(), Refusal> {
+async fn confirm(cluster: Cluster, chunk: Arc<Chunk>, objects: Vec<TieredSegment>) -> Result<(), Rejection> {
     let ask = |node| find_on(&cluster, node, chunk.id, &objects);
     let others = chunk.in_sync.iter().copied().filter(|node| *node != chunk.primary);
     if !try_join_all(others.map(ask)).await?.is_empty() {
@@ -243,7 +243,7 @@ async fn confirm(cluster: Cluster, chunk: Arc<Chunk>, objects: Vec<TieredSegment
     let witness = view.data_nodes().map(|node| node.id).find(|node| *node != chunk.primary && !is_dead(&view, *node));
     let Some(witness) = witness else { return Ok(()) };
     match ask(witness).await {
-        Err(Refusal::Unavailable(_) | Refusal::NodeDown(_)) => Ok(()),
+        Err(Rejection::Unavailable(_) | Rejection::NodeDown(_)) => Ok(()),
         found => found,
     }
 }

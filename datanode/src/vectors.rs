@@ -6,10 +6,10 @@ use std::sync::Arc;
 use arrow::array::{ArrayRef, UInt32Array};
 use arrow::buffer::BooleanBuffer;
 use datafusion::common::{DataFusionError, Result};
-use meridian_engine::leaf::EncodedRows;
 use meridian_engine::scan::paced_batch_rows;
+use meridian_engine::strategies::EncodedRows;
 use meridian_fragment::{EncodedColumns, RowVector, SLICE_BYTES};
-use meridian_proto::Refusal;
+use meridian_proto::Rejection;
 
 struct EncodedRowGroup(EncodedRows);
 
@@ -26,7 +26,7 @@ pub(crate) fn vectors_of(rows: EncodedRows) -> impl Iterator<Item = RowVector> {
 
 impl EncodedColumns for EncodedRowGroup {
     fn decode(&self, column: usize, rows: Range<usize>, picked: Option<&UInt32Array>) -> Result<ArrayRef> {
-        self.0.decode(column, rows, picked).map_err(|error| DataFusionError::External(Box::new(Refusal::from(error))))
+        self.0.decode(column, rows, picked).map_err(|error| DataFusionError::External(Box::new(Rejection::from(error))))
     }
 
     fn within(&self, column: usize, rows: Range<usize>, range: (i64, i64)) -> Option<BooleanBuffer> {

@@ -13,7 +13,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use meridian_engine::Shard;
 use meridian_engine::disk::BLOCK_BYTES;
-use meridian_proto::{Refusal, ShardId};
+use meridian_proto::{Rejection, ShardId};
 use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, error, info};
@@ -78,12 +78,12 @@ impl<S: Clone + 'static> Watchdog<S> {
     }
 
     /// Proves that all parts answer now. A hang that has just begun fails this check, too.
-    pub async fn check(&self) -> Result<(), Refusal> {
+    pub async fn check(&self) -> Result<(), Rejection> {
         if let Some(trouble) = self.trouble() {
-            return Err(Refusal::Unavailable(trouble));
+            return Err(Rejection::Unavailable(trouble));
         }
         let ask = async |part| {
-            let late = |_| Refusal::Unavailable(format!("{part} does not answer"));
+            let late = |_| Rejection::Unavailable(format!("{part} does not answer"));
             timeout(self.hung_after, self.ask(part)).await.map_err(late)
         };
         join_all(self.parts().map(&ask)).await.into_iter().collect()
@@ -134,7 +134,7 @@ impl<S: Clone + 'static> Watchdog<S> {
             }
             WatchedPart::Shard(id) => {
                 let shard = &self.shards[usize::from(id.0)];
-                while let Err(Refusal::Overloaded(_)) = shard.call(ShardLane::Control, |_| async { Ok(()) }).await {
+                while let Err(Rejection::Overloaded(_)) = shard.call(ShardLane::Control, |_| async { Ok(()) }).await {
                     sleep(FULL_INBOX_PAUSE).await;
                 }
             }
@@ -182,7 +182,7 @@ mod tests {
         let stuck = shard.submit(ShardLane::Control, |()| async move { Ok(released.recv()) }).await.unwrap();
         let watchdog = watchdog(Duration::from_millis(100));
         assert_eq!(watchdog.trouble(), None);
-        assert_eq!(watchdog.check().await, Err(Refusal::Unavailable("shard 0 does not answer".to_owned())));
+        assert_eq!(watchdog.check().await, Err(Rejection::Unavailable("shard 0 does not answer".to_owned())));
 
         let running = tokio::spawn(Arc::clone(&watchdog).run(|| false));
         let mut silent = watchdog.silent.subscribe();

@@ -9,7 +9,7 @@ use futures::future::{join, join_all};
 use meridian_engine::{
     AppendedWrite, CommitDecision, DecideTransaction, LocalDisk, ReplicaWrite, Shard, WriteAck, WriteMode,
 };
-use meridian_proto::{ChunkId, Refusal, ShardId, TransactionId, Ts, wire};
+use meridian_proto::{ChunkId, Rejection, ShardId, TransactionId, Ts, wire};
 use tokio::sync::SemaphorePermit;
 use tokio::task::coop::unconstrained;
 use tokio::time::Instant;
@@ -61,10 +61,10 @@ struct LoggedWrite {
 }
 
 /// The result of each write of a job, and that of its commit record if one was appended.
-type JobAnswer<T> = (Vec<Result<T, Refusal>>, Option<Result<CommitDecision, Refusal>>);
+type JobAnswer<T> = (Vec<Result<T, Rejection>>, Option<Result<CommitDecision, Rejection>>);
 
 impl DataServiceState {
-    pub(crate) async fn write(&self, call: WriteCall) -> Result<wire::WriteResponse, Refusal> {
+    pub(crate) async fn write(&self, call: WriteCall) -> Result<wire::WriteResponse, Rejection> {
         let (admission, write) = self.admit_write(call).await?;
         let WriteAck { commit, max_read, row_count } = self.write_alone(admission, write).await?;
         Ok(wire::WriteResponse { commit: commit.unwrap_or_default().0, max_read: max_read.0, row_count })
@@ -82,12 +82,12 @@ impl DataServiceState {
                     positions.push(position);
                     writes.push((admission, write));
                 }
-                Some(Err(refusal)) => results.push((position, Err(refusal))),
+                Some(Err(rejection)) => results.push((position, Err(rejection))),
                 // The other writes hold passes and room, which this one may be waiting for.
                 None => waiting.push(async move {
                     match admitted.await {
                         Ok((admission, write)) => (position, self.write_alone(admission, write).await),
-                        Err(refusal) => (position, Err(refusal)),
+                        Err(rejection) => (position, Err(rejection)),
                     }
                 }),
             }
@@ -100,14 +100,14 @@ impl DataServiceState {
         let mut response = wire::WriteManyResponse::default();
         for (positions, (written, decision)) in together {
             results.extend(positions.into_iter().zip(written));
-            response.is_in_doubt = matches!(decision, Some(Err(Refusal::OutcomeUnknown(_))));
+            response.is_in_doubt = matches!(decision, Some(Err(Rejection::OutcomeUnknown(_))));
             response.decided =
                 decision.and_then(Result::ok).map(|decision| wire::DecideResponse { commit: commit_of(decision) });
         }
         for (position, written) in results.into_iter().chain(alone) {
             match written {
                 Ok(written) => response.max_read = response.max_read.max(written.max_read.0),
-                Err(refusal) => drop(response.refusals.insert(position, refusal.into())),
+                Err(rejection) => drop(response.refusals.insert(position, rejection.into())),
             }
         }
         response
@@ -121,7 +121,7 @@ impl DataServiceState {
         Some((local.shard.shard(), call.into()))
     }
 
-    async fn admit_write(&self, call: WriteCall) -> Result<(Admission<'_>, ShardWrite), Refusal> {
+    async fn admit_write(&self, call: WriteCall) -> Result<(Admission<'_>, ShardWrite), Rejection> {
         self.roles.writes.note_write();
         let WriteCall { mut write, mut floor, kept_columns, .. } = call;
         let chunk = ChunkRef { chunk: write.chunk, epoch: write.epoch };
@@ -160,7 +160,7 @@ impl DataServiceState {
         Ok((Admission { local, portion, _room }, write))
     }
 
-    async fn write_alone(&self, admission: Admission<'_>, write: ShardWrite) -> Result<WriteAck, Refusal> {
+    async fn write_alone(&self, admission: Admission<'_>, write: ShardWrite) -> Result<WriteAck, Rejection> {
         let started = Instant::now();
         let attempt = attempt_alone(&admission.local, write).await;
         self.finish_write(admission, attempt, started).await
@@ -178,7 +178,9 @@ impl DataServiceState {
             decide.as_ref().map(|decide| (decide.chunk, decide.transaction));
         let (attempts, decision) = match shard.call(ShardLane::Write, |shard| run_job(shard, writes, decide)).await {
             Ok(answer) => answer,
-            Err(refusal) => return (vec![Err(refusal.clone()); admissions.len()], deciding.map(|_| Err(refusal))),
+            Err(rejection) => {
+                return (vec![Err(rejection.clone()); admissions.len()], deciding.map(|_| Err(rejection)));
+            }
         };
         if let (Some(Ok(decision)), Some((record_chunk, transaction))) = (&decision, deciding) {
             if *decision != CommitDecision::Aborted {
@@ -197,12 +199,12 @@ impl DataServiceState {
     async fn finish_write(
         &self,
         admission: Admission<'_>,
-        mut attempt: Result<Attempt, Refusal>,
+        mut attempt: Result<Attempt, Rejection>,
         started: Instant,
-    ) -> Result<WriteAck, Refusal> {
+    ) -> Result<WriteAck, Rejection> {
         let local = &admission.local;
         let written = loop {
-            if matches!(attempt, Err(Refusal::Memory(_))) {
+            if matches!(attempt, Err(Rejection::Memory(_))) {
                 Box::pin(purge_replayed(&self.cluster.catalog.current(), self.node, local)).await;
             }
             match attempt? {
@@ -223,7 +225,7 @@ impl DataServiceState {
     }
 }
 
-async fn attempt_alone(local: &LocalChunk, write: ShardWrite) -> Result<Attempt, Refusal> {
+async fn attempt_alone(local: &LocalChunk, write: ShardWrite) -> Result<Attempt, Rejection> {
     let attempt = |shard: Shard| async move {
         let key_locks = write.prepare(&shard).await?;
         let appended = write.append(&shard, key_locks);
@@ -237,7 +239,7 @@ async fn run_job(
     shard: Shard,
     writes: Vec<ShardWrite>,
     decide: Option<DecideTransaction>,
-) -> Result<JobAnswer<Attempt>, Refusal> {
+) -> Result<JobAnswer<Attempt>, Rejection> {
     let prepared = join_all(writes.iter().map(|write| write.prepare(&shard))).await;
     // R47: nothing yields from the first append to the commit record, so the disk cannot refuse a record in between.
     let appended: Vec<_> =
@@ -252,7 +254,7 @@ async fn run_job(
 
 impl ShardWrite {
     /// Does everything before the append that may wait.
-    async fn prepare(&self, shard: &Shard) -> Result<KeyLocks, Refusal> {
+    async fn prepare(&self, shard: &Shard) -> Result<KeyLocks, Rejection> {
         let key_locks = self.check.run(shard, &self.write).await?;
         floor::raise(shard, &self.write, self.floor).await?;
         shard.wait_for_room(&self.write).await?;
@@ -260,7 +262,7 @@ impl ShardWrite {
     }
 
     /// `None`: the chunk lacks outcomes.
-    fn append(&self, shard: &Shard, key_locks: KeyLocks) -> Result<Option<LoggedWrite>, Refusal> {
+    fn append(&self, shard: &Shard, key_locks: KeyLocks) -> Result<Option<LoggedWrite>, Rejection> {
         // R46: before the locks are checked. Their next holder then searches on the shard, behind this append.
         self.locks.forget_time_ceiling(self.write.chunk);
         let had_locks = !self.is_orphan && self.holds_locks(&key_locks);
@@ -274,7 +276,7 @@ impl ShardWrite {
         Ok(Some(LoggedWrite { record: shard.append_now(&self.write, &self.kept_columns)?, key_locks, had_locks }))
     }
 
-    async fn finish(self, appended: Result<Option<LoggedWrite>, Refusal>) -> Result<Attempt, Refusal> {
+    async fn finish(self, appended: Result<Option<LoggedWrite>, Rejection>) -> Result<Attempt, Rejection> {
         let Some(LoggedWrite { record, key_locks, had_locks }) = appended? else {
             return Ok(Attempt::LacksOutcomes(Box::new(self)));
         };

@@ -20,7 +20,7 @@ use meridian_proto::release::Release;
 use meridian_proto::replicas::LogEnd;
 use meridian_proto::start::ProcessStart;
 use meridian_proto::wire::SealState;
-use meridian_proto::{Incarnation, NodeId, Refusal, Ts, WIRE_VERSION, wire};
+use meridian_proto::{Incarnation, NodeId, Rejection, Ts, WIRE_VERSION, wire};
 use support::{DataNodeLab, batch, rows_of, soon, transaction};
 
 type Row = (i64, String, Option<i64>);
@@ -53,8 +53,8 @@ async fn rows_are_read_back_also_after_a_restart() {
     assert!(raised.epoch > chunk.epoch, "a new incarnation has a new epoch (R3)");
     assert_eq!(lab.rows(&table, &[chunk.id]).await, expected(0..1000, "a"));
     // R15: the epoch of the former incarnation is rejected, with the one that holds now.
-    let refusal = lab.write(request).await.unwrap_err();
-    assert_eq!(refusal, Refusal::StaleEpoch { chunk: chunk.id, asked: chunk.epoch, current: raised.epoch });
+    let rejection = lab.write(request).await.unwrap_err();
+    assert_eq!(rejection, Rejection::StaleEpoch { chunk: chunk.id, asked: chunk.epoch, current: raised.epoch });
     lab.stop().await;
 }
 
@@ -195,38 +195,38 @@ async fn bad_requests_are_rejected_by_name() {
     let chunk = lab.allocate(&table, 0).await.id;
     let good = lab.write_request(chunk, 1, &batch(&table, 0..10, "a")).await;
     let reference = lab.reference(chunk);
-    let refused = async |request: wire::WriteRequest| lab.write(request).await.unwrap_err();
+    let rejected = async |request: wire::WriteRequest| lab.write(request).await.unwrap_err();
 
     let unknown = Some(wire::ChunkRef { chunk: 4711, epoch: 1 });
-    let refusal = refused(wire::WriteRequest { chunk: unknown, ..good.clone() }).await;
-    assert!(matches!(refusal, Refusal::NotPrimary { .. }), "{refusal}");
+    let rejection = rejected(wire::WriteRequest { chunk: unknown, ..good.clone() }).await;
+    assert!(matches!(rejection, Rejection::NotPrimary { .. }), "{rejection}");
     let future = Some(wire::ChunkRef { epoch: reference.epoch + 7, ..reference });
-    let refusal = refused(wire::WriteRequest { chunk: future, ..good.clone() }).await;
-    assert!(matches!(refusal, Refusal::StaleEpoch { .. }), "{refusal}");
-    let refusal = refused(wire::WriteRequest { schema_version: 9, ..good.clone() }).await;
-    assert!(matches!(refusal, Refusal::SchemaVersion { .. }), "{refusal}");
-    let refusal = refused(wire::WriteRequest { wire_version: 9, ..good.clone() }).await;
-    assert!(matches!(refusal, Refusal::Protocol(_)), "{refusal}");
-    let refusal = refused(wire::WriteRequest { snapshot: u64::MAX / 2, ..good.clone() }).await;
-    assert!(matches!(refusal, Refusal::Snapshot { .. }), "{refusal}");
-    let refusal = refused(wire::WriteRequest { rows: vec![7; 100].into(), ..good.clone() }).await;
-    assert!(matches!(refusal, Refusal::Protocol(_)), "{refusal}");
+    let rejection = rejected(wire::WriteRequest { chunk: future, ..good.clone() }).await;
+    assert!(matches!(rejection, Rejection::StaleEpoch { .. }), "{rejection}");
+    let rejection = rejected(wire::WriteRequest { schema_version: 9, ..good.clone() }).await;
+    assert!(matches!(rejection, Rejection::SchemaVersion { .. }), "{rejection}");
+    let rejection = rejected(wire::WriteRequest { wire_version: 9, ..good.clone() }).await;
+    assert!(matches!(rejection, Rejection::Protocol(_)), "{rejection}");
+    let rejection = rejected(wire::WriteRequest { snapshot: u64::MAX / 2, ..good.clone() }).await;
+    assert!(matches!(rejection, Rejection::Snapshot { .. }), "{rejection}");
+    let rejection = rejected(wire::WriteRequest { rows: vec![7; 100].into(), ..good.clone() }).await;
+    assert!(matches!(rejection, Rejection::Protocol(_)), "{rejection}");
 
     let scan = lab.scan_request(&[chunk], lab.snapshot().await, &lab.leaf(&table));
     let schema = table.schema.arrow();
     let other_shard = wire::ScanRequest { shard: 1 - scan.shard, ..scan.clone() };
-    let refusal = lab.scan(other_shard, &schema).await.unwrap_err();
-    assert!(refusal.to_string().contains("lies on shard"), "{refusal}");
-    let refusal = lab.scan(wire::ScanRequest { plan: vec![1; 40], ..scan.clone() }, &schema).await.unwrap_err();
-    assert!(matches!(refusal, Refusal::Protocol(_)), "{refusal}");
+    let rejection = lab.scan(other_shard, &schema).await.unwrap_err();
+    assert!(rejection.to_string().contains("lies on shard"), "{rejection}");
+    let rejection = lab.scan(wire::ScanRequest { plan: vec![1; 40], ..scan.clone() }, &schema).await.unwrap_err();
+    assert!(matches!(rejection, Rejection::Protocol(_)), "{rejection}");
     assert_eq!(lab.scan(scan.clone(), &schema).await.unwrap().0.len(), 0);
 
     // R4: a read in the future would lift later commits above the snapshots of new statements.
-    let refusal = lab.scan(wire::ScanRequest { snapshot: u64::MAX / 2, ..scan }, &schema).await.unwrap_err();
-    assert!(matches!(refusal, Refusal::Snapshot { .. }), "{refusal}");
+    let rejection = lab.scan(wire::ScanRequest { snapshot: u64::MAX / 2, ..scan }, &schema).await.unwrap_err();
+    assert!(matches!(rejection, Rejection::Snapshot { .. }), "{rejection}");
     // R21: a write whose locks are lost is rejected, unless the log has it already.
     let locked = wire::WriteRequest { has_locks: true, ..good.clone() };
-    assert!(matches!(refused(locked.clone()).await, Refusal::Aborted(_)));
+    assert!(matches!(rejected(locked.clone()).await, Rejection::Aborted(_)));
     assert_eq!(lab.write(good).await.unwrap().commit, lab.write(locked).await.unwrap().commit);
     assert_eq!(lab.rows(&table, &[chunk]).await, expected(0..10, "a"));
     lab.stop().await;
@@ -241,8 +241,8 @@ async fn an_error_of_a_row_is_the_statements_error() {
     let check = async |value: Expr, sqlstate: &str| {
         let plan = frame(&lab, &table).select([value.clone()]).unwrap().create_physical_plan().await.unwrap();
         let request = lab.scan_request(&[chunk], lab.snapshot().await, &plan);
-        let refusal = lab.scan(request, &plan.schema()).await.unwrap_err();
-        assert_eq!(refusal.sqlstate(), sqlstate, "{refusal}");
+        let rejection = lab.scan(request, &plan.schema()).await.unwrap_err();
+        assert_eq!(rejection.sqlstate(), sqlstate, "{rejection}");
     };
     check(lit(1) / (cast(col("v"), DataType::Int32) - lit(1)), "22012").await;
     check(cast(col("host"), DataType::Int32), "22P02").await;
@@ -275,9 +275,9 @@ async fn local_node_is_called_directly_while_alive() {
     }
     assert_eq!((rows, counted, stream.bytes()), (10_000, 10_000, 0));
     assert!(stream.next().await.unwrap().is_none());
-    let refusal = lab
+    let rejection = lab
         .write(wire::WriteRequest { wire_version: 9, ..lab.write_request(chunk, 2, &batch(&table, 0..1, "a")).await });
-    assert!(refusal.await.unwrap_err().to_string().contains("wire version 9"));
+    assert!(rejection.await.unwrap_err().to_string().contains("wire version 9"));
 
     // A plan that comes as an object runs as it is.
     let snapshot = lab.snapshot().await;
@@ -286,8 +286,8 @@ async fn local_node_is_called_directly_while_alive() {
     let shared: PlanObject = Arc::new(SharedFragment::of(&lab.leaf(&table)));
     let parts: Vec<_> = local.scan(request.clone(), Some(shared)).await.unwrap().try_collect().await.unwrap();
     assert!(parts.iter().any(|part| matches!(part, ScanPart::Statistics(of) if of.rows_returned == 10_000)));
-    let refusal = local.scan(request, Some(Arc::new("a plan"))).await.err().unwrap();
-    assert!(refusal.to_string().contains("unexpected type"), "{refusal}");
+    let rejection = local.scan(request, Some(Arc::new("a plan"))).await.err().unwrap();
+    assert!(rejection.to_string().contains("unexpected type"), "{rejection}");
     drop(local);
 
     lab.stop_data_node().await;
@@ -364,7 +364,7 @@ async fn seals_block_writes_and_need_an_empty_chunk() {
 
     let before = lab.chunk(id).epoch;
     let request = lab.write_request(id, 2, &batch(&table, 0..1, "a")).await;
-    assert!(matches!(lab.write(request).await.unwrap_err(), Refusal::Unavailable(_)));
+    assert!(matches!(lab.write(request).await.unwrap_err(), Rejection::Unavailable(_)));
     assert_eq!(seal().await, SealState::Sealed, "twice is as good as once");
     lab.propose(MetaCommand::ReopenChunk { chunk: id, epoch: before }).await;
     let request = lab.write_request(id, 2, &batch(&table, 0..1, "a")).await;
@@ -404,13 +404,13 @@ async fn superseded_or_removed_node_stops() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_locked_or_foreign_directory_is_rejected() {
     let mut lab = DataNodeLab::start(1).await;
-    let refused = DataNode::start(lab.options()).await.err().unwrap();
-    assert!(refused.to_string().contains("in use by another process"), "{refused}");
+    let rejected = DataNode::start(lab.options()).await.err().unwrap();
+    assert!(rejected.to_string().contains("in use by another process"), "{rejected}");
     lab.stop_data_node().await;
     let mut options = lab.options();
     options.node = NodeId(77);
-    let refused = DataNode::start(options).await.err().unwrap();
-    assert!(matches!(refused, DataNodeError::Identity(_)), "{refused}");
+    let rejected = DataNode::start(options).await.err().unwrap();
+    assert!(matches!(rejected, DataNodeError::Identity(_)), "{rejected}");
     lab.start_data_node().await;
     lab.stop().await;
 }
@@ -433,7 +433,7 @@ async fn retries_at_a_new_primary_do_not_block_each_other() {
         let repeated = wire::WriteRequest { chunk: Some(lab.reference(id)), ..change };
         assert_eq!(lab.write(repeated.clone()).await.unwrap().row_count, 1);
         let new = lab.write(wire::WriteRequest { piece: 1, ..repeated }).await;
-        assert!(matches!(new, Err(Refusal::Aborted(_))), "{new:?}");
+        assert!(matches!(new, Err(Rejection::Aborted(_))), "{new:?}");
     }
     lab.stop().await;
 }

@@ -24,7 +24,10 @@ use crate::trace::{ScanTrace, columns_of, source_of, trace, with_leaf};
 use crate::walk::TreeWalk;
 
 /// The operator over a better leaf, if there is one. `plan` is the top of a fragment.
-pub fn choose_leaf(plan: &Arc<dyn ExecutionPlan>, order: &SeriesOrder) -> Result<Option<Arc<dyn ExecutionPlan>>> {
+pub fn choose_scan_strategy(
+    plan: &Arc<dyn ExecutionPlan>,
+    order: &SeriesOrder,
+) -> Result<Option<Arc<dyn ExecutionPlan>>> {
     if let Some(node) = plan.downcast_ref::<FirstRowsExec>() {
         let Some(trace) = trace_of_rows(node.input()) else { return Ok(None) };
         return match series_of_first_rows(node, &trace, order) {

@@ -67,7 +67,7 @@ pub use bound::{ALTERNATIVES_MAX, ScanBound, bounds_of, neighbour, numeric_key};
 pub use broadcast::{BroadcastJoinExec, JoinCondition};
 pub use broadcast_hash::{BroadcastHashJoinExec, BroadcastInput};
 pub use buckets::{BucketAggregateExec, KeyPredicate, any_of, key_predicate, row_predicates};
-pub use choose::choose_leaf;
+pub use choose::choose_scan_strategy;
 pub use codec::{decode, encode};
 pub use deferred_errors::{ErrorDeferral, is_data_exception};
 pub use distinct_groups::{finish_single_batch, finishes_buckets};

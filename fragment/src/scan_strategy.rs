@@ -2,7 +2,7 @@
 
 use arrow::datatypes::{DataType, SchemaRef, TimeUnit};
 use datafusion::common::{Result, plan_err};
-pub use meridian_proto::leaf::{
+pub use meridian_proto::scan_requests::{
     BucketLimit, BucketMeasure, BucketQuery, SeriesEndsQuery, SortColumn, SummaryAggregate, TimeGrid, WantedEnds,
 };
 

@@ -16,7 +16,7 @@ use datafusion::physical_plan::{ExecutionPlan, ExecutionPlanProperties};
 
 use crate::broadcast_hash::BroadcastHashJoinExec;
 use crate::buckets::BucketAggregateExec;
-use crate::choose::choose_leaf;
+use crate::choose::choose_scan_strategy;
 use crate::join::{
     ExecPlanRef, InMemoryJoin, JoinExprRef, column, columns_read, is_volatile, join_filter, position_of, substituted,
 };
@@ -57,7 +57,9 @@ pub fn states_first(partial: &ExecPlanRef, order: &SeriesOrder) -> Result<Option
     let name = |key: &JoinExprRef| key.downcast_ref::<Column>().map_or("bucket", Column::name).to_owned();
     let named = keys.iter().map(|key| (Arc::clone(key), name(key)));
     let first = aggregated(AggregateMode::Partial, named.collect(), &functions, chain.base, chain.base.schema())?;
-    let Some(states) = choose_leaf(&first, order)?.filter(|of| of.is::<BucketAggregateExec>()) else { return Ok(None) };
+    let Some(states) = choose_scan_strategy(&first, order)?.filter(|of| of.is::<BucketAggregateExec>()) else {
+        return Ok(None);
+    };
 
     let state_count = states.schema().fields().len() - keys.len();
     let state = |at| numbered(chain.width + at);

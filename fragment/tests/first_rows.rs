@@ -18,8 +18,8 @@ use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::{ExecutionPlan, collect, displayable};
 use futures::executor::block_on;
 use meridian_fragment::{
-    ChunkScanExec, ChunkSource, FirstRowsExec, FirstRowsMode, KeySort, ScanStrategy, SeriesOrder, choose_leaf, decode,
-    encode, is_pushable, leaf_of, task_context,
+    ChunkScanExec, ChunkSource, FirstRowsExec, FirstRowsMode, KeySort, ScanStrategy, SeriesOrder, choose_scan_strategy,
+    decode, encode, is_pushable, leaf_of, task_context,
 };
 use meridian_proto::{SchemaVersion, SqlType, TableId};
 
@@ -318,7 +318,7 @@ fn without_memory_a_part_lets_go_early_and_the_whole_says_so() {
 fn the_leaf_is_that_of_the_rows_that_come_first() {
     let order = SeriesOrder { segment_by: vec![0], flushed_by: vec![0], time: Some(3) };
     let chosen = |keys: &[&str], sorts: &[PhysicalSortExpr]| {
-        let plan = choose_leaf(&first_rows(Whole, keys, sorts), &order).unwrap()?;
+        let plan = choose_scan_strategy(&first_rows(Whole, keys, sorts), &order).unwrap()?;
         let ScanStrategy::Series(series) = leaf_of(&plan).unwrap().want() else { panic!("{plan:?}") };
         assert_eq!(leaf_of(&decode(&encode(&plan).unwrap()).unwrap()).unwrap().want(), leaf_of(&plan).unwrap().want());
         Some((series.ends.first, series.ends.last))

@@ -27,7 +27,7 @@ use datafusion::scalar::ScalarValue;
 use futures::executor::block_on;
 use meridian_fragment::{
     BucketMeasure, BucketStates, ChunkScanExec, ChunkSource, ScanStrategy, SeriesOrder, SummaryAggregate,
-    check_allowed, choose_leaf, decode, encode, is_pushable, key_predicate, leaf_of,
+    check_allowed, choose_scan_strategy, decode, encode, is_pushable, key_predicate, leaf_of,
 };
 use meridian_proto::types::SQL_TYPE_KEY;
 use meridian_proto::{SchemaVersion, SqlType, TableId};
@@ -257,7 +257,7 @@ impl ChunkSource for Metadata {
 fn metadata_adds_to_what_is_read() {
     let query = table().aggregate(vec![], vec![count_rows(), agg("count", "v"), agg("min", "n"), agg("max", "n")]);
     let partial = partial_of(query);
-    let chosen = choose_leaf(&partial, &SeriesOrder::default()).unwrap().unwrap();
+    let chosen = choose_scan_strategy(&partial, &SeriesOrder::default()).unwrap().unwrap();
     let facts =
         vec![SummaryAggregate::Rows, SummaryAggregate::Count(2), SummaryAggregate::Min(3), SummaryAggregate::Max(3)];
     assert_eq!(*leaf_of(&chosen).unwrap().want(), ScanStrategy::Facts(facts));
@@ -299,7 +299,7 @@ fn groups_of_a_leaf_come_behind_those_that_are_read() {
     let query =
         rows.aggregate(vec![bucket("1 hour"), col("host")], vec![count_rows(), agg("avg", "v"), agg("max", "v")]);
     let order = SeriesOrder { segment_by: vec![1], ..SERIES };
-    let chosen = choose_leaf(&partial_of(query), &order).unwrap().unwrap();
+    let chosen = choose_scan_strategy(&partial_of(query), &order).unwrap().unwrap();
     let ScanStrategy::Buckets(buckets) = leaf_of(&chosen).unwrap().want() else { panic!("{chosen:?}") };
     assert_eq!((buckets.key.as_slice(), buckets.time), (&[1][..], 0));
     let hour = 3_600_000_000;
@@ -329,7 +329,7 @@ fn groups_of_a_leaf_come_behind_those_that_are_read() {
 #[test]
 fn only_series_and_buckets_of_time_are_added_up_by_a_leaf() {
     let order = SeriesOrder { segment_by: vec![1], ..SERIES };
-    let is_chosen = |query: Result<DataFrame>| match choose_leaf(&partial_of(query), &order).unwrap() {
+    let is_chosen = |query: Result<DataFrame>| match choose_scan_strategy(&partial_of(query), &order).unwrap() {
         Some(plan) => matches!(leaf_of(&plan).unwrap().want(), ScanStrategy::Buckets(_)),
         None => false,
     };
@@ -361,7 +361,7 @@ fn only_series_and_buckets_of_time_are_added_up_by_a_leaf() {
 #[test]
 fn a_leaf_of_series_travels_and_is_shown() {
     let order = SeriesOrder { segment_by: vec![1], ..SERIES };
-    let chosen = |query: Result<DataFrame>| choose_leaf(&aggregate_of(query), &order).unwrap();
+    let chosen = |query: Result<DataFrame>| choose_scan_strategy(&aggregate_of(query), &order).unwrap();
     let shown = |query: Result<DataFrame>| {
         let plan = chosen(query).unwrap();
         let decoded = decode(&encode(&plan).unwrap()).unwrap();
@@ -384,7 +384,7 @@ fn a_leaf_of_series_travels_and_is_shown() {
 fn groups_of_series_are_held_one_at_a_time_where_all_rows_are_sorted_by_them() {
     let order = SeriesOrder { segment_by: vec![1], flushed_by: vec![1], time: Some(0) };
     let medians = || table().aggregate(vec![col("host")], vec![agg("median", "v"), agg("stddev", "v")]);
-    let chosen = choose_leaf(&partial_of(medians()), &order).unwrap().unwrap();
+    let chosen = choose_scan_strategy(&partial_of(medians()), &order).unwrap().unwrap();
     let decoded = decode(&encode(&chosen).unwrap()).unwrap();
     let shown = displayable(decoded.as_ref()).indent(false).to_string();
     assert_contains!(&shown, "group_clustering_mode=Full");
@@ -396,7 +396,7 @@ fn groups_of_series_are_held_one_at_a_time_where_all_rows_are_sorted_by_them() {
         by_host(filtered(col("host").eq(lit("host_1"))), agg("median", "v")),
         by_host(table(), agg("stddev", "v")),
     ] {
-        let chosen = choose_leaf(&partial_of(query), &order).unwrap();
+        let chosen = choose_scan_strategy(&partial_of(query), &order).unwrap();
         assert!(
             chosen.iter().all(|plan| !matches!(leaf_of(plan).unwrap().want(), ScanStrategy::Sorted(_))),
             "{chosen:?}"
@@ -404,7 +404,7 @@ fn groups_of_series_are_held_one_at_a_time_where_all_rows_are_sorted_by_them() {
     }
     // Some segments are not sorted by hosts.
     let mixed = SeriesOrder { flushed_by: vec![], ..order };
-    assert!(choose_leaf(&partial_of(medians()), &mixed).unwrap().is_none());
+    assert!(choose_scan_strategy(&partial_of(medians()), &mixed).unwrap().is_none());
 }
 
 #[test]
@@ -426,17 +426,17 @@ fn arithmetic_fails_on_overflow() {
 
 #[test]
 fn a_foreign_operator_is_rejected_by_name() {
-    let refused = |plan: &Arc<dyn ExecutionPlan>, name: &str| {
+    let rejected = |plan: &Arc<dyn ExecutionPlan>, name: &str| {
         assert_contains!(check_allowed(plan).unwrap_err().to_string(), name);
         assert_contains!(encode(plan).unwrap_err().to_string(), name);
     };
     let coalesce: Arc<dyn ExecutionPlan> = Arc::new(CoalescePartitionsExec::new(plan(Ok(table()))));
     assert!(!is_pushable(coalesce.as_ref()));
-    refused(&coalesce, "CoalescePartitionsExec");
-    refused(&plan(table().join(table().alias("other").unwrap(), JoinType::Inner, &["n"], &["n"], None)), "HashJoin");
+    rejected(&coalesce, "CoalescePartitionsExec");
+    rejected(&plan(table().join(table().alias("other").unwrap(), JoinType::Inner, &["n"], &["n"], None)), "HashJoin");
     let previous = lag(col("n"), None, None).order_by(vec![col("n").sort(true, false)]);
     let previous = previous.null_treatment(NullTreatment::IgnoreNulls).build().unwrap();
-    refused(&plan(table().window(vec![previous])), "WindowAgg");
+    rejected(&plan(table().window(vec![previous])), "WindowAgg");
 }
 
 #[test]
@@ -488,8 +488,8 @@ fn check_deep_nesting() {
     assert!(decode(&encode(&chained).unwrap()).is_ok(), "what stands side by side does not nest");
     let nested = (0..120).fold(col("n"), |expression, _| col("n") + expression);
     let plan = plan(table().select([nested]));
-    let refused = encode(&plan).unwrap_err().to_string();
-    assert_contains!(refused, "a fragment cannot hold an expression that nests so deep");
+    let rejected = encode(&plan).unwrap_err().to_string();
+    assert_contains!(rejected, "a fragment cannot hold an expression that nests so deep");
 }
 
 #[test]

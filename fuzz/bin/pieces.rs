@@ -6,6 +6,6 @@
 static ALLOCATOR: meridian_fuzz::Counting = meridian_fuzz::Counting;
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
-    meridian_engine::arbitrary::pieces_arbitrary(bytes);
+    meridian_engine::arbitrary::series_blocks_arbitrary(bytes);
     meridian_fuzz::check_bound();
 });

@@ -62,7 +62,7 @@ use meridian_proto::placement::PlacementCommand;
 use meridian_proto::role::{ObjectAcl, Role};
 use meridian_proto::sqlstate::PROGRAM_LIMIT_EXCEEDED;
 use meridian_proto::{
-    CatalogVersion, ChunkId, ColumnId, DatabaseId, GroupId, JobId, NodeId, Refusal, RoleId, StartMark, TableId, Ts,
+    CatalogVersion, ChunkId, ColumnId, DatabaseId, GroupId, JobId, NodeId, Rejection, RoleId, StartMark, TableId, Ts,
 };
 pub(crate) use proposals::LeaderNonce;
 use proposals::ProposalCache;
@@ -75,7 +75,7 @@ const VALIDATED_CHUNKS_MAX: usize = 10_000;
 const VALIDATED_TABLES_MAX: usize = 200;
 
 /// The result of a command.
-pub type CommandOutcome = Result<CommandReply, Refusal>;
+pub type CommandOutcome = Result<CommandReply, Rejection>;
 
 /// The catalog's state. Clones share its objects, and the maps that grow with its tables and chunks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -211,9 +211,9 @@ impl Catalog {
                 dropped.into_iter().for_each(|oid| self.pass_on_reached(&before, oid));
                 Ok(CommandReply::Batch(replies))
             }
-            Err(refusal) => {
+            Err(rejection) => {
                 *self = before;
-                Err(refusal)
+                Err(rejection)
             }
         }
     }
@@ -286,7 +286,7 @@ impl Catalog {
             MetaCommand::ChangeDatabase(change) => self.change_database(&change),
             MetaCommand::FinishSchemaRename(rename) => self.finish_schema_rename(&rename),
             MetaCommand::PendingDdl { .. } | MetaCommand::Batch(_) => {
-                Err(Refusal::Protocol("a batch within a batch".to_owned()))
+                Err(Rejection::Protocol("a batch within a batch".to_owned()))
             }
         }
     }
@@ -314,7 +314,7 @@ impl Catalog {
 
     fn extend_oracle(&mut self, upto: Ts) -> CommandOutcome {
         if upto <= self.oracle_upto {
-            return Err(Refusal::Protocol(format!("timestamps up to {} are given out already", self.oracle_upto)));
+            return Err(Rejection::Protocol(format!("timestamps up to {} are given out already", self.oracle_upto)));
         }
         self.oracle_upto = upto;
         Ok(CommandReply::Done)
@@ -452,7 +452,7 @@ impl Catalog {
     fn allocate_oids(&mut self, count: u32) -> CommandOutcome {
         let first = self.counters.oid + 1;
         let last = self.counters.oid.checked_add(count).filter(|last| *last < u32::MAX / 2);
-        self.counters.oid = last.ok_or_else(|| Refusal::catalog(PROGRAM_LIMIT_EXCEEDED, "there are no OIDs left"))?;
+        self.counters.oid = last.ok_or_else(|| Rejection::catalog(PROGRAM_LIMIT_EXCEEDED, "there are no OIDs left"))?;
         Ok(CommandReply::Oid(first))
     }
 

@@ -4,7 +4,7 @@
 use std::io;
 use std::path::PathBuf;
 
-use meridian_proto::Refusal;
+use meridian_proto::Rejection;
 
 use crate::log::LogError;
 
@@ -29,7 +29,7 @@ pub enum MetaError {
     Identity(String),
     /// The cluster rejects this node.
     #[error("the cluster rejected this node: {0}")]
-    Rejected(Refusal),
+    Rejected(Rejection),
     /// The node was removed from the cluster, or another process has replaced this one.
     #[error("{0}")]
     Expelled(String),

@@ -357,8 +357,8 @@ async fn attempt(group: &RaftGroup, command: MetaCommand) {
     let proposal = CommandProposal::once(command);
     match tokio::time::timeout(STEP_TIMEOUT, group.propose(&proposal)).await {
         Ok(Ok((answer, _))) => {
-            if let Err(refusal) = answer.outcome {
-                warn!(command = ?proposal.command, %refusal, "the leader's own command was rejected");
+            if let Err(rejection) = answer.outcome {
+                warn!(command = ?proposal.command, %rejection, "the leader's own command was rejected");
             }
         }
         Ok(Err(failure)) => warn!(command = ?proposal.command, ?failure, "the leader's own command failed"),

@@ -359,11 +359,11 @@ impl Shared {
         self.announce(group, &identity).await?;
         // The leader sends the log to a new member, which cannot answer anything before.
         group.wait_applied(1).await.map_err(|_| MetaError::Stopped("it was shut down".to_owned()))?;
-        let was_settled = std::mem::replace(&mut identity.stage, JoinStage::Joined) == JoinStage::Joined;
+        let was_joined = std::mem::replace(&mut identity.stage, JoinStage::Joined) == JoinStage::Joined;
         identity.note_heard();
         match self.identity_file.save(&identity) {
             // If this write fails, the directory only keeps more starts than it needs.
-            Err(error) if was_settled => {
+            Err(error) if was_joined => {
                 tracing::warn!(%error, "could not record that the cluster knows this start");
                 Ok(())
             }

@@ -21,7 +21,7 @@ use machine::{CatalogStateMachine, PublishedState};
 use meridian_cluster::ChannelPool;
 use meridian_proto::sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE;
 use meridian_proto::start::ProcessStart;
-use meridian_proto::{ClusterId, NodeId, Refusal, WIRE_VERSION, wire};
+use meridian_proto::{ClusterId, NodeId, Rejection, WIRE_VERSION, wire};
 use messages::{EnvelopeMessage, IncomingSnapshot};
 use network::{ExpulsionSignal, RaftTransport};
 use openraft::error::{CheckIsLeaderError, ClientWriteError, RaftError};
@@ -503,17 +503,17 @@ impl RaftGroup {
     }
 
     /// Handles a message of another member.
-    pub async fn handle(&self, request: wire::RaftRequest) -> Result<wire::RaftResponse, Refusal> {
+    pub async fn handle(&self, request: wire::RaftRequest) -> Result<wire::RaftResponse, Rejection> {
         if request.wire_version != WIRE_VERSION {
             let message = format!("this node speaks wire version {}, not {}", WIRE_VERSION, request.wire_version);
-            return Err(Refusal::Protocol(message));
+            return Err(Rejection::Protocol(message));
         }
         if request.cluster_id != self.0.cluster.to_string() {
-            return Err(Refusal::Protocol("the message is from another cluster".to_owned()));
+            return Err(Rejection::Protocol("the message is from another cluster".to_owned()));
         }
         let envelope = messages::envelope_of(&request.body)?;
         if envelope.target != self.node().0 {
-            return Err(Refusal::Protocol(format!("this is node {}, not {}", self.node(), envelope.target)));
+            return Err(Rejection::Protocol(format!("this is node {}, not {}", self.node(), envelope.target)));
         }
         self.judge(&envelope)?;
         if request.kind == messages::ADDRESS {
@@ -536,15 +536,15 @@ impl RaftGroup {
 
     /// Checks the starts of sender and target. Two processes may claim to be the same member; the wrong one may neither
     /// vote nor get votes (R3).
-    fn judge(&self, envelope: &EnvelopeMessage) -> Result<(), Refusal> {
+    fn judge(&self, envelope: &EnvelopeMessage) -> Result<(), Rejection> {
         let start = envelope.start.clone().map(ProcessStart::from);
         if let Some(objection) = start.and_then(|start| self.objection(&start)) {
-            return Err(Refusal::catalog(OBJECT_NOT_IN_PREREQUISITE_STATE, objection));
+            return Err(Rejection::catalog(OBJECT_NOT_IN_PREREQUISITE_STATE, objection));
         }
         match envelope.heard_of_target().and_then(|heard| heard.objection(&self.0.start)) {
             Some(objection) => {
                 self.expel(objection);
-                Err(Refusal::Unavailable("another process has taken this member's place".to_owned()))
+                Err(Rejection::Unavailable("another process has taken this member's place".to_owned()))
             }
             None => Ok(()),
         }

@@ -26,7 +26,7 @@ use meridian_proto::timeline_segment::OlderCatalog;
 use meridian_proto::wire::meta_server::Meta;
 use meridian_proto::wire::past_request::Question;
 use meridian_proto::{
-    CatalogVersion, ClusterId, DatabaseId, Incarnation, NodeId, ProducerId, Refusal, Sequence, StartMark, TimeUs, Ts,
+    CatalogVersion, ClusterId, DatabaseId, Incarnation, NodeId, ProducerId, Rejection, Sequence, StartMark, TimeUs, Ts,
     WIRE_VERSION, wire,
 };
 use prost::Message;
@@ -76,7 +76,7 @@ pub struct RunningMember {
 /// A request to create the cluster here. The answer names the cluster and this node.
 pub struct InitRequest {
     pub replication_factor: u32,
-    pub answer: oneshot::Sender<Result<(ClusterId, NodeId), Refusal>>,
+    pub answer: oneshot::Sender<Result<(ClusterId, NodeId), Rejection>>,
 }
 
 /// The service of one member. Cheap to clone.
@@ -98,8 +98,8 @@ impl MetaService {
         }
     }
 
-    fn expect_running(&self) -> Result<RunningMember, Refusal> {
-        self.running().ok_or_else(|| Refusal::Unavailable("this access node is not in a cluster yet".to_owned()))
+    fn expect_running(&self) -> Result<RunningMember, Rejection> {
+        self.running().ok_or_else(|| Rejection::Unavailable("this access node is not in a cluster yet".to_owned()))
     }
 }
 
@@ -149,12 +149,12 @@ impl Meta for MetaService {
                 not_leader: None,
             })),
             Err(RaftFailure::NotLeader(leader)) => Ok(Response::new(elsewhere(leader))),
-            Err(RaftFailure::Unavailable(reason)) => Err(Refusal::Unavailable(reason).into()),
+            Err(RaftFailure::Unavailable(reason)) => Err(Rejection::Unavailable(reason).into()),
         }
     }
 
     async fn past(&self, request: Request<wire::PastRequest>) -> HandlerResult<wire::PastResponse> {
-        let question = request.into_inner().question.ok_or_else(|| Refusal::Protocol("no question".to_owned()))?;
+        let question = request.into_inner().question.ok_or_else(|| Rejection::Protocol("no question".to_owned()))?;
         Ok(Response::new(self.expect_running()?.past(question).await?))
     }
 
@@ -193,7 +193,7 @@ impl Meta for MetaService {
     ) -> HandlerResult<wire::InitClusterResponse> {
         let (answer, answered) = oneshot::channel();
         let request = InitRequest { replication_factor: request.into_inner().replication_factor, answer };
-        let stopping = || Refusal::Unavailable("this access node is stopping".to_owned());
+        let stopping = || Rejection::Unavailable("this access node is stopping".to_owned());
         self.init.send(request).await.map_err(|_| stopping())?;
         let (cluster, node) = answered.await.map_err(|_| stopping())??;
         Ok(Response::new(wire::InitClusterResponse { cluster_id: cluster.to_string(), node: node.0 }))
@@ -201,12 +201,12 @@ impl Meta for MetaService {
 
     async fn join(&self, request: Request<wire::JoinRequest>) -> HandlerResult<wire::JoinResponse> {
         if let (Some(caller), Some(node)) = (caller_of(&request), &request.get_ref().node) {
-            caller.check_role(JoinNode::try_from(node.clone()).map_err(Refusal::from)?.role)?;
+            caller.check_role(JoinNode::try_from(node.clone()).map_err(Rejection::from)?.role)?;
         }
         let request = request.into_inner();
         if request.wire_version != WIRE_VERSION {
             let message = format!("this node speaks wire version {WIRE_VERSION}, not {}", request.wire_version);
-            return Err(Refusal::Protocol(message).into());
+            return Err(Rejection::Protocol(message).into());
         }
         let Some(running) = self.running() else {
             return Ok(Response::new(wire::JoinResponse { not_initialized: true, ..Default::default() }));
@@ -243,17 +243,17 @@ fn propose_elsewhere(leader: String) -> wire::ProposeResponse {
     wire::ProposeResponse { outcome: Some(outcome), version: 0 }
 }
 
-fn decode_proposal(request: wire::ProposeRequest) -> Result<CommandProposal, Refusal> {
+fn decode_proposal(request: wire::ProposeRequest) -> Result<CommandProposal, Rejection> {
     if request.encoded_len() > COMMAND_BYTES_MAX {
-        return Err(Refusal::Protocol(format!("a command of {} bytes is too long", request.encoded_len())));
+        return Err(Rejection::Protocol(format!("a command of {} bytes is too long", request.encoded_len())));
     }
-    let command = request.command.ok_or_else(|| Refusal::Protocol("a proposal without command".to_owned()))?;
+    let command = request.command.ok_or_else(|| Rejection::Protocol("a proposal without command".to_owned()))?;
     let command = MetaCommand::try_from(command)?;
     if matches!(command, MetaCommand::ExtendOracle { .. }) {
-        return Err(Refusal::Protocol("only the leader extends the oracle".to_owned()));
+        return Err(Rejection::Protocol("only the leader extends the oracle".to_owned()));
     }
     if matches!(command, MetaCommand::AppendTimeIndex { .. }) {
-        return Err(Refusal::Protocol("only the leader logs time index entries".to_owned()));
+        return Err(Rejection::Protocol("only the leader logs time index entries".to_owned()));
     }
     let database = DatabaseId::of_wire(request.database);
     Ok(CommandProposal {
@@ -265,7 +265,7 @@ fn decode_proposal(request: wire::ProposeRequest) -> Result<CommandProposal, Ref
 }
 
 impl RunningMember {
-    async fn propose(&self, proposal: &CommandProposal) -> Result<wire::ProposeResponse, Refusal> {
+    async fn propose(&self, proposal: &CommandProposal) -> Result<wire::ProposeResponse, Rejection> {
         use wire::propose_response::Outcome;
         self.check_space(&proposal.command)?;
         // R43: a member of the release before would stop at this entry, even if the catalog rejected it.
@@ -286,18 +286,18 @@ impl RunningMember {
             Ok(Ok((answer, _))) => {
                 let outcome = match answer.outcome {
                     Ok(reply) => Outcome::Reply(reply.into()),
-                    Err(refusal) => Outcome::Refusal(refusal.into()),
+                    Err(rejection) => Outcome::Refusal(rejection.into()),
                 };
                 Ok(wire::ProposeResponse { outcome: Some(outcome), version: answer.version.0 })
             }
             Ok(Err(RaftFailure::NotLeader(leader))) => Ok(propose_elsewhere(leader)),
             // R25: the log may have the proposal. The proposer repeats it under the same identity.
-            Ok(Err(RaftFailure::Unavailable(reason))) => Err(Refusal::OutcomeUnknown(reason)),
-            Err(_) => Err(Refusal::OutcomeUnknown("no quorum accepted the proposal in time".to_owned())),
+            Ok(Err(RaftFailure::Unavailable(reason))) => Err(Rejection::OutcomeUnknown(reason)),
+            Err(_) => Err(Rejection::OutcomeUnknown("no quorum accepted the proposal in time".to_owned())),
         }
     }
 
-    fn check_proposer(&self, caller: &CertificateSubject, command: &MetaCommand) -> Result<(), Refusal> {
+    fn check_proposer(&self, caller: &CertificateSubject, command: &MetaCommand) -> Result<(), Rejection> {
         // A start sets the node's address, so a data node could otherwise take the place of an access node.
         let subject = match command {
             MetaCommand::StartNode { start, .. } => Some(start.node),
@@ -325,7 +325,7 @@ impl RunningMember {
 
     /// Checks the disk before a command is proposed. A full disk accepts only commands that keep the cluster running or
     /// free space.
-    fn check_space(&self, command: &MetaCommand) -> Result<(), Refusal> {
+    fn check_space(&self, command: &MetaCommand) -> Result<(), Rejection> {
         if !takes_space(command) || self.group.leadership().is_none() {
             return Ok(());
         }
@@ -335,22 +335,22 @@ impl RunningMember {
             return Ok(());
         }
         let address = self.group.own_address();
-        Err(Refusal::DiskFull(format!("the disk of the meta leader at {address} is full")))
+        Err(Rejection::DiskFull(format!("the disk of the meta leader at {address} is full")))
     }
 
     /// Proposes a command of this service. If another member leads, returns its address.
-    async fn command(&self, command: MetaCommand) -> Result<Result<CommandReply, String>, Refusal> {
+    async fn command(&self, command: MetaCommand) -> Result<Result<CommandReply, String>, Rejection> {
         self.check_space(&command)?;
         let proposal = CommandProposal::once(command);
         match tokio::time::timeout(PROPOSE_TIMEOUT, self.group.propose(&proposal)).await {
             Ok(Ok((answer, _))) => answer.outcome.map(Ok),
             Ok(Err(RaftFailure::NotLeader(leader))) => Ok(Err(leader)),
-            Ok(Err(RaftFailure::Unavailable(reason))) => Err(Refusal::Unavailable(reason)),
-            Err(_) => Err(Refusal::Unavailable("no quorum accepted the proposal in time".to_owned())),
+            Ok(Err(RaftFailure::Unavailable(reason))) => Err(Rejection::Unavailable(reason)),
+            Err(_) => Err(Rejection::Unavailable("no quorum accepted the proposal in time".to_owned())),
         }
     }
 
-    async fn join(&self, request: wire::JoinRequest) -> Result<wire::JoinResponse, Refusal> {
+    async fn join(&self, request: wire::JoinRequest) -> Result<wire::JoinResponse, Rejection> {
         let elsewhere = |leader| wire::JoinResponse {
             not_leader: Some(wire::NotLeader { leader }),
             ..wire::JoinResponse::default()
@@ -365,16 +365,16 @@ impl RunningMember {
                  join its own cluster, or, if its rows are not needed, start with an empty data directory",
                 request.cluster_id
             );
-            return Err(Refusal::catalog(OBJECT_NOT_IN_PREREQUISITE_STATE, message));
+            return Err(Rejection::catalog(OBJECT_NOT_IN_PREREQUISITE_STATE, message));
         }
         Release::from(request.release.unwrap_or_default())
             .check(self.group.read(|state| state.catalog.cluster_version()))?;
-        let join = request.node.ok_or_else(|| Refusal::Protocol("a join without node".to_owned()))?;
+        let join = request.node.ok_or_else(|| Rejection::Protocol("a join without node".to_owned()))?;
         let join = JoinNode::try_from(join)?;
         let node = if request.node_id == 0 {
             match self.admit(join).await? {
                 Ok(CommandReply::Node(node)) => node,
-                Ok(reply) => return Err(Refusal::Protocol(format!("unexpected reply to a join: {reply:?}"))),
+                Ok(reply) => return Err(Rejection::Protocol(format!("unexpected reply to a join: {reply:?}"))),
                 Err(leader) => return Ok(elsewhere(leader)),
             }
         } else {
@@ -390,7 +390,7 @@ impl RunningMember {
 
     /// Confirms that this member leads and has applied all committed entries. A leader that was elected after a restart
     /// may otherwise lag behind its earlier answers. If another member leads, returns its address.
-    async fn catch_up(&self) -> Result<Option<String>, Refusal> {
+    async fn catch_up(&self) -> Result<Option<String>, Rejection> {
         let confirmed = async {
             let confirmed = self.group.confirm().await?;
             self.group.wait_applied(confirmed.index).await
@@ -398,13 +398,13 @@ impl RunningMember {
         match tokio::time::timeout(PROPOSE_TIMEOUT, confirmed).await {
             Ok(Ok(())) => Ok(None),
             Ok(Err(RaftFailure::NotLeader(leader))) => Ok(Some(leader)),
-            Ok(Err(RaftFailure::Unavailable(reason))) => Err(Refusal::Unavailable(reason)),
-            Err(_) => Err(Refusal::Unavailable("no quorum confirmed the leader in time".to_owned())),
+            Ok(Err(RaftFailure::Unavailable(reason))) => Err(Rejection::Unavailable(reason)),
+            Err(_) => Err(Rejection::Unavailable("no quorum confirmed the leader in time".to_owned())),
         }
     }
 
     /// Answers a reader of the past (R33). This takes no timestamp, and so makes no time index entry.
-    async fn past(&self, question: Question) -> Result<wire::PastResponse, Refusal> {
+    async fn past(&self, question: Question) -> Result<wire::PastResponse, Rejection> {
         let mut response = wire::PastResponse::default();
         let elsewhere = match (self.catch_up().await?, question) {
             (Some(leader), _) => Some(leader),
@@ -419,14 +419,14 @@ impl RunningMember {
                     None
                 }
                 Err(RaftFailure::NotLeader(leader)) => Some(leader),
-                Err(RaftFailure::Unavailable(reason)) => return Err(Refusal::Unavailable(reason)),
+                Err(RaftFailure::Unavailable(reason)) => return Err(Rejection::Unavailable(reason)),
             },
         };
         Ok(wire::PastResponse { not_leader: elsewhere.map(|leader| wire::NotLeader { leader }), ..response })
     }
 
     /// The timeline of the confirmed catalog (R15).
-    async fn lineage(&self, asked: CatalogVersion) -> Result<wire::LineageResponse, Refusal> {
+    async fn lineage(&self, asked: CatalogVersion) -> Result<wire::LineageResponse, Rejection> {
         let not_leader = self.catch_up().await?.map(|leader| wire::NotLeader { leader });
         let start = self.group.own_start();
         Ok(self.group.read(|state| wire::LineageResponse {
@@ -442,13 +442,13 @@ impl RunningMember {
 
     /// Checks a node that was a member before. It must come back as the same node. This is asked before the node counts
     /// its start, so that a directory of another node stays unchanged.
-    fn check_returning(&self, id: NodeId, join: &JoinNode, incarnation: Incarnation) -> Result<NodeId, Refusal> {
+    fn check_returning(&self, id: NodeId, join: &JoinNode, incarnation: Incarnation) -> Result<NodeId, Rejection> {
         if !self.group.read(|state| state.catalog.gave_node_id(id)) {
             let older = OlderCatalog(format!("it has never had node {id}"));
-            return Err(Refusal::catalog(OBJECT_NOT_IN_PREREQUISITE_STATE, older.to_string()));
+            return Err(Rejection::catalog(OBJECT_NOT_IN_PREREQUISITE_STATE, older.to_string()));
         }
         let Some(known) = self.group.read(|state| state.catalog.node(id).cloned()) else {
-            return Err(Refusal::catalog(UNDEFINED_OBJECT, format!("node {id} was removed from the cluster")));
+            return Err(Rejection::catalog(UNDEFINED_OBJECT, format!("node {id} was removed from the cluster")));
         };
         let message = if known.role != join.role {
             format!("node {id} has the role {}, not {}", known.role.name(), join.role.name())
@@ -459,11 +459,11 @@ impl RunningMember {
         } else {
             return Ok(id);
         };
-        Err(Refusal::catalog(OBJECT_NOT_IN_PREREQUISITE_STATE, message))
+        Err(Rejection::catalog(OBJECT_NOT_IN_PREREQUISITE_STATE, message))
     }
 
     /// Removes a node from the cluster. If another member leads, returns its address.
-    async fn leave(&self, node: NodeId) -> Result<Option<String>, Refusal> {
+    async fn leave(&self, node: NodeId) -> Result<Option<String>, Rejection> {
         if let Some(leader) = self.catch_up().await? {
             return Ok(Some(leader));
         }
@@ -475,10 +475,10 @@ impl RunningMember {
         let command = match known {
             // The node was removed by an earlier attempt of the same call.
             None if was_known => return Ok(None),
-            None => return Err(Refusal::catalog(UNDEFINED_OBJECT, format!("node {node} does not exist"))),
+            None => return Err(Rejection::catalog(UNDEFINED_OBJECT, format!("node {node} does not exist"))),
             Some(NodeRole::Data) => MetaCommand::RemoveNode { node },
             Some(NodeRole::Access) if access_count == 1 => {
-                return Err(Refusal::catalog(OBJECT_NOT_IN_PREREQUISITE_STATE, "the last access node cannot leave"));
+                return Err(Rejection::catalog(OBJECT_NOT_IN_PREREQUISITE_STATE, "the last access node cannot leave"));
             }
             Some(NodeRole::Access) => MetaCommand::SetNodeState { node, state: NodeState::Draining },
         };
@@ -487,12 +487,12 @@ impl RunningMember {
             Ok(Err(leader)) => Ok(Some(leader)),
             // The removal that an earlier attempt began was committed just before this command.
             Err(_) if self.group.read(|state| state.catalog.node(node).is_none()) => Ok(None),
-            Err(refusal) => Err(refusal),
+            Err(rejection) => Err(rejection),
         }
     }
 
     /// Waits until the leader's background task has removed the node from the group and from the catalog.
-    async fn wait_removed(&self, node: NodeId) -> Result<Option<String>, Refusal> {
+    async fn wait_removed(&self, node: NodeId) -> Result<Option<String>, Rejection> {
         let mut progress = self.group.progress();
         let leadership = self.group.leadership();
         let gone = async {
@@ -505,7 +505,7 @@ impl RunningMember {
             }
             None
         };
-        let late = |_| Refusal::Unavailable(format!("node {node} is still being removed"));
+        let late = |_| Rejection::Unavailable(format!("node {node} is still being removed"));
         tokio::time::timeout(LEAVE_TIMEOUT, gone).await.map_err(late)
     }
 
@@ -528,16 +528,16 @@ impl RunningMember {
         is_reached: &AtomicBool,
     ) {
         while let Some(Ok(report)) = reports.next().await {
-            if let Err(refusal) = self.judge(&report) {
+            if let Err(rejection) = self.judge(&report) {
                 // Sending fails if the node is gone.
-                let _ = orders.send(Err(refusal.into())).await;
+                let _ = orders.send(Err(rejection.into())).await;
                 return;
             }
             // A replaced leader that kept the heartbeats would make its successor count all nodes as dead.
             if !self.group.is_undoubted_leader() {
-                let refusal = Refusal::Unavailable("this access node does not lead the meta group".to_owned());
+                let rejection = Rejection::Unavailable("this access node does not lead the meta group".to_owned());
                 // Sending fails if the node is gone.
-                let _ = orders.send(Err(refusal.into())).await;
+                let _ = orders.send(Err(rejection.into())).await;
                 return;
             }
             if is_reached.load(Ordering::Relaxed) {
@@ -557,27 +557,27 @@ impl RunningMember {
 
     /// Checks that the heartbeat comes from the node's current process. The heartbeat also names the last start of this
     /// member that its sender heard of. If that is not ours, this process is the stale one and ends.
-    fn judge(&self, report: &wire::NodeReport) -> Result<(), Refusal> {
+    fn judge(&self, report: &wire::NodeReport) -> Result<(), Rejection> {
         let cluster = self.group.cluster().to_string();
         if report.cluster_id.is_empty() {
             return Ok(());
         }
         if report.cluster_id != cluster {
             // The heartbeat is no reason to object to the node: its leader's address now belongs to another cluster.
-            return Err(Refusal::Protocol("the heartbeat is from another cluster".to_owned()));
+            return Err(Rejection::Protocol("the heartbeat is from another cluster".to_owned()));
         }
         let start = ProcessStart {
             nonce: StartMark(report.mark),
             ..ProcessStart::without_nonce(NodeId(report.node), Incarnation(report.incarnation))
         };
         if let Some(objection) = self.group.objection(&start) {
-            return Err(Refusal::catalog(OBJECT_NOT_IN_PREREQUISITE_STATE, objection));
+            return Err(Rejection::catalog(OBJECT_NOT_IN_PREREQUISITE_STATE, objection));
         }
         let own = report.access_nodes.iter().find(|known| known.node == self.group.node().0);
         let heard = own.map(|own| KnownStart { incarnation: Incarnation(own.incarnation), nonce: StartMark::NONE });
         if let Some(objection) = heard.and_then(|heard| heard.objection(self.group.own_start())) {
             self.group.expel(objection);
-            return Err(Refusal::Unavailable("another process has taken this member's place".to_owned()));
+            return Err(Rejection::Unavailable("another process has taken this member's place".to_owned()));
         }
         Ok(())
     }

@@ -15,7 +15,7 @@ use meridian_proto::release::Release;
 use meridian_proto::replicas::LogEnd;
 use meridian_proto::schema::Column;
 use meridian_proto::start::ProcessStart;
-use meridian_proto::{CatalogVersion, ColumnId, Incarnation, NodeId, Refusal, SqlType, Ts, WIRE_VERSION, wire};
+use meridian_proto::{CatalogVersion, ColumnId, Incarnation, NodeId, Rejection, SqlType, Ts, WIRE_VERSION, wire};
 use tempfile::TempDir;
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot};
@@ -255,8 +255,8 @@ async fn one_member_alone_serves_at_once_and_again_after_a_restart() {
     assert!(matches!(reply, CommandReply::Table { .. }));
     let (first, seen) = client.timestamp(deadline()).await.unwrap();
     assert_eq!(seen, version);
-    let refused = client.propose(create_table("cpu"), deadline()).await.unwrap_err();
-    assert_eq!((refused.sqlstate(), refused.to_string().as_str()), ("42P07", "relation \"cpu\" already exists"));
+    let rejected = client.propose(create_table("cpu"), deadline()).await.unwrap_err();
+    assert_eq!((rejected.sqlstate(), rejected.to_string().as_str()), ("42P07", "relation \"cpu\" already exists"));
 
     let rounds = 2000;
     let begun = Instant::now();
@@ -289,8 +289,8 @@ async fn three_members_give_consistent_answers() {
     assert!(views.iter().all(|view| *view == views[0]));
     assert!((0..3).all(|number| has_table(&views[0], &format!("t{number}"))));
     // A second `cluster init` is rejected by every node.
-    let refused = lab.raw(1).init_cluster(wire::InitClusterRequest { replication_factor: 1 }).await.unwrap_err();
-    assert_eq!(Refusal::from_status(refused).sqlstate(), "55000");
+    let rejected = lab.raw(1).init_cluster(wire::InitClusterRequest { replication_factor: 1 }).await.unwrap_err();
+    assert_eq!(Rejection::from_status(rejected).sqlstate(), "55000");
 }
 
 /// Asks all members for timestamps continuously, as statements do, while leaders are stopped.
@@ -381,8 +381,8 @@ async fn without_a_majority_statements_wait_and_then_all_resumes() {
         lab.nodes[other].stop().await;
     }
     let soon = Instant::now() + Duration::from_secs(3);
-    let refused = lab.client().timestamp(soon).await.unwrap_err();
-    assert_eq!(refused.sqlstate(), "57P03");
+    let rejected = lab.client().timestamp(soon).await.unwrap_err();
+    assert_eq!(rejected.sqlstate(), "57P03");
     lab.nodes[others[0]].start().await;
     assert!(lab.client().timestamp(deadline()).await.unwrap().0 > first);
 }
@@ -592,11 +592,11 @@ async fn data_node_liveness_follows_heartbeats() {
     assert_eq!(client.join(old_copy, deadline()).await.unwrap_err().sqlstate(), "55000");
     let renamed = wire::JoinNode { name: "dn7".to_owned(), ..back.node.clone().unwrap() };
     let renamed = wire::JoinRequest { node: Some(renamed), ..back.clone() };
-    let refused = client.join(renamed, deadline()).await.unwrap_err().to_string();
-    assert_eq!(refused, "the directory belongs to node \"dn1\", this process was started as \"dn7\"");
+    let rejected = client.join(renamed, deadline()).await.unwrap_err().to_string();
+    assert_eq!(rejected, "the directory belongs to node \"dn1\", this process was started as \"dn7\"");
     let stranger = wire::JoinRequest { node_id: 99, ..back };
-    let refused = client.join(stranger, deadline()).await.unwrap_err().to_string();
-    assert!(refused.contains("is older than") && refused.contains("it has never had node 99"), "{refused}");
+    let rejected = client.join(stranger, deadline()).await.unwrap_err().to_string();
+    assert!(rejected.contains("is older than") && rejected.contains("it has never had node 99"), "{rejected}");
     let heartbeats = async {
         while sender.send(report.clone()).await.is_ok() && orders.message().await.is_ok() {
             tokio::time::sleep(Duration::from_millis(20)).await;
@@ -622,7 +622,7 @@ async fn bad_requests_are_rejected_and_others_unaffected() {
     node.ready().await;
     let lab = Lab { nodes: vec![node] };
     let mut raw = lab.raw(0);
-    let sqlstate = |status: tonic::Status| Refusal::from_status(status).sqlstate().to_owned();
+    let sqlstate = |status: tonic::Status| Rejection::from_status(status).sqlstate().to_owned();
     assert_eq!(sqlstate(raw.propose(wire::ProposeRequest::default()).await.unwrap_err()), "08P01");
     let extend = wire::Command::from(MetaCommand::ExtendOracle { upto: Ts(u64::MAX) });
     let request = wire::ProposeRequest { command: Some(extend), producer: 0, sequence: 0, database: 0 };
@@ -730,8 +730,8 @@ async fn a_cluster_begins_with_its_replication_factor() {
     node.start().await;
     assert_eq!(node.status().await.state, "waiting");
     let mut lab = Lab { nodes: vec![node] };
-    let refused = lab.raw(0).init_cluster(wire::InitClusterRequest { replication_factor: 40_000 }).await.unwrap_err();
-    assert_eq!(Refusal::from_status(refused).sqlstate(), "22023");
+    let rejected = lab.raw(0).init_cluster(wire::InitClusterRequest { replication_factor: 40_000 }).await.unwrap_err();
+    assert_eq!(Rejection::from_status(rejected).sqlstate(), "22023");
     lab.raw(0).init_cluster(wire::InitClusterRequest { replication_factor: 2 }).await.unwrap();
     lab.nodes[0].ready().await;
     assert_eq!(lab.nodes[0].status().await.state, "member");

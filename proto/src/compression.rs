@@ -3,7 +3,7 @@
 //! (`tsl/src/compression/create.c`).
 
 use crate::ids::ColumnId;
-use crate::refusal::Refusal;
+use crate::rejection::Rejection;
 use crate::schema::TableSchema;
 use crate::sqlstate::{FEATURE_NOT_SUPPORTED, SYNTAX_ERROR};
 
@@ -45,7 +45,7 @@ pub struct CompressionError {
     pub hint: Option<&'static str>,
 }
 
-impl From<CompressionError> for Refusal {
+impl From<CompressionError> for Rejection {
     fn from(error: CompressionError) -> Self {
         let hint = error.hint.map(str::to_owned);
         Self::Catalog { sqlstate: error.sqlstate.to_owned(), message: error.message, hint }

@@ -13,7 +13,7 @@ mod continuous;
 mod job;
 mod object;
 mod placement;
-mod refusal;
+mod rejection;
 mod series;
 mod transfer;
 mod pending_ddl;
@@ -21,7 +21,7 @@ mod pending_ddl;
 use std::str::FromStr;
 
 use crate::ids::{ClusterId, ProducerId, Sequence, TransactionId};
-use crate::refusal::Refusal;
+use crate::rejection::Rejection;
 use crate::wire;
 
 /// An invalid message: a bug of the sender, or another version.
@@ -29,7 +29,7 @@ use crate::wire;
 #[error("{0}")]
 pub struct ConvertError(pub String);
 
-impl From<ConvertError> for Refusal {
+impl From<ConvertError> for Rejection {
     fn from(error: ConvertError) -> Self {
         Self::Protocol(error.0)
     }
@@ -37,7 +37,7 @@ impl From<ConvertError> for Refusal {
 
 impl From<ConvertError> for tonic::Status {
     fn from(error: ConvertError) -> Self {
-        Refusal::from(error).into()
+        Rejection::from(error).into()
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
 
 use crate::ids::{DatabaseId, RoleId};
-use crate::refusal::Refusal;
+use crate::rejection::Rejection;
 use crate::role::{EVERYBODY, Role};
 use crate::sqlstate::INVALID_CATALOG_NAME;
 
@@ -146,6 +146,6 @@ pub fn bucket_setting(oid: u32) -> String {
 }
 
 #[must_use]
-pub fn no_database(name: &str) -> Refusal {
-    Refusal::catalog(INVALID_CATALOG_NAME, format!("database \"{name}\" does not exist"))
+pub fn no_database(name: &str) -> Rejection {
+    Rejection::catalog(INVALID_CATALOG_NAME, format!("database \"{name}\" does not exist"))
 }

@@ -4,8 +4,8 @@
 //! `schema`, `constraint`, `compression`, `object`, `role`, `database`, `catalog` and `job` are objects of the catalog,
 //! and `command` changes these. `start` distinguishes the processes of a node. `slot` places rows, `row_hash`
 //! identifies rows, and `key_hash` identifies their keys. `rows` and `frame` are formats for sending and storing bytes.
-//! `refusal` is a node's negative answer. `convert` translates to and from `wire`. `leaf` has the requests of scan
-//! strategies to shards. `timeline_segment` distinguishes the timelines of a catalog. `durations` and `usage` add up
+//! `rejection` is a node's negative answer. `convert` translates to and from `wire`. `scan_requests` go from
+//! plans to shards. `timeline_segment` distinguishes the timelines of a catalog. `durations` and `usage` add up
 //! what nodes count, and `safety` tells whether a node may be lost. `release` has the cluster version. `uuidv7` reads
 //! the times of uuids. `timeline` tells a cluster from the copies of its directories. `missing` has the value of an
 //! added column in older rows. `time_cover` sums up the times of changed rows. `series` has the columns by which
@@ -16,7 +16,7 @@
 
 pub mod ids;
 pub mod time_cover;
-pub mod refusal;
+pub mod rejection;
 pub mod release;
 pub mod uuidv7;
 pub mod rows;
@@ -53,7 +53,7 @@ pub mod archive;
 pub mod timeline_segment;
 pub mod frame;
 pub mod key_hash;
-pub mod leaf;
+pub mod scan_requests;
 pub mod labels;
 pub mod row_hash;
 pub mod slot;
@@ -75,7 +75,7 @@ pub mod wire {
 
 pub use ids::*;
 pub use meridian_types::{bytea, calendar, modifier, nan, numeric, packed, sqlstate, time, types, zone};
-pub use refusal::Refusal;
+pub use rejection::Rejection;
 pub use time::{TimeRange, TimeUs};
 pub use types::SqlType;
 

@@ -4,7 +4,7 @@
 use std::fmt;
 use std::sync::LazyLock;
 
-use crate::refusal::Refusal;
+use crate::rejection::Rejection;
 use crate::sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE;
 
 /// The setting of the catalog that holds the cluster version.
@@ -43,11 +43,11 @@ impl ClusterVersion {
     }
 
     /// Rejects `what` in a cluster of this version, if only a later version has it.
-    pub fn require(self, needed: Self, what: &str) -> Result<(), Refusal> {
+    pub fn require(self, needed: Self, what: &str) -> Result<(), Rejection> {
         if needed <= self {
             return Ok(());
         }
-        Err(Refusal::Catalog {
+        Err(Rejection::Catalog {
             sqlstate: OBJECT_NOT_IN_PREREQUISITE_STATE.to_owned(),
             message: format!("{what} needs cluster version {needed}, and this cluster has version {self}"),
             hint: Some("Upgrade all nodes, then run `meridian cluster upgrade --finalize`.".to_owned()),
@@ -76,7 +76,7 @@ impl Release {
     }
 
     /// Rejects a cluster in which the binary cannot run.
-    pub fn check(&self, cluster: ClusterVersion) -> Result<(), Refusal> {
+    pub fn check(&self, cluster: ClusterVersion) -> Result<(), Rejection> {
         let remedy = match cluster {
             ClusterVersion::NONE => return Ok(()),
             _ if cluster > self.version => "start a newer release",
@@ -85,7 +85,7 @@ impl Release {
         };
         let Self { number, version } = self;
         let message = format!("the cluster has version {cluster}, and meridian {number} has {version}; {remedy}");
-        Err(Refusal::catalog(OBJECT_NOT_IN_PREREQUISITE_STATE, message))
+        Err(Rejection::catalog(OBJECT_NOT_IN_PREREQUISITE_STATE, message))
     }
 
     /// Whether a process of this release reads the fragments that this process makes.

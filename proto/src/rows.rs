@@ -25,7 +25,7 @@ use arrow::ipc::writer::{DictionaryTracker, IpcDataGenerator, IpcWriteContext, I
 use arrow::ipc::{MessageHeader, root_as_message};
 use bytes::{BufMut, Bytes, BytesMut};
 
-use crate::refusal::Refusal;
+use crate::rejection::Rejection;
 
 const PREFIX_BYTES: usize = 8;
 
@@ -34,7 +34,7 @@ const PREFIX_BYTES: usize = 8;
 #[error("rows cannot be decoded: {0}")]
 pub struct RowsError(String);
 
-impl From<RowsError> for Refusal {
+impl From<RowsError> for Rejection {
     fn from(error: RowsError) -> Self {
         Self::Protocol(error.to_string())
     }

@@ -3,7 +3,7 @@
 use crate::compression::Compression;
 use crate::constraint::{Constraint, Generated, GeneratedKind};
 use crate::ids::{CatalogVersion, ColumnId, DatabaseId, GroupId, TableId};
-use crate::refusal::Refusal;
+use crate::rejection::Rejection;
 use crate::row_security::RowSecurity;
 use crate::schema::TableSchema;
 use crate::series::{SeriesLayout, SeriesReason};
@@ -138,7 +138,7 @@ impl Table {
     }
 
     /// Rejects a replication factor with which the table could never be written.
-    pub fn check_in_sync_min(&self, replication_factor: u16) -> Result<(), Refusal> {
+    pub fn check_in_sync_min(&self, replication_factor: u16) -> Result<(), Rejection> {
         let Self { name, in_sync_min, .. } = self;
         if *in_sync_min <= replication_factor {
             return Ok(());
@@ -147,7 +147,7 @@ impl Table {
             "{IN_SYNC_MIN_OPTION} of table \"{name}\" ({in_sync_min}) must not exceed its replication factor \
              ({replication_factor})"
         );
-        Err(Refusal::catalog(INVALID_PARAMETER_VALUE, message))
+        Err(Rejection::catalog(INVALID_PARAMETER_VALUE, message))
     }
 
     /// The table's primary key.
@@ -158,7 +158,7 @@ impl Table {
 
     /// Checks that every unique key includes all dimensions. Keys are checked within a chunk, so rows with equal keys
     /// must be in the same one.
-    pub fn check_keys(&self) -> Result<(), Refusal> {
+    pub fn check_keys(&self) -> Result<(), Rejection> {
         let Some(hypertable) = self.hypertable() else { return Ok(()) };
         let space = hypertable.space.iter().map(|dimension| dimension.column);
         let is_missing =
@@ -167,7 +167,7 @@ impl Table {
         let Some(column) = missing.and_then(|id| self.schema.column(id)) else { return Ok(()) };
         let message =
             format!("cannot create a unique index without the column \"{}\" (used in partitioning)", column.name);
-        Err(Refusal::catalog(BAD_HYPERTABLE_INDEX_DEFINITION, message))
+        Err(Rejection::catalog(BAD_HYPERTABLE_INDEX_DEFINITION, message))
     }
 
     #[must_use]

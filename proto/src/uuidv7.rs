@@ -3,7 +3,7 @@
 //! time, so times can only rule rows out: they never decide order or equality.
 
 use crate::sqlstate::INVALID_PARAMETER_VALUE;
-use crate::{Refusal, TimeUs};
+use crate::{Rejection, TimeUs};
 
 /// Position of the lowest bit of the milliseconds.
 const MILLISECONDS_AT: u32 = 80;
@@ -61,14 +61,14 @@ impl Uuid {
     ///
     /// # Errors
     /// 22023 for another version, whose first bits would scatter rows over countless chunks.
-    pub fn checked_time(self, column: &str) -> Result<TimeUs, Refusal> {
+    pub fn checked_time(self, column: &str) -> Result<TimeUs, Rejection> {
         if self.0 & KIND_MASK == KIND {
             return Ok(self.time());
         }
         let digits = format!("{:032x}", self.0);
         let text = [0..8, 8..12, 12..16, 16..20, 20..32].map(|group| &digits[group]).join("-");
         let message = format!("{text} in the time column \"{column}\" is not a version 7 UUID");
-        Err(Refusal::Statement { sqlstate: INVALID_PARAMETER_VALUE.to_owned(), message })
+        Err(Rejection::Statement { sqlstate: INVALID_PARAMETER_VALUE.to_owned(), message })
     }
 }
 

@@ -12,7 +12,7 @@ use meridian_proto::sqlstate::{DATA_CORRUPTED, UNDEFINED_FILE};
 use meridian_proto::time_index::TimeIndexEntry;
 use meridian_proto::timeline::CatalogTimeline;
 use meridian_proto::wire::{BackupContents, BackupDescriptor, BackupRoll, ChunkImage, IndexedBackup, StoredObject};
-use meridian_proto::{ClusterId, Refusal};
+use meridian_proto::{ClusterId, Rejection};
 use object_store::path::Path;
 use object_store::{ObjectMeta, ObjectStoreExt};
 use prost::Message;
@@ -40,7 +40,7 @@ pub struct BackupListing {
     /// Whole backups, oldest first.
     pub backups: Vec<Backup>,
     /// Numbers of the descriptors that could not be read, each with the reason.
-    pub unreadable: Vec<(u64, Refusal)>,
+    pub unreadable: Vec<(u64, Rejection)>,
     /// Numbers of the descriptors that were written after a collector had missed them. Their objects may be gone.
     pub late: Vec<u64>,
     /// Numbers of the rolls, in order.
@@ -114,7 +114,7 @@ impl BackupListing {
 
 impl BlobStore {
     /// The clusters that have written here.
-    pub async fn clusters(&self) -> Result<Vec<ClusterId>, Refusal> {
+    pub async fn clusters(&self) -> Result<Vec<ClusterId>, Rejection> {
         let listed = self.request("list", &Path::default(), self.objects.list_with_delimiter(None)).await?;
         Ok(listed.common_prefixes.iter().filter_map(|directory| directory.filename()?.parse().ok()).collect())
     }
@@ -124,7 +124,7 @@ impl BlobStore {
         self.missing_directory(&Path::from(format!("{cluster}/{DESCRIPTORS}"))).await
     }
 
-    pub async fn backups(&self, cluster: ClusterId) -> Result<BackupListing, Refusal> {
+    pub async fn backups(&self, cluster: ClusterId) -> Result<BackupListing, Rejection> {
         self.backups_below(cluster, 0, &BTreeMap::new()).await
     }
 
@@ -134,7 +134,7 @@ impl BlobStore {
         cluster: ClusterId,
         number: u64,
         indexed: &BTreeMap<u64, IndexedBackup>,
-    ) -> Result<BackupListing, Refusal> {
+    ) -> Result<BackupListing, Rejection> {
         // The roll is read last, so that it covers every descriptor whose objects were deleted before the listing.
         let file_versions = self.file_versions(cluster, DESCRIPTORS).await?;
         let mut numbers: BTreeSet<u64> = file_versions.keys().copied().collect();
@@ -158,25 +158,25 @@ impl BlobStore {
         for (number, read) in reads {
             match read {
                 Ok(descriptor) => listing.backups.push(Backup { cluster, descriptor }),
-                Err(refusal) if refusal.sqlstate() == UNDEFINED_FILE => {}
-                Err(refusal) => listing.unreadable.push((number, refusal)),
+                Err(rejection) if rejection.sqlstate() == UNDEFINED_FILE => {}
+                Err(rejection) => listing.unreadable.push((number, rejection)),
             }
         }
         Ok(listing)
     }
 
     /// The greatest number of a listed descriptor or roll.
-    pub async fn last_number(&self, cluster: ClusterId) -> Result<u64, Refusal> {
+    pub async fn last_number(&self, cluster: ClusterId) -> Result<u64, Rejection> {
         let (descriptors, rolls) =
             (self.numbers_in(cluster, DESCRIPTORS).await?, self.numbers_in(cluster, ROLLS).await?);
         Ok(descriptors.into_iter().chain(rolls).max().unwrap_or(0))
     }
 
-    pub(crate) async fn numbers_in(&self, cluster: ClusterId, directory: &str) -> Result<BTreeSet<u64>, Refusal> {
+    pub(crate) async fn numbers_in(&self, cluster: ClusterId, directory: &str) -> Result<BTreeSet<u64>, Rejection> {
         Ok(self.file_versions(cluster, directory).await?.into_keys().collect())
     }
 
-    async fn file_versions(&self, cluster: ClusterId, directory: &str) -> Result<BTreeMap<u64, String>, Refusal> {
+    async fn file_versions(&self, cluster: ClusterId, directory: &str) -> Result<BTreeMap<u64, String>, Rejection> {
         let mut versions = BTreeMap::new();
         self.list(&Path::from(format!("{cluster}/{directory}")), |file| {
             let number = file.location.filename().and_then(|name| name.parse::<u64>().ok());
@@ -187,15 +187,15 @@ impl BlobStore {
     }
 
     /// The numbers of all rolls, and the newest one. A roll that stays unreadable must not hide the backups.
-    async fn newest_roll(&self, cluster: ClusterId) -> Result<(Vec<u64>, Option<(u64, BackupRoll)>), Refusal> {
+    async fn newest_roll(&self, cluster: ClusterId) -> Result<(Vec<u64>, Option<(u64, BackupRoll)>), Rejection> {
         let mut rolls = Vec::new();
         for _ in 0..ROLL_TRIES_MAX {
             rolls = Vec::from_iter(self.numbers_in(cluster, ROLLS).await?);
             let Some(newest) = rolls.last().copied() else { break };
             match self.read_framed(&path_in(cluster, ROLLS, newest)).await {
                 Ok(roll) => return Ok((rolls, Some((newest, roll)))),
-                Err(refusal) if [UNDEFINED_FILE, DATA_CORRUPTED].contains(&refusal.sqlstate()) => {}
-                Err(refusal) => return Err(refusal),
+                Err(rejection) if [UNDEFINED_FILE, DATA_CORRUPTED].contains(&rejection.sqlstate()) => {}
+                Err(rejection) => return Err(rejection),
             }
         }
         Ok((rolls, None))
@@ -208,7 +208,7 @@ impl BlobStore {
         number: u64,
         roll: &BackupRoll,
         rolls: &[u64],
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         self.write_unencrypted(&path_in(cluster, ROLLS, number), roll).await?;
         for earlier in rolls.iter().filter(|earlier| **earlier < number) {
             self.delete(&path_in(cluster, ROLLS, *earlier)).await?;
@@ -216,7 +216,7 @@ impl BlobStore {
         Ok(())
     }
 
-    pub async fn contents(&self, backup: &Backup) -> Result<BackupContents, Refusal> {
+    pub async fn contents(&self, backup: &Backup) -> Result<BackupContents, Rejection> {
         let object = backup.descriptor.contents.clone().unwrap_or_default();
         let bytes = self.read(backup.cluster, &object).await?;
         let decoded = BackupContents::decode(bytes.as_slice());
@@ -224,25 +224,25 @@ impl BlobStore {
     }
 
     /// Makes a backup exist.
-    pub async fn publish(&self, backup: &Backup) -> Result<(), Refusal> {
+    pub async fn publish(&self, backup: &Backup) -> Result<(), Rejection> {
         let version =
             if backup.descriptor.has_access_rules { VIEW_OPTIONS_FORMAT_VERSION } else { FIRST_FORMAT_VERSION };
         self.write_versioned(&path_in(backup.cluster, DESCRIPTORS, backup.number()), version, &backup.descriptor).await
     }
 
     /// Makes a backup cease to exist. Its objects are left to the collector.
-    pub async fn withdraw(&self, cluster: ClusterId, number: u64) -> Result<(), Refusal> {
+    pub async fn withdraw(&self, cluster: ClusterId, number: u64) -> Result<(), Rejection> {
         self.delete(&path_in(cluster, DESCRIPTORS, number)).await
     }
 
-    pub(crate) async fn delete(&self, path: &Path) -> Result<(), Refusal> {
+    pub(crate) async fn delete(&self, path: &Path) -> Result<(), Rejection> {
         match self.request("delete", path, self.objects.delete(path)).await {
-            Err(refusal) if refusal.sqlstate() != UNDEFINED_FILE => Err(refusal),
+            Err(rejection) if rejection.sqlstate() != UNDEFINED_FILE => Err(rejection),
             _ => Ok(()),
         }
     }
 
-    async fn descriptor(&self, cluster: ClusterId, number: u64) -> Result<BackupDescriptor, Refusal> {
+    async fn descriptor(&self, cluster: ClusterId, number: u64) -> Result<BackupDescriptor, Rejection> {
         let path = path_in(cluster, DESCRIPTORS, number);
         let descriptor: BackupDescriptor = self.read_framed(&path).await?;
         if descriptor.number == number {

@@ -2,7 +2,7 @@
 //! from one series. A claim keeps two of them from using one number, and gives the number's objects their origin.
 
 use meridian_proto::timeline::{StoreTimelines, TimelinePoint};
-use meridian_proto::{ClusterId, Refusal};
+use meridian_proto::{ClusterId, Rejection};
 use object_store::path::Path;
 
 use crate::store::BlobStore;
@@ -34,16 +34,16 @@ impl BackupOwnership {
 }
 
 impl BlobStore {
-    pub async fn write_claim(&self, cluster: ClusterId, claim: NumberClaim) -> Result<(), Refusal> {
+    pub async fn write_claim(&self, cluster: ClusterId, claim: NumberClaim) -> Result<(), Rejection> {
         self.write_empty(&claim.path(cluster)).await
     }
 
-    pub async fn delete_claim(&self, cluster: ClusterId, claim: NumberClaim) -> Result<(), Refusal> {
+    pub async fn delete_claim(&self, cluster: ClusterId, claim: NumberClaim) -> Result<(), Rejection> {
         self.delete(&claim.path(cluster)).await
     }
 
     /// The claims of all timelines, in the order of their numbers.
-    pub async fn claims(&self, cluster: ClusterId) -> Result<Vec<NumberClaim>, Refusal> {
+    pub async fn claims(&self, cluster: ClusterId) -> Result<Vec<NumberClaim>, Rejection> {
         let mut claims = Vec::new();
         self.list(&directory(cluster), |file| claims.extend(NumberClaim::at(&file.location))).await?;
         claims.sort_by_key(|claim| claim.number);

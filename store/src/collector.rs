@@ -7,7 +7,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use meridian_proto::sqlstate::DATA_CORRUPTED;
 use meridian_proto::time::US_PER_DAY;
 use meridian_proto::wire::BackupRoll;
-use meridian_proto::{ClusterId, Refusal, TimeUs};
+use meridian_proto::{ClusterId, Rejection, TimeUs};
 use object_store::path::Path;
 
 use crate::backups::{Backup, BackupListing};
@@ -60,15 +60,18 @@ impl BlobStore {
         upto: u64,
         needed: Option<u64>,
         ownership: &BackupOwnership,
-    ) -> Result<GarbageObjects, Refusal> {
+    ) -> Result<GarbageObjects, Rejection> {
         let is_collected = |number: u64| number <= upto && ownership.is_exclusive(number);
         let mut index = self.read_index(cluster).await?;
         let mut sizes = self.candidates(cluster, &mut index, needed).await?;
         sizes.retain(|path, _| number_of(path).is_some_and(is_collected));
         let mut listing = self.backups_below(cluster, upto, &index.backups).await?;
-        if let Some((number, refusal)) = listing.unreadable.pop() {
+        if let Some((number, rejection)) = listing.unreadable.pop() {
             let name = Backup::default_name(number);
-            return Err(failure(refusal.sqlstate(), format!("{refusal}; if this lasts, drop the backup \"{name}\"")));
+            return Err(failure(
+                rejection.sqlstate(),
+                format!("{rejection}; if this lasts, drop the backup \"{name}\""),
+            ));
         }
         if let Some(needed) = needed.filter(|needed| listing.backups.iter().all(|of| of.number() != *needed)) {
             return Err(failure(DATA_CORRUPTED, format!("{} does not list backup {needed}", self.url)));
@@ -104,7 +107,7 @@ impl BlobStore {
         cluster: ClusterId,
         index: &mut CollectorIndex,
         taken: Option<u64>,
-    ) -> Result<HashMap<Path, u64>, Refusal> {
+    ) -> Result<HashMap<Path, u64>, Rejection> {
         let is_next = index.backups.keys().next_back().is_some_and(|last| taken == Some(last + 1));
         if is_next
             && self.directory.is_none()
@@ -118,7 +121,7 @@ impl BlobStore {
     }
 
     /// The caller has made sure, after the search, that no backup above the garbage's numbers had begun.
-    pub async fn delete_garbage(&self, garbage: GarbageObjects) -> Result<(), Refusal> {
+    pub async fn delete_garbage(&self, garbage: GarbageObjects) -> Result<(), Rejection> {
         for number in garbage.late {
             self.withdraw(garbage.cluster, number).await?;
         }

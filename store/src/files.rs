@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use bytes::{Bytes, BytesMut};
-use meridian_proto::Refusal;
+use meridian_proto::Rejection;
 use meridian_proto::sqlstate::{INSUFFICIENT_PRIVILEGE, INVALID_NAME, SERIALIZATION_FAILURE, UNDEFINED_FILE};
 use object_store::path::Path;
 use object_store::{GetOptions, MultipartUpload, ObjectMeta, ObjectStoreExt};
@@ -31,7 +31,7 @@ pub struct FileWriter {
 
 impl StoreLocations {
     /// The files that match a URL, in the order of their names. A `*` stands for any text within one part of the path.
-    pub async fn read_files(&self, url: &str) -> Result<Vec<FileReader>, Refusal> {
+    pub async fn read_files(&self, url: &str) -> Result<Vec<FileReader>, Rejection> {
         let (store, pattern) = self.open_prefix(url).await?;
         let fixed: Path = pattern.parts().take_while(|part| !part.as_ref().contains('*')).collect();
         store.check_within(&fixed).await?;
@@ -48,7 +48,7 @@ impl StoreLocations {
         Ok(objects.into_iter().map(|object| FileReader { store: store.clone(), object, offset: 0 }).collect())
     }
 
-    pub async fn write_file(&self, url: &str) -> Result<FileWriter, Refusal> {
+    pub async fn write_file(&self, url: &str) -> Result<FileWriter, Rejection> {
         let (store, path) = self.open_prefix(url).await?;
         if path.as_ref().contains('*') {
             return Err(failure(INVALID_NAME, "COPY TO writes one file, so its URL cannot contain *".to_owned()));
@@ -57,7 +57,7 @@ impl StoreLocations {
         Ok(FileWriter { store, path, buffer: BytesMut::new(), upload: None })
     }
 
-    async fn open_prefix(&self, url: &str) -> Result<(BlobStore, Path), Refusal> {
+    async fn open_prefix(&self, url: &str) -> Result<(BlobStore, Path), Rejection> {
         let found =
             self.files.iter().find_map(|prefix| Some((prefix, url.strip_prefix(prefix.url())?.strip_prefix('/')?)));
         let (prefix, rest) = found.ok_or_else(outside)?;
@@ -69,7 +69,7 @@ impl StoreLocations {
 }
 
 impl BlobStore {
-    async fn check_within(&self, path: &Path) -> Result<(), Refusal> {
+    async fn check_within(&self, path: &Path) -> Result<(), Rejection> {
         let Some(root) = self.directory.clone() else { return Ok(()) };
         let file = root.join(path.as_ref());
         let check = tokio::task::spawn_blocking(move || resolve_links(&file).starts_with(resolve_links(&root)));
@@ -83,7 +83,7 @@ impl FileReader {
         format!("{}/{}", self.store.url, self.object.location)
     }
 
-    pub async fn next_part(&mut self) -> Result<Option<Bytes>, Refusal> {
+    pub async fn next_part(&mut self) -> Result<Option<Bytes>, Rejection> {
         let (store, path) = (&self.store, &self.object.location);
         store.check_within(path).await?;
         let range = self.offset..self.object.size.min(self.offset + PART_BYTES as u64);
@@ -105,7 +105,7 @@ impl FileReader {
 }
 
 impl FileWriter {
-    pub async fn write(&mut self, mut bytes: &[u8]) -> Result<(), Refusal> {
+    pub async fn write(&mut self, mut bytes: &[u8]) -> Result<(), Rejection> {
         while !bytes.is_empty() {
             if self.buffer.len() == PART_BYTES {
                 self.write_part().await?;
@@ -117,7 +117,7 @@ impl FileWriter {
         Ok(())
     }
 
-    pub async fn finish(mut self) -> Result<(), Refusal> {
+    pub async fn finish(mut self) -> Result<(), Rejection> {
         let Self { store, path, buffer, upload } = &mut self;
         let rest = buffer.split().freeze().into();
         let Some(parts) = upload else {
@@ -129,7 +129,7 @@ impl FileWriter {
         Ok(())
     }
 
-    async fn write_part(&mut self) -> Result<(), Refusal> {
+    async fn write_part(&mut self) -> Result<(), Rejection> {
         let Self { store, path, buffer, upload } = self;
         let upload = match upload {
             Some(upload) => upload,
@@ -157,8 +157,8 @@ pub fn resolve_links(path: &std::path::Path) -> PathBuf {
     resolved.unwrap_or(path)
 }
 
-fn outside() -> Refusal {
-    Refusal::Catalog {
+fn outside() -> Rejection {
+    Rejection::Catalog {
         sqlstate: INSUFFICIENT_PRIVILEGE.to_owned(),
         message: "the URL does not lie below a prefix of files.urls".to_owned(),
         hint: Some("Add its prefix to files.urls on every access node, or use psql's \\copy.".to_owned()),

@@ -1,7 +1,7 @@
 //! Small files that hold one message, with a format version and a checksum. In a store with a key, such a frame lies
 //! encrypted within another one.
 
-use meridian_proto::Refusal;
+use meridian_proto::Rejection;
 use meridian_proto::sqlstate::FEATURE_NOT_SUPPORTED;
 use object_store::ObjectStoreExt;
 use object_store::path::Path;
@@ -19,12 +19,12 @@ const ENCRYPTED_FORMAT_VERSION: u32 = 3;
 const MAGIC: &[u8; 8] = b"MRDNBKUP";
 
 impl BlobStore {
-    pub(crate) async fn write_framed(&self, path: &Path, message: &impl Message) -> Result<(), Refusal> {
+    pub(crate) async fn write_framed(&self, path: &Path, message: &impl Message) -> Result<(), Rejection> {
         self.write_versioned(path, FIRST_FORMAT_VERSION, message).await
     }
 
     /// Writes a file that nodes without the key must read too.
-    pub(crate) async fn write_unencrypted(&self, path: &Path, message: &impl Message) -> Result<(), Refusal> {
+    pub(crate) async fn write_unencrypted(&self, path: &Path, message: &impl Message) -> Result<(), Rejection> {
         self.write_checked(path, frame(FIRST_FORMAT_VERSION, &message.encode_to_vec())).await
     }
 
@@ -33,7 +33,7 @@ impl BlobStore {
         path: &Path,
         version: u32,
         message: &impl Message,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         let (mut bytes, salt) = (frame(version, &message.encode_to_vec()), random_name()?);
         if let Some(key) = self.file_key(path, self.key_id(), &salt)? {
             let payload = [&self.key_id().to_le_bytes()[..], &salt, &key.encrypt(0, &bytes)].concat();
@@ -42,7 +42,7 @@ impl BlobStore {
         self.write_checked(path, bytes).await
     }
 
-    pub(crate) async fn read_framed<M: Message + Default>(&self, path: &Path) -> Result<M, Refusal> {
+    pub(crate) async fn read_framed<M: Message + Default>(&self, path: &Path) -> Result<M, Rejection> {
         let mut bytes = self.read_whole(path).await?;
         if let Some((ENCRYPTED_FORMAT_VERSION, payload)) = unframe(&bytes) {
             bytes = self.decrypt_frame(path, payload)?;
@@ -55,7 +55,7 @@ impl BlobStore {
         M::decode(payload).map_err(|error| self.damage(path, &error.to_string()))
     }
 
-    fn decrypt_frame(&self, path: &Path, payload: &[u8]) -> Result<Vec<u8>, Refusal> {
+    fn decrypt_frame(&self, path: &Path, payload: &[u8]) -> Result<Vec<u8>, Rejection> {
         let damaged = || self.damage(path, "it cannot be decrypted");
         let (key_id, rest) = payload.split_first_chunk::<8>().ok_or_else(damaged)?;
         let (salt, encrypted) = rest.split_at_checked(NAME_BYTES).ok_or_else(damaged)?;
@@ -64,7 +64,7 @@ impl BlobStore {
     }
 
     /// The file is read back, since a store may lose what it has acknowledged.
-    async fn write_checked(&self, path: &Path, bytes: Vec<u8>) -> Result<(), Refusal> {
+    async fn write_checked(&self, path: &Path, bytes: Vec<u8>) -> Result<(), Rejection> {
         self.request("write", path, self.objects.put(path, bytes.clone().into())).await?;
         if self.read_whole(path).await? != bytes {
             return Err(self.damage(path, "it is not what was written"));
@@ -72,7 +72,7 @@ impl BlobStore {
         Ok(())
     }
 
-    async fn read_whole(&self, path: &Path) -> Result<Vec<u8>, Refusal> {
+    async fn read_whole(&self, path: &Path) -> Result<Vec<u8>, Rejection> {
         self.request("read", path, async { self.objects.get(path).await?.bytes().await }).await.map(Vec::from)
     }
 }

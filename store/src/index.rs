@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use meridian_proto::wire::{BackupIndex, IndexedBackup, IndexedObject, StoredObject};
-use meridian_proto::{ClusterId, Refusal};
+use meridian_proto::{ClusterId, Rejection};
 use object_store::path::Path;
 
 use crate::backups::{Backup, BackupListing, objects_of, path_in};
@@ -26,11 +26,11 @@ pub(crate) struct CollectorIndex {
 
 impl BlobStore {
     /// Like [`Self::backups`], but reads only the descriptors that are new or changed since the last collection.
-    pub async fn indexed_backups(&self, cluster: ClusterId) -> Result<BackupListing, Refusal> {
+    pub async fn indexed_backups(&self, cluster: ClusterId) -> Result<BackupListing, Rejection> {
         self.backups_below(cluster, 0, &self.read_index(cluster).await?.backups).await
     }
 
-    pub(crate) async fn read_index(&self, cluster: ClusterId) -> Result<CollectorIndex, Refusal> {
+    pub(crate) async fn read_index(&self, cluster: ClusterId) -> Result<CollectorIndex, Rejection> {
         let files = self.numbers_in(cluster, INDEXES).await?;
         let Some(newest) = files.last() else { return Ok(CollectorIndex::default()) };
         let stored: BackupIndex = self.read_framed(&path_in(cluster, INDEXES, *newest)).await.unwrap_or_default();
@@ -50,7 +50,7 @@ impl BlobStore {
         index: &mut CollectorIndex,
         backups: &[&Backup],
         listing: &BackupListing,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         let known_count = backups.iter().take_while(|backup| index.has(backup)).count();
         // Runs only grow at their ends, so a backup below an indexed one starts the index anew.
         let is_in_order =
@@ -78,7 +78,7 @@ impl BlobStore {
         number: u64,
         index: CollectorIndex,
         is_own: impl Fn(u64) -> bool,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         let CollectorIndex { backups, objects, unlisted_collections, files } = index;
         let (backups, objects) = (backups.into_values().collect(), objects.into_values().collect());
         let stored = BackupIndex { backups, objects, unlisted_collections };

@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, HashMap};
 
 use futures::{StreamExt, TryStreamExt};
 use meridian_proto::wire::StoredObject;
-use meridian_proto::{ClusterId, Refusal};
+use meridian_proto::{ClusterId, Rejection};
 use object_store::path::Path;
 
 use crate::objects::{objects_path, path_of, stored_bytes};
@@ -25,7 +25,7 @@ impl BlobStore {
         &self,
         cluster: ClusterId,
         objects: &[&StoredObject],
-    ) -> Result<ObjectInventory, Refusal> {
+    ) -> Result<ObjectInventory, Rejection> {
         if self.directory.is_some() {
             return self.inventory(cluster).await;
         }
@@ -45,7 +45,7 @@ impl BlobStore {
         Ok(ObjectInventory { cluster, sizes })
     }
 
-    pub async fn inventory(&self, cluster: ClusterId) -> Result<ObjectInventory, Refusal> {
+    pub async fn inventory(&self, cluster: ClusterId) -> Result<ObjectInventory, Rejection> {
         let mut sizes = HashMap::new();
         self.list(&objects_path(cluster), |object| sizes.extend([(object.location, object.size)])).await?;
         Ok(ObjectInventory { cluster, sizes })

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use meridian_proto::Refusal;
+use meridian_proto::Rejection;
 use meridian_proto::sqlstate::{IO_ERROR, OBJECT_NOT_IN_PREREQUISITE_STATE};
 use object_store::aws::{AmazonS3, AmazonS3Builder, Checksum};
 use object_store::local::LocalFileSystem;
@@ -68,12 +68,12 @@ pub struct S3Options {
 }
 
 impl StoreLocations {
-    pub async fn open(&self, url: UrlSetting) -> Result<BlobStore, Refusal> {
+    pub async fn open(&self, url: UrlSetting) -> Result<BlobStore, Rejection> {
         let (location, key) = match url {
             UrlSetting::Backup => (&self.backup, "backup.url"),
             UrlSetting::Restore => (&self.restore, "restore.url"),
         };
-        let missing = || Refusal::Catalog {
+        let missing = || Rejection::Catalog {
             sqlstate: OBJECT_NOT_IN_PREREQUISITE_STATE.to_owned(),
             message: format!("{key} is not configured"),
             hint: Some(format!("Set {key} on every node to the same directory (file:///...) or S3 prefix (s3://...).")),
@@ -119,7 +119,7 @@ impl StoreLocation {
     }
 
     /// A directory must exist. If it were created, backups for an unmounted share would stay on the node's disk.
-    pub async fn open(&self) -> Result<BlobStore, Refusal> {
+    pub async fn open(&self) -> Result<BlobStore, Rejection> {
         let location = self.clone();
         let opening = tokio::task::spawn_blocking(move || location.connect());
         let reason = match tokio::time::timeout(self.timeout, opening).await {

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures::future::try_join;
 use meridian_proto::sqlstate::{IO_ERROR, UNDEFINED_FILE};
 use meridian_proto::wire::StoredObject;
-use meridian_proto::{ClusterId, Refusal};
+use meridian_proto::{ClusterId, Rejection};
 use object_store::path::Path;
 use object_store::{MultipartUpload, ObjectStoreExt, PutPayload};
 use ring::digest::{Context, SHA256};
@@ -47,7 +47,7 @@ pub struct ObjectDownload {
 
 impl BlobStore {
     /// Begins an object of the backup with this number.
-    pub fn upload(&self, cluster: ClusterId, number: u64) -> Result<ObjectUpload, Refusal> {
+    pub fn upload(&self, cluster: ClusterId, number: u64) -> Result<ObjectUpload, Rejection> {
         let object = StoredObject { number, name: random_name()?, ..StoredObject::default() };
         Ok(self.upload_to(path_of(cluster, &object), object))
     }
@@ -58,7 +58,7 @@ impl BlobStore {
         ObjectUpload { store, path, object, digest, waiting: Vec::new(), waiting_bytes: 0, parts: None }
     }
 
-    pub async fn write(&self, cluster: ClusterId, number: u64, bytes: Bytes) -> Result<StoredObject, Refusal> {
+    pub async fn write(&self, cluster: ClusterId, number: u64, bytes: Bytes) -> Result<StoredObject, Rejection> {
         let mut upload = self.upload(cluster, number)?;
         upload.write(bytes).await?;
         upload.finish().await
@@ -73,7 +73,7 @@ impl BlobStore {
         ObjectDownload { store: self.clone(), path, object: object.clone(), digest: Context::new(&SHA256), position: 0 }
     }
 
-    pub async fn read(&self, cluster: ClusterId, object: &StoredObject) -> Result<Vec<u8>, Refusal> {
+    pub async fn read(&self, cluster: ClusterId, object: &StoredObject) -> Result<Vec<u8>, Rejection> {
         let (mut download, mut bytes) = (self.download(cluster, object), Vec::new());
         while let Some(part) = download.next().await? {
             bytes.extend_from_slice(&part);
@@ -88,7 +88,7 @@ impl ObjectUpload {
         self
     }
 
-    pub async fn write(&mut self, mut bytes: Bytes) -> Result<(), Refusal> {
+    pub async fn write(&mut self, mut bytes: Bytes) -> Result<(), Rejection> {
         let part_bytes = if self.store.shared_disk.is_some() { FILE_PART_BYTES } else { PART_BYTES };
         while !bytes.is_empty() {
             // Some servers demand parts of equal size.
@@ -102,7 +102,7 @@ impl ObjectUpload {
         Ok(())
     }
 
-    pub async fn finish(mut self) -> Result<StoredObject, Refusal> {
+    pub async fn finish(mut self) -> Result<StoredObject, Rejection> {
         if self.parts.is_some() || self.store.shared_disk.is_some() {
             self.send_part().await?;
             self.complete_parts().await?;
@@ -116,7 +116,7 @@ impl ObjectUpload {
         Ok(StoredObject { sha256, ..self.object.clone() })
     }
 
-    async fn send_part(&mut self) -> Result<(), Refusal> {
+    async fn send_part(&mut self) -> Result<(), Rejection> {
         let (plain, payload) = self.take_waiting().await?;
         let (store, path) = (&self.store, &self.path);
         let parts = match &mut self.parts {
@@ -130,20 +130,20 @@ impl ObjectUpload {
         try_join(written, hash(self.digest.as_mut(), plain)).await.map(drop)
     }
 
-    async fn complete_parts(&mut self) -> Result<(), Refusal> {
+    async fn complete_parts(&mut self) -> Result<(), Rejection> {
         let (Some(parts), store, path) = (&mut self.parts, &self.store, &self.path) else { return Ok(()) };
         match store.request("write", path, parts.complete()).await {
             // S3 no longer knows an upload that an earlier attempt has completed.
-            Err(refusal) if refusal.sqlstate() == UNDEFINED_FILE && store.directory.is_none() => {
+            Err(rejection) if rejection.sqlstate() == UNDEFINED_FILE && store.directory.is_none() => {
                 let found = store.request("write", path, store.objects.head(path)).await?;
-                if found.size == stored_bytes(&self.object) { Ok(()) } else { Err(refusal) }
+                if found.size == stored_bytes(&self.object) { Ok(()) } else { Err(rejection) }
             }
             completed => completed.map(drop),
         }
     }
 
     /// The waiting bytes as they were given, and as they are stored.
-    async fn take_waiting(&mut self) -> Result<(Vec<Bytes>, PutPayload), Refusal> {
+    async fn take_waiting(&mut self) -> Result<(Vec<Bytes>, PutPayload), Rejection> {
         let (position, plain) = (self.object.bytes, std::mem::take(&mut self.waiting));
         self.object.bytes += std::mem::take(&mut self.waiting_bytes) as u64;
         // The name is the salt of the object's key.
@@ -169,7 +169,7 @@ impl Drop for ObjectUpload {
 }
 
 impl ObjectDownload {
-    pub async fn next(&mut self) -> Result<Option<Bytes>, Refusal> {
+    pub async fn next(&mut self) -> Result<Option<Bytes>, Rejection> {
         let part_bytes = if self.store.directory.is_some() { FILE_PART_BYTES } else { PART_BYTES };
         let end = self.object.bytes.min(self.position + part_bytes as u64);
         if self.position == end {
@@ -185,7 +185,7 @@ impl ObjectDownload {
     }
 
     /// Some bytes, for a caller that has checksums of its own.
-    pub async fn unchecked(&self, range: Range<u64>) -> Result<Bytes, Refusal> {
+    pub async fn unchecked(&self, range: Range<u64>) -> Result<Bytes, Rejection> {
         let Some(key) = self.store.file_key(&self.path, self.object.key_id, &self.object.name)? else {
             return self.stored_range(range).await;
         };
@@ -197,12 +197,12 @@ impl ObjectDownload {
     }
 
     /// Reads the rest of the object only to check it.
-    pub async fn verify(mut self) -> Result<(), Refusal> {
+    pub async fn verify(mut self) -> Result<(), Rejection> {
         while self.next().await?.is_some() {}
         Ok(())
     }
 
-    async fn stored_range(&self, range: Range<u64>) -> Result<Bytes, Refusal> {
+    async fn stored_range(&self, range: Range<u64>) -> Result<Bytes, Rejection> {
         let started = Instant::now();
         let (store, path) = (&self.store, &self.path);
         let read = store.request("read", path, store.objects.get_range(path, range.clone())).await;
@@ -220,7 +220,7 @@ impl ObjectDownload {
     }
 }
 
-async fn hash(digest: Option<&mut Context>, parts: Vec<Bytes>) -> Result<(), Refusal> {
+async fn hash(digest: Option<&mut Context>, parts: Vec<Bytes>) -> Result<(), Rejection> {
     let Some(digest) = digest else { return Ok(()) };
     let mut next = digest.clone();
     let hashed = compute(move || {
@@ -232,8 +232,8 @@ async fn hash(digest: Option<&mut Context>, parts: Vec<Bytes>) -> Result<(), Ref
 }
 
 /// A part takes milliseconds, for which the runtime's thread would delay statements and heartbeats.
-pub(crate) async fn compute<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Refusal> {
-    tokio::task::spawn_blocking(work).await.map_err(|_| Refusal::Unavailable("the node is stopping".to_owned()))
+pub(crate) async fn compute<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Rejection> {
+    tokio::task::spawn_blocking(work).await.map_err(|_| Rejection::Unavailable("the node is stopping".to_owned()))
 }
 
 /// The size of the object's file.
@@ -242,7 +242,7 @@ pub fn stored_bytes(object: &StoredObject) -> u64 {
     if object.key_id == 0 { object.bytes } else { encrypted_bytes(object.bytes) }
 }
 
-pub(crate) fn random_name() -> Result<Vec<u8>, Refusal> {
+pub(crate) fn random_name() -> Result<Vec<u8>, Rejection> {
     let mut name = vec![0; NAME_BYTES];
     SystemRandom::new().fill(&mut name).map_err(|_| failure(IO_ERROR, "no random numbers".to_owned()))?;
     Ok(name)

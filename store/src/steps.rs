@@ -9,7 +9,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use meridian_proto::archive::StepName;
 use meridian_proto::sqlstate::{FEATURE_NOT_SUPPORTED, UNDEFINED_FILE};
 use meridian_proto::wire::{StepDescriptor, StoredObject};
-use meridian_proto::{ClusterId, Refusal};
+use meridian_proto::{ClusterId, Rejection};
 use object_store::ObjectStoreExt;
 use object_store::path::Path;
 use prost::Message;
@@ -47,7 +47,7 @@ impl ArchiveFiles {
 
     /// Writes an object of the step with this number. It ends with a CRC, since every row of the cluster passes here
     /// and SHA-256 would cost as much as all other work of a step.
-    pub async fn write(&self, number: u64, message: &impl Message) -> Result<StoredObject, Refusal> {
+    pub async fn write(&self, number: u64, message: &impl Message) -> Result<StoredObject, Rejection> {
         let object = StoredObject { number, name: random_name()?, ..StoredObject::default() };
         let mut upload = self.store.upload_to(self.object_path(&object), object).without_digest();
         let bytes = Bytes::from(message.encode_to_vec());
@@ -57,12 +57,12 @@ impl ArchiveFiles {
         upload.finish().await
     }
 
-    pub async fn read<M: Message + Default>(&self, object: &StoredObject) -> Result<M, Refusal> {
+    pub async fn read<M: Message + Default>(&self, object: &StoredObject) -> Result<M, Rejection> {
         let bytes = self.checked_bytes(object).await?;
         M::decode(bytes).map_err(|error| self.store.damage(&self.object_path(object), &error.to_string()))
     }
 
-    async fn checked_bytes(&self, object: &StoredObject) -> Result<Bytes, Refusal> {
+    async fn checked_bytes(&self, object: &StoredObject) -> Result<Bytes, Rejection> {
         let path = self.object_path(object);
         let bytes = self.store.download_from(path.clone(), object).unchecked(0..object.bytes).await?;
         let check = move || {
@@ -72,7 +72,7 @@ impl ArchiveFiles {
         compute(check).await?.ok_or_else(|| self.store.damage(&path, "its checksum is wrong"))
     }
 
-    pub async fn check(&self, object: &StoredObject, depth: VerifyDepth) -> Result<(), Refusal> {
+    pub async fn check(&self, object: &StoredObject, depth: VerifyDepth) -> Result<(), Rejection> {
         if depth == VerifyDepth::Full {
             return self.checked_bytes(object).await.map(drop);
         }
@@ -84,16 +84,16 @@ impl ArchiveFiles {
     }
 
     /// Checks that this node sees the objects that others have written.
-    pub async fn check_written(&self, objects: Vec<&StoredObject>) -> Result<(), Refusal> {
+    pub async fn check_written(&self, objects: Vec<&StoredObject>) -> Result<(), Rejection> {
         let checks: Vec<_> = objects.into_iter().map(|object| self.check(object, VerifyDepth::Listing)).collect();
         stream::iter(checks).buffer_unordered(CHECKS_AT_ONCE).try_collect().await
     }
 
-    pub async fn write_descriptor(&self, name: &StepName, descriptor: &StepDescriptor) -> Result<(), Refusal> {
+    pub async fn write_descriptor(&self, name: &StepName, descriptor: &StepDescriptor) -> Result<(), Rejection> {
         self.store.write_framed(&self.descriptor_path(name), descriptor).await
     }
 
-    pub async fn descriptor(&self, name: &StepName) -> Result<StepDescriptor, Refusal> {
+    pub async fn descriptor(&self, name: &StepName) -> Result<StepDescriptor, Rejection> {
         let path = self.descriptor_path(name);
         let descriptor: StepDescriptor = self.store.read_framed(&path).await?;
         if descriptor.format > ARCHIVE_FORMAT_VERSION {
@@ -108,11 +108,11 @@ impl ArchiveFiles {
     }
 
     /// Makes a step exist. Idempotent.
-    pub async fn publish(&self, name: &StepName) -> Result<(), Refusal> {
+    pub async fn publish(&self, name: &StepName) -> Result<(), Rejection> {
         self.store.write_empty(&self.marker_path(name)).await
     }
 
-    pub async fn has_step(&self, name: &StepName) -> Result<bool, Refusal> {
+    pub async fn has_step(&self, name: &StepName) -> Result<bool, Rejection> {
         let path = self.marker_path(name);
         match self.store.request("read", &path, self.store.objects.head(&path)).await {
             Err(error) if error.sqlstate() == UNDEFINED_FILE => Ok(false),
@@ -121,19 +121,19 @@ impl ArchiveFiles {
     }
 
     /// The steps of all timelines, in the order of their numbers.
-    pub async fn steps(&self) -> Result<Vec<StepName>, Refusal> {
+    pub async fn steps(&self) -> Result<Vec<StepName>, Rejection> {
         self.markers_below(&self.root(MARKERS)).await
     }
 
     /// The steps that have this number. Each timeline has its own.
-    pub async fn steps_numbered(&self, number: u64) -> Result<Vec<StepName>, Refusal> {
+    pub async fn steps_numbered(&self, number: u64) -> Result<Vec<StepName>, Rejection> {
         let mut steps = self.markers_below(&self.group_path(MARKERS, number / GROUP_STEPS)).await?;
         steps.retain(|step| step.number == number);
         Ok(steps)
     }
 
     /// The greatest number of a step; 0 if there is none.
-    pub async fn last_number(&self) -> Result<u64, Refusal> {
+    pub async fn last_number(&self) -> Result<u64, Rejection> {
         for group in self.groups(MARKERS).await?.into_iter().rev() {
             if let Some(last) = self.markers_below(&self.group_path(MARKERS, group)).await?.pop() {
                 return Ok(last.number);
@@ -143,7 +143,7 @@ impl ArchiveFiles {
     }
 
     /// Deletes the steps below a number, with the files of failed attempts. Markers go first.
-    pub async fn delete_below(&self, number: u64) -> Result<(), Refusal> {
+    pub async fn delete_below(&self, number: u64) -> Result<(), Rejection> {
         for kind in [MARKERS, CONTENTS] {
             for group in self.groups(kind).await?.into_iter().take_while(|group| group * GROUP_STEPS < number) {
                 let (directory, mut paths) = (self.group_path(kind, group), Vec::new());
@@ -172,14 +172,14 @@ impl ArchiveFiles {
         self.group_path(MARKERS, name.number / GROUP_STEPS).join(name.to_string())
     }
 
-    async fn markers_below(&self, directory: &Path) -> Result<Vec<StepName>, Refusal> {
+    async fn markers_below(&self, directory: &Path) -> Result<Vec<StepName>, Rejection> {
         let mut steps = Vec::new();
         self.store.list(directory, |file| steps.extend(file.location.filename().and_then(StepName::parse))).await?;
         steps.sort_unstable();
         Ok(steps)
     }
 
-    async fn groups(&self, kind: &str) -> Result<BTreeSet<u64>, Refusal> {
+    async fn groups(&self, kind: &str) -> Result<BTreeSet<u64>, Rejection> {
         let root = self.root(kind);
         let listed = self.store.request("list", &root, self.store.objects.list_with_delimiter(Some(&root))).await?;
         Ok(listed.common_prefixes.iter().filter_map(|group| group.filename()?.parse().ok()).collect())
@@ -204,7 +204,7 @@ impl ArchiveFiles {
 }
 
 /// A random value for [`StepName::nonce`].
-pub fn step_nonce() -> Result<u64, Refusal> {
+pub fn step_nonce() -> Result<u64, Rejection> {
     Ok(random_name()?.first_chunk().map_or(0, |bytes| u64::from_le_bytes(*bytes)).max(1))
 }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::TryStreamExt;
-use meridian_proto::Refusal;
+use meridian_proto::Rejection;
 use meridian_proto::sqlstate::{DATA_CORRUPTED, DISK_FULL, IO_ERROR, OBJECT_NOT_IN_PREREQUISITE_STATE, UNDEFINED_FILE};
 use object_store::path::Path;
 use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt, PutPayload};
@@ -68,7 +68,7 @@ impl BlobStore {
     }
 
     /// Rejects work for an access node that encrypts differently, before any row is written.
-    pub fn check_key_id(&self, expected: u64) -> Result<(), Refusal> {
+    pub fn check_key_id(&self, expected: u64) -> Result<(), Rejection> {
         let tell = |id: u64| if id == 0 { "no key".to_owned() } else { format!("key {id:016x}") };
         if self.key_id() == expected {
             return Ok(());
@@ -78,7 +78,7 @@ impl BlobStore {
     }
 
     /// `None` for the key id 0, which stands for a file that is not encrypted.
-    pub(crate) fn file_key(&self, path: &Path, key_id: u64, salt: &[u8]) -> Result<Option<FileKey>, Refusal> {
+    pub(crate) fn file_key(&self, path: &Path, key_id: u64, salt: &[u8]) -> Result<Option<FileKey>, Rejection> {
         let missing = || {
             let message = format!("{}/{path} is encrypted with key {key_id:016x}, which this node lacks", self.url);
             wrong_key(message, format!("Add the key to {}.key_file on every node.", self.purpose.name()))
@@ -92,7 +92,7 @@ impl BlobStore {
         verb: &str,
         path: &Path,
         request: impl Future<Output = object_store::Result<T>>,
-    ) -> Result<T, Refusal> {
+    ) -> Result<T, Rejection> {
         let (sqlstate, reason) = match tokio::time::timeout(self.timeout, request).await {
             Ok(Ok(answer)) => return Ok(answer),
             Ok(Err(error)) => (sqlstate_of(&error), self.without_secrets(explain(&error))),
@@ -105,7 +105,7 @@ impl BlobStore {
     }
 
     /// Calls `each` for all objects below a path.
-    pub(crate) async fn list(&self, below: &Path, mut each: impl FnMut(ObjectMeta)) -> Result<(), Refusal> {
+    pub(crate) async fn list(&self, below: &Path, mut each: impl FnMut(ObjectMeta)) -> Result<(), Rejection> {
         let mut listed = self.objects.list(Some(below));
         while let Some(object) = self.request("list", below, listed.try_next()).await? {
             each(object);
@@ -114,7 +114,7 @@ impl BlobStore {
     }
 
     /// Writes a file whose name says everything.
-    pub(crate) async fn write_empty(&self, path: &Path) -> Result<(), Refusal> {
+    pub(crate) async fn write_empty(&self, path: &Path) -> Result<(), Rejection> {
         self.request("write", path, self.objects.put(path, PutPayload::new())).await.map(drop)
     }
 
@@ -126,7 +126,7 @@ impl BlobStore {
         (!matches!(found, Ok(Ok(true)))).then_some(directory)
     }
 
-    pub(crate) fn damage(&self, path: &Path, reason: &str) -> Refusal {
+    pub(crate) fn damage(&self, path: &Path, reason: &str) -> Rejection {
         failure(DATA_CORRUPTED, format!("{}/{path} is damaged: {reason}", self.url))
     }
 
@@ -136,12 +136,12 @@ impl BlobStore {
 }
 
 /// A failure of the store says nothing about a node or a replica, so it is no rejection that nodes act on.
-pub(crate) fn failure(sqlstate: &str, message: String) -> Refusal {
-    Refusal::Statement { sqlstate: sqlstate.to_owned(), message }
+pub(crate) fn failure(sqlstate: &str, message: String) -> Rejection {
+    Rejection::Statement { sqlstate: sqlstate.to_owned(), message }
 }
 
-fn wrong_key(message: String, hint: String) -> Refusal {
-    Refusal::Catalog { sqlstate: OBJECT_NOT_IN_PREREQUISITE_STATE.to_owned(), message, hint: Some(hint) }
+fn wrong_key(message: String, hint: String) -> Rejection {
+    Rejection::Catalog { sqlstate: OBJECT_NOT_IN_PREREQUISITE_STATE.to_owned(), message, hint: Some(hint) }
 }
 
 fn causes<'a>(error: &'a (dyn Error + 'static)) -> impl Iterator<Item = &'a (dyn Error + 'static)> {

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use meridian_proto::sqlstate::{DATA_CORRUPTED, IO_ERROR, UNDEFINED_FILE};
 use meridian_proto::timeline::TimelinePoint;
 use meridian_proto::wire::StoredObject;
-use meridian_proto::{ChunkId, ClusterId, Refusal, SegmentId};
+use meridian_proto::{ChunkId, ClusterId, Rejection, SegmentId};
 use object_store::ObjectStoreExt;
 use object_store::path::Path;
 
@@ -38,17 +38,19 @@ pub struct ListedObject {
 }
 
 impl BlobStore {
-    pub async fn upload_tiered(&self, object: TierObject, origin: TimelinePoint) -> Result<ObjectUpload, Refusal> {
+    pub async fn upload_tiered(&self, object: TierObject, origin: TimelinePoint) -> Result<ObjectUpload, Rejection> {
         self.write_empty(&object.origin_path(origin)).await?;
         Ok(self.upload_to(object.path(), StoredObject::default()))
     }
 
     /// A range of an object that must have `bytes` in all.
-    pub async fn read_tiered(&self, object: TierObject, bytes: u64, range: Range<u64>) -> Result<Bytes, Refusal> {
+    pub async fn read_tiered(&self, object: TierObject, bytes: u64, range: Range<u64>) -> Result<Bytes, Rejection> {
         let (path, started) = (object.path(), Instant::now());
         match self.request("read", &path, self.objects.get_range(&path, range.clone())).await {
             Ok(read) if read.len() as u64 == range.end - range.start => Ok(read),
-            Err(refusal) if refusal.sqlstate() != UNDEFINED_FILE && started.elapsed() > ANSWERED_WITHIN => Err(refusal),
+            Err(rejection) if rejection.sqlstate() != UNDEFINED_FILE && started.elapsed() > ANSWERED_WITHIN => {
+                Err(rejection)
+            }
             read => {
                 self.check_tiered(object, bytes).await?;
                 read.and(Err(failure(IO_ERROR, format!("a read of {}/{path} was cut off", self.url))))
@@ -58,12 +60,12 @@ impl BlobStore {
 
     /// # Errors
     /// XX001 if the object is missing or has another size.
-    pub async fn check_tiered(&self, object: TierObject, bytes: u64) -> Result<(), Refusal> {
+    pub async fn check_tiered(&self, object: TierObject, bytes: u64) -> Result<(), Rejection> {
         let path = object.path();
         match self.request("read", &path, self.objects.head(&path)).await {
             Ok(found) if found.size == bytes => Ok(()),
             Ok(found) => Err(self.damage(&path, &format!("it has {} bytes, not {bytes}", found.size))),
-            Err(refusal) if refusal.sqlstate() != UNDEFINED_FILE => Err(refusal),
+            Err(rejection) if rejection.sqlstate() != UNDEFINED_FILE => Err(rejection),
             Err(_) if self.missing_directory(&root(object.cluster)).await.is_some() => {
                 Err(self.no_directory(object.cluster))
             }
@@ -71,7 +73,7 @@ impl BlobStore {
         }
     }
 
-    pub async fn list_tiered(&self, cluster: ClusterId) -> Result<Vec<ListedObject>, Refusal> {
+    pub async fn list_tiered(&self, cluster: ClusterId) -> Result<Vec<ListedObject>, Rejection> {
         let mut listed = BTreeMap::new();
         self.list(&root(cluster), |file| {
             if let Some(object) = TierObject::at(cluster, &file.location) {
@@ -84,7 +86,7 @@ impl BlobStore {
         Ok(listed.into_values().collect())
     }
 
-    pub async fn delete_tiered(&self, ListedObject { object, origin }: ListedObject) -> Result<(), Refusal> {
+    pub async fn delete_tiered(&self, ListedObject { object, origin }: ListedObject) -> Result<(), Rejection> {
         self.delete(&object.path()).await?;
         let Some(origin) = origin else { return Ok(()) };
         self.delete(&object.origin_path(origin)).await
@@ -102,7 +104,7 @@ impl BlobStore {
     /// Makes sure that a directory has the cluster's tier. A write into the mount point of a missing share would hide
     /// the only copy of its rows. So the tier is created only if it `is_new` to the catalog, and the node lacks the
     /// file `seen`.
-    pub async fn check_mounted(&self, cluster: ClusterId, seen: PathBuf, is_new: bool) -> Result<(), Refusal> {
+    pub async fn check_mounted(&self, cluster: ClusterId, seen: PathBuf, is_new: bool) -> Result<(), Rejection> {
         let Some(directory) = self.directory.as_ref().map(|directory| directory.join(root(cluster).as_ref())) else {
             return Ok(());
         };
@@ -122,7 +124,7 @@ impl BlobStore {
         }
     }
 
-    fn no_directory(&self, cluster: ClusterId) -> Refusal {
+    fn no_directory(&self, cluster: ClusterId) -> Rejection {
         self.purpose.note(RequestEvent::Failure);
         failure(IO_ERROR, format!("{} has no directory {}", self.url, root(cluster)))
     }

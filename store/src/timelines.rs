@@ -2,7 +2,7 @@
 
 use meridian_proto::sqlstate::UNDEFINED_FILE;
 use meridian_proto::timeline::{CatalogTimeline, StoreTimelines, TimelinePoint};
-use meridian_proto::{ClusterId, Refusal, wire};
+use meridian_proto::{ClusterId, Rejection, wire};
 use object_store::path::Path;
 
 use crate::store::BlobStore;
@@ -19,7 +19,7 @@ struct Announcement {
 
 impl BlobStore {
     /// Tells the cluster's copies that this timeline needs its objects.
-    pub async fn announce(&self, cluster: ClusterId, timeline: &CatalogTimeline) -> Result<(), Refusal> {
+    pub async fn announce(&self, cluster: ClusterId, timeline: &CatalogTimeline) -> Result<(), Rejection> {
         self.write_unencrypted(&path_of(cluster, timeline.tip()), &wire::CatalogTimeline::from(timeline)).await
     }
 
@@ -28,8 +28,8 @@ impl BlobStore {
     pub async fn timelines(
         &self,
         cluster: ClusterId,
-        confirmed: impl Future<Output = Result<CatalogTimeline, Refusal>>,
-    ) -> Result<StoreTimelines, Refusal> {
+        confirmed: impl Future<Output = Result<CatalogTimeline, Rejection>>,
+    ) -> Result<StoreTimelines, Rejection> {
         let mut listed = Vec::new();
         self.list(&directory(cluster), |file| {
             let point = file.location.filename().and_then(TimelinePoint::parse);
@@ -40,7 +40,7 @@ impl BlobStore {
         for tip in own.foreign_tips(listed.iter().map(|announcement| announcement.point)) {
             match self.read_framed::<wire::CatalogTimeline>(&path_of(cluster, tip)).await {
                 // An announcement that has just been replaced says nothing about its fork, so everything is shared.
-                Err(refusal) if refusal.sqlstate() == UNDEFINED_FILE => others.push(own.clone()),
+                Err(rejection) if rejection.sqlstate() == UNDEFINED_FILE => others.push(own.clone()),
                 read => others.push(CatalogTimeline::from(&read?)),
             }
         }

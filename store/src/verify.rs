@@ -3,7 +3,7 @@
 use futures::{StreamExt, TryStreamExt, stream};
 use meridian_proto::sqlstate::DATA_CORRUPTED;
 use meridian_proto::wire::StoredObject;
-use meridian_proto::{ClusterId, Refusal};
+use meridian_proto::{ClusterId, Rejection};
 use object_store::ObjectStoreExt;
 
 use crate::backups::{Backup, objects_of};
@@ -31,7 +31,7 @@ impl BlobStore {
         backup: &Backup,
         depth: VerifyDepth,
         advance: &(dyn Fn(u64) + Sync),
-    ) -> Result<Vec<String>, Refusal> {
+    ) -> Result<Vec<String>, Rejection> {
         let (contents, inventory) = (self.contents(backup).await?, &self.inventory(backup.cluster).await?);
         let checks = contents.images.iter().flat_map(objects_of).map(|object| async move {
             let flaw = match inventory.flaw(object) {
@@ -39,18 +39,18 @@ impl BlobStore {
                 flaw => flaw,
             };
             advance(object.bytes);
-            Ok::<_, Refusal>(Vec::from_iter(flaw))
+            Ok::<_, Rejection>(Vec::from_iter(flaw))
         });
         stream::iter(checks).buffered(READS_MAX).try_concat().await
     }
 
     /// A failed read counts against the object only while the store gives the backup's contents.
-    async fn damage_of(&self, backup: &Backup, object: &StoredObject) -> Result<Option<String>, Refusal> {
-        let Err(refusal) = self.download(backup.cluster, object).verify().await else { return Ok(None) };
-        if refusal.sqlstate() != DATA_CORRUPTED {
+    async fn damage_of(&self, backup: &Backup, object: &StoredObject) -> Result<Option<String>, Rejection> {
+        let Err(rejection) = self.download(backup.cluster, object).verify().await else { return Ok(None) };
+        if rejection.sqlstate() != DATA_CORRUPTED {
             self.probe(backup.cluster, &backup.descriptor.contents.clone().unwrap_or_default()).await?;
         }
-        Ok(Some(refusal.to_string()))
+        Ok(Some(rejection.to_string()))
     }
 
     /// Whether an object that could not be read will stay so. S3's other failures, such as throttling, pass.
@@ -64,7 +64,7 @@ impl BlobStore {
     }
 
     /// Reads the first byte of an object. A listing also shows objects that S3 has archived and no longer gives out.
-    pub async fn probe(&self, cluster: ClusterId, object: &StoredObject) -> Result<(), Refusal> {
+    pub async fn probe(&self, cluster: ClusterId, object: &StoredObject) -> Result<(), Rejection> {
         self.download(cluster, object).unchecked(0..1).await.map(drop)
     }
 }

@@ -13,14 +13,14 @@ const POWER_SCALE: u32 = 16;
 
 /// Parses a number by a template.
 pub(super) fn read(text: &str, template: &NumberTemplate) -> Result<Numeric> {
-    let refused = if template.is_roman {
+    let rejected = if template.is_roman {
         Some("\"RN\" not supported for input")
     } else if template.is_scientific {
         Some("\"EEEE\" not supported for input")
     } else {
         None
     };
-    if let Some(message) = refused {
+    if let Some(message) = rejected {
         return Err(refusal(FEATURE_NOT_SUPPORTED, message));
     }
     let mut reader = Reader { text, place: 0, template, sign: None, digits: String::new(), point: None };

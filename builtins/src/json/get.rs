@@ -279,8 +279,8 @@ fn values(text: &str, take: &mut dyn FnMut(&str)) -> Result<()> {
     members(text, || refusal(INVALID_PARAMETER_VALUE, "cannot call jsonb_each on a non-object"), |_, value| take(value))
 }
 
-fn members(text: &str, refused: impl Fn() -> DataFusionError, mut take: impl FnMut(&str, &str)) -> Result<()> {
-    let JsonTree::Object(members) = parse(text)? else { return Err(refused()) };
+fn members(text: &str, rejected: impl Fn() -> DataFusionError, mut take: impl FnMut(&str, &str)) -> Result<()> {
+    let JsonTree::Object(members) = parse(text)? else { return Err(rejected()) };
     let mut written = String::new();
     for (key, value) in members {
         written.clear();

@@ -172,8 +172,8 @@ fn element(text: &str, index: i64) -> Option<&str> {
 
 fn elements(text: &str) -> Result<Vec<&str>> {
     let what = if text.starts_with('{') { "a non-array" } else { "a scalar" };
-    let refused = || refusal(INVALID_PARAMETER_VALUE, format!("cannot call json_array_elements on {what}"));
-    Ok(parts(text, '[').ok_or_else(refused)?.collect())
+    let rejected = || refusal(INVALID_PARAMETER_VALUE, format!("cannot call json_array_elements on {what}"));
+    Ok(parts(text, '[').ok_or_else(rejected)?.collect())
 }
 
 fn all_members(text: &str) -> Result<impl Iterator<Item = (&str, &str)>> {
@@ -203,9 +203,9 @@ fn lists(columns: &[ArrayRef], show: JsonFormatter, parts: fn(&str) -> Result<Ve
 fn lengths(columns: &[ArrayRef]) -> Result<ArrayRef> {
     let one = |text: &str| {
         let what = if text.starts_with('{') { "a non-array" } else { "a scalar" };
-        let refused = || refusal(INVALID_PARAMETER_VALUE, format!("cannot get array length of {what}"));
+        let rejected = || refusal(INVALID_PARAMETER_VALUE, format!("cannot get array length of {what}"));
         // A text has at most 2^30 bytes, so the count fits an i32.
-        parts(text, '[').map(|elements| elements.count() as i32).ok_or_else(refused)
+        parts(text, '[').map(|elements| elements.count() as i32).ok_or_else(rejected)
     };
     let lengths = strings_of(&columns[0]).iter().map(|text| text.map(str::trim_ascii).map(one).transpose());
     Ok(Arc::new(lengths.collect::<Result<Int32Array>>()?))

@@ -100,7 +100,7 @@ fn parts(columns: &[ArrayRef]) -> Result<ArrayRef> {
 
 fn part(unit: &str, time: ZonedTime) -> Result<Numeric> {
     const US_PER_MINUTE: i64 = 60 * US_PER_SECOND;
-    let refused =
+    let rejected =
         |sqlstate, how| Err(refusal(sqlstate, format!("unit \"{unit}\" not {how} for type time with time zone")));
     let (digits, scale) = match (unit, SqlTimeUnit::parse(unit)) {
         ("timezone", _) => (time.east_s.into(), 0),
@@ -112,8 +112,8 @@ fn part(unit: &str, time: ZonedTime) -> Result<Numeric> {
         (_, Some(SqlTimeUnit::Second)) => (time.local_us % US_PER_MINUTE, 6),
         (_, Some(SqlTimeUnit::Millisecond)) => (time.local_us % US_PER_MINUTE, 3),
         (_, Some(SqlTimeUnit::Microsecond)) => (time.local_us % US_PER_MINUTE, 0),
-        (_, Some(_)) => return refused(FEATURE_NOT_SUPPORTED, "supported"),
-        (_, None) => return refused(INVALID_PARAMETER_VALUE, "recognized"),
+        (_, Some(_)) => return rejected(FEATURE_NOT_SUPPORTED, "supported"),
+        (_, None) => return rejected(INVALID_PARAMETER_VALUE, "recognized"),
     };
     Ok(Numeric::of_decimal(digits.into(), scale))
 }

@@ -309,8 +309,8 @@ mod tests {
         let count = |count: i64| -> ArrayRef { Arc::new(Int64Array::from(vec![count])) };
         assert_eq!(only(repeated(&[string_array(&["ab"]), count(3)])), "ababab");
         assert_eq!(only(repeated(&[string_array(&["ab"]), count(-3)])), "");
-        let refused = repeated(&[string_array(&["ab"]), count(i64::MAX)]);
-        assert!(matches!(refused, Err(DataFusionError::External(_))), "{refused:?}");
+        let rejected = repeated(&[string_array(&["ab"]), count(i64::MAX)]);
+        assert!(matches!(rejected, Err(DataFusionError::External(_))), "{rejected:?}");
         assert!(padded(&[string_array(&["ab"]), count(2_000_000_000)], Side::Left).is_err());
     }
 

@@ -26,7 +26,7 @@ enum Treatment {
     NotLeader,
     /// The member does not take the proposal.
     Unavailable,
-    Refuse,
+    Reject,
 }
 
 /// A member of the meta group that serves proposals only.
@@ -60,10 +60,10 @@ impl Meta for Member {
         let outcome = match treatment {
             Treatment::Answer => Outcome::Reply(CommandReply::Done.into()),
             Treatment::Swallow => std::future::pending().await,
-            Treatment::Unknown => return Err(Refusal::OutcomeUnknown("no quorum".to_owned()).into()),
+            Treatment::Unknown => return Err(Rejection::OutcomeUnknown("no quorum".to_owned()).into()),
             Treatment::NotLeader => Outcome::NotLeader(wire::NotLeader::default()),
-            Treatment::Unavailable => return Err(Refusal::Unavailable("starting".to_owned()).into()),
-            Treatment::Refuse => Outcome::Refusal(Refusal::catalog("42P07", "it exists").into()),
+            Treatment::Unavailable => return Err(Rejection::Unavailable("starting".to_owned()).into()),
+            Treatment::Reject => Outcome::Refusal(Rejection::catalog("42P07", "it exists").into()),
         };
         Ok(Response::new(wire::ProposeResponse { outcome: Some(outcome), version: 7 }))
     }
@@ -114,7 +114,7 @@ impl Meta for Member {
 }
 
 /// Proposes a command to a member that behaves like this. Also returns the proposals that the member took.
-async fn propose(wait: Duration, treat: Treat) -> (Result<CommandReply, Refusal>, Vec<(u64, u64)>) {
+async fn propose(wait: Duration, treat: Treat) -> (Result<CommandReply, Rejection>, Vec<(u64, u64)>) {
     let member = Member { treat, taken: Arc::default(), asked: Arc::default() };
     let channels = ChannelPool::new();
     let served = channels.listen_local(ADDRESS);
@@ -133,7 +133,7 @@ const LONG: Duration = Duration::from_secs(20);
 #[tokio::test]
 async fn lost_responses_leave_the_outcome_unknown() {
     let (proposed, taken) = propose(SHORT, |_| Treatment::Swallow).await;
-    assert!(matches!(proposed, Err(Refusal::OutcomeUnknown(_))), "{proposed:?}");
+    assert!(matches!(proposed, Err(Rejection::OutcomeUnknown(_))), "{proposed:?}");
     assert_eq!(proposed.unwrap_err().sqlstate(), "08007");
     assert_eq!(taken.len(), 1);
 }
@@ -141,7 +141,7 @@ async fn lost_responses_leave_the_outcome_unknown() {
 #[tokio::test]
 async fn a_member_that_does_not_know_leaves_the_outcome_unknown() {
     let (proposed, taken) = propose(SHORT, |_| Treatment::Unknown).await;
-    assert!(matches!(proposed, Err(Refusal::OutcomeUnknown(_))), "{proposed:?}");
+    assert!(matches!(proposed, Err(Rejection::OutcomeUnknown(_))), "{proposed:?}");
     assert!(taken.len() > 1, "it is proposed again while there is time");
 }
 
@@ -149,7 +149,7 @@ async fn a_member_that_does_not_know_leaves_the_outcome_unknown() {
 async fn a_sent_proposal_stays_unknown_without_a_leader() {
     let treat = |number| if number == 0 { Treatment::Unknown } else { Treatment::NotLeader };
     let (proposed, _) = propose(SHORT, treat).await;
-    assert!(matches!(proposed, Err(Refusal::OutcomeUnknown(_))), "{proposed:?}");
+    assert!(matches!(proposed, Err(Rejection::OutcomeUnknown(_))), "{proposed:?}");
 }
 
 #[tokio::test]
@@ -157,7 +157,7 @@ async fn unaccepted_proposal_is_not_applied() {
     let treats: [Treat; 2] = [|_| Treatment::NotLeader, |_| Treatment::Unavailable];
     for treat in treats {
         let (proposed, taken) = propose(SHORT, treat).await;
-        assert!(matches!(proposed, Err(Refusal::Unavailable(_))), "{proposed:?}");
+        assert!(matches!(proposed, Err(Rejection::Unavailable(_))), "{proposed:?}");
         assert_eq!(proposed.unwrap_err().sqlstate(), "57P03");
         assert_eq!(taken, []);
     }
@@ -165,7 +165,7 @@ async fn unaccepted_proposal_is_not_applied() {
     let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     let client = MetaClient::new(ChannelPool::new(), vec![port.to_string()]);
     let proposed = client.propose(MetaCommand::AllocateProducer, Instant::now() + SHORT).await;
-    assert!(matches!(proposed, Err(Refusal::Unavailable(_))), "{proposed:?}");
+    assert!(matches!(proposed, Err(Rejection::Unavailable(_))), "{proposed:?}");
 }
 
 #[tokio::test]
@@ -183,7 +183,7 @@ async fn retry_reuses_the_proposal_id() {
 
 #[tokio::test]
 async fn a_rejection_is_final_despite_lost_answers() {
-    let treat = |number| if number == 0 { Treatment::Unknown } else { Treatment::Refuse };
+    let treat = |number| if number == 0 { Treatment::Unknown } else { Treatment::Reject };
     let (proposed, _) = propose(LONG, treat).await;
     assert_eq!(proposed.unwrap_err().sqlstate(), "42P07");
 }

@@ -6,7 +6,7 @@ use arrow::array::RecordBatch;
 use meridian_proto::catalog::{ChunkCell, Table};
 use meridian_proto::command::MetaCommand;
 use meridian_proto::release::ClusterVersion;
-use meridian_proto::{CatalogVersion, ChunkId, Refusal, TimeUs};
+use meridian_proto::{CatalogVersion, ChunkId, Rejection, TimeUs};
 use tokio::time::Instant;
 use tracing::warn;
 
@@ -22,7 +22,7 @@ impl Transaction {
         table: &Arc<Table>,
         batch: &RecordBatch,
         version: CatalogVersion,
-    ) -> Result<Vec<(ChunkId, CellRows)>, Refusal> {
+    ) -> Result<Vec<(ChunkId, CellRows)>, Rejection> {
         self.locate_parts(table, batch, RowsByCell::try_new(table, batch)?, version).await
     }
 
@@ -32,7 +32,7 @@ impl Transaction {
         batch: &RecordBatch,
         parts: RowsByCell,
         version: CatalogVersion,
-    ) -> Result<Vec<(ChunkId, CellRows)>, Refusal> {
+    ) -> Result<Vec<(ChunkId, CellRows)>, Rejection> {
         let deadline = Instant::now() + WRITE_TIMEOUT;
         let mut view = self.inner.cluster.catalog.wait_for(version, deadline).await?;
         let missing = parts.missing_cells(table, &view);
@@ -43,7 +43,7 @@ impl Transaction {
         let locate = |part: CellRows| match view.chunk_at(part.cell) {
             Some(chunk) => Ok((chunk.id, part)),
             // The chunk was dropped in the meantime.
-            None => Err(Refusal::Conflict(format!("table {} was changed", table.name))),
+            None => Err(Rejection::Conflict(format!("table {} was changed", table.name))),
         };
         parts.take(table, batch)?.into_iter().map(locate).collect()
     }
@@ -76,14 +76,14 @@ impl Transaction {
 
 impl Inner {
     /// Returns a view that has the new chunks.
-    async fn allocate(&self, cells: Vec<ChunkCell>, deadline: Instant) -> Result<Arc<CatalogView>, Refusal> {
+    async fn allocate(&self, cells: Vec<ChunkCell>, deadline: Instant) -> Result<Arc<CatalogView>, Rejection> {
         let at = std::time::UNIX_EPOCH.elapsed().ok().map(|now| TimeUs(now.as_micros() as i64));
         let proposed =
             self.cluster.meta.propose(MetaCommand::AllocateChunks { cells, takes_turns: true, at }, deadline);
         // If the chunk was allocated all the same, it is empty: no row of this statement was sent.
-        let (_, allocated) = proposed.await.map_err(|refusal| match refusal {
-            Refusal::OutcomeUnknown(reason) => Refusal::Unavailable(reason),
-            refusal => refusal,
+        let (_, allocated) = proposed.await.map_err(|rejection| match rejection {
+            Rejection::OutcomeUnknown(reason) => Rejection::Unavailable(reason),
+            rejection => rejection,
         })?;
         self.cluster.catalog.wait_for(allocated, deadline).await
     }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use arrow::array::RecordBatch;
 use futures::future::join_all;
 use meridian_proto::rows::encode_rows;
-use meridian_proto::{ChunkId, NodeId, Refusal, SchemaVersion, TransactionId, Ts, wire};
+use meridian_proto::{ChunkId, NodeId, Rejection, SchemaVersion, TransactionId, Ts, wire};
 
 use super::change::{ChunkWrite, RowsToDelete, add_tombstones};
 use super::{Inner, IntentResult, RetryBudget, Route, StatementStamp, Transaction, resolve_request, route};
@@ -38,7 +38,7 @@ impl Transaction {
         writes: Vec<ChunkWrite>,
         schema_version: SchemaVersion,
         stamp: StatementStamp,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         if self.has_buffered {
             // A write batch may delete the rows of an earlier one without reading them.
             self.inner
@@ -86,7 +86,7 @@ impl Transaction {
         bundle: Bundle,
         schema_version: SchemaVersion,
         stamp: StatementStamp,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         let permit = self.room_for(bundle.bytes).await?;
         let (inner, first) = (Arc::clone(&self.inner), bundle.writes[0].chunk);
         let intents = self.register_intents(bundle.writes, schema_version, stamp);
@@ -94,7 +94,7 @@ impl Transaction {
             let _permit = permit;
             match encode_writes(intents) {
                 Ok(writes) => inner.send_bundle(writes).await,
-                Err(refusal) => vec![(first, Err(refusal))],
+                Err(rejection) => vec![(first, Err(rejection))],
             }
         });
         Ok(())
@@ -132,10 +132,10 @@ impl Transaction {
 }
 
 /// After an error no batch is sent, so the commit would not find them. The rejection allows only an abort.
-pub(super) fn encode_writes(intents: Vec<(EncodedWrite, RecordBatch)>) -> Result<Vec<EncodedWrite>, Refusal> {
+pub(super) fn encode_writes(intents: Vec<(EncodedWrite, RecordBatch)>) -> Result<Vec<EncodedWrite>, Rejection> {
     let encode = |((header, request), rows): (EncodedWrite, RecordBatch)| match encode_rows(&rows) {
         Ok(rows) => Ok((header, wire::WriteRequest { rows, ..request })),
-        Err(error) => Err(Refusal::Aborted(error.to_string())),
+        Err(error) => Err(Rejection::Aborted(error.to_string())),
     };
     intents.into_iter().map(encode).collect()
 }
@@ -155,7 +155,7 @@ impl Inner {
         patience: RetryBudget,
     ) -> Result<wire::WriteManyResponse, SendError> {
         let (view, first) = (self.cluster.catalog.current(), writes[0].0.chunk);
-        let route_to = |chunk| route(&view, chunk).map_err(|refusal| SendError { refusal, sent: false });
+        let route_to = |chunk| route(&view, chunk).map_err(|rejection| SendError { rejection, sent: false });
         let mut request = wire::WriteManyRequest { writes: Vec::with_capacity(writes.len()), decide };
         for (header, write) in writes {
             let to = route_to(header.chunk)?;
@@ -176,9 +176,9 @@ impl Inner {
         let (mut ends, mut again) = (Vec::with_capacity(writes.len()), Vec::new());
         for (position, (header, request)) in (0..).zip(writes) {
             let told = answer.as_mut().map(|answer| (answer.refusals.remove(&position), Ts(answer.max_read)));
-            match told.map(|(refusal, max_read)| (refusal.map(Refusal::try_from), max_read)) {
+            match told.map(|(rejection, max_read)| (rejection.map(Rejection::try_from), max_read)) {
                 Some((None, max_read)) => ends.push((header.chunk, Ok(max_read))),
-                Some((Some(Ok(refusal)), _)) if is_final(&refusal) => ends.push((header.chunk, Err(refusal))),
+                Some((Some(Ok(rejection)), _)) if is_final(&rejection) => ends.push((header.chunk, Err(rejection))),
                 _ => again.push(async move {
                     let sent = self.send_batch_with(patience, header, request).await;
                     (header.chunk, sent.map(|response| Ts(response.max_read)))
@@ -229,6 +229,6 @@ impl Inner {
 }
 
 /// Whether another attempt would get the same rejection.
-fn is_final(refusal: &Refusal) -> bool {
-    !refusal.is_routing() && !matches!(refusal, Refusal::OutcomeUnknown(_))
+fn is_final(rejection: &Rejection) -> bool {
+    !rejection.is_routing() && !matches!(rejection, Rejection::OutcomeUnknown(_))
 }

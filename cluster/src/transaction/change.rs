@@ -8,7 +8,7 @@ use arrow::array::{RecordBatch, RecordBatchOptions};
 use meridian_proto::catalog::Table;
 use meridian_proto::row_hash::{numbers_of_times, row_hashes};
 use meridian_proto::time_cover::TimeCover;
-use meridian_proto::{ChunkId, Refusal, wire};
+use meridian_proto::{ChunkId, Rejection, wire};
 
 use super::{StatementStamp, Transaction};
 use crate::split::CellRows;
@@ -67,7 +67,7 @@ impl Transaction {
         inserted: &RecordBatch,
         stamp: StatementStamp,
         is_all: bool,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         let mut parts: BTreeMap<ChunkId, ChunkRowChanges> = BTreeMap::new();
         if deleted.num_rows() > 0 {
             for (chunk, cell) in self.locate(table, deleted, stamp.version).await? {
@@ -88,7 +88,7 @@ impl Transaction {
         table: &Arc<Table>,
         deleted: &RecordBatch,
         stamp: StatementStamp,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         self.check_failed()?;
         if deleted.num_rows() == 0 {
             return Ok(());
@@ -109,7 +109,7 @@ impl Transaction {
         portions: &[wire::Portion],
         stamp: StatementStamp,
         is_all: bool,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         let part = |of: &wire::Portion| {
             (ChunkId(of.chunk), ChunkRowChanges { deleted: Some(RowsToDelete::Portion(of.id)), inserted: None })
         };
@@ -117,7 +117,7 @@ impl Transaction {
     }
 
     /// Deletes all rows of the table that the statement sees. Otherwise like [`Self::change`].
-    pub async fn empty(&mut self, table: &Arc<Table>, stamp: StatementStamp, is_all: bool) -> Result<(), Refusal> {
+    pub async fn empty(&mut self, table: &Arc<Table>, stamp: StatementStamp, is_all: bool) -> Result<(), Rejection> {
         let deadline = tokio::time::Instant::now() + super::WRITE_TIMEOUT;
         let view = self.inner.cluster.catalog.wait_for(stamp.version, deadline).await?;
         let parts = view.chunks_of(table.id).map(|chunk| (chunk.id, ChunkRowChanges::all_deleted())).collect();
@@ -130,7 +130,7 @@ impl Transaction {
         table: &Arc<Table>,
         chunks: &[ChunkId],
         stamp: StatementStamp,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         self.send_parts(
             table,
             chunks.iter().map(|chunk| (*chunk, ChunkRowChanges::all_deleted())).collect(),
@@ -152,7 +152,7 @@ impl Transaction {
         parts: BTreeMap<ChunkId, ChunkRowChanges>,
         stamp: StatementStamp,
         is_all: bool,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         self.check_failed()?;
         self.core.note_snapshot(stamp.snapshot);
         let is_only_chunk = is_all && parts.len() == 1;
@@ -160,14 +160,14 @@ impl Transaction {
         let schema = table.schema.arrow();
         let columns = schema.fields().iter().map(|field| arrow::array::new_empty_array(field.data_type())).collect();
         let nothing = RecordBatch::try_new_with_options(schema, columns, &options);
-        let nothing = nothing.map_err(|error| Refusal::Protocol(error.to_string()))?;
+        let nothing = nothing.map_err(|error| Rejection::Protocol(error.to_string()))?;
         let mut writes = Vec::with_capacity(parts.len());
         for (chunk, part) in parts {
             let mut rows = part.inserted.unwrap_or_else(|| nothing.clone());
-            let piece_rows = rows.num_rows().div_ceil(rows.get_array_memory_size() / BATCH_BYTES + 1);
-            while rows.num_rows() > piece_rows {
-                writes.push(ChunkWrite { chunk, rows: rows.slice(0, piece_rows), deleted: None });
-                rows = rows.slice(piece_rows, rows.num_rows() - piece_rows);
+            let batch_rows = rows.num_rows().div_ceil(rows.get_array_memory_size() / BATCH_BYTES + 1);
+            while rows.num_rows() > batch_rows {
+                writes.push(ChunkWrite { chunk, rows: rows.slice(0, batch_rows), deleted: None });
+                rows = rows.slice(batch_rows, rows.num_rows() - batch_rows);
             }
             if is_only_chunk && writes.is_empty() && !self.core.has_writes() && self.relies_only_on(chunk) {
                 self.confirm_old_locks().await?;
@@ -193,12 +193,12 @@ pub(super) fn add_tombstones(request: &mut wire::WriteRequest, gone: Option<Rows
 }
 
 /// The hashes of the rows and the range of their times.
-pub(super) fn deleted_rows(table: &Table, rows: &RecordBatch) -> Result<wire::DeletedRows, Refusal> {
+pub(super) fn deleted_rows(table: &Table, rows: &RecordBatch) -> Result<wire::DeletedRows, Rejection> {
     let hashes = row_hashes(&table.schema.columns, rows.columns(), rows.num_rows())
-        .map_err(|error| Refusal::Protocol(error.to_string()))?;
+        .map_err(|error| Rejection::Protocol(error.to_string()))?;
     let time = table.hypertable().and_then(|hypertable| table.schema.position_of(hypertable.time_column));
     let times = time.map(|time| numbers_of_times(rows.column(time))).transpose();
-    let times = times.map_err(|error| Refusal::Protocol(error.to_string()))?;
+    let times = times.map_err(|error| Rejection::Protocol(error.to_string()))?;
     let cover = times.as_ref().map(TimeCover::of).unwrap_or_default();
     let (time_min, time_max) = cover.hull().unzip();
     Ok(wire::DeletedRows {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use arrow::array::RecordBatch;
 use meridian_proto::catalog::{Chunk, Table};
 use meridian_proto::rows::batch_bytes;
-use meridian_proto::{ChunkId, Refusal, Ts};
+use meridian_proto::{ChunkId, Rejection, Ts};
 
 use super::bundles::{BUNDLE_CHUNKS_MAX, EncodedWrite, encode_writes};
 use super::change::ChunkWrite;
@@ -31,20 +31,20 @@ impl Transaction {
         }
         let last = match Box::pin(self.prepare_commit()).await {
             Ok(last) => last,
-            Err(refusal) => return Err(Box::pin(self.fail_commit(refusal)).await),
+            Err(rejection) => return Err(Box::pin(self.fail_commit(rejection)).await),
         };
         if let Some((decide, commit)) = Box::pin(self.decide_with_writes(last)).await {
             return self.finish_commit(decide, commit).await;
         }
-        if let Err(refusal) = self.check_failed() {
+        if let Err(rejection) = self.check_failed() {
             // R25: the lost call may have committed. Only a recorded abort makes "not applied" sure.
             let Some(decide) = self.core.abort().filter(|_| self.may_be_committed) else {
-                return Err(Box::pin(self.fail_commit(refusal)).await);
+                return Err(Box::pin(self.fail_commit(rejection)).await);
             };
             return match self.inner.decide(self.id, &decide, false, RetryBudget::brief()).await {
-                Ok(Ts(0)) => self.finish_commit(decide, Ts(0)).await.map_err(|_| CommitError::Aborted(refusal)),
+                Ok(Ts(0)) => self.finish_commit(decide, Ts(0)).await.map_err(|_| CommitError::Aborted(rejection)),
                 Ok(commit) => self.finish_commit(decide, commit).await,
-                Err(_) => Err(CommitError::Unknown(refusal)),
+                Err(_) => Err(CommitError::Unknown(rejection)),
             };
         }
         let commit = match self.core.end() {
@@ -66,7 +66,7 @@ impl Transaction {
         batch: &RecordBatch,
         parts: RowsByCell,
         stamp: StatementStamp,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         self.core.note_snapshot(stamp.snapshot);
         self.new_cells.entry(table.id).and_modify(|cells| cells.row_count += batch.num_rows());
         let writes = ChunkWrite::inserts(self.locate_parts(table, batch, parts, stamp.version).await?);
@@ -85,12 +85,12 @@ impl Transaction {
             return self.start_batches(writes, table.schema.version, stamp).await;
         }
         let encoded = encode_writes(self.register_intents(writes, table.schema.version, stamp));
-        self.unsent.extend(encoded.inspect_err(|refusal| self.failed = Some(refusal.clone()))?);
+        self.unsent.extend(encoded.inspect_err(|rejection| self.failed = Some(rejection.clone()))?);
         Ok(())
     }
 
     /// Does everything that must precede the decision. Returns the write batches that are to travel with it.
-    async fn prepare_commit(&mut self) -> Result<Vec<EncodedWrite>, Refusal> {
+    async fn prepare_commit(&mut self) -> Result<Vec<EncodedWrite>, Rejection> {
         self.check_failed()?;
         let Some(record_chunk) = self.record_chunk else { return self.confirm_locks().await.map(|()| Vec::new()) };
         let mut unsent =
@@ -145,9 +145,9 @@ impl Transaction {
     pub(super) async fn ask_for_commit(&mut self, decide: &DecisionRequest) -> Result<Ts, CommitError> {
         let was_asked = std::mem::replace(&mut self.may_be_committed, true);
         match self.inner.decide(self.id, decide, true, RetryBudget::statement()).await {
-            Err(CommitError::Aborted(refusal)) if was_asked => Err(CommitError::Unknown(refusal)),
+            Err(CommitError::Aborted(rejection)) if was_asked => Err(CommitError::Unknown(rejection)),
             decided => {
-                self.may_be_committed = !matches!(decided, Err(CommitError::Aborted(Refusal::NodeDown(_))));
+                self.may_be_committed = !matches!(decided, Err(CommitError::Aborted(Rejection::NodeDown(_))));
                 decided
             }
         }
@@ -161,7 +161,7 @@ impl Transaction {
         let record_chunk = decide.record_chunk;
         self.resolve_in_background(decide, commit, held).await;
         if commit == Ts(0) {
-            return Err(CommitError::Aborted(Refusal::Aborted("by its commit record's chunk".to_owned())));
+            return Err(CommitError::Aborted(Rejection::Aborted("by its commit record's chunk".to_owned())));
         }
         if !safer.is_empty() {
             self.inner.resolve_now(self.id, &safer, commit).await.map_err(CommitError::Unknown)?;
@@ -172,14 +172,14 @@ impl Transaction {
     }
 
     /// Aborts a transaction that has no commit record. After a timeout that is left to the background.
-    async fn fail_commit(self, refusal: Refusal) -> CommitError {
+    async fn fail_commit(self, rejection: Rejection) -> CommitError {
         let was_one_phase = !self.core.has_writes();
-        if !refusal.is_routing() {
+        if !rejection.is_routing() {
             self.abort().await;
         }
-        match refusal {
-            Refusal::OutcomeUnknown(_) if was_one_phase => CommitError::Unknown(refusal),
-            refusal => CommitError::Aborted(refusal),
+        match rejection {
+            Rejection::OutcomeUnknown(_) if was_one_phase => CommitError::Unknown(rejection),
+            rejection => CommitError::Aborted(rejection),
         }
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::future::{join, join_all};
 use meridian_proto::release::ClusterVersion;
-use meridian_proto::{ChunkId, Refusal, TransactionId, Ts};
+use meridian_proto::{ChunkId, Rejection, TransactionId, Ts};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tracing::warn;
@@ -91,8 +91,8 @@ async fn resolve_participants(
         let Some(joined) = joined else { break };
         match joined {
             Ok(failures) => {
-                for (chunk, error) in failures.into_iter().filter(|(_, error)| !is_dropped(&error.refusal)) {
-                    warn!(transaction = %id, %chunk, error = %error.refusal, "could not resolve write intents");
+                for (chunk, error) in failures.into_iter().filter(|(_, error)| !is_dropped(&error.rejection)) {
+                    warn!(transaction = %id, %chunk, error = %error.rejection, "could not resolve write intents");
                     is_resolved = false;
                 }
             }
@@ -129,24 +129,24 @@ pub(super) async fn abort_all(
         Ok(outcome) => resolve_all(inner, id, decide, outcome, held).await,
         // The commit record's chunk was dropped. It told all participants its decisions before, so an intent that is
         // still undecided is aborted (R14).
-        Err(CommitError::Aborted(Refusal::Conflict(_))) => resolve_all(inner, id, decide, Ts(0), held).await,
+        Err(CommitError::Aborted(Rejection::Conflict(_))) => resolve_all(inner, id, decide, Ts(0), held).await,
         Err(error) => warn!(transaction = %id, %error, "abort not acknowledged; the transaction will expire"),
     }
 }
 
 impl Inner {
     /// Returns once each of the participants has logged the commit, or was dropped.
-    pub(super) async fn resolve_now(&self, id: TransactionId, chunks: &[ChunkId], commit: Ts) -> Result<(), Refusal> {
+    pub(super) async fn resolve_now(&self, id: TransactionId, chunks: &[ChunkId], commit: Ts) -> Result<(), Rejection> {
         let bundles =
             self.by_node(chunks.iter().copied()).into_iter().map(|chunks| self.resolve_bundle(id, chunks, commit));
         let told = tokio::time::timeout(WRITE_TIMEOUT, join_all(bundles));
-        let told = told.await.map_err(|_| Refusal::Unavailable("a participant does not answer".to_owned()))?;
-        let mut refusals = told.into_iter().flatten().map(|(_, error)| error.refusal);
-        refusals.find(|refusal| !is_dropped(refusal)).map_or(Ok(()), Err)
+        let told = told.await.map_err(|_| Rejection::Unavailable("a participant does not answer".to_owned()))?;
+        let mut rejections = told.into_iter().flatten().map(|(_, error)| error.rejection);
+        rejections.find(|rejection| !is_dropped(rejection)).map_or(Ok(()), Err)
     }
 }
 
 /// Whether a participant's chunk was dropped, so that it needs no outcome.
-fn is_dropped(refusal: &Refusal) -> bool {
-    matches!(refusal, Refusal::Conflict(_) | Refusal::Dropping(_))
+fn is_dropped(rejection: &Rejection) -> bool {
+    matches!(rejection, Rejection::Conflict(_) | Rejection::Dropping(_))
 }

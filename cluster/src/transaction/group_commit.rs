@@ -11,7 +11,7 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use meridian_proto::catalog::Table;
 use meridian_proto::rows::batch_bytes;
-use meridian_proto::{CatalogVersion, ChunkId, NodeId, Refusal, SchemaVersion, ShardId, TableId, Ts, wire};
+use meridian_proto::{CatalogVersion, ChunkId, NodeId, Rejection, SchemaVersion, ShardId, TableId, Ts, wire};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::{Instant, timeout_at};
 
@@ -63,7 +63,7 @@ struct Member {
 }
 
 /// The group's commit timestamp; `None` if it was surely not applied, so that each member tries alone.
-type GroupAnswer = Result<Option<Ts>, Refusal>;
+type GroupAnswer = Result<Option<Ts>, Rejection>;
 
 enum Place {
     Alone(Option<OwnedSemaphorePermit>),
@@ -95,7 +95,7 @@ impl Transaction {
             // The round goes on if this session ends.
             tokio::spawn(all.run_round(key, slots, Arc::clone(table), keys, stamp));
         }
-        answer.await.unwrap_or_else(|_| Err(Refusal::OutcomeUnknown("the node is stopping".to_owned())))
+        answer.await.unwrap_or_else(|_| Err(Rejection::OutcomeUnknown("the node is stopping".to_owned())))
     }
 
     fn queue_key(
@@ -124,8 +124,8 @@ impl Transaction {
     async fn run_group(self, members: Vec<Member>, table: &Arc<Table>, stamp: StatementStamp) {
         let answer = match self.commit_members(&members, table, stamp).await {
             // A member would meet the same nodes again, after the same wait.
-            Err(refusal @ (Refusal::OutcomeUnknown(_) | Refusal::NodeDown(_))) => Err(refusal),
-            Err(refusal) if members.len() == 1 => Err(refusal),
+            Err(rejection @ (Rejection::OutcomeUnknown(_) | Rejection::NodeDown(_))) => Err(rejection),
+            Err(rejection) if members.len() == 1 => Err(rejection),
             committed => Ok(committed.ok().flatten()),
         };
         for member in members {

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use futures::future::join_all;
 use meridian_proto::release::ClusterVersion;
-use meridian_proto::{ChunkId, NodeId, Refusal, Ts, wire};
+use meridian_proto::{ChunkId, NodeId, Rejection, Ts, wire};
 
 use super::locks::{ChunkLockSet, LockWait};
 use super::{Inner, RetryBudget, Route, Transaction, route};
@@ -36,7 +36,7 @@ impl Transaction {
         mut locks: Vec<(ChunkId, ChunkLockSet)>,
         snapshot: Ts,
         wait: LockWait,
-    ) -> Result<Option<Vec<wire::LockResponse>>, Refusal> {
+    ) -> Result<Option<Vec<wire::LockResponse>>, Rejection> {
         locks.sort_by_key(|(chunk, _)| *chunk);
         let requests = self.prepare_round(locks, snapshot).await?;
         let is_parallel = requests.len() > 1 && self.shards_search_keys();
@@ -55,7 +55,7 @@ impl Transaction {
     pub async fn read_keys(
         &mut self,
         searches: Vec<(ChunkId, wire::KeySearch)>,
-    ) -> Result<Vec<wire::LockResponse>, Refusal> {
+    ) -> Result<Vec<wire::LockResponse>, Rejection> {
         let as_read = |search| ChunkLockSet {
             search: Some(wire::KeySearch { is_snapshot_read: true, ..search }),
             ..ChunkLockSet::default()
@@ -78,7 +78,7 @@ impl Transaction {
         &mut self,
         locks: Vec<(ChunkId, ChunkLockSet)>,
         snapshot: Ts,
-    ) -> Result<Vec<ChunkRequest>, Refusal> {
+    ) -> Result<Vec<ChunkRequest>, Rejection> {
         self.check_failed()?;
         if self.has_buffered {
             // A search must find the transaction's own rows.

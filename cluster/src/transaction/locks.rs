@@ -9,7 +9,7 @@ use arrow::array::RecordBatch;
 use futures::future::join_all;
 use meridian_proto::catalog::Table;
 use meridian_proto::sqlstate::{DEADLOCK_DETECTED, LOCK_NOT_AVAILABLE};
-use meridian_proto::{CatalogVersion, ChunkId, CommandId, NodeId, Refusal, TransactionId, Ts, WIRE_VERSION, wire};
+use meridian_proto::{CatalogVersion, ChunkId, CommandId, NodeId, Rejection, TransactionId, Ts, WIRE_VERSION, wire};
 use tokio::time::Instant;
 use tracing::debug;
 
@@ -96,7 +96,7 @@ impl Transaction {
         table: &Arc<Table>,
         rows: &RecordBatch,
         version: CatalogVersion,
-    ) -> Result<Vec<(ChunkId, RecordBatch)>, Refusal> {
+    ) -> Result<Vec<(ChunkId, RecordBatch)>, Rejection> {
         let parts = self.locate(table, rows, version).await?;
         Ok(parts.into_iter().map(|(chunk, part)| (chunk, part.rows)).collect())
     }
@@ -112,7 +112,7 @@ impl Transaction {
         lock: ChunkLockSet,
         snapshot: Ts,
         wait: LockWait,
-    ) -> Result<bool, Refusal> {
+    ) -> Result<bool, Rejection> {
         self.check_failed()?;
         Ok(self.wait_for_lock(chunk, self.lock_request(chunk, lock, snapshot), wait).await?.is_locked)
     }
@@ -137,7 +137,7 @@ impl Transaction {
         chunk: ChunkId,
         request: wire::LockRequest,
         wait: LockWait,
-    ) -> Result<wire::LockResponse, Refusal> {
+    ) -> Result<wire::LockResponse, Rejection> {
         let started = Instant::now();
         self.note_asked(chunk);
         loop {
@@ -153,10 +153,10 @@ impl Transaction {
                 response = asked => response,
                 () = self.inner.deadlock(self.id) => return Err(rejection(DEADLOCK_DETECTED, "deadlock detected")),
             };
-            if let Err(lost @ Refusal::Aborted(_)) = &answer {
+            if let Err(lost @ Rejection::Aborted(_)) = &answer {
                 self.failed = Some(lost.clone());
             }
-            self.inner.queue_places.note(request.ticket, chunk, matches!(answer, Err(Refusal::Conflict(_))));
+            self.inner.queue_places.note(request.ticket, chunk, matches!(answer, Err(Rejection::Conflict(_))));
             let (response, route) = answer?;
             if response.is_locked {
                 self.note_granted(chunk, &request, route);
@@ -196,7 +196,7 @@ impl Transaction {
     }
 
     /// Makes schema changes wait for this transaction, as if it had write intents in the chunk.
-    pub async fn announce(&mut self, chunk: ChunkId, wait: LockWait) -> Result<(), Refusal> {
+    pub async fn announce(&mut self, chunk: ChunkId, wait: LockWait) -> Result<(), Rejection> {
         let (had_locks, relied) = (self.has_locks_in(chunk), self.held.relied_on.contains(&chunk));
         // No key has this hash in practice, so only a lock on the whole chunk conflicts.
         self.lock(chunk, ChunkLockSet { shared: vec![0], ..ChunkLockSet::default() }, Ts(0), wait).await?;
@@ -222,7 +222,7 @@ impl Transaction {
     }
 
     /// Waits until no other transaction has locked the whole chunk. Nothing is locked.
-    pub async fn wait_for_chunk(&mut self, chunk: ChunkId, wait: LockWait) -> Result<(), Refusal> {
+    pub async fn wait_for_chunk(&mut self, chunk: ChunkId, wait: LockWait) -> Result<(), Rejection> {
         self.lock(chunk, ChunkLockSet::default(), Ts(0), wait).await.map(drop)
     }
 
@@ -235,7 +235,7 @@ impl Transaction {
         chunk: ChunkId,
         unchanged_since: Option<Ts>,
         wait: LockWait,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         let rows = wire::DeletedRows { all: true, ..wire::DeletedRows::default() };
         let lock = ChunkLockSet { unchanged: Some(rows), ..ChunkLockSet::default() };
         self.lock(chunk, lock, unchanged_since.unwrap_or(Ts(u64::MAX)), wait).await.map(drop)
@@ -248,7 +248,7 @@ impl Transaction {
     }
 
     /// Makes sure that the locks last until the decision. Without a decision they must have lasted until now.
-    pub(super) async fn confirm_locks(&mut self) -> Result<(), Refusal> {
+    pub(super) async fn confirm_locks(&mut self) -> Result<(), Rejection> {
         match self.core.end() {
             CommitAction::Decide(_) => {}
             CommitAction::Nothing if self.relies_on_locks() => return self.confirm_old_locks().await,
@@ -266,7 +266,7 @@ impl Transaction {
 
     /// Sends a trace to each chunk that has locks of the transaction and no intent. A primary rejects the trace if it
     /// lacks the locks. Afterwards every primary of the chunk keeps others out until it has the decision (R21).
-    pub(super) async fn start_traces(&mut self) -> Result<(), Refusal> {
+    pub(super) async fn start_traces(&mut self) -> Result<(), Rejection> {
         let view = self.inner.cluster.catalog.current();
         let due: Vec<ChunkId> = self.held.relied_on.iter().copied().filter(|id| !self.core.has_intent(*id)).collect();
         for chunk in due {
@@ -282,7 +282,7 @@ impl Transaction {
 
     /// Checks that the locks still exist. A new primary does not have them, and others may have changed the rows
     /// that the transaction relies on (R21).
-    pub(super) async fn confirm_old_locks(&self) -> Result<(), Refusal> {
+    pub(super) async fn confirm_old_locks(&self) -> Result<(), Rejection> {
         let view = self.inner.cluster.catalog.current();
         // Every new primary changes the catalog.
         let is_old = |(since, version): &(Instant, _)| since.elapsed() >= CONFIRM_AFTER || *version != view.version();
@@ -306,7 +306,7 @@ impl Inner {
         &self,
         chunk: ChunkId,
         request: wire::LockRequest,
-    ) -> Result<(wire::LockResponse, Route), Refusal> {
+    ) -> Result<(wire::LockResponse, Route), Rejection> {
         let waited = Duration::from_millis(request.wait_ms.into());
         let patience = RetryBudget { deadline: Instant::now() + WRITE_TIMEOUT + waited, outlasts_nodes: false };
         let attempt = |route: Route, deadline| {
@@ -315,7 +315,7 @@ impl Inner {
             request.catalog_version = route.version.0;
             async move { self.cluster.lock(route.node, request, deadline).await.map(|response| (response, route)) }
         };
-        self.retry_at_primary(chunk, patience, attempt).await.map_err(|error| error.refusal)
+        self.retry_at_primary(chunk, patience, attempt).await.map_err(|error| error.rejection)
     }
 
     /// Returns when the transaction is part of a deadlock and is the youngest in it.
@@ -329,7 +329,7 @@ impl Inner {
             for answer in join_all(asked).await {
                 match answer {
                     Ok(response) => response.waits.into_iter().for_each(|wait| note(&mut edges, wait)),
-                    Err(error) => debug!(error = %error.refusal, "could not read a data node's lock waits"),
+                    Err(error) => debug!(error = %error.rejection, "could not read a data node's lock waits"),
                 }
             }
             if is_victim(&edges, own) {
@@ -379,12 +379,12 @@ pub(super) async fn unlock_now(inner: &Inner, id: TransactionId, held: AcquiredL
     nodes.retain(|node| !is_dead(&view, *node));
     let told = nodes.iter().map(|node| inner.cluster.unlock(*node, vec![wire_transaction(id)], deadline));
     for error in join_all(told).await.into_iter().filter_map(Result::err) {
-        debug!(transaction = %id, error = %error.refusal, "could not release locks");
+        debug!(transaction = %id, error = %error.rejection, "could not release locks");
     }
 }
 
 /// Locks for rows that must be unchanged since they were read.
-pub fn rows_to_lock(table: &Table, rows: &RecordBatch) -> Result<ChunkLockSet, Refusal> {
+pub fn rows_to_lock(table: &Table, rows: &RecordBatch) -> Result<ChunkLockSet, Rejection> {
     let rows = change::deleted_rows(table, rows)?;
     // The low half of each row's hash.
     let exclusive = rows.hashes.as_chunks::<16>().0.iter().map(|hash| u128::from_le_bytes(*hash) as u64).collect();
@@ -395,8 +395,8 @@ fn packed(hashes: &[u64]) -> Vec<u8> {
     hashes.iter().map(|hash| hash.to_le_bytes()).collect::<Vec<_>>().into_flattened()
 }
 
-fn rejection(sqlstate: &str, message: &str) -> Refusal {
-    Refusal::Statement { sqlstate: sqlstate.to_owned(), message: message.to_owned() }
+fn rejection(sqlstate: &str, message: &str) -> Rejection {
+    Rejection::Statement { sqlstate: sqlstate.to_owned(), message: message.to_owned() }
 }
 
 #[cfg(test)]

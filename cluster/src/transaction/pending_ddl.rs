@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use meridian_proto::command::{CommandReply, MetaCommand};
 use meridian_proto::pending_ddl::{IntentChunks, PendingDdlStep};
-use meridian_proto::{CatalogVersion, NodeId, Refusal, Ts, WIRE_VERSION, wire};
+use meridian_proto::{CatalogVersion, NodeId, Rejection, Ts, WIRE_VERSION, wire};
 use tokio::time::Instant;
 use tracing::debug;
 
@@ -29,18 +29,18 @@ pub struct PendingDdlGuard {
 }
 
 impl TransactionClient {
-    pub async fn open_pending_ddl(&self, node: NodeId) -> Result<PendingDdlGuard, Refusal> {
+    pub async fn open_pending_ddl(&self, node: NodeId) -> Result<PendingDdlGuard, Rejection> {
         let meta = self.inner.cluster.meta.of_database(self.scope.unwrap_or_default());
-        match meta.propose(MetaCommand::OpenPendingDdl { node }, deadline()).await.map_err(Refusal::not_applied)? {
+        match meta.propose(MetaCommand::OpenPendingDdl { node }, deadline()).await.map_err(Rejection::not_applied)? {
             (CommandReply::Oid(oid), opened) => {
                 Ok(PendingDdlGuard { transactions: self.clone(), oid, opened, is_closed: false })
             }
-            _ => Err(Refusal::Protocol("pending DDL without OID".to_owned())),
+            _ => Err(Rejection::Protocol("pending DDL without OID".to_owned())),
         }
     }
 
     /// A snapshot and a view that agree on every transaction with DDL: both contain it, or neither does (R1, R2).
-    pub async fn snapshot(&self, deadline: Instant) -> Result<(Ts, CatalogVersion, Arc<CatalogView>), Refusal> {
+    pub async fn snapshot(&self, deadline: Instant) -> Result<(Ts, CatalogVersion, Arc<CatalogView>), Rejection> {
         let cluster = &self.inner.cluster;
         loop {
             let before = cluster.catalog.current();
@@ -57,7 +57,7 @@ impl TransactionClient {
     }
 
     /// Ends pending DDL as its transaction ended. An undecided transaction is aborted.
-    pub async fn end_pending_ddl(&self, oid: u32) -> Result<(), Refusal> {
+    pub async fn end_pending_ddl(&self, oid: u32) -> Result<(), Rejection> {
         let inner = &self.inner;
         let (_, version) = inner.cluster.meta.timestamp(deadline()).await?;
         let view = inner.cluster.catalog.wait_for(version, deadline()).await?;
@@ -117,7 +117,7 @@ impl Drop for PendingDdlGuard {
 
 impl Transaction {
     /// Commits the rows together with DDL.
-    pub async fn commit_with(mut self, pending_ddl: PendingDdlGuard, ddl: Vec<MetaCommand>) -> Result<(), Refusal> {
+    pub async fn commit_with(mut self, pending_ddl: PendingDdlGuard, ddl: Vec<MetaCommand>) -> Result<(), Rejection> {
         let (sender, answer) = tokio::sync::oneshot::channel();
         // A task keeps the transaction unresolved until the catalog knows its end, or its commit record would be lost.
         tokio::spawn(async move {
@@ -135,14 +135,14 @@ impl Transaction {
                         None => self.inner.close(self.id, held),
                     }
                 }
-                Err(refusal) => {
-                    let _ = sender.send(Err(refusal));
+                Err(rejection) => {
+                    let _ = sender.send(Err(rejection));
                     pending_ddl.transactions.end_pending_ddl_with_retries(pending_ddl.oid).await;
                     self.abort().await;
                 }
             }
         });
-        answer.await.unwrap_or_else(|_| Err(Refusal::OutcomeUnknown("the node is stopping".to_owned())))
+        answer.await.unwrap_or_else(|_| Err(Rejection::OutcomeUnknown("the node is stopping".to_owned())))
     }
 
     /// Returns once the DDL is applied, with the decision about the rows if there are any.
@@ -150,7 +150,7 @@ impl Transaction {
         &mut self,
         oid: u32,
         commands: Vec<MetaCommand>,
-    ) -> Result<Option<(DecisionRequest, Ts)>, Refusal> {
+    ) -> Result<Option<(DecisionRequest, Ts)>, Rejection> {
         self.wait_durable().await?;
         // R21: the DDL relies on locked rows as a write would, so it needs their traces and a decision.
         self.start_traces().await?;
@@ -169,14 +169,14 @@ impl Transaction {
             .inner
             .step(oid, PendingDdlStep::Prepare { commands, stages: intents })
             .await
-            .map_err(Refusal::not_applied)?;
+            .map_err(Rejection::not_applied)?;
         // R29: the commit record carries this version, so its node has stored the DDL before it commits the rows.
         self.inner.cluster.catalog.wait_for(prepared, deadline()).await?;
         // R16: a reader whose view lacks the prepared DDL has an older snapshot, and must not see the rows.
         decide.floor = decide.floor.max(self.inner.cluster.meta.timestamp(deadline()).await?.0);
         let commit = self.ask_for_commit(&decide).await?;
         if commit == Ts(0) {
-            return Err(Refusal::Aborted("by its commit record's chunk".to_owned()));
+            return Err(Rejection::Aborted("by its commit record's chunk".to_owned()));
         }
         self.inner.step(oid, PendingDdlStep::Commit(commit)).await.map_err(CommitError::Unknown)?;
         Ok(Some((decide, commit)))
@@ -184,12 +184,12 @@ impl Transaction {
 }
 
 impl Inner {
-    async fn step(&self, oid: u32, step: PendingDdlStep) -> Result<CatalogVersion, Refusal> {
+    async fn step(&self, oid: u32, step: PendingDdlStep) -> Result<CatalogVersion, Rejection> {
         Ok(self.cluster.meta.propose(MetaCommand::PendingDdl { oid, step }, deadline()).await?.1)
     }
 
     /// Reads the commit records of prepared DDL (R12). Returns whether the view lacks committed DDL.
-    async fn apply_decided(&self, view: &CatalogView, snapshot: Ts) -> Result<bool, Refusal> {
+    async fn apply_decided(&self, view: &CatalogView, snapshot: Ts) -> Result<bool, Rejection> {
         for pending_ddl in view.pending_ddls() {
             let Some(intents) = pending_ddl.in_doubt() else { continue };
             let to = route(view, intents.record_chunk)?;
@@ -204,7 +204,7 @@ impl Inner {
                 Ok(answer) if answer.state() == wire::OutcomeState::Committed => {
                     self.step(pending_ddl.oid, PendingDdlStep::Commit(Ts(answer.commit)))
                         .await
-                        .map_err(Refusal::not_applied)?;
+                        .map_err(Rejection::not_applied)?;
                     return Ok(true);
                 }
                 Ok(_) => {}

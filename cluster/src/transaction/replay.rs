@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use arrow::array::RecordBatch;
 use meridian_proto::catalog::Table;
-use meridian_proto::{ChunkId, Refusal, wire};
+use meridian_proto::{ChunkId, Rejection, wire};
 use tokio::time::Instant;
 
 use super::change::{ChunkWrite, RowsToDelete};
@@ -20,7 +20,7 @@ impl Transaction {
         tombstone: Option<wire::DeletedRows>,
         rows: RecordBatch,
         stamp: StatementStamp,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         self.core.note_snapshot(stamp.snapshot);
         let write = ChunkWrite { chunk, rows, deleted: tombstone.map(RowsToDelete::Named) };
         self.start_batches(vec![write], table.schema.version, stamp).await?;
@@ -28,7 +28,7 @@ impl Transaction {
     }
 
     /// Returns when all participants have logged the commit, so that a column may be dropped next (R18).
-    pub async fn commit_everywhere(self) -> Result<(), Refusal> {
+    pub async fn commit_everywhere(self) -> Result<(), Rejection> {
         let others: Vec<_> = self.core.participants().filter(|chunk| Some(*chunk) != self.record_chunk).collect();
         let (inner, id) = (Arc::clone(&self.inner), self.id);
         match self.commit().await? {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use meridian_proto::catalog::Table;
-use meridian_proto::{ChunkId, Refusal, Ts, wire};
+use meridian_proto::{ChunkId, Rejection, Ts, wire};
 
 use super::{ChunkLockSet, LockWait, StatementStamp, Transaction, route};
 use crate::buffered_changes::ChangedRow;
@@ -26,7 +26,7 @@ pub struct SingleChange<'a> {
 impl Transaction {
     /// Locks, writes and commits the only change of a transaction. [`Self::commit`] must follow. Returns false if
     /// nothing was done, since another transaction has one of the locks.
-    pub async fn change_at_once(&mut self, change: &SingleChange<'_>) -> Result<bool, Refusal> {
+    pub async fn change_at_once(&mut self, change: &SingleChange<'_>) -> Result<bool, Rejection> {
         let SingleChange { table, chunk, ref lock, deleted, inserted, stamp } = *change;
         self.check_failed()?;
         if self.core.has_writes() || self.relies_on_locks() {
@@ -38,7 +38,7 @@ impl Transaction {
         let mut lock = self.lock_request(chunk, lock.clone(), stamp.snapshot);
         (request.deleted, request.lock) = (lock.rows.take(), Some(lock));
         match self.send_in_one_phase(chunk, request).await {
-            Err(Refusal::Aborted(_)) => {
+            Err(Rejection::Aborted(_)) => {
                 self.failed = None;
                 Ok(false)
             }
@@ -85,7 +85,7 @@ impl Transaction {
     }
 
     /// Takes the locks of a change, unless its read has.
-    pub async fn lock_single(&mut self, change: &SingleChange<'_>, wait: LockWait) -> Result<(), Refusal> {
+    pub async fn lock_single(&mut self, change: &SingleChange<'_>, wait: LockWait) -> Result<(), Rejection> {
         let SingleChange { chunk, ref lock, stamp, .. } = *change;
         if let [hash] = lock.exclusive[..]
             && self.locked_by_read.take() == Some((chunk, hash, stamp.snapshot))
@@ -96,7 +96,7 @@ impl Transaction {
     }
 
     /// Buffers a change whose locks the transaction holds. If it is rejected later, the transaction can only abort.
-    pub async fn buffer_change(&mut self, change: SingleChange<'_>) -> Result<(), Refusal> {
+    pub async fn buffer_change(&mut self, change: SingleChange<'_>) -> Result<(), Rejection> {
         let SingleChange { table, chunk, lock, deleted, inserted, stamp } = change;
         self.check_failed()?;
         self.inner.cluster.buffered_changes.wait_for_row(self.id, chunk, lock.row_key).await?;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use arrow::array::RecordBatch;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::Constraint;
-use meridian_proto::{ChunkId, Refusal, wire};
+use meridian_proto::{ChunkId, Rejection, wire};
 
 use super::{CommitError, StatementStamp, Transaction};
 
@@ -17,19 +17,19 @@ impl Transaction {
         table: &Arc<Table>,
         rows: RecordBatch,
         stamp: StatementStamp,
-    ) -> Result<bool, Refusal> {
+    ) -> Result<bool, Rejection> {
         self.held.unique_keys =
             table.constraints.iter().filter_map(|constraint| locked_key(table, constraint)).collect();
         match self.finish_insert(table, rows, stamp).await {
             Ok(_) => match self.commit().await {
-                Err(CommitError::Aborted(Refusal::Aborted(_))) => Ok(false),
+                Err(CommitError::Aborted(Rejection::Aborted(_))) => Ok(false),
                 committed => Ok(committed.map(|_| true)?),
             },
-            Err(Refusal::Aborted(_)) => {
+            Err(Rejection::Aborted(_)) => {
                 Box::pin(self.abort()).await;
                 Ok(false)
             }
-            Err(refusal) => Err(refusal),
+            Err(rejection) => Err(rejection),
         }
     }
 

@@ -3,7 +3,7 @@
 //! them, and so do the tests that replay their corpora.
 
 pub use crate::segment::{
-    decode_arbitrary, footer_arbitrary, pieces_arbitrary, round_trip_arbitrary, segment_arbitrary,
+    decode_arbitrary, footer_arbitrary, round_trip_arbitrary, segment_arbitrary, series_blocks_arbitrary,
 };
 pub use crate::shard::{log_arbitrary, manifest_arbitrary};
 

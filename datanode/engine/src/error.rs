@@ -3,13 +3,13 @@
 use std::path::{Path, PathBuf};
 
 use arrow::error::ArrowError;
-use meridian_proto::Refusal;
+use meridian_proto::Rejection;
 use meridian_proto::sqlstate::DATA_CORRUPTED;
 
 use crate::disk::DiskError;
 use crate::layout;
 
-/// An error of the engine. An error that the caller can act on is a [`Refusal`] instead.
+/// An error of the engine. An error that the caller can act on is a [`Rejection`] instead.
 #[derive(Debug, thiserror::Error)]
 pub enum EngineError {
     /// Stored bytes differ from what was written.
@@ -34,7 +34,7 @@ pub enum EngineError {
     Interrupted(&'static str),
     /// The tier does not answer, or an object is damaged. Another replica would meet the same (R40).
     #[error(transparent)]
-    Tier(Refusal),
+    Tier(Rejection),
 }
 
 impl EngineError {
@@ -44,7 +44,7 @@ impl EngineError {
         if !layout::is_object_path(path) {
             return damage;
         }
-        Self::Tier(Refusal::Statement { sqlstate: DATA_CORRUPTED.to_owned(), message: damage.to_string() })
+        Self::Tier(Rejection::Statement { sqlstate: DATA_CORRUPTED.to_owned(), message: damage.to_string() })
     }
 
     /// Whether only disk space is missing, so that a retry may succeed later.
@@ -54,11 +54,11 @@ impl EngineError {
     }
 }
 
-impl From<EngineError> for Refusal {
+impl From<EngineError> for Rejection {
     fn from(error: EngineError) -> Self {
         match error {
             EngineError::Disk(disk) => disk.into(),
-            EngineError::Tier(refusal) => refusal,
+            EngineError::Tier(rejection) => rejection,
             EngineError::Rows(_) | EngineError::OutOfOrder { .. } => Self::Protocol(error.to_string()),
             EngineError::Interrupted(_) => Self::Unavailable(error.to_string()),
             EngineError::Corruption { .. } | EngineError::Foreign { .. } | EngineError::NewerFormat { .. } => {
@@ -68,7 +68,7 @@ impl From<EngineError> for Refusal {
     }
 }
 
-impl From<DiskError> for Refusal {
+impl From<DiskError> for Rejection {
     fn from(error: DiskError) -> Self {
         match error {
             DiskError::DiskFull { .. } => Self::DiskFull(error.to_string()),

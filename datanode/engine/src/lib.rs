@@ -37,7 +37,7 @@ pub mod wal;
 pub mod segment;
 
 pub mod series_choice;
-pub mod leaf;
+pub mod strategies;
 
 pub mod manifest;
 pub mod memtable;
@@ -53,7 +53,6 @@ mod testing;
 pub use disk::{Disk, DiskError, DiskFile, LocalDisk, SimulatedDisk};
 pub use error::EngineError;
 pub use index::{IndexedColumns, SeriesColumns};
-pub use leaf::{BucketSearch, GroupMemory, GroupStates, ReadStrategy, SeriesPredicate, SeriesSearch, SeriesTest};
 pub use objects::{SimulatedObjects, TierBackend, TieredSegment};
 pub use replica::{
     CommitDecision, CommitRecord, DecideTransaction, OutcomeQuery, ReplicaWrite, ResolveIntent, TransactionOutcome,
@@ -71,4 +70,5 @@ pub use shard::{
     Shard, ShardOptions, ShardStatus, SortedScan, SortedStream, TierOutcome, UnreadScan, WriteAck,
 };
 pub use statistics::{FactAnswer, FactAnswers, SummaryAggregate};
+pub use strategies::{BucketSearch, GroupMemory, GroupStates, ReadStrategy, SeriesPredicate, SeriesSearch, SeriesTest};
 pub use tombstone::DeletedRows;

@@ -60,7 +60,7 @@ pub struct SegmentBitmapsV3 {
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct BitmapV3 {
     /// LSN of the tombstone.
-    pub deletion: u64,
+    pub tombstone: u64,
     pub row_group: u32,
     /// First row and length of each run of set bits.
     pub runs: Vec<(u32, u32)>,
@@ -202,12 +202,12 @@ mod tests {
     /// A manifest in which every field has a value.
     fn manifest() -> ManifestV3 {
         let mut manifest = ManifestV3 { arrived_at: (2, 8192), ..released() };
-        let bitmaps = vec![BitmapV3 { deletion: 90, row_group: 0, runs: vec![(2, 3)] }];
+        let bitmaps = vec![BitmapV3 { tombstone: 90, row_group: 0, runs: vec![(2, 3)] }];
         manifest.bitmaps = vec![SegmentBitmapsV3 { segment: 3, upto: 90, bitmaps }];
         let (transaction, commit, time, hashes) = ((9, 3), Some(77), Some((-1, 1)), Some(vec![1, u128::MAX]));
         let state = &mut manifest.state;
-        state.deletions = vec![TombstoneV3 { lsn: 90, transaction, command: 1, snapshot: 70, commit, time, hashes }];
-        (state.epoch, state.settled[0].open, state.invalidations) = (3, vec![1], vec![((-1, 1), 77)]);
+        state.tombstones = vec![TombstoneV3 { lsn: 90, transaction, command: 1, snapshot: 70, commit, time, hashes }];
+        (state.epoch, state.resolved[0].open, state.invalidations) = (3, vec![1], vec![((-1, 1), 77)]);
         state.wish = Some((95, Some(manifest.segments[0].order.clone())));
         assert_eq!(StateV3::from(&state.restore()), *state);
         manifest
@@ -216,14 +216,14 @@ mod tests {
     /// The contents of the fixture of version 2.
     fn released() -> ManifestV3 {
         let ends = [((9, 2), None), ((9, 3), Some(77))];
-        let ended = |(transaction, commit)| EndedV3 { transaction, commit, pieces: vec![(0, 5), (4, 5)] };
+        let ended = |(transaction, commit)| EndedV3 { transaction, commit, batches: vec![(0, 5), (4, 5)] };
         let decision = |(transaction, commit)| DecisionV3 { transaction, commit, participants: vec![8] };
-        let pieces = vec![(0, 1, 5), (4, 1, 5)];
+        let batches = vec![(0, 1, 5), (4, 1, 5)];
         let state = StateV3 {
             lsn: 100,
             horizon: 6,
-            stages: vec![IntentV3 { transaction: (9, 4), holder: 8, pieces, time: Some(ANY_TIME) }],
-            settled: vec![ResolvedSequencesV3 { producer: 9, below: 2, open: Vec::new() }],
+            intents: vec![IntentV3 { transaction: (9, 4), record_chunk: 8, batches, time: Some(ANY_TIME) }],
+            resolved: vec![ResolvedSequencesV3 { producer: 9, below: 2, open: Vec::new() }],
             ended: ends.map(ended).into(),
             decisions: ends.map(decision).into(),
             ..StateV3::default()

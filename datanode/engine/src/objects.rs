@@ -12,7 +12,7 @@ use bytes::Bytes;
 use futures::future::LocalBoxFuture;
 use futures::stream::LocalBoxStream;
 use meridian_proto::sqlstate::{CANNOT_CONNECT_NOW, DATA_CORRUPTED};
-use meridian_proto::{ChunkId, Refusal, SegmentId};
+use meridian_proto::{ChunkId, Rejection, SegmentId};
 
 use crate::disk::{DiskFile, ReadBuffer};
 use crate::error::EngineError;
@@ -40,14 +40,14 @@ pub trait TierBackend: Debug + Send + Sync {
     fn write<'a>(
         &'a self,
         object: TieredSegment,
-        parts: LocalBoxStream<'a, Result<Bytes, Refusal>>,
-    ) -> LocalBoxFuture<'a, Result<(), Refusal>>;
+        parts: LocalBoxStream<'a, Result<Bytes, Rejection>>,
+    ) -> LocalBoxFuture<'a, Result<(), Rejection>>;
 
     /// The CRC-32C of the object as the store has it, whatever is cached.
-    fn checksum(&self, object: TieredSegment) -> LocalBoxFuture<'_, Result<u32, Refusal>>;
+    fn checksum(&self, object: TieredSegment) -> LocalBoxFuture<'_, Result<u32, Rejection>>;
 
     /// All bytes of a range within the object.
-    fn read(&self, object: TieredSegment, range: Range<u64>) -> LocalBoxFuture<'_, Result<Vec<u8>, Refusal>>;
+    fn read(&self, object: TieredSegment, range: Range<u64>) -> LocalBoxFuture<'_, Result<Vec<u8>, Rejection>>;
 
     /// Begins to cache both ends of an object that will be opened soon.
     fn prefetch(&self, object: TieredSegment);
@@ -66,7 +66,7 @@ impl<F: DiskFile> SegmentFile<F> {
     pub fn tiered(objects: Option<&Arc<dyn TierBackend>>, object: TieredSegment) -> Result<Self, EngineError> {
         let missing = || {
             let message = format!("chunk {} lies in the tier, and tier.url is not set on its data node", object.chunk);
-            EngineError::Tier(Refusal::Statement { sqlstate: CANNOT_CONNECT_NOW.to_owned(), message })
+            EngineError::Tier(Rejection::Statement { sqlstate: CANNOT_CONNECT_NOW.to_owned(), message })
         };
         let objects = Arc::clone(objects.ok_or_else(missing)?);
         Ok(Self::Tiered { objects, object, path: layout::object_path(object.chunk, object.segment) })
@@ -99,8 +99,8 @@ impl<F: DiskFile> SegmentFile<F> {
 
     /// Evicts an object in which a read has met damage. True if another read may find other bytes.
     pub fn forget_damaged(&self, error: &EngineError) -> bool {
-        let (Self::Tiered { objects, object, .. }, EngineError::Tier(refusal)) = (self, error) else { return false };
-        let is_damage = refusal.sqlstate() == DATA_CORRUPTED;
+        let (Self::Tiered { objects, object, .. }, EngineError::Tier(rejection)) = (self, error) else { return false };
+        let is_damage = rejection.sqlstate() == DATA_CORRUPTED;
         if is_damage {
             objects.forget(*object);
         }

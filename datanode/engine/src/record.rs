@@ -129,7 +129,7 @@ pub struct SpecBody {
 pub struct TierV1 {
     pub objects: Vec<SegmentV2>,
     /// The tombstones whose rows the objects may still have.
-    pub deletions: Vec<TombstoneV3>,
+    pub tombstones: Vec<TombstoneV3>,
     pub horizon: u64,
     pub compression: Option<CompressionV2>,
 }
@@ -138,8 +138,8 @@ impl TierV1 {
     /// Size of the record, about.
     #[must_use]
     pub fn bytes(&self) -> usize {
-        let hashes = self.deletions.iter().filter_map(|tombstone| tombstone.hashes.as_deref()).map(size_of_val);
-        size_of_val(self.objects.as_slice()) + size_of_val(self.deletions.as_slice()) + hashes.sum::<usize>()
+        let hashes = self.tombstones.iter().filter_map(|tombstone| tombstone.hashes.as_deref()).map(size_of_val);
+        size_of_val(self.objects.as_slice()) + size_of_val(self.tombstones.as_slice()) + hashes.sum::<usize>()
     }
 }
 

@@ -26,7 +26,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use meridian_proto::replicas::{InSyncProposal, LogPosition, ReplicaSet};
-use meridian_proto::{CatalogVersion, ChunkId, Epoch, Lsn, NodeId, Refusal, SchemaVersion, TransactionId, Ts};
+use meridian_proto::{CatalogVersion, ChunkId, Epoch, Lsn, NodeId, Rejection, SchemaVersion, TransactionId, Ts};
 
 use self::intents::IntentBounds;
 use self::log::ChunkLog;
@@ -139,7 +139,7 @@ impl Replica {
         set: &ReplicaSet,
         spec: &Arc<SpecBody>,
         max_read: Ts,
-    ) -> Result<ReplicaReply<()>, Refusal> {
+    ) -> Result<ReplicaReply<()>, Rejection> {
         if set.epoch < self.set.epoch {
             return Err(self.stale(set.epoch));
         }
@@ -156,7 +156,7 @@ impl Replica {
         Ok(self.step(self.described.0, ()))
     }
 
-    fn enter_epoch(&mut self, set: &ReplicaSet, spec: &Arc<SpecBody>) -> Result<(), Refusal> {
+    fn enter_epoch(&mut self, set: &ReplicaSet, spec: &Arc<SpecBody>) -> Result<(), Rejection> {
         let event = match (set.is_led_by(self.node), set.lists(self.node)) {
             (true, _) => RoleEvent::Appointed,
             (false, true) => RoleEvent::Listed,
@@ -180,7 +180,7 @@ impl Replica {
         Ok(())
     }
 
-    fn check_appointment(&self, set: &ReplicaSet, spec: &SpecBody) -> Result<(), Refusal> {
+    fn check_appointment(&self, set: &ReplicaSet, spec: &SpecBody) -> Result<(), Rejection> {
         if self.is_outdated {
             return Err(self.not_primary());
         }
@@ -189,7 +189,7 @@ impl Replica {
             return Err(self.not_primary());
         }
         let (asked, current) = (spec.schema.version, self.logged_schema_version());
-        if asked < current { Err(Refusal::SchemaVersion { asked, current }) } else { Ok(()) }
+        if asked < current { Err(Rejection::SchemaVersion { asked, current }) } else { Ok(()) }
     }
 
     /// Promotion: appends the epoch's first record. Once that is acknowledged, the in-sync set has this log (R3).
@@ -220,7 +220,7 @@ impl Replica {
     }
 
     /// Notes that the disk has rejected all records that are not durable yet.
-    pub fn log_rejected(&mut self, refusal: &Refusal) {
+    pub fn log_rejected(&mut self, rejection: &Rejection) {
         let durable = self.log.durable();
         let were_private = self.log.after(durable).all(|record| record.acknowledged == record.lsn);
         self.log.abandon_writes();
@@ -229,10 +229,10 @@ impl Replica {
             return;
         }
         if were_private && self.log.confirmed() >= durable {
-            self.effects.push(ReplicaEffect::Reject { after: durable, refusal: refusal.clone() });
+            self.effects.push(ReplicaEffect::Reject { after: durable, rejection: rejection.clone() });
         } else {
             // A peer may hold the records and become primary.
-            self.reject_waiting(&refusal.to_string());
+            self.reject_waiting(&rejection.to_string());
         }
         self.described = (self.described.0.min(durable), self.logged_schema_version());
         if !self.set.is_alone() || self.peers.first > durable {
@@ -332,7 +332,7 @@ impl Replica {
     }
 
     /// Rejects a request unless this replica is the primary of its epoch (R28).
-    pub fn check(&self, epoch: Epoch) -> Result<(), Refusal> {
+    pub fn check(&self, epoch: Epoch) -> Result<(), Rejection> {
         match self.role {
             ReplicaRole::Fenced => Err(self.not_primary()),
             _ if epoch != self.set.epoch => Err(self.stale(epoch)),
@@ -385,16 +385,16 @@ impl Replica {
 
     /// R25: a pending record may still take effect, so its caller must not hear "not applied".
     fn reject_waiting(&mut self, reason: &str) {
-        let refusal = Refusal::OutcomeUnknown(reason.to_owned());
-        self.effects.push(ReplicaEffect::Reject { after: self.acknowledged(), refusal });
+        let rejection = Rejection::OutcomeUnknown(reason.to_owned());
+        self.effects.push(ReplicaEffect::Reject { after: self.acknowledged(), rejection });
     }
 
-    fn stale(&self, asked: Epoch) -> Refusal {
-        Refusal::StaleEpoch { chunk: self.chunk, asked, current: self.set.epoch }
+    fn stale(&self, asked: Epoch) -> Rejection {
+        Rejection::StaleEpoch { chunk: self.chunk, asked, current: self.set.epoch }
     }
 
-    fn not_primary(&self) -> Refusal {
-        Refusal::NotPrimary { chunk: self.chunk, known: CatalogVersion(0) }
+    fn not_primary(&self) -> Rejection {
+        Rejection::NotPrimary { chunk: self.chunk, known: CatalogVersion(0) }
     }
 }
 

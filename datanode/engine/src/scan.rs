@@ -1,6 +1,6 @@
 //! The request of a reader to a chunk, and the value types that pruning works with.
 
-pub use meridian_proto::leaf::{
+pub use meridian_proto::scan_requests::{
     BucketLimit, BucketMeasure, BucketQuery, SeriesEndsQuery, SortColumn, TimeGrid, WantedEnds,
 };
 use meridian_proto::uuidv7::Uuid;

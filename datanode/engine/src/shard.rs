@@ -72,7 +72,7 @@ use std::rc::Rc;
 use futures::FutureExt;
 use futures::channel::oneshot;
 use futures::future::LocalBoxFuture;
-use meridian_proto::{CatalogVersion, ChunkId, Epoch, Lsn, Refusal, TableId, TransactionId, Ts};
+use meridian_proto::{CatalogVersion, ChunkId, Epoch, Lsn, Rejection, TableId, TransactionId, Ts};
 
 use self::budget::ScanBudget;
 use self::chunk::ShardChunk;
@@ -90,12 +90,12 @@ use crate::disk::{Disk, LocalDisk};
 use crate::error::EngineError;
 use crate::index::IndexedColumns;
 use crate::keys::NewestTimes;
-use crate::leaf::{LEAF_CACHE_BYTES_MAX, ReadStrategy, ScanCache};
 use crate::pace::executor::{QueueLatency, ShardTask, TaskQueue};
 use crate::replica::{
     CommitDecision, DecideTransaction, OutcomeQuery, ReplicaRole, ResolveIntent, TransactionOutcome, UndoCommands,
 };
 use crate::scan::ScanSpec;
+use crate::strategies::{ReadStrategy, SCAN_CACHE_BYTES_MAX, ScanCache};
 use crate::tombstone::DeletedRows;
 use crate::wal::Wal;
 
@@ -162,7 +162,7 @@ struct Inner<D: Disk> {
     removals: ChunkRemovals,
     opened: Rc<OpenSegments<D::File>>,
     scan_budget: Rc<ScanBudget>,
-    leaf_cache: Rc<ScanCache<D::File>>,
+    scan_cache: Rc<ScanCache<D::File>>,
     newest_times: Rc<NewestTimes>,
 }
 
@@ -198,7 +198,7 @@ impl<D: Disk> Shard<D> {
             flushes: FlushScheduler::default(),
             rewrites: RewriteScheduler::new(rewrites, due),
             removals: ChunkRemovals::default(),
-            leaf_cache: Rc::new(ScanCache::new(LEAF_CACHE_BYTES_MAX)),
+            scan_cache: Rc::new(ScanCache::new(SCAN_CACHE_BYTES_MAX)),
         });
         inner.count_all();
         inner.removals.removed.replace(recovered.removed);
@@ -230,17 +230,17 @@ impl<D: Disk> Shard<D> {
     }
 
     /// Commits or aborts a transaction whose commit record belongs in this chunk (R11).
-    pub async fn decide(&self, decide: DecideTransaction) -> Result<CommitDecision, Refusal> {
+    pub async fn decide(&self, decide: DecideTransaction) -> Result<CommitDecision, Rejection> {
         self.inner().step(decide.chunk, |state| state.replica.decide(&decide)).await
     }
 
     /// Resolves a participant's write intent; durable when it returns.
-    pub async fn resolve(&self, resolve: ResolveIntent) -> Result<(), Refusal> {
+    pub async fn resolve(&self, resolve: ResolveIntent) -> Result<(), Rejection> {
         self.start_resolve(resolve, false)?.await
     }
 
     /// Discards the transaction's write intent in the chunk from command `from` on.
-    pub async fn undo(&self, undo: UndoCommands) -> Result<(), Refusal> {
+    pub async fn undo(&self, undo: UndoCommands) -> Result<(), Rejection> {
         let held = self.inner().chunk(undo.chunk)?;
         // The record cannot be applied during a flush, and would hold back all records behind it.
         let _flushing = held.flushing.lock().await;
@@ -256,7 +256,7 @@ impl<D: Disk> Shard<D> {
         transaction: TransactionId,
         snapshot: Ts,
         rows: &DeletedRows,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         let chunk = self.inner().chunk(chunk)?;
         let state = chunk.state.borrow();
         state.replica.check(epoch)?;
@@ -264,7 +264,7 @@ impl<D: Disk> Shard<D> {
     }
 
     /// Outcome of a transaction, asked at its commit record's chunk (R12, R25).
-    pub async fn outcome(&self, question: OutcomeQuery) -> Result<TransactionOutcome, Refusal> {
+    pub async fn outcome(&self, question: OutcomeQuery) -> Result<TransactionOutcome, Rejection> {
         self.inner().step(question.chunk, |state| state.replica.outcome(&question)).await
     }
 
@@ -275,7 +275,7 @@ impl<D: Disk> Shard<D> {
         chunk: ChunkId,
         epoch: Epoch,
         snapshot: Ts,
-    ) -> Result<Vec<(TransactionId, ChunkId)>, Refusal> {
+    ) -> Result<Vec<(TransactionId, ChunkId)>, Rejection> {
         self.inner().check_alive()?;
         let chunk = self.inner().chunk(chunk)?;
         chunk.state.borrow().replica.check_history(snapshot)?;
@@ -287,18 +287,18 @@ impl<D: Disk> Shard<D> {
     }
 
     /// Starts a scan of the visible rows. [`Self::begin_read`] must come first.
-    pub fn scan(&self, scan: ScanSpec) -> Result<ScanStream<D>, Refusal> {
+    pub fn scan(&self, scan: ScanSpec) -> Result<ScanStream<D>, Rejection> {
         self.scan_for(scan, ReadStrategy::default())
     }
 
     /// Like [`Self::scan`], but returns only some of the rows, or answers instead of rows.
-    pub fn scan_for(&self, scan: ScanSpec, want: ReadStrategy) -> Result<ScanStream<D>, Refusal> {
+    pub fn scan_for(&self, scan: ScanSpec, want: ReadStrategy) -> Result<ScanStream<D>, Rejection> {
         let chunk = self.readable(&scan)?;
         ScanStream::new(self.inner(), chunk, scan, want)
     }
 
     /// The visible rows of several chunks in one order. [`Self::begin_read`] must come first for each of them.
-    pub fn scan_sorted(&self, scan: SortedScan) -> Result<SortedStream<D>, Refusal> {
+    pub fn scan_sorted(&self, scan: SortedScan) -> Result<SortedStream<D>, Rejection> {
         let want = ReadStrategy::Rows(Rc::clone(&scan.predicates));
         let part = |of: &ScanSpec| sorted::ScannedChunk::new(self.inner(), self.readable(of)?, of, &want);
         let parts = scan.scans.iter().map(part).collect::<Result<_, _>>()?;
@@ -319,7 +319,7 @@ impl<D: Disk> Shard<D> {
         ScanMemory::new(&self.inner().scan_budget)
     }
 
-    fn readable(&self, scan: &ScanSpec) -> Result<Rc<ShardChunk<D>>, Refusal> {
+    fn readable(&self, scan: &ScanSpec) -> Result<Rc<ShardChunk<D>>, Rejection> {
         let inner = self.inner();
         inner.check_alive()?;
         let chunk = inner.chunk(scan.chunk)?;
@@ -337,7 +337,7 @@ impl<D: Disk> Shard<D> {
 
     /// Ranges of the time column that contain all rows changed by commits above `since`, or by write intents, which may
     /// be committed already. A reader calls [`Self::begin_read`] first.
-    pub fn invalidations(&self, chunk: ChunkId, epoch: Epoch, since: Ts) -> Result<Vec<(i64, i64)>, Refusal> {
+    pub fn invalidations(&self, chunk: ChunkId, epoch: Epoch, since: Ts) -> Result<Vec<(i64, i64)>, Rejection> {
         let chunk = self.inner().chunk(chunk)?;
         let state = chunk.state.borrow();
         state.replica.check(epoch)?;
@@ -346,7 +346,7 @@ impl<D: Disk> Shard<D> {
     }
 
     /// A value of the time column that no row of the chunk exceeds, whether committed or not.
-    pub fn time_max(&self, chunk: ChunkId, epoch: Epoch) -> Result<i64, Refusal> {
+    pub fn time_max(&self, chunk: ChunkId, epoch: Epoch) -> Result<i64, Rejection> {
         let chunk = self.inner().chunk(chunk)?;
         let state = chunk.state.borrow();
         state.replica.check(epoch)?;
@@ -410,7 +410,7 @@ impl<D: Disk> Shard<D> {
         let jobs = std::mem::take(&mut *self.0.jobs.borrow_mut());
         let tasks = std::mem::take(&mut *self.0.tasks.borrow_mut());
         // Records that wait for other replicas will not be acknowledged here any more, and a job may wait for one.
-        let unknown = Refusal::OutcomeUnknown("the shard is closing".to_owned());
+        let unknown = Rejection::OutcomeUnknown("the shard is closing".to_owned());
         for chunk in inner.outbox.ticking.take().into_iter().flat_map(|id| inner.chunk(id)) {
             chunk.state.borrow_mut().pending.reject_after(Lsn(0), &unknown);
         }
@@ -448,7 +448,7 @@ impl<D: Disk> Shard<D> {
             wal_bytes: inner.wal.bytes(),
             footer_bytes: inner.opened.bytes() as u64,
             page_cache: inner.opened.pages.figures(),
-            leaf_cache_bytes: inner.leaf_cache.bytes() as u64,
+            scan_cache_bytes: inner.scan_cache.bytes() as u64,
             scan_bytes: inner.scan_budget.bytes() as u64,
             syncs: *inner.commits.syncs.borrow(),
             ..ShardStatus::default()
@@ -474,9 +474,9 @@ impl<D: Disk> Shard<D> {
 }
 
 impl<D: Disk> Inner<D> {
-    fn chunk(&self, chunk: ChunkId) -> Result<Rc<ShardChunk<D>>, Refusal> {
+    fn chunk(&self, chunk: ChunkId) -> Result<Rc<ShardChunk<D>>, Rejection> {
         let found = self.chunks.borrow().get(&chunk).cloned();
-        found.ok_or(Refusal::NotPrimary { chunk, known: CatalogVersion(0) })
+        found.ok_or(Rejection::NotPrimary { chunk, known: CatalogVersion(0) })
     }
 
     fn indexes_of(&self, table: TableId) -> Rc<IndexedColumns> {
@@ -491,7 +491,7 @@ impl<D: Disk> Inner<D> {
     }
 
     /// Rejects requests after a failed sync, and while the shard closes.
-    fn check_alive(&self) -> Result<(), Refusal> {
+    fn check_alive(&self) -> Result<(), Rejection> {
         self.life.check_running()
     }
 }

@@ -1,7 +1,7 @@
 //! Facts about rows that are known without decoding them. A row set is answered for as a whole: here a row group, by
-//! its zone maps. [`crate::leaf`] uses the series blocks of row groups, which also have sums and ends.
+//! its zone maps. [`crate::strategies`] uses the series blocks of row groups, which also have sums and ends.
 
-pub use meridian_proto::leaf::SummaryAggregate;
+pub use meridian_proto::scan_requests::SummaryAggregate;
 use meridian_proto::schema::Column;
 
 use crate::scan::ZoneValue;

@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use meridian_engine::arbitrary::{
-    decode_arbitrary, footer_arbitrary, log_arbitrary, manifest_arbitrary, pieces_arbitrary, round_trip_arbitrary,
-    rows_arbitrary, segment_arbitrary,
+    decode_arbitrary, footer_arbitrary, log_arbitrary, manifest_arbitrary, round_trip_arbitrary, rows_arbitrary,
+    segment_arbitrary, series_blocks_arbitrary,
 };
 
 fn replay(target: &str, run: fn(&[u8])) {
@@ -37,7 +37,7 @@ fn footers_decode_or_are_rejected() {
 
 #[test]
 fn series_blocks_decode_or_are_rejected() {
-    replay("pieces", pieces_arbitrary);
+    replay("pieces", series_blocks_arbitrary);
 }
 
 #[test]

@@ -7,7 +7,7 @@ mod memory;
 use std::path::Path;
 use std::sync::Mutex;
 
-use meridian_engine::arbitrary::{decode_arbitrary, pieces_arbitrary};
+use meridian_engine::arbitrary::{decode_arbitrary, series_blocks_arbitrary};
 use meridian_engine::segment::encoding::DECODED_BYTES_MAX;
 
 #[global_allocator]
@@ -42,5 +42,5 @@ fn a_page_takes_no_more_memory_than_is_stated() {
 
 #[test]
 fn series_blocks_stay_within_the_page_memory_limit() {
-    check("pieces", pieces_arbitrary);
+    check("pieces", series_blocks_arbitrary);
 }

@@ -3,7 +3,7 @@
 
 use std::sync::LazyLock;
 
-use meridian_proto::Refusal;
+use meridian_proto::Rejection;
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::AbortHandle;
 
@@ -25,25 +25,26 @@ struct AbortOnDrop(AbortHandle);
 
 /// Runs the work on those threads, until it ends or the result is dropped.
 pub(super) async fn run<T: Send + 'static>(
-    work: impl Future<Output = Result<T, Refusal>> + Send + 'static,
-) -> Result<T, Refusal> {
+    work: impl Future<Output = Result<T, Rejection>> + Send + 'static,
+) -> Result<T, Rejection> {
     run_on(&RUNTIME, work).await
 }
 
 pub(super) async fn run_for_archive<T: Send + 'static>(
-    work: impl Future<Output = Result<T, Refusal>> + Send + 'static,
-) -> Result<T, Refusal> {
+    work: impl Future<Output = Result<T, Rejection>> + Send + 'static,
+) -> Result<T, Rejection> {
     run_on(&ARCHIVE_RUNTIME, work).await
 }
 
 async fn run_on<T: Send + 'static>(
     runtime: &std::io::Result<Runtime>,
-    work: impl Future<Output = Result<T, Refusal>> + Send + 'static,
-) -> Result<T, Refusal> {
-    let runtime = runtime.as_ref().map_err(|error| Refusal::Unavailable(format!("no threads for backups: {error}")))?;
+    work: impl Future<Output = Result<T, Rejection>> + Send + 'static,
+) -> Result<T, Rejection> {
+    let runtime =
+        runtime.as_ref().map_err(|error| Rejection::Unavailable(format!("no threads for backups: {error}")))?;
     let task = runtime.spawn(work);
     let _abort = AbortOnDrop(task.abort_handle());
-    task.await.map_err(|error| Refusal::Unavailable(error.to_string()))?
+    task.await.map_err(|error| Rejection::Unavailable(error.to_string()))?
 }
 
 impl Drop for AbortOnDrop {

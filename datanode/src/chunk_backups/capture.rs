@@ -12,7 +12,7 @@ use meridian_engine::{CaptureFacts, ChunkCapture, ChunkForm, LocalDisk, Shard, T
 use meridian_proto::wire::image_report::News;
 use meridian_proto::wire::{ChunkImage, ImageSegment};
 use meridian_proto::{
-    CatalogVersion, ChunkId, ClusterId, ColumnId, Epoch, NodeId, Refusal, SegmentId, ShardId, TransactionId, Ts, wire,
+    CatalogVersion, ChunkId, ClusterId, ColumnId, Epoch, NodeId, Rejection, SegmentId, ShardId, TransactionId, Ts, wire,
 };
 use meridian_store::BlobStore;
 
@@ -55,7 +55,7 @@ struct ChunkUpload {
     /// The chunk backup, without the objects that are still to be written.
     chunk_backup: ChunkImage,
     manifest: Bytes,
-    parts: flume::Receiver<Result<CapturedPart, Refusal>>,
+    parts: flume::Receiver<Result<CapturedPart, Rejection>>,
 }
 
 enum CapturedPart {
@@ -69,7 +69,7 @@ pub(super) async fn run(
     store: BlobStore,
     request: wire::CaptureRequest,
     reports: ReportSender,
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     let wire::CaptureRequest { catalog_version, number, snapshot, chunks, columns, .. } = request;
     let (cluster, node, snapshot) = (service.cluster_id, service.node, Ts(snapshot));
     service.roles.check_snapshot(snapshot).await?;
@@ -86,7 +86,7 @@ pub(super) async fn run(
                 by_shard.entry(shard.shard()).or_insert((shard, Vec::new())).1.push(begun)
             }
             Ok(Need::Nothing(chunk_backup)) => call.reports.tell(chunk, News::Captured(chunk_backup)).await,
-            Err(refusal) => call.reports.finish(chunk, Err(refusal)).await,
+            Err(rejection) => call.reports.finish(chunk, Err(rejection)).await,
         }
     }
     let shards: Vec<_> =
@@ -101,11 +101,11 @@ impl DataServiceState {
         version: CatalogVersion,
         request: wire::ChunkToCapture,
         snapshot: Ts,
-    ) -> Result<Need, Refusal> {
+    ) -> Result<Need, Rejection> {
         let reference @ ChunkRef { chunk, epoch } =
             ChunkRef { chunk: ChunkId(request.chunk), epoch: Epoch(request.epoch) };
         let (shard, is_dropped) = match self.local_chunk(version, reference).await {
-            Err(Refusal::Dropping(_)) => match self.shard_of_dropped(chunk).await? {
+            Err(Rejection::Dropping(_)) => match self.shard_of_dropped(chunk).await? {
                 Some(shard) => (shard, true),
                 None => return Ok(Need::Nothing(ChunkImage { chunk: chunk.0, ..ChunkImage::default() })),
             },
@@ -131,7 +131,7 @@ impl DataServiceState {
         intents: Vec<(TransactionId, ChunkId)>,
         snapshot: Ts,
         is_dropped: bool,
-    ) -> Result<Vec<(TransactionId, Ts)>, Refusal> {
+    ) -> Result<Vec<(TransactionId, Ts)>, Rejection> {
         let mut resolved = Vec::new();
         for (transaction, record_chunk) in intents {
             match self.ask_about_intent(shard, &[reference], (transaction, record_chunk), snapshot).await {
@@ -140,23 +140,23 @@ impl DataServiceState {
                 }
                 Ok(RecordChunkAnswer::Outcome(_)) => {}
                 // Nobody tells a dropped chunk an outcome (R14), so the outcome is lost with the commit record.
-                Ok(RecordChunkAnswer::ChunkDropped) | Err(Refusal::OutcomeUnknown(_)) if is_dropped => {
-                    return Err(Refusal::Snapshot { snapshot, reason: "it was dropped during a commit".to_owned() });
+                Ok(RecordChunkAnswer::ChunkDropped) | Err(Rejection::OutcomeUnknown(_)) if is_dropped => {
+                    return Err(Rejection::Snapshot { snapshot, reason: "it was dropped during a commit".to_owned() });
                 }
                 Ok(RecordChunkAnswer::ChunkDropped) => {
                     self.presume_aborted(shard, reference, transaction).await?;
-                    return Err(Refusal::Unavailable(format!(
+                    return Err(Rejection::Unavailable(format!(
                         "the commit record of transaction {transaction} is lost"
                     )));
                 }
-                Err(refusal) => return Err(refusal.not_applied()),
+                Err(rejection) => return Err(rejection.not_applied()),
             }
         }
         Ok(resolved)
     }
 
     /// `None` for a chunk that never had a row.
-    async fn shard_of_dropped(&self, chunk: ChunkId) -> Result<Option<ShardHandle<Shard>>, Refusal> {
+    async fn shard_of_dropped(&self, chunk: ChunkId) -> Result<Option<ShardHandle<Shard>>, Rejection> {
         self.roles.take_dropped(chunk).await?;
         for shard in self.roles.shards() {
             if shard.call(ShardLane::Write, move |shard: Shard| async move { Ok(shard.role(chunk).is_some()) }).await? {
@@ -169,7 +169,7 @@ impl DataServiceState {
 }
 
 impl Call {
-    async fn capture_shard(self, shard: ShardHandle<Shard>, chunks: Vec<StartedCapture>) -> Result<(), Refusal> {
+    async fn capture_shard(self, shard: ShardHandle<Shard>, chunks: Vec<StartedCapture>) -> Result<(), Rejection> {
         let ((sender, outgoing), call) = (flume::bounded(0), self.clone());
         let read = shard.call(ShardLane::Scan, move |shard: Shard| call.read_on(shard, chunks, sender));
         let call = &self;
@@ -188,13 +188,13 @@ impl Call {
         shard: Shard,
         chunks: Vec<StartedCapture>,
         outgoing: flume::Sender<ChunkUpload>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         let (call, shard, outgoing) = (&self, &shard, &outgoing);
         let wanted = stream::iter(chunks).take_while(|_| std::future::ready(!outgoing.is_disconnected()));
         let captures = wanted.map(|begun| async move {
             match call.capture(shard, &begun).await {
                 Ok(captured) => return Some(captured),
-                Err(refusal) => call.reports.finish(ChunkId(begun.request.chunk), Err(refusal)).await,
+                Err(rejection) => call.reports.finish(ChunkId(begun.request.chunk), Err(rejection)).await,
             }
             None
         });
@@ -210,15 +210,15 @@ impl Call {
         &self,
         shard: &Shard,
         begun: &StartedCapture,
-    ) -> Result<(ChunkCapture<LocalDisk>, ChunkImage), Refusal> {
+    ) -> Result<(ChunkCapture<LocalDisk>, ChunkImage), Rejection> {
         let (asked, snapshot) = (&begun.request, self.snapshot);
         let capture = shard.capture(ChunkId(asked.chunk), Epoch(asked.epoch), snapshot, &begun.resolved).await?;
         let facts = capture.facts();
         let cut =
-            self.columns.get(&asked.table).ok_or_else(|| Refusal::Protocol("a chunk without columns".to_owned()))?;
+            self.columns.get(&asked.table).ok_or_else(|| Rejection::Protocol("a chunk without columns".to_owned()))?;
         let is_gone = |id: &u32| !facts.columns.iter().any(|column| u32::from(column.0) == *id);
         if facts.schema_version.0 > cut.schema_version && cut.ids.iter().any(is_gone) {
-            return Err(Refusal::Snapshot { snapshot, reason: "a column was dropped since".to_owned() });
+            return Err(Rejection::Snapshot { snapshot, reason: "a column was dropped since".to_owned() });
         }
         let chunk_backup = self.chunk_backup_of(asked, &facts);
         let unsent = chunk_backup.segments.iter().zip(&facts.segments).filter(|(segment, _)| segment.object.is_none());
@@ -265,9 +265,9 @@ impl Call {
     async fn upload(
         self,
         ChunkUpload { mut chunk_backup, manifest, parts }: ChunkUpload,
-    ) -> Result<ChunkImage, Refusal> {
+    ) -> Result<ChunkImage, Rejection> {
         let chunk = ChunkId(chunk_backup.chunk);
-        let stopped = |_| Refusal::Unavailable("the shard has stopped".to_owned());
+        let stopped = |_| Rejection::Unavailable("the shard has stopped".to_owned());
         let segments = async {
             let mut untold = 0;
             for segment in chunk_backup.segments.iter_mut().filter(|segment| segment.object.is_none()) {
@@ -308,14 +308,14 @@ async fn send(capture: ChunkCapture<LocalDisk>, chunk_backup: ChunkImage, outgoi
         for (segment, file_bytes) in unsent {
             let mut file = capture.open(segment, file_bytes).await?;
             while let Some(bytes) = file.next().await? {
-                sender.send_async(Ok(CapturedPart::Contents(bytes))).await.map_err(|_| Refusal::Canceled)?;
+                sender.send_async(Ok(CapturedPart::Contents(bytes))).await.map_err(|_| Rejection::Canceled)?;
             }
-            sender.send_async(Ok(CapturedPart::End(file.footer_offset))).await.map_err(|_| Refusal::Canceled)?;
+            sender.send_async(Ok(CapturedPart::End(file.footer_offset))).await.map_err(|_| Rejection::Canceled)?;
         }
         Ok(())
     };
-    if let Err(refusal) = read.await {
-        drop(sender.send_async(Err(refusal)).await);
+    if let Err(rejection) = read.await {
+        drop(sender.send_async(Err(rejection)).await);
     }
 }
 

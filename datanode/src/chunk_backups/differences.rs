@@ -11,7 +11,7 @@ use meridian_cluster::CatalogView;
 use meridian_engine::pace::breathe;
 use meridian_engine::{DeletedRows, DifferenceSpec, Shard};
 use meridian_proto::schema::TableSchema;
-use meridian_proto::{CatalogVersion, ChunkId, Epoch, Refusal, ShardId, TableId, TransactionId, Ts, wire};
+use meridian_proto::{CatalogVersion, ChunkId, Epoch, Rejection, ShardId, TableId, TransactionId, Ts, wire};
 use meridian_store::ArchiveFiles;
 
 use super::background;
@@ -50,7 +50,7 @@ pub(super) async fn run(
     service: Arc<DataServiceState>,
     files: ArchiveFiles,
     request: wire::DifferencesRequest,
-) -> Result<Vec<wire::StepObject>, Refusal> {
+) -> Result<Vec<wire::StepObject>, Rejection> {
     service.admit()?;
     service.roles.check_snapshot(Ts(request.upto)).await?;
     let shards = chunks_by_shard(&service, &request).await?;
@@ -67,7 +67,7 @@ pub(super) async fn run(
 async fn chunks_by_shard(
     service: &DataServiceState,
     request: &wire::DifferencesRequest,
-) -> Result<BTreeMap<ShardId, ShardChunks>, Refusal> {
+) -> Result<BTreeMap<ShardId, ShardChunks>, Rejection> {
     let view = service.roles.view(CatalogVersion(request.catalog_version)).await?;
     let mut shards = BTreeMap::<ShardId, ShardChunks>::new();
     for asked in fence_idle_chunks(service, &view, request).await?.chunks(READS_AT_ONCE) {
@@ -89,7 +89,7 @@ async fn fence_idle_chunks(
     service: &DataServiceState,
     view: &CatalogView,
     request: &wire::DifferencesRequest,
-) -> Result<Vec<DifferenceSpec>, Refusal> {
+) -> Result<Vec<DifferenceSpec>, Rejection> {
     let (mut by_shard, mut others) = (BTreeMap::new(), Vec::new());
     for wire::ChunkToArchive { chunk, epoch, is_new } in &request.chunks {
         let (chunk, epoch, since) = (ChunkId(*chunk), Epoch(*epoch), (!is_new).then_some(Ts(request.since)));
@@ -108,7 +108,7 @@ async fn fence_idle_chunks(
 }
 
 /// Runs on the shard.
-async fn not_idle(shard: Shard, chunks: Vec<DifferenceSpec>) -> Result<Vec<DifferenceSpec>, Refusal> {
+async fn not_idle(shard: Shard, chunks: Vec<DifferenceSpec>) -> Result<Vec<DifferenceSpec>, Rejection> {
     let mut others = Vec::new();
     for some in chunks.chunks(READS_AT_ONCE) {
         breathe().await;
@@ -119,7 +119,7 @@ async fn not_idle(shard: Shard, chunks: Vec<DifferenceSpec>) -> Result<Vec<Diffe
 
 impl DifferenceCall {
     /// `None` if no chunk has changed.
-    async fn archive_shard(&self, (shard, chunks): ShardChunks) -> Result<Option<RecordWriter>, Refusal> {
+    async fn archive_shard(&self, (shard, chunks): ShardChunks) -> Result<Option<RecordWriter>, Rejection> {
         let begun = shard.call(ShardLane::Write, move |shard: Shard| begin_reads(shard, chunks)).await?;
         let resolves: Vec<_> = begun.into_iter().map(|chunk| self.resolve(&shard, chunk).boxed()).collect();
         let changed: Vec<_> = stream::iter(resolves).buffer_unordered(READS_AT_ONCE).try_collect().await?;
@@ -134,10 +134,10 @@ impl DifferenceCall {
         written.and_then(|writer| read.map(|()| Some(writer)))
     }
 
-    async fn resolve(&self, shard: &ShardHandle<Shard>, begun: BegunRead) -> Result<ChangedChunk, Refusal> {
+    async fn resolve(&self, shard: &ShardHandle<Shard>, begun: BegunRead) -> Result<ChangedChunk, Rejection> {
         let (spec, table, intents) = begun;
         let schema = self.schemas.get(&table.0).cloned();
-        let schema = schema.ok_or_else(|| Refusal::Protocol(format!("table {table} has no columns")))?.try_into()?;
+        let schema = schema.ok_or_else(|| Rejection::Protocol(format!("table {table} has no columns")))?.try_into()?;
         let chunk = ChunkRef { chunk: spec.chunk, epoch: spec.epoch };
         let resolved = self.service.commits_of_intents((shard, chunk), intents, spec.upto, false).await?;
         Ok(ChangedChunk { spec, schema, resolved })
@@ -148,7 +148,7 @@ impl DifferenceCall {
 type BegunRead = (DifferenceSpec, TableId, Vec<(TransactionId, ChunkId)>);
 
 /// Runs on the shard.
-async fn begin_reads(shard: Shard, chunks: Vec<(DifferenceSpec, TableId)>) -> Result<Vec<BegunRead>, Refusal> {
+async fn begin_reads(shard: Shard, chunks: Vec<(DifferenceSpec, TableId)>) -> Result<Vec<BegunRead>, Rejection> {
     let shard = &shard;
     let begun = stream::iter(chunks).map(|(spec, table)| async move {
         Ok(shard.begin_difference(spec).await?.map(|intents| (spec, table, intents)))
@@ -161,17 +161,17 @@ async fn read_changes(
     shard: Shard,
     chunks: Vec<ChangedChunk>,
     changes: flume::Sender<(ChunkId, ChunkChange)>,
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     let open = |chunk: &ChangedChunk| shard.difference(chunk.spec, &chunk.schema.columns, &chunk.resolved);
     let differences = chunks.iter().map(open).collect::<Result<Vec<_>, _>>()?;
     for (chunk, mut difference) in chunks.iter().zip(differences) {
         let send = |change| changes.send_async((chunk.spec.chunk, change));
         for tombstone in difference.tombstones() {
-            send(ChunkChange::Tombstone(tombstone.clone())).await.map_err(|_| Refusal::Canceled)?;
+            send(ChunkChange::Tombstone(tombstone.clone())).await.map_err(|_| Rejection::Canceled)?;
         }
         while let Some(rows) = difference.next().await? {
             if rows.num_rows() > 0 {
-                send(ChunkChange::Rows(rows)).await.map_err(|_| Refusal::Canceled)?;
+                send(ChunkChange::Rows(rows)).await.map_err(|_| Rejection::Canceled)?;
             }
         }
     }
@@ -181,7 +181,7 @@ async fn read_changes(
 async fn write_changes(
     mut writer: RecordWriter,
     changes: flume::Receiver<(ChunkId, ChunkChange)>,
-) -> Result<RecordWriter, Refusal> {
+) -> Result<RecordWriter, Rejection> {
     while let Ok((chunk, change)) = changes.recv_async().await {
         match change {
             ChunkChange::Tombstone(tombstone) => writer.add_tombstone(chunk, &tombstone).await?,

@@ -10,7 +10,7 @@ use meridian_engine::{RestoreInput, RestorePart, Shard};
 use meridian_proto::pending_ddl::pending_ddl_of;
 use meridian_proto::wire::ChunkImage;
 use meridian_proto::wire::image_report::News;
-use meridian_proto::{CatalogVersion, ChunkId, ClusterId, Epoch, NodeId, Refusal, ShardId, Ts, wire};
+use meridian_proto::{CatalogVersion, ChunkId, ClusterId, Epoch, NodeId, Rejection, ShardId, Ts, wire};
 use meridian_store::{BlobStore, objects_of};
 use tracing::warn;
 
@@ -36,7 +36,7 @@ pub(super) async fn run(
     store: BlobStore,
     request: wire::LoadRequest,
     reports: ReportSender,
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     service.admit()?;
     let view = service.roles.view(CatalogVersion(request.catalog_version)).await?;
     let mut by_shard: BTreeMap<ShardId, Vec<(LocalChunk, ChunkImage)>> = BTreeMap::new();
@@ -46,7 +46,7 @@ pub(super) async fn run(
         let chunk_backup =
             chunk_backup.filter(|_| pending_ddl.is_some_and(|pending_ddl| pending_ddl.transfer.is_some()));
         let chunk_backup =
-            chunk_backup.ok_or_else(|| Refusal::Conflict(format!("chunk {chunk} is not being restored")))?;
+            chunk_backup.ok_or_else(|| Rejection::Conflict(format!("chunk {chunk} is not being restored")))?;
         by_shard.entry(local.shard.shard()).or_default().push((local, chunk_backup));
     }
     let call =
@@ -70,7 +70,7 @@ pub(super) async fn run(
 }
 
 impl Call {
-    async fn load(self: &Arc<Self>, local: &LocalChunk, chunk_backup: &ChunkImage) -> Result<(), Refusal> {
+    async fn load(self: &Arc<Self>, local: &LocalChunk, chunk_backup: &ChunkImage) -> Result<(), Rejection> {
         let (id, cut) = (local.chunk.id, self.cut);
         if local.shard.call(ShardLane::Write, move |shard: Shard| async move { Ok(shard.is_restored(id, cut)) }).await?
         {
@@ -97,13 +97,13 @@ impl Call {
             background::run(Arc::clone(self).download(local.chunk.id, chunk_backup.clone(), sender)),
         )
         .await;
-        read.and(written).map_err(|refusal| match refusal {
+        read.and(written).map_err(|rejection| match rejection {
             // No other replica can help, and no other try.
-            Refusal::Corruption(damage) => {
+            Rejection::Corruption(damage) => {
                 let message = format!("the backup is damaged: {damage}");
-                Refusal::Statement { sqlstate: meridian_proto::sqlstate::DATA_CORRUPTED.to_owned(), message }
+                Rejection::Statement { sqlstate: meridian_proto::sqlstate::DATA_CORRUPTED.to_owned(), message }
             }
-            refusal => refusal,
+            rejection => rejection,
         })
     }
 
@@ -127,7 +127,7 @@ impl Call {
         chunk: ChunkId,
         chunk_backup: ChunkImage,
         parts: flume::Sender<RestorePart>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         for segment in &chunk_backup.segments {
             let object = segment.object.clone().unwrap_or_default();
             let mut download = self.store.download(self.cluster, &object);

@@ -3,7 +3,7 @@
 use futures::future::BoxFuture;
 use futures::stream::{BoxStream, StreamExt};
 use meridian_proto::wire::image_report::News;
-use meridian_proto::{ChunkId, Refusal, wire};
+use meridian_proto::{ChunkId, Rejection, wire};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
@@ -19,14 +19,14 @@ pub(super) struct ReportSender(mpsc::Sender<Result<wire::ImageReport, Status>>);
 impl ReportSender {
     /// Runs the work until it ends or the caller is gone.
     pub fn of(
-        work: impl FnOnce(Self) -> BoxFuture<'static, Result<(), Refusal>>,
+        work: impl FnOnce(Self) -> BoxFuture<'static, Result<(), Rejection>>,
     ) -> BoxStream<'static, Result<wire::ImageReport, Status>> {
         let (sender, receiver) = mpsc::channel(WAITING_MAX);
         let work = work(Self(sender.clone()));
         tokio::spawn(async move {
             tokio::select! {
-                ended = work => if let Err(refusal) = ended {
-                    drop(sender.send(Err(refusal.into())).await);
+                ended = work => if let Err(rejection) = ended {
+                    drop(sender.send(Err(rejection.into())).await);
                 },
                 () = sender.closed() => {}
             }
@@ -39,7 +39,7 @@ impl ReportSender {
         drop(self.0.send(Ok(wire::ImageReport { chunk: chunk.0, news: Some(news) })).await);
     }
 
-    pub async fn finish(&self, chunk: ChunkId, outcome: Result<News, Refusal>) {
-        self.tell(chunk, outcome.unwrap_or_else(|refusal| News::Refusal(refusal.into()))).await;
+    pub async fn finish(&self, chunk: ChunkId, outcome: Result<News, Rejection>) {
+        self.tell(chunk, outcome.unwrap_or_else(|rejection| News::Refusal(rejection.into()))).await;
     }
 }

@@ -5,7 +5,7 @@ use arrow::compute::concat_batches;
 use meridian_engine::DeletedRows;
 use meridian_proto::rows::{batch_bytes, encode_rows};
 use meridian_proto::wire::{StepObject, StepRecord, StepRecords};
-use meridian_proto::{ChunkId, Refusal, wire};
+use meridian_proto::{ChunkId, Rejection, wire};
 use meridian_store::ArchiveFiles;
 use prost::Message;
 use tokio::task::JoinSet;
@@ -29,7 +29,7 @@ pub(super) struct RecordWriter {
     batches: Option<(ChunkId, Vec<RecordBatch>, usize)>,
     records: Vec<StepRecord>,
     record_bytes: usize,
-    uploads: JoinSet<Result<StepObject, Refusal>>,
+    uploads: JoinSet<Result<StepObject, Rejection>>,
     objects: Vec<StepObject>,
 }
 
@@ -46,7 +46,7 @@ impl RecordWriter {
         }
     }
 
-    pub async fn add_tombstone(&mut self, chunk: ChunkId, tombstone: &DeletedRows) -> Result<(), Refusal> {
+    pub async fn add_tombstone(&mut self, chunk: ChunkId, tombstone: &DeletedRows) -> Result<(), Rejection> {
         let (time_min, time_max) = tombstone.time.unzip();
         let record = |all, hashes: &[u128]| {
             let hashes = hashes.iter().flat_map(|hash| hash.to_le_bytes()).collect();
@@ -60,7 +60,7 @@ impl RecordWriter {
         Ok(())
     }
 
-    pub async fn add_rows(&mut self, chunk: ChunkId, rows: RecordBatch) -> Result<(), Refusal> {
+    pub async fn add_rows(&mut self, chunk: ChunkId, rows: RecordBatch) -> Result<(), Rejection> {
         if self.batches.as_ref().is_some_and(|(open, _, bytes)| *open != chunk || *bytes >= RECORD_BYTES_MIN) {
             self.encode_batches().await?;
         }
@@ -71,12 +71,12 @@ impl RecordWriter {
     }
 
     /// Leaves only the records that do not fill an object.
-    pub async fn end_shard(&mut self) -> Result<(), Refusal> {
+    pub async fn end_shard(&mut self) -> Result<(), Rejection> {
         self.encode_batches().await?;
         self.wait_for_uploads(0).await
     }
 
-    async fn encode_batches(&mut self) -> Result<(), Refusal> {
+    async fn encode_batches(&mut self) -> Result<(), Rejection> {
         let Some((chunk, batches, bytes)) = self.batches.take() else { return Ok(()) };
         let rows = concat_batches(batches[0].schema_ref(), &batches).map_err(unencodable)?;
         let record_rows = rows.num_rows().div_ceil(bytes / RECORD_BYTES_MAX + 1).max(1);
@@ -90,7 +90,7 @@ impl RecordWriter {
     }
 
     /// Takes over the work of another shard, after [`Self::end_shard`], so that a quiet node writes one object.
-    pub async fn merge(&mut self, mut other: Self) -> Result<(), Refusal> {
+    pub async fn merge(&mut self, mut other: Self) -> Result<(), Rejection> {
         self.objects.append(&mut other.objects);
         for record in other.records {
             self.add_record(record).await?;
@@ -98,18 +98,18 @@ impl RecordWriter {
         Ok(())
     }
 
-    pub async fn finish(mut self) -> Result<Vec<StepObject>, Refusal> {
+    pub async fn finish(mut self) -> Result<Vec<StepObject>, Rejection> {
         self.write_object().await?;
         self.wait_for_uploads(0).await.map(|()| self.objects)
     }
 
-    async fn add_record(&mut self, record: StepRecord) -> Result<(), Refusal> {
+    async fn add_record(&mut self, record: StepRecord) -> Result<(), Rejection> {
         self.record_bytes += record.encoded_len();
         self.records.push(record);
         if self.record_bytes >= OBJECT_BYTES { self.write_object().await } else { Ok(()) }
     }
 
-    async fn write_object(&mut self) -> Result<(), Refusal> {
+    async fn write_object(&mut self) -> Result<(), Rejection> {
         if std::mem::take(&mut self.record_bytes) > 0 {
             let records = StepRecords { records: std::mem::take(&mut self.records) };
             let mut chunks: Vec<u64> = records.records.iter().map(|record| record.chunk).collect();
@@ -122,16 +122,16 @@ impl RecordWriter {
         Ok(())
     }
 
-    async fn wait_for_uploads(&mut self, running_max: usize) -> Result<(), Refusal> {
+    async fn wait_for_uploads(&mut self, running_max: usize) -> Result<(), Rejection> {
         while self.uploads.len() > running_max
             && let Some(ended) = self.uploads.join_next().await
         {
-            self.objects.push(ended.map_err(|error| Refusal::Unavailable(error.to_string()))??);
+            self.objects.push(ended.map_err(|error| Rejection::Unavailable(error.to_string()))??);
         }
         Ok(())
     }
 }
 
-fn unencodable(error: impl std::error::Error) -> Refusal {
-    Refusal::Protocol(format!("could not encode rows for the archive: {error}"))
+fn unencodable(error: impl std::error::Error) -> Rejection {
+    Rejection::Protocol(format!("could not encode rows for the archive: {error}"))
 }

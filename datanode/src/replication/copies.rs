@@ -12,7 +12,7 @@ use meridian_cluster::data::is_dead;
 use meridian_engine::{CopyPart, Shard};
 use meridian_proto::sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE;
 use meridian_proto::wire::copy_part::Part;
-use meridian_proto::{ChunkId, Epoch, Lsn, NodeId, Refusal, Ts, wire};
+use meridian_proto::{ChunkId, Epoch, Lsn, NodeId, Rejection, Ts, wire};
 use prost::Message;
 use tokio::sync::{Notify, Semaphore, mpsc};
 use tokio::time::Instant;
@@ -94,7 +94,7 @@ impl CopyScheduler {
             let is_wanted = move |view: &CatalogView| is_current(view, chunk) && !is_dead(view, to);
             let sent = self.peers.as_long_as(is_wanted, self.send(chunk, to)).await;
             self.finish((chunk.chunk, to), &sent);
-            if matches!(sent, Err(Refusal::Corruption(_))) {
+            if matches!(sent, Err(Rejection::Corruption(_))) {
                 self.healer.heal(chunk.chunk).await;
             }
         }
@@ -114,11 +114,11 @@ impl CopyScheduler {
         Some((chunk, to))
     }
 
-    fn finish(&self, (chunk, to): Target, sent: &Result<(), Refusal>) {
+    fn finish(&self, (chunk, to): Target, sent: &Result<(), Rejection>) {
         let Some(State::Running((bytes, _))) = self.queue().remove(&(chunk, to)) else { return };
         match sent {
             Ok(()) => info!(task = "chunk copy", %chunk, %to, bytes, "copied a chunk"),
-            Err(error) if error.is_routing() || matches!(error, Refusal::Conflict(_)) => {
+            Err(error) if error.is_routing() || matches!(error, Rejection::Conflict(_)) => {
                 info!(%chunk, %to, bytes, %error, "canceled a chunk copy");
             }
             Err(error) => {
@@ -128,7 +128,7 @@ impl CopyScheduler {
         }
     }
 
-    async fn send(&self, chunk: ChunkRef, to: NodeId) -> Result<(), Refusal> {
+    async fn send(&self, chunk: ChunkRef, to: NodeId) -> Result<(), Rejection> {
         let local = self.peers.roles.locate(&self.peers.view(), chunk).await?;
         self.check_objects(&local, to).await?;
         // The receiver deletes its older replica first. That replica may have the last intact copy of a corrupt page.
@@ -154,38 +154,38 @@ impl CopyScheduler {
             }
             Ok(())
         };
-        let call = async move { client.copy_chunk(ReceiverStream::new(body)).await.map_err(Refusal::from_status) };
+        let call = async move { client.copy_chunk(ReceiverStream::new(body)).await.map_err(Rejection::from_status) };
         try_join3(read, forward, call).await.map(drop)
     }
 
     /// Rejects a lagging replica that does not find the objects which this node finds (R39). An object that is lost for
     /// all nodes must not keep the chunk's other rows from being repaired.
-    async fn check_objects(&self, local: &LocalChunk, to: NodeId) -> Result<(), Refusal> {
+    async fn check_objects(&self, local: &LocalChunk, to: NodeId) -> Result<(), Rejection> {
         let (cluster, id) = (&self.peers.cluster, local.chunk.id);
         let objects =
             local.shard.call(ShardLane::Control, move |shard: Shard| async move { shard.tiered_objects(id) }).await?;
         if objects.is_empty() {
             return Ok(());
         }
-        let Err(refusal) = find_on(cluster, to, id, &objects).await else { return Ok(()) };
+        let Err(rejection) = find_on(cluster, to, id, &objects).await else { return Ok(()) };
         match find_on(cluster, self.peers.node, id, &objects).await {
             Err(own) if own.sqlstate() == OBJECT_NOT_IN_PREREQUISITE_STATE => Ok(()),
-            _ => Err(refusal),
+            _ => Err(rejection),
         }
     }
 
-    pub async fn receive(&self, mut parts: Streaming<wire::CopyPart>) -> Result<(), Refusal> {
+    pub async fn receive(&self, mut parts: Streaming<wire::CopyPart>) -> Result<(), Rejection> {
         let Some(Part::Start(start)) =
-            parts.message().await.map_err(Refusal::from_status)?.and_then(|first| first.part)
+            parts.message().await.map_err(Rejection::from_status)?.and_then(|first| first.part)
         else {
-            return Err(Refusal::Protocol("a chunk copy has no start message".to_owned()));
+            return Err(Rejection::Protocol("a chunk copy has no start message".to_owned()));
         };
         let ((from, version), chunk) = (self.peers.check(start.envelope)?, chunk_ref(start.chunk)?);
         let view = self.peers.roles.view(version).await?;
         let known = view.chunk(chunk.chunk).filter(|known| known.epoch == chunk.epoch && known.primary == from);
         let local = known.and_then(|known| self.peers.roles.place(&view, known));
         let local =
-            local.ok_or_else(|| Refusal::Conflict(format!("node {from} does not lead chunk {}", chunk.chunk)))?;
+            local.ok_or_else(|| Rejection::Conflict(format!("node {from} does not lead chunk {}", chunk.chunk)))?;
         self.peers.as_long_as(|view| is_current(view, chunk), self.write_parts(local, Lsn(start.upto), parts)).await
     }
 
@@ -194,7 +194,7 @@ impl CopyScheduler {
         local: LocalChunk,
         upto: Lsn,
         mut parts: Streaming<wire::CopyPart>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         let _turn = self.arrivals.acquire().await;
         let (chunk, spec, roles) = (local.chunk.id, local.spec(Ts(0)), Arc::clone(&self.peers.roles));
         let (sender, received) = flume::bounded::<CopyPart>(1);
@@ -202,13 +202,13 @@ impl CopyScheduler {
             shard.receive_chunk(spec, upto, received.into_stream()).await.inspect(|()| roles.reopen(chunk))
         };
         let forward = async move {
-            while let Some(part) = parts.message().await.map_err(Refusal::from_status)? {
+            while let Some(part) = parts.message().await.map_err(Rejection::from_status)? {
                 self.received.pass(part.encoded_len() as u64).await;
                 if sender.send_async(decode_part(part)?).await.is_err() {
                     break;
                 }
             }
-            Ok::<(), Refusal>(())
+            Ok::<(), Rejection>(())
         };
         try_join(local.shard.call(ShardLane::Scan, write), forward).await.map(drop)
     }
@@ -224,7 +224,7 @@ async fn read_parts(
     ChunkRef { chunk, epoch }: ChunkRef,
     envelope: wire::Envelope,
     parts: flume::Sender<(Part, Progress)>,
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     let mut copy = shard.copy_chunk(chunk, epoch).await?;
     let chunk = Some(wire::ChunkRef { chunk: chunk.0, epoch: epoch.0 });
     let mut part = Part::Start(wire::CopyStart { envelope: Some(envelope), chunk, upto: copy.upto().0 });

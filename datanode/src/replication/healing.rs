@@ -9,7 +9,7 @@ use futures::future::join;
 use meridian_cluster::channel::TrafficClass;
 use meridian_cluster::data::is_dead;
 use meridian_engine::Shard;
-use meridian_proto::{ChunkId, Epoch, NodeId, Refusal, wire};
+use meridian_proto::{ChunkId, Epoch, NodeId, Rejection, wire};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 use tracing::{debug, error, warn};
@@ -125,7 +125,7 @@ impl ReplicaHealer {
         let view = self.peers.view();
         let known = view.chunk(chunk).filter(|of| of.in_sync.contains(&self.peers.node))?;
         let local = self.peers.roles.place(&view, known)?;
-        let Err(Refusal::Corruption(damage)) = verify(&local, &ByteThrottle::new(0)).await else { return None };
+        let Err(Rejection::Corruption(damage)) = verify(&local, &ByteThrottle::new(0)).await else { return None };
         let Err(error) = self.replace(&local).await else {
             warn!(%chunk, damage, "a damaged replica is replaced by a copy");
             return None;
@@ -144,9 +144,9 @@ impl ReplicaHealer {
         self.damaged.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    async fn replace(&self, local: &LocalChunk) -> Result<(), Refusal> {
+    async fn replace(&self, local: &LocalChunk) -> Result<(), Rejection> {
         let (chunk, mut verified) =
-            (local.chunk.id, Err(Refusal::Unavailable("no other replica is in sync".to_owned())));
+            (local.chunk.id, Err(Rejection::Unavailable("no other replica is in sync".to_owned())));
         for node in &local.chunk.in_sync {
             if *node != self.peers.node {
                 verified = self.verify_at(*node, chunk).await;
@@ -164,10 +164,10 @@ impl ReplicaHealer {
         self.discard(chunk).await
     }
 
-    async fn verify_at(&self, node: NodeId, chunk: ChunkId) -> Result<(), Refusal> {
+    async fn verify_at(&self, node: NodeId, chunk: ChunkId) -> Result<(), Rejection> {
         let mut client = self.peers.client(node, TrafficClass::Calls)?;
         let request = wire::VerifyChunkRequest { envelope: Some(self.peers.envelope(node)), chunk: chunk.0 };
-        let call = async move { client.verify_chunk(request).await.map(drop).map_err(Refusal::from_status) };
+        let call = async move { client.verify_chunk(request).await.map(drop).map_err(Rejection::from_status) };
         self.peers.as_long_as(|view| !is_dead(view, node), call).await
     }
 
@@ -186,7 +186,7 @@ impl ReplicaHealer {
         }
     }
 
-    async fn discard(&self, chunk: ChunkId) -> Result<(), Refusal> {
+    async fn discard(&self, chunk: ChunkId) -> Result<(), Rejection> {
         let (cluster, deadline) = (&self.peers.cluster, Instant::now() + DISCARD_WAIT);
         let version = cluster.meta.discard_replica(chunk, self.peers.node, deadline).await?;
         cluster.catalog.wait_for(version, deadline).await.map(drop)
@@ -194,10 +194,10 @@ impl ReplicaHealer {
 }
 
 /// Verifies all checksums of a replica. Dropping the future ends the work on the shard.
-pub async fn verify(local: &LocalChunk, throttle: &ByteThrottle) -> Result<(), Refusal> {
+pub async fn verify(local: &LocalChunk, throttle: &ByteThrottle) -> Result<(), Rejection> {
     let (chunk, (sender, reads)) = (local.chunk.id, flume::bounded::<u64>(1));
     let verify = move |shard: Shard| async move {
-        shard.verify_chunk(chunk, &async |bytes| sender.send_async(bytes).await.map_err(|_| Refusal::Canceled)).await
+        shard.verify_chunk(chunk, &async |bytes| sender.send_async(bytes).await.map_err(|_| Rejection::Canceled)).await
     };
     let pace = async move {
         while let Ok(bytes) = reads.recv_async().await {

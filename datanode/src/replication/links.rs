@@ -14,7 +14,7 @@ use meridian_cluster::CatalogView;
 use meridian_cluster::channel::TrafficClass;
 use meridian_engine::record::LogRecord;
 use meridian_engine::replica::PeerMessage;
-use meridian_proto::{ChunkId, Incarnation, NodeId, Refusal, wire};
+use meridian_proto::{ChunkId, Incarnation, NodeId, Rejection, wire};
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tracing::debug;
@@ -85,13 +85,13 @@ async fn stream_to(
     to: NodeId,
     first: QueuedMessage,
     queued: flume::Receiver<QueuedMessage>,
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     let known = incarnation(&peers.view(), to);
     let mut client = peers.client(to, TrafficClass::Replication)?;
     let (_running, ended) = oneshot::channel();
     let next = queued.clone().into_stream();
     let batches = Batches { peers: Arc::clone(peers), to, first: Some(first), next, queued, ended };
-    let call = async move { client.replicate(batches).await.map(drop).map_err(Refusal::from_status) };
+    let call = async move { client.replicate(batches).await.map(drop).map_err(Rejection::from_status) };
     peers.as_long_as(move |view| incarnation(view, to) == known, call).await
 }
 

@@ -8,7 +8,7 @@ use meridian_engine::wal::header::WAL_FORMAT_VERSION;
 use meridian_proto::replicas::LogPosition;
 use meridian_proto::wire::copy_part::Part;
 use meridian_proto::wire::replica_message::Body;
-use meridian_proto::{ChunkId, Epoch, Lsn, Refusal, SegmentId, frame, wire};
+use meridian_proto::{ChunkId, Epoch, Lsn, Rejection, SegmentId, frame, wire};
 
 /// Type of the frame around a copy's manifest.
 const KIND_MANIFEST: u8 = 1;
@@ -33,10 +33,10 @@ pub fn encode(chunk: ChunkId, message: &PeerMessage) -> wire::ReplicaMessage {
     wire::ReplicaMessage { chunk: chunk.0, epoch: message.epoch().0, body: Some(body) }
 }
 
-pub fn decode(message: wire::ReplicaMessage) -> Result<PeerMessage, Refusal> {
+pub fn decode(message: wire::ReplicaMessage) -> Result<PeerMessage, Rejection> {
     let epoch = Epoch(message.epoch);
     let end = |end: &wire::EpochEnd| LogPosition { epoch: Epoch(end.epoch), lsn: Lsn(end.lsn) };
-    Ok(match message.body.ok_or_else(|| Refusal::Protocol("an empty message of a replica".to_owned()))? {
+    Ok(match message.body.ok_or_else(|| Rejection::Protocol("an empty message of a replica".to_owned()))? {
         Body::Append(append) => PeerMessage::Append(AppendRecords {
             epoch,
             epoch_ends: append.epoch_ends.iter().map(end).collect(),
@@ -55,13 +55,13 @@ pub fn decode(message: wire::ReplicaMessage) -> Result<PeerMessage, Refusal> {
     })
 }
 
-pub fn encode_part(part: CopyPart) -> Result<Part, Refusal> {
+pub fn encode_part(part: CopyPart) -> Result<Part, Rejection> {
     Ok(match part {
         CopyPart::Segment { segment, contents, is_last } => {
             Part::Segment(wire::SegmentPart { segment: segment.0, contents, is_last })
         }
         CopyPart::Manifest(bytes) if bytes.len() > frame::FRAME_PAYLOAD_BYTES_MAX => {
-            return Err(Refusal::Memory("the manifest is too long until its deleted rows are purged".to_owned()));
+            return Err(Rejection::Memory("the manifest is too long until its deleted rows are purged".to_owned()));
         }
         CopyPart::Manifest(bytes) => {
             let mut framed = Vec::new();
@@ -71,13 +71,13 @@ pub fn encode_part(part: CopyPart) -> Result<Part, Refusal> {
     })
 }
 
-pub fn decode_part(part: wire::CopyPart) -> Result<CopyPart, Refusal> {
+pub fn decode_part(part: wire::CopyPart) -> Result<CopyPart, Rejection> {
     match part.part {
         Some(Part::Segment(wire::SegmentPart { segment, contents, is_last })) => {
             Ok(CopyPart::Segment { segment: SegmentId(segment), contents, is_last })
         }
         Some(Part::Manifest(framed)) => Ok(CopyPart::Manifest(Bytes::copy_from_slice(unframe(&framed)?.payload))),
-        Some(Part::Start(_)) | None => Err(Refusal::Protocol("a part of a chunk copy has no contents".to_owned())),
+        Some(Part::Start(_)) | None => Err(Rejection::Protocol("a part of a chunk copy has no contents".to_owned())),
     }
 }
 
@@ -87,13 +87,13 @@ fn encode_record(record: &LogRecord) -> Bytes {
     [&header[..], &head[..], &rows[..]].concat().into()
 }
 
-fn decode_record(bytes: &[u8]) -> Result<LogRecord, Refusal> {
+fn decode_record(bytes: &[u8]) -> Result<LogRecord, Rejection> {
     let frame = unframe(bytes)?;
-    LogRecord::decode(WAL_FORMAT_VERSION, frame.kind, frame.payload).map_err(Refusal::Protocol)
+    LogRecord::decode(WAL_FORMAT_VERSION, frame.kind, frame.payload).map_err(Rejection::Protocol)
 }
 
-fn unframe(bytes: &[u8]) -> Result<frame::RecordFrame<'_>, Refusal> {
-    frame::decode(bytes).map_err(|error| Refusal::Protocol(format!("a message was corrupted in transit: {error}")))
+fn unframe(bytes: &[u8]) -> Result<frame::RecordFrame<'_>, Rejection> {
+    frame::decode(bytes).map_err(|error| Rejection::Protocol(format!("a message was corrupted in transit: {error}")))
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use meridian_cluster::channel::{MESSAGE_BYTES_MAX, TrafficClass};
 use meridian_cluster::{CatalogView, Cluster, NodeChannel};
 use meridian_proto::wire::replication_client::ReplicationClient;
-use meridian_proto::{CatalogVersion, ClusterId, NodeId, Refusal, WIRE_VERSION, wire};
+use meridian_proto::{CatalogVersion, ClusterId, NodeId, Rejection, WIRE_VERSION, wire};
 use tokio::sync::watch;
 
 use crate::replica_roles::ReplicaRoles;
@@ -36,7 +36,7 @@ impl ReplicationPeers {
         self.cluster.catalog.current()
     }
 
-    pub fn client(&self, to: NodeId, traffic: TrafficClass) -> Result<ReplicationClient<NodeChannel>, Refusal> {
+    pub fn client(&self, to: NodeId, traffic: TrafficClass) -> Result<ReplicationClient<NodeChannel>, Rejection> {
         let channel = self.cluster.channels.open(to, &self.cluster.address_of(to)?, traffic);
         Ok(ReplicationClient::new(channel).max_encoding_message_size(MESSAGE_BYTES_MAX))
     }
@@ -52,11 +52,11 @@ impl ReplicationPeers {
     }
 
     /// The sender and its catalog version. Rejects a message for a node that had this address before.
-    pub fn check(&self, envelope: Option<wire::Envelope>) -> Result<(NodeId, CatalogVersion), Refusal> {
+    pub fn check(&self, envelope: Option<wire::Envelope>) -> Result<(NodeId, CatalogVersion), Rejection> {
         let envelope = envelope.unwrap_or_default();
         check_wire_version(envelope.wire_version)?;
         if envelope.to != self.node.0 || envelope.cluster != self.cluster_id.0.to_le_bytes() {
-            return Err(Refusal::Protocol(format!("this is node {} of cluster {}", self.node, self.cluster_id)));
+            return Err(Rejection::Protocol(format!("this is node {} of cluster {}", self.node, self.cluster_id)));
         }
         Ok((NodeId(envelope.from), CatalogVersion(envelope.catalog_version)))
     }
@@ -79,12 +79,12 @@ impl ReplicationPeers {
     pub async fn as_long_as<T>(
         &self,
         holds: impl Fn(&CatalogView) -> bool,
-        work: impl Future<Output = Result<T, Refusal>>,
-    ) -> Result<T, Refusal> {
+        work: impl Future<Output = Result<T, Rejection>>,
+    ) -> Result<T, Rejection> {
         let mut views = self.cluster.catalog.subscribe();
         tokio::select! {
             biased;
-            _ = views.wait_for(|view| !holds(view)) => Err(Refusal::Unavailable("the replicas have changed".to_owned())),
+            _ = views.wait_for(|view| !holds(view)) => Err(Rejection::Unavailable("the replicas have changed".to_owned())),
             done = work => done,
         }
     }

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use meridian_proto::replicas::InSyncProposal;
-use meridian_proto::{ChunkId, Refusal};
+use meridian_proto::{ChunkId, Rejection};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
@@ -44,7 +44,7 @@ impl InSyncProposals {
         }
     }
 
-    async fn send(&self, peers: &ReplicationPeers) -> Result<(), Refusal> {
+    async fn send(&self, peers: &ReplicationPeers) -> Result<(), Rejection> {
         let view = peers.view();
         let mut waiting = std::mem::take(&mut *self.waiting.lock().unwrap_or_else(PoisonError::into_inner));
         waiting.retain(|id, proposal| {

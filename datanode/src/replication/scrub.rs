@@ -3,7 +3,7 @@
 use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 
-use meridian_proto::{ChunkId, Refusal};
+use meridian_proto::{ChunkId, Rejection};
 use tracing::{debug, error, info};
 
 use super::healing::{ReplicaHealer, verify};
@@ -39,7 +39,7 @@ async fn scrub(peers: &ReplicationPeers, healer: &ReplicaHealer, throttle: &Byte
         let Some(local) = view.chunk(*chunk).and_then(|chunk| peers.roles.place(&view, chunk)) else { continue };
         match verify(&local, throttle).await {
             Ok(()) => {}
-            Err(Refusal::Corruption(damage)) => {
+            Err(Rejection::Corruption(damage)) => {
                 error!(%chunk, damage, "the scrub has found damage");
                 damaged += 1;
                 healer.heal(*chunk).await;

@@ -10,7 +10,7 @@ use meridian_engine::Shard;
 use meridian_engine::replica::PeerMessage;
 use meridian_proto::catalog::Chunk;
 use meridian_proto::wire::replication_server::Replication;
-use meridian_proto::{ChunkId, NodeId, Refusal, wire};
+use meridian_proto::{ChunkId, NodeId, Rejection, wire};
 use prost::Message as _;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -57,9 +57,9 @@ impl ReplicationService {
         Self { peers, copies }
     }
 
-    async fn take_batches(&self, batches: Streaming<wire::ReplicaBatch>) -> Result<(), Refusal> {
+    async fn take_batches(&self, batches: Streaming<wire::ReplicaBatch>) -> Result<(), Rejection> {
         let mut batches = batches.fuse();
-        while let Some(batch) = next_merged(&mut batches).await.map_err(Refusal::from_status)? {
+        while let Some(batch) = next_merged(&mut batches).await.map_err(Rejection::from_status)? {
             let (from, version) = self.peers.check(batch.envelope)?;
             let mut view = self.peers.view();
             // Writes to other chunks wait behind this batch, so a newer view is awaited only when it is needed.
@@ -76,7 +76,7 @@ impl ReplicationService {
         view: &CatalogView,
         from: NodeId,
         messages: Vec<wire::ReplicaMessage>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         let roles = &self.peers.roles;
         let (mut by_shard, mut openings) = (vec![Vec::new(); roles.shards().len()], Vec::new());
         for message in messages {
@@ -106,11 +106,11 @@ impl ReplicationService {
         try_join_all(calls).await.map(drop)
     }
 
-    async fn verify(&self, request: wire::VerifyChunkRequest) -> Result<(), Refusal> {
+    async fn verify(&self, request: wire::VerifyChunkRequest) -> Result<(), Rejection> {
         let view = self.peers.roles.view(self.peers.check(request.envelope)?.1).await?;
         let chunk = view.chunk(ChunkId(request.chunk)).filter(|chunk| chunk.in_sync.contains(&self.peers.node));
         let local = chunk.and_then(|chunk| self.peers.roles.place(&view, chunk));
-        let local = local.ok_or_else(|| Refusal::Conflict(format!("chunk {} is not in sync here", request.chunk)))?;
+        let local = local.ok_or_else(|| Rejection::Conflict(format!("chunk {} is not in sync here", request.chunk)))?;
         verify(&local, &ByteThrottle::new(0)).await
     }
 }
@@ -139,7 +139,7 @@ fn chunk_of<'a>(view: &'a CatalogView, message: &wire::ReplicaMessage) -> Option
     view.chunk(id).or_else(|| view.dropping(id)).filter(|chunk| chunk.epoch.0 == message.epoch)
 }
 
-async fn deliver_on(shard: Shard, from: NodeId, deliveries: Vec<Delivery>) -> Result<(), Refusal> {
+async fn deliver_on(shard: Shard, from: NodeId, deliveries: Vec<Delivery>) -> Result<(), Rejection> {
     for Delivery { chunk, message, is_for_any } in deliveries {
         if !is_for_any || shard.role(chunk).is_some() {
             shard.deliver(chunk, from, message);
@@ -148,8 +148,8 @@ async fn deliver_on(shard: Shard, from: NodeId, deliveries: Vec<Delivery>) -> Re
     Ok(())
 }
 
-fn answer(outcome: Option<Result<(), Refusal>>) -> DoneResponse {
-    outcome.unwrap_or_else(|| Err(Refusal::Unavailable("the node is stopping".to_owned())))?;
+fn answer(outcome: Option<Result<(), Rejection>>) -> DoneResponse {
+    outcome.unwrap_or_else(|| Err(Rejection::Unavailable("the node is stopping".to_owned())))?;
     Ok(Response::new(wire::ReplicationDone {}))
 }
 

@@ -10,7 +10,7 @@ use futures::future::join3;
 use meridian_engine::{Shard, TieredSegment};
 use meridian_proto::release::ClusterVersion;
 use meridian_proto::sqlstate::DATA_CORRUPTED;
-use meridian_proto::{ChunkId, Refusal, SegmentId, wire};
+use meridian_proto::{ChunkId, Rejection, SegmentId, wire};
 use tokio::time::{Instant, sleep};
 use tracing::{error, info, warn};
 
@@ -125,7 +125,7 @@ impl TierScrub {
     }
 
     /// Notes whether the object is damaged. Fails if the store has not told.
-    async fn check(&self, object: TieredSegment, depth: Depth) -> Result<(), Refusal> {
+    async fn check(&self, object: TieredSegment, depth: Depth) -> Result<(), Rejection> {
         let checked = match (depth, self.led_shard(object.chunk)) {
             (_, None) => Ok(()),
             (Depth::Sizes, _) => self.tier.find(object).await,
@@ -152,7 +152,7 @@ impl TierScrub {
                     error!(chunk = %object.chunk, %damage, "the scrub has found damage in the tier");
                 }
             }
-            Err(refusal) if is_needed => return Err(refusal),
+            Err(rejection) if is_needed => return Err(rejection),
             Ok(()) if depth == Depth::Sizes => {}
             _ => drop(self.damaged().remove(&key)),
         }

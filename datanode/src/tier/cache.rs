@@ -9,7 +9,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 use futures::future::{BoxFuture, Shared};
 use meridian_engine::TieredSegment;
-use meridian_proto::{ChunkId, Refusal, SegmentId};
+use meridian_proto::{ChunkId, Rejection, SegmentId};
 use tracing::debug;
 
 /// Bytes of one request. At 30 ms a request, [`AHEAD_BLOCKS_MAX`] of them give a scan 500 MB/s.
@@ -26,7 +26,7 @@ const FILE_BYTES_MIN: u64 = 4096;
 
 /// An object and the number of a block in it.
 pub type BlockKey = (ChunkId, SegmentId, u64);
-pub type BlockFetch = Shared<BoxFuture<'static, Result<Bytes, Refusal>>>;
+pub type BlockFetch = Shared<BoxFuture<'static, Result<Bytes, Rejection>>>;
 
 pub struct BlockCache {
     directory: PathBuf,

@@ -17,7 +17,7 @@ use meridian_proto::command::{CommandReply, CreateHypertable, CreateTable, JoinN
 use meridian_proto::rows::encode_rows;
 use meridian_proto::schema::Column;
 use meridian_proto::{
-    ChunkId, ClusterId, ColumnId, NodeId, ProducerId, Refusal, Sequence, Slot, SqlType, TransactionId, Ts,
+    ChunkId, ClusterId, ColumnId, NodeId, ProducerId, Rejection, Sequence, Slot, SqlType, TransactionId, Ts,
     WIRE_VERSION, wire,
 };
 use tokio::task::JoinHandle;
@@ -40,7 +40,7 @@ impl SendableFragment for OnlyBytes {
         None
     }
 
-    fn encoded(&self) -> Result<Bytes, Refusal> {
+    fn encoded(&self) -> Result<Bytes, Rejection> {
         Ok(self.0.clone())
     }
 }
@@ -237,8 +237,8 @@ impl DataNodeLab {
         }
     }
 
-    pub async fn write(&self, request: wire::WriteRequest) -> Result<wire::WriteResponse, Refusal> {
-        self.cluster.write(self.node, request, soon()).await.map_err(|error| error.refusal)
+    pub async fn write(&self, request: wire::WriteRequest) -> Result<wire::WriteResponse, Rejection> {
+        self.cluster.write(self.node, request, soon()).await.map_err(|error| error.rejection)
     }
 
     pub fn leaf(&self, table: &Table) -> Arc<dyn ExecutionPlan> {
@@ -269,7 +269,7 @@ impl DataNodeLab {
         }
     }
 
-    pub async fn open_scan(&self, request: wire::ScanRequest, schema: &SchemaRef) -> Result<ScanStream, Refusal> {
+    pub async fn open_scan(&self, request: wire::ScanRequest, schema: &SchemaRef) -> Result<ScanStream, Rejection> {
         let plan = OnlyBytes(request.plan.clone().into());
         self.cluster.scan(self.node, request, &plan, schema).await
     }
@@ -278,7 +278,7 @@ impl DataNodeLab {
         &self,
         request: wire::ScanRequest,
         schema: &SchemaRef,
-    ) -> Result<(Vec<RecordBatch>, wire::ScanStatistics), Refusal> {
+    ) -> Result<(Vec<RecordBatch>, wire::ScanStatistics), Rejection> {
         let mut stream = self.open_scan(request, schema).await?;
         let (mut batches, mut statistics) = (Vec::new(), None);
         while let Some(part) = stream.next().await? {

@@ -376,12 +376,12 @@ mod tests {
 
     #[test]
     fn invalid_widths_are_rejected() {
-        let refused = |width, expected: &str| {
+        let rejected = |width, expected: &str| {
             let error = call(vec![width, timestamp("2024-01-01 00:00")]).unwrap_err().to_string();
             assert!(error.contains(expected), "{error}");
         };
-        refused(interval(0, 0, 0), "period must be greater than 0");
-        refused(interval(1, 1, 0), "month intervals cannot have day or time component");
+        rejected(interval(0, 0, 0), "period must be greater than 0");
+        rejected(interval(1, 1, 0), "month intervals cannot have day or time component");
     }
 
     #[test]

@@ -24,7 +24,7 @@ use meridian_engine::{
 use meridian_proto::replicas::ReplicaSet;
 use meridian_proto::rows::encode_rows;
 use meridian_proto::{
-    ChunkId, ClusterId, ColumnId, CommandId, Epoch, NodeId, ProducerId, Refusal, SchemaVersion, Sequence, ShardId,
+    ChunkId, ClusterId, ColumnId, CommandId, Epoch, NodeId, ProducerId, Rejection, SchemaVersion, Sequence, ShardId,
     TableId, TransactionId, Ts,
 };
 use rand::{Rng, SeedableRng};
@@ -52,7 +52,7 @@ pub enum EnginePlant {
     ManifestsNotSynced,
     /// For directories that lose entries. The names of new and renamed files, or of new directories, are not synced.
     FileNamesNotSynced,
-    FolderNamesNotSynced,
+    DirectoryNotSynced,
     /// For failed writes, failed syncs and full disks, whose errors are ignored.
     WriteErrorsOverlooked,
     SyncErrorsOverlooked,
@@ -73,7 +73,7 @@ pub const ENGINE_PLANTS: [EnginePlant; 13] = [
     EnginePlant::SegmentsNotSynced,
     EnginePlant::ManifestsNotSynced,
     EnginePlant::FileNamesNotSynced,
-    EnginePlant::FolderNamesNotSynced,
+    EnginePlant::DirectoryNotSynced,
     EnginePlant::WriteErrorsOverlooked,
     EnginePlant::SyncErrorsOverlooked,
     EnginePlant::FullDiskOverlooked,
@@ -98,7 +98,7 @@ impl EnginePlant {
             Self::SegmentsNotSynced => DiskOmission::FileSync(".seg"),
             Self::ManifestsNotSynced => DiskOmission::FileSync(".tmp"),
             Self::FileNamesNotSynced => DiskOmission::FileNameSync,
-            Self::FolderNamesNotSynced => DiskOmission::DirectoryNameSync,
+            Self::DirectoryNotSynced => DiskOmission::DirectoryNameSync,
             Self::WriteErrorsOverlooked => DiskOmission::WriteError,
             Self::SyncErrorsOverlooked => DiskOmission::SyncError,
             Self::FullDiskOverlooked => DiskOmission::DiskFull,
@@ -145,7 +145,7 @@ enum SilentFault {
 pub struct EngineSummary {
     pub lives: u64,
     pub acknowledged: u64,
-    pub refused: u64,
+    pub rejected: u64,
     pub scans: u64,
     pub rewrites: u64,
     pub power_cuts: u64,
@@ -161,7 +161,7 @@ impl Sum for EngineSummary {
         summaries.fold(Self::default(), |all, one| Self {
             lives: all.lives + one.lives,
             acknowledged: all.acknowledged + one.acknowledged,
-            refused: all.refused + one.refused,
+            rejected: all.rejected + one.rejected,
             scans: all.scans + one.scans,
             rewrites: all.rewrites + one.rewrites,
             power_cuts: all.power_cuts + one.power_cuts,
@@ -374,7 +374,7 @@ impl World {
                 sort,
                 max_read,
             };
-            shard.create_chunk(spec).await.map_err(|refusal| self.rejected("open", &refusal))?;
+            shard.create_chunk(spec).await.map_err(|rejection| self.rejected("open", &rejection))?;
         }
         Ok(())
     }
@@ -391,17 +391,17 @@ impl World {
             }
             match shard.write(write).await {
                 Ok(_) => group.state.set(LedgerState::Acknowledged),
-                Err(refusal) => return Err(self.rejected("repeat", &refusal)),
+                Err(rejection) => return Err(self.rejected("repeat", &rejection)),
             }
         }
         for (chunk, transaction, group) in self.open_decisions.take() {
             let question = OutcomeQuery { chunk, epoch: self.epoch(), transaction, snapshot: Ts(0) };
-            match shard.outcome(question).await.map_err(|refusal| self.rejected("ask", &refusal))? {
+            match shard.outcome(question).await.map_err(|rejection| self.rejected("ask", &rejection))? {
                 TransactionOutcome::Committed { .. } => group.state.set(LedgerState::Acknowledged),
                 TransactionOutcome::Aborted => group.state.set(LedgerState::Absent),
                 TransactionOutcome::Undecided | TransactionOutcome::Unknown => {
                     let decide = self.decision(chunk, transaction, false, 1, Ts(0));
-                    shard.decide(decide).await.map_err(|refusal| self.rejected("abort", &refusal))?;
+                    shard.decide(decide).await.map_err(|rejection| self.rejected("abort", &rejection))?;
                     group.state.set(LedgerState::Absent);
                 }
             }
@@ -510,14 +510,14 @@ impl World {
                 self.count(|summary| summary.acknowledged += 1);
             }
             Ok(written) => return Err(LifeEnd::Broken(format!("{} of {count} rows written", written.row_count))),
-            Err(Refusal::OutcomeUnknown(_)) => {
+            Err(Rejection::OutcomeUnknown(_)) => {
                 group.state.set(LedgerState::Unknown);
                 return Err(LifeEnd::Over);
             }
-            Err(refusal) => {
+            Err(rejection) => {
                 group.state.set(LedgerState::Absent);
-                self.count(|summary| summary.refused += 1);
-                self.over(&refusal, "write")?;
+                self.count(|summary| summary.rejected += 1);
+                self.over(&rejection, "write")?;
             }
         }
         self.open_writes.borrow_mut().retain(|(_, open)| !Rc::ptr_eq(open, &group));
@@ -543,7 +543,7 @@ impl World {
             );
             match shard.write(write).await {
                 Ok(written) => max_read = max_read.max(written.max_read),
-                Err(refusal) => return self.over(&refusal, "intent"),
+                Err(rejection) => return self.over(&rejection, "intent"),
             }
         }
         if self.random(6) == 0 {
@@ -562,12 +562,12 @@ impl World {
             }
             Ok(CommitDecision::Aborted) if !commit => {}
             Ok(decision) => return Err(LifeEnd::Broken(format!("commit {commit} became {decision:?}"))),
-            Err(Refusal::OutcomeUnknown(_)) => {
+            Err(Rejection::OutcomeUnknown(_)) => {
                 return Err(LifeEnd::Over);
             }
-            Err(refusal) => {
+            Err(rejection) => {
                 group.state.set(LedgerState::Absent);
-                self.over(&refusal, "decide")?;
+                self.over(&rejection, "decide")?;
             }
         }
         self.open_decisions.borrow_mut().retain(|(.., open)| !Rc::ptr_eq(open, &group));
@@ -577,7 +577,7 @@ impl World {
     async fn rewrite(&self, shard: &Shard<SimulatedDisk>, chunk: ChunkId, how: u64) -> LifeResult {
         let by_row = OrderBy { column: 2, descending: true, nulls_first: false };
         let done = match how {
-            0 => shard.compact().await.map(drop).map_err(Refusal::from),
+            0 => shard.compact().await.map(drop).map_err(Rejection::from),
             1 => shard.decompress(chunk, self.epoch()).await.map(drop),
             2 => {
                 let order = CompressionOrder { segment_by: vec![], order_by: vec![by_row] };
@@ -593,7 +593,7 @@ impl World {
                 self.count(|summary| summary.rewrites += 1);
                 Ok(())
             }
-            Err(refusal) => self.over(&refusal, "rewrite"),
+            Err(rejection) => self.over(&rejection, "rewrite"),
         }
     }
 
@@ -637,8 +637,8 @@ impl World {
         snapshot: u64,
     ) -> Result<Option<ScannedRowNumbers>, LifeEnd> {
         let epoch = self.epoch();
-        if let Err(refusal) = shard.begin_read(chunk, epoch, Ts(snapshot)).await {
-            return self.over(&refusal, "read").map(|()| None);
+        if let Err(rejection) = shard.begin_read(chunk, epoch, Ts(snapshot)).await {
+            return self.over(&rejection, "read").map(|()| None);
         }
         let scan = ScanSpec {
             chunk,
@@ -653,13 +653,13 @@ impl World {
         };
         let mut stream = match shard.scan(scan) {
             Ok(stream) => stream,
-            Err(refusal) => return self.over(&refusal, "scan").map(|()| None),
+            Err(rejection) => return self.over(&rejection, "scan").map(|()| None),
         };
         let mut seen = ScannedRowNumbers::new();
         while let Some(batch) = stream.next().await {
             match batch {
                 Ok(batch) => seen.extend(ledger::read(&batch).map_err(LifeEnd::Broken)?),
-                Err(refusal) => return self.over(&refusal, "scan").map(|()| None),
+                Err(rejection) => return self.over(&rejection, "scan").map(|()| None),
             }
         }
         seen.sort_unstable();
@@ -667,20 +667,20 @@ impl World {
     }
 
     /// Handles a rejection. An expected one lets the client continue or ends the life.
-    fn over(&self, refusal: &Refusal, what: &str) -> LifeResult {
-        match refusal {
-            Refusal::DiskFull(_) | Refusal::Memory(_) | Refusal::Overloaded(_) => Ok(()),
+    fn over(&self, rejection: &Rejection, what: &str) -> LifeResult {
+        match rejection {
+            Rejection::DiskFull(_) | Rejection::Memory(_) | Rejection::Overloaded(_) => Ok(()),
             // A sector that cannot be read or written is also reported as corruption.
-            Refusal::Corruption(what) if self.is_failing.get() && what.contains("os error 5") => Ok(()),
-            Refusal::Unavailable(_) | Refusal::OutcomeUnknown(_) => Err(LifeEnd::Over),
-            refusal => Err(self.rejected(what, refusal)),
+            Rejection::Corruption(what) if self.is_failing.get() && what.contains("os error 5") => Ok(()),
+            Rejection::Unavailable(_) | Rejection::OutcomeUnknown(_) => Err(LifeEnd::Over),
+            rejection => Err(self.rejected(what, rejection)),
         }
     }
 
-    fn rejected(&self, what: &str, refusal: &Refusal) -> LifeEnd {
-        match refusal {
-            Refusal::Corruption(_) if self.is_damaged_now() => LifeEnd::Reported,
-            refusal => LifeEnd::Broken(format!("{what} was rejected: {refusal}")),
+    fn rejected(&self, what: &str, rejection: &Rejection) -> LifeEnd {
+        match rejection {
+            Rejection::Corruption(_) if self.is_damaged_now() => LifeEnd::Reported,
+            rejection => LifeEnd::Broken(format!("{what} was rejected: {rejection}")),
         }
     }
 

@@ -51,7 +51,7 @@ const LIVES: u64 = 4;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BackupBug {
     /// R35: a capture looks up the commit records of write intents with the timestamp 0.
-    HolderAskedWithZero,
+    RecordChunkAskedWithZero,
     Engine(EngineBug),
 }
 
@@ -84,7 +84,7 @@ pub fn run_with_statement_bug(seed: u64, bug: StatementBug) -> Result<ActivityCo
 pub fn run_with_backups(seed: u64, bug: Option<BackupBug>) -> Result<ActivityCounts, String> {
     let in_engine = if let Some(BackupBug::Engine(bug)) = bug { Some(bug) } else { None };
     planted(seed, in_engine, async move {
-        let world = ModelWorld::new(seed, Some(ModelBackups::new(bug == Some(BackupBug::HolderAskedWithZero))));
+        let world = ModelWorld::new(seed, Some(ModelBackups::new(bug == Some(BackupBug::RecordChunkAskedWithZero))));
         world.run(world.new_disks(), LIVES).await?;
         world.check_backups().await.map(|()| world.counts.take())
     })

@@ -17,7 +17,7 @@ use meridian_engine::{
 use meridian_proto::replicas::ReplicaSet;
 use meridian_proto::rows::encode_rows;
 use meridian_proto::{
-    ChunkId, ColumnId, CommandId, Epoch, ProducerId, Refusal, SchemaVersion, Sequence, TableId, TransactionId, Ts,
+    ChunkId, ColumnId, CommandId, Epoch, ProducerId, Rejection, SchemaVersion, Sequence, TableId, TransactionId, Ts,
 };
 
 use crate::engine::{EnginePlant, directory, options};
@@ -78,12 +78,12 @@ type RecoveredSizes = Option<ChunkSizes>;
 /// Cuts the power once at every disk operation of the action. A planted bug takes effect only after the preparation.
 pub fn run(act: ShardAction, seed: u64, plant: Option<EnginePlant>) -> Result<StepsSummary, String> {
     simulate(seed, async {
-        let base = prepared(act, seed).await.map_err(|refusal| format!("{act:?} is not prepared: {refusal}"))?;
+        let base = prepared(act, seed).await.map_err(|rejection| format!("{act:?} is not prepared: {rejection}"))?;
         let omission = plant.and_then(EnginePlant::omission);
         let disk = base.crash();
         let before = found(&disk, act, Epoch(2)).await?;
         let disk = base.crash();
-        perform(&disk, act, Epoch(2)).await.map_err(|refusal| format!("{act:?} is rejected: {refusal}"))?;
+        perform(&disk, act, Epoch(2)).await.map_err(|rejection| format!("{act:?} is rejected: {rejection}"))?;
         let operations = disk.operations();
         let after = found(&disk.crash(), act, Epoch(3)).await?;
         if before == after {
@@ -107,7 +107,7 @@ pub fn run(act: ShardAction, seed: u64, plant: Option<EnginePlant>) -> Result<St
 }
 
 /// A synced disk on which the action can be done.
-async fn prepared(act: ShardAction, seed: u64) -> Result<SimulatedDisk, Refusal> {
+async fn prepared(act: ShardAction, seed: u64) -> Result<SimulatedDisk, Rejection> {
     let disk = SimulatedDisk::new(seed);
     let shard = open(&disk, Epoch(1), false).await?;
     let flushes = if act == ShardAction::Flush { 1 } else { 5 };
@@ -159,7 +159,7 @@ async fn interrupted(
     let ended = select(performed.boxed_local(), disk.power_lost().boxed_local()).await;
     match ended {
         Either::Left((Ok(()), _)) => Ok((disk.crash(), true)),
-        Either::Left((Err(refusal), _)) => Err(format!("rejected: {refusal}")),
+        Either::Left((Err(rejection), _)) => Err(format!("rejected: {rejection}")),
         Either::Right(_) => Ok((disk.crash(), false)),
     }
 }
@@ -185,7 +185,7 @@ async fn check(
     }
     let is_done = now == *after;
     if !is_done {
-        perform(&disk, act, Epoch(4)).await.map_err(|refusal| format!("rejected afterwards: {refusal}"))?;
+        perform(&disk, act, Epoch(4)).await.map_err(|rejection| format!("rejected afterwards: {rejection}"))?;
         let now = found(&disk.crash(), act, Epoch(5)).await?;
         if now != *after {
             return Err(format!("done again it gives not {after:?}, but {now:?}"));
@@ -195,7 +195,7 @@ async fn check(
 }
 
 /// Opens the shard and performs the action.
-async fn perform(disk: &SimulatedDisk, act: ShardAction, epoch: Epoch) -> Result<(), Refusal> {
+async fn perform(disk: &SimulatedDisk, act: ShardAction, epoch: Epoch) -> Result<(), Rejection> {
     let shard = open(disk, epoch, act == ShardAction::Compact).await?;
     match act {
         ShardAction::Flush => shard.flush().await?,
@@ -224,7 +224,7 @@ async fn found(disk: &SimulatedDisk, act: ShardAction, epoch: Epoch) -> Result<R
     if segments != sizes.segments || !files.iter().all(named) {
         return Err(format!("{} segments, but these files: {files:?}", sizes.segments));
     }
-    promote(&shard, epoch).await.map_err(|refusal| refusal.to_string())?;
+    promote(&shard, epoch).await.map_err(|rejection| rejection.to_string())?;
     let rows = scanned(&shard, epoch).await?;
     if rows != rows_expected(act) {
         return Err(format!("{} rows instead of {}", rows.len(), rows_expected(act).len()));
@@ -239,7 +239,7 @@ fn files(disk: &SimulatedDisk) -> Vec<String> {
     disk.files(&chunk_directory).iter().filter_map(|path| name(path)).collect()
 }
 
-async fn open(disk: &SimulatedDisk, epoch: Epoch, compacts: bool) -> Result<Shard<SimulatedDisk>, Refusal> {
+async fn open(disk: &SimulatedDisk, epoch: Epoch, compacts: bool) -> Result<Shard<SimulatedDisk>, Rejection> {
     let options = if compacts { options() } else { plain_options() };
     let (shard, _) = Shard::open_on(disk.clone(), options).await?;
     promote(&shard, epoch).await?;
@@ -252,7 +252,7 @@ fn plain_options() -> ShardOptions {
     ShardOptions { compaction: never, ..options() }
 }
 
-async fn promote(shard: &Shard<SimulatedDisk>, epoch: Epoch) -> Result<(), Refusal> {
+async fn promote(shard: &Shard<SimulatedDisk>, epoch: Epoch) -> Result<(), Rejection> {
     let sort = SortKey { segment_by: vec![ColumnId(2)], time: Some(ColumnId(1)) };
     let (table, schema, max_read) = (TableId(16_400), ledger::schema(), Ts(10));
     shard
@@ -267,7 +267,7 @@ async fn promote(shard: &Shard<SimulatedDisk>, epoch: Epoch) -> Result<(), Refus
         .await
 }
 
-async fn write(shard: &Shard<SimulatedDisk>, number: i64, mode: WriteMode) -> Result<(), Refusal> {
+async fn write(shard: &Shard<SimulatedDisk>, number: i64, mode: WriteMode) -> Result<(), Rejection> {
     let rows = ledger::rows(number * WRITE_ROWS, WRITE_ROWS);
     let write = ReplicaWrite {
         chunk: CHUNK,
@@ -286,7 +286,7 @@ async fn write(shard: &Shard<SimulatedDisk>, number: i64, mode: WriteMode) -> Re
 }
 
 async fn scanned(shard: &Shard<SimulatedDisk>, epoch: Epoch) -> Result<Vec<i64>, String> {
-    shard.begin_read(CHUNK, epoch, SNAPSHOT).await.map_err(|refusal| refusal.to_string())?;
+    shard.begin_read(CHUNK, epoch, SNAPSHOT).await.map_err(|rejection| rejection.to_string())?;
     let scan = ScanSpec {
         chunk: CHUNK,
         epoch,
@@ -298,10 +298,10 @@ async fn scanned(shard: &Shard<SimulatedDisk>, epoch: Epoch) -> Result<Vec<i64>,
         resolved: Vec::new(),
         batch_rows: 1000,
     };
-    let mut stream = shard.scan(scan).map_err(|refusal| refusal.to_string())?;
+    let mut stream = shard.scan(scan).map_err(|rejection| rejection.to_string())?;
     let mut rows = Vec::new();
     while let Some(batch) = stream.next().await {
-        rows.extend(ledger::read(&batch.map_err(|refusal| refusal.to_string())?)?);
+        rows.extend(ledger::read(&batch.map_err(|rejection| rejection.to_string())?)?);
     }
     rows.sort_unstable();
     Ok(rows)

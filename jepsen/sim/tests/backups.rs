@@ -28,8 +28,8 @@ fn every_backup_is_restored_to_the_rows_of_its_timestamp() {
             DroppedColumn,
             Copy,
         ];
-        let captures = [PowerCut, Backup, ResumedBackup, OvertakenCut, CommitHeard, KeptImage, SharedFile];
-        let restores = [Restore, EarlierRestore, InterruptedRestore, RefusedImage];
+        let captures = [PowerCut, Backup, ResumedBackup, OvertakenCut, CommitHeard, KeptChunkBackup, SharedFile];
+        let restores = [Restore, EarlierRestore, InterruptedRestore, RejectedChunkBackup];
         for activity in changes.into_iter().chain(captures).chain(restores) {
             assert!(all.contains_key(&activity), "no {activity:?} in {all:?}");
         }
@@ -70,7 +70,7 @@ fn check_wrong_rows<B: Copy + Debug + Sync>(bug: B, run: fn(u64, Option<B>) -> R
 
 #[test]
 fn commit_lookup_at_zero_tears_transaction() {
-    check_caught(BackupBug::HolderAskedWithZero);
+    check_caught(BackupBug::RecordChunkAskedWithZero);
 }
 
 #[test]

@@ -37,7 +37,7 @@ fn check(seeds: &SeedRange) {
     println!("{count} seeds: {all:?}");
     if count >= 100 {
         assert!(all.acknowledged >= count && all.rewrites >= count && all.scans >= count, "too little: {all:?}");
-        assert!(all.power_cuts > count && all.reported > 0 && all.refused > 0, "too little went wrong: {all:?}");
+        assert!(all.power_cuts > count && all.reported > 0 && all.rejected > 0, "too little went wrong: {all:?}");
     }
 }
 

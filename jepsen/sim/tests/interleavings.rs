@@ -148,7 +148,7 @@ mod lost_or_doubled {
 
     #[test]
     fn record_chunk_is_dropped_before_resolution() {
-        check(&[P, B], &[DropTheHolder], async |cluster, g, h| {
+        check(&[P, B], &[DropRecordChunk], async |cluster, g, h| {
             assert!(with_intents(g, &[X, Y]).await.decide(true).await.unwrap().is_some());
             let undecided = with_intents(h, &[X, Y]).await;
             cluster.drop_chunk(X);
@@ -443,7 +443,10 @@ mod wrong_under_faults {
             cluster.alter_table();
             h.prove(X).await.unwrap();
             fail_over(cluster).await;
-            assert_eq!(transaction.write(planned).await.map_err(|refusal| refusal.sqlstate() == "40001"), Err(true));
+            assert_eq!(
+                transaction.write(planned).await.map_err(|rejection| rejection.sqlstate() == "40001"),
+                Err(true)
+            );
         });
     }
 

@@ -8,7 +8,7 @@ use meridian_proto::catalog::{Chunk, PlacementGroup, Table};
 use meridian_proto::continuous::ContinuousView;
 use meridian_proto::placement::TableChange;
 use meridian_proto::sqlstate::{HYPERTABLE_NOT_EXIST, INSUFFICIENT_NUM_DATA_NODES};
-use meridian_proto::{GroupId, NodeId, Refusal, TableId};
+use meridian_proto::{GroupId, NodeId, Rejection, TableId};
 
 use super::Catalog;
 use super::data_nodes::with_hint;
@@ -21,11 +21,11 @@ impl Catalog {
         tables: &[TableId],
         change: TableChange,
         force: bool,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         let tables = self.with_aggregates(tables);
         let mut changed = Vec::new();
         for id in &tables {
-            let table = self.tables.get(id).ok_or_else(|| Refusal::Conflict(format!("table {id} was dropped")))?;
+            let table = self.tables.get(id).ok_or_else(|| Rejection::Conflict(format!("table {id} was dropped")))?;
             for former in table.groups().collect::<BTreeSet<_>>() {
                 changed.push((*id, former, self.changed_group(table, former, change, force)?));
             }
@@ -83,9 +83,9 @@ impl Catalog {
         former: GroupId,
         change: TableChange,
         force: bool,
-    ) -> Result<PlacementGroup, Refusal> {
+    ) -> Result<PlacementGroup, Rejection> {
         if table.hypertable().is_none() {
-            return Err(Refusal::catalog(
+            return Err(Rejection::catalog(
                 HYPERTABLE_NOT_EXIST,
                 format!("table \"{}\" is not a hypertable", table.name),
             ));
@@ -122,7 +122,7 @@ impl Catalog {
     }
 
     /// Checks that new chunks can have all their replicas, or with `force` one.
-    fn check_enough(&self, table: &Table, group: &PlacementGroup, force: bool) -> Result<(), Refusal> {
+    fn check_enough(&self, table: &Table, group: &PlacementGroup, force: bool) -> Result<(), Rejection> {
         let usable = self.data_nodes().filter(|node| stays(group, node) && !group.blocked.contains(&node.id)).count();
         if usable >= usize::from(group.replication_factor) || (force && usable > 0) {
             return Ok(());

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use meridian_proto::catalog::{CatalogObjectKey, Chunk, ChunkCell, ChunkState, Node, PlacementGroup, Table};
 use meridian_proto::command::CommandReply;
-use meridian_proto::{ChunkId, Epoch, NodeId, Refusal, Slot, TableId, TimeRange, TimeUs};
+use meridian_proto::{ChunkId, Epoch, NodeId, Rejection, Slot, TableId, TimeRange, TimeUs};
 
 use super::groups::{is_rotating, is_willing};
 use super::{Catalog, CommandOutcome, chunk_cell};
@@ -131,11 +131,11 @@ impl Catalog {
     }
 
     /// Checks that all chunks of the table are sealed in their current epochs, and so have no rows.
-    pub(super) fn check_sealed(&self, table: &Table, sealed: &[(ChunkId, Epoch)]) -> Result<(), Refusal> {
+    pub(super) fn check_sealed(&self, table: &Table, sealed: &[(ChunkId, Epoch)]) -> Result<(), Rejection> {
         let open = self.chunks_of(table.id).find(|chunk| !sealed.contains(&(chunk.id, chunk.epoch)));
         match open {
             // R17: a chunk is new or its epoch has changed, so the caller must check for rows again.
-            Some(chunk) => Err(Refusal::Conflict(format!(
+            Some(chunk) => Err(Rejection::Conflict(format!(
                 "rows may have been written to chunk {} of \"{}\"",
                 chunk.id, table.name
             ))),
@@ -150,26 +150,26 @@ impl Catalog {
     }
 
     /// The cell's table and time range. Rejects a cell that does not fit the table.
-    fn check_cell(&self, cell: ChunkCell) -> Result<(&Table, TimeRange), Refusal> {
+    fn check_cell(&self, cell: ChunkCell) -> Result<(&Table, TimeRange), Rejection> {
         let Some(table) = self.tables.get(&cell.table) else {
             // The table existed in the writer's view (R2).
-            return Err(Refusal::Conflict(format!("table {} was dropped", cell.table)));
+            return Err(Rejection::Conflict(format!("table {} was dropped", cell.table)));
         };
         // The writer's view may be older than the table's dimensions.
         let group = &self.groups[&table.group_at(cell.start)];
         if cell.slot.0 as usize >= group.slots.len() {
-            return Err(Refusal::Conflict(format!("table {} has no slot {}", cell.table, cell.slot)));
+            return Err(Rejection::Conflict(format!("table {} has no slot {}", cell.table, cell.slot)));
         }
         let range = table.chunk_range(cell.start);
         if range.start != cell.start {
-            return Err(Refusal::Conflict(format!("no chunk of table {} starts at {}", cell.table, cell.start)));
+            return Err(Rejection::Conflict(format!("no chunk of table {} starts at {}", cell.table, cell.start)));
         }
         Ok((table, range))
     }
 
     /// The nodes of a new chunk, the primary first. Other nodes stand in for those of its slot that cannot take it;
     /// balancing brings the slot's chunks together later.
-    fn pick_nodes(&self, table: &Table, cell: ChunkCell, is_old_entry: bool) -> Result<Vec<NodeId>, Refusal> {
+    fn pick_nodes(&self, table: &Table, cell: ChunkCell, is_old_entry: bool) -> Result<Vec<NodeId>, Rejection> {
         let group = &self.groups[&table.group_at(cell.start)];
         let replicas = usize::from(group.replication_factor);
         let mut nodes = Vec::with_capacity(replicas);
@@ -181,7 +181,7 @@ impl Catalog {
             let is_foreign = |node| !is_old_entry && !group.is_attached(node);
             let rank = |node: &&Node| (!is_willing(group, node), is_foreign(node.id), leads(node.id), node.id);
             let emptiest = self.live_data_nodes().min_by_key(rank);
-            nodes.push(emptiest.ok_or_else(|| Refusal::Unavailable("no data node is alive".to_owned()))?.id);
+            nodes.push(emptiest.ok_or_else(|| Rejection::Unavailable("no data node is alive".to_owned()))?.id);
         }
         self.add_spare_replicas(group, &mut nodes, replicas, cell.slot);
         Ok(nodes)

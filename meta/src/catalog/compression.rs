@@ -1,6 +1,6 @@
 //! Compression settings of hypertables. The catalog does not know which chunks are compressed; data nodes do.
 
-use meridian_proto::Refusal;
+use meridian_proto::Rejection;
 use meridian_proto::catalog::{Hypertable, Table, TableKind};
 use meridian_proto::command::{CommandReply, SetCompression};
 use meridian_proto::compression::Compression;
@@ -11,11 +11,14 @@ use super::{Catalog, CommandOutcome};
 impl Catalog {
     pub(super) fn set_compression(&mut self, set: &SetCompression) -> CommandOutcome {
         let Some(id) = self.table_id(&set.namespace, &set.table) else {
-            return Err(Refusal::catalog(UNDEFINED_TABLE, format!("relation \"{}\" does not exist", set.table)));
+            return Err(Rejection::catalog(UNDEFINED_TABLE, format!("relation \"{}\" does not exist", set.table)));
         };
         let table = &self.tables[&id];
         let Some(hypertable) = table.hypertable() else {
-            return Err(Refusal::catalog(HYPERTABLE_NOT_EXIST, format!("table \"{}\" is not a hypertable", set.table)));
+            return Err(Rejection::catalog(
+                HYPERTABLE_NOT_EXIST,
+                format!("table \"{}\" is not a hypertable", set.table),
+            ));
         };
         let before = hypertable.compression.as_ref();
         let after = set

@@ -11,25 +11,25 @@ use meridian_proto::sqlstate::{
     DEPENDENT_OBJECTS_STILL_EXIST, DUPLICATE_OBJECT, DUPLICATE_TABLE, FEATURE_NOT_SUPPORTED, INVALID_FOREIGN_KEY,
     INVALID_SCHEMA_NAME, INVALID_TABLE_DEFINITION, UNDEFINED_TABLE,
 };
-use meridian_proto::{ColumnId, Refusal, SchemaVersion, TableId};
+use meridian_proto::{ColumnId, Rejection, SchemaVersion, TableId};
 
 use super::tables::check_columns;
 use super::{Catalog, CommandOutcome, name_of};
 
 impl Catalog {
     /// Checks the constraints of a new or changed table, and gives new constraints their oids.
-    pub(super) fn admit_constraints(&mut self, table: &mut Table) -> Result<(), Refusal> {
+    pub(super) fn admit_constraints(&mut self, table: &mut Table) -> Result<(), Rejection> {
         let mut names = BTreeSet::new();
         let mut has_primary = false;
         for constraint in &mut table.constraints {
             if !names.insert(constraint.name.clone()) {
                 let message =
                     format!("constraint \"{}\" for relation \"{}\" already exists", constraint.name, table.name);
-                return Err(Refusal::catalog(DUPLICATE_OBJECT, message));
+                return Err(Rejection::catalog(DUPLICATE_OBJECT, message));
             }
             if constraint.key().is_some_and(|key| key.is_primary) && std::mem::replace(&mut has_primary, true) {
                 let message = format!("multiple primary keys for table \"{}\" are not allowed", table.name);
-                return Err(Refusal::catalog(INVALID_TABLE_DEFINITION, message));
+                return Err(Rejection::catalog(INVALID_TABLE_DEFINITION, message));
             }
             if let ConstraintKind::Foreign(foreign) = &mut constraint.kind
                 && foreign.table == TableId(0)
@@ -44,7 +44,7 @@ impl Catalog {
         let known = |id: &ColumnId| table.schema.column(*id).is_some();
         for constraint in &table.constraints {
             if !constraint.columns.iter().all(known) {
-                return Err(Refusal::Protocol(format!(
+                return Err(Rejection::Protocol(format!(
                     "constraint \"{}\" names a column that is not there",
                     constraint.name
                 )));
@@ -62,28 +62,28 @@ impl Catalog {
     }
 
     /// Checks the keys at the end of a batch. A table's earlier definitions may precede its dimensions.
-    pub(super) fn check_changed_keys(&self) -> Result<(), Refusal> {
+    pub(super) fn check_changed_keys(&self) -> Result<(), Rejection> {
         let mut changed =
             self.tables.values().filter(|table| self.changed.contains(&CatalogObjectKey::Table(table.id)));
         changed.try_for_each(|table| table.check_keys())
     }
 
-    fn check_foreign(&self, table: &Table, constraint: &Constraint, foreign: &ForeignKey) -> Result<(), Refusal> {
+    fn check_foreign(&self, table: &Table, constraint: &Constraint, foreign: &ForeignKey) -> Result<(), Rejection> {
         let other =
             if foreign.table == table.id { Some(table) } else { self.tables.get(&foreign.table).map(AsRef::as_ref) };
         let Some(other) = other else {
-            return Err(Refusal::Conflict(format!("the table that \"{}\" points to was dropped", constraint.name)));
+            return Err(Rejection::Conflict(format!("the table that \"{}\" points to was dropped", constraint.name)));
         };
         if other.hypertable().is_some() {
             let message = format!("cannot have a foreign key to hypertable \"{}\"", other.name);
-            return Err(Refusal::catalog(FEATURE_NOT_SUPPORTED, message));
+            return Err(Rejection::catalog(FEATURE_NOT_SUPPORTED, message));
         }
         if other.constraints.iter().any(|key| key.is_key_of(&foreign.columns)) {
             return Ok(());
         }
         let message =
             format!("there is no unique constraint matching given keys for referenced table \"{}\"", other.name);
-        Err(Refusal::catalog(INVALID_FOREIGN_KEY, message))
+        Err(Rejection::catalog(INVALID_FOREIGN_KEY, message))
     }
 
     /// Foreign keys of other tables that refer to this one.
@@ -93,49 +93,49 @@ impl Catalog {
         others.flat_map(move |other| other.constraints.iter().filter(points).map(|of| (other.as_ref(), of)))
     }
 
-    pub(super) fn check_not_referenced(&self, table: &Table) -> Result<(), Refusal> {
+    pub(super) fn check_not_referenced(&self, table: &Table) -> Result<(), Rejection> {
         let Some((other, constraint)) = self.references_to(table.id).next() else { return Ok(()) };
         let message = format!(
             "cannot drop table {} because other objects depend on it: constraint {} on table {}",
             table.name, constraint.name, other.name
         );
         let hint = Some("Use DROP ... CASCADE to drop the dependent objects too.".to_owned());
-        Err(Refusal::Catalog { sqlstate: DEPENDENT_OBJECTS_STILL_EXIST.to_owned(), message, hint })
+        Err(Rejection::Catalog { sqlstate: DEPENDENT_OBJECTS_STILL_EXIST.to_owned(), message, hint })
     }
 
     /// Rejects turning a referenced table into a hypertable. Its keys would be spread over chunks, so no single chunk
     /// could answer whether a key exists.
-    pub(super) fn check_no_reference_to(&self, table: &Table) -> Result<(), Refusal> {
+    pub(super) fn check_no_reference_to(&self, table: &Table) -> Result<(), Rejection> {
         let own = table.constraints.iter().filter_map(Constraint::foreign).any(|foreign| foreign.table == table.id);
         if !own && self.references_to(table.id).next().is_none() {
             return Ok(());
         }
         let message = format!("cannot have a foreign key to hypertable \"{}\"", table.name);
-        Err(Refusal::catalog(FEATURE_NOT_SUPPORTED, message))
+        Err(Rejection::catalog(FEATURE_NOT_SUPPORTED, message))
     }
 
     /// Replaces a table's definition: its columns, constraints or names.
     pub(super) fn alter_table(&mut self, mut table: Table, from: SchemaVersion) -> CommandOutcome {
         let Some(was) = self.tables.get(&table.id).cloned() else {
-            return Err(Refusal::catalog(UNDEFINED_TABLE, format!("relation \"{}\" does not exist", table.name)));
+            return Err(Rejection::catalog(UNDEFINED_TABLE, format!("relation \"{}\" does not exist", table.name)));
         };
         if was.schema.version != from {
-            return Err(Refusal::Conflict(format!("table \"{}\" was changed", was.name)));
+            return Err(Rejection::Conflict(format!("table \"{}\" was changed", was.name)));
         }
         let holder = self.table_id(&table.namespace, &table.name);
         if holder.is_some_and(|holder| holder != table.id)
             || self.object_by_name(&table.namespace, &table.name).is_some()
         {
-            return Err(Refusal::catalog(DUPLICATE_TABLE, format!("relation \"{}\" already exists", table.name)));
+            return Err(Rejection::catalog(DUPLICATE_TABLE, format!("relation \"{}\" already exists", table.name)));
         }
         if !self.has_schema(&table.namespace) {
-            return Err(Refusal::catalog(
+            return Err(Rejection::catalog(
                 INVALID_SCHEMA_NAME,
                 format!("schema \"{}\" does not exist", table.namespace),
             ));
         }
         if let Some(role) = table.row_security.roles().find(|role| *role != EVERYBODY && !self.has_role(*role)) {
-            return Err(Refusal::Conflict(format!("role {role} was dropped")));
+            return Err(Rejection::Conflict(format!("role {role} was dropped")));
         }
         check_columns(&table.schema.columns)?;
         let greatest = table.schema.columns.iter().map(|column| column.id).max().unwrap_or_default();
@@ -163,7 +163,7 @@ impl Catalog {
                     "cannot drop a key of table {} because constraint {} on table {} depends on it",
                     table.name, constraint.name, other.name
                 );
-                return Err(Refusal::catalog(DEPENDENT_OBJECTS_STILL_EXIST, message));
+                return Err(Rejection::catalog(DEPENDENT_OBJECTS_STILL_EXIST, message));
             }
         }
         self.names.remove(&name_of(&was));

@@ -3,7 +3,7 @@
 use meridian_proto::command::CommandReply;
 use meridian_proto::continuous::RefreshState;
 use meridian_proto::object::SchemaObject;
-use meridian_proto::{ChunkId, Refusal, TableId, TimeRange};
+use meridian_proto::{ChunkId, Rejection, TableId, TimeRange};
 
 use super::{Catalog, CommandOutcome};
 
@@ -15,7 +15,7 @@ impl Catalog {
         mut progress: RefreshState,
         read_chunks: &[ChunkId],
     ) -> CommandOutcome {
-        let conflict = || Refusal::Conflict(format!("continuous aggregate {view} was changed during its refresh"));
+        let conflict = || Rejection::Conflict(format!("continuous aggregate {view} was changed during its refresh"));
         let mut object = SchemaObject::clone(self.objects.get(&view).ok_or_else(conflict)?);
         let is_next = |stored: &RefreshState| stored.revision.checked_add(1) == Some(progress.revision);
         let continuous = object.continuous_mut().filter(|of| is_next(&of.refresh_state)).ok_or_else(conflict)?;

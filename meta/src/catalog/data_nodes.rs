@@ -5,20 +5,20 @@ use meridian_proto::pending_ddl::pending_ddl_of;
 use meridian_proto::placement::NodeChange;
 use meridian_proto::release::ClusterVersion;
 use meridian_proto::sqlstate::{DATA_NODE_IN_USE, DUPLICATE_OBJECT, INSUFFICIENT_NUM_DATA_NODES, WRONG_OBJECT_TYPE};
-use meridian_proto::{ChunkId, Incarnation, NodeId, Refusal};
+use meridian_proto::{ChunkId, Incarnation, NodeId, Rejection};
 
 use super::Catalog;
 use super::groups::{is_plain_group, pinned_key, stays};
 
 impl Catalog {
-    pub(super) fn data_node(&self, id: NodeId) -> Result<&Node, Refusal> {
+    pub(super) fn data_node(&self, id: NodeId) -> Result<&Node, Rejection> {
         match self.known_node(id)? {
             node if node.role == NodeRole::Data => Ok(node),
-            node => Err(Refusal::catalog(WRONG_OBJECT_TYPE, format!("\"{}\" is not a data node", node.name))),
+            node => Err(Rejection::catalog(WRONG_OBJECT_TYPE, format!("\"{}\" is not a data node", node.name))),
         }
     }
 
-    pub(super) fn alter_node(&mut self, id: NodeId, change: NodeChange) -> Result<(), Refusal> {
+    pub(super) fn alter_node(&mut self, id: NodeId, change: NodeChange) -> Result<(), Rejection> {
         // R43: a member of the release before rejects the zone of an access node.
         let fits_any_role = matches!(change, NodeChange::Zone(_)) && self.cluster_version() >= ClusterVersion::SECOND;
         let mut node = match self.nodes.get(&id) {
@@ -28,7 +28,7 @@ impl Catalog {
         match change {
             NodeChange::Address(address) => {
                 if let Some(other) = self.data_nodes().find(|other| other.id != id && other.address == address) {
-                    return Err(Refusal::catalog(
+                    return Err(Rejection::catalog(
                         DUPLICATE_OBJECT,
                         format!("{address} is the address of data node \"{}\"", other.name),
                     ));
@@ -59,7 +59,7 @@ impl Catalog {
         Ok(())
     }
 
-    pub(super) fn delete_node(&mut self, id: NodeId, force: bool) -> Result<(), Refusal> {
+    pub(super) fn delete_node(&mut self, id: NodeId, force: bool) -> Result<(), Rejection> {
         let node = self.data_node(id)?;
         self.check_other_live_replicas(node)?;
         if !force {
@@ -78,10 +78,10 @@ impl Catalog {
     }
 
     /// Lets a node with an empty directory take a dead one's place. The new id fences the old directory, if it returns.
-    pub(super) fn replace_node(&mut self, old: NodeId) -> Result<NodeId, Refusal> {
+    pub(super) fn replace_node(&mut self, old: NodeId) -> Result<NodeId, Rejection> {
         let node = self.data_node(old)?.clone();
         if node.state == NodeState::Live {
-            return Err(Refusal::catalog(DUPLICATE_OBJECT, format!("data node \"{}\" already exists", node.name)));
+            return Err(Rejection::catalog(DUPLICATE_OBJECT, format!("data node \"{}\" already exists", node.name)));
         }
         // Nobody has seen the rows of a running restore. It fails, and can be run again.
         let (restored, kept): (Vec<&Chunk>, Vec<&Chunk>) =
@@ -90,11 +90,11 @@ impl Catalog {
             let (name, table) = (&node.name, &self.tables[&chunk.table].name);
             let message =
                 format!("data node \"{name}\" already exists, and has the only replica of a chunk of \"{table}\"");
-            return Err(Refusal::catalog(DUPLICATE_OBJECT, message));
+            return Err(Rejection::catalog(DUPLICATE_OBJECT, message));
         }
         // The other replicas may come back soon, as after a power cut.
         self.check_other_replicas(&node, kept.into_iter())
-            .map_err(|refusal| Refusal::Unavailable(refusal.to_string()))?;
+            .map_err(|rejection| Rejection::Unavailable(rejection.to_string()))?;
         let restores = restored.iter().filter_map(|chunk| pending_ddl_of(&self.tables[&chunk.table].namespace));
         for oid in restores.collect::<Vec<_>>() {
             if let Some(pending_ddl) = self.pending_ddls.get(&oid).cloned() {
@@ -129,7 +129,7 @@ impl Catalog {
     }
 
     /// Checks that each chunk that is in sync on a node is also in sync on another live node.
-    fn check_other_live_replicas(&self, node: &Node) -> Result<(), Refusal> {
+    fn check_other_live_replicas(&self, node: &Node) -> Result<(), Rejection> {
         self.check_other_replicas(node, self.active_chunks_on(node.id))
     }
 
@@ -137,7 +137,7 @@ impl Catalog {
         &self,
         node: &Node,
         mut chunks: impl Iterator<Item = &'a Chunk>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         let has_peer = |chunk: &Chunk| chunk.in_sync.iter().any(|other| *other != node.id && self.lives(*other));
         let last = chunks.find(|chunk| chunk.in_sync.contains(&node.id) && !has_peer(chunk));
         let Some(chunk) = last else { return Ok(()) };
@@ -152,7 +152,7 @@ impl Catalog {
     }
 
     /// Checks that every table has enough nodes without this one. Plain tables make do with fewer replicas.
-    fn check_spare(&self, node: &Node) -> Result<(), Refusal> {
+    fn check_spare(&self, node: &Node) -> Result<(), Rejection> {
         for table in self.tables.values() {
             let group = &self.groups[&table.group];
             let needed = usize::from(if is_plain_group(group) { table.in_sync_min } else { group.replication_factor });
@@ -185,6 +185,6 @@ fn with_successor(group: &PlacementGroup, old: NodeId, new: NodeId) -> Placement
     next
 }
 
-pub(super) fn with_hint(sqlstate: &str, message: String, hint: &str) -> Refusal {
-    Refusal::Catalog { sqlstate: sqlstate.to_owned(), message, hint: Some(hint.to_owned()) }
+pub(super) fn with_hint(sqlstate: &str, message: String, hint: &str) -> Rejection {
+    Rejection::Catalog { sqlstate: sqlstate.to_owned(), message, hint: Some(hint.to_owned()) }
 }

@@ -7,7 +7,7 @@ use meridian_proto::command::CommandReply;
 use meridian_proto::database::{Database, restoring_setting, stored_or_initial};
 use meridian_proto::role::{EVERYBODY, ObjectAcl, Role};
 use meridian_proto::sqlstate::{DUPLICATE_DATABASE, INVALID_CATALOG_NAME, OBJECT_IN_USE, SYNTAX_ERROR};
-use meridian_proto::{CatalogVersion, DatabaseId, Refusal, RoleId};
+use meridian_proto::{CatalogVersion, DatabaseId, Rejection, RoleId};
 
 use super::{Catalog, CommandOutcome};
 
@@ -29,7 +29,7 @@ impl Catalog {
     }
 
     /// A session may have entered a database while it was dropped.
-    pub(super) fn check_scope(&self) -> Result<(), Refusal> {
+    pub(super) fn check_scope(&self) -> Result<(), Rejection> {
         self.database(self.scope).map(drop).ok_or_else(dropped_database)
     }
 
@@ -44,10 +44,10 @@ impl Catalog {
         let Database { extensions, has_public_schema, .. } =
             Database::clone(self.database(template).ok_or_else(dropped_database)?);
         if !self.has_role(owner) {
-            return Err(Refusal::Conflict(format!("the owner of database \"{}\" was dropped", database.name)));
+            return Err(Rejection::Conflict(format!("the owner of database \"{}\" was dropped", database.name)));
         }
         if database.builder.is_some_and(|pending_ddl| !self.pending_ddls.contains_key(&pending_ddl)) {
-            return Err(Refusal::Aborted("its access node was declared dead".to_owned()));
+            return Err(Rejection::Aborted("its access node was declared dead".to_owned()));
         }
         let id = DatabaseId(self.next_oid());
         self.store_initial_databases();
@@ -60,7 +60,7 @@ impl Catalog {
     pub(super) fn alter_database(&mut self, mut database: Database) -> CommandOutcome {
         let was = self.database(database.id).ok_or_else(dropped_database)?;
         if was.revision != database.revision {
-            return Err(Refusal::Conflict(format!("database \"{}\" was changed", was.name)));
+            return Err(Rejection::Conflict(format!("database \"{}\" was changed", was.name)));
         }
         if was.name != database.name {
             self.check_database_name(&database.name)?;
@@ -76,7 +76,7 @@ impl Catalog {
         self.database(id).ok_or_else(dropped_database)?;
         // Two sessions may drop each other's database. A catalog without any would have the initial ones again.
         if self.databases().all(|other| other.id == id || other.builder.is_some()) {
-            return Err(Refusal::catalog(OBJECT_IN_USE, "cannot drop the last database"));
+            return Err(Rejection::catalog(OBJECT_IN_USE, "cannot drop the last database"));
         }
         self.store_initial_databases();
         self.remove_database(id);
@@ -125,12 +125,12 @@ impl Catalog {
         }
     }
 
-    pub(super) fn check_database_name(&self, name: &str) -> Result<(), Refusal> {
+    pub(super) fn check_database_name(&self, name: &str) -> Result<(), Rejection> {
         if name.is_empty() {
-            return Err(Refusal::catalog(SYNTAX_ERROR, "zero-length delimited identifier"));
+            return Err(Rejection::catalog(SYNTAX_ERROR, "zero-length delimited identifier"));
         }
         if self.databases().any(|other| other.name == name) {
-            return Err(Refusal::catalog(DUPLICATE_DATABASE, format!("database \"{name}\" already exists")));
+            return Err(Rejection::catalog(DUPLICATE_DATABASE, format!("database \"{name}\" already exists")));
         }
         Ok(())
     }
@@ -148,8 +148,8 @@ impl Catalog {
     }
 }
 
-pub(super) fn dropped_database() -> Refusal {
-    Refusal::catalog(INVALID_CATALOG_NAME, "the database was dropped")
+pub(super) fn dropped_database() -> Rejection {
+    Rejection::catalog(INVALID_CATALOG_NAME, "the database was dropped")
 }
 
 #[cfg(test)]

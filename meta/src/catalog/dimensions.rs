@@ -5,7 +5,7 @@ use std::sync::Arc;
 use meridian_proto::catalog::{Dimension, DimensionDivision, Hypertable, PastInterval, Table, TableKind};
 use meridian_proto::command::{ChangeDimensions, CommandReply, DimensionChange};
 use meridian_proto::sqlstate::{FEATURE_NOT_SUPPORTED, HYPERTABLE_NOT_EXIST, UNDEFINED_TABLE};
-use meridian_proto::{Refusal, SchemaVersion, TimeRange, TimeUs};
+use meridian_proto::{Rejection, SchemaVersion, TimeRange, TimeUs};
 
 use super::hypertables::{check_keys, chunk_interval};
 use super::{Catalog, CommandOutcome};
@@ -13,11 +13,11 @@ use super::{Catalog, CommandOutcome};
 impl Catalog {
     pub(super) fn change_dimensions(&mut self, change: ChangeDimensions) -> CommandOutcome {
         let Some(id) = self.table_id(&change.namespace, &change.table) else {
-            return Err(Refusal::catalog(UNDEFINED_TABLE, format!("relation \"{}\" does not exist", change.table)));
+            return Err(Rejection::catalog(UNDEFINED_TABLE, format!("relation \"{}\" does not exist", change.table)));
         };
         let table = Arc::clone(&self.tables[&id]);
         let Some(hypertable) = table.hypertable() else {
-            return Err(Refusal::catalog(
+            return Err(Rejection::catalog(
                 HYPERTABLE_NOT_EXIST,
                 format!("table \"{}\" is not a hypertable", table.name),
             ));
@@ -51,9 +51,9 @@ impl Catalog {
         table: &Table,
         mut hypertable: Hypertable,
         dimensions: &[Dimension],
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         hypertable.declare(dimensions);
-        let changed = || Refusal::Conflict(format!("table \"{}\" was changed", table.name));
+        let changed = || Rejection::Conflict(format!("table \"{}\" was changed", table.name));
         let mut space = Vec::new();
         for dimension in hypertable.further_dimensions() {
             let column = table.schema.column(dimension.column).ok_or_else(changed)?;
@@ -71,14 +71,14 @@ impl Catalog {
     }
 
     /// Sets the width of the chunks after the last one. Chunks that exist keep theirs.
-    fn set_chunk_interval(&mut self, table: &Table, hypertable: &Hypertable, interval: i64) -> Result<(), Refusal> {
+    fn set_chunk_interval(&mut self, table: &Table, hypertable: &Hypertable, interval: i64) -> Result<(), Rejection> {
         let time = table.schema.column(hypertable.time_column);
-        let time = time.ok_or_else(|| Refusal::Protocol(format!("table {} has no time column", table.id)))?;
+        let time = time.ok_or_else(|| Rejection::Protocol(format!("table {} has no time column", table.id)))?;
         let chunk_interval_us = chunk_interval(time, Some(interval))?;
         let end = self.chunks_of(table.id).map(|chunk| chunk.range.end).max();
         if end == Some(TimeUs(i64::MAX)) {
             let message = format!("cannot change the chunk interval of \"{}\" after rows at infinity", table.name);
-            return Err(Refusal::catalog(FEATURE_NOT_SUPPORTED, message));
+            return Err(Rejection::catalog(FEATURE_NOT_SUPPORTED, message));
         }
         let mut past_intervals = hypertable.past_intervals.clone();
         let place = past_intervals.partition_point(|past| end.is_some_and(|end| past.before < end));

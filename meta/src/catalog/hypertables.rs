@@ -10,7 +10,7 @@ use meridian_proto::sqlstate::{
     DUPLICATE_DIMENSION, HYPERTABLE_EXISTS, INSUFFICIENT_NUM_DATA_NODES, INVALID_PARAMETER_VALUE, UNDEFINED_COLUMN,
     UNDEFINED_OBJECT, UNDEFINED_TABLE, WRONG_OBJECT_TYPE,
 };
-use meridian_proto::{ColumnId, NodeId, Refusal, SchemaVersion, SqlType};
+use meridian_proto::{ColumnId, NodeId, Rejection, SchemaVersion, SqlType};
 
 use super::{Catalog, CommandOutcome};
 
@@ -26,7 +26,7 @@ pub(super) const SLOTS_MAX: u32 = 65_536;
 impl Catalog {
     pub(super) fn create_hypertable(&mut self, create: CreateHypertable) -> CommandOutcome {
         let Some(id) = self.table_id(&create.namespace, &create.table) else {
-            return Err(Refusal::catalog(UNDEFINED_TABLE, format!("relation \"{}\" does not exist", create.table)));
+            return Err(Rejection::catalog(UNDEFINED_TABLE, format!("relation \"{}\" does not exist", create.table)));
         };
         let table = Arc::clone(&self.tables[&id]);
         if table.hypertable().is_some() {
@@ -34,7 +34,7 @@ impl Catalog {
             if create.if_not_exists {
                 return Ok(CommandReply::Skipped(format!("{message}, skipping")));
             }
-            return Err(Refusal::catalog(HYPERTABLE_EXISTS, message));
+            return Err(Rejection::catalog(HYPERTABLE_EXISTS, message));
         }
         let time = column(&table, &create.time_column)?.clone();
         let chunk_interval_us = chunk_interval(&time, create.chunk_interval_us)?;
@@ -98,16 +98,19 @@ impl Catalog {
         table: &Table,
         space: &[(String, Option<u32>)],
         time: ColumnId,
-    ) -> Result<Vec<SpaceDimension>, Refusal> {
+    ) -> Result<Vec<SpaceDimension>, Rejection> {
         let mut dimensions: Vec<SpaceDimension> = Vec::new();
         for (name, cells) in space {
             let column = column(table, name)?;
             if column.id == time || dimensions.iter().any(|other| other.column == column.id) {
-                return Err(Refusal::catalog(DUPLICATE_DIMENSION, format!("column \"{name}\" is already a dimension")));
+                return Err(Rejection::catalog(
+                    DUPLICATE_DIMENSION,
+                    format!("column \"{name}\" is already a dimension"),
+                ));
             }
             if hash_class(&column.sql_type).is_none() {
                 let message = format!("column \"{name}\" of type {} cannot be a space dimension", column.sql_type);
-                return Err(Refusal::catalog(WRONG_OBJECT_TYPE, message));
+                return Err(Rejection::catalog(WRONG_OBJECT_TYPE, message));
             }
             let cells = cells.unwrap_or_else(|| self.default_cells());
             if !(1..=INT16_MAX).contains(&cells) {
@@ -121,7 +124,7 @@ impl Catalog {
         let slots = dimensions.iter().try_fold(1_u32, |product, dimension| product.checked_mul(dimension.cells));
         if slots.is_none_or(|slots| slots > SLOTS_MAX) {
             let message = format!("the partitions of all space dimensions multiply to more than {SLOTS_MAX}");
-            return Err(Refusal::catalog(INVALID_PARAMETER_VALUE, message));
+            return Err(Rejection::catalog(INVALID_PARAMETER_VALUE, message));
         }
         Ok(dimensions)
     }
@@ -133,11 +136,11 @@ impl Catalog {
     }
 
     /// Ids of the named data nodes, sorted; empty when no node is named.
-    fn chosen_data_nodes(&self, names: &[String]) -> Result<Vec<NodeId>, Refusal> {
+    fn chosen_data_nodes(&self, names: &[String]) -> Result<Vec<NodeId>, Rejection> {
         let mut chosen = Vec::new();
         for name in names {
             let Some(node) = self.data_nodes().find(|node| node.name == *name) else {
-                return Err(Refusal::catalog(UNDEFINED_OBJECT, format!("server \"{name}\" does not exist")));
+                return Err(Rejection::catalog(UNDEFINED_OBJECT, format!("server \"{name}\" does not exist")));
             };
             chosen.push(node.id);
         }
@@ -146,12 +149,12 @@ impl Catalog {
         Ok(chosen)
     }
 
-    fn replication_factor(&self, create: &CreateHypertable, pinned: &[NodeId]) -> Result<u16, Refusal> {
+    fn replication_factor(&self, create: &CreateHypertable, pinned: &[NodeId]) -> Result<u16, Rejection> {
         let factor = create.replication_factor.unwrap_or_else(|| self.default_factor());
         let chosen = self.data_nodes().filter(|node| pinned.is_empty() || pinned.contains(&node.id));
         let nodes = chosen.filter(|node| !node.flags.is_draining).count();
         if nodes == 0 {
-            return Err(Refusal::Catalog {
+            return Err(Rejection::Catalog {
                 sqlstate: INSUFFICIENT_NUM_DATA_NODES.to_owned(),
                 message: "no data nodes can be assigned to the hypertable".to_owned(),
                 hint: Some("Add data nodes to the database.".to_owned()),
@@ -162,7 +165,7 @@ impl Catalog {
     }
 }
 
-pub(super) fn check_factor(table: &str, factor: u16, nodes: usize) -> Result<(), Refusal> {
+pub(super) fn check_factor(table: &str, factor: u16, nodes: usize) -> Result<(), Rejection> {
     if factor == 0 || u32::from(factor) > INT16_MAX {
         return Err(invalid_with_hint(
             "invalid replication factor".to_owned(),
@@ -170,7 +173,7 @@ pub(super) fn check_factor(table: &str, factor: u16, nodes: usize) -> Result<(),
         ));
     }
     if usize::from(factor) > nodes {
-        return Err(Refusal::Catalog {
+        return Err(Rejection::Catalog {
             sqlstate: INSUFFICIENT_NUM_DATA_NODES.to_owned(),
             message: format!("replication factor too large for hypertable \"{table}\""),
             hint: Some("Decrease the replication factor or attach more data nodes to the hypertable.".to_owned()),
@@ -179,13 +182,13 @@ pub(super) fn check_factor(table: &str, factor: u16, nodes: usize) -> Result<(),
     Ok(())
 }
 
-fn column<'a>(table: &'a Table, name: &str) -> Result<&'a Column, Refusal> {
+fn column<'a>(table: &'a Table, name: &str) -> Result<&'a Column, Rejection> {
     let found = table.schema.columns.iter().find(|column| column.name == name);
-    found.ok_or_else(|| Refusal::catalog(UNDEFINED_COLUMN, format!("column \"{name}\" does not exist")))
+    found.ok_or_else(|| Rejection::catalog(UNDEFINED_COLUMN, format!("column \"{name}\" does not exist")))
 }
 
 /// Checks that all keys include the dimensions and that no foreign key refers to the table.
-pub(super) fn check_keys(table: &Table, time: ColumnId, space: &[SpaceDimension]) -> Result<(), Refusal> {
+pub(super) fn check_keys(table: &Table, time: ColumnId, space: &[SpaceDimension]) -> Result<(), Rejection> {
     let mut made = table.clone();
     made.kind = TableKind::Hypertable(Hypertable {
         id: 0,
@@ -202,19 +205,19 @@ pub(super) fn check_keys(table: &Table, time: ColumnId, space: &[SpaceDimension]
     made.check_keys()
 }
 
-fn invalid_with_hint(message: String, hint: String) -> Refusal {
-    Refusal::Catalog { sqlstate: INVALID_PARAMETER_VALUE.to_owned(), message, hint: Some(hint) }
+fn invalid_with_hint(message: String, hint: String) -> Rejection {
+    Rejection::Catalog { sqlstate: INVALID_PARAMETER_VALUE.to_owned(), message, hint: Some(hint) }
 }
 
 /// The chunk interval of a time column, in the column's unit.
-pub(super) fn chunk_interval(time: &Column, asked: Option<i64>) -> Result<i64, Refusal> {
+pub(super) fn chunk_interval(time: &Column, asked: Option<i64>) -> Result<i64, Rejection> {
     let (default, max) = match time.sql_type.of_times() {
         SqlType::Timestamptz | SqlType::Timestamp | SqlType::Date => (CHUNK_INTERVAL_US_DEFAULT, i64::MAX),
         SqlType::Int2 => (10_000, i64::from(i16::MAX)),
         SqlType::Int4 => (100_000, i64::from(i32::MAX)),
         SqlType::Int8 => (1_000_000, i64::MAX),
         _ => {
-            return Err(Refusal::Catalog {
+            return Err(Rejection::Catalog {
                 sqlstate: WRONG_OBJECT_TYPE.to_owned(),
                 message: format!("invalid type for dimension \"{}\"", time.name),
                 hint: Some("Use an integer, timestamp, or date type.".to_owned()),
@@ -223,7 +226,7 @@ pub(super) fn chunk_interval(time: &Column, asked: Option<i64>) -> Result<i64, R
     };
     let interval = asked.unwrap_or(default);
     if !(1..=max).contains(&interval) {
-        return Err(Refusal::catalog(
+        return Err(Rejection::catalog(
             INVALID_PARAMETER_VALUE,
             format!("invalid interval: must be between 1 and {max}"),
         ));

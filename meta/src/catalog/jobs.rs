@@ -7,7 +7,7 @@ use meridian_proto::command::{AlterJob, CommandReply, JobFailure, MetaCommand};
 use meridian_proto::database::restoring_setting;
 use meridian_proto::job::{FIRST_JOB, Job, JobError, JobLease};
 use meridian_proto::sqlstate::{DUPLICATE_OBJECT, UNDEFINED_OBJECT};
-use meridian_proto::{JobId, NodeId, Refusal, TableId, TimeUs};
+use meridian_proto::{JobId, NodeId, Rejection, TableId, TimeUs};
 
 use super::{Catalog, CommandOutcome};
 
@@ -31,14 +31,14 @@ impl Catalog {
 
     pub(super) fn create_job(&mut self, job: Job) -> CommandOutcome {
         if job.id.0 < FIRST_JOB || job.id.0 > self.counters.job || self.jobs.contains_key(&job.id) {
-            return Err(Refusal::Protocol(format!("job {} has an id that was not given to it", job.id)));
+            return Err(Rejection::Protocol(format!("job {} has an id that was not given to it", job.id)));
         }
         match &job.action {
             Some(action) if !self.has_role(action.owner) => {
-                return Err(Refusal::Conflict(format!("the owner of job {} was dropped", job.id)));
+                return Err(Rejection::Conflict(format!("the owner of job {} was dropped", job.id)));
             }
             Some(_) if job.is_backup_policy() && self.jobs.values().any(|of| of.is_backup_policy()) => {
-                return Err(Refusal::catalog(DUPLICATE_OBJECT, "backup policy already exists"));
+                return Err(Rejection::catalog(DUPLICATE_OBJECT, "backup policy already exists"));
             }
             Some(_) => {}
             None => self.check_policy(&job)?,
@@ -48,15 +48,15 @@ impl Catalog {
         Ok(CommandReply::Done)
     }
 
-    fn check_policy(&self, job: &Job) -> Result<(), Refusal> {
+    fn check_policy(&self, job: &Job) -> Result<(), Rejection> {
         let Some(table) = self.tables.get(&job.table).filter(|table| table.hypertable().is_some()) else {
-            return Err(Refusal::Conflict(format!("the hypertable of job {} was dropped", job.id)));
+            return Err(Rejection::Conflict(format!("the hypertable of job {} was dropped", job.id)));
         };
         // The access node has compared a further policy with the others. Released logs have none, and replay as before.
         let is_alike = |other: &Arc<Job>| other.table == job.table && other.procedure == job.procedure;
         if !job.is_further && self.jobs.values().any(is_alike) {
             let message = format!("hypertable \"{}\" already has a job with procedure {}", table.name, job.procedure);
-            return Err(Refusal::catalog(DUPLICATE_OBJECT, message));
+            return Err(Rejection::catalog(DUPLICATE_OBJECT, message));
         }
         Ok(())
     }
@@ -115,15 +115,15 @@ impl Catalog {
     pub(super) fn start_job(&mut self, id: JobId, run: u64, node: NodeId, at: TimeUs) -> CommandOutcome {
         let mut job = self.job(id)?;
         if !job.is_scheduled {
-            return Err(Refusal::Conflict(format!("job {id} is not scheduled any more")));
+            return Err(Rejection::Conflict(format!("job {id} is not scheduled any more")));
         }
         let holder = self.known_node(node)?;
         let lease = JobLease { node, incarnation: holder.incarnation };
         if job.history.runs + 1 != run || self.runner_of(&job).is_some() {
-            return Err(Refusal::Conflict(format!("another node has run {run} of job {id}")));
+            return Err(Rejection::Conflict(format!("another node has run {run} of job {id}")));
         }
         if !self.is_due(&job, at) {
-            return Err(Refusal::Conflict(format!("job {id} was postponed")));
+            return Err(Rejection::Conflict(format!("job {id} was postponed")));
         }
         let history = &mut job.history;
         if history.lease.is_some() {
@@ -147,7 +147,7 @@ impl Catalog {
         let mut job = self.job(id)?;
         let history = &mut job.history;
         if history.runs != run || history.lease.take().is_none() {
-            return Err(Refusal::Conflict(format!("run {run} of job {id} is over")));
+            return Err(Rejection::Conflict(format!("run {run} of job {id} is over")));
         }
         history.last_finish = Some(at);
         history.has_succeeded = failure.is_none();
@@ -172,8 +172,8 @@ impl Catalog {
         Ok(CommandReply::Done)
     }
 
-    fn job(&self, id: JobId) -> Result<Job, Refusal> {
-        let missing = || Refusal::catalog(UNDEFINED_OBJECT, format!("job {id} not found"));
+    fn job(&self, id: JobId) -> Result<Job, Rejection> {
+        let missing = || Rejection::catalog(UNDEFINED_OBJECT, format!("job {id} not found"));
         self.jobs.get(&id).map(|job| Job::clone(job)).ok_or_else(missing)
     }
 

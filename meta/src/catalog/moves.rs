@@ -1,6 +1,6 @@
 //! Moves and copies of single chunks by hand. They set the wanted nodes, as the leader's plan does.
 
-use meridian_proto::Refusal;
+use meridian_proto::Rejection;
 use meridian_proto::catalog::Chunk;
 use meridian_proto::placement::MoveChunk;
 use meridian_proto::sqlstate::{
@@ -13,8 +13,8 @@ use super::groups::accepts;
 use crate::failover;
 
 impl Catalog {
-    pub(super) fn move_chunk(&mut self, asked: MoveChunk) -> Result<(), Refusal> {
-        let unknown = || Refusal::catalog(UNDEFINED_TABLE, format!("chunk {} does not exist", asked.chunk));
+    pub(super) fn move_chunk(&mut self, asked: MoveChunk) -> Result<(), Rejection> {
+        let unknown = || Rejection::catalog(UNDEFINED_TABLE, format!("chunk {} does not exist", asked.chunk));
         let chunk = Chunk::clone(self.chunks.get(&asked.chunk).ok_or_else(unknown)?);
         self.check_move(&chunk, &asked)?;
         let mut wanted = chunk.wanted.clone();
@@ -27,7 +27,7 @@ impl Catalog {
         Ok(())
     }
 
-    fn check_move(&self, chunk: &Chunk, asked: &MoveChunk) -> Result<(), Refusal> {
+    fn check_move(&self, chunk: &Chunk, asked: &MoveChunk) -> Result<(), Rejection> {
         let (source, target) = (self.data_node(asked.source)?, self.data_node(asked.destination)?);
         let table = &self.tables[&chunk.table];
         let group = &self.groups[&table.group_at(chunk.range.start)];
@@ -50,15 +50,15 @@ impl Catalog {
         } else {
             return Ok(());
         };
-        Err(Refusal::catalog(sqlstate, message))
+        Err(Rejection::catalog(sqlstate, message))
     }
 
     /// Calls off an operation whose new replica is not in sync yet. Any other one ends by itself.
-    pub(super) fn cancel_move(&mut self, operation: &str) -> Result<(), Refusal> {
+    pub(super) fn cancel_move(&mut self, operation: &str) -> Result<(), Rejection> {
         let named = self.chunks.values().filter(|chunk| chunk.operation.as_deref() == Some(operation));
         let chunks: Vec<Chunk> = named.map(|chunk| Chunk::clone(chunk)).collect();
         if chunks.is_empty() {
-            return Err(Refusal::catalog(
+            return Err(Rejection::catalog(
                 INVALID_PARAMETER_VALUE,
                 format!("chunk copy operation \"{operation}\" does not exist"),
             ));

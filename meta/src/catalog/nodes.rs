@@ -8,7 +8,7 @@ use meridian_proto::sqlstate::{
     DUPLICATE_OBJECT, INVALID_PARAMETER_VALUE, OBJECT_IN_USE, OBJECT_NOT_IN_PREREQUISITE_STATE, UNDEFINED_OBJECT,
 };
 use meridian_proto::start::{KnownStart, ProcessStart};
-use meridian_proto::{Incarnation, NodeId, Refusal, timeline_segment};
+use meridian_proto::{Incarnation, NodeId, Rejection, timeline_segment};
 
 use super::{Catalog, CommandOutcome};
 
@@ -25,10 +25,10 @@ impl Catalog {
     /// Adds a node to the cluster. It counts as dead until its first process has started.
     pub(super) fn join_node(&mut self, join: JoinNode) -> CommandOutcome {
         if join.address.is_empty() {
-            return Err(Refusal::catalog(INVALID_PARAMETER_VALUE, "a node needs an address"));
+            return Err(Rejection::catalog(INVALID_PARAMETER_VALUE, "a node needs an address"));
         }
         if join.role == NodeRole::Data && join.shards == 0 {
-            return Err(Refusal::catalog(INVALID_PARAMETER_VALUE, "a data node needs at least one shard"));
+            return Err(Rejection::catalog(INVALID_PARAMETER_VALUE, "a data node needs at least one shard"));
         }
         let Some(existing) = self.namesake(&join) else { return Ok(self.create_node(join)) };
         // The node may repeat its request because the answer was lost. After its first start, however, its identity is
@@ -39,7 +39,7 @@ impl Catalog {
             if existing.role == NodeRole::Access {
                 message += &format!("; if it has lost its directory, run `meridian node remove {}` first", existing.id);
             }
-            return Err(Refusal::catalog(DUPLICATE_OBJECT, message));
+            return Err(Rejection::catalog(DUPLICATE_OBJECT, message));
         }
         let node =
             Node { address: join.address, sql_address: join.sql_address, shards: join.shards, ..existing.clone() };
@@ -92,7 +92,7 @@ impl Catalog {
         let id = start.node;
         let node = self.known_node(id)?;
         if let Some(objection) = self.objection(start) {
-            return Err(Refusal::catalog(OBJECT_NOT_IN_PREREQUISITE_STATE, objection));
+            return Err(Rejection::catalog(OBJECT_NOT_IN_PREREQUISITE_STATE, objection));
         }
         announced.release.check(self.cluster_version())?;
         let started = Node {
@@ -111,11 +111,11 @@ impl Catalog {
             return if same {
                 Ok(CommandReply::Done)
             } else {
-                Err(Refusal::catalog(OBJECT_NOT_IN_PREREQUISITE_STATE, message))
+                Err(Rejection::catalog(OBJECT_NOT_IN_PREREQUISITE_STATE, message))
             };
         }
         if announced.log_end == LogEnd::Lost {
-            return Err(Refusal::Protocol("a node with an empty disk joins under a new id".to_owned()));
+            return Err(Rejection::Protocol("a node with an empty disk joins under a new id".to_owned()));
         }
         let is_first = node.incarnation == Incarnation(0) && node.role == NodeRole::Data;
         self.put_node(started);
@@ -171,14 +171,14 @@ impl Catalog {
         if let Some(chunk) = self.chunks_on(id).find(|chunk| chunk.state == ChunkState::Active) {
             let table = self.tables.get(&chunk.table).map_or("", |table| table.name.as_str());
             let message = format!("data node \"{name}\" still holds data for distributed hypertable \"{table}\"");
-            return Err(Refusal::catalog(OBJECT_IN_USE, message));
+            return Err(Rejection::catalog(OBJECT_IN_USE, message));
         }
         self.forget_node(id)?;
         Ok(CommandReply::Done)
     }
 
     /// Removes a node with its replicas. Each of its active chunks must have another in-sync replica.
-    pub(super) fn forget_node(&mut self, id: NodeId) -> Result<(), Refusal> {
+    pub(super) fn forget_node(&mut self, id: NodeId) -> Result<(), Rejection> {
         // The node may be lost for good. Then no process can tell the decisions of the dropped chunks that only it
         // had, so they are forgotten.
         let decided: Vec<_> = self.chunks_on(id).filter(|chunk| chunk.in_sync == [id]).map(|chunk| chunk.id).collect();
@@ -192,8 +192,8 @@ impl Catalog {
         Ok(())
     }
 
-    pub(super) fn known_node(&self, id: NodeId) -> Result<&Node, Refusal> {
+    pub(super) fn known_node(&self, id: NodeId) -> Result<&Node, Rejection> {
         let node = self.nodes.get(&id).map(|node| &**node);
-        node.ok_or_else(|| Refusal::catalog(UNDEFINED_OBJECT, format!("node {id} does not exist")))
+        node.ok_or_else(|| Rejection::catalog(UNDEFINED_OBJECT, format!("node {id} does not exist")))
     }
 }

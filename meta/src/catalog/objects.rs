@@ -14,7 +14,7 @@ use meridian_proto::sqlstate::{
     DEPENDENT_OBJECTS_STILL_EXIST, DUPLICATE_SCHEMA, DUPLICATE_TABLE, INVALID_SCHEMA_NAME,
     SEQUENCE_GENERATOR_LIMIT_EXCEEDED, UNDEFINED_TABLE,
 };
-use meridian_proto::{ColumnId, DatabaseId, FIRST_OID, Refusal, TableId};
+use meridian_proto::{ColumnId, DatabaseId, FIRST_OID, Rejection, TableId};
 
 use super::{Catalog, CommandOutcome};
 
@@ -33,11 +33,11 @@ impl Catalog {
                 return if if_not_exists {
                     Ok(CommandReply::Skipped(format!("{message}, skipping")))
                 } else {
-                    Err(Refusal::catalog(DUPLICATE_SCHEMA, message))
+                    Err(Rejection::catalog(DUPLICATE_SCHEMA, message))
                 };
             }
         } else if !self.has_schema(&object.namespace) {
-            return Err(Refusal::catalog(
+            return Err(Rejection::catalog(
                 INVALID_SCHEMA_NAME,
                 format!("schema \"{}\" does not exist", object.namespace),
             ));
@@ -56,18 +56,18 @@ impl Catalog {
             if if_not_exists {
                 return Ok(CommandReply::Skipped(format!("{message}, skipping")));
             }
-            return Err(Refusal::catalog(DUPLICATE_TABLE, message));
+            return Err(Rejection::catalog(DUPLICATE_TABLE, message));
         }
         if let ObjectKind::Sequence(sequence) = &object.kind
             && let Some((table, _)) = sequence.owner
             && !self.tables.contains_key(&table)
         {
-            return Err(Refusal::Conflict(format!("the table of sequence \"{}\" was dropped", object.name)));
+            return Err(Rejection::Conflict(format!("the table of sequence \"{}\" was dropped", object.name)));
         }
         if let ObjectKind::Trigger(trigger) = &object.kind
             && !(self.tables.contains_key(&trigger.table) && self.objects.contains_key(&trigger.function))
         {
-            return Err(Refusal::Conflict(format!(
+            return Err(Rejection::Conflict(format!(
                 "the table or function of trigger \"{}\" was dropped",
                 trigger.name
             )));
@@ -88,7 +88,7 @@ impl Catalog {
     /// Replaces an object's definition, which may include its name.
     pub(super) fn alter_object(&mut self, mut object: SchemaObject) -> CommandOutcome {
         let Some(was) = self.objects.get(&object.oid).cloned() else {
-            return Err(Refusal::Conflict(format!("\"{}\" was dropped", object.name)));
+            return Err(Rejection::Conflict(format!("\"{}\" was dropped", object.name)));
         };
         if let (ObjectKind::Sequence(now), ObjectKind::Sequence(was)) = (&mut object.kind, &was.kind)
             && now.next == Some(NEXT_UNCHANGED)
@@ -104,7 +104,7 @@ impl Catalog {
         let is_taken = self.object_by_name(&object.namespace, &object.name).is_some()
             || self.table_id(&object.namespace, &object.name).is_some();
         if !is_same && is_taken {
-            return Err(Refusal::catalog(DUPLICATE_TABLE, format!("relation \"{}\" already exists", object.name)));
+            return Err(Rejection::catalog(DUPLICATE_TABLE, format!("relation \"{}\" already exists", object.name)));
         }
         if let (ObjectKind::Sequence(now), ObjectKind::Sequence(was)) = (&object.kind, &was.kind) {
             self.note_reached(object.oid, was, now);
@@ -143,7 +143,7 @@ impl Catalog {
 
     pub(super) fn drop_object(&mut self, oid: u32) -> CommandOutcome {
         let Some(object) = self.objects.get(&oid).cloned() else {
-            return Err(Refusal::Conflict("it was dropped by somebody else".to_owned()));
+            return Err(Rejection::Conflict("it was dropped by somebody else".to_owned()));
         };
         if matches!(object.kind, ObjectKind::Schema) {
             self.within(object.database, |catalog| catalog.check_schema_empty(&object.name))?;
@@ -153,7 +153,7 @@ impl Catalog {
             .values()
             .any(|other| matches!(&other.kind, ObjectKind::Trigger(trigger) if trigger.function == oid))
         {
-            return Err(Refusal::catalog(
+            return Err(Rejection::catalog(
                 DEPENDENT_OBJECTS_STILL_EXIST,
                 format!("cannot drop function {} because a trigger depends on it", object.name),
             ));
@@ -167,7 +167,7 @@ impl Catalog {
     pub(super) fn advance_sequence(&mut self, oid: u32, count: u64) -> CommandOutcome {
         let object = self.objects.get_mut(&oid).map(Arc::make_mut);
         let Some(SchemaObject { name, kind: ObjectKind::Sequence(sequence), .. }) = object else {
-            return Err(Refusal::catalog(UNDEFINED_TABLE, "the sequence does not exist any more"));
+            return Err(Rejection::catalog(UNDEFINED_TABLE, "the sequence does not exist any more"));
         };
         if count == 0 {
             let (first, count) = sequence.next.map_or((0, 0), |next| (next, 1));
@@ -183,7 +183,7 @@ impl Catalog {
                 let (end, value) =
                     if sequence.increment > 0 { ("maximum", sequence.max) } else { ("minimum", sequence.min) };
                 let message = format!("nextval: reached {end} value of sequence \"{name}\" ({value})");
-                Err(Refusal::catalog(SEQUENCE_GENERATOR_LIMIT_EXCEEDED, message))
+                Err(Rejection::catalog(SEQUENCE_GENERATOR_LIMIT_EXCEEDED, message))
             }
         }
     }

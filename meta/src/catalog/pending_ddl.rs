@@ -8,14 +8,14 @@ use meridian_proto::command::{CommandReply, MetaCommand};
 use meridian_proto::pending_ddl::{PendingDdlEntry, PendingDdlStep, TableFence, pending_ddl_of};
 use meridian_proto::placement::PlacementCommand::{DiscardReplica, HandOver, LoseNodes, Propose, Steer};
 use meridian_proto::table_lock::TableLock;
-use meridian_proto::{CatalogVersion, ColumnId, NodeId, Refusal, TableId, Ts};
+use meridian_proto::{CatalogVersion, ColumnId, NodeId, Rejection, TableId, Ts};
 
 use super::tables::check_columns;
 use super::{Catalog, CommandOutcome};
 
 impl Catalog {
     pub(super) fn open_pending_ddl(&mut self, node: NodeId) -> CommandOutcome {
-        let unknown = || Refusal::Unavailable(format!("node {node} is not in the cluster"));
+        let unknown = || Rejection::Unavailable(format!("node {node} is not in the cluster"));
         let incarnation = self.nodes.get(&node).ok_or_else(unknown)?.incarnation;
         let oid = self.next_oid();
         self.put_pending_ddl(PendingDdlEntry {
@@ -67,15 +67,15 @@ impl Catalog {
         checked.inspect_err(|_| *self = before)
     }
 
-    fn check_fences(&self, before: &Self, own: Option<u32>) -> Result<(), Refusal> {
+    fn check_fences(&self, before: &Self, own: Option<u32>) -> Result<(), Rejection> {
         let others = before.pending_ddls.values().filter(|pending_ddl| Some(pending_ddl.oid) != own);
         let mut claimed = others.flat_map(|other| &other.fences).filter_map(|claim| before.tables.get(&claim.table));
         claimed.find(|table| self.tables.get(&table.id) != Some(table)).map_or(Ok(()), |table| Err(busy(table)))
     }
 
     /// Commits all prepared DDL on trial. The commit records may come in either order.
-    fn check_prepared(&self, version: CatalogVersion, own: Option<u32>) -> Result<(), Refusal> {
-        let conflict = || Refusal::Conflict("a concurrent schema change is being committed".to_owned());
+    fn check_prepared(&self, version: CatalogVersion, own: Option<u32>) -> Result<(), Rejection> {
+        let conflict = || Rejection::Conflict("a concurrent schema change is being committed".to_owned());
         let mut waiting: Vec<_> = self.pending_ddls.values().filter(|of| of.in_doubt().is_some()).collect();
         if waiting.iter().filter_map(|of| of.in_doubt()).any(|stages| !self.chunks.contains_key(&stages.record_chunk)) {
             return Err(conflict());
@@ -85,7 +85,7 @@ impl Catalog {
             for pending_ddl in &waiting {
                 let before = trial.clone();
                 let committed = trial.commit_pending_ddl(version, PendingDdlEntry::clone(pending_ddl), Ts(0));
-                committed.map_err(|refusal| if own == Some(pending_ddl.oid) { refusal } else { conflict() })?;
+                committed.map_err(|rejection| if own == Some(pending_ddl.oid) { rejection } else { conflict() })?;
                 trial.check_fences(&before, Some(pending_ddl.oid))?;
             }
             waiting.reverse();
@@ -98,7 +98,7 @@ impl Catalog {
         else {
             return match step {
                 PendingDdlStep::Commit(_) | PendingDdlStep::Close { .. } => Ok(CommandReply::Done),
-                _ => Err(Refusal::Aborted("its access node was declared dead".to_owned())),
+                _ => Err(Rejection::Aborted("its access node was declared dead".to_owned())),
             };
         };
         match (step, pending_ddl.intents.is_some()) {
@@ -124,13 +124,13 @@ impl Catalog {
             (PendingDdlStep::Close { .. }, false) | (PendingDdlStep::Close { is_resolved: true }, true) => {
                 self.close_or_interrupt(pending_ddl)
             }
-            _ => return Err(Refusal::Conflict(format!("pending DDL {oid} is in another phase"))),
+            _ => return Err(Rejection::Conflict(format!("pending DDL {oid} is in another phase"))),
         }
         Ok(CommandReply::Done)
     }
 
-    fn fence(&mut self, mut pending_ddl: PendingDdlEntry, mut claim: TableFence) -> Result<(), Refusal> {
-        let dropped = || Refusal::Conflict(format!("table {} was dropped", claim.table));
+    fn fence(&mut self, mut pending_ddl: PendingDdlEntry, mut claim: TableFence) -> Result<(), Rejection> {
+        let dropped = || Rejection::Conflict(format!("table {} was dropped", claim.table));
         let table = self.tables.get(&claim.table).cloned().ok_or_else(dropped)?;
         let stored = pending_ddl.fence(table.id).map_or(&table.schema, |own| &own.schema);
         let is_taken = self.pending_ddls.values().any(|of| of.oid != pending_ddl.oid && of.fence(table.id).is_some());
@@ -157,7 +157,7 @@ impl Catalog {
         version: CatalogVersion,
         mut pending_ddl: PendingDdlEntry,
         commit: Ts,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         let private =
             self.private_tables(pending_ddl.oid).map(|of| TableFence { table: of.id, schema: of.schema.clone() });
         pending_ddl.fences.extend(private);
@@ -228,6 +228,6 @@ fn last_column(table: &Table, claim: &TableFence) -> ColumnId {
     claim.schema.columns.iter().map(|column| column.id).fold(table.last_column, Ord::max)
 }
 
-fn busy(table: &Table) -> Refusal {
-    Refusal::Conflict(format!("table \"{}\" is changed by another transaction", table.name))
+fn busy(table: &Table) -> Rejection {
+    Rejection::Conflict(format!("table \"{}\" is changed by another transaction", table.name))
 }

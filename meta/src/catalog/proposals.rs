@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use meridian_proto::command::{CommandReply, MetaCommand};
-use meridian_proto::{CatalogVersion, DatabaseId, ProducerId, Refusal, Sequence, Ts, wire};
+use meridian_proto::{CatalogVersion, DatabaseId, ProducerId, Rejection, Sequence, Ts, wire};
 use prost::Message;
 
 use super::{Catalog, CommandOutcome};
@@ -106,7 +106,7 @@ impl ProposalCache {
         let forgotten = sequence <= answered.forgotten_upto;
         forgotten.then(|| {
             let text = format!("proposal {producer}/{sequence} may have been applied before");
-            (Err::<CommandReply, _>(Refusal::OutcomeUnknown(text)), CatalogVersion(0))
+            (Err::<CommandReply, _>(Rejection::OutcomeUnknown(text)), CatalogVersion(0))
         })
     }
 

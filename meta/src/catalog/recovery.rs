@@ -60,7 +60,7 @@ impl Catalog {
         let after = CatalogVersion(catalog.version.0 + 1);
         catalog.leap(leaps).ok_or("the catalog has no ids left")?;
         catalog.nodes.retain(|_, node| node.role == NodeRole::Data);
-        let CommandReply::Node(founder) = catalog.join_node(founder).map_err(|refusal| refusal.to_string())? else {
+        let CommandReply::Node(founder) = catalog.join_node(founder).map_err(|rejection| rejection.to_string())? else {
             return Err("the first access node got no id".to_owned());
         };
         catalog.give_up(given_up)?;
@@ -164,7 +164,7 @@ impl Catalog {
     /// not empty, and so that nobody presumes its transactions aborted (R14).
     fn give_up(&mut self, nodes: &[NodeId]) -> Result<(), String> {
         for node in nodes {
-            let name = self.data_node(*node).map_err(|refusal| refusal.to_string())?.name.clone();
+            let name = self.data_node(*node).map_err(|rejection| rejection.to_string())?.name.clone();
             self.record(self.version, ClusterSetting { name: timeline_segment::given_up(*node), value: name });
         }
         self.lose_nodes(nodes, &[]);
@@ -354,14 +354,14 @@ mod tests {
     #[test]
     fn an_unsuitable_view_is_rejected() {
         let old = WatchedCatalog::new();
-        let refusal = |view, generation, given_up: &[NodeId]| {
+        let rejection = |view, generation, given_up: &[NodeId]| {
             Catalog::recover(view, (generation, StartMark(9)), given_up, founder()).unwrap_err()
         };
-        assert_eq!(refusal(old.recover(1, &[]).whole(), 1, &[]), "the catalog has had recovery 1 already");
-        assert_eq!(refusal(old.whole(), u64::MAX, &[]), "the catalog has no ids left");
-        assert_eq!(refusal(old.whole(), 1, &[NodeId(77)]), "node 77 does not exist");
+        assert_eq!(rejection(old.recover(1, &[]).whole(), 1, &[]), "the catalog has had recovery 1 already");
+        assert_eq!(rejection(old.whole(), u64::MAX, &[]), "the catalog has no ids left");
+        assert_eq!(rejection(old.whole(), 1, &[NodeId(77)]), "node 77 does not exist");
         assert_eq!(
-            refusal(TestCatalog::new(1).catalog.whole(), 1, &[]),
+            rejection(TestCatalog::new(1).catalog.whole(), 1, &[]),
             "the view does not tell which ids were given out"
         );
     }

@@ -6,7 +6,7 @@ use meridian_proto::catalog::{Chunk, Node, NodeRole, NodeState};
 use meridian_proto::placement::ChunkStep;
 use meridian_proto::replicas::{InSyncProposal, LogEnd, LogPosition, ReplicaSet};
 use meridian_proto::sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE;
-use meridian_proto::{ChunkId, NodeId, Refusal};
+use meridian_proto::{ChunkId, NodeId, Rejection};
 
 use super::Catalog;
 use crate::failover;
@@ -46,10 +46,10 @@ impl Catalog {
         }
     }
 
-    pub(super) fn discard_replica(&mut self, id: ChunkId, node: NodeId) -> Result<(), Refusal> {
-        let chunk = self.any_chunk(id).ok_or(Refusal::Dropping(id))?;
+    pub(super) fn discard_replica(&mut self, id: ChunkId, node: NodeId) -> Result<(), Rejection> {
+        let chunk = self.any_chunk(id).ok_or(Rejection::Dropping(id))?;
         if chunk.in_sync.contains(&node) && self.sound_replicas(chunk).all(|sound| sound == node) {
-            return Err(Refusal::catalog(
+            return Err(Rejection::catalog(
                 OBJECT_NOT_IN_PREREQUISITE_STATE,
                 format!("chunk {id} has no other live in-sync replica"),
             ));

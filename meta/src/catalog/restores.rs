@@ -5,7 +5,7 @@ use meridian_proto::job::Job;
 use meridian_proto::pending_ddl::{PendingDdlEntry, pending_ddl_of, private_namespace};
 use meridian_proto::role::{BOOTSTRAP, EVERYBODY, Role};
 use meridian_proto::transfer::{BackupTransfer, TransferKind};
-use meridian_proto::{ChunkId, JobId, Refusal, RoleId};
+use meridian_proto::{ChunkId, JobId, Rejection, RoleId};
 
 use super::{Catalog, name_of};
 
@@ -52,7 +52,7 @@ impl Catalog {
         is_equal
     }
 
-    pub(super) fn drop_restored_chunks(&mut self, pending_ddl: u32, chunks: &[ChunkId]) -> Result<(), Refusal> {
+    pub(super) fn drop_restored_chunks(&mut self, pending_ddl: u32, chunks: &[ChunkId]) -> Result<(), Rejection> {
         for id in chunks {
             let table = self.chunks.get(id).map(|chunk| chunk.table);
             if let Some(table) =
@@ -65,7 +65,7 @@ impl Catalog {
     }
 
     /// Creates a part of a restored database. Jobs get new ids, and a role only brings its default privileges there.
-    pub(super) fn publish_in_database(&mut self, part: CatalogObject) -> Result<(), Refusal> {
+    pub(super) fn publish_in_database(&mut self, part: CatalogObject) -> Result<(), Rejection> {
         match part {
             CatalogObject::Database(database) => {
                 self.check_database_name(&database.name)?;
@@ -93,16 +93,16 @@ impl Catalog {
             CatalogObject::Object(object) => self.put_object(object),
             CatalogObject::Comment(comment) => self.put_comment(comment),
             CatalogObject::Setting(setting) => drop(self.set_setting(setting.name, Some(setting.value))?),
-            other => return Err(Refusal::Protocol(format!("{:?} cannot be restored", other.key()))),
+            other => return Err(Rejection::Protocol(format!("{:?} cannot be restored", other.key()))),
         }
         Ok(())
     }
 
-    fn check_restored_role(&self, role: RoleId) -> Result<(), Refusal> {
+    fn check_restored_role(&self, role: RoleId) -> Result<(), Rejection> {
         if role == EVERYBODY || self.has_role(role) { Ok(()) } else { Err(dropped_role()) }
     }
 }
 
-fn dropped_role() -> Refusal {
-    Refusal::Conflict("a role of the database was dropped during its restore".to_owned())
+fn dropped_role() -> Rejection {
+    Rejection::Conflict("a role of the database was dropped during its restore".to_owned())
 }

@@ -11,7 +11,7 @@ use meridian_proto::sqlstate::{
     DEPENDENT_OBJECTS_STILL_EXIST, DUPLICATE_OBJECT, INVALID_GRANT_OPERATION, INVALID_SCHEMA_NAME, RESERVED_NAME,
     SYNTAX_ERROR, UNDEFINED_OBJECT, UNDEFINED_TABLE,
 };
-use meridian_proto::{Refusal, RoleId};
+use meridian_proto::{Rejection, RoleId};
 
 use super::databases::dropped_database;
 use super::tables::PUBLIC;
@@ -31,10 +31,10 @@ impl Catalog {
         let was = match self.roles.get(&role.id) {
             Some(was) => Role::clone(was),
             None if role.id == BOOTSTRAP => Role::bootstrap(),
-            None => return Err(Refusal::catalog(UNDEFINED_OBJECT, format!("role \"{}\" does not exist", role.name))),
+            None => return Err(Rejection::catalog(UNDEFINED_OBJECT, format!("role \"{}\" does not exist", role.name))),
         };
         if was.revision != role.revision {
-            return Err(Refusal::Conflict(format!("role \"{}\" was changed", was.name)));
+            return Err(Rejection::Conflict(format!("role \"{}\" was changed", was.name)));
         }
         if was.name != role.name {
             self.check_role_name(&role)?;
@@ -48,11 +48,11 @@ impl Catalog {
     /// Fails while the role owns something or has a privilege, as PostgreSQL does.
     pub(super) fn drop_role(&mut self, id: RoleId) -> CommandOutcome {
         let Some(role) = self.roles.get(&id).cloned() else {
-            return Err(Refusal::catalog(UNDEFINED_OBJECT, format!("role {id} does not exist")));
+            return Err(Rejection::catalog(UNDEFINED_OBJECT, format!("role {id} does not exist")));
         };
         if id == BOOTSTRAP {
             let message = format!("cannot drop role {} because it is required by the database system", role.name);
-            return Err(Refusal::catalog(DEPENDENT_OBJECTS_STILL_EXIST, message));
+            return Err(Rejection::catalog(DEPENDENT_OBJECTS_STILL_EXIST, message));
         }
         let names = |access: &ObjectAcl| access.owner == id || access.grants.iter().any(|grant| grant.grantee == id);
         let has_jobs = self.jobs.values().any(|job| job.action.as_ref().is_some_and(|action| action.owner == id));
@@ -60,7 +60,7 @@ impl Catalog {
         if self.access.values().any(|access| names(access)) || has_jobs || has_policies {
             let message = format!("role \"{}\" cannot be dropped because some objects depend on it", role.name);
             let hint = Some("Use REASSIGN OWNED BY and DROP OWNED BY first.".to_owned());
-            return Err(Refusal::Catalog { sqlstate: DEPENDENT_OBJECTS_STILL_EXIST.to_owned(), message, hint });
+            return Err(Rejection::Catalog { sqlstate: DEPENDENT_OBJECTS_STILL_EXIST.to_owned(), message, hint });
         }
         self.roles.remove(&id);
         self.changed.insert(CatalogObjectKey::Role(id));
@@ -88,7 +88,7 @@ impl Catalog {
         };
         let is_everybody = role == EVERYBODY && !matches!(change, AccessChange::Own(_));
         if !is_everybody && !self.has_role(role) {
-            return Err(Refusal::catalog(UNDEFINED_OBJECT, format!("role {role} does not exist")));
+            return Err(Rejection::catalog(UNDEFINED_OBJECT, format!("role {role} does not exist")));
         }
         let mut access =
             self.access.get(&oid).map_or_else(|| ObjectAcl::initial(oid), |access| ObjectAcl::clone(access));
@@ -107,18 +107,19 @@ impl Catalog {
         Ok(CommandReply::Done)
     }
 
-    fn oid_of(&self, object: &ObjectName) -> Result<u32, Refusal> {
+    fn oid_of(&self, object: &ObjectName) -> Result<u32, Rejection> {
         match object {
             ObjectName::Database(id) => self.database(*id).map(|_| id.0).ok_or_else(dropped_database),
             ObjectName::Schema(name) if name == PUBLIC => self.check_scope().map(|()| self.scope.public_schema()),
             ObjectName::Schema(name) => {
                 let found = self.schema(name).map(|object| object.oid);
-                found.ok_or_else(|| Refusal::catalog(INVALID_SCHEMA_NAME, format!("schema \"{name}\" does not exist")))
+                found
+                    .ok_or_else(|| Rejection::catalog(INVALID_SCHEMA_NAME, format!("schema \"{name}\" does not exist")))
             }
             ObjectName::Relation { namespace, name } => {
                 let table = self.table_id(namespace, name).map(|id| id.0);
                 let object = || self.object_by_name(namespace, name).map(|object| object.oid);
-                let missing = || Refusal::catalog(UNDEFINED_TABLE, format!("relation \"{name}\" does not exist"));
+                let missing = || Rejection::catalog(UNDEFINED_TABLE, format!("relation \"{name}\" does not exist"));
                 table.or_else(object).ok_or_else(missing)
             }
         }
@@ -128,31 +129,31 @@ impl Catalog {
         id == BOOTSTRAP || self.roles.contains_key(&id) || PREDEFINED.iter().any(|(known, _)| *known == id)
     }
 
-    fn check_role_name(&self, role: &Role) -> Result<(), Refusal> {
+    fn check_role_name(&self, role: &Role) -> Result<(), Rejection> {
         let name = role.name.as_str();
         if name.is_empty() {
-            return Err(Refusal::catalog(SYNTAX_ERROR, "zero-length delimited identifier"));
+            return Err(Rejection::catalog(SYNTAX_ERROR, "zero-length delimited identifier"));
         }
         if name.starts_with("pg_") || ["public", "none"].contains(&name) {
-            return Err(Refusal::catalog(RESERVED_NAME, format!("role name \"{name}\" is reserved")));
+            return Err(Rejection::catalog(RESERVED_NAME, format!("role name \"{name}\" is reserved")));
         }
         let is_bootstrap = name == BOOTSTRAP_NAME && !self.roles.contains_key(&BOOTSTRAP);
         if is_bootstrap || self.roles.values().any(|other| other.name == name && other.id != role.id) {
-            return Err(Refusal::catalog(DUPLICATE_OBJECT, format!("role \"{name}\" already exists")));
+            return Err(Rejection::catalog(DUPLICATE_OBJECT, format!("role \"{name}\" already exists")));
         }
         Ok(())
     }
 
     /// Groups must exist, and no role may be a member of itself.
-    fn check_members(&self, role: &Role) -> Result<(), Refusal> {
+    fn check_members(&self, role: &Role) -> Result<(), Rejection> {
         for group in &role.member_of {
             if !self.has_role(group.role) {
-                return Err(Refusal::catalog(UNDEFINED_OBJECT, format!("role {} does not exist", group.role)));
+                return Err(Rejection::catalog(UNDEFINED_OBJECT, format!("role {} does not exist", group.role)));
             }
             if role.id != RoleId(0) && self.is_member(group.role, role.id) {
                 let other = self.roles.get(&group.role).map_or("", |group| group.name.as_str());
                 let message = format!("role \"{}\" is a member of role \"{other}\"", role.name);
-                return Err(Refusal::catalog(INVALID_GRANT_OPERATION, message));
+                return Err(Rejection::catalog(INVALID_GRANT_OPERATION, message));
             }
         }
         Ok(())
@@ -195,8 +196,8 @@ mod tests {
 
     fn state(outcome: CommandOutcome) -> String {
         match outcome {
-            Err(Refusal::Catalog { sqlstate, .. }) => sqlstate,
-            Err(Refusal::Conflict(_)) => "conflict".to_owned(),
+            Err(Rejection::Catalog { sqlstate, .. }) => sqlstate,
+            Err(Rejection::Conflict(_)) => "conflict".to_owned(),
             other => format!("{other:?}"),
         }
     }

@@ -6,7 +6,7 @@ use meridian_proto::database::{Database, DatabaseChange, SchemaRename};
 use meridian_proto::job::Job;
 use meridian_proto::object::{ObjectComment, ObjectKind};
 use meridian_proto::sqlstate::{DEPENDENT_OBJECTS_STILL_EXIST, DUPLICATE_SCHEMA};
-use meridian_proto::{ColumnId, Refusal};
+use meridian_proto::{ColumnId, Rejection};
 
 use super::databases::dropped_database;
 use super::tables::PUBLIC;
@@ -32,7 +32,7 @@ impl Catalog {
 
     pub(super) fn finish_schema_rename(&mut self, rename: &SchemaRename) -> CommandOutcome {
         if self.check_schema_empty(&rename.from).is_err() {
-            return Err(Refusal::Conflict(format!("schema \"{}\" has a new object", rename.from)));
+            return Err(Rejection::Conflict(format!("schema \"{}\" has a new object", rename.from)));
         }
         let schemas = self.objects_in(self.scope).filter(|object| object.kind == ObjectKind::Schema);
         if schemas.filter(|schema| schema.name == rename.to).count() > 1 {
@@ -62,7 +62,7 @@ impl Catalog {
         Ok(CommandReply::Done)
     }
 
-    pub(super) fn check_schema_empty(&self, name: &str) -> Result<(), Refusal> {
+    pub(super) fn check_schema_empty(&self, name: &str) -> Result<(), Rejection> {
         let is_used = self.tables.values().any(|table| table.database == self.scope && table.namespace == name)
             || self.objects_in(self.scope).any(|object| object.namespace == name && object.kind != ObjectKind::Schema);
         if !is_used {
@@ -70,7 +70,7 @@ impl Catalog {
         }
         let message = format!("cannot drop schema {name} because other objects depend on it");
         let hint = Some("Use DROP ... CASCADE to drop the dependent objects too.".to_owned());
-        Err(Refusal::Catalog { sqlstate: DEPENDENT_OBJECTS_STILL_EXIST.to_owned(), message, hint })
+        Err(Rejection::Catalog { sqlstate: DEPENDENT_OBJECTS_STILL_EXIST.to_owned(), message, hint })
     }
 
     /// Without a target, the default privileges of the schema are removed.
@@ -88,6 +88,6 @@ impl Catalog {
     }
 }
 
-fn schema_exists(name: &str) -> Refusal {
-    Refusal::catalog(DUPLICATE_SCHEMA, format!("schema \"{name}\" already exists"))
+fn schema_exists(name: &str) -> Rejection {
+    Rejection::catalog(DUPLICATE_SCHEMA, format!("schema \"{name}\" already exists"))
 }

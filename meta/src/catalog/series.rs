@@ -8,7 +8,7 @@ use meridian_proto::catalog::{CatalogObjectKey, Hypertable, Table, TableKind};
 use meridian_proto::command::CommandReply;
 use meridian_proto::release::{CLUSTER_VERSION, ClusterVersion};
 use meridian_proto::series::{SeriesLayout, SeriesReason};
-use meridian_proto::{ColumnId, Refusal, SchemaVersion, TableId, TimeUs};
+use meridian_proto::{ColumnId, Rejection, SchemaVersion, TableId, TimeUs};
 
 use super::{Catalog, CommandOutcome};
 
@@ -26,7 +26,7 @@ impl Catalog {
         columns: Vec<ColumnId>,
         reason: SeriesReason,
     ) -> CommandOutcome {
-        let changed = || Refusal::Conflict(format!("table {id} was changed"));
+        let changed = || Rejection::Conflict(format!("table {id} was changed"));
         let table = self.tables.get(&id).cloned().ok_or_else(changed)?;
         let hypertable = table.hypertable().ok_or_else(changed)?;
         if hypertable.series.is_some() {
@@ -38,7 +38,7 @@ impl Catalog {
         let is_usable = |id: &&ColumnId| **id != hypertable.time_column && table.schema.column(**id).is_some();
         let usable: BTreeSet<_> = columns.iter().filter(is_usable).collect();
         if !reason.is_automatic() || columns.is_empty() || usable.len() != columns.len() {
-            return Err(Refusal::Protocol(format!("invalid series columns for table {id}")));
+            return Err(Rejection::Protocol(format!("invalid series columns for table {id}")));
         }
         let series = SeriesLayout { columns, reason, since: self.rewritten_since(id) };
         self.put_series(&table, hypertable, Some(series));

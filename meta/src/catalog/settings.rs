@@ -1,7 +1,7 @@
 //! Cluster-wide settings. The planner defines their names. Only the setting that the catalog itself reads is checked
 //! here.
 
-use meridian_proto::Refusal;
+use meridian_proto::Rejection;
 use meridian_proto::catalog::{CatalogObjectKey, REPLICATION_FACTOR_DEFAULT};
 use meridian_proto::command::CommandReply;
 use meridian_proto::database::bucket_setting;
@@ -24,7 +24,7 @@ impl Catalog {
 
     pub(super) fn set_setting(&mut self, name: String, value: Option<String>) -> CommandOutcome {
         if name.is_empty() {
-            return Err(Refusal::catalog(SYNTAX_ERROR, "zero-length delimited identifier"));
+            return Err(Rejection::catalog(SYNTAX_ERROR, "zero-length delimited identifier"));
         }
         if let (REPLICATION_FACTOR_DEFAULT, Some(value)) = (name.as_str(), &value) {
             check_replication_factor(value)?;
@@ -70,10 +70,10 @@ impl Catalog {
     }
 }
 
-fn check_replication_factor(value: &str) -> Result<(), Refusal> {
+fn check_replication_factor(value: &str) -> Result<(), Rejection> {
     let name = REPLICATION_FACTOR_DEFAULT;
     match value.parse::<u32>() {
-        Err(_) => Err(Refusal::catalog(
+        Err(_) => Err(Rejection::catalog(
             INVALID_PARAMETER_VALUE,
             format!("invalid value for parameter \"{name}\": \"{value}\""),
         )),
@@ -81,7 +81,7 @@ fn check_replication_factor(value: &str) -> Result<(), Refusal> {
         Ok(factor) => {
             let range = format!("(1 .. {REPLICATION_FACTOR_MAX})");
             let message = format!("{factor} is outside the valid range for parameter \"{name}\" {range}");
-            Err(Refusal::catalog(INVALID_PARAMETER_VALUE, message))
+            Err(Rejection::catalog(INVALID_PARAMETER_VALUE, message))
         }
     }
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use meridian_proto::catalog::{DimensionDivision, Hypertable, PastSlots, SpaceDimension, Table, TableKind};
 use meridian_proto::pending_ddl::pending_ddl_of;
 use meridian_proto::release::ClusterVersion;
-use meridian_proto::{ChunkId, ColumnId, Refusal, SchemaVersion, TableId, wire};
+use meridian_proto::{ChunkId, ColumnId, Rejection, SchemaVersion, TableId, wire};
 
 use super::Catalog;
 use super::groups::stays;
@@ -20,12 +20,12 @@ impl Catalog {
         table: &Table,
         hypertable: &Hypertable,
         space: &[(String, Option<u32>)],
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         let space = self.space_dimensions(table, space, hypertable.time_column)?;
         let adds_key = space.len() > hypertable.space.len() && self.cluster_version() >= ClusterVersion::SECOND;
         let known = if adds_key { &space[..hypertable.space.len()] } else { &space[..] };
         if known.iter().map(|of| of.column).ne(hypertable.space_columns()) {
-            return Err(Refusal::Conflict(format!("table \"{}\" was changed", table.name)));
+            return Err(Rejection::Conflict(format!("table \"{}\" was changed", table.name)));
         }
         if space == hypertable.space {
             return Ok(());

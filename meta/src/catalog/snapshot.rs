@@ -7,7 +7,7 @@ use meridian_proto::catalog::CatalogObject;
 use meridian_proto::command::CommandReply;
 use meridian_proto::job::FIRST_JOB;
 use meridian_proto::time_index::TimeIndexEntry;
-use meridian_proto::{CatalogVersion, NodeId, ProducerId, Refusal, Sequence, StartMark, Ts, wire};
+use meridian_proto::{CatalogVersion, NodeId, ProducerId, Rejection, Sequence, StartMark, Ts, wire};
 use prost::Message;
 
 use super::proposals::ProducerResults;
@@ -118,7 +118,7 @@ struct AnswerMessage {
     #[prost(message, optional, tag = "3")]
     reply: Option<wire::Reply>,
     #[prost(message, optional, tag = "4")]
-    refusal: Option<wire::Refusal>,
+    rejection: Option<wire::Refusal>,
 }
 
 impl Catalog {
@@ -292,7 +292,7 @@ fn encode_producer(id: ProducerId, answered: &ProducerResults) -> ProducerMessag
         sequence: sequence.0,
         version: version.0,
         reply: outcome.clone().ok().map(Into::into),
-        refusal: outcome.clone().err().map(Into::into),
+        rejection: outcome.clone().err().map(Into::into),
     };
     ProducerMessage {
         producer: id.0,
@@ -305,12 +305,12 @@ fn encode_producer(id: ProducerId, answered: &ProducerResults) -> ProducerMessag
 fn decode_producer(message: ProducerMessage) -> Result<(ProducerId, ProducerResults), CatalogDecodeError> {
     let mut answers = BTreeMap::new();
     for answer in message.answers {
-        let outcome = match (answer.reply, answer.refusal) {
+        let outcome = match (answer.reply, answer.rejection) {
             (Some(reply), None) => {
                 Ok(CommandReply::try_from(reply).map_err(|error| CatalogDecodeError(error.to_string()))?)
             }
-            (None, Some(refusal)) => {
-                Err(Refusal::try_from(refusal).map_err(|error| CatalogDecodeError(error.to_string()))?)
+            (None, Some(rejection)) => {
+                Err(Rejection::try_from(rejection).map_err(|error| CatalogDecodeError(error.to_string()))?)
             }
             _ => return Err(CatalogDecodeError(format!("stored answer {} is invalid", answer.sequence))),
         };

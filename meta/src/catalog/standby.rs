@@ -10,7 +10,7 @@ use meridian_proto::job::Job;
 use meridian_proto::object::ObjectComment;
 use meridian_proto::sqlstate::READ_ONLY_SQL_TRANSACTION;
 use meridian_proto::transfer::CatalogReplay;
-use meridian_proto::{CatalogVersion, Refusal, TimeRange};
+use meridian_proto::{CatalogVersion, Rejection, TimeRange};
 
 use super::{Catalog, CommandOutcome, chunk_cell, name_of};
 
@@ -19,7 +19,7 @@ impl Catalog {
         if self.setting(name) == value {
             Ok(CommandReply::Done)
         } else {
-            Err(Refusal::Conflict(format!("{name} has changed")))
+            Err(Rejection::Conflict(format!("{name} has changed")))
         }
     }
 
@@ -33,7 +33,7 @@ impl Catalog {
     }
 
     /// Sessions reject most writes themselves. This also stops those that began before the cluster became a standby.
-    pub(super) fn check_standby_takes(&self, command: &MetaCommand) -> Result<(), Refusal> {
+    pub(super) fn check_standby_takes(&self, command: &MetaCommand) -> Result<(), Rejection> {
         let is_ddl = matches!(
             command,
             MetaCommand::CreateTable(_)
@@ -50,7 +50,7 @@ impl Catalog {
                 | MetaCommand::CreateDatabase { .. }
         );
         if is_ddl && self.is_standby() {
-            return Err(Refusal::catalog(READ_ONLY_SQL_TRANSACTION, "cannot change the catalog during recovery"));
+            return Err(Rejection::catalog(READ_ONLY_SQL_TRANSACTION, "cannot change the catalog during recovery"));
         }
         Ok(())
     }
@@ -71,7 +71,7 @@ impl Catalog {
         changed.sort_by_key(|object| !is_table(object));
         changed.into_iter().try_for_each(|object| self.put_replayed(version, object))?;
         if needs_validation {
-            self.validate().map_err(Refusal::Protocol)?;
+            self.validate().map_err(Rejection::Protocol)?;
         }
         Ok(CommandReply::Done)
     }
@@ -99,7 +99,7 @@ impl Catalog {
     }
 
     /// Nothing cascades: the step names each object that went, and a sequence may have outlived its table.
-    fn remove_replayed(&mut self, key: CatalogObjectKey) -> Result<(), Refusal> {
+    fn remove_replayed(&mut self, key: CatalogObjectKey) -> Result<(), Rejection> {
         match key.clone() {
             CatalogObjectKey::Table(id) => {
                 self.drop_chunks_of(id);
@@ -122,13 +122,13 @@ impl Catalog {
                 self.put_comment(ObjectComment { object, column, text: String::new() })
             }
             CatalogObjectKey::Database(id) => drop(self.databases.remove(&id)),
-            other => return Err(Refusal::Protocol(format!("{other:?} cannot be replayed"))),
+            other => return Err(Rejection::Protocol(format!("{other:?} cannot be replayed"))),
         }
         self.changed.insert(key);
         Ok(())
     }
 
-    fn put_replayed(&mut self, version: CatalogVersion, object: CatalogObject) -> Result<(), Refusal> {
+    fn put_replayed(&mut self, version: CatalogVersion, object: CatalogObject) -> Result<(), Rejection> {
         match object {
             CatalogObject::Table(table) => self.put_replayed_table(version, table),
             CatalogObject::Chunk(chunk) => drop(self.allocate_chunks(&[chunk_cell(&chunk)], true, chunk.created)?),
@@ -142,7 +142,7 @@ impl Catalog {
             }
             CatalogObject::Comment(comment) => self.put_comment(comment),
             CatalogObject::Database(database) => self.put_database(database),
-            other => return Err(Refusal::Protocol(format!("{:?} cannot be replayed", other.key()))),
+            other => return Err(Rejection::Protocol(format!("{:?} cannot be replayed", other.key()))),
         }
         Ok(())
     }

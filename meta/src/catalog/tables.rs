@@ -9,7 +9,7 @@ use meridian_proto::sqlstate::{
     DUPLICATE_COLUMN, DUPLICATE_TABLE, FEATURE_NOT_SUPPORTED, INVALID_SCHEMA_NAME, SYNTAX_ERROR, TOO_MANY_COLUMNS,
     UNDEFINED_TABLE,
 };
-use meridian_proto::{CatalogVersion, ColumnId, GroupId, Refusal, SchemaVersion, Slot, TableId, TimeUs};
+use meridian_proto::{CatalogVersion, ColumnId, GroupId, Rejection, SchemaVersion, Slot, TableId, TimeUs};
 
 use super::{Catalog, CommandOutcome, name_of};
 
@@ -24,7 +24,7 @@ impl Catalog {
     pub(super) fn create_table(&mut self, version: CatalogVersion, create: CreateTable) -> CommandOutcome {
         if !self.has_schema(&create.namespace) {
             let message = format!("schema \"{}\" does not exist", create.namespace);
-            return Err(Refusal::catalog(INVALID_SCHEMA_NAME, message));
+            return Err(Rejection::catalog(INVALID_SCHEMA_NAME, message));
         }
         let object = self.object_by_name(&create.namespace, &create.name);
         if self.table_id(&create.namespace, &create.name).is_some() || object.is_some() {
@@ -32,10 +32,10 @@ impl Catalog {
             if create.if_not_exists {
                 return Ok(CommandReply::Skipped(format!("{message}, skipping")));
             }
-            return Err(Refusal::catalog(DUPLICATE_TABLE, message));
+            return Err(Rejection::catalog(DUPLICATE_TABLE, message));
         }
         if create.name.is_empty() {
-            return Err(Refusal::catalog(SYNTAX_ERROR, "zero-length delimited identifier"));
+            return Err(Rejection::catalog(SYNTAX_ERROR, "zero-length delimited identifier"));
         }
         check_columns(&create.columns)?;
         let counters = self.counters;
@@ -71,7 +71,7 @@ impl Catalog {
             if if_exists {
                 return Ok(CommandReply::Skipped(format!("{message}, skipping")));
             }
-            return Err(Refusal::catalog(UNDEFINED_TABLE, message));
+            return Err(Rejection::catalog(UNDEFINED_TABLE, message));
         };
         self.check_not_referenced(&self.tables[&id])?;
         self.remove_table(id);
@@ -109,25 +109,25 @@ impl Catalog {
     }
 }
 
-pub(super) fn check_columns(columns: &[Column]) -> Result<(), Refusal> {
+pub(super) fn check_columns(columns: &[Column]) -> Result<(), Rejection> {
     if columns.is_empty() {
-        return Err(Refusal::catalog(FEATURE_NOT_SUPPORTED, "a table without columns is not supported"));
+        return Err(Rejection::catalog(FEATURE_NOT_SUPPORTED, "a table without columns is not supported"));
     }
     if columns.len() > COLUMNS_MAX {
-        return Err(Refusal::catalog(TOO_MANY_COLUMNS, format!("tables can have at most {COLUMNS_MAX} columns")));
+        return Err(Rejection::catalog(TOO_MANY_COLUMNS, format!("tables can have at most {COLUMNS_MAX} columns")));
     }
     let mut names = BTreeSet::new();
     for column in columns {
         let name = column.name.as_str();
         if name.is_empty() {
-            return Err(Refusal::catalog(SYNTAX_ERROR, "zero-length delimited identifier"));
+            return Err(Rejection::catalog(SYNTAX_ERROR, "zero-length delimited identifier"));
         }
         if SYSTEM_COLUMNS.contains(&name) {
             let message = format!("column name \"{name}\" conflicts with a system column name");
-            return Err(Refusal::catalog(DUPLICATE_COLUMN, message));
+            return Err(Rejection::catalog(DUPLICATE_COLUMN, message));
         }
         if !names.insert(name) {
-            return Err(Refusal::catalog(DUPLICATE_COLUMN, format!("column \"{name}\" specified more than once")));
+            return Err(Rejection::catalog(DUPLICATE_COLUMN, format!("column \"{name}\" specified more than once")));
         }
     }
     Ok(())

@@ -53,8 +53,8 @@ impl TestCatalog {
     #[track_caller]
     pub fn rejected(&mut self, command: MetaCommand, sqlstate: &str, message: &str) {
         let before = self.catalog.clone();
-        let refusal = self.apply(command).unwrap_err();
-        assert_eq!((refusal.sqlstate(), refusal.to_string().as_str()), (sqlstate, message));
+        let rejection = self.apply(command).unwrap_err();
+        assert_eq!((rejection.sqlstate(), rejection.to_string().as_str()), (sqlstate, message));
         assert_eq!(self.catalog, before, "a refused command changes nothing");
     }
 
@@ -700,7 +700,7 @@ fn a_repeated_proposal_gets_its_first_answer() {
     assert_eq!(second.outcome.as_ref().unwrap_err().sqlstate(), "42P07");
     let drop = MetaCommand::DropTable { namespace: "public".into(), name: "cpu".into(), if_exists: false };
     propose(&mut catalog, 4, 3, drop);
-    assert_eq!(propose(&mut catalog, 5, 2, create_table("cpu")), second, "refusals are remembered too");
+    assert_eq!(propose(&mut catalog, 5, 2, create_table("cpu")), second, "rejections are remembered too");
     for sequence in 4..200 {
         propose(&mut catalog, 10 + sequence, sequence, MetaCommand::AllocateProducer);
     }

@@ -9,7 +9,7 @@ use meridian_proto::pending_ddl::{PendingDdlEntry, pending_ddl_of, private_names
 use meridian_proto::role::BOOTSTRAP;
 use meridian_proto::sqlstate::{DUPLICATE_TABLE, INVALID_SCHEMA_NAME, OBJECT_IN_USE, OBJECT_NOT_IN_PREREQUISITE_STATE};
 use meridian_proto::transfer::{BackupTransfer, CounterFloors, LAST_BACKUP, LAST_RESTORE, TransferKind, TransferStep};
-use meridian_proto::{CatalogVersion, ChunkId, FIRST_OID, Refusal, TimeUs, Ts};
+use meridian_proto::{CatalogVersion, ChunkId, FIRST_OID, Rejection, TimeUs, Ts};
 
 use super::{Catalog, CommandOutcome, name_of};
 
@@ -36,7 +36,7 @@ impl Catalog {
                 return Ok(CommandReply::Done);
             }
             _ if pending_ddl.is_interrupted_restore() => {
-                return Err(Refusal::Aborted("the restore was interrupted".to_owned()));
+                return Err(Rejection::Aborted("the restore was interrupted".to_owned()));
             }
             (TransferStep::DropChunks(chunks), false) => self.drop_restored_chunks(pending_ddl.oid, &chunks)?,
             (TransferStep::EndResumption, false) => transfer.resumption = None,
@@ -93,7 +93,7 @@ impl Catalog {
         let excludes = |kind: TransferKind| kind == TransferKind::Restore || (kind.writes() && transfer.kind.writes());
         if let Some(other) = self.transfers().find(|other| excludes(other.kind)) {
             let message = format!("the {} of \"{}\" is running", other.kind.name(), other.name);
-            return Err(Refusal::catalog(OBJECT_IN_USE, message));
+            return Err(Rejection::catalog(OBJECT_IN_USE, message));
         }
         self.resume_restore(pending_ddl.oid, &transfer);
         if transfer.kind == TransferKind::Restore {
@@ -112,7 +112,7 @@ impl Catalog {
         Ok(CommandReply::Done)
     }
 
-    pub(super) fn raise_floors(&mut self, floors: CounterFloors) -> Result<(), Refusal> {
+    pub(super) fn raise_floors(&mut self, floors: CounterFloors) -> Result<(), Rejection> {
         let counters = &mut self.counters;
         counters.oid = counters.oid.max(floors.oid);
         counters.hypertable = counters.hypertable.max(floors.hypertable);
@@ -124,7 +124,7 @@ impl Catalog {
         Ok(())
     }
 
-    fn check_empty(&self, own: u32) -> Result<(), Refusal> {
+    fn check_empty(&self, own: u32) -> Result<(), Rejection> {
         let tables = self.tables.values().filter(|table| pending_ddl_of(&table.namespace) != Some(own));
         let tables = tables.map(|table| format!("it has the table \"{}\"", table.name));
         let objects = self.objects.values().map(|object| format!("it has \"{}\"", object.name));
@@ -142,12 +142,12 @@ impl Catalog {
             .map_or(Ok(()), |reason| Err(not_empty(&reason)))
     }
 
-    fn add_table(&mut self, version: CatalogVersion, pending_ddl: u32, mut table: Table) -> Result<(), Refusal> {
+    fn add_table(&mut self, version: CatalogVersion, pending_ddl: u32, mut table: Table) -> Result<(), Rejection> {
         if self.keep_resumed_table(pending_ddl, &table) {
             return Ok(());
         }
         if table.id.0 > self.counters.oid || self.tables.contains_key(&table.id) {
-            return Err(Refusal::Protocol(format!("the OID {} is not free", table.id)));
+            return Err(Rejection::Protocol(format!("the OID {} is not free", table.id)));
         }
         (table.namespace, table.name) = (private_namespace(pending_ddl), table.id.to_string());
         (table.created, table.constraints) = (version, Vec::new());
@@ -212,29 +212,29 @@ impl Catalog {
                 CatalogObject::Comment(comment) => self.put_comment(comment),
                 CatalogObject::Job(job) => self.put_job(job),
                 CatalogObject::Setting(setting) => drop(self.set_setting(setting.name, Some(setting.value))?),
-                other => return Err(Refusal::Protocol(format!("{:?} cannot be restored", other.key()))),
+                other => return Err(Rejection::Protocol(format!("{:?} cannot be restored", other.key()))),
             }
         }
         for table in tables {
             self.within(table.database, |catalog| catalog.publish_table(pending_ddl.oid, table))?;
         }
         // A backup may be damaged in a way that its checksums do not show.
-        self.validate().map_err(Refusal::Protocol)?;
+        self.validate().map_err(Rejection::Protocol)?;
         Ok(CommandReply::Done)
     }
 
-    fn publish_table(&mut self, pending_ddl: u32, wanted: Table) -> Result<(), Refusal> {
+    fn publish_table(&mut self, pending_ddl: u32, wanted: Table) -> Result<(), Rejection> {
         let Table { id, namespace, name, constraints, in_sync_min, .. } = wanted;
         let loaded = self.tables.get(&id).filter(|table| pending_ddl_of(&table.namespace) == Some(pending_ddl));
         let loaded = Arc::clone(loaded.ok_or_else(out_of_order)?);
         if !self.has_schema(&namespace) {
-            return Err(Refusal::catalog(INVALID_SCHEMA_NAME, format!("schema \"{namespace}\" does not exist")));
+            return Err(Rejection::catalog(INVALID_SCHEMA_NAME, format!("schema \"{namespace}\" does not exist")));
         }
         if self.table_id(&namespace, &name).is_some() || self.object_by_name(&namespace, &name).is_some() {
-            return Err(Refusal::catalog(DUPLICATE_TABLE, format!("relation \"{name}\" already exists")));
+            return Err(Rejection::catalog(DUPLICATE_TABLE, format!("relation \"{name}\" already exists")));
         }
         if let Some(chunk) = self.chunks_of(id).find(|chunk| chunk.is_replicated()) {
-            return Err(Refusal::Conflict(format!("chunk {} was moved while it was restored", chunk.id)));
+            return Err(Rejection::Conflict(format!("chunk {} was moved while it was restored", chunk.id)));
         }
         self.names.remove(&name_of(&loaded));
         self.put_table(Table { namespace, name, constraints, in_sync_min, ..Table::clone(&loaded) });
@@ -242,14 +242,14 @@ impl Catalog {
     }
 }
 
-fn not_empty(reason: &str) -> Refusal {
-    Refusal::Catalog {
+fn not_empty(reason: &str) -> Rejection {
+    Rejection::Catalog {
         sqlstate: OBJECT_NOT_IN_PREREQUISITE_STATE.to_owned(),
         message: format!("a restore needs an empty cluster, and {reason}"),
         hint: Some("Start a new cluster, or bring parts back with restore_table or restore_database.".to_owned()),
     }
 }
 
-fn out_of_order() -> Refusal {
-    Refusal::Protocol("a step that does not fit its transfer".to_owned())
+fn out_of_order() -> Rejection {
+    Rejection::Protocol("a step that does not fit its transfer".to_owned())
 }

@@ -1,6 +1,6 @@
 //! The cluster version (R43). It only rises, and only when every node runs a release that has the new one.
 
-use meridian_proto::Refusal;
+use meridian_proto::Rejection;
 use meridian_proto::catalog::{Node, NodeState};
 use meridian_proto::command::CommandReply;
 use meridian_proto::release::{CLUSTER_VERSION, ClusterVersion};
@@ -24,7 +24,7 @@ impl Catalog {
         let obstacles: Vec<String> = nodes.filter_map(|node| obstacle(node, version)).collect();
         if !obstacles.is_empty() {
             let message = format!("the cluster stays at version {current}: {}", obstacles.join(", "));
-            return Err(Refusal::catalog(OBJECT_NOT_IN_PREREQUISITE_STATE, message));
+            return Err(Rejection::catalog(OBJECT_NOT_IN_PREREQUISITE_STATE, message));
         }
         self.set_setting(CLUSTER_VERSION.to_owned(), Some(version.to_string()))
     }

@@ -67,7 +67,7 @@ struct SnapshotHead {
 
 /// A whole snapshot as 0.1.0 saved and sent it. Positions are (term, node, index).
 #[derive(rkyv::Archive, rkyv::Deserialize)]
-struct ImageV1 {
+struct RaftSnapshotV1 {
     last: (u64, u64, u64),
     has_last: bool,
     members_set_by: (u64, u64, u64),
@@ -113,7 +113,8 @@ impl RaftSnapshot {
     pub fn decode_v1(bytes: &[u8]) -> Result<Self, String> {
         let mut aligned: AlignedVec = AlignedVec::with_capacity(bytes.len());
         aligned.extend_from_slice(bytes);
-        let snapshot = rkyv::from_bytes::<ImageV1, rancor::Error>(&aligned).map_err(|error| error.to_string())?;
+        let snapshot =
+            rkyv::from_bytes::<RaftSnapshotV1, rancor::Error>(&aligned).map_err(|error| error.to_string())?;
         let entry_id = |(term, node, index)| EntryId { term, node, index };
         Ok(Self {
             last: snapshot.has_last.then(|| entry_id(snapshot.last)),

@@ -8,7 +8,7 @@ use meridian_proto::command::JoinNode;
 use meridian_proto::release::Release;
 use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, OBJECT_NOT_IN_PREREQUISITE_STATE};
 use meridian_proto::wire::meta_client::MetaClient as WireClient;
-use meridian_proto::{ClusterId, NodeId, Refusal, WIRE_VERSION, wire};
+use meridian_proto::{ClusterId, NodeId, Rejection, WIRE_VERSION, wire};
 use tokio::sync::mpsc;
 use tracing::{debug, info};
 
@@ -58,11 +58,11 @@ impl Shared {
                     let _ = request.answer.send(Ok((identity.cluster, identity.node)));
                     return Ok((identity, group));
                 }
-                Err(MetaError::Rejected(refusal)) => {
-                    let _ = request.answer.send(Err(refusal));
+                Err(MetaError::Rejected(rejection)) => {
+                    let _ = request.answer.send(Err(rejection));
                 }
                 Err(error) => {
-                    let _ = request.answer.send(Err(Refusal::Unavailable(error.to_string())));
+                    let _ = request.answer.send(Err(Rejection::Unavailable(error.to_string())));
                     return Err(error);
                 }
             }
@@ -95,14 +95,14 @@ impl Shared {
                     }
                 }
                 Ok(response) => return identity_of(&response).map(Some),
-                Err(Refusal::Unavailable(reason)) => debug!(address, reason, "could not join through peer"),
-                Err(refusal) => return Err(MetaError::Rejected(refusal)),
+                Err(Rejection::Unavailable(reason)) => debug!(address, reason, "could not join through peer"),
+                Err(rejection) => return Err(MetaError::Rejected(rejection)),
             }
         }
         Ok(None)
     }
 
-    async fn ask(&self, address: &str) -> Result<wire::JoinResponse, Refusal> {
+    async fn ask(&self, address: &str) -> Result<wire::JoinResponse, Rejection> {
         let request = wire::JoinRequest {
             node: Some(self.join_command().into()),
             wire_version: WIRE_VERSION,
@@ -116,8 +116,8 @@ impl Shared {
         let mut client = WireClient::new(self.options.channels.channel(address));
         match tokio::time::timeout(ASK_TIMEOUT, client.join(request)).await {
             Ok(Ok(response)) => Ok(response.into_inner()),
-            Ok(Err(status)) => Err(Refusal::from_status(status)),
-            Err(_) => Err(Refusal::Unavailable("no answer in time".to_owned())),
+            Ok(Err(status)) => Err(Rejection::from_status(status)),
+            Err(_) => Err(Rejection::Unavailable("no answer in time".to_owned())),
         }
     }
 
@@ -136,20 +136,20 @@ impl Shared {
 pub(super) fn reject_second_init(request: InitRequest, group: &RaftGroup) {
     let message = format!("the cluster is initialised already, as {}", group.cluster());
     // Sending fails if the operator no longer waits.
-    let _ = request.answer.send(Err(Refusal::catalog(OBJECT_NOT_IN_PREREQUISITE_STATE, message)));
+    let _ = request.answer.send(Err(Rejection::catalog(OBJECT_NOT_IN_PREREQUISITE_STATE, message)));
 }
 
 /// Checks the replication factor of a new cluster. 0 means that none was given.
-fn check_replication_factor(asked: u32) -> Result<u16, Refusal> {
+fn check_replication_factor(asked: u32) -> Result<u16, Rejection> {
     let factor = i16::try_from(asked.max(1))
-        .map_err(|_| Refusal::catalog(INVALID_PARAMETER_VALUE, "invalid replication factor"))?;
+        .map_err(|_| Rejection::catalog(INVALID_PARAMETER_VALUE, "invalid replication factor"))?;
     Ok(factor.unsigned_abs())
 }
 
 fn identity_of(response: &wire::JoinResponse) -> Result<MemberIdentity, MetaError> {
-    let cluster = response.cluster_id.parse().map_err(|error| MetaError::Rejected(Refusal::from(error)))?;
+    let cluster = response.cluster_id.parse().map_err(|error| MetaError::Rejected(Rejection::from(error)))?;
     if response.node == 0 {
-        return Err(MetaError::Rejected(Refusal::Protocol("the cluster returned no node id".to_owned())));
+        return Err(MetaError::Rejected(Rejection::Protocol("the cluster returned no node id".to_owned())));
     }
     Ok(MemberIdentity::new(cluster, NodeId(response.node), JoinStage::Joining))
 }

@@ -6,7 +6,7 @@ use std::path::Path;
 use meridian_proto::catalog::{CatalogDelta, Node, NodeRole};
 use meridian_proto::sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE;
 use meridian_proto::wire::founder_server::Founder;
-use meridian_proto::{ClusterId, NodeId, Refusal, StartMark, WIRE_VERSION, wire};
+use meridian_proto::{ClusterId, NodeId, Rejection, StartMark, WIRE_VERSION, wire};
 use tokio::sync::{mpsc, oneshot, watch};
 use tonic::{Request, Response, Status};
 use tracing::info;
@@ -27,7 +27,7 @@ const FIRST_TERM: u64 = 1;
 
 pub(super) struct FoundRequest {
     request: wire::FoundRequest,
-    answer: oneshot::Sender<Result<(), Refusal>>,
+    answer: oneshot::Sender<Result<(), Rejection>>,
 }
 
 /// The member's service for `meridian cluster recover`.
@@ -44,14 +44,14 @@ impl Founder for FounderService {
         Ok(Response::new(match &*self.phase.borrow() {
             MemberPhase::Waiting => wire::FounderState::default(),
             MemberPhase::Running(running) => describe(&running.group),
-            MemberPhase::Failed(reason) => return Err(Refusal::Unavailable(reason.clone()).into()),
+            MemberPhase::Failed(reason) => return Err(Rejection::Unavailable(reason.clone()).into()),
         }))
     }
 
     async fn found(&self, request: Request<wire::FoundRequest>) -> Result<Response<wire::Done>, Status> {
         let (answer, answered) = oneshot::channel();
         let taken = || {
-            Refusal::catalog(OBJECT_NOT_IN_PREREQUISITE_STATE, "this access node is no longer waiting for a cluster")
+            Rejection::catalog(OBJECT_NOT_IN_PREREQUISITE_STATE, "this access node is no longer waiting for a cluster")
         };
         self.found.send(FoundRequest { request: request.into_inner(), answer }).await.map_err(|_| taken())?;
         answered.await.map_err(|_| taken())??;
@@ -79,27 +79,30 @@ impl Shared {
     ) -> Result<Option<(MemberIdentity, RaftGroup)>, MetaError> {
         let founded = match self.recover(request) {
             Ok((cluster, catalog, node)) => self.begin_on(cluster, catalog, node).await.map(Some),
-            Err(refusal) => {
+            Err(rejection) => {
                 // Sending fails if the operator no longer waits.
-                let _ = answer.send(Err(refusal));
+                let _ = answer.send(Err(rejection));
                 return Ok(None);
             }
         };
         // Sending fails if the operator no longer waits. The command finds the group when it is repeated.
-        let _ = answer.send(founded.as_ref().map(drop).map_err(|error| Refusal::Unavailable(error.to_string())));
+        let _ = answer.send(founded.as_ref().map(drop).map_err(|error| Rejection::Unavailable(error.to_string())));
         founded
     }
 
-    fn recover(&self, request: wire::FoundRequest) -> Result<(ClusterId, Catalog, NodeId), Refusal> {
+    fn recover(&self, request: wire::FoundRequest) -> Result<(ClusterId, Catalog, NodeId), Rejection> {
         let wire::FoundRequest { wire_version, cluster_id, generation, view, given_up } = request;
         if wire_version != WIRE_VERSION {
-            return Err(Refusal::Protocol(format!("this node speaks wire version {WIRE_VERSION}, not {wire_version}")));
+            return Err(Rejection::Protocol(format!(
+                "this node speaks wire version {WIRE_VERSION}, not {wire_version}"
+            )));
         }
         let wire::Generation { number, mark } = generation.unwrap_or_default();
         let view = CatalogDelta::try_from(view.unwrap_or_default())?;
         let given_up: Vec<NodeId> = given_up.into_iter().map(NodeId).collect();
         let recovered = Catalog::recover(view, (number, StartMark(mark)), &given_up, self.join_command());
-        let (catalog, node) = recovered.map_err(|reason| Refusal::catalog(OBJECT_NOT_IN_PREREQUISITE_STATE, reason))?;
+        let (catalog, node) =
+            recovered.map_err(|reason| Rejection::catalog(OBJECT_NOT_IN_PREREQUISITE_STATE, reason))?;
         Ok((cluster_id.parse()?, catalog, node))
     }
 

@@ -146,10 +146,10 @@ mod tests {
         assert_eq!(check("an2", &status(7, "")), None);
         assert_eq!(check("", &status(7, "")), None);
         assert_eq!(check("an2", &wire::StatusResponse::default()), None, "a peer that waits for a cluster");
-        let refused = |name: &str, status| check(name, &status).unwrap();
-        assert!(refused("an2", status(8, "")).contains("but a:1 is of cluster 0000"));
-        assert_eq!(refused("an1", status(7, "")), "belongs to node \"an2\", this process was started as \"an1\"");
-        assert_eq!(refused("an2", status(7, "it is a copy")), "cannot be used: it is a copy");
+        let rejected = |name: &str, status| check(name, &status).unwrap();
+        assert!(rejected("an2", status(8, "")).contains("but a:1 is of cluster 0000"));
+        assert_eq!(rejected("an1", status(7, "")), "belongs to node \"an2\", this process was started as \"an1\"");
+        assert_eq!(rejected("an2", status(7, "it is a copy")), "cannot be used: it is a copy");
         let options = MemberOptions::new("", "b:1", ChannelPool::new());
         let elsewhere = contradiction(&identity, &options, "a:1", &status(8, ""));
         assert_eq!(elsewhere, None, "an address of the past, where another cluster is now");

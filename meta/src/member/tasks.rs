@@ -10,7 +10,7 @@ use meridian_proto::command::{CommandReply, MetaCommand};
 use meridian_proto::release::Release;
 use meridian_proto::replicas::LogEnd;
 use meridian_proto::wire::meta_client::MetaClient as WireClient;
-use meridian_proto::{ClusterId, NodeId, Refusal, wire};
+use meridian_proto::{ClusterId, NodeId, Rejection, wire};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
@@ -75,8 +75,10 @@ impl Shared {
             };
             match announced {
                 Ok(()) => return Ok(()),
-                Err(Refusal::Unavailable(reason)) => debug!(reason, "could not announce this start to the cluster yet"),
-                Err(refusal) => return Err(MetaError::Rejected(refusal)),
+                Err(Rejection::Unavailable(reason)) => {
+                    debug!(reason, "could not announce this start to the cluster yet")
+                }
+                Err(rejection) => return Err(MetaError::Rejected(rejection)),
             }
             tokio::time::sleep(ANNOUNCE_AGAIN).await;
         }
@@ -84,17 +86,17 @@ impl Shared {
 
     /// Announces the start, but only to a leader that this member has heard. At the peers' addresses there may be
     /// another cluster, in which this node's id belongs to another node.
-    async fn announce_to_leader(&self, group: &RaftGroup, start: &MetaCommand) -> Result<(), Refusal> {
+    async fn announce_to_leader(&self, group: &RaftGroup, start: &MetaCommand) -> Result<(), Rejection> {
         let leader = group.leader_address();
         if leader.is_empty() || !group.is_current(LEADER_SILENCE) {
-            return Err(Refusal::Unavailable("no contact with a meta leader".to_owned()));
+            return Err(Rejection::Unavailable("no contact with a meta leader".to_owned()));
         }
         let meta = MetaClient::new(self.options.channels.clone(), vec![leader]);
         let proposed = meta.propose(start.clone(), Instant::now() + ANNOUNCE_TIMEOUT).await;
-        proposed.map(|_| ()).map_err(|refusal| match refusal {
+        proposed.map(|_| ()).map_err(|rejection| match rejection {
             // The command is idempotent, so it can be repeated after a lost answer.
-            Refusal::OutcomeUnknown(reason) => Refusal::Unavailable(reason),
-            refusal => refusal,
+            Rejection::OutcomeUnknown(reason) => Rejection::Unavailable(reason),
+            rejection => rejection,
         })
     }
 
@@ -103,14 +105,14 @@ impl Shared {
         group: &RaftGroup,
         identity: &MemberIdentity,
         start: &MetaCommand,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         // A leader that was just elected may not have applied all earlier entries yet.
         let caught_up = async {
             let confirmed = group.confirm().await?;
             group.wait_applied(confirmed.index).await
         };
         // If this member loses its leadership meanwhile, the next attempt goes to the new leader.
-        let late = |_| Refusal::Unavailable("no quorum in time".to_owned());
+        let late = |_| Rejection::Unavailable("no quorum in time".to_owned());
         tokio::time::timeout(ANNOUNCE_TIMEOUT, caught_up).await.map_err(late)?.map_err(unavailable)?;
         let is_new = group.read(|state| !state.catalog.gave_node_id(identity.node));
         if let JoinStage::Founding { replication_factor } = identity.stage
@@ -126,26 +128,26 @@ impl Shared {
                 vec![MetaCommand::JoinNode(self.join_command()), setting, Catalog::place_by_shard(), version];
             match propose(group, MetaCommand::Batch(commands)).await? {
                 CommandReply::Batch(replies) if replies.first() == Some(&CommandReply::Node(identity.node)) => {}
-                reply => return Err(Refusal::Protocol(format!("unexpected reply to the first join: {reply:?}"))),
+                reply => return Err(Rejection::Protocol(format!("unexpected reply to the first join: {reply:?}"))),
             }
         }
         propose(group, start.clone()).await.map(|_| ())
     }
 }
 
-async fn propose(group: &RaftGroup, command: MetaCommand) -> Result<CommandReply, Refusal> {
+async fn propose(group: &RaftGroup, command: MetaCommand) -> Result<CommandReply, Rejection> {
     let proposal = CommandProposal::once(command);
     match tokio::time::timeout(ANNOUNCE_TIMEOUT, group.propose(&proposal)).await {
         Ok(Ok((answer, _))) => answer.outcome,
         Ok(Err(failure)) => Err(unavailable(failure)),
-        Err(_) => Err(Refusal::Unavailable("no quorum in time".to_owned())),
+        Err(_) => Err(Rejection::Unavailable("no quorum in time".to_owned())),
     }
 }
 
-fn unavailable(failure: RaftFailure) -> Refusal {
+fn unavailable(failure: RaftFailure) -> Rejection {
     match failure {
-        RaftFailure::NotLeader(leader) => Refusal::Unavailable(format!("the meta leader is at \"{leader}\"")),
-        RaftFailure::Unavailable(reason) => Refusal::Unavailable(reason),
+        RaftFailure::NotLeader(leader) => Rejection::Unavailable(format!("the meta leader is at \"{leader}\"")),
+        RaftFailure::Unavailable(reason) => Rejection::Unavailable(reason),
     }
 }
 

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use meridian_proto::start::KnownStart;
-use meridian_proto::{Incarnation, Refusal, StartMark, wire};
+use meridian_proto::{Incarnation, Rejection, StartMark, wire};
 use openraft::Raft;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse};
 use prost::Message;
@@ -161,14 +161,14 @@ pub(super) struct IncomingSnapshot(Arc<Mutex<SnapshotDecoder>>);
 
 impl IncomingSnapshot {
     /// Adds a part, and returns the snapshot after its last one. After an error the leader starts again.
-    async fn add(&self, message: SnapshotMessage) -> Result<Option<RaftSnapshot>, Refusal> {
+    async fn add(&self, message: SnapshotMessage) -> Result<Option<RaftSnapshot>, Rejection> {
         let decoder = Arc::clone(&self.0);
         // After the last part the whole catalog is validated, which would hold up the heartbeats on this thread.
         let decoded = tokio::task::spawn_blocking(move || match message.whole {
             Some(whole) => RaftSnapshot::decode_v1(&whole).map(Some),
             None => decoder.lock().unwrap_or_else(PoisonError::into_inner).add(&message.piece),
         });
-        decoded.await.map_err(stopped)?.map_err(Refusal::Protocol)
+        decoded.await.map_err(stopped)?.map_err(Rejection::Protocol)
     }
 }
 
@@ -240,7 +240,7 @@ pub(super) fn encode_invitation(envelope: EnvelopeMessage, term: u64) -> Vec<u8>
     InvitationMessage { envelope: Some(envelope), term }.encode_to_vec()
 }
 
-pub(super) fn decode_invitation(body: &[u8]) -> Result<u64, Refusal> {
+pub(super) fn decode_invitation(body: &[u8]) -> Result<u64, Rejection> {
     InvitationMessage::decode(body).map(|message| message.term).or_else(|_| malformed())
 }
 
@@ -274,21 +274,21 @@ pub(super) async fn dispatch(
     arriving: &IncomingSnapshot,
     kind: u32,
     body: &[u8],
-) -> Result<DispatchResult, Refusal> {
+) -> Result<DispatchResult, Rejection> {
     match kind {
         APPEND => handle_append(raft, body).await,
         VOTE => handle_vote(raft, body).await,
         SNAPSHOT => handle_snapshot(raft, arriving, body).await,
-        other => Err(Refusal::Protocol(format!("unknown Raft message {other}"))),
+        other => Err(Rejection::Protocol(format!("unknown Raft message {other}"))),
     }
 }
 
-fn malformed<T>() -> Result<T, Refusal> {
-    Err(Refusal::Protocol("the Raft message is malformed".to_owned()))
+fn malformed<T>() -> Result<T, Rejection> {
+    Err(Rejection::Protocol("the Raft message is malformed".to_owned()))
 }
 
-fn stopped(error: impl std::fmt::Display) -> Refusal {
-    Refusal::Unavailable(error.to_string())
+fn stopped(error: impl std::fmt::Display) -> Rejection {
+    Rejection::Unavailable(error.to_string())
 }
 
 fn sender(message: Option<EnvelopeMessage>) -> Option<(u64, String)> {
@@ -303,14 +303,14 @@ struct AnyMessage {
 }
 
 /// The envelope of a message of any kind.
-pub(super) fn envelope_of(body: &[u8]) -> Result<EnvelopeMessage, Refusal> {
+pub(super) fn envelope_of(body: &[u8]) -> Result<EnvelopeMessage, Rejection> {
     match AnyMessage::decode(body) {
         Ok(AnyMessage { envelope: Some(envelope) }) => Ok(envelope),
         _ => malformed(),
     }
 }
 
-async fn handle_append(raft: &Raft<TypeConfig>, body: &[u8]) -> Result<DispatchResult, Refusal> {
+async fn handle_append(raft: &Raft<TypeConfig>, body: &[u8]) -> Result<DispatchResult, Rejection> {
     let Ok(message) = AppendMessage::decode(body) else { return malformed() };
     let entries: Option<Vec<_>> = message.entries.iter().map(|bytes| decode_entry(bytes).map(to_raft_entry)).collect();
     let (Some(vote), Some(entries)) = (ballot(message.vote), entries) else { return malformed() };
@@ -336,7 +336,7 @@ async fn handle_append(raft: &Raft<TypeConfig>, body: &[u8]) -> Result<DispatchR
     Ok(DispatchResult { body: answer.encode_to_vec(), sender: sender(message.envelope), heard_leader })
 }
 
-async fn handle_vote(raft: &Raft<TypeConfig>, body: &[u8]) -> Result<DispatchResult, Refusal> {
+async fn handle_vote(raft: &Raft<TypeConfig>, body: &[u8]) -> Result<DispatchResult, Rejection> {
     let Ok(message) = VoteMessage::decode(body) else { return malformed() };
     let Some(vote) = ballot(message.vote) else { return malformed() };
     if message.is_invited {
@@ -360,7 +360,7 @@ async fn handle_snapshot(
     raft: &Raft<TypeConfig>,
     arriving: &IncomingSnapshot,
     body: &[u8],
-) -> Result<DispatchResult, Refusal> {
+) -> Result<DispatchResult, Rejection> {
     let Ok(mut message) = SnapshotMessage::decode(body) else { return malformed() };
     let Some(vote) = ballot(message.vote.take()) else { return malformed() };
     let sender = sender(message.envelope.take());

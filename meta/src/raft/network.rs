@@ -10,7 +10,7 @@ use meridian_cluster::ChannelPool;
 use meridian_cluster::channel::CATALOG_BYTES_MAX;
 use meridian_proto::start::ProcessStart;
 use meridian_proto::wire::meta_client::MetaClient as WireClient;
-use meridian_proto::{ClusterId, NodeId, Refusal, WIRE_VERSION, wire};
+use meridian_proto::{ClusterId, NodeId, Rejection, WIRE_VERSION, wire};
 use openraft::error::{Fatal, NetworkError, RPCError, RaftError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{Backoff, RPCOption, RaftNetwork, RaftNetworkFactory};
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse};
@@ -50,7 +50,7 @@ impl ExpulsionSignal {
 
     /// Notes an answer of another member. A catalog rejection in it is an objection to this process's start.
     pub(super) fn note_answer(&self, status: &tonic::Status) {
-        if let Refusal::Catalog { message, .. } = Refusal::from_status(status.clone()) {
+        if let Rejection::Catalog { message, .. } = Rejection::from_status(status.clone()) {
             self.note(message);
         }
     }

@@ -4,7 +4,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use meridian_proto::{NodeId, Refusal};
+use meridian_proto::{NodeId, Rejection};
 use tracing::{debug, info};
 
 use super::RaftGroup;
@@ -36,12 +36,12 @@ impl RaftGroup {
     }
 
     /// Starts an election at the invitation of the leader of `term`. A late invitation has no effect.
-    pub(super) async fn take_over(&self, term: u64) -> Result<(), Refusal> {
+    pub(super) async fn take_over(&self, term: u64) -> Result<(), Rejection> {
         if term != self.term() {
             return Ok(());
         }
         self.0.network.invited_term.store(term + 1, Ordering::Release);
-        self.0.raft.trigger().elect().await.map_err(|error| Refusal::Unavailable(error.to_string()))
+        self.0.raft.trigger().elect().await.map_err(|error| Rejection::Unavailable(error.to_string()))
     }
 
     /// One of the peers, as soon as it has the whole log and all of that is committed.

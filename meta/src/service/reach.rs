@@ -7,7 +7,7 @@ use std::time::Duration;
 use meridian_cluster::data::never_connected;
 use meridian_proto::catalog::NodeRole;
 use meridian_proto::wire::data_node_client::DataNodeClient;
-use meridian_proto::{Incarnation, NodeId, Refusal, WIRE_VERSION, wire};
+use meridian_proto::{Incarnation, NodeId, Rejection, WIRE_VERSION, wire};
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
@@ -54,11 +54,11 @@ impl RunningMember {
     }
 
     /// A primary that takes no connections hears no other replica. It must not remove those that will replace it (R7).
-    pub(super) async fn check_reach(&self, node: NodeId) -> Result<(), Refusal> {
+    pub(super) async fn check_reach(&self, node: NodeId) -> Result<(), Rejection> {
         match self.unless_isolated(node, self.call_back(node, true).await) {
             Reachability::Fine => Ok(()),
             Reachability::Late | Reachability::Refused(_) => {
-                Err(Refusal::NodeDown(format!("the meta leader gets no answer at the address of node {node}")))
+                Err(Rejection::NodeDown(format!("the meta leader gets no answer at the address of node {node}")))
             }
         }
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use meridian_proto::{CatalogVersion, Refusal, StartMark, wire};
+use meridian_proto::{CatalogVersion, Rejection, StartMark, wire};
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
@@ -68,9 +68,9 @@ async fn follow(
             () = tokio::time::sleep(LOOK) => !group.is_current(STALE_AFTER),
         };
         if ended {
-            let refusal = Refusal::Unavailable("this access node has no contact with the meta leader".to_owned());
+            let rejection = Rejection::Unavailable("this access node has no contact with the meta leader".to_owned());
             // Sending fails if the follower is gone.
-            let _ = sender.try_send(Err(refusal.into()));
+            let _ = sender.try_send(Err(rejection.into()));
             return;
         }
     }

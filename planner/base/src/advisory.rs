@@ -17,7 +17,7 @@ use meridian_proto::catalog::NodeState;
 use meridian_proto::sqlstate::{DEADLOCK_DETECTED, OUT_OF_MEMORY};
 pub use meridian_proto::wire::AdvisoryKey as Key;
 use meridian_proto::wire::{AdvisoryLock, AdvisoryState, SignalSessionRequest};
-use meridian_proto::{NodeId, Refusal};
+use meridian_proto::{NodeId, Rejection};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -101,7 +101,7 @@ impl AdvisoryLocks {
         Ok(AdvisoryRequestGuard { locks: self, request, number: table.add(request) })
     }
 
-    async fn remote_conflict(&self, request: &AdvisoryRequest) -> Result<AdvisoryState, Refusal> {
+    async fn remote_conflict(&self, request: &AdvisoryRequest) -> Result<AdvisoryState, Rejection> {
         let Some(peers) = &self.peers else { return Ok(AdvisoryState::Waiting) };
         // The view is confirmed after the claim: a node that joins later sees the claim, an earlier one is asked.
         if !self.confirm(peers, LEASE).await? {
@@ -185,7 +185,7 @@ impl AdvisoryLocks {
     }
 
     /// Renews the lease if this node lives by the newest catalog. A lost lease stays lost until its locks are gone.
-    async fn confirm(&self, peers: &GatewayPeers, wait: Duration) -> Result<bool, Refusal> {
+    async fn confirm(&self, peers: &GatewayPeers, wait: Duration) -> Result<bool, Rejection> {
         let asked = Instant::now();
         let view = peers.cluster.confirmed_view(asked + wait).await?;
         let lives = view.node(peers.node).is_some_and(|node| node.state != NodeState::Dead);
@@ -208,7 +208,7 @@ impl AdvisoryLocks {
 
 impl AdvisoryRequestGuard<'_> {
     /// Takes the lock if nothing but waiting requests conflict with it. Returns the obstacle.
-    async fn attempt(&self) -> Result<AdvisoryState, Refusal> {
+    async fn attempt(&self) -> Result<AdvisoryState, Rejection> {
         let Self { locks, request, number } = *self;
         {
             let mut table = lock(&locks.table);

@@ -2,7 +2,7 @@
 
 use meridian_pgtypes::ValueError;
 use meridian_pgtypes::copy::CopyError;
-use meridian_proto::Refusal;
+use meridian_proto::Rejection;
 use meridian_proto::catalog::Table;
 use meridian_proto::compression::CompressionError;
 use meridian_proto::sqlstate::{FEATURE_NOT_SUPPORTED, OUT_OF_MEMORY};
@@ -142,10 +142,10 @@ impl std::error::Error for SqlError {}
 const DISK_FULL_HINT: &str =
     "Free some space on that node's disk, or drop tables there; writes are taken again by themselves.";
 
-impl From<Refusal> for SqlError {
-    fn from(refusal: Refusal) -> Self {
-        let mut error = Self::new(refusal.sqlstate(), refusal.to_string());
-        error.hint = hint_of(refusal);
+impl From<Rejection> for SqlError {
+    fn from(rejection: Rejection) -> Self {
+        let mut error = Self::new(rejection.sqlstate(), rejection.to_string());
+        error.hint = hint_of(rejection);
         error
     }
 }
@@ -161,11 +161,11 @@ impl SqlError {
 
 impl From<ValueError> for SqlError {
     fn from(error: ValueError) -> Self {
-        let mut refused = Self::new(error.sqlstate, error.message);
-        refused.detail = error.detail;
-        refused.hint = error.hint;
-        refused.context = error.context;
-        refused
+        let mut rejected = Self::new(error.sqlstate, error.message);
+        rejected.detail = error.detail;
+        rejected.hint = error.hint;
+        rejected.context = error.context;
+        rejected
     }
 }
 
@@ -179,18 +179,18 @@ impl From<CompressionError> for SqlError {
 }
 
 /// Advice for the client or the operator.
-fn hint_of(refusal: Refusal) -> Option<String> {
-    let hint = match refusal {
-        Refusal::Catalog { hint, .. } => return hint,
-        Refusal::Memory(_) => {
+fn hint_of(rejection: Rejection) -> Option<String> {
+    let hint = match rejection {
+        Rejection::Catalog { hint, .. } => return hint,
+        Rejection::Memory(_) => {
             "Send it again later, or less at a time, or raise \"data.memtable\" or \"data.scan_memory\"."
         }
-        Refusal::Overloaded(_) => "Use fewer connections at once, and send it again later.",
-        Refusal::DiskFull(_) => DISK_FULL_HINT,
-        Refusal::Snapshot { .. } => {
+        Rejection::Overloaded(_) => "Use fewer connections at once, and send it again later.",
+        Rejection::DiskFull(_) => DISK_FULL_HINT,
+        Rejection::Snapshot { .. } => {
             "Deleted rows are kept for \"data.history\". restore_table() gets an older state from a backup."
         }
-        Refusal::Statement { sqlstate, .. } if sqlstate == OUT_OF_MEMORY => {
+        Rejection::Statement { sqlstate, .. } if sqlstate == OUT_OF_MEMORY => {
             "Ask for fewer rows or groups at once, or raise \"data.scan_memory\"."
         }
         _ => return None,
@@ -204,20 +204,24 @@ mod tests {
 
     #[test]
     fn resource_errors_have_hints() {
-        let full = |refusal: Refusal| SqlError::from(refusal);
-        for (refusal, sqlstate, key) in [
-            (Refusal::Memory("x".to_owned()), "53200", "data.memtable"),
-            (Refusal::Overloaded("x".to_owned()), "53300", "connections"),
-            (Refusal::DiskFull("x".to_owned()), "53100", "space"),
-            (Refusal::Statement { sqlstate: "53200".to_owned(), message: "x".to_owned() }, "53200", "data.scan_memory"),
+        let full = |rejection: Rejection| SqlError::from(rejection);
+        for (rejection, sqlstate, key) in [
+            (Rejection::Memory("x".to_owned()), "53200", "data.memtable"),
+            (Rejection::Overloaded("x".to_owned()), "53300", "connections"),
+            (Rejection::DiskFull("x".to_owned()), "53100", "space"),
+            (
+                Rejection::Statement { sqlstate: "53200".to_owned(), message: "x".to_owned() },
+                "53200",
+                "data.scan_memory",
+            ),
         ] {
-            let error = full(refusal);
+            let error = full(rejection);
             assert_eq!(error.sqlstate, sqlstate);
             assert!(error.hint.as_ref().is_some_and(|hint| hint.contains(key)), "{error:?}");
         }
-        assert_eq!(full(Refusal::Conflict("x".to_owned())).hint, None);
+        assert_eq!(full(Rejection::Conflict("x".to_owned())).hint, None);
         let hinted =
-            Refusal::Catalog { sqlstate: "42P16".to_owned(), message: "x".to_owned(), hint: Some("y".to_owned()) };
+            Rejection::Catalog { sqlstate: "42P16".to_owned(), message: "x".to_owned(), hint: Some("y".to_owned()) };
         assert_eq!(full(hinted).hint.as_deref(), Some("y"));
     }
 }

@@ -8,7 +8,7 @@ use arrow::error::ArrowError;
 use datafusion::common::DataFusionError;
 use meridian_hyperfunctions::failures::{self, Failure, between, first_line, pg_type};
 use meridian_pgtypes::ValueError;
-use meridian_proto::Refusal;
+use meridian_proto::Rejection;
 use meridian_proto::sqlstate::{
     CANNOT_COERCE, CARDINALITY_VIOLATION, CONFIGURATION_LIMIT_EXCEEDED, DATATYPE_MISMATCH, DISK_FULL, INTERNAL_ERROR,
     INVALID_PARAMETER_VALUE, INVALID_ROW_COUNT_IN_LIMIT_CLAUSE, INVALID_ROW_COUNT_IN_RESULT_OFFSET_CLAUSE, IO_ERROR,
@@ -61,8 +61,8 @@ fn translate_any(error: &(dyn Error + Send + Sync + 'static)) -> SqlError {
     if let Some(sql) = error.downcast_ref::<SqlError>() {
         return sql.clone();
     }
-    if let Some(refusal) = error.downcast_ref::<Refusal>() {
-        return refusal.clone().into();
+    if let Some(rejection) = error.downcast_ref::<Rejection>() {
+        return rejection.clone().into();
     }
     if let Some(value) = error.downcast_ref::<ValueError>() {
         return value.clone().into();
@@ -271,6 +271,6 @@ mod tests {
     fn own_errors_are_preserved() {
         let own = SqlError::new("42P01", "relation \"t\" does not exist");
         check(external(own).context("while planning"), "42P01", "relation \"t\" does not exist");
-        check(external(Refusal::Canceled), "57014", "canceling statement due to user request");
+        check(external(Rejection::Canceled), "57014", "canceling statement due to user request");
     }
 }

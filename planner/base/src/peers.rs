@@ -11,7 +11,7 @@ use meridian_cluster::{CatalogView, Cluster, NodeChannel};
 use meridian_proto::catalog::{Node, NodeRole, NodeState};
 use meridian_proto::wire::sessions_client::SessionsClient;
 use meridian_proto::wire::usage_client::UsageClient;
-use meridian_proto::{NodeId, Refusal, wire};
+use meridian_proto::{NodeId, Rejection, wire};
 use tonic::{Response, Status};
 
 /// Longest wait for an access node's answer. The node only reads its memory.
@@ -27,7 +27,7 @@ pub struct GatewayPeers {
 
 impl GatewayPeers {
     /// The sessions of all access nodes that live.
-    pub async fn sessions(&self) -> Result<Vec<wire::SessionActivity>, Refusal> {
+    pub async fn sessions(&self) -> Result<Vec<wire::SessionActivity>, Rejection> {
         let ask = |node: Arc<Node>| async move {
             answer(&node, self.client(&node).list_sessions(wire::ListSessionsRequest {})).await
         };
@@ -50,7 +50,7 @@ impl GatewayPeers {
         &self,
         nodes: Vec<Arc<Node>>,
         key: Option<wire::AdvisoryKey>,
-    ) -> Result<Vec<wire::AdvisoryLock>, Refusal> {
+    ) -> Result<Vec<wire::AdvisoryLock>, Rejection> {
         let ask = |node: Arc<Node>| async move {
             answer(&node, self.client(&node).list_advisory_locks(wire::ListAdvisoryLocksRequest { key })).await
         };
@@ -62,7 +62,7 @@ impl GatewayPeers {
         &self,
         node: &Node,
         request: wire::ListTableLocksRequest,
-    ) -> Result<Vec<wire::ListedTableLock>, Refusal> {
+    ) -> Result<Vec<wire::ListedTableLock>, Rejection> {
         Ok(answer(node, self.client(node).list_table_locks(request)).await?.locks)
     }
 
@@ -70,12 +70,12 @@ impl GatewayPeers {
         &self,
         node: &Node,
         request: wire::ReadNotificationsRequest,
-    ) -> Result<wire::ReadNotificationsResponse, Refusal> {
+    ) -> Result<wire::ReadNotificationsResponse, Rejection> {
         answer(node, self.client(node).read_notifications(request)).await
     }
 
     /// The requests for tables on all access nodes that live.
-    pub async fn all_table_locks(&self) -> Result<Vec<wire::ListedTableLock>, Refusal> {
+    pub async fn all_table_locks(&self) -> Result<Vec<wire::ListedTableLock>, Rejection> {
         let ask =
             |node: Arc<Node>| async move { self.table_locks(&node, wire::ListTableLocksRequest::default()).await };
         Ok(try_join_all(self.live().into_iter().map(ask)).await?.concat())
@@ -97,7 +97,7 @@ impl GatewayPeers {
         join_all(nodes.into_iter().map(ask)).await.into_iter().flatten().collect()
     }
 
-    pub async fn reset_statements(&self, request: wire::ResetStatementsRequest) -> Result<(), Refusal> {
+    pub async fn reset_statements(&self, request: wire::ResetStatementsRequest) -> Result<(), Rejection> {
         let ask =
             |node: Arc<Node>| async move { answer(&node, self.usage_client(&node).reset_statements(request)).await };
         try_join_all(self.live().into_iter().map(ask)).await.map(drop)
@@ -136,9 +136,9 @@ pub fn pid_bits(node: NodeId) -> u32 {
     u32::try_from(node.0 % (1 << (31 - CONNECTION_BITS))).unwrap_or_default()
 }
 
-async fn answer<T>(node: &Node, call: impl Future<Output = Result<Response<T>, Status>>) -> Result<T, Refusal> {
+async fn answer<T>(node: &Node, call: impl Future<Output = Result<Response<T>, Status>>) -> Result<T, Rejection> {
     match tokio::time::timeout(CALL_TIMEOUT, call).await {
         Ok(Ok(response)) => Ok(response.into_inner()),
-        _ => Err(Refusal::Unavailable(format!("access node {} does not answer about its sessions", node.name))),
+        _ => Err(Rejection::Unavailable(format!("access node {} does not answer about its sessions", node.name))),
     }
 }

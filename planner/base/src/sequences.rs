@@ -13,7 +13,7 @@ use meridian_proto::object::{SchemaObject, Sequence, SequenceRange};
 use meridian_proto::pending_ddl::pending_ddl_of;
 use meridian_proto::sqlstate::{INTERNAL_ERROR, SEQUENCE_GENERATOR_LIMIT_EXCEEDED};
 use meridian_proto::transfer::LAST_RESTORE;
-use meridian_proto::{CatalogVersion, NodeId, Refusal};
+use meridian_proto::{CatalogVersion, NodeId, Rejection};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::time::Instant;
 
@@ -218,7 +218,7 @@ impl SequenceCache {
         let wait = || receiver.recv();
         let runs_tasks = Handle::try_current().is_ok_and(|of| of.runtime_flavor() == RuntimeFlavor::MultiThread);
         let answer = if runs_tasks { tokio::task::block_in_place(wait) } else { wait() };
-        let gone = |_| SqlError::from(Refusal::Unavailable("the node is stopping".to_owned()));
+        let gone = |_| SqlError::from(Rejection::Unavailable("the node is stopping".to_owned()));
         Ok(answer.map_err(gone)??.0)
     }
 

@@ -14,7 +14,7 @@ use meridian_cluster::{CatalogView, LockWait};
 use meridian_proto::catalog::{Node, NodeState};
 use meridian_proto::sqlstate::{DEADLOCK_DETECTED, LOCK_NOT_AVAILABLE};
 use meridian_proto::table_lock::{LockMode, TableLock};
-use meridian_proto::{CatalogVersion, Refusal, TableId, TransactionId, wire};
+use meridian_proto::{CatalogVersion, Rejection, TableId, TransactionId, wire};
 use tokio::time::Instant;
 use tracing::debug;
 
@@ -155,11 +155,11 @@ impl TableLocks {
         }
     }
 
-    async fn attempt(&self, view: &CatalogView, locks: &[TableLock]) -> Result<LockWaitOutcome, Refusal> {
+    async fn attempt(&self, view: &CatalogView, locks: &[TableLock]) -> Result<LockWaitOutcome, Rejection> {
         let Some(first) = locks.first() else { return Ok(LockWaitOutcome::Granted) };
         let strong = || view.pending_ddls().flat_map(|pending_ddl| &pending_ddl.locks);
         if first.mode.is_strong() && !strong().any(|listed| listed == first) {
-            return Err(Refusal::Aborted("its access node was declared dead".to_owned()));
+            return Err(Rejection::Aborted("its access node was declared dead".to_owned()));
         }
         let (mut blockers, mut turn) = (self.blockers(locks, strong()), LockWaitOutcome::Granted);
         if blockers.is_empty() && first.mode.conflicts(LockMode::RowExclusive) {
@@ -212,7 +212,7 @@ impl TableLocks {
     }
 
     /// The requests on this node, once it knows the catalog version of the question.
-    pub async fn list(&self, request: &wire::ListTableLocksRequest) -> Result<Vec<wire::ListedTableLock>, Refusal> {
+    pub async fn list(&self, request: &wire::ListTableLocksRequest) -> Result<Vec<wire::ListedTableLock>, Rejection> {
         let version = CatalogVersion(request.catalog_version);
         self.peers.cluster.catalog.wait_for(version, Instant::now() + CALL_TIMEOUT).await?;
         let (tables, mut listed) = (request.tables.iter().collect::<BTreeSet<_>>(), Vec::new());

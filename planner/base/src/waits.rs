@@ -8,7 +8,7 @@ use arrow::datatypes::Int32Type;
 use futures::future::try_join_all;
 use meridian_proto::catalog::NodeState;
 use meridian_proto::wire::{AdvisoryState, ListedTableLock};
-use meridian_proto::{Refusal, wire};
+use meridian_proto::{Rejection, wire};
 use tokio::time::Instant;
 
 use crate::advisory::conflict;
@@ -18,7 +18,7 @@ use crate::peers::{CALL_TIMEOUT, GatewayPeers};
 type Wait = (i32, i32);
 
 /// For each session, the sessions whose locks it waits for.
-pub async fn blockers(peers: &GatewayPeers, pids: Vec<Option<i32>>) -> Result<ListArray, Refusal> {
+pub async fn blockers(peers: &GatewayPeers, pids: Vec<Option<i32>>) -> Result<ListArray, Rejection> {
     let tables = peers.all_table_locks().await?;
     let others = [advisory_waits(peers).await?, row_waits(peers, &tables).await?].concat();
     let holders = by_waiter(tables.iter().flat_map(table_waits).chain(others));
@@ -75,7 +75,7 @@ fn table_waits(listed: &ListedTableLock) -> Vec<Wait> {
     listed.blockers.iter().map(|holder| (pid_of(listed), *holder)).collect()
 }
 
-async fn advisory_waits(peers: &GatewayPeers) -> Result<Vec<Wait>, Refusal> {
+async fn advisory_waits(peers: &GatewayPeers) -> Result<Vec<Wait>, Rejection> {
     let locks = peers.locks(peers.live(), None).await?;
     let (granted, waiting): (Vec<_>, Vec<_>) =
         locks.into_iter().partition(|lock| lock.state() == AdvisoryState::Granted);
@@ -87,11 +87,11 @@ async fn advisory_waits(peers: &GatewayPeers) -> Result<Vec<Wait>, Refusal> {
 }
 
 /// `tables` tells the transactions of jobs, whose sessions are not listed.
-async fn row_waits(peers: &GatewayPeers, tables: &[ListedTableLock]) -> Result<Vec<Wait>, Refusal> {
+async fn row_waits(peers: &GatewayPeers, tables: &[ListedTableLock]) -> Result<Vec<Wait>, Rejection> {
     let (view, deadline) = (peers.cluster.catalog.current(), Instant::now() + CALL_TIMEOUT);
     let nodes: Vec<_> = view.data_nodes().filter(|node| node.state != NodeState::Dead).map(|node| node.id).collect();
     let answers = try_join_all(nodes.into_iter().map(|node| peers.cluster.waits(node, deadline))).await;
-    let answers = answers.map_err(|error| error.refusal)?;
+    let answers = answers.map_err(|error| error.rejection)?;
     let mut pids: BTreeMap<_, _> = tables.iter().map(|of| ((of.producer, of.sequence), pid_of(of))).collect();
     pids.extend(peers.sessions().await?.iter().map(|of| ((of.producer, of.sequence), of.pid)));
     let pid = |of: wire::Transaction| pids.get(&(of.producer, of.sequence)).copied();

@@ -5,7 +5,7 @@ use std::sync::{Arc, PoisonError};
 
 use meridian_backup::BackupRunner;
 use meridian_planner_base::outcome::{SharedNotices, SqlNotice};
-use meridian_proto::Refusal;
+use meridian_proto::Rejection;
 
 #[derive(Clone)]
 pub struct BackupAccess {
@@ -15,8 +15,8 @@ pub struct BackupAccess {
 }
 
 impl BackupAccess {
-    pub(crate) fn warn(&self, refusal: &Refusal) {
-        let (sqlstate, message) = (refusal.sqlstate().to_owned(), refusal.to_string());
+    pub(crate) fn warn(&self, rejection: &Rejection) {
+        let (sqlstate, message) = (rejection.sqlstate().to_owned(), rejection.to_string());
         let notice = SqlNotice { severity: "WARNING", sqlstate, message, hint: None };
         self.notices.lock().unwrap_or_else(PoisonError::into_inner).push(notice);
     }

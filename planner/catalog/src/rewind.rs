@@ -11,7 +11,7 @@ use meridian_planner_base::error::SqlError;
 use meridian_planner_physical::latest_time::latest_time;
 use meridian_planner_physical::source::{ClusterSource, ReadStamp};
 use meridian_proto::continuous::{ContinuousView, RefreshState};
-use meridian_proto::{Refusal, TimeRange, TimeUs, Ts};
+use meridian_proto::{Rejection, TimeRange, TimeUs, Ts};
 use tokio::time::Instant;
 
 use crate::continuous::{range_of, time_column};
@@ -24,9 +24,9 @@ pub(crate) fn rewind_refresh_state<'a>(
     cluster: &'a Cluster,
     aggregate: &'a ContinuousView,
     mark: Ts,
-) -> BoxFuture<'a, Result<RefreshState, Refusal>> {
-    let refusal = |error: SqlError| Refusal::Statement { sqlstate: error.sqlstate, message: error.message };
-    refresh_state_at(cluster, aggregate, mark).map_err(refusal).boxed()
+) -> BoxFuture<'a, Result<RefreshState, Rejection>> {
+    let rejection = |error: SqlError| Rejection::Statement { sqlstate: error.sqlstate, message: error.message };
+    refresh_state_at(cluster, aggregate, mark).map_err(rejection).boxed()
 }
 
 /// A bucket is current if it was so in the backup, and neither its stored rows nor its source changed after `mark`.
@@ -35,7 +35,7 @@ async fn refresh_state_at(cluster: &Cluster, aggregate: &ContinuousView, mark: T
     let (snapshot, version) = cluster.meta.timestamp(deadline).await?;
     let view = cluster.catalog.wait_for(version, deadline).await?;
     let table = view.table(aggregate.materialization);
-    let table = table.ok_or_else(|| Refusal::Aborted("the restore has lost its tables".to_owned()))?;
+    let table = table.ok_or_else(|| Rejection::Aborted("the restore has lost its tables".to_owned()))?;
     // Restored chunks list the changes that were cut away under the target timestamp.
     let before_mark = Ts(mark.0.saturating_sub(1));
     let chunks: Vec<_> = view.chunks_of(table.id).map(|chunk| chunk.id).collect();

@@ -53,9 +53,9 @@ impl BucketedQuery {
         if select.projection.iter().any(|item| expr_of(item).is_none()) {
             return Err(invalid("The select list must name its columns."));
         }
-        let refused =
+        let rejected =
             visit_expressions(query, |expr| rejection_of(expr).map_or(ControlFlow::Continue(()), ControlFlow::Break));
-        refused.break_value().map_or_else(|| Ok(Self { query: query.clone(), select: (**select).clone() }), Err)
+        rejected.break_value().map_or_else(|| Ok(Self { query: query.clone(), select: (**select).clone() }), Err)
     }
 
     pub fn relations(&self) -> Result<Vec<JoinedRelation>, SqlError> {

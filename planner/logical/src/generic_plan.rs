@@ -277,8 +277,8 @@ impl<'a> GenericPlanBuilder<'a> {
             let position = self.generic_parameters.iter().position(|other| *other == index);
             let position =
                 position.filter(|_| held != DataType::Utf8 || text_reading(of) == Some(ConstantSyntax::Text));
-            let refused = || SqlError::unsupported("a plan with a string beside another type is not cached");
-            return Ok(made(self.constants.len() + position.ok_or_else(refused)?, held));
+            let rejected = || SqlError::unsupported("a plan with a string beside another type is not cached");
+            return Ok(made(self.constants.len() + position.ok_or_else(rejected)?, held));
         };
         let reading = match &self.constants[number].what {
             LiftedKind::Number(number) => Some(ConstantSyntax::Number(*number)),

@@ -149,9 +149,9 @@ mod tests {
     #[test]
     fn unknown_and_contradictory_words_are_rejected() {
         let detail = |text: &str| {
-            let refused = DateStyle::parse(text, DateStyle::default(), DateStyle::default()).unwrap_err();
-            assert_eq!(refused.sqlstate, "22023");
-            refused.detail.unwrap()
+            let rejected = DateStyle::parse(text, DateStyle::default(), DateStyle::default()).unwrap_err();
+            assert_eq!(rejected.sqlstate, "22023");
+            rejected.detail.unwrap()
         };
         assert_eq!(detail("ISO, XYZ"), "Unrecognized key word: \"xyz\".");
         assert_eq!(detail("DMY, MDY"), "Conflicting \"datestyle\" specifications.");

@@ -82,10 +82,10 @@ impl TextEncoding {
                     .with_hint("Use UTF8, LATIN1 or WIN1252."))
             }
             plain => {
-                let refused = ValueError::new(INVALID_PARAMETER_VALUE, invalid());
+                let rejected = ValueError::new(INVALID_PARAMETER_VALUE, invalid());
                 Err(match plain.starts_with("utf16") || plain.starts_with("ucs2") {
-                    true => refused.with_hint(UTF16_HINT),
-                    false => refused,
+                    true => rejected.with_hint(UTF16_HINT),
+                    false => rejected,
                 })
             }
         }
@@ -219,11 +219,11 @@ mod tests {
     #[test]
     fn unmappable_characters_are_rejected() {
         assert_eq!(*TextEncoding::Win1252.encode("5 €, ü").unwrap(), *b"5 \x80, \xfc");
-        let refused = TextEncoding::Latin1.encode("€").unwrap_err();
-        assert_eq!(refused.sqlstate, "22P05");
+        let rejected = TextEncoding::Latin1.encode("€").unwrap_err();
+        assert_eq!(rejected.sqlstate, "22P05");
         let expected = "character with byte sequence 0xe2 0x82 0xac in encoding \"UTF8\" has no equivalent in encoding \
                         \"LATIN1\"";
-        assert_eq!(refused.message, expected);
+        assert_eq!(rejected.message, expected);
         assert_eq!(*TextEncoding::Latin1.encode_lossy("5 €"), *b"5 ?");
         assert!(TextEncoding::Win1252.encode("\u{81}").is_err());
     }

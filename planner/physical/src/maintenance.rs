@@ -9,7 +9,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use meridian_cluster::{ChunkSizes, Cluster, MaintenanceKind, MaintenanceOutcome};
 use meridian_proto::command::{CommandReply, MetaCommand};
-use meridian_proto::{ChunkId, Refusal};
+use meridian_proto::{ChunkId, Rejection};
 use tokio::time::Instant;
 
 use crate::source::ClusterSource;
@@ -23,19 +23,19 @@ pub trait ChunkMaintenance: fmt::Debug + Send + Sync {
         &self,
         chunk: ChunkId,
         maintenance: MaintenanceKind,
-    ) -> BoxFuture<'static, Result<MaintenanceOutcome, Refusal>>;
+    ) -> BoxFuture<'static, Result<MaintenanceOutcome, Rejection>>;
 
     /// Sizes of these chunks. Chunks that no longer exist are left out.
-    fn sizes(&self, chunks: Vec<ChunkId>) -> BoxFuture<'static, Result<BTreeMap<ChunkId, ChunkSizes>, Refusal>>;
+    fn sizes(&self, chunks: Vec<ChunkId>) -> BoxFuture<'static, Result<BTreeMap<ChunkId, ChunkSizes>, Rejection>>;
 
-    fn propose(&self, command: MetaCommand) -> BoxFuture<'static, Result<CommandReply, Refusal>>;
+    fn propose(&self, command: MetaCommand) -> BoxFuture<'static, Result<CommandReply, Rejection>>;
 
     /// The cluster itself, for the functions and views about its nodes.
-    fn cluster(&self) -> Result<&Cluster, Refusal>;
+    fn cluster(&self) -> Result<&Cluster, Rejection>;
 }
 
 impl ChunkMaintenance for ClusterSource {
-    fn cluster(&self) -> Result<&Cluster, Refusal> {
+    fn cluster(&self) -> Result<&Cluster, Rejection> {
         Ok(&self.cluster)
     }
 
@@ -43,17 +43,17 @@ impl ChunkMaintenance for ClusterSource {
         &self,
         chunk: ChunkId,
         maintenance: MaintenanceKind,
-    ) -> BoxFuture<'static, Result<MaintenanceOutcome, Refusal>> {
+    ) -> BoxFuture<'static, Result<MaintenanceOutcome, Rejection>> {
         let cluster = self.cluster.clone();
         async move { cluster.maintain_chunk(chunk, maintenance).await }.boxed()
     }
 
-    fn sizes(&self, chunks: Vec<ChunkId>) -> BoxFuture<'static, Result<BTreeMap<ChunkId, ChunkSizes>, Refusal>> {
+    fn sizes(&self, chunks: Vec<ChunkId>) -> BoxFuture<'static, Result<BTreeMap<ChunkId, ChunkSizes>, Rejection>> {
         let cluster = self.cluster.clone();
         async move { cluster.sizes_of(&chunks).await }.boxed()
     }
 
-    fn propose(&self, command: MetaCommand) -> BoxFuture<'static, Result<CommandReply, Refusal>> {
+    fn propose(&self, command: MetaCommand) -> BoxFuture<'static, Result<CommandReply, Rejection>> {
         let cluster = self.cluster.clone();
         async move { Ok(cluster.meta.propose(command, Instant::now() + PROPOSE_WAIT).await?.0) }.boxed()
     }

@@ -14,7 +14,7 @@ use meridian_fragment::{ScanBound, bounds_of, neighbour};
 use meridian_proto::catalog::{Chunk, Table};
 use meridian_proto::slot::{cell_of, hash_array};
 use meridian_proto::uuidv7::Uuid;
-use meridian_proto::{ChunkId, ColumnId, Epoch, NodeId, Refusal, ShardId, Slot, TableId, TimeUs};
+use meridian_proto::{ChunkId, ColumnId, Epoch, NodeId, Rejection, ShardId, Slot, TableId, TimeUs};
 
 /// Chunks on one shard of a data node, which are one partition of a remote scan.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -177,7 +177,7 @@ pub(crate) fn prune(
     table: &Table,
     bounds: &[ScanBound],
     predicates: &[Arc<dyn PhysicalExpr>],
-) -> Result<ScanTargets, Refusal> {
+) -> Result<ScanTargets, Rejection> {
     // The view's chunks have the slots of the view's table, which may be newer than the plan's.
     let stored = view.table(table.id).map_or(table, AsRef::as_ref);
     if stored.hypertable().is_none() && table.hypertable().is_none() {
@@ -235,11 +235,11 @@ fn has_whole_keys(targets: &[ScanTarget]) -> bool {
 pub(crate) fn route<'a>(
     view: &CatalogView,
     chunks: impl Iterator<Item = &'a Chunk>,
-) -> Result<Vec<ScanTarget>, Refusal> {
+) -> Result<Vec<ScanTarget>, Rejection> {
     let mut by_shard: BTreeMap<(NodeId, ShardId), (Vec<_>, Vec<_>)> = BTreeMap::new();
     for chunk in chunks {
         let place = view.shard_of(chunk).ok_or_else(|| {
-            Refusal::Unavailable(format!("data node {} of chunk {} is not known", chunk.primary, chunk.id))
+            Rejection::Unavailable(format!("data node {} of chunk {} is not known", chunk.primary, chunk.id))
         })?;
         by_shard.entry(place).or_default().extend([((chunk.id, chunk.epoch), (chunk.table, chunk.slot))]);
     }

@@ -11,7 +11,7 @@ use datafusion::execution::memory_pool::MemoryReservation;
 use futures::future::try_join_all;
 use meridian_cluster::{ScanPart, ScanStream};
 use meridian_proto::rows::batch_bytes;
-use meridian_proto::{Refusal, wire};
+use meridian_proto::{Rejection, wire};
 use tokio::time::Instant;
 
 use crate::prune::ScanTarget;
@@ -69,7 +69,7 @@ impl ChangeRounds {
     }
 
     /// The next round of all shards together, with its portions in the order of their chunks.
-    pub async fn next(&mut self) -> Result<wire::Round, Refusal> {
+    pub async fn next(&mut self) -> Result<wire::Round, Rejection> {
         let mut all = wire::Round { is_last: true, ..wire::Round::default() };
         let mut waiting = std::mem::take(&mut self.shards);
         while !waiting.is_empty() {
@@ -106,17 +106,17 @@ impl ShardScan {
         Self { target, traffic: Arc::clone(traffic), stream: None, is_done: false, deadline }
     }
 
-    async fn advance(mut self, request: &Request) -> Result<Progress, Refusal> {
+    async fn advance(mut self, request: &Request) -> Result<Progress, Rejection> {
         let (node, chunk, has_written) = (self.target.node, first_chunk(&self.target), self.stream.is_some());
         let read = request.source.cluster.read_at_primary(node, chunk, Box::pin(self.read_round(request))).await;
         match read {
             Ok((round, returned)) => Ok(Progress::Round(Box::new(self), round, returned)),
-            Err(refusal) if !refusal.is_routing() => Err(refusal),
+            Err(rejection) if !rejection.is_routing() => Err(rejection),
             // A new scan would find the rows of earlier rounds again, so the whole statement must be repeated.
-            Err(refusal) if has_written => Err(Refusal::Conflict(refusal.to_string())),
-            Err(refusal) => {
+            Err(rejection) if has_written => Err(Rejection::Conflict(rejection.to_string())),
+            Err(rejection) => {
                 let targets =
-                    request.source.route_again(&self.target, refusal, &mut self.deadline, &self.traffic).await?;
+                    request.source.route_again(&self.target, rejection, &mut self.deadline, &self.traffic).await?;
                 Ok(Progress::Moved(
                     targets.into_iter().map(|target| Self::new(target, &self.traffic, self.deadline)).collect(),
                 ))
@@ -124,7 +124,7 @@ impl ShardScan {
         }
     }
 
-    async fn read_round(&mut self, request: &Request) -> Result<(wire::Round, Vec<RecordBatch>), Refusal> {
+    async fn read_round(&mut self, request: &Request) -> Result<(wire::Round, Vec<RecordBatch>), Rejection> {
         let (started, mut returned) = (Instant::now(), Vec::new());
         let mut stream = match self.stream.take() {
             Some(stream) => stream,
@@ -132,14 +132,14 @@ impl ShardScan {
         };
         loop {
             let bytes = stream.bytes();
-            match stream.next().await?.ok_or_else(|| Refusal::Protocol("a change ends without a round".to_owned()))? {
+            match stream.next().await?.ok_or_else(|| Rejection::Protocol("a change ends without a round".to_owned()))? {
                 ScanPart::Statistics(statistics) => self.traffic.note_remote(&statistics),
                 ScanPart::Rows(rows) => {
                     self.traffic.note_rows(rows.num_rows(), stream.bytes() - bytes);
                     request
                         .memory
                         .try_grow(batch_bytes(&rows))
-                        .map_err(|error| Refusal::Memory(error.strip_backtrace()))?;
+                        .map_err(|error| Rejection::Memory(error.strip_backtrace()))?;
                     returned.push(rows);
                 }
                 ScanPart::Round(round) => {
@@ -153,9 +153,9 @@ impl ShardScan {
 }
 
 impl Request {
-    async fn send(&self, target: &ScanTarget) -> Result<ScanStream, Refusal> {
+    async fn send(&self, target: &ScanTarget) -> Result<ScanStream, Rejection> {
         if !self.source.shares_fragments(target) {
-            return Err(Refusal::Conflict("a data node was restarted with another release".to_owned()));
+            return Err(Rejection::Conflict("a data node was restarted with another release".to_owned()));
         }
         let request = wire::ScanRequest { change: Some(self.change.clone()), ..self.source.request(target) };
         self.source.cluster.scan(target.node, request, &self.fragment, &self.schema).await

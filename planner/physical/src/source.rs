@@ -29,7 +29,7 @@ use meridian_fragment::{
 use meridian_planner_base::errors::external;
 use meridian_proto::rows::batch_bytes;
 use meridian_proto::sqlstate::{OUT_OF_MEMORY, STATEMENT_TOO_COMPLEX};
-use meridian_proto::{CatalogVersion, ChunkId, CommandId, Refusal, TransactionId, Ts, WIRE_VERSION, wire};
+use meridian_proto::{CatalogVersion, ChunkId, CommandId, Rejection, TransactionId, Ts, WIRE_VERSION, wire};
 use tokio::time::Instant;
 use tracing::debug;
 
@@ -63,10 +63,10 @@ impl PlannedFragment {
     }
 
     /// Whether the gateway may succeed where a shard has failed. Shards cannot spill.
-    fn needs_spilling(&self, refusal: &Refusal) -> bool {
+    fn needs_spilling(&self, rejection: &Rejection) -> bool {
         let can_spill =
             |node: &Arc<dyn ExecutionPlan>| Ok(node.is::<BroadcastHashJoinExec>() || holds_all_groups(node));
-        refusal.sqlstate() == OUT_OF_MEMORY
+        rejection.sqlstate() == OUT_OF_MEMORY
             && (finishes_slots(&self.plan) || self.plan.exists(can_spill).unwrap_or(false))
     }
 
@@ -111,13 +111,13 @@ impl SendableFragment for PlannedFragment {
         Some(Arc::new(SharedFragment::of(&self.plan)))
     }
 
-    fn encoded(&self) -> Result<Bytes, Refusal> {
+    fn encoded(&self) -> Result<Bytes, Rejection> {
         if let Some(bytes) = self.encoded.get() {
             return Ok(bytes.clone());
         }
         // Only allowed operators are moved into fragments. So encoding fails only if the plan is nested too deeply.
         let bytes =
-            with_wide_limits(&self.plan).and_then(|plan| encode(&plan)).map_err(|error| Refusal::Statement {
+            with_wide_limits(&self.plan).and_then(|plan| encode(&plan)).map_err(|error| Rejection::Statement {
                 sqlstate: STATEMENT_TOO_COMPLEX.to_owned(),
                 message: format!("statement too complex: {}", error.strip_backtrace()),
             })?;
@@ -133,7 +133,7 @@ impl SendableFragment for BareScan {
         None
     }
 
-    fn encoded(&self) -> Result<Bytes, Refusal> {
+    fn encoded(&self) -> Result<Bytes, Rejection> {
         Ok(self.0.clone())
     }
 }
@@ -259,15 +259,15 @@ impl ClusterSource {
     pub(crate) async fn route_again(
         &self,
         target: &ScanTarget,
-        refusal: Refusal,
+        rejection: Rejection,
         deadline: &mut Option<Instant>,
         traffic: &PartitionTraffic,
-    ) -> Result<Vec<ScanTarget>, Refusal> {
+    ) -> Result<Vec<ScanTarget>, Rejection> {
         let deadline = *deadline.get_or_insert_with(|| Instant::now() + ROUTE_TIMEOUT);
         if Instant::now() >= deadline {
-            return Err(refusal);
+            return Err(rejection);
         }
-        debug!(node = %target.node, error = %refusal, "fragment is routed again");
+        debug!(node = %target.node, error = %rejection, "fragment is routed again");
         traffic.retries.fetch_add(1, Ordering::Relaxed);
         tokio::time::sleep(ROUTE_PAUSE).await;
         let view = self.cluster.catalog.current();
@@ -275,7 +275,7 @@ impl ClusterSource {
         for (id, _) in &target.chunks {
             let chunk = view
                 .chunk(*id)
-                .ok_or_else(|| Refusal::Conflict(format!("chunk {id} was dropped while the statement ran")))?;
+                .ok_or_else(|| Rejection::Conflict(format!("chunk {id} was dropped while the statement ran")))?;
             chunks.push(Arc::clone(chunk));
         }
         route(&view, chunks.iter().map(AsRef::as_ref))
@@ -386,7 +386,7 @@ impl PartitionRun {
     }
 
     /// The next rows of a shard; `None` at their end, or when the gateway must run the fragment.
-    async fn next_remote(&mut self) -> Result<Option<RecordBatch>, Refusal> {
+    async fn next_remote(&mut self) -> Result<Option<RecordBatch>, Rejection> {
         loop {
             if let Some(batch) = self.ready.pop_front() {
                 return Ok(Some(batch));
@@ -417,34 +417,34 @@ impl PartitionRun {
                     self.current = Some(current);
                     return Ok(Some(batch));
                 }
-                Ok(Some(ScanPart::Round(_))) => return Err(Refusal::Protocol("a query has changed rows".to_owned())),
+                Ok(Some(ScanPart::Round(_))) => return Err(Rejection::Protocol("a query has changed rows".to_owned())),
                 Ok(None) => {
                     let elapsed = current.started.elapsed().as_micros();
                     self.traffic.elapsed_us.fetch_add(u64::try_from(elapsed).unwrap_or(u64::MAX), Ordering::Relaxed);
                     self.deadline = None;
                     self.ready.extend(current.held);
                 }
-                Err(refusal) if !current.has_returned && self.fragment.needs_spilling(&refusal) => {
+                Err(rejection) if !current.has_returned && self.fragment.needs_spilling(&rejection) => {
                     self.take_back(current.target);
                 }
-                Err(refusal) => {
+                Err(rejection) => {
                     // Returned rows cannot be taken back, so only a fragment that has returned none is retried.
-                    if current.has_returned || !refusal.is_routing() {
-                        return Err(refusal);
+                    if current.has_returned || !rejection.is_routing() {
+                        return Err(rejection);
                     }
-                    self.route_again(current.target, refusal).await?;
+                    self.route_again(current.target, rejection).await?;
                 }
             }
         }
     }
 
-    async fn start(&mut self, target: ScanTarget) -> Result<(), Refusal> {
+    async fn start(&mut self, target: ScanTarget) -> Result<(), Rejection> {
         let started = Instant::now();
         let (mut request, mut bare) = (self.source.request(&target), None);
         request.is_measured = self.traffic.is_measured.load(Ordering::Relaxed);
         if !self.source.shares_fragments(&target) {
             let bytes =
-                encode_bare(self.fragment.plan()).map_err(|error| Refusal::Protocol(error.strip_backtrace()))?;
+                encode_bare(self.fragment.plan()).map_err(|error| Rejection::Protocol(error.strip_backtrace()))?;
             let Some(bytes) = bytes else {
                 (self.waiting, self.is_taken_back) = (vec![target], true);
                 return Ok(());
@@ -465,12 +465,12 @@ impl PartitionRun {
                 });
                 Ok(())
             }
-            Err(refusal) if self.fragment.needs_spilling(&refusal) => {
+            Err(rejection) if self.fragment.needs_spilling(&rejection) => {
                 self.take_back(target);
                 Ok(())
             }
-            Err(refusal) if refusal.is_routing() => self.route_again(target, refusal).await,
-            Err(refusal) => Err(refusal),
+            Err(rejection) if rejection.is_routing() => self.route_again(target, rejection).await,
+            Err(rejection) => Err(rejection),
         }
     }
 
@@ -496,8 +496,8 @@ impl PartitionRun {
         (self.waiting, self.is_taken_back) = (vec![target], true);
     }
 
-    async fn route_again(&mut self, target: ScanTarget, refusal: Refusal) -> Result<(), Refusal> {
-        self.waiting = self.source.route_again(&target, refusal, &mut self.deadline, &self.traffic).await?;
+    async fn route_again(&mut self, target: ScanTarget, rejection: Rejection) -> Result<(), Rejection> {
+        self.waiting = self.source.route_again(&target, rejection, &mut self.deadline, &self.traffic).await?;
         if self.waiting.len() > 1 && self.fragment.is_divisible() {
             self.later.extend(self.waiting.drain(1..));
         }

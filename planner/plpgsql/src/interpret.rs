@@ -468,6 +468,6 @@ fn with_columns(rows: ResultRows) -> Result<ResultRows, SqlError> {
 }
 
 fn check_returns_set(frame: &CallFrame, step: &PlStatement) -> Result<(), SqlError> {
-    let refusal = || SqlError::new(DATATYPE_MISMATCH, format!("cannot use {} in a non-SETOF function", step.title()));
-    frame.callee.as_ref().filter(|of| of.routine.returns_set).map(drop).ok_or_else(refusal)
+    let rejection = || SqlError::new(DATATYPE_MISMATCH, format!("cannot use {} in a non-SETOF function", step.title()));
+    frame.callee.as_ref().filter(|of| of.routine.returns_set).map(drop).ok_or_else(rejection)
 }

@@ -466,13 +466,13 @@ impl RoutineState {
     }
 
     pub(crate) fn check_may_set_role(&self, name: &str) -> Result<(), SqlError> {
-        let refusal = || {
+        let rejection = || {
             SqlError::new(
                 INSUFFICIENT_PRIVILEGE,
                 format!("cannot set parameter \"{name}\" within security-definer function"),
             )
         };
-        if self.level.is_in_definer { Err(refusal()) } else { Ok(()) }
+        if self.level.is_in_definer { Err(rejection()) } else { Ok(()) }
     }
 
     pub(crate) fn cancel(&self) -> CancellationToken {

@@ -50,7 +50,7 @@ use meridian_planner_syntax::parse::parse;
 use meridian_planner_syntax::statement::Statement;
 use meridian_proto::command::{CommandReply, MetaCommand};
 use meridian_proto::time::US_PER_DAY;
-use meridian_proto::{ChunkId, JobId, Refusal, TableId};
+use meridian_proto::{ChunkId, JobId, Rejection, TableId};
 
 use crate::plan_cache::tests::check_cached;
 use meridian_planner_generic::generic_scan::ORDER_JOINS;
@@ -122,15 +122,15 @@ impl FragmentSource for MemorySource {
 
 /// All chunks have 40 rows and 1000 bytes, or 250 bytes when they are compressed.
 impl ChunkMaintenance for MemorySource {
-    fn cluster(&self) -> std::result::Result<&meridian_cluster::Cluster, Refusal> {
-        Err(Refusal::Unavailable("there is no cluster".to_owned()))
+    fn cluster(&self) -> std::result::Result<&meridian_cluster::Cluster, Rejection> {
+        Err(Rejection::Unavailable("there is no cluster".to_owned()))
     }
 
     fn maintain(
         &self,
         chunk: ChunkId,
         maintenance: MaintenanceKind,
-    ) -> BoxFuture<'static, Result<MaintenanceOutcome, Refusal>> {
+    ) -> BoxFuture<'static, Result<MaintenanceOutcome, Rejection>> {
         let compressed = Arc::clone(&self.compressed);
         async move {
             let mut compressed = compressed.lock().unwrap();
@@ -145,7 +145,7 @@ impl ChunkMaintenance for MemorySource {
         .boxed()
     }
 
-    fn propose(&self, command: MetaCommand) -> BoxFuture<'static, Result<CommandReply, Refusal>> {
+    fn propose(&self, command: MetaCommand) -> BoxFuture<'static, Result<CommandReply, Rejection>> {
         let reply = match command {
             MetaCommand::DropChunks { chunks, .. } => CommandReply::Chunks(chunks),
             MetaCommand::AllocateJob => CommandReply::Job(JobId(1000)),
@@ -154,7 +154,7 @@ impl ChunkMaintenance for MemorySource {
         async move { Ok(reply) }.boxed()
     }
 
-    fn sizes(&self, chunks: Vec<ChunkId>) -> BoxFuture<'static, Result<BTreeMap<ChunkId, ChunkSizes>, Refusal>> {
+    fn sizes(&self, chunks: Vec<ChunkId>) -> BoxFuture<'static, Result<BTreeMap<ChunkId, ChunkSizes>, Rejection>> {
         let compressed = self.compressed.lock().unwrap().clone();
         let of = move |chunk: ChunkId| {
             let is_compressed = compressed.contains(&chunk);

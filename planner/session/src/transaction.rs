@@ -28,7 +28,7 @@ use meridian_proto::sqlstate::{
     ACTIVE_SQL_TRANSACTION, IN_FAILED_SQL_TRANSACTION, INTERNAL_ERROR, NO_ACTIVE_SQL_TRANSACTION,
     READ_ONLY_SQL_TRANSACTION,
 };
-use meridian_proto::{CommandId, Refusal};
+use meridian_proto::{CommandId, Rejection};
 use tokio_util::sync::CancellationToken;
 
 use crate::session::{Session, TransactionStatus};
@@ -294,7 +294,7 @@ impl Session {
                 .await
             }
         };
-        if committed.as_ref().is_err_and(|refusal| !matches!(refusal, Refusal::OutcomeUnknown(_))) {
+        if committed.as_ref().is_err_and(|rejection| !matches!(rejection, Rejection::OutcomeUnknown(_))) {
             cluster.reopen(sealed);
         }
         Ok(committed?)
@@ -341,13 +341,13 @@ impl Session {
         if let Some(open) = &mut self.transaction {
             open.absorb_deferred();
             if keeps && let Some(table) = self.named.changed_in(&view) {
-                return Err(Refusal::Conflict(format!("table \"{table}\" was dropped or changed")).into());
+                return Err(Rejection::Conflict(format!("table \"{table}\" was dropped or changed")).into());
             }
             if keeps
                 && let Some(before) = open.last_view.replace(Arc::clone(&view))
                 && let Some(table) = self.named.shrunk_since(&before, &view)
             {
-                return Err(Refusal::Conflict(format!("chunks of table \"{table}\" were dropped")).into());
+                return Err(Rejection::Conflict(format!("chunks of table \"{table}\" were dropped")).into());
             }
             open.snapshot = keeps.then_some((snapshot, version));
             if keeps {

@@ -20,7 +20,7 @@ use meridian_planner_session::session::{Session, meta_deadline};
 use meridian_proto::command::{JobFailure, MetaCommand};
 use meridian_proto::job::{Job, JobLease};
 use meridian_proto::sqlstate::{INTERNAL_ERROR, INVALID_CATALOG_NAME, QUERY_CANCELED, UNDEFINED_OBJECT};
-use meridian_proto::{JobId, Refusal, TimeUs};
+use meridian_proto::{JobId, Rejection, TimeUs};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -155,12 +155,12 @@ async fn finish(context: &GatewayContext, job: &Job, run: u64, failure: Option<J
         let command = MetaCommand::FinishJob { id: job.id, run, at, next_start, failure: failure.clone() };
         match context.cluster.meta.propose(command, meta_deadline()).await {
             Ok(_) => return,
-            Err(refusal @ (Refusal::Unavailable(_) | Refusal::OutcomeUnknown(_))) => {
-                warn!(job = %job.id, run, error = %refusal, "could not record job result; retrying");
+            Err(rejection @ (Rejection::Unavailable(_) | Rejection::OutcomeUnknown(_))) => {
+                warn!(job = %job.id, run, error = %rejection, "could not record job result; retrying");
                 sleep(PAUSE).await;
             }
-            Err(refusal) => {
-                debug!(job = %job.id, run, error = %refusal, "could not record job result");
+            Err(rejection) => {
+                debug!(job = %job.id, run, error = %rejection, "could not record job result");
                 return;
             }
         }

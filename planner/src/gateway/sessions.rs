@@ -56,7 +56,7 @@ impl Sessions for SessionsService {
         request: Request<wire::ListTableLocksRequest>,
     ) -> SessionsReply<wire::ListTableLocksResponse> {
         let listed = self.table_locks.list(request.get_ref()).await;
-        let locks = listed.map_err(|refusal| Status::unavailable(refusal.to_string()))?;
+        let locks = listed.map_err(|rejection| Status::unavailable(rejection.to_string()))?;
         Ok(Response::new(wire::ListTableLocksResponse { locks }))
     }
 
@@ -65,6 +65,6 @@ impl Sessions for SessionsService {
         request: Request<wire::ReadNotificationsRequest>,
     ) -> SessionsReply<wire::ReadNotificationsResponse> {
         let read = self.notifications.serve(request.get_ref()).await;
-        read.map(Response::new).map_err(|refusal| Status::unavailable(refusal.to_string()))
+        read.map(Response::new).map_err(|rejection| Status::unavailable(rejection.to_string()))
     }
 }

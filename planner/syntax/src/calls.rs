@@ -190,7 +190,7 @@ mod tests {
             panic!()
         };
         assert_eq!(query.to_string(), format!("SELECT \"{}\"(1, '{{}}')", hidden_name("policy_retention")));
-        let refused = |sql: &str| match parse(sql) {
+        let rejected = |sql: &str| match parse(sql) {
             Err(error) => (error.sqlstate, error.message),
             Ok(mut statements) => match statements.remove(0) {
                 Statement::Rejected(error) => (error.sqlstate, error.message),
@@ -198,8 +198,8 @@ mod tests {
             },
         };
         assert!(matches!(parse("CALL s.copy_chunk('c')").unwrap()[0], Statement::Routine(_)));
-        assert_eq!(refused("CALL recompress_chunk").0, "42601");
-        assert_eq!(refused("CALL recompress_chunk('c') x").0, "42601");
-        assert_eq!(refused("CALL 1").0, "42601");
+        assert_eq!(rejected("CALL recompress_chunk").0, "42601");
+        assert_eq!(rejected("CALL recompress_chunk('c') x").0, "42601");
+        assert_eq!(rejected("CALL 1").0, "42601");
     }
 }

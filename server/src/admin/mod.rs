@@ -125,7 +125,7 @@ impl AdminServer {
             return Some(reason);
         }
         let answer = self.meta.timestamp(Instant::now() + QUORUM_TIMEOUT).await;
-        answer.err().map(|refusal| format!("no quorum: {refusal}"))
+        answer.err().map(|rejection| format!("no quorum: {rejection}"))
     }
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use clap::Subcommand;
 use meridian_backup::{ArchiveReport, format_time, verify_archive};
 use meridian_proto::transfer::TransferKind;
-use meridian_proto::{Refusal, TimeUs};
+use meridian_proto::{Rejection, TimeUs};
 use meridian_store::{Backup, BlobStore, VerifyDepth};
 use serde_json::json;
 
@@ -71,7 +71,7 @@ pub enum BackupVerb {
 #[derive(Default)]
 struct ListedBackups {
     backups: Vec<(BlobStore, Backup)>,
-    unreadable: Vec<Refusal>,
+    unreadable: Vec<Rejection>,
 }
 
 pub fn run(verb: BackupVerb) -> Result<(), CommandFailure> {
@@ -112,7 +112,7 @@ async fn verify(config: &ConfigArgs, name: Option<&str>, depth: VerifyDepth) -> 
     for (store, backup) in &found.backups {
         let bar = bar(backup.name(), backup.descriptor.bytes, "{bytes} of {total_bytes}");
         let flaws = store.verify(backup, depth, &|bytes| bar.inc(bytes)).await;
-        let flaws = flaws.unwrap_or_else(|refusal| vec![refusal.to_string()]);
+        let flaws = flaws.unwrap_or_else(|rejection| vec![rejection.to_string()]);
         bar.finish_and_clear();
         let verdict = if flaws.is_empty() { "whole" } else { "NOT whole" };
         print_line(&format!("backup \"{}\" of cluster {} is {verdict}", backup.name(), backup.cluster))?;
@@ -168,7 +168,7 @@ impl ListedBackups {
             for cluster in store.clusters().await.map_err(CommandFailure::failed)? {
                 let listing = store.backups(cluster).await.map_err(CommandFailure::failed)?;
                 found.backups.extend(listing.backups.into_iter().map(|backup| (store.clone(), backup)));
-                found.unreadable.extend(listing.unreadable.into_iter().map(|(_, refusal)| refusal));
+                found.unreadable.extend(listing.unreadable.into_iter().map(|(_, rejection)| rejection));
             }
         }
         found.backups.sort_by_key(|(_, backup)| (backup.cut().time, backup.cluster.0, backup.number()));
@@ -176,7 +176,7 @@ impl ListedBackups {
     }
 
     fn check_descriptors(&self) -> Result<(), CommandFailure> {
-        self.unreadable.iter().for_each(|refusal| eprintln!("warning: {refusal}"));
+        self.unreadable.iter().for_each(|rejection| eprintln!("warning: {rejection}"));
         match self.unreadable.len() {
             0 => Ok(()),
             count => Err(CommandFailure::failed(format!("backups whose descriptors cannot be read: {count}"))),

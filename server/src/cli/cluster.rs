@@ -19,7 +19,7 @@ use futures::future::join_all;
 use meridian_cluster::credentials::{CertificateFiles, TlsCredentials};
 use meridian_cluster::{ChannelPool, MetaClient};
 use meridian_proto::wire::usage_client::UsageClient;
-use meridian_proto::{Refusal, wire};
+use meridian_proto::{Rejection, wire};
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout};
 
@@ -196,17 +196,17 @@ impl ClusterArgs {
     }
 
     /// A failure that names the addresses asked, since a wrong address is the usual mistake.
-    fn failure(&self, what: &str, refusal: &Refusal) -> CommandFailure {
-        self.failure_at(what, &self.cluster.join(", "), refusal)
+    fn failure(&self, what: &str, rejection: &Rejection) -> CommandFailure {
+        self.failure_at(what, &self.cluster.join(", "), rejection)
     }
 
-    fn failure_at(&self, what: &str, address: &str, refusal: &Refusal) -> CommandFailure {
-        let hint = match (&self.certs, refusal) {
+    fn failure_at(&self, what: &str, address: &str, rejection: &Rejection) -> CommandFailure {
+        let hint = match (&self.certs, rejection) {
             (Some(certs), _) => certs.last_failure().map(|reason| format!(" (TLS: {reason})")).unwrap_or_default(),
-            (None, Refusal::Unavailable(_)) => " (a cluster with certificates needs --certs)".to_owned(),
+            (None, Rejection::Unavailable(_)) => " (a cluster with certificates needs --certs)".to_owned(),
             (None, _) => String::new(),
         };
-        CommandFailure::failed(format!("could not {what} at {address}: {refusal}{hint}"))
+        CommandFailure::failed(format!("could not {what} at {address}: {rejection}{hint}"))
     }
 
     /// The id of the cluster that one of the nodes belongs to. A silent node may hold a cluster's only catalog, so
@@ -224,8 +224,8 @@ impl ClusterArgs {
             }
             let Some(silent) = ids.iter().position(Option::is_none) else { return Ok(None) };
             if Instant::now() > deadline {
-                let refusal = Refusal::Unavailable("no answer in time".to_owned());
-                return Err(self.failure_at("look for a cluster", &self.cluster[silent], &refusal));
+                let rejection = Rejection::Unavailable("no answer in time".to_owned());
+                return Err(self.failure_at("look for a cluster", &self.cluster[silent], &rejection));
             }
             tokio::time::sleep(INIT_PAUSE).await;
         }
@@ -256,27 +256,27 @@ impl ClusterArgs {
         loop {
             let response = tokio::time::timeout_at(deadline, client.init_cluster(request))
                 .await
-                .map_err(|_| Refusal::Unavailable("no answer in time".to_owned()))
-                .and_then(|response| response.map_err(Refusal::from_status));
+                .map_err(|_| Rejection::Unavailable("no answer in time".to_owned()))
+                .and_then(|response| response.map_err(Rejection::from_status));
             match response {
                 Ok(response) => return Ok(response.into_inner()),
                 // A node that has just opened its port begins to serve a moment later.
-                Err(Refusal::Unavailable(_)) if tokio::time::Instant::now() + INIT_PAUSE < deadline => {
+                Err(Rejection::Unavailable(_)) if tokio::time::Instant::now() + INIT_PAUSE < deadline => {
                     tokio::time::sleep(INIT_PAUSE).await;
                 }
-                Err(refusal) => return Err(self.failure("create a cluster", &refusal)),
+                Err(rejection) => return Err(self.failure("create a cluster", &rejection)),
             }
         }
     }
 
     async fn status(&self) -> Result<wire::StatusResponse, CommandFailure> {
         let status = self.client().status(self.deadline()).await;
-        status.map_err(|refusal| self.failure("ask for the status", &refusal))
+        status.map_err(|rejection| self.failure("ask for the status", &rejection))
     }
 
     async fn placement_status(&self) -> Result<wire::StatusResponse, CommandFailure> {
         let status = self.client().placement_status(self.deadline()).await;
-        status.map_err(|refusal| self.failure("ask for the status", &refusal))
+        status.map_err(|rejection| self.failure("ask for the status", &rejection))
     }
 
     /// Removes the node with this name or id, and returns a description of it.
@@ -293,7 +293,7 @@ impl ClusterArgs {
         };
         print_line(&format!("removing {told} from {cluster}"))?;
         let removed = self.client().leave(id, self.deadline()).await;
-        removed.map_err(|refusal| self.failure(&format!("remove {told}"), &refusal))?;
+        removed.map_err(|rejection| self.failure(&format!("remove {told}"), &rejection))?;
         Ok(told)
     }
 }

@@ -127,11 +127,11 @@ async fn finish(
     if !ledger.has(&LedgerKey::Rows) {
         target.batch_execute(&LedgerKey::Rows.insert("")).await.tried("record the progress")?;
     }
-    let steps = postponed.iter().map(|refused| refused.step).chain(&plan.after_rows);
-    let mut refused = schema::apply(target, ledger, steps).await?;
+    let steps = postponed.iter().map(|rejected| rejected.step).chain(&plan.after_rows);
+    let mut rejected = schema::apply(target, ledger, steps).await?;
     let lacks = aggregates::fill(source, lanes, ledger, &plan.aggregates).await?;
-    refused.extend(schema::apply(target, ledger, &plan.jobs).await?);
-    for RejectedStep { step, reason } in &refused {
+    rejected.extend(schema::apply(target, ledger, &plan.jobs).await?);
+    for RejectedStep { step, reason } in &rejected {
         print_line(&format!("\n-- refused: {reason}\n{};", step.statement))?;
     }
     lacks.iter().try_for_each(|lack| print_line(&format!("incomplete: {lack}")))?;
@@ -143,7 +143,7 @@ async fn finish(
         ))?;
     }
     ledger.close(target).await?;
-    match (refused.len(), lacks.len()) {
+    match (rejected.len(), lacks.len()) {
         (0, 0) => print_line("The import is finished."),
         (statements, aggregates) => Err(CommandFailure::failed(format!(
             "the import is finished except for the rejected statements: {statements}, \

@@ -124,7 +124,7 @@ impl ImportPlan {
     ) -> Result<Self, CommandFailure> {
         let what = "read the source's schema";
         let catalog = Catalog::open(source, has_timescaledb, choice).await.tried(what)?;
-        if let Some(row) = catalog.query(include_str!("plan/refusals.sql")).await.tried(what)?.first() {
+        if let Some(row) = catalog.query(include_str!("plan/rejections.sql")).await.tried(what)?.first() {
             return Err(source_rejection(row.get(0)));
         }
         if let Some(row) = catalog.query(UNFIT_HYPERTABLES).await.tried(what)?.first() {

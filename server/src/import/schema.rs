@@ -36,19 +36,19 @@ async fn run_all<'a>(
     bar: &ProgressBar,
 ) -> Result<Vec<RejectedStep<'a>>, CommandFailure> {
     loop {
-        let mut refused = Vec::new();
+        let mut rejected = Vec::new();
         for &step in &open {
             match run(target, &step.statement).await {
                 Err(error) if !step.is_required && is_final(&error) => {
-                    refused.push(RejectedStep { step, reason: reason(&error) });
+                    rejected.push(RejectedStep { step, reason: reason(&error) });
                 }
                 result => result.map(|()| bar.inc(1)).tried(&format!("run `{}`", step.statement))?,
             }
         }
-        if refused.len() == open.len() {
-            return Ok(refused);
+        if rejected.len() == open.len() {
+            return Ok(rejected);
         }
-        open = refused.iter().map(|refused| refused.step).collect();
+        open = rejected.iter().map(|rejected| rejected.step).collect();
     }
 }
 

@@ -11,7 +11,7 @@ use meridian_planner::gateway::{self, Gateway, GatewayOptions};
 use meridian_planner::{GatewayContext, StatementResources};
 use meridian_proto::command::{CommandReply, MetaCommand};
 use meridian_proto::role::{self, BOOTSTRAP_NAME};
-use meridian_proto::{NodeId, Refusal};
+use meridian_proto::{NodeId, Rejection};
 use tokio::net::TcpStream;
 use tokio::sync::{RwLock, mpsc};
 use tokio::time::Instant;
@@ -86,7 +86,7 @@ impl AccessRole {
                         "unexpected reply to a request for a producer number: {reply:?}"
                     )));
                 }
-                Err(refusal) => tracing::warn!(error = %refusal, "could not get a producer number yet"),
+                Err(rejection) => tracing::warn!(error = %rejection, "could not get a producer number yet"),
             }
         };
         tokio::spawn(super::zone::announce(cluster.clone(), self.node, config.zone.clone()));
@@ -164,14 +164,14 @@ impl AccessRole {
 /// Gives the superuser the configured password, unless the role has ever been changed.
 async fn set_first_password(config: &NodeConfig, cluster: &Cluster) -> Result<(), CommandFailure> {
     let Some(verifier) = super::security::first_verifier(config)? else { return Ok(()) };
-    while let Err(refusal) = propose_first_password(cluster, &verifier).await {
-        tracing::warn!(error = %refusal, "the superuser has no password yet");
+    while let Err(rejection) = propose_first_password(cluster, &verifier).await {
+        tracing::warn!(error = %rejection, "the superuser has no password yet");
         tokio::time::sleep(config.heartbeat).await;
     }
     Ok(())
 }
 
-async fn propose_first_password(cluster: &Cluster, verifier: &str) -> Result<(), Refusal> {
+async fn propose_first_password(cluster: &Cluster, verifier: &str) -> Result<(), Rejection> {
     let deadline = Instant::now() + PRODUCER_TIMEOUT;
     let (view, unchanged) = (cluster.confirmed_view(deadline).await?, role::Role::bootstrap());
     if view.role_by_name(BOOTSTRAP_NAME).is_some_and(|role| *role == unchanged) {

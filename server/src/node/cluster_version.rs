@@ -22,9 +22,10 @@ pub fn check(directory: &Path) -> Result<ClusterVersion, CommandFailure> {
         Err(error) if error.kind() == ErrorKind::NotFound => ClusterVersion::NONE,
         Err(error) => return Err(CommandFailure::path("read", &path, &error)),
     };
-    let refused =
-        |refusal| CommandFailure::failed(format!("could not open data directory {}: {refusal}", directory.display()));
-    Release::own().check(version).map_err(refused)?;
+    let rejected = |rejection| {
+        CommandFailure::failed(format!("could not open data directory {}: {rejection}", directory.display()))
+    };
+    Release::own().check(version).map_err(rejected)?;
     Ok(version)
 }
 

@@ -9,7 +9,7 @@ use meridian_proto::catalog::NodeRole;
 use meridian_proto::command::JoinNode;
 use meridian_proto::release::Release;
 use meridian_proto::start::ProcessStart;
-use meridian_proto::{ClusterId, Incarnation, NodeId, Refusal, WIRE_VERSION, wire};
+use meridian_proto::{ClusterId, Incarnation, NodeId, Rejection, WIRE_VERSION, wire};
 use tokio::time::Instant;
 
 use super::Node;
@@ -86,12 +86,12 @@ async fn join(node: &Node, cluster: &Cluster) -> Result<(ClusterId, NodeId), Com
                 tracing::debug!(cluster = %cluster_id, node = response.node, "joined");
                 return Ok((cluster_id, NodeId(response.node)));
             }
-            Err(Refusal::Unavailable(reason)) => {
+            Err(Rejection::Unavailable(reason)) => {
                 let advice = if identity.is_none() { node.init_advice() } else { String::new() };
                 node.waits_for(&format!("the cluster at {}: {reason}{advice}", cluster.meta.addresses().join(", ")));
             }
-            Err(refusal) => {
-                return Err(CommandFailure::failed(format!("the cluster rejected this data node: {refusal}")));
+            Err(rejection) => {
+                return Err(CommandFailure::failed(format!("the cluster rejected this data node: {rejection}")));
             }
         }
     }

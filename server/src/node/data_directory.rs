@@ -173,8 +173,8 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("a/b");
         let held = LockedDataDirectory::open(&path).unwrap();
-        let refused = LockedDataDirectory::open(&path).err().unwrap().to_string();
-        assert_eq!(refused, format!("data directory {} is in use by process {}", path.display(), std::process::id()));
+        let rejected = LockedDataDirectory::open(&path).err().unwrap().to_string();
+        assert_eq!(rejected, format!("data directory {} is in use by process {}", path.display(), std::process::id()));
         drop(held);
         assert!(LockedDataDirectory::open(&path).is_ok());
     }
@@ -189,19 +189,19 @@ mod tests {
         let (cluster, node) = (ClusterId(7), NodeId(3));
         data_identity::DataDirectory::lock(&held.data()).unwrap().begin(cluster, node, 1).unwrap();
         assert_eq!((held.check(ProcessRole::Data), held.check(ProcessRole::All)), (Ok(()), Ok(())));
-        let refused = held.check(ProcessRole::Access).unwrap_err().to_string();
-        assert!(refused.ends_with("belongs to data node 3, this process was started as role access"), "{refused}");
+        let rejected = held.check(ProcessRole::Access).unwrap_err().to_string();
+        assert!(rejected.ends_with("belongs to data node 3, this process was started as role access"), "{rejected}");
 
         std::fs::create_dir(directory.path().join("meta")).unwrap();
         let mut identity = MemberIdentity::new(cluster, NodeId(1), JoinStage::Joined);
         let meta = IdentityFile::new(&directory.path().join("meta"));
         meta.save(&identity).unwrap();
         assert_eq!(held.check(ProcessRole::All), Ok(()));
-        let refused = held.check(ProcessRole::Data).unwrap_err().to_string();
-        assert!(refused.ends_with("belongs to access node 1, this process was started as role data"), "{refused}");
+        let rejected = held.check(ProcessRole::Data).unwrap_err().to_string();
+        assert!(rejected.ends_with("belongs to access node 1, this process was started as role data"), "{rejected}");
         identity.cluster = ClusterId(8);
         meta.save(&identity).unwrap();
-        let refused = held.check(ProcessRole::All).unwrap_err().to_string();
-        assert!(refused.contains("of cluster 0000"), "{refused}");
+        let rejected = held.check(ProcessRole::All).unwrap_err().to_string();
+        assert!(rejected.contains("of cluster 0000"), "{rejected}");
     }
 }

@@ -12,7 +12,7 @@ use meridian_cluster::addressee::OwnNodes;
 use meridian_cluster::channel::{CONNECTION_WINDOW_BYTES, STREAM_WINDOW_BYTES, STREAMS_MAX};
 use meridian_cluster::credentials::TlsCredentials;
 use meridian_cluster::subject::CertificateSubject;
-use meridian_proto::Refusal;
+use meridian_proto::Rejection;
 use meridian_proto::sqlstate::INVALID_AUTHORIZATION_SPECIFICATION;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -87,7 +87,7 @@ impl Service<http::Request<Body>> for ServiceRouter {
         let name = request.uri().path().split('/').nth(1).unwrap_or_default();
         match self.find(name) {
             Some(handler) => handler(request),
-            None => reject(Refusal::Unavailable(format!("{name} is not served here (yet)"))),
+            None => reject(Rejection::Unavailable(format!("{name} is not served here (yet)"))),
         }
     }
 }
@@ -111,19 +111,19 @@ impl Service<http::Request<Body>> for GuardedServices {
     fn call(&mut self, request: http::Request<Body>) -> Answer {
         let caller = request.extensions().get::<Arc<CertificateSubject>>();
         let caller = caller
-            .ok_or_else(|| Refusal::catalog(INVALID_AUTHORIZATION_SPECIFICATION, "the caller has no certificate"));
+            .ok_or_else(|| Rejection::catalog(INVALID_AUTHORIZATION_SPECIFICATION, "the caller has no certificate"));
         match caller.and_then(|caller| caller.check_call(&self.cluster, request.uri().path())) {
             Ok(()) => self.services.call(request),
-            Err(refusal) => {
-                tracing::warn!(target: "audit", error = %refusal, "rejected a call");
-                reject(refusal)
+            Err(rejection) => {
+                tracing::warn!(target: "audit", error = %rejection, "rejected a call");
+                reject(rejection)
             }
         }
     }
 }
 
-fn reject(refusal: Refusal) -> Answer {
-    Box::pin(std::future::ready(Ok(tonic::Status::from(refusal).into_http())))
+fn reject(rejection: Rejection) -> Answer {
+    Box::pin(std::future::ready(Ok(tonic::Status::from(rejection).into_http())))
 }
 
 /// The running server.

@@ -6,7 +6,7 @@ use std::sync::{Mutex, PoisonError};
 use meridian_datanode::identity;
 use meridian_proto::sqlstate::{DATA_NODE_ASSIGNMENT_ALREADY_EXISTS, INVALID_PARAMETER_VALUE};
 use meridian_proto::wire::newcomer_server::{Newcomer, NewcomerServer};
-use meridian_proto::{Refusal, wire};
+use meridian_proto::{Rejection, wire};
 use tokio::sync::oneshot;
 use tonic::{Request, Response, Status};
 
@@ -55,7 +55,7 @@ impl Newcomer for InvitationListener {
     async fn invite(&self, request: Request<wire::Invitation>) -> Result<Response<wire::Done>, Status> {
         let invitation = request.into_inner();
         if !self.name.is_empty() && self.name != invitation.name {
-            return Err(Refusal::catalog(
+            return Err(Rejection::catalog(
                 INVALID_PARAMETER_VALUE,
                 format!("the data node was started as \"{}\"", self.name),
             )
@@ -64,10 +64,11 @@ impl Newcomer for InvitationListener {
         let sender = self.sender.lock().unwrap_or_else(PoisonError::into_inner).take();
         match sender.map(|sender| sender.send(invitation)) {
             Some(Ok(())) => Ok(Response::new(wire::Done {})),
-            _ => {
-                Err(Refusal::catalog(DATA_NODE_ASSIGNMENT_ALREADY_EXISTS, "the data node belongs to a cluster already")
-                    .into())
-            }
+            _ => Err(Rejection::catalog(
+                DATA_NODE_ASSIGNMENT_ALREADY_EXISTS,
+                "the data node belongs to a cluster already",
+            )
+            .into()),
         }
     }
 }

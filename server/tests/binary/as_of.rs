@@ -301,8 +301,8 @@ async fn as_of_rejects_only_redefined_objects() {
     ] {
         sql.run(change).await;
     }
-    for refused in ["moods", "altered", "later", "own", "replaced", "f()", "live"] {
-        assert_eq!(as_of(&sql, &time, &format!("SELECT * FROM {refused}")).await, "72000", "{refused}");
+    for rejected in ["moods", "altered", "later", "own", "replaced", "f()", "live"] {
+        assert_eq!(as_of(&sql, &time, &format!("SELECT * FROM {rejected}")).await, "72000", "{rejected}");
     }
     let right = "SELECT sum(v) FROM stored; SELECT sum(v) FROM resting; SELECT * FROM kept; SELECT * FROM emptied";
     assert_eq!(as_of(&sql, &time, right).await, "1; 3; 1|-; 1");

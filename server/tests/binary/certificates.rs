@@ -12,7 +12,7 @@ use meridian_proto::catalog::NodeRole;
 use meridian_proto::command::{JoinNode, MetaCommand};
 use meridian_proto::role::Role;
 use meridian_proto::wire::sessions_client::SessionsClient;
-use meridian_proto::{Refusal, WIRE_VERSION, wire};
+use meridian_proto::{Rejection, WIRE_VERSION, wire};
 
 use crate::common::{PATIENCE, TestCerts, assert_rejected, log_in};
 
@@ -100,16 +100,16 @@ async fn a_data_node_may_only_make_the_calls_of_a_data_node() {
     let sessions = SessionsClient::new(channels.channel(&address)).list_sessions(wire::ListSessionsRequest {}).await;
     let stranger =
         CertificateSubject { cluster: "other".to_owned(), kind: SubjectKind::Access, name: "an1".to_owned() };
-    for refusal in [
+    for rejection in [
         meta.propose(MetaCommand::CreateRole(role.into()), deadline).await.unwrap_err(),
         meta.join(join, deadline).await.unwrap_err(),
         meta.leave(1, deadline).await.unwrap_err(),
-        Refusal::from_status(meta.client(&address).raft(wire::RaftRequest::default()).await.unwrap_err()),
-        Refusal::from_status(sessions.unwrap_err()),
+        Rejection::from_status(meta.client(&address).raft(wire::RaftRequest::default()).await.unwrap_err()),
+        Rejection::from_status(sessions.unwrap_err()),
         stranger.check_call("meridian", "/meridian.v1.Meta/Status").unwrap_err(),
         stranger.check_call("other", "/meridian.v1.Replication/Replicate").unwrap_err(),
     ] {
-        assert_eq!(refusal.sqlstate(), "42501", "{refusal}");
+        assert_eq!(rejection.sqlstate(), "42501", "{rejection}");
     }
 }
 

@@ -9,7 +9,7 @@ use meridian_cluster::{CatalogView, ChannelPool};
 use meridian_proto::catalog::CatalogDelta;
 use meridian_proto::wire::founder_client::FounderClient;
 use meridian_proto::wire::recovery_client::RecoveryClient;
-use meridian_proto::{Refusal, WIRE_VERSION, wire};
+use meridian_proto::{Rejection, WIRE_VERSION, wire};
 use nix::sys::signal::Signal;
 
 use crate::common::{
@@ -396,7 +396,7 @@ async fn with_certificates_no_data_node_and_no_other_client_may_recover() {
             data.direct(wire::DirectRequest::default()).await.unwrap_err(),
             founder.found(wire::FoundRequest::default()).await.unwrap_err(),
         ] {
-            assert_eq!(Refusal::from_status(status).sqlstate(), "42501");
+            assert_eq!(Rejection::from_status(status).sqlstate(), "42501");
         }
     }
     assert_recovers(&mut founder, &data, &["--certs", &operator]);

@@ -81,13 +81,13 @@ async fn logins_are_answered_as_by_postgresql() {
         ann.run("CREATE TABLE t (v int); CREATE SCHEMA s; GRANT CONNECT ON DATABASE a TO bob").await;
         ann.run("GRANT SELECT ON t TO bob; ALTER DATABASE a CONNECTION LIMIT -1").await;
         let bob = SqlClient::try_connect_as(port, "bob", "a").await.unwrap();
-        for refused in ["CREATE TABLE u (v int)", "CREATE TEMP TABLE u (v int)", "CREATE SCHEMA u"] {
-            assert_eq!(bob.fail(refused).await.0, "42501", "{refused}");
+        for rejected in ["CREATE TABLE u (v int)", "CREATE TEMP TABLE u (v int)", "CREATE SCHEMA u"] {
+            assert_eq!(bob.fail(rejected).await.0, "42501", "{rejected}");
         }
         // DROP OWNED reaches the shared objects, but none in another database.
         admin.run("DROP OWNED BY bob").await;
-        let refusal = admin.client.batch_execute("DROP ROLE bob").await.unwrap_err();
-        assert!(refusal.as_db_error().unwrap().detail().unwrap().ends_with(" in database a"));
+        let rejection = admin.client.batch_execute("DROP ROLE bob").await.unwrap_err();
+        assert!(rejection.as_db_error().unwrap().detail().unwrap().ends_with(" in database a"));
         assert_eq!(bob.one("SELECT count(*) FROM t").await, "0");
         admin.run("DROP DATABASE a WITH (FORCE)").await;
         admin.run("DROP ROLE ann, bob").await;
@@ -146,7 +146,7 @@ async fn a_session_sees_only_its_database() {
     let job = a.one("SELECT job_id FROM timescaledb_information.jobs WHERE hypertable_name = 'm'").await;
     let sequence = a.one("SELECT 'app.t_id_seq'::regclass::oid").await;
     assert_eq!(main.one(&format!("SELECT {oid}::regclass, pg_table_size({oid})")).await, format!("{oid}|-"));
-    for refused in [
+    for rejected in [
         format!("SELECT * FROM {chunk}"),
         format!("DROP TABLE {chunk}"),
         format!("SELECT decompress_chunk('{chunk}')"),
@@ -155,7 +155,7 @@ async fn a_session_sees_only_its_database() {
         format!("SELECT delete_job({job})"),
         format!("CALL run_job({job})"),
     ] {
-        assert_ne!(main.fail(&refused).await.0, "XX000", "{refused}");
+        assert_ne!(main.fail(&rejected).await.0, "XX000", "{rejected}");
     }
 
     main.run("SELECT pg_advisory_lock(7)").await;
@@ -220,12 +220,12 @@ async fn a_drop_waits_for_sessions_of_all_access_nodes_and_frees_only_its_chunks
     assert!(chunk_directories(&cluster.data[0]) > own);
     a.run("CREATE TEMP TABLE scratch AS SELECT 1; BEGIN; DELETE FROM m; CREATE TABLE undecided (v int)").await;
     let others = [cluster.connect().await, cluster.connect().await];
-    let refusals = tokio::join!(
+    let rejections = tokio::join!(
         main.fail("DROP DATABASE a"),
         others[0].fail("ALTER DATABASE a RENAME TO b"),
         others[1].fail("CREATE DATABASE b TEMPLATE a")
     );
-    assert_eq!([refusals.0.0, refusals.1.0, refusals.2.0], ["55006"; 3]);
+    assert_eq!([rejections.0.0, rejections.1.0, rejections.2.0], ["55006"; 3]);
     main.run("DROP DATABASE a WITH (FORCE)").await;
     assert!(a.try_rows("COMMIT").await.is_err());
     assert_eq!(login(far, "meridian", "a").await, "3D000");

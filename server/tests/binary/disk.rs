@@ -344,8 +344,8 @@ async fn meta_leader_on_full_disk_rejects_only_new_objects() {
     sql.run(&wide_table(0)).await;
     disk.fill();
     for _ in 0..3 {
-        let refused = sql.client.batch_execute(&wide_table(1)).await;
-        assert_says_what_to_do(&refused.unwrap_err());
+        let rejected = sql.client.batch_execute(&wide_table(1)).await;
+        assert_says_what_to_do(&rejected.unwrap_err());
     }
     // Data lies on another disk; timestamps go on.
     for v in 2..100 {

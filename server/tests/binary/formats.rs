@@ -64,8 +64,8 @@ async fn only_rows_that_a_condition_holds_for_are_copied() {
     for (condition, state) in
         [("a", "42804"), ("a > (SELECT 1)", "0A000"), ("count(*) > 1", "42803"), ("c = 1", "42703")]
     {
-        let (refused, _) = sql.fail(&format!("COPY t FROM STDIN WHERE {condition}")).await;
-        assert_eq!(refused, state, "{condition}");
+        let (rejected, _) = sql.fail(&format!("COPY t FROM STDIN WHERE {condition}")).await;
+        assert_eq!(rejected, state, "{condition}");
     }
 }
 
@@ -86,13 +86,13 @@ async fn strings_use_client_encoding() {
         psql(&node, "UTF8", b"COPY (SELECT a FROM t WHERE a < 'A') TO STDOUT (ENCODING 'WIN1252')"),
         b"5 \x80\n"
     );
-    let refused = psql(&node, "LATIN1", b"SELECT a FROM t");
-    assert!(refused.windows(17).any(|part| part == b"has no equivalent"), "{}", refused.escape_ascii());
+    let rejected = psql(&node, "LATIN1", b"SELECT a FROM t");
+    assert!(rejected.windows(17).any(|part| part == b"has no equivalent"), "{}", rejected.escape_ascii());
     sql.run("SET client_encoding = 'utf-8'").await;
-    let refused = sql.copy("COPY t FROM STDIN (ENCODING 'UTF16')", "").await.unwrap_err();
-    let refused = refused.as_db_error().unwrap();
+    let rejected = sql.copy("COPY t FROM STDIN (ENCODING 'UTF16')", "").await.unwrap_err();
+    let rejected = rejected.as_db_error().unwrap();
     assert_eq!(
-        (refused.code().code(), refused.hint()),
+        (rejected.code().code(), rejected.hint()),
         ("22023", Some("UTF-16 cannot be read. Save the text as UTF-8."))
     );
 }

@@ -58,8 +58,8 @@ async fn dropped_chunks_are_gone_and_their_times_can_be_written_again() {
     assert_eq!(sql.one("SELECT count(*) FROM m").await, "0");
 
     sql.run("SET default_transaction_read_only = on").await;
-    let refused = ("25006".to_owned(), "cannot execute drop_chunks() in a read-only transaction".to_owned());
-    assert_eq!(sql.fail("SELECT drop_chunks('m', INTERVAL '5 days')").await, refused);
+    let rejected = ("25006".to_owned(), "cannot execute drop_chunks() in a read-only transaction".to_owned());
+    assert_eq!(sql.fail("SELECT drop_chunks('m', INTERVAL '5 days')").await, rejected);
     for statement in
         ["RESET default_transaction_read_only", "CREATE ROLE ann", "GRANT SELECT ON m TO ann", "SET ROLE ann"]
     {
@@ -249,8 +249,8 @@ async fn failing_job_is_reported_and_stops_after_retries() {
     sql.run("CREATE ROLE bob").await;
     sql.run("SET ROLE bob").await;
     assert_eq!(sql.rows(errors).await, Vec::<String>::new());
-    let refused = ("42501".to_owned(), format!("insufficient permissions to alter job {id}"));
-    assert_eq!(sql.fail(&format!("SELECT alter_job({id}, scheduled => true)")).await, refused);
+    let rejected = ("42501".to_owned(), format!("insufficient permissions to alter job {id}"));
+    assert_eq!(sql.fail(&format!("SELECT alter_job({id}, scheduled => true)")).await, rejected);
     node.assert_no_panic();
 }
 

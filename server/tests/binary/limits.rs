@@ -115,17 +115,17 @@ impl ClientOutcomes {
 
     /// Every rejection says by class 53 that nothing happened, and what to do about it.
     fn note_rejection(&mut self, error: &tokio_postgres::Error) {
-        let refusal = error.as_db_error().filter(|db| db.code().code().starts_with("53"));
-        let refusal = refusal.unwrap_or_else(|| panic!("not a refusal: {}", error_of(error)));
-        assert!(refusal.hint().is_some(), "no hint: {refusal:?}");
-        *self.rejected.entry(DbError::code(refusal).code().to_owned()).or_default() += 1;
+        let rejection = error.as_db_error().filter(|db| db.code().code().starts_with("53"));
+        let rejection = rejection.unwrap_or_else(|| panic!("not a refusal: {}", error_of(error)));
+        assert!(rejection.hint().is_some(), "no hint: {rejection:?}");
+        *self.rejected.entry(DbError::code(rejection).code().to_owned()).or_default() += 1;
     }
 }
 
 impl std::fmt::Debug for ClientOutcomes {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let (acknowledged, refused, scans) = (self.acknowledged.len(), &self.rejected, self.scans);
-        write!(f, "{acknowledged} statements acknowledged, refused {refused:?}, {scans} scans")
+        let (acknowledged, rejected, scans) = (self.acknowledged.len(), &self.rejected, self.scans);
+        write!(f, "{acknowledged} statements acknowledged, refused {rejected:?}, {scans} scans")
     }
 }
 

@@ -79,8 +79,8 @@ async fn locks_survive_failover_until_commit() {
         tokio::join!(state(&referrer, "COMMIT"), state(&locker, "COMMIT"), state(&alone, &insert), others);
     cluster.data[stopped].signal(Signal::SIGCONT);
 
-    for (own, other, refused) in [(referred, deleted, "23503"), (locked, updated, "55P03")] {
-        assert!(own == "40001" || (own.as_str(), other.as_str()) == ("done", refused), "{own}, {other}");
+    for (own, other, rejected) in [(referred, deleted, "23503"), (locked, updated, "55P03")] {
+        assert!(own == "40001" || (own.as_str(), other.as_str()) == ("done", rejected), "{own}, {other}");
     }
     assert_ne!((inserted.as_str(), deleted_too.as_str()), ("done", "done"));
     let orphans = format!("SELECT count(*) FROM {child} WHERE p NOT IN (SELECT id FROM parent)");

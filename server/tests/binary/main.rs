@@ -85,7 +85,7 @@ mod random_queries;
 mod random_definitions;
 mod random_writes;
 mod reference;
-mod refusals;
+mod rejections;
 mod registry;
 mod released;
 mod replicas;

@@ -123,18 +123,18 @@ fn node_remove_takes_name_or_id_and_suggests_names() {
     let mut cluster = ServerCluster::start(1, 2);
     let address = cluster.access[0].cluster_address();
     let remove = |node: &str| meridian(&["node", "remove", node, "--cluster", &address]);
-    let refused = |node: &str| {
+    let rejected = |node: &str| {
         let output = remove(node);
         assert_eq!(output.code, Some(1), "{output:?}");
         output.error_line().to_owned()
     };
     assert_eq!(
-        refused("dn7"),
+        rejected("dn7"),
         "meridian: there is no node \"dn7\"; did you mean \"dn1\"? `meridian node list` shows all"
     );
-    assert_eq!(refused("roof"), "meridian: there is no node \"roof\"; `meridian node list` shows all");
-    assert!(refused("99").ends_with("node 99 does not exist"));
-    assert!(refused("an1").ends_with("the last access node cannot leave"));
+    assert_eq!(rejected("roof"), "meridian: there is no node \"roof\"; `meridian node list` shows all");
+    assert!(rejected("99").ends_with("node 99 does not exist"));
+    assert!(rejected("an1").ends_with("the last access node cannot leave"));
     assert_eq!(meridian(&["node", "remove"]).code, Some(2));
 
     let id = node_id(&cluster, "dn1");
@@ -143,7 +143,7 @@ fn node_remove_takes_name_or_id_and_suggests_names() {
     for node in &mut cluster.data {
         assert_eq!(node.wait_end().code(), Some(1));
     }
-    assert!(refused("dn2").starts_with("meridian: there is no node \"dn2\""));
+    assert!(rejected("dn2").starts_with("meridian: there is no node \"dn2\""));
 
     // An access node and a data node of one name.
     let mut namesake = ServerNode::new(NodeSpec {
@@ -155,7 +155,7 @@ fn node_remove_takes_name_or_id_and_suggests_names() {
     });
     namesake.run();
     namesake.wait_ready();
-    let line = refused("an1");
+    let line = rejected("an1");
     assert!(line.contains("access node an1 (id 1) and data node an1") && line.ends_with("by its id"), "{line}");
 }
 
@@ -169,9 +169,9 @@ async fn a_data_node_is_removed_only_when_it_is_empty() {
     sql.run(&format!("INSERT INTO t VALUES {}", values.join(","))).await;
     let address = cluster.access[0].cluster_address();
     let id = node_id(&cluster, "dn2").to_string();
-    let refused = meridian(&["node", "remove", &id, "--cluster", &address]);
-    assert_eq!(refused.code, Some(1));
-    assert!(refused.error_line().contains("still holds data"), "{refused:?}");
+    let rejected = meridian(&["node", "remove", &id, "--cluster", &address]);
+    assert_eq!(rejected.code, Some(1));
+    assert!(rejected.error_line().contains("still holds data"), "{rejected:?}");
     assert_eq!(sql.one("SELECT count(*) FROM t").await, "64");
 
     // Chunks would otherwise begin to move to the new node.

@@ -108,8 +108,8 @@ async fn schema_changes_and_writers_wait_for_one_another() {
         assert_eq!(other.fail(statement).await.0, "55P03", "{statement}");
     }
     other.run("RESET lock_timeout").await;
-    let (refused, ()) = tokio::join!(other.try_rows("INSERT INTO t VALUES (9, 9)"), sql.run("COMMIT"));
-    assert_eq!(sqlstate_of(&refused.unwrap_err()), "23514");
+    let (rejected, ()) = tokio::join!(other.try_rows("INSERT INTO t VALUES (9, 9)"), sql.run("COMMIT"));
+    assert_eq!(sqlstate_of(&rejected.unwrap_err()), "23514");
 }
 
 #[tokio::test]

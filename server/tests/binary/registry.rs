@@ -94,11 +94,11 @@ fn names_in(tables: &[&str]) -> BTreeSet<String> {
 /// The first call of a signature that is answered otherwise. The calls that PostgreSQL answers are the rows of one
 /// query. Of those that it rejects, one for each SQLSTATE is tried.
 async fn difference(ours: &SqlClient, theirs: &SqlClient, name: &str, types: &[(&str, &[&str])]) -> Option<String> {
-    let (mut answered, mut refused) = (Vec::new(), BTreeMap::new());
+    let (mut answered, mut rejected) = (Vec::new(), BTreeMap::new());
     for row in rows_of(types) {
         match ask(theirs, &query(name, types.len(), std::slice::from_ref(&row))).await {
             Ok(_) => answered.push(row),
-            Err(sqlstate) => drop(refused.entry(sqlstate).or_insert(row)),
+            Err(sqlstate) => drop(rejected.entry(sqlstate).or_insert(row)),
         }
     }
     let differs = async |rows: &[String]| {
@@ -107,7 +107,7 @@ async fn difference(ours: &SqlClient, theirs: &SqlClient, name: &str, types: &[(
         (found != wanted).then(|| format!("{} gives {found:?}, not {wanted:?}", rows.join(", ")))
     };
     let together = if answered.is_empty() { None } else { differs(&answered).await };
-    for row in answered.iter().filter(|_| together.is_some()).chain(refused.values()) {
+    for row in answered.iter().filter(|_| together.is_some()).chain(rejected.values()) {
         if let Some(found) = differs(std::slice::from_ref(row)).await {
             return Some(found);
         }

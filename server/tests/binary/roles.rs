@@ -161,8 +161,8 @@ async fn passwords_are_checked_over_tls_and_without() {
     assert_eq!(psql(&node, "app", "pass wörd", "sslmode=disable").stdout, "app\n");
     assert_rejected(&psql(&node, "app", "wrong", "sslmode=disable"), "password authentication failed for user \"app\"");
     for (user, password) in [("nobody", "x"), ("open", ""), ("open", "x"), ("old", "x")] {
-        let refused = psql(&node, user, password, "sslmode=disable");
-        assert!(refused.code == Some(2), "{user}: {refused:?}");
+        let rejected = psql(&node, user, password, "sslmode=disable");
+        assert!(rejected.code == Some(2), "{user}: {rejected:?}");
     }
     assert_rejected(&psql(&node, "team", "x", "sslmode=disable"), "role \"team\" is not permitted to log in");
     assert_rejected(&psql(&node, "secure", "x", "sslmode=disable"), "pg_hba.conf rejects connection");

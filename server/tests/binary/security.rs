@@ -51,8 +51,8 @@ fn with_passwords() -> (TestCerts, tempfile::NamedTempFile, ServerNode) {
 #[ignore = "second suite: needs psql"]
 fn an_unknown_role_is_answered_like_a_known_one() {
     let (_certs, _rules, mut node) = with_passwords();
-    let refusal = |user: &str| log_in(&node, &format!("user={user} password=wrong"), "").stderr.replace(user, "_");
-    assert_eq!(refusal("meridian"), refusal("nobody"));
+    let rejection = |user: &str| log_in(&node, &format!("user={user} password=wrong"), "").stderr.replace(user, "_");
+    assert_eq!(rejection("meridian"), rejection("nobody"));
     let salt = |node: &ServerNode| {
         exchange(node, &login_of("nobody")).split(',').find(|part| part.starts_with("s=")).map(str::to_owned)
     };

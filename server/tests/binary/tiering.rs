@@ -226,8 +226,8 @@ async fn a_chunk_stays_local_while_it_is_written_or_the_nodes_share_no_store() {
     writer.run("COMMIT").await;
     cluster.add_data("dn2", &other.flags());
     cluster.wait_ready();
-    let refusal = sql.fail("SELECT tier_chunk(chunk) FROM show_chunks('m', older_than => 100) chunk").await;
-    assert!(refusal.0 == "55000" || refusal.0 == "57P03", "{refusal:?}");
+    let rejection = sql.fail("SELECT tier_chunk(chunk) FROM show_chunks('m', older_than => 100) chunk").await;
+    assert!(rejection.0 == "55000" || rejection.0 == "57P03", "{rejection:?}");
     assert_eq!(sql.one("SELECT count(*) FROM m WHERE time < 100").await, "2020");
 
     let node = ServerNode::start();

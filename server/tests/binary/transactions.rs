@@ -124,7 +124,7 @@ async fn insert_until(stop: Arc<AtomicBool>, port: u16, table: String, writer: u
 async fn hypertable_conversion_keeps_concurrent_inserts() {
     let cluster = ServerCluster::start(2, 2);
     let sql = cluster.connect().await;
-    let (mut made, mut refused) = (0, 0);
+    let (mut made, mut rejected) = (0, 0);
     for round in 0..12 {
         let table = format!("t{round}");
         sql.run(&format!("CREATE TABLE {table} (time timestamptz NOT NULL, device text, v bigint)")).await;
@@ -152,7 +152,7 @@ async fn hypertable_conversion_keeps_concurrent_inserts() {
             Err(error) => {
                 let state = sqlstate_of(&error);
                 assert!(["0A000", "40001", "55006"].contains(&state.as_str()), "{state}: {error}");
-                refused += 1;
+                rejected += 1;
             }
         }
         tokio::time::sleep(std::time::Duration::from_millis(200)).await;
@@ -162,7 +162,7 @@ async fn hypertable_conversion_keeps_concurrent_inserts() {
             acknowledged += writer.await.unwrap();
         }
         let count = sql.one(&format!("SELECT count(*) FROM {table}")).await;
-        assert_eq!(count, acknowledged.to_string(), "round {round}, {made} made, {refused} refused");
+        assert_eq!(count, acknowledged.to_string(), "round {round}, {made} made, {rejected} refused");
         assert!(acknowledged > 0, "round {round}: nobody could write afterwards");
     }
     assert!(made > 0, "no table became a hypertable");

@@ -252,8 +252,8 @@ async fn copy_and_drivers_meet_enums_and_domains() {
     let Kind::Array(element) = array.kind() else { panic!("{array:?} is no array") };
     assert_eq!((element.name(), &moods.0[8..12], row.get::<_, i32>(1)), ("mood", &element.oid().to_be_bytes()[..], 7));
     sql.client.execute("INSERT INTO t VALUES ($1, $2)", &[&moods, &2]).await.unwrap();
-    let refused = sql.client.execute("INSERT INTO t VALUES ($1, $2)", &[&moods, &0]).await.unwrap_err();
-    assert_eq!(sqlstate_of(&refused), "23514");
+    let rejected = sql.client.execute("INSERT INTO t VALUES ($1, $2)", &[&moods, &0]).await.unwrap_err();
+    assert_eq!(sqlstate_of(&rejected), "23514");
     assert_eq!(sql.rows("SELECT * FROM t ORDER BY p").await, ["{ok,NULL}|2", "{ok,NULL}|7"]);
 }
 

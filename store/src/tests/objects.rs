@@ -74,9 +74,9 @@ async fn an_object_that_is_cut_off_or_missing_gives_an_error() {
     let object = store.write(CLUSTER, 1, pattern(100)).await.unwrap();
     for length in [99, 0] {
         std::fs::write(file_of(&directory, &object), pattern(length)).unwrap();
-        let refusal = store.read(CLUSTER, &object).await.unwrap_err();
-        assert_eq!(refusal.sqlstate(), DATA_CORRUPTED);
-        assert!(refusal.to_string().ends_with(&format!("it has {length} bytes, not 100")), "{refusal}");
+        let rejection = store.read(CLUSTER, &object).await.unwrap_err();
+        assert_eq!(rejection.sqlstate(), DATA_CORRUPTED);
+        assert!(rejection.to_string().ends_with(&format!("it has {length} bytes, not 100")), "{rejection}");
     }
     std::fs::remove_file(file_of(&directory, &object)).unwrap();
     assert_eq!(store.read(CLUSTER, &object).await.unwrap_err().sqlstate(), UNDEFINED_FILE);
@@ -89,9 +89,10 @@ async fn failures_have_their_codes_and_no_secrets() {
     faulty.set_faults(&[InjectedStoreFault::Full], 1);
     assert_eq!(store.write(CLUSTER, 1, pattern(1)).await.unwrap_err().sqlstate(), DISK_FULL);
     faulty.set_faults(&[InjectedStoreFault::LostAnswer], 1);
-    for refusal in [store.write(CLUSTER, 1, pattern(1)).await.unwrap_err(), store.backups(CLUSTER).await.unwrap_err()] {
-        assert_eq!(refusal.sqlstate(), IO_ERROR);
-        assert!(refusal.to_string().ends_with("the key *** with the secret *** got no answer"), "{refusal}");
+    for rejection in [store.write(CLUSTER, 1, pattern(1)).await.unwrap_err(), store.backups(CLUSTER).await.unwrap_err()]
+    {
+        assert_eq!(rejection.sqlstate(), IO_ERROR);
+        assert!(rejection.to_string().ends_with("the key *** with the secret *** got no answer"), "{rejection}");
     }
 }
 

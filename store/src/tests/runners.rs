@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::{LocalBoxFuture, poll_fn};
 use meridian_proto::wire::ChunkImage;
-use meridian_proto::{Refusal, TimeUs};
+use meridian_proto::{Rejection, TimeUs};
 
 use super::faulty::{FaultyBackend, InjectedStoreFault};
 use super::samples::{CLUSTER, backup_at, write_chunk_backup, write_contents};
@@ -57,21 +57,21 @@ struct World {
     completed: Cell<u64>,
 }
 
-type Runner<'a> = LocalBoxFuture<'a, Result<(), Refusal>>;
+type Runner<'a> = LocalBoxFuture<'a, Result<(), Rejection>>;
 
 impl World {
-    async fn begin_lease(&self) -> Result<u64, Refusal> {
+    async fn begin_lease(&self) -> Result<u64, Rejection> {
         let last = self.faulty.store().backups(CLUSTER).await?.last_number();
         self.lease.set(self.lease.get().max(last) + 1);
         Ok(self.lease.get())
     }
 
-    async fn confirm(&self, lease: u64) -> Result<(), Refusal> {
+    async fn confirm(&self, lease: u64) -> Result<(), Rejection> {
         self.faulty.pause().await;
-        if self.lease.get() == lease { Ok(()) } else { Err(Refusal::Unavailable("the lease has ended".to_owned())) }
+        if self.lease.get() == lease { Ok(()) } else { Err(Rejection::Unavailable("the lease has ended".to_owned())) }
     }
 
-    async fn take(&self) -> Result<(), Refusal> {
+    async fn take(&self) -> Result<(), Rejection> {
         let (store, number) = (self.faulty.store(), self.begin_lease().await?);
         let listing = store.backups(CLUSTER).await?;
         let inherited = match listing.backups.last() {
@@ -86,7 +86,7 @@ impl World {
         if let Some(flaw) =
             chunk_backups.iter().flat_map(objects_of).chain([&contents]).find_map(|of| inventory.flaw(of))
         {
-            return Err(Refusal::Unavailable(flaw));
+            return Err(Rejection::Unavailable(flaw));
         }
         backup.descriptor.contents = Some(contents);
         if self.faulty.random(6) == 0 {
@@ -97,7 +97,7 @@ impl World {
         self.collect(number, Some(number)).await
     }
 
-    async fn inherit(&self, earlier: &Backup) -> Result<Vec<ChunkImage>, Refusal> {
+    async fn inherit(&self, earlier: &Backup) -> Result<Vec<ChunkImage>, Rejection> {
         let store = self.faulty.store();
         let inventory = store.inventory(CLUSTER).await?;
         let mut chunk_backups = store.contents(earlier).await.unwrap_or_default().images;
@@ -106,7 +106,7 @@ impl World {
     }
 
     /// A chunk is unchanged, has a further segment, or was rewritten.
-    async fn capture(&self, number: u64, mut inherited: Vec<ChunkImage>) -> Result<Vec<ChunkImage>, Refusal> {
+    async fn capture(&self, number: u64, mut inherited: Vec<ChunkImage>) -> Result<Vec<ChunkImage>, Rejection> {
         let (store, mut chunk_backups) = (self.faulty.store(), Vec::new());
         for _ in 0..CHUNKS {
             chunk_backups.push(match (inherited.pop(), self.faulty.random(3)) {
@@ -118,22 +118,22 @@ impl World {
         Ok(chunk_backups)
     }
 
-    async fn publish(&self, backup: &Backup) -> Result<(), Refusal> {
+    async fn publish(&self, backup: &Backup) -> Result<(), Rejection> {
         let (store, number) = (self.faulty.store(), backup.number());
         self.confirm(number).await?;
         let published = async {
             store.publish(backup).await?;
             self.confirm(number).await
         };
-        if let Err(refusal) = published.await {
-            return store.withdraw(CLUSTER, number).await.and(Err(refusal));
+        if let Err(rejection) = published.await {
+            return store.withdraw(CLUSTER, number).await.and(Err(rejection));
         }
         self.acknowledged.borrow_mut().insert(number);
         self.completed.set(self.completed.get() + 1);
         Ok(())
     }
 
-    async fn expire(&self, lease: u64) -> Result<(), Refusal> {
+    async fn expire(&self, lease: u64) -> Result<(), Rejection> {
         let mut backups = self.faulty.store().backups(CLUSTER).await?.backups;
         backups.retain(|backup| backup.number() <= lease);
         let retention =
@@ -144,7 +144,7 @@ impl World {
         Ok(())
     }
 
-    async fn drop_one(&self) -> Result<(), Refusal> {
+    async fn drop_one(&self) -> Result<(), Rejection> {
         let lease = self.begin_lease().await?;
         let backups = self.faulty.store().backups(CLUSTER).await?.backups;
         let Some(backup) = backups.get(self.faulty.random(backups.len().max(1) as u64) as usize) else { return Ok(()) };
@@ -152,12 +152,12 @@ impl World {
         self.collect(lease, None).await
     }
 
-    async fn withdraw(&self, number: u64) -> Result<(), Refusal> {
+    async fn withdraw(&self, number: u64) -> Result<(), Rejection> {
         self.acknowledged.borrow_mut().remove(&number);
         self.faulty.store().withdraw(CLUSTER, number).await
     }
 
-    async fn collect(&self, lease: u64, needed: Option<u64>) -> Result<(), Refusal> {
+    async fn collect(&self, lease: u64, needed: Option<u64>) -> Result<(), Rejection> {
         let mut faulty = self.faulty.clone();
         faulty.hides_failed_reads = self.scope.bug == Some(Bug::FailedReadIgnored);
         let (store, ignores_upto) = (faulty.store(), self.scope.bug == Some(Bug::UptoIgnored));
@@ -222,7 +222,7 @@ impl World {
         for number in promised {
             let backup = backups.iter().find(|of| of.number() == number).ok_or(format!("backup {number} is gone"))?;
             let flaws = store.verify(backup, VerifyDepth::Listing, &|_| ()).await;
-            if let Some(flaw) = flaws.unwrap_or_else(|refusal| vec![refusal.to_string()]).first() {
+            if let Some(flaw) = flaws.unwrap_or_else(|rejection| vec![rejection.to_string()]).first() {
                 return Err(format!("backup {number} is not whole: {flaw}"));
             }
         }
@@ -233,7 +233,7 @@ impl World {
     async fn check_end(&self) -> Result<(), String> {
         let store = self.faulty.sound_store();
         self.faulty.set_faults(&[], 1);
-        self.take().await.map_err(|refusal| format!("the last backup fails: {refusal}"))?;
+        self.take().await.map_err(|rejection| format!("the last backup fails: {rejection}"))?;
         self.check().await?;
         let (listing, mut named) = (store.backups(CLUSTER).await.unwrap(), HashSet::new());
         for backup in &listing.backups {

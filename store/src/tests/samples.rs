@@ -2,7 +2,7 @@
 
 use meridian_proto::time_index::TimeIndexEntry;
 use meridian_proto::wire::{BackupContents, BackupDescriptor, ChunkImage, ImageSegment, StoredObject};
-use meridian_proto::{CatalogVersion, ClusterId, Refusal, TimeUs, Ts};
+use meridian_proto::{CatalogVersion, ClusterId, Rejection, TimeUs, Ts};
 use prost::Message;
 
 use crate::{Backup, BlobStore};
@@ -21,7 +21,7 @@ pub async fn write_chunk_backup(
     store: &BlobStore,
     number: u64,
     mut segments: Vec<ImageSegment>,
-) -> Result<ChunkImage, Refusal> {
+) -> Result<ChunkImage, Rejection> {
     let object = store.write(CLUSTER, number, "a segment".into()).await?;
     segments.push(ImageSegment { object: Some(object), ..Default::default() });
     let manifest = store.write(CLUSTER, number, "a manifest".into()).await?;
@@ -32,7 +32,7 @@ pub async fn write_contents(
     store: &BlobStore,
     number: u64,
     chunk_backups: &[ChunkImage],
-) -> Result<StoredObject, Refusal> {
+) -> Result<StoredObject, Rejection> {
     let contents = BackupContents { images: chunk_backups.to_vec(), ..Default::default() };
     store.write(CLUSTER, number, contents.encode_to_vec().into()).await
 }

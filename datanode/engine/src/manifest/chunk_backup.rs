@@ -14,13 +14,13 @@ impl ManifestV3 {
         for run in self.segments.iter_mut().filter_map(|segment| segment.run.as_mut()) {
             run.commit = run.commit.or(commits.get(&(run.producer, run.sequence)).copied());
         }
-        for tombstone in &mut self.state.deletions {
+        for tombstone in &mut self.state.tombstones {
             tombstone.commit = tombstone.commit.or(commits.get(&tombstone.transaction).copied());
         }
         let known =
             self.state.invalidations.iter().map(|(time, commit)| InvalidatedRange { time: *time, commit: Ts(*commit) });
         let mut invalidations = InvalidationLog(known.collect());
-        for intent in &self.state.stages {
+        for intent in &self.state.intents {
             if let Some((time, commit)) = intent.time.zip(commits.get(&intent.transaction)) {
                 invalidations.note(time, Ts(*commit));
             }
@@ -32,13 +32,12 @@ impl ManifestV3 {
     pub fn cut(&mut self, snapshot: Ts) {
         let is_seen = |commit: Option<u64>| commit.is_some_and(|commit| commit <= snapshot.0);
         self.segments.retain(|segment| is_seen(segment.least_commit()));
-        let StateV3 { epoch, lsn, horizon, schema_version, deletions: mut tombstones, mut invalidations, .. } =
+        let StateV3 { epoch, lsn, horizon, schema_version, mut tombstones, mut invalidations, .. } =
             std::mem::take(&mut self.state);
         tombstones.retain(|tombstone| is_seen(tombstone.commit));
         // A refresh at the cut or later has seen every change that is left.
         invalidations.iter_mut().for_each(|(_, commit)| *commit = snapshot.0.min(*commit));
-        self.state =
-            StateV3 { epoch, lsn, horizon, schema_version, deletions: tombstones, invalidations, ..StateV3::default() };
+        self.state = StateV3 { epoch, lsn, horizon, schema_version, tombstones, invalidations, ..StateV3::default() };
     }
 }
 

@@ -25,11 +25,11 @@ pub struct StateV3 {
     pub lsn: u64,
     pub horizon: u64,
     pub schema_version: u32,
-    pub stages: Vec<IntentV3>,
-    pub settled: Vec<ResolvedSequencesV3>,
+    pub intents: Vec<IntentV3>,
+    pub resolved: Vec<ResolvedSequencesV3>,
     pub ended: Vec<EndedV3>,
     pub decisions: Vec<DecisionV3>,
-    pub deletions: Vec<TombstoneV3>,
+    pub tombstones: Vec<TombstoneV3>,
     /// Range of times, and greatest commit timestamp.
     pub invalidations: Vec<((i64, i64), u64)>,
     /// LSN and order.
@@ -42,9 +42,9 @@ pub struct StateV3 {
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct IntentV3 {
     pub transaction: TransactionV3,
-    pub holder: u64,
+    pub record_chunk: u64,
     /// Number, command and row count of each write batch.
-    pub pieces: Vec<(u32, u32, u64)>,
+    pub batches: Vec<(u32, u32, u64)>,
     pub time: Option<(i64, i64)>,
 }
 
@@ -61,7 +61,7 @@ pub struct EndedV3 {
     pub transaction: TransactionV3,
     pub commit: Option<u64>,
     /// Number and row count of each write batch.
-    pub pieces: Vec<(u32, u64)>,
+    pub batches: Vec<(u32, u64)>,
 }
 
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
@@ -78,11 +78,11 @@ impl From<&ReplicaState> for StateV3 {
             lsn: state.position.lsn.0,
             horizon: state.gc_horizon.0,
             schema_version: state.schema_version.0,
-            stages: state.intents.iter().map(IntentV3::of).collect(),
-            settled: state.resolved.iter().map(ResolvedSequencesV3::of).collect(),
+            intents: state.intents.iter().map(IntentV3::of).collect(),
+            resolved: state.resolved.iter().map(ResolvedSequencesV3::of).collect(),
             ended: state.ended.iter().map(EndedV3::of).collect(),
             decisions: state.commit_records.values().map(DecisionV3::of).collect(),
-            deletions: state.tombstones.all().iter().map(TombstoneV3::of).collect(),
+            tombstones: state.tombstones.all().iter().map(TombstoneV3::of).collect(),
             invalidations: state.invalidations.0.iter().map(|range| (range.time, range.commit.0)).collect(),
             wish: state.compression_request.as_ref().map(|wish| (wish.lsn.0, wish.order.as_ref().map(OrderV2::from))),
             objects: state.objects.iter().map(|object| object.0).collect(),
@@ -101,13 +101,13 @@ impl StateV3 {
         let ranges =
             self.invalidations.iter().map(|(time, commit)| InvalidatedRange { time: *time, commit: Ts(*commit) });
         let wish = self.wish.as_ref().map(|(lsn, order)| (Lsn(*lsn), order.as_ref().map(OrderV2::order)));
-        let tombstones: Vec<_> = self.deletions.iter().map(TombstoneV3::restore).collect();
+        let tombstones: Vec<_> = self.tombstones.iter().map(TombstoneV3::restore).collect();
         ReplicaState {
             position: LogPosition { epoch: Epoch(self.epoch), lsn: Lsn(self.lsn) },
             gc_horizon: Ts(self.horizon),
             schema_version: SchemaVersion(self.schema_version),
-            intents: self.stages.iter().map(IntentV3::restore).collect(),
-            resolved: self.settled.iter().map(ResolvedSequencesV3::restore).collect(),
+            intents: self.intents.iter().map(IntentV3::restore).collect(),
+            resolved: self.resolved.iter().map(ResolvedSequencesV3::restore).collect(),
             ended: self.ended.iter().map(EndedV3::restore).collect(),
             commit_records: self.decisions.iter().map(DecisionV3::restore).collect(),
             tombstone_bytes: tombstones.iter().map(|(_, tombstone)| tombstone.rows.memory_bytes()).sum(),
@@ -122,15 +122,16 @@ impl StateV3 {
 
 impl IntentV3 {
     fn of((id, intent): (&TransactionId, &WriteIntent)) -> Self {
-        let pieces = intent.batches.iter().map(|(number, batch)| (*number, batch.command.0, batch.row_count)).collect();
-        Self { transaction: stored(*id), holder: intent.record_chunk.0, pieces, time: intent.times.hull() }
+        let batches =
+            intent.batches.iter().map(|(number, batch)| (*number, batch.command.0, batch.row_count)).collect();
+        Self { transaction: stored(*id), record_chunk: intent.record_chunk.0, batches, time: intent.times.hull() }
     }
 
     fn restore(&self) -> (TransactionId, WriteIntent) {
         let batch = |(number, command, row_count)| (number, IntentBatch { row_count, command: CommandId(command) });
-        let batches = self.pieces.iter().copied().map(batch).collect();
+        let batches = self.batches.iter().copied().map(batch).collect();
         let times = self.time.into_iter().collect();
-        (restored(self.transaction), WriteIntent { record_chunk: ChunkId(self.holder), batches, times })
+        (restored(self.transaction), WriteIntent { record_chunk: ChunkId(self.record_chunk), batches, times })
     }
 }
 
@@ -147,11 +148,11 @@ impl ResolvedSequencesV3 {
 
 impl EndedV3 {
     fn of((id, ended): (&TransactionId, &DedupeEntry)) -> Self {
-        Self { transaction: stored(*id), commit: ended.commit.map(u64::from), pieces: ended.batches.clone() }
+        Self { transaction: stored(*id), commit: ended.commit.map(u64::from), batches: ended.batches.clone() }
     }
 
     fn restore(&self) -> (TransactionId, DedupeEntry) {
-        (restored(self.transaction), DedupeEntry { commit: self.commit.map(Ts), batches: self.pieces.clone() })
+        (restored(self.transaction), DedupeEntry { commit: self.commit.map(Ts), batches: self.batches.clone() })
     }
 }
 

@@ -35,20 +35,20 @@ pub struct TransactionV1 {
     pub producer: u64,
     pub sequence: u64,
     pub phase: PhaseV1,
-    pub pieces: Vec<WriteBatchV1>,
+    pub batches: Vec<WriteBatchV1>,
     pub participants: Vec<u64>,
 }
 
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub enum PhaseV1 {
-    Staged { holder: u64 },
+    Staged { record_chunk: u64 },
     Committed { commit: u64 },
     Aborted,
 }
 
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct WriteBatchV1 {
-    pub piece: u32,
+    pub number: u32,
     pub command: u32,
     pub row_count: u64,
     pub is_one_phase: bool,
@@ -58,13 +58,13 @@ impl ManifestV2 {
     /// The same manifest in the newest version. The epoch of its last record is unknown, and counts as 0.
     pub fn upgrade(mut self, chunk: ChunkId) -> ManifestV3 {
         let schema = self.schemas.pop().unwrap_or(SchemaV1 { version: 0, columns: Vec::new() });
-        let settled =
+        let resolved =
             |low: LowWaterV1| ResolvedSequencesV3 { producer: low.producer, below: low.sequence, open: Vec::new() };
         let mut state = StateV3 {
             lsn: self.flushed_upto,
             horizon: self.history_upto,
             schema_version: schema.version,
-            settled: self.low_waters.into_iter().map(settled).collect(),
+            resolved: self.low_waters.into_iter().map(resolved).collect(),
             ..StateV3::default()
         };
         self.transactions.into_iter().for_each(|transaction| transaction.add_to(&mut state, chunk));
@@ -78,15 +78,15 @@ impl TransactionV1 {
     fn add_to(self, state: &mut StateV3, chunk: ChunkId) {
         let transaction = (self.producer, self.sequence);
         let commit = match self.phase {
-            PhaseV1::Staged { holder: record_chunk } => {
-                let pieces = self.pieces.iter().map(|batch| (batch.piece, batch.command, batch.row_count)).collect();
-                return state.stages.push(IntentV3 { transaction, holder: record_chunk, pieces, time: Some(ANY_TIME) });
+            PhaseV1::Staged { record_chunk } => {
+                let batches = self.batches.iter().map(|batch| (batch.number, batch.command, batch.row_count)).collect();
+                return state.intents.push(IntentV3 { transaction, record_chunk, batches, time: Some(ANY_TIME) });
             }
             PhaseV1::Committed { commit } => Some(commit),
             PhaseV1::Aborted => None,
         };
-        let pieces = self.pieces.iter().map(|batch| (batch.piece, batch.row_count)).collect();
-        state.ended.push(EndedV3 { transaction, commit, pieces });
+        let batches = self.batches.iter().map(|batch| (batch.number, batch.row_count)).collect();
+        state.ended.push(EndedV3 { transaction, commit, batches });
         if !self.participants.is_empty() {
             let participants = self.participants.into_iter().filter(|other| *other != chunk.0).collect();
             state.decisions.push(DecisionV3 { transaction, commit, participants });

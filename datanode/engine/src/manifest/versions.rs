@@ -20,7 +20,7 @@ pub struct VersionInvariant {
 impl VersionInvariant {
     #[must_use]
     pub fn of(manifest: &ManifestV3) -> Self {
-        let committed = manifest.state.deletions.iter().filter_map(|of| Some((Lsn(of.lsn), Ts(of.commit?))));
+        let committed = manifest.state.tombstones.iter().filter_map(|of| Some((Lsn(of.lsn), Ts(of.commit?))));
         Self {
             gc_horizon: Ts(manifest.state.horizon),
             tombstones: committed.collect(),

@@ -11,8 +11,8 @@ use super::findings::MemtableRead;
 use super::look_up::RowNumbering;
 use super::{BatchVisibility, CommittedRows, MemtableContents, VisibleRows};
 use crate::error::{EngineError, flaw};
-use crate::leaf::{MemoryRequest, MemoryScan, NumberedBatch, SeriesIndex};
 use crate::replica::ANY_TIME;
+use crate::strategies::{MemoryRequest, MemoryScan, NumberedBatch, SeriesIndex};
 use crate::tombstone::RowOrigin;
 use crate::visibility::IntentOutcome;
 

@@ -10,7 +10,7 @@ use futures::future::LocalBoxFuture;
 use futures::stream::LocalBoxStream;
 use futures::{FutureExt, TryStreamExt};
 use meridian_proto::sqlstate::{CANNOT_CONNECT_NOW, DATA_CORRUPTED};
-use meridian_proto::{ChunkId, Refusal, SegmentId};
+use meridian_proto::{ChunkId, Rejection, SegmentId};
 
 use super::{TierBackend, TieredSegment};
 use crate::pace::executor;
@@ -58,7 +58,7 @@ impl SimulatedObjects {
         self.state().stored.remove(&(chunk, segment));
     }
 
-    async fn travel(&self) -> Result<(), Refusal> {
+    async fn travel(&self) -> Result<(), Rejection> {
         executor::sleep(Duration::from_micros(self.random() % 4000)).await;
         if self.state().is_down { Err(failure(CANNOT_CONNECT_NOW, "the store is down")) } else { Ok(()) }
     }
@@ -67,7 +67,7 @@ impl SimulatedObjects {
         self.random().is_multiple_of(FLAWED_ONE_IN) && self.state().is_flawed
     }
 
-    fn with<T>(&self, object: TieredSegment, read: impl FnOnce(&[u8]) -> T) -> Result<T, Refusal> {
+    fn with<T>(&self, object: TieredSegment, read: impl FnOnce(&[u8]) -> T) -> Result<T, Rejection> {
         let state = self.state();
         let stored = state.stored.get(&(object.chunk, object.segment));
         stored.map(|bytes| read(bytes)).ok_or_else(|| failure(DATA_CORRUPTED, "an object is missing"))
@@ -88,8 +88,8 @@ impl TierBackend for SimulatedObjects {
     fn write<'a>(
         &'a self,
         object: TieredSegment,
-        parts: LocalBoxStream<'a, Result<Bytes, Refusal>>,
-    ) -> LocalBoxFuture<'a, Result<(), Refusal>> {
+        parts: LocalBoxStream<'a, Result<Bytes, Rejection>>,
+    ) -> LocalBoxFuture<'a, Result<(), Rejection>> {
         let written = async move {
             let mut bytes = parts.try_collect::<Vec<_>>().await?.concat();
             self.travel().await?;
@@ -104,11 +104,11 @@ impl TierBackend for SimulatedObjects {
         written.boxed_local()
     }
 
-    fn checksum(&self, object: TieredSegment) -> LocalBoxFuture<'_, Result<u32, Refusal>> {
+    fn checksum(&self, object: TieredSegment) -> LocalBoxFuture<'_, Result<u32, Rejection>> {
         async move { self.travel().await.and_then(|()| self.with(object, crc32c::crc32c)) }.boxed_local()
     }
 
-    fn read(&self, object: TieredSegment, range: Range<u64>) -> LocalBoxFuture<'_, Result<Vec<u8>, Refusal>> {
+    fn read(&self, object: TieredSegment, range: Range<u64>) -> LocalBoxFuture<'_, Result<Vec<u8>, Rejection>> {
         let read = async move {
             self.travel().await?;
             let mut bytes = self.with(object, |all| all[range.start as usize..range.end as usize].to_vec())?;
@@ -131,6 +131,6 @@ impl TierBackend for SimulatedObjects {
     }
 }
 
-fn failure(sqlstate: &str, message: &str) -> Refusal {
-    Refusal::Statement { sqlstate: sqlstate.to_owned(), message: message.to_owned() }
+fn failure(sqlstate: &str, message: &str) -> Rejection {
+    Rejection::Statement { sqlstate: sqlstate.to_owned(), message: message.to_owned() }
 }

@@ -225,7 +225,7 @@ fn decode_undo(cursor: &mut Cursor<'_>) -> Option<RecordBody> {
 
 fn decode_tier(bytes: &[u8]) -> Option<TierV1> {
     let tier: TierV1 = stored::from_bytes(bytes).ok()?;
-    let is_decided = tier.deletions.iter().all(|tombstone| tombstone.commit.is_some());
+    let is_decided = tier.tombstones.iter().all(|tombstone| tombstone.commit.is_some());
     (is_decided && tier.objects.iter().all(|object| object.is_object() && object.run.is_none())).then_some(tier)
 }
 
@@ -350,7 +350,7 @@ mod tests {
             RecordBody::Floor(Ts(9)),
             RecordBody::Tier(Arc::new(TierV1 {
                 objects: Vec::new(),
-                deletions: Vec::new(),
+                tombstones: Vec::new(),
                 horizon: 4,
                 compression: None,
             })),

@@ -1,7 +1,7 @@
 //! A primary's knowledge of write intents beyond its acknowledged log, which spares readers waits and questions (R48).
 //! This state is kept only in memory. Once it is lost, readers wait for pending records and look up commit records.
 
-use meridian_proto::{ChunkId, Epoch, Lsn, Refusal, TransactionId, Ts};
+use meridian_proto::{ChunkId, Epoch, Lsn, Rejection, TransactionId, Ts};
 
 use super::Replica;
 use super::planted::{EngineBug, is_planted};
@@ -32,7 +32,7 @@ impl Replica {
         epoch: Epoch,
         snapshot: Ts,
         is_relevant: impl Fn(&Self, TransactionId) -> bool,
-    ) -> Result<ReplicaReply<()>, Refusal> {
+    ) -> Result<ReplicaReply<()>, Rejection> {
         if self.begin_read(epoch, snapshot)? == ReplicaReply::Done(()) {
             return Ok(ReplicaReply::Done(()));
         }
@@ -64,7 +64,7 @@ impl Replica {
     }
 
     /// Resolves a participant's write intent by the acknowledged commit record.
-    pub fn resolve(&mut self, resolve: &ResolveIntent) -> Result<ReplicaReply<()>, Refusal> {
+    pub fn resolve(&mut self, resolve: &ResolveIntent) -> Result<ReplicaReply<()>, Rejection> {
         let step = self.log_outcome(resolve)?;
         if step != ReplicaReply::Done(()) {
             self.intents.entry(resolve.transaction).or_default().commit = resolve.commit;

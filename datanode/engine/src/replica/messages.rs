@@ -2,7 +2,7 @@
 //! repeated or overtaken.
 
 use meridian_proto::replicas::{InSyncProposal, LogPosition};
-use meridian_proto::{Epoch, Lsn, NodeId, Refusal};
+use meridian_proto::{Epoch, Lsn, NodeId, Rejection};
 
 use crate::record::LogRecord;
 
@@ -47,7 +47,7 @@ pub enum ReplicaEffect {
     /// Reject the callers that wait for an LSN above `after`.
     Reject {
         after: Lsn,
-        refusal: Refusal,
+        rejection: Rejection,
     },
     Send(OutboxEntry),
 }

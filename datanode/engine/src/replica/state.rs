@@ -130,9 +130,9 @@ impl ReplicaState {
     /// The record's tombstones replace those of this replica, which may have purged others than the primary.
     fn apply_tier(&mut self, tier: &TierV1) {
         if is_planted(EngineBug::OwnTombstonesKeptAtTier) {
-            self.tombstones.forget(|lsn| tier.deletions.iter().all(|listed| listed.lsn != lsn.0));
+            self.tombstones.forget(|lsn| tier.tombstones.iter().all(|listed| listed.lsn != lsn.0));
         } else {
-            self.tombstones = tier.deletions.iter().map(TombstoneV3::restore).collect();
+            self.tombstones = tier.tombstones.iter().map(TombstoneV3::restore).collect();
         }
         self.tombstone_bytes = self.tombstones.all().iter().map(|(_, tombstone)| tombstone.rows.memory_bytes()).sum();
         self.objects = tier.objects.iter().map(|object| object.id()).collect();

@@ -16,7 +16,7 @@ fn fenced() -> Replica {
     Replica::new(CHUNK, NodeId(1), ReplicaLimits::default(), Epoch(0), ReplicaState::default())
 }
 
-fn open(replica: &mut Replica, epoch: Epoch, schema: u32, max_read: u64) -> Result<ReplicaReply<()>, Refusal> {
+fn open(replica: &mut Replica, epoch: Epoch, schema: u32, max_read: u64) -> Result<ReplicaReply<()>, Rejection> {
     let schema = TableSchema { version: SchemaVersion(schema), columns: Vec::new() };
     let spec = Arc::new(SpecBody { table: TableId(1), schema, sort: SortKey::default() });
     replica.configure(&ReplicaSet::alone(NodeId(1), epoch), &spec, Ts(max_read))
@@ -32,7 +32,7 @@ fn replica() -> Replica {
 
 impl Replica {
     /// Writes four rows.
-    fn insert(&mut self, write: &ReplicaWrite) -> Result<ReplicaReply<WriteAnswer>, Refusal> {
+    fn insert(&mut self, write: &ReplicaWrite) -> Result<ReplicaReply<WriteAnswer>, Rejection> {
         self.write(write, AddedRows { count: 4, ..AddedRows::default() })
     }
 }
@@ -86,11 +86,11 @@ fn question(sequence: u64, snapshot: u64) -> OutcomeQuery {
     OutcomeQuery { chunk: CHUNK, epoch: EPOCH, transaction: id(sequence), snapshot: Ts(snapshot) }
 }
 
-fn appended<T>(step: Result<ReplicaReply<T>, Refusal>) -> T {
+fn appended<T>(step: Result<ReplicaReply<T>, Rejection>) -> T {
     match step {
         Ok(ReplicaReply::Wait { answer, .. }) => answer,
         Ok(_) => panic!("nothing was appended"),
-        Err(refusal) => panic!("refused: {refusal}"),
+        Err(rejection) => panic!("refused: {rejection}"),
     }
 }
 
@@ -126,9 +126,9 @@ fn a_reader_waits_for_the_last_pending_record_at_or_below_its_snapshot() {
 fn requests_of_another_epoch_are_rejected() {
     let mut replica = replica();
     let stale = ReplicaWrite { epoch: Epoch(2), ..write(1, 0, WriteMode::OnePhase) };
-    let refusal = Refusal::StaleEpoch { chunk: CHUNK, asked: Epoch(2), current: EPOCH };
-    assert_eq!(replica.insert(&stale), Err(refusal.clone()));
-    assert_eq!(replica.begin_read(Epoch(2), Ts(1)), Err(refusal));
+    let rejection = Rejection::StaleEpoch { chunk: CHUNK, asked: Epoch(2), current: EPOCH };
+    assert_eq!(replica.insert(&stale), Err(rejection.clone()));
+    assert_eq!(replica.begin_read(Epoch(2), Ts(1)), Err(rejection));
     assert!(open(&mut replica, Epoch(2), 1, 1).is_err());
 }
 
@@ -137,8 +137,8 @@ fn nothing_is_served_before_the_epoch_is_durable() {
     let mut replica = replica();
     appended(open(&mut replica, Epoch(4), 1, 10));
     let newer = ReplicaWrite { epoch: Epoch(4), ..write(1, 0, WriteMode::OnePhase) };
-    assert!(matches!(replica.insert(&newer), Err(Refusal::NotPrimary { .. })));
-    assert!(matches!(replica.insert(&write(1, 0, WriteMode::OnePhase)), Err(Refusal::StaleEpoch { .. })));
+    assert!(matches!(replica.insert(&newer), Err(Rejection::NotPrimary { .. })));
+    assert!(matches!(replica.insert(&write(1, 0, WriteMode::OnePhase)), Err(Rejection::StaleEpoch { .. })));
     sync(&mut replica);
     appended(replica.insert(&newer));
 }
@@ -149,7 +149,7 @@ fn a_restarted_replica_serves_nothing_before_promotion() {
     appended(before.insert(&write(1, 0, WriteMode::OnePhase)));
     sync(&mut before);
     let mut replica = Replica::new(CHUNK, NodeId(1), ReplicaLimits::default(), EPOCH, before.state);
-    assert!(matches!(replica.begin_read(EPOCH, Ts(1)), Err(Refusal::NotPrimary { .. })));
+    assert!(matches!(replica.begin_read(EPOCH, Ts(1)), Err(Rejection::NotPrimary { .. })));
     appended(open(&mut replica, Epoch(4), 1, 99));
     sync(&mut replica);
     let next = ReplicaWrite { epoch: Epoch(4), ..write(2, 0, WriteMode::OnePhase) };
@@ -174,8 +174,8 @@ fn old_schema_versions_are_rejected_except_for_duplicates() {
     sync(&mut replica);
     appended(open(&mut replica, EPOCH, 2, 10));
     assert_eq!(replica.insert(&write(1, 0, WriteMode::OnePhase)), Ok(ReplicaReply::Done(answer)));
-    let refusal = Refusal::SchemaVersion { asked: SchemaVersion(1), current: SchemaVersion(2) };
-    assert_eq!(replica.insert(&write(2, 0, WriteMode::OnePhase)), Err(refusal));
+    let rejection = Rejection::SchemaVersion { asked: SchemaVersion(1), current: SchemaVersion(2) };
+    assert_eq!(replica.insert(&write(2, 0, WriteMode::OnePhase)), Err(rejection));
 }
 
 #[test]
@@ -184,8 +184,8 @@ fn below_the_low_water_mark_the_outcome_is_unknown() {
     appended(replica.insert(&write(1, 0, WriteMode::OnePhase)));
     appended(replica.insert(&ReplicaWrite { resolved: below(5), ..write(5, 0, WriteMode::OnePhase) }));
     sync(&mut replica);
-    assert!(matches!(replica.insert(&write(1, 0, WriteMode::OnePhase)), Err(Refusal::OutcomeUnknown(_))));
-    assert!(matches!(replica.outcome(&question(1, 0)), Err(Refusal::OutcomeUnknown(_))));
+    assert!(matches!(replica.insert(&write(1, 0, WriteMode::OnePhase)), Err(Rejection::OutcomeUnknown(_))));
+    assert!(matches!(replica.outcome(&question(1, 0)), Err(Rejection::OutcomeUnknown(_))));
     assert_eq!(replica.state().ended.len(), 1, "resolved transactions are forgotten");
 }
 
@@ -228,7 +228,7 @@ fn a_commit_with_missing_batches_aborts() {
         sync(&mut replica);
         assert_eq!(appended(replica.decide(&decide(1, true, 2))), CommitDecision::Aborted);
         sync(&mut replica);
-        assert!(matches!(replica.insert(&write_intent(1, 1, CHUNK)), Err(Refusal::Aborted(_))), "too late");
+        assert!(matches!(replica.insert(&write_intent(1, 1, CHUNK)), Err(Rejection::Aborted(_))), "too late");
         assert_eq!(replica.outcome(&question(1, 0)), Ok(ReplicaReply::Done(TransactionOutcome::Aborted)));
     }
 }
@@ -239,9 +239,9 @@ fn only_the_record_chunk_decides_and_only_participants_resolve() {
     appended(replica.insert(&write_intent(1, 0, OTHER)));
     appended(replica.insert(&write_intent(2, 0, CHUNK)));
     sync(&mut replica);
-    assert!(matches!(replica.decide(&decide(1, true, 1)), Err(Refusal::Protocol(_))));
-    assert!(matches!(replica.resolve(&resolve(2, Some(50))), Err(Refusal::Protocol(_))));
-    assert!(matches!(replica.resolve(&resolve(3, Some(50))), Err(Refusal::Protocol(_))), "no intent here");
+    assert!(matches!(replica.decide(&decide(1, true, 1)), Err(Rejection::Protocol(_))));
+    assert!(matches!(replica.resolve(&resolve(2, Some(50))), Err(Rejection::Protocol(_))));
+    assert!(matches!(replica.resolve(&resolve(3, Some(50))), Err(Rejection::Protocol(_))), "no intent here");
 }
 
 #[test]
@@ -294,8 +294,8 @@ fn an_abort_is_logged_without_an_intent() {
     appended(replica.resolve(&resolve(1, None)));
     sync(&mut replica);
     assert_eq!(replica.resolve(&resolve(1, None)), Ok(ReplicaReply::Done(())));
-    assert!(matches!(replica.insert(&write_intent(1, 0, OTHER)), Err(Refusal::Aborted(_))));
-    assert!(matches!(replica.resolve(&resolve(1, Some(9))), Err(Refusal::Protocol(_))));
+    assert!(matches!(replica.insert(&write_intent(1, 0, OTHER)), Err(Rejection::Aborted(_))));
+    assert!(matches!(replica.resolve(&resolve(1, Some(9))), Err(Rejection::Protocol(_))));
 }
 
 #[test]
@@ -305,7 +305,7 @@ fn rejected_records_can_be_appended_again() {
     sync(&mut replica);
     appended(replica.insert(&write(2, 0, WriteMode::OnePhase)));
     appended(replica.insert(&write_intent(3, 0, OTHER)));
-    replica.log_rejected(&Refusal::DiskFull(String::new()));
+    replica.log_rejected(&Rejection::DiskFull(String::new()));
     assert_eq!(replica.begin_read(EPOCH, Ts(99)), Ok(ReplicaReply::Done(())));
     appended(replica.insert(&write(2, 0, WriteMode::OnePhase)));
     assert_eq!(replica.appended(), Lsn(3), "without a gap");
@@ -340,5 +340,5 @@ fn a_retired_record_chunk_aborts_pending_intents() {
     appended(replica.retire());
     sync(&mut replica);
     assert_eq!(replica.decide(&decide(1, true, 1)), Ok(ReplicaReply::Done(CommitDecision::Aborted)));
-    assert_eq!(replica.insert(&write_intent(2, 0, CHUNK)), Err(Refusal::Dropping(CHUNK)));
+    assert_eq!(replica.insert(&write_intent(2, 0, CHUNK)), Err(Rejection::Dropping(CHUNK)));
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use meridian_proto::sqlstate::OBJECT_IN_USE;
-use meridian_proto::{Epoch, Lsn, Refusal, SegmentId, Ts};
+use meridian_proto::{Epoch, Lsn, Rejection, SegmentId, Ts};
 
 use super::Replica;
 use super::planted::{EngineBug, is_planted};
@@ -12,7 +12,7 @@ use crate::record::{LogRecord, RecordBody, TierV1};
 
 impl Replica {
     /// Rejects older snapshots from now on, and tells all replicas that no later tombstone has one.
-    pub fn raise_floor(&mut self, epoch: Epoch, floor: Ts) -> Result<ReplicaReply<()>, Refusal> {
+    pub fn raise_floor(&mut self, epoch: Epoch, floor: Ts) -> Result<ReplicaReply<()>, Rejection> {
         self.check(epoch)?;
         if floor <= self.state.floor {
             return Ok(ReplicaReply::Done(()));
@@ -24,20 +24,20 @@ impl Replica {
     }
 
     /// The end of the log, at which a round may begin: no record is pending and no transaction is undecided.
-    pub fn quiet_end(&self, epoch: Epoch) -> Result<Lsn, Refusal> {
+    pub fn quiet_end(&self, epoch: Epoch) -> Result<Lsn, Rejection> {
         self.check(epoch)?;
         if self.is_retired {
-            return Err(Refusal::Dropping(self.chunk));
+            return Err(Rejection::Dropping(self.chunk));
         }
         if self.is_short() {
-            return Err(Refusal::Unavailable(self.shortage()));
+            return Err(Rejection::Unavailable(self.shortage()));
         }
         let is_quiet = self.state.intents.is_empty() && self.appended() == self.acknowledged();
         if is_quiet { Ok(self.appended()) } else { Err(self.being_written()) }
     }
 
     /// Rejects a round that began at `begun` if the log has grown since.
-    pub fn check_quiet_since(&self, epoch: Epoch, begun: Lsn) -> Result<(), Refusal> {
+    pub fn check_quiet_since(&self, epoch: Epoch, begun: Lsn) -> Result<(), Rejection> {
         if self.quiet_end(epoch)? == begun || is_planted(EngineBug::TieredDespiteWrites) {
             return Ok(());
         }
@@ -45,7 +45,7 @@ impl Replica {
     }
 
     /// Ends a round that began at `begun`.
-    pub fn tier(&mut self, epoch: Epoch, begun: Lsn, tier: TierV1) -> Result<ReplicaReply<()>, Refusal> {
+    pub fn tier(&mut self, epoch: Epoch, begun: Lsn, tier: TierV1) -> Result<ReplicaReply<()>, Rejection> {
         self.check_quiet_since(epoch, begun)?;
         Ok(ReplicaReply::Wait { lsn: self.append(RecordBody::Tier(Arc::new(tier))), answer: () })
     }
@@ -68,9 +68,9 @@ impl Replica {
         self.state.objects.iter().copied().filter(|_| !is_planted(EngineBug::PurgedObjectsCollected)).chain(pending)
     }
 
-    fn being_written(&self) -> Refusal {
+    fn being_written(&self) -> Rejection {
         let message = format!("chunk {} is being written, and can be tiered once the writes have ended", self.chunk);
-        Refusal::Statement { sqlstate: OBJECT_IN_USE.to_owned(), message }
+        Rejection::Statement { sqlstate: OBJECT_IN_USE.to_owned(), message }
     }
 }
 

@@ -1,7 +1,7 @@
 //! The primary's answers to writers, coordinators and readers. Each looks at the acknowledged state and at the pending
 //! records; an answer that depends on a pending record waits for it.
 
-use meridian_proto::{ChunkId, CommandId, Epoch, Lsn, Refusal, TransactionId, Ts};
+use meridian_proto::{ChunkId, CommandId, Epoch, Lsn, Rejection, TransactionId, Ts};
 
 use super::Replica;
 use super::intents::IntentBounds;
@@ -33,26 +33,26 @@ enum Phase {
 
 impl Replica {
     /// The answer to a repeated write, or the reason to reject it; `None` when the write is new (R10).
-    pub fn known(&self, write: &ReplicaWrite) -> Result<Option<ReplicaReply<WriteAnswer>>, Refusal> {
+    pub fn known(&self, write: &ReplicaWrite) -> Result<Option<ReplicaReply<WriteAnswer>>, Rejection> {
         self.check(write.epoch)?;
         let id = write.transaction;
         let phase = if self.state.is_resolved(id) { Phase::Resolved } else { self.phase(id) };
         match (phase, self.logged_batch(id, write.batch_number)) {
             (Phase::Resolved, _) => Err(already_resolved(id)),
-            (Phase::Ended { commit: None, .. }, _) => Err(Refusal::Aborted(format!("transaction {id} was aborted"))),
-            (_, Some(_)) if self.is_short() => Err(Refusal::OutcomeUnknown(self.shortage())),
+            (Phase::Ended { commit: None, .. }, _) => Err(Rejection::Aborted(format!("transaction {id} was aborted"))),
+            (_, Some(_)) if self.is_short() => Err(Rejection::OutcomeUnknown(self.shortage())),
             (Phase::Ended { commit, .. }, Some((lsn, row_count))) if write.mode == WriteMode::OnePhase => {
                 Ok(Some(self.step(lsn, WriteAnswer { commit, row_count })))
             }
             (_, Some((lsn, row_count))) => Ok(Some(self.step(lsn, WriteAnswer { commit: None, row_count }))),
             (Phase::Unknown, None) => Ok(self.planted_duplicate(id)),
             (Phase::Intent { record_chunk }, None) if write.mode == (WriteMode::Intent { record_chunk }) => Ok(None),
-            _ => Err(Refusal::Protocol(format!("batch {} does not fit transaction {id}", write.batch_number))),
+            _ => Err(Rejection::Protocol(format!("batch {} does not fit transaction {id}", write.batch_number))),
         }
     }
 
     /// Appends a write, whose rows the log holds as `added`. Conflict check, timestamp and append are one step (R4).
-    pub fn write(&mut self, write: &ReplicaWrite, added: AddedRows) -> Result<ReplicaReply<WriteAnswer>, Refusal> {
+    pub fn write(&mut self, write: &ReplicaWrite, added: AddedRows) -> Result<ReplicaReply<WriteAnswer>, Rejection> {
         if let Some(step) = self.known(write)? {
             return Ok(step);
         }
@@ -85,49 +85,54 @@ impl Replica {
         Ok(ReplicaReply::Wait { lsn: self.append(RecordBody::Rows(rows)), answer })
     }
 
-    fn check_write(&self, write: &ReplicaWrite) -> Result<(), Refusal> {
+    fn check_write(&self, write: &ReplicaWrite) -> Result<(), Rejection> {
         if self.is_retired {
-            return Err(Refusal::Dropping(self.chunk));
+            return Err(Rejection::Dropping(self.chunk));
         }
         if self.is_short() {
-            return Err(Refusal::Unavailable(self.shortage()));
+            return Err(Rejection::Unavailable(self.shortage()));
         }
         // R17: a description fences writes of older schema versions as soon as it is appended.
         if write.schema_version != self.described.1 {
-            return Err(Refusal::SchemaVersion { asked: write.schema_version, current: self.described.1 });
+            return Err(Rejection::SchemaVersion { asked: write.schema_version, current: self.described.1 });
         }
         if u16::try_from(write.resolved.open.len()).is_err() {
-            return Err(Refusal::Protocol("a write lists too many open transactions".to_owned()));
+            return Err(Rejection::Protocol("a write lists too many open transactions".to_owned()));
         }
         write.deleted.as_ref().map_or(Ok(()), |rows| self.check_unchanged(write.transaction, write.snapshot, rows))
     }
 
     /// Rejects with a conflict when another transaction has deleted one of the rows since the snapshot, or is about to
     /// delete one (R20).
-    pub fn check_unchanged(&self, transaction: TransactionId, snapshot: Ts, rows: &DeletedRows) -> Result<(), Refusal> {
+    pub fn check_unchanged(
+        &self,
+        transaction: TransactionId,
+        snapshot: Ts,
+        rows: &DeletedRows,
+    ) -> Result<(), Rejection> {
         if snapshot < self.state.gc_horizon {
-            return Err(Refusal::Conflict(format!("snapshot {snapshot} is too old to check for write conflicts")));
+            return Err(Rejection::Conflict(format!("snapshot {snapshot} is too old to check for write conflicts")));
         }
         let conflicts = |tombstone: &RowTombstone| tombstone.conflicts(transaction, snapshot, rows);
         let pending = self.log.pending().filter(|_| !is_planted(EngineBug::ConflictCheckedEarly));
         let mut pending = pending.filter_map(rows_of).filter_map(|(_, rows)| tombstone_of(rows));
         let is_seen = |id| self.bounds(id).commit.is_some_and(|commit| commit <= snapshot);
         if self.state.tombstones.conflicts(transaction, snapshot, rows, is_seen) || pending.any(|new| conflicts(&new)) {
-            return Err(Refusal::Conflict("a row was changed by a concurrent statement".to_owned()));
+            return Err(Rejection::Conflict("a row was changed by a concurrent statement".to_owned()));
         }
         Ok(())
     }
 
     /// Appends the commit record (R11). A commit becomes an abort unless all batches of the write intent are here, so
     /// that no later request can commit the transaction.
-    pub fn decide(&mut self, decide: &DecideTransaction) -> Result<ReplicaReply<CommitDecision>, Refusal> {
+    pub fn decide(&mut self, decide: &DecideTransaction) -> Result<ReplicaReply<CommitDecision>, Rejection> {
         self.check(decide.epoch)?;
         let transaction = decide.transaction;
         let is_whole = match self.phase(transaction) {
             Phase::Ended { lsn, commit } => return Ok(self.step(lsn, commit.into())),
             Phase::Resolved => return Err(already_resolved(transaction)),
             Phase::Intent { record_chunk } if record_chunk != self.chunk => {
-                return Err(Refusal::Protocol(format!("chunk {record_chunk} decides transaction {transaction}")));
+                return Err(Rejection::Protocol(format!("chunk {record_chunk} decides transaction {transaction}")));
             }
             // Pending batches count: the commit record follows them in the log, and never survives without them.
             Phase::Intent { .. } => self.row_counts(transaction).count() == decide.batch_count as usize,
@@ -140,7 +145,7 @@ impl Replica {
     }
 
     /// Aborts a transaction whose commit record belongs in this chunk, unless it is decided already (R13, R14).
-    pub fn abandon(&mut self, transaction: TransactionId) -> Result<ReplicaReply<CommitDecision>, Refusal> {
+    pub fn abandon(&mut self, transaction: TransactionId) -> Result<ReplicaReply<CommitDecision>, Rejection> {
         let (chunk, epoch, participants) = (self.chunk, self.set.epoch, Vec::new());
         self.decide(&DecideTransaction {
             chunk,
@@ -155,7 +160,7 @@ impl Replica {
 
     /// Closes a dropped chunk for writes and aborts its undecided transactions. After the step its commit records are
     /// complete (R14).
-    pub fn retire(&mut self) -> Result<ReplicaReply<()>, Refusal> {
+    pub fn retire(&mut self) -> Result<ReplicaReply<()>, Rejection> {
         self.check(self.set.epoch)?;
         self.is_retired = true;
         let pending = self.log.pending().filter_map(rows_of).map(|(_, rows)| rows.transaction);
@@ -168,16 +173,16 @@ impl Replica {
     }
 
     /// Logs an outcome at a participant. The commit record may be pending, if it precedes this one in the WAL (R47).
-    pub fn log_outcome(&mut self, resolve: &ResolveIntent) -> Result<ReplicaReply<()>, Refusal> {
+    pub fn log_outcome(&mut self, resolve: &ResolveIntent) -> Result<ReplicaReply<()>, Rejection> {
         self.check(resolve.epoch)?;
         let ResolveIntent { transaction, commit, .. } = *resolve;
-        let refused = |reason| Err(Refusal::Protocol(format!("transaction {transaction} {reason}")));
+        let rejected = |reason| Err(Rejection::Protocol(format!("transaction {transaction} {reason}")));
         match self.phase(transaction) {
             Phase::Ended { lsn, commit: known } if known == commit => Ok(self.step(lsn, ())),
-            Phase::Ended { .. } => refused("was resolved differently"),
+            Phase::Ended { .. } => rejected("was resolved differently"),
             Phase::Resolved => Ok(ReplicaReply::Done(())),
-            Phase::Intent { record_chunk } if record_chunk == self.chunk => refused("is decided here, not resolved"),
-            Phase::Unknown if commit.is_some() => refused("has no write intent here"),
+            Phase::Intent { record_chunk } if record_chunk == self.chunk => rejected("is decided here, not resolved"),
+            Phase::Unknown if commit.is_some() => rejected("has no write intent here"),
             // An abort is logged even without a write intent, so that a late one is rejected.
             Phase::Intent { .. } | Phase::Unknown => {
                 Ok(ReplicaReply::Wait { lsn: self.append(RecordBody::Resolve { transaction, commit }), answer: () })
@@ -186,7 +191,7 @@ impl Replica {
     }
 
     /// Discards the transaction's write intent from this command on.
-    pub fn undo(&mut self, undo: &UndoCommands) -> Result<ReplicaReply<()>, Refusal> {
+    pub fn undo(&mut self, undo: &UndoCommands) -> Result<ReplicaReply<()>, Rejection> {
         let UndoCommands { epoch, transaction, from, batch_count, .. } = *undo;
         self.check(epoch)?;
         match self.phase(transaction) {
@@ -199,20 +204,24 @@ impl Replica {
             }
             Phase::Unknown => Ok(ReplicaReply::Done(())),
             Phase::Ended { .. } | Phase::Resolved => {
-                Err(Refusal::Aborted(format!("transaction {transaction} is decided")))
+                Err(Rejection::Aborted(format!("transaction {transaction} is decided")))
             }
         }
     }
 
     /// Logs a request to compress the chunk in an order, or to decompress it. The answer is the request's LSN.
-    pub fn request_compression(&mut self, epoch: Epoch, order: Option<RowOrder>) -> Result<ReplicaReply<Lsn>, Refusal> {
+    pub fn request_compression(
+        &mut self,
+        epoch: Epoch,
+        order: Option<RowOrder>,
+    ) -> Result<ReplicaReply<Lsn>, Rejection> {
         self.check(epoch)?;
         let lsn = self.append(RecordBody::Compression(order));
         Ok(ReplicaReply::Wait { lsn, answer: lsn })
     }
 
     /// R12: "undecided" is a promise that the transaction will not commit at or below the asker's snapshot.
-    pub fn outcome(&mut self, question: &OutcomeQuery) -> Result<ReplicaReply<TransactionOutcome>, Refusal> {
+    pub fn outcome(&mut self, question: &OutcomeQuery) -> Result<ReplicaReply<TransactionOutcome>, Rejection> {
         self.check(question.epoch)?;
         let answer = match self.phase(question.transaction) {
             Phase::Ended { lsn, commit } => {
@@ -232,7 +241,7 @@ impl Replica {
 
     /// From now on nothing commits at or below the snapshot (R4). The reader waits for pending records that already do
     /// (R5).
-    pub fn begin_read(&mut self, epoch: Epoch, snapshot: Ts) -> Result<ReplicaReply<()>, Refusal> {
+    pub fn begin_read(&mut self, epoch: Epoch, snapshot: Ts) -> Result<ReplicaReply<()>, Rejection> {
         self.check(epoch)?;
         self.check_history(snapshot)?;
         self.max_read = self.max_read.max(snapshot);
@@ -241,19 +250,19 @@ impl Replica {
     }
 
     /// Rejects a snapshot below the GC horizon, since row versions that it needs may be gone (R24).
-    pub fn check_history(&self, snapshot: Ts) -> Result<(), Refusal> {
+    pub fn check_history(&self, snapshot: Ts) -> Result<(), Rejection> {
         let horizon = self.state.gc_horizon;
         if snapshot >= horizon || is_planted(EngineBug::HorizonIgnored) {
             return Ok(());
         }
-        Err(Refusal::Snapshot { snapshot, reason: format!("the history before {horizon} is not kept any more") })
+        Err(Rejection::Snapshot { snapshot, reason: format!("the history before {horizon} is not kept any more") })
     }
 
     /// Rejects a read of a transaction that was aborted here. It would miss its own writes (R13).
-    pub fn check_reader(&self, own: Option<(TransactionId, CommandId)>) -> Result<(), Refusal> {
+    pub fn check_reader(&self, own: Option<(TransactionId, CommandId)>) -> Result<(), Rejection> {
         let is_aborted = |id| self.state.ended.get(id).is_some_and(|ended| ended.commit.is_none());
         match &own {
-            Some((id, _)) if is_aborted(id) => Err(Refusal::Aborted(format!("transaction {id} was aborted"))),
+            Some((id, _)) if is_aborted(id) => Err(Rejection::Aborted(format!("transaction {id} was aborted"))),
             _ => Ok(()),
         }
     }
@@ -354,6 +363,6 @@ fn rows_of(record: &LogRecord) -> Option<(Lsn, &RowsBody)> {
     }
 }
 
-fn already_resolved(transaction: TransactionId) -> Refusal {
-    Refusal::OutcomeUnknown(format!("transaction {transaction} is already resolved"))
+fn already_resolved(transaction: TransactionId) -> Rejection {
+    Rejection::OutcomeUnknown(format!("transaction {transaction} is already resolved"))
 }

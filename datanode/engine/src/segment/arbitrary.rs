@@ -112,7 +112,7 @@ pub fn footer_arbitrary(bytes: &[u8]) {
 /// Decodes the bytes as a bundle. Byte 0 selects the statistics of a type of [`types`], or a directory if it is
 /// greater. Bytes 1 and 2 are the number of series blocks, bytes 3 and 4 the number of rows.
 #[doc(hidden)]
-pub fn pieces_arbitrary(bytes: &[u8]) {
+pub fn series_blocks_arbitrary(bytes: &[u8]) {
     let Some(([kind, numbers @ ..], rest)) = bytes.split_first_chunk::<5>() else { return };
     let [count, rows] = [[numbers[0], numbers[1]], [numbers[2], numbers[3]]].map(rows_of);
     if let Some(sql_type) = types().get(usize::from(*kind)) {

@@ -93,22 +93,22 @@ pub struct FooterFilters {
 pub struct FooterV5 {
     pub contents: FooterContents,
     /// Series blocks of each row group; absent where they would not pay.
-    pub pieces: Vec<Option<FooterPieces>>,
+    pub series_blocks: Vec<Option<FooterSeriesBlocks>>,
 }
 
 /// Series blocks of a row group: runs of rows of one series and one bucket of time.
 #[derive(Clone, Debug, Archive, Serialize)]
-pub struct FooterPieces {
+pub struct FooterSeriesBlocks {
     /// Width of a bucket.
     pub width_us: i64,
     pub count: u32,
     pub directory: FooterPlace,
     /// Columns that have statistics, in order.
-    pub columns: Vec<FooterPieceColumn>,
+    pub columns: Vec<FooterSeriesBlockColumn>,
 }
 
 #[derive(Clone, Copy, Debug, Archive, Serialize)]
-pub struct FooterPieceColumn {
+pub struct FooterSeriesBlockColumn {
     /// Position among the footer's columns.
     pub position: u16,
     pub place: FooterPlace,
@@ -178,8 +178,8 @@ impl SegmentFooter {
     }
 
     /// The series blocks of a row group.
-    pub fn series_blocks(&self, row_group: usize) -> Option<&ArchivedFooterPieces> {
-        self.archived().pieces[row_group].as_ref()
+    pub fn series_blocks(&self, row_group: usize) -> Option<&ArchivedFooterSeriesBlocks> {
+        self.archived().series_blocks[row_group].as_ref()
     }
 
     /// The columns that have filters.
@@ -248,10 +248,10 @@ fn check_row_groups(footer: &ArchivedFooterContents, pages_end: u64) -> Result<(
 
 fn check_series_blocks(footer: &ArchivedFooterV5, pages_end: u64) -> Result<(), String> {
     let contents = &footer.contents;
-    if footer.pieces.len() != contents.row_groups.len() {
+    if footer.series_blocks.len() != contents.row_groups.len() {
         return Err("the footer has not one list of series blocks for each row group".to_owned());
     }
-    for (number, (blocks, group)) in footer.pieces.iter().zip(contents.row_groups.iter()).enumerate() {
+    for (number, (blocks, group)) in footer.series_blocks.iter().zip(contents.row_groups.iter()).enumerate() {
         let Some(blocks) = blocks.as_ref() else { continue };
         let is_inside = |place: &ArchivedFooterPlace| is_between(place.offset.into(), place.bytes.into(), pages_end);
         let columns = blocks.columns.as_slice();

@@ -39,7 +39,9 @@ mod arbitrary;
 #[cfg(test)]
 mod tests;
 
-pub use arbitrary::{decode_arbitrary, footer_arbitrary, pieces_arbitrary, round_trip_arbitrary, segment_arbitrary};
+pub use arbitrary::{
+    decode_arbitrary, footer_arbitrary, round_trip_arbitrary, segment_arbitrary, series_blocks_arbitrary,
+};
 pub use decode::DictionaryColumn;
 pub(crate) use encode::ColumnEncoder;
 pub use footer::SegmentSummary;

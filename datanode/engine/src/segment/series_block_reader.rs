@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use meridian_proto::schema::Column;
 
-use super::footer::ArchivedFooterPieces;
+use super::footer::ArchivedFooterSeriesBlocks;
 use super::page_cache::CachedPage;
 use super::reader::{PageKind, PagePlace, SegmentReader};
 use super::series_blocks::{SeriesBlockColumn, SeriesBlocks};
@@ -79,7 +79,7 @@ impl<F: DiskFile> SegmentReader<F> {
     fn series_block_place(
         &self,
         row_group: usize,
-        footer: &ArchivedFooterPieces,
+        footer: &ArchivedFooterSeriesBlocks,
         column: &Column,
     ) -> Option<PagePlace> {
         let position = self.position_of(column.id)?;

@@ -14,8 +14,8 @@ use meridian_proto::schema::TableSchema;
 
 use super::encode::{ColumnEncoder, PageFacts};
 use super::footer::{
-    FooterColumn, FooterCommits, FooterContents, FooterFilters, FooterPage, FooterPieceColumn, FooterPieces,
-    FooterPlace, FooterRange, FooterRowGroup, FooterV5, FooterV6, SegmentSummary, widen,
+    FooterColumn, FooterCommits, FooterContents, FooterFilters, FooterPage, FooterPlace, FooterRange, FooterRowGroup,
+    FooterSeriesBlockColumn, FooterSeriesBlocks, FooterV5, FooterV6, SegmentSummary, widen,
 };
 use super::format::{SegmentHeader, SegmentTrailer, TRAILER_BYTES};
 use super::series_block_writer::{self, SeriesBlockLayout, WIDTHS_US};
@@ -372,7 +372,7 @@ struct SegmentWriter<'a, F: DiskFile> {
     /// Number of bytes written, always whole blocks.
     position: u64,
     row_groups: Vec<FooterRowGroup>,
-    series_blocks: Vec<Option<FooterPieces>>,
+    series_blocks: Vec<Option<FooterSeriesBlocks>>,
     filters: Vec<FooterFilters>,
 }
 
@@ -482,7 +482,7 @@ impl<'a, F: DiskFile> SegmentWriter<'a, F> {
         found: &SeriesBlockLayout,
         statistics: &[u8],
         parts: &[(usize, usize)],
-    ) -> Result<FooterPieces, EngineError> {
+    ) -> Result<FooterSeriesBlocks, EngineError> {
         let start = self.buffer.len();
         found.series_blocks.encode(&mut self.encoder, &mut self.buffer)?;
         let directory = self.seal(start);
@@ -490,11 +490,11 @@ impl<'a, F: DiskFile> SegmentWriter<'a, F> {
         for (at, end) in parts {
             let start = self.buffer.len();
             self.buffer.extend_from_slice(&statistics[from..*end]);
-            columns.push(FooterPieceColumn { position: *at as u16, place: self.seal(start) });
+            columns.push(FooterSeriesBlockColumn { position: *at as u16, place: self.seal(start) });
             from = *end;
         }
         let SeriesBlocks { width_us, starts, .. } = &found.series_blocks;
-        Ok(FooterPieces { width_us: *width_us, count: starts.len() as u32, directory, columns })
+        Ok(FooterSeriesBlocks { width_us: *width_us, count: starts.len() as u32, directory, columns })
     }
 
     fn write_page(&mut self, at: usize, array: &ArrayRef) -> Result<FooterPage, EngineError> {
@@ -547,7 +547,7 @@ impl<'a, F: DiskFile> SegmentWriter<'a, F> {
     }
 
     async fn finish(mut self) -> Result<SegmentSummary, EngineError> {
-        let rest = FooterV5 { pieces: std::mem::take(&mut self.series_blocks), contents: self.contents() };
+        let rest = FooterV5 { series_blocks: std::mem::take(&mut self.series_blocks), contents: self.contents() };
         let footer = FooterV6 { rest, filters: std::mem::take(&mut self.filters) };
         let bytes = footer.encode().map_err(|error| EngineError::Rows(format!("the footer: {error}")))?;
         let footer_offset = self.position + self.buffer.len() as u64;

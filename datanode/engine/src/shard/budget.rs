@@ -6,7 +6,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use meridian_proto::Refusal;
+use meridian_proto::Rejection;
 
 use super::unread::UnreadScans;
 use crate::pace::wait_at_most;
@@ -59,13 +59,13 @@ impl ScanBudget {
     }
 
     /// Waits until `bytes` are free. A request larger than the whole budget is granted when no other scan holds any.
-    async fn wait_for(&self, bytes: usize) -> Result<(), Refusal> {
+    async fn wait_for(&self, bytes: usize) -> Result<(), Rejection> {
         if self.fits(bytes) {
             return Ok(());
         }
         if self.waiting.get() >= WAITING_MAX {
             let reason = format!("{WAITING_MAX} scans wait for memory of the shard; run fewer queries at once");
-            return Err(Refusal::Overloaded(reason));
+            return Err(Rejection::Overloaded(reason));
         }
         self.waiting.set(self.waiting.get() + 1);
         let _waiting = ScanWaitGuard(&self.waiting);
@@ -78,7 +78,7 @@ impl ScanBudget {
             let left = deadline.saturating_duration_since(executor::now());
             if left.is_zero() || !wait_at_most(freed, left).await && !self.fits(bytes) {
                 let reason = "scans of the shard have no memory left; run fewer queries at once, or give scans more";
-                return Err(Refusal::Memory(reason.to_owned()));
+                return Err(Rejection::Memory(reason.to_owned()));
             }
         }
     }
@@ -100,7 +100,7 @@ impl ScanMemory {
     }
 
     /// Reserves `bytes`, and waits for them if needed.
-    pub(super) async fn take(self: &Rc<Self>, bytes: usize) -> Result<ScanPermit, Refusal> {
+    pub(super) async fn take(self: &Rc<Self>, bytes: usize) -> Result<ScanPermit, Rejection> {
         // An unread scan finishes what it has begun without a wait; its memory is not part of the common budget.
         if self.unread.get().is_none() {
             self.budget.wait_for(bytes).await?;
@@ -190,7 +190,7 @@ mod tests {
     use crate::pace::executor::{TaskQueue, simulate};
 
     /// Memory for one more scan.
-    async fn take(budget: &Rc<ScanBudget>, bytes: usize) -> Result<ScanPermit, Refusal> {
+    async fn take(budget: &Rc<ScanBudget>, bytes: usize) -> Result<ScanPermit, Rejection> {
         ScanMemory::new(budget).take(bytes).await
     }
 
@@ -216,8 +216,8 @@ mod tests {
         simulate(2, async {
             let budget = ScanBudget::new(100, Duration::from_secs(5));
             let mut all = take(&budget, 1000).await.unwrap();
-            let refused = take(&budget, 1).await.err().unwrap();
-            assert_eq!(refused.sqlstate(), "53200");
+            let rejected = take(&budget, 1).await.err().unwrap();
+            assert_eq!(rejected.sqlstate(), "53200");
             budget.waiting.set(WAITING_MAX);
             assert_eq!(take(&budget, 1).await.err().unwrap().sqlstate(), "53300");
             all.set(99);

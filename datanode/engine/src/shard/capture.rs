@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use futures::lock::MutexGuard;
-use meridian_proto::{ChunkId, ClusterId, ColumnId, Epoch, Refusal, SchemaVersion, SegmentId, TransactionId, Ts};
+use meridian_proto::{ChunkId, ClusterId, ColumnId, Epoch, Rejection, SchemaVersion, SegmentId, TransactionId, Ts};
 
 use super::Shard;
 use super::chunk::ShardChunk;
@@ -63,7 +63,7 @@ pub struct SegmentBytes<'a, D: Disk> {
 impl<D: Disk> Shard<D> {
     /// The chunk's form, if no commit above `since` has changed it and no write intent may have. A chunk backup at
     /// `since` then holds for every snapshot that has been read here.
-    pub fn unchanged_form(&self, id: ChunkId, epoch: Epoch, since: Ts) -> Result<Option<ChunkForm>, Refusal> {
+    pub fn unchanged_form(&self, id: ChunkId, epoch: Epoch, since: Ts) -> Result<Option<ChunkForm>, Rejection> {
         let chunk = self.inner().chunk(id)?;
         let state = chunk.state.borrow();
         state.replica.check(epoch)?;
@@ -91,13 +91,13 @@ impl<D: Disk> Shard<D> {
         epoch: Epoch,
         snapshot: Ts,
         resolved: &[(TransactionId, Ts)],
-    ) -> Result<ChunkCapture<D>, Refusal> {
+    ) -> Result<ChunkCapture<D>, Rejection> {
         self.inner().check_alive()?;
         let chunk = self.inner().chunk(id)?;
         chunk.state.borrow().replica.check(epoch)?;
         let (mut manifest, flushing) = self.flushed_manifest(&chunk).await?;
         if Ts(manifest.state.horizon) > snapshot {
-            return Err(Refusal::Snapshot { snapshot, reason: "deleted rows were purged since".to_owned() });
+            return Err(Rejection::Snapshot { snapshot, reason: "deleted rows were purged since".to_owned() });
         }
         manifest.resolve(resolved);
         manifest.cut(snapshot);
@@ -111,7 +111,7 @@ impl<D: Disk> Shard<D> {
     async fn flushed_manifest<'a>(
         &self,
         chunk: &'a Rc<ShardChunk<D>>,
-    ) -> Result<(ManifestV3, MutexGuard<'a, ()>), Refusal> {
+    ) -> Result<(ManifestV3, MutexGuard<'a, ()>), Rejection> {
         loop {
             let needed = chunk.state.borrow().replica.acknowledged();
             let flushed = self.flush_in_background(Rc::clone(chunk)).await;
@@ -126,7 +126,7 @@ impl<D: Disk> Shard<D> {
             }
             let manifest = loaded.map_err(|error| chunk.explain(error.into()))?;
             if manifest.state.lsn < needed.0 || chunk.is_leaving() {
-                return Err(Refusal::Unavailable(format!("chunk {} is leaving this node", chunk.id)));
+                return Err(Rejection::Unavailable(format!("chunk {} is leaving this node", chunk.id)));
             }
             if is_current {
                 return Ok((manifest, flushing));
@@ -148,7 +148,7 @@ impl<D: Disk> ChunkCapture<D> {
             form: ChunkForm {
                 is_compressed: manifest.compression.is_some(),
                 has_uncompressed_rows: manifest.segments.iter().any(|segment| !segment.is_compressed),
-                has_tombstones: !manifest.state.deletions.is_empty(),
+                has_tombstones: !manifest.state.tombstones.is_empty(),
                 is_tiered: manifest.segments.iter().any(|segment| segment.is_object()),
             },
         }
@@ -160,11 +160,11 @@ impl<D: Disk> ChunkCapture<D> {
         manifest::encode(self.shard.inner().options.owner_of(self.chunk.id), &self.manifest).into()
     }
 
-    pub async fn open(&self, segment: SegmentId, file_bytes: u64) -> Result<SegmentBytes<'_, D>, Refusal> {
+    pub async fn open(&self, segment: SegmentId, file_bytes: u64) -> Result<SegmentBytes<'_, D>, Rejection> {
         let opened = self.try_open(segment, file_bytes).await;
         // A copy may have brought other rows under the same name.
         if self.chunk.is_leaving() {
-            return Err(Refusal::Unavailable(format!("chunk {} has left this node", self.chunk.id)));
+            return Err(Rejection::Unavailable(format!("chunk {} has left this node", self.chunk.id)));
         }
         opened.map_err(|error| self.chunk.explain(error.into()))
     }
@@ -195,7 +195,7 @@ impl<'a, D: Disk> SegmentBytes<'a, D> {
     }
 
     /// The next bytes, which may be none before the end.
-    pub async fn next(&mut self) -> Result<Option<Bytes>, Refusal> {
+    pub async fn next(&mut self) -> Result<Option<Bytes>, Rejection> {
         if self.check.is_done() {
             return Ok(None);
         }

@@ -12,7 +12,7 @@ use arrow::datatypes::SchemaRef;
 use arrow::error::ArrowError;
 use futures::lock::Mutex;
 use meridian_proto::schema::TableSchema;
-use meridian_proto::{ChunkId, Epoch, Lsn, Refusal, SchemaVersion, SegmentId, TableId};
+use meridian_proto::{ChunkId, Epoch, Lsn, Rejection, SchemaVersion, SegmentId, TableId};
 
 use super::due::DueWork;
 use super::footprints::WriteFootprints;
@@ -182,16 +182,16 @@ impl<D: Disk> ShardChunk<D> {
     }
 
     /// Explains a failed read, and notes damage. Files that were deleted with their chunk are no damage.
-    pub fn explain(&self, refusal: Refusal) -> Refusal {
-        match refusal {
-            Refusal::Corruption(_) if self.is_leaving() => {
-                Refusal::Conflict("the chunk was dropped or moved while it was read".to_owned())
+    pub fn explain(&self, rejection: Rejection) -> Rejection {
+        match rejection {
+            Rejection::Corruption(_) if self.is_leaving() => {
+                Rejection::Conflict("the chunk was dropped or moved while it was read".to_owned())
             }
-            Refusal::Corruption(_) => {
+            Rejection::Corruption(_) => {
                 self.mark_suspect();
-                refusal
+                rejection
             }
-            refusal => refusal,
+            rejection => rejection,
         }
     }
 }

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use meridian_proto::durations::DurationHistogram;
-use meridian_proto::{Lsn, Refusal};
+use meridian_proto::{Lsn, Rejection};
 use tracing::{error, warn};
 
 use super::Inner;
@@ -184,18 +184,18 @@ impl<D: Disk> Inner<D> {
     }
 
     /// Rejects the batch and everything queued behind it: none of it is in the log.
-    fn give_up(&self, authors: Vec<RecordAuthor<D>>, refusal: &Refusal) {
+    fn give_up(&self, authors: Vec<RecordAuthor<D>>, rejection: &Rejection) {
         let behind = self.commits.records.take().into_iter().map(|(_, author)| author);
         let mut chunks = BTreeMap::new();
         for author in authors.into_iter().chain(behind) {
             match author {
                 RecordAuthor::Replica(chunk) => drop(chunks.insert(chunk.id, chunk)),
-                RecordAuthor::Shard(waiter) => drop(waiter.send(Err(refusal.clone()))),
+                RecordAuthor::Shard(waiter) => drop(waiter.send(Err(rejection.clone()))),
             }
         }
         for chunk in chunks.values() {
             self.drive(chunk, |state| {
-                state.replica.log_rejected(refusal);
+                state.replica.log_rejected(rejection);
                 state.pending.drop_rows_after(state.replica.appended());
             });
         }
@@ -216,7 +216,7 @@ impl<D: Disk> Inner<D> {
     /// Ends the shard, since nobody knows what the disk holds. Waiting callers learn only that the outcome is unknown.
     pub fn fail(&self, error: EngineError) {
         error!(shard = %self.options.shard, %error, "shard stopped after a fatal error");
-        let unknown = Refusal::OutcomeUnknown(error.to_string());
+        let unknown = Rejection::OutcomeUnknown(error.to_string());
         self.life.enter(ShardLife::Failed(Rc::new(error)));
         self.commits.records.borrow_mut().clear();
         for chunk in self.chunks.borrow().values() {

@@ -7,7 +7,7 @@
 use std::rc::Rc;
 use std::time::Instant;
 
-use meridian_proto::{ChunkId, ColumnId, Epoch, Lsn, Refusal, Ts};
+use meridian_proto::{ChunkId, ColumnId, Epoch, Lsn, Rejection, Ts};
 use tracing::info;
 
 use super::chunk::{ChunkState, ShardChunk};
@@ -80,7 +80,7 @@ impl<D: Disk> Shard<D> {
         chunk: ChunkId,
         epoch: Epoch,
         order: CompressionOrder,
-    ) -> Result<CompressOutcome, Refusal> {
+    ) -> Result<CompressOutcome, Rejection> {
         self.inner().check_alive()?;
         let chunk = self.inner().chunk(chunk)?;
         let order = {
@@ -99,12 +99,12 @@ impl<D: Disk> Shard<D> {
     }
 
     /// Ends the chunk's history below `floor`. Later rewrites give one timestamp to all commits up to it (R38).
-    pub async fn raise_floor(&self, chunk: ChunkId, epoch: Epoch, floor: Ts) -> Result<(), Refusal> {
+    pub async fn raise_floor(&self, chunk: ChunkId, epoch: Epoch, floor: Ts) -> Result<(), Rejection> {
         self.inner().step(chunk, |state| state.replica.raise_floor(epoch, floor)).await
     }
 
     /// Turns the chunk into an ordinary one again, with its rows in the order of flushes.
-    pub async fn decompress(&self, chunk: ChunkId, epoch: Epoch) -> Result<DecompressOutcome, Refusal> {
+    pub async fn decompress(&self, chunk: ChunkId, epoch: Epoch) -> Result<DecompressOutcome, Rejection> {
         self.inner().check_alive()?;
         let chunk = self.inner().chunk(chunk)?;
         chunk.state.borrow().replica.check(epoch)?;
@@ -128,7 +128,7 @@ impl<D: Disk> Shard<D> {
         epoch: Epoch,
         order: Option<RowOrder>,
         carry_out: impl AsyncFnOnce(&Rc<Inner<D>>, &Rc<ShardChunk<D>>, Lsn) -> Result<T, EngineError> + 'static,
-    ) -> Result<T, Refusal> {
+    ) -> Result<T, Rejection> {
         let inner = Rc::clone(self.inner());
         let work = async move {
             let _wishing = chunk.compressing.lock().await;
@@ -136,7 +136,7 @@ impl<D: Disk> Shard<D> {
             let done = carry_out(&inner, &chunk, lsn).await;
             // The background loop retries a request that failed.
             inner.rewrites.due.raise();
-            done.map_err(|error| Refusal::from(inner.fail_if_unsynced(error)))
+            done.map_err(|error| Rejection::from(inner.fail_if_unsynced(error)))
         };
         self.in_background(async move { Ok(work.await) }).await?
     }
@@ -246,10 +246,10 @@ impl<D: Disk> ChunkState<D> {
     /// The order by column ids, as segments are written: the time column is always part of it. If time is the only
     /// order-by column, it is ascending, whatever was asked. Segments are read in either direction, and a segment in
     /// the order of flushes can be merged instead of sorted anew.
-    pub(super) fn compression_order(&self, asked: &CompressionOrder) -> Result<RowOrder, Refusal> {
+    pub(super) fn compression_order(&self, asked: &CompressionOrder) -> Result<RowOrder, Rejection> {
         let column = |position: usize| {
             let column = self.schema.columns.get(position).map(|column| column.id);
-            column.ok_or_else(|| Refusal::Protocol(format!("compression by column {position}, which is not there")))
+            column.ok_or_else(|| Rejection::Protocol(format!("compression by column {position}, which is not there")))
         };
         let segment_by = asked.segment_by.iter().map(|position| column(*position)).collect::<Result<Vec<_>, _>>()?;
         let mut order_by: Vec<OrderColumn> = Vec::new();

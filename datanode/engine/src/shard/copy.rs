@@ -9,7 +9,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
-use meridian_proto::{ChunkId, Epoch, Lsn, Refusal, SegmentId};
+use meridian_proto::{ChunkId, Epoch, Lsn, Rejection, SegmentId};
 
 use super::chunk::{ChunkState, ShardChunk};
 use super::live_segment::LiveSegment;
@@ -65,7 +65,7 @@ impl<D: Disk> ChunkCopy<D> {
         (self.bytes_done, self.bytes_done + left)
     }
 
-    pub async fn next_part(&mut self) -> Result<CopyPart, Refusal> {
+    pub async fn next_part(&mut self) -> Result<CopyPart, Rejection> {
         loop {
             self.chunk.state.borrow().replica.check(self.epoch)?;
             self.chunk.copied_at.set(Some(executor::now()));
@@ -105,7 +105,7 @@ impl<D: Disk> ChunkCopy<D> {
 
 impl<D: Disk> Shard<D> {
     /// Begins a copy of a chunk that this shard leads.
-    pub async fn copy_chunk(&self, id: ChunkId, epoch: Epoch) -> Result<ChunkCopy<D>, Refusal> {
+    pub async fn copy_chunk(&self, id: ChunkId, epoch: Epoch) -> Result<ChunkCopy<D>, Rejection> {
         let chunk = self.inner().chunk(id)?;
         chunk.state.borrow().replica.check(epoch)?;
         chunk.copied_at.set(Some(executor::now()));
@@ -113,7 +113,7 @@ impl<D: Disk> Shard<D> {
         Ok(ChunkCopy { shard: self.clone(), chunk, epoch, round, sent: BTreeSet::new(), position: 0, bytes_done: 0 })
     }
 
-    async fn start_round(&self, chunk: &Rc<ShardChunk<D>>) -> Result<Round<D>, Refusal> {
+    async fn start_round(&self, chunk: &Rc<ShardChunk<D>>) -> Result<Round<D>, Rejection> {
         self.inner().check_alive()?;
         let flushed = self.flush_in_background(Rc::clone(chunk)).await;
         let _flushing = chunk.flushing.lock().await;
@@ -134,11 +134,11 @@ impl<D: Disk> Shard<D> {
         spec: ChunkSpec,
         upto: Lsn,
         parts: impl Stream<Item = CopyPart> + Unpin,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         let (inner, id, epoch) = (self.inner(), spec.chunk, spec.replicas.epoch);
         let accepts = |old: Rc<ShardChunk<D>>| old.state.borrow().replica.accepts_copy(epoch, upto);
         if !spec.replicas.lagging.contains(&inner.options.node) || !inner.chunk(id).map_or(true, accepts) {
-            return Err(Refusal::Conflict(format!("this replica of chunk {id} needs no copy")));
+            return Err(Rejection::Conflict(format!("this replica of chunk {id} needs no copy")));
         }
         let _claim = inner.removals.lock_directory(id)?;
         match inner.chunk(id) {
@@ -151,7 +151,7 @@ impl<D: Disk> Shard<D> {
         }
         let state = match inner.fill_directory(id, epoch, parts).await {
             Ok(state) => state,
-            Err(refusal) => return inner.delete_directory(id).await.and(Err(refusal)),
+            Err(rejection) => return inner.delete_directory(id).await.and(Err(rejection)),
         };
         inner.admit(id, state);
         self.open_chunk(spec).await
@@ -175,7 +175,7 @@ impl<D: Disk> Inner<D> {
         id: ChunkId,
         epoch: Epoch,
         parts: impl Stream<Item = CopyPart> + Unpin,
-    ) -> Result<ChunkState<D>, Refusal> {
+    ) -> Result<ChunkState<D>, Rejection> {
         let (directory, arrived_at) = (layout::chunk_directory(&self.options.directory, id), self.wal.end().into());
         self.log_local(id, epoch, LocalRecord::Receiving).await?;
         self.checked(self.disk.create_directory(&directory).await)?;
@@ -185,9 +185,9 @@ impl<D: Disk> Inner<D> {
         if manifest.epoch != epoch.0
             || !manifest.segments.iter().all(|segment| segment.is_object() || received.remove(&segment.id()))
         {
-            return Err(Refusal::Protocol(format!("the manifest does not fit the copy of chunk {id}")));
+            return Err(Rejection::Protocol(format!("the manifest does not fit the copy of chunk {id}")));
         }
-        let state = ChunkState::restore(id, &self.options, &manifest).map_err(Refusal::Protocol)?;
+        let state = ChunkState::restore(id, &self.options, &manifest).map_err(Rejection::Protocol)?;
         // The remaining segments were compacted at the source between two rounds.
         for segment in received {
             self.disk.remove(&layout::segment_path(&directory, segment)).await?;
@@ -204,7 +204,7 @@ impl<D: Disk> Inner<D> {
         id: ChunkId,
         epoch: Epoch,
         mut parts: impl Stream<Item = CopyPart> + Unpin,
-    ) -> Result<(ManifestV3, BTreeSet<SegmentId>), Refusal> {
+    ) -> Result<(ManifestV3, BTreeSet<SegmentId>), Rejection> {
         let directory = layout::chunk_directory(&self.options.directory, id);
         let mut received = BTreeSet::new();
         let mut open: Option<(SegmentId, D::File, usize)> = None;
@@ -212,16 +212,16 @@ impl<D: Disk> Inner<D> {
             let (segment, contents, is_last) = match parts.next().await {
                 Some(CopyPart::Segment { segment, contents, is_last }) => (segment, contents, is_last),
                 Some(CopyPart::Manifest(bytes)) => {
-                    return Ok((manifest::from_payload(&bytes).map_err(Refusal::Protocol)?, received));
+                    return Ok((manifest::from_payload(&bytes).map_err(Rejection::Protocol)?, received));
                 }
-                None => return Err(Refusal::Unavailable(format!("the copy of chunk {id} was canceled"))),
+                None => return Err(Rejection::Unavailable(format!("the copy of chunk {id} was canceled"))),
             };
             let (file, position) = match open.take() {
                 Some((of, file, position)) if of == segment && position.is_multiple_of(BLOCK_BYTES) => (file, position),
                 None if !received.contains(&segment) => {
                     (self.disk.create(&layout::segment_path(&directory, segment)).await?, 0)
                 }
-                _ => return Err(Refusal::Protocol(format!("the parts of segment {segment} are out of order"))),
+                _ => return Err(Rejection::Protocol(format!("the parts of segment {segment} are out of order"))),
             };
             file.write_at(position as u64, AlignedBuffer::of(&contents)).await?;
             if is_last {
@@ -236,12 +236,12 @@ impl<D: Disk> Inner<D> {
     }
 
     /// Repeats the record of an arrival in the newest log file, so that a long copy does not pin the shard's log.
-    pub(super) async fn renew_arrival(&self, id: ChunkId, epoch: Epoch) -> Result<(), Refusal> {
+    pub(super) async fn renew_arrival(&self, id: ChunkId, epoch: Epoch) -> Result<(), Rejection> {
         let is_old = self.removals.pins.borrow().get(&id).is_some_and(|file| *file < self.wal.end().file);
         if is_old { self.log_local(id, epoch, LocalRecord::Receiving).await } else { self.check_alive() }
     }
 
-    pub(super) fn checked(&self, result: Result<(), impl Into<EngineError>>) -> Result<(), Refusal> {
+    pub(super) fn checked(&self, result: Result<(), impl Into<EngineError>>) -> Result<(), Rejection> {
         result.map_err(|error| self.fail_if_unsynced(error.into()).into())
     }
 }

@@ -10,7 +10,7 @@ use arrow::compute::filter_record_batch;
 use arrow::datatypes::SchemaRef;
 use arrow::error::ArrowError;
 use meridian_proto::schema::{Column, TableSchema, nullable_schema};
-use meridian_proto::{ChunkId, Epoch, Refusal, TransactionId, Ts};
+use meridian_proto::{ChunkId, Epoch, Rejection, TransactionId, Ts};
 
 use super::Shard;
 use super::chunk::{ChunkState, ShardChunk};
@@ -64,7 +64,7 @@ impl<D: Disk> Shard<D> {
     pub async fn begin_difference(
         &self,
         spec: DifferenceSpec,
-    ) -> Result<Option<Vec<(TransactionId, ChunkId)>>, Refusal> {
+    ) -> Result<Option<Vec<(TransactionId, ChunkId)>>, Rejection> {
         breathe().await;
         if self.fence_if_idle(spec)? {
             return Ok(None);
@@ -74,7 +74,7 @@ impl<D: Disk> Shard<D> {
     }
 
     /// The fast path of [`Self::begin_difference`]. Returns whether the chunk has not changed, and cannot any more.
-    pub fn fence_if_idle(&self, spec: DifferenceSpec) -> Result<bool, Refusal> {
+    pub fn fence_if_idle(&self, spec: DifferenceSpec) -> Result<bool, Rejection> {
         self.inner().check_alive()?;
         let chunk = self.inner().chunk(spec.chunk)?;
         let Some(since) = spec.since.filter(|_| !chunk.is_leaving()) else { return Ok(false) };
@@ -97,14 +97,14 @@ impl<D: Disk> Shard<D> {
         spec: DifferenceSpec,
         columns: &[Column],
         resolved: &[(TransactionId, Ts)],
-    ) -> Result<DifferenceStream<D>, Refusal> {
+    ) -> Result<DifferenceStream<D>, Rejection> {
         self.inner().check_alive()?;
         let chunk = self.inner().chunk(spec.chunk)?;
         let view = ReaderView { snapshot: spec.upto, own: None, resolved: resolved.iter().copied().collect() };
         let state = chunk.state.borrow();
         state.replica.check(spec.epoch)?;
         state.replica.check_history(spec.upto)?;
-        let positions = positions_in(&state.schema, columns).ok_or_else(|| Refusal::Snapshot {
+        let positions = positions_in(&state.schema, columns).ok_or_else(|| Rejection::Snapshot {
             snapshot: spec.upto,
             reason: "a column was dropped since".to_owned(),
         })?;
@@ -144,7 +144,7 @@ impl<D: Disk> DifferenceStream<D> {
     }
 
     /// The next rows to add, which may be none before the end.
-    pub async fn next(&mut self) -> Result<Option<RecordBatch>, Refusal> {
+    pub async fn next(&mut self) -> Result<Option<RecordBatch>, Rejection> {
         breathe().await;
         let rows = self.next_versions().await.map_err(|error| self.chunk.explain(error.into()))?;
         Ok(rows.map(|rows| self.select(&rows)).transpose().map_err(flaw)?)

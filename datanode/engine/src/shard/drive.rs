@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use meridian_proto::{ChunkId, Refusal};
+use meridian_proto::{ChunkId, Rejection};
 
 use super::Inner;
 use super::chunk::{ChunkState, ShardChunk};
@@ -18,8 +18,8 @@ impl<D: Disk> Inner<D> {
     pub async fn step<T>(
         &self,
         chunk: ChunkId,
-        step: impl FnOnce(&mut ChunkState<D>) -> Result<ReplicaReply<T>, Refusal>,
-    ) -> Result<T, Refusal> {
+        step: impl FnOnce(&mut ChunkState<D>) -> Result<ReplicaReply<T>, Rejection>,
+    ) -> Result<T, Rejection> {
         self.check_alive()?;
         self.start(&self.chunk(chunk)?, step)?.finish().await
     }
@@ -28,11 +28,11 @@ impl<D: Disk> Inner<D> {
     pub fn start<T>(
         &self,
         chunk: &Rc<ShardChunk<D>>,
-        step: impl FnOnce(&mut ChunkState<D>) -> Result<ReplicaReply<T>, Refusal>,
-    ) -> Result<StartedRequest<T>, Refusal> {
+        step: impl FnOnce(&mut ChunkState<D>) -> Result<ReplicaReply<T>, Rejection>,
+    ) -> Result<StartedRequest<T>, Rejection> {
         self.check_alive()?;
         if chunk.is_leaving() {
-            return Err(Refusal::Dropping(chunk.id));
+            return Err(Rejection::Dropping(chunk.id));
         }
         self.drive(chunk, |state| {
             let step = step(state);
@@ -82,10 +82,10 @@ impl<D: Disk> Inner<D> {
                     }
                     self.enqueue(record, RecordAuthor::Replica(Rc::clone(chunk)));
                 }
-                ReplicaEffect::Reject { after, refusal } => {
+                ReplicaEffect::Reject { after, rejection } => {
                     // The rejected records may be cut, and others take their place.
                     state.footprints.clear();
-                    state.pending.reject_after(after, &refusal);
+                    state.pending.reject_after(after, &rejection);
                 }
                 ReplicaEffect::Send(outgoing) if self.commits.is_deferring.get() => {
                     self.outbox.defer(chunk.id, outgoing)

@@ -6,15 +6,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use arrow::array::RecordBatch;
-use meridian_proto::{ChunkId, CommandId, Refusal, TransactionId, Ts};
+use meridian_proto::{ChunkId, CommandId, Rejection, TransactionId, Ts};
 
 use super::chunk::ShardChunk;
 use super::recovery::LegacyOutcomes;
 use super::{Inner, ScanStream, Shard};
 use crate::disk::Disk;
-use crate::leaf::ReadStrategy;
 use crate::replica::{CommitDecision, CommitRecord};
 use crate::scan::{BATCH_ROWS_MAX, ScanSpec};
+use crate::strategies::ReadStrategy;
 
 /// An undecided transaction with rows in a chunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,7 +82,7 @@ impl<D: Disk> Shard<D> {
 
     /// Stops the chunk from accepting rows, and aborts every transaction that it has not decided. Returns all its
     /// commit records; `None`: the chunk is not here.
-    pub async fn retire_chunk(&self, id: ChunkId) -> Result<Option<Vec<CommitRecord>>, Refusal> {
+    pub async fn retire_chunk(&self, id: ChunkId) -> Result<Option<Vec<CommitRecord>>, Rejection> {
         let inner = self.inner();
         inner.check_alive()?;
         let Ok(chunk) = inner.chunk(id) else { return Ok(None) };
@@ -91,7 +91,7 @@ impl<D: Disk> Shard<D> {
         Ok(Some(state.replica.state().commit_records.values().cloned().collect()))
     }
 
-    async fn retire(&self, chunk: &Rc<ShardChunk<D>>) -> Result<(), Refusal> {
+    async fn retire(&self, chunk: &Rc<ShardChunk<D>>) -> Result<(), Rejection> {
         self.inner().start(chunk, |state| state.replica.retire())?.finish().await
     }
 
@@ -103,7 +103,7 @@ impl<D: Disk> Shard<D> {
     }
 
     /// Ends a transaction at its commit record's chunk, which is being dropped; `None`: the chunk is not here.
-    pub async fn abandon(&self, id: ChunkId, transaction: TransactionId) -> Result<Option<CommitDecision>, Refusal> {
+    pub async fn abandon(&self, id: ChunkId, transaction: TransactionId) -> Result<Option<CommitDecision>, Rejection> {
         let Ok(chunk) = self.inner().chunk(id) else { return Ok(None) };
         self.retire(&chunk).await?;
         self.inner().step(id, |state| state.replica.abandon(transaction)).await.map(Some)
@@ -116,7 +116,7 @@ impl<D: Disk> Shard<D> {
     }
 
     /// All rows that an undecided transaction has in the chunk.
-    pub async fn intent_rows(&self, id: ChunkId, transaction: TransactionId) -> Result<Vec<RecordBatch>, Refusal> {
+    pub async fn intent_rows(&self, id: ChunkId, transaction: TransactionId) -> Result<Vec<RecordBatch>, Rejection> {
         let chunk = self.inner().chunk(id)?;
         let scan = {
             let state = chunk.state.borrow();

@@ -41,7 +41,7 @@ impl TombstoneHit {
     /// `None` without rows, which must be sorted.
     pub fn new(lsn: Lsn, tombstone: &Rc<RowTombstone>, row_group: usize, rows: &[u32]) -> Option<Self> {
         let runs = rows.chunk_by(|row, next| row + 1 == *next).map(|run| (run[0], run.len() as u32)).collect();
-        let bitmap = BitmapV3 { deletion: lsn.0, row_group: row_group as u32, runs };
+        let bitmap = BitmapV3 { tombstone: lsn.0, row_group: row_group as u32, runs };
         (!rows.is_empty()).then(|| Self { tombstone: Rc::clone(tombstone), bitmap })
     }
 }
@@ -62,7 +62,7 @@ impl SegmentHits {
         let mut by_row_group = self.by_row_group.borrow_mut();
         let group = by_row_group.entry(row_group).or_default();
         group.upto = known.max(upto);
-        group.undecided.extend(hits.into_iter().filter(|hit| hit.bitmap.deletion > known.0));
+        group.undecided.extend(hits.into_iter().filter(|hit| hit.bitmap.tombstone > known.0));
         group.note_outcomes();
     }
 
@@ -95,8 +95,9 @@ impl SegmentHits {
     /// The bitmaps of the chunk's current tombstones, for a manifest.
     pub fn store(&self, segment: SegmentId, tombstones: &TombstoneList) -> Option<SegmentBitmapsV3> {
         let matched = LsnSpan { after: Lsn(0), upto: self.upto() };
-        let is_kept =
-            |bitmap: &&BitmapV3| Lsn(bitmap.deletion) <= matched.upto && tombstones.get(Lsn(bitmap.deletion)).is_some();
+        let is_kept = |bitmap: &&BitmapV3| {
+            Lsn(bitmap.tombstone) <= matched.upto && tombstones.get(Lsn(bitmap.tombstone)).is_some()
+        };
         let all = self.by_row_group.borrow();
         let bitmaps = all.values().flat_map(GroupHits::all).map(|hit| &hit.bitmap).filter(is_kept).cloned();
         let stored = || SegmentBitmapsV3 { segment: segment.0, upto: matched.upto.0, bitmaps: bitmaps.collect() };
@@ -111,7 +112,7 @@ impl SegmentHits {
         let mut by_row_group = self.by_row_group.borrow_mut();
         for bitmap in &stored.bitmaps {
             let hit = tombstones
-                .get(Lsn(bitmap.deletion))
+                .get(Lsn(bitmap.tombstone))
                 .map(|tombstone| TombstoneHit { tombstone, bitmap: bitmap.clone() });
             by_row_group.entry(bitmap.row_group as usize).or_default().undecided.extend(hit);
         }

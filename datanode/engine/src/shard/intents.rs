@@ -1,7 +1,7 @@
 //! Commit records and outcomes that share the sync of other records (R47), and reads that pass write intents (R48).
 
 use futures::future::BoxFuture;
-use meridian_proto::{ChunkId, Epoch, Refusal, Ts};
+use meridian_proto::{ChunkId, Epoch, Rejection, Ts};
 
 use super::Shard;
 use super::chunk::ChunkState;
@@ -10,7 +10,7 @@ use crate::disk::Disk;
 use crate::replica::{CommitDecision, DecideTransaction, ForeignIntents, Replica, ReplicaWrite, ResolveIntent};
 
 /// An answer whose records are appended. Any thread may await their acknowledgement.
-pub type PendingAnswer<T> = BoxFuture<'static, Result<T, Refusal>>;
+pub type PendingAnswer<T> = BoxFuture<'static, Result<T, Rejection>>;
 
 impl<D: Disk> Shard<D> {
     /// Appends a commit record behind the write intents that were appended to `written` since the last yield, and the
@@ -46,7 +46,7 @@ impl<D: Disk> Shard<D> {
         }
         Some(Box::pin(async move {
             let decision = decided.finish().await?;
-            let unknown = |refusal: Refusal| Refusal::OutcomeUnknown(refusal.to_string());
+            let unknown = |rejection: Rejection| Rejection::OutcomeUnknown(rejection.to_string());
             for outcome in outcomes {
                 outcome.map_err(unknown)?.finish().await.map_err(unknown)?;
             }
@@ -55,7 +55,7 @@ impl<D: Disk> Shard<D> {
     }
 
     /// The first half of [`Self::resolve`]. A deferred record waits a moment for the sync of another one.
-    pub fn start_resolve(&self, resolve: ResolveIntent, is_deferred: bool) -> Result<PendingAnswer<()>, Refusal> {
+    pub fn start_resolve(&self, resolve: ResolveIntent, is_deferred: bool) -> Result<PendingAnswer<()>, Rejection> {
         let (inner, chunk) = (self.inner(), self.inner().chunk(resolve.chunk)?);
         inner.commits.is_deferring.set(is_deferred);
         let started = inner.start(&chunk, |state| state.replica.resolve(&resolve));
@@ -71,7 +71,7 @@ impl<D: Disk> Shard<D> {
         epoch: Epoch,
         snapshot: Ts,
         filter: Option<&PointFilter>,
-    ) -> Result<ForeignIntents, Refusal> {
+    ) -> Result<ForeignIntents, Rejection> {
         self.inner().check_alive()?;
         let chunk = self.inner().chunk(chunk)?;
         chunk.state.borrow().replica.check_history(snapshot)?;

@@ -13,7 +13,7 @@ use arrow::error::ArrowError;
 use futures::future::{Either, select};
 use meridian_proto::row_hash::numbers_of_times;
 use meridian_proto::rows::batch_bytes;
-use meridian_proto::{ChunkId, Epoch, Lsn, Refusal, SchemaVersion};
+use meridian_proto::{ChunkId, Epoch, Lsn, Rejection, SchemaVersion};
 
 use super::budget::ScanMemory;
 use super::chunk::{ChunkState, ShardChunk};
@@ -83,7 +83,7 @@ struct SegmentSearch<'a, D: Disk> {
 
 impl<D: Disk> Shard<D> {
     /// Finds the rows with these keys. A key that is newer than all rows of its series costs one hash table probe.
-    pub async fn find_keys(&self, search: &KeySearch) -> Result<KeyMatches, Refusal> {
+    pub async fn find_keys(&self, search: &KeySearch) -> Result<KeyMatches, Rejection> {
         let chunk = self.searchable(search)?;
         let late = chunk.state.borrow_mut().late_keys(&self.inner().newest_times, &search.positions, &search.values);
         match late.map_err(flaw)? {
@@ -93,13 +93,13 @@ impl<D: Disk> Shard<D> {
     }
 
     /// The schema in which the chunk takes rows of this version.
-    pub fn arrow_schema(&self, chunk: ChunkId, version: SchemaVersion) -> Result<SchemaRef, Refusal> {
+    pub fn arrow_schema(&self, chunk: ChunkId, version: SchemaVersion) -> Result<SchemaRef, Rejection> {
         let chunk = self.inner().chunk(chunk)?;
         let state = chunk.state.borrow();
         state.check_schema(version).map(|()| SchemaRef::clone(&state.arrow))
     }
 
-    async fn find_late_keys(&self, search: &KeySearch, keys: &SoughtKeys) -> Result<KeyMatches, Refusal> {
+    async fn find_late_keys(&self, search: &KeySearch, keys: &SoughtKeys) -> Result<KeyMatches, Rejection> {
         if search.is_fenced {
             self.begin_read(search.chunk, search.epoch, search.view.snapshot).await?;
         }
@@ -114,7 +114,7 @@ impl<D: Disk> Shard<D> {
             SegmentSearch { inner, chunk: &chunk, search, keys, tombstones, matches, bytes, has_deleted: false };
         let timeout = async { executor::sleep(search.duration_max).await };
         let mut matches = match select(pin!(stored.run()), pin!(timeout)).await {
-            Either::Left((matches, _)) => matches.map_err(|refusal| chunk.explain(refusal))?,
+            Either::Left((matches, _)) => matches.map_err(|rejection| chunk.explain(rejection))?,
             Either::Right(_) => KeyMatches { is_partial: true, ..KeyMatches::default() },
         };
         chunk.state.borrow().replica.check_reader(search.view.own)?;
@@ -122,7 +122,7 @@ impl<D: Disk> Shard<D> {
         Ok(matches)
     }
 
-    fn searchable(&self, search: &KeySearch) -> Result<Rc<ShardChunk<D>>, Refusal> {
+    fn searchable(&self, search: &KeySearch) -> Result<Rc<ShardChunk<D>>, Rejection> {
         self.inner().check_alive()?;
         let chunk = self.inner().chunk(search.chunk)?;
         let state = chunk.state.borrow();
@@ -132,16 +132,16 @@ impl<D: Disk> Shard<D> {
         state.check_schema(search.schema_version)?;
         let stored = search.positions.iter().map(|at| state.arrow.fields().get(*at).map(|field| field.data_type()));
         if search.values.is_empty() || stored.ne(search.values.iter().map(|values| Some(values.data_type()))) {
-            return Err(Refusal::Protocol("a key has other columns than its table".to_owned()));
+            return Err(Rejection::Protocol("a key has other columns than its table".to_owned()));
         }
         Ok(Rc::clone(&chunk))
     }
 }
 
 impl<D: Disk> ChunkState<D> {
-    pub(super) fn check_schema(&self, asked: SchemaVersion) -> Result<(), Refusal> {
+    pub(super) fn check_schema(&self, asked: SchemaVersion) -> Result<(), Rejection> {
         let current = self.schema.version;
-        if asked == current { Ok(()) } else { Err(Refusal::SchemaVersion { asked, current }) }
+        if asked == current { Ok(()) } else { Err(Rejection::SchemaVersion { asked, current }) }
     }
 
     fn index_keys(&self, keys: &SoughtKeys, view: &ReaderView) -> Result<usize, ArrowError> {
@@ -186,7 +186,7 @@ impl<D: Disk> ChunkState<D> {
 }
 
 impl<D: Disk> SegmentSearch<'_, D> {
-    async fn run(mut self) -> Result<KeyMatches, Refusal> {
+    async fn run(mut self) -> Result<KeyMatches, Rejection> {
         let chunk = self.chunk;
         let position = || chunk.state.borrow().replica.state().position.lsn;
         let (started_at, mut segments) = (position(), chunk.state.borrow().segments.clone());
@@ -202,7 +202,7 @@ impl<D: Disk> SegmentSearch<'_, D> {
         Ok(KeyMatches { is_partial: self.bytes > self.search.bytes_max, ..self.matches })
     }
 
-    async fn search_segment(&mut self, segment: Rc<LiveSegment<D::File>>) -> Result<(), Refusal> {
+    async fn search_segment(&mut self, segment: Rc<LiveSegment<D::File>>) -> Result<(), Rejection> {
         let (inner, keys) = (self.inner, self.keys);
         let reader =
             segment.reader(&inner.disk, self.chunk.id_and_directory(), inner.options.cluster, &inner.opened).await?;
@@ -227,10 +227,10 @@ impl<D: Disk> SegmentSearch<'_, D> {
         Ok(())
     }
 
-    async fn search_row_group(&mut self, group: &OpenRowGroup<D>) -> Result<(), Refusal> {
+    async fn search_row_group(&mut self, group: &OpenRowGroup<D>) -> Result<(), Rejection> {
         let OpenRowGroup { ref reader, row_group, ref segment } = *group;
         let (view, row_count) = (&self.search.view, reader.row_group(row_group).rows);
-        let scan = group.scan(&self.tombstones.schema, &[], view, &self.inner.leaf_cache);
+        let scan = group.scan(&self.tombstones.schema, &[], view, &self.inner.scan_cache);
         // The old versions of a row that is updated all the time fill whole row groups.
         if scan.hidden.as_ref().is_some_and(|hidden| hidden.len() == row_count) {
             self.has_deleted = true;

@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use meridian_proto::Refusal;
+use meridian_proto::Rejection;
 
 use crate::error::EngineError;
 use crate::pace::ShardSignal;
@@ -61,11 +61,11 @@ impl ShardLifecycle {
         }
     }
 
-    pub fn check_running(&self) -> Result<(), Refusal> {
+    pub fn check_running(&self) -> Result<(), Rejection> {
         match &*self.state.borrow() {
             ShardLife::Running => Ok(()),
-            ShardLife::Closing => Err(Refusal::Unavailable("the shard is closing".to_owned())),
-            ShardLife::Failed(error) => Err(Refusal::Unavailable(error.to_string())),
+            ShardLife::Closing => Err(Rejection::Unavailable("the shard is closing".to_owned())),
+            ShardLife::Failed(error) => Err(Rejection::Unavailable(error.to_string())),
         }
     }
 

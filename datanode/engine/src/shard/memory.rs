@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::time::Instant;
 
-use meridian_proto::{Refusal, TransactionId};
+use meridian_proto::{Rejection, TransactionId};
 
 use super::Inner;
 use super::chunk::{ChunkState, ShardChunk};
@@ -62,12 +62,12 @@ impl<D: Disk> Inner<D> {
     }
 
     /// Rejects a tombstone that does not fit. Waiting is no use: only a purge frees this memory.
-    pub fn check_room_for(&self, deleted: &DeletedRows) -> Result<(), Refusal> {
+    pub fn check_room_for(&self, deleted: &DeletedRows) -> Result<(), Rejection> {
         let bytes_max = self.options.tombstone_bytes_max;
         if self.memory.tombstone_bytes.get() + deleted.memory_bytes() <= bytes_max {
             return Ok(());
         }
-        Err(Refusal::Memory(format!(
+        Err(Rejection::Memory(format!(
             "the rows that were changed or deleted within data.history take the {bytes_max} bytes of a shard's \
              data.deletion_memory; change fewer rows at a time, or raise that limit"
         )))
@@ -97,7 +97,7 @@ impl<D: Disk> Inner<D> {
     }
 
     /// Waits until `bytes` of the transaction fit, at most for [`super::ShardOptions::memory_wait`].
-    pub async fn wait_for_memory(&self, transaction: TransactionId, bytes: usize) -> Result<(), Refusal> {
+    pub async fn wait_for_memory(&self, transaction: TransactionId, bytes: usize) -> Result<(), Rejection> {
         let fits = || self.memory_bytes() == 0 || self.memory_bytes() + bytes <= self.options.memtable_bytes_max;
         if fits() {
             return Ok(());
@@ -117,7 +117,7 @@ impl<D: Disk> Inner<D> {
             if left.is_zero() || !wait_at_most(freed, left).await {
                 let reason =
                     "rows arrive faster than they can be flushed; write more slowly, or give memtables more memory";
-                return Err(Refusal::Memory(reason.to_owned()));
+                return Err(Rejection::Memory(reason.to_owned()));
             }
         }
     }
@@ -159,12 +159,12 @@ struct WriteWaitGuard<'a> {
 }
 
 impl<'a> WriteWaitGuard<'a> {
-    fn begin(writers: &'a WaitingWriters, transaction: TransactionId, bytes: usize) -> Result<Self, Refusal> {
+    fn begin(writers: &'a WaitingWriters, transaction: TransactionId, bytes: usize) -> Result<Self, Rejection> {
         let mut waiting = writers.borrow_mut();
         if waiting.len() >= WAITING_WRITERS_MAX && !waiting.contains_key(&transaction) {
             let reason =
                 format!("{WAITING_WRITERS_MAX} writers wait for memory of the shard; use fewer connections at once");
-            return Err(Refusal::Overloaded(reason));
+            return Err(Rejection::Overloaded(reason));
         }
         let first = || WaitingWrites { count: 0, bytes_max: 0, since: executor::now() };
         let writes = waiting.entry(transaction).or_insert_with(first);

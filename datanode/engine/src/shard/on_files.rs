@@ -3,7 +3,7 @@
 
 use arrow::array::RecordBatch;
 use futures::future::LocalBoxFuture;
-use meridian_proto::Refusal;
+use meridian_proto::Rejection;
 
 use super::Shard;
 use super::options::{RecoveryReport, ShardOptions};
@@ -23,7 +23,7 @@ impl Shard {
 impl ScanStream {
     /// [`Self::next`] for other crates.
     #[inline(never)]
-    pub fn next_batch(&mut self) -> LocalBoxFuture<'_, Option<Result<RecordBatch, Refusal>>> {
+    pub fn next_batch(&mut self) -> LocalBoxFuture<'_, Option<Result<RecordBatch, Rejection>>> {
         Box::pin(self.next())
     }
 }
@@ -31,7 +31,7 @@ impl ScanStream {
 impl SortedStream {
     /// [`Self::next`] for other crates.
     #[inline(never)]
-    pub fn next_batch(&mut self) -> LocalBoxFuture<'_, Option<Result<RecordBatch, Refusal>>> {
+    pub fn next_batch(&mut self) -> LocalBoxFuture<'_, Option<Result<RecordBatch, Rejection>>> {
         Box::pin(self.next())
     }
 }

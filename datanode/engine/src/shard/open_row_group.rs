@@ -9,10 +9,10 @@ use super::live_segment::LiveSegment;
 use crate::disk::{Disk, DiskFile};
 use crate::error::EngineError;
 use crate::index::IndexLookup;
-use crate::leaf::{RowGroupScan, ScanCache};
 use crate::pace::breathe;
 use crate::scan::{ScanStatistics, ValueBound};
 use crate::segment::SegmentReader;
+use crate::strategies::{RowGroupScan, ScanCache};
 use crate::visibility::ReaderView;
 
 pub(super) struct OpenRowGroup<D: Disk> {

@@ -161,7 +161,7 @@ pub struct ShardStatus {
     pub footer_bytes: u64,
     pub page_cache: PageCacheFigures,
     /// Bytes of cached series directories and of cached rows at the ends of series.
-    pub leaf_cache_bytes: u64,
+    pub scan_cache_bytes: u64,
     /// Bytes of row groups that scans have decoded.
     pub scan_bytes: u64,
     /// Times that batches of the log took to be written and synced.

@@ -5,17 +5,17 @@ use std::collections::{BTreeMap, VecDeque};
 
 use arrow::array::RecordBatch;
 use futures::channel::oneshot;
-use meridian_proto::{Lsn, Refusal};
+use meridian_proto::{Lsn, Rejection};
 
 use crate::record::{LocalRecord, LogRecord, RecordBody};
 use crate::replica::ReplicaReply;
 
-pub type AckWaiter = oneshot::Sender<Result<(), Refusal>>;
+pub type AckWaiter = oneshot::Sender<Result<(), Rejection>>;
 
 /// An answer that holds once its record is acknowledged.
 pub struct StartedRequest<T> {
     pub answer: T,
-    receiver: Option<oneshot::Receiver<Result<(), Refusal>>>,
+    receiver: Option<oneshot::Receiver<Result<(), Rejection>>>,
 }
 
 #[derive(Default)]
@@ -42,9 +42,9 @@ impl<T> StartedRequest<T> {
         (waiter, Self { answer, receiver: Some(receiver) })
     }
 
-    pub async fn finish(self) -> Result<T, Refusal> {
+    pub async fn finish(self) -> Result<T, Rejection> {
         if let Some(receiver) = self.receiver {
-            receiver.await.map_err(|_| Refusal::OutcomeUnknown("the shard has failed".to_owned()))??;
+            receiver.await.map_err(|_| Rejection::OutcomeUnknown("the shard has failed".to_owned()))??;
         }
         Ok(self.answer)
     }
@@ -69,9 +69,9 @@ impl PendingRecords {
         }
     }
 
-    pub fn reject_after(&mut self, lsn: Lsn, refusal: &Refusal) {
+    pub fn reject_after(&mut self, lsn: Lsn, rejection: &Rejection) {
         for waiter in self.waiters.split_off(&lsn.next()).into_values().flatten() {
-            let _ = waiter.send(Err(refusal.clone()));
+            let _ = waiter.send(Err(rejection.clone()));
         }
     }
 

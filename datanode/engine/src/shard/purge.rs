@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use meridian_proto::schema::TableSchema;
-use meridian_proto::{ChunkId, Lsn, Refusal};
+use meridian_proto::{ChunkId, Lsn, Rejection};
 use tracing::info;
 
 use super::chunk::{ChunkState, ShardChunk};
@@ -34,7 +34,7 @@ pub enum PurgeScope {
 
 impl<D: Disk> Shard<D> {
     /// Removes all deleted rows of a chunk now.
-    pub async fn purge(&self, chunk: ChunkId) -> Result<(), Refusal> {
+    pub async fn purge(&self, chunk: ChunkId) -> Result<(), Rejection> {
         let (inner, chunk) = (Rc::clone(self.inner()), self.inner().chunk(chunk)?);
         let purged = self.in_background(async move { inner.purge_chunk(&chunk, &PurgeScope::All).await }).await;
         purged.map_err(|error| self.inner().fail_if_unsynced(error).into())
@@ -64,7 +64,7 @@ impl<D: Disk> Inner<D> {
             rows += self.purge_segment(chunk, segment, &due).await?;
         }
         let is_purged = |lsn: Lsn| lsns.binary_search(&lsn).is_ok();
-        self.edit_manifest(chunk, |manifest| manifest.state.deletions.retain(|of| !is_purged(Lsn(of.lsn)))).await?;
+        self.edit_manifest(chunk, |manifest| manifest.state.tombstones.retain(|of| !is_purged(Lsn(of.lsn)))).await?;
         self.drive(chunk, |state| state.replica.forget_tombstones(is_purged));
         info!(task = "purge", chunk = %chunk.id, rows, "removed deleted rows");
         Ok(())

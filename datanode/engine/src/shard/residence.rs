@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use meridian_proto::replicas::ReplicaSet;
-use meridian_proto::{CatalogVersion, ChunkId, Epoch, Lsn, Refusal, Ts};
+use meridian_proto::{CatalogVersion, ChunkId, Epoch, Lsn, Rejection, Ts};
 
 use super::chunk::{ChunkState, ReplicaHealth, ShardChunk};
 use super::commit::RecordAuthor;
@@ -34,7 +34,7 @@ pub struct DirectoryGuard<'a>(&'a ChunkRemovals, ChunkId);
 impl<D: Disk> Shard<D> {
     /// Creates an empty replica and opens it; a repeated request only opens it. Only an in-sync replica that the shard
     /// never had may begin empty: nothing was acknowledged without it.
-    pub async fn create_chunk(&self, spec: ChunkSpec) -> Result<(), Refusal> {
+    pub async fn create_chunk(&self, spec: ChunkSpec) -> Result<(), Rejection> {
         let (inner, id) = (self.inner(), spec.chunk);
         inner.check_alive()?;
         if !self.has_had(id) && spec.replicas.in_sync.contains(&inner.options.node) {
@@ -46,7 +46,7 @@ impl<D: Disk> Shard<D> {
 
     /// Gives a replica its role in an epoch. A primary is promoted and logs the table's newest schema before this
     /// returns (R3). An in-sync replica that is not here is damage.
-    pub async fn open_chunk(&self, spec: ChunkSpec) -> Result<(), Refusal> {
+    pub async fn open_chunk(&self, spec: ChunkSpec) -> Result<(), Rejection> {
         let inner = self.inner();
         inner.check_alive()?;
         let chunk = inner.chunk(spec.chunk).map_err(|_| inner.explain_absence(&spec))?;
@@ -70,7 +70,7 @@ impl<D: Disk> Shard<D> {
 
     /// Opens a dropped chunk by the description in its log, since the catalog may not have its table any more (R14).
     /// A chunk that is not here is no error.
-    pub async fn open_dropped(&self, chunk: ChunkId, replicas: ReplicaSet) -> Result<(), Refusal> {
+    pub async fn open_dropped(&self, chunk: ChunkId, replicas: ReplicaSet) -> Result<(), Rejection> {
         let Ok(held) = self.inner().chunk(chunk) else { return Ok(()) };
         let SpecBody { table, schema, sort } = {
             let state = held.state.borrow();
@@ -88,7 +88,7 @@ impl<D: Disk> Shard<D> {
     }
 
     /// Removes the chunk with its files. A chunk that is not here is no error.
-    pub async fn remove_chunk(&self, id: ChunkId) -> Result<(), Refusal> {
+    pub async fn remove_chunk(&self, id: ChunkId) -> Result<(), Rejection> {
         let inner = self.inner();
         inner.check_alive()?;
         let Ok(chunk) = inner.chunk(id) else { return Ok(()) };
@@ -98,19 +98,19 @@ impl<D: Disk> Shard<D> {
 }
 
 impl<D: Disk> Inner<D> {
-    fn explain_absence(&self, spec: &ChunkSpec) -> Refusal {
+    fn explain_absence(&self, spec: &ChunkSpec) -> Rejection {
         let chunk = spec.chunk;
         if self.removals.removed.borrow().contains(&chunk) || !spec.replicas.in_sync.contains(&self.options.node) {
-            return Refusal::NotPrimary { chunk, known: CatalogVersion(0) };
+            return Rejection::NotPrimary { chunk, known: CatalogVersion(0) };
         }
         let directory = layout::chunk_directory(&self.options.directory, chunk);
-        Refusal::Corruption(format!("chunk {chunk} is missing: neither {} nor the log has it", directory.display()))
+        Rejection::Corruption(format!("chunk {chunk} is missing: neither {} nor the log has it", directory.display()))
     }
 
     /// Logs the chunk's removal, then deletes its files. The caller has locked the directory.
-    pub async fn remove(&self, chunk: &Rc<ShardChunk<D>>) -> Result<(), Refusal> {
+    pub async fn remove(&self, chunk: &Rc<ShardChunk<D>>) -> Result<(), Rejection> {
         chunk.note_removal(RemovalEvent::Requested);
-        let removed = Refusal::OutcomeUnknown("the chunk was removed".to_owned());
+        let removed = Rejection::OutcomeUnknown("the chunk was removed".to_owned());
         // No answer of a peer is taken from now on, and a caller that waits for one may hold a lock below.
         if chunk.state.borrow().replica.has_peers() {
             chunk.state.borrow_mut().pending.reject_after(Lsn(0), &removed);
@@ -134,14 +134,14 @@ impl<D: Disk> Inner<D> {
     }
 
     /// Logs a record about a chunk's directory. The log keeps it until the directory is deleted or complete.
-    pub async fn log_local(&self, chunk: ChunkId, epoch: Epoch, local: LocalRecord) -> Result<(), Refusal> {
+    pub async fn log_local(&self, chunk: ChunkId, epoch: Epoch, local: LocalRecord) -> Result<(), Rejection> {
         self.check_alive()?;
         let (waiter, started) = StartedRequest::waiting(());
         self.enqueue(LogRecord::local(chunk, epoch, local), RecordAuthor::Shard(waiter));
         started.finish().await
     }
 
-    pub async fn delete_directory(&self, chunk: ChunkId) -> Result<(), Refusal> {
+    pub async fn delete_directory(&self, chunk: ChunkId) -> Result<(), Rejection> {
         let chunks = layout::chunks_directory(&self.options.directory);
         recovery::remove_chunk_directory(&self.disk, &chunks, chunk)
             .await
@@ -161,9 +161,9 @@ impl ChunkRemovals {
         self.busy.borrow().contains(&chunk)
     }
 
-    pub fn lock_directory(&self, chunk: ChunkId) -> Result<DirectoryGuard<'_>, Refusal> {
+    pub fn lock_directory(&self, chunk: ChunkId) -> Result<DirectoryGuard<'_>, Rejection> {
         if !self.busy.borrow_mut().insert(chunk) {
-            return Err(Refusal::Unavailable(format!("chunk {chunk} is being removed or received")));
+            return Err(Rejection::Unavailable(format!("chunk {chunk} is being removed or received")));
         }
         Ok(DirectoryGuard(self, chunk))
     }

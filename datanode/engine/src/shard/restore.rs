@@ -7,7 +7,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
-use meridian_proto::{ChunkId, Lsn, Refusal, SegmentId, Ts};
+use meridian_proto::{ChunkId, Lsn, Rejection, SegmentId, Ts};
 
 use super::chunk::{ChunkState, ShardChunk};
 use super::live_segment::LiveSegment;
@@ -59,7 +59,7 @@ impl<D: Disk> Shard<D> {
         spec: ChunkSpec,
         input: RestoreInput,
         parts: impl Stream<Item = RestorePart> + Unpin,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         let (inner, id, epoch) = (self.inner(), spec.chunk, spec.replicas.epoch);
         inner.check_alive()?;
         let _claim = inner.removals.lock_directory(id)?;
@@ -75,7 +75,7 @@ impl<D: Disk> Shard<D> {
                 && state.frozen.is_none()
         };
         if !spec.replicas.is_alone() || !old.as_ref().is_none_or(is_unused) {
-            return Err(Refusal::Conflict(format!("chunk {id} is in use")));
+            return Err(Rejection::Conflict(format!("chunk {id} is in use")));
         }
         // From here on no opening creates an empty replica.
         inner.removals.removed.borrow_mut().insert(id);
@@ -87,7 +87,7 @@ impl<D: Disk> Shard<D> {
         }
         match inner.fill_from_backup(&spec, input, parts).await {
             Ok(state) => inner.admit(id, state),
-            Err(refusal) => return inner.delete_directory(id).await.and(Err(refusal)),
+            Err(rejection) => return inner.delete_directory(id).await.and(Err(rejection)),
         }
         Ok(())
     }
@@ -99,12 +99,12 @@ impl<D: Disk> Inner<D> {
         spec: &ChunkSpec,
         input: RestoreInput,
         mut parts: impl Stream<Item = RestorePart> + Unpin,
-    ) -> Result<ChunkState<D>, Refusal> {
+    ) -> Result<ChunkState<D>, Rejection> {
         let (id, epoch) = (spec.chunk, spec.replicas.epoch);
         let name = PathBuf::from(format!("the backup of chunk {}", input.source.chunk));
         let mut manifest = manifest::decode(&input.manifest, input.source, &name)?;
         if Ts(manifest.state.horizon) > input.cut {
-            return Err(Refusal::Protocol(format!("{} does not reach back to {}", name.display(), input.cut)));
+            return Err(Rejection::Protocol(format!("{} does not reach back to {}", name.display(), input.cut)));
         }
         let (directory, arrived_at) = (layout::chunk_directory(&self.options.directory, id), self.wal.end().into());
         self.log_local(id, epoch, LocalRecord::Receiving).await?;
@@ -136,7 +136,7 @@ impl<D: Disk> Inner<D> {
         for unused in received.into_iter().filter(|id| manifest.segments.iter().all(|kept| kept.id() != *id)) {
             self.disk.remove(&layout::segment_path(&directory, unused)).await?;
         }
-        let state = ChunkState::restore(id, &self.options, &manifest).map_err(Refusal::Protocol)?;
+        let state = ChunkState::restore(id, &self.options, &manifest).map_err(Rejection::Protocol)?;
         // A manifest may never name a segment that a power cut can take away.
         self.checked(self.disk.sync_directory(&directory).await)?;
         self.checked(manifest::store(&self.disk, &directory, self.options.owner_of(id), &manifest).await)?;
@@ -149,8 +149,8 @@ impl<D: Disk> Inner<D> {
         (name, source): (PathBuf, SegmentExpectation),
         segment: &SegmentV2,
         parts: &mut (impl Stream<Item = RestorePart> + Unpin),
-    ) -> Result<(), Refusal> {
-        let given_up = || Refusal::Unavailable(format!("the restore of chunk {} was canceled", spec.chunk));
+    ) -> Result<(), Rejection> {
+        let given_up = || Rejection::Unavailable(format!("the restore of chunk {} was canceled", spec.chunk));
         let Some(RestorePart::Tail(tail)) = parts.next().await else { return Err(given_up()) };
         let label =
             SegmentLabel { cluster: self.options.cluster, table: spec.table, chunk: spec.chunk, segment: segment.id() };

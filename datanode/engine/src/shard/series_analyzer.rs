@@ -9,7 +9,7 @@ use arrow::array::RecordBatch;
 use arrow::compute::concat_batches;
 use meridian_proto::rows::batch_bytes;
 use meridian_proto::schema::{TableSchema, nullable_schema};
-use meridian_proto::{ChunkId, Refusal, SchemaVersion, TableId};
+use meridian_proto::{ChunkId, Rejection, SchemaVersion, TableId};
 
 use super::chunk::ShardChunk;
 use super::{Inner, Shard};
@@ -59,7 +59,7 @@ impl<D: Disk> Shard<D> {
         chunk: ChunkId,
         version: SchemaVersion,
         declared: Vec<SeriesCandidate>,
-    ) -> Result<Option<SeriesCandidate>, Refusal> {
+    ) -> Result<Option<SeriesCandidate>, Rejection> {
         let chunk = self.inner().chunk(chunk)?;
         chunk.state.borrow().check_schema(version)?;
         let schema = Arc::clone(&chunk.state.borrow().schema);
@@ -67,13 +67,13 @@ impl<D: Disk> Shard<D> {
             return Ok(None);
         };
         let analyzer = SeriesAnalyzer { inner: self.inner(), chunk: &chunk, schema };
-        let verdict = analyzer.choose(time, declared).await.map_err(|refusal| chunk.explain(refusal))?;
+        let verdict = analyzer.choose(time, declared).await.map_err(|rejection| chunk.explain(rejection))?;
         Ok(if let SeriesVerdict::Chosen(candidate) = verdict { Some(candidate) } else { None })
     }
 }
 
 impl<D: Disk> SeriesAnalyzer<'_, D> {
-    async fn choose(&self, time: usize, declared: Vec<SeriesCandidate>) -> Result<SeriesVerdict, Refusal> {
+    async fn choose(&self, time: usize, declared: Vec<SeriesCandidate>) -> Result<SeriesVerdict, Rejection> {
         let by_keys = self.judge(declared).await?;
         if matches!(by_keys, SeriesVerdict::Chosen(_) | SeriesVerdict::TooEarly) {
             return Ok(by_keys);
@@ -87,7 +87,7 @@ impl<D: Disk> SeriesAnalyzer<'_, D> {
         }
     }
 
-    async fn sample(&self) -> Result<RecordBatch, Refusal> {
+    async fn sample(&self) -> Result<RecordBatch, Rejection> {
         let (mut batches, mut rows, mut bytes) = (Vec::new(), 0, 0);
         let all: Vec<usize> = (0..self.schema.columns.len()).collect();
         self.visit(&all, &mut |batch| {
@@ -104,7 +104,7 @@ impl<D: Disk> SeriesAnalyzer<'_, D> {
     }
 
     /// Counts the series of all candidates in one pass over the chunk.
-    async fn judge(&self, mut candidates: Vec<SeriesCandidate>) -> Result<SeriesVerdict, Refusal> {
+    async fn judge(&self, mut candidates: Vec<SeriesCandidate>) -> Result<SeriesVerdict, Rejection> {
         if candidates.is_empty() {
             return Ok(SeriesVerdict::None);
         }
@@ -123,7 +123,7 @@ impl<D: Disk> SeriesAnalyzer<'_, D> {
     }
 
     /// Passes some columns of the rows in memory, and then of those in segments.
-    async fn visit(&self, positions: &[usize], visitor: &mut Visitor<'_>) -> Result<(), Refusal> {
+    async fn visit(&self, positions: &[usize], visitor: &mut Visitor<'_>) -> Result<(), Rejection> {
         let (memory, segments) = {
             let state = self.chunk.state.borrow();
             state.check_schema(self.schema.version)?;

@@ -18,7 +18,7 @@ use arrow::datatypes::{Schema, SchemaRef};
 use arrow::error::ArrowError;
 use arrow::row::SortField;
 use futures::future::join;
-use meridian_proto::Refusal;
+use meridian_proto::Rejection;
 
 use self::fresh::MemtableSource;
 use self::loose::UnsortedSource;
@@ -33,12 +33,12 @@ use super::open_row_group::OpenRowGroup;
 use super::stream::{row_bytes, rows as flaw};
 use crate::disk::{Disk, LocalDisk};
 use crate::error::EngineError;
-use crate::leaf::{MemoryScan, ReadStrategy, ScanCache, SeriesPredicate, SortedBy};
 use crate::memtable::VisibleRows;
 use crate::order::SortKeyEncoder;
 use crate::pace::{self, breathe};
 use crate::scan::{BATCH_ROWS_MAX, ScanSpec, ScanStatistics, SortColumn};
 use crate::segment::ReadAhead;
+use crate::strategies::{MemoryScan, ReadStrategy, ScanCache, SeriesPredicate, SortedBy};
 
 /// Memory of the decoded rows that wait in all sources together, about. 16 MiB are 40 Ki rows of 400 bytes.
 const WAITING_BYTES_MAX: usize = 16 << 20;
@@ -119,16 +119,16 @@ enum UnreadRows<D: Disk> {
 }
 
 impl<D: Disk> SortedStream<D> {
-    pub(super) fn new(inner: &Inner<D>, scan: SortedScan, parts: Vec<ScannedChunk<D>>) -> Result<Self, Refusal> {
+    pub(super) fn new(inner: &Inner<D>, scan: SortedScan, parts: Vec<ScannedChunk<D>>) -> Result<Self, Rejection> {
         let Some(first) = parts.first() else {
-            return Err(Refusal::Protocol("a sorted scan of no chunk".to_owned()));
+            return Err(Rejection::Protocol("a sorted scan of no chunk".to_owned()));
         };
         let sorted_by = sorted_by(scan.order, first, &scan.scans[0].columns)?;
         let fields = first.columns.iter().map(|column| column.sql_type.field(&column.name, !column.not_null));
         let reading = SortedContext {
             disk: inner.disk.clone(),
             opened: Rc::clone(&inner.opened),
-            cache: Rc::clone(&inner.leaf_cache),
+            cache: Rc::clone(&inner.scan_cache),
             predicates: scan.predicates,
             sorted_by: Rc::new(sorted_by),
             projected: Arc::new(Schema::new(fields.collect::<Vec<_>>())),
@@ -171,17 +171,17 @@ impl<D: Disk> SortedStream<D> {
 
     /// The next rows, at most `batch_rows` of them. Now and then the batch is empty, so that the caller can stop the
     /// scan.
-    pub async fn next(&mut self) -> Option<Result<RecordBatch, Refusal>> {
+    pub async fn next(&mut self) -> Option<Result<RecordBatch, Rejection>> {
         let next = self.advance().await;
         // An abort takes back the reader's tombstones at once, also in the middle of a scan.
         let mut readers = self.reading.parts.iter().filter(|part| part.view.own.is_some());
         readers.find_map(|part| part.chunk.state.borrow().replica.check_reader(part.view.own).err()).map(Err).or(next)
     }
 
-    async fn advance(&mut self) -> Option<Result<RecordBatch, Refusal>> {
+    async fn advance(&mut self) -> Option<Result<RecordBatch, Rejection>> {
         for part in std::mem::take(&mut self.unopened) {
-            if let Err(refusal) = self.add_part(part) {
-                return Some(Err(self.give_up(refusal)));
+            if let Err(rejection) = self.add_part(part) {
+                return Some(Err(self.give_up(rejection)));
             }
             breathe().await;
         }
@@ -207,7 +207,7 @@ impl<D: Disk> SortedStream<D> {
             }
             match self.step().await {
                 Ok(has_read) => steps += usize::from(has_read),
-                Err(refusal) => return Some(Err(self.give_up(refusal))),
+                Err(rejection) => return Some(Err(self.give_up(rejection))),
             }
         }
     }
@@ -217,7 +217,7 @@ impl<D: Disk> SortedStream<D> {
         self.reading.statistics
     }
 
-    fn add_part(&mut self, mut part: ScannedChunk<D>) -> Result<(), Refusal> {
+    fn add_part(&mut self, mut part: ScannedChunk<D>) -> Result<(), Rejection> {
         let memory = std::mem::take(&mut part.memory);
         let part = &Rc::new(part);
         self.reading.parts.push(Rc::clone(part));
@@ -236,7 +236,7 @@ impl<D: Disk> SortedStream<D> {
         self.add_memory(part, memory.plain)
     }
 
-    fn add_memory(&mut self, part: &Rc<ScannedChunk<D>>, batches: Vec<VisibleRows>) -> Result<(), Refusal> {
+    fn add_memory(&mut self, part: &Rc<ScannedChunk<D>>, batches: Vec<VisibleRows>) -> Result<(), Rejection> {
         for (bound, batches) in part.memory_sources(batches, &self.reading.sorted_by)? {
             self.add(bound, UnreadRows::Memory(Rc::clone(part), batches));
         }
@@ -249,7 +249,7 @@ impl<D: Disk> SortedStream<D> {
     }
 
     /// Ends the scan after a failure: no partial answers.
-    fn give_up(&mut self, refusal: Refusal) -> Refusal {
+    fn give_up(&mut self, rejection: Rejection) -> Rejection {
         self.least.clear();
         self.ahead = None;
         self.sources.clear();
@@ -257,7 +257,7 @@ impl<D: Disk> SortedStream<D> {
         self.taken_rows = 0;
         self.ready.clear();
         self.reading.permit = None;
-        self.reading.parts.iter().fold(refusal, |refusal, part| part.chunk.explain(refusal))
+        self.reading.parts.iter().fold(rejection, |rejection, part| part.chunk.explain(rejection))
     }
 
     fn take_ready(&mut self) -> Option<RecordBatch> {
@@ -280,7 +280,7 @@ impl<D: Disk> SortedStream<D> {
     }
 
     /// Takes rows from the source with the least key, or reads further there; true when it has read.
-    async fn step(&mut self) -> Result<bool, Refusal> {
+    async fn step(&mut self) -> Result<bool, Rejection> {
         let Some(Reverse((_, at))) = self.least.pop() else { return Ok(false) };
         let has_read = self.sources[at].stretches.is_empty();
         if has_read {
@@ -326,7 +326,7 @@ impl<D: Disk> SortedStream<D> {
     }
 
     /// Takes the rows that no row of another source can precede.
-    async fn take_from(&mut self, at: usize) -> Result<(), Refusal> {
+    async fn take_from(&mut self, at: usize) -> Result<(), Rejection> {
         let other = self.least.peek().map(|Reverse((key, _))| key);
         let Some(stretch) = self.sources[at].stretches.front_mut() else { return Ok(()) };
         let rows = stretch.take_upto(other, &self.reading.sorted_by.keys).await.map_err(flaw)?;
@@ -340,7 +340,7 @@ impl<D: Disk> SortedStream<D> {
         Ok(())
     }
 
-    async fn read_on(&mut self, at: usize) -> Result<(), Refusal> {
+    async fn read_on(&mut self, at: usize) -> Result<(), Rejection> {
         let rest = std::mem::replace(&mut self.sources[at].rest, UnreadRows::Nothing);
         match rest {
             UnreadRows::Nothing => Ok(()),
@@ -441,7 +441,7 @@ impl<D: Disk> SortedContext<D> {
 
     /// Number of rows to read at once: a fair share of the memory that all sources may use. Only the first call waits
     /// for memory.
-    async fn rows_wanted(&mut self) -> Result<usize, Refusal> {
+    async fn rows_wanted(&mut self) -> Result<usize, Rejection> {
         if self.permit.is_none() {
             self.permit = Some(self.held.take(self.row_bytes * self.load_rows).await?);
         }
@@ -460,15 +460,20 @@ impl<D: Disk> SortedContext<D> {
 }
 
 /// Checks that the order's columns are among those read.
-fn sorted_by<D: Disk>(order: Vec<SortColumn>, part: &ScannedChunk<D>, columns: &[usize]) -> Result<SortedBy, Refusal> {
+fn sorted_by<D: Disk>(
+    order: Vec<SortColumn>,
+    part: &ScannedChunk<D>,
+    columns: &[usize],
+) -> Result<SortedBy, Rejection> {
     let (mut positions, mut fields) = (Vec::new(), Vec::new());
     for by in &order {
         let position = columns.iter().position(|column| *column == by.column);
-        let position = position.ok_or_else(|| Refusal::Protocol("an order by a column that is not read".to_owned()))?;
+        let position =
+            position.ok_or_else(|| Rejection::Protocol("an order by a column that is not read".to_owned()))?;
         let options = arrow::compute::SortOptions { descending: by.descending, nulls_first: by.nulls_first };
         positions.push(position);
         fields.push(SortField::new_with_options(part.columns[position].sql_type.arrow(), options));
     }
-    let keys = SortKeyEncoder::over(positions, fields).map_err(|error: ArrowError| Refusal::from(flaw(error)))?;
+    let keys = SortKeyEncoder::over(positions, fields).map_err(|error: ArrowError| Rejection::from(flaw(error)))?;
     Ok(SortedBy { columns: order, keys })
 }

@@ -5,7 +5,7 @@
 
 use std::rc::Rc;
 
-use meridian_proto::Refusal;
+use meridian_proto::Rejection;
 use tracing::{info, warn};
 
 use super::Inner;
@@ -68,6 +68,6 @@ impl<D: Disk> Inner<D> {
 }
 
 /// The rejection of writes while the disk is full.
-pub(super) fn read_only() -> Refusal {
-    Refusal::DiskFull("the shard is read-only until there is space on its disk; drop chunks or add space".to_owned())
+pub(super) fn read_only() -> Rejection {
+    Rejection::DiskFull("the shard is read-only until there is space on its disk; drop chunks or add space".to_owned())
 }

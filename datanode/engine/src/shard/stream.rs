@@ -13,7 +13,7 @@ use arrow::datatypes::{Schema, SchemaRef};
 use arrow::error::ArrowError;
 use futures::future::join;
 use meridian_proto::schema::{Column, TableSchema};
-use meridian_proto::{ClusterId, Refusal, Ts};
+use meridian_proto::{ClusterId, Rejection, Ts};
 
 use self::top::TopScan;
 use super::Inner;
@@ -25,12 +25,12 @@ use super::open_row_group::OpenRowGroup;
 use crate::disk::{Disk, LocalDisk};
 use crate::error::EngineError;
 use crate::index::IndexLookup;
-use crate::leaf::{EncodedRows, MemoryRequest, ReadStrategy, RowGroupScan, ScanCache, SeriesPredicate};
 use crate::memtable::{MemoryRows, VisibleRows};
 use crate::pace::breathe;
 use crate::scan::{BATCH_ROWS_MAX, ScanSpec, ScanStatistics, ValueBound, paced_batch_rows};
 use crate::segment::ReadAhead;
 use crate::statistics::FactAnswers;
+use crate::strategies::{EncodedRows, MemoryRequest, ReadStrategy, RowGroupScan, ScanCache, SeriesPredicate};
 use crate::visibility::ReaderView;
 
 /// Batches with fewer rows are joined with the next ones.
@@ -102,13 +102,13 @@ impl<D: Disk> ScanStream<D> {
         chunk: Rc<ShardChunk<D>>,
         scan: ScanSpec,
         want: ReadStrategy,
-    ) -> Result<Self, Refusal> {
+    ) -> Result<Self, Rejection> {
         let view = ReaderView::of(&scan);
         let state = chunk.state.borrow();
         let schema = std::sync::Arc::clone(&state.schema);
         let column = |position: &usize| schema.columns.get(*position).cloned();
         let columns = scan.columns.iter().map(column).collect::<Option<Vec<_>>>();
-        let columns = columns.ok_or_else(|| Refusal::Protocol("a scan of a column that is not there".to_owned()))?;
+        let columns = columns.ok_or_else(|| Rejection::Protocol("a scan of a column that is not there".to_owned()))?;
         let fields: Vec<_> =
             columns.iter().map(|column| column.sql_type.field(&column.name, !column.not_null)).collect();
         let (seen, unseen): (Vec<_>, Vec<_>) = state.segments.iter().cloned().partition(|segment| {
@@ -145,7 +145,7 @@ impl<D: Disk> ScanStream<D> {
             batch_rows: scan.batch_rows.clamp(1, BATCH_ROWS_MAX),
             facts: if let ReadStrategy::Facts(facts) = &want { Some(FactAnswers::new(facts.clone())) } else { None },
             want,
-            cache: Rc::clone(&inner.leaf_cache),
+            cache: Rc::clone(&inner.scan_cache),
             segments: seen.into(),
             tombstones,
             row_groups: VecDeque::new(),
@@ -198,13 +198,13 @@ impl<D: Disk> ScanStream<D> {
 
     /// The next rows, at most `batch_rows` of them. Now and then the batch is empty, so that the caller can stop the
     /// scan.
-    pub async fn next(&mut self) -> Option<Result<RecordBatch, Refusal>> {
+    pub async fn next(&mut self) -> Option<Result<RecordBatch, Rejection>> {
         let next = self.advance().await;
         // An abort takes back the reader's tombstones at once, also in the middle of a scan.
         self.chunk.state.borrow().replica.check_reader(self.view.own).err().map(Err).or(next)
     }
 
-    async fn advance(&mut self) -> Option<Result<RecordBatch, Refusal>> {
+    async fn advance(&mut self) -> Option<Result<RecordBatch, Rejection>> {
         let mut steps = 0;
         loop {
             breathe().await;
@@ -225,14 +225,14 @@ impl<D: Disk> ScanStream<D> {
             steps += 1;
             match self.read_more().await {
                 Ok(more) => self.is_drained = !more,
-                Err(refusal) => {
+                Err(rejection) => {
                     // Damage ends the scan: no partial answers.
                     self.segments.clear();
                     self.row_groups.clear();
                     self.memory.clear();
                     self.ready.clear();
                     self.is_drained = true;
-                    return Some(Err(self.chunk.explain(refusal)));
+                    return Some(Err(self.chunk.explain(rejection)));
                 }
             }
         }
@@ -291,7 +291,7 @@ impl<D: Disk> ScanStream<D> {
     }
 
     /// Reads more rows into `ready`; false when nothing is left to read.
-    async fn read_more(&mut self) -> Result<bool, Refusal> {
+    async fn read_more(&mut self) -> Result<bool, Rejection> {
         if let Some(memory) = self.unread_memory.take() {
             self.open_memory(memory).await?;
         }
@@ -422,7 +422,7 @@ impl<D: Disk> ScanStream<D> {
     }
 
     /// Reads the sought rows of a row group that new tombstones may have hit, if they are few. False: nothing was read.
-    async fn look_up(&mut self, group: &OpenRowGroup<D>) -> Result<bool, Refusal> {
+    async fn look_up(&mut self, group: &OpenRowGroup<D>) -> Result<bool, Rejection> {
         let Some(sought) = &self.sought else { return Ok(false) };
         let Some(span) = group.segment.unmatched(&group.reader, group.row_group, &self.tombstones) else {
             return Ok(false);
@@ -438,7 +438,7 @@ impl<D: Disk> ScanStream<D> {
         Ok(true)
     }
 
-    async fn read_row_group(&mut self, group: &OpenRowGroup<D>) -> Result<(), Refusal> {
+    async fn read_row_group(&mut self, group: &OpenRowGroup<D>) -> Result<(), Rejection> {
         // The old versions of a row that is updated all the time fill whole row groups.
         let hidden = self.sought.as_ref().and_then(|_| group.segment.hits.hidden(group.row_group, &self.view));
         if hidden.is_some_and(|hidden| hidden.len() == group.reader.row_group(group.row_group).rows) {

@@ -13,7 +13,7 @@ use std::time::Duration;
 use futures::future::{Either, select};
 use futures::{StreamExt, stream};
 use meridian_proto::sqlstate::{DATA_CORRUPTED, OBJECT_IN_USE, OBJECT_NOT_IN_PREREQUISITE_STATE};
-use meridian_proto::{ChunkId, Epoch, Lsn, Refusal, SegmentId};
+use meridian_proto::{ChunkId, Epoch, Lsn, Rejection, SegmentId};
 use tracing::info;
 
 use super::capture::SegmentBytes;
@@ -72,8 +72,8 @@ impl<D: Disk> Shard<D> {
         id: ChunkId,
         epoch: Epoch,
         order: Option<CompressionOrder>,
-        confirm: impl AsyncFnOnce(Vec<TieredSegment>) -> Result<(), Refusal> + 'static,
-    ) -> Result<TierOutcome, Refusal> {
+        confirm: impl AsyncFnOnce(Vec<TieredSegment>) -> Result<(), Rejection> + 'static,
+    ) -> Result<TierOutcome, Rejection> {
         let (inner, chunk) = (Rc::clone(self.inner()), self.inner().chunk(id)?);
         inner.check_alive()?;
         chunk.state.borrow().replica.check(epoch)?;
@@ -111,7 +111,7 @@ impl<D: Disk> Shard<D> {
 
     /// The objects that a replica, a round or a reader may still need (R40). Any other object that existed when the
     /// catalog last confirmed this epoch is garbage for ever.
-    pub fn needed_objects(&self, id: ChunkId, epoch: Epoch) -> Result<BTreeSet<SegmentId>, Refusal> {
+    pub fn needed_objects(&self, id: ChunkId, epoch: Epoch) -> Result<BTreeSet<SegmentId>, Rejection> {
         self.inner().check_alive()?;
         let chunk = self.inner().chunk(id)?;
         let state = chunk.state.borrow();
@@ -135,7 +135,7 @@ impl<D: Disk> Shard<D> {
     }
 
     /// The objects that a scan of the chunk reads.
-    pub fn tiered_objects(&self, id: ChunkId) -> Result<Vec<TieredSegment>, Refusal> {
+    pub fn tiered_objects(&self, id: ChunkId) -> Result<Vec<TieredSegment>, Rejection> {
         let chunk = self.inner().chunk(id)?;
         let state = chunk.state.borrow();
         let objects = state.segments.iter().filter(|segment| segment.stored.is_object());
@@ -167,7 +167,7 @@ impl<D: Disk> Inner<D> {
         epoch: Epoch,
         order: Option<RowOrder>,
         objects: &Arc<dyn TierBackend>,
-    ) -> Result<Round, Refusal> {
+    ) -> Result<Round, Rejection> {
         let deadline = executor::now() + QUIET_WAIT;
         while chunk.state.borrow().replica.quiet_end(epoch).is_err() && executor::now() < deadline {
             executor::sleep(QUIET_LOOK).await;
@@ -208,7 +208,7 @@ impl<D: Disk> Inner<D> {
     }
 
     /// The tombstones that the round purges, and a record with the others.
-    fn split_tombstones(&self, state: &ChunkState<D>) -> Result<(PurgedTombstones, TierV1), Refusal> {
+    fn split_tombstones(&self, state: &ChunkState<D>) -> Result<(PurgedTombstones, TierV1), Rejection> {
         let (folded, expired) =
             (state.replica.state(), state.expired_tombstones(executor::now(), self.options.history));
         let mut left = folded.tombstones.all();
@@ -220,7 +220,7 @@ impl<D: Disk> Inner<D> {
         let horizon =
             expired.iter().filter_map(|(_, tombstone)| tombstone.commit()).fold(folded.gc_horizon, Ord::max).0;
         let (tombstones, compression) = (left.iter().map(TombstoneV3::of).collect(), state.files.compression.clone());
-        let record = TierV1 { objects: Vec::new(), deletions: tombstones, horizon, compression };
+        let record = TierV1 { objects: Vec::new(), tombstones, horizon, compression };
         Ok((expired.into_iter().map(|(_, tombstone)| tombstone).collect(), record))
     }
 
@@ -262,8 +262,8 @@ impl<D: Disk> Inner<D> {
         epoch: Epoch,
         Round { begun, record, fresh }: Round,
         objects: &dyn TierBackend,
-        confirm: impl AsyncFnOnce(Vec<TieredSegment>) -> Result<(), Refusal>,
-    ) -> Result<TierOutcome, Refusal> {
+        confirm: impl AsyncFnOnce(Vec<TieredSegment>) -> Result<(), Rejection>,
+    ) -> Result<TierOutcome, Rejection> {
         let (started, bytes) = (executor::now(), fresh.iter().map(|object| object.bytes).sum());
         let uploads = async {
             for object in &fresh {
@@ -291,7 +291,7 @@ impl<D: Disk> Inner<D> {
         chunk: &ShardChunk<D>,
         object: TieredSegment,
         objects: &dyn TierBackend,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         let opened = async {
             let file =
                 SegmentFile::Local(self.disk.open(&layout::segment_path(&chunk.directory, object.segment)).await?);
@@ -314,6 +314,6 @@ fn object_of(chunk: ChunkId, segment: &SegmentV2) -> TieredSegment {
     TieredSegment { chunk, segment: segment.id(), bytes: segment.file_bytes }
 }
 
-fn failure(sqlstate: &str, message: String) -> Refusal {
-    Refusal::Statement { sqlstate: sqlstate.to_owned(), message }
+fn failure(sqlstate: &str, message: String) -> Rejection {
+    Rejection::Statement { sqlstate: sqlstate.to_owned(), message }
 }

@@ -3,7 +3,7 @@
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 
-use meridian_proto::{ChunkId, Refusal, SegmentId};
+use meridian_proto::{ChunkId, Rejection, SegmentId};
 
 use super::chunk::{ReplicaHealth, ShardChunk};
 use super::{Inner, Shard};
@@ -20,10 +20,10 @@ impl<D: Disk> Shard<D> {
     pub async fn verify_chunk(
         &self,
         id: ChunkId,
-        pace: &impl AsyncFn(u64) -> Result<(), Refusal>,
-    ) -> Result<(), Refusal> {
+        pace: &impl AsyncFn(u64) -> Result<(), Rejection>,
+    ) -> Result<(), Rejection> {
         let chunk = self.inner().chunk(id)?;
-        self.inner().verify_files(&chunk, pace).await.map_err(|refusal| chunk.explain(refusal))?;
+        self.inner().verify_files(&chunk, pace).await.map_err(|rejection| chunk.explain(rejection))?;
         if chunk.health.get() == ReplicaHealth::Suspect {
             chunk.health.set(ReplicaHealth::Sound);
         }
@@ -31,7 +31,7 @@ impl<D: Disk> Shard<D> {
     }
 
     /// Verifies all checksums of a segment in the tier, with the bytes that `objects` gives.
-    pub async fn verify_object(&self, objects: &Arc<dyn TierBackend>, object: TieredSegment) -> Result<(), Refusal> {
+    pub async fn verify_object(&self, objects: &Arc<dyn TierBackend>, object: TieredSegment) -> Result<(), Rejection> {
         let cluster = self.inner().options.cluster;
         let expected = SegmentExpectation { cluster, chunk: object.chunk, segment: object.segment };
         let reader = SegmentReader::of(SegmentFile::<D::File>::tiered(Some(objects), object)?, expected).await?;
@@ -61,8 +61,8 @@ impl<D: Disk> Inner<D> {
     async fn verify_files(
         &self,
         chunk: &ShardChunk<D>,
-        pace: &impl AsyncFn(u64) -> Result<(), Refusal>,
-    ) -> Result<(), Refusal> {
+        pace: &impl AsyncFn(u64) -> Result<(), Rejection>,
+    ) -> Result<(), Rejection> {
         let has_manifest = chunk.state.borrow().files.has_manifest;
         if has_manifest {
             let _flushing = chunk.flushing.lock().await;
@@ -80,8 +80,8 @@ impl<D: Disk> Inner<D> {
         &self,
         chunk: ChunkId,
         segment: SegmentId,
-        pace: &impl AsyncFn(u64) -> Result<(), Refusal>,
-    ) -> Result<(), Refusal> {
+        pace: &impl AsyncFn(u64) -> Result<(), Rejection>,
+    ) -> Result<(), Rejection> {
         let directory = layout::chunk_directory(&self.options.directory, chunk);
         let expected = SegmentExpectation { cluster: self.options.cluster, chunk, segment };
         let reader = SegmentReader::open(&self.disk, &directory, expected).await?;

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use arrow::array::RecordBatch;
-use meridian_proto::Refusal;
+use meridian_proto::Rejection;
 use meridian_proto::row_hash::numbers_of_times;
 use meridian_proto::rows::decode_rows;
 use meridian_proto::sqlstate::PROGRAM_LIMIT_EXCEEDED;
@@ -30,23 +30,23 @@ pub struct AppendedWrite<D: Disk> {
 
 impl<D: Disk> Shard<D> {
     /// Appends rows; they are acknowledged when it returns. A repeated write gets the answer of its original (R10).
-    pub async fn write(&self, write: ReplicaWrite) -> Result<WriteAck, Refusal> {
+    pub async fn write(&self, write: ReplicaWrite) -> Result<WriteAck, Rejection> {
         self.append(write).await?.acknowledged().await
     }
 
     /// Whether the log has this write already (R10).
-    pub fn has_write(&self, write: &ReplicaWrite) -> Result<bool, Refusal> {
+    pub fn has_write(&self, write: &ReplicaWrite) -> Result<bool, Rejection> {
         Ok(self.inner().chunk(write.chunk)?.state.borrow().replica.known(write)?.is_some())
     }
 
     /// The first half of [`Self::write`], which waits for no disk.
-    pub async fn append(&self, write: ReplicaWrite) -> Result<AppendedWrite<D>, Refusal> {
+    pub async fn append(&self, write: ReplicaWrite) -> Result<AppendedWrite<D>, Rejection> {
         self.wait_for_room(&write).await?;
         self.append_now(&write, &[])
     }
 
     /// Returns when the shard has memory and disk space for the write.
-    pub async fn wait_for_room(&self, write: &ReplicaWrite) -> Result<(), Refusal> {
+    pub async fn wait_for_room(&self, write: &ReplicaWrite) -> Result<(), Rejection> {
         let inner = self.inner();
         inner.check_alive()?;
         let chunk = inner.chunk(write.chunk)?;
@@ -54,7 +54,7 @@ impl<D: Disk> Shard<D> {
         if is_new {
             if write.rows.len() > WRITE_BYTES_MAX {
                 let message = format!("a row of {} bytes is too long, {WRITE_BYTES_MAX} are allowed", write.rows.len());
-                return Err(Refusal::Statement { sqlstate: PROGRAM_LIMIT_EXCEEDED.to_owned(), message });
+                return Err(Rejection::Statement { sqlstate: PROGRAM_LIMIT_EXCEEDED.to_owned(), message });
             }
             if inner.is_read_only() {
                 return Err(read_only());
@@ -66,7 +66,7 @@ impl<D: Disk> Shard<D> {
     }
 
     /// Appends a write after [`Self::wait_for_room`]. In `kept_columns` each deleted row equals an added one.
-    pub fn append_now(&self, write: &ReplicaWrite, kept_columns: &[u32]) -> Result<AppendedWrite<D>, Refusal> {
+    pub fn append_now(&self, write: &ReplicaWrite, kept_columns: &[u32]) -> Result<AppendedWrite<D>, Rejection> {
         let chunk = self.inner().chunk(write.chunk)?;
         let started = self.inner().start(&chunk, |state| state.write(write, kept_columns))?;
         Ok(AppendedWrite { chunk, started })
@@ -79,7 +79,7 @@ impl<D: Disk> AppendedWrite<D> {
         self.started.answer.row_count
     }
 
-    pub async fn acknowledged(self) -> Result<WriteAck, Refusal> {
+    pub async fn acknowledged(self) -> Result<WriteAck, Rejection> {
         let WriteAnswer { commit, row_count } = self.started.finish().await?;
         // R4: read only now, when the intent is visible. An earlier reader has raised the value, a later one finds the
         // intent.
@@ -89,13 +89,13 @@ impl<D: Disk> AppendedWrite<D> {
 }
 
 impl<D: Disk> ChunkState<D> {
-    fn write(&mut self, write: &ReplicaWrite, kept_columns: &[u32]) -> Result<ReplicaReply<WriteAnswer>, Refusal> {
+    fn write(&mut self, write: &ReplicaWrite, kept_columns: &[u32]) -> Result<ReplicaReply<WriteAnswer>, Rejection> {
         // While the write waited for memory, its original or a new schema may have arrived.
         if let Some(step) = self.replica.known(write)? {
             return Ok(step);
         }
         if write.schema_version != self.schema.version {
-            return Err(Refusal::SchemaVersion { asked: write.schema_version, current: self.schema.version });
+            return Err(Rejection::SchemaVersion { asked: write.schema_version, current: self.schema.version });
         }
         let batch = decode_rows(&write.rows, &self.arrow)?;
         let cover = self.time_cover(&batch).unwrap_or_default();

@@ -8,7 +8,7 @@ use futures::future::join_all;
 use meridian_engine::ResolvedSequences;
 use meridian_engine::replica::ReplicaReply;
 use meridian_engine::visibility::ReaderView;
-use meridian_proto::{CatalogVersion, ChunkId, Lsn, NodeId, ProducerId, Refusal, Sequence, TransactionId, Ts};
+use meridian_proto::{CatalogVersion, ChunkId, Lsn, NodeId, ProducerId, Rejection, Sequence, TransactionId, Ts};
 
 use super::meta::{CATALOG, SimCatalog, SimMember};
 use super::node::{SimNode, elsewhere};
@@ -75,13 +75,14 @@ impl SimGateway {
         TransactionId { producer: self.producer, sequence }
     }
 
-    pub async fn snapshot(&self) -> Result<SimSnapshot, Refusal> {
+    pub async fn snapshot(&self) -> Result<SimSnapshot, Rejection> {
         let told = self.cluster().history.borrow().told_upto;
         let (timestamp, version) = match self.cached.take() {
             Some(cached) => cached,
             None => {
                 // No statement has begun without a timestamp, so nothing can be unknown (R25).
-                let fresh = self.member.timestamp().await.map_err(|_| Refusal::Unavailable("no oracle".to_owned()))?;
+                let fresh =
+                    self.member.timestamp().await.map_err(|_| Rejection::Unavailable("no oracle".to_owned()))?;
                 self.cached.set(self.cluster().has(Plant::CachedTimestamp).then_some(fresh));
                 fresh
             }
@@ -95,11 +96,11 @@ impl SimGateway {
     pub(super) async fn call_with_retries<T: Clone + 'static>(
         &self,
         chunk: ChunkId,
-        serve: impl AsyncFnOnce(Rc<SimNode>, SimRoute) -> Result<T, Refusal> + Clone + 'static,
-    ) -> Result<T, Refusal> {
+        serve: impl AsyncFnOnce(Rc<SimNode>, SimRoute) -> Result<T, Rejection> + Clone + 'static,
+    ) -> Result<T, Rejection> {
         for attempt in 1..ATTEMPTS_MAX {
             match self.member.ask(chunk, serve.clone()).await {
-                Err(refusal) if refusal.is_routing() || matches!(refusal, Refusal::OutcomeUnknown(_)) => {}
+                Err(rejection) if rejection.is_routing() || matches!(rejection, Rejection::OutcomeUnknown(_)) => {}
                 answer => return answer,
             }
             self.member.process.sleep(3 * attempt).await;
@@ -110,7 +111,7 @@ impl SimGateway {
     }
 
     /// Reads one chunk at its primary (R28).
-    pub async fn read(&self, at: &SimSnapshot, chunk: ChunkId) -> Result<Vec<SimRow>, Refusal> {
+    pub async fn read(&self, at: &SimSnapshot, chunk: ChunkId) -> Result<Vec<SimRow>, Rejection> {
         let snapshot = at.timestamp;
         if self.cluster().has(Plant::BackupServesReads)
             && let Some(backup) = self.cluster().set_of(chunk).in_sync.last()
@@ -128,7 +129,7 @@ impl SimGateway {
     }
 
     /// Reads the rows of one key, past the writes of other keys (R48).
-    pub async fn read_key(&self, at: &SimSnapshot, chunk: ChunkId, key: u8) -> Result<Vec<SimRow>, Refusal> {
+    pub async fn read_key(&self, at: &SimSnapshot, chunk: ChunkId, key: u8) -> Result<Vec<SimRow>, Rejection> {
         let snapshot = at.timestamp;
         let read = async move |node: Rc<SimNode>, route| {
             let (view, lsn) = node.begin_read(route, snapshot, Some(key)).await?;
@@ -146,7 +147,7 @@ impl SimGateway {
         at: &SimSnapshot,
         chunk: ChunkId,
         replica: NodeId,
-    ) -> Result<Vec<SimRow>, Refusal> {
+    ) -> Result<Vec<SimRow>, Rejection> {
         let snapshot = at.timestamp;
         let (view, lsn) = self
             .call_with_retries(chunk, async move |node, route| node.begin_read(route, snapshot, None).await)
@@ -156,7 +157,7 @@ impl SimGateway {
     }
 
     /// Reads the catalog and all chunks; returns the number of rows in the chunks.
-    pub async fn read_all(&self, at: &SimSnapshot) -> Result<usize, Refusal> {
+    pub async fn read_all(&self, at: &SimSnapshot) -> Result<usize, Rejection> {
         let defined = at.view.definitions.iter().filter(|(_, commit)| *commit <= at.timestamp);
         self.note_read(at, CATALOG, defined.map(|(row, _)| *row).collect());
         // A statement takes a chunk that its view lacks for empty.
@@ -166,13 +167,13 @@ impl SimGateway {
     }
 
     /// Counts all rows at a new snapshot.
-    pub async fn count(&self) -> Result<usize, Refusal> {
+    pub async fn count(&self) -> Result<usize, Rejection> {
         self.read_all(&self.snapshot().await?).await
     }
 
     /// Prepares the scan that proves the enforced constraint: fences the chunk and waits for its write intents (R17).
     /// No violating row may commit above the snapshot that the scan then takes.
-    pub async fn prove(&self, chunk: ChunkId) -> Result<(), Refusal> {
+    pub async fn prove(&self, chunk: ChunkId) -> Result<(), Rejection> {
         assert!(self.snapshot().await?.view.is_enforcing(), "a constraint is enforced before it is proven");
         let drained = async move |node: Rc<SimNode>, route| {
             node.serve(route, |of| {

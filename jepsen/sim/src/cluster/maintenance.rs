@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use meridian_engine::replica::{CommitRecord, ReplicaReply};
 use meridian_meta::failover::LogEnd;
-use meridian_proto::{ChunkId, Refusal, TransactionId, Ts};
+use meridian_proto::{ChunkId, Rejection, TransactionId, Ts};
 
 use super::meta::{CATALOG, SimCatalog, SimHeartbeat};
 use super::network::META;
@@ -107,7 +107,7 @@ impl SimNode {
         route: SimRoute,
         transaction: TransactionId,
         record_chunk: ChunkId,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         let abandon = async move |node: Rc<Self>, route| match node.is_silent(transaction) {
             true => node.serve_as_record_chunk(route, |chunk| chunk.replica.abandon(transaction)).await.map(drop),
             false => Ok(()),
@@ -120,7 +120,7 @@ impl SimNode {
         };
         let outcome = match abandoned {
             // R14: a commit record's chunk leaves the catalog only when all participants have logged its commits.
-            Err(Refusal::Dropping(_)) => Some(None),
+            Err(Rejection::Dropping(_)) => Some(None),
             _ => self.ask_record_chunk(record_chunk, transaction, Ts(0)).await?,
         };
         let Some(commit) = outcome else { return Ok(()) };
@@ -129,11 +129,11 @@ impl SimNode {
     }
 
     /// Passes on a dropped chunk's commit records, then has the catalog forget it (R14).
-    async fn retire(self: Rc<Self>, route: SimRoute) -> Result<(), Refusal> {
+    async fn retire(self: Rc<Self>, route: SimRoute) -> Result<(), Rejection> {
         let decisions = self
             .serve_as_record_chunk(route, |chunk| Ok(ReplicaReply::Done(chunk.replica.state().commit_records.clone())))
             .await?;
-        let verdicts = decisions.into_values().filter(|_| !self.cluster().has(Plant::DropTheHolder));
+        let verdicts = decisions.into_values().filter(|_| !self.cluster().has(Plant::DropRecordChunk));
         for CommitRecord { transaction, commit, participants } in verdicts {
             for participant in participants {
                 match self
@@ -141,8 +141,8 @@ impl SimNode {
                     .ask(participant, async move |node, route| node.resolve(route, transaction, commit).await)
                     .await
                 {
-                    Ok(()) | Err(Refusal::Dropping(_)) => {}
-                    Err(refusal) => return Err(refusal),
+                    Ok(()) | Err(Rejection::Dropping(_)) => {}
+                    Err(rejection) => return Err(rejection),
                 }
             }
         }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use meridian_engine::pace::executor::now;
 use meridian_meta::failover::{self, HighWaterMarks, LogEnd};
 use meridian_proto::replicas::{InSyncProposal, LogPosition, ReplicaSet};
-use meridian_proto::{CatalogVersion, ChunkId, Epoch, NodeId, Refusal, SchemaVersion, TransactionId, Ts};
+use meridian_proto::{CatalogVersion, ChunkId, Epoch, NodeId, Rejection, SchemaVersion, TransactionId, Ts};
 
 use super::SimCluster;
 use super::network::{META, SimProcess, pass, spawn};
@@ -154,14 +154,14 @@ impl SimCluster {
         meta.timestamp.0 += 100;
     }
 
-    fn timestamp(&self) -> Result<(Ts, CatalogVersion), Refusal> {
+    fn timestamp(&self) -> Result<(Ts, CatalogVersion), Rejection> {
         let mut meta = self.meta.borrow_mut();
         // R1: no quorum confirms a deposed leader.
         if let Some(stale) = meta.deposed.take_if(|_| self.network.below(8) == 0) {
             return self
                 .has(Plant::UnconfirmedTimestamp)
                 .then_some(stale)
-                .ok_or(Refusal::Unavailable("deposed".into()));
+                .ok_or(Rejection::Unavailable("deposed".into()));
         }
         meta.timestamp.0 += 1;
         Ok((meta.timestamp, meta.catalog.version))
@@ -205,7 +205,7 @@ impl SimCluster {
         &self,
         transaction: TransactionId,
         definition: Option<SimRow>,
-    ) -> Result<Option<Ts>, Refusal> {
+    ) -> Result<Option<Ts>, Rejection> {
         if let Some(known) = self.meta.borrow().commit_records.get(&transaction) {
             return Ok(*known);
         }
@@ -233,21 +233,21 @@ impl SimMember {
     }
 
     /// Gets a view at least as new as `version` (R2).
-    pub async fn catch_up(&self, version: CatalogVersion) -> Result<(), Refusal> {
+    pub async fn catch_up(&self, version: CatalogVersion) -> Result<(), Rejection> {
         if self.view().version < version {
             self.learn(self.ask_meta(|cluster| Ok(cluster.catalog())).await?);
         }
         Ok(())
     }
 
-    pub async fn timestamp(&self) -> Result<(Ts, CatalogVersion), Refusal> {
+    pub async fn timestamp(&self) -> Result<(Ts, CatalogVersion), Rejection> {
         self.ask_meta(|cluster| cluster.timestamp()).await
     }
 
     pub async fn ask_meta<T: Clone + 'static>(
         &self,
-        serve: impl FnOnce(&SimCluster) -> Result<T, Refusal> + Clone + 'static,
-    ) -> Result<T, Refusal> {
+        serve: impl FnOnce(&SimCluster) -> Result<T, Rejection> + Clone + 'static,
+    ) -> Result<T, Rejection> {
         let cluster = Rc::clone(&self.cluster);
         self.cluster.network.call(&self.process, META, move |reply| reply(serve(&cluster))).await
     }

@@ -12,7 +12,7 @@ use std::time::Duration;
 use futures::channel::oneshot;
 use futures::future::{Either, select};
 use meridian_engine::pace::executor::{TaskQueue, sleep};
-use meridian_proto::{NodeId, Refusal};
+use meridian_proto::{NodeId, Rejection};
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
@@ -49,7 +49,7 @@ pub struct SimProcess {
 }
 
 /// The callback that answers a caller.
-pub type ReplyCallback<T> = Rc<dyn Fn(Result<T, Refusal>)>;
+pub type ReplyCallback<T> = Rc<dyn Fn(Result<T, Rejection>)>;
 
 impl SimNetwork {
     pub fn new(seed: u64) -> Rc<Self> {
@@ -109,7 +109,7 @@ impl SimNetwork {
         caller: &SimProcess,
         to: NodeId,
         serve: impl FnOnce(ReplyCallback<T>) + Clone + 'static,
-    ) -> Result<T, Refusal> {
+    ) -> Result<T, Rejection> {
         let (sender, receiver) = oneshot::channel();
         let (network, from, sender) = (Rc::clone(self), caller.address, Rc::new(Cell::new(Some(sender))));
         let reply: ReplyCallback<T> = Rc::new(move |answer| {
@@ -121,7 +121,7 @@ impl SimNetwork {
         self.send(from, to, move || serve(sent));
         match select(receiver, pin!(caller.sleep(CALL_MS))).await {
             Either::Left((Ok(answer), _)) => answer,
-            _ => Err(Refusal::OutcomeUnknown("no answer".to_owned())),
+            _ => Err(Rejection::OutcomeUnknown("no answer".to_owned())),
         }
     }
 }

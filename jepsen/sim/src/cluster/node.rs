@@ -16,7 +16,9 @@ use meridian_engine::replica::{
 };
 use meridian_proto::replicas::ReplicaSet;
 use meridian_proto::schema::TableSchema;
-use meridian_proto::{CatalogVersion, ChunkId, Epoch, Lsn, NodeId, Refusal, SchemaVersion, TableId, TransactionId, Ts};
+use meridian_proto::{
+    CatalogVersion, ChunkId, Epoch, Lsn, NodeId, Rejection, SchemaVersion, TableId, TransactionId, Ts,
+};
 
 use super::SimCluster;
 use super::meta::SimMember;
@@ -51,7 +53,7 @@ pub struct SimChunk {
     pub locks: SimLocks,
     /// The newest configuration that the replica was given, or will be.
     opened: (Epoch, SchemaVersion),
-    waiters: Vec<(Lsn, oneshot::Sender<Result<(), Refusal>>)>,
+    waiters: Vec<(Lsn, oneshot::Sender<Result<(), Rejection>>)>,
 }
 
 /// Locks of one epoch (R21).
@@ -116,9 +118,9 @@ impl SimNode {
                     self.unsynced.borrow_mut().push((chunk.number, record));
                     self.appended.raise();
                 }
-                ReplicaEffect::Reject { after, refusal } => {
-                    let refused = chunk.waiters.extract_if(.., |(lsn, _)| *lsn > after);
-                    refused.for_each(|(_, waiter)| drop(waiter.send(Err(refusal.clone()))));
+                ReplicaEffect::Reject { after, rejection } => {
+                    let rejected = chunk.waiters.extract_if(.., |(lsn, _)| *lsn > after);
+                    rejected.for_each(|(_, waiter)| drop(waiter.send(Err(rejection.clone()))));
                 }
                 ReplicaEffect::Send(outgoing) => self.send(id, chunk, outgoing),
             }
@@ -144,14 +146,14 @@ impl SimNode {
     pub async fn step<T>(
         &self,
         id: ChunkId,
-        step: impl FnOnce(&mut SimChunk) -> Result<ReplicaReply<T>, Refusal>,
-    ) -> Result<T, Refusal> {
+        step: impl FnOnce(&mut SimChunk) -> Result<ReplicaReply<T>, Rejection>,
+    ) -> Result<T, Rejection> {
         let (waiter, receiver) = oneshot::channel();
         match self.drive(id, step).ok_or(elsewhere(id))?? {
             ReplicaReply::Done(answer) => Ok(answer),
             ReplicaReply::Wait { lsn, answer } => {
                 self.drive(id, |chunk| chunk.waiters.push((lsn, waiter)));
-                receiver.await.unwrap_or(Err(Refusal::OutcomeUnknown("removed".into()))).map(|()| answer)
+                receiver.await.unwrap_or(Err(Rejection::OutcomeUnknown("removed".into()))).map(|()| answer)
             }
         }
     }
@@ -222,18 +224,19 @@ impl SimNode {
     }
 
     fn reject_unsynced(&self) {
-        let refused: BTreeMap<_, _> = self.unsynced.take().into_iter().map(|(number, of)| (number, of.chunk)).collect();
-        for (number, id) in refused {
+        let rejected: BTreeMap<_, _> =
+            self.unsynced.take().into_iter().map(|(number, of)| (number, of.chunk)).collect();
+        for (number, id) in rejected {
             self.drive(id, |chunk| {
                 if chunk.number == number {
-                    chunk.replica.log_rejected(&Refusal::DiskFull(String::new()));
+                    chunk.replica.log_rejected(&Rejection::DiskFull(String::new()));
                     chunk.opened = Default::default();
                 }
             });
         }
     }
 
-    pub async fn catch_up(self: &Rc<Self>, version: CatalogVersion) -> Result<(), Refusal> {
+    pub async fn catch_up(self: &Rc<Self>, version: CatalogVersion) -> Result<(), Rejection> {
         if self.member.view().version < version {
             self.member.catch_up(version).await?;
             self.follow_view();
@@ -334,6 +337,6 @@ impl SimCluster {
     }
 }
 
-pub fn elsewhere(chunk: ChunkId) -> Refusal {
-    Refusal::NotPrimary { chunk, known: CatalogVersion(0) }
+pub fn elsewhere(chunk: ChunkId) -> Rejection {
+    Rejection::NotPrimary { chunk, known: CatalogVersion(0) }
 }

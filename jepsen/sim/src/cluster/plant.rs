@@ -43,7 +43,7 @@ plants! {
     /// R12: a reader takes foreign write intents for uncommitted.
     ReaderAsksNobody,
     /// R14: a dropped chunk leaves without passing on its commit records.
-    DropTheHolder,
+    DropRecordChunk,
     /// R15: a node deletes a replica on any order.
     LateCleanUpOrder,
     /// R16: the DDL and the rows of a transaction commit separately.

@@ -9,7 +9,7 @@ use meridian_engine::replica::{
     TransactionOutcome, WriteAnswer,
 };
 use meridian_engine::visibility::ReaderView;
-use meridian_proto::{CatalogVersion, ChunkId, Epoch, Lsn, NodeId, Refusal, TransactionId, Ts};
+use meridian_proto::{CatalogVersion, ChunkId, Epoch, Lsn, NodeId, Rejection, TransactionId, Ts};
 
 use super::meta::{CATALOG, SimMember};
 use super::node::{SimChunk, SimLocks, SimNode, elsewhere};
@@ -28,11 +28,11 @@ pub struct SimRoute {
 }
 
 impl SimMember {
-    pub fn route(&self, chunk: ChunkId) -> Result<(NodeId, SimRoute), Refusal> {
+    pub fn route(&self, chunk: ChunkId) -> Result<(NodeId, SimRoute), Rejection> {
         let view = self.view();
         match view.chunks.get(&chunk) {
             Some(set) => Ok((set.primary, SimRoute { chunk, epoch: set.epoch, version: view.version })),
-            None if view.dropped.contains(&chunk) => Err(Refusal::Dropping(chunk)),
+            None if view.dropped.contains(&chunk) => Err(Rejection::Dropping(chunk)),
             None => Err(elsewhere(chunk)),
         }
     }
@@ -40,8 +40,8 @@ impl SimMember {
     pub async fn ask_node<T: Clone + 'static>(
         &self,
         to: NodeId,
-        serve: impl AsyncFnOnce(Rc<SimNode>) -> Result<T, Refusal> + Clone + 'static,
-    ) -> Result<T, Refusal> {
+        serve: impl AsyncFnOnce(Rc<SimNode>) -> Result<T, Rejection> + Clone + 'static,
+    ) -> Result<T, Rejection> {
         let cluster = Rc::clone(&self.cluster);
         let network = &self.cluster.network;
         network
@@ -53,8 +53,8 @@ impl SimMember {
     pub async fn ask<T: Clone + 'static>(
         &self,
         chunk: ChunkId,
-        serve: impl AsyncFnOnce(Rc<SimNode>, SimRoute) -> Result<T, Refusal> + Clone + 'static,
-    ) -> Result<T, Refusal> {
+        serve: impl AsyncFnOnce(Rc<SimNode>, SimRoute) -> Result<T, Rejection> + Clone + 'static,
+    ) -> Result<T, Rejection> {
         let (primary, route) = self.route(chunk)?;
         self.ask_node(primary, async move |node| serve(node, route).await).await
     }
@@ -65,10 +65,10 @@ impl SimNode {
     pub async fn serve<T>(
         self: &Rc<Self>,
         route: SimRoute,
-        step: impl FnOnce(&mut SimChunk) -> Result<ReplicaReply<T>, Refusal>,
-    ) -> Result<T, Refusal> {
+        step: impl FnOnce(&mut SimChunk) -> Result<ReplicaReply<T>, Rejection>,
+    ) -> Result<T, Rejection> {
         if self.check_primary(route).await? {
-            Err(Refusal::Dropping(route.chunk))
+            Err(Rejection::Dropping(route.chunk))
         } else {
             self.step(route.chunk, step).await
         }
@@ -78,8 +78,8 @@ impl SimNode {
     pub async fn serve_as_record_chunk<T>(
         self: &Rc<Self>,
         route: SimRoute,
-        step: impl FnOnce(&mut SimChunk) -> Result<ReplicaReply<T>, Refusal>,
-    ) -> Result<T, Refusal> {
+        step: impl FnOnce(&mut SimChunk) -> Result<ReplicaReply<T>, Rejection>,
+    ) -> Result<T, Rejection> {
         if self.check_primary(route).await? {
             self.step(route.chunk, |chunk| chunk.replica.retire()).await?;
         }
@@ -87,7 +87,7 @@ impl SimNode {
     }
 
     /// Checks that this node leads the chunk in the route's epoch and the view's schema. True: the chunk is dropped.
-    async fn check_primary(self: &Rc<Self>, route: SimRoute) -> Result<bool, Refusal> {
+    async fn check_primary(self: &Rc<Self>, route: SimRoute) -> Result<bool, Rejection> {
         self.catch_up(route.version).await?;
         let view = self.member.view();
         let checked = self.drive(route.chunk, |SimChunk { replica, locks, .. }| {
@@ -110,7 +110,7 @@ impl SimNode {
         write: ReplicaWrite,
         row: Option<SimRow>,
         grant: Option<u64>,
-    ) -> Result<(Option<Ts>, Ts), Refusal> {
+    ) -> Result<(Option<Ts>, Ts), Rejection> {
         let write = ReplicaWrite { epoch: route.epoch, ..write };
         let lacks_outcomes =
             self.serve(route, |chunk| Ok(ReplicaReply::Done(chunk.replica.lacks_outcomes_for(&write)))).await?;
@@ -130,10 +130,10 @@ impl SimNode {
         mut write: ReplicaWrite,
         row: Option<SimRow>,
         grant: Option<u64>,
-    ) -> Result<ReplicaReply<WriteAnswer>, Refusal> {
+    ) -> Result<ReplicaReply<WriteAnswer>, Rejection> {
         let is_lost = grant.is_some() && chunk.locks.grants.get(&write.transaction) != grant.as_ref();
         if is_lost && chunk.replica.known(&write)?.is_none() && !self.cluster().has(Plant::LostLockIgnored) {
-            return Err(Refusal::Conflict("the lock was lost".to_owned()));
+            return Err(Rejection::Conflict("the lock was lost".to_owned()));
         }
         if self.cluster().has(Plant::ProofWithoutFence) {
             write.schema_version = chunk.replica.state().schema_version;
@@ -141,7 +141,7 @@ impl SimNode {
         chunk.replica.write(&write, row.map(SimRow::added).unwrap_or_default())
     }
 
-    pub async fn lock(self: Rc<Self>, route: SimRoute, transaction: TransactionId, key: u8) -> Result<u64, Refusal> {
+    pub async fn lock(self: Rc<Self>, route: SimRoute, transaction: TransactionId, key: u8) -> Result<u64, Rejection> {
         let lock = |SimChunk { replica, locks, .. }: &mut SimChunk| {
             for (chunk, presumed) in locks.table.presumed().clone() {
                 if !replica.state().intents.contains_key(&presumed) {
@@ -151,14 +151,14 @@ impl SimNode {
             let wanted = RequestedLocks { exclusive: vec![key.into()], ..RequestedLocks::default() };
             if locks.table.acquire(route.chunk, transaction, &wanted, now()).is_err() {
                 self.cluster().count("lock waits");
-                return Err(Refusal::Unavailable("the key is locked".to_owned()));
+                return Err(Rejection::Unavailable("the key is locked".to_owned()));
             }
             Ok(ReplicaReply::Done(*locks.grants.entry(transaction).or_insert_with(|| self.cluster().serial())))
         };
         self.serve(route, lock).await
     }
 
-    pub async fn decide(self: Rc<Self>, route: SimRoute, decide: DecideTransaction) -> Result<Option<Ts>, Refusal> {
+    pub async fn decide(self: Rc<Self>, route: SimRoute, decide: DecideTransaction) -> Result<Option<Ts>, Rejection> {
         let decide = DecideTransaction { epoch: route.epoch, ..decide };
         Ok(match self.serve_as_record_chunk(route, |chunk| chunk.replica.decide(&decide)).await? {
             CommitDecision::Committed(commit) => Some(commit),
@@ -171,7 +171,7 @@ impl SimNode {
         route: SimRoute,
         transaction: TransactionId,
         commit: Option<Ts>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         let resolve = ResolveIntent { chunk: route.chunk, epoch: route.epoch, transaction, commit };
         // R48: the locks end before the record is durable.
         self.serve(route, |SimChunk { replica, locks, .. }| {
@@ -187,7 +187,7 @@ impl SimNode {
         mut route: SimRoute,
         snapshot: Ts,
         key: Option<u8>,
-    ) -> Result<(ReaderView, Lsn), Refusal> {
+    ) -> Result<(ReaderView, Lsn), Rejection> {
         let cluster = self.cluster();
         if cluster.has(Plant::QuestionByOldView) {
             route.version = CatalogVersion(0);
@@ -229,7 +229,7 @@ impl SimNode {
     }
 
     /// The rows of a replica that has acknowledged the log up to `lsn`.
-    pub fn scan(&self, id: ChunkId, view: &ReaderView, lsn: Lsn) -> Result<Vec<SimRow>, Refusal> {
+    pub fn scan(&self, id: ChunkId, view: &ReaderView, lsn: Lsn) -> Result<Vec<SimRow>, Rejection> {
         let chunks = self.chunks.borrow();
         let chunk = chunks.get(&id).filter(|chunk| chunk.replica.acknowledged() >= lsn).ok_or(elsewhere(id))?;
         chunk.replica.check_history(view.snapshot)?;
@@ -242,7 +242,7 @@ impl SimNode {
         record_chunk: ChunkId,
         transaction: TransactionId,
         snapshot: Ts,
-    ) -> Result<Option<Option<Ts>>, Refusal> {
+    ) -> Result<Option<Option<Ts>>, Rejection> {
         if record_chunk == CATALOG {
             return self
                 .member

@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use futures::future::{join, join_all};
 use meridian_engine::replica::{CommitDecision, DecideTransaction, ReplicaReply, ReplicaWrite, ResolveIntent};
-use meridian_proto::{Refusal, Ts};
+use meridian_proto::{Rejection, Ts};
 
 use super::node::{SimChunk, SimNode, elsewhere};
 use super::plant::Plant;
@@ -25,7 +25,7 @@ impl SimNode {
         writes: Vec<(SimRoute, BufferedWrite)>,
         record_route: SimRoute,
         decide: DecideTransaction,
-    ) -> Result<Ts, Refusal> {
+    ) -> Result<Ts, Rejection> {
         let (cluster, declined) = (self.cluster(), || elsewhere(record_route.chunk));
         let others: Vec<SimRoute> =
             writes.iter().map(|(route, _)| *route).filter(|route| route.chunk != record_route.chunk).collect();

@@ -7,7 +7,7 @@ use futures::future::join_all;
 use meridian_cluster::coordinator::{CommitAction, CommitCoordinator};
 use meridian_engine::DeletedRows;
 use meridian_engine::replica::{DecideTransaction, ReplicaWrite, UndoCommands, WriteMode};
-use meridian_proto::{ChunkId, CommandId, Epoch, Refusal, TransactionId, Ts};
+use meridian_proto::{ChunkId, CommandId, Epoch, Rejection, TransactionId, Ts};
 
 use super::gateway::{SimGateway, SimSnapshot};
 use super::history::RequestedChange;
@@ -83,7 +83,7 @@ impl SimTransaction {
         }
     }
 
-    pub async fn run(&mut self, chunk: ChunkId, statement: SimStatement) -> Result<(), Refusal> {
+    pub async fn run(&mut self, chunk: ChunkId, statement: SimStatement) -> Result<(), Rejection> {
         let planned = self.plan(chunk, statement).await?;
         let added = planned.change.added;
         self.write(planned).await?;
@@ -101,7 +101,7 @@ impl SimTransaction {
         Ok(())
     }
 
-    pub async fn plan(&self, chunk: ChunkId, statement: SimStatement) -> Result<PlannedChange, Refusal> {
+    pub async fn plan(&self, chunk: ChunkId, statement: SimStatement) -> Result<PlannedChange, Rejection> {
         let (gateway, id) = (&self.gateway, self.id);
         let (key, grant) = match statement {
             SimStatement::Upsert(key) => (
@@ -126,7 +126,7 @@ impl SimTransaction {
         Ok(PlannedChange { snapshot, change: RequestedChange { transaction: id, chunk, added, deleted }, grant })
     }
 
-    pub async fn write(&mut self, planned: PlannedChange) -> Result<(), Refusal> {
+    pub async fn write(&mut self, planned: PlannedChange) -> Result<(), Rejection> {
         let write = self.buffer(planned);
         self.send(write).await
     }
@@ -137,13 +137,13 @@ impl SimTransaction {
         write
     }
 
-    async fn send(&mut self, BufferedWrite { mut write, row, grant }: BufferedWrite) -> Result<(), Refusal> {
+    async fn send(&mut self, BufferedWrite { mut write, row, grant }: BufferedWrite) -> Result<(), Rejection> {
         let (cluster, chunk) = (self.gateway.cluster(), write.chunk);
         let send =
             |write: ReplicaWrite| async move |node: Rc<SimNode>, route| node.write(route, write, row, grant).await;
         if self.only.is_some() && cluster.has(Plant::RepeatUnderNewIdentity) {
             let answer = self.gateway.member.ask(chunk, send(write.clone())).await;
-            if matches!(answer, Err(Refusal::OutcomeUnknown(_))) {
+            if matches!(answer, Err(Rejection::OutcomeUnknown(_))) {
                 write.transaction = self.gateway.next_identity();
             }
         }
@@ -151,17 +151,17 @@ impl SimTransaction {
             Ok((Some(commit), _)) if self.only.is_some() => self.core.committed_at_once(commit),
             Ok(_) if cluster.has(Plant::CommitBeforeLastStage) => self.core.note_acknowledged(Ts(0)),
             Ok((_, max_read)) => self.core.note_acknowledged(max_read),
-            Err(refusal) => {
-                matches!(refusal, Refusal::Conflict(_)).then(|| cluster.count("conflicts"));
+            Err(rejection) => {
+                matches!(rejection, Rejection::Conflict(_)).then(|| cluster.count("conflicts"));
                 self.has_failed = true;
-                return Err(refusal);
+                return Err(rejection);
             }
         }
         Ok(())
     }
 
     /// Commits with the gateway's buffered writes (R49). Writes to the commit record's node carry the request (R47).
-    pub async fn commit_buffered(mut self, planned: Vec<PlannedChange>) -> Result<bool, Refusal> {
+    pub async fn commit_buffered(mut self, planned: Vec<PlannedChange>) -> Result<bool, Rejection> {
         let (gateway, transaction) = (Rc::clone(&self.gateway), self.id);
         let buffered: Vec<_> = planned.into_iter().map(|planned| self.buffer(planned)).collect();
         let Some(record_chunk) = self.core.abort().map(|decide| decide.record_chunk) else { return Ok(false) };
@@ -229,7 +229,7 @@ impl SimTransaction {
     }
 
     /// Writes the commit record, and tells the client. An error leaves the outcome unknown.
-    pub async fn decide(&self, commit: bool) -> Result<Option<Ts>, Refusal> {
+    pub async fn decide(&self, commit: bool) -> Result<Option<Ts>, Rejection> {
         let (transaction, commit) = (self.id, commit && !self.has_failed);
         let end = if commit {
             self.core.end()
@@ -270,7 +270,7 @@ impl SimTransaction {
             self.gateway.call_with_retries(chunk, async move |node, route| node.resolve(route, id, outcome).await)
         };
         let told = join_all(chunks.map(tell)).await;
-        if told.iter().all(|told| matches!(told, Ok(()) | Err(Refusal::Dropping(_)))) {
+        if told.iter().all(|told| matches!(told, Ok(()) | Err(Rejection::Dropping(_)))) {
             self.gateway.resolved.borrow_mut().open.retain(|open| *open != id.sequence);
         }
     }

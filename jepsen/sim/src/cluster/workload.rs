@@ -6,7 +6,7 @@ use std::rc::Rc;
 use futures::future::join_all;
 use meridian_meta::failover::{self, LogEnd};
 use meridian_proto::replicas::ReplicaSet;
-use meridian_proto::{ChunkId, NodeId, Refusal};
+use meridian_proto::{ChunkId, NodeId, Rejection};
 
 use super::faults::CrashEffect;
 use super::gateway::SimGateway;
@@ -226,7 +226,7 @@ impl SimCluster {
 }
 
 impl SimGateway {
-    async fn act(self: &Rc<Self>) -> Result<(), Refusal> {
+    async fn act(self: &Rc<Self>) -> Result<(), Rejection> {
         let (network, chunk) = (&self.cluster().network, self.cluster().any_chunk());
         match network.below(17) {
             0..=2 => _ = self.execute(chunk, network.pick(&STATEMENTS)).await,
@@ -277,7 +277,7 @@ impl SimGateway {
         }
     }
 
-    async fn transact_buffered(self: &Rc<Self>) -> Result<(), Refusal> {
+    async fn transact_buffered(self: &Rc<Self>) -> Result<(), Rejection> {
         let (network, mut transaction) = (&self.cluster().network, self.begin());
         let (mut chunks, mut buffered) = (self.cluster().catalog().active(), Vec::new());
         chunks.rotate_left(network.below(CHUNKS as u64) as usize);

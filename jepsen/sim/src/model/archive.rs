@@ -7,7 +7,7 @@ use futures::future::try_join_all;
 use meridian_engine::pace::executor;
 use meridian_engine::{DifferenceSpec, DifferenceStream, SimulatedDisk};
 use meridian_proto::sqlstate::CANNOT_CONNECT_NOW;
-use meridian_proto::{Refusal, TransactionId, Ts};
+use meridian_proto::{Rejection, TransactionId, Ts};
 
 use super::archived::{ChunkDifference, ModelArchive, ModelArchiveStep};
 use super::stored_backups::ModelBackups;
@@ -48,12 +48,12 @@ impl ModelWorld {
                 // Every later backup has the cut of a step.
                 backups.running.replace(self.one_in(16).then_some(cut));
             }
-            Err(Refusal::Snapshot { .. }) => self.count(ModelActivity::OvertakenStep),
-            Err(refusal) if self.tier.is_some() && refusal.sqlstate() == CANNOT_CONNECT_NOW => {
+            Err(Rejection::Snapshot { .. }) => self.count(ModelActivity::OvertakenStep),
+            Err(rejection) if self.tier.is_some() && rejection.sqlstate() == CANNOT_CONNECT_NOW => {
                 self.count(ModelActivity::ReadDuringOutage);
             }
-            Err(refusal) => {
-                return Err(format!("the step from {since} to {}: {}", cut.cut, unexpected_rejection(refusal)));
+            Err(rejection) => {
+                return Err(format!("the step from {since} to {}: {}", cut.cut, unexpected_rejection(rejection)));
             }
         }
         Ok(())
@@ -65,7 +65,7 @@ impl ModelWorld {
         archive: &ModelArchive,
         (since, upto): (Ts, Ts),
         definition: ModelSchema,
-    ) -> Result<ModelArchiveStep, Refusal> {
+    ) -> Result<ModelArchiveStep, Rejection> {
         let chunks = self.chunks.iter().copied().map(|chunk| async move {
             let is_new = self.one_in(24);
             let since = (!is_new || archive.takes_new_for_old).then_some(since);
@@ -84,7 +84,7 @@ impl ModelWorld {
         &self,
         primary: &ModelReplica,
         spec: DifferenceSpec,
-    ) -> Result<Option<Vec<(TransactionId, Ts)>>, Refusal> {
+    ) -> Result<Option<Vec<(TransactionId, Ts)>>, Rejection> {
         self.stall().await;
         let Some(intents) = primary.begin_difference(spec).await? else {
             self.count(ModelActivity::IdleChunk);
@@ -102,7 +102,7 @@ impl ModelWorld {
         mut difference: DifferenceStream<SimulatedDisk>,
         definition: ModelSchema,
         is_new: bool,
-    ) -> Result<ChunkDifference, Refusal> {
+    ) -> Result<ChunkDifference, Rejection> {
         let (tombstones, mut batches) = (difference.tombstones().to_vec(), Vec::new());
         self.stall().await;
         while let Some(batch) = difference.next().await? {

@@ -7,7 +7,7 @@ use futures::future::{join_all, pending};
 use meridian_engine::manifest::ManifestOwner;
 use meridian_engine::pace::executor;
 use meridian_engine::{ChunkCapture, SimulatedDisk};
-use meridian_proto::{ChunkId, Refusal, SegmentId, Ts};
+use meridian_proto::{ChunkId, Rejection, SegmentId, Ts};
 
 use super::stored_backups::{ModelBackup, ModelBackups, ModelChunkBackup, ModelFile};
 use super::world::{ModelActivity, ModelReplica, ModelWorld, unexpected_rejection};
@@ -41,7 +41,7 @@ impl ModelWorld {
         let mut is_overtaken = false;
         for captured in join_all(captures).await {
             match captured {
-                Err(Refusal::Snapshot { .. }) => is_overtaken = true,
+                Err(Rejection::Snapshot { .. }) => is_overtaken = true,
                 captured => captured.map_err(unexpected_rejection)?,
             }
         }
@@ -73,7 +73,7 @@ impl ModelWorld {
         backups: &ModelBackups,
         backup: &ModelBackup,
         chunk: ChunkId,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         let earlier = backups.newest.borrow().get(&chunk).cloned();
         let asked_with = if backups.asks_with_zero { Ts(0) } else { backup.cut };
         let chunk_backup = self.chunk_backup_of(primary, chunk, (backup, asked_with), earlier).await?;
@@ -88,14 +88,14 @@ impl ModelWorld {
         chunk: ChunkId,
         (backup, asked_with): (&ModelBackup, Ts),
         earlier: Option<ModelChunkBackup>,
-    ) -> Result<ModelChunkBackup, Refusal> {
+    ) -> Result<ModelChunkBackup, Rejection> {
         let (snapshot, epoch, node) = (backup.cut, self.epoch(), self.replicas.borrow().primary);
         self.random_pause().await;
         let intents = primary.begin_read(chunk, epoch, snapshot).await?;
         if let Some(earlier) = &earlier
             && primary.unchanged_form(chunk, epoch, earlier.snapshot)? == Some(earlier.facts.form)
         {
-            self.count(ModelActivity::KeptImage);
+            self.count(ModelActivity::KeptChunkBackup);
             return Ok(earlier.clone());
         }
         let resolved = self.commits_of(primary, &intents, asked_with).await?;
@@ -104,7 +104,7 @@ impl ModelWorld {
         let capture = primary.capture(chunk, epoch, snapshot, &resolved).await?;
         let (facts, schema) = (capture.facts(), backup.definition.schema());
         if facts.schema_version > schema.version && schema.columns.iter().any(|of| !facts.columns.contains(&of.id)) {
-            return Err(Refusal::Snapshot { snapshot, reason: "a column was dropped since".to_owned() });
+            return Err(Rejection::Snapshot { snapshot, reason: "a column was dropped since".to_owned() });
         }
         let of_replica = earlier.filter(|of| (of.source.node, of.facts.arrived_at) == (node, facts.arrived_at));
         let mut files = Vec::new();
@@ -126,7 +126,7 @@ async fn read_file(
     capture: &ChunkCapture<SimulatedDisk>,
     segment: SegmentId,
     file_bytes: u64,
-) -> Result<ModelFile, Refusal> {
+) -> Result<ModelFile, Rejection> {
     let (mut file, mut bytes) = (capture.open(segment, file_bytes).await?, Vec::new());
     while let Some(next) = file.next().await? {
         bytes.extend_from_slice(&next);

@@ -16,7 +16,7 @@ use meridian_engine::{
 };
 use meridian_proto::rows::encode_rows;
 use meridian_proto::sqlstate::CANNOT_CONNECT_NOW;
-use meridian_proto::{ChunkId, CommandId, Refusal, TransactionId, Ts};
+use meridian_proto::{ChunkId, CommandId, Rejection, TransactionId, Ts};
 
 use super::counts::{ModelChange, ObservedRead, ObservedResult};
 use super::table::{CountedRow, ModelFilter, ModelSchema};
@@ -219,12 +219,12 @@ impl ModelWorld {
                 self.with_open(transaction.id, |open| *open.batch_counts.entry(chunk).or_default() += 1);
                 transaction.max_read = transaction.max_read.max(written.max_read).max(snapshot.ts);
             }
-            Err(Refusal::Conflict(_)) => {
+            Err(Rejection::Conflict(_)) => {
                 self.with_open(transaction.id, |open| open.changes.pop());
                 self.count(ModelActivity::Conflict);
                 return Ok(false);
             }
-            Err(refusal) => return Err(unexpected_rejection(refusal)),
+            Err(rejection) => return Err(unexpected_rejection(rejection)),
         }
         Ok(true)
     }
@@ -298,9 +298,9 @@ impl ModelWorld {
     }
 
     /// R19: the commits that a statement has seen are logged before its tombstone.
-    async fn log_outcomes(&self, primary: &ModelReplica, chunk: ChunkId, snapshot: Ts) -> Result<(), Refusal> {
+    async fn log_outcomes(&self, primary: &ModelReplica, chunk: ChunkId, snapshot: Ts) -> Result<(), Rejection> {
         let intents = match primary.begin_read(chunk, self.epoch(), snapshot).await {
-            Err(Refusal::Snapshot { .. }) => return Ok(()),
+            Err(Rejection::Snapshot { .. }) => return Ok(()),
             intents => intents?,
         };
         for (transaction, commit) in self.commits_of(primary, &intents, Ts(0)).await? {
@@ -319,7 +319,7 @@ impl ModelWorld {
         primary: &ModelReplica,
         transaction: TransactionId,
         above: Option<Ts>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         let (record_chunk, batch_count) =
             (self.with_open(transaction, |open| open.record_chunk), self.batch_counts_of(transaction));
         let epoch = self.epoch();
@@ -362,15 +362,17 @@ impl ModelWorld {
     ) -> Result<Option<Vec<CountedRow>>, String> {
         match self.try_read(primary, chunk, snapshot.ts, own).await {
             Ok(rows) => Ok(Some(rows)),
-            Err(Refusal::Snapshot { .. }) if self.forces_purges || executor::now() - snapshot.taken >= HISTORY_MIN => {
+            Err(Rejection::Snapshot { .. })
+                if self.forces_purges || executor::now() - snapshot.taken >= HISTORY_MIN =>
+            {
                 self.count(ModelActivity::EndedSnapshot);
                 Ok(None)
             }
-            Err(refusal) if self.tier.is_some() && refusal.sqlstate() == CANNOT_CONNECT_NOW => {
+            Err(rejection) if self.tier.is_some() && rejection.sqlstate() == CANNOT_CONNECT_NOW => {
                 self.count(ModelActivity::ReadDuringOutage);
                 Ok(None)
             }
-            Err(refusal) => Err(unexpected_rejection(refusal)),
+            Err(rejection) => Err(unexpected_rejection(rejection)),
         }
     }
 
@@ -380,7 +382,7 @@ impl ModelWorld {
         chunk: ChunkId,
         snapshot: Ts,
         own: Option<(TransactionId, CommandId)>,
-    ) -> Result<Vec<CountedRow>, Refusal> {
+    ) -> Result<Vec<CountedRow>, Rejection> {
         let (epoch, columns, (bounds, any_of, resolved)) = (self.epoch(), vec![0, 1, 2, 3], Default::default());
         let scan = ScanSpec { chunk, epoch, snapshot, columns, bounds, any_of, own, resolved, batch_rows: 16 };
         let own = own.map(|(id, _)| self.with_open(id, |open| open.changes.clone())).unwrap_or_default();
@@ -405,7 +407,7 @@ impl ModelWorld {
             let (definition, rows) = self.scan(primary, ScanSpec { bounds, any_of, ..scan.clone() }).await?;
             let (own, found) = (own.clone(), ObservedResult::Rows(rows.clone()));
             self.model.borrow_mut().note(ObservedRead { chunk, snapshot, definition, own, wanted, found });
-            Ok::<_, Refusal>(rows)
+            Ok::<_, Rejection>(rows)
         };
         if self.one_in(2) {
             self.search_keys(primary, &scan, &own).await?;
@@ -420,7 +422,7 @@ impl ModelWorld {
     }
 
     /// R48: reads the rows with one value, past the unresolved writes of other values.
-    async fn read_point(&self, primary: &ModelReplica, scan: ScanSpec, own: Vec<ModelChange>) -> Result<(), Refusal> {
+    async fn read_point(&self, primary: &ModelReplica, scan: ScanSpec, own: Vec<ModelChange>) -> Result<(), Rejection> {
         let (definition, position) = (self.definition.get(), self.random(3) as usize);
         let (like, chunk, snapshot) = (self.random_row(definition), scan.chunk, scan.snapshot);
         let values = vec![(position, Scalar::new(Arc::clone(definition.batch(&[like]).column(position))))];
@@ -445,7 +447,7 @@ impl ModelWorld {
         primary: &ModelReplica,
         scan: ScanSpec,
         filter: Option<&PointFilter>,
-    ) -> Result<ScanSpec, Refusal> {
+    ) -> Result<ScanSpec, Rejection> {
         let intents = primary.begin_scan(scan.chunk, scan.epoch, scan.snapshot, filter).await?;
         if !intents.committed.is_empty() {
             self.count(ModelActivity::DeferredOutcomeRead);
@@ -463,7 +465,7 @@ impl ModelWorld {
     }
 
     /// The rows, and the definition that they came in. Some readers stall with their sources fixed.
-    async fn scan(&self, primary: &ModelReplica, scan: ScanSpec) -> Result<(ModelSchema, Vec<CountedRow>), Refusal> {
+    async fn scan(&self, primary: &ModelReplica, scan: ScanSpec) -> Result<(ModelSchema, Vec<CountedRow>), Rejection> {
         let mut stream = primary.scan(scan.clone())?;
         let order = vec![SortColumn { column: 0, descending: self.one_in(2), nulls_first: false }];
         let by_time = SortedScan { scans: vec![scan], order, predicates: Rc::default() };
@@ -492,7 +494,7 @@ impl ModelWorld {
         primary: &ModelReplica,
         intents: &[(TransactionId, ChunkId)],
         snapshot: Ts,
-    ) -> Result<Vec<(TransactionId, Ts)>, Refusal> {
+    ) -> Result<Vec<(TransactionId, Ts)>, Rejection> {
         let mut commits = Vec::new();
         for (transaction, chunk) in intents.iter().copied() {
             let question = OutcomeQuery { chunk, epoch: self.epoch(), transaction, snapshot };
@@ -512,7 +514,7 @@ impl ModelWorld {
 }
 
 /// The number of rows, from footers where they answer (R30).
-async fn count(primary: &ModelReplica, scan: ScanSpec) -> Result<u64, Refusal> {
+async fn count(primary: &ModelReplica, scan: ScanSpec) -> Result<u64, Rejection> {
     let (mut stream, mut count) = (primary.scan_for(scan, ReadStrategy::Facts(vec![SummaryAggregate::Rows]))?, 0);
     while let Some(batch) = stream.next().await {
         count += batch?.num_rows() as u64;

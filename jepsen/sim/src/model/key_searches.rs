@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use meridian_engine::visibility::ReaderView;
 use meridian_engine::{KeySearch, ScanSpec};
-use meridian_proto::{Refusal, Ts};
+use meridian_proto::{Rejection, Ts};
 
 use super::counts::{ModelChange, ObservedRead, ObservedResult};
 use super::table::{CountedRow, ModelFilter};
@@ -18,10 +18,10 @@ impl ModelWorld {
         primary: &ModelReplica,
         scan: &ScanSpec,
         own: &[ModelChange],
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         match self.try_search_keys(primary, scan, own).await {
             // The shard has yet to log a change of columns, or has logged a later one.
-            Err(Refusal::SchemaVersion { .. }) => Ok(()),
+            Err(Rejection::SchemaVersion { .. }) => Ok(()),
             searched => searched,
         }
     }
@@ -31,7 +31,7 @@ impl ModelWorld {
         primary: &ModelReplica,
         scan: &ScanSpec,
         own: &[ModelChange],
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         let (definition, chunk, epoch) = (self.definition.get(), scan.chunk, scan.epoch);
         let positions = self.pick(&[&[1, 0][..], &[1, 0], &[0, 2, 1], &[2, 0], &[0], &[1, 2]]);
         let any = || self.random(self.distinct + 1) as i64;
@@ -54,7 +54,7 @@ impl ModelWorld {
             };
             let matches = primary.find_keys(&search).await?;
             let rows: Vec<CountedRow> = matches.rows.iter().flat_map(|batch| definition.rows(batch)).collect();
-            Ok::<_, Refusal>((rows, matches.has_unseen))
+            Ok::<_, Rejection>((rows, matches.has_unseen))
         };
         let note = |snapshot: Ts, rows: &[CountedRow]| {
             for key in &keys {

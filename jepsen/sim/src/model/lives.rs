@@ -15,7 +15,7 @@ use meridian_engine::{
     CompactionLimits, CompressionOrder, CopyPart, OrderBy, Shard, ShardOptions, SimulatedDisk, TierBackend,
 };
 use meridian_proto::replicas::ReplicaSet;
-use meridian_proto::{ChunkId, Epoch, NodeId, Refusal};
+use meridian_proto::{ChunkId, Epoch, NodeId, Rejection};
 
 use super::table::ModelSchema;
 use super::world::{HISTORY_MIN, ModelActivity, ModelReplica, ModelWorld, NODES, unexpected_rejection};
@@ -221,8 +221,8 @@ impl<'a> Life<'a> {
             match self.shard(follower).receive_chunk(self.world.spec(chunk), copy.upto(), stream::iter(parts)).await {
                 Ok(()) => self.world.count(ModelActivity::Copy),
                 // The lagging replica has caught up meanwhile.
-                Err(Refusal::Conflict(_)) => {}
-                Err(refusal) => return Err(unexpected_rejection(refusal)),
+                Err(Rejection::Conflict(_)) => {}
+                Err(rejection) => return Err(unexpected_rejection(rejection)),
             }
             self.copies_wanted.borrow_mut().remove(&chunk);
         }
@@ -288,8 +288,8 @@ impl<'a> Life<'a> {
             executor::sleep(Duration::from_millis(world.random(1500))).await;
             let chunk = world.pick(&world.chunks);
             let done = match world.random(8) {
-                0..=2 => shard.flush().await.map_err(Refusal::from),
-                3 => shard.compact().await.map(drop).map_err(Refusal::from),
+                0..=2 => shard.flush().await.map_err(Rejection::from),
+                3 => shard.compact().await.map(drop).map_err(Rejection::from),
                 4 if world.forces_purges => shard.purge(chunk).await,
                 5 if is_primary => {
                     let by_value = OrderBy { column: 2, descending: world.one_in(2), nulls_first: false };
@@ -305,7 +305,7 @@ impl<'a> Life<'a> {
                 _ => Ok(()),
             };
             // A tier record interrupts rewrites, and until it arrives a backup may name objects that are gone.
-            let is_overtaken = world.tier.is_some() && (!is_primary || matches!(done, Err(Refusal::Unavailable(_))));
+            let is_overtaken = world.tier.is_some() && (!is_primary || matches!(done, Err(Rejection::Unavailable(_))));
             // A lagging replica may be absent, or be replaced by a new copy.
             if !is_overtaken && (is_primary || world.replicas.borrow().in_sync.len() == NODES.len()) {
                 done.map_err(unexpected_rejection)?;
@@ -333,7 +333,7 @@ impl<'a> Life<'a> {
                 let open = async || self.primary().open_chunk(world.spec(*chunk)).await;
                 match open().await {
                     // A tier record has interrupted the purge.
-                    Err(Refusal::Unavailable(_)) if world.tier.is_some() => open().await,
+                    Err(Rejection::Unavailable(_)) if world.tier.is_some() => open().await,
                     opened => opened,
                 }
                 .map_err(unexpected_rejection)?;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use futures::future::{Either, select};
 use meridian_engine::{DeletedRows, ReplicaWrite, ResolveIntent, ResolvedSequences, WriteMode};
 use meridian_proto::rows::encode_rows;
-use meridian_proto::{ChunkId, CommandId, Refusal, TransactionId, Ts};
+use meridian_proto::{ChunkId, CommandId, Rejection, TransactionId, Ts};
 
 use super::archived::{ChunkDifference, ModelArchiveStep};
 use super::stored_backups::ModelBackup;
@@ -56,7 +56,7 @@ impl ModelWorld {
     }
 
     /// Changes the columns, and then writes the step as one transaction.
-    async fn replay(&self, shard: &ModelReplica, step: &ModelArchiveStep) -> Result<(), Refusal> {
+    async fn replay(&self, shard: &ModelReplica, step: &ModelArchiveStep) -> Result<(), Rejection> {
         self.definition.set(step.definition);
         for chunk in &self.chunks {
             shard.open_chunk(self.spec(*chunk)).await?;

@@ -7,7 +7,7 @@ use std::task::Poll;
 use futures::future::{Either, poll_fn, select};
 use futures::{FutureExt, stream};
 use meridian_engine::{ResolveIntent, RestoreInput, RestorePart, SimulatedDisk};
-use meridian_proto::{ChunkId, Refusal, Ts};
+use meridian_proto::{ChunkId, Rejection, Ts};
 
 use super::stored_backups::{ModelBackup, ModelChunkBackup};
 use super::world::{ModelActivity, ModelReplica, ModelSnapshot, ModelWorld, NODES, unexpected_rejection};
@@ -43,7 +43,7 @@ impl ModelWorld {
                 let disks = world.restore(backup, cut).await;
                 let disks = disks.map_err(|what| format!("the backup at {}, restored at {cut}: {what}", backup.cut))?;
                 self.count(if cut == backup.cut { ModelActivity::Restore } else { ModelActivity::EarlierRestore });
-                for activity in [ModelActivity::InterruptedRestore, ModelActivity::RefusedImage] {
+                for activity in [ModelActivity::InterruptedRestore, ModelActivity::RejectedChunkBackup] {
                     world.counts.borrow().get(&activity).into_iter().for_each(|_| self.count(activity));
                 }
                 restored.push((world, disks));
@@ -106,7 +106,7 @@ impl ModelWorld {
         chunk_backup: &ModelChunkBackup,
         cut: Ts,
         parts: Vec<RestorePart>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         let chunk_backup =
             RestoreInput { source: chunk_backup.source, manifest: chunk_backup.manifest.clone().into(), cut };
         shard.restore_chunk(self.spec(chunk), chunk_backup, stream::iter(parts)).await
@@ -146,7 +146,7 @@ impl ModelWorld {
         if self.load(shard, chunk, &chunk_backup, cut, parts).await.is_ok() || shard.role(chunk).is_some() {
             return Err(format!("a backup with flaw {flaw} has left chunk {chunk}"));
         }
-        self.count(ModelActivity::RefusedImage);
+        self.count(ModelActivity::RejectedChunkBackup);
         Ok(())
     }
 

@@ -2,7 +2,7 @@
 
 use futures::future::try_join_all;
 use meridian_engine::{AppendedWrite, DecideTransaction, ReplicaWrite};
-use meridian_proto::{Refusal, Ts};
+use meridian_proto::{Rejection, Ts};
 
 use super::counts::ModelChange;
 use super::table::CountedRow;
@@ -16,7 +16,7 @@ impl ModelWorld {
         primary: &ModelReplica,
         writes: Vec<(ReplicaWrite, ModelChange)>,
         floor: Ts,
-    ) -> Result<Ts, Refusal> {
+    ) -> Result<Ts, Rejection> {
         try_join_all(writes.iter().map(|(write, _)| primary.wait_for_room(write))).await?;
         let (transaction, mut appended, mut chunks) = (writes[0].0.transaction, Vec::new(), Vec::new());
         for (write, change) in writes {

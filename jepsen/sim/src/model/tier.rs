@@ -54,11 +54,11 @@ impl ModelWorld {
             match futures::join!(primary.tier(self.pick(&self.chunks), self.epoch(), order, confirm), returns).0 {
                 Ok(TierOutcome::Unchanged) => {}
                 Ok(TierOutcome::Tiered { .. }) => self.count(ModelActivity::Round),
-                Err(refusal) if refusal.sqlstate() == OBJECT_IN_USE => self.count(ModelActivity::SpoiledRound),
-                Err(refusal) if [CANNOT_CONNECT_NOW, DATA_CORRUPTED].contains(&refusal.sqlstate()) => {
+                Err(rejection) if rejection.sqlstate() == OBJECT_IN_USE => self.count(ModelActivity::SpoiledRound),
+                Err(rejection) if [CANNOT_CONNECT_NOW, DATA_CORRUPTED].contains(&rejection.sqlstate()) => {
                     self.count(ModelActivity::FailedUpload);
                 }
-                Err(refusal) => return Err(unexpected_rejection(refusal)),
+                Err(rejection) => return Err(unexpected_rejection(rejection)),
             }
         }
     }

@@ -9,7 +9,7 @@ use meridian_engine::pace::executor;
 use meridian_engine::{ChunkSpec, IndexedColumns, SeriesColumns, Shard, SimulatedDisk, SimulatedObjects};
 use meridian_proto::replicas::ReplicaSet;
 use meridian_proto::{
-    ChunkId, ClusterId, Epoch, NodeId, ProducerId, Refusal, SegmentId, Sequence, TableId, TransactionId, Ts,
+    ChunkId, ClusterId, Epoch, NodeId, ProducerId, Rejection, SegmentId, Sequence, TableId, TransactionId, Ts,
 };
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -66,12 +66,12 @@ pub enum ModelActivity {
     OvertakenCut,
     /// A capture found the commit record of a commit that the captured chunk had not logged.
     CommitHeard,
-    KeptImage,
+    KeptChunkBackup,
     SharedFile,
     Restore,
     EarlierRestore,
     InterruptedRestore,
-    RefusedImage,
+    RejectedChunkBackup,
     Step,
     /// A purge or a change of columns made a step take a new cut.
     OvertakenStep,
@@ -303,6 +303,6 @@ impl ModelWorld {
 }
 
 /// The violation for an unexpected rejection.
-pub fn unexpected_rejection(refusal: Refusal) -> String {
-    format!("rejected: {refusal}")
+pub fn unexpected_rejection(rejection: Rejection) -> String {
+    format!("rejected: {rejection}")
 }

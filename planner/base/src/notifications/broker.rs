@@ -9,7 +9,7 @@ use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use meridian_proto::catalog::NodeState;
 use meridian_proto::wire::{Notification, ReadNotificationsRequest, ReadNotificationsResponse};
-use meridian_proto::{NodeId, Refusal};
+use meridian_proto::{NodeId, Rejection};
 use tokio::sync::{Notify, OnceCell};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -85,7 +85,7 @@ impl NotificationBroker {
     }
 
     /// Answers another node's read of the log.
-    pub async fn serve(&self, request: &ReadNotificationsRequest) -> Result<ReadNotificationsResponse, Refusal> {
+    pub async fn serve(&self, request: &ReadNotificationsRequest) -> Result<ReadNotificationsResponse, Rejection> {
         let incarnation = *self.incarnation.get_or_try_init(|| self.confirmed_incarnation()).await?;
         // Created before the read, so that no notification is missed.
         let appended = self.appended.notified();
@@ -97,7 +97,7 @@ impl NotificationBroker {
         Ok(self.state().log.read(request, incarnation, Instant::now()))
     }
 
-    async fn confirmed_incarnation(&self) -> Result<u64, Refusal> {
+    async fn confirmed_incarnation(&self) -> Result<u64, Rejection> {
         let view = self.peers.cluster.confirmed_view(Instant::now() + CALL_TIMEOUT).await?;
         Ok(view.node(self.peers.node).map_or(0, |node| node.incarnation.0))
     }
@@ -123,7 +123,7 @@ impl NotificationBroker {
     }
 
     /// Waits until this node counts as alive, since new listeners do not follow a dead one.
-    pub(super) async fn check_may_publish(&self, deadline: Instant) -> Result<(), Refusal> {
+    pub(super) async fn check_may_publish(&self, deadline: Instant) -> Result<(), Rejection> {
         while !self.state().log.is_closed && Instant::now() < deadline {
             let view = self.peers.cluster.confirmed_view(deadline).await?;
             if view.node(self.peers.node).is_some_and(|node| node.state != NodeState::Dead) {
@@ -131,32 +131,34 @@ impl NotificationBroker {
             }
             sleep(RETRY).await;
         }
-        Err(Refusal::Unavailable("could not notify: this access node counts as down".to_owned()))
+        Err(Rejection::Unavailable("could not notify: this access node counts as down".to_owned()))
     }
 
     /// Reads all logs to their current ends. A new listener then gets every later notification, and no earlier one.
-    pub(super) async fn catch_up(&self, deadline: Instant) -> Result<(), Refusal> {
+    pub(super) async fn catch_up(&self, deadline: Instant) -> Result<(), Rejection> {
         self.peers.cluster.confirmed_view(deadline).await?;
         loop {
             let reads = join_all(self.nodes_to_read().into_iter().map(|node| self.read_to_end(node))).await;
-            match reads.into_iter().collect::<Result<(), Refusal>>().and_then(|()| self.establish()) {
+            match reads.into_iter().collect::<Result<(), Rejection>>().and_then(|()| self.establish()) {
                 Err(_) if Instant::now() < deadline => sleep(RETRY).await,
                 result => return result,
             }
         }
     }
 
-    fn establish(&self) -> Result<(), Refusal> {
+    fn establish(&self) -> Result<(), Rejection> {
         let mut state = self.state();
         if self.senders().iter().any(|sender| state.feeds.get(sender.id).is_none()) {
-            return Err(Refusal::Unavailable("could not listen: an access node has just failed or joined".to_owned()));
+            return Err(Rejection::Unavailable(
+                "could not listen: an access node has just failed or joined".to_owned(),
+            ));
         }
         state.feeds.is_established = true;
         self.subscribed.notify_one();
         Ok(())
     }
 
-    async fn read_to_end(&self, node: NodeId) -> Result<(), Refusal> {
+    async fn read_to_end(&self, node: NodeId) -> Result<(), Rejection> {
         let mut end = self.pull(node, false).await?;
         while self.state().feeds.get(node).and_then(NotificationFeed::position).is_some_and(|position| position < end) {
             end = end.min(self.pull(node, false).await?);
@@ -165,7 +167,7 @@ impl NotificationBroker {
     }
 
     /// Reads a node's log once and delivers its notifications. Returns the end of the log.
-    async fn pull(&self, id: NodeId, waits: bool) -> Result<u64, Refusal> {
+    async fn pull(&self, id: NodeId, waits: bool) -> Result<u64, Rejection> {
         let Some(node) = self.peers.cluster.catalog.current().node(id).cloned() else { return Ok(0) };
         let feed = self.state().feeds.get(id);
         let request = ReadNotificationsRequest {
@@ -174,7 +176,7 @@ impl NotificationBroker {
             waits,
         };
         let response = self.peers.notifications(&node, request).await;
-        let end = response.as_ref().map(|response| response.end).map_err(Refusal::clone);
+        let end = response.as_ref().map(|response| response.end).map_err(Rejection::clone);
         let mut state = self.state();
         // If the feed has changed, a concurrent read has delivered the same notifications.
         if state.feeds.get(id) == feed && self.receive(&mut state, id, response.ok()).is_err() {

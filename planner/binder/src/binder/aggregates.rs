@@ -143,9 +143,9 @@ impl Binder<'_> {
             return Err(SqlError::new(GROUPING_ERROR, message));
         }
         for argument in aggregate.expressions() {
-            let mut refused = None;
+            let mut rejected = None;
             argument.any(&mut |part, depth| {
-                refused = match part.node {
+                rejected = match part.node {
                     ExprKind::Aggregate { up, .. } if up == depth => Some("aggregate function calls cannot be nested"),
                     ExprKind::Grouping(_) if depth > 0 && part.grouping_level() == Some(depth) => {
                         Some("aggregate function calls cannot be nested")
@@ -155,9 +155,9 @@ impl Binder<'_> {
                     }
                     _ => None,
                 };
-                refused.is_some()
+                rejected.is_some()
             });
-            if let Some(message) = refused {
+            if let Some(message) = rejected {
                 return Err(SqlError::new(GROUPING_ERROR, message).at(argument.place));
             }
         }

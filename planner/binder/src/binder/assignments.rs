@@ -108,16 +108,16 @@ impl Binder<'_> {
         rest: &[AccessExpr],
         value: BoundExpr,
     ) -> Result<BoundExpr> {
-        let refusal = |sqlstate, reason: String| {
+        let rejection = |sqlstate, reason: String| {
             SqlError::new(
                 sqlstate,
                 format!("cannot assign to field \"{name}\" of column \"{column}\" because {reason}"),
             )
         };
         let ExprType::Record(record) = &whole.of else {
-            return Err(refusal(DATATYPE_MISMATCH, format!("its type {} is not a composite type", whole.of)));
+            return Err(rejection(DATATYPE_MISMATCH, format!("its type {} is not a composite type", whole.of)));
         };
-        let missing = || refusal(UNDEFINED_COLUMN, format!("there is no such column in data type {}", whole.of));
+        let missing = || rejection(UNDEFINED_COLUMN, format!("there is no such column in data type {}", whole.of));
         let position = record.fields.iter().position(|field| field.name == name).ok_or_else(missing)?;
         let old = record.fields.iter().enumerate().map(|(at, field)| field_at(whole.clone(), at, field));
         let mut fields: Vec<BoundExpr> = old.collect();

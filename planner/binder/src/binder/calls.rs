@@ -321,7 +321,7 @@ impl Binder<'_> {
         }
         self.check_conditions(function)?;
         let level = self.level();
-        let refused = match (&function.implementation, level.within) {
+        let rejected = match (&function.implementation, level.within) {
             (FunctionImpl::Query(_), _) => format!("function {} can only be called in FROM", function.name),
             (_, Some(EnclosingCall::Window)) => {
                 "window function calls cannot contain set-returning function calls".into()
@@ -336,7 +336,7 @@ impl Binder<'_> {
                 return Ok(BoundExpr { typmod, ..BoundExpr::new(ExprKind::Set(index), of) });
             }
         };
-        Err(SqlError::unsupported(refused))
+        Err(SqlError::unsupported(rejected))
     }
 
     /// Sets and subqueries are computed before the expression around them, so no condition can keep their effects out.

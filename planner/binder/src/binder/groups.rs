@@ -257,7 +257,7 @@ fn add_key(groups: &mut BoundGroupBy, key: BoundExpr, may_share: impl Fn(usize) 
 fn late_call_in(key: &BoundExpr) -> Option<SqlError> {
     let mut error = None;
     key.any(&mut |part, depth| {
-        let refused = match part.node {
+        let rejected = match part.node {
             ExprKind::Aggregate { up, .. } if up == depth => Some((GROUPING_ERROR, "aggregate functions")),
             ExprKind::Grouping(_) if part.grouping_level() == Some(depth) => {
                 Some((GROUPING_ERROR, "grouping operations"))
@@ -265,7 +265,7 @@ fn late_call_in(key: &BoundExpr) -> Option<SqlError> {
             ExprKind::Window(_) if depth == 0 => Some((WINDOWING_ERROR, "window functions")),
             _ => None,
         };
-        error = refused
+        error = rejected
             .map(|(code, what)| SqlError::new(code, format!("{what} are not allowed in GROUP BY")).at(part.place));
         error.is_some()
     });

@@ -93,9 +93,9 @@ impl Binder<'_> {
         let position = level.query.names.iter().position(|known| known == name).filter(|_| sees_names)?;
         let target = &level.query.targets[position];
         let is_late = |part: &BoundExpr, _| matches!(part.node, ExprKind::Window(_) | ExprKind::Aggregate { .. });
-        let is_refused =
+        let is_rejected =
             (level.within.is_some() || level.clause == ClauseKind::GroupBy) && target.any(&mut { is_late });
-        (!is_refused).then(|| target.clone())
+        (!is_rejected).then(|| target.clone())
     }
 
     fn no_column(&self, name: &str) -> SqlError {

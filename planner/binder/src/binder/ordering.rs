@@ -87,14 +87,14 @@ impl Binder<'_> {
 
     /// Must follow [`Self::order_by`], whose first keys must be those of DISTINCT ON.
     pub(super) fn distinct(&mut self, written: Option<&ast::Distinct>) -> Result<()> {
-        let refused =
+        let rejected =
             |message: &str, key: &BoundExpr| Err(SqlError::new(INVALID_COLUMN_REFERENCE, message).at(key.place));
         let distinct = match written {
             None | Some(ast::Distinct::All) => return Ok(()),
             Some(ast::Distinct::Distinct) => {
                 let query = &self.level().query;
                 if let Some(hidden) = query.targets.get(query.names.len()) {
-                    return refused("for SELECT DISTINCT, ORDER BY expressions must appear in select list", hidden);
+                    return rejected("for SELECT DISTINCT, ORDER BY expressions must appear in select list", hidden);
                 }
                 BoundDistinct::All
             }
@@ -107,7 +107,7 @@ impl Binder<'_> {
                 keys.retain(|key| !sorted.iter().any(|known| is_same(*known, *key)));
                 if let Some(key) = keys.first().filter(|_| sorted.len() < query.order.len()) {
                     let message = "SELECT DISTINCT ON expressions must match initial ORDER BY expressions";
-                    return refused(message, &query.targets[*key]);
+                    return rejected(message, &query.targets[*key]);
                 }
                 for key in keys {
                     sorted.extend((!sorted.contains(&key)).then_some(key));

@@ -31,7 +31,7 @@ pub(super) async fn backup_rows(catalog: StatementCatalog) -> Result<Vec<Virtual
     let backups = backups.filter(|of| of.runner.locations.backup.is_some() || of.runner.locations.restore.is_some());
     let Some(backups) = backups else { return Ok(Vec::new()) };
     let (own, listed) = (backups.runner.cluster_id().await?, backups.runner.list().await?);
-    listed.unreadable.iter().for_each(|(_, refusal)| backups.warn(refusal));
+    listed.unreadable.iter().for_each(|(_, rejection)| backups.warn(rejection));
     let timeline = backups.runner.timeline().await?;
     let row = |backup: &Backup| {
         vec![

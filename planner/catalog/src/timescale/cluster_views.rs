@@ -16,7 +16,7 @@ use meridian_proto::archive::{
 use meridian_proto::catalog::{Chunk, Node, NodeState, Table};
 use meridian_proto::series::SeriesReason;
 use meridian_proto::transfer::LAST_BACKUP;
-use meridian_proto::{ChunkId, NodeId, Refusal, wire};
+use meridian_proto::{ChunkId, NodeId, Rejection, wire};
 use tokio::time::Instant;
 
 use super::backup_views::{backup_columns, backup_rows, progress_columns, progress_rows};
@@ -453,10 +453,10 @@ async fn safety_rows(catalog: StatementCatalog) -> Result<Vec<VirtualRow>, SqlEr
     Ok(vec![row])
 }
 
-async fn ask_leader(catalog: &StatementCatalog) -> Result<(wire::StatusResponse, wire::PlacementStatus), Refusal> {
+async fn ask_leader(catalog: &StatementCatalog) -> Result<(wire::StatusResponse, wire::PlacementStatus), Rejection> {
     let mut status = catalog.maintenance.cluster()?.meta.placement_status(Instant::now() + STATUS_WAIT).await?;
     let placement = status.placement.take();
-    Ok((status, placement.ok_or_else(|| Refusal::Unavailable("the meta group has no leader".to_owned()))?))
+    Ok((status, placement.ok_or_else(|| Rejection::Unavailable("the meta group has no leader".to_owned()))?))
 }
 
 /// The live nodes that surely have all acknowledged rows of a chunk.

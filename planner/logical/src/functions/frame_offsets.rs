@@ -71,15 +71,17 @@ pub(crate) fn checked_offset(
         }
         other => other.clone(),
     };
-    let refused = |message: String| Err(SqlError::new(INVALID_PRECEDING_OR_FOLLOWING_SIZE, message));
+    let rejected = |message: String| Err(SqlError::new(INVALID_PRECEDING_OR_FOLLOWING_SIZE, message));
     let is_nan = matches!(value, ScalarValue::Float64(Some(offset)) if offset.is_nan());
     match (units, is_nan || length(value) < length(&zero)) {
         _ if value.is_null() => {
             Err(SqlError::new(NULL_VALUE_NOT_ALLOWED, format!("frame {side} offset must not be null")))
         }
-        (WindowFrameUnits::Range, true) => refused("invalid preceding or following size in window function".to_owned()),
+        (WindowFrameUnits::Range, true) => {
+            rejected("invalid preceding or following size in window function".to_owned())
+        }
         (WindowFrameUnits::Range, false) => Ok(value.clone()),
-        (_, true) => refused(format!("frame {side} offset must not be negative")),
+        (_, true) => rejected(format!("frame {side} offset must not be negative")),
         (_, false) => Ok(value.cast_to(&DataType::UInt64)?),
     }
 }

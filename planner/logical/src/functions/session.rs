@@ -387,9 +387,9 @@ impl SessionFunction {
             let local = locals.is_valid(row) && locals.value(row);
             let name = names.value(row);
             let shown = if name.eq_ignore_ascii_case("role") {
-                let refused = "cannot set parameter \"role\" within security-definer function";
+                let rejected = "cannot set parameter \"role\" within security-definer function";
                 let roles =
-                    self.environment.roles.as_ref().ok_or_else(|| SqlError::new(INSUFFICIENT_PRIVILEGE, refused));
+                    self.environment.roles.as_ref().ok_or_else(|| SqlError::new(INSUFFICIENT_PRIVILEGE, rejected));
                 let role = values.is_valid(row).then(|| values.value(row)).filter(|role| *role != "none");
                 roles.and_then(|roles| roles.set_role(&mut settings, role, local)).and_then(|()| settings.get(name))
             } else if values.is_null(row) {

@@ -86,13 +86,13 @@ impl QueryLowering<'_> {
             return Ok(arguments);
         }
         let fields: Vec<FieldRef> = arguments.iter().map(LoweredExpr::field).collect();
-        let wanted = fields_with_udf(&fields, kernel).or_else(|refused| {
+        let wanted = fields_with_udf(&fields, kernel).or_else(|rejected| {
             // DataFusion's own kernels do not know our numerics.
             let as_double = |field: &FieldRef| match *field.data_type() {
                 UNLIMITED => Arc::new(field.as_ref().clone().with_data_type(DataType::Float64)),
                 _ => Arc::clone(field),
             };
-            fields_with_udf(&fields.iter().map(as_double).collect::<Vec<_>>(), kernel).map_err(|_| refused)
+            fields_with_udf(&fields.iter().map(as_double).collect::<Vec<_>>(), kernel).map_err(|_| rejected)
         })?;
         arguments.into_iter().zip(wanted).map(|(value, wanted)| self.represent(value, wanted.data_type())).collect()
     }

@@ -316,15 +316,15 @@ fn header(value: &CopyOptionValue) -> Result<CopyHeader, ValueError> {
 }
 
 fn boolean(name: &str, value: &CopyOptionValue) -> Result<bool, ValueError> {
-    let refused = || ValueError::new(SYNTAX_ERROR, format!("{name} requires a Boolean value"));
+    let rejected = || ValueError::new(SYNTAX_ERROR, format!("{name} requires a Boolean value"));
     match value {
         CopyOptionValue::None => Ok(true),
         CopyOptionValue::Text(text) => match text.to_ascii_lowercase().as_str() {
             "true" | "on" | "1" => Ok(true),
             "false" | "off" | "0" => Ok(false),
-            _ => Err(refused()),
+            _ => Err(rejected()),
         },
-        CopyOptionValue::Star | CopyOptionValue::List(_) => Err(refused()),
+        CopyOptionValue::Star | CopyOptionValue::List(_) => Err(rejected()),
     }
 }
 

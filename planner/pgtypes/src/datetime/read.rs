@@ -110,12 +110,12 @@ pub(crate) fn parse_time(input: &[u8], format: &FormatSettings) -> Result<i64, V
 
 /// Parses a time with a zone. Without a date, the session's zone has the offset of today at that time.
 pub(crate) fn parse_timetz(input: &[u8], format: &FormatSettings) -> Result<ZonedTime, ValueError> {
-    let refused = |fault: DateTimeError| fault.into_error("time with time zone", input);
-    let fields = tokens::split(input).and_then(|tokens| fields::decode_time(&tokens, format)).map_err(refused)?;
+    let rejected = |fault: DateTimeError| fault.into_error("time with time zone", input);
+    let fields = tokens::split(input).and_then(|tokens| fields::decode_time(&tokens, format)).map_err(rejected)?;
     let today = || format.time_zone.to_local_us(format.now_us()).div_euclid(US_PER_DAY);
     let (days, local_us) = (if fields.month == 0 { today() } else { fields.days() }, fields.time_us());
     let east_s = fields.offset_s(days.saturating_mul(US_PER_DAY).saturating_add(local_us), &format.time_zone);
     Some(ZonedTime { local_us, east_s })
         .filter(|time| time.has_valid_zone())
-        .ok_or_else(|| refused(DateTimeError::Displacement))
+        .ok_or_else(|| rejected(DateTimeError::Displacement))
 }

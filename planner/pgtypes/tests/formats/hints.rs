@@ -9,11 +9,11 @@ const LINE_BYTES: usize = 1 << 20;
 fn hint_with(options: CopyOptions, data: &[u8]) -> String {
     let columns = [("id", SqlType::Int4), ("name", SqlType::Text)].map(|(name, of)| (name.to_owned(), of));
     let mut decoder = CopyDecoder::new(options, &columns, FormatSettings::default());
-    let refused = match decoder.push(data) {
+    let rejected = match decoder.push(data) {
         Ok(()) => decoder.finish().err(),
         Err(error) => Some(error),
     };
-    refused.expect("a refusal").hint.unwrap_or_default()
+    rejected.expect("a refusal").hint.unwrap_or_default()
 }
 
 fn hint(data: &[u8]) -> String {
@@ -57,8 +57,8 @@ fn data_in_a_code_page_is_read() {
     let text = |row| meridian_pgtypes::to_text(&SqlType::Text, batch.column(0), row, &FormatSettings::default());
     assert_eq!((text(0).as_deref(), text(1).as_deref()), (Some("5 €"), Some("Zürich")));
     let mut decoder = CopyDecoder::new(options(TextEncoding::Win1252), &columns, FormatSettings::default());
-    let refused = decoder.push(b"a\nb\x81\n").expect_err("no such character");
-    assert_eq!((refused.sqlstate, refused.line), ("22P05", 2));
+    let rejected = decoder.push(b"a\nb\x81\n").expect_err("no such character");
+    assert_eq!((rejected.sqlstate, rejected.line), ("22P05", 2));
 }
 
 #[test]
@@ -67,8 +67,8 @@ fn a_row_without_end_is_rejected_at_its_limit() {
     let mut decoder = CopyDecoder::new(CopyOptions::of_format(CopyFormat::Csv), &columns, FormatSettings::default());
     decoder.push(b"a\n\"").expect("a quote");
     let line = [b'x'; LINE_BYTES];
-    let refused = (0..70).find_map(|_| decoder.push(&line).err()).expect("a refusal within 70 MiB");
-    assert_eq!((refused.sqlstate, refused.line), ("54000", 2));
-    assert_eq!(refused.message, "row of COPY data is longer than 64 MiB");
-    assert_eq!(refused.hint.as_deref(), Some("A quote in the row that begins at line 2 is never closed."));
+    let rejected = (0..70).find_map(|_| decoder.push(&line).err()).expect("a refusal within 70 MiB");
+    assert_eq!((rejected.sqlstate, rejected.line), ("54000", 2));
+    assert_eq!(rejected.message, "row of COPY data is longer than 64 MiB");
+    assert_eq!(rejected.hint.as_deref(), Some("A quote in the row that begins at line 2 is never closed."));
 }

@@ -64,8 +64,8 @@ fn values_are_read_and_printed_as_postgresql_does() {
 #[test]
 fn an_array_that_does_not_start_at_1_is_rejected() {
     let integers = SqlType::parse("integer[]").expect("type");
-    let refused = from_text(&integers, b"[2:3]={1,2}", &FormatSettings::default()).expect_err("text");
-    assert_eq!(refused.sqlstate, "0A000");
+    let rejected = from_text(&integers, b"[2:3]={1,2}", &FormatSettings::default()).expect_err("text");
+    assert_eq!(rejected.sqlstate, "0A000");
     assert_eq!(printed(&integers, "[1:2]={1,2}", &FormatSettings::default()), "{1,2}");
     // One dimension, no NULL, OID of integer; length, first index; the element with its length.
     let binary = |first: i32| [1, 0, 23, 1, first, 4, 7].map(i32::to_be_bytes).concat();
@@ -126,8 +126,8 @@ fn unconstrained_numeric_keeps_all_digits() {
         );
     }
     for (literal, state) in [("1e131073", "22003"), ("1e-16384", "22003"), ("1,5", "22P02"), ("-nan", "22P02")] {
-        let refused = from_text(&SqlType::Numeric(None), literal.as_bytes(), &format).expect_err(literal);
-        assert_eq!(refused.sqlstate, state, "{literal}");
+        let rejected = from_text(&SqlType::Numeric(None), literal.as_bytes(), &format).expect_err(literal);
+        assert_eq!(rejected.sqlstate, state, "{literal}");
     }
 }
 

@@ -48,7 +48,7 @@ pub(super) fn choose_scan_strategy(
     }
     let options = ReplaceChildrenOptions::new(mode);
     let fragment = Arc::clone(plan).replace_children(vec![Arc::clone(scan.fragment())], options)?;
-    match states_first(&fragment, &order)?.or(meridian_fragment::choose_leaf(&fragment, &order)?) {
+    match states_first(&fragment, &order)?.or(meridian_fragment::choose_scan_strategy(&fragment, &order)?) {
         Some(fragment) if check_allowed(&fragment).is_ok() => Ok(Some(Arc::new(scan.with_fragment(fragment)?))),
         _ => Ok(None),
     }
@@ -57,7 +57,7 @@ pub(super) fn choose_scan_strategy(
 /// The fragment of a partial aggregate whose leaf returns states of its own.
 fn with_states(partial: &Arc<dyn ExecutionPlan>, order: &SeriesOrder) -> Result<Option<Arc<dyn ExecutionPlan>>> {
     let has_states = |of: &Arc<dyn ExecutionPlan>| of.is::<MetadataAggregateExec>() || of.is::<BucketAggregateExec>();
-    Ok(states_first(partial, order)?.or(meridian_fragment::choose_leaf(partial, order)?.filter(has_states)))
+    Ok(states_first(partial, order)?.or(meridian_fragment::choose_scan_strategy(partial, order)?.filter(has_states)))
 }
 
 /// The partial aggregate over the scan's fragment, for an aggregate that would run in one step.

@@ -25,7 +25,7 @@ use meridian_proto::pending_ddl::private_namespace;
 use meridian_proto::role::{ObjectClass, ObjectName, Privileges};
 use meridian_proto::schema::{Column, TableSchema};
 use meridian_proto::sqlstate::{DUPLICATE_TABLE, SYNTAX_ERROR};
-use meridian_proto::{CatalogVersion, ColumnId, GroupId, Refusal, SchemaVersion, SqlType, TableId};
+use meridian_proto::{CatalogVersion, ColumnId, GroupId, Rejection, SchemaVersion, SqlType, TableId};
 use tokio_util::sync::CancellationToken;
 
 use super::DdlExecutor;
@@ -154,7 +154,7 @@ impl DdlExecutor<'_> {
         let (_, view) = self.session.propose_private(MetaCommand::CreateTable(create)).await?;
         let stored = view
             .table_by_name(&namespace, &name)
-            .ok_or_else(|| Refusal::Aborted("its pending DDL was discarded".to_owned()))?;
+            .ok_or_else(|| Rejection::Aborted("its pending DDL was discarded".to_owned()))?;
         (table.id, table.group, table.created) = (stored.id, stored.group, stored.created);
         let first =
             if table.constraints.is_empty() { 0 } else { self.session.allocate_oids(table.constraints.len()).await? };

@@ -15,7 +15,7 @@ use meridian_proto::sqlstate::{
     DIMENSION_NOT_EXIST, DUPLICATE_DIMENSION, HYPERTABLE_NOT_EXIST, INVALID_PARAMETER_VALUE, SUCCESSFUL_COMPLETION,
 };
 use meridian_proto::table_lock::LockMode;
-use meridian_proto::{ColumnId, Refusal};
+use meridian_proto::{ColumnId, Rejection};
 use tokio_util::sync::CancellationToken;
 
 use super::definitions::name_of;
@@ -89,7 +89,7 @@ impl DdlExecutor<'_> {
     ) -> Result<(), SqlError> {
         let change = DimensionChange::Space(hashed(table, dimensions));
         if !self.session.open_mut()?.overlay().created.contains(&table.id) || self.session.has_written_to(table.id) {
-            let filled = || Refusal::Conflict(format!("rows have come into table \"{}\"", table.name));
+            let filled = || Rejection::Conflict(format!("rows have come into table \"{}\"", table.name));
             let sealed = Box::pin(self.session.fence_empty(table.id, cancel)).await?.ok_or_else(filled)?;
             return self.session.queue_ddl(command(table, change, sealed));
         }
@@ -160,7 +160,7 @@ fn hashed(table: &Table, dimensions: &[Dimension]) -> Vec<(String, Option<u32>)>
 }
 
 /// Checks that all unique keys have the column of a new space key. The catalog repeats this at the commit.
-fn check_keys_with(table: &Table, mut hypertable: Hypertable, added: SpaceDimension) -> Result<(), Refusal> {
+fn check_keys_with(table: &Table, mut hypertable: Hypertable, added: SpaceDimension) -> Result<(), Rejection> {
     hypertable.space.push(added);
     Table { kind: TableKind::Hypertable(hypertable), ..table.clone() }.check_keys()
 }

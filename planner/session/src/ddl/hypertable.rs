@@ -21,7 +21,7 @@ use meridian_proto::sqlstate::{
     SUCCESSFUL_COMPLETION, UNDEFINED_COLUMN,
 };
 use meridian_proto::time::US_PER_DAY;
-use meridian_proto::{CatalogVersion, Refusal, SqlType};
+use meridian_proto::{CatalogVersion, Rejection, SqlType};
 use tokio_util::sync::CancellationToken;
 
 use super::DdlExecutor;
@@ -209,7 +209,7 @@ impl DdlExecutor<'_> {
                 .await;
             // Chunks that still exist are opened again. If the outcome is unknown, their nodes do that.
             let is_applied = matches!(proposed, Ok((CommandReply::Hypertable { .. } | CommandReply::Done, _)));
-            if !is_applied && !matches!(proposed, Err(Refusal::OutcomeUnknown(_))) {
+            if !is_applied && !matches!(proposed, Err(Rejection::OutcomeUnknown(_))) {
                 cluster.reopen(sealed);
             }
             match proposed {
@@ -221,8 +221,8 @@ impl DdlExecutor<'_> {
                     return Ok(reply);
                 }
                 // Since the seal, a chunk was created or its node was restarted.
-                Err(Refusal::Conflict(_)) => (_, version) = cluster.meta.timestamp(meta_deadline()).await?,
-                Err(refusal) => return Err(refusal.into()),
+                Err(Rejection::Conflict(_)) => (_, version) = cluster.meta.timestamp(meta_deadline()).await?,
+                Err(rejection) => return Err(rejection.into()),
             }
         }
         let message = format!("could not serialize access: table \"{}\" is being written to", table.name);

@@ -272,7 +272,9 @@ pub(crate) fn storable_options(options: ViewOptions, catalog: &StatementCatalog)
         .require(ClusterVersion::SECOND, "security_invoker, security_barrier or CHECK OPTION")
     {
         Ok(()) => Ok(options),
-        Err(refusal) if options.is_invoker || options.is_barrier || has_check_option(&options) => Err(refusal.into()),
+        Err(rejection) if options.is_invoker || options.is_barrier || has_check_option(&options) => {
+            Err(rejection.into())
+        }
         Err(_) => Ok(ViewOptions::default()),
     }
 }

@@ -13,7 +13,7 @@ use meridian_proto::catalog::Table;
 use meridian_proto::pending_ddl::pending_ddl_of;
 use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::OBJECT_IN_USE;
-use meridian_proto::{CommandId, Refusal};
+use meridian_proto::{CommandId, Rejection};
 use tokio_util::sync::CancellationToken;
 
 use super::DdlExecutor;
@@ -52,7 +52,7 @@ impl DdlExecutor<'_> {
                 let batch = RecordBatch::try_new(Arc::clone(&schema), batch.columns().to_vec())?;
                 writes.send(&target, batch, stamp).await?;
             }
-            writes.commit().await.map_err(Refusal::from)?;
+            writes.commit().await.map_err(Rejection::from)?;
         }
         Ok(())
     }

@@ -142,8 +142,8 @@ impl WriteExecutor<'_> {
             copy.writer.merging = Some(merging);
         }
         self.send(&mut copy.writer, whole).await?;
-        let refused = copy.writer.merging.take().into_iter().flat_map(|merging| merging.rejected);
-        rejected.extend(refused.map(|(row, error)| (positions[row], error)));
+        let conflicts = copy.writer.merging.take().into_iter().flat_map(|merging| merging.rejected);
+        rejected.extend(conflicts.map(|(row, error)| (positions[row], error)));
         Ok(rejected)
     }
 }

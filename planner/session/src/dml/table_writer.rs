@@ -8,7 +8,7 @@ use meridian_cluster::Transaction;
 use meridian_cluster::chunk_limit::SparseRowBuffer;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
-use meridian_proto::Refusal;
+use meridian_proto::Rejection;
 use meridian_proto::catalog::Table;
 use meridian_proto::release::ClusterVersion;
 use tokio_util::sync::CancellationToken;
@@ -219,8 +219,8 @@ impl WriteExecutor<'_> {
         writer.snapshot.command = checker.command;
         writer.own = self.return_writes(checker);
         // Triggers drop rows and split batches, so the position of a rejected row is unknown.
-        let refused = writer.merging.as_mut().filter(|_| is_firing).and_then(|merging| merging.rejected.pop());
-        admitted.and_then(|admitted| refused.map_or(Ok(admitted), |(_, error)| Err(error)))
+        let rejected = writer.merging.as_mut().filter(|_| is_firing).and_then(|merging| merging.rejected.pop());
+        admitted.and_then(|admitted| rejected.map_or(Ok(admitted), |(_, error)| Err(error)))
     }
 
     /// Sends the held rows. `is_last`: the commit follows.
@@ -275,7 +275,7 @@ impl WriteExecutor<'_> {
 /// Commits the transaction of a statement that runs outside of a block.
 pub(crate) async fn commit_own(own: Option<Transaction>) -> Result<(), SqlError> {
     if let Some(own) = own {
-        Box::pin(own.commit()).await.map_err(Refusal::from)?;
+        Box::pin(own.commit()).await.map_err(Rejection::from)?;
     }
     Ok(())
 }

@@ -244,56 +244,56 @@ fn interpolate_draws_a_line_between_rows() {
 #[test]
 fn queries_that_cannot_be_filled_get_timescaledbs_errors() {
     let from = "FROM (VALUES (1, 2), (3, 4)) m (t, v)";
-    let refused = |select: &str, rest: &str, sqlstate: &str, message: &str| {
+    let rejected = |select: &str, rest: &str, sqlstate: &str, message: &str| {
         assert_rejected(&format!("SELECT {select} {from} {rest}"), sqlstate, message);
     };
     let invalid = |what: &str| format!("invalid time_bucket_gapfill argument: {what}");
-    refused("time_bucket_gapfill(1, t)", "GROUP BY 1", "22023", START);
-    refused("time_bucket_gapfill(1, t)", "WHERE t = 0 AND t < 2 GROUP BY 1", "22023", START);
-    refused("time_bucket_gapfill(1, t)", "WHERE v >= 0 AND v < 2 GROUP BY 1", "22023", START);
-    refused("time_bucket_gapfill(1, t)", "WHERE t >= 0 OR t < 2 GROUP BY 1", "22023", START);
-    refused("time_bucket_gapfill(1, t, 1)", "GROUP BY 1", "22023", FINISH);
-    refused("time_bucket_gapfill(1, t, 1, NULL)", "GROUP BY 1", "22023", FINISH);
+    rejected("time_bucket_gapfill(1, t)", "GROUP BY 1", "22023", START);
+    rejected("time_bucket_gapfill(1, t)", "WHERE t = 0 AND t < 2 GROUP BY 1", "22023", START);
+    rejected("time_bucket_gapfill(1, t)", "WHERE v >= 0 AND v < 2 GROUP BY 1", "22023", START);
+    rejected("time_bucket_gapfill(1, t)", "WHERE t >= 0 OR t < 2 GROUP BY 1", "22023", START);
+    rejected("time_bucket_gapfill(1, t, 1)", "GROUP BY 1", "22023", FINISH);
+    rejected("time_bucket_gapfill(1, t, 1, NULL)", "GROUP BY 1", "22023", FINISH);
     let single = invalid("ts needs to refer to a single column if no start or finish is supplied");
-    refused("time_bucket_gapfill(1, t + v)", "WHERE t > 1 AND t < 5 GROUP BY 1", "22023", &single);
-    refused(
+    rejected("time_bucket_gapfill(1, t + v)", "WHERE t > 1 AND t < 5 GROUP BY 1", "22023", &single);
+    rejected(
         "time_bucket_gapfill(v, t, 1, 2)",
         "GROUP BY 1",
         "22023",
         &invalid("bucket_width must be a simple expression"),
     );
-    refused(
+    rejected(
         "time_bucket_gapfill(1, t, t - 1, 2)",
         "GROUP BY 1",
         "22023",
         &invalid("start must be a simple expression"),
     );
-    refused("time_bucket_gapfill(0, t, 1, 2)", "GROUP BY 1", "22023", &invalid("bucket_width must be greater than 0"));
-    refused("time_bucket_gapfill(NULL, t, 1, 2)", "GROUP BY 1", "22023", &invalid("bucket_width cannot be NULL"));
-    refused("time_bucket_gapfill(1, nullif(t, 1), 1, 2)", "GROUP BY 1", "22023", &invalid("ts cannot be NULL"));
-    refused(
+    rejected("time_bucket_gapfill(0, t, 1, 2)", "GROUP BY 1", "22023", &invalid("bucket_width must be greater than 0"));
+    rejected("time_bucket_gapfill(NULL, t, 1, 2)", "GROUP BY 1", "22023", &invalid("bucket_width cannot be NULL"));
+    rejected("time_bucket_gapfill(1, nullif(t, 1), 1, 2)", "GROUP BY 1", "22023", &invalid("ts cannot be NULL"));
+    rejected(
         "time_bucket_gapfill(1, t)",
         "WHERE t > nullif(1, 1) AND t < 3 GROUP BY 1",
         "22023",
         &invalid("start cannot be NULL"),
     );
     let several = "multiple time_bucket_gapfill calls not allowed";
-    refused("time_bucket_gapfill(1, t, 1, 2), time_bucket_gapfill(1, t, 1, 2)", "GROUP BY 1", "0A000", several);
-    refused("time_bucket_gapfill(1, t, 1, 2), time_bucket_gapfill(1, v, 1, 2)", "GROUP BY 1, 2", "0A000", several);
+    rejected("time_bucket_gapfill(1, t, 1, 2), time_bucket_gapfill(1, t, 1, 2)", "GROUP BY 1", "0A000", several);
+    rejected("time_bucket_gapfill(1, t, 1, 2), time_bucket_gapfill(1, v, 1, 2)", "GROUP BY 1, 2", "0A000", several);
     let no_group = "no top level time_bucket_gapfill in group by clause";
-    refused("1 + time_bucket_gapfill(1, t, 1, 2)", "GROUP BY 1", "22023", no_group);
-    refused("time_bucket_gapfill(1, t, 1, 2)", "GROUP BY t", "22023", no_group);
+    rejected("1 + time_bucket_gapfill(1, t, 1, 2)", "GROUP BY 1", "22023", no_group);
+    rejected("time_bucket_gapfill(1, t, 1, 2)", "GROUP BY t", "22023", no_group);
     let gaps = "time_bucket_gapfill(1, t, 1, 2)";
     let nested = "multiple interpolate/locf function calls per resultset column not supported";
-    refused(&format!("{gaps}, locf(interpolate(min(t)))"), "GROUP BY 1", "0A000", nested);
+    rejected(&format!("{gaps}, locf(interpolate(min(t)))"), "GROUP BY 1", "0A000", nested);
     let window = "window functions must not be below locf";
-    refused(&format!("{gaps}, locf(avg(min(t)) OVER ())"), "GROUP BY 1", "0A000", window);
-    refused(&format!("{gaps}, min(locf(t))"), "GROUP BY 1", "0A000", "aggregate functions must be below locf");
+    rejected(&format!("{gaps}, locf(avg(min(t)) OVER ())"), "GROUP BY 1", "0A000", window);
+    rejected(&format!("{gaps}, min(locf(t))"), "GROUP BY 1", "0A000", "aggregate functions must be below locf");
     let count = "interpolate RECORD arguments must have 2 elements";
-    refused(&format!("{gaps}, interpolate(min(t), (SELECT (1, 2, 3)))"), "GROUP BY 1", "22023", count);
+    rejected(&format!("{gaps}, interpolate(min(t), (SELECT (1, 2, 3)))"), "GROUP BY 1", "22023", count);
     let record = "second argument of interpolate returned record must match used interpolate datatype";
-    refused(&format!("{gaps}, interpolate(min(t), (SELECT (1, 2::float)))"), "GROUP BY 1", "22023", record);
-    refused("interpolate('x'::text)", "", "42883", "function interpolate(text) does not exist");
+    rejected(&format!("{gaps}, interpolate(min(t), (SELECT (1, 2::float)))"), "GROUP BY 1", "22023", record);
+    rejected("interpolate('x'::text)", "", "42883", "function interpolate(text) does not exist");
 }
 
 #[test]

@@ -2,7 +2,7 @@
 //! the tables of its transaction are gone then, and their names would find permanent tables instead.
 
 use meridian_planner_base::error::SqlError;
-use meridian_proto::Refusal;
+use meridian_proto::Rejection;
 use meridian_proto::sqlstate::{ADMIN_SHUTDOWN, DATABASE_DROPPED, TRANSACTION_RESOLUTION_UNKNOWN};
 
 use crate::session::Session;
@@ -23,7 +23,7 @@ impl Session {
         }
         // A statement that is its own transaction has lost nothing that its client knows of, and is run again.
         if has_lost_transaction {
-            return Err(Refusal::Conflict("the access node was declared dead".to_owned()).into());
+            return Err(Rejection::Conflict("the access node was declared dead".to_owned()).into());
         }
         Ok(())
     }

@@ -13,7 +13,7 @@ use meridian_proto::object::{ObjectKind, SchemaObject};
 use meridian_proto::pending_ddl::{PendingDdlStep, TableFence};
 use meridian_proto::schema::{Column, HIDDEN_PREFIX, TableSchema};
 use meridian_proto::sqlstate::INTERNAL_ERROR;
-use meridian_proto::{ChunkId, ColumnId, Refusal, TableId, Ts};
+use meridian_proto::{ChunkId, ColumnId, Rejection, TableId, Ts};
 use tokio_util::sync::CancellationToken;
 
 use super::seals::seals_of;
@@ -51,7 +51,7 @@ impl Session {
         command: MetaCommand,
     ) -> Result<(CommandReply, Arc<CatalogView>), SqlError> {
         let cluster = &self.gateway.cluster;
-        let (reply, version) = cluster.meta.propose(command, meta_deadline()).await.map_err(Refusal::not_applied)?;
+        let (reply, version) = cluster.meta.propose(command, meta_deadline()).await.map_err(Rejection::not_applied)?;
         Ok((reply, cluster.catalog.wait_for(version, meta_deadline()).await?))
     }
 
@@ -90,7 +90,7 @@ impl Session {
     pub(crate) async fn store_columns(&mut self, id: TableId, cancel: &CancellationToken) -> Result<(), SqlError> {
         self.keep_writers_out(id, cancel).await?;
         let mut view = self.gateway.cluster.catalog.current();
-        let dropped = || Refusal::Conflict(format!("table {id} was dropped"));
+        let dropped = || Rejection::Conflict(format!("table {id} was dropped"));
         let stored = view.stored_table(id).ok_or_else(dropped)?;
         let open = self.open_mut()?;
         let is_own = open.overlay.created.contains(&id) || open.fenced.contains(&id);
@@ -131,7 +131,7 @@ impl Session {
         let newest = self.rows_of(&query, cancel).await;
         self.open_mut()?.snapshot = kept;
         if newest? != seen {
-            return Err(Refusal::Conflict(format!("rows have come into table {table}")).into());
+            return Err(Rejection::Conflict(format!("rows have come into table {table}")).into());
         }
         Ok(())
     }
@@ -184,13 +184,13 @@ impl Session {
     pub(crate) fn check_unfenced(&self, view: &CatalogView) -> Result<(), SqlError> {
         self.check_replayed(view)?;
         let Some(table) = self.fenced_by_other(view).and_then(|id| view.table(id)) else { return Ok(()) };
-        Err(Refusal::Conflict(format!("table \"{}\" is changed by another transaction", table.name)).into())
+        Err(Rejection::Conflict(format!("table \"{}\" is changed by another transaction", table.name)).into())
     }
 
     /// The transaction's newest definition of a table, to be changed.
     pub(crate) async fn definition(&mut self, id: TableId) -> Result<(Table, StatementCatalog), SqlError> {
         let catalog = self.describing_catalog(false).await?;
-        let table = catalog.table(id).ok_or_else(|| Refusal::Conflict(format!("table {id} was dropped")))?;
+        let table = catalog.table(id).ok_or_else(|| Rejection::Conflict(format!("table {id} was dropped")))?;
         Ok((Arc::unwrap_or_clone(without_hidden(table)), catalog))
     }
 }

@@ -5,7 +5,7 @@ use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::StatementOutcome;
 use meridian_planner_base::table_locks::next_number;
 use meridian_proto::sqlstate::{INVALID_SAVEPOINT_SPECIFICATION, NO_ACTIVE_SQL_TRANSACTION};
-use meridian_proto::{CommandId, Refusal};
+use meridian_proto::{CommandId, Rejection};
 
 use crate::session::Session;
 use crate::state::open_transaction::{OpenTransaction, TransactionHealth, end_pending};
@@ -58,7 +58,7 @@ impl Session {
         let Some(open) = &mut self.transaction else { return Ok(()) };
         // A COPY that is dropped while it checks keys takes the transaction's writes with it.
         if mark.had_writes && open.writes.is_none() {
-            return Err(Refusal::Aborted("a statement was interrupted while it checked keys".to_owned()).into());
+            return Err(Rejection::Aborted("a statement was interrupted while it checked keys".to_owned()).into());
         }
         self.notifications.roll_back_to(mark.number);
         open.inserts_mut().run = None;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use meridian_cluster::{CatalogView, SealOutcome};
 use meridian_proto::catalog::Table;
 use meridian_proto::command::{DimensionChange, MetaCommand};
-use meridian_proto::{ChunkId, Epoch, Refusal};
+use meridian_proto::{ChunkId, Epoch, Rejection};
 
 use crate::session::Session;
 use crate::statement_snapshot::meta_deadline;
@@ -16,7 +16,7 @@ pub(crate) type SealedChunks = Vec<(ChunkId, Epoch)>;
 impl Session {
     /// Seals the chunks of tables whose dimensions a transaction's DDL changes, before the DDL is proposed (R17).
     /// Returns the chunks to reopen if the proposal is rejected.
-    pub(crate) async fn seal_for(&self, ddl: &mut [MetaCommand]) -> Result<Vec<(ChunkId, Epoch)>, Refusal> {
+    pub(crate) async fn seal_for(&self, ddl: &mut [MetaCommand]) -> Result<Vec<(ChunkId, Epoch)>, Rejection> {
         let mut all = Vec::new();
         if !ddl
             .iter()
@@ -36,7 +36,7 @@ impl Session {
                 other => {
                     cluster.reopen(all);
                     // The table was empty when the statement checked it.
-                    let filled = Refusal::Conflict(format!("rows have come into table \"{}\"", table.name));
+                    let filled = Rejection::Conflict(format!("rows have come into table \"{}\"", table.name));
                     return Err(other.err().unwrap_or(filled));
                 }
             }

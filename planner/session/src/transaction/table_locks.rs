@@ -23,7 +23,7 @@ use meridian_proto::sqlstate::{
     OBJECT_IN_USE, WRONG_OBJECT_TYPE,
 };
 use meridian_proto::table_lock::{LockMode, TableLock};
-use meridian_proto::{Refusal, TableId};
+use meridian_proto::{Rejection, TableId};
 use tokio_util::sync::CancellationToken;
 
 use crate::session::Session;
@@ -207,7 +207,7 @@ impl Session {
         let step = PendingDdlStep::Lock(tables.iter().map(|table| locks.enter(self.pid, *table, mode)).collect());
         let turn = async {
             let (_, view) = self.propose_private(MetaCommand::PendingDdl { oid, step }).await?;
-            let lost = || Refusal::Aborted("its access node was declared dead".to_owned());
+            let lost = || Rejection::Aborted("its access node was declared dead".to_owned());
             let listed = view.pending_ddl(oid).ok_or_else(lost)?.locks.iter();
             let queued: Vec<TableLock> = listed.filter(|lock| lock.number > mark).copied().collect();
             cancellable(cancel, locks.wait(&queued, wait)).await
@@ -322,7 +322,7 @@ pub(crate) fn is_defined_alike(one: &CatalogView, other: &CatalogView, table: Ta
 }
 
 pub(crate) fn changed(table: &Table) -> SqlError {
-    Refusal::Conflict(format!("table \"{}\" was changed", table.name)).into()
+    Rejection::Conflict(format!("table \"{}\" was changed", table.name)).into()
 }
 
 /// Adds the tables that LOCK TABLE locks for a name: the table itself, a chunk's hypertable, or all tables of a view.

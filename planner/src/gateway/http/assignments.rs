@@ -6,7 +6,7 @@ use std::time::Duration;
 use meridian_cluster::CatalogView;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_catalog::actor::EffectiveRole;
-use meridian_proto::Refusal;
+use meridian_proto::Rejection;
 use meridian_proto::catalog::Table;
 use meridian_proto::command::{CommandReply, MetaCommand};
 use meridian_proto::database::{Database, no_database};
@@ -141,13 +141,13 @@ async fn compare_and_swap(
         view = call.newest_catalog().await?;
         match outcome {
             Ok(_) => return Ok(true),
-            Err(Refusal::Conflict(_)) if view.database(database.id) != Some(&database) => {}
-            Err(refusal) => return Err(refusal.into()),
+            Err(Rejection::Conflict(_)) if view.database(database.id) != Some(&database) => {}
+            Err(rejection) => return Err(rejection.into()),
         }
     }
 }
 
-fn propose(call: &CallSession, command: MetaCommand) -> impl Future<Output = Result<CommandReply, Refusal>> + use<> {
+fn propose(call: &CallSession, command: MetaCommand) -> impl Future<Output = Result<CommandReply, Rejection>> + use<> {
     let meta = call.front_end.context.cluster.meta.of_database(call.permit.database.id);
     async move { Ok(meta.propose(command, Instant::now() + META_WAIT).await?.0) }
 }

@@ -239,9 +239,9 @@ impl<'a> LoginAttempt<'a> {
 /// The catalog with roles that another access node has changed a moment ago. Without a quorum the login fails,
 /// since only that makes a driver try its next host.
 pub(super) async fn newest(cluster: &Cluster) -> Result<Arc<CatalogView>, SqlError> {
-    cluster.confirmed_view(Instant::now() + CONFIRM_TIMEOUT).await.map_err(|refusal| {
+    cluster.confirmed_view(Instant::now() + CONFIRM_TIMEOUT).await.map_err(|rejection| {
         SqlError::new(CANNOT_CONNECT_NOW, "this access node reaches no quorum of the meta group")
-            .with_detail(refusal.to_string())
+            .with_detail(rejection.to_string())
             .with_hint("Connect to another access node, or try again later.")
     })
 }

@@ -200,12 +200,12 @@ mod tests {
     #[test]
     fn an_error_has_all_its_fields() {
         let mut output = BytesMut::new();
-        let refused = SqlError::new("22P02", "bad\0 value")
+        let rejected = SqlError::new("22P02", "bad\0 value")
             .with_detail("d")
             .with_hint("h")
             .with_position(7)
             .with_context("COPY t, line 3");
-        error(&mut output, ErrorSeverity::Error, &refused);
+        error(&mut output, ErrorSeverity::Error, &rejected);
         let body = b"SERROR\0VERROR\0C22P02\0Mbad value\0Dd\0Hh\0P7\0WCOPY t, line 3\0\0";
         assert_eq!(output[0], b'E');
         assert_eq!(output[1..5], u32::try_from(body.len() + 4).unwrap().to_be_bytes());

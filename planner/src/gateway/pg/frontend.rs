@@ -107,8 +107,8 @@ pub enum DescribeTarget {
 impl MessageFrame {
     /// Parses the message. `encoding` is that of the client's strings.
     pub fn request(&self, encoding: TextEncoding) -> Result<FrontendMessage, SqlError> {
-        if let Some(refusal) = &self.rejection {
-            return Err(refusal.clone());
+        if let Some(rejection) = &self.rejection {
+            return Err(rejection.clone());
         }
         let mut body = Body { frame: &self.body, rest: &self.body, encoding };
         let request = match self.kind {

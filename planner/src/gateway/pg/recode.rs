@@ -109,7 +109,7 @@ mod tests {
 
     #[test]
     fn messages_are_rewritten_whole() {
-        let refused = SqlError::new("22P02", "für \u{1f980}");
+        let rejected = SqlError::new("22P02", "für \u{1f980}");
         let column = OutputColumn {
             name: "größe".to_owned(),
             sql_type: SqlType::Int4,
@@ -123,7 +123,7 @@ mod tests {
             attnum: 0,
         };
         let mut output = BytesMut::from(&b"before"[..]);
-        backend::error(&mut output, backend::ErrorSeverity::Error, &refused);
+        backend::error(&mut output, backend::ErrorSeverity::Error, &rejected);
         backend::row_description(&mut output, std::slice::from_ref(&column), &[false]);
         backend::command_complete(&mut output, "SELECT 1");
         recode(&mut output, 6, TextEncoding::Latin1);

@@ -88,12 +88,12 @@ where
 
 async fn answer(client: TcpStream, identity: Option<ServerCertificate>, reason: impl Fn() -> String) {
     let mut wire = ClientSocket::new(client, Arc::new(GatewayCounters::default()), Arc::new(MessageBudget::new(0)));
-    let refusal = match timeout(CLIENT_TIMEOUT, negotiate(&mut wire, identity.as_ref())).await {
+    let rejection = match timeout(CLIENT_TIMEOUT, negotiate(&mut wire, identity.as_ref())).await {
         Ok(Ok(FirstPacket::Startup(_))) => starting_up().with_detail(reason()),
         Ok(Err(ConnectionEnd::Fatal(error))) => error,
         Ok(Ok(FirstPacket::Cancel { .. }) | Err(ConnectionEnd::Closed)) | Err(_) => return,
     };
-    close_with_error(&mut wire, &refusal).await;
+    close_with_error(&mut wire, &rejection).await;
 }
 
 fn starting_up() -> SqlError {

@@ -130,8 +130,8 @@ impl ClientSocket {
                 Some(head) if head.kind == b'd' => self.skip_message(head),
                 Some(head) if self.input.len() >= head.message_bytes() => return Ok(self.cut(head)),
                 Some(head) => {
-                    if let Some(refusal) = self.fill_message(head).await? {
-                        return Ok(self.reject(head, refusal));
+                    if let Some(rejection) = self.fill_message(head).await? {
+                        return Ok(self.reject(head, rejection));
                     }
                 }
                 None => {
@@ -146,8 +146,8 @@ impl ClientSocket {
     /// Reads more of an incomplete message. Returns an error for the client if there is no memory for it.
     async fn fill_message(&mut self, head: PgMessageHeader) -> Result<Option<SqlError>, ConnectionEnd> {
         self.flush().await?;
-        if let Err(refusal) = self.hold(head).await {
-            return Ok(Some(refusal));
+        if let Err(rejection) = self.hold(head).await {
+            return Ok(Some(rejection));
         }
         let length_next = head.message_bytes().min(self.input.len() + READ_BYTES);
         loop {
@@ -223,14 +223,14 @@ impl ClientSocket {
     }
 
     /// Skips a message for which there is no memory. Its remaining bytes are discarded as they arrive.
-    fn reject(&mut self, head: PgMessageHeader, refusal: SqlError) -> MessageFrame {
+    fn reject(&mut self, head: PgMessageHeader, rejection: SqlError) -> MessageFrame {
         self.skip_message(head);
         self.skip_rest();
         self.reservation = MessageReservation::default();
         MessageFrame {
             kind: head.kind,
             body: Bytes::new(),
-            rejection: Some(refusal),
+            rejection: Some(rejection),
             reservation: MessageReservation::default(),
         }
     }
@@ -531,8 +531,11 @@ mod tests {
             client.write_all(&message(b'S', b"")).await.unwrap();
             client
         });
-        let refused = wire.next_frame().await.unwrap();
-        assert_eq!((refused.kind, refused.request(TextEncoding::Utf8).unwrap_err().sqlstate.as_str()), (b'Q', "53200"));
+        let rejected = wire.next_frame().await.unwrap();
+        assert_eq!(
+            (rejected.kind, rejected.request(TextEncoding::Utf8).unwrap_err().sqlstate.as_str()),
+            (b'Q', "53200")
+        );
         assert_eq!(wire.next_frame().await.unwrap().kind, b'S');
         assert!(wire.input.capacity() < 1 << 20, "{}", wire.input.capacity());
         drop(sender.await.unwrap());

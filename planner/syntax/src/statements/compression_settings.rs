@@ -387,18 +387,18 @@ mod tests {
 
     #[test]
     fn invalid_column_lists_are_rejected() {
-        let refused = |option: &str, text: &str| {
+        let rejected = |option: &str, text: &str| {
             let sql = format!("ALTER TABLE t SET (timescaledb.compress, timescaledb.{option} = '{text}')");
             let error = alter(&sql).options.change().unwrap_err();
             (error.sqlstate, error.message)
         };
         for text in ["random()", "a,", "a b", "a.b", ",", "a desc", "1"] {
             let message = format!("unable to parse segmenting option \"{text}\"");
-            assert_eq!(refused("compress_segmentby", text), ("42601".to_owned(), message));
+            assert_eq!(rejected("compress_segmentby", text), ("42601".to_owned(), message));
         }
         for text in ["a using <", "a desc asc", "a nulls", "a limit 1"] {
             let message = format!("unable to parse ordering option \"{text}\"");
-            assert_eq!(refused("compress_orderby", text), ("42601".to_owned(), message));
+            assert_eq!(rejected("compress_orderby", text), ("42601".to_owned(), message));
         }
     }
 

@@ -186,9 +186,9 @@ fn unique_key(key: &ast::UniqueConstraint) -> Result<ConstraintSpec, SqlError> {
 /// Columns of a PRIMARY KEY or UNIQUE constraint. Expressions are rejected.
 fn plain_columns(columns: &[ast::IndexColumn]) -> Result<Vec<String>, SqlError> {
     let column = |column: &ast::IndexColumn| {
-        let refused =
+        let rejected =
             || SqlError::unsupported(format!("keys over the expression {} are not supported", column.column.expr));
-        plain_column(column).ok_or_else(refused)
+        plain_column(column).ok_or_else(rejected)
     };
     columns.iter().map(column).collect()
 }

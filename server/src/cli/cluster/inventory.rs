@@ -10,7 +10,7 @@ use meridian_proto::catalog::{CatalogDelta, Chunk, Node};
 use meridian_proto::timeline::TimelinePoint;
 use meridian_proto::timeline_segment::{self, MetaRecovery};
 use meridian_proto::wire::recovery_client::RecoveryClient;
-use meridian_proto::{CatalogVersion, DatabaseId, NodeId, Refusal, StartMark, TimeUs, wire};
+use meridian_proto::{CatalogVersion, DatabaseId, NodeId, Rejection, StartMark, TimeUs, wire};
 use tokio::time::Instant;
 use tonic::transport::Channel;
 use tonic::{Response, Status};
@@ -62,11 +62,11 @@ impl RecoveryCaller<'_> {
     }
 
     /// Retries a call while its node cannot be reached, for at most the command's timeout.
-    pub async fn call<T>(&self, call: impl AsyncFn() -> Result<Response<T>, Status>) -> Result<T, Refusal> {
+    pub async fn call<T>(&self, call: impl AsyncFn() -> Result<Response<T>, Status>) -> Result<T, Rejection> {
         let deadline = self.cluster.deadline();
         loop {
             match once(deadline, call()).await {
-                Err(Refusal::Unavailable(_)) if Instant::now() + RETRY_PAUSE < deadline => {}
+                Err(Rejection::Unavailable(_)) if Instant::now() + RETRY_PAUSE < deadline => {}
                 answered => return answered,
             }
             tokio::time::sleep(RETRY_PAUSE).await;
@@ -82,21 +82,24 @@ impl RecoveryCaller<'_> {
         let read = async {
             let whole = self.call(async || self.data_node(address).read_view(wire::ReadViewRequest {}).await);
             let view = CatalogView::default().apply(&CatalogDelta::try_from(whole.await?)?);
-            view.map_err(|gap| Refusal::Protocol(gap.to_string()))
+            view.map_err(|gap| Rejection::Protocol(gap.to_string()))
         };
-        read.await.map(Some).map_err(|refusal| self.failure("read the catalog", address, &refusal))
+        read.await.map(Some).map_err(|rejection| self.failure("read the catalog", address, &rejection))
     }
 
-    pub fn failure(&self, what: &str, address: &str, refusal: &Refusal) -> CommandFailure {
-        self.cluster.failure_at(what, address, refusal)
+    pub fn failure(&self, what: &str, address: &str, rejection: &Rejection) -> CommandFailure {
+        self.cluster.failure_at(what, address, rejection)
     }
 }
 
 /// Makes a call without retries.
-pub async fn once<T>(deadline: Instant, call: impl Future<Output = Result<Response<T>, Status>>) -> Result<T, Refusal> {
+pub async fn once<T>(
+    deadline: Instant,
+    call: impl Future<Output = Result<Response<T>, Status>>,
+) -> Result<T, Rejection> {
     match tokio::time::timeout_at(deadline, call).await {
-        Ok(answer) => answer.map(Response::into_inner).map_err(Refusal::from_status),
-        Err(_) => Err(Refusal::Unavailable("no answer in time".to_owned())),
+        Ok(answer) => answer.map(Response::into_inner).map_err(Rejection::from_status),
+        Err(_) => Err(Rejection::Unavailable("no answer in time".to_owned())),
     }
 }
 
@@ -118,7 +121,7 @@ impl RecoveryInventory {
             for (address, answer) in due.iter().cloned().zip(answers.await) {
                 match answer {
                     Ok(found) => inventory.add(InspectedNode { address, found })?,
-                    Err(refusal) => drop(silent.insert(address, refusal)),
+                    Err(rejection) => drop(silent.insert(address, rejection)),
                 }
             }
             inventory.read_newest(caller).await?;
@@ -126,11 +129,11 @@ impl RecoveryInventory {
             due =
                 inventory.missing(without).map(|node| node.address.clone()).filter(|of| !asked.contains(of)).collect();
         }
-        if let Some((address, refusal)) = silent.iter().next().filter(|_| inventory.witnesses.is_empty()) {
-            return Err(caller.failure("ask the data node", address, refusal));
+        if let Some((address, rejection)) = silent.iter().next().filter(|_| inventory.witnesses.is_empty()) {
+            return Err(caller.failure("ask the data node", address, rejection));
         }
         if let Some(Node { name, address, .. }) = inventory.missing(without).next() {
-            let reason = silent.get(address).map_or("another node is there".to_owned(), Refusal::to_string);
+            let reason = silent.get(address).map_or("another node is there".to_owned(), Rejection::to_string);
             return Err(CommandFailure::failed(format!(
                 "data node \"{name}\" does not answer at {address}: {reason}; start it, name its new address in \
                  --data-nodes, or give it up for good with --without {name}"
@@ -140,8 +143,8 @@ impl RecoveryInventory {
         let is_unknown = |address: &String| {
             addresses.contains(address) && inventory.view.nodes().all(|node| node.address != *address)
         };
-        if let Some((address, refusal)) = silent.iter().find(|(address, _)| is_unknown(address)) {
-            return Err(caller.failure("ask the data node", address, refusal));
+        if let Some((address, rejection)) = silent.iter().find(|(address, _)| is_unknown(address)) {
+            return Err(caller.failure("ask the data node", address, rejection));
         }
         inventory.check_silence(caller).await?;
         inventory.given_up = inventory.absent().map(|node| node.id).collect();

@@ -111,7 +111,7 @@ pub fn run_rebalance(args: &RebalanceArgs) -> Result<(), CommandFailure> {
 impl ClusterArgs {
     async fn place(&self, command: PlacementCommand, what: &str) -> Result<(), CommandFailure> {
         let placed = self.client().place(command, self.deadline()).await;
-        placed.map(drop).map_err(|refusal| self.failure(what, &refusal))
+        placed.map(drop).map_err(|rejection| self.failure(what, &rejection))
     }
 
     /// Prints the number of chunks that are `left` whenever it changes, until it is 0 or only blocked moves are left.

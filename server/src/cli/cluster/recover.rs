@@ -14,7 +14,7 @@ use meridian_meta::catalog::Catalog;
 use meridian_proto::catalog::NodeRole;
 use meridian_proto::command::JoinNode;
 use meridian_proto::wire::founder_client::FounderClient;
-use meridian_proto::{CatalogVersion, Refusal, StartMark, WIRE_VERSION, wire};
+use meridian_proto::{CatalogVersion, Rejection, StartMark, WIRE_VERSION, wire};
 use tokio::time::Instant;
 use tonic::transport::Channel;
 
@@ -101,7 +101,7 @@ impl Recovery<'_> {
 
     async fn describe(&self) -> Result<wire::FounderState, CommandFailure> {
         let described = self.caller.call(async || self.founder().describe(wire::DescribeFounderRequest {}).await).await;
-        described.map_err(|refusal| self.caller.failure("ask the new access node", self.founder, &refusal))
+        described.map_err(|rejection| self.caller.failure("ask the new access node", self.founder, &rejection))
     }
 
     /// The founder's state, or that of an empty directory if it does not answer.
@@ -120,7 +120,7 @@ impl Recovery<'_> {
         let meta = MetaClient::new(self.caller.channels.clone(), vec![address.to_owned()]);
         match meta.lineage(CatalogVersion(0), Instant::now() + QUORUM_WAIT).await {
             Ok(answer) => Ok(answer.cluster_id == cluster_id),
-            Err(denied @ Refusal::Catalog { .. }) => Err(self.caller.failure("ask for a quorum", address, &denied)),
+            Err(denied @ Rejection::Catalog { .. }) => Err(self.caller.failure("ask for a quorum", address, &denied)),
             Err(_) => Ok(false),
         }
     }
@@ -207,12 +207,12 @@ impl Recovery<'_> {
                 caller.call(async || caller.data_node(address).fence(request.clone()).await).await?;
                 // The node restarts now, which may take longer than the timeout of one call.
                 self.until(async || match self.fence_of(address).await {
-                    Err(Refusal::Unavailable(_)) => Ok(false),
+                    Err(Rejection::Unavailable(_)) => Ok(false),
                     answer => Ok(answer?.is_stopped),
                 })
                 .await
             };
-            stopped.await.map_err(|refusal| caller.failure("stop the data node", address, &refusal))
+            stopped.await.map_err(|rejection| caller.failure("stop the data node", address, &rejection))
         });
         join_all(fenced).await.into_iter().collect::<Result<(), _>>()?;
         let after = RecoveryInventory::take(caller, &addresses_of(before), &self.args.without).await?;
@@ -222,7 +222,7 @@ impl Recovery<'_> {
         print_line("the data nodes have left the former meta group").map(|()| after)
     }
 
-    async fn fence_of(&self, address: &str) -> Result<wire::FenceState, Refusal> {
+    async fn fence_of(&self, address: &str) -> Result<wire::FenceState, Rejection> {
         self.caller.call(async || self.caller.data_node(address).read_fence(wire::ReadFenceRequest {}).await).await
     }
 
@@ -239,10 +239,10 @@ impl Recovery<'_> {
             given_up: inventory.given_up.iter().map(|node| node.0).collect(),
         };
         let founded = self.caller.call(async || self.founder().found(request.clone()).await).await;
-        founded.map_err(|refusal| self.caller.failure("found the meta group", self.founder, &refusal))?;
+        founded.map_err(|rejection| self.caller.failure("found the meta group", self.founder, &rejection))?;
         // The node describes its group a moment after it has founded it.
         let running = self.until(async || Ok(self.describe_now().await.group.is_some())).await;
-        running.map_err(|refusal| self.caller.failure("found the meta group", self.founder, &refusal))?;
+        running.map_err(|rejection| self.caller.failure("found the meta group", self.founder, &rejection))?;
         print_line(&format!("the new meta group is founded at {}", self.founder))?;
         self.describe().await
     }
@@ -272,18 +272,18 @@ impl Recovery<'_> {
                 }
                 Ok(())
             };
-            directed.await.map_err(|refusal| caller.failure("redirect the data node", address, &refusal))
+            directed.await.map_err(|rejection| caller.failure("redirect the data node", address, &rejection))
         });
         join_all(directed).await.into_iter().collect::<Result<(), _>>()?;
         let joined = self.until(async || self.have_joined(&founder.data_nodes).await).await;
-        joined.map_err(|refusal| caller.failure("see all data nodes join the group", self.founder, &refusal))?;
+        joined.map_err(|rejection| caller.failure("see all data nodes join the group", self.founder, &rejection))?;
         print_line(&format!(
             "cluster {} is recovered; add access nodes with --join {}",
             founder.cluster_id, group.address
         ))
     }
 
-    async fn have_joined(&self, nodes: &[wire::Node]) -> Result<bool, Refusal> {
+    async fn have_joined(&self, nodes: &[wire::Node]) -> Result<bool, Rejection> {
         let meta = MetaClient::new(self.caller.channels.clone(), vec![self.founder.to_owned()]);
         let status = meta.status(self.args.cluster.deadline()).await?;
         let heard = status.nodes.iter().filter(|status| status.heartbeat_age_ms.is_some());
@@ -292,11 +292,11 @@ impl Recovery<'_> {
         Ok(nodes.iter().all(|node| live.contains(&node.id)))
     }
 
-    async fn until(&self, is_done: impl AsyncFn() -> Result<bool, Refusal>) -> Result<(), Refusal> {
+    async fn until(&self, is_done: impl AsyncFn() -> Result<bool, Rejection>) -> Result<(), Rejection> {
         let deadline = Instant::now() + RESTART_WAIT;
         while !is_done().await? {
             if Instant::now() > deadline {
-                return Err(Refusal::Unavailable("it takes too long; see the nodes' logs, then repeat".to_owned()));
+                return Err(Rejection::Unavailable("it takes too long; see the nodes' logs, then repeat".to_owned()));
             }
             tokio::time::sleep(RETRY_PAUSE).await;
         }

@@ -38,7 +38,7 @@ impl UpgradeArgs {
             return print_line(&format!("cluster version {}\n{}", summary(&status), nodes_by_release(&status)));
         }
         let raised = self.cluster.client().propose(MetaCommand::RaiseVersion(newest), self.cluster.deadline()).await;
-        raised.map_err(|refusal| self.cluster.failure("finalize the upgrade", &refusal))?;
+        raised.map_err(|rejection| self.cluster.failure("finalize the upgrade", &rejection))?;
         print_line(&format!("the cluster has version {newest} now"))
     }
 }

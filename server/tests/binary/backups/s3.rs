@@ -83,8 +83,8 @@ async fn hung_s3_blocks_only_queries_of_tiered_chunks() {
 
     signal_child(server.process.id(), Signal::SIGSTOP);
     let other = node.connect().await;
-    let (refusal, local) = tokio::join!(sql.fail(ends), other.one(tiering::SUMS));
-    assert_eq!((refusal.0.as_str(), local.as_str()), ("57P03", "4000|4000"));
+    let (rejection, local) = tokio::join!(sql.fail(ends), other.one(tiering::SUMS));
+    assert_eq!((rejection.0.as_str(), local.as_str()), ("57P03", "4000|4000"));
     assert!(node.is_running());
     signal_child(server.process.id(), Signal::SIGCONT);
     sql.wait_for(ends, &[&expected]).await;

@@ -7,7 +7,7 @@ use meridian_proto::ids::ColumnId;
 use meridian_proto::types::SqlType;
 
 use super::super::SegmentRows;
-use super::super::arbitrary::{footer_arbitrary, pieces_arbitrary, segment_arbitrary, types};
+use super::super::arbitrary::{footer_arbitrary, segment_arbitrary, series_blocks_arbitrary, types};
 use super::super::footer::{ArchivedFooterPlace, SegmentFooter};
 use super::super::format::{HEADER_BYTES, TRAILER_BYTES};
 use super::super::page::PAGE_CHECKSUM_BYTES;
@@ -49,7 +49,7 @@ fn footer_of(file: &[u8]) -> (usize, usize) {
     (start, start + u32::from_le_bytes(trailer[8..12].try_into().unwrap()) as usize)
 }
 
-/// Input of [`pieces_arbitrary`]: the bundle at that place without its checksum.
+/// Input of [`series_blocks_arbitrary`]: the bundle at that place without its checksum.
 fn bundle(file: &[u8], place: &ArchivedFooterPlace, kind: u8, count: usize, rows: usize) -> Vec<u8> {
     let (start, bytes) = (place.offset.to_native() as usize, place.bytes.to_native() as usize);
     let [count, rows] = [count as u16, rows as u16].map(u16::to_le_bytes);
@@ -65,7 +65,7 @@ fn series_block_fuzz_seeds_decode() {
     let (rows, count) = (footer.get().row_groups[0].rows.to_native() as usize, blocks.count.to_native() as usize);
     let directory = bundle(&file, &blocks.directory, u8::MAX, count, rows);
     SeriesBlocks::decode(&directory[5..], blocks.width_us.to_native(), count, rows).expect("a directory decodes");
-    pieces_arbitrary(&directory);
+    series_blocks_arbitrary(&directory);
     keep_in_corpus("pieces", "directory", &directory);
     assert_eq!(blocks.columns.len(), 3, "of time, integers and floats");
     for column in blocks.columns.iter() {
@@ -73,7 +73,7 @@ fn series_block_fuzz_seeds_decode() {
         let kind = types().iter().position(|of| of == sql_type).unwrap() as u8;
         let statistics = bundle(&file, &column.place, kind, count, 0);
         SeriesBlockColumn::decode(&statistics[5..], sql_type, count).expect("statistics decode");
-        pieces_arbitrary(&statistics);
+        series_blocks_arbitrary(&statistics);
         keep_in_corpus("pieces", &format!("statistics-{kind}"), &statistics);
     }
 }

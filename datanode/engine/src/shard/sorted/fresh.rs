@@ -1,7 +1,7 @@
 //! Rows of a chunk that are in memory, sorted when the first of them is needed.
 
 use arrow::array::RecordBatch;
-use meridian_proto::Refusal;
+use meridian_proto::Rejection;
 
 use super::super::stream::rows as flaw;
 use super::SortedContext;
@@ -29,7 +29,7 @@ impl MemtableSource {
         (!is_at_end).then(|| self.last.clone())
     }
 
-    pub async fn read_on<D: Disk>(&mut self, reading: &SortedContext<D>) -> Result<Vec<SortedStretch>, Refusal> {
+    pub async fn read_on<D: Disk>(&mut self, reading: &SortedContext<D>) -> Result<Vec<SortedStretch>, Rejection> {
         let keys = &reading.sorted_by.keys;
         let order = match self.order.take() {
             Some(order) => order,

@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use arrow::array::{RecordBatch, UInt32Array};
 use arrow::compute::take_record_batch;
-use meridian_proto::Refusal;
+use meridian_proto::Rejection;
 
 use super::super::open_row_group::OpenRowGroup;
 use super::super::stream::rows as flaw;
@@ -33,7 +33,7 @@ impl<D: Disk> UnsortedSource<D> {
         (!self.is_at_end).then(|| self.last.clone())
     }
 
-    pub async fn read_on(&mut self, reading: &mut SortedContext<D>) -> Result<Vec<SortedStretch>, Refusal> {
+    pub async fn read_on(&mut self, reading: &mut SortedContext<D>) -> Result<Vec<SortedStretch>, Rejection> {
         let rows_wanted = reading.rows_wanted().await?.min(LOAD_ROWS_MAX);
         let scan = self.part.scan_of(&self.row_group, &reading.cache);
         let found = scan.rows(&self.part.columns, &reading.predicates).await?;

@@ -9,7 +9,7 @@ use arrow::compute::{cast, filter_record_batch};
 use arrow::datatypes::DataType;
 use meridian_proto::schema::{Column, TableSchema};
 use meridian_proto::uuidv7::Uuid;
-use meridian_proto::{ClusterId, Refusal, TimeUs};
+use meridian_proto::{ClusterId, Rejection, TimeUs};
 
 use super::super::Inner;
 use super::super::chunk::ShardChunk;
@@ -21,12 +21,12 @@ use super::stretch::SortKeyBytes;
 use crate::disk::Disk;
 use crate::error::EngineError;
 use crate::index::IndexLookup;
-use crate::leaf::{MemoryRequest, MemoryScan, ReadStrategy, RowGroupScan, ScanCache, SortedBy, within};
 use crate::memtable::{MemoryRows, VisibleRows};
 use crate::pace::breathe;
 use crate::replica::ANY_TIME;
 use crate::scan::{ScanSpec, ScanStatistics, SortColumn, ValueBound};
 use crate::segment::SegmentReader;
+use crate::strategies::{MemoryRequest, MemoryScan, ReadStrategy, RowGroupScan, ScanCache, SortedBy, within};
 use crate::visibility::ReaderView;
 
 /// The nearest 1 / 16 of a memtable's batches is searched first. Each further part would select the series again.
@@ -56,13 +56,13 @@ impl<D: Disk> ScannedChunk<D> {
         chunk: Rc<ShardChunk<D>>,
         scan: &ScanSpec,
         want: &ReadStrategy,
-    ) -> Result<Self, Refusal> {
+    ) -> Result<Self, Rejection> {
         let view = ReaderView::of(scan);
         let state = chunk.state.borrow();
         let schema = Arc::clone(&state.schema);
         let column = |position: &usize| schema.columns.get(*position).cloned();
         let columns = scan.columns.iter().map(column).collect::<Option<Vec<_>>>();
-        let columns = columns.ok_or_else(|| Refusal::Protocol("a scan of a column that is not there".to_owned()))?;
+        let columns = columns.ok_or_else(|| Rejection::Protocol("a scan of a column that is not there".to_owned()))?;
         let all: Vec<usize> = (0..schema.columns.len()).collect();
         let (tombstones, segments) = (state.chunk_tombstones(), state.segments.clone());
         let sought = inner.indexes_of(state.table).sought(scan, &state.common_sort(), &schema);

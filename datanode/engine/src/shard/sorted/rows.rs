@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use arrow::array::{RecordBatch, UInt32Array};
 use arrow::compute::{partition, take_record_batch};
-use meridian_proto::Refusal;
+use meridian_proto::Rejection;
 
 use super::super::open_row_group::OpenRowGroup;
 use super::super::stream::rows as flaw;
@@ -14,8 +14,8 @@ use super::part::ScannedChunk;
 use super::stretch::{SortKeyBytes, SortedStretch};
 use crate::disk::Disk;
 use crate::error::EngineError;
-use crate::leaf::{SortedBy, SortedStrips, StripLoad, StripOrder, times_sorted};
 use crate::order::sorted_rows;
+use crate::strategies::{SortedBy, SortedStrips, StripLoad, StripOrder, times_sorted};
 
 pub(super) struct SeriesRows<D: Disk> {
     part: Rc<ScannedChunk<D>>,
@@ -35,7 +35,7 @@ impl<D: Disk> SeriesRows<D> {
         Some(self.last.clone().filter(|_| self.strips.is_begun()).unwrap_or_else(|| bound.into()))
     }
 
-    pub async fn read_on(&mut self, reading: &mut SortedContext<D>) -> Result<Vec<SortedStretch>, Refusal> {
+    pub async fn read_on(&mut self, reading: &mut SortedContext<D>) -> Result<Vec<SortedStretch>, Rejection> {
         let rows_wanted = reading.rows_wanted().await?;
         let Some(load) = self.strips.take(rows_wanted) else { return Ok(Vec::new()) };
         let looked_at = load.rows.count();

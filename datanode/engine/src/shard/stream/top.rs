@@ -7,7 +7,7 @@ use std::rc::Rc;
 use arrow::array::RecordBatch;
 use arrow::compute::{max, min};
 use meridian_proto::row_hash::numbers_of_times;
-use meridian_proto::{Refusal, SqlType};
+use meridian_proto::{Rejection, SqlType};
 
 use super::{ScanStream, rows};
 use crate::disk::Disk;
@@ -80,7 +80,7 @@ impl<D: Disk> ScanStream<D> {
     }
 
     /// Reads the nearest source; false when none is left.
-    pub(super) async fn read_top(&mut self) -> Result<bool, Refusal> {
+    pub(super) async fn read_top(&mut self) -> Result<bool, Rejection> {
         let Some(mut top) = self.top.take() else { return Ok(false) };
         for visible in self.memory.drain(..).rev() {
             top.add(Some(visible.times), TopSource::Memory(visible.batch));
@@ -134,7 +134,7 @@ impl<D: Disk> TopScan<D> {
         self.sources.insert((if self.is_descending { !times.1 } else { times.0 }, self.added), (times, source));
     }
 
-    fn add_slices(&mut self, whole: &RecordBatch) -> Result<(), Refusal> {
+    fn add_slices(&mut self, whole: &RecordBatch) -> Result<(), Rejection> {
         let count = whole.num_rows();
         for start in (0..count).step_by(SLICE_ROWS) {
             let batch = whole.slice(start, SLICE_ROWS.min(count - start));

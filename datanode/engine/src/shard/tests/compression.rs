@@ -149,11 +149,11 @@ fn invalid_compression_requests_are_rejected() {
     run(async {
         let (_, shard) = filled(7).await;
         let stale = shard.compress(CHUNK, Epoch(9), by_host()).await;
-        assert!(matches!(stale, Err(Refusal::StaleEpoch { .. })), "{stale:?}");
+        assert!(matches!(stale, Err(Rejection::StaleEpoch { .. })), "{stale:?}");
         let beyond = CompressionOrder { segment_by: vec![7], order_by: vec![] };
-        assert!(matches!(shard.compress(CHUNK, EPOCH, beyond).await, Err(Refusal::Protocol(_))));
+        assert!(matches!(shard.compress(CHUNK, EPOCH, beyond).await, Err(Rejection::Protocol(_))));
         let unknown = shard.compress(ChunkId(99), EPOCH, by_host()).await;
-        assert!(matches!(unknown, Err(Refusal::NotPrimary { .. })), "{unknown:?}");
+        assert!(matches!(unknown, Err(Rejection::NotPrimary { .. })), "{unknown:?}");
         assert_eq!(values_at(&shard, 99).await, up_to(5100));
     });
 }
@@ -163,11 +163,11 @@ fn a_damaged_segment_is_reported_and_not_compressed_away() {
     run(async {
         let (disk, shard) = filled(8).await;
         disk.flip_bit(&file(&disk, ".seg"), crate::disk::BLOCK_BYTES as u64 + 50, 3);
-        assert!(matches!(shard.compress(CHUNK, EPOCH, by_host()).await, Err(Refusal::Corruption(_))));
+        assert!(matches!(shard.compress(CHUNK, EPOCH, by_host()).await, Err(Rejection::Corruption(_))));
         assert!(!shard.chunk_sizes(CHUNK).unwrap().is_compressed);
         assert!(matches!(
             scanned(&shard, ScanSpec { columns: vec![0, 1, 2], ..scan_at(99) }).await,
-            Err(Refusal::Corruption(_))
+            Err(Rejection::Corruption(_))
         ));
     });
 }
@@ -185,6 +185,6 @@ fn removal_before_a_queued_rewrite_is_no_damage() {
             drop(turn);
         };
         let (compressed, ()) = futures::join!(shard.compress(CHUNK, EPOCH, CompressionOrder::default()), removal);
-        assert!(matches!(compressed, Err(Refusal::Unavailable(_))), "{compressed:?}");
+        assert!(matches!(compressed, Err(Rejection::Unavailable(_))), "{compressed:?}");
     });
 }

@@ -11,8 +11,8 @@ async fn write_when_possible(shard: &Shard<SimulatedDisk>, write: ReplicaWrite) 
     loop {
         match shard.write(write.clone()).await {
             Ok(_) => return (executor::now() - start).as_secs(),
-            Err(Refusal::DiskFull(_)) => executor::sleep(Duration::from_millis(100)).await,
-            Err(refusal) => panic!("{refusal}"),
+            Err(Rejection::DiskFull(_)) => executor::sleep(Duration::from_millis(100)).await,
+            Err(rejection) => panic!("{rejection}"),
         }
     }
 }
@@ -23,18 +23,18 @@ fn full_disk_rejects_writes_until_space_is_freed() {
         let (disk, shard) = open_simulated(1).await;
         disk.limit_space(Some(0));
         let (mut count, mut sequence) = (0, 1);
-        let refusal = loop {
+        let rejection = loop {
             match shard.write(write(sequence, count..count + 500)).await {
                 Ok(_) => (count, sequence) = (count + 500, sequence + 1),
-                Err(refusal) => break refusal,
+                Err(rejection) => break rejection,
             }
         };
-        assert_eq!(refusal.sqlstate(), "53100");
+        assert_eq!(rejection.sqlstate(), "53100");
         assert!(count > 1000, "the log's files were made before");
         assert!(shard.flush().await.unwrap_err().is_disk_full());
         assert_eq!(values_at(&shard, 99).await, up_to(count), "what was acknowledged stays readable");
         executor::sleep(Duration::from_secs(600)).await;
-        assert!(matches!(shard.write(write(sequence, count..count + 500)).await, Err(Refusal::DiskFull(_))));
+        assert!(matches!(shard.write(write(sequence, count..count + 500)).await, Err(Rejection::DiskFull(_))));
         let left = disk.files(&simulated()).iter().filter(|path| path.to_string_lossy().contains("tmp")).count();
         assert_eq!(left, 0, "looking for space takes none");
 
@@ -56,8 +56,8 @@ fn on_a_full_disk_reads_and_decisions_go_on_even_over_a_restart() {
         shard.write(write_intent(2, 0, CHUNK, 100..200)).await.unwrap();
         disk.limit_space(Some(0));
         assert!(shard.flush().await.unwrap_err().is_disk_full());
-        assert!(matches!(shard.write(write(3, 200..201)).await, Err(Refusal::DiskFull(_))));
-        assert!(matches!(shard.write(write_intent(4, 0, CHUNK, 300..301)).await, Err(Refusal::DiskFull(_))));
+        assert!(matches!(shard.write(write(3, 200..201)).await, Err(Rejection::DiskFull(_))));
+        assert!(matches!(shard.write(write_intent(4, 0, CHUNK, 300..301)).await, Err(Rejection::DiskFull(_))));
         shard.decide(decide(2, true, 1)).await.unwrap();
         assert_eq!(values_at(&shard, 99).await, up_to(200));
         assert!(shard.write(write(1, 0..100)).await.is_ok(), "what was written is still answered");
@@ -81,8 +81,8 @@ fn rewrite_on_full_disk_changes_nothing() {
         let before = disk.files(&simulated());
         for space in [0, 4096, 16 << 10, 24 << 10] {
             disk.limit_space(Some(space));
-            let refused = shard.compress(CHUNK, EPOCH, CompressionOrder::default()).await;
-            assert!(matches!(refused, Err(Refusal::DiskFull(_))), "{space}: {refused:?}");
+            let rejected = shard.compress(CHUNK, EPOCH, CompressionOrder::default()).await;
+            assert!(matches!(rejected, Err(Rejection::DiskFull(_))), "{space}: {rejected:?}");
             assert_eq!(disk.files(&simulated()), before, "{space}");
         }
         disk.limit_space(None);
@@ -97,10 +97,10 @@ fn failed_sync_stops_the_shard() {
         let (disk, shard) = open_simulated(2).await;
         shard.write(write(1, 0..10)).await.unwrap();
         disk.fail_sync(1);
-        assert!(matches!(shard.write(write(2, 10..20)).await, Err(Refusal::OutcomeUnknown(_))));
+        assert!(matches!(shard.write(write(2, 10..20)).await, Err(Rejection::OutcomeUnknown(_))));
         assert!(matches!(&*shard.failed().await, EngineError::Disk(DiskError::SyncFailed { .. })));
-        assert!(matches!(shard.write(write(3, 20..30)).await, Err(Refusal::Unavailable(_))));
-        assert!(matches!(shard.begin_read(CHUNK, EPOCH, Ts(5)).await, Err(Refusal::Unavailable(_))));
+        assert!(matches!(shard.write(write(3, 20..30)).await, Err(Rejection::Unavailable(_))));
+        assert!(matches!(shard.begin_read(CHUNK, EPOCH, Ts(5)).await, Err(Rejection::Unavailable(_))));
     });
 }
 

@@ -42,8 +42,8 @@ fn scans_time_out_waiting_for_memory() {
         let mut first = shard.scan(ScanSpec { batch_rows: 10, ..scan_at(99) }).unwrap();
         assert!(first.next().await.unwrap().is_ok());
         let start = executor::now();
-        let refused = scanned(&shard, scan_at(99)).await.unwrap_err();
-        assert_eq!((refused.sqlstate(), (executor::now() - start).as_secs()), ("53200", 5));
+        let rejected = scanned(&shard, scan_at(99)).await.unwrap_err();
+        assert_eq!((rejected.sqlstate(), (executor::now() - start).as_secs()), ("53200", 5));
         let waiting = shard.clone();
         let second = TaskQueue::Simulated.spawn(async move { scanned(&waiting, scan_at(99)).await });
         executor::sleep(Duration::from_secs(1)).await;
@@ -61,17 +61,17 @@ fn writes_time_out_waiting_for_memory() {
         let chunk = shard.inner().chunk(CHUNK).unwrap();
         let stuck = chunk.flushing.lock().await;
         let mut sequence = 0;
-        let refused = loop {
+        let rejected = loop {
             sequence += 1;
             match shard.write(write(sequence, 0..200)).await {
                 Ok(_) => assert!(sequence < 1000, "memory has no end"),
-                Err(refused) => break refused,
+                Err(rejected) => break rejected,
             }
         };
-        assert_eq!(refused.sqlstate(), "53200");
+        assert_eq!(rejected.sqlstate(), "53200");
         let many = (0..300).map(|n| shard.write(write(1000 + n, 0..200)));
-        let refused: Vec<_> = futures::future::join_all(many).await.into_iter().map(Result::unwrap_err).collect();
-        assert!(refused.iter().any(|refusal| refusal.sqlstate() == "53300"), "some did not even wait");
+        let rejected: Vec<_> = futures::future::join_all(many).await.into_iter().map(Result::unwrap_err).collect();
+        assert!(rejected.iter().any(|rejection| rejection.sqlstate() == "53300"), "some did not even wait");
         assert!(shard.status().memtable_bytes <= 64 << 10);
         drop(stuck);
         shard.write(write(sequence, 0..200)).await.unwrap();

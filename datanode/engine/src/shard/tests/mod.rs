@@ -9,7 +9,7 @@ mod faults;
 mod flushes;
 mod key_searches;
 mod keys;
-mod leaves;
+mod strategies;
 mod memory;
 mod purges;
 mod reads;
@@ -29,7 +29,7 @@ use meridian_proto::replicas::ReplicaSet;
 use meridian_proto::rows::encode_rows;
 use meridian_proto::schema::{Column, TableSchema};
 use meridian_proto::{
-    ChunkId, ClusterId, ColumnId, CommandId, Epoch, NodeId, ProducerId, Refusal, SchemaVersion, Sequence, ShardId,
+    ChunkId, ClusterId, ColumnId, CommandId, Epoch, NodeId, ProducerId, Rejection, SchemaVersion, Sequence, ShardId,
     SqlType, TableId, TransactionId, Ts,
 };
 
@@ -155,7 +155,7 @@ fn scan_at(snapshot: u64) -> ScanSpec {
 }
 
 /// The values that a scan returns, sorted, and its statistics.
-async fn scanned<D: Disk>(shard: &Shard<D>, scan: ScanSpec) -> Result<(Vec<i64>, ScanStatistics), Refusal> {
+async fn scanned<D: Disk>(shard: &Shard<D>, scan: ScanSpec) -> Result<(Vec<i64>, ScanStatistics), Rejection> {
     let (mut found, batch_rows) = (Vec::new(), scan.batch_rows);
     let mut stream = shard.scan(scan)?;
     while let Some(batch) = stream.next().await {

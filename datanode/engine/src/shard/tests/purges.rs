@@ -97,7 +97,7 @@ fn history_counts_from_a_tombstones_commit() {
         sleep(HISTORY - Duration::from_secs(1)).await;
         assert_eq!(values_at(&shard, 30).await, up_to(10));
         sleep(Duration::from_secs(5)).await;
-        assert!(matches!(shard.begin_read(CHUNK, EPOCH, Ts(30)).await, Err(Refusal::Snapshot { .. })));
+        assert!(matches!(shard.begin_read(CHUNK, EPOCH, Ts(30)).await, Err(Rejection::Snapshot { .. })));
     });
 }
 

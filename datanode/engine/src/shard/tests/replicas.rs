@@ -36,11 +36,11 @@ impl Node {
         scanned(&self.shard, ScanSpec { epoch: Epoch(epoch), ..scan_at(1000) }).await.unwrap().0
     }
 
-    async fn receive(&self, epoch: u64, (upto, parts): &(Lsn, Vec<CopyPart>)) -> Result<(), Refusal> {
+    async fn receive(&self, epoch: u64, (upto, parts): &(Lsn, Vec<CopyPart>)) -> Result<(), Rejection> {
         self.shard.receive_chunk(led(epoch, &[A], &[B]), *upto, futures::stream::iter(parts.clone())).await
     }
 
-    async fn verify(&self) -> Result<(), Refusal> {
+    async fn verify(&self) -> Result<(), Rejection> {
         self.shard.verify_chunk(CHUNK, &async |_| Ok(())).await
     }
 
@@ -72,7 +72,7 @@ async fn exchange(a: &Node, b: &Node) -> Vec<OutboxEntry> {
     requests
 }
 
-async fn connected<T>(a: &Node, b: &Node, work: impl Future<Output = Result<T, Refusal>>) -> T {
+async fn connected<T>(a: &Node, b: &Node, work: impl Future<Output = Result<T, Rejection>>) -> T {
     futures::join!(work, exchange(a, b)).0.unwrap()
 }
 
@@ -105,7 +105,7 @@ fn unreplicated_records_are_not_acknowledged_read_or_flushed() {
         assert!(a.shard.begin_read(CHUNK, EPOCH, Ts(99)).now_or_never().is_none());
         assert_eq!(a.sizes().rows, 10);
         connected(&a, &b, written).await;
-        assert!(matches!(b.shard.begin_read(CHUNK, EPOCH, Ts(99)).await, Err(Refusal::NotPrimary { .. })));
+        assert!(matches!(b.shard.begin_read(CHUNK, EPOCH, Ts(99)).await, Err(Rejection::NotPrimary { .. })));
         assert_eq!(b.crash().await.values_alone(2).await, up_to(20));
     });
 }
@@ -180,7 +180,7 @@ fn a_lagging_replica_joins_by_copy_and_log() {
         let requests = exchange(&a, &b).await;
         assert!(matches!(&requests[0], OutboxEntry::Proposal(proposal) if proposal.in_sync == [A, B]));
         let late = b.receive(3, &copy).await;
-        assert!(matches!(late, Err(Refusal::Conflict(_))));
+        assert!(matches!(late, Err(Rejection::Conflict(_))));
         let b = b.crash().await;
         assert_eq!(b.values_alone(4).await, up_to(40), "the logged removal was that of the former replica");
         b.shard.write(ReplicaWrite { epoch: Epoch(4), ..write(2, 10..30) }).await.unwrap();

@@ -8,7 +8,7 @@ use std::rc::Rc;
 use rand::Rng;
 use rand_chacha::ChaCha8Rng;
 
-use super::leaves::{
+use super::strategies::{
     HOST, ModelRead, ModelRow, RACK, TIME, VALUE, decode, encode, is_within, of_column, once, series_spec,
 };
 use super::*;

@@ -72,7 +72,7 @@ pub(super) async fn restore_table(mut call: CatalogCall) -> Answer {
         caller: call.catalog.actor.role,
         redirect_sequences,
         rename_row: |table, from| {
-            rename_row(table, from).map_err(|error| meridian_proto::Refusal::catalog(&error.sqlstate, error.message))
+            rename_row(table, from).map_err(|error| meridian_proto::Rejection::catalog(&error.sqlstate, error.message))
         },
     };
     asked.point.skips_damaged = call.flag()? == Some(true);

@@ -19,7 +19,7 @@ use meridian_proto::sqlstate::{
     UNDEFINED_OBJECT,
 };
 use meridian_proto::wire::newcomer_client::NewcomerClient;
-use meridian_proto::{Refusal, wire};
+use meridian_proto::{Rejection, wire};
 
 use super::{Answer, CatalogCall, Function, Returns, function, procedure, record};
 use crate::virtual_table::{VirtualRow, text};
@@ -81,9 +81,9 @@ async fn invite(cluster: &Cluster, name: &str, address: &str) -> Result<(), SqlE
     let mut client = NewcomerClient::new(cluster.channels.channel(address));
     let invited =
         tokio::time::timeout(CALL_WAIT, client.invite(wire::Invitation { name: name.to_owned(), access_nodes })).await;
-    match invited.map(|answer| answer.map_err(Refusal::from_status)) {
+    match invited.map(|answer| answer.map_err(Rejection::from_status)) {
         Ok(Ok(_)) => {}
-        Ok(Err(refusal @ Refusal::Catalog { .. })) => return Err(refusal.into()),
+        Ok(Err(rejection @ Rejection::Catalog { .. })) => return Err(rejection.into()),
         _ => {
             let message = format!("could not connect to \"{name}\": no new data node waits at {address}");
             return Err(SqlError::new(SQLCLIENT_UNABLE_TO_ESTABLISH_SQLCONNECTION, message)

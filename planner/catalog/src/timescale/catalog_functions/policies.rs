@@ -628,7 +628,7 @@ async fn tier(chunks: &[Arc<Chunk>], catalog: &StatementCatalog) -> Result<(), S
     let nodes = catalog.view.data_nodes().count().max(1);
     let rounds = stream::iter(sizes.into_keys()).map(|chunk| {
         catalog.maintenance.maintain(chunk, MaintenanceKind::Tier).map(|tiered| match tiered {
-            Err(refusal) if refusal.sqlstate() != OBJECT_IN_USE => Err(refusal),
+            Err(rejection) if rejection.sqlstate() != OBJECT_IN_USE => Err(rejection),
             _ => Ok(()),
         })
     });

@@ -247,7 +247,7 @@ fn first_call(plan: &LogicalPlan) -> Option<ScalarFunction> {
 }
 
 fn bucketing_of(arguments: &[ScalarValue], time: &SqlType) -> Result<BucketSpec, SqlError> {
-    let refused = |message: &str| Err(SqlError::new(INVALID_PARAMETER_VALUE, message));
+    let rejected = |message: &str| Err(SqlError::new(INVALID_PARAMETER_VALUE, message));
     let mut bucketing = BucketSpec::default();
     for (place, argument) in arguments.iter().enumerate() {
         let is_integer = argument.data_type().is_integer();
@@ -257,19 +257,19 @@ fn bucketing_of(arguments: &[ScalarValue], time: &SqlType) -> Result<BucketSpec,
                 match (width.months, width.days, width.nanoseconds) {
                     (0, ..) => bucketing.width = length_us(width),
                     (months, 0, 0) => (bucketing.width, bucketing.is_monthly) = (months.into(), true),
-                    _ => return refused("month intervals cannot have day or time component"),
+                    _ => return rejected("month intervals cannot have day or time component"),
                 }
             }
-            (0 | 1, value) if value.is_null() => return refused("invalid NULL argument of time bucket function"),
+            (0 | 1, value) if value.is_null() => return rejected("invalid NULL argument of time bucket function"),
             (_, ScalarValue::Int64(at) | ScalarValue::TimestampMicrosecond(at, _)) => bucketing.origin = at.map(TimeUs),
             (_, ScalarValue::Date32(days)) => bucketing.origin = days.map(date_time),
             (_, ScalarValue::IntervalMonthDayNano(offset)) => bucketing.offset = offset,
             (_, ScalarValue::Utf8(zone)) => bucketing.zone = zone,
-            _ => return refused("invalid argument of time bucket function"),
+            _ => return rejected("invalid argument of time bucket function"),
         }
     }
     if *time == SqlType::Date && !bucketing.is_monthly && bucketing.width % US_PER_DAY != 0 {
-        return refused("interval must not have sub-day precision");
+        return rejected("interval must not have sub-day precision");
     }
     BucketGrid::try_new(&bucketing, time)?;
     Ok(bucketing)

@@ -17,7 +17,7 @@ use meridian_proto::continuous::{RefreshState, TimeSet};
 use meridian_proto::row_hash::numbers_of_times;
 use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, SUCCESSFUL_COMPLETION, UNDEFINED_TABLE};
 use meridian_proto::time_cover::TimeCover;
-use meridian_proto::{Refusal, SqlType, TimeRange, TimeUs, Ts};
+use meridian_proto::{Rejection, SqlType, TimeRange, TimeUs, Ts};
 use sqlparser::ast;
 use tokio_util::sync::CancellationToken;
 
@@ -192,10 +192,10 @@ fn live_times(aggregate: &ResolvedAggregate, catalog: &StatementCatalog) -> Opti
     catalog.aggregate_in(aggregate.source.id).and_then(|below| below.live_range())
 }
 
-pub(super) fn find(catalog: &StatementCatalog, view: u32) -> Result<ResolvedAggregate, Refusal> {
+pub(super) fn find(catalog: &StatementCatalog, view: u32) -> Result<ResolvedAggregate, Rejection> {
     catalog
         .aggregate_by_oid(view)
-        .ok_or_else(|| Refusal::catalog(UNDEFINED_TABLE, "the continuous aggregate was dropped"))
+        .ok_or_else(|| Rejection::catalog(UNDEFINED_TABLE, "the continuous aggregate was dropped"))
 }
 
 fn times_of(buckets: &TimeSet, grid: &BucketGrid) -> TimeSet {

@@ -15,7 +15,7 @@ use meridian_proto::key_hash::PrehashedState;
 use meridian_proto::row_hash::numbers_of_times;
 use meridian_proto::rows::{decode_rows, encode_rows};
 use meridian_proto::schema::nullable_schema;
-use meridian_proto::{ChunkId, Refusal, Ts, wire};
+use meridian_proto::{ChunkId, Rejection, Ts, wire};
 
 use super::ConstraintChecker;
 use crate::statement_snapshot::StatementSnapshot;
@@ -175,7 +175,7 @@ impl ConstraintChecker {
 
     async fn lock_chunks(&mut self, locks: Vec<(ChunkId, ChunkLockSet)>) -> Result<Vec<wire::LockResponse>, SqlError> {
         let responses = cancellable(&self.cancel, Box::pin(self.writes.lock_many(locks, Ts(0), self.wait))).await?;
-        Ok(responses.ok_or_else(|| Refusal::Conflict("a key is locked by another transaction".to_owned()))?)
+        Ok(responses.ok_or_else(|| Rejection::Conflict("a key is locked by another transaction".to_owned()))?)
     }
 
     async fn read_keys(
@@ -274,7 +274,7 @@ impl KeyProbe<'_> {
         }
         Ok(wire::SoughtKeys {
             columns: self.key.positions.iter().map(|position| *position as u32).collect(),
-            values: encode_rows(&values).map_err(Refusal::from)?,
+            values: encode_rows(&values).map_err(Rejection::from)?,
             wants_whole_rows: !self.is_narrow(),
         })
     }
@@ -288,7 +288,7 @@ impl<'a> MatchCollector<'a> {
     /// `key` is the index of the probe within the searches.
     fn add_answers(&mut self, answers: &[wire::KeyMatches], key: usize) -> Result<(), SqlError> {
         for rows in answers.iter().map(|answer| &answer.rows[key]).filter(|rows| !rows.is_empty()) {
-            self.add(&decode_rows(rows, &self.probe.answer_schema()).map_err(Refusal::from)?)?;
+            self.add(&decode_rows(rows, &self.probe.answer_schema()).map_err(Rejection::from)?)?;
         }
         Ok(())
     }

@@ -17,7 +17,7 @@ use meridian_planner_syntax::statement::Statement;
 use meridian_planner_syntax::statements::insert::InsertStatement;
 use meridian_planner_syntax::statements::insert_values::ValuesList;
 use meridian_planner_syntax::statements::writes::WriteSyntax;
-use meridian_proto::Refusal;
+use meridian_proto::Rejection;
 use meridian_proto::sqlstate::UNIQUE_VIOLATION;
 use tokio_util::sync::CancellationToken;
 
@@ -66,7 +66,7 @@ impl WriteExecutor<'_> {
         // The lock may have waited for a schema change. Only this statement could still be repeated.
         let (.., view) = self.session.gateway.transactions.snapshot(meta_deadline()).await?;
         if view.stored_table(writer.table.id).is_none_or(|now| now.schema.version != writer.table.schema.version) {
-            return Err(Refusal::Conflict(format!("table \"{}\" was changed", writer.table.name)).into());
+            return Err(Rejection::Conflict(format!("table \"{}\" was changed", writer.table.name)).into());
         }
         let held_bytes = batch.get_array_memory_size();
         self.hold(&mut writer, batch).await?;

@@ -17,7 +17,7 @@ use meridian_proto::modifier::TypeModifier;
 use meridian_proto::rows::decode_rows;
 use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::CHECK_VIOLATION;
-use meridian_proto::{Refusal, SqlType, wire};
+use meridian_proto::{Rejection, SqlType, wire};
 
 use super::{RowMaker, Source, fit};
 use crate::write::shippable::{column, project};
@@ -79,7 +79,7 @@ impl RowMaker {
 
     /// Fails with the error for an encoded row that a data node has found invalid.
     pub(crate) fn reject(&self, row: Vec<u8>) -> Result<(), SqlError> {
-        let row = decode_rows(&row.into(), &loose_columns(&self.table)?.1).map_err(Refusal::from)?;
+        let row = decode_rows(&row.into(), &loose_columns(&self.table)?.1).map_err(Rejection::from)?;
         let fitted = row.columns().iter().zip(&self.table.schema.columns).map(|(value, of)| fit(Arc::clone(value), of));
         self.policies.check_scalars(&self.checked(fitted.collect::<Result<_, _>>()?, row.num_rows())?)?;
         // A volatile CHECK may hold the second time.

@@ -34,7 +34,7 @@ mod series_index;
 mod memory_scan;
 
 pub use buckets::{BucketSearch, GroupMemory};
-pub use cache::{LEAF_CACHE_BYTES_MAX, ScanCache};
+pub use cache::{SCAN_CACHE_BYTES_MAX, ScanCache};
 pub use encoded_rows::EncodedRows;
 pub use groups::GroupStates;
 pub use memory_scan::{MemoryRequest, MemoryScan, NumberedBatch};

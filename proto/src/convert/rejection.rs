@@ -5,7 +5,7 @@ use tonic::{Code, Status};
 
 use super::{ConvertError, required};
 use crate::ids::{CatalogVersion, ChunkId, Epoch, SchemaVersion, Ts};
-use crate::refusal::Refusal;
+use crate::rejection::Rejection;
 use crate::wire;
 
 /// Longest text of a rejection in a status. Status and details are sent as HTTP/2 headers, of which peers accept 16
@@ -14,42 +14,44 @@ const TEXT_BYTES_MAX: usize = 4096;
 /// Longest message beside the details, before percent-encoding.
 const MESSAGE_BYTES_MAX: usize = 512;
 
-impl From<Refusal> for wire::Refusal {
-    fn from(refusal: Refusal) -> Self {
+impl From<Rejection> for wire::Refusal {
+    fn from(rejection: Rejection) -> Self {
         use wire::refusal::{self, Refusal as Wire};
-        let refusal = match refusal {
-            Refusal::StaleEpoch { chunk, asked, current } => {
+        let rejection = match rejection {
+            Rejection::StaleEpoch { chunk, asked, current } => {
                 Wire::StaleEpoch(refusal::StaleEpoch { chunk: chunk.0, asked: asked.0, current: current.0 })
             }
-            Refusal::NotPrimary { chunk, known } => {
+            Rejection::NotPrimary { chunk, known } => {
                 Wire::NotPrimary(refusal::NotPrimary { chunk: chunk.0, known: known.0 })
             }
-            Refusal::Dropping(chunk) => Wire::Dropping(chunk.0),
-            Refusal::SchemaVersion { asked, current } => {
+            Rejection::Dropping(chunk) => Wire::Dropping(chunk.0),
+            Rejection::SchemaVersion { asked, current } => {
                 Wire::SchemaVersion(refusal::SchemaVersion { asked: asked.0, current: current.0 })
             }
-            Refusal::Snapshot { snapshot, reason } => {
+            Rejection::Snapshot { snapshot, reason } => {
                 Wire::Snapshot(refusal::Snapshot { snapshot: snapshot.0, reason })
             }
-            Refusal::Aborted(text) => Wire::Aborted(text),
-            Refusal::Conflict(text) => Wire::Conflict(text),
-            Refusal::OutcomeUnknown(text) => Wire::OutcomeUnknown(text),
-            Refusal::Memory(text) => Wire::Memory(text),
-            Refusal::Overloaded(text) => Wire::Overloaded(text),
-            Refusal::DiskFull(text) => Wire::DiskFull(text),
-            Refusal::Unavailable(text) => Wire::Unavailable(text),
-            Refusal::NodeDown(text) => Wire::NodeDown(text),
-            Refusal::Corruption(text) => Wire::Corruption(text),
-            Refusal::Protocol(text) => Wire::Protocol(text),
-            Refusal::Canceled => Wire::Canceled(wire::Done {}),
-            Refusal::Catalog { sqlstate, message, hint } => Wire::Catalog(refusal::Catalog { sqlstate, message, hint }),
-            Refusal::Statement { sqlstate, message } => Wire::Statement(refusal::Statement { sqlstate, message }),
+            Rejection::Aborted(text) => Wire::Aborted(text),
+            Rejection::Conflict(text) => Wire::Conflict(text),
+            Rejection::OutcomeUnknown(text) => Wire::OutcomeUnknown(text),
+            Rejection::Memory(text) => Wire::Memory(text),
+            Rejection::Overloaded(text) => Wire::Overloaded(text),
+            Rejection::DiskFull(text) => Wire::DiskFull(text),
+            Rejection::Unavailable(text) => Wire::Unavailable(text),
+            Rejection::NodeDown(text) => Wire::NodeDown(text),
+            Rejection::Corruption(text) => Wire::Corruption(text),
+            Rejection::Protocol(text) => Wire::Protocol(text),
+            Rejection::Canceled => Wire::Canceled(wire::Done {}),
+            Rejection::Catalog { sqlstate, message, hint } => {
+                Wire::Catalog(refusal::Catalog { sqlstate, message, hint })
+            }
+            Rejection::Statement { sqlstate, message } => Wire::Statement(refusal::Statement { sqlstate, message }),
         };
-        Self { refusal: Some(refusal) }
+        Self { refusal: Some(rejection) }
     }
 }
 
-impl TryFrom<wire::Refusal> for Refusal {
+impl TryFrom<wire::Refusal> for Rejection {
     type Error = ConvertError;
 
     fn try_from(wire: wire::Refusal) -> Result<Self, ConvertError> {
@@ -85,16 +87,16 @@ impl TryFrom<wire::Refusal> for Refusal {
     }
 }
 
-impl From<Refusal> for Status {
-    fn from(refusal: Refusal) -> Self {
-        let refusal = refusal.with_short_strings();
-        let code = refusal.code();
-        let message = cut(refusal.to_string(), MESSAGE_BYTES_MAX);
-        Self::with_details(code, message, wire::Refusal::from(refusal).encode_to_vec().into())
+impl From<Rejection> for Status {
+    fn from(rejection: Rejection) -> Self {
+        let rejection = rejection.with_short_strings();
+        let code = rejection.code();
+        let message = cut(rejection.to_string(), MESSAGE_BYTES_MAX);
+        Self::with_details(code, message, wire::Refusal::from(rejection).encode_to_vec().into())
     }
 }
 
-impl Refusal {
+impl Rejection {
     /// The rejection in a status. For a status without details its code decides. `Unavailable`: the peer could not be
     /// reached, the connection broke, or there was no answer in time. Any other code is a violation of the protocol.
     #[must_use]
@@ -102,9 +104,9 @@ impl Refusal {
     pub fn from_status(status: Status) -> Self {
         if !status.details().is_empty()
             && let Ok(wire) = wire::Refusal::decode(status.details())
-            && let Ok(refusal) = Self::try_from(wire)
+            && let Ok(rejection) = Self::try_from(wire)
         {
-            return refusal;
+            return rejection;
         }
         // Only a status that was created on this side has a source. Then the connection broke, whatever the code says.
         let is_broken = std::error::Error::source(&status).is_some();
@@ -180,55 +182,55 @@ fn cut(mut text: String, bytes_max: usize) -> String {
 mod tests {
     use super::*;
 
-    fn refusals() -> Vec<Refusal> {
+    fn rejections() -> Vec<Rejection> {
         vec![
-            Refusal::StaleEpoch { chunk: ChunkId(1), asked: Epoch(2), current: Epoch(3) },
-            Refusal::NotPrimary { chunk: ChunkId(1), known: CatalogVersion(2) },
-            Refusal::Dropping(ChunkId(1)),
-            Refusal::SchemaVersion { asked: SchemaVersion(1), current: SchemaVersion(2) },
-            Refusal::Snapshot { snapshot: Ts(1), reason: "it was not issued".into() },
-            Refusal::Aborted("a".into()),
-            Refusal::Conflict("b".into()),
-            Refusal::OutcomeUnknown("c".into()),
-            Refusal::Memory("d".into()),
-            Refusal::Overloaded("e".into()),
-            Refusal::DiskFull("f".into()),
-            Refusal::Unavailable("g".into()),
-            Refusal::NodeDown("dn1".into()),
-            Refusal::Corruption("h".into()),
-            Refusal::Protocol("i".into()),
-            Refusal::Canceled,
-            Refusal::catalog("42P07", "relation \"über\" already exists"),
-            Refusal::Catalog { sqlstate: "42P01".into(), message: "m".into(), hint: Some("h".into()) },
-            Refusal::Statement { sqlstate: "22012".into(), message: "division by zero".into() },
+            Rejection::StaleEpoch { chunk: ChunkId(1), asked: Epoch(2), current: Epoch(3) },
+            Rejection::NotPrimary { chunk: ChunkId(1), known: CatalogVersion(2) },
+            Rejection::Dropping(ChunkId(1)),
+            Rejection::SchemaVersion { asked: SchemaVersion(1), current: SchemaVersion(2) },
+            Rejection::Snapshot { snapshot: Ts(1), reason: "it was not issued".into() },
+            Rejection::Aborted("a".into()),
+            Rejection::Conflict("b".into()),
+            Rejection::OutcomeUnknown("c".into()),
+            Rejection::Memory("d".into()),
+            Rejection::Overloaded("e".into()),
+            Rejection::DiskFull("f".into()),
+            Rejection::Unavailable("g".into()),
+            Rejection::NodeDown("dn1".into()),
+            Rejection::Corruption("h".into()),
+            Rejection::Protocol("i".into()),
+            Rejection::Canceled,
+            Rejection::catalog("42P07", "relation \"über\" already exists"),
+            Rejection::Catalog { sqlstate: "42P01".into(), message: "m".into(), hint: Some("h".into()) },
+            Rejection::Statement { sqlstate: "22012".into(), message: "division by zero".into() },
         ]
     }
 
     #[test]
     fn every_refusal_survives_the_round_trip_in_a_status() {
-        for refusal in refusals() {
-            assert_eq!(Refusal::try_from(wire::Refusal::from(refusal.clone())), Ok(refusal.clone()));
-            let status = Status::from(refusal.clone());
-            assert_eq!(status.message(), refusal.to_string());
-            assert_eq!(Refusal::from_status(status), refusal);
+        for rejection in rejections() {
+            assert_eq!(Rejection::try_from(wire::Refusal::from(rejection.clone())), Ok(rejection.clone()));
+            let status = Status::from(rejection.clone());
+            assert_eq!(status.message(), rejection.to_string());
+            assert_eq!(Rejection::from_status(status), rejection);
         }
     }
 
     #[test]
     fn a_status_without_details_is_sorted_by_its_code() {
-        let of = |code| Refusal::from_status(Status::new(code, "x"));
-        assert_eq!(of(Code::Unavailable), Refusal::Unavailable("x".into()));
-        assert_eq!(of(Code::DeadlineExceeded), Refusal::Unavailable("x".into()));
-        assert_eq!(of(Code::Cancelled), Refusal::Unavailable("x".into()));
-        assert!(matches!(of(Code::Unimplemented), Refusal::Protocol(_)));
+        let of = |code| Rejection::from_status(Status::new(code, "x"));
+        assert_eq!(of(Code::Unavailable), Rejection::Unavailable("x".into()));
+        assert_eq!(of(Code::DeadlineExceeded), Rejection::Unavailable("x".into()));
+        assert_eq!(of(Code::Cancelled), Rejection::Unavailable("x".into()));
+        assert!(matches!(of(Code::Unimplemented), Rejection::Protocol(_)));
         let garbage = Status::with_details(Code::Unavailable, "x", vec![0xff; 9].into());
-        assert_eq!(Refusal::from_status(garbage), Refusal::Unavailable("x".into()));
+        assert_eq!(Rejection::from_status(garbage), Rejection::Unavailable("x".into()));
     }
 
     #[test]
     fn long_strings_are_truncated_to_fit_headers() {
-        let status = Status::from(Refusal::Corruption("ü".repeat(100_000)));
+        let status = Status::from(Rejection::Corruption("ü".repeat(100_000)));
         assert!(status.details().len() < 5000 && status.message().len() < 600);
-        assert!(matches!(Refusal::from_status(status), Refusal::Corruption(text) if text.ends_with("ü...")));
+        assert!(matches!(Rejection::from_status(status), Rejection::Corruption(text) if text.ends_with("ü...")));
     }
 }

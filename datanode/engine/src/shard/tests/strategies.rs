@@ -12,11 +12,11 @@ use arrow::datatypes::{DataType, Float64Type};
 use meridian_proto::time::bucket_start;
 
 use super::*;
-use crate::leaf::{BucketSearch, GroupMemory, GroupStates, ReadStrategy, SeriesPredicate, SeriesSearch};
 use crate::scan::{
     BucketLimit, BucketMeasure, BucketQuery, SeriesEndsQuery, SortColumn, TimeGrid, ValueBound, WantedEnds, ZoneValue,
 };
 use crate::statistics::{FactAnswer, SummaryAggregate};
+use crate::strategies::{BucketSearch, GroupMemory, GroupStates, ReadStrategy, SeriesPredicate, SeriesSearch};
 use crate::testing::run;
 
 /// Columns: time, host, rack, value and a unique id.
@@ -612,7 +612,7 @@ async fn check_life(seed: u64, steps: Vec<Step>, looks: Vec<ModelRead>) {
             Step::Delete(times) => {
                 let deleted = tombstones::delete(sequence, 10 + sequence, times);
                 let written = shard.write(ReplicaWrite { rows: encode(&[]), ..deleted }).await;
-                assert!(matches!(written, Ok(_) | Err(Refusal::Conflict(_))), "{written:?}");
+                assert!(matches!(written, Ok(_) | Err(Rejection::Conflict(_))), "{written:?}");
             }
             Step::Reorder(columns) => {
                 let series = Some(crate::SeriesColumns {

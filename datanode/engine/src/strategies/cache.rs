@@ -21,7 +21,7 @@ use crate::segment::SegmentReader;
 
 /// Size of the cache of one shard. The last rows of 4000 series with 12 columns, in 20 row groups of 200 series, take
 /// 20 x 12 x (200 x 8 bytes + 120 of an array) = 0.4 MiB.
-pub const LEAF_CACHE_BYTES_MAX: usize = 32 << 20;
+pub const SCAN_CACHE_BYTES_MAX: usize = 32 << 20;
 /// Bytes of an entry beside its contents.
 const ENTRY_BYTES: usize = 128;
 

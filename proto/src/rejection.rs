@@ -9,7 +9,7 @@ use crate::sqlstate::{
 };
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
+pub enum Rejection {
     /// The caller used an old configuration of the chunk. It must retry with a newer view.
     #[error("chunk {chunk} is at epoch {current}, the request was made for {asked}")]
     StaleEpoch { chunk: ChunkId, asked: Epoch, current: Epoch },
@@ -64,7 +64,7 @@ pub enum Refusal {
     Statement { sqlstate: String, message: String },
 }
 
-impl Refusal {
+impl Rejection {
     /// A rejected catalog command.
     #[must_use]
     pub fn catalog(sqlstate: &str, message: impl Into<String>) -> Self {
@@ -104,7 +104,7 @@ impl Refusal {
     pub fn not_applied(self) -> Self {
         match self {
             Self::OutcomeUnknown(reason) => Self::Unavailable(reason),
-            refusal => refusal,
+            rejection => rejection,
         }
     }
 }
