@@ -22,10 +22,13 @@ use super::series_blocks::{SeriesBlockColumn, SeriesBlocks, sum_type};
 /// Possible widths of buckets, ascending. Each divides the next, so that series blocks of one width make up the buckets
 /// of all wider ones.
 pub const WIDTHS_US: [i64; 6] = [60_000_000, 300_000_000, 900_000_000, 3_600_000_000, 21_600_000_000, 86_400_000_000];
-/// Least number of rows that series blocks have on average. A metric's statistics take 6 to 10 bytes a block, its rows
-/// 0.3 to 1 byte each, so that statistics are about a tenth of the file. With a row every 10 to 30 seconds blocks are
-/// an hour long, although a segment begins and ends within hours.
-const SERIES_BLOCK_ROWS_MIN: usize = 96;
+/// Least number of rows in a whole bucket of a series. A metric's statistics take 6 to 10 bytes a block, its rows 0.3
+/// to 1 byte each, so that statistics are about a tenth of the file. With a row every 10 to 30 seconds blocks are an
+/// hour long.
+const BUCKET_ROWS_MIN: usize = 96;
+/// Least mean size of series blocks whose buckets the segment's ends cut short. A flush of many series has few rows of
+/// each. Shorter blocks cost as much to decode as their rows.
+const CUT_BLOCK_ROWS_MIN: usize = 24;
 
 /// The least number with more digits than a numeric can have.
 const DECIMAL_LIMIT: u128 = 10u128.pow(DECIMAL128_MAX_PRECISION as u32);
@@ -40,8 +43,11 @@ pub struct SeriesBlockLayout {
 /// Cuts rows into series blocks of the narrowest width that pays. `series` are the runs of rows of one series each,
 /// without gaps.
 pub fn find(series: &[Range<usize>], times: &[i64]) -> Option<SeriesBlockLayout> {
-    let blocks_max = times.len() / SERIES_BLOCK_ROWS_MIN;
-    let series_blocks = WIDTHS_US.iter().find_map(|width| cut(series, times, *width, blocks_max))?;
+    let step_us = mean_step_us(series, times);
+    let series_blocks = WIDTHS_US.iter().find_map(|width| {
+        let is_dense = step_us * BUCKET_ROWS_MIN as f64 <= *width as f64;
+        cut(series, times, *width, times.len() / if is_dense { CUT_BLOCK_ROWS_MIN } else { BUCKET_ROWS_MIN })
+    })?;
     let (mut firsts, mut lasts) = (Vec::with_capacity(series_blocks.len()), Vec::with_capacity(series_blocks.len()));
     for block in 0..series_blocks.len() {
         let rows = series_blocks.rows_of(block);
@@ -54,6 +60,12 @@ pub fn find(series: &[Range<usize>], times: &[i64]) -> Option<SeriesBlockLayout>
         lasts.push(last as u32);
     }
     Some(SeriesBlockLayout { series_blocks, firsts: firsts.into(), lasts: lasts.into() })
+}
+
+/// The mean time from one row of a series to the next, by the times at its ends.
+fn mean_step_us(series: &[Range<usize>], times: &[i64]) -> f64 {
+    let span_us: f64 = series.iter().map(|rows| times[rows.end - 1].abs_diff(times[rows.start]) as f64).sum();
+    span_us / (times.len() - series.len()).max(1) as f64
 }
 
 /// `None` when there are too many series blocks, or when a time has no bucket.

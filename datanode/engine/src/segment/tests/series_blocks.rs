@@ -164,7 +164,7 @@ fn series_block_statistics_match_rows() {
             let times = rows.column(1).as_primitive::<TimestampMicrosecondType>().values();
             let Some(blocks) = block_on(reader.series_blocks(group)).unwrap() else { continue };
             groups += 1;
-            assert!(blocks.len() * 96 <= rows.num_rows(), "too many series blocks");
+            assert!(blocks.len() * 24 <= rows.num_rows(), "too many series blocks");
             check_series_blocks(&blocks, rows.column(0).as_string::<i32>(), times);
             let known = block_on(reader.series_block_columns(group, &table.columns)).unwrap();
             let reads = disk.reads.get();
@@ -204,6 +204,25 @@ fn the_narrowest_bucket_with_enough_rows_is_taken() {
     check(10 * SECOND, Some(3600));
     check(60 * SECOND, Some(6 * 3600));
     check(HOUR, None);
+}
+
+#[test]
+fn short_series_keep_the_bucket_of_their_rate() {
+    let width_s = |series_rows: i64, step: i64| {
+        let table = schema(&[SqlType::Text, SqlType::Timestamptz]);
+        let rows = 0..20 * series_rows;
+        let hosts = StringArray::from_iter_values(rows.clone().map(|row| format!("{:02}", row / series_rows)));
+        // Each series crosses a full hour.
+        let times = rows.map(|row| START - START % HOUR + (row % series_rows - 10) * step);
+        let times = TimestampMicrosecondArray::from_iter_values(times).with_timezone("UTC");
+        let batch = RecordBatch::try_new(table.arrow(), vec![Arc::new(hosts), Arc::new(times)]).unwrap();
+        let blocks = block_on(open(&file(&table, sort(), &batch, 5000)).series_blocks(0)).unwrap();
+        blocks.map(|blocks| blocks.width_us / SECOND)
+    };
+    assert_eq!(width_s(150, 30 * SECOND), Some(3600));
+    assert_eq!(width_s(60, 30 * SECOND), Some(3600));
+    assert_eq!(width_s(150, 60 * SECOND), Some(6 * 3600));
+    assert_eq!(width_s(20, 30 * SECOND), None);
 }
 
 #[test]
