@@ -173,7 +173,7 @@ impl ExecutionPlan for StatisticsExec {
     operator_methods!(no_expressions, rebuilt);
 
     fn name(&self) -> &'static str {
-        "Survey"
+        "StatisticsExec"
     }
 
     fn properties(&self) -> &Arc<PlanProperties> {

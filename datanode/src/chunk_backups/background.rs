@@ -15,7 +15,7 @@ static RUNTIME: LazyLock<std::io::Result<Runtime>> = LazyLock::new(|| {
         // SAFETY: the call touches no memory. On Linux it concerns the calling thread alone.
         unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, NICENESS) };
     };
-    Builder::new_multi_thread().thread_name("images").on_thread_start(give_way).enable_all().build()
+    Builder::new_multi_thread().thread_name("chunk-backups").on_thread_start(give_way).enable_all().build()
 });
 
 static ARCHIVE_RUNTIME: LazyLock<std::io::Result<Runtime>> =

@@ -72,7 +72,7 @@ impl StateTimeline {
         if self.has_integers() == wanted {
             return Ok(self);
         }
-        let (has, lacks) = if wanted { ("texts", "integers") } else { ("integers", "texts") };
+        let (has, lacks) = if wanted { ("strings", "integers") } else { ("integers", "strings") };
         Err(refusal(INVALID_PARAMETER_VALUE, format!("the states of this state_agg are {has}, not {lacks}")))
     }
 

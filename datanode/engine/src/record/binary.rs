@@ -129,7 +129,7 @@ fn encode_rows(rows: &RowsBody, bytes: &mut Vec<u8>) {
         bytes.extend_from_slice(&half.to_le_bytes());
     }
     let flags = u8::from(rows.deleted.is_some()) * FLAG_DELETES + u8::from(rows.added.is_light) * FLAG_LIGHT;
-    let open = u16::try_from(rows.resolved.open.len()).expect("the replica refuses more open transactions");
+    let open = u16::try_from(rows.resolved.open.len()).expect("the replica rejects more open transactions");
     bytes.extend_from_slice(&[mode, flags]);
     bytes.extend_from_slice(&open.to_le_bytes());
     put_time(bytes, rows.added.time);
