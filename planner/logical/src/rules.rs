@@ -20,6 +20,7 @@ pub(crate) mod multisets;
 pub(crate) mod null_keys;
 mod late_projections;
 mod timestamp_collisions;
+mod signed_zeros;
 mod empty_batches;
 mod local_groups;
 pub(crate) mod optimizer;

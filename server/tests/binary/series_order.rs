@@ -170,6 +170,31 @@ async fn a_cached_top_n_reads_past_negative_zero() {
 }
 
 #[tokio::test]
+async fn equality_with_zero_keeps_both_zeros_apart() {
+    let node = ServerNode::start();
+    let sql = node.connect().await;
+    for (table, float) in [("doubles", "float8"), ("reals", "float4")] {
+        sql.run(&format!("CREATE TABLE {table} (k {float}, id int)")).await;
+        sql.run(&format!("INSERT INTO {table} VALUES (0, 1), ('-0', 2), (0, 3), (1, 0), (NULL, 0)")).await;
+        for condition in ["k = 0", "'-0' = k", "k = 1 - 1", "k IN (0)", "k BETWEEN 0 AND 0", "k = 0 AND id > 0"] {
+            let rows = format!("FROM {table} WHERE {condition}");
+            let twice = format!("SELECT k, id {rows} UNION ALL SELECT k, id + 10 {rows}");
+            for (query, answer) in [
+                (format!("SELECT id {rows} ORDER BY atan2(k, -1), id LIMIT 1"), "2"),
+                (format!("SELECT id {rows} ORDER BY k::text, id LIMIT 1"), "2"),
+                (format!("SELECT max(r) FROM (SELECT rank() OVER (PARTITION BY k::text ORDER BY id) r {rows}) s"), "2"),
+                (format!("SELECT id FROM ({twice}) s ORDER BY k, id LIMIT 1"), "1"),
+            ] {
+                // The later runs take a cached plan.
+                for run in 0..3 {
+                    assert_eq!(sql.one(&query).await, answer, "run {run} of {query}");
+                }
+            }
+        }
+    }
+}
+
+#[tokio::test]
 async fn label_index_matches_a_scan() {
     let node = ServerNode::start();
     let sql = node.connect().await;

@@ -36,6 +36,7 @@ use super::long_chains::SimplifyBalanced;
 use super::long_lists::ShowLists;
 use super::null_keys::StrictKeys;
 use super::row_by_row::UnbufferedFilters;
+use super::signed_zeros::SignedZeros;
 use super::sorted_inputs::SpillingSorts;
 use super::timestamp_collisions::TimestampCollisionGuard;
 use crate::expansion::{multiplies_conditions, multiplies_sort_keys};
@@ -67,6 +68,7 @@ pub(crate) fn optimizer_rules() -> Vec<Rule> {
         rules.extend(pushes_filters.then(|| Arc::new(BareColumns) as Rule));
     }
     rules.push(Arc::new(UnreadOuterColumns));
+    rules.push(Arc::new(SignedZeros));
     rules.into_iter().map(|rule| Arc::new(CheckedRule(rule)) as Rule).collect()
 }
 
