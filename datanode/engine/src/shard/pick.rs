@@ -75,12 +75,6 @@ pub fn overlap(runs: &[RunFacts]) -> usize {
     deepest(&free).len() + compressed
 }
 
-/// Whether a merge of these segments (positions, ascending) keeps the order of arrival of rows with equal times.
-#[must_use]
-pub fn keeps_arrival(runs: &[RunFacts], picked: &[usize]) -> bool {
-    left_between(runs, picked).is_none()
-}
-
 /// Positions of the segments that cover the moment with the most segments; the earliest such moment.
 fn deepest(runs: &[RunFacts]) -> Vec<usize> {
     let span = |run: &RunFacts| run.time.unwrap_or((i64::MIN, i64::MAX));
@@ -162,10 +156,10 @@ fn pick_tiny(runs: &[RunFacts], limits: CompactionLimits) -> Option<Vec<usize>> 
     Some(stretch[..stretch.len().min(limits.tiny_max.max(2))].to_vec())
 }
 
-/// The oldest small segments of about the same size, if there are enough of them.
+/// The oldest small segments of about the same size, if there are enough of them, with the smaller ones that must be
+/// added to keep the order of arrival.
 fn pick_small(runs: &[RunFacts], limits: CompactionLimits) -> Option<Vec<usize>> {
     let count = limits.small_count.clamp(2, limits.fan_in_max.max(2));
-    let tier = |run: &RunFacts| run.bytes.max(TINY_BYTES).ilog2() / TIER_BITS;
     let is_small = |run: &&RunFacts| run.bytes <= limits.small_bytes_max;
     let mut tiers: Vec<u32> = runs.iter().filter(is_small).map(tier).collect();
     tiers.sort_unstable();
@@ -173,9 +167,31 @@ fn pick_small(runs: &[RunFacts], limits: CompactionLimits) -> Option<Vec<usize>>
     tiers.into_iter().find_map(|wanted| {
         let is_wanted = |at: &usize| is_small(&&runs[*at]) && tier(&runs[*at]) == wanted;
         let of_tier: Vec<usize> = (0..runs.len()).filter(is_wanted).collect();
-        let window = of_tier.windows(count).find(|window| keeps_arrival(runs, window));
-        window.map(<[usize]>::to_vec)
+        of_tier.windows(count).find_map(|window| with_smaller_between(runs, window, limits))
     })
+}
+
+fn tier(run: &RunFacts) -> u32 {
+    run.bytes.max(TINY_BYTES).ilog2() / TIER_BITS
+}
+
+/// Like [`closed`], but `None` if a segment of a higher tier would be added. Successive flushes share the moment between
+/// them, so a tiny intent run there would otherwise keep them apart for ever.
+fn with_smaller_between(runs: &[RunFacts], window: &[usize], limits: CompactionLimits) -> Option<Vec<usize>> {
+    let (first, last) = (*window.first()?, *window.last()?);
+    let mut picked: Vec<usize> = Vec::new();
+    for (at, run) in runs.iter().enumerate().take(last + 1).skip(first) {
+        if picked.len() == limits.fan_in_max.max(2) {
+            break;
+        }
+        if window.contains(&at) || picked.iter().any(|earlier| overlaps(runs[*earlier].time, run.time)) {
+            if tier(run) > tier(&runs[first]) || run.bytes > limits.small_bytes_max {
+                return None;
+            }
+            picked.push(at);
+        }
+    }
+    Some(picked)
 }
 
 #[cfg(test)]
@@ -234,6 +250,26 @@ mod tests {
         assert_eq!(picked(&runs), [0, 1, 2, 3, 4, 5, 6, 7]);
         let apart: Vec<_> = (0..8).map(|n| run(n, if n == 3 { LARGE } else { 10_000 }, (n as i64, n as i64))).collect();
         assert!(picked(&apart).is_empty(), "only seven are small");
+    }
+
+    #[test]
+    fn flushes_merge_across_the_intent_runs_between_them() {
+        for every in [1, 2, 5] {
+            let (mut runs, mut flushed, mut written) = (Vec::new(), 0, 0);
+            for n in 0..400u64 {
+                let (start, end) = (n as i64 * 10, n as i64 * 10 + 10);
+                runs.push(run(2 * n, 3 << 20, (start, end)));
+                runs.extend((n % every == 0).then(|| run(2 * n + 1, 100 << 10, (end, end))));
+                flushed += 3 << 20;
+                while let Some(job) = pick(&runs, LIMITS) {
+                    let inputs = runs.iter().filter(|run| job.inputs.contains(&run.segment));
+                    written += inputs.map(|run| run.bytes).sum::<u64>();
+                    runs = apply(&runs, &job, 10_000 + written);
+                }
+                assert!(runs.len() < 45, "every {every}, flush {n}: {} segments", runs.len());
+            }
+            assert!(written < 3 * flushed, "every {every}: {written} bytes rewritten for {flushed}");
+        }
     }
 
     #[test]
@@ -296,7 +332,7 @@ mod tests {
                 let is_tiny = at.iter().all(|at| free[*at].bytes <= TINY_BYTES);
                 let most = if is_tiny { limits.fan_in_max.max(limits.tiny_max) } else { limits.fan_in_max };
                 assert!((2..=most).contains(&at.len()), "seed {seed}: {job:?}");
-                assert!(keeps_arrival(&free, &at), "seed {seed}: {job:?} of {free:?}");
+                assert_eq!(left_between(&free, &at), None, "seed {seed}: {job:?} of {free:?}");
                 runs = apply(&runs, &job, 1000 + jobs);
                 jobs += 1;
                 assert!(jobs < 100, "seed {seed}: no end");
