@@ -25,6 +25,7 @@ mod series_blocks;
 mod narrow_page;
 mod page_cache;
 mod series_block_writer;
+mod read_ahead;
 mod reader;
 
 mod shared_page;
@@ -47,6 +48,8 @@ pub(crate) use encode::ColumnEncoder;
 pub use footer::SegmentSummary;
 pub use narrow_page::{NarrowPage, PageRows};
 pub use page_cache::{FilePages, PageCache, PageCacheFigures, ReadAhead};
+pub(crate) use read_ahead::AHEAD_BYTES_MAX;
+pub use read_ahead::UncachedPages;
 pub use reader::{RowGroup, RowGroupCommits, RowGroupRows, SegmentExpectation, SegmentReader};
 pub use relabel::{SegmentLabel, SegmentRelabeler};
 pub use series_blocks::{SeriesBlockColumn, SeriesBlocks};

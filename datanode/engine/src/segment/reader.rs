@@ -24,7 +24,7 @@ use super::footer::{
 use super::format::{HEADER_BYTES, SegmentHeader, SegmentTrailer, TRAILER_BYTES};
 use super::missing::missing_zone;
 use super::page::{self, PAGE_CHECKSUM_BYTES};
-use super::page_cache::{CachedPage, FilePages, ReadAhead};
+use super::page_cache::{CachedPage, FilePages};
 use crate::disk::simulated::{SkippedCheck, overlooks};
 use crate::disk::{Disk, DiskFile, ReadBuffer};
 use crate::error::EngineError;
@@ -38,9 +38,6 @@ const TAIL_BYTES: u64 = 64 << 10;
 const GAP_BYTES_MAX: u64 = 16 << 10;
 /// Longest read that covers several pages.
 const READ_BYTES_MAX: u64 = 2 << 20;
-/// Most bytes of pages that a scan reads ahead. A row group of the TSBS shape has 0.2 MiB, or 0.8 MiB with two
-/// decimals.
-const AHEAD_BYTES_MAX: usize = 4 << 20;
 
 /// Identity that the file must have.
 #[derive(Clone, Copy, Debug)]
@@ -52,7 +49,7 @@ pub struct SegmentExpectation {
 
 /// An open segment.
 pub struct SegmentReader<F: DiskFile> {
-    file: SegmentFile<F>,
+    pub(super) file: SegmentFile<F>,
     header: SegmentHeader,
     footer: SegmentFooter,
     file_bytes: u64,
@@ -115,7 +112,7 @@ impl PageReadOptions {
 #[derive(Clone, Copy)]
 pub(super) struct PagePlace {
     pub(super) offset: u64,
-    bytes: usize,
+    pub(super) bytes: usize,
     what: PageKind,
 }
 
@@ -405,42 +402,6 @@ impl<F: DiskFile> SegmentReader<F> {
         Ok((RowGroupColumns { arrays, bytes_read: stored.bytes_read }, commits))
     }
 
-    /// Reads the stored pages of columns that will be requested next, and keeps them beside the cache. Also returns the
-    /// number of bytes read. `None` when there is nothing to read, or too much.
-    ///
-    /// # Panics
-    /// When there is no such row group.
-    pub async fn read_ahead(
-        &self,
-        row_group: usize,
-        columns: &[Column],
-    ) -> Result<Option<(ReadAhead, u64)>, EngineError> {
-        let Some(cache) = &self.cache else { return Ok(None) };
-        let group = &self.footer.get().row_groups[row_group];
-        let place = |at: usize| {
-            let what = PageKind::Column { row_group, column: self.footer.columns()[at].0 };
-            PagePlace::of_page(&group.pages[at], what)
-        };
-        let mut pages: Vec<PagePlace> = self.positions(columns)?.into_iter().flatten().map(place).collect();
-        pages.retain(|page| !cache.has(page.offset));
-        if pages.is_empty() || pages.iter().map(|page| page.bytes).sum::<usize>() > AHEAD_BYTES_MAX {
-            return Ok(None);
-        }
-        pages.sort_unstable_by_key(|page| page.offset);
-        pages.dedup_by_key(|page| page.offset);
-        let (mut held, mut bytes_read) = (Vec::with_capacity(pages.len()), 0);
-        for read in coalesce(&pages) {
-            let bytes = self.file.read_at(read.start, (read.end - read.start) as usize).await?;
-            bytes_read += bytes.len() as u64;
-            for page in pages.iter().filter(|page| read.contains(&page.offset)) {
-                let start = (page.offset - read.start) as usize;
-                let end = self.verify(*page, start, &bytes)?;
-                held.push((page.offset, bytes[start..end].into()));
-            }
-        }
-        Ok(Some((cache.hold_ahead(held), bytes_read)))
-    }
-
     /// Distinct values of a text or bytea column, with the one that each row has, and the number of bytes read. `None`
     /// where the page is no dictionary.
     ///
@@ -592,7 +553,7 @@ impl<F: DiskFile> SegmentReader<F> {
     }
 
     /// Verifies the page that begins at `start` of the bytes; returns where its contents end and its checksum begins.
-    fn verify(&self, page: PagePlace, start: usize, bytes: &[u8]) -> Result<usize, EngineError> {
+    pub(super) fn verify(&self, page: PagePlace, start: usize, bytes: &[u8]) -> Result<usize, EngineError> {
         let stored = bytes.get(start..start + page.bytes);
         let Some((contents, checksum)) = stored.and_then(|stored| stored.split_last_chunk::<PAGE_CHECKSUM_BYTES>())
         else {
@@ -738,7 +699,7 @@ impl StoredPages {
 }
 
 /// Combines neighbouring pages (sorted by offset) into ranges of the file, each of which is one read.
-fn coalesce(pages: &[PagePlace]) -> Vec<Range<u64>> {
+pub(super) fn coalesce(pages: &[PagePlace]) -> Vec<Range<u64>> {
     let mut ranges: Vec<Range<u64>> = Vec::new();
     for page in pages {
         let end = page.offset + page.bytes as u64;

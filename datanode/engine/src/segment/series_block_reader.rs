@@ -16,20 +16,21 @@ impl<F: DiskFile> SegmentReader<F> {
     pub async fn series_blocks(&self, row_group: usize) -> Result<Option<Rc<SeriesBlocks>>, EngineError> {
         let Some(footer) = self.footer().series_blocks(row_group) else { return Ok(None) };
         let place = PagePlace::of_bundle(&footer.directory, PageKind::SeriesBlocks { row_group });
-        if let Some(CachedPage::SeriesBlocks(blocks)) = self.held(place) {
-            return Ok(Some(blocks));
-        }
-        let stored = self.load(vec![place], false).await?;
-        let rows = self.row_group(row_group).rows;
-        let blocks = SeriesBlocks::decode(
-            stored.get(place),
-            footer.width_us.to_native(),
-            footer.count.to_native() as usize,
-            rows,
-        );
+        let (rows, count) = (self.row_group(row_group).rows, footer.count.to_native() as usize);
+        let decode = |bytes: &[u8]| SeriesBlocks::decode(bytes, footer.width_us.to_native(), count, rows);
+        let blocks = match self.held(place) {
+            Some(CachedPage::SeriesBlocks(blocks)) => return Ok(Some(blocks)),
+            Some(CachedPage::Stored(bytes)) => decode(&bytes),
+            _ => decode(self.load(vec![place], false).await?.get(place)),
+        };
         let blocks = Rc::new(blocks.map_err(|flaw| self.damage(place, flaw.0))?);
         self.hold(place, &CachedPage::SeriesBlocks(Rc::clone(&blocks)));
         Ok(Some(blocks))
+    }
+
+    /// The width of a row group's series blocks, from the footer.
+    pub fn series_block_width_us(&self, row_group: usize) -> Option<i64> {
+        self.footer().series_blocks(row_group).map(|footer| footer.width_us.to_native())
     }
 
     /// Statistics of a column in each series block. `None` without blocks, and for all but integers, floats, numerics
@@ -51,6 +52,12 @@ impl<F: DiskFile> SegmentReader<F> {
         let Some(footer) = self.footer().series_blocks(row_group) else { return Ok(vec![None; columns.len()]) };
         let mut found = Vec::with_capacity(columns.len());
         let mut missing = Vec::new();
+        let decode = |place: PagePlace, bytes: &[u8], column: &Column| -> Result<_, EngineError> {
+            let decoded = SeriesBlockColumn::decode(bytes, &column.sql_type, footer.count.to_native() as usize);
+            let decoded = Rc::new(decoded.map_err(|flaw| self.damage(place, flaw.0))?);
+            self.hold(place, &CachedPage::SeriesBlockColumn(Rc::clone(&decoded)));
+            Ok(decoded)
+        };
         for (at, column) in columns.iter().enumerate() {
             let Some(place) = self.series_block_place(row_group, footer, column) else {
                 found.push(None);
@@ -58,6 +65,7 @@ impl<F: DiskFile> SegmentReader<F> {
             };
             match self.held(place) {
                 Some(CachedPage::SeriesBlockColumn(column)) => found.push(Some(column)),
+                Some(CachedPage::Stored(bytes)) => found.push(Some(decode(place, &bytes, column)?)),
                 _ => {
                     found.push(None);
                     missing.push((at, place));
@@ -66,17 +74,13 @@ impl<F: DiskFile> SegmentReader<F> {
         }
         let stored = self.load(missing.iter().map(|(_, place)| *place).collect(), false).await?;
         for (at, place) in missing {
-            let count = footer.count.to_native() as usize;
-            let column = SeriesBlockColumn::decode(stored.get(place), &columns[at].sql_type, count);
-            let column = Rc::new(column.map_err(|flaw| self.damage(place, flaw.0))?);
-            self.hold(place, &CachedPage::SeriesBlockColumn(Rc::clone(&column)));
-            found[at] = Some(column);
+            found[at] = Some(decode(place, stored.get(place), &columns[at])?);
         }
         Ok(found)
     }
 
     /// Position of a column's statistics; `None` when it has none, or has another type in the file.
-    fn series_block_place(
+    pub(super) fn series_block_place(
         &self,
         row_group: usize,
         footer: &ArchivedFooterSeriesBlocks,

@@ -314,13 +314,13 @@ impl<D: Disk> SortedStream<D> {
             UnreadRows::RowGroup(part, group) => {
                 let scan = part.scan_of(group, &self.reading.cache);
                 let columns = scan.first_read(&part.columns, &self.reading.predicates);
-                Some((next, Rc::clone(&group.reader), group.row_group, columns))
+                Some((next, Rc::clone(&group.reader), group.reader.uncached_columns(group.row_group, &columns)))
             }
             _ => None,
         });
         async move {
-            let (next, reader, row_group, columns) = next?;
-            let (pages, bytes) = reader.read_ahead(row_group, &columns).await.ok().flatten()?;
+            let (next, reader, pages) = next?;
+            let (pages, bytes) = reader.read_ahead(&pages).await.ok().flatten()?;
             Some((next, pages, bytes))
         }
     }

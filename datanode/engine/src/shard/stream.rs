@@ -1,6 +1,7 @@
 //! A scan of one chunk: its visible rows, from segments, then from memory. The sources are fixed when the scan begins.
 //! The order of the rows is not promised.
 
+mod ahead;
 mod top;
 
 use std::cmp::Reverse;
@@ -15,6 +16,7 @@ use futures::future::join;
 use meridian_proto::schema::{Column, TableSchema};
 use meridian_proto::{ClusterId, Rejection, Ts};
 
+use self::ahead::ReadAheadWindow;
 use self::top::TopScan;
 use super::Inner;
 use super::budget::{ScanMemory, ScanPermit};
@@ -28,7 +30,6 @@ use crate::index::IndexLookup;
 use crate::memtable::{MemoryRows, VisibleRows};
 use crate::pace::breathe;
 use crate::scan::{BATCH_ROWS_MAX, ScanSpec, ScanStatistics, ValueBound, paced_batch_rows};
-use crate::segment::ReadAhead;
 use crate::statistics::FactAnswers;
 use crate::strategies::{EncodedRows, MemoryRequest, ReadStrategy, RowGroupScan, ScanCache, SeriesPredicate};
 use crate::visibility::ReaderView;
@@ -71,8 +72,7 @@ pub struct ScanStream<D: Disk = LocalDisk> {
     tombstones: ChunkTombstones,
     /// Row groups to read, in this order.
     row_groups: VecDeque<OpenRowGroup<D>>,
-    /// Pages read ahead for the first of these row groups.
-    ahead: Option<ReadAhead>,
+    ahead: ReadAheadWindow,
     /// Whether everything was read.
     is_drained: bool,
     /// Visible and projected rows that were not returned yet.
@@ -149,7 +149,7 @@ impl<D: Disk> ScanStream<D> {
             segments: seen.into(),
             tombstones,
             row_groups: VecDeque::new(),
-            ahead: None,
+            ahead: ReadAheadWindow::default(),
             is_drained: false,
             step: 1,
             defers_decoding: false,
@@ -301,8 +301,7 @@ impl<D: Disk> ScanStream<D> {
         if let Some(group) = self.row_groups.pop_front() {
             let ahead = self.read_ahead();
             let (read, ahead) = join(self.read_row_group(&group), ahead).await;
-            self.statistics.bytes_read += ahead.as_ref().map_or(0, |(_, bytes)| *bytes);
-            self.ahead = ahead.map(|(ahead, _)| ahead);
+            self.keep_ahead(ahead);
             read?;
             return Ok(true);
         }
@@ -353,24 +352,6 @@ impl<D: Disk> ScanStream<D> {
             self.chunk.state.borrow().memtable.note_read(batch.num_rows());
         }
         self.ready.push_back(batch);
-    }
-
-    /// Reads pages of the next row group from disk while the current one is decoded. An error is ignored here, because
-    /// the row group's own read will report it.
-    fn read_ahead(&self) -> impl Future<Output = Option<(ReadAhead, u64)>> + use<D> {
-        // A search for series or buckets reads only a few rows and statistics, which stay in caches.
-        let wants_rows = matches!(self.want, ReadStrategy::Rows(_) | ReadStrategy::Facts(_));
-        let next = self.row_groups.front().filter(|_| wants_rows).and_then(|next| {
-            let scan = next.scan(&self.schema, &self.bounds, &self.view, &self.cache);
-            let is_answered = self.facts.is_some() && scan.is_whole();
-            (!is_answered).then(|| {
-                (Rc::clone(&next.reader), next.row_group, scan.first_read(&self.columns, self.series_predicates()))
-            })
-        });
-        async move {
-            let (reader, row_group, columns) = next?;
-            reader.read_ahead(row_group, &columns).await.ok().flatten()
-        }
     }
 
     fn series_predicates(&self) -> &[SeriesPredicate] {

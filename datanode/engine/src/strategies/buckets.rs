@@ -2,7 +2,7 @@
 //! bucket are one range, found by a look at times only, and a loop over plain values adds them up. Nothing is hashed
 //! per row.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::ops::Range;
 use std::rc::Rc;
 
@@ -24,6 +24,7 @@ use crate::disk::DiskFile;
 use crate::error::{EngineError, flaw};
 use crate::pace::breathe;
 use crate::scan::{BucketMeasure, BucketQuery, TimeGrid, ZoneValue};
+use crate::segment::UncachedPages;
 
 /// Whether a search may use this many bytes in total. A row group for whose groups there is no memory is returned as
 /// rows, and their reader accounts for its own memory.
@@ -35,6 +36,8 @@ pub struct BucketSearch {
     pub(super) predicate: Option<SeriesPredicate>,
     groups: RefCell<BucketGroups>,
     memory: GroupMemory,
+    /// The start of the bucket that the last series began in. Most series of a row group begin in the same one.
+    first_bucket: Cell<Option<i64>>,
 }
 
 /// Cost of the answer for a row group.
@@ -49,7 +52,7 @@ impl BucketSearch {
     #[must_use]
     pub fn new(buckets: BucketQuery, predicate: Option<SeriesPredicate>, memory: GroupMemory) -> Rc<Self> {
         let groups = RefCell::new(BucketGroups::new(&buckets.measures, buckets.top.is_some()));
-        Rc::new(Self { buckets, predicate, groups, memory })
+        Rc::new(Self { buckets, predicate, groups, memory, first_bucket: Cell::new(None) })
     }
 
     /// Whether there is memory for the groups of a row group, even if all its keys and buckets are new.
@@ -116,6 +119,7 @@ impl BucketSearch {
         let times = measured.firsts();
         let mut next = range.start;
         let mut guess = range.len();
+        let mut likely_start = self.first_bucket.get();
         while next < range.end {
             let time = times[next];
             if time < low || time > high {
@@ -125,8 +129,15 @@ impl BucketSearch {
             let (start, bucket) = match self.buckets.grid {
                 None => (0, (low, high)),
                 Some(grid) => {
+                    // A division costs as much as all other work on a series block.
+                    let holds_time = |start: &i64| *start <= time && time.abs_diff(*start) < grid.width.unsigned_abs();
                     // Always a bucket: `has_buckets` was checked for every time of the row group.
-                    let start = bucket_start(time, grid.width, grid.origin).unwrap_or(time);
+                    let start = likely_start.filter(holds_time).or_else(|| bucket_start(time, grid.width, grid.origin));
+                    if next == range.start {
+                        self.first_bucket.set(start);
+                    }
+                    likely_start = start.and_then(|start| start.checked_add(grid.width));
+                    let start = start.unwrap_or(time);
                     (start, (low.max(start), high.min(start + (grid.width - 1))))
                 }
             };
@@ -206,6 +217,24 @@ struct AggregationShape<'a> {
     measures: Vec<(BucketMeasure, Option<&'a Column>)>,
 }
 
+impl AggregationShape<'_> {
+    /// The time, and each measured column once.
+    fn columns(&self) -> Vec<Column> {
+        let mut columns = vec![self.time.clone()];
+        for (_, column) in &self.measures {
+            if let Some(column) = column.filter(|column| columns.iter().all(|known| known.id != column.id)) {
+                columns.push(column.clone());
+            }
+        }
+        columns
+    }
+
+    /// Whether series blocks of this width may lie in one bucket.
+    fn holds_blocks(&self, width_us: i64) -> bool {
+        self.grid.is_none_or(|grid| grid.width >= width_us)
+    }
+}
+
 /// Series of a row group, and which of them are wanted.
 struct ChosenRuns<'a> {
     runs: &'a SeriesRuns,
@@ -266,6 +295,18 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         Ok(Some(DecodeCost { rows, bytes_read: loaded.bytes_read }))
     }
 
+    /// The uncached pages that [`Self::buckets`] is sure to read: none if the search may skip series or times.
+    pub fn bucket_pages(&self, search: &BucketSearch) -> UncachedPages {
+        let reads_all = search.predicate.is_none() && search.buckets.top.is_none() && self.open_bounds().is_empty();
+        let Some(shape) = reads_all.then(|| self.shape(search)).flatten() else { return UncachedPages::default() };
+        let width_us = self.reader.series_block_width_us(self.row_group);
+        if self.reader.time_column() == Some(shape.time.id) && width_us.is_some_and(|width| shape.holds_blocks(width)) {
+            self.reader.uncached_statistics(self.row_group, &shape.columns())
+        } else {
+            self.reader.uncached_columns(self.row_group, &shape.columns())
+        }
+    }
+
     /// Adds the rows between two times, both included, and returns how many had to be read. `None`: a row has no time,
     /// and nothing was added.
     async fn add_times(
@@ -308,10 +349,11 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
             parts.rows.extend(series());
             return Ok(parts);
         };
+        let grid = shape.grid.filter(|grid| known.may_be_cut_by(*grid));
         for (run, rows) in series() {
             known.split(
                 rows,
-                shape.grid,
+                grid,
                 times,
                 |blocks| parts.series_blocks.push((run, blocks)),
                 |rows| {
@@ -332,7 +374,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         let Some(times) = self.reader.series_block_statistics(self.row_group, shape.time).await? else {
             return Ok(None);
         };
-        let is_wide = shape.grid.is_none_or(|grid| grid.width >= blocks.width_us);
+        let is_wide = shape.holds_blocks(blocks.width_us);
         let columns: Vec<Column> = shape.measures.iter().filter_map(|(_, column)| *column).cloned().collect();
         let columns =
             if is_wide { self.reader.series_block_columns(self.row_group, &columns).await? } else { Vec::new() };
@@ -352,12 +394,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         rows: &[(usize, Range<usize>)],
         loaded: &mut LoadedColumns,
     ) -> Result<Option<MeasureInput>, EngineError> {
-        let mut columns = vec![shape.time.clone()];
-        for (_, column) in &shape.measures {
-            if let Some(column) = column.filter(|column| columns.iter().all(|known| known.id != column.id)) {
-                columns.push(column.clone());
-            }
-        }
+        let columns = shape.columns();
         let ranges: RowRanges = rows.iter().map(|(_, rows)| rows.clone()).collect();
         let read = match ranges.as_slice() {
             [all] if all.len() == self.row_count() => self.read_whole(&columns, loaded).await?,

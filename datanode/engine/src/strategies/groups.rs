@@ -38,6 +38,8 @@ pub(super) struct BucketGroups {
     /// Key of each slot. A slot is one group; `starts` has the start of its bucket.
     keys: Vec<u32>,
     starts: Vec<i64>,
+    /// For each slot the previous one of its key, or itself if it is the first. Valid while buckets come in order.
+    earlier: Vec<u32>,
     states: Vec<State>,
     /// Distinct starts, if only the buckets at one end are wanted.
     buckets: Option<BTreeSet<i64>>,
@@ -59,7 +61,7 @@ pub struct GroupStates {
 struct KeySlots {
     /// Bucket of the last look-up, and its slot.
     last: Option<(i64, u32)>,
-    /// All buckets, if there are several.
+    /// All buckets, once one came out of order. Until then a new bucket is known by being the latest.
     all: Option<Box<BucketSlots>>,
 }
 
@@ -126,6 +128,7 @@ impl BucketGroups {
             places: Vec::new(),
             keys: Vec::new(),
             starts: Vec::new(),
+            earlier: Vec::new(),
             states: measures.iter().map(state).collect(),
             buckets: has_top.then(BTreeSet::new),
         }
@@ -174,18 +177,20 @@ impl BucketGroups {
             return slot as usize;
         }
         let next = self.keys.len() as u32;
-        let slot = places.last.map_or(next, |last| {
-            let all = places.all.get_or_insert_with(|| {
-                let mut sorted = Vec::with_capacity(4);
-                sorted.push(last);
-                Box::new(BucketSlots { sorted, late: FastMap::default() })
-            });
-            all.find_or_add(start, next)
-        });
+        let last = places.last.map_or(next, |(_, slot)| slot);
+        if places.all.is_none() && places.last.is_some_and(|(latest, _)| start < latest) {
+            let before = |slot: &u32| Some(self.earlier[*slot as usize]).filter(|earlier| earlier != slot);
+            let slots = std::iter::successors(Some(last), before);
+            let mut sorted: Vec<_> = slots.map(|slot| (self.starts[slot as usize], slot)).collect();
+            sorted.reverse();
+            places.all = Some(Box::new(BucketSlots { sorted, late: FastMap::default() }));
+        }
+        let slot = places.all.as_mut().map_or(next, |all| all.find_or_add(start, next));
         places.last = Some((start, slot));
         if slot == next {
             self.keys.push(key);
             self.starts.push(start);
+            self.earlier.push(last);
             if let Some(buckets) = &mut self.buckets {
                 buckets.insert(start);
             }
@@ -623,6 +628,24 @@ mod tests {
         assert_eq!(floats(3), [Some(4.0), Some(1.0), Some(4.0)]);
         assert_eq!(floats(4), [None, Some(1.0), Some(4.0)], "the last value of the first group is NULL");
         assert!(groups.take(None, &types).unwrap().is_none(), "taken");
+    }
+
+    #[test]
+    fn buckets_are_found_again_in_any_order() {
+        use rand::{Rng, SeedableRng};
+        for seed in 0..50 {
+            let mut random = rand_chacha::ChaCha8Rng::seed_from_u64(seed);
+            let mut groups = BucketGroups::new(&[BucketMeasure::Rows], false);
+            let ids = groups.keys(&hosts(&[Some("a"), Some("b"), None]), 3).unwrap();
+            let mut slots = std::collections::HashMap::new();
+            for step in 0..400 {
+                let is_late = step > 8 * seed as i64 && random.random_ratio(1, 3);
+                let start = if is_late { random.random_range(-5..150) } else { step / 4 };
+                let key = ids[random.random_range(0..3)];
+                let next = slots.len();
+                assert_eq!(groups.slot(key, start), *slots.entry((key, start)).or_insert(next), "seed {seed}");
+            }
+        }
     }
 
     #[test]

@@ -61,7 +61,14 @@ impl MeasuredBlocks {
         Ok(Some(Self { series_blocks, times: MeasureInput::of_times(&firsts, &lasts, Vec::new()), measured, known }))
     }
 
+    /// Whether a bucket of the grid may begin within a series block.
+    pub fn may_be_cut_by(&self, grid: TimeGrid) -> bool {
+        let divides = |time: i64| time.checked_rem(self.series_blocks.width_us) == Some(0);
+        !(divides(grid.width) && divides(grid.origin))
+    }
+
     /// Splits the rows of a series into series blocks that answer for them, and rows that must be read. Both ascend.
+    /// `grid` is needed only if it may cut blocks.
     pub fn split(
         &self,
         series: Range<usize>,
@@ -70,12 +77,13 @@ impl MeasuredBlocks {
         mut whole: impl FnMut(Range<usize>),
         mut read: impl FnMut(Range<usize>),
     ) {
-        let place = |row: usize| self.series_blocks.starts.partition_point(|start| (*start as usize) < row);
-        let end = place(series.end);
-        let mut next = place(series.start);
+        let starts = &self.series_blocks.starts;
+        let mut next = starts.partition_point(|start| (*start as usize) < series.start);
+        let end = next + starts[next..].iter().take_while(|start| (**start as usize) < series.end).count();
         while next < end {
             let what = self.use_of(next, grid, times);
             let from = next;
+            next += 1;
             while next < end && self.use_of(next, grid, times) == what {
                 next += 1;
             }

@@ -829,3 +829,41 @@ fn series_block_statistics_avoid_decoding() {
         assert_eq!(decoded(BucketMeasure::Min(VALUE), grid(HOUR, 0), None).await, 359, "the hour with a deleted row");
     });
 }
+
+#[test]
+fn buckets_read_statistics_or_columns_ahead() {
+    const HOUR: i64 = 3_600_000_000;
+    run(async {
+        let uncached = ShardOptions { page_cache_bytes_max: 0, ..options(&simulated()) };
+        let (shard, _) = Shard::open_on(SimulatedDisk::new(1), uncached).await.unwrap();
+        shard.create_chunk(series_spec()).await.unwrap();
+        let row = |n: i64| (n / 30 * 10_000_000, Some(format!("host_{}", n % 30)), Some(0), Some(n % 7), 1);
+        let rows: Vec<ModelRow> = (0..300_000).map(row).collect();
+        for (number, rows) in rows.chunks(10_000).enumerate() {
+            shard.write(ReplicaWrite { rows: encode(rows), ..write(number as u64 + 1, []) }).await.unwrap();
+        }
+        shard.flush().await.unwrap();
+        shard.begin_read(CHUNK, EPOCH, Ts(99)).await.unwrap();
+        let maxima_by = async |width: i64| {
+            let (grid, measures) = (Some(TimeGrid { width, origin: 0 }), vec![BucketMeasure::Max(VALUE)]);
+            let buckets = BucketQuery { key: vec![HOST], time: TIME, grid, measures, top: None };
+            let search = BucketSearch::new(buckets, None, memory(usize::MAX));
+            let before = shard.status().page_cache;
+            let scan = ScanSpec { columns: vec![], ..scan_at(99) };
+            let mut stream = shard.scan_for(scan, ReadStrategy::Buckets(Rc::clone(&search))).unwrap();
+            while let Some(batch) = stream.next().await {
+                assert_eq!(batch.unwrap().num_rows(), 0);
+            }
+            let groups = search.take_states(&types()).unwrap().unwrap().buckets.len();
+            (groups, shard.status().page_cache.read_ahead - before.read_ahead, stream.statistics())
+        };
+        // The first scan also reads the series directories, which then stay in the scan cache.
+        maxima_by(HOUR).await;
+        let (groups, ahead, read) = maxima_by(HOUR).await;
+        let later_row_groups = read.row_groups_scanned + read.row_groups_pruned - read.segments_scanned;
+        assert!(later_row_groups >= 3 && read.rows_scanned == 0, "{read:?}");
+        assert_eq!((groups, ahead), (30 * 28, 3 * later_row_groups), "a directory and two columns' statistics");
+        let (groups, ahead, _) = maxima_by(HOUR / 60).await;
+        assert_eq!((groups, ahead), (30 * 1667, 2 * later_row_groups), "two columns");
+    });
+}
