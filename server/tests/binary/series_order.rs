@@ -195,6 +195,37 @@ async fn equality_with_zero_keeps_both_zeros_apart() {
 }
 
 #[tokio::test]
+async fn equal_float_columns_keep_both_zeros_apart() {
+    let node = ServerNode::start();
+    let sql = node.connect().await;
+    for (table, float) in [("doubles", "float8"), ("reals", "float4")] {
+        sql.run(&format!("CREATE TABLE {table} (k {float}, j {float}, id int)")).await;
+        sql.run(&format!("INSERT INTO {table} VALUES (0, 0, 1), (0, '-0', 2), (0, 0, 3), (1, 2, 0), (NULL, 3, 0)"))
+            .await;
+        for rows in [
+            format!("{table} WHERE k = j"),
+            format!("{table} WHERE j = k AND id > 0"),
+            format!("(SELECT k FROM {table} WHERE id = 1) a JOIN (SELECT j, id FROM {table}) b ON k = j"),
+            format!("(SELECT k FROM {table} WHERE id = 1) a, (SELECT j, id FROM {table}) b WHERE j = k"),
+            format!("(SELECT '0'::{float} k, j, id FROM {table} OFFSET 0) s WHERE k = j"),
+        ] {
+            for query in [
+                format!("SELECT id FROM {rows} ORDER BY k::text, j::text, id LIMIT 1"),
+                format!("SELECT id FROM {rows} ORDER BY atan2(k, -1), atan2(j, -1), id LIMIT 1"),
+                format!(
+                    "SELECT max(r) FROM (SELECT rank() OVER (PARTITION BY k::text, j::text ORDER BY id) r FROM {rows}) s"
+                ),
+            ] {
+                // The later runs take a cached plan.
+                for run in 0..3 {
+                    assert_eq!(sql.one(&query).await, "2", "run {run} of {query}");
+                }
+            }
+        }
+    }
+}
+
+#[tokio::test]
 async fn label_index_matches_a_scan() {
     let node = ServerNode::start();
     let sql = node.connect().await;

@@ -1,10 +1,13 @@
-//! After `k = 0`, DataFusion takes a float for constant, and drops sort keys and partitions that are computed from it.
-//! But -0 passes that filter too, and `k::text` or `atan2` tell the zeros apart. A list of both says the same, and
-//! implies no constant.
+//! -0 equals 0, but `k::text` or `atan2` tell them apart. DataFusion takes equal floats for identical, and drops sort
+//! keys and partitions: after `k = 0` those computed from `k`, and after `k = j` those that repeat a function of `k` for
+//! `j`. So such conditions get forms from which nothing wrong follows: `k IN (-0, 0)` and `k + 0 = j + 0`.
 
+use std::sync::Arc;
+
+use arrow::datatypes::DataType;
 use datafusion::common::tree_node::Transformed;
-use datafusion::common::{Result, ScalarValue};
-use datafusion::logical_expr::{BinaryExpr, Expr, LogicalPlan, Operator, lit};
+use datafusion::common::{DFSchema, JoinType, Result, ScalarValue};
+use datafusion::logical_expr::{BinaryExpr, Expr, ExprSchemable, LogicalPlan, Operator, lit};
 use datafusion::optimizer::{ApplyOrder, OptimizerConfig, OptimizerRule};
 use meridian_fragment::{PlanWalk, TreeWalk};
 
@@ -21,12 +24,27 @@ impl OptimizerRule for SignedZeros {
     }
 
     fn rewrite(&self, plan: LogicalPlan, _config: &dyn OptimizerConfig) -> Result<Transformed<LogicalPlan>> {
-        if !matches!(plan, LogicalPlan::Filter(_)) {
-            return Ok(Transformed::no(plan));
+        match plan {
+            LogicalPlan::Filter(ref filter) => {
+                let schema = Arc::clone(filter.input.schema());
+                let rewrite = |expr: Expr| {
+                    let safe = as_list(&expr).or_else(|| as_unsigned_equality(&expr, &schema));
+                    Ok(safe.map_or_else(|| Transformed::no(expr), Transformed::yes))
+                };
+                plan.map_exprs(|predicate| predicate.transform_up(rewrite))
+            }
+            // Only the keys of an inner join are equal in all of its rows.
+            LogicalPlan::Join(mut join) if join.join_type == JoinType::Inner => {
+                let mut is_changed = false;
+                for keys in &mut join.on {
+                    if let Some(unsigned) = unsigned((&keys.0, join.left.schema()), (&keys.1, join.right.schema())) {
+                        (*keys, is_changed) = (unsigned, true);
+                    }
+                }
+                Ok(Transformed::new_transformed(LogicalPlan::Join(join), is_changed))
+            }
+            _ => Ok(Transformed::no(plan)),
         }
-        plan.map_exprs(|predicate| {
-            predicate.transform_up(|expr| Ok(as_list(&expr).map_or_else(|| Transformed::no(expr), Transformed::yes)))
-        })
     }
 }
 
@@ -34,6 +52,36 @@ fn as_list(expr: &Expr) -> Option<Expr> {
     let Expr::BinaryExpr(BinaryExpr { left, op: Operator::Eq, right }) = expr else { return None };
     let (value, zeros) = both_zeros(right).map(|zeros| (left, zeros)).or_else(|| Some((right, both_zeros(left)?)))?;
     Some(Expr::clone(value).in_list(zeros, false))
+}
+
+fn as_unsigned_equality(expr: &Expr, schema: &DFSchema) -> Option<Expr> {
+    let Expr::BinaryExpr(BinaryExpr { left, op: Operator::Eq, right }) = expr else { return None };
+    // A comparison with a constant keeps its form, by which scans prune.
+    if !left.any_column_refs() || !right.any_column_refs() {
+        return None;
+    }
+    unsigned((left, schema), (right, schema)).map(|(left, right)| left.eq(right))
+}
+
+/// Two floats with zero added, which turns -0 into 0. `None` if they are no floats, or both have that form already.
+fn unsigned(left: (&Expr, &DFSchema), right: (&Expr, &DFSchema)) -> Option<(Expr, Expr)> {
+    if adds_zero(left.0) && adds_zero(right.0) {
+        return None;
+    }
+    let add_zero = |(value, schema): (&Expr, &DFSchema)| {
+        let float = value.get_type(schema).ok().filter(DataType::is_floating)?;
+        Some(if adds_zero(value) { value.clone() } else { value.clone() + lit(ScalarValue::new_zero(&float).ok()?) })
+    };
+    Some((add_zero(left)?, add_zero(right)?))
+}
+
+fn adds_zero(expr: &Expr) -> bool {
+    let Expr::BinaryExpr(BinaryExpr { op: Operator::Plus, right, .. }) = expr else { return false };
+    match right.as_literal() {
+        Some(ScalarValue::Float32(Some(addend))) => addend.to_bits() == 0,
+        Some(ScalarValue::Float64(Some(addend))) => addend.to_bits() == 0,
+        _ => false,
+    }
 }
 
 /// Both zeros of a float's type, if the expression is one of them.
