@@ -22,6 +22,8 @@ use crate::vector::expand;
 const PLACES_MAX: usize = 8 << 20;
 /// Places that may be cleared for each row so far. Clearing them takes as long as hashing the row twice.
 const PLACES_PER_ROW_MAX: usize = 64;
+/// Places that are loaded in one go. Their cache lines and pages stay at hand until they are numbered.
+const LOADED_PLACES: usize = 128;
 const UNKNOWN: u32 = u32::MAX;
 
 pub(super) struct GroupTable {
@@ -153,20 +155,32 @@ impl KeyArray {
         self.base < min && max.abs_diff(self.base) < self.places.len() as u64
     }
 
-    /// No branch depends on a place, so the processor loads many of them at once.
+    /// Places are first only loaded, which the processor does for many at once. Numbering new keys needs each place
+    /// before the next one, and would otherwise wait for memory at every row of a large array.
     fn assign(&mut self, keys: &Int64Array) -> Vec<usize> {
         let keys = &with_nulls_as(keys, self.base)[..];
         let (mut count, base) = (self.keys.len(), self.base);
         self.keys.resize(count + keys.len(), 0);
         let (places, known) = (&mut self.places[..], &mut self.keys[..]);
         let mut groups = vec![0; keys.len()];
-        for (group, key) in groups.iter_mut().zip(keys) {
-            let place = &mut places[(key - base) as usize];
-            let is_new = *place == 0;
-            known[count] = *key;
-            count += usize::from(is_new);
-            *place = std::hint::select_unpredictable(is_new, count as u32, *place);
-            *group = *place as usize - 1;
+        for (groups, keys) in groups.chunks_mut(LOADED_PLACES).zip(keys.chunks(LOADED_PLACES)) {
+            let mut has_new = false;
+            for (group, key) in groups.iter_mut().zip(keys) {
+                let place = places[(key - base) as usize];
+                has_new |= place == 0;
+                *group = (place as usize).wrapping_sub(1);
+            }
+            if !has_new {
+                continue;
+            }
+            for (group, key) in groups.iter_mut().zip(keys) {
+                let place = &mut places[(key - base) as usize];
+                let is_new = *place == 0;
+                known[count] = *key;
+                count += usize::from(is_new);
+                *place = std::hint::select_unpredictable(is_new, count as u32, *place);
+                *group = *place as usize - 1;
+            }
         }
         self.keys.truncate(count);
         groups
