@@ -207,6 +207,9 @@ async fn equal_float_columns_keep_both_zeros_apart() {
             format!("{table} WHERE j = k AND id > 0"),
             format!("(SELECT k FROM {table} WHERE id = 1) a JOIN (SELECT j, id FROM {table}) b ON k = j"),
             format!("(SELECT k FROM {table} WHERE id = 1) a, (SELECT j, id FROM {table}) b WHERE j = k"),
+            format!(
+                "(SELECT k FROM {table} WHERE id = 1) a JOIN (SELECT j, id FROM {table}) b ON k IS NOT DISTINCT FROM j"
+            ),
             format!("(SELECT '0'::{float} k, j, id FROM {table} OFFSET 0) s WHERE k = j"),
         ] {
             for query in [

@@ -10,6 +10,8 @@ use datafusion::optimizer::extract_equijoin_predicate::ExtractEquijoinPredicate;
 use datafusion::optimizer::{ApplyOrder, OptimizerConfig, OptimizerRule};
 use meridian_fragment::PlanWalk;
 
+use super::signed_zeros::SignedZeros;
+
 /// DataFusion's rule for the keys of joins, for `=` alone.
 #[derive(Debug, Default)]
 pub(crate) struct StrictKeys(ExtractEquijoinPredicate);
@@ -34,7 +36,9 @@ impl OptimizerRule for StrictKeys {
 /// Finds keys for the joins of an optimized plan that have none yet.
 pub(crate) fn with_null_keys(plan: LogicalPlan, config: &dyn OptimizerConfig) -> Result<LogicalPlan> {
     let keyed = plan.transform_up_nested(|plan| match &plan {
-        LogicalPlan::Join(join) if join.on.is_empty() => ExtractEquijoinPredicate.rewrite(plan, config),
+        LogicalPlan::Join(join) if join.on.is_empty() => {
+            ExtractEquijoinPredicate.rewrite(plan, config)?.transform_data(|plan| SignedZeros.rewrite(plan, config))
+        }
         _ => Ok(Transformed::no(plan)),
     });
     keyed.data()
