@@ -185,6 +185,8 @@ impl FaultInjector<'_> {
         self.lab.kill(&victims);
         self.hold().await?;
         self.lab.heal()?;
+        // A node that still counts as dead cannot be drained while it has a last replica, as a restore leaves them.
+        self.lab.wait_whole().await?;
         self.lab.remove(old).await
     }
 
