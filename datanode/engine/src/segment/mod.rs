@@ -25,11 +25,11 @@ mod series_blocks;
 mod narrow_page;
 mod page_cache;
 mod series_block_writer;
-mod read_ahead;
 mod reader;
 
 mod shared_page;
 mod series_block_reader;
+mod read_ahead;
 mod search;
 mod relabel;
 mod statistics;

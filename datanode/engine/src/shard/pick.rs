@@ -175,8 +175,8 @@ fn tier(run: &RunFacts) -> u32 {
     run.bytes.max(TINY_BYTES).ilog2() / TIER_BITS
 }
 
-/// Like [`closed`], but `None` if a segment of a higher tier would be added. Successive flushes share the moment between
-/// them, so a tiny intent run there would otherwise keep them apart for ever.
+/// Like [`closed`], but `None` if a segment of a higher tier would be added. Successive flushes share the moment
+/// between them, so a tiny intent run there would otherwise keep them apart for ever.
 fn with_smaller_between(runs: &[RunFacts], window: &[usize], limits: CompactionLimits) -> Option<Vec<usize>> {
     let (first, last) = (*window.first()?, *window.last()?);
     let mut picked: Vec<usize> = Vec::new();

@@ -1,6 +1,6 @@
 //! -0 equals 0, but `k::text` or `atan2` tell them apart. DataFusion takes equal floats for identical, and drops sort
-//! keys and partitions: after `k = 0` those computed from `k`, and after `k = j` those that repeat a function of `k` for
-//! `j`. So such conditions get forms from which nothing wrong follows: `k IN (-0, 0)` and `k + 0 = j + 0`.
+//! keys and partitions: after `k = 0` those computed from `k`, and after `k = j` those that repeat a function of `k`
+//! for `j`. So such conditions get forms from which nothing wrong follows: `k IN (-0, 0)` and `k + 0 = j + 0`.
 
 use std::sync::Arc;
 
