@@ -182,19 +182,24 @@ def disturbed(run: Run) -> Figures:
 
 
 def growth(run: Run) -> Figures:
-    """ten times the rows, with the default page cache and with one that holds neither table"""
+    """ten times the rows, with page caches that hold both tables, some of the small one, and nothing of either"""
     # Without the flush, two fifths of the small table would stay in memory.
-    uncached = ["data.page_cache=8MiB", "data.flush_after=2s"]
-    for cache, settings in [("default cache", []), ("small cache", uncached)]:
-        times = []
-        for devices in (run.scaled(1500), 10 * run.scaled(1500)):
-            with Meridian(run.port, run.binary, settings) as node:
-                load(node, devices, is_tuned=False)
+    caches: dict[str, list[str]] = {"default cache": []}
+    for size in ("8MiB", "1MiB"):
+        caches[f"{size} of cache"] = [f"data.page_cache={size}", "data.flush_after=2s"]
+    times: dict[str, list[Answers]] = {cache: [] for cache in caches}
+    for devices in (run.scaled(1500), 10 * run.scaled(1500)):
+        with run.meridian() as node:
+            load(node, devices, is_tuned=False)
+            for cache, settings in caches.items():
+                if settings:
+                    node.restart(settings)
+                    time.sleep(3)
                 # The first queries may cause a flush, which would slow only one of the two tables.
                 answers(partial(ask, node), QUERIES)
                 node.wait_until_idle()
-                times.append(answers(partial(ask, node), QUERIES))
-        small, large = times
+                times[cache].append(answers(partial(ask, node), QUERIES))
+    for cache, (small, large) in times.items():
         ratios = {name: large[name][0] / small[name][0] for name in QUERIES}
         for name, ratio in ratios.items():
             yield f"{cache}, {name} ({1000 * large[name][0]:.2f} ms), large over small", ratio

@@ -171,6 +171,14 @@ class Meridian(SqlServer):
         self.wait_for(lambda: self.connect(self.access_nodes))
         self.wait_for(lambda: self.count("timescaledb_information.data_nodes") >= self.data_nodes)
 
+    def restart(self, settings: list[str]) -> None:
+        """Starts a single process again, with its data and other settings."""
+        (node,) = self.children
+        node.terminate()
+        node.wait()
+        self.children, self.settings = [], settings
+        self.start()
+
     def start_node(self, *settings: str) -> None:
         node = len(self.children)
         addresses = [f"{listener}.listen={HOST}:{self.port(listener, node)}" for listener in LISTENERS]
