@@ -10,30 +10,22 @@ use jepsen_sim::seeds::{SeedRange, again};
 #[cfg(debug_assertions)]
 use meridian_engine::replica::planted::EngineBug;
 
-const SEEDS_MOST: u64 = 12;
-const ARCHIVE_SEEDS_MOST: u64 = 4;
+const SEEDS: u64 = 12;
+const ARCHIVE_SEEDS: u64 = 4;
+/// Seeds within which each required activity must occur.
+const COVERAGE_SEEDS_MAX: u64 = 100;
 /// Seeds within which a planted bug must be caught.
 const PLANTED_SEEDS_MAX: u64 = 500;
 
 #[test]
 fn every_backup_is_restored_to_the_rows_of_its_timestamp() {
-    if let Some(all) = run_seeds("every_backup", SEEDS_MOST, |seed| run_with_backups(seed, None)) {
-        use ModelActivity::*;
-        let changes = [
-            CommitOverTwoChunks,
-            SharedSyncOfTwoChunks,
-            RollbackToSavepoint,
-            Compression,
-            AddedColumn,
-            DroppedColumn,
-            Copy,
-        ];
-        let captures = [PowerCut, Backup, ResumedBackup, OvertakenCut, CommitHeard, KeptChunkBackup, SharedFile];
-        let restores = [Restore, EarlierRestore, InterruptedRestore, RejectedChunkBackup];
-        for activity in changes.into_iter().chain(captures).chain(restores) {
-            assert!(all.contains_key(&activity), "no {activity:?} in {all:?}");
-        }
-    }
+    use ModelActivity::*;
+    let commits = [CommitOverTwoChunks, SharedSyncOfTwoChunks, RollbackToSavepoint];
+    let changes = [Compression, AddedColumn, DroppedColumn, Copy];
+    let captures = [PowerCut, Backup, ResumedBackup, OvertakenCut, CommitHeard, KeptChunkBackup, SharedFile];
+    let restores = [Restore, EarlierRestore, InterruptedRestore, RejectedChunkBackup];
+    let required = [&commits[..], &changes, &captures, &restores].concat();
+    check_seeds("every_backup", SEEDS, &required, |seed| run_with_backups(seed, None));
 }
 
 #[test]
@@ -41,18 +33,27 @@ fn the_same_seed_takes_the_same_backups() {
     assert_eq!(run_with_backups(0, None), run_with_backups(0, None));
 }
 
-/// The sum of the activities; `None` if fewer than `most` seeds were asked for.
-fn run_seeds(
+/// Runs `count` seeds, and further ones until each required activity has occurred. Any change to the engine's I/O
+/// changes what a seed does, so a few fixed seeds cannot be relied on for a rare activity.
+fn check_seeds(
     test: &str,
-    most: u64,
+    count: u64,
+    required: &[ModelActivity],
     run: impl Fn(u64) -> Result<ActivityCounts, String> + Sync,
-) -> Option<ActivityCounts> {
-    let ran = SeedRange::asked(most).run(run);
-    let runs = ran.unwrap_or_else(|(seed, what)| panic!("{what}\nagain: {}", again(test, seed, None::<()>)));
-    let mut all = ActivityCounts::new();
-    runs.iter().flatten().for_each(|(activity, count)| *all.entry(*activity).or_default() += count);
-    println!("{} seeds: {all:?}", runs.len());
-    (runs.len() as u64 >= most).then_some(all)
+) {
+    let (mut seeds, mut done, mut all) = (SeedRange::asked(count), 0, ActivityCounts::new());
+    loop {
+        let ran = seeds.run(&run);
+        let runs = ran.unwrap_or_else(|(seed, what)| panic!("{what}\nagain: {}", again(test, seed, None::<()>)));
+        runs.iter().flatten().for_each(|(activity, count)| *all.entry(*activity).or_default() += count);
+        done += runs.len() as u64;
+        println!("{done} seeds: {all:?}");
+        // Fewer seeds run only if the environment asks for them, to repeat a failure.
+        let missing = required.iter().find(|activity| done >= count && !all.contains_key(activity));
+        let Some(missing) = missing else { return };
+        assert!(done < COVERAGE_SEEDS_MAX, "no {missing:?} in {all:?}");
+        seeds = SeedRange::within(done..done + count);
+    }
 }
 
 fn check_caught(bug: BackupBug) {
@@ -99,14 +100,11 @@ fn restored_rows_above_the_cut_appear_later() {
 
 #[test]
 fn every_step_is_replayed_to_the_rows_of_its_cut() {
-    if let Some(all) = run_seeds("every_step", ARCHIVE_SEEDS_MOST, |seed| run_with_archive(seed, None)) {
-        use ModelActivity::*;
-        let changes = [CommitOverTwoChunks, RollbackToSavepoint, Compression, PowerCut, RaisedFloor];
-        let steps = [IdleChunk, NewChunk, CommitHeardByStep, ArchivedHashes, ArchivedRange];
-        for activity in changes.into_iter().chain(steps).chain([ReplayedStep, ReplayedColumnChange]) {
-            assert!(all.contains_key(&activity), "no {activity:?} in {all:?}");
-        }
-    }
+    use ModelActivity::*;
+    let changes = [CommitOverTwoChunks, RollbackToSavepoint, Compression, PowerCut, RaisedFloor];
+    let steps = [IdleChunk, NewChunk, CommitHeardByStep, ArchivedHashes, ArchivedRange];
+    let required = [&changes[..], &steps, &[ReplayedStep, ReplayedColumnChange]].concat();
+    check_seeds("every_step", ARCHIVE_SEEDS, &required, |seed| run_with_archive(seed, None));
 }
 
 #[test]
