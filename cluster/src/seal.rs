@@ -121,7 +121,7 @@ impl Cluster {
             if !rejection.is_routing() || Instant::now() + RETRY_PAUSE >= deadline {
                 return Err(rejection);
             }
-            debug!(chunk = %id, error = %rejection, "sealing again");
+            debug!(chunk = %id, error = %rejection, "retrying to seal chunk");
             let next = CatalogVersion(view.version().0 + 1);
             // Ask again as soon as a newer view arrives, or after the pause.
             let _ = self.catalog.wait_for(next, Instant::now() + RETRY_PAUSE).await;

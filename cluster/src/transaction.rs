@@ -647,7 +647,7 @@ impl Inner {
             if !patience.allows(&error.rejection) || Instant::now() + pause >= patience.deadline {
                 return Err(SendError { rejection: error.rejection, sent: sent_in.is_some() });
             }
-            debug!(%chunk, error = %error.rejection, "trying again");
+            debug!(%chunk, error = %error.rejection, "retrying request to chunk");
             self.newer_view_or_pause(&view, pause).await;
             pause = (pause * 2).min(RETRY_PAUSE_MAX);
         }

@@ -530,7 +530,7 @@ fn known_keys(binary: &Path, pairs: Vec<String>) -> Result<Vec<String>, Error> {
         if program(binary).args(["config", "check", "--set", &pair]).output()?.status.success() {
             known.push(pair);
         } else {
-            println!("{} refuses {pair}, and runs without it", binary.display());
+            println!("{} rejects {pair}, and runs without it", binary.display());
         }
     }
     Ok(known)

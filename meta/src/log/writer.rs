@@ -478,7 +478,7 @@ impl Writer {
         match self.reserve.give() {
             Ok(true) => return,
             Ok(false) => {}
-            Err(error) => debug!(%error, "the reserve cannot be used"),
+            Err(error) => debug!(%error, "could not use the reserved space of the meta log"),
         }
         if !std::mem::replace(is_waiting, true) {
             warn!(%error, "this access node neither votes nor leads until there is space for its log");

@@ -105,7 +105,7 @@ impl StatisticsCollector {
         // A task of its own, so that it outlives a statement that stops waiting.
         let task = tokio::spawn(async move {
             if let Ok(Err(error)) = timeout(REFRESH_TIMEOUT, analyzer.take(&table)).await {
-                debug!(table = %table.id, %error, "statistics were not taken");
+                debug!(table = %table.id, %error, "could not analyze table");
             }
         });
         StatisticsEntry { known, refresh: task.map(drop).boxed().shared(), started, version }

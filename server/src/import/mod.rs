@@ -132,7 +132,7 @@ async fn finish(
     let lacks = aggregates::fill(source, lanes, ledger, &plan.aggregates).await?;
     rejected.extend(schema::apply(target, ledger, &plan.jobs).await?);
     for RejectedStep { step, reason } in &rejected {
-        print_line(&format!("\n-- refused: {reason}\n{};", step.statement))?;
+        print_line(&format!("\n-- rejected: {reason}\n{};", step.statement))?;
     }
     lacks.iter().try_for_each(|lack| print_line(&format!("incomplete: {lack}")))?;
     if !plan.paused_jobs.is_empty() {
