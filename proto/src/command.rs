@@ -5,7 +5,7 @@
 
 use crate::chunk::{Chunk, ChunkCell, IntentChunks, PlacementGroup};
 use crate::compression::CompressionChange;
-use crate::constraint::{Constraint, Generated};
+use crate::constraint::{Constraint, GeneratedColumn};
 use crate::continuous::RefreshState;
 use crate::database::{Database, DatabaseChange, SchemaRename};
 use crate::ids::{
@@ -333,7 +333,7 @@ pub struct CreateTable {
     pub if_not_exists: bool,
     /// Constraints name columns by the ids that the catalog will assign. Table 0 in a reference means this table.
     pub constraints: Vec<Constraint>,
-    pub generated: Vec<Generated>,
+    pub generated: Vec<GeneratedColumn>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -4,7 +4,7 @@ use crate::ids::{ColumnId, TableId};
 
 /// A column whose values the table generates.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Generated {
+pub struct GeneratedColumn {
     pub column: ColumnId,
     pub kind: GeneratedKind,
 }
@@ -33,7 +33,7 @@ pub struct Constraint {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ConstraintKind {
-    Key(Key),
+    Key(KeyConstraint),
     /// SQL text of a condition that must not be false for any row.
     Check(String),
     Foreign(ForeignKey),
@@ -43,7 +43,7 @@ pub enum ConstraintKind {
 
 /// A key: no two rows have the same values.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Key {
+pub struct KeyConstraint {
     pub is_primary: bool,
     /// NULLS NOT DISTINCT: NULLs count as equal.
     pub nulls_equal: bool,
@@ -63,7 +63,7 @@ pub struct ForeignKey {
     pub columns: Vec<ColumnId>,
     pub on_delete: ReferenceAction,
     pub on_update: ReferenceAction,
-    pub timing: Timing,
+    pub timing: ConstraintTiming,
     /// MATCH FULL: a row has NULL in all columns or in none.
     pub is_full: bool,
     /// Places among the constraint's columns of those that SET NULL or SET DEFAULT sets on a DELETE; empty for all.
@@ -72,7 +72,7 @@ pub struct ForeignKey {
 
 /// Whether a violation may last until COMMIT.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Timing {
+pub struct ConstraintTiming {
     pub is_deferrable: bool,
     /// INITIALLY DEFERRED
     pub is_deferred: bool,
@@ -90,7 +90,7 @@ pub enum ReferenceAction {
     SetDefault,
 }
 
-impl Key {
+impl KeyConstraint {
     /// Whether the key consists of columns and covers all rows.
     #[must_use]
     pub fn is_plain(&self) -> bool {
@@ -100,7 +100,7 @@ impl Key {
 
 impl Constraint {
     #[must_use]
-    pub fn key(&self) -> Option<&Key> {
+    pub fn key(&self) -> Option<&KeyConstraint> {
         match &self.kind {
             ConstraintKind::Key(key) => Some(key),
             _ => None,
@@ -126,7 +126,7 @@ impl Constraint {
     /// Whether this is a key over exactly these columns, in any order.
     #[must_use]
     pub fn is_key_of(&self, columns: &[ColumnId]) -> bool {
-        self.key().is_some_and(Key::is_plain)
+        self.key().is_some_and(KeyConstraint::is_plain)
             && self.columns.len() == columns.len()
             && columns.iter().all(|column| self.columns.contains(column))
     }

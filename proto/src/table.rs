@@ -1,7 +1,7 @@
 //! Tables and hypertables as the catalog describes them, with their dimensions.
 
 use crate::compression::Compression;
-use crate::constraint::{Constraint, Generated, GeneratedKind};
+use crate::constraint::{Constraint, GeneratedColumn, GeneratedKind};
 use crate::ids::{CatalogVersion, ColumnId, DatabaseId, GroupId, TableId};
 use crate::rejection::Rejection;
 use crate::row_security::RowSecurity;
@@ -41,7 +41,7 @@ pub struct Table {
     /// Greatest id that a column has ever had. It is not reused, since files still contain dropped columns under their
     /// ids.
     pub last_column: ColumnId,
-    pub generated: Vec<Generated>,
+    pub generated: Vec<GeneratedColumn>,
     /// Set by DISABLE TRIGGER ALL: writes to the table neither check nor follow foreign keys.
     pub skips_foreign_keys: bool,
     pub row_security: Box<RowSecurity>,

@@ -21,7 +21,7 @@ use meridian_planner_syntax::statements::columns::ColumnValue;
 use meridian_planner_syntax::statements::constraints::{ConstraintSpec, SpecKind, WrittenConstraint, columns_in};
 use meridian_planner_syntax::statements::indexes::IndexShape;
 use meridian_proto::catalog::Table;
-use meridian_proto::constraint::{Generated, GeneratedKind, Key};
+use meridian_proto::constraint::{GeneratedColumn, GeneratedKind, KeyConstraint};
 use meridian_proto::sqlstate::{INVALID_OBJECT_DEFINITION, UNDEFINED_COLUMN};
 use sqlparser::ast;
 use sqlparser::tokenizer::Span;
@@ -95,7 +95,7 @@ impl<'a> DefinitionPrinter<'a> {
             }
             ColumnValue::Generated(written) => {
                 let text = self.expression(written, table, AssignmentContext::to(ClauseKind::Generation, &[column]))?;
-                table.generated.push(Generated { column: column.id, kind: GeneratedKind::Stored(text) });
+                table.generated.push(GeneratedColumn { column: column.id, kind: GeneratedKind::Stored(text) });
             }
         }
         Ok(())
@@ -130,12 +130,12 @@ impl<'a> DefinitionPrinter<'a> {
         }
     }
 
-    fn key(&self, shape: &IndexShape<ast::Expr>, nulls_equal: bool, table: &Table) -> Result<Key, SqlError> {
+    fn key(&self, shape: &IndexShape<ast::Expr>, nulls_equal: bool, table: &Table) -> Result<KeyConstraint, SqlError> {
         let shape = shape
             .printed(&|value| self.expression(value, table, AssignmentContext::to(ClauseKind::IndexExpression, &[])))?;
         let is_computed = shape.parts.iter().any(|part| part.column.is_none());
         let parts = shape.parts.into_iter().filter(|_| is_computed).map(|part| part.value).collect();
-        Ok(Key { is_primary: false, nulls_equal, is_index: true, parts, condition: shape.condition })
+        Ok(KeyConstraint { is_primary: false, nulls_equal, is_index: true, parts, condition: shape.condition })
     }
 
     /// An expression of an index that is not unique. It is never evaluated, so it may name objects that are missing.

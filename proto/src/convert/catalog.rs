@@ -642,7 +642,9 @@ impl TryFrom<wire::Cell> for ChunkCell {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::constraint::{Constraint, ConstraintKind, ForeignKey, Generated, GeneratedKind, Key, ReferenceAction};
+    use crate::constraint::{
+        Constraint, ConstraintKind, ForeignKey, GeneratedColumn, GeneratedKind, KeyConstraint, ReferenceAction,
+    };
     use crate::object::{ObjectKind, SchemaObject, Sequence, View};
 
     fn object(kind: ObjectKind) -> CatalogObject {
@@ -656,18 +658,18 @@ mod tests {
     }
 
     fn constraints() -> Vec<Constraint> {
-        let key = Key {
+        let key = KeyConstraint {
             is_primary: true,
             parts: vec!["abs(price)".into()],
             condition: Some("price > 1".into()),
-            ..Key::default()
+            ..KeyConstraint::default()
         };
         let foreign = ForeignKey {
             table: TableId(16_384),
             columns: vec![ColumnId(1)],
             on_delete: ReferenceAction::Cascade,
             on_update: ReferenceAction::NoAction,
-            timing: crate::constraint::Timing { is_deferrable: true, is_deferred: false },
+            timing: crate::constraint::ConstraintTiming { is_deferrable: true, is_deferred: false },
             is_full: true,
             set_on_delete: vec![0],
         };
@@ -711,8 +713,8 @@ mod tests {
             constraints: constraints(),
             last_column: ColumnId(9),
             generated: vec![
-                Generated { column: ColumnId(2), kind: GeneratedKind::Identity { is_always: true } },
-                Generated { column: ColumnId(7), kind: GeneratedKind::Stored("1".into()) },
+                GeneratedColumn { column: ColumnId(2), kind: GeneratedKind::Identity { is_always: true } },
+                GeneratedColumn { column: ColumnId(7), kind: GeneratedKind::Stored("1".into()) },
             ],
         }
     }

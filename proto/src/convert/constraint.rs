@@ -2,7 +2,8 @@
 
 use super::{ConvertError, error, narrow, required};
 use crate::constraint::{
-    Constraint, ConstraintKind, ForeignKey, Generated, GeneratedKind, Key, ReferenceAction, Timing,
+    Constraint, ConstraintKind, ConstraintTiming, ForeignKey, GeneratedColumn, GeneratedKind, KeyConstraint,
+    ReferenceAction,
 };
 use crate::ids::{ColumnId, TableId};
 use crate::wire;
@@ -11,7 +12,7 @@ impl From<Constraint> for wire::Constraint {
     fn from(constraint: Constraint) -> Self {
         use wire::constraint::Kind as Wire;
         let kind = match constraint.kind {
-            ConstraintKind::Key(Key { is_primary, nulls_equal, is_index, parts, condition }) => {
+            ConstraintKind::Key(KeyConstraint { is_primary, nulls_equal, is_index, parts, condition }) => {
                 Wire::Key(wire::KeyConstraint { is_primary, nulls_equal, is_index, parts, condition })
             }
             ConstraintKind::Check(condition) => Wire::Check(condition),
@@ -37,7 +38,7 @@ impl TryFrom<wire::Constraint> for Constraint {
     fn try_from(wire: wire::Constraint) -> Result<Self, ConvertError> {
         use wire::constraint::Kind as Wire;
         let kind = match required(wire.kind, "kind of a constraint")? {
-            Wire::Key(key) => ConstraintKind::Key(Key {
+            Wire::Key(key) => ConstraintKind::Key(KeyConstraint {
                 is_primary: key.is_primary,
                 nulls_equal: key.nulls_equal,
                 is_index: key.is_index,
@@ -49,7 +50,7 @@ impl TryFrom<wire::Constraint> for Constraint {
             Wire::ForeignKey(foreign) => ConstraintKind::Foreign(ForeignKey {
                 on_delete: action(foreign.on_delete)?,
                 on_update: action(foreign.on_update)?,
-                timing: Timing { is_deferrable: foreign.is_deferrable, is_deferred: foreign.is_deferred },
+                timing: ConstraintTiming { is_deferrable: foreign.is_deferrable, is_deferred: foreign.is_deferred },
                 table: TableId(foreign.table),
                 columns: columns(foreign.columns)?,
                 is_full: foreign.is_full,
@@ -83,8 +84,8 @@ fn action(raw: i32) -> Result<ReferenceAction, ConvertError> {
     }
 }
 
-impl From<Generated> for wire::Generated {
-    fn from(generated: Generated) -> Self {
+impl From<GeneratedColumn> for wire::Generated {
+    fn from(generated: GeneratedColumn) -> Self {
         use wire::generated::Kind as Wire;
         let kind = match generated.kind {
             GeneratedKind::Identity { is_always } => Wire::IdentityAlways(is_always),
@@ -94,7 +95,7 @@ impl From<Generated> for wire::Generated {
     }
 }
 
-impl TryFrom<wire::Generated> for Generated {
+impl TryFrom<wire::Generated> for GeneratedColumn {
     type Error = ConvertError;
 
     fn try_from(wire: wire::Generated) -> Result<Self, ConvertError> {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use meridian_hyperfunctions::quote_identifier;
 use meridian_proto::catalog::Table;
-use meridian_proto::constraint::{Constraint, ConstraintKind, ForeignKey, ReferenceAction, Timing};
+use meridian_proto::constraint::{Constraint, ConstraintKind, ConstraintTiming, ForeignKey, ReferenceAction};
 use meridian_proto::{ColumnId, TableId};
 
 use super::expressions::ExpressionDeparser;
@@ -45,7 +45,7 @@ pub(super) fn information(catalog: &StatementCatalog, view: &str) -> Option<Vec<
     Some(match view {
         "table_constraints" => {
             let not_null = |(table, name): (&Table, String)| {
-                constraint_of_table(database, table, &name, "CHECK", Timing::default())
+                constraint_of_table(database, table, &name, "CHECK", ConstraintTiming::default())
             };
             let mut rows = each(catalog, |held| table_constraint(database, held).into_iter().collect());
             rows.extend(not_nulls(catalog, |table, name, _| not_null((table, name))));
@@ -317,7 +317,7 @@ fn of_table(database: &str, table: &Table) -> NamedRow {
     ]
 }
 
-fn constraint_of_table(database: &str, table: &Table, name: &str, kind: &str, timing: Timing) -> NamedRow {
+fn constraint_of_table(database: &str, table: &Table, name: &str, kind: &str, timing: ConstraintTiming) -> NamedRow {
     let mut row = named(database, table, name);
     row.extend(of_table(database, table));
     row.extend([

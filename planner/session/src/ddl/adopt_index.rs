@@ -4,7 +4,7 @@
 use meridian_planner_base::error::SqlError;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_proto::catalog::Table;
-use meridian_proto::constraint::{Constraint, ConstraintKind, Key};
+use meridian_proto::constraint::{Constraint, ConstraintKind, KeyConstraint};
 use meridian_proto::sqlstate::{
     DUPLICATE_TABLE, INVALID_TABLE_DEFINITION, OBJECT_NOT_IN_PREREQUISITE_STATE, UNDEFINED_OBJECT, WRONG_OBJECT_TYPE,
 };
@@ -31,7 +31,7 @@ impl DdlExecutor<'_> {
             let message = format!("multiple primary keys for table \"{}\" are not allowed", table.name);
             return Err(SqlError::new(INVALID_TABLE_DEFINITION, message));
         }
-        table.constraints[position].kind = ConstraintKind::Key(Key { is_primary, is_index: false, ..key });
+        table.constraints[position].kind = ConstraintKind::Key(KeyConstraint { is_primary, is_index: false, ..key });
         let columns = table.constraints[position].columns.iter().filter_map(|id| table.schema.column(*id));
         let required: Vec<_> = columns.filter(|_| is_primary).map(|column| column.name.clone()).collect();
         if let Some(name) = name.filter(|name| *name != index) {
@@ -54,7 +54,7 @@ fn is_index_named(constraint: &Constraint, name: &str) -> bool {
     constraint.name == name && has_index(constraint)
 }
 
-fn adoptable_key(index: &Constraint) -> Result<Key, SqlError> {
+fn adoptable_key(index: &Constraint) -> Result<KeyConstraint, SqlError> {
     let (sqlstate, fault) = match index.key() {
         None => (WRONG_OBJECT_TYPE, "is not unique"),
         Some(key) if !key.is_index => (OBJECT_NOT_IN_PREREQUISITE_STATE, "is already associated with a constraint"),

@@ -18,7 +18,7 @@ use meridian_planner_syntax::statements::sequences::SequenceChange;
 use meridian_planner_syntax::trees::parse_expression;
 use meridian_proto::catalog::Table;
 use meridian_proto::command::MetaCommand;
-use meridian_proto::constraint::{Constraint, ConstraintKind, Generated, GeneratedKind};
+use meridian_proto::constraint::{Constraint, ConstraintKind, GeneratedColumn, GeneratedKind};
 use meridian_proto::object::SchemaObject;
 use meridian_proto::role::AccessChange;
 use meridian_proto::schema::Column;
@@ -57,7 +57,9 @@ impl DdlExecutor<'_> {
             let object = sequence_for(&table, &mut column, sequence, new.sequence_name.clone(), catalog);
             self.queue_column_sequence(object, table.id, catalog).await?;
         }
-        table.generated.extend(new.generated.iter().map(|kind| Generated { column: column.id, kind: kind.clone() }));
+        table
+            .generated
+            .extend(new.generated.iter().map(|kind| GeneratedColumn { column: column.id, kind: kind.clone() }));
         table.schema.columns.push(column);
         if let Some(value) = &new.value {
             DefinitionPrinter::new(&self.session.planning(catalog), catalog).set_value(&mut table, name, value)?;
@@ -220,7 +222,7 @@ impl DdlExecutor<'_> {
         let (id, sequence) = (column.id, options.create(&column.sql_type)?);
         let object = sequence_for(&before, column, &sequence, options.name.clone(), catalog);
         self.queue_column_sequence(object, before.id, catalog).await?;
-        table.generated.push(Generated { column: id, kind: GeneratedKind::Identity { is_always } });
+        table.generated.push(GeneratedColumn { column: id, kind: GeneratedKind::Identity { is_always } });
         self.session.queue_table(table)
     }
 

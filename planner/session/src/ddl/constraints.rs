@@ -10,7 +10,7 @@ use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_syntax::name::QualifiedName;
 use meridian_planner_syntax::statements::constraints::{ConstraintSpec, SpecKind};
 use meridian_proto::catalog::Table;
-use meridian_proto::constraint::{Constraint, ConstraintKind, ForeignKey, Key};
+use meridian_proto::constraint::{Constraint, ConstraintKind, ForeignKey, KeyConstraint};
 use meridian_proto::pending_ddl::pending_ddl_of;
 use meridian_proto::role::Privileges;
 use meridian_proto::sqlstate::{
@@ -69,8 +69,8 @@ fn constraint(table: &Table, spec: &ConstraintSpec, catalog: &StatementCatalog) 
             (
                 ConstraintKind::Key(key.clone()),
                 match key {
-                    Key { is_primary: true, .. } => "pkey",
-                    Key { is_index: true, .. } => "idx",
+                    KeyConstraint { is_primary: true, .. } => "pkey",
+                    KeyConstraint { is_index: true, .. } => "idx",
                     _ => "key",
                 },
             )

@@ -18,7 +18,7 @@ use meridian_planner_syntax::statements::sequences::of_type;
 use meridian_planner_syntax::statements::writes::has_write;
 use meridian_proto::catalog::{Table, TableKind, table_of_batch};
 use meridian_proto::command::{CreateTable as CreateTableCommand, MetaCommand};
-use meridian_proto::constraint::{Constraint, ConstraintKind, Generated, GeneratedKind};
+use meridian_proto::constraint::{Constraint, ConstraintKind, GeneratedColumn, GeneratedKind};
 use meridian_proto::modifier::TypeModifier;
 use meridian_proto::object::{ObjectKind, SchemaObject, Sequence};
 use meridian_proto::pending_ddl::private_namespace;
@@ -212,7 +212,7 @@ pub(crate) fn defined(
             sequences.push(sequence_for(&table, &mut column, sequence, name.clone(), catalog));
         }
         let generated = create.generated.iter().filter(|of| of.column == own);
-        table.generated.extend(generated.map(|of| Generated { column: id, kind: of.kind.clone() }));
+        table.generated.extend(generated.map(|of| GeneratedColumn { column: id, kind: of.kind.clone() }));
         table.schema.columns.push(column);
     }
     table.last_column = ColumnId(table.schema.columns.len() as u16);
@@ -236,7 +236,7 @@ fn copy_like(
         let mut column = Column { id, default, missing: None, ..original.clone() };
         let is_identity = matches!(kind, Some(GeneratedKind::Identity { .. }));
         if let Some(kind) = kind.filter(|_| like.includes(if is_identity { "identity" } else { "generated" })) {
-            table.generated.push(Generated { column: id, kind: kind.clone() });
+            table.generated.push(GeneratedColumn { column: id, kind: kind.clone() });
             if is_identity {
                 sequences.push(sequence_for(table, &mut column, &of_type(&original.sql_type)?, None, catalog));
             }

@@ -4,7 +4,7 @@
 use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::catalog::Table;
-use meridian_proto::constraint::{Constraint, ConstraintKind, Key};
+use meridian_proto::constraint::{Constraint, ConstraintKind, KeyConstraint};
 use meridian_proto::sqlstate::{CHECK_VIOLATION, FOREIGN_KEY_VIOLATION, NOT_NULL_VIOLATION, UNIQUE_VIOLATION};
 use meridian_proto::{ColumnId, SqlType, TableId};
 use tokio_util::sync::CancellationToken;
@@ -115,7 +115,7 @@ impl DdlExecutor<'_> {
 }
 
 /// A query for the values of a key that several rows have.
-fn duplicates(table: &str, key: &Key, parts: &[String]) -> String {
+fn duplicates(table: &str, key: &KeyConstraint, parts: &[String]) -> String {
     let mut covered = vec![format!("({})", key.condition.as_deref().unwrap_or("true"))];
     covered.extend(parts.iter().filter(|_| !key.nulls_equal).map(|part| format!("({part}) IS NOT NULL")));
     let list = parts.join(", ");

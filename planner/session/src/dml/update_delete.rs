@@ -28,7 +28,7 @@ use meridian_planner_logical::spool::numbered_fields;
 use meridian_planner_physical::keyed::KeyedExec;
 use meridian_proto::ColumnId;
 use meridian_proto::catalog::Table;
-use meridian_proto::constraint::{GeneratedKind, Key};
+use meridian_proto::constraint::{GeneratedKind, KeyConstraint};
 use meridian_proto::object::TriggerEvent;
 use meridian_proto::rows::batch_bytes;
 use tokio_util::sync::CancellationToken;
@@ -448,8 +448,9 @@ fn has_volatile_selection(plan: &LogicalPlan) -> Result<bool, SqlError> {
 pub(super) fn touches_keys(change: &BoundChange, planning: &StatementPlanner) -> bool {
     let table = &change.table;
     let is_changed = |position: usize| may_change(change, table, table.schema.columns[position].id);
-    let reads_changed =
-        |key: &Key| key.parts.iter().chain(&key.condition).any(|text| reads_column(table, text, planning, &is_changed));
+    let reads_changed = |key: &KeyConstraint| {
+        key.parts.iter().chain(&key.condition).any(|text| reads_column(table, text, planning, &is_changed))
+    };
     let mut keys = table.constraints.iter().filter(|of| of.key().is_some() || of.foreign().is_some());
     keys.any(|of| of.columns.iter().any(|id| may_change(change, table, *id)) || of.key().is_some_and(reads_changed))
 }

@@ -8,7 +8,7 @@ use arrow::array::{ArrayRef, RecordBatch};
 use datafusion::execution::memory_pool::MemoryReservation;
 use meridian_proto::TableId;
 use meridian_proto::catalog::Table;
-use meridian_proto::constraint::Timing;
+use meridian_proto::constraint::ConstraintTiming;
 use meridian_proto::object::{Trigger, TriggerEvent};
 
 pub(crate) enum AfterEvent {
@@ -33,7 +33,7 @@ pub(crate) struct DanglingKeys {
     /// The referring table, and the OID of its foreign key.
     pub table: TableId,
     pub constraint: u32,
-    pub timing: Timing,
+    pub timing: ConstraintTiming,
     /// Values of the keys, by column of the referenced key.
     pub values: Vec<ArrayRef>,
     /// Whether the referenced table had the keys before.

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_proto::catalog::Table;
-use meridian_proto::constraint::{Constraint, Key};
+use meridian_proto::constraint::{Constraint, KeyConstraint};
 use meridian_proto::key_hash::has_one_spelling;
 use meridian_proto::{SqlType, TableId};
 
 pub(crate) const MIXED_NULLS: &str = "MATCH FULL does not allow mixing of null and nonnull key values.";
 
 /// The keys of a table, each with its constraint.
-pub(crate) fn keys_of(table: &Table) -> impl Iterator<Item = (&Constraint, &Key)> {
+pub(crate) fn keys_of(table: &Table) -> impl Iterator<Item = (&Constraint, &KeyConstraint)> {
     table.constraints.iter().filter_map(|constraint| constraint.key().map(|key| (constraint, key)))
 }
 

@@ -14,7 +14,7 @@ use meridian_planner_logical::plan::StatementPlanner;
 use meridian_planner_logical::row_expressions::compile_key_part;
 use meridian_proto::SqlType;
 use meridian_proto::catalog::Table;
-use meridian_proto::constraint::{Constraint, Key};
+use meridian_proto::constraint::{Constraint, KeyConstraint};
 use meridian_proto::key_hash::{PrehashedState, key_hashes};
 use meridian_proto::sqlstate::UNIQUE_VIOLATION;
 
@@ -50,7 +50,7 @@ impl UniqueKey {
     pub fn try_new(
         table: &Table,
         constraint: &Constraint,
-        key: &Key,
+        key: &KeyConstraint,
         planning: &StatementPlanner,
     ) -> Result<Self, SqlError> {
         let positions: Vec<usize> = constraint.columns.iter().filter_map(|id| table.schema.position_of(*id)).collect();

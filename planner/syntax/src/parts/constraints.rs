@@ -1,6 +1,6 @@
 //! Constraints and indexes, as written.
 
-use meridian_proto::constraint::{Key, ReferenceAction, Timing};
+use meridian_proto::constraint::{ConstraintTiming, KeyConstraint, ReferenceAction};
 use sqlparser::ast;
 
 use crate::name::QualifiedName;
@@ -33,7 +33,7 @@ pub struct ConstraintSpec {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SpecKind {
-    Key(Key),
+    Key(KeyConstraint),
     /// SQL text of the condition.
     Check(String),
     Foreign {
@@ -42,7 +42,7 @@ pub enum SpecKind {
         columns: Vec<String>,
         on_delete: ReferenceAction,
         on_update: ReferenceAction,
-        timing: Timing,
+        timing: ConstraintTiming,
         is_full: bool,
         /// The columns that ON DELETE sets; empty for all.
         set_on_delete: Vec<String>,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use meridian_proto::ColumnId;
-use meridian_proto::constraint::{Generated, GeneratedKind};
+use meridian_proto::constraint::{GeneratedColumn, GeneratedKind};
 use meridian_proto::object::Sequence;
 use meridian_proto::schema::Column;
 use sqlparser::ast::{self, Expr};
@@ -34,7 +34,7 @@ pub struct CreateTable {
     /// Sequences of the columns, with the ids that the columns will get.
     pub sequences: Vec<(ColumnId, Sequence, Option<String>)>,
     /// The identity columns.
-    pub generated: Vec<Generated>,
+    pub generated: Vec<GeneratedColumn>,
     /// Names of the types that are not built in, by the position of their column.
     pub user_types: Vec<(usize, QualifiedName)>,
     /// The table whose columns come first.

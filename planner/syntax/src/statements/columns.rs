@@ -2,7 +2,7 @@
 //! ignored.
 
 use meridian_planner_base::error::SqlError;
-use meridian_proto::constraint::{Generated, GeneratedKind};
+use meridian_proto::constraint::{GeneratedColumn, GeneratedKind};
 use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::{DATATYPE_MISMATCH, DUPLICATE_COLUMN, SYNTAX_ERROR, UNDEFINED_OBJECT};
 use meridian_proto::{ColumnId, SqlType};
@@ -31,7 +31,7 @@ pub(crate) fn create_table(table: &ast::CreateTable) -> Result<CreateTable, SqlE
         let id = ColumnId(columns.len() as u16 + 1);
         specs.extend(new.constraints);
         sequences.extend(new.sequence.map(|sequence| (id, sequence, new.sequence_name)));
-        generated.extend(new.generated.map(|kind| Generated { column: id, kind }));
+        generated.extend(new.generated.map(|kind| GeneratedColumn { column: id, kind }));
         user_types.extend(new.user_type.map(|name| (columns.len(), name)));
         let column = new.column;
         values.extend(new.value.map(|value| (column.name.clone(), value)));

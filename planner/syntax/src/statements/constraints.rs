@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 
 use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::error::SqlError;
-use meridian_proto::constraint::{Key, ReferenceAction, Timing};
+use meridian_proto::constraint::{ConstraintTiming, KeyConstraint, ReferenceAction};
 use meridian_proto::sqlstate::SYNTAX_ERROR;
 use sqlparser::ast::{self, ColumnOption, TableConstraint};
 use sqlparser::tokenizer::Token;
@@ -48,7 +48,7 @@ impl IndexShape {
 }
 
 /// Whether the expressions or the condition of a key name a column.
-pub fn is_computed_from(key: &Key, column: &str) -> bool {
+pub fn is_computed_from(key: &KeyConstraint, column: &str) -> bool {
     key.parts
         .iter()
         .chain(&key.condition)
@@ -161,7 +161,7 @@ fn primary_key(key: &ast::PrimaryKeyConstraint) -> Result<ConstraintSpec, SqlErr
         index_options: _,
     } = key;
     check_characteristics(characteristics.as_ref())?;
-    let kind = SpecKind::Key(Key { is_primary: true, ..Key::default() });
+    let kind = SpecKind::Key(KeyConstraint { is_primary: true, ..KeyConstraint::default() });
     Ok(ConstraintSpec { name: name.as_ref().map(identifier), columns: plain_columns(columns)?, kind })
 }
 
@@ -178,8 +178,10 @@ fn unique_key(key: &ast::UniqueConstraint) -> Result<ConstraintSpec, SqlError> {
         index_options: _,
     } = key;
     check_characteristics(characteristics.as_ref())?;
-    let kind =
-        SpecKind::Key(Key { nulls_equal: *nulls_distinct == ast::NullsDistinctOption::NotDistinct, ..Key::default() });
+    let kind = SpecKind::Key(KeyConstraint {
+        nulls_equal: *nulls_distinct == ast::NullsDistinctOption::NotDistinct,
+        ..KeyConstraint::default()
+    });
     Ok(ConstraintSpec { name: name.as_ref().map(identifier), columns: plain_columns(columns)?, kind })
 }
 
@@ -223,7 +225,7 @@ fn foreign_key(key: &ast::ForeignKeyConstraint) -> Result<ConstraintSpec, SqlErr
         columns: referred_columns.iter().map(identifier).collect(),
         on_delete: action(*on_delete),
         on_update: action(*on_update),
-        timing: Timing { is_deferrable, is_deferred },
+        timing: ConstraintTiming { is_deferrable, is_deferred },
     };
     Ok(ConstraintSpec { name: name.as_ref().map(identifier), columns: columns.iter().map(identifier).collect(), kind })
 }

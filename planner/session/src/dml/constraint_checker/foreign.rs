@@ -14,7 +14,7 @@ use meridian_planner_base::error::SqlError;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_logical::plan::StatementPlanner;
 use meridian_proto::catalog::Table;
-use meridian_proto::constraint::{Constraint, ForeignKey, ReferenceAction, Timing};
+use meridian_proto::constraint::{Constraint, ConstraintTiming, ForeignKey, ReferenceAction};
 use meridian_proto::key_hash::{as_referenced, key_hashes};
 use meridian_proto::object::{Trigger, TriggerEvent};
 use meridian_proto::rows::batch_bytes;
@@ -37,7 +37,7 @@ use crate::write::unique::{KeyHashSet, key_text};
 struct Reference {
     name: String,
     oid: u32,
-    timing: Timing,
+    timing: ConstraintTiming,
     /// Positions of the columns in the referring table.
     positions: Vec<usize>,
     /// Positions of the columns in the referenced table.

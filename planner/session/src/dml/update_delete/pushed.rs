@@ -21,7 +21,7 @@ use meridian_planner_physical::rounds::ChangeRounds;
 use meridian_planner_physical::rules::distribute;
 use meridian_planner_physical::source::{ClusterSource, ReadStamp};
 use meridian_proto::catalog::Table;
-use meridian_proto::constraint::{Constraint, Key};
+use meridian_proto::constraint::{Constraint, KeyConstraint};
 use meridian_proto::object::TriggerEvent;
 use meridian_proto::rows::batch_bytes;
 use meridian_proto::{ChunkId, wire};
@@ -268,7 +268,7 @@ async fn write_portions(
     Ok(checker.writes.write_portions(table, portions, snapshot.stamp(), is_all).await?)
 }
 
-fn locked_key(table: &Table, constraint: &Constraint, key: &Key) -> wire::LockedKey {
+fn locked_key(table: &Table, constraint: &Constraint, key: &KeyConstraint) -> wire::LockedKey {
     let columns =
         constraint.columns.iter().filter_map(|id| table.schema.position_of(*id)).map(|at| at as u32).collect();
     wire::LockedKey { columns, nulls_equal: key.nulls_equal, seed: constraint.oid.into() }
