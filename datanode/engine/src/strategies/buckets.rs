@@ -342,7 +342,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         let mut parts = AggregationInputs::default();
         let ChosenRuns { runs, chosen, .. } = *series;
         let series = || chosen.set_indices().map(|run| (run, runs.range(run)));
-        if let Some(rows) = self.rows_in_tail(shape.time, times, &runs.rows_of(chosen), loaded).await? {
+        if let Some(rows) = self.rows_in_window(shape.time, times, &runs.rows_of(chosen), loaded).await? {
             return Ok(AggregationInputs { rows: runs_within(series(), &rows), ..parts });
         }
         let Some(known) = self.measured_blocks(shape).await? else {

@@ -1,6 +1,6 @@
-//! Cache of small results from row groups: series directories, label indexes, tails, and the rows at the ends of series
-//! (the last-value cache). Segments never change, so no entry is ever out of date. The reader checks whether the rows
-//! are visible (R30). The cache is bounded in bytes; the least recently used entries are evicted.
+//! Cache of small results from row groups: series directories, label indexes, windows of time, and the rows at the ends
+//! of series (the last-value cache). Segments never change, so no entry is ever out of date. The reader checks whether
+//! the rows are visible (R30). The cache is bounded in bytes; the least recently used entries are evicted.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
@@ -33,7 +33,14 @@ enum ScanCacheKind {
     Keys(u64),
     /// A label index, by the position of its column in the directory.
     Labels(usize),
+    Window(WindowKind),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) enum WindowKind {
+    /// A window without an end. Reads of earlier times do not replace it.
     Tail,
+    Earlier,
 }
 
 impl ScanCacheKind {
@@ -48,18 +55,19 @@ enum ScanCacheValue {
     Ends(Rc<EndRows>),
     Keys(Rc<KeyDirectory>),
     Labels(Rc<LabelIndex>),
-    Tail(Rc<RowGroupTail>),
+    Window(Rc<DecodedWindow>),
 }
 
-/// All rows of a row group from some time on, decoded.
+/// All rows of a row group in a range of time, decoded.
 #[derive(Clone)]
-pub(super) struct RowGroupTail {
-    pub since: i64,
+pub(super) struct DecodedWindow {
+    /// The range, with both ends.
+    pub times: (i64, i64),
     pub rows: RowRanges,
     pub columns: Vec<(ColumnId, ArrayRef)>,
 }
 
-impl RowGroupTail {
+impl DecodedWindow {
     pub fn column(&self, column: &Column) -> Option<&ArrayRef> {
         cached_column(&self.columns, column)
     }
@@ -171,9 +179,14 @@ impl<F: DiskFile> ScanCache<F> {
         }
     }
 
-    pub(super) fn tail(&self, reader: &Rc<SegmentReader<F>>, row_group: usize) -> Option<Rc<RowGroupTail>> {
-        match self.get(reader, row_group, ScanCacheKind::Tail)? {
-            ScanCacheValue::Tail(tail) => Some(tail),
+    pub(super) fn window(
+        &self,
+        reader: &Rc<SegmentReader<F>>,
+        row_group: usize,
+        kind: WindowKind,
+    ) -> Option<Rc<DecodedWindow>> {
+        match self.get(reader, row_group, ScanCacheKind::Window(kind))? {
+            ScanCacheValue::Window(window) => Some(window),
             _ => None,
         }
     }
@@ -194,15 +207,11 @@ impl<F: DiskFile> ScanCache<F> {
         );
     }
 
-    pub(super) fn put_tail(&self, reader: &Rc<SegmentReader<F>>, row_group: usize, tail: &Rc<RowGroupTail>) {
-        let values: usize = tail.columns.iter().map(|(_, array)| array.get_array_memory_size()).sum();
-        self.put(
-            reader,
-            row_group,
-            ScanCacheKind::Tail,
-            ScanCacheValue::Tail(Rc::clone(tail)),
-            values + size_of_val(tail.rows.as_slice()),
-        );
+    pub(super) fn put_window(&self, reader: &Rc<SegmentReader<F>>, row_group: usize, window: &Rc<DecodedWindow>) {
+        let kind = if window.times.1 == i64::MAX { WindowKind::Tail } else { WindowKind::Earlier };
+        let values: usize = window.columns.iter().map(|(_, array)| array.get_array_memory_size()).sum();
+        let bytes = values + size_of_val(window.rows.as_slice());
+        self.put(reader, row_group, ScanCacheKind::Window(kind), ScanCacheValue::Window(Rc::clone(window)), bytes);
     }
 
     pub(super) fn put_keys(&self, reader: &Rc<SegmentReader<F>>, row_group: usize, keys: &Rc<KeyDirectory>) {
@@ -265,7 +274,7 @@ impl<F: DiskFile> ScanCache<F> {
     }
 
     /// Evicts entries until a quarter of the cache is free, so that evictions are rare. Entries of closed segments are
-    /// evicted first, and then tails: those of wide rows would displace all directories.
+    /// evicted first, and then windows: those of wide rows would displace all directories.
     fn evict(&self) {
         let mut entries = self.entries.borrow_mut();
         let mut bytes = self.bytes.get();
@@ -275,7 +284,7 @@ impl<F: DiskFile> ScanCache<F> {
             is_live
         });
         let mut by_use: Vec<(u64, Key)> = entries.iter().map(|(key, entry)| (entry.used, *key)).collect();
-        by_use.sort_unstable_by_key(|(used, (.., kind))| (*kind != ScanCacheKind::Tail, *used));
+        by_use.sort_unstable_by_key(|(used, (.., kind))| (!matches!(kind, ScanCacheKind::Window(_)), *used));
         for (_, key) in by_use {
             if bytes <= self.bytes_max / 4 * 3 {
                 break;

@@ -25,7 +25,7 @@ mod measured_blocks;
 mod encoded_rows;
 mod row_group;
 mod series_filter;
-mod tails;
+mod time_windows;
 
 mod buckets;
 mod key_rows;

@@ -68,9 +68,12 @@ impl RowRanges {
             return BooleanBuffer::new_set(self.count());
         }
         let mut bits = BooleanBufferBuilder::new(self.count());
+        let mut rest = other.as_slice();
         for range in &self.0 {
             let mut next = range.start;
-            for shared in other.within(range.clone()) {
+            rest = &rest[rest.iter().take_while(|rows| rows.end <= range.start).count()..];
+            for rows in rest.iter().take_while(|rows| rows.start < range.end) {
+                let shared = rows.start.max(range.start)..rows.end.min(range.end);
                 bits.append_n(shared.start - next, false);
                 bits.append_n(shared.len(), true);
                 next = shared.end;
@@ -93,6 +96,16 @@ impl RowRanges {
             Some(last) if last.end == rows.start => last.end = rows.end,
             _ => self.0.push(rows),
         }
+    }
+
+    /// Whether all rows of `other` are among these.
+    #[must_use]
+    pub fn contains(&self, other: &Self) -> bool {
+        let mut own = self.0.iter().peekable();
+        other.0.iter().all(|rows| {
+            while own.next_if(|range| range.end < rows.end).is_some() {}
+            own.peek().is_some_and(|range| range.start <= rows.start)
+        })
     }
 
     /// Rows that are in both.
@@ -188,6 +201,9 @@ mod tests {
             assert_eq!(of(&a).and(&of(&b)), of(&both));
             assert_eq!(of(&both).or(of(&rest)), of(&a));
             let among: Vec<bool> = set(&a).into_iter().map(|row| b[row]).collect();
+            assert_eq!(of(&a).bits_of(&of(&b)), BooleanBuffer::from(among.clone()));
+            assert!(of(&a).contains(&of(&both)));
+            assert_eq!(of(&a).contains(&of(&b)), both == b);
             assert_eq!(of(&a).keep(&BooleanBuffer::from(among)), of(&both));
             let (start, end) = (random.random_range(0..=count), random.random_range(0..=count));
             let range = start.min(end)..start.max(end);

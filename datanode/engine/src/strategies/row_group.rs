@@ -29,7 +29,7 @@ use crate::pace::breathe;
 use crate::scan::{SeriesEndsQuery, ValueBound, WantedEnds, ZoneValue};
 use crate::segment::{RowGroupRows, SegmentReader};
 
-/// Rows stay encoded if they are at least 1 / 4 of their row group. A tail covers no more.
+/// Rows stay encoded if they are at least 1 / 4 of their row group. A cached window covers no more.
 const ENCODED_PART: usize = 4;
 /// Rows of a series below which a plan tests rows faster than the directory yields their ranges.
 const SERIES_ROWS_MIN: usize = 8;
@@ -226,7 +226,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         predicates.iter().filter_map(|predicate| Some((predicate, places(predicate)?))).collect()
     }
 
-    /// Like [`Self::rows`], but many rows stay encoded, narrowed only by series and time. Tails and directories decode
+    /// Like [`Self::rows`], but many rows stay encoded, narrowed only by series and time. Windows and directories decode
     /// few rows faster.
     pub async fn encoded(
         &self,
@@ -292,7 +292,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         let (by_time, others) = self.split_time_bounds(bounds.iter().copied());
         let Some((column, _)) = by_time.first().copied().filter(|_| !left.rows.is_empty()) else { return Ok(bounds) };
         let (low, high) = time_range(&by_time);
-        if let Some(rows) = self.rows_in_tail(column, (low, high), &left.rows, &mut left.columns).await? {
+        if let Some(rows) = self.rows_in_window(column, (low, high), &left.rows, &mut left.columns).await? {
             left.rows = rows;
             return Ok(others);
         }

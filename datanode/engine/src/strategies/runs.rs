@@ -76,7 +76,7 @@ impl SeriesRuns {
     /// The rows of the selected runs.
     #[must_use]
     pub fn rows_of(&self, runs: &BooleanBuffer) -> RowRanges {
-        runs.set_indices().map(|run| self.range(run)).collect()
+        runs.set_slices().map(|(first, end)| self.range(first).start..self.range(end - 1).end).collect()
     }
 
     /// Number of the run of each row. The rows must ascend.

@@ -724,6 +724,30 @@ fn the_newest_rows_of_all_series_are_right_with_cold_and_warm_caches() {
 }
 
 #[test]
+fn a_short_range_before_the_newest_rows_is_cached_beside_the_tail() {
+    run(async {
+        let shard = two_segments().await;
+        let reads_pages = async |low: i64, high: i64| {
+            let (min, max) = (Some(ZoneValue::Int(low)), Some(ZoneValue::Int(high)));
+            let scan =
+                ScanSpec { columns: vec![ID], bounds: vec![ValueBound { column: TIME, min, max }], ..scan_at(99) };
+            let before = shard.status().page_cache;
+            let (ids, _) = scanned(&shard, scan).await.unwrap();
+            assert_eq!(ids, (4 * low..4 * (high + 1)).collect::<Vec<_>>());
+            shard.status().page_cache != before
+        };
+        assert!(reads_pages(95, 99).await);
+        assert!(reads_pages(40, 49).await);
+        for (low, high) in [(40, 49), (42, 42), (96, 98)] {
+            assert!(!reads_pages(low, high).await, "{low} to {high}");
+        }
+        for (low, high) in [(41, 50), (40, 45), (0, 3)] {
+            assert!(reads_pages(low, high).await, "{low} to {high}");
+        }
+    });
+}
+
+#[test]
 fn distinct_series_are_cached() {
     run(async {
         let shard = two_segments().await;
