@@ -281,7 +281,8 @@ impl<F: DiskFile> SegmentReader<F> {
         let Some(at) = self.position_of(column.id) else {
             return missing_zone(column, |zone| zone.may_match(bound)).unwrap_or(false);
         };
-        if self.footer.columns()[at].1.arrow() != column.sql_type.arrow() {
+        let stored = &self.footer.columns()[at].1;
+        if *stored != column.sql_type && stored.arrow() != column.sql_type.arrow() {
             return true;
         }
         let page = &group.pages[at];

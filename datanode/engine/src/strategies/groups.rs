@@ -532,24 +532,37 @@ fn greater(a: f64, b: f64) -> f64 {
 const LANES: usize = 8;
 
 fn least(values: &[f64]) -> Option<f64> {
-    by_lanes(values, lesser)
+    by_lanes(values, |best, value| if value < best { value } else { best })
+        .or_else(|| values.iter().copied().reduce(lesser))
 }
 
 fn greatest(values: &[f64]) -> Option<f64> {
-    by_lanes(values, greater)
+    by_lanes(values, |best, value| if value > best { value } else { best })
+        .or_else(|| values.iter().copied().reduce(greater))
 }
 
+/// The best value, or `None` if there may be a NaN. A plain comparison is one instruction, and SQL's order a branch.
 #[inline(always)]
-fn by_lanes(values: &[f64], better: fn(f64, f64) -> f64) -> Option<f64> {
+fn by_lanes(values: &[f64], better: impl Fn(f64, f64) -> f64) -> Option<f64> {
     let (chunks, rest) = values.as_chunks::<LANES>();
-    let Some((first, chunks)) = chunks.split_first() else { return rest.iter().copied().reduce(better) };
-    let mut best = *first;
-    for chunk in chunks {
-        for (best, value) in best.iter_mut().zip(chunk) {
-            *best = better(*best, *value);
+    // A NaN shows in the sum.
+    let (mut best, mut sum) = (*values.first()?, 0.0);
+    if let Some((first, chunks)) = chunks.split_first() {
+        let (mut lanes, mut sums) = (*first, *first);
+        for chunk in chunks {
+            for ((lane, sum), value) in lanes.iter_mut().zip(&mut sums).zip(chunk) {
+                *lane = better(*lane, *value);
+                *sum += value;
+            }
         }
+        best = lanes.into_iter().fold(best, &better);
+        sum = sums.iter().sum::<f64>();
     }
-    best.iter().chain(rest).copied().reduce(better)
+    for value in rest {
+        best = better(best, *value);
+        sum += value;
+    }
+    (!f64::is_nan(sum)).then_some(best)
 }
 
 /// Sum of numerics, which cannot overflow: 2^128 of them fit.
@@ -653,10 +666,14 @@ mod tests {
         let numbers: Vec<f64> = (0..37).map(f64::from).collect();
         assert_eq!(sum(&numbers, None), Some(666.0));
         assert_eq!((least(&numbers), greatest(&numbers)), (Some(0.0), Some(36.0)));
-        let mut with_nan = numbers;
-        with_nan[20] = f64::NAN;
-        assert_eq!(least(&with_nan), Some(0.0));
-        assert!(greatest(&with_nan).unwrap().is_nan());
+        for at in 0..numbers.len() {
+            let mut with_nan = numbers.clone();
+            with_nan.insert(at, f64::NAN);
+            assert_eq!(least(&with_nan), Some(0.0));
+            assert!(greatest(&with_nan).unwrap().is_nan());
+        }
+        let infinite = [1.0, f64::INFINITY, f64::NEG_INFINITY];
+        assert_eq!((least(&infinite), greatest(&infinite)), (Some(f64::NEG_INFINITY), Some(f64::INFINITY)));
         assert!(least(&[f64::NAN; 9]).unwrap().is_nan());
         assert_eq!((sum(&[], None), least(&[])), (None, None));
     }

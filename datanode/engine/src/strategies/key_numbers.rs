@@ -1,6 +1,7 @@
 //! Numbers the keys of the series that one search meets. Segments list their series in the same order, so the key that
 //! followed a key the last time is tried before the hash table.
 
+use std::cmp::Ordering;
 use std::sync::Arc;
 
 use arrow::array::{Array, ArrayRef, AsArray, StringArray};
@@ -14,6 +15,8 @@ use super::hasher::FastMap;
 
 /// The number of a key that was neither found nor added.
 pub(super) const NO_KEY: u32 = u32::MAX;
+/// Most keys without a hash table. It is built without a pause, in some 300 us for so many.
+const UNHASHED_KEYS_MAX: usize = 8192;
 
 #[derive(Default)]
 pub(super) struct KeyNumbers {
@@ -24,6 +27,7 @@ pub(super) struct KeyNumbers {
     bytes: Vec<u8>,
     keys: Vec<StoredKey>,
     /// The number of each key by its hash, or by the next free one after a collision.
+    /// It stays empty while the keys ascend, as those of one segment do: each of them is new.
     by_hash: FastMap<u64, u32>,
 }
 
@@ -46,7 +50,6 @@ impl KeyNumbers {
     /// The numbers of `count` keys. New ones are added until there are `keys_max`. Without columns all keys are equal.
     pub fn number(&mut self, columns: &[ArrayRef], count: usize, keys_max: usize) -> Result<Vec<u32>, ArrowError> {
         let room = count.min(keys_max).saturating_sub(self.len());
-        self.by_hash.reserve(room);
         self.keys.reserve(room);
         match columns {
             [] => Ok(self.number_each(std::iter::repeat_n(None, count), keys_max)),
@@ -99,18 +102,47 @@ impl KeyNumbers {
     }
 
     fn find_or_add(&mut self, key: &[u8], keys_max: usize) -> u32 {
+        if self.by_hash.is_empty() {
+            // The NULL is stored as an empty key, which says nothing about the others.
+            let greatest = (0..self.len() as u32).rfind(|number| Some(*number) != self.null);
+            match greatest.map(|number| (number, self.keys[number as usize].of(&self.bytes).cmp(key))) {
+                None | Some((_, Ordering::Less)) if self.len() >= keys_max => return NO_KEY,
+                None | Some((_, Ordering::Less)) if self.len() < UNHASHED_KEYS_MAX => return self.push(key),
+                Some((number, Ordering::Equal)) => return number,
+                _ => self.hash_keys(),
+            }
+        }
+        match self.find(key) {
+            Ok(number) => number,
+            Err(_) if self.len() >= keys_max => NO_KEY,
+            Err(hash) => {
+                self.by_hash.insert(hash, self.len() as u32);
+                self.push(key)
+            }
+        }
+    }
+
+    /// The number of a key, or else the free hash under which to add it.
+    fn find(&self, key: &[u8]) -> Result<u32, u64> {
         let mut hash = xxh3_64(key);
         while let Some(number) = self.by_hash.get(&hash) {
             if self.keys[*number as usize].of(&self.bytes) == key {
-                return *number;
+                return Ok(*number);
             }
             hash = hash.wrapping_add(1);
         }
-        if self.len() >= keys_max {
-            return NO_KEY;
+        Err(hash)
+    }
+
+    fn hash_keys(&mut self) {
+        self.by_hash.reserve(self.keys.capacity());
+        for number in 0..self.len() as u32 {
+            if Some(number) != self.null
+                && let Err(hash) = self.find(self.keys[number as usize].of(&self.bytes))
+            {
+                self.by_hash.insert(hash, number);
+            }
         }
-        self.by_hash.insert(hash, self.len() as u32);
-        self.push(key)
     }
 
     fn push(&mut self, key: &[u8]) -> u32 {
@@ -129,6 +161,17 @@ impl StoredKey {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn ascending_keys_are_found_again() {
+        for count in [3, 100, UNHASHED_KEYS_MAX as u32 + 2] {
+            let mut numbers = KeyNumbers::default();
+            let twice = (0..count).flat_map(|number| [number, number]);
+            let order: Vec<u32> = twice.chain((0..count).rev()).collect();
+            let keys: StringArray = order.iter().map(|number| (*number != 2).then(|| format!("{number:05}"))).collect();
+            assert_eq!(numbers.number(&[Arc::new(keys)], order.len(), usize::MAX).unwrap(), order);
+        }
+    }
 
     #[test]
     fn keys_keep_their_numbers_in_any_order() {
