@@ -314,6 +314,9 @@ impl<S: Clone + 'static> ShardHandle<S> {
                 let _awaited =
                     matches!(lane, ShardLane::Write | ShardLane::Replication).then(pace::AwaitedWrite::begin);
                 drop(admission.until_start);
+                if lane == ShardLane::Scan {
+                    pace::join();
+                }
                 let outcome = AssertUnwindSafe(async move { request(owned).await }).catch_unwind().await;
                 drop((admission.until_end, admission.place));
                 let answer = outcome.unwrap_or_else(|panic| Err(panicked(shard, lane, panic.as_ref())));

@@ -32,11 +32,29 @@ const SLICE_BESIDE_WRITES: Duration = Duration::from_micros(100);
 const TURN: Duration = Duration::from_micros(1);
 
 thread_local! {
-    /// When long work of this thread last resumed after a poll of the executor; `None` outside a shard.
-    static SLICE_START: Cell<Option<Instant>> = const { Cell::new(None) };
+    /// The current slice; `None` outside a shard.
+    static CURRENT: Cell<Option<TimeSlice>> = const { Cell::new(None) };
     /// Writes of this shard that somebody waits for.
     static WRITES: Cell<usize> = const { Cell::new(0) };
+}
 
+/// The long work between two polls of the executor.
+#[derive(Clone, Copy)]
+struct TimeSlice {
+    start: Instant,
+    /// The number of tasks that have joined the slice, and when the last one did.
+    joined_count: u32,
+    last_joined: Instant,
+    /// Whether other threads were offered the core.
+    has_yielded: bool,
+}
+
+impl TimeSlice {
+    /// The nth task that joins gets 1 / n of a slice in any case. So 64 scans delay a poll by less than five slices.
+    fn is_used_up(self, now: Instant) -> bool {
+        let length = if is_awaited() { SLICE_BESIDE_WRITES } else { SLICE };
+        now - self.start >= length && (now - self.last_joined) * self.joined_count.max(1) >= length
+    }
 }
 
 /// A write that somebody waits for. While it exists, long work of this shard yields more often.
@@ -63,7 +81,17 @@ pub fn is_awaited() -> bool {
 
 /// Begins a slice. From the first one on, [`breathe`] yields on this thread.
 pub fn begin() {
-    SLICE_START.set(Some(Instant::now()));
+    let now = Instant::now();
+    CURRENT.set(Some(TimeSlice { start: now, joined_count: 0, last_joined: now, has_yielded: false }));
+}
+
+/// Gives a task that starts or resumes some time of its own. Tasks resume in the order in which they paused, so the
+/// first would use up every slice, and a short query behind it would wait for one slice at each of its steps.
+pub fn join() {
+    if let Some(slice) = CURRENT.get() {
+        let joined_count = slice.joined_count.saturating_add(1);
+        CURRENT.set(Some(TimeSlice { joined_count, last_joined: Instant::now(), ..slice }));
+    }
 }
 
 /// Yields to other tasks, and lets the executor notice finished I/O, once long work has used up its slice. Call it
@@ -72,19 +100,21 @@ pub async fn breathe() {
     if executor::is_simulated() {
         return executor::pause().await;
     }
-    let Some(start) = SLICE_START.get() else { return };
-    let slice = start.elapsed();
-    if slice < if is_awaited() { SLICE_BESIDE_WRITES } else { SLICE } {
-        return;
-    }
+    let Some(slice) = CURRENT.get().filter(|slice| slice.is_used_up(Instant::now())) else { return };
     // Threads that wait for this core run first: otherwise they would wait for the kernel's next turn, some
-    // milliseconds.
-    std::thread::yield_now();
+    // milliseconds. Once is enough, however many tasks pause for this slice.
+    if !slice.has_yielded {
+        CURRENT.set(Some(TimeSlice { has_yielded: true, ..slice }));
+        std::thread::yield_now();
+    }
+    let start = slice.start;
     // A timer instead of a plain yield: after a yield the executor would run the next ready task without a poll of its
     // rings. All long work of this thread pauses here until that poll, since a new slice begins only after the sleep.
     sleep_past_poll(TURN).await;
-    if SLICE_START.get() == Some(start) {
+    if CURRENT.get().is_some_and(|current| current.start == start) {
         begin();
+    } else {
+        join();
     }
 }
 
@@ -184,6 +214,33 @@ mod tests {
             for task in tasks {
                 task.await;
             }
+        });
+    }
+
+    #[test]
+    fn short_steps_do_not_each_wait_for_a_slice_of_long_work() {
+        testing::run(async {
+            let short_steps = Rc::new(Cell::new(0));
+            let seen = Rc::clone(&short_steps);
+            let queue = executor::TaskQueue::new("scans", 1000, executor::QueueLatency::Relaxed);
+            let long = queue.spawn(async move {
+                let mut long_steps = 0;
+                while seen.get() < 2000 {
+                    work();
+                    long_steps += 1;
+                    breathe().await;
+                }
+                long_steps
+            });
+            let short = queue.spawn(async move {
+                for step in 1..=2000 {
+                    breathe().await;
+                    short_steps.set(step);
+                }
+            });
+            short.await;
+            let long_steps = long.await;
+            assert!(long_steps < 1000, "{long_steps}");
         });
     }
 
