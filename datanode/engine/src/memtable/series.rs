@@ -11,6 +11,7 @@ use super::findings::MemtableRead;
 use super::look_up::RowNumbering;
 use super::{BatchVisibility, CommittedRows, MemtableContents, VisibleRows};
 use crate::error::{EngineError, flaw};
+use crate::index::IndexLookup;
 use crate::replica::ANY_TIME;
 use crate::strategies::{MemoryRequest, MemoryScan, NumberedBatch, SeriesIndex};
 use crate::tombstone::RowOrigin;
@@ -70,7 +71,10 @@ impl MemtableContents {
 
     fn begin_scan(&self, reading: &MemtableRead<'_>, key: &[usize]) -> Option<MemoryScan> {
         let last = self.committed.last().filter(|last| last.end() >= ROWS_MIN && !key.is_empty())?;
-        let time = reading.schema.position_of(reading.time?).filter(|_| reading.sought.is_none())?;
+        let time = reading.schema.position_of(reading.time?)?;
+        if reading.sought.is_some_and(|sought| !self.series.serves(sought, key)) {
+            return None;
+        }
         let mut slot = self.series.index.borrow_mut();
         if slot.as_ref().is_none_or(|index| index.borrow().key != key) {
             *slot = Some(Rc::new(RefCell::new(SeriesIndex::new(key.to_vec(), time, &last.batch)?)));
@@ -110,6 +114,12 @@ impl MemoryRows {
 }
 
 impl SharedIndex {
+    /// Whether an index by `key` finds the sought rows faster than their hash table, which gives up on long series.
+    fn serves(&self, sought: &IndexLookup, key: &[usize]) -> bool {
+        let has_short_series = self.index.borrow().as_ref().is_some_and(|index| index.borrow().has_many_short_series());
+        sought.columns.iter().all(|column| key.contains(&column.position)) && !has_short_series
+    }
+
     pub fn bytes(&self) -> usize {
         self.bytes.get()
     }

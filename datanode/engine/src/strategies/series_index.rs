@@ -18,6 +18,10 @@ use super::runs::integers;
 const OPEN_BLOCK_SERIES: usize = 2048;
 /// Bytes of a series beside its key and its postings.
 const SERIES_BYTES: usize = 96;
+/// Keys that are compared in the time of one row's look-up in a hash table.
+const KEYS_PER_LOOK_UP: usize = 256;
+/// Look-ups that must be saved to justify a hash table beside this index.
+const LOOK_UPS_MIN: usize = 32;
 
 pub struct SeriesIndex {
     /// Positions of the series columns, and of the time, in the table's schema.
@@ -78,6 +82,12 @@ impl SeriesIndex {
 
     pub(super) fn series_count(&self) -> usize {
         self.postings.len()
+    }
+
+    /// Whether a comparison with all keys costs more than a look-up of each row of one series.
+    #[must_use]
+    pub fn has_many_short_series(&self) -> bool {
+        self.series_count() > KEYS_PER_LOOK_UP * (LOOK_UPS_MIN + self.row_count / self.series_count().max(1))
     }
 
     #[must_use]
