@@ -77,14 +77,7 @@ async fn rows_that_queries_keep_reading_are_flushed_in_series_order() {
     load(&sql, "t", "device int8, v int8", &format!("{TICKS}, i % 400, i * i % 1009")).await;
 
     wait_for_layout(&sql, "t", "{device}|repeated times").await;
-    // The shard learns of the layout after the gateway. A fourth whole read would flush the memtable.
-    let one_series = "SELECT sum(v) FROM t WHERE device = 7";
-    for _ in 0..2 {
-        if rows_scanned(&sql, one_series).await > 260 {
-            tokio::time::sleep(Duration::from_secs(1)).await;
-        }
-    }
-    assert_eq!(rows_scanned(&sql, one_series).await, 260, "the memtable knows its series");
+    assert_memtable_knows_series(&sql).await;
     sql.run("CREATE TABLE plain AS SELECT * FROM t").await;
     assert_newest_rows(&sql).await;
 
@@ -100,6 +93,40 @@ async fn rows_that_queries_keep_reading_are_flushed_in_series_order() {
     }
     assert_newest_rows(&sql).await;
     node.assert_no_panic();
+}
+
+#[tokio::test]
+async fn a_key_does_not_hide_the_series_of_a_memtable() {
+    let node = ServerNode::start();
+    let sql = node.connect().await;
+    let columns = "device int8, v int8, PRIMARY KEY (device, time)";
+    load(&sql, "t", columns, &format!("{TICKS}, i % 400, i * i % 1009")).await;
+    wait_for_layout(&sql, "t", "{device}|unique key").await;
+    assert_memtable_knows_series(&sql).await;
+    let newest = "SELECT sum(v) FROM t WHERE device IN (7, 300) AND time >= '2024-01-01 02:05'";
+    assert_eq!(rows_scanned(&sql, newest).await, 20);
+
+    sql.run("CREATE TABLE plain AS SELECT * FROM t").await;
+    sql.run("BEGIN").await;
+    for table in ["t", "plain"] {
+        sql.run(&format!("UPDATE {table} SET v = v + 1 WHERE device = 7 AND time >= '2024-01-01 02:08'")).await;
+        sql.run(&format!("DELETE FROM {table} WHERE device = 2 AND v % 2 = 0")).await;
+    }
+    assert_same(&sql, newest).await;
+    sql.run("COMMIT").await;
+    assert_same(&sql, newest).await;
+    assert_newest_rows(&sql).await;
+}
+
+async fn assert_memtable_knows_series(sql: &SqlClient) {
+    // The shard learns of the layout after the gateway. A fourth whole read would flush the memtable.
+    let one_series = "SELECT sum(v) FROM t WHERE device = 7";
+    for _ in 0..2 {
+        if rows_scanned(sql, one_series).await > 260 {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+    }
+    assert_eq!(rows_scanned(sql, one_series).await, 260, "the memtable knows its series");
 }
 
 async fn assert_newest_rows(sql: &SqlClient) {
@@ -224,6 +251,25 @@ async fn equal_float_columns_keep_both_zeros_apart() {
                     assert_eq!(sql.one(&query).await, "2", "run {run} of {query}");
                 }
             }
+        }
+    }
+}
+
+#[tokio::test]
+async fn an_outer_zero_keeps_its_sign_above_the_groups_of_a_subquery() {
+    let node = ServerNode::start();
+    let sql = node.connect().await;
+    sql.run("CREATE TABLE u (id int, d float8, r float4, a float8[])").await;
+    sql.run("INSERT INTO u VALUES (1, '-0', '-0', '{-0}'), (2, 0, 0, '{0}'), (3, '-0', '-0', '{-0}')").await;
+    for zero in ["u.d", "u.r", "u.a[1]"] {
+        for subquery in [
+            format!("SELECT {zero}::text || count(*) / 3 FROM u v WHERE v.id > {zero}"),
+            format!("SELECT {zero}::text || count(*) + 1 FROM u v WHERE v.id < {zero}"),
+            format!("SELECT {zero}::text || min(v.id) FROM u v WHERE v.id > {zero} GROUP BY v.id / 9"),
+            format!("SELECT {zero}::text || n FROM (SELECT DISTINCT v.id / 9 + 1 n FROM u v WHERE v.id > {zero}) s"),
+        ] {
+            let query = format!("SELECT string_agg(({subquery}), ' ' ORDER BY id) FROM u");
+            assert_eq!(sql.one(&query).await, "-01 01 -01", "{query}");
         }
     }
 }

@@ -161,10 +161,7 @@ impl<'a> CorrelationDomain<'a> {
             LogicalPlan::Limit(limit) => self.limit(limit),
             LogicalPlan::Aggregate(aggregate) => self.aggregate(aggregate),
             LogicalPlan::Window(window) => self.window(window),
-            LogicalPlan::Distinct(Distinct::All(input)) => {
-                let DecorrelatedPlan { plan, keys } = self.push(input)?;
-                Ok(DecorrelatedPlan { plan: LogicalPlan::Distinct(Distinct::All(Arc::new(plan))), keys })
-            }
+            LogicalPlan::Distinct(Distinct::All(input)) => self.distinct(input),
             LogicalPlan::Distinct(Distinct::On(distinct)) => self.distinct_on(distinct),
             LogicalPlan::Join(join) => self.join(join),
             LogicalPlan::Union(union) => self.union(union),

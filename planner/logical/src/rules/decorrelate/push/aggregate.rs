@@ -2,10 +2,12 @@
 
 use std::sync::Arc;
 
+use arrow::datatypes::DataType;
 use datafusion::common::tree_node::{Transformed, TransformedResult};
-use datafusion::common::{Column, JoinType, Result};
+use datafusion::common::{Column, DFSchema, ExprSchema, JoinType, Result};
+use datafusion::functions_aggregate::expr_fn::first_value;
 use datafusion::logical_expr::expr::AggregateFunction;
-use datafusion::logical_expr::{Aggregate, Expr, LogicalPlan, LogicalPlanBuilder, Window, lit, when};
+use datafusion::logical_expr::{Aggregate, Distinct, Expr, LogicalPlan, LogicalPlanBuilder, Window, lit, when};
 use meridian_fragment::TreeWalk;
 
 use super::{CorrelationDomain, DecorrelatedPlan, columns_of, key_columns, select, unsupported};
@@ -32,10 +34,38 @@ impl CorrelationDomain<'_> {
             self.push_for(&aggregate.input, aggregate.group_expr.iter().chain(&aggregate.aggr_expr))?;
         let groups = self.all_resolved(&aggregate.group_expr, &keys, schema)?;
         let aggregates = self.all_resolved(&aggregate.aggr_expr, &keys, schema)?;
-        let groups = key_columns(&keys).chain(groups).collect();
+        self.within_keys(DecorrelatedPlan { plan: input, keys }, groups, aggregates, &aggregate.schema)
+    }
+
+    pub(super) fn distinct(&self, input: &LogicalPlan) -> Result<DecorrelatedPlan> {
+        let rows = self.push(input)?;
+        if rows.keys.iter().any(|key| self.is_carried(key, rows.plan.schema())) {
+            return self.within_keys(rows, columns_of(input.schema()), Vec::new(), input.schema());
+        }
+        Ok(DecorrelatedPlan { plan: LogicalPlan::Distinct(Distinct::All(Arc::new(rows.plan))), keys: rows.keys })
+    }
+
+    /// Aggregates the rows of each set of keys. `schema` names the groups and the aggregates.
+    fn within_keys(
+        &self,
+        DecorrelatedPlan { plan: input, keys }: DecorrelatedPlan,
+        groups: Vec<Expr>,
+        mut aggregates: Vec<Expr>,
+        schema: &DFSchema,
+    ) -> Result<DecorrelatedPlan> {
+        let (carried, grouped): (Vec<_>, Vec<_>) =
+            keys.iter().cloned().partition(|key| self.is_carried(key, input.schema()));
+        aggregates.extend(carried.iter().map(|key| first_value(key.clone().into(), Vec::new()).alias(&key.name)));
+        let groups = key_columns(&grouped).chain(groups).collect();
         let plan = LogicalPlan::Aggregate(Aggregate::try_new(Arc::new(input), groups, aggregates)?);
-        let columns = columns_of(plan.schema()).into_iter().skip(keys.len()).collect();
-        select(plan, columns, &aggregate.schema, keys)
+        let columns = columns_of(plan.schema()).into_iter().skip(grouped.len()).collect();
+        select(plan, columns, schema, keys)
+    }
+
+    /// Whether a key passes an aggregate as a value. Grouping would turn -0 into 0, and the row number implies the key.
+    fn is_carried(&self, key: &Column, schema: &DFSchema) -> bool {
+        let may_have_floats = |data_type: &DataType| data_type.is_floating() || data_type.is_nested();
+        self.rows.number().is_some() && schema.data_type(key).is_ok_and(may_have_floats)
     }
 
     /// An aggregate without GROUP BY returns a row even for an empty input. So every set of keys is joined to its rows.
@@ -46,10 +76,7 @@ impl CorrelationDomain<'_> {
         let is_row = Expr::Column(Column::new_unqualified(mark)).is_not_null();
         let aggregates = self.all_resolved(&aggregate.aggr_expr, &keys, aggregate.input.schema())?;
         let aggregates = aggregates.into_iter().map(|expr| only_of(expr, &is_row)).collect::<Result<Vec<_>>>()?;
-        let groups = key_columns(&keys).collect();
-        let plan = LogicalPlan::Aggregate(Aggregate::try_new(Arc::new(joined), groups, aggregates)?);
-        let columns = columns_of(plan.schema()).into_iter().skip(keys.len()).collect();
-        select(plan, columns, &aggregate.schema, keys)
+        self.within_keys(DecorrelatedPlan { plan: joined, keys }, Vec::new(), aggregates, &aggregate.schema)
     }
 
     /// Like [`Self::one_row`], but shards can aggregate before the join. Keys without rows get the results for no rows.
