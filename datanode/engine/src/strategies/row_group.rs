@@ -226,8 +226,8 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         predicates.iter().filter_map(|predicate| Some((predicate, places(predicate)?))).collect()
     }
 
-    /// Like [`Self::rows`], but many rows stay encoded, narrowed only by series and time. Windows and directories decode
-    /// few rows faster.
+    /// Like [`Self::rows`], but many rows stay encoded, narrowed only by series and time. Windows and directories
+    /// decode few rows faster.
     pub async fn encoded(
         &self,
         columns: &[Column],
