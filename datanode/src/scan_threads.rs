@@ -14,6 +14,7 @@ use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use futures::executor::block_on_stream;
 use futures::{StreamExt, stream};
 use meridian_engine::ScanStream;
+use meridian_engine::pace::yield_core;
 use meridian_engine::scan::BATCH_ROWS_MAX;
 use meridian_engine::shard::ScanPermit;
 use meridian_engine::strategies::EncodedRows;
@@ -151,7 +152,7 @@ impl ChunkSource for QueuedRows {
     fn open_vectors(&self, _leaf: &ChunkScanExec) -> Result<VectorStream> {
         let vectors = self.0.clone().into_stream().flat_map(|rows| stream::iter(vectors_of(rows).map(Ok)));
         // The shard of this core may have a write to do.
-        Ok(vectors.inspect(|_| std::thread::yield_now()).boxed())
+        Ok(vectors.inspect(|_| yield_core()).boxed())
     }
 }
 

@@ -8,6 +8,7 @@
 
 pub mod executor;
 pub mod probe;
+mod yield_budget;
 
 pub mod event_loop;
 
@@ -18,6 +19,8 @@ use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
 use futures::future::{Either, select};
+
+pub use self::yield_budget::yield_core;
 
 /// For the builder of a shard's executor, and as the latency of its queues: never fires.
 const PREEMPT_TIMER: Duration = Duration::from_secs(24 * 3600);
@@ -101,11 +104,10 @@ pub async fn breathe() {
         return executor::pause().await;
     }
     let Some(slice) = CURRENT.get().filter(|slice| slice.is_used_up(Instant::now())) else { return };
-    // Threads that wait for this core run first: otherwise they would wait for the kernel's next turn, some
-    // milliseconds. Once is enough, however many tasks pause for this slice.
+    // Once is enough, however many tasks pause for this slice.
     if !slice.has_yielded {
         CURRENT.set(Some(TimeSlice { has_yielded: true, ..slice }));
-        std::thread::yield_now();
+        yield_core();
     }
     let start = slice.start;
     // A timer instead of a plain yield: after a yield the executor would run the next ready task without a poll of its
