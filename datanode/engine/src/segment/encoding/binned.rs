@@ -430,7 +430,11 @@ trait Number: Copy + Into<u64> {
     /// number + addend`.
     #[inline(always)]
     fn add_up(numbers: &[Self], start: u64, unit: u64, addend: u64, sums: &mut [u64]) {
-        add_up_each(numbers, start, unit, addend, sums);
+        // The common unit gets a loop without a multiplication.
+        match unit {
+            1 => add_up_each(numbers, start, 1, addend, sums),
+            _ => add_up_each(numbers, start, unit, addend, sums),
+        }
     }
 }
 

@@ -84,17 +84,19 @@ fn unpack_rows(bytes: &[u8], width: u32, base: u64, first: usize, out: &mut [u64
     for (row, target) in (first..ROWS).zip(out.as_chunks_mut::<LANES>().0) {
         let bit = row * width as usize;
         let (word, shift) = (bit / 64, bit % 64);
-        let low = words[word].as_chunks::<8>().0;
-        if shift + width as usize <= 64 {
-            for lane in 0..LANES {
-                target[lane] = ((u64::from_le_bytes(low[lane]) >> shift) & mask).wrapping_add(base);
+        // All loads come before the first store. The compiler cannot rule out that `out` overlaps the bytes, and would
+        // otherwise handle one lane at a time.
+        let mut lanes = [0; LANES];
+        for (lane, low) in lanes.iter_mut().zip(words[word].as_chunks::<8>().0) {
+            *lane = u64::from_le_bytes(*low) >> shift;
+        }
+        if shift + width as usize > 64 {
+            for (lane, high) in lanes.iter_mut().zip(words[word + 1].as_chunks::<8>().0) {
+                *lane |= u64::from_le_bytes(*high) << (64 - shift);
             }
-        } else {
-            let high = words[word + 1].as_chunks::<8>().0;
-            for lane in 0..LANES {
-                let both = (u64::from_le_bytes(low[lane]) >> shift) | (u64::from_le_bytes(high[lane]) << (64 - shift));
-                target[lane] = (both & mask).wrapping_add(base);
-            }
+        }
+        for (target, lane) in target.iter_mut().zip(lanes) {
+            *target = (lane & mask).wrapping_add(base);
         }
     }
 }
