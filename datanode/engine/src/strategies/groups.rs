@@ -26,6 +26,8 @@ const MEASURE_BYTES: usize = 49;
 
 /// Buckets that may move aside for an earlier one. Moving more costs as much as a hash table.
 const MOVED_BUCKETS_MAX: usize = 32;
+/// Later buckets that a look-up may pass in the list of a key. Beyond that the key gets an index.
+const PASSED_BUCKETS_MAX: usize = 12;
 /// The type of sums of integers.
 pub(super) const SUM_OF_INTEGERS: DataType = DataType::Decimal128(38, 0);
 
@@ -38,7 +40,7 @@ pub(super) struct BucketGroups {
     /// Key of each slot. A slot is one group; `starts` has the start of its bucket.
     keys: Vec<u32>,
     starts: Vec<i64>,
-    /// For each slot the previous one of its key, or itself if it is the first. Valid while buckets come in order.
+    /// For each slot that of its key's previous bucket, or itself if it is the first. Valid until the key has an index.
     earlier: Vec<u32>,
     states: Vec<State>,
     /// Distinct starts, if only the buckets at one end are wanted.
@@ -59,9 +61,9 @@ pub struct GroupStates {
 /// The slots of one key.
 #[derive(Default)]
 struct KeySlots {
-    /// Bucket of the last look-up, and its slot.
+    /// The latest bucket and its slot. With an index, those of the last look-up.
     last: Option<(i64, u32)>,
-    /// All buckets, once one came out of order. Until then a new bucket is known by being the latest.
+    /// An index of all buckets, once one came far out of order.
     all: Option<Box<BucketSlots>>,
 }
 
@@ -170,32 +172,45 @@ impl BucketGroups {
     }
 
     fn slot(&mut self, key: u32, start: i64) -> usize {
-        let places = &mut self.places[key as usize];
-        if let Some((known, slot)) = places.last
-            && known == start
-        {
-            return slot as usize;
-        }
         let next = self.keys.len() as u32;
-        let last = places.last.map_or(next, |(_, slot)| slot);
-        if places.all.is_none() && places.last.is_some_and(|(latest, _)| start < latest) {
-            let before = |slot: &u32| Some(self.earlier[*slot as usize]).filter(|earlier| earlier != slot);
-            let slots = std::iter::successors(Some(last), before);
-            let mut sorted: Vec<_> = slots.map(|slot| (self.starts[slot as usize], slot)).collect();
-            sorted.reverse();
-            places.all = Some(Box::new(BucketSlots { sorted, late: FastMap::default() }));
-        }
-        let slot = places.all.as_mut().map_or(next, |all| all.find_or_add(start, next));
-        places.last = Some((start, slot));
+        let places = &mut self.places[key as usize];
+        let (slot, earlier) = match (places.last, &mut places.all) {
+            (Some((known, slot)), _) if known == start => return slot as usize,
+            (_, Some(all)) => (places.last.insert((start, all.find_or_add(start, next))).1, next),
+            (Some((latest, slot)), None) if start < latest => self.earlier_slot(key, start, slot),
+            (_, None) => (next, places.last.replace((start, next)).map_or(next, |(_, slot)| slot)),
+        };
         if slot == next {
             self.keys.push(key);
             self.starts.push(start);
-            self.earlier.push(last);
+            self.earlier.push(earlier);
             if let Some(buckets) = &mut self.buckets {
                 buckets.insert(start);
             }
         }
         slot as usize
+    }
+
+    /// The slot of a bucket before the key's latest one, and its entry for `earlier` if it is new.
+    fn earlier_slot(&mut self, key: u32, start: i64, latest: u32) -> (u32, u32) {
+        let next = self.keys.len() as u32;
+        let before = |slot: &u32| Some(self.earlier[*slot as usize]).filter(|earlier| earlier != slot);
+        let mut later = latest;
+        for _ in 0..PASSED_BUCKETS_MAX {
+            match before(&later) {
+                Some(slot) if self.starts[slot as usize] > start => later = slot,
+                Some(slot) if self.starts[slot as usize] == start => return (slot, next),
+                earlier => {
+                    self.earlier[later as usize] = next;
+                    return (next, earlier.unwrap_or(next));
+                }
+            }
+        }
+        let slots = std::iter::successors(Some(latest), before);
+        let mut sorted: Vec<_> = slots.map(|slot| (self.starts[slot as usize], slot)).collect();
+        sorted.reverse();
+        let all = self.places[key as usize].all.insert(Box::new(BucketSlots { sorted, late: FastMap::default() }));
+        (all.find_or_add(start, next), next)
     }
 
     /// The last wanted bucket, or `None` if there are not enough buckets.
