@@ -1,9 +1,9 @@
-//! The form in which the page cache holds a page that scans keep reading: each value as its offset from the least one,
+//! The form in which the page cache holds a page that is scanned: each value as its offset from the least one,
 //! in 1, 2, 4 or 8 bytes. Any row is found without its neighbours, and ranges are tested on the offsets. This is the
 //! idea of Data Blocks (SIGMOD 2016).
 
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use arrow::array::{Array, ArrayRef, ArrowPrimitiveType, AsArray, DictionaryArray, PrimitiveArray};
 use arrow::buffer::{BooleanBuffer, NullBuffer, ScalarBuffer};
@@ -21,6 +21,14 @@ pub struct NarrowPage {
     nulls: Option<NullBuffer>,
     meaning: Meaning,
     pub(super) data_type: DataType,
+}
+
+/// Room in the cache for a narrow page. The thread that first decodes the page fills it.
+pub struct NarrowSlot {
+    pub(super) page: OnceLock<NarrowPage>,
+    pub(super) reserved_bytes: usize,
+    /// Whether the page was scanned before, so that it is worth building even for a few rows.
+    pub(super) is_hot: bool,
 }
 
 /// Some rows of a page.
@@ -49,20 +57,29 @@ enum Meaning {
 }
 
 impl NarrowPage {
-    /// `values`: a whole page in its compact form. `power`: the divisor with which its floats were stored.
-    pub(super) fn of(values: &ArrayRef, power: Option<f64>) -> Option<Self> {
-        let (integers, meaning) = integers_of(values, power)?;
+    /// `values`: a whole page in its compact form.
+    pub(super) fn of(values: &ArrayRef) -> Option<Self> {
+        let (integers, meaning) = integers_of(values)?;
+        Some(Self::new(&integers, meaning, values.nulls().cloned(), values.data_type().clone()))
+    }
+
+    /// Floats that are these integers divided by `power`.
+    pub(super) fn scaled(integers: &[i64], power: f64, nulls: Option<NullBuffer>, data_type: DataType) -> Self {
+        Self::new(integers, Meaning::Scaled(power), nulls, data_type)
+    }
+
+    fn new(integers: &[i64], meaning: Meaning, nulls: Option<NullBuffer>, data_type: DataType) -> Self {
         let (base, max) = vectorised(
             #[inline(always)]
             || integers.iter().fold((i64::MAX, i64::MIN), |(min, max), value| (min.min(*value), max.max(*value))),
         );
         let offsets = match Self::width_bytes((base, max)) {
-            1 => Offsets::U8(map_values(&integers, move |value| value.wrapping_sub(base) as u8)),
-            2 => Offsets::U16(map_values(&integers, move |value| value.wrapping_sub(base) as u16)),
-            4 => Offsets::U32(map_values(&integers, move |value| value.wrapping_sub(base) as u32)),
-            _ => Offsets::U64(map_values(&integers, move |value| value.wrapping_sub(base) as u64)),
+            1 => Offsets::U8(map_values(integers, move |value| value.wrapping_sub(base) as u8)),
+            2 => Offsets::U16(map_values(integers, move |value| value.wrapping_sub(base) as u16)),
+            4 => Offsets::U32(map_values(integers, move |value| value.wrapping_sub(base) as u32)),
+            _ => Offsets::U64(map_values(integers, move |value| value.wrapping_sub(base) as u64)),
         };
-        Some(Self { base, offsets, nulls: values.nulls().cloned(), meaning, data_type: values.data_type().clone() })
+        Self { base, offsets, nulls, meaning, data_type }
     }
 
     /// The size of an offset within a range.
@@ -173,10 +190,10 @@ fn pick<N: Copy>(offsets: &[N], picked: &[u32]) -> Vec<N> {
     picked.iter().map(|at| offsets[*at as usize]).collect()
 }
 
-fn integers_of(values: &ArrayRef, power: Option<f64>) -> Option<(ScalarBuffer<i64>, Meaning)> {
+fn integers_of(values: &ArrayRef) -> Option<(ScalarBuffer<i64>, Meaning)> {
     let integers = match values.data_type() {
-        DataType::Float32 => return Some(of_floats(values.as_primitive::<Float32Type>().values(), power)),
-        DataType::Float64 => return Some(of_floats(values.as_primitive::<Float64Type>().values(), power)),
+        DataType::Float32 => return Some(of_floats(values.as_primitive::<Float32Type>().values())),
+        DataType::Float64 => return Some(of_floats(values.as_primitive::<Float64Type>().values())),
         DataType::Int16 => map_values(values.as_primitive::<Int16Type>().values(), i64::from).into(),
         DataType::Int32 => map_values(values.as_primitive::<Int32Type>().values(), i64::from).into(),
         DataType::Date32 => map_values(values.as_primitive::<Date32Type>().values(), i64::from).into(),
@@ -193,12 +210,8 @@ fn integers_of(values: &ArrayRef, power: Option<f64>) -> Option<(ScalarBuffer<i6
     Some((integers, Meaning::Integer))
 }
 
-fn of_floats<T: ScalableFloat>(values: &[T], power: Option<f64>) -> (ScalarBuffer<i64>, Meaning) {
-    let mut integers = vec![0; values.len()];
-    match power.filter(|power| decimal::to_integers(values, *power, &mut integers) == 0) {
-        Some(power) => (integers.into(), Meaning::Scaled(power)),
-        None => (map_values(values, |value| value.to_bits() as i64).into(), Meaning::FloatBits),
-    }
+fn of_floats<T: ScalableFloat>(values: &[T]) -> (ScalarBuffer<i64>, Meaning) {
+    (map_values(values, |value| value.to_bits() as i64).into(), Meaning::FloatBits)
 }
 
 #[cfg(test)]
@@ -208,8 +221,8 @@ mod tests {
 
     use super::*;
 
-    fn check(values: &ArrayRef, power: Option<f64>) -> NarrowPage {
-        let page = NarrowPage::of(values, power).unwrap();
+    fn check(values: &ArrayRef) -> NarrowPage {
+        let page = NarrowPage::of(values).unwrap();
         assert_eq!(page.decode(&PageRows::Range(1..5)).to_data(), values.slice(1, 4).to_data());
         let picked = take(values, &UInt32Array::from(vec![1, 2, 4]), None).unwrap();
         assert_eq!(page.decode(&PageRows::Picked(1, &[0, 1, 3])).to_data(), picked.to_data());
@@ -223,7 +236,7 @@ mod tests {
                 let max = min.saturating_add_unsigned(span);
                 let nulls = NullBuffer::from(vec![true, true, false, true, true]);
                 let values = Int64Array::new(vec![min, min, max, max - 1, max].into(), Some(nulls));
-                let page = check(&(Arc::new(values.clone()) as ArrayRef), None);
+                let page = check(&(Arc::new(values.clone()) as ArrayRef));
                 let ends = [i64::MIN, min.saturating_sub(1), min, max - 1, max, max.saturating_add(1), i64::MAX];
                 for (low, high) in ends.into_iter().flat_map(|low| ends.map(|high| (low, high))) {
                     let expected =
@@ -231,7 +244,7 @@ mod tests {
                     assert_eq!(page.within(1..5, (low, high)), Some(expected.collect()), "{values:?} {low} {high}");
                 }
                 for data_type in [DataType::Int16, DataType::Int32, DataType::Date32] {
-                    check(&cast(&values, &data_type).unwrap(), None);
+                    check(&cast(&values, &data_type).unwrap());
                 }
             }
         }
@@ -241,10 +254,8 @@ mod tests {
     fn floats_keep_their_bits() {
         for last in [7.0, 0.07, 0.007, -0.0, f64::NAN, f64::NEG_INFINITY, 1e300] {
             let values = Float64Array::from(vec![Some(1.0), Some(-3.0), None, Some(0.0), Some(last)]);
-            for power in [None, Some(1.0), Some(100.0)] {
-                for data_type in [DataType::Float32, DataType::Float64] {
-                    assert_eq!(check(&cast(&values, &data_type).unwrap(), power).within(0..5, (0, 9)), None);
-                }
+            for data_type in [DataType::Float32, DataType::Float64] {
+                assert_eq!(check(&cast(&values, &data_type).unwrap()).within(0..5, (0, 9)), None);
             }
         }
     }

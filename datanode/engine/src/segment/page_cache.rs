@@ -10,11 +10,11 @@ use std::cell::{Cell, RefCell};
 use std::collections::{HashMap, VecDeque};
 use std::hash::{BuildHasherDefault, Hasher};
 use std::rc::{Rc, Weak};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::narrow_page::NarrowPage;
+use super::narrow_page::{NarrowPage, NarrowSlot};
 use super::series_blocks::{SeriesBlockColumn, SeriesBlocks};
 
 /// Bytes of an entry beside its contents.
@@ -40,7 +40,7 @@ pub enum CachedPage {
     /// A page without its zstd. It only borrows spare room, and gives way to any other page.
     Decompressed(Arc<[u8]>),
     /// A page that is ready for scans, beside its stored form.
-    Narrow(Arc<NarrowPage>),
+    Narrow(Arc<NarrowSlot>),
     SeriesBlocks(Rc<SeriesBlocks>),
     SeriesBlockColumn(Rc<SeriesBlockColumn>),
 }
@@ -49,7 +49,7 @@ impl CachedPage {
     fn bytes(&self) -> usize {
         match self {
             Self::Stored(page) | Self::Decompressed(page) => page.len(),
-            Self::Narrow(page) => page.memory_bytes(),
+            Self::Narrow(slot) => slot.page.get().map_or(slot.reserved_bytes, NarrowPage::memory_bytes),
             Self::SeriesBlocks(blocks) => blocks.memory_bytes(),
             Self::SeriesBlockColumn(column) => column.memory_bytes(),
         }
@@ -63,6 +63,8 @@ pub struct PageCache {
     /// All entries in the order in which they are considered for eviction. Some may belong to closed files.
     clock: RefCell<VecDeque<Weak<Entry>>>,
     entries: Rc<Cell<usize>>,
+    /// Narrow slots that still count with their reserved size.
+    reservations: RefCell<Vec<Weak<Entry>>>,
     uses: RefCell<PageUseSketch>,
     file_next: Cell<u64>,
     hits: Cell<u64>,
@@ -88,6 +90,7 @@ impl PageCache {
             bytes: Rc::default(),
             clock: RefCell::default(),
             entries: Rc::default(),
+            reservations: RefCell::default(),
             uses: RefCell::new(PageUseSketch { counts: vec![0; COUNTERS], noted: 0 }),
             file_next: Cell::new(0),
             hits: Cell::new(0),
@@ -130,9 +133,7 @@ impl PageCache {
                 self.clock.borrow_mut().push_back(Rc::downgrade(&oldest));
                 return false;
             }
-            if let Some(file) = oldest.file.upgrade() {
-                file.entries.borrow_mut().remove(&oldest.offset);
-            }
+            oldest.evict();
         }
         true
     }
@@ -228,32 +229,51 @@ impl FilePages {
         total.set(total.get() + bytes);
         entries.set(entries.get() + 1);
         let (file, held, is_used) = (Weak::clone(&self.me), held.clone(), Cell::new(false));
+        let bytes = Cell::new(bytes);
         let entry = Rc::new(Entry { file, number: self.number, offset, held, bytes, is_used, total, entries });
         self.cache.remember(&entry);
         self.entries.borrow_mut().insert(offset, entry);
     }
 
-    /// The narrow form of a stored page. It is built for the page's second scan, if `bytes_max` bytes are to be had.
-    pub fn narrow(
-        &self,
-        offset: u64,
-        bytes_max: usize,
-        build: impl FnOnce() -> Option<NarrowPage>,
-    ) -> Option<Arc<NarrowPage>> {
+    /// The slot for the narrow form of a stored page, if it has one or `reserved_bytes` are to be had. A first scan
+    /// only gets spare room.
+    pub fn narrow(&self, offset: u64, reserved_bytes: usize) -> Option<Arc<NarrowSlot>> {
         let key = self.key(offset + NARROW_OFFSET);
         let earlier_uses = self.cache.uses.borrow().of(key);
         self.cache.uses.borrow_mut().note(key);
         if let Some(entry) = self.entries.borrow().get(&(offset + NARROW_OFFSET))
-            && let CachedPage::Narrow(page) = &entry.held
+            && let CachedPage::Narrow(slot) = &entry.held
         {
             entry.is_used.set(true);
-            return Some(Arc::clone(page));
+            return Some(Arc::clone(slot));
         }
         // The pages of one scan differ by at most one use, and must not evict each other.
-        let worth = earlier_uses.checked_sub(1).filter(|_| self.has_entry(offset))?;
-        let page = Arc::new(self.cache.makes_room(worth, bytes_max + 2 * ENTRY_BYTES).then(build)??);
-        self.put(offset + NARROW_OFFSET, &CachedPage::Narrow(Arc::clone(&page)));
-        Some(page)
+        let has_room = |bytes| match earlier_uses.checked_sub(1) {
+            Some(worth) => self.cache.makes_room(worth, bytes),
+            None => self.has_spare_room(bytes),
+        };
+        if !self.has_entry(offset) || !has_room(reserved_bytes + ENTRY_BYTES) {
+            return None;
+        }
+        let slot = Arc::new(NarrowSlot { page: OnceLock::new(), reserved_bytes, is_hot: earlier_uses > 0 });
+        self.put(offset + NARROW_OFFSET, &CachedPage::Narrow(Arc::clone(&slot)));
+        let entry = Rc::downgrade(self.entries.borrow().get(&(offset + NARROW_OFFSET))?);
+        self.cache.reservations.borrow_mut().push(entry);
+        Some(slot)
+    }
+
+    /// Shrinks the filled narrow slots of all files to their pages, and drops the empty ones that no scan holds.
+    pub fn settle_reservations(&self) {
+        self.cache.reservations.borrow_mut().retain(|entry| {
+            let Some(entry) = entry.upgrade() else { return false };
+            let CachedPage::Narrow(slot) = &entry.held else { return false };
+            match (Arc::strong_count(slot), slot.page.get()) {
+                (_, Some(page)) => entry.resize(page.memory_bytes() + ENTRY_BYTES),
+                (1, None) => entry.evict(),
+                (_, None) => return true,
+            }
+            false
+        });
     }
 
     /// Whether a page of this size would be cached, and leave as much room as the largest page needs.
@@ -304,7 +324,7 @@ struct Entry {
     number: u64,
     offset: u64,
     held: CachedPage,
-    bytes: usize,
+    bytes: Cell<usize>,
     /// Whether the entry was used since the clock hand last passed it.
     is_used: Cell<bool>,
     total: Rc<Cell<usize>>,
@@ -315,11 +335,21 @@ impl Entry {
     fn key(&self) -> u64 {
         key(self.number, self.offset)
     }
+
+    fn resize(&self, bytes: usize) {
+        self.total.set(self.total.get() - self.bytes.replace(bytes) + bytes);
+    }
+
+    fn evict(&self) {
+        if let Some(file) = self.file.upgrade() {
+            file.entries.borrow_mut().remove(&self.offset);
+        }
+    }
 }
 
 impl Drop for Entry {
     fn drop(&mut self) {
-        self.total.set(self.total.get() - self.bytes);
+        self.resize(0);
         self.entries.set(self.entries.get() - 1);
     }
 }
@@ -417,14 +447,34 @@ mod tests {
         let (cold, hot, builds) = (cache.file(), cache.file(), Cell::new(0));
         let build = || {
             builds.set(builds.get() + 1);
-            NarrowPage::of(&values, None)
+            NarrowPage::of(&values).unwrap()
         };
-        let scan =
-            || (0..60).filter(|page| ask(&hot, 10 * page) && hot.narrow(10 * page, 1800, build).is_some()).count();
+        let fill = |offset| hot.narrow(offset, 2000).map(|slot| _ = slot.page.get_or_init(build));
+        let scan = || (0..60).filter(|page| ask(&hot, 10 * page) && fill(10 * page).is_some()).count();
         (0..100).for_each(|number| _ = ask(&cold, number));
         let counts: Vec<usize> = (0..30).map(|_| scan()).collect();
         assert!(counts[0] == 0 && counts[29] >= 15 && builds.get() == counts[29], "{counts:?} {builds:?}");
         assert!((0..60).all(|page| hot.has(10 * page)));
+    }
+
+    #[test]
+    fn narrow_slots_keep_only_the_room_that_they_use() {
+        let cache = cache_of(100);
+        let file = cache.file();
+        let [filled, abandoned, pending] = [0, 10, 20].map(|offset| {
+            ask(&file, offset);
+            file.narrow(offset, 5000).unwrap()
+        });
+        assert!(!filled.is_hot);
+        let values: arrow::array::ArrayRef = Arc::new(arrow::array::Int64Array::from_iter_values(0..200));
+        let used = filled.page.get_or_init(|| NarrowPage::of(&values).unwrap()).memory_bytes();
+        drop((filled, abandoned));
+        file.settle_reservations();
+        assert_eq!(cache.bytes.get(), 3 * PAGE_BYTES + used + pending.reserved_bytes + 5 * ENTRY_BYTES);
+        assert!(file.narrow(0, 5000).unwrap().page.get().is_some());
+        assert!(file.narrow(10, 5000).unwrap().is_hot);
+        drop(file);
+        assert_eq!(cache.bytes.get(), 0);
     }
 
     #[test]

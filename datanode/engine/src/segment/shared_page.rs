@@ -18,7 +18,7 @@ use super::decode::{DictionaryColumn, bytes_array, decode_rows, decode_terms};
 use super::encoding::dictionary::entry_sizes;
 use super::encoding::selection::PageSelection;
 use super::encoding::{DECODED_BYTES_MAX, DecodeFailure, DecodeInput, PageEncoding, bytes, decimal};
-use super::narrow_page::{NarrowPage, PageRows};
+use super::narrow_page::{NarrowPage, NarrowSlot, PageRows};
 use super::page::{self, PageParts};
 use super::page_cache::FilePages;
 use super::reader::{PageKind, PagePlace, SegmentReader};
@@ -37,13 +37,13 @@ const NARROW_GROWTH_MAX: usize = 16;
 
 pub struct SharedPage {
     column: Column,
-    row_count: usize,
+    pub row_count: usize,
     /// The offset in the file and the bytes; `None` for a column that was added later.
     stored: Option<(u64, Arc<[u8]>)>,
     path: Arc<Path>,
     /// The least and the greatest value of a page of integers or decimals without NULLs.
     pub value_range: Option<(i64, i64)>,
-    pub narrow: Option<Arc<NarrowPage>>,
+    narrow_slot: Option<Arc<NarrowSlot>>,
     opened: OnceLock<Result<OpenPage, DecodeFailure>>,
 }
 
@@ -80,19 +80,42 @@ impl<F: DiskFile> SegmentReader<F> {
                 .map(|at| &group.pages[at])
                 .filter(|page| page.null_count == 0)
                 .and_then(|page| range_of(&page.zone)),
-            narrow: None,
+            narrow_slot: None,
             opened: OnceLock::new(),
         };
         let mut pages: Vec<SharedPage> = positions.iter().zip(columns).map(share).collect();
-        for page in &mut pages {
-            page.narrow = self.cache.as_ref().and_then(|cache| page.narrow_form(cache));
-            pause().await;
+        if let Some(cache) = &self.cache {
+            cache.settle_reservations();
+            for page in &mut pages {
+                page.attach_narrow_slot(cache);
+                pause().await;
+            }
         }
         Ok((pages, stored.bytes_read))
     }
 }
 
 impl SharedPage {
+    #[must_use]
+    pub fn narrow(&self) -> Option<&NarrowPage> {
+        self.narrow_slot.as_ref()?.page.get()
+    }
+
+    /// Whether the narrow form is missing and worth building. `is_dense`: the scan decodes most of the page anyway.
+    #[must_use]
+    pub fn wants_narrow(&self, is_dense: bool) -> bool {
+        self.narrow_slot.as_ref().is_some_and(|slot| slot.page.get().is_none() && (is_dense || slot.is_hot))
+    }
+
+    /// Two threads may both build the page, so that neither waits for the other.
+    pub fn build_narrow(&self) {
+        if let Some(slot) = &self.narrow_slot
+            && let Some(page) = self.narrow_form()
+        {
+            slot.page.get_or_init(|| page);
+        }
+    }
+
     /// Whether each row's bytes are stored, so that skipping any row saves work.
     #[must_use]
     pub fn has_plain_strings(&self) -> bool {
@@ -112,7 +135,7 @@ impl SharedPage {
             let value = self.column.missing_values(1).ok();
             return value.and_then(|value| value.to_data().get_slice_memory_size().ok()).unwrap_or(0);
         };
-        if let Some(narrow) = &self.narrow {
+        if let Some(narrow) = self.narrow() {
             let whole = || mean_bytes(&narrow.decode(&PageRows::Range(0..self.row_count)));
             let share = self.row_count.div_ceil(all.iter().map(Range::len).sum::<usize>().max(1));
             return narrow.entries().map_or(0, |entries| longest_if_short(entries).unwrap_or_else(|| whole() * share));
@@ -157,7 +180,10 @@ impl SharedPage {
     /// All rows, with the type of their column instead of a compact form.
     pub fn decode_all(&self) -> Result<ArrayRef, EngineError> {
         let rows = 0..self.row_count;
-        match (&self.narrow, &self.stored) {
+        if self.wants_narrow(false) {
+            self.build_narrow();
+        }
+        match (self.narrow(), &self.stored) {
             (Some(narrow), _) if narrow.data_type == self.column.sql_type.arrow() => {
                 Ok(narrow.decode(&PageRows::Range(rows)))
             }
@@ -189,8 +215,18 @@ impl SharedPage {
         decoded.map_err(|flaw| self.damage(&flaw))
     }
 
-    /// A damaged page has none, and its decoder reports the damage.
-    fn narrow_form(&self, cache: &FilePages) -> Option<Arc<NarrowPage>> {
+    fn attach_narrow_slot(&mut self, cache: &FilePages) {
+        self.narrow_slot = self.reserve_narrow_slot(cache);
+        // All vectors of a page share one dictionary, so its form must not change during the scan.
+        if !self.column.sql_type.arrow().is_primitive() {
+            if self.wants_narrow(false) {
+                self.build_narrow();
+            }
+            self.narrow_slot.take_if(|slot| slot.page.get().is_none());
+        }
+    }
+
+    fn reserve_narrow_slot(&self, cache: &FilePages) -> Option<Arc<NarrowSlot>> {
         use PageEncoding::{Binned, Ordered, Packed, Scaled, Split};
         let (offset, page) = self.stored.as_ref()?;
         let encoding = PageEncoding::from_code(*page.first()?)?;
@@ -211,16 +247,20 @@ impl SharedPage {
         }
         let (entries, entry_bytes) =
             if encoding == PageEncoding::Terms { entry_sizes(&parts()?.values).ok()? } else { (0, 0) };
-        cache.narrow(*offset, width_max * self.row_count + self.row_count / 8 + 4 * entries + entry_bytes, || {
-            let rows = 0..self.row_count;
-            let all = PageSelection::new(self.row_count, std::slice::from_ref(&rows));
-            let values = match self.open(page, &all).ok()? {
-                OpenPage::Blocks(page, sql_type) => decode_rows(&page, &sql_type, &all).ok()?,
-                OpenPage::Decoded(values) => values,
-                OpenPage::Strings { .. } => return None,
-            };
-            NarrowPage::of(&values, if encoding == Scaled { decimal::power_of(&parts()?.values) } else { None })
-        })
+        let value_bytes = width_max * self.row_count + self.row_count / 8 + 4 * entries + entry_bytes;
+        cache.narrow(*offset, size_of::<NarrowSlot>() + value_bytes)
+    }
+
+    /// A damaged page has none, and its decoder reports the damage.
+    fn narrow_form(&self) -> Option<NarrowPage> {
+        let rows = 0..self.row_count;
+        let all = PageSelection::new(self.row_count, std::slice::from_ref(&rows));
+        match self.open(&self.stored.as_ref()?.1, &all).ok()? {
+            OpenPage::Blocks(page, sql_type) => narrow_scaled_floats(&page, &sql_type, &all)
+                .or_else(|| NarrowPage::of(&decode_rows(&page, &sql_type, &all).ok()?)),
+            OpenPage::Decoded(values) => NarrowPage::of(&values),
+            OpenPage::Strings { .. } => None,
+        }
     }
 
     fn open(&self, page: &Arc<[u8]>, all: &PageSelection<'_>) -> Result<OpenPage, DecodeFailure> {
@@ -252,6 +292,16 @@ impl SharedPage {
         let offset = self.stored.as_ref().map_or(0, |(offset, _)| *offset);
         EngineError::corruption(&self.path, offset, format!("column {}: {}", self.column.id, flaw.0))
     }
+}
+
+/// `None` unless all values of the page are floats that are stored as integers.
+fn narrow_scaled_floats(page: &[u8], sql_type: &SqlType, all: &PageSelection<'_>) -> Option<NarrowPage> {
+    let data_type = Some(sql_type.arrow()).filter(DataType::is_floating)?;
+    let parts = page::unframe(page, all.rows(), DECODED_BYTES_MAX).ok()?;
+    let PageParts { encoding: PageEncoding::Scaled, mask, values } = parts else { return None };
+    let (integers, power) = decimal::decode_integers(&values, all)?;
+    let nulls = mask.map(|mask| BooleanBuffer::new(mask.into(), 0, all.rows()).into());
+    Some(NarrowPage::scaled(&integers, power, nulls, data_type))
 }
 
 fn open_strings(page: Arc<[u8]>, rows: usize) -> Result<OpenPage, DecodeFailure> {

@@ -2,6 +2,7 @@
 //! a column when it needs it, and only for the rows that its conditions have left.
 
 use std::ops::Range;
+use std::sync::{Mutex, PoisonError};
 
 use arrow::array::{Array, ArrayRef, UInt32Array};
 use arrow::buffer::BooleanBuffer;
@@ -9,10 +10,13 @@ use arrow::compute::take;
 
 use super::ranges::RowRanges;
 use crate::error::{EngineError, flaw};
-use crate::segment::{PageRows, SharedPage};
+use crate::segment::{NarrowPage, PageRows, SharedPage};
 
 /// Rows of a vector for each picked one from which skipping blocks saves more than the list of ranges costs.
 const SPARSE_ROWS_MIN: usize = 64;
+/// Values of the narrow pages that one vector may build, in about half a millisecond. A shard yields only between
+/// vectors, so the other columns wait for the next ones.
+const NARROWED_VALUES_MAX: usize = 128 << 10;
 
 /// The rows are numbered from 0, without gaps.
 pub struct EncodedRows {
@@ -20,13 +24,15 @@ pub struct EncodedRows {
     rows: RowRanges,
     /// The number of the first row of each range, and then the number of all rows.
     starts: Vec<usize>,
+    /// The start of the last vector that built narrow pages, and the number of their values.
+    narrowed: Mutex<(usize, usize)>,
 }
 
 impl EncodedRows {
-    pub(super) fn new(pages: Vec<SharedPage>, rows: RowRanges) -> Self {
+    pub(crate) fn new(pages: Vec<SharedPage>, rows: RowRanges) -> Self {
         let mut starts = vec![0];
         rows.as_slice().iter().for_each(|range| starts.push(starts[starts.len() - 1] + range.len()));
-        Self { pages, rows, starts }
+        Self { pages, rows, starts, narrowed: Mutex::default() }
     }
 
     #[must_use]
@@ -60,7 +66,8 @@ impl EncodedRows {
         picked: Option<&UInt32Array>,
     ) -> Result<ArrayRef, EngineError> {
         let page = &self.pages[column];
-        if let Some(narrow) = &page.narrow {
+        let is_sparse = picked.is_some_and(|picked| picked.len() * SPARSE_ROWS_MIN <= vector.len());
+        if let Some(narrow) = self.narrow(page, &vector, is_sparse) {
             let hull = self.hull(&vector);
             return Ok(match picked {
                 _ if hull.len() > vector.len() => narrow.decode(&PageRows::Picked(0, &self.stored_rows(hull, picked))),
@@ -70,7 +77,7 @@ impl EncodedRows {
         }
         let all = match (page.decode_whole(self.rows.as_slice())?, picked) {
             (Some(whole), _) => whole.slice(vector.start, vector.len()),
-            (None, Some(picked)) if page.has_plain_strings() || picked.len() * SPARSE_ROWS_MIN <= vector.len() => {
+            (None, Some(picked)) if page.has_plain_strings() || is_sparse => {
                 let rows = picked.values().iter().map(|at| self.stored_row(vector.start + *at as usize));
                 return page.decode_part(rows.map(|row| row..row + 1).collect::<RowRanges>().as_slice());
             }
@@ -85,8 +92,22 @@ impl EncodedRows {
     /// The rows of a vector whose integer lies in a range with both ends; `None` if they must be decoded for that.
     #[must_use]
     pub fn within(&self, column: usize, vector: Range<usize>, range: (i64, i64)) -> Option<BooleanBuffer> {
-        let narrow = self.pages[column].narrow.as_ref()?;
+        let narrow = self.narrow(&self.pages[column], &vector, false)?;
         narrow.within(Some(self.hull(&vector)).filter(|hull| hull.len() == vector.len())?, range)
+    }
+
+    /// The narrow form of a page, which is built here if that pays.
+    fn narrow<'a>(&self, page: &'a SharedPage, vector: &Range<usize>, is_sparse: bool) -> Option<&'a NarrowPage> {
+        let rows_left = self.row_count() - vector.start;
+        if page.wants_narrow(!is_sparse && 2 * rows_left >= page.row_count) {
+            let mut narrowed = self.narrowed.lock().unwrap_or_else(PoisonError::into_inner);
+            let values = if narrowed.0 == vector.start { narrowed.1 } else { 0 };
+            if values < NARROWED_VALUES_MAX {
+                *narrowed = (vector.start, values + page.row_count);
+                page.build_narrow();
+            }
+        }
+        page.narrow()
     }
 
     /// The stored rows from a vector's first to its last.

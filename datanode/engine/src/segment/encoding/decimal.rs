@@ -156,7 +156,7 @@ fn to_integer<T: ScalableFloat>(value: T, power: f64) -> (i64, bool) {
 }
 
 /// Fills `integers` and returns how many values do not fit.
-pub fn to_integers<T: ScalableFloat>(values: &[T], power: f64, integers: &mut [i64]) -> usize {
+fn to_integers<T: ScalableFloat>(values: &[T], power: f64, integers: &mut [i64]) -> usize {
     let mut misfits = 0u64;
     for (target, value) in integers.iter_mut().zip(values) {
         let (integer, fits) = to_integer(*value, power);
@@ -203,9 +203,13 @@ pub fn encode<T: ScalableFloat>(values: &[T], plan: &DecimalPlan, known: &mut Re
     integers::encode_nested(&plan.integers, &plan.plan, known, out);
 }
 
-/// The divisor of a page's integers, by its header.
-pub fn power_of(values: &[u8]) -> Option<f64> {
-    POWERS.get(usize::from(*values.first()?)).copied()
+/// The integers of a page and their divisor; `None` if it has exceptions or is damaged.
+pub fn decode_integers(values: &[u8], selection: &PageSelection<'_>) -> Option<(Vec<i64>, f64)> {
+    let mut input = DecodeInput::new(values);
+    let [scale, 0, 0, 0, 0, 0, 0, 0] = input.array().ok()? else { return None };
+    let integers = integers::decode_nested(&mut input, selection, |integer| integer).ok()?;
+    input.finish().ok()?;
+    Some((integers, *POWERS.get(usize::from(scale))?))
 }
 
 /// Exact for integers up to 2^51.

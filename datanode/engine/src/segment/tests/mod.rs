@@ -6,6 +6,7 @@ mod every_encoding;
 mod filters;
 mod fixture;
 mod mutation;
+mod narrow_pages;
 mod series_blocks;
 mod pruning;
 mod ranges;
