@@ -114,6 +114,7 @@ impl PageCache {
 
     #[must_use]
     pub fn figures(&self) -> PageCacheFigures {
+        self.settle_reservations();
         PageCacheFigures {
             bytes: self.bytes.get() as u64,
             hits: self.hits.get(),
@@ -122,12 +123,35 @@ impl PageCache {
         }
     }
 
+    /// Shrinks the filled narrow slots to their pages, and drops the empty ones that no scan holds.
+    fn settle_reservations(&self) {
+        self.reservations.borrow_mut().retain(|entry| {
+            let Some(entry) = entry.upgrade() else { return false };
+            let CachedPage::Narrow(slot) = &entry.held else { return false };
+            match (Arc::strong_count(slot), slot.page.get()) {
+                (_, Some(page)) => entry.resize(page.memory_bytes() + ENTRY_BYTES),
+                (1, None) => entry.evict(),
+                (_, None) => return true,
+            }
+            false
+        });
+    }
+
+    /// Whether so many bytes are free without an eviction.
+    fn has_free(&self, bytes: usize) -> bool {
+        let fits = || self.bytes.get() + bytes <= self.bytes_max;
+        if !fits() {
+            self.settle_reservations();
+        }
+        fits()
+    }
+
     /// Whether there is room for a page. Evicts pages for it that were requested less often.
     fn makes_room(&self, worth: u8, bytes: usize) -> bool {
         if bytes > self.bytes_max / LARGE_PART {
             return false;
         }
-        while self.bytes.get() + bytes > self.bytes_max {
+        while !self.has_free(bytes) {
             let Some(oldest) = self.oldest() else { return false };
             if worth <= self.worth(oldest.key(), &oldest.held) && !matches!(oldest.held, CachedPage::Decompressed(_)) {
                 self.clock.borrow_mut().push_back(Rc::downgrade(&oldest));
@@ -262,24 +286,15 @@ impl FilePages {
         Some(slot)
     }
 
-    /// Shrinks the filled narrow slots of all files to their pages, and drops the empty ones that no scan holds.
+    /// Call this before [`Self::narrow`], so that the empty slots of an earlier scan are not found again.
     pub fn settle_reservations(&self) {
-        self.cache.reservations.borrow_mut().retain(|entry| {
-            let Some(entry) = entry.upgrade() else { return false };
-            let CachedPage::Narrow(slot) = &entry.held else { return false };
-            match (Arc::strong_count(slot), slot.page.get()) {
-                (_, Some(page)) => entry.resize(page.memory_bytes() + ENTRY_BYTES),
-                (1, None) => entry.evict(),
-                (_, None) => return true,
-            }
-            false
-        });
+        self.cache.settle_reservations();
     }
 
     /// Whether a page of this size would be cached, and leave as much room as the largest page needs.
     pub fn has_spare_room(&self, bytes: usize) -> bool {
         let large = self.cache.bytes_max / LARGE_PART;
-        bytes <= large / 2 && self.cache.bytes.get() + bytes + large <= self.cache.bytes_max
+        bytes <= large / 2 && self.cache.has_free(bytes + large)
     }
 
     /// Whether the page is cached, and not only read ahead.
@@ -475,6 +490,16 @@ mod tests {
         assert!(file.narrow(10, 5000).unwrap().is_hot);
         drop(file);
         assert_eq!(cache.bytes.get(), 0);
+    }
+
+    #[test]
+    fn reservations_of_an_ended_scan_cost_no_page_its_place() {
+        let file = cache_of(100).file();
+        let slots: Vec<_> =
+            (0..100).step_by(10).map(|offset| (ask(&file, offset), file.narrow(offset, 5000).unwrap())).collect();
+        drop(slots);
+        (100..190).for_each(|offset| _ = ask(&file, offset));
+        assert!((0..100).step_by(10).chain(100..190).all(|offset| file.has(offset)));
     }
 
     #[test]
