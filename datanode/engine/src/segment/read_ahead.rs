@@ -16,6 +16,18 @@ pub const AHEAD_BYTES_MAX: usize = 4 << 20;
 pub struct UncachedPages(Vec<PagePlace>);
 
 impl UncachedPages {
+    fn new(pages: impl Iterator<Item = PagePlace>) -> Self {
+        let mut pages: Vec<PagePlace> = pages.collect();
+        pages.sort_unstable_by_key(|page| page.offset);
+        pages.dedup_by_key(|page| page.offset);
+        Self(pages)
+    }
+
+    #[must_use]
+    pub fn union(self, other: Self) -> Self {
+        Self::new(self.0.into_iter().chain(other.0))
+    }
+
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.0.iter().map(|page| page.bytes).sum()
@@ -46,10 +58,7 @@ impl<F: DiskFile> SegmentReader<F> {
 
     fn uncached(&self, pages: impl Iterator<Item = PagePlace>) -> UncachedPages {
         let Some(cache) = &self.cache else { return UncachedPages::default() };
-        let mut pages: Vec<PagePlace> = pages.filter(|page| !cache.has(page.offset)).collect();
-        pages.sort_unstable_by_key(|page| page.offset);
-        pages.dedup_by_key(|page| page.offset);
-        UncachedPages(pages)
+        UncachedPages::new(pages.filter(|page| !cache.has(page.offset)))
     }
 
     /// Reads the pages, and also returns the number of bytes read. `None` when there is nothing to read, or too much.

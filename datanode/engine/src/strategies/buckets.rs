@@ -300,11 +300,18 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         let reads_all = search.predicate.is_none() && search.buckets.top.is_none() && self.open_bounds().is_empty();
         let Some(shape) = reads_all.then(|| self.shape(search)).flatten() else { return UncachedPages::default() };
         let width_us = self.reader.series_block_width_us(self.row_group);
-        if self.reader.time_column() == Some(shape.time.id) && width_us.is_some_and(|width| shape.holds_blocks(width)) {
+        let has_statistics =
+            self.reader.time_column() == Some(shape.time.id) && width_us.is_some_and(|width| shape.holds_blocks(width));
+        let pages = if has_statistics {
             self.reader.uncached_statistics(self.row_group, &shape.columns())
         } else {
             self.reader.uncached_columns(self.row_group, &shape.columns())
+        };
+        if self.cache.runs(self.reader, self.row_group).is_some() {
+            return pages;
         }
+        let keys: Vec<Column> = shape.segment_by.into_iter().cloned().collect();
+        pages.union(self.reader.uncached_columns(self.row_group, &keys))
     }
 
     /// Adds the rows between two times, both included, and returns how many had to be read. `None`: a row has no time,

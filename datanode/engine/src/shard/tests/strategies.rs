@@ -882,11 +882,12 @@ fn buckets_read_statistics_or_columns_ahead() {
             (groups, shard.status().page_cache.read_ahead - before.read_ahead, stream.statistics())
         };
         // The first scan also reads the series directories, which then stay in the scan cache.
-        maxima_by(HOUR).await;
+        let (_, first_ahead, _) = maxima_by(HOUR).await;
         let (groups, ahead, read) = maxima_by(HOUR).await;
         let later_row_groups = read.row_groups_scanned + read.row_groups_pruned - read.segments_scanned;
         assert!(later_row_groups >= 3 && read.rows_scanned == 0, "{read:?}");
         assert_eq!((groups, ahead), (30 * 28, 3 * later_row_groups), "a directory and two columns' statistics");
+        assert_eq!(first_ahead - ahead, series_spec().sort.segment_by.len() as u64 * later_row_groups);
         let (groups, ahead, _) = maxima_by(HOUR / 60).await;
         assert_eq!((groups, ahead), (30 * 1667, 2 * later_row_groups), "two columns");
     });
