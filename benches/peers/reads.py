@@ -34,7 +34,7 @@ import environment
 from databases import Row, from_python
 from joins import is_same_row
 from loads import POD_METRICS, READING_S, SCRAPE_S, START_MS, batches, pod_name, pod_points, time_at
-from servers import Meridian, Postgres, SqlServer, VictoriaMetrics, copy_through
+from servers import LISTENERS, Meridian, Postgres, SqlServer, VictoriaMetrics, copy_through
 
 Figures = Iterator[tuple[str, float]]
 # The median time in seconds and the rows, by query.
@@ -168,13 +168,20 @@ def disturbed(run: Run) -> Figures:
         node.compact("readings")
         node.execute(f"CREATE TABLE trickle ({COLUMNS})")
         node.organize("trickle")
-        scan, hourly = (partial(timed, partial(ask, node), QUERIES[name], 101) for name in ("all, scan", "all, hourly"))
-        quiet_scan, quiet_hourly = scan()[0], hourly()[0]
+        scan = partial(timed, partial(ask, node), QUERIES["all, scan"], 21)
+        hourly = partial(timed, partial(ask, node), QUERIES["all, hourly"], 101)
         insert = "INSERT INTO trickle VALUES " + ", ".join(f"(now(), 'device-{device}')" for device in range(8))
         node.execute(insert)
-        with repeated(node, lambda connection: connection.execute(insert), 0.008) as latencies:
-            yield "scan beside 1,000 rows/s, over the quiet one", scan()[0] / quiet_scan
+        ratios, latencies = list[float](), list[float]()
+        # The phases alternate, since a shared machine's speed drifts by more than the INSERTs cost.
+        for _ in range(15):
+            quiet_scan = scan()[0]
+            with repeated(node, lambda connection: connection.execute(insert), 0.008) as of_round:
+                ratios.append(scan()[0] / quiet_scan)
+            latencies += of_round
+        yield "scan beside 1,000 rows/s, over the quiet one", statistics.median(ratios)
         yield "p99 of those INSERTs, ms", 1000 * p99(latencies)
+        quiet_hourly = hourly()[0]
         changed = random.Random(1).sample(range(devices * TICKS), devices * TICKS // 1000)
         values = ", ".join(f"('{time_at(READING_S * (row // devices))}', 'device-{row % devices}')" for row in changed)
         node.execute(f"INSERT INTO readings VALUES {values} ON CONFLICT (device, time) DO UPDATE SET m0 = 1.5")
@@ -187,23 +194,25 @@ def growth(run: Run) -> Figures:
     caches: dict[str, list[str]] = {"default cache": []}
     for size in ("8MiB", "1MiB"):
         caches[f"{size} of cache"] = [f"data.page_cache={size}", "data.flush_after=2s"]
-    times: dict[str, list[Answers]] = {cache: [] for cache in caches}
-    for devices in (run.scaled(1500), 10 * run.scaled(1500)):
-        with run.meridian() as node:
-            load(node, devices, is_tuned=False)
-            for cache, settings in caches.items():
+    with run.meridian() as small, Meridian(run.port + len(LISTENERS), run.binary, []) as large:
+        load(small, run.scaled(1500), is_tuned=False)
+        load(large, 10 * run.scaled(1500), is_tuned=False)
+        for cache, settings in caches.items():
+            for node in (small, large):
                 if settings:
                     node.restart(settings)
                     time.sleep(3)
                 # The first queries may cause a flush, which would slow only one of the two tables.
                 answers(partial(ask, node), QUERIES)
                 node.wait_until_idle()
-                times[cache].append(answers(partial(ask, node), QUERIES))
-    for cache, (small, large) in times.items():
-        ratios = {name: large[name][0] / small[name][0] for name in QUERIES}
-        for name, ratio in ratios.items():
-            yield f"{cache}, {name} ({1000 * large[name][0]:.2f} ms), large over small", ratio
-        yield f"{cache}, geometric mean", statistics.geometric_mean(ratios.values())
+            ratios = []
+            for name, query in QUERIES.items():
+                # The tables alternate, so that both meet the same state of a shared machine and its disk.
+                rounds = [[timed(partial(ask, node), query, 3)[0] for node in (small, large)] for _ in range(5)]
+                small_time, large_time = map(statistics.median, zip(*rounds, strict=True))
+                ratios.append(large_time / small_time)
+                yield f"{cache}, {name} ({1000 * large_time:.2f} ms), large over small", ratios[-1]
+            yield f"{cache}, geometric mean", statistics.geometric_mean(ratios)
 
 
 def readings(devices: int, rows: range) -> str:
@@ -334,7 +343,7 @@ def main() -> None:
     parser.add_argument("steps", nargs="*", default=list(STEPS), metavar="STEP", help="default: all")
     parser.add_argument("--binary", type=Path, default=environment.RELEASE / "meridian")
     parser.add_argument("--postgres", type=Path, default=Path("/usr/lib/postgresql/15/bin"), help="its programs")
-    parser.add_argument("--port", type=int, default=25_000, help="the first of four free ports")
+    parser.add_argument("--port", type=int, default=25_000, help="the first of eight free ports")
     parser.add_argument("--scale", type=float, default=1, help="a factor on the number of series")
     arguments = parser.parse_args()
     if unknown := set(arguments.steps) - set(STEPS):
