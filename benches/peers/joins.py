@@ -82,7 +82,7 @@ def parse_arguments() -> argparse.Namespace:
     add("--bench", type=pathlib.Path, default=environment.RELEASE / "bench", help="prints TPC-H's queries, once")
     add("--scale", type=float, default=1, help="1: 5.8 M readings, 1 M logs, or 6 M line items")
     add("--queries", help="names with commas between them (all)")
-    add("--peers", default="duckdb,clickhouse", help="names with commas between them, or none")
+    add("--peers", help="names with commas between them, or none (duckdb; for the fleet also clickhouse)")
     add(
         "--folder",
         dest="directory",
@@ -103,6 +103,9 @@ def parse_arguments() -> argparse.Namespace:
         parser.error("--scale and --runs must be above 0")
     if arguments.space_key and arguments.suite != "tpch":
         parser.error("--space-key is for tpch")
+    if arguments.peers is None:
+        # ClickHouse does not finish TPC-H's q5, and the logs have no queries in its dialect.
+        arguments.peers = "duckdb,clickhouse" if arguments.suite == "fleet" else "duckdb"
     return arguments
 
 
