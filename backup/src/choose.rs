@@ -178,11 +178,15 @@ impl AvailableBackups {
 
 impl RestoreSource {
     pub fn tables(&self) -> impl Iterator<Item = &Table> {
-        self.catalog.iter().filter_map(|of| if let CatalogObject::Table(table) = of { Some(table) } else { None })
+        self.catalog
+            .iter()
+            .filter_map(|object| if let CatalogObject::Table(table) = object { Some(table) } else { None })
     }
 
     pub fn objects(&self) -> impl Iterator<Item = &SchemaObject> {
-        self.catalog.iter().filter_map(|of| if let CatalogObject::Object(object) = of { Some(object) } else { None })
+        self.catalog
+            .iter()
+            .filter_map(|other| if let CatalogObject::Object(object) = other { Some(object) } else { None })
     }
 
     pub fn databases(&self) -> Databases {
@@ -211,8 +215,10 @@ impl RestoreSource {
 
     /// The chunks with their chunk backups, which are in the same order.
     pub fn chunks(&self) -> impl Iterator<Item = (&Chunk, &wire::ChunkImage)> {
-        let chunks =
-            self.catalog.iter().filter_map(|of| if let CatalogObject::Chunk(of) = of { Some(of) } else { None });
+        let chunks = self
+            .catalog
+            .iter()
+            .filter_map(|object| if let CatalogObject::Chunk(chunk) = object { Some(chunk) } else { None });
         chunks.zip(&self.contents.images)
     }
 
@@ -220,7 +226,8 @@ impl RestoreSource {
     pub fn time_entry(&self, as_of: Option<TimeUs>, table: Option<TableId>) -> Result<TimeIndexEntry, Rejection> {
         let cut = self.cut;
         let Some(time) = as_of.filter(|time| *time < cut.time) else { return Ok(cut) };
-        let (older, newer) = self.contents.marks.split_at(self.contents.marks.partition_point(|of| of.time <= time.0));
+        let (older, newer) =
+            self.contents.marks.split_at(self.contents.marks.partition_point(|entry| entry.time <= time.0));
         let is_unsure = newer.first().is_some_and(|next| self.contents.gaps.contains(&next.snapshot));
         let Some(mark) = older.last().filter(|_| !is_unsure).map(|mark| TimeIndexEntry::from(*mark)) else {
             return Err(self.out_of_reach(time, "no backup covers the state at that time"));
@@ -245,7 +252,7 @@ impl RestoreSource {
     pub fn object_at(&self, mark: TimeIndexEntry, mut object: SchemaObject) -> SchemaObject {
         let ObjectKind::Sequence(sequence) = &mut object.kind else { return object };
         let name = sequence_reached(object.oid);
-        let reached = self.catalog.iter().find_map(|of| match of {
+        let reached = self.catalog.iter().find_map(|object| match object {
             CatalogObject::Setting(setting) if setting.name == name => Some(setting.value.parse::<i64>().ok()),
             _ => None,
         });
@@ -289,8 +296,10 @@ fn one_cluster(clusters: Vec<ClusterId>, own: Option<ClusterId>) -> Result<Optio
 }
 
 fn missing(point: &RecoveryTarget) -> Rejection {
-    let message =
-        point.backup.as_ref().map_or("there is no backup".to_owned(), |of| format!("backup \"{of}\" does not exist"));
+    let message = point
+        .backup
+        .as_ref()
+        .map_or("there is no backup".to_owned(), |name| format!("backup \"{name}\" does not exist"));
     with_hint(UNDEFINED_OBJECT, message, "The view meridian_information.backups lists the backups.".to_owned())
 }
 

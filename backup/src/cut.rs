@@ -35,7 +35,7 @@ impl BackupRunner {
             }
             tokio::time::sleep(RETRY_PAUSE).await;
         }
-        Err(Rejection::Unavailable("a change of the schema stays undecided, so no backup can begin".to_owned()))
+        Err(Rejection::Unavailable("could not start the backup: a DDL transaction is still in doubt".to_owned()))
     }
 
     async fn try_cut(&self, marks_from: Ts) -> Result<Option<BackupCut>, Rejection> {
@@ -43,7 +43,8 @@ impl BackupRunner {
         let (snapshot, version, view) = self.transactions.snapshot(deadline()).await?;
         view.check_replayed()?;
         let time = now();
-        let has_later_drop = view.version() > version && view.all_dropping().any(|of| before.dropping(of.id).is_none());
+        let has_later_drop =
+            view.version() > version && view.all_dropping().any(|chunk| before.dropping(chunk.id).is_none());
         if has_later_drop || view.pending_ddls().any(|pending_ddl| pending_ddl.in_doubt().is_some()) {
             return Ok(None);
         }
@@ -53,7 +54,7 @@ impl BackupRunner {
         let cut = BackupCut { time_entry: TimeIndexEntry { time, snapshot, version: view.version() }, view, facts };
         let later: Vec<_> = after.objects().collect();
         let is_kept = |object: &Arc<SchemaObject>| {
-            later.binary_search_by_key(&object.oid, |of| of.oid).is_ok_and(|at| continues(later[at], object))
+            later.binary_search_by_key(&object.oid, |other| other.oid).is_ok_and(|at| continues(later[at], object))
         };
         let is_whole = cut.objects().filter(|object| is_sequence(object)).all(is_kept);
         Ok(is_whole.then_some(cut))
@@ -63,7 +64,8 @@ impl BackupRunner {
 impl BackupCut {
     /// Temporary objects, those of open transactions, and those of unfinished databases are left out.
     fn has(&self, database: DatabaseId, namespace: &str) -> bool {
-        pending_ddl_of(namespace).is_none() && self.view.database(database).is_some_and(|of| of.builder.is_none())
+        pending_ddl_of(namespace).is_none()
+            && self.view.database(database).is_some_and(|database| database.builder.is_none())
     }
 
     pub fn tables(&self) -> impl Iterator<Item = &Arc<Table>> {
@@ -88,7 +90,8 @@ impl BackupCut {
 
     pub fn catalog(&self, chunks: impl IntoIterator<Item = Chunk>) -> Result<Vec<CatalogObject>, Rejection> {
         let view = &self.view;
-        let mut oids: BTreeSet<u32> = view.databases().flat_map(|of| [of.id.0, of.id.public_schema()]).collect();
+        let mut oids: BTreeSet<u32> =
+            view.databases().flat_map(|database| [database.id.0, database.id.public_schema()]).collect();
         oids.extend(self.tables().map(|table| table.id.0).chain(self.objects().map(|object| object.oid)));
         let mut catalog: Vec<_> = oids.iter().map(|oid| CatalogObject::Access((*view.access(*oid)).clone())).collect();
         catalog.extend(view.databases().map(|database| CatalogObject::Database(Database::clone(database))));

@@ -51,7 +51,7 @@ impl BackupRunner {
             match lease.step(TransferStep::Begin(transfer, floors)).await {
                 Ok(_) => {
                     let view = self.cluster.catalog.current();
-                    let begun = view.pending_ddl(lease.pending_ddl.oid()).and_then(|of| of.transfer.as_ref());
+                    let begun = view.pending_ddl(lease.pending_ddl.oid()).and_then(|ddl| ddl.transfer.as_ref());
                     return Ok(TransferLease { number: begun.ok_or_else(lost)?.number, ..lease });
                 }
                 Err(rejection) => {
@@ -62,7 +62,7 @@ impl BackupRunner {
                 }
             }
             let is_busy = |of: &BackupTransfer| of.kind.writes() || of.kind == TransferKind::Restore;
-            while self.cluster.catalog.current().pending_ddls().flat_map(|of| &of.transfer).any(is_busy) {
+            while self.cluster.catalog.current().pending_ddls().flat_map(|ddl| &ddl.transfer).any(is_busy) {
                 tokio::time::sleep(TURN_PAUSE).await;
             }
         }

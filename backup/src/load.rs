@@ -281,8 +281,11 @@ impl ChunkLoads<'_> {
 impl ChunkWork for ChunkLoads<'_> {
     fn request(&self, view: &CatalogView, chunks: &[Arc<Chunk>]) -> ChunkWorkRequest {
         let chunk_backup = |chunk: &Chunk| self.chunks.get(&chunk.id).map(|(_, chunk_backup)| (*chunk_backup).clone());
-        let chunks =
-            chunks.iter().map(|of| wire::ChunkToLoad { chunk: of.id.0, epoch: of.epoch.0, image: chunk_backup(of) });
+        let chunks = chunks.iter().map(|chunk| wire::ChunkToLoad {
+            chunk: chunk.id.0,
+            epoch: chunk.epoch.0,
+            image: chunk_backup(chunk),
+        });
         ChunkWorkRequest::Load(wire::LoadRequest {
             wire_version: WIRE_VERSION,
             catalog_version: view.version().0,

@@ -124,7 +124,7 @@ fn age_of(backup: &Backup) -> Duration {
 
 fn is_being_restored(view: &CatalogView, number: u64) -> bool {
     let running = view.pending_ddls().filter(|pending_ddl| !pending_ddl.is_interrupted_restore());
-    running.flat_map(|of| &of.transfer).any(|of| !of.kind.writes() && of.number == number)
+    running.flat_map(|ddl| &ddl.transfer).any(|transfer| !transfer.kind.writes() && transfer.number == number)
 }
 
 pub(crate) fn uncollected(rejection: &Rejection) -> String {

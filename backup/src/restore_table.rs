@@ -135,7 +135,8 @@ fn narrow(source: &mut RestoreSource, asked: &TableRestore, own: ClusterId) {
     let databases = source.databases();
     let itself = databases.get(&asked.target.id).filter(|_| asked.database.is_none() && source.backup.cluster == own);
     let name = asked.database.as_ref().unwrap_or(&asked.target.name);
-    let meant = itself.or_else(|| databases.values().find(|database| database.name == *name)).map(|of| of.id);
+    let meant =
+        itself.or_else(|| databases.values().find(|database| database.name == *name)).map(|database| database.id);
     source.catalog.retain(|object| match object {
         CatalogObject::Table(table) => Some(table.database) == meant,
         CatalogObject::Object(object) => Some(object.database) == meant,
@@ -171,14 +172,18 @@ impl<'a> TableRemap<'a> {
         new: RestoreTableName,
     ) -> Result<Self, Rejection> {
         let (namespace, name) = (new.schema.unwrap_or_default(), new.name);
-        if namespace != "public" && !view.objects().any(|of| of.kind == ObjectKind::Schema && of.name == namespace) {
+        if namespace != "public"
+            && !view.objects().any(|object| object.kind == ObjectKind::Schema && object.name == namespace)
+        {
             let hint = "Create the schema, or give new_name with another one.".to_owned();
             return Err(with_hint(INVALID_SCHEMA_NAME, format!("schema \"{namespace}\" does not exist"), hint));
         }
-        let objects = view.objects().filter(|of| of.namespace == namespace && of.kind != ObjectKind::Schema);
+        let objects =
+            view.objects().filter(|object| object.namespace == namespace && object.kind != ObjectKind::Schema);
         let mut taken: BTreeSet<String> = objects.map(|object| object.name.clone()).collect();
         for table in view.tables().filter(|table| table.namespace == namespace) {
-            taken.extend(table.constraints.iter().map(|of| of.name.clone()).chain([table.name.clone()]));
+            taken
+                .extend(table.constraints.iter().map(|constraint| constraint.name.clone()).chain([table.name.clone()]));
         }
         if !taken.insert(name.clone()) {
             let hint = "Give new_name, or rename the one that exists.".to_owned();
@@ -195,7 +200,8 @@ impl<'a> TableRemap<'a> {
 
     fn sequences(&self) -> impl Iterator<Item = &'a SchemaObject> + use<'a> {
         let id = self.old.id;
-        self.objects().filter(move |of| matches!(of.kind, ObjectKind::Sequence(_)) && of.owning_table() == Some(id))
+        self.objects()
+            .filter(move |object| matches!(object.kind, ObjectKind::Sequence(_)) && object.owning_table() == Some(id))
     }
 
     /// Gives columns the types of this cluster that have the names of theirs.
@@ -321,9 +327,11 @@ impl<'a> TableRemap<'a> {
         };
         let needed = listed(format!("\"{name}\" fails to take rows until these exist again"), self.missing_objects());
         let roles = listed(format!("\"{name}\" has lost its owner or grants with these roles"), self.missing_roles());
-        let aggregate = self.objects().find(|of| of.continuous().is_some_and(|of| of.materialization == self.old.id));
-        let aggregate =
-            aggregate.map(|of| format!("\"{name}\" is a hypertable with the stored rows of \"{}\"", of.name));
+        let aggregate = self
+            .objects()
+            .find(|object| object.continuous().is_some_and(|aggregate| aggregate.materialization == self.old.id));
+        let aggregate = aggregate
+            .map(|aggregate| format!("\"{name}\" is a hypertable with the stored rows of \"{}\"", aggregate.name));
         let was_view = self.objects().filter_map(SchemaObject::materialized).any(|view| view.table == self.old.id);
         let view = was_view.then(|| format!("\"{name}\" is a plain table with the rows of a materialized view"));
         [self.left_out(), needed, roles, aggregate, view].into_iter().flatten().collect()
@@ -381,8 +389,10 @@ impl<'a> TableRemap<'a> {
         let id = self.old.id;
         let mut parts = Vec::new();
         for table in self.source.tables() {
-            let keys =
-                table.constraints.iter().filter(|of| of.foreign().is_some_and(|to| table.id == id || to.table == id));
+            let keys = table
+                .constraints
+                .iter()
+                .filter(|constraint| constraint.foreign().is_some_and(|to| table.id == id || to.table == id));
             parts.extend(keys.map(|key| format!("foreign key \"{}\" of \"{}\"", key.name, table.name)));
         }
         parts.extend(self.source.catalog.iter().filter_map(|object| match object {
@@ -415,11 +425,11 @@ fn mentions(text: &str, name: &str) -> bool {
 /// Whether a type of this cluster takes all values of one among the `stored` objects of a backup.
 fn holds_values_of(now: &SchemaObject, old: &SchemaObject, view: &CatalogView, stored: &[&SchemaObject]) -> bool {
     let is_alike = |(now, old): (&Column, &Column)| {
-        let used_now = view.objects().find(|of| Some(of.oid) == now.user_type());
+        let used_now = view.objects().find(|object| Some(object.oid) == now.user_type());
         // Fields are stored by position, so another name there would get the value of another field.
         now.name == old.name
             && now.type_name() == old.type_name()
-            && match (used_now, stored.iter().find(|of| Some(of.oid) == old.user_type())) {
+            && match (used_now, stored.iter().find(|object| Some(object.oid) == old.user_type())) {
                 (Some(now), Some(old)) => holds_values_of(now, old, view, stored),
                 (now, old) => now.is_none() && old.is_none(),
             }
@@ -431,7 +441,7 @@ fn holds_values_of(now: &SchemaObject, old: &SchemaObject, view: &CatalogView, s
             (ObjectKind::Enum(now), ObjectKind::Enum(old)) => old.iter().all(|label| now.contains(label)),
             (ObjectKind::Domain(now), ObjectKind::Domain(old)) => {
                 (old.value.not_null || !now.value.not_null)
-                    && now.checks.iter().all(|check| old.checks.iter().any(|of| of.kind == check.kind))
+                    && now.checks.iter().all(|check| old.checks.iter().any(|other| other.kind == check.kind))
             }
             _ => false,
         }

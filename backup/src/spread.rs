@@ -209,7 +209,7 @@ impl<'a> ChunkDispatcher<'a> {
 
     fn note_rejection(&mut self, node: NodeId, chunk: Option<ChunkId>, rejection: Rejection) -> Result<(), Rejection> {
         self.troubled = chunk;
-        let name = self.cluster.catalog.current().node(node).map_or_else(|| node.to_string(), |of| of.name.clone());
+        let name = self.cluster.catalog.current().node(node).map_or_else(|| node.to_string(), |node| node.name.clone());
         let at_node = |text: &str| format!("data node {name}: {text}");
         self.trouble = Some(match rejection {
             Rejection::Statement { sqlstate, message } => {
@@ -260,8 +260,10 @@ fn call(
     node: NodeId,
     request: ChunkWorkRequest,
 ) -> BoxStream<'static, Result<wire::ImageReport, Rejection>> {
-    let (channel, mut views) =
-        (cluster.address_of(node).map(|of| cluster.channels.node_channel(node, &of)), cluster.catalog.subscribe());
+    let (channel, mut views) = (
+        cluster.address_of(node).map(|address| cluster.channels.node_channel(node, &address)),
+        cluster.catalog.subscribe(),
+    );
     let reports = stream::once(async move {
         let mut client = ImagesClient::new(channel?).max_decoding_message_size(MESSAGE_BYTES_MAX);
         let answer = match request {

@@ -109,7 +109,9 @@ impl StepCatalog {
     }
 
     pub fn tables(&self) -> impl Iterator<Item = &Table> {
-        self.others.values().filter_map(|of| if let CatalogObject::Table(table) = of { Some(table) } else { None })
+        self.others
+            .values()
+            .filter_map(|object| if let CatalogObject::Table(table) = object { Some(table) } else { None })
     }
 
     pub fn chunk(&self, id: ChunkId) -> Option<&Chunk> {

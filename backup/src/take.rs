@@ -150,7 +150,7 @@ impl RunningBackup<'_> {
             let spread = ChunkDispatcher::of_captures(
                 &self.writer.runner.cluster,
                 &self.writer.lease,
-                cut.chunks().map(|of| of.id).collect(),
+                cut.chunks().map(|chunk| chunk.id).collect(),
             );
             cuts += 1;
             let mut captures = ChunkCaptures {

@@ -1,6 +1,6 @@
 //! Errors of expressions, with PostgreSQL's SQLSTATE and message. Our own functions name the SQLSTATE where they fail
-//! ([`refusal`]). Errors of Arrow, DataFusion and the `regex` crate are recognised by their text; an integer overflow
-//! in one of Arrow's kernels becomes 22003 here. Gateways and data nodes both report errors in this form.
+//! ([`function_error`]). Errors of Arrow, DataFusion and the `regex` crate are recognised by their text; an integer
+//! overflow in one of Arrow's kernels becomes 22003 here. Gateways and data nodes both report errors in this form.
 
 use std::error::Error;
 use std::fmt;
@@ -30,9 +30,12 @@ impl fmt::Display for Failure {
 impl Error for Failure {}
 
 /// A function's error, which keeps its SQLSTATE on its way through DataFusion.
-pub fn refusal(sqlstate: &'static str, message: impl Into<String>) -> DataFusionError {
+pub fn function_error(sqlstate: &'static str, message: impl Into<String>) -> DataFusionError {
     DataFusionError::External(Box::new(failure(sqlstate, message)))
 }
+
+/// The name under which programs outside this workspace know [`function_error`].
+pub use function_error as refusal;
 
 /// Rejects the types of a call's arguments. DataFusion replaces errors of coercion by a text of its own, so this one
 /// cannot carry an SQLSTATE.
@@ -174,7 +177,7 @@ pub fn of_pattern(message: &str) -> Option<Failure> {
 pub(crate) fn pattern_error(error: &regex::Error) -> DataFusionError {
     let text = error.to_string();
     let failure = of_pattern(&text).unwrap_or_else(|| failure(INVALID_REGULAR_EXPRESSION, text));
-    refusal(failure.sqlstate, failure.message)
+    function_error(failure.sqlstate, failure.message)
 }
 
 fn is_long_decimal(message: &str) -> bool {
@@ -314,7 +317,7 @@ mod tests {
 
     #[test]
     fn our_errors_keep_their_sqlstate() {
-        check(refusal("22008", "overflow: out of range"), "22008", "overflow: out of range");
+        check(function_error("22008", "overflow: out of range"), "22008", "overflow: out of range");
         assert_eq!(of_words("a message that no library has"), None);
     }
 
@@ -330,7 +333,7 @@ mod tests {
         let large = "value \"99999999999\" is out of range for type integer";
         check(cast("Cannot cast string '99999999999' to value of Int32 type"), "22003", large);
         check(cast("Can't cast value 70000 to type Int16"), "22003", "smallint out of range");
-        let nested = refusal("2201E", "cannot take logarithm of zero");
+        let nested = function_error("2201E", "cannot take logarithm of zero");
         check(arrow(ArrowError::from(nested)), "2201E", "cannot take logarithm of zero");
     }
 

@@ -11,7 +11,7 @@ use datafusion::common::{DataFusionError, Result, ScalarValue};
 use datafusion::logical_expr::ColumnarValue;
 use meridian_types::sqlstate::PROGRAM_LIMIT_EXCEEDED;
 
-use crate::failures::refusal;
+use crate::failures::function_error;
 
 /// Longest value in PostgreSQL.
 const VALUE_BYTES_MAX: usize = (1 << 30) - 1;
@@ -99,11 +99,11 @@ impl BudgetedStringBuilder {
     pub(crate) fn reserve(&mut self, bytes: usize) -> Result<()> {
         let begun = self.offsets.last().map_or(0, |start| self.bytes.len() - *start as usize);
         if begun.saturating_add(bytes) > VALUE_BYTES_MAX {
-            return Err(refusal(PROGRAM_LIMIT_EXCEEDED, "requested length too large"));
+            return Err(function_error(PROGRAM_LIMIT_EXCEEDED, "requested length too large"));
         }
         let wanted = self.bytes.len().saturating_add(bytes);
         if wanted > i32::MAX as usize {
-            return Err(refusal(PROGRAM_LIMIT_EXCEEDED, "requested length too large"));
+            return Err(function_error(PROGRAM_LIMIT_EXCEEDED, "requested length too large"));
         }
         if wanted > self.share.0 {
             self.share.grow((wanted - self.share.0).next_multiple_of(STEP_BYTES))?;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use futures::StreamExt;
-use meridian_proto::sqlstate::SYSTEM_ERROR;
+use meridian_types::sqlstate::SYSTEM_ERROR;
 use tokio::runtime::{Builder, Runtime};
 
 use crate::{Error, Options, Parameter, Report, Result, Row, WriterOptions};

@@ -5,7 +5,7 @@ use std::time::Duration;
 use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use bytes::Bytes;
-use meridian_proto::sqlstate::SQLCLIENT_UNABLE_TO_ESTABLISH_SQLCONNECTION;
+use meridian_types::sqlstate::SQLCLIENT_UNABLE_TO_ESTABLISH_SQLCONNECTION;
 
 use crate::endpoints::{DatabaseStub, EndpointPool, RetryCondition};
 use crate::error::{Error, Result};

@@ -1,7 +1,7 @@
 //! Errors of the SDK. Each has an SQLSTATE, whether it arose in the server, on the way, or in the client.
 
 use arrow::error::ArrowError;
-use meridian_proto::sqlstate::{
+use meridian_types::sqlstate::{
     CANNOT_CONNECT_NOW, DATA_EXCEPTION, DEADLOCK_DETECTED, SERIALIZATION_FAILURE,
     SQLCLIENT_UNABLE_TO_ESTABLISH_SQLCONNECTION, SQLSERVER_REJECTED_ESTABLISHMENT_OF_SQLCONNECTION,
     TOO_MANY_CONNECTIONS, TRANSACTION_RESOLUTION_UNKNOWN,

@@ -9,7 +9,7 @@ use arrow::compute::concat_batches;
 use arrow::datatypes::SchemaRef;
 use futures::stream::{self, BoxStream};
 use futures::{Stream, StreamExt, TryStreamExt};
-use meridian_proto::sqlstate::TRANSACTION_RESOLUTION_UNKNOWN;
+use meridian_types::sqlstate::TRANSACTION_RESOLUTION_UNKNOWN;
 use tokio::time::Instant;
 use tonic::Streaming;
 

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use arrow::array::{ArrayRef, AsArray, RecordBatch};
 use arrow::compute::{concat_batches, take};
 use arrow::datatypes::DataType;
-use meridian_proto::sqlstate::{INSUFFICIENT_RESOURCES, PROGRAM_LIMIT_EXCEEDED, QUERY_CANCELED};
+use meridian_types::sqlstate::{INSUFFICIENT_RESOURCES, PROGRAM_LIMIT_EXCEEDED, QUERY_CANCELED};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 use tracing::warn;

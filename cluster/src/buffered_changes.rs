@@ -265,7 +265,7 @@ mod tests {
     async fn a_read_waits_for_buffered_changes_and_fails_with_them() {
         let late = BufferedChanges::default();
         let [kept, lost] = [1, 2].map(|chunk| add(&late, chunk));
-        let read = |chunk| late.wait(ID, move |of| of == ChunkId(chunk)).now_or_never().map(|read| read.is_ok());
+        let read = |chunk| late.wait(ID, move |id| id == ChunkId(chunk)).now_or_never().map(|read| read.is_ok());
         assert_eq!([read(1), read(2), read(3)], [None, None, Some(true)]);
         assert!(kept.due().now_or_never().is_some(), "a read makes the changes due");
         kept.note_stored();

@@ -47,7 +47,7 @@ impl Cluster {
 }
 
 fn is_replaced(view: &CatalogView, node: NodeId, chunk: ChunkId) -> bool {
-    is_dead(view, node) && view.chunk(chunk).or_else(|| view.dropping(chunk)).is_some_and(|of| of.primary != node)
+    is_dead(view, node) && view.chunk(chunk).or_else(|| view.dropping(chunk)).is_some_and(|chunk| chunk.primary != node)
 }
 
 /// Whether another live node is in sync, and so leads the chunk or can.

@@ -91,7 +91,7 @@ impl From<wire::ChunkSizes> for ChunkSizes {
             bytes_after: wire.bytes_after,
             tiered_rows: wire.tiered_rows,
             tiered_bytes: wire.tiered_bytes,
-            filter_bytes: wire.filters.iter().map(|of| (ColumnId(of.column as u16), of.bytes)).collect(),
+            filter_bytes: wire.filters.iter().map(|filter| (ColumnId(filter.column as u16), filter.bytes)).collect(),
         }
     }
 }

@@ -431,7 +431,7 @@ impl Transaction {
         };
         match self.inner.cluster.outcome(to.node, request, Instant::now() + RENEW_EVERY).await {
             Ok(answer) if answer.state() == wire::OutcomeState::Aborted => {
-                Err(Rejection::Aborted("by its commit record's chunk".to_owned()))
+                Err(Rejection::Aborted("an abort was already logged for it".to_owned()))
             }
             _ => Ok(()),
         }

@@ -320,7 +320,9 @@ impl CatalogView {
             };
             is_own.then_some(key)
         };
-        self.comments.values().filter_map(move |of| Some(((known_as(of.object)?, of.column), of.text.as_str())))
+        self.comments
+            .values()
+            .filter_map(move |comment| Some(((known_as(comment.object)?, comment.column), comment.text.as_str())))
     }
 
     pub fn pending_ddls(&self) -> impl Iterator<Item = &Arc<PendingDdlEntry>> {

@@ -50,7 +50,7 @@ struct Change {
     slices: VecDeque<(RecordBatch, usize)>,
     round: Round,
     offered: Vec<(PendingKey, oneshot::Receiver<()>)>,
-    twins: DuplicateRows,
+    duplicates: DuplicateRows,
     memory: MemoryReservation,
 }
 
@@ -99,7 +99,7 @@ impl DataServiceState {
             slices: VecDeque::new(),
             round: Round::default(),
             offered: Vec::new(),
-            twins: DuplicateRows::default(),
+            duplicates: DuplicateRows::default(),
             memory: self.pending.reservation(),
         });
         Ok(Box::pin(stream::try_unfold(change, |mut change| async move {
@@ -133,7 +133,7 @@ impl Change {
         let chunks: Vec<ChunkId> = self.offered.iter().map(|((_, chunk, _), _)| *chunk).collect();
         let (node, mut views) = (self.service.node, self.service.cluster.catalog.subscribe());
         let leads_all =
-            |view: &CatalogView| chunks.iter().all(|id| view.chunk(*id).is_some_and(|of| of.primary == node));
+            |view: &CatalogView| chunks.iter().all(|id| view.chunk(*id).is_some_and(|chunk| chunk.primary == node));
         // A successor may answer the write. The rows would then stay here for ever.
         let deposed = async { views.wait_for(|view| !leads_all(view)).await.is_ok() };
         tokio::select! {
@@ -154,12 +154,12 @@ impl Change {
                 self.queue(&rows, bytes);
             }
             Some(ScanPart::Rows(rows)) => {
-                let is_spared = self.twins.spared(&hashes_of(&self.table, &rows)?);
+                let is_spared = self.duplicates.spared(&hashes_of(&self.table, &rows)?);
                 let spared = filter_record_batch(&rows, &is_spared).map_err(malformed)?;
                 self.queue(&spared, batch_bytes(&spared));
             }
             Some(statistics) => return Ok(Some(statistics)),
-            None if self.phase == Phase::Picking && !self.twins.is_empty() => {
+            None if self.phase == Phase::Picking && !self.duplicates.is_empty() => {
                 let mut call = self.call.clone();
                 while let Some(input) = call.plan.children().pop().map(Arc::clone) {
                     call.plan = input;
@@ -182,7 +182,9 @@ impl Change {
     /// Adds rows to the round. Returns their columns for RETURNING, or a violation.
     fn collect(&mut self, rows: &RecordBatch, bytes: usize) -> Result<Option<ScanPart>, Rejection> {
         self.round.bytes += bytes;
-        self.memory.try_resize(self.round.bytes + self.twins.memory_bytes()).map_err(|error| rejection_of(&error))?;
+        self.memory
+            .try_resize(self.round.bytes + self.duplicates.memory_bytes())
+            .map_err(|error| rejection_of(&error))?;
         if self.phase == Phase::Sparing {
             for (chunk, rows) in self.by_chunk(rows)? {
                 self.round.chunks.entry(chunk).or_default().inserted.push(rows);
@@ -196,7 +198,7 @@ impl Change {
         for (chunk, rows) in self.by_chunk(rows)? {
             let hashes = hashes_of(&self.table, &rows)?;
             if self.layout.spares_twins {
-                self.twins.note_picked(&hashes);
+                self.duplicates.note_picked(&hashes);
             }
             self.round.chunks.entry(chunk).or_default().add(&self.table, &self.layout, &rows, hashes)?;
         }
@@ -256,7 +258,7 @@ impl CollectedRows {
         hashes: Vec<u128>,
     ) -> Result<(), Rejection> {
         self.hashes.extend(hashes);
-        if let Some(time) = table.hypertable().and_then(|of| table.schema.position_of(of.time_column)) {
+        if let Some(time) = table.hypertable().and_then(|hypertable| table.schema.position_of(hypertable.time_column)) {
             let times = numbers_of_times(rows.column(time)).map_err(malformed)?;
             self.cover.extend(TimeCover::of(&times).ranges());
         }

@@ -108,7 +108,8 @@ impl PrimaryHandover {
         }
         self.replication.stop_following();
         self.propose(HandoverReason::Stopped, Vec::new(), self.find_peers().await).await?;
-        let left = self.cluster.catalog.current().chunks_on(self.node).filter(|of| of.primary == self.node).count();
+        let left =
+            self.cluster.catalog.current().chunks_on(self.node).filter(|chunk| chunk.primary == self.node).count();
         info!(chunks = handed_count, left, "handed over primaries before stopping");
         Ok(())
     }

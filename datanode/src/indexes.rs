@@ -53,7 +53,8 @@ fn changes(view: &CatalogView, older: &CatalogView) -> BTreeMap<TableId, Indexed
 
 fn indexes_of(table: &Table) -> IndexedColumns {
     let is_looked_up = |constraint: &&Constraint| !matches!(constraint.kind, ConstraintKind::Check(_));
-    let mut columns: Vec<_> = table.constraints.iter().filter(is_looked_up).flat_map(|of| of.columns.clone()).collect();
+    let mut columns: Vec<_> =
+        table.constraints.iter().filter(is_looked_up).flat_map(|constraint| constraint.columns.clone()).collect();
     columns.sort_unstable();
     columns.dedup();
     let key = table.primary_key().filter(|_| table.hypertable().is_none());

@@ -145,5 +145,5 @@ pub(crate) fn malformed(reason: impl std::fmt::Display) -> Rejection {
 }
 
 fn not_free() -> Rejection {
-    Rejection::Aborted("a key of its rows is locked or taken".to_owned())
+    Rejection::Aborted("an inserted key is locked or already exists".to_owned())
 }

@@ -315,7 +315,9 @@ impl DataServiceState {
             let view = self.cluster.catalog.wait_for(version, deadline).await?;
             let is_known = view.chunk(record_chunk).is_some() || view.dropping(record_chunk).is_some();
             return if is_known {
-                Err(Rejection::Unavailable("a newer view".to_owned()))
+                Err(Rejection::Unavailable(
+                    "the catalog changed during the look-up of a transaction's outcome".to_owned(),
+                ))
             } else {
                 Ok(RecordChunkAnswer::ChunkDropped)
             };

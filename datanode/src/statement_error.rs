@@ -46,7 +46,7 @@ mod tests {
         check(arrow(ArrowError::CastError("Cannot cast string 'x' to value of Int32 type".to_owned())), "22P02");
         check(arrow(ArrowError::CastError("Can't cast value 70000 to type Int16".to_owned())), "22003");
         check(DataFusionError::ResourcesExhausted("pool".to_owned()), "53200");
-        let undefined = || meridian_hyperfunctions::failures::refusal("2201E", "cannot take logarithm of zero");
+        let undefined = || meridian_hyperfunctions::failures::function_error("2201E", "cannot take logarithm of zero");
         check(undefined(), "2201E");
         check(arrow(ArrowError::from(undefined())), "2201E");
         check(DataFusionError::Execution("else".to_owned()), "XX000");

@@ -61,7 +61,7 @@ impl BroadcastJoinExec {
     /// Rejects keys whose types differ from those of the first columns of `rows`.
     pub fn try_new(input: Arc<dyn ExecutionPlan>, rows: RecordBatch, on: JoinCondition) -> Result<Self> {
         for (position, key) in on.keys.iter().enumerate() {
-            if rows.schema_ref().fields().get(position).map(|of| of.data_type())
+            if rows.schema_ref().fields().get(position).map(|field| field.data_type())
                 != Some(&key.data_type(&input.schema())?)
             {
                 return plan_err!("the sides of a broadcast join have different keys");

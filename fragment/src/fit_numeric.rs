@@ -7,7 +7,7 @@ use arrow::datatypes::DataType;
 use datafusion::common::cast::as_large_binary_array;
 use datafusion::common::{Result, internal_err, plan_err};
 use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility};
-use meridian_hyperfunctions::failures::refusal;
+use meridian_hyperfunctions::failures::function_error;
 use meridian_proto::numeric::{Numeric, decode, round};
 use meridian_proto::sqlstate::NUMERIC_VALUE_OUT_OF_RANGE;
 
@@ -40,7 +40,8 @@ impl ScalarUDFImpl for FitNumeric {
         };
         let values = values.to_array(args.number_rows)?;
         let fitted = |bytes| {
-            fit(bytes, precision, scale).ok_or_else(|| refusal(NUMERIC_VALUE_OUT_OF_RANGE, "numeric field overflow"))
+            fit(bytes, precision, scale)
+                .ok_or_else(|| function_error(NUMERIC_VALUE_OUT_OF_RANGE, "numeric field overflow"))
         };
         let decimals = as_large_binary_array(&values)?.iter().map(|value| value.map(fitted).transpose());
         let decimals = decimals.collect::<Result<Decimal128Array>>()?;

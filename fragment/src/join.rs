@@ -130,7 +130,8 @@ pub fn join_filter(
     let sources: Vec<_> = read.iter().map(|at| source(*at)).collect();
     let field = |of: &ColumnIndex| if of.side == JoinSide::Left { left } else { right }.field(of.index).clone();
     let schema = Schema::new(sources.iter().map(field).collect::<Vec<_>>());
-    let condition = substituted(condition, &|at| column(&schema, read.iter().take_while(|of| **of != at).count()))?;
+    let condition =
+        substituted(condition, &|at| column(&schema, read.iter().take_while(|position| **position != at).count()))?;
     Ok(JoinFilter::new(condition, sources, Arc::new(schema)))
 }
 

@@ -9,7 +9,7 @@ use datafusion::common::{Result, ScalarValue, internal_err};
 use datafusion::logical_expr::{
     ColumnarValue, Expr, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility,
 };
-use meridian_hyperfunctions::failures::refusal;
+use meridian_hyperfunctions::failures::function_error;
 use meridian_hyperfunctions::properties::Properties;
 use meridian_proto::sqlstate::CARDINALITY_VIOLATION;
 
@@ -74,7 +74,9 @@ pub fn only_values(lists: &ArrayRef) -> Result<ArrayRef> {
         _ if lists.is_null(row) => Ok(None),
         0 => Ok(None),
         1 => Ok(u32::try_from(lists.value_offsets()[row]).ok()),
-        _ => Err(refusal(CARDINALITY_VIOLATION, "more than one row returned by a subquery used as an expression")),
+        _ => {
+            Err(function_error(CARDINALITY_VIOLATION, "more than one row returned by a subquery used as an expression"))
+        }
     };
     let indices = (0..lists.len()).map(index).collect::<Result<UInt32Array>>()?;
     Ok(take(lists.values(), &indices, None)?)

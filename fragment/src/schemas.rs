@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn a_schema_is_the_same_whether_it_was_kept_or_not() {
+    fn cached_and_uncached_schemas_are_equal() {
         for (name, nullable) in [("a", true), ("a", false), ("c", true)] {
             let first = encode_schema(&schema(name, nullable)).unwrap();
             let again = encode_schema(&schema(name, nullable)).unwrap();

@@ -7,7 +7,7 @@ use arrow::compute::{CastOptions, cast_with_options};
 use arrow::datatypes::{DataType, Decimal128Type, Decimal256Type, i256};
 use arrow::util::display::FormatOptions;
 use datafusion::common::{DataFusionError, Result, internal_err};
-use meridian_hyperfunctions::failures::refusal;
+use meridian_hyperfunctions::failures::function_error;
 use meridian_proto::sqlstate::NUMERIC_VALUE_OUT_OF_RANGE;
 
 pub(crate) fn state_column(array: ArrayRef, state: &DataType) -> Result<ArrayRef> {
@@ -59,5 +59,5 @@ fn narrowed(sums: &ArrayRef, held: i8, wanted: &DataType) -> Result<ArrayRef> {
 }
 
 fn overflow() -> DataFusionError {
-    refusal(NUMERIC_VALUE_OUT_OF_RANGE, "numeric field overflow")
+    function_error(NUMERIC_VALUE_OUT_OF_RANGE, "numeric field overflow")
 }

@@ -45,7 +45,9 @@ enum Step<'a> {
 
 /// A fragment that returns the same states as `partial`, the top of a fragment; `None` if the leaf cannot aggregate.
 pub fn states_first(partial: &ExecPlanRef, order: &SeriesOrder) -> Result<Option<ExecPlanRef>> {
-    let Some(aggregate) = partial.downcast_ref::<AggregateExec>().filter(|of| is_plain(of)) else { return Ok(None) };
+    let Some(aggregate) = partial.downcast_ref::<AggregateExec>().filter(|aggregate| is_plain(aggregate)) else {
+        return Ok(None);
+    };
     let Some(chain) = Chain::of(aggregate.input())? else { return Ok(None) };
     let Some(functions) = chain.functions(aggregate)? else { return Ok(None) };
     let groups: Vec<_> =
@@ -57,7 +59,8 @@ pub fn states_first(partial: &ExecPlanRef, order: &SeriesOrder) -> Result<Option
     let name = |key: &JoinExprRef| key.downcast_ref::<Column>().map_or("bucket", Column::name).to_owned();
     let named = keys.iter().map(|key| (Arc::clone(key), name(key)));
     let first = aggregated(AggregateMode::Partial, named.collect(), &functions, chain.base, chain.base.schema())?;
-    let Some(states) = choose_scan_strategy(&first, order)?.filter(|of| of.is::<BucketAggregateExec>()) else {
+    let Some(states) = choose_scan_strategy(&first, order)?.filter(|strategy| strategy.is::<BucketAggregateExec>())
+    else {
         return Ok(None);
     };
 
@@ -119,7 +122,8 @@ impl<'a> Chain<'a> {
             return Ok(Some(chain));
         }
         let Some(projection) = plan.downcast_ref::<ProjectionExec>() else { return Ok(None) };
-        chain.outputs = projection.expr().iter().map(|of| chain.numbered(&of.expr)).collect::<Result<_>>()?;
+        chain.outputs =
+            projection.expr().iter().map(|projected| chain.numbered(&projected.expr)).collect::<Result<_>>()?;
         Ok(Some(chain))
     }
 
@@ -150,8 +154,9 @@ impl<'a> Chain<'a> {
     fn functions(&self, aggregate: &AggregateExec) -> Result<Option<Vec<Arc<AggregateFunctionExpr>>>> {
         let mut functions = Vec::new();
         for function in aggregate.aggr_expr() {
-            let arguments: Vec<_> = function.expressions().iter().map(|of| self.numbered(of)).collect::<Result<_>>()?;
-            let is_of_base = arguments.iter().all(|of| self.is_of_base(of));
+            let arguments: Vec<_> =
+                function.expressions().iter().map(|argument| self.numbered(argument)).collect::<Result<_>>()?;
+            let is_of_base = arguments.iter().all(|argument| self.is_of_base(argument));
             match function.with_new_expressions(arguments, Vec::new()).filter(|_| is_of_base) {
                 Some(function) => functions.push(Arc::new(function)),
                 None => return Ok(None),
@@ -171,8 +176,9 @@ impl<'a> Chain<'a> {
     /// a bucket.
     fn keys(&self, groups: &[JoinExprRef], order: &SeriesOrder) -> Vec<JoinExprRef> {
         let (schema, sources) = (self.base.schema(), crate::trace::trace(self.base).map(|trace| trace.columns));
-        let is_series =
-            |at: &usize| sources.as_ref().and_then(|of| of[*at]).is_some_and(|of| order.segment_by.contains(&of));
+        let is_series = |at: &usize| {
+            sources.as_ref().and_then(|sources| sources[*at]).is_some_and(|column| order.segment_by.contains(&column))
+        };
         let is_whole = |group: &&JoinExprRef| self.is_of_base(group) && !columns_read(group).iter().all(is_series);
         let (whole, others): (Vec<_>, Vec<_>) = groups.iter().partition(is_whole);
         let read = self.conditions().chain(others).flat_map(columns_read).filter(|at| *at < schema.fields().len());
@@ -195,12 +201,12 @@ struct JoinedStates {
 
 impl JoinedStates {
     fn place(&self, number: usize) -> usize {
-        self.columns.iter().take_while(|of| position_of(of) != Some(number)).count()
+        self.columns.iter().take_while(|column| position_of(column) != Some(number)).count()
     }
 
     fn local(&self, expr: &JoinExprRef) -> Result<JoinExprRef> {
         let schema = self.plan.schema();
-        match self.columns.iter().position(|of| of == expr) {
+        match self.columns.iter().position(|column| column == expr) {
             Some(at) => Ok(column(&schema, at)),
             None => substituted(expr, &|number| column(&schema, self.place(number))),
         }

@@ -63,7 +63,7 @@ impl StatisticsExec {
     #[must_use]
     pub fn new(input: ExecPlanRef, steps: SampleSteps) -> Self {
         let mut fields: Vec<_> =
-            input.schema().fields().iter().map(|of| Field::clone(of).with_nullable(true)).collect();
+            input.schema().fields().iter().map(|field| Field::clone(field).with_nullable(true)).collect();
         fields.push(Field::new("meridian.sketches", DataType::Binary, true));
         let properties = PlanProperties::new(
             EquivalenceProperties::new(Arc::new(Schema::new(fields))),
@@ -153,7 +153,7 @@ impl StatisticsStream {
 
     fn last_row(&self) -> Result<RecordBatch> {
         let mut columns: Vec<_> =
-            self.input.schema().fields().iter().map(|of| new_null_array(of.data_type(), 1)).collect();
+            self.input.schema().fields().iter().map(|field| new_null_array(field.data_type(), 1)).collect();
         columns.push(Arc::new(BinaryArray::from_iter_values([[
             &self.sketches.rows.to_le_bytes()[..],
             &self.sketches.registers,

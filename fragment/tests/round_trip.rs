@@ -440,7 +440,7 @@ fn a_foreign_operator_is_rejected_by_name() {
 }
 
 #[test]
-fn foreign_bytes_are_refused_by_name() {
+fn foreign_bytes_are_rejected_by_name() {
     let row = |value: i64| CONTEXT.read_empty().unwrap().select([lit(value).alias("value")]).unwrap();
     let foreign = plan(row(1).union(row(2)));
     let bytes = datafusion_proto::bytes::physical_plan_to_bytes(foreign).unwrap();

@@ -364,7 +364,7 @@ impl Shared {
         match self.identity_file.save(&identity) {
             // If this write fails, the directory only keeps more starts than it needs.
             Err(error) if was_joined => {
-                tracing::warn!(%error, "could not record that the cluster knows this start");
+                tracing::warn!(%error, "could not save the acknowledged incarnation in the identity file");
                 Ok(())
             }
             saved => saved,

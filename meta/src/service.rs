@@ -154,7 +154,10 @@ impl Meta for MetaService {
     }
 
     async fn past(&self, request: Request<wire::PastRequest>) -> HandlerResult<wire::PastResponse> {
-        let question = request.into_inner().question.ok_or_else(|| Rejection::Protocol("no question".to_owned()))?;
+        let question = request
+            .into_inner()
+            .question
+            .ok_or_else(|| Rejection::Protocol("the time index request is empty".to_owned()))?;
         Ok(Response::new(self.expect_running()?.past(question).await?))
     }
 

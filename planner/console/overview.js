@@ -161,7 +161,7 @@ function state(node) {
     "",
     badge(node.state === "active" ? "good" : node.state === "down" ? "bad" : "warn", node.state),
     left < CERTIFICATE_WARNING_MS &&
-      badge("warn", left > 0 ? `certificate ends in ${duration(left)}` : "certificate has ended"),
+      badge("warn", left > 0 ? `certificate expires in ${duration(left)}` : "certificate has expired"),
   );
 }
 

@@ -102,7 +102,10 @@ impl Database {
     #[must_use]
     pub fn settings_of(&self, role: &Role) -> Vec<(String, String)> {
         let of = |role: RoleId| {
-            self.settings.iter().filter(move |of| of.role == role).map(|of| (of.name.clone(), of.value.clone()))
+            self.settings
+                .iter()
+                .filter(move |setting| setting.role == role)
+                .map(|setting| (setting.name.clone(), setting.value.clone()))
         };
         of(EVERYBODY).chain(role.settings.iter().cloned()).chain(of(role.id)).collect()
     }

@@ -46,7 +46,8 @@ pub fn key_hashes(
     seed: u64,
 ) -> Result<Vec<Option<u128>>, ArrowError> {
     let columns: Vec<ArrayRef> = columns.iter().map(|(values, sql_type)| canonical(values, sql_type)).collect();
-    let converter = RowConverter::new(columns.iter().map(|of| SortField::new(of.data_type().clone())).collect())?;
+    let converter =
+        RowConverter::new(columns.iter().map(|column| SortField::new(column.data_type().clone())).collect())?;
     let rows = converter.convert_columns(&columns)?;
     let nulls: Vec<_> = columns.iter().filter(|_| !nulls_equal).filter_map(|column| column.logical_nulls()).collect();
     let is_null = |row: usize| nulls.iter().any(|nulls| nulls.is_null(row));

@@ -196,7 +196,7 @@ impl SchemaObject {
         match &self.kind {
             ObjectKind::Sequence(sequence) => sequence.owner.map(|(table, _)| table),
             ObjectKind::Trigger(trigger) => Some(trigger.table),
-            ObjectKind::View(view) => view.materialized.map(|of| of.table),
+            ObjectKind::View(view) => view.materialized.map(|storage| storage.table),
             _ => None,
         }
     }

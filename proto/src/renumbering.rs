@@ -46,7 +46,9 @@ impl OidMapping {
     pub fn object(&self, mut object: SchemaObject) -> SchemaObject {
         object.oid = self.of(object.oid);
         match &mut object.kind {
-            ObjectKind::Sequence(sequence) => sequence.owner.iter_mut().for_each(|of| of.0 = self.of_table(of.0)),
+            ObjectKind::Sequence(sequence) => {
+                sequence.owner.iter_mut().for_each(|owner| owner.0 = self.of_table(owner.0))
+            }
             ObjectKind::View(view) => {
                 if let Some(aggregate) = &mut view.continuous {
                     aggregate.materialization = self.of_table(aggregate.materialization);

@@ -161,8 +161,9 @@ impl Table {
     pub fn check_keys(&self) -> Result<(), Rejection> {
         let Some(hypertable) = self.hypertable() else { return Ok(()) };
         let space = hypertable.space.iter().map(|dimension| dimension.column);
-        let is_missing =
-            |id: &ColumnId| self.constraints.iter().any(|of| of.key().is_some() && !of.columns.contains(id));
+        let is_missing = |id: &ColumnId| {
+            self.constraints.iter().any(|constraint| constraint.key().is_some() && !constraint.columns.contains(id))
+        };
         let missing = std::iter::once(hypertable.time_column).chain(space).find(is_missing);
         let Some(column) = missing.and_then(|id| self.schema.column(id)) else { return Ok(()) };
         let message =
@@ -267,9 +268,12 @@ impl Hypertable {
     /// The dimensions after the first, as users see them.
     #[must_use]
     pub fn further_dimensions(&self) -> Vec<Dimension> {
-        let undeclared = self.space.iter().filter(|space| self.declared.iter().all(|of| of.column != space.column));
         let undeclared =
-            undeclared.map(|of| Dimension { column: of.column, division: DimensionDivision::Partitions(of.cells) });
+            self.space.iter().filter(|space| self.declared.iter().all(|dimension| dimension.column != space.column));
+        let undeclared = undeclared.map(|dimension| Dimension {
+            column: dimension.column,
+            division: DimensionDivision::Partitions(dimension.cells),
+        });
         self.declared.iter().copied().chain(undeclared).collect()
     }
 

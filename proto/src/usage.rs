@@ -113,7 +113,7 @@ mod tests {
             counts.add(&TableUsage { database, table, inserted: 5, ..TableUsage::default() });
         }
         counts.fold_dropped(|database| database.0 == 1, |table| table.0 == 10);
-        let left: Vec<_> = counts.all().map(|of| (of.database, of.table, of.inserted)).collect();
+        let left: Vec<_> = counts.all().map(|counts| (counts.database, counts.table, counts.inserted)).collect();
         assert_eq!(left, [(0, 0, 5), (1, 0, 10), (1, 10, 5)]);
     }
 }

@@ -181,7 +181,10 @@ impl CertificateAuthority {
     }
 
     fn record(&self, issued: &[IssuedCertificate]) -> Result<(), CommandFailure> {
-        let lines: Vec<_> = issued.iter().map(|of| format!("{} {} {}\n", of.serial, of.revoked_s, of.name)).collect();
+        let lines: Vec<_> = issued
+            .iter()
+            .map(|certificate| format!("{} {} {}\n", certificate.serial, certificate.revoked_s, certificate.name))
+            .collect();
         write_private(&self.directory.join(ISSUED_FILE), &lines.concat())
     }
 }

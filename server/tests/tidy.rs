@@ -12,7 +12,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("fragment", &["proto", "hyperfunctions"]),
     ("client/derive", &[]),
     ("cluster", &["proto"]),
-    ("client", &["proto", "cluster", "derive"]),
+    ("client", &["types", "cluster", "derive"]),
     ("store", &["proto"]),
     ("backup", &["proto", "cluster", "store"]),
     ("meta", &["proto", "cluster"]),

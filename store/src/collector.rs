@@ -32,7 +32,7 @@ pub struct GarbageObjects {
     upto: u64,
     paths: Vec<Path>,
     late: Vec<u64>,
-    /// The claims of numbers of which nothing is left.
+    /// Reservations of backup numbers that have no objects left.
     claims: Vec<NumberClaim>,
     ownership: BackupOwnership,
     pub bytes: u64,
@@ -73,7 +73,7 @@ impl BlobStore {
                 format!("{rejection}; if this lasts, drop the backup \"{name}\""),
             ));
         }
-        if let Some(needed) = needed.filter(|needed| listing.backups.iter().all(|of| of.number() != *needed)) {
+        if let Some(needed) = needed.filter(|needed| listing.backups.iter().all(|backup| backup.number() != *needed)) {
             return Err(failure(DATA_CORRUPTED, format!("{} does not list backup {needed}", self.url)));
         }
         // A backup of another timeline names no exclusive object, and may be dropped while it is read.

@@ -112,7 +112,7 @@ impl StagedFileState {
             0 => Ok(()),
             // A wait takes the file's error away from the later sync, so only a missing call is forgiven.
             _ => Some(io::Error::last_os_error())
-                .filter(|of| of.kind() != io::ErrorKind::Unsupported)
+                .filter(|error| error.kind() != io::ErrorKind::Unsupported)
                 .map_or(Ok(()), Err),
         }
     }

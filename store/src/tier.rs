@@ -161,7 +161,10 @@ fn root(cluster: ClusterId) -> Path {
 
 fn sweep(root: &std::path::Path, age: Duration) -> std::io::Result<()> {
     let is_old = |entry: &std::fs::DirEntry| {
-        entry.metadata().and_then(|of| of.modified()).is_ok_and(|time| time.elapsed().is_ok_and(|since| since > age))
+        entry
+            .metadata()
+            .and_then(|metadata| metadata.modified())
+            .is_ok_and(|time| time.elapsed().is_ok_and(|since| since > age))
     };
     for directory in std::fs::read_dir(root)?.flatten().filter(is_old) {
         for file in std::fs::read_dir(directory.path()).into_iter().flatten().flatten() {

@@ -63,7 +63,8 @@ mod tests {
         let values = [-f64::NAN, f64::from_bits(f64::NAN.to_bits() + 1), -0.0].map(Some);
         let lists: ArrayRef = Arc::new(ListArray::from_iter_primitive::<Float64Type, _, _>([Some(values)]));
         let elements = lists.with_one_nan().as_list::<i32>().value(0);
-        let bits: Vec<u64> = elements.as_primitive::<Float64Type>().values().iter().map(|of| of.to_bits()).collect();
+        let bits: Vec<u64> =
+            elements.as_primitive::<Float64Type>().values().iter().map(|value| value.to_bits()).collect();
         assert_eq!(bits, [f64::NAN, f64::NAN, -0.0].map(f64::to_bits));
     }
 }

@@ -19,7 +19,7 @@ use datafusion::logical_expr::{
 use meridian_types::nan::CanonicalNan;
 use meridian_types::sqlstate::NUMERIC_VALUE_OUT_OF_RANGE;
 
-use crate::failures::{no_such_function, refusal};
+use crate::failures::{function_error, no_such_function};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct DeviationKind {
@@ -119,7 +119,7 @@ impl VarianceMoments {
 }
 
 fn overflow() -> datafusion::common::DataFusionError {
-    refusal(NUMERIC_VALUE_OUT_OF_RANGE, "value out of range: overflow")
+    function_error(NUMERIC_VALUE_OUT_OF_RANGE, "value out of range: overflow")
 }
 
 impl AggregateUDFImpl for Deviation {

@@ -14,7 +14,7 @@ use datafusion::logical_expr::function::StateFieldsArgs;
 use datafusion::logical_expr::utils::format_state_name;
 use meridian_types::sqlstate::DATETIME_FIELD_OVERFLOW;
 
-use crate::failures::refusal;
+use crate::failures::function_error;
 use crate::time::dates::{interval_of, sum};
 use crate::time::intervals::negate;
 use crate::time::times::{divide_one, interval_key};
@@ -81,7 +81,7 @@ impl IntervalSum {
 }
 
 fn out_of_range() -> DataFusionError {
-    refusal(DATETIME_FIELD_OVERFLOW, "interval out of range")
+    function_error(DATETIME_FIELD_OVERFLOW, "interval out of range")
 }
 
 impl Accumulator for IntervalSum {

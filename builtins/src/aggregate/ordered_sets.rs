@@ -17,7 +17,7 @@ use meridian_types::SqlType;
 use meridian_types::nan::CanonicalNan;
 use meridian_types::sqlstate::{DATETIME_FIELD_OVERFLOW, NUMERIC_VALUE_OUT_OF_RANGE};
 
-use crate::failures::{no_such_function, refusal};
+use crate::failures::{function_error, no_such_function};
 use crate::json::order::orders;
 use crate::number::numerics::{UNLIMITED, keys};
 use crate::time::dates::sum;
@@ -195,7 +195,8 @@ impl OrderedSetAccumulator {
 
     /// Floats, partially sorted: only the values around the quantile `fraction` are in place. Takes linear time.
     fn near(&self, fraction: f64) -> ArrayRef {
-        let parts: Vec<&[f64]> = self.values.iter().map(|of| &of.as_primitive::<Float64Type>().values()[..]).collect();
+        let parts: Vec<&[f64]> =
+            self.values.iter().map(|array| &array.as_primitive::<Float64Type>().values()[..]).collect();
         let mut values = parts.concat();
         let order = |a: &f64, b: &f64| if self.is_descending { b.total_cmp(a) } else { a.total_cmp(b) };
         // Both kinds of percentile read only the value at this place and the next one.
@@ -298,7 +299,7 @@ impl Accumulator for OrderedSetAccumulator {
 fn percentiles(kind: OrderedSetKind, sorted: &ArrayRef, fractions: &[Option<f64>]) -> Result<ArrayRef> {
     for fraction in fractions.iter().flatten() {
         if !(0.0..=1.0).contains(fraction) {
-            return Err(refusal(
+            return Err(function_error(
                 NUMERIC_VALUE_OUT_OF_RANGE,
                 format!("percentile value {fraction} is not between 0 and 1"),
             ));
@@ -333,7 +334,7 @@ fn between(sorted: &ArrayRef, fractions: &[Option<f64>]) -> Result<ArrayRef> {
             (values.value(before), values.value(behind));
         let distance = negate(before).and_then(|before| sum(behind, before));
         let found = distance.and_then(|distance| multiply_one(distance, part)).and_then(|part| sum(before, part));
-        found.ok_or_else(|| refusal(DATETIME_FIELD_OVERFLOW, "interval out of range"))
+        found.ok_or_else(|| function_error(DATETIME_FIELD_OVERFLOW, "interval out of range"))
     };
     let found = places.map(|place| place.map(value).transpose()).collect::<Result<IntervalMonthDayNanoArray>>()?;
     Ok(Arc::new(found))

@@ -11,7 +11,7 @@ use datafusion::logical_expr::{Accumulator, EmitTo, GroupsAccumulator};
 use datafusion_functions_aggregate_common::aggregate::groups_accumulator::prim_op::PrimitiveGroupsAccumulator;
 use meridian_types::sqlstate::NUMERIC_VALUE_OUT_OF_RANGE;
 
-use crate::failures::refusal;
+use crate::failures::function_error;
 
 /// Most digits with which ten billion values can be added in 128 bits.
 const NARROW_DIGITS_MAX: u8 = 28;
@@ -37,7 +37,7 @@ fn widened(values: &ArrayRef, wide: &DataType) -> ArrayRef {
 /// The sum of each group within a batch, or NULL for a group without rows. `None` if a value is NULL, or 128 bits do
 /// not suffice.
 fn narrow_sums(values: &ArrayRef, groups: &[usize], group_count: usize) -> Option<ArrayRef> {
-    let values = values.as_primitive_opt::<Decimal128Type>().filter(|of| of.null_count() == 0)?;
+    let values = values.as_primitive_opt::<Decimal128Type>().filter(|array| array.null_count() == 0)?;
     let (mut sums, mut has_rows) = (vec![0_i128; group_count], vec![false; group_count]);
     for (value, group) in values.values().iter().zip(groups) {
         sums[*group] = sums[*group].checked_add(*value)?;
@@ -47,7 +47,7 @@ fn narrow_sums(values: &ArrayRef, groups: &[usize], group_count: usize) -> Optio
 }
 
 fn narrowed(sum: i256) -> Result<i128> {
-    sum.to_i128().ok_or_else(|| refusal(NUMERIC_VALUE_OUT_OF_RANGE, "numeric field overflow"))
+    sum.to_i128().ok_or_else(|| function_error(NUMERIC_VALUE_OUT_OF_RANGE, "numeric field overflow"))
 }
 
 /// The sum of all rows, or of the frame of a window.
@@ -68,7 +68,7 @@ impl WideSum {
 
     /// Sum and number of the values that are not NULL.
     fn of(&self, values: &[ArrayRef]) -> Result<(i256, u64)> {
-        if let Some(narrow) = values[0].as_primitive_opt::<Decimal128Type>().filter(|of| of.null_count() == 0)
+        if let Some(narrow) = values[0].as_primitive_opt::<Decimal128Type>().filter(|array| array.null_count() == 0)
             && let Some(sum) = narrow.values().iter().try_fold(0_i128, |sum, value| sum.checked_add(*value))
         {
             return Ok((i256::from_i128(sum), narrow.len() as u64));

@@ -21,7 +21,7 @@ use meridian_types::SqlType;
 use meridian_types::sqlstate::{ARRAY_SUBSCRIPT_ERROR, NULL_VALUE_NOT_ALLOWED};
 
 use crate::array::arrays::shapes;
-use crate::failures::{no_such_function, refusal};
+use crate::failures::{function_error, no_such_function};
 use crate::number::numerics::{UNLIMITED, keys};
 use crate::properties::Properties;
 use crate::string_budget::column_of;
@@ -319,7 +319,7 @@ fn trimmed(lists: &ListArray, counts: &ArrayRef) -> Result<ArrayRef> {
             Some(kept) => Ok(Some(elements.take(kept).collect())),
             None => {
                 let message = format!("number of elements to trim must be between 0 and {}", elements.len());
-                Err(refusal(ARRAY_SUBSCRIPT_ERROR, message))
+                Err(function_error(ARRAY_SUBSCRIPT_ERROR, message))
             }
         }
     })
@@ -365,7 +365,7 @@ fn positions_of_first(lists: &ListArray, values: &ArrayRef, starts: Option<&Arra
         let skipped = match starts {
             _ if lists.is_null(row) => return Ok(None),
             Some(starts) if starts.is_null(row) => {
-                return Err(refusal(NULL_VALUE_NOT_ALLOWED, "initial position must not be null"));
+                return Err(function_error(NULL_VALUE_NOT_ALLOWED, "initial position must not be null"));
             }
             Some(starts) => usize::try_from(starts.value(row).saturating_sub(1)).unwrap_or(0),
             None => 0,

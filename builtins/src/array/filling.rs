@@ -14,7 +14,7 @@ use meridian_types::sqlstate::{
     ARRAY_SUBSCRIPT_ERROR, FEATURE_NOT_SUPPORTED, NULL_VALUE_NOT_ALLOWED, PROGRAM_LIMIT_EXCEEDED,
 };
 
-use crate::failures::refusal;
+use crate::failures::function_error;
 use crate::string_budget::{check_bytes, column_of};
 
 /// PostgreSQL's limit for the elements of an array.
@@ -108,7 +108,7 @@ impl ArrayFillFunction {
         let (start, old) = (picks.all.len(), span_of(&columns[0], row));
         picks.all.extend(old.clone().map(|at| (OLD, at)));
         if columns[2..].iter().any(|bound| bound.is_null(row)) {
-            return Err(refusal(NULL_VALUE_NOT_ALLOWED, "array subscript in assignment must not be null"));
+            return Err(function_error(NULL_VALUE_NOT_ALLOWED, "array subscript in assignment must not be null"));
         }
         let bound = |at: usize| i64::from(columns[at].as_primitive::<Int32Type>().value(row));
         let (first, last, new) = match self.kind {
@@ -146,7 +146,7 @@ impl ElementRefs {
     fn grow(&mut self, start: usize, length: usize, with: ElementRef) -> Result<()> {
         if length > ELEMENTS_MAX {
             let message = format!("array size exceeds the maximum allowed ({ELEMENTS_MAX})");
-            return Err(refusal(PROGRAM_LIMIT_EXCEEDED, message));
+            return Err(function_error(PROGRAM_LIMIT_EXCEEDED, message));
         }
         check_bytes((start + length).saturating_mul(self.bytes), 1)?;
         self.all.resize(start + length, with);
@@ -167,7 +167,7 @@ fn length_of(columns: &[ArrayRef], row: usize) -> Result<usize> {
             return Err(wrong("wrong number of array subscripts"));
         }
         let numbers = list.and_then(|list| list.as_primitive::<Int32Type>().iter().collect::<Option<Vec<_>>>());
-        numbers.ok_or_else(|| refusal(NULL_VALUE_NOT_ALLOWED, "dimensions and lower bounds cannot be null"))
+        numbers.ok_or_else(|| function_error(NULL_VALUE_NOT_ALLOWED, "dimensions and lower bounds cannot be null"))
     };
     let (lengths, starts) = (numbers(&columns[0])?, columns.get(1).map(numbers).transpose()?);
     match (lengths.as_slice(), starts.as_deref()) {
@@ -175,14 +175,14 @@ fn length_of(columns: &[ArrayRef], row: usize) -> Result<usize> {
         _ if lengths.is_empty() || lengths.contains(&0) => Ok(0),
         ([length], None | Some([1])) => Ok(usize::try_from(*length).unwrap_or(usize::MAX)),
         ([_], _) => Err(other_start()),
-        _ => Err(refusal(FEATURE_NOT_SUPPORTED, "arrays of several dimensions are not supported")),
+        _ => Err(function_error(FEATURE_NOT_SUPPORTED, "arrays of several dimensions are not supported")),
     }
 }
 
 fn wrong(message: &str) -> DataFusionError {
-    refusal(ARRAY_SUBSCRIPT_ERROR, message)
+    function_error(ARRAY_SUBSCRIPT_ERROR, message)
 }
 
 fn other_start() -> DataFusionError {
-    refusal(FEATURE_NOT_SUPPORTED, "arrays that do not start at index 1 are not supported")
+    function_error(FEATURE_NOT_SUPPORTED, "arrays that do not start at index 1 are not supported")
 }

@@ -31,7 +31,7 @@ use self::time_template::{TemplateNode, parse};
 use self::time_writing::BrokenDownTime;
 use meridian_types::zone::ZoneRules;
 
-use crate::failures::refusal;
+use crate::failures::function_error;
 use crate::form::{FormType, FunctionForm, all_valid, functions as of_forms, strings_of};
 use crate::number::numerics::{NumericColumn, collect};
 use crate::time::ages::of_seconds;
@@ -109,7 +109,9 @@ fn zone_of(columns: &[ArrayRef], row: usize) -> Result<ZoneRules> {
     let Some(zones) = columns.get(2).map(strings_of) else { return Ok(ZoneRules::UTC) };
     match ZoneRules::parse(zones.value(row)) {
         Some(zone) => Ok(zone),
-        None => Err(refusal(INVALID_PARAMETER_VALUE, format!("time zone \"{}\" not recognized", zones.value(row)))),
+        None => {
+            Err(function_error(INVALID_PARAMETER_VALUE, format!("time zone \"{}\" not recognized", zones.value(row))))
+        }
     }
 }
 

@@ -5,7 +5,7 @@ use meridian_types::numeric::{BigNatural, Decimal, Numeric};
 use meridian_types::sqlstate::{FEATURE_NOT_SUPPORTED, INVALID_TEXT_REPRESENTATION};
 
 use super::number_template::{NumberPattern, NumberTemplate};
-use crate::failures::refusal;
+use crate::failures::function_error;
 use crate::number::numerics::numeric_error;
 
 /// Scale of the power of ten by which PostgreSQL multiplies for `V`.
@@ -21,7 +21,7 @@ pub(super) fn read(text: &str, template: &NumberTemplate) -> Result<Numeric> {
         None
     };
     if let Some(message) = rejected {
-        return Err(refusal(FEATURE_NOT_SUPPORTED, message));
+        return Err(function_error(FEATURE_NOT_SUPPORTED, message));
     }
     let mut reader = Reader { text, place: 0, template, sign: None, digits: String::new(), point: None };
     for pattern in &template.patterns {
@@ -149,7 +149,7 @@ impl Reader<'_> {
     fn value(&self) -> Result<Numeric> {
         if self.digits.is_empty() {
             let sign = self.sign.unwrap_or(' ');
-            return Err(refusal(
+            return Err(function_error(
                 INVALID_TEXT_REPRESENTATION,
                 format!("invalid input syntax for type numeric: \"{sign}\""),
             ));

@@ -5,7 +5,7 @@ use datafusion::common::{DataFusionError, Result};
 use meridian_types::sqlstate::SYNTAX_ERROR;
 
 use super::time_template::LetterCase;
-use crate::failures::refusal;
+use crate::failures::function_error;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum NumberPattern {
@@ -72,7 +72,7 @@ const WORDS: &[&str] =
     &[",", ".", "0", "9", "B", "C", "D", "EEEE", "FM", "G", "L", "MI", "PL", "PR", "RN", "SG", "SP", "S", "TH", "V"];
 
 fn wrong(message: &str) -> DataFusionError {
-    refusal(SYNTAX_ERROR, message)
+    function_error(SYNTAX_ERROR, message)
 }
 
 impl NumberTemplate {

@@ -10,7 +10,7 @@ use meridian_types::sqlstate::{FEATURE_NOT_SUPPORTED, NUMERIC_VALUE_OUT_OF_RANGE
 use super::number_template::{NumberPattern, NumberTemplate, SignAnchor};
 use super::time_template::LetterCase;
 use super::time_writing::ordinal_ending;
-use crate::failures::refusal;
+use crate::failures::function_error;
 
 /// The largest number that has a Roman numeral.
 const ROMAN_MAX: i64 = 3999;
@@ -30,7 +30,7 @@ pub(super) fn write_numeric(value: &Numeric, template: &NumberTemplate) -> Resul
         Numeric::NegInfinity => (f64::NEG_INFINITY, "infinity"),
     };
     if template.is_roman {
-        return Err(refusal(FEATURE_NOT_SUPPORTED, format!("cannot convert {name} to integer")));
+        return Err(function_error(FEATURE_NOT_SUPPORTED, format!("cannot convert {name} to integer")));
     }
     write_float(special, usize::MAX, template)
 }
@@ -55,7 +55,7 @@ impl Decimal {
         if template.is_roman {
             let whole = self.rounded(0, 0).signed();
             let whole =
-                whole.parse::<i32>().map_err(|_| refusal(NUMERIC_VALUE_OUT_OF_RANGE, "integer out of range"))?;
+                whole.parse::<i32>().map_err(|_| function_error(NUMERIC_VALUE_OUT_OF_RANGE, "integer out of range"))?;
             return Ok(write_roman(whole.into(), template));
         }
         if template.is_scientific {

@@ -10,7 +10,7 @@ use meridian_types::zone::ZoneRules;
 
 use super::time_template::{TemplateField, TemplateNode, TemplatePart, is_blank, is_separator};
 use super::time_writing::{DAYS, JULIAN_EPOCH, MONTHS, ROMAN_MONTHS, SHORT_LETTERS, iso_week_start};
-use crate::failures::refusal;
+use crate::failures::function_error;
 use crate::time::intervals::out_of_range;
 
 const DAYS_TO_2000: i64 = 10_957;
@@ -102,12 +102,12 @@ impl ParsedDateTime {
     /// Days since 1970-01-01.
     pub(super) fn date(&self, text: &str) -> Result<i32> {
         let days = i32::try_from(self.days).ok().filter(|_| DAYS_RANGE.contains(&self.days));
-        days.ok_or_else(|| refusal(DATETIME_FIELD_OVERFLOW, format!("date out of range: \"{text}\"")))
+        days.ok_or_else(|| function_error(DATETIME_FIELD_OVERFLOW, format!("date out of range: \"{text}\"")))
     }
 }
 
 fn invalid(message: impl Into<String>) -> DataFusionError {
-    refusal(INVALID_DATETIME_FORMAT, message)
+    function_error(INVALID_DATETIME_FORMAT, message)
 }
 
 pub(super) fn read(text: &str, template: &[TemplateNode]) -> Result<ParsedDateTime> {
@@ -234,7 +234,7 @@ impl Reader<'_> {
             }
             TemplatePart::ZoneName | TemplatePart::Offset => {
                 let message = format!("formatting field \"{}\" is only supported in to_char", field.keyword);
-                return Err(refusal(FEATURE_NOT_SUPPORTED, message));
+                return Err(function_error(FEATURE_NOT_SUPPORTED, message));
             }
             TemplatePart::ZoneHour => self.zone_sign(),
             TemplatePart::YearWithComma => {
@@ -341,7 +341,7 @@ impl Reader<'_> {
         }
         if i32::try_from(value).is_err() {
             let message = format!("value for \"{}\" in source string is out of range", field.keyword);
-            return Err(refusal(DATETIME_FIELD_OVERFLOW, message));
+            return Err(function_error(DATETIME_FIELD_OVERFLOW, message));
         }
         self.place += blanks + length;
         Ok((value, self.place - start))
@@ -445,13 +445,14 @@ fn near_2020(year: i64) -> i64 {
 
 impl Parts {
     fn moment(&self, text: &str) -> Result<ParsedDateTime> {
-        let overflow = || refusal(DATETIME_FIELD_OVERFLOW, format!("date/time field value out of range: \"{text}\""));
+        let overflow =
+            || function_error(DATETIME_FIELD_OVERFLOW, format!("date/time field value out of range: \"{text}\""));
         let us = self.time_us()?;
         let date = self.date()?;
         let offset_seconds = match self.zone_sign {
             0 => None,
             _ if !(0..=ZONE_HOURS_MAX).contains(&self.zone_hour) || !(0..60).contains(&self.zone_minute) => {
-                return Err(refusal(
+                return Err(function_error(
                     INVALID_TIME_ZONE_DISPLACEMENT_VALUE,
                     format!("time zone displacement out of range: \"{text}\""),
                 ));

@@ -8,7 +8,7 @@ use meridian_types::time::US_PER_DAY;
 use meridian_types::zone::ZoneRules;
 
 use super::time_template::{LetterCase, TemplateField, TemplateNode, TemplatePart};
-use crate::failures::refusal;
+use crate::failures::function_error;
 use crate::time::intervals::out_of_range;
 
 pub(super) const MONTHS: [&str; 12] = [
@@ -106,7 +106,7 @@ impl BrokenDownTime {
 
     fn field(&self, field: &TemplateField) -> Result<String> {
         if self.is_interval && is_of_dates(field.part) {
-            return Err(refusal(INVALID_DATETIME_FORMAT, "invalid format specification for an interval value"));
+            return Err(function_error(INVALID_DATETIME_FORMAT, "invalid format specification for an interval value"));
         }
         Ok(match self.name(field) {
             Some(name) => name,

@@ -10,7 +10,7 @@ use meridian_types::sqlstate::{INVALID_PARAMETER_VALUE, INVALID_TEXT_REPRESENTAT
 
 use super::edit::element_place;
 use super::value::{JsonTree, QuotedString, find_key, parse};
-use crate::failures::refusal;
+use crate::failures::function_error;
 use crate::form::{FormType, FunctionForm, functions as of_forms, strings_of};
 use crate::string_budget::{BudgetedStringBuilder, check_bytes};
 
@@ -29,7 +29,7 @@ fn assigned(columns: &[ArrayRef]) -> Result<ArrayRef> {
             continue;
         };
         if steps.null_count() > 0 {
-            return Err(refusal(NULL_VALUE_NOT_ALLOWED, "jsonb subscript in assignment must not be null"));
+            return Err(function_error(NULL_VALUE_NOT_ALLOWED, "jsonb subscript in assignment must not be null"));
         }
         let (mut whole, mut text) = (parse(whole)?, String::new());
         *place_of(&mut whole, &strings_of(&steps).iter().flatten().collect::<Vec<_>>())? =
@@ -55,9 +55,9 @@ fn place_of<'v, 'a>(mut value: &'v mut JsonTree<'a>, steps: &[&str]) -> Result<&
             }
             (JsonTree::Array(_), Err(_)) => {
                 let message = format!("path element at position {position} is not an integer: \"{step}\"");
-                return Err(refusal(INVALID_TEXT_REPRESENTATION, message));
+                return Err(function_error(INVALID_TEXT_REPRESENTATION, message));
             }
-            _ => return Err(refusal(INVALID_PARAMETER_VALUE, "cannot replace existing key")),
+            _ => return Err(function_error(INVALID_PARAMETER_VALUE, "cannot replace existing key")),
         };
     }
     Ok(value)
@@ -81,7 +81,7 @@ fn element<'v, 'a>(
         return Ok((&mut elements[place], false));
     }
     let message = || format!("path element at position {position} is out of range: {index}");
-    let place = usize::try_from(index).map_err(|_| refusal(INVALID_PARAMETER_VALUE, message()))?;
+    let place = usize::try_from(index).map_err(|_| function_error(INVALID_PARAMETER_VALUE, message()))?;
     check_bytes(place * size_of::<JsonTree>(), 1)?;
     elements.resize(place + 1, JsonTree::Null);
     Ok((&mut elements[place], true))

@@ -11,7 +11,7 @@ use datafusion::logical_expr::ScalarUDF;
 use meridian_types::sqlstate::{ARRAY_SUBSCRIPT_ERROR, INVALID_PARAMETER_VALUE, NULL_VALUE_NOT_ALLOWED};
 
 use super::value::write_string;
-use crate::failures::refusal;
+use crate::failures::function_error;
 use crate::form::{FormType, FunctionForm, functions as of_forms, strings_of};
 use crate::string_budget::BudgetedStringBuilder;
 
@@ -61,7 +61,7 @@ fn arrays(columns: &[ArrayRef]) -> Result<ArrayRef> {
 
 fn objects(columns: &[ArrayRef]) -> Result<ArrayRef> {
     if !columns.len().is_multiple_of(2) {
-        return Err(refusal(INVALID_PARAMETER_VALUE, "argument list must have even number of elements"));
+        return Err(function_error(INVALID_PARAMETER_VALUE, "argument list must have even number of elements"));
     }
     let values: Vec<_> = columns.iter().map(strings_of).collect();
     let mut made = BudgetedStringBuilder::with_rows(columns[0].len());
@@ -69,7 +69,7 @@ fn objects(columns: &[ArrayRef]) -> Result<ArrayRef> {
         let mut object = Object::default();
         for (place, pair) in values.chunks_exact(2).enumerate() {
             if pair[0].is_null(row) {
-                return Err(refusal(
+                return Err(function_error(
                     INVALID_PARAMETER_VALUE,
                     format!("argument {}: key must not be null", place * 2 + 1),
                 ));
@@ -115,7 +115,7 @@ fn string_of(text: Option<&str>) -> String {
 }
 
 fn null_key() -> datafusion::common::DataFusionError {
-    refusal(NULL_VALUE_NOT_ALLOWED, "null value not allowed for object key")
+    function_error(NULL_VALUE_NOT_ALLOWED, "null value not allowed for object key")
 }
 
 /// Builds objects from arrays of alternating keys and values, such as `{a,1,b,2}`.
@@ -125,7 +125,7 @@ fn of_pairs(columns: &[ArrayRef]) -> Result<ArrayRef> {
         let texts = lists.value(row);
         let texts: Vec<_> = strings_of(&texts).iter().collect();
         if !texts.len().is_multiple_of(2) {
-            return Err(refusal(ARRAY_SUBSCRIPT_ERROR, "array must have even number of elements"));
+            return Err(function_error(ARRAY_SUBSCRIPT_ERROR, "array must have even number of elements"));
         }
         for pair in texts.chunks_exact(2) {
             object.insert(pair[0].ok_or_else(null_key)?, string_of(pair[1]));
@@ -139,7 +139,7 @@ fn of_keys_and_strings(columns: &[ArrayRef]) -> Result<ArrayRef> {
     each_object(columns, |row, object| {
         let (keys, values) = (keys.value(row), values.value(row));
         if keys.len() != values.len() {
-            return Err(refusal(ARRAY_SUBSCRIPT_ERROR, "mismatched array dimensions"));
+            return Err(function_error(ARRAY_SUBSCRIPT_ERROR, "mismatched array dimensions"));
         }
         for (key, value) in strings_of(&keys).iter().zip(strings_of(&values)) {
             object.insert(key.ok_or_else(null_key)?, string_of(value));
@@ -154,7 +154,7 @@ fn of_lists(columns: &[ArrayRef]) -> Result<ArrayRef> {
     each_object(columns, |row, object| {
         let (keys, values) = (keys.value(row), values.value(row));
         for (key, value) in strings_of(&keys).iter().zip(strings_of(&values)) {
-            let key = key.ok_or_else(|| refusal(INVALID_PARAMETER_VALUE, "field name must not be null"))?;
+            let key = key.ok_or_else(|| function_error(INVALID_PARAMETER_VALUE, "field name must not be null"))?;
             object.insert(key, value.unwrap_or("null").to_owned());
         }
         Ok(())

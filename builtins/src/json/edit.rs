@@ -10,7 +10,7 @@ use meridian_types::sqlstate::INVALID_PARAMETER_VALUE;
 
 use super::edited;
 use super::value::{JsonTree, QuotedString, find_key, parse};
-use crate::failures::refusal;
+use crate::failures::function_error;
 use crate::form::{FormType, FunctionForm, functions as of_forms, strings_of};
 
 pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
@@ -56,7 +56,7 @@ fn concat<'a>(left: JsonTree<'a>, right: JsonTree<'a>) -> JsonTree<'a> {
 }
 
 fn from_scalar() -> DataFusionError {
-    refusal(INVALID_PARAMETER_VALUE, "cannot delete from scalar")
+    function_error(INVALID_PARAMETER_VALUE, "cannot delete from scalar")
 }
 
 fn without_element(columns: &[ArrayRef]) -> Result<ArrayRef> {
@@ -68,7 +68,9 @@ fn without_element(columns: &[ArrayRef]) -> Result<ArrayRef> {
             }
             Ok(Some(JsonTree::Array(elements)))
         }
-        JsonTree::Object(_) => Err(refusal(INVALID_PARAMETER_VALUE, "cannot delete from object using integer index")),
+        JsonTree::Object(_) => {
+            Err(function_error(INVALID_PARAMETER_VALUE, "cannot delete from object using integer index"))
+        }
         _ => Err(from_scalar()),
     })
 }

@@ -13,7 +13,7 @@ use datafusion::logical_expr::ScalarUDF;
 use meridian_types::sqlstate::INVALID_PARAMETER_VALUE;
 
 use super::value::{JsonTree, QuotedString, parse, unquoted};
-use crate::failures::refusal;
+use crate::failures::function_error;
 use crate::form::{FormType, FunctionForm, all_valid, functions as of_forms, strings_of};
 
 pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
@@ -233,9 +233,9 @@ fn lengths(columns: &[ArrayRef]) -> Result<ArrayRef> {
             // A text has at most 2^30 bytes, so the count fits an i32.
             Some(inside) => Ok(Some(split_top_level(inside).count() as i32)),
             None if text.starts_with('{') => {
-                Err(refusal(INVALID_PARAMETER_VALUE, "cannot get array length of a non-array"))
+                Err(function_error(INVALID_PARAMETER_VALUE, "cannot get array length of a non-array"))
             }
-            None => Err(refusal(INVALID_PARAMETER_VALUE, "cannot get array length of a scalar")),
+            None => Err(function_error(INVALID_PARAMETER_VALUE, "cannot get array length of a scalar")),
         }
     };
     Ok(Arc::new(strings_of(&columns[0]).iter().map(one).collect::<Result<Int32Array>>()?))
@@ -260,7 +260,7 @@ fn elements(text: &str, take: &mut dyn FnMut(&str)) -> Result<()> {
     let inside = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
     let Some(inside) = inside else {
         let what = if text.starts_with('{') { "an object" } else { "a scalar" };
-        return Err(refusal(INVALID_PARAMETER_VALUE, format!("cannot extract elements from {what}")));
+        return Err(function_error(INVALID_PARAMETER_VALUE, format!("cannot extract elements from {what}")));
     };
     split_top_level(inside).for_each(take);
     Ok(())
@@ -270,13 +270,17 @@ fn keys(text: &str, take: &mut dyn FnMut(&str)) -> Result<()> {
     let what = if text.starts_with('[') { "an array" } else { "a scalar" };
     members(
         text,
-        || refusal(INVALID_PARAMETER_VALUE, format!("cannot call jsonb_object_keys on {what}")),
+        || function_error(INVALID_PARAMETER_VALUE, format!("cannot call jsonb_object_keys on {what}")),
         |key, _| take(key),
     )
 }
 
 fn values(text: &str, take: &mut dyn FnMut(&str)) -> Result<()> {
-    members(text, || refusal(INVALID_PARAMETER_VALUE, "cannot call jsonb_each on a non-object"), |_, value| take(value))
+    members(
+        text,
+        || function_error(INVALID_PARAMETER_VALUE, "cannot call jsonb_each on a non-object"),
+        |_, value| take(value),
+    )
 }
 
 fn members(text: &str, rejected: impl Fn() -> DataFusionError, mut take: impl FnMut(&str, &str)) -> Result<()> {

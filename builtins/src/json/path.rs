@@ -10,7 +10,7 @@ use meridian_types::sqlstate::{INVALID_PARAMETER_VALUE, INVALID_TEXT_REPRESENTAT
 use super::edit::element_place;
 use super::edited;
 use super::value::{JsonTree, QuotedString, find_key, parse};
-use crate::failures::refusal;
+use crate::failures::function_error;
 use crate::form::{FormType, FunctionForm, functions as of_forms, strings_of};
 
 pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
@@ -62,10 +62,15 @@ fn set_lax(columns: &[ArrayRef]) -> Result<ArrayRef> {
             Some("use_json_null") => set(JsonTree::Null),
             Some("delete_key") => Change::Delete,
             Some("return_target") => return Ok(Some(value)),
-            Some("raise_exception") => return Err(refusal(NULL_VALUE_NOT_ALLOWED, "JSON value must not be null")),
+            Some("raise_exception") => {
+                return Err(function_error(NULL_VALUE_NOT_ALLOWED, "JSON value must not be null"));
+            }
             _ => {
                 let treatments = "\"delete_key\", \"return_target\", \"use_json_null\", or \"raise_exception\"";
-                return Err(refusal(INVALID_PARAMETER_VALUE, format!("null_value_treatment must be {treatments}")));
+                return Err(function_error(
+                    INVALID_PARAMETER_VALUE,
+                    format!("null_value_treatment must be {treatments}"),
+                ));
             }
         };
         change_whole(value, &paths.value(row), change).map(Some)
@@ -93,7 +98,7 @@ fn change_whole<'a>(value: JsonTree<'a>, steps: &ArrayRef, change: Change<'a>) -
     let is_deletion = matches!(change, Change::Delete);
     if value.is_scalar() {
         let verb = if is_deletion { "delete" } else { "set" };
-        return Err(refusal(INVALID_PARAMETER_VALUE, format!("cannot {verb} path in scalar")));
+        return Err(function_error(INVALID_PARAMETER_VALUE, format!("cannot {verb} path in scalar")));
     }
     let steps: Vec<Option<&str>> = strings_of(steps).iter().collect();
     let has_nothing = is_deletion && matches!(&value, JsonTree::Array(elements) if elements.is_empty());
@@ -111,7 +116,7 @@ fn change_at<'a>(
         return Ok(value);
     }
     let Some((Some(step), rest)) = steps.split_first() else {
-        return Err(refusal(NULL_VALUE_NOT_ALLOWED, format!("path element at position {position} is null")));
+        return Err(function_error(NULL_VALUE_NOT_ALLOWED, format!("path element at position {position} is null")));
     };
     match value {
         JsonTree::Object(members) => {
@@ -120,7 +125,7 @@ fn change_at<'a>(
         JsonTree::Array(elements) => {
             let Ok(index) = step.trim().parse::<i32>() else {
                 let message = format!("path element at position {position} is not an integer: \"{step}\"");
-                return Err(refusal(INVALID_TEXT_REPRESENTATION, message));
+                return Err(function_error(INVALID_TEXT_REPRESENTATION, message));
             };
             change_element(elements, index, rest, position, change).map(JsonTree::Array)
         }
@@ -146,7 +151,9 @@ fn change_member<'a>(
             members.remove(place);
         }
         (Ok(place), Change::Set { new, .. }) => members[place].1 = new,
-        (Ok(_), Change::Insert { .. }) => return Err(refusal(INVALID_PARAMETER_VALUE, "cannot replace existing key")),
+        (Ok(_), Change::Insert { .. }) => {
+            return Err(function_error(INVALID_PARAMETER_VALUE, "cannot replace existing key"));
+        }
         (Err(place), Change::Set { new, creates: true } | Change::Insert { new, .. }) if rest.is_empty() => {
             let key = QuotedString(key.0.clone().into_owned().into());
             members.insert(place, (key, new));

@@ -16,7 +16,7 @@ use self::evaluate::{JsonPathError, SINGLETON_REQUIRED, evaluate};
 use self::item::JsonItem;
 use self::parse::ParsedJsonPath;
 use super::value::{JsonTree, parse};
-use crate::failures::refusal;
+use crate::failures::function_error;
 use crate::form::{FormType, FunctionForm, all_valid, functions as of_forms, strings_of};
 use crate::string_budget::check_bytes;
 
@@ -61,7 +61,7 @@ fn each<T>(
         let path = known.map_or_else(|| parse::parse(paths.value(row)), |(_, path)| Ok(path))?;
         let path = &last.insert((paths.value(row), path)).1;
         let (value, JsonTree::Object(variables)) = (parse(values.value(row))?, parse(variables.value(row))?) else {
-            return Err(refusal(INVALID_PARAMETER_VALUE, "\"vars\" argument is not an object"));
+            return Err(function_error(INVALID_PARAMETER_VALUE, "\"vars\" argument is not an object"));
         };
         let (mut items, is_silent) = (Vec::new(), columns[3].as_boolean().value(row));
         let has_failed = match evaluate(path, &value, &variables, needs_one, &mut items) {
@@ -84,7 +84,7 @@ fn matches(columns: &[ArrayRef]) -> Result<ArrayRef> {
         [JsonItem::Bool(value)] => Ok(Some(*value)),
         [JsonItem::Null] => Ok(None),
         _ if found.is_silent => Ok(None),
-        _ => Err(refusal(SINGLETON_REQUIRED, "single boolean result is expected")),
+        _ => Err(function_error(SINGLETON_REQUIRED, "single boolean result is expected")),
     })?;
     Ok(Arc::new(BooleanArray::from(found)))
 }

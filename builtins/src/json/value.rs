@@ -6,7 +6,7 @@ use std::cmp::Ordering;
 use datafusion::common::{Result, internal_err};
 use meridian_types::sqlstate::STATEMENT_TOO_COMPLEX;
 
-use crate::failures::refusal;
+use crate::failures::function_error;
 
 /// Most levels of nested arrays and objects. Trees are processed recursively.
 const DEPTH_MAX: usize = 1000;
@@ -181,7 +181,7 @@ impl<'a> Reader<'a> {
 
     fn value(&mut self, depth: usize) -> Result<JsonTree<'a>> {
         if depth > DEPTH_MAX {
-            return Err(refusal(STATEMENT_TOO_COMPLEX, "stack depth limit exceeded"));
+            return Err(function_error(STATEMENT_TOO_COMPLEX, "stack depth limit exceeded"));
         }
         Ok(match self.rest.as_bytes().first() {
             Some(b'{') => self.object(depth + 1)?,

@@ -15,7 +15,7 @@ use meridian_types::sqlstate::{
 
 use super::get::{split_top_level, string_end};
 use super::value::write_string;
-use crate::failures::refusal;
+use crate::failures::function_error;
 use crate::form::{FormType, FunctionForm, all_valid, functions as of_forms, strings_of};
 use crate::string_budget::BudgetedStringBuilder;
 
@@ -103,9 +103,9 @@ fn unquoted(string: &str) -> Result<Cow<'_, str>> {
         });
     }
     if units.contains(&0) {
-        return Err(refusal(UNTRANSLATABLE_CHARACTER, "unsupported Unicode escape sequence"));
+        return Err(function_error(UNTRANSLATABLE_CHARACTER, "unsupported Unicode escape sequence"));
     }
-    let invalid = |_| refusal(INVALID_TEXT_REPRESENTATION, "invalid input syntax for type json");
+    let invalid = |_| function_error(INVALID_TEXT_REPRESENTATION, "invalid input syntax for type json");
     String::from_utf16(&units).map(Cow::Owned).map_err(invalid)
 }
 
@@ -172,13 +172,13 @@ fn element(text: &str, index: i64) -> Option<&str> {
 
 fn elements(text: &str) -> Result<Vec<&str>> {
     let what = if text.starts_with('{') { "a non-array" } else { "a scalar" };
-    let rejected = || refusal(INVALID_PARAMETER_VALUE, format!("cannot call json_array_elements on {what}"));
+    let rejected = || function_error(INVALID_PARAMETER_VALUE, format!("cannot call json_array_elements on {what}"));
     Ok(parts(text, '[').ok_or_else(rejected)?.collect())
 }
 
 fn all_members(text: &str) -> Result<impl Iterator<Item = (&str, &str)>> {
     let what = if text.starts_with('[') { "an array as an object" } else { "a scalar" };
-    members(text).ok_or_else(|| refusal(INVALID_PARAMETER_VALUE, format!("cannot deconstruct {what}")))
+    members(text).ok_or_else(|| function_error(INVALID_PARAMETER_VALUE, format!("cannot deconstruct {what}")))
 }
 
 fn keys(text: &str) -> Result<Vec<&str>> {
@@ -203,7 +203,7 @@ fn lists(columns: &[ArrayRef], show: JsonFormatter, parts: fn(&str) -> Result<Ve
 fn lengths(columns: &[ArrayRef]) -> Result<ArrayRef> {
     let one = |text: &str| {
         let what = if text.starts_with('{') { "a non-array" } else { "a scalar" };
-        let rejected = || refusal(INVALID_PARAMETER_VALUE, format!("cannot get array length of {what}"));
+        let rejected = || function_error(INVALID_PARAMETER_VALUE, format!("cannot get array length of {what}"));
         // A text has at most 2^30 bytes, so the count fits an i32.
         parts(text, '[').map(|elements| elements.count() as i32).ok_or_else(rejected)
     };
@@ -271,7 +271,7 @@ fn objects(columns: &[ArrayRef]) -> Result<ArrayRef> {
         let [comma, colon, margin] = [2, 3, 4].map(|at| strings_of(&columns[at]).value(row));
         out.push(&format!("{{{margin}"))?;
         for (place, (key, value)) in strings_of(&keys).iter().zip(strings_of(&values)).enumerate() {
-            let key = key.ok_or_else(|| refusal(INVALID_PARAMETER_VALUE, "field name must not be null"))?;
+            let key = key.ok_or_else(|| function_error(INVALID_PARAMETER_VALUE, "field name must not be null"))?;
             let quote = if key.starts_with('"') { "" } else { "\"" };
             let texts = [if place == 0 { "" } else { comma }, quote, key, quote, colon, value.unwrap_or("null")];
             texts.into_iter().try_for_each(|text| out.push(text))?;
@@ -289,13 +289,13 @@ fn of_strings(columns: &[ArrayRef]) -> Result<ArrayRef> {
             [keys, values] if keys.len() == values.len() => {
                 strings_of(keys).iter().zip(strings_of(values)).flat_map(<[_; 2]>::from).collect()
             }
-            [_] => return Err(refusal(ARRAY_SUBSCRIPT_ERROR, "array must have even number of elements")),
-            _ => return Err(refusal(ARRAY_SUBSCRIPT_ERROR, "mismatched array dimensions")),
+            [_] => return Err(function_error(ARRAY_SUBSCRIPT_ERROR, "array must have even number of elements")),
+            _ => return Err(function_error(ARRAY_SUBSCRIPT_ERROR, "mismatched array dimensions")),
         };
         out.push("{")?;
         for (place, pair) in texts.chunks_exact(2).enumerate() {
-            let key =
-                pair[0].ok_or_else(|| refusal(NULL_VALUE_NOT_ALLOWED, "null value not allowed for object key"))?;
+            let key = pair[0]
+                .ok_or_else(|| function_error(NULL_VALUE_NOT_ALLOWED, "null value not allowed for object key"))?;
             let (comma, value) = (if place == 0 { "" } else { ", " }, pair[1].map(quoted));
             out.push(&format!("{comma}{} : {}", quoted(key), value.as_deref().unwrap_or("null")))?;
         }

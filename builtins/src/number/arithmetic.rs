@@ -13,7 +13,7 @@ use meridian_types::nan::CanonicalNan;
 use meridian_types::numeric::write_text;
 use meridian_types::sqlstate::{DIVISION_BY_ZERO, NUMERIC_VALUE_OUT_OF_RANGE};
 
-use crate::failures::{no_such_function, refusal};
+use crate::failures::{function_error, no_such_function};
 use crate::properties::Properties;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -240,11 +240,11 @@ where
         let (value, a, b): (f64, f64, f64) =
             (results.value(row).into(), left.value(row).into(), right.value(row).into());
         if value.is_infinite() && a.is_finite() && b.is_finite() {
-            return Err(refusal(NUMERIC_VALUE_OUT_OF_RANGE, "value out of range: overflow"));
+            return Err(function_error(NUMERIC_VALUE_OUT_OF_RANGE, "value out of range: overflow"));
         }
         // An infinite divisor gives an exact zero.
         if scales && value == 0.0 && a != 0.0 && (operation == Operation::FloatDivide || b != 0.0) && !b.is_infinite() {
-            return Err(refusal(NUMERIC_VALUE_OUT_OF_RANGE, "value out of range: underflow"));
+            return Err(function_error(NUMERIC_VALUE_OUT_OF_RANGE, "value out of range: underflow"));
         }
     }
     Ok(result.with_one_nan())
@@ -257,7 +257,7 @@ fn doubles_of_unlimited(values: &LargeBinaryArray) -> Result<ArrayRef> {
         write_text(bytes, &mut text);
         let text = String::from_utf8_lossy(&text);
         match text.parse::<f64>() {
-            Ok(double) if double.is_infinite() && !text.ends_with("Infinity") => Err(refusal(
+            Ok(double) if double.is_infinite() && !text.ends_with("Infinity") => Err(function_error(
                 NUMERIC_VALUE_OUT_OF_RANGE,
                 format!("\"{text}\" is out of range for type double precision"),
             )),
@@ -285,10 +285,10 @@ fn reals(values: &ArrayRef) -> Result<ArrayRef> {
     let real = |double: f64| {
         let real = double as f32;
         if real.is_infinite() && double.is_finite() {
-            return Err(refusal(NUMERIC_VALUE_OUT_OF_RANGE, "value out of range: overflow"));
+            return Err(function_error(NUMERIC_VALUE_OUT_OF_RANGE, "value out of range: overflow"));
         }
         if real == 0.0 && double != 0.0 {
-            Err(refusal(NUMERIC_VALUE_OUT_OF_RANGE, "value out of range: underflow"))
+            Err(function_error(NUMERIC_VALUE_OUT_OF_RANGE, "value out of range: underflow"))
         } else {
             Ok(real)
         }
@@ -341,7 +341,11 @@ where
         let (divisor, dividend): (f64, f64) = ((*value).into(), left[row].into());
         divisor == 0.0 && !dividend.is_nan() && valid(row)
     };
-    if right.iter().enumerate().any(is_zero) { Err(refusal(DIVISION_BY_ZERO, "division by zero")) } else { Ok(()) }
+    if right.iter().enumerate().any(is_zero) {
+        Err(function_error(DIVISION_BY_ZERO, "division by zero"))
+    } else {
+        Ok(())
+    }
 }
 
 fn round(values: &ArrayRef) -> Result<ArrayRef> {

@@ -118,11 +118,13 @@ fn compute_short(op: Operator, left: &ArrayRef, right: &ArrayRef, data_type: &Da
     let nulls =
         NullBuffer::union(left.nulls().filter(|_| left.len() == rows), right.nulls().filter(|_| right.len() == rows));
     if op == Operator::Multiply {
-        return short_column(operands.map(|of| &of[..]), nulls, data_type, |a, b| a * b);
+        return short_column(operands.map(|operand| &operand[..]), nulls, data_type, |a, b| a * b);
     }
     let factor = |of: &ArrayRef| 10_i64.checked_pow(digits_of(data_type)?.1 - digits_of(of.data_type())?.1);
     let (one, other) = (factor(left)?, factor(right)? * if op == Operator::Minus { -1 } else { 1 });
-    short_column(operands.map(|of| &of[..]), nulls, data_type, |a, b| a * i128::from(one) + b * i128::from(other))
+    short_column(operands.map(|operand| &operand[..]), nulls, data_type, |a, b| {
+        a * i128::from(one) + b * i128::from(other)
+    })
 }
 
 fn short_column(

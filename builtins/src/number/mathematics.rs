@@ -15,7 +15,7 @@ use meridian_types::sqlstate::{
     DIVISION_BY_ZERO, INVALID_ARGUMENT_FOR_LOGARITHM, INVALID_ARGUMENT_FOR_POWER_FUNCTION, NUMERIC_VALUE_OUT_OF_RANGE,
 };
 
-use crate::failures::refusal;
+use crate::failures::function_error;
 use crate::form::{FormType, FunctionForm, functions as of_forms};
 use crate::number::numerics;
 use crate::number::powers::{self, rows};
@@ -97,7 +97,7 @@ pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
 
 fn each(columns: &[ArrayRef], function: fn(f64) -> Outcome) -> Result<ArrayRef> {
     let [values] = columns else { return internal_err!("a function of one number") };
-    let fallible = |value: f64| function(value).map_err(|(sqlstate, message)| refusal(sqlstate, message));
+    let fallible = |value: f64| function(value).map_err(|(sqlstate, message)| function_error(sqlstate, message));
     let results: Float64Array = values.as_primitive::<Float64Type>().try_unary(fallible)?;
     Ok((Arc::new(results) as ArrayRef).with_one_nan())
 }
@@ -105,8 +105,9 @@ fn each(columns: &[ArrayRef], function: fn(f64) -> Outcome) -> Result<ArrayRef> 
 fn pairs(columns: &[ArrayRef], function: fn(f64, f64) -> Outcome) -> Result<ArrayRef> {
     let [left, right] = columns else { return internal_err!("a function of two numbers") };
     let (left, right) = (left.as_primitive::<Float64Type>(), right.as_primitive::<Float64Type>());
-    let fallible =
-        |a: f64, b: f64| function(a, b).map_err(|(sqlstate, message)| ArrowError::from(refusal(sqlstate, message)));
+    let fallible = |a: f64, b: f64| {
+        function(a, b).map_err(|(sqlstate, message)| ArrowError::from(function_error(sqlstate, message)))
+    };
     let results: Float64Array = try_binary(left, right, fallible)?;
     Ok((Arc::new(results) as ArrayRef).with_one_nan())
 }

@@ -11,7 +11,7 @@ use datafusion::logical_expr::ScalarUDF;
 use meridian_types::numeric::{ceiling, floor};
 use meridian_types::sqlstate::{DIVISION_BY_ZERO, NUMERIC_VALUE_OUT_OF_RANGE};
 
-use crate::failures::refusal;
+use crate::failures::function_error;
 use crate::form::{FormType, FunctionForm, functions as of_forms};
 use crate::number::numerics::{each, pairs as pairs_of_numerics};
 
@@ -121,7 +121,7 @@ fn scale_of(column: &ArrayRef) -> Result<u32> {
 }
 
 fn out_of_range() -> DataFusionError {
-    refusal(NUMERIC_VALUE_OUT_OF_RANGE, "numeric value out of range")
+    function_error(NUMERIC_VALUE_OUT_OF_RANGE, "numeric value out of range")
 }
 
 fn fitting(value: i256) -> Result<i128> {
@@ -161,7 +161,7 @@ fn quotients(columns: &[ArrayRef]) -> Result<ArrayRef> {
         let dividend = scaled(mantissa(left, row), right_scale.saturating_sub(left_scale))?;
         let divisor = scaled(mantissa(right, row), left_scale.saturating_sub(right_scale))?;
         if divisor == i256::ZERO {
-            return Err(refusal(DIVISION_BY_ZERO, "division by zero"));
+            return Err(function_error(DIVISION_BY_ZERO, "division by zero"));
         }
         fitting(dividend.wrapping_div(divisor)).map(Some)
     };
@@ -175,7 +175,7 @@ where
     let (left, right) = (columns[0].as_primitive::<T>(), columns[1].as_primitive::<T>());
     let value = |(a, b): (Option<T::Native>, Option<T::Native>)| -> Result<Option<T::Native>> {
         let Some((a, b)) = a.zip(b) else { return Ok(None) };
-        let out_of_range = |_| refusal(NUMERIC_VALUE_OUT_OF_RANGE, format!("{type_name} out of range"));
+        let out_of_range = |_| function_error(NUMERIC_VALUE_OUT_OF_RANGE, format!("{type_name} out of range"));
         T::Native::try_from(one(a.into(), b.into())).map(Some).map_err(out_of_range)
     };
     let values = left.iter().zip(right.iter()).map(value).collect::<Result<Vec<_>>>()?;
@@ -198,7 +198,7 @@ fn factorials(columns: &[ArrayRef]) -> Result<ArrayRef> {
     let one = |value: Option<i64>| match value {
         None => Ok(None),
         Some(value) if value < 0 => {
-            Err(refusal(NUMERIC_VALUE_OUT_OF_RANGE, "factorial of a negative number is undefined"))
+            Err(function_error(NUMERIC_VALUE_OUT_OF_RANGE, "factorial of a negative number is undefined"))
         }
         Some(value) if value > FACTORIAL_MAX => Err(out_of_range()),
         Some(value) => Ok(Some((1..=i128::from(value)).product())),

@@ -11,7 +11,7 @@ use meridian_types::numeric::{BigNatural, Decimal, Numeric, NumericError, decode
 use meridian_types::sqlstate::{DIVISION_BY_ZERO, INVALID_ARGUMENT_FOR_POWER_FUNCTION, NUMERIC_VALUE_OUT_OF_RANGE};
 use meridian_types::types::{NUMERIC_DIGITS_MAX, NUMERIC_UNLIMITED, SqlType};
 
-use crate::failures::refusal;
+use crate::failures::function_error;
 use crate::form::{FormType, FunctionForm, functions as of_forms};
 use crate::number::arithmetic::doubles;
 
@@ -92,7 +92,7 @@ pub(crate) fn numeric_error(fault: NumericError) -> DataFusionError {
         NumericError::Overflow => NUMERIC_VALUE_OUT_OF_RANGE,
         NumericError::RootOfNegative => INVALID_ARGUMENT_FOR_POWER_FUNCTION,
     };
-    refusal(sqlstate, fault.to_string())
+    function_error(sqlstate, fault.to_string())
 }
 
 /// A column of exact numbers.

@@ -7,7 +7,7 @@ use datafusion::common::Result;
 use meridian_types::numeric::{BigNatural, Decimal, Numeric, NumericError, WHOLE_DIGITS_MAX, round};
 use meridian_types::sqlstate::{INVALID_ARGUMENT_FOR_LOGARITHM, INVALID_ARGUMENT_FOR_POWER_FUNCTION};
 
-use crate::failures::refusal;
+use crate::failures::function_error;
 use crate::form::all_valid;
 use crate::number::approximations::{self, ApproximateDecimal};
 use crate::number::numerics::{NumericColumn, collect, numeric_error};
@@ -84,7 +84,10 @@ pub(crate) fn power([base, exponent]: [&Numeric; 2]) -> Result<Numeric> {
         return Ok(if is_one || is_zeroth { Numeric::of_integer(1) } else { Numeric::NaN });
     }
     if base.sign() == 0 && exponent.sign() < 0 {
-        return Err(refusal(INVALID_ARGUMENT_FOR_POWER_FUNCTION, "zero raised to a negative power is undefined"));
+        return Err(function_error(
+            INVALID_ARGUMENT_FOR_POWER_FUNCTION,
+            "zero raised to a negative power is undefined",
+        ));
     }
     let whole = match exponent {
         Numeric::Finite(exponent) => whole_of(exponent),
@@ -93,7 +96,7 @@ pub(crate) fn power([base, exponent]: [&Numeric; 2]) -> Result<Numeric> {
     };
     if base.sign() < 0 && whole.is_none() {
         let message = "a negative number raised to a non-integer power yields a complex result";
-        return Err(refusal(INVALID_ARGUMENT_FOR_POWER_FUNCTION, message));
+        return Err(function_error(INVALID_ARGUMENT_FOR_POWER_FUNCTION, message));
     }
     let is_odd = whole.as_ref().is_some_and(|whole| !whole.divided_by(&BigNatural::from(2)).1.is_zero());
     let is_negative = base.sign() < 0 && is_odd;
@@ -168,8 +171,8 @@ fn exponential_of(value: &Decimal, given: u32, is_negative: bool) -> Result<Nume
 
 fn check_logarithms(values: &[&Numeric]) -> Result<()> {
     match values.iter().filter(|value| ***value != Numeric::NaN).map(|value| value.sign()).min() {
-        Some(..0) => Err(refusal(INVALID_ARGUMENT_FOR_LOGARITHM, "cannot take logarithm of a negative number")),
-        Some(0) => Err(refusal(INVALID_ARGUMENT_FOR_LOGARITHM, "cannot take logarithm of zero")),
+        Some(..0) => Err(function_error(INVALID_ARGUMENT_FOR_LOGARITHM, "cannot take logarithm of a negative number")),
+        Some(0) => Err(function_error(INVALID_ARGUMENT_FOR_LOGARITHM, "cannot take logarithm of zero")),
         _ => Ok(()),
     }
 }

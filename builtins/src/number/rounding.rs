@@ -13,7 +13,7 @@ use datafusion::logical_expr::{
 use meridian_types::numeric;
 use meridian_types::sqlstate::NUMERIC_VALUE_OUT_OF_RANGE;
 
-use crate::failures::{no_such_function, refusal};
+use crate::failures::{function_error, no_such_function};
 use crate::number::numerics::{NumericColumn, UNLIMITED, collect, each, numeric_error};
 
 const DIGITS_MAX: i64 = 38;
@@ -127,7 +127,7 @@ impl Rounding {
         let from = i64::from(values.scale());
         let one = |value: i128, digits: i64| {
             let rounded = rounded(value, from, digits, i64::from(scale), self.truncates);
-            rounded.ok_or_else(|| refusal(NUMERIC_VALUE_OUT_OF_RANGE, "numeric value out of range"))
+            rounded.ok_or_else(|| function_error(NUMERIC_VALUE_OUT_OF_RANGE, "numeric value out of range"))
         };
         let Some(digits) = digits else { return values.try_unary(|value| one(value, 0)) };
         let rows = values.iter().zip(digits.as_primitive::<Int64Type>());

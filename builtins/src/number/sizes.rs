@@ -9,7 +9,7 @@ use datafusion::logical_expr::ScalarUDF;
 use meridian_types::numeric::{Numeric, truncate};
 use meridian_types::sqlstate::{INVALID_PARAMETER_VALUE, NUMERIC_VALUE_OUT_OF_RANGE};
 
-use crate::failures::refusal;
+use crate::failures::function_error;
 use crate::form::{FormType, FunctionForm, functions as of_forms, strings_of};
 use crate::number::numerics::{NumericColumn, numeric_error};
 
@@ -44,7 +44,7 @@ fn pretty_numerics(columns: &[ArrayRef]) -> Result<ArrayRef> {
             return Ok(Some(format!("{size} PB")));
         };
         let Some(whole) = whole.to_i128() else {
-            return Err(refusal(NUMERIC_VALUE_OUT_OF_RANGE, "numeric value out of range"));
+            return Err(function_error(NUMERIC_VALUE_OUT_OF_RANGE, "numeric value out of range"));
         };
         Ok(Some(if whole.abs() >= COUNT_MAX { pretty(whole) } else { format!("{size} bytes") }))
     };
@@ -73,7 +73,7 @@ fn bytes(columns: &[ArrayRef]) -> Result<ArrayRef> {
 
 /// Parses a number, perhaps with an exponent, and a unit in any case.
 fn parse(text: &str) -> Result<i64> {
-    let invalid = || refusal(INVALID_PARAMETER_VALUE, format!("invalid size: \"{text}\""));
+    let invalid = || function_error(INVALID_PARAMETER_VALUE, format!("invalid size: \"{text}\""));
     let trimmed = text.trim();
     let end = number_end(trimmed).ok_or_else(invalid)?;
     let (number, unit) = (&trimmed[..end], trimmed[end..].trim());
@@ -85,7 +85,7 @@ fn parse(text: &str) -> Result<i64> {
     let bytes = i256::from_i128(digits).checked_mul(i256::from_i128(1_i128 << (10 * power)));
     let bytes = bytes.and_then(|bytes| scaled(bytes, exponent));
     let bytes = bytes.and_then(i256::to_i128).and_then(|bytes| i64::try_from(bytes).ok());
-    bytes.ok_or_else(|| refusal(NUMERIC_VALUE_OUT_OF_RANGE, "bigint out of range"))
+    bytes.ok_or_else(|| function_error(NUMERIC_VALUE_OUT_OF_RANGE, "bigint out of range"))
 }
 
 /// The end of the number at the start of a text; `None` if there is no number.

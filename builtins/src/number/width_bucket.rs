@@ -13,7 +13,7 @@ use meridian_types::sqlstate::{
     INVALID_ARGUMENT_FOR_WIDTH_BUCKET_FUNCTION, NULL_VALUE_NOT_ALLOWED, NUMERIC_VALUE_OUT_OF_RANGE,
 };
 
-use crate::failures::refusal;
+use crate::failures::function_error;
 use crate::form::{FormType, FunctionForm, all_valid, functions as of_forms};
 use crate::number::numerics::{NumericColumn, UNLIMITED, keys, numeric_error};
 
@@ -51,17 +51,20 @@ fn double_buckets(columns: &[ArrayRef]) -> Result<ArrayRef> {
 pub fn double_bucket(value: f64, low: f64, high: f64, count: i32) -> Result<i32> {
     check_count(count)?;
     if value.is_nan() || low.is_nan() || high.is_nan() {
-        return Err(refusal(
+        return Err(function_error(
             INVALID_ARGUMENT_FOR_WIDTH_BUCKET_FUNCTION,
             "operand, lower bound, and upper bound cannot be NaN",
         ));
     }
     if low.is_infinite() || high.is_infinite() {
-        return Err(refusal(INVALID_ARGUMENT_FOR_WIDTH_BUCKET_FUNCTION, "lower and upper bounds must be finite"));
+        return Err(function_error(
+            INVALID_ARGUMENT_FOR_WIDTH_BUCKET_FUNCTION,
+            "lower and upper bounds must be finite",
+        ));
     }
     let (value, low, high) = if low < high { (value, low, high) } else { (-value, -low, -high) };
     if low == high {
-        return Err(refusal(INVALID_ARGUMENT_FOR_WIDTH_BUCKET_FUNCTION, "lower bound cannot equal upper bound"));
+        return Err(function_error(INVALID_ARGUMENT_FOR_WIDTH_BUCKET_FUNCTION, "lower bound cannot equal upper bound"));
     }
     if value < low {
         return Ok(0);
@@ -80,7 +83,7 @@ pub fn double_bucket(value: f64, low: f64, high: f64, count: i32) -> Result<i32>
 
 fn check_count(count: i32) -> Result<()> {
     if count <= 0 {
-        Err(refusal(INVALID_ARGUMENT_FOR_WIDTH_BUCKET_FUNCTION, "count must be greater than zero"))
+        Err(function_error(INVALID_ARGUMENT_FOR_WIDTH_BUCKET_FUNCTION, "count must be greater than zero"))
     } else {
         Ok(())
     }
@@ -89,7 +92,7 @@ fn check_count(count: i32) -> Result<()> {
 fn behind(count: i32) -> Result<i32> {
     match count.checked_add(1) {
         Some(bucket) => Ok(bucket),
-        None => Err(refusal(NUMERIC_VALUE_OUT_OF_RANGE, "integer out of range")),
+        None => Err(function_error(NUMERIC_VALUE_OUT_OF_RANGE, "integer out of range")),
     }
 }
 
@@ -109,18 +112,26 @@ fn numeric_buckets(columns: &[ArrayRef]) -> Result<ArrayRef> {
 fn numeric_bucket(value: &Numeric, low: &Numeric, high: &Numeric, count: i32) -> Result<i32> {
     check_count(count)?;
     if [value, low, high].contains(&&Numeric::NaN) {
-        return Err(refusal(
+        return Err(function_error(
             INVALID_ARGUMENT_FOR_WIDTH_BUCKET_FUNCTION,
             "operand, lower bound, and upper bound cannot be NaN",
         ));
     }
     if !matches!((low, high), (Numeric::Finite(_), Numeric::Finite(_))) {
-        return Err(refusal(INVALID_ARGUMENT_FOR_WIDTH_BUCKET_FUNCTION, "lower and upper bounds must be finite"));
+        return Err(function_error(
+            INVALID_ARGUMENT_FOR_WIDTH_BUCKET_FUNCTION,
+            "lower and upper bounds must be finite",
+        ));
     }
     let width = high.minus(low).map_err(numeric_error)?;
     let distance = value.minus(low).map_err(numeric_error)?;
     let (width, distance) = match width.sign() {
-        0 => return Err(refusal(INVALID_ARGUMENT_FOR_WIDTH_BUCKET_FUNCTION, "lower bound cannot equal upper bound")),
+        0 => {
+            return Err(function_error(
+                INVALID_ARGUMENT_FOR_WIDTH_BUCKET_FUNCTION,
+                "lower bound cannot equal upper bound",
+            ));
+        }
         1.. => (width, distance),
         _ => (width.negated(), distance.negated()),
     };
@@ -155,7 +166,7 @@ fn listed_buckets(columns: &[ArrayRef]) -> Result<ArrayRef> {
         }
         let places = offsets[row] as usize..offsets[row + 1] as usize;
         if places.clone().any(|place| limits.is_null(place)) {
-            return Err(refusal(NULL_VALUE_NOT_ALLOWED, "thresholds array must not contain NULLs"));
+            return Err(function_error(NULL_VALUE_NOT_ALLOWED, "thresholds array must not contain NULLs"));
         }
         Ok(Some(places.take_while(|place| compare(row, *place).is_ge()).count() as i32))
     };

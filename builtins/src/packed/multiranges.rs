@@ -16,30 +16,36 @@ use crate::form::{FunctionForm, functions as of_forms};
 
 static FUNCTIONS: &[(&str, &[FunctionForm])] = &[
     ("multirange_of", &[FunctionForm::repeated(&[Bytes], Bytes, union).total()]),
-    ("multirange_intersect", &[FunctionForm::new(&[Bytes, Bytes], Bytes, |of| operation(of, intersection)).total()]),
-    ("multirange_minus", &[FunctionForm::new(&[Bytes, Bytes], Bytes, |of| operation(of, difference)).total()]),
+    (
+        "multirange_intersect",
+        &[FunctionForm::new(&[Bytes, Bytes], Bytes, |columns| operation(columns, intersection)).total()],
+    ),
+    (
+        "multirange_minus",
+        &[FunctionForm::new(&[Bytes, Bytes], Bytes, |columns| operation(columns, difference)).total()],
+    ),
     (
         "multirange_contains",
-        &[FunctionForm::new(&[Bytes, Bytes], Bool, |of| is_empty(of, |a, b| difference(b, a), true)).total()],
+        &[FunctionForm::new(&[Bytes, Bytes], Bool, |columns| is_empty(columns, |a, b| difference(b, a), true)).total()],
     ),
     (
         "multirange_overlaps",
-        &[FunctionForm::new(&[Bytes, Bytes], Bool, |of| is_empty(of, intersection, false)).total()],
+        &[FunctionForm::new(&[Bytes, Bytes], Bool, |columns| is_empty(columns, intersection, false)).total()],
     ),
     ("multirange_has", &[FunctionForm::new(&[Bytes, Any], Bool, have).total()]),
     ("multirange_hull", &[FunctionForm::new(&[Bytes], Bytes, hulls).total()]),
     ("multirange_ranges", &[FunctionForm::new(&[Bytes], Byteas, ranges).total()]),
     (
         "range_agg",
-        &[FunctionForm::new(&[Array], Bytes, |of| {
-            reduce(of, |all| Some(all.iter().flat_map(Multirange::ranges).collect()))
+        &[FunctionForm::new(&[Array], Bytes, |columns| {
+            reduce(columns, |all| Some(all.iter().flat_map(Multirange::ranges).collect()))
         })
         .total()],
     ),
     (
         "range_intersect_agg",
-        &[FunctionForm::new(&[Array], Bytes, |of| {
-            reduce(of, |all| all.into_iter().reduce(|a, b| intersection(&a, &b)))
+        &[FunctionForm::new(&[Array], Bytes, |columns| {
+            reduce(columns, |all| all.into_iter().reduce(|a, b| intersection(&a, &b)))
         })
         .total()],
     ),

@@ -11,7 +11,7 @@ use meridian_types::packed::network::NetworkAddress;
 use meridian_types::sqlstate::{INVALID_PARAMETER_VALUE, NUMERIC_VALUE_OUT_OF_RANGE};
 
 use super::{each, unpacked};
-use crate::failures::refusal;
+use crate::failures::function_error;
 use crate::form::FormType::{BigInt, Bool, Bytes, Integer, Text};
 use crate::form::{FunctionForm, functions as of_forms};
 
@@ -42,14 +42,17 @@ pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
     ];
     of_forms(&[
         ("inet_host", of_one!(Text, StringArray, NetworkAddress::host)),
-        ("inet_text", of_one!(Text, StringArray, |of| of.text(true))),
-        ("inet_family", of_one!(Integer, Int32Array, |of| if of.is_v6 { 6 } else { 4 })),
-        ("inet_masklen", of_one!(Integer, Int32Array, |of| i32::from(of.bits))),
-        ("inet_network", of_one!(Bytes, BinaryArray, |of| of.masked().encode())),
-        ("inet_broadcast", of_one!(Bytes, BinaryArray, |of| at(of, of.address | of.host_mask(), of.bits))),
-        ("inet_netmask", of_one!(Bytes, BinaryArray, |of| at(of, !of.host_mask(), of.width()))),
-        ("inet_hostmask", of_one!(Bytes, BinaryArray, |of| at(of, of.host_mask(), of.width()))),
-        ("inet_not", of_one!(Bytes, BinaryArray, |of| at(of, !of.address, of.bits))),
+        ("inet_text", of_one!(Text, StringArray, |network| network.text(true))),
+        ("inet_family", of_one!(Integer, Int32Array, |network| if network.is_v6 { 6 } else { 4 })),
+        ("inet_masklen", of_one!(Integer, Int32Array, |network| i32::from(network.bits))),
+        ("inet_network", of_one!(Bytes, BinaryArray, |network| network.masked().encode())),
+        (
+            "inet_broadcast",
+            of_one!(Bytes, BinaryArray, |network| at(network, network.address | network.host_mask(), network.bits)),
+        ),
+        ("inet_netmask", of_one!(Bytes, BinaryArray, |network| at(network, !network.host_mask(), network.width()))),
+        ("inet_hostmask", of_one!(Bytes, BinaryArray, |network| at(network, network.host_mask(), network.width()))),
+        ("inet_not", of_one!(Bytes, BinaryArray, |network| at(network, !network.address, network.bits))),
         ("inet_and", of_two!(Bytes, BinaryArray, |a, b| combined(a, b, a.address & b.address, "AND"))),
         ("inet_or", of_two!(Bytes, BinaryArray, |a, b| combined(a, b, a.address | b.address, "OR"))),
         ("inet_merge", of_two!(Bytes, BinaryArray, merged)),
@@ -94,7 +97,7 @@ fn check_family(one: NetworkAddress, other: NetworkAddress, verb: &str) -> Resul
     if one.is_v6 == other.is_v6 {
         return Ok(());
     }
-    Err(refusal(INVALID_PARAMETER_VALUE, format!("cannot {verb} inet values of different sizes")))
+    Err(function_error(INVALID_PARAMETER_VALUE, format!("cannot {verb} inet values of different sizes")))
 }
 
 fn combined(one: NetworkAddress, other: NetworkAddress, address: u128, verb: &str) -> Result<Vec<u8>> {
@@ -103,7 +106,7 @@ fn combined(one: NetworkAddress, other: NetworkAddress, address: u128, verb: &st
 
 fn merged(one: NetworkAddress, other: NetworkAddress) -> Result<Vec<u8>> {
     if one.is_v6 != other.is_v6 {
-        return Err(refusal(INVALID_PARAMETER_VALUE, "cannot merge addresses from different families"));
+        return Err(function_error(INVALID_PARAMETER_VALUE, "cannot merge addresses from different families"));
     }
     let common = (one.address ^ other.address).leading_zeros() as u8 - (128 - one.width());
     Ok(NetworkAddress { bits: common.min(one.bits).min(other.bits), ..one }.masked().encode())
@@ -113,7 +116,7 @@ fn with_mask(columns: &[ArrayRef]) -> Result<ArrayRef> {
     each::<BinaryArray, _>(columns, |row| {
         let (of, wanted) = (network(&columns[0], row)?, columns[1].as_primitive::<Int32Type>().value(row));
         let bits = if wanted == -1 { Some(of.width()) } else { u8::try_from(wanted).ok() };
-        let invalid = || refusal(INVALID_PARAMETER_VALUE, format!("invalid mask length: {wanted}"));
+        let invalid = || function_error(INVALID_PARAMETER_VALUE, format!("invalid mask length: {wanted}"));
         Ok(Some(at(of, of.address, bits.filter(|bits| *bits <= of.width()).ok_or_else(invalid)?)))
     })
 }
@@ -132,5 +135,5 @@ fn distance(one: NetworkAddress, other: NetworkAddress) -> Result<i64> {
 }
 
 fn out_of_range() -> DataFusionError {
-    refusal(NUMERIC_VALUE_OUT_OF_RANGE, "result is out of range")
+    function_error(NUMERIC_VALUE_OUT_OF_RANGE, "result is out of range")
 }

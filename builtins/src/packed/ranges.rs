@@ -10,7 +10,7 @@ use meridian_types::packed::range::{BoundSide, DiscreteSubtype, RangeBound, Rang
 use meridian_types::sqlstate::{DATA_EXCEPTION, SYNTAX_ERROR};
 
 use super::{each, unpacked};
-use crate::failures::refusal;
+use crate::failures::function_error;
 use crate::form::FormType::{Any, BigInt, Bool, Bytes, Text, Unlimited};
 use crate::form::{FunctionForm, functions as of_forms, strings_of};
 use crate::number::numerics;
@@ -50,15 +50,15 @@ pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
     of_forms(&[
         ("range_of", NEW),
         ("range_key", KEY),
-        ("range_lower", end!(BigInt, Int64, |of| &of.0)),
-        ("range_upper", end!(BigInt, Int64, |of| &of.1)),
-        ("numrange_lower", end!(Unlimited, LargeBinary, |of| &of.0)),
-        ("numrange_upper", end!(Unlimited, LargeBinary, |of| &of.1)),
-        ("isempty", property!(|of| of.is_none())),
-        ("lower_inc", property!(|of| of.is_some_and(|of| of.0.is_included()))),
-        ("upper_inc", property!(|of| of.is_some_and(|of| of.1.is_included()))),
-        ("lower_inf", property!(|of| of.is_some_and(|of| of.0 == RangeBound::Least))),
-        ("upper_inf", property!(|of| of.is_some_and(|of| of.1 == RangeBound::Greatest))),
+        ("range_lower", end!(BigInt, Int64, |bounds| &bounds.0)),
+        ("range_upper", end!(BigInt, Int64, |bounds| &bounds.1)),
+        ("numrange_lower", end!(Unlimited, LargeBinary, |bounds| &bounds.0)),
+        ("numrange_upper", end!(Unlimited, LargeBinary, |bounds| &bounds.1)),
+        ("isempty", property!(|bounds| bounds.is_none())),
+        ("lower_inc", property!(|bounds| bounds.is_some_and(|bounds| bounds.0.is_included()))),
+        ("upper_inc", property!(|bounds| bounds.is_some_and(|bounds| bounds.1.is_included()))),
+        ("lower_inf", property!(|bounds| bounds.is_some_and(|bounds| bounds.0 == RangeBound::Least))),
+        ("upper_inf", property!(|bounds| bounds.is_some_and(|bounds| bounds.1 == RangeBound::Greatest))),
         ("range_contains", CONTAINS),
         ("range_has", HAS),
         ("range_overlaps", relation!(overlap)),
@@ -87,12 +87,12 @@ fn constructed(columns: &[ArrayRef]) -> Result<ArrayRef> {
     let discrete = DiscreteSubtype::of(columns[0].data_type());
     let one = |((lower, upper), flags): (_, Option<&str>)| {
         let flags =
-            flags.ok_or_else(|| refusal(DATA_EXCEPTION, "range constructor flags argument must not be null"))?;
+            flags.ok_or_else(|| function_error(DATA_EXCEPTION, "range constructor flags argument must not be null"))?;
         let [open @ (b'[' | b'('), close @ (b']' | b')')] = flags.as_bytes() else {
-            return Err(refusal(SYNTAX_ERROR, "invalid range bound flags"));
+            return Err(function_error(SYNTAX_ERROR, "invalid range bound flags"));
         };
         let range = RangeValue::try_new((lower, *open == b'['), (upper, *close == b']'), discrete);
-        range.map(|range| Some(range.encode())).map_err(|(sqlstate, message)| refusal(sqlstate, message))
+        range.map(|range| Some(range.encode())).map_err(|(sqlstate, message)| function_error(sqlstate, message))
     };
     let rows = points(&columns[0])?.into_iter().zip(points(&columns[1])?).zip(strings_of(&columns[2]));
     Ok(Arc::new(rows.map(one).collect::<Result<BinaryArray>>()?))
@@ -130,7 +130,9 @@ fn have(columns: &[ArrayRef]) -> Result<ArrayRef> {
     let points = points(&columns[1])?;
     each::<BooleanArray, _>(columns, |row| {
         let (range, point) = (bounds(&columns[0], row)?, points[row].clone());
-        Ok(point.map(|point| range.is_some_and(|of| (of.0..=of.1).contains(&RangeBound::Finite(point, BoundSide::At)))))
+        Ok(point.map(|point| {
+            range.is_some_and(|bounds| (bounds.0..=bounds.1).contains(&RangeBound::Finite(point, BoundSide::At)))
+        }))
     })
 }
 
@@ -162,7 +164,7 @@ fn spanning(one: Option<Bounds>, other: Option<Bounds>) -> RangeValue {
 
 fn union(one: Option<Bounds>, other: Option<Bounds>) -> Result<RangeValue> {
     if one.as_ref().zip(other.as_ref()).is_some_and(|(one, other)| !overlap(one, other) && !touch(one, other)) {
-        return Err(refusal(DATA_EXCEPTION, "result of range union would not be contiguous"));
+        return Err(function_error(DATA_EXCEPTION, "result of range union would not be contiguous"));
     }
     Ok(spanning(one, other))
 }
@@ -180,7 +182,7 @@ fn difference(one: Option<Bounds>, other: Option<Bounds>) -> Result<RangeValue> 
     let before = cut.0.touching(BoundSide::Below).and_then(|upper| RangeValue::between(whole.0, upper).0);
     let after = cut.1.touching(BoundSide::Above).and_then(|lower| RangeValue::between(lower, whole.1).0);
     if before.is_some() && after.is_some() {
-        return Err(refusal(DATA_EXCEPTION, "result of range difference would not be contiguous"));
+        return Err(function_error(DATA_EXCEPTION, "result of range difference would not be contiguous"));
     }
     Ok(RangeValue(before.or(after)))
 }

@@ -14,7 +14,7 @@ use meridian_types::types::UTC;
 use meridian_types::zone::ZoneRules;
 
 use super::{each, unpacked};
-use crate::failures::refusal;
+use crate::failures::function_error;
 use crate::form::FormType::{Bytes, Date, Interval, Text, Time, Timestamptz, Unlimited};
 use crate::form::{FunctionForm, all_valid, functions as of_forms, strings_of};
 use crate::number::numerics;
@@ -51,7 +51,7 @@ fn of_points(columns: &[ArrayRef]) -> Result<ArrayRef> {
     each::<BinaryArray, _>(columns, |row| {
         let (us, name) =
             (columns[0].as_primitive::<TimestampMicrosecondType>().value(row), strings_of(&columns[1]).value(row));
-        let unknown = || refusal(INVALID_PARAMETER_VALUE, format!("time zone \"{name}\" not recognized"));
+        let unknown = || function_error(INVALID_PARAMETER_VALUE, format!("time zone \"{name}\" not recognized"));
         let zone = ZoneRules::parse(name).ok_or_else(unknown)?;
         let at = || ZonedTime::of_utc(us, zone.offset_s_at(us.div_euclid(US_PER_SECOND))).encode();
         Ok((us != i64::MIN && us != i64::MAX).then(at))
@@ -63,11 +63,11 @@ fn in_zone(columns: &[ArrayRef]) -> Result<ArrayRef> {
         let east = columns[0].as_primitive::<IntervalMonthDayNanoType>().value(row);
         let east_s = i32::try_from(east.nanoseconds / 1000 / US_PER_SECOND).unwrap_or(i32::MAX);
         if east.months != 0 || east.days != 0 {
-            return Err(refusal(INVALID_PARAMETER_VALUE, "interval time zone must not include months or days"));
+            return Err(function_error(INVALID_PARAMETER_VALUE, "interval time zone must not include months or days"));
         }
         let moved = ZonedTime::of_utc(time(&columns[1], row)?.utc_us(), east_s);
         if !moved.has_valid_zone() {
-            return Err(refusal(INVALID_PARAMETER_VALUE, "time zone displacement out of range"));
+            return Err(function_error(INVALID_PARAMETER_VALUE, "time zone displacement out of range"));
         }
         Ok(Some(moved.encode()))
     })
@@ -88,7 +88,7 @@ fn on_dates(columns: &[ArrayRef]) -> Result<ArrayRef> {
             i32::MAX => Some(i64::MAX),
             days => i64::from(days).checked_mul(US_PER_DAY).and_then(|midnight| midnight.checked_add(utc_us)),
         };
-        us.map(Some).ok_or_else(|| refusal(DATETIME_FIELD_OVERFLOW, "date out of range for timestamp"))
+        us.map(Some).ok_or_else(|| function_error(DATETIME_FIELD_OVERFLOW, "date out of range for timestamp"))
     })?;
     Ok(Arc::new(points.as_primitive::<TimestampMicrosecondType>().clone().with_timezone(UTC)))
 }
@@ -100,8 +100,9 @@ fn parts(columns: &[ArrayRef]) -> Result<ArrayRef> {
 
 fn part(unit: &str, time: ZonedTime) -> Result<Numeric> {
     const US_PER_MINUTE: i64 = 60 * US_PER_SECOND;
-    let rejected =
-        |sqlstate, how| Err(refusal(sqlstate, format!("unit \"{unit}\" not {how} for type time with time zone")));
+    let rejected = |sqlstate, how| {
+        Err(function_error(sqlstate, format!("unit \"{unit}\" not {how} for type time with time zone")))
+    };
     let (digits, scale) = match (unit, SqlTimeUnit::parse(unit)) {
         ("timezone", _) => (time.east_s.into(), 0),
         ("timezone_hour" | "timezone_h", _) => ((time.east_s / 3600).into(), 0),

@@ -9,7 +9,7 @@ use datafusion::common::{Result, internal_err};
 use datafusion::logical_expr::ScalarUDF;
 use meridian_types::sqlstate::{ARRAY_SUBSCRIPT_ERROR, CHARACTER_NOT_IN_REPERTOIRE, INVALID_PARAMETER_VALUE};
 
-use crate::failures::refusal;
+use crate::failures::function_error;
 use crate::form::{FormType, FunctionForm, all_valid, functions as of_forms, strings_of};
 
 pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
@@ -43,7 +43,7 @@ pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
 fn place_of(bytes: &[u8], index: i32) -> Result<usize> {
     let place = usize::try_from(index).ok().filter(|place| *place < bytes.len());
     let last = bytes.len() as i64 - 1;
-    place.ok_or_else(|| refusal(ARRAY_SUBSCRIPT_ERROR, format!("index {index} out of valid range, 0..{last}")))
+    place.ok_or_else(|| function_error(ARRAY_SUBSCRIPT_ERROR, format!("index {index} out of valid range, 0..{last}")))
 }
 
 fn get(columns: &[ArrayRef]) -> Result<ArrayRef> {
@@ -78,7 +78,7 @@ fn set(columns: &[ArrayRef]) -> Result<ArrayRef> {
 fn bit_of(bytes: &[u8], indexes: &ArrayRef, row: usize) -> Result<(usize, u8)> {
     let (index, last) = (indexes.as_primitive::<Int64Type>().value(row), bytes.len() as i64 * 8 - 1);
     if !(0..=last).contains(&index) {
-        return Err(refusal(ARRAY_SUBSCRIPT_ERROR, format!("index {index} out of valid range, 0..{last}")));
+        return Err(function_error(ARRAY_SUBSCRIPT_ERROR, format!("index {index} out of valid range, 0..{last}")));
     }
     Ok(((index / 8) as usize, 1 << (index % 8)))
 }
@@ -103,7 +103,7 @@ fn set_bit(columns: &[ArrayRef]) -> Result<ArrayRef> {
         match columns[2].as_primitive::<Int32Type>().value(row) {
             0 => bytes[at] &= !bit,
             1 => bytes[at] |= bit,
-            _ => return Err(refusal(INVALID_PARAMETER_VALUE, "new bit must be 0 or 1")),
+            _ => return Err(function_error(INVALID_PARAMETER_VALUE, "new bit must be 0 or 1")),
         }
         Ok(bytes)
     });
@@ -156,7 +156,7 @@ fn check_encoding(name: &str, which: &str) -> Result<()> {
     if is_known {
         Ok(())
     } else {
-        Err(refusal(INVALID_PARAMETER_VALUE, format!("invalid {which} encoding name \"{name}\"")))
+        Err(function_error(INVALID_PARAMETER_VALUE, format!("invalid {which} encoding name \"{name}\"")))
     }
 }
 
@@ -170,7 +170,10 @@ fn convert_from(columns: &[ArrayRef]) -> Result<ArrayRef> {
         let bytes = values.value(row);
         std::str::from_utf8(bytes).map(Some).map_err(|error| {
             let wrong = bytes.get(error.valid_up_to()).copied().unwrap_or_default();
-            refusal(CHARACTER_NOT_IN_REPERTOIRE, format!("invalid byte sequence for encoding \"UTF8\": 0x{wrong:02x}"))
+            function_error(
+                CHARACTER_NOT_IN_REPERTOIRE,
+                format!("invalid byte sequence for encoding \"UTF8\": 0x{wrong:02x}"),
+            )
         })
     };
     Ok(Arc::new((0..columns[0].len()).map(one).collect::<Result<StringArray>>()?))

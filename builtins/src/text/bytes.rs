@@ -10,7 +10,7 @@ use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDF, Sca
 use meridian_types::bytea::unescape;
 use meridian_types::sqlstate::{INVALID_PARAMETER_VALUE, INVALID_TEXT_REPRESENTATION};
 
-use crate::failures::{no_such_function, refusal};
+use crate::failures::{function_error, no_such_function};
 use crate::properties::Properties;
 use crate::string_budget::column_of;
 
@@ -137,7 +137,7 @@ fn parse_encoding(name: &str) -> Result<Encoding> {
         "hex" => Ok(Encoding::Hex),
         "base64" => Ok(Encoding::Base64),
         "escape" => Ok(Encoding::Escape),
-        _ => Err(refusal(INVALID_PARAMETER_VALUE, format!("unrecognized encoding: \"{name}\""))),
+        _ => Err(function_error(INVALID_PARAMETER_VALUE, format!("unrecognized encoding: \"{name}\""))),
     }
 }
 
@@ -184,7 +184,7 @@ fn decode(text: &str, name: &str) -> Result<Vec<u8>> {
         Encoding::Hex => decode_hex(text),
         Encoding::Base64 => decode_base64(text),
         Encoding::Escape => unescape(text.as_bytes())
-            .ok_or_else(|| refusal(INVALID_TEXT_REPRESENTATION, "invalid input syntax for type bytea")),
+            .ok_or_else(|| function_error(INVALID_TEXT_REPRESENTATION, "invalid input syntax for type bytea")),
     }
 }
 
@@ -197,11 +197,11 @@ fn decode_hex(text: &str) -> Result<Vec<u8>> {
     for c in text.chars().filter(|c| !is_blank(*c)) {
         match c.to_digit(16) {
             Some(digit) => digits.push(digit as u8),
-            None => return Err(refusal(INVALID_PARAMETER_VALUE, format!("invalid hexadecimal digit: \"{c}\""))),
+            None => return Err(function_error(INVALID_PARAMETER_VALUE, format!("invalid hexadecimal digit: \"{c}\""))),
         }
     }
     if digits.len() % 2 == 1 {
-        return Err(refusal(INVALID_PARAMETER_VALUE, "invalid hexadecimal data: odd number of digits"));
+        return Err(function_error(INVALID_PARAMETER_VALUE, "invalid hexadecimal data: odd number of digits"));
     }
     Ok(digits.chunks(2).map(|pair| pair[0] << 4 | pair[1]).collect())
 }
@@ -211,7 +211,7 @@ fn decode_base64(text: &str) -> Result<Vec<u8>> {
     for c in text.chars().filter(|c| !is_blank(*c)) {
         let digit = if c == '=' {
             if digits < 2 {
-                return Err(refusal(INVALID_PARAMETER_VALUE, "unexpected \"=\" while decoding base64 sequence"));
+                return Err(function_error(INVALID_PARAMETER_VALUE, "unexpected \"=\" while decoding base64 sequence"));
             }
             padding += 1;
             0
@@ -220,7 +220,7 @@ fn decode_base64(text: &str) -> Result<Vec<u8>> {
             match place {
                 Some(place) => place as u32,
                 None => {
-                    return Err(refusal(
+                    return Err(function_error(
                         INVALID_PARAMETER_VALUE,
                         format!("invalid symbol \"{c}\" found while decoding base64 sequence"),
                     ));
@@ -236,7 +236,7 @@ fn decode_base64(text: &str) -> Result<Vec<u8>> {
         }
     }
     if digits != 0 {
-        return Err(refusal(INVALID_PARAMETER_VALUE, "invalid base64 end sequence"));
+        return Err(function_error(INVALID_PARAMETER_VALUE, "invalid base64 end sequence"));
     }
     Ok(bytes)
 }

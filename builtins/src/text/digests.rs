@@ -11,7 +11,7 @@ use meridian_types::sqlstate::{EXTERNAL_ROUTINE_INVOCATION_EXCEPTION, INVALID_PA
 use ring::rand::{SecureRandom, SystemRandom};
 use sha2::{Digest, Sha224, Sha256, Sha384, Sha512};
 
-use crate::failures::refusal;
+use crate::failures::function_error;
 use crate::form::FormType::{Bytes, Text, Timestamptz, Uuid};
 use crate::form::{self, FunctionForm, all_valid, strings_of};
 
@@ -47,7 +47,12 @@ fn algorithm(name: &str) -> Result<(Hasher, usize)> {
         "sha256" => (hash::<Sha256>, 64),
         "sha384" => (hash::<Sha384>, 128),
         "sha512" => (hash::<Sha512>, 128),
-        _ => return Err(refusal(INVALID_PARAMETER_VALUE, format!("Cannot use \"{name}\": No such hash algorithm"))),
+        _ => {
+            return Err(function_error(
+                INVALID_PARAMETER_VALUE,
+                format!("Cannot use \"{name}\": No such hash algorithm"),
+            ));
+        }
     })
 }
 
@@ -137,10 +142,14 @@ impl ScalarUDFImpl for RandomBytes {
             let length = usize::try_from(lengths[0].as_primitive::<Int32Type>().value(row)).ok();
             let length = length.filter(|length| (1..=RANDOM_BYTES_MAX).contains(length));
             let mut bytes =
-                vec![0; length.ok_or_else(|| refusal(EXTERNAL_ROUTINE_INVOCATION_EXCEPTION, "Length not in range"))?];
+                vec![
+                    0;
+                    length
+                        .ok_or_else(|| function_error(EXTERNAL_ROUTINE_INVOCATION_EXCEPTION, "Length not in range"))?
+                ];
             SystemRandom::new()
                 .fill(&mut bytes)
-                .map_err(|_| refusal(SYSTEM_ERROR, "the system gives no random bytes"))?;
+                .map_err(|_| function_error(SYSTEM_ERROR, "the system gives no random bytes"))?;
             Ok(bytes)
         };
         binaries(&lengths, random).map(ColumnarValue::Array)

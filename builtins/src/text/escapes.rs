@@ -7,7 +7,7 @@ use datafusion::common::Result;
 use datafusion::logical_expr::ScalarUDF;
 use meridian_types::sqlstate::{INVALID_PARAMETER_VALUE, SYNTAX_ERROR};
 
-use crate::failures::refusal;
+use crate::failures::function_error;
 use crate::form::{FormType, FunctionForm, functions as of_forms, strings_of};
 
 pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
@@ -30,11 +30,13 @@ fn unescaped(mut text: &str) -> Result<String> {
         match (u16::try_from(code), char::from_u32(code)) {
             (Ok(unit @ 1..), _) => units.push(unit),
             (Err(_), Some(character)) => units.extend_from_slice(character.encode_utf16(&mut [0; 2])),
-            _ => return Err(refusal(INVALID_PARAMETER_VALUE, format!("invalid Unicode code point: {code:04X}"))),
+            _ => {
+                return Err(function_error(INVALID_PARAMETER_VALUE, format!("invalid Unicode code point: {code:04X}")));
+            }
         }
     }
     units.extend(text.encode_utf16());
-    String::from_utf16(&units).map_err(|_| refusal(SYNTAX_ERROR, "invalid Unicode surrogate pair"))
+    String::from_utf16(&units).map_err(|_| function_error(SYNTAX_ERROR, "invalid Unicode surrogate pair"))
 }
 
 /// The code after a backslash, and the rest of the text.
@@ -44,5 +46,5 @@ fn code_of(escape: &str) -> Result<(u32, &str)> {
         Some((u32::from_str_radix(digits, 16).ok().filter(|_| !digits.starts_with('+'))?, rest))
     };
     let found = [("", 4), ("u", 4), ("+", 6), ("U", 8)].into_iter().find_map(read);
-    found.ok_or_else(|| refusal(SYNTAX_ERROR, "invalid Unicode escape"))
+    found.ok_or_else(|| function_error(SYNTAX_ERROR, "invalid Unicode escape"))
 }

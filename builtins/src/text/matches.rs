@@ -8,7 +8,7 @@ use datafusion::common::Result;
 use datafusion::logical_expr::ScalarUDF;
 use meridian_types::sqlstate::INVALID_PARAMETER_VALUE;
 
-use crate::failures::refusal;
+use crate::failures::function_error;
 use crate::form::{FormType, FunctionForm, all_valid, functions as of_forms, strings_of};
 use crate::text::patterns::{PatternCache, flags_of, integer, no_global, rows, start_of};
 
@@ -118,10 +118,13 @@ fn parts(columns: &[ArrayRef]) -> Result<ArrayRef> {
         let start = start_of(text, integer(columns, 2, row, 1))?;
         let number = integer(columns, 3, row, 1);
         let Some(skipped) = usize::try_from(number).ok().and_then(|number| number.checked_sub(1)) else {
-            return Err(refusal(INVALID_PARAMETER_VALUE, format!("invalid value for parameter \"n\": {number}")));
+            return Err(function_error(
+                INVALID_PARAMETER_VALUE,
+                format!("invalid value for parameter \"n\": {number}"),
+            ));
         };
         let group = usize::try_from(integer(columns, 5, row, 0))
-            .map_err(|_| refusal(INVALID_PARAMETER_VALUE, "invalid value for parameter \"subexpr\""))?;
+            .map_err(|_| function_error(INVALID_PARAMETER_VALUE, "invalid value for parameter \"subexpr\""))?;
         let found = pattern.regex.nth(text, start, skipped)?;
         Ok(found.and_then(|captures| captures.text(group).map(str::to_owned)))
     });
@@ -139,20 +142,23 @@ fn places(columns: &[ArrayRef]) -> Result<ArrayRef> {
         let start = start_of(text, integer(columns, 2, row, 1))?;
         let number = integer(columns, 3, row, 1);
         let Some(skipped) = usize::try_from(number).ok().and_then(|number| number.checked_sub(1)) else {
-            return Err(refusal(INVALID_PARAMETER_VALUE, format!("invalid value for parameter \"n\": {number}")));
+            return Err(function_error(
+                INVALID_PARAMETER_VALUE,
+                format!("invalid value for parameter \"n\": {number}"),
+            ));
         };
         let is_end = match integer(columns, 4, row, 0) {
             0 => false,
             1 => true,
             other => {
-                return Err(refusal(
+                return Err(function_error(
                     INVALID_PARAMETER_VALUE,
                     format!("invalid value for parameter \"endoption\": {other}"),
                 ));
             }
         };
         let group = usize::try_from(integer(columns, 6, row, 0))
-            .map_err(|_| refusal(INVALID_PARAMETER_VALUE, "invalid value for parameter \"subexpr\""))?;
+            .map_err(|_| function_error(INVALID_PARAMETER_VALUE, "invalid value for parameter \"subexpr\""))?;
         let found = pattern.regex.nth(text, start, skipped)?;
         let found = found.and_then(|captures| captures.span(group));
         let byte = found.map(|found| if is_end { found.end } else { found.start });

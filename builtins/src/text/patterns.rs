@@ -10,7 +10,7 @@ use datafusion::common::Result;
 use datafusion::logical_expr::ScalarUDF;
 use meridian_types::sqlstate::{INVALID_PARAMETER_VALUE, INVALID_REGULAR_EXPRESSION};
 
-use crate::failures::refusal;
+use crate::failures::function_error;
 use crate::form::{FormType, FunctionForm, all_valid, functions as of_forms, strings_of};
 use crate::string_budget::BudgetedStringBuilder;
 use crate::text::regexp::{PgRegex, RegexCaptures, RegexOptions};
@@ -51,7 +51,7 @@ impl PatternCache {
         }
         match &self.0 {
             Some((_, _, pattern)) => Ok(pattern),
-            None => Err(refusal(INVALID_REGULAR_EXPRESSION, "invalid regular expression")),
+            None => Err(function_error(INVALID_REGULAR_EXPRESSION, "invalid regular expression")),
         }
     }
 }
@@ -59,7 +59,7 @@ impl PatternCache {
 fn compile(pattern: &str, flags: &str) -> Result<CompiledPattern> {
     let mut options = RegexOptions::default();
     if let Some(other) = flags.chars().find(|flag| *flag != 'g' && !options.set(*flag)) {
-        return Err(refusal(INVALID_PARAMETER_VALUE, format!("invalid regular expression option: \"{other}\"")));
+        return Err(function_error(INVALID_PARAMETER_VALUE, format!("invalid regular expression option: \"{other}\"")));
     }
     Ok(CompiledPattern { regex: PgRegex::try_new(pattern, options)?, is_global: flags.contains('g') })
 }
@@ -73,7 +73,7 @@ pub(crate) fn no_global(pattern: &CompiledPattern, function: &str) -> Result<()>
     if !pattern.is_global {
         return Ok(());
     }
-    Err(refusal(INVALID_PARAMETER_VALUE, format!("{function}() does not support the \"global\" option")))
+    Err(function_error(INVALID_PARAMETER_VALUE, format!("{function}() does not support the \"global\" option")))
 }
 
 /// Calls `one` for each row without NULL.
@@ -109,7 +109,10 @@ fn replaced_nth(columns: &[ArrayRef]) -> Result<ArrayRef> {
         let pattern = texts.pattern(row, 5)?;
         let number = integer(columns, 4, row, if pattern.is_global { 0 } else { 1 });
         if number < 0 {
-            return Err(refusal(INVALID_PARAMETER_VALUE, format!("invalid value for parameter \"n\": {number}")));
+            return Err(function_error(
+                INVALID_PARAMETER_VALUE,
+                format!("invalid value for parameter \"n\": {number}"),
+            ));
         }
         let places = if number == 0 { ReplaceScope::All } else { ReplaceScope::Nth(number.unsigned_abs()) };
         Replacement { regex: &pattern.regex, text: replacement, places }.write(out, text, start)
@@ -157,7 +160,7 @@ pub(crate) fn integer(columns: &[ArrayRef], column: usize, row: usize, otherwise
 /// The byte position of a character, counted from 1.
 pub(crate) fn start_of(text: &str, start: i32) -> Result<usize> {
     let Some(skipped) = usize::try_from(start).ok().and_then(|start| start.checked_sub(1)) else {
-        return Err(refusal(INVALID_PARAMETER_VALUE, format!("invalid value for parameter \"start\": {start}")));
+        return Err(function_error(INVALID_PARAMETER_VALUE, format!("invalid value for parameter \"start\": {start}")));
     };
     Ok(text.char_indices().nth(skipped).map_or(text.len(), |(byte, _)| byte))
 }

@@ -8,7 +8,7 @@ use datafusion::common::Result;
 use datafusion::logical_expr::ScalarUDF;
 use meridian_types::sqlstate::{INVALID_ESCAPE_SEQUENCE, INVALID_USE_OF_ESCAPE_CHARACTER};
 
-use crate::failures::refusal;
+use crate::failures::function_error;
 use crate::form::{FormType, FunctionForm, all_valid, functions as of_forms, strings_of};
 
 pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
@@ -28,7 +28,7 @@ fn expressions(columns: &[ArrayRef]) -> Result<ArrayRef> {
 
 fn expression(pattern: &str, escape: &str) -> Result<String> {
     if escape.chars().count() > 1 {
-        return Err(refusal(INVALID_ESCAPE_SEQUENCE, "invalid escape string"));
+        return Err(function_error(INVALID_ESCAPE_SEQUENCE, "invalid escape string"));
     }
     let (mut parts, mut part, mut in_class) = (Vec::new(), String::new(), false);
     let mut characters = pattern.chars();
@@ -57,7 +57,7 @@ fn expression(pattern: &str, escape: &str) -> Result<String> {
         [] => Ok(format!("^(?:{part})$")),
         [before] => Ok(format!("^(?:{before}){{1,1}}?({part})$")),
         [before, wanted] => Ok(format!("^(?:{before}){{1,1}}?({wanted}){{1,1}}(?:{part})$")),
-        _ => Err(refusal(
+        _ => Err(function_error(
             INVALID_USE_OF_ESCAPE_CHARACTER,
             "SQL regular expression may not contain more than two escape-double-quote separators",
         )),

@@ -11,7 +11,7 @@ use datafusion::logical_expr::ScalarUDF;
 use md5::{Digest, Md5};
 use meridian_types::sqlstate::INVALID_PARAMETER_VALUE;
 
-use crate::failures::refusal;
+use crate::failures::function_error;
 use crate::form::{FormType, FunctionForm, all_valid, functions as of_forms, strings_of};
 use crate::string_budget::BudgetedStringBuilder;
 
@@ -187,7 +187,7 @@ fn split_parts(columns: &[ArrayRef]) -> Result<ArrayRef> {
 
 fn split_part<'a>(text: &'a str, delimiter: &str, number: i64) -> Result<&'a str> {
     let Some(place) = number.unsigned_abs().checked_sub(1).and_then(|place| usize::try_from(place).ok()) else {
-        return Err(refusal(INVALID_PARAMETER_VALUE, "field position must not be zero"));
+        return Err(function_error(INVALID_PARAMETER_VALUE, "field position must not be zero"));
     };
     let part = match (delimiter.is_empty() || text.is_empty(), number < 0) {
         // With an empty delimiter or text, the whole text is the only part.

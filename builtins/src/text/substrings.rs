@@ -11,7 +11,7 @@ use meridian_types::sqlstate::{
     INVALID_PARAMETER_VALUE, NUMERIC_VALUE_OUT_OF_RANGE, PROGRAM_LIMIT_EXCEEDED, SUBSTRING_ERROR,
 };
 
-use crate::failures::refusal;
+use crate::failures::function_error;
 use crate::form::{FormType, FunctionForm, all_valid, functions as of_forms, strings_of};
 
 pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
@@ -55,7 +55,7 @@ impl SubstringRange {
     fn try_new(start: i32, length: Option<i32>) -> Result<Self> {
         let start = i64::from(start);
         match length {
-            Some(length) if length < 0 => Err(refusal(SUBSTRING_ERROR, "negative substring length not allowed")),
+            Some(length) if length < 0 => Err(function_error(SUBSTRING_ERROR, "negative substring length not allowed")),
             Some(length) => Ok(Self { start, end: start + i64::from(length) }),
             None => Ok(Self { start, end: i64::MAX }),
         }
@@ -161,11 +161,11 @@ fn overlaid(columns: &[ArrayRef]) -> Result<ArrayRef> {
 /// Replaces `length` characters from `start` on by `patch`. Without a length, as many characters as `patch` has.
 fn overlay(text: &str, patch: &str, start: i32, length: Option<i32>) -> Result<String> {
     if start <= 0 {
-        return Err(refusal(SUBSTRING_ERROR, "negative substring length not allowed"));
+        return Err(function_error(SUBSTRING_ERROR, "negative substring length not allowed"));
     }
     let length = length.unwrap_or_else(|| i32::try_from(patch.chars().count()).unwrap_or(i32::MAX));
     let Some(end) = start.checked_add(length) else {
-        return Err(refusal(NUMERIC_VALUE_OUT_OF_RANGE, "integer out of range"));
+        return Err(function_error(NUMERIC_VALUE_OUT_OF_RANGE, "integer out of range"));
     };
     let before = SubstringRange::try_new(1, Some(start - 1))?.of_text(text);
     let behind = SubstringRange::try_new(end, None)?.of_text(text);
@@ -192,15 +192,17 @@ fn characters(columns: &[ArrayRef]) -> Result<ArrayRef> {
 
 fn character(code: i32) -> Result<String> {
     let Ok(code) = u32::try_from(code) else {
-        return Err(refusal(INVALID_PARAMETER_VALUE, "character number must be positive"));
+        return Err(function_error(INVALID_PARAMETER_VALUE, "character number must be positive"));
     };
     match char::from_u32(code) {
-        Some('\0') => Err(refusal(PROGRAM_LIMIT_EXCEEDED, "null character not permitted")),
+        Some('\0') => Err(function_error(PROGRAM_LIMIT_EXCEEDED, "null character not permitted")),
         Some(character) => Ok(character.to_string()),
         None if code > u32::from(char::MAX) => {
-            Err(refusal(PROGRAM_LIMIT_EXCEEDED, format!("requested character too large for encoding: {code}")))
+            Err(function_error(PROGRAM_LIMIT_EXCEEDED, format!("requested character too large for encoding: {code}")))
         }
-        None => Err(refusal(PROGRAM_LIMIT_EXCEEDED, format!("requested character not valid for encoding: {code}"))),
+        None => {
+            Err(function_error(PROGRAM_LIMIT_EXCEEDED, format!("requested character not valid for encoding: {code}")))
+        }
     }
 }
 

@@ -7,7 +7,7 @@ use datafusion::common::Result;
 use datafusion::logical_expr::ScalarUDF;
 use meridian_types::sqlstate::{INVALID_PARAMETER_VALUE, NULL_VALUE_NOT_ALLOWED};
 
-use crate::failures::refusal;
+use crate::failures::function_error;
 use crate::form::{FormType, FunctionForm, functions as of_forms, strings_of};
 use crate::string_budget::BudgetedStringBuilder;
 use crate::text::quoting::{quote_identifier, quote_literal};
@@ -61,7 +61,7 @@ fn format(out: &mut BudgetedStringBuilder, template: &str, arguments: &[Option<&
         }
         let place = take_place(&mut rest, arguments, &mut next)?;
         let Some(value) = arguments.get(place.argument) else {
-            return Err(refusal(INVALID_PARAMETER_VALUE, "too few arguments for format()"));
+            return Err(function_error(INVALID_PARAMETER_VALUE, "too few arguments for format()"));
         };
         push_filled(out, &formatted(place.kind, *value)?, &place)?;
     }
@@ -76,7 +76,7 @@ fn take_place(rest: &mut &str, arguments: &[Option<&str>], next: &mut usize) -> 
     let width = take_width(rest, arguments, next)?;
     let argument = match position {
         Some(0) => {
-            return Err(refusal(
+            return Err(function_error(
                 INVALID_PARAMETER_VALUE,
                 "format specifies argument 0, but arguments are numbered from 1",
             ));
@@ -87,7 +87,7 @@ fn take_place(rest: &mut &str, arguments: &[Option<&str>], next: &mut usize) -> 
     *next = argument + 1;
     let mut kinds = rest.chars();
     let Some(kind) = kinds.next() else {
-        return Err(refusal(INVALID_PARAMETER_VALUE, "unterminated format() type specifier"));
+        return Err(function_error(INVALID_PARAMETER_VALUE, "unterminated format() type specifier"));
     };
     *rest = kinds.as_str();
     Ok(FormatSpecifier { argument, width: width.unsigned_abs() as usize, is_left: is_left || width < 0, kind })
@@ -120,7 +120,7 @@ fn take_width(rest: &mut &str, arguments: &[Option<&str>], next: &mut usize) -> 
     *next = argument + 1;
     match arguments.get(argument) {
         Some(width) => Ok(width.and_then(|width| width.trim().parse().ok()).unwrap_or(0)),
-        None => Err(refusal(INVALID_PARAMETER_VALUE, "too few arguments for format()")),
+        None => Err(function_error(INVALID_PARAMETER_VALUE, "too few arguments for format()")),
     }
 }
 
@@ -128,9 +128,13 @@ fn formatted(kind: char, value: Option<&str>) -> Result<String> {
     match (kind, value) {
         ('s', value) => Ok(value.unwrap_or_default().to_owned()),
         ('I', Some(value)) => Ok(quote_identifier(value)),
-        ('I', None) => Err(refusal(NULL_VALUE_NOT_ALLOWED, "null values cannot be formatted as an SQL identifier")),
+        ('I', None) => {
+            Err(function_error(NULL_VALUE_NOT_ALLOWED, "null values cannot be formatted as an SQL identifier"))
+        }
         ('L', value) => Ok(value.map_or_else(|| "NULL".to_owned(), quote_literal)),
-        (kind, _) => Err(refusal(INVALID_PARAMETER_VALUE, format!("unrecognized format() type specifier \"{kind}\""))),
+        (kind, _) => {
+            Err(function_error(INVALID_PARAMETER_VALUE, format!("unrecognized format() type specifier \"{kind}\"")))
+        }
     }
 }
 

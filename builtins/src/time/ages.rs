@@ -11,7 +11,7 @@ use meridian_types::calendar::{date_of, month_days};
 use meridian_types::sqlstate::{DATETIME_FIELD_OVERFLOW, UNDEFINED_FUNCTION};
 use meridian_types::time::US_PER_DAY;
 
-use crate::failures::refusal;
+use crate::failures::function_error;
 use crate::form::{FormType, FunctionForm, functions as of_forms};
 
 const DAYS_PER_MONTH: i32 = 30;
@@ -35,13 +35,13 @@ pub fn functions() -> Vec<Arc<ScalarUDF>> {
 }
 
 fn ages(columns: &[ArrayRef]) -> Result<ArrayRef> {
-    let [later, earlier] = columns else { return Err(refusal(UNDEFINED_FUNCTION, "age takes two timestamps")) };
+    let [later, earlier] = columns else { return Err(function_error(UNDEFINED_FUNCTION, "age takes two timestamps")) };
     let later = later.as_primitive::<TimestampMicrosecondType>().iter();
     let earlier = earlier.as_primitive::<TimestampMicrosecondType>().iter();
     let age = |(later, earlier): (Option<i64>, Option<i64>)| -> Result<Option<IntervalMonthDayNano>> {
         let (Some(later), Some(earlier)) = (later, earlier) else { return Ok(None) };
         if [later, earlier].iter().any(|us| matches!(*us, i64::MIN | i64::MAX)) {
-            return Err(refusal(DATETIME_FIELD_OVERFLOW, "timestamp out of range"));
+            return Err(function_error(DATETIME_FIELD_OVERFLOW, "timestamp out of range"));
         }
         Ok(Some(age(later, earlier)))
     };
@@ -79,7 +79,7 @@ fn justified(
     justify: fn(IntervalMonthDayNano) -> Option<IntervalMonthDayNano>,
 ) -> Result<ArrayRef> {
     let one = |interval: Option<IntervalMonthDayNano>| {
-        let out_of_range = || refusal(DATETIME_FIELD_OVERFLOW, "interval out of range");
+        let out_of_range = || function_error(DATETIME_FIELD_OVERFLOW, "interval out of range");
         interval.map(|interval| justify(interval).ok_or_else(out_of_range)).transpose()
     };
     let intervals = columns[0].as_primitive::<IntervalMonthDayNanoType>().iter();
@@ -154,7 +154,7 @@ pub(crate) fn of_seconds(columns: &[ArrayRef]) -> Result<ArrayRef> {
 
 fn timestamp(seconds: f64) -> Result<i64> {
     if seconds.is_nan() {
-        return Err(refusal(DATETIME_FIELD_OVERFLOW, "timestamp cannot be NaN"));
+        return Err(function_error(DATETIME_FIELD_OVERFLOW, "timestamp cannot be NaN"));
     }
     if seconds.is_infinite() {
         return Ok(if seconds > 0.0 { i64::MAX } else { i64::MIN });
@@ -162,7 +162,7 @@ fn timestamp(seconds: f64) -> Result<i64> {
     let us = (seconds * US_PER_SECOND).round_ties_even();
     if us < TIMESTAMP_MIN_US as f64 || us >= i64::MAX as f64 {
         let digits = format!("{seconds:e}").replace('e', "e+");
-        return Err(refusal(DATETIME_FIELD_OVERFLOW, format!("timestamp out of range: \"{digits}\"")));
+        return Err(function_error(DATETIME_FIELD_OVERFLOW, format!("timestamp out of range: \"{digits}\"")));
     }
     Ok(us as i64)
 }

@@ -15,7 +15,7 @@ use datafusion::logical_expr::ScalarUDF;
 use meridian_types::sqlstate::{DATETIME_FIELD_OVERFLOW, FEATURE_NOT_SUPPORTED};
 use meridian_types::time::{US_PER_DAY, bucket_start};
 
-use crate::failures::refusal;
+use crate::failures::function_error;
 use crate::form::{FormType, FunctionForm, functions as of_forms};
 use crate::time::intervals::{negate, out_of_range};
 
@@ -64,7 +64,7 @@ fn moved(columns: &[ArrayRef], sign: i64) -> Result<ArrayRef> {
         match i32::try_from(moved) {
             _ if is_infinite(days) => Ok(days),
             Ok(date) if DAYS.contains(&moved) => Ok(date),
-            _ => Err(refusal(DATETIME_FIELD_OVERFLOW, "date out of range")),
+            _ => Err(function_error(DATETIME_FIELD_OVERFLOW, "date out of range")),
         }
     })?;
     Ok(Arc::new(dates))
@@ -73,9 +73,9 @@ fn moved(columns: &[ArrayRef], sign: i64) -> Result<ArrayRef> {
 fn differences(columns: &[ArrayRef]) -> Result<ArrayRef> {
     let days: Int32Array = pairs::<Date32Type, Date32Type, Int32Type>(columns, |left, right| {
         if is_infinite(left) || is_infinite(right) {
-            return Err(refusal(DATETIME_FIELD_OVERFLOW, "cannot subtract infinite dates"));
+            return Err(function_error(DATETIME_FIELD_OVERFLOW, "cannot subtract infinite dates"));
         }
-        left.checked_sub(right).ok_or_else(|| refusal(DATETIME_FIELD_OVERFLOW, "date out of range"))
+        left.checked_sub(right).ok_or_else(|| function_error(DATETIME_FIELD_OVERFLOW, "date out of range"))
     })?;
     Ok(Arc::new(days))
 }
@@ -84,7 +84,7 @@ fn sums(columns: &[ArrayRef], signed: fn(IntervalMonthDayNano) -> Option<Interva
     type Interval = IntervalMonthDayNanoType;
     let sums: IntervalMonthDayNanoArray = pairs::<Interval, Interval, Interval>(columns, |left, right| {
         let sum = signed(right).and_then(|right| sum(left, right));
-        sum.ok_or_else(|| refusal(DATETIME_FIELD_OVERFLOW, "interval out of range"))
+        sum.ok_or_else(|| function_error(DATETIME_FIELD_OVERFLOW, "interval out of range"))
     })?;
     Ok(Arc::new(sums))
 }
@@ -126,20 +126,20 @@ fn bin(stride: IntervalMonthDayNano, time_us: i64, origin_us: i64) -> Result<i64
         return Ok(time_us);
     }
     if is_infinite(origin_us) {
-        return Err(refusal(DATETIME_FIELD_OVERFLOW, "origin out of range"));
+        return Err(function_error(DATETIME_FIELD_OVERFLOW, "origin out of range"));
     }
     if stride.months != 0 {
-        return Err(refusal(
+        return Err(function_error(
             FEATURE_NOT_SUPPORTED,
             "timestamps cannot be binned into intervals containing months or years",
         ));
     }
     let days_us = i64::from(stride.days).checked_mul(US_PER_DAY);
     let Some(stride_us) = days_us.and_then(|days| days.checked_add(stride.nanoseconds / 1000)) else {
-        return Err(refusal(DATETIME_FIELD_OVERFLOW, "interval out of range"));
+        return Err(function_error(DATETIME_FIELD_OVERFLOW, "interval out of range"));
     };
     if stride_us <= 0 {
-        return Err(refusal(DATETIME_FIELD_OVERFLOW, "stride must be greater than zero"));
+        return Err(function_error(DATETIME_FIELD_OVERFLOW, "stride must be greater than zero"));
     }
     bucket_start(time_us, stride_us, origin_us).ok_or_else(out_of_range)
 }

@@ -7,13 +7,13 @@ use meridian_types::sqlstate::DATETIME_FIELD_OVERFLOW;
 use meridian_types::time::US_PER_DAY;
 use meridian_types::zone::ZoneRules;
 
-use crate::failures::refusal;
+use crate::failures::function_error;
 
 /// Julian day 0, 4714-11-24 BC, the earliest day of PostgreSQL's timestamps.
 const TIMESTAMP_MIN_US: i64 = -2_440_588 * US_PER_DAY;
 
 pub fn out_of_range() -> DataFusionError {
-    refusal(DATETIME_FIELD_OVERFLOW, "timestamp out of range")
+    function_error(DATETIME_FIELD_OVERFLOW, "timestamp out of range")
 }
 
 /// Days and time of an interval without months, in microseconds.

@@ -16,7 +16,7 @@ use meridian_types::sqlstate::{DATETIME_FIELD_OVERFLOW, INVALID_PARAMETER_VALUE}
 use meridian_types::time::US_PER_DAY;
 use meridian_types::zone::ZoneRules;
 
-use crate::failures::{no_such_function, refusal};
+use crate::failures::{function_error, no_such_function};
 use crate::form::{FunctionForm, functions as of_forms, strings_of};
 use crate::properties::Properties;
 use crate::time::dates::interval_of;
@@ -92,7 +92,7 @@ fn intervals(columns: &[ArrayRef]) -> Result<ArrayRef> {
             {
                 Ok(Some(interval))
             }
-            _ => Err(refusal(DATETIME_FIELD_OVERFLOW, "interval out of range")),
+            _ => Err(function_error(DATETIME_FIELD_OVERFLOW, "interval out of range")),
         }
     };
     Ok(Arc::new((0..rows).map(one).collect::<Result<IntervalMonthDayNanoArray>>()?))
@@ -124,7 +124,7 @@ fn zoned(columns: &[ArrayRef]) -> Result<ArrayRef> {
                 Some(ZoneRules::Fixed(west_s)) if zones.value(row).starts_with(['+', '-']) => ZoneRules::Fixed(-west_s),
                 Some(zone) => zone,
                 None => {
-                    return Err(refusal(
+                    return Err(function_error(
                         INVALID_PARAMETER_VALUE,
                         format!("time zone \"{}\" not recognized", zones.value(row)),
                     ));
@@ -133,7 +133,7 @@ fn zoned(columns: &[ArrayRef]) -> Result<ArrayRef> {
         };
         match zone.to_utc(local_us) {
             Some(us) => Ok(Some(us)),
-            None => Err(refusal(DATETIME_FIELD_OVERFLOW, "timestamp out of range")),
+            None => Err(function_error(DATETIME_FIELD_OVERFLOW, "timestamp out of range")),
         }
     };
     let times = (0..seconds.len()).map(one).collect::<Result<TimestampMicrosecondArray>>()?;
@@ -238,9 +238,10 @@ fn date(parts: &[i32]) -> Result<i32> {
     });
     match days {
         Some(days) => Ok(days),
-        None => {
-            Err(refusal(DATETIME_FIELD_OVERFLOW, format!("date field value out of range: {year}-{month:02}-{day:02}")))
-        }
+        None => Err(function_error(
+            DATETIME_FIELD_OVERFLOW,
+            format!("date field value out of range: {year}-{month:02}-{day:02}"),
+        )),
     }
 }
 
@@ -252,14 +253,14 @@ fn timestamp(parts: &[i32], seconds: f64) -> Result<i64> {
     let us = time_of_day(hour, minute, seconds)?;
     match i64::from(days).checked_mul(US_PER_DAY).and_then(|midnight| midnight.checked_add(us)) {
         Some(us) if us != i64::MAX => Ok(us),
-        _ => Err(refusal(DATETIME_FIELD_OVERFLOW, "timestamp out of range")),
+        _ => Err(function_error(DATETIME_FIELD_OVERFLOW, "timestamp out of range")),
     }
 }
 
 fn time_of_day(hour: i32, minute: i32, seconds: f64) -> Result<i64> {
     let in_range = (0..=23).contains(&hour) && (0..=59).contains(&minute) && (0.0..=60.0).contains(&seconds);
     if !in_range {
-        return Err(refusal(
+        return Err(function_error(
             DATETIME_FIELD_OVERFLOW,
             format!("time field value out of range: {hour}:{minute:02}:{seconds}"),
         ));

@@ -20,7 +20,7 @@ use meridian_types::packed::zoned_time::ZonedTime;
 use meridian_types::sqlstate::NUMERIC_VALUE_OUT_OF_RANGE;
 use meridian_types::sqlstate::{DATETIME_FIELD_OVERFLOW, INVALID_PARAMETER_VALUE};
 
-use crate::failures::{no_such_function, refusal};
+use crate::failures::{function_error, no_such_function};
 use crate::number::numerics::{NumericColumn, collect, numeric_error};
 
 static ROUND: LazyLock<Arc<ScalarUDF>> = LazyLock::new(|| {
@@ -40,7 +40,7 @@ pub fn round_time(time: Expr, modifier: TypeModifier) -> Expr {
 
 /// Rounds or cuts the values of an array to a type modifier.
 pub fn round_array(times: &ArrayRef, modifier: TypeModifier) -> Result<ArrayRef> {
-    let out_of_range = |what: &str| refusal(DATETIME_FIELD_OVERFLOW, format!("{what} out of range"));
+    let out_of_range = |what: &str| function_error(DATETIME_FIELD_OVERFLOW, format!("{what} out of range"));
     Ok(match times.data_type() {
         DataType::Timestamp(TimeUnit::Microsecond, zone) => {
             let round = |us: i64| modifier.round_timestamp(us).ok_or_else(|| out_of_range("timestamp"));
@@ -92,7 +92,7 @@ fn limited(number: &Numeric, precision: u16, scale: i16) -> Result<Numeric> {
         }
         Numeric::Infinity | Numeric::NegInfinity => false,
     };
-    if fits { Ok(rounded) } else { Err(refusal(NUMERIC_VALUE_OUT_OF_RANGE, "numeric field overflow")) }
+    if fits { Ok(rounded) } else { Err(function_error(NUMERIC_VALUE_OUT_OF_RANGE, "numeric field overflow")) }
 }
 
 /// The type of values with a modifier. Of the types that are held as bytes, only one has modifiers.
@@ -114,7 +114,9 @@ fn modifier_of(data_type: &DataType, typmod: i32) -> Result<TypeModifier> {
     let sql_type = type_of(data_type);
     match sql_type.and_then(|sql_type| TypeModifier::of_typmod(&sql_type, typmod)) {
         Some(modifier) => Ok(modifier),
-        None => Err(refusal(INVALID_PARAMETER_VALUE, format!("type modifier {typmod} of {data_type} is unknown"))),
+        None => {
+            Err(function_error(INVALID_PARAMETER_VALUE, format!("type modifier {typmod} of {data_type} is unknown")))
+        }
     }
 }
 

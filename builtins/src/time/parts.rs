@@ -19,7 +19,7 @@ use meridian_types::calendar::{date_of, days_of, weekday};
 use meridian_types::sqlstate::{FEATURE_NOT_SUPPORTED, INVALID_PARAMETER_VALUE, NUMERIC_VALUE_OUT_OF_RANGE};
 use meridian_types::time::US_PER_DAY;
 
-use crate::failures::{no_such_function, refusal};
+use crate::failures::{function_error, no_such_function};
 use crate::number::arithmetic::decimal_to_double;
 use crate::time::units::for_each_unit;
 
@@ -187,7 +187,7 @@ impl ScalarUDFImpl for ExtractFunction {
             let is_of_zone = ZONE_UNITS.iter().any(|unit| name.eq_ignore_ascii_case(unit));
             let (sqlstate, what) =
                 if is_of_zone { (FEATURE_NOT_SUPPORTED, "supported") } else { (INVALID_PARAMETER_VALUE, "recognized") };
-            return Err(refusal(
+            return Err(function_error(
                 sqlstate,
                 format!("unit \"{name}\" not {what} for type {}", shown_type(times.data_type())),
             ));
@@ -197,7 +197,7 @@ impl ScalarUDFImpl for ExtractFunction {
         let result: ArrayRef = if self.is_numeric {
             let numeric = |part: Option<Value>| match part {
                 Some(Value::Infinity { .. }) => {
-                    Err(refusal(NUMERIC_VALUE_OUT_OF_RANGE, "infinite numeric out of range"))
+                    Err(function_error(NUMERIC_VALUE_OUT_OF_RANGE, "infinite numeric out of range"))
                 }
                 Some(Value::Finite(value)) => Ok(Some(value)),
                 None => Ok(None),
@@ -240,7 +240,7 @@ fn shown_type(data_type: &DataType) -> &'static str {
 fn parts(unit: SqlTimeUnit, times: &ArrayRef, scale: i8, is_numeric: bool) -> Result<Vec<Option<Value>>> {
     let data_type = times.data_type();
     let unsupported = || {
-        Err(refusal(
+        Err(function_error(
             FEATURE_NOT_SUPPORTED,
             format!("unit \"{}\" not supported for type {}", format!("{unit:?}").to_lowercase(), shown_type(data_type)),
         ))

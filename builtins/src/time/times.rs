@@ -18,7 +18,7 @@ use meridian_types::sqlstate::{
 use meridian_types::time::US_PER_DAY;
 use meridian_types::zone::ZoneRules;
 
-use crate::failures::{no_such_function, refusal};
+use crate::failures::{function_error, no_such_function};
 use crate::properties::Properties;
 use crate::time::dates::interval_of;
 use crate::time::intervals::{add_interval, add_interval_in, negate, out_of_range};
@@ -247,7 +247,7 @@ impl ScalarUDFImpl for TimeFunction {
             (TimeOperation::Divide, [interval, divisor]) => {
                 let divisor = divisor.to_array(rows)?;
                 if divisor.as_primitive::<Float64Type>().iter().any(|divisor| divisor == Some(0.0)) {
-                    return Err(refusal(DIVISION_BY_ZERO, "division by zero"));
+                    return Err(function_error(DIVISION_BY_ZERO, "division by zero"));
                 }
                 scaled(&interval.to_array(rows)?, &divisor, divide_one)?
             }
@@ -261,18 +261,18 @@ impl ScalarUDFImpl for TimeFunction {
 }
 
 pub fn parse_zone(name: &str) -> Result<ZoneRules> {
-    let unknown = || refusal(INVALID_PARAMETER_VALUE, format!("time zone \"{name}\" not recognized"));
+    let unknown = || function_error(INVALID_PARAMETER_VALUE, format!("time zone \"{name}\" not recognized"));
     ZoneRules::parse(name).ok_or_else(unknown)
 }
 
 /// A time zone with this offset from Greenwich.
 fn zone_at(distance: IntervalMonthDayNano) -> Result<ZoneRules> {
     if distance.months != 0 || distance.days != 0 {
-        return Err(refusal(INVALID_PARAMETER_VALUE, "interval time zone must not include months or days"));
+        return Err(function_error(INVALID_PARAMETER_VALUE, "interval time zone must not include months or days"));
     }
     let east = i32::try_from(distance.nanoseconds / 1_000_000_000).ok().filter(|east_s| east_s.unsigned_abs() < 86_400);
     east.map(ZoneRules::Fixed)
-        .ok_or_else(|| refusal(INVALID_TIME_ZONE_DISPLACEMENT_VALUE, "time zone displacement out of range"))
+        .ok_or_else(|| function_error(INVALID_TIME_ZONE_DISPLACEMENT_VALUE, "time zone displacement out of range"))
 }
 
 fn shift(zone: &ColumnarValue, times: &ArrayRef) -> Result<ArrayRef> {
@@ -357,7 +357,7 @@ fn from_date(dates: &ArrayRef) -> Result<ArrayRef> {
         i32::MIN => Ok(i64::MIN),
         i32::MAX => Ok(i64::MAX),
         days => {
-            let out_of_range = || refusal(DATETIME_FIELD_OVERFLOW, "date out of range for timestamp");
+            let out_of_range = || function_error(DATETIME_FIELD_OVERFLOW, "date out of range for timestamp");
             i64::from(days).checked_mul(US_PER_DAY).ok_or_else(out_of_range)
         }
     };
@@ -372,9 +372,9 @@ fn difference(left: &ArrayRef, right: &ArrayRef) -> Result<ArrayRef> {
         let (Some(a), Some(b)) = (a, b) else { return Ok(None) };
         let infinite = |time: i64| time == i64::MAX || time == i64::MIN;
         if infinite(a) || infinite(b) {
-            return Err(refusal(DATETIME_FIELD_OVERFLOW, "cannot subtract infinite timestamps"));
+            return Err(function_error(DATETIME_FIELD_OVERFLOW, "cannot subtract infinite timestamps"));
         }
-        let out_of_range = || refusal(DATETIME_FIELD_OVERFLOW, "interval out of range");
+        let out_of_range = || function_error(DATETIME_FIELD_OVERFLOW, "interval out of range");
         let us = a.checked_sub(b).ok_or_else(out_of_range)?;
         // Days and time have the sign of the whole difference, as after justify_hours.
         let days = i32::try_from(us / US_PER_DAY).map_err(|_| out_of_range())?;
@@ -394,7 +394,7 @@ fn scaled(
     let scale = |(interval, factor): (Option<IntervalMonthDayNano>, Option<f64>)| match (interval, factor) {
         (Some(interval), Some(factor)) => {
             let scaled = one(interval, factor);
-            scaled.map(Some).ok_or_else(|| refusal(DATETIME_FIELD_OVERFLOW, "interval out of range"))
+            scaled.map(Some).ok_or_else(|| function_error(DATETIME_FIELD_OVERFLOW, "interval out of range"))
         }
         _ => Ok(None),
     };

@@ -12,7 +12,7 @@ use meridian_types::sqlstate::{FEATURE_NOT_SUPPORTED, INVALID_PARAMETER_VALUE};
 use meridian_types::time::US_PER_DAY;
 use meridian_types::zone::ZoneRules;
 
-use crate::failures::{no_such_function, refusal};
+use crate::failures::{function_error, no_such_function};
 use crate::form::is_text;
 use crate::time::intervals::out_of_range;
 use crate::time::parts::{SqlTimeUnit, time_type};
@@ -88,7 +88,10 @@ impl ScalarUDFImpl for Truncate {
         }
         let unit = SqlTimeUnit::parse(name).filter(|unit| truncate(*unit, 0).is_some());
         let Some(unit) = unit else {
-            return Err(refusal(INVALID_PARAMETER_VALUE, format!("unit \"{name}\" not recognized for type of a time")));
+            return Err(function_error(
+                INVALID_PARAMETER_VALUE,
+                format!("unit \"{name}\" not recognized for type of a time"),
+            ));
         };
         let result: ArrayRef = match times.data_type() {
             DataType::Timestamp(_, type_zone) => {
@@ -100,7 +103,10 @@ impl ScalarUDFImpl for Truncate {
                 Arc::new(truncated.with_timezone_opt(type_zone.clone()))
             }
             _ if unit == SqlTimeUnit::Week => {
-                return Err(refusal(FEATURE_NOT_SUPPORTED, format!("unit \"{name}\" not supported for type interval")));
+                return Err(function_error(
+                    FEATURE_NOT_SUPPORTED,
+                    format!("unit \"{name}\" not supported for type interval"),
+                ));
             }
             _ => {
                 let intervals = times.as_primitive::<IntervalMonthDayNanoType>();

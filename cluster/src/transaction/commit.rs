@@ -161,7 +161,7 @@ impl Transaction {
         let record_chunk = decide.record_chunk;
         self.resolve_in_background(decide, commit, held).await;
         if commit == Ts(0) {
-            return Err(CommitError::Aborted(Rejection::Aborted("by its commit record's chunk".to_owned())));
+            return Err(CommitError::Aborted(Rejection::Aborted("an abort was already logged for it".to_owned())));
         }
         if !safer.is_empty() {
             self.inner.resolve_now(self.id, &safer, commit).await.map_err(CommitError::Unknown)?;

@@ -176,7 +176,7 @@ impl Transaction {
         decide.floor = decide.floor.max(self.inner.cluster.meta.timestamp(deadline()).await?.0);
         let commit = self.ask_for_commit(&decide).await?;
         if commit == Ts(0) {
-            return Err(Rejection::Aborted("by its commit record's chunk".to_owned()));
+            return Err(Rejection::Aborted("an abort was already logged for it".to_owned()));
         }
         self.inner.step(oid, PendingDdlStep::Commit(commit)).await.map_err(CommitError::Unknown)?;
         Ok(Some((decide, commit)))

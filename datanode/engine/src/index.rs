@@ -92,7 +92,7 @@ impl IndexedColumns {
             let position = schema.position_of(*id)?;
             let lists = scan.bounds.iter().map(std::slice::from_ref).chain(scan.any_of.iter().map(Vec::as_slice));
             let sql_type = &schema.columns[position].sql_type;
-            lists.filter_map(|list| SoughtColumn::of(position, sql_type, list)).min_by_key(|of| of.values.len())
+            lists.filter_map(|list| SoughtColumn::of(position, sql_type, list)).min_by_key(|sought| sought.values.len())
         };
         let columns: Vec<SoughtColumn> = self.columns.iter().filter_map(of_column).collect();
         let ids = || columns.iter().map(|column| schema.columns[column.position].id);

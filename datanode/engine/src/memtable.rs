@@ -427,7 +427,7 @@ impl MemtableContents {
     ) -> Result<Vec<VisibleRows>, ArrowError> {
         let (view, mut found) = (reading.view, Vec::new());
         let origin = |rows: &CommittedRows, row| {
-            Some(rows.commits.get(row)).filter(|of| view.sees(*of)).map(RowOrigin::Committed)
+            Some(rows.commits.get(row)).filter(|commit| view.sees(*commit)).map(RowOrigin::Committed)
         };
         let unsearched = self.look_ups.find((None, &self.committed), reading, origin, &mut found)?;
         let found = found.into_iter().map(|batch| VisibleRows { batch, times: ANY_TIME });

@@ -170,7 +170,7 @@ pub async fn sorted_rows(keys: &[KeyRows], row_counts: &[usize]) -> Vec<(u32, u3
         rows = merged;
         run_rows *= 2;
     }
-    rows.into_iter().map(|of| (of.batch, of.row)).collect()
+    rows.into_iter().map(|position| (position.batch, position.row)).collect()
 }
 
 /// A row with the first bytes in which keys differ. They decide most comparisons without a miss of the cache.

@@ -37,7 +37,7 @@ fn footers_decode_or_are_rejected() {
 
 #[test]
 fn series_blocks_decode_or_are_rejected() {
-    replay("pieces", series_blocks_arbitrary);
+    replay("series_blocks", series_blocks_arbitrary);
 }
 
 #[test]

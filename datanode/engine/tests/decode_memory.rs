@@ -42,5 +42,5 @@ fn a_page_takes_no_more_memory_than_is_stated() {
 
 #[test]
 fn series_blocks_stay_within_the_page_memory_limit() {
-    check("pieces", series_blocks_arbitrary);
+    check("series_blocks", series_blocks_arbitrary);
 }

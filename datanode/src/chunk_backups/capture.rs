@@ -237,9 +237,9 @@ impl Call {
             .earlier
             .iter()
             .flat_map(|earlier| &earlier.segments)
-            .filter(|of| is_same || is_object(SegmentId(of.segment)));
+            .filter(|entry| is_same || is_object(SegmentId(entry.segment)));
         let earlier: HashMap<_, _> =
-            earlier.map(|of| ((of.segment, of.object.as_ref().map(|of| of.bytes)), of)).collect();
+            earlier.map(|entry| ((entry.segment, entry.object.as_ref().map(|object| object.bytes)), entry)).collect();
         let segments = facts.segments.iter().map(|(id, bytes)| match earlier.get(&(id.0, Some(*bytes))) {
             Some(known) => ImageSegment::clone(known),
             None => ImageSegment { segment: id.0, ..ImageSegment::default() },

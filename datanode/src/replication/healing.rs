@@ -123,7 +123,7 @@ impl ReplicaHealer {
 
     async fn try_to_heal(&self, chunk: ChunkId) -> Option<Damage> {
         let view = self.peers.view();
-        let known = view.chunk(chunk).filter(|of| of.in_sync.contains(&self.peers.node))?;
+        let known = view.chunk(chunk).filter(|chunk| chunk.in_sync.contains(&self.peers.node))?;
         let local = self.peers.roles.place(&view, known)?;
         let Err(Rejection::Corruption(damage)) = verify(&local, &ByteThrottle::new(0)).await else { return None };
         let Err(error) = self.replace(&local).await else {
@@ -175,7 +175,7 @@ impl ReplicaHealer {
         let mut outdated = std::mem::take(&mut *self.outdated.lock().unwrap_or_else(PoisonError::into_inner));
         let view = self.peers.view();
         outdated.retain(|id| {
-            view.chunk(*id).or_else(|| view.dropping(*id)).is_some_and(|of| of.in_sync.contains(&self.peers.node))
+            view.chunk(*id).or_else(|| view.dropping(*id)).is_some_and(|chunk| chunk.in_sync.contains(&self.peers.node))
         });
         for chunk in outdated {
             warn!(%chunk, "this replica lacks acknowledged rows; the data directory is an old copy");

@@ -72,8 +72,8 @@ pub(super) fn encode(
         Ok(Filter {
             condition: encoded(filter.expression())?,
             schema: encode_schema(filter.schema())?,
-            columns: filter.column_indices().iter().map(|of| of.index as u64).collect(),
-            is_left: filter.column_indices().iter().map(|of| of.side == JoinSide::Left).collect(),
+            columns: filter.column_indices().iter().map(|column| column.index as u64).collect(),
+            is_left: filter.column_indices().iter().map(|column| column.side == JoinSide::Left).collect(),
         })
     };
     let projection = |columns: &Vec<usize>| Projection { columns: columns.iter().map(|at| *at as u64).collect() };
@@ -119,7 +119,10 @@ pub(super) fn decode(
         kind: JoinType::from(protobuf::JoinType::try_from(message.kind).map_err(invalid)?),
         on: message.left_keys.iter().zip(&message.right_keys).map(pair).collect::<Result<_>>()?,
         filter: message.filter.as_ref().map(filter).transpose()?,
-        projection: message.projection.as_ref().map(|of| of.columns.iter().map(|at| *at as usize).collect()),
+        projection: message
+            .projection
+            .as_ref()
+            .map(|projection| projection.columns.iter().map(|at| *at as usize).collect()),
         nulls_equal: message.nulls_equal,
         null_aware_keys: message.null_aware_keys.map(|keys| keys as usize),
     };

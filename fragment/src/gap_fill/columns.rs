@@ -11,7 +11,7 @@ use arrow::array::{
 use arrow::compute::{CastOptions, cast, cast_with_options, interleave, take};
 use arrow::datatypes::{ArrowPrimitiveType, DataType, Float64Type, Int64Type};
 use datafusion::common::{DataFusionError, Result, internal_err};
-use meridian_hyperfunctions::failures::refusal;
+use meridian_hyperfunctions::failures::function_error;
 use meridian_proto::SqlType;
 use meridian_proto::nan::CanonicalNan;
 use meridian_proto::sqlstate::{DIVISION_BY_ZERO, NUMERIC_VALUE_OUT_OF_RANGE};
@@ -185,7 +185,7 @@ where
 
 fn out_of_range(data_type: &DataType) -> DataFusionError {
     let name = SqlType::of_arrow(data_type).map_or_else(|| "value".to_owned(), |sql_type| sql_type.to_string());
-    refusal(NUMERIC_VALUE_OUT_OF_RANGE, format!("{name} out of range"))
+    function_error(NUMERIC_VALUE_OUT_OF_RANGE, format!("{name} out of range"))
 }
 
 /// A column of integers or times as numbers in the units of its type.
@@ -248,7 +248,7 @@ impl FillNumber for i64 {
         let (rise, run, part) =
             (distance(last.value, next.value), distance(last.time, next.time), distance(last.time, time));
         if run == 0 {
-            return Err(refusal(DIVISION_BY_ZERO, "division by zero"));
+            return Err(function_error(DIVISION_BY_ZERO, "division by zero"));
         }
         // Each factor has 64 bits and a sign, so only the product of their sizes fits.
         let is_negative = (rise < 0) ^ (part < 0) ^ (run < 0);

@@ -10,7 +10,7 @@ use datafusion::common::{DataFusionError, Result, ScalarValue};
 use datafusion::execution::SendableRecordBatchStream;
 use futures::StreamExt;
 use meridian_hyperfunctions::BucketRange;
-use meridian_hyperfunctions::failures::refusal;
+use meridian_hyperfunctions::failures::function_error;
 use meridian_proto::sqlstate::INVALID_PARAMETER_VALUE;
 use meridian_proto::zone::ZoneRules;
 
@@ -163,5 +163,5 @@ fn range_of(settings: &RecordBatch, filling: &GapFillSpec, time_type: &DataType)
 }
 
 fn rejection(message: impl Into<String>) -> DataFusionError {
-    refusal(INVALID_PARAMETER_VALUE, message)
+    function_error(INVALID_PARAMETER_VALUE, message)
 }

@@ -55,7 +55,7 @@ impl JoinKeyReader {
             types.push(DataType::Boolean);
         }
         let options = SortOptions { descending: false, nulls_first: false };
-        let fields = types.into_iter().map(|of| SortField::new_with_options(of, options)).collect();
+        let fields = types.into_iter().map(|data_type| SortField::new_with_options(data_type, options)).collect();
         Ok(Self { on, converter: RowConverter::new(fields)? })
     }
 

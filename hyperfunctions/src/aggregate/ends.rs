@@ -13,7 +13,7 @@ use arrow::datatypes::{DataType, Field, FieldRef, Int64Type};
 use datafusion::common::{Result, ScalarValue, internal_err, plan_err};
 use datafusion::logical_expr::function::{AccumulatorArgs, StateFieldsArgs};
 use datafusion::logical_expr::{Accumulator, AggregateUDFImpl, EmitTo, GroupsAccumulator, Signature, Volatility};
-use meridian_builtins::failures::refusal;
+use meridian_builtins::failures::function_error;
 use meridian_proto::sqlstate::{FEATURE_NOT_SUPPORTED, UNDEFINED_FUNCTION};
 
 /// One of the two aggregates.
@@ -87,7 +87,10 @@ impl AggregateUDFImpl for EndValue {
     fn accumulator(&self, args: AccumulatorArgs) -> Result<Box<dyn Accumulator>> {
         let (value_type, time_type) = argument_types(&args)?;
         if args.is_distinct {
-            return Err(refusal(FEATURE_NOT_SUPPORTED, format!("DISTINCT is not supported for {}", self.name())));
+            return Err(function_error(
+                FEATURE_NOT_SUPPORTED,
+                format!("DISTINCT is not supported for {}", self.name()),
+            ));
         }
         Ok(Box::new(EndAccumulator {
             end: self.end,
@@ -179,7 +182,10 @@ impl Accumulator for EndAccumulator {
             _ if self.time.is_null() => true,
             Some(order) => self.end.replaces(order),
             None => {
-                return Err(refusal(UNDEFINED_FUNCTION, format!("times of type {} have no order", times.data_type())));
+                return Err(function_error(
+                    UNDEFINED_FUNCTION,
+                    format!("times of type {} have no order", times.data_type()),
+                ));
             }
         };
         if better {

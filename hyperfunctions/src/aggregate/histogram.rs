@@ -10,7 +10,7 @@ use datafusion::common::{Result, ScalarValue, internal_err, not_impl_err};
 use datafusion::logical_expr::function::{AccumulatorArgs, StateFieldsArgs};
 use datafusion::logical_expr::utils::{AggregateOrderSensitivity, format_state_name};
 use datafusion::logical_expr::{Accumulator, AggregateUDF, AggregateUDFImpl, Signature, Volatility};
-use meridian_builtins::failures::{no_such_function, refusal};
+use meridian_builtins::failures::{function_error, no_such_function};
 use meridian_builtins::number::width_bucket::double_bucket;
 use meridian_builtins::string_budget::check_bytes;
 use meridian_proto::SqlType;
@@ -79,13 +79,14 @@ impl Counts {
         if self.0.len() == buckets {
             return Ok(());
         }
-        Err(refusal(INVALID_PARAMETER_VALUE, "number of buckets must not change between calls"))
+        Err(function_error(INVALID_PARAMETER_VALUE, "number of buckets must not change between calls"))
     }
 
     fn add(&mut self, bucket: usize, count: i32) -> Result<()> {
         let Some(counted) = self.0.get_mut(bucket) else { return internal_err!("a histogram without bucket {bucket}") };
-        *counted =
-            counted.checked_add(count).ok_or_else(|| refusal(NUMERIC_VALUE_OUT_OF_RANGE, "integer out of range"))?;
+        *counted = counted
+            .checked_add(count)
+            .ok_or_else(|| function_error(NUMERIC_VALUE_OUT_OF_RANGE, "integer out of range"))?;
         Ok(())
     }
 }
@@ -101,7 +102,7 @@ impl Accumulator for Counts {
             }
             let (low, high, count) = (lows.value(row), highs.value(row), counts.value(row));
             if low > high {
-                return Err(refusal(INVALID_PARAMETER_VALUE, "lower bound cannot exceed upper bound"));
+                return Err(function_error(INVALID_PARAMETER_VALUE, "lower bound cannot exceed upper bound"));
             }
             let bucket = double_bucket(values.value(row), low, high, count)?;
             // The number of buckets was checked to be positive.

@@ -4,7 +4,7 @@
 use std::iter::successors;
 
 use datafusion::common::Result;
-use meridian_builtins::failures::refusal;
+use meridian_builtins::failures::function_error;
 use meridian_builtins::time::intervals::out_of_range;
 use meridian_proto::calendar::{date_of, month_days};
 use meridian_proto::continuous::BucketSpec;
@@ -37,7 +37,7 @@ impl BucketBorders {
     /// Rejects a width that is not positive.
     pub(super) fn try_new(bucketing: &BucketSpec, time: &SqlType, zone: ZoneRules) -> Result<Self> {
         if bucketing.width <= 0 {
-            return Err(refusal(INVALID_PARAMETER_VALUE, "period must be greater than 0"));
+            return Err(function_error(INVALID_PARAMETER_VALUE, "period must be greater than 0"));
         }
         let (limits, buckets) = match time {
             SqlType::Int2 => ((i64::from(i16::MIN), i64::from(i16::MAX)), None),

@@ -3,7 +3,7 @@
 use arrow::datatypes::IntervalMonthDayNano;
 use chrono::{DateTime, Datelike, NaiveDate, NaiveTime};
 use datafusion::common::Result;
-use meridian_builtins::failures::refusal;
+use meridian_builtins::failures::function_error;
 use meridian_builtins::time::intervals::{add_interval, interval_us, negate, out_of_range};
 use meridian_proto::sqlstate::INVALID_PARAMETER_VALUE;
 use meridian_proto::time::{BUCKET_ORIGIN_US, bucket_start};
@@ -31,15 +31,19 @@ impl TimeBucketWidth {
     pub(crate) fn try_new(interval: IntervalMonthDayNano) -> Result<Self> {
         if interval.months != 0 {
             if interval.days != 0 || interval.nanoseconds != 0 {
-                return Err(refusal(INVALID_PARAMETER_VALUE, "month intervals cannot have day or time component"));
+                return Err(function_error(
+                    INVALID_PARAMETER_VALUE,
+                    "month intervals cannot have day or time component",
+                ));
             }
             if interval.months < 0 {
-                return Err(refusal(INVALID_PARAMETER_VALUE, "period must be greater than 0"));
+                return Err(function_error(INVALID_PARAMETER_VALUE, "period must be greater than 0"));
             }
             return Ok(Self::Months(interval.months));
         }
         let us = interval_us(interval).filter(|us| *us > 0);
-        us.map(|us| Self::Fixed { us }).ok_or_else(|| refusal(INVALID_PARAMETER_VALUE, "period must be greater than 0"))
+        us.map(|us| Self::Fixed { us })
+            .ok_or_else(|| function_error(INVALID_PARAMETER_VALUE, "period must be greater than 0"))
     }
 }
 

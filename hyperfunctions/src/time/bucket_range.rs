@@ -2,7 +2,7 @@
 
 use arrow::datatypes::IntervalMonthDayNano;
 use datafusion::common::Result;
-use meridian_builtins::failures::refusal;
+use meridian_builtins::failures::function_error;
 use meridian_builtins::time::intervals::{add_interval, out_of_range};
 use meridian_proto::sqlstate::INVALID_PARAMETER_VALUE;
 use meridian_proto::time::{US_PER_DAY, bucket_start};
@@ -43,7 +43,7 @@ impl BucketRange {
     /// The width is not positive, or the first bucket starts before all integers.
     pub fn of_integers(width: i64, start: i64, finish: i64) -> Result<Self> {
         if width <= 0 {
-            return Err(refusal(INVALID_PARAMETER_VALUE, WIDTH));
+            return Err(function_error(INVALID_PARAMETER_VALUE, WIDTH));
         }
         let start = bucket_start(start, width, 0).ok_or_else(out_of_range)?;
         Ok(Self { step: BucketStride::Fixed(width), start, finish, local: start, moved: None, current: Some(start) })
@@ -60,7 +60,7 @@ impl BucketRange {
     ) -> Result<Self> {
         let parts = [i64::from(width.months), i64::from(width.days), width.nanoseconds];
         if parts.iter().any(|part| *part < 0) || parts == [0; 3] {
-            return Err(refusal(INVALID_PARAMETER_VALUE, WIDTH));
+            return Err(function_error(INVALID_PARAMETER_VALUE, WIDTH));
         }
         let width = TimeBucketWidth::try_new(width)?;
         let unit_us = if is_date { US_PER_DAY } else { 1 };
@@ -69,13 +69,13 @@ impl BucketRange {
         for (name, bound) in [("start", start), ("finish", finish)] {
             if bound == earliest || bound == latest {
                 let message = format!("invalid time_bucket_gapfill argument: {name} must be finite");
-                return Err(refusal(INVALID_PARAMETER_VALUE, message));
+                return Err(function_error(INVALID_PARAMETER_VALUE, message));
             }
         }
         let zone = zone.filter(|zone| !zone.is_utc());
         let step = match (width, zone) {
             (TimeBucketWidth::Fixed { us }, _) if us % unit_us != 0 => {
-                return Err(refusal(INVALID_PARAMETER_VALUE, "interval must not have sub-day precision"));
+                return Err(function_error(INVALID_PARAMETER_VALUE, "interval must not have sub-day precision"));
             }
             (TimeBucketWidth::Fixed { us }, None) => BucketStride::Fixed(us / unit_us),
             (TimeBucketWidth::Fixed { us }, Some(zone)) => BucketStride::Local(us, zone),

@@ -18,7 +18,7 @@ use datafusion::logical_expr::sort_properties::{ExprProperties, SortProperties};
 use datafusion::logical_expr::{
     ColumnarValue, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDFImpl, Signature, Volatility,
 };
-use meridian_builtins::failures::refusal;
+use meridian_builtins::failures::function_error;
 use meridian_builtins::form::is_text;
 use meridian_builtins::time::intervals::out_of_range;
 use meridian_proto::sqlstate::INVALID_PARAMETER_VALUE;
@@ -173,7 +173,7 @@ where
         let value = |index: usize| -> i64 { columns[index].value(row).into() };
         let offset = if columns.len() > 2 { value(2) } else { 0 };
         if value(0) <= 0 {
-            return Err(refusal(INVALID_PARAMETER_VALUE, "period must be greater than 0"));
+            return Err(function_error(INVALID_PARAMETER_VALUE, "period must be greater than 0"));
         }
         let start = bucket_start(value(1), value(0), offset).and_then(|start| T::Native::try_from(start).ok());
         start.map(Some).ok_or_else(out_of_range)
@@ -216,17 +216,16 @@ fn parse_buckets(values: &[ScalarValue], time_type: &DataType) -> Result<Option<
         && let TimeBucketWidth::Fixed { us } = width
         && us % US_PER_DAY != 0
     {
-        return Err(refusal(INVALID_PARAMETER_VALUE, "interval must not have sub-day precision"));
+        return Err(function_error(INVALID_PARAMETER_VALUE, "interval must not have sub-day precision"));
     }
     let mut buckets = BucketArguments { width, origin_us: None, offset: None, zone: None };
     for (index, value) in values[1..].iter().enumerate() {
         match value {
             ScalarValue::Utf8(Some(name)) => {
                 let zone = ZoneRules::parse(name);
-                buckets.zone =
-                    Some(zone.ok_or_else(|| {
-                        refusal(INVALID_PARAMETER_VALUE, format!("time zone \"{name}\" not recognized"))
-                    })?);
+                buckets.zone = Some(zone.ok_or_else(|| {
+                    function_error(INVALID_PARAMETER_VALUE, format!("time zone \"{name}\" not recognized"))
+                })?);
             }
             // Origin and offset after a time zone may be NULL. Any other NULL makes the result NULL.
             value if value.is_null() && index > 0 => {}

@@ -7,7 +7,7 @@ use arrow::array::{Array, ArrayRef, AsArray, FixedSizeBinaryArray, Int32Array, T
 use arrow::datatypes::TimestampMicrosecondType;
 use datafusion::common::Result;
 use datafusion::logical_expr::ScalarUDF;
-use meridian_builtins::failures::refusal;
+use meridian_builtins::failures::function_error;
 use meridian_builtins::form::FormType::{Integer, Timestamptz, Uuid};
 use meridian_builtins::form::{self, FunctionForm, all_valid};
 use meridian_proto::sqlstate::{DATETIME_FIELD_OVERFLOW, INVALID_PARAMETER_VALUE};
@@ -28,11 +28,11 @@ static FUNCTIONS: &[(&str, &[FunctionForm])] = &[
     ("uuid_version", &[FunctionForm::new(&[Uuid], Integer, versions).total()]),
     (
         "uuid_timestamp",
-        &[FunctionForm::new(&[Uuid], Timestamptz, |columns| times(columns, |of| Ok(time_of(of)))).total()],
+        &[FunctionForm::new(&[Uuid], Timestamptz, |columns| times(columns, |uuid| Ok(time_of(uuid)))).total()],
     ),
     (
         "uuid_timestamp_micros",
-        &[FunctionForm::new(&[Uuid], Timestamptz, |columns| times(columns, |of| Ok(exact_time_of(of)))).total()],
+        &[FunctionForm::new(&[Uuid], Timestamptz, |columns| times(columns, |uuid| Ok(exact_time_of(uuid)))).total()],
     ),
     ("uuidv7_time", &[FunctionForm::new(&[Uuid], Timestamptz, |columns| times(columns, required_time_of))]),
 ];
@@ -54,7 +54,8 @@ fn of_times(columns: &[ArrayRef]) -> Result<ArrayRef> {
 
 fn of_time(time_us: i64, rest: u128) -> Result<u128> {
     let us = u128::try_from(time_us).ok().filter(|us| us / 1000 < 1 << (128 - MILLISECONDS_AT));
-    let us = us.ok_or_else(|| refusal(DATETIME_FIELD_OVERFLOW, "a version 7 UUID holds times from 1970 to 10889"))?;
+    let us =
+        us.ok_or_else(|| function_error(DATETIME_FIELD_OVERFLOW, "a version 7 UUID holds times from 1970 to 10889"))?;
     let time = ((us / 1000) << MILLISECONDS_AT) | ((us % 1000 * PARTS / 1000) << FRACTION_AT);
     Ok(time | (7 << VERSION_AT) | (VARIANT << VARIANT_AT) | (rest % (1 << VARIANT_AT)))
 }
@@ -91,7 +92,7 @@ fn required_time_of(uuid: u128) -> Result<Option<i64>> {
     let other = || {
         let digits = format!("{uuid:032x}");
         let text = [0..8, 8..12, 12..16, 16..20, 20..32].map(|group| &digits[group]).join("-");
-        refusal(INVALID_PARAMETER_VALUE, format!("not a version 7 UUID: {text}"))
+        function_error(INVALID_PARAMETER_VALUE, format!("not a version 7 UUID: {text}"))
     };
     time_of(uuid).map(Some).ok_or_else(other)
 }

@@ -7,7 +7,7 @@ use arrow::compute::cast;
 use arrow::datatypes::{ArrowPrimitiveType, DataType, Float64Type, Int64Type, TimestampMicrosecondType};
 use datafusion::common::{DataFusionError, Result};
 use datafusion::logical_expr::ScalarUDF;
-use meridian_builtins::failures::refusal;
+use meridian_builtins::failures::function_error;
 use meridian_builtins::form::FormType::{self, BigInt, Bytes, Double, Text, Timestamptz};
 use meridian_builtins::form::{self, FunctionForm, all_valid};
 use meridian_proto::sqlstate::{
@@ -137,11 +137,11 @@ static ACCESSORS: &[(&str, &[FunctionForm])] = &[
     ("candlestick", &[FunctionForm::new(&[Timestamptz, Double, Double, Double, Double, Double], Bytes, candlestick)]),
     (
         "timevector_lttb",
-        &[FunctionForm::new(&[Bytes, BigInt], Bytes, |of| {
-            resampled(of, LTTB_POINTS_MIN, points::PointSeries::downsampled)
+        &[FunctionForm::new(&[Bytes, BigInt], Bytes, |columns| {
+            resampled(columns, LTTB_POINTS_MIN, points::PointSeries::downsampled)
         })],
     ),
-    ("timevector_smooth", &[FunctionForm::new(&[Bytes, BigInt], Bytes, |of| resampled(of, 1, smoothed))]),
+    ("timevector_smooth", &[FunctionForm::new(&[Bytes, BigInt], Bytes, |columns| resampled(columns, 1, smoothed))]),
     ("timevector_delta", &[FunctionForm::new(&[Bytes], Bytes, differences)]),
     ("check_summary", &[FunctionForm::new(&[Bytes], FormType::Bool, check)]),
     ("timevector_times", &[FunctionForm::new(&[Bytes], FormType::Timestamptzs, times)]),
@@ -160,7 +160,7 @@ fn check(columns: &[ArrayRef]) -> Result<ArrayRef> {
     };
     if !columns[0].as_binary::<i32>().iter().flatten().all(is_whole) {
         let message = "the value is not a summary of Meridian's; compute those of TimescaleDB again from their rows";
-        return Err(refusal(INVALID_BINARY_REPRESENTATION, message));
+        return Err(function_error(INVALID_BINARY_REPRESENTATION, message));
     }
     Ok(Arc::new(BooleanArray::from(vec![true; columns[0].len()])))
 }
@@ -226,7 +226,7 @@ fn divisor(of: statistics::UnivariateStats, method: Option<&str>) -> Result<Opti
     let divisor = match method {
         None | Some("sample" | "samp") => of.count - 1.0,
         Some("population" | "pop") => of.count,
-        Some(_) => return Err(refusal(INVALID_PARAMETER_VALUE, "unknown analysis method")),
+        Some(_) => return Err(function_error(INVALID_PARAMETER_VALUE, "unknown analysis method")),
     };
     Ok((divisor > 0.0).then_some(divisor))
 }
@@ -267,7 +267,7 @@ fn zero_time(counter: &courses::CounterAgg) -> Result<Option<i64>> {
 
 fn missing_from_summary(what: &str) -> DataFusionError {
     let message = format!("the summary has no {what}: if an earlier version has stored it, compute it again");
-    refusal(OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+    function_error(OBJECT_NOT_IN_PREREQUISITE_STATE, message)
 }
 
 fn percentile(columns: &[ArrayRef]) -> Result<ArrayRef> {
@@ -289,9 +289,10 @@ fn percentile_of(summary: &ToolkitSummary, fraction: f64) -> Result<Option<f64>>
     match (summary, fraction) {
         (Sketch(sketch), 0.0..=1.0) => Ok(sketch.percentile(fraction)),
         (Digest(digest), 0.0..=1.0) => Ok(Some(digest.percentile(fraction))),
-        (Sketch(_) | Digest(_), _) => {
-            Err(refusal(NUMERIC_VALUE_OUT_OF_RANGE, format!("percentile value {fraction} is not between 0 and 1")))
-        }
+        (Sketch(_) | Digest(_), _) => Err(function_error(
+            NUMERIC_VALUE_OUT_OF_RANGE,
+            format!("percentile value {fraction} is not between 0 and 1"),
+        )),
         (other, _) => Err(other.lacks("approx_percentile")),
     }
 }

@@ -2,7 +2,7 @@
 //! summary.
 
 use datafusion::common::Result;
-use meridian_builtins::failures::refusal;
+use meridian_builtins::failures::function_error;
 use meridian_proto::sqlstate::INVALID_PARAMETER_VALUE;
 use prost::Message;
 
@@ -91,7 +91,7 @@ impl CounterAgg {
         if self.bounds.is_none_or(|bounds| bounds.contains(self.first.time) && bounds.contains(self.last.time)) {
             return Ok(());
         }
-        Err(refusal(INVALID_PARAMETER_VALUE, "the summary has points outside of its bounds"))
+        Err(function_error(INVALID_PARAMETER_VALUE, "the summary has points outside of its bounds"))
     }
 
     /// The counter over its first two points.
@@ -131,7 +131,9 @@ impl TimeWeightAgg {
             None | Some("s" | "sec" | "secs" | "second" | "seconds") => 1e6,
             Some("m" | "min" | "mins" | "minute" | "minutes") => 60e6,
             Some("h" | "hr" | "hrs" | "hour" | "hours") => 3600e6,
-            Some(other) => return Err(refusal(INVALID_PARAMETER_VALUE, format!("unit \"{other}\" not recognized"))),
+            Some(other) => {
+                return Err(function_error(INVALID_PARAMETER_VALUE, format!("unit \"{other}\" not recognized")));
+            }
         };
         Ok(self.area * US_PER_SECOND / unit_us)
     }

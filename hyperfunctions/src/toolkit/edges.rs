@@ -7,7 +7,7 @@ use arrow::array::{Array, ArrayRef, AsArray, BinaryArray};
 use arrow::datatypes::Float64Type;
 use datafusion::common::Result;
 use datafusion::logical_expr::ScalarUDF;
-use meridian_builtins::failures::refusal;
+use meridian_builtins::failures::function_error;
 use meridian_builtins::form::FormType::{Bytes, Double, Interval, Text, Timestamptz};
 use meridian_builtins::form::{self, FunctionForm};
 use meridian_proto::sqlstate::INVALID_PARAMETER_VALUE;
@@ -30,7 +30,10 @@ macro_rules! interpolating {
 static ACCESSORS: &[(&str, &[FunctionForm])] = &[
     ("interpolated_average", interpolating!(average)),
     ("interpolated_integral", interpolating!(integral, Text)),
-    ("interpolated_delta", interpolating!(|columns| change(columns, "interpolated_delta", |of| Some(of.delta())))),
+    (
+        "interpolated_delta",
+        interpolating!(|columns| change(columns, "interpolated_delta", |summary| Some(summary.delta()))),
+    ),
     ("interpolated_rate", interpolating!(|columns| change(columns, "interpolated_rate", CounterAgg::rate))),
     (
         "extrapolated_delta",
@@ -61,17 +64,20 @@ impl Bucket {
         let (start, end) = span_at(&columns[1], &columns[2], zone, row)?;
         let ends = |place: usize| match summary_at(&columns[place], row)? {
             Some(other) if other.type_name() != own.type_name() => {
-                Err(refusal(INVALID_PARAMETER_VALUE, "the neighbours of a summary must be of its kind"))
+                Err(function_error(INVALID_PARAMETER_VALUE, "the neighbours of a summary must be of its kind"))
             }
             other => Ok(other.as_ref().and_then(ToolkitSummary::end_points)),
         };
         let (before, after) = (ends(3)?.map(|(_, last)| last), ends(4)?.map(|(first, _)| first));
         let (first, last) = own.ends().unwrap_or((start, start));
         if first < start || last > end {
-            return Err(refusal(INVALID_PARAMETER_VALUE, "the summary has points outside of the interval"));
+            return Err(function_error(INVALID_PARAMETER_VALUE, "the summary has points outside of the interval"));
         }
         if before.is_some_and(|point| point.time >= first) || after.is_some_and(|point| point.time <= last) {
-            return Err(refusal(INVALID_PARAMETER_VALUE, "prev must end before the summary, and next begin after it"));
+            return Err(function_error(
+                INVALID_PARAMETER_VALUE,
+                "prev must end before the summary, and next begin after it",
+            ));
         }
         Ok(Self { start, end, before: before.filter(|_| start < first), after: after.filter(|_| last < end) })
     }
@@ -133,11 +139,11 @@ fn extrapolate(columns: &[ArrayRef], name: &str, read: fn(f64, f64) -> Option<f6
     each::<Float64Type>(columns, 0, |summary, row| {
         let ToolkitSummary::Counter(counter) = &summary else { return Err(summary.lacks(name)) };
         if option(columns, 1, row).is_some_and(|method| method != "prometheus") {
-            return Err(refusal(INVALID_PARAMETER_VALUE, "unknown analysis method: the only one is prometheus"));
+            return Err(function_error(INVALID_PARAMETER_VALUE, "unknown analysis method: the only one is prometheus"));
         }
         let Some(SummaryBounds { start: Some(start), end: Some(end) }) = counter.bounds else {
             let message = format!("{name} needs finite bounds: pass them to the aggregate, or call with_bounds");
-            return Err(refusal(INVALID_PARAMETER_VALUE, message));
+            return Err(function_error(INVALID_PARAMETER_VALUE, message));
         };
         counter.check_bounds()?;
         // Prometheus counts milliseconds, and its ranges include their ends.

@@ -4,7 +4,7 @@
 use std::cmp::Reverse;
 
 use datafusion::common::Result;
-use meridian_builtins::failures::refusal;
+use meridian_builtins::failures::function_error;
 use meridian_proto::sqlstate::{DATA_EXCEPTION, INVALID_PARAMETER_VALUE};
 use prost::Message;
 
@@ -47,13 +47,13 @@ impl FrequencySketch {
     /// The exact summary of different values with their counts.
     pub(super) fn try_new(wanted: u64, skew: f64, counts: impl Iterator<Item = (String, u64)>) -> Result<Self> {
         if wanted == 0 || !(skew > 1.0 && skew.is_finite()) {
-            return Err(refusal(INVALID_PARAMETER_VALUE, "mcv_agg needs a count above 0 and a skew above 1"));
+            return Err(function_error(INVALID_PARAMETER_VALUE, "mcv_agg needs a count above 0 and a skew above 1"));
         }
         let rank = wanted as f64;
         let capacity = rank + (zeta_from(rank, skew) * rank.powf(skew)).floor();
         if !(..=CAPACITY_MAX).contains(&capacity) {
             let message = format!("this count and skew of mcv_agg need more than {CAPACITY_MAX} counters");
-            return Err(refusal(INVALID_PARAMETER_VALUE, message));
+            return Err(function_error(INVALID_PARAMETER_VALUE, message));
         }
         let mut counters: Vec<_> = counts.map(|(value, most)| ValueCount { value, least: most, most }).collect();
         counters.sort_unstable_by(|a, b| a.value.cmp(&b.value));
@@ -113,7 +113,7 @@ impl FrequencySketch {
     pub(super) fn top(self, count: u64) -> Result<Vec<ValueCount>> {
         if count > self.wanted {
             let message = format!("{count} values exceed the count of the mcv_agg, which is {}", self.wanted);
-            return Err(refusal(INVALID_PARAMETER_VALUE, message));
+            return Err(function_error(INVALID_PARAMETER_VALUE, message));
         }
         let (skew, is_exact) = (self.skew, self.uncounted_max == 0);
         let needed = (1.0 - zeta_from(count as f64 + 1.0, skew) / zeta_from(1.0, skew)) * self.total as f64;
@@ -121,7 +121,7 @@ impl FrequencySketch {
         top.truncate(count as usize);
         if !is_exact && top.iter().map(|counter| counter.most as f64).sum::<f64>() < needed {
             let message = format!("the data is not skewed enough for its top {count} values: use a skew below {skew}");
-            return Err(refusal(DATA_EXCEPTION, message));
+            return Err(function_error(DATA_EXCEPTION, message));
         }
         Ok(top)
     }
@@ -158,8 +158,9 @@ mod tests {
         assert!(whole.uncounted_max > 0);
         for value in &values {
             let count = values.iter().filter(|other| *other == value).count() as u64;
-            let (least, most) =
-                whole.find(&value.to_string()).map_or((0, whole.uncounted_max), |of| (of.least, of.most));
+            let (least, most) = whole
+                .find(&value.to_string())
+                .map_or((0, whole.uncounted_max), |counter| (counter.least, counter.most));
             assert!((least..=most).contains(&count), "{value}: {count} is not in {least}..={most}");
         }
     }

@@ -1,7 +1,7 @@
 //! `heartbeat_agg`: the times at which something was alive. Each heartbeat proves that for a fixed length of time.
 
 use datafusion::common::Result;
-use meridian_builtins::failures::refusal;
+use meridian_builtins::failures::function_error;
 use meridian_proto::sqlstate::INVALID_PARAMETER_VALUE;
 use prost::Message;
 
@@ -109,5 +109,5 @@ impl HeartbeatSummary {
 }
 
 fn invalid(message: &str) -> datafusion::common::DataFusionError {
-    refusal(INVALID_PARAMETER_VALUE, message)
+    function_error(INVALID_PARAMETER_VALUE, message)
 }

@@ -8,7 +8,7 @@ use arrow::array::{Array, ArrayRef, AsArray};
 use arrow::compute::cast;
 use arrow::datatypes::{DataType, Float64Type, Int64Type, TimestampMicrosecondType};
 use datafusion::common::{Result, internal_err};
-use meridian_builtins::failures::refusal;
+use meridian_builtins::failures::function_error;
 use meridian_builtins::form::{all_valid, strings_of};
 use meridian_builtins::number::arithmetic::doubles;
 use meridian_builtins::number::numerics::UNLIMITED;
@@ -72,7 +72,7 @@ impl SummaryKind {
             }
             (Self::States, [times, states]) => state_rows(times, states),
             (Self::Digest, [size, values]) => match integer(size) {
-                0 => return Err(refusal(INVALID_PARAMETER_VALUE, "the size of a tdigest must be positive")),
+                0 => return Err(function_error(INVALID_PARAMETER_VALUE, "the size of a tdigest must be positive")),
                 size => TDigestSketch::of(size, numbers(values).flatten()).map(ToolkitSummary::Digest),
             },
             (Self::TimeWeight, [method, times, values]) => gathered(
@@ -166,7 +166,10 @@ impl SummaryKind {
 fn heartbeats(times: &ArrayRef, parameters: &[ArrayRef]) -> Result<Option<ToolkitSummary>> {
     let Some(row) = (0..times.len()).find(|row| times.is_valid(*row)) else { return Ok(None) };
     let ([start, length, liveness, zone @ ..], true) = (parameters, all_valid(parameters, row)) else {
-        return Err(refusal(NULL_VALUE_NOT_ALLOWED, "the start and the intervals of heartbeat_agg must not be NULL"));
+        return Err(function_error(
+            NULL_VALUE_NOT_ALLOWED,
+            "the start and the intervals of heartbeat_agg must not be NULL",
+        ));
     };
     let span =
         |length: &ArrayRef| span_at(start, length, zone.first(), row).map(|(start, end)| LiveRange { start, end });
@@ -181,7 +184,7 @@ fn extremes(
     keeps_greatest: bool,
 ) -> Result<Option<ToolkitSummary>> {
     if capacity == 0 {
-        return Err(refusal(INVALID_PARAMETER_VALUE, "the capacity must be positive"));
+        return Err(function_error(INVALID_PARAMETER_VALUE, "the capacity must be positive"));
     }
     let (value_type, keys): (_, Vec<_>) = match values.data_type() {
         DataType::Float64 => (ValueType::Float, numbers(values).map(|value| value.map(float_key)).collect()),
@@ -229,10 +232,10 @@ fn sketched(mut sketch: PercentileSketch, values: &ArrayRef) -> Option<ToolkitSu
 
 fn counted(precision: u32, values: &ArrayRef) -> Result<Option<ToolkitSummary>> {
     if !PRECISIONS.contains(&precision) {
-        return Err(refusal(INVALID_PARAMETER_VALUE, "the size of a hyperloglog must be between 16 and 262144"));
+        return Err(function_error(INVALID_PARAMETER_VALUE, "the size of a hyperloglog must be between 16 and 262144"));
     }
     let values = if values.data_type().is_string() { cast(values, &DataType::Utf8)? } else { Arc::clone(values) };
-    let hashes = value_hashes(&values, 1).map_err(|error| refusal(FEATURE_NOT_SUPPORTED, error.to_string()))?;
+    let hashes = value_hashes(&values, 1).map_err(|error| function_error(FEATURE_NOT_SUPPORTED, error.to_string()))?;
     let integer_bytes = values.data_type().primitive_width().filter(|_| values.data_type().is_integer()).unwrap_or(0);
     let hashes = (0..values.len()).filter(|row| values.is_valid(*row)).map(|row| hashes[row] as u64);
     let distinct = HllSketch::of(precision, integer_bytes as u32, hashes);
@@ -243,7 +246,7 @@ fn is_linear(method: &str) -> Result<bool> {
     match method.to_ascii_lowercase().as_str() {
         "linear" | "trapezoidal" => Ok(true),
         "locf" => Ok(false),
-        _ => Err(refusal(
+        _ => Err(function_error(
             INVALID_PARAMETER_VALUE,
             format!("time_weight takes the method Linear or LOCF, not \"{method}\""),
         )),

@@ -1,7 +1,7 @@
 //! Points in time. Summaries that depend on their order keep all points of a group, and sort them at the end.
 
 use datafusion::common::Result;
-use meridian_builtins::failures::refusal;
+use meridian_builtins::failures::function_error;
 use meridian_proto::packed::range::{self, BoundSide, RangeBound, RangeValue};
 use meridian_proto::sqlstate::{INVALID_BINARY_REPRESENTATION, INVALID_PARAMETER_VALUE};
 use prost::Message;
@@ -44,8 +44,8 @@ pub(super) struct SummaryBounds {
 impl SummaryBounds {
     /// Reads a `tstzrange`; `None` for the empty one.
     pub(super) fn of_range(bytes: &[u8]) -> Result<Option<Self>> {
-        let range =
-            RangeValue::decode(bytes).ok_or_else(|| refusal(INVALID_BINARY_REPRESENTATION, "bounds are no range"))?;
+        let range = RangeValue::decode(bytes)
+            .ok_or_else(|| function_error(INVALID_BINARY_REPRESENTATION, "bounds are no range"))?;
         let time = |bound: &RangeBound, is_past: fn(BoundSide) -> bool| match bound {
             RangeBound::Finite(range::RangePoint::Whole(time), side) if ![i64::MIN, i64::MAX].contains(time) => {
                 Some(time + i64::from(is_past(*side)))
@@ -88,7 +88,10 @@ impl PointSeries {
     /// The parameters of `lttb` or `asap_smooth`, which need at least `least` points.
     pub(super) fn with_resolution(resolution: u64, least: u64) -> Result<Self> {
         if resolution < least {
-            return Err(refusal(INVALID_PARAMETER_VALUE, format!("resolution must be greater than {}", least - 1)));
+            return Err(function_error(
+                INVALID_PARAMETER_VALUE,
+                format!("resolution must be greater than {}", least - 1),
+            ));
         }
         Ok(Self { resolution, ..Self::default() })
     }

@@ -18,11 +18,11 @@ use super::summary::ToolkitSummary;
 static ACCESSORS: &[(&str, &[FunctionForm])] = &[
     (
         "extreme_floats",
-        &[FunctionForm::new(&[Bytes], Doubles, |of| values::<Float64Type>(of, ValueType::Float, float_of))],
+        &[FunctionForm::new(&[Bytes], Doubles, |columns| values::<Float64Type>(columns, ValueType::Float, float_of))],
     ),
     (
         "extreme_ints",
-        &[FunctionForm::new(&[Bytes], BigInts, |of| values::<Int64Type>(of, ValueType::Integer, |key| key))],
+        &[FunctionForm::new(&[Bytes], BigInts, |columns| values::<Int64Type>(columns, ValueType::Integer, |key| key))],
     ),
     ("extreme_times", &[FunctionForm::new(&[Bytes], Timestamptzs, times)]),
     ("extreme_data", &[FunctionForm::new(&[Bytes], Texts, data)]),
@@ -30,11 +30,11 @@ static ACCESSORS: &[(&str, &[FunctionForm])] = &[
         "frequent_values",
         &[FunctionForm::new(&[Bytes], Texts, |columns| value_strings(columns, |of, _| Ok(of.ranked())))],
     ),
-    ("frequent_minima", &[FunctionForm::new(&[Bytes], Doubles, |columns| shares(columns, |of| of.least))]),
-    ("frequent_maxima", &[FunctionForm::new(&[Bytes], Doubles, |columns| shares(columns, |of| of.most))]),
+    ("frequent_minima", &[FunctionForm::new(&[Bytes], Doubles, |columns| shares(columns, |counter| counter.least))]),
+    ("frequent_maxima", &[FunctionForm::new(&[Bytes], Doubles, |columns| shares(columns, |counter| counter.most))]),
     ("frequent_top", &[FunctionForm::new(&[Bytes], Texts, top), FunctionForm::new(&[Bytes, BigInt], Texts, top)]),
-    ("min_frequency", &[FunctionForm::new(&[Bytes, Text], Double, |columns| share(columns, |of| of.least))]),
-    ("max_frequency", &[FunctionForm::new(&[Bytes, Text], Double, |columns| share(columns, |of| of.most))]),
+    ("min_frequency", &[FunctionForm::new(&[Bytes, Text], Double, |columns| share(columns, |counter| counter.least))]),
+    ("max_frequency", &[FunctionForm::new(&[Bytes, Text], Double, |columns| share(columns, |counter| counter.most))]),
 ];
 
 pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {

@@ -6,7 +6,7 @@ use arrow::array::{Array, ArrayRef, AsArray, ListArray, PrimitiveArray};
 use arrow::compute::cast;
 use arrow::datatypes::{ArrowPrimitiveType, IntervalMonthDayNano, IntervalMonthDayNanoType, TimestampMicrosecondType};
 use datafusion::common::Result;
-use meridian_builtins::failures::refusal;
+use meridian_builtins::failures::function_error;
 use meridian_builtins::form::{FormType, all_valid, strings_of};
 use meridian_builtins::time::intervals::{add_interval_in, out_of_range};
 use meridian_builtins::time::times::parse_zone;
@@ -69,7 +69,7 @@ pub(super) fn span_at(start: &ArrayRef, length: &ArrayRef, zone: Option<&ArrayRe
     let zone = zone.map_or(Ok(ZoneRules::UTC), |zones| parse_zone(strings_of(zones).value(row)))?;
     let (start, length) = (time_at(start, row), length.as_primitive::<IntervalMonthDayNanoType>().value(row));
     match add_interval_in(zone, start, length).ok_or_else(out_of_range)? {
-        end if end < start => Err(refusal(INVALID_PARAMETER_VALUE, "the interval must not be negative")),
+        end if end < start => Err(function_error(INVALID_PARAMETER_VALUE, "the interval must not be negative")),
         end => Ok((start, end)),
     }
 }

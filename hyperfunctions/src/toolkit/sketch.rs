@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use datafusion::common::Result;
-use meridian_builtins::failures::refusal;
+use meridian_builtins::failures::function_error;
 use meridian_proto::sqlstate::INVALID_PARAMETER_VALUE;
 use prost::Message;
 
@@ -41,7 +41,7 @@ impl PercentileSketch {
         if sketch.is_valid() {
             Ok(sketch)
         } else {
-            Err(refusal(INVALID_PARAMETER_VALUE, "a sketch needs 8 buckets, and an error from 1e-12 to below 1"))
+            Err(function_error(INVALID_PARAMETER_VALUE, "a sketch needs 8 buckets, and an error from 1e-12 to below 1"))
         }
     }
 

@@ -11,7 +11,7 @@ pub(super) fn smoothed(all: &PointSeries) -> PointSeries {
     let mean_of = |run: &[TimePoint]| run.iter().map(|point| point.value).sum::<f64>() / stride as f64;
     let values: Vec<f64> = points.chunks_exact(stride).map(mean_of).collect();
     let averages = moving_average(&values, best_window(&values));
-    let (first, last) = (points.first().map_or(0, |of| of.time), points.last().map_or(0, |of| of.time));
+    let (first, last) = (points.first().map_or(0, |point| point.time), points.last().map_or(0, |point| point.time));
     let step = (i128::from(last) - i128::from(first)) / (averages.len() as i128 - 1).max(1);
     let point = |(place, value): (i128, f64)| TimePoint { time: (i128::from(first) + place * step) as i64, value };
     PointSeries { points: (0..).zip(averages).map(point).collect(), ..PointSeries::default() }

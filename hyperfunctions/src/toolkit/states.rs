@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use datafusion::common::Result;
-use meridian_builtins::failures::refusal;
+use meridian_builtins::failures::function_error;
 use meridian_proto::sqlstate::{DATA_EXCEPTION, INVALID_PARAMETER_VALUE};
 use prost::Message;
 
@@ -38,7 +38,7 @@ impl StateTimeline {
     pub(super) fn of_rows(rows: &mut [StatePeriod]) -> Result<Self> {
         rows.sort_unstable_by_key(|row| row.start);
         if rows.windows(2).any(|pair| pair[0].start == pair[1].start && pair[0].state != pair[1].state) {
-            return Err(refusal(DATA_EXCEPTION, "state_agg has two different states at one time"));
+            return Err(function_error(DATA_EXCEPTION, "state_agg has two different states at one time"));
         }
         let mut timeline = Self::default();
         timeline.extend(rows.iter().cloned());
@@ -73,7 +73,7 @@ impl StateTimeline {
             return Ok(self);
         }
         let (has, lacks) = if wanted { ("strings", "integers") } else { ("integers", "strings") };
-        Err(refusal(INVALID_PARAMETER_VALUE, format!("the states of this state_agg are {has}, not {lacks}")))
+        Err(function_error(INVALID_PARAMETER_VALUE, format!("the states of this state_agg are {has}, not {lacks}")))
     }
 
     /// The timeline of a whole bucket, which begins with the last state of the bucket before. A bucket
@@ -96,7 +96,9 @@ impl StateTimeline {
     /// Microseconds in a state between two times.
     pub(super) fn duration_in(&self, state: &StateValue, start: i64, end: i64) -> i64 {
         let periods = self.periods.iter().filter(|period| period.state == *state);
-        periods.map(|of| of.end.min(end).saturating_sub(of.start.max(start)).max(0)).fold(0, i64::saturating_add)
+        periods
+            .map(|period| period.end.min(end).saturating_sub(period.start.max(start)).max(0))
+            .fold(0, i64::saturating_add)
     }
 
     /// Microseconds in each state.

@@ -1,7 +1,7 @@
 //! The kinds of summaries, and their bytes. Users store them: a field may be added, but never change its meaning.
 
 use datafusion::common::{DataFusionError, Result};
-use meridian_builtins::failures::refusal;
+use meridian_builtins::failures::function_error;
 use meridian_proto::sqlstate::{
     DATA_EXCEPTION, INVALID_BINARY_REPRESENTATION, INVALID_PARAMETER_VALUE, UNDEFINED_FUNCTION,
 };
@@ -88,7 +88,9 @@ impl ToolkitSummary {
             Self::Heartbeats(of) => of.live.windows(2).all(|pair| pair[0].end < pair[1].start),
             _ => true,
         };
-        summary.filter(is_valid).ok_or_else(|| refusal(INVALID_BINARY_REPRESENTATION, "the value is not a summary"))
+        summary
+            .filter(is_valid)
+            .ok_or_else(|| function_error(INVALID_BINARY_REPRESENTATION, "the value is not a summary"))
     }
 
     /// First and last time of a summary that can only be joined with its neighbours in time.
@@ -116,7 +118,7 @@ impl ToolkitSummary {
             .zip(next.ends())
             .is_some_and(|((_, last), (first, _))| first < last || first == last && !may_touch)
         {
-            return Err(refusal(DATA_EXCEPTION, "summaries that overlap in time cannot be rolled up"));
+            return Err(function_error(DATA_EXCEPTION, "summaries that overlap in time cannot be rolled up"));
         }
         match (self, next) {
             (Self::Counter(own), Self::Counter(next)) if own.is_gauge == next.is_gauge => *own = own.followed_by(&next),
@@ -143,7 +145,7 @@ impl ToolkitSummary {
                 own.bounds = SummaryBounds::around(own.bounds, next.bounds);
             }
             _ => {
-                return Err(refusal(
+                return Err(function_error(
                     INVALID_PARAMETER_VALUE,
                     "summaries of different kinds or parameters cannot be rolled up",
                 ));
@@ -204,6 +206,6 @@ impl ToolkitSummary {
     /// The error of an accessor that reads other kinds.
     pub(super) fn lacks(&self, accessor: &str) -> DataFusionError {
         let (accessor, kind) = (accessor.trim_start_matches("stats_"), self.type_name());
-        refusal(UNDEFINED_FUNCTION, format!("function {accessor}({kind}) does not exist"))
+        function_error(UNDEFINED_FUNCTION, format!("function {accessor}({kind}) does not exist"))
     }
 }

@@ -50,9 +50,12 @@ static ACCESSORS: &[(&str, &[FunctionForm])] = &[
     ("timeline_numbers", &[FunctionForm::new(&[Bytes], FormType::BigInts, |columns| numbers(columns, in_order))]),
     (
         "timeline_starts",
-        &[FunctionForm::new(&[Bytes], FormType::Timestamptzs, |columns| times(columns, |of| of.start))],
+        &[FunctionForm::new(&[Bytes], FormType::Timestamptzs, |columns| times(columns, |period| period.start))],
     ),
-    ("timeline_ends", &[FunctionForm::new(&[Bytes], FormType::Timestamptzs, |columns| times(columns, |of| of.end))]),
+    (
+        "timeline_ends",
+        &[FunctionForm::new(&[Bytes], FormType::Timestamptzs, |columns| times(columns, |period| period.end))],
+    ),
     ("state_texts", &[FunctionForm::new(&[Bytes], FormType::Texts, |columns| state_strings(columns, distinct))]),
     ("state_numbers", &[FunctionForm::new(&[Bytes], FormType::BigInts, |columns| numbers(columns, distinct))]),
     ("state_durations", &[FunctionForm::new(&[Bytes], FormType::Intervals, durations)]),
@@ -153,23 +156,29 @@ fn state_strings(columns: &[ArrayRef], states: States) -> Result<ArrayRef> {
     let mut lists = ListBuilder::new(StringBuilder::new());
     for timeline in rows(columns, 0, |summary, _| timeline(summary, "state_timeline")?.with_integers(false).map(Some))?
     {
-        lists.append_option(timeline.as_ref().map(|of| states(of).into_iter().map(|state| Some(&state.text))));
+        lists.append_option(
+            timeline.as_ref().map(|timeline| states(timeline).into_iter().map(|state| Some(&state.text))),
+        );
     }
     Ok(Arc::new(lists.finish()))
 }
 
 fn numbers(columns: &[ArrayRef], states: States) -> Result<ArrayRef> {
-    lists::<Int64Type>(columns, |of| Ok(states(&of.with_integers(true)?).iter().map(|state| state.number).collect()))
+    lists::<Int64Type>(columns, |timeline| {
+        Ok(states(&timeline.with_integers(true)?).iter().map(|state| state.number).collect())
+    })
 }
 
 fn times(columns: &[ArrayRef], part: fn(&StatePeriod) -> i64) -> Result<ArrayRef> {
-    let times = lists::<TimestampMicrosecondType>(columns, |of| Ok(of.periods.iter().map(part).map(Some).collect()))?;
+    let times = lists::<TimestampMicrosecondType>(columns, |timeline| {
+        Ok(timeline.periods.iter().map(part).map(Some).collect())
+    })?;
     typed(FormType::Timestamptzs, &times)
 }
 
 fn durations(columns: &[ArrayRef]) -> Result<ArrayRef> {
-    lists::<IntervalMonthDayNanoType>(columns, |of| {
-        Ok(of.durations().into_values().map(interval_of).map(Some).collect())
+    lists::<IntervalMonthDayNanoType>(columns, |timeline| {
+        Ok(timeline.durations().into_values().map(interval_of).map(Some).collect())
     })
 }
 

@@ -41,7 +41,7 @@ pub use self::gateway::{SimGateway, SimSnapshot};
 pub use self::history::EventCounts;
 pub use self::meta::replicas;
 pub use self::network::{LinkFault, META, pass};
-pub use self::plant::{PLANTS, Plant};
+pub use self::plant::{CLUSTER_BUGS, ClusterBug};
 pub use self::transaction::{SimStatement, SimTransaction};
 pub use self::workload::run;
 
@@ -49,7 +49,7 @@ pub const NODES: [NodeId; 4] = [NodeId(1), NodeId(2), NodeId(3), NodeId(4)];
 pub const GATEWAYS: [NodeId; 2] = [NodeId(11), NodeId(12)];
 
 pub struct SimCluster {
-    plant: Option<Plant>,
+    plant: Option<ClusterBug>,
     pub network: Rc<SimNetwork>,
     pub meta: RefCell<SimMeta>,
     history: RefCell<SimHistory>,
@@ -61,7 +61,11 @@ pub struct SimCluster {
 
 /// Starts a cluster without chunks, plays the script, ends all faults and checks every promise. The error describes the
 /// first broken promise or assertion.
-pub fn play(seed: u64, plant: Option<Plant>, script: impl AsyncFnOnce(&Rc<SimCluster>)) -> Result<EventCounts, String> {
+pub fn play(
+    seed: u64,
+    plant: Option<ClusterBug>,
+    script: impl AsyncFnOnce(&Rc<SimCluster>),
+) -> Result<EventCounts, String> {
     let cluster = Rc::new(SimCluster {
         plant,
         network: SimNetwork::new(seed),
@@ -78,7 +82,7 @@ pub fn play(seed: u64, plant: Option<Plant>, script: impl AsyncFnOnce(&Rc<SimClu
         script(&cluster).await;
         cluster.finish().await;
     };
-    planted::plant(plant.and_then(Plant::in_core));
+    planted::plant(plant.and_then(ClusterBug::in_core));
     let played = catch_unwind(AssertUnwindSafe(|| simulate(seed, whole)));
     planted::plant(None);
     // Processes refer to the cluster, which would never be freed.
@@ -105,7 +109,7 @@ impl SimCluster {
         self.nodes.borrow().get(&address).cloned()
     }
 
-    fn has(&self, plant: Plant) -> bool {
+    fn has(&self, plant: ClusterBug) -> bool {
         self.plant == Some(plant)
     }
 

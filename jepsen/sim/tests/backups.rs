@@ -62,7 +62,8 @@ fn check_caught(bug: BackupBug) {
 
 /// The bug must lead to wrong rows in a restored cluster.
 fn check_wrong_rows<B: Copy + Debug + Sync>(bug: B, run: fn(u64, Option<B>) -> Result<ActivityCounts, String>) {
-    let is_about_rows = |what: &String| ["has lost", "too many", "rows instead"].iter().any(|of| what.contains(of));
+    let is_about_rows =
+        |what: &String| ["has lost", "too many", "rows instead"].iter().any(|phrase| what.contains(phrase));
     let run = |seed| run(seed, Some(bug)).err().filter(is_about_rows).map_or(Ok(()), Err);
     let Err((seed, what)) = SeedRange::up_to(PLANTED_SEEDS_MAX).run(run) else { panic!("{bug:?} is not caught") };
     println!("{bug:?}, seed {seed}: {what}");

@@ -4,8 +4,8 @@
 use std::rc::Rc;
 
 use futures::join;
+use jepsen_sim::cluster::ClusterBug::{self, *};
 use jepsen_sim::cluster::LinkFault::{Cut, Slow};
-use jepsen_sim::cluster::Plant::{self, *};
 use jepsen_sim::cluster::SimStatement::{Delete, Insert, Update, Upsert};
 use jepsen_sim::cluster::{
     CrashEffect, EventCounts, GATEWAYS, META, NODES, SimCluster, SimGateway, SimTransaction, pass, play, replicas,
@@ -28,7 +28,7 @@ const SEEDS: u64 = 8;
 /// Plays a script with the cluster and its two gateways, and with chunk X on these nodes.
 fn check(
     x: &[NodeId],
-    plants: &[Plant],
+    plants: &[ClusterBug],
     script: impl AsyncFn(&Rc<SimCluster>, &Rc<SimGateway>, &Rc<SimGateway>),
 ) -> EventCounts {
     check_with(&replicas(x), plants, script)
@@ -36,7 +36,7 @@ fn check(
 
 fn check_with(
     x: &ReplicaSet,
-    plants: &[Plant],
+    plants: &[ClusterBug],
     script: impl AsyncFn(&Rc<SimCluster>, &Rc<SimGateway>, &Rc<SimGateway>),
 ) -> EventCounts {
     let run = |seed, plant| {
@@ -268,7 +268,7 @@ mod wrong_without_faults {
 
     #[test]
     fn reader_passes_participant_before_intent_arrives() {
-        check(&[P], &[CommitBeforeLastStage], async |_, g, h| {
+        check(&[P], &[CommitBeforeLastIntent], async |_, g, h| {
             let mut transaction = with_intents(g, &[X]).await;
             let planned = transaction.plan(Y, Insert).await.unwrap();
             let snapshot = h.snapshot().await.unwrap();
@@ -300,7 +300,7 @@ mod wrong_without_faults {
 
     #[test]
     fn replica_is_read_before_it_learns_of_acknowledgement() {
-        check(&[P, B], &[BackupServesReads], async |_, g, _| {
+        check(&[P, B], &[InSyncReplicaServesReads], async |_, g, _| {
             assert!(g.execute(X, Insert).await);
             let snapshot = g.snapshot().await.unwrap();
             assert_eq!(g.read(&snapshot, X).await.unwrap().len(), 1);
@@ -375,7 +375,7 @@ mod wrong_under_faults {
 
     #[test]
     fn a_snapshot_was_served_by_the_former_primary() {
-        check(&[P, B], &[MaxReadZeroInOffice], async |cluster, g, h| {
+        check(&[P, B], &[MaxReadZeroAfterPromotion], async |cluster, g, h| {
             let transaction = with_intents(g, &[X, Y]).await;
             let snapshot = h.snapshot().await.unwrap();
             assert_eq!(h.read_all(&snapshot).await, Ok(0));

@@ -4,7 +4,7 @@
 //! 5000 on: `MERIDIAN_SIM_SEEDS=1000000 MERIDIAN_SIM_FIRST=5000 cargo test -p jepsen-sim --test seeds
 //! keep_the_promises -- --nocapture`. `MERIDIAN_SIM_TRACE=1` prints faults, epochs and records.
 
-use jepsen_sim::cluster::{EventCounts, PLANTS, Plant, run};
+use jepsen_sim::cluster::{CLUSTER_BUGS, ClusterBug, EventCounts, run};
 use jepsen_sim::seeds::{SeedRange, again, planted};
 
 const SEEDS_MOST: u64 = 1000;
@@ -35,7 +35,7 @@ const EVENTS: [&str; 20] = [
 
 #[test]
 fn clusters_under_faults_keep_the_promises() {
-    let (seeds, plant) = (SeedRange::asked(SEEDS_MOST), planted(Plant::named));
+    let (seeds, plant) = (SeedRange::asked(SEEDS_MOST), planted(ClusterBug::named));
     let summaries = seeds
         .run(|seed| run(seed, plant))
         .unwrap_or_else(|(seed, broken)| panic!("{broken}\nagain: {}", again("keep_the_promises", seed, plant)));
@@ -56,13 +56,13 @@ fn the_same_seed_runs_the_same() {
 
 #[test]
 fn planted_bugs_are_caught_by_random_runs() {
-    let is_missed = |plant: &&Plant| {
+    let is_missed = |plant: &&ClusterBug| {
         let Err((seed, broken)) = SeedRange::up_to(PLANT_SEEDS).run(|seed| run(seed, Some(**plant))) else {
             return true;
         };
         println!("{plant:?} at seed {seed}: {broken}");
         run(seed, None).is_err()
     };
-    let missed: Vec<_> = PLANTS.iter().filter(|plant| plant.is_built_in()).filter(is_missed).collect();
+    let missed: Vec<_> = CLUSTER_BUGS.iter().filter(|plant| plant.is_built_in()).filter(is_missed).collect();
     assert!(missed.is_empty(), "{PLANT_SEEDS} seeds do not catch {missed:?}");
 }

@@ -33,7 +33,8 @@ impl Catalog {
         changed.into_iter().for_each(|(table, former, group)| self.regroup(table, former, group));
         if let TableChange::ReplicationFactor(_) = change {
             // The new factor also holds for chunks that were moved or copied by hand.
-            let by_hand = tables.iter().flat_map(|table| self.chunks_of(*table)).filter(|of| of.operation.is_some());
+            let by_hand =
+                tables.iter().flat_map(|table| self.chunks_of(*table)).filter(|chunk| chunk.operation.is_some());
             for chunk in by_hand.cloned().collect::<Vec<_>>() {
                 self.put_chunk(Chunk { operation: None, ..chunk });
             }
@@ -47,7 +48,9 @@ impl Catalog {
     pub(super) fn with_aggregates(&self, tables: &[TableId]) -> Vec<TableId> {
         let mut all = tables.to_vec();
         let aggregates = || self.objects.values().filter_map(|object| object.continuous());
-        while let Some(next) = aggregates().find(|of| all.contains(&of.source) && !all.contains(&of.materialization)) {
+        while let Some(next) =
+            aggregates().find(|aggregate| all.contains(&aggregate.source) && !all.contains(&aggregate.materialization))
+        {
             all.push(next.materialization);
         }
         all
@@ -135,9 +138,9 @@ impl Catalog {
     /// Replaces a group of a table by one like `wanted`. Tables that are changed alike come together again.
     fn regroup(&mut self, id: TableId, former: GroupId, mut wanted: PlacementGroup) {
         let (before, replication_factor) = (Arc::clone(&self.tables[&id]), wanted.replication_factor);
-        let alike = self.groups.values().find(|of| {
-            (of.origin, &of.key, of.replication_factor) == (wanted.origin, &wanted.key, replication_factor)
-                && (&of.detached, &of.blocked) == (&wanted.detached, &wanted.blocked)
+        let alike = self.groups.values().find(|group| {
+            (group.origin, &group.key, group.replication_factor) == (wanted.origin, &wanted.key, replication_factor)
+                && (&group.detached, &group.blocked) == (&wanted.detached, &wanted.blocked)
         });
         let group = match alike {
             Some(alike) if alike.id == former => return,

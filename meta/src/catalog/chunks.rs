@@ -175,8 +175,9 @@ impl Catalog {
         let mut nodes = Vec::with_capacity(replicas);
         self.add_replicas(group, &mut nodes, replicas, &preferred_nodes(group, table, cell, self.places_by_shard()));
         if nodes.is_empty() {
-            let leads =
-                |node| self.chunks_on(node).filter(|of| of.primary == node && of.state == ChunkState::Active).count();
+            let leads = |node| {
+                self.chunks_on(node).filter(|chunk| chunk.primary == node && chunk.state == ChunkState::Active).count()
+            };
             // 0.1.0 took any live node. Its entries, which have no time, must give the same chunks in every replay.
             let is_foreign = |node| !is_old_entry && !group.is_attached(node);
             let rank = |node: &&Node| (!is_willing(group, node), is_foreign(node.id), leads(node.id), node.id);

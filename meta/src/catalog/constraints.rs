@@ -90,7 +90,9 @@ impl Catalog {
     fn references_to(&self, table: TableId) -> impl Iterator<Item = (&Table, &Constraint)> {
         let points = move |constraint: &&Constraint| constraint.foreign().is_some_and(|foreign| foreign.table == table);
         let others = self.tables.values().filter(move |other| other.id != table);
-        others.flat_map(move |other| other.constraints.iter().filter(points).map(|of| (other.as_ref(), of)))
+        others.flat_map(move |other| {
+            other.constraints.iter().filter(points).map(|constraint| (other.as_ref(), constraint))
+        })
     }
 
     pub(super) fn check_not_referenced(&self, table: &Table) -> Result<(), Rejection> {

@@ -18,7 +18,8 @@ impl Catalog {
         let conflict = || Rejection::Conflict(format!("continuous aggregate {view} was changed during its refresh"));
         let mut object = SchemaObject::clone(self.objects.get(&view).ok_or_else(conflict)?);
         let is_next = |stored: &RefreshState| stored.revision.checked_add(1) == Some(progress.revision);
-        let continuous = object.continuous_mut().filter(|of| is_next(&of.refresh_state)).ok_or_else(conflict)?;
+        let continuous =
+            object.continuous_mut().filter(|aggregate| is_next(&aggregate.refresh_state)).ok_or_else(conflict)?;
         // A drop before the aggregate's commit found nothing to invalidate, and the chunk's times may be forgotten.
         if read_chunks.iter().any(|chunk| !self.chunks.contains_key(chunk)) {
             mark_stale(&mut progress, &[TimeRange::ALL]);
@@ -30,8 +31,9 @@ impl Catalog {
 
     /// Marks the times of dropped chunks as stale in the aggregates of their table.
     pub(super) fn invalidate(&mut self, source: TableId, dropped: &[TimeRange]) {
-        let reads =
-            |object: &&SchemaObject| !dropped.is_empty() && object.continuous().is_some_and(|of| of.source == source);
+        let reads = |object: &&SchemaObject| {
+            !dropped.is_empty() && object.continuous().is_some_and(|aggregate| aggregate.source == source)
+        };
         let readers: Vec<SchemaObject> = self.objects.values().map(AsRef::as_ref).filter(reads).cloned().collect();
         for mut object in readers {
             let Some(continuous) = object.continuous_mut() else { continue };

@@ -117,7 +117,8 @@ impl Catalog {
     }
 
     pub(super) fn forget_settings_of(&mut self, role: RoleId) {
-        let concerned = self.databases.values().filter(|of| of.settings.iter().any(|setting| setting.role == role));
+        let concerned =
+            self.databases.values().filter(|database| database.settings.iter().any(|setting| setting.role == role));
         for mut database in concerned.map(|database| Database::clone(database)).collect::<Vec<_>>() {
             database.settings.retain(|setting| setting.role != role);
             database.revision += 1;

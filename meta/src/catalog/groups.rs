@@ -53,7 +53,7 @@ impl Catalog {
         let differing = self
             .groups
             .values()
-            .filter(|of| is_plain_group(of) && factor(of.replication_factor) != of.replication_factor);
+            .filter(|group| is_plain_group(group) && factor(group.replication_factor) != group.replication_factor);
         for mut group in differing.map(|group| PlacementGroup::clone(group)).collect::<Vec<_>>() {
             group.replication_factor = factor(group.replication_factor);
             group.slots = self.place_group(&group, false);

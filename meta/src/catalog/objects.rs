@@ -256,7 +256,7 @@ impl Catalog {
                 *oid < FIRST_OID
                     || self.objects.contains_key(oid)
                     || constraints.contains(oid)
-                    || self.databases().any(|of| [of.id.0, of.id.public_schema()].contains(oid))
+                    || self.databases().any(|database| [database.id.0, database.id.public_schema()].contains(oid))
             }
         };
         let stray: Vec<_> = self.comments.keys().copied().filter(|key| !is_there(key)).collect();

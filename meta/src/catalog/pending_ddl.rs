@@ -76,8 +76,9 @@ impl Catalog {
     /// Commits all prepared DDL on trial. The commit records may come in either order.
     fn check_prepared(&self, version: CatalogVersion, own: Option<u32>) -> Result<(), Rejection> {
         let conflict = || Rejection::Conflict("a concurrent schema change is being committed".to_owned());
-        let mut waiting: Vec<_> = self.pending_ddls.values().filter(|of| of.in_doubt().is_some()).collect();
-        if waiting.iter().filter_map(|of| of.in_doubt()).any(|stages| !self.chunks.contains_key(&stages.record_chunk)) {
+        let mut waiting: Vec<_> = self.pending_ddls.values().filter(|ddl| ddl.in_doubt().is_some()).collect();
+        if waiting.iter().filter_map(|ddl| ddl.in_doubt()).any(|stages| !self.chunks.contains_key(&stages.record_chunk))
+        {
             return Err(conflict());
         }
         for _ in 0..waiting.len().min(2) {
@@ -133,7 +134,8 @@ impl Catalog {
         let dropped = || Rejection::Conflict(format!("table {} was dropped", claim.table));
         let table = self.tables.get(&claim.table).cloned().ok_or_else(dropped)?;
         let stored = pending_ddl.fence(table.id).map_or(&table.schema, |own| &own.schema);
-        let is_taken = self.pending_ddls.values().any(|of| of.oid != pending_ddl.oid && of.fence(table.id).is_some());
+        let is_taken =
+            self.pending_ddls.values().any(|ddl| ddl.oid != pending_ddl.oid && ddl.fence(table.id).is_some());
         if is_taken || stored.version != claim.schema.version {
             return Err(busy(&table));
         }
@@ -158,8 +160,9 @@ impl Catalog {
         mut pending_ddl: PendingDdlEntry,
         commit: Ts,
     ) -> Result<(), Rejection> {
-        let private =
-            self.private_tables(pending_ddl.oid).map(|of| TableFence { table: of.id, schema: of.schema.clone() });
+        let private = self
+            .private_tables(pending_ddl.oid)
+            .map(|table| TableFence { table: table.id, schema: table.schema.clone() });
         pending_ddl.fences.extend(private);
         let mut commands = std::mem::take(&mut pending_ddl.prepared);
         commands.iter_mut().for_each(|command| self.renew_seals(&pending_ddl, command));

@@ -183,7 +183,8 @@ impl Planner<'_> {
         let mut problem = self.problem(group, &current);
         // New chunks go to the nodes in turn, whatever their shards.
         problem.candidates.iter_mut().for_each(|candidate| candidate.weight = 1);
-        let mut counts: BTreeMap<NodeId, usize> = problem.candidates.iter().map(|of| (of.node, 0)).collect();
+        let mut counts: BTreeMap<NodeId, usize> =
+            problem.candidates.iter().map(|candidate| (candidate.node, 0)).collect();
         for node in current.iter().flatten() {
             counts.entry(*node).and_modify(|count| *count += 1);
         }
@@ -298,12 +299,14 @@ impl Planner<'_> {
     /// Starts waiting moves, the most endangered chunks first, as far as their nodes have room.
     fn start_moves(&mut self) {
         let PlacementPlan { moves, steps, .. } = &mut self.plan;
-        moves.sort_by_key(|of| (of.reason, of.sound_count, of.chunk.id));
+        moves.sort_by_key(|planned| (planned.reason, planned.sound_count, planned.chunk.id));
         let mut busy: BTreeMap<(NodeId, bool), usize> = BTreeMap::new();
-        for end in moves.iter().filter(|of| of.state == MoveState::Running).flat_map(PlannedMove::ends) {
+        for end in moves.iter().filter(|planned| planned.state == MoveState::Running).flat_map(PlannedMove::ends) {
             *busy.entry(end).or_default() += 1;
         }
-        for waiting in moves.iter().filter(|of| of.state == MoveState::Waiting && of.target != of.chunk.wanted) {
+        for waiting in
+            moves.iter().filter(|planned| planned.state == MoveState::Waiting && planned.target != planned.chunk.wanted)
+        {
             let ends = waiting.ends();
             if ends.iter().all(|end| busy.get(end).is_none_or(|count| *count < COPIES_PER_NODE_MAX)) {
                 ends.into_iter().for_each(|end| *busy.entry(end).or_default() += 1);

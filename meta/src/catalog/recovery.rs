@@ -346,7 +346,8 @@ mod tests {
 
     #[test]
     fn in_every_seed_the_newest_view_keeps_new_chunks_and_shrunken_sets() {
-        let newest: fn(&[CatalogView; 3]) -> &CatalogView = |views| views.iter().max_by_key(|of| of.version()).unwrap();
+        let newest: fn(&[CatalogView; 3]) -> &CatalogView =
+            |views| views.iter().max_by_key(|view| view.version()).unwrap();
         assert_eq!((0..300).find(|seed| !keeps_what_nodes_know(*seed, newest)), None);
         assert!((0..300).any(|seed| !keeps_what_nodes_know(seed, |views| &views[0])), "a planted bug is not found");
     }

@@ -99,7 +99,8 @@ impl Catalog {
             self.put_access(ObjectAcl { object, ..access.clone() });
         }
         // The query of a materialized view runs with the privileges of its owner.
-        let query = self.objects.values().find(|object| object.materialized().is_some_and(|of| of.table.0 == oid));
+        let query =
+            self.objects.values().find(|object| object.materialized().is_some_and(|storage| storage.table.0 == oid));
         if let Some(object) = query.map(|query| query.oid) {
             self.put_access(ObjectAcl { object, owner: access.owner, grants: Vec::new() });
         }
@@ -162,7 +163,10 @@ impl Catalog {
     /// Whether `role` is `group`, or a member of it by any way. Roles have no circles, so this ends.
     fn is_member(&self, role: RoleId, group: RoleId) -> bool {
         role == group
-            || self.roles.get(&role).is_some_and(|role| role.member_of.iter().any(|of| self.is_member(of.role, group)))
+            || self
+                .roles
+                .get(&role)
+                .is_some_and(|role| role.member_of.iter().any(|membership| self.is_member(membership.role, group)))
     }
 
     pub(super) fn put_role(&mut self, role: Role) {

@@ -24,7 +24,7 @@ impl Catalog {
         let space = self.space_dimensions(table, space, hypertable.time_column)?;
         let adds_key = space.len() > hypertable.space.len() && self.cluster_version() >= ClusterVersion::SECOND;
         let known = if adds_key { &space[..hypertable.space.len()] } else { &space[..] };
-        if known.iter().map(|of| of.column).ne(hypertable.space_columns()) {
+        if known.iter().map(|dimension| dimension.column).ne(hypertable.space_columns()) {
             return Err(Rejection::Conflict(format!("table \"{}\" was changed", table.name)));
         }
         if space == hypertable.space {

@@ -269,9 +269,15 @@ impl CatalogDecoder {
             catalog.alterations.last = CatalogVersion(last);
             catalog.alterations.last_noted = CatalogVersion(message.last_noted);
         }
-        let readable = message.alterations.iter().filter_map(|of| Some((of.oid, CatalogVersion(of.readable_since?))));
+        let readable = message
+            .alterations
+            .iter()
+            .filter_map(|alteration| Some((alteration.oid, CatalogVersion(alteration.readable_since?))));
         catalog.alterations.readable_since.extend(readable);
-        catalog.alterations.by_oid.extend(message.alterations.iter().map(|of| (of.oid, CatalogVersion(of.version))));
+        catalog
+            .alterations
+            .by_oid
+            .extend(message.alterations.iter().map(|alteration| (alteration.oid, CatalogVersion(alteration.version))));
         catalog.changed.clear();
         Ok(())
     }

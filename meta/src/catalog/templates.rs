@@ -15,8 +15,10 @@ use super::Catalog;
 
 impl Catalog {
     pub(super) fn copy_template(&mut self, version: CatalogVersion, template: DatabaseId, database: DatabaseId) {
-        let tables =
-            self.tables.values().filter(|of| of.database == template && pending_ddl_of(&of.namespace).is_none());
+        let tables = self
+            .tables
+            .values()
+            .filter(|table| table.database == template && pending_ddl_of(&table.namespace).is_none());
         let tables: Vec<Table> = tables.map(|table| Table::clone(table)).collect();
         let objects = self.objects_in(template).filter(|object| pending_ddl_of(&object.namespace).is_none());
         let objects: Vec<SchemaObject> = objects.map(|object| SchemaObject::clone(object)).collect();

@@ -316,7 +316,7 @@ fn definition_of(object: &SchemaObject) -> SchemaObject {
 }
 
 fn watermark_of(object: &SchemaObject) -> Option<TimeUs> {
-    object.continuous().filter(|of| of.is_real_time).map(|of| of.refresh_state.watermark)
+    object.continuous().filter(|aggregate| aggregate.is_real_time).map(|aggregate| aggregate.refresh_state.watermark)
 }
 
 #[cfg(test)]

@@ -66,14 +66,16 @@ impl Catalog {
 
     /// Whether a backup may still capture this dropped chunk.
     pub(super) fn is_kept_for_backup(&self, chunk: ChunkId) -> bool {
-        self.transfers().filter_map(|of| of.forgettable.as_ref()).any(|of| of.binary_search(&chunk).is_err())
+        self.transfers()
+            .filter_map(|transfer| transfer.forgettable.as_ref())
+            .any(|chunks| chunks.binary_search(&chunk).is_err())
     }
 
     /// Whether the table's chunks are being loaded. A second replica would be an empty one.
     pub(crate) fn is_being_restored(&self, table: &Table) -> bool {
         pending_ddl_of(&table.namespace)
             .and_then(|oid| self.pending_ddls.get(&oid))
-            .is_some_and(|of| of.transfer.is_some())
+            .is_some_and(|ddl| ddl.transfer.is_some())
     }
 
     fn transfers(&self) -> impl Iterator<Item = &BackupTransfer> {

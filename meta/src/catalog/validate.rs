@@ -59,7 +59,7 @@ impl Catalog {
         let fits = |past: &PastSlots| {
             let slots = past.cells.iter().fold(1_usize, |slots, cells| slots.saturating_mul(*cells as usize));
             past.cells.len() == hypertable.space.len()
-                && self.groups.get(&past.group).is_some_and(|of| of.slots.len() == slots)
+                && self.groups.get(&past.group).is_some_and(|group| group.slots.len() == slots)
         };
         let is_sorted = hypertable.past_slots.is_sorted_by(|one, next| one.range.end <= next.range.start);
         check(is_sorted && hypertable.past_slots.iter().all(fits), || format!("table {id} has wrong past slots"))?;
@@ -97,7 +97,7 @@ impl Catalog {
     /// A restore loads its tables before it creates their databases, so private tables are left out.
     fn validate_databases(&self) -> Result<(), String> {
         let tables =
-            self.tables.values().filter(|table| pending_ddl_of(&table.namespace).is_none()).map(|of| of.database);
+            self.tables.values().filter(|table| pending_ddl_of(&table.namespace).is_none()).map(|table| table.database);
         let jobs = self.jobs.values().filter(|job| !job.is_backup_policy()).map(|job| job.database);
         let mut used = tables.chain(self.objects.values().map(|object| object.database)).chain(jobs);
         let missing = used.find(|id| self.database(*id).is_none());

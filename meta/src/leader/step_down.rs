@@ -38,7 +38,12 @@ pub async fn hold(group: &RaftGroup, is_unfit: impl Fn() -> bool) {
         // A leader without a quorum pauses and resumes in turns, which is one state.
         let has_quorum = silence.is_none_or(|silence| silence <= lease_length);
         if std::mem::replace(&mut logged, (has_quorum, hands_over)) != (has_quorum, hands_over) {
-            warn!(has_quorum, hands_over, "the meta leader paused or resumed its heartbeats");
+            let change = match (has_quorum, hands_over) {
+                (false, _) => "lost its quorum; pausing heartbeats",
+                (true, true) => "is stepping down; pausing heartbeats",
+                (true, false) => "resumed its heartbeats",
+            };
+            warn!(has_quorum, hands_over, "the meta leader {change}");
         }
         group.set_paused(is_resting);
     }

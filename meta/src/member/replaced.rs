@@ -49,7 +49,8 @@ impl RecoveryWitnesses {
             fence.group.filter(|_| fence.cluster_id == cluster.to_string())
         });
         let mut groups = join_all(asked).await.into_iter().flatten();
-        let later = groups.find(|group| group.generation.is_some_and(|of| of.number > self.generation))?;
+        let later =
+            groups.find(|group| group.generation.is_some_and(|generation| generation.number > self.generation))?;
         Some(format!(
             "`meridian cluster recover` has replaced this node's meta group; start it with an empty directory and \
              --join {}",

@@ -111,7 +111,7 @@ impl TimestampOracle {
         loop {
             progress.borrow_and_update();
             let (leadership, noted) = (group.leadership(), group.read(|state| state.catalog.last_noted()));
-            let is_due = |of| self.unlogged().last_of(of).is_none_or(|last| last.version < noted);
+            let is_due = |table| self.unlogged().last_of(table).is_none_or(|last| last.version < noted);
             if leadership.is_some_and(is_due) {
                 if !matches!(tokio::time::timeout(STEP_TIMEOUT, self.next()).await, Ok(Ok(_))) {
                     tokio::time::sleep(ROUND_PAUSE).await;

@@ -35,7 +35,7 @@ impl<'a> Draft<'a> {
     /// Starts with the places of `previous` that can be kept.
     fn new(problem: &'a PlacementProblem, previous: &Placement) -> Self {
         let candidates = &problem.candidates[..];
-        let positions: BTreeMap<NodeId, usize> = candidates.iter().map(|of| of.node).zip(0..).collect();
+        let positions: BTreeMap<NodeId, usize> = candidates.iter().map(|candidate| candidate.node).zip(0..).collect();
         let mut draft = Self {
             candidates,
             replicas: problem.replicas.min(candidates.len()),

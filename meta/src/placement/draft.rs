@@ -63,7 +63,7 @@ impl<'a> PlacementDraft<'a> {
             shards: vec![DraftShard::default(); shard_count],
             previous,
         };
-        let positions: BTreeMap<NodeId, usize> = candidates.iter().map(|of| of.node).zip(0..).collect();
+        let positions: BTreeMap<NodeId, usize> = candidates.iter().map(|candidate| candidate.node).zip(0..).collect();
         for (slot, nodes) in previous.iter().enumerate().take(problem.slot_count) {
             for node in nodes.iter().filter_map(|node| positions.get(node)).take(draft.replica_count) {
                 draft.add(slot, *node);
@@ -92,10 +92,10 @@ impl<'a> PlacementDraft<'a> {
     }
 
     /// Makes a replica the primary.
-    pub fn promote(&mut self, slot: usize, backup: usize) {
-        let at = self.slots[slot].iter().position(|node| *node == backup).expect("the new primary has a replica");
+    pub fn promote(&mut self, slot: usize, replica: usize) {
+        let at = self.slots[slot].iter().position(|node| *node == replica).expect("the new primary has a replica");
         self.count_primary(slot, self.slots[slot][0], -1);
-        self.count_primary(slot, backup, 1);
+        self.count_primary(slot, replica, 1);
         self.slots[slot].swap(0, at);
     }
 

@@ -16,14 +16,15 @@ impl PlacementDraft<'_> {
         let mut has_moved = false;
         for slot in 0..self.slots.len() {
             for at in 1..self.slots[slot].len() {
-                let backup = self.slots[slot][at];
+                let replica = self.slots[slot][at];
                 let is_crowded = |&&node: &&usize| {
-                    node != backup && self.excess(node, backup) > limits[node][usize::from(self.is_near(node, backup))]
+                    node != replica
+                        && self.excess(node, replica) > limits[node][usize::from(self.is_near(node, replica))]
                 };
                 let mut crowded = self.slots[slot].iter().filter(is_crowded);
-                if let Some((other, target)) = crowded.find_map(|node| self.pick_exchange(slot, *node, backup)) {
-                    self.replace(slot, backup, target);
-                    self.replace(other, target, backup);
+                if let Some((other, target)) = crowded.find_map(|node| self.pick_exchange(slot, *node, replica)) {
+                    self.replace(slot, replica, target);
+                    self.replace(other, target, replica);
                     has_moved = true;
                 }
             }
@@ -31,24 +32,24 @@ impl PlacementDraft<'_> {
         has_moved
     }
 
-    /// The (other slot, target) of an exchange that parts `backup` from `node` in a slot.
-    fn pick_exchange(&self, slot: usize, node: usize, backup: usize) -> Option<(usize, usize)> {
-        if !self.candidates[backup].is_open {
+    /// The (other slot, target) of an exchange that separates `replica` from `node` in a slot.
+    fn pick_exchange(&self, slot: usize, node: usize, replica: usize) -> Option<(usize, usize)> {
+        if !self.candidates[replica].is_open {
             return None;
         }
-        let excess = self.excess(node, backup);
-        let is_rare = |&target: &usize| self.limit(node, target) < excess && self.can_move(slot, backup, target);
+        let excess = self.excess(node, replica);
+        let is_rare = |&target: &usize| self.limit(node, target) < excess && self.can_move(slot, replica, target);
         let mut targets: Vec<usize> = self.open.iter().copied().filter(is_rare).collect();
-        targets.sort_by_cached_key(|target| self.crowding(slot, Some(backup), *target));
+        targets.sort_by_cached_key(|target| self.crowding(slot, Some(replica), *target));
         targets.into_iter().find_map(|target| {
             let fits = |&&other: &&usize| {
                 self.slots[other][0] != target
-                    && self.shard_of(other, backup) == self.shard_of(slot, backup)
-                    && self.can_move(other, target, backup)
+                    && self.shard_of(other, replica) == self.shard_of(slot, replica)
+                    && self.can_move(other, target, replica)
             };
-            let there = self.crowding(slot, Some(backup), target);
+            let there = self.crowding(slot, Some(replica), target);
             let others = self.shards[self.shard_of(slot, target)].slots.iter().filter(fits);
-            let changes = others.map(|&other| (there + self.crowding(other, Some(target), backup), other));
+            let changes = others.map(|&other| (there + self.crowding(other, Some(target), replica), other));
             let (_, other) = changes.filter(|(change, _)| *change < 0).take(CHOICES_MAX).min()?;
             Some((other, target))
         })

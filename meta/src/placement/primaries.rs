@@ -18,15 +18,15 @@ impl PlacementDraft<'_> {
     fn promote_replicas(&mut self) -> bool {
         let mut has_changed = false;
         for slot in 0..self.slots.len() {
-            let Some((&primary, backups)) = self.slots[slot].split_first() else { continue };
+            let Some((&primary, replicas)) = self.slots[slot].split_first() else { continue };
             let rank = |node: usize, less: usize| {
                 (self.primaries_beside(slot, node) - less, self.share(node, self.nodes[node].primary_count - less))
             };
-            let open = backups.iter().copied().filter(|node| self.candidates[*node].is_open);
-            if let Some(backup) =
+            let open = replicas.iter().copied().filter(|node| self.candidates[*node].is_open);
+            if let Some(replica) =
                 open.min_by_key(|node| rank(*node, 0)).filter(|node| rank(*node, 0) < rank(primary, 1))
             {
-                self.promote(slot, backup);
+                self.promote(slot, replica);
                 has_changed = true;
             }
         }
@@ -42,8 +42,8 @@ impl PlacementDraft<'_> {
         sources.sort_by_key(|shard| Reverse(count(*shard)));
         let (mut is_dead_end, mut has_changed) = (vec![false; self.shards.len()], false);
         for source in sources {
-            for (slot, backup) in self.find_chain(source, &mut is_dead_end) {
-                self.promote(slot, backup);
+            for (slot, replica) in self.find_chain(source, &mut is_dead_end) {
+                self.promote(slot, replica);
                 has_changed = true;
             }
         }
@@ -55,15 +55,15 @@ impl PlacementDraft<'_> {
     fn find_chain(&self, source: usize, is_dead_end: &mut [bool]) -> Vec<(usize, usize)> {
         let (mut links, mut queue) = (BTreeMap::from([(source, None)]), VecDeque::from([source]));
         while let Some(shard) = queue.pop_front() {
-            for (slot, backup) in self.successors(shard) {
-                let next = self.shard_of(slot, backup);
+            for (slot, replica) in self.successors(shard) {
+                let next = self.shard_of(slot, replica);
                 if is_dead_end[next] || links.contains_key(&next) {
                     continue;
                 }
-                links.insert(next, Some((slot, backup)));
+                links.insert(next, Some((slot, replica)));
                 if self.shards[next].primary_count + 1 < self.shards[source].primary_count {
                     let before = |&(slot, _): &(usize, usize)| links[&self.shard_of(slot, self.slots[slot][0])];
-                    return std::iter::successors(Some((slot, backup)), before).collect();
+                    return std::iter::successors(Some((slot, replica)), before).collect();
                 }
                 queue.push_back(next);
             }
@@ -76,7 +76,7 @@ impl PlacementDraft<'_> {
     fn successors(&self, shard: usize) -> impl Iterator<Item = (usize, usize)> {
         let slots = self.shards[shard].slots.iter().copied();
         let led = slots.filter(move |&slot| self.shard_of(slot, self.slots[slot][0]) == shard);
-        let pairs = led.flat_map(|slot| self.slots[slot][1..].iter().map(move |backup| (slot, *backup)));
-        pairs.filter(|(_, backup)| self.candidates[*backup].is_open)
+        let pairs = led.flat_map(|slot| self.slots[slot][1..].iter().map(move |replica| (slot, *replica)));
+        pairs.filter(|(_, replica)| self.candidates[*replica].is_open)
     }
 }

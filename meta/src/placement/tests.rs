@@ -33,14 +33,15 @@ fn replicas_on(placement: &Placement, node: NodeId) -> usize {
 
 /// The fullest shard over the mean, counting the first `roles` nodes of each slot.
 fn unevenness(problem: &PlacementProblem, placement: &Placement, roles: usize) -> f64 {
-    let shards: BTreeMap<_, _> = problem.candidates.iter().map(|of| (of.node, of.weight as u16)).collect();
+    let shards: BTreeMap<_, _> =
+        problem.candidates.iter().map(|candidate| (candidate.node, candidate.weight as u16)).collect();
     let mut counts = BTreeMap::new();
     for (nodes, slot) in placement.iter().zip(0..) {
         for node in nodes.iter().take(roles) {
             *counts.entry((node, shard_of(GroupId(1), Slot(slot), 0, shards[node]))).or_insert(0) += 1;
         }
     }
-    let shard_count: u32 = problem.candidates.iter().map(|of| of.weight).sum();
+    let shard_count: u32 = problem.candidates.iter().map(|candidate| candidate.weight).sum();
     f64::from(counts.values().max().unwrap() * shard_count) / f64::from(counts.values().sum::<u32>())
 }
 
@@ -51,7 +52,8 @@ fn cluster(node_count: usize, shards: &[u32], zones: usize, slots_per_shard: u32
         ..candidate(at as u64 + 1, shards[at % shards.len()])
     };
     let candidates: Vec<CandidateNode> = (0..node_count).map(node).collect();
-    let slot_count = candidates.iter().map(|of| of.weight * slots_per_shard).sum::<u32>().next_power_of_two() as usize;
+    let slot_count =
+        candidates.iter().map(|candidate| candidate.weight * slots_per_shard).sum::<u32>().next_power_of_two() as usize;
     PlacementProblem { candidates, slot_count, replicas, may_move: true }
 }
 
@@ -91,7 +93,7 @@ fn check_life(mut problem: PlacementProblem) {
 /// The replicas that each node sends and receives in the repair of `lost`.
 fn repair(problem: &PlacementProblem, before: &Placement, lost: NodeId) -> [BTreeMap<NodeId, usize>; 2] {
     let mut fewer = problem.clone();
-    fewer.candidates.retain(|of| of.node != lost);
+    fewer.candidates.retain(|candidate| candidate.node != lost);
     let [mut sent, mut received] = [BTreeMap::new(), BTreeMap::new()];
     for (then, now) in before.iter().zip(place(&fewer, before)).filter(|(then, _)| then.contains(&lost)) {
         *sent.entry(*then.iter().find(|node| **node != lost).unwrap()).or_default() += 1;
@@ -291,13 +293,16 @@ fn every_seed_gives_a_whole_and_stable_placement() {
             unique.dedup();
             assert_eq!(unique.len(), nodes.len(), "seed {seed}: a node twice");
         }
-        if second.may_move && second.candidates.iter().all(|of| of.is_open) {
+        if second.may_move && second.candidates.iter().all(|candidate| candidate.is_open) {
             let zones = |nodes: &mut dyn Iterator<Item = &CandidateNode>| {
-                nodes.map(|of| of.zone.ok_or(of.node)).collect::<BTreeSet<_>>().len()
+                nodes.map(|candidate| candidate.zone.ok_or(candidate.node)).collect::<BTreeSet<_>>().len()
             };
             let possible = zones(&mut second.candidates.iter()).min(replicas);
             for nodes in &after {
-                assert_eq!(zones(&mut second.candidates.iter().filter(|of| nodes.contains(&of.node))), possible);
+                assert_eq!(
+                    zones(&mut second.candidates.iter().filter(|candidate| nodes.contains(&candidate.node))),
+                    possible
+                );
             }
         }
         if !second.may_move {

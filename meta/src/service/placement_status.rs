@@ -38,7 +38,7 @@ fn status(
     damaged.retain(|copy| {
         catalog
             .any_chunk(ChunkId(copy.chunk))
-            .is_some_and(|of| of.state == ChunkState::Active && of.in_sync.contains(&NodeId(copy.node)))
+            .is_some_and(|chunk| chunk.state == ChunkState::Active && chunk.in_sync.contains(&NodeId(copy.node)))
     });
     let heard = HeartbeatFacts {
         damaged: damaged
@@ -51,15 +51,18 @@ fn status(
     // Paused moves are listed too, so that an operator can look at them first.
     let PlacementPlan { health, mut moves, .. } = catalog.plan(&heard, true);
     // A mere change of the preferred primary is no move.
-    moves.retain(|of| of.target.len() != of.chunk.in_sync.len() || !without(&of.target, &of.chunk.in_sync).is_empty());
-    moves.sort_by_key(|of| Reverse(of.state));
+    moves.retain(|planned| {
+        planned.target.len() != planned.chunk.in_sync.len()
+            || !without(&planned.target, &planned.chunk.in_sync).is_empty()
+    });
+    moves.sort_by_key(|planned| Reverse(planned.state));
     let ReplicaMargins { read_only, at_minimum, zone_losses } = ReplicaMargins::of(catalog);
     wire::PlacementStatus {
         chunks: health.chunks,
         under_replicated: health.under_replicated,
         unavailable: health.unavailable,
         last_copies: health.last_replicas.into_iter().map(|(node, count)| (node.0, count)).collect(),
-        moves: moves.iter().take(MOVES_MAX).map(|of| move_status(catalog, of, replicas)).collect(),
+        moves: moves.iter().take(MOVES_MAX).map(|planned| move_status(catalog, planned, replicas)).collect(),
         move_count: moves.len() as u64,
         is_balancing_paused: catalog.is_balancing_paused(),
         narrow_tables: catalog.narrow_tables(),

@@ -109,7 +109,7 @@ impl AdvisoryLocks {
         }
         let view = peers.cluster.catalog.current();
         let (mut others, forgotten) = (access_nodes(&view), self.forgotten(&view));
-        // R42: a node that has stopped in order has ended its sessions.
+        // R42: a node that has stopped cleanly has ended its sessions.
         others.retain(|node| !(node.state == NodeState::Dead && node.flags.is_stopping));
         others.retain(|node| node.id != peers.node && !forgotten.contains(&node.id));
         let locks = peers.locks(others, Some(request.key)).await;

@@ -247,7 +247,7 @@ mod tests {
     #[test]
     fn wrapped_errors_keep_their_messages() {
         let negative =
-            || meridian_hyperfunctions::failures::refusal("2201E", "cannot take logarithm of a negative number");
+            || meridian_hyperfunctions::failures::function_error("2201E", "cannot take logarithm of a negative number");
         let arrow = |error: ArrowError| DataFusionError::ArrowError(Box::new(error), None);
         for error in [negative(), arrow(ArrowError::from(negative())), negative().context("while it ran")] {
             check(error, "2201E", "cannot take logarithm of a negative number");

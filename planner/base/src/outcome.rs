@@ -48,14 +48,17 @@ impl OutputColumn {
     /// The type's `pg_type.oid`.
     #[must_use]
     pub fn type_oid(&self) -> u32 {
-        let own = self.wire_type.as_ref().map(|of| of.oid).or(self.enum_oid);
+        let own = self.wire_type.as_ref().map(|wire_type| wire_type.oid).or(self.enum_oid);
         own.or(self.catalog_type.map(CatalogType::oid)).unwrap_or_else(|| self.sql_type.oid())
     }
 
     /// OID of an array's elements, if those are held as strings but have another type.
     #[must_use]
     pub fn element_oid(&self) -> Option<u32> {
-        let of_names = self.catalog_type.filter(|of| *of == CatalogType::NameArray).map(|_| CatalogType::Name.oid());
+        let of_names = self
+            .catalog_type
+            .filter(|catalog_type| *catalog_type == CatalogType::NameArray)
+            .map(|_| CatalogType::Name.oid());
         self.enum_oid.map(|oid| oid & !ARRAY_OID_BIT).or(of_names)
     }
 

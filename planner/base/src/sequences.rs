@@ -216,7 +216,8 @@ impl SequenceCache {
             let _ = sender.send(cluster.meta.propose(command, Instant::now() + META_TIMEOUT).await);
         });
         let wait = || receiver.recv();
-        let runs_tasks = Handle::try_current().is_ok_and(|of| of.runtime_flavor() == RuntimeFlavor::MultiThread);
+        let runs_tasks =
+            Handle::try_current().is_ok_and(|runtime| runtime.runtime_flavor() == RuntimeFlavor::MultiThread);
         let answer = if runs_tasks { tokio::task::block_in_place(wait) } else { wait() };
         let gone = |_| SqlError::from(Rejection::Unavailable("the node is stopping".to_owned()));
         Ok(answer.map_err(gone)??.0)

@@ -239,7 +239,8 @@ impl TableLocks {
     pub fn strong_numbers(&self, pid: i32, is_chosen: impl Fn(&TableLock, bool) -> bool) -> Vec<u64> {
         let sessions = self.sessions();
         let entries = sessions.get(&pid).into_iter().flat_map(|own| own.by_table.values().flatten());
-        let chosen = entries.filter(|of| of.lock.mode.is_strong() && is_chosen(&of.lock, of.blockers.is_none()));
+        let chosen =
+            entries.filter(|entry| entry.lock.mode.is_strong() && is_chosen(&entry.lock, entry.blockers.is_none()));
         chosen.map(|entry| entry.lock.number).collect()
     }
 

@@ -104,7 +104,7 @@ impl SessionStatistics {
                 && [0, of.id].contains(&which.id)
         };
         for mut stripe in self.stripes.iter().map(lock) {
-            stripe.retain(|of| !fits(of));
+            stripe.retain(|stripe| !fits(stripe));
             if is_all {
                 stripe.evictions = 0;
             }
@@ -151,16 +151,16 @@ impl Stripe {
 
     /// Drops the tenth of the statements that has taken the least time.
     fn evict(&mut self) {
-        let mut times: Vec<f64> = self.statements.values().map(|of| of.total_ms).collect();
+        let mut times: Vec<f64> = self.statements.values().map(|usage| usage.total_ms).collect();
         let tenth = times.len() / 10;
         let least_ms = *times.select_nth_unstable_by(tenth, f64::total_cmp).1;
-        self.retain(|of| of.total_ms > least_ms);
+        self.retain(|usage| usage.total_ms > least_ms);
         self.evictions += 1;
     }
 
     fn retain(&mut self, keeps: impl Fn(&StatementUsage) -> bool) {
         self.statements.retain(|_, of| keeps(of));
-        self.text_bytes = self.statements.values().map(|of| of.text.len() + of.example.len()).sum();
+        self.text_bytes = self.statements.values().map(|usage| usage.text.len() + usage.example.len()).sum();
     }
 }
 
@@ -244,7 +244,11 @@ impl UsageRecorder {
         let started = self.started.take();
         (self.is_in_transaction, self.has_rolled_back, self.rows_sent) = (is_in_transaction, true, 0);
         let mut stripe = self.usage.own_stripe();
-        self.note_time(&mut stripe, started.map(|of| of.elapsed()).unwrap_or_default(), started.is_some().into());
+        self.note_time(
+            &mut stripe,
+            started.map(|started| started.elapsed()).unwrap_or_default(),
+            started.is_some().into(),
+        );
         stripe.totals.errors += 1;
         stripe.database(self.database).deadlocks += u64::from(error.sqlstate == DEADLOCK_DETECTED);
     }
@@ -329,7 +333,7 @@ mod tests {
         }
         let read = usage.read(&wire::UsageRequest { with_statements: true, ..wire::UsageRequest::default() });
         assert!(read.statements.len() <= STATEMENTS_MAX + 1 && read.evictions > 0);
-        assert!(read.statements.iter().any(|of| of.text == "SELECT c0"));
+        assert!(read.statements.iter().any(|usage| usage.text == "SELECT c0"));
         assert_eq!(read.databases[0].commits, 3 * STATEMENTS_MAX as u64);
     }
 }

@@ -48,9 +48,11 @@ pub async fn transaction_waits(peers: &GatewayPeers, tables: &[ListedTableLock])
 pub(crate) async fn is_deadlocked(peers: &GatewayPeers, pid: i32) -> bool {
     let tables = peers.all_table_locks().await.unwrap_or_default();
     let age = |listed: &ListedTableLock| (listed.asked_us, pid_of(listed));
-    let Some(own) = tables.iter().filter(|of| !of.is_granted && pid_of(of) == pid).map(age).max() else { return false };
+    let Some(own) = tables.iter().filter(|lock| !lock.is_granted && pid_of(lock) == pid).map(age).max() else {
+        return false;
+    };
     let others = [advisory_waits(peers).await, row_waits(peers, &tables).await].map(Result::unwrap_or_default).concat();
-    let holders = by_waiter(tables.iter().filter(|of| age(of) <= own).flat_map(table_waits).chain(others));
+    let holders = by_waiter(tables.iter().filter(|lock| age(lock) <= own).flat_map(table_waits).chain(others));
     let (mut reached, mut open) = (BTreeSet::new(), vec![pid]);
     while let Some(waiter) = open.pop() {
         open.extend(holders.get(&waiter).into_iter().flatten().copied().filter(|holder| reached.insert(*holder)));
@@ -92,8 +94,8 @@ async fn row_waits(peers: &GatewayPeers, tables: &[ListedTableLock]) -> Result<V
     let nodes: Vec<_> = view.data_nodes().filter(|node| node.state != NodeState::Dead).map(|node| node.id).collect();
     let answers = try_join_all(nodes.into_iter().map(|node| peers.cluster.waits(node, deadline))).await;
     let answers = answers.map_err(|error| error.rejection)?;
-    let mut pids: BTreeMap<_, _> = tables.iter().map(|of| ((of.producer, of.sequence), pid_of(of))).collect();
-    pids.extend(peers.sessions().await?.iter().map(|of| ((of.producer, of.sequence), of.pid)));
+    let mut pids: BTreeMap<_, _> = tables.iter().map(|lock| ((lock.producer, lock.sequence), pid_of(lock))).collect();
+    pids.extend(peers.sessions().await?.iter().map(|session| ((session.producer, session.sequence), session.pid)));
     let pid = |of: wire::Transaction| pids.get(&(of.producer, of.sequence)).copied();
     let mut pairs = Vec::new();
     for wait in answers.into_iter().flat_map(|answer| answer.waits) {

@@ -162,15 +162,19 @@ fn common_of(first: &ExprType, next: &ExprType) -> Option<ExprType> {
         _ if first == next => Some(first.clone()),
         (ExprType::Array(first), ExprType::Array(next)) => common_of(first, next).map(ExprType::array),
         (ExprType::Record(_), ExprType::Record(_))
-            if let Some(named) = [first, next].into_iter().find(|of| of.composite().is_some()) =>
+            if let Some(named) = [first, next].into_iter().find(|expr_type| expr_type.composite().is_some()) =>
         {
-            [first, next].iter().all(|of| is_implicit(of, named)).then(|| named.without_lengths()).or_else(|| {
-                // Two records are compared by the common types of their fields, unless both have a type of their own.
-                let anonymous = |of: &ExprType| {
-                    if let ExprType::Record(of) = of { ExprType::record(of.fields.clone()) } else { of.clone() }
-                };
-                first.composite().xor(next.composite()).and_then(|_| common_of(&anonymous(first), &anonymous(next)))
-            })
+            [first, next]
+                .iter()
+                .all(|expr_type| is_implicit(expr_type, named))
+                .then(|| named.without_lengths())
+                .or_else(|| {
+                    // Two records are compared by the common types of their fields, unless both have a named type.
+                    let anonymous = |of: &ExprType| {
+                        if let ExprType::Record(of) = of { ExprType::record(of.fields.clone()) } else { of.clone() }
+                    };
+                    first.composite().xor(next.composite()).and_then(|_| common_of(&anonymous(first), &anonymous(next)))
+                })
         }
         (ExprType::Record(first), ExprType::Record(next)) if first.fields.len() == next.fields.len() => {
             let of_pair = |(a, b): (&BoundField, &BoundField)| Some(BoundField::new(&a.name, common_of(&a.of, &b.of)?));
@@ -182,7 +186,8 @@ fn common_of(first: &ExprType, next: &ExprType) -> Option<ExprType> {
         }
         _ => {
             // Values that are held alike have met in released versions: "char" with text, or oid with numeric.
-            let meets = |to: &&ExprType| [first, next].iter().all(|of| is_allowed(of, to, CastContext::Implicit));
+            let meets =
+                |to: &&ExprType| [first, next].iter().all(|expr_type| is_allowed(expr_type, to, CastContext::Implicit));
             [ExprType::Text, ExprType::Int8, ExprType::Jsonb, ExprType::Bytea, ExprType::Text.array()]
                 .iter()
                 .find(meets)

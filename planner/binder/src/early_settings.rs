@@ -27,8 +27,10 @@ pub(crate) fn check_statement(statement: &BoundStatement) -> Result<()> {
         queries().filter(|rows| rows.inputs.is_none()).flat_map(|rows| early_settings(&rows.query)).collect();
     check(&names, || {
         let all = statement.operations().flat_map(BoundOperation::policies);
-        let checks: Vec<&BoundQuery> =
-            all.flat_map(|of| of.old_rows.iter().chain(&of.new_rows)).map(|check| &*check.passing.query).collect();
+        let checks: Vec<&BoundQuery> = all
+            .flat_map(|checks| checks.old_rows.iter().chain(&checks.new_rows))
+            .map(|check| &*check.passing.query)
+            .collect();
         let conditions = checks.iter().flat_map(|check| check.expressions()).cloned();
         conditions.chain(policies_of(queries().map(|rows| &*rows.query).chain(checks.clone()).collect())).collect()
     })
@@ -110,7 +112,7 @@ fn may_read(policy: &BoundExpr, name: &SettingName) -> bool {
     policy.any(&mut |part, _| match &part.node {
         ExprKind::Call(call) if matches!(call.function.implementation, FunctionImpl::Routine(_)) => true,
         ExprKind::Subquery(_, query) => {
-            query.relations.iter().any(|of| matches!(of.source, RelationSource::View { .. }))
+            query.relations.iter().any(|relation| matches!(relation.source, RelationSource::View { .. }))
         }
         ExprKind::Call(call) if StateAccess::of_call(call) == Some(StateAccess::ReadSetting) => {
             setting_of(call).is_none_or(|read| read == name)

@@ -66,26 +66,26 @@ pub(crate) fn choose<'a>(
     if fitting.is_empty() {
         return OverloadChoice::None;
     }
-    keep_best(&mut fitting, |of| !of.function.is_extension);
-    keep_best(&mut fitting, |of| !of.mistakes_zone(arguments));
+    keep_best(&mut fitting, |overload| !overload.function.is_extension);
+    keep_best(&mut fitting, |overload| !overload.mistakes_zone(arguments));
     // The array after VARIADIC is compared by its elements.
     if let Some(array) = given.last_mut().filter(|_| arguments.is_spread) {
         *array = array.element().unwrap_or(array);
     }
-    keep_best(&mut fitting, |of| of.count(&given, |given, wanted| given == wanted));
-    keep_best(&mut fitting, |of| {
-        of.count(&given, |given, wanted| {
+    keep_best(&mut fitting, |overload| overload.count(&given, |given, wanted| given == wanted));
+    keep_best(&mut fitting, |overload| {
+        overload.count(&given, |given, wanted| {
             given == wanted || (wanted.is_preferred() && wanted.category() == given.category())
         })
     });
-    keep_best(&mut fitting, |of| !of.guesses_rare_type(&given));
+    keep_best(&mut fitting, |overload| !overload.guesses_rare_type(&given));
     if fitting.len() > 1 {
         by_unknown_categories(&mut fitting, &given);
     }
     if fitting.len() > 1 {
         by_known_type(&mut fitting, &given);
     }
-    keep_best(&mut fitting, |of| !of.function.parameters.iter().any(|parameter| parameter.is_variadic));
+    keep_best(&mut fitting, |overload| !overload.function.parameters.iter().any(|parameter| parameter.is_variadic));
     match <[_; 1]>::try_from(fitting) {
         Ok([(candidate, instance)]) => OverloadChoice::One(candidate, instance),
         Err(several) => OverloadChoice::Several(several),
@@ -98,7 +98,7 @@ pub fn overload_for(
     functions: &[Arc<FunctionOverload>],
     given: &[ExprType],
 ) -> Option<(Arc<FunctionOverload>, ExprType)> {
-    let values = given.iter().map(|of| BoundExpr::new(ExprKind::Parameter(0), of.clone())).collect();
+    let values = given.iter().map(|expr_type| BoundExpr::new(ExprKind::Parameter(0), expr_type.clone())).collect();
     let OverloadChoice::One(OverloadCandidate { function, .. }, instance) =
         choose(functions, &OverloadArguments { values, ..OverloadArguments::default() }, CastLeniency::Strict)
     else {
@@ -149,22 +149,22 @@ fn by_unknown_categories(fitting: &mut Vec<(OverloadCandidate<'_>, ResolvedSigna
         let has_preferred = fitting.iter().any(|(of, _)| category(of, at) == chosen && is_preferred(of, at));
         wanted.push((at, chosen, has_preferred));
     }
-    keep_best(fitting, |of| {
-        wanted
-            .iter()
-            .all(|(at, chosen, has_preferred)| category(of, *at) == *chosen && is_preferred(of, *at) >= *has_preferred)
+    keep_best(fitting, |overload| {
+        wanted.iter().all(|(at, chosen, has_preferred)| {
+            category(overload, *at) == *chosen && is_preferred(overload, *at) >= *has_preferred
+        })
     });
 }
 
-/// Takes the unknown arguments for the type of the others, if those have one type.
+/// Gives arguments of unknown type the type of the others, if those agree.
 fn by_known_type(fitting: &mut Vec<(OverloadCandidate<'_>, ResolvedSignature)>, given: &[&ExprType]) {
-    let mut known = given.iter().filter(|of| ***of != ExprType::Unknown);
+    let mut known = given.iter().filter(|expr_type| ***expr_type != ExprType::Unknown);
     let Some(first) = known.next().filter(|first| known.all(|other| other == *first)) else { return };
     let assumed = OverloadArguments {
         values: given.iter().map(|_| BoundExpr::new(ExprKind::Parameter(0), (*first).clone())).collect(),
         ..OverloadArguments::default()
     };
-    keep_best(fitting, |of| of.instance(&assumed, CastLeniency::Strict).is_some());
+    keep_best(fitting, |overload| overload.instance(&assumed, CastLeniency::Strict).is_some());
 }
 
 impl<'a> OverloadCandidate<'a> {
@@ -190,7 +190,12 @@ impl<'a> OverloadCandidate<'a> {
         }
         let is_served =
             |(place, absent): (usize, MissingArgument)| absent != MissingArgument::Rejected || places.contains(&place);
-        parameters.iter().map(|of| of.absent).enumerate().all(is_served).then_some(Self { function, places })
+        parameters
+            .iter()
+            .map(|parameter| parameter.absent)
+            .enumerate()
+            .all(is_served)
+            .then_some(Self { function, places })
     }
 
     /// Rejects the call of a user's routine in which only literals stand for `anyelement` and its family.

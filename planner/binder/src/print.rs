@@ -87,7 +87,9 @@ impl<'a> Printer<'a> {
     fn new(query: &BoundQuery, style: PrintStyle, naming: Option<ColumnNaming<'a>>) -> Self {
         let mut column_names: HashSet<_> = naming.iter().map(|naming| naming.to.to_owned()).collect();
         query.visit(&mut |level| {
-            column_names.extend(level.relations.iter().flat_map(|of| &of.columns).map(|column| column.name.clone()));
+            column_names.extend(
+                level.relations.iter().flat_map(|relation| &relation.columns).map(|column| column.name.clone()),
+            );
         });
         Self { style, naming, column_names, levels: Vec::new(), used: HashSet::new(), relation_paths: Vec::new() }
     }
@@ -190,7 +192,7 @@ impl<'a> Printer<'a> {
             Some((target, _)) => self.target_key(query, *target),
             None => self.key(&groups.keys[*key]),
         };
-        let list = |set: &Vec<usize>| set.iter().filter(|of| **of < groups.named).map(&mut key).collect::<Vec<_>>();
+        let list = |set: &Vec<usize>| set.iter().filter(|key| **key < groups.named).map(&mut key).collect::<Vec<_>>();
         let sets: Vec<_> = groups.sets.iter().map(list).map(|keys| keys.join(", ")).collect();
         match sets.as_slice() {
             [only] if !only.is_empty() => format!(" GROUP BY {only}"),
@@ -212,7 +214,7 @@ impl<'a> Printer<'a> {
     }
 
     fn order_and_limit(&mut self, query: &'a BoundQuery) -> String {
-        let keys: Vec<_> = query.order.iter().map(|of| self.target_key(query, of.by) + direction(of)).collect();
+        let keys: Vec<_> = query.order.iter().map(|key| self.target_key(query, key.by) + direction(key)).collect();
         let order = if keys.is_empty() { String::new() } else { format!(" ORDER BY {}", keys.join(", ")) };
         let offset = self.clause(" OFFSET ", query.offset.as_ref().map(expressions::written));
         let words = if query.with_ties { " FETCH FIRST " } else { " LIMIT " };

@@ -10,7 +10,7 @@ use std::sync::{Arc, LazyLock};
 
 pub use self::function::{
     AggregateTransition, ComparisonOp, FunctionImpl, FunctionKind, FunctionOverload, MissingArgument, OpaqueHandle,
-    OverloadParameter, Special, TypePattern, Volatility,
+    OverloadParameter, SpecialFunction, TypePattern, Volatility,
 };
 
 const TABLES: [&str; 15] = [

@@ -2,7 +2,7 @@
 //! holds for much more than volatile functions.
 
 use crate::deeper;
-use crate::registry::{FunctionImpl, Special, Volatility};
+use crate::registry::{FunctionImpl, SpecialFunction, Volatility};
 use crate::tree::{
     BoundAggregate, BoundDistinct, BoundExpr, BoundQuery, ExprKind, FromItem, JoinKind, RelationSource, ResolvedCall,
     SublinkKind,
@@ -22,8 +22,8 @@ pub(crate) fn may_vary(query: &BoundQuery) -> bool {
 
 fn ignores_order(aggregate: &BoundAggregate) -> bool {
     match aggregate.call.function.special() {
-        Some(Special::Count | Special::Min | Special::Max) => true,
-        Some(Special::Sum) => !aggregate.result.is_float(),
+        Some(SpecialFunction::Count | SpecialFunction::Min | SpecialFunction::Max) => true,
+        Some(SpecialFunction::Sum) => !aggregate.result.is_float(),
         _ => false,
     }
 }

@@ -327,7 +327,8 @@ impl ExprType {
     pub fn of_arrow(data_type: &DataType) -> Self {
         match data_type {
             DataType::UInt64 => Self::Numeric,
-            other => SqlType::of_arrow(other).map_or_else(|| Self::Foreign(other.clone()), |of| Self::of_sql(&of).0),
+            other => SqlType::of_arrow(other)
+                .map_or_else(|| Self::Foreign(other.clone()), |sql_type| Self::of_sql(&sql_type).0),
         }
     }
 
@@ -541,13 +542,14 @@ impl EnumType {
 impl EnumTypes {
     #[must_use]
     pub fn by_oid(&self, oid: u32) -> Option<&Arc<EnumType>> {
-        self.0.iter().find(|of| of.oid == oid)
+        self.0.iter().find(|known| known.oid == oid)
     }
 
     #[must_use]
     pub fn by_name(&self, name: &QualifiedName) -> Option<&Arc<EnumType>> {
-        self.0.iter().find(|of| {
-            of.name == name.name && name.schema.as_ref().map_or(of.is_visible, |schema| *schema == of.namespace)
+        self.0.iter().find(|known| {
+            known.name == name.name
+                && name.schema.as_ref().map_or(known.is_visible, |schema| *schema == known.namespace)
         })
     }
 }
@@ -582,13 +584,14 @@ impl DomainType {
 impl DomainTypes {
     #[must_use]
     pub fn by_oid(&self, oid: u32) -> Option<&Arc<DomainType>> {
-        self.0.iter().find(|of| of.oid == oid)
+        self.0.iter().find(|known| known.oid == oid)
     }
 
     #[must_use]
     pub fn by_name(&self, name: &QualifiedName) -> Option<&Arc<DomainType>> {
-        self.0.iter().find(|of| {
-            of.name == name.name && name.schema.as_ref().map_or(of.is_visible, |schema| *schema == of.namespace)
+        self.0.iter().find(|known| {
+            known.name == name.name
+                && name.schema.as_ref().map_or(known.is_visible, |schema| *schema == known.namespace)
         })
     }
 }

@@ -26,14 +26,17 @@ impl StatementCatalog {
 
     pub(crate) fn record_type(&self, oid: u32, namespace: &str, name: &str, columns: &[Column]) -> Arc<RecordType> {
         let field = |column: &Column| {
-            let brackets =
-                if column.modifier.is_some_and(|of| declared_oid(of) & ARRAY_OID_BIT != 0) { "[]" } else { "" };
+            let brackets = if column.modifier.is_some_and(|modifier| declared_oid(modifier) & ARRAY_OID_BIT != 0) {
+                "[]"
+            } else {
+                ""
+            };
             let declared = column.user_type().and_then(|oid| self.object_by_oid(oid));
             RecordField {
                 name: column.name.clone(),
                 sql_type: self.type_of(column),
                 oid: column.domain_oid().unwrap_or_else(|| base_type(column).0),
-                path: declared.map(|of| qualified(&of.namespace, &of.name) + brackets),
+                path: declared.map(|declared| qualified(&declared.namespace, &declared.name) + brackets),
                 typmod: column.base_modifier().map(TypeModifier::typmod),
             }
         };
@@ -63,7 +66,7 @@ impl StatementCatalog {
     pub fn type_of(&self, column: &Column) -> SqlType {
         let composite =
             column.modifier.and_then(TypeModifier::type_oid).and_then(|oid| self.composite(oid & !ARRAY_OID_BIT));
-        composite.map_or_else(|| column.sql_type.clone(), |of| column.sql_type.with_record(of))
+        composite.map_or_else(|| column.sql_type.clone(), |record| column.sql_type.with_record(record))
     }
 
     /// The users' types of a column's values and of all their parts.

@@ -62,7 +62,9 @@ impl StatementCatalog {
 
     /// The aggregate whose rows a table stores.
     pub fn aggregate_in(&self, table: TableId) -> Option<ResolvedAggregate> {
-        let is_it = |object: &&Arc<SchemaObject>| object.continuous().is_some_and(|of| of.materialization == table);
+        let is_it = |object: &&Arc<SchemaObject>| {
+            object.continuous().is_some_and(|aggregate| aggregate.materialization == table)
+        };
         self.aggregate_of(self.overlay.objects_of(&self.view).find(is_it)?)
     }
 

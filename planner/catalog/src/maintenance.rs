@@ -380,8 +380,9 @@ impl Call {
             Err(error) => {
                 let objects = StatementObjects::new(self.catalog.clone());
                 let oid = objects.find(CatalogType::Regclass, relation).map_err(|_| error)?;
-                let index_of =
-                    |table: Arc<Table>| Some((table.constraints.iter().find(|of| of.oid == oid)?.clone(), table));
+                let index_of = |table: Arc<Table>| {
+                    Some((table.constraints.iter().find(|constraint| constraint.oid == oid)?.clone(), table))
+                };
                 if let Some((index, table)) = self.catalog.tables().into_iter().find_map(index_of)
                     && counted != CountedBytes::Indexes
                 {

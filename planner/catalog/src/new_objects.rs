@@ -134,7 +134,8 @@ impl StatementCatalog {
                 .with_hint("Create a composite type."));
             }
             _ if name.schema.as_deref().is_none_or(|schema| schema == "pg_catalog")
-                && (UNSTORED_TYPES.split(' ').any(|of| of == name.name) || missing_type(&name.name).is_some()) =>
+                && (UNSTORED_TYPES.split(' ').any(|unstored| unstored == name.name)
+                    || missing_type(&name.name).is_some()) =>
             {
                 let error = SqlError::unsupported(format!("type {} is not supported for columns", name.name));
                 return Err(missing_type(&name.name).filter(|missing| missing.hint.is_some()).unwrap_or(error));

@@ -16,7 +16,7 @@ impl StatementCatalog {
         // The owners of views and of SECURITY DEFINER routines lend their privileges for today's rows only.
         let access = self.view.access(table.id.0);
         let owns = |role: &&String| {
-            EffectiveRole::find(&self.view, role).is_some_and(|of| of.is_superuser || of.owns(&access))
+            EffectiveRole::find(&self.view, role).is_some_and(|role| role.is_superuser || role.owns(&access))
         };
         if ![&past.began_as, &past.runs_as].iter().all(owns) {
             let message = format!("must be owner of table {} to read it AS OF SYSTEM TIME", table.name);
@@ -37,14 +37,14 @@ impl StatementCatalog {
             .columns
             .iter()
             .flat_map(|column| self.types_within(column))
-            .try_for_each(|of| self.check_past_object(&of))
+            .try_for_each(|object| self.check_past_object(&object))
     }
 
     pub(crate) fn check_past_object(&self, object: &SchemaObject) -> Result<(), SqlError> {
         let hint = "Choose a later time, or query the tables themselves.";
         let (kind, what, hint) = match &object.kind {
             _ if !self.is_altered(object.oid) => return Ok(()),
-            ObjectKind::View(_) if object.continuous().is_some_and(|of| of.is_real_time) => {
+            ObjectKind::View(_) if object.continuous().is_some_and(|aggregate| aggregate.is_real_time) => {
                 ("continuous aggregate", "created, altered or refreshed", hint)
             }
             ObjectKind::View(_) => ("view", "created or altered", hint),

@@ -113,9 +113,11 @@ impl CatalogOverlay {
         let oids: Vec<u32> = match name {
             ObjectName::Database(id) => vec![id.0],
             ObjectName::Schema(name) if name == PUBLIC => vec![view.current_database().public_schema()],
-            ObjectName::Schema(name) => {
-                self.objects_of(view).filter(|of| is_schema(of) && of.name == *name).map(|of| of.oid).collect()
-            }
+            ObjectName::Schema(name) => self
+                .objects_of(view)
+                .filter(|object| is_schema(object) && object.name == *name)
+                .map(|object| object.oid)
+                .collect(),
             ObjectName::Relation { namespace, name } => match self.find(view, namespace, name) {
                 Some(table) => {
                     // The query of a materialized view has the owner of its table.
@@ -126,11 +128,12 @@ impl CatalogOverlay {
                     [table.id.0].into_iter().chain(query.flatten().map(|query| query.oid)).collect()
                 }
                 None => {
-                    let mut objects = self.objects_of(view).filter(|of| !is_schema(of));
-                    let object = objects.find(|of| of.namespace == *namespace && of.name == *name);
+                    let mut objects = self.objects_of(view).filter(|object| !is_schema(object));
+                    let object = objects.find(|object| object.namespace == *namespace && object.name == *name);
                     // The hypertable of a continuous aggregate has the owner and the privileges of its view.
-                    let store = object.and_then(|of| of.continuous()).map(|of| of.materialization.0);
-                    object.map(|of| of.oid).into_iter().chain(store).collect()
+                    let store =
+                        object.and_then(|object| object.continuous()).map(|aggregate| aggregate.materialization.0);
+                    object.map(|object| object.oid).into_iter().chain(store).collect()
                 }
             },
         };
@@ -407,7 +410,7 @@ impl StatementCatalog {
 
     /// All comments by object and column, with the transaction's changes.
     pub fn comments(&self) -> BTreeMap<(u32, ColumnId), &str> {
-        let own = self.overlay.comments.iter().map(|of| ((of.object, of.column), of.text.as_str()));
+        let own = self.overlay.comments.iter().map(|comment| ((comment.object, comment.column), comment.text.as_str()));
         let mut all: BTreeMap<_, _> = self.view.comments().chain(own).collect();
         all.retain(|_, text| !text.is_empty());
         all
@@ -458,11 +461,13 @@ impl StatementCatalog {
 
     /// The hidden view that fills a table; `None` unless the table is a materialized view.
     pub fn query_of(&self, table: TableId) -> Option<&Arc<SchemaObject>> {
-        self.overlay.objects_of(&self.view).find(|object| object.materialized().is_some_and(|of| of.table == table))
+        self.overlay
+            .objects_of(&self.view)
+            .find(|object| object.materialized().is_some_and(|storage| storage.table == table))
     }
 
     /// False for a materialized view that was last refreshed WITH NO DATA.
     pub fn is_populated(&self, table: TableId) -> bool {
-        self.query_of(table).and_then(|query| query.materialized()).is_none_or(|of| of.is_populated)
+        self.query_of(table).and_then(|query| query.materialized()).is_none_or(|storage| storage.is_populated)
     }
 }

@@ -31,8 +31,8 @@ impl StatementCatalog {
     pub(crate) async fn statement_usage(&self) -> Vec<StatementUsage> {
         let gateways = self.usage_of_gateways(UsageRequest { with_statements: true, ..UsageRequest::default() }).await;
         let mut statements = StatementUsage::merged(gateways.flat_map(|gateway| gateway.statements));
-        statements.retain(|of| self.view.database(DatabaseId(of.database)).is_some());
-        for statement in statements.iter_mut().filter(|of| !self.actor.acts_as(RoleId(of.role))) {
+        statements.retain(|statement| self.view.database(DatabaseId(statement.database)).is_some());
+        for statement in statements.iter_mut().filter(|statement| !self.actor.acts_as(RoleId(statement.role))) {
             statement.example.clear();
             if !self.actor.acts_as(MONITOR) {
                 (statement.id, statement.text) = (0, "<insufficient privilege>".to_owned());
@@ -44,5 +44,5 @@ impl StatementCatalog {
 
 /// The counts of tables in a node's answer, whichever role the node has.
 pub(crate) fn tables_of(usage: &UsageResponse) -> impl Iterator<Item = &TableUsage> {
-    usage.gateway.iter().flat_map(|of| &of.tables).chain(usage.data.iter().flat_map(|of| &of.tables))
+    usage.gateway.iter().flat_map(|node| &node.tables).chain(usage.data.iter().flat_map(|node| &node.tables))
 }

@@ -197,7 +197,7 @@ fn gather_factor(factor: &TableFactor, is_optional: bool, found: &mut Vec<Joined
             partitions: _,
             json_path: _,
             index_hints: _,
-        } if with_hints.is_empty() && alias.as_ref().is_none_or(|of| of.columns.is_empty()) => {
+        } if with_hints.is_empty() && alias.as_ref().is_none_or(|alias| alias.columns.is_empty()) => {
             if sample.is_some() {
                 return Err(invalid("TABLESAMPLE is not supported."));
             }

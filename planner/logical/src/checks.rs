@@ -91,7 +91,7 @@ fn container_of_domains(column: &Column, planning: &StatementPlanner, domains: &
         fields.any(|field| domains.by_oid(field.oid & !ARRAY_OID_BIT).is_some() || has_domain(&field.sql_type, domains))
     }
     if let Some(oid) = column.domain_oid().filter(|oid| oid & ARRAY_OID_BIT != 0) {
-        return domains.by_oid(oid & !ARRAY_OID_BIT).map(|of| qualified(&of.namespace, &of.name) + "[]");
+        return domains.by_oid(oid & !ARRAY_OID_BIT).map(|domain| qualified(&domain.namespace, &domain.name) + "[]");
     }
     let of = planning.type_of(column);
     let brackets = if matches!(of, SqlType::Array(_)) { "[]" } else { "" };

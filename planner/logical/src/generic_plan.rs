@@ -604,7 +604,10 @@ fn constant_of(expr: &ast::Expr) -> Option<(&ValueWithSpan, Option<SqlType>)> {
                     let is_whole = digits.bytes().all(|digit| digit.is_ascii_digit());
                     Some((
                         value,
-                        Some(plain_type(data_type).filter(|of| is_whole && matches!(of, Int2 | Int4 | Int8))?),
+                        Some(
+                            plain_type(data_type)
+                                .filter(|sql_type| is_whole && matches!(sql_type, Int2 | Int4 | Int8))?,
+                        ),
                     ))
                 }
                 _ => None,

@@ -10,7 +10,7 @@ mod closures;
 mod side_effects;
 mod numbers;
 mod records;
-mod texts;
+mod strings;
 mod casts;
 mod keys;
 mod json;

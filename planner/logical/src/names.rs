@@ -53,7 +53,11 @@ impl<'a> NameResolver<'a> {
     pub(crate) fn field(&self, field: &arrow::datatypes::Field) -> BoundField {
         BoundField::of_arrow(field, |oid| match self.enums().by_oid(oid) {
             Some(of) => Some(ExprType::Enum(Arc::clone(of))),
-            None => self.relations().objects().composite(oid).map(|of| ExprType::of_composite(&of, self.enums())),
+            None => self
+                .relations()
+                .objects()
+                .composite(oid)
+                .map(|composite| ExprType::of_composite(&composite, self.enums())),
         })
     }
 

@@ -75,6 +75,7 @@ impl MeridianQueryPlanner {
 
 /// The settings' row, if the optimizer has folded all its values.
 fn known_row(settings: &Arc<dyn ExecutionPlan>) -> Option<Vec<ScalarValue>> {
-    let projection = settings.downcast_ref::<ProjectionExec>().filter(|of| of.input().is::<PlaceholderRowExec>())?;
+    let projection =
+        settings.downcast_ref::<ProjectionExec>().filter(|projection| projection.input().is::<PlaceholderRowExec>())?;
     projection.expr().iter().map(|item| Some(item.expr.downcast_ref::<Literal>()?.value().clone())).collect()
 }

@@ -158,7 +158,7 @@ impl<'a> StatementPlanner<'a> {
     pub fn type_of(&self, column: &Column) -> SqlType {
         let oid = column.modifier.and_then(TypeModifier::type_oid);
         let composite = oid.and_then(|oid| self.relations.objects().composite(oid & !ARRAY_OID_BIT));
-        composite.map_or_else(|| column.sql_type.clone(), |of| column.sql_type.with_record(of))
+        composite.map_or_else(|| column.sql_type.clone(), |record| column.sql_type.with_record(record))
     }
 
     /// The types that the parameters have got so far.

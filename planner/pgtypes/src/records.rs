@@ -22,7 +22,9 @@ use crate::format::FormatSettings;
 #[must_use]
 pub fn unpacked_type(sql_type: &SqlType) -> DataType {
     match sql_type {
-        SqlType::Record(of) => DataType::Struct(record_fields(of.fields.iter().map(|of| unpacked_type(&of.sql_type)))),
+        SqlType::Record(of) => {
+            DataType::Struct(record_fields(of.fields.iter().map(|field| unpacked_type(&field.sql_type))))
+        }
         SqlType::Array(element) => DataType::new_list(unpacked_type(element), true),
         other => other.arrow(),
     }

@@ -132,7 +132,7 @@ impl<'a> CardinalityEstimator<'a> {
     fn above(self, plan: &ExecPlanRef, input: &ExecPlanRef) -> CardinalityEstimate {
         let below = self.of(input);
         if let Some(filter) = plan.downcast_ref::<FilterExec>() {
-            let share = |of| compared_column(of).map_or(UNKNOWN_SHARE, |at| 1.0 / below.distinct[at]);
+            let share = |expr| compared_column(expr).map_or(UNKNOWN_SHARE, |at| 1.0 / below.distinct[at]);
             let shares = split_conjunction(filter.predicate()).into_iter().map(share);
             let rows = below.rows * if self.is_scan(input) { 1.0 } else { shares.product() };
             let columns = filter.projection().as_deref().map_or_else(|| (0..width(plan)).collect(), <[usize]>::to_vec);
@@ -141,7 +141,7 @@ impl<'a> CardinalityEstimator<'a> {
         if let Some(projection) = plan.downcast_ref::<ProjectionExec>() {
             return CardinalityEstimate::new(
                 below.rows,
-                projection.expr().iter().map(|of| below.distinct_of(&of.expr)),
+                projection.expr().iter().map(|projected| below.distinct_of(&projected.expr)),
             );
         }
         if let Some(aggregate) = plan.downcast_ref::<AggregateExec>() {
@@ -235,9 +235,9 @@ fn joined(
         JoinType::LeftMark => left.rows,
         JoinType::RightMark => right.rows,
     };
-    let distinct = columns.iter().map(|of| match of.side {
-        JoinSide::Left => left.distinct[of.index],
-        JoinSide::Right => right.distinct[of.index],
+    let distinct = columns.iter().map(|column| match column.side {
+        JoinSide::Left => left.distinct[column.index],
+        JoinSide::Right => right.distinct[column.index],
         JoinSide::None => 2.0,
     });
     CardinalityEstimate::new(rows, distinct)

@@ -141,7 +141,8 @@ impl<'a> ExplainBuilder<'a> {
             node.actual = within.map_or_else(|| actual_of(plan), |scan| remote::actual_on_shards(plan, scan));
             // A join of series runs a narrower scan in place of this one, which counts its traffic here.
             if let Some(scan) = plan.downcast_ref().filter(|_| node.actual.is_some_and(|actual| actual.loops == 0)) {
-                node.actual = Some(remote::actual_of_fragment(scan)).filter(|of| of.times.is_some()).or(node.actual);
+                node.actual =
+                    Some(remote::actual_of_fragment(scan)).filter(|actual| actual.times.is_some()).or(node.actual);
             }
             let spilled = plan.metrics().and_then(|metrics| metrics.spilled_bytes()).filter(|bytes| *bytes > 0);
             node.details.extend(spilled.map(|bytes| ("Bytes Spilled".to_owned(), json!(bytes))));
@@ -180,7 +181,7 @@ fn in_postgresqls_order(plan: &Plan, mut children: Vec<ExplainNode>) -> Vec<Expl
             "Hash"
         };
         let mut kept = children.remove(0).below(what);
-        kept.estimate = kept.estimate.map(|of| CostEstimate { startup_cost: of.total_cost, ..of });
+        kept.estimate = kept.estimate.map(|estimate| CostEstimate { startup_cost: estimate.total_cost, ..estimate });
         children.push(kept);
     }
     children
@@ -188,6 +189,6 @@ fn in_postgresqls_order(plan: &Plan, mut children: Vec<ExplainNode>) -> Vec<Expl
 
 /// The tables that a plan reads.
 pub fn tables_of(plan: &Plan) -> Vec<Arc<Table>> {
-    let scans = remote::operators_of(plan).into_iter().filter_map(|of| of.downcast_ref::<RemoteScanExec>());
+    let scans = remote::operators_of(plan).into_iter().filter_map(|operator| operator.downcast_ref::<RemoteScanExec>());
     scans.map(|scan| Arc::clone(scan.table())).collect()
 }

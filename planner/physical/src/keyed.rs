@@ -1,5 +1,5 @@
-//! The short way to a row whose whole key a statement names. Its shard runs only the leaf, and the gateway applies the
-//! filter and the projections of the kept plan. Building DataFusion's operators anew would take longer than the read.
+//! The fast path for a look-up by a full key. The shard runs only the scan, and the gateway applies the cached
+//! plan's filter and projections. Building DataFusion's operators anew would take longer than the read.
 
 use std::fmt;
 use std::sync::Arc;

@@ -64,7 +64,8 @@ impl ScanTargets {
     pub(crate) fn within(mut self, earlier: &Self) -> Self {
         let allowed: BTreeSet<_> =
             earlier.targets.iter().flat_map(|target| &target.chunks).map(|(chunk, _)| *chunk).collect();
-        self.targets = self.targets.iter().filter_map(|of| of.only(|chunk, _, _| allowed.contains(&chunk))).collect();
+        self.targets =
+            self.targets.iter().filter_map(|target| target.only(|chunk, _, _| allowed.contains(&chunk))).collect();
         let chunks_pruned = earlier.chunks_pruned + earlier.chunk_count() - self.chunk_count();
         let has_whole_keys = self.has_whole_keys || earlier.has_whole_keys;
         Self {
@@ -98,7 +99,9 @@ impl ScanTargets {
         }
         let mut entries: Vec<BTreeSet<_>> = self.targets.iter().map(|target| target.entries().collect()).collect();
         let mut chunks_pruned = self.chunks_pruned + inner.chunks_pruned;
-        for (target, entry) in inner.targets.iter().flat_map(|target| target.entries().map(move |of| (target, of))) {
+        for (target, entry) in
+            inner.targets.iter().flat_map(|target| target.entries().map(move |entry| (target, entry)))
+        {
             let (_, (_, slot)) = entry;
             match places.get(&slot).map(|place| (*place, &self.targets[*place])) {
                 Some((place, of)) if (of.node, of.shard) == (target.node, target.shard) => {

@@ -132,7 +132,9 @@ impl ShardScan {
         };
         loop {
             let bytes = stream.bytes();
-            match stream.next().await?.ok_or_else(|| Rejection::Protocol("a change ends without a round".to_owned()))? {
+            match stream.next().await?.ok_or_else(|| {
+                Rejection::Protocol("a pushed-down UPDATE or DELETE ended without a result".to_owned())
+            })? {
                 ScanPart::Statistics(statistics) => self.traffic.note_remote(&statistics),
                 ScanPart::Rows(rows) => {
                     self.traffic.note_rows(rows.num_rows(), stream.bytes() - bytes);

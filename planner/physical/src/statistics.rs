@@ -185,9 +185,9 @@ impl TableStatistics {
         let bounds = bounds(predicates, self.sample.schema_ref());
         let share = |bound: &ScanBound| {
             let (first, last) = span_of(self.sample.column(bound.column))?;
-            let of_column = || bounds.iter().filter(|of| of.column == bound.column);
-            let from = of_column().filter_map(|of| number(&of.min)).fold(first, f64::max);
-            let to = of_column().filter_map(|of| number(&of.max)).fold(last, f64::min);
+            let of_column = || bounds.iter().filter(|other| other.column == bound.column);
+            let from = of_column().filter_map(|bound| number(&bound.min)).fold(first, f64::max);
+            let to = of_column().filter_map(|bound| number(&bound.max)).fold(last, f64::min);
             Some((to - from).max(0.0) / (last - first + 1.0))
         };
         bounds.iter().filter_map(share).reduce(f64::min).unwrap_or(0.0)
@@ -196,7 +196,7 @@ impl TableStatistics {
     /// The rows of the sample that satisfy a predicate; `None` if it fails, or might have an effect.
     fn tried(&self, predicate: &JoinExprRef) -> Option<BooleanBuffer> {
         let is_foreign = |node: &JoinExprRef| {
-            Ok(node.downcast_ref::<ScalarFunctionExpr>().is_some_and(|of| !is_known_scalar(of.fun())))
+            Ok(node.downcast_ref::<ScalarFunctionExpr>().is_some_and(|call| !is_known_scalar(call.fun())))
         };
         if is_volatile(predicate) || predicate.exists(is_foreign).ok()? {
             return None;
@@ -213,7 +213,7 @@ impl TableStatistics {
 
 /// The column that a predicate requires to equal a value.
 pub(crate) fn compared_column(predicate: &JoinExprRef) -> Option<usize> {
-    let equal = predicate.downcast_ref::<BinaryExpr>().filter(|of| *of.op() == Operator::Eq)?;
+    let equal = predicate.downcast_ref::<BinaryExpr>().filter(|binary| *binary.op() == Operator::Eq)?;
     position_of(equal.left()).or_else(|| position_of(equal.right()))
 }
 

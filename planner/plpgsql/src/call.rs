@@ -93,7 +93,7 @@ impl RoutineInterpreter<'_> {
         };
         let skips_rows = routine.is_strict && values.iter().any(|datum| datum.values.null_count() > 0);
         // A variable holds the fields of only one record.
-        let has_records = callee.types.iter().any(|of| matches!(of.sql, SqlType::Record(_)));
+        let has_records = callee.types.iter().any(|datum_type| matches!(datum_type.sql, SqlType::Record(_)));
         if routine.language != "sql"
             || skips_rows
             || has_records

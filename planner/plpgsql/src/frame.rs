@@ -91,7 +91,7 @@ impl ResultRows {
         }
         RecordValue {
             fields: Arc::clone(&self.fields),
-            values: self.columns.iter().map(|of| of.row(row)).collect(),
+            values: self.columns.iter().map(|column| column.row(row)).collect(),
             is_null: false,
             of: None,
         }
@@ -220,7 +220,7 @@ impl CallFrame {
         if routine.language == "sql" {
             // A body in SQL knows and numbers only the inputs.
             let mut parameters = routine.parameters.iter();
-            frame.variables.retain(|_| parameters.next().is_some_and(|of| of.is_input()));
+            frame.variables.retain(|_| parameters.next().is_some_and(|parameter| parameter.is_input()));
             (1..).zip(&mut frame.variables).for_each(|(number, of)| of.names[0] = format!("${number}").into());
             frame.on_conflict = OnConflict::Column;
         } else if let DeclarationType::Value(result) = &callee.result
@@ -272,7 +272,8 @@ impl CallFrame {
 
     /// Adds a statement to the context of an error.
     pub fn located(&self, error: SqlError, (line, step): StepPosition) -> SqlError {
-        let name = self.callee.as_ref().map_or_else(|| "inline_code_block".to_owned(), |of| of.routine.signature());
+        let name =
+            self.callee.as_ref().map_or_else(|| "inline_code_block".to_owned(), |callee| callee.routine.signature());
         within(error, &format!("PL/pgSQL function {name} line {line} at {step}"))
     }
 }

@@ -469,5 +469,5 @@ fn with_columns(rows: ResultRows) -> Result<ResultRows, SqlError> {
 
 fn check_returns_set(frame: &CallFrame, step: &PlStatement) -> Result<(), SqlError> {
     let rejection = || SqlError::new(DATATYPE_MISMATCH, format!("cannot use {} in a non-SETOF function", step.title()));
-    frame.callee.as_ref().filter(|of| of.routine.returns_set).map(drop).ok_or_else(rejection)
+    frame.callee.as_ref().filter(|callee| callee.routine.returns_set).map(drop).ok_or_else(rejection)
 }

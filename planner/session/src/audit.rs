@@ -59,7 +59,9 @@ impl Session {
         match statement {
             Statement::Prepare { statement, .. } => is_of_kind(statement),
             Statement::Explain { options, statement } => options.analyze && self.contains(statement, is_of_kind),
-            Statement::Execute { name, .. } => self.find_prepared(name).is_ok_and(|of| is_of_kind(&of.statement)),
+            Statement::Execute { name, .. } => {
+                self.find_prepared(name).is_ok_and(|prepared| is_of_kind(&prepared.statement))
+            }
             statement => is_of_kind(statement),
         }
     }
@@ -67,7 +69,8 @@ impl Session {
     /// Logs the statement that has just ended, if it was slow. Its time includes the sending of its rows.
     pub(crate) fn log_duration(&self) {
         let Ok(least_ms) = self.settings().text("log_min_duration_statement").parse::<u32>() else { return };
-        let Some((present, started_us)) = self.registration.as_ref().and_then(|of| Some((of, of.active_since_us()?)))
+        let Some((present, started_us)) =
+            self.registration.as_ref().and_then(|registration| Some((registration, registration.active_since_us()?)))
         else {
             return;
         };

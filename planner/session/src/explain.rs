@@ -264,12 +264,13 @@ impl Session {
         let mut drawing = ExplainBuilder::new(&view, shown, &text_of, &part.plans());
         let root = part.draw(&mut drawing);
         let listed = if options.settings { self.settings().listed() } else { Vec::new() };
-        let changed = listed.into_iter().filter(|of| of.value != of.default && shapes_plans(of.name));
+        let changed =
+            listed.into_iter().filter(|setting| setting.value != setting.default && shapes_plans(setting.name));
         ExplainDocument {
             root,
             has_outputs: options.verbose,
             has_times: options.timing,
-            settings: changed.map(|of| (of.name.to_owned(), of.value)).collect(),
+            settings: changed.map(|setting| (setting.name.to_owned(), setting.value)).collect(),
             was_cached,
             bytes_received: (options.analyze && options.summary).then(|| drawing.bytes_received()),
             planning: planning.filter(|_| options.summary),

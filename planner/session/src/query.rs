@@ -622,7 +622,7 @@ pub(crate) fn learn_of(planning: &StatementPlanner, known: &mut Vec<Option<SqlTy
     let sent_as = |of: Option<ExprType>| match of {
         // Values of char(n) lose their padding when they are read. No length may reject one.
         Some(of) if *of.innermost() == ExprType::Char => of.sql_type(Some(Typmod::Length(VARCHAR_LENGTH_MAX))),
-        of => of.map_or(SqlType::Text, |of| of.sql_type(None)),
+        of => of.map_or(SqlType::Text, |expr_type| expr_type.sql_type(None)),
     };
     let found = planning.parameter_types();
     known.resize(known.len().max(found.len()), None);

@@ -46,7 +46,7 @@ pub(crate) fn stored_column(field: &Field) -> Result<OutputColumn, SqlError> {
 }
 
 pub(crate) fn modifier_of(column: &OutputColumn) -> Option<TypeModifier> {
-    let composite = column.sql_type.record().filter(|of| of.oid != 0).map(|_| column.sql_type.oid());
+    let composite = column.sql_type.record().filter(|record| record.oid != 0).map(|_| column.sql_type.oid());
     column
         .enum_oid
         .or(composite)
@@ -57,7 +57,7 @@ pub(crate) fn modifier_of(column: &OutputColumn) -> Option<TypeModifier> {
 
 /// The field by which a later query reads a result's column, whose values are held as `data_type`.
 pub(crate) fn field_of(column: &OutputColumn, data_type: &DataType) -> Field {
-    let field = match column.catalog_type.filter(|of| of.arrow() == *data_type) {
+    let field = match column.catalog_type.filter(|catalog_type| catalog_type.arrow() == *data_type) {
         Some(of) => of.field(&column.name, true),
         // The digits of a computed numeric are no typmod.
         None if matches!(column.sql_type, SqlType::Numeric(_)) && column.typmod < 0 => {

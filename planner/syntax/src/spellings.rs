@@ -150,7 +150,7 @@ fn set_columns_into_name(tokens: &mut Vec<TokenWithSpan>, open: usize) {
     let is_list = (close - open).is_multiple_of(2)
         && tokens[open + 1..close]
             .chunks(2)
-            .all(|of| is_word(&of[0]) && of.get(1).is_none_or(|of| of.token == Token::Comma));
+            .all(|pair| is_word(&pair[0]) && pair.get(1).is_none_or(|next| next.token == Token::Comma));
     if !is_list {
         return;
     }

@@ -27,7 +27,7 @@ impl From<Column> for wire::Column {
             sql_type: column.sql_type.stored_name(),
             not_null: column.not_null,
             default_sql: column.default,
-            modifier: column.modifier.and_then(|of| of.base(&column.sql_type)).map(TypeModifier::typmod),
+            modifier: column.modifier.and_then(|modifier| modifier.base(&column.sql_type)).map(TypeModifier::typmod),
             domain: column.modifier.and_then(TypeModifier::domain_oid),
             missing: column.missing.map(|missing| missing.encoded().to_vec()),
         }

@@ -72,9 +72,10 @@ impl TryFrom<wire::Object> for SchemaObject {
 impl From<View> for wire::View {
     fn from(view: View) -> Self {
         let types = view.types.iter().map(SqlType::stored_name).collect();
-        let continuous = view.continuous.map(|of| (*of).into());
-        let materialized =
-            view.materialized.map(|of| wire::Materialized { table: of.table.0, is_populated: of.is_populated });
+        let continuous = view.continuous.map(|aggregate| (*aggregate).into());
+        let materialized = view
+            .materialized
+            .map(|storage| wire::Materialized { table: storage.table.0, is_populated: storage.is_populated });
         let ViewOptions { is_invoker, is_barrier, reloptions } = view.options;
         Self {
             query: view.query,
@@ -102,8 +103,9 @@ impl TryFrom<wire::View> for View {
             return error("a view's columns and their types are not as many");
         }
         let continuous = wire.continuous.map(TryInto::try_into).transpose()?.map(Box::new);
-        let materialized =
-            wire.materialized.map(|of| MaterializedStorage { table: TableId(of.table), is_populated: of.is_populated });
+        let materialized = wire
+            .materialized
+            .map(|storage| MaterializedStorage { table: TableId(storage.table), is_populated: storage.is_populated });
         let options =
             ViewOptions { is_invoker: wire.is_invoker, is_barrier: wire.is_barrier, reloptions: wire.reloptions };
         Ok(Self { query: wire.query, columns: wire.columns, types, continuous, materialized, options })

@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn every_refusal_survives_the_round_trip_in_a_status() {
+    fn every_rejection_survives_the_round_trip_in_a_status() {
         for rejection in rejections() {
             assert_eq!(Rejection::try_from(wire::Refusal::from(rejection.clone())), Ok(rejection.clone()));
             let status = Status::from(rejection.clone());

@@ -175,8 +175,8 @@ impl Families {
         }
         let errors = by("class", errors);
         self.labelled(COUNTER, "meridian_sql_errors_total", "Errors sent to clients, by SQLSTATE class.", errors);
-        let results =
-            [&counters.ingest_accepted, &counters.ingest_rejected, &counters.ingest_failed].map(|of| of.get());
+        let results = [&counters.ingest_accepted, &counters.ingest_rejected, &counters.ingest_failed]
+            .map(|counter| counter.get());
         let results = by("result", ["accepted", "rejected", "failed"].into_iter().zip(results));
         self.labelled(COUNTER, "meridian_ingest_requests_total", "HTTP requests with points.", results);
     }
@@ -243,7 +243,7 @@ impl Families {
         self.gauge("meridian_replication_lag_records", "Largest replica lag in records.", data.lag_records as f64);
         for (kind, metrics) in [(GAUGE, SHARD_GAUGES), (COUNTER, SHARD_COUNTERS)] {
             for (name, help, value) in metrics {
-                self.labelled(kind, name, help, by("shard", shards.iter().map(|of| (of.shard, value(of)))));
+                self.labelled(kind, name, help, by("shard", shards.iter().map(|report| (report.shard, value(report)))));
             }
         }
     }

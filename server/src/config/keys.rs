@@ -49,7 +49,7 @@ const fn of_store(name: &'static str, form: ConfigValueForm) -> ConfigKey {
         ConfigValueForm::Choice(choices) => choices[0],
         _ => "",
     };
-    ConfigKey { name, form, default, meaning: "like the key of this name under s3, for this store alone" }
+    ConfigKey { name, form, default, meaning: "overrides the s3 setting of the same name for this store" }
 }
 
 /// All keys.
@@ -124,7 +124,7 @@ pub const KEYS: &[ConfigKey] = &[
         name: "sql.temporary_files",
         form: ConfigValueForm::Bytes,
         default: "16GiB",
-        meaning: "disk for what the statements of an access node cannot hold in memory; at most half of what is free at its start",
+        meaning: "disk space for the spill files of an access node; at most half of the space free at startup",
     },
     ConfigKey {
         name: "sql.message_memory",
@@ -274,7 +274,7 @@ pub const KEYS: &[ConfigKey] = &[
         name: "data.commit_history",
         form: ConfigValueForm::Duration,
         default: "24h",
-        meaning: "age from which compression and tiering end the snapshots of a chunk, and merge its commits",
+        meaning: "age after which compression and tiering merge commit timestamps; older snapshots become unreadable",
     },
     ConfigKey {
         name: "data.deletion_memory",
@@ -418,7 +418,7 @@ pub const KEYS: &[ConfigKey] = &[
         name: "tier.grace",
         form: ConfigValueForm::Duration,
         default: "1h",
-        meaning: "least time for which an object stays in the tier after its chunk has stopped naming it",
+        meaning: "minimum time before an unreferenced object is deleted from the tier",
     },
     ConfigKey {
         name: "tier.scrub_rate",

@@ -83,7 +83,7 @@ async fn join(node: &Node, cluster: &Cluster) -> Result<(ClusterId, NodeId), Com
                 {
                     return Err(CommandFailure::failed(format!("the cluster rejected this data node: {objection}")));
                 }
-                tracing::debug!(cluster = %cluster_id, node = response.node, "joined");
+                tracing::debug!(cluster = %cluster_id, node = response.node, "data node joined the cluster");
                 return Ok((cluster_id, NodeId(response.node)));
             }
             Err(Rejection::Unavailable(reason)) => {

@@ -345,7 +345,7 @@ impl Node {
             self.hand_over().await;
         }
         self.shutdown().await;
-        tracing::info!("ended");
+        tracing::info!("node stopped");
         Ok(())
     }
 

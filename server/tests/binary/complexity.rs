@@ -138,7 +138,7 @@ async fn each_kind_of_expression_is_answered_at_any_size() {
 }
 
 #[tokio::test]
-async fn a_thousand_levels_give_their_value() {
+async fn deeply_nested_expressions_are_evaluated() {
     let (node, sql) = start().await;
     for (template, expected) in [("n{ + #}", "500501"), ("{abs(}-n{)}", "1"), ("{(SELECT }n{)}", "1")] {
         let query = format!("SELECT {} FROM h WHERE n = 1 ORDER BY 1", grown(template, 1000));

@@ -48,12 +48,12 @@ fn chunk_directories(node: &ServerNode) -> usize {
 #[ignore = "second suite: needs PostgreSQL"]
 async fn statements_are_answered_as_by_postgresql() {
     let (node, postgres) = (ServerNode::start(), PostgresServer::start());
-    let twins = SessionPair {
+    let sessions = SessionPair {
         ours: SqlClient::connect_to(node.sql_port(), "postgres").await,
         theirs: postgres.connect().await,
     };
-    twins.theirs.run("CREATE DATABASE meridian").await;
-    let judge = AnswerOracle::Postgres { twins: &twins, compresses: false };
+    sessions.theirs.run("CREATE DATABASE meridian").await;
+    let judge = AnswerOracle::Postgres { sessions: &sessions, compresses: false };
     let differences = run_script(judge, include_str!("databases/statements.sql")).await;
     assert!(differences.is_empty(), "{}", differences.join("\n"));
 }

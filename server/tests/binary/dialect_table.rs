@@ -10,7 +10,8 @@ async fn answer(sql: &SqlClient, statement: &str) -> String {
         let prepared = sql.client.prepare(statement).await?;
         // `name` and `varchar` are texts to every driver.
         let shown = |name| if ["name", "varchar"].contains(&name) { "text" } else { name };
-        let columns: Vec<_> = prepared.columns().iter().map(|of| (of.name(), shown(of.type_().name()))).collect();
+        let columns: Vec<_> =
+            prepared.columns().iter().map(|column| (column.name(), shown(column.type_().name()))).collect();
         Ok(format!("{columns:?} {:?}", sql.try_rows(statement).await?))
     };
     described.await.unwrap_or_else(|error: tokio_postgres::Error| {

@@ -44,7 +44,7 @@ async fn columns_match_by_name_and_values_are_checked() {
         let file = copy_out(&sql, &format!("COPY (SELECT {select}) TO STDOUT (FORMAT parquet)")).await;
         copy_in(&sql, &format!("COPY t {columns} FROM STDIN (FORMAT parquet)"), file)
             .await
-            .map_err(|of| sqlstate_of(&of))
+            .map_err(|error| sqlstate_of(&error))
     };
     assert_eq!(copy("", "timestamptz '2024-01-05 10:00:00.6Z' AS at, 1::int8 AS \"ID\"").await, Ok(1));
     assert_eq!(copy("(id)", "2 AS id, 0 AS more").await, Ok(1));

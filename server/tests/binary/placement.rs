@@ -66,7 +66,8 @@ async fn all_shards_of_two_nodes_get_chunks_from_the_first_row() {
         let segments = files(&node.directory().join("data").join(shard), ".seg");
         segments.iter().map(|segment| segment.parent()).collect::<BTreeSet<_>>().len()
     };
-    let counts: Vec<_> = cluster.data.iter().map(|node| ["shard-0", "shard-1"].map(|of| chunks_in(node, of))).collect();
+    let counts: Vec<_> =
+        cluster.data.iter().map(|node| ["shard-0", "shard-1"].map(|shard| chunks_in(node, shard))).collect();
     assert_eq!(counts, [[4, 4], [4, 4]]);
     assert_eq!(command(&cluster, "rebalance --plan --json").json()["count"], 0);
 }

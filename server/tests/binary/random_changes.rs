@@ -98,7 +98,8 @@ impl Round {
         self.script.push(statement.to_owned());
         let (ours, theirs) = self.sessions.ask(statement).await;
         // Several rows may violate several constraints. Which of them is met first is not defined.
-        let is_violation = |sqlstate: Option<&str>| sqlstate.is_some_and(|of| of.starts_with("23") || of == "21000");
+        let is_violation =
+            |sqlstate: Option<&str>| sqlstate.is_some_and(|code| code.starts_with("23") || code == "21000");
         if !(is_violation(ours.sqlstate()) && is_violation(theirs.sqlstate())) {
             assert_eq!(ours, theirs, "{statement}");
         }

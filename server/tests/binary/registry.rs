@@ -57,7 +57,8 @@ async fn functions_and_operators_answer_edge_values_as_postgresql_does() {
     let (mut differences, mut count) = (BTreeMap::new(), 0);
     for signature in theirs.rows(SIGNATURES).await {
         let (name, types) = signature.split_once(' ').unwrap();
-        let types: Option<Vec<_>> = types.split(',').map(|of| EDGES.into_iter().find(|edges| edges.0 == of)).collect();
+        let types: Option<Vec<_>> =
+            types.split(',').map(|type_name| EDGES.into_iter().find(|edges| edges.0 == type_name)).collect();
         if let Some(types) = types.filter(|_| names.contains(name)) {
             count += 1;
             let found = difference(&ours, &theirs, name, &types).await;
@@ -67,7 +68,8 @@ async fn functions_and_operators_answer_edge_values_as_postgresql_does() {
     assert!(count > 600, "only {count} signatures were tried");
     let lines = include_str!("registry/differences.txt").lines();
     let known: BTreeSet<&str> = lines.filter(|line| !line.is_empty() && !line.starts_with("# ")).collect();
-    let mended = known.iter().filter(|known| !differences.contains_key(**known)).map(|of| format!("{of}: mended"));
+    let mended =
+        known.iter().filter(|known| !differences.contains_key(**known)).map(|known| format!("{known}: mended"));
     let new = differences.iter().filter(|(of, _)| !known.contains(of.as_str()));
     let wrong: Vec<_> = new.map(|(of, found)| format!("{of}: {found}")).chain(mended).collect();
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
@@ -86,7 +88,7 @@ async fn each_extension_keeps_its_answer() {
 fn names_in(tables: &[&str]) -> BTreeSet<String> {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../planner/binder/src/registry");
     let text: String =
-        tables.iter().map(|of| std::fs::read_to_string(directory.join(format!("{of}.txt"))).unwrap()).collect();
+        tables.iter().map(|file| std::fs::read_to_string(directory.join(format!("{file}.txt"))).unwrap()).collect();
     let heads = text.lines().filter(|line| !line.starts_with(' ') && !line.starts_with("# "));
     heads.filter_map(|head| head.split_once(": ")).flat_map(|(names, _)| names.split(' ')).map(str::to_owned).collect()
 }

@@ -37,7 +37,7 @@ async fn triggers_fire_once_in_every_front_end_and_jobs_run() {
     let mut writer = Client::connect(format!("http://{}", node.grpc_address())).await.unwrap().writer("m");
     let numbers = Arc::new(Int64Array::from(vec![200, 201, -1, 202, 7, 203]));
     writer.write_batch(&RecordBatch::try_from_iter([("n", numbers as _)]).unwrap()).await.unwrap();
-    assert_eq!(writer.close().await.unwrap().rejected.iter().map(|of| of.row).collect::<Vec<_>>(), [2, 4]);
+    assert_eq!(writer.close().await.unwrap().rejected.iter().map(|rejected| rejected.row).collect::<Vec<_>>(), [2, 4]);
     check_calls(&sql, "INSERT", 4).await;
 
     // Statements that lose a conflict are repeated.

@@ -1,4 +1,4 @@
-//! `meridian start`: the embedded default, restarts, and an end in order.
+//! `meridian start`: the embedded default, restarts, and a clean shutdown.
 
 use std::process::Command;
 use std::time::{Duration, Instant};

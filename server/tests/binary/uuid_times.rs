@@ -176,7 +176,10 @@ async fn other_versions_are_rejected_on_every_write_path() {
     let mut writer = client.writer("m");
     writer.write_batch(&RecordBatch::try_from_iter([("id", Arc::new(ids) as _)]).unwrap()).await.unwrap();
     let rejected = writer.close().await.unwrap().rejected;
-    assert_eq!(rejected.iter().map(|of| (of.row, of.error.sqlstate.as_str())).collect::<Vec<_>>(), [(1, "22023")]);
+    assert_eq!(
+        rejected.iter().map(|rejected| (rejected.row, rejected.error.sqlstate.as_str())).collect::<Vec<_>>(),
+        [(1, "22023")]
+    );
     assert_eq!(sql.one("SELECT count(*) FROM m").await, "2");
 
     sql.run(&format!("CREATE TABLE p (id uuid); INSERT INTO p VALUES ('{RANDOM}'), (generate_uuidv7())")).await;

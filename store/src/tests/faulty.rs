@@ -136,7 +136,7 @@ impl FaultyBackend {
         if !all.is_empty() && self.strikes(fault) {
             let number = |of: &ObjectMeta| of.location.as_ref().split('/').nth(2).map(str::to_owned);
             let hidden = number(&all[self.random(all.len() as u64) as usize]);
-            all.retain(|of| number(of) != hidden);
+            all.retain(|path| number(path) != hidden);
         }
         Ok(all)
     }

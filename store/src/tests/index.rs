@@ -6,7 +6,7 @@ use crate::inventory::PAGE_OBJECTS;
 use crate::objects_of;
 
 #[tokio::test]
-async fn a_large_store_frees_dropped_backups_at_once_and_strays_in_turn() {
+async fn gc_frees_dropped_backups_at_once_and_orphans_incrementally() {
     let (store, mut chunk_backups) = (FaultyBackend::default().sound_store(), Vec::new());
     while chunk_backups.iter().flat_map(objects_of).count() < PAGE_OBJECTS + 10 {
         chunk_backups.push(write_chunk_backup(&store, 1, Vec::new()).await.unwrap());

@@ -84,7 +84,7 @@ impl World {
         store.read(CLUSTER, &contents).await?;
         let inventory = store.inventory(CLUSTER).await?;
         if let Some(flaw) =
-            chunk_backups.iter().flat_map(objects_of).chain([&contents]).find_map(|of| inventory.flaw(of))
+            chunk_backups.iter().flat_map(objects_of).chain([&contents]).find_map(|object| inventory.flaw(object))
         {
             return Err(Rejection::Unavailable(flaw));
         }
@@ -220,7 +220,8 @@ impl World {
         let backups = store.backups(CLUSTER).await.unwrap().backups;
         promised.extend(backups.last().map(Backup::number));
         for number in promised {
-            let backup = backups.iter().find(|of| of.number() == number).ok_or(format!("backup {number} is gone"))?;
+            let backup =
+                backups.iter().find(|backup| backup.number() == number).ok_or(format!("backup {number} is gone"))?;
             let flaws = store.verify(backup, VerifyDepth::Listing, &|_| ()).await;
             if let Some(flaw) = flaws.unwrap_or_else(|rejection| vec![rejection.to_string()]).first() {
                 return Err(format!("backup {number} is not whole: {flaw}"));

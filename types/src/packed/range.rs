@@ -222,7 +222,11 @@ impl RangePoint {
         if let Some(numbers) = values.as_binary_opt::<i64>() {
             return Ok(numbers.iter().map(|number| number.map(|number| Self::Number(number.to_vec()))).collect());
         }
-        Ok(cast(values, &DataType::Int64)?.as_primitive::<Int64Type>().iter().map(|of| of.map(Self::Whole)).collect())
+        Ok(cast(values, &DataType::Int64)?
+            .as_primitive::<Int64Type>()
+            .iter()
+            .map(|value| value.map(Self::Whole))
+            .collect())
     }
 
     /// The reverse of [`Self::of_array`].

@@ -10,7 +10,7 @@ use meridian_types::sqlstate::{STATEMENT_TOO_COMPLEX, UNDEFINED_OBJECT};
 
 use super::item::{JsonItem, number};
 use super::parse::{LAST_LEVEL, ParsedJsonPath, PathAccessor, PathArithmetic, PathExpr, PathMethod, PathPredicate};
-use crate::failures::refusal;
+use crate::failures::function_error;
 use crate::json::value::{JsonTree, QuotedString, find_key};
 use crate::number::numerics::numeric_error;
 
@@ -64,7 +64,7 @@ pub(super) fn evaluate<'a>(
 }
 
 fn wrong<T>(sqlstate: &'static str, message: impl Into<String>) -> Outcome<T> {
-    Err(JsonPathError::Data(refusal(sqlstate, message)))
+    Err(JsonPathError::Data(function_error(sqlstate, message)))
 }
 
 /// `None` for an error in the data.
@@ -81,7 +81,7 @@ impl<'a> Scope<'_, 'a> {
         if self.items.replace(self.items.get() + 1) < ITEMS_MAX {
             return Ok(());
         }
-        Err(JsonPathError::Other(refusal(STATEMENT_TOO_COMPLEX, "jsonpath looks at too many items")))
+        Err(JsonPathError::Other(function_error(STATEMENT_TOO_COMPLEX, "jsonpath looks at too many items")))
     }
 
     fn value(self, value: &PathExpr, out: Receiver<'_, 'a>) -> Outcome {
@@ -92,7 +92,8 @@ impl<'a> Scope<'_, 'a> {
             PathExpr::Last => out(JsonItem::Number(Numeric::of_integer(self.length as i128 - 1))),
             PathExpr::Constant(item) => out(item.clone()),
             PathExpr::Variable(name) => {
-                let missing = || refusal(UNDEFINED_OBJECT, format!("could not find jsonpath variable \"{name}\""));
+                let missing =
+                    || function_error(UNDEFINED_OBJECT, format!("could not find jsonpath variable \"{name}\""));
                 let place =
                     find_key(self.variables, &QuotedString::new(name)).map_err(|_| JsonPathError::Other(missing()))?;
                 out(JsonItem::of(&self.variables[place].1))

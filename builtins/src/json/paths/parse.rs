@@ -10,7 +10,7 @@ use meridian_types::sqlstate::{
 };
 
 use super::item::{JsonItem, number};
-use crate::failures::refusal;
+use crate::failures::function_error;
 use crate::json::value::QuotedString;
 use crate::text::regexp::{PgRegex, RegexOptions};
 
@@ -94,7 +94,7 @@ const METHODS: [(&str, PathMethod); 6] = [
 
 pub(super) fn parse(text: &str) -> Result<ParsedJsonPath> {
     if text.trim().is_empty() {
-        return Err(refusal(
+        return Err(function_error(
             INVALID_TEXT_REPRESENTATION,
             format!("invalid input syntax for type jsonpath: \"{text}\""),
         ));
@@ -143,12 +143,16 @@ impl<'a> Parser<'a> {
             ("", Some(mark)) => format!("syntax error at or near \"{mark}\" of jsonpath input"),
             (word, _) => format!("syntax error at or near \"{word}\" of jsonpath input"),
         };
-        refusal(SYNTAX_ERROR, message)
+        function_error(SYNTAX_ERROR, message)
     }
 
     fn deepen(&mut self) -> Result<()> {
         self.depth += 1;
-        if self.depth > DEPTH_MAX { Err(refusal(STATEMENT_TOO_COMPLEX, "stack depth limit exceeded")) } else { Ok(()) }
+        if self.depth > DEPTH_MAX {
+            Err(function_error(STATEMENT_TOO_COMPLEX, "stack depth limit exceeded"))
+        } else {
+            Ok(())
+        }
     }
 
     fn predicate(&self, value: PathExpr) -> Result<PathPredicate> {
@@ -205,8 +209,10 @@ impl<'a> Parser<'a> {
                 's' => options.stops_at_lines = false,
                 'm' => options.anchors_at_lines = true,
                 'q' => options.is_literal = true,
-                'x' => return Err(refusal(FEATURE_NOT_SUPPORTED, "the flag \"x\" of like_regex is not supported")),
-                _ => return Err(refusal(SYNTAX_ERROR, "invalid input syntax for type jsonpath")),
+                'x' => {
+                    return Err(function_error(FEATURE_NOT_SUPPORTED, "the flag \"x\" of like_regex is not supported"));
+                }
+                _ => return Err(function_error(SYNTAX_ERROR, "invalid input syntax for type jsonpath")),
             }
         }
         PgRegex::try_new(&pattern, options)
@@ -243,7 +249,7 @@ impl<'a> Parser<'a> {
     }
 
     fn primary(&mut self) -> Result<PathExpr> {
-        let misplaced = |message: &str| Err(refusal(SYNTAX_ERROR, message));
+        let misplaced = |message: &str| Err(function_error(SYNTAX_ERROR, message));
         Ok(match self.rest.as_bytes() {
             [b'(', ..] => self.parenthesized()?,
             [b'"', ..] => PathExpr::Constant(JsonItem::Text(self.string()?)),
@@ -351,7 +357,7 @@ impl<'a> Parser<'a> {
         match METHODS.iter().find(|(known, _)| known.eq_ignore_ascii_case(&name)) {
             Some((name, method)) => self.expect(")").map(|()| PathAccessor::Method(*method, name)),
             None if ["datetime", "keyvalue"].contains(&name.to_ascii_lowercase().as_str()) => {
-                Err(refusal(FEATURE_NOT_SUPPORTED, format!("jsonpath item method .{name}() is not supported")))
+                Err(function_error(FEATURE_NOT_SUPPORTED, format!("jsonpath item method .{name}() is not supported")))
             }
             None => Err(self.error()),
         }

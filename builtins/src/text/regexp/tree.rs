@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 use datafusion::common::DataFusionError;
 use meridian_types::sqlstate::INVALID_REGULAR_EXPRESSION;
 
-use crate::failures::refusal;
+use crate::failures::function_error;
 
 /// Most levels of a tree, which is processed recursively.
 pub(super) const DEPTH_MAX: usize = 200;
@@ -190,8 +190,9 @@ impl RegexAnchor {
 
     pub(super) fn is_at(self, text: &str, at: usize) -> bool {
         static WORD: OnceLock<CharacterClass> = OnceLock::new();
-        let is_word =
-            |next: Option<char>| next.is_some_and(|of| WORD.get_or_init(|| CharacterClass::new("\\w", false)).has(of));
+        let is_word = |next: Option<char>| {
+            next.is_some_and(|character| WORD.get_or_init(|| CharacterClass::new("\\w", false)).has(character))
+        };
         let (before, after) = (text[..at].chars().next_back(), text[at..].chars().next());
         match self {
             Self::TextStart => before.is_none(),
@@ -238,7 +239,7 @@ pub(super) fn escaped(character: char) -> String {
 }
 
 pub(super) fn invalid(reason: &str) -> DataFusionError {
-    refusal(INVALID_REGULAR_EXPRESSION, format!("invalid regular expression: {reason}"))
+    function_error(INVALID_REGULAR_EXPRESSION, format!("invalid regular expression: {reason}"))
 }
 
 pub(super) fn too_complex() -> DataFusionError {

@@ -20,7 +20,8 @@ pub struct VersionInvariant {
 impl VersionInvariant {
     #[must_use]
     pub fn of(manifest: &ManifestV3) -> Self {
-        let committed = manifest.state.tombstones.iter().filter_map(|of| Some((Lsn(of.lsn), Ts(of.commit?))));
+        let committed =
+            manifest.state.tombstones.iter().filter_map(|tombstone| Some((Lsn(tombstone.lsn), Ts(tombstone.commit?))));
         Self {
             gc_horizon: Ts(manifest.state.horizon),
             tombstones: committed.collect(),
@@ -41,7 +42,12 @@ impl VersionInvariant {
             return Err("a new segment has rows without their commit timestamps".to_owned());
         }
         let is_needed = |tombstone: &&(Lsn, Ts)| tombstone.1 > next.gc_horizon;
-        match self.tombstones.iter().filter(is_needed).find(|of| next.tombstones.binary_search(of).is_err()) {
+        match self
+            .tombstones
+            .iter()
+            .filter(is_needed)
+            .find(|tombstone| next.tombstones.binary_search(tombstone).is_err())
+        {
             Some((lsn, commit)) => Err(format!("tombstone {lsn} is dropped before the GC horizon reaches {commit}")),
             None => Ok(()),
         }

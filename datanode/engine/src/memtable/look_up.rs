@@ -259,7 +259,8 @@ impl Table {
     ) -> Result<(), ArrowError> {
         let Some(chain) = self.chains.get_mut(&hash) else { return Ok(()) };
         let mut entry = self.deleted.get(chain.deleted as usize);
-        while let Some(deleted) = entry.filter(|of| search.tests_left > 0 && !search.reading.view.sees(of.since)) {
+        while let Some(deleted) = entry.filter(|entry| search.tests_left > 0 && !search.reading.view.sees(entry.since))
+        {
             search.test(deleted.row as usize)?;
             search.tests_left -= 1;
             entry = self.deleted.get(deleted.next as usize);

@@ -70,8 +70,11 @@ impl PeerTracker {
     /// The last LSN that the in-sync set holds, once that includes the epoch's first record (R3).
     pub fn held(&self, set: &ReplicaSet, own: Lsn) -> Option<Lsn> {
         // R7: a proposal may be granted already, so the old and the new set must both hold the record.
-        let proposed =
-            self.proposal.iter().filter(|_| !is_planted(EngineBug::JoinerIgnored)).flat_map(|of| &of.in_sync);
+        let proposed = self
+            .proposal
+            .iter()
+            .filter(|_| !is_planted(EngineBug::JoinerIgnored))
+            .flat_map(|proposal| &proposal.in_sync);
         let closing_in = self.closing_in.iter().filter(|_| self.proposal.is_none());
         let awaited = set.in_sync.iter().chain(proposed).chain(closing_in).filter_map(|node| self.all.get(node));
         Some(awaited.map(|peer| peer.durable).fold(own, Lsn::min)).filter(|held| *held >= self.first)

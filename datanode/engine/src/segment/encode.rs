@@ -19,7 +19,7 @@ use super::encoding::{
     DECODED_BYTES_MAX, EncoderState, PageEncoding, bitmap, bytes, constant, dictionary, integers, packed, split,
 };
 use super::page::{PageFramer, ZstdMode};
-use super::zone::Zone;
+use super::zone::ZoneMap;
 use crate::error::EngineError;
 
 /// Floats that take less than 1 / 2 of their plain form as scaled decimals are encoded so at once: nothing else gets
@@ -44,7 +44,7 @@ pub struct ColumnEncoder {
 pub struct PageFacts {
     pub encoding: PageEncoding,
     pub null_count: usize,
-    pub zone: Zone,
+    pub zone: ZoneMap,
 }
 
 impl ColumnEncoder {
@@ -65,7 +65,7 @@ impl ColumnEncoder {
         let null_count = array.null_count();
         if null_count == array.len() {
             self.framer.frame((PageEncoding::Null, ZstdMode::No), array.len(), &[], &[], out);
-            return Ok(PageFacts { encoding: PageEncoding::Null, null_count, zone: Zone::Unknown });
+            return Ok(PageFacts { encoding: PageEncoding::Null, null_count, zone: ZoneMap::Unknown });
         }
         let mut values = std::mem::take(&mut self.values);
         values.clear();
@@ -96,7 +96,7 @@ impl ColumnEncoder {
         array: &ArrayRef,
         sql_type: &SqlType,
         out: &mut Vec<u8>,
-    ) -> Result<(EncodingChoice, Zone), EngineError> {
+    ) -> Result<(EncodingChoice, ZoneMap), EngineError> {
         let coders = &mut self.coders;
         Ok(match sql_type {
             SqlType::Bool => booleans(array.as_boolean(), out),
@@ -125,7 +125,7 @@ impl ColumnEncoder {
             SqlType::Jsonb | SqlType::Json | SqlType::Record(_) => {
                 let array = array.as_string::<i32>();
                 // JSON is not sorted like its text, so its zone is unknown.
-                (strings(array.value_offsets(), array.value_data(), array.nulls(), coders, out).0, Zone::Unknown)
+                (strings(array.value_offsets(), array.value_data(), array.nulls(), coders, out).0, ZoneMap::Unknown)
             }
             SqlType::Bytea | SqlType::Packed(_) => {
                 let array = array.as_binary::<i32>();
@@ -138,9 +138,9 @@ impl ColumnEncoder {
             }
             SqlType::Interval => {
                 let array = array.as_primitive::<IntervalMonthDayNanoType>();
-                (sixteen_bytes(&intervals(&filled(array.values(), array.nulls())), coders, out), Zone::Unknown)
+                (sixteen_bytes(&intervals(&filled(array.values(), array.nulls())), coders, out), ZoneMap::Unknown)
             }
-            SqlType::Array(element) => (self.lists(array.as_list::<i32>(), element, out)?, Zone::Unknown),
+            SqlType::Array(element) => (self.lists(array.as_list::<i32>(), element, out)?, ZoneMap::Unknown),
         })
     }
 
@@ -173,13 +173,13 @@ fn filled<'a, T: Copy>(values: &'a [T], nulls: Option<&NullBuffer>) -> Cow<'a, [
     Cow::Owned(values.iter().zip(nulls.iter()).map(fill).collect())
 }
 
-fn booleans(array: &BooleanArray, out: &mut Vec<u8>) -> (EncodingChoice, Zone) {
+fn booleans(array: &BooleanArray, out: &mut Vec<u8>) -> (EncodingChoice, ZoneMap) {
     let bits = match array.nulls() {
         Some(nulls) => array.values() & nulls.inner(),
         None => array.values().clone(),
     };
     let (trues, valid) = (bits.count_set_bits(), array.len() - array.null_count());
-    let zone = Zone::Int { min: i64::from(trues == valid), max: i64::from(trues > 0) };
+    let zone = ZoneMap::Int { min: i64::from(trues == valid), max: i64::from(trues > 0) };
     if trues == 0 || trues == valid {
         out.push(u8::from(trues > 0));
         return ((PageEncoding::Constant, ZstdMode::No), zone);
@@ -192,14 +192,14 @@ fn integers<T: ArrowPrimitiveType>(
     array: &PrimitiveArray<T>,
     codes: &mut RecentCodes,
     out: &mut Vec<u8>,
-) -> (EncodingChoice, Zone)
+) -> (EncodingChoice, ZoneMap)
 where
     T::Native: FixedWidth + Into<i64>,
 {
     let values = filled(array.values(), array.nulls());
     let wide: Vec<i64> = values.iter().map(|value| (*value).into()).collect();
     let (min, max) = range(&wide);
-    (pick_integers(&values, &wide, codes, out), Zone::Int { min, max })
+    (pick_integers(&values, &wide, codes, out), ZoneMap::Int { min, max })
 }
 
 fn range(values: &[i64]) -> (i64, i64) {
@@ -239,7 +239,7 @@ fn floats<T: ArrowPrimitiveType>(
     array: &PrimitiveArray<T>,
     codes: &mut RecentCodes,
     out: &mut Vec<u8>,
-) -> (EncodingChoice, Zone)
+) -> (EncodingChoice, ZoneMap)
 where
     T::Native: ScalableFloat,
 {
@@ -285,7 +285,7 @@ fn pick_floats<T: ScalableFloat>(values: &[T], codes: &mut RecentCodes, out: &mu
     }
 }
 
-fn float_zone<T: ScalableFloat>(values: &[T]) -> Zone {
+fn float_zone<T: ScalableFloat>(values: &[T]) -> ZoneMap {
     let (mut min, mut max, mut nan) = (f64::INFINITY, f64::NEG_INFINITY, false);
     for value in values {
         let value = value.to_f64();
@@ -293,17 +293,17 @@ fn float_zone<T: ScalableFloat>(values: &[T]) -> Zone {
         max = if value > max { value } else { max };
         nan |= value.is_nan();
     }
-    Zone::Float { min, max, nan }
+    ZoneMap::Float { min, max, nan }
 }
 
 fn decimals(
     array: &PrimitiveArray<Decimal128Type>,
     coders: &mut EncoderState,
     out: &mut Vec<u8>,
-) -> (EncodingChoice, Zone) {
+) -> (EncodingChoice, ZoneMap) {
     let values = filled(array.values(), array.nulls());
     let zone = values.iter().fold((i128::MAX, i128::MIN), |(min, max), value| (min.min(*value), max.max(*value)));
-    let zone = Zone::Decimal { min: zone.0, max: zone.1 };
+    let zone = ZoneMap::Decimal { min: zone.0, max: zone.1 };
     if values.iter().all(|value| i64::try_from(*value).is_ok()) {
         let wide: Vec<i64> = values.iter().map(|value| *value as i64).collect();
         return (pick_integers(&values, &wide, &mut coders.codes, out), zone);
@@ -312,10 +312,10 @@ fn decimals(
     (sixteen_bytes(&bytes, coders, out), zone)
 }
 
-fn uuids(values: &[[u8; 16]], coders: &mut EncoderState, out: &mut Vec<u8>) -> (EncodingChoice, Zone) {
+fn uuids(values: &[[u8; 16]], coders: &mut EncoderState, out: &mut Vec<u8>) -> (EncodingChoice, ZoneMap) {
     let numbers = values.iter().map(|value| u128::from_be_bytes(*value));
     let (min, max) = numbers.fold((u128::MAX, u128::MIN), |(min, max), value| (min.min(value), max.max(value)));
-    (sixteen_bytes(values, coders, out), Zone::of_bytes(&min.to_be_bytes(), &max.to_be_bytes()))
+    (sixteen_bytes(values, coders, out), ZoneMap::of_bytes(&min.to_be_bytes(), &max.to_be_bytes()))
 }
 
 /// Intervals as bytes, little endian: 4 of months, 4 of days, 8 of nanoseconds.
@@ -351,7 +351,7 @@ fn strings(
     nulls: Option<&NullBuffer>,
     coders: &mut EncoderState,
     out: &mut Vec<u8>,
-) -> (EncodingChoice, Zone) {
+) -> (EncodingChoice, ZoneMap) {
     let rows = offsets.len() - 1;
     let nulls = nulls.filter(|nulls| nulls.null_count() > 0);
     let bytes_of = |row: usize| &data[offsets[row] as usize..offsets[row + 1] as usize];
@@ -379,8 +379,8 @@ fn strings(
     ((PageEncoding::Terms, ZstdMode::Blocks), zone)
 }
 
-fn bytes_zone<'a>(mut values: impl Iterator<Item = &'a [u8]>) -> Zone {
-    let Some(first) = values.next() else { return Zone::Unknown };
+fn bytes_zone<'a>(mut values: impl Iterator<Item = &'a [u8]>) -> ZoneMap {
+    let Some(first) = values.next() else { return ZoneMap::Unknown };
     let (min, max) = values.fold((first, first), |(min, max), value| (min.min(value), max.max(value)));
-    Zone::of_bytes(min, max)
+    ZoneMap::of_bytes(min, max)
 }

@@ -10,7 +10,7 @@ use super::encoding::PageEncoding;
 use super::filter::FILTER_BLOCK_BYTES;
 use super::format::HEADER_BYTES;
 use super::page::{PAGE_CHECKSUM_BYTES, PAGE_HEADER_BYTES};
-use super::zone::Zone;
+use super::zone::ZoneMap;
 use super::{ROW_GROUP_ROWS_LIMIT, UNFILTERED_VERSION};
 
 /// The longest name of a type, `numeric(38,-37)[]` and the like. Bounds the recursion of its parser.
@@ -69,7 +69,7 @@ pub struct FooterPage {
     pub bytes: u32,
     pub encoding: u8,
     pub null_count: u32,
-    pub zone: Zone,
+    pub zone: ZoneMap,
 }
 
 /// The footer of a file with filters.
@@ -189,7 +189,10 @@ impl SegmentFooter {
 
     /// The filters of the column at a position, one for each row group.
     pub fn filters_of(&self, at: usize) -> Option<&[ArchivedFooterPlace]> {
-        self.filters().iter().find(|of| usize::from(of.position.to_native()) == at).map(|of| of.places.as_slice())
+        self.filters()
+            .iter()
+            .find(|filter| usize::from(filter.position.to_native()) == at)
+            .map(|filter| filter.places.as_slice())
     }
 
     fn archived(&self) -> &ArchivedFooterV5 {

@@ -178,7 +178,9 @@ fn pages_of(footer: &SegmentFooter) -> Vec<Range<u64>> {
     let of_bundle = |place: &ArchivedFooterPlace| range(place.offset.into(), place.bytes.into());
     let mut pages = Vec::new();
     for (number, group) in footer.get().row_groups.iter().enumerate() {
-        pages.extend(group.pages.iter().chain(group.commits.as_ref().and_then(|of| of.page.as_ref())).map(of_page));
+        pages.extend(
+            group.pages.iter().chain(group.commits.as_ref().and_then(|commits| commits.page.as_ref())).map(of_page),
+        );
         if let Some(blocks) = footer.series_blocks(number) {
             pages.extend(blocks.columns.iter().map(|column| &column.place).chain([&blocks.directory]).map(of_bundle));
         }

@@ -8,7 +8,7 @@ use meridian_proto::schema::{Column, TableSchema};
 use super::filter;
 use super::footer::{ArchivedFooterPlace, ArchivedFooterRowGroup};
 use super::reader::{PageKind, PagePlace, SegmentReader};
-use super::zone::ArchivedZone;
+use super::zone::ArchivedZoneMap;
 use crate::disk::DiskFile;
 use crate::error::EngineError;
 use crate::index::{IndexLookup, has_hashes};
@@ -18,7 +18,8 @@ use crate::scan::ValueBound;
 impl<F: DiskFile> SegmentReader<F> {
     /// Each column that could have filters, with their bytes if it has them.
     pub fn filter_bytes(&self) -> Vec<(ColumnId, Option<u64>)> {
-        let bytes = |places: &[ArchivedFooterPlace]| places.iter().map(|of| u64::from(of.bytes.to_native())).sum();
+        let bytes =
+            |places: &[ArchivedFooterPlace]| places.iter().map(|place| u64::from(place.bytes.to_native())).sum();
         let columns = self.footer().columns().iter().enumerate().filter(|(_, (_, sql_type))| has_hashes(sql_type));
         columns.map(|(at, (id, _))| (*id, self.footer().filters_of(at).map(bytes))).collect()
     }
@@ -103,7 +104,7 @@ impl<F: DiskFile> SegmentReader<F> {
 }
 
 /// The keys whose closed bounds overlap a zone.
-fn keys_in_zone<'a>(zone: &ArchivedZone, points: &'a ColumnPoints) -> &'a [usize] {
+fn keys_in_zone<'a>(zone: &ArchivedZoneMap, points: &'a ColumnPoints) -> &'a [usize] {
     let is_below = |key: &usize| points.bounds[*key].max.as_ref().is_some_and(|max| !zone.reaches_down_to(max));
     let is_reached = |key: &usize| points.bounds[*key].min.as_ref().is_some_and(|min| zone.reaches_up_to(min));
     let rest = &points.sorted[points.sorted.partition_point(is_below)..];

@@ -22,7 +22,7 @@ use super::narrow_page::{NarrowPage, NarrowSlot, PageRows};
 use super::page::{self, PageParts};
 use super::page_cache::FilePages;
 use super::reader::{PageKind, PagePlace, SegmentReader};
-use super::zone::ArchivedZone;
+use super::zone::ArchivedZoneMap;
 use crate::disk::DiskFile;
 use crate::error::{EngineError, flaw};
 
@@ -338,10 +338,10 @@ fn longest_if_short(entries: &ArrayRef) -> Option<usize> {
     entries.as_string::<i32>().offsets().lengths().max().filter(|longest| *longest <= SHORT_ENTRY_BYTES)
 }
 
-fn range_of(zone: &ArchivedZone) -> Option<(i64, i64)> {
+fn range_of(zone: &ArchivedZoneMap) -> Option<(i64, i64)> {
     match zone {
-        ArchivedZone::Int { min, max } => Some((min.to_native(), max.to_native())),
-        ArchivedZone::Decimal { min, max } => {
+        ArchivedZoneMap::Int { min, max } => Some((min.to_native(), max.to_native())),
+        ArchivedZoneMap::Decimal { min, max } => {
             Some((min.to_native().try_into().ok()?, max.to_native().try_into().ok()?))
         }
         _ => None,

@@ -8,7 +8,7 @@ use rkyv::option::ArchivedOption;
 use super::footer::{ArchivedFooterPage, ArchivedFooterRowGroup};
 use super::missing::missing_zone;
 use super::reader::SegmentReader;
-use super::zone::{ArchivedZone, ZONE_BYTES_MAX};
+use super::zone::{ArchivedZoneMap, ZONE_BYTES_MAX};
 use crate::disk::DiskFile;
 use crate::scan::{ValueBound, ZoneValue};
 use crate::statistics::{ColumnStatistics, KnownValue, RowSetStatistics};
@@ -85,7 +85,7 @@ impl RowSetStatistics for ZoneStatistics<'_> {
     }
 }
 
-fn is_within(zone: &ArchivedZone, bound: &ValueBound) -> bool {
+fn is_within(zone: &ArchivedZoneMap, bound: &ValueBound) -> bool {
     macro_rules! within {
         ($variant:ident, $low:expr, $high:expr) => {{
             let above = match &bound.min {
@@ -102,10 +102,10 @@ fn is_within(zone: &ArchivedZone, bound: &ValueBound) -> bool {
         }};
     }
     match zone {
-        ArchivedZone::Int { min, max } => within!(Int, min.to_native(), max.to_native()),
-        ArchivedZone::Float { min, max, nan: false } => within!(Float, min.to_native(), max.to_native()),
-        ArchivedZone::Decimal { min, max } => within!(Decimal, min.to_native(), max.to_native()),
-        ArchivedZone::Bytes { min, max: ArchivedOption::Some(max) } => {
+        ArchivedZoneMap::Int { min, max } => within!(Int, min.to_native(), max.to_native()),
+        ArchivedZoneMap::Float { min, max, nan: false } => within!(Float, min.to_native(), max.to_native()),
+        ArchivedZoneMap::Decimal { min, max } => within!(Decimal, min.to_native(), max.to_native()),
+        ArchivedZoneMap::Bytes { min, max: ArchivedOption::Some(max) } => {
             let above = match &bound.min {
                 None => true,
                 Some(ZoneValue::Bytes(low)) => low.as_slice() <= min.as_slice(),
@@ -118,14 +118,14 @@ fn is_within(zone: &ArchivedZone, bound: &ValueBound) -> bool {
             };
             above && below
         }
-        ArchivedZone::Float { .. } | ArchivedZone::Bytes { max: ArchivedOption::None, .. } | ArchivedZone::Unknown => {
-            false
-        }
+        ArchivedZoneMap::Float { .. }
+        | ArchivedZoneMap::Bytes { max: ArchivedOption::None, .. }
+        | ArchivedZoneMap::Unknown => false,
     }
 }
 
 /// Least and greatest value, where the ends of the zone surely are values.
-fn extremes(zone: &ArchivedZone, sql_type: &SqlType) -> (KnownValue, KnownValue) {
+fn extremes(zone: &ArchivedZoneMap, sql_type: &SqlType) -> (KnownValue, KnownValue) {
     let int = |value: i64| KnownValue::Value(ZoneValue::Int(value));
     // A zone has the sign of whichever zero came first, which may not be the one that SQL's order wants.
     let float =
@@ -140,17 +140,17 @@ fn extremes(zone: &ArchivedZone, sql_type: &SqlType) -> (KnownValue, KnownValue)
     let numeric = |value: &[u8]| if value.len() < NUMERIC_BYTES_SURE { text(value) } else { KnownValue::Unknown };
     match (zone, sql_type) {
         (_, SqlType::Bool) => (KnownValue::Unknown, KnownValue::Unknown),
-        (ArchivedZone::Int { min, max }, _) => (int(min.to_native()), int(max.to_native())),
-        (ArchivedZone::Decimal { min, max }, _) => {
+        (ArchivedZoneMap::Int { min, max }, _) => (int(min.to_native()), int(max.to_native())),
+        (ArchivedZoneMap::Decimal { min, max }, _) => {
             let decimal = |value: i128| KnownValue::Value(ZoneValue::Decimal(value));
             (decimal(min.to_native()), decimal(max.to_native()))
         }
-        (ArchivedZone::Float { min, max, nan: false }, _) => (float(min.to_native()), float(max.to_native())),
+        (ArchivedZoneMap::Float { min, max, nan: false }, _) => (float(min.to_native()), float(max.to_native())),
         // A text has no byte that cannot be incremented, so a truncated end always has its full length.
-        (ArchivedZone::Bytes { min, max: ArchivedOption::Some(max) }, SqlType::Text | SqlType::Varchar(_)) => {
+        (ArchivedZoneMap::Bytes { min, max: ArchivedOption::Some(max) }, SqlType::Text | SqlType::Varchar(_)) => {
             (text(min), text(max))
         }
-        (ArchivedZone::Bytes { min, max: ArchivedOption::Some(max) }, SqlType::Numeric(None)) => {
+        (ArchivedZoneMap::Bytes { min, max: ArchivedOption::Some(max) }, SqlType::Numeric(None)) => {
             (numeric(min), numeric(max))
         }
         _ => (KnownValue::Unknown, KnownValue::Unknown),
@@ -159,15 +159,15 @@ fn extremes(zone: &ArchivedZone, sql_type: &SqlType) -> (KnownValue, KnownValue)
 
 #[cfg(test)]
 mod tests {
-    use super::super::zone::Zone;
+    use super::super::zone::ZoneMap;
     use super::*;
 
-    fn with_zone<T>(zone: &Zone, look: impl FnOnce(&ArchivedZone) -> T) -> T {
+    fn with_zone<T>(zone: &ZoneMap, look: impl FnOnce(&ArchivedZoneMap) -> T) -> T {
         let bytes = rkyv::to_bytes::<rkyv::rancor::Error>(zone).unwrap();
-        look(rkyv::access::<ArchivedZone, rkyv::rancor::Error>(&bytes).unwrap())
+        look(rkyv::access::<ArchivedZoneMap, rkyv::rancor::Error>(&bytes).unwrap())
     }
 
-    fn check_within(zone: &Zone, min: Option<ZoneValue>, max: Option<ZoneValue>, expected: bool) {
+    fn check_within(zone: &ZoneMap, min: Option<ZoneValue>, max: Option<ZoneValue>, expected: bool) {
         let bound = ValueBound { column: 0, min, max };
         assert_eq!(with_zone(zone, |zone| is_within(zone, &bound)), expected, "{zone:?} in {bound:?}");
     }
@@ -175,41 +175,41 @@ mod tests {
     #[test]
     fn a_zone_lies_within_a_bound_when_both_ends_do() {
         let int = |value| Some(ZoneValue::Int(value));
-        let zone = Zone::Int { min: 3, max: 9 };
+        let zone = ZoneMap::Int { min: 3, max: 9 };
         check_within(&zone, int(3), int(9), true);
         check_within(&zone, int(4), None, false);
         check_within(&zone, None, int(8), false);
         check_within(&zone, Some(ZoneValue::Float(0.0)), None, false);
-        check_within(&Zone::Float { min: 1.0, max: 2.0, nan: true }, Some(ZoneValue::Float(0.0)), None, false);
-        check_within(&Zone::Float { min: 1.0, max: 2.0, nan: false }, Some(ZoneValue::Float(f64::NAN)), None, false);
+        check_within(&ZoneMap::Float { min: 1.0, max: 2.0, nan: true }, Some(ZoneValue::Float(0.0)), None, false);
+        check_within(&ZoneMap::Float { min: 1.0, max: 2.0, nan: false }, Some(ZoneValue::Float(f64::NAN)), None, false);
         let bytes = |value: &str| Some(ZoneValue::Bytes(value.as_bytes().to_vec()));
-        check_within(&Zone::of_bytes(b"a", b"c"), bytes("a"), bytes("c"), true);
-        check_within(&Zone::of_bytes(b"a", &[b'x'; 40]), bytes("a"), bytes(&"x".repeat(40)), false);
-        check_within(&Zone::Unknown, int(3), None, false);
+        check_within(&ZoneMap::of_bytes(b"a", b"c"), bytes("a"), bytes("c"), true);
+        check_within(&ZoneMap::of_bytes(b"a", &[b'x'; 40]), bytes("a"), bytes(&"x".repeat(40)), false);
+        check_within(&ZoneMap::Unknown, int(3), None, false);
     }
 
     #[test]
     fn min_and_max_are_reported_only_if_exact() {
-        let check = |zone: &Zone, sql_type: &SqlType, expected: (KnownValue, KnownValue)| {
+        let check = |zone: &ZoneMap, sql_type: &SqlType, expected: (KnownValue, KnownValue)| {
             assert_eq!(with_zone(zone, |zone| extremes(zone, sql_type)), expected, "{zone:?}");
         };
         let unknown = || (KnownValue::Unknown, KnownValue::Unknown);
         let int = |value| KnownValue::Value(ZoneValue::Int(value));
-        check(&Zone::Int { min: 3, max: 9 }, &SqlType::Int4, (int(3), int(9)));
-        check(&Zone::Int { min: 0, max: 1 }, &SqlType::Bool, unknown());
+        check(&ZoneMap::Int { min: 3, max: 9 }, &SqlType::Int4, (int(3), int(9)));
+        check(&ZoneMap::Int { min: 0, max: 1 }, &SqlType::Bool, unknown());
         let decimal = |value| KnownValue::Value(ZoneValue::Decimal(value));
         let numeric = SqlType::Numeric(Some((12, 2)));
-        check(&Zone::Decimal { min: -150, max: 1 << 70 }, &numeric, (decimal(-150), decimal(1 << 70)));
+        check(&ZoneMap::Decimal { min: -150, max: 1 << 70 }, &numeric, (decimal(-150), decimal(1 << 70)));
         let five = KnownValue::Value(ZoneValue::Float(5.0));
-        check(&Zone::Float { min: 0.0, max: 5.0, nan: false }, &SqlType::Float8, (KnownValue::Unknown, five));
-        check(&Zone::Float { min: 0.0, max: 5.0, nan: true }, &SqlType::Float8, unknown());
+        check(&ZoneMap::Float { min: 0.0, max: 5.0, nan: false }, &SqlType::Float8, (KnownValue::Unknown, five));
+        check(&ZoneMap::Float { min: 0.0, max: 5.0, nan: true }, &SqlType::Float8, unknown());
         let text = |text: &str| KnownValue::Value(ZoneValue::Bytes(text.as_bytes().to_vec()));
-        check(&Zone::of_bytes(b"a", &[b'x'; 40]), &SqlType::Text, (text("a"), KnownValue::Unknown));
-        check(&Zone::of_bytes(b"a", &[b'x'; 32]), &SqlType::Text, (text("a"), KnownValue::Unknown));
-        check(&Zone::of_bytes(b"a", b"b"), &SqlType::Char(3), unknown());
-        check(&Zone::of_bytes(b"a", b"b"), &SqlType::Numeric(None), (text("a"), text("b")));
+        check(&ZoneMap::of_bytes(b"a", &[b'x'; 40]), &SqlType::Text, (text("a"), KnownValue::Unknown));
+        check(&ZoneMap::of_bytes(b"a", &[b'x'; 32]), &SqlType::Text, (text("a"), KnownValue::Unknown));
+        check(&ZoneMap::of_bytes(b"a", b"b"), &SqlType::Char(3), unknown());
+        check(&ZoneMap::of_bytes(b"a", b"b"), &SqlType::Numeric(None), (text("a"), text("b")));
         check(
-            &Zone::of_bytes(b"a", &[[b'x'; 28], [0xff; 28]].concat()),
+            &ZoneMap::of_bytes(b"a", &[[b'x'; 28], [0xff; 28]].concat()),
             &SqlType::Numeric(None),
             (text("a"), KnownValue::Unknown),
         );

@@ -20,7 +20,7 @@ use super::footer::{
 use super::format::{SegmentHeader, SegmentTrailer, TRAILER_BYTES};
 use super::series_block_writer::{self, SeriesBlockLayout, WIDTHS_US};
 use super::series_blocks::SeriesBlocks;
-use super::zone::Zone;
+use super::zone::ZoneMap;
 use super::{ROW_GROUP_BYTES_MAX, ROW_GROUP_ROWS_MAX, SEGMENT_VERSION, UNFILTERED_VERSION, filter, page};
 use crate::disk::{AlignedBuffer, BLOCK_BYTES, Disk, DiskError, DiskFile};
 use crate::error::EngineError;
@@ -263,8 +263,8 @@ impl RowGroupBuffer {
 }
 
 /// The least and the greatest time of a page of the time column.
-fn time_range(zone: &Zone, column: &ArrayRef) -> Option<FooterRange> {
-    if let Zone::Int { min, max } = *zone {
+fn time_range(zone: &ZoneMap, column: &ArrayRef) -> Option<FooterRange> {
+    if let ZoneMap::Int { min, max } = *zone {
         return Some(FooterRange { min, max });
     }
     let times = numbers_of_times(column).ok()?;
@@ -513,7 +513,7 @@ impl<'a, F: DiskFile> SegmentWriter<'a, F> {
         }
         let start = self.buffer.len();
         let encoding = self.encoder.encode_commits(&commits, &mut self.buffer);
-        let page = self.seal_page(start, PageFacts { encoding, null_count: 0, zone: Zone::Unknown });
+        let page = self.seal_page(start, PageFacts { encoding, null_count: 0, zone: ZoneMap::Unknown });
         Some(FooterCommits { min, max, page: Some(page) })
     }
 

@@ -8,7 +8,7 @@ pub const ZONE_BYTES_MAX: usize = 32;
 
 /// Range of the non-NULL values of a page. Both ends are inclusive, and may lie beyond the values.
 #[derive(Clone, Debug, Default, PartialEq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-pub enum Zone {
+pub enum ZoneMap {
     /// Nothing is known: a type without order, or a page without values.
     #[default]
     Unknown,
@@ -23,7 +23,7 @@ pub enum Zone {
     Bytes { min: Vec<u8>, max: Option<Vec<u8>> },
 }
 
-impl Zone {
+impl ZoneMap {
     /// The zone of bytes values from their true minimum and maximum.
     pub fn of_bytes(min: &[u8], max: &[u8]) -> Self {
         Self::Bytes { min: min[..min.len().min(ZONE_BYTES_MAX)].to_vec(), max: upper_bound(max) }
@@ -42,7 +42,7 @@ fn upper_bound(max: &[u8]) -> Option<Vec<u8>> {
     Some(bound)
 }
 
-impl ArchivedZone {
+impl ArchivedZoneMap {
     /// Whether a non-NULL value of the page can lie within the bound.
     pub fn may_match(&self, bound: &ValueBound) -> bool {
         let low = bound.min.as_ref().is_none_or(|min| self.reaches_up_to(min));
@@ -84,15 +84,15 @@ impl ArchivedZone {
 mod tests {
     use super::*;
 
-    fn check(zone: Zone, min: Option<ZoneValue>, max: Option<ZoneValue>, expected: bool) {
+    fn check(zone: ZoneMap, min: Option<ZoneValue>, max: Option<ZoneValue>, expected: bool) {
         let bytes = rkyv::to_bytes::<rkyv::rancor::Error>(&zone).unwrap();
-        let archived = rkyv::access::<ArchivedZone, rkyv::rancor::Error>(&bytes).unwrap();
+        let archived = rkyv::access::<ArchivedZoneMap, rkyv::rancor::Error>(&bytes).unwrap();
         assert_eq!(archived.may_match(&ValueBound { column: 0, min, max }), expected, "{zone:?}");
     }
 
     #[test]
     fn bounds_are_inclusive() {
-        let zone = || Zone::Int { min: 5, max: 9 };
+        let zone = || ZoneMap::Int { min: 5, max: 9 };
         let int = |value| Some(ZoneValue::Int(value));
         check(zone(), int(9), None, true);
         check(zone(), int(10), None, false);
@@ -105,35 +105,35 @@ mod tests {
     #[test]
     fn nan_and_signed_zero_are_never_pruned() {
         let float = |value| Some(ZoneValue::Float(value));
-        let zone = |nan| Zone::Float { min: -0.0, max: 1.0, nan };
+        let zone = |nan| ZoneMap::Float { min: -0.0, max: 1.0, nan };
         check(zone(true), float(5.0), None, true);
         check(zone(false), float(5.0), None, false);
         check(zone(false), float(f64::NAN), None, true);
         check(zone(false), None, float(f64::NAN), true);
         check(zone(false), None, float(-0.0), true);
-        check(Zone::Float { min: 0.0, max: 0.0, nan: false }, None, float(-0.0), true);
-        check(Zone::Float { min: -0.0, max: -0.0, nan: false }, float(0.0), None, true);
+        check(ZoneMap::Float { min: 0.0, max: 0.0, nan: false }, None, float(-0.0), true);
+        check(ZoneMap::Float { min: -0.0, max: -0.0, nan: false }, float(0.0), None, true);
     }
 
     #[test]
     fn long_strings_keep_a_true_upper_bound() {
         let bytes = |value: &[u8]| Some(ZoneValue::Bytes(value.to_vec()));
         let long = vec![b'x'; 40];
-        let zone = || Zone::of_bytes(&long, &long);
+        let zone = || ZoneMap::of_bytes(&long, &long);
         check(zone(), bytes(&long), bytes(&long), true);
         check(zone(), bytes(b"y"), None, false);
         check(zone(), None, bytes(b"w"), false);
         // 0xff cannot be incremented, so the byte before it is. Without such a byte there is no limit.
         let mut top = vec![0xff; 40];
-        check(Zone::of_bytes(b"", &top), bytes(&[0xff; 50]), None, true);
+        check(ZoneMap::of_bytes(b"", &top), bytes(&[0xff; 50]), None, true);
         top[0] = 7;
-        check(Zone::of_bytes(b"", &top), bytes(&[8]), None, true);
-        check(Zone::of_bytes(b"", &top), bytes(&[8, 0]), None, false);
+        check(ZoneMap::of_bytes(b"", &top), bytes(&[8]), None, true);
+        check(ZoneMap::of_bytes(b"", &top), bytes(&[8, 0]), None, false);
     }
 
     #[test]
     fn a_bound_of_another_type_prunes_nothing() {
-        check(Zone::Int { min: 1, max: 2 }, Some(ZoneValue::Float(9.0)), None, true);
-        check(Zone::Unknown, Some(ZoneValue::Int(9)), Some(ZoneValue::Int(9)), true);
+        check(ZoneMap::Int { min: 1, max: 2 }, Some(ZoneValue::Float(9.0)), None, true);
+        check(ZoneMap::Unknown, Some(ZoneValue::Int(9)), Some(ZoneValue::Int(9)), true);
     }
 }

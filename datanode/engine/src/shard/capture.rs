@@ -70,7 +70,7 @@ impl<D: Disk> Shard<D> {
         let folded = state.replica.state();
         let has_commit =
             folded.invalidations.since(since).next().is_some() && !is_planted(EngineBug::BackupReusedDespiteCommit);
-        let has_intent = folded.intents.values().any(|of| of.times.hull().is_some())
+        let has_intent = folded.intents.values().any(|intent| intent.times.hull().is_some())
             && !is_planted(EngineBug::BackupReusedDespiteIntent);
         let is_unchanged = !has_commit && !has_intent;
         Ok(is_unchanged.then(|| ChunkForm {
@@ -119,7 +119,9 @@ impl<D: Disk> Shard<D> {
             let loaded = self.inner().load_manifest(chunk).await;
             // A rewrite since the flush may have left out a dropped column that the manifest still names.
             let version = chunk.state.borrow().schema.version;
-            let is_current = loaded.as_ref().is_ok_and(|of| of.state.lsn >= needed.0 && of.schema.version == version.0);
+            let is_current = loaded
+                .as_ref()
+                .is_ok_and(|manifest| manifest.state.lsn >= needed.0 && manifest.schema.version == version.0);
             // A full disk cannot flush, and can still give the chunks that were flushed before.
             if !is_current {
                 flushed?;

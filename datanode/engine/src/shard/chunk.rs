@@ -257,7 +257,8 @@ impl<D: Disk> ChunkState<D> {
     /// The manifest as of the acknowledged records, without the rows in memory.
     pub fn manifest(&self) -> ManifestV3 {
         let folded = self.replica.state();
-        let bitmaps = self.segments.iter().filter_map(|of| of.hits.store(of.stored.id(), &folded.tombstones));
+        let bitmaps =
+            self.segments.iter().filter_map(|segment| segment.hits.store(segment.stored.id(), &folded.tombstones));
         ManifestV3 {
             table: self.table.0,
             schema: self.schema.as_ref().into(),
@@ -302,7 +303,7 @@ impl<D: Disk> ChunkState<D> {
         let reading = MemtableRead { view, columns, bounds, sought, skipped, tombstones, schema, time };
         let mut rows = MemoryRows::default();
         if let Some(frozen) = &self.frozen {
-            frozen.contents.add_visible(&reading, series, |of| frozen.outcome(of), &mut rows)?;
+            frozen.contents.add_visible(&reading, series, |transaction| frozen.outcome(transaction), &mut rows)?;
         }
         self.memtable.contents().add_visible(&reading, series, |_| IntentOutcome::Undecided, &mut rows)?;
         let all = self.memtable.rows() + self.frozen.as_ref().map_or(0, FrozenMemtable::rows);

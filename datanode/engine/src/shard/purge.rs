@@ -57,14 +57,17 @@ impl<D: Disk> Inner<D> {
         // A reader with an older snapshot would miss the removed rows.
         chunk.state.borrow_mut().replica.raise_gc_horizon(newest);
         let segments: Vec<_> =
-            chunk.state.borrow().segments.iter().filter(|of| of.is_resolved.get()).cloned().collect();
+            chunk.state.borrow().segments.iter().filter(|segment| segment.is_resolved.get()).cloned().collect();
         let due = Rc::<[_]>::from(due);
         let mut rows = 0;
         for segment in segments {
             rows += self.purge_segment(chunk, segment, &due).await?;
         }
         let is_purged = |lsn: Lsn| lsns.binary_search(&lsn).is_ok();
-        self.edit_manifest(chunk, |manifest| manifest.state.tombstones.retain(|of| !is_purged(Lsn(of.lsn)))).await?;
+        self.edit_manifest(chunk, |manifest| {
+            manifest.state.tombstones.retain(|tombstone| !is_purged(Lsn(tombstone.lsn)))
+        })
+        .await?;
         self.drive(chunk, |state| state.replica.forget_tombstones(is_purged));
         info!(task = "purge", chunk = %chunk.id, rows, "removed deleted rows");
         Ok(())

@@ -138,7 +138,9 @@ async fn load_manifests<D: Disk>(
         disk.sync_directory(&directory).await?;
         if let Some(manifest) = manifest::load(disk, &directory, owner).await? {
             // If a newer release has written segments, the newest segment is one of them.
-            if let Some(newest) = manifest.segments.iter().filter(|of| !of.is_object()).map(|of| of.segment).max() {
+            if let Some(newest) =
+                manifest.segments.iter().filter(|entry| !entry.is_object()).map(|entry| entry.segment).max()
+            {
                 SegmentReader::reject_newer(disk, &directory, SegmentId(newest)).await?;
             }
             let state = ChunkState::restore(chunk, options, &manifest)

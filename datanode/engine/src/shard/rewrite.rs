@@ -239,8 +239,11 @@ fn planted_erasure<D: Disk>(state: &ChunkState<D>, purged: &[Rc<RowTombstone>]) 
         return Ts(0);
     }
     let stays = |tombstone: &Rc<RowTombstone>| !purged.iter().any(|other| Rc::ptr_eq(tombstone, other));
-    let needed =
-        state.tombstones().filter(|_| !is_planted(EngineBug::CommitsErased)).filter(stays).map(|of| of.snapshot);
+    let needed = state
+        .tombstones()
+        .filter(|_| !is_planted(EngineBug::CommitsErased))
+        .filter(stays)
+        .map(|tombstone| tombstone.snapshot);
     needed.fold(state.replica.state().gc_horizon, Ts::min)
 }
 

@@ -146,7 +146,9 @@ impl<D: Disk> Shard<D> {
     pub fn prefetch(&self, id: ChunkId) {
         let Some(objects) = &self.inner().options.objects else { return };
         let Ok(chunk) = self.inner().chunk(id) else { return };
-        for segment in chunk.state.borrow().segments.iter().filter(|of| of.stored.is_object() && !of.is_open()) {
+        for segment in
+            chunk.state.borrow().segments.iter().filter(|segment| segment.stored.is_object() && !segment.is_open())
+        {
             objects.prefetch(object_of(id, &segment.stored));
         }
     }
@@ -249,7 +251,8 @@ impl<D: Disk> Inner<D> {
         let order = order.or(former.filter(has_columns));
         if let Some(order) = &order {
             let plain = inputs.iter().filter(|input| !input.is_compressed.get()).map(|input| input.stored.file_bytes);
-            let bytes_before = record.compression.as_ref().map_or(0, |of| of.bytes_before) + plain.sum::<u64>();
+            let bytes_before =
+                record.compression.as_ref().map_or(0, |compression| compression.bytes_before) + plain.sum::<u64>();
             record.compression = Some(CompressionV2 { order: order.into(), bytes_before });
         }
         let is_compressed = order.is_some();

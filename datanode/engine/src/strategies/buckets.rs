@@ -190,11 +190,11 @@ fn value_type(measure: BucketMeasure, buckets: &BucketQuery, columns: &[DataType
     let of = |column: usize| columns.get(column).cloned();
     match measure {
         BucketMeasure::Rows | BucketMeasure::Count(_) => None,
-        BucketMeasure::Sum(column) => of(column).map(|of| match of {
+        BucketMeasure::Sum(column) => of(column).map(|data_type| match data_type {
             DataType::Decimal128(_, scale) => DataType::Decimal256(DECIMAL256_MAX_PRECISION, scale),
-            of if of.is_integer() => SUM_OF_INTEGERS,
-            of if of.is_floating() => DataType::Float64,
-            of => of,
+            data_type if data_type.is_integer() => SUM_OF_INTEGERS,
+            data_type if data_type.is_floating() => DataType::Float64,
+            data_type => data_type,
         }),
         BucketMeasure::Min(column) | BucketMeasure::Max(column) => of(column),
         BucketMeasure::First(column) | BucketMeasure::Last(column) => of(column),

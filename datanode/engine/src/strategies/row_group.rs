@@ -398,8 +398,9 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
             // NULL has no entry, and may pass.
             return Ok(Some(terms.nulls.map_or_else(|| rows.clone(), |nulls| &rows | &!nulls.inner())));
         }
-        let is_unread =
-            |column: &Column| left.columns.get(column.id).is_none() && columns.iter().all(|of| of.id != column.id);
+        let is_unread = |column: &Column| {
+            left.columns.get(column.id).is_none() && columns.iter().all(|other| other.id != column.id)
+        };
         if !wanted.iter().any(is_unread) {
             return Ok(None);
         }

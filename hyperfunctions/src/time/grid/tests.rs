@@ -128,7 +128,8 @@ impl Case {
         let (start, finish) = (self.middle - 2 * US_PER_DAY, self.middle + 2 * US_PER_DAY);
         let width = IntervalMonthDayNano::new(0, 0, us * 1000);
         let mut range = BucketRange::of_times(width, self.buckets.zone, false, start, finish).unwrap();
-        let expected: BTreeSet<i64> = self.starts.range(start..).map(|(_, of)| *of).filter(|of| *of < finish).collect();
+        let expected: BTreeSet<i64> =
+            self.starts.range(start..).map(|(_, of)| *of).filter(|time| *time < finish).collect();
         for start in expected {
             assert_eq!(range.current(), Some(start), "{:?}", self.bucketing);
             range.advance();

@@ -119,7 +119,9 @@ impl SimCluster {
         }
         for address in NODES.into_iter().chain(GATEWAYS) {
             self.start(address);
-            self.process(address).inspect(|process| process.resume()).inspect(|of| of.millisecond_us.set(1000));
+            self.process(address)
+                .inspect(|process| process.resume())
+                .inspect(|process| process.millisecond_us.set(1000));
         }
     }
 
@@ -151,7 +153,8 @@ impl SimCluster {
                 is_at_rest && replica.role() != ReplicaRole::Fenced && Some(replica.state().position) == last
             })
         };
-        let is_placed = set.in_sync.len() == set.wanted.len() && set.wanted.iter().all(|of| set.in_sync.contains(of));
+        let is_placed =
+            set.in_sync.len() == set.wanted.len() && set.wanted.iter().all(|node| set.in_sync.contains(node));
         let are_current = set.peers().chain([set.primary]).all(|node| self.node(node).is_some_and(is_current));
         is_placed && set.suspects.is_empty() && are_current && !self.catalog().dropped.contains(&id)
     }

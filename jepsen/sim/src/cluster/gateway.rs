@@ -12,7 +12,7 @@ use meridian_proto::{CatalogVersion, ChunkId, Lsn, NodeId, ProducerId, Rejection
 
 use super::meta::{CATALOG, SimCatalog, SimMember};
 use super::node::{SimNode, elsewhere};
-use super::plant::Plant;
+use super::plant::ClusterBug;
 use super::service::SimRoute;
 use super::store::SimRow;
 use super::{NODES, SimCluster};
@@ -83,12 +83,14 @@ impl SimGateway {
                 // No statement has begun without a timestamp, so nothing can be unknown (R25).
                 let fresh =
                     self.member.timestamp().await.map_err(|_| Rejection::Unavailable("no oracle".to_owned()))?;
-                self.cached.set(self.cluster().has(Plant::CachedTimestamp).then_some(fresh));
+                self.cached.set(self.cluster().has(ClusterBug::CachedTimestamp).then_some(fresh));
                 fresh
             }
         };
         assert!(timestamp >= told, "snapshot {timestamp} misses the acknowledged commit at {told}");
-        self.member.catch_up(if self.cluster().has(Plant::StaleView) { CatalogVersion(1) } else { version }).await?;
+        self.member
+            .catch_up(if self.cluster().has(ClusterBug::StaleView) { CatalogVersion(1) } else { version })
+            .await?;
         Ok(SimSnapshot { timestamp, view: self.member.view() })
     }
 
@@ -113,13 +115,13 @@ impl SimGateway {
     /// Reads one chunk at its primary (R28).
     pub async fn read(&self, at: &SimSnapshot, chunk: ChunkId) -> Result<Vec<SimRow>, Rejection> {
         let snapshot = at.timestamp;
-        if self.cluster().has(Plant::BackupServesReads)
-            && let Some(backup) = self.cluster().set_of(chunk).in_sync.last()
+        if self.cluster().has(ClusterBug::InSyncReplicaServesReads)
+            && let Some(replica) = self.cluster().set_of(chunk).in_sync.last()
         {
             let read = async move |node: Rc<SimNode>| {
                 node.scan(chunk, &ReaderView { snapshot, ..ReaderView::default() }, Lsn(0))
             };
-            return Ok(self.note_read(at, chunk, self.member.ask_node(*backup, read).await?));
+            return Ok(self.note_read(at, chunk, self.member.ask_node(*replica, read).await?));
         }
         let read = async move |node: Rc<SimNode>, route| {
             let (view, lsn) = node.begin_read(route, snapshot, None).await?;
@@ -176,8 +178,12 @@ impl SimGateway {
     pub async fn prove(&self, chunk: ChunkId) -> Result<(), Rejection> {
         assert!(self.snapshot().await?.view.is_enforcing(), "a constraint is enforced before it is proven");
         let drained = async move |node: Rc<SimNode>, route| {
-            node.serve(route, |of| {
-                if of.replica.state().intents.is_empty() { Ok(ReplicaReply::Done(())) } else { Err(elsewhere(chunk)) }
+            node.serve(route, |served| {
+                if served.replica.state().intents.is_empty() {
+                    Ok(ReplicaReply::Done(()))
+                } else {
+                    Err(elsewhere(chunk))
+                }
             })
             .await
         };

@@ -9,7 +9,7 @@ use meridian_proto::{ChunkId, Rejection, TransactionId, Ts};
 use super::meta::{CATALOG, SimCatalog, SimHeartbeat};
 use super::network::META;
 use super::node::{SimChunk, SimNode};
-use super::plant::Plant;
+use super::plant::ClusterBug;
 use super::service::SimRoute;
 
 const TICK_MS: u64 = 20;
@@ -64,7 +64,7 @@ impl SimNode {
                 node.follow_view();
                 // R15: the node may know a newer catalog than the one under which the order was made.
                 let holds = |chunk: &ChunkId| {
-                    is_unlisted(&node.member.view(), chunk) || node.cluster().has(Plant::LateCleanUpOrder)
+                    is_unlisted(&node.member.view(), chunk) || node.cluster().has(ClusterBug::LateCleanUpOrder)
                 };
                 for chunk in orders.into_iter().filter(holds) {
                     node.chunks.borrow_mut().remove(&chunk);
@@ -133,7 +133,7 @@ impl SimNode {
         let decisions = self
             .serve_as_record_chunk(route, |chunk| Ok(ReplicaReply::Done(chunk.replica.state().commit_records.clone())))
             .await?;
-        let verdicts = decisions.into_values().filter(|_| !self.cluster().has(Plant::DropRecordChunk));
+        let verdicts = decisions.into_values().filter(|_| !self.cluster().has(ClusterBug::DropRecordChunk));
         for CommitRecord { transaction, commit, participants } in verdicts {
             for participant in participants {
                 match self

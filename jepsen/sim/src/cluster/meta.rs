@@ -12,7 +12,7 @@ use meridian_proto::{CatalogVersion, ChunkId, Epoch, NodeId, Rejection, SchemaVe
 
 use super::SimCluster;
 use super::network::{META, SimProcess, pass, spawn};
-use super::plant::Plant;
+use super::plant::ClusterBug;
 use super::store::SimRow;
 
 /// The catalog's id as a commit record's chunk (R16). Its rows are the DDL of transactions.
@@ -159,7 +159,7 @@ impl SimCluster {
         // R1: no quorum confirms a deposed leader.
         if let Some(stale) = meta.deposed.take_if(|_| self.network.below(8) == 0) {
             return self
-                .has(Plant::UnconfirmedTimestamp)
+                .has(ClusterBug::UnconfirmedTimestamp)
                 .then_some(stale)
                 .ok_or(Rejection::Unavailable("deposed".into()));
         }
@@ -179,8 +179,8 @@ impl SimCluster {
             return;
         }
         self.meta.borrow_mut().incarnations.insert(node, incarnation);
-        let end = if end == LogEnd::Unreadable && self.has(Plant::RotTakenForTorn) { LogEnd::Whole } else { end };
-        if end != LogEnd::Whole || !self.has(Plant::RestartKeepsEpoch) {
+        let end = if end == LogEnd::Unreadable && self.has(ClusterBug::RotTakenForTorn) { LogEnd::Whole } else { end };
+        if end != LogEnd::Whole || !self.has(ClusterBug::RestartKeepsEpoch) {
             for chunk in self.catalog().chunks.keys() {
                 self.change_set(*chunk, |set| failover::restart(set, node, end));
             }

@@ -23,7 +23,7 @@ use meridian_proto::{
 use super::SimCluster;
 use super::meta::SimMember;
 use super::network::{META, pass};
-use super::plant::Plant;
+use super::plant::ClusterBug;
 use super::store::{SimManifest, SimRows, SimStorage};
 
 /// Limits so small that a run of two seconds meets all of them.
@@ -257,7 +257,7 @@ impl SimNode {
                 continue;
             }
             let set = set.clone();
-            if set.is_led_by(self.id) && !self.cluster().has(Plant::MaxReadZeroInOffice) {
+            if set.is_led_by(self.id) && !self.cluster().has(ClusterBug::MaxReadZeroAfterPromotion) {
                 self.spawn(async move |node| node.promote(id, &set, schema).await);
             } else {
                 self.configure(id, &set, schema, Ts(0));

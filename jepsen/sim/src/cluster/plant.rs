@@ -5,11 +5,11 @@ use meridian_engine::replica::planted::EngineBug;
 macro_rules! plants {
     ($($(#[$doc:meta])* $name:ident,)*) => {
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        pub enum Plant {
+        pub enum ClusterBug {
             $($(#[$doc])* $name,)*
         }
 
-        pub const PLANTS: &[Plant] = &[$(Plant::$name,)*];
+        pub const CLUSTER_BUGS: &[ClusterBug] = &[$(ClusterBug::$name,)*];
     };
 }
 
@@ -27,9 +27,9 @@ plants! {
     /// R3: a new primary does not wait for its in-sync replicas.
     ServeBeforeAligned,
     /// R3: a new primary does not ask the oracle.
-    MaxReadZeroInOffice,
+    MaxReadZeroAfterPromotion,
     /// R4: the commit timestamp ignores what the participants have served.
-    CommitBeforeLastStage,
+    CommitBeforeLastIntent,
     /// R4: another write is appended between a conflict check and its append.
     YieldBeforeAppend,
     /// R5: a reader does not wait for pending records.
@@ -61,7 +61,7 @@ plants! {
     /// R27: an unreadable end of a log counts as torn.
     RotTakenForTorn,
     /// R28: an in-sync replica answers a read without the primary.
-    BackupServesReads,
+    InSyncReplicaServesReads,
     /// R47: a commit record follows pending write intents of chunks that have other replicas.
     WalOrderAmongReplicas,
     /// R47: the outcomes are not appended with the commit record.
@@ -78,10 +78,10 @@ plants! {
     PointReadPassesTombstones,
 }
 
-impl Plant {
+impl ClusterBug {
     #[must_use]
     pub fn named(name: &str) -> Option<Self> {
-        PLANTS.iter().copied().find(|plant| format!("{plant:?}") == name)
+        CLUSTER_BUGS.iter().copied().find(|plant| format!("{plant:?}") == name)
     }
 
     /// Whether this build has the bug: those within the replica core need debug assertions.

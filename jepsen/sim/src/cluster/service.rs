@@ -13,7 +13,7 @@ use meridian_proto::{CatalogVersion, ChunkId, Epoch, Lsn, NodeId, Rejection, Tra
 
 use super::meta::{CATALOG, SimMember};
 use super::node::{SimChunk, SimLocks, SimNode, elsewhere};
-use super::plant::Plant;
+use super::plant::ClusterBug;
 use super::store::SimRow;
 
 /// Ticks without a renewal after which a transaction is aborted (R13).
@@ -114,7 +114,7 @@ impl SimNode {
         let write = ReplicaWrite { epoch: route.epoch, ..write };
         let lacks_outcomes =
             self.serve(route, |chunk| Ok(ReplicaReply::Done(chunk.replica.lacks_outcomes_for(&write)))).await?;
-        if lacks_outcomes && !self.cluster().has(Plant::OutcomeNotLogged) {
+        if lacks_outcomes && !self.cluster().has(ClusterBug::OutcomeNotLogged) {
             // R19: every replica must know the commits that the tombstone saw before it applies the tombstone.
             for (transaction, commit) in self.begin_read(route, write.snapshot, None).await?.0.resolved {
                 self.resolve(route, transaction, Some(commit)).await?;
@@ -132,10 +132,10 @@ impl SimNode {
         grant: Option<u64>,
     ) -> Result<ReplicaReply<WriteAnswer>, Rejection> {
         let is_lost = grant.is_some() && chunk.locks.grants.get(&write.transaction) != grant.as_ref();
-        if is_lost && chunk.replica.known(&write)?.is_none() && !self.cluster().has(Plant::LostLockIgnored) {
+        if is_lost && chunk.replica.known(&write)?.is_none() && !self.cluster().has(ClusterBug::LostLockIgnored) {
             return Err(Rejection::Conflict("the lock was lost".to_owned()));
         }
-        if self.cluster().has(Plant::ProofWithoutFence) {
+        if self.cluster().has(ClusterBug::ProofWithoutFence) {
             write.schema_version = chunk.replica.state().schema_version;
         }
         chunk.replica.write(&write, row.map(SimRow::added).unwrap_or_default())
@@ -189,10 +189,10 @@ impl SimNode {
         key: Option<u8>,
     ) -> Result<(ReaderView, Lsn), Rejection> {
         let cluster = self.cluster();
-        if cluster.has(Plant::QuestionByOldView) {
+        if cluster.has(ClusterBug::QuestionByOldView) {
             route.version = CatalogVersion(0);
         }
-        let skip = |step| if cluster.has(Plant::ReaderSkipsPending) { ReplicaReply::Done(()) } else { step };
+        let skip = |step| if cluster.has(ClusterBug::ReaderSkipsPending) { ReplicaReply::Done(()) } else { step };
         let is_relevant = |_: &Replica, id| key.is_none_or(|key| self.touches(id, route.chunk, key));
         self.serve(route, |chunk| chunk.replica.begin_scan(route.epoch, snapshot, is_relevant).map(skip)).await?;
         let list = |chunk: &mut SimChunk| {
@@ -200,12 +200,12 @@ impl SimNode {
         };
         let (intents, lsn) = self.serve(route, list).await?;
         let mut view = ReaderView { snapshot, ..ReaderView::default() };
-        for commit in intents.committed.into_iter().filter(|_| !cluster.has(Plant::DeferredOutcomeIgnored)) {
+        for commit in intents.committed.into_iter().filter(|_| !cluster.has(ClusterBug::DeferredOutcomeIgnored)) {
             cluster.count("reads of deferred outcomes");
             view.resolved.extend([commit]);
         }
         for (transaction, record_chunk) in
-            intents.in_doubt.into_iter().filter(|_| !cluster.has(Plant::ReaderAsksNobody))
+            intents.in_doubt.into_iter().filter(|_| !cluster.has(ClusterBug::ReaderAsksNobody))
         {
             // A dropped commit record's chunk may have resolved the listed intents since, so the read restarts.
             let answer = self
@@ -220,7 +220,7 @@ impl SimNode {
     /// Whether the transaction has added or deleted a row of the key so far, as a shard knows from its footprints.
     fn touches(&self, id: TransactionId, chunk: ChunkId, key: u8) -> bool {
         let (history, skips_deleted) =
-            (self.cluster().history.borrow(), self.cluster().has(Plant::PointReadPassesTombstones));
+            (self.cluster().history.borrow(), self.cluster().has(ClusterBug::PointReadPassesTombstones));
         let changes = history.changes.iter().filter(|change| (change.transaction, change.chunk) == (id, chunk));
         changes
             .flat_map(|change| [change.added, change.deleted.filter(|_| !skips_deleted)])

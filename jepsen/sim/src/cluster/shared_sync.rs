@@ -7,7 +7,7 @@ use meridian_engine::replica::{CommitDecision, DecideTransaction, ReplicaReply, 
 use meridian_proto::{Rejection, Ts};
 
 use super::node::{SimChunk, SimNode, elsewhere};
-use super::plant::Plant;
+use super::plant::ClusterBug;
 use super::service::SimRoute;
 use super::store::SimRow;
 
@@ -47,7 +47,7 @@ impl SimNode {
             if !others.is_empty() && !is_ordered {
                 return Err(declined());
             }
-            if !cluster.has(Plant::SharedSyncIgnoresReads) {
+            if !cluster.has(ClusterBug::SharedSyncIgnoresReads) {
                 decide.max_read = decide.max_read.max(max_read);
             }
         }
@@ -66,7 +66,7 @@ impl SimNode {
         };
         let (decided, outcomes) =
             (self.step(record_route.chunk, |_| Ok(decided)), join_all(others.iter().map(log_outcome)));
-        let (decided, outcomes) = match cluster.has(Plant::OutcomesAfterSharedSync) {
+        let (decided, outcomes) = match cluster.has(ClusterBug::OutcomesAfterSharedSync) {
             true => (Ok(decided.await?), outcomes.await),
             false => join(decided, outcomes).await,
         };

@@ -76,11 +76,16 @@ impl SimRow {
 impl SimRows {
     /// Applies the record that the replica has just acknowledged.
     pub fn apply(&mut self, replica: &Replica, record: &LogRecord) {
-        if let Some((lsn, tombstone)) = replica.state().tombstones.get(record.lsn).map(|of| (&record.lsn, of)) {
+        if let Some((lsn, tombstone)) =
+            replica.state().tombstones.get(record.lsn).map(|tombstone| (&record.lsn, tombstone))
+        {
             let is_named =
                 |row: SimRow| tombstone.rows.hashes.iter().flatten().any(|hash| *hash == u128::from(row.number));
             let was_seen = |of: &Version| tombstone.saw(RowOrigin::Intent(of.transaction, of.command, of.commit));
-            self.0.iter_mut().filter(|of| is_named(of.row) && was_seen(of)).for_each(|of| of.hits.push(*lsn));
+            self.0
+                .iter_mut()
+                .filter(|version| is_named(version.row) && was_seen(version))
+                .for_each(|version| version.hits.push(*lsn));
         }
         match (&record.body, record.body.outcome()) {
             (RecordBody::Rows(rows), _) => {
@@ -94,23 +99,25 @@ impl SimRows {
                 }));
             }
             (RecordBody::Undo { transaction, from }, _) => {
-                self.0.retain(|of| of.transaction != *transaction || of.command < *from)
+                self.0.retain(|version| version.transaction != *transaction || version.command < *from)
             }
-            (_, Some((id, None))) => self.0.retain(|of| of.transaction != id),
-            (_, Some((id, commit))) => {
-                self.0.iter_mut().filter(|of| of.transaction == id).for_each(|of| of.commit = commit)
-            }
+            (_, Some((id, None))) => self.0.retain(|version| version.transaction != id),
+            (_, Some((id, commit))) => self
+                .0
+                .iter_mut()
+                .filter(|version| version.transaction == id)
+                .for_each(|version| version.commit = commit),
             (_, None) => {}
         }
     }
 
     pub fn visible(&self, replica: &Replica, view: &ReaderView) -> Vec<SimRow> {
-        let hides = |hit: &Lsn| replica.state().tombstones.get(*hit).is_some_and(|of| of.is_seen(view));
+        let hides = |hit: &Lsn| replica.state().tombstones.get(*hit).is_some_and(|tombstone| tombstone.is_seen(view));
         let is_visible = |of: &&Version| {
             let outcome = of.commit.map_or(IntentOutcome::Undecided, IntentOutcome::Committed);
             view.sees_intent(of.transaction, of.command, outcome) && !of.hits.iter().any(hides)
         };
-        self.0.iter().filter(is_visible).map(|of| of.row).collect()
+        self.0.iter().filter(is_visible).map(|version| version.row).collect()
     }
 
     /// Removes the rows of all committed tombstones (R24).
@@ -118,7 +125,7 @@ impl SimRows {
         let committed = replica.state().tombstones.all().into_iter().filter_map(|(lsn, of)| Some((lsn, of.commit()?)));
         let purged: BTreeMap<Lsn, Ts> = committed.collect();
         replica.raise_gc_horizon(purged.values().max().copied().unwrap_or_default());
-        self.0.retain(|of| !of.hits.iter().any(|hit| purged.contains_key(hit)));
+        self.0.retain(|version| !version.hits.iter().any(|hit| purged.contains_key(hit)));
         replica.forget_tombstones(|lsn| purged.contains_key(&lsn));
     }
 }

@@ -13,7 +13,7 @@ use super::gateway::{SimGateway, SimSnapshot};
 use super::history::RequestedChange;
 use super::meta::CATALOG;
 use super::node::SimNode;
-use super::plant::Plant;
+use super::plant::ClusterBug;
 use super::service::SimRoute;
 use super::shared_sync::BufferedWrite;
 use super::store::SimRow;
@@ -76,7 +76,7 @@ impl SimTransaction {
         let row = Some(SimRow { number: cluster.serial() as u32, key: 0, is_violating: false });
         let change = RequestedChange { transaction: self.id, chunk: CATALOG, added: row, deleted: None };
         cluster.history.borrow_mut().changes.push(change);
-        if cluster.has(Plant::TwoCommitPoints) {
+        if cluster.has(ClusterBug::TwoCommitPoints) {
             drop(cluster.decide_in_catalog(self.gateway.next_identity(), row));
         } else {
             self.definition = row;
@@ -91,8 +91,8 @@ impl SimTransaction {
             let (transaction, from, batch_count) = (self.id, self.command, self.core.batches_of(chunk));
             self.gateway.cluster().history.borrow_mut().changes.retain(|change| change.added != added);
             let undo = async move |node: Rc<SimNode>, route: SimRoute| {
-                node.serve(route, |of| {
-                    of.replica.undo(&UndoCommands { chunk, epoch: route.epoch, transaction, from, batch_count })
+                node.serve(route, |served| {
+                    served.replica.undo(&UndoCommands { chunk, epoch: route.epoch, transaction, from, batch_count })
                 })
                 .await
             };
@@ -141,7 +141,7 @@ impl SimTransaction {
         let (cluster, chunk) = (self.gateway.cluster(), write.chunk);
         let send =
             |write: ReplicaWrite| async move |node: Rc<SimNode>, route| node.write(route, write, row, grant).await;
-        if self.only.is_some() && cluster.has(Plant::RepeatUnderNewIdentity) {
+        if self.only.is_some() && cluster.has(ClusterBug::RepeatUnderNewIdentity) {
             let answer = self.gateway.member.ask(chunk, send(write.clone())).await;
             if matches!(answer, Err(Rejection::OutcomeUnknown(_))) {
                 write.transaction = self.gateway.next_identity();
@@ -149,7 +149,7 @@ impl SimTransaction {
         }
         match self.gateway.call_with_retries(chunk, send(write)).await {
             Ok((Some(commit), _)) if self.only.is_some() => self.core.committed_at_once(commit),
-            Ok(_) if cluster.has(Plant::CommitBeforeLastStage) => self.core.note_acknowledged(Ts(0)),
+            Ok(_) if cluster.has(ClusterBug::CommitBeforeLastIntent) => self.core.note_acknowledged(Ts(0)),
             Ok((_, max_read)) => self.core.note_acknowledged(max_read),
             Err(rejection) => {
                 matches!(rejection, Rejection::Conflict(_)).then(|| cluster.count("conflicts"));
@@ -191,7 +191,7 @@ impl SimTransaction {
             self.resolve(self.core.participants().filter(|id| !is_told(id)), Some(commit)).await;
             return Ok(true);
         }
-        if gateway.cluster().has(Plant::LostCommitTakenForAborted) {
+        if gateway.cluster().has(ClusterBug::LostCommitTakenForAborted) {
             gateway.cluster().history.borrow_mut().decide(transaction, None);
             return Ok(false);
         }

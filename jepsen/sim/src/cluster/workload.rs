@@ -13,7 +13,7 @@ use super::gateway::SimGateway;
 use super::history::EventCounts;
 use super::meta::replicas;
 use super::network::{LinkFault, META, pass};
-use super::plant::Plant;
+use super::plant::ClusterBug;
 use super::transaction::SimStatement::{self, Delete, Insert, InsertAndUndo, Update, Upsert};
 use super::{GATEWAYS, NODES, SimCluster, play};
 
@@ -68,7 +68,7 @@ const KINDS: [Fault; 18] = [
 ];
 
 /// Runs one seed.
-pub fn run(seed: u64, plant: Option<Plant>) -> Result<EventCounts, String> {
+pub fn run(seed: u64, plant: Option<ClusterBug>) -> Result<EventCounts, String> {
     play(seed, plant, async |cluster| {
         let network = &cluster.network;
         network.noise.set(network.pick(&[0, 3, 10, 30]));
@@ -106,9 +106,14 @@ impl SimCluster {
                 self.start_clients(gateway);
             }
             Fault::Pause => {
-                during(ms, |is_on| process.iter().for_each(|of| if is_on { of.pause() } else { of.resume() })).await
+                during(ms, |is_on| {
+                    process.iter().for_each(|process| if is_on { process.pause() } else { process.resume() })
+                })
+                .await
             }
-            Fault::ClockDrift => process.iter().for_each(|of| of.millisecond_us.set(network.pick(&[300, 900, 3000]))),
+            Fault::ClockDrift => {
+                process.iter().for_each(|process| process.millisecond_us.set(network.pick(&[300, 900, 3000])))
+            }
             Fault::Isolation => during(ms, |is_on| if is_on { self.isolate(node) } else { network.mend_all() }).await,
             Fault::OneWay => self.break_links(&[link], network.pick(&[LinkFault::Cut, LinkFault::Slow(ms)]), ms).await,
             Fault::Flapping => {
@@ -146,9 +151,9 @@ impl SimCluster {
     fn lose_disk(&self, node: NodeId) {
         let catalog = self.catalog();
         let survives = |set: &ReplicaSet| {
-            set.in_sync
-                .iter()
-                .any(|of| *of != node && !set.suspects.contains(of) && self.disks[of].borrow().damage.is_none())
+            set.in_sync.iter().any(|replica| {
+                *replica != node && !set.suspects.contains(replica) && self.disks[replica].borrow().damage.is_none()
+            })
         };
         if catalog.chunks.values().all(survives) {
             self.count("lost disks");

@@ -103,10 +103,13 @@ impl ModelWorld {
         self.random_pause().await;
         let capture = primary.capture(chunk, epoch, snapshot, &resolved).await?;
         let (facts, schema) = (capture.facts(), backup.definition.schema());
-        if facts.schema_version > schema.version && schema.columns.iter().any(|of| !facts.columns.contains(&of.id)) {
+        if facts.schema_version > schema.version
+            && schema.columns.iter().any(|column| !facts.columns.contains(&column.id))
+        {
             return Err(Rejection::Snapshot { snapshot, reason: "a column was dropped since".to_owned() });
         }
-        let of_replica = earlier.filter(|of| (of.source.node, of.facts.arrived_at) == (node, facts.arrived_at));
+        let of_replica =
+            earlier.filter(|backup| (backup.source.node, backup.facts.arrived_at) == (node, facts.arrived_at));
         let mut files = Vec::new();
         self.random_pause().await;
         for (segment, file_bytes) in facts.segments.iter().copied() {

@@ -174,9 +174,9 @@ impl ModelWorld {
             let Some(counted) = counted else { return Ok(()) };
             (seen, read) = (counted, last);
         }
-        let mut twins = DuplicateRows::default();
-        twins.note_picked(&definition.hashes(&chosen));
-        let is_spared = twins.spared(&definition.hashes(&seen));
+        let mut duplicates = DuplicateRows::default();
+        duplicates.note_picked(&definition.hashes(&chosen));
+        let is_spared = duplicates.spared(&definition.hashes(&seen));
         let spared = is_spared.values().set_indices().map(|row| seen[row]).collect();
         let (mut tombstone, mut rows) =
             (batch(read, chosen, Vec::new()), ModelWriteBatch { spared, ..batch(last, Vec::new(), added) });

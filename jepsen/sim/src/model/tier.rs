@@ -71,7 +71,7 @@ impl ModelWorld {
             let needed = primary.needed_objects(chunk, self.epoch()).map_err(unexpected_rejection)?;
             tier.garbage
                 .borrow_mut()
-                .extend(listed.into_iter().filter(|of| !needed.contains(of)).map(|of| (chunk, of)));
+                .extend(listed.into_iter().filter(|object| !needed.contains(object)).map(|object| (chunk, object)));
             self.random_pause().await;
             for (chunk, segment) in tier.garbage.take() {
                 tier.objects.delete(chunk, segment);

@@ -36,7 +36,7 @@ pub(super) struct NotificationFeed {
 enum Progress {
     /// The number of the next notification.
     At(u64),
-    /// The process has stopped in order, and its whole log was read.
+    /// The process has stopped cleanly, and its whole log was read.
     Ended,
     /// The process counted as dead before any session listened.
     Dead,

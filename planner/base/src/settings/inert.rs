@@ -58,7 +58,7 @@ pub(super) static INERT: &[Definition] = definitions! {
         "Most relations that PostgreSQL merges from subqueries into one join problem.";
     "geqo" = "on", SettingType::Bool, false, "PostgreSQL's randomized search for a join order.";
     "geqo_threshold" = "12", integer(2, INTEGER_MAX, Unit::None), false,
-        "Number of relations from which PostgreSQL uses that search.";
+        "Number of relations from which PostgreSQL uses its randomized join search.";
     "hash_mem_multiplier" = "2", SettingType::Real { min: 1.0, max: 1000.0 }, false,
         "Factor on work_mem for PostgreSQL's hash tables.";
     "jit" = "off", SettingType::Bool, false, "PostgreSQL's compilation of expressions to machine code.";
@@ -106,7 +106,7 @@ pub(super) static INERT: &[Definition] = definitions! {
     "temp_buffers" = "1024", integer(100, INTEGER_MAX, Unit::None), false,
         "Cache of a PostgreSQL session for its temporary tables.";
     "temp_tablespaces" = "", SettingType::Text, false, "Where PostgreSQL would store temporary data.";
-    "transaction_deferrable" = "off", SettingType::Bool, false, "Whether to defer a read-only serializable transaction.";
+    "transaction_deferrable" = "off", SettingType::Bool, false, "DEFERRABLE, which only SERIALIZABLE would use.";
     "vacuum_cost_delay" = "0", SettingType::Real { min: 0.0, max: 100.0 }, false, "Pause that throttles PostgreSQL's VACUUM.";
     "work_mem" = "4096", integer(64, INTEGER_MAX, Unit::KiB), false,
         "Memory for one sort or hash table in PostgreSQL; statements share a pool here.";

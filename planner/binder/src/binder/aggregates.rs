@@ -162,7 +162,7 @@ impl Binder<'_> {
             }
         }
         let all = &mut level.query.aggregates;
-        let is_volatile = aggregate.expressions().any(|of| of.volatility() >= Volatility::Volatile);
+        let is_volatile = aggregate.expressions().any(|expr| expr.volatility() >= Volatility::Volatile);
         let index = if is_volatile {
             all.push(aggregate);
             all.len() - 1

@@ -82,7 +82,9 @@ impl Binder<'_> {
             _ => self.catalog.routines(name)?,
         };
         let mut is_ambiguous = false;
-        let lenient = [all, routines.as_slice()].into_iter().map(|of| choose(of, &arguments, CastLeniency::Lenient));
+        let lenient = [all, routines.as_slice()]
+            .into_iter()
+            .map(|overloads| choose(overloads, &arguments, CastLeniency::Lenient));
         for choice in [choose(&routines, &arguments, CastLeniency::Strict), built_in].into_iter().chain(lenient) {
             match choice {
                 OverloadChoice::One(candidate, mut instance) => {
@@ -161,10 +163,9 @@ impl Binder<'_> {
         arguments: &OverloadArguments,
     ) -> Option<(OverloadCandidate<'f>, ResolvedSignature)> {
         let takes_disguised = |function: &FunctionOverload| {
-            function
-                .parameters
-                .iter()
-                .any(|of| matches!(of.of, TypePattern::Exact(ExprType::Jsonb | ExprType::Json | ExprType::Packed(_))))
+            function.parameters.iter().any(|parameter| {
+                matches!(parameter.of, TypePattern::Exact(ExprType::Jsonb | ExprType::Json | ExprType::Packed(_)))
+            })
         };
         all.iter().filter(|function| function.result != TypePattern::Derived).find_map(|function| {
             let candidate = OverloadCandidate::new(function, arguments)?;
@@ -247,8 +248,10 @@ impl Binder<'_> {
         }
         // The length of a char(n) tells how far its value is padded, so it must reach the result.
         let is_padded = |of: &ExprType| *of.innermost() == ExprType::Char;
-        let typmod =
-            arguments.iter().find(|value| is_padded(&value.of) && is_padded(&instance.result)).and_then(|of| of.typmod);
+        let typmod = arguments
+            .iter()
+            .find(|value| is_padded(&value.of) && is_padded(&instance.result))
+            .and_then(|value| value.typmod);
         let body = self.body_of(&function, &arguments, &instance.result)?;
         Ok(BoundExpr {
             typmod,

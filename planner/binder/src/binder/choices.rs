@@ -18,7 +18,8 @@ impl Binder<'_> {
         otherwise: Option<&ast::Expr>,
     ) -> Result<BoundExpr> {
         let mut case = self.conditionally("CASE", |binder| {
-            let operand = operand.map(|operand| binder.expr(operand).and_then(|of| binder.known(of))).transpose()?;
+            let operand =
+                operand.map(|operand| binder.expr(operand).and_then(|operand| binder.known(operand))).transpose()?;
             let branch = |ast::CaseWhen { condition, result }: &ast::CaseWhen| {
                 Ok((binder.expr(condition)?, binder.expr(result)?))
             };
@@ -40,9 +41,11 @@ impl Binder<'_> {
         if let Some(operand) = &operand {
             let types = case.branches.iter().map(|(value, _)| compared_as("=", operand, value));
             let types = types.collect::<Result<Vec<_>>>()?;
-            let are_alike =
-                types.iter().all(|of| *of == types[0]) || types.iter().all(ExprType::is_integer) || !may_copy(operand);
-            shared = common_type(&types).ok().filter(|of| are_alike && !matches!(of, ExprType::Record(_)));
+            let are_alike = types.iter().all(|expr_type| *expr_type == types[0])
+                || types.iter().all(ExprType::is_integer)
+                || !may_copy(operand);
+            shared =
+                common_type(&types).ok().filter(|expr_type| are_alike && !matches!(expr_type, ExprType::Record(_)));
         }
         for (when, _) in &mut case.branches {
             let value = std::mem::replace(when, super::literals::null());

@@ -136,7 +136,7 @@ impl Binder<'_> {
     ) -> Result<BoundField> {
         let types = || values.iter().map(|value| &value.of);
         if common_type(types()).is_err()
-            && let Ok(other) = common_type(types().filter(|of| !of.is_string()))
+            && let Ok(other) = common_type(types().filter(|expr_type| !expr_type.is_string()))
             && !matches!(other.category(), TypeCategory::Array | TypeCategory::Composite)
         {
             let is_spelled = matches!(other, ExprType::Jsonb | ExprType::Json)
@@ -227,7 +227,7 @@ fn no_cast(value: &BoundExpr, to: &ExprType) -> SqlError {
 
 fn has_unknown(of: &ExprType) -> bool {
     *of == ExprType::Unknown
-        || matches!(of, ExprType::Record(record) if record.fields.iter().any(|of| has_unknown(&of.of)))
+        || matches!(of, ExprType::Record(record) if record.fields.iter().any(|field| has_unknown(&field.of)))
 }
 
 fn known_field(field: &BoundField) -> BoundField {

@@ -132,7 +132,7 @@ impl Binder<'_> {
             items.into_iter().partition(|item| is_shared || !item.reads_level(0));
         let common = common_type([&value].into_iter().chain(&fixed).map(|item| &item.of)).ok();
         let mut terms = Vec::new();
-        match common.filter(|of| fixed.len() > 1 && !matches!(of, ExprType::Record(_))) {
+        match common.filter(|expr_type| fixed.len() > 1 && !matches!(expr_type, ExprType::Record(_))) {
             Some(common) => {
                 let sample =
                     BoundExpr { place: fixed[0].place, ..BoundExpr::new(ExprKind::Literal(None), common.clone()) };

@@ -16,7 +16,8 @@ use sqlparser::ast;
 use super::{Binder, ClauseKind, QueryParameters, QueryPurpose, SuppliedRelation};
 use crate::Result;
 use crate::registry::{
-    FunctionImpl, FunctionKind, FunctionOverload, MissingArgument, OverloadParameter, Special, TypePattern, Volatility,
+    FunctionImpl, FunctionKind, FunctionOverload, MissingArgument, OverloadParameter, SpecialFunction, TypePattern,
+    Volatility,
 };
 use crate::tree::{BoundExpr, ExprKind, RelationSource, ResolvedCall};
 use crate::types::{BoundField, DomainPathStep, DomainType};
@@ -113,7 +114,7 @@ impl Binder<'_> {
 
     /// The OID of the domain that `pg_typeof` names: that of a cast, a variable or a table's column.
     pub(super) fn domain_of(&self, function: &FunctionOverload, arguments: &[BoundExpr]) -> Option<ScalarValue> {
-        let oid = match &arguments.first().filter(|_| function.special() == Some(Special::TypeOf))?.node {
+        let oid = match &arguments.first().filter(|_| function.special() == Some(SpecialFunction::TypeOf))?.node {
             _ if let Some(variable) = self.parameter_of(&arguments[0]) => variable.domain_oid?,
             ExprKind::Call(call) if let FunctionImpl::Domain(domain) = &call.function.implementation => {
                 match domain.path.as_slice() {

@@ -32,7 +32,11 @@ impl Binder<'_> {
     ) -> Result<usize> {
         let plain: Option<Vec<_>> = args
             .iter()
-            .map(|of| if let (None, Ok(value)) = super::calls::named(of) { Some(value.clone()) } else { None })
+            .map(
+                |argument| {
+                    if let (None, Ok(value)) = super::calls::named(argument) { Some(value.clone()) } else { None }
+                },
+            )
             .collect();
         if let Some(arrays) = plain.filter(|all| all.len() > 1 && keyword_of(name).is_some_and(|word| word == "unnest"))
         {
@@ -125,7 +129,7 @@ impl Binder<'_> {
         let defined =
             alias.iter().flat_map(|alias| &alias.columns).filter_map(|ast::TableAliasColumnDef { name, data_type }| {
                 let of = self.type_name(data_type.as_ref()?);
-                Some(of.map(|of| BoundField { name: identifier(name), ..of }))
+                Some(of.map(|expr_type| BoundField { name: identifier(name), ..expr_type }))
             });
         let fields = defined.collect::<Result<Vec<_>>>()?;
         if matches!(&call.of, ExprType::Record(record) if record.fields.is_empty()) {

@@ -87,8 +87,8 @@ impl Binder<'_> {
                 let items: Vec<_> = list
                     .args
                     .iter()
-                    .filter_map(|of| super::calls::named(of).1.ok())
-                    .map(|of| vec![of.clone()])
+                    .filter_map(|argument| super::calls::named(argument).1.ok())
+                    .map(|argument| vec![argument.clone()])
                     .collect();
                 if (items.len() < list.args.len() || has_aggregate_clause(call)) && !self.may_be_legacy() {
                     return Err(syntax(format!("syntax error in {call}")));

@@ -154,7 +154,7 @@ impl Binder<'_> {
             (_, ExprType::Record(any), ExprType::Record(_)) if any.fields.is_empty() && any.name.is_none() => Ok(value),
             // Arrow's cast would take the bytes of a value as they are.
             (ast::CastKind::TryCast | ast::CastKind::SafeCast, ..)
-                if [&to.of, &value.of].iter().any(|of| needs_type(&of.sql_type(None))) =>
+                if [&to.of, &value.of].iter().any(|expr_type| needs_type(&expr_type.sql_type(None))) =>
             {
                 Err(SqlError::unsupported(format!("TRY_CAST from {} to {} is not supported", value.of, to.of)))
             }

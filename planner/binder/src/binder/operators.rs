@@ -108,7 +108,8 @@ impl Binder<'_> {
     pub(super) fn names_relation(&self, symbol: &str, oid: &BoundExpr, other: &ExprType) -> bool {
         let is_of_pg_class = |column: &ColumnRef| {
             let level = self.levels.iter().rev().nth(column.up);
-            let source = level.and_then(|level| level.query.relations.get(column.relation)).map(|of| &of.source);
+            let source =
+                level.and_then(|level| level.query.relations.get(column.relation)).map(|relation| &relation.source);
             let is_pg_class =
                 |name: &QualifiedName| name.schema.as_deref() == Some("pg_catalog") && name.name == "pg_class";
             column.position == 0

@@ -54,7 +54,7 @@ impl Binder<'_> {
             }
         }
         let mut condition =
-            |written: &Option<ast::Expr>, clause| written.as_ref().map(|of| self.condition(of, clause)).transpose();
+            |written: &Option<ast::Expr>, clause| written.as_ref().map(|expr| self.condition(expr, clause)).transpose();
         let (rows, having) = (condition(selection, ClauseKind::Where)?, condition(having, ClauseKind::Having)?);
         let qualify = condition(qualify, ClauseKind::Qualify)?;
         let query = &mut self.level().query;
@@ -75,7 +75,7 @@ impl Binder<'_> {
             SelectItem::ExprWithAlias { expr, alias } => Ok(vec![(identifier(alias), self.expr(expr)?)]),
             SelectItem::QualifiedWildcard(Qualified::ObjectName(name), _) => self.wildcard(name),
             SelectItem::QualifiedWildcard(Qualified::Expr(record), _) => {
-                self.expr(record).and_then(|of| self.fields(&of))
+                self.expr(record).and_then(|record| self.fields(&record))
             }
             SelectItem::Wildcard(options) => {
                 let (place, items) = (place_of(options.wildcard_token.0.span), &self.level().items);

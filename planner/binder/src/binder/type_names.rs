@@ -26,9 +26,12 @@ impl Binder<'_> {
         if self.domain_named(name).is_some() {
             return Err(SqlError::unsupported(format!("domain {name} is not supported in the columns of functions")));
         }
-        let built_in = sql_type(name).and_then(|of| {
-            let (of, typmod) = ExprType::of_sql(&of);
-            Ok(BoundField { typmod: modifier(name)?.map(Typmod::Modifier).or(typmod), ..BoundField::new("", of) })
+        let built_in = sql_type(name).and_then(|sql_type| {
+            let (expr_type, typmod) = ExprType::of_sql(&sql_type);
+            Ok(BoundField {
+                typmod: modifier(name)?.map(Typmod::Modifier).or(typmod),
+                ..BoundField::new("", expr_type)
+            })
         });
         let DataType::Custom(written, arguments) = name else { return built_in };
         let name = object_name(written)?;
@@ -41,7 +44,7 @@ impl Binder<'_> {
                 self.catalog
                     .user_type(&name)
                     .or_else(|| SummaryType::find(name.schema.as_deref(), &name.name).map(ExprType::Summary))
-                    .map(|of| BoundField::new("", of))
+                    .map(|expr_type| BoundField::new("", expr_type))
                     .ok_or_else(|| missing_type(&written.to_string()).unwrap_or(error).at(place_of_name(written)))
             }),
         }

@@ -43,7 +43,12 @@ impl<'a> Printer<'a> {
             if call.function.array_parameter() == Some(*place) {
                 return format!("VARIADIC {}", self.expr(value));
             }
-            let name = call.function.parameters.get(*place).and_then(|of| of.name.as_ref()).filter(|_| *place > index);
+            let name = call
+                .function
+                .parameters
+                .get(*place)
+                .and_then(|parameter| parameter.name.as_ref())
+                .filter(|_| *place > index);
             name.map(|name| format!("{} => ", quote_identifier(name))).unwrap_or_default() + &self.expr(value)
         };
         values.iter().zip(&call.places).enumerate().map(argument).collect::<Vec<_>>().join(", ")

@@ -181,8 +181,9 @@ fn type_name(value: &BoundExpr) -> Option<String> {
 fn unwidened(value: &BoundExpr) -> &BoundExpr {
     let ExprKind::Cast(inner, CastContext::Implicit) = &value.node else { return value };
     let (from, to) = (&inner.of, &value.of);
-    let are_times =
-        [from, to].iter().all(|of| matches!(of, ExprType::Date | ExprType::Timestamp | ExprType::Timestamptz));
+    let are_times = [from, to]
+        .iter()
+        .all(|expr_type| matches!(expr_type, ExprType::Date | ExprType::Timestamp | ExprType::Timestamptz));
     if (from.is_integer() && to.is_integer()) || (from.is_float() && to.is_float()) || are_times {
         inner
     } else {

@@ -72,7 +72,9 @@ impl<'a> Printer<'a> {
     /// Like [`Self::own_names`], after a column is renamed.
     fn new_names(&self, source: &RelationSource) -> Vec<String> {
         let naming = self.naming.filter(|naming| stored_name(source) == Some(naming.relation));
-        let renamed = |name: String| naming.filter(|of| of.from == Some(&name)).map_or(name, |of| of.to.to_owned());
+        let renamed = |name: String| {
+            naming.filter(|naming| naming.from == Some(&name)).map_or(name, |naming| naming.to.to_owned())
+        };
         self.own_names(source).into_iter().map(renamed).collect()
     }
 
@@ -92,8 +94,9 @@ impl<'a> Printer<'a> {
     pub(super) fn field(&mut self, record: &BoundRecord, position: usize) -> String {
         let name = &record.fields[position].name;
         self.used.extend(record.name.clone().map(|relation| (relation, name.clone())));
-        let naming = self.naming.filter(|of| record.name.as_ref() == Some(of.relation) && of.from == Some(name));
-        naming.map_or(name.as_str(), |of| of.to).to_owned()
+        let naming =
+            self.naming.filter(|naming| record.name.as_ref() == Some(naming.relation) && naming.from == Some(name));
+        naming.map_or(name.as_str(), |naming| naming.to).to_owned()
     }
 
     pub(super) fn locks(&self, query: &BoundQuery) -> String {

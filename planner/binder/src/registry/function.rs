@@ -140,7 +140,7 @@ pub enum FunctionImpl {
     /// A query over `$1`, `$2` and so on.
     Query(&'static str),
     Compare(ComparisonOp),
-    Special(Special),
+    Special(SpecialFunction),
     Routine(OpaqueHandle),
     /// The check of a value that is cast to a domain.
     Domain(Arc<DomainType>),
@@ -160,11 +160,11 @@ macro_rules! specials {
     ($($name:ident)*) => {
         /// A function whose plan depends on how its arguments are held.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        pub enum Special {
+        pub enum SpecialFunction {
             $($name),*
         }
 
-        impl Special {
+        impl SpecialFunction {
             pub(super) fn parse(name: &str) -> Option<Self> {
                 match name {
                     $(stringify!($name) => Some(Self::$name),)*
@@ -287,7 +287,7 @@ impl FunctionOverload {
     }
 
     #[must_use]
-    pub fn special(&self) -> Option<Special> {
+    pub fn special(&self) -> Option<SpecialFunction> {
         if let FunctionImpl::Special(special) = self.implementation { Some(special) } else { None }
     }
 }
@@ -339,7 +339,9 @@ impl ComparisonOp {
 
     #[must_use]
     pub fn parse(symbol: &str) -> Option<Self> {
-        [Self::Eq, Self::NotEq, Self::Lt, Self::LtEq, Self::Gt, Self::GtEq].into_iter().find(|of| of.symbol() == symbol)
+        [Self::Eq, Self::NotEq, Self::Lt, Self::LtEq, Self::Gt, Self::GtEq]
+            .into_iter()
+            .find(|operator| operator.symbol() == symbol)
     }
 
     /// Whether the comparison needs the order of values, and not only their equality.

@@ -12,7 +12,7 @@
 //! - `for T in ...` repeats the line with each type for `T`. There may be a second variable.
 //! - The flags are `stable`, `volatile`, `effects`, `aggregate`, `ordered`, `window`, `procedure` and `extension`.
 //! - After ` = ` stands a kernel's name, `zoned name`, `textual name`, `keyed name`, `sql ...`, `query ...`, `compare`,
-//!   or `@Special`. Without it the kernel has the first name of the head; `*` is each name itself. The kernel of a set
+//!   or `@Variant`. Without it the kernel has the first name of the head; `*` is each name itself. The kernel of a set
 //!   returns an array, and a set of rows may have one kernel for each column. `session` is a function that the
 //!   session runs, as it does the routines of users.
 //!
@@ -25,7 +25,7 @@ use meridian_planner_base::summary_types::SummaryType;
 use meridian_proto::SqlType;
 
 use super::function::{
-    ComparisonOp, FunctionImpl, FunctionKind, FunctionOverload, MissingArgument, OverloadParameter, Special,
+    ComparisonOp, FunctionImpl, FunctionKind, FunctionOverload, MissingArgument, OverloadParameter, SpecialFunction,
     TypePattern, Volatility,
 };
 use crate::types::{BoundField, ExprType};
@@ -68,7 +68,10 @@ impl Overload {
         for clause in clauses {
             let (variable, types) = clause.split_once(" in ")?;
             let with_each = |known: &Vec<_>| {
-                types.split(' ').map(|of| [known.as_slice(), &[(variable, of)]].concat()).collect::<Vec<_>>()
+                types
+                    .split(' ')
+                    .map(|type_name| [known.as_slice(), &[(variable, type_name)]].concat())
+                    .collect::<Vec<_>>()
             };
             bindings = bindings.iter().flat_map(with_each).collect();
         }
@@ -134,7 +137,7 @@ fn implementation(text: &'static str, name: &'static str) -> Option<FunctionImpl
         None if text == "session" => FunctionImpl::Routine(Arc::new(())),
         None if text == "compare" => FunctionImpl::Compare(ComparisonOp::parse(name)?),
         None => match text.strip_prefix('@') {
-            Some(special) => FunctionImpl::Special(Special::parse(special)?),
+            Some(special) => FunctionImpl::Special(SpecialFunction::parse(special)?),
             None => FunctionImpl::Kernel(named(text)),
         },
     })
@@ -185,5 +188,5 @@ fn exact(text: &str, binding: &[(&str, &str)]) -> Option<ExprType> {
     let text = binding.iter().find(|(variable, _)| *variable == text).map_or(text, |(_, of)| of);
     let named =
         CatalogType::parse(text).map(ExprType::Catalog).or_else(|| SummaryType::parse(text).map(ExprType::Summary));
-    named.or_else(|| SqlType::parse(text).map(|of| ExprType::of_sql(&of).0))
+    named.or_else(|| SqlType::parse(text).map(|sql_type| ExprType::of_sql(&sql_type).0))
 }

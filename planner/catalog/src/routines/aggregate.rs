@@ -47,7 +47,9 @@ impl StatementCatalog {
         }
         let result = functions.get(1).map(|(_, result)| self.stored_type_name(&name_of(result))).transpose()?;
         routine.returns = Some(result.unwrap_or_else(|| options.state_type.clone()));
-        for (name, (function, _)) in routine.aggregate.iter_mut().flat_map(|of| of.functions_mut()).zip(&functions) {
+        for (name, (function, _)) in
+            routine.aggregate.iter_mut().flat_map(|aggregate| aggregate.functions_mut()).zip(&functions)
+        {
             name.schema = Some(function.schema.clone().unwrap_or_else(|| "pg_catalog".to_owned()));
         }
         Ok(())
@@ -63,9 +65,11 @@ impl StatementCatalog {
     pub fn aggregates_calling(&self, oid: u32) -> Vec<Arc<SchemaObject>> {
         let mut objects = self.objects();
         objects.retain(
-            |of| matches!(&of.kind, ObjectKind::Routine(stored) if RoutineDefinition::is_aggregate(&stored.definition)),
+            |object| matches!(&object.kind, ObjectKind::Routine(stored) if RoutineDefinition::is_aggregate(&stored.definition)),
         );
-        objects.retain(|of| definition_of(of).is_ok_and(|routine| self.support_oids(&routine).contains(&Some(oid))));
+        objects.retain(|object| {
+            definition_of(object).is_ok_and(|routine| self.support_oids(&routine).contains(&Some(oid)))
+        });
         objects
     }
 
@@ -85,7 +89,8 @@ impl StatementCatalog {
 
     fn support_function(&self, name: &QualifiedName, given: &[types::ExprType]) -> Result<SupportFunction, SqlError> {
         let enums = self.enums();
-        let own: Vec<_> = self.callees(name, false)?.into_iter().map(|of| Arc::new(described(of, &enums))).collect();
+        let own: Vec<_> =
+            self.callees(name, false)?.into_iter().map(|callee| Arc::new(described(callee, &enums))).collect();
         let may_be_built_in = name.schema.as_deref().is_none_or(|schema| schema == "pg_catalog");
         let built_in = if may_be_built_in { registry::find(&name.name) } else { &[] };
         let order = if registry::yields(&name.name) { [&own[..], built_in] } else { [built_in, &own[..]] };

@@ -127,7 +127,9 @@ impl DatumType {
     }
 
     pub fn of_field(field: &Field, enums: &EnumTypes) -> Result<Self, SqlError> {
-        if let Some(of) = CatalogType::of_field(field).filter(|of| of.is_named() || *of == CatalogType::Oid) {
+        if let Some(of) = CatalogType::of_field(field)
+            .filter(|catalog_type| catalog_type.is_named() || *catalog_type == CatalogType::Oid)
+        {
             return Ok(Self::named(of.name()));
         }
         if let Some(of) = SummaryType::of_field(field) {
@@ -166,7 +168,7 @@ impl DatumType {
 
     /// Whether an assignment to a type needs SQL's cast, since the value's text would give another result.
     pub fn is_assigned_by_cast(&self, to: &Self) -> bool {
-        let [from, wanted] = [self, to].map(|of| types::ExprType::of_sql(&of.sql).0);
+        let [from, wanted] = [self, to].map(|datum_type| types::ExprType::of_sql(&datum_type.sql).0);
         // A cast would truncate a string that an assignment must reject.
         let is_cast = |of: &types::ExprType| !of.innermost().is_string() && of.innermost().composite().is_none();
         let has_cast = context_of(&from, &wanted).is_some_and(|first| first <= CastContext::Assignment);

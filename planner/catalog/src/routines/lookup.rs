@@ -57,7 +57,7 @@ impl StatementCatalog {
             for object in self.overlay.objects_of(&self.view) {
                 if object.namespace == namespace
                     && is_routine(object, &name.name)
-                    && found.iter().all(|of| of.name != object.name)
+                    && found.iter().all(|other| other.name != object.name)
                 {
                     found.push(Arc::clone(object));
                 }
@@ -73,7 +73,8 @@ impl StatementCatalog {
             let types = types.iter().map(|name| self.stored_type_name(name)).collect::<Result<Vec<_>, _>>()?;
             shown = format!("{}({})", quote_identifier(&named.name.name), types.join(","));
             // Released versions stored json as jsonb.
-            let older = types.iter().map(|of| if of == "json" { "jsonb" } else { of }).collect::<Vec<_>>();
+            let older =
+                types.iter().map(|type_name| if type_name == "json" { "jsonb" } else { type_name }).collect::<Vec<_>>();
             let older = format!("{}({})", quote_identifier(&named.name.name), older.join(","));
             let wanted = if found.iter().any(|object| object.name == shown) { &shown } else { &older };
             found.retain(|object| object.name == *wanted);
@@ -241,8 +242,9 @@ impl StatementCatalog {
             }
             let named = element.clone().or_else(|| QualifiedName::parse(text).ok());
             if let Some(name) = named
-                && let Some(object) =
-                    self.object(&name).filter(|of| matches!(of.kind, ObjectKind::Domain(_) | ObjectKind::Composite(_)))
+                && let Some(object) = self
+                    .object(&name)
+                    .filter(|object| matches!(object.kind, ObjectKind::Domain(_) | ObjectKind::Composite(_)))
             {
                 return self.declared_by_users(&object, &name, element.is_some()).map(DeclarationType::Value);
             }
@@ -295,8 +297,9 @@ impl StatementCatalog {
 
     fn type_of_field(&self, field: &Field, enums: &EnumTypes) -> Result<DatumType, SqlError> {
         let held = DatumType::of_field(field, enums)?;
-        let composite = TypeModifier::of_field(field).and_then(|of| self.composite(of.type_oid()? & !ARRAY_OID_BIT));
-        Ok(composite.map(|of| held.sql.with_record(of).into()).unwrap_or(held))
+        let composite =
+            TypeModifier::of_field(field).and_then(|modifier| self.composite(modifier.type_oid()? & !ARRAY_OID_BIT));
+        Ok(composite.map(|record| held.sql.with_record(record).into()).unwrap_or(held))
     }
 
     fn declared_like(&self, name: &str, kind: &str) -> Result<DeclarationType, SqlError> {
@@ -336,7 +339,7 @@ impl StatementCatalog {
 
     pub fn fields_of_relation(&self, name: &QualifiedName) -> Result<DatumFields, SqlError> {
         if let Some(fields) =
-            self.object(name).and_then(|of| DatumType::from(SqlType::Record(self.composite(of.oid)?)).fields())
+            self.object(name).and_then(|object| DatumType::from(SqlType::Record(self.composite(object.oid)?)).fields())
         {
             return Ok(fields);
         }

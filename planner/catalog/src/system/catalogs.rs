@@ -41,7 +41,9 @@ pub(super) fn rows(catalog: &StatementCatalog, relation: &str) -> Option<Vec<Nam
             let composites = enums::composites(catalog);
             of_statement(catalog).iter().flat_map(|relation| attributes(relation, &composites)).collect()
         }
-        "pg_attrdef" => of_statement(catalog).into_iter().flat_map(|of| defaults(&of.respelled(catalog))).collect(),
+        "pg_attrdef" => {
+            of_statement(catalog).into_iter().flat_map(|relation| defaults(&relation.respelled(catalog))).collect()
+        }
         "pg_namespace" => schemas(catalog).iter().map(|schema| namespace(catalog, schema)).collect(),
         "pg_extension" => extensions::installed(catalog),
         "pg_description" => extensions::comments(catalog).map(comment).chain(comments::rows(catalog)).collect(),

@@ -26,7 +26,7 @@ pub(super) fn rows(catalog: &StatementCatalog) -> Vec<NamedRow> {
             None if column.0 != 0
                 && let Some(composite) = attributes(catalog, oid) =>
             {
-                composite.iter().position(|of| of.id == column)? as i64 + 1
+                composite.iter().position(|attribute| attribute.id == column)? as i64 + 1
             }
             None => column.0.into(),
         };

@@ -42,7 +42,7 @@ pub(super) async fn read(definition: &SystemRelation, catalog: StatementCatalog)
         None => Vec::new(),
     };
     let row = |database: &Database| {
-        database_row(database, &nodes, sessions.iter().filter(|of| of.database == database.id.wire()).count())
+        database_row(database, &nodes, sessions.iter().filter(|session| session.database == database.id.wire()).count())
     };
     batch(definition, &catalog.view.databases().map(|database| row(database)).collect::<Vec<_>>())
 }
@@ -64,10 +64,10 @@ fn archiver_row(catalog: &StatementCatalog) -> NamedRow {
 }
 
 fn database_row(database: &Database, nodes: &[UsageResponse], session_count: usize) -> NamedRow {
-    let rows = TableUsage::sum(nodes.iter().flat_map(tables_of).filter(|of| of.database == database.id.0));
+    let rows = TableUsage::sum(nodes.iter().flat_map(tables_of).filter(|counts| counts.database == database.id.0));
     let mut sum = DatabaseUsage::default();
     let counts = nodes.iter().flat_map(|node| &node.gateway).flat_map(|gateway| &gateway.databases);
-    counts.filter(|of| of.database == database.id.0).for_each(|more| sum.add(more));
+    counts.filter(|counts| counts.database == database.id.0).for_each(|more| sum.add(more));
     let mut row = numbers([
         ("numbackends", session_count as u64),
         ("xact_commit", sum.commits),
@@ -94,7 +94,8 @@ async fn table_rows(catalog: &StatementCatalog, nodes: &[UsageResponse], has_cat
     let sizes = row_counts(catalog).await;
     let own = of_statement(catalog);
     let relations = built_in().iter().filter(|_| has_catalogs).chain(&own);
-    let tables = relations.filter(|of| matches!(of.kind, RelationKind::Table | RelationKind::Materialized { .. }));
+    let tables =
+        relations.filter(|relation| matches!(relation.kind, RelationKind::Table | RelationKind::Materialized { .. }));
     let rows = tables.map(|table| {
         let sum = sums.get(&table.oid).copied().unwrap_or_default();
         let mut row = counted(table);

@@ -110,7 +110,7 @@ fn of_views(objects: &StatementObjects) -> Vec<NamedRow> {
 
 /// The relations that a view reads.
 pub(super) fn read_by(objects: &StatementObjects, view: &View) -> BTreeSet<u32> {
-    let mut used: BTreeSet<u32> = view.continuous.iter().map(|of| of.materialization.0).collect();
+    let mut used: BTreeSet<u32> = view.continuous.iter().map(|aggregate| aggregate.materialization.0).collect();
     let Ok(query) = parse_query_text(&view.query) else { return used };
     let _ = visit_relations(&*query, |name| {
         used.extend(relation_oid(objects, &name.to_string()));
@@ -207,7 +207,9 @@ fn of_constraints(catalog: &StatementCatalog) -> Vec<NamedRow> {
     };
     let (tables, mut rows) = (catalog.tables(), Vec::new());
     for table in &tables {
-        for constraint in table.constraints.iter().filter(|of| !matches!(of.kind, ConstraintKind::Check(_))) {
+        for constraint in
+            table.constraints.iter().filter(|constraint| !matches!(constraint.kind, ConstraintKind::Check(_)))
+        {
             rows.push(between(address(constraint), (PG_CLASS, table.id.0), "a"));
             // By this row, pgAdmin tells the index of a key from other indexes.
             if matches!(&constraint.kind, ConstraintKind::Key(key) if !key.is_index) {

@@ -44,7 +44,7 @@ pub(super) fn types(catalog: &StatementCatalog) -> Vec<NamedRow> {
             ..0 => ("A", 751, 2401),
             _ => ("E", 3507, 3533),
         };
-        let (category, output, send) = type_row(base).map_or(other, |of| (of.category, of.output, of.send));
+        let (category, output, send) = type_row(base).map_or(other, |row| (row.category, row.output, row.send));
         let array = array_row(catalog, object, schema, collation);
         vec![
             array,
@@ -128,7 +128,7 @@ pub(super) fn constraints(catalog: &StatementCatalog) -> Vec<NamedRow> {
 /// `pg_get_constraintdef`
 pub(super) fn definition(catalog: &StatementCatalog, oid: u32, is_pretty: bool) -> Option<String> {
     let texts = |domain: &Domain| {
-        let checks = domain.checks.iter().filter(|of| of.oid == oid);
+        let checks = domain.checks.iter().filter(|check| check.oid == oid);
         checks.filter_map(|check| condition(catalog, domain, check, is_pretty)).collect()
     };
     each::<String>(catalog, |_, domain, _| texts(domain)).pop().map(|text| format!("CHECK ({text})"))

@@ -84,7 +84,12 @@ fn row(
 
 /// The OIDs of all composite types.
 pub(super) fn composites(catalog: &StatementCatalog) -> Vec<u32> {
-    catalog.objects().iter().filter(|of| matches!(of.kind, ObjectKind::Composite(_))).map(|of| of.oid).collect()
+    catalog
+        .objects()
+        .iter()
+        .filter(|object| matches!(object.kind, ObjectKind::Composite(_)))
+        .map(|object| object.oid)
+        .collect()
 }
 
 /// The layout of any type but a domain.
@@ -161,5 +166,7 @@ pub(super) fn name_of(catalog: &StatementCatalog, oid: u32) -> Option<String> {
 }
 
 pub(super) fn is_visible(catalog: &StatementCatalog, oid: u32) -> Option<bool> {
-    user_type(catalog, oid).map(|of| catalog.finds(&of.namespace, &of.name)).or(SummaryType::of_oid(oid).map(|_| true))
+    user_type(catalog, oid)
+        .map(|object| catalog.finds(&object.namespace, &object.name))
+        .or(SummaryType::of_oid(oid).map(|_| true))
 }

@@ -35,8 +35,10 @@ impl<'a> ExpressionDeparser<'a> {
 
     pub(super) fn new(catalog: &'a StatementCatalog, name: &str, columns: &[Column], is_pretty: bool) -> Self {
         let enums = catalog.enums();
-        let row =
-            SuppliedRelation { name: name.to_owned(), columns: columns.iter().map(|of| field(of, &enums)).collect() };
+        let row = SuppliedRelation {
+            name: name.to_owned(),
+            columns: columns.iter().map(|column| field(column, &enums)).collect(),
+        };
         Self { catalog, enums, row, is_pretty }
     }
 

@@ -66,7 +66,7 @@ impl<'a> IndexDescription<'a> {
             |name: Option<&String>| name.and_then(|name| self.table.schema.position(name)).map_or(0, |at| at + 1);
         let places = parts.iter().map(|part| part.column.as_ref()).chain(included.iter().map(Some)).map(place);
         let types: Vec<ExprType> =
-            parts.iter().map(|of| self.spelling.type_of(&of.value).unwrap_or(ExprType::Text)).collect();
+            parts.iter().map(|part| self.spelling.type_of(&part.value).unwrap_or(ExprType::Text)).collect();
         let class = |(part, of): (&IndexPart, &ExprType)| operator_class(method, part.class.as_deref(), class_type(of));
         let collation = |of: &ExprType| type_row(of.sql_type(None).oid()).filter(|_| of.enum_oid().is_none());
         let option = |part: &IndexPart| i64::from(part.is_descending) + 2 * i64::from(part.nulls_first);
@@ -90,7 +90,7 @@ impl<'a> IndexDescription<'a> {
             (
                 "indcollation",
                 CatalogValue::Numbers(
-                    types.iter().map(|of| collation(of).map_or(0, |row| row.collation.into())).collect(),
+                    types.iter().map(|sql_type| collation(sql_type).map_or(0, |row| row.collation.into())).collect(),
                 ),
             ),
             ("indclass", CatalogValue::Numbers(parts.iter().zip(&types).map(class).map(i64::from).collect())),

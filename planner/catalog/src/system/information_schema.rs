@@ -39,7 +39,8 @@ const COLUMN_PRIVILEGES: [&str; 4] = ["INSERT", "SELECT", "UPDATE", "REFERENCES"
 
 pub(super) fn rows(catalog: &StatementCatalog, view: &str) -> Option<Vec<NamedRow>> {
     let database = catalog.database.as_str();
-    let all = || built_in().iter().cloned().chain(of_statement(catalog)).filter(|of| roles::may_see(catalog, of));
+    let all =
+        || built_in().iter().cloned().chain(of_statement(catalog)).filter(|relation| roles::may_see(catalog, relation));
     let relations = || of_statement(catalog).into_iter().filter(RelationRow::has_rows);
     Some(match view {
         "information_schema_catalog_name" => vec![vec![("catalog_name", database.into())]],
@@ -49,9 +50,10 @@ pub(super) fn rows(catalog: &StatementCatalog, view: &str) -> Option<Vec<NamedRo
         }
         "tables" => all().filter(RelationRow::has_rows).map(|relation| table(catalog, &relation)).collect(),
         "views" => all().filter(RelationRow::is_view).map(|relation| self::view(catalog, &relation)).collect(),
-        "columns" => {
-            all().filter(RelationRow::has_rows).flat_map(|of| columns(catalog, &of.respelled(catalog))).collect()
-        }
+        "columns" => all()
+            .filter(RelationRow::has_rows)
+            .flat_map(|relation| columns(catalog, &relation.respelled(catalog)))
+            .collect(),
         "domains" => {
             let all_domains = catalog.domains();
             domains::each(catalog, |object, domain, _| {
@@ -80,7 +82,9 @@ pub(super) fn rows(catalog: &StatementCatalog, view: &str) -> Option<Vec<NamedRo
                         constraint_named(database, object, check),
                         vec![(
                             "check_clause",
-                            domains::condition(catalog, domain, check, false).map(|of| format!("({of})")).into(),
+                            domains::condition(catalog, domain, check, false)
+                                .map(|condition| format!("({condition})"))
+                                .into(),
                         )],
                     ]
                     .concat()
@@ -232,7 +236,7 @@ fn columns(catalog: &StatementCatalog, relation: &RelationRow) -> Vec<NamedRow> 
             ("column_name", column.name.as_str().into()),
             ("ordinal_position", column.number.into()),
             ("column_default", column.default.clone().filter(|_| stored.is_none()).into()),
-            ("is_nullable", yes_or_no(!column.not_null && !domain.is_some_and(|of| of.not_null)).into()),
+            ("is_nullable", yes_or_no(!column.not_null && !domain.is_some_and(|domain| domain.not_null)).into()),
             ("dtd_identifier", column.number.to_string().into()),
             ("is_self_referencing", "NO".into()),
             ("is_identity", yes_or_no(identity.is_some()).into()),
@@ -242,9 +246,9 @@ fn columns(catalog: &StatementCatalog, relation: &RelationRow) -> Vec<NamedRow> 
             ("generation_expression", stored.into()),
             ("is_updatable", yes_or_no(updatable.get(position) == Some(&true)).into()),
         ]);
-        let below = domain.and_then(|of| domains.by_oid(of.value.domain_oid()?));
+        let below = domain.and_then(|domain| domains.by_oid(domain.value.domain_oid()?));
         row.extend(described(catalog, column, below));
-        row.extend(domain.into_iter().flat_map(|of| domain_named(database, &of.namespace, &of.name)));
+        row.extend(domain.into_iter().flat_map(|domain| domain_named(database, &domain.namespace, &domain.name)));
         row
     };
     relation.columns.iter().enumerate().map(row).collect()

@@ -172,7 +172,7 @@ fn function_oid(text: &str) -> Result<u32, SqlError> {
     let (name, list) = text.strip_suffix(')').and_then(|head| head.split_once('(')).unzip();
     let name = QualifiedName::parse(name.unwrap_or(text).trim_end())?.name;
     let types = |list: &str| -> Result<Vec<u32>, SqlError> {
-        list.split(',').filter(|of| !of.trim().is_empty()).map(type_by_name).collect()
+        list.split(',').filter(|item| !item.trim().is_empty()).map(type_by_name).collect()
     };
     let types = list.map(types).transpose()?;
     let fits = |function: &&FunctionRow| types.as_ref().is_none_or(|types| *types == function.arguments);

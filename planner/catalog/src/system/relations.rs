@@ -248,12 +248,12 @@ pub(super) fn estimate_of(catalog: &StatementCatalog, table: &Table) -> Option<i
 
 /// The OID by which clients know a view. A materialized view has the OID of its table.
 pub(super) fn relation_of(view: &SchemaObject) -> u32 {
-    view.materialized().map_or(view.oid, |of| of.table.0)
+    view.materialized().map_or(view.oid, |storage| storage.table.0)
 }
 
 /// The tables that a table's foreign keys point to.
 fn references(table: &Table) -> impl Iterator<Item = TableId> {
-    table.constraints.iter().filter_map(Constraint::foreign).map(|of| of.table)
+    table.constraints.iter().filter_map(Constraint::foreign).map(|foreign| foreign.table)
 }
 
 /// Whether a constraint is, or has, an index, which PostgreSQL lists as a relation.
@@ -319,9 +319,10 @@ impl RelationRow {
                     state.iter().map(|(name, of)| ColumnRow { not_null: true, ..ColumnRow::of_type(name, of.oid()) });
                 (RelationKind::Sequence, numbered(columns))
             }
-            ObjectKind::Composite(attributes) => {
-                (RelationKind::Composite, numbered(attributes.iter().map(|of| ColumnRow::of_value(of, None))))
-            }
+            ObjectKind::Composite(attributes) => (
+                RelationKind::Composite,
+                numbered(attributes.iter().map(|attribute| ColumnRow::of_value(attribute, None))),
+            ),
             _ => return None,
         };
         Some(Self::new(object.oid, schema, &object.name, kind, columns))

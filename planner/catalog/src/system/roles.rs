@@ -33,7 +33,7 @@ pub(super) fn rows(catalog: &StatementCatalog, relation: &str) -> Option<Vec<Nam
         "pg_group" => roles.iter().filter(|role| !role.can_login).map(|role| group_row(role, &roles)).collect(),
         "pg_default_acl" => roles.iter().flat_map(|role| default_rows(catalog, role)).collect(),
         "pg_auth_members" => {
-            roles.iter().flat_map(|role| role.member_of.iter().map(|of| member_row(role, of))).collect()
+            roles.iter().flat_map(|role| role.member_of.iter().map(|membership| member_row(role, membership))).collect()
         }
         _ => return None,
     })
@@ -137,7 +137,7 @@ fn settings(role: &Role) -> CatalogValue {
 }
 
 fn group_row(group: &Role, roles: &[Arc<Role>]) -> NamedRow {
-    let is_member = |role: &&Arc<Role>| role.member_of.iter().any(|of| of.role == group.id);
+    let is_member = |role: &&Arc<Role>| role.member_of.iter().any(|membership| membership.role == group.id);
     let members = roles.iter().filter(is_member).map(|role| i64::from(role.id.0)).collect();
     vec![
         ("groname", group.name.as_str().into()),
@@ -170,7 +170,9 @@ pub(super) fn information(catalog: &StatementCatalog, view: &str) -> Option<Vec<
                     ("is_grantable", yes_or_no(of.is_admin).into()),
                 ]
             };
-            acting.flat_map(|role| role.member_of.iter().filter(is_listed).map(|of| row(role, of))).collect()
+            acting
+                .flat_map(|role| role.member_of.iter().filter(is_listed).map(|membership| row(role, membership)))
+                .collect()
         }
         _ => return None,
     })

@@ -105,8 +105,8 @@ pub(super) fn of_identity(catalog: &StatementCatalog, table: u32, column: &str) 
     let id = catalog
         .tables()
         .iter()
-        .find(|of| of.id.0 == table)
-        .and_then(|of| Some((of.id, of.schema.columns[of.schema.position(column)?].id)));
+        .find(|other| other.id.0 == table)
+        .and_then(|table| Some((table.id, table.schema.columns[table.schema.position(column)?].id)));
     let rows = each(catalog, |_, sequence| {
         if id.is_none() || sequence.owner != id {
             return Vec::new();

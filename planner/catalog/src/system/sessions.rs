@@ -59,7 +59,7 @@ fn activity_row(catalog: &StatementCatalog, lock: Option<&str>, session: Session
     let database = DatabaseId::of_wire(session.database);
     let mut row = vec![
         ("datid", database.0.into()),
-        ("datname", catalog.view.database(database).map(|of| of.name.as_str()).into()),
+        ("datname", catalog.view.database(database).map(|database| database.name.as_str()).into()),
         ("pid", session.pid.into()),
         ("usesysid", catalog.view.role_by_name(&session.user).map(|role| role.id.0).into()),
         ("usename", session.user.as_str().into()),

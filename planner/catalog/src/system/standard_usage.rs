@@ -27,8 +27,8 @@ const SPECIFIC: NameColumns = ["specific_catalog", "specific_schema", "specific_
 const UDT: NameColumns = ["udt_catalog", "udt_schema", "udt_name"];
 
 pub(super) fn rows(catalog: &StatementCatalog, view: &str) -> Option<Vec<NamedRow>> {
-    let relations = || of_statement(catalog).into_iter().filter(|of| may_see(catalog, of));
-    let composites = || of_statement(catalog).into_iter().filter(|of| of.kind == RelationKind::Composite);
+    let relations = || of_statement(catalog).into_iter().filter(|relation| may_see(catalog, relation));
+    let composites = || of_statement(catalog).into_iter().filter(|relation| relation.kind == RelationKind::Composite);
     let part_of = |view: &str, prefixes: &[&str]| {
         let is_kept = |(name, _): &(&str, CatalogValue)| prefixes.iter().any(|prefix| name.starts_with(prefix));
         let rows = information_schema::rows(catalog, view).unwrap_or_default();
@@ -39,13 +39,15 @@ pub(super) fn rows(catalog: &StatementCatalog, view: &str) -> Option<Vec<NamedRo
         "parameters" => {
             routines(catalog).flat_map(|(routine, object)| parameters(catalog, &object, &routine)).collect()
         }
-        "attributes" => composites().flat_map(|of| attributes(catalog, &of)).collect(),
+        "attributes" => composites().flat_map(|relation| attributes(catalog, &relation)).collect(),
         "user_defined_types" => {
             let names = ["user_defined_type_catalog", "user_defined_type_schema", "user_defined_type_name"];
             let kind = [("user_defined_type_category", "STRUCTURED".into()), ("is_instantiable", "YES".into())];
-            composites().map(|of| [place(catalog, names, &of.schema, &of.name), kind.to_vec()].concat()).collect()
+            composites()
+                .map(|relation| [place(catalog, names, &relation.schema, &relation.name), kind.to_vec()].concat())
+                .collect()
         }
-        "element_types" => typed_values(catalog).into_iter().filter_map(|of| element(catalog, of)).collect(),
+        "element_types" => typed_values(catalog).into_iter().filter_map(|value| element(catalog, value)).collect(),
         "data_type_privileges" => {
             let row = |(row, column): (NamedRow, ColumnRow)| {
                 [row, vec![("dtd_identifier", column.number.to_string().into())]].concat()
@@ -58,7 +60,7 @@ pub(super) fn rows(catalog: &StatementCatalog, view: &str) -> Option<Vec<NamedRo
             rows.filter(|row| row.iter().any(|(name, _)| *name == "domain_name")).collect()
         }
         "domain_udt_usage" => part_of("domains", &["domain_catalog", "domain_schema", "domain_name", "udt_"]),
-        "column_column_usage" => relations().flat_map(|of| generated_from(catalog, &of)).collect(),
+        "column_column_usage" => relations().flat_map(|relation| generated_from(catalog, &relation)).collect(),
         "view_table_usage" => view_tables(catalog, &relations().filter(RelationRow::has_rows).collect::<Vec<_>>()),
         "routine_privileges" | "role_routine_grants" => {
             let of_routine = |object: &SchemaObject, routine: &RoutineDefinition| {
@@ -67,12 +69,14 @@ pub(super) fn rows(catalog: &StatementCatalog, view: &str) -> Option<Vec<NamedRo
                     place(catalog, ROUTINE, &object.namespace, &routine.name.name),
                 ]
                 .concat();
-                grants(catalog, object.oid, ObjectClass::Routine).into_iter().map(move |of| granted(row.clone(), of))
+                grants(catalog, object.oid, ObjectClass::Routine)
+                    .into_iter()
+                    .map(move |grant| granted(row.clone(), grant))
             };
             routines(catalog).flat_map(|(routine, object)| of_routine(&object, &routine)).collect()
         }
         "usage_privileges" | "role_usage_grants" => {
-            catalog.objects().iter().flat_map(|of| usage(catalog, of)).collect()
+            catalog.objects().iter().flat_map(|object| usage(catalog, object)).collect()
         }
         "udt_privileges" | "role_udt_grants" => {
             let of_type = |of: RelationRow| {
@@ -100,7 +104,7 @@ fn specific(catalog: &StatementCatalog, object: &SchemaObject, routine: &Routine
 /// The kind and the name of a type without its limits. The name gets the columns `udt`.
 fn bare_type(catalog: &StatementCatalog, oid: u32, udt: NameColumns) -> NamedRow {
     let all = described(catalog, &ColumnRow::of_type("", oid), None);
-    let renamed = |(name, value): (&'static str, CatalogValue)| match UDT.iter().position(|of| *of == name) {
+    let renamed = |(name, value): (&'static str, CatalogValue)| match UDT.iter().position(|column| *column == name) {
         Some(at) => Some((udt[at], value)),
         None => (name == "data_type").then_some((name, value)),
     };
@@ -193,8 +197,8 @@ fn typed_values(catalog: &StatementCatalog) -> Vec<(NamedRow, ColumnRow)> {
         }
     }
     for (routine, object) in routines(catalog) {
-        let types =
-            std::iter::once(result_type(&routine)).chain(routine.parameters.iter().map(|of| of.type_name.as_str()));
+        let types = std::iter::once(result_type(&routine))
+            .chain(routine.parameters.iter().map(|parameter| parameter.type_name.as_str()));
         for (number, name) in (0..).zip(types).skip(routine.is_procedure.into()) {
             let column = ColumnRow { number, ..ColumnRow::of_type("", type_oid(catalog, name)) };
             add(&object.namespace, &specific_name(&object, &routine), "ROUTINE", column);
@@ -205,7 +209,7 @@ fn typed_values(catalog: &StatementCatalog) -> Vec<(NamedRow, ColumnRow)> {
 
 fn element(catalog: &StatementCatalog, (mut row, column): (NamedRow, ColumnRow)) -> Option<NamedRow> {
     let oid = column.domain.unwrap_or(column.type_oid);
-    let built_in = type_row(oid).filter(|of| of.is_array()).map(|of| of.element);
+    let built_in = type_row(oid).filter(|row| row.is_array()).map(|row| row.element);
     let element = built_in.or((oid & ARRAY_OID_BIT != 0).then_some(oid & !ARRAY_OID_BIT))?;
     row.extend(bare_type(catalog, element, UDT));
     row.push(("collection_type_identifier", column.number.to_string().into()));
@@ -227,11 +231,11 @@ fn generated_from(catalog: &StatementCatalog, table: &RelationRow) -> Vec<NamedR
 
 fn view_tables(catalog: &StatementCatalog, relations: &[RelationRow]) -> Vec<NamedRow> {
     let (objects, mut rows) = (StatementObjects::new(catalog.clone()), Vec::new());
-    for object in catalog.objects().iter().filter(|of| of.materialized().is_none()) {
+    for object in catalog.objects().iter().filter(|object| object.materialized().is_none()) {
         let ObjectKind::View(view) = &object.kind else { continue };
         let own = place(catalog, ["view_catalog", "view_schema", "view_name"], &object.namespace, &object.name);
         let used = read_by(&objects, view);
-        let tables = relations.iter().filter(|of| used.contains(&of.oid));
+        let tables = relations.iter().filter(|relation| used.contains(&relation.oid));
         rows.extend(tables.map(|table| [own.clone(), named(&catalog.database, table)].concat()));
     }
     rows

@@ -42,8 +42,8 @@ async fn read(definition: &SystemRelation, catalog: StatementCatalog) -> Result<
         return batch(definition, &catalog.statement_usage().await.into_iter().map(row).collect::<Vec<_>>());
     }
     let gateways: Vec<_> = catalog.usage_of_gateways(UsageRequest::default()).await.collect();
-    let reset_us = gateways.iter().map(|of| of.reset_us).fold(catalog.activity.started_us, i64::max);
-    let evictions: u64 = gateways.iter().map(|of| of.evictions).sum();
+    let reset_us = gateways.iter().map(|gateway| gateway.reset_us).fold(catalog.activity.started_us, i64::max);
+    let evictions: u64 = gateways.iter().map(|gateway| gateway.evictions).sum();
     batch(
         definition,
         &[vec![("dealloc", evictions.cast_signed().into()), ("stats_reset", CatalogValue::Time(reset_us))]],

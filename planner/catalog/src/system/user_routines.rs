@@ -65,7 +65,7 @@ pub(super) fn routines(catalog: &StatementCatalog) -> impl Iterator<Item = (Rout
 
 /// The name of the type that a routine returns.
 pub(super) fn result_type(routine: &RoutineDefinition) -> &str {
-    match routine.parameters.iter().filter(|of| of.is_output()).collect::<Vec<_>>().as_slice() {
+    match routine.parameters.iter().filter(|parameter| parameter.is_output()).collect::<Vec<_>>().as_slice() {
         [] => routine.returns.as_deref().unwrap_or("void"),
         [only] if !routine.is_procedure => only.type_name.as_str(),
         _ => "record",
@@ -182,7 +182,7 @@ fn aggregate(catalog: &StatementCatalog, oid: u32, routine: &RoutineDefinition) 
 
 fn parameters(catalog: &StatementCatalog, routine: &RoutineDefinition) -> NamedRow {
     let (all, oid) = (&routine.parameters, |of: &RoutineParameter| i64::from(type_oid(catalog, &of.type_name)));
-    let inputs: Vec<i64> = all.iter().filter(|of| of.is_input()).map(oid).collect();
+    let inputs: Vec<i64> = all.iter().filter(|parameter| parameter.is_input()).map(oid).collect();
     let letter = |of: &RoutineParameter| match of.mode {
         ParameterMode::In => "i",
         ParameterMode::Out => "o",
@@ -190,8 +190,10 @@ fn parameters(catalog: &StatementCatalog, routine: &RoutineDefinition) -> NamedR
         ParameterMode::Variadic => "v",
         ParameterMode::Table => "t",
     };
-    let (has_modes, has_names) =
-        (all.iter().any(|parameter| parameter.mode != ParameterMode::In), all.iter().any(|of| of.name.is_some()));
+    let (has_modes, has_names) = (
+        all.iter().any(|parameter| parameter.mode != ParameterMode::In),
+        all.iter().any(|parameter| parameter.name.is_some()),
+    );
     let variadic = all.iter().find(|parameter| parameter.mode == ParameterMode::Variadic);
     let element = variadic.map(|parameter| match parameter.type_name.as_str() {
         "anyarray" => "anyelement",
@@ -201,7 +203,7 @@ fn parameters(catalog: &StatementCatalog, routine: &RoutineDefinition) -> NamedR
     vec![
         ("provariadic", element.map_or(0, |name| type_oid(catalog, name)).into()),
         ("pronargs", (inputs.len() as i64).into()),
-        ("pronargdefaults", (all.iter().filter(|of| of.default.is_some()).count() as i64).into()),
+        ("pronargdefaults", (all.iter().filter(|parameter| parameter.default.is_some()).count() as i64).into()),
         ("proargtypes", CatalogValue::Numbers(inputs)),
         ("proallargtypes", has_modes.then(|| CatalogValue::Numbers(all.iter().map(oid).collect())).into()),
         (
@@ -211,7 +213,11 @@ fn parameters(catalog: &StatementCatalog, routine: &RoutineDefinition) -> NamedR
         (
             "proargnames",
             has_names
-                .then(|| CatalogValue::TextArray(all.iter().map(|of| of.name.clone().unwrap_or_default()).collect()))
+                .then(|| {
+                    CatalogValue::TextArray(
+                        all.iter().map(|parameter| parameter.name.clone().unwrap_or_default()).collect(),
+                    )
+                })
                 .into(),
         ),
     ]

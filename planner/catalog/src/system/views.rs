@@ -28,10 +28,14 @@ pub(super) fn rows(catalog: &StatementCatalog, view: &str) -> Option<Vec<NamedRo
             of_statement(catalog).iter().filter(|relation| is_table(relation)).map(counted).collect()
         }
         "pg_stat_xact_all_tables" => all().filter(is_table).map(|table| counted(&table)).collect(),
-        "pg_stat_xact_user_tables" => of_statement(catalog).iter().filter(|of| is_table(of)).map(counted).collect(),
-        "pg_statio_all_sequences" | "pg_statio_user_sequences" => {
-            of_statement(catalog).iter().filter(|of| of.kind == RelationKind::Sequence).map(counted).collect()
+        "pg_stat_xact_user_tables" => {
+            of_statement(catalog).iter().filter(|relation| is_table(relation)).map(counted).collect()
         }
+        "pg_statio_all_sequences" | "pg_statio_user_sequences" => of_statement(catalog)
+            .iter()
+            .filter(|relation| relation.kind == RelationKind::Sequence)
+            .map(counted)
+            .collect(),
         "pg_settings" => catalog.settings().listed().into_iter().map(setting).collect(),
         "pg_prepared_statements" | "pg_cursors" => catalog
             .activity

@@ -28,7 +28,8 @@ pub(super) fn backup_columns() -> Vec<(&'static str, SqlType)> {
 pub(super) async fn backup_rows(catalog: StatementCatalog) -> Result<Vec<VirtualRow>, SqlError> {
     check_superuser(&catalog, "backups")?;
     let backups = catalog.backups.as_ref();
-    let backups = backups.filter(|of| of.runner.locations.backup.is_some() || of.runner.locations.restore.is_some());
+    let backups = backups
+        .filter(|backups| backups.runner.locations.backup.is_some() || backups.runner.locations.restore.is_some());
     let Some(backups) = backups else { return Ok(Vec::new()) };
     let (own, listed) = (backups.runner.cluster_id().await?, backups.runner.list().await?);
     listed.unreadable.iter().for_each(|(_, rejection)| backups.warn(rejection));

@@ -422,7 +422,9 @@ fn archive_rows(catalog: &StatementCatalog) -> Vec<VirtualRow> {
     vec![vec![
         optional_time(archived.map(|time| time.0)),
         error(failure.map(|failure| failure.error)),
-        ScalarValue::Utf8(setting(STANDBY_SOURCE).and_then(StandbySource::parse).map(|of| of.cluster.to_string())),
+        ScalarValue::Utf8(
+            setting(STANDBY_SOURCE).and_then(StandbySource::parse).map(|source| source.cluster.to_string()),
+        ),
         optional_time(last_replayed(setting).map(|time| time.0)),
         error(setting(STANDBY_ERROR).map(str::to_owned)),
     ]]

@@ -180,7 +180,7 @@ fn continuous_aggregates(catalog: &StatementCatalog) -> Vec<VirtualRow> {
             text(&object.name),
             text(owner_of(catalog, &materialization)),
             ScalarValue::from(!continuous.is_real_time),
-            ScalarValue::from(materialization.hypertable().is_some_and(|of| of.compression.is_some())),
+            ScalarValue::from(materialization.hypertable().is_some_and(|hypertable| hypertable.compression.is_some())),
             text(&materialization.namespace),
             text(&materialization.name),
             text(format!(" {query};")),

@@ -76,7 +76,8 @@ pub(super) async fn table_load_rows(catalog: StatementCatalog) -> Vec<VirtualRow
     let mut rows = Vec::new();
     for (node, usage) in catalog.usage_of_all().await {
         for counts in usage.data.iter().flat_map(|data| &data.tables) {
-            let Some(table) = catalog.view.table(TableId(counts.table)).and_then(|of| catalog.overlay.table(of)) else {
+            let Some(table) = catalog.view.table(TableId(counts.table)).and_then(|table| catalog.overlay.table(table))
+            else {
                 continue;
             };
             let names = [&table.namespace, &table.name, &node.name].map(text);

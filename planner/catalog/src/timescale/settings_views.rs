@@ -64,7 +64,9 @@ fn schema(relations: &[&str], texts: &[&str]) -> SchemaRef {
 
 /// The options `segmentby` and `orderby`. An empty list is NULL.
 fn lists(table: &Table) -> [ScalarValue; 2] {
-    let Some(settings) = table.hypertable().and_then(|of| of.compression.as_ref()) else { return [NULL_TEXT; 2] };
+    let Some(settings) = table.hypertable().and_then(|hypertable| hypertable.compression.as_ref()) else {
+        return [NULL_TEXT; 2];
+    };
     let name = |id| table.schema.column(id).map_or("", |column| column.name.as_str());
     let segment_by = settings.segment_by.iter().map(|id| name(*id).to_owned()).collect();
     let order_by = settings.order_by.iter().map(|by| quote_identifier(name(by.column)) + direction(by)).collect();

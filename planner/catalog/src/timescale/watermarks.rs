@@ -15,7 +15,8 @@ pub(super) fn watermark_columns() -> Vec<(&'static str, SqlType)> {
 /// An aggregate without stored buckets has no watermark.
 pub(super) fn watermark_rows(catalog: &StatementCatalog) -> Vec<VirtualRow> {
     let row = |ResolvedAggregate { object, continuous, materialization, .. }| {
-        let buckets = materialization.hypertable().and_then(|of| materialization.schema.column(of.time_column));
+        let buckets =
+            materialization.hypertable().and_then(|hypertable| materialization.schema.column(hypertable.time_column));
         let is_integer = buckets.is_some_and(|column| column.sql_type.arrow().is_integer());
         let watermark =
             Some(continuous.refresh_state.watermark).filter(|at| *at != TimeUs::NEG_INFINITY).map(|at| at.0);

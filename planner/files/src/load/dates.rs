@@ -175,8 +175,9 @@ pub(super) fn write_reordered([a, b, c]: [&[u8]; 3], rest: &[u8], order: DateOrd
 /// Whether digits are a time like 20240131 or 202401311200. Earlier years of ten digits would be today's epoch times.
 pub(super) fn is_compact(value: &[u8]) -> bool {
     let year_min = if value.len() == 8 { 1700 } else { 1900 };
-    let is_within =
-        |(digits, (min, max)): (&[u8], (u16, u16))| parse::<u16>(digits).is_some_and(|of| (min..=max).contains(&of));
+    let is_within = |(digits, (min, max)): (&[u8], (u16, u16))| {
+        parse::<u16>(digits).is_some_and(|number| (min..=max).contains(&number))
+    };
     matches!(value.len(), 8 | 10 | 12 | 14)
         && split_digits(value).1.is_empty()
         && is_within((&value[..4], (year_min, 2100)))
@@ -293,7 +294,7 @@ fn number_count(value: &[u8]) -> usize {
 #[inline]
 pub(super) fn names_month(value: &[u8]) -> bool {
     let is_month =
-        |word: &[u8]| word.len() >= 3 && MONTHS.iter().any(|of| of.as_bytes().eq_ignore_ascii_case(&word[..3]));
+        |word: &[u8]| word.len() >= 3 && MONTHS.iter().any(|month| month.as_bytes().eq_ignore_ascii_case(&word[..3]));
     value.len() <= DATE_BYTES_MAX
         && number_count(value) >= 2
         && value.split(|byte| !byte.is_ascii_alphabetic()).any(is_month)

@@ -57,7 +57,9 @@ impl TextLayout {
         }
         let (delimiter, (rows, error)) = pick_delimiter(input, encoding, options)?;
         let Some(first) = rows.first() else { return Err(error.unwrap_or_else(|| io::Error::other("it is empty"))) };
-        if usual_width(&rows).1 == 1 && options.delimiter.is_none() && first.bytes.iter().any(|of| b",|;".contains(of))
+        if usual_width(&rows).1 == 1
+            && options.delimiter.is_none()
+            && first.bytes.iter().any(|byte| b",|;".contains(byte))
         {
             return Err(io::Error::other("its rows have no common delimiter: name one with --delimiter"));
         }
@@ -237,7 +239,7 @@ fn score(rows: &[TextRecord]) -> (usize, f64) {
     let (row_count, width) = usual_width(rows);
     let Some(last) = rows.iter().rfind(|row| row.cells.len() == width).filter(|_| width > 1) else { return (0, 0.0) };
     // Any text may follow the comma after a date.
-    let is_whole = |value: &[u8]| DateShape::of(value).is_none() || !value.iter().any(|of| DELIMITERS.contains(of));
+    let is_whole = |value: &[u8]| DateShape::of(value).is_none() || !value.iter().any(|byte| DELIMITERS.contains(byte));
     (row_count, last.values().filter(|value| is_typed(value) && is_whole(value)).count() as f64 / width as f64)
 }
 

@@ -190,7 +190,8 @@ impl ColumnProfile {
     #[cfg(test)]
     pub(super) fn outline(&self) -> String {
         let classes = self.classes.iter().map(|(class, count, first)| (*class as u8, count, first.line));
-        let readings = [&self.marks, &self.orders].map(|of| (of.excluded, of.first.as_ref().map(|first| first.line)));
+        let readings =
+            [&self.marks, &self.orders].map(|choice| (choice.excluded, choice.first.as_ref().map(|first| first.line)));
         let numbers = (self.number_kinds, self.number_range);
         format!("{:?}", (classes.collect::<Vec<_>>(), &self.markers, readings, numbers, self.spellings))
     }

@@ -102,7 +102,8 @@ impl TablePlan {
             None => sources(&column.name).iter().all(|source| source.is_some_and(|source| !source.has_nulls)),
         };
         let candidates = self.columns.iter().filter(|column| is_instant(&column.sql_type)).filter(fits);
-        let Some(name) = candidates.min_by_key(|column| column.sql_type == SqlType::Date).map(|of| of.name.clone())
+        let Some(name) =
+            candidates.min_by_key(|column| column.sql_type == SqlType::Date).map(|column| column.name.clone())
         else {
             self.notes.insert("no column has a time in every row, so this is a plain table (--time)".to_owned());
             let not_times = |name| bad_file(format!("column {name} has no times: --type {name}=timestamptz shows why"));
@@ -175,7 +176,8 @@ pub fn table_name(file_name: &str) -> String {
 /// If one file has the columns `t` and `T`, the `T` of a file without a `t` must not become `t`.
 fn keep_labels(files: &mut [LoadFile]) {
     let columns = files.iter().flat_map(|file| &file.columns);
-    let kept: BTreeSet<_> = columns.filter(|column| column.name == column.label).map(|of| of.name.clone()).collect();
+    let kept: BTreeSet<_> =
+        columns.filter(|column| column.name == column.label).map(|column| column.name.clone()).collect();
     for file in files {
         for index in 0..file.columns.len() {
             let label = file.columns[index].label.clone();
@@ -199,7 +201,8 @@ fn share_header(files: &mut [LoadFile]) {
 
 /// Leaves out the values of a text file that the table computes itself, as COPY does for Parquet. Returns the notes.
 fn drop_generated(file: &mut LoadFile, targets: &[TargetColumn]) -> Vec<String> {
-    let is_generated = |column: &&FileColumn| find_target(file, column, targets, false).is_ok_and(|of| of.is_generated);
+    let is_generated =
+        |column: &&FileColumn| find_target(file, column, targets, false).is_ok_and(|target| target.is_generated);
     let generated: Vec<_> = file.columns.iter().filter(is_generated).map(|column| column.name.clone()).collect();
     if file.layout.is_some() && generated.len() < file.columns.len() {
         file.columns.retain(|column| !generated.contains(&column.name));
@@ -218,7 +221,8 @@ fn infer_columns(
         let evidence = [ReadingEvidence::of(from_ref(file)), overall];
         for column in &file.columns {
             let own = ColumnInference { file, column, evidence, options, notes }.sql_type()?;
-            let has_wide = column.profile.number_kinds.iter().any(|of| of & (1 << NumberKind::WideInteger as u8) != 0);
+            let has_wide =
+                column.profile.number_kinds.iter().any(|kinds| kinds & (1 << NumberKind::WideInteger as u8) != 0);
             wide.extend((has_wide || column.declared == Some(SqlType::Int8)).then_some(&column.name));
             let Some((name, known)) = columns.iter_mut().find(|(name, _)| *name == column.name) else {
                 columns.push((&column.name, own));
@@ -261,7 +265,11 @@ fn find_target<'a>(
     let found = targets.iter().find(|target| !is_new && target.name == column.label && is_unique());
     // `Price (£)` and `Price ($)` have one name in SQL.
     let symbols = |name: &str| -> String {
-        name.chars().filter(|of| !of.is_alphanumeric() && !of.is_whitespace() && !"_-.()[]".contains(*of)).collect()
+        name.chars()
+            .filter(|character| {
+                !character.is_alphanumeric() && !character.is_whitespace() && !"_-.()[]".contains(*character)
+            })
+            .collect()
     };
     let is_alike = |target: &&TargetColumn| {
         sql_name(&target.name) == sql_name(&column.name)

@@ -12,7 +12,7 @@ use datafusion::logical_expr::function::{AccumulatorArgs, PartitionEvaluatorArgs
 use datafusion::logical_expr::{AggregateUDF, PartitionEvaluator, Signature, Volatility, WindowUDF, WindowUDFImpl};
 use datafusion::physical_expr::PhysicalExpr;
 use datafusion::physical_expr::expressions::{Column, Literal};
-use meridian_hyperfunctions::failures::refusal;
+use meridian_hyperfunctions::failures::function_error;
 use meridian_planner_base::errors::external;
 use meridian_planner_binder::tree::FrameExclusion;
 use meridian_proto::sqlstate::INVALID_ARGUMENT_FOR_NTH_VALUE_FUNCTION;
@@ -125,7 +125,7 @@ impl PartitionEvaluator for FrameEvaluator {
             OfFrame::Last => pieces.map(|pieces| counted(pieces).next_back()).collect(),
             OfFrame::Nth => {
                 let nth = |(pieces, position): (FrameRanges, Option<i64>)| match position {
-                    Some(..1) => Err(refusal(
+                    Some(..1) => Err(function_error(
                         INVALID_ARGUMENT_FOR_NTH_VALUE_FUNCTION,
                         "argument of nth_value must be greater than zero",
                     )),

@@ -8,7 +8,7 @@ use arrow::datatypes::{DataType, Field, FieldRef, Int32Type};
 use datafusion::common::Result;
 use datafusion::logical_expr::function::{PartitionEvaluatorArgs, WindowUDFFieldArgs};
 use datafusion::logical_expr::{PartitionEvaluator, Signature, Volatility, WindowUDF, WindowUDFImpl};
-use meridian_hyperfunctions::failures::refusal;
+use meridian_hyperfunctions::failures::function_error;
 use meridian_proto::sqlstate::INVALID_ARGUMENT_FOR_NTILE_FUNCTION;
 
 /// Takes an integer. As in PostgreSQL, the first one of a partition that is not NULL counts.
@@ -42,7 +42,10 @@ impl PartitionEvaluator for ComputedNtile {
         let mut counts = columns[0].as_primitive::<Int32Type>().iter().enumerate();
         let (nulls, count) = counts.find_map(|(row, count)| Some((row, count?))).unwrap_or((rows, 1));
         let Ok(tiles @ 1..) = usize::try_from(count) else {
-            return Err(refusal(INVALID_ARGUMENT_FOR_NTILE_FUNCTION, "argument of ntile must be greater than zero"));
+            return Err(function_error(
+                INVALID_ARGUMENT_FOR_NTILE_FUNCTION,
+                "argument of ntile must be greater than zero",
+            ));
         };
         let size = |tile: i32| rows / tiles + usize::from(tile as usize <= rows % tiles);
         let numbers = (1..=count).flat_map(|tile| repeat_n(Some(tile), size(tile)));

@@ -13,7 +13,7 @@ use meridian_fragment::TreeWalk;
 use meridian_hyperfunctions::numerics::UNLIMITED;
 use meridian_hyperfunctions::over_moving_frame;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_binder::registry::{FunctionImpl, FunctionKind, Special};
+use meridian_planner_binder::registry::{FunctionImpl, FunctionKind, SpecialFunction};
 use meridian_planner_binder::tree;
 use meridian_planner_binder::types::ExprType;
 use meridian_proto::packed::PackedType;
@@ -119,7 +119,7 @@ impl QueryLowering<'_> {
         if call.function.kind == FunctionKind::Aggregate {
             self.store_volatile(sink, &mut values, &mut clauses);
         }
-        if aggregate.is_distinct && call.function.special() != Some(Special::Count) {
+        if aggregate.is_distinct && call.function.special() != Some(SpecialFunction::Count) {
             for (value, argument) in
                 values.iter_mut().zip(&call.arguments).filter(|(_, argument)| argument.of.is_float())
             {
@@ -251,39 +251,41 @@ impl QueryLowering<'_> {
     fn special_aggregate(
         &mut self,
         sink: &mut AggregateCalls,
-        special: Special,
+        special: SpecialFunction,
         aggregate: &tree::BoundAggregate,
         mut values: Vec<LoweredExpr>,
         clauses: AggregateClauses,
     ) -> Result<LoweredExpr> {
         let arguments = &aggregate.call.arguments;
         let of = arguments.first().map_or(&ExprType::Unknown, |first| &first.of);
-        let gathers_pairs = special == Special::JsonObjectAgg
-            || special == Special::StringAgg && self.folded(values[1].clone()).literal().is_none();
+        let gathers_pairs = special == SpecialFunction::JsonObjectAgg
+            || special == SpecialFunction::StringAgg && self.folded(values[1].clone()).literal().is_none();
         let clauses = if clauses.is_distinct && gathers_pairs {
             self.distinct_rows(&values, arguments, clauses)?
         } else {
             clauses
         };
         match special {
-            Special::Count if values.is_empty() => {
+            SpecialFunction::Count if values.is_empty() => {
                 self.emit(sink, "count", vec![LoweredExpr::constant(1_i64)], &clauses)
             }
-            Special::Count if clauses.is_distinct => {
+            SpecialFunction::Count if clauses.is_distinct => {
                 let keys =
                     values.into_iter().zip(arguments).map(|(value, argument)| self.distinct_key(value, &argument.of));
                 let keys = keys.collect::<Result<_>>()?;
                 self.emit(sink, "count", keys, &clauses)
             }
-            Special::Count => self.emit(sink, "count", values, &clauses),
+            SpecialFunction::Count => self.emit(sink, "count", values, &clauses),
             // 28 digits leave room for ten more in the sum.
-            Special::Sum if *of == ExprType::Int8 => {
+            SpecialFunction::Sum if *of == ExprType::Int8 => {
                 self.emit(sink, "sum", vec![values.remove(0).arrow_cast(&DataType::Decimal128(28, 0))], &clauses)
             }
-            Special::Sum => self.emit(sink, "sum", values, &clauses),
-            Special::Min | Special::Max => self.extreme(sink, special == Special::Min, values.remove(0), of, clauses),
-            Special::ArrayAgg => self.gather_typed(sink, values.remove(0), of, clauses),
-            Special::RangeAgg | Special::RangeIntersectAgg => {
+            SpecialFunction::Sum => self.emit(sink, "sum", values, &clauses),
+            SpecialFunction::Min | SpecialFunction::Max => {
+                self.extreme(sink, special == SpecialFunction::Min, values.remove(0), of, clauses)
+            }
+            SpecialFunction::ArrayAgg => self.gather_typed(sink, values.remove(0), of, clauses),
+            SpecialFunction::RangeAgg | SpecialFunction::RangeIntersectAgg => {
                 let ranges = self.gather(
                     sink,
                     values.remove(0),
@@ -293,29 +295,29 @@ impl QueryLowering<'_> {
                 let is_range = matches!(aggregate.result, ExprType::Packed(of) if of.range().is_none());
                 if is_range { self.kernel("multirange_hull", vec![whole]) } else { Ok(whole) }
             }
-            Special::JsonAgg if aggregate.result == ExprType::Json => {
+            SpecialFunction::JsonAgg if aggregate.result == ExprType::Json => {
                 let array = self.gather_typed(sink, values.remove(0), of, clauses)?;
                 self.verbatim_list(array, (&arguments[0]).into())
             }
-            Special::JsonObjectAgg if aggregate.result == ExprType::Json => {
+            SpecialFunction::JsonObjectAgg if aggregate.result == ExprType::Json => {
                 let [key, value] = pair(values)?;
                 let key = self.verbatim_key(key, (&arguments[0]).into())?;
                 let value = self.verbatim(value, (&arguments[1]).into(), None)?;
                 let lists = [self.gather(sink, key, clauses.clone())?, self.gather(sink, value, clauses)?];
                 self.object_of_lists(lists, AGGREGATED)
             }
-            Special::JsonAgg => {
+            SpecialFunction::JsonAgg => {
                 let array = self.gather_typed(sink, values.remove(0), of, clauses)?;
                 self.json_of(array, DeclaredType { of: &of.clone().array(), typmod: arguments[0].typmod })
             }
-            Special::JsonObjectAgg => {
+            SpecialFunction::JsonObjectAgg => {
                 let [key, value] = pair(values)?;
                 let (key, value) =
                     (self.json_key(key, (&arguments[0]).into())?, self.json_of(value, (&arguments[1]).into())?);
                 let lists = vec![self.gather(sink, key, clauses.clone())?, self.gather(sink, value, clauses)?];
                 self.kernel("jsonb_object_of", lists)
             }
-            Special::StringAgg if *of == ExprType::Bytea => {
+            SpecialFunction::StringAgg if *of == ExprType::Bytea => {
                 let hex =
                     values.into_iter().map(|value| self.kernel("encode", vec![value, LoweredExpr::constant("hex")]));
                 let digits = pair(hex.collect::<Result<_>>()?)?;
@@ -326,8 +328,10 @@ impl QueryLowering<'_> {
                 let joined = self.string_agg(sink, digits, clauses)?;
                 self.kernel("decode", vec![joined, LoweredExpr::constant("hex")])
             }
-            Special::StringAgg => self.string_agg(sink, pair(values)?, clauses),
-            Special::Lag | Special::Lead | Special::NthValue => self.other_row(sink, special, values, &clauses),
+            SpecialFunction::StringAgg => self.string_agg(sink, pair(values)?, clauses),
+            SpecialFunction::Lag | SpecialFunction::Lead | SpecialFunction::NthValue => {
+                self.other_row(sink, special, values, &clauses)
+            }
 
             _ => self.deviation(sink, special, values.remove(0), of, &clauses),
         }
@@ -464,15 +468,15 @@ impl QueryLowering<'_> {
     fn deviation(
         &mut self,
         sink: &mut AggregateCalls,
-        special: Special,
+        special: SpecialFunction,
         value: LoweredExpr,
         of: &ExprType,
         clauses: &AggregateClauses,
     ) -> Result<LoweredExpr> {
         let (name, is_sample, is_root) = match special {
-            Special::VarPop => ("var_pop", false, false),
-            Special::VarSamp => ("var_samp", true, false),
-            Special::StddevPop => ("stddev_pop", false, true),
+            SpecialFunction::VarPop => ("var_pop", false, false),
+            SpecialFunction::VarSamp => ("var_samp", true, false),
+            SpecialFunction::StddevPop => ("stddev_pop", false, true),
             _ => ("stddev_samp", true, true),
         };
         if of.is_float() {

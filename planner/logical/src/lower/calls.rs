@@ -7,7 +7,7 @@ use datafusion::logical_expr::{Expr, Operator, binary_expr, lit};
 use meridian_hyperfunctions::crate_pattern;
 use meridian_hyperfunctions::numerics::UNLIMITED;
 use meridian_planner_binder::registry::{
-    ComparisonOp, FunctionImpl, FunctionKind, MissingArgument, Special, TypePattern, Volatility,
+    ComparisonOp, FunctionImpl, FunctionKind, MissingArgument, SpecialFunction, TypePattern, Volatility,
 };
 use meridian_planner_binder::side_effects::StateAccess;
 use meridian_planner_binder::tree::{self, ExprKind, ResolvedCall};
@@ -17,7 +17,7 @@ use meridian_planner_syntax::calls::hidden_name;
 use super::keys::KeyPurpose;
 use super::keys::operator_of;
 use super::numbers::merged;
-use super::texts::padded;
+use super::strings::padded;
 use super::value::DeclaredType;
 use super::verbatim::BUILT;
 use super::wire_types::oid_of;
@@ -132,7 +132,7 @@ impl QueryLowering<'_> {
                 )?
             }
             FunctionImpl::Sql(..) => return self.body(call, values),
-            FunctionImpl::Special(Special::Numbered) => {
+            FunctionImpl::Special(SpecialFunction::Numbered) => {
                 let places = self.kernel("array_places", values.clone())?;
                 values.push(self.represent(places, &ExprType::Int4.array().arrow(None))?);
                 return Ok(values);
@@ -189,7 +189,7 @@ impl QueryLowering<'_> {
 
     fn special(
         &mut self,
-        special: Special,
+        special: SpecialFunction,
         call: &ResolvedCall,
         mut values: Vec<LoweredExpr>,
         result: &ExprType,
@@ -198,15 +198,18 @@ impl QueryLowering<'_> {
         if let Some(op) = binary_operator(special) {
             let [left, right] = pair(values)?;
             return match special {
-                Special::Add | Special::Subtract | Special::Multiply | Special::Divide | Special::Modulo => {
-                    self.arithmetic(op, left, right, result)
-                }
-                Special::Match | Special::NotMatch | Special::IMatch | Special::NotIMatch => {
-                    self.regular(op, padded(left, typed(0)), right)
-                }
+                SpecialFunction::Add
+                | SpecialFunction::Subtract
+                | SpecialFunction::Multiply
+                | SpecialFunction::Divide
+                | SpecialFunction::Modulo => self.arithmetic(op, left, right, result),
+                SpecialFunction::Match
+                | SpecialFunction::NotMatch
+                | SpecialFunction::IMatch
+                | SpecialFunction::NotIMatch => self.regular(op, padded(left, typed(0)), right),
                 _ if *result == ExprType::Bool => Ok(matched(op, padded(left, typed(0)), right)),
                 // A smallint is shifted as an integer, and keeps the low bits.
-                Special::ShiftLeft | Special::ShiftRight if *result == ExprType::Int2 => {
+                SpecialFunction::ShiftLeft | SpecialFunction::ShiftRight if *result == ExprType::Int2 => {
                     let shifted = left.arrow_cast(&DataType::Int32).with(op, right);
                     let high = shifted.with(Operator::BitwiseShiftLeft, LoweredExpr::constant(16));
                     Ok(high.with(Operator::BitwiseShiftRight, LoweredExpr::constant(16)))
@@ -218,12 +221,12 @@ impl QueryLowering<'_> {
             };
         }
         match special {
-            Special::Identity | Special::Locf | Special::Interpolate => Ok(values.remove(0)),
-            Special::Negate => self.negate(values.remove(0)),
-            Special::Absolute if values[0].data_type == UNLIMITED => self.kernel("numeric_absolute", values),
-            Special::Absolute => self.kernel("abs", values),
-            Special::Padded => self.kernel(&call.function.name, vec![padded(values.remove(0), typed(0))]),
-            Special::WithTexts => {
+            SpecialFunction::Identity | SpecialFunction::Locf | SpecialFunction::Interpolate => Ok(values.remove(0)),
+            SpecialFunction::Negate => self.negate(values.remove(0)),
+            SpecialFunction::Absolute if values[0].data_type == UNLIMITED => self.kernel("numeric_absolute", values),
+            SpecialFunction::Absolute => self.kernel("abs", values),
+            SpecialFunction::Padded => self.kernel(&call.function.name, vec![padded(values.remove(0), typed(0))]),
+            SpecialFunction::WithTexts => {
                 let texts = values.into_iter().enumerate().map(|(at, value)| self.output(value, typed(at)));
                 let mut texts = texts.collect::<Result<Vec<_>>>()?;
                 // VARIADIC may spread an empty array, and NULLs are skipped.
@@ -237,48 +240,52 @@ impl QueryLowering<'_> {
                 }
                 self.kernel(&call.function.name, texts)
             }
-            Special::JoinArray => {
+            SpecialFunction::JoinArray => {
                 let texts = self.outputs(values.remove(0), typed(0))?;
                 values.insert(0, self.flattened(texts)?);
                 self.kernel("array_to_string", values)
             }
-            Special::Frequency => {
+            SpecialFunction::Frequency => {
                 let [summary, value] = pair(values)?;
                 let text = self.summary_text(value, typed(1))?;
                 self.kernel(&call.function.name, vec![summary, text])
             }
-            Special::Flatten => self.flattened(values.remove(0)),
-            Special::Labels => {
+            SpecialFunction::Flatten => self.flattened(values.remove(0)),
+            SpecialFunction::Labels => {
                 let ExprType::Enum(of) = typed(0).of else { return Err(lost("an enum type")) };
                 let labels: Vec<_> = of.labels.iter().map(|label| ScalarValue::from(label.as_str())).collect();
                 Ok(LoweredExpr::constant(ScalarValue::List(ScalarValue::new_list(&labels, &DataType::Utf8, true))))
             }
-            Special::TypeOf if let ExprType::Summary(of) = typed(0).of => Ok(LoweredExpr::constant(of.oid())),
-            Special::TypeOf => {
+            SpecialFunction::TypeOf if let ExprType::Summary(of) = typed(0).of => Ok(LoweredExpr::constant(of.oid())),
+            SpecialFunction::TypeOf => {
                 Ok(LoweredExpr::constant(self.row_type_oid(typed(0).of)?.unwrap_or_else(|| oid_of(typed(0).of))))
             }
-            Special::DatePart | Special::Extract => {
+            SpecialFunction::DatePart | SpecialFunction::Extract => {
                 let [unit, time] = pair(values)?;
-                self.part_of_time(self.folded(unit), time, typed(1).of, special == Special::Extract)
+                self.part_of_time(self.folded(unit), time, typed(1).of, special == SpecialFunction::Extract)
             }
-            Special::ToJson if *result == ExprType::Json => self.verbatim(values.remove(0), typed(0), values.pop()),
-            Special::JsonArray if *result == ExprType::Json => self.verbatim_array(values, &call.arguments),
-            Special::JsonObject if *result == ExprType::Json => self.verbatim_object(values, &call.arguments, BUILT),
-            Special::ToJson => self.json_of(values.remove(0), typed(0)),
-            Special::JsonArray | Special::JsonObject => {
-                self.build_json(values, &call.arguments, special == Special::JsonObject)
+            SpecialFunction::ToJson if *result == ExprType::Json => {
+                self.verbatim(values.remove(0), typed(0), values.pop())
             }
-            Special::RecordOfJson => {
+            SpecialFunction::JsonArray if *result == ExprType::Json => self.verbatim_array(values, &call.arguments),
+            SpecialFunction::JsonObject if *result == ExprType::Json => {
+                self.verbatim_object(values, &call.arguments, BUILT)
+            }
+            SpecialFunction::ToJson => self.json_of(values.remove(0), typed(0)),
+            SpecialFunction::JsonArray | SpecialFunction::JsonObject => {
+                self.build_json(values, &call.arguments, special == SpecialFunction::JsonObject)
+            }
+            SpecialFunction::RecordOfJson => {
                 let json = values.pop().ok_or_else(|| lost("an argument"))?;
                 self.record_of_json(json, values.first(), result)
             }
-            Special::RecordsOfJson => {
+            SpecialFunction::RecordsOfJson => {
                 let json = values.split_off(values.len() - 1);
                 let objects = self.kernel("verbatim_elements", json)?;
                 self.each(objects, |lowering, object| lowering.record_of_json(object, values.first(), result))
             }
-            Special::Series => self.series(values, result),
-            Special::GapFill => {
+            SpecialFunction::Series => self.series(values, result),
+            SpecialFunction::GapFill => {
                 values.truncate(bucket_arguments(call));
                 self.kernel("time_bucket", values)
             }
@@ -384,27 +391,27 @@ fn repeats_argument(call: &ResolvedCall, position: usize) -> bool {
     }
 }
 
-fn binary_operator(special: Special) -> Option<Operator> {
+fn binary_operator(special: SpecialFunction) -> Option<Operator> {
     Some(match special {
-        Special::Add => Operator::Plus,
-        Special::Subtract => Operator::Minus,
-        Special::Multiply => Operator::Multiply,
-        Special::Divide => Operator::Divide,
-        Special::Modulo => Operator::Modulo,
-        Special::BitAnd => Operator::BitwiseAnd,
-        Special::BitOr => Operator::BitwiseOr,
-        Special::BitXor => Operator::BitwiseXor,
-        Special::ShiftLeft => Operator::BitwiseShiftLeft,
-        Special::ShiftRight => Operator::BitwiseShiftRight,
-        Special::ConcatBytes => Operator::StringConcat,
-        Special::Like => Operator::LikeMatch,
-        Special::NotLike => Operator::NotLikeMatch,
-        Special::ILike => Operator::ILikeMatch,
-        Special::NotILike => Operator::NotILikeMatch,
-        Special::Match => Operator::RegexMatch,
-        Special::NotMatch => Operator::RegexNotMatch,
-        Special::IMatch => Operator::RegexIMatch,
-        Special::NotIMatch => Operator::RegexNotIMatch,
+        SpecialFunction::Add => Operator::Plus,
+        SpecialFunction::Subtract => Operator::Minus,
+        SpecialFunction::Multiply => Operator::Multiply,
+        SpecialFunction::Divide => Operator::Divide,
+        SpecialFunction::Modulo => Operator::Modulo,
+        SpecialFunction::BitAnd => Operator::BitwiseAnd,
+        SpecialFunction::BitOr => Operator::BitwiseOr,
+        SpecialFunction::BitXor => Operator::BitwiseXor,
+        SpecialFunction::ShiftLeft => Operator::BitwiseShiftLeft,
+        SpecialFunction::ShiftRight => Operator::BitwiseShiftRight,
+        SpecialFunction::ConcatBytes => Operator::StringConcat,
+        SpecialFunction::Like => Operator::LikeMatch,
+        SpecialFunction::NotLike => Operator::NotLikeMatch,
+        SpecialFunction::ILike => Operator::ILikeMatch,
+        SpecialFunction::NotILike => Operator::NotILikeMatch,
+        SpecialFunction::Match => Operator::RegexMatch,
+        SpecialFunction::NotMatch => Operator::RegexNotMatch,
+        SpecialFunction::IMatch => Operator::RegexIMatch,
+        SpecialFunction::NotIMatch => Operator::RegexNotIMatch,
         _ => return None,
     })
 }

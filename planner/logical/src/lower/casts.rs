@@ -12,7 +12,7 @@ use meridian_planner_binder::types::{ExprType, TypeCategory, Typmod};
 use meridian_proto::packed::PackedType;
 use meridian_proto::types::UTC;
 
-use super::texts::limited;
+use super::strings::limited;
 use super::value::DeclaredType;
 use super::{LoweredExpr, QueryLowering, Result};
 use crate::functions::simplified;
@@ -181,7 +181,7 @@ pub(super) fn is_constant_number(value: &tree::BoundExpr, to: &ExprType) -> bool
                 ExprKind::Subquery(..) | ExprKind::Set(_) | ExprKind::Window(_) | ExprKind::Grouping(_)
             )
     };
-    [&value.of, to].iter().all(|of| of.category() == TypeCategory::Number)
+    [&value.of, to].iter().all(|expr_type| expr_type.category() == TypeCategory::Number)
         && !value.any(&mut |part, _| needs_row(part))
         && value.volatility() < Volatility::Volatile
 }

@@ -46,7 +46,7 @@ impl QueryLowering<'_> {
             let is_volatile = [&cte.query]
                 .into_iter()
                 .chain(cte.step.iter().map(|step| &step.query))
-                .any(|of| of.volatility >= Volatility::Volatile);
+                .any(|query| query.volatility >= Volatility::Volatile);
             let must_share = cte.uses > 1 && (is_volatile || cte.may_vary() && cte.is_materialized != Some(false));
             // A buffer would make the calls for all rows before the first one is stored.
             let may_buffer = if is_volatile { !self.streams_rows } else { !self.is_lazy };

@@ -7,7 +7,7 @@ use datafusion::logical_expr::{Expr, Operator, lit};
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::supervision::checkpoint;
-use meridian_planner_binder::registry::{ComparisonOp, Special};
+use meridian_planner_binder::registry::{ComparisonOp, SpecialFunction};
 use meridian_planner_binder::tree::{self, ExprKind, IsTest, SublinkKind};
 use meridian_planner_binder::types::ExprType;
 use meridian_proto::packed::PackedType;
@@ -72,8 +72,7 @@ impl QueryLowering<'_> {
             ExprKind::Call(call) => self.call(call, &expr.of),
             ExprKind::Cast(value, _) => {
                 // No integer is infinite, and data nodes cast only a decimal to one.
-                let is_part =
-                    matches!(&value.node, ExprKind::Call(call) if call.function.special() == Some(Special::Extract));
+                let is_part = matches!(&value.node, ExprKind::Call(call) if call.function.special() == Some(SpecialFunction::Extract));
                 let known = (is_part && expr.of.is_integer()).then(|| std::mem::take(&mut self.infinite_times));
                 let lowered = self.value(value)?;
                 if let Some(known) = known {

@@ -104,7 +104,7 @@ impl QueryLowering<'_> {
     /// Compiles a new state, which is the first variable.
     fn step(&mut self, value: LoweredExpr, variables: &[LoweredExpr]) -> Result<ScalarUDF> {
         let value = self.represent(value, &variables[0].data_type)?;
-        let mut inputs = variables.iter().map(|of| (of.expr.clone(), of.data_type.clone())).collect();
+        let mut inputs = variables.iter().map(|variable| (variable.expr.clone(), variable.data_type.clone())).collect();
         let body = capture_inputs(value.expr, &mut inputs, &|column| Ok(self.type_of(column)))?;
         if inputs.len() > variables.len() {
             return Err(SqlError::unsupported("the step of an aggregate reads more than its arguments"));

@@ -62,8 +62,12 @@ impl QueryLowering<'_> {
             self.has_subqueries = true;
             right = lateral(right)?;
         }
-        let filter =
-            join.condition.as_ref().map(|condition| self.ordered_condition(condition)).transpose()?.map(|of| of.expr);
+        let filter = join
+            .condition
+            .as_ref()
+            .map(|condition| self.ordered_condition(condition))
+            .transpose()?
+            .map(|lowered| lowered.expr);
         let kind = match &join.kind {
             JoinKind::Inner => JoinType::Inner,
             JoinKind::Left => JoinType::Left,
@@ -248,7 +252,7 @@ fn has_effects(relation: &BoundRelation) -> bool {
     let of_queries = relation.source.queries().into_iter().map(|query| query.volatility);
     let mut all = relation.source.expressions().into_iter().map(tree::BoundExpr::volatility).chain(of_queries);
     matches!(relation.source, RelationSource::Functions { .. } | RelationSource::Query(_))
-        && all.any(|of| of == Volatility::Effects)
+        && all.any(|volatility| volatility == Volatility::Effects)
 }
 
 /// Marks the right side of a join that names columns of the left one.

@@ -20,7 +20,7 @@ use datafusion::common::{Column, DFSchema, ScalarValue};
 use datafusion::logical_expr::{Expr, ExprSchemable, Extension, LogicalPlan, lit, when};
 use meridian_fragment::gap_fill::{FillBound, FillLookup, FillMethod, GapFillSpec};
 use meridian_planner_base::error::SqlError;
-use meridian_planner_binder::registry::Special;
+use meridian_planner_binder::registry::SpecialFunction;
 use meridian_planner_binder::tree::{self, BoundGroupBy, BoundQuery, ExprKind, ResolvedCall};
 use meridian_planner_binder::types::{ExprType, TypeCategory};
 use meridian_proto::sqlstate::INVALID_PARAMETER_VALUE;
@@ -153,7 +153,7 @@ impl QueryLowering<'_> {
         self.align_polymorphic(call, &mut values)?;
         let (value, data_type) = (gaps.filling.columns + gaps.values.len(), values[0].data_type.clone());
         gaps.values.push(values[0].clone());
-        let filled = if call.function.special() == Some(Special::Locf) {
+        let filled = if call.function.special() == Some(SpecialFunction::Locf) {
             let null_is_missing = match values.get(2).map(LoweredExpr::literal) {
                 None => false,
                 Some(Some(ScalarValue::Boolean(flag))) => *flag == Some(true),
@@ -219,8 +219,9 @@ impl GapFillBuilder {
 }
 
 /// The calls of these functions in an expression, outside of subqueries.
-fn calls_in<'e>(expr: &'e tree::BoundExpr, specials: &[Special], found: &mut Vec<&'e tree::BoundExpr>) {
-    if matches!(&expr.node, ExprKind::Call(call) if call.function.special().is_some_and(|of| specials.contains(&of))) {
+fn calls_in<'e>(expr: &'e tree::BoundExpr, specials: &[SpecialFunction], found: &mut Vec<&'e tree::BoundExpr>) {
+    if matches!(&expr.node, ExprKind::Call(call) if call.function.special().is_some_and(|special| specials.contains(&special)))
+    {
         found.push(expr);
     }
     expr.operands().into_iter().for_each(|operand| calls_in(operand, specials, found));
@@ -228,7 +229,7 @@ fn calls_in<'e>(expr: &'e tree::BoundExpr, specials: &[Special], found: &mut Vec
 
 fn calls_among<'e>(
     exprs: impl IntoIterator<Item = &'e tree::BoundExpr>,
-    specials: &[Special],
+    specials: &[SpecialFunction],
 ) -> Vec<&'e tree::BoundExpr> {
     let mut found = Vec::new();
     exprs.into_iter().for_each(|expr| calls_in(expr, specials, &mut found));
@@ -237,8 +238,8 @@ fn calls_among<'e>(
 
 /// The key that is a call of `time_bucket_gapfill`.
 fn bucket_of<'q>(query: &'q BoundQuery, groups: &'q BoundGroupBy) -> Result<Option<(usize, &'q ResolvedCall)>> {
-    let in_keys = calls_among(&groups.keys, &[Special::GapFill]);
-    let selected = calls_among(&query.targets[..query.names.len()], &[Special::GapFill]);
+    let in_keys = calls_among(&groups.keys, &[SpecialFunction::GapFill]);
+    let selected = calls_among(&query.targets[..query.names.len()], &[SpecialFunction::GapFill]);
     if in_keys.is_empty() && selected.is_empty() {
         return Ok(None);
     }
@@ -254,7 +255,7 @@ fn bucket_of<'q>(query: &'q BoundQuery, groups: &'q BoundGroupBy) -> Result<Opti
 
 /// The distinct calls of `locf` and `interpolate`.
 fn fills_of(query: &BoundQuery) -> Result<Vec<&tree::BoundExpr>> {
-    const FILLS: [Special; 2] = [Special::Locf, Special::Interpolate];
+    const FILLS: [SpecialFunction; 2] = [SpecialFunction::Locf, SpecialFunction::Interpolate];
     let name = |expr: &tree::BoundExpr| {
         if let ExprKind::Call(call) = &expr.node { call.function.name.clone() } else { String::new() }
     };

@@ -40,8 +40,11 @@ impl QueryLowering<'_> {
             && !query.aggregates.iter().all(is_sorted)
             && (is_correlated(query) || query.any(&mut |part, _| matches!(part.node, ExprKind::Subquery(..))));
         let mut sink = AggregateCalls { has_several_orders, may_inherit_order, ..AggregateCalls::default() };
-        let aggregates =
-            query.aggregates.iter().map(|of| self.aggregate(&mut sink, of, None)).collect::<Result<_>>()?;
+        let aggregates = query
+            .aggregates
+            .iter()
+            .map(|aggregate| self.aggregate(&mut sink, aggregate, None))
+            .collect::<Result<_>>()?;
         let input = sink.complete(input)?;
         let types: Vec<&ExprType> = groups.keys.iter().map(|key| &key.of).collect();
         let (mut plan, keys) = match groups.sets.len() {

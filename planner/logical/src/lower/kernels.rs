@@ -103,7 +103,7 @@ impl QueryLowering<'_> {
             return value;
         }
         match simplified(self.statement.base, value.expr.clone(), &Arc::new(DFSchema::empty())) {
-            Ok(expr) if expr.as_literal().is_some_and(|of| of.data_type() == value.data_type) => {
+            Ok(expr) if expr.as_literal().is_some_and(|literal| literal.data_type() == value.data_type) => {
                 LoweredExpr { expr, ..value }
             }
             _ => value,

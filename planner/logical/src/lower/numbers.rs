@@ -205,7 +205,7 @@ pub(super) fn as_decimals(values: &[LoweredExpr]) -> Option<Vec<LoweredExpr>> {
     let values: Vec<LoweredExpr> = values.iter().map(narrow).collect();
     let types = || values.iter().filter(|value| !value.is_null()).map(|value| &value.data_type);
     let (whole, fraction) = (types().map(whole_digits).max().unwrap_or(1), types().map(scale).max().unwrap_or(0));
-    if types().any(|of| !matches!(of, DataType::Decimal128(..))) || whole + fraction > DIGITS_MAX {
+    if types().any(|data_type| !matches!(data_type, DataType::Decimal128(..))) || whole + fraction > DIGITS_MAX {
         return None;
     }
     let common = DataType::Decimal128((whole + fraction).max(1) as u8, fraction as i8);

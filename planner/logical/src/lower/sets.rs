@@ -8,7 +8,7 @@ use datafusion::datasource::provider_as_source;
 use datafusion::logical_expr::{Expr, LogicalPlan, LogicalPlanBuilder, Unnest, lit};
 use meridian_hyperfunctions::numerics::{UNLIMITED, narrowed};
 use meridian_planner_base::error::SqlError;
-use meridian_planner_binder::registry::Special;
+use meridian_planner_binder::registry::SpecialFunction;
 use meridian_planner_binder::tree::{self, BoundQuery, ExprKind};
 use meridian_planner_binder::types::ExprType;
 use meridian_proto::types::{NUMERIC_DIGITS_MAX, NUMERIC_UNLIMITED};
@@ -142,7 +142,7 @@ impl QueryLowering<'_> {
 
     fn streamed_series(&mut self, expr: &tree::BoundExpr, is_numbered: bool) -> Result<Option<LoweredQuery>> {
         let ExprKind::Call(call) = &expr.node else { return Ok(None) };
-        if call.function.special() != Some(Special::Series) {
+        if call.function.special() != Some(SpecialFunction::Series) {
             return Ok(None);
         }
         if self.statement.generic.is_some() {

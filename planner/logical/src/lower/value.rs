@@ -100,7 +100,7 @@ impl<'a> DeclaredType<'a> {
     }
 
     pub(super) fn element(self) -> Option<Self> {
-        self.of.element().map(|of| Self { of, ..self })
+        self.of.element().map(|element| Self { of: element, ..self })
     }
 
     /// Whether `pgtypes` reads and writes such values.

@@ -10,7 +10,7 @@ use datafusion::logical_expr::{
     WindowUDF,
 };
 use meridian_planner_base::error::SqlError;
-use meridian_planner_binder::registry::Special;
+use meridian_planner_binder::registry::SpecialFunction;
 use meridian_planner_binder::tree::{self, BoundQuery, FrameBound, FrameUnits};
 use meridian_planner_binder::types::ExprType;
 use meridian_proto::sqlstate::INVALID_ARGUMENT_FOR_NTH_VALUE_FUNCTION;
@@ -141,7 +141,7 @@ impl QueryLowering<'_> {
     pub(super) fn other_row(
         &mut self,
         sink: &mut AggregateCalls,
-        special: Special,
+        special: SpecialFunction,
         mut values: Vec<LoweredExpr>,
         clauses: &AggregateClauses,
     ) -> Result<LoweredExpr> {
@@ -152,7 +152,7 @@ impl QueryLowering<'_> {
         if place.is_null() {
             return LoweredExpr::null(&value.data_type);
         }
-        if special == Special::NthValue {
+        if special == SpecialFunction::NthValue {
             return match place.literal() {
                 Some(ScalarValue::Int64(Some(1..))) => self.emit_window(sink, "nth_value", vec![value, place], clauses),
                 Some(_) => Err(SqlError::new(
@@ -168,11 +168,13 @@ impl QueryLowering<'_> {
         let mut shifted = |lowering: &mut Self, value: LoweredExpr| match place.literal() {
             Some(_) => lowering.emit_window(
                 sink,
-                if special == Special::Lag { "lag" } else { "lead" },
+                if special == SpecialFunction::Lag { "lag" } else { "lead" },
                 vec![value, place.clone()],
                 clauses,
             ),
-            None => lowering.window_call(sink, shift(special == Special::Lag), vec![value, place.clone()], clauses),
+            None => {
+                lowering.window_call(sink, shift(special == SpecialFunction::Lag), vec![value, place.clone()], clauses)
+            }
         };
         let found = shifted(self, value)?;
         let Some(default) = default else { return Ok(found) };

@@ -130,7 +130,7 @@ fn hide(condition: &mut Expr) -> bool {
         Expr::InList(InList { expr, list, negated })
             if list.len() > SHOWN_MAX
                 && expr.try_as_col().is_some()
-                && list.iter().all(|of| of.as_literal().is_some()) =>
+                && list.iter().all(|item| item.as_literal().is_some()) =>
         {
             let signature = Signature::any(1, Volatility::Immutable);
             let test = ScalarUDF::from(IsListed { list: std::mem::take(list), negated: *negated, signature });

@@ -156,7 +156,7 @@ impl ValueEncoder {
             EncoderColumn::Uuid(values) => uuid::write(values.value(row), out),
             EncoderColumn::Bytea(values, output) => bytea::write(values.value(row), *output, out),
             EncoderColumn::Network(values, is_cidr) => {
-                out.put_slice(values[row].map(|of| of.text(*is_cidr)).unwrap_or_default().as_bytes())
+                out.put_slice(values[row].map(|network| network.text(*is_cidr)).unwrap_or_default().as_bytes())
             }
             EncoderColumn::Timetz(values) => {
                 if let Some(time) = values[row] {
@@ -224,7 +224,7 @@ impl ValueEncoder {
             EncoderColumn::Uuid(values) => out.put_slice(values.value(row)),
             EncoderColumn::Bytea(values, _) => out.put_slice(values.value(row)),
             EncoderColumn::Network(values, is_cidr) => {
-                values[row].into_iter().for_each(|of| network::write_binary(of, *is_cidr, out))
+                values[row].into_iter().for_each(|value| network::write_binary(value, *is_cidr, out))
             }
             EncoderColumn::Timetz(values) => {
                 if let Some(time) = values[row] {

@@ -142,7 +142,7 @@ fn packed(of: PackedType, values: &BinaryArray, format: &FormatSettings) -> Opti
         let points = RangePoint::array(ranges.iter().map(|range| pick(range.0.as_ref()?).point()), &subtype.arrow());
         Some(ValueEncoder::of_unpacked(&subtype, &points.ok()?, format))
     };
-    let ends = Box::new([ends(|of| &of.0)?, ends(|of| &of.1)?]);
+    let ends = Box::new([ends(|bounds| &bounds.0)?, ends(|bounds| &bounds.1)?]);
     Some(EncoderColumn::Range(ranges, ends))
 }
 

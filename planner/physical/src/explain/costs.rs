@@ -29,7 +29,8 @@ pub(super) fn estimate(plan: &Arc<dyn ExecutionPlan>, rows: f64, inputs: &[Expla
     let inputs: Vec<CostEstimate> = inputs.iter().filter_map(|input| input.estimate).collect();
     let row_bytes = row_bytes(&plan.schema());
     let sum = |part: fn(&CostEstimate) -> f64| inputs.iter().map(part).fold(0.0, |sum, part| sum + part);
-    let (rows_in, startup, below) = (sum(|of| of.rows), sum(|of| of.startup_cost), sum(|of| of.total_cost));
+    let (rows_in, startup, below) =
+        (sum(|estimate| estimate.rows), sum(|estimate| estimate.startup_cost), sum(|estimate| estimate.total_cost));
     let moved = rows * (ROW_COST + row_bytes as f64 * BYTE_COST);
     let at_once = |cost: f64| (below + cost, below + cost + rows * OPERATOR_COST);
     let (startup_cost, total_cost) = match inputs.as_slice() {

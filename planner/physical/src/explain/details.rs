@@ -130,7 +130,7 @@ fn aggregate(plan: &Plan, sql: &ExprPrinter<'_>) -> Option<(ExplainNode, Vec<Str
         AggregateMode::Single | AggregateMode::SinglePartitioned => ("Simple", false, false),
     };
     let widths: Vec<usize> =
-        aggregate.aggr_expr().iter().map(|of| of.state_fields().map_or(1, |of| of.len())).collect();
+        aggregate.aggr_expr().iter().map(|function| function.state_fields().map_or(1, |fields| fields.len())).collect();
     let (input, mut functions, mut results) = (sql.inputs[0], Vec::new(), Vec::new());
     let mut state = input.len().saturating_sub(widths.iter().sum());
     for ((function, filter), width) in aggregate.aggr_expr().iter().zip(aggregate.filter_expr()).zip(widths) {

@@ -40,7 +40,9 @@ pub(super) fn operators_of(plan: &Plan) -> Vec<&Plan> {
 /// the rows.
 pub(super) fn hidden_in(plan: &Plan) -> Vec<&Plan> {
     if let Some(staged) = plan.downcast_ref::<StagedExec>() {
-        return staged.recording().map_or(vec![staged.plan()], |of| of.folded.iter().chain([&of.plan]).collect());
+        return staged
+            .recording()
+            .map_or(vec![staged.plan()], |recording| recording.folded.iter().chain([&recording.plan]).collect());
     }
     let broadcast = plan.downcast_ref::<BroadcastHashJoinExec>().and_then(|join| join.side().plan.as_ref());
     broadcast.or_else(|| plan.downcast_ref::<SideExec>()?.plan()).into_iter().collect()

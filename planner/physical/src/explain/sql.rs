@@ -59,7 +59,10 @@ impl<'a> ExprPrinter<'a> {
     pub fn beside_field(&self, field: &Field) -> Self {
         let packed = if let Some(SqlType::Packed(packed)) = SqlType::of_field(field) { Some(packed) } else { None };
         // An address may be compared with a network.
-        Self { packed: packed.map(|of| if of == PackedType::Cidr { PackedType::Inet } else { of }), ..*self }
+        Self {
+            packed: packed.map(|packed| if packed == PackedType::Cidr { PackedType::Inet } else { packed }),
+            ..*self
+        }
     }
 
     /// For the constants among these operands.
@@ -136,7 +139,7 @@ impl<'a> ExprPrinter<'a> {
         }
         let packed = self.packed.filter(|_| data_type == DataType::Binary).map(SqlType::Packed);
         let mut types = packed.into_iter().chain(SqlType::of_arrow(&data_type)).filter(|_| !value.is_null());
-        let Some((text, of)) = types.find_map(|of| Some((text_of(value, &of)?, of))) else {
+        let Some((text, of)) = types.find_map(|sql_type| Some((text_of(value, &sql_type)?, sql_type))) else {
             return if value.is_null() { "NULL".to_owned() } else { value.to_string() };
         };
         let text = shortened(text, CONSTANT_CHARS_MAX);
@@ -213,7 +216,8 @@ impl<'a> ExprPrinter<'a> {
 
     fn call(&self, call: &ScalarFunctionExpr) -> String {
         let (name, arguments) = (call.fun().name(), self.list(call.args()));
-        let is_path = |step: &Expr| step.downcast_ref::<Literal>().is_some_and(|of| of.value().data_type().is_nested());
+        let is_path =
+            |step: &Expr| step.downcast_ref::<Literal>().is_some_and(|literal| literal.value().data_type().is_nested());
         match (name, arguments.as_slice()) {
             (
                 "interval_order" | "jsonb_order" | "numeric_key" | "numeric_keys" | "numeric_value" | "range_key"
@@ -226,13 +230,13 @@ impl<'a> ExprPrinter<'a> {
                 [value],
             ) => {
                 let field = call.return_field(&Schema::empty());
-                format!("{value}::{}", field.map_or_else(|_| type_name(call.return_type()), |of| type_of(&of)))
+                format!("{value}::{}", field.map_or_else(|_| type_name(call.return_type()), |field| type_of(&field)))
             }
             ("numeric_absolute", [value]) => format!("abs({value})"),
             ("row_of" | "row_key", [_, fields @ ..]) => format!("ROW({})", fields.join(", ")),
             ("record_out", [_, fields @ ..]) => format!("ROW({})::text", fields.join(", ")),
             ("field_of", [row, place]) if let Ok(place) = place.parse::<usize>() => {
-                let made = call.args()[0].downcast_ref::<ScalarFunctionExpr>().filter(|of| of.name() == "row_of");
+                let made = call.args()[0].downcast_ref::<ScalarFunctionExpr>().filter(|call| call.name() == "row_of");
                 match made.and_then(|made| made.args().get(place + 1)) {
                     Some(field) => self.expr(field),
                     None => format!("({row}).f{}", place + 1),
@@ -284,7 +288,7 @@ impl<'a> ExprPrinter<'a> {
 
     pub fn aggregate(&self, function: &AggregateFunctionExpr, filter: Option<&Expr>) -> String {
         let (name, arguments) = (function.fun().name(), function.expressions());
-        let is_constant = |of: &Expr| of.downcast_ref::<Literal>().is_some_and(|of| !of.value().is_null());
+        let is_constant = |of: &Expr| of.downcast_ref::<Literal>().is_some_and(|literal| !literal.value().is_null());
         let mut inner = match (name, arguments.as_slice()) {
             ("count", [counted]) if is_constant(counted) && !function.is_distinct() => "*".to_owned(),
             ("sum" | "avg", [summed]) => self.expr(self.before_widening(summed)),
@@ -331,7 +335,7 @@ fn operands(chain: &BinaryExpr) -> Vec<&Expr> {
 /// Any other right side is returned as it is.
 fn unguarded(binary: &BinaryExpr) -> &Expr {
     let decides = ScalarValue::from(*binary.op() == Operator::Or);
-    let is_decided = |expr: &Expr| expr.downcast_ref::<Literal>().is_some_and(|of| *of.value() == decides);
+    let is_decided = |expr: &Expr| expr.downcast_ref::<Literal>().is_some_and(|literal| *literal.value() == decides);
     let is_guard = |when: &Expr| {
         let Some(when) = when.downcast_ref::<BinaryExpr>().filter(|when| when.left() == binary.left()) else {
             return false;
@@ -444,7 +448,7 @@ fn type_name(data_type: &DataType) -> String {
 }
 
 fn type_of(field: &Field) -> String {
-    SqlType::of_field(field).map_or_else(|| "record".to_owned(), |of| of.to_string())
+    SqlType::of_field(field).map_or_else(|| "record".to_owned(), |sql_type| sql_type.to_string())
 }
 
 /// The name of a column that no input explains.

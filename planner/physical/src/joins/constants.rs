@@ -34,7 +34,8 @@ impl WithConstants {
         let schema = right.schema();
         let is_unconditional = join.on.is_empty() && join.filter.is_none();
         let selects = matches!(join.kind, JoinType::Inner | JoinType::RightSemi) && !join.nulls_equal;
-        let is_exact = |(_, key): &(_, JoinExprRef)| key.data_type(&schema).is_ok_and(|of| KeyFilter::takes(&of));
+        let is_exact =
+            |(_, key): &(_, JoinExprRef)| key.data_type(&schema).is_ok_and(|data_type| KeyFilter::takes(&data_type));
         let is_row = left.num_rows() == 1 && batch_bytes(left) <= ROW_BYTES_MAX;
         if !(is_row && (selects || (join.kind == JoinType::Right && is_unconditional)) && join.on.iter().all(is_exact))
         {
@@ -71,8 +72,11 @@ impl WithConstants {
         let Some(projection) = plan.downcast_ref::<ProjectionExec>() else {
             return super::over(plan, vec![self.like(plan.children()[0])?]).map(Err);
         };
-        let values: Vec<_> =
-            projection.expr().iter().map(|of| self.simplified(self.inlined(&of.expr)?)).collect::<Result<_>>()?;
+        let values: Vec<_> = projection
+            .expr()
+            .iter()
+            .map(|projected| self.simplified(self.inlined(&projected.expr)?))
+            .collect::<Result<_>>()?;
         let are_plain = values.iter().all(|value| position_of(value).is_some() || value.is::<Literal>());
         let projected = Self { values, ..self };
         if are_plain { Ok(Ok(projected)) } else { projected.like(plan).map(Err) }

@@ -83,7 +83,7 @@ fn mode_for(join: &InMemoryJoin, left_rows: f64) -> PartitionMode {
 /// Whether an operator belongs to a region, and is not one of its relations.
 fn is_taken_apart(plan: &ExecPlanRef, estimator: CardinalityEstimator<'_>) -> bool {
     if let Some(projection) = plan.downcast_ref::<ProjectionExec>() {
-        return projection.expr().iter().all(|of| position_of(&of.expr).is_some())
+        return projection.expr().iter().all(|projected| position_of(&projected.expr).is_some())
             && is_taken_apart(projection.input(), estimator);
     }
     let (Some(join), [left, right]) = (InMemoryJoin::of(plan), &plan.children()[..]) else { return false };
@@ -143,7 +143,7 @@ impl JoinGraph<'_> {
         let left = self.add(children[0])?;
         let Some(join) = InMemoryJoin::of(plan) else {
             let values = plan.downcast_ref::<ProjectionExec>().into_iter().flat_map(ProjectionExec::expr);
-            return Ok(values.filter_map(|of| position_of(&of.expr)).map(|at| left[at]).collect());
+            return Ok(values.filter_map(|projected| position_of(&projected.expr)).map(|at| left[at]).collect());
         };
         let right = if join.kind == JoinType::Inner { self.add(children[1])? } else { Vec::new() };
         let number = |of: &ColumnIndex| if of.side == JoinSide::Left { left[of.index] } else { right[of.index] };
@@ -157,7 +157,7 @@ impl JoinGraph<'_> {
                 (substituted(one, &|at| numbered(left[at]))?, substituted(other, &|at| numbered(right[at]))?);
             self.conditions.push(Condition::Equal(one, other));
         }
-        let filter = join.filter_over(|of| numbered(number(of)))?;
+        let filter = join.filter_over(|column| numbered(number(column)))?;
         self.conditions.extend(filter.iter().flat_map(split_conjunction).cloned().map(Condition::Other));
         Ok(outputs)
     }
@@ -215,12 +215,13 @@ impl JoinGraph<'_> {
             let (touched, mut rest): (Vec<_>, Vec<_>) =
                 classes.iter().cloned().partition(|class| class.contains(one) || class.contains(other));
             let mut class = touched.concat();
-            class
-                .extend([one, other].into_iter().filter(|of| !touched.iter().any(|class| class.contains(of))).cloned());
+            class.extend(
+                [one, other].into_iter().filter(|member| !touched.iter().any(|class| class.contains(member))).cloned(),
+            );
             // A class joins by one value of each part, so each of its values must lie in a relation of its own.
             let owners = class.iter().fold(0, |all, of| all | self.relations_of(of));
             if owners.count_ones() as usize == class.len()
-                && class.iter().all(|of| self.relations_of(of).count_ones() == 1)
+                && class.iter().all(|member| self.relations_of(member).count_ones() == 1)
             {
                 rest.push(class);
                 classes = rest;
@@ -235,12 +236,12 @@ impl JoinGraph<'_> {
     fn between(&self, left: &JoinSubtree, right: &JoinSubtree, classes: &[Vec<JoinExprRef>]) -> JoinEdge {
         let is_in = |expr: &JoinExprRef, relations: u64| self.relations_of(expr) & !relations == 0;
         let value_in = |class: &[JoinExprRef], part: &JoinSubtree| {
-            let values = class.iter().filter(|of| is_in(of, part.relations));
+            let values = class.iter().filter(|member| is_in(member, part.relations));
             values.min_by(|one, other| part.distinct(one).total_cmp(&part.distinct(other))).cloned()
         };
         // A part has dropped the values of a class that lies wholly within it.
         let is_shared = |class: &&Vec<JoinExprRef>| {
-            [left, right].iter().all(|part| class.iter().any(|of| is_in(of, part.relations)))
+            [left, right].iter().all(|part| class.iter().any(|member| is_in(member, part.relations)))
         };
         let keys = classes
             .iter()
@@ -248,7 +249,9 @@ impl JoinGraph<'_> {
             .filter_map(|class| value_in(class, left).zip(value_in(class, right)))
             .collect();
         let mut between = JoinEdge { keys, filters: Vec::new() };
-        for condition in self.conditions.iter().filter(|of| self.is_due(of, left.relations | right.relations)) {
+        for condition in
+            self.conditions.iter().filter(|condition| self.is_due(condition, left.relations | right.relations))
+        {
             match condition {
                 Condition::Equal(one, other) if is_in(one, left.relations) && is_in(other, right.relations) => {
                     between.keys.push((Arc::clone(one), Arc::clone(other)));
@@ -275,8 +278,9 @@ impl JoinGraph<'_> {
     ) -> Result<JoinSubtree> {
         let (between, relations) = (self.between(&left, &right, classes), left.relations | right.relations);
         let conditions = std::mem::take(&mut self.conditions);
-        self.conditions = conditions.into_iter().filter(|of| !self.is_due(of, relations)).collect();
-        let open = classes.iter().filter(|class| class.iter().any(|of| self.relations_of(of) & !relations != 0));
+        self.conditions = conditions.into_iter().filter(|condition| !self.is_due(condition, relations)).collect();
+        let open =
+            classes.iter().filter(|class| class.iter().any(|member| self.relations_of(member) & !relations != 0));
         let read = open.flatten().chain(self.conditions.iter().flat_map(Condition::values)).flat_map(columns_read);
         let needed: Vec<usize> = read.chain(outputs.iter().copied()).collect();
         let all = [left.columns.as_slice(), right.columns.as_slice()].concat();
@@ -305,7 +309,7 @@ impl JoinGraph<'_> {
     }
 
     fn is_due(&self, condition: &Condition, relations: u64) -> bool {
-        condition.values().all(|of| self.relations_of(of) & !relations == 0)
+        condition.values().all(|value| self.relations_of(value) & !relations == 0)
     }
 
     fn relations_of(&self, expr: &JoinExprRef) -> u64 {
@@ -339,7 +343,7 @@ impl JoinEdge {
 
 impl JoinSubtree {
     fn place(&self, number: usize) -> usize {
-        self.columns.iter().take_while(|of| **of != number).count()
+        self.columns.iter().take_while(|column| **column != number).count()
     }
 
     fn local(&self, expr: &JoinExprRef) -> Result<JoinExprRef> {

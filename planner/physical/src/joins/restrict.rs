@@ -54,7 +54,7 @@ pub(super) struct JoinKeySet {
 pub(super) fn to_keys(plan: &ExecPlanRef, key: &JoinExprRef, values: &ArrayRef) -> Result<ExecPlanRef> {
     let schema = plan.schema();
     let is_wider = |of: &&CastExpr| of.cast_type().is_integer();
-    let narrow = key.downcast_ref::<CastExpr>().filter(is_wider).and_then(|of| position_of(of.expr()));
+    let narrow = key.downcast_ref::<CastExpr>().filter(is_wider).and_then(|cast| position_of(cast.expr()));
     let narrow = narrow.filter(|at| schema.field(*at).data_type().is_integer());
     let Some(position) = position_of(key).or(narrow).filter(|at| KeyFilter::takes(schema.field(*at).data_type()))
     else {
@@ -81,7 +81,7 @@ pub(super) fn to_ends(mut right: ExecPlanRef, join: &InMemoryJoin, left: &Record
         Arc::new(Column::new("", of.index + if of.side == JoinSide::Left { 0 } else { width })) as JoinExprRef
     };
     let Some(filter) = join.filter_over(numbered)? else { return Ok(right) };
-    for term in split_conjunction(&filter).into_iter().filter_map(|of| of.downcast_ref::<BinaryExpr>()) {
+    for term in split_conjunction(&filter).into_iter().filter_map(|term| term.downcast_ref::<BinaryExpr>()) {
         let sides =
             [Some((term.left(), *term.op(), term.right())), term.op().swap().map(|op| (term.right(), op, term.left()))];
         let is_between = |(own, _, other): &(&JoinExprRef, Operator, &JoinExprRef)| {
@@ -107,8 +107,8 @@ pub(super) fn to_ends(mut right: ExecPlanRef, join: &InMemoryJoin, left: &Record
 fn bare(expr: &JoinExprRef) -> Option<usize> {
     let is_zero =
         |of: &Literal| matches!(of.value(), ScalarValue::Float64(Some(0.0)) | ScalarValue::Float32(Some(0.0)));
-    let sum = expr.downcast_ref::<BinaryExpr>().filter(|of| *of.op() == Operator::Plus);
-    position_of(sum.filter(|of| of.right().downcast_ref().is_some_and(is_zero)).map_or(expr, BinaryExpr::left))
+    let sum = expr.downcast_ref::<BinaryExpr>().filter(|binary| *binary.op() == Operator::Plus);
+    position_of(sum.filter(|binary| binary.right().downcast_ref().is_some_and(is_zero)).map_or(expr, BinaryExpr::left))
 }
 
 /// The first of some values in an order; NULL if all are.
@@ -127,7 +127,7 @@ fn end_of(values: &ArrayRef, descending: bool) -> Result<ScalarValue> {
 /// A filter whose comparisons with constants restrict its input.
 pub(super) fn filtered(input: ExecPlanRef, condition: JoinExprRef) -> Result<ExecPlanRef> {
     let mut input = input;
-    for comparison in split_conjunction(&condition).into_iter().filter_map(|of| of.downcast_ref::<BinaryExpr>()) {
+    for comparison in split_conjunction(&condition).into_iter().filter_map(|term| term.downcast_ref::<BinaryExpr>()) {
         let (left, right, operator) = (comparison.left(), comparison.right(), *comparison.op());
         let sides = [Some((left, operator, right)), operator.swap().map(|swapped| (right, swapped, left))];
         let bare = |(one, operator, other): (&JoinExprRef, Operator, &JoinExprRef)| {
@@ -167,7 +167,7 @@ fn sources_of(plan: &ExecPlanRef, position: usize) -> Vec<Option<usize>> {
         return sources_in_join(&join, &inputs[0].schema(), &inputs[1].schema(), position);
     }
     let is_key = |keys: &[JoinExprRef]| keys.iter().any(|key| position_of(key) == Some(position));
-    let in_partitions = |windows: &[Arc<dyn WindowExpr>]| windows.iter().all(|of| is_key(of.partition_by()));
+    let in_partitions = |windows: &[Arc<dyn WindowExpr>]| windows.iter().all(|window| is_key(window.partition_by()));
     let source = if let Some(filter) = plan.downcast_ref::<FilterExec>() {
         Some(filter.projection().as_ref().map_or(position, |projection| projection[position]))
     } else if let Some(projection) = plan.downcast_ref::<ProjectionExec>() {
@@ -177,8 +177,8 @@ fn sources_of(plan: &ExecPlanRef, position: usize) -> Vec<Option<usize>> {
         aggregate.group_expr().expr().get(position).filter(|_| is_whole).and_then(|(key, _)| position_of(key))
     } else {
         let keeps_column = plan.downcast_ref::<FirstRowsExec>().is_some_and(|first| is_key(first.keys()))
-            || plan.downcast_ref::<WindowAggExec>().is_some_and(|of| in_partitions(of.window_expr()))
-            || plan.downcast_ref::<BoundedWindowAggExec>().is_some_and(|of| in_partitions(of.window_expr()))
+            || plan.downcast_ref::<WindowAggExec>().is_some_and(|window| in_partitions(window.window_expr()))
+            || plan.downcast_ref::<BoundedWindowAggExec>().is_some_and(|window| in_partitions(window.window_expr()))
             || plan.is::<UnionExec>()
             // Comparisons with constants are leakproof.
             || plan.is::<BarrierExec>()

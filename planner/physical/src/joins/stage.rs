@@ -185,7 +185,7 @@ impl JoinStager {
 
     async fn joined(&self, plan: &ExecPlanRef, mut join: InMemoryJoin) -> Result<ExecPlanRef> {
         let is_partitioned =
-            plan.downcast_ref::<HashJoinExec>().is_some_and(|of| of.mode == PartitionMode::Partitioned);
+            plan.downcast_ref::<HashJoinExec>().is_some_and(|join| join.mode == PartitionMode::Partitioned);
         let (left, mut right) = (plan.children()[0], Arc::clone(plan.children()[1]));
         let may_push = self.options.pushes_joins;
         let distinct = if may_push && !is_partitioned { distinct_keys(&mut join, JoinSide::Left, left)? } else { None };

@@ -212,7 +212,8 @@ fn of_series_join(join: &SeriesJoinExec) -> Result<Option<Plan>> {
 /// The join as one scan of both sides; `None` unless all partners of a row are in its slot, and that on one shard.
 fn on_shards(outer: &Side<'_>, inner: &Side<'_>, on: &SeriesCondition) -> Result<Option<Plan>> {
     let (space, inner_space) = (space_of(outer.scan.table()), space_of(inner.scan.table()));
-    let sql_type = |side: &Side<'_>, column| side.scan.table().schema.column(column).map(|of| of.sql_type.clone());
+    let sql_type =
+        |side: &Side<'_>, column| side.scan.table().schema.column(column).map(|column| column.sql_type.clone());
     let is_alike = |(of_outer, of_inner): (&SpaceDimension, &SpaceDimension)| {
         sql_type(outer, of_outer.column) == sql_type(inner, of_inner.column)
     };

@@ -19,7 +19,7 @@ const SMALL_SIDE_ROWS_MAX: f64 = 50_000.0;
 /// Factor by which the other side must be larger. Merging its chunks is then nearly all the work of a series join.
 const SIDES_RATIO_MIN: f64 = 50.0;
 
-/// The order by which a leaf for `plan` is chosen. It has no series if they are short.
+/// The sort order for choosing the scan strategy of `plan`. It lacks the series columns if series are short.
 pub(super) fn useful_order(mut order: SeriesOrder, plan: &ExecPlanRef, scan: &RemoteScanExec) -> SeriesOrder {
     let has_groups = plan.downcast_ref::<AggregateExec>().is_none_or(|aggregate| !aggregate.group_expr().is_empty());
     if has_groups && !order.segment_by.is_empty() {

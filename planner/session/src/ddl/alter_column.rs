@@ -121,7 +121,7 @@ impl DdlExecutor<'_> {
             self.session.queue_ddl(MetaCommand::DropObject { oid: object.oid })?;
         }
         let (mut table, catalog) = self.session.definition(id).await?;
-        table.schema.columns.retain(|of| of.id != column);
+        table.schema.columns.retain(|other| other.id != column);
         table.constraints.retain(|constraint| !depends_on(constraint, column, name));
         table.generated.retain(|generated| generated.column != column);
         if table.schema.columns.is_empty() {
@@ -249,10 +249,9 @@ impl DdlExecutor<'_> {
         catalog: &StatementCatalog,
     ) -> Result<(), SqlError> {
         let column = named_column(&table, name)?.id;
-        let place = table
-            .generated
-            .iter()
-            .position(|of| of.column == column && matches!(of.kind, GeneratedKind::Identity { .. }));
+        let place = table.generated.iter().position(|generated| {
+            generated.column == column && matches!(generated.kind, GeneratedKind::Identity { .. })
+        });
         let sequence = catalog.objects().into_iter().find(|object| sequence_owner(object) == Some((table.id, column)));
         let Some((place, sequence)) = place.zip(sequence) else {
             let message = format!("column \"{name}\" of relation \"{}\" is not an identity column", table.name);

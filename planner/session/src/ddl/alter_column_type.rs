@@ -138,11 +138,13 @@ impl DdlExecutor<'_> {
         retyped: &[RetypedColumn],
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
-        let filled: Vec<&RetypedColumn> = retyped.iter().filter(|of| of.value.is_some()).collect();
-        let renumber = |id: &mut ColumnId| *id = filled.iter().find(|of| of.old.id == *id).map_or(*id, |of| of.new.id);
+        let filled: Vec<&RetypedColumn> = retyped.iter().filter(|change| change.value.is_some()).collect();
+        let renumber = |id: &mut ColumnId| {
+            *id = filled.iter().find(|change| change.old.id == *id).map_or(*id, |change| change.new.id)
+        };
         let references = self.forget_references(id, &filled).await?;
         let ((mut table, _), mut required) = (self.session.definition(id).await?, Vec::new());
-        table.schema.columns.retain(|column| filled.iter().all(|of| of.new.id != column.id));
+        table.schema.columns.retain(|column| filled.iter().all(|change| change.new.id != column.id));
         for RetypedColumn { old, new, value } in retyped {
             // The statement may have dropped the column's default or NOT NULL meanwhile.
             let column = column_mut(&mut table, &old.name)?;
@@ -159,7 +161,7 @@ impl DdlExecutor<'_> {
             self.set_not_null(id, name, true, cancel).await?;
         }
         for constraint in &table.constraints {
-            if filled.iter().any(|of| depends_on(constraint, of.new.id, &of.new.name)) {
+            if filled.iter().any(|change| depends_on(constraint, change.new.id, &change.new.name)) {
                 Box::pin(self.validate_rows(&table, constraint, cancel)).await?;
             }
         }
@@ -171,7 +173,7 @@ impl DdlExecutor<'_> {
             self.add_validated(other, constraint, cancel).await?;
         }
         let catalog = self.session.describing_catalog(false).await?;
-        filled.iter().try_for_each(|of| self.move_sequences_and_comment(id, of.old.id, of.new.id, &catalog))
+        filled.iter().try_for_each(|change| self.move_sequences_and_comment(id, change.old.id, change.new.id, &catalog))
     }
 
     /// Removes the foreign keys that refer to these columns, and returns them with their tables.
@@ -220,10 +222,10 @@ fn columns_to_change(
     for change in types {
         let old = named_column(table, &change.column)?.clone();
         // As in PostgreSQL, an action that has kept the type gives way to a later one.
-        if retyped.iter().any(|of| of.old.id == old.id && of.new != old) {
+        if retyped.iter().any(|change| change.old.id == old.id && change.new != old) {
             return Err(SqlError::unsupported(format!("cannot alter type of column \"{}\" twice", old.name)));
         }
-        retyped.retain(|of| of.old.id != old.id);
+        retyped.retain(|change| change.old.id != old.id);
         let mut new = Column { sql_type: change.sql_type.clone(), modifier: change.modifier, ..old.clone() };
         if let Some(name) = &change.user_type {
             catalog.resolve_type(&mut new, name)?;

@@ -166,7 +166,7 @@ impl DdlExecutor<'_> {
                 }
             }
             TableAction::DropConstraint { name, cascade, .. }
-                if table.constraints.iter().any(|of| of.name == *name) =>
+                if table.constraints.iter().any(|constraint| constraint.name == *name) =>
             {
                 self.remove_constraint(id, name, *cascade).await
             }
@@ -181,7 +181,7 @@ impl DdlExecutor<'_> {
         let (table, catalog) = self.session.definition(id).await?;
         for (other, constraint) in referring(&catalog, id) {
             let serves = |key: &Constraint| {
-                key.name != name && constraint.foreign().is_some_and(|of| key.is_key_of(&of.columns))
+                key.name != name && constraint.foreign().is_some_and(|foreign| key.is_key_of(&foreign.columns))
             };
             if !table.constraints.iter().any(serves) {
                 let what = format!("constraint {name} on table {}", table.name);

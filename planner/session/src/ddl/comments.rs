@@ -61,13 +61,13 @@ fn commented(on: &CommentTarget, catalog: &StatementCatalog) -> Result<(u32, Col
                 catalog.object(name).as_deref()
             {
                 catalog.check_owner(*oid, "type", &name.name)?;
-                let attribute = attributes.iter().find(|of| of.name == *column);
+                let attribute = attributes.iter().find(|attribute| attribute.name == *column);
                 return Ok((*oid, attribute.ok_or_else(|| no_column(column, &name.name))?.id));
             }
             if let Some(SchemaObject { oid, kind: ObjectKind::View(view), .. }) = catalog.object(name).as_deref() {
                 catalog.check_owner(*oid, "view", &name.name)?;
                 let position =
-                    view.columns.iter().position(|of| of == column).ok_or_else(|| no_column(column, &name.name))?;
+                    view.columns.iter().position(|name| name == column).ok_or_else(|| no_column(column, &name.name))?;
                 return Ok((*oid, ColumnId(position as u16 + 1)));
             }
             let table = owned(catalog.resolve(name).map_or_else(|| catalog.target(name), Ok)?)?;
@@ -76,7 +76,12 @@ fn commented(on: &CommentTarget, catalog: &StatementCatalog) -> Result<(u32, Col
         CommentTarget::Policy(table, name) => find_policy(&*owned(catalog.target(table)?)?, name)?.oid,
         CommentTarget::Constraint(table, name) => {
             let table = owned(catalog.target(table)?)?;
-            table.constraints.iter().find(|of| of.name == *name).ok_or_else(|| no_constraint(name, &table.name))?.oid
+            table
+                .constraints
+                .iter()
+                .find(|constraint| constraint.name == *name)
+                .ok_or_else(|| no_constraint(name, &table.name))?
+                .oid
         }
         CommentTarget::Object(SchemaObjectKind::Index, name) => {
             let (table, place) = find_index(catalog, name).ok_or_else(|| name.not_found())?;

@@ -45,7 +45,7 @@ impl DdlExecutor<'_> {
     ) -> Result<(), SqlError> {
         for action in actions {
             let catalog = self.session.describing_catalog(false).await?;
-            let now = catalog.objects().into_iter().find(|of| of.oid == object.oid).map(Arc::unwrap_or_clone);
+            let now = catalog.objects().into_iter().find(|other| other.oid == object.oid).map(Arc::unwrap_or_clone);
             Box::pin(self.alter_attribute(now.as_ref().unwrap_or(object), action, &catalog, cancel)).await?;
         }
         Ok(())
@@ -63,7 +63,7 @@ impl DdlExecutor<'_> {
         match action {
             TableAction::AddColumn(new) => {
                 check_free(object, &new.column.name)?;
-                let id = ColumnId(attributes.iter().map(|of| of.id.0).max().unwrap_or(0) + 1);
+                let id = ColumnId(attributes.iter().map(|attribute| attribute.id.0).max().unwrap_or(0) + 1);
                 attributes.push(typed(Column { id, ..new.column.clone() }, new.user_type.as_ref(), object, catalog)?);
                 check_size(&attributes, catalog)?;
                 check_unbuilt(object, catalog)?;
@@ -171,10 +171,9 @@ impl DdlExecutor<'_> {
     ) -> Result<(), SqlError> {
         for other in self.session.describing_catalog(false).await?.objects() {
             let ObjectKind::Composite(attributes) = &other.kind else { continue };
-            for attribute in attributes
-                .iter()
-                .filter(|of| of.user_type() == Some(object.oid) && dropped.iter().all(|of| of.oid != other.oid))
-            {
+            for attribute in attributes.iter().filter(|attribute| {
+                attribute.user_type() == Some(object.oid) && dropped.iter().all(|object| object.oid != other.oid)
+            }) {
                 self.cascade_to(cascade, what, &format!("column {} of composite type {}", attribute.name, other.name))?;
                 let drop = TableAction::DropColumn { name: attribute.name.clone(), if_exists: true, cascade };
                 self.alter_attributes(&other, &[drop], cancel).await?;
@@ -227,11 +226,12 @@ fn typed(
 }
 
 fn has(column: &Column, object: &SchemaObject, catalog: &StatementCatalog) -> bool {
-    catalog.types_within(column).iter().any(|of| of.oid == object.oid)
+    catalog.types_within(column).iter().any(|other| other.oid == object.oid)
 }
 
 fn check_size(attributes: &[Column], catalog: &StatementCatalog) -> Result<(), SqlError> {
-    let inner = attributes.iter().flat_map(|of| catalog.types_within(of)).map(|of| of.parts().len());
+    let inner =
+        attributes.iter().flat_map(|attribute| catalog.types_within(attribute)).map(|object| object.parts().len());
     if attributes.len() + inner.sum::<usize>() <= FIELDS_MAX {
         return Ok(());
     }
@@ -245,7 +245,9 @@ fn check_unused(
     matters: impl Fn(&Table, &Column) -> bool,
 ) -> Result<(), SqlError> {
     for table in catalog.tables() {
-        if let Some(column) = table.schema.columns.iter().find(|of| has(of, object, catalog) && matters(&table, of)) {
+        if let Some(column) =
+            table.schema.columns.iter().find(|column| has(column, object, catalog) && matters(&table, column))
+        {
             return Err(used_by(&object.name, &table, column));
         }
     }
@@ -256,7 +258,7 @@ fn check_unused(
 fn check_unbuilt(object: &SchemaObject, catalog: &StatementCatalog) -> Result<(), SqlError> {
     let has_default = |column: &Column| column.default.is_some() && has(column, object, catalog);
     let mut types = catalog.objects();
-    types.retain(|of| of.oid == object.oid || of.parts().iter().any(|part| has(part, object, catalog)));
+    types.retain(|other| other.oid == object.oid || other.parts().iter().any(|part| has(part, object, catalog)));
     for of in &types {
         let is_builder = |table: &Arc<Table>| {
             table.schema.columns.iter().any(has_default)
@@ -274,7 +276,7 @@ fn check_unbuilt(object: &SchemaObject, catalog: &StatementCatalog) -> Result<()
 
 fn place_of(object: &SchemaObject, name: &str) -> Result<usize, SqlError> {
     let message = || format!("column \"{name}\" of relation \"{}\" does not exist", object.name);
-    object.parts().iter().position(|of| of.name == name).ok_or_else(|| SqlError::new(UNDEFINED_COLUMN, message()))
+    object.parts().iter().position(|part| part.name == name).ok_or_else(|| SqlError::new(UNDEFINED_COLUMN, message()))
 }
 
 fn check_free(object: &SchemaObject, name: &str) -> Result<(), SqlError> {
@@ -283,5 +285,5 @@ fn check_free(object: &SchemaObject, name: &str) -> Result<(), SqlError> {
 }
 
 fn is_compared(table: &Table, column: ColumnId) -> bool {
-    table.constraints.iter().any(|of| of.key().is_some() && of.columns.contains(&column))
+    table.constraints.iter().any(|constraint| constraint.key().is_some() && constraint.columns.contains(&column))
 }

@@ -137,7 +137,10 @@ impl DdlExecutor<'_> {
         self.session.lock_definition(table, LockMode::ShareRowExclusive, catalog, cancel).await?;
         let (table, _) = self.session.definition(table.id).await?;
         for column in &table.schema.columns {
-            let index = table.constraints.iter().find(|of| of.column_indexed_by(SPARSE_METHOD) == Some(column.id));
+            let index = table
+                .constraints
+                .iter()
+                .find(|constraint| constraint.column_indexed_by(SPARSE_METHOD) == Some(column.id));
             match (index, names.contains(&column.name)) {
                 (Some(index), false) => self.forget_constraint(table.id, &index.name).await?,
                 // A json has no equality, and so no index.

@@ -127,7 +127,10 @@ pub(crate) fn check_sortable(table: &Table, columns: &[ColumnId]) -> Result<(), 
 
 /// Rejects the columns of a key if one has a composite type whose equal values may be stored as different strings.
 pub(crate) fn check_spelling(table: &Table, columns: &[ColumnId], catalog: &StatementCatalog) -> Result<(), SqlError> {
-    columns.iter().filter_map(|id| table.schema.column(*id)).try_for_each(|of| check_one_spelling(&catalog.type_of(of)))
+    columns
+        .iter()
+        .filter_map(|id| table.schema.column(*id))
+        .try_for_each(|column| check_one_spelling(&catalog.type_of(column)))
 }
 
 pub(crate) fn check_constraint_name(table: &Table, name: &str) -> Result<(), SqlError> {
@@ -150,7 +153,10 @@ pub(crate) fn find_index(catalog: &StatementCatalog, name: &QualifiedName) -> Op
     let mut searched =
         catalog.namespaces(name).flat_map(|schema| tables.iter().filter(move |table| table.namespace == schema));
     searched.find_map(|table| {
-        Some((Arc::clone(table), table.constraints.iter().position(|of| has_index(of) && of.name == name.name)?))
+        Some((
+            Arc::clone(table),
+            table.constraints.iter().position(|constraint| has_index(constraint) && constraint.name == name.name)?,
+        ))
     })
 }
 

@@ -62,8 +62,10 @@ impl DdlExecutor<'_> {
                 for name in names {
                     match plain_materialized(name, &catalog)? {
                         Some(table) => tables.push(table),
-                        None => views
-                            .extend(self.owned_aggregate(name, *if_exists, &catalog)?.map(|of| Arc::clone(&of.object))),
+                        None => views.extend(
+                            self.owned_aggregate(name, *if_exists, &catalog)?
+                                .map(|aggregate| Arc::clone(&aggregate.object)),
+                        ),
                     }
                 }
                 if !tables.is_empty() {

@@ -106,7 +106,7 @@ impl DdlExecutor<'_> {
             return Ok(Some(name));
         }
         let referenced: Vec<TableId> =
-            table.constraints.iter().filter_map(Constraint::foreign).map(|of| of.table).collect();
+            table.constraints.iter().filter_map(Constraint::foreign).map(|foreign| foreign.table).collect();
         for other in referenced.into_iter().filter(|other| *other != table.id) {
             self.fence_referenced(other, cancel).await?;
         }
@@ -211,8 +211,8 @@ pub(crate) fn defined(
         if let Some((_, sequence, name)) = create.sequences.iter().find(|(of, ..)| *of == own) {
             sequences.push(sequence_for(&table, &mut column, sequence, name.clone(), catalog));
         }
-        let generated = create.generated.iter().filter(|of| of.column == own);
-        table.generated.extend(generated.map(|of| GeneratedColumn { column: id, kind: of.kind.clone() }));
+        let generated = create.generated.iter().filter(|generated| generated.column == own);
+        table.generated.extend(generated.map(|generated| GeneratedColumn { column: id, kind: generated.kind.clone() }));
         table.schema.columns.push(column);
     }
     table.last_column = ColumnId(table.schema.columns.len() as u16);
@@ -252,8 +252,12 @@ fn copy_like(
             ConstraintKind::Index(text) if like.includes("indexes") => (None, SpecKind::Index(text.clone())),
             _ => continue,
         };
-        let columns =
-            constraint.columns.iter().filter_map(|id| model.schema.column(*id)).map(|of| of.name.clone()).collect();
+        let columns = constraint
+            .columns
+            .iter()
+            .filter_map(|id| model.schema.column(*id))
+            .map(|column| column.name.clone())
+            .collect();
         specs.push(ConstraintSpec { name, columns, kind });
     }
     Ok(())

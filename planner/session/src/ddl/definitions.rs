@@ -152,7 +152,9 @@ impl DdlExecutor<'_> {
         let stored = path(namespace, &relation.name);
         let names_type = |object: &Arc<SchemaObject>| match &object.kind {
             ObjectKind::Routine(routine) => routine.definition.contains(&stored),
-            ObjectKind::View(view) => types_in(&view.query).iter().any(|of| is_relation(of, namespace, &relation.name)),
+            ObjectKind::View(view) => {
+                types_in(&view.query).iter().any(|type_name| is_relation(type_name, namespace, &relation.name))
+            }
             _ => false,
         };
         // Binding all views takes time, so it needs a sign that the rows travel as values.
@@ -204,7 +206,7 @@ fn shielded(
 ) -> Result<String, SqlError> {
     let (used, mut items) = (used_columns(&reader.query), Vec::new());
     for column in columns {
-        let old = naming.filter(|of| of.to == column).map_or(Some(column.as_str()), |of| of.from);
+        let old = naming.filter(|naming| naming.to == column).map_or(Some(column.as_str()), |naming| naming.from);
         let old = old.filter(|old| used.contains(&(name.clone(), (*old).to_owned())));
         items.extend(old.map(|old| format!("{} AS {}", quote_identifier(column), quote_identifier(old))));
     }

@@ -58,7 +58,7 @@ impl DdlExecutor<'_> {
             }
             let mut views = views_of(&catalog, &table.namespace, &table.name);
             let is_named = |view: &SchemaObject| {
-                view.materialized().is_some_and(|of| tables.iter().any(|table| table.id == of.table))
+                view.materialized().is_some_and(|storage| tables.iter().any(|table| table.id == storage.table))
             };
             views.retain(|view| !is_named(view));
             self.remove_views(views, &what, cascade, cancel).await?;
@@ -86,10 +86,11 @@ impl DdlExecutor<'_> {
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
         for view in self.unlisted(&views) {
-            let shown = match view.materialized().and_then(|of| self.session.current_catalog().table(of.table)) {
-                Some(table) => format!("materialized view {}", table.name),
-                None => format!("view {}", view.name),
-            };
+            let shown =
+                match view.materialized().and_then(|storage| self.session.current_catalog().table(storage.table)) {
+                    Some(table) => format!("materialized view {}", table.name),
+                    None => format!("view {}", view.name),
+                };
             self.cascade_to(cascade, of, &shown)?;
         }
         self.remove_objects(&views, cascade, cancel).await
@@ -108,7 +109,7 @@ impl DdlExecutor<'_> {
                 if catalog.overlay.dropped_objects.contains(&object.oid) {
                     continue;
                 }
-                if let Some(table) = object.materialized().and_then(|of| catalog.table(of.table)) {
+                if let Some(table) = object.materialized().and_then(|storage| catalog.table(storage.table)) {
                     self.remove_tables(&[table], cascade, cancel).await?;
                     continue;
                 }
@@ -137,7 +138,8 @@ impl DdlExecutor<'_> {
                     }
                 }
                 self.session.queue_ddl(MetaCommand::DropObject { oid: object.oid })?;
-                if let Some(table) = object.continuous().and_then(|of| catalog.table(of.materialization)) {
+                if let Some(table) = object.continuous().and_then(|aggregate| catalog.table(aggregate.materialization))
+                {
                     self.remove_tables(&[table], cascade, cancel).await?;
                 }
             }
@@ -153,12 +155,13 @@ impl DdlExecutor<'_> {
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
         let (tables, others) = members(&self.session.describing_catalog(false).await?, schema);
-        let tables = tables.iter().map(|of| format!("table {}", path(of)));
-        let mut all =
-            tables.chain(others.iter().map(|of| format!("{} {}.{}", kind_of(of).word(), of.namespace, of.name)));
+        let tables = tables.iter().map(|table| format!("table {}", path(table)));
+        let mut all = tables.chain(
+            others.iter().map(|object| format!("{} {}.{}", kind_of(object).word(), object.namespace, object.name)),
+        );
         all.try_for_each(|member| self.cascade_to(cascade, &format!("schema {schema}"), &member))?;
         let is_member =
-            |procedure: &str| QualifiedName::parse(procedure).is_ok_and(|of| of.schema.as_deref() == Some(schema));
+            |procedure: &str| QualifiedName::parse(procedure).is_ok_and(|name| name.schema.as_deref() == Some(schema));
         for job in self.session.current_catalog().jobs() {
             if job.action.is_some() && is_member(&job.procedure) {
                 self.session.open_mut()?.deferred().push(MetaCommand::DropJob { id: job.id });
@@ -286,7 +289,9 @@ pub(crate) fn check_no_cycle(view: &SchemaObject, catalog: &StatementCatalog) ->
 fn members(catalog: &StatementCatalog, namespace: &str) -> (Vec<Arc<Table>>, Vec<Arc<SchemaObject>>) {
     let (mut tables, mut objects) = (catalog.tables(), catalog.objects());
     tables.retain(|table| table.namespace == namespace);
-    objects.retain(|of| of.namespace == namespace && of.kind != ObjectKind::Schema && of.materialized().is_none());
+    objects.retain(|object| {
+        object.namespace == namespace && object.kind != ObjectKind::Schema && object.materialized().is_none()
+    });
     (tables, objects)
 }
 

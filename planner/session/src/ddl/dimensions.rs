@@ -89,7 +89,8 @@ impl DdlExecutor<'_> {
     ) -> Result<(), SqlError> {
         let change = DimensionChange::Space(hashed(table, dimensions));
         if !self.session.open_mut()?.overlay().created.contains(&table.id) || self.session.has_written_to(table.id) {
-            let filled = || Rejection::Conflict(format!("rows have come into table \"{}\"", table.name));
+            let filled =
+                || Rejection::Conflict(format!("a concurrent transaction inserted rows into table \"{}\"", table.name));
             let sealed = Box::pin(self.session.fence_empty(table.id, cancel)).await?.ok_or_else(filled)?;
             return self.session.queue_ddl(command(table, change, sealed));
         }
@@ -198,9 +199,9 @@ fn hashed_column(call: &SpaceCall, table: &Table, hypertable: &Hypertable) -> Re
     let hashed = hypertable
         .further_dimensions()
         .into_iter()
-        .filter(|of| matches!(of.division, DimensionDivision::Partitions(_)));
+        .filter(|dimension| matches!(dimension.division, DimensionDivision::Partitions(_)));
     let is_meant = |name: &String| call.dimension.as_ref().is_none_or(|dimension| dimension == name);
-    let mut names = hashed.map(|of| column_name(table, of.column)).filter(is_meant);
+    let mut names = hashed.map(|dimension| column_name(table, dimension.column)).filter(is_meant);
     match (names.next(), names.next()) {
         (Some(name), None) => Ok(name),
         (Some(_), Some(_)) => {

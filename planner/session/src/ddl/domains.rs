@@ -120,12 +120,13 @@ impl DdlExecutor<'_> {
     ) -> Result<(), SqlError> {
         let domains = catalog.domains();
         for stored in catalog.tables() {
-            let has_it = |domain: u32| domains.by_oid(domain).is_some_and(|of| of.lineage.contains(&oid));
+            let has_it = |domain: u32| domains.by_oid(domain).is_some_and(|domain| domain.lineage.contains(&oid));
             let is_within = |column: &&Column| {
-                !column.domain_oid().is_some_and(has_it) && catalog.types_within(column).iter().any(|of| of.oid == oid)
+                !column.domain_oid().is_some_and(has_it)
+                    && catalog.types_within(column).iter().any(|object| object.oid == oid)
             };
             if let Some(column) = stored.schema.columns.iter().find(is_within) {
-                return Err(used_by(domains.by_oid(oid).map_or("", |of| &of.name), &stored, column));
+                return Err(used_by(domains.by_oid(oid).map_or("", |domain| &domain.name), &stored, column));
             }
             for column in stored.schema.columns.iter().filter(|column| column.domain_oid().is_some_and(has_it)) {
                 self.session.lock_definition(&stored, LockMode::AccessExclusive, catalog, cancel).await?;
@@ -163,7 +164,7 @@ impl DdlExecutor<'_> {
         let catalog = self.session.describing_catalog(false).await?;
         let mut domains = catalog.objects();
         domains.retain(
-            |of| matches!(&of.kind, ObjectKind::Domain(domain) if domain.value.user_type() == Some(object.oid)),
+            |other| matches!(&other.kind, ObjectKind::Domain(domain) if domain.value.user_type() == Some(object.oid)),
         );
         self.unlisted(&domains)
             .iter()
@@ -192,14 +193,14 @@ pub(super) fn table_of_domain(
 
 pub(crate) fn views_casting(object: &SchemaObject, catalog: &StatementCatalog) -> Vec<Arc<SchemaObject>> {
     let mut views = catalog.objects();
-    views.retain(|of| matches!(&of.kind, ObjectKind::View(view) if casts_to(&view.query, object, catalog)));
+    views.retain(|other| matches!(&other.kind, ObjectKind::View(view) if casts_to(&view.query, object, catalog)));
     views
 }
 
 pub(crate) fn casts_to(text: &str, object: &SchemaObject, catalog: &StatementCatalog) -> bool {
     types_in(text)
         .iter()
-        .any(|name| name.name == object.name && catalog.object(name).is_some_and(|of| of.oid == object.oid))
+        .any(|name| name.name == object.name && catalog.object(name).is_some_and(|other| other.oid == object.oid))
 }
 
 fn place_of(domain: &Table, name: &str) -> Result<usize, SqlError> {

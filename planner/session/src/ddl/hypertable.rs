@@ -94,7 +94,7 @@ impl DdlExecutor<'_> {
                 .open_mut()?
                 .ddl()
                 .iter()
-                .filter(|of| matches!(of, MetaCommand::CreateHypertable(_)))
+                .filter(|command| matches!(command, MetaCommand::CreateHypertable(_)))
                 .count();
             return answer(call, &table, highest.unwrap_or(0) + kept as u32, true);
         }
@@ -131,10 +131,12 @@ impl DdlExecutor<'_> {
     /// The options of CREATE TABLE with no more replicas than data nodes, so that a dump fits any cluster.
     fn cap_replication_factor(&mut self, options: &TableOptionMap, table: &QualifiedName) -> TableOptionMap {
         let nodes =
-            self.session.gateway.cluster.catalog.current().data_nodes().filter(|of| !of.flags.is_draining).count();
+            self.session.gateway.cluster.catalog.current().data_nodes().filter(|node| !node.flags.is_draining).count();
         let mut options = options.clone();
         if let Some(factor) = options.get_mut("replication_factor")
-            && factor.parse::<i16>().is_ok_and(|factor| nodes > 0 && usize::try_from(factor).is_ok_and(|of| of > nodes))
+            && factor
+                .parse::<i16>()
+                .is_ok_and(|factor| nodes > 0 && usize::try_from(factor).is_ok_and(|factor| factor > nodes))
         {
             let message = format!(
                 "hypertable \"{}\" gets replication factor {nodes} instead of {factor}, for want of data nodes",

@@ -83,8 +83,8 @@ impl DdlExecutor<'_> {
             })?;
         }
         let Table { namespace, name, mut constraints, mut generated, row_security, .. } = old.clone();
-        constraints.iter_mut().flat_map(|of| &mut of.columns).for_each(|id| *id = renumbered(*id));
-        generated.iter_mut().for_each(|of| of.column = renumbered(of.column));
+        constraints.iter_mut().flat_map(|constraint| &mut constraint.columns).for_each(|id| *id = renumbered(*id));
+        generated.iter_mut().for_each(|generated| generated.column = renumbered(generated.column));
         self.session.queue_ddl(MetaCommand::DropTable {
             namespace: namespace.clone(),
             name: name.clone(),

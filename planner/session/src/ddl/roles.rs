@@ -299,9 +299,12 @@ impl DdlExecutor<'_> {
                     match (change.is_grant, change.admin) {
                         (true, is_admin) => join(role, *group, is_admin),
                         (false, true) => {
-                            role.member_of.iter_mut().filter(|of| of.role == *group).for_each(|of| of.is_admin = false);
+                            role.member_of
+                                .iter_mut()
+                                .filter(|membership| membership.role == *group)
+                                .for_each(|membership| membership.is_admin = false);
                         }
-                        (false, false) => role.member_of.retain(|of| of.role != *group),
+                        (false, false) => role.member_of.retain(|membership| membership.role != *group),
                     }
                 }
             })
@@ -320,9 +323,9 @@ impl DdlExecutor<'_> {
             GrantTargets::Open => return Ok(Vec::new()),
             GrantTargets::RoutinesIn(is_procedure, schemas) => {
                 let mut all = catalog.objects();
-                all.retain(|of| {
-                    schemas.contains(&of.namespace)
-                        && definition_of(of).is_ok_and(|routine| routine.is_procedure == *is_procedure)
+                all.retain(|object| {
+                    schemas.contains(&object.namespace)
+                        && definition_of(object).is_ok_and(|routine| routine.is_procedure == *is_procedure)
                 });
                 all.iter().map(|routine| routine_object(routine)).collect()
             }
@@ -422,7 +425,8 @@ impl DdlExecutor<'_> {
         let privileges = change.privileges.unwrap_or(class.all());
         for creator in creators {
             self.alter_role(creator, cancel, |role| {
-                for (namespace, grantee) in namespaces.iter().flat_map(|of| grantees.iter().map(move |role| (of, role)))
+                for (namespace, grantee) in
+                    namespaces.iter().flat_map(|namespace| grantees.iter().map(move |role| (namespace, role)))
                 {
                     let grantable = if change.option { privileges } else { Privileges::NONE };
                     let grant = Grant { grantee: *grantee, privileges, grantable };
@@ -505,7 +509,7 @@ impl ReadOptions {
 }
 
 fn join(role: &mut Role, group: RoleId, is_admin: bool) {
-    match role.member_of.iter_mut().find(|of| of.role == group) {
+    match role.member_of.iter_mut().find(|membership| membership.role == group) {
         Some(of) => of.is_admin |= is_admin,
         None => role.member_of.push(RoleMembership { role: group, is_admin }),
     }
@@ -540,7 +544,9 @@ fn check_gives(catalog: &StatementCatalog, groups: &[RoleId]) -> Result<(), SqlE
     }
     let own = role(catalog.actor.role);
     let may = |group: &RoleId| {
-        let is_admin = own.iter().any(|own| own.member_of.iter().any(|of| of.role == *group && of.is_admin));
+        let is_admin = own
+            .iter()
+            .any(|own| own.member_of.iter().any(|membership| membership.role == *group && membership.is_admin));
         let is_above = role(*group).is_some_and(|group| group.is_superuser);
         catalog.actor.is_superuser || is_admin || (catalog.actor.creates_roles && !is_above)
     };
@@ -579,8 +585,11 @@ fn holdings(commands: &[MetaCommand], catalog: &StatementCatalog) -> Option<Stri
             || view.tables().any(|table| table.row_security.roles().any(is_dropped))
             || view.jobs().flat_map(|job| &job.action).any(|action| is_dropped(action.owner))
     };
-    let lines =
-        catalog.view.databases().filter(holds).map(|of| format!("objects or privileges in database {}", of.name));
+    let lines = catalog
+        .view
+        .databases()
+        .filter(holds)
+        .map(|database| format!("objects or privileges in database {}", database.name));
     lines.reduce(|all, line| format!("{all}\n{line}"))
 }
 
@@ -625,7 +634,7 @@ fn find_object(target: &GrantTarget, catalog: &StatementCatalog) -> Result<Objec
     match target {
         GrantTarget::Routine(name) => Ok(routine_object(&*catalog.find_routine(name)?)),
         GrantTarget::Database(name) => {
-            all_databases(catalog).find(|of| of.shown == *name).ok_or_else(|| no_database(name).into())
+            all_databases(catalog).find(|database| database.shown == *name).ok_or_else(|| no_database(name).into())
         }
         GrantTarget::Schema(name) => {
             let found = all_objects(catalog).into_iter().find(|object| object.name == ObjectName::Schema(name.clone()));
@@ -650,11 +659,11 @@ fn find_object(target: &GrantTarget, catalog: &StatementCatalog) -> Result<Objec
 }
 
 fn all_databases(catalog: &StatementCatalog) -> impl Iterator<Item = Object> {
-    catalog.view.databases().map(|of| Object {
-        name: ObjectName::Database(of.id),
+    catalog.view.databases().map(|database| Object {
+        name: ObjectName::Database(database.id),
         class: ObjectClass::Database,
-        oid: of.id.0,
-        shown: of.name.clone(),
+        oid: database.id.0,
+        shown: database.name.clone(),
     })
 }
 

@@ -49,7 +49,7 @@ impl DdlExecutor<'_> {
         self.detach_routine_expressions(&uses, what, cascade).await?;
         let mut views = views_calling(&catalog, &name);
         views.retain(
-            |of| matches!(&of.kind, ObjectKind::View(view) if is_called(self.bound_view(&view.query, &catalog))),
+            |object| matches!(&object.kind, ObjectKind::View(view) if is_called(self.bound_view(&view.query, &catalog))),
         );
         self.remove_views(views, what, cascade, cancel).await?;
         let calls_it = |ddl: &DdlExecutor<'_>, text: &str, table: &Table| {
@@ -120,7 +120,8 @@ impl DdlExecutor<'_> {
         let (path, mut routines) = (qualified(namespace, name), self.session.current_catalog().objects());
         routines.retain(|object| matches!(&object.kind, ObjectKind::Routine(of) if of.definition.contains(&path)));
         routines.retain(|object| {
-            definition_of(object).is_ok_and(|routine| routine.type_names().any(|of| of.trim_end_matches("[]") == path))
+            definition_of(object)
+                .is_ok_and(|routine| routine.type_names().any(|type_name| type_name.trim_end_matches("[]") == path))
         });
         self.unlisted(&routines)
             .iter()

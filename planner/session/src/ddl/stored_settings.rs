@@ -49,7 +49,7 @@ impl DdlExecutor<'_> {
             (Some(id), role) => {
                 let role = role.unwrap_or(EVERYBODY);
                 self.alter_database(id, cancel, |database| {
-                    database.settings.retain(|of| of.role != role || stays(&of.name));
+                    database.settings.retain(|setting| setting.role != role || stays(&setting.name));
                     database.settings.extend(new.clone().map(|(name, value)| DatabaseSetting { role, name, value }));
                 })
                 .await

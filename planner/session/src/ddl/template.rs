@@ -71,7 +71,7 @@ fn pairs(template: &CatalogView, copy: &CatalogView) -> Result<Vec<Pair>, SqlErr
         is_alike.then(|| (Arc::clone(source), Arc::clone(target)))
     };
     let pairs: Option<Vec<_>> =
-        template.tables().filter(|of| pending_ddl_of(&of.namespace).is_none()).map(pair).collect();
+        template.tables().filter(|table| pending_ddl_of(&table.namespace).is_none()).map(pair).collect();
     let changed = || SqlError::new(OBJECT_IN_USE, "the source database was changed while it was copied");
     pairs.filter(|pairs| pairs.len() == copy.tables().count()).ok_or_else(changed)
 }

@@ -107,7 +107,7 @@ impl DdlExecutor<'_> {
         let values = row.schema_ref().fields().iter().zip(row.columns());
         let texts = values.map(|(field, values)| {
             SqlType::of_field(field)
-                .and_then(|of| meridian_pgtypes::to_text(&of, values, 0, &format))
+                .and_then(|sql_type| meridian_pgtypes::to_text(&sql_type, values, 0, &format))
                 .unwrap_or_else(|| "null".to_owned())
         });
         Ok((row.num_rows() > 0).then(|| texts.collect::<Vec<_>>().join(", ")))

@@ -451,8 +451,12 @@ pub(super) fn touches_keys(change: &BoundChange, planning: &StatementPlanner) ->
     let reads_changed = |key: &KeyConstraint| {
         key.parts.iter().chain(&key.condition).any(|text| reads_column(table, text, planning, &is_changed))
     };
-    let mut keys = table.constraints.iter().filter(|of| of.key().is_some() || of.foreign().is_some());
-    keys.any(|of| of.columns.iter().any(|id| may_change(change, table, *id)) || of.key().is_some_and(reads_changed))
+    let mut keys =
+        table.constraints.iter().filter(|constraint| constraint.key().is_some() || constraint.foreign().is_some());
+    keys.any(|constraint| {
+        constraint.columns.iter().any(|id| may_change(change, table, *id))
+            || constraint.key().is_some_and(reads_changed)
+    })
 }
 
 fn may_change(change: &BoundChange, table: &Table, id: ColumnId) -> bool {

@@ -166,7 +166,7 @@ impl Session {
     /// Gives the defaults of parameters the functions, types and times that they mean in this session.
     fn define_defaults(&self, routine: &mut RoutineDefinition, catalog: &StatementCatalog) -> Result<(), SqlError> {
         if let Some(options) =
-            routine.aggregate.as_ref().filter(|of| TypePattern::polymorphic(&of.state_type).is_none())
+            routine.aggregate.as_ref().filter(|aggregate| TypePattern::polymorphic(&aggregate.state_type).is_none())
             && let Some(initial) = &options.initial
         {
             let query = parse_query_text(&format!("SELECT CAST({} AS {})", literal(initial), options.state_type))?;
@@ -216,11 +216,12 @@ fn resolved(mut routine: RoutineDefinition, catalog: &StatementCatalog) -> Resul
         *name = catalog.stored_type_name(name)?;
     }
     catalog.complete_aggregate(&mut routine)?;
-    let implied = match routine.parameters.iter().filter(|of| of.is_output()).collect::<Vec<_>>().as_slice() {
-        [] => None,
-        [only] => Some(only.type_name.clone()),
-        _ => Some("record".to_owned()),
-    };
+    let implied =
+        match routine.parameters.iter().filter(|parameter| parameter.is_output()).collect::<Vec<_>>().as_slice() {
+            [] => None,
+            [only] => Some(only.type_name.clone()),
+            _ => Some("record".to_owned()),
+        };
     match (&routine.returns, implied) {
         (None, None) if !routine.is_procedure => return Err(invalid("function result type must be specified")),
         (Some(given), Some(implied)) if *given != implied => {

@@ -46,7 +46,9 @@ impl RoutineExecutor<'_> {
         let nodes = self.listed_nodes(names)?;
         let is_partial = nodes.len() < self.listed_nodes(&Datum::text(None))?.len();
         if is_partial
-            && statements.iter().any(|of| matches!(of, Statement::Truncate { .. } | Statement::DropTable { .. }))
+            && statements
+                .iter()
+                .any(|statement| matches!(statement, Statement::Truncate { .. } | Statement::DropTable { .. }))
         {
             return Err(SqlError::unsupported("a table cannot be truncated or dropped on some data nodes only"));
         }

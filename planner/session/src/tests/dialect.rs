@@ -113,7 +113,7 @@ fn untyped_literals_take_the_other_sides_type() {
 }
 
 #[test]
-fn patterns_are_sqls() {
+fn patterns_follow_sql_semantics() {
     check("'abc' SIMILAR TO '(a|b)%', 'abc' LIKE 'a_c', 'ABC' ~* 'b', 'abc' NOT SIMILAR TO 'x%'", "t|t|t|t");
 }
 

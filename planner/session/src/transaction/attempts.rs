@@ -247,7 +247,7 @@ impl Session {
         while let Some(table) = self.fenced_by_other(&view) {
             if let Some(writes) = self.transaction.as_mut().and_then(|open| open.writes_mut().as_mut()) {
                 if view.chunks_of(table).any(|chunk| writes.has_used(chunk.id))
-                    && view.fence_owner(table).is_some_and(|of| of.intents.is_none())
+                    && view.fence_owner(table).is_some_and(|owner| owner.intents.is_none())
                 {
                     // The transaction came just before the fence, so the fence's owner waits for it (R17).
                     return self.check_unfenced(&view);

@@ -69,7 +69,7 @@ impl Session {
     pub(crate) fn hides_chunks(&mut self) -> bool {
         self.transaction.as_mut().is_some_and(|open| {
             open.absorb_deferred();
-            open.overlay.dropped_chunks.values().any(|of| of.is_hidden)
+            open.overlay.dropped_chunks.values().any(|dropped| dropped.is_hidden)
         })
     }
 }

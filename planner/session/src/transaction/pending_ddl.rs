@@ -131,7 +131,9 @@ impl Session {
         let newest = self.rows_of(&query, cancel).await;
         self.open_mut()?.snapshot = kept;
         if newest? != seen {
-            return Err(Rejection::Conflict(format!("rows have come into table {table}")).into());
+            return Err(
+                Rejection::Conflict(format!("a concurrent transaction inserted rows into table {table}")).into()
+            );
         }
         Ok(())
     }

@@ -36,7 +36,10 @@ impl Session {
                 other => {
                     cluster.reopen(all);
                     // The table was empty when the statement checked it.
-                    let filled = Rejection::Conflict(format!("rows have come into table \"{}\"", table.name));
+                    let filled = Rejection::Conflict(format!(
+                        "a concurrent transaction inserted rows into table \"{}\"",
+                        table.name
+                    ));
                     return Err(other.err().unwrap_or(filled));
                 }
             }

@@ -131,7 +131,9 @@ impl Source {
 }
 
 fn take_all(sources: &[Source], bound: &RawParameters<'_>) -> bool {
-    sources.iter().all(|of| of.takes(bound.values[of.parameter].as_deref(), bound.is_binary[of.parameter]))
+    sources
+        .iter()
+        .all(|source| source.takes(bound.values[source.parameter].as_deref(), bound.is_binary[source.parameter]))
 }
 
 fn sources(values: &ValuesList, types: &[SqlType], oids: &[u32], maker: &RowMaker) -> Option<Vec<Source>> {

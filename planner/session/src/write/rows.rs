@@ -98,8 +98,11 @@ impl RowMaker {
             enums.extend(oid.and_then(|oid| Some((position, Arc::clone(planning.enums().by_oid(oid)?)))));
         }
         let types: Vec<_> = table.schema.columns.iter().map(|column| planning.type_of(column)).collect();
-        let inner_enums =
-            if types.iter().any(|of| of.record().is_some()) { planning.enums() } else { EnumTypes::default() };
+        let inner_enums = if types.iter().any(|sql_type| sql_type.record().is_some()) {
+            planning.enums()
+        } else {
+            EnumTypes::default()
+        };
         Ok(Self {
             schema: table.schema.arrow(),
             types,

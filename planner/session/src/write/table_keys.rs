@@ -20,7 +20,10 @@ pub(crate) fn keys_of(table: &Table) -> impl Iterator<Item = (&Constraint, &KeyC
 pub(crate) fn referring(catalog: &StatementCatalog, table: TableId) -> Vec<(Arc<Table>, Constraint)> {
     let mut found = Vec::new();
     for other in catalog.view.tables().filter_map(|other| catalog.overlay.table(other)) {
-        let points = other.constraints.iter().filter(|of| of.foreign().is_some_and(|foreign| foreign.table == table));
+        let points = other
+            .constraints
+            .iter()
+            .filter(|constraint| constraint.foreign().is_some_and(|foreign| foreign.table == table));
         found.extend(points.map(|constraint| (Arc::clone(&other), constraint.clone())));
     }
     found

@@ -72,7 +72,7 @@ impl UniqueKey {
             is_plain: key.is_plain(),
             seed: constraint.oid.into(),
             parts,
-            condition: condition.map(|of| of.value),
+            condition: condition.map(|condition| condition.value),
         })
     }
 

@@ -53,7 +53,7 @@ impl ConsoleQuery {
             Self::Script(sql) => run_script(call, &sql).await.map_err(|error| locate(error, &sql))?,
         };
         let columns: Vec<_> =
-            table.columns.iter().map(|of| json!({ "name": of.name, "type": of.type_oid() })).collect();
+            table.columns.iter().map(|column| json!({ "name": column.name, "type": column.type_oid() })).collect();
         let notices = call.session.take_notices().into_iter().take(NOTICES_MAX);
         let notices: Vec<_> = notices.map(|notice| format!("{}: {}", notice.severity, notice.message)).collect();
         let mut body = json!({ "columns": columns, "isCut": table.is_cut, "tag": table.tag, "notices": notices });

@@ -61,7 +61,7 @@ pub async fn create_copy(call: &mut CallSession, bucket: &InfluxBucket, source: 
             bucket = bucket.name,
             table = source.name,
             schema,
-            "another bucket has the table, so points go to a copy"
+            "the table belongs to another bucket; created a separate table for this one"
         );
         copy_compression_policy(call, source, &schema).await?;
     }

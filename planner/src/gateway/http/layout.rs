@@ -45,9 +45,10 @@ impl<'a> PointTableLayout<'a> {
     /// The layout of an existing relation. `table` is `None` if that is no table.
     pub fn of(protocol: IngestProtocol, table: Option<&'a Table>) -> Self {
         let is_in_key = |name: &str, sql_type: SqlType| {
-            let mut keys = table.iter().flat_map(|table| &table.constraints).filter(|of| of.key().is_some());
+            let mut keys =
+                table.iter().flat_map(|table| &table.constraints).filter(|constraint| constraint.key().is_some());
             column(table, name)
-                .is_some_and(|of| of.sql_type == sql_type && keys.any(|key| key.columns.contains(&of.id)))
+                .is_some_and(|column| column.sql_type == sql_type && keys.any(|key| key.columns.contains(&column.id)))
         };
         Self {
             protocol,

@@ -89,7 +89,8 @@ fn split_points(groups: &[PointGroup], table: &Table) -> Vec<Vec<LinePosition>> 
 fn is_keyed(group: &PointGroup, table: &Table, fields: &[ColumnId]) -> bool {
     let identity = ids_of(table, group.names().0);
     let stays_null = |id: &ColumnId| {
-        let has_default = table.schema.column(*id).is_some_and(|of| of.default.is_some() || of.domain_oid().is_some());
+        let has_default =
+            table.schema.column(*id).is_some_and(|column| column.default.is_some() || column.domain_oid().is_some());
         !fields.contains(id) && !has_default && table.generated(*id).is_none()
     };
     table.constraints.iter().any(|constraint| {

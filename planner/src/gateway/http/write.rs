@@ -70,7 +70,8 @@ async fn attempt(
     for prepared in &tables {
         let inserted = insert(call, prepared, &mut skipped).await;
         // The groups may not fit a table that has taken the name, or has lost a column.
-        let is_replaced = table_now(call, &prepared.name).map(|of| of.id) != prepared.table.as_ref().map(|of| of.id);
+        let is_replaced =
+            table_now(call, &prepared.name).map(|table| table.id) != prepared.table.as_ref().map(|table| table.id);
         if is_replaced || inserted.as_ref().is_err_and(|error| error.sqlstate == UNDEFINED_COLUMN) {
             return Err(changed(&prepared.name));
         }
@@ -215,7 +216,7 @@ async fn insert(call: &mut CallSession, prepared: &PreparedTable, skipped: &mut 
 /// The keys of all points of a table; `None` unless there are several groups, and all have the columns of one key.
 fn keys_of_groups(prepared: &PreparedTable) -> Option<RecordBatch> {
     let table = prepared.table.as_ref().filter(|_| prepared.groups.len() > 1)?;
-    table.constraints.iter().filter(|of| of.key().is_some_and(|key| key.is_plain())).find_map(|key| {
+    table.constraints.iter().filter(|constraint| constraint.key().is_some_and(|key| key.is_plain())).find_map(|key| {
         let keys_of = |group: &PointGroup| {
             let place = |id: &ColumnId| group.rows.schema_ref().index_of(&table.schema.column(*id)?.name).ok();
             group.rows.project(&key.columns.iter().map(place).collect::<Option<Vec<_>>>()?).ok()

@@ -282,7 +282,9 @@ impl PgConnection<'_> {
             self.session.begin_implicit().await;
             self.implicit = true;
         }
-        if let Some(columns) = prepared.columns.as_ref().filter(|all| all.iter().any(|of| of.wire_type.is_some())) {
+        if let Some(columns) =
+            prepared.columns.as_ref().filter(|all| all.iter().any(|column| column.wire_type.is_some()))
+        {
             self.session.set_binary_columns(columns, &result_formats(formats, columns.len())?);
         }
         let outcome = running.watch(self.wire, self.session.execute(prepared, values, running.token())).await;

@@ -45,7 +45,7 @@ pub fn declared_type(oid: u32) -> Option<SqlType> {
         2950 => SqlType::Uuid,
         114 => SqlType::Json,
         3802 => SqlType::Jsonb,
-        _ if let Some(of) = PackedType::all().find(|of| of.oid() == oid) => SqlType::Packed(of),
+        _ if let Some(of) = PackedType::all().find(|packed| packed.oid() == oid) => SqlType::Packed(of),
         _ => SqlType::Array(Box::new(array_element(oid)?)),
     })
 }
@@ -76,7 +76,7 @@ fn array_element(oid: u32) -> Option<SqlType> {
         2951 => SqlType::Uuid,
         3807 => SqlType::Jsonb,
         199 => SqlType::Json,
-        _ => SqlType::Packed(PackedType::all().find(|of| of.array_oid() == oid)?),
+        _ => SqlType::Packed(PackedType::all().find(|packed| packed.array_oid() == oid)?),
     })
 }
 

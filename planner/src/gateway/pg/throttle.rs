@@ -62,7 +62,10 @@ impl LoginThrottle {
 
     fn schedule_attempt(&self, address: IpAddr, now: Instant) -> Result<Option<Instant>, SqlError> {
         let mut all = lock(&self.failures);
-        match all.get_mut(&address).filter(|of| of.count >= FAILURES_FREE && now < of.last + FORGIVEN_AFTER) {
+        match all
+            .get_mut(&address)
+            .filter(|failures| failures.count >= FAILURES_FREE && now < failures.last + FORGIVEN_AFTER)
+        {
             None => Ok(None),
             Some(failures) if failures.attempt_at >= now + WAIT_MAX => Err(too_many(address)),
             Some(failures) => {

@@ -241,18 +241,22 @@ impl RoutineDefinition {
 
     /// The name with the types of the inputs, which is unique in a schema.
     pub fn signature(&self) -> String {
-        let inputs = self.parameters.iter().filter(|of| of.is_input()).map(|of| of.type_name.as_str());
+        let inputs = self
+            .parameters
+            .iter()
+            .filter(|parameter| parameter.is_input())
+            .map(|parameter| parameter.type_name.as_str());
         format!("{}({})", quote_identifier(&self.name.name), inputs.collect::<Vec<_>>().join(","))
     }
 
     pub fn type_names(&self) -> impl Iterator<Item = &String> {
         let state = self.aggregate.iter().map(|options| &options.state_type);
-        self.parameters.iter().map(|of| &of.type_name).chain(&self.returns).chain(state)
+        self.parameters.iter().map(|parameter| &parameter.type_name).chain(&self.returns).chain(state)
     }
 
     pub fn type_names_mut(&mut self) -> impl Iterator<Item = &mut String> {
         let state = self.aggregate.iter_mut().map(|options| &mut options.state_type);
-        self.parameters.iter_mut().map(|of| &mut of.type_name).chain(&mut self.returns).chain(state)
+        self.parameters.iter_mut().map(|parameter| &mut parameter.type_name).chain(&mut self.returns).chain(state)
     }
 
     pub fn path(&self) -> String {
@@ -260,14 +264,17 @@ impl RoutineDefinition {
     }
 
     pub fn arguments(&self, with_defaults: bool) -> String {
-        let listed = self.parameters.iter().filter(|of| of.mode != ParameterMode::Table);
-        listed.map(|of| of.shown(self.is_procedure, with_defaults)).collect::<Vec<_>>().join(", ")
+        let listed = self.parameters.iter().filter(|parameter| parameter.mode != ParameterMode::Table);
+        listed.map(|parameter| parameter.shown(self.is_procedure, with_defaults)).collect::<Vec<_>>().join(", ")
     }
 
     /// The text after RETURNS; `None` for a procedure.
     pub fn result(&self) -> Option<String> {
-        let columns =
-            self.parameters.iter().filter(|of| of.mode == ParameterMode::Table).map(|of| of.shown(false, false));
+        let columns = self
+            .parameters
+            .iter()
+            .filter(|parameter| parameter.mode == ParameterMode::Table)
+            .map(|parameter| parameter.shown(false, false));
         match columns.collect::<Vec<_>>().join(", ") {
             _ if self.is_procedure => None,
             columns if !columns.is_empty() => Some(format!("TABLE({columns})")),
@@ -342,8 +349,9 @@ impl RoutineName {
             if is_aggregate { aggregate_parameters(cursor) } else { enclosed(cursor, RoutineParameter::read) }
         };
         let parameters = (cursor.peek() == Some(&Token::LParen)).then(|| read(cursor)).transpose()?;
-        let types =
-            parameters.map(|all| all.into_iter().filter(RoutineParameter::is_input).map(|of| of.type_name).collect());
+        let types = parameters.map(|all| {
+            all.into_iter().filter(RoutineParameter::is_input).map(|parameter| parameter.type_name).collect()
+        });
         Ok(Self { is_procedure: (word != "routine").then_some(word == "procedure"), is_aggregate, name, types })
     }
 

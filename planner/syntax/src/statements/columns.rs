@@ -60,10 +60,10 @@ pub(crate) fn create_table(table: &ast::CreateTable) -> Result<CreateTable, SqlE
 }
 
 fn reject_unsupported_forms(table: &ast::CreateTable) -> Result<(), SqlError> {
-    let refuse = |what: &str| Err(SqlError::unsupported(format!("{what} is not supported")));
+    let reject = |what: &str| Err(SqlError::unsupported(format!("{what} is not supported")));
 
     if table.like.is_some() || table.clone.is_some() {
-        return refuse("LIKE after a column");
+        return reject("LIKE after a column");
     }
     if table.inherits.is_some() {
         return Err(unbuilt(INHERITANCE));
@@ -72,11 +72,11 @@ fn reject_unsupported_forms(table: &ast::CreateTable) -> Result<(), SqlError> {
         return Err(unbuilt(PARTITIONING));
     }
     if table.external || table.or_replace || table.on_commit.is_some() {
-        return refuse("this form of CREATE TABLE");
+        return reject("this form of CREATE TABLE");
     }
     match &table.table_options {
         CreateTableOptions::None => Ok(()),
-        _ => refuse("CREATE TABLE ... WITH"),
+        _ => reject("CREATE TABLE ... WITH"),
     }
 }
 

@@ -32,7 +32,7 @@ pub(crate) fn attribute_changes(cursor: &mut TokenCursor) -> Result<ObjectChange
         let is_drop = tokens
             .iter()
             .rev()
-            .take_while(|of| of.token != Token::Comma)
+            .take_while(|next| next.token != Token::Comma)
             .last()
             .is_some_and(|first| keyword(first) == Keyword::DROP);
         let is_name = tokens.last().is_some_and(|last| matches!(keyword(last), Keyword::TO | Keyword::TYPE));

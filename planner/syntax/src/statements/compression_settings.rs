@@ -187,7 +187,7 @@ pub(crate) fn compression_options(
     is_reset: bool,
 ) -> Result<CompressionOptions, SqlError> {
     definitions.retain(|definition| !definition.tunes_heap());
-    match definitions.iter().find(|of| !matches!(of.namespace.as_deref(), Some(NAMESPACE | "tsdb"))) {
+    match definitions.iter().find(|option| !matches!(option.namespace.as_deref(), Some(NAMESPACE | "tsdb"))) {
         Some(StorageParameter { namespace: Some(namespace), .. }) => {
             return Err(invalid(format!("unrecognized parameter namespace \"{namespace}\"")));
         }

@@ -207,8 +207,9 @@ fn foreign_key(key: &ast::ForeignKeyConstraint) -> Result<ConstraintSpec, SqlErr
         characteristics,
         index_name: _,
     } = key;
-    let is_deferred = characteristics.as_ref().is_some_and(|of| of.initially == Some(ast::DeferrableInitial::Deferred));
-    let is_deferrable = characteristics.as_ref().and_then(|of| of.deferrable).unwrap_or(is_deferred);
+    let is_deferred =
+        characteristics.as_ref().is_some_and(|given| given.initially == Some(ast::DeferrableInitial::Deferred));
+    let is_deferrable = characteristics.as_ref().and_then(|given| given.deferrable).unwrap_or(is_deferred);
     if is_deferred && !is_deferrable {
         return Err(SqlError::new(SYNTAX_ERROR, "constraint declared INITIALLY DEFERRED must be DEFERRABLE"));
     }
@@ -216,7 +217,7 @@ fn foreign_key(key: &ast::ForeignKeyConstraint) -> Result<ConstraintSpec, SqlErr
     if columns.len() > 1 && *match_kind == Some(ast::ConstraintReferenceMatchKind::Partial) {
         return Err(SqlError::unsupported("MATCH PARTIAL not yet implemented"));
     }
-    let mut parts = foreign_table.0.split(|part| part.as_ident().is_some_and(|of| of.value == SET_COLUMNS));
+    let mut parts = foreign_table.0.split(|part| part.as_ident().is_some_and(|ident| ident.value == SET_COLUMNS));
     let (table, set) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
     let kind = SpecKind::Foreign {
         table: object_name(&ast::ObjectName(table.to_vec()))?,

@@ -164,9 +164,9 @@ fn take_flag(options: &mut Vec<StorageParameter>, name: &str) -> Result<Option<b
 }
 
 fn take(options: &mut Vec<StorageParameter>, name: &str) -> Option<StorageParameter> {
-    let place = options.iter().position(|of| match of.namespace.as_deref() {
-        Some(namespace) => matches!(namespace, "timescaledb" | "tsdb") && of.name == name,
-        None => of.name.strip_prefix("timescaledb.") == Some(name),
+    let place = options.iter().position(|option| match option.namespace.as_deref() {
+        Some(namespace) => matches!(namespace, "timescaledb" | "tsdb") && option.name == name,
+        None => option.name.strip_prefix("timescaledb.") == Some(name),
     });
     place.map(|place| options.remove(place))
 }

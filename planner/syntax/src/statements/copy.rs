@@ -320,7 +320,7 @@ fn parse_old_choice(cursor: &mut TokenCursor) -> Result<CopyColumns, SqlError> {
 impl CopyClauses {
     fn finish(self) -> Result<CopyOptions, SqlError> {
         let mut options = CopyOptions::of_format(self.format.unwrap_or_default());
-        let refuse = |message: &str| Err(SqlError::unsupported(message));
+        let reject = |message: &str| Err(SqlError::unsupported(message));
         let is_csv = options.format == CopyFormat::Csv;
         if options.format == CopyFormat::Binary {
             if self.delimiter.is_some() || self.null.is_some() {
@@ -328,18 +328,18 @@ impl CopyClauses {
                 return Err(SqlError::new(SYNTAX_ERROR, format!("cannot specify {what} in BINARY mode")));
             }
             if self.header.is_some_and(|header| header != CopyHeader::None) {
-                return refuse("cannot specify HEADER in BINARY mode");
+                return reject("cannot specify HEADER in BINARY mode");
             }
         }
         if !is_csv && self.quote.is_some() {
-            return refuse("COPY quote available only in CSV mode");
+            return reject("COPY quote available only in CSV mode");
         }
         if !is_csv && self.escape.is_some() {
-            return refuse("COPY escape available only in CSV mode");
+            return reject("COPY escape available only in CSV mode");
         }
         let forced = [&self.force_quote, &self.force_not_null, &self.force_null];
         if !is_csv && forced.iter().any(|choice| **choice != CopyColumns::None) {
-            return refuse("COPY force options are available only in CSV mode");
+            return reject("COPY force options are available only in CSV mode");
         }
         if let Some(delimiter) = &self.delimiter {
             options.delimiter = one_byte(delimiter, "delimiter")?;
@@ -353,7 +353,7 @@ impl CopyClauses {
                 ));
             }
             if null.as_bytes().contains(&options.delimiter) {
-                return refuse("COPY delimiter must not appear in the NULL specification");
+                return reject("COPY delimiter must not appear in the NULL specification");
             }
             options.null = null;
         }

@@ -91,7 +91,8 @@ pub(crate) fn read(cursor: &mut TokenCursor) -> Result<TableOptionMap, SqlError>
 
 /// The column that the options name, or else the table's first timestamp.
 pub fn partition_column<'a>(options: &'a TableOptionMap, table: &'a Table) -> Result<&'a str, SqlError> {
-    let first = table.schema.columns.iter().find(|of| matches!(of.sql_type, SqlType::Timestamp | SqlType::Timestamptz));
+    let first =
+        table.schema.columns.iter().find(|column| matches!(column.sql_type, SqlType::Timestamp | SqlType::Timestamptz));
     options.get("partition_column").or(first.map(|column| &column.name)).map(String::as_str).ok_or_else(|| {
         SqlError::new(UNDEFINED_COLUMN, "partition column could not be determined")
             .with_hint("The table has no timestamp. Name a column with timescaledb.partition_column.")

@@ -126,8 +126,11 @@ impl RecoveryInventory {
             }
             inventory.read_newest(caller).await?;
             asked.append(&mut due);
-            due =
-                inventory.missing(without).map(|node| node.address.clone()).filter(|of| !asked.contains(of)).collect();
+            due = inventory
+                .missing(without)
+                .map(|node| node.address.clone())
+                .filter(|address| !asked.contains(address))
+                .collect();
         }
         if let Some((address, rejection)) = silent.iter().next().filter(|_| inventory.witnesses.is_empty()) {
             return Err(caller.failure("ask the data node", address, rejection));

@@ -62,14 +62,14 @@ impl DrainArgs {
         }
         let has_died = Cell::new(false);
         let left = |status: &wire::StatusResponse| {
-            let mut nodes = status.nodes.iter().filter_map(|of| Some((of.node.as_ref()?, of.chunks)));
+            let mut nodes = status.nodes.iter().filter_map(|status| Some((status.node.as_ref()?, status.chunks)));
             let found = nodes.find(|(node, _)| node.id == id && node.is_draining);
             let (node, chunks) =
                 found.ok_or_else(|| CommandFailure::failed(format!("{told} is no longer draining")))?;
             has_died.set(has_died.get() || node.state() == wire::NodeState::Dead);
             Ok(chunks)
         };
-        self.cluster.wait_for_moves(left, |of| of.from.contains(&id)).await?;
+        self.cluster.wait_for_moves(left, |status| status.from.contains(&id)).await?;
         // A dead node is empty at once, while its chunks are still being copied from others.
         if has_died.get() {
             self.cluster.wait_for_moves(running_repairs, |_| false).await?;
@@ -128,12 +128,14 @@ impl ClusterArgs {
                 return Ok(());
             }
             let moves = || status.placement.iter().flat_map(|placement| &placement.moves);
-            if moves().filter(|of| is_awaited(of) && of.state() == wire::MoveState::Blocked).count() as u64 >= count {
+            if moves().filter(|status| is_awaited(status) && status.state() == wire::MoveState::Blocked).count() as u64
+                >= count
+            {
                 return Err(CommandFailure::failed(format!(
                     "damaged chunks cannot move: {count}; see meridian_information.damage"
                 )));
             }
-            let is_busy = told != count || moves().any(|of| of.state() == wire::MoveState::Running);
+            let is_busy = told != count || moves().any(|status| status.state() == wire::MoveState::Running);
             idle_looks = if is_busy { 0 } else { idle_looks + 1 };
             if idle_looks == IDLE_POLLS {
                 print_line("waiting: these chunks need a data node that is down, full, unavailable or blocked")?;

@@ -296,7 +296,9 @@ impl Recovery<'_> {
         let deadline = Instant::now() + RESTART_WAIT;
         while !is_done().await? {
             if Instant::now() > deadline {
-                return Err(Rejection::Unavailable("it takes too long; see the nodes' logs, then repeat".to_owned()));
+                return Err(Rejection::Unavailable(
+                    "timed out waiting for the nodes; check their logs, and run the command again".to_owned(),
+                ));
             }
             tokio::time::sleep(RETRY_PAUSE).await;
         }

@@ -278,7 +278,7 @@ async fn steps_without_their_backup_do_not_count_as_archived() {
     let objects = directory
         .files()
         .iter()
-        .find_map(|file| file.ancestors().find(|of| of.ends_with("objects")).map(Path::to_owned))
+        .find_map(|file| file.ancestors().find(|ancestor| ancestor.ends_with("objects")).map(Path::to_owned))
         .unwrap();
     std::fs::remove_dir_all(&objects).unwrap();
     std::fs::write(&objects, "").unwrap();

@@ -46,7 +46,7 @@ async fn corrupt_rows_are_not_backed_up() {
     sql.run("CALL backup_cluster('sound')").await;
     node.kill();
     let files = crate::common::snapshot(node.directory()).into_iter();
-    for (path, mut bytes) in files.filter(|(path, _)| path.extension().is_some_and(|of| of == "seg")) {
+    for (path, mut bytes) in files.filter(|(path, _)| path.extension().is_some_and(|extension| extension == "seg")) {
         bytes[5000] ^= 1;
         std::fs::write(path, bytes).unwrap();
     }
@@ -209,7 +209,7 @@ async fn damaged_descriptor_neither_selects_nor_blocks_other_cluster() {
     let take = "CALL backup_cluster('n')";
     damaged.run("CREATE TABLE t AS SELECT 'damaged' AS v").await;
     damaged.run(take).await;
-    let is_descriptor = |path: &std::path::Path| path.parent().is_some_and(|of| of.ends_with("backups"));
+    let is_descriptor = |path: &std::path::Path| path.parent().is_some_and(|parent| parent.ends_with("backups"));
     let descriptors: Vec<_> =
         crate::common::snapshot(directory.directory.path()).into_iter().filter(|(of, _)| is_descriptor(of)).collect();
     sound.run("CREATE TABLE t AS SELECT 'sound' AS v").await;

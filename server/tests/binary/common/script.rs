@@ -16,7 +16,7 @@ pub enum AnswerOracle<'a> {
     Nobody(&'a SqlClient),
     /// With `compresses`, the hypertable `m` is compressed after each transaction that wrote to it.
     Postgres {
-        twins: &'a SessionPair,
+        sessions: &'a SessionPair,
         compresses: bool,
     },
     /// Like `Postgres`, with the answers that [`record_script`] got from it.
@@ -39,7 +39,7 @@ struct Step {
 pub async fn run_script(judge: AnswerOracle<'_>, text: &str) -> Vec<String> {
     let (ours, answers, compresses) = match judge {
         AnswerOracle::Nobody(ours) => (ours, "", false),
-        AnswerOracle::Postgres { twins, compresses } => (&twins.ours, "", compresses),
+        AnswerOracle::Postgres { sessions, compresses } => (&sessions.ours, "", compresses),
         AnswerOracle::Recorded { ours, answers, compresses } => (ours, answers, compresses),
     };
     let mut recorded = answers.lines();
@@ -50,7 +50,7 @@ pub async fn run_script(judge: AnswerOracle<'_>, text: &str) -> Vec<String> {
         let expected = match judge {
             _ if step.is_ours_alone => None,
             AnswerOracle::Nobody(_) => None,
-            AnswerOracle::Postgres { twins, .. } => Some(step.record(&answer(&twins.theirs, sql).await)),
+            AnswerOracle::Postgres { sessions, .. } => Some(step.record(&answer(&sessions.theirs, sql).await)),
             AnswerOracle::Recorded { .. } => Some(recorded.next().unwrap_or("no answer is recorded").to_owned()),
         };
         let wrong = match expected {

@@ -63,7 +63,7 @@ pub async fn answer(sql: &SqlClient, statement: &str) -> SqlAnswer {
             let violation = error.as_db_error().filter(|_| sqlstate.starts_with("23"));
             return SqlAnswer::Failed(
                 sqlstate,
-                violation.map(|of| format!("{} {:?} {:?}", of.message(), of.detail(), of.constraint())),
+                violation.map(|error| format!("{} {:?} {:?}", error.message(), error.detail(), error.constraint())),
             );
         }
     };

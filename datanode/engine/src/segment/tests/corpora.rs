@@ -66,15 +66,15 @@ fn series_block_fuzz_seeds_decode() {
     let directory = bundle(&file, &blocks.directory, u8::MAX, count, rows);
     SeriesBlocks::decode(&directory[5..], blocks.width_us.to_native(), count, rows).expect("a directory decodes");
     series_blocks_arbitrary(&directory);
-    keep_in_corpus("pieces", "directory", &directory);
+    keep_in_corpus("series_blocks", "directory", &directory);
     assert_eq!(blocks.columns.len(), 3, "of time, integers and floats");
     for column in blocks.columns.iter() {
         let sql_type = &footer.columns()[usize::from(column.position.to_native())].1;
-        let kind = types().iter().position(|of| of == sql_type).unwrap() as u8;
+        let kind = types().iter().position(|known| known == sql_type).unwrap() as u8;
         let statistics = bundle(&file, &column.place, kind, count, 0);
         SeriesBlockColumn::decode(&statistics[5..], sql_type, count).expect("statistics decode");
         series_blocks_arbitrary(&statistics);
-        keep_in_corpus("pieces", &format!("statistics-{kind}"), &statistics);
+        keep_in_corpus("series_blocks", &format!("statistics-{kind}"), &statistics);
     }
 }
 

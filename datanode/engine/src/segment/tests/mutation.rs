@@ -85,7 +85,7 @@ fn inputs() -> Vec<(PageEncoding, Vec<u8>)> {
     let input = |(sql_type, array): (SqlType, ArrayRef)| {
         let mut page = Vec::new();
         let facts = encoder.encode(&array, &sql_type, &mut page).unwrap();
-        let kind = types().iter().position(|of| *of == sql_type).unwrap() as u8;
+        let kind = types().iter().position(|known| *known == sql_type).unwrap() as u8;
         let [low, high] = (ROWS as u16).to_le_bytes();
         let whole = uncompressed_page(&page);
         (facts.encoding, [vec![kind, low, high], whole].concat())

@@ -111,7 +111,8 @@ fn batches_of_one_transaction_wait_as_one_writer() {
             futures::future::join_all(writes).await
         });
         executor::sleep(Duration::from_secs(1)).await;
-        let waiting: Vec<usize> = shard.inner().memory.waiting_writers.borrow().values().map(|of| of.count).collect();
+        let waiting: Vec<usize> =
+            shard.inner().memory.waiting_writers.borrow().values().map(|waiting| waiting.count).collect();
         assert!(waiting.len() == 1 && waiting[0] > 256, "{waiting:?}");
         drop(stuck);
         assert!(writes.await.iter().all(Result::is_ok));

@@ -40,9 +40,11 @@ pub(super) async fn set_chunk_interval(mut call: CatalogCall) -> Answer {
 
 /// The column of the range dimension with this name, or of the only one.
 fn range_column<'a>(table: &'a Table, hypertable: &Hypertable, name: Option<&str>) -> Result<&'a Column, SqlError> {
-    let further = hypertable.declared.iter().filter(|of| matches!(of.division, DimensionDivision::Interval(_)));
-    let ids = std::iter::once(hypertable.time_column).chain(further.map(|of| of.column));
-    let mut columns = ids.filter_map(|id| table.schema.column(id)).filter(|of| name.is_none_or(|name| name == of.name));
+    let further =
+        hypertable.declared.iter().filter(|dimension| matches!(dimension.division, DimensionDivision::Interval(_)));
+    let ids = std::iter::once(hypertable.time_column).chain(further.map(|dimension| dimension.column));
+    let mut columns =
+        ids.filter_map(|id| table.schema.column(id)).filter(|column| name.is_none_or(|name| name == column.name));
     match (columns.next(), columns.next()) {
         (Some(column), None) => Ok(column),
         (Some(_), Some(_)) => {
@@ -160,8 +162,9 @@ pub(super) async fn index_size(mut call: CatalogCall) -> Answer {
     };
     let is_searched = |table: &Table| call.catalog.namespaces(&name).any(|namespace| namespace == table.namespace);
     let mut tables = call.catalog.tables().into_iter().filter(|table| is_searched(table));
-    let found =
-        tables.find_map(|table| Some((table.constraints.iter().find(|of| of.name == name.name)?.clone(), table)));
+    let found = tables.find_map(|table| {
+        Some((table.constraints.iter().find(|constraint| constraint.name == name.name)?.clone(), table))
+    });
     let (index, table) = found.ok_or_else(|| name.not_found())?;
     if table.hypertable().is_none() {
         return Ok(ScalarValue::Int64(None));

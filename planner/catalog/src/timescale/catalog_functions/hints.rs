@@ -60,10 +60,11 @@ fn skipped_column(call: &mut CatalogCall) -> Result<(Table, Column), SqlError> {
     let (table, _) = call.hypertable(&relation)?;
     let column = table.schema.columns.iter().find(|column| column.name == name).cloned();
     let column = column.ok_or_else(|| SqlError::new(UNDEFINED_COLUMN, format!("column \"{name}\" does not exist")))?;
-    let altered = call.catalog.deferred.iter().flat_map(|deferred| deferred.commands()).filter_map(|of| match of {
-        MetaCommand::AlterTable { table: altered, .. } if altered.id == table.id => Some(*altered),
-        _ => None,
-    });
+    let altered =
+        call.catalog.deferred.iter().flat_map(|deferred| deferred.commands()).filter_map(|command| match command {
+            MetaCommand::AlterTable { table: altered, .. } if altered.id == table.id => Some(*altered),
+            _ => None,
+        });
     Ok((altered.last().unwrap_or_else(|| Table::clone(&table)), column))
 }
 

@@ -105,7 +105,7 @@ impl JobPolicy {
     pub(super) fn schedule(self, table: &Table) -> JobSchedule {
         let hours = |hours: i64| IntervalMonthDayNano { nanoseconds: hours * US_PER_HOUR * 1000, ..no_time() };
         let minutes = |minutes: i64| IntervalMonthDayNano { nanoseconds: minutes * 60_000_000_000, ..no_time() };
-        let half_us = table.hypertable().map_or(0, |of| of.chunk_interval_us / 2).max(1);
+        let half_us = table.hypertable().map_or(0, |hypertable| hypertable.chunk_interval_us / 2).max(1);
         let (interval, runtime_max, retry_period) = match self {
             Self::Retention | Self::Compaction => {
                 (IntervalMonthDayNano { days: 1, ..no_time() }, minutes(5), minutes(5))
@@ -248,7 +248,9 @@ pub(super) async fn add_compaction(mut call: CatalogCall) -> Answer {
 /// The query that adds the policy of a table which CREATE TABLE has made a hypertable; `None` without compression.
 /// The policy compresses a chunk one chunk interval after its end.
 pub fn default_policy(table: &Table) -> Result<Option<String>, SqlError> {
-    let Some(hypertable) = table.hypertable().filter(|of| of.compression.is_some()) else { return Ok(None) };
+    let Some(hypertable) = table.hypertable().filter(|hypertable| hypertable.compression.is_some()) else {
+        return Ok(None);
+    };
     let (key, age_us) = match is_integer(table) {
         // A new table has no function for its current time yet.
         true => ("compress_created_before", CHUNK_INTERVAL_US_DEFAULT),
@@ -268,7 +270,7 @@ impl StatementCatalog {
     /// The policy that CREATE TABLE has added, unless it has got another configuration since.
     pub fn default_policy_of(&self, table: TableId) -> Option<JobId> {
         let is_default =
-            |job: &Arc<Job>| serde_json::from_str::<Value>(&job.config).is_ok_and(|of| of[IS_DEFAULT] == true);
+            |job: &Arc<Job>| serde_json::from_str::<Value>(&job.config).is_ok_and(|config| config[IS_DEFAULT] == true);
         JobPolicy::Compression.jobs_on(table, self).into_iter().find(is_default).map(|job| job.id)
     }
 }
@@ -356,7 +358,8 @@ pub(super) fn is_integer(table: &Table) -> bool {
 /// A policy's table in messages.
 fn subject(table: &Table, catalog: &StatementCatalog) -> String {
     let aggregate = catalog.aggregate_in(table.id);
-    aggregate.map_or_else(|| format!("hypertable \"{}\"", table.name), |of| format!("\"{}\"", of.object.name))
+    aggregate
+        .map_or_else(|| format!("hypertable \"{}\"", table.name), |aggregate| format!("\"{}\"", aggregate.object.name))
 }
 
 /// Configuration key of the hypertable's id.
@@ -478,7 +481,7 @@ impl PolicyTask {
         catalog: &StatementCatalog,
     ) -> Result<Self, SqlError> {
         let work = match policy {
-            JobPolicy::Compression if table.hypertable().is_none_or(|of| of.compression.is_none()) => {
+            JobPolicy::Compression if table.hypertable().is_none_or(|hypertable| hypertable.compression.is_none()) => {
                 return Err(SqlError::unsupported(format!("compression not enabled on {}", subject(&table, catalog)))
                     .with_hint("Enable compression before adding a compression policy."));
             }

@@ -145,7 +145,7 @@ fn hypertable(job: &Job, catalog: &StatementCatalog) -> [ScalarValue; 2] {
 fn job_row(job: &Job, catalog: &StatementCatalog) -> VirtualRow {
     let schedule = &job.schedule;
     let (check_schema, check_name) =
-        check_of(job).and_then(|path| QualifiedName::parse(&path).ok()).map(|of| (of.schema, of.name)).unzip();
+        check_of(job).and_then(|path| QualifiedName::parse(&path).ok()).map(|path| (path.schema, path.name)).unzip();
     let [schema, name] = hypertable(job, catalog);
     vec![
         id(job),

@@ -78,8 +78,8 @@ fn aggregates_twice(plan: &LogicalPlan) -> Result<bool> {
                 has_ours = has_ours || expr.exists(|expr| Ok(!is_left_to_datafusion(expr)?))?;
                 // These become joins within the plan first.
                 expr.apply(|expr| {
-                    let alone = subquery_of(expr).filter(|of| of.outer_ref_columns.is_empty());
-                    plans.extend(alone.map(|of| LogicalPlan::clone(&of.subquery)));
+                    let alone = subquery_of(expr).filter(|subquery| subquery.outer_ref_columns.is_empty());
+                    plans.extend(alone.map(|subquery| LogicalPlan::clone(&subquery.subquery)));
                     Ok(TreeNodeRecursion::Continue)
                 })
             })

@@ -86,9 +86,9 @@ fn take_edges(filter: &JoinFilter, outer: JoinSide, time: usize, on: &mut Series
         |expr: &Expression| place(expr).is_some_and(|at| sources[at].side != outer && sources[at].index == time);
     let mut has_all = true;
     for term in terms {
-        let compared = term.downcast_ref::<BinaryExpr>().and_then(|of| match (of.left(), of.right()) {
-            (time, value) if is_time(time) && is_of_outer(value) => Some((time, *of.op(), value)),
-            (value, time) if is_time(time) && is_of_outer(value) => Some((time, of.op().swap()?, value)),
+        let compared = term.downcast_ref::<BinaryExpr>().and_then(|binary| match (binary.left(), binary.right()) {
+            (time, value) if is_time(time) && is_of_outer(value) => Some((time, *binary.op(), value)),
+            (value, time) if is_time(time) && is_of_outer(value) => Some((time, binary.op().swap()?, value)),
             _ => None,
         });
         let (edge, (time, op, value)) = match compared {

@@ -137,7 +137,12 @@ impl AggregateDesign {
     fn adopt(&mut self, name: &str, catalog: &StatementCatalog) -> Result<TableId, SqlError> {
         let table = catalog.target(&QualifiedName { schema: Some(INTERNAL.to_owned()), name: name.to_owned() })?;
         catalog.check_table_owner(&table)?;
-        let fits = table.schema.columns.iter().map(|of| &of.sql_type).eq(self.columns.iter().map(|of| &of.sql_type))
+        let fits = table
+            .schema
+            .columns
+            .iter()
+            .map(|column| &column.sql_type)
+            .eq(self.columns.iter().map(|column| &column.sql_type))
             && table.schema.position_of(time_column(&table)?.id) == Some(self.bucket);
         if !fits || table.id == catalog.raw_table(&self.source).id || catalog.aggregate_in(table.id).is_some() {
             return Err(SqlError::new(
@@ -175,7 +180,8 @@ impl AggregateDesign {
     }
 
     fn into_view(self, materialization: TableId, is_real_time: bool) -> View {
-        let (columns, types) = self.columns.into_iter().take(self.shown_count).map(|of| (of.name, of.sql_type)).unzip();
+        let (columns, types) =
+            self.columns.into_iter().take(self.shown_count).map(|column| (column.name, column.sql_type)).unzip();
         let (source, bucketing, refresh_state) = (self.source.id, self.bucketing, RefreshState::default());
         let continuous = ContinuousView { materialization, source, bucketing, is_real_time, refresh_state };
         View {
@@ -207,7 +213,7 @@ fn source_of(query: &BucketedQuery, catalog: &StatementCatalog) -> Result<(Joine
 fn space_of(query: &BucketedQuery, joined: &JoinedRelation, source: &Table) -> Option<Vec<(usize, u32)>> {
     let space = source.hypertable()?.space.iter();
     space
-        .map(|of| Some((query.position_of_column(joined, &source.schema.column(of.column)?.name)?, of.cells)))
+        .map(|space| Some((query.position_of_column(joined, &source.schema.column(space.column)?.name)?, space.cells)))
         .collect()
 }
 

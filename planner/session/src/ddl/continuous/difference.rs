@@ -71,8 +71,9 @@ impl DdlExecutor<'_> {
         while let Some(batch) = rows.try_next().await? {
             let deleted = chosen(table, &batch, |hash| stored.contains_key(&hash))?;
             // A tombstone hides all equal rows (R19), so the confirmed ones are written again.
-            let inserted =
-                chosen(table, &deleted, |hash| stored.get_mut(&hash).is_some_and(|of| take_one(&mut of.confirmed)))?;
+            let inserted = chosen(table, &deleted, |hash| {
+                stored.get_mut(&hash).is_some_and(|entry| take_one(&mut entry.confirmed))
+            })?;
             self.write_rows(table, [deleted, inserted], stamp, &mut written).await?;
         }
         Ok(written)
@@ -92,7 +93,9 @@ impl DdlExecutor<'_> {
         };
         let (rows, table) =
             (start(self.session.physical(&plan, cancel).await?, &self.session.gateway, cancel)?, Arc::clone(table));
-        Ok(rows.map(move |batch| batch.and_then(|of| whole_rows(&table, of.columns().to_vec(), of.num_rows()))).boxed())
+        Ok(rows
+            .map(move |batch| batch.and_then(|batch| whole_rows(&table, batch.columns().to_vec(), batch.num_rows())))
+            .boxed())
     }
 
     async fn write_rows(

@@ -16,7 +16,7 @@ pub(super) fn equal_values(values: &ArrayRef, from: &SqlType, to: &SqlType) -> R
     if *values.data_type() == to.arrow() {
         return Ok(Arc::clone(values));
     }
-    if ![from, to].iter().any(|of| matches!(of, SqlType::Numeric(_))) {
+    if ![from, to].iter().any(|sql_type| matches!(sql_type, SqlType::Numeric(_))) {
         let converted = cast(values, &to.arrow())?;
         return Ok(nullif(&converted, &distinct(&cast(&converted, values.data_type())?, values)?)?);
     }

@@ -67,7 +67,9 @@ fn named(catalog: &StatementCatalog, name: &QualifiedName, defers: bool) -> Resu
     for schema in catalog.namespaces(name) {
         let all = tables.iter().filter(|table| table.namespace == schema).flat_map(|table| &table.constraints);
         let found: Vec<_> = all.filter(|constraint| constraint.name == name.name).collect();
-        if defers && found.iter().any(|of| of.foreign().is_none_or(|foreign| !foreign.timing.is_deferrable)) {
+        if defers
+            && found.iter().any(|constraint| constraint.foreign().is_none_or(|foreign| !foreign.timing.is_deferrable))
+        {
             return Err(SqlError::new(WRONG_OBJECT_TYPE, format!("constraint \"{}\" is not deferrable", name.name)));
         }
         if !found.is_empty() {

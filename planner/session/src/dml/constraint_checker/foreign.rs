@@ -141,7 +141,8 @@ impl Reference {
         if given().zip(values).all(|(given, values)| given.null_count() == values.null_count()) {
             return Ok(());
         }
-        let is_lost = |row: &usize| given().all(|of| of.is_valid(*row)) && values.iter().any(|of| of.is_null(*row));
+        let is_lost =
+            |row: &usize| given().all(|array| array.is_valid(*row)) && values.iter().any(|array| array.is_null(*row));
         let Some(row) = (0..rows.num_rows()).find(is_lost) else { return Ok(()) };
         let columns = self.positions.iter().map(|position| &referring.schema.columns[*position]);
         let key =
@@ -267,7 +268,7 @@ impl ConstraintChecker {
     /// Fails if one of the keys is still missing and still referred to.
     pub(super) async fn check_dangling(&mut self, keys: &DanglingKeys) -> Result<(), SqlError> {
         let resolved = self.catalog.table(keys.table).and_then(|table| {
-            let constraint = table.constraints.iter().find(|of| of.oid == keys.constraint)?;
+            let constraint = table.constraints.iter().find(|constraint| constraint.oid == keys.constraint)?;
             let other = self.catalog.table(constraint.foreign()?.table)?;
             Some((Reference::new(&table, constraint, constraint.foreign()?, &other)?, Arc::clone(&table), other))
         });

@@ -83,7 +83,7 @@ impl KeyTracker {
         violated: impl Fn(&UniqueKey, usize) -> SqlError,
     ) -> Verdict {
         let is_arbiter: Vec<bool> =
-            self.keys.iter().map(|key| upsert.is_some_and(|of| of.arbiters.contains(&key.name))).collect();
+            self.keys.iter().map(|key| upsert.is_some_and(|upsert| upsert.arbiters.contains(&key.name))).collect();
         let none = KeyHashSet::with_capacity_and_hasher(hashes[0].len(), PrehashedState::default());
         let mut verdict = Verdict { taken: vec![none; self.keys.len()], ..Verdict::default() };
         for row in 0..hashes[0].len() {
@@ -306,7 +306,10 @@ impl ConstraintChecker {
         let verdict = watch.judge(hashes, &holders, upsert, |key, row| key.violated(table, rows, row, &format));
         let mut updated = None;
         if let Some((upsert, snapshot)) = upsert_at.filter(|_| !verdict.held.is_empty()) {
-            let held = interleave_record_batch(&holders.iter().map(|of| &of.rows).collect::<Vec<_>>(), &verdict.held)?;
+            let held = interleave_record_batch(
+                &holders.iter().map(|holders| &holders.rows).collect::<Vec<_>>(),
+                &verdict.held,
+            )?;
             if upsert.has_condition() {
                 // An open transaction may be changing the values that the condition reads.
                 self.lock_rows(table, &held, snapshot).await?;
@@ -382,7 +385,7 @@ impl ConstraintChecker {
         }
         if table.hypertable().is_none() {
             let referenced: Vec<RowKeys> =
-                going.iter().map(|of| of.iter().map(|hash| hash.map(as_referenced)).collect()).collect();
+                going.iter().map(|hashes| hashes.iter().map(|hash| hash.map(as_referenced)).collect()).collect();
             going.extend(referenced);
         }
         self.lock_keys(table, deleted, &going).await?;

@@ -123,7 +123,7 @@ impl PointMerge {
             let is_allowed = if first < stored_count {
                 is_visible.value(first) && (self.may_update || fields.are_equal(first, row))
             } else {
-                hashes.iter().all(|of| of[first] == of[row])
+                hashes.iter().all(|hashes| hashes[first] == hashes[row])
             };
             if is_allowed && identity.are_equal(first, row) {
                 lasts[first] = Some(row);
@@ -145,7 +145,7 @@ impl PointMerge {
 impl RowComparator {
     fn try_new(rows: &RecordBatch, positions: &[usize]) -> Result<Self, SqlError> {
         let columns = positions.iter().map(|position| rows.column(*position));
-        Ok(Self(columns.map(|of| make_comparator(of, of, SortOptions::default())).collect::<Result<_, _>>()?))
+        Ok(Self(columns.map(|array| make_comparator(array, array, SortOptions::default())).collect::<Result<_, _>>()?))
     }
 
     fn are_equal(&self, left: usize, right: usize) -> bool {

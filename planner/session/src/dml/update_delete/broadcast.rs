@@ -78,8 +78,12 @@ impl<'a> BroadcastSplit<'a> {
             return Some(Arc::clone(plan));
         }
         if let Some(projection) = plan.downcast_ref::<ProjectionExec>() {
-            return project(&below, projection.expr().iter().map(|of| Arc::clone(&of.expr)).collect(), &names_of(plan))
-                .ok();
+            return project(
+                &below,
+                projection.expr().iter().map(|projected| Arc::clone(&projected.expr)).collect(),
+                &names_of(plan),
+            )
+            .ok();
         }
         let options = ReplaceChildrenOptions::new(ChildrenPropertiesMode::Recompute);
         for_shards(plan).ok()?.replace_children(vec![below], options).ok()
@@ -119,7 +123,7 @@ impl<'a> BroadcastSplit<'a> {
         let joined = BroadcastJoinExec::try_new(input, RecordBatch::new_empty(other.schema()), on).ok()?;
         self.sides.push(other);
         let joined = select_by_mark(Arc::new(joined), kind)?;
-        project(&joined, columns.iter().map(|of| column(&joined, position(of))).collect(), &names_of(plan)).ok()
+        project(&joined, columns.iter().map(|other| column(&joined, position(other))).collect(), &names_of(plan)).ok()
     }
 }
 
@@ -163,7 +167,7 @@ pub(crate) fn with_sides(fragment: &Plan, sides: Vec<RecordBatch>) -> Result<Opt
     // The columns of the last operator that depend on the choice of a partner.
     let mut chosen: Vec<usize> = Vec::new();
     let filled = Arc::clone(fragment).transform_up(|node| {
-        let reads = |expr: &Expression| collect_columns(expr).iter().any(|of| chosen.contains(&of.index()));
+        let reads = |expr: &Expression| collect_columns(expr).iter().any(|column| chosen.contains(&column.index()));
         if let Some(projection) = node.downcast_ref::<ProjectionExec>() {
             chosen = (0..projection.expr().len()).filter(|at| reads(&projection.expr()[*at].expr)).collect();
         } else if let Some(filter) = node.downcast_ref::<FilterExec>() {

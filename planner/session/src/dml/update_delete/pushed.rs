@@ -86,8 +86,13 @@ impl WriteExecutor<'_> {
         let fires = catalog
             .triggers()
             .any(|(_, of)| of.table == table.id && of.is_enabled && of.is_for_rows && of.fires_on(event));
-        let moves = table.hypertable().is_some_and(|of| {
-            of.space.iter().map(|space| space.column).chain([of.time_column]).any(|id| may_change(change, table, id))
+        let moves = table.hypertable().is_some_and(|hypertable| {
+            hypertable
+                .space
+                .iter()
+                .map(|space| space.column)
+                .chain([hypertable.time_column])
+                .any(|id| may_change(change, table, id))
         });
         let may_be_referenced = !is_update && table.hypertable().is_none() && !table.constraints.is_empty();
         let is_enabled = self.session.settings().is_on("meridian.enable_change_pushdown");
@@ -99,7 +104,7 @@ impl WriteExecutor<'_> {
                 "the statement has several parts",
             ),
             (
-                catalog.view.table(table.id).is_none_or(|of| of.kind.definition() != table.kind.definition()),
+                catalog.view.table(table.id).is_none_or(|current| current.kind.definition() != table.kind.definition()),
                 "the partitioning is not committed",
             ),
             (

@@ -70,7 +70,8 @@ impl RowMaker {
         draft.set(&stored)?;
         draft.fit(stored.into_iter().map(|(position, _)| position).collect())?;
 
-        let place = |position| draft.changed.iter().position(|of| *of == position).map_or(position, |at| kept + at);
+        let place =
+            |position| draft.changed.iter().position(|changed| *changed == position).map_or(position, |at| kept + at);
         change.new_columns = (0..width).map(|position| place(position) as u32).collect();
         change.is_valid = Some((kept + draft.changed.len()) as u32);
         let values = (width..width + kept).chain(draft.changed.iter().copied()).map(|at| column(&draft.plan, at));
@@ -144,6 +145,8 @@ impl Draft<'_> {
             }
         }
         conditions.extend(self.maker.policies.scalars());
-        Ok(conjunction(conditions.into_iter().chain(self.maker.checks.iter().map(|of| Arc::clone(&of.condition)))))
+        Ok(conjunction(
+            conditions.into_iter().chain(self.maker.checks.iter().map(|check| Arc::clone(&check.condition))),
+        ))
     }
 }

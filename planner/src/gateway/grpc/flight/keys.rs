@@ -28,7 +28,7 @@ type ResultColumn = (String, ArrayRef, bool);
 pub fn primary(view: &CatalogView, wanted: &RequestedTable) -> Result<RecordBatch, SqlError> {
     let mut rows = Vec::new();
     for table in view.tables().filter(|table| wanted.matches(view, table)) {
-        for key in table.constraints.iter().filter(|of| of.key().is_some_and(|key| key.is_primary)) {
+        for key in table.constraints.iter().filter(|constraint| constraint.key().is_some_and(|key| key.is_primary)) {
             rows.extend(key_columns(table, &key.name, &key.columns));
         }
     }
@@ -47,7 +47,9 @@ pub fn foreign(
     };
     let mut rows = Vec::new();
     for table in view.tables().filter(|table| is(&child, table)) {
-        for (constraint, foreign) in table.constraints.iter().filter_map(|of| Some((of, of.foreign()?))) {
+        for (constraint, foreign) in
+            table.constraints.iter().filter_map(|constraint| Some((constraint, constraint.foreign()?)))
+        {
             let Some(other) = view.table(foreign.table).filter(|other| is(&parent, other)) else { continue };
             let Some(key) = other.constraints.iter().find(|key| key.is_key_of(&foreign.columns)) else { continue };
             let pairs = key_columns(other, &key.name, &foreign.columns).zip(key_columns(

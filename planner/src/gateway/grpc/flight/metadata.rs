@@ -40,7 +40,8 @@ pub async fn answer(call: &mut CallSession, command: Command) -> Result<RecordBa
         Command::CommandGetDbSchemas(command) => {
             let mut rows = command.into_builder();
             let created = view.objects().filter(|object| matches!(object.kind, ObjectKind::Schema));
-            let public = view.database(view.current_database()).filter(|of| of.has_public_schema).map(|_| PUBLIC);
+            let public =
+                view.database(view.current_database()).filter(|database| database.has_public_schema).map(|_| PUBLIC);
             created.map(|schema| schema.name.as_str()).chain(public).for_each(|name| rows.append(&database, name));
             rows.build().map_err(internal)?
         }
@@ -143,7 +144,7 @@ fn types() -> Result<XdbcTypeInfoData, FlightError> {
         (SqlType::Json, XdbcDataType::XdbcLongvarchar),
     ]
     .into_iter()
-    .chain(PackedType::all().map(|of| (SqlType::Packed(of), XdbcDataType::XdbcVarchar)))
+    .chain(PackedType::all().map(|packed| (SqlType::Packed(packed), XdbcDataType::XdbcVarchar)))
     {
         types.append(XdbcTypeInfo {
             type_name: sql_type.to_string(),

@@ -122,7 +122,8 @@ impl CatalogCall {
     /// Answers the number of tables, without the continuous aggregates that follow one of them.
     async fn alter_tables(&self, tables: Vec<TableId>, change: TableChange, force: bool) -> Answer {
         self.environment.check_may_maintain(self.name)?;
-        let follows = |id: TableId| self.catalog.aggregate_in(id).is_some_and(|of| tables.contains(&of.source.id));
+        let follows =
+            |id: TableId| self.catalog.aggregate_in(id).is_some_and(|aggregate| tables.contains(&aggregate.source.id));
         let count = i32::try_from(tables.iter().filter(|id| !follows(**id)).count()).unwrap_or(i32::MAX);
         self.catalog.change(MetaCommand::Placement(PlacementCommand::AlterTables { tables, change, force })).await?;
         Ok(count.into())

@@ -51,7 +51,11 @@ async fn wait_until_blocked(cluster: &Cluster, chunk: ChunkId) {
     loop {
         tokio::time::sleep(POLL_INTERVAL_MIN.max(started.elapsed() / 4)).await;
         let status = cluster.meta.placement_status(Instant::now() + CALL_WAIT).await;
-        if status.ok().and_then(|status| status.placement).is_some_and(|of| of.moves.iter().any(is_blocked)) {
+        if status
+            .ok()
+            .and_then(|status| status.placement)
+            .is_some_and(|placement| placement.moves.iter().any(is_blocked))
+        {
             return;
         }
     }

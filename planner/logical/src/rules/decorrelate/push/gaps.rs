@@ -33,7 +33,7 @@ impl CorrelationDomain<'_> {
         filling.presence = mark.is_some().then_some(exprs.len());
         exprs.extend(mark.map(|mark| Expr::Column(Column::new_unqualified(mark))));
         let rows = LogicalPlanBuilder::from(plan).project(exprs)?.build()?;
-        let names: Vec<String> = node.output().fields().iter().skip(width).map(|of| of.name().clone()).collect();
+        let names: Vec<String> = node.output().fields().iter().skip(width).map(|field| field.name().clone()).collect();
         let filled = Arc::new(GapFill::try_new(rows, settings.clone(), filling, &names)?);
         select(LogicalPlan::Extension(Extension { node: filled }), columns_of(node.output()), node.output(), keys)
     }
