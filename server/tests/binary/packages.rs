@@ -33,3 +33,33 @@ fn package_and_tarball_hold_a_program_that_runs() {
     shell.args(["-exc", script, env!("CARGO_MANIFEST_DIR"), env!("CARGO_BIN_EXE_meridian")]);
     assert!(shell.current_dir(&directory).status().unwrap().success());
 }
+
+#[test]
+#[ignore = "needs root for a mount namespace; .ci/clients runs it"]
+fn installation_sets_a_password_unless_there_is_data() {
+    let script = r#"
+        cp -a /etc etc
+        mount --bind etc /etc
+        mount -t tmpfs tmpfs /var/lib
+        mount -t tmpfs tmpfs /run
+        rm -rf /etc/meridian /etc/default/meridian
+        mkdir /etc/meridian
+        eval "$1"
+        "$0/../packaging/postinst" configure >&2
+        touch /etc/default/meridian && . /etc/default/meridian
+        cat "${MERIDIAN_SQL__PASSWORD_FILE:-/dev/null}""#;
+    for (before, has_password) in [
+        ("", true),
+        ("mkdir -p /var/lib/meridian/lost+found", true),
+        ("printf TZ=UTC >/etc/default/meridian", true),
+        ("echo MERIDIAN_SQL__PASSWORD_FILE=/etc/meridian/password >/etc/default/meridian", true),
+        ("mkdir -p /var/lib/meridian/meta", false),
+    ] {
+        let directory = tempfile::tempdir().unwrap();
+        let mut shell = Command::new("unshare");
+        shell.args(["--mount", "bash", "-ec", script, env!("CARGO_MANIFEST_DIR"), before]);
+        let output = shell.current_dir(&directory).output().unwrap();
+        assert!(output.status.success(), "{before}: {}", String::from_utf8_lossy(&output.stderr));
+        assert_eq!(!output.stdout.is_empty(), has_password, "{before}");
+    }
+}
