@@ -12,6 +12,7 @@ use super::data::{DATASETS, DemoDataset};
 use super::processes::DemoCluster;
 use super::{count, sql_error};
 use crate::failure::CommandFailure;
+use crate::output::print_line;
 
 /// Size of one CopyData message.
 const MESSAGE_BYTES: usize = 64 << 10;
@@ -26,14 +27,14 @@ pub async fn load(client: &Client, cluster: &mut DemoCluster) -> Result<(), Comm
             })?;
         }
     }
-    println!("Loading nycflights13 (all flights from New York City in 2013) through COPY:");
+    print_line("Loading nycflights13 (all flights from New York City in 2013) through COPY:")?;
     for dataset in DATASETS {
         let started = Instant::now();
         let rows = copy(client, dataset, cluster)
             .await
             .map_err(|reason| CommandFailure::failed(format!("could not load {}: {reason}", dataset.table)))?;
         let seconds = started.elapsed().as_secs_f64();
-        println!("  {:<9} {rows:>7} rows in {seconds:.2} s", dataset.table);
+        print_line(&format!("  {:<9} {rows:>7} rows in {seconds:.2} s", dataset.table))?;
     }
     for DemoDataset { table, rows, .. } in DATASETS {
         let counted = count(client, table).await?;
@@ -41,7 +42,7 @@ pub async fn load(client: &Client, cluster: &mut DemoCluster) -> Result<(), Comm
             return Err(CommandFailure::failed(format!("{table} has {counted} rows instead of {rows}")));
         }
     }
-    println!("With one data node down, count(*) finds every row of every table.");
+    print_line("With one data node down, count(*) finds every row of every table.")?;
     Ok(())
 }
 
@@ -64,7 +65,8 @@ async fn copy(client: &Client, dataset: &DemoDataset, cluster: &mut DemoCluster)
         if is_kill_due && bar.position() >= dataset.bytes / 2 {
             is_kill_due = false;
             let name = cluster.kill_data_node().await.map_err(|failure| failure.to_string())?;
-            bar.suspend(|| println!("  kill -9 {name}, in the middle of the COPY of {DISTURBED_TABLE}"));
+            bar.suspend(|| print_line(&format!("  kill -9 {name}, in the middle of the COPY of {DISTURBED_TABLE}")))
+                .map_err(|failure| failure.to_string())?;
         }
     }
     let rows = sink.finish().await.map_err(|error| sql_error(&error));

@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 
 use crate::failure::CommandFailure;
+use crate::output::print_line;
 use crate::signals::StopSignals;
 use processes::DemoCluster;
 
@@ -49,7 +50,7 @@ async fn run_until_stopped(exit: bool) -> Result<(), CommandFailure> {
     let mut stop = StopSignals::listen()?;
     let temporary = std::env::temp_dir();
     for path in leftovers::remove(&temporary) {
-        println!("Removed {}, left behind by a demo that was killed.", path.display());
+        print_line(&format!("Removed {}, left behind by a demo that was killed.", path.display()))?;
     }
     let unusable = |error| CommandFailure::path("create a directory in", &temporary, &error);
     let directory =
@@ -61,7 +62,8 @@ async fn run_until_stopped(exit: bool) -> Result<(), CommandFailure> {
         () = stop.next() => Ok(DemoExit::Stopped),
     };
     if let Ok(DemoExit::Stopped) = result {
-        println!("\nstopping ...");
+        // The terminal may be gone, and the nodes must still be stopped.
+        _ = print_line("\nstopping ...");
     }
     let result = result.map_err(|failure| cluster.explain(failure));
     cluster.stop().await;
@@ -75,20 +77,20 @@ async fn run_until_stopped(exit: bool) -> Result<(), CommandFailure> {
 async fn show(cluster: &mut DemoCluster, exit: bool) -> Result<DemoExit, CommandFailure> {
     let started = Instant::now();
     if let Some(notice) = crate::version::BUILD_NOTICE {
-        println!("{notice}");
+        print_line(notice)?;
     }
-    println!(
+    print_line(&format!(
         "Starting 3 access nodes and 3 data nodes in {}, with two replicas of each chunk",
         cluster.directory().display()
-    );
+    ))?;
     cluster.start().await?;
-    println!("The cluster is ready after {:.1} s.\n", started.elapsed().as_secs_f64());
+    print_line(&format!("The cluster is ready after {:.1} s.\n", started.elapsed().as_secs_f64()))?;
 
     let address = cluster.sql_address();
     let client = connect(&address).await?;
     load::load(&client, cluster).await?;
     for (number, query) in queries::QUERIES.iter().enumerate() {
-        println!("\n{}. {}\n", number + 1, query.title);
+        print_line(&format!("\n{}. {}\n", number + 1, query.title))?;
         queries::run(&client, query).await?;
     }
     repair(&client, cluster).await?;
@@ -96,11 +98,11 @@ async fn show(cluster: &mut DemoCluster, exit: bool) -> Result<DemoExit, Command
         return Ok(DemoExit::Done);
     }
     let (host, port) = address.rsplit_once(':').unwrap_or((&address, "5433"));
-    println!(
+    print_line(&format!(
         "\nLook around:\n\n  psql -h {host} -p {port} -U meridian\n  {}\n\n\
          The cluster runs until Ctrl-C, then it is gone.",
         cluster.console_url()
-    );
+    ))?;
     // Ctrl-C cancels this wait from outside. It ends by itself only when a node dies.
     Err(cluster.first_to_die().await)
 }
@@ -108,7 +110,10 @@ async fn show(cluster: &mut DemoCluster, exit: bool) -> Result<DemoExit, Command
 /// Starts the killed node again and waits until it has caught up.
 async fn repair(client: &tokio_postgres::Client, cluster: &mut DemoCluster) -> Result<(), CommandFailure> {
     let endangered = async || count(client, "meridian_information.placement WHERE live_copies < 2").await;
-    println!("\n{} chunks have only one replica left. Starting the killed node again ...", endangered().await?);
+    print_line(&format!(
+        "\n{} chunks have only one replica left. Starting the killed node again ...",
+        endangered().await?
+    ))?;
     let started = Instant::now();
     cluster.restart_data_node().await?;
     while endangered().await? > 0 {
@@ -117,7 +122,7 @@ async fn repair(client: &tokio_postgres::Client, cluster: &mut DemoCluster) -> R
         }
         tokio::time::sleep(POLL_PAUSE).await;
     }
-    println!("Every chunk has two replicas again after {:.1} s.", started.elapsed().as_secs_f64());
+    print_line(&format!("Every chunk has two replicas again after {:.1} s.", started.elapsed().as_secs_f64()))?;
     Ok(())
 }
 

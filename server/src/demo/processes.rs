@@ -13,6 +13,7 @@ use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
 
 use crate::failure::CommandFailure;
+use crate::output::print_line;
 
 const ACCESS_NODES: usize = 3;
 const DATA_NODES: usize = 3;
@@ -77,7 +78,11 @@ impl DemoCluster {
             let node = &self.nodes[position];
             let seconds = started.elapsed().as_secs_f64();
             let sql = if node.sql.is_empty() { String::new() } else { format!(", SQL on {}", node.sql) };
-            println!("  {} ready after {seconds:.1} s (process {}{sql})", node.name, node.child.id().unwrap_or(0));
+            print_line(&format!(
+                "  {} ready after {seconds:.1} s (process {}{sql})",
+                node.name,
+                node.child.id().unwrap_or(0)
+            ))?;
         }
         Ok(())
     }

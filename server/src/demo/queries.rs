@@ -8,6 +8,7 @@ use tokio_postgres::{Client, SimpleQueryMessage};
 
 use super::sql_error;
 use crate::failure::CommandFailure;
+use crate::output::print_line;
 use crate::output::table::TextTable;
 
 pub struct DemoQuery {
@@ -61,20 +62,20 @@ pub async fn run(client: &Client, query: &DemoQuery) -> Result<(), CommandFailur
     let failed =
         |error: tokio_postgres::Error| CommandFailure::failed(format!("{}: {}", query.title, sql_error(&error)));
     for line in query.sql.lines() {
-        println!("    {line}");
+        print_line(&format!("    {line}"))?;
     }
     let started = Instant::now();
     let messages = client.simple_query(query.sql).await.map_err(failed)?;
     let milliseconds = started.elapsed().as_secs_f64() * 1e3;
     let (table, rows) = as_table(&messages);
-    println!();
+    print_line("")?;
     for line in table.to_string().lines() {
-        println!("  {line}");
+        print_line(&format!("  {line}"))?;
     }
     let explain = format!("EXPLAIN (ANALYZE, FORMAT JSON) {}", query.sql);
     let explained = client.simple_query(&explain).await.map_err(failed)?;
     let document: Vec<String> = string_rows(&explained).into_iter().filter_map(|row| row.into_iter().next()).collect();
-    println!("\n  {rows} rows in {milliseconds:.1} ms.{}", where_it_ran(&document.join("\n")));
+    print_line(&format!("\n  {rows} rows in {milliseconds:.1} ms.{}", where_it_ran(&document.join("\n"))))?;
     Ok(())
 }
 

@@ -7,6 +7,7 @@ mod violations;
 mod target;
 mod early_copy;
 
+use std::error::Error;
 use std::panic::resume_unwind;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -59,7 +60,14 @@ async fn load(args: &LoadArgs) -> Result<(), CommandFailure> {
 
 async fn connect(url: &str, options: &LoadOptions) -> Result<Client, CommandFailure> {
     let server = SqlEndpoint::parse("--to", url)?.named("meridian load").or_password(std::env::var("PGPASSWORD").ok());
-    let client = server.connect().await.tried("connect (is `meridian start` running? --to names another node)")?;
+    let connected = server.connect().await;
+    let is_unreachable =
+        connected.as_ref().is_err_and(|error| error.source().is_some_and(<dyn Error>::is::<std::io::Error>));
+    let client = connected.tried(if is_unreachable {
+        "connect (is `meridian start` running? --to names another node)"
+    } else {
+        "log in (--to names the user, and PGPASSWORD has the password)"
+    })?;
     let zone = literal(options.format.time_zone.name());
     let settings = format!("RESET search_path; RESET row_security; SET datestyle = 'ISO, MDY'; SET timezone = {zone}");
     client.batch_execute(&settings).await.tried("set the time zone")?;

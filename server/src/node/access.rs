@@ -193,6 +193,6 @@ fn awaited(node: &Node) -> Result<Option<String>, CommandFailure> {
     } else if config.role == ProcessRole::All {
         return Ok(None);
     } else {
-        format!("`meridian cluster init --cluster {}`", node.addresses.cluster_advertised)
+        node.init_command(&node.addresses.cluster_advertised)
     }))
 }

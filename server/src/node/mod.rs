@@ -299,8 +299,14 @@ impl Node {
 
     /// The end of a message for a new node whose `--join` leads to no cluster so far.
     fn init_advice(&self) -> String {
-        let advice = |first| format!("; if there is no cluster yet, run `meridian cluster init --cluster {first}`");
+        let advice = |first: &String| format!("; if there is no cluster yet, run {}", self.init_command(first));
         self.config.join.first().map(advice).unwrap_or_default()
+    }
+
+    /// The command that creates a cluster on the node at `address`, in backticks.
+    fn init_command(&self, address: &str) -> String {
+        let certs = if self.config.certs.is_some() { " --certs certs/meridian" } else { "" };
+        format!("`meridian cluster init --cluster {address}{certs}`")
     }
 
     fn waits_for(&self, what: &str) {

@@ -51,8 +51,10 @@ fn a_demo_that_is_stopped_or_killed_leaves_no_process_behind() {
     for (signal, cleans_up) in [(Signal::SIGTERM, true), (Signal::SIGKILL, false)] {
         let temporary = tempfile::tempdir().unwrap();
         let mut command = binary();
-        command.arg("demo").env("TMPDIR", temporary.path()).stdout(Stdio::null()).stderr(Stdio::null());
+        command.arg("demo").env("TMPDIR", temporary.path()).stdout(Stdio::piped()).stderr(Stdio::null());
         let mut demo = command.spawn().unwrap();
+        // As after `| head`, nobody reads the output.
+        drop(demo.stdout.take());
         let deadline = Instant::now() + PATIENCE;
         while processes_of(temporary.path()).len() < 3 {
             assert!(Instant::now() < deadline, "no nodes");

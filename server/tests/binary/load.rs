@@ -31,6 +31,7 @@ fn the_password_comes_from_the_url_or_the_environment() {
         command.args(["load", "levels.csv", "--again", "--to", &url]).env("PGPASSWORD", variable);
         let output = command.current_dir(&directory).output().unwrap();
         assert_eq!(output.status.success(), loads, "{output:?}");
+        assert_eq!(String::from_utf8_lossy(&output.stderr).contains("PGPASSWORD"), !loads, "{output:?}");
     }
 }
 

@@ -62,7 +62,7 @@ impl DrainArgs {
         }
         let has_died = Cell::new(false);
         let left = |status: &wire::StatusResponse| {
-            let mut nodes = status.nodes.iter().filter_map(|status| Some((status.node.as_ref()?, status.chunks)));
+            let mut nodes = status.nodes.iter().filter_map(|entry| Some((entry.node.as_ref()?, entry.chunks)));
             let found = nodes.find(|(node, _)| node.id == id && node.is_draining);
             let (node, chunks) =
                 found.ok_or_else(|| CommandFailure::failed(format!("{told} is no longer draining")))?;
