@@ -256,7 +256,7 @@ impl LabCluster {
         self.nodes[node].is_next
     }
 
-    /// Stops a node in order, starts it, and waits for a whole cluster. After finalizing it is the next release.
+    /// Stops a node cleanly, starts it, and waits for a whole cluster. After finalizing it is the next release.
     pub async fn restart(&mut self, node: usize, is_next: bool) -> Result<(), Error> {
         self.signal(&[node], Signal::SIGTERM);
         let child = self.nodes[node].child.as_mut().ok_or("the node is down")?;

@@ -3,7 +3,7 @@
 //! Its `clients` run each `script` on the tables of the `schema` and on a `model`, and `checks` compare the two all the
 //! time. No history is kept, only a `summary`, with the runs of background `tasks` and samples to judge `growth`.
 //! Restored `backups` and a `standby` are compared with the model too, and `bursts` of inserts and `points` with their
-//! answers.
+//! answers. In a rolling upgrade, `probes` measure how long writes stall.
 //!
 //! Modules in order; each uses only those before it.
 
@@ -19,6 +19,7 @@ mod checks;
 mod clients;
 mod bursts;
 mod points;
+mod probes;
 mod backups;
 mod standby;
 
@@ -41,6 +42,7 @@ use clients::set_available;
 pub use growth::RESOURCES;
 use growth::ResourceSample;
 pub use model::LifeAnomaly;
+use probes::WriteProbe;
 pub use schema::periods;
 pub use summary::LifeSummary;
 use tasks::TaskCounter;
@@ -60,6 +62,7 @@ pub struct LifeWorkload {
     standby: Option<SocketAddr>,
     /// Data nodes that hand their chunks over in turn. Under faults, primaries change without that.
     handing_over: Vec<String>,
+    probes: &'static [WriteProbe],
     settings: RunSettings,
 }
 
@@ -67,7 +70,9 @@ impl LifeWorkload {
     /// Creates the tables and policies.
     pub async fn create(settings: &RunSettings, lab: &LabCluster, standby: Option<SocketAddr>) -> Result<Self, Error> {
         let session = LabSession::open(lab.gateways()[0]).await?;
-        for statement in schema::tables(TENANTS, settings.copies) {
+        let probes: &[WriteProbe] = if settings.upgrade_from.is_some() { &WriteProbe::ALL } else { &[] };
+        let probe_tables = probes.iter().flat_map(|probe| probe.schema(settings));
+        for statement in schema::tables(TENANTS, settings.copies).into_iter().chain(probe_tables) {
             timeout(PATIENCE, calls::query(&session, &statement)).await??;
         }
         let mut policies = BTreeMap::new();
@@ -96,6 +101,7 @@ impl LifeWorkload {
             store: lab.store().map(PathBuf::from),
             standby,
             handing_over: if hands_over { data_nodes(lab) } else { Vec::new() },
+            probes,
             settings: settings.clone(),
         })
     }
@@ -113,6 +119,7 @@ impl LifeWorkload {
             join_all((0..writer_count).map(|number| application.write_on(number, random(number), pause))),
             join_all((0..READERS).map(|number| application.read_on(number, random(writer_count + number), pause))),
             application.burst_on(),
+            join_all(self.probes.iter().map(|probe| application.probe_on(*probe))),
             // The releases without backups do not merge points either.
             join_all(self.store.iter().map(|_| application.send_points_on())),
             application.tick_on(),
@@ -212,6 +219,9 @@ impl LifeWorkload {
             application.check_rows(connection, tenant).await?;
             application.check_look_ups(connection, tenant).await?;
             application.check_aggregates(connection, tenant).await?;
+        }
+        for probe in self.probes {
+            application.check_probe(connection, *probe).await?;
         }
         application.check_constraints(connection).await?;
         self.count_led(node).await

@@ -180,6 +180,8 @@ fn write_life(life: &LifeSummary, f: &mut Formatter) -> fmt::Result {
         life.writes[0], life.copies_read
     )?;
     life.backups_expired.iter().try_for_each(|count| writeln!(f, "{count} backups were seen to expire."))?;
+    writeln!(f, "\n{}", header("call | longest"))?;
+    life.longest.iter().try_for_each(|(kind, longest)| writeln!(f, "| {kind} | {:.2} s |", longest.as_secs_f64()))?;
     writeln!(f, "\n{}", header("background task | runs"))?;
     life.tasks.iter().try_for_each(|(task, count)| writeln!(f, "| {task} | {count} |"))?;
     writeln!(f, "\n{}", header(&format!("node | {}", RESOURCES.map(|resource| resource.name).join(" | "))))?;

@@ -94,11 +94,11 @@ async fn record_life(settings: &RunSettings, mut lab: LabCluster) -> Result<Reco
     let mut clients = WorkloadClients::create(settings, lab.gateways()).await?;
     clients.life = Some(Rc::clone(&life));
     let start_unix_us = std::time::UNIX_EPOCH.elapsed()?.as_micros() as u64;
-    let (mut faults, mut stalls) = (Vec::new(), Vec::new());
+    let mut faults = Vec::new();
     let strike = async {
         let planned = async {
             if settings.upgrade_from.is_some() {
-                upgrade::run(settings, &mut lab, &clients, &mut faults, &mut stalls).await?;
+                upgrade::run(settings, &mut lab, &clients, &mut faults).await?;
             } else if !settings.nemeses.is_empty() {
                 nemesis::run(settings, &mut lab, &clients, &mut faults).await?;
             }
@@ -115,7 +115,7 @@ async fn record_life(settings: &RunSettings, mut lab: LabCluster) -> Result<Reco
     let ((struck, healed, end_us), ()) = tokio::join!(strike, life.run());
     let results = [struck, healed, life.check_replicas(&mut lab).await];
     let errors = results.iter().filter_map(|result| result.as_ref().err()).map(describe);
-    let incidents = errors.chain(lab.panics()).chain(stalls).collect();
+    let incidents = errors.chain(lab.panics()).collect();
     let (operations, backups) = Default::default();
     let history = History { settings: settings.clone(), start_unix_us, operations, backups, faults, end_us, incidents };
     Ok((history, Some(life.finish()?)))

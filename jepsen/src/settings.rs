@@ -99,7 +99,7 @@ pub enum Nemesis {
     Clock,
     /// Give the links of a data node, the leader, or both a delay, jitter and a low rate
     SlowLink,
-    /// Stop the leader and a data node in order, and start them as the other of two releases; later finalize
+    /// Gracefully restart the leader and a data node with the other of two releases; later finalize
     Upgrade,
     /// Kill all processes, and run an earlier copy of their directories on the same store; only in `life`
     OldCopy,

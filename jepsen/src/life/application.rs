@@ -100,7 +100,9 @@ impl LifeApplication {
         };
         let silence =
             |_| CallFailure { is_unknown: true, ..CallFailure::new("timeout", format!("no answer in {PATIENCE:?}")) };
+        let started = Instant::now();
         let result = timeout(PATIENCE, call(&session)).await.map_err(silence).and_then(|result| result);
+        self.summary.borrow_mut().note_duration(kind, started.elapsed());
         self.count(kind, result.as_ref().err());
         connection.session = result.is_ok().then_some(session);
         result

@@ -41,6 +41,8 @@ pub enum LifeAnomaly {
     BrokenConstraint,
     WrongAggregate,
     UnexpectedError,
+    /// A write of a probe that took too long.
+    Stall,
 }
 
 pub type LifeFinding = (LifeAnomaly, String);

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -27,6 +28,9 @@ pub struct LifeSummary {
     pub calls: BTreeMap<String, [u64; 3]>,
     /// The same numbers for all of the tenants' writes.
     pub writes: [u64; 3],
+    /// The longest call of each kind. For a probe, this includes its retries.
+    #[serde(default)]
+    pub longest: BTreeMap<String, Duration>,
     /// For each SQLSTATE, its count and first message.
     pub errors: BTreeMap<String, (u64, String)>,
     /// For each anomaly and subject, the second at which it was first seen.
@@ -65,6 +69,11 @@ impl LifeSummary {
             println!("{seconds:6.1} s  {anomaly:?}: {subject}");
         }
         subjects.insert(subject, seconds);
+    }
+
+    pub fn note_duration(&mut self, kind: &str, duration: Duration) {
+        let longest = self.longest.entry(kind.to_owned()).or_default();
+        *longest = duration.max(*longest);
     }
 
     pub fn count(&self, anomaly: LifeAnomaly) -> usize {
