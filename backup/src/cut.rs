@@ -35,7 +35,9 @@ impl BackupRunner {
             }
             tokio::time::sleep(RETRY_PAUSE).await;
         }
-        Err(Rejection::Unavailable("could not start the backup: a DDL transaction is still in doubt".to_owned()))
+        Err(Rejection::Unavailable(
+            "could not take a consistent snapshot: a DDL transaction is still in doubt".to_owned(),
+        ))
     }
 
     async fn try_cut(&self, marks_from: Ts) -> Result<Option<BackupCut>, Rejection> {

@@ -37,7 +37,7 @@ impl Catalog {
             Some(action) if !self.has_role(action.owner) => {
                 return Err(Rejection::Conflict(format!("the owner of job {} was dropped", job.id)));
             }
-            Some(_) if job.is_backup_policy() && self.jobs.values().any(|job| job.is_backup_policy()) => {
+            Some(_) if job.is_backup_policy() && self.jobs.values().any(|other| other.is_backup_policy()) => {
                 return Err(Rejection::catalog(DUPLICATE_OBJECT, "backup policy already exists"));
             }
             Some(_) => {}

@@ -104,7 +104,7 @@ impl SessionStatistics {
                 && [0, of.id].contains(&which.id)
         };
         for mut stripe in self.stripes.iter().map(lock) {
-            stripe.retain(|stripe| !fits(stripe));
+            stripe.retain(|usage| !fits(usage));
             if is_all {
                 stripe.evictions = 0;
             }

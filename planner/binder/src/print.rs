@@ -192,7 +192,9 @@ impl<'a> Printer<'a> {
             Some((target, _)) => self.target_key(query, *target),
             None => self.key(&groups.keys[*key]),
         };
-        let list = |set: &Vec<usize>| set.iter().filter(|key| **key < groups.named).map(&mut key).collect::<Vec<_>>();
+        let list = |set: &Vec<usize>| {
+            set.iter().filter(|position| **position < groups.named).map(&mut key).collect::<Vec<_>>()
+        };
         let sets: Vec<_> = groups.sets.iter().map(list).map(|keys| keys.join(", ")).collect();
         match sets.as_slice() {
             [only] if !only.is_empty() => format!(" GROUP BY {only}"),

@@ -186,8 +186,8 @@ impl TableStatistics {
         let share = |bound: &ScanBound| {
             let (first, last) = span_of(self.sample.column(bound.column))?;
             let of_column = || bounds.iter().filter(|other| other.column == bound.column);
-            let from = of_column().filter_map(|bound| number(&bound.min)).fold(first, f64::max);
-            let to = of_column().filter_map(|bound| number(&bound.max)).fold(last, f64::min);
+            let from = of_column().filter_map(|other| number(&other.min)).fold(first, f64::max);
+            let to = of_column().filter_map(|other| number(&other.max)).fold(last, f64::min);
             Some((to - from).max(0.0) / (last - first + 1.0))
         };
         bounds.iter().filter_map(share).reduce(f64::min).unwrap_or(0.0)

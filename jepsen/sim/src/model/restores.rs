@@ -34,7 +34,7 @@ impl ModelWorld {
 
     /// Restores each backup at its cut, and some of them at an earlier timestamp too.
     async fn restore_all(&self) -> Result<Vec<(ModelWorld, [SimulatedDisk; 2])>, String> {
-        let (backups, mut restored) = (self.backups.as_ref().map(|backup| backup.complete.take()), Vec::new());
+        let (backups, mut restored) = (self.backups.as_ref().map(|backups| backups.complete.take()), Vec::new());
         for backup in backups.iter().flatten() {
             let least = backup.gc_horizon().max(Ts(1));
             let earlier = self.pick(&[least, Ts(least.0 + self.random(backup.cut.0 - least.0 + 1))]);

@@ -236,7 +236,7 @@ impl<'a> ExprPrinter<'a> {
             ("row_of" | "row_key", [_, fields @ ..]) => format!("ROW({})", fields.join(", ")),
             ("record_out", [_, fields @ ..]) => format!("ROW({})::text", fields.join(", ")),
             ("field_of", [row, place]) if let Ok(place) = place.parse::<usize>() => {
-                let made = call.args()[0].downcast_ref::<ScalarFunctionExpr>().filter(|call| call.name() == "row_of");
+                let made = call.args()[0].downcast_ref::<ScalarFunctionExpr>().filter(|inner| inner.name() == "row_of");
                 match made.and_then(|made| made.args().get(place + 1)) {
                     Some(field) => self.expr(field),
                     None => format!("({row}).f{}", place + 1),

@@ -66,8 +66,11 @@ fn commented(on: &CommentTarget, catalog: &StatementCatalog) -> Result<(u32, Col
             }
             if let Some(SchemaObject { oid, kind: ObjectKind::View(view), .. }) = catalog.object(name).as_deref() {
                 catalog.check_owner(*oid, "view", &name.name)?;
-                let position =
-                    view.columns.iter().position(|name| name == column).ok_or_else(|| no_column(column, &name.name))?;
+                let position = view
+                    .columns
+                    .iter()
+                    .position(|other| other == column)
+                    .ok_or_else(|| no_column(column, &name.name))?;
                 return Ok((*oid, ColumnId(position as u16 + 1)));
             }
             let table = owned(catalog.resolve(name).map_or_else(|| catalog.target(name), Ok)?)?;

@@ -172,7 +172,7 @@ impl DdlExecutor<'_> {
         for other in self.session.describing_catalog(false).await?.objects() {
             let ObjectKind::Composite(attributes) = &other.kind else { continue };
             for attribute in attributes.iter().filter(|attribute| {
-                attribute.user_type() == Some(object.oid) && dropped.iter().all(|object| object.oid != other.oid)
+                attribute.user_type() == Some(object.oid) && dropped.iter().all(|candidate| candidate.oid != other.oid)
             }) {
                 self.cascade_to(cascade, what, &format!("column {} of composite type {}", attribute.name, other.name))?;
                 let drop = TableAction::DropColumn { name: attribute.name.clone(), if_exists: true, cascade };

@@ -213,7 +213,7 @@ fn an_absent_replica_is_never_opened_as_an_empty_one() {
     simulate(1, async {
         let a = Node::start(A, SimulatedDisk::new(1)).await;
         assert_eq!(a.shard.open_chunk(led(1, &[A], &[])).await.unwrap_err().sqlstate(), "XX001");
-        assert!(a.shard.create_chunk(led(1, &[B], &[A])).await.is_err(), "a lagging replica must be copied");
+        assert!(a.shard.create_chunk(led(1, &[B], &[A])).await.is_err(), "a replica that is not in sync is copied");
         a.shard.create_chunk(led(1, &[A], &[])).await.unwrap();
         a.shard.remove_chunk(CHUNK).await.unwrap();
         assert!(a.shard.create_chunk(led(1, &[A], &[])).await.is_err());
