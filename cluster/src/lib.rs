@@ -18,6 +18,7 @@ pub mod view;
 pub mod data;
 pub mod failover;
 mod buffered_changes;
+pub mod cleanup;
 pub mod meta;
 mod open;
 pub mod scan;
@@ -36,6 +37,7 @@ use tokio::time::Instant;
 
 pub use addressee::NodeChannel;
 pub use channel::{ChannelPool, LocalListener};
+pub use cleanup::CleanupTasks;
 pub use data::SendError;
 pub use local::{LocalDataNode, LocalMember, PlanObject, ScanPart, ScanParts, SendableFragment};
 pub use maintenance::{ChunkSizes, MaintenanceKind, MaintenanceOutcome};
@@ -54,6 +56,7 @@ pub struct Cluster {
     pub channels: ChannelPool,
     pub meta: MetaClient,
     pub catalog: CatalogWatch,
+    pub cleanup: CleanupTasks,
     buffered_changes: Arc<buffered_changes::BufferedChanges>,
 }
 
@@ -63,14 +66,20 @@ impl Cluster {
     pub fn start(channels: ChannelPool, addresses: Vec<String>) -> Self {
         let meta = MetaClient::new(channels.clone(), addresses);
         let catalog = CatalogWatch::start(meta.clone());
-        Self { channels, meta, catalog, buffered_changes: Arc::default() }
+        Self { channels, meta, catalog, cleanup: CleanupTasks::default(), buffered_changes: Arc::default() }
     }
 
     /// The cluster as the sessions of one database see and change it.
     #[must_use]
     pub fn of_database(&self, id: DatabaseId) -> Self {
         let (meta, catalog) = (self.meta.of_database(id), self.catalog.of_database(id));
-        Self { channels: self.channels.clone(), meta, catalog, buffered_changes: Arc::clone(&self.buffered_changes) }
+        Self {
+            channels: self.channels.clone(),
+            meta,
+            catalog,
+            cleanup: self.cleanup.clone(),
+            buffered_changes: Arc::clone(&self.buffered_changes),
+        }
     }
 
     /// A view with every change that was acknowledged before this call.

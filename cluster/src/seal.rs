@@ -135,7 +135,7 @@ impl Cluster {
             return;
         }
         let meta = self.meta.clone();
-        tokio::spawn(async move {
+        self.cleanup.spawn(async move {
             let reopen = |(chunk, epoch)| MetaCommand::ReopenChunk { chunk, epoch };
             let command = MetaCommand::Batch(sealed.into_iter().map(reopen).collect());
             if let Err(error) = meta.propose(command, Instant::now() + REOPEN_TIMEOUT).await {

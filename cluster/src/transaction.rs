@@ -45,6 +45,7 @@ use tracing::debug;
 
 use self::ending::{abort_all, resolve_all};
 use super::chunk_limit::NewCells;
+use super::cleanup::CleanupGuard;
 use super::coordinator::{BatchHeader, CommitCoordinator, DecisionRequest};
 use super::data::SendError;
 use super::open::OpenTransactions;
@@ -145,6 +146,8 @@ pub struct Transaction {
     /// Whether every write is rejected.
     is_on_standby: bool,
     ended: bool,
+    /// Makes a stopping node wait for a transaction that outlives its connection, as that of a canceled call does.
+    _running: CleanupGuard,
 }
 
 impl TransactionClient {
@@ -199,6 +202,7 @@ impl TransactionClient {
             may_be_committed: false,
             is_on_standby: false,
             ended: false,
+            _running: self.inner.cluster.cleanup.guard(),
         }
     }
 }
@@ -341,7 +345,7 @@ impl Transaction {
                 inner.open.forget_record_chunk(id.sequence.0);
                 self.resolve_in_background(decide, outcome, held).await;
             }
-            Err(_) => drop(tokio::spawn(abort_all(inner, id, decide, held, self.may_be_committed))),
+            Err(_) => self.inner.cluster.cleanup.spawn(abort_all(inner, id, decide, held, self.may_be_committed)),
         }
     }
 
@@ -352,7 +356,7 @@ impl Transaction {
             return locks::unlock_now(&self.inner, self.id, held).await;
         }
         if decide.participants.iter().all(|chunk| *chunk == decide.record_chunk || held.traced.contains(chunk)) {
-            tokio::spawn(resolve_all(
+            self.inner.cluster.cleanup.spawn(resolve_all(
                 Arc::clone(&self.inner),
                 self.id,
                 decide,
@@ -361,7 +365,7 @@ impl Transaction {
             ));
             return locks::unlock_now(&self.inner, self.id, held).await;
         }
-        tokio::spawn(resolve_all(Arc::clone(&self.inner), self.id, decide, commit, held));
+        self.inner.cluster.cleanup.spawn(resolve_all(Arc::clone(&self.inner), self.id, decide, commit, held));
     }
 
     /// Ends a transaction without write intents. The client's next statement finds the locks released.
@@ -479,13 +483,12 @@ impl Drop for Transaction {
             return;
         }
         let held = std::mem::take(&mut self.held);
-        match (self.core.abort(), tokio::runtime::Handle::try_current()) {
-            (Some(decide), Ok(runtime)) => {
-                runtime.spawn(abort_all(Arc::clone(&self.inner), self.id, decide, held, self.may_be_committed));
+        match self.core.abort() {
+            Some(decide) => {
+                let abort = abort_all(Arc::clone(&self.inner), self.id, decide, held, self.may_be_committed);
+                self.inner.cluster.cleanup.spawn(abort);
             }
-            // Without a runtime nothing can be sent. The intents stay until the commit record's chunk aborts them.
-            (Some(_), Err(_)) => {}
-            (None, _) => self.inner.close(self.id, held),
+            None => self.inner.close(self.id, held),
         }
     }
 }

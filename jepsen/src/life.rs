@@ -135,6 +135,11 @@ impl LifeWorkload {
         self.application.restoring.lock().await
     }
 
+    /// Moves the clients off an access node, or lets them use all again.
+    pub fn avoid_gateway(&self, node: Option<usize>) {
+        self.application.avoided_gateway.set(node);
+    }
+
     pub fn stop(&self) {
         self.application.is_stopped.set(true);
     }

@@ -13,6 +13,8 @@ use crate::{Error, describe};
 
 /// Whether each pass over the nodes installs the new release.
 const PASSES: [bool; 3] = [true, false, true];
+/// Time for clients to finish their calls on an access node that they are told to leave.
+const MOVE_TIME: Duration = Duration::from_secs(3);
 
 /// Each mix of releases runs for an equal share of the planned time, so that the background tasks meet it.
 pub async fn run(
@@ -29,9 +31,14 @@ pub async fn run(
         // The passes differ in which role goes first, and each way back meets other mixes than the way forth.
         nodes.rotate_left(1 + usize::from(!is_next));
         for &node in &nodes {
-            sleep(share).await;
+            sleep(share.saturating_sub(MOVE_TIME)).await;
+            // As the manual advises: an access node of 0.2.0 can stop before it has released its last locks.
+            let avoided = Some(node).filter(|node| is_next && *node < lab.gateways().len());
+            clients.life.iter().for_each(|life| life.avoid_gateway(avoided));
+            sleep(MOVE_TIME).await;
             let victims = format!("{} {}", lab.name(node), if is_next { "forward" } else { "back" });
             step(victims, clients, faults, lab.restart(node, is_next)).await?;
+            clients.life.iter().for_each(|life| life.avoid_gateway(None));
         }
     }
     step("finalize".to_owned(), clients, faults, lab.finalize_upgrade()).await?;

@@ -62,10 +62,8 @@ impl Transaction {
         }
         let (cluster, view) = (self.inner.cluster.clone(), self.inner.cluster.catalog.current());
         let chunks: Vec<ChunkId> = cells.into_iter().filter_map(|cell| Some(view.chunk_at(cell)?.id)).collect();
-        if view.cluster_version() >= ClusterVersion::SECOND
-            && let Ok(runtime) = tokio::runtime::Handle::try_current()
-        {
-            runtime.spawn(async move {
+        if view.cluster_version() >= ClusterVersion::SECOND {
+            self.inner.cluster.cleanup.spawn(async move {
                 if let Err(error) = cluster.drop_empty_chunks(&chunks).await {
                     warn!(%error, "could not drop the empty chunks of a rejected statement");
                 }

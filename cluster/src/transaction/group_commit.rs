@@ -93,7 +93,7 @@ impl Transaction {
             let (all, keys) =
                 (TransactionClient { inner: Arc::clone(&self.inner), scope: None }, self.held.unique_keys.clone());
             // The round goes on if this session ends.
-            tokio::spawn(all.run_round(key, slots, Arc::clone(table), keys, stamp));
+            self.inner.cluster.cleanup.spawn(all.run_round(key, slots, Arc::clone(table), keys, stamp));
         }
         answer.await.unwrap_or_else(|_| Err(Rejection::OutcomeUnknown("the node is stopping".to_owned())))
     }

@@ -34,7 +34,7 @@ impl TransactionClient {
             // A request for no locks. If it fails, the place expires by itself.
             let request =
                 wire::LockRequest { wire_version: WIRE_VERSION, transaction, ticket: priority, ..Default::default() };
-            tokio::spawn(async move { drop((inner.ask_for_lock(chunk, request).await, asker)) });
+            self.inner.cluster.cleanup.spawn(async move { drop((inner.ask_for_lock(chunk, request).await, asker)) });
         }
     }
 }

@@ -365,9 +365,8 @@ fn is_victim(edges: &BTreeMap<TransactionId, BTreeSet<TransactionId>>, own: Tran
 /// Releases the locks in the background.
 pub(super) fn unlock(inner: &Arc<Inner>, id: TransactionId, held: Option<AcquiredLocks>) {
     let Some(held) = held.filter(|held| !held.nodes.is_empty()) else { return };
-    let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
-    let inner = Arc::clone(inner);
-    runtime.spawn(async move { unlock_now(&inner, id, held).await });
+    let client = Arc::clone(inner);
+    inner.cluster.cleanup.spawn(async move { unlock_now(&client, id, held).await });
 }
 
 /// Releases the locks. A node that does not get the message releases them when the gateway's renewals stop.

@@ -108,9 +108,10 @@ impl PendingDdlGuard {
 
 impl Drop for PendingDdlGuard {
     fn drop(&mut self) {
-        if let (false, Ok(runtime)) = (self.is_closed, tokio::runtime::Handle::try_current()) {
+        if !self.is_closed {
             let (transactions, oid) = (self.transactions.clone(), self.oid);
-            runtime.spawn(async move { transactions.end_pending_ddl_with_retries(oid).await });
+            let end = async move { transactions.end_pending_ddl_with_retries(oid).await };
+            self.transactions.inner.cluster.cleanup.spawn(end);
         }
     }
 }
@@ -120,7 +121,7 @@ impl Transaction {
     pub async fn commit_with(mut self, pending_ddl: PendingDdlGuard, ddl: Vec<MetaCommand>) -> Result<(), Rejection> {
         let (sender, answer) = tokio::sync::oneshot::channel();
         // A task keeps the transaction unresolved until the catalog knows its end, or its commit record would be lost.
-        tokio::spawn(async move {
+        self.inner.cluster.cleanup.clone().spawn(async move {
             match self.decide_with(pending_ddl.oid, ddl).await {
                 Ok(decided) => {
                     let held = std::mem::take(&mut self.held);

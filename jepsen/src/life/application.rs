@@ -19,6 +19,8 @@ const GAP_MIN_US: u64 = 1_000_000;
 
 pub struct LifeApplication {
     pub gateways: Vec<SocketAddr>,
+    /// An access node that clients leave and do not connect to, as if a load balancer had removed it.
+    pub avoided_gateway: Cell<Option<usize>>,
     pub tenants: Vec<TenantState>,
     /// Raised before the table `clock` is, so no policy has seen a later time.
     pub tick: Cell<i64>,
@@ -58,7 +60,17 @@ impl LifeApplication {
         };
         let (summary, is_stopped, restoring, progress_us) = Default::default();
         let (tenants, tick) = ((0..TENANTS).map(tenant).collect(), Cell::new(FIRST_TICK));
-        Self { gateways, tenants, tick, summary, is_stopped, restoring, progress_us, started: Instant::now() }
+        Self {
+            gateways,
+            avoided_gateway: Cell::new(None),
+            tenants,
+            tick,
+            summary,
+            is_stopped,
+            restoring,
+            progress_us,
+            started: Instant::now(),
+        }
     }
 
     pub fn now_us(&self) -> u64 {
@@ -94,7 +106,8 @@ impl LifeApplication {
         kind: &str,
         call: impl AsyncFnOnce(&LabSession) -> Result<T, CallFailure>,
     ) -> Result<T, CallFailure> {
-        let session = match connection.session.take().filter(|session| !session.client.is_closed()) {
+        let is_avoided = self.avoided_gateway.get() == Some(connection.gateway);
+        let session = match connection.session.take().filter(|session| !is_avoided && !session.client.is_closed()) {
             Some(session) => session,
             None => self.connect(connection).await?,
         };
@@ -119,10 +132,16 @@ impl LifeApplication {
 
     async fn connect(&self, connection: &mut FailoverConnection) -> Result<LabSession, CallFailure> {
         sleep(RECONNECT_PAUSE).await;
-        connection.gateway = (connection.gateway + 1) % self.gateways.len();
+        connection.gateway = self.usable_gateway(connection.gateway + 1);
         LabSession::open(self.gateways[connection.gateway])
             .await
             .map_err(|error| CallFailure::new("08001", error.to_string()))
+    }
+
+    /// The position of an access node, counted in a ring, or of the next one if that is avoided.
+    pub fn usable_gateway(&self, number: usize) -> usize {
+        let is_avoided = self.avoided_gateway.get() == Some(number % self.gateways.len());
+        (number + usize::from(is_avoided)) % self.gateways.len()
     }
 
     pub fn count(&self, kind: &str, failure: Option<&CallFailure>) {

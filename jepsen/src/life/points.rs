@@ -26,7 +26,7 @@ impl LifeApplication {
         let (mut connection, mut round) = (FailoverConnection::new(0), 0);
         for attempt in (0..).take_while(|_| !self.is_stopped.get()) {
             let lines = lines_of(round);
-            let gateways = [attempt, attempt + 1].map(|number| self.gateways[number % self.gateways.len()]);
+            let gateways = [attempt, attempt + 1].map(|number| self.gateways[self.usable_gateway(number)]);
             let answers = join_all(gateways.map(|gateway| post(gateway, &lines))).await;
             answers.iter().for_each(|answer| self.count("line protocol", answer.as_ref().err()));
             if answers.iter().any(Result::is_ok) {

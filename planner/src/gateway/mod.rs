@@ -24,6 +24,7 @@ mod port;
 use std::sync::Arc;
 use std::time::Duration;
 
+use meridian_cluster::CleanupTasks;
 use meridian_planner_base::notifications::NotificationBroker;
 use meridian_planner_base::usage::SessionStatistics;
 use meridian_planner_catalog::long_names::has_name;
@@ -79,6 +80,7 @@ pub struct Gateway {
     plans: Arc<PlanCache>,
     usage: Arc<SessionStatistics>,
     notifications: Arc<NotificationBroker>,
+    cleanup: CleanupTasks,
     closing: CancellationToken,
     accepting: Option<JoinHandle<()>>,
     jobs: Option<JoinHandle<()>>,
@@ -100,6 +102,7 @@ pub fn start(options: GatewayOptions, connections: mpsc::Receiver<TcpStream>) ->
         admission,
         drain,
     } = options;
+    let cleanup = context.cluster.cleanup.clone();
     let catalog = context.cluster.catalog.clone();
     IS_STORED_NAME.get_or_init(|| Box::new(move |name| has_name(&catalog.current(), name)));
     let (plans, usage) = (Arc::clone(&context.plans), Arc::clone(&context.activity.usage));
@@ -122,6 +125,7 @@ pub fn start(options: GatewayOptions, connections: mpsc::Receiver<TcpStream>) ->
         plans,
         usage,
         notifications,
+        cleanup,
         closing,
         accepting: Some(accepting),
         jobs: Some(jobs),
@@ -155,7 +159,7 @@ impl Gateway {
                 tracing::error!(error = %error, "the gateway did not stop cleanly");
             }
         }
-        self.notifications.close().await;
+        tokio::join!(self.notifications.close(), self.cleanup.drain());
     }
 }
 

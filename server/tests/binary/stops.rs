@@ -88,6 +88,31 @@ async fn a_data_node_lets_a_transaction_with_locks_end() {
     assert_eq!(other.one("SELECT balance FROM accounts WHERE id = 2").await, "20");
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stopped_access_node_leaves_no_locks() {
+    let mut cluster = ServerCluster::start_with(3, 2, &[NEVER_DEAD, "--set=node.drain_time=60s"]);
+    cluster.wait_voters(3);
+    cluster.connect().await.run(TWO_REPLICAS).await;
+    let other = cluster.connect().await;
+    other.run("CREATE TABLE levels (time int PRIMARY KEY, level int)").await;
+    other.run("SELECT create_hypertable('levels', 'time', chunk_time_interval => 1)").await;
+    other.run("INSERT INTO levels SELECT generate_series(1, 32), 0").await;
+    // Without a last statement, the client disconnects.
+    for last in ["COMMIT", "ROLLBACK", ""] {
+        let sql = cluster.access[1].connect().await;
+        sql.run("BEGIN; UPDATE levels SET level = level + 1").await;
+        cluster.access[1].signal(Signal::SIGTERM);
+        until_state(&other, &cluster.access[1], "stopping").await;
+        sql.run(last).await;
+        drop(sql);
+        assert_eq!(cluster.access[1].wait_end().code(), Some(0));
+        assert!(!cluster.access[1].log().contains("could not finish all transactions"), "{last}");
+        assert_eq!(other.rows("SELECT level FROM levels FOR UPDATE NOWAIT").await, ["1"; 32], "{last}");
+        cluster.access[1].run();
+        cluster.wait_ready();
+    }
+}
+
 /// Restarts the primary of `accounts`, and opens a transaction with a lock before the chunk returns to that node.
 async fn lock_before_return() -> (ServerCluster, SqlClient, usize) {
     let (mut cluster, sql, primary) = with_accounts(&[NEVER_DEAD]).await;
