@@ -88,29 +88,22 @@ async fn a_data_node_lets_a_transaction_with_locks_end() {
     assert_eq!(other.one("SELECT balance FROM accounts WHERE id = 2").await, "20");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn a_stopped_access_node_leaves_no_locks() {
-    let mut cluster = ServerCluster::start_with(3, 2, &[NEVER_DEAD, "--set=node.drain_time=60s"]);
+    let mut cluster = ServerCluster::start_with(3, 2, &[NEVER_DEAD]);
     cluster.wait_voters(3);
-    cluster.connect().await.run(TWO_REPLICAS).await;
-    let other = cluster.connect().await;
-    other.run("CREATE TABLE levels (time int PRIMARY KEY, level int)").await;
-    other.run("SELECT create_hypertable('levels', 'time', chunk_time_interval => 1)").await;
-    other.run("INSERT INTO levels SELECT generate_series(1, 32), 0").await;
-    // Without a last statement, the client disconnects.
-    for last in ["COMMIT", "ROLLBACK", ""] {
-        let sql = cluster.access[1].connect().await;
-        sql.run("BEGIN; UPDATE levels SET level = level + 1").await;
-        cluster.access[1].signal(Signal::SIGTERM);
-        until_state(&other, &cluster.access[1], "stopping").await;
-        sql.run(last).await;
-        drop(sql);
-        assert_eq!(cluster.access[1].wait_end().code(), Some(0));
-        assert!(!cluster.access[1].log().contains("could not finish all transactions"), "{last}");
-        assert_eq!(other.rows("SELECT level FROM levels FOR UPDATE NOWAIT").await, ["1"; 32], "{last}");
-        cluster.access[1].run();
-        cluster.wait_ready();
-    }
+    let sql = cluster.access[1].connect().await;
+    sql.run("CREATE TABLE accounts (id int PRIMARY KEY, balance int); INSERT INTO accounts VALUES (1, 0)").await;
+    sql.run("CREATE TABLE levels (time int, device int, level int, PRIMARY KEY (device, time))").await;
+    sql.run("SELECT create_hypertable('levels', 'time', 'device', 4, chunk_time_interval => 1)").await;
+    sql.run("INSERT INTO levels SELECT 0, generate_series(1, 32), 0").await;
+    let participant = 1 - primary_of(&cluster, &sql, "accounts").await;
+    sql.run("BEGIN; UPDATE accounts SET balance = 1; UPDATE levels SET level = 1; SELECT FROM levels").await;
+    // The lost participant delays the release of the locks beyond the end of the session.
+    cluster.data[participant].kill();
+    sql.run("ROLLBACK").await;
+    assert_eq!(cluster.access[1].stop(), Some(0));
+    assert_eq!(cluster.connect().await.one("SELECT balance FROM accounts FOR UPDATE NOWAIT").await, "0");
 }
 
 /// Restarts the primary of `accounts`, and opens a transaction with a lock before the chunk returns to that node.
