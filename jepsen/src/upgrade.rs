@@ -32,7 +32,7 @@ pub async fn run(
         nodes.rotate_left(1 + usize::from(!is_next));
         for &node in &nodes {
             sleep(share.saturating_sub(MOVE_TIME)).await;
-            // As the manual advises: an access node of 0.2.0 can stop before it has released its last locks.
+            // Clients leave an earlier access node first, since 0.2.0 can stop without releasing its last locks.
             let avoided = Some(node).filter(|node| is_next && *node < lab.gateways().len());
             clients.life.iter().for_each(|life| life.avoid_gateway(avoided));
             sleep(MOVE_TIME).await;

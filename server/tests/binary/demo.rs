@@ -53,7 +53,7 @@ fn a_demo_that_is_stopped_or_killed_leaves_no_process_behind() {
         let mut command = binary();
         command.arg("demo").env("TMPDIR", temporary.path()).stdout(Stdio::piped()).stderr(Stdio::null());
         let mut demo = command.spawn().unwrap();
-        // As after `| head`, nobody reads the output.
+        // The demo must survive a closed stdout, as in `meridian demo | head`.
         drop(demo.stdout.take());
         let deadline = Instant::now() + PATIENCE;
         while processes_of(temporary.path()).len() < 3 {
