@@ -335,44 +335,38 @@ impl Transaction {
     pub async fn abort(mut self) {
         self.batches.abort_all();
         while self.batches.join_next().await.is_some() {}
-        self.ended = true;
         let Some(decide) = self.core.abort() else { return self.finish().await };
-        let held = std::mem::take(&mut self.held);
-        let told = self.inner.decide(self.id, &decide, false, RetryBudget::statement()).await;
-        let (inner, id) = (Arc::clone(&self.inner), self.id);
-        match told {
-            Ok(outcome) => {
-                inner.open.forget_record_chunk(id.sequence.0);
-                self.resolve_in_background(decide, outcome, held).await;
-            }
-            Err(_) => self.inner.cluster.cleanup.spawn(abort_all(inner, id, decide, held, self.may_be_committed)),
+        // If this call fails or is canceled, `Drop` repeats it.
+        if let Ok(outcome) = self.inner.decide(self.id, &decide, false, RetryBudget::statement()).await {
+            self.resolve_in_background(decide, outcome).await;
         }
     }
 
-    /// Resolves the intents in the background. If only the commit record's chunk has rows, the locks are released now.
-    async fn resolve_in_background(&self, decide: DecisionRequest, commit: Ts, held: locks::AcquiredLocks) {
+    /// Ends a decided transaction. If only the commit record's chunk has rows, the locks are released now.
+    async fn resolve_in_background(&mut self, decide: DecisionRequest, commit: Ts) {
         if decide.participants == [decide.record_chunk] {
-            self.inner.note_resolved(self.id);
-            return locks::unlock_now(&self.inner, self.id, held).await;
+            return self.finish().await;
         }
-        if decide.participants.iter().all(|chunk| *chunk == decide.record_chunk || held.traced.contains(chunk)) {
-            self.inner.cluster.cleanup.spawn(resolve_all(
-                Arc::clone(&self.inner),
-                self.id,
-                decide,
-                commit,
-                locks::AcquiredLocks::default(),
-            ));
-            return locks::unlock_now(&self.inner, self.id, held).await;
-        }
+        self.ended = true;
+        self.inner.open.forget_record_chunk(self.id.sequence.0);
+        let has_other_rows =
+            decide.participants.iter().any(|chunk| *chunk != decide.record_chunk && !self.held.traced.contains(chunk));
+        let held = if has_other_rows { std::mem::take(&mut self.held) } else { locks::AcquiredLocks::default() };
         self.inner.cluster.cleanup.spawn(resolve_all(Arc::clone(&self.inner), self.id, decide, commit, held));
+        self.release_locks().await;
     }
 
-    /// Ends a transaction without write intents. The client's next statement finds the locks released.
+    /// Ends a transaction without unresolved intents. The client's next statement finds the locks released.
     async fn finish(&mut self) {
         self.ended = true;
         self.inner.note_resolved(self.id);
-        locks::unlock_now(&self.inner, self.id, std::mem::take(&mut self.held)).await;
+        self.release_locks().await;
+    }
+
+    /// The locks are forgotten last, so that `Drop` releases them if this is canceled.
+    async fn release_locks(&mut self) {
+        locks::unlock_now(&self.inner, self.id, &self.held).await;
+        self.held = locks::AcquiredLocks::default();
     }
 
     fn check_failed(&self) -> Result<(), Rejection> {
@@ -479,10 +473,10 @@ impl Drop for Transaction {
         if self.has_buffered {
             self.inner.cluster.buffered_changes.forget(self.id);
         }
-        if self.ended {
-            return;
-        }
         let held = std::mem::take(&mut self.held);
+        if self.ended {
+            return locks::unlock(&self.inner, self.id, Some(held));
+        }
         match self.core.abort() {
             Some(decide) => {
                 let abort = abort_all(Arc::clone(&self.inner), self.id, decide, held, self.may_be_committed);

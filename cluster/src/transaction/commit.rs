@@ -155,11 +155,8 @@ impl Transaction {
 
     async fn finish_commit(&mut self, decide: DecisionRequest, commit: Ts) -> Result<Option<Ts>, CommitError> {
         let safer = safer_than_record_chunk(&self.inner.cluster.catalog.current(), &decide);
-        self.ended = true;
-        self.inner.open.forget_record_chunk(self.id.sequence.0);
-        let held = std::mem::take(&mut self.held);
         let record_chunk = decide.record_chunk;
-        self.resolve_in_background(decide, commit, held).await;
+        self.resolve_in_background(decide, commit).await;
         if commit == Ts(0) {
             return Err(CommitError::Aborted(Rejection::Aborted("an abort was already logged for it".to_owned())));
         }

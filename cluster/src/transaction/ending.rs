@@ -58,7 +58,7 @@ async fn resolve_deferred(
     let nodes = bundles.iter().filter_map(|chunks| Some(view.chunk(chunks[0])?.primary)).collect();
     let told = join_all(bundles.into_iter().map(|chunks| inner.try_resolve_bundle(id, chunks, commit, true)));
     let (failures, ()) =
-        join(tokio::time::timeout(UNLOCK_AFTER, told), locks::unlock_now(inner, id, held.outside_of(&nodes, &view)))
+        join(tokio::time::timeout(UNLOCK_AFTER, told), locks::unlock_now(inner, id, &held.outside_of(&nodes, &view)))
             .await;
     failures.is_ok_and(|failures| failures.iter().all(Vec::is_empty))
 }

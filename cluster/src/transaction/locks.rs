@@ -366,13 +366,13 @@ fn is_victim(edges: &BTreeMap<TransactionId, BTreeSet<TransactionId>>, own: Tran
 pub(super) fn unlock(inner: &Arc<Inner>, id: TransactionId, held: Option<AcquiredLocks>) {
     let Some(held) = held.filter(|held| !held.nodes.is_empty()) else { return };
     let client = Arc::clone(inner);
-    inner.cluster.cleanup.spawn(async move { unlock_now(&client, id, held).await });
+    inner.cluster.cleanup.spawn(async move { unlock_now(&client, id, &held).await });
 }
 
 /// Releases the locks. A node that does not get the message releases them when the gateway's renewals stop.
-pub(super) async fn unlock_now(inner: &Inner, id: TransactionId, held: AcquiredLocks) {
+pub(super) async fn unlock_now(inner: &Inner, id: TransactionId, held: &AcquiredLocks) {
     let deadline = Instant::now() + super::UNLOCK_AFTER;
-    let (view, mut nodes) = (inner.cluster.catalog.current(), held.nodes);
+    let (view, mut nodes) = (inner.cluster.catalog.current(), held.nodes.clone());
     // A request may have followed a failover, taken its locks there, and then failed.
     nodes.extend(held.asked.iter().filter_map(|chunk| view.chunk(*chunk)).map(|chunk| chunk.primary));
     nodes.retain(|node| !is_dead(&view, *node));

@@ -30,6 +30,14 @@ pub struct PendingDdlGuard {
 
 impl TransactionClient {
     pub async fn open_pending_ddl(&self, node: NodeId) -> Result<PendingDdlGuard, Rejection> {
+        let (sender, answer) = tokio::sync::oneshot::channel();
+        let client = self.clone();
+        // If the caller is canceled, the task still gets the guard, and ends the pending DDL by dropping it.
+        self.inner.cluster.cleanup.spawn(async move { drop(sender.send(client.propose_pending_ddl(node).await)) });
+        answer.await.unwrap_or_else(|_| Err(Rejection::Unavailable("the node is stopping".to_owned())))
+    }
+
+    async fn propose_pending_ddl(&self, node: NodeId) -> Result<PendingDdlGuard, Rejection> {
         let meta = self.inner.cluster.meta.of_database(self.scope.unwrap_or_default());
         match meta.propose(MetaCommand::OpenPendingDdl { node }, deadline()).await.map_err(Rejection::not_applied)? {
             (CommandReply::Oid(oid), opened) => {

@@ -269,6 +269,30 @@ async fn a_run_ends_at_its_time_limit_and_with_its_job() {
     node.assert_no_panic();
 }
 
+#[tokio::test]
+async fn job_canceled_during_rollback_releases_its_locks() {
+    let cluster = ServerCluster::start_with(1, 1, &["--set=cluster.dead_after=60s"]);
+    let sql = cluster.connect().await;
+    create(&sql, "m", 3).await;
+    sql.run(
+        "CREATE PROCEDURE work(id int, config jsonb) LANGUAGE plpgsql AS $$ BEGIN \
+         UPDATE m SET v = 100; PERFORM pg_advisory_lock(1); ROLLBACK; END $$",
+    )
+    .await;
+    sql.run("SELECT pg_advisory_lock(1), add_job('work', '1 day')").await;
+    let is_granted = "SELECT granted FROM pg_locks WHERE locktype = 'advisory' AND pid <> pg_backend_pid()";
+    sql.wait_for(is_granted, &["f"]).await;
+    // The rollback waits for the paused node.
+    cluster.data[0].signal(Signal::SIGSTOP);
+    sql.run("SELECT pg_advisory_unlock(1)").await;
+    sql.wait_for(is_granted, &["t"]).await;
+    sql.run("SELECT delete_job(1000)").await;
+    sql.wait_for(is_granted, &[]).await;
+    cluster.data[0].signal(Signal::SIGCONT);
+    sql.run("SET lock_timeout = '20s'; UPDATE m SET v = v + 1").await;
+    assert_eq!(sql.rows("SELECT DISTINCT v FROM m").await, ["2"]);
+}
+
 /// How often each run was started, by the logs of all access nodes.
 fn starts(cluster: &ServerCluster) -> BTreeMap<String, usize> {
     let mut starts = BTreeMap::new();
