@@ -95,14 +95,16 @@ impl BackupRunner {
             None => return Err(listed.unreadable.pop().map_or_else(|| missing(point), |(_, rejection)| rejection)),
         };
         // Another cluster's damaged backup may be the one that is meant.
-        if let Some((_, rejection)) = listed.unreadable.iter().find(|(of, _)| *of != cluster && own != Some(cluster)) {
+        if let Some((_, rejection)) =
+            listed.unreadable.iter().find(|(cluster_id, _)| *cluster_id != cluster && own != Some(cluster))
+        {
             return Err(with_hint(
                 rejection.sqlstate(),
                 rejection.to_string(),
                 "Name the cluster to restore.".to_owned(),
             ));
         }
-        listed.unreadable.retain(|(of, _)| *of == cluster);
+        listed.unreadable.retain(|(cluster_id, _)| *cluster_id == cluster);
         listed.backups.retain(|(_, backup)| backup.cluster == cluster);
         let own_timeline = if own == Some(cluster) { Some(self.timeline().await?) } else { None };
         listed.keep_one_timeline(point.backup.as_deref(), own_timeline)?;
@@ -128,7 +130,8 @@ impl BackupRunner {
         let store = self.locations.open(url).await?;
         let mut contents = store.contents(&backup).await?;
         let catalog = contents.catalog.drain(..).map(TryInto::try_into).collect::<Result<_, _>>()?;
-        let earlier = listed.backups[..at].last().filter(|(of, _)| *of == url).map(|(_, backup)| backup.clone());
+        let earlier =
+            listed.backups[..at].last().filter(|(store_url, _)| *store_url == url).map(|(_, backup)| backup.clone());
         let (fork_notice, cut) = (listed.fork_notice.clone(), backup.cut());
         Ok(RestoreSource {
             url,

@@ -61,7 +61,7 @@ impl BackupRunner {
                     }
                 }
             }
-            let is_busy = |of: &BackupTransfer| of.kind.writes() || of.kind == TransferKind::Restore;
+            let is_busy = |transfer: &BackupTransfer| transfer.kind.writes() || transfer.kind == TransferKind::Restore;
             while self.cluster.catalog.current().pending_ddls().flat_map(|ddl| &ddl.transfer).any(is_busy) {
                 tokio::time::sleep(TURN_PAUSE).await;
             }

@@ -224,7 +224,11 @@ async fn add_chunks<'a>(
 ) -> Result<BTreeMap<ChunkId, StoredChunk<'a>>, Rejection> {
     let mut by_new_id = BTreeMap::new();
     for chunks in chunks.chunks(ENTRY_CHUNKS_MAX) {
-        let cell = |of: &Chunk| ChunkCell { table: plan.tables[&of.table].id, slot: of.slot, start: of.range.start };
+        let cell = |chunk: &Chunk| ChunkCell {
+            table: plan.tables[&chunk.table].id,
+            slot: chunk.slot,
+            start: chunk.range.start,
+        };
         let cells = chunks.iter().map(|(chunk, _)| (cell(chunk), chunk.created)).collect();
         let CommandReply::Chunks(added) = lease.step(TransferStep::AddChunks(cells)).await? else {
             return Err(Rejection::Protocol("the catalog returned no chunks".to_owned()));

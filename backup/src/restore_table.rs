@@ -153,8 +153,9 @@ fn find<'a>(source: &'a RestoreSource, asked: &TableRestore) -> Option<(&'a Tabl
             CatalogObject::Object(view) if view.namespace == *schema && view.name == *name => view.continuous(),
             _ => None,
         });
-        let is_it = |of: &&Table| {
-            (of.namespace == *schema && of.name == *name) || store.is_some_and(|store| store.materialization == of.id)
+        let is_it = |table: &&Table| {
+            (table.namespace == *schema && table.name == *name)
+                || store.is_some_and(|store| store.materialization == table.id)
         };
         let new = asked.new_name.as_ref().unwrap_or(&asked.table);
         let new =

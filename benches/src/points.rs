@@ -54,7 +54,8 @@ fn lines(workload: TsbsWorkload) -> Vec<String> {
         for (key, value) in TAGS.iter().zip(&host.tags) {
             let _ = write!(line, ",{key}={value}");
         }
-        let fields: Vec<_> = METRICS.iter().zip(&host.metrics).map(|(key, of)| format!("{key}={}", of[step])).collect();
+        let fields: Vec<_> =
+            METRICS.iter().zip(&host.metrics).map(|(key, values)| format!("{key}={}", values[step])).collect();
         format!("{line} {} {}\n", fields.join(","), host.times[step])
     };
     (0..workload.steps as usize).flat_map(|step| hosts.iter().map(move |host| line(host, step))).collect()

@@ -115,12 +115,12 @@ fn position(table: &Table, column: meridian_proto::ColumnId) -> Result<usize, Re
 
 /// The hashes of each space dimension.
 fn hashes(table: &Table, batch: &RecordBatch) -> Result<Vec<Vec<u64>>, Rejection> {
-    let of = |dimension: &SpaceDimension| {
+    let hashes_of = |dimension: &SpaceDimension| {
         let position = position(table, dimension.column)?;
         let column = hash_array(batch.column(position).as_ref(), &table.schema.columns[position].sql_type);
         column.ok_or_else(|| Rejection::Protocol("a space key of a type without hash".to_owned()))
     };
-    table.hypertable().into_iter().flat_map(|hypertable| &hypertable.space).map(of).collect()
+    table.hypertable().into_iter().flat_map(|hypertable| &hypertable.space).map(hashes_of).collect()
 }
 
 /// Values of a time column as [`TimeUs`].

@@ -431,27 +431,33 @@ impl CatalogView {
         } = self;
         let mut delta = CatalogDelta { from: older.version, to: *version, changed: Vec::new(), removed: Vec::new() };
         let to = &mut delta;
-        compare(to, &older.tables, tables, |id| Key::Table(*id), |_, of| Is::Table(Table::clone(of)));
-        compare(to, &older.groups, groups, |id| Key::Group(*id), |_, of| Is::Group(PlacementGroup::clone(of)));
-        compare(to, &older.nodes, nodes, |id| Key::Node(*id), |_, of| Is::Node(Node::clone(of)));
-        compare(to, &older.objects, objects, |oid| Key::Object(*oid), |_, of| Is::Object(SchemaObject::clone(of)));
-        compare(to, &older.roles, roles, |id| Key::Role(*id), |_, of| Is::Role(Role::clone(of)));
-        compare(to, &older.access, access, |oid| Key::Access(*oid), |_, of| Is::Access(ObjectAcl::clone(of)));
-        compare(to, &older.jobs, jobs, |id| Key::Job(*id), |_, of| Is::Job(Job::clone(of)));
-        let database = |_: &DatabaseId, of: &Arc<Database>| Is::Database(Database::clone(of));
+        compare(to, &older.tables, tables, |id| Key::Table(*id), |_, table| Is::Table(Table::clone(table)));
+        compare(to, &older.groups, groups, |id| Key::Group(*id), |_, group| Is::Group(PlacementGroup::clone(group)));
+        compare(to, &older.nodes, nodes, |id| Key::Node(*id), |_, node| Is::Node(Node::clone(node)));
+        compare(
+            to,
+            &older.objects,
+            objects,
+            |oid| Key::Object(*oid),
+            |_, object| Is::Object(SchemaObject::clone(object)),
+        );
+        compare(to, &older.roles, roles, |id| Key::Role(*id), |_, role| Is::Role(Role::clone(role)));
+        compare(to, &older.access, access, |oid| Key::Access(*oid), |_, acl| Is::Access(ObjectAcl::clone(acl)));
+        compare(to, &older.jobs, jobs, |id| Key::Job(*id), |_, job| Is::Job(Job::clone(job)));
+        let database = |_: &DatabaseId, database: &Arc<Database>| Is::Database(Database::clone(database));
         compare(to, &older.databases, databases, |id| Key::Database(*id), database);
         let setting =
             |name: &String, value: &String| Is::Setting(ClusterSetting { name: name.clone(), value: value.clone() });
         compare(to, &older.settings, settings, |name| Key::Setting(name.clone()), setting);
-        let pending_ddl = |_: &u32, of: &Arc<PendingDdlEntry>| Is::PendingDdl(PendingDdlEntry::clone(of));
+        let pending_ddl = |_: &u32, ddl: &Arc<PendingDdlEntry>| Is::PendingDdl(PendingDdlEntry::clone(ddl));
         compare(to, &older.pending_ddls, pending_ddls, |oid| Key::PendingDdl(*oid), pending_ddl);
-        let comment = |_: &(u32, ColumnId), of: &Arc<ObjectComment>| Is::Comment(ObjectComment::clone(of));
+        let comment = |_: &(u32, ColumnId), comment: &Arc<ObjectComment>| Is::Comment(ObjectComment::clone(comment));
         compare(to, &older.comments, comments, |(oid, column)| Key::Comment(*oid, *column), comment);
         // A chunk that begins to drop is both removed and changed. `apply` removes first.
         for difference in older.chunks_by_id.diff(chunks_by_id).chain(older.dropping.diff(dropping)) {
             match difference {
-                DiffItem::Add(_, of) | DiffItem::Update { new: (_, of), .. } => {
-                    delta.changed.push(Is::Chunk(Chunk::clone(of)));
+                DiffItem::Add(_, chunk) | DiffItem::Update { new: (_, chunk), .. } => {
+                    delta.changed.push(Is::Chunk(Chunk::clone(chunk)));
                 }
                 DiffItem::Remove(id, _) => delta.removed.push(Key::Chunk(*id)),
             }

@@ -60,7 +60,7 @@ impl ChunkRewrite {
 /// Sizes of the chunks. A chunk without files has size 0.
 pub fn sizes_on(shard: &Shard, chunks: &[ChunkId]) -> Vec<(ChunkId, wire::ChunkSizes)> {
     let filter = |(column, bytes): (ColumnId, u64)| wire::FilterBytes { column: column.0.into(), bytes };
-    let of = |chunk: &ChunkId| {
+    let chunk_report = |chunk: &ChunkId| {
         let sizes = shard.chunk_sizes(*chunk).map(|sizes| wire::ChunkSizes {
             chunk: chunk.0,
             rows: sizes.rows,
@@ -76,7 +76,7 @@ pub fn sizes_on(shard: &Shard, chunks: &[ChunkId]) -> Vec<(ChunkId, wire::ChunkS
         });
         (*chunk, sizes.unwrap_or(wire::ChunkSizes { chunk: chunk.0, ..Default::default() }))
     };
-    chunks.iter().map(of).collect()
+    chunks.iter().map(chunk_report).collect()
 }
 
 /// The compression settings as positions in the table. Without segment-by columns, the order is that of flushes.

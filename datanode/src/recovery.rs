@@ -238,11 +238,11 @@ mod tests {
     fn stale_and_competing_recoveries_are_rejected() {
         let own = DataNodeIdentity { cluster: ClusterId(5), node: NodeId(2), incarnation: Incarnation(1), shards: 1 };
         let attempt = |number, mark| Some(wire::Generation { number, mark });
-        let fence = |of: &wire::FenceState, node, generation| {
-            fenced(of.clone(), &own, wire::FenceRequest { cluster_id: own.cluster.to_string(), node, generation })
+        let fence = |state: &wire::FenceState, node, generation| {
+            fenced(state.clone(), &own, wire::FenceRequest { cluster_id: own.cluster.to_string(), node, generation })
         };
-        let direct = |of: &wire::FenceState, generation| {
-            directed(of.clone(), wire::RecoveredGroup { generation, version: 9, address: "a:1".to_owned() })
+        let direct = |state: &wire::FenceState, generation| {
+            directed(state.clone(), wire::RecoveredGroup { generation, version: 9, address: "a:1".to_owned() })
         };
         let fresh = wire::FenceState::default();
         assert!(fence(&fresh, 3, attempt(2, 7)).is_err() && direct(&fresh, None).is_err());

@@ -285,7 +285,9 @@ async fn local_node_is_called_directly_while_alive() {
     let request = wire::ScanRequest { plan: Vec::new(), ..lab.scan_request(&[chunk], snapshot, &lab.leaf(&table)) };
     let shared: PlanObject = Arc::new(SharedFragment::of(&lab.leaf(&table)));
     let parts: Vec<_> = local.scan(request.clone(), Some(shared)).await.unwrap().try_collect().await.unwrap();
-    assert!(parts.iter().any(|part| matches!(part, ScanPart::Statistics(of) if of.rows_returned == 10_000)));
+    assert!(
+        parts.iter().any(|part| matches!(part, ScanPart::Statistics(statistics) if statistics.rows_returned == 10_000))
+    );
     let rejection = local.scan(request, Some(Arc::new("a plan"))).await.err().unwrap();
     assert!(rejection.to_string().contains("unexpected type"), "{rejection}");
     drop(local);

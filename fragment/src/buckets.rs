@@ -214,25 +214,27 @@ fn measures_of(
         is_summed.then_some(column)
     };
     let measures = match (function.fun().name(), arguments.as_slice()) {
-        ("count", [of]) if of.downcast_ref::<Literal>().is_some_and(|literal| !literal.value().is_null()) => {
+        ("count", [argument])
+            if argument.downcast_ref::<Literal>().is_some_and(|literal| !literal.value().is_null()) =>
+        {
             vec![BucketMeasure::Rows]
         }
-        ("count", [of]) => vec![BucketMeasure::Count(source(of)?)],
-        ("sum", [of]) => vec![BucketMeasure::Sum(summed(of)?)],
-        ("avg", [of]) => vec![BucketMeasure::Count(summed(of)?), BucketMeasure::Sum(summed(of)?)],
-        ("min", [of]) if is_number(type_of(source(of)?)) => vec![BucketMeasure::Min(source(of)?)],
-        ("max", [of]) if is_number(type_of(source(of)?)) => vec![BucketMeasure::Max(source(of)?)],
-        (name @ ("first" | "last"), [of, at]) if is_number(type_of(source(of)?)) => {
+        ("count", [argument]) => vec![BucketMeasure::Count(source(argument)?)],
+        ("sum", [argument]) => vec![BucketMeasure::Sum(summed(argument)?)],
+        ("avg", [argument]) => vec![BucketMeasure::Count(summed(argument)?), BucketMeasure::Sum(summed(argument)?)],
+        ("min", [argument]) if is_number(type_of(source(argument)?)) => vec![BucketMeasure::Min(source(argument)?)],
+        ("max", [argument]) if is_number(type_of(source(argument)?)) => vec![BucketMeasure::Max(source(argument)?)],
+        (name @ ("first" | "last"), [argument, at]) if is_number(type_of(source(argument)?)) => {
             let at = source(at)?;
             if *time != usize::MAX && *time != at {
                 return None;
             }
             *time = at;
-            let of = source(of)?;
+            let position = source(argument)?;
             if name == "first" {
-                vec![BucketMeasure::First(of), BucketMeasure::FirstTime]
+                vec![BucketMeasure::First(position), BucketMeasure::FirstTime]
             } else {
-                vec![BucketMeasure::Last(of), BucketMeasure::LastTime]
+                vec![BucketMeasure::Last(position), BucketMeasure::LastTime]
             }
         }
         _ => return None,

@@ -189,9 +189,9 @@ fn needs_of(
     match (function.fun().name(), arguments.as_slice()) {
         ("first", [_, at]) if !ordered && source(at) == Some(time) => Some((NeededRow::First, vec![])),
         ("last", [_, at]) if !ordered && source(at) == Some(time) => Some((NeededRow::Last, vec![])),
-        ("min", [of]) if source(of) == Some(time) => Some((NeededRow::First, vec![])),
-        ("max", [of]) if source(of) == Some(time) => Some((NeededRow::Last, vec![])),
-        ("min" | "max", [of]) => Some((NeededRow::AnyRow, columns_of(of, &trace.columns)?)),
+        ("min", [argument]) if source(argument) == Some(time) => Some((NeededRow::First, vec![])),
+        ("max", [argument]) if source(argument) == Some(time) => Some((NeededRow::Last, vec![])),
+        ("min" | "max", [argument]) => Some((NeededRow::AnyRow, columns_of(argument, &trace.columns)?)),
         (name @ ("first_value" | "last_value"), [_]) => {
             let needs = needs_of_first(function.order_bys(), name == "last_value", trace, group, time)?;
             Some((needs, vec![]))

@@ -128,7 +128,8 @@ pub fn join_filter(
     // Swapping the inputs of a join relies on the left columns being first.
     read.sort_by_key(|at| source(*at).side == JoinSide::Right);
     let sources: Vec<_> = read.iter().map(|at| source(*at)).collect();
-    let field = |of: &ColumnIndex| if of.side == JoinSide::Left { left } else { right }.field(of.index).clone();
+    let field =
+        |column: &ColumnIndex| if column.side == JoinSide::Left { left } else { right }.field(column.index).clone();
     let schema = Schema::new(sources.iter().map(field).collect::<Vec<_>>());
     let condition =
         substituted(condition, &|at| column(&schema, read.iter().take_while(|position| **position != at).count()))?;

@@ -51,7 +51,7 @@ pub fn states_first(partial: &ExecPlanRef, order: &SeriesOrder) -> Result<Option
     let Some(chain) = Chain::of(aggregate.input())? else { return Ok(None) };
     let Some(functions) = chain.functions(aggregate)? else { return Ok(None) };
     let groups: Vec<_> =
-        aggregate.group_expr().expr().iter().map(|(of, _)| chain.numbered(of)).collect::<Result<_>>()?;
+        aggregate.group_expr().expr().iter().map(|(expr, _)| chain.numbered(expr)).collect::<Result<_>>()?;
     if chain.conditions().chain(&groups).any(is_volatile) {
         return Ok(None);
     }
@@ -129,9 +129,9 @@ impl<'a> Chain<'a> {
 
     fn joined(mut self, node: &'a BroadcastHashJoinExec) -> Result<Self> {
         let (join, side, first) = (node.join(), node.side().rows.schema(), self.width);
-        let value = |of: &ColumnIndex| match of.side {
-            JoinSide::Left => numbered(first + of.index),
-            JoinSide::Right => Arc::clone(&self.outputs[of.index]),
+        let value = |column: &ColumnIndex| match column.side {
+            JoinSide::Left => numbered(first + column.index),
+            JoinSide::Right => Arc::clone(&self.outputs[column.index]),
             JoinSide::None => numbered(first + side.fields().len()),
         };
         let keys = join.on.iter().map(|(_, key)| self.numbered(key)).collect::<Result<_>>()?;
@@ -232,9 +232,9 @@ impl JoinedStates {
             projection: None,
             ..node.join().clone()
         };
-        let value = |of: &ColumnIndex| match of.side {
-            JoinSide::Left => numbered(first + of.index),
-            JoinSide::Right => Arc::clone(&self.columns[of.index]),
+        let value = |column: &ColumnIndex| match column.side {
+            JoinSide::Left => numbered(first + column.index),
+            JoinSide::Right => Arc::clone(&self.columns[column.index]),
             JoinSide::None => numbered(first + side.fields().len()),
         };
         let columns = join.columns(&side, &input).iter().map(value).collect();

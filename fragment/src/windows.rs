@@ -160,7 +160,7 @@ pub(crate) fn growing_aggregate(function: &dyn WindowExpr) -> Option<&AggregateF
     let plain = any.downcast_ref::<PlainAggregateWindowExpr>().map(PlainAggregateWindowExpr::get_aggregate_expr);
     let sliding = any.downcast_ref::<SlidingAggregateWindowExpr>().map(SlidingAggregateWindowExpr::get_aggregate_expr);
     let is_unbounded = frame.start_bound.is_unbounded() || frame.end_bound.is_unbounded();
-    let has_any_size = |of: &DataType| of.primitive_width().is_none() && *of != DataType::Boolean;
+    let has_any_size = |data_type: &DataType| data_type.primitive_width().is_none() && *data_type != DataType::Boolean;
     plain.or(sliding).filter(|aggregate| is_unbounded && has_any_size(aggregate.field().data_type()))
 }
 

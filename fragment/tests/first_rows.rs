@@ -151,7 +151,7 @@ const TIME: fn(&Row) -> Option<f64> = |row| row.time.map(|time| time as f64);
 const V: fn(&Row) -> Option<f64> = |row| row.v;
 
 fn compare(a: &Row, b: &Row, order: &[Column]) -> Ordering {
-    let by = |(of, descending, nulls_first): &Column| match (of(a), of(b)) {
+    let by = |(value_of, descending, nulls_first): &Column| match (value_of(a), value_of(b)) {
         (None, None) => Ordering::Equal,
         (None, _) => {
             if *nulls_first {

@@ -283,12 +283,12 @@ impl ChunkSource for Added {
     }
 
     fn groups(&self) -> Result<Option<BucketStates>> {
-        let of = |value: i64| Arc::new(Int64Array::from(vec![value])) as ArrayRef;
+        let array_of = |value: i64| Arc::new(Int64Array::from(vec![value])) as ArrayRef;
         let float = |value: f64| Arc::new(Float64Array::from(vec![value])) as ArrayRef;
         Ok(Some(BucketStates {
             keys: vec![Arc::new(StringArray::from(vec!["host_1"]))],
-            buckets: of(3_600_000_000),
-            measures: vec![of(500), of(400), float(1000.0), float(99.0)],
+            buckets: array_of(3_600_000_000),
+            measures: vec![array_of(500), array_of(400), float(1000.0), float(99.0)],
         }))
     }
 }

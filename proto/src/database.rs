@@ -101,13 +101,13 @@ impl Database {
     /// The parameters that a role's sessions begin with. A later one overrides an earlier one.
     #[must_use]
     pub fn settings_of(&self, role: &Role) -> Vec<(String, String)> {
-        let of = |role: RoleId| {
+        let settings_of = |role: RoleId| {
             self.settings
                 .iter()
                 .filter(move |setting| setting.role == role)
                 .map(|setting| (setting.name.clone(), setting.value.clone()))
         };
-        of(EVERYBODY).chain(role.settings.iter().cloned()).chain(of(role.id)).collect()
+        settings_of(EVERYBODY).chain(role.settings.iter().cloned()).chain(settings_of(role.id)).collect()
     }
 
     /// Whether this database's jobs run. A template's jobs do not, as in TimescaleDB.

@@ -84,9 +84,9 @@ pub fn canonical(values: &ArrayRef, sql_type: &SqlType) -> ArrayRef {
             Arc::new(values.as_string::<i32>().iter().map(|text| text.map(key)).collect::<StringArray>())
         }
         (DataType::Interval(IntervalUnit::MonthDayNano), _) => {
-            let length_us = |of: IntervalMonthDayNano| {
-                (i128::from(of.months) * 30 + i128::from(of.days)) * i128::from(US_PER_DAY)
-                    + i128::from(of.nanoseconds / 1000)
+            let length_us = |interval: IntervalMonthDayNano| {
+                (i128::from(interval.months) * 30 + i128::from(interval.days)) * i128::from(US_PER_DAY)
+                    + i128::from(interval.nanoseconds / 1000)
             };
             Arc::new(values.as_primitive::<IntervalMonthDayNanoType>().unary::<_, Decimal128Type>(length_us))
         }

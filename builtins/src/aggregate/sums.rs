@@ -111,11 +111,11 @@ enum SumStrategy {
 }
 
 impl SumStrategy {
-    fn of(result: &FieldRef, of: &[FieldRef], is_distinct: bool) -> Self {
+    fn of(result: &FieldRef, fields: &[FieldRef], is_distinct: bool) -> Self {
         let is_unlimited = *result.data_type() == UNLIMITED;
-        let Some(argument) = of.first().map(|field| field.data_type()) else { return Self::DataFusion };
+        let Some(argument) = fields.first().map(|field| field.data_type()) else { return Self::DataFusion };
         match wide_type(argument).filter(|_| !is_distinct) {
-            _ if is_of_intervals(of) => Self::Intervals,
+            _ if is_of_intervals(fields) => Self::Intervals,
             _ if is_unlimited && is_distinct => Self::Distinct,
             _ if is_unlimited && *argument == UNLIMITED => Self::Unlimited,
             _ if is_unlimited => Self::Divided,

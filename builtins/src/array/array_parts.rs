@@ -394,7 +394,7 @@ fn positions(lists: &ListArray, values: &ArrayRef) -> Result<ArrayRef> {
 /// Tells whether an element of `lists` is the wanted one of its row. `searched` has the keys of the elements.
 fn matcher(lists: &ListArray, searched: &ListArray, wanted: &ArrayRef) -> Result<impl Fn(usize, usize) -> bool> {
     let compare = comparator(searched.values(), wanted)?;
-    let start = |of: &ListArray, row: usize| of.value_offsets()[row] as usize;
+    let start = |list: &ListArray, row: usize| list.value_offsets()[row] as usize;
     Ok(move |element, row| compare(element - start(lists, row) + start(searched, row), row).is_eq())
 }
 

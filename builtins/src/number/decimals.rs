@@ -120,7 +120,7 @@ fn compute_short(op: Operator, left: &ArrayRef, right: &ArrayRef, data_type: &Da
     if op == Operator::Multiply {
         return short_column(operands.map(|operand| &operand[..]), nulls, data_type, |a, b| a * b);
     }
-    let factor = |of: &ArrayRef| 10_i64.checked_pow(digits_of(data_type)?.1 - digits_of(of.data_type())?.1);
+    let factor = |array: &ArrayRef| 10_i64.checked_pow(digits_of(data_type)?.1 - digits_of(array.data_type())?.1);
     let (one, other) = (factor(left)?, factor(right)? * if op == Operator::Minus { -1 } else { 1 });
     short_column(operands.map(|operand| &operand[..]), nulls, data_type, |a, b| {
         a * i128::from(one) + b * i128::from(other)
@@ -130,14 +130,16 @@ fn compute_short(op: Operator, left: &ArrayRef, right: &ArrayRef, data_type: &Da
 fn short_column(
     operands: [&[i128]; 2],
     nulls: Option<NullBuffer>,
-    of: &DataType,
+    data_type: &DataType,
     op: impl Fn(i128, i128) -> i128,
 ) -> Option<ArrayRef> {
-    Some(match of {
-        DataType::Decimal128(..) => column_of::<Decimal128Type>(short_results(operands, op)?.into(), nulls, of.clone()),
+    Some(match data_type {
+        DataType::Decimal128(..) => {
+            column_of::<Decimal128Type>(short_results(operands, op)?.into(), nulls, data_type.clone())
+        }
         _ => {
             let values = short_results(operands, |a, b| i256::from_i128(op(a, b)))?;
-            column_of::<Decimal256Type>(values.into(), nulls, of.clone())
+            column_of::<Decimal256Type>(values.into(), nulls, data_type.clone())
         }
     })
 }
@@ -193,9 +195,9 @@ fn narrow_values(column: &ArrayRef) -> &[i128] {
 fn column_of<T: ArrowPrimitiveType>(
     values: ScalarBuffer<T::Native>,
     nulls: Option<NullBuffer>,
-    of: DataType,
+    data_type: DataType,
 ) -> ArrayRef {
-    Arc::new(PrimitiveArray::<T>::new(values, nulls).with_data_type(of))
+    Arc::new(PrimitiveArray::<T>::new(values, nulls).with_data_type(data_type))
 }
 
 /// A column of decimals of either width, read with 256 bits.

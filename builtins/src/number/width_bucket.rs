@@ -186,13 +186,13 @@ mod tests {
         check(10.0, 6);
         assert_eq!(double_bucket(3.0, 10.0, 0.0, 5).unwrap(), 4);
         assert!(double_bucket(1.0, 1.0, 1.0, 5).is_err() && double_bucket(1.0, 0.0, 1.0, 0).is_err());
-        let of = |value: i128, low: i128, high: i128| {
+        let bucket = |value: i128, low: i128, high: i128| {
             let [value, low, high] = [value, low, high].map(|tenths| Numeric::of_decimal(tenths, 1));
             numeric_bucket(&value, &low, &high, 5)
         };
-        assert_eq!([of(535, 2, 1000), of(1000, 2, 1000), of(1, 2, 1000)].map(Result::unwrap), [3, 6, 0]);
-        assert_eq!((of(9, 10, 0).unwrap(), of(1, 10, 0).unwrap(), of(11, 10, 0).unwrap()), (1, 5, 0));
-        assert!(of(1, 5, 5).is_err());
+        assert_eq!([bucket(535, 2, 1000), bucket(1000, 2, 1000), bucket(1, 2, 1000)].map(Result::unwrap), [3, 6, 0]);
+        assert_eq!((bucket(9, 10, 0).unwrap(), bucket(1, 10, 0).unwrap(), bucket(11, 10, 0).unwrap()), (1, 5, 0));
+        assert!(bucket(1, 5, 5).is_err());
         let infinite = numeric_bucket(&Numeric::Infinity, &Numeric::of_integer(0), &Numeric::of_integer(1), 5);
         assert_eq!(infinite.unwrap(), 6);
     }

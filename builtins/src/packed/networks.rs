@@ -114,18 +114,18 @@ fn merged(one: NetworkAddress, other: NetworkAddress) -> Result<Vec<u8>> {
 
 fn with_mask(columns: &[ArrayRef]) -> Result<ArrayRef> {
     each::<BinaryArray, _>(columns, |row| {
-        let (of, wanted) = (network(&columns[0], row)?, columns[1].as_primitive::<Int32Type>().value(row));
-        let bits = if wanted == -1 { Some(of.width()) } else { u8::try_from(wanted).ok() };
+        let (address, wanted) = (network(&columns[0], row)?, columns[1].as_primitive::<Int32Type>().value(row));
+        let bits = if wanted == -1 { Some(address.width()) } else { u8::try_from(wanted).ok() };
         let invalid = || function_error(INVALID_PARAMETER_VALUE, format!("invalid mask length: {wanted}"));
-        Ok(Some(at(of, of.address, bits.filter(|bits| *bits <= of.width()).ok_or_else(invalid)?)))
+        Ok(Some(at(address, address.address, bits.filter(|bits| *bits <= address.width()).ok_or_else(invalid)?)))
     })
 }
 
 fn moved(columns: &[ArrayRef], sign: i128) -> Result<ArrayRef> {
     each::<BinaryArray, _>(columns, |row| {
-        let (of, step) = (network(&columns[0], row)?, columns[1].as_primitive::<Int64Type>().value(row));
-        let address = of.address.checked_add_signed(sign * i128::from(step)).filter(|sum| *sum <= of.all_ones());
-        Ok(Some(at(of, address.ok_or_else(out_of_range)?, of.bits)))
+        let (base, step) = (network(&columns[0], row)?, columns[1].as_primitive::<Int64Type>().value(row));
+        let address = base.address.checked_add_signed(sign * i128::from(step)).filter(|sum| *sum <= base.all_ones());
+        Ok(Some(at(base, address.ok_or_else(out_of_range)?, base.bits)))
     })
 }
 

@@ -75,8 +75,8 @@ fn in_zone(columns: &[ArrayRef]) -> Result<ArrayRef> {
 
 fn later(columns: &[ArrayRef]) -> Result<ArrayRef> {
     each::<BinaryArray, _>(columns, |row| {
-        let (of, step) = (time(&columns[0], row)?, columns[1].as_primitive::<IntervalMonthDayNanoType>().value(row));
-        Ok(Some(ZonedTime::of_utc(of.utc_us() + step.nanoseconds / 1000, of.east_s).encode()))
+        let (zoned, step) = (time(&columns[0], row)?, columns[1].as_primitive::<IntervalMonthDayNanoType>().value(row));
+        Ok(Some(ZonedTime::of_utc(zoned.utc_us() + step.nanoseconds / 1000, zoned.east_s).encode()))
     })
 }
 

@@ -86,9 +86,9 @@ fn limited(number: &Numeric, precision: u16, scale: i16) -> Result<Numeric> {
     let rounded = round(number, scale.into()).map_err(numeric_error)?;
     let fits = match &rounded {
         Numeric::NaN => true,
-        Numeric::Finite(of) => {
-            let whole = of.digits.to_digits().len() as i64 - i64::from(of.scale);
-            of.digits.is_zero() || whole <= i64::from(precision) - i64::from(scale)
+        Numeric::Finite(finite) => {
+            let whole = finite.digits.to_digits().len() as i64 - i64::from(finite.scale);
+            finite.digits.is_zero() || whole <= i64::from(precision) - i64::from(scale)
         }
         Numeric::Infinity | Numeric::NegInfinity => false,
     };

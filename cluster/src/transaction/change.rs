@@ -110,8 +110,11 @@ impl Transaction {
         stamp: StatementStamp,
         is_all: bool,
     ) -> Result<(), Rejection> {
-        let part = |of: &wire::Portion| {
-            (ChunkId(of.chunk), ChunkRowChanges { deleted: Some(RowsToDelete::Portion(of.id)), inserted: None })
+        let part = |portion: &wire::Portion| {
+            (
+                ChunkId(portion.chunk),
+                ChunkRowChanges { deleted: Some(RowsToDelete::Portion(portion.id)), inserted: None },
+            )
         };
         self.send_parts(table, portions.iter().map(part).collect(), stamp, is_all).await
     }

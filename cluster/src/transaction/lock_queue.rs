@@ -19,7 +19,9 @@ pub(super) struct LockQueuePlaces(Mutex<Vec<(u64, ChunkId, Instant)>>);
 impl LockQueuePlaces {
     pub fn note(&self, priority: u64, chunk: ChunkId, is_kept: bool) {
         let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        kept.retain(|(of, at, since)| (*of, *at) != (priority, chunk) && since.elapsed() < FORGOTTEN_AFTER);
+        kept.retain(|(queued_priority, at, since)| {
+            (*queued_priority, *at) != (priority, chunk) && since.elapsed() < FORGOTTEN_AFTER
+        });
         kept.extend((is_kept && priority > 0).then(|| (priority, chunk, Instant::now())));
     }
 }
@@ -28,7 +30,7 @@ impl TransactionClient {
     /// Leaves the lock queues of a statement that has ended, in the background.
     pub fn leave_lock_queues(&self, priority: u64) {
         let mut kept = self.inner.queue_places.0.lock().unwrap_or_else(PoisonError::into_inner);
-        for (_, chunk, _) in kept.extract_if(.., |(of, ..)| *of == priority) {
+        for (_, chunk, _) in kept.extract_if(.., |(queued_priority, ..)| *queued_priority == priority) {
             let (inner, asker) = (Arc::clone(&self.inner), self.begin());
             let transaction = Some(wire_transaction(asker.id));
             // A request for no locks. If it fails, the place expires by itself.

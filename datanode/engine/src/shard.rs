@@ -300,7 +300,7 @@ impl<D: Disk> Shard<D> {
     /// The visible rows of several chunks in one order. [`Self::begin_read`] must come first for each of them.
     pub fn scan_sorted(&self, scan: SortedScan) -> Result<SortedStream<D>, Rejection> {
         let want = ReadStrategy::Rows(Rc::clone(&scan.predicates));
-        let part = |of: &ScanSpec| sorted::ScannedChunk::new(self.inner(), self.readable(of)?, of, &want);
+        let part = |spec: &ScanSpec| sorted::ScannedChunk::new(self.inner(), self.readable(spec)?, spec, &want);
         let parts = scan.scans.iter().map(part).collect::<Result<_, _>>()?;
         SortedStream::new(self.inner(), scan, parts)
     }

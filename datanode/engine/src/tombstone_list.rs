@@ -209,7 +209,11 @@ impl TombstoneList {
     #[must_use]
     pub fn hitting(&self, row: &CandidateRow, span: LsnSpan) -> Vec<Rc<RowTombstone>> {
         let entries = self.0.borrow();
-        let wide = span.of(&entries.wide).iter().filter(|(_, of)| of.saw(row.origin) && of.rows.names(row)).cloned();
+        let wide = span
+            .of(&entries.wide)
+            .iter()
+            .filter(|(_, tombstone)| tombstone.saw(row.origin) && tombstone.rows.names(row))
+            .cloned();
         entries.listed_under(row, span).into_iter().chain(wide).map(|(_, tombstone)| tombstone).collect()
     }
 }

@@ -229,8 +229,8 @@ impl Call {
     /// The chunk backup, with the objects that an earlier one has. Tiered segments are the same on all replicas.
     fn chunk_backup_of(&self, asked: &wire::ChunkToCapture, facts: &CaptureFacts) -> ChunkImage {
         let (arrived_file, arrived_offset) = facts.arrived_at;
-        let is_same = |of: &&ChunkImage| {
-            (of.node, of.arrived_file, of.arrived_offset) == (self.node.0, arrived_file, arrived_offset)
+        let is_same = |image: &&ChunkImage| {
+            (image.node, image.arrived_file, image.arrived_offset) == (self.node.0, arrived_file, arrived_offset)
         };
         let is_same = asked.earlier.iter().any(|earlier| is_same(&earlier));
         let earlier = asked

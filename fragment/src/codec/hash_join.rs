@@ -108,8 +108,8 @@ pub(super) fn decode(
     let filter = |filter: &Filter| -> Result<JoinFilter> {
         let schema = decode_schema(&filter.schema)?;
         let source = |(index, is_left): (&u64, &bool)| {
-            let (side, of) = if *is_left { (JoinSide::Left, &left) } else { (JoinSide::Right, &right) };
-            let index = usize::try_from(*index).ok().filter(|index| *index < of.fields().len());
+            let (side, input) = if *is_left { (JoinSide::Left, &left) } else { (JoinSide::Right, &right) };
+            let index = usize::try_from(*index).ok().filter(|index| *index < input.fields().len());
             Ok(ColumnIndex { index: index.ok_or_else(|| invalid("its filter reads an unknown column"))?, side })
         };
         let sources = filter.columns.iter().zip(&filter.is_left).map(source).collect::<Result<_>>()?;

@@ -46,15 +46,15 @@ pub enum PartnerChoice {
 
 /// Whether the values of a type are equal exactly if they sort alike. Floats have two zeros.
 #[must_use]
-pub fn is_series_key(of: &DataType) -> bool {
-    !of.is_floating() && !of.is_nested() && !matches!(of, DataType::Null | DataType::Interval(_))
+pub fn is_series_key(data_type: &DataType) -> bool {
+    !data_type.is_floating() && !data_type.is_nested() && !matches!(data_type, DataType::Null | DataType::Interval(_))
 }
 
 /// Whether the values of a type are whole numbers of at most 64 bits.
 #[must_use]
-pub fn is_series_time(of: &DataType) -> bool {
+pub fn is_series_time(data_type: &DataType) -> bool {
     use DataType::{Date32, Int16, Int32, Int64, Timestamp};
-    matches!(of, Int16 | Int32 | Int64 | Date32 | Timestamp(TimeUnit::Microsecond, _))
+    matches!(data_type, Int16 | Int32 | Int64 | Date32 | Timestamp(TimeUnit::Microsecond, _))
 }
 
 impl SeriesCondition {
@@ -63,8 +63,8 @@ impl SeriesCondition {
             return plan_err!("series have no {} join", self.kind);
         }
         for (of_outer, of_inner) in &self.keys {
-            let of = of_outer.data_type(outer)?;
-            if of != of_inner.data_type(inner)? || !is_series_key(&of) {
+            let outer_type = of_outer.data_type(outer)?;
+            if outer_type != of_inner.data_type(inner)? || !is_series_key(&outer_type) {
                 return plan_err!("series cannot be joined by {of_outer} = {of_inner}");
             }
         }

@@ -78,8 +78,8 @@ impl AggregateUDFImpl for EndValue {
         let [value, time] = args.input_fields else {
             return internal_err!("{} without its two arguments", self.name());
         };
-        let field = |part: &str, of: &FieldRef| {
-            Arc::new(Field::new(format!("{}[{part}]", args.name), of.data_type().clone(), true))
+        let field = |part: &str, field: &FieldRef| {
+            Arc::new(Field::new(format!("{}[{part}]", args.name), field.data_type().clone(), true))
         };
         Ok(vec![field("value", value), field("time", time)])
     }

@@ -175,7 +175,7 @@ impl TimeSteps {
         match (zone, self.steps.last_mut()) {
             (ZoneRules::Fixed(east_s), _) => self.push(Step::Shift(-i64::from(east_s) * US_PER_SECOND)),
             // No clock change exceeds a day, so midnights keep their order.
-            (_, Some(Step::Midnight(of))) if of.is_utc() => *of = zone,
+            (_, Some(Step::Midnight(midnight))) if midnight.is_utc() => *midnight = zone,
             _ => self.push(Step::ToUtc(zone)),
         }
     }

@@ -68,72 +68,72 @@ macro_rules! by_method {
 }
 
 static ACCESSORS: &[(&str, &[FunctionForm])] = &[
-    number!("delta", Counter(of) => of.delta()),
-    number!("increase", Counter(of) => of.delta()),
-    number!("rate", Counter(of) => of.rate()),
-    number!("idelta_left", Counter(of) => of.left().delta()),
-    number!("idelta_right", Counter(of) => of.right().delta()),
-    number!("irate_left", Counter(of) => of.left().rate()),
-    number!("irate_right", Counter(of) => of.right().rate()),
-    number!("time_delta", Counter(of) => of.first.seconds_to(of.last)),
-    count!("num_resets", Counter(of) => of.resets),
-    count!("num_changes", Counter(of) => of.changes),
-    count!("num_elements", Counter(of) => of.elements),
-    number!("first_val", Counter(of) => of.first.value, Weighted(of) => of.first.value),
-    number!("last_val", Counter(of) => of.last.value, Weighted(of) => of.last.value),
-    time!("first_time", Counter(of) => of.first.time, Weighted(of) => of.first.time),
-    time!("last_time", Counter(of) => of.last.time, Weighted(of) => of.last.time),
-    number!("average", Weighted(of) => of.average(), Statistics(of) => of.mean()),
+    number!("delta", Counter(agg) => agg.delta()),
+    number!("increase", Counter(agg) => agg.delta()),
+    number!("rate", Counter(agg) => agg.rate()),
+    number!("idelta_left", Counter(agg) => agg.left().delta()),
+    number!("idelta_right", Counter(agg) => agg.right().delta()),
+    number!("irate_left", Counter(agg) => agg.left().rate()),
+    number!("irate_right", Counter(agg) => agg.right().rate()),
+    number!("time_delta", Counter(agg) => agg.first.seconds_to(agg.last)),
+    count!("num_resets", Counter(agg) => agg.resets),
+    count!("num_changes", Counter(agg) => agg.changes),
+    count!("num_elements", Counter(agg) => agg.elements),
+    number!("first_val", Counter(agg) => agg.first.value, Weighted(agg) => agg.first.value),
+    number!("last_val", Counter(agg) => agg.last.value, Weighted(agg) => agg.last.value),
+    time!("first_time", Counter(agg) => agg.first.time, Weighted(agg) => agg.first.time),
+    time!("last_time", Counter(agg) => agg.last.time, Weighted(agg) => agg.last.time),
+    number!("average", Weighted(agg) => agg.average(), Statistics(agg) => agg.mean()),
     ("integral", &[FunctionForm::new(&[Bytes], Double, integral), FunctionForm::new(&[Bytes, Text], Double, integral)]),
     ("num_vals", &[FunctionForm::new(&[Bytes], BigInt, value_count)]),
-    number!(STATS_SUM, Statistics(of) => of.sum),
-    by_method!(STATS_VARIANCE, Statistics(of) => of, variance),
-    by_method!(STATS_STDDEV, Statistics(of) => of, deviation),
-    by_method!("skewness", Statistics(of) => of, skewness),
-    by_method!("kurtosis", Statistics(of) => of, kurtosis),
-    number!("average_x", Pairs(of) => of.x.mean()),
-    number!("average_y", Pairs(of) => of.y.mean()),
-    number!("sum_x", Pairs(of) => of.x.sum),
-    number!("sum_y", Pairs(of) => of.y.sum),
-    by_method!("variance_x", Pairs(of) => of.x, variance),
-    by_method!("variance_y", Pairs(of) => of.y, variance),
-    by_method!("stddev_x", Pairs(of) => of.x, deviation),
-    by_method!("stddev_y", Pairs(of) => of.y, deviation),
-    by_method!("skewness_x", Pairs(of) => of.x, skewness),
-    by_method!("skewness_y", Pairs(of) => of.y, skewness),
-    by_method!("kurtosis_x", Pairs(of) => of.x, kurtosis),
-    by_method!("kurtosis_y", Pairs(of) => of.y, kurtosis),
+    number!(STATS_SUM, Statistics(agg) => agg.sum),
+    by_method!(STATS_VARIANCE, Statistics(agg) => agg, variance),
+    by_method!(STATS_STDDEV, Statistics(agg) => agg, deviation),
+    by_method!("skewness", Statistics(agg) => agg, skewness),
+    by_method!("kurtosis", Statistics(agg) => agg, kurtosis),
+    number!("average_x", Pairs(agg) => agg.x.mean()),
+    number!("average_y", Pairs(agg) => agg.y.mean()),
+    number!("sum_x", Pairs(agg) => agg.x.sum),
+    number!("sum_y", Pairs(agg) => agg.y.sum),
+    by_method!("variance_x", Pairs(agg) => agg.x, variance),
+    by_method!("variance_y", Pairs(agg) => agg.y, variance),
+    by_method!("stddev_x", Pairs(agg) => agg.x, deviation),
+    by_method!("stddev_y", Pairs(agg) => agg.y, deviation),
+    by_method!("skewness_x", Pairs(agg) => agg.x, skewness),
+    by_method!("skewness_y", Pairs(agg) => agg.y, skewness),
+    by_method!("kurtosis_x", Pairs(agg) => agg.x, kurtosis),
+    by_method!("kurtosis_y", Pairs(agg) => agg.y, kurtosis),
     (
         "covariance",
         &[FunctionForm::new(&[Bytes], Double, covariance), FunctionForm::new(&[Bytes, Text], Double, covariance)],
     ),
-    number!("slope", Pairs(of) => of.slope(), Counter(of) => trend(&of)?.slope()),
-    number!("intercept", Pairs(of) => of.intercept(), Counter(of) => trend(&of)?.intercept()),
-    number!("stats_corr", Pairs(of) => of.correlation(), Counter(of) => trend(&of)?.correlation()),
-    number!("x_intercept", Pairs(of) => of.x_intercept()),
-    number!("determination_coeff", Pairs(of) => of.determination()),
-    time!("counter_zero_time", Counter(of) => zero_time(&of)?),
-    time!("gauge_zero_time", Counter(of) => zero_time(&of)?),
+    number!("slope", Pairs(agg) => agg.slope(), Counter(agg) => trend(&agg)?.slope()),
+    number!("intercept", Pairs(agg) => agg.intercept(), Counter(agg) => trend(&agg)?.intercept()),
+    number!("stats_corr", Pairs(agg) => agg.correlation(), Counter(agg) => trend(&agg)?.correlation()),
+    number!("x_intercept", Pairs(agg) => agg.x_intercept()),
+    number!("determination_coeff", Pairs(agg) => agg.determination()),
+    time!("counter_zero_time", Counter(agg) => zero_time(&agg)?),
+    time!("gauge_zero_time", Counter(agg) => zero_time(&agg)?),
     ("approx_percentile", &[FunctionForm::new(&[Double, Bytes], Double, percentile)]),
     ("approx_percentile_rank", &[FunctionForm::new(&[Double, Bytes], Double, percentile_rank)]),
     ("approx_percentile_array", &[FunctionForm::new(&[FormType::Array, Bytes], FormType::Doubles, percentiles)]),
-    number!("mean", Sketch(of) => of.mean(), Digest(of) => of.sum / of.count() as f64),
-    number!("total", Sketch(of) => of.sum, Digest(of) => of.sum),
-    number!("min_val", Digest(of) => of.min),
-    number!("max_val", Digest(of) => of.max),
-    number!("error", Sketch(of) => of.error()),
-    count!("distinct_count", Distinct(of) => of.count()),
-    number!("stderror", Distinct(of) => of.standard_error()),
-    number!("open", Candle(of) => of.open.value),
-    number!("high", Candle(of) => of.high.value),
-    number!("low", Candle(of) => of.low.value),
-    number!("close", Candle(of) => of.close.value),
-    time!("open_time", Candle(of) => of.open.time),
-    time!("high_time", Candle(of) => of.high.time),
-    time!("low_time", Candle(of) => of.low.time),
-    time!("close_time", Candle(of) => of.close.time),
-    number!("volume", Candle(of) => of.volume),
-    number!("vwap", Candle(of) => of.vwap()),
+    number!("mean", Sketch(agg) => agg.mean(), Digest(agg) => agg.sum / agg.count() as f64),
+    number!("total", Sketch(agg) => agg.sum, Digest(agg) => agg.sum),
+    number!("min_val", Digest(agg) => agg.min),
+    number!("max_val", Digest(agg) => agg.max),
+    number!("error", Sketch(agg) => agg.error()),
+    count!("distinct_count", Distinct(agg) => agg.count()),
+    number!("stderror", Distinct(agg) => agg.standard_error()),
+    number!("open", Candle(agg) => agg.open.value),
+    number!("high", Candle(agg) => agg.high.value),
+    number!("low", Candle(agg) => agg.low.value),
+    number!("close", Candle(agg) => agg.close.value),
+    time!("open_time", Candle(agg) => agg.open.time),
+    time!("high_time", Candle(agg) => agg.high.time),
+    time!("low_time", Candle(agg) => agg.low.time),
+    time!("close_time", Candle(agg) => agg.close.time),
+    number!("volume", Candle(agg) => agg.volume),
+    number!("vwap", Candle(agg) => agg.vwap()),
     ("candlestick", &[FunctionForm::new(&[Timestamptz, Double, Double, Double, Double, Double], Bytes, candlestick)]),
     (
         "timevector_lttb",
@@ -167,9 +167,9 @@ fn check(columns: &[ArrayRef]) -> Result<ArrayRef> {
 
 fn value_count(columns: &[ArrayRef]) -> Result<ArrayRef> {
     let count = |summary| match summary {
-        Statistics(of) | Pairs(statistics::BivariateStats { x: of, .. }) => Ok(of.count as i64),
-        Sketch(of) => Ok(of.count()),
-        Digest(of) => Ok(of.count()),
+        Statistics(stats) | Pairs(statistics::BivariateStats { x: stats, .. }) => Ok(stats.count as i64),
+        Sketch(sketch) => Ok(sketch.count()),
+        Digest(digest) => Ok(digest.count()),
         other => Err(other.lacks("num_vals")),
     };
     let counts = (0..columns[0].len()).map(|row| summary_at(&columns[0], row)?.map(count).transpose());
@@ -222,29 +222,33 @@ fn integral(columns: &[ArrayRef]) -> Result<ArrayRef> {
 }
 
 /// `None` for a sample of one value.
-fn divisor(of: statistics::UnivariateStats, method: Option<&str>) -> Result<Option<f64>> {
+fn divisor(stats: statistics::UnivariateStats, method: Option<&str>) -> Result<Option<f64>> {
     let divisor = match method {
-        None | Some("sample" | "samp") => of.count - 1.0,
-        Some("population" | "pop") => of.count,
+        None | Some("sample" | "samp") => stats.count - 1.0,
+        Some("population" | "pop") => stats.count,
         Some(_) => return Err(function_error(INVALID_PARAMETER_VALUE, "unknown analysis method")),
     };
     Ok((divisor > 0.0).then_some(divisor))
 }
 
-fn variance(of: statistics::UnivariateStats, divisor: f64) -> Result<f64> {
-    Ok(of.squares / divisor)
+fn variance(stats: statistics::UnivariateStats, divisor: f64) -> Result<f64> {
+    Ok(stats.squares / divisor)
 }
 
-fn deviation(of: statistics::UnivariateStats, divisor: f64) -> Result<f64> {
-    variance(of, divisor).map(f64::sqrt)
+fn deviation(stats: statistics::UnivariateStats, divisor: f64) -> Result<f64> {
+    variance(stats, divisor).map(f64::sqrt)
 }
 
-fn skewness(of: statistics::UnivariateStats, divisor: f64) -> Result<f64> {
-    Ok(of.shape.ok_or_else(|| missing_from_summary("skewness"))?.cubes / divisor / deviation(of, divisor)?.powi(3))
+fn skewness(stats: statistics::UnivariateStats, divisor: f64) -> Result<f64> {
+    Ok(stats.shape.ok_or_else(|| missing_from_summary("skewness"))?.cubes
+        / divisor
+        / deviation(stats, divisor)?.powi(3))
 }
 
-fn kurtosis(of: statistics::UnivariateStats, divisor: f64) -> Result<f64> {
-    Ok(of.shape.ok_or_else(|| missing_from_summary("kurtosis"))?.fourths / divisor / variance(of, divisor)?.powi(2))
+fn kurtosis(stats: statistics::UnivariateStats, divisor: f64) -> Result<f64> {
+    Ok(stats.shape.ok_or_else(|| missing_from_summary("kurtosis"))?.fourths
+        / divisor
+        / variance(stats, divisor)?.powi(2))
 }
 
 fn covariance(columns: &[ArrayRef]) -> Result<ArrayRef> {

@@ -37,7 +37,8 @@ pub(super) struct ExtremeEntry {
 
 impl ExtremeValues {
     pub(super) fn has_parameters_of(&self, other: &Self) -> bool {
-        let parameters = |of: &Self| (of.capacity, of.keeps_greatest, of.value_type, of.has_data);
+        let parameters =
+            |extremes: &Self| (extremes.capacity, extremes.keeps_greatest, extremes.value_type, extremes.has_data);
         parameters(self) == parameters(other)
     }
 

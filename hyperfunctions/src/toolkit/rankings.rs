@@ -28,7 +28,7 @@ static ACCESSORS: &[(&str, &[FunctionForm])] = &[
     ("extreme_data", &[FunctionForm::new(&[Bytes], Texts, data)]),
     (
         "frequent_values",
-        &[FunctionForm::new(&[Bytes], Texts, |columns| value_strings(columns, |of, _| Ok(of.ranked())))],
+        &[FunctionForm::new(&[Bytes], Texts, |columns| value_strings(columns, |extremes, _| Ok(extremes.ranked())))],
     ),
     ("frequent_minima", &[FunctionForm::new(&[Bytes], Doubles, |columns| shares(columns, |counter| counter.least))]),
     ("frequent_maxima", &[FunctionForm::new(&[Bytes], Doubles, |columns| shares(columns, |counter| counter.most))]),
@@ -47,8 +47,8 @@ fn values<T: ArrowPrimitiveType>(
     value_of: fn(i64) -> T::Native,
 ) -> Result<ArrayRef> {
     lists::<T>(columns, |summary| match summary {
-        ToolkitSummary::Extremes(of) if of.value_type == wanted as i32 => {
-            Ok(of.entries.iter().map(|entry| Some(value_of(entry.key))).collect())
+        ToolkitSummary::Extremes(extremes) if extremes.value_type == wanted as i32 => {
+            Ok(extremes.entries.iter().map(|entry| Some(value_of(entry.key))).collect())
         }
         other => Err(other.lacks("into_array")),
     })
@@ -75,10 +75,10 @@ fn frequencies(summary: ToolkitSummary) -> Result<FrequencySketch> {
 }
 
 fn top(columns: &[ArrayRef]) -> Result<ArrayRef> {
-    value_strings(columns, |of, row| {
+    value_strings(columns, |ranking, row| {
         let given = columns.get(1).map(|counts| counts.as_primitive::<Int64Type>().value(row));
-        let count = given.map_or(of.wanted, |count| count.max(0).cast_unsigned());
-        of.top(count)
+        let count = given.map_or(ranking.wanted, |count| count.max(0).cast_unsigned());
+        ranking.top(count)
     })
 }
 
@@ -93,16 +93,16 @@ fn value_strings(
 
 fn shares(columns: &[ArrayRef], count: fn(&ValueCount) -> u64) -> Result<ArrayRef> {
     lists::<Float64Type>(columns, |summary| {
-        let of = frequencies(summary)?;
-        let total = of.total as f64;
-        Ok(of.ranked().iter().map(|counter| Some(count(counter) as f64 / total)).collect())
+        let ranking = frequencies(summary)?;
+        let total = ranking.total as f64;
+        Ok(ranking.ranked().iter().map(|counter| Some(count(counter) as f64 / total)).collect())
     })
 }
 
 fn share(columns: &[ArrayRef], count: fn(&ValueCount) -> u64) -> Result<ArrayRef> {
     each::<Float64Type>(columns, 0, |summary, row| {
-        let of = frequencies(summary)?;
-        Ok(Some(of.find(strings_of(&columns[1]).value(row)).map_or(0, count) as f64 / of.total as f64))
+        let ranking = frequencies(summary)?;
+        Ok(Some(ranking.find(strings_of(&columns[1]).value(row)).map_or(0, count) as f64 / ranking.total as f64))
     })
 }
 

@@ -79,7 +79,8 @@ impl StateTimeline {
     /// The timeline of a whole bucket, which begins with the last state of the bucket before. A bucket
     /// without periods stays in that state.
     pub(super) fn interpolated(self, start: i64, end: i64, before: Option<Self>) -> Result<Self> {
-        let fitting = |of: Self| if self.periods.is_empty() { Ok(of) } else { of.with_integers(self.has_integers()) };
+        let fitting =
+            |states: Self| if self.periods.is_empty() { Ok(states) } else { states.with_integers(self.has_integers()) };
         let before = before.map(fitting).transpose()?;
         let mut whole = Self::default();
         if let Some(last) = before.and_then(|mut before| before.periods.pop()) {

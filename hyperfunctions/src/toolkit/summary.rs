@@ -85,7 +85,7 @@ impl ToolkitSummary {
             Self::Distinct(distinct) => PRECISIONS.contains(&distinct.precision),
             Self::Digest(digest) => digest.is_valid(),
             Self::Timeline(timeline) | Self::StateRows(timeline) => !timeline.periods.is_empty(),
-            Self::Heartbeats(of) => of.live.windows(2).all(|pair| pair[0].end < pair[1].start),
+            Self::Heartbeats(heartbeats) => heartbeats.live.windows(2).all(|pair| pair[0].end < pair[1].start),
             _ => true,
         };
         summary
@@ -165,7 +165,7 @@ impl ToolkitSummary {
     }
 
     pub(super) fn has_only_nulls(&self) -> bool {
-        matches!(self, Self::Statistics(of) | Self::Pairs(BivariateStats { x: of, .. }) if of.count == 0.0)
+        matches!(self, Self::Statistics(stats) | Self::Pairs(BivariateStats { x: stats, .. }) if stats.count == 0.0)
     }
 
     /// The memory outside of the value, unless it is that of a timeline, which takes long to count.

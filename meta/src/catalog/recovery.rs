@@ -251,11 +251,11 @@ mod tests {
     }
 
     fn is_above(new: &Catalog, old: &Catalog) -> bool {
-        let numbers = |of: &Catalog| {
-            let Counters { oid, hypertable, group, chunk, node, producer, job } = of.counters;
-            let epoch = of.chunks().map(|chunk| chunk.epoch.0).max().unwrap();
+        let numbers = |catalog: &Catalog| {
+            let Counters { oid, hypertable, group, chunk, node, producer, job } = catalog.counters;
+            let epoch = catalog.chunks().map(|chunk| chunk.epoch.0).max().unwrap();
             let narrow = [oid, hypertable, group, job].map(u64::from);
-            [chunk, node, producer, epoch, of.version.0, of.oracle_upto.0].into_iter().chain(narrow)
+            [chunk, node, producer, epoch, catalog.version.0, catalog.oracle_upto.0].into_iter().chain(narrow)
         };
         numbers(new).zip(numbers(old)).all(|(new, old)| new > old)
     }

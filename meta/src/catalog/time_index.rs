@@ -130,7 +130,8 @@ impl TimeIndex {
                 && !(this.follows_gap || next.follows_gap)
                 && restore_points.range(this.entry.time..next.entry.time).next().is_none()
         };
-        let spare: Vec<TimeUs> = older().zip(older().skip(1)).filter(is_spare).map(|(of, _)| of.entry.time).collect();
+        let spare: Vec<TimeUs> =
+            older().zip(older().skip(1)).filter(is_spare).map(|(indexed, _)| indexed.entry.time).collect();
         for time in spare {
             self.0.remove(&time);
         }

@@ -85,7 +85,8 @@ mod tests {
         apply(&mut catalog, 5, 9, set(5));
         // Entry 3 of the copy is the blank one of its new leader.
         (4..=5).for_each(|index| apply(&mut copy, index, 8, set(index)));
-        let segments = |of: &Catalog| [1, 2, 3, 4, 5].map(|version| of.timeline_segment_at(CatalogVersion(version)).0);
+        let segments =
+            |catalog: &Catalog| [1, 2, 3, 4, 5].map(|version| catalog.timeline_segment_at(CatalogVersion(version)).0);
         assert_eq!((segments(&catalog), segments(&copy)), ([0, 7, 7, 9, 9], [0, 7, 8, 8, 8]));
     }
 

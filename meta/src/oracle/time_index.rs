@@ -59,7 +59,7 @@ impl TimeIndexBuffer {
     }
 
     fn last_of(&self, leadership: Leadership) -> Option<TimeIndexEntry> {
-        self.last.filter(|(of, _)| *of == leadership).map(|(_, mark)| mark)
+        self.last.filter(|(last_leadership, _)| *last_leadership == leadership).map(|(_, mark)| mark)
     }
 
     /// The oldest waiting entries, and whether they follow a gap.

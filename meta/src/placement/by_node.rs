@@ -80,11 +80,11 @@ impl<'a> Draft<'a> {
     fn pick_node(&self, slot: usize) -> Option<usize> {
         let taken = &self.slots[slot];
         (0..self.candidates.len()).filter(|node| !taken.contains(node)).min_by_key(|&node| {
-            let of = &self.candidates[node];
-            let weight = u64::from(of.weight.max(1));
+            let candidate = &self.candidates[node];
+            let weight = u64::from(candidate.weight.max(1));
             let count = if taken.is_empty() { self.primaries[node] } else { self.held[node].len() };
-            let fullness = (self.share(node, count + 1), of.load * 1000 / weight, Reverse(weight));
-            (!of.is_open, self.shares_zone(slot, node, node), fullness, of.node)
+            let fullness = (self.share(node, count + 1), candidate.load * 1000 / weight, Reverse(weight));
+            (!candidate.is_open, self.shares_zone(slot, node, node), fullness, candidate.node)
         })
     }
 
@@ -120,9 +120,10 @@ impl<'a> Draft<'a> {
     /// The next move as (slot, source, target). The target must stay emptier than the source is now.
     fn pick_move(&self) -> Option<(usize, usize, usize)> {
         let ranked = |extra: usize| {
-            let open = self.candidates.iter().enumerate().filter(|(_, of)| of.is_open);
-            let mut ranks: Vec<_> =
-                open.map(|(node, of)| (self.share(node, self.held[node].len() + extra), of.node, node)).collect();
+            let open = self.candidates.iter().enumerate().filter(|(_, candidate)| candidate.is_open);
+            let mut ranks: Vec<_> = open
+                .map(|(node, candidate)| (self.share(node, self.held[node].len() + extra), candidate.node, node))
+                .collect();
             ranks.sort_unstable();
             ranks
         };

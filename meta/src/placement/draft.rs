@@ -48,8 +48,8 @@ impl<'a> PlacementDraft<'a> {
     pub fn new(problem: &'a PlacementProblem, previous: &'a Placement) -> Self {
         let candidates = &problem.candidates[..];
         let mut shard_count = 0;
-        let tally = |of: &CandidateNode| {
-            let weight = of.weight.max(1) as usize;
+        let tally = |candidate: &CandidateNode| {
+            let weight = candidate.weight.max(1) as usize;
             shard_count += weight;
             let shards = shard_count - weight..shard_count;
             DraftNode { shards, replica_count: 0, primary_count: 0, new_count: 0, weight, shared: Vec::new() }

@@ -26,8 +26,8 @@ impl PlacementDraft<'_> {
     /// The best node for a further replica: in another zone, with the emptiest shard, and with the fewest common slots.
     fn pick_node(&self, slot: usize) -> Option<usize> {
         let (taken, mut best, mut equals) = (&self.slots[slot], (true, true, usize::MAX), Vec::new());
-        for (node, of) in self.candidates.iter().enumerate() {
-            let rank = (!of.is_open, self.shares_zone(slot, node, node), self.replicas_beside(slot, node));
+        for (node, candidate) in self.candidates.iter().enumerate() {
+            let rank = (!candidate.is_open, self.shares_zone(slot, node, node), self.replicas_beside(slot, node));
             if rank <= best && !taken.contains(&node) {
                 if rank < best {
                     equals.clear();
@@ -37,10 +37,16 @@ impl PlacementDraft<'_> {
             }
         }
         equals.into_iter().min_by_key(|&node| {
-            let (of, weight) = (&self.candidates[node], self.nodes[node].shards.len());
+            let (candidate, weight) = (&self.candidates[node], self.nodes[node].shards.len());
             let primaries = if taken.is_empty() { self.primaries_beside(slot, node) } else { 0 };
             let in_group = (primaries, self.crowding(slot, None, node), self.fullness(node));
-            (in_group, self.share(node, of.load as usize), of.shard_loads.get(slot % weight), Reverse(weight), of.node)
+            (
+                in_group,
+                self.share(node, candidate.load as usize),
+                candidate.shard_loads.get(slot % weight),
+                Reverse(weight),
+                candidate.node,
+            )
         })
     }
 

@@ -74,20 +74,21 @@ fn status(
     }
 }
 
-fn move_status(catalog: &Catalog, of: &PlannedMove, replicas: &[wire::CopyProgress]) -> wire::MoveStatus {
-    let to = without(&of.target, &of.chunk.in_sync);
-    let copy_to = |target: &u64| replicas.iter().find(|copy| (copy.chunk, copy.target) == (of.chunk.id.0, *target));
+fn move_status(catalog: &Catalog, planned: &PlannedMove, replicas: &[wire::CopyProgress]) -> wire::MoveStatus {
+    let to = without(&planned.target, &planned.chunk.in_sync);
+    let copy_to =
+        |target: &u64| replicas.iter().find(|copy| (copy.chunk, copy.target) == (planned.chunk.id.0, *target));
     let progress: Vec<_> = to.iter().filter_map(copy_to).collect();
     wire::MoveStatus {
-        chunk: of.chunk.id.0,
+        chunk: planned.chunk.id.0,
         table: catalog
-            .table(of.chunk.table)
+            .table(planned.chunk.table)
             .map(|table| format!("{}.{}", table.namespace, table.name))
             .unwrap_or_default(),
-        reason: of.reason.name().to_owned(),
-        from: without(&of.chunk.in_sync, &of.target),
+        reason: planned.reason.name().to_owned(),
+        from: without(&planned.chunk.in_sync, &planned.target),
         // The leader's plan differs from this one while balancing is paused.
-        state: if progress.is_empty() { of.state } else { wire::MoveState::Running }.into(),
+        state: if progress.is_empty() { planned.state } else { wire::MoveState::Running }.into(),
         bytes_done: progress.iter().map(|copy| copy.bytes_done).sum(),
         bytes_total: progress.iter().map(|copy| copy.bytes_total).sum(),
         to,

@@ -134,7 +134,7 @@ impl SequenceCache {
             range.increment == sequence.increment
                 && [range.first, last].iter().all(|end| (sequence.min..=sequence.max).contains(end))
         };
-        inner.ranges.retain(|of, range| *of != oid || fits(range));
+        inner.ranges.retain(|sequence, range| *sequence != oid || fits(range));
         if let Some(pending) = inner.pending.get_mut(&oid) {
             *pending = Sequence {
                 next: pending.next.filter(|next| (sequence.min..=sequence.max).contains(next)),
@@ -147,7 +147,7 @@ impl SequenceCache {
         let mut inner = self.lock();
         inner.session_locks.remove(&session);
         if inner.last.remove(&session).is_some() {
-            inner.given.retain(|(of, _), _| *of != session);
+            inner.given.retain(|(owner, _), _| *owner != session);
         }
     }
 

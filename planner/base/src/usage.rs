@@ -98,10 +98,10 @@ impl SessionStatistics {
 
     pub fn reset_statements(&self, which: &wire::ResetStatementsRequest, now_us: i64) {
         let is_all = *which == wire::ResetStatementsRequest::default();
-        let fits = |of: &StatementUsage| {
-            [0, of.role].contains(&which.role)
-                && [0, of.database].contains(&which.database)
-                && [0, of.id].contains(&which.id)
+        let fits = |usage: &StatementUsage| {
+            [0, usage.role].contains(&which.role)
+                && [0, usage.database].contains(&which.database)
+                && [0, usage.id].contains(&which.id)
         };
         for mut stripe in self.stripes.iter().map(lock) {
             stripe.retain(|usage| !fits(usage));
@@ -159,7 +159,7 @@ impl Stripe {
     }
 
     fn retain(&mut self, keeps: impl Fn(&StatementUsage) -> bool) {
-        self.statements.retain(|_, of| keeps(of));
+        self.statements.retain(|_, usage| keeps(usage));
         self.text_bytes = self.statements.values().map(|usage| usage.text.len() + usage.example.len()).sum();
     }
 }

@@ -22,8 +22,8 @@ pub async fn blockers(peers: &GatewayPeers, pids: Vec<Option<i32>>) -> Result<Li
     let tables = peers.all_table_locks().await?;
     let others = [advisory_waits(peers).await?, row_waits(peers, &tables).await?].concat();
     let holders = by_waiter(tables.iter().flat_map(table_waits).chain(others));
-    let of = |pid: i32| holders.get(&pid).into_iter().flatten().copied().map(Some);
-    Ok(ListArray::from_iter_primitive::<Int32Type, _, _>(pids.into_iter().map(|pid| pid.map(of))))
+    let holders_of = |pid: i32| holders.get(&pid).into_iter().flatten().copied().map(Some);
+    Ok(ListArray::from_iter_primitive::<Int32Type, _, _>(pids.into_iter().map(|pid| pid.map(holders_of))))
 }
 
 /// The kind of lock that each waiting session waits for, as `wait_event` names it. A node that does not answer is left
@@ -96,7 +96,7 @@ async fn row_waits(peers: &GatewayPeers, tables: &[ListedTableLock]) -> Result<V
     let answers = answers.map_err(|error| error.rejection)?;
     let mut pids: BTreeMap<_, _> = tables.iter().map(|lock| ((lock.producer, lock.sequence), pid_of(lock))).collect();
     pids.extend(peers.sessions().await?.iter().map(|session| ((session.producer, session.sequence), session.pid)));
-    let pid = |of: wire::Transaction| pids.get(&(of.producer, of.sequence)).copied();
+    let pid = |transaction: wire::Transaction| pids.get(&(transaction.producer, transaction.sequence)).copied();
     let mut pairs = Vec::new();
     for wait in answers.into_iter().flat_map(|answer| answer.waits) {
         let waiter = wait.waiter.and_then(pid);

@@ -74,7 +74,7 @@ fn are_equal(left: &BoundExpr, right: &BoundExpr, scope: &BoundQuery) -> bool {
 /// An expression without a cast to text, and without `= true`.
 fn bare(value: &BoundExpr) -> &BoundExpr {
     match &value.node {
-        ExprKind::Cast(inner, _) if value.of == ExprType::Text => inner,
+        ExprKind::Cast(inner, _) if value.value_type == ExprType::Text => inner,
         ExprKind::Call(call)
             if matches!(call.function.implementation, FunctionImpl::Compare(_))
                 && call.function.name == "="

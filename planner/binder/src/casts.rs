@@ -80,7 +80,9 @@ pub fn context_of(from: &ExprType, to: &ExprType) -> Option<CastContext> {
 #[must_use]
 pub fn extension_of(from: &ExprType, to: &ExprType) -> Option<CastContext> {
     use ExprType::{Bool, Bytea, Catalog, Date, Int4, Int8, Interval, Time, Timestamp, Timestamptz, Uuid};
-    let is_unsigned = |of: &ExprType| of.is_oid() || matches!(of, Catalog(CatalogType::Xid | CatalogType::Cid));
+    let is_unsigned = |value_type: &ExprType| {
+        value_type.is_oid() || matches!(value_type, Catalog(CatalogType::Xid | CatalogType::Cid))
+    };
     Some(match (from, to) {
         // These are held as text, and clients get their parameters described as text.
         (ExprType::Enum(_) | Catalog(CatalogType::Void), ExprType::Text) => CastContext::Implicit,
@@ -134,10 +136,10 @@ pub fn is_allowed(from: &ExprType, to: &ExprType, context: CastContext) -> bool 
 #[must_use]
 pub fn is_stable(from: &ExprType, to: &ExprType) -> bool {
     use ExprType::{Date, Interval, Time, Timestamp, Timestamptz};
-    let has_styled_text = |of: &ExprType| {
-        matches!(of, Timestamptz | Timestamp | Date | Interval | ExprType::Record(_))
-            || of.has_times()
-            || (of.is_oid() && *of != OID)
+    let has_styled_text = |value_type: &ExprType| {
+        matches!(value_type, Timestamptz | Timestamp | Date | Interval | ExprType::Record(_))
+            || value_type.has_times()
+            || (value_type.is_oid() && *value_type != OID)
     };
     match (from.innermost(), to.innermost()) {
         (from, to) if from == to => false,
@@ -170,14 +172,20 @@ fn common_of(first: &ExprType, next: &ExprType) -> Option<ExprType> {
                 .then(|| named.without_lengths())
                 .or_else(|| {
                     // Two records are compared by the common types of their fields, unless both have a named type.
-                    let anonymous = |of: &ExprType| {
-                        if let ExprType::Record(of) = of { ExprType::record(of.fields.clone()) } else { of.clone() }
+                    let anonymous = |value_type: &ExprType| {
+                        if let ExprType::Record(record) = value_type {
+                            ExprType::record(record.fields.clone())
+                        } else {
+                            value_type.clone()
+                        }
                     };
                     first.composite().xor(next.composite()).and_then(|_| common_of(&anonymous(first), &anonymous(next)))
                 })
         }
         (ExprType::Record(first), ExprType::Record(next)) if first.fields.len() == next.fields.len() => {
-            let of_pair = |(a, b): (&BoundField, &BoundField)| Some(BoundField::new(&a.name, common_of(&a.of, &b.of)?));
+            let of_pair = |(a, b): (&BoundField, &BoundField)| {
+                Some(BoundField::new(&a.name, common_of(&a.value_type, &b.value_type)?))
+            };
             first.fields.iter().zip(&next.fields).map(of_pair).collect::<Option<_>>().map(ExprType::record)
         }
         _ if first.category() == next.category() && (is_implicit(first, next) || is_implicit(next, first)) => {
@@ -197,13 +205,13 @@ fn common_of(first: &ExprType, next: &ExprType) -> Option<ExprType> {
 }
 
 fn of_fields(from: &[BoundField], to: &[BoundField]) -> Option<CastContext> {
-    let contexts = from.iter().zip(to).map(|(from, to)| context_of(&from.of, &to.of));
+    let contexts = from.iter().zip(to).map(|(from, to)| context_of(&from.value_type, &to.value_type));
     let last = contexts.collect::<Option<Vec<_>>>()?.into_iter().max();
     (from.len() == to.len()).then_some(last.unwrap_or(CastContext::Implicit))
 }
 
-fn is_number(of: &ExprType) -> bool {
-    rank(of).is_some_and(|(family, _)| family == Family::Numbers)
+fn is_number(value_type: &ExprType) -> bool {
+    rank(value_type).is_some_and(|(family, _)| family == Family::Numbers)
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -213,8 +221,8 @@ enum Family {
 }
 
 /// A type is cast implicitly to the higher ranks of its family, and by assignment to the lower ones.
-fn rank(of: &ExprType) -> Option<(Family, u8)> {
-    Some(match of {
+fn rank(value_type: &ExprType) -> Option<(Family, u8)> {
+    Some(match value_type {
         ExprType::Int2 => (Family::Numbers, 0),
         ExprType::Int4 => (Family::Numbers, 1),
         ExprType::Int8 => (Family::Numbers, 2),

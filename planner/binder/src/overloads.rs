@@ -55,7 +55,7 @@ pub(crate) fn choose<'a>(
     arguments: &OverloadArguments,
     casts: CastLeniency,
 ) -> OverloadChoice<'a> {
-    let mut given: Vec<&ExprType> = arguments.values.iter().map(|value| &value.of).collect();
+    let mut given: Vec<&ExprType> = arguments.values.iter().map(|value| &value.value_type).collect();
     let exact = functions.iter().find(|function| is_exact(function, arguments, &given));
     let tried = exact.map_or(functions, std::slice::from_ref);
     let instantiated = |function| {
@@ -113,7 +113,7 @@ pub fn overload_for(
 fn is_exact(function: &FunctionOverload, arguments: &OverloadArguments, given: &[&ExprType]) -> bool {
     let matches = |given: &[&ExprType]| {
         let mut pairs = function.parameters.iter().zip(given);
-        pairs.all(|(parameter, given)| matches!(&parameter.of, TypePattern::Exact(of) if of == *given))
+        pairs.all(|(parameter, given)| matches!(&parameter.value_type, TypePattern::Exact(exact) if exact == *given))
     };
     if function.parameters.len() != given.len() || !arguments.names.is_empty() || arguments.is_spread {
         return false;
@@ -146,7 +146,8 @@ fn by_unknown_categories(fitting: &mut Vec<(OverloadCandidate<'_>, ResolvedSigna
         if chosen != Some(TypeCategory::String) && all.iter().any(|other| *other != chosen) {
             return;
         }
-        let has_preferred = fitting.iter().any(|(of, _)| category(of, at) == chosen && is_preferred(of, at));
+        let has_preferred =
+            fitting.iter().any(|(overload, _)| category(overload, at) == chosen && is_preferred(overload, at));
         wanted.push((at, chosen, has_preferred));
     }
     keep_best(fitting, |overload| {
@@ -201,12 +202,12 @@ impl<'a> OverloadCandidate<'a> {
     /// Rejects the call of a user's routine in which only literals stand for `anyelement` and its family.
     pub(crate) fn check_determined(&self, arguments: &OverloadArguments) -> Result<(), SqlError> {
         let is_element = |at: &usize| self.pattern(*at).family() == Some(TypePattern::Element);
-        let mut types = (0..self.places.len()).filter(is_element).map(|at| &arguments.values[at].of).peekable();
+        let mut types = (0..self.places.len()).filter(is_element).map(|at| &arguments.values[at].value_type).peekable();
         let lacks_range = |family: TypePattern| {
             let is_range =
                 |at: &usize| self.pattern(*at).is_range() && self.pattern(*at).family().as_ref() == Some(&family);
             let mut ranges = (0..self.places.len()).filter(is_range).peekable();
-            ranges.peek().is_some() && ranges.all(|at| arguments.values[at].of == ExprType::Unknown)
+            ranges.peek().is_some() && ranges.all(|at| arguments.values[at].value_type == ExprType::Unknown)
         };
         let lacks_element = types.peek().is_some() && types.all(|given| *given == ExprType::Unknown);
         if self.function.schema.is_some()
@@ -219,12 +220,12 @@ impl<'a> OverloadCandidate<'a> {
     }
 
     fn pattern(&self, at: usize) -> &'a TypePattern {
-        &self.function.parameters[self.places[at]].of
+        &self.function.parameters[self.places[at]].value_type
     }
 
     fn declared(&self, at: usize) -> Option<&'a ExprType> {
         match self.pattern(at) {
-            TypePattern::Exact(of) => Some(of),
+            TypePattern::Exact(exact) => Some(exact),
             TypePattern::Zone | TypePattern::Object => Some(&ExprType::Text),
             _ => None,
         }
@@ -238,7 +239,7 @@ impl<'a> OverloadCandidate<'a> {
     /// Whether an unknown argument would be read as json or a packed type although no other argument has such a type.
     /// PostgreSQL calls some of these calls ambiguous. Released versions lacked the types, and so took them.
     fn guesses_rare_type(&self, given: &[&ExprType]) -> bool {
-        let is_rare = |of: &ExprType| matches!(of, ExprType::Json | ExprType::Packed(_));
+        let is_rare = |value_type: &ExprType| matches!(value_type, ExprType::Json | ExprType::Packed(_));
         let is_guessed = |at: usize| *given[at] == ExprType::Unknown && self.declared(at).is_some_and(is_rare);
         !given.iter().copied().any(is_rare) && (0..given.len()).any(is_guessed)
     }
@@ -247,7 +248,7 @@ impl<'a> OverloadCandidate<'a> {
     fn mistakes_zone(&self, arguments: &OverloadArguments) -> bool {
         let is_last = |at: usize| at + 1 == arguments.values.len() - arguments.names.len();
         arguments.values.iter().enumerate().any(|(at, value)| match &value.node {
-            _ if *self.pattern(at) != TypePattern::Zone || value.of != ExprType::Unknown => false,
+            _ if *self.pattern(at) != TypePattern::Zone || value.value_type != ExprType::Unknown => false,
             ExprKind::Literal(Some(text)) => ZoneRules::parse(text).is_none(),
             ExprKind::Literal(None) => true,
             _ => !is_last(at),
@@ -261,7 +262,7 @@ impl<'a> OverloadCandidate<'a> {
             CastLeniency::Lenient => is_allowed(from, to, CastContext::Implicit),
         };
         // An integer converts to a regclass and to a numeric, but that gives it no operator with a text.
-        let is_absent = |wanted: &ExprType| arguments.values.iter().all(|value| value.of != *wanted);
+        let is_absent = |wanted: &ExprType| arguments.values.iter().all(|value| value.value_type != *wanted);
         let mut declared = (0..self.places.len()).filter_map(|at| self.declared(at));
         if self.function.is_extension
             && self.function.is_operator()
@@ -276,11 +277,15 @@ impl<'a> OverloadCandidate<'a> {
             TypePattern::Compatible if is_spread(at) => &TypePattern::CompatibleArray,
             other => other,
         };
-        let given = || arguments.values.iter().enumerate().map(|(at, value)| (pattern_at(at), &value.of));
+        let given = || arguments.values.iter().enumerate().map(|(at, value)| (pattern_at(at), &value.value_type));
         let element = element_type(given(), if is_routine { CastLeniency::Strict } else { casts })?;
         let compatible = compatible_type(given())?;
-        let record =
-            || common_type(given().filter(|(pattern, _)| **pattern == TypePattern::Record).map(|(_, of)| of)).ok();
+        let record = || {
+            common_type(
+                given().filter(|(pattern, _)| **pattern == TypePattern::Record).map(|(_, argument_type)| argument_type),
+            )
+            .ok()
+        };
         // A literal fits any range. `check_determined` rejects the call if nothing tells which one.
         let range_of = |pattern: &TypePattern, bound: &ExprType, given: &ExprType| {
             pattern
@@ -288,13 +293,15 @@ impl<'a> OverloadCandidate<'a> {
                 .or_else(|| pattern.instance(&ExprType::Int4).filter(|_| *given == ExprType::Unknown))
         };
         let mut types = Vec::with_capacity(arguments.values.len());
-        for (at, (pattern, of)) in given().enumerate() {
+        for (at, (pattern, argument_type)) in given().enumerate() {
             let wanted = match pattern {
                 TypePattern::Exact(wanted) if is_spread(at) => wanted.clone().array(),
                 TypePattern::Exact(wanted) => wanted.clone(),
-                TypePattern::Any if is_spread(at) => of.element().map(|_| of.clone())?,
-                TypePattern::Any | TypePattern::Width => of.clone(),
-                TypePattern::NonArray | TypePattern::CompatibleNonArray if of.element().is_some() => return None,
+                TypePattern::Any if is_spread(at) => argument_type.element().map(|_| argument_type.clone())?,
+                TypePattern::Any | TypePattern::Width => argument_type.clone(),
+                TypePattern::NonArray | TypePattern::CompatibleNonArray if argument_type.element().is_some() => {
+                    return None;
+                }
                 TypePattern::Enum if !matches!(element, ExprType::Enum(_)) => return None,
                 TypePattern::Element | TypePattern::NonArray | TypePattern::Enum => element.clone(),
                 TypePattern::Array if element == ExprType::Unknown => {
@@ -304,16 +311,18 @@ impl<'a> OverloadCandidate<'a> {
                 TypePattern::Array => element.clone().array(),
                 TypePattern::Compatible | TypePattern::CompatibleNonArray => compatible.clone(),
                 TypePattern::CompatibleArray => compatible.clone().array(),
-                TypePattern::Range | TypePattern::Multirange => range_of(pattern, &element, of)?,
-                TypePattern::CompatibleRange | TypePattern::CompatibleMultirange => range_of(pattern, &compatible, of)?,
-                TypePattern::Record if *of == ExprType::Unknown && !self.function.is_operator() => {
+                TypePattern::Range | TypePattern::Multirange => range_of(pattern, &element, argument_type)?,
+                TypePattern::CompatibleRange | TypePattern::CompatibleMultirange => {
+                    range_of(pattern, &compatible, argument_type)?
+                }
+                TypePattern::Record if *argument_type == ExprType::Unknown && !self.function.is_operator() => {
                     ExprType::record(Vec::new())
                 }
                 TypePattern::Record if !self.function.is_operator() => {
-                    matches!(of, ExprType::Record(_)).then(|| of.clone())?
+                    matches!(argument_type, ExprType::Record(_)).then(|| argument_type.clone())?
                 }
                 TypePattern::Record => record().filter(|common| matches!(common, ExprType::Record(_)))?,
-                TypePattern::Object if of.is_oid() || of.is_integer() => of.clone(),
+                TypePattern::Object if argument_type.is_oid() || argument_type.is_integer() => argument_type.clone(),
                 TypePattern::Object | TypePattern::Zone => ExprType::Text,
                 TypePattern::Widest
                 | TypePattern::Innermost
@@ -323,7 +332,7 @@ impl<'a> OverloadCandidate<'a> {
                     return None;
                 }
             };
-            if !converts(of, &wanted) {
+            if !converts(argument_type, &wanted) {
                 return None;
             }
             types.push(if wanted == ExprType::Unknown && *pattern != TypePattern::Any {
@@ -396,6 +405,8 @@ fn elements_of<'a>(
     given: impl Iterator<Item = (&'a TypePattern, &'a ExprType)>,
     family: &TypePattern,
 ) -> Option<Vec<ExprType>> {
-    let own = given.filter(|(pattern, of)| **of != ExprType::Unknown && pattern.family().as_ref() == Some(family));
-    own.map(|(pattern, of)| pattern.element_of(of)).collect()
+    let own = given.filter(|(pattern, argument_type)| {
+        **argument_type != ExprType::Unknown && pattern.family().as_ref() == Some(family)
+    });
+    own.map(|(pattern, argument_type)| pattern.element_of(argument_type)).collect()
 }

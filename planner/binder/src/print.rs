@@ -168,7 +168,7 @@ impl<'a> Printer<'a> {
                 format!("SELECT DISTINCT ON ({}) ", keys.join(", "))
             }
         };
-        let items: Vec<_> = query.targets.iter().zip(&query.names).map(|(of, name)| self.item(of, name)).collect();
+        let items: Vec<_> = query.targets.iter().zip(&query.names).map(|(expr, name)| self.item(expr, name)).collect();
         text += &items.join(", ");
         text.extend(query.from.as_ref().map(|from| format!(" FROM {}", self.from(from))));
         text += &self.clause(" WHERE ", query.condition.as_ref());
@@ -188,7 +188,7 @@ impl<'a> Printer<'a> {
     }
 
     fn group_by(&mut self, query: &'a BoundQuery, groups: &'a BoundGroupBy) -> String {
-        let mut key = |key: &usize| match groups.targets.iter().find(|(_, of)| of == key) {
+        let mut key = |key: &usize| match groups.targets.iter().find(|(_, group_key)| group_key == key) {
             Some((target, _)) => self.target_key(query, *target),
             None => self.key(&groups.keys[*key]),
         };

@@ -68,10 +68,10 @@ impl LoneCall {
         }
         let mut calls = BoundQuery { sets: Vec::new(), ..query.clone() };
         calls.targets[0] = BoundExpr::new(ExprKind::Constant(true.into()), ExprType::Bool);
-        let (returned, width) = match &value.of {
+        let (returned, width) = match &value.value_type {
             ExprType::Record(record) => {
                 let fields = columns_of(0, &record.fields).into_iter().map(|(_, field)| field).collect();
-                (BoundExpr::new(ExprKind::Row { fields, marker: None }, value.of.clone()), record.fields.len())
+                (BoundExpr::new(ExprKind::Row { fields, marker: None }, value.value_type.clone()), record.fields.len())
             }
             _ => (BoundExpr::column(0, 0, &value.field("")), 1),
         };
@@ -88,8 +88,8 @@ impl LoneCall {
             ExprKind::Call(call) if call.function.runs_in_session() => call.clone(),
             _ => return None,
         };
-        let column = |argument: &BoundExpr| match argument.of {
-            ExprType::Unknown => ("argument".to_owned(), BoundExpr { of: ExprType::Text, ..argument.clone() }),
+        let column = |argument: &BoundExpr| match argument.value_type {
+            ExprType::Unknown => ("argument".to_owned(), BoundExpr { value_type: ExprType::Text, ..argument.clone() }),
             _ => ("argument".to_owned(), argument.clone()),
         };
         let mut arguments = OutputQuery::new(calls, ColumnUse::External);

@@ -295,14 +295,14 @@ pub enum FrameBound {
 #[derive(Clone, Debug)]
 pub struct BoundExpr {
     pub node: ExprKind,
-    pub of: ExprType,
+    pub value_type: ExprType,
     pub typmod: Option<Typmod>,
     pub place: Option<SourceLocation>,
 }
 
 impl PartialEq for BoundExpr {
     fn eq(&self, other: &Self) -> bool {
-        self.of == other.of && self.typmod == other.typmod && deeper(|| self.node == other.node)
+        self.value_type == other.value_type && self.typmod == other.typmod && deeper(|| self.node == other.node)
     }
 }
 
@@ -419,19 +419,19 @@ pub enum SublinkKind {
 
 impl BoundExpr {
     #[must_use]
-    pub fn new(node: ExprKind, of: ExprType) -> Self {
-        Self { node, of, typmod: None, place: None }
+    pub fn new(node: ExprKind, value_type: ExprType) -> Self {
+        Self { node, value_type, typmod: None, place: None }
     }
 
     #[must_use]
     pub fn column(relation: usize, position: usize, field: &BoundField) -> Self {
         let node = ExprKind::Column(ColumnRef { up: 0, relation, position });
-        Self { node, of: field.of.clone(), typmod: field.typmod, place: None }
+        Self { node, value_type: field.value_type.clone(), typmod: field.typmod, place: None }
     }
 
     #[must_use]
     pub fn field(&self, name: impl Into<String>) -> BoundField {
-        BoundField { name: name.into(), of: self.of.clone(), typmod: self.typmod }
+        BoundField { name: name.into(), value_type: self.value_type.clone(), typmod: self.typmod }
     }
 
     #[must_use]
@@ -526,7 +526,7 @@ impl BoundExpr {
     pub fn volatility(&self) -> Volatility {
         let own = match &self.node {
             ExprKind::Call(call) | ExprKind::Quantified { call, .. } => call.function.volatility,
-            ExprKind::Cast(value, _) if casts::is_stable(&value.of, &self.of) => Volatility::Stable,
+            ExprKind::Cast(value, _) if casts::is_stable(&value.value_type, &self.value_type) => Volatility::Stable,
             ExprKind::Subquery(_, query) => query.volatility,
             _ => Volatility::Immutable,
         };

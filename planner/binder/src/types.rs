@@ -73,7 +73,7 @@ pub enum Typmod {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct BoundField {
     pub name: String,
-    pub of: ExprType,
+    pub value_type: ExprType,
     pub typmod: Option<Typmod>,
 }
 
@@ -158,10 +158,11 @@ impl ExprType {
 
     /// A composite type or the row type of a relation. Fields whose enum types `enums` lacks are text.
     #[must_use]
-    pub fn of_composite(of: &Arc<RecordType>, enums: &EnumTypes) -> Self {
+    pub fn of_composite(record: &Arc<RecordType>, enums: &EnumTypes) -> Self {
         let field = |field: &RecordField| {
             let modifier = field.typmod.and_then(|typmod| TypeModifier::of_typmod(&field.sql_type, typmod));
-            let held = modifier.into_iter().fold(field.sql_type.field(&field.name, true), |held, of| of.mark(held));
+            let held =
+                modifier.into_iter().fold(field.sql_type.field(&field.name, true), |held, summary| summary.mark(held));
             match (field.sql_type.record(), &field.sql_type) {
                 (Some(inner), SqlType::Array(_)) => {
                     BoundField::new(&field.name, Self::of_composite(inner, enums).array())
@@ -170,9 +171,9 @@ impl ExprType {
                 (None, _) => BoundField::of_arrow(&held, |oid| enums.by_oid(oid).cloned().map(Self::Enum)),
             }
         };
-        let name = Some(QualifiedName { schema: Some(of.namespace.clone()), name: of.name.clone() });
-        let composite = (of.oid != 0).then(|| Arc::clone(of));
-        Self::Record(Arc::new(BoundRecord { name, fields: of.fields.iter().map(field).collect(), composite }))
+        let name = Some(QualifiedName { schema: Some(record.namespace.clone()), name: record.name.clone() });
+        let composite = (record.oid != 0).then(|| Arc::clone(record));
+        Self::Record(Arc::new(BoundRecord { name, fields: record.fields.iter().map(field).collect(), composite }))
     }
 
     /// The composite type of the values, or of the elements of arrays.
@@ -186,7 +187,7 @@ impl ExprType {
     pub fn without_lengths(&self) -> Self {
         let field = |field: &BoundField| BoundField {
             name: field.name.clone(),
-            of: field.of.without_lengths(),
+            value_type: field.value_type.without_lengths(),
             typmod: field.typmod.filter(|typmod| !matches!(typmod, Typmod::Length(_))),
         };
         match self {
@@ -278,7 +279,7 @@ impl ExprType {
     /// Whether this is `oid`, or a type such as `regclass` that shows an OID by a name.
     #[must_use]
     pub fn is_oid(&self) -> bool {
-        matches!(self, Self::Catalog(of) if *of == CatalogType::Oid || of.is_named())
+        matches!(self, Self::Catalog(catalog_type) if *catalog_type == CatalogType::Oid || catalog_type.is_named())
     }
 
     /// The type and typmod of a column.
@@ -304,8 +305,8 @@ impl ExprType {
             SqlType::Bytea => Self::Bytea,
             SqlType::Jsonb => Self::Jsonb,
             SqlType::Json => Self::Json,
-            SqlType::Packed(of) => Self::Packed(*of),
-            SqlType::Record(of) => Self::of_composite(of, &EnumTypes::default()),
+            SqlType::Packed(packed) => Self::Packed(*packed),
+            SqlType::Record(record) => Self::of_composite(record, &EnumTypes::default()),
             SqlType::Array(element) => {
                 let (element, typmod) = Self::of_sql(element);
                 return (element.array(), typmod);
@@ -315,10 +316,10 @@ impl ExprType {
     }
 
     #[must_use]
-    pub fn of_catalog(of: CatalogType) -> Self {
-        match of {
+    pub fn of_catalog(catalog_type: CatalogType) -> Self {
+        match catalog_type {
             CatalogType::OidArray => OID.array(),
-            of => of.element().map_or(Self::Catalog(of), |element| Self::Catalog(element).array()),
+            other => other.element().map_or(Self::Catalog(other), |element| Self::Catalog(element).array()),
         }
     }
 
@@ -356,10 +357,16 @@ impl ExprType {
             (Self::Bytea | Self::Summary(_), _) => SqlType::Bytea,
             (Self::Jsonb, _) => SqlType::Jsonb,
             (Self::Json, _) => SqlType::Json,
-            (Self::Packed(of), _) => SqlType::Packed(*of),
-            (Self::Record(record), _) if let Some(of) = &record.composite => SqlType::Record(Arc::clone(of)),
+            (Self::Packed(packed), _) => SqlType::Packed(*packed),
+            (Self::Record(record), _) if let Some(composite) = &record.composite => {
+                SqlType::Record(Arc::clone(composite))
+            }
             (Self::Array(element), _) => SqlType::Array(Box::new(element.sql_type(typmod))),
-            (Self::Catalog(of), _) if !of.is_written_out() && of.arrow() == DataType::UInt32 => SqlType::Int8,
+            (Self::Catalog(catalog_type), _)
+                if !catalog_type.is_written_out() && catalog_type.arrow() == DataType::UInt32 =>
+            {
+                SqlType::Int8
+            }
             _ => SqlType::Text,
         }
     }
@@ -368,9 +375,9 @@ impl ExprType {
     #[must_use]
     pub fn arrow(&self, typmod: Option<Typmod>) -> DataType {
         match self {
-            Self::Catalog(of) => of.arrow(),
+            Self::Catalog(catalog_type) => catalog_type.arrow(),
             Self::Array(element) => DataType::new_list(element.arrow(typmod), true),
-            Self::Record(record) => record_of(record.fields.iter().map(|field| field.of.arrow(field.typmod))),
+            Self::Record(record) => record_of(record.fields.iter().map(|field| field.value_type.arrow(field.typmod))),
             Self::Foreign(data_type) => data_type.clone(),
             other => other.sql_type(typmod).arrow(),
         }
@@ -387,7 +394,7 @@ impl ExprType {
                 record
                     .fields
                     .iter()
-                    .map(|field| BoundField { of: field.of.held_by_routines(), ..field.clone() })
+                    .map(|field| BoundField { value_type: field.value_type.held_by_routines(), ..field.clone() })
                     .collect(),
             ),
             other => other.clone(),
@@ -409,7 +416,8 @@ impl ExprType {
                 (SqlType::Array(Box::new(element)), name.map(|name| name + "[]"))
             }
             Self::Record(record) if record.composite.is_none() => {
-                let fields = record.fields.iter().map(|field| (field.name.clone(), field.of.in_routines(field.typmod)));
+                let fields =
+                    record.fields.iter().map(|field| (field.name.clone(), field.value_type.in_routines(field.typmod)));
                 (anonymous_record(fields), None)
             }
             other => (other.sql_type(typmod), None),
@@ -420,7 +428,7 @@ impl ExprType {
     #[must_use]
     pub fn catalog_type(&self) -> Option<CatalogType> {
         match self {
-            Self::Catalog(of) => Some(*of),
+            Self::Catalog(catalog_type) => Some(*catalog_type),
             Self::Array(element) => CatalogType::parse(&format!("{}[]", element.catalog_type()?.name())),
             _ => None,
         }
@@ -428,14 +436,14 @@ impl ExprType {
 
     #[must_use]
     pub fn summary_type(&self) -> Option<SummaryType> {
-        if let Self::Summary(of) = self { Some(*of) } else { None }
+        if let Self::Summary(summary) = self { Some(*summary) } else { None }
     }
 
     /// OID of an enum type, or of its arrays.
     #[must_use]
     pub fn enum_oid(&self) -> Option<u32> {
         match self {
-            Self::Enum(of) => Some(of.oid),
+            Self::Enum(enum_type) => Some(enum_type.oid),
             Self::Array(element) => Some(element.enum_oid()? | ARRAY_OID_BIT),
             _ => None,
         }
@@ -476,11 +484,11 @@ impl fmt::Display for ExprType {
         match self {
             Self::Unknown => f.write_str("unknown"),
             Self::Char => f.write_str("character"),
-            Self::Catalog(of) => f.write_str(of.name()),
-            Self::Summary(of) => f.write_str(of.name()),
-            Self::Enum(of) => f.write_str(&of.shown()),
+            Self::Catalog(catalog_type) => f.write_str(catalog_type.name()),
+            Self::Summary(summary) => f.write_str(summary.name()),
+            Self::Enum(enum_type) => f.write_str(&enum_type.shown()),
             Self::Array(element) => write!(f, "{}[]", element.innermost()),
-            Self::Record(record) if let Some(of) = &record.composite => f.write_str(&of.shown),
+            Self::Record(record) if let Some(composite) = &record.composite => f.write_str(&composite.shown),
             Self::Record(record) => match &record.name {
                 Some(name) => f.write_str(&quote_identifier(&name.name)),
                 None => f.write_str("record"),
@@ -493,25 +501,29 @@ impl fmt::Display for ExprType {
 
 impl BoundField {
     #[must_use]
-    pub fn new(name: impl Into<String>, of: ExprType) -> Self {
-        Self { name: name.into(), of, typmod: None }
+    pub fn new(name: impl Into<String>, value_type: ExprType) -> Self {
+        Self { name: name.into(), value_type, typmod: None }
     }
 
     /// The column that an Arrow field describes by its metadata.
     pub fn of_arrow(field: &ArrowField, user_type: impl FnOnce(u32) -> Option<ExprType>) -> Self {
-        let (of, typmod) = match (CatalogType::of_field(field), SqlType::of_field(field), TypeModifier::of_field(field))
-        {
-            (Some(of), ..) if of.arrow() == *field.data_type() => (ExprType::of_catalog(of), None),
-            _ if let Some(of) = SummaryType::of_field(field) => (ExprType::Summary(of), None),
-            (_, _, Some(TypeModifier::UserType(oid))) => {
-                let of = user_type(oid & !ARRAY_OID_BIT).unwrap_or(ExprType::Text);
-                (if oid & ARRAY_OID_BIT == 0 { of } else { of.array() }, None)
-            }
-            (_, Some(of), Some(modifier)) => (ExprType::of_sql(&of).0, Some(Typmod::Modifier(modifier))),
-            (_, Some(of), None) if field.metadata().contains_key(SQL_TYPE_KEY) => ExprType::of_sql(&of),
-            _ => (ExprType::of_arrow(field.data_type()), None),
-        };
-        Self { name: field.name().clone(), of, typmod }
+        let (value_type, typmod) =
+            match (CatalogType::of_field(field), SqlType::of_field(field), TypeModifier::of_field(field)) {
+                (Some(catalog_type), ..) if catalog_type.arrow() == *field.data_type() => {
+                    (ExprType::of_catalog(catalog_type), None)
+                }
+                _ if let Some(summary) = SummaryType::of_field(field) => (ExprType::Summary(summary), None),
+                (_, _, Some(TypeModifier::UserType(oid))) => {
+                    let element_type = user_type(oid & !ARRAY_OID_BIT).unwrap_or(ExprType::Text);
+                    (if oid & ARRAY_OID_BIT == 0 { element_type } else { element_type.array() }, None)
+                }
+                (_, Some(sql_type), Some(modifier)) => {
+                    (ExprType::of_sql(&sql_type).0, Some(Typmod::Modifier(modifier)))
+                }
+                (_, Some(sql_type), None) if field.metadata().contains_key(SQL_TYPE_KEY) => ExprType::of_sql(&sql_type),
+                _ => (ExprType::of_arrow(field.data_type()), None),
+            };
+        Self { name: field.name().clone(), value_type, typmod }
     }
 }
 

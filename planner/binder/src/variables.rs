@@ -31,7 +31,7 @@ pub enum ScopedVariable {
     Value(VariableParameter),
     /// The marker is NULL where the record itself is.
     Record {
-        of: ExprType,
+        value_type: ExprType,
         fields: Vec<VariableParameter>,
         marker: VariableParameter,
     },
@@ -83,7 +83,7 @@ impl StatementVariables {
 pub fn with_variable_cells(values: &ValuesList, scope: &dyn VariableScope) -> Result<ValuesList> {
     let cell = |parameter: &VariableParameter| {
         let sql_type = parameter.held.sql_type(parameter.declared.typmod);
-        let is_plain = parameter.held == parameter.declared.of
+        let is_plain = parameter.held == parameter.declared.value_type
             && !needs_type(&sql_type)
             && !matches!(parameter.held.innermost(), ExprType::Record(_));
         VariableCell { index: parameter.index, sql_type: is_plain.then_some(sql_type) }

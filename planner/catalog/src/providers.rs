@@ -175,13 +175,13 @@ impl RelationProvider for StatementCatalog {
     }
 
     fn enums(&self) -> EnumTypes {
-        let of = |object: &Arc<SchemaObject>| {
+        let to_enum = |object: &Arc<SchemaObject>| {
             let ObjectKind::Enum(labels) = &object.kind else { return None };
             let (namespace, name) = (object.namespace.clone(), object.name.clone());
             let is_visible = self.namespace_of(&QualifiedName { schema: None, name: name.clone() }) == Some(&namespace);
             Some(Arc::new(EnumType { oid: object.oid, namespace, name, is_visible, labels: labels.clone() }))
         };
-        EnumTypes(self.overlay.objects_of(&self.view).filter_map(of).collect())
+        EnumTypes(self.overlay.objects_of(&self.view).filter_map(to_enum).collect())
     }
 }
 

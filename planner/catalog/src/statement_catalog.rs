@@ -98,7 +98,7 @@ impl CatalogOverlay {
     /// The view with the transaction's grants, and without the dropped chunks that still have their rows.
     pub fn apply_to(&self, view: Arc<CatalogView>) -> Arc<CatalogView> {
         let view = self.apply_access(view);
-        let hidden = self.dropped_chunks.iter().filter(|(_, of)| of.is_hidden).map(|(chunk, _)| *chunk);
+        let hidden = self.dropped_chunks.iter().filter(|(_, dropped)| dropped.is_hidden).map(|(chunk, _)| *chunk);
         if self.dropped_chunks.is_empty() { view } else { without_chunks(&view, hidden) }
     }
 

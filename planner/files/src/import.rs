@@ -21,7 +21,7 @@ use meridian_proto::types::SQL_TYPE_KEY;
 
 /// The SQL type for a field where no table prescribes one.
 pub fn natural_type(field: &Field) -> Result<SqlType, SqlError> {
-    fn of(data_type: &DataType) -> Option<SqlType> {
+    fn to_sql_type(data_type: &DataType) -> Option<SqlType> {
         match data_type {
             // Only inside the server does this type hold numerics.
             DataType::LargeBinary => Some(SqlType::Bytea),
@@ -30,15 +30,15 @@ pub fn natural_type(field: &Field) -> Result<SqlType, SqlError> {
             }
             decimal if decimal.is_decimal() => Some(SqlType::Numeric(None)),
             DataType::List(item) | DataType::LargeList(item) if !item.data_type().is_nested() => {
-                Some(SqlType::Array(Box::new(of(item.data_type())?)))
+                Some(SqlType::Array(Box::new(to_sql_type(item.data_type())?)))
             }
             nested if nested.is_nested() => None,
-            DataType::Dictionary(_, values) => of(values),
+            DataType::Dictionary(_, values) => to_sql_type(values),
             other => SqlType::of_arrow(other),
         }
     }
     let (name, data_type) = (field.name(), field.data_type());
-    of(data_type).ok_or_else(|| {
+    to_sql_type(data_type).ok_or_else(|| {
         SqlError::new(DATATYPE_MISMATCH, format!("Arrow type {data_type} of \"{name}\" has no SQL type"))
     })
 }

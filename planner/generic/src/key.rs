@@ -23,7 +23,7 @@ pub fn key_of_values(shape: &QueryShape, asked: &PlanRequest) -> Option<Vec<u8>>
     let is_insert = |rows: &&OutputQuery| matches!(rows.uses.first(), Some(ColumnUse::Assigned(_)));
     for usage in asked.change.into_iter().filter(is_insert).flat_map(|rows| &rows.uses) {
         if let ColumnUse::Assigned(column) = usage {
-            push_text(&mut key, &format!("{:?} {:?}", column.of, column.typmod));
+            push_text(&mut key, &format!("{:?} {:?}", column.value_type, column.typmod));
         }
     }
     for (index, parameter) in asked.parameters.iter().enumerate() {

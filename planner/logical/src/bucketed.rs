@@ -87,7 +87,7 @@ impl BucketedQuery {
     ) -> Result<Expr, SqlError> {
         let buckets: Vec<_> = self.keys(is_input).filter_map(|key| Some((key, bucketed_time(key)?))).collect();
         let message = match buckets.as_slice() {
-            [(bucket, of)] if is_column(of, source, time) => return Ok((*bucket).clone()),
+            [(bucket, argument)] if is_column(argument, source, time) => return Ok((*bucket).clone()),
             [] => "continuous aggregate view must include a valid time bucket function",
             [_] => "time bucket function must reference a hypertable dimension column",
             _ => "continuous aggregate view cannot contain multiple time bucket functions",
@@ -233,10 +233,10 @@ fn bucketed_time(expr: &Expr) -> Option<&Expr> {
     named.or(list.args.get(1)).and_then(argument_expr).map(bare)
 }
 
-fn is_column(expr: &Expr, of: &JoinedRelation, column: &str) -> bool {
+fn is_column(expr: &Expr, relation: &JoinedRelation, column: &str) -> bool {
     match expr {
         Expr::Identifier(name) => identifier(name) == column,
-        Expr::CompoundIdentifier(parts) => parts.iter().map(identifier).eq([of.alias.as_str(), column]),
+        Expr::CompoundIdentifier(parts) => parts.iter().map(identifier).eq([relation.alias.as_str(), column]),
         _ => false,
     }
 }

@@ -86,14 +86,17 @@ impl RowCheck {
 
 /// The name of a column's array or composite type, if its elements or fields have domains.
 fn container_of_domains(column: &Column, planning: &StatementPlanner, domains: &DomainTypes) -> Option<String> {
-    fn has_domain(of: &SqlType, domains: &DomainTypes) -> bool {
-        let mut fields = of.record().into_iter().flat_map(|record| &record.fields);
+    fn has_domain(sql_type: &SqlType, domains: &DomainTypes) -> bool {
+        let mut fields = sql_type.record().into_iter().flat_map(|record| &record.fields);
         fields.any(|field| domains.by_oid(field.oid & !ARRAY_OID_BIT).is_some() || has_domain(&field.sql_type, domains))
     }
     if let Some(oid) = column.domain_oid().filter(|oid| oid & ARRAY_OID_BIT != 0) {
         return domains.by_oid(oid & !ARRAY_OID_BIT).map(|domain| qualified(&domain.namespace, &domain.name) + "[]");
     }
-    let of = planning.type_of(column);
-    let brackets = if matches!(of, SqlType::Array(_)) { "[]" } else { "" };
-    of.record().filter(|_| has_domain(&of, domains)).map(|record| qualified(&record.namespace, &record.name) + brackets)
+    let column_type = planning.type_of(column);
+    let brackets = if matches!(column_type, SqlType::Array(_)) { "[]" } else { "" };
+    column_type
+        .record()
+        .filter(|_| has_domain(&column_type, domains))
+        .map(|record| qualified(&record.namespace, &record.name) + brackets)
 }

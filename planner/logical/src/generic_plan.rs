@@ -269,25 +269,26 @@ impl<'a> GenericPlanBuilder<'a> {
         placeholder(number, field)
     }
 
-    /// The plan parameter for one of [`Self::parameters`], to which the binder has given the type `of`.
-    pub(crate) fn placeholder(&self, index: usize, of: &ExprType) -> Result<(Expr, DataType), SqlError> {
-        let made = |number, of: DataType| (placeholder(number, Field::new("lit", of.clone(), false)), of);
+    /// The plan parameter for one of [`Self::parameters`], to which the binder has given `value_type`.
+    pub(crate) fn placeholder(&self, index: usize, value_type: &ExprType) -> Result<(Expr, DataType), SqlError> {
+        let made =
+            |number, data_type: DataType| (placeholder(number, Field::new("lit", data_type.clone(), false)), data_type);
         let Some(number) = index.checked_sub(self.parameters.len()) else {
             let held = self.parameters[index].data_type();
             let position = self.generic_parameters.iter().position(|other| *other == index);
             let position =
-                position.filter(|_| held != DataType::Utf8 || text_reading(of) == Some(ConstantSyntax::Text));
+                position.filter(|_| held != DataType::Utf8 || text_reading(value_type) == Some(ConstantSyntax::Text));
             let rejected = || SqlError::unsupported("a plan with a string beside another type is not cached");
             return Ok(made(self.constants.len() + position.ok_or_else(rejected)?, held));
         };
         let reading = match &self.constants[number].what {
             LiftedKind::Number(number) => Some(ConstantSyntax::Number(*number)),
             LiftedKind::Cast(sql_type) => Some(ConstantSyntax::Typed(sql_type.clone())),
-            LiftedKind::Text => text_reading(of),
+            LiftedKind::Text => text_reading(value_type),
         };
         let held = match &reading {
             Some(ConstantSyntax::Number(number)) => number.sql_type().arrow(),
-            _ => of.arrow(None),
+            _ => value_type.arrow(None),
         };
         self.readings.lock().unwrap_or_else(PoisonError::into_inner).insert(number, reading);
         Ok(made(number, held))
@@ -354,12 +355,12 @@ fn number_in(id: &str) -> Option<usize> {
 }
 
 /// How a text is read as a value of a type. `None` if the plan depends on the text's value.
-fn text_reading(of: &ExprType) -> Option<ConstantSyntax> {
+fn text_reading(value_type: &ExprType) -> Option<ConstantSyntax> {
     use ExprType::{Bool, Date, Float4, Float8, Int2, Int4, Int8, Text, Timestamp, Timestamptz, Uuid, Varchar};
-    match of {
+    match value_type {
         Text | Varchar => Some(ConstantSyntax::Text),
         Bool | Int2 | Int4 | Int8 | Float4 | Float8 | Timestamptz | Timestamp | Date | Uuid => {
-            Some(ConstantSyntax::Typed(of.sql_type(None)))
+            Some(ConstantSyntax::Typed(value_type.sql_type(None)))
         }
         _ => None,
     }
@@ -505,7 +506,7 @@ impl ConstantLifter<'_> {
         if let Some(variables) = &mut self.variables
             && let Some(name) = written_name(operand)
             && let Some(Ok(ScopedVariable::Value(parameter))) = variables.scope.find(&name.parts)
-            && text_reading(&parameter.declared.of)
+            && text_reading(&parameter.declared.value_type)
                 .is_some_and(|reading| reading != ConstantSyntax::Typed(SqlType::Bool))
         {
             variables.generic_parameters.push(parameter.index);

@@ -52,7 +52,7 @@ impl<'a> NameResolver<'a> {
 
     pub(crate) fn field(&self, field: &arrow::datatypes::Field) -> BoundField {
         BoundField::of_arrow(field, |oid| match self.enums().by_oid(oid) {
-            Some(of) => Some(ExprType::Enum(Arc::clone(of))),
+            Some(enum_type) => Some(ExprType::Enum(Arc::clone(enum_type))),
             None => self
                 .relations()
                 .objects()
@@ -67,8 +67,11 @@ impl<'a> NameResolver<'a> {
             |facts: &RelationMetadata| QualifiedName { schema: facts.schema.clone(), name: name.name.clone() };
         if let Some((view, query)) = relations.view(schema, &name.name)? {
             let types = view.types.iter().map(ExprType::of_sql).chain(std::iter::repeat((ExprType::Unknown, None)));
-            let columns =
-                view.columns.into_iter().zip(types).map(|(name, (of, typmod))| BoundField { name, of, typmod });
+            let columns = view.columns.into_iter().zip(types).map(|(name, (value_type, typmod))| BoundField {
+                name,
+                value_type,
+                typmod,
+            });
             let catalog =
                 Box::new(Self { owner: relations.of_view(schema, &name.name), enums: OnceCell::new(), ..*self });
             let name = qualified(&relations.facts(name));
@@ -151,11 +154,11 @@ impl BinderCatalog for NameResolver<'_> {
     }
 
     fn user_type(&self, name: &QualifiedName) -> Option<ExprType> {
-        if let Some(of) = self.enums().by_name(name) {
-            return Some(ExprType::Enum(Arc::clone(of)));
+        if let Some(enum_type) = self.enums().by_name(name) {
+            return Some(ExprType::Enum(Arc::clone(enum_type)));
         }
-        if let Some(of) = self.relations().objects().composite_named(name) {
-            return Some(ExprType::of_composite(&of, self.enums()));
+        if let Some(composite) = self.relations().objects().composite_named(name) {
+            return Some(ExprType::of_composite(&composite, self.enums()));
         }
         let (name, fields) = match self.find(name).ok()? {
             ResolvedRelation::Table(table) => (table.name, table.columns),

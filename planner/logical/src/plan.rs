@@ -164,7 +164,7 @@ impl<'a> StatementPlanner<'a> {
     /// The types that the parameters have got so far.
     pub fn parameter_types(&self) -> Vec<Option<ExprType>> {
         let known = |parameter: &QueryParameter| {
-            if let QueryParameter::Typed(of) = parameter { Some(of.clone()) } else { None }
+            if let QueryParameter::Typed(parameter_type) = parameter { Some(parameter_type.clone()) } else { None }
         };
         self.parameters.lock().unwrap_or_else(PoisonError::into_inner).all.iter().map(known).collect()
     }

@@ -40,7 +40,7 @@ impl StatementPlanner<'_> {
     ) -> Option<(Arc<dyn PhysicalExpr>, BoundField)> {
         let tree = query.tree().ok()?;
         let (row, result) = interruptible(|| self.run_binder(|binder, _| binder.bind_over_variables(&tree))).ok()??;
-        if row.calls_routine() || !fits_variable(&result.of) {
+        if row.calls_routine() || !fits_variable(&result.value_type) {
             return None;
         }
         let input = Arc::new(DFSchema::try_from(Arc::clone(input)).ok()?);
@@ -59,7 +59,7 @@ impl StatementPlanner<'_> {
 fn fits_variable(result: &ExprType) -> bool {
     match result {
         ExprType::Array(element) => element.element().is_none() && fits_variable(element),
-        ExprType::Record(record) => record.fields.iter().all(|field| fits_variable(&field.of)),
+        ExprType::Record(record) => record.fields.iter().all(|field| fits_variable(&field.value_type)),
         other => !matches!(other, ExprType::Foreign(_)),
     }
 }

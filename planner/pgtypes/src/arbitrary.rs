@@ -127,7 +127,7 @@ pub fn columns() -> Vec<(String, SqlType)> {
 /// All types, and arrays of some of them.
 #[must_use]
 pub fn types() -> [SqlType; 30] {
-    let array = |of: SqlType| SqlType::Array(Box::new(of));
+    let array = |element: SqlType| SqlType::Array(Box::new(element));
     [
         SqlType::Bool,
         SqlType::Int2,

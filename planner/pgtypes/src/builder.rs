@@ -69,7 +69,7 @@ enum Values {
 }
 
 struct RecordValues {
-    of: Arc<RecordType>,
+    record_type: Arc<RecordType>,
     fields: Vec<ColumnBuilder>,
     is_valid: Vec<bool>,
     /// Whether a text may lack its last fields, as a packed one does.
@@ -123,20 +123,22 @@ impl ColumnBuilder {
             SqlType::Bytea => Values::Bytea(BinaryBuilder::with_capacity(capacity, capacity * TEXT_BYTES)),
             SqlType::Jsonb => Values::Jsonb(text()),
             SqlType::Json => Values::Json(text()),
-            SqlType::Record(of) => {
+            SqlType::Record(record) => {
                 let field = |field: &RecordField| {
                     let modifier = field.typmod.and_then(|typmod| TypeModifier::of_typmod(&field.sql_type, typmod));
                     Self::of(&field.sql_type, capacity, may_be_short).with_modifier(modifier)
                 };
-                let fields = of.fields.iter().map(field).collect();
+                let fields = record.fields.iter().map(field).collect();
                 Values::Record(Box::new(RecordValues {
-                    of: Arc::clone(of),
+                    record_type: Arc::clone(record),
                     fields,
                     is_valid: Vec::new(),
                     may_be_short,
                 }))
             }
-            SqlType::Packed(of) => Values::Packed(BinaryBuilder::with_capacity(capacity, capacity * TEXT_BYTES), *of),
+            SqlType::Packed(packed) => {
+                Values::Packed(BinaryBuilder::with_capacity(capacity, capacity * TEXT_BYTES), *packed)
+            }
             SqlType::Array(element_type) => Values::Array(Box::new(ArrayValues {
                 element_type: (**element_type).clone(),
                 elements: Self::of(element_type, capacity, may_be_short),
@@ -150,8 +152,8 @@ impl ColumnBuilder {
     /// Sets the modifier of an interval type. A number without a unit then counts the modifier's smallest field.
     #[must_use]
     pub fn with_modifier(mut self, modifier: Option<TypeModifier>) -> Self {
-        if let Values::Interval(_, of) = &mut self.values {
-            *of = modifier.and_then(|modifier| modifier.base(&SqlType::Interval));
+        if let Values::Interval(_, current) = &mut self.values {
+            *current = modifier.and_then(|modifier| modifier.base(&SqlType::Interval));
         }
         self
     }
@@ -226,8 +228,8 @@ impl ColumnBuilder {
             Values::Bytea(builder) => append_bytes(builder, &bytea::parse(text)?, &mut self.byte_count)?,
             Values::Jsonb(builder) => append_text(builder, &jsonb::normalise(text)?, &mut self.byte_count)?,
             Values::Json(builder) => append_text(builder, jsonb::check(text)?, &mut self.byte_count)?,
-            Values::Packed(builder, of) => {
-                append_bytes(builder, &packed_of_text(*of, text, format)?, &mut self.byte_count)?
+            Values::Packed(builder, packed) => {
+                append_bytes(builder, &packed_of_text(*packed, text, format)?, &mut self.byte_count)?
             }
             Values::Array(values) => {
                 for element in array::parse(text)? {
@@ -280,10 +282,12 @@ impl ColumnBuilder {
             Values::Bytea(builder) => append_bytes(builder, bytes, &mut self.byte_count)?,
             Values::Jsonb(builder) => append_text(builder, &jsonb::parse_binary(bytes)?, &mut self.byte_count)?,
             Values::Json(builder) => append_text(builder, jsonb::check(bytes)?, &mut self.byte_count)?,
-            Values::Packed(builder, of) => append_bytes(builder, &packed_of_binary(*of, bytes)?, &mut self.byte_count)?,
+            Values::Packed(builder, packed) => {
+                append_bytes(builder, &packed_of_binary(*packed, bytes)?, &mut self.byte_count)?
+            }
             Values::Record(values) => {
                 self.byte_count += bytes.len();
-                values.push(record::parse_binary(bytes, &values.of.fields)?, Self::push_binary)?;
+                values.push(record::parse_binary(bytes, &values.record_type.fields)?, Self::push_binary)?;
             }
             Values::Array(values) => {
                 for element in array::parse_binary(bytes, values.element_type.oid())? {
@@ -371,7 +375,7 @@ impl ColumnBuilder {
     pub fn finish(&mut self) -> ArrayRef {
         let values = self.finish_unpacked();
         match &self.values {
-            Values::Record(records) => pack(&SqlType::Record(Arc::clone(&records.of)), &values),
+            Values::Record(records) => pack(&SqlType::Record(Arc::clone(&records.record_type)), &values),
             Values::Array(arrays) if arrays.element_type.record().is_some() => {
                 pack(&SqlType::Array(Box::new(arrays.element_type.clone())), &values)
             }
@@ -457,7 +461,7 @@ impl RecordValues {
 
 /// The fields of the structs that hold records. Their names tell only the position.
 pub fn record_fields(types: impl IntoIterator<Item = DataType>) -> Fields {
-    types.into_iter().enumerate().map(|(place, of)| Field::new(format!("c{place}"), of, true)).collect()
+    types.into_iter().enumerate().map(|(place, data_type)| Field::new(format!("c{place}"), data_type, true)).collect()
 }
 
 #[inline]
@@ -488,29 +492,29 @@ fn too_large() -> ValueError {
     ValueError::new(PROGRAM_LIMIT_EXCEEDED, "too many bytes in one column of a batch")
 }
 
-fn packed_of_text(of: PackedType, text: &[u8], format: &FormatSettings) -> Result<Vec<u8>, ValueError> {
-    Ok(match SqlType::Packed(of).subtype() {
+fn packed_of_text(packed_type: PackedType, text: &[u8], format: &FormatSettings) -> Result<Vec<u8>, ValueError> {
+    Ok(match SqlType::Packed(packed_type).subtype() {
         Some(subtype) => {
             range::of_ends(range::parse(text)?, &subtype, |end| from_text(&subtype, end, format))?.encode()
         }
-        None if let Some(range) = of.range() => {
+        None if let Some(range) = packed_type.range() => {
             multirange::of_ranges(multirange::parse(text)?, |text| packed_of_text(range, text, format))?
         }
-        None if of == PackedType::Timetz => datetime::parse_timetz(text, format)?.encode(),
-        None => network::parse(text, of)?.encode(),
+        None if packed_type == PackedType::Timetz => datetime::parse_timetz(text, format)?.encode(),
+        None => network::parse(text, packed_type)?.encode(),
     })
 }
 
-fn packed_of_binary(of: PackedType, bytes: &[u8]) -> Result<Vec<u8>, ValueError> {
-    Ok(match SqlType::Packed(of).subtype() {
+fn packed_of_binary(packed_type: PackedType, bytes: &[u8]) -> Result<Vec<u8>, ValueError> {
+    Ok(match SqlType::Packed(packed_type).subtype() {
         Some(subtype) => {
             range::of_ends(range::parse_binary(bytes)?, &subtype, |end| from_binary(&subtype, end))?.encode()
         }
-        None if let Some(range) = of.range() => {
+        None if let Some(range) = packed_type.range() => {
             multirange::of_ranges(multirange::parse_binary(bytes)?, |bytes| packed_of_binary(range, bytes))?
         }
-        None if of == PackedType::Timetz => timetz_of_binary(bytes)?.encode(),
-        None => network::parse_binary(bytes, of)?.encode(),
+        None if packed_type == PackedType::Timetz => timetz_of_binary(bytes)?.encode(),
+        None => network::parse_binary(bytes, packed_type)?.encode(),
     })
 }
 

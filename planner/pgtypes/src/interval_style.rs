@@ -90,7 +90,7 @@ fn sql_standard(parts: Parts) -> String {
     let zero = if us < 10_000_000 { "0" } else { "" };
     let clock = format!("{hours}:{minutes:02}:{zero}{}", amount(MICROSECONDS, us));
     let [of_months, of_days, of_clock] = [0..2, 2..3, 3..6].map(|places| parts[places].iter().sum::<i64>().signum());
-    let sign = |of: i64| if of < 0 { "-" } else { "+" };
+    let sign = |number: i64| if number < 0 { "-" } else { "+" };
     let minus = if of_months + of_days + of_clock < 0 { "-" } else { "" };
     match (of_months, of_days, of_clock) {
         (0, 0, 0) => "0".to_owned(),

@@ -22,8 +22,8 @@ use crate::format::FormatSettings;
 #[must_use]
 pub fn unpacked_type(sql_type: &SqlType) -> DataType {
     match sql_type {
-        SqlType::Record(of) => {
-            DataType::Struct(record_fields(of.fields.iter().map(|field| unpacked_type(&field.sql_type))))
+        SqlType::Record(record) => {
+            DataType::Struct(record_fields(record.fields.iter().map(|field| unpacked_type(&field.sql_type))))
         }
         SqlType::Array(element) => DataType::new_list(unpacked_type(element), true),
         other => other.arrow(),

@@ -45,8 +45,8 @@ impl KeyedExec {
         let Some(leaf) = scan.fragment().downcast_ref::<ChunkScanExec>() else { return false };
         let table = scan.table();
         let named: Vec<_> = leaf.points().map(|(position, _)| table.schema.columns[position].id).collect();
-        let is_named = |of: &Constraint| {
-            of.key().is_some_and(|key| key.is_plain()) && of.columns.iter().all(|id| named.contains(id))
+        let is_named = |constraint: &Constraint| {
+            constraint.key().is_some_and(|key| key.is_plain()) && constraint.columns.iter().all(|id| named.contains(id))
         };
         scan.targets().targets.len() == 1 && filter.fetch() != Some(0) && table.constraints.iter().any(is_named)
     }

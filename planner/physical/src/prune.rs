@@ -104,7 +104,7 @@ impl ScanTargets {
         {
             let (_, (_, slot)) = entry;
             match places.get(&slot).map(|place| (*place, &self.targets[*place])) {
-                Some((place, of)) if (of.node, of.shard) == (target.node, target.shard) => {
+                Some((place, previous)) if (previous.node, previous.shard) == (target.node, target.shard) => {
                     entries[place].extend([entry])
                 }
                 Some(_) => return None,
@@ -135,11 +135,11 @@ pub(crate) fn bounds(predicates: &[Arc<dyn PhysicalExpr>], schema: &SchemaRef) -
         let wanted = schema.field(bound.column).data_type();
         [&bound.min, &bound.max].into_iter().flatten().all(|end| end.data_type() == *wanted && !end.is_null())
     };
-    let of = |predicate: &Arc<dyn PhysicalExpr>| {
+    let predicate_bounds = |predicate: &Arc<dyn PhysicalExpr>| {
         let found = bounds_of(predicate, &positions).into_iter().filter(of_type);
         found.map(|bound| without_excluded_end(bound, predicate)).collect::<Vec<_>>()
     };
-    predicates.iter().flat_map(of).collect()
+    predicates.iter().flat_map(predicate_bounds).collect()
 }
 
 /// Moves the end of a bound for `<` and `>`, since bounds are inclusive. So `time < midnight` does not include the next

@@ -381,7 +381,7 @@ impl PartitionRun {
                 let rows = source.open(target, Arc::clone(&leaf), Arc::clone(&schema), traffic, context);
                 Box::pin(RecordBatchStreamAdapter::new(Arc::clone(&schema), rows))
             };
-            targets.iter().filter_map(|target| target.only(|_, of, _| of == table)).map(open).collect()
+            targets.iter().filter_map(|target| target.only(|_, table_id, _| table_id == table)).map(open).collect()
         })
     }
 
@@ -481,7 +481,9 @@ impl PartitionRun {
         if current.held_bytes > HELD_BYTES_MAX {
             let slots = current.target.slots();
             if slots.len() > 1 && self.fragment.is_by_slot() {
-                self.later.extend(slots.into_iter().filter_map(|slot| current.target.only(|_, _, of| of == slot)));
+                self.later.extend(
+                    slots.into_iter().filter_map(|slot| current.target.only(|_, _, chunk_slot| chunk_slot == slot)),
+                );
                 return;
             }
             current.has_returned = true;

@@ -48,7 +48,7 @@ impl RoutineInterpreter<'_> {
         value: &EmbeddedSql,
     ) -> Result<(), SqlError> {
         let (index, value) = match element {
-            Some((_, whole)) if frame.value(&frame.target(target)?)?.into_datum()?.of.sql == SqlType::Jsonb => {
+            Some((_, whole)) if frame.value(&frame.target(target)?)?.into_datum()?.value_type.sql == SqlType::Jsonb => {
                 (None, whole)
             }
             _ => (element.map(|(index, _)| index), value),
@@ -57,7 +57,7 @@ impl RoutineInterpreter<'_> {
         if let Some(index) = index {
             let array = frame.value(&frame.target(target)?)?.into_datum()?;
             let index = self.evaluate_integer(frame, index, "array subscript in assignment").await?;
-            let element = self.convert(value.into_datum()?, &elements_of(&array)?.of)?;
+            let element = self.convert(value.into_datum()?, &elements_of(&array)?.value_type)?;
             value = VariableValue::Scalar(with_element(array, index, &element)?);
         }
         self.assign(frame, target, value)
@@ -98,7 +98,7 @@ impl RoutineInterpreter<'_> {
         value: VariableValue,
     ) -> Result<(), SqlError> {
         let (position, old) = variable.field(field)?;
-        let new = self.convert(value.into_datum()?, &old.of)?;
+        let new = self.convert(value.into_datum()?, &old.value_type)?;
         if let VariableValue::Record(record) = &mut variable.value {
             (record.values[position], record.is_null) = (new, false);
         }
@@ -138,7 +138,7 @@ impl RoutineInterpreter<'_> {
 pub(crate) fn elements_of(array: &Datum) -> Result<Datum, SqlError> {
     array
         .elements()
-        .ok_or_else(|| SqlError::new(DATATYPE_MISMATCH, format!("type {} is not an array", array.of.shown())))
+        .ok_or_else(|| SqlError::new(DATATYPE_MISMATCH, format!("type {} is not an array", array.value_type.shown())))
 }
 
 fn with_element(array: Datum, index: i32, element: &Datum) -> Result<Datum, SqlError> {
@@ -151,5 +151,5 @@ fn with_element(array: Datum, index: i32, element: &Datum) -> Result<Datum, SqlE
     let values = concat(&[&old.slice(0, before), &gap, &element.values, &old.slice(behind, old.len() - behind)])?;
     let item = Arc::new(Field::new_list_field(values.data_type().clone(), true));
     let list = ListArray::try_new(item, OffsetBuffer::from_lengths([values.len()]), values, None)?;
-    Ok(Datum { values: Arc::new(list), of: array.of })
+    Ok(Datum { values: Arc::new(list), value_type: array.value_type })
 }

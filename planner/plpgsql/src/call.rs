@@ -68,13 +68,17 @@ impl RoutineInterpreter<'_> {
                 self.run_routine(callee, &mut frame).await?;
             }
             if frame.rows.is_empty() && !callee.routine.returns_set {
-                frame.rows.push(callee.columns().iter().map(|(_, of)| Datum::null(of)).collect());
+                frame.rows.push(callee.columns().iter().map(|(_, column_type)| Datum::null(column_type)).collect());
             }
             counts.push(frame.rows.iter().map(|piece| piece[0].values.len()).sum());
             pieces.append(&mut frame.rows);
             memory = frame.memory;
         }
-        let columns = callee.columns().into_iter().enumerate().map(|(place, (_, of))| joined(&pieces, place, of));
+        let columns = callee
+            .columns()
+            .into_iter()
+            .enumerate()
+            .map(|(place, (_, column_type))| joined(&pieces, place, column_type));
         Ok(RoutineResults { columns: columns.collect::<Result<_, _>>()?, counts })
     }
 
@@ -86,7 +90,7 @@ impl RoutineInterpreter<'_> {
         count: usize,
     ) -> Result<Option<Datum>, SqlError> {
         let routine = &callee.routine;
-        let (DeclarationType::Value(of), Some(values)) =
+        let (DeclarationType::Value(result_type), Some(values)) =
             (&callee.result, given.iter().cloned().collect::<Option<Vec<_>>>())
         else {
             return Ok(None);
@@ -106,7 +110,7 @@ impl RoutineInterpreter<'_> {
         match self.executor.cache().body(callee)?.as_ref() {
             RoutineBody::Sql(statements) if statements.len() == 1 => {
                 let column = self.evaluate_simple(&CallFrame::of_call(callee, values), &statements[0], count)?;
-                column.map(|column| self.result_of(vec![column], of)).transpose()
+                column.map(|column| self.result_of(vec![column], result_type)).transpose()
             }
             _ => Ok(None),
         }
@@ -179,7 +183,7 @@ impl RoutineInterpreter<'_> {
         }
         match callee.result {
             DeclarationType::Void => Ok(()),
-            DeclarationType::Value(ref of) if rows.count == 0 && of.fields().is_some() => Ok(()),
+            DeclarationType::Value(ref result_type) if rows.count == 0 && result_type.fields().is_some() => Ok(()),
             _ if callee.routine.returns_set => self.return_rows(frame, rows.columns),
             _ => self.return_rows(frame, rows.record(0).values),
         }
@@ -187,7 +191,10 @@ impl RoutineInterpreter<'_> {
 }
 
 /// Concatenates arrays into one column.
-pub fn joined(pieces: &[Vec<Datum>], place: usize, of: DatumType) -> Result<Datum, SqlError> {
+pub fn joined(pieces: &[Vec<Datum>], place: usize, value_type: DatumType) -> Result<Datum, SqlError> {
     let arrays: Vec<&dyn Array> = pieces.iter().map(|piece| piece[place].values.as_ref()).collect();
-    Ok(Datum { values: if arrays.is_empty() { new_empty_array(&of.sql.arrow()) } else { concat(&arrays)? }, of })
+    Ok(Datum {
+        values: if arrays.is_empty() { new_empty_array(&value_type.sql.arrow()) } else { concat(&arrays)? },
+        value_type,
+    })
 }

@@ -17,44 +17,56 @@ use crate::frame::{CallFrame, FrameVariable, RecordValue, VariableValue};
 impl RoutineInterpreter<'_> {
     /// Converts values as an assignment does: by a cast if there is one, else by way of their text.
     pub fn convert(&mut self, datum: Datum, wanted: &DatumType) -> Result<Datum, SqlError> {
-        let (rows, of) = (datum.values.len(), wanted.clone());
-        if datum.of == of && (of.name.is_none() || (of.sql.record().is_some() && of == of.sql.clone().into())) {
+        let (rows, value_type) = (datum.values.len(), wanted.clone());
+        if datum.value_type == value_type
+            && (value_type.name.is_none()
+                || (value_type.sql.record().is_some() && value_type == value_type.sql.clone().into()))
+        {
             return Ok(datum);
         }
-        if datum.values.null_count() == rows && of.name.is_none() {
-            return Ok(Datum { values: new_null_array(&of.sql.arrow(), rows), of });
+        if datum.values.null_count() == rows && value_type.name.is_none() {
+            return Ok(Datum { values: new_null_array(&value_type.sql.arrow(), rows), value_type });
         }
         // The cast to a domain would truncate a string that an assignment must reject.
-        let datum = match of.name.is_some() && of.sql != SqlType::Text && datum.of.sql != of.sql {
-            true => self.convert(datum, &DatumType { sql: of.sql.clone(), name: None })?,
-            false if datum.of.is_respelled() && matches!(of.sql, SqlType::Varchar(_) | SqlType::Char(_)) => {
+        let datum = match value_type.name.is_some()
+            && value_type.sql != SqlType::Text
+            && datum.value_type.sql != value_type.sql
+        {
+            true => self.convert(datum, &DatumType { sql: value_type.sql.clone(), name: None })?,
+            false
+                if datum.value_type.is_respelled()
+                    && matches!(value_type.sql, SqlType::Varchar(_) | SqlType::Char(_)) =>
+            {
                 self.convert(datum, &SqlType::Text.into())?
             }
             false => datum,
         };
-        if datum.of.is_assigned_by_cast(&of) || of.name.is_some() {
-            let as_text = if of.name.is_some() && of.sql == SqlType::Text { "::text" } else { "" };
-            let sql =
-                self.executor.cache().dynamic(format!("SELECT $1::{}{as_text}", of.shown()), 1, SqlGrammar::Current);
+        if datum.value_type.is_assigned_by_cast(&value_type) || value_type.name.is_some() {
+            let as_text = if value_type.name.is_some() && value_type.sql == SqlType::Text { "::text" } else { "" };
+            let sql = self.executor.cache().dynamic(
+                format!("SELECT $1::{}{as_text}", value_type.shown()),
+                1,
+                SqlGrammar::Current,
+            );
             let input = FrameVariable::with(
                 "$1",
                 VariableValue::Scalar(datum.clone()),
-                DeclarationType::Value(datum.of.clone()),
+                DeclarationType::Value(datum.value_type.clone()),
             );
             if let Some(cast) =
                 self.evaluate_simple(&CallFrame { variables: vec![input], ..CallFrame::default() }, &sql, rows)?
             {
-                return Datum::new(&cast.values, of);
+                return Datum::new(&cast.values, value_type);
             }
         }
-        let (format, mut builder) = (self.executor.format(), ColumnBuilder::new(&of.sql, rows));
+        let (format, mut builder) = (self.executor.format(), ColumnBuilder::new(&value_type.sql, rows));
         for row in 0..rows {
             match datum.row(row).shown(&format) {
                 Some(text) => builder.push_text(text.as_bytes(), &format)?,
                 None => builder.push_null(),
             }
         }
-        Ok(Datum { values: builder.finish(), of })
+        Ok(Datum { values: builder.finish(), value_type })
     }
 
     /// Converts a value for a variable. The fields of a row are assigned by position.
@@ -64,22 +76,25 @@ impl RoutineInterpreter<'_> {
         declared: &DeclarationType,
     ) -> Result<VariableValue, SqlError> {
         let value = match value {
-            VariableValue::Scalar(datum) if datum.of.is_anonymous() => VariableValue::of(datum),
+            VariableValue::Scalar(datum) if datum.value_type.is_anonymous() => VariableValue::of(datum),
             other => other,
         };
         match (value, declared) {
-            (record @ VariableValue::Record(RecordValue { of: None, .. }), DeclarationType::Value(of))
-                if let Some(fields) = of.fields() =>
-            {
+            (
+                record @ VariableValue::Record(RecordValue { value_type: None, .. }),
+                DeclarationType::Value(value_type),
+            ) if let Some(fields) = value_type.fields() => {
                 let mut row = self.coerce(record, &DeclarationType::Row(fields))?;
                 if let VariableValue::Record(row) = &mut row {
-                    row.of = Some(of.clone()).filter(|own| !own.is_anonymous());
+                    row.value_type = Some(value_type.clone()).filter(|own| !own.is_anonymous());
                 }
                 Ok(row)
             }
-            (value, DeclarationType::Value(of)) => self.convert(value.into_datum()?, of).map(VariableValue::of),
+            (value, DeclarationType::Value(value_type)) => {
+                self.convert(value.into_datum()?, value_type).map(VariableValue::of)
+            }
             (VariableValue::Scalar(datum), _)
-                if datum.of.fields().is_some()
+                if datum.value_type.fields().is_some()
                     && let record @ VariableValue::Record(_) = VariableValue::of(datum.clone()) =>
             {
                 self.coerce(record, declared)
@@ -87,15 +102,21 @@ impl RoutineInterpreter<'_> {
             (VariableValue::Record(record), DeclarationType::Row(fields)) if !Arc::ptr_eq(&record.fields, fields) => {
                 let mut row = RecordValue { is_null: record.is_null, ..RecordValue::null(fields) };
                 for (field, value) in row.values.iter_mut().zip(record.values) {
-                    *field = self.convert(value, &field.of)?;
+                    *field = self.convert(value, &field.value_type)?;
                 }
                 Ok(VariableValue::Record(row))
             }
             (record @ VariableValue::Record(_), _) => Ok(record),
             (value, _) if value.is_null() => Ok(VariableValue::null(declared)),
             (value, DeclarationType::Row(fields)) => {
-                let values = self.convert_row(self.fields_of(value)?, fields.iter().map(|(_, of)| of))?;
-                Ok(VariableValue::Record(RecordValue { fields: Arc::clone(fields), values, is_null: false, of: None }))
+                let values =
+                    self.convert_row(self.fields_of(value)?, fields.iter().map(|(_, field_type)| field_type))?;
+                Ok(VariableValue::Record(RecordValue {
+                    fields: Arc::clone(fields),
+                    values,
+                    is_null: false,
+                    value_type: None,
+                }))
             }
             _ => Err(SqlError::new(DATATYPE_MISMATCH, "cannot assign non-composite value to a record variable")),
         }
@@ -122,6 +143,6 @@ impl RoutineInterpreter<'_> {
             return Err(SqlError::new(DATATYPE_MISMATCH, "structure of query does not match function result type")
                 .with_detail(format!("{} columns were returned, but {} were expected.", row.len(), wanted.len())));
         }
-        row.into_iter().zip(wanted).map(|(values, of)| self.convert(values, of)).collect()
+        row.into_iter().zip(wanted).map(|(values, field_type)| self.convert(values, field_type)).collect()
     }
 }

@@ -12,7 +12,7 @@ use crate::frame::{CallFrame, FrameVariable, ResultRows, VariableValue};
 use crate::statements::RunnableSql;
 
 pub(crate) fn refcursor(name: &str) -> Datum {
-    Datum { of: DatumType::named(CatalogType::Refcursor.name()), ..Datum::text(Some(name)) }
+    Datum { value_type: DatumType::named(CatalogType::Refcursor.name()), ..Datum::text(Some(name)) }
 }
 
 impl RoutineInterpreter<'_> {
@@ -103,7 +103,7 @@ impl RoutineInterpreter<'_> {
 
     pub(crate) fn cursor_name(&self, frame: &CallFrame, variable: &PlTarget) -> Result<Option<String>, SqlError> {
         match frame.value(&frame.target(variable)?)? {
-            VariableValue::Scalar(name) if name.of.name.as_deref() == Some(CatalogType::Refcursor.name()) => {
+            VariableValue::Scalar(name) if name.value_type.name.as_deref() == Some(CatalogType::Refcursor.name()) => {
                 Ok(name.shown(&self.executor.format()))
             }
             _ => {

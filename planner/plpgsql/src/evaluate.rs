@@ -124,8 +124,11 @@ impl RoutineInterpreter<'_> {
         let batch = concat_batches(&schema, &batches)?;
         let columns = described.iter().zip(batch.columns()).map(|(column, values)| self.result_column(column, values));
         let columns = columns.collect::<Result<Vec<_>, _>>()?;
-        let fields =
-            described.into_iter().zip(&columns).map(|(column, values)| (column.name, values.of.clone())).collect();
+        let fields = described
+            .into_iter()
+            .zip(&columns)
+            .map(|(column, values)| (column.name, values.value_type.clone()))
+            .collect();
         Ok(ResultRows { fields, columns, count: batch.num_rows(), tag: format!("{tag} {}", batch.num_rows()) })
     }
 

@@ -69,7 +69,7 @@ pub struct RecordValue {
     /// Whether the record itself is NULL, and not only its fields.
     pub is_null: bool,
     /// The composite type of the record, if it has one.
-    pub of: Option<DatumType>,
+    pub value_type: Option<DatumType>,
 }
 
 /// The result of a statement.
@@ -93,7 +93,7 @@ impl ResultRows {
             fields: Arc::clone(&self.fields),
             values: self.columns.iter().map(|column| column.row(row)).collect(),
             is_null: false,
-            of: None,
+            value_type: None,
         }
     }
 }
@@ -102,14 +102,14 @@ impl RecordValue {
     pub fn null(fields: &DatumFields) -> Self {
         Self {
             fields: Arc::clone(fields),
-            values: fields.iter().map(|(_, of)| Datum::null(of)).collect(),
+            values: fields.iter().map(|(_, field_type)| Datum::null(field_type)).collect(),
             is_null: true,
-            of: None,
+            value_type: None,
         }
     }
 
     pub(crate) fn own_type(&self) -> DatumType {
-        self.of.clone().unwrap_or_else(|| DatumType::of_record(&self.fields))
+        self.value_type.clone().unwrap_or_else(|| DatumType::of_record(&self.fields))
     }
 }
 
@@ -121,7 +121,7 @@ impl VariableValue {
                 fields,
                 values,
                 is_null: datum.is_null(),
-                of: Some(datum.of).filter(|own| !own.is_anonymous()),
+                value_type: Some(datum.value_type).filter(|own| !own.is_anonymous()),
             }),
             None => Self::Scalar(datum),
         }
@@ -135,7 +135,12 @@ impl VariableValue {
         };
         let values =
             record.columns().iter().zip(fields.iter()).map(|(values, (_, own))| Datum::new(values, own.clone()));
-        Ok(Self::Record(RecordValue { values: values.collect::<Result<_, _>>()?, fields, is_null: false, of: None }))
+        Ok(Self::Record(RecordValue {
+            values: values.collect::<Result<_, _>>()?,
+            fields,
+            is_null: false,
+            value_type: None,
+        }))
     }
 
     pub fn into_datum(self) -> Result<Datum, SqlError> {
@@ -148,7 +153,7 @@ impl VariableValue {
 
     pub fn null(declared: &DeclarationType) -> Self {
         match declared {
-            DeclarationType::Value(of) => Self::of(Datum::null(of)),
+            DeclarationType::Value(value_type) => Self::of(Datum::null(value_type)),
             DeclarationType::Row(fields) => Self::Record(RecordValue::null(fields)),
             DeclarationType::Record => Self::Record(RecordValue::null(&DatumFields::default())),
             DeclarationType::Void | DeclarationType::Trigger => Self::Scalar(Datum::null(&SqlType::Text.into())),
@@ -169,7 +174,7 @@ impl FrameVariable {
     }
 
     pub fn scalar(name: &str, datum: Datum) -> Self {
-        let declared = DeclarationType::Value(datum.of.clone());
+        let declared = DeclarationType::Value(datum.value_type.clone());
         Self::with(name, VariableValue::of(datum), declared)
     }
 
@@ -221,7 +226,9 @@ impl CallFrame {
             // A body in SQL knows and numbers only the inputs.
             let mut parameters = routine.parameters.iter();
             frame.variables.retain(|_| parameters.next().is_some_and(|parameter| parameter.is_input()));
-            (1..).zip(&mut frame.variables).for_each(|(number, of)| of.names[0] = format!("${number}").into());
+            (1..)
+                .zip(&mut frame.variables)
+                .for_each(|(number, variable)| variable.names[0] = format!("${number}").into());
             frame.on_conflict = OnConflict::Column;
         } else if let DeclarationType::Value(result) = &callee.result
             && routine.returns.as_deref().and_then(TypePattern::polymorphic).is_some()

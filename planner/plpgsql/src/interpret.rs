@@ -75,8 +75,8 @@ impl RoutineInterpreter<'_> {
         label: Option<&str>,
     ) -> Result<(), SqlError> {
         match declaration {
-            PlDeclaration::Alias { name, of } => {
-                let variable = frame.target(of)?.variable;
+            PlDeclaration::Alias { name, target } => {
+                let variable = frame.target(target)?.variable;
                 if !frame.variables[variable].is_named(name) {
                     frame.variables[variable].names.push(name.as_str().into());
                 }

@@ -28,7 +28,7 @@ impl RoutineInterpreter<'_> {
             (Some(value), DeclarationType::Value(_)) => vec![value.into_datum()?],
             (Some(value), DeclarationType::Trigger) if value.is_null() => return Ok(()),
             (Some(value), DeclarationType::Row(fields)) if value.is_null() => {
-                fields.iter().map(|(_, of)| Datum::null(of)).collect()
+                fields.iter().map(|(_, column_type)| Datum::null(column_type)).collect()
             }
             (Some(value), _) => self.fields_of(value)?,
         };
@@ -42,14 +42,14 @@ impl RoutineInterpreter<'_> {
     pub(crate) fn return_rows(&mut self, frame: &mut CallFrame, columns: Vec<Datum>) -> Result<(), SqlError> {
         let wanted = frame.callee.as_ref().map(|callee| callee.columns()).unwrap_or_default();
         let piece = match frame.callee.as_ref().map(|callee| &callee.result) {
-            Some(DeclarationType::Value(of)) => vec![self.result_of(columns, of)?],
+            Some(DeclarationType::Value(result_type)) => vec![self.result_of(columns, result_type)?],
             // The query of a function in SQL may return its rows as one column.
             _ if let ([row], 2..) = (columns.as_slice(), wanted.len())
                 && let Some((_, fields)) = row.fields() =>
             {
                 self.convert_row(fields, wanted.iter().map(|(_, field)| field))?
             }
-            _ => self.convert_row(columns, wanted.iter().map(|(_, of)| of))?,
+            _ => self.convert_row(columns, wanted.iter().map(|(_, column_type)| column_type))?,
         };
         if let Some(memory) = &frame.memory {
             let sizes = piece.iter().filter_map(|column| column.values.to_data().get_slice_memory_size().ok());
@@ -60,19 +60,23 @@ impl RoutineInterpreter<'_> {
     }
 
     /// The one column of a result. For a composite type the query may have returned the fields.
-    pub(crate) fn result_of(&mut self, columns: Vec<Datum>, of: &DatumType) -> Result<Datum, SqlError> {
+    pub(crate) fn result_of(&mut self, columns: Vec<Datum>, value_type: &DatumType) -> Result<Datum, SqlError> {
         let is_whole = |fields: &DatumFields| match (columns.as_slice(), &fields[..]) {
             ([only], [(_, field)]) => {
-                only.of.sql == of.sql
-                    || (only.of.is_anonymous() && field.sql.record().is_none())
-                    || (only.of.sql == SqlType::Text && field.sql.stored() != SqlType::Text)
+                only.value_type.sql == value_type.sql
+                    || (only.value_type.is_anonymous() && field.sql.record().is_none())
+                    || (only.value_type.sql == SqlType::Text && field.sql.stored() != SqlType::Text)
             }
             (columns, _) => columns.len() == 1,
         };
-        let Some(fields) = of.fields().filter(|fields| !is_whole(fields)) else {
-            return Ok(self.convert_row(columns, [of].into_iter())?.remove(0));
+        let Some(fields) = value_type.fields().filter(|fields| !is_whole(fields)) else {
+            return Ok(self.convert_row(columns, [value_type].into_iter())?.remove(0));
         };
         let count = columns.first().map_or(1, |first| first.values.len());
-        Datum::of_fields(&self.convert_row(columns, fields.iter().map(|(_, of)| of))?, count, of)
+        Datum::of_fields(
+            &self.convert_row(columns, fields.iter().map(|(_, column_type)| column_type))?,
+            count,
+            value_type,
+        )
     }
 }

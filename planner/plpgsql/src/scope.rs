@@ -93,9 +93,9 @@ impl StatementScope {
     pub(crate) fn serves(&self, frame: &CallFrame) -> bool {
         self.expected.iter().all(|(position, expected)| {
             match (expected, frame.variables.get(*position).map(|variable| &variable.value)) {
-                (VariableType::Scalar(expected), Some(VariableValue::Scalar(datum))) => *expected == datum.of,
+                (VariableType::Scalar(expected), Some(VariableValue::Scalar(datum))) => *expected == datum.value_type,
                 (VariableType::Record(fields, composite), Some(VariableValue::Record(record))) => {
-                    (Arc::ptr_eq(fields, &record.fields) || *fields == record.fields) && *composite == record.of
+                    (Arc::ptr_eq(fields, &record.fields) || *fields == record.fields) && *composite == record.value_type
                 }
                 _ => false,
             }
@@ -112,7 +112,7 @@ impl StatementScope {
                     return Ok(Arc::new(BooleanArray::from(vec![(!record.is_null).then_some(true)])) as ArrayRef);
                 }
             };
-            Ok(unpack(&datum.of.sql, &datum.values)?)
+            Ok(unpack(&datum.value_type.sql, &datum.values)?)
         };
         self.parameters.iter().map(value).collect()
     }
@@ -131,7 +131,7 @@ impl StatementScope {
         });
         let types =
             self.parameters.iter().map(|(.., VariableParameter { declared, domain_oid, is_zero_based, .. })| {
-                format!("{:?}", (&declared.of, declared.typmod, domain_oid, is_zero_based))
+                format!("{:?}", (&declared.value_type, declared.typmod, domain_oid, is_zero_based))
             });
         names.chain(types).chain([format!("{:?}", (self.on_conflict, self.grammar))]).collect()
     }
@@ -140,8 +140,8 @@ impl StatementScope {
 impl VariableType {
     fn of(value: &VariableValue) -> Self {
         match value {
-            VariableValue::Scalar(datum) => Self::Scalar(datum.of.clone()),
-            VariableValue::Record(record) => Self::Record(Arc::clone(&record.fields), record.of.clone()),
+            VariableValue::Scalar(datum) => Self::Scalar(datum.value_type.clone()),
+            VariableValue::Record(record) => Self::Record(Arc::clone(&record.fields), record.value_type.clone()),
         }
     }
 }
@@ -165,17 +165,19 @@ impl ScopeBuilder<'_> {
         let position = reference.variable;
         let variable = &self.frame.variables[position];
         Ok(match (&variable.value, &reference.field) {
-            (VariableValue::Scalar(datum), _) => ScopedVariable::Value(self.parameter(position, None, &datum.of)),
+            (VariableValue::Scalar(datum), _) => {
+                ScopedVariable::Value(self.parameter(position, None, &datum.value_type))
+            }
             (VariableValue::Record(_), Some(name)) => {
                 let (field, datum) = variable.field(name)?;
-                ScopedVariable::Value(self.parameter(position, Some(field), &datum.of))
+                ScopedVariable::Value(self.parameter(position, Some(field), &datum.value_type))
             }
             (VariableValue::Record(record), None) => {
                 let fields = record.fields.iter().enumerate();
                 ScopedVariable::Record {
                     fields: fields.map(|(field, (_, own))| self.parameter(position, Some(field), own)).collect(),
                     marker: self.parameter(position, None, &SqlType::Bool.into()),
-                    of: self.bound(&record.own_type()).0.of,
+                    value_type: self.bound(&record.own_type()).0.value_type,
                 }
             }
         })
@@ -188,7 +190,8 @@ impl ScopeBuilder<'_> {
         }
         let index = self.scope.parameters.len();
         let (declared, domain_oid) = self.bound(own);
-        let held = if own.sql == SqlType::Text { types::ExprType::Text } else { declared.of.held_by_routines() };
+        let held =
+            if own.sql == SqlType::Text { types::ExprType::Text } else { declared.value_type.held_by_routines() };
         let is_zero_based = self.frame.variables[variable].is_zero_based;
         let parameter = VariableParameter { index, declared, held, domain_oid, is_zero_based };
         self.scope.by_name.insert(vec![parameter_name(index)], Ok(ScopedVariable::Value(parameter.clone())));

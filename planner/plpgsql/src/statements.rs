@@ -150,6 +150,6 @@ impl RoutineInterpreter<'_> {
         let variables = StatementVariables::new(Arc::clone(scope) as Arc<dyn VariableScope>, input.fields().len());
         let planning = self.executor.planning(&catalog).with_variables(Some(variables));
         let (expr, result) = planning.compile_over_variables(query, &input)?;
-        Some(CompiledExpression { expr, input, result: DatumType::of_bound(&result.of, result.typmod) })
+        Some(CompiledExpression { expr, input, result: DatumType::of_bound(&result.value_type, result.typmod) })
     }
 }

@@ -253,7 +253,7 @@ impl Session {
         let options =
             ExplainOptions { analyze: options.analyze && !hides_rows, costs: options.costs && !hides_rows, ..options };
         let (view, format) = (self.gateway.cluster.catalog.current(), self.format());
-        let text_of = |value: &ScalarValue, of: &SqlType| text_of(value, of, &format);
+        let text_of = |value: &ScalarValue, sql_type: &SqlType| text_of(value, sql_type, &format);
         let shown = ExplainSections {
             costs: options.costs,
             actuals: options.analyze,

@@ -217,8 +217,8 @@ impl PlanCache {
         let state = self.read();
         let templates = state.shapes.values().map(|known| known.templates.len() as u64).sum();
         let bytes = state.bytes as u64;
-        let of = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-        PlanCacheFigures { hits: of(&self.hits), misses: of(&self.misses), templates, bytes }
+        let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
+        PlanCacheFigures { hits: load(&self.hits), misses: load(&self.misses), templates, bytes }
     }
 
     fn read(&self) -> RwLockReadGuard<'_, State> {

@@ -619,10 +619,12 @@ fn analyse_write(
 
 /// Adds the types that the binder has given to parameters, as clients send them.
 pub(crate) fn learn_of(planning: &StatementPlanner, known: &mut Vec<Option<SqlType>>) {
-    let sent_as = |of: Option<ExprType>| match of {
+    let sent_as = |parameter_type: Option<ExprType>| match parameter_type {
         // Values of char(n) lose their padding when they are read. No length may reject one.
-        Some(of) if *of.innermost() == ExprType::Char => of.sql_type(Some(Typmod::Length(VARCHAR_LENGTH_MAX))),
-        of => of.map_or(SqlType::Text, |expr_type| expr_type.sql_type(None)),
+        Some(parameter_type) if *parameter_type.innermost() == ExprType::Char => {
+            parameter_type.sql_type(Some(Typmod::Length(VARCHAR_LENGTH_MAX)))
+        }
+        parameter_type => parameter_type.map_or(SqlType::Text, |expr_type| expr_type.sql_type(None)),
     };
     let found = planning.parameter_types();
     known.resize(known.len().max(found.len()), None);

@@ -58,7 +58,7 @@ pub(crate) fn modifier_of(column: &OutputColumn) -> Option<TypeModifier> {
 /// The field by which a later query reads a result's column, whose values are held as `data_type`.
 pub(crate) fn field_of(column: &OutputColumn, data_type: &DataType) -> Field {
     let field = match column.catalog_type.filter(|catalog_type| catalog_type.arrow() == *data_type) {
-        Some(of) => of.field(&column.name, true),
+        Some(catalog_type) => catalog_type.field(&column.name, true),
         // The digits of a computed numeric are no typmod.
         None if matches!(column.sql_type, SqlType::Numeric(_)) && column.typmod < 0 => {
             Field::new(&column.name, data_type.clone(), true)
@@ -82,7 +82,7 @@ pub(crate) fn creation_row(id: i32, names: &[&str], created: bool) -> Result<Sta
 }
 
 pub(crate) fn single_row(values: Vec<Datum>) -> Result<StatementOutcome, SqlError> {
-    let columns = values.iter().map(|value| column("", value.of.sql.clone())).collect();
+    let columns = values.iter().map(|value| column("", value.value_type.sql.clone())).collect();
     let row = RecordBatch::try_from_iter(values.into_iter().map(|value| ("", value.values)))?;
     Ok(StatementOutcome::Rows { columns, schema: row.schema(), rows: ready(row), tag: "SELECT" })
 }

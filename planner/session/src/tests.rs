@@ -156,7 +156,7 @@ impl ChunkMaintenance for MemorySource {
 
     fn sizes(&self, chunks: Vec<ChunkId>) -> BoxFuture<'static, Result<BTreeMap<ChunkId, ChunkSizes>, Rejection>> {
         let compressed = self.compressed.lock().unwrap().clone();
-        let of = move |chunk: ChunkId| {
+        let sizes_of = move |chunk: ChunkId| {
             let is_compressed = compressed.contains(&chunk);
             let mut sizes = ChunkSizes { rows: 40, bytes: 1000, segments: 1, is_compressed, ..ChunkSizes::default() };
             if is_compressed {
@@ -164,7 +164,7 @@ impl ChunkMaintenance for MemorySource {
             }
             (chunk, sizes)
         };
-        async move { Ok(chunks.into_iter().map(of).collect()) }.boxed()
+        async move { Ok(chunks.into_iter().map(sizes_of).collect()) }.boxed()
     }
 }
 
@@ -257,7 +257,7 @@ impl QueryHarness {
     /// The answer of `EXPLAIN (COSTS OFF)`.
     fn explain(&self, sql: &str) -> ExplainDocument {
         let (_, plan) = self.plan(sql).unwrap();
-        let text_of = |value: &_, of: &_| crate::explain::text_of(value, of, &self.environment.format);
+        let text_of = |value: &_, sql_type: &_| crate::explain::text_of(value, sql_type, &self.environment.format);
         let root = ExplainBuilder::new(&self.catalog.view, ExplainSections::default(), &text_of, &[&plan]).query(&plan);
         ExplainDocument { root, ..ExplainDocument::default() }
     }

@@ -34,7 +34,9 @@ pub fn finish_prepared(
     (types, values): (&[SqlType], &[ScalarValue]),
     calls: u64,
 ) {
-    let literals = &|| types.iter().zip(values).map_while(|(of, value)| literal(of, value, session)).collect();
+    let literals = &|| {
+        types.iter().zip(values).map_while(|(parameter_type, value)| literal(parameter_type, value, session)).collect()
+    };
     let is_in_transaction = session.is_in_transaction();
     recorder.finish(&StatementExecution { id: text.id, sql: &text.start, calls, literals, is_in_transaction });
 }

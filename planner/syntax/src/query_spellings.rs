@@ -48,7 +48,7 @@ impl FrameExclusion {
         let [keys @ .., OrderByExpr { expr: Expr::Identifier(mark), options: _, with_fill: _ }] = order else {
             return (order, None);
         };
-        let is_marked = |of: &Self| mark.value.strip_prefix(EXCLUDE) == Some(of.words());
+        let is_marked = |exclusion: &Self| mark.value.strip_prefix(EXCLUDE) == Some(exclusion.words());
         let found = [Self::CurrentRow, Self::Group, Self::Ties].into_iter().find(is_marked);
         (if found.is_some() { keys } else { order }, found)
     }

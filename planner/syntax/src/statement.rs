@@ -299,7 +299,7 @@ pub struct PlBlock {
 #[derive(Debug)]
 pub enum PlDeclaration {
     Variable { name: String, type_name: String, is_constant: bool, not_null: bool, value: Option<EmbeddedSql> },
-    Alias { name: String, of: PlTarget },
+    Alias { name: String, target: PlTarget },
     Cursor { name: String, definition: Arc<CursorDefinition> },
 }
 

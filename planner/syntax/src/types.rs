@@ -196,9 +196,9 @@ fn character_length(length: Option<CharacterLength>) -> Result<Option<u32>, SqlE
 
 /// The modifier in the name of a time type or a wide numeric, such as a number of digits.
 pub fn modifier(data_type: &DataType) -> Result<Option<TypeModifier>, SqlError> {
-    let of = |digits: &Option<u64>| digits.map(|digits| TypeModifier::Digits(kept_digits(digits)));
+    let to_modifier = |digits: &Option<u64>| digits.map(|digits| TypeModifier::Digits(kept_digits(digits)));
     Ok(match data_type {
-        DataType::Timestamp(digits, _) | DataType::Time(digits, _) => of(digits),
+        DataType::Timestamp(digits, _) | DataType::Time(digits, _) => to_modifier(digits),
         DataType::Numeric(limits) | DataType::Decimal(limits) | DataType::Dec(limits) => {
             numeric_limits(*limits)?.and_then(|(precision, scale)| TypeModifier::of_numeric(precision, scale))
         }

@@ -51,9 +51,9 @@ impl TryFrom<wire::Object> for SchemaObject {
                 value: required(domain.value, "base type of a domain")?.try_into()?,
                 checks: domain.checks.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
             })),
-            Wire::Composite(of) => {
-                ObjectKind::Composite(of.attributes.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?)
-            }
+            Wire::Composite(composite) => ObjectKind::Composite(
+                composite.attributes.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
+            ),
             Wire::Routine(wire::Routine { name, definition }) => {
                 ObjectKind::Routine(StoredRoutine { name, definition })
             }

@@ -218,11 +218,11 @@ mod tests {
 
     #[test]
     fn a_status_without_details_is_sorted_by_its_code() {
-        let of = |code| Rejection::from_status(Status::new(code, "x"));
-        assert_eq!(of(Code::Unavailable), Rejection::Unavailable("x".into()));
-        assert_eq!(of(Code::DeadlineExceeded), Rejection::Unavailable("x".into()));
-        assert_eq!(of(Code::Cancelled), Rejection::Unavailable("x".into()));
-        assert!(matches!(of(Code::Unimplemented), Rejection::Protocol(_)));
+        let rejection_of = |code| Rejection::from_status(Status::new(code, "x"));
+        assert_eq!(rejection_of(Code::Unavailable), Rejection::Unavailable("x".into()));
+        assert_eq!(rejection_of(Code::DeadlineExceeded), Rejection::Unavailable("x".into()));
+        assert_eq!(rejection_of(Code::Cancelled), Rejection::Unavailable("x".into()));
+        assert!(matches!(rejection_of(Code::Unimplemented), Rejection::Protocol(_)));
         let garbage = Status::with_details(Code::Unavailable, "x", vec![0xff; 9].into());
         assert_eq!(Rejection::from_status(garbage), Rejection::Unavailable("x".into()));
     }

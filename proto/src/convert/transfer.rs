@@ -92,7 +92,8 @@ impl TryFrom<wire::TransferStep> for TransferStep {
             Step::Complete(at) => Self::Complete(TimeUs(at)),
             Step::AddTables(add) => Self::AddTables(convert_all(add.tables)?),
             Step::AddChunks(add) => {
-                let chunk = |of: wire::AddChunk| Ok((required(of.cell, "cell")?.try_into()?, of.created.map(TimeUs)));
+                let chunk =
+                    |chunk: wire::AddChunk| Ok((required(chunk.cell, "cell")?.try_into()?, chunk.created.map(TimeUs)));
                 Self::AddChunks(add.chunks.into_iter().map(chunk).collect::<Result<_, ConvertError>>()?)
             }
             Step::Publish(publish) => Self::Publish(convert_all(publish.objects)?),

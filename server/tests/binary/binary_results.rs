@@ -42,15 +42,16 @@ async fn every_catalog_column_has_the_layout_of_its_type() {
     let relations = sql.rows("SELECT oid::regclass FROM pg_class WHERE relkind IN ('r', 'v') AND oid < 16384").await;
     assert!(relations.len() > 200);
     for relation in relations {
-        for (of, bytes) in values(&sql, &format!("SELECT * FROM {relation}")).await {
+        for (column_type, bytes) in values(&sql, &format!("SELECT * FROM {relation}")).await {
             let Some(bytes) = bytes else { continue };
-            let fits = match of.kind() {
+            let fits = match column_type.kind() {
                 Kind::Array(element) => {
-                    Vec::<Option<Bytes>>::from_sql(&of, &bytes).is_ok() && bytes[8..12] == element.oid().to_be_bytes()
+                    Vec::<Option<Bytes>>::from_sql(&column_type, &bytes).is_ok()
+                        && bytes[8..12] == element.oid().to_be_bytes()
                 }
-                _ => lengths.get(&of.oid()).is_none_or(|length| bytes.len() == *length as usize),
+                _ => lengths.get(&column_type.oid()).is_none_or(|length| bytes.len() == *length as usize),
             };
-            assert!(fits, "{relation}: {of} {bytes:?}");
+            assert!(fits, "{relation}: {column_type} {bytes:?}");
         }
     }
 }

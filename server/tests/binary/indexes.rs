@@ -140,14 +140,15 @@ async fn equal_values_in_other_spellings_are_found_and_rejected() {
     for flush_after in ["1h", "100ms"] {
         let node = start(flush_after);
         let sql = node.connect().await;
-        for (at, (of, stored, _)) in cases.iter().enumerate() {
-            sql.run(&format!("CREATE TABLE t{at} (k {of} PRIMARY KEY); INSERT INTO t{at} VALUES ('{stored}')")).await;
+        for (at, (type_name, stored, _)) in cases.iter().enumerate() {
+            sql.run(&format!("CREATE TABLE t{at} (k {type_name} PRIMARY KEY); INSERT INTO t{at} VALUES ('{stored}')"))
+                .await;
         }
-        for (at, (of, _, other)) in cases.iter().enumerate() {
+        for (at, (type_name, _, other)) in cases.iter().enumerate() {
             let select = format!("SELECT 1 FROM t{at} WHERE k = '{other}'");
             until_counted(&sql, &select, "segments scanned", |count| count > 0 || flush_after == "1h").await;
-            assert_eq!(sql.rows(&select).await, ["1"], "{of}");
-            assert_eq!(sql.fail(&format!("INSERT INTO t{at} VALUES ('{other}')")).await.0, "23505", "{of}");
+            assert_eq!(sql.rows(&select).await, ["1"], "{type_name}");
+            assert_eq!(sql.fail(&format!("INSERT INTO t{at} VALUES ('{other}')")).await.0, "23505", "{type_name}");
         }
     }
 }

@@ -70,8 +70,8 @@ async fn functions_and_operators_answer_edge_values_as_postgresql_does() {
     let known: BTreeSet<&str> = lines.filter(|line| !line.is_empty() && !line.starts_with("# ")).collect();
     let mended =
         known.iter().filter(|known| !differences.contains_key(**known)).map(|known| format!("{known}: mended"));
-    let new = differences.iter().filter(|(of, _)| !known.contains(of.as_str()));
-    let wrong: Vec<_> = new.map(|(of, found)| format!("{of}: {found}")).chain(mended).collect();
+    let new = differences.iter().filter(|(signature, _)| !known.contains(signature.as_str()));
+    let wrong: Vec<_> = new.map(|(signature, found)| format!("{signature}: {found}")).chain(mended).collect();
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
@@ -120,9 +120,9 @@ async fn difference(ours: &SqlClient, theirs: &SqlClient, name: &str, types: &[(
 /// Each edge value and NULL beside ordinary values, and the edge values beside one another.
 fn rows_of(types: &[(&str, &[&str])]) -> BTreeSet<String> {
     let row = |choose: &dyn Fn(usize) -> usize| {
-        let cell = |(at, (of, values)): (usize, &(&str, &[&str]))| {
+        let cell = |(at, (type_name, values)): (usize, &(&str, &[&str]))| {
             let value = values.get(choose(at)).map_or("NULL".to_owned(), |value| format!("$${value}$$"));
-            format!("{value}::{}", if *of == "character" { "char(4)" } else { of })
+            format!("{value}::{}", if *type_name == "character" { "char(4)" } else { type_name })
         };
         format!("({})", types.iter().enumerate().map(cell).collect::<Vec<_>>().join(", "))
     };

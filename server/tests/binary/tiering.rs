@@ -46,10 +46,10 @@ impl Tier {
 /// Files may go while they are listed.
 pub fn segments_in(directory: &Path) -> BTreeSet<PathBuf> {
     let paths = std::fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path());
-    let of = |path: PathBuf| {
+    let segments_in = |path: PathBuf| {
         if path.extension().is_some_and(|end| end == "seg") { [path].into() } else { segments_in(&path) }
     };
-    paths.flat_map(of).collect()
+    paths.flat_map(segments_in).collect()
 }
 
 /// 4,000 rows in two intervals of two slots.

@@ -134,7 +134,7 @@ impl FaultyBackend {
         let fault =
             if has_descriptors { InjectedStoreFault::HiddenDescriptor } else { InjectedStoreFault::HiddenObjects };
         if !all.is_empty() && self.strikes(fault) {
-            let number = |of: &ObjectMeta| of.location.as_ref().split('/').nth(2).map(str::to_owned);
+            let number = |object: &ObjectMeta| object.location.as_ref().split('/').nth(2).map(str::to_owned);
             let hidden = number(&all[self.random(all.len() as u64) as usize]);
             all.retain(|path| number(path) != hidden);
         }

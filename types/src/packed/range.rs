@@ -85,8 +85,8 @@ impl RangeValue {
             bound(upper, BoundSide::Below).unwrap_or(RangeBound::Greatest),
         );
         match (range.0, discrete) {
-            (Some((lower, upper)), Some(of)) => {
-                Ok(Self::between(of.moved(lower, BoundSide::At)?, of.moved(upper, BoundSide::Below)?))
+            (Some((lower, upper)), Some(subtype)) => {
+                Ok(Self::between(subtype.moved(lower, BoundSide::At)?, subtype.moved(upper, BoundSide::Below)?))
             }
             (bounds, _) => Ok(Self(bounds)),
         }
@@ -230,13 +230,16 @@ impl RangePoint {
     }
 
     /// The reverse of [`Self::of_array`].
-    pub fn array<'a>(points: impl Iterator<Item = Option<&'a Self>>, of: &DataType) -> Result<ArrayRef, ArrowError> {
-        if *of == DataType::LargeBinary {
+    pub fn array<'a>(
+        points: impl Iterator<Item = Option<&'a Self>>,
+        data_type: &DataType,
+    ) -> Result<ArrayRef, ArrowError> {
+        if *data_type == DataType::LargeBinary {
             let number = |point: &'a Self| if let Self::Number(number) = point { Some(number) } else { None };
             return Ok(Arc::new(points.map(|point| point.and_then(number)).collect::<LargeBinaryArray>()));
         }
         let whole = |point: &Self| if let Self::Whole(number) = point { Some(*number) } else { None };
-        cast(&points.map(|point| point.and_then(whole)).collect::<Int64Array>() as &dyn Array, of)
+        cast(&points.map(|point| point.and_then(whole)).collect::<Int64Array>() as &dyn Array, data_type)
     }
 
     fn compare(&self, other: &Self) -> Ordering {

@@ -219,14 +219,14 @@ impl<'a> RegexSearch<'a> {
         &mut self,
         inner: &RegexNode,
         counts: RepeatBounds,
-        of: Option<LengthPreference>,
+        preference: Option<LengthPreference>,
         span: Range<usize>,
     ) -> Result<bool> {
         let fewer = RepeatBounds { min: counts.min - 1, max: counts.max.map(|max| max - 1) };
         let mut starts = self.repeat(inner, fewer, vec![span.start], SearchMode::forward(span.end))?;
         let possible = self.reach(inner, vec![span.end], SearchMode::backward(span.start))?;
         starts.retain(|at| possible.binary_search(at).is_ok());
-        best_last(starts, of).pop().map_or(Ok(false), |start| self.divide(inner, start..span.end))
+        best_last(starts, preference).pop().map_or(Ok(false), |start| self.divide(inner, start..span.end))
     }
 
     fn divide_repeats(&mut self, inner: &RegexNode, counts: RepeatBounds, span: Range<usize>) -> Result<bool> {

@@ -51,7 +51,7 @@ impl SimulatedObjects {
 
     #[must_use]
     pub fn list(&self, chunk: ChunkId) -> Vec<SegmentId> {
-        self.state().stored.keys().filter(|(of, _)| *of == chunk).map(|(_, segment)| *segment).collect()
+        self.state().stored.keys().filter(|(chunk_id, _)| *chunk_id == chunk).map(|(_, segment)| *segment).collect()
     }
 
     pub fn delete(&self, chunk: ChunkId, segment: SegmentId) {

@@ -385,8 +385,10 @@ mod tests {
         let (shift, nulls) = (random.random_range(0..64), f64::from(u8::from(random.random::<bool>())) / 4.0);
         let mut draw = |_| (!random.random_bool(nulls)).then(|| random.random::<i64>() >> shift);
         let numbers: Vec<Option<i64>> = (0..rows).map(&mut draw).collect();
-        let floats = |of: fn(i64) -> f64| Arc::new(numbers.iter().map(|n| n.map(of)).collect::<Float64Array>());
-        let strings = |of: fn(i64) -> String| Arc::new(numbers.iter().map(|n| n.map(of)).collect::<StringArray>());
+        let floats =
+            |convert: fn(i64) -> f64| Arc::new(numbers.iter().map(|n| n.map(convert)).collect::<Float64Array>());
+        let strings =
+            |convert: fn(i64) -> String| Arc::new(numbers.iter().map(|n| n.map(convert)).collect::<StringArray>());
         let columns: [ArrayRef; 9] = [
             Arc::new(Int64Array::from(numbers.clone())),
             Arc::new(numbers.iter().map(|n| n.map(|n| n > 0)).collect::<BooleanArray>()),

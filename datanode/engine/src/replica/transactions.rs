@@ -245,7 +245,8 @@ impl Replica {
         self.check(epoch)?;
         self.check_history(snapshot)?;
         self.max_read = self.max_read.max(snapshot);
-        let is_seen = |of: &&LogRecord| matches!(of.body.outcome(), Some((_, Some(commit))) if commit <= snapshot);
+        let is_seen =
+            |record: &&LogRecord| matches!(record.body.outcome(), Some((_, Some(commit))) if commit <= snapshot);
         Ok(self.step(self.log.pending().rfind(is_seen).map_or(Lsn(0), |record| record.lsn), ()))
     }
 

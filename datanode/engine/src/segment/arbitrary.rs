@@ -199,7 +199,7 @@ pub fn types() -> [SqlType; 13] {
 
 /// Types with the same layouts as those of [`types`], but with code of their own to encode or decode them.
 fn more_types() -> [SqlType; 8] {
-    let array = |of: SqlType| SqlType::Array(Box::new(of));
+    let array = |element: SqlType| SqlType::Array(Box::new(element));
     [
         SqlType::Int4,
         SqlType::Date,

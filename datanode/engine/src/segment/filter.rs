@@ -15,7 +15,8 @@ const VALUES_PER_BLOCK: usize = 32;
 /// Appends the filter of a column, whose type must have hashes.
 pub fn encode(column: &ArrayRef, out: &mut Vec<u8>) {
     let hashes = hashes_of(column).expect("a column is filtered only if its type has hashes");
-    let mut hashes: Vec<u64> = (0..).zip(hashes).filter(|(row, _)| column.is_valid(*row)).map(|(_, of)| of).collect();
+    let mut hashes: Vec<u64> =
+        (0..).zip(hashes).filter(|(row, _)| column.is_valid(*row)).map(|(_, hash)| hash).collect();
     // Equal values are often neighbours, which need not be sorted.
     hashes.dedup();
     hashes.sort_unstable();

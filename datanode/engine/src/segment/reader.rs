@@ -597,8 +597,9 @@ where
 
 fn check_identity(path: &Path, header: &SegmentHeader, expected: SegmentExpectation) -> Result<(), EngineError> {
     let found = SegmentExpectation { cluster: header.cluster, chunk: header.chunk, segment: header.segment };
-    let name =
-        |of: SegmentExpectation| format!("segment {} of chunk {} of cluster {}", of.segment, of.chunk, of.cluster);
+    let name = |identity: SegmentExpectation| {
+        format!("segment {} of chunk {} of cluster {}", identity.segment, identity.chunk, identity.cluster)
+    };
     if (found.cluster, found.chunk, found.segment) == (expected.cluster, expected.chunk, expected.segment) {
         return Ok(());
     }

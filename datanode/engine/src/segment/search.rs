@@ -47,14 +47,14 @@ impl<F: DiskFile> SegmentReader<F> {
         sought: &IndexLookup,
     ) -> Result<(bool, u64), EngineError> {
         let mut bytes_read = 0;
-        for of in &sought.columns {
-            let column = &schema.columns[of.position];
+        for predicate in &sought.columns {
+            let column = &schema.columns[predicate.position];
             let Some((at, places)) = self.filters(column) else { continue };
             let place = PagePlace::of_bundle(&places[row_group], PageKind::Filter { row_group, column: column.id });
             let stored = self.load(vec![place], true).await?;
             bytes_read += stored.bytes_read;
             let (filter, zone) = (stored.get(place), &self.footer().get().row_groups[row_group].pages[at].zone);
-            if !of.values.iter().any(|(hash, bound)| filter::may_have(filter, *hash) && zone.may_match(bound)) {
+            if !predicate.values.iter().any(|(hash, bound)| filter::may_have(filter, *hash) && zone.may_match(bound)) {
                 return Ok((false, bytes_read));
             }
         }

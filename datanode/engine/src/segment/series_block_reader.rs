@@ -90,7 +90,7 @@ impl<F: DiskFile> SegmentReader<F> {
         if self.footer().columns()[position].1 != column.sql_type {
             return None;
         }
-        let of = footer.columns.iter().find(|column| usize::from(column.position.to_native()) == position)?;
-        Some(PagePlace::of_bundle(&of.place, PageKind::SeriesBlockColumn { row_group, column: column.id }))
+        let column_meta = footer.columns.iter().find(|column| usize::from(column.position.to_native()) == position)?;
+        Some(PagePlace::of_bundle(&column_meta.place, PageKind::SeriesBlockColumn { row_group, column: column.id }))
     }
 }

@@ -133,7 +133,7 @@ impl<D: Disk> ChunkState<D> {
             self.discard_runs(transaction, CommandId(0));
             return Ok(());
         };
-        for run in self.segments.iter().filter(|segment| segment.run.is_some_and(|(of, _)| of == transaction)) {
+        for run in self.segments.iter().filter(|segment| segment.run.is_some_and(|(writer, _)| writer == transaction)) {
             run.commit.set(Some(commit));
             self.timers.note_decided();
         }
@@ -142,12 +142,12 @@ impl<D: Disk> ChunkState<D> {
     }
 
     fn discard_runs(&mut self, transaction: TransactionId, from: CommandId) {
-        let is_discarded = |(of, command)| of == transaction && command >= from;
+        let is_discarded = |(writer, command)| writer == transaction && command >= from;
         for run in self.segments.extract_if(.., |segment| segment.run.is_some_and(is_discarded)) {
             self.files.garbage.push(run);
             self.timers.note_decided();
         }
-        let left = self.segments.iter().filter(|segment| segment.run.is_some_and(|(of, _)| of == transaction));
+        let left = self.segments.iter().filter(|segment| segment.run.is_some_and(|(writer, _)| writer == transaction));
         left.for_each(|run| run.undo(from));
     }
 }

@@ -217,7 +217,11 @@ impl<D: Disk> Inner<D> {
                 None => return Err(Rejection::Unavailable(format!("the copy of chunk {id} was canceled"))),
             };
             let (file, position) = match open.take() {
-                Some((of, file, position)) if of == segment && position.is_multiple_of(BLOCK_BYTES) => (file, position),
+                Some((open_segment, file, position))
+                    if open_segment == segment && position.is_multiple_of(BLOCK_BYTES) =>
+                {
+                    (file, position)
+                }
                 None if !received.contains(&segment) => {
                     (self.disk.create(&layout::segment_path(&directory, segment)).await?, 0)
                 }

@@ -425,7 +425,8 @@ impl<D: Disk> Inner<D> {
             let frozen = state.frozen.take();
             for stored in fresh {
                 let live = Rc::new(LiveSegment::new(stored));
-                let outcome = live.run.zip(frozen.as_ref()).map(|((of, _), frozen)| frozen.outcome(of));
+                let outcome =
+                    live.run.zip(frozen.as_ref()).map(|((transaction, _), frozen)| frozen.outcome(transaction));
                 if outcome.is_some_and(|outcome| outcome != IntentOutcome::Undecided) {
                     state.timers.note_decided();
                 }

@@ -128,11 +128,11 @@ impl<D: Disk> Inner<D> {
         let kept: Vec<SegmentId> = written.iter().flatten().map(|summary| summary.segment).collect();
         let begun = work.begun.take();
         self.discard(&rewrite.chunk, begun.into_iter().filter(|segment| !kept.contains(segment))).await;
-        let of = |summary: &SegmentSummary| SegmentV2 {
+        let to_entry = |summary: &SegmentSummary| SegmentV2 {
             is_compressed: rewrite.is_compressed,
             ..stored(summary, &rewrite.order)
         };
-        let fresh: Vec<SegmentV2> = written?.iter().map(of).collect();
+        let fresh: Vec<SegmentV2> = written?.iter().map(to_entry).collect();
         let inputs: Vec<SegmentV2> = rewrite.inputs.iter().map(|input| input.store()).collect();
         let valid = validate_rewrite(&inputs, work.left_out.get(), &fresh);
         assert!(valid.is_ok() || erases_commits(), "a rewrite of chunk {} breaks R31: {valid:?}", rewrite.chunk.id);

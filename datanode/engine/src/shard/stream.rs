@@ -519,8 +519,8 @@ impl<D: Disk> Inner<D> {
 /// Estimated bytes of a decoded row. Values of varying length count as 32 bytes; the permit is corrected after the
 /// read.
 pub(super) fn row_bytes(columns: &[Column]) -> usize {
-    let of = |column: &Column| column.sql_type.arrow().primitive_width().unwrap_or(32);
-    columns.iter().map(of).sum::<usize>().max(1)
+    let width_of = |column: &Column| column.sql_type.arrow().primitive_width().unwrap_or(32);
+    columns.iter().map(width_of).sum::<usize>().max(1)
 }
 
 pub(super) fn rows(error: ArrowError) -> EngineError {

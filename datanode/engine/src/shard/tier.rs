@@ -214,7 +214,7 @@ impl<D: Disk> Inner<D> {
         let (folded, expired) =
             (state.replica.state(), state.expired_tombstones(executor::now(), self.options.history));
         let mut left = folded.tombstones.all();
-        left.retain(|(lsn, _)| expired.binary_search_by_key(lsn, |(of, _)| *of).is_err());
+        left.retain(|(lsn, _)| expired.binary_search_by_key(lsn, |(expired_lsn, _)| *expired_lsn).is_err());
         if left.iter().map(|(_, tombstone)| tombstone.rows.memory_bytes()).sum::<usize>() > RECORD_BYTES_MAX {
             let message = "many rows of the chunk were changed within data.history; it can be tiered after that time";
             return Err(failure(OBJECT_IN_USE, message.to_owned()));
@@ -236,8 +236,9 @@ impl<D: Disk> Inner<D> {
         record: &mut TierV1,
     ) -> (Segments<D>, RowOrder, bool) {
         let limits = self.options.compaction;
-        let is_small =
-            |of: &LiveSegment<D::File>| of.stored.is_object() && of.stored.file_bytes <= limits.small_bytes_max;
+        let is_small = |segment: &LiveSegment<D::File>| {
+            segment.stored.is_object() && segment.stored.file_bytes <= limits.small_bytes_max
+        };
         let merges_small = state.segments.iter().filter(|segment| is_small(segment)).count() >= limits.small_count;
         let (inputs, kept): (Vec<_>, Vec<_>) = state.segments.iter().cloned().partition(|segment| {
             !segment.stored.is_object() || (merges_small && is_small(segment)) || !segment.hits.of(purged).is_empty()

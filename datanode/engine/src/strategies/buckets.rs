@@ -187,18 +187,18 @@ impl BucketSearch {
 
 /// Type of a measure's values in the result; `None`: a count.
 fn value_type(measure: BucketMeasure, buckets: &BucketQuery, columns: &[DataType]) -> Option<DataType> {
-    let of = |column: usize| columns.get(column).cloned();
+    let column_at = |column: usize| columns.get(column).cloned();
     match measure {
         BucketMeasure::Rows | BucketMeasure::Count(_) => None,
-        BucketMeasure::Sum(column) => of(column).map(|data_type| match data_type {
+        BucketMeasure::Sum(column) => column_at(column).map(|data_type| match data_type {
             DataType::Decimal128(_, scale) => DataType::Decimal256(DECIMAL256_MAX_PRECISION, scale),
             data_type if data_type.is_integer() => SUM_OF_INTEGERS,
             data_type if data_type.is_floating() => DataType::Float64,
             data_type => data_type,
         }),
-        BucketMeasure::Min(column) | BucketMeasure::Max(column) => of(column),
-        BucketMeasure::First(column) | BucketMeasure::Last(column) => of(column),
-        BucketMeasure::FirstTime | BucketMeasure::LastTime => of(buckets.time),
+        BucketMeasure::Min(column) | BucketMeasure::Max(column) => column_at(column),
+        BucketMeasure::First(column) | BucketMeasure::Last(column) => column_at(column),
+        BucketMeasure::FirstTime | BucketMeasure::LastTime => column_at(buckets.time),
     }
 }
 

@@ -176,7 +176,7 @@ mod tests {
 
     use super::*;
 
-    fn of(rows: &[bool]) -> RowRanges {
+    fn ranges_of(rows: &[bool]) -> RowRanges {
         RowRanges::all(rows.len()).keep(&BooleanBuffer::from(rows.to_vec()))
     }
 
@@ -196,23 +196,23 @@ mod tests {
             let (a, b) = (bits(&mut random), bits(&mut random));
             let both: Vec<bool> = a.iter().zip(&b).map(|(a, b)| a & b).collect();
             let rest: Vec<bool> = a.iter().zip(&b).map(|(a, b)| a & !b).collect();
-            assert_eq!(of(&a).rows().collect::<Vec<_>>(), set(&a), "{round}");
-            assert_eq!(of(&a).count(), set(&a).len());
-            assert_eq!(of(&a).and(&of(&b)), of(&both));
-            assert_eq!(of(&both).or(of(&rest)), of(&a));
+            assert_eq!(ranges_of(&a).rows().collect::<Vec<_>>(), set(&a), "{round}");
+            assert_eq!(ranges_of(&a).count(), set(&a).len());
+            assert_eq!(ranges_of(&a).and(&ranges_of(&b)), ranges_of(&both));
+            assert_eq!(ranges_of(&both).or(ranges_of(&rest)), ranges_of(&a));
             let among: Vec<bool> = set(&a).into_iter().map(|row| b[row]).collect();
-            assert_eq!(of(&a).bits_of(&of(&b)), BooleanBuffer::from(among.clone()));
-            assert!(of(&a).contains(&of(&both)));
-            assert_eq!(of(&a).contains(&of(&b)), both == b);
-            assert_eq!(of(&a).keep(&BooleanBuffer::from(among)), of(&both));
+            assert_eq!(ranges_of(&a).bits_of(&ranges_of(&b)), BooleanBuffer::from(among.clone()));
+            assert!(ranges_of(&a).contains(&ranges_of(&both)));
+            assert_eq!(ranges_of(&a).contains(&ranges_of(&b)), both == b);
+            assert_eq!(ranges_of(&a).keep(&BooleanBuffer::from(among)), ranges_of(&both));
             let (start, end) = (random.random_range(0..=count), random.random_range(0..=count));
             let range = start.min(end)..start.max(end);
             let within: Vec<usize> = set(&a).into_iter().filter(|row| range.contains(row)).collect();
-            let hull = of(&a).hull_within(range);
+            let hull = ranges_of(&a).hull_within(range);
             assert_eq!(hull.is_empty(), within.is_empty());
             let ends = (!hull.is_empty()).then(|| (hull.start, hull.end - 1));
             assert_eq!(ends, within.first().copied().zip(within.last().copied()));
-            assert!(of(&a).as_slice().windows(2).all(|pair| pair[0].end < pair[1].start));
+            assert!(ranges_of(&a).as_slice().windows(2).all(|pair| pair[0].end < pair[1].start));
         }
     }
 }

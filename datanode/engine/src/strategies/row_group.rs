@@ -146,12 +146,12 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
     /// The visible rows that may have the sought values, with all columns; `None` if they are more than `rows_max`.
     pub async fn few_rows(&self, sought: &IndexLookup, rows_max: usize) -> Result<Option<RowGroupRows>, EngineError> {
         let (mut left, _) = self.narrow(RowRanges::all(self.row_count()), &[], &[], None).await?;
-        for of in &sought.columns {
-            let column = &self.schema.columns[of.position];
-            if left.rows.count() > 1 && (of.values.len() > 1 || !left.is_exact) {
+        for predicate in &sought.columns {
+            let column = &self.schema.columns[predicate.position];
+            if left.rows.count() > 1 && (predicate.values.len() > 1 || !left.is_exact) {
                 self.load_rows(std::slice::from_ref(column), &mut left).await?;
                 let hashes = left.columns.get(column.id).and_then(hashes_of).ok_or_else(|| missing_column(column))?;
-                left.keep(&hashes.into_iter().map(|hash| of.has(hash)).collect())?;
+                left.keep(&hashes.into_iter().map(|hash| predicate.has(hash)).collect())?;
             }
         }
         if !left.rows.is_empty() {
@@ -222,7 +222,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
             let id = self.schema.columns.get(*position)?.id;
             segment_by.iter().position(|column| column.id == id)
         };
-        let places = |of: &SeriesPredicate| of.columns.iter().map(place).collect::<Option<Vec<_>>>();
+        let places = |predicate: &SeriesPredicate| predicate.columns.iter().map(place).collect::<Option<Vec<_>>>();
         predicates.iter().filter_map(|predicate| Some((predicate, places(predicate)?))).collect()
     }
 

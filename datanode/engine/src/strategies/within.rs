@@ -81,11 +81,11 @@ fn compare(array: &ArrayRef, sql_type: &SqlType, bound: &ValueBound) -> Option<(
     })
 }
 
-/// Both ends, read by `of`; `None` when one of them has another type.
-fn ends<'a, T>(bound: &'a ValueBound, of: impl Fn(&'a ZoneValue) -> Option<T>) -> Option<(Option<T>, Option<T>)> {
+/// Both ends, read by `convert`; `None` when one of them has another type.
+fn ends<'a, T>(bound: &'a ValueBound, convert: impl Fn(&'a ZoneValue) -> Option<T>) -> Option<(Option<T>, Option<T>)> {
     let read = |end: &'a Option<ZoneValue>| match end {
         None => Some(None),
-        Some(value) => of(value).map(Some),
+        Some(value) => convert(value).map(Some),
     };
     Some((read(&bound.min)?, read(&bound.max)?))
 }

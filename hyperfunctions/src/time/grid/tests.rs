@@ -129,7 +129,7 @@ impl Case {
         let width = IntervalMonthDayNano::new(0, 0, us * 1000);
         let mut range = BucketRange::of_times(width, self.buckets.zone, false, start, finish).unwrap();
         let expected: BTreeSet<i64> =
-            self.starts.range(start..).map(|(_, of)| *of).filter(|time| *time < finish).collect();
+            self.starts.range(start..).map(|(_, time)| *time).filter(|time| *time < finish).collect();
         for start in expected {
             assert_eq!(range.current(), Some(start), "{:?}", self.bucketing);
             range.advance();

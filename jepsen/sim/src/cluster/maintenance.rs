@@ -51,8 +51,12 @@ impl SimNode {
     /// The answer brings the catalog, and orders to delete the replicas that it does not list.
     fn send_heartbeat(&self) {
         let (id, cluster) = (self.id, Rc::clone(self.cluster()));
-        let report: SimHeartbeat =
-            self.chunks.borrow().iter().map(|(id, of)| (*id, (of.replica.epoch(), of.replica.end()))).collect();
+        let report: SimHeartbeat = self
+            .chunks
+            .borrow()
+            .iter()
+            .map(|(id, chunk)| (*id, (chunk.replica.epoch(), chunk.replica.end())))
+            .collect();
         let is_unlisted =
             move |view: &SimCatalog, chunk: &ChunkId| !view.chunks.get(chunk).is_some_and(|set| set.lists(id));
         self.cluster().network.send(id, META, move || {

@@ -225,7 +225,7 @@ impl SimNode {
 
     fn reject_unsynced(&self) {
         let rejected: BTreeMap<_, _> =
-            self.unsynced.take().into_iter().map(|(number, of)| (number, of.chunk)).collect();
+            self.unsynced.take().into_iter().map(|(number, record)| (number, record.chunk)).collect();
         for (number, id) in rejected {
             self.drive(id, |chunk| {
                 if chunk.number == number {

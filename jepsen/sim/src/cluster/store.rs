@@ -81,7 +81,9 @@ impl SimRows {
         {
             let is_named =
                 |row: SimRow| tombstone.rows.hashes.iter().flatten().any(|hash| *hash == u128::from(row.number));
-            let was_seen = |of: &Version| tombstone.saw(RowOrigin::Intent(of.transaction, of.command, of.commit));
+            let was_seen = |version: &Version| {
+                tombstone.saw(RowOrigin::Intent(version.transaction, version.command, version.commit))
+            };
             self.0
                 .iter_mut()
                 .filter(|version| is_named(version.row) && was_seen(version))
@@ -113,16 +115,17 @@ impl SimRows {
 
     pub fn visible(&self, replica: &Replica, view: &ReaderView) -> Vec<SimRow> {
         let hides = |hit: &Lsn| replica.state().tombstones.get(*hit).is_some_and(|tombstone| tombstone.is_seen(view));
-        let is_visible = |of: &&Version| {
-            let outcome = of.commit.map_or(IntentOutcome::Undecided, IntentOutcome::Committed);
-            view.sees_intent(of.transaction, of.command, outcome) && !of.hits.iter().any(hides)
+        let is_visible = |version: &&Version| {
+            let outcome = version.commit.map_or(IntentOutcome::Undecided, IntentOutcome::Committed);
+            view.sees_intent(version.transaction, version.command, outcome) && !version.hits.iter().any(hides)
         };
         self.0.iter().filter(is_visible).map(|version| version.row).collect()
     }
 
     /// Removes the rows of all committed tombstones (R24).
     pub fn purge(&mut self, replica: &mut Replica) {
-        let committed = replica.state().tombstones.all().into_iter().filter_map(|(lsn, of)| Some((lsn, of.commit()?)));
+        let committed =
+            replica.state().tombstones.all().into_iter().filter_map(|(lsn, record)| Some((lsn, record.commit()?)));
         let purged: BTreeMap<Lsn, Ts> = committed.collect();
         replica.raise_gc_horizon(purged.values().max().copied().unwrap_or_default());
         self.0.retain(|version| !version.hits.iter().any(|hit| purged.contains_key(hit)));
@@ -143,8 +146,9 @@ impl SimStorage {
     /// Stores a manifest, and truncates the part of the log that manifests cover.
     pub fn flush(&mut self, chunk: ChunkId, manifest: SimManifest) {
         self.manifests.insert(chunk, manifest);
-        let is_covered =
-            |of: &&LogRecord| self.manifests.get(&of.chunk).is_some_and(|manifest| manifest.state.lsn >= of.lsn.0);
+        let is_covered = |record: &&LogRecord| {
+            self.manifests.get(&record.chunk).is_some_and(|manifest| manifest.state.lsn >= record.lsn.0)
+        };
         let count = self.log.iter().take_while(is_covered).count();
         self.log.drain(..count);
     }

@@ -65,7 +65,7 @@ impl CountedRow {
 
     /// The row as a reader of this definition sees it.
     pub fn under(self, definition: ModelSchema) -> Self {
-        Self { extra: self.extra.filter(|(of, _)| *of == definition.extra), ..self }
+        Self { extra: self.extra.filter(|(extra, _)| *extra == definition.extra), ..self }
     }
 }
 

@@ -100,12 +100,12 @@ fn only_ddl_and_dropped_chunks_count_as_alterations() {
 #[test]
 fn a_sequence_is_not_altered_by_a_new_position() {
     let mut lab = TestCatalog::new(1);
-    let sequence = |oid, of| SchemaObject {
+    let sequence = |oid, sequence_kind| SchemaObject {
         oid,
         database: meridian_proto::DatabaseId::default(),
         namespace: "public".into(),
         name: "s".into(),
-        kind: ObjectKind::Sequence(of),
+        kind: ObjectKind::Sequence(sequence_kind),
     };
     let object = sequence(0, Sequence::default());
     assert!(alters(&mut lab, MetaCommand::CreateObject { object, replaces: false, if_not_exists: false }));

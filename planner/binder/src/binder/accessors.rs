@@ -32,7 +32,9 @@ impl Binder<'_> {
         let mut arguments: OverloadArguments = self.arguments(args)?;
         // The functions of percentiles take the summary last.
         let mut parameters = registry::find(&own).iter().flat_map(|function| function.parameters.iter().enumerate());
-        match parameters.find(|(_, parameter)| matches!(&parameter.of, TypePattern::Exact(of) if is_summary(of))) {
+        match parameters
+            .find(|(_, parameter)| matches!(&parameter.value_type, TypePattern::Exact(exact) if is_summary(exact)))
+        {
             Some((0, _)) => arguments.values.insert(0, summary),
             Some((_, last)) => {
                 arguments.names.extend(last.name.clone().filter(|_| !arguments.names.is_empty()));

@@ -43,14 +43,16 @@ impl Binder<'_> {
             return self.outer_aggregate(written, up);
         }
         let finish = self.split_user_aggregate(&mut aggregate)?;
-        let result = finish.map(|call| (call, value.of.clone()));
-        let value = BoundExpr { of: aggregate.result.clone(), ..value };
+        let result = finish.map(|call| (call, value.value_type.clone()));
+        let value = BoundExpr { value_type: aggregate.result.clone(), ..value };
         let value = match &written.over {
             Some(over) => self.window(aggregate, over, value)?,
             None => self.add_aggregate(aggregate, value)?,
         };
         Ok(match result {
-            Some((call, of)) => BoundExpr::new(ExprKind::Call(ResolvedCall { arguments: vec![value], ..call }), of),
+            Some((call, result_type)) => {
+                BoundExpr::new(ExprKind::Call(ResolvedCall { arguments: vec![value], ..call }), result_type)
+            }
             None => value,
         })
     }
@@ -105,7 +107,7 @@ impl Binder<'_> {
         if let (true, FunctionKind::Aggregate, Some(first)) =
             (ignores_nulls, call.function.kind, call.arguments.first())
             && first.volatility() < Volatility::Volatile
-            && !matches!(first.of, ExprType::Record(_) | ExprType::Unknown)
+            && !matches!(first.value_type, ExprType::Record(_) | ExprType::Unknown)
         {
             let is_present = tested(first.clone(), IsTest::NotNull);
             filter = Some(match filter {
@@ -114,8 +116,14 @@ impl Binder<'_> {
             });
             ignores_nulls = false;
         }
-        let aggregate =
-            BoundAggregate { call: call.clone(), result: value.of.clone(), is_distinct, ignores_nulls, filter, order };
+        let aggregate = BoundAggregate {
+            call: call.clone(),
+            result: value.value_type.clone(),
+            is_distinct,
+            ignores_nulls,
+            filter,
+            order,
+        };
         Ok((value, Some(aggregate)))
     }
 

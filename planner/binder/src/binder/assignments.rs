@@ -29,17 +29,18 @@ impl Binder<'_> {
             [AccessExpr::Dot(ast::Expr::Identifier(field)), rest @ ..] => {
                 self.assign_field(whole, name, &identifier(field), rest, value)
             }
-            [AccessExpr::Subscript(_), ..] if whole.of == ExprType::Jsonb => {
+            [AccessExpr::Subscript(_), ..] if whole.value_type == ExprType::Jsonb => {
                 self.assign_jsonb(whole, name, path, value)
             }
-            [AccessExpr::Subscript(_), ..] if whole.of.element().is_none() => Err(no_subscripts(&whole)),
+            [AccessExpr::Subscript(_), ..] if whole.value_type.element().is_none() => Err(no_subscripts(&whole)),
             [AccessExpr::Subscript(_), AccessExpr::Subscript(_), ..] => {
                 Err(SqlError::unsupported("arrays of several dimensions are not supported"))
             }
             [AccessExpr::Subscript(Subscript::Index { index }), rest @ ..] => {
-                let (of, typmod) = (whole.of.element().ok_or_else(|| no_subscripts(&whole))?.clone(), whole.typmod);
+                let (element_type, typmod) =
+                    (whole.value_type.element().ok_or_else(|| no_subscripts(&whole))?.clone(), whole.typmod);
                 let index = self.bound(index)?;
-                let old = BoundExpr::new(ExprKind::Subscript(Box::new([whole.clone(), index.clone()])), of);
+                let old = BoundExpr::new(ExprKind::Subscript(Box::new([whole.clone(), index.clone()])), element_type);
                 let element = self.assign(BoundExpr { typmod, ..old }, name, rest, value)?;
                 Ok(BoundExpr { typmod, ..self.built_in("_assign_element", vec![whole, element, index])? })
             }
@@ -92,7 +93,7 @@ impl Binder<'_> {
             steps.push(self.json_subscript(index)?);
         }
         let value = self.part(&whole.field(name), value)?;
-        let is_array = steps.first().is_some_and(|first| first.of.is_integer());
+        let is_array = steps.first().is_some_and(|first| first.value_type.is_integer());
         let empty = self.implicit(literal(if is_array { "[]" } else { "{}" }), &ExprType::Jsonb)?;
         let whole = BoundExpr::new(ExprKind::Choice(ConditionalKind::Coalesce, vec![whole, empty]), ExprType::Jsonb);
         let texts = steps.into_iter().map(|step| self.convert(step, &ExprType::Text, None, CastContext::Explicit));
@@ -114,26 +115,28 @@ impl Binder<'_> {
                 format!("cannot assign to field \"{name}\" of column \"{column}\" because {reason}"),
             )
         };
-        let ExprType::Record(record) = &whole.of else {
-            return Err(rejection(DATATYPE_MISMATCH, format!("its type {} is not a composite type", whole.of)));
+        let ExprType::Record(record) = &whole.value_type else {
+            return Err(rejection(DATATYPE_MISMATCH, format!("its type {} is not a composite type", whole.value_type)));
         };
-        let missing = || rejection(UNDEFINED_COLUMN, format!("there is no such column in data type {}", whole.of));
+        let missing =
+            || rejection(UNDEFINED_COLUMN, format!("there is no such column in data type {}", whole.value_type));
         let position = record.fields.iter().position(|field| field.name == name).ok_or_else(missing)?;
         let old = record.fields.iter().enumerate().map(|(at, field)| field_at(whole.clone(), at, field));
         let mut fields: Vec<BoundExpr> = old.collect();
         fields[position] = self.assign(fields[position].clone(), name, rest, value)?;
-        Ok(BoundExpr::new(ExprKind::Row { fields, marker: None }, whole.of.clone()))
+        Ok(BoundExpr::new(ExprKind::Row { fields, marker: None }, whole.value_type.clone()))
     }
 
     /// The new value of a part. Its length is checked with the whole column.
     fn part(&mut self, part: &BoundField, value: BoundExpr) -> Result<BoundExpr> {
-        if !is_allowed(&value.of, &part.of, CastContext::Assignment) {
-            let BoundField { name, of, .. } = part;
-            let message = format!("a part of \"{name}\" is of type {of} but expression is of type {}", value.of);
+        if !is_allowed(&value.value_type, &part.value_type, CastContext::Assignment) {
+            let BoundField { name, value_type, .. } = part;
+            let message =
+                format!("a part of \"{name}\" is of type {value_type} but expression is of type {}", value.value_type);
             let hint = "You will need to rewrite or cast the expression.";
             return Err(SqlError::new(DATATYPE_MISMATCH, message).with_hint(hint).at(value.place));
         }
         let typmod = part.typmod.filter(|typmod| !matches!(typmod, Typmod::Length(_)));
-        self.convert(value, &part.of.without_lengths(), typmod, CastContext::Assignment)
+        self.convert(value, &part.value_type.without_lengths(), typmod, CastContext::Assignment)
     }
 }

@@ -133,9 +133,11 @@ impl Binder<'_> {
         several: Vec<(OverloadCandidate<'_>, ResolvedSignature)>,
         given: &OverloadArguments,
     ) -> Option<BoundExpr> {
-        several.into_iter().filter(|(of, _)| of.function.schema.is_none()).find_map(|(candidate, instance)| {
-            self.apply(&candidate, instance, given.clone()).ok().filter(|call| call.of != ExprType::Unknown)
-        })
+        several.into_iter().filter(|(overload, _)| overload.function.schema.is_none()).find_map(
+            |(candidate, instance)| {
+                self.apply(&candidate, instance, given.clone()).ok().filter(|call| call.value_type != ExprType::Unknown)
+            },
+        )
     }
 
     /// The built-in procedure of a CALL.
@@ -149,7 +151,7 @@ impl Binder<'_> {
 
     fn derived(&self, function: &FunctionOverload, values: &[BoundExpr]) -> Option<ExprType> {
         let FunctionImpl::Kernel(kernel) = function.implementation else { return None };
-        if values.iter().any(|value| matches!(value.of.innermost(), ExprType::Packed(_))) {
+        if values.iter().any(|value| matches!(value.value_type.innermost(), ExprType::Packed(_))) {
             return None;
         }
         self.catalog.derive(kernel, function.kind, values)
@@ -164,7 +166,10 @@ impl Binder<'_> {
     ) -> Option<(OverloadCandidate<'f>, ResolvedSignature)> {
         let takes_disguised = |function: &FunctionOverload| {
             function.parameters.iter().any(|parameter| {
-                matches!(parameter.of, TypePattern::Exact(ExprType::Jsonb | ExprType::Json | ExprType::Packed(_)))
+                matches!(
+                    parameter.value_type,
+                    TypePattern::Exact(ExprType::Jsonb | ExprType::Json | ExprType::Packed(_))
+                )
             })
         };
         all.iter().filter(|function| function.result != TypePattern::Derived).find_map(|function| {
@@ -178,7 +183,7 @@ impl Binder<'_> {
                 _ if takes_disguised(function) || function.returns_set || !arguments.names.is_empty() => return None,
                 _ => self.derived(function, &arguments.values)?,
             };
-            let given = arguments.values.iter().map(|value| value.of.clone());
+            let given = arguments.values.iter().map(|value| value.value_type.clone());
             Some((candidate, ResolvedSignature { arguments: given.collect(), result }))
         })
     }
@@ -194,7 +199,8 @@ impl Binder<'_> {
         }
         let to = self.type_name(&written).ok();
         let to = to.filter(|to| {
-            !matches!(to.of, ExprType::Record(_)) && crate::casts::is_allowed(&value.of, &to.of, CastContext::Explicit)
+            !matches!(to.value_type, ExprType::Record(_))
+                && crate::casts::is_allowed(&value.value_type, &to.value_type, CastContext::Explicit)
         });
         to.map(|to| self.cast(value.clone(), &to)).transpose()
     }
@@ -210,18 +216,19 @@ impl Binder<'_> {
         candidate.check_determined(&given)?;
         let mut placed = Vec::with_capacity(given.values.len());
         for ((value, wanted), place) in given.values.into_iter().zip(&instance.arguments).zip(&candidate.places) {
-            if function.parameters[*place].of == TypePattern::Object {
+            if function.parameters[*place].value_type == TypePattern::Object {
                 self.check_relation_name(&value)?;
             }
             let value = match (&value.node, wanted) {
                 // Digits in quotes are seconds. Digits in a driver's string parameter are a number.
                 (ExprKind::Literal(Some(_)), _)
-                    if function.parameters[*place].of == TypePattern::Width && self.has_no_client_parameters() =>
+                    if function.parameters[*place].value_type == TypePattern::Width
+                        && self.has_no_client_parameters() =>
                 {
                     self.implicit(value, &ExprType::Interval)?
                 }
                 (ExprKind::Literal(_), ExprType::Unknown) => value,
-                (_, ExprType::Record(_)) if value.of == *wanted => self.known(value)?,
+                (_, ExprType::Record(_)) if value.value_type == *wanted => self.known(value)?,
                 (_, ExprType::Unknown) => self.known(value)?,
                 _ => self.implicit(value, wanted)?,
             };
@@ -230,7 +237,7 @@ impl Binder<'_> {
         if let Some(place) = function.array_parameter() {
             if !given.is_spread && placed.len() > place && placed[place].0 == place {
                 let elements: Vec<BoundExpr> = placed.drain(place..).map(|(_, element)| element).collect();
-                let array = elements[0].of.clone().array();
+                let array = elements[0].value_type.clone().array();
                 placed.push((place, BoundExpr::new(ExprKind::Array(elements), array)));
             }
         } else if given.is_spread
@@ -247,10 +254,10 @@ impl Binder<'_> {
             return Ok(BoundExpr::new(ExprKind::Constant(oid), instance.result));
         }
         // The length of a char(n) tells how far its value is padded, so it must reach the result.
-        let is_padded = |of: &ExprType| *of.innermost() == ExprType::Char;
+        let is_padded = |value_type: &ExprType| *value_type.innermost() == ExprType::Char;
         let typmod = arguments
             .iter()
-            .find(|value| is_padded(&value.of) && is_padded(&instance.result))
+            .find(|value| is_padded(&value.value_type) && is_padded(&instance.result))
             .and_then(|value| value.typmod);
         let body = self.body_of(&function, &arguments, &instance.result)?;
         Ok(BoundExpr {
@@ -272,8 +279,12 @@ impl Binder<'_> {
                 _ => continue,
             };
             if placed.iter().all(|(given, _)| *given != place) {
-                let of = if let TypePattern::Exact(of) = &parameter.of { of } else { &ExprType::Unknown };
-                placed.push((place, self.implicit(value, of)?));
+                let parameter_type = if let TypePattern::Exact(parameter_type) = &parameter.value_type {
+                    parameter_type
+                } else {
+                    &ExprType::Unknown
+                };
+                placed.push((place, self.implicit(value, parameter_type)?));
             }
         }
         Ok(())
@@ -298,14 +309,16 @@ impl Binder<'_> {
             binder.add_relation(String::new(), None, columns, RelationSource::Given)?;
             let (parts, types) = match (tree.as_ref(), result) {
                 (ast::Expr::Tuple(parts), ExprType::Record(record)) => {
-                    (parts.iter().collect(), record.fields.iter().map(|field| field.of.clone()).collect())
+                    (parts.iter().collect(), record.fields.iter().map(|field| field.value_type.clone()).collect())
                 }
                 (whole, _) => (vec![whole], vec![result.clone()]),
             };
-            for (part, of) in parts.into_iter().zip(types) {
+            for (part, part_type) in parts.into_iter().zip(types) {
                 let value = binder.expr(part)?;
-                let value =
-                    binder.cast(value, &BoundField::new("", if function.returns_set { of.array() } else { of }))?;
+                let value = binder.cast(
+                    value,
+                    &BoundField::new("", if function.returns_set { part_type.array() } else { part_type }),
+                )?;
                 binder.add_target(String::new(), value);
             }
             Ok(())
@@ -334,9 +347,9 @@ impl Binder<'_> {
                 format!("set-returning functions are not allowed in {}", level.clause.name())
             }
             _ => {
-                let (of, typmod) = (call.of.clone(), call.typmod);
+                let (result_type, typmod) = (call.value_type.clone(), call.typmod);
                 let index = level.set_index.find_or_push(&mut level.query.sets, call);
-                return Ok(BoundExpr { typmod, ..BoundExpr::new(ExprKind::Set(index), of) });
+                return Ok(BoundExpr { typmod, ..BoundExpr::new(ExprKind::Set(index), result_type) });
             }
         };
         Err(SqlError::unsupported(rejected))
@@ -377,13 +390,15 @@ pub(super) fn named(argument: &FunctionArg) -> (Option<String>, std::result::Res
 
 /// The arguments that an array after VARIADIC stands for.
 fn elements_of(array: BoundExpr) -> Result<Vec<BoundExpr>> {
-    let of = array.of.element().cloned().ok_or_else(|| SqlError::new(INTERNAL_ERROR, "VARIADIC has no array"))?;
+    let element_type =
+        array.value_type.element().cloned().ok_or_else(|| SqlError::new(INTERNAL_ERROR, "VARIADIC has no array"))?;
     match array.node {
         ExprKind::Array(elements) => Ok(elements),
         ExprKind::Constant(ScalarValue::List(list)) if !array.is_null() => {
             let values = list.value(0);
-            let element =
-                |at| Ok(BoundExpr::new(ExprKind::Constant(ScalarValue::try_from_array(&values, at)?), of.clone()));
+            let element = |at| {
+                Ok(BoundExpr::new(ExprKind::Constant(ScalarValue::try_from_array(&values, at)?), element_type.clone()))
+            };
             (0..values.len()).map(element).collect()
         }
         _ => Err(foreign_syntax(&"VARIADIC with an array that is computed").at(array.place)),
@@ -396,8 +411,8 @@ fn no_function(name: &QualifiedName, arguments: &OverloadArguments, is_ambiguous
     }
     let positional = arguments.values.len() - arguments.names.len();
     let shown = |(at, value): (usize, &BoundExpr)| match at.checked_sub(positional) {
-        Some(at) => format!("{} => {}", arguments.names[at], value.of),
-        None => value.of.to_string(),
+        Some(at) => format!("{} => {}", arguments.names[at], value.value_type),
+        None => value.value_type.to_string(),
     };
     let types = arguments.values.iter().enumerate().map(shown).collect::<Vec<_>>().join(", ");
     let name = name.schema.as_ref().map_or_else(|| name.name.clone(), |schema| format!("{schema}.{}", name.name));
@@ -416,7 +431,7 @@ pub(super) fn no_procedure(name: &QualifiedName, arguments: &OverloadArguments, 
 }
 
 fn is_a_procedure(name: &str, arguments: &[BoundExpr]) -> SqlError {
-    let types: Vec<String> = arguments.iter().map(|value| value.of.to_string()).collect();
+    let types: Vec<String> = arguments.iter().map(|value| value.value_type.to_string()).collect();
     let message = format!("{name}({}) is a procedure", types.join(", "));
     SqlError::new(WRONG_OBJECT_TYPE, message).with_hint("To call a procedure, use CALL.")
 }

@@ -30,7 +30,7 @@ impl Binder<'_> {
         // PostgreSQL looks at ELSE first.
         let results = case.otherwise.iter_mut().chain(case.branches.iter_mut().map(|(_, result)| result));
         let common = self.unify_with_strings(&mut results.collect::<Vec<_>>(), "CASE", true)?;
-        Ok(BoundExpr { typmod: common.typmod, ..BoundExpr::new(ExprKind::Case(Box::new(case)), common.of) })
+        Ok(BoundExpr { typmod: common.typmod, ..BoundExpr::new(ExprKind::Case(Box::new(case)), common.value_type) })
     }
 
     /// An operand stays if all branches compare it in one type, or if it cannot be copied. Otherwise each branch gets a
@@ -51,11 +51,12 @@ impl Binder<'_> {
             let value = std::mem::replace(when, super::literals::null());
             *when = match (&operand, &shared) {
                 (None, _) => self.boolean(value, "CASE/WHEN")?,
-                (Some(_), Some(of)) => self.implicit(value, of)?,
+                (Some(_), Some(operand_type)) => self.implicit(value, operand_type)?,
                 (Some(operand), None) => self.operate("=", operand.clone(), value)?,
             };
         }
-        case.operand = operand.zip(shared).map(|(operand, of)| self.implicit(operand, &of)).transpose()?;
+        case.operand =
+            operand.zip(shared).map(|(operand, operand_type)| self.implicit(operand, &operand_type)).transpose()?;
         Ok(())
     }
 
@@ -76,7 +77,7 @@ impl Binder<'_> {
             return self.null_if(values);
         }
         let common = self.unify_with_strings(&mut values.iter_mut().collect::<Vec<_>>(), construct, false)?;
-        Ok(BoundExpr { typmod: common.typmod, ..BoundExpr::new(ExprKind::Choice(choice, values), common.of) })
+        Ok(BoundExpr { typmod: common.typmod, ..BoundExpr::new(ExprKind::Choice(choice, values), common.value_type) })
     }
 
     /// The result has the type in which the operator `=` takes the first value.
@@ -88,8 +89,11 @@ impl Binder<'_> {
         let ExprKind::Call(call) = self.operator("=", values)?.node else {
             return Err(syntax("NULLIF needs two values"));
         };
-        let (of, typmod) = (call.arguments[0].of.clone(), call.arguments[0].typmod);
-        Ok(BoundExpr { typmod, ..BoundExpr::new(ExprKind::Choice(ConditionalKind::NullIf, call.arguments), of) })
+        let (result_type, typmod) = (call.arguments[0].value_type.clone(), call.arguments[0].typmod);
+        Ok(BoundExpr {
+            typmod,
+            ..BoundExpr::new(ExprKind::Choice(ConditionalKind::NullIf, call.arguments), result_type)
+        })
     }
 
     fn conditionally<T>(&mut self, construct: &'static str, bind: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {

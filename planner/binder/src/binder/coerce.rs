@@ -29,19 +29,20 @@ impl Binder<'_> {
         let value = match value.node {
             _ if *to == ExprType::Unknown => return Ok(value),
             ExprKind::Literal(text) => self.read_literal(text, to, typmod).map_err(|error| error.at(place))?,
-            ExprKind::Parameter(index) if value.of == ExprType::Unknown => self.type_parameter(index, to),
-            ExprKind::Row { fields, marker } if matches!(to, ExprType::Record(_)) && value.of != *to => {
+            ExprKind::Parameter(index) if value.value_type == ExprType::Unknown => self.type_parameter(index, to),
+            ExprKind::Row { fields, marker } if matches!(to, ExprType::Record(_)) && value.value_type != *to => {
                 self.convert_row(fields, marker, to, context)?
             }
             node => BoundExpr { node, ..value },
         };
         let keeps_typmod = typmod == value.typmod || (typmod.is_none() && context != CastContext::Explicit);
-        if value.of == *to && (keeps_typmod || (typmod.is_none() && *to.innermost() == ExprType::Char)) {
+        if value.value_type == *to && (keeps_typmod || (typmod.is_none() && *to.innermost() == ExprType::Char)) {
             return Ok(BoundExpr { place, ..value });
         }
-        let typmod = typmod
-            .or(value.typmod.filter(|_| (value.of.innermost(), to.innermost()) == (&ExprType::Char, &ExprType::Char)));
-        Ok(BoundExpr { node: ExprKind::Cast(Box::new(value), context), of: to.clone(), typmod, place })
+        let typmod = typmod.or(value
+            .typmod
+            .filter(|_| (value.value_type.innermost(), to.innermost()) == (&ExprType::Char, &ExprType::Char)));
+        Ok(BoundExpr { node: ExprKind::Cast(Box::new(value), context), value_type: to.clone(), typmod, place })
     }
 
     /// A literal that names a relation needs USAGE on its schema. A stored one was checked when it was written.
@@ -65,8 +66,9 @@ impl Binder<'_> {
         if *parameter == QueryParameter::Open {
             *parameter = QueryParameter::Typed(to.clone());
         }
-        let of = if let QueryParameter::Typed(of) = parameter { of.clone() } else { to.clone() };
-        BoundExpr::new(ExprKind::Parameter(index), of)
+        let parameter_type =
+            if let QueryParameter::Typed(parameter_type) = parameter { parameter_type.clone() } else { to.clone() };
+        BoundExpr::new(ExprKind::Parameter(index), parameter_type)
     }
 
     fn convert_row(
@@ -78,24 +80,24 @@ impl Binder<'_> {
     ) -> Result<BoundExpr> {
         let wanted = if let ExprType::Record(record) = to { record.fields.as_slice() } else { &[] };
         let converted =
-            |(value, field): (BoundExpr, &BoundField)| self.convert(value, &field.of, field.typmod, context);
+            |(value, field): (BoundExpr, &BoundField)| self.convert(value, &field.value_type, field.typmod, context);
         let fields = fields.into_iter().zip(wanted).map(converted).collect::<Result<_>>()?;
         Ok(BoundExpr::new(ExprKind::Row { fields, marker }, to.clone()))
     }
 
     pub(super) fn cast(&mut self, value: BoundExpr, to: &BoundField) -> Result<BoundExpr> {
-        if !is_allowed(&value.of, &to.of, CastContext::Explicit) {
-            return Err(no_cast(&value, &to.of));
+        if !is_allowed(&value.value_type, &to.value_type, CastContext::Explicit) {
+            return Err(no_cast(&value, &to.value_type));
         }
-        self.convert(value, &to.of, to.typmod, CastContext::Explicit)
+        self.convert(value, &to.value_type, to.typmod, CastContext::Explicit)
     }
 
     /// Makes a text of a value that is still unknown, also within a row.
     pub(super) fn known(&mut self, value: BoundExpr) -> Result<BoundExpr> {
-        match (&value.of, &value.node) {
-            (ExprType::Unknown, ExprKind::Literal(None)) => Ok(BoundExpr { of: ExprType::Text, ..value }),
+        match (&value.value_type, &value.node) {
+            (ExprType::Unknown, ExprKind::Literal(None)) => Ok(BoundExpr { value_type: ExprType::Text, ..value }),
             (ExprType::Unknown, _) => self.implicit(value, &ExprType::Text),
-            (ExprType::Record(record), ExprKind::Row { .. }) if has_unknown(&value.of) => {
+            (ExprType::Record(record), ExprKind::Row { .. }) if has_unknown(&value.value_type) => {
                 let to = ExprType::record(record.fields.iter().map(known_field).collect());
                 self.implicit(value, &to)
             }
@@ -105,8 +107,8 @@ impl Binder<'_> {
 
     /// The argument of a construct such as WHERE or LIMIT.
     pub(super) fn argument_of(&mut self, value: BoundExpr, wanted: &ExprType, construct: &str) -> Result<BoundExpr> {
-        if !is_allowed(&value.of, wanted, CastContext::Assignment) {
-            let message = format!("argument of {construct} must be type {wanted}, not type {}", value.of);
+        if !is_allowed(&value.value_type, wanted, CastContext::Assignment) {
+            let message = format!("argument of {construct} must be type {wanted}, not type {}", value.value_type);
             return Err(SqlError::new(DATATYPE_MISMATCH, message).at(value.place));
         }
         self.convert(value, wanted, None, CastContext::Assignment)
@@ -121,7 +123,7 @@ impl Binder<'_> {
         let common = common_field(&values.iter().map(|value| &**value).collect::<Vec<_>>(), construct)?;
         for value in values {
             let taken = std::mem::replace(*value, BoundExpr::new(ExprKind::Literal(None), ExprType::Unknown));
-            **value = self.implicit(taken, &common.of)?;
+            **value = self.implicit(taken, &common.value_type)?;
         }
         Ok(common)
     }
@@ -134,7 +136,7 @@ impl Binder<'_> {
         construct: &str,
         spells_numbers: bool,
     ) -> Result<BoundField> {
-        let types = || values.iter().map(|value| &value.of);
+        let types = || values.iter().map(|value| &value.value_type);
         if common_type(types()).is_err()
             && let Ok(other) = common_type(types().filter(|expr_type| !expr_type.is_string()))
             && !matches!(other.category(), TypeCategory::Array | TypeCategory::Composite)
@@ -155,7 +157,9 @@ impl Binder<'_> {
         query: &mut BoundQuery,
         wanted: &dyn Fn(usize) -> Option<ExprType>,
     ) -> Result<()> {
-        for (position, target) in query.targets.iter_mut().enumerate().filter(|(_, target)| has_unknown(&target.of)) {
+        for (position, target) in
+            query.targets.iter_mut().enumerate().filter(|(_, target)| has_unknown(&target.value_type))
+        {
             let value = std::mem::replace(target, BoundExpr::new(ExprKind::Literal(None), ExprType::Unknown));
             *target = match wanted(position) {
                 Some(to) => self.implicit(value, &to)?,
@@ -169,26 +173,30 @@ impl Binder<'_> {
     pub(super) fn assigned(&mut self, mut query: BoundQuery, purpose: QueryPurpose<'_>) -> Result<BoundQuery> {
         for (position, column) in (0..query.names.len()).zip(purpose.columns) {
             // Released versions leave a NULL without a type where PostgreSQL makes it a text.
-            let is_null =
-                query.targets[position].of == ExprType::Text && is_always_null(&query.targets[position], &[&query]);
+            let is_null = query.targets[position].value_type == ExprType::Text
+                && is_always_null(&query.targets[position], &[&query]);
             let target = &mut query.targets[position];
-            if !is_null && !is_allowed(&target.of, &column.of, CastContext::Assignment) {
-                if let (ExprType::Record(_), Some(_)) = (&target.of, column.of.composite())
-                    && target.of.composite().is_none()
+            if !is_null && !is_allowed(&target.value_type, &column.value_type, CastContext::Assignment) {
+                if let (ExprType::Record(_), Some(_)) = (&target.value_type, column.value_type.composite())
+                    && target.value_type.composite().is_none()
                 {
-                    return Err(no_cast(target, &column.of));
+                    return Err(no_cast(target, &column.value_type));
                 }
-                let (name, wanted, given) = (&column.name, &column.of, &target.of);
+                let (name, wanted, given) = (&column.name, &column.value_type, &target.value_type);
                 let message = format!("column \"{name}\" is of type {wanted} but expression is of type {given}");
                 let hint = "You will need to rewrite or cast the expression.";
                 return Err(SqlError::new(DATATYPE_MISMATCH, message).with_hint(hint).at(target.place));
             }
-            if has_unknown(&target.of) && target.of != ExprType::Unknown && column.of.composite().is_some() {
-                *target = self.convert(target.clone(), &column.of.without_lengths(), None, CastContext::Assignment)?;
-            } else if target.of == ExprType::Unknown {
+            if has_unknown(&target.value_type)
+                && target.value_type != ExprType::Unknown
+                && column.value_type.composite().is_some()
+            {
+                *target =
+                    self.convert(target.clone(), &column.value_type.without_lengths(), None, CastContext::Assignment)?;
+            } else if target.value_type == ExprType::Unknown {
                 // A length is checked when the row is built, which rejects what a cast would cut.
                 let typmod = column.typmod.filter(|typmod| !matches!(typmod, Typmod::Length(_)));
-                *target = self.convert(target.clone(), &column.of, typmod, CastContext::Assignment)?;
+                *target = self.convert(target.clone(), &column.value_type, typmod, CastContext::Assignment)?;
             }
         }
         self.resolve_unknown_columns(&mut query, &|_| None)?;
@@ -198,22 +206,22 @@ impl Binder<'_> {
 
 /// The common type of values, with their typmod if all but the NULLs agree on one.
 pub(super) fn common_field(values: &[&BoundExpr], construct: &str) -> Result<BoundField> {
-    let of = common_type(values.iter().map(|value| &value.of)).map_err(|(first, next)| {
-        let place = values.iter().find(|value| value.of == next).and_then(|value| value.place);
+    let common = common_type(values.iter().map(|value| &value.value_type)).map_err(|(first, next)| {
+        let place = values.iter().find(|value| value.value_type == next).and_then(|value| value.place);
         SqlError::new(DATATYPE_MISMATCH, format!("{construct} types {first} and {next} cannot be matched")).at(place)
     })?;
     let mut typmods =
-        values.iter().filter(|value| !value.is_null()).map(|value| value.typmod.filter(|_| value.of == of));
-    let typmod = match of {
+        values.iter().filter(|value| !value.is_null()).map(|value| value.typmod.filter(|_| value.value_type == common));
+    let typmod = match common {
         ExprType::Char => longest(values),
         _ => typmods.next().flatten().filter(|first| typmods.all(|other| other == Some(*first))),
     };
-    Ok(BoundField { typmod, ..known_field(&BoundField::new("", of)) })
+    Ok(BoundField { typmod, ..known_field(&BoundField::new("", common)) })
 }
 
 fn no_cast(value: &BoundExpr, to: &ExprType) -> SqlError {
-    let error = SqlError::new(CANNOT_COERCE, format!("cannot cast type {} to {to}", value.of)).at(value.place);
-    match (&value.of, to) {
+    let error = SqlError::new(CANNOT_COERCE, format!("cannot cast type {} to {to}", value.value_type)).at(value.place);
+    match (&value.value_type, to) {
         (ExprType::Record(from), ExprType::Record(to)) if from.name.is_none() => {
             match from.fields.len().cmp(&to.fields.len()) {
                 Ordering::Less => error.with_detail("Input has too few columns."),
@@ -225,20 +233,20 @@ fn no_cast(value: &BoundExpr, to: &ExprType) -> SqlError {
     }
 }
 
-fn has_unknown(of: &ExprType) -> bool {
-    *of == ExprType::Unknown
-        || matches!(of, ExprType::Record(record) if record.fields.iter().any(|field| has_unknown(&field.of)))
+fn has_unknown(value_type: &ExprType) -> bool {
+    *value_type == ExprType::Unknown
+        || matches!(value_type, ExprType::Record(row) if row.fields.iter().any(|field| has_unknown(&field.value_type)))
 }
 
 fn known_field(field: &BoundField) -> BoundField {
-    let of = match &field.of {
+    let field_type = match &field.value_type {
         ExprType::Unknown => ExprType::Text,
-        ExprType::Record(record) if has_unknown(&field.of) => {
+        ExprType::Record(record) if has_unknown(&field.value_type) => {
             ExprType::record(record.fields.iter().map(known_field).collect())
         }
         other => other.clone(),
     };
-    BoundField { of, ..field.clone() }
+    BoundField { value_type: field_type, ..field.clone() }
 }
 
 /// Values of char(n) are held without their padding, so a choice among them needs a length to be padded to.
@@ -261,7 +269,7 @@ fn length_of(value: &BoundExpr) -> Option<u32> {
 /// Whether an expression of the last of these nested queries is a bare NULL, also through its relations.
 fn is_always_null(value: &BoundExpr, queries: &[&BoundQuery]) -> bool {
     let (ExprKind::Column(column), Some(query)) = (&value.node, queries.last()) else { return value.is_null() };
-    let of = |inner: &BoundQuery, around: &[&BoundQuery]| {
+    let is_null_in = |inner: &BoundQuery, around: &[&BoundQuery]| {
         is_always_null(&inner.targets[column.position], &[around, &[inner]].concat())
     };
     match &query
@@ -270,13 +278,15 @@ fn is_always_null(value: &BoundExpr, queries: &[&BoundQuery]) -> bool {
         .filter(|found| column.up == 0 && column.position < found.columns.len())
         .map(|found| &found.source)
     {
-        Some(RelationSource::Query(inner) | RelationSource::Part { query: Some(inner), .. }) => of(inner, queries),
-        Some(RelationSource::Set(set)) => set.inputs.iter().all(|input| of(input, queries)),
+        Some(RelationSource::Query(inner) | RelationSource::Part { query: Some(inner), .. }) => {
+            is_null_in(inner, queries)
+        }
+        Some(RelationSource::Set(set)) => set.inputs.iter().all(|input| is_null_in(input, queries)),
         Some(RelationSource::Values(rows)) => rows.iter().all(|row| row[column.position].is_null()),
         Some(RelationSource::Cte { up, index }) => {
             let around = &queries[..queries.len().saturating_sub(*up)];
             let cte = around.last().and_then(|owner| owner.ctes.get(*index));
-            cte.is_some_and(|cte| cte.step.is_none() && of(&cte.query, around))
+            cte.is_some_and(|cte| cte.step.is_none() && is_null_in(&cte.query, around))
         }
         _ => false,
     }

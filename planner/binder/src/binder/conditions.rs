@@ -130,20 +130,20 @@ impl Binder<'_> {
         let is_shared = is_long(&value);
         let (mut fixed, mut single): (Vec<_>, Vec<_>) =
             items.into_iter().partition(|item| is_shared || !item.reads_level(0));
-        let common = common_type([&value].into_iter().chain(&fixed).map(|item| &item.of)).ok();
+        let common = common_type([&value].into_iter().chain(&fixed).map(|item| &item.value_type)).ok();
         let mut terms = Vec::new();
         match common.filter(|expr_type| fixed.len() > 1 && !matches!(expr_type, ExprType::Record(_))) {
             Some(common) => {
                 let sample =
                     BoundExpr { place: fixed[0].place, ..BoundExpr::new(ExprKind::Literal(None), common.clone()) };
-                let of = compared_as(symbol, &value, &sample)?;
+                let operand_type = compared_as(symbol, &value, &sample)?;
                 let place = value.place;
                 let subject = if single.is_empty() { std::mem::replace(&mut value, sample) } else { value.clone() };
-                let mut all = vec![self.implicit(subject, &of)?];
+                let mut all = vec![self.implicit(subject, &operand_type)?];
                 for item in fixed {
                     checkpoint();
                     let item = self.implicit(item, &common)?;
-                    all.push(self.implicit(item, &of)?);
+                    all.push(self.implicit(item, &operand_type)?);
                 }
                 let found = BoundExpr { place, ..BoundExpr::new(ExprKind::In(all), ExprType::Bool) };
                 terms.push(if is_negated { not(found) } else { found });

@@ -25,8 +25,12 @@ impl Binder<'_> {
                 (_, None) => self.expr(written)?,
                 (_, Some(element)) => {
                     let value = self.expr(written)?;
-                    let of = if value.of.element().is_some() { element.of.clone().array() } else { element.of.clone() };
-                    self.cast(value, &BoundField { of, ..element.clone() })?
+                    let array_type = if value.value_type.element().is_some() {
+                        element.value_type.clone().array()
+                    } else {
+                        element.value_type.clone()
+                    };
+                    self.cast(value, &BoundField { value_type: array_type, ..element.clone() })?
                 }
             });
         }
@@ -37,7 +41,7 @@ impl Binder<'_> {
             _ => self.unify_with_strings(&mut values.iter_mut().collect::<Vec<_>>(), "ARRAY", false)?,
         };
         let typmod = element.map_or(common.typmod, |element| element.typmod);
-        Ok(BoundExpr { typmod, ..BoundExpr::new(ExprKind::Array(values), common.of.array()) })
+        Ok(BoundExpr { typmod, ..BoundExpr::new(ExprKind::Array(values), common.value_type.array()) })
     }
 
     /// `ROW(...)`. Its literals stay unknown until the row is compared, cast or returned.
@@ -81,12 +85,11 @@ impl Binder<'_> {
 
     /// All fields of a record, as in `(f(x)).*`.
     pub(super) fn fields(&mut self, record: &BoundExpr) -> Result<Vec<(String, BoundExpr)>> {
-        let ExprType::Record(of) = &record.of else {
-            return Err(
-                SqlError::new(WRONG_OBJECT_TYPE, format!("type {} is not composite", record.of)).at(record.place)
-            );
+        let ExprType::Record(record_type) = &record.value_type else {
+            return Err(SqlError::new(WRONG_OBJECT_TYPE, format!("type {} is not composite", record.value_type))
+                .at(record.place));
         };
-        Ok(of
+        Ok(record_type
             .fields
             .iter()
             .enumerate()
@@ -95,20 +98,21 @@ impl Binder<'_> {
     }
 
     pub(super) fn field(&mut self, record: BoundExpr, name: &str) -> Result<BoundExpr> {
-        let ExprType::Record(of) = record.of.clone() else {
+        let ExprType::Record(record_type) = record.value_type.clone() else {
             let message =
-                format!("column notation .{name} applied to type {}, which is not a composite type", record.of);
+                format!("column notation .{name} applied to type {}, which is not a composite type", record.value_type);
             return Err(SqlError::new(WRONG_OBJECT_TYPE, message).at(record.place));
         };
-        let mut found = of.fields.iter().enumerate().filter(|(_, field)| field.name == name);
-        let error = match (found.next(), found.next(), &of.name) {
+        let mut found = record_type.fields.iter().enumerate().filter(|(_, field)| field.name == name);
+        let error = match (found.next(), found.next(), &record_type.name) {
             (Some((at, field)), None, _) => return Ok(field_at(record, at, field)),
             (Some(_), Some(_), _) => {
                 SqlError::new(AMBIGUOUS_COLUMN, format!("column reference \"{name}\" is ambiguous"))
             }
-            (None, _, Some(_)) => {
-                SqlError::new(UNDEFINED_COLUMN, format!("column \"{name}\" not found in data type {}", record.of))
-            }
+            (None, _, Some(_)) => SqlError::new(
+                UNDEFINED_COLUMN,
+                format!("column \"{name}\" not found in data type {}", record.value_type),
+            ),
             (None, _, None) => {
                 SqlError::new(UNDEFINED_COLUMN, format!("could not identify column \"{name}\" in record data type"))
             }
@@ -156,41 +160,47 @@ impl Binder<'_> {
 
     fn subscript(&mut self, value: BoundExpr, index: &ast::Expr) -> Result<BoundExpr> {
         let index = self.expr(index)?;
-        let value = if value.of == ExprType::Json { self.implicit(value, &ExprType::Jsonb)? } else { value };
-        let (of, index) = match &value.of {
+        let value = if value.value_type == ExprType::Json { self.implicit(value, &ExprType::Jsonb)? } else { value };
+        let (result_type, index) = match &value.value_type {
             ExprType::Jsonb => (ExprType::Jsonb, self.json_subscript(index)?),
-            of if *of == NAME => (ExprType::Catalog(CatalogType::Char), self.position(index)?),
-            of => (of.element().ok_or_else(|| no_subscripts(&value))?.clone(), self.position(index)?),
+            other if *other == NAME => (ExprType::Catalog(CatalogType::Char), self.position(index)?),
+            other => (other.element().ok_or_else(|| no_subscripts(&value))?.clone(), self.position(index)?),
         };
-        Ok(BoundExpr { typmod: value.typmod, ..BoundExpr::new(ExprKind::Subscript(Box::new([value, index])), of) })
+        Ok(BoundExpr {
+            typmod: value.typmod,
+            ..BoundExpr::new(ExprKind::Subscript(Box::new([value, index])), result_type)
+        })
     }
 
     pub(super) fn json_subscript(&mut self, index: BoundExpr) -> Result<BoundExpr> {
-        if index.of.is_integer() {
+        if index.value_type.is_integer() {
             return Ok(index);
         }
-        if !is_allowed(&index.of, &ExprType::Text, CastContext::Implicit) {
-            let message = format!("subscript type {} is not supported", index.of);
+        if !is_allowed(&index.value_type, &ExprType::Text, CastContext::Implicit) {
+            let message = format!("subscript type {} is not supported", index.value_type);
             return Err(SqlError::new(DATATYPE_MISMATCH, message).at(index.place));
         }
         self.implicit(index, &ExprType::Text)
     }
 
     fn slice(&mut self, value: BoundExpr, first: Option<&ast::Expr>, last: Option<&ast::Expr>) -> Result<BoundExpr> {
-        if value.of == ExprType::Jsonb {
+        if value.value_type == ExprType::Jsonb {
             return Err(SqlError::new(DATATYPE_MISMATCH, "jsonb subscript does not support slices").at(value.place));
         }
-        let of = value.of.element().ok_or_else(|| no_subscripts(&value))?.clone().array();
+        let array_type = value.value_type.element().ok_or_else(|| no_subscripts(&value))?.clone().array();
         let mut bound = |written: Option<&ast::Expr>, open: i32| match written {
             Some(written) => self.expr(written).and_then(|bound| self.position(bound)),
             None => Ok(integer(open)),
         };
         let (first, last) = (bound(first, 0)?, bound(last, i32::MAX - 1)?);
-        Ok(BoundExpr { typmod: value.typmod, ..BoundExpr::new(ExprKind::Slice(Box::new([value, first, last])), of) })
+        Ok(BoundExpr {
+            typmod: value.typmod,
+            ..BoundExpr::new(ExprKind::Slice(Box::new([value, first, last])), array_type)
+        })
     }
 
     pub(super) fn position(&mut self, index: BoundExpr) -> Result<BoundExpr> {
-        if !is_allowed(&index.of, &ExprType::Int4, CastContext::Assignment) {
+        if !is_allowed(&index.value_type, &ExprType::Int4, CastContext::Assignment) {
             return Err(SqlError::new(DATATYPE_MISMATCH, "array subscript must have type integer").at(index.place));
         }
         self.convert(index, &ExprType::Int4, None, CastContext::Assignment)
@@ -198,7 +208,7 @@ impl Binder<'_> {
 }
 
 pub(super) fn no_subscripts(value: &BoundExpr) -> SqlError {
-    let message = format!("cannot subscript type {} because it does not support subscripting", value.of);
+    let message = format!("cannot subscript type {} because it does not support subscripting", value.value_type);
     SqlError::new(DATATYPE_MISMATCH, message).at(value.place)
 }
 
@@ -210,7 +220,7 @@ pub(super) fn field_at(record: BoundExpr, position: usize, field: &BoundField) -
         ExprKind::Row { mut fields, .. } if !makes_rows => fields.swap_remove(position),
         node => {
             let node = ExprKind::Field(Box::new(BoundExpr { node, ..record }), position);
-            BoundExpr { node, of: field.of.clone(), typmod: field.typmod, place }
+            BoundExpr { node, value_type: field.value_type.clone(), typmod: field.typmod, place }
         }
     }
 }

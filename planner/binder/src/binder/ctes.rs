@@ -97,12 +97,14 @@ impl Binder<'_> {
         if step.names.len() != columns.len() {
             return Err(syntax("each UNION query must have the same number of columns"));
         }
-        self.resolve_unknown_columns(&mut step, &|position| columns.get(position).map(|column| column.of.clone()))?;
+        self.resolve_unknown_columns(&mut step, &|position| {
+            columns.get(position).map(|column| column.value_type.clone())
+        })?;
         for (number, (column, value)) in (1..).zip(columns.iter().zip(&step.targets)) {
-            if !is_allowed(&value.of, &column.of, CastContext::Assignment) {
+            if !is_allowed(&value.value_type, &column.value_type, CastContext::Assignment) {
                 let message = format!(
                     "recursive query \"{name}\" column {number} has type {} in non-recursive term but type {} overall",
-                    column.of, value.of
+                    column.value_type, value.value_type
                 );
                 let hint = "Cast the output of the non-recursive term to the correct type.";
                 return Err(SqlError::new(DATATYPE_MISMATCH, message).with_hint(hint).at(value.place));
@@ -213,7 +215,7 @@ fn columns_of(
     }
     binder.check_alias_types(Some(&written.alias), &columns)?;
     columns.iter_mut().zip(names).for_each(|(column, name)| column.name = identifier(&name.name));
-    let is_padded = |column: &BoundField| column.of == crate::types::ExprType::Char;
+    let is_padded = |column: &BoundField| column.value_type == crate::types::ExprType::Char;
     columns.iter_mut().filter(|column| is_recursive && !is_padded(column)).for_each(|column| column.typmod = None);
     Ok(columns)
 }

@@ -33,7 +33,7 @@ impl Binder<'_> {
     pub(super) fn domain_of_elements(&self, name: &ast::DataType) -> Result<Option<(Arc<DomainType>, BoundField)>> {
         let Some(element) = element_type(name) else { return Ok(None) };
         let Some((domain, base)) = self.domain_named(element) else { return Ok(None) };
-        if base.of.element().is_some() {
+        if base.value_type.element().is_some() {
             return Err(SqlError::unsupported("arrays of a domain over an array are not supported"));
         }
         Ok(Some((domain, base)))
@@ -43,10 +43,10 @@ impl Binder<'_> {
     pub(super) fn with_inner_domains(
         &mut self,
         mut value: BoundExpr,
-        of: &SqlType,
+        sql_type: &SqlType,
         path: &[DomainPathStep],
     ) -> Result<BoundExpr> {
-        let record = match of {
+        let record = match sql_type {
             SqlType::Array(element) => {
                 return self.with_inner_domains(value, element, &[path, &[DomainPathStep::Elements]].concat());
             }
@@ -86,18 +86,18 @@ impl Binder<'_> {
         let body = inner.bind_values(&conditions.iter().collect::<Vec<_>>(), &rows, purpose);
         let body = body.map_err(SqlError::without_place)?;
         let whole = if domain.path.is_empty() { base } else { value.field("") };
-        let of = TypePattern::Exact(whole.of.clone());
+        let pattern = TypePattern::Exact(whole.value_type.clone());
         let function = Arc::new(FunctionOverload {
             name: domain.name.clone(),
             schema: Some(domain.namespace.clone()),
             kind: FunctionKind::Scalar,
             parameters: vec![OverloadParameter {
                 name: None,
-                of: of.clone(),
+                value_type: pattern.clone(),
                 absent: MissingArgument::Rejected,
                 is_variadic: false,
             }],
-            result: of,
+            result: pattern,
             result_name: None,
             returns_set: false,
             volatility: body.targets.iter().map(BoundExpr::volatility).fold(Volatility::Immutable, Volatility::max),
@@ -109,7 +109,7 @@ impl Binder<'_> {
         });
         let place = value.place;
         let call = ResolvedCall { function, arguments: vec![value], places: vec![0], body: Some(Arc::new(body)) };
-        Ok(BoundExpr { node: ExprKind::Call(call), of: whole.of, typmod: whole.typmod, place })
+        Ok(BoundExpr { node: ExprKind::Call(call), value_type: whole.value_type, typmod: whole.typmod, place })
     }
 
     /// The OID of the domain that `pg_typeof` names: that of a cast, a variable or a table's column.

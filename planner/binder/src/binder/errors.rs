@@ -34,13 +34,16 @@ pub(super) fn foreign_syntax(written: &dyn std::fmt::Display) -> SqlError {
 }
 
 pub(super) fn no_operator(symbol: &str, operands: &[BoundExpr], is_ambiguous: bool) -> SqlError {
-    let has_texts = operands.iter().all(|value| value.of.is_string() || value.of == ExprType::Unknown);
+    let has_texts = operands.iter().all(|value| value.value_type.is_string() || value.value_type == ExprType::Unknown);
     if let Some(missing) = missing_operator(symbol, has_texts).filter(|_| operands.len() == 2) {
         return missing.at(operands.last().and_then(before));
     }
     let (shown, last) = match operands {
-        [left, right] => (format!("{} {symbol} {}", left.of, right.of), Some(right)),
-        _ => (format!("{symbol} {}", operands.first().map_or(&ExprType::Unknown, |only| &only.of)), operands.first()),
+        [left, right] => (format!("{} {symbol} {}", left.value_type, right.value_type), Some(right)),
+        _ => (
+            format!("{symbol} {}", operands.first().map_or(&ExprType::Unknown, |only| &only.value_type)),
+            operands.first(),
+        ),
     };
     let (types, casts) =
         if operands.len() == 2 { ("types", "explicit type casts") } else { ("type", "an explicit type cast") };

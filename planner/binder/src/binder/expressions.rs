@@ -109,7 +109,7 @@ impl Binder<'_> {
                 let zone = self.expr(time_zone)?;
                 let time = self.expr(timestamp)?;
                 let has_history = matches!(&zone.node, crate::tree::ExprKind::Literal(Some(name)) if DynamicAbbreviation::find(name).is_some());
-                if has_history && !matches!(time.of.sql_type(None), SqlType::Time | SqlType::Packed(_)) {
+                if has_history && !matches!(time.value_type.sql_type(None), SqlType::Time | SqlType::Packed(_)) {
                     return self.built_in("_at_abbreviation", vec![zone, time]);
                 }
                 self.built_in("timezone", vec![self.abbreviated(&zone).unwrap_or(zone), time])
@@ -144,7 +144,8 @@ impl Binder<'_> {
         let name = collation.0.last().and_then(|part| part.as_ident()).map_or("", |name| name.value.as_str());
         if is_bytewise(collation) {
             let value = self.expr(value)?;
-            let is_string = value.of.innermost().is_string() || value.of == crate::types::ExprType::Unknown;
+            let is_string =
+                value.value_type.innermost().is_string() || value.value_type == crate::types::ExprType::Unknown;
             return self.ignore(!is_string, "COLLATE of a value that is no string").map(|()| value);
         }
         Err(SqlError::unsupported(format!("COLLATE \"{name}\" is not supported"))

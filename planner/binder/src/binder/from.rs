@@ -205,7 +205,8 @@ impl Binder<'_> {
 /// A view's columns keep the types that they had at CREATE.
 pub(super) fn relation_of_view(view: &ResolvedView<'_>, query: Arc<BoundQuery>) -> (Vec<BoundField>, RelationSource) {
     let column = |(declared, found): (BoundField, BoundField)| {
-        let is_kept = is_allowed(&found.of, &declared.of, CastContext::Assignment) && !is_held_as(&found, &declared);
+        let is_kept = is_allowed(&found.value_type, &declared.value_type, CastContext::Assignment)
+            && !is_held_as(&found, &declared);
         if is_kept { BoundField { typmod: None, ..declared } } else { BoundField { name: declared.name, ..found } }
     };
     let columns: Vec<BoundField> = view.columns.iter().cloned().zip(query.columns()).map(column).collect();
@@ -221,8 +222,10 @@ pub(super) fn endless_view(name: &QualifiedName) -> SqlError {
 /// Whether the catalog's type for a view's column matches the query's result. The catalog knows only table types.
 fn is_held_as(found: &BoundField, declared: &BoundField) -> bool {
     let is_plain = !matches!(
-        found.of.innermost(),
+        found.value_type.innermost(),
         ExprType::Catalog(_) | ExprType::Summary(_) | ExprType::Enum(_) | ExprType::Record(_)
     );
-    !is_plain || found.of == declared.of || (found.of.is_string() && declared.of.is_string())
+    !is_plain
+        || found.value_type == declared.value_type
+        || (found.value_type.is_string() && declared.value_type.is_string())
 }

@@ -71,10 +71,14 @@ impl Binder<'_> {
 
     fn checked(&mut self, call: BoundExpr) -> Result<BoundExpr> {
         match &call.node {
-            ExprKind::Call(of) if of.function.kind == FunctionKind::Scalar && of.function.returns_set => {
-                self.check_conditions(&of.function).map(|()| call)
+            ExprKind::Call(bound_call)
+                if bound_call.function.kind == FunctionKind::Scalar && bound_call.function.returns_set =>
+            {
+                self.check_conditions(&bound_call.function).map(|()| call)
             }
-            ExprKind::Call(of) if !matches!(of.function.kind, FunctionKind::Scalar | FunctionKind::Procedure) => {
+            ExprKind::Call(bound_call)
+                if !matches!(bound_call.function.kind, FunctionKind::Scalar | FunctionKind::Procedure) =>
+            {
                 let message = "aggregate functions are not allowed in functions in FROM";
                 Err(SqlError::new(meridian_proto::sqlstate::GROUPING_ERROR, message))
             }
@@ -101,14 +105,14 @@ impl Binder<'_> {
         } else {
             self.check_alias_types(suffix.alias, &calls.iter().map(|call| call.field("")).collect::<Vec<_>>())?;
         }
-        let is_scalar = matches!(calls.as_slice(), [call] if !matches!(call.of, ExprType::Record(_)));
+        let is_scalar = matches!(calls.as_slice(), [call] if !matches!(call.value_type, ExprType::Record(_)));
         let own_name = suffix.alias.filter(|_| is_scalar).map_or_else(|| name.clone(), |alias| identifier(&alias.name));
         let mut columns = Vec::new();
         for call in &calls {
-            match (&call.of, &call.node) {
+            match (&call.value_type, &call.node) {
                 (ExprType::Record(record), _) => columns.extend(record.fields.iter().cloned()),
-                (_, ExprKind::Call(of)) => {
-                    columns.push(call.field(of.function.result_name.as_ref().unwrap_or(&own_name)))
+                (_, ExprKind::Call(bound_call)) => {
+                    columns.push(call.field(bound_call.function.result_name.as_ref().unwrap_or(&own_name)))
                 }
                 _ => columns.push(call.field(&own_name)),
             }
@@ -128,18 +132,18 @@ impl Binder<'_> {
     fn define_columns(&mut self, call: &mut BoundExpr, alias: Option<&ast::TableAlias>) -> Result<()> {
         let defined =
             alias.iter().flat_map(|alias| &alias.columns).filter_map(|ast::TableAliasColumnDef { name, data_type }| {
-                let of = self.type_name(data_type.as_ref()?);
-                Some(of.map(|expr_type| BoundField { name: identifier(name), ..expr_type }))
+                let column_type = self.type_name(data_type.as_ref()?);
+                Some(column_type.map(|expr_type| BoundField { name: identifier(name), ..expr_type }))
             });
         let fields = defined.collect::<Result<Vec<_>>>()?;
-        if matches!(&call.of, ExprType::Record(record) if record.fields.is_empty()) {
+        if matches!(&call.value_type, ExprType::Record(record) if record.fields.is_empty()) {
             if fields.is_empty() {
                 return Err(syntax("a column definition list is required for functions returning \"record\""));
             }
-            call.of = ExprType::record(fields);
+            call.value_type = ExprType::record(fields);
             return Ok(());
         }
-        match &call.of {
+        match &call.value_type {
             ExprType::Record(record) => self.check_alias_types(alias, &record.fields),
             _ => self.check_alias_types(alias, &[call.field("")]),
         }

@@ -52,7 +52,7 @@ impl Binder<'_> {
         }
         if values.len() != call.within_group.len() {
             let all = values.into_iter().chain(call.within_group.iter().map(|key| &key.expr));
-            let types = all.map(|value| Ok(self.expr(value)?.of.to_string())).collect::<Result<Vec<_>>>()?;
+            let types = all.map(|value| Ok(self.expr(value)?.value_type.to_string())).collect::<Result<Vec<_>>>()?;
             return Err(no_such_function(&name, &types.join(", ")));
         }
         for value in &values {

@@ -51,7 +51,7 @@ impl Binder<'_> {
         let written = alias.iter().flat_map(|alias| &alias.columns);
         for (ast::TableAliasColumnDef { name: _, data_type }, column) in written.zip(columns) {
             let Some(data_type) = data_type.as_ref().filter(|_| !self.is_stored()) else { continue };
-            if !are_alike(&self.type_name(data_type)?.of, &column.of) {
+            if !are_alike(&self.type_name(data_type)?.value_type, &column.value_type) {
                 return Err(syntax("a column definition list is only allowed for functions returning \"record\""));
             }
             self.ignore(true, "a type in a list of column aliases")?;

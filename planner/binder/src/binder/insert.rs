@@ -128,7 +128,7 @@ impl Binder<'_> {
                 None => values.push(NewValue::whole(position, cell)),
                 Some(column) => {
                     let field = self.state().targets.column(&table.schema.columns[position]);
-                    let empty = self.implicit(null(), &field.of)?;
+                    let empty = self.implicit(null(), &field.value_type)?;
                     self.add_value(&mut values, position, column, empty, cell)?;
                 }
             }

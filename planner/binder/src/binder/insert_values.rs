@@ -155,7 +155,7 @@ impl Binder<'_> {
     /// The type by which a column's values are read from clients. The catalog has strings for a composite type.
     fn input_type(&mut self, column: &Column) -> SqlType {
         let user_type =
-            column.modifier.and_then(TypeModifier::type_oid).map(|_| self.state().targets.column(column).of);
+            column.modifier.and_then(TypeModifier::type_oid).map(|_| self.state().targets.column(column).value_type);
         let composite = user_type.filter(|user_type| user_type.composite().is_some());
         composite.map_or_else(|| column.sql_type.clone(), |composite| composite.sql_type(None))
     }

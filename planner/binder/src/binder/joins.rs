@@ -84,7 +84,7 @@ impl Binder<'_> {
             let (mut of_left, mut of_right) = (take(&mut left, &name, "left")?, take(&mut right, &name, "right")?);
             terms.push(self.operator("=", vec![of_left.clone(), of_right.clone()])?);
             let is_left_exact = |common: &crate::types::BoundField, left: &BoundExpr| {
-                left.of == common.of && !matches!(left.node, ExprKind::Cast(..))
+                left.value_type == common.value_type && !matches!(left.node, ExprKind::Cast(..))
             };
             let common = self.unify(&mut [&mut of_left, &mut of_right], "JOIN/USING")?;
             merged.push((
@@ -96,7 +96,7 @@ impl Binder<'_> {
                     JoinKind::Right => of_right,
                     JoinKind::Full => {
                         let either = ExprKind::Choice(ConditionalKind::Coalesce, vec![of_left, of_right]);
-                        BoundExpr { typmod: common.typmod, ..BoundExpr::new(either, common.of) }
+                        BoundExpr { typmod: common.typmod, ..BoundExpr::new(either, common.value_type) }
                     }
                     _ => of_left,
                 },

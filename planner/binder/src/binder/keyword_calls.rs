@@ -132,11 +132,11 @@ impl Binder<'_> {
         };
         let to = match &domain {
             Some((domain, base)) if domain.path.is_empty() => base.clone(),
-            Some((_, base)) => BoundField { of: base.of.clone().array(), ..base.clone() },
+            Some((_, base)) => BoundField { value_type: base.value_type.clone().array(), ..base.clone() },
             None => self.type_name(name)?,
         };
         let value = self.cast_to(kind, value, &to)?;
-        let value = self.with_inner_domains(value, &to.of.sql_type(None), &[])?;
+        let value = self.with_inner_domains(value, &to.value_type.sql_type(None), &[])?;
         match domain {
             Some((domain, base)) => self.constrained(value, domain, base),
             None => Ok(value),
@@ -144,23 +144,29 @@ impl Binder<'_> {
     }
 
     fn cast_to(&mut self, kind: &ast::CastKind, value: &ast::Expr, to: &BoundField) -> Result<BoundExpr> {
-        let value = match (value, &to.of) {
+        let value = match (value, &to.value_type) {
             (ast::Expr::Array(array), ExprType::Array(element)) => {
-                return self.array(&array.elem, Some(&BoundField { of: element.as_ref().clone(), ..to.clone() }));
+                return self
+                    .array(&array.elem, Some(&BoundField { value_type: element.as_ref().clone(), ..to.clone() }));
             }
             _ => self.expr(value)?,
         };
-        match (kind, &to.of, &value.of) {
+        match (kind, &to.value_type, &value.value_type) {
             (_, ExprType::Record(any), ExprType::Record(_)) if any.fields.is_empty() && any.name.is_none() => Ok(value),
             // Arrow's cast would take the bytes of a value as they are.
             (ast::CastKind::TryCast | ast::CastKind::SafeCast, ..)
-                if [&to.of, &value.of].iter().any(|expr_type| needs_type(&expr_type.sql_type(None))) =>
+                if [&to.value_type, &value.value_type]
+                    .iter()
+                    .any(|expr_type| needs_type(&expr_type.sql_type(None))) =>
             {
-                Err(SqlError::unsupported(format!("TRY_CAST from {} to {} is not supported", value.of, to.of)))
+                Err(SqlError::unsupported(format!(
+                    "TRY_CAST from {} to {} is not supported",
+                    value.value_type, to.value_type
+                )))
             }
             (ast::CastKind::TryCast | ast::CastKind::SafeCast, ..) => Ok(BoundExpr {
                 typmod: to.typmod,
-                ..BoundExpr::new(ExprKind::TryCast(Box::new(self.known(value)?)), to.of.clone())
+                ..BoundExpr::new(ExprKind::TryCast(Box::new(self.known(value)?)), to.value_type.clone())
             }),
             _ => self.cast(value, to),
         }

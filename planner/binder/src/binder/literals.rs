@@ -84,13 +84,13 @@ impl Binder<'_> {
         }
         Ok(match self.parameters.all.get(index).ok_or_else(missing)? {
             QueryParameter::Open => BoundExpr::new(ExprKind::Parameter(index), ExprType::Unknown),
-            QueryParameter::Typed(of) => BoundExpr::new(ExprKind::Parameter(index), of.clone()),
+            QueryParameter::Typed(parameter_type) => BoundExpr::new(ExprKind::Parameter(index), parameter_type.clone()),
             QueryParameter::Value(ScalarValue::Utf8(text)) => {
                 BoundExpr::new(ExprKind::Literal(text.clone()), ExprType::Unknown)
             }
             QueryParameter::Value(ScalarValue::Null) => null(),
-            QueryParameter::Value(value) if let Some((value, of)) = without_type(value) => {
-                BoundExpr::new(ExprKind::Constant(value), ExprType::of_sql(&of).0)
+            QueryParameter::Value(value) if let Some((value, value_type)) = without_type(value) => {
+                BoundExpr::new(ExprKind::Constant(value), ExprType::of_sql(&value_type).0)
             }
             QueryParameter::Value(value) => {
                 BoundExpr::new(ExprKind::Constant(value.clone()), ExprType::of_arrow(&value.data_type()))
@@ -113,21 +113,22 @@ impl Binder<'_> {
             // Values of char(n) are held without the spaces at their end.
             ExprType::Char => constant(text.trim_end_matches(' ').into()),
             ExprType::Catalog(CatalogType::Char) => constant(text.chars().take(1).collect::<String>().into()),
-            ExprType::Enum(of) => of.check_label(&text).and_then(|()| constant(text.into())),
-            of if *of == OID => constant(ScalarValue::UInt32(Some(read_oid(&text)?))),
+            ExprType::Enum(enum_type) => enum_type.check_label(&text).and_then(|()| constant(text.into())),
+            other if *other == OID => constant(ScalarValue::UInt32(Some(read_oid(&text)?))),
             ExprType::Record(record) if record.name.is_none() && record.fields.is_empty() => {
                 Err(SqlError::unsupported("input of anonymous composite types is not implemented"))
             }
-            of if matches!(
-                of.innermost(),
-                ExprType::Catalog(_) | ExprType::Enum(_) | ExprType::Record(_) | ExprType::Char
-            ) || matches!(of, ExprType::Catalog(_)) =>
+            other
+                if matches!(
+                    other.innermost(),
+                    ExprType::Catalog(_) | ExprType::Enum(_) | ExprType::Record(_) | ExprType::Char
+                ) || matches!(other, ExprType::Catalog(_)) =>
             {
                 let text = match to.composite() {
                     Some(_) => {
-                        let of = to.sql_type(None);
-                        let value = self.read_text(&of, &text)?;
-                        meridian_pgtypes::to_text(&of, &value, 0, &meridian_pgtypes::FormatSettings::default())
+                        let sql_type = to.sql_type(None);
+                        let value = self.read_text(&sql_type, &text)?;
+                        meridian_pgtypes::to_text(&sql_type, &value, 0, &meridian_pgtypes::FormatSettings::default())
                             .unwrap_or(text)
                     }
                     None => text,
@@ -143,11 +144,11 @@ impl Binder<'_> {
                 } else {
                     text.as_str().into()
                 };
-                let of = to.element().map_or_else(|| to.clone(), |_| to.innermost().clone().array());
-                let sql_type = of.sql_type(digits);
+                let literal_type = to.element().map_or_else(|| to.clone(), |_| to.innermost().clone().array());
+                let sql_type = literal_type.sql_type(digits);
                 let value = ScalarValue::try_from_array(&self.read_text(&sql_type, &text)?, 0)?;
                 let value = if sql_type == SqlType::Numeric(None) { narrowed(&value).unwrap_or(value) } else { value };
-                Ok(BoundExpr { typmod: digits, ..BoundExpr::new(ExprKind::Constant(value), of) })
+                Ok(BoundExpr { typmod: digits, ..BoundExpr::new(ExprKind::Constant(value), literal_type) })
             }
         }
     }

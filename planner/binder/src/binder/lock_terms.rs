@@ -128,8 +128,9 @@ fn implied_equalities(terms: &[&BoundExpr], relation: usize) -> Vec<BoundExpr> {
     let links =
         pairs.iter().filter(|(_, own, other)| own.reads_level(0) && reads_only(own, relation) && other.reads_level(0));
     let implied = links.filter_map(|(term, own, other)| {
-        let (_, _, constant) =
-            pairs.iter().find(|(_, known, value)| known == other && value.of == own.of && !value.reads_level(0))?;
+        let (_, _, constant) = pairs
+            .iter()
+            .find(|(_, known, value)| known == other && value.value_type == own.value_type && !value.reads_level(0))?;
         let mut term = BoundExpr::clone(term);
         if let ExprKind::Call(call) = &mut term.node {
             call.arguments = vec![BoundExpr::clone(own), BoundExpr::clone(constant)];
@@ -147,7 +148,7 @@ fn admitted(term: &BoundExpr, query: &BoundQuery, movable: MovableTerms) -> Opti
     rewrite_expr(&mut term, 0, &mut |part, depth| {
         let (ExprKind::Column(column), 0) = (&part.node, depth) else { return };
         match query.targets[..query.names.len()].get(column.position) {
-            Some(value) if value.of == part.of && is_repeatable(value) => {
+            Some(value) if value.value_type == part.value_type && is_repeatable(value) => {
                 has_grown |= !value.operands().is_empty();
                 *part = value.clone();
             }
@@ -169,7 +170,7 @@ fn reads_only(term: &BoundExpr, relation: usize) -> bool {
     term.own_parts().all(|part| match &part.node {
         ExprKind::Column(column) => column.up == 0 && column.relation == relation,
         ExprKind::Aggregate { .. } | ExprKind::Subquery(SublinkKind::Quantified { .. }, _) => false,
-        ExprKind::Subquery(_, query) => !matches!(part.of, ExprType::Record(_)) && is_uncorrelated(query),
+        ExprKind::Subquery(_, query) => !matches!(part.value_type, ExprType::Record(_)) && is_uncorrelated(query),
         _ => true,
     })
 }
@@ -177,12 +178,16 @@ fn reads_only(term: &BoundExpr, relation: usize) -> bool {
 /// Functions of times are stable only for the time zone and the clock.
 fn may_look_up_name(part: &BoundExpr) -> bool {
     match &part.node {
-        _ if matches!(part.of.innermost(), ExprType::Catalog(_)) => true,
+        _ if matches!(part.value_type.innermost(), ExprType::Catalog(_)) => true,
         ExprKind::Call(call) => {
             call.function.volatility != Volatility::Immutable
                 && call.function.schema.is_none()
                 && StateAccess::of_call(call) != Some(StateAccess::ReadSetting)
-                && call.arguments.iter().chain([part]).all(|value| value.of.category() != TypeCategory::DateTime)
+                && call
+                    .arguments
+                    .iter()
+                    .chain([part])
+                    .all(|value| value.value_type.category() != TypeCategory::DateTime)
         }
         other => matches!(other, ExprKind::Subquery(..)),
     }
@@ -196,9 +201,9 @@ pub(super) fn is_comparison(value: &BoundExpr) -> bool {
             matches!(call.function.implementation, FunctionImpl::Compare(_))
         }
         ExprKind::Cast(from, _) => {
-            let widens =
-                from.of.is_integer() && part.of == ExprType::Int8 || from.of.is_string() && part.of == ExprType::Text;
-            widens || from.is_constant() && !is_stable(&from.of, &part.of)
+            let widens = from.value_type.is_integer() && part.value_type == ExprType::Int8
+                || from.value_type.is_string() && part.value_type == ExprType::Text;
+            widens || from.is_constant() && !is_stable(&from.value_type, &part.value_type)
         }
         ExprKind::Constant(_)
         | ExprKind::Literal(_)

@@ -178,7 +178,7 @@ pub(super) fn take_lateral_locks(query: &mut BoundQuery) {
 /// Takes out the literals and parameters that get their types from the columns of an INSERT.
 fn take_untyped_values(query: &mut BoundQuery) -> Vec<(usize, BoundExpr)> {
     let untyped = query.targets.iter_mut().enumerate().filter(|(_, target)| {
-        target.of == ExprType::Unknown && matches!(target.node, ExprKind::Literal(_) | ExprKind::Parameter(_))
+        target.value_type == ExprType::Unknown && matches!(target.node, ExprKind::Literal(_) | ExprKind::Parameter(_))
     });
     let constant = || BoundExpr::new(ExprKind::Constant(true.into()), ExprType::Bool);
     untyped.map(|(position, target)| (position, std::mem::replace(target, constant()))).collect()
@@ -227,8 +227,8 @@ fn has_outer_join(from: &FromItem) -> bool {
 /// A relation that several clauses cover gets the strongest lock and the least patience.
 fn with_locks(mut query: BoundQuery, clauses: &[ast::LockClause], is_final: bool) -> Result<BoundQuery> {
     check_lockable(&query)?;
-    for ast::LockClause { lock_type, of, nonblock } in clauses {
-        let alias = of.as_ref().map(object_name).transpose()?.map(|name| name.name);
+    for ast::LockClause { lock_type, of: locked, nonblock } in clauses {
+        let alias = locked.as_ref().map(object_name).transpose()?.map(|name| name.name);
         if let Some(alias) = alias.as_ref().filter(|alias| query.relations.iter().all(|known| known.alias != **alias)) {
             let message = format!("relation \"{alias}\" in FOR UPDATE clause not found in FROM clause");
             return Err(SqlError::new(UNDEFINED_TABLE, message));

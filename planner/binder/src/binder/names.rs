@@ -42,7 +42,11 @@ impl Binder<'_> {
             // DataFusion reads `column.field` without parentheses.
             Err(error) => {
                 let record = self.name(&parts[..parts.len() - 1]).map_err(|_| error.clone())?;
-                return if matches!(record.of, ExprType::Record(_)) { self.field(record, column) } else { Err(error) };
+                return if matches!(record.value_type, ExprType::Record(_)) {
+                    self.field(record, column)
+                } else {
+                    Err(error)
+                };
             }
         };
         if let Some(value) = column_of(std::slice::from_ref(self.item(found)), column, false)? {
@@ -179,11 +183,11 @@ impl Binder<'_> {
         let (mut name, mut marker) = (None, None);
         if let Some(relation) = item.relation {
             let at = self.levels.len() - 1 - found.0;
-            let of = &mut self.levels[at].query.relations[relation];
-            of.has_marker = true;
-            let column = ColumnRef { up: found.0, relation, position: of.columns.len() };
+            let bound_relation = &mut self.levels[at].query.relations[relation];
+            bound_relation.has_marker = true;
+            let column = ColumnRef { up: found.0, relation, position: bound_relation.columns.len() };
             marker = Some(Box::new(BoundExpr::new(ExprKind::Column(column), ExprType::Bool)));
-            name = match &of.source {
+            name = match &bound_relation.source {
                 RelationSource::Table { table, .. } => Some(table.name.clone()),
                 RelationSource::View { name, .. } => Some(name.clone()),
                 _ => None,

@@ -37,7 +37,8 @@ impl Binder<'_> {
         {
             return self.compare_with_subquery(&symbol, left, query);
         }
-        if let (BinaryOperator::Arrow, ast::Expr::Function(accessor), true) = (op, right, is_summary(&left.of)) {
+        if let (BinaryOperator::Arrow, ast::Expr::Function(accessor), true) = (op, right, is_summary(&left.value_type))
+        {
             return self.accessor(left, accessor);
         }
         let right = self.expr(right)?;
@@ -51,7 +52,9 @@ impl Binder<'_> {
                 self.operator(symbol, operands)
             }
             Some(comparison) if are_rows(&left, &right) => self.compare_rows(comparison, left, right),
-            _ if self.names_relation(symbol, &left, &right.of) || self.names_relation(symbol, &right, &left.of) => {
+            _ if self.names_relation(symbol, &left, &right.value_type)
+                || self.names_relation(symbol, &right, &left.value_type) =>
+            {
                 let regclass = ExprType::Catalog(CatalogType::Regclass);
                 let operands = vec![self.implicit(left, &regclass)?, self.implicit(right, &regclass)?];
                 self.operator(symbol, operands)
@@ -63,7 +66,7 @@ impl Binder<'_> {
     /// Whether a json meets a literal object or array. PostgreSQL would concatenate their texts. Released versions
     /// merged them, and their stored views and routines must keep that meaning.
     fn merges(&self, json: &BoundExpr, other: &BoundExpr) -> bool {
-        let (ExprType::Json, ExprKind::Literal(Some(text))) = (&json.of, &other.node) else { return false };
+        let (ExprType::Json, ExprKind::Literal(Some(text))) = (&json.value_type, &other.node) else { return false };
         text.trim_start().starts_with(['{', '['])
             && self.read_literal(Some(text.clone()), &ExprType::Jsonb, None).is_ok()
     }
@@ -99,8 +102,8 @@ impl Binder<'_> {
 
     /// The two operands converted to the one type in which they are compared.
     pub(super) fn comparable(&mut self, symbol: &str, left: BoundExpr, right: BoundExpr) -> Result<[BoundExpr; 2]> {
-        let of = compared_as(symbol, &left, &right)?;
-        Ok([self.implicit(left, &of)?, self.implicit(right, &of)?])
+        let operand_type = compared_as(symbol, &left, &right)?;
+        Ok([self.implicit(left, &operand_type)?, self.implicit(right, &operand_type)?])
     }
 
     /// Whether a text is tested for equality with the OID of a relation. CREATE TABLE AS stores a regclass as its name
@@ -117,7 +120,7 @@ impl Binder<'_> {
         };
         *other == ExprType::Text
             && ComparisonOp::parse(symbol).is_some_and(|comparison| !comparison.orders())
-            && (oid.of == ExprType::Catalog(CatalogType::Regclass)
+            && (oid.value_type == ExprType::Catalog(CatalogType::Regclass)
                 || matches!(&oid.node, ExprKind::Column(column) if is_of_pg_class(column)))
     }
 
@@ -148,11 +151,12 @@ impl Binder<'_> {
             .into_iter()
             .map(|(left, right)| self.comparable(symbol, left, right).map(<(BoundExpr, BoundExpr)>::from));
         let (left, right): (Vec<BoundExpr>, Vec<BoundExpr>) = pairs.collect::<Result<_>>()?;
-        let fields = (1..).zip(&left).map(|(number, field)| BoundField::new(format!("f{number}"), field.of.clone()));
-        let of = ExprType::record(fields.collect());
+        let fields =
+            (1..).zip(&left).map(|(number, field)| BoundField::new(format!("f{number}"), field.value_type.clone()));
+        let row_type = ExprType::record(fields.collect());
         self.operator(
             symbol,
-            [left, right].map(|fields| BoundExpr::new(ExprKind::Row { fields, marker: None }, of.clone())).into(),
+            [left, right].map(|fields| BoundExpr::new(ExprKind::Row { fields, marker: None }, row_type.clone())).into(),
         )
     }
 
@@ -175,9 +179,9 @@ impl Binder<'_> {
         is_all: bool,
     ) -> Result<BoundExpr> {
         let place = value.place;
-        let element = match &array.of {
+        let element = match &array.value_type {
             ExprType::Unknown => ExprType::Unknown,
-            of if of.element().is_some() => of.innermost().clone(),
+            other if other.element().is_some() => other.innermost().clone(),
             _ => {
                 let message = "op ANY/ALL (array) requires array on right side";
                 return Err(SqlError::new(WRONG_OBJECT_TYPE, message).at(before(&array)));
@@ -197,9 +201,9 @@ impl Binder<'_> {
             return Err(SqlError::unsupported(format!("operator {symbol} cannot be used with ANY or ALL")));
         };
         let ResolvedCall { arguments, .. } = &mut call;
-        let wanted = arguments[1].of.clone().array();
+        let wanted = arguments[1].value_type.clone().array();
         arguments[1] =
-            if *array.of.innermost() == *wanted.innermost() { array } else { self.implicit(array, &wanted)? };
+            if *array.value_type.innermost() == *wanted.innermost() { array } else { self.implicit(array, &wanted)? };
         Ok(BoundExpr { place, ..BoundExpr::new(ExprKind::Quantified { call, is_all }, ExprType::Bool) })
     }
 
@@ -231,8 +235,10 @@ pub(super) fn is_long(operand: &BoundExpr) -> bool {
 
 /// The type to which a comparison converts both operands.
 pub(super) fn compared_as(symbol: &str, left: &BoundExpr, right: &BoundExpr) -> Result<ExprType> {
-    let typed =
-        |of: &BoundExpr| BoundExpr { place: of.place, ..BoundExpr::new(ExprKind::Literal(None), of.of.clone()) };
+    let typed = |operand: &BoundExpr| BoundExpr {
+        place: operand.place,
+        ..BoundExpr::new(ExprKind::Literal(None), operand.value_type.clone())
+    };
     let (_, instance) = resolve(
         symbol,
         &OverloadArguments { values: vec![typed(left), typed(right)], ..OverloadArguments::default() },
@@ -261,8 +267,8 @@ fn resolve(symbol: &str, arguments: &OverloadArguments) -> Result<(OverloadCandi
 }
 
 /// Released versions stored summaries as `bytea`.
-pub(super) fn is_summary(of: &ExprType) -> bool {
-    matches!(of, ExprType::Summary(_) | ExprType::Bytea)
+pub(super) fn is_summary(value_type: &ExprType) -> bool {
+    matches!(value_type, ExprType::Summary(_) | ExprType::Bytea)
 }
 
 pub(super) fn symbol_of(op: &BinaryOperator) -> String {

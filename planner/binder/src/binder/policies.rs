@@ -306,7 +306,7 @@ fn lone_value(part: &BoundExpr) -> Option<&BoundExpr> {
         }
     };
     let is_lone = query.from.is_none() && query.groups.is_none() && query.volatility == Volatility::Stable;
-    (is_lone && value.of == part.of && !value.own_parts().any(needs_query)).then_some(value)
+    (is_lone && value.value_type == part.value_type && !value.own_parts().any(needs_query)).then_some(value)
 }
 
 fn conjunction(terms: Vec<PolicyTerm>) -> Option<Arc<BoundExpr>> {

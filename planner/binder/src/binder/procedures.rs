@@ -49,9 +49,10 @@ impl Binder<'_> {
         let is_built_in = routines.iter().all(|routine| routine.schema.is_none());
         let mut untyped = arguments.clone();
         for value in untyped.values.iter_mut().filter(|value| {
-            value.of.innermost().is_string() || is_built_in && value.of.category() == TypeCategory::Number
+            value.value_type.innermost().is_string()
+                || is_built_in && value.value_type.category() == TypeCategory::Number
         }) {
-            value.of = ExprType::Unknown;
+            value.value_type = ExprType::Unknown;
         }
         let procedures: Vec<_> =
             routines.iter().filter(|routine| routine.kind == FunctionKind::Procedure).cloned().collect();
@@ -73,7 +74,7 @@ impl Binder<'_> {
             !matches!(choose(functions, &arguments, CastLeniency::Lenient), OverloadChoice::None)
         };
         if fits(routines) || routines.is_empty() && !registry::find(&written.name.name).is_empty() {
-            let types: Vec<_> = arguments.values.iter().map(|value| value.of.to_string()).collect();
+            let types: Vec<_> = arguments.values.iter().map(|value| value.value_type.to_string()).collect();
             let message = format!("{}({}) is not a procedure", written.name.name, types.join(", "));
             return Err(SqlError::new(WRONG_OBJECT_TYPE, message).with_hint("To call a function, use SELECT."));
         }

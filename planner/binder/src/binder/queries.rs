@@ -106,7 +106,7 @@ impl<'a> Clauses<'a> {
 
     /// These clauses together with those within their parentheses; `None` if the inner ones must be applied first.
     fn around(self, inner: Self) -> Option<Self> {
-        let limits = |of: Self| of.limit.is_some() || of.fetch.is_some();
+        let limits = |clauses: Self| clauses.limit.is_some() || clauses.fetch.is_some();
         let clash = (self.with.is_some() && inner.with.is_some())
             || (self.order_by.is_some() && (inner.order_by.is_some() || limits(inner)))
             || (limits(self) && limits(inner))

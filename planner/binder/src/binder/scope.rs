@@ -143,7 +143,7 @@ impl Binder<'_> {
         }
         let index = self.level().query.relations.len();
         let shown = |(position, field): (usize, &BoundField)| {
-            let is_null = is_always_null(&source, position) && field.of == ExprType::Text;
+            let is_null = is_always_null(&source, position) && field.value_type == ExprType::Text;
             let value = match is_null {
                 // Released versions give such a column no type, so it still takes that of its context.
                 true => BoundExpr::new(ExprKind::Literal(None), ExprType::Unknown),

@@ -47,7 +47,9 @@ impl Binder<'_> {
         };
         let columns = names.into_iter().enumerate().map(column).collect::<Result<Vec<_>>>()?;
         for input in inputs {
-            self.resolve_unknown_columns(input, &|position| columns.get(position).map(|column| column.of.clone()))?;
+            self.resolve_unknown_columns(input, &|position| {
+                columns.get(position).map(|column| column.value_type.clone())
+            })?;
         }
         Ok(columns)
     }

@@ -76,7 +76,11 @@ impl Binder<'_> {
             return Ok(linked(SublinkKind::Value, BoundQuery { targets: vec![compared], volatility, ..query }));
         }
         let record = linked(SublinkKind::Value, query);
-        let fields = if let ExprType::Record(of) = &record.of { of.fields.clone() } else { Vec::new() };
+        let fields = if let ExprType::Record(record_type) = &record.value_type {
+            record_type.fields.clone()
+        } else {
+            Vec::new()
+        };
         let other =
             self.row(fields.iter().enumerate().map(|(at, field)| field_at(record.clone(), at, field)).collect());
         self.operate(symbol, row, other)
@@ -138,7 +142,7 @@ impl Binder<'_> {
             return self.quantified(symbol, value, rows, is_all);
         };
         let mut query = self.subquery(written)?;
-        let is_one_record = query.names.len() == 1 && matches!(query.targets[0].of, ExprType::Record(_));
+        let is_one_record = query.names.len() == 1 && matches!(query.targets[0].value_type, ExprType::Record(_));
         let values = match value.node {
             ExprKind::Row { fields, marker: None } if !is_one_record => fields,
             node => vec![BoundExpr { node, ..value }],
@@ -149,24 +153,27 @@ impl Binder<'_> {
         }
         // PostgreSQL takes a literal in the subquery for a text. Released versions let it adapt.
         let types = values.iter().zip(&query.targets).map(|(value, column)| {
-            let is_name = self.names_relation(symbol, value, &column.of);
+            let is_name = self.names_relation(symbol, value, &column.value_type);
             if is_name { Ok(ExprType::Catalog(CatalogType::Regclass)) } else { compared_as(symbol, value, column) }
         });
         let types = types.collect::<Result<Vec<_>>>()?;
         self.resolve_unknown_columns(&mut query, &|position| types.get(position).cloned())?;
-        let values =
-            values.into_iter().zip(&types).map(|(value, of)| self.implicit(value, of)).collect::<Result<_>>()?;
+        let values = values
+            .into_iter()
+            .zip(&types)
+            .map(|(value, value_type)| self.implicit(value, value_type))
+            .collect::<Result<_>>()?;
         Ok(BoundExpr { place, ..linked(SublinkKind::Quantified { values, comparison, is_all }, query) })
     }
 }
 
 pub(super) fn linked(sublink: SublinkKind, query: BoundQuery) -> BoundExpr {
-    let (of, typmod) = match (&sublink, query.targets.first()) {
-        (SublinkKind::Value, Some(column)) => (column.of.clone(), column.typmod),
-        (SublinkKind::Array, Some(column)) => (column.of.clone().array(), column.typmod),
+    let (result_type, typmod) = match (&sublink, query.targets.first()) {
+        (SublinkKind::Value, Some(column)) => (column.value_type.clone(), column.typmod),
+        (SublinkKind::Array, Some(column)) => (column.value_type.clone().array(), column.typmod),
         _ => (ExprType::Bool, None),
     };
-    BoundExpr { typmod, ..BoundExpr::new(ExprKind::Subquery(sublink, Arc::new(query)), of) }
+    BoundExpr { typmod, ..BoundExpr::new(ExprKind::Subquery(sublink, Arc::new(query)), result_type) }
 }
 
 /// Whether a row means the same within a subquery. After GROUP BY, a subquery cannot name a computed key.

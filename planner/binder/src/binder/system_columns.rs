@@ -60,7 +60,7 @@ impl Binder<'_> {
             return Ok(None);
         }
         // A table's first column is an OID, which only an outer join makes NULL.
-        let first = self.columns_of(found).into_iter().next().filter(|(_, first)| first.of.is_oid());
+        let first = self.columns_of(found).into_iter().next().filter(|(_, first)| first.value_type.is_oid());
         first.map(|(_, first)| self.built_in(&format!("_catalog_{name}"), vec![first])).transpose()
     }
 }

@@ -201,7 +201,7 @@ impl Binder<'_> {
             let index = self.level().query.sets.len();
             // A last field keeps the optimizer from taking two equal volatile subqueries for one.
             let record = linked(SublinkKind::Value, self.subquery_of_rows(query, Some(integer(index as i32)))?);
-            let row_type = record.of.clone();
+            let row_type = record.value_type.clone();
             let set =
                 self.built_in("unnest", vec![BoundExpr::new(ExprKind::Array(vec![record]), row_type.clone().array())])?;
             self.level().query.sets.push(set);

@@ -15,13 +15,13 @@ use crate::types::{BoundField, ExprType, Typmod};
 
 impl Binder<'_> {
     pub(super) fn type_name(&self, name: &DataType) -> Result<BoundField> {
-        if let Some(of) = CatalogType::of_cast(name) {
-            return Ok(BoundField::new("", ExprType::of_catalog(of)));
+        if let Some(catalog_type) = CatalogType::of_cast(name) {
+            return Ok(BoundField::new("", ExprType::of_catalog(catalog_type)));
         }
         if let Some(element) = element_type(name) {
             // The number of dimensions is no part of a type.
             let element = self.type_name(element)?;
-            return Ok(BoundField { of: element.of.innermost().clone().array(), ..element });
+            return Ok(BoundField { value_type: element.value_type.innermost().clone().array(), ..element });
         }
         if self.domain_named(name).is_some() {
             return Err(SqlError::unsupported(format!("domain {name} is not supported in the columns of functions")));

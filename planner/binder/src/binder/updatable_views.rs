@@ -117,8 +117,8 @@ impl Binder<'_> {
             let position =
                 if let ExprKind::Column(column) = value.node { view.columns[column.position].position } else { None };
             let mut value = view.over_table(value);
-            if value.of != field.of {
-                value = self.convert(value, &field.of, field.typmod, CastContext::Assignment)?;
+            if value.value_type != field.value_type {
+                value = self.convert(value, &field.value_type, field.typmod, CastContext::Assignment)?;
             }
             Ok(ViewColumn { field: field.clone(), value, position })
         });

@@ -23,7 +23,7 @@ impl Binder<'_> {
         let function = Arc::clone(&aggregate.call.function);
         let Some(transition) = &function.transition else { return Ok(None) };
         let state = BoundField::new("", state_type(transition, &aggregate.call)?);
-        let given = aggregate.call.arguments.iter().map(|value| BoundField::new("", value.of.clone()));
+        let given = aggregate.call.arguments.iter().map(|value| BoundField::new("", value.value_type.clone()));
         let columns: Vec<BoundField> = [state.clone()].into_iter().chain(given).collect();
         let values: Vec<BoundExpr> =
             columns.iter().enumerate().map(|(at, field)| BoundExpr::column(0, at, field)).collect();
@@ -35,7 +35,7 @@ impl Binder<'_> {
             let rest = [step].into_iter().chain(is_strict.then_some(seed)).map(|value| binder.cast(value, &state));
             [Ok(initial)].into_iter().chain(rest).collect()
         })?;
-        let result = BoundField::new("", std::mem::replace(&mut aggregate.result, state.of.clone()));
+        let result = BoundField::new("", std::mem::replace(&mut aggregate.result, state.value_type.clone()));
         let finish = self.definition(vec![state], |binder| {
             let mut arguments = vec![values[0].clone()];
             let Some(name) = &transition.finish else { return Ok(arguments) };
@@ -78,12 +78,12 @@ impl Binder<'_> {
 
 fn state_type(transition: &AggregateTransition, call: &ResolvedCall) -> Result<ExprType> {
     let state = &transition.state;
-    if let crate::registry::TypePattern::Exact(of) = state {
-        return Ok(of.clone());
+    if let crate::registry::TypePattern::Exact(state_type) = state {
+        return Ok(state_type.clone());
     }
     let element = call.places.iter().zip(&call.arguments).find_map(|(place, argument)| {
-        let pattern = &call.function.parameters[*place].of;
-        pattern.element_of(&argument.of).filter(|_| pattern.family() == state.family())
+        let pattern = &call.function.parameters[*place].value_type;
+        pattern.element_of(&argument.value_type).filter(|_| pattern.family() == state.family())
     });
     let unknown = || SqlError::unsupported("no argument determines the type of the aggregate's state");
     element.and_then(|element| state.instance(&element)).ok_or_else(unknown)

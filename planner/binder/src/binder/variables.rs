@@ -41,7 +41,7 @@ impl Binder<'_> {
             binder.level().clause = ClauseKind::Argument;
             let value = binder.expr(written).and_then(|value| binder.known(value))?;
             result = value.field("");
-            let value = binder.implicit(value, &result.of.held_by_routines())?;
+            let value = binder.implicit(value, &result.value_type.held_by_routines())?;
             binder.add_target(String::new(), value);
             Ok(())
         })?;
@@ -96,7 +96,7 @@ impl Binder<'_> {
         let scope = self.variable_scope();
         let value = match scope.as_ref().and_then(|scope| scope.find(std::slice::from_ref(&name))) {
             Some(Ok(ScopedVariable::Value(variable)))
-                if variable.declared.of == ExprType::Catalog(CatalogType::Refcursor) =>
+                if variable.declared.value_type == ExprType::Catalog(CatalogType::Refcursor) =>
             {
                 self.parameters.all.get(variable.index)
             }
@@ -156,10 +156,10 @@ impl Binder<'_> {
             }
             // A record that is not assigned yet takes the type of its context.
             ScopedVariable::Record { fields, .. } if fields.is_empty() => Ok(null()),
-            ScopedVariable::Record { of, fields, marker } => {
+            ScopedVariable::Record { value_type, fields, marker } => {
                 let fields = fields.iter().map(|field| self.read_parameter(field, None)).collect::<Result<_>>()?;
                 let marker = Some(Box::new(self.read_parameter(marker, None)?));
-                Ok(BoundExpr::new(ExprKind::Row { fields, marker }, of.clone()))
+                Ok(BoundExpr::new(ExprKind::Row { fields, marker }, value_type.clone()))
             }
         }
     }
@@ -184,7 +184,7 @@ impl Binder<'_> {
             _ => return Err(SqlError::new(INTERNAL_ERROR, "a variable has no value")),
         };
         let value = BoundExpr { typmod: declared.typmod, ..BoundExpr::new(node, held.clone()) };
-        self.convert(value, &declared.of, declared.typmod, CastContext::Explicit)
+        self.convert(value, &declared.value_type, declared.typmod, CastContext::Explicit)
     }
 
     /// The parameter of a value that has just been bound, if it has a domain or counts from 0.

@@ -174,18 +174,19 @@ impl Binder<'_> {
         let [OrderKey { by: key, .. }] = order else {
             return Err(windowing_error("RANGE with offset PRECEDING/FOLLOWING requires exactly one ORDER BY column"));
         };
-        let unsupported = format!("RANGE with offset PRECEDING/FOLLOWING is not supported for column type {}", key.of);
-        let wanted = match &key.of {
-            of if of.is_integer() => ExprType::Int8,
-            of if of.is_float() => ExprType::Float8,
+        let unsupported =
+            format!("RANGE with offset PRECEDING/FOLLOWING is not supported for column type {}", key.value_type);
+        let wanted = match &key.value_type {
+            number if number.is_integer() => ExprType::Int8,
+            number if number.is_float() => ExprType::Float8,
             ExprType::Numeric => ExprType::Numeric,
             ExprType::Timestamptz | ExprType::Timestamp | ExprType::Date | ExprType::Time | ExprType::Interval => {
                 ExprType::Interval
             }
             _ => return Err(SqlError::unsupported(unsupported).at(offset.place)),
         };
-        if !is_implicit(&offset.of, &wanted) {
-            return Err(SqlError::unsupported(format!("{unsupported} and offset type {}", offset.of))
+        if !is_implicit(&offset.value_type, &wanted) {
+            return Err(SqlError::unsupported(format!("{unsupported} and offset type {}", offset.value_type))
                 .with_hint("Cast the offset value to an appropriate type.")
                 .at(offset.place));
         }

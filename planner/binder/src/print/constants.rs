@@ -19,18 +19,18 @@ pub fn time_constants(query: &BoundQuery) -> Vec<(SourceLocation, String)> {
         // The cast to a typmod has the place of its literal.
         let constant = if let ExprKind::Cast(inner, _) = &part.node { inner.as_ref() } else { part };
         if let ExprKind::Constant(value) = &constant.node
-            && let of = constant.of.innermost()
-            && (matches!(of, ExprType::Timestamptz | ExprType::Timestamp | ExprType::Date | ExprType::Time)
-                || of.has_times())
+            && let element_type = constant.value_type.innermost()
+            && (matches!(element_type, ExprType::Timestamptz | ExprType::Timestamp | ExprType::Date | ExprType::Time)
+                || element_type.has_times())
         {
             found.extend(constant.place.or(part.place).zip(text_of(value, constant)));
         } else if let ExprKind::Constant(value) = &constant.node
-            && *constant.of.innermost() == ExprType::Interval
+            && *constant.value_type.innermost() == ExprType::Interval
         {
             // IntervalStyle decides only how far a minus reaches.
             found.extend(constant.place.or(part.place).zip(text_of(value, constant).filter(|text| text.contains('-'))));
         } else if let ExprKind::Constant(ScalarValue::Utf8(text)) = &constant.node
-            && part.of.composite().is_some()
+            && part.value_type.composite().is_some()
             && constant.place.is_none()
         {
             found.extend(part.place.zip(text.clone()));
@@ -47,7 +47,9 @@ pub fn relation_constants(query: &BoundQuery) -> Vec<(SourceLocation, String)> {
     query.any(&mut |part, _| {
         let named = match &part.node {
             // A text with a place of its own is a written `::text`, which asks for a late lookup.
-            ExprKind::Cast(text, _) if part.of == ExprType::Catalog(CatalogType::Regclass) && text.place.is_none() => {
+            ExprKind::Cast(text, _)
+                if part.value_type == ExprType::Catalog(CatalogType::Regclass) && text.place.is_none() =>
+            {
                 part.place.map(|place| (place, text.as_ref()))
             }
             ExprKind::Call(call) if matches!(call.function.name.as_str(), "nextval" | "currval" | "setval") => {
@@ -67,7 +69,7 @@ pub fn relation_constants(query: &BoundQuery) -> Vec<(SourceLocation, String)> {
 /// The types of a query's columns, by names that depend on no search path.
 #[must_use]
 pub fn column_types(query: &BoundQuery) -> Vec<String> {
-    query.columns().iter().map(|column| name_of(&column.of, None)).collect()
+    query.columns().iter().map(|column| name_of(&column.value_type, None)).collect()
 }
 
 pub(super) fn constant(value: &ScalarValue, expr: &BoundExpr, style: PrintStyle) -> String {
@@ -76,7 +78,7 @@ pub(super) fn constant(value: &ScalarValue, expr: &BoundExpr, style: PrintStyle)
     }
     let Some(text) = text_of(value, expr) else { return UNPRINTABLE.to_owned() };
     let is_digits = text.bytes().all(|letter| letter.is_ascii_digit() || letter == b'.');
-    match (&expr.of, value) {
+    match (&expr.value_type, value) {
         (ExprType::Bool, ScalarValue::Boolean(Some(flag))) => flag.to_string(),
         (ExprType::Int4, _) if is_digits => text,
         (ExprType::Numeric, _) if is_digits && text.contains('.') && expr.typmod.is_none() => text,
@@ -88,14 +90,14 @@ pub(super) fn constant(value: &ScalarValue, expr: &BoundExpr, style: PrintStyle)
 
 pub(super) fn text_of(value: &ScalarValue, expr: &BoundExpr) -> Option<String> {
     let typmod = match value {
-        ScalarValue::Utf8(text) if expr.of != ExprType::Numeric => return text.clone(),
+        ScalarValue::Utf8(text) if expr.value_type != ExprType::Numeric => return text.clone(),
         ScalarValue::UInt32(oid) => return oid.map(|oid| oid.to_string()),
         _ => match value.data_type() {
             DataType::Decimal128(all, scale) => Some(Typmod::Digits(all, scale)),
             _ => expr.typmod,
         },
     };
-    to_text(&expr.of.sql_type(typmod), &value.to_array().ok()?, 0, &FormatSettings::default())
+    to_text(&expr.value_type.sql_type(typmod), &value.to_array().ok()?, 0, &FormatSettings::default())
 }
 
 pub(super) fn quoted(text: &str) -> String {
@@ -103,15 +105,15 @@ pub(super) fn quoted(text: &str) -> String {
 }
 
 pub(super) fn type_name(expr: &BoundExpr) -> String {
-    name_of(&expr.of, expr.typmod)
+    name_of(&expr.value_type, expr.typmod)
 }
 
-pub(super) fn name_of(of: &ExprType, typmod: Option<Typmod>) -> String {
-    match of {
+pub(super) fn name_of(value_type: &ExprType, typmod: Option<Typmod>) -> String {
+    match value_type {
         ExprType::Array(element) => format!("{}[]", name_of(element, typmod).trim_end_matches("[]")),
         ExprType::Char if typmod.is_none() => "bpchar".to_owned(),
-        ExprType::Summary(of) => of.path(),
-        ExprType::Enum(of) => path(Some(&of.namespace), &of.name),
+        ExprType::Summary(summary) => summary.path(),
+        ExprType::Enum(enum_type) => path(Some(&enum_type.namespace), &enum_type.name),
         ExprType::Record(record) if let Some(name) = &record.name => path(name.schema.as_deref(), &name.name),
         other => other.shown(typmod),
     }

@@ -94,7 +94,8 @@ impl ExprDeparser<'_> {
         match &inner.node {
             // The binder reads a literal before it applies a typmod, and leaves some literals as strings for the plan.
             ExprKind::Constant(scalar)
-                if inner.of == cast.of || (inner.of == ExprType::Text && inner.place.is_none()) =>
+                if inner.value_type == cast.value_type
+                    || (inner.value_type == ExprType::Text && inner.place.is_none()) =>
             {
                 let text = if scalar.is_null() { "NULL".to_owned() } else { quoted(&text_of(scalar, inner)?) };
                 Some(format!("{text}::{}", type_name(cast)?))
@@ -126,7 +127,7 @@ impl ExprDeparser<'_> {
     fn listed(&self, all: &[BoundExpr], comparison: &str, parent: &BoundExpr) -> Option<String> {
         let (value, items) = all.split_first()?;
         let as_varchar = |item: &BoundExpr| match &item.node {
-            ExprKind::Cast(inner, CastContext::Implicit) if inner.of == ExprType::Varchar => {
+            ExprKind::Cast(inner, CastContext::Implicit) if inner.value_type == ExprType::Varchar => {
                 Some(BoundExpr::clone(inner))
             }
             _ => None,
@@ -161,7 +162,7 @@ fn constant(scalar: &ScalarValue, value: &BoundExpr) -> Option<String> {
     }
     let text = text_of(scalar, value)?;
     let is_digits = text.bytes().all(|letter| letter.is_ascii_digit() || letter == b'.');
-    Some(match (&value.of, scalar) {
+    Some(match (&value.value_type, scalar) {
         (ExprType::Bool, ScalarValue::Boolean(Some(flag))) => flag.to_string(),
         (ExprType::Int4, _) if is_digits => text,
         (ExprType::Numeric, _) if is_digits && text.contains('.') && value.typmod.is_none() => text,
@@ -170,17 +171,17 @@ fn constant(scalar: &ScalarValue, value: &BoundExpr) -> Option<String> {
 }
 
 fn type_name(value: &BoundExpr) -> Option<String> {
-    match value.of.innermost() {
+    match value.value_type.innermost() {
         ExprType::Unknown | ExprType::Record(_) | ExprType::Foreign(_) => None,
-        ExprType::Char if value.typmod.is_none() => Some(value.of.to_string().replace("character", "bpchar")),
-        _ => Some(value.of.shown(value.typmod)),
+        ExprType::Char if value.typmod.is_none() => Some(value.value_type.to_string().replace("character", "bpchar")),
+        _ => Some(value.value_type.shown(value.typmod)),
     }
 }
 
 /// PostgreSQL has operators between integers of different widths, and likewise for floats and times.
 fn unwidened(value: &BoundExpr) -> &BoundExpr {
     let ExprKind::Cast(inner, CastContext::Implicit) = &value.node else { return value };
-    let (from, to) = (&inner.of, &value.of);
+    let (from, to) = (&inner.value_type, &value.value_type);
     let are_times = [from, to]
         .iter()
         .all(|expr_type| matches!(expr_type, ExprType::Date | ExprType::Timestamp | ExprType::Timestamptz));
@@ -207,11 +208,14 @@ fn has_operator(value: &BoundExpr) -> bool {
 
 /// Whether the pretty form of an operand needs no parentheses.
 fn binds_tighter(value: &BoundExpr, parent: &BoundExpr) -> bool {
-    let is_listed = |of: &BoundExpr| matches!(&of.node, ExprKind::Not(inner) if matches!(inner.node, ExprKind::In(_)));
+    let is_listed =
+        |operand: &BoundExpr| matches!(&operand.node, ExprKind::Not(inner) if matches!(inner.node, ExprKind::In(_)));
     let is_logical = matches!(parent.node, ExprKind::And(_) | ExprKind::Or(_) | ExprKind::Not(_)) && !is_listed(parent);
     match &value.node {
         // A conversion through text is not a call, and counts as its operand.
-        ExprKind::Cast(inner, _) if [inner.of.category(), value.of.category()].contains(&TypeCategory::String) => {
+        ExprKind::Cast(inner, _)
+            if [inner.value_type.category(), value.value_type.category()].contains(&TypeCategory::String) =>
+        {
             !has_operator(inner)
         }
         _ if !has_operator(value) => true,

@@ -27,7 +27,7 @@ impl<'a> Printer<'a> {
             ExprKind::Call(call) => self.call(call),
             // A written `::text` would ask for a late lookup of the name.
             ExprKind::Cast(inner, _)
-                if value.of.is_oid()
+                if value.value_type.is_oid()
                     && inner.place.is_none()
                     && let ExprKind::Constant(ScalarValue::Utf8(Some(name))) = &inner.node =>
             {
@@ -59,8 +59,8 @@ impl<'a> Printer<'a> {
             ExprKind::Array(values) => format!("ARRAY[{}]", self.list(values)),
             ExprKind::Row { fields, marker } => self.row(value, fields, marker.as_deref()),
             ExprKind::Field(record, position) => {
-                let ExprType::Record(of) = &record.of else { return UNPRINTABLE.to_owned() };
-                let name = self.field(of, *position);
+                let ExprType::Record(record_type) = &record.value_type else { return UNPRINTABLE.to_owned() };
+                let name = self.field(record_type, *position);
                 format!("({}).{}", self.expr(record), quote_identifier(&name))
             }
             ExprKind::Subscript(pair) => format!("{}[{}]", self.container(&pair[0]), self.expr(&pair[1])),
@@ -128,7 +128,7 @@ impl<'a> Printer<'a> {
         if let Some(ExprKind::Column(ColumnRef { up, relation, .. })) = marker.map(|marker| &marker.node) {
             return quote_identifier(&self.level(*up).relations[*relation].alias);
         }
-        let (text, ExprType::Record(record)) = (format!("ROW({})", self.list(fields)), &row.of) else {
+        let (text, ExprType::Record(record)) = (format!("ROW({})", self.list(fields)), &row.value_type) else {
             return UNPRINTABLE.to_owned();
         };
         match record.name {

@@ -201,14 +201,14 @@ fn stored_name(source: &RelationSource) -> Option<&QualifiedName> {
 /// The type of a function in FROM that returns the rows of a relation, or values of a composite type.
 fn row_type(source: &RelationSource) -> Option<&BoundRecord> {
     let RelationSource::Functions { calls, .. } = source else { return None };
-    let [BoundExpr { of: ExprType::Record(record), .. }] = calls.as_slice() else { return None };
+    let [BoundExpr { value_type: ExprType::Record(record), .. }] = calls.as_slice() else { return None };
     record.name.is_some().then_some(record)
 }
 
 /// The columns with their types, for a function that returns any record.
 fn definitions(relation: &BoundRelation, names: &[String]) -> Option<String> {
     let RelationSource::Functions { calls, .. } = &relation.source else { return None };
-    let [BoundExpr { node: ExprKind::Call(call), of: ExprType::Record(record), .. }] = calls.as_slice() else {
+    let [BoundExpr { node: ExprKind::Call(call), value_type: ExprType::Record(record), .. }] = calls.as_slice() else {
         return None;
     };
     if record.name.is_some()
@@ -219,7 +219,7 @@ fn definitions(relation: &BoundRelation, names: &[String]) -> Option<String> {
     }
     let fields = record.fields.iter().zip(names);
     let all: Vec<_> = fields
-        .map(|(field, name)| format!("{} {}", quote_identifier(name), name_of(&field.of, field.typmod)))
+        .map(|(field, name)| format!("{} {}", quote_identifier(name), name_of(&field.value_type, field.typmod)))
         .collect();
     Some(format!("({})", all.join(", ")))
 }

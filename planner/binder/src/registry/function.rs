@@ -72,7 +72,7 @@ pub enum Volatility {
 #[derive(Clone, Debug)]
 pub struct OverloadParameter {
     pub name: Option<String>,
-    pub of: TypePattern,
+    pub value_type: TypePattern,
     pub absent: MissingArgument,
     /// Whether the parameter takes all remaining arguments.
     pub is_variadic: bool,
@@ -269,8 +269,9 @@ impl FunctionOverload {
     /// take any type.
     #[must_use]
     pub fn skips_nulls(&self) -> bool {
-        let sees_nulls =
-            |parameter: &OverloadParameter| matches!(parameter.of, TypePattern::CompatibleArray | TypePattern::Any);
+        let sees_nulls = |parameter: &OverloadParameter| {
+            matches!(parameter.value_type, TypePattern::CompatibleArray | TypePattern::Any)
+        };
         if self.schema.is_some() { self.is_strict } else { !self.parameters.iter().any(sees_nulls) }
     }
 
@@ -299,7 +300,7 @@ impl PartialEq for FunctionOverload {
             function
                 .parameters
                 .iter()
-                .map(|parameter| (parameter.of.clone(), parameter.is_variadic))
+                .map(|parameter| (parameter.value_type.clone(), parameter.is_variadic))
                 .collect::<Vec<_>>()
         };
         std::ptr::eq(self, other)

@@ -150,12 +150,13 @@ fn parameter(text: &'static str, binding: &[(&str, &str)]) -> Option<OverloadPar
         (_, Some(text)) => (text, MissingArgument::Omitted),
         _ => (text, MissingArgument::Rejected),
     };
-    let (name, of) = text.split_once(' ').map_or((None, text), |(name, of)| (Some(name.to_owned()), of));
-    Some(OverloadParameter { name, of: pattern(of, binding)?, absent, is_variadic })
+    let (name, type_text) =
+        text.split_once(' ').map_or((None, text), |(name, type_text)| (Some(name.to_owned()), type_text));
+    Some(OverloadParameter { name, value_type: pattern(type_text, binding)?, absent, is_variadic })
 }
 
 fn pattern(text: &str, binding: &[(&str, &str)]) -> Option<TypePattern> {
-    let text = binding.iter().find(|(variable, _)| *variable == text).map_or(text, |(_, of)| of);
+    let text = binding.iter().find(|(variable, _)| *variable == text).map_or(text, |(_, type_text)| type_text);
     Some(match text {
         "any" => TypePattern::Any,
         _ if let Some(polymorphic) = TypePattern::polymorphic(text) => polymorphic,
@@ -168,8 +169,9 @@ fn pattern(text: &str, binding: &[(&str, &str)]) -> Option<TypePattern> {
         "numbered" => TypePattern::Numbered,
         "derived" => TypePattern::Derived,
         _ if let Some(fields) = text.strip_prefix('(').filter(|fields| fields.contains("anyelement")) => {
-            let field =
-                |text: &str| text.split_once(' ').and_then(|(name, of)| Some((name.to_owned(), pattern(of, binding)?)));
+            let field = |text: &str| {
+                text.split_once(' ').and_then(|(name, type_text)| Some((name.to_owned(), pattern(type_text, binding)?)))
+            };
             TypePattern::Row(fields.strip_suffix(')')?.split(", ").map(field).collect::<Option<_>>()?)
         }
         text => TypePattern::Exact(exact(text, binding)?),
@@ -178,14 +180,15 @@ fn pattern(text: &str, binding: &[(&str, &str)]) -> Option<TypePattern> {
 
 fn exact(text: &str, binding: &[(&str, &str)]) -> Option<ExprType> {
     if let Some(fields) = text.strip_prefix('(') {
-        let field =
-            |text: &str| text.split_once(' ').and_then(|(name, of)| Some(BoundField::new(name, exact(of, binding)?)));
+        let field = |text: &str| {
+            text.split_once(' ').and_then(|(name, type_text)| Some(BoundField::new(name, exact(type_text, binding)?)))
+        };
         return fields.strip_suffix(')')?.split(", ").map(field).collect::<Option<_>>().map(ExprType::record);
     }
     if let Some(element) = text.strip_suffix("[]") {
         return exact(element, binding).map(ExprType::array);
     }
-    let text = binding.iter().find(|(variable, _)| *variable == text).map_or(text, |(_, of)| of);
+    let text = binding.iter().find(|(variable, _)| *variable == text).map_or(text, |(_, type_text)| type_text);
     let named =
         CatalogType::parse(text).map(ExprType::Catalog).or_else(|| SummaryType::parse(text).map(ExprType::Summary));
     named.or_else(|| SqlType::parse(text).map(|sql_type| ExprType::of_sql(&sql_type).0))

@@ -86,10 +86,10 @@ fn value(expr: &BoundExpr) -> String {
     let name = match &expr.node {
         ExprKind::Column(reference) => return column(reference),
         ExprKind::Constant(constant) => return constant.to_string(),
-        ExprKind::Parameter(index) => return format!("${}::{}", index + 1, expr.of),
+        ExprKind::Parameter(index) => return format!("${}::{}", index + 1, expr.value_type),
         ExprKind::Subquery(_, inner) => return format!("({})", query(inner)),
         ExprKind::Call(call) => call.function.name.clone(),
-        ExprKind::Cast(..) => expr.of.to_string(),
+        ExprKind::Cast(..) => expr.value_type.to_string(),
         ExprKind::Test(_, test) => format!("{test:?}"),
         other => format!("{other:?}").chars().take_while(char::is_ascii_alphabetic).collect(),
     };

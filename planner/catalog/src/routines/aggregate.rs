@@ -109,7 +109,7 @@ impl StatementCatalog {
         let (enums, parameters) = (self.enums(), routine.parameters.iter().map(|parameter| &parameter.type_name));
         let bound = |name: &String| {
             let declared = self.parameter_type(name)?;
-            let Some(pattern) = declared.polymorphic() else { return Ok(declared.bound("", &enums).of) };
+            let Some(pattern) = declared.polymorphic() else { return Ok(declared.bound("", &enums).value_type) };
             let (.., placeholder) = PLACEHOLDERS[usize::from(pattern.family() == Some(TypePattern::Compatible))];
             let instance =
                 pattern.instance(&types::ExprType::Catalog(placeholder)).filter(|_| pattern != TypePattern::Enum);

@@ -50,7 +50,11 @@ pub struct RoutineCandidate {
 impl ResolvedRoutine {
     /// The parameters that a call has arguments for, with their positions. CALL lists the outputs, too.
     pub(crate) fn passed(&self) -> impl Iterator<Item = (usize, &RoutineParameter)> {
-        self.routine.parameters.iter().enumerate().filter(|(_, of)| of.is_input() || self.routine.is_procedure)
+        self.routine
+            .parameters
+            .iter()
+            .enumerate()
+            .filter(|(_, parameter)| parameter.is_input() || self.routine.is_procedure)
     }
 
     pub fn is_polymorphic(&self) -> bool {
@@ -64,9 +68,14 @@ impl ResolvedRoutine {
     /// Names and types of the result's columns.
     pub fn columns(&self) -> Vec<(Option<String>, DatumType)> {
         match &self.result {
-            DeclarationType::Row(fields) => fields.iter().map(|(name, of)| (Some(name.clone()), of.clone())).collect(),
-            DeclarationType::Value(of) => {
-                vec![(self.outputs().next().and_then(|place| self.routine.parameters[place].name.clone()), of.clone())]
+            DeclarationType::Row(fields) => {
+                fields.iter().map(|(name, value_type)| (Some(name.clone()), value_type.clone())).collect()
+            }
+            DeclarationType::Value(value_type) => {
+                vec![(
+                    self.outputs().next().and_then(|place| self.routine.parameters[place].name.clone()),
+                    value_type.clone(),
+                )]
             }
             DeclarationType::Record | DeclarationType::Void | DeclarationType::Trigger => {
                 vec![(None, SqlType::Text.into())]
@@ -102,7 +111,7 @@ fn built_in(call: &ResolvedCall) -> ResolvedRoutine {
     let function = &call.function;
     let mut types = vec![DatumType::from(SqlType::Text); function.parameters.len()];
     for (place, argument) in call.places.iter().zip(&call.arguments) {
-        types[*place] = DatumType::of_bound(&argument.of, None);
+        types[*place] = DatumType::of_bound(&argument.value_type, None);
     }
     let parameters = function.parameters.iter().zip(&types).map(|(parameter, given)| RoutineParameter {
         mode: ParameterMode::In,
@@ -141,7 +150,7 @@ fn instantiate(
         let Some(pattern) = declared.polymorphic() else { return Ok(declared.clone()) };
         let element = places.iter().zip(arguments).find_map(|(place, argument)| {
             let other = callee.types[*place].polymorphic().filter(|other| other.family() == pattern.family())?;
-            other.element_of(&argument.of)
+            other.element_of(&argument.value_type)
         });
         let unknown = || SqlError::unsupported("only an argument, not a default, can determine a polymorphic type");
         let actual = element.and_then(|element| pattern.instance(&element)).ok_or_else(unknown)?;

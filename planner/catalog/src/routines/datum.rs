@@ -36,7 +36,7 @@ pub type DatumFields = Arc<[(String, DatumType)]>;
 #[derive(Clone, Debug)]
 pub struct Datum {
     pub values: ArrayRef,
-    pub of: DatumType,
+    pub value_type: DatumType,
 }
 
 impl From<SqlType> for DatumType {
@@ -96,8 +96,8 @@ impl DatumType {
     /// The type as the binder knows it. A domain is its base type there.
     pub fn bound(&self, name: &str, enums: &EnumTypes) -> types::BoundField {
         let (plain, typmod) = types::ExprType::of_sql(&self.sql);
-        let of = match (&self.sql, self.name.as_deref()) {
-            _ if let Some(element) = self.element() => element.bound("", enums).of.array(),
+        let expr_type = match (&self.sql, self.name.as_deref()) {
+            _ if let Some(element) = self.element() => element.bound("", enums).value_type.array(),
             _ if let Some(fields) = self.is_anonymous().then(|| self.fields()).flatten() => {
                 types::ExprType::record(fields.iter().map(|(name, field)| field.bound(name, enums)).collect())
             }
@@ -110,7 +110,7 @@ impl DatumType {
             }
             (_, None) => plain,
         };
-        types::BoundField { name: name.to_owned(), of, typmod }
+        types::BoundField { name: name.to_owned(), value_type: expr_type, typmod }
     }
 
     fn element(&self) -> Option<Self> {
@@ -121,27 +121,27 @@ impl DatumType {
     }
 
     /// An array of an enum type.
-    pub(crate) fn of_labels(of: &EnumType) -> Self {
-        let name = format!("{}[]", qualified(&of.namespace, &of.name));
+    pub(crate) fn of_labels(enum_type: &EnumType) -> Self {
+        let name = format!("{}[]", qualified(&enum_type.namespace, &enum_type.name));
         Self { sql: SqlType::Array(Box::new(SqlType::Text)), name: Some(name.into()) }
     }
 
     pub fn of_field(field: &Field, enums: &EnumTypes) -> Result<Self, SqlError> {
-        if let Some(of) = CatalogType::of_field(field)
+        if let Some(catalog_type) = CatalogType::of_field(field)
             .filter(|catalog_type| catalog_type.is_named() || *catalog_type == CatalogType::Oid)
         {
-            return Ok(Self::named(of.name()));
+            return Ok(Self::named(catalog_type.name()));
         }
-        if let Some(of) = SummaryType::of_field(field) {
-            return Ok(Self::of_bound(&types::ExprType::Summary(of), None));
+        if let Some(summary) = SummaryType::of_field(field) {
+            return Ok(Self::of_bound(&types::ExprType::Summary(summary), None));
         }
         if let Some(oid) = TypeModifier::of_field(field).and_then(TypeModifier::type_oid)
-            && let Some(of) = enums.by_oid(oid & !ARRAY_OID_BIT)
+            && let Some(enum_type) = enums.by_oid(oid & !ARRAY_OID_BIT)
         {
-            return Ok(if oid == of.oid {
-                Self::named(&qualified(&of.namespace, &of.name))
+            return Ok(if oid == enum_type.oid {
+                Self::named(&qualified(&enum_type.namespace, &enum_type.name))
             } else {
-                Self::of_labels(of)
+                Self::of_labels(enum_type)
             });
         }
         let unknown = || SqlError::unsupported(format!("routines cannot use values of type {}", field.data_type()));
@@ -150,12 +150,12 @@ impl DatumType {
 
     /// The fields of a composite type; `None` for any other.
     pub fn fields(&self) -> Option<DatumFields> {
-        let SqlType::Record(of) = &self.sql else { return None };
+        let SqlType::Record(record) = &self.sql else { return None };
         let field = |field: &RecordField| {
             let plain = Self::from(field.sql_type.clone());
             (field.name.clone(), Self { name: field.path.as_deref().map(Arc::from).or(plain.name), sql: plain.sql })
         };
-        Some(of.fields.iter().map(field).collect())
+        Some(record.fields.iter().map(field).collect())
     }
 
     pub fn shown(&self) -> String {
@@ -170,7 +170,9 @@ impl DatumType {
     pub fn is_assigned_by_cast(&self, to: &Self) -> bool {
         let [from, wanted] = [self, to].map(|datum_type| types::ExprType::of_sql(&datum_type.sql).0);
         // A cast would truncate a string that an assignment must reject.
-        let is_cast = |of: &types::ExprType| !of.innermost().is_string() && of.innermost().composite().is_none();
+        let is_cast = |value_type: &types::ExprType| {
+            !value_type.innermost().is_string() && value_type.innermost().composite().is_none()
+        };
         let has_cast = context_of(&from, &wanted).is_some_and(|first| first <= CastContext::Assignment);
         let has_cast = has_cast && to.sql.record().is_none();
         (has_cast && is_cast(&from) && is_cast(&wanted)) || (to.sql == SqlType::Text && self.is_respelled())
@@ -184,10 +186,10 @@ impl DatumType {
 
 impl Datum {
     /// Brings values into the Arrow type that columns of their SQL type have.
-    pub fn new(values: &ArrayRef, of: DatumType) -> Result<Self, SqlError> {
-        let (values, wanted) = (&pack(&of.sql, values), of.sql.arrow());
-        let is_unlimited = |of: &SqlType| matches!(of, SqlType::Numeric(None));
-        let values = match (SqlType::of_arrow(values.data_type()), &of.sql) {
+    pub fn new(values: &ArrayRef, value_type: DatumType) -> Result<Self, SqlError> {
+        let (values, wanted) = (&pack(&value_type.sql, values), value_type.sql.arrow());
+        let is_unlimited = |sql_type: &SqlType| matches!(sql_type, SqlType::Numeric(None));
+        let values = match (SqlType::of_arrow(values.data_type()), &value_type.sql) {
             _ if *values.data_type() == wanted => Arc::clone(values),
             // A plan holds numerics as decimals where they fit, and Arrow has no cast from those.
             (Some(held), sql)
@@ -204,43 +206,49 @@ impl Datum {
             }
             _ => cast(values, &wanted)?,
         };
-        Ok(Self { values, of })
+        Ok(Self { values, value_type })
     }
 
     /// Values of a composite type with these fields.
-    pub fn of_fields(fields: &[Self], count: usize, of: &DatumType) -> Result<Self, SqlError> {
-        let columns = fields.iter().map(|field| unpack(&field.of.sql, &field.values)).collect::<Result<Vec<_>, _>>()?;
+    pub fn of_fields(fields: &[Self], count: usize, value_type: &DatumType) -> Result<Self, SqlError> {
+        let columns =
+            fields.iter().map(|field| unpack(&field.value_type.sql, &field.values)).collect::<Result<Vec<_>, _>>()?;
         let names = builder::record_fields(columns.iter().map(|column| column.data_type().clone()));
         let records: ArrayRef = Arc::new(StructArray::try_new_with_length(names, columns, None, count)?);
-        Self::new(&records, of.clone())
+        Self::new(&records, value_type.clone())
     }
 
     /// The reverse of [`Self::of_fields`]; `None` for other types.
     pub fn fields(&self) -> Option<(DatumFields, Vec<Self>)> {
-        let (fields, records) = (self.of.fields()?, unpack(&self.of.sql, &self.values).ok()?);
+        let (fields, records) = (self.value_type.fields()?, unpack(&self.value_type.sql, &self.values).ok()?);
         let columns = fields.iter().zip(records.as_struct_opt()?.columns());
-        let values = columns.map(|((_, of), values)| Self { values: pack(&of.sql, values), of: of.clone() }).collect();
+        let values = columns
+            .map(|((_, field_type), values)| Self {
+                values: pack(&field_type.sql, values),
+                value_type: field_type.clone(),
+            })
+            .collect();
         Some((fields, values))
     }
 
-    pub fn null(of: &DatumType) -> Self {
-        Self { values: new_null_array(&of.sql.arrow(), 1), of: of.clone() }
+    pub fn null(value_type: &DatumType) -> Self {
+        Self { values: new_null_array(&value_type.sql.arrow(), 1), value_type: value_type.clone() }
     }
 
     pub fn text(text: Option<&str>) -> Self {
-        Self { values: Arc::new(StringArray::from(vec![text])), of: SqlType::Text.into() }
+        Self { values: Arc::new(StringArray::from(vec![text])), value_type: SqlType::Text.into() }
     }
 
     pub fn integer(number: i32) -> Self {
-        Self { values: Arc::new(Int32Array::from(vec![number])), of: SqlType::Int4.into() }
+        Self { values: Arc::new(Int32Array::from(vec![number])), value_type: SqlType::Int4.into() }
     }
 
     pub fn flag(flag: bool) -> Self {
-        Self { values: Arc::new(BooleanArray::from(vec![flag])), of: SqlType::Bool.into() }
+        Self { values: Arc::new(BooleanArray::from(vec![flag])), value_type: SqlType::Bool.into() }
     }
 
     pub fn row(&self, row: usize) -> Self {
-        Self { values: self.values.slice(row, 1), of: self.of.clone() }
+        Self { values: self.values.slice(row, 1), value_type: self.value_type.clone() }
     }
 
     pub fn is_null(&self) -> bool {
@@ -256,13 +264,16 @@ impl Datum {
     }
 
     pub fn shown(&self, format: &FormatSettings) -> Option<String> {
-        to_text(&self.of.sql, &self.values, 0, format)
+        to_text(&self.value_type.sql, &self.values, 0, format)
     }
 
     /// The elements of an array; `None` for other types.
     pub fn elements(&self) -> Option<Self> {
         let values = self.values.as_list_opt::<i32>()?.value(0);
-        Some(Self { values: if self.is_null() { values.slice(0, 0) } else { values }, of: self.of.element()? })
+        Some(Self {
+            values: if self.is_null() { values.slice(0, 0) } else { values },
+            value_type: self.value_type.element()?,
+        })
     }
 }
 

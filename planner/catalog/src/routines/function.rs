@@ -127,7 +127,7 @@ impl StatementCatalog {
 pub(crate) fn described(callee: Arc<ResolvedRoutine>, enums: &EnumTypes) -> FunctionOverload {
     let parameters = callee.passed().map(|(place, parameter)| OverloadParameter {
         name: parameter.name.clone(),
-        of: pattern_of(&callee.types[place], parameter.mode, enums).unwrap_or(TypePattern::Any),
+        value_type: pattern_of(&callee.types[place], parameter.mode, enums).unwrap_or(TypePattern::Any),
         absent: if parameter.default.is_some() { MissingArgument::Omitted } else { MissingArgument::Rejected },
         is_variadic: parameter.mode == ParameterMode::Variadic,
     });
@@ -141,7 +141,8 @@ pub(crate) fn described(callee: Arc<ResolvedRoutine>, enums: &EnumTypes) -> Func
             TypePattern::Row(fields.iter().map(|(name, field)| (name.clone(), pattern(field))).collect())
         }
         DeclarationType::Row(fields) => {
-            let fields = fields.iter().map(|(name, of)| BoundField::new(name, result_type(of, enums))).collect();
+            let fields =
+                fields.iter().map(|(name, field_type)| BoundField::new(name, result_type(field_type, enums))).collect();
             // Without OUT parameters, the row is that of a relation. Views of it must follow that relation's columns.
             let relation = routine.returns.as_deref().filter(|_| callee.outputs().next().is_none());
             let name = relation.and_then(|name| QualifiedName::parse(name).ok());
@@ -219,14 +220,14 @@ pub(crate) fn kernel_of(
 
 /// The arguments that a parameter takes; `None` for a VARIADIC one that is no array.
 pub fn pattern_of(declared: &DatumType, mode: ParameterMode, enums: &EnumTypes) -> Option<TypePattern> {
-    let whole = declared.polymorphic().unwrap_or_else(|| TypePattern::Exact(declared.bound("", enums).of));
+    let whole = declared.polymorphic().unwrap_or_else(|| TypePattern::Exact(declared.bound("", enums).value_type));
     if mode == ParameterMode::Variadic { whole.element() } else { Some(whole) }
 }
 
 /// A routine holds an array of OIDs as one text, and returns that text.
-fn result_type(of: &DatumType, enums: &EnumTypes) -> types::ExprType {
-    match of.bound("", enums).of {
-        types::ExprType::Array(_) if of.is_text() => types::ExprType::Text,
+fn result_type(value_type: &DatumType, enums: &EnumTypes) -> types::ExprType {
+    match value_type.bound("", enums).value_type {
+        types::ExprType::Array(_) if value_type.is_text() => types::ExprType::Text,
         other => other,
     }
 }
@@ -268,7 +269,7 @@ impl UserFunction {
 
 /// The plan has cast an argument to its parameter's type, except for lengths and digits. The session applies those.
 fn argument_type(field: &FieldRef, wanted: &DatumType) -> Result<DatumType, SqlError> {
-    let has_limits = |of: &SqlType| types::ExprType::of_sql(of).1.is_some();
+    let has_limits = |sql_type: &SqlType| types::ExprType::of_sql(sql_type).1.is_some();
     if wanted.sql.record().is_some() || (*field.data_type() == wanted.sql.arrow() && !has_limits(&wanted.sql)) {
         return Ok(wanted.clone());
     }
@@ -278,13 +279,14 @@ fn argument_type(field: &FieldRef, wanted: &DatumType) -> Result<DatumType, SqlE
 /// One value for each call. A row whose fields are all NULL is NULL itself.
 fn array_of(
     RoutineResults { columns, counts }: RoutineResults,
-    of: &DataType,
+    data_type: &DataType,
     callee: &ResolvedRoutine,
 ) -> Result<ArrayRef, SqlError> {
     let mut arrays =
-        columns.iter().map(|column| unpack(&column.of.sql, &column.values)).collect::<Result<Vec<_>, _>>()?;
-    let item = if let (DataType::List(item), true) = (of, callee.routine.returns_set) { Some(item) } else { None };
-    let values = match item.map_or(of, |item| item.data_type()) {
+        columns.iter().map(|column| unpack(&column.value_type.sql, &column.values)).collect::<Result<Vec<_>, _>>()?;
+    let item =
+        if let (DataType::List(item), true) = (data_type, callee.routine.returns_set) { Some(item) } else { None };
+    let values = match item.map_or(data_type, |item| item.data_type()) {
         DataType::Struct(fields) if is_row(callee) => {
             let is_there = |row| arrays.iter().any(|array| array.is_valid(row));
             let nulls = (0..counts.iter().sum()).map(is_there).collect();
@@ -329,7 +331,7 @@ impl ScalarUDFImpl for UserFunction {
 
     fn return_type(&self, _types: &[DataType]) -> Result<DataType> {
         let callee = &self.candidate.callee;
-        let mut types = callee.columns().into_iter().map(|(_, of)| unpacked_type(&of.sql));
+        let mut types = callee.columns().into_iter().map(|(_, field_type)| unpacked_type(&field_type.sql));
         let row = if is_row(callee) { record_of(types) } else { types.next().unwrap_or(DataType::Utf8) };
         Ok(if callee.routine.returns_set { DataType::new_list(row, true) } else { row })
     }

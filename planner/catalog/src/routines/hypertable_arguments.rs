@@ -129,7 +129,7 @@ impl NamedArguments<'_> {
             SqlError::new(UNDEFINED_FUNCTION, format!("argument {name} of {} must be of type {wanted}", self.function))
         };
         let values = from_text(&wanted, text.as_bytes(), &FormatSettings::default()).map_err(wrong)?;
-        Ok(Some(Datum { values, of: wanted.into() }))
+        Ok(Some(Datum { values, value_type: wanted.into() }))
     }
 
     fn integer(&mut self, name: &str) -> Result<Option<i64>, SqlError> {

@@ -123,18 +123,18 @@ impl StatementCatalog {
     pub fn resolve_types(&self, oid: u32, routine: RoutineDefinition) -> Result<ResolvedRoutine, SqlError> {
         let (mut types, mut outputs) = (Vec::new(), Vec::new());
         for parameter in &routine.parameters {
-            let of = self.parameter_type(&parameter.type_name)?;
+            let parameter_type = self.parameter_type(&parameter.type_name)?;
             if parameter.is_output() {
                 outputs.push((
                     parameter.name.clone().unwrap_or_else(|| format!("column{}", outputs.len() + 1)),
-                    of.clone(),
+                    parameter_type.clone(),
                 ));
             }
-            types.push(of);
+            types.push(parameter_type);
         }
         let result = match outputs.as_slice() {
             [] => self.declared(routine.returns.as_deref().unwrap_or("void"))?,
-            [(_, of)] if !routine.is_procedure => DeclarationType::Value(of.clone()),
+            [(_, value_type)] if !routine.is_procedure => DeclarationType::Value(value_type.clone()),
             _ => DeclarationType::Row(outputs.into()),
         };
         let owner = self.view.access(oid).owner;
@@ -146,7 +146,7 @@ impl StatementCatalog {
     pub(super) fn parameter_type(&self, name: &str) -> Result<DatumType, SqlError> {
         let declared = self.declared(name)?;
         match (declared, QualifiedName::parse(name).ok().and_then(|name| self.resolve(&name))) {
-            (DeclarationType::Value(of), _) => Ok(of),
+            (DeclarationType::Value(value_type), _) => Ok(value_type),
             (DeclarationType::Row(_), Some(table)) => {
                 Ok(SqlType::Record(self.record_type(0, &table.namespace, &table.name, &table.schema.columns)).into())
             }
@@ -230,15 +230,15 @@ impl StatementCatalog {
                 Ok(DatumType { sql: SqlType::Numeric(None), name: Some(data_type.to_string().to_lowercase().into()) })
             }
             Ok(ast::Expr::Cast { data_type, kind: _, expr: _, format: _ }) => match CatalogType::of_cast(&data_type) {
-                Some(of) => Ok(DatumType::named(of.name())),
+                Some(enum_type) => Ok(DatumType::named(enum_type.name())),
                 None => sql_type(&data_type).map(DatumType::from),
             },
             _ => Err(unknown_type(text)),
         };
         built_in.map(DeclarationType::Value).or_else(|error| {
             let element = text.strip_suffix("[]").and_then(|element| QualifiedName::parse(element).ok());
-            if let Some(of) = element.as_ref().and_then(|name| self.enums().by_name(name).cloned()) {
-                return Ok(DeclarationType::Value(DatumType::of_labels(&of)));
+            if let Some(enum_type) = element.as_ref().and_then(|name| self.enums().by_name(name).cloned()) {
+                return Ok(DeclarationType::Value(DatumType::of_labels(&enum_type)));
             }
             let named = element.clone().or_else(|| QualifiedName::parse(text).ok());
             if let Some(name) = named
@@ -261,7 +261,9 @@ impl StatementCatalog {
             }
             let Ok(name) = QualifiedName::parse(text) else { return element.as_ref().and_then(summary).ok_or(error) };
             match self.enums().by_name(&name) {
-                Some(of) => Ok(DeclarationType::Value(DatumType::named(&qualified(&of.namespace, &of.name)))),
+                Some(enum_type) => {
+                    Ok(DeclarationType::Value(DatumType::named(&qualified(&enum_type.namespace, &enum_type.name))))
+                }
                 None => {
                     self.fields_of_relation(&name).map(DeclarationType::Row).or_else(|_| summary(&name).ok_or(error))
                 }
@@ -314,18 +316,18 @@ impl StatementCatalog {
         fields
             .iter()
             .find(|(name, _)| *name == column)
-            .map(|(_, of)| DeclarationType::Value(of.clone()))
+            .map(|(_, value_type)| DeclarationType::Value(value_type.clone()))
             .ok_or_else(invalid)
     }
 
     /// The name of a parameter's type in the catalog. It has no limits, and does not depend on the search path.
     pub fn stored_type_name(&self, text: &str) -> Result<String, SqlError> {
         Ok(match self.declared(text)? {
-            DeclarationType::Value(of) => match of.sql {
-                _ if of.name.as_ref().is_some_and(|name| name.contains('.')) => of.shown(),
+            DeclarationType::Value(value_type) => match value_type.sql {
+                _ if value_type.name.as_ref().is_some_and(|name| name.contains('.')) => value_type.shown(),
                 SqlType::Numeric(_) => "numeric".to_owned(),
                 SqlType::Varchar(_) | SqlType::Char(_) => "character varying".to_owned(),
-                _ => of.shown(),
+                _ => value_type.shown(),
             },
             DeclarationType::Row(_) => {
                 let name = QualifiedName::parse(text)?;

@@ -71,9 +71,10 @@ fn classes(catalog: &StatementCatalog) -> HashMap<u32, u32> {
     for table in catalog.tables() {
         classes.insert(table.id.0, PG_CLASS);
         classes.extend(table.row_security.policies.iter().map(|policy| (policy.oid, PG_POLICY)));
-        for of in &table.constraints {
-            let is_index = matches!(of.kind, ConstraintKind::Index(_)) || of.key().is_some_and(|key| key.is_index);
-            classes.insert(of.oid, if is_index { PG_CLASS } else { PG_CONSTRAINT });
+        for constraint in &table.constraints {
+            let is_index =
+                matches!(constraint.kind, ConstraintKind::Index(_)) || constraint.key().is_some_and(|key| key.is_index);
+            classes.insert(constraint.oid, if is_index { PG_CLASS } else { PG_CONSTRAINT });
         }
     }
     classes.extend(catalog.objects().iter().map(|object| match object.kind {

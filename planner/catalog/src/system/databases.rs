@@ -62,8 +62,11 @@ fn setting_rows(catalog: &StatementCatalog) -> Vec<NamedRow> {
         }
     }
     for database in catalog.view.databases() {
-        for of in &database.settings {
-            lists.entry((database.id.0, of.role.0)).or_default().push(format!("{}={}", of.name, of.value));
+        for setting in &database.settings {
+            lists
+                .entry((database.id.0, setting.role.0))
+                .or_default()
+                .push(format!("{}={}", setting.name, setting.value));
         }
     }
     let row = |((database, role), list): ((u32, u32), Vec<String>)| {

@@ -25,28 +25,28 @@ type Layout = (i16, bool, &'static str, &'static str, u32);
 
 pub(super) fn types(catalog: &StatementCatalog) -> Vec<NamedRow> {
     let (schemas, composites) = (schemas(catalog), composites(catalog));
-    let rows = |of: &Arc<SchemaObject>| {
-        let (kinds, functions, relation) = match of.kind {
+    let rows = |object: &Arc<SchemaObject>| {
+        let (kinds, functions, relation) = match object.kind {
             ObjectKind::Enum(_) => (["e", "E"], [3506, 3507, 3532, 3533], 0),
-            ObjectKind::Composite(_) => (["c", "C"], [2290, 2291, 2402, 2403], of.oid),
+            ObjectKind::Composite(_) => (["c", "C"], [2290, 2291, 2402, 2403], object.oid),
             _ => return Vec::new(),
         };
-        let schema = schemas.iter().find(|(_, name)| *name == of.namespace).map_or(0, |(oid, _)| *oid);
-        let mut own = row(catalog, of, schema, kinds, functions, layout(of.oid, &composites));
-        own.extend([("oid", of.oid.into()), ("typname", of.name.as_str().into())]);
-        own.extend([("typarray", (of.oid | ARRAY_OID_BIT).into()), ("typrelid", relation.into())]);
-        vec![own, array_row(catalog, of, schema, 0)]
+        let schema = schemas.iter().find(|(_, name)| *name == object.namespace).map_or(0, |(oid, _)| *oid);
+        let mut own = row(catalog, object, schema, kinds, functions, layout(object.oid, &composites));
+        own.extend([("oid", object.oid.into()), ("typname", object.name.as_str().into())]);
+        own.extend([("typarray", (object.oid | ARRAY_OID_BIT).into()), ("typrelid", relation.into())]);
+        vec![own, array_row(catalog, object, schema, 0)]
     };
     catalog.objects().iter().flat_map(rows).collect()
 }
 
-pub(super) fn array_row(catalog: &StatementCatalog, of: &SchemaObject, schema: u32, collation: u32) -> NamedRow {
-    let align = if matches!(of.kind, ObjectKind::Composite(_)) { "d" } else { "i" };
-    let mut row = row(catalog, of, schema, ["b", "A"], [750, 751, 2400, 2401], (-1, false, align, "x", collation));
+pub(super) fn array_row(catalog: &StatementCatalog, object: &SchemaObject, schema: u32, collation: u32) -> NamedRow {
+    let align = if matches!(object.kind, ObjectKind::Composite(_)) { "d" } else { "i" };
+    let mut row = row(catalog, object, schema, ["b", "A"], [750, 751, 2400, 2401], (-1, false, align, "x", collation));
     row.extend([
-        ("oid", (of.oid | ARRAY_OID_BIT).into()),
-        ("typname", format!("_{}", of.name).into()),
-        ("typelem", of.oid.into()),
+        ("oid", (object.oid | ARRAY_OID_BIT).into()),
+        ("typname", format!("_{}", object.name).into()),
+        ("typelem", object.oid.into()),
         ("typsubscript", ARRAY_SUBSCRIPT_HANDLER.into()),
     ]);
     row
@@ -55,7 +55,7 @@ pub(super) fn array_row(catalog: &StatementCatalog, of: &SchemaObject, schema: u
 /// ADBC chooses its decoder by the `functions` for input, output, receiving and sending.
 fn row(
     catalog: &StatementCatalog,
-    of: &SchemaObject,
+    object: &SchemaObject,
     schema: u32,
     kinds: [&str; 2],
     functions: [u32; 4],
@@ -64,7 +64,7 @@ fn row(
     let (length, by_value, align, storage, collation) = layout;
     vec![
         ("typnamespace", schema.into()),
-        ("typowner", catalog.view.access(of.oid).owner.0.into()),
+        ("typowner", catalog.view.access(object.oid).owner.0.into()),
         ("typlen", length.into()),
         ("typbyval", by_value.into()),
         ("typtype", kinds[0].into()),
@@ -95,7 +95,7 @@ pub(super) fn composites(catalog: &StatementCatalog) -> Vec<u32> {
 /// The layout of any type but a domain.
 pub(super) fn layout(oid: u32, composites: &[u32]) -> Layout {
     match type_row(oid) {
-        Some(of) => (of.length, of.by_value, of.align, of.storage, of.collation),
+        Some(object) => (object.length, object.by_value, object.align, object.storage, object.collation),
         None if composites.contains(&oid) => (-1, false, "d", "x", 0),
         None if oid & ARRAY_OID_BIT == 0 => (4, true, "i", "p", 0),
         None => (-1, false, "i", "x", 0),
@@ -105,12 +105,12 @@ pub(super) fn layout(oid: u32, composites: &[u32]) -> Layout {
 /// Rows of `pg_enum`. Labels have no OIDs in the catalog, so the rows are numbered.
 pub(super) fn labels(catalog: &StatementCatalog) -> Vec<NamedRow> {
     let mut rows = Vec::new();
-    for of in &catalog.enums().0 {
-        for (place, label) in (1_i64..).zip(&of.labels) {
+    for enum_type in &catalog.enums().0 {
+        for (place, label) in (1_i64..).zip(&enum_type.labels) {
             let oid = meridian_proto::FIRST_OID + rows.len() as u32;
             rows.push(vec![
                 ("oid", oid.into()),
-                ("enumtypid", of.oid.into()),
+                ("enumtypid", enum_type.oid.into()),
                 ("enumsortorder", place.into()),
                 ("enumlabel", label.as_str().into()),
             ]);

@@ -51,11 +51,14 @@ impl<'a> ExpressionDeparser<'a> {
     pub(super) fn assigned(&self, text: &str, column: &Column) -> Option<String> {
         // A literal keeps its digits, but the fields of an interval decide what it means.
         let field = field(column, &self.enums);
-        self.respelled(text, &[BoundField { typmod: field.typmod.filter(|_| field.of == ExprType::Interval), ..field }])
+        self.respelled(
+            text,
+            &[BoundField { typmod: field.typmod.filter(|_| field.value_type == ExprType::Interval), ..field }],
+        )
     }
 
     pub(super) fn type_of(&self, text: &str) -> Option<ExprType> {
-        Some(self.bind(text, &[])?.targets.pop()?.of)
+        Some(self.bind(text, &[])?.targets.pop()?.value_type)
     }
 
     /// The text of an index's expression, and whether that is a call.
@@ -91,13 +94,16 @@ impl<'a> ExpressionDeparser<'a> {
     /// A constant time or interval, in the session's styles. Rails reads such a default as it reads a value.
     fn of_session(&self, query: &BoundQuery) -> Option<String> {
         let BoundExpr {
-            node: ExprKind::Constant(value), of: of @ (ExprType::Interval | ExprType::Timestamptz), ..
+            node: ExprKind::Constant(value),
+            value_type: value_type @ (ExprType::Interval | ExprType::Timestamptz),
+            ..
         } = query.targets.first()?
         else {
             return None;
         };
-        let text = to_text(&of.sql_type(None), &value.to_array().ok()?, 0, &self.catalog.settings().format(None))?;
-        Some(format!("'{text}'::{of}"))
+        let text =
+            to_text(&value_type.sql_type(None), &value.to_array().ok()?, 0, &self.catalog.settings().format(None))?;
+        Some(format!("'{text}'::{value_type}"))
     }
 
     fn bind(&self, text: &str, to: &[BoundField]) -> Option<BoundQuery> {

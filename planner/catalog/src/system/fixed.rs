@@ -71,7 +71,7 @@ impl TypeRow {
 /// All built-in types, sorted by OID.
 pub(super) fn types() -> &'static [TypeRow] {
     static TYPES: LazyLock<Vec<TypeRow>> = LazyLock::new(|| {
-        let of = |row: &RawRow| TypeRow {
+        let to_type = |row: &RawRow| TypeRow {
             oid: number(row, "oid"),
             name: text(row, "typname"),
             length: text(row, "typlen").parse().unwrap_or(-1),
@@ -84,7 +84,7 @@ pub(super) fn types() -> &'static [TypeRow] {
             output: number(row, "typoutput"),
             send: number(row, "typsend"),
         };
-        ROWS.get("pg_type").map_or_else(Vec::new, |rows| rows.iter().map(of).collect())
+        ROWS.get("pg_type").map_or_else(Vec::new, |rows| rows.iter().map(to_type).collect())
     });
     &TYPES
 }
@@ -106,7 +106,7 @@ pub(super) struct FunctionRow {
 /// All built-in functions, sorted by OID.
 pub(super) fn functions() -> &'static [FunctionRow] {
     static FUNCTIONS: LazyLock<Vec<FunctionRow>> = LazyLock::new(|| {
-        let of = |row: &RawRow| FunctionRow {
+        let to_function = |row: &RawRow| FunctionRow {
             oid: number(row, "oid"),
             schema: number(row, "pronamespace"),
             name: text(row, "proname"),
@@ -115,7 +115,7 @@ pub(super) fn functions() -> &'static [FunctionRow] {
             result: number(row, "prorettype"),
             returns_set: text(row, "proretset") == "t",
         };
-        ROWS.get("pg_proc").map_or_else(Vec::new, |rows| rows.iter().map(of).collect())
+        ROWS.get("pg_proc").map_or_else(Vec::new, |rows| rows.iter().map(to_function).collect())
     });
     &FUNCTIONS
 }

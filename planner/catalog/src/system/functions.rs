@@ -97,7 +97,7 @@ static FUNCTIONS: &[SystemFunction] = &[
             arguments.oid(1).filter(|_| arguments.flag(2) == Some(true)).and_then(|id| catalog.table(TableId(id)));
         let pretty = table
             .zip(text)
-            .and_then(|(of, text)| ExpressionDeparser::of_table(catalog, &of, true).respelled(text, &[]));
+            .and_then(|(table, text)| ExpressionDeparser::of_table(catalog, &table, true).respelled(text, &[]));
         Ok(pretty.as_deref().or(text).into())
     }),
     strict("pg_get_constraintdef", &[Number, Flag], 1, GivesText, |context, arguments| {

@@ -67,8 +67,12 @@ impl<'a> IndexDescription<'a> {
         let places = parts.iter().map(|part| part.column.as_ref()).chain(included.iter().map(Some)).map(place);
         let types: Vec<ExprType> =
             parts.iter().map(|part| self.spelling.type_of(&part.value).unwrap_or(ExprType::Text)).collect();
-        let class = |(part, of): (&IndexPart, &ExprType)| operator_class(method, part.class.as_deref(), class_type(of));
-        let collation = |of: &ExprType| type_row(of.sql_type(None).oid()).filter(|_| of.enum_oid().is_none());
+        let class = |(part, value_type): (&IndexPart, &ExprType)| {
+            operator_class(method, part.class.as_deref(), class_type(value_type))
+        };
+        let collation = |value_type: &ExprType| {
+            type_row(value_type.sql_type(None).oid()).filter(|_| value_type.enum_oid().is_none())
+        };
         let option = |part: &IndexPart| i64::from(part.is_descending) + 2 * i64::from(part.nulls_first);
         let computed = parts.iter().filter(|part| part.column.is_none());
         let computed: Vec<_> = computed.map(|part| self.spelling.value(&part.value)).collect();
@@ -159,15 +163,15 @@ fn shape_of(table: &Table, constraint: &Constraint) -> Option<IndexShape> {
 }
 
 /// The type whose default operator class serves this type.
-fn class_type(of: &ExprType) -> u32 {
-    match of.category() {
+fn class_type(value_type: &ExprType) -> u32 {
+    match value_type.category() {
         TypeCategory::Array => ANY_ARRAY,
         TypeCategory::Enum => ANY_ENUM,
         TypeCategory::Range => ANY_RANGE,
         TypeCategory::Network => INET,
         TypeCategory::Composite => RECORD,
-        _ if *of == ExprType::Varchar => TEXT,
-        _ if *of == ExprType::Char => meridian_proto::SqlType::Char(1).oid(),
-        _ => of.sql_type(None).oid(),
+        _ if *value_type == ExprType::Varchar => TEXT,
+        _ if *value_type == ExprType::Char => meridian_proto::SqlType::Char(1).oid(),
+        _ => value_type.sql_type(None).oid(),
     }
 }

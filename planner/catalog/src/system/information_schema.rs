@@ -270,8 +270,10 @@ pub(super) fn described(catalog: &StatementCatalog, column: &ColumnRow, below: O
     }
     let oid = column.domain.filter(|oid| oid & ARRAY_OID_BIT != 0).unwrap_or(column.type_oid);
     let (data_type, schema, name) = match user_type(catalog, oid) {
-        Some(of) if of.oid == oid => ("USER-DEFINED".to_owned(), of.namespace.as_str(), of.name.clone()),
-        Some(of) => ("ARRAY".to_owned(), of.namespace.as_str(), format!("_{}", of.name)),
+        Some(object) if object.oid == oid => {
+            ("USER-DEFINED".to_owned(), object.namespace.as_str(), object.name.clone())
+        }
+        Some(object) => ("ARRAY".to_owned(), object.namespace.as_str(), format!("_{}", object.name)),
         None => (data_type(column), "pg_catalog", short_name(column).to_owned()),
     };
     let (precision, radix, scale) = numeric(column);

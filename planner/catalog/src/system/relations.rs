@@ -315,8 +315,9 @@ impl RelationRow {
             }
             ObjectKind::Sequence(_) => {
                 let state = [("last_value", SqlType::Int8), ("log_cnt", SqlType::Int8), ("is_called", SqlType::Bool)];
-                let columns =
-                    state.iter().map(|(name, of)| ColumnRow { not_null: true, ..ColumnRow::of_type(name, of.oid()) });
+                let columns = state
+                    .iter()
+                    .map(|(name, sql_type)| ColumnRow { not_null: true, ..ColumnRow::of_type(name, sql_type.oid()) });
                 (RelationKind::Sequence, numbered(columns))
             }
             ObjectKind::Composite(attributes) => (
@@ -401,7 +402,10 @@ impl ColumnRow {
     }
 
     fn of_view(view: &View) -> impl Iterator<Item = Self> {
-        let column = |(name, of): (&String, &SqlType)| Self { typmod: of.typmod(), ..Self::of_type(name, of.oid()) };
+        let column = |(name, sql_type): (&String, &SqlType)| Self {
+            typmod: sql_type.typmod(),
+            ..Self::of_type(name, sql_type.oid())
+        };
         view.columns.iter().zip(&view.types).map(column)
     }
 

@@ -146,12 +146,12 @@ fn group_row(group: &Role, roles: &[Arc<Role>]) -> NamedRow {
     ]
 }
 
-fn member_row(role: &Role, of: &RoleMembership) -> NamedRow {
+fn member_row(role: &Role, membership: &RoleMembership) -> NamedRow {
     vec![
-        ("roleid", of.role.0.into()),
+        ("roleid", membership.role.0.into()),
         ("member", role.id.0.into()),
         ("grantor", meridian_proto::role::BOOTSTRAP.0.into()),
-        ("admin_option", of.is_admin.into()),
+        ("admin_option", membership.is_admin.into()),
     ]
 }
 
@@ -162,12 +162,12 @@ pub(super) fn information(catalog: &StatementCatalog, view: &str) -> Option<Vec<
     Some(match view {
         "enabled_roles" => acting.map(|role| vec![("role_name", role.name.as_str().into())]).collect(),
         "applicable_roles" | "administrable_role_authorizations" => {
-            let is_listed = |of: &&RoleMembership| view == "applicable_roles" || of.is_admin;
-            let row = |role: &Role, of: &RoleMembership| {
+            let is_listed = |membership: &&RoleMembership| view == "applicable_roles" || membership.is_admin;
+            let row = |role: &Role, membership: &RoleMembership| {
                 vec![
                     ("grantee", role.name.as_str().into()),
-                    ("role_name", role_name(&catalog.view, of.role).into()),
-                    ("is_grantable", yes_or_no(of.is_admin).into()),
+                    ("role_name", role_name(&catalog.view, membership.role).into()),
+                    ("is_grantable", yes_or_no(membership.is_admin).into()),
                 ]
             };
             acting

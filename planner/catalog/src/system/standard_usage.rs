@@ -79,9 +79,9 @@ pub(super) fn rows(catalog: &StatementCatalog, view: &str) -> Option<Vec<NamedRo
             catalog.objects().iter().flat_map(|object| usage(catalog, object)).collect()
         }
         "udt_privileges" | "role_udt_grants" => {
-            let of_type = |of: RelationRow| {
-                let row = place(catalog, UDT, &of.schema, &of.name);
-                type_grants(&of.owner_name, "TYPE USAGE").map(|grant| granted(row.clone(), grant))
+            let of_type = |relation: RelationRow| {
+                let row = place(catalog, UDT, &relation.schema, &relation.name);
+                type_grants(&relation.owner_name, "TYPE USAGE").map(|grant| granted(row.clone(), grant))
             };
             composites().flat_map(of_type).collect()
         }

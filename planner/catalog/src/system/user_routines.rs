@@ -40,17 +40,18 @@ pub(super) fn rows(catalog: &StatementCatalog, relation: &str) -> Vec<NamedRow> 
         "pg_trigger" => catalog.triggers().map(|(object, trigger)| trigger_row(catalog, object.oid, trigger)).collect(),
         "triggers" => catalog
             .triggers()
-            .flat_map(|(_, of)| events(of).filter_map(move |event| standard_trigger(catalog, of, event)))
+            .flat_map(|(_, trigger)| events(trigger).filter_map(move |event| standard_trigger(catalog, trigger, event)))
             .collect(),
         "triggered_update_columns" => catalog
             .triggers()
-            .flat_map(|(_, of)| {
-                let named = standard_trigger(catalog, of, TriggerEvent::Update).unwrap_or_default();
+            .flat_map(|(_, trigger)| {
+                let named = standard_trigger(catalog, trigger, TriggerEvent::Update).unwrap_or_default();
                 let named: NamedRow = named
                     .into_iter()
                     .filter(|(name, _)| name.starts_with("trigger_") || name.starts_with("event_object"))
                     .collect();
-                of.columns
+                trigger
+                    .columns
                     .iter()
                     .map(move |column| [named.clone(), vec![("event_object_column", column.as_str().into())]].concat())
             })
@@ -181,9 +182,10 @@ fn aggregate(catalog: &StatementCatalog, oid: u32, routine: &RoutineDefinition) 
 }
 
 fn parameters(catalog: &StatementCatalog, routine: &RoutineDefinition) -> NamedRow {
-    let (all, oid) = (&routine.parameters, |of: &RoutineParameter| i64::from(type_oid(catalog, &of.type_name)));
+    let (all, oid) =
+        (&routine.parameters, |parameter: &RoutineParameter| i64::from(type_oid(catalog, &parameter.type_name)));
     let inputs: Vec<i64> = all.iter().filter(|parameter| parameter.is_input()).map(oid).collect();
-    let letter = |of: &RoutineParameter| match of.mode {
+    let letter = |parameter: &RoutineParameter| match parameter.mode {
         ParameterMode::In => "i",
         ParameterMode::Out => "o",
         ParameterMode::InOut => "b",
@@ -242,9 +244,10 @@ fn trigger_row(catalog: &StatementCatalog, oid: u32, trigger: &Trigger) -> Named
 fn standard_trigger(catalog: &StatementCatalog, trigger: &Trigger, event: TriggerEvent) -> Option<NamedRow> {
     let table = catalog.table(trigger.table).filter(|_| event != TriggerEvent::Truncate)?;
     // Triggers of one kind fire in the order of their names.
-    let kind = |of: &Trigger| (of.table, of.is_before, of.is_for_rows);
-    let so_far =
-        catalog.triggers().filter(|(_, of)| kind(of) == kind(trigger) && of.fires_on(event) && of.name <= trigger.name);
+    let kind = |trigger: &Trigger| (trigger.table, trigger.is_before, trigger.is_for_rows);
+    let so_far = catalog
+        .triggers()
+        .filter(|(_, other)| kind(other) == kind(trigger) && other.fires_on(event) && other.name <= trigger.name);
     Some(vec![
         ("trigger_catalog", catalog.database.as_str().into()),
         ("trigger_schema", table.namespace.as_str().into()),

@@ -286,8 +286,8 @@ fn record(row: &[ScalarValue]) -> Answer {
 /// The plan reads the text back, so its form is the one that means the same under all settings.
 fn record_text(row: &[ScalarValue]) -> Result<String, SqlError> {
     let field = |value: &ScalarValue| -> Result<String, SqlError> {
-        let of = SqlType::of_arrow(&value.data_type()).unwrap_or(SqlType::Text);
-        let text = to_text(&of, &value.to_array()?, 0, &FormatSettings::default());
+        let sql_type = SqlType::of_arrow(&value.data_type()).unwrap_or(SqlType::Text);
+        let text = to_text(&sql_type, &value.to_array()?, 0, &FormatSettings::default());
         Ok(text.as_deref().map(record_field).unwrap_or_default())
     };
     Ok(format!("({})", row.iter().map(field).collect::<Result<Vec<_>, _>>()?.join(",")))

@@ -72,12 +72,12 @@ impl<'a> SizeSnapshot<'a> {
     async fn take(catalog: &StatementCatalog, table: &'a Table, hypertable: &'a Hypertable) -> Result<Self, SqlError> {
         let sizes = catalog.sizes_of(table).await?;
         // A chunk without sizes was dropped meanwhile.
-        let of = |chunk: Arc<Chunk>| {
+        let to_row = |chunk: Arc<Chunk>| {
             let sizes = sizes.get(&chunk.id)?.clone();
             let node = node_name(catalog, chunk.primary);
             Some((chunk, node, sizes))
         };
-        let chunks = catalog.chunks_of(table).into_iter().filter_map(of).collect();
+        let chunks = catalog.chunks_of(table).into_iter().filter_map(to_row).collect();
         Ok(Self { table, hypertable, chunks })
     }
 

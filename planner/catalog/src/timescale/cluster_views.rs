@@ -371,16 +371,16 @@ fn move_columns() -> Columns {
 
 async fn move_rows(catalog: StatementCatalog) -> Result<Vec<VirtualRow>, SqlError> {
     let (_, placement) = ask_leader(&catalog).await?;
-    let row = |of: &wire::MoveStatus| {
-        let chunk = catalog.view.chunk(ChunkId(of.chunk))?;
+    let row = |moving: &wire::MoveStatus| {
+        let chunk = catalog.view.chunk(ChunkId(moving.chunk))?;
         let mut row = of_chunk(catalog.view.table(chunk.table)?, chunk);
         row.extend([
-            text(&of.reason),
-            text(of.state().name()),
-            names(&catalog, &of.from),
-            names(&catalog, &of.to),
-            count(of.bytes_done),
-            count(of.bytes_total),
+            text(&moving.reason),
+            text(moving.state().name()),
+            names(&catalog, &moving.from),
+            names(&catalog, &moving.to),
+            count(moving.bytes_done),
+            count(moving.bytes_total),
             ScalarValue::Utf8(chunk.operation.clone()),
         ]);
         Some(row)
@@ -394,10 +394,10 @@ fn damage_columns() -> Columns {
 
 async fn damage_rows(catalog: StatementCatalog) -> Result<Vec<VirtualRow>, SqlError> {
     let (_, placement) = ask_leader(&catalog).await?;
-    let row = |of: &wire::DamagedCopy| {
-        let chunk = catalog.view.chunk(ChunkId(of.chunk))?;
+    let row = |damaged: &wire::DamagedCopy| {
+        let chunk = catalog.view.chunk(ChunkId(damaged.chunk))?;
         let mut row = of_chunk(catalog.view.table(chunk.table)?, chunk);
-        row.extend([text(node_name(&catalog, NodeId(of.node))), text(&of.detail)]);
+        row.extend([text(node_name(&catalog, NodeId(damaged.node))), text(&damaged.detail)]);
         Some(row)
     };
     Ok(placement.damaged.iter().filter_map(row).collect())

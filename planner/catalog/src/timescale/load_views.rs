@@ -134,18 +134,18 @@ pub(super) fn statement_columns() -> Columns {
 }
 
 pub(super) async fn statement_rows(catalog: StatementCatalog) -> Vec<VirtualRow> {
-    let row = |of: &StatementUsage| {
+    let row = |usage: &StatementUsage| {
         vec![
-            ScalarValue::Int64((of.id != 0).then_some(of.id.cast_signed())),
-            ScalarValue::Utf8(role_name(&catalog.view, RoleId(of.role))),
-            ScalarValue::Utf8(catalog.view.database(DatabaseId(of.database)).map(|database| database.name.clone())),
-            text(&of.text),
-            ScalarValue::Utf8(Some(of.example.clone()).filter(|example| !example.is_empty())),
-            count(of.calls),
-            count(of.rows),
-            of.total_ms.into(),
-            of.mean_ms().into(),
-            of.max_ms.into(),
+            ScalarValue::Int64((usage.id != 0).then_some(usage.id.cast_signed())),
+            ScalarValue::Utf8(role_name(&catalog.view, RoleId(usage.role))),
+            ScalarValue::Utf8(catalog.view.database(DatabaseId(usage.database)).map(|database| database.name.clone())),
+            text(&usage.text),
+            ScalarValue::Utf8(Some(usage.example.clone()).filter(|example| !example.is_empty())),
+            count(usage.calls),
+            count(usage.rows),
+            usage.total_ms.into(),
+            usage.mean_ms().into(),
+            usage.max_ms.into(),
         ]
     };
     catalog.statement_usage().await.iter().map(row).collect()

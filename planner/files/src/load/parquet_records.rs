@@ -13,7 +13,8 @@ pub(super) fn for_records(
     record: &mut TextRecord,
     mut visit: impl FnMut(&TextRecord) -> bool,
 ) -> bool {
-    let texts: Vec<_> = batch.columns().iter().zip(types).map(|(array, (_, of))| to_strings(array, of)).collect();
+    let texts: Vec<_> =
+        batch.columns().iter().zip(types).map(|(array, (_, field_type))| to_strings(array, field_type)).collect();
     (0..batch.num_rows()).all(|row| {
         record.clear();
         record.line += 1;

@@ -67,7 +67,8 @@ impl FileCopy {
         let mut pairs = self.file.columns.iter().zip(&self.conversions);
         let is_unchanged = self.file.standard_width == Some(self.conversions.len())
             && self.columns_with_gaps(options).is_some()
-            && pairs.all(|(column, of)| column.profile.markers.is_empty() || of.target.sql_type == SqlType::Text);
+            && pairs
+                .all(|(column, mapping)| column.profile.markers.is_empty() || mapping.target.sql_type == SqlType::Text);
         self.file.layout.as_ref()?.delimiter.filter(|_| is_unchanged)
     }
 

@@ -241,7 +241,7 @@ fn infer_columns(
 }
 
 fn common_type(a: &SqlType, b: &SqlType, has_wide_integers: bool) -> Option<SqlType> {
-    let rank = |of: &SqlType| match of {
+    let rank = |sql_type: &SqlType| match sql_type {
         SqlType::Int2 | SqlType::Int4 | SqlType::Int8 => Some(0),
         SqlType::Float4 | SqlType::Float8 if !has_wide_integers => Some(1),
         SqlType::Float4 | SqlType::Float8 | SqlType::Numeric(_) => Some(2),

@@ -37,8 +37,9 @@ impl ParquetWriter {
     pub fn try_new(columns: &[OutputColumn], options: ParquetOptions, budget: MemoryBudget) -> Result<Self, SqlError> {
         check_names(columns)?;
         let types: Vec<_> = columns.iter().map(|column| column.sql_type.clone()).collect();
-        let field =
-            |of: &OutputColumn| of.sql_type.field(&of.name, true).with_data_type(written_as(&of.sql_type).arrow());
+        let field = |column: &OutputColumn| {
+            column.sql_type.field(&column.name, true).with_data_type(written_as(&column.sql_type).arrow())
+        };
         let schema = Arc::new(Schema::new(columns.iter().map(field).collect::<Vec<_>>()));
         let plain = ArrowSchemaConverter::new().convert(&schema).map_err(failed)?;
         let annotated = map_columns(&plain, |index, column| match types[index].innermost() {

@@ -49,6 +49,6 @@ impl ScalarUDFImpl for AtAbbreviation {
     }
 }
 
-fn is_local(of: &DataType) -> bool {
-    matches!(of, DataType::Timestamp(_, None))
+fn is_local(data_type: &DataType) -> bool {
+    matches!(data_type, DataType::Timestamp(_, None))
 }

@@ -80,8 +80,10 @@ pub fn cast_value(value: &ScalarValue, wanted: &SqlType, format: &FormatSettings
         Some((value, given)) => (value, Some(given)),
         None => (value.clone(), SqlType::of_arrow(&value.data_type())),
     };
-    let needs_text = |of: &SqlType| matches!(of, SqlType::Numeric(_)) || needs_type(of) || of.record().is_some();
-    let is_read = |of: &SqlType| *of.innermost() == SqlType::Text && *wanted != SqlType::Bytea;
+    let needs_text = |sql_type: &SqlType| {
+        matches!(sql_type, SqlType::Numeric(_)) || needs_type(sql_type) || sql_type.record().is_some()
+    };
+    let is_read = |sql_type: &SqlType| *sql_type.innermost() == SqlType::Text && *wanted != SqlType::Bytea;
     let Some(given) = given.filter(|given| needs_text(given) || needs_text(wanted) || is_read(given)) else {
         return value.cast_to(&wanted.arrow());
     };

@@ -10,14 +10,14 @@ use datafusion::logical_expr::{
 use meridian_planner_base::errors::external;
 use meridian_planner_binder::types::EnumType;
 
-pub(crate) fn enum_in(of: &Arc<EnumType>, text: Expr) -> Expr {
+pub(crate) fn enum_in(enum_type: &Arc<EnumType>, text: Expr) -> Expr {
     let signature = Signature::exact(vec![DataType::Utf8], Volatility::Immutable);
-    ScalarUDF::from(ToEnum { of: Arc::clone(of), signature }).call(vec![text])
+    ScalarUDF::from(ToEnum { enum_type: Arc::clone(enum_type), signature }).call(vec![text])
 }
 
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct ToEnum {
-    of: Arc<EnumType>,
+    enum_type: Arc<EnumType>,
     signature: Signature,
 }
 
@@ -36,7 +36,7 @@ impl ScalarUDFImpl for ToEnum {
 
     fn invoke_with_args(&self, mut args: ScalarFunctionArgs) -> Result<ColumnarValue> {
         let texts = args.args.swap_remove(0);
-        self.of.check(&texts.to_array(1)?).map_err(external)?;
+        self.enum_type.check(&texts.to_array(1)?).map_err(external)?;
         Ok(texts)
     }
 }

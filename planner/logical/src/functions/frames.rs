@@ -30,14 +30,14 @@ pub(crate) enum OfFrame {
     Last,
 }
 
-/// The function takes the arguments of `of`, then whether a row counts, and then the computed offsets.
+/// The function takes the arguments of `kernel`, then whether a row counts, and then the computed offsets.
 pub(crate) fn over_frames(
-    of: OfFrame,
+    kernel: OfFrame,
     exclusion: Option<FrameExclusion>,
     computed: Option<ComputedFrame>,
     result: DataType,
 ) -> Arc<WindowUDF> {
-    let mut name = match &of {
+    let mut name = match &kernel {
         OfFrame::Aggregate { function, is_distinct: false } => function.name().to_owned(),
         OfFrame::Aggregate { function, is_distinct: true } => format!("{}_distinct", function.name()),
         OfFrame::Nth => "nth_value_by_row".to_owned(),
@@ -45,12 +45,12 @@ pub(crate) fn over_frames(
     };
     name.extend(exclusion.map(|exclusion| format!(" EXCLUDE {}", exclusion.words())));
     let signature = Signature::variadic_any(Volatility::Immutable);
-    Arc::new(WindowUDF::from(FrameFunction { of, exclusion, computed, result, name, signature }))
+    Arc::new(WindowUDF::from(FrameFunction { kernel, exclusion, computed, result, name, signature }))
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct FrameFunction {
-    of: OfFrame,
+    kernel: OfFrame,
     exclusion: Option<FrameExclusion>,
     computed: Option<ComputedFrame>,
     result: DataType,
@@ -118,7 +118,7 @@ impl PartitionEvaluator for FrameEvaluator {
         let pieces = rows.map(|(row, peers)| frame_ranges(&frames[row], row, peers, self.function.exclusion));
         let counted =
             |pieces: FrameRanges| pieces.into_iter().flatten().filter(|at| counts.is_valid(*at) && counts.value(*at));
-        let places: Vec<Option<usize>> = match &self.function.of {
+        let places: Vec<Option<usize>> = match &self.function.kernel {
             OfFrame::Aggregate { function, is_distinct } => {
                 return self.aggregates(function, *is_distinct, values, counts, pieces);
             }

@@ -60,10 +60,10 @@ pub(crate) fn identify(
     objects: Arc<dyn ObjectLookup>,
     direction: OidDirection,
     catalog_type: CatalogType,
-    of: Expr,
+    value: Expr,
 ) -> Expr {
     let signature = Signature::any(1, Volatility::Immutable);
-    ScalarUDF::from(OidConversion { keeps_oids: false, direction, catalog_type, objects, signature }).call(vec![of])
+    ScalarUDF::from(OidConversion { keeps_oids: false, direction, catalog_type, objects, signature }).call(vec![value])
 }
 
 /// Makes a result show numbers instead of names in its `binary` columns. Overloaded functions share a name, from which

@@ -46,15 +46,15 @@ pub(crate) fn row_key() -> ScalarUDF {
 }
 
 /// `(records)`: values of a composite type, or arrays of them, as tables and results hold them.
-pub(crate) fn pack(of: SqlType) -> ScalarUDF {
-    let result = of.arrow();
-    function(RecordOperation::Pack(of), result)
+pub(crate) fn pack(sql_type: SqlType) -> ScalarUDF {
+    let result = sql_type.arrow();
+    function(RecordOperation::Pack(sql_type), result)
 }
 
 /// `(texts)`: the reverse of [`pack`].
-pub(crate) fn unpack(of: SqlType) -> ScalarUDF {
-    let result = packing::unpacked_type(&of);
-    function(RecordOperation::Unpack(of), result)
+pub(crate) fn unpack(sql_type: SqlType) -> ScalarUDF {
+    let result = packing::unpacked_type(&sql_type);
+    function(RecordOperation::Unpack(sql_type), result)
 }
 
 fn function(kind: RecordOperation, result: DataType) -> ScalarUDF {
@@ -118,12 +118,14 @@ impl ScalarUDFImpl for RecordFunction {
             _ if rows == 0 => new_null_array(&self.result, 0),
             (RecordOperation::Row, DataType::Struct(fields)) => records(fields, &columns)?,
             (RecordOperation::Row, other) => return internal_err!("{other} is not a record"),
-            (RecordOperation::Field, of) => field(&columns[0], number(&columns[1])?, of)?,
+            (RecordOperation::Field, record_type) => field(&columns[0], number(&columns[1])?, record_type)?,
             (RecordOperation::Write, _) => write(&columns)?,
             (RecordOperation::Read, _) => read(&columns[0], number(&columns[1])?)?,
             (RecordOperation::Key, _) => keys(&columns)?,
-            (RecordOperation::Pack(of), held) => cast(&packing::pack(of, &columns[0]), held)?,
-            (RecordOperation::Unpack(of), held) => cast(&packing::unpack(of, &columns[0]).map_err(external)?, held)?,
+            (RecordOperation::Pack(sql_type), held) => cast(&packing::pack(sql_type, &columns[0]), held)?,
+            (RecordOperation::Unpack(sql_type), held) => {
+                cast(&packing::unpack(sql_type, &columns[0]).map_err(external)?, held)?
+            }
         };
         if is_constant {
             return Ok(ColumnarValue::Scalar(ScalarValue::try_from_array(&result, 0)?));
@@ -149,12 +151,12 @@ fn records(fields: &Fields, columns: &[ArrayRef]) -> Result<ArrayRef> {
     Ok(Arc::new(StructArray::try_new_with_length(fields.clone(), values, Some(nulls), columns[0].len())?))
 }
 
-fn field(records: &ArrayRef, position: usize, of: &DataType) -> Result<ArrayRef> {
+fn field(records: &ArrayRef, position: usize, data_type: &DataType) -> Result<ArrayRef> {
     let Some(values) = records.as_struct_opt().and_then(|records| records.columns().get(position)) else {
-        return Ok(new_null_array(of, records.len()));
+        return Ok(new_null_array(data_type, records.len()));
     };
     // Arrow may store values below a NULL record.
-    Ok(cast(&nullif(values, &is_null(records)?)?, of)?)
+    Ok(cast(&nullif(values, &is_null(records)?)?, data_type)?)
 }
 
 /// The flag is encoded too, so that records without fields have keys.

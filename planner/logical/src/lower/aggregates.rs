@@ -121,9 +121,9 @@ impl QueryLowering<'_> {
         }
         if aggregate.is_distinct && call.function.special() != Some(SpecialFunction::Count) {
             for (value, argument) in
-                values.iter_mut().zip(&call.arguments).filter(|(_, argument)| argument.of.is_float())
+                values.iter_mut().zip(&call.arguments).filter(|(_, argument)| argument.value_type.is_float())
             {
-                let one_zero = self.key(value.clone(), &argument.of, KeyPurpose::Hash)?;
+                let one_zero = self.key(value.clone(), &argument.value_type, KeyPurpose::Hash)?;
                 clauses
                     .order
                     .iter_mut()
@@ -157,28 +157,30 @@ impl QueryLowering<'_> {
                 }
                 // DataFusion wants the sorted value first.
                 values.rotate_right(1);
-                let of = &aggregate.order[0].by.of;
-                if matches!(of.innermost(), ExprType::Record(_)) {
+                let order_type = &aggregate.order[0].by.value_type;
+                if matches!(order_type.innermost(), ExprType::Record(_)) {
                     return Err(SqlError::unsupported(format!("{name} of composite values is not supported")));
                 }
-                (values[0], clauses) = self.ranked(values[0].clone(), of, clauses)?;
+                (values[0], clauses) = self.ranked(values[0].clone(), order_type, clauses)?;
                 let values: Vec<LoweredExpr> = values.into_iter().map(|value| self.folded(value)).collect();
-                let name = if *of == ExprType::Jsonb { format!("jsonb_{name}") } else { name.to_owned() };
+                let name = if *order_type == ExprType::Jsonb { format!("jsonb_{name}") } else { name.to_owned() };
                 let picked = self.emit(sink, &name, values, &clauses)?;
                 self.labels(picked, &aggregate.result)?
             }
             // Among rows of one time, the first in the given order wins.
             FunctionImpl::Kernel(name) if ENDS.contains(&name) && !clauses.order.is_empty() => {
                 let [value, time] = pair(values)?;
-                let time = self.key(time, &call.arguments[1].of, KeyPurpose::Order)?.expr;
+                let time = self.key(time, &call.arguments[1].value_type, KeyPurpose::Order)?.expr;
                 clauses.filter = clauses.filter.into_iter().chain([time.clone().is_not_null()]).reduce(Expr::and);
                 clauses.order.insert(0, time.sort(name == ENDS[0], false));
                 self.emit(sink, "first_value", vec![value], &AggregateClauses { is_distinct: false, ..clauses })?
             }
             FunctionImpl::Kernel(name) if ENDS.contains(&name) => {
-                let of = &call.arguments[1].of;
-                if matches!(of.innermost(), ExprType::Enum(_) | ExprType::Record(_)) || has_keyed_elements(of) {
-                    values[1] = self.key(values[1].clone(), of, KeyPurpose::Order)?;
+                let argument_type = &call.arguments[1].value_type;
+                if matches!(argument_type.innermost(), ExprType::Enum(_) | ExprType::Record(_))
+                    || has_keyed_elements(argument_type)
+                {
+                    values[1] = self.key(values[1].clone(), argument_type, KeyPurpose::Order)?;
                 }
                 self.emit(sink, name, values, &clauses)?
             }
@@ -232,7 +234,7 @@ impl QueryLowering<'_> {
             let value = self.value(&sorted.by)?;
             order.push(self.sort_among(
                 value,
-                if is_plain { &ExprType::Unknown } else { &sorted.by.of },
+                if is_plain { &ExprType::Unknown } else { &sorted.by.value_type },
                 sorted,
                 &aggregate.order,
             )?);
@@ -257,7 +259,7 @@ impl QueryLowering<'_> {
         clauses: AggregateClauses,
     ) -> Result<LoweredExpr> {
         let arguments = &aggregate.call.arguments;
-        let of = arguments.first().map_or(&ExprType::Unknown, |first| &first.of);
+        let argument_type = arguments.first().map_or(&ExprType::Unknown, |first| &first.value_type);
         let gathers_pairs = special == SpecialFunction::JsonObjectAgg
             || special == SpecialFunction::StringAgg && self.folded(values[1].clone()).literal().is_none();
         let clauses = if clauses.is_distinct && gathers_pairs {
@@ -270,21 +272,23 @@ impl QueryLowering<'_> {
                 self.emit(sink, "count", vec![LoweredExpr::constant(1_i64)], &clauses)
             }
             SpecialFunction::Count if clauses.is_distinct => {
-                let keys =
-                    values.into_iter().zip(arguments).map(|(value, argument)| self.distinct_key(value, &argument.of));
+                let keys = values
+                    .into_iter()
+                    .zip(arguments)
+                    .map(|(value, argument)| self.distinct_key(value, &argument.value_type));
                 let keys = keys.collect::<Result<_>>()?;
                 self.emit(sink, "count", keys, &clauses)
             }
             SpecialFunction::Count => self.emit(sink, "count", values, &clauses),
             // 28 digits leave room for ten more in the sum.
-            SpecialFunction::Sum if *of == ExprType::Int8 => {
+            SpecialFunction::Sum if *argument_type == ExprType::Int8 => {
                 self.emit(sink, "sum", vec![values.remove(0).arrow_cast(&DataType::Decimal128(28, 0))], &clauses)
             }
             SpecialFunction::Sum => self.emit(sink, "sum", values, &clauses),
             SpecialFunction::Min | SpecialFunction::Max => {
-                self.extreme(sink, special == SpecialFunction::Min, values.remove(0), of, clauses)
+                self.extreme(sink, special == SpecialFunction::Min, values.remove(0), argument_type, clauses)
             }
-            SpecialFunction::ArrayAgg => self.gather_typed(sink, values.remove(0), of, clauses),
+            SpecialFunction::ArrayAgg => self.gather_typed(sink, values.remove(0), argument_type, clauses),
             SpecialFunction::RangeAgg | SpecialFunction::RangeIntersectAgg => {
                 let ranges = self.gather(
                     sink,
@@ -292,11 +296,12 @@ impl QueryLowering<'_> {
                     AggregateClauses { is_distinct: false, order: Vec::new(), ..clauses },
                 )?;
                 let whole = self.kernel(&aggregate.call.function.name, vec![ranges])?;
-                let is_range = matches!(aggregate.result, ExprType::Packed(of) if of.range().is_none());
+                let is_range =
+                    matches!(aggregate.result, ExprType::Packed(argument_type) if argument_type.range().is_none());
                 if is_range { self.kernel("multirange_hull", vec![whole]) } else { Ok(whole) }
             }
             SpecialFunction::JsonAgg if aggregate.result == ExprType::Json => {
-                let array = self.gather_typed(sink, values.remove(0), of, clauses)?;
+                let array = self.gather_typed(sink, values.remove(0), argument_type, clauses)?;
                 self.verbatim_list(array, (&arguments[0]).into())
             }
             SpecialFunction::JsonObjectAgg if aggregate.result == ExprType::Json => {
@@ -307,8 +312,11 @@ impl QueryLowering<'_> {
                 self.object_of_lists(lists, AGGREGATED)
             }
             SpecialFunction::JsonAgg => {
-                let array = self.gather_typed(sink, values.remove(0), of, clauses)?;
-                self.json_of(array, DeclaredType { of: &of.clone().array(), typmod: arguments[0].typmod })
+                let array = self.gather_typed(sink, values.remove(0), argument_type, clauses)?;
+                self.json_of(
+                    array,
+                    DeclaredType { value_type: &argument_type.clone().array(), typmod: arguments[0].typmod },
+                )
             }
             SpecialFunction::JsonObjectAgg => {
                 let [key, value] = pair(values)?;
@@ -317,7 +325,7 @@ impl QueryLowering<'_> {
                 let lists = vec![self.gather(sink, key, clauses.clone())?, self.gather(sink, value, clauses)?];
                 self.kernel("jsonb_object_of", lists)
             }
-            SpecialFunction::StringAgg if *of == ExprType::Bytea => {
+            SpecialFunction::StringAgg if *argument_type == ExprType::Bytea => {
                 let hex =
                     values.into_iter().map(|value| self.kernel("encode", vec![value, LoweredExpr::constant("hex")]));
                 let digits = pair(hex.collect::<Result<_>>()?)?;
@@ -333,7 +341,7 @@ impl QueryLowering<'_> {
                 self.other_row(sink, special, values, &clauses)
             }
 
-            _ => self.deviation(sink, special, values.remove(0), of, &clauses),
+            _ => self.deviation(sink, special, values.remove(0), argument_type, &clauses),
         }
     }
 
@@ -342,27 +350,27 @@ impl QueryLowering<'_> {
         sink: &mut AggregateCalls,
         is_min: bool,
         value: LoweredExpr,
-        of: &ExprType,
+        value_type: &ExprType,
         clauses: AggregateClauses,
     ) -> Result<LoweredExpr> {
-        if has_keyed_elements(of) {
-            let key = self.key(value.clone(), of, KeyPurpose::Order)?;
+        if has_keyed_elements(value_type) {
+            let key = self.key(value.clone(), value_type, KeyPurpose::Order)?;
             let clauses = AggregateClauses { is_distinct: false, order: Vec::new(), ..clauses };
             return self.emit(sink, ENDS[usize::from(!is_min)], vec![value, key], &clauses);
         }
-        let (ranks, clauses) = self.ranked(value, of, clauses)?;
+        let (ranks, clauses) = self.ranked(value, value_type, clauses)?;
         let extreme = self.emit(sink, if is_min { "min" } else { "max" }, vec![ranks], &clauses)?;
-        self.labels(extreme, of)
+        self.labels(extreme, value_type)
     }
 
     /// An argument that its aggregate sorts by itself, with enums as their positions. The clauses sort by those, too.
     fn ranked(
         &mut self,
         value: LoweredExpr,
-        of: &ExprType,
+        value_type: &ExprType,
         mut clauses: AggregateClauses,
     ) -> Result<(LoweredExpr, AggregateClauses)> {
-        let ranks = self.ranks(value.clone(), of)?;
+        let ranks = self.ranks(value.clone(), value_type)?;
         clauses.order.iter_mut().filter(|sort| sort.expr == value.expr).for_each(|sort| sort.expr = ranks.expr.clone());
         Ok((ranks, clauses))
     }
@@ -372,27 +380,27 @@ impl QueryLowering<'_> {
         &mut self,
         sink: &mut AggregateCalls,
         value: LoweredExpr,
-        of: &ExprType,
+        value_type: &ExprType,
         clauses: AggregateClauses,
     ) -> Result<LoweredExpr> {
         if !clauses.is_distinct {
             return self.gather(sink, value, clauses);
         }
-        if matches!(of.innermost(), ExprType::Interval | ExprType::Jsonb | ExprType::Record(_))
+        if matches!(value_type.innermost(), ExprType::Interval | ExprType::Jsonb | ExprType::Record(_))
             || value.data_type == UNLIMITED
         {
             // The aggregate compares bytes. Its few results are compared and sorted again, by their keys.
             let order = clauses.order.first().map_or([false; 2], |sort| [!sort.asc, sort.nulls_first]);
             let gathered = self.gather(sink, value, clauses)?;
             let keys = self.each(gathered.clone(), |lowering, value| {
-                lowering.key(value, of, KeyPurpose::Part).and_then(|key| lowering.bytes_of(key))
+                lowering.key(value, value_type, KeyPurpose::Part).and_then(|key| lowering.bytes_of(key))
             })?;
             let order = SortOptions::new(order[0], order[1]);
             return self.invoke(&distinct_by(Some(order)), vec![gathered, keys]);
         }
-        let (ranks, clauses) = self.ranked(value, of, clauses)?;
+        let (ranks, clauses) = self.ranked(value, value_type, clauses)?;
         let gathered = self.gather(sink, ranks, clauses)?;
-        self.labels(gathered, &of.clone().array())
+        self.labels(gathered, &value_type.clone().array())
     }
 
     /// The clauses by which [`Self::gather`] takes each combination of the arguments once, in their order.
@@ -404,7 +412,7 @@ impl QueryLowering<'_> {
     ) -> Result<AggregateClauses> {
         let mut parts = vec![LoweredExpr::constant(true)];
         for (value, argument) in values.iter().zip(arguments) {
-            parts.push(self.key(value.clone(), &argument.of, KeyPurpose::Part)?);
+            parts.push(self.key(value.clone(), &argument.value_type, KeyPurpose::Part)?);
         }
         let key = self.invoke(&row_key(), parts)?;
         clauses.order.push(key.expr.clone().sort(true, false));
@@ -412,9 +420,9 @@ impl QueryLowering<'_> {
     }
 
     /// An array is stored as bytes, since DataFusion charges each value that it keeps with the whole batch.
-    fn distinct_key(&mut self, value: LoweredExpr, of: &ExprType) -> Result<LoweredExpr> {
-        let key = self.key(value, of, KeyPurpose::Hash)?;
-        if of.element().is_some() { self.bytes_of(key) } else { Ok(key) }
+    fn distinct_key(&mut self, value: LoweredExpr, value_type: &ExprType) -> Result<LoweredExpr> {
+        let key = self.key(value, value_type, KeyPurpose::Hash)?;
+        if value_type.element().is_some() { self.bytes_of(key) } else { Ok(key) }
     }
 
     /// PostgreSQL finds distinct values by sorting them, so its results are in that order.
@@ -470,7 +478,7 @@ impl QueryLowering<'_> {
         sink: &mut AggregateCalls,
         special: SpecialFunction,
         value: LoweredExpr,
-        of: &ExprType,
+        value_type: &ExprType,
         clauses: &AggregateClauses,
     ) -> Result<LoweredExpr> {
         let (name, is_sample, is_root) = match special {
@@ -479,7 +487,7 @@ impl QueryLowering<'_> {
             SpecialFunction::StddevPop => ("stddev_pop", false, true),
             _ => ("stddev_samp", true, true),
         };
-        if of.is_float() {
+        if value_type.is_float() {
             return self.emit(sink, name, vec![value], clauses);
         }
         if clauses.is_distinct || value.expr.is_volatile() {
@@ -540,8 +548,8 @@ impl QueryLowering<'_> {
             let values =
                 values.into_iter().map(|value| LoweredExpr { expr: clauses.guarded(value.expr), ..value }).collect();
             if over.has_own_frames() {
-                let of = OfFrame::Aggregate { function, is_distinct: clauses.is_distinct };
-                return Ok(self.add_framed(sink, of, values, data_type, clauses));
+                let kernel = OfFrame::Aggregate { function, is_distinct: clauses.is_distinct };
+                return Ok(self.add_framed(sink, kernel, values, data_type, clauses));
             }
             let may_be_reversed =
                 !over.order.is_empty() && !matches!(function.reverse_udf(), ReversedUDAF::NotSupported);
@@ -605,7 +613,7 @@ impl QueryLowering<'_> {
     pub(super) fn add_framed(
         &mut self,
         sink: &mut AggregateCalls,
-        of: OfFrame,
+        kernel: OfFrame,
         mut values: Vec<LoweredExpr>,
         data_type: DataType,
         clauses: &AggregateClauses,
@@ -617,7 +625,7 @@ impl QueryLowering<'_> {
         values.extend(computed.iter().flat_map(|over| over.computed_offsets.clone()));
         let computed = computed.map(|over| ComputedFrame::new(over.frame.clone(), &over.order));
         let function =
-            over_frames(of, clauses.over.as_ref().and_then(|over| over.exclusion), computed, data_type.clone());
+            over_frames(kernel, clauses.over.as_ref().and_then(|over| over.exclusion), computed, data_type.clone());
         let clauses = AggregateClauses { over: clauses.over.clone(), ..AggregateClauses::default() };
         self.add_window(sink, WindowFunctionDefinition::WindowUDF(function), values, data_type, &clauses)
     }
@@ -652,10 +660,10 @@ impl QueryLowering<'_> {
 }
 
 /// Whether the type is that of arrays whose elements sort otherwise than they are held. Enums have their ranks.
-fn has_keyed_elements(of: &ExprType) -> bool {
+fn has_keyed_elements(value_type: &ExprType) -> bool {
     use ExprType::{Interval, Json, Jsonb, Record};
     matches!(
-        of.element(),
+        value_type.element(),
         Some(Interval | Json | Jsonb | Record(_) | ExprType::Packed(PackedType::NumRange | PackedType::NumMultirange))
     )
 }

@@ -51,7 +51,7 @@ impl QueryLowering<'_> {
         let mut keys = Vec::with_capacity(2 * left.len());
         for (left, right) in left.iter().zip(right) {
             let fields = self.values([left, right])?;
-            keys.extend(self.keys(fields, &left.of, KeyPurpose::Order)?);
+            keys.extend(self.keys(fields, &left.value_type, KeyPurpose::Order)?);
         }
         // A pair is evaluated only if all earlier ones are equal.
         let compared = |pair: &[LoweredExpr]| {
@@ -91,7 +91,7 @@ impl QueryLowering<'_> {
         let value = match &function.implementation {
             FunctionImpl::Compare(comparison) => {
                 let [left, right] = pair(values)?;
-                self.compare(operator_of(*comparison), left, right, &call.arguments[0].of)?
+                self.compare(operator_of(*comparison), left, right, &call.arguments[0].value_type)?
             }
             FunctionImpl::Kernel(names) if names.contains(',') => {
                 return names.split(',').map(|name| self.kernel(name, values.clone())).collect();
@@ -112,9 +112,9 @@ impl QueryLowering<'_> {
             }
             FunctionImpl::Kernel(name) => self.kernel(name, values)?,
             FunctionImpl::Keyed(name) => {
-                if is_keyed(&call.arguments[0].of) {
+                if is_keyed(&call.arguments[0].value_type) {
                     for at in 0..2 {
-                        values.push(self.key(values[at].clone(), &call.arguments[at].of, KeyPurpose::Part)?);
+                        values.push(self.key(values[at].clone(), &call.arguments[at].value_type, KeyPurpose::Part)?);
                     }
                 }
                 self.kernel(name, values)?
@@ -154,7 +154,7 @@ impl QueryLowering<'_> {
 
     /// Holds all numerics alike that a kernel takes for values of one type.
     pub(super) fn align_polymorphic(&mut self, call: &ResolvedCall, values: &mut [LoweredExpr]) -> Result<()> {
-        let depth = |at: usize| match call.function.parameters[call.places[at]].of {
+        let depth = |at: usize| match call.function.parameters[call.places[at]].value_type {
             TypePattern::Element | TypePattern::Compatible => Some(false),
             TypePattern::Array | TypePattern::CompatibleArray => Some(true),
             _ => None,
@@ -177,9 +177,9 @@ impl QueryLowering<'_> {
     /// Routines hold enums and OIDs in text form.
     fn routine(&mut self, call: &ResolvedCall, values: Vec<LoweredExpr>, result: &ExprType) -> Result<LoweredExpr> {
         let held = |(value, argument): (LoweredExpr, &tree::BoundExpr)| {
-            let of = argument.of.held_by_routines();
-            let value = self.cast(value, argument.into(), DeclaredType::plain(&of))?;
-            self.represent(value, &of.arrow(None))
+            let argument_type = argument.value_type.held_by_routines();
+            let value = self.cast(value, argument.into(), DeclaredType::plain(&argument_type))?;
+            self.represent(value, &argument_type.arrow(None))
         };
         let values = values.into_iter().zip(&call.arguments).map(held).collect::<Result<_>>()?;
         let kernel = self.catalog().routine(call, self.statement.environment)?;
@@ -252,17 +252,19 @@ impl QueryLowering<'_> {
             }
             SpecialFunction::Flatten => self.flattened(values.remove(0)),
             SpecialFunction::Labels => {
-                let ExprType::Enum(of) = typed(0).of else { return Err(lost("an enum type")) };
-                let labels: Vec<_> = of.labels.iter().map(|label| ScalarValue::from(label.as_str())).collect();
+                let ExprType::Enum(enum_type) = typed(0).value_type else { return Err(lost("an enum type")) };
+                let labels: Vec<_> = enum_type.labels.iter().map(|label| ScalarValue::from(label.as_str())).collect();
                 Ok(LoweredExpr::constant(ScalarValue::List(ScalarValue::new_list(&labels, &DataType::Utf8, true))))
             }
-            SpecialFunction::TypeOf if let ExprType::Summary(of) = typed(0).of => Ok(LoweredExpr::constant(of.oid())),
-            SpecialFunction::TypeOf => {
-                Ok(LoweredExpr::constant(self.row_type_oid(typed(0).of)?.unwrap_or_else(|| oid_of(typed(0).of))))
+            SpecialFunction::TypeOf if let ExprType::Summary(summary) = typed(0).value_type => {
+                Ok(LoweredExpr::constant(summary.oid()))
             }
+            SpecialFunction::TypeOf => Ok(LoweredExpr::constant(
+                self.row_type_oid(typed(0).value_type)?.unwrap_or_else(|| oid_of(typed(0).value_type)),
+            )),
             SpecialFunction::DatePart | SpecialFunction::Extract => {
                 let [unit, time] = pair(values)?;
-                self.part_of_time(self.folded(unit), time, typed(1).of, special == SpecialFunction::Extract)
+                self.part_of_time(self.folded(unit), time, typed(1).value_type, special == SpecialFunction::Extract)
             }
             SpecialFunction::ToJson if *result == ExprType::Json => {
                 self.verbatim(values.remove(0), typed(0), values.pop())
@@ -319,13 +321,13 @@ impl QueryLowering<'_> {
         &mut self,
         unit: LoweredExpr,
         time: LoweredExpr,
-        of: &ExprType,
+        value_type: &ExprType,
         is_numeric: bool,
     ) -> Result<LoweredExpr> {
         let name = unit.literal().and_then(ScalarValue::try_as_str).flatten().map(str::to_ascii_lowercase);
         let kernel = if is_numeric && name.is_some() { "extract" } else { "date_part" };
         let offset = match name.as_deref() {
-            _ if *of != ExprType::Timestamptz => None,
+            _ if *value_type != ExprType::Timestamptz => None,
             Some("timezone") => Some((1, i64::MAX)),
             Some("timezone_hour" | "timezone_h") => Some((3600, i64::MAX)),
             Some("timezone_minute" | "timezone_m") => Some((60, 60)),
@@ -340,7 +342,7 @@ impl QueryLowering<'_> {
                 Ok(units.with(Operator::Modulo, LoweredExpr::constant(modulus)).when(is_finite, None))
             });
         }
-        let is_local = *of != ExprType::Timestamptz
+        let is_local = *value_type != ExprType::Timestamptz
             || self.statement.environment.zone().is_none()
             || name.as_deref() == Some("epoch");
         if kernel == "extract" && self.may_be_infinite(&time) && self.grows_with_time(&unit)? {
@@ -387,7 +389,9 @@ fn repeats_argument(call: &ResolvedCall, position: usize) -> bool {
     };
     match &call.body {
         Some(body) => body.any(&mut is_repeated),
-        None => matches!(call.function.implementation, FunctionImpl::Keyed(_)) && is_keyed(&call.arguments[0].of),
+        None => {
+            matches!(call.function.implementation, FunctionImpl::Keyed(_)) && is_keyed(&call.arguments[0].value_type)
+        }
     }
 }
 
@@ -433,5 +437,5 @@ fn has_numerics(data_type: &DataType) -> bool {
 
 /// The number of arguments of `time_bucket_gapfill` before its bounds.
 pub(super) fn bucket_arguments(call: &ResolvedCall) -> usize {
-    2 + usize::from(call.function.parameters[2].of == TypePattern::Zone)
+    2 + usize::from(call.function.parameters[2].value_type == TypePattern::Zone)
 }

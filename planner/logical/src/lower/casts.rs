@@ -25,15 +25,17 @@ impl QueryLowering<'_> {
         to: DeclaredType<'_>,
     ) -> Result<LoweredExpr> {
         use ExprType::{Bool, Char, Date, Interval, Jsonb, Numeric, Record, Time, Timestamp, Timestamptz, Unknown};
-        let is_number = |of: &ExprType| of.category() == TypeCategory::Number && !of.is_oid();
+        let is_number = |value_type: &ExprType| value_type.category() == TypeCategory::Number && !value_type.is_oid();
         if value.is_null() {
             return LoweredExpr::null(&to.arrow());
         }
-        if from.of == to.of && (from.typmod == to.typmod || to.typmod.is_none()) {
+        if from.value_type == to.value_type && (from.typmod == to.typmod || to.typmod.is_none()) {
             return Ok(value);
         }
-        let converted = match (from.of, to.of) {
-            (from, _) if is_number(from) && is_number(to.of) && !matches!(to.typmod, Some(Typmod::Modifier(_))) => {
+        let converted = match (from.value_type, to.value_type) {
+            (from, _)
+                if is_number(from) && is_number(to.value_type) && !matches!(to.typmod, Some(Typmod::Modifier(_))) =>
+            {
                 return self.cast_number(value, to);
             }
             (from, Numeric) if is_number(from) => {
@@ -58,7 +60,7 @@ impl QueryLowering<'_> {
             (ExprType::Packed(PackedType::Inet), ExprType::Packed(PackedType::Cidr)) => {
                 self.kernel("inet_network", vec![value])?
             }
-            (ExprType::Packed(_), ExprType::Packed(of)) if of.range().is_some() => {
+            (ExprType::Packed(_), ExprType::Packed(packed)) if packed.range().is_some() => {
                 self.kernel("multirange_of", vec![value])?
             }
             (ExprType::Packed(PackedType::Timetz), Time) => self.kernel("timetz_local", vec![value])?,
@@ -127,7 +129,8 @@ impl QueryLowering<'_> {
         let (Some(from), Some(element)) = (from.element(), to.element()) else { return Ok(array) };
         // An array keeps its dimensions, whatever the cast's type says.
         let element = if from.element().is_some() && element.element().is_none() { to } else { element };
-        if from.of.is_integer() && (element.of.is_integer() || *element.of == ExprType::Float8) {
+        if from.value_type.is_integer() && (element.value_type.is_integer() || *element.value_type == ExprType::Float8)
+        {
             return Ok(array.arrow_cast(&DataType::new_list(element.arrow(), true)));
         }
         let cast = self.each(array, |lowering, value| lowering.cast(value, from, element))?;
@@ -136,7 +139,8 @@ impl QueryLowering<'_> {
 
     /// Holds a value as another Arrow type.
     pub(super) fn represent(&mut self, value: LoweredExpr, to: &DataType) -> Result<LoweredExpr> {
-        let is_exact = |of: &DataType| of.is_integer() || matches!(*of, DataType::Decimal128(..) | UNLIMITED);
+        let is_exact =
+            |data_type: &DataType| data_type.is_integer() || matches!(*data_type, DataType::Decimal128(..) | UNLIMITED);
         match (&value.data_type, to) {
             (from, _) if from == to => Ok(value),
             _ if value.is_null() => LoweredExpr::null(to),
@@ -156,18 +160,20 @@ impl QueryLowering<'_> {
             (from, _) => {
                 let typmod =
                     if let DataType::Decimal128(all, scale) = to { Some(Typmod::Digits(*all, *scale)) } else { None };
-                let (of, wanted) = (ExprType::of_arrow(from), ExprType::of_arrow(to));
-                if of.arrow(None) != *from && !matches!(from, DataType::Decimal128(..)) {
+                let (source_type, wanted) = (ExprType::of_arrow(from), ExprType::of_arrow(to));
+                if source_type.arrow(None) != *from && !matches!(from, DataType::Decimal128(..)) {
                     return Ok(value.arrow_cast(to));
                 }
-                Ok(self.cast(value, DeclaredType::plain(&of), DeclaredType { of: &wanted, typmod })?.arrow_cast(to))
+                Ok(self
+                    .cast(value, DeclaredType::plain(&source_type), DeclaredType { value_type: &wanted, typmod })?
+                    .arrow_cast(to))
             }
         }
     }
 
     /// Holds a kernel's result as values of its SQL type are held.
-    pub(super) fn conform(&mut self, value: LoweredExpr, of: &ExprType) -> Result<LoweredExpr> {
-        let wanted = held_like(of, &value.data_type);
+    pub(super) fn conform(&mut self, value: LoweredExpr, value_type: &ExprType) -> Result<LoweredExpr> {
+        let wanted = held_like(value_type, &value.data_type);
         self.represent(value, &wanted)
     }
 }
@@ -181,7 +187,7 @@ pub(super) fn is_constant_number(value: &tree::BoundExpr, to: &ExprType) -> bool
                 ExprKind::Subquery(..) | ExprKind::Set(_) | ExprKind::Window(_) | ExprKind::Grouping(_)
             )
     };
-    [&value.of, to].iter().all(|expr_type| expr_type.category() == TypeCategory::Number)
+    [&value.value_type, to].iter().all(|expr_type| expr_type.category() == TypeCategory::Number)
         && !value.any(&mut |part, _| needs_row(part))
         && value.volatility() < Volatility::Volatile
 }
@@ -192,17 +198,18 @@ pub(super) fn is_stable_constant(value: &tree::BoundExpr, to: &ExprType) -> bool
 }
 
 /// The Arrow type for a SQL type that is nearest to `found`.
-fn held_like(of: &ExprType, found: &DataType) -> DataType {
-    match (of, found) {
+fn held_like(value_type: &ExprType, found: &DataType) -> DataType {
+    match (value_type, found) {
         (ExprType::Numeric, DataType::Decimal128(..)) | (ExprType::Unknown | ExprType::Foreign(_), _) => found.clone(),
         (ExprType::Numeric, integer) if integer.is_integer() => DataType::Decimal128(20, 0),
         (ExprType::Array(element), DataType::List(item)) => {
             DataType::new_list(held_like(element, item.data_type()), true)
         }
         (ExprType::Record(record), DataType::Struct(fields)) => {
-            let held = record.fields.iter().zip(fields).map(|(field, found)| held_like(&field.of, found.data_type()));
+            let held =
+                record.fields.iter().zip(fields).map(|(field, found)| held_like(&field.value_type, found.data_type()));
             meridian_planner_binder::types::record_of(held)
         }
-        _ => of.arrow(None),
+        _ => value_type.arrow(None),
     }
 }

@@ -20,7 +20,7 @@ impl QueryLowering<'_> {
         let mut whens = self.values(case.operand.iter().chain(branches.iter().map(|(when, _)| when)))?;
         let mut operand = None;
         if let Some(subject) = &case.operand {
-            whens = self.keys(whens, &subject.of, KeyPurpose::Hash)?;
+            whens = self.keys(whens, &subject.value_type, KeyPurpose::Hash)?;
             operand = Some(Box::new(whens.remove(0).expr));
         }
         let results = self.values(branches.iter().map(|(_, then)| then).chain(&last.otherwise))?;
@@ -43,20 +43,20 @@ impl QueryLowering<'_> {
         &mut self,
         choice: ConditionalKind,
         arguments: &[tree::BoundExpr],
-        of: &ExprType,
+        value_type: &ExprType,
     ) -> Result<LoweredExpr> {
         let values = self.values(arguments)?;
         if choice == ConditionalKind::NullIf {
             let [value, other] = pair(values)?;
             return self.once(value, |lowering, value| {
-                let is_equal = lowering.compare(Operator::Eq, value.clone(), other, of)?;
+                let is_equal = lowering.compare(Operator::Eq, value.clone(), other, value_type)?;
                 Ok(LoweredExpr::null(&value.data_type)?.when(is_equal.expr, Some(value)))
             });
         }
         let mut values = self.align(values)?;
         // A numeric without limits begins with its key.
         let is_keyed = matches!(
-            of,
+            value_type,
             ExprType::Interval
                 | ExprType::Jsonb
                 | ExprType::Json
@@ -71,7 +71,7 @@ impl QueryLowering<'_> {
             return self.outermost(
                 values,
                 if choice == ConditionalKind::Greatest { Operator::Gt } else { Operator::Lt },
-                of,
+                value_type,
             );
         }
         let mut rest = values.pop().ok_or_else(|| lost("an argument"))?;
@@ -82,15 +82,15 @@ impl QueryLowering<'_> {
     }
 
     /// GREATEST or LEAST as a tournament, whose depth grows only with the logarithm of the number of values.
-    fn outermost(&mut self, mut values: Vec<LoweredExpr>, op: Operator, of: &ExprType) -> Result<LoweredExpr> {
+    fn outermost(&mut self, mut values: Vec<LoweredExpr>, op: Operator, value_type: &ExprType) -> Result<LoweredExpr> {
         if values.len() < 2 {
             return values.pop().ok_or_else(|| lost("an argument"));
         }
         let later = values.split_off(values.len() / 2);
-        let winners = vec![self.outermost(values, op, of)?, self.outermost(later, op, of)?];
+        let winners = vec![self.outermost(values, op, value_type)?, self.outermost(later, op, value_type)?];
         self.once_each(winners, &|_| true, &mut |lowering, winners| {
             let [first, second] = pair(winners)?;
-            let is_beyond = lowering.compare(op, second.clone(), first.clone(), of)?.expr;
+            let is_beyond = lowering.compare(op, second.clone(), first.clone(), value_type)?.expr;
             Ok(second.when(first.expr.clone().is_null().or(is_beyond), Some(first)))
         })
     }

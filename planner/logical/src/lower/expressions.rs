@@ -35,14 +35,15 @@ impl QueryLowering<'_> {
             ExprKind::Column(column) => {
                 let value =
                     self.seen(column.up, |frame| frame.relations.get(&column.relation)?.get(column.position))?;
-                self.unpacked(value, &expr.of)
+                self.unpacked(value, &expr.value_type)
             }
             ExprKind::Aggregate { up, index } => self.seen(*up, |frame| frame.aggregates.get(*index)),
             ExprKind::Window(index) => self.seen(0, |frame| frame.windows.get(*index)),
             ExprKind::Set(index) => self.seen(0, |frame| frame.sets.get(index)),
             // A literal without a zone has got the offset of today.
             ExprKind::Constant(_)
-                if self.statement.generic.is_some() && *expr.of.innermost() == ExprType::Packed(PackedType::Timetz) =>
+                if self.statement.generic.is_some()
+                    && *expr.value_type.innermost() == ExprType::Packed(PackedType::Timetz) =>
             {
                 Err(SqlError::unsupported("a plan with a constant of type timetz is not cached"))
             }
@@ -50,11 +51,15 @@ impl QueryLowering<'_> {
                 self.infinite_times.note_constant(value);
                 Ok(LoweredExpr::constant(value.clone()))
             }
-            ExprKind::Literal(None) if expr.of == ExprType::Unknown => Ok(LoweredExpr::constant(ScalarValue::Null)),
+            ExprKind::Literal(None) if expr.value_type == ExprType::Unknown => {
+                Ok(LoweredExpr::constant(ScalarValue::Null))
+            }
             ExprKind::Literal(text) => Ok(LoweredExpr::constant(ScalarValue::Utf8(text.clone()))),
             ExprKind::Parameter(index) => match self.statement.generic {
-                Some(generic) => generic.placeholder(*index, &expr.of).map(|(expr, of)| LoweredExpr::new(expr, of)),
-                None => LoweredExpr::null(&expr.of.arrow(None)),
+                Some(generic) => generic
+                    .placeholder(*index, &expr.value_type)
+                    .map(|(expr, data_type)| LoweredExpr::new(expr, data_type)),
+                None => LoweredExpr::null(&expr.value_type.arrow(None)),
             },
             _ if self.is_session_value(expr) => self.session_value(expr),
             ExprKind::And(_) | ExprKind::Or(_) | ExprKind::Case(_) | ExprKind::Choice(..) => {
@@ -69,17 +74,17 @@ impl QueryLowering<'_> {
 
     fn computed(&mut self, expr: &tree::BoundExpr) -> Result<LoweredExpr> {
         match &expr.node {
-            ExprKind::Call(call) => self.call(call, &expr.of),
+            ExprKind::Call(call) => self.call(call, &expr.value_type),
             ExprKind::Cast(value, _) => {
                 // No integer is infinite, and data nodes cast only a decimal to one.
                 let is_part = matches!(&value.node, ExprKind::Call(call) if call.function.special() == Some(SpecialFunction::Extract));
-                let known = (is_part && expr.of.is_integer()).then(|| std::mem::take(&mut self.infinite_times));
+                let known = (is_part && expr.value_type.is_integer()).then(|| std::mem::take(&mut self.infinite_times));
                 let lowered = self.value(value)?;
                 if let Some(known) = known {
                     self.infinite_times = known;
                 }
                 let cast = self.cast(lowered, value.as_ref().into(), expr.into())?;
-                let waits = is_stable_constant(value, &expr.of) && self.fails_while_planning(&cast);
+                let waits = is_stable_constant(value, &expr.value_type) && self.fails_while_planning(&cast);
                 if waits { self.opaque(cast) } else { Ok(cast) }
             }
             ExprKind::TryCast(value) => {
@@ -98,11 +103,11 @@ impl QueryLowering<'_> {
             ExprKind::Test(value, test) => self.test(value, *test),
             ExprKind::IsDistinct(sides) => self.is_distinct(sides, Operator::IsDistinctFrom),
             ExprKind::Between { parts, is_symmetric } => self.between(parts, *is_symmetric),
-            ExprKind::In(all) => self.values(all).and_then(|values| self.is_among(values, &all[0].of, false)),
+            ExprKind::In(all) => self.values(all).and_then(|values| self.is_among(values, &all[0].value_type, false)),
             ExprKind::Quantified { call, is_all } => self.quantified(call, *is_all),
             ExprKind::Case(case) => self.case(case).and_then(|value| self.bound_nesting(value)),
             ExprKind::Choice(choice, arguments) => {
-                self.choice(*choice, arguments, &expr.of).and_then(|value| self.bound_nesting(value))
+                self.choice(*choice, arguments, &expr.value_type).and_then(|value| self.bound_nesting(value))
             }
             ExprKind::Array(elements) => self.array(elements, expr.into()),
             ExprKind::Row { fields, marker } => {
@@ -114,7 +119,7 @@ impl QueryLowering<'_> {
             ExprKind::Subscript(parts) => self.subscript(parts.as_slice()),
             ExprKind::Slice(parts) => self.subscript(parts.as_slice()),
             ExprKind::Subquery(SublinkKind::Value, query)
-                if (query.may_vary || self.is_last_attempt()) && matches!(expr.of, ExprType::Record(_)) =>
+                if (query.may_vary || self.is_last_attempt()) && matches!(expr.value_type, ExprType::Record(_)) =>
             {
                 self.row_subquery(query)
             }
@@ -129,7 +134,7 @@ impl QueryLowering<'_> {
         let is_computed = self.frame().computed.iter().any(|(known, _)| known == value);
         Ok(match &value.node {
             ExprKind::In(all) if !is_computed => {
-                self.values(all).and_then(|values| self.is_among(values, &all[0].of, true))?
+                self.values(all).and_then(|values| self.is_among(values, &all[0].value_type, true))?
             }
             ExprKind::IsDistinct(sides) if !is_computed => self.is_distinct(sides, Operator::IsNotDistinctFrom)?,
             _ => LoweredExpr::flag(match self.value(value)?.expr {
@@ -144,7 +149,7 @@ impl QueryLowering<'_> {
 
     fn is_distinct(&mut self, sides: &[tree::BoundExpr; 2], op: Operator) -> Result<LoweredExpr> {
         let [left, right] = pair(self.values(sides)?)?;
-        self.compare(op, left, right, &sides[0].of)
+        self.compare(op, left, right, &sides[0].value_type)
     }
 
     fn between(&mut self, parts: &[tree::BoundExpr; 3], is_symmetric: bool) -> Result<LoweredExpr> {
@@ -155,7 +160,7 @@ impl QueryLowering<'_> {
         let mut keys = Vec::new();
         for (position, field) in rows[0].iter().enumerate() {
             let values = self.values(rows.map(|row| &row[position]))?;
-            keys.extend(self.keys(values, &field.of, KeyPurpose::Order)?);
+            keys.extend(self.keys(values, &field.value_type, KeyPurpose::Order)?);
         }
         self.once_each(keys, &|position| position == 0 || is_symmetric || rows[0].len() > 1, &mut |_, keys| {
             let compare = |bound: usize, comparison| {
@@ -169,7 +174,7 @@ impl QueryLowering<'_> {
 
     fn test(&mut self, tested: &tree::BoundExpr, test: IsTest) -> Result<LoweredExpr> {
         let value = self.value(tested)?;
-        if matches!(tested.of, ExprType::Record(_)) {
+        if matches!(tested.value_type, ExprType::Record(_)) {
             return self.test_record(value, test == IsTest::Null);
         }
         Ok(LoweredExpr::flag(match test {
@@ -182,12 +187,13 @@ impl QueryLowering<'_> {
         }))
     }
 
-    fn array(&mut self, elements: &[tree::BoundExpr], of: DeclaredType<'_>) -> Result<LoweredExpr> {
+    fn array(&mut self, elements: &[tree::BoundExpr], declared: DeclaredType<'_>) -> Result<LoweredExpr> {
         let values = self.values(elements)?;
         let values = self.align(values)?;
-        let element = values
-            .first()
-            .map_or_else(|| of.element().map_or(DataType::Null, DeclaredType::arrow), |first| first.data_type.clone());
+        let element = values.first().map_or_else(
+            || declared.element().map_or(DataType::Null, DeclaredType::arrow),
+            |first| first.data_type.clone(),
+        );
         match values.iter().map(|value| value.literal().cloned()).collect::<Option<Vec<_>>>() {
             Some(constants) => {
                 Ok(LoweredExpr::constant(ScalarValue::List(ScalarValue::new_list(&constants, &element, true))))
@@ -199,12 +205,12 @@ impl QueryLowering<'_> {
     /// A subscript or a slice. The vectors and names of the catalogs count from 0.
     fn subscript(&mut self, parts: &[tree::BoundExpr]) -> Result<LoweredExpr> {
         let mut values = self.values(parts)?;
-        if let ExprType::Catalog(_) = parts[0].of {
+        if let ExprType::Catalog(_) = parts[0].value_type {
             for place in &mut values[1..] {
                 *place = place.clone().with(Operator::Plus, LoweredExpr::constant(1));
             }
         }
-        match &parts[0].of {
+        match &parts[0].value_type {
             ExprType::Jsonb => {
                 // A subscript is a step of a path, so `'1'` also finds an element and `1` a key.
                 let step = values.remove(1).arrow_cast(&DataType::Utf8);

@@ -27,7 +27,9 @@ impl QueryLowering<'_> {
         let call = &aggregate.call;
         // This checks the privilege to call the aggregate.
         self.catalog().routine(call, self.statement.environment)?;
-        let held = |(value, argument): (LoweredExpr, &tree::BoundExpr)| self.represent(value, &argument.of.arrow(None));
+        let held = |(value, argument): (LoweredExpr, &tree::BoundExpr)| {
+            self.represent(value, &argument.value_type.arrow(None))
+        };
         let mut values: Vec<LoweredExpr> = values.into_iter().zip(&call.arguments).map(held).collect::<Result<_>>()?;
         let function = fold(&call.function.name, self.steps(aggregate)?);
         values.extend(values.is_empty().then(|| LoweredExpr::constant(true)));
@@ -49,7 +51,7 @@ impl QueryLowering<'_> {
     ) -> Result<LoweredExpr> {
         let call = &aggregate.call;
         for (at, place) in call.places.iter().enumerate() {
-            if call.function.parameters[*place].of == TypePattern::Element {
+            if call.function.parameters[*place].value_type == TypePattern::Element {
                 values[at] = self.summary_text(values[at].clone(), (&call.arguments[at]).into())?;
             }
         }
@@ -83,11 +85,12 @@ impl QueryLowering<'_> {
 
     fn steps(&mut self, aggregate: &tree::BoundAggregate) -> Result<FoldSteps> {
         let body = aggregate.call.body.as_ref().ok_or_else(|| lost("the steps of an aggregate"))?;
-        let types = [&aggregate.result].into_iter().chain(aggregate.call.arguments.iter().map(|argument| &argument.of));
+        let types =
+            [&aggregate.result].into_iter().chain(aggregate.call.arguments.iter().map(|argument| &argument.value_type));
         let mut variables = Vec::new();
-        for of in types {
+        for variable_type in types {
             let name = self.name("variable");
-            variables.push(self.column(Column::new_unqualified(name), of.arrow(None)));
+            variables.push(self.column(Column::new_unqualified(name), variable_type.arrow(None)));
         }
         let frame = Frame { relations: [(0, variables.clone())].into(), ..Frame::default() };
         let values = self.in_frame(frame, |lowering| lowering.values(&body.targets))?;

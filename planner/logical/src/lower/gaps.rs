@@ -134,7 +134,8 @@ impl QueryLowering<'_> {
                 gaps.filling.groups.extend([key].into_iter().chain((shown != key).then_some(shown)));
             }
         }
-        let (time, mut filled) = (&query.groups.as_ref().ok_or_else(|| lost("a key"))?.keys[gaps.key].of, Vec::new());
+        let (time, mut filled) =
+            (&query.groups.as_ref().ok_or_else(|| lost("a key"))?.keys[gaps.key].value_type, Vec::new());
         for expr in fills_of(query)? {
             filled.push((expr.clone(), self.note_fill(expr, &mut gaps, time)?));
         }
@@ -172,7 +173,7 @@ impl QueryLowering<'_> {
             call.arguments[1..]
                 .iter()
                 .filter(|record| !record.is_null())
-                .try_for_each(|record| check_record(&record.of, time, &expr.of))?;
+                .try_for_each(|record| check_record(&record.value_type, time, &expr.value_type))?;
             FillMethod::Line { value, before: gaps.look_up(values.get(1)), after: gaps.look_up(values.get(2)) }
         };
         Ok(self.filled(gaps, filled, data_type))
@@ -288,7 +289,7 @@ fn check_record(record: &ExprType, time: &ExprType, value: &ExprType) -> Result<
     for (field, (place, used, wanted)) in
         fields.iter().zip([("first", "timestamp", time), ("second", "interpolate", value)])
     {
-        let given = &field.of;
+        let given = &field.value_type;
         if given != wanted
             && !(given.is_integer() && wanted.is_integer())
             && !(given.category() == TypeCategory::Number && wanted.is_float())

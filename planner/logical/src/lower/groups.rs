@@ -46,7 +46,7 @@ impl QueryLowering<'_> {
             .map(|aggregate| self.aggregate(&mut sink, aggregate, None))
             .collect::<Result<_>>()?;
         let input = sink.complete(input)?;
-        let types: Vec<&ExprType> = groups.keys.iter().map(|key| &key.of).collect();
+        let types: Vec<&ExprType> = groups.keys.iter().map(|key| &key.value_type).collect();
         let (mut plan, keys) = match groups.sets.len() {
             1 => self.aggregated(input, values, &types, sink)?,
             _ => self.by_sets(input, values, groups, sink)?,
@@ -70,9 +70,9 @@ impl QueryLowering<'_> {
         mut sink: AggregateCalls,
     ) -> Result<(LogicalPlan, Vec<[LoweredExpr; 2]>)> {
         let (mut items, mut keys) = (Vec::new(), Vec::new());
-        for (value, of) in values.into_iter().zip(types) {
-            let key = self.key(value.clone(), of, KeyPurpose::Hash)?;
-            let shown = self.shown(&mut sink, value, &key, of)?;
+        for (value, value_type) in values.into_iter().zip(types) {
+            let key = self.key(value.clone(), value_type, KeyPurpose::Hash)?;
+            let shown = self.shown(&mut sink, value, &key, value_type)?;
             let key = self.add_call(&mut items, "key", key);
             keys.push([key.clone(), shown.unwrap_or(key)]);
         }
@@ -89,9 +89,9 @@ impl QueryLowering<'_> {
         sink: &mut AggregateCalls,
         value: LoweredExpr,
         key: &LoweredExpr,
-        of: &ExprType,
+        value_type: &ExprType,
     ) -> Result<Option<LoweredExpr>> {
-        (value != *key && !of.is_float())
+        (value != *key && !value_type.is_float())
             .then(|| self.emit(sink, "first_value", vec![value], &AggregateClauses::default()))
             .transpose()
     }
@@ -106,8 +106,8 @@ impl QueryLowering<'_> {
         check_set_width(groups)?;
         let (mut keys, mut shown) = (Vec::new(), Vec::new());
         for (value, key) in values.into_iter().zip(&groups.keys) {
-            keys.push(self.key(value.clone(), &key.of, KeyPurpose::Hash)?);
-            shown.push(self.shown(&mut sink, value, &keys[keys.len() - 1], &key.of)?);
+            keys.push(self.key(value.clone(), &key.value_type, KeyPurpose::Hash)?);
+            shown.push(self.shown(&mut sink, value, &keys[keys.len() - 1], &key.value_type)?);
         }
         let LoweredQuery { plan: input, columns: keys } = self.extend(input, "key", keys)?;
         let sets = groups.sets.iter().map(|set| set.iter().map(|key| keys[*key].expr.clone()).collect());
@@ -168,7 +168,8 @@ impl QueryLowering<'_> {
 
     /// One of each set of equal rows.
     pub(super) fn distinct(&mut self, rows: LoweredQuery, types: &[&ExprType]) -> Result<LoweredQuery> {
-        let key = |(value, of): (&LoweredExpr, &&ExprType)| self.key(value.clone(), of, KeyPurpose::Hash);
+        let key =
+            |(value, value_type): (&LoweredExpr, &&ExprType)| self.key(value.clone(), value_type, KeyPurpose::Hash);
         if rows.columns.iter().zip(types).map(key).collect::<Result<Vec<_>>>()? == rows.columns && !types.is_empty() {
             return Ok(LoweredQuery { plan: LogicalPlan::Distinct(Distinct::All(Arc::new(rows.plan))), ..rows });
         }

@@ -16,7 +16,7 @@ use crate::functions::json::to_json;
 impl QueryLowering<'_> {
     pub(super) fn json_of(&mut self, value: LoweredExpr, from: DeclaredType<'_>) -> Result<LoweredExpr> {
         let format = &self.statement.environment.format;
-        match (from.of, from.element()) {
+        match (from.value_type, from.element()) {
             _ if value.is_null() => LoweredExpr::null(&DataType::Utf8),
             (ExprType::Jsonb, _) => Ok(value),
             _ if from.is_plain() => {
@@ -64,7 +64,7 @@ impl QueryLowering<'_> {
     }
 
     pub(super) fn json_key(&mut self, value: LoweredExpr, from: DeclaredType<'_>) -> Result<LoweredExpr> {
-        if matches!(from.of, ExprType::Array(_) | ExprType::Record(_)) {
+        if matches!(from.value_type, ExprType::Array(_) | ExprType::Record(_)) {
             let message = "key value must be scalar, not array, composite, or json";
             return Err(SqlError::new(INVALID_PARAMETER_VALUE, message));
         }
@@ -76,9 +76,9 @@ impl QueryLowering<'_> {
         &mut self,
         json: LoweredExpr,
         base: Option<&LoweredExpr>,
-        of: &ExprType,
+        value_type: &ExprType,
     ) -> Result<LoweredExpr> {
-        let ExprType::Record(record) = of else {
+        let ExprType::Record(record) = value_type else {
             return Err(SqlError::new(DATATYPE_MISMATCH, "the first argument must be a row type"));
         };
         if record.fields.is_empty() {
@@ -116,9 +116,9 @@ impl QueryLowering<'_> {
         let is = |name: &str| kind.clone().eq(lit(name));
         let no_path = LoweredExpr::constant(ScalarValue::List(ScalarValue::new_list(&[], &DataType::Utf8, true)));
         let text = self.kernel("verbatim_get_text", vec![json.clone(), no_path])?;
-        match (to.of, to.element()) {
+        match (to.value_type, to.element()) {
             (ExprType::Json | ExprType::Jsonb, _) => self.input(json.when(!is("null"), None), to),
-            (ExprType::Record(_), _) => self.record_of_json(json.when(!is("null"), None), None, to.of),
+            (ExprType::Record(_), _) => self.record_of_json(json.when(!is("null"), None), None, to.value_type),
             (_, Some(element)) => {
                 let elements = self.kernel("verbatim_elements", vec![json])?;
                 let listed = self.each(elements, |lowering, member| lowering.value_of_json(member, element))?;

@@ -124,7 +124,7 @@ pub(crate) fn derive(
         ExprKind::Literal(None) => LoweredExpr::constant(ScalarValue::Null),
         ExprKind::Constant(value) => LoweredExpr::constant(value.clone()),
         _ => {
-            let data_type = argument.of.arrow(argument.typmod);
+            let data_type = argument.value_type.arrow(argument.typmod);
             lowering.named("argument", LoweredExpr::new(datafusion::logical_expr::lit(0), data_type)).1
         }
     };

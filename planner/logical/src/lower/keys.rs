@@ -41,8 +41,8 @@ impl KeyPurpose {
 }
 
 impl QueryLowering<'_> {
-    pub(super) fn key(&mut self, value: LoweredExpr, of: &ExprType, usage: KeyPurpose) -> Result<LoweredExpr> {
-        match of {
+    pub(super) fn key(&mut self, value: LoweredExpr, value_type: &ExprType, usage: KeyPurpose) -> Result<LoweredExpr> {
+        match value_type {
             ExprType::Interval => self.kernel("interval_order", vec![value]),
             ExprType::Jsonb => self.kernel("jsonb_order", vec![value]),
             // A json has no equality. Released versions compared the results of its functions as jsonb.
@@ -58,12 +58,14 @@ impl QueryLowering<'_> {
                 let zero = LoweredExpr::constant(ScalarValue::new_zero(&value.data_type)?);
                 Ok(value.with(Operator::Plus, zero))
             }
-            ExprType::Enum(of) if !matches!(usage, KeyPurpose::Equality | KeyPurpose::Hash) => Ok(rank(value, of)),
+            ExprType::Enum(enum_type) if !matches!(usage, KeyPurpose::Equality | KeyPurpose::Hash) => {
+                Ok(rank(value, enum_type))
+            }
             ExprType::Record(record) => self.with_fields(value, |lowering, is_there, fields| {
                 let keys = fields
                     .into_iter()
                     .zip(&record.fields)
-                    .map(|(value, field)| lowering.key(value, &field.of, KeyPurpose::Part));
+                    .map(|(value, field)| lowering.key(value, &field.value_type, KeyPurpose::Part));
                 let keys = keys.collect::<Result<Vec<_>>>()?;
                 lowering.invoke(&row_key(), [vec![LoweredExpr::flag(is_there)], keys].concat())
             }),
@@ -81,26 +83,26 @@ impl QueryLowering<'_> {
     }
 
     /// The value with the position of each enum label in its place, also within arrays.
-    pub(super) fn ranks(&mut self, value: LoweredExpr, of: &ExprType) -> Result<LoweredExpr> {
-        self.map_enums(value, of, rank)
+    pub(super) fn ranks(&mut self, value: LoweredExpr, value_type: &ExprType) -> Result<LoweredExpr> {
+        self.map_enums(value, value_type, rank)
     }
 
     /// The reverse of [`Self::ranks`].
-    pub(super) fn labels(&mut self, ranks: LoweredExpr, of: &ExprType) -> Result<LoweredExpr> {
-        self.map_enums(ranks, of, label)
+    pub(super) fn labels(&mut self, ranks: LoweredExpr, value_type: &ExprType) -> Result<LoweredExpr> {
+        self.map_enums(ranks, value_type, label)
     }
 
     fn map_enums(
         &mut self,
         value: LoweredExpr,
-        of: &ExprType,
+        value_type: &ExprType,
         map: fn(LoweredExpr, &EnumType) -> LoweredExpr,
     ) -> Result<LoweredExpr> {
-        match (of.element(), of.innermost()) {
+        match (value_type.element(), value_type.innermost()) {
             (Some(element), ExprType::Enum(_)) => {
                 self.each(value, |lowering, value| lowering.map_enums(value, element, map))
             }
-            (None, ExprType::Enum(of)) => Ok(map(value, of)),
+            (None, ExprType::Enum(enum_type)) => Ok(map(value, enum_type)),
             _ => Ok(value),
         }
     }
@@ -116,19 +118,19 @@ impl QueryLowering<'_> {
     pub(super) fn keys(
         &mut self,
         values: Vec<LoweredExpr>,
-        of: &ExprType,
+        value_type: &ExprType,
         usage: KeyPurpose,
     ) -> Result<Vec<LoweredExpr>> {
-        if *of == ExprType::Numeric {
-            let key = |value| self.key(value, of, KeyPurpose::Part);
+        if *value_type == ExprType::Numeric {
+            let key = |value| self.key(value, value_type, KeyPurpose::Part);
             return as_decimals(&values).map_or_else(|| values.into_iter().map(key).collect(), Ok);
         }
-        if of.is_integer() || of.is_float() {
+        if value_type.is_integer() || value_type.is_float() {
             let widest = values.iter().map(|value| value.data_type.clone()).max_by_key(DataType::primitive_width);
             let widest = widest.unwrap_or(DataType::Null);
-            return values.into_iter().map(|value| self.key(value.arrow_cast(&widest), of, usage)).collect();
+            return values.into_iter().map(|value| self.key(value.arrow_cast(&widest), value_type, usage)).collect();
         }
-        values.into_iter().map(|value| self.key(value, of, usage)).collect()
+        values.into_iter().map(|value| self.key(value, value_type, usage)).collect()
     }
 
     pub(super) fn compare(
@@ -136,21 +138,28 @@ impl QueryLowering<'_> {
         op: Operator,
         left: LoweredExpr,
         right: LoweredExpr,
-        of: &ExprType,
+        value_type: &ExprType,
     ) -> Result<LoweredExpr> {
         let orders = matches!(op, Operator::Lt | Operator::LtEq | Operator::Gt | Operator::GtEq);
-        let keys = self.keys(vec![left, right], of, if orders { KeyPurpose::Order } else { KeyPurpose::Equality })?;
+        let keys =
+            self.keys(vec![left, right], value_type, if orders { KeyPurpose::Order } else { KeyPurpose::Equality })?;
         let [left, right] = <[LoweredExpr; 2]>::try_from(keys).map_err(|_| super::lost("an operand"))?;
         Ok(LoweredExpr::flag(binary_expr(left.expr, op, right.expr)))
     }
 
     /// `values[0] IN (values[1], ...)`
-    pub(super) fn is_among(&mut self, values: Vec<LoweredExpr>, of: &ExprType, negated: bool) -> Result<LoweredExpr> {
+    pub(super) fn is_among(
+        &mut self,
+        values: Vec<LoweredExpr>,
+        value_type: &ExprType,
+        negated: bool,
+    ) -> Result<LoweredExpr> {
         /// Most values that are compared one by one because any of them may be a zero, or fail.
         const COMPARED_MAX: usize = 64;
-        let mut list = self.keys(values, of, KeyPurpose::Equality)?;
+        let mut list = self.keys(values, value_type, KeyPurpose::Equality)?;
         let value = list.remove(0);
-        let is_compared = |item: &LoweredExpr| item.literal().is_none() && (of.is_float() || is_partial(&item.expr));
+        let is_compared =
+            |item: &LoweredExpr| item.literal().is_none() && (value_type.is_float() || is_partial(&item.expr));
         if list.len() <= COMPARED_MAX && list.iter().any(is_compared) {
             return self.once(value, |_, value| {
                 let found =
@@ -158,7 +167,7 @@ impl QueryLowering<'_> {
                 Ok(LoweredExpr::flag(if negated { !found } else { found }))
             });
         }
-        if of.is_float() {
+        if value_type.is_float() {
             // A list finds values by their bits.
             let zero = ScalarValue::new_zero(&value.data_type)?;
             let zeros = [zero.arithmetic_negate()?, zero];
@@ -174,17 +183,23 @@ impl QueryLowering<'_> {
     pub(super) fn sort_among<T>(
         &mut self,
         value: LoweredExpr,
-        of: &ExprType,
+        value_type: &ExprType,
         order: &OrderKey<T>,
         all: &[OrderKey<T>],
     ) -> Result<SortExpr> {
         let is_last = all.last().is_some_and(|last| std::ptr::eq(last, order));
-        let value = if of.is_float() && !is_last { self.key(value, of, KeyPurpose::Hash)? } else { value };
-        self.sort(value, of, order)
+        let value =
+            if value_type.is_float() && !is_last { self.key(value, value_type, KeyPurpose::Hash)? } else { value };
+        self.sort(value, value_type, order)
     }
 
-    pub(super) fn sort<T>(&mut self, value: LoweredExpr, of: &ExprType, order: &OrderKey<T>) -> Result<SortExpr> {
-        Ok(self.key(value, of, KeyPurpose::of_sort(order))?.expr.sort(!order.is_descending, order.nulls_first))
+    pub(super) fn sort<T>(
+        &mut self,
+        value: LoweredExpr,
+        value_type: &ExprType,
+        order: &OrderKey<T>,
+    ) -> Result<SortExpr> {
+        Ok(self.key(value, value_type, KeyPurpose::of_sort(order))?.expr.sort(!order.is_descending, order.nulls_first))
     }
 }
 
@@ -213,13 +228,13 @@ pub(super) fn operator_of(comparison: ComparisonOp) -> Operator {
 }
 
 /// The position of an enum's label. Data nodes evaluate it without knowing the type.
-pub(super) fn rank(value: LoweredExpr, of: &EnumType) -> LoweredExpr {
-    let arms = (0_i32..).zip(&of.labels).map(|(place, label)| (Box::new(lit(label)), Box::new(lit(place))));
+pub(super) fn rank(value: LoweredExpr, enum_type: &EnumType) -> LoweredExpr {
+    let arms = (0_i32..).zip(&enum_type.labels).map(|(place, label)| (Box::new(lit(label)), Box::new(lit(place))));
     mapped(value, arms.collect(), DataType::Int32)
 }
 
-pub(super) fn label(place: LoweredExpr, of: &EnumType) -> LoweredExpr {
-    let arms = (0_i32..).zip(&of.labels).map(|(place, label)| (Box::new(lit(place)), Box::new(lit(label))));
+pub(super) fn label(place: LoweredExpr, enum_type: &EnumType) -> LoweredExpr {
+    let arms = (0_i32..).zip(&enum_type.labels).map(|(place, label)| (Box::new(lit(place)), Box::new(lit(label))));
     mapped(place, arms.collect(), DataType::Utf8)
 }
 

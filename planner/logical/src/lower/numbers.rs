@@ -106,17 +106,17 @@ impl QueryLowering<'_> {
                 "interval_subtract",
                 vec![LoweredExpr::constant(ScalarValue::new_interval_mdn(0, 0, 0)), value],
             ),
-            of if of.is_integer() => {
-                self.kernel("int_subtract", vec![LoweredExpr::constant(ScalarValue::new_zero(of)?), value])
+            number if number.is_integer() => {
+                self.kernel("int_subtract", vec![LoweredExpr::constant(ScalarValue::new_zero(number)?), value])
             }
-            of if of.is_floating() => self.kernel("float_negate", vec![value]),
+            number if number.is_floating() => self.kernel("float_negate", vec![value]),
             _ => Ok(LoweredExpr { expr: Expr::Negative(Box::new(value.expr)), ..value }),
         }
     }
 
     /// A cast between two types of numbers.
     pub(super) fn cast_number(&mut self, value: LoweredExpr, to: DeclaredType<'_>) -> Result<LoweredExpr> {
-        let (wanted, from) = (to.of.sql_type(to.typmod), value.data_type.clone());
+        let (wanted, from) = (to.value_type.sql_type(to.typmod), value.data_type.clone());
         let is_fraction = matches!(from, DataType::Decimal128(_, 1..));
         Ok(match &wanted {
             SqlType::Numeric(None) if from.is_integer() => {
@@ -135,7 +135,7 @@ impl QueryLowering<'_> {
             SqlType::Float4 | SqlType::Float8 if !from.is_integer() && !from.is_floating() => {
                 self.exact_to_float(value, to)?
             }
-            _ if !to.of.is_integer() => value.arrow_cast(&wanted.arrow()),
+            _ if !to.value_type.is_integer() => value.arrow_cast(&wanted.arrow()),
             _ if from.is_floating() => self.kernel("round_half_even", vec![value])?.arrow_cast(&wanted.arrow()),
             _ if from == UNLIMITED => {
                 self.by_digits(value, SqlType::Numeric(Some((NUMERIC_DIGITS_MAX, 0)))).arrow_cast(&wanted.arrow())
@@ -160,7 +160,7 @@ impl QueryLowering<'_> {
     fn exact_to_float(&mut self, value: LoweredExpr, to: DeclaredType<'_>) -> Result<LoweredExpr> {
         if let Some(ScalarValue::Decimal128(Some(digits), _, scale)) = value.literal() {
             // A real is read from the digits, so that it is rounded only once.
-            match (to.of, format!("{digits}e{}", -i16::from(*scale)).parse::<f32>()) {
+            match (to.value_type, format!("{digits}e{}", -i16::from(*scale)).parse::<f32>()) {
                 (ExprType::Float8, _) => return Ok(LoweredExpr::constant(decimal_to_double(*digits, *scale))),
                 (_, Ok(real)) if real.is_normal() || *digits == 0 => return Ok(LoweredExpr::constant(real)),
                 _ => {}

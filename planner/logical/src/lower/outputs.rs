@@ -95,16 +95,20 @@ impl QueryLowering<'_> {
         column: &BoundField,
     ) -> Result<LoweredExpr> {
         check_dimensions(&value.data_type)?;
-        if column.of.composite().is_some() {
-            return self.assigned_record(value, from, &column.of);
+        if column.value_type.composite().is_some() {
+            return self.assigned_record(value, from, &column.value_type);
         }
         let typmod = column.typmod.filter(|typmod| matches!(typmod, Typmod::Digits(..)));
-        let of = if matches!(column.of, ExprType::Char | ExprType::Enum(_)) { &ExprType::Text } else { &column.of };
-        let value = self.cast(value, from.into(), DeclaredType { of, typmod })?;
-        if let (Some(_), Some(Typmod::Length(_))) = (column.of.element(), column.typmod) {
+        let output_type = if matches!(column.value_type, ExprType::Char | ExprType::Enum(_)) {
+            &ExprType::Text
+        } else {
+            &column.value_type
+        };
+        let value = self.cast(value, from.into(), DeclaredType { value_type: output_type, typmod })?;
+        if let (Some(_), Some(Typmod::Length(_))) = (column.value_type.element(), column.typmod) {
             // Only the reader of an array's text checks the lengths of its elements.
             let text = self.output(value, DeclaredType::plain(&ExprType::Text.array()))?;
-            let (wanted, format) = (column.of.sql_type(column.typmod), &self.statement.environment.format);
+            let (wanted, format) = (column.value_type.sql_type(column.typmod), &self.statement.environment.format);
             return Ok(LoweredExpr { data_type: wanted.arrow(), expr: from_text(text.expr, wanted, format) });
         }
         self.represent(value, &DeclaredType::from(column).arrow())
@@ -127,16 +131,18 @@ impl QueryLowering<'_> {
         value: LoweredExpr,
         field: &BoundField,
     ) -> Result<(LoweredExpr, OutputColumn)> {
-        let is_written = |of: &ExprType| match of {
-            ExprType::Catalog(of) => of.is_written_out(),
+        let is_written = |value_type: &ExprType| match value_type {
+            ExprType::Catalog(catalog_type) => catalog_type.is_written_out(),
             other => matches!(other, ExprType::Record(_) | ExprType::Foreign(_)),
         };
-        let value = match &field.of {
-            of if of.composite().is_some() && of.element().is_none_or(|element| element.element().is_none()) => {
-                self.packed(value, of)?
+        let value = match &field.value_type {
+            other
+                if other.composite().is_some() && other.element().is_none_or(|element| element.element().is_none()) =>
+            {
+                self.packed(value, other)?
             }
             ExprType::Array(element) if is_written(element.innermost()) => self.outputs(value, field.into())?,
-            of if is_written(of) => self.output(value, field.into())?,
+            other if is_written(other) => self.output(value, field.into())?,
             _ => value,
         };
         check_dimensions(&value.data_type)?;
@@ -158,15 +164,16 @@ pub(super) fn column_of(field: &BoundField, data_type: &DataType) -> OutputColum
     let sql_type: SqlType = DeclaredType::from(field).held_as(data_type);
     let typmod = match field.typmod {
         Some(Typmod::Modifier(modifier)) => modifier.typmod(),
-        Some(_) => field.of.sql_type(field.typmod).typmod(),
+        Some(_) => field.value_type.sql_type(field.typmod).typmod(),
         None => -1,
     };
-    let enum_oid = field.of.enum_oid();
-    let (name, catalog_type) = (field.name.clone(), field.of.catalog_type());
-    let is_anonymous = matches!(field.of.innermost(), ExprType::Record(_)) && field.of.composite().is_none();
-    let record_type = is_anonymous.then(|| field.of.in_routines(None).0);
-    let wire_type = wire_type(&field.of);
-    let summary_type = field.of.summary_type();
+    let enum_oid = field.value_type.enum_oid();
+    let (name, catalog_type) = (field.name.clone(), field.value_type.catalog_type());
+    let is_anonymous =
+        matches!(field.value_type.innermost(), ExprType::Record(_)) && field.value_type.composite().is_none();
+    let record_type = is_anonymous.then(|| field.value_type.in_routines(None).0);
+    let wire_type = wire_type(&field.value_type);
+    let summary_type = field.value_type.summary_type();
     OutputColumn {
         name,
         sql_type,

@@ -75,13 +75,13 @@ impl QueryLowering<'_> {
     }
 
     /// A value of a composite type, or an array of them, as tables and results hold it.
-    pub(super) fn packed(&mut self, value: LoweredExpr, of: &ExprType) -> Result<LoweredExpr> {
-        self.invoke(&records::pack(of.sql_type(None)), vec![value])
+    pub(super) fn packed(&mut self, value: LoweredExpr, value_type: &ExprType) -> Result<LoweredExpr> {
+        self.invoke(&records::pack(value_type.sql_type(None)), vec![value])
     }
 
     /// A column's value as plans hold it.
-    pub(super) fn unpacked(&mut self, value: LoweredExpr, of: &ExprType) -> Result<LoweredExpr> {
-        match of.composite().map(|_| of.sql_type(None)) {
+    pub(super) fn unpacked(&mut self, value: LoweredExpr, value_type: &ExprType) -> Result<LoweredExpr> {
+        match value_type.composite().map(|_| value_type.sql_type(None)) {
             Some(packed) if packed.arrow() == value.data_type => self.invoke(&records::unpack(packed), vec![value]),
             _ => Ok(value),
         }
@@ -102,9 +102,10 @@ impl QueryLowering<'_> {
         })
     }
 
-    pub(super) fn write_record(&mut self, record: LoweredExpr, of: &BoundRecord) -> Result<LoweredExpr> {
+    pub(super) fn write_record(&mut self, record: LoweredExpr, record_type: &BoundRecord) -> Result<LoweredExpr> {
         self.with_fields(record, |lowering, is_there, fields| {
-            let texts = fields.into_iter().zip(&of.fields).map(|(value, field)| lowering.output(value, field.into()));
+            let texts =
+                fields.into_iter().zip(&record_type.fields).map(|(value, field)| lowering.output(value, field.into()));
             let texts = texts.collect::<Result<Vec<_>>>()?;
             lowering.invoke(&records::record_out(), [vec![LoweredExpr::flag(is_there)], texts].concat())
         })
@@ -113,25 +114,26 @@ impl QueryLowering<'_> {
     /// A field that is too long is rejected, where a cast would cut it.
     pub(super) fn read_field(&mut self, text: LoweredExpr, to: DeclaredType<'_>) -> Result<LoweredExpr> {
         let is_limited = matches!(to.typmod, Some(Typmod::Length(_)));
-        let text = if is_limited { self.checked_as(text, to.of.sql_type(to.typmod)) } else { text };
+        let text = if is_limited { self.checked_as(text, to.value_type.sql_type(to.typmod)) } else { text };
         self.input(text, to)
     }
 
     /// A text after it was read as a column of this type would read it.
-    fn checked_as(&self, text: LoweredExpr, of: SqlType) -> LoweredExpr {
-        let read = from_text(text.expr, of.clone(), &self.statement.environment.format);
-        LoweredExpr::text(to_text(read, of, &Arc::default()))
+    fn checked_as(&self, text: LoweredExpr, sql_type: SqlType) -> LoweredExpr {
+        let read = from_text(text.expr, sql_type.clone(), &self.statement.environment.format);
+        LoweredExpr::text(to_text(read, sql_type, &Arc::default()))
     }
 
-    pub(super) fn read_record(&mut self, text: LoweredExpr, of: &BoundRecord) -> Result<LoweredExpr> {
-        let text = match &of.composite {
-            Some(of) => self.checked_as(text, SqlType::Record(Arc::clone(of))),
+    pub(super) fn read_record(&mut self, text: LoweredExpr, record_type: &BoundRecord) -> Result<LoweredExpr> {
+        let text = match &record_type.composite {
+            Some(composite) => self.checked_as(text, SqlType::Record(Arc::clone(composite))),
             None => text,
         };
-        let texts = self.invoke(&records::record_in(), vec![text, LoweredExpr::constant(of.fields.len() as u64)])?;
+        let texts =
+            self.invoke(&records::record_in(), vec![text, LoweredExpr::constant(record_type.fields.len() as u64)])?;
         self.once(texts, |lowering, texts| {
-            let mut fields = Vec::with_capacity(of.fields.len());
-            for (number, field) in (1_i64..).zip(&of.fields) {
+            let mut fields = Vec::with_capacity(record_type.fields.len());
+            for (number, field) in (1_i64..).zip(&record_type.fields) {
                 let text = lowering.kernel("array_subscript", vec![texts.clone(), LoweredExpr::constant(number)])?;
                 fields.push(lowering.read_field(text, field.into())?);
             }

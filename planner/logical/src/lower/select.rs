@@ -272,7 +272,7 @@ impl QueryLowering<'_> {
             Some(BoundDistinct::On(on)) => self.distinct_on(plan, values, query, on)?,
             _ => self.project(plan, labels.zip(values).collect())?,
         };
-        let types: Vec<&ExprType> = query.targets.iter().map(|target| &target.of).collect();
+        let types: Vec<&ExprType> = query.targets.iter().map(|target| &target.value_type).collect();
         let LoweredQuery { plan, columns } =
             if query.distinct == Some(BoundDistinct::All) { self.distinct(rows, &types)? } else { rows };
         let order = query
@@ -295,7 +295,7 @@ impl QueryLowering<'_> {
         // The keys get columns that the select list lacks, so no rule can move the list below the sort again.
         let LoweredQuery { plan, columns } = self.extend(plan, "key", sort_keys)?;
         let sort = |(order, key): (&OrderKey<usize>, &LoweredExpr)| {
-            self.sort_among(key.clone(), &query.targets[order.by].of, order, &query.order)
+            self.sort_among(key.clone(), &query.targets[order.by].value_type, order, &query.order)
         };
         let order = query.order.iter().zip(&columns).map(sort).collect::<Result<Vec<_>>>()?;
         let mut plan = sorted(plan, order.clone());
@@ -329,7 +329,7 @@ impl QueryLowering<'_> {
         let LoweredQuery { plan, columns } = self.extend(plan, "column", values)?;
         let LoweredQuery { plan, mut columns } = self.distinct_on(plan, [columns, inputs].concat(), query, on)?;
         let sort = |order: &OrderKey<usize>| {
-            self.sort_among(columns[order.by].clone(), &query.targets[order.by].of, order, &query.order)
+            self.sort_among(columns[order.by].clone(), &query.targets[order.by].value_type, order, &query.order)
         };
         let order = query.order.iter().map(sort).collect::<Result<Vec<_>>>()?;
         let plan = self.expand_sets(keep_sort(sorted(plan, order.clone()))?, query, &query.targets)?;
@@ -352,10 +352,10 @@ impl QueryLowering<'_> {
             LoweredQuery { plan, columns: values } = self.extend(plan, "column", values)?;
         }
         let mut key = |target: usize| {
-            let of = &query.targets[target].of;
+            let target_type = &query.targets[target].value_type;
             let usage =
                 query.order.iter().find(|order| order.by == target).map_or(KeyPurpose::Sort, KeyPurpose::of_sort);
-            self.key(values[target].clone(), of, if of.is_float() { KeyPurpose::Hash } else { usage })
+            self.key(values[target].clone(), target_type, if target_type.is_float() { KeyPurpose::Hash } else { usage })
                 .map(|key| key.expr)
         };
         let keys = on.iter().map(|target| key(*target)).collect::<Result<Vec<Expr>>>()?;

@@ -20,7 +20,7 @@ use crate::subplan::SubplanCall;
 impl QueryLowering<'_> {
     pub(super) fn set_operation(&mut self, set: &SetOperation, columns: &[BoundField]) -> Result<LoweredQuery> {
         let inputs = set.inputs.iter().map(|input| self.derived(input, columns)).collect::<Result<Vec<_>>>()?;
-        let types: Vec<&ExprType> = columns.iter().map(|column| &column.of).collect();
+        let types: Vec<&ExprType> = columns.iter().map(|column| &column.value_type).collect();
         if set.kind == SetKind::Union {
             let rows = self.union(inputs, columns)?;
             return if set.is_all { Ok(rows) } else { self.distinct(rows, &types) };
@@ -38,8 +38,9 @@ impl QueryLowering<'_> {
         let names: Vec<String> = columns.iter().map(|column| self.name(&column.name)).collect();
         let mut plans = Vec::with_capacity(inputs.len());
         for LoweredQuery { plan, columns } in inputs {
-            let item =
-                |((value, of), name): ((LoweredExpr, _), &String)| Ok(self.represent(value, of)?.expr.alias(name));
+            let item = |((value, column_type), name): ((LoweredExpr, _), &String)| {
+                Ok(self.represent(value, column_type)?.expr.alias(name))
+            };
             let items = columns.into_iter().zip(&types).zip(&names).map(item).collect::<Result<_>>()?;
             let plan = projected(plan, items)?;
             plans.push(Arc::new(if plans.is_empty() { plan } else { self.lazy_branch(plan)? }));
@@ -60,8 +61,8 @@ impl QueryLowering<'_> {
         set: &SetOperation,
     ) -> Result<LoweredQuery> {
         let mut on = Vec::with_capacity(types.len());
-        for ((one, other), of) in left.columns.iter().zip(right.columns).zip(types) {
-            let [one, other] = pair(self.keys(vec![one.clone(), other], of, KeyPurpose::Hash)?)?;
+        for ((one, other), column_type) in left.columns.iter().zip(right.columns).zip(types) {
+            let [one, other] = pair(self.keys(vec![one.clone(), other], column_type, KeyPurpose::Hash)?)?;
             on.push((one.expr, other.expr));
         }
         let kind = if set.kind == SetKind::Intersect { JoinType::LeftSemi } else { JoinType::LeftAnti };

@@ -103,13 +103,14 @@ impl QueryLowering<'_> {
             let ExprKind::Call(call) = &expr.node else { return Err(lost("a call")) };
             let mut values = self.values(&call.arguments)?;
             // Each column of a set of records may read the arguments.
-            for value in
-                values.iter_mut().filter(|value| matches!(expr.of, ExprType::Record(_)) && value.expr.is_volatile())
+            for value in values
+                .iter_mut()
+                .filter(|value| matches!(expr.value_type, ExprType::Record(_)) && value.expr.is_volatile())
             {
                 let mut rows = self.extend(input, "argument", vec![value.clone()])?;
                 (input, *value) = (rows.plan, rows.columns.remove(0));
             }
-            let columns = self.apply(call, values, &expr.of)?;
+            let columns = self.apply(call, values, &expr.value_type)?;
             widths.push(columns.len());
             for array in columns {
                 arrays.push(if self.streams_rows { self.interleave(call, array)? } else { array });
@@ -149,7 +150,7 @@ impl QueryLowering<'_> {
             return Err(SqlError::unsupported("the rows of a series are made for one statement"));
         }
         let values = self.values(&call.arguments)?;
-        let values = self.bounds_of_series(values, &expr.of)?;
+        let values = self.bounds_of_series(values, &expr.value_type)?;
         let Some(bounds) = values.iter().map(|value| value.literal().cloned()).collect::<Option<Vec<ScalarValue>>>()
         else {
             return Ok(None);
@@ -159,15 +160,15 @@ impl QueryLowering<'_> {
         Ok(Some(LoweredQuery { columns: self.columns_of(&Arc::clone(plan.schema())), plan }))
     }
 
-    pub(super) fn series(&mut self, values: Vec<LoweredExpr>, of: &ExprType) -> Result<LoweredExpr> {
-        let bounds = self.bounds_of_series(values, of)?;
+    pub(super) fn series(&mut self, values: Vec<LoweredExpr>, value_type: &ExprType) -> Result<LoweredExpr> {
+        let bounds = self.bounds_of_series(values, value_type)?;
         self.invoke(&series_list(&self.statement.environment.format), bounds)
     }
 
     /// The bounds and the step, as literals where they are constant. Numerics become decimals of one scale.
-    fn bounds_of_series(&mut self, values: Vec<LoweredExpr>, of: &ExprType) -> Result<Vec<LoweredExpr>> {
+    fn bounds_of_series(&mut self, values: Vec<LoweredExpr>, value_type: &ExprType) -> Result<Vec<LoweredExpr>> {
         let values: Vec<LoweredExpr> = values.into_iter().map(|value| self.folded(value)).collect();
-        if *of != ExprType::Numeric {
+        if *value_type != ExprType::Numeric {
             return Ok(values);
         }
         let narrow = |value: LoweredExpr| value.literal().and_then(narrowed).map_or(value, LoweredExpr::constant);
@@ -200,7 +201,7 @@ impl QueryLowering<'_> {
         };
         let (number, mut columns) = (results.pop_if(|_| is_numbered), Vec::new());
         for (result, call) in results.into_iter().zip(calls) {
-            match &call.of {
+            match &call.value_type {
                 ExprType::Record(record) => {
                     for position in 0..record.fields.len() {
                         columns.push(self.field(result.clone(), position)?);

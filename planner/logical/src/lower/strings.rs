@@ -22,13 +22,13 @@ impl QueryLowering<'_> {
     pub(super) fn output(&mut self, value: LoweredExpr, from: DeclaredType<'_>) -> Result<LoweredExpr> {
         let default = self.writes_default_format.then(Arc::default);
         let format = default.as_ref().unwrap_or(&self.statement.environment.format);
-        Ok(match (from.of, from.element()) {
+        Ok(match (from.value_type, from.element()) {
             _ if value.is_null() => LoweredExpr::null(&DataType::Utf8)?,
             (ExprType::Char, _) => padded(value, from),
             _ if value.data_type == DataType::Utf8 => value,
             _ if from.is_plain() => LoweredExpr::text(to_text(value.expr, from.held_as(&value.data_type), format)),
-            (ExprType::Catalog(of), _) if of.is_written_out() => {
-                LoweredExpr::text(identify(self.catalog().objects(), OidDirection::Write, *of, value.expr))
+            (ExprType::Catalog(catalog_type), _) if catalog_type.is_written_out() => {
+                LoweredExpr::text(identify(self.catalog().objects(), OidDirection::Write, *catalog_type, value.expr))
             }
             (ExprType::Record(record), _) => self.write_record(value, record)?,
             (_, Some(_)) => {
@@ -52,7 +52,7 @@ impl QueryLowering<'_> {
     /// An array's elements in text form.
     pub(super) fn outputs(&mut self, array: LoweredExpr, from: DeclaredType<'_>) -> Result<LoweredExpr> {
         match from.element() {
-            Some(element) if element.element().is_some() && !matches!(element.of, ExprType::Catalog(_)) => {
+            Some(element) if element.element().is_some() && !matches!(element.value_type, ExprType::Catalog(_)) => {
                 self.each(array, |lowering, inner| lowering.outputs(inner, element))
             }
             Some(element) => self.each(array, |lowering, value| lowering.output(value, element)),
@@ -63,24 +63,27 @@ impl QueryLowering<'_> {
     /// Reads a text as a value of a type.
     pub(super) fn input(&mut self, text: LoweredExpr, to: DeclaredType<'_>) -> Result<LoweredExpr> {
         let format = &self.statement.environment.format;
-        let read = |text: LoweredExpr, of: SqlType| LoweredExpr {
-            data_type: of.arrow(),
-            expr: from_text(text.expr, of, format),
+        let read = |text: LoweredExpr, sql_type: SqlType| LoweredExpr {
+            data_type: sql_type.arrow(),
+            expr: from_text(text.expr, sql_type, format),
         };
-        let value = match (to.of, to.element()) {
+        let value = match (to.value_type, to.element()) {
             (ExprType::Text | ExprType::Varchar | ExprType::Unknown, _) => text,
             (ExprType::Char, _) if to.typmod.is_none() => self.kernel("rtrim", vec![text])?,
             (ExprType::Char, _) => text,
-            (ExprType::Enum(of), _) => LoweredExpr::text(enum_in(of, text.expr)),
+            (ExprType::Enum(enum_type), _) => LoweredExpr::text(enum_in(enum_type, text.expr)),
             (ExprType::Record(record), _) => self.read_record(text, record)?,
             (ExprType::Catalog(CatalogType::Char), _) => self.kernel("left", vec![text, LoweredExpr::constant(1)])?,
             (ExprType::Catalog(CatalogType::Name), _) => LoweredExpr::text(round_time(text.expr, TypeModifier::Name)),
-            (ExprType::Catalog(of), None) if of.is_named() => {
+            (ExprType::Catalog(catalog_type), None) if catalog_type.is_named() => {
                 let direction = if text.literal().is_some() { OidDirection::Read } else { OidDirection::CheckedRead };
-                LoweredExpr::new(identify(self.catalog().objects(), direction, *of, text.expr), of.arrow())
+                LoweredExpr::new(
+                    identify(self.catalog().objects(), direction, *catalog_type, text.expr),
+                    catalog_type.arrow(),
+                )
             }
-            (ExprType::Catalog(of), None) if of.arrow() == DataType::Utf8 => text,
-            (ExprType::Catalog(of), None) => read(text, SqlType::Int8).arrow_cast(&of.arrow()),
+            (ExprType::Catalog(catalog_type), None) if catalog_type.arrow() == DataType::Utf8 => text,
+            (ExprType::Catalog(catalog_type), None) => read(text, SqlType::Int8).arrow_cast(&catalog_type.arrow()),
             (ExprType::Catalog(_), Some(element)) => {
                 let parts = self.kernel("string_to_array", vec![text, LoweredExpr::constant(" ")])?;
                 self.each(parts, |lowering, part| lowering.input(part, element))?
@@ -89,15 +92,15 @@ impl QueryLowering<'_> {
                 let texts = read(text, SqlType::Array(Box::new(SqlType::Text)));
                 return self.each(texts, |lowering, part| lowering.input(part, element));
             }
-            _ => read(text, to.of.sql_type(to.typmod)),
+            _ => read(text, to.value_type.sql_type(to.typmod)),
         };
         Ok(limited(value, to))
     }
 }
 
 /// A char(n) with the spaces at its end, which its held form lacks.
-pub(super) fn padded(value: LoweredExpr, of: DeclaredType<'_>) -> LoweredExpr {
-    match (of.of, of.typmod) {
+pub(super) fn padded(value: LoweredExpr, declared: DeclaredType<'_>) -> LoweredExpr {
+    match (declared.value_type, declared.typmod) {
         (ExprType::Char, Some(Typmod::Length(length))) => LoweredExpr::text(pad_char(value.expr, length)),
         _ => value,
     }
@@ -106,7 +109,7 @@ pub(super) fn padded(value: LoweredExpr, of: DeclaredType<'_>) -> LoweredExpr {
 /// Cuts a text to its length, or rounds a time or a numeric to its digits.
 pub(super) fn limited(value: LoweredExpr, to: DeclaredType<'_>) -> LoweredExpr {
     let expr = match to.typmod {
-        Some(Typmod::Length(_)) => cast_text(value.expr, &to.of.sql_type(to.typmod)),
+        Some(Typmod::Length(_)) => cast_text(value.expr, &to.value_type.sql_type(to.typmod)),
         Some(Typmod::Modifier(modifier)) => round_time(value.expr, modifier),
         _ => value.expr,
     };

@@ -105,8 +105,8 @@ impl QueryLowering<'_> {
         let (mut outer, mut inner) = (Vec::new(), Vec::new());
         for ((value, column), target) in values.iter().zip(columns).zip(&query.targets) {
             let left = if by_fields { self.apart(|lowering| lowering.value(value))? } else { self.value(value)? };
-            let sides = vec![left, self.cast(column, target.into(), DeclaredType::plain(&value.of))?];
-            let [left, right] = pair(self.keys(sides, &value.of, usage)?)?;
+            let sides = vec![left, self.cast(column, target.into(), DeclaredType::plain(&value.value_type))?];
+            let [left, right] = pair(self.keys(sides, &value.value_type, usage)?)?;
             outer.push(left.expr);
             inner.push(("key", right));
         }
@@ -137,7 +137,7 @@ impl QueryLowering<'_> {
     /// An operator between a value and each element of an array.
     pub(super) fn quantified(&mut self, call: &ResolvedCall, is_all: bool) -> Result<LoweredExpr> {
         let [value, array] = pair(self.values(&call.arguments)?)?;
-        let (array, of) = (self.flattened(array)?, &call.arguments[0].of);
+        let (array, value_type) = (self.flattened(array)?, &call.arguments[0].value_type);
         let FunctionImpl::Compare(comparison) = call.function.implementation else {
             let answers = self.once(value, |lowering, value| {
                 lowering.each(array, |lowering, element| {
@@ -159,16 +159,19 @@ impl QueryLowering<'_> {
         {
             let items =
                 (0..elements.len()).map(|at| Ok(LoweredExpr::constant(ScalarValue::try_from_array(&elements, at)?)));
-            return self.is_among([Ok(value)].into_iter().chain(items).collect::<Result<_>>()?, of, is_all);
+            return self.is_among([Ok(value)].into_iter().chain(items).collect::<Result<_>>()?, value_type, is_all);
         }
-        let (value, array) = match of {
+        let (value, array) = match value_type {
             ExprType::Enum(_) if !comparison.orders() => (value, array),
             ExprType::Numeric
                 if matches!(value.data_type, DataType::Decimal128(..)) && value.data_type == *array.element() =>
             {
                 (value, array)
             }
-            _ => (self.key(value, of, KeyPurpose::Part)?, self.key(array, &of.clone().array(), KeyPurpose::Part)?),
+            _ => (
+                self.key(value, value_type, KeyPurpose::Part)?,
+                self.key(array, &value_type.clone().array(), KeyPurpose::Part)?,
+            ),
         };
         Ok(LoweredExpr::flag(quantified(value.expr, comparison, is_all, array.expr)))
     }

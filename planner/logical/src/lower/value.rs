@@ -22,7 +22,7 @@ pub(crate) struct LoweredExpr {
 /// The SQL type of a value.
 #[derive(Clone, Copy)]
 pub(super) struct DeclaredType<'a> {
-    pub of: &'a ExprType,
+    pub value_type: &'a ExprType,
     pub typmod: Option<Typmod>,
 }
 
@@ -91,27 +91,27 @@ impl LoweredExpr {
 impl<'a> DeclaredType<'a> {
     pub(super) const TEXT: Self = Self::plain(&ExprType::Text);
 
-    pub(super) const fn plain(of: &'a ExprType) -> Self {
-        Self { of, typmod: None }
+    pub(super) const fn plain(value_type: &'a ExprType) -> Self {
+        Self { value_type, typmod: None }
     }
 
     pub(super) fn arrow(self) -> DataType {
-        self.of.arrow(self.typmod)
+        self.value_type.arrow(self.typmod)
     }
 
     pub(super) fn element(self) -> Option<Self> {
-        self.of.element().map(|element| Self { of: element, ..self })
+        self.value_type.element().map(|element| Self { value_type: element, ..self })
     }
 
     /// Whether `pgtypes` reads and writes such values.
     pub(super) fn is_plain(self) -> bool {
-        !matches!(self.of, ExprType::Catalog(_))
-            && !matches!(self.of.innermost(), ExprType::Catalog(_) | ExprType::Record(_) | ExprType::Foreign(_))
+        !matches!(self.value_type, ExprType::Catalog(_))
+            && !matches!(self.value_type.innermost(), ExprType::Catalog(_) | ExprType::Record(_) | ExprType::Foreign(_))
     }
 
     /// The type by which `pgtypes` reads and writes values that are held as `data_type`.
     pub(super) fn held_as(self, data_type: &DataType) -> SqlType {
-        let declared = self.of.sql_type(self.typmod);
+        let declared = self.value_type.sql_type(self.typmod);
         match (self.element(), data_type) {
             _ if declared.arrow() == *data_type => declared,
             (Some(element), DataType::List(item)) => SqlType::Array(Box::new(element.held_as(item.data_type()))),
@@ -122,13 +122,13 @@ impl<'a> DeclaredType<'a> {
 
 impl<'a> From<&'a tree::BoundExpr> for DeclaredType<'a> {
     fn from(expr: &'a tree::BoundExpr) -> Self {
-        Self { of: &expr.of, typmod: expr.typmod }
+        Self { value_type: &expr.value_type, typmod: expr.typmod }
     }
 }
 
 impl<'a> From<&'a types::BoundField> for DeclaredType<'a> {
     fn from(field: &'a types::BoundField) -> Self {
-        Self { of: &field.of, typmod: field.typmod }
+        Self { value_type: &field.value_type, typmod: field.typmod }
     }
 }
 

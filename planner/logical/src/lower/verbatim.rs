@@ -34,7 +34,7 @@ impl QueryLowering<'_> {
             }
             None => LoweredExpr::constant(","),
         };
-        match (from.of, from.element()) {
+        match (from.value_type, from.element()) {
             _ if value.is_null() => LoweredExpr::null(&DataType::Utf8),
             (ExprType::Json | ExprType::Jsonb, _) => Ok(value),
             (ExprType::Record(record), _) => self.with_fields(value, |lowering, is_there, fields| {
@@ -63,12 +63,12 @@ impl QueryLowering<'_> {
     }
 
     pub(super) fn verbatim_key(&mut self, value: LoweredExpr, from: DeclaredType<'_>) -> Result<LoweredExpr> {
-        if matches!(from.of, ExprType::Array(_) | ExprType::Record(_) | ExprType::Json) {
+        if matches!(from.value_type, ExprType::Array(_) | ExprType::Record(_) | ExprType::Json) {
             let message = "key value must be scalar, not array, composite, or json";
             return Err(SqlError::new(INVALID_PARAMETER_VALUE, message));
         }
         // Released versions take the text of a jsonb for a key.
-        self.verbatim(value, if *from.of == ExprType::Jsonb { DeclaredType::TEXT } else { from }, None)
+        self.verbatim(value, if *from.value_type == ExprType::Jsonb { DeclaredType::TEXT } else { from }, None)
     }
 
     /// `json_build_array`
@@ -77,7 +77,8 @@ impl QueryLowering<'_> {
         values: Vec<LoweredExpr>,
         arguments: &[tree::BoundExpr],
     ) -> Result<LoweredExpr> {
-        let elements = values.into_iter().zip(arguments).map(|(value, of)| self.verbatim(value, of.into(), None));
+        let elements =
+            values.into_iter().zip(arguments).map(|(value, argument)| self.verbatim(value, argument.into(), None));
         let elements = elements.collect::<Result<_>>()?;
         let elements = self.string_array(elements)?;
         self.kernel("verbatim_array", vec![elements, LoweredExpr::constant(", "), LoweredExpr::constant("")])
@@ -94,10 +95,10 @@ impl QueryLowering<'_> {
             return Err(SqlError::new(INVALID_PARAMETER_VALUE, "argument list must have even number of elements"));
         }
         let (mut keys, mut values) = (Vec::new(), Vec::new());
-        for (value, of) in all.into_iter().zip(arguments) {
+        for (value, argument) in all.into_iter().zip(arguments) {
             match keys.len() == values.len() {
-                true => keys.push(self.verbatim_key(value, of.into())?),
-                false => values.push(self.verbatim(value, of.into(), None)?),
+                true => keys.push(self.verbatim_key(value, argument.into())?),
+                false => values.push(self.verbatim(value, argument.into(), None)?),
             }
         }
         let lists = [self.string_array(keys)?, self.string_array(values)?];
@@ -110,7 +111,7 @@ impl QueryLowering<'_> {
 
     /// `json_agg`, from the array of its values.
     pub(super) fn verbatim_list(&mut self, array: LoweredExpr, element: DeclaredType<'_>) -> Result<LoweredExpr> {
-        let has_lines = element.element().is_some() || matches!(element.of, ExprType::Record(_));
+        let has_lines = element.element().is_some() || matches!(element.value_type, ExprType::Record(_));
         let elements = self.each(array, |lowering, value| lowering.verbatim(value, element, None))?;
         let line_break = LoweredExpr::constant(if has_lines { LINE_BREAK } else { "" });
         self.kernel("verbatim_array", vec![elements, LoweredExpr::constant(", "), line_break])

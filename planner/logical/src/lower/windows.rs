@@ -47,7 +47,9 @@ impl QueryLowering<'_> {
     }
 
     fn over(&mut self, window: &tree::BoundWindow) -> Result<OverClause> {
-        let key = |key: &tree::BoundExpr| self.value(key).and_then(|value| self.key(value, &key.of, KeyPurpose::Hash));
+        let key = |key: &tree::BoundExpr| {
+            self.value(key).and_then(|value| self.key(value, &key.value_type, KeyPurpose::Hash))
+        };
         let partition = window.partition.iter().map(key).map(|key| key.map(|key| key.expr)).collect::<Result<_>>()?;
         let mut keys = self.values(window.order.iter().map(|order| &order.by))?;
         let bounds = window.frame.iter().flat_map(|frame| [&frame.start, &frame.end]);
@@ -56,15 +58,15 @@ impl QueryLowering<'_> {
             !offsets.is_empty() && window.frame.as_ref().is_some_and(|frame| frame.units == FrameUnits::Range);
         if is_measured {
             offsets.insert(0, keys.remove(0));
-            offsets = self.measurable(offsets, &window.order[0].by.of)?;
+            offsets = self.measurable(offsets, &window.order[0].by.value_type)?;
             keys.push(offsets.remove(0));
         }
         let mut order = Vec::with_capacity(keys.len());
         for (key, sorted) in keys.into_iter().zip(&window.order) {
-            let of = &sorted.by.of;
-            let key = if of.is_float() { self.key(key, of, KeyPurpose::Hash)? } else { key };
+            let order_type = &sorted.by.value_type;
+            let key = if order_type.is_float() { self.key(key, order_type, KeyPurpose::Hash)? } else { key };
             // An offset is added to the value itself, so that cannot become a key.
-            order.push(self.sort(key, if is_measured { &ExprType::Unknown } else { of }, sorted)?);
+            order.push(self.sort(key, if is_measured { &ExprType::Unknown } else { order_type }, sorted)?);
         }
         let computed_offsets = if offsets.iter().any(is_computed) { offsets.clone() } else { Vec::new() };
         for offset in offsets.iter_mut().take(computed_offsets.len()) {
@@ -85,15 +87,15 @@ impl QueryLowering<'_> {
     }
 
     /// A sort key and its offsets in the types that DataFusion adds.
-    fn measurable(&mut self, mut values: Vec<LoweredExpr>, of: &ExprType) -> Result<Vec<LoweredExpr>> {
-        let common = match of {
+    fn measurable(&mut self, mut values: Vec<LoweredExpr>, value_type: &ExprType) -> Result<Vec<LoweredExpr>> {
+        let common = match value_type {
             ExprType::Numeric => match as_decimals(&values) {
                 Some(decimals) => return Ok(decimals),
                 None => DataType::Decimal128(NUMERIC_DIGITS_MAX, NUMERIC_UNLIMITED.1),
             },
             ExprType::Date | ExprType::Time => {
                 let key = values.remove(0);
-                let key = if *of == ExprType::Time {
+                let key = if *value_type == ExprType::Time {
                     key.arrow_cast(&DataType::Int64).arrow_cast(&ExprType::Timestamp.arrow(None))
                 } else {
                     key
@@ -199,10 +201,10 @@ impl QueryLowering<'_> {
         }
         let has_own_frames = clauses.over.as_ref().is_some_and(OverClause::has_own_frames);
         // The other kernels ignore their frames.
-        if let Some((_, of)) = OF_FRAMES.into_iter().find(|(kernel, _)| has_own_frames && *kernel == name) {
+        if let Some((_, frame_kernel)) = OF_FRAMES.into_iter().find(|(kernel, _)| has_own_frames && *kernel == name) {
             values.resize(2, LoweredExpr::constant(1_i64));
             let data_type = values[0].data_type.clone();
-            return Ok(self.add_framed(sink, of, values, data_type, clauses));
+            return Ok(self.add_framed(sink, frame_kernel, values, data_type, clauses));
         }
         let function = self.statement.base.window_functions().get(name).cloned().ok_or_else(|| lost(name))?;
         self.window_call(sink, function, values, clauses)

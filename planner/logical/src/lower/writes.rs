@@ -137,7 +137,7 @@ impl QueryLowering<'_> {
             && query.volatility < Volatility::Volatile;
         let (target, test) =
             (&query.targets[position], if is_merged { is_stable_constant } else { is_constant_number });
-        if !test(target, &column.of) {
+        if !test(target, &column.value_type) {
             return Ok(false);
         }
         let constant = self.in_frame(Frame::default(), |lowering| lowering.value(target))?;

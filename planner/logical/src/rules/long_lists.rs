@@ -69,8 +69,10 @@ fn as_range(condition: Expr) -> Option<Expr> {
         return Some(condition);
     };
     let values = test.list.iter().filter_map(Expr::as_literal).filter(|value| !value.is_null());
-    let of = values.clone().next()?.data_type();
-    if test.negated || !(of.is_integer() || matches!(of, DataType::Utf8 | DataType::Date32 | DataType::Timestamp(..))) {
+    let data_type = values.clone().next()?.data_type();
+    if test.negated
+        || !(data_type.is_integer() || matches!(data_type, DataType::Utf8 | DataType::Date32 | DataType::Timestamp(..)))
+    {
         return None;
     }
     let order = |one: &&ScalarValue, other: &&ScalarValue| one.partial_cmp(other).unwrap_or(Ordering::Equal);

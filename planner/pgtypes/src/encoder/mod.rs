@@ -357,11 +357,11 @@ pub fn pack(sql_type: &SqlType, values: &ArrayRef) -> ArrayRef {
         (SqlType::Array(element), Some(lists)) if sql_type.record().is_some() => {
             with_elements(lists, pack(element, lists.values()))
         }
-        (SqlType::Record(of), _) if values.as_struct_opt().is_some() => {
+        (SqlType::Record(record), _) if values.as_struct_opt().is_some() => {
             let (mut encoder, mut out) =
                 (ValueEncoder::of_unpacked(sql_type, values, &FormatSettings::default()), BytesMut::new());
             // Routines cast the text of a relation's row, so it must be complete.
-            if of.oid != 0 {
+            if record.oid != 0 {
                 encoder.shorten();
             }
             let text = |row| {

@@ -83,14 +83,14 @@ fn exact(sql_type: &SqlType, array: &ArrayRef, format: &FormatSettings) -> Optio
             _ => return None,
         },
         SqlType::Json => EncoderColumn::Text(array.as_string_opt::<i32>()?.clone()),
-        SqlType::Record(of) => match array.as_struct_opt() {
+        SqlType::Record(record) => match array.as_struct_opt() {
             Some(records) => EncoderColumn::Record {
-                fields: of.fields.iter().zip(records.columns()).map(|field| field_of(field, format)).collect(),
+                fields: record.fields.iter().zip(records.columns()).map(|field| field_of(field, format)).collect(),
                 is_short: false,
             },
             None => EncoderColumn::Text(array.as_string_opt::<i32>()?.clone()),
         },
-        SqlType::Packed(of) => packed(*of, array.as_binary_opt()?, format)?,
+        SqlType::Packed(packed_type) => packed(*packed_type, array.as_binary_opt()?, format)?,
         SqlType::Jsonb => EncoderColumn::Jsonb(array.as_string_opt::<i32>()?.clone()),
         SqlType::Timestamptz => {
             EncoderColumn::Timestamptz(timestamps(array)?, format.time_zone.clone(), RecentHour::new(format.date_style))
@@ -125,14 +125,14 @@ fn field_of((field, values): (&RecordField, &ArrayRef), format: &FormatSettings)
     (ValueEncoder::of_unpacked(&field.sql_type, values, format).with_element_oid(element_oid), field.oid)
 }
 
-fn packed(of: PackedType, values: &BinaryArray, format: &FormatSettings) -> Option<EncoderColumn> {
-    let Some(subtype) = SqlType::Packed(of).subtype() else {
-        return Some(match of {
-            _ if let Some(range) = of.range() => multiranges(range, values, format),
+fn packed(packed_type: PackedType, values: &BinaryArray, format: &FormatSettings) -> Option<EncoderColumn> {
+    let Some(subtype) = SqlType::Packed(packed_type).subtype() else {
+        return Some(match packed_type {
+            _ if let Some(range) = packed_type.range() => multiranges(range, values, format),
             PackedType::Timetz => EncoderColumn::Timetz(values.iter().map(|bytes| ZonedTime::decode(bytes?)).collect()),
             _ => EncoderColumn::Network(
                 values.iter().map(|bytes| NetworkAddress::decode(bytes?)).collect(),
-                of == PackedType::Cidr,
+                packed_type == PackedType::Cidr,
             ),
         });
     };

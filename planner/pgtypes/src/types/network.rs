@@ -14,10 +14,10 @@ const V4: u8 = 2;
 const V6: u8 = 3;
 const HOST_BITS: &str = "Value has bits set to right of mask.";
 
-pub(crate) fn parse(input: &[u8], of: PackedType) -> Result<NetworkAddress, ValueError> {
-    let network = str::from_utf8(input).ok().and_then(|text| read(text, of == PackedType::Cidr));
-    let network = network.ok_or_else(|| ValueError::syntax(of.name(), input))?;
-    if of == PackedType::Cidr && network != network.masked() {
+pub(crate) fn parse(input: &[u8], packed_type: PackedType) -> Result<NetworkAddress, ValueError> {
+    let network = str::from_utf8(input).ok().and_then(|text| read(text, packed_type == PackedType::Cidr));
+    let network = network.ok_or_else(|| ValueError::syntax(packed_type.name(), input))?;
+    if packed_type == PackedType::Cidr && network != network.masked() {
         let message = format!("invalid cidr value: \"{}\"", lossy(input));
         return Err(ValueError::new(INVALID_TEXT_REPRESENTATION, message).with_detail(HOST_BITS));
     }
@@ -60,9 +60,12 @@ fn class_bits(first: u8, written: u8) -> u8 {
 }
 
 /// Layout: the family, the length of the mask, whether it is a cidr, the length of the address, and the address.
-pub(crate) fn parse_binary(bytes: &[u8], of: PackedType) -> Result<NetworkAddress, ValueError> {
+pub(crate) fn parse_binary(bytes: &[u8], packed_type: PackedType) -> Result<NetworkAddress, ValueError> {
     let invalid = |what: &str| {
-        ValueError::new(INVALID_BINARY_REPRESENTATION, format!("invalid {what} in external \"{}\" value", of.name()))
+        ValueError::new(
+            INVALID_BINARY_REPRESENTATION,
+            format!("invalid {what} in external \"{}\" value", packed_type.name()),
+        )
     };
     let [family, bits, _, length, octets @ ..] = bytes else { return Err(ValueError::no_data()) };
     match (*family, *length) {
@@ -72,7 +75,7 @@ pub(crate) fn parse_binary(bytes: &[u8], of: PackedType) -> Result<NetworkAddres
         _ => return Err(invalid("address family")),
     }
     let network = NetworkAddress::of_octets(octets, *bits).ok_or_else(|| invalid("bits"))?;
-    if of == PackedType::Cidr && network != network.masked() {
+    if packed_type == PackedType::Cidr && network != network.masked() {
         let error = ValueError::new(INVALID_BINARY_REPRESENTATION, "invalid external \"cidr\" value");
         return Err(error.with_detail(HOST_BITS));
     }

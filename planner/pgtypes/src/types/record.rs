@@ -67,14 +67,17 @@ pub(crate) fn write_field(text: &[u8], out: &mut BytesMut) {
 }
 
 /// Layout, all big-endian `i32`: the number of fields; for each its OID, its length (-1 for NULL) and its bytes.
-pub(crate) fn parse_binary<'a>(mut rest: &'a [u8], of: &[RecordField]) -> Result<Vec<Option<&'a [u8]>>, ValueError> {
+pub(crate) fn parse_binary<'a>(
+    mut rest: &'a [u8],
+    record_fields: &[RecordField],
+) -> Result<Vec<Option<&'a [u8]>>, ValueError> {
     let count = take_i32(&mut rest)?;
-    if usize::try_from(count) != Ok(of.len()) {
-        let message = format!("wrong number of columns: {count}, expected {}", of.len());
+    if usize::try_from(count) != Ok(record_fields.len()) {
+        let message = format!("wrong number of columns: {count}, expected {}", record_fields.len());
         return Err(ValueError::new(DATATYPE_MISMATCH, message));
     }
-    let mut fields = Vec::with_capacity(of.len());
-    for (number, RecordField { oid: wanted, .. }) in (1..).zip(of) {
+    let mut fields = Vec::with_capacity(record_fields.len());
+    for (number, RecordField { oid: wanted, .. }) in (1..).zip(record_fields) {
         let (oid, length) = (take_i32(&mut rest)?.cast_unsigned(), take_i32(&mut rest)?);
         // The OIDs of users' types differ between databases.
         if oid != *wanted && oid.max(*wanted) < FIRST_OID {

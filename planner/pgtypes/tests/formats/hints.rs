@@ -7,7 +7,7 @@ use meridian_proto::SqlType;
 const LINE_BYTES: usize = 1 << 20;
 
 fn hint_with(options: CopyOptions, data: &[u8]) -> String {
-    let columns = [("id", SqlType::Int4), ("name", SqlType::Text)].map(|(name, of)| (name.to_owned(), of));
+    let columns = [("id", SqlType::Int4), ("name", SqlType::Text)].map(|(name, sql_type)| (name.to_owned(), sql_type));
     let mut decoder = CopyDecoder::new(options, &columns, FormatSettings::default());
     let rejected = match decoder.push(data) {
         Ok(()) => decoder.finish().err(),

@@ -70,9 +70,9 @@ pub(super) fn of_constants(rows: usize) -> CostEstimate {
 pub(super) fn of_write(sources: &[ExplainNode]) -> CostEstimate {
     let estimates = || sources.iter().filter_map(|source| source.estimate);
     let written = sources.iter().filter(|source| source.title != "Broadcast").filter_map(|source| source.estimate);
-    let rows = written.fold(0.0, |rows, of| rows + of.rows);
+    let rows = written.fold(0.0, |rows, estimate| rows + estimate.rows);
     let startup_cost = estimates().next().map_or(0.0, |first| first.startup_cost);
-    let total_cost = estimates().fold(rows * ROW_COST, |cost, of| cost + of.total_cost);
+    let total_cost = estimates().fold(rows * ROW_COST, |cost, estimate| cost + estimate.total_cost);
     CostEstimate { startup_cost, total_cost, rows, row_bytes: 0 }
 }
 

@@ -234,7 +234,7 @@ fn join(plan: &Plan, sql: &ExprPrinter<'_>) -> Option<(ExplainNode, Vec<String>)
     if let Some(filter) = join.filter {
         let fields = filter.schema().fields().iter().zip(filter.column_indices());
         let columns: Vec<_> =
-            fields.map(|(field, of)| ColumnLabel { field: Arc::clone(field), sql: text(of) }).collect();
+            fields.map(|(field, index)| ColumnLabel { field: Arc::clone(field), sql: text(index) }).collect();
         node.add("Join Filter", sql.over(&columns, filter.expression()));
     }
     let schema =

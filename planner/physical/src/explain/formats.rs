@@ -73,8 +73,9 @@ impl ExplainDocument {
         let mut line = if depth == 0 { String::new() } else { format!("{}->  ", " ".repeat(depth * 6 - 4)) };
         line.push_str(&node.title);
         // Writing to a String cannot fail.
-        if let Some(of) = node.estimate {
-            let (startup, total, rows, width) = (of.startup_cost, of.total_cost, of.rows, of.row_bytes);
+        if let Some(estimate) = node.estimate {
+            let (startup, total, rows, width) =
+                (estimate.startup_cost, estimate.total_cost, estimate.rows, estimate.row_bytes);
             let _ = write!(line, "  (cost={startup:.2}..{total:.2} rows={rows:.0} width={width})");
         }
         let _ = match node.actual {
@@ -115,10 +116,13 @@ impl ExplainDocument {
         let mut pairs = node.keys.clone();
         pairs.extend(relationship.map(|relationship| ("Parent Relationship", json!(relationship))));
         pairs.extend([("Parallel Aware", json!(false)), ("Async Capable", json!(false))]);
-        if let Some(of) = node.estimate {
+        if let Some(estimate) = node.estimate {
             let cost = |cost: f64| json!((cost * 100.0).round() / 100.0);
-            pairs.extend([("Startup Cost", cost(of.startup_cost)), ("Total Cost", cost(of.total_cost))]);
-            pairs.extend([("Plan Rows", json!(of.rows.round() as u64)), ("Plan Width", json!(of.row_bytes))]);
+            pairs.extend([("Startup Cost", cost(estimate.startup_cost)), ("Total Cost", cost(estimate.total_cost))]);
+            pairs.extend([
+                ("Plan Rows", json!(estimate.rows.round() as u64)),
+                ("Plan Width", json!(estimate.row_bytes)),
+            ]);
         }
         if let Some(OperatorActuals { rows, loops, times }) = node.actual {
             if let Some((first, last)) = times.filter(|_| self.has_times) {

@@ -99,7 +99,7 @@ fn count(counter: &AtomicU64) -> u64 {
 
 /// The counts of one data node's shards together.
 fn measured(shards: &[&PartitionTraffic], shows_reads: bool) -> Vec<(&'static str, Value)> {
-    let sum = |of: fn(&PartitionTraffic) -> u64| shards.iter().map(|shard| of(shard)).sum::<u64>();
+    let sum = |counter: fn(&PartitionTraffic) -> u64| shards.iter().map(|shard| counter(shard)).sum::<u64>();
     let mut counts = vec![
         ("rows scanned", sum(|shard| shard.remote().rows_scanned)),
         ("segments scanned", sum(|shard| shard.remote().segments_scanned)),

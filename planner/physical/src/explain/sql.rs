@@ -139,7 +139,7 @@ impl<'a> ExprPrinter<'a> {
         }
         let packed = self.packed.filter(|_| data_type == DataType::Binary).map(SqlType::Packed);
         let mut types = packed.into_iter().chain(SqlType::of_arrow(&data_type)).filter(|_| !value.is_null());
-        let Some((text, of)) = types.find_map(|sql_type| Some((text_of(value, &sql_type)?, sql_type))) else {
+        let Some((text, sql_type)) = types.find_map(|sql_type| Some((text_of(value, &sql_type)?, sql_type))) else {
             return if value.is_null() { "NULL".to_owned() } else { value.to_string() };
         };
         let text = shortened(text, CONSTANT_CHARS_MAX);
@@ -148,7 +148,7 @@ impl<'a> ExprPrinter<'a> {
             ScalarValue::Boolean(Some(flag)) => flag.to_string(),
             _ if is_number && text.ends_with(|last: char| last.is_ascii_digit()) => text,
             _ if data_type.is_string() => format!("'{}'", text.replace('\'', "''")),
-            _ => format!("'{}'::{of}", text.replace('\'', "''")),
+            _ => format!("'{}'::{sql_type}", text.replace('\'', "''")),
         }
     }
 
@@ -288,7 +288,8 @@ impl<'a> ExprPrinter<'a> {
 
     pub fn aggregate(&self, function: &AggregateFunctionExpr, filter: Option<&Expr>) -> String {
         let (name, arguments) = (function.fun().name(), function.expressions());
-        let is_constant = |of: &Expr| of.downcast_ref::<Literal>().is_some_and(|literal| !literal.value().is_null());
+        let is_constant =
+            |operand: &Expr| operand.downcast_ref::<Literal>().is_some_and(|literal| !literal.value().is_null());
         let mut inner = match (name, arguments.as_slice()) {
             ("count", [counted]) if is_constant(counted) && !function.is_distinct() => "*".to_owned(),
             ("sum" | "avg", [summed]) => self.expr(self.before_widening(summed)),

@@ -44,9 +44,9 @@ impl WithConstants {
         let Ok(constants) = (0..left.num_columns()).map(|at| constant(left, at)).collect::<Result<Vec<_>>>() else {
             return Ok(None);
         };
-        let value = |of: &ColumnIndex| match of.side {
-            JoinSide::Left => Arc::clone(&constants[of.index]),
-            JoinSide::Right | JoinSide::None => column(&schema, of.index),
+        let value = |output: &ColumnIndex| match output.side {
+            JoinSide::Left => Arc::clone(&constants[output.index]),
+            JoinSide::Right | JoinSide::None => column(&schema, output.index),
         };
         let mut conditions: Vec<JoinExprRef> = Vec::new();
         for (known, key) in &join.on {

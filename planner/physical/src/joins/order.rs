@@ -146,7 +146,8 @@ impl JoinGraph<'_> {
             return Ok(values.filter_map(|projected| position_of(&projected.expr)).map(|at| left[at]).collect());
         };
         let right = if join.kind == JoinType::Inner { self.add(children[1])? } else { Vec::new() };
-        let number = |of: &ColumnIndex| if of.side == JoinSide::Left { left[of.index] } else { right[of.index] };
+        let number =
+            |column: &ColumnIndex| if column.side == JoinSide::Left { left[column.index] } else { right[column.index] };
         let outputs = join.columns(&children[0].schema(), &children[1].schema()).iter().map(number).collect();
         if join.kind == JoinType::LeftSemi {
             self.add_semi(join, &left, children[1])?;
@@ -219,7 +220,7 @@ impl JoinGraph<'_> {
                 [one, other].into_iter().filter(|member| !touched.iter().any(|class| class.contains(member))).cloned(),
             );
             // A class joins by one value of each part, so each of its values must lie in a relation of its own.
-            let owners = class.iter().fold(0, |all, of| all | self.relations_of(of));
+            let owners = class.iter().fold(0, |all, expr| all | self.relations_of(expr));
             if owners.count_ones() as usize == class.len()
                 && class.iter().all(|member| self.relations_of(member).count_ones() == 1)
             {

@@ -53,7 +53,7 @@ pub(super) struct JoinKeySet {
 /// Restricts a plan to the rows whose `key` may be one of `values`.
 pub(super) fn to_keys(plan: &ExecPlanRef, key: &JoinExprRef, values: &ArrayRef) -> Result<ExecPlanRef> {
     let schema = plan.schema();
-    let is_wider = |of: &&CastExpr| of.cast_type().is_integer();
+    let is_wider = |cast: &&CastExpr| cast.cast_type().is_integer();
     let narrow = key.downcast_ref::<CastExpr>().filter(is_wider).and_then(|cast| position_of(cast.expr()));
     let narrow = narrow.filter(|at| schema.field(*at).data_type().is_integer());
     let Some(position) = position_of(key).or(narrow).filter(|at| KeyFilter::takes(schema.field(*at).data_type()))
@@ -77,8 +77,8 @@ pub(super) fn to_keys(plan: &ExecPlanRef, key: &JoinExprRef, values: &ArrayRef) 
 /// Restricts the right side of a join to the rows that pass its inequalities with at least one of the `left` rows.
 pub(super) fn to_ends(mut right: ExecPlanRef, join: &InMemoryJoin, left: &RecordBatch) -> Result<ExecPlanRef> {
     let (schema, width) = (right.schema(), left.num_columns());
-    let numbered = |of: &ColumnIndex| {
-        Arc::new(Column::new("", of.index + if of.side == JoinSide::Left { 0 } else { width })) as JoinExprRef
+    let numbered = |column: &ColumnIndex| {
+        Arc::new(Column::new("", column.index + if column.side == JoinSide::Left { 0 } else { width })) as JoinExprRef
     };
     let Some(filter) = join.filter_over(numbered)? else { return Ok(right) };
     for term in split_conjunction(&filter).into_iter().filter_map(|term| term.downcast_ref::<BinaryExpr>()) {
@@ -105,8 +105,9 @@ pub(super) fn to_ends(mut right: ExecPlanRef, join: &InMemoryJoin, left: &Record
 
 /// The column of an expression that is only that, or a float whose minus zero is made zero. Neither can fail.
 fn bare(expr: &JoinExprRef) -> Option<usize> {
-    let is_zero =
-        |of: &Literal| matches!(of.value(), ScalarValue::Float64(Some(0.0)) | ScalarValue::Float32(Some(0.0)));
+    let is_zero = |literal: &Literal| {
+        matches!(literal.value(), ScalarValue::Float64(Some(0.0)) | ScalarValue::Float32(Some(0.0)))
+    };
     let sum = expr.downcast_ref::<BinaryExpr>().filter(|binary| *binary.op() == Operator::Plus);
     position_of(sum.filter(|binary| binary.right().downcast_ref().is_some_and(is_zero)).map_or(expr, BinaryExpr::left))
 }

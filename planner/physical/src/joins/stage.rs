@@ -282,7 +282,9 @@ impl JoinStager {
             return Ok(Err("a broadcast would send more rows than it saves"));
         }
         let partners_max = match guessed {
-            Some(of) => count / join.on.iter().map(|(key, _)| of.distinct_of(key)).product::<f64>().max(1.0) as usize,
+            Some(estimate) => {
+                count / join.on.iter().map(|(key, _)| estimate.distinct_of(key)).product::<f64>().max(1.0) as usize
+            }
             None => partners_max(keys, count)?,
         };
         if partners_max.saturating_mul(partners_in(scan.fragment())) > PARTNERS_MAX {

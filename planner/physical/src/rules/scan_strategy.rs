@@ -56,7 +56,8 @@ pub(super) fn choose_scan_strategy(
 
 /// The fragment of a partial aggregate whose leaf returns states of its own.
 fn with_states(partial: &Arc<dyn ExecutionPlan>, order: &SeriesOrder) -> Result<Option<Arc<dyn ExecutionPlan>>> {
-    let has_states = |of: &Arc<dyn ExecutionPlan>| of.is::<MetadataAggregateExec>() || of.is::<BucketAggregateExec>();
+    let has_states =
+        |node: &Arc<dyn ExecutionPlan>| node.is::<MetadataAggregateExec>() || node.is::<BucketAggregateExec>();
     Ok(states_first(partial, order)?.or(meridian_fragment::choose_scan_strategy(partial, order)?.filter(has_states)))
 }
 

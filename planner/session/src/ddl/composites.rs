@@ -122,16 +122,18 @@ impl DdlExecutor<'_> {
         before: &StatementCatalog,
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
-        let bound = |of: Arc<SchemaObject>| match of.kind.clone() {
-            ObjectKind::View(view) => Some((height(&self.bound_view(&view.query, before)?), of, view)),
+        let bound = |object: Arc<SchemaObject>| match object.kind.clone() {
+            ObjectKind::View(view) => Some((height(&self.bound_view(&view.query, before)?), object, view)),
             _ => None,
         };
         let mut views: Vec<_> = before.objects().into_iter().filter_map(bound).collect();
         // A view can only be bound once the views below it have their new SQL.
         views.sort_by_key(|(height, ..)| *height);
-        for (_, of, view) in views {
+        for (_, view_object, view) in views {
             let after = self.session.describing_catalog(false).await?;
-            if after.overlay.dropped_objects.contains(&of.oid) || self.bound_view(&view.query, &after).is_some() {
+            if after.overlay.dropped_objects.contains(&view_object.oid)
+                || self.bound_view(&view.query, &after).is_some()
+            {
                 continue;
             }
             let is_valid = |text: &String| self.bound_view(text, &after).is_some();
@@ -139,12 +141,17 @@ impl DdlExecutor<'_> {
             match (followed, renamed) {
                 (Some(query), _) => self.queue_altered(SchemaObject {
                     kind: ObjectKind::View(View { query, ..view }),
-                    ..SchemaObject::clone(&of)
+                    ..SchemaObject::clone(&view_object)
                 })?,
-                (None, Some(_)) => return Err(named_by(&object.name, &format!("view {}", of.name))),
+                (None, Some(_)) => return Err(named_by(&object.name, &format!("view {}", view_object.name))),
                 (None, None) => {
-                    self.remove_views(vec![of], &format!("an attribute of type {}", object.name), cascades, cancel)
-                        .await?;
+                    self.remove_views(
+                        vec![view_object],
+                        &format!("an attribute of type {}", object.name),
+                        cascades,
+                        cancel,
+                    )
+                    .await?;
                 }
             }
         }
@@ -259,14 +266,14 @@ fn check_unbuilt(object: &SchemaObject, catalog: &StatementCatalog) -> Result<()
     let has_default = |column: &Column| column.default.is_some() && has(column, object, catalog);
     let mut types = catalog.objects();
     types.retain(|other| other.oid == object.oid || other.parts().iter().any(|part| has(part, object, catalog)));
-    for of in &types {
+    for composite in &types {
         let is_builder = |table: &Arc<Table>| {
             table.schema.columns.iter().any(has_default)
-                || all_expressions(table).iter().any(|text| casts_to(text, of, catalog))
+                || all_expressions(table).iter().any(|text| casts_to(text, composite, catalog))
         };
         let table = catalog.tables().into_iter().find(is_builder).map(|table| format!("table {}", table.name));
-        let view = || views_casting(of, catalog).first().map(|view| format!("view {}", view.name));
-        let domain = || of.parts().iter().any(has_default).then(|| format!("domain {}", of.name));
+        let view = || views_casting(composite, catalog).first().map(|view| format!("view {}", view.name));
+        let domain = || composite.parts().iter().any(has_default).then(|| format!("domain {}", composite.name));
         if let Some(user) = table.or_else(view).or_else(domain) {
             return Err(named_by(&object.name, &user));
         }

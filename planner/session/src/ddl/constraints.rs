@@ -172,7 +172,7 @@ fn check_comparable(
     key: (&Table, &[ColumnId]),
     catalog: &StatementCatalog,
 ) -> Result<(), SqlError> {
-    let family = |of: &SqlType| match of {
+    let family = |sql_type: &SqlType| match sql_type {
         SqlType::Int2 | SqlType::Int4 => SqlType::Int8,
         SqlType::Float4 => SqlType::Float8,
         SqlType::Numeric(_) => SqlType::Numeric(None),

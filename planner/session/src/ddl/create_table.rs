@@ -205,10 +205,11 @@ pub(crate) fn defined(
         let (own, id) = (ColumnId(position as u16 + 1), ColumnId(table.schema.columns.len() as u16 + 1));
         check_column_name(&table, &column.name)?;
         let mut column = Column { id, missing: None, ..column.clone() };
-        if let Some((_, name)) = create.user_types.iter().find(|(of, _)| *of == position) {
+        if let Some((_, name)) = create.user_types.iter().find(|(column_position, _)| *column_position == position) {
             catalog.resolve_type(&mut column, name)?;
         }
-        if let Some((_, sequence, name)) = create.sequences.iter().find(|(of, ..)| *of == own) {
+        if let Some((_, sequence, name)) = create.sequences.iter().find(|(column_position, ..)| *column_position == own)
+        {
             sequences.push(sequence_for(&table, &mut column, sequence, name.clone(), catalog));
         }
         let generated = create.generated.iter().filter(|generated| generated.column == own);

@@ -90,10 +90,11 @@ impl DdlExecutor<'_> {
         let name = name_of(&table);
         let (readers, naming) = (self.readers(&name, catalog), to.map(|to| ColumnNaming { relation: &name, from, to }));
         // The text of a row gives its values by position.
-        let is_row = |of: &ExprType| matches!(of.innermost(), ExprType::Record(of) if of.name.as_ref() == Some(&name));
+        let is_row =
+            |used: &ExprType| matches!(used.innermost(), ExprType::Record(row) if row.name.as_ref() == Some(&name));
         let has_text_of_row = |reader: &&DependentView| {
             reader.query.any(&mut |part, _| {
-                is_row(&part.of)
+                is_row(&part.value_type)
                     && matches!(&part.node, ExprKind::Cast(text, _) if matches!(text.node, ExprKind::Constant(_)))
             })
         };
@@ -147,8 +148,8 @@ impl DdlExecutor<'_> {
         let namespace = relation.schema.as_deref().unwrap_or(PUBLIC);
         let mut readers: Vec<_> = views_of(catalog, namespace, &relation.name).into_iter().filter_map(reader).collect();
         let is_row =
-            |of: &ExprType| matches!(of.innermost(), ExprType::Record(of) if of.name.as_ref() == Some(relation));
-        let has_rows = |reader: &DependentView| reader.query.any(&mut |part, _| is_row(&part.of));
+            |used: &ExprType| matches!(used.innermost(), ExprType::Record(row) if row.name.as_ref() == Some(relation));
+        let has_rows = |reader: &DependentView| reader.query.any(&mut |part, _| is_row(&part.value_type));
         let stored = path(namespace, &relation.name);
         let names_type = |object: &Arc<SchemaObject>| match &object.kind {
             ObjectKind::Routine(routine) => routine.definition.contains(&stored),

@@ -81,7 +81,7 @@ impl DdlExecutor<'_> {
     pub(super) async fn remove_views(
         &mut self,
         views: Vec<Arc<SchemaObject>>,
-        of: &str,
+        dropped_name: &str,
         cascade: bool,
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
@@ -91,7 +91,7 @@ impl DdlExecutor<'_> {
                     Some(table) => format!("materialized view {}", table.name),
                     None => format!("view {}", view.name),
                 };
-            self.cascade_to(cascade, of, &shown)?;
+            self.cascade_to(cascade, dropped_name, &shown)?;
         }
         self.remove_objects(&views, cascade, cancel).await
     }

@@ -153,8 +153,8 @@ fn command(table: &Table, change: DimensionChange, sealed: SealedChunks) -> Meta
 
 /// The hash dimensions by name, with their numbers of partitions.
 fn hashed(table: &Table, dimensions: &[Dimension]) -> Vec<(String, Option<u32>)> {
-    let named = |of: &Dimension| match of.division {
-        DimensionDivision::Partitions(count) => Some((column_name(table, of.column), Some(count))),
+    let named = |dimension: &Dimension| match dimension.division {
+        DimensionDivision::Partitions(count) => Some((column_name(table, dimension.column), Some(count))),
         DimensionDivision::Interval(_) => None,
     };
     dimensions.iter().filter_map(named).collect()

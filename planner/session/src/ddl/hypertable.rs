@@ -359,12 +359,12 @@ mod tests {
 
     #[test]
     fn chunk_intervals_are_in_the_units_of_the_time_column() {
-        let of = |interval, time: &SqlType| interval_of(interval, time).map_err(|error| error.sqlstate);
-        assert_eq!(of(ChunkInterval::Us(US_PER_DAY), &SqlType::Timestamptz), Ok(US_PER_DAY));
-        assert_eq!(of(ChunkInterval::Integer(5), &SqlType::Int8), Ok(5));
-        assert_eq!(of(ChunkInterval::Us(5), &SqlType::Int8), Err("22023".to_owned()));
-        assert_eq!(of(ChunkInterval::Integer(100_000), &SqlType::Int2), Err("22023".to_owned()));
-        assert_eq!(of(ChunkInterval::Integer(0), &SqlType::Timestamp), Err("22023".to_owned()));
-        assert_eq!(of(ChunkInterval::Us(1), &SqlType::Date), Err("22023".to_owned()));
+        let to_interval = |interval, time: &SqlType| interval_of(interval, time).map_err(|error| error.sqlstate);
+        assert_eq!(to_interval(ChunkInterval::Us(US_PER_DAY), &SqlType::Timestamptz), Ok(US_PER_DAY));
+        assert_eq!(to_interval(ChunkInterval::Integer(5), &SqlType::Int8), Ok(5));
+        assert_eq!(to_interval(ChunkInterval::Us(5), &SqlType::Int8), Err("22023".to_owned()));
+        assert_eq!(to_interval(ChunkInterval::Integer(100_000), &SqlType::Int2), Err("22023".to_owned()));
+        assert_eq!(to_interval(ChunkInterval::Integer(0), &SqlType::Timestamp), Err("22023".to_owned()));
+        assert_eq!(to_interval(ChunkInterval::Us(1), &SqlType::Date), Err("22023".to_owned()));
     }
 }

@@ -139,8 +139,8 @@ fn is_spelled(mut found: BoundQuery, typed: &str) -> bool {
     if print_value(&found) == typed {
         return true;
     }
-    match found.targets.pop().map(|value| (value.node, value.of)) {
-        Some((ExprKind::Cast(value, _), of)) if value.of == of => found.targets.push(*value),
+    match found.targets.pop().map(|value| (value.node, value.value_type)) {
+        Some((ExprKind::Cast(value, _), cast_type)) if value.value_type == cast_type => found.targets.push(*value),
         _ => return false,
     }
     print_value(&found) == typed

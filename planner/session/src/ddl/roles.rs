@@ -331,7 +331,10 @@ impl DdlExecutor<'_> {
             }
             GrantTargets::Objects(targets) => {
                 // Everybody may call the built-in functions.
-                let is_own = |target: &GrantTarget| matches!(target, GrantTarget::Routine(of) if catalog.routines(&of.name).is_empty() && is_built_in(&of.name.name));
+                let is_own = |target: &GrantTarget| {
+                    let GrantTarget::Routine(routine) = target else { return false };
+                    catalog.routines(&routine.name).is_empty() && is_built_in(&routine.name.name)
+                };
                 targets
                     .iter()
                     .filter(|target| !is_own(target))
@@ -401,9 +404,9 @@ impl DdlExecutor<'_> {
     }
 
     pub(super) fn grantees(&self, roles: &[RoleSpec], catalog: &StatementCatalog) -> Result<Vec<RoleId>, SqlError> {
-        let of =
+        let role_id =
             |role: &RoleSpec| if *role == RoleSpec::Everybody { Ok(EVERYBODY) } else { self.role_of(role, catalog) };
-        roles.iter().map(of).collect()
+        roles.iter().map(role_id).collect()
     }
 
     async fn change_defaults(
@@ -510,13 +513,14 @@ impl ReadOptions {
 
 fn join(role: &mut Role, group: RoleId, is_admin: bool) {
     match role.member_of.iter_mut().find(|membership| membership.role == group) {
-        Some(of) => of.is_admin |= is_admin,
+        Some(membership) => membership.is_admin |= is_admin,
         None => role.member_of.push(RoleMembership { role: group, is_admin }),
     }
 }
 
 fn change_default(role: &mut Role, asked: DefaultGrant, is_grant: bool) {
-    let place = |of: &DefaultGrant| (of.database, of.namespace.clone(), of.class, of.grant.grantee);
+    let place =
+        |default: &DefaultGrant| (default.database, default.namespace.clone(), default.class, default.grant.grantee);
     let grant = asked.grant;
     match role.defaults.iter_mut().find(|default| place(default) == place(&asked)) {
         Some(default) if is_grant => {

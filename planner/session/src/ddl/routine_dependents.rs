@@ -118,7 +118,9 @@ impl DdlExecutor<'_> {
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
         let (path, mut routines) = (qualified(namespace, name), self.session.current_catalog().objects());
-        routines.retain(|object| matches!(&object.kind, ObjectKind::Routine(of) if of.definition.contains(&path)));
+        routines.retain(
+            |object| matches!(&object.kind, ObjectKind::Routine(routine) if routine.definition.contains(&path)),
+        );
         routines.retain(|object| {
             definition_of(object)
                 .is_ok_and(|routine| routine.type_names().any(|type_name| type_name.trim_end_matches("[]") == path))

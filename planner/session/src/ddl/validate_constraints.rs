@@ -61,7 +61,7 @@ impl DdlExecutor<'_> {
                 let pairs = columns
                     .iter()
                     .zip(quoted_names(&other, &foreign.columns))
-                    .map(|(own, of)| format!("a.{own} = b.{of}"));
+                    .map(|(own, referenced)| format!("a.{own} = b.{referenced}"));
                 let partner =
                     format!("SELECT 1 FROM {} b WHERE {}", path(&other), pairs.collect::<Vec<_>>().join(" AND "));
                 let query = format!("SELECT {list} FROM {rows} a WHERE {present} AND NOT EXISTS ({partner})");

@@ -152,8 +152,9 @@ impl WriteExecutor<'_> {
 fn merging(copy: &CopyState, identity_count: usize) -> Option<PointMerge> {
     let (table, given) = (&copy.writer.table, &copy.maker.given);
     keys_of(table).next()?;
-    let is_in_key =
-        |position: usize| keys_of(table).any(|(of, _)| of.columns.contains(&table.schema.columns[position].id));
+    let is_in_key = |position: usize| {
+        keys_of(table).any(|(constraint, _)| constraint.columns.contains(&table.schema.columns[position].id))
+    };
     let (identity, fields) =
         given.iter().partition(|position| given[..identity_count].contains(position) || is_in_key(**position));
     let may_update = copy.writer.catalog.check_table(table, Privileges::UPDATE).is_ok();

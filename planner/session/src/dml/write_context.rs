@@ -190,5 +190,6 @@ impl WriteExecutor<'_> {
 }
 
 fn has_user_type(usage: &ColumnUse) -> bool {
-    matches!(usage, ColumnUse::Assigned(column) if matches!(column.of.innermost(), ExprType::Enum(_) | ExprType::Record(_)))
+    let ColumnUse::Assigned(column) = usage else { return false };
+    matches!(column.value_type.innermost(), ExprType::Enum(_) | ExprType::Record(_))
 }

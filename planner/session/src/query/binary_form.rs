@@ -56,18 +56,18 @@ impl Session {
 }
 
 impl BinaryWriter {
-    fn column(&self, values: &ArrayRef, held: &SqlType, of: &WireType) -> Result<ArrayRef, SqlError> {
+    fn column(&self, values: &ArrayRef, held: &SqlType, wire_type: &WireType) -> Result<ArrayRef, SqlError> {
         let (mut column, mut out) = (BinaryBuilder::new(), BytesMut::new());
         for text in (0..values.len()).map(|row| to_text(held, values, row, &self.format)) {
             out.clear();
-            text.iter().try_for_each(|text| self.value(text.as_bytes(), of, &mut out))?;
+            text.iter().try_for_each(|text| self.value(text.as_bytes(), wire_type, &mut out))?;
             column.append_option(text.map(|_| &out[..]));
         }
         Ok(Arc::new(column.finish()))
     }
 
-    fn value(&self, text: &[u8], of: &WireType, out: &mut BytesMut) -> Result<(), SqlError> {
-        match &of.layout {
+    fn value(&self, text: &[u8], wire_type: &WireType, out: &mut BytesMut) -> Result<(), SqlError> {
+        match &wire_type.layout {
             WireLayout::Sql(own) => {
                 ValueEncoder::new(own, &from_text(own, text, &self.format)?, &self.format).binary(0, out)
             }
@@ -120,10 +120,10 @@ impl BinaryWriter {
     }
 
     /// Writes a value after its length, which is -1 for NULL.
-    fn field(&self, text: Option<&[u8]>, of: &WireType, out: &mut BytesMut) -> Result<(), SqlError> {
+    fn field(&self, text: Option<&[u8]>, wire_type: &WireType, out: &mut BytesMut) -> Result<(), SqlError> {
         out.put_i32(-1);
         let (Some(text), start) = (text, out.len()) else { return Ok(()) };
-        self.value(text, of, out)?;
+        self.value(text, wire_type, out)?;
         let length = count(out.len() - start);
         out[start - size_of::<i32>()..start].copy_from_slice(&length.to_be_bytes());
         Ok(())

@@ -112,12 +112,12 @@ impl Session {
             return Ok(());
         };
         match interpreter.describe(&CallFrame::of_call(callee, callee.types.iter().map(Datum::null).collect()), query) {
-            Ok(Some(columns)) if matches!(columns.as_slice(), [BoundField { of: ExprType::Record(row), .. }] if row.fields.len() == callee.columns().len()) => {
+            Ok(Some(columns)) if matches!(columns.as_slice(), [BoundField { value_type: ExprType::Record(row), .. }] if row.fields.len() == callee.columns().len()) => {
                 Ok(())
             }
             Ok(Some(columns))
-                if let DeclarationType::Value(of) = &callee.result
-                    && of.fields().is_some_and(|all| all.len() == columns.len()) =>
+                if let DeclarationType::Value(result_type) = &callee.result
+                    && result_type.fields().is_some_and(|all| all.len() == columns.len()) =>
             {
                 Ok(())
             }

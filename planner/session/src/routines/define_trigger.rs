@@ -98,7 +98,7 @@ impl Session {
             }
         }
         match interpreter.describe(&frame, &condition).map_err(SqlError::without_place)?.as_deref() {
-            Some([column]) if column.of == ExprType::Bool => Ok(()),
+            Some([column]) if column.value_type == ExprType::Bool => Ok(()),
             _ => Err(SqlError::new(DATATYPE_MISMATCH, "argument of WHEN must be type boolean")),
         }
     }
@@ -131,8 +131,9 @@ impl Session {
         if let TriggerChange::Enable { is_on, is_all: true } = change {
             self.switch_foreign_keys(&table, *is_on, catalog).await?;
         }
-        for (object, trigger) in
-            catalog.triggers().filter(|(_, of)| of.table == table.id && name.is_none_or(|name| name == of.name))
+        for (object, trigger) in catalog
+            .triggers()
+            .filter(|(_, trigger)| trigger.table == table.id && name.is_none_or(|name| name == trigger.name))
         {
             let altered = |trigger| MetaCommand::AlterObject(stored(object.oid, trigger, &table));
             match change {

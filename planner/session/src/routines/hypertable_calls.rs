@@ -115,7 +115,9 @@ impl RoutineExecutor<'_> {
 
     fn statement_of_call(&mut self, callee: &ResolvedRoutine, mut values: Vec<Datum>) -> Result<Statement, SqlError> {
         let regclass = DatumType::named(CatalogType::Regclass.name());
-        if values[0].of != regclass && (values[0].of.name.is_some() || values[0].of.sql != SqlType::Text) {
+        if values[0].value_type != regclass
+            && (values[0].value_type.name.is_some() || values[0].value_type.sql != SqlType::Text)
+        {
             values[0] = interpreter(self.session).convert(values[0].clone(), &regclass)?;
             self.session.routine_state.cache.invalidate();
         }

@@ -99,7 +99,7 @@ impl Session {
             match frame.rows.pop() {
                 None if decides => return Ok(None),
                 Some(row) if decides && !new.is_null => {
-                    new.values = interpreter(self).convert_row(row, new.fields.iter().map(|(_, of)| of))?
+                    new.values = interpreter(self).convert_row(row, new.fields.iter().map(|(_, trigger)| trigger))?
                 }
                 _ => {}
             }
@@ -121,8 +121,8 @@ fn record(fields: &DatumFields, rows: Option<&RecordBatch>, row: usize) -> Recor
     let values = fields
         .iter()
         .zip(rows.columns())
-        .map(|((_, of), values)| Datum { values: values.slice(row, 1), of: of.clone() });
-    RecordValue { fields: Arc::clone(fields), values: values.collect(), is_null: false, of: None }
+        .map(|((_, field_type), values)| Datum { values: values.slice(row, 1), value_type: field_type.clone() });
+    RecordValue { fields: Arc::clone(fields), values: values.collect(), is_null: false, value_type: None }
 }
 
 fn variables_of(trigger: &Trigger, table: &Table, event: TriggerEvent, fields: &DatumFields) -> Vec<FrameVariable> {
@@ -141,14 +141,14 @@ fn variables_of(trigger: &Trigger, table: &Table, event: TriggerEvent, fields: &
         text("tg_table_schema", &table.namespace),
         FrameVariable::scalar(
             "tg_relid",
-            Datum { of: DatumType::named("oid"), ..Datum::text(Some(&table.id.0.to_string())) },
+            Datum { value_type: DatumType::named("oid"), ..Datum::text(Some(&table.id.0.to_string())) },
         ),
         FrameVariable::scalar("tg_nargs", Datum::integer(trigger.arguments.len() as i32)),
         FrameVariable {
             is_zero_based: true,
             ..FrameVariable::scalar(
                 "tg_argv",
-                Datum { values: Arc::new(arguments), of: SqlType::Array(Box::new(SqlType::Text)).into() },
+                Datum { values: Arc::new(arguments), value_type: SqlType::Array(Box::new(SqlType::Text)).into() },
             )
         },
     ]

@@ -294,7 +294,7 @@ impl OpenTransaction {
 
     /// Counts the write batches of hidden chunks anew, since undone batches keep their numbers.
     pub(crate) fn hide_chunks_again(&mut self) {
-        for (table, chunks) in self.dropped_by_table(|_, of| of.is_hidden) {
+        for (table, chunks) in self.dropped_by_table(|_, dropped| dropped.is_hidden) {
             self.hide_chunks(table, chunks);
         }
     }
@@ -305,13 +305,13 @@ impl OpenTransaction {
             .overlay
             .dropped_chunks
             .iter()
-            .any(|(chunk, of)| of.is_hidden && of.write_batch_count != self.write_batch_count(*chunk))
+            .any(|(chunk, dropped)| dropped.is_hidden && dropped.write_batch_count != self.write_batch_count(*chunk))
         {
             return Err(SqlError::unsupported(
                 "a statement cannot write into a chunk that its own trigger or function has dropped",
             ));
         }
-        let unused = self.dropped_by_table(|chunk, of| of.write_batch_count == self.write_batch_count(chunk));
+        let unused = self.dropped_by_table(|chunk, dropped| dropped.write_batch_count == self.write_batch_count(chunk));
         self.ddl.extend(unused.into_iter().map(|(table, chunks)| MetaCommand::DropChunks { table, chunks }));
         Ok(())
     }
@@ -325,8 +325,10 @@ impl OpenTransaction {
         is_wanted: impl Fn(ChunkId, &DroppedChunk) -> bool,
     ) -> BTreeMap<TableId, Vec<ChunkId>> {
         let mut tables: BTreeMap<TableId, Vec<ChunkId>> = BTreeMap::new();
-        for (chunk, of) in self.overlay.dropped_chunks.iter().filter(|(chunk, of)| is_wanted(**chunk, of)) {
-            tables.entry(of.table).or_default().push(*chunk);
+        for (chunk, dropped) in
+            self.overlay.dropped_chunks.iter().filter(|(chunk, dropped)| is_wanted(**chunk, dropped))
+        {
+            tables.entry(dropped.table).or_default().push(*chunk);
         }
         tables
     }

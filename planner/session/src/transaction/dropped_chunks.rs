@@ -34,7 +34,7 @@ impl Session {
             _ => return Ok(()),
         };
         let target = target.and_then(|name| self.current_catalog().resolve(name)).map(|table| table.id);
-        let is_due = |_, of: &DroppedChunk| of.is_hidden && target.is_none_or(|table| table == of.table);
+        let is_due = |_, dropped: &DroppedChunk| dropped.is_hidden && target.is_none_or(|table| table == dropped.table);
         for (table, chunks) in self.open_mut()?.dropped_by_table(is_due) {
             self.empty_chunks(table, chunks, cancel).await?;
         }

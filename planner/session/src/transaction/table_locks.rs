@@ -314,7 +314,8 @@ pub(crate) fn is_shared(view: &CatalogView, table: TableId) -> bool {
 
 /// Whether two views have a table with the same definition and triggers.
 pub(crate) fn is_defined_alike(one: &CatalogView, other: &CatalogView, table: TableId) -> bool {
-    let is_trigger = |object: &&Arc<SchemaObject>| matches!(&object.kind, ObjectKind::Trigger(of) if of.table == table);
+    let is_trigger =
+        |object: &&Arc<SchemaObject>| matches!(&object.kind, ObjectKind::Trigger(trigger) if trigger.table == table);
     let definition = |view: &CatalogView| view.table(table).map(|table| table.definition());
     one.has_definitions_of(other)
         || definition(one) == definition(other)

@@ -252,14 +252,15 @@ impl RowMaker {
         if !self.is_draft {
             self.work_out_stored(&mut arrays, rows)?;
         }
-        for (array, of) in arrays.iter_mut().zip(&self.types).filter(|(_, of)| of.record().is_some()) {
-            *array = pack(of, &self.fit_fields(&unpack(of, array)?, of)?);
+        for (array, sql_type) in arrays.iter_mut().zip(&self.types).filter(|(_, sql_type)| sql_type.record().is_some())
+        {
+            *array = pack(sql_type, &self.fit_fields(&unpack(sql_type, array)?, sql_type)?);
         }
         let (arrays, rows) = match &self.condition {
             Some(condition) => condition.filter(arrays, rows)?,
             None => (arrays, rows),
         };
-        self.enums.iter().try_for_each(|(position, of)| of.check(&arrays[*position]))?;
+        self.enums.iter().try_for_each(|(position, column_enum)| column_enum.check(&arrays[*position]))?;
         if self.is_draft {
             return Ok(RecordBatch::try_new(loose_columns(&self.table)?.1, arrays)?);
         }
@@ -294,11 +295,13 @@ impl RowMaker {
     }
 
     /// Rounds the fields of records as [`fit`] rounds columns, and checks their labels.
-    fn fit_fields(&self, values: &ArrayRef, of: &SqlType) -> Result<ArrayRef, SqlError> {
+    fn fit_fields(&self, values: &ArrayRef, sql_type: &SqlType) -> Result<ArrayRef, SqlError> {
         if let Some(lists) = values.as_list_opt::<i32>() {
-            return Ok(with_elements(lists, self.fit_fields(lists.values(), of)?));
+            return Ok(with_elements(lists, self.fit_fields(lists.values(), sql_type)?));
         }
-        let (Some(records), Some(of)) = (values.as_struct_opt(), of.record()) else { return Ok(Arc::clone(values)) };
+        let (Some(records), Some(record_type)) = (values.as_struct_opt(), sql_type.record()) else {
+            return Ok(Arc::clone(values));
+        };
         let fitted = |(values, field): (&ArrayRef, &RecordField)| match field
             .typmod
             .and_then(|typmod| TypeModifier::of_typmod(&field.sql_type, typmod))
@@ -310,7 +313,7 @@ impl RowMaker {
             Some(modifier) => Ok(round_array(values, modifier)?),
             None => Ok(Arc::clone(values)),
         };
-        let columns = records.columns().iter().zip(&of.fields).map(fitted).collect::<Result<_, _>>()?;
+        let columns = records.columns().iter().zip(&record_type.fields).map(fitted).collect::<Result<_, _>>()?;
         Ok(Arc::new(StructArray::try_new_with_length(
             records.fields().clone(),
             columns,
@@ -337,15 +340,15 @@ impl RowMaker {
 
     /// The detail of an error about a whole row.
     pub(crate) fn failing(&self, arrays: &[ArrayRef], row: usize) -> String {
-        let value = |((array, of), _): ((&ArrayRef, &SqlType), &Column)| {
-            let text = to_text(of, array, row, &self.format);
+        let value = |((array, sql_type), _): ((&ArrayRef, &SqlType), &Column)| {
+            let text = to_text(sql_type, array, row, &self.format);
             text.map_or_else(|| "null".to_owned(), |text| cut(&text))
         };
         let values: Vec<String> = arrays
             .iter()
             .zip(&self.types)
             .zip(&self.table.schema.columns)
-            .filter(|(_, of)| !of.is_hidden())
+            .filter(|(_, column)| !column.is_hidden())
             .map(value)
             .collect();
         format!("Failing row contains ({}).", values.join(", "))

@@ -29,11 +29,11 @@ pub(crate) fn referring(catalog: &StatementCatalog, table: TableId) -> Vec<(Arc<
     found
 }
 
-pub(crate) fn check_one_spelling(of: &SqlType) -> Result<(), SqlError> {
-    if of.record().is_none_or(|record| record.oid == 0) || has_one_spelling(of) {
+pub(crate) fn check_one_spelling(sql_type: &SqlType) -> Result<(), SqlError> {
+    if sql_type.record().is_none_or(|record| record.oid == 0) || has_one_spelling(sql_type) {
         return Ok(());
     }
-    Err(SqlError::unsupported(format!("unique keys on type {of} are not supported"))
+    Err(SqlError::unsupported(format!("unique keys on type {sql_type} are not supported"))
         .with_hint("Create a unique index on the fields, such as ((c).a)."))
 }
 

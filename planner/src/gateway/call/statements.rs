@@ -134,8 +134,8 @@ impl CallSession {
             ));
         }
         let statements = self.session.parse(sql)?;
-        let controls = |of: &Statement| {
-            matches!(of, Statement::Begin { .. } | Statement::Commit { .. } | Statement::Rollback { .. })
+        let controls = |statement: &Statement| {
+            matches!(statement, Statement::Begin { .. } | Statement::Commit { .. } | Statement::Rollback { .. })
         };
         // These would succeed, and have no effect on the calls that the client means them for.
         if statements.iter().any(controls) || matches!(statements[..], [Statement::Set { .. }]) {
@@ -191,7 +191,7 @@ impl CallSession {
             let values: Vec<_> = columns
                 .iter()
                 .zip(&prepared.parameters)
-                .map(|(column, of)| with_type(ScalarValue::try_from_array(column, row)?, of))
+                .map(|(column, sql_type)| with_type(ScalarValue::try_from_array(column, row)?, sql_type))
                 .collect::<Result<_, _>>()?;
             let example = example_values(&values);
             let outcome = self.session.execute(&prepared, values, self.cancel.clone()).await?;

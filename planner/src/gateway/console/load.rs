@@ -70,7 +70,7 @@ pub async fn run(call: &mut CallSession, request: LoadRequest, upload: UploadedF
 impl PlannedLoad {
     fn describe(&self, table: &str, create: Option<&str>) -> Value {
         let (plan, copy) = (&self.plan, &self.plan.copies[0]);
-        let column = |of: &TargetColumn| json!({ "name": of.name, "quoted": quote_identifier(&of.name), "type": of.sql_type.to_string() });
+        let column = |column: &TargetColumn| json!({ "name": column.name, "quoted": quote_identifier(&column.name), "type": column.sql_type.to_string() });
         json!({
             "table": table,
             "create": create,

@@ -140,7 +140,9 @@ impl ResultTable {
     fn add(&mut self, batch: &RecordBatch, format: &FormatSettings) {
         let columns = self.columns.iter().zip(batch.columns());
         let encoders: Vec<_> = columns
-            .map(|(of, array)| ValueEncoder::new(&of.sql_type, array, format).with_element_oid(of.element_oid()))
+            .map(|(column, array)| {
+                ValueEncoder::new(&column.sql_type, array, format).with_element_oid(column.element_oid())
+            })
             .collect();
         let mut text = BytesMut::new();
         for row in 0..batch.num_rows() {

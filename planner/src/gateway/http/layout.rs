@@ -70,7 +70,7 @@ impl<'a> PointTableLayout<'a> {
         let others = keys.iter().map(|key| self.field_name(key, &tags));
         let names = [TIME.to_owned()].into_iter().chain(tags.iter().cloned()).chain(others);
         let renamed =
-            group.rows.schema_ref().fields().iter().zip(names).map(|(of, name)| Field::clone(of).with_name(name));
+            group.rows.schema_ref().fields().iter().zip(names).map(|(field, name)| Field::clone(field).with_name(name));
         let mut columns: Vec<(Field, ArrayRef)> = renamed.zip(group.rows.columns().iter().cloned()).collect();
         let own = self.own_columns(group)?;
         let identity_count = group.identity_count + own.len();
@@ -101,7 +101,8 @@ impl<'a> PointTableLayout<'a> {
 
     /// `is_field`: the line also has a field of this key.
     fn tag_name(&self, key: &str, is_field: bool) -> String {
-        let is_no_text = |of: &Column| !matches!(of.sql_type, SqlType::Text | SqlType::Varchar(_) | SqlType::Char(_));
+        let is_no_text =
+            |column: &Column| !matches!(column.sql_type, SqlType::Text | SqlType::Varchar(_) | SqlType::Char(_));
         self.name(key, "tag", is_field && column(self.table, &shortened(key)).is_some_and(is_no_text))
     }
 

@@ -308,9 +308,12 @@ mod tests {
 
     #[test]
     fn only_this_machine_is_trusted_by_default() {
-        let of = |address| method(DEFAULT, address, "meridian", false);
-        assert_eq!((of("127.0.0.1"), of("::1")), (Some(AuthMethod::Trust), Some(AuthMethod::Trust)));
-        assert_eq!((of("10.1.2.3"), of("2001:db8::1")), (Some(AuthMethod::Password), Some(AuthMethod::Password)));
+        let method_for = |address| method(DEFAULT, address, "meridian", false);
+        assert_eq!((method_for("127.0.0.1"), method_for("::1")), (Some(AuthMethod::Trust), Some(AuthMethod::Trust)));
+        assert_eq!(
+            (method_for("10.1.2.3"), method_for("2001:db8::1")),
+            (Some(AuthMethod::Password), Some(AuthMethod::Password))
+        );
     }
 
     #[test]

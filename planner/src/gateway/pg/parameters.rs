@@ -45,7 +45,7 @@ pub fn declared_type(oid: u32) -> Option<SqlType> {
         2950 => SqlType::Uuid,
         114 => SqlType::Json,
         3802 => SqlType::Jsonb,
-        _ if let Some(of) = PackedType::all().find(|packed| packed.oid() == oid) => SqlType::Packed(of),
+        _ if let Some(packed) = PackedType::all().find(|packed| packed.oid() == oid) => SqlType::Packed(packed),
         _ => SqlType::Array(Box::new(array_element(oid)?)),
     })
 }

@@ -117,10 +117,9 @@ impl RowEncoder {
             let message = format!("internal error: a row of {} columns for {}", batch.num_columns(), columns.len());
             return Err(SqlError::new(INTERNAL_ERROR, message));
         }
-        let values = columns
-            .iter()
-            .zip(batch.columns())
-            .map(|(of, array)| ValueEncoder::new(&of.sql_type, array, format).with_element_oid(of.element_oid()));
+        let values = columns.iter().zip(batch.columns()).map(|(column, array)| {
+            ValueEncoder::new(&column.sql_type, array, format).with_element_oid(column.element_oid())
+        });
         let writers = values.zip(binary).map(|(values, &is_binary)| ColumnWriter { values, is_binary });
         let is_string = columns.iter().zip(binary).map(|(column, is_binary)| is_text(&column.sql_type, *is_binary));
         let (writer, is_string) = (DataRowWriter::new(writers.collect()), is_string.collect());

@@ -111,8 +111,13 @@ impl PgConnection<'_> {
 /// Rejects the statements that cannot be undone if a later one of the same text fails.
 fn check_may_be_among_others(statement: &Statement) -> Result<(), SqlError> {
     match statement {
-        Statement::Database(of) if matches!(of.action, DatabaseAction::Create(_) | DatabaseAction::Drop { .. }) => {
-            Err(SqlError::new(ACTIVE_SQL_TRANSACTION, format!("{} cannot run inside a transaction block", of.tag())))
+        Statement::Database(database)
+            if matches!(database.action, DatabaseAction::Create(_) | DatabaseAction::Drop { .. }) =>
+        {
+            Err(SqlError::new(
+                ACTIVE_SQL_TRANSACTION,
+                format!("{} cannot run inside a transaction block", database.tag()),
+            ))
         }
         _ => Ok(()),
     }

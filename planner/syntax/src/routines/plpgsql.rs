@@ -144,7 +144,7 @@ impl Parser<'_> {
         let declared = self.cursor_declaration()?.map_or_else(|| declaration(&mut self.cursor), Ok)?;
         let (name, definition) = match &declared {
             PlDeclaration::Variable { name, .. } => (name, None),
-            PlDeclaration::Alias { name, of } => (name, self.bound_cursor(of)),
+            PlDeclaration::Alias { name, target } => (name, self.bound_cursor(target)),
             PlDeclaration::Cursor { name, definition } => (name, Some(Arc::clone(definition))),
         };
         self.declared.push((label.into_iter().chain([name]).cloned().collect(), definition));
@@ -243,8 +243,8 @@ impl Parser<'_> {
         let word = self.cursor.identifier()?.to_uppercase();
         let continues = word == "CONTINUE";
         let label = if self.cursor.is_word("when") { None } else { self.cursor.identifier().ok() };
-        let is_left = |(of, is_loop): &(Option<String>, bool)| match label {
-            Some(_) => *of == label && (*is_loop || !continues),
+        let is_left = |(block_label, is_loop): &(Option<String>, bool)| match label {
+            Some(_) => *block_label == label && (*is_loop || !continues),
             None => *is_loop,
         };
         if !self.around.iter().any(is_left) {
@@ -258,7 +258,7 @@ impl Parser<'_> {
 fn declaration(cursor: &mut TokenCursor) -> Result<PlDeclaration, SqlError> {
     let name = cursor.identifier()?;
     if cursor.eat_words(&["alias", "for"]) {
-        return Ok(PlDeclaration::Alias { name, of: target(cursor)? });
+        return Ok(PlDeclaration::Alias { name, target: target(cursor)? });
     }
     let is_constant = cursor.eat_word("constant");
     let type_name = text_until(cursor, &["not", "default", ":=", "="])?.to_owned();

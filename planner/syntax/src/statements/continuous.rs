@@ -30,7 +30,8 @@ pub struct RefreshBatching {
 
 /// pg_dump writes an aggregate as CREATE VIEW, and quotes the names of its options.
 pub(crate) fn is_about_aggregate(cursor: &TokenCursor) -> bool {
-    let is_mark = |of: &TokenWithSpan| matches!(&of.token, Token::Word(word) if word.value == "timescaledb.continuous");
+    let is_mark =
+        |token: &TokenWithSpan| matches!(&token.token, Token::Word(word) if word.value == "timescaledb.continuous");
     cursor.is_word_at(1, "materialized") || cursor.is_word_at(1, "view") && cursor.rest().iter().any(is_mark)
 }
 

@@ -314,7 +314,7 @@ impl ValuesList {
 
     /// Whether a cell can be read as a value of the type without a plan.
     pub fn is_plain(&self, row: usize, column: usize, wanted: &SqlType) -> bool {
-        let is_text = |of: &SqlType| matches!(of, SqlType::Text | SqlType::Varchar(_));
+        let is_text = |sql_type: &SqlType| matches!(sql_type, SqlType::Text | SqlType::Varchar(_));
         let keeps_type =
             self.casts[column].as_ref().is_none_or(|cast| cast == wanted || is_text(cast) && is_text(wanted));
         match (self.cell(row, column), wanted) {

@@ -152,27 +152,27 @@ pub(crate) fn alter(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
 
 fn alter_role(cursor: &mut TokenCursor, is_group: bool) -> Result<Statement, SqlError> {
     let is_all = cursor.is_word("all");
-    let of = role(cursor)?;
+    let altered = role(cursor)?;
     if is_group && (cursor.is_word("add") || cursor.is_word("drop")) {
         let is_grant = cursor.eat_word("add");
         let _ = is_grant || cursor.eat_word("drop");
         cursor.expect_word("user")?;
         let members = list(cursor, role)?;
         cursor.expect_end()?;
-        let change = MemberChange { groups: vec![of], members, is_grant, admin: false };
+        let change = MemberChange { groups: vec![altered], members, is_grant, admin: false };
         return Ok(statement(RoleStatement::Members(change)));
     }
     if cursor.eat_words(&["rename", "to"]) {
         let to = cursor.identifier()?;
         cursor.expect_end()?;
-        let RoleSpec::Name(from) = of else { return Err(cursor.error()) };
+        let RoleSpec::Name(from) = altered else { return Err(cursor.error()) };
         return Ok(statement(RoleStatement::Rename { from, to }));
     }
     let database = cursor.eat_words(&["in", "database"]).then(|| cursor.identifier()).transpose()?;
     if database.is_some() || cursor.is_word("set") || cursor.is_word("reset") {
-        return configure(cursor, Some(of).filter(|_| !is_all), database, "ALTER ROLE");
+        return configure(cursor, Some(altered).filter(|_| !is_all), database, "ALTER ROLE");
     }
-    Ok(statement(RoleStatement::Alter { role: of, options: options(cursor)? }))
+    Ok(statement(RoleStatement::Alter { role: altered, options: options(cursor)? }))
 }
 
 /// Reads from the word SET or RESET on.
@@ -457,7 +457,7 @@ mod tests {
         let RoleStatement::Members(change) = one("GRANT a, b TO c WITH ADMIN OPTION") else { panic!() };
         assert_eq!((change.groups.len(), change.members.len(), change.admin), (2, 1, true));
         assert!(
-            matches!(one("REVOKE a FROM CURRENT_USER"), RoleStatement::Members(of) if of.members == [RoleSpec::Current])
+            matches!(one("REVOKE a FROM CURRENT_USER"), RoleStatement::Members(change) if change.members == [RoleSpec::Current])
         );
     }
 

@@ -153,18 +153,19 @@ fn placement(status: &wire::StatusResponse) -> Result<&wire::PlacementStatus, Co
 }
 
 fn running_repairs(status: &wire::StatusResponse) -> Result<u64, CommandFailure> {
-    let is_repair = |of: &&wire::MoveStatus| of.reason == "repair" && of.state() == wire::MoveState::Running;
+    let is_repair =
+        |moving: &&wire::MoveStatus| moving.reason == "repair" && moving.state() == wire::MoveState::Running;
     Ok(placement(status)?.moves.iter().filter(is_repair).count() as u64)
 }
 
 fn print_plan(status: &wire::StatusResponse, as_json: bool) -> Result<(), CommandFailure> {
     let wire::PlacementStatus { moves, move_count, is_balancing_paused, .. } = placement(status)?;
-    let state = |of: &wire::MoveStatus| of.state().name();
+    let state = |moving: &wire::MoveStatus| moving.state().name();
     if as_json {
-        let row = |of: &wire::MoveStatus| {
+        let row = |moving: &wire::MoveStatus| {
             json!({
-                "chunk": of.chunk, "table": of.table, "reason": of.reason,
-                "from": of.from, "to": of.to, "state": state(of),
+                "chunk": moving.chunk, "table": moving.table, "reason": moving.reason,
+                "from": moving.from, "to": moving.to, "state": state(moving),
             })
         };
         let moves: Vec<_> = moves.iter().map(row).collect();
@@ -175,9 +176,16 @@ fn print_plan(status: &wire::StatusResponse, as_json: bool) -> Result<(), Comman
         return print_line(&format!("nothing to move{paused}"));
     }
     let mut table = TextTable::new(&["chunk", "table", "reason", "from", "to", "state"]);
-    for of in moves {
-        let (from, to) = (names(status, &of.from), names(status, &of.to));
-        table.push(vec![of.chunk.to_string(), of.table.clone(), of.reason.clone(), from, to, state(of).to_owned()]);
+    for moving in moves {
+        let (from, to) = (names(status, &moving.from), names(status, &moving.to));
+        table.push(vec![
+            moving.chunk.to_string(),
+            moving.table.clone(),
+            moving.reason.clone(),
+            from,
+            to,
+            state(moving).to_owned(),
+        ]);
     }
     print_line(&format!("{table}\nchunks to move: {move_count}{paused}"))
 }

@@ -46,7 +46,8 @@ impl UpgradeArgs {
 /// The cluster version, with the next step of a running upgrade.
 pub fn summary(status: &wire::StatusResponse) -> String {
     let current = ClusterVersion(status.cluster_version);
-    let (newer, all) = (releases(status).filter(|(_, of)| of.version > current).count(), releases(status).count());
+    let (newer, all) =
+        (releases(status).filter(|(_, release)| release.version > current).count(), releases(status).count());
     match newer {
         0 => current.to_string(),
         _ if newer < all => format!("{current}; {newer} of {all} nodes run a release of the next version"),

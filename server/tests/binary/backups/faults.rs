@@ -211,7 +211,7 @@ async fn damaged_descriptor_neither_selects_nor_blocks_other_cluster() {
     damaged.run(take).await;
     let is_descriptor = |path: &std::path::Path| path.parent().is_some_and(|parent| parent.ends_with("backups"));
     let descriptors: Vec<_> =
-        crate::common::snapshot(directory.directory.path()).into_iter().filter(|(of, _)| is_descriptor(of)).collect();
+        crate::common::snapshot(directory.directory.path()).into_iter().filter(|(key, _)| is_descriptor(key)).collect();
     sound.run("CREATE TABLE t AS SELECT 'sound' AS v").await;
     sound.run(take).await;
     for (path, mut bytes) in descriptors {

@@ -615,11 +615,11 @@ fn missing(key: &str) -> SqlError {
 /// Compresses the chunks that are not compressed, or have got rows since.
 async fn compress(chunks: &[Arc<Chunk>], chunks_max: usize, catalog: &StatementCatalog) -> Result<(), SqlError> {
     let mut sizes = catalog.maintenance.sizes(chunks.iter().map(|chunk| chunk.id).collect()).await?;
-    sizes.retain(|_, of| !of.is_compressed || of.has_uncompressed_rows);
-    let rewrites = stream::iter(sizes).take(chunks_max).map(|(chunk, of)| {
+    sizes.retain(|_, sizes| !sizes.is_compressed || sizes.has_uncompressed_rows);
+    let rewrites = stream::iter(sizes).take(chunks_max).map(|(chunk, sizes)| {
         catalog
             .maintenance
-            .maintain(chunk, if of.is_compressed { MaintenanceKind::Recompress } else { MaintenanceKind::Compress })
+            .maintain(chunk, if sizes.is_compressed { MaintenanceKind::Recompress } else { MaintenanceKind::Compress })
     });
     Ok(rewrites.buffer_unordered(CHUNKS_AT_ONCE).boxed().try_collect::<Vec<_>>().await.map(drop)?)
 }
@@ -627,7 +627,7 @@ async fn compress(chunks: &[Arc<Chunk>], chunks_max: usize, catalog: &StatementC
 /// Tiers the chunks that have rows outside of the tier. A chunk that is being written is left to the next run (R39).
 async fn tier(chunks: &[Arc<Chunk>], catalog: &StatementCatalog) -> Result<(), SqlError> {
     let mut sizes = catalog.maintenance.sizes(chunks.iter().map(|chunk| chunk.id).collect()).await?;
-    sizes.retain(|_, of| of.rows > of.tiered_rows);
+    sizes.retain(|_, sizes| sizes.rows > sizes.tiered_rows);
     let nodes = catalog.view.data_nodes().count().max(1);
     let rounds = stream::iter(sizes.into_keys()).map(|chunk| {
         catalog.maintenance.maintain(chunk, MaintenanceKind::Tier).map(|tiered| match tiered {

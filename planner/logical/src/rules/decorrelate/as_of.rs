@@ -68,8 +68,8 @@ impl AsOfJoin {
             let at = schema.index_of_column(column)?;
             Ok(Arc::new(expressions::Column::new(plan.schema().field(at).name(), at)) as Arc<dyn PhysicalExpr>)
         };
-        let of_outer = |of: &Column| -> Result<_> { column(outer, self.outer.schema(), of) };
-        let of_inner = |of: &Column| -> Result<_> { column(inner, self.inner.schema(), of) };
+        let of_outer = |reference: &Column| -> Result<_> { column(outer, self.outer.schema(), reference) };
+        let of_inner = |reference: &Column| -> Result<_> { column(inner, self.inner.schema(), reference) };
         let edge = |(time, is_included): &(Column, bool)| {
             of_outer(time).map(|time| TimeEdge { time, is_included: *is_included })
         };

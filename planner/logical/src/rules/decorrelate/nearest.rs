@@ -136,11 +136,11 @@ impl Terms {
                 Some(op) if is_outer(&left) && !right.contains_outer() => (*right, op, as_columns(*left)?),
                 _ => return Ok(None),
             };
-            let of = of_inner.get_type(inner)?;
-            let is_time = of_inner == *time && is_series_time(&of);
+            let inner_type = of_inner.get_type(inner)?;
+            let is_time = of_inner == *time && is_series_time(&inner_type);
             let edge = match op {
-                _ if of != of_outer.get_type(outer)? => return Ok(None),
-                Operator::Eq if is_series_key(&of) => {
+                _ if inner_type != of_outer.get_type(outer)? => return Ok(None),
+                Operator::Eq if is_series_key(&inner_type) => {
                     found.keys.push((of_outer, of_inner));
                     continue;
                 }

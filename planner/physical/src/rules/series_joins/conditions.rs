@@ -33,7 +33,8 @@ pub(super) fn condition_of(
     }
     let (left, right) = (join.left().schema(), join.right().schema());
     let (of_outer, of_inner) = if is_left { (&left, &right) } else { (&right, &left) };
-    let position = |of: &ColumnIndex| if of.side == outer { of.index } else { of_outer.fields().len() + of.index };
+    let position =
+        |column: &ColumnIndex| if column.side == outer { column.index } else { of_outer.fields().len() + column.index };
     let columns = build_join_schema(&left, &right, join.join_type()).1;
     let all: Vec<usize> = columns.iter().map(position).collect();
     let time = time.filter(|time| is_series_time(of_inner.field(*time).data_type()));
@@ -50,8 +51,8 @@ pub(super) fn condition_of(
     };
     for (left, right) in join.on().iter().cloned() {
         let (outer, inner) = if is_left { (left, right) } else { (right, left) };
-        let of = inner.data_type(of_inner)?;
-        if of != outer.data_type(of_outer)? || !is_series_key(&of) {
+        let inner_type = inner.data_type(of_inner)?;
+        if inner_type != outer.data_type(of_outer)? || !is_series_key(&inner_type) {
             return Ok(None);
         }
         if time.is_some() && place(&inner) == time && on.from.is_none() {

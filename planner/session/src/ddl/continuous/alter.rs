@@ -133,7 +133,8 @@ fn by_groups(options: CompressionOptions, aggregate: &ResolvedAggregate) -> Resu
     }
     let (table, query) = (&aggregate.materialization, parse_query_text(&aggregate.query)?);
     let (bucket, keys) = (time_column(table)?, BucketedQuery::try_new(&query)?.key_positions());
-    let columns = table.schema.columns.iter().enumerate().filter(|(at, of)| keys.contains(at) && of.id != bucket.id);
+    let columns =
+        table.schema.columns.iter().enumerate().filter(|(at, column)| keys.contains(at) && column.id != bucket.id);
     let names: Vec<_> = columns.map(|(_, column)| quote_identifier(&column.name)).collect();
     Ok(CompressionOptions {
         segment_by: Some(names.join(", ")),

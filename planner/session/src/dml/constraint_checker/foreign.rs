@@ -145,8 +145,11 @@ impl Reference {
             |row: &usize| given().all(|array| array.is_valid(*row)) && values.iter().any(|array| array.is_null(*row));
         let Some(row) = (0..rows.num_rows()).find(is_lost) else { return Ok(()) };
         let columns = self.positions.iter().map(|position| &referring.schema.columns[*position]);
-        let key =
-            key_text(columns.zip(given()).map(|(of, values)| (of.name.as_str(), &of.sql_type, values)), row, format);
+        let key = key_text(
+            columns.zip(given()).map(|(column, values)| (column.name.as_str(), &column.sql_type, values)),
+            row,
+            format,
+        );
         Err(self.error(referring, referenced, &key, false))
     }
 
@@ -172,14 +175,15 @@ impl Reference {
         let (table, positions) =
             if keys.was_deleted { (referenced, &self.referred) } else { (referring, &self.positions) };
         let mut parts = Vec::new();
-        for ((position, of), values) in positions.iter().zip(&self.types).zip(&keys.values) {
+        for ((position, sql_type), values) in positions.iter().zip(&self.types).zip(&keys.values) {
             let column = &table.schema.columns[*position];
-            match equal_values(&values.slice(0, 1), of, &column.sql_type) {
+            match equal_values(&values.slice(0, 1), sql_type, &column.sql_type) {
                 Ok(value) => parts.push((column, value)),
                 Err(error) => return error,
             }
         }
-        let key = key_text(parts.iter().map(|(of, value)| (of.name.as_str(), &of.sql_type, value)), 0, format);
+        let key =
+            key_text(parts.iter().map(|(column, value)| (column.name.as_str(), &column.sql_type, value)), 0, format);
         self.error(referring, referenced, &key, keys.was_deleted)
     }
 
@@ -278,7 +282,7 @@ impl ConstraintChecker {
             .values
             .iter()
             .zip(&reference.types)
-            .map(|(values, of)| cast(values, &of.arrow()))
+            .map(|(values, sql_type)| cast(values, &sql_type.arrow()))
             .collect::<Result<_, _>>()?;
         let missing = self.missing(&other, &reference, values).await?;
         if missing[0].is_empty() {

@@ -99,7 +99,7 @@ impl KeyTracker {
             let found = (0..self.keys.len()).filter_map(conflict).min_by_key(|(key, _)| !is_arbiter[*key]);
             verdict.is_new.push(found.is_none());
             match found {
-                None => verdict.taken.iter_mut().zip(hashes).for_each(|(taken, of)| taken.extend(of[row])),
+                None => verdict.taken.iter_mut().zip(hashes).for_each(|(taken, hashes)| taken.extend(hashes[row])),
                 Some((key, _)) if !is_arbiter[key] => {
                     return Verdict { error: Some(violated(&self.keys[key], row)), ..verdict };
                 }

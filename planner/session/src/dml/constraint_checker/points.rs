@@ -113,7 +113,10 @@ impl PointMerge {
         for row in 0..all.num_rows() {
             let known = |key: usize| Some((key, *firsts[key].get(&hashes[key][row]?)?));
             let Some((key, first)) = (0..hashes.len()).find_map(known) else {
-                firsts.iter_mut().zip(hashes).for_each(|(firsts, of)| firsts.extend(of[row].map(|hash| (hash, row))));
+                firsts
+                    .iter_mut()
+                    .zip(hashes)
+                    .for_each(|(firsts, hashes)| firsts.extend(hashes[row].map(|hash| (hash, row))));
                 lasts[row] = Some(row);
                 continue;
             };

@@ -316,8 +316,8 @@ impl WriteExecutor<'_> {
 
 impl InsertRun {
     fn fits(&self, insert: &Arc<InsertStatement>, values: &ValuesList, view: &CatalogView) -> bool {
-        let shape = |of: &InsertStatement| {
-            (of.returning.is_some(), of.conflict.as_ref().map(|conflict| conflict.target.clone()))
+        let shape = |insert: &InsertStatement| {
+            (insert.returning.is_some(), insert.conflict.as_ref().map(|conflict| conflict.target.clone()))
         };
         let is_alike = || {
             insert.target == self.first.target

@@ -136,11 +136,11 @@ impl Cells<'_> {
     fn column<'p>(
         &self,
         index: usize,
-        (column, of): (&Column, &SqlType),
+        (column, sql_type): (&Column, &SqlType),
         planning: impl Fn() -> StatementPlanner<'p>,
     ) -> Result<ArrayRef, SqlError> {
         // Lengths are checked when the row is built.
-        let read_as = match of {
+        let read_as = match sql_type {
             SqlType::Varchar(_) | SqlType::Char(_) => &SqlType::Text,
             other => other,
         };
@@ -156,7 +156,7 @@ impl Cells<'_> {
                     let missing = || SqlError::new(UNDEFINED_PARAMETER, format!("there is no parameter ${number}"));
                     let value = self.parameters.get(number - 1).ok_or_else(missing)?;
                     let is_alike = |part: &usize| parts[*part].0[0].data_type() == value.data_type();
-                    match without_cast(value, of, &self.format)? {
+                    match without_cast(value, sql_type, &self.format)? {
                         Some(finished) => (0, finished),
                         None => ((1..parts.len()).find(is_alike).unwrap_or(parts.len().max(1)), value.clone()),
                     }

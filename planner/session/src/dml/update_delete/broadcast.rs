@@ -108,7 +108,7 @@ impl<'a> BroadcastSplit<'a> {
         let (first, width) = (input.schema().fields().len() + keys.len(), other.schema().fields().len());
         let position = |column: &ColumnIndex| match column.side {
             JoinSide::None => first + width,
-            of if of == side => column.index,
+            other if other == side => column.index,
             _ => first + column.index,
         };
         let other =

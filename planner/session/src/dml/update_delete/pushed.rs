@@ -83,9 +83,9 @@ impl WriteExecutor<'_> {
         let catalog = context.catalog;
         let is_update = change.assigned.is_some();
         let event = if is_update { TriggerEvent::Update } else { TriggerEvent::Delete };
-        let fires = catalog
-            .triggers()
-            .any(|(_, of)| of.table == table.id && of.is_enabled && of.is_for_rows && of.fires_on(event));
+        let fires = catalog.triggers().any(|(_, trigger)| {
+            trigger.table == table.id && trigger.is_enabled && trigger.is_for_rows && trigger.fires_on(event)
+        });
         let moves = table.hypertable().is_some_and(|hypertable| {
             hypertable
                 .space

@@ -81,7 +81,11 @@ impl RowMaker {
     /// Fails with the error for an encoded row that a data node has found invalid.
     pub(crate) fn reject(&self, row: Vec<u8>) -> Result<(), SqlError> {
         let row = decode_rows(&row.into(), &loose_columns(&self.table)?.1).map_err(Rejection::from)?;
-        let fitted = row.columns().iter().zip(&self.table.schema.columns).map(|(value, of)| fit(Arc::clone(value), of));
+        let fitted = row
+            .columns()
+            .iter()
+            .zip(&self.table.schema.columns)
+            .map(|(value, sql_type)| fit(Arc::clone(value), sql_type));
         self.policies.check_scalars(&self.checked(fitted.collect::<Result<_, _>>()?, row.num_rows())?)?;
         // A volatile CHECK may hold the second time.
         Err(SqlError::new(
@@ -131,16 +135,17 @@ impl Draft<'_> {
     fn is_valid(&self) -> Result<Expression, SqlError> {
         let mut conditions = Vec::new();
         for position in &self.changed {
-            let of = &self.maker.table.schema.columns[*position];
-            let labels = self.maker.enums.iter().find(|(at, _)| at == position).map(|(_, of)| &of.labels);
+            let definition = &self.maker.table.schema.columns[*position];
+            let labels =
+                self.maker.enums.iter().find(|(at, _)| at == position).map(|(_, column_enum)| &column_enum.labels);
             // The labels of an array were checked by its cast.
             let is_label = labels
-                .filter(|_| of.sql_type == SqlType::Text)
-                .map(|labels| ident(&of.name).in_list(labels.iter().map(lit).collect(), false));
-            for condition in self.is_short(of)?.into_iter().chain(is_label) {
+                .filter(|_| definition.sql_type == SqlType::Text)
+                .map(|labels| ident(&definition.name).in_list(labels.iter().map(lit).collect(), false));
+            for condition in self.is_short(definition)?.into_iter().chain(is_label) {
                 conditions.push(self.state.create_physical_expr(condition, &self.columns)?);
             }
-            if of.not_null {
+            if definition.not_null {
                 conditions.push(is_not_null(column(&self.plan, *position))?);
             }
         }

@@ -58,18 +58,22 @@ pub async fn answer(call: &mut CallSession, command: Command) -> Result<RecordBa
         Command::CommandGetXdbcTypeInfo(command) => {
             command.into_builder(&types().map_err(internal)?).build().map_err(internal)?
         }
-        Command::CommandGetPrimaryKeys(of) => {
-            keys::primary(&view, &RequestedTable(of.catalog, of.db_schema, of.table))?
+        Command::CommandGetPrimaryKeys(request) => {
+            keys::primary(&view, &RequestedTable(request.catalog, request.db_schema, request.table))?
         }
-        Command::CommandGetExportedKeys(of) => {
-            keys::foreign(&view, Some(RequestedTable(of.catalog, of.db_schema, of.table)), None)?
+        Command::CommandGetExportedKeys(request) => {
+            keys::foreign(&view, Some(RequestedTable(request.catalog, request.db_schema, request.table)), None)?
         }
-        Command::CommandGetImportedKeys(of) => {
-            keys::foreign(&view, None, Some(RequestedTable(of.catalog, of.db_schema, of.table)))?
+        Command::CommandGetImportedKeys(request) => {
+            keys::foreign(&view, None, Some(RequestedTable(request.catalog, request.db_schema, request.table)))?
         }
-        Command::CommandGetCrossReference(of) => {
-            let parent = RequestedTable(of.pk_catalog, of.pk_db_schema, of.pk_table);
-            keys::foreign(&view, Some(parent), Some(RequestedTable(of.fk_catalog, of.fk_db_schema, of.fk_table)))?
+        Command::CommandGetCrossReference(request) => {
+            let parent = RequestedTable(request.pk_catalog, request.pk_db_schema, request.pk_table);
+            keys::foreign(
+                &view,
+                Some(parent),
+                Some(RequestedTable(request.fk_catalog, request.fk_db_schema, request.fk_table)),
+            )?
         }
         other => return Err(SqlError::unsupported(format!("{} is not supported", other.type_url()))),
     })

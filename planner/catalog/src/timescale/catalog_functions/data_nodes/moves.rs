@@ -46,7 +46,7 @@ pub(super) async fn transfer(keeps_source: bool, mut call: CatalogCall) -> Answe
 
 /// Asks the meta leader less and less often, since each answer takes a pass over all chunks.
 async fn wait_until_blocked(cluster: &Cluster, chunk: ChunkId) {
-    let is_blocked = |of: &wire::MoveStatus| of.chunk == chunk.0 && of.state() == wire::MoveState::Blocked;
+    let is_blocked = |moving: &wire::MoveStatus| moving.chunk == chunk.0 && moving.state() == wire::MoveState::Blocked;
     let started = Instant::now();
     loop {
         tokio::time::sleep(POLL_INTERVAL_MIN.max(started.elapsed() / 4)).await;
