@@ -817,6 +817,20 @@ fn a_statement_that_takes_too_long_is_stopped(client: &mut Client) {
 }
 
 #[test]
+fn slow_rollback_does_not_hide_a_shutdown() {
+    let cluster = ServerCluster::start_with(1, 1, &["--set=cluster.dead_after=60s", "--set=node.drain_time=100ms"]);
+    let mut client = Client::connect(address_of(&cluster.access[0]));
+    client.query("CREATE TABLE t AS SELECT 1 AS v");
+    client.query("BEGIN");
+    assert_eq!(client.value("SELECT v FROM t FOR UPDATE"), "1");
+    cluster.data[0].signal(Signal::SIGSTOP);
+    cluster.access[0].signal(Signal::SIGTERM);
+    let error = client.try_read();
+    cluster.data[0].signal(Signal::SIGCONT);
+    assert_eq!(error.and_then(|error| error.field(b'C')).as_deref(), Some("57P01"));
+}
+
+#[test]
 fn idle_clients_are_told_of_a_shutdown() {
     let mut node = ServerNode::start();
     let mut client = Client::connect(address_of(&node));

@@ -29,6 +29,8 @@ use crate::gateway::recording;
 
 /// Time for a terminated session to end by itself. It cannot while its client does not read.
 const TERMINATION_GRACE: Duration = Duration::from_secs(5);
+/// Longest time for which a rollback delays a session's last error. A stopping node drops the connection soon after.
+const ROLLBACK_WAIT: Duration = Duration::from_millis(250);
 
 pub struct PgConnection<'a> {
     pub(super) front_end: &'a Arc<FrontEndState>,
@@ -105,8 +107,16 @@ pub async fn serve(
     let PgConnection { session, portals, .. } = connection;
     // The streams of portals belong to the transaction that closing the session aborts.
     drop(portals);
-    session.close().await;
-    Err(ended)
+    let mut closing = session.close();
+    let ConnectionEnd::Fatal(error) = &ended else {
+        closing.await;
+        return Err(ended);
+    };
+    if tokio::time::timeout(ROLLBACK_WAIT, &mut closing).await.is_ok() {
+        return Err(ended);
+    }
+    tokio::join!(closing, super::report_fatal(front_end, wire, peer, error));
+    Err(ConnectionEnd::Closed)
 }
 
 /// Counts an open connection until it is dropped, also after a panic.

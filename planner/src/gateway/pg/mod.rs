@@ -188,10 +188,14 @@ async fn serve(front_end: Arc<FrontEndState>, stream: TcpStream, peer: SocketAdd
         }
     };
     if let ConnectionEnd::Fatal(error) = ended {
-        debug!(%peer, error = %error, "connection rejected or ended");
-        front_end.counters.note_error(&error);
-        close_with_error(&mut wire, &error).await;
+        report_fatal(&front_end, &mut wire, peer, &error).await;
     }
+}
+
+async fn report_fatal(front_end: &FrontEndState, wire: &mut ClientSocket, peer: SocketAddr, error: &SqlError) {
+    debug!(%peer, error = %error, "connection rejected or ended");
+    front_end.counters.note_error(error);
+    close_with_error(wire, error).await;
 }
 
 /// Sends the last error, and gives the client time to read it. If the socket were closed at once while it has unread
