@@ -97,21 +97,18 @@ impl From<wire::ChunkSizes> for ChunkSizes {
 }
 
 impl Cluster {
-    /// Rewrites a chunk. The rewrite continues if the caller stops waiting.
-    ///
-    /// # Errors
-    /// `Conflict` when the chunk was dropped; else its node's rejection.
+    /// Rewrites a chunk; `None` if it was dropped. The rewrite continues if the caller stops waiting.
     pub async fn maintain_chunk(
         &self,
         chunk: ChunkId,
         maintenance: MaintenanceKind,
-    ) -> Result<MaintenanceOutcome, Rejection> {
+    ) -> Result<Option<MaintenanceOutcome>, Rejection> {
         let mut routing = RouteRetry::default();
         // A request whose answer was lost may have been carried out.
         let mut may_be_done = false;
         loop {
             let view = self.catalog.current();
-            let known = view.chunk(chunk).ok_or_else(|| Rejection::Conflict(format!("chunk {chunk} was dropped")))?;
+            let Some(known) = view.chunk(chunk) else { return Ok(None) };
             let request = wire::MaintainRequest {
                 wire_version: WIRE_VERSION,
                 catalog_version: view.version().0,
@@ -124,14 +121,23 @@ impl Cluster {
                     let found_done =
                         may_be_done && response.was_compressed == (maintenance != MaintenanceKind::Decompress);
                     let changed = response.changed || found_done;
-                    return Ok(MaintenanceOutcome { changed, was_compressed: response.was_compressed });
+                    return Ok(Some(MaintenanceOutcome { changed, was_compressed: response.was_compressed }));
                 }
                 Err(error) => {
                     may_be_done |= error.sent;
-                    routing.again(error.rejection).await?;
+                    if let Err(rejection) = routing.again(error.rejection).await {
+                        return if self.is_dropped(chunk).await { Ok(None) } else { Err(rejection) };
+                    }
                 }
             }
         }
+    }
+
+    /// A drop takes files, objects and replicas away from a running rewrite, which may then fail with any error. The
+    /// meta group is asked, since a data node can learn of the drop before this node does.
+    async fn is_dropped(&self, chunk: ChunkId) -> bool {
+        let confirmed = self.confirmed_view(Instant::now() + ROUTE_TIMEOUT).await;
+        confirmed.is_ok_and(|view| view.chunk(chunk).is_none())
     }
 
     /// Sizes of chunks. Dropped chunks are left out.

@@ -14,7 +14,7 @@ use datafusion::logical_expr::{
     ColumnarValue, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, TypeSignature, Volatility,
 };
 use futures::{StreamExt, TryStreamExt, stream};
-use meridian_cluster::{ChunkSizes, MaintenanceKind};
+use meridian_cluster::{ChunkSizes, MaintenanceKind, MaintenanceOutcome};
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_base::error::SqlError;
@@ -29,7 +29,7 @@ use meridian_proto::sqlstate::{
     DUPLICATE_OBJECT, INVALID_TEXT_REPRESENTATION, OBJECT_NOT_IN_PREREQUISITE_STATE, RAISE_EXCEPTION,
     READ_ONLY_SQL_TRANSACTION, SUCCESSFUL_COMPLETION, UNDEFINED_OBJECT,
 };
-use meridian_proto::{ChunkId, DatabaseId, SqlType};
+use meridian_proto::{ChunkId, DatabaseId, Rejection, SqlType};
 
 use crate::relation::{TableOrChunk, qualified_chunk_name};
 use crate::statement_catalog::StatementCatalog;
@@ -307,7 +307,7 @@ impl Call {
             }
             _ => disabled,
         })?;
-        let maintain = |maintenance| self.catalog.maintenance.maintain(chunk.id, maintenance);
+        let maintain = |maintenance| self.rewrite(chunk, maintenance);
         if is_anew {
             maintain(MaintenanceKind::Decompress).await?;
         }
@@ -320,7 +320,7 @@ impl Call {
     }
 
     async fn decompress(&self, table: &Table, chunk: &Chunk, if_compressed: bool) -> Result<Answer, SqlError> {
-        let maintained = self.catalog.maintenance.maintain(chunk.id, MaintenanceKind::Decompress).await?;
+        let maintained = self.rewrite(chunk, MaintenanceKind::Decompress).await?;
         if maintained.changed {
             return Ok(chunk_answer(table, chunk));
         }
@@ -331,7 +331,7 @@ impl Call {
 
     async fn recompress(&self, table: &Table, chunk: &Chunk, if_not_compressed: bool) -> Result<Answer, SqlError> {
         check_enabled(table)?;
-        let maintained = self.catalog.maintenance.maintain(chunk.id, MaintenanceKind::Recompress).await?;
+        let maintained = self.rewrite(chunk, MaintenanceKind::Recompress).await?;
         if !maintained.was_compressed {
             return Err(SqlError::new(RAISE_EXCEPTION, "call compress_chunk instead of recompress_chunk"));
         }
@@ -344,11 +344,16 @@ impl Call {
     }
 
     async fn tier(&self, table: &Table, chunk: &Chunk) -> Result<Answer, SqlError> {
-        if !self.catalog.maintenance.maintain(chunk.id, MaintenanceKind::Tier).await?.changed {
+        if !self.rewrite(chunk, MaintenanceKind::Tier).await?.changed {
             let message = format!("chunk \"{}\" has no rows outside of the tier", name_of(table, chunk).name());
             self.notice_or_error(SUCCESSFUL_COMPLETION, message, true)?;
         }
         Ok(chunk_answer(table, chunk))
+    }
+
+    async fn rewrite(&self, chunk: &Chunk, kind: MaintenanceKind) -> Result<MaintenanceOutcome, Rejection> {
+        let outcome = self.catalog.maintenance.maintain(chunk.id, kind).await?;
+        outcome.ok_or_else(|| Rejection::Conflict(format!("chunk {} was dropped", chunk.id)))
     }
 
     /// Reports a message as a notice or as an error.

@@ -19,11 +19,12 @@ const PROPOSE_WAIT: Duration = Duration::from_secs(15);
 
 /// Rewrites and measures chunks on their data nodes, and changes the catalog.
 pub trait ChunkMaintenance: fmt::Debug + Send + Sync {
+    /// `None` if the chunk was dropped.
     fn maintain(
         &self,
         chunk: ChunkId,
         maintenance: MaintenanceKind,
-    ) -> BoxFuture<'static, Result<MaintenanceOutcome, Rejection>>;
+    ) -> BoxFuture<'static, Result<Option<MaintenanceOutcome>, Rejection>>;
 
     /// Sizes of these chunks. Chunks that no longer exist are left out.
     fn sizes(&self, chunks: Vec<ChunkId>) -> BoxFuture<'static, Result<BTreeMap<ChunkId, ChunkSizes>, Rejection>>;
@@ -43,7 +44,7 @@ impl ChunkMaintenance for ClusterSource {
         &self,
         chunk: ChunkId,
         maintenance: MaintenanceKind,
-    ) -> BoxFuture<'static, Result<MaintenanceOutcome, Rejection>> {
+    ) -> BoxFuture<'static, Result<Option<MaintenanceOutcome>, Rejection>> {
         let cluster = self.cluster.clone();
         async move { cluster.maintain_chunk(chunk, maintenance).await }.boxed()
     }

@@ -130,7 +130,7 @@ impl ChunkMaintenance for MemorySource {
         &self,
         chunk: ChunkId,
         maintenance: MaintenanceKind,
-    ) -> BoxFuture<'static, Result<MaintenanceOutcome, Rejection>> {
+    ) -> BoxFuture<'static, Result<Option<MaintenanceOutcome>, Rejection>> {
         let compressed = Arc::clone(&self.compressed);
         async move {
             let mut compressed = compressed.lock().unwrap();
@@ -140,7 +140,7 @@ impl ChunkMaintenance for MemorySource {
                 MaintenanceKind::Recompress | MaintenanceKind::Tier => false,
                 MaintenanceKind::Decompress => compressed.remove(&chunk),
             };
-            Ok(MaintenanceOutcome { changed, was_compressed })
+            Ok(Some(MaintenanceOutcome { changed, was_compressed }))
         }
         .boxed()
     }

@@ -194,6 +194,44 @@ async fn the_policy_tiers_and_deleted_rows_and_dropped_chunks_leave_the_store() 
 }
 
 #[tokio::test]
+async fn tiering_policy_skips_chunks_that_are_dropped_during_its_run() {
+    let tier = Tier::new(&[]);
+    let node = ServerNode::start_with(&tier.flags());
+    let (sql, other) = (node.connect().await, node.connect().await);
+    sql.run("CREATE TABLE m (time int NOT NULL, v int)").await;
+    sql.run("SELECT create_hypertable('m', 'time', chunk_time_interval => 1)").await;
+    sql.run("INSERT INTO m SELECT t, 1 FROM generate_series(0, 199) t").await;
+    sql.run("CREATE FUNCTION tick() RETURNS int LANGUAGE sql STABLE AS 'SELECT 999'").await;
+    sql.run("SELECT set_integer_now_func('m', 'tick')").await;
+    let job = sql.one("SELECT add_tiering_policy('m', 1, initial_start => '2100-01-01')").await;
+    let retention = async {
+        until("the first chunk is uploaded", || !tier.objects().is_empty()).await;
+        other.run("SELECT drop_chunks('m', 190)").await;
+    };
+    let run = format!("CALL run_job({job})");
+    tokio::join!(sql.run(&run), retention);
+    assert_eq!([sql.one(SUMS).await, sql.one(WHERE_ROWS_LIE).await], ["10|10", "10|10|0"]);
+}
+
+#[tokio::test]
+async fn scan_of_a_dropped_chunk_reports_no_damage() {
+    let tier = Tier::new(&["data.history=1s", "tier.grace=1s"]);
+    let node = ServerNode::start_with(&tier.flags());
+    let (sql, reader) = (node.connect().await, node.connect().await);
+    sql.run("CREATE TABLE m (time int NOT NULL, note text)").await;
+    sql.run("SELECT create_hypertable('m', 'time', chunk_time_interval => 1000000)").await;
+    // More bytes than a scan reads ahead of its cursor.
+    sql.run("INSERT INTO m SELECT t, repeat('x', 400) || t FROM generate_series(1, 300000) t").await;
+    sql.run(TIER_ALL).await;
+    reader.run("BEGIN; DECLARE c NO SCROLL CURSOR FOR TABLE m; FETCH 1 FROM c").await;
+    sql.run("SELECT drop_chunks('m', 1000000)").await;
+    until("the objects are deleted", || tier.objects().is_empty()).await;
+    until("the replica is removed", || node.log().contains("chunk removal")).await;
+    std::fs::remove_dir_all(node.directory().join("data/tier-cache")).unwrap();
+    assert_eq!(reader.fail("MOVE ALL IN c").await.0, "40001");
+}
+
+#[tokio::test]
 async fn a_backup_needs_no_tier_and_a_restore_fills_its_own() {
     let backups = tempfile::tempdir().unwrap();
     let url = format!("backup.url=file://{}", backups.path().display());

@@ -12,6 +12,7 @@ use arrow::datatypes::SchemaRef;
 use arrow::error::ArrowError;
 use futures::lock::Mutex;
 use meridian_proto::schema::TableSchema;
+use meridian_proto::sqlstate::DATA_CORRUPTED;
 use meridian_proto::{ChunkId, Epoch, Lsn, Rejection, SchemaVersion, SegmentId, TableId};
 
 use super::due::DueWork;
@@ -181,10 +182,10 @@ impl<D: Disk> ShardChunk<D> {
         }
     }
 
-    /// Explains a failed read, and notes damage. Files that were deleted with their chunk are no damage.
+    /// Explains a failed read, and notes damage. Files and objects that went with their chunk are no damage.
     pub fn explain(&self, rejection: Rejection) -> Rejection {
         match rejection {
-            Rejection::Corruption(_) if self.is_leaving() => {
+            _ if rejection.sqlstate() == DATA_CORRUPTED && self.is_leaving() => {
                 Rejection::Conflict("the chunk was dropped or moved while it was read".to_owned())
             }
             Rejection::Corruption(_) => {
