@@ -9,7 +9,9 @@ use arrow::array::RecordBatch;
 use futures::future::join_all;
 use meridian_proto::catalog::Table;
 use meridian_proto::sqlstate::{DEADLOCK_DETECTED, LOCK_NOT_AVAILABLE};
-use meridian_proto::{CatalogVersion, ChunkId, CommandId, NodeId, Rejection, TransactionId, Ts, WIRE_VERSION, wire};
+use meridian_proto::{
+    CatalogVersion, ChunkId, CommandId, NodeId, Rejection, TableId, TransactionId, Ts, WIRE_VERSION, wire,
+};
 use tokio::time::Instant;
 use tracing::debug;
 
@@ -219,6 +221,14 @@ impl Transaction {
         self.has_locks_in(chunk)
             || self.held.announced.contains(&chunk)
             || self.core.participants().any(|participant| participant == chunk)
+    }
+
+    /// Whether the transaction may have locks or write intents in a chunk of the table.
+    #[must_use]
+    pub fn has_used_table(&self, table: TableId) -> bool {
+        let view = self.inner.cluster.catalog.current();
+        let mut used = self.held.asked.iter().copied().chain(self.core.participants());
+        used.any(|chunk| view.chunk(chunk).is_some_and(|chunk| chunk.table == table))
     }
 
     /// Waits until no other transaction has locked the whole chunk. Nothing is locked.

@@ -254,6 +254,27 @@ impl TableLocks {
         }
     }
 
+    /// Before the requests since `mark` are released: keeps them, weakened to ROW SHARE at most, on each table in which
+    /// the session still `has_row_locks`. DDL would otherwise get the table and wait for those rows, and the session's
+    /// next write would be a deadlock.
+    pub fn keep_row_share(&self, pid: i32, mark: u64, has_row_locks: impl Fn(TableId) -> bool) {
+        for (table, entries) in self.sessions().get_mut(&pid).into_iter().flat_map(|own| &mut own.by_table) {
+            let strongest = |is_new: bool| {
+                let granted = entries.iter().filter(|entry| entry.blockers.is_none());
+                granted.filter(|entry| (entry.lock.number > mark) == is_new).map(|entry| entry.lock.mode).max()
+            };
+            // A request that has passed the queue under a strong lock must not outlive that lock.
+            let is_weak = matches!(strongest(true), Some(LockMode::RowShare | LockMode::RowExclusive));
+            if !is_weak || strongest(false) >= Some(LockMode::RowShare) || !has_row_locks(*table) {
+                continue;
+            }
+            for Entry { lock, .. } in entries.iter_mut().filter(|entry| entry.blockers.is_none()) {
+                lock.mode = lock.mode.min(LockMode::RowShare);
+                lock.number = lock.number.min(mark);
+            }
+        }
+    }
+
     /// Forgets all requests of a session whose transaction has ended.
     pub fn end(&self, pid: i32) {
         self.sessions().remove(&pid);

@@ -213,6 +213,42 @@ async fn waits_end_in_order_by_a_cancel_or_in_a_deadlock() {
 }
 
 #[tokio::test]
+async fn holder_of_row_locks_writes_past_waiting_ddl() {
+    let cluster = ServerCluster::start(2, 1);
+    let (writer, migrator) = pair(&cluster).await;
+    writer
+        .run("CREATE TABLE t (id int PRIMARY KEY, v int); CREATE TABLE c (p int REFERENCES t); CREATE TABLE u (p int)")
+        .await;
+    writer.run("INSERT INTO t VALUES (1, 0)").await;
+    let is_waiting = "SELECT count(*) FROM pg_stat_activity WHERE wait_event_type = 'Lock'";
+    let caught = "DO 'BEGIN INSERT INTO t VALUES (1); EXCEPTION WHEN unique_violation THEN NULL; END'";
+    for (before, ddl, after) in [
+        ("SAVEPOINT s; UPDATE t SET v = 99; ROLLBACK TO s", "ALTER TABLE t ADD a int", ""),
+        ("SAVEPOINT r; SAVEPOINT s; DELETE FROM t; ROLLBACK TO s; ROLLBACK TO r", "CREATE INDEX i ON t (v)", ""),
+        ("SAVEPOINT s; UPDATE t SET v = 99; SELECT 1 / 0", "DROP INDEX i", "ROLLBACK TO s;"),
+        (caught, "ALTER TABLE t DROP a", ""),
+        ("SELECT FROM t FOR UPDATE", "CREATE INDEX ON t (v)", ""),
+        ("INSERT INTO c VALUES (1)", "CREATE UNIQUE INDEX ON t (v)", ""),
+        ("SELECT FROM t FOR SHARE", "ALTER TABLE c ADD FOREIGN KEY (p) REFERENCES t", ""),
+    ] {
+        writer.run("BEGIN; INSERT INTO u VALUES (1)").await;
+        assert_eq!(writer.try_rows(before).await.is_ok(), after.is_empty(), "{before}");
+        let write = async {
+            cluster.connect().await.wait_for(is_waiting, &["1"]).await;
+            writer.run(&format!("{after} UPDATE t SET v = v + 1; COMMIT")).await;
+        };
+        tokio::join!(migrator.run(ddl), write);
+    }
+    assert_eq!(writer.one("SELECT v FROM t").await, "7");
+
+    // One weak lock remains however often the savepoint is used, and none where no row was touched.
+    let undone = "UPDATE t SET v = 99; LOCK c IN ROW SHARE MODE; ROLLBACK TO s;".repeat(3);
+    writer.run(&format!("BEGIN; INSERT INTO u VALUES (1); SAVEPOINT s; {undone}")).await;
+    let held = "SELECT mode FROM pg_locks WHERE relation IN ('t'::regclass, 'c'::regclass)";
+    assert_eq!(migrator.rows(held).await, ["RowShareLock"]);
+}
+
+#[tokio::test]
 async fn racing_sessions_never_write_beside_a_lock() {
     let cluster = ServerCluster::start(2, 1);
     let sql = cluster.connect().await;

@@ -31,6 +31,7 @@ use super::roles::own_sequences;
 use super::{DdlExecutor, named_column, no_constraint};
 use crate::results::done;
 use crate::transaction::pending_ddl::path;
+use crate::transaction::table_locks::ALL_ROWS_MODE;
 use crate::write::table_keys::referring;
 
 impl DdlExecutor<'_> {
@@ -290,11 +291,11 @@ fn check_rename_schema(change: &TableChange, catalog: &StatementCatalog) -> Resu
 
 fn lock_mode(action: &TableAction) -> LockMode {
     match action {
-        TableAction::AddIndex { .. } => LockMode::ShareRowExclusive,
+        TableAction::AddIndex { .. } => ALL_ROWS_MODE,
         TableAction::AddConstraint(WrittenConstraint::OfColumns(spec))
             if matches!(spec.kind, SpecKind::Foreign { .. }) =>
         {
-            LockMode::ShareRowExclusive
+            ALL_ROWS_MODE
         }
         _ => LockMode::AccessExclusive,
     }

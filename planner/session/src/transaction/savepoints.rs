@@ -75,14 +75,23 @@ impl Session {
         }
         open.hide_chunks_again();
         Box::pin(self.restore_stored_columns()).await?;
-        self.unlock_tables_since(mark.number).await
+        self.roll_back_table_locks(mark.number).await
+    }
+
+    /// Releases the table locks since a rollback point, except for those that stand for remaining row locks.
+    async fn roll_back_table_locks(&mut self, mark: u64) -> Result<(), SqlError> {
+        if let Some(writes) = self.transaction.as_ref().and_then(|open| open.writes.as_ref()) {
+            self.gateway.table_locks.keep_row_share(self.pid, mark, |table| writes.has_used_table(table));
+        }
+        self.unlock_tables_since(mark).await
     }
 
     /// Releases the table locks since a failed transaction's last savepoint. Without one, all its locks end.
     pub(crate) async fn unlock_after_error(&mut self) {
-        match self.transaction.as_ref().and_then(|open| open.savepoints.last()).map(|last| last.rollback_point.number) {
-            // ROLLBACK TO tries again.
-            Some(mark) => drop(self.unlock_tables_since(mark).await),
+        match self.transaction.as_ref().and_then(|open| open.savepoints.last()).map(|last| &last.rollback_point) {
+            // ROLLBACK TO tries again. It ends all row locks only if there were no writes before the savepoint.
+            Some(point) if point.had_writes => drop(self.roll_back_table_locks(point.number).await),
+            Some(point) => drop(self.unlock_tables_since(point.number).await),
             None => {
                 self.gateway.table_locks.end(self.pid);
                 self.gateway.locks.end(self.pid, true);
