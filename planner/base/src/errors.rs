@@ -12,7 +12,7 @@ use meridian_proto::Rejection;
 use meridian_proto::sqlstate::{
     CANNOT_COERCE, CARDINALITY_VIOLATION, CONFIGURATION_LIMIT_EXCEEDED, DATATYPE_MISMATCH, DISK_FULL, INTERNAL_ERROR,
     INVALID_PARAMETER_VALUE, INVALID_ROW_COUNT_IN_LIMIT_CLAUSE, INVALID_ROW_COUNT_IN_RESULT_OFFSET_CLAUSE, IO_ERROR,
-    OUT_OF_MEMORY, QUERY_CANCELED, SYNTAX_ERROR, UNDEFINED_FUNCTION,
+    OUT_OF_MEMORY, QUERY_CANCELED, SYNTAX_ERROR, TRANSACTION_RESOLUTION_UNKNOWN, UNDEFINED_FUNCTION,
 };
 
 use crate::error::SqlError;
@@ -20,6 +20,12 @@ use crate::error::SqlError;
 /// Wraps one of our errors, so that it can pass through DataFusion.
 pub fn external(error: impl Into<SqlError>) -> DataFusionError {
     DataFusionError::External(Box::new(error.into()))
+}
+
+/// The error for rows that cannot be delivered after their commit. Any other SQLSTATE would invite a second run (R25).
+pub fn after_commit(cause: &SqlError) -> SqlError {
+    SqlError::new(TRANSACTION_RESOLUTION_UNKNOWN, "the statement has committed, but its result could not be sent")
+        .with_detail(cause.message.clone())
 }
 
 impl From<DataFusionError> for SqlError {

@@ -67,6 +67,7 @@ impl Session {
                 return Err(SqlError::new(PROTOCOL_VIOLATION, message));
             }
             self.settings().end_autocommit(true);
+            self.has_committed = false;
             self.binary_columns = binary_columns;
             let outcome = caught(self.run_statement(&prepared.statement, &parameters, &cancel)).await;
             self.binary_columns.clear();
@@ -83,13 +84,14 @@ impl Session {
         Box::pin(async move {
             self.check_not_failed(&statement)?;
             self.settings().end_autocommit(true);
+            self.has_committed = false;
             let outcome = caught(self.run_statement(&statement, &[], &cancel)).await;
             self.conclude(&statement, outcome)
         })
     }
 
     fn conclude(
-        &self,
+        &mut self,
         statement: &Statement,
         outcome: Result<StatementOutcome, SqlError>,
     ) -> Result<StatementOutcome, SqlError> {
@@ -99,6 +101,9 @@ impl Session {
         }
         self.audit(statement, None, &outcome);
         self.log_statement(statement);
+        if let (Some(expected), Ok(StatementOutcome::Rows { columns, .. })) = (self.result_format.take(), &outcome) {
+            expected.check_types(columns)?;
+        }
         outcome
     }
 

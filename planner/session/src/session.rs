@@ -39,6 +39,7 @@ use crate::state::cursors::{SessionCursors, WeakCursors};
 use crate::state::nesting::{NestingLevel, RoutineCaches};
 use crate::state::observed_plans::ObservedPlans;
 use crate::state::open_transaction::OpenTransaction;
+use crate::state::result_format::ResultFormat;
 use crate::state::temporary::TemporaryTables;
 use crate::state::write_state::WriteState;
 pub use crate::statement_snapshot::meta_deadline;
@@ -93,6 +94,9 @@ pub struct Session {
     pub(crate) observed_plans: ObservedPlans,
     /// For each column of the running query, whether it is a named OID that the client wants in binary.
     pub(crate) binary_columns: Vec<bool>,
+    pub(crate) result_format: Option<ResultFormat>,
+    /// Whether changes were committed since the client's last statement began.
+    pub(crate) has_committed: bool,
     /// Number of relations so far that the session could read only with the privileges of a view's owner.
     pub(crate) privileged_reads: Arc<AtomicU64>,
     /// Start of the running statement in microseconds. It lasts over all its attempts.
@@ -162,6 +166,8 @@ impl Session {
             cursor_locks: CursorLocks::default(),
             observed_plans: ObservedPlans::default(),
             binary_columns: Vec::new(),
+            result_format: None,
+            has_committed: false,
             privileged_reads: Arc::default(),
             priority: 0,
             evaluation: SharedEvaluation::default(),

@@ -11,3 +11,4 @@ pub(crate) mod cursor_rows;
 pub(crate) mod cursors;
 pub(crate) mod observed_plans;
 pub(crate) mod nesting;
+pub(crate) mod result_format;

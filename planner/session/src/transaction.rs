@@ -11,6 +11,7 @@ pub(crate) mod table_locks;
 mod notifications;
 pub(crate) mod temporary;
 mod abandoned;
+mod autocommit;
 mod attempts;
 
 use std::sync::Arc;
@@ -243,7 +244,9 @@ impl Session {
             return Err(error);
         }
         let Some(open) = self.transaction.take() else { return Ok(()) };
+        let has_changes = open.writes.is_some() || !open.ddl.is_empty();
         let committed = self.commit_open(open).await;
+        self.has_committed |= has_changes && committed.is_ok();
         self.notifications.finish(committed.as_ref().err());
         self.gateway.table_locks.end(self.pid);
         self.note_snapshot();

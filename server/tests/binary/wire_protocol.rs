@@ -816,6 +816,68 @@ fn a_statement_that_takes_too_long_is_stopped(client: &mut Client) {
     client.run("RESET statement_timeout");
 }
 
+/// Statements that add a row to `t`, return it, and commit by themselves.
+const RETURNING_WRITES: [&str; 5] = [
+    "INSERT INTO t DEFAULT VALUES RETURNING *",
+    "INSERT INTO t DEFAULT VALUES RETURNING 1, *",
+    "WITH new AS (INSERT INTO t DEFAULT VALUES RETURNING *) TABLE new",
+    "SELECT add_row(), * FROM t LIMIT 1",
+    "EXECUTE add_row",
+];
+
+fn client_for_returning_writes(node: &ServerNode) -> Client {
+    let mut client = Client::connect(address_of(node));
+    client.run("CREATE TABLE t (note text DEFAULT chr(8364), v int DEFAULT 1); INSERT INTO t DEFAULT VALUES");
+    client.run("CREATE FUNCTION add_row() RETURNS int LANGUAGE sql AS 'INSERT INTO t DEFAULT VALUES RETURNING 1'");
+    client.run(&format!("PREPARE add_row AS {}", RETURNING_WRITES[0]));
+    client
+}
+
+#[test]
+fn write_with_undeliverable_rows_is_rolled_back() {
+    let node = ServerNode::start();
+    let mut client = client_for_returning_writes(&node);
+    let writes = [&RETURNING_WRITES[..], &["UPDATE t SET v = 2 RETURNING *", "DELETE FROM t RETURNING *"]].concat();
+    for (number, write) in writes.iter().enumerate() {
+        let name = format!("c{number}");
+        client.exchange(&[parse(&name, write), sync()]);
+        client.run(&format!("ALTER TABLE t ADD {name} int"));
+        client.send(&[bind("", &name, &[]), execute("", 0), sync()].concat());
+        assert_eq!(sqlstates(&client.until_ready()), ["0A000"], "{write}");
+        assert_eq!(client.value("SELECT sum(v) FROM t"), "1", "{write}");
+    }
+    client.run("SET client_encoding = latin1");
+    for write in writes {
+        assert_eq!(sqlstates(&client.query(write)), ["22P05"], "{write}");
+        assert_eq!(client.value("SELECT sum(v) FROM t"), "1", "{write}");
+    }
+    assert_eq!(client.value("UPDATE t SET v = 3 RETURNING v"), "3");
+}
+
+#[test]
+fn committed_write_is_not_reported_as_canceled() {
+    let node = ServerNode::start();
+    let (mut other, mut client) = (client_for_returning_writes(&node), Client::connect(address_of(&node)));
+    let pid = client.value("SELECT pg_backend_pid()");
+    // The result is larger than the socket's buffers, so it is still being sent when the signal comes.
+    let large = "repeat('x', 32000000)";
+    let writes = [
+        (format!("SELECT add_row(), {large}"), "cancel"),
+        (format!("{}, {large}", RETURNING_WRITES[0]), "cancel"),
+        (format!("{}, {large}", RETURNING_WRITES[0]), "terminate"),
+    ];
+    for (count, (write, signal)) in (2..).zip(writes) {
+        client.send(&[parse("", &write), bind("", "", &[]), execute("", 0), sync()].concat());
+        let deadline = Instant::now() + PATIENCE;
+        while other.value("SELECT count(*) FROM t") != count.to_string() {
+            assert!(Instant::now() < deadline, "{write} does not commit");
+        }
+        other.run(&format!("SELECT pg_{signal}_backend({pid})"));
+        assert_eq!(kinds(&client.until_ready()), "12DCZ", "{write}, {signal}");
+    }
+    client.assert_dismissed("57P01", "a terminated session");
+}
+
 #[test]
 fn slow_rollback_does_not_hide_a_shutdown() {
     let cluster = ServerCluster::start_with(1, 1, &["--set=cluster.dead_after=60s", "--set=node.drain_time=100ms"]);

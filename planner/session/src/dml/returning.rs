@@ -25,20 +25,38 @@ impl WriteExecutor<'_> {
         context: &WriteContext<'_>,
     ) -> Result<StatementOutcome, SqlError> {
         if let Some(positions) = &returning.positions {
-            return returned_columns(written.project(positions)?, tag);
+            return self.returned_columns(written.project(positions)?, tag).await;
         }
         let planned = self.plan_output(&returning.rows, &context.with_input(in_memory(written)?)).await?;
         let rows = self.session.all_rows(planned.plan, context.cancel).await?;
-        Ok(StatementOutcome::Rows { columns: planned.columns, schema: rows.schema(), rows: ready(rows), tag })
+        self.returning_outcome(planned.columns, rows, tag).await
     }
-}
 
-/// The result of a RETURNING that only names columns.
-pub(crate) fn returned_columns(rows: RecordBatch, tag: &'static str) -> Result<StatementOutcome, SqlError> {
-    let column =
-        |field: &FieldRef| Ok(OutputColumn { catalog_type: CatalogType::of_field(field), ..stored_column(field)? });
-    let columns = rows.schema_ref().fields().iter().map(column).collect::<Result<_, SqlError>>()?;
-    Ok(StatementOutcome::Rows { columns, schema: rows.schema(), rows: ready(rows), tag })
+    /// The result of a RETURNING that only names columns.
+    pub(crate) async fn returned_columns(
+        &self,
+        rows: RecordBatch,
+        tag: &'static str,
+    ) -> Result<StatementOutcome, SqlError> {
+        let column =
+            |field: &FieldRef| Ok(OutputColumn { catalog_type: CatalogType::of_field(field), ..stored_column(field)? });
+        let columns = rows.schema_ref().fields().iter().map(column).collect::<Result<_, SqlError>>()?;
+        self.returning_outcome(columns, rows, tag).await
+    }
+
+    async fn returning_outcome(
+        &self,
+        columns: Vec<OutputColumn>,
+        rows: RecordBatch,
+        tag: &'static str,
+    ) -> Result<StatementOutcome, SqlError> {
+        let outcome = StatementOutcome::Rows { columns, schema: rows.schema(), rows: ready(rows), tag };
+        // Without a transaction, the last write may be the commit.
+        if self.session.transaction.is_none() && !self.session.observed_plans.is_explained {
+            return self.session.check_deliverable(outcome).await;
+        }
+        Ok(outcome)
+    }
 }
 
 /// Appends the flag from which RETURNING computes `xmax`. It is true at the positions in `updated`.

@@ -53,8 +53,9 @@ impl RoutineExecutor<'_> {
             }
             // An argument may have opened a transaction, which ends with the query.
             let running = std::mem::take(&mut self.session.routine_state.running);
+            let result_format = self.session.result_format.take();
             let outcome = Box::pin(self.session.run_statement(&statement, &[], &cancel)).await;
-            self.session.routine_state.running = running;
+            (self.session.routine_state.running, self.session.result_format) = (running, result_format);
             self.session.routine_state.cache.invalidate();
             if outcome.is_ok() {
                 self.session.audit(&statement, nested.as_deref(), &outcome);

@@ -47,10 +47,14 @@ impl Session {
         self.routine_state.host.expects_writes.store(false, Ordering::Relaxed);
         self.routine_state.host.caller().cancel = cancel.clone();
         self.routine_state.publish();
-        match self.dispatch(statement, parameters, cancel).await {
-            copy @ Ok(StatementOutcome::CopyIn(_)) => copy,
-            result => self.end_statement(result).await,
-        }
+        let result = match self.dispatch(statement, parameters, cancel).await {
+            copy @ Ok(StatementOutcome::CopyIn(_)) => return copy,
+            Ok(outcome) if self.routine_state.running.owns_transaction => self.check_deliverable(outcome).await,
+            result => result,
+        };
+        let writes = may_fire || matches!(statement, Statement::CreateHypertable(_));
+        self.has_committed |= writes && result.is_ok() && self.transaction.is_none();
+        self.end_statement(result).await
     }
 
     /// Ends the transaction that was opened for the statement's routines.

@@ -225,7 +225,10 @@ impl Session {
         cancel: &CancellationToken,
     ) -> Result<StatementOutcome, SqlError> {
         self.open(TransactionExtent::Statement);
-        let result = self.attempt(statement, parameters, cancel).await;
+        let result = match self.attempt(statement, parameters, cancel).await {
+            Ok(outcome) => self.check_deliverable(outcome).await,
+            failed => failed,
+        };
         self.end_implicit(result.is_ok()).await?;
         result
     }

@@ -10,7 +10,7 @@ use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryFutureExt, TryStreamExt};
 use meridian_client::v1::{size_bytes, slices};
 use meridian_planner_base::error::SqlError;
-use meridian_planner_base::errors::canceled;
+use meridian_planner_base::errors::{after_commit, canceled};
 use meridian_planner_base::outcome::StatementOutcome;
 use meridian_planner_base::statement_text::{RecordedText, split};
 use meridian_planner_base::typed_values::with_type;
@@ -205,6 +205,11 @@ impl CallSession {
 
     /// Passes a statement's rows on. Returns its row count.
     async fn deliver(&mut self, outcome: StatementOutcome, output: &mut ResultSink) -> Result<u64, SqlError> {
+        let is_committed = self.session.has_autocommitted();
+        self.send_rows(outcome, output).await.map_err(|error| if is_committed { after_commit(&error) } else { error })
+    }
+
+    async fn send_rows(&mut self, outcome: StatementOutcome, output: &mut ResultSink) -> Result<u64, SqlError> {
         let (columns, mut rows) = match outcome {
             StatementOutcome::Rows { columns, rows, .. } | StatementOutcome::CopyOut { columns, rows, .. } => {
                 (columns, rows)

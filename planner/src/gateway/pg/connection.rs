@@ -143,10 +143,14 @@ impl PgConnection<'_> {
             let idle = self.idle.take();
             let is_open = self.implicit || self.session.transaction_status() != TransactionStatus::Idle;
             let closing = if is_open { &self.front_end.overdue } else { &self.front_end.closing };
+            // Until its Sync is answered, drivers would take an error for that of a statement that has committed.
+            let owes_sync = !is_open && self.wire.next_is_sync();
             let frame = tokio::select! {
                 // Requests that have already arrived are answered first, even during a shutdown.
                 biased;
-                () = self.registered.slot.terminated.cancelled() => return ConnectionEnd::Fatal(shutting_down()),
+                () = self.registered.slot.terminated.cancelled(), if !owes_sync => {
+                    return ConnectionEnd::Fatal(shutting_down());
+                }
                 error = self.notifications.disconnected() => {
                     warn!(user = self.session.user(), reason = error.detail, "disconnecting a listener");
                     return ConnectionEnd::Fatal(error);

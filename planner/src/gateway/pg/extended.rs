@@ -287,13 +287,13 @@ impl PgConnection<'_> {
         {
             self.session.set_binary_columns(columns, &result_formats(formats, columns.len())?);
         }
+        self.session.expect_rows(prepared.columns.as_deref(), self.wire.encoding());
         let outcome = running.watch(self.wire, self.session.execute(prepared, values, running.token())).await;
         let tag = match outcome.map_err(|error| running.explain(error))? {
             StatementOutcome::Rows { mut columns, rows, tag, .. } => {
-                check_columns(prepared.columns.as_deref(), &columns)?;
                 let binary = result_formats(formats, columns.len())?;
                 let rows = self.session.in_binary_form(&mut columns, &binary, rows);
-                let source = RowSource::new(columns, rows, tag);
+                let source = RowSource::new(columns, rows, tag, self.session.has_autocommitted());
                 return self.send_some(running, source, formats, rows_max).await;
             }
             StatementOutcome::Done { tag } => tag,
@@ -414,19 +414,4 @@ fn result_formats(codes: &[i16], column_count: usize) -> Result<Vec<bool>, SqlEr
     resolve_formats(codes, column_count)?.ok_or_else(|| {
         violation(format!("bind message has {} result formats but query has {column_count} columns", codes.len()))
     })
-}
-
-/// Fails if the result's types have changed since Parse, because a table was altered. The client would decode the rows
-/// by the old types.
-fn check_columns(told: Option<&[OutputColumn]>, now: &[OutputColumn]) -> Result<(), SqlError> {
-    let same = |told: &[OutputColumn]| {
-        told.len() == now.len() && told.iter().zip(now).all(|(a, b)| a.type_oid() == b.type_oid())
-    };
-    match told {
-        // JDBC and asyncpg prepare the statement again only if the error names this routine.
-        Some(told) if !same(told) => {
-            Err(SqlError::unsupported("cached plan must not change result type").with_routine("RevalidateCachedQuery"))
-        }
-        _ => Ok(()),
-    }
 }

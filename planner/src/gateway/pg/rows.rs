@@ -5,6 +5,7 @@ use bytes::BytesMut;
 use futures::StreamExt;
 use meridian_pgtypes::{ColumnWriter, DataRowWriter, FormatSettings, TextEncoding, ValueEncoder};
 use meridian_planner_base::error::SqlError;
+use meridian_planner_base::errors::after_commit;
 use meridian_planner_base::outcome::{OutputColumn, RowStream};
 use meridian_proto::sqlstate::{INTERNAL_ERROR, INVALID_PARAMETER_VALUE};
 
@@ -20,6 +21,8 @@ pub struct RowSource {
     /// Rows of the last batch that were not sent yet.
     rest: Option<RecordBatch>,
     tag: &'static str,
+    /// Whether the statement has committed changes, so that it is too late to cancel it.
+    is_committed: bool,
 }
 
 /// One part of a result.
@@ -31,8 +34,8 @@ pub struct SendProgress {
 }
 
 impl RowSource {
-    pub fn new(columns: Vec<OutputColumn>, rows: RowStream, tag: &'static str) -> Self {
-        Self { columns, rows, rest: None, tag }
+    pub fn new(columns: Vec<OutputColumn>, rows: RowStream, tag: &'static str, is_committed: bool) -> Self {
+        Self { columns, rows, rest: None, tag, is_committed }
     }
 
     /// Sends up to `rows_max` rows. `binary` has the format of each column.
@@ -44,15 +47,31 @@ impl RowSource {
         binary: &[bool],
         rows_max: u64,
     ) -> Result<SendProgress, RequestFailure> {
+        match self.send_rows(wire, running, format, binary, rows_max).await {
+            Err(RequestFailure::Error(error)) if self.is_committed => Err(after_commit(&error).into()),
+            sent => sent,
+        }
+    }
+
+    async fn send_rows(
+        &mut self,
+        wire: &mut ClientSocket,
+        running: &StatementGuard,
+        format: &FormatSettings,
+        binary: &[bool],
+        rows_max: u64,
+    ) -> Result<SendProgress, RequestFailure> {
         let mut sent = 0;
         while sent < rows_max {
             let batch = match self.rest.take() {
-                Some(batch) => batch,
-                None => match next_batch(&mut self.rows, wire, running).await? {
-                    Some(batch) => batch,
-                    None => return Ok(SendProgress { rows: sent, is_end: true }),
-                },
+                None if self.is_committed => running.watch(wire, self.rows.next()).await.transpose()?,
+                None => next_batch(&mut self.rows, wire, running).await?,
+                rest => rest,
             };
+            let Some(batch) = batch else { return Ok(SendProgress { rows: sent, is_end: true }) };
+            if batch.num_rows() == 0 {
+                continue;
+            }
             let count = usize::try_from(rows_max - sent).unwrap_or(usize::MAX).min(batch.num_rows());
             let slice = batch.slice(0, count);
             let mut rows = RowEncoder::try_new(&self.columns, &slice, format, binary, wire.encoding())?;

@@ -52,6 +52,7 @@ impl PgConnection<'_> {
             self.implicit = true;
         }
         let running = self.start(CancellationToken::new());
+        self.session.expect_rows(None, self.wire.encoding());
         let outcome = running.watch(self.wire, self.session.run(statement, running.token())).await;
         let tag = match outcome.map_err(|error| running.explain(error))? {
             StatementOutcome::Rows { columns, rows, tag, .. } => {
@@ -90,7 +91,7 @@ impl PgConnection<'_> {
     ) -> Result<String, RequestFailure> {
         let binary = vec![false; columns.len()];
         backend::row_description(self.wire.output(), &columns, &binary);
-        let mut source = RowSource::new(columns, rows, tag);
+        let mut source = RowSource::new(columns, rows, tag, self.session.has_autocommitted());
         let format = self.session.format();
         let sent = source.send(self.wire, running, &format, &binary, u64::MAX).await?;
         self.front_end.counters.rows_sent.add(sent.rows);

@@ -32,7 +32,6 @@ use super::broadcast::{BroadcastSplit, with_sides};
 use super::{SearchPlan, may_change, touches_keys};
 use crate::dml::constraint_checker::ConstraintChecker;
 use crate::dml::executor::WriteExecutor;
-use crate::dml::returning::returned_columns;
 use crate::dml::routine_host::RoutineHost;
 use crate::dml::table_writer::commit_own;
 use crate::dml::write_context::WriteContext;
@@ -251,7 +250,7 @@ impl WriteExecutor<'_> {
     ) -> Result<Option<StatementOutcome>, SqlError> {
         let Some(returning) = &change.returning else { return Ok(None) };
         if returning.positions.is_some() {
-            return returned_columns(rows, change.tag()).map(Some);
+            return self.returned_columns(rows, change.tag()).await.map(Some);
         }
         self.returned(returning, &rows, change.tag(), context).await.map(Some)
     }
