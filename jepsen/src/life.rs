@@ -3,7 +3,7 @@
 //! Its `clients` run each `script` on the tables of the `schema` and on a `model`, and `checks` compare the two all the
 //! time. No history is kept, only a `summary`, with the runs of background `tasks` and samples to judge `growth`.
 //! Restored `backups` and a `standby` are compared with the model too, and `bursts` of inserts and `points` with their
-//! answers. In a rolling upgrade, `probes` measure how long writes stall.
+//! answers. In a rolling upgrade, `probes` write too, and `stalls` of writes have a limit.
 //!
 //! Modules in order; each uses only those before it.
 
@@ -13,6 +13,7 @@ mod script;
 mod growth;
 mod tasks;
 mod summary;
+mod stalls;
 mod calls;
 mod application;
 mod checks;
@@ -85,7 +86,8 @@ impl LifeWorkload {
         }
         let is_calm = settings.nemeses.is_empty() && settings.upgrade_from.is_none();
         let hands_over = is_calm && settings.copies > 1 && settings.data_nodes > settings.copies;
-        let (application, mut tasks) = (LifeApplication::new(lab.gateways()), TaskCounter::new(policies));
+        let (application, mut tasks) =
+            (LifeApplication::new(lab.gateways(), settings.upgrade_from.is_some()), TaskCounter::new(policies));
         if lab.store().is_some() {
             tasks.require_newer();
             application.summary.borrow_mut().backups_expired = Some(0);

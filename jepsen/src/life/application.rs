@@ -9,6 +9,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::calls::{CallFailure, outcome, query};
 use super::model::{LifeAnomaly, LifeFinding, LifeTable, TenantModel, TenantRow};
 use super::schema::{DEVICES_PER_TENANT, FIRST_TICK, KEPT_TICKS};
+use super::stalls::{STALL_MAX, StallClock};
 use super::summary::LifeSummary;
 use crate::lab::{LabSession, PATIENCE};
 
@@ -30,6 +31,8 @@ pub struct LifeApplication {
     pub restoring: tokio::sync::Mutex<()>,
     /// The start and the end of the last acknowledged transaction.
     pub progress_us: Cell<Option<(u64, u64)>>,
+    pub stall_clock: StallClock,
+    limits_stalls: bool,
     started: Instant,
 }
 
@@ -47,7 +50,7 @@ pub struct FailoverConnection {
 }
 
 impl LifeApplication {
-    pub fn new(gateways: Vec<SocketAddr>) -> Self {
+    pub fn new(gateways: Vec<SocketAddr>, limits_stalls: bool) -> Self {
         let tenant = |number: i64| {
             let first_device = number * DEVICES_PER_TENANT;
             let model = TenantModel::new(vec![TenantRow {
@@ -69,6 +72,8 @@ impl LifeApplication {
             is_stopped,
             restoring,
             progress_us,
+            stall_clock: StallClock::start(),
+            limits_stalls,
             started: Instant::now(),
         }
     }
@@ -97,6 +102,13 @@ impl LifeApplication {
         if now_us - last_end_us >= GAP_MIN_US {
             self.summary.borrow_mut().gaps_us.push((now_us, now_us - last_end_us));
         }
+    }
+
+    /// Records the wait of a write, and reports it if it is too long for a rolling upgrade.
+    pub fn note_wait(&self, kind: &str, waited: Duration) {
+        self.summary.borrow_mut().note_duration(kind, waited);
+        let stall = || (LifeAnomaly::Stall, format!("{kind} waited {waited:.1?}"));
+        self.report((self.limits_stalls && waited > STALL_MAX).then(stall));
     }
 
     /// Makes a call and counts it. A call is never given up early: it could then take effect at any later time.

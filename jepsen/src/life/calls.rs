@@ -44,10 +44,12 @@ pub fn outcome(failure: Option<&CallFailure>) -> usize {
     failure.map_or(0, |failure| 1 + usize::from(failure.is_unknown))
 }
 
-/// Runs the steps of a write. Only the last one commits.
-pub async fn write(session: &LabSession, steps: &[ScriptStep]) -> Result<(), CallFailure> {
+/// Runs the steps of a write. Only the last one commits. `on_answer` is called after each.
+pub async fn write(session: &LabSession, steps: &[ScriptStep], mut on_answer: impl FnMut()) -> Result<(), CallFailure> {
     for (number, step) in (1..).zip(steps) {
-        run(session, step).await.map_err(|failure| CallFailure {
+        let answer = run(session, step).await;
+        on_answer();
+        answer.map_err(|failure| CallFailure {
             is_unknown: number == steps.len() && !failure.is_surely_not_applied(),
             ..failure
         })?;

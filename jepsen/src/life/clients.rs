@@ -79,21 +79,30 @@ impl LifeApplication {
                 _ = match chore {
                     _ if self.is_stopped.get() => return,
                     0 => {
-                        _ = self.execute(connection, "index", &change_index(table, round % 6 < 3)).await;
+                        _ = self.change_schema(connection, "index", &change_index(table, round % 6 < 3)).await;
                         self.add_column(connection, table, round % 4 != 2, round % 4 == 1).await
                     }
                     1 => {
                         let slots = format!("SELECT set_number_partitions('readings', {})", 2 + round % 4);
-                        _ = self.execute(connection, "change of slots", &slots).await;
+                        _ = self.change_schema(connection, "change of slots", &slots).await;
                         self.execute(connection, "decompression", DECOMPRESS).await
                     }
-                    2 => self.execute(connection, "ALTER TABLE", &drop_column(table)).await,
+                    2 => self.change_schema(connection, "ALTER TABLE", &drop_column(table)).await,
                     3 => self.check_jobs(connection).await,
                     _ if data_nodes.is_empty() => Ok(()),
                     _ => self.hand_over(connection, &data_nodes[round % data_nodes.len()]).await,
                 };
             }
         }
+    }
+
+    async fn change_schema(
+        &self,
+        connection: &mut FailoverConnection,
+        kind: &str,
+        statement: &str,
+    ) -> Result<(), CallFailure> {
+        self.stall_clock.stopped_for(self.execute(connection, kind, statement)).await
     }
 
     /// The outcome of an unknown write stays pending in the model.
@@ -106,8 +115,14 @@ impl LifeApplication {
         let start_us = self.now_us();
         tenant.model.borrow_mut().start_write(after);
         tenant.is_in_transaction.set(steps.len() > 1);
-        let result =
-            self.call(connection, kind, async |session: &LabSession| calls::write(session, &steps).await).await;
+        let (mut sent, mut counted) = (Instant::now(), self.stall_clock.now());
+        let on_answer = || {
+            self.summary.borrow_mut().note_duration("statement of a writer", sent.elapsed());
+            self.note_wait("statement of a writer, without schema changes", self.stall_clock.now() - counted);
+            (sent, counted) = (Instant::now(), self.stall_clock.now());
+        };
+        let write = async |session: &LabSession| calls::write(session, &steps, on_answer).await;
+        let result = self.call(connection, kind, write).await;
         self.summary.borrow_mut().writes[outcome(result.as_ref().err())] += 1;
         match result {
             Err(failure) if failure.is_unknown => {}
@@ -139,7 +154,7 @@ impl LifeApplication {
             }
             query(session, "COMMIT").await
         };
-        self.call(connection, "ALTER TABLE", migrate).await?;
+        self.stall_clock.stopped_for(self.call(connection, "ALTER TABLE", migrate)).await?;
         let wrong = format!("SELECT device, extra FROM {table} WHERE extra IS DISTINCT FROM {value}");
         let rows =
             self.call(connection, "check of a new column", async |session: &LabSession| query(session, &wrong).await);

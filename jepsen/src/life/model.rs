@@ -41,7 +41,7 @@ pub enum LifeAnomaly {
     BrokenConstraint,
     WrongAggregate,
     UnexpectedError,
-    /// A write of a probe that took too long.
+    /// A write that took too long in a rolling upgrade.
     Stall,
 }
 

@@ -14,8 +14,6 @@ use super::script::ScriptStep;
 use crate::lab::LabSession;
 use crate::settings::RunSettings;
 
-/// Longest time from the first attempt of a write to its acknowledgement, with reconnects and retries.
-const STALL_MAX: Duration = Duration::from_secs(1);
 const PAUSE: Duration = Duration::from_millis(100);
 /// Enough keys for some on each data node.
 const KEYS: usize = 24;
@@ -94,15 +92,12 @@ impl LifeApplication {
     /// Retries a write until it is acknowledged. Returns false if the run ends first; that wait counts too.
     async fn timed_write(&self, connection: &mut FailoverConnection, kind: &str, steps: &[ScriptStep]) -> bool {
         let start_seconds = self.seconds();
-        let write = async |session: &LabSession| calls::write(session, steps).await;
+        let write = async |session: &LabSession| calls::write(session, steps, || ()).await;
         let mut is_acknowledged = false;
         while !is_acknowledged && !self.is_stopped.get() {
             is_acknowledged = self.call(connection, kind, write).await.is_ok();
         }
-        let waited = Duration::from_secs_f64(self.seconds() - start_seconds);
-        self.summary.borrow_mut().note_duration(kind, waited);
-        let stall = || (LifeAnomaly::Stall, format!("{kind} waited {waited:.1?} from {start_seconds:.1} s"));
-        self.report((waited > STALL_MAX).then(stall));
+        self.note_wait(kind, Duration::from_secs_f64(self.seconds() - start_seconds));
         is_acknowledged
     }
 
