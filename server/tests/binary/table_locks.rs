@@ -229,7 +229,6 @@ async fn holder_of_row_locks_writes_past_waiting_ddl() {
         (caught, "ALTER TABLE t DROP a", ""),
         ("SELECT FROM t FOR UPDATE", "CREATE INDEX ON t (v)", ""),
         ("INSERT INTO c VALUES (1)", "CREATE UNIQUE INDEX ON t (v)", ""),
-        ("SELECT FROM t FOR SHARE", "ALTER TABLE c ADD FOREIGN KEY (p) REFERENCES t", ""),
     ] {
         writer.run("BEGIN; INSERT INTO u VALUES (1)").await;
         assert_eq!(writer.try_rows(before).await.is_ok(), after.is_empty(), "{before}");
@@ -239,7 +238,12 @@ async fn holder_of_row_locks_writes_past_waiting_ddl() {
         };
         tokio::join!(migrator.run(ddl), write);
     }
-    assert_eq!(writer.one("SELECT v FROM t").await, "7");
+    assert_eq!(writer.one("SELECT v FROM t").await, "6");
+
+    // A migration that already keeps writers out does not wait for a transaction that has locked no row.
+    writer.run("BEGIN; SELECT FROM t WHERE id = 2 FOR UPDATE").await;
+    migrator.run("SET lock_timeout = '10s'; LOCK t IN SHARE MODE; CREATE INDEX ON t (v)").await;
+    writer.run("COMMIT").await;
 
     // One weak lock remains however often the savepoint is used, and none where no row was touched.
     let undone = "UPDATE t SET v = 99; LOCK c IN ROW SHARE MODE; ROLLBACK TO s;".repeat(3);

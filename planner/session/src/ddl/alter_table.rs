@@ -31,7 +31,6 @@ use super::roles::own_sequences;
 use super::{DdlExecutor, named_column, no_constraint};
 use crate::results::done;
 use crate::transaction::pending_ddl::path;
-use crate::transaction::table_locks::ALL_ROWS_MODE;
 use crate::write::table_keys::referring;
 
 impl DdlExecutor<'_> {
@@ -55,7 +54,8 @@ impl DdlExecutor<'_> {
         if !change.actions.iter().all(fits_materialized) {
             catalog.check_not_materialized(&before)?;
         }
-        let mode = change.actions.iter().map(lock_mode).max().unwrap_or(LockMode::AccessExclusive);
+        let modes = change.actions.iter().map(|action| lock_mode(action, self.session.is_alone()));
+        let mode = modes.max().unwrap_or(LockMode::AccessExclusive);
         self.session.lock_definition(&before, mode, &catalog, cancel).await?;
         // A row lock needs a write at the commit, which a table below its minimum would reject.
         if !matches!(change.actions[..], [TableAction::SetInSyncMin(_)]) {
@@ -289,13 +289,16 @@ fn check_rename_schema(change: &TableChange, catalog: &StatementCatalog) -> Resu
     Ok(())
 }
 
-fn lock_mode(action: &TableAction) -> LockMode {
+fn lock_mode(action: &TableAction, is_alone: bool) -> LockMode {
     match action {
-        TableAction::AddIndex { .. } => ALL_ROWS_MODE,
+        // It then waits for the holders of row locks at the table, where their writes can pass it (R32). In a
+        // transaction that holds other locks, the stronger mode would add deadlocks.
+        TableAction::AddIndex { .. } if is_alone => LockMode::Exclusive,
+        TableAction::AddIndex { .. } => LockMode::ShareRowExclusive,
         TableAction::AddConstraint(WrittenConstraint::OfColumns(spec))
             if matches!(spec.kind, SpecKind::Foreign { .. }) =>
         {
-            ALL_ROWS_MODE
+            LockMode::ShareRowExclusive
         }
         _ => LockMode::AccessExclusive,
     }

@@ -30,10 +30,6 @@ use crate::session::Session;
 use crate::statement_snapshot::StatementSnapshot;
 use crate::stream::cancellable;
 
-/// Weakest mode of DDL that locks all rows. It must wait for the holders of row locks before it gets the table, since
-/// they could not write afterwards without a deadlock.
-pub(crate) const ALL_ROWS_MODE: LockMode = LockMode::Exclusive;
-
 impl Session {
     /// The snapshot and catalog of a statement that writes to a table.
     pub(crate) async fn snapshot_to_write(
@@ -126,8 +122,9 @@ impl Session {
         table: TableId,
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
-        let tables = self.not_locked([table], ALL_ROWS_MODE);
-        Box::pin(self.acquire(&tables, ALL_ROWS_MODE, self.lock_wait(), cancel)).await.map(drop)
+        let mode = LockMode::ShareRowExclusive;
+        let tables = self.not_locked([table], mode);
+        Box::pin(self.acquire(&tables, mode, self.lock_wait(), cancel)).await.map(drop)
     }
 
     /// An enclosing statement would write rows that it has read or checked before the DDL.
