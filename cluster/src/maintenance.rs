@@ -228,7 +228,9 @@ impl RouteRetry {
     /// Waits before the next attempt. Returns the rejection if there is to be none.
     async fn again(&mut self, rejection: Rejection) -> Result<(), Rejection> {
         let deadline = *self.deadline.get_or_insert_with(|| Instant::now() + ROUTE_TIMEOUT);
-        if !rejection.is_routing() || Instant::now() >= deadline {
+        // A newer view no longer has a chunk that is being dropped.
+        let is_stale = rejection.is_routing() || matches!(rejection, Rejection::Dropping(_));
+        if !is_stale || Instant::now() >= deadline {
             return Err(rejection);
         }
         debug!(error = %rejection, "rerouting maintenance request");
