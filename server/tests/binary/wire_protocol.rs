@@ -847,11 +847,15 @@ fn write_with_undeliverable_rows_is_rolled_back() {
         assert_eq!(client.value("SELECT sum(v) FROM t"), "1", "{write}");
     }
     client.run("SET client_encoding = latin1");
-    for write in writes {
+    for write in writes.into_iter().chain(["COPY (SELECT add_row(), chr(8364)) TO STDOUT"]) {
         assert_eq!(sqlstates(&client.query(write)), ["22P05"], "{write}");
         assert_eq!(client.value("SELECT sum(v) FROM t"), "1", "{write}");
     }
     assert_eq!(client.value("UPDATE t SET v = 3 RETURNING v"), "3");
+    let copy = "COPY (SELECT add_row()) TO STDOUT";
+    client.run(copy);
+    client.exchange(&[parse("", copy), bind("", "", &[]), execute("", 0), sync()]);
+    assert_eq!(Client::connect(address_of(&node)).value("SELECT sum(v) FROM t"), "5");
 }
 
 #[test]

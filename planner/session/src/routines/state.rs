@@ -49,6 +49,13 @@ impl Session {
         self.routine_state.publish();
         let result = match self.dispatch(statement, parameters, cancel).await {
             copy @ Ok(StatementOutcome::CopyIn(_)) => return copy,
+            copy @ Ok(StatementOutcome::CopyOut { .. })
+                if self.result_format.is_some() && !self.routine_state.is_nested() =>
+            {
+                // The front end commits the writes of the query's functions, once it has sent the rows.
+                self.routine_state.running.owns_transaction = false;
+                copy
+            }
             Ok(outcome) if self.routine_state.running.owns_transaction => self.check_deliverable(outcome).await,
             result => result,
         };

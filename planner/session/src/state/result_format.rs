@@ -24,13 +24,18 @@ impl ResultFormat {
         }
     }
 
+    /// `is_binary_oid` marks the columns whose names of objects are sent as numbers.
     pub(crate) fn check_encoding(
         &self,
         columns: &[OutputColumn],
+        is_binary_oid: &[bool],
         rows: &RecordBatch,
         format: &FormatSettings,
     ) -> Result<(), SqlError> {
-        for (column, values) in columns.iter().zip(rows.columns()) {
+        for (position, (column, values)) in columns.iter().zip(rows.columns()).enumerate() {
+            if is_binary_oid.get(position) == Some(&true) {
+                continue;
+            }
             for text in (0..rows.num_rows()).filter_map(|row| to_text(&column.sql_type, values, row, format)) {
                 self.encoding.encode(&text)?;
             }

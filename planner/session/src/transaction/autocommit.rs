@@ -10,7 +10,7 @@ use crate::stream::{collect, ready_within};
 
 impl Session {
     /// Makes the next statement fail unless its rows have the `described` types. If it commits by itself, they must
-    /// also fit the client's encoding.
+    /// also fit the client's encoding. The caller must end the implicit transaction that a COPY TO may leave open.
     pub fn expect_rows(&mut self, described: Option<&[OutputColumn]>, encoding: TextEncoding) {
         let type_oids = described.map(|columns| columns.iter().map(OutputColumn::type_oid).collect());
         self.result_format = Some(ResultFormat { type_oids, encoding });
@@ -32,7 +32,7 @@ impl Session {
         if !expected.encoding.is_utf8() {
             let unchecked = std::mem::replace(rows, Box::pin(futures::stream::empty()));
             let (batch, memory) = Box::pin(collect(unchecked, schema, &self.gateway)).await?;
-            expected.check_encoding(columns, &batch, &self.format())?;
+            expected.check_encoding(columns, &self.binary_columns, &batch, &self.format())?;
             *rows = ready_within(batch, memory);
         }
         Ok(outcome)

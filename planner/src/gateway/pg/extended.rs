@@ -289,6 +289,7 @@ impl PgConnection<'_> {
         }
         self.session.expect_rows(prepared.columns.as_deref(), self.wire.encoding());
         let outcome = running.watch(self.wire, self.session.execute(prepared, values, running.token())).await;
+        self.implicit |= matches!(outcome, Ok(StatementOutcome::CopyOut { .. }));
         let tag = match outcome.map_err(|error| running.explain(error))? {
             StatementOutcome::Rows { mut columns, rows, tag, .. } => {
                 let binary = result_formats(formats, columns.len())?;

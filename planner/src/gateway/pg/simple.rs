@@ -54,6 +54,7 @@ impl PgConnection<'_> {
         let running = self.start(CancellationToken::new());
         self.session.expect_rows(None, self.wire.encoding());
         let outcome = running.watch(self.wire, self.session.run(statement, running.token())).await;
+        self.implicit |= matches!(outcome, Ok(StatementOutcome::CopyOut { .. }));
         let tag = match outcome.map_err(|error| running.explain(error))? {
             StatementOutcome::Rows { columns, rows, tag, .. } => {
                 Some(self.send_all(&running, columns, rows, tag).await?)
