@@ -5,15 +5,17 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::FutureExt;
+use futures::future::{join_all, try_join};
 use meridian_cluster::Cluster;
 use meridian_proto::catalog::{Chunk, NodeState};
 use meridian_proto::placement::{HandOver, HandoverReason, PlacementCommand};
 use meridian_proto::{ChunkId, Incarnation, NodeId, Rejection, wire};
 use tokio::sync::{Mutex, mpsc};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::{debug, info};
 
+use crate::lock_drain::LockDrain;
 use crate::replica_roles::ReplicaRoles;
 use crate::replication::NodeReplication;
 
@@ -21,13 +23,10 @@ use crate::replication::NodeReplication;
 const STEP_WAIT: Duration = Duration::from_secs(1);
 /// Longest wait for another data node to answer.
 const PEER_WAIT: Duration = Duration::from_millis(500);
-/// Time for which new transactions get no locks in a first round. Gateways try again after 10, 30 and 70 ms.
-const CLOSED_MIN: Duration = Duration::from_millis(60);
-/// The same time at most. It doubles while transactions overlap, since a wait is better than their failure.
-const CLOSED_MAX: Duration = Duration::from_secs(2);
 /// Time without an order after which the leader has no more chunks to be given back.
 const ORDERS_END: Duration = Duration::from_secs(3);
-/// Pause before each round. Nodes that were told to stop together learn of one another in the first pause.
+/// Pause between rounds, in which waiting transactions get their locks.
+/// Nodes that were told to stop together learn of one another in a pause before the first round.
 const ROUND_PAUSE: Duration = Duration::from_millis(100);
 const LOOK_PAUSE: Duration = Duration::from_millis(2);
 /// Most chunks of a round. Their new primaries are promoted at the same time, and writes wait for that.
@@ -39,33 +38,19 @@ pub struct PrimaryHandover {
     pub cluster: Cluster,
     pub roles: Arc<ReplicaRoles>,
     pub replication: Arc<NodeReplication>,
-    /// Locked during a round.
-    pub round: Mutex<()>,
-}
-
-/// The rounds for one set of chunks.
-struct Rounds {
-    occasion: HandoverReason,
-    began: Instant,
-    /// Time for which the next round turns new transactions away.
-    closed: Duration,
-}
-
-impl Rounds {
-    fn new(occasion: HandoverReason) -> Self {
-        Self { occasion, began: Instant::now(), closed: CLOSED_MIN }
-    }
+    /// The end of the last round. Locked during a round.
+    pub round: Mutex<Option<Instant>>,
 }
 
 impl PrimaryHandover {
     /// Makes one round for each order of the leader, which repeats an order until its chunks have gone.
     pub async fn follow_orders(self: Arc<Self>, mut orders: mpsc::Receiver<wire::GiveBack>) {
         while let Some(mut order) = orders.recv().await {
-            let mut rounds = Rounds::new(HandoverReason::Balance);
+            let mut drain = LockDrain::new(None);
             loop {
                 let chunks: Vec<ChunkId> = order.chunks.into_iter().take(CHUNKS_MAX).map(ChunkId).collect();
                 let peers = self.answering(order.nodes.into_iter().map(NodeId)).await;
-                if let Err(error) = self.round(&mut rounds, &chunks, peers).await {
+                if let Err(error) = self.round(&mut drain, HandoverReason::Balance, &chunks, &peers).await {
                     debug!(%error, "could not hand chunks back to their preferred node");
                 }
                 sleep(ROUND_PAUSE).await;
@@ -88,7 +73,7 @@ impl PrimaryHandover {
         if !self.begin_stop().await? {
             return Ok(());
         }
-        let (mut rounds, mut handed_count) = (Rounds::new(HandoverReason::Stopping), 0);
+        let (mut drain, mut handed_count) = (LockDrain::new(Some(deadline)), 0);
         while Instant::now() < deadline {
             sleep(ROUND_PAUSE).await;
             let (peers, view) = (self.find_peers().await, self.cluster.catalog.current());
@@ -100,7 +85,8 @@ impl PrimaryHandover {
             let is_ready =
                 |chunk: &Chunk| chunk.in_sync.iter().any(|node| peers.contains(node) && !chunk.suspects.contains(node));
             let ready = led.iter().filter(|chunk| is_ready(chunk)).map(|chunk| chunk.id).take(CHUNKS_MAX);
-            handed_count += self.round(&mut rounds, &ready.collect::<Vec<_>>(), peers.clone()).await?;
+            handed_count +=
+                self.round(&mut drain, HandoverReason::Stopping, &ready.collect::<Vec<_>>(), &peers).await?;
         }
         let readers = self.roles.readers.so_far();
         while !readers.have_ended() && Instant::now() < deadline {
@@ -115,26 +101,38 @@ impl PrimaryHandover {
     }
 
     /// Hands over those of the chunks whose locks end soon, and returns their number.
-    async fn round(&self, rounds: &mut Rounds, chunks: &[ChunkId], peers: Vec<NodeId>) -> Result<usize, Rejection> {
-        let _round = self.round.lock().await;
-        let (locks, started) = (&self.roles.locks, Instant::now());
-        locks.close_to_newcomers(chunks);
-        let mut unlocked = locks.close_unlocked();
-        while unlocked.len() < chunks.len() && started.elapsed() < rounds.closed {
-            sleep(LOOK_PAUSE).await;
-            unlocked = locks.close_unlocked();
+    async fn round(
+        &self,
+        drain: &mut LockDrain,
+        occasion: HandoverReason,
+        chunks: &[ChunkId],
+        peers: &[NodeId],
+    ) -> Result<usize, Rejection> {
+        let mut last_end = self.round.lock().await;
+        // The leader's orders can meet a stop.
+        if let Some(end) = *last_end {
+            sleep_until(end + ROUND_PAUSE).await;
         }
-        locks.reopen_locked();
-        let count = unlocked.len();
-        // A transaction from before the first round is a long one, and turning others away would not end it.
-        let overlaps = count < chunks.len() && locks.holders().iter().all(|(_, since)| *since > rounds.began);
-        rounds.closed = if overlaps { (rounds.closed * 2).min(CLOSED_MAX) } else { CLOSED_MIN };
-        if count < chunks.len() {
-            info!(chunks = chunks.len() - count, "postponed handover of locked chunks");
+        let locks = &self.roles.locks;
+        let _closed = locks.close_to_newcomers(chunks);
+        let (unlocked, mut ready) = mpsc::unbounded_channel();
+        let draining = drain.round(locks, chunks, move |chunk| _ = unlocked.send(chunk));
+        // An unlocked chunk goes at once, since the holders of the other chunks may need it in order to end.
+        let handing = async {
+            let mut batch = Vec::new();
+            while ready.recv_many(&mut batch, CHUNKS_MAX).await > 0 {
+                self.propose(occasion, batch.clone(), peers.to_vec()).await?;
+                locks.open(&std::mem::take(&mut batch));
+            }
+            Ok::<(), Rejection>(())
+        };
+        let result = try_join(draining.map(Ok), handing).await;
+        *last_end = Some(Instant::now());
+        let (postponed_count, ()) = result?;
+        if postponed_count > 0 {
+            info!(chunks = postponed_count, "postponed handover of locked chunks");
         }
-        let handed = if count == 0 { Ok(()) } else { self.propose(rounds.occasion, unlocked, peers).await };
-        locks.close_to_newcomers(&[]);
-        handed.map(|()| count)
+        Ok(chunks.len() - postponed_count)
     }
 
     /// The nodes that share chunks with this one, do not stop, and answer now.

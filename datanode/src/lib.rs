@@ -22,6 +22,7 @@ pub mod bridge;
 mod watchdog;
 mod locks;
 mod lock_queue;
+mod lock_drain;
 mod request;
 mod gates;
 mod readers;

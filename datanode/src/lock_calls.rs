@@ -44,10 +44,15 @@ impl DataServiceState {
             self.lock_queue.give_up(call.queue_entry);
             return Ok(wire::LockResponse::default());
         }
+        let is_read = search.as_ref().is_some_and(|search| search.is_snapshot_read);
+        if !is_read && call.round.is_none() {
+            self.locks.wait_open(call.chunk.chunk, transaction).await;
+        }
         let local = self.local_chunk(call.version, call.chunk).await?;
-        let mut response = match &search {
-            Some(search) if search.is_snapshot_read => wire::LockResponse { is_locked: true, ..Default::default() },
-            _ => self.lock_keeping_priority(&local, call).await?,
+        let mut response = if is_read {
+            wire::LockResponse { is_locked: true, ..Default::default() }
+        } else {
+            self.lock_keeping_priority(&local, call).await?
         };
         if let Some(search) = search.filter(|_| response.is_locked) {
             response.found = Some(Box::pin(self.search_keys(&local, transaction, &search, bytes_max)).await?);

@@ -21,6 +21,7 @@ pub struct NodeLocks {
     time_ceilings: Mutex<HashMap<ChunkId, (Epoch, i64)>>,
     /// Locked after `table`.
     closed: Mutex<HashMap<ChunkId, LockClosure>>,
+    opened: Notify,
 }
 
 /// The transactions that get no locks in a chunk, while the chunk is handed over (R42).
@@ -29,6 +30,16 @@ enum LockClosure {
     /// Transactions without a lock on this node. The others may need further locks to end.
     ToNewcomers,
     ToAll,
+}
+
+/// Opens all chunks when dropped, however their handover ends.
+pub struct ClosedChunksGuard<'a>(&'a NodeLocks);
+
+impl Drop for ClosedChunksGuard<'_> {
+    fn drop(&mut self) {
+        self.0.closed().clear();
+        self.0.opened.notify_waiters();
+    }
 }
 
 /// Releases all locks of a transaction when dropped.
@@ -104,22 +115,42 @@ impl NodeLocks {
         self.closed().get(&chunk).is_some_and(|to| *to == LockClosure::ToAll || !table.knows(transaction))
     }
 
-    /// Turns new transactions away from these chunks, and from no others. Their gateways try again.
-    pub fn close_to_newcomers(&self, chunks: &[ChunkId]) {
-        *self.closed() = chunks.iter().map(|chunk| (*chunk, LockClosure::ToNewcomers)).collect();
+    /// Waits while the chunk is closed to the transaction. A gateway that polled could miss the pause between two rounds
+    /// of a handover. The chunk may have another primary afterwards.
+    pub async fn wait_open(&self, chunk: ChunkId, transaction: TransactionId) {
+        // The fast path leaves the table of locks alone.
+        while self.closed().contains_key(&chunk) {
+            let opened = self.opened.notified();
+            if !self.is_closed(&self.lock(), chunk, transaction) {
+                return;
+            }
+            opened.await;
+        }
     }
 
-    /// Turns all transactions away from the closed chunks that have no locks. Returns the chunks that are closed so.
+    /// Closes these chunks, and no others, to transactions without a lock on this node.
+    pub fn close_to_newcomers(&self, chunks: &[ChunkId]) -> ClosedChunksGuard<'_> {
+        *self.closed() = chunks.iter().map(|chunk| (*chunk, LockClosure::ToNewcomers)).collect();
+        ClosedChunksGuard(self)
+    }
+
+    /// Closes those of them to all transactions whose locks have ended since the last call, and returns them.
     pub fn close_unlocked(&self) -> Vec<ChunkId> {
         let (table, mut closed) = (self.lock(), self.closed());
-        let unlocked: Vec<ChunkId> = closed.keys().copied().filter(|chunk| !table.is_locked(*chunk)).collect();
+        let draining = closed.iter().filter(|(_, to)| **to == LockClosure::ToNewcomers).map(|(chunk, _)| *chunk);
+        let unlocked: Vec<ChunkId> = draining.filter(|chunk| !table.is_locked(*chunk)).collect();
         closed.extend(unlocked.iter().map(|chunk| (*chunk, LockClosure::ToAll)));
         unlocked
     }
 
-    /// Opens the chunks that still have locks to newcomers again.
-    pub fn reopen_locked(&self) {
-        self.closed().retain(|_, to| *to == LockClosure::ToAll);
+    pub fn open(&self, chunks: &[ChunkId]) {
+        if chunks.iter().filter_map(|chunk| self.closed().remove(chunk)).count() > 0 {
+            self.opened.notify_waiters();
+        }
+    }
+
+    pub fn locked_since(&self, chunk: ChunkId) -> Option<Instant> {
+        self.lock().locked_since(chunk).map(Instant::from)
     }
 
     fn closed(&self) -> MutexGuard<'_, HashMap<ChunkId, LockClosure>> {

@@ -125,6 +125,10 @@ impl DataServiceState {
         self.roles.writes.note_write();
         let WriteCall { mut write, mut floor, kept_columns, .. } = call;
         let chunk = ChunkRef { chunk: write.chunk, epoch: write.epoch };
+        if call.lock.is_some() {
+            let open = self.locks.wait_open(write.chunk, write.transaction).map(Ok);
+            floor = floor::after_wait(&self.roles, floor, open).await?;
+        }
         let local = self.local_chunk(call.version, chunk).await?;
         self.roles.check_snapshot(write.snapshot.max(floor.unwrap_or_default())).await?;
         let portion = call.portion.map(|id| (write.transaction, write.chunk, id));

@@ -276,6 +276,12 @@ impl LockTable {
         self.chunks.contains_key(&chunk)
     }
 
+    /// The time at which the oldest holder of a lock in the chunk got its first lock.
+    pub fn locked_since(&self, chunk: ChunkId) -> Option<Instant> {
+        let holders = self.chunks.get(&chunk)?.grants.keys();
+        holders.filter_map(|holder| self.holders.get(holder)).map(|holder| holder.since).min()
+    }
+
     /// Drops all locks of a chunk.
     pub fn forget_chunk(&mut self, chunk: ChunkId) {
         self.chunks.remove(&chunk);
