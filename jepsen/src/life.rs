@@ -73,7 +73,8 @@ impl LifeWorkload {
         let session = LabSession::open(lab.gateways()[0]).await?;
         let probes: &[WriteProbe] = if settings.upgrade_from.is_some() { &WriteProbe::ALL } else { &[] };
         let probe_tables = probes.iter().flat_map(|probe| probe.schema(settings));
-        for statement in schema::tables(TENANTS, settings.copies).into_iter().chain(probe_tables) {
+        let logging = settings.upgrade_from.is_some().then(|| stalls::LOG_SLOW_STATEMENTS.to_owned());
+        for statement in schema::tables(TENANTS, settings.copies).into_iter().chain(probe_tables).chain(logging) {
             timeout(PATIENCE, calls::query(&session, &statement)).await??;
         }
         let mut policies = BTreeMap::new();

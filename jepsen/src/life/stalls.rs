@@ -7,6 +7,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 pub const STALL_MAX: Duration = Duration::from_secs(1);
+/// Lets the access nodes' logs name each stalled statement, and those that were slow at the same time.
+pub const LOG_SLOW_STATEMENTS: &str = "ALTER DATABASE meridian SET log_min_duration_statement = '250ms'";
 
 pub struct StallClock {
     /// The reading when the clock was last started or stopped.
