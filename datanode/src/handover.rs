@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::{debug, info};
 
 use crate::lock_drain::LockDrain;
-use crate::replica_roles::ReplicaRoles;
+use crate::replica_roles::{OpenOutcome, ReplicaRoles};
 use crate::replication::NodeReplication;
 
 /// Longest wait for one entry of the catalog. Without a leader the node stops as if it had failed.
@@ -119,11 +119,13 @@ impl PrimaryHandover {
         let draining = drain.round(locks, chunks, move |chunk| _ = unlocked.send(chunk));
         // An unlocked chunk goes at once, since the holders of the other chunks may need it in order to end.
         let handing = async {
-            let mut batch = Vec::new();
+            let (mut batch, mut demotions) = (Vec::new(), Vec::new());
             while ready.recv_many(&mut batch, CHUNKS_MAX).await > 0 {
                 self.propose(occasion, batch.clone(), peers.to_vec()).await?;
-                locks.open(&std::mem::take(&mut batch));
+                demotions.extend(self.demote(&std::mem::take(&mut batch)));
             }
+            // Until a shard has the new epoch, a read or write in flight could take a lock there.
+            _ = timeout(STEP_WAIT, join_all(demotions)).await;
             Ok::<(), Rejection>(())
         };
         let result = try_join(draining.map(Ok), handing).await;
@@ -133,6 +135,17 @@ impl PrimaryHandover {
             info!(chunks = postponed_count, "postponed handover of locked chunks");
         }
         Ok(chunks.len() - postponed_count)
+    }
+
+    /// Demotes the replicas of the proposed chunks that have got another primary, and opens the other chunks.
+    fn demote(&self, proposed: &[ChunkId]) -> Vec<OpenOutcome> {
+        let view = self.cluster.catalog.current();
+        let (moved, kept): (Vec<ChunkId>, Vec<ChunkId>) =
+            proposed.iter().partition(|id| view.chunk(**id).is_some_and(|chunk| chunk.primary != self.node));
+        self.roles.locks.open(&kept);
+        self.roles.locks.mark_handed_over(&moved);
+        let replicas = moved.iter().filter_map(|id| view.chunk(*id)).filter(|chunk| chunk.lists(self.node));
+        replicas.map(|chunk| self.roles.follow(&view, chunk)).collect()
     }
 
     /// The nodes that share chunks with this one, do not stop, and answer now.

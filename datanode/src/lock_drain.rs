@@ -14,9 +14,11 @@ const CLOSED_MIN: Duration = Duration::from_millis(60);
 /// The limits for overlapping transactions. They leave time to promote a replica within one second.
 const USUAL: DrainLimits = DrainLimits { closed: Duration::from_millis(500), lock_age: Duration::from_millis(700) };
 /// The limits before a chunk is taken with its locks: a long wait is better than failed transactions.
-const URGENT: DrainLimits = DrainLimits { closed: Duration::from_secs(2), lock_age: Duration::from_secs(5) };
+const URGENT: DrainLimits = DrainLimits { closed: Duration::from_secs(4), lock_age: Duration::from_secs(5) };
 /// Half of the time that the leader gives a primary to hand a chunk back.
 const URGENT_AFTER: Duration = Duration::from_secs(5);
+/// The last part of the drain time, which has room for one urgent round.
+const URGENT_BEFORE_DEADLINE: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 struct DrainLimits {
@@ -76,8 +78,9 @@ impl LockDrain {
         if oldest_lock <= first_round {
             return started;
         }
-        let urgent_after = self.deadline.map_or(URGENT_AFTER, |end| URGENT_AFTER.min((end - first_round) / 2));
-        let limits = if started < first_round + urgent_after { USUAL } else { URGENT };
+        let is_urgent = started >= first_round + URGENT_AFTER
+            || self.deadline.is_some_and(|end| started + URGENT_BEFORE_DEADLINE >= end);
+        let limits = if is_urgent { URGENT } else { USUAL };
         let until = (started + limits.closed).min(oldest_lock + limits.lock_age);
         self.deadline.map_or(until, |end| until.min(end))
     }
@@ -98,9 +101,13 @@ mod tests {
     const HOLDER: TransactionId = TransactionId { producer: ProducerId(1), sequence: Sequence(1) };
     const NEWCOMER: TransactionId = TransactionId { producer: ProducerId(1), sequence: Sequence(2) };
 
+    fn row(hash: u64) -> RequestedLocks {
+        RequestedLocks { exclusive: vec![hash], ..Default::default() }
+    }
+
     fn with_holder() -> NodeLocks {
-        let (locks, row) = (NodeLocks::default(), RequestedLocks { exclusive: vec![7], ..Default::default() });
-        assert!(locks.try_acquire(BUSY, HOLDER, &row, None));
+        let locks = NodeLocks::default();
+        assert!(locks.try_acquire(BUSY, HOLDER, &row(7), None));
         locks
     }
 
@@ -124,10 +131,31 @@ mod tests {
     fn rounds_exceed_half_a_second_only_as_a_last_resort() {
         assert_eq!(closed_ms(None, 5900, 5890), 500);
         assert_eq!(closed_ms(None, 5900, 5500), 300);
-        assert_eq!(closed_ms(None, 6000, 5000), 2000);
-        assert_eq!(closed_ms(Some(60_000), 6000, 5000), 2000);
-        assert_eq!(closed_ms(Some(4000), 2400, 2390), 500);
+        assert_eq!(closed_ms(None, 6000, 5500), 4000);
+        assert_eq!(closed_ms(Some(60_000), 6000, 5500), 4000);
+        assert_eq!(closed_ms(Some(7500), 2400, 2390), 500);
         assert_eq!(closed_ms(Some(4000), 2500, 2390), 1500);
+    }
+
+    #[test]
+    fn a_chunk_that_was_handed_over_grants_no_locks_and_keeps_no_waiters() {
+        let locks = with_holder();
+        let _closed = locks.close_to_newcomers(&[IDLE]);
+        let mut waiter = Box::pin(locks.wait_open(IDLE, NEWCOMER));
+        assert!((&mut waiter).now_or_never().is_none());
+        locks.mark_handed_over(&locks.close_unlocked());
+        assert!(waiter.now_or_never().is_some());
+        assert!(!locks.try_acquire(IDLE, HOLDER, &row(7), None));
+    }
+
+    #[tokio::test]
+    async fn a_new_lock_in_an_open_chunk_gives_no_access_to_a_closed_one() {
+        let locks = with_holder();
+        let _closed = locks.close_to_newcomers(&[BUSY]);
+        sleep(POLL_INTERVAL).await;
+        assert!(locks.try_acquire(IDLE, NEWCOMER, &row(8), None));
+        assert!(!locks.try_acquire(BUSY, NEWCOMER, &row(8), None));
+        assert!(locks.try_acquire(BUSY, HOLDER, &row(8), None));
     }
 
     #[tokio::test]

@@ -27,9 +27,11 @@ pub struct NodeLocks {
 /// The transactions that get no locks in a chunk, while the chunk is handed over (R42).
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum LockClosure {
-    /// Transactions without a lock on this node. The others may need further locks to end.
-    ToNewcomers,
+    /// Transactions that had no lock on this node at this time. The others may need further locks to end.
+    ToNewcomers(std::time::Instant),
     ToAll,
+    /// All, since the catalog has another primary, though the shard may not know yet. No request waits for this to end.
+    HandedOver,
 }
 
 /// Opens all chunks when dropped, however their handover ends.
@@ -112,32 +114,42 @@ impl NodeLocks {
     }
 
     fn is_closed(&self, table: &LockTable, chunk: ChunkId, transaction: TransactionId) -> bool {
-        self.closed().get(&chunk).is_some_and(|to| *to == LockClosure::ToAll || !table.knows(transaction))
+        self.closed().get(&chunk).is_some_and(|to| match to {
+            LockClosure::ToNewcomers(closed_at) => {
+                table.holder_since(transaction).is_none_or(|since| since > *closed_at)
+            }
+            LockClosure::ToAll | LockClosure::HandedOver => true,
+        })
     }
 
     /// Waits while the chunk is closed to the transaction. A gateway that polled could miss the pause between two rounds
     /// of a handover. The chunk may have another primary afterwards.
     pub async fn wait_open(&self, chunk: ChunkId, transaction: TransactionId) {
-        // The fast path leaves the table of locks alone.
-        while self.closed().contains_key(&chunk) {
+        loop {
             let opened = self.opened.notified();
-            if !self.is_closed(&self.lock(), chunk, transaction) {
+            // The fast path leaves the table of locks alone.
+            let is_draining = self.closed().get(&chunk).is_some_and(|to| *to != LockClosure::HandedOver);
+            if !is_draining || !self.is_closed(&self.lock(), chunk, transaction) {
                 return;
             }
             opened.await;
         }
     }
 
-    /// Closes these chunks, and no others, to transactions without a lock on this node.
+    /// Closes these chunks, and no others, to transactions that have no lock on this node now.
     pub fn close_to_newcomers(&self, chunks: &[ChunkId]) -> ClosedChunksGuard<'_> {
-        *self.closed() = chunks.iter().map(|chunk| (*chunk, LockClosure::ToNewcomers)).collect();
+        // No lock may be granted between the reading of the clock and the closing.
+        let _table = self.lock();
+        let closure = LockClosure::ToNewcomers(std::time::Instant::now());
+        *self.closed() = chunks.iter().map(|chunk| (*chunk, closure)).collect();
         ClosedChunksGuard(self)
     }
 
     /// Closes those of them to all transactions whose locks have ended since the last call, and returns them.
     pub fn close_unlocked(&self) -> Vec<ChunkId> {
         let (table, mut closed) = (self.lock(), self.closed());
-        let draining = closed.iter().filter(|(_, to)| **to == LockClosure::ToNewcomers).map(|(chunk, _)| *chunk);
+        let draining =
+            closed.iter().filter(|(_, to)| matches!(to, LockClosure::ToNewcomers(_))).map(|(chunk, _)| *chunk);
         let unlocked: Vec<ChunkId> = draining.filter(|chunk| !table.is_locked(*chunk)).collect();
         closed.extend(unlocked.iter().map(|chunk| (*chunk, LockClosure::ToAll)));
         unlocked
@@ -147,6 +159,12 @@ impl NodeLocks {
         if chunks.iter().filter_map(|chunk| self.closed().remove(chunk)).count() > 0 {
             self.opened.notify_waiters();
         }
+    }
+
+    /// Ends the waits for chunks that have another primary. They stay closed, since a lock granted now would be lost.
+    pub fn mark_handed_over(&self, chunks: &[ChunkId]) {
+        self.closed().extend(chunks.iter().map(|chunk| (*chunk, LockClosure::HandedOver)));
+        self.opened.notify_waiters();
     }
 
     pub fn locked_since(&self, chunk: ChunkId) -> Option<Instant> {

@@ -276,10 +276,14 @@ impl LockTable {
         self.chunks.contains_key(&chunk)
     }
 
+    /// The time of the transaction's first lock.
+    pub fn holder_since(&self, transaction: TransactionId) -> Option<Instant> {
+        self.holders.get(&transaction).map(|holder| holder.since)
+    }
+
     /// The time at which the oldest holder of a lock in the chunk got its first lock.
     pub fn locked_since(&self, chunk: ChunkId) -> Option<Instant> {
-        let holders = self.chunks.get(&chunk)?.grants.keys();
-        holders.filter_map(|holder| self.holders.get(holder)).map(|holder| holder.since).min()
+        self.chunks.get(&chunk)?.grants.keys().filter_map(|holder| self.holder_since(*holder)).min()
     }
 
     /// Drops all locks of a chunk.

@@ -199,9 +199,10 @@ async fn an_idle_transaction_is_rolled_back_after_the_drain_time() {
     assert_eq!(node.connect().await.one("SELECT count(*) FROM notes").await, "0");
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn overlapping_transactions_wait_for_a_handover_and_do_not_fail() {
-    let (mut cluster, sql, primary) = with_accounts(&[NEVER_DEAD]).await;
+/// Stops a primary while two clients keep its chunk locked, each with transactions of this length.
+async fn stop_beside_overlapping_transactions(length: Duration) {
+    let logs_retries = "--set=log.filter=info,meridian_cluster::transaction=debug";
+    let (mut cluster, sql, primary) = with_accounts(&[NEVER_DEAD, logs_retries]).await;
     let stop = tokio_util::sync::CancellationToken::new();
     let mut clients = Vec::new();
     for id in [1, 2] {
@@ -209,16 +210,29 @@ async fn overlapping_transactions_wait_for_a_handover_and_do_not_fail() {
         clients.push(tokio::spawn(async move {
             while !stop.is_cancelled() {
                 sql.run(&format!("BEGIN; SELECT FROM accounts WHERE id = {id} FOR UPDATE")).await;
-                tokio::time::sleep(Duration::from_millis(600)).await;
+                tokio::time::sleep(length).await;
                 sql.run(&format!("UPDATE accounts SET balance = balance + 1 WHERE id = {id}; COMMIT")).await;
             }
         }));
-        tokio::time::sleep(Duration::from_millis(300)).await;
+        tokio::time::sleep(length / 2).await;
     }
     assert_eq!(cluster.data[primary].stop(), Some(0));
     stop.cancel();
     futures::future::try_join_all(clients).await.unwrap();
     assert_eq!(sql.one("SELECT count(*) FROM accounts WHERE balance > 0").await, "2");
+    // Requests wait at the data node. Only one that arrives just as the chunk closes is rejected.
+    let log = cluster.access[0].log();
+    assert!(log.matches("is being handed over").count() <= 2, "{log}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn overlapping_transactions_wait_for_a_handover_and_do_not_fail() {
+    stop_beside_overlapping_transactions(Duration::from_millis(600)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn slow_overlapping_transactions_end_before_the_drain_time() {
+    stop_beside_overlapping_transactions(Duration::from_millis(1800)).await;
 }
 
 #[tokio::test]
