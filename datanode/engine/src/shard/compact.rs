@@ -1,5 +1,6 @@
 //! Compaction in the background: one job at a time over all chunks of the shard, so that one memory budget is enough.
 
+use std::cell::Cell;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
@@ -29,6 +30,19 @@ pub struct RewriteScheduler {
     pub running: Mutex<()>,
     /// Raised when a compaction ends.
     pub finished: ShardSignal,
+    /// Rewrites that statements wait for, and that have not begun yet. No other rewrite begins before them.
+    urgent_count: Cell<usize>,
+    urgent_dequeued: ShardSignal,
+}
+
+/// Counts an urgent rewrite as queued until it is dropped.
+struct UrgentWaitGuard<'a>(&'a RewriteScheduler);
+
+impl Drop for UrgentWaitGuard<'_> {
+    fn drop(&mut self) {
+        self.0.urgent_count.set(self.0.urgent_count.get() - 1);
+        self.0.urgent_dequeued.raise();
+    }
 }
 
 /// The right to rewrite a chunk.
@@ -50,7 +64,26 @@ impl<D: Disk> Drop for RewriteGuard<'_, D> {
 
 impl RewriteScheduler {
     pub fn new(queue: TaskQueue, due: Rc<DueWork>) -> Self {
-        Self { queue, due, running: Mutex::new(()), finished: ShardSignal::default() }
+        let (running, finished, urgent_count, urgent_dequeued) = Default::default();
+        Self { queue, due, running, finished, urgent_count, urgent_dequeued }
+    }
+
+    async fn lock_urgently(&self) -> MutexGuard<'_, ()> {
+        self.urgent_count.set(self.urgent_count.get() + 1);
+        let _queued = UrgentWaitGuard(self);
+        self.running.lock().await
+    }
+
+    /// The mutex is not fair: by itself it lets the compaction loop work off its whole backlog first.
+    async fn lock_after_urgent(&self) -> MutexGuard<'_, ()> {
+        loop {
+            let running = self.running.lock().await;
+            if self.urgent_count.get() == 0 {
+                return running;
+            }
+            drop(running);
+            self.urgent_dequeued.next().await;
+        }
     }
 }
 
@@ -96,7 +129,23 @@ impl<D: Disk> Inner<D> {
         &'a self,
         chunk: &'a Rc<ShardChunk<D>>,
     ) -> Result<RewriteGuard<'a, D>, EngineError> {
-        let locks = [self.rewrites.running.lock().await, chunk.rewriting.lock().await];
+        self.lock_chunk(self.rewrites.lock_after_urgent().await, chunk).await
+    }
+
+    /// The same for a rewrite that statements wait for. It passes those that are queued.
+    pub async fn lock_for_urgent_rewrite<'a>(
+        &'a self,
+        chunk: &'a Rc<ShardChunk<D>>,
+    ) -> Result<RewriteGuard<'a, D>, EngineError> {
+        self.lock_chunk(self.rewrites.lock_urgently().await, chunk).await
+    }
+
+    async fn lock_chunk<'a>(
+        &'a self,
+        running: MutexGuard<'a, ()>,
+        chunk: &'a Rc<ShardChunk<D>>,
+    ) -> Result<RewriteGuard<'a, D>, EngineError> {
+        let locks = [running, chunk.rewriting.lock().await];
         if chunk.is_leaving() {
             return Err(EngineError::Interrupted("the chunk is removed"));
         }

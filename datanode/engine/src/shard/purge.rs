@@ -27,6 +27,7 @@ const TIERED_HISTORIES: u32 = 3;
 
 /// The committed tombstones that a purge takes.
 pub enum PurgeScope {
+    /// For a new schema or for memory. Reads or writes wait meanwhile.
     All,
     /// The tombstones with these sorted LSNs.
     Marked(Rc<[Lsn]>),
@@ -45,7 +46,10 @@ impl<D: Disk> Inner<D> {
     /// Raises the GC horizon, rewrites the segments without the deleted rows, and then forgets the tombstones. Each
     /// step leaves a state that readers, a crash and a copy may meet (R31).
     async fn purge_chunk(self: &Rc<Self>, chunk: &Rc<ShardChunk<D>>, which: &PurgeScope) -> Result<(), EngineError> {
-        let _turn = self.lock_for_rewrite(chunk).await?;
+        let _turn = match which {
+            PurgeScope::All => self.lock_for_urgent_rewrite(chunk).await?,
+            PurgeScope::Marked(_) => self.lock_for_rewrite(chunk).await?,
+        };
         // Chosen before the flush, so that all rows that they hit are in segments that the manifest knows as committed.
         let is_due = |(lsn, _): &ListedTombstone| match which {
             PurgeScope::All => true,

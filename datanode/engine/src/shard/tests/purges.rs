@@ -62,6 +62,26 @@ fn readers_see_the_same_rows_at_every_instant_of_a_purge() {
 }
 
 #[test]
+fn an_awaited_purge_passes_the_backlog_of_rewrites() {
+    simulate(1, async {
+        let (_, shard) = open_simulated(1).await;
+        shard.write(write(1, 0..10)).await.unwrap();
+        shard.write(reload(2, 20, 0..5)).await.unwrap();
+        let (other, done) = (shard.inner().chunk(OTHER).unwrap(), std::cell::Cell::new(0));
+        let backlog = || async {
+            for _ in 0..5 {
+                let _turn = shard.inner().lock_for_rewrite(&other).await.unwrap();
+                sleep(Duration::from_secs(1)).await;
+                done.set(done.get() + 1);
+            }
+        };
+        let purge = shard.purge(CHUNK).map(|purged| purged.map(|()| done.get()));
+        let ((), (), done_before_purge) = futures::join!(backlog(), backlog(), purge);
+        assert_eq!((done_before_purge.unwrap(), done.get()), (1, 10));
+    });
+}
+
+#[test]
 fn a_power_cut_at_any_step_of_a_purge_loses_nothing() {
     let is_finished = |cut: &u64| {
         simulate(*cut, async {
