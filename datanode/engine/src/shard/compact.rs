@@ -95,7 +95,8 @@ impl<D: Disk> Inner<D> {
             if let Err(error) = self.remove_left().await {
                 self.note_background(error, "could not delete old segments; left for restart");
             }
-            if self.run_next_compression_request(executor::now()).await {
+            if self.run_awaited_purge(executor::now()).await || self.run_next_compression_request(executor::now()).await
+            {
                 continue;
             }
             // Purges and compactions alternate: steady writes would otherwise keep deleted rows for ever.

@@ -37,6 +37,9 @@ impl<D: Disk> Shard<D> {
     /// Removes all deleted rows of a chunk now.
     pub async fn purge(&self, chunk: ChunkId) -> Result<(), Rejection> {
         let (inner, chunk) = (Rc::clone(self.inner()), self.inner().chunk(chunk)?);
+        if !chunk.state.borrow().replica.state().tombstones.has_committed() {
+            return Ok(());
+        }
         let purged = self.in_background(async move { inner.purge_chunk(&chunk, &PurgeScope::All).await }).await;
         purged.map_err(|error| self.inner().fail_if_unsynced(error).into())
     }
@@ -131,6 +134,13 @@ impl<D: Disk> Inner<D> {
             has_tombstones
         });
         next.map(|(_, chunk, which)| (chunk, which)).ok_or(wait)
+    }
+
+    /// Runs a purge that a chunk's later records wait for, and with them its promotion. False when none is due.
+    pub async fn run_awaited_purge(self: &Rc<Self>, now: Instant) -> bool {
+        let Ok((chunk, PurgeScope::All)) = self.next_purge(now) else { return false };
+        self.purge_noted(&chunk, PurgeScope::All).await;
+        true
     }
 
     /// Purges a chunk for the compaction loop. After a failure the chunk is retried later.
