@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::FutureExt;
 use futures::future::{join_all, try_join};
+use futures::{FutureExt, StreamExt, TryFutureExt, TryStreamExt};
 use meridian_cluster::Cluster;
 use meridian_proto::catalog::{Chunk, NodeState};
 use meridian_proto::placement::{HandOver, HandoverReason, PlacementCommand};
@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::{debug, info};
 
 use crate::lock_drain::LockDrain;
-use crate::replica_roles::{OpenOutcome, ReplicaRoles};
+use crate::replica_roles::ReplicaRoles;
 use crate::replication::NodeReplication;
 
 /// Longest wait for one entry of the catalog. Without a leader the node stops as if it had failed.
@@ -115,19 +115,12 @@ impl PrimaryHandover {
         }
         let locks = &self.roles.locks;
         let _closed = locks.close_to_newcomers(chunks);
-        let (unlocked, mut ready) = mpsc::unbounded_channel();
-        let draining = drain.round(locks, chunks, move |chunk| _ = unlocked.send(chunk));
+        let (unlocked, ready) = futures::channel::mpsc::unbounded();
+        let draining = drain.round(locks, chunks, move |chunk| _ = unlocked.unbounded_send(chunk));
         // An unlocked chunk goes at once, since the holders of the other chunks may need it in order to end.
-        let handing = async {
-            let (mut batch, mut demotions) = (Vec::new(), Vec::new());
-            while ready.recv_many(&mut batch, CHUNKS_MAX).await > 0 {
-                self.propose(occasion, batch.clone(), peers.to_vec()).await?;
-                demotions.extend(self.demote(&std::mem::take(&mut batch)));
-            }
-            // Until a shard has the new epoch, a read or write in flight could take a lock there.
-            _ = timeout(STEP_WAIT, join_all(demotions)).await;
-            Ok::<(), Rejection>(())
-        };
+        let propose = |batch: Vec<ChunkId>| self.propose(occasion, batch.clone(), peers.to_vec()).map_ok(|()| batch);
+        let proposed = ready.ready_chunks(CHUNKS_MAX).then(propose);
+        let handing = proposed.try_for_each_concurrent(None, |batch| self.demote(batch).map(Ok)).boxed();
         let result = try_join(draining.map(Ok), handing).await;
         *last_end = Some(Instant::now());
         let (postponed_count, ()) = result?;
@@ -137,15 +130,18 @@ impl PrimaryHandover {
         Ok(chunks.len() - postponed_count)
     }
 
-    /// Demotes the replicas of the proposed chunks that have got another primary, and opens the other chunks.
-    fn demote(&self, proposed: &[ChunkId]) -> Vec<OpenOutcome> {
+    /// Demotes the replicas of the proposed chunks that have got another primary, and opens all the chunks.
+    async fn demote(&self, proposed: Vec<ChunkId>) {
         let view = self.cluster.catalog.current();
         let (moved, kept): (Vec<ChunkId>, Vec<ChunkId>) =
             proposed.iter().partition(|id| view.chunk(**id).is_some_and(|chunk| chunk.primary != self.node));
         self.roles.locks.open(&kept);
         self.roles.locks.mark_handed_over(&moved);
         let replicas = moved.iter().filter_map(|id| view.chunk(*id)).filter(|chunk| chunk.lists(self.node));
-        replicas.map(|chunk| self.roles.follow(&view, chunk)).collect()
+        let demotions: Vec<_> = replicas.map(|chunk| self.roles.follow(&view, chunk)).collect();
+        // Until a shard has the new epoch, a read or write in flight could take a lock there.
+        _ = timeout(STEP_WAIT, join_all(demotions)).await;
+        self.roles.locks.open(&moved);
     }
 
     /// The nodes that share chunks with this one, do not stop, and answer now.
