@@ -122,8 +122,8 @@ impl NodeLocks {
         })
     }
 
-    /// Waits while the chunk is closed to the transaction. A gateway that polled could miss the pause between two rounds
-    /// of a handover. The chunk may have another primary afterwards.
+    /// Waits while the chunk is closed to the transaction. A gateway that polled could miss the pause between two
+    /// rounds of a handover. The chunk may have another primary afterwards.
     pub async fn wait_open(&self, chunk: ChunkId, transaction: TransactionId) {
         loop {
             let opened = self.opened.notified();
