@@ -154,6 +154,34 @@ fn replicas_follow_compression_and_purge_before_a_column_drop() {
     });
 }
 
+#[test]
+fn a_replica_purges_for_a_column_drop_before_queued_compressions() {
+    simulate(1, async {
+        let (a, b) = pair(1).await;
+        let (running, queued) = (ChunkId(100), ChunkId(101));
+        let rewrite_lock = b.shard.inner().rewrites.running.lock().await;
+        for chunk in [running, queued] {
+            let spec = ChunkSpec { chunk, ..led(1, &[A, B], &[]) };
+            b.shard.create_chunk(spec.clone()).await.unwrap();
+            connected(&a, &b, a.shard.create_chunk(spec)).await;
+            connected(&a, &b, a.shard.compress(chunk, EPOCH, CompressionOrder::default())).await;
+        }
+        connected(&a, &b, a.shard.write(delete(2, 50, (0, 3000)))).await;
+        let mut narrow = led(1, &[A, B], &[]);
+        narrow.schema.version = SchemaVersion(2);
+        narrow.schema.columns.pop();
+        connected(&a, &b, a.shard.open_chunk(narrow)).await;
+        assert_eq!(b.sizes().rows, 10);
+
+        // The queued compression never ends, so the purge runs before it or not at all.
+        let queued = b.shard.inner().chunk(queued).unwrap();
+        let _chunk_lock = queued.rewriting.lock().await;
+        drop(rewrite_lock);
+        exchange(&a, &b).await;
+        assert_eq!(b.sizes().rows, 6);
+    });
+}
+
 /// A primary in epoch 3 with the values 0 to 24, and a lagging replica that has missed most of them.
 async fn left_behind(seed: u64) -> (Node, Node) {
     let (a, b) = pair(seed).await;
