@@ -31,8 +31,8 @@ pub struct ClusterRestore {
 }
 
 impl BackupRunner {
-    pub async fn restore(&self, asked: &ClusterRestore) -> Result<RestoreOutcome, Rejection> {
-        let ClusterRestore { ref point, replicas, is_standby, rewind } = *asked;
+    pub async fn restore(&self, request: &ClusterRestore) -> Result<RestoreOutcome, Rejection> {
+        let ClusterRestore { ref point, replicas, is_standby, rewind } = *request;
         let view = self.cluster.confirmed_view(deadline()).await?;
         check_replicas(replicas, view.data_nodes().count())?;
         if is_standby {

@@ -41,18 +41,22 @@ struct DatabaseRemap<'a> {
 }
 
 impl BackupRunner {
-    pub async fn restore_database(&self, asked: &DatabaseRestore) -> Result<RestoreOutcome, Rejection> {
-        let (view, name) = (self.cluster.confirmed_view(deadline()).await?, &asked.name);
+    pub async fn restore_database(&self, request: &DatabaseRestore) -> Result<RestoreOutcome, Rejection> {
+        let (view, name) = (self.cluster.confirmed_view(deadline()).await?, &request.name);
         view.cluster_version().require(ClusterVersion::SECOND, "restore_database")?;
-        if view.database_by_name(&asked.new_name).is_ok() {
+        if view.database_by_name(&request.new_name).is_ok() {
             let hint = "Give new_name, or rename the one that exists.".to_owned();
-            return Err(with_hint(DUPLICATE_DATABASE, format!("database \"{}\" already exists", asked.new_name), hint));
+            return Err(with_hint(
+                DUPLICATE_DATABASE,
+                format!("database \"{}\" already exists", request.new_name),
+                hint,
+            ));
         }
-        let mut sources = self.sources(&asked.point, Some(self.cluster_id().await?)).await?;
+        let mut sources = self.sources(&request.point, Some(self.cluster_id().await?)).await?;
         while let Some(source) = sources.next().await? {
             let found = source.databases().into_values().find(|database| database.name == *name);
-            let plan = match (found, asked.point.as_of) {
-                (Some(old), _) => self.plan_database(&source, &old, asked).await,
+            let plan = match (found, request.point.as_of) {
+                (Some(old), _) => self.plan_database(&source, &old, request).await,
                 (None, Some(time)) => Err(source.lacks_at(time, &format!("database \"{name}\""))),
                 (None, None) => continue,
             };
@@ -61,7 +65,7 @@ impl BackupRunner {
                 Err(rejection) => sources.pass_over(rejection)?,
             }
         }
-        let message = match &asked.point.backup {
+        let message = match &request.point.backup {
             Some(backup) => format!("backup \"{backup}\" has no database \"{name}\""),
             None => format!("no backup has a database \"{name}\""),
         };
@@ -73,9 +77,9 @@ impl BackupRunner {
         &self,
         source: &RestoreSource,
         old: &Database,
-        asked: &DatabaseRestore,
+        request: &DatabaseRestore,
     ) -> Result<RestorePlan, Rejection> {
-        let time_entry = source.time_entry(asked.point.as_of, None)?;
+        let time_entry = source.time_entry(request.point.as_of, None)?;
         let tables: Vec<Table> = source.tables().filter(|table| table.database == old.id).cloned().collect();
         let objects: Vec<SchemaObject> = source.objects().filter(|object| object.database == old.id).cloned().collect();
         let old_oids: BTreeSet<u32> = oids_of(&tables, &objects).collect();
@@ -89,7 +93,7 @@ impl BackupRunner {
         // Hypertables keep their numbers, which only their own database looks up.
         let hypertable = tables.iter().filter_map(|table| Some(table.hypertable()?.id)).max().unwrap_or(0);
         let tables = tables.into_iter().map(|table| (table.id, adoption.table(table))).collect();
-        let mut parts = vec![CatalogObject::Database(adoption.database(old, &asked.new_name))];
+        let mut parts = vec![CatalogObject::Database(adoption.database(old, &request.new_name))];
         let objects =
             objects.into_iter().map(|object| SchemaObject { database: new, ..source.object_at(time_entry, object) });
         parts.extend(objects.map(|object| CatalogObject::Object(adoption.oids.object(object))));
@@ -102,9 +106,9 @@ impl BackupRunner {
             tables,
             notices: adoption.check_roles()?.into_iter().chain(paused_jobs(&parts)).collect(),
             objects: parts,
-            rewind: (time_entry != source.cut).then_some(asked.rewind),
+            rewind: (time_entry != source.cut).then_some(request.rewind),
             resumption: Some(resumption),
-            skips_damaged: asked.point.skips_damaged,
+            skips_damaged: request.point.skips_damaged,
         })
     }
 }

@@ -64,13 +64,13 @@ struct TableRemap<'a> {
 }
 
 impl BackupRunner {
-    pub async fn restore_table(&self, asked: &TableRestore) -> Result<RestoreOutcome, Rejection> {
+    pub async fn restore_table(&self, request: &TableRestore) -> Result<RestoreOutcome, Rejection> {
         let own = self.cluster_id().await?;
-        let (mut sources, name) = (self.sources(&asked.point, Some(own)).await?, &asked.table.name);
+        let (mut sources, name) = (self.sources(&request.point, Some(own)).await?, &request.table.name);
         while let Some(mut source) = sources.next().await? {
-            narrow(&mut source, asked, own);
-            let plan = match (find(&source, asked), asked.point.as_of) {
-                (Some((table, new)), _) => self.plan_table(&source, table, new, asked).await,
+            narrow(&mut source, request, own);
+            let plan = match (find(&source, request), request.point.as_of) {
+                (Some((table, new)), _) => self.plan_table(&source, table, new, request).await,
                 (None, Some(time)) => Err(source.lacks_at(time, &format!("table \"{name}\""))),
                 (None, None) => continue,
             };
@@ -79,7 +79,7 @@ impl BackupRunner {
                 Err(rejection) => sources.pass_over(rejection)?,
             }
         }
-        let message = match &asked.point.backup {
+        let message = match &request.point.backup {
             Some(backup) => format!("backup \"{backup}\" has no table \"{name}\""),
             None => format!("no backup of cluster {} has a table \"{name}\"", sources.listed.backups[0].1.cluster),
         };
@@ -96,24 +96,24 @@ impl BackupRunner {
         source: &RestoreSource,
         old: &Table,
         new: RestoreTableName,
-        asked: &TableRestore,
+        request: &TableRestore,
     ) -> Result<RestorePlan, Rejection> {
-        let time_entry = source.time_entry(asked.point.as_of, Some(old.id))?;
-        let view = self.cluster.confirmed_view(deadline()).await?.of_database(asked.target.id);
+        let time_entry = source.time_entry(request.point.as_of, Some(old.id))?;
+        let view = self.cluster.confirmed_view(deadline()).await?.of_database(request.target.id);
         let mut adoption = TableRemap::try_new(source, &view, old, new)?;
         adoption.adopt_types()?;
         adoption.adopt_policies();
-        (asked.rename_row)(&mut adoption.table, &old.name)?;
+        (request.rename_row)(&mut adoption.table, &old.name)?;
         let sequences = adoption.sequences().map(|sequence| sequence.oid);
         let old_oids: Vec<u32> = [old.id.0].into_iter().chain(adoption.table.part_oids()).chain(sequences).collect();
-        let target = format!("table {} into {}", old.id, asked.target.id.0);
+        let target = format!("table {} into {}", old.id, request.target.id.0);
         let target = format!("{target} as {}.{}", quoted(&adoption.table.namespace), quoted(&adoption.table.name));
         let resumption = self.resumption(source, time_entry, &target, old_oids.len() as u32).await?;
         adoption.renumber(old_oids.into_iter().zip(resumption.first_oid..).collect());
         let sequences = adoption.adopt_sequences(time_entry);
-        (asked.redirect_sequences)(&mut adoption.table, &sequences);
+        (request.redirect_sequences)(&mut adoption.table, &sequences);
         let mut objects: Vec<_> = sequences.into_iter().map(|(_, new)| CatalogObject::Object(new)).collect();
-        objects.extend(source.catalog.iter().filter_map(|object| adoption.adopt_attachment(object, asked.caller)));
+        objects.extend(source.catalog.iter().filter_map(|object| adoption.adopt_attachment(object, request.caller)));
         let (notices, tables) = (adoption.notices(), [(old.id, adoption.table)].into());
         Ok(RestorePlan {
             kind: TransferKind::TableRestore,
@@ -124,17 +124,18 @@ impl BackupRunner {
             notices,
             rewind: None,
             resumption: Some(resumption),
-            skips_damaged: asked.point.skips_damaged,
+            skips_damaged: request.point.skips_damaged,
         })
     }
 }
 
 /// Leaves only the tables and objects of the database that is meant. That is the target itself, under whichever name
 /// the backup has it, or else an earlier database with the target's name.
-fn narrow(source: &mut RestoreSource, asked: &TableRestore, own: ClusterId) {
+fn narrow(source: &mut RestoreSource, request: &TableRestore, own: ClusterId) {
     let databases = source.databases();
-    let itself = databases.get(&asked.target.id).filter(|_| asked.database.is_none() && source.backup.cluster == own);
-    let name = asked.database.as_ref().unwrap_or(&asked.target.name);
+    let itself =
+        databases.get(&request.target.id).filter(|_| request.database.is_none() && source.backup.cluster == own);
+    let name = request.database.as_ref().unwrap_or(&request.target.name);
     let meant =
         itself.or_else(|| databases.values().find(|database| database.name == *name)).map(|database| database.id);
     source.catalog.retain(|object| match object {
@@ -145,9 +146,11 @@ fn narrow(source: &mut RestoreSource, asked: &TableRestore, own: ClusterId) {
 }
 
 /// The table of that name, or the one that stores the continuous aggregate of that name.
-fn find<'a>(source: &'a RestoreSource, asked: &TableRestore) -> Option<(&'a Table, RestoreTableName)> {
-    let (schemas, name) =
-        (asked.table.schema.as_ref().map_or(asked.search_path.as_slice(), std::slice::from_ref), &asked.table.name);
+fn find<'a>(source: &'a RestoreSource, request: &TableRestore) -> Option<(&'a Table, RestoreTableName)> {
+    let (schemas, name) = (
+        request.table.schema.as_ref().map_or(request.search_path.as_slice(), std::slice::from_ref),
+        &request.table.name,
+    );
     schemas.iter().find_map(|schema| {
         let store = source.catalog.iter().find_map(|object| match object {
             CatalogObject::Object(view) if view.namespace == *schema && view.name == *name => view.continuous(),
@@ -157,7 +160,7 @@ fn find<'a>(source: &'a RestoreSource, asked: &TableRestore) -> Option<(&'a Tabl
             (table.namespace == *schema && table.name == *name)
                 || store.is_some_and(|store| store.materialization == table.id)
         };
-        let new = asked.new_name.as_ref().unwrap_or(&asked.table);
+        let new = request.new_name.as_ref().unwrap_or(&request.table);
         let new =
             RestoreTableName { schema: new.schema.clone().or_else(|| Some(schema.clone())), name: new.name.clone() };
         Some((source.tables().find(is_it)?, new))

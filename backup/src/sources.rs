@@ -85,9 +85,13 @@ impl RestoreSources<'_> {
         };
         if let Some(chain) = self.chain.take_if(is_first) {
             let source = self.open_chain(chain?).await?;
-            let asked = self.point.as_of.filter(|asked| asked.0 - source.cut.time.0 > GAP_US_MAX);
-            let gap_warning = asked.map(|asked| {
-                format!("the archive has no step between {} and {}", format_time(source.cut.time), format_time(asked))
+            let requested = self.point.as_of.filter(|requested| requested.0 - source.cut.time.0 > GAP_US_MAX);
+            let gap_warning = requested.map(|requested| {
+                format!(
+                    "the archive has no step between {} and {}",
+                    format_time(source.cut.time),
+                    format_time(requested)
+                )
             });
             return Ok(Some(RestoreSource { gap_warning, ..source }));
         }

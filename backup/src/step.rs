@@ -161,14 +161,14 @@ impl CatalogChanges {
     fn add(&mut self, earlier: &ObjectMap, later: &ObjectMap) {
         let mut earlier = earlier.iter().peekable();
         for (key, object) in later {
-            while let Some((gone, _)) = earlier.next_if(|(other, _)| *other < key) {
-                self.removed.push(gone.clone());
+            while let Some((removed, _)) = earlier.next_if(|(other, _)| *other < key) {
+                self.removed.push(removed.clone());
             }
             if earlier.next_if(|(other, _)| *other == key).is_none_or(|(_, was)| was != object) {
                 self.changed.push(object.clone());
             }
         }
-        self.removed.extend(earlier.map(|(gone, _)| gone.clone()));
+        self.removed.extend(earlier.map(|(removed, _)| removed.clone()));
     }
 }
 

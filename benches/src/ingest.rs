@@ -126,7 +126,7 @@ fn scripts(ingest: &IngestBench) -> Vec<Script> {
     let mut scripts: Vec<Script> = vec![Vec::new(); ingest.connections];
     let whole = ingest.workload.rows().div_ceil(ingest.connections as u64) as usize;
     let batch_rows = if ingest.batch_rows == 0 { whole } else { ingest.batch_rows };
-    for turn in 0.. {
+    for round in 0.. {
         let statement = match ingest.method {
             IngestMethod::Copy => copy_messages(&mut generator, batch_rows),
             IngestMethod::Insert => insert_message(&mut generator, batch_rows),
@@ -137,7 +137,7 @@ fn scripts(ingest: &IngestBench) -> Vec<Script> {
         if statement.is_empty() {
             return scripts;
         }
-        scripts[turn % ingest.connections].push(statement);
+        scripts[round % ingest.connections].push(statement);
     }
     scripts
 }

@@ -112,10 +112,10 @@ impl PlanningClient {
     /// Median microseconds of a statement that reads nothing.
     async fn floor(&self, runs: usize) -> Result<f64, BenchError> {
         let mut samples = Vec::with_capacity(runs);
-        for turn in 0..runs + WARM_UP {
+        for round in 0..runs + WARM_UP {
             let started = Instant::now();
             self.client.simple_query("SELECT 1").await?;
-            if turn >= WARM_UP {
+            if round >= WARM_UP {
                 samples.push(microseconds(started));
             }
         }
@@ -124,10 +124,10 @@ impl PlanningClient {
 
     async fn median(&self, sending: SendMode, all: &[Literals]) -> Result<f64, BenchError> {
         let mut samples = Vec::with_capacity(all.len());
-        for (turn, literals) in all.iter().enumerate() {
+        for (round, literals) in all.iter().enumerate() {
             let literals = if matches!(sending, SendMode::Repeated) { &all[0] } else { literals };
             let taken = self.ask(sending, literals).await?;
-            if turn >= WARM_UP {
+            if round >= WARM_UP {
                 samples.push(taken);
             }
         }

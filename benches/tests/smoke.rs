@@ -26,13 +26,13 @@ fn ingest_and_queries_measure_a_node() {
         assert_eq!(value(&loaded, "rows"), 7200.0);
         assert!(value(&loaded, "rate") > 0.0);
     }
-    let asked = figures(&[&["queries"], &shape[..], &["--runs", "2"]].concat());
+    let query_figures = figures(&[&["queries"], &shape[..], &["--runs", "2"]].concat());
     for query in &benches::queries::QUERIES {
-        assert!(value(&asked, &format!("{} p50", query.name)) > 0.0);
+        assert!(value(&query_figures, &format!("{} p50", query.name)) > 0.0);
     }
-    assert_eq!(value(&asked, "lastpoint rows"), 20.0);
-    assert_eq!(value(&asked, "double-groupby-all rows"), 20.0);
-    assert_eq!(value(&asked, "single-groupby-1-1-1 rows"), 60.0);
+    assert_eq!(value(&query_figures, "lastpoint rows"), 20.0);
+    assert_eq!(value(&query_figures, "double-groupby-all rows"), 20.0);
+    assert_eq!(value(&query_figures, "single-groupby-1-1-1 rows"), 60.0);
 }
 
 #[test]

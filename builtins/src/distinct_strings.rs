@@ -198,12 +198,12 @@ mod tests {
 
     #[test]
     fn known_strings_reuse_cached_results() {
-        let turns = |first: usize, period: usize| move |row: usize| Some(((first + row) % period).to_string());
-        assert_eq!(computed_with(1, turns(0, 2000)), Some(2000));
-        assert_eq!(computed_with(1, turns(192, 2000)), Some(0));
-        assert_eq!(computed_with(2, turns(0, 2000)), Some(2000), "another constant");
-        assert_eq!(computed_with(1, turns(7, 100)), Some(0));
-        assert_eq!(computed_with(1, turns(0, 2001)), Some(2001), "a new text");
+        let cycle = |first: usize, period: usize| move |row: usize| Some(((first + row) % period).to_string());
+        assert_eq!(computed_with(1, cycle(0, 2000)), Some(2000));
+        assert_eq!(computed_with(1, cycle(192, 2000)), Some(0));
+        assert_eq!(computed_with(2, cycle(0, 2000)), Some(2000), "another constant");
+        assert_eq!(computed_with(1, cycle(7, 100)), Some(0));
+        assert_eq!(computed_with(1, cycle(0, 2001)), Some(2001), "a new text");
         assert_eq!(computed_with(1, |row| (row % 2 == 0).then(|| "7".to_owned())), Some(2), "a NULL");
     }
 

@@ -148,8 +148,8 @@ impl Cluster {
         let mut routing = RouteRetry::default();
         loop {
             let view = self.catalog.current();
-            let asked = by_primary(&view, chunks).into_iter().map(|(node, chunks)| self.ask_sizes(&view, node, chunks));
-            match try_join_all(asked).await {
+            let calls = by_primary(&view, chunks).into_iter().map(|(node, chunks)| self.ask_sizes(&view, node, chunks));
+            match try_join_all(calls).await {
                 Ok(answers) => return Ok(answers.into_iter().flatten().collect()),
                 Err(rejection) => routing.again(rejection).await?,
             }
@@ -167,7 +167,7 @@ impl Cluster {
         let mut routing = RouteRetry::default();
         loop {
             let view = self.catalog.current();
-            let asked = by_primary(&view, chunks).into_iter().map(|(node, chunks)| {
+            let calls = by_primary(&view, chunks).into_iter().map(|(node, chunks)| {
                 let request = wire::InvalidationsRequest {
                     wire_version: WIRE_VERSION,
                     catalog_version: view.version().0,
@@ -177,7 +177,7 @@ impl Cluster {
                 };
                 self.at_primary(node, chunks[0].id, self.invalidations(node, request, Instant::now() + SIZES_WAIT))
             });
-            match try_join_all(asked).await {
+            match try_join_all(calls).await {
                 Ok(answers) => return Ok(answers.into_iter().flat_map(|answer| answer.changes).collect()),
                 Err(error) => routing.again(error.rejection).await?,
             }
@@ -198,8 +198,8 @@ impl Cluster {
         let response = self.chunk_sizes(node, request, Instant::now() + SIZES_WAIT);
         let response = self.at_primary(node, chunks[0].id, response).await.map_err(|error| error.rejection)?;
         if response.chunks.len() != chunks.len() {
-            let (asked, answered) = (chunks.len(), response.chunks.len());
-            return Err(Rejection::Protocol(format!("sizes of {answered} chunks for {asked}")));
+            let (requested, answered) = (chunks.len(), response.chunks.len());
+            return Err(Rejection::Protocol(format!("sizes of {answered} chunks for {requested}")));
         }
         Ok(response.chunks.into_iter().map(|sizes| (ChunkId(sizes.chunk), sizes.into())).collect())
     }

@@ -248,14 +248,14 @@ impl MetaClient {
         if let Some(stamp) = self.timestamp_here(deadline).await {
             return Ok(stamp);
         }
-        let asked = self.at_leader(deadline, CALL_TIMEOUT, |mut client| async move {
+        let call = self.at_leader(deadline, CALL_TIMEOUT, |mut client| async move {
             let response = client.timestamp(wire::TimestampRequest {}).await?.into_inner();
             Ok(match response.not_leader {
                 Some(other) => Answer::NotLeader(other.leader),
                 None => Answer::Done((Ts(response.timestamp), CatalogVersion(response.version))),
             })
         });
-        asked.await.map_err(|error| error.rejection)
+        call.await.map_err(|error| error.rejection)
     }
 
     /// A timestamp from the leader, if the leader is known and runs in this process.
@@ -292,14 +292,14 @@ impl MetaClient {
     }
 
     async fn ask_past(&self, question: Question, deadline: Instant) -> Result<wire::PastResponse, Rejection> {
-        let asked = self.at_leader(deadline, CALL_TIMEOUT, |mut client| async move {
+        let call = self.at_leader(deadline, CALL_TIMEOUT, |mut client| async move {
             let response = client.past(wire::PastRequest { question: Some(question) }).await?.into_inner();
             Ok(match response.not_leader {
                 Some(other) => Answer::NotLeader(other.leader),
                 None => Answer::Done(response),
             })
         });
-        asked.await.map_err(|error| error.rejection)
+        call.await.map_err(|error| error.rejection)
     }
 
     /// Asks for admission to the cluster. `Unavailable` while the cluster is not initialised.
@@ -337,42 +337,42 @@ impl MetaClient {
         deadline: Instant,
     ) -> BoxFuture<'_, Result<wire::LineageResponse, Rejection>> {
         Box::pin(async move {
-            let asked = self.at_leader(deadline, CALL_TIMEOUT, |mut client| async move {
+            let call = self.at_leader(deadline, CALL_TIMEOUT, |mut client| async move {
                 let response = client.lineage(wire::LineageRequest { version: version.0 }).await?.into_inner();
                 Ok(match response.not_leader {
                     Some(other) => Answer::NotLeader(other.leader),
                     None => Answer::Done(response),
                 })
             });
-            asked.await.map_err(|error| error.rejection)
+            call.await.map_err(|error| error.rejection)
         })
     }
 
     /// The parts of the confirmed catalog that a backup needs and that no view has.
     pub fn cut(&self, marks_from: Ts, deadline: Instant) -> BoxFuture<'_, Result<wire::CutFacts, Rejection>> {
         Box::pin(async move {
-            let asked = self.at_leader(deadline, CALL_TIMEOUT * 4, |mut client| async move {
+            let call = self.at_leader(deadline, CALL_TIMEOUT * 4, |mut client| async move {
                 let response = client.cut(wire::CutRequest { marks_from: marks_from.0 }).await?.into_inner();
                 Ok(match response.not_leader {
                     Some(other) => Answer::NotLeader(other.leader),
                     None => Answer::Done(response.facts.unwrap_or_default()),
                 })
             });
-            asked.await.map_err(|error| error.rejection)
+            call.await.map_err(|error| error.rejection)
         })
     }
 
     /// Removes a node from the cluster.
     pub fn leave(&self, node: u64, deadline: Instant) -> BoxFuture<'_, Result<(), Rejection>> {
         Box::pin(async move {
-            let asked = self.at_leader(deadline, CALL_TIMEOUT * 8, |mut client| async move {
+            let call = self.at_leader(deadline, CALL_TIMEOUT * 8, |mut client| async move {
                 let response = client.leave(wire::LeaveRequest { node }).await?.into_inner();
                 Ok(match response.not_leader {
                     Some(other) => Answer::NotLeader(other.leader),
                     None => Answer::Done(()),
                 })
             });
-            asked.await.map_err(|error| error.rejection)
+            call.await.map_err(|error| error.rejection)
         })
     }
 
@@ -551,10 +551,10 @@ impl MetaClient {
         }
     }
 
-    /// Notes the leader that `asked` named.
-    fn redirect(&self, asked: &str, leader: String) {
-        self.forget_leader(asked);
-        if leader.is_empty() || leader == asked {
+    /// Notes the leader that `contacted` named.
+    fn redirect(&self, contacted: &str, leader: String) {
+        self.forget_leader(contacted);
+        if leader.is_empty() || leader == contacted {
             return;
         }
         self.learn_addresses([leader.clone()]);

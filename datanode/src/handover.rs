@@ -155,8 +155,8 @@ impl PrimaryHandover {
         let ask = |node| async move {
             self.cluster.renew(node, Vec::new(), Instant::now() + PEER_WAIT).await.is_ok().then_some(node)
         };
-        let asked = nodes.filter(|node| self.is_staying(*node)).map(ask);
-        join_all(asked).await.into_iter().flatten().collect()
+        let calls = nodes.filter(|node| self.is_staying(*node)).map(ask);
+        join_all(calls).await.into_iter().flatten().collect()
     }
 
     fn is_staying(&self, id: NodeId) -> bool {

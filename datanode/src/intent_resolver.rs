@@ -81,11 +81,11 @@ impl DataServiceState {
     }
 
     async fn open_intents(&self) -> Vec<OpenIntent> {
-        let asked = self.roles.shards().iter().map(|shard| async move {
+        let calls = self.roles.shards().iter().map(|shard| async move {
             shard.call(ShardLane::Control, |shard: Shard| async move { Ok(shard.open_intents()) }).await
         });
         // A shard that is stopping is left out: the next start resolves its write intents.
-        join_all(asked).await.into_iter().flatten().flatten().collect()
+        join_all(calls).await.into_iter().flatten().flatten().collect()
     }
 
     async fn resolve_abandoned(&self, intent: OpenIntent) -> Result<(), Rejection> {

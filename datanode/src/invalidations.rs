@@ -19,7 +19,7 @@ impl DataServiceState {
         check_wire_version(request.wire_version)?;
         let version = CatalogVersion(request.catalog_version);
         let (since, snapshot) = (Ts(request.since), Ts(request.snapshot));
-        let asked = stream::iter(request.chunks).map(|chunk| {
+        let calls = stream::iter(request.chunks).map(|chunk| {
             self.changes_of(
                 version,
                 ChunkRef { chunk: ChunkId(chunk.chunk), epoch: Epoch(chunk.epoch) },
@@ -27,7 +27,7 @@ impl DataServiceState {
                 snapshot,
             )
         });
-        Ok(wire::InvalidationsResponse { changes: asked.buffer_unordered(AT_ONCE).try_concat().await? })
+        Ok(wire::InvalidationsResponse { changes: calls.buffer_unordered(AT_ONCE).try_concat().await? })
     }
 
     async fn changes_of(

@@ -74,11 +74,11 @@ impl KeyCheck {
     }
 
     fn prepare(&self, shard: &Shard, write: &ReplicaWrite) -> Result<(RequestedLocks, Vec<KeySearch>), Rejection> {
-        let (asked, current) = (write.schema_version, self.table.schema.version);
-        if asked != current {
-            return Err(Rejection::SchemaVersion { asked, current });
+        let (requested, current) = (write.schema_version, self.table.schema.version);
+        if requested != current {
+            return Err(Rejection::SchemaVersion { asked: requested, current });
         }
-        let rows = decode_rows(&write.rows, &shard.arrow_schema(write.chunk, asked)?)?;
+        let rows = decode_rows(&write.rows, &shard.arrow_schema(write.chunk, requested)?)?;
         let (mut wanted, mut searches) = (RequestedLocks::default(), Vec::new());
         for key in &self.keys {
             let (positions, columns) = key_columns(&self.table, &key.columns)?;
@@ -98,7 +98,7 @@ impl KeyCheck {
             searches.push(KeySearch {
                 chunk: write.chunk,
                 epoch: write.epoch,
-                schema_version: asked,
+                schema_version: requested,
                 // R4: the commit lies above this snapshot, but maybe not above a later deletion of the key.
                 view: ReaderView { snapshot: write.snapshot, ..ReaderView::default() },
                 is_fenced: false,

@@ -31,9 +31,9 @@ impl DataServiceState {
         search: &wire::KeySearch,
         bytes_max: usize,
     ) -> Result<wire::KeyMatches, Rejection> {
-        let (asked, current) = (SchemaVersion(search.schema_version), local.table.schema.version);
-        if asked != current {
-            return Err(Rejection::SchemaVersion { asked, current });
+        let (requested, current) = (SchemaVersion(search.schema_version), local.table.schema.version);
+        if requested != current {
+            return Err(Rejection::SchemaVersion { asked: requested, current });
         }
         self.roles.check_snapshot(Ts(search.snapshot.unwrap_or(0))).await?;
         if search.time_min.is_some_and(|time| self.locks.is_above_time_ceiling(local.chunk.id, local.chunk.epoch, time))

@@ -157,8 +157,8 @@ pub async fn check_leader(cluster: &Cluster, seen: SeenCatalog) -> Result<ChunkI
 pub async fn check_member(cluster: &Cluster, id: ClusterId, address: &str) -> Result<bool, OlderCatalog> {
     let view = cluster.catalog.current();
     let mut client = cluster.meta.client(address);
-    let asked = client.lineage(wire::LineageRequest { version: view.version().0 });
-    let Ok(Ok(answer)) = tokio::time::timeout(ASK_WAIT, asked).await else { return Ok(false) };
+    let call = client.lineage(wire::LineageRequest { version: view.version().0 });
+    let Ok(Ok(answer)) = tokio::time::timeout(ASK_WAIT, call).await else { return Ok(false) };
     let answer = answer.into_inner();
     if answer.not_leader.is_some() || answer.cluster_id != id.to_string() {
         return Ok(false);

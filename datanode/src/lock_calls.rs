@@ -61,11 +61,11 @@ impl DataServiceState {
     }
 
     async fn lock_keeping_priority(&self, local: &LocalChunk, call: LockCall) -> Result<wire::LockResponse, Rejection> {
-        let turn = call.queue_entry;
+        let queue_entry = call.queue_entry;
         let answer = self.lock_in_queue_order(local, call).await;
         match answer {
-            Err(Rejection::Conflict(_)) => self.lock_queue.keep(turn),
-            _ => self.lock_queue.give_up(turn),
+            Err(Rejection::Conflict(_)) => self.lock_queue.keep(queue_entry),
+            _ => self.lock_queue.give_up(queue_entry),
         }
         answer
     }
@@ -136,14 +136,14 @@ impl DataServiceState {
         &self,
         write: &ReplicaWrite,
         wanted: &RequestedLocks,
-        turn: LockQueueEntry,
+        queue_entry: LockQueueEntry,
     ) -> Result<Option<ReleaseGuard>, Rejection> {
-        if self.lock_queue.is_preceded(turn) {
+        if self.lock_queue.is_preceded(queue_entry) {
             return Ok(None);
         }
         let locked = self.locks.acquire(write.chunk, write.transaction, wanted, false, Instant::now()).await?;
         Ok((locked == LockAttempt::Yes).then(|| {
-            self.lock_queue.give_up(turn);
+            self.lock_queue.give_up(queue_entry);
             ReleaseGuard(Arc::clone(&self.locks), write.transaction)
         }))
     }

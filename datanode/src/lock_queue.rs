@@ -42,31 +42,31 @@ impl LockQueueEntry {
 }
 
 impl LockQueue {
-    pub fn keep(&self, turn: LockQueueEntry) {
+    pub fn keep(&self, entry: LockQueueEntry) {
         let (now, mut kept) = (Instant::now(), self.lock());
-        kept.retain(|(other, end)| *end > now && !other.is_of(turn));
-        kept.extend((turn.priority > 0).then_some((turn, now + RESERVATION_MAX)));
+        kept.retain(|(other, end)| *end > now && !other.is_of(entry));
+        kept.extend((entry.priority > 0).then_some((entry, now + RESERVATION_MAX)));
     }
 
-    pub fn give_up(&self, turn: LockQueueEntry) {
-        if self.lock().extract_if(.., |(other, _)| other.is_of(turn)).count() > 0 {
+    pub fn give_up(&self, entry: LockQueueEntry) {
+        if self.lock().extract_if(.., |(other, _)| other.is_of(entry)).count() > 0 {
             self.given_up.notify_waiters();
         }
     }
 
     /// Whether an earlier place is reserved.
-    pub fn is_preceded(&self, turn: LockQueueEntry) -> bool {
-        self.lock().iter().any(|(other, end)| other.precedes(turn) && *end > Instant::now())
+    pub fn is_preceded(&self, entry: LockQueueEntry) -> bool {
+        self.lock().iter().any(|(other, end)| other.precedes(entry) && *end > Instant::now())
     }
 
     /// Waits until no earlier place is reserved. Renewed reservations cannot make the wait endless.
-    pub async fn wait_for(&self, turn: LockQueueEntry, deadline: Instant) {
+    pub async fn wait_for(&self, entry: LockQueueEntry, deadline: Instant) {
         let deadline = deadline.min(Instant::now() + 2 * RESERVATION_MAX);
         loop {
             let given_up = self.given_up.notified();
-            let end = self.lock().iter().filter(|(other, _)| other.precedes(turn)).map(|(_, end)| *end).max();
+            let end = self.lock().iter().filter(|(other, _)| other.precedes(entry)).map(|(_, end)| *end).max();
             let Some(end) = end.map(|end| end.min(deadline)).filter(|end| *end > Instant::now()) else { return };
-            self.keep(turn);
+            self.keep(entry);
             // The expiry of earlier reservations is a reason to look again, too.
             let _ = tokio::time::timeout_at(end, given_up).await;
         }

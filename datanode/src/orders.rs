@@ -312,13 +312,14 @@ impl ReplicaSweeper {
         let view = self.cluster.catalog.current();
         let mut is_rest = retire_dropped(self.node, &self.cluster, &self.roles, &view).await?;
         let view = self.cluster.catalog.current();
-        let mut gone = Vec::new();
+        let mut dropped = Vec::new();
         for shard in self.roles.shards() {
             let chunks = shard.call(ShardLane::Control, |shard: Shard| async move { Ok(shard.chunks()) }).await?;
-            gone.extend(chunks.into_iter().filter(|chunk| !self.is_listed(&view, *chunk)).map(|chunk| (shard, chunk)));
+            dropped
+                .extend(chunks.into_iter().filter(|chunk| !self.is_listed(&view, *chunk)).map(|chunk| (shard, chunk)));
         }
         moved.retain(|chunk, _| view.chunk(*chunk).is_some_and(|known| !known.lists(self.node)));
-        if gone.is_empty() {
+        if dropped.is_empty() {
             return Ok(is_rest);
         }
         // R15: our view may be older than the one under which a chunk was created here. The chunks were listed before
@@ -326,7 +327,7 @@ impl ReplicaSweeper {
         let deadline = Instant::now() + CONFIRM_WAIT;
         let (_, version) = self.cluster.meta.timestamp(deadline).await?;
         let view = self.cluster.catalog.wait_for(version, deadline).await?;
-        for (shard, chunk) in gone {
+        for (shard, chunk) in dropped {
             // A repair may find the remaining replica corrupt, so these files stay until it has succeeded.
             let is_in_repair = view.chunk(chunk).is_some_and(|known| known.in_sync.len() < known.wanted.len());
             if self.is_listed(&view, chunk) || is_in_repair {

@@ -186,8 +186,8 @@ fn fenced(
         return Err(to_rejection(format!("it is node {} of cluster {}", own.node, own.cluster)));
     }
     match (generation.unwrap_or_default(), fence.generation.unwrap_or_default()) {
-        (asked, known) if asked == known => Ok(fence),
-        (asked, known) if asked.number <= known.number => Err(other_recovery(&fence)),
+        (requested, known) if requested == known => Ok(fence),
+        (requested, known) if requested.number <= known.number => Err(other_recovery(&fence)),
         _ => Ok(wire::FenceState { cluster_id, generation, is_stopped: false, group: fence.group }),
     }
 }
@@ -246,9 +246,9 @@ mod tests {
         };
         let fresh = wire::FenceState::default();
         assert!(fence(&fresh, 3, attempt(2, 7)).is_err() && direct(&fresh, None).is_err());
-        let asked = fence(&fresh, 2, attempt(2, 7)).unwrap();
-        assert!(asked.is_waiting() && direct(&asked, attempt(2, 7)).is_err(), "its old process may still run");
-        let stopped = wire::FenceState { is_stopped: true, ..asked };
+        let requested = fence(&fresh, 2, attempt(2, 7)).unwrap();
+        assert!(requested.is_waiting() && direct(&requested, attempt(2, 7)).is_err(), "its old process may still run");
+        let stopped = wire::FenceState { is_stopped: true, ..requested };
         for other in [attempt(2, 8), attempt(1, 7)] {
             assert!(fence(&stopped, 2, other).is_err() && direct(&stopped, other).is_err());
         }

@@ -332,9 +332,9 @@ async fn open(
         }
         // A later epoch may have begun during the wait for the timestamp, and found nothing to open. A replica created
         // now would stay in the old epoch, and ignore its primary for ever.
-        let (asked, current) = (spec.replicas.epoch, catalog.current().chunk(id).map(|chunk| chunk.epoch));
-        if let Some(current) = current.filter(|current| *current > asked && shard.role(id).is_none()) {
-            return Err(Rejection::StaleEpoch { chunk: id, asked, current });
+        let (requested, current) = (spec.replicas.epoch, catalog.current().chunk(id).map(|chunk| chunk.epoch));
+        if let Some(current) = current.filter(|current| *current > requested && shard.role(id).is_none()) {
+            return Err(Rejection::StaleEpoch { chunk: id, asked: requested, current });
         }
         // The catalog allocates a chunk without its nodes, so the first opening may come in any epoch.
         let opened = shard.create_chunk(spec).await;

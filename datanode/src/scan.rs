@@ -176,7 +176,7 @@ pub async fn run_scan(
     }
 
     // Each leaf and each operator has at most one request open.
-    let (requests, asked) = flume::unbounded();
+    let (requests, receiver) = flume::unbounded();
     let slots: BTreeSet<Slot> = work.cells.iter().map(|(_, slot)| *slot).collect();
     let source = Arc::new(ChunkRows::new(requests, &work.plan, slots.into_iter().collect()));
     let batch_rows = if keeps_top(&work.plan) { TOP_BATCH_ROWS } else { BATCH_ROWS_MAX };
@@ -196,7 +196,7 @@ pub async fn run_scan(
         group_memory: Rc::clone(&group_memory),
         threads: RefCell::new(threads),
     };
-    let reading = pin!(asked.stream().for_each_concurrent(None, |request| reader.answer(request)));
+    let reading = pin!(receiver.stream().for_each_concurrent(None, |request| reader.answer(request)));
     // Registered as able to spill, although it only sends: a client that stops reading must not use up the memory that
     // is guaranteed to other operators.
     let sent_memory = MemoryConsumer::new("results").with_can_spill(true).register(&work.runtime.memory_pool);

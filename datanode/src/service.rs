@@ -211,8 +211,8 @@ impl DataServiceState {
             self.tier_chunk(&local).await?
         } else {
             let rewrite = ChunkRewrite::try_new(call.maintenance, call.chunk, &local.table)?;
-            let turn = self.rewrites[usize::from(local.shard.shard().0)].acquire().await;
-            let _turn = turn.map_err(|_| Rejection::Unavailable(format!("node {} is stopping", self.node)))?;
+            let permit = self.rewrites[usize::from(local.shard.shard().0)].acquire().await;
+            let _permit = permit.map_err(|_| Rejection::Unavailable(format!("node {} is stopping", self.node)))?;
             self.admit()?;
             let floor = self.commit_floor().await;
             local.shard.call(ShardLane::Scan, move |shard: Shard| rewrite.run(shard, floor)).await?
@@ -245,10 +245,10 @@ impl DataServiceState {
             let shard = local.shard.shard();
             by_shard.entry(shard).or_insert_with(|| (local.shard, Vec::new())).1.push(local.chunk.id);
         }
-        let asked = by_shard.into_values().map(|(shard, chunks)| async move {
+        let calls = by_shard.into_values().map(|(shard, chunks)| async move {
             shard.call(ShardLane::Write, move |shard: Shard| async move { Ok(sizes_on(&shard, &chunks)) }).await
         });
-        let mut found: HashMap<ChunkId, wire::ChunkSizes> = try_join_all(asked).await?.into_iter().flatten().collect();
+        let mut found: HashMap<ChunkId, wire::ChunkSizes> = try_join_all(calls).await?.into_iter().flatten().collect();
         let in_order = call.chunks.iter().filter_map(|chunk| found.remove(&chunk.chunk));
         Ok(wire::ChunkSizesResponse { chunks: in_order.collect() })
     }
@@ -346,12 +346,12 @@ impl DataServiceState {
     }
 
     async fn shard_statuses(&self) -> Vec<ShardStatus> {
-        let asked = self.roles.shards().iter().map(|handle| async move {
+        let calls = self.roles.shards().iter().map(|handle| async move {
             let status = handle.call(ShardLane::Control, |shard: Shard| async move { Ok(shard.status()) });
             tokio::time::timeout(STATUS_WAIT, status).await.ok()?.ok()
         });
         // A shard that is stopping or does not answer is left out.
-        join_all(asked).await.into_iter().flatten().collect()
+        join_all(calls).await.into_iter().flatten().collect()
     }
 
     pub(crate) async fn status(&self) -> wire::DataNodeStatusResponse {

@@ -45,8 +45,8 @@ impl DataService {
 impl DataServiceState {
     /// Runs a round. A shard runs one at a time, since its new objects lie on the disk until it ends.
     pub(crate) async fn tier_chunk(&self, local: &LocalChunk) -> Result<MaintenanceOutcome, Rejection> {
-        let turn = self.rounds[usize::from(local.shard.shard().0)].acquire().await;
-        let _turn = turn.map_err(|_| Rejection::Unavailable(format!("node {} is stopping", self.node)))?;
+        let permit = self.rounds[usize::from(local.shard.shard().0)].acquire().await;
+        let _permit = permit.map_err(|_| Rejection::Unavailable(format!("node {} is stopping", self.node)))?;
         self.admit()?;
         let order = local.table.hypertable().and_then(|hypertable| order_of(&local.table, hypertable));
         let (cluster, chunk, runtime) = (self.cluster.clone(), Arc::clone(&local.chunk), Handle::current());

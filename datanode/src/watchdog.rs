@@ -94,25 +94,25 @@ impl<S: Clone + 'static> Watchdog<S> {
     }
 
     async fn await_answer(&self, part: WatchedPart) {
-        let (asked, mut answer) = (Instant::now(), pin!(self.ask(part)));
-        let (mut work, mut worked_at, mut told_at) = (self.work_of(part), asked, asked);
+        let (started, mut answer) = (Instant::now(), pin!(self.ask(part)));
+        let (mut work, mut worked_at, mut told_at) = (self.work_of(part), started, started);
         while timeout(LOOK_EVERY, &mut answer).await.is_err() {
             let newest = self.work_of(part);
             if newest != work {
                 (work, worked_at) = (newest, Instant::now());
             }
-            if asked.elapsed() < self.hung_after {
+            if started.elapsed() < self.hung_after {
                 continue;
             }
             let why = if worked_at.elapsed() < self.hung_after { Silence::Busy } else { Silence::Hung };
             self.silent.send_if_modified(|silent| silent.insert(part, why) != Some(why));
             if told_at.elapsed() >= self.hung_after {
                 told_at = Instant::now();
-                error!(silent_s = asked.elapsed().as_secs(), ?why, "{part} does not answer");
+                error!(silent_s = started.elapsed().as_secs(), ?why, "{part} does not answer");
             }
         }
         if self.silent.send_if_modified(|silent| silent.remove(&part).is_some()) {
-            info!(silent_s = asked.elapsed().as_secs(), "{part} answers again");
+            info!(silent_s = started.elapsed().as_secs(), "{part} answers again");
         }
     }
 

@@ -140,9 +140,9 @@ impl ExecutionPlan for TimedExec {
     fn execute(&self, partition: usize, context: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
         let mut batches = self.operator.execute(partition, context)?;
         let partitions = Arc::clone(&self.partitions);
-        let (mut asked, mut has_begun, mut has_rows) = (None, false, false);
+        let (mut polled_at, mut has_begun, mut has_rows) = (None, false, false);
         let measured = stream::poll_fn(move |task| {
-            let since = *asked.get_or_insert_with(Instant::now);
+            let since = *polled_at.get_or_insert_with(Instant::now);
             let next = batches.poll_next_unpin(task);
             let mut partitions = partitions.lock().unwrap_or_else(PoisonError::into_inner);
             let measured = &mut partitions[partition];
@@ -153,7 +153,7 @@ impl ExecutionPlan for TimedExec {
             measured.first += if has_rows { Duration::ZERO } else { time };
             measured.total += time;
             measured.rows += rows;
-            (asked, has_rows) = (None, has_rows || rows > 0);
+            (polled_at, has_rows) = (None, has_rows || rows > 0);
             next.into()
         });
         Ok(Box::pin(RecordBatchStreamAdapter::new(self.schema(), measured)))

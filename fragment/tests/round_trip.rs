@@ -202,7 +202,7 @@ fn statements_give_the_same_rows_over_the_wire() {
 }
 
 #[test]
-fn a_leaf_is_shown_with_its_columns_and_bounds() {
+fn a_scan_shows_its_columns_and_bounds() {
     let decoded = check(|t| t.filter(col("n").gt_eq(lit(5)).and(col("n").lt(lit(9))))?.select_columns(&["v"]));
     let shown = displayable(decoded.as_ref()).indent(false).to_string();
     assert_contains!(shown, "ChunkScan: table=16384, columns=[v, n], bounds=[n >= 5, n <= 8]");
@@ -294,7 +294,7 @@ impl ChunkSource for Added {
 }
 
 #[test]
-fn groups_of_a_leaf_come_behind_those_that_are_read() {
+fn aggregated_groups_follow_scanned_groups() {
     let rows = filtered(col("host").like(lit("host%")).and(col("time").gt_eq(lit("1970-01-01T00:00:00Z"))));
     let query =
         rows.aggregate(vec![bucket("1 hour"), col("host")], vec![count_rows(), agg("avg", "v"), agg("max", "v")]);
@@ -327,7 +327,7 @@ fn groups_of_a_leaf_come_behind_those_that_are_read() {
 }
 
 #[test]
-fn only_series_and_buckets_of_time_are_added_up_by_a_leaf() {
+fn scans_aggregate_only_by_series_and_time_bucket() {
     let order = SeriesOrder { segment_by: vec![1], ..SERIES };
     let is_chosen = |query: Result<DataFrame>| match choose_scan_strategy(&partial_of(query), &order).unwrap() {
         Some(plan) => matches!(leaf_of(&plan).unwrap().want(), ScanStrategy::Buckets(_)),
@@ -359,7 +359,7 @@ fn only_series_and_buckets_of_time_are_added_up_by_a_leaf() {
 }
 
 #[test]
-fn a_leaf_of_series_travels_and_is_shown() {
+fn a_series_scan_round_trips_and_is_shown() {
     let order = SeriesOrder { segment_by: vec![1], ..SERIES };
     let chosen = |query: Result<DataFrame>| choose_scan_strategy(&aggregate_of(query), &order).unwrap();
     let shown = |query: Result<DataFrame>| {

@@ -296,14 +296,14 @@ impl Catalog {
             PlacementCommand::Propose { node, proposals } => self.grant_proposals(node, &proposals),
             PlacementCommand::DiscardReplica { chunk, node } => self.discard_replica(chunk, node)?,
             PlacementCommand::LoseNodes { nodes, doubtful } => self.lose_nodes(&nodes, &doubtful),
-            PlacementCommand::HandOver(asked) => self.hand_over(&asked),
+            PlacementCommand::HandOver(request) => self.hand_over(&request),
             PlacementCommand::Steer(steps) => steps.into_iter().for_each(|step| self.steer(step)),
             PlacementCommand::PlaceSlots { group, slots } => self.place_slots(group, slots),
             PlacementCommand::AlterNode { node, change } => self.alter_node(node, change)?,
             PlacementCommand::ReplaceNode { node } => return self.replace_node(node).map(CommandReply::Node),
             PlacementCommand::DeleteNode { node, force } => self.delete_node(node, force)?,
             PlacementCommand::AlterTables { tables, change, force } => self.alter_placement(&tables, change, force)?,
-            PlacementCommand::MoveChunk(asked) => self.move_chunk(asked)?,
+            PlacementCommand::MoveChunk(request) => self.move_chunk(request)?,
             PlacementCommand::CancelMove { operation } => self.cancel_move(&operation)?,
             PlacementCommand::PauseBalancing(is_paused) => {
                 return self.set_setting(plan::BALANCING.to_owned(), is_paused.then(|| "paused".to_owned()));

@@ -304,7 +304,7 @@ impl RunningMember {
         // A start sets the node's address, so a data node could otherwise take the place of an access node.
         let subject = match command {
             MetaCommand::StartNode { start, .. } => Some(start.node),
-            MetaCommand::Placement(PlacementCommand::HandOver(asked)) => Some(asked.node),
+            MetaCommand::Placement(PlacementCommand::HandOver(request)) => Some(request.node),
             _ => None,
         };
         if subject.is_some_and(|id| self.group.read(|state| state.catalog.access_nodes().any(|node| node.id == id))) {
@@ -429,13 +429,13 @@ impl RunningMember {
     }
 
     /// The timeline of the confirmed catalog (R15).
-    async fn lineage(&self, asked: CatalogVersion) -> Result<wire::LineageResponse, Rejection> {
+    async fn lineage(&self, requested: CatalogVersion) -> Result<wire::LineageResponse, Rejection> {
         let not_leader = self.catch_up().await?.map(|leader| wire::NotLeader { leader });
         let start = self.group.own_start();
         Ok(self.group.read(|state| wire::LineageResponse {
             cluster_id: self.group.cluster().to_string(),
             version: state.catalog.version().0,
-            era: state.catalog.timeline_segment_at(asked).0,
+            era: state.catalog.timeline_segment_at(requested).0,
             last_chunk: state.catalog.last_chunk().0,
             node: start.node.0,
             incarnation: start.incarnation.0,
@@ -498,7 +498,7 @@ impl RunningMember {
     async fn wait_removed(&self, node: NodeId) -> Result<Option<String>, Rejection> {
         let mut progress = self.group.progress();
         let leadership = self.group.leadership();
-        let gone = async {
+        let disconnected = async {
             while self.group.read(|state| state.catalog.node(node).is_some()) {
                 tokio::select! {
                     changed = progress.changed() => if changed.is_err() { break },
@@ -509,7 +509,7 @@ impl RunningMember {
             None
         };
         let late = |_| Rejection::Unavailable(format!("node {node} is still being removed"));
-        tokio::time::timeout(LEAVE_TIMEOUT, gone).await.map_err(late)
+        tokio::time::timeout(LEAVE_TIMEOUT, disconnected).await.map_err(late)
     }
 
     async fn follow_heartbeats(self, mut reports: Streaming<wire::NodeReport>, orders: Orders) {

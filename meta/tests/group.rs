@@ -602,12 +602,12 @@ async fn data_node_liveness_follows_heartbeats() {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    let twin = async {
+    let duplicate = async {
         until("live with heartbeats", || async { state() == Some(NodeState::Live) }).await;
         client.join(request.clone(), deadline()).await
     };
     tokio::select! {
-        joined = twin => assert_eq!(joined.unwrap_err().sqlstate(), "42710"),
+        joined = duplicate => assert_eq!(joined.unwrap_err().sqlstate(), "42710"),
         () = heartbeats => panic!("the leader takes no heartbeats"),
     }
     // Once the node is silent, one with an empty directory takes its name.

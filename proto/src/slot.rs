@@ -123,10 +123,10 @@ pub fn slot_of(hashes: impl IntoIterator<Item = u64>, cells: &[u32]) -> Slot {
 
 /// The shard that has a chunk, for a slot of a placement group on a node with `shards` shards.
 #[must_use]
-pub fn shard_of(group: crate::ids::GroupId, slot: Slot, turn: u32, shards: u16) -> crate::ids::ShardId {
+pub fn shard_of(group: crate::ids::GroupId, slot: Slot, rotation: u32, shards: u16) -> crate::ids::ShardId {
     assert!(shards > 0, "a data node has at least one shard");
     // Consecutive slots go to consecutive shards, so that even a few slots use every core.
-    crate::ids::ShardId(((u64::from(group.0) + u64::from(slot.0) + u64::from(turn)) % u64::from(shards)) as u16)
+    crate::ids::ShardId(((u64::from(group.0) + u64::from(slot.0) + u64::from(rotation)) % u64::from(shards)) as u16)
 }
 
 #[cfg(test)]

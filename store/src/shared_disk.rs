@@ -73,7 +73,7 @@ impl SharedDisk {
         if !(self.is_busy)() {
             return step(false);
         }
-        let (_turn, started) = (self.turn.lock().unwrap_or_else(PoisonError::into_inner), Instant::now());
+        let (_guard, started) = (self.turn.lock().unwrap_or_else(PoisonError::into_inner), Instant::now());
         let done = step(true)?;
         std::thread::sleep(REST_MAX.min(started.elapsed() * RESTS));
         Ok(done)

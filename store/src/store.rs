@@ -121,8 +121,8 @@ impl BlobStore {
     /// The directory of a path, if the store is a directory that lacks it, as when a share is not mounted.
     pub(crate) async fn missing_directory(&self, path: &Path) -> Option<PathBuf> {
         let directory = self.directory.as_ref()?.join(path.as_ref());
-        let asked = directory.clone();
-        let found = tokio::time::timeout(self.timeout, tokio::task::spawn_blocking(move || asked.is_dir())).await;
+        let path = directory.clone();
+        let found = tokio::time::timeout(self.timeout, tokio::task::spawn_blocking(move || path.is_dir())).await;
         (!matches!(found, Ok(Ok(true)))).then_some(directory)
     }
 

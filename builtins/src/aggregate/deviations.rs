@@ -244,8 +244,8 @@ impl Accumulator for SlidingDeviation {
     }
 
     fn retract_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
-        let gone = values[0].len() - values[0].null_count();
-        self.values.drain(..gone.min(self.values.len()));
+        let retracted = values[0].len() - values[0].null_count();
+        self.values.drain(..retracted.min(self.values.len()));
         Ok(())
     }
 

@@ -177,8 +177,8 @@ impl Accumulator for FrameAccumulator {
     }
 
     fn retract_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
-        for (column, gone) in self.frame.iter_mut().zip(values) {
-            *column = column.slice(gone.len(), column.len() - gone.len());
+        for (column, retracted) in self.frame.iter_mut().zip(values) {
+            *column = column.slice(retracted.len(), column.len() - retracted.len());
         }
         Ok(())
     }

@@ -95,13 +95,13 @@ fn changed<'a>(columns: &'a [ArrayRef], change: impl Fn(usize) -> Result<Change<
 }
 
 fn change_whole<'a>(value: JsonTree<'a>, steps: &ArrayRef, change: Change<'a>) -> Result<JsonTree<'a>> {
-    let is_deletion = matches!(change, Change::Delete);
+    let is_delete = matches!(change, Change::Delete);
     if value.is_scalar() {
-        let verb = if is_deletion { "delete" } else { "set" };
+        let verb = if is_delete { "delete" } else { "set" };
         return Err(function_error(INVALID_PARAMETER_VALUE, format!("cannot {verb} path in scalar")));
     }
     let steps: Vec<Option<&str>> = strings_of(steps).iter().collect();
-    let has_nothing = is_deletion && matches!(&value, JsonTree::Array(elements) if elements.is_empty());
+    let has_nothing = is_delete && matches!(&value, JsonTree::Array(elements) if elements.is_empty());
     if steps.is_empty() || has_nothing { Ok(value) } else { change_at(value, &steps, 1, change) }
 }
 

@@ -34,7 +34,7 @@ enum Treatment {
 struct Member {
     treat: Treat,
     taken: Arc<Mutex<Vec<(u64, u64)>>>,
-    asked: Arc<AtomicUsize>,
+    request_count: Arc<AtomicUsize>,
 }
 
 type Answered<T> = Result<Response<T>, Status>;
@@ -52,7 +52,7 @@ impl Meta for Member {
     async fn propose(&self, request: Request<wire::ProposeRequest>) -> Answered<wire::ProposeResponse> {
         use wire::propose_response::Outcome;
         let request = request.into_inner();
-        let number = self.asked.fetch_add(1, Ordering::Relaxed);
+        let number = self.request_count.fetch_add(1, Ordering::Relaxed);
         let treatment = (self.treat)(number);
         if matches!(treatment, Treatment::Answer | Treatment::Swallow | Treatment::Unknown) {
             self.taken.lock().unwrap().push((request.producer, request.sequence));
@@ -115,7 +115,7 @@ impl Meta for Member {
 
 /// Proposes a command to a member that behaves like this. Also returns the proposals that the member took.
 async fn propose(wait: Duration, treat: Treat) -> (Result<CommandReply, Rejection>, Vec<(u64, u64)>) {
-    let member = Member { treat, taken: Arc::default(), asked: Arc::default() };
+    let member = Member { treat, taken: Arc::default(), request_count: Arc::default() };
     let channels = ChannelPool::new();
     let served = channels.listen_local(ADDRESS);
     let server = Server::builder().add_service(MetaServer::new(member.clone()));

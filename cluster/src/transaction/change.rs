@@ -187,8 +187,8 @@ impl Transaction {
     }
 }
 
-pub(super) fn add_tombstones(request: &mut wire::WriteRequest, gone: Option<RowsToDelete>) {
-    match gone {
+pub(super) fn add_tombstones(request: &mut wire::WriteRequest, deleted: Option<RowsToDelete>) {
+    match deleted {
         Some(RowsToDelete::Named(rows)) => request.deleted = Some(rows),
         Some(RowsToDelete::Portion(id)) => request.portion = Some(id),
         None => {}

@@ -115,12 +115,12 @@ pub(super) async fn abort_all(
     may_be_committed: bool,
 ) {
     let told = {
-        let mut asked = std::pin::pin!(inner.decide(id, &decide, false, RetryBudget::background()));
-        match tokio::time::timeout(RECORD_CHUNK_WAIT, &mut asked).await {
+        let mut call = std::pin::pin!(inner.decide(id, &decide, false, RetryBudget::background()));
+        match tokio::time::timeout(RECORD_CHUNK_WAIT, &mut call).await {
             Ok(told) => told,
-            Err(_) if may_be_committed => asked.await,
+            Err(_) if may_be_committed => call.await,
             // Only this gateway can ask for a commit, so the answer is sure to be an abort.
-            Err(_) => join(asked, resolve_participants(&inner, id, &decide, Ts(0), std::mem::take(&mut held))).await.0,
+            Err(_) => join(call, resolve_participants(&inner, id, &decide, Ts(0), std::mem::take(&mut held))).await.0,
         }
     };
     // The renewals stop here. If the abort did not reach the commit record's chunk, that chunk aborts by itself.

@@ -91,7 +91,7 @@ impl Transaction {
     /// Returns the answers before the first chunk that has not granted its locks.
     async fn lock_in_round(&mut self, requests: &[ChunkRequest]) -> Vec<wire::LockResponse> {
         self.held.round += 1;
-        requests.iter().for_each(|(chunk, _)| self.note_asked(*chunk));
+        requests.iter().for_each(|(chunk, _)| self.note_lock_request(*chunk));
         let grants = self.inner.ask_in_round(requests, self.held.round).await.into_iter().map_while(|grant| grant);
         let mut responses = Vec::with_capacity(requests.len());
         for ((chunk, request), (response, route)) in requests.iter().zip(grants) {

@@ -70,7 +70,7 @@ pub(super) struct AcquiredLocks {
     /// Chunks whose only write intent is a trace.
     pub traced: BTreeSet<ChunkId>,
     /// Chunks in which locks were asked for, with whatever answer.
-    asked: BTreeSet<ChunkId>,
+    requested: BTreeSet<ChunkId>,
     nodes: BTreeSet<NodeId>,
     /// Number of the last parallel round.
     pub round: u64,
@@ -80,12 +80,12 @@ pub(super) struct AcquiredLocks {
 
 impl AcquiredLocks {
     pub fn is_empty(&self) -> bool {
-        self.asked.is_empty() && self.nodes.is_empty()
+        self.requested.is_empty() && self.nodes.is_empty()
     }
 
     /// The locks on all other nodes than these, for their release.
     pub fn outside_of(&self, nodes: &BTreeSet<NodeId>, view: &CatalogView) -> Self {
-        let primaries = self.asked.iter().filter_map(|chunk| view.chunk(*chunk)).map(|chunk| chunk.primary);
+        let primaries = self.requested.iter().filter_map(|chunk| view.chunk(*chunk)).map(|chunk| chunk.primary);
         let others = self.nodes.iter().copied().chain(primaries).filter(|node| !nodes.contains(node));
         Self { nodes: others.collect(), ..Self::default() }
     }
@@ -120,9 +120,9 @@ impl Transaction {
     }
 
     /// A request that fails or is canceled may have taken its locks all the same.
-    pub(super) fn note_asked(&mut self, chunk: ChunkId) {
+    pub(super) fn note_lock_request(&mut self, chunk: ChunkId) {
         self.inner.open.note_locks(self.id.sequence.0, chunk);
-        self.held.asked.insert(chunk);
+        self.held.requested.insert(chunk);
         self.held.nodes.extend(self.inner.cluster.catalog.current().chunk(chunk).map(|chunk| chunk.primary));
     }
 
@@ -141,18 +141,18 @@ impl Transaction {
         wait: LockWait,
     ) -> Result<wire::LockResponse, Rejection> {
         let started = Instant::now();
-        self.note_asked(chunk);
+        self.note_lock_request(chunk);
         loop {
             let left = match wait {
                 LockWait::No => Duration::ZERO,
                 LockWait::AtMost(most) => most.saturating_sub(started.elapsed()).min(WAIT_AT_NODE),
                 LockWait::ForEver => WAIT_AT_NODE,
             };
-            let asked = self
+            let outcome = self
                 .inner
                 .ask_for_lock(chunk, wire::LockRequest { wait_ms: left.as_millis() as u32, ..request.clone() });
             let answer = tokio::select! {
-                response = asked => response,
+                response = outcome => response,
                 () = self.inner.deadlock(self.id) => return Err(rejection(DEADLOCK_DETECTED, "deadlock detected")),
             };
             if let Err(lost @ Rejection::Aborted(_)) = &answer {
@@ -227,7 +227,7 @@ impl Transaction {
     #[must_use]
     pub fn has_used_table(&self, table: TableId) -> bool {
         let view = self.inner.cluster.catalog.current();
-        let mut used = self.held.asked.iter().copied().chain(self.core.participants());
+        let mut used = self.held.requested.iter().copied().chain(self.core.participants());
         used.any(|chunk| view.chunk(chunk).is_some_and(|chunk| chunk.table == table))
     }
 
@@ -298,7 +298,7 @@ impl Transaction {
         let is_old = |(since, version): &(Instant, _)| since.elapsed() >= CONFIRM_AFTER || *version != view.version();
         let untraced = self.held.chunks.iter().filter(|(chunk, _)| !self.held.traced.contains(*chunk));
         let due = untraced.filter(|(chunk, granted)| is_old(granted) && view.chunk(**chunk).is_some());
-        let asked = due.map(|(chunk, _)| {
+        let calls = due.map(|(chunk, _)| {
             let request = wire::LockRequest {
                 wire_version: WIRE_VERSION,
                 transaction: Some(wire_transaction(self.id)),
@@ -307,7 +307,7 @@ impl Transaction {
             };
             self.inner.ask_for_lock(*chunk, request)
         });
-        join_all(asked).await.into_iter().try_for_each(|confirmed| confirmed.map(drop))
+        join_all(calls).await.into_iter().try_for_each(|confirmed| confirmed.map(drop))
     }
 }
 
@@ -334,9 +334,9 @@ impl Inner {
             tokio::time::sleep(DEADLOCK_TIMEOUT).await;
             let view = self.cluster.catalog.current();
             let deadline = Instant::now() + DEADLOCK_TIMEOUT;
-            let asked = view.data_nodes().map(|node| self.cluster.waits(node.id, deadline));
+            let calls = view.data_nodes().map(|node| self.cluster.waits(node.id, deadline));
             let mut edges: BTreeMap<TransactionId, BTreeSet<TransactionId>> = BTreeMap::new();
-            for answer in join_all(asked).await {
+            for answer in join_all(calls).await {
                 match answer {
                     Ok(response) => response.waits.into_iter().for_each(|wait| note(&mut edges, wait)),
                     Err(error) => debug!(error = %error.rejection, "could not read a data node's lock waits"),
@@ -384,7 +384,7 @@ pub(super) async fn unlock_now(inner: &Inner, id: TransactionId, held: &Acquired
     let deadline = Instant::now() + super::UNLOCK_AFTER;
     let (view, mut nodes) = (inner.cluster.catalog.current(), held.nodes.clone());
     // A request may have followed a failover, taken its locks there, and then failed.
-    nodes.extend(held.asked.iter().filter_map(|chunk| view.chunk(*chunk)).map(|chunk| chunk.primary));
+    nodes.extend(held.requested.iter().filter_map(|chunk| view.chunk(*chunk)).map(|chunk| chunk.primary));
     nodes.retain(|node| !is_dead(&view, *node));
     let told = nodes.iter().map(|node| inner.cluster.unlock(*node, vec![wire_transaction(id)], deadline));
     for error in join_all(told).await.into_iter().filter_map(Result::err) {

@@ -61,7 +61,7 @@ impl Transaction {
         let mut lock = self.lock_request(chunk, ChunkLockSet { priority, ..ChunkLockSet::default() }, snapshot);
         lock.chunk = Some(to.chunk);
         request.lock = Some(lock.clone());
-        self.note_asked(chunk);
+        self.note_lock_request(chunk);
         let read = async {
             let mut parts = inner.cluster.scan(to.node, request, fragment, schema).await?;
             let (mut rows, mut locked) = (Vec::new(), None);

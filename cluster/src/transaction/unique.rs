@@ -37,7 +37,7 @@ impl Transaction {
     pub(super) fn keys_to_check(&mut self, chunk: ChunkId, is_staged: bool) -> Vec<wire::LockedKey> {
         match self.held.unique_keys.is_empty() {
             true => {}
-            false if is_staged => self.note_asked(chunk),
+            false if is_staged => self.note_lock_request(chunk),
             false => self.inner.open.note_locks(self.id.sequence.0, chunk),
         }
         self.held.unique_keys.clone()

@@ -188,8 +188,8 @@ impl Replica {
         if set.epoch == self.set.epoch && !set.is_alone() && !is_planted(EngineBug::EpochReused) {
             return Err(self.not_primary());
         }
-        let (asked, current) = (spec.schema.version, self.logged_schema_version());
-        if asked < current { Err(Rejection::SchemaVersion { asked, current }) } else { Ok(()) }
+        let (requested, current) = (spec.schema.version, self.logged_schema_version());
+        if requested < current { Err(Rejection::SchemaVersion { asked: requested, current }) } else { Ok(()) }
     }
 
     /// Promotion: appends the epoch's first record. Once that is acknowledged, the in-sync set has this log (R3).
@@ -285,7 +285,7 @@ impl Replica {
 
     /// Notes that this replica has carried out the compression requests up to this LSN.
     pub fn finish_compression_request(&mut self, upto: Lsn) {
-        self.state.compression_request.take_if(|wish| wish.lsn <= upto);
+        self.state.compression_request.take_if(|request| request.lsn <= upto);
     }
 
     #[must_use]
@@ -389,8 +389,8 @@ impl Replica {
         self.effects.push(ReplicaEffect::Reject { after: self.acknowledged(), rejection });
     }
 
-    fn stale(&self, asked: Epoch) -> Rejection {
-        Rejection::StaleEpoch { chunk: self.chunk, asked, current: self.set.epoch }
+    fn stale(&self, requested: Epoch) -> Rejection {
+        Rejection::StaleEpoch { chunk: self.chunk, asked: requested, current: self.set.epoch }
     }
 
     fn not_primary(&self) -> Rejection {

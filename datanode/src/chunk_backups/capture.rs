@@ -74,9 +74,14 @@ pub(super) async fn run(
     let (cluster, node, snapshot) = (service.cluster_id, service.node, Ts(snapshot));
     service.roles.check_snapshot(snapshot).await?;
     let call = Call { store, reports, cluster, node, number, snapshot, columns: Arc::new(columns) };
-    let begin = |asked: wire::ChunkToCapture| {
+    let begin = |requested_chunk: wire::ChunkToCapture| {
         let service = Arc::clone(&service);
-        async move { (ChunkId(asked.chunk), service.begin_capture(CatalogVersion(catalog_version), asked, snapshot).await) }
+        async move {
+            (
+                ChunkId(requested_chunk.chunk),
+                service.begin_capture(CatalogVersion(catalog_version), requested_chunk, snapshot).await,
+            )
+        }
     };
     let mut begun = stream::iter(chunks).map(begin).buffer_unordered(READS_AT_ONCE).boxed();
     let mut by_shard: BTreeMap<ShardId, (ShardHandle<Shard>, Vec<StartedCapture>)> = BTreeMap::new();
@@ -211,29 +216,35 @@ impl Call {
         shard: &Shard,
         begun: &StartedCapture,
     ) -> Result<(ChunkCapture<LocalDisk>, ChunkImage), Rejection> {
-        let (asked, snapshot) = (&begun.request, self.snapshot);
-        let capture = shard.capture(ChunkId(asked.chunk), Epoch(asked.epoch), snapshot, &begun.resolved).await?;
+        let (requested_chunk, snapshot) = (&begun.request, self.snapshot);
+        let capture = shard
+            .capture(ChunkId(requested_chunk.chunk), Epoch(requested_chunk.epoch), snapshot, &begun.resolved)
+            .await?;
         let facts = capture.facts();
-        let cut =
-            self.columns.get(&asked.table).ok_or_else(|| Rejection::Protocol("a chunk without columns".to_owned()))?;
+        let cut = self
+            .columns
+            .get(&requested_chunk.table)
+            .ok_or_else(|| Rejection::Protocol("a chunk without columns".to_owned()))?;
         let is_gone = |id: &u32| !facts.columns.iter().any(|column| u32::from(column.0) == *id);
         if facts.schema_version.0 > cut.schema_version && cut.ids.iter().any(is_gone) {
             return Err(Rejection::Snapshot { snapshot, reason: "a column was dropped since".to_owned() });
         }
-        let chunk_backup = self.chunk_backup_of(asked, &facts);
+        let chunk_backup = self.chunk_backup_of(requested_chunk, &facts);
         let unsent = chunk_backup.segments.iter().zip(&facts.segments).filter(|(segment, _)| segment.object.is_none());
-        self.reports.tell(ChunkId(asked.chunk), News::BytesDue(unsent.map(|(_, (_, bytes))| bytes).sum())).await;
+        self.reports
+            .tell(ChunkId(requested_chunk.chunk), News::BytesDue(unsent.map(|(_, (_, bytes))| bytes).sum()))
+            .await;
         Ok((capture, chunk_backup))
     }
 
     /// The chunk backup, with the objects that an earlier one has. Tiered segments are the same on all replicas.
-    fn chunk_backup_of(&self, asked: &wire::ChunkToCapture, facts: &CaptureFacts) -> ChunkImage {
+    fn chunk_backup_of(&self, requested_chunk: &wire::ChunkToCapture, facts: &CaptureFacts) -> ChunkImage {
         let (arrived_file, arrived_offset) = facts.arrived_at;
         let is_same = |image: &&ChunkImage| {
             (image.node, image.arrived_file, image.arrived_offset) == (self.node.0, arrived_file, arrived_offset)
         };
-        let is_same = asked.earlier.iter().any(|earlier| is_same(&earlier));
-        let earlier = asked
+        let is_same = requested_chunk.earlier.iter().any(|earlier| is_same(&earlier));
+        let earlier = requested_chunk
             .earlier
             .iter()
             .flat_map(|earlier| &earlier.segments)
@@ -246,7 +257,7 @@ impl Call {
         });
         let ChunkForm { is_compressed, has_uncompressed_rows, has_tombstones, is_tiered } = facts.form;
         ChunkImage {
-            chunk: asked.chunk,
+            chunk: requested_chunk.chunk,
             node: self.node.0,
             arrived_file,
             arrived_offset,

@@ -70,9 +70,9 @@ async fn chunks_by_shard(
 ) -> Result<BTreeMap<ShardId, ShardChunks>, Rejection> {
     let view = service.roles.view(CatalogVersion(request.catalog_version)).await?;
     let mut shards = BTreeMap::<ShardId, ShardChunks>::new();
-    for asked in fence_idle_chunks(service, &view, request).await?.chunks(READS_AT_ONCE) {
-        let mut openings = Vec::with_capacity(asked.len());
-        for &spec in asked {
+    for batch in fence_idle_chunks(service, &view, request).await?.chunks(READS_AT_ONCE) {
+        let mut openings = Vec::with_capacity(batch.len());
+        for &spec in batch {
             let local = service.roles.locate(&view, ChunkRef { chunk: spec.chunk, epoch: spec.epoch }).await?;
             openings.push(service.roles.take(&local));
             shards.entry(local.shard.shard()).or_insert((local.shard, Vec::new())).1.push((spec, local.chunk.table));

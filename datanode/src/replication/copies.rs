@@ -195,7 +195,7 @@ impl CopyScheduler {
         upto: Lsn,
         mut parts: Streaming<wire::CopyPart>,
     ) -> Result<(), Rejection> {
-        let _turn = self.arrivals.acquire().await;
+        let _permit = self.arrivals.acquire().await;
         let (chunk, spec, roles) = (local.chunk.id, local.spec(Ts(0)), Arc::clone(&self.peers.roles));
         let (sender, received) = flume::bounded::<CopyPart>(1);
         let write = move |shard: Shard| async move {

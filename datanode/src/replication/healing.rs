@@ -114,7 +114,7 @@ impl ReplicaHealer {
 
     /// Gives up this node's replica if it is damaged and another one is not. Damage that stays is noted.
     pub async fn heal(&self, chunk: ChunkId) {
-        let _turn = self.healing.lock().await;
+        let _guard = self.healing.lock().await;
         match self.try_to_heal(chunk).await {
             Some(damage) => self.damaged().insert(chunk, damage),
             None => self.damaged().remove(&chunk),

@@ -207,12 +207,12 @@ mod tests {
 
     /// The blocks that a read of one block asks the store for.
     fn asked_by(cache: &BlockCache, number: u64) -> Vec<u64> {
-        let asked = RefCell::new(Vec::new());
+        let requested = RefCell::new(Vec::new());
         cache.find(OBJECT, number, |number| {
-            asked.borrow_mut().push(number);
+            requested.borrow_mut().push(number);
             std::future::pending().boxed().shared()
         });
-        asked.take()
+        requested.take()
     }
 
     #[test]

@@ -451,10 +451,10 @@ impl World {
             })
             .collect();
         let done = join_all(clients);
-        let gone = async { drop(select(disk.power_lost().boxed_local(), shard.failed().boxed_local()).await) };
+        let failure = async { drop(select(disk.power_lost().boxed_local(), shard.failed().boxed_local()).await) };
         let late = executor::sleep(LIFE_MAX);
-        pin_mut!(done, gone, late);
-        match select(select(done, gone), late).await {
+        pin_mut!(done, failure, late);
+        match select(select(done, failure), late).await {
             Either::Left((Either::Left((ended, _)), _)) => {
                 for end in ended {
                     match end {

@@ -30,8 +30,17 @@ fn check(seeds: &SeedRange) {
     println!("{} seeds: {all:?}", runs.len());
     if runs.len() >= 100 {
         use ModelActivity::*;
-        let ends =
-            [Commit, Conflict, RollbackToSavepoint, Read, EndedSnapshot, UnseenTwin, SparedTwin, KeyFound, KeyChanged];
+        let ends = [
+            Commit,
+            Conflict,
+            RollbackToSavepoint,
+            Read,
+            EndedSnapshot,
+            UnseenDuplicate,
+            SparedDuplicate,
+            KeyFound,
+            KeyChanged,
+        ];
         for activity in ends.into_iter().chain([
             Compression,
             AddedColumn,
@@ -57,7 +66,7 @@ fn the_same_seed_of_the_model_runs_the_same() {
 
 #[test]
 fn a_statement_that_breaks_a_rule_of_tombstones_loses_rows_of_the_model() {
-    for bug in [StatementBug::LateTombstone, StatementBug::EarlyRows, StatementBug::TwinsForgotten] {
+    for bug in [StatementBug::LateTombstone, StatementBug::EarlyRows, StatementBug::DuplicatesForgotten] {
         let mut failures = (0..100).filter_map(|seed| run_with_statement_bug(seed, bug).err());
         assert!(failures.any(|what| what.contains("has lost")), "{bug:?} is not caught");
     }

@@ -195,11 +195,11 @@ fn preferred_nodes(group: &PlacementGroup, table: &Table, cell: ChunkCell, mixes
     if is_rotating(group) && !nodes.is_empty() {
         // Successive intervals start on successive nodes. The group's id shifts the first node, so that tables differ
         // in it.
-        let (turn, count) = (interval_number(table, cell) + i128::from(group.id.0), nodes.len() as i128);
-        nodes.rotate_left(turn.rem_euclid(count) as usize);
+        let (rotation, count) = (interval_number(table, cell) + i128::from(group.id.0), nodes.len() as i128);
+        nodes.rotate_left(rotation.rem_euclid(count) as usize);
         if mixes_partners && count > 1 {
             // Each round over the nodes has other replicas, so that all nodes share a repair.
-            nodes[1..].rotate_left(turn.div_euclid(count).rem_euclid(count - 1) as usize);
+            nodes[1..].rotate_left(rotation.div_euclid(count).rem_euclid(count - 1) as usize);
         }
     }
     nodes

@@ -198,8 +198,8 @@ impl Catalog {
     ) {
         if nodes.len() < replicas {
             let mut all: Vec<NodeId> = self.live_data_nodes().map(|node| node.id).collect();
-            let turn = (group.id.0 as usize + slot.0 as usize) % all.len().max(1);
-            all.rotate_left(turn);
+            let rotation = (group.id.0 as usize + slot.0 as usize) % all.len().max(1);
+            all.rotate_left(rotation);
             self.add_replicas(group, nodes, replicas, &all);
         }
     }

@@ -9,23 +9,23 @@ use super::Catalog;
 use crate::failover;
 
 impl Catalog {
-    pub(super) fn hand_over(&mut self, asked: &HandOver) {
-        let Some(node) = self.nodes.get(&asked.node).filter(|node| node.incarnation == asked.incarnation) else {
+    pub(super) fn hand_over(&mut self, request: &HandOver) {
+        let Some(node) = self.nodes.get(&request.node).filter(|node| node.incarnation == request.incarnation) else {
             return;
         };
         let node = Node { flags: PlacementFlags { is_stopping: true, ..node.flags.clone() }, ..Node::clone(node) };
-        if asked.occasion != HandoverReason::Balance && !self.is_stopping(node.id) {
+        if request.occasion != HandoverReason::Balance && !self.is_stopping(node.id) {
             self.put_node(node.clone());
         }
-        asked.chunks.iter().for_each(|chunk| self.promote_successor(asked, *chunk));
-        if asked.occasion != HandoverReason::Stopped {
+        request.chunks.iter().for_each(|chunk| self.promote_successor(request, *chunk));
+        if request.occasion != HandoverReason::Stopped {
             return;
         }
         for chunk in self.chunks_on(node.id).map(|chunk| chunk.id).collect::<Vec<_>>() {
-            self.promote_successor(asked, chunk);
+            self.promote_successor(request, chunk);
             self.change_replicas(chunk, |catalog, set| {
-                failover::shrink(&set, |other| other == asked.node)
-                    .filter(|_| catalog.may_succeed(asked, &set, set.primary))
+                failover::shrink(&set, |other| other == request.node)
+                    .filter(|_| catalog.may_succeed(request, &set, set.primary))
             });
         }
         // Calls for a last replica are repeated until its node counts as dead, so a quick restart goes unnoticed.
@@ -38,17 +38,17 @@ impl Catalog {
         self.nodes.get(&node).is_some_and(|node| node.flags.is_stopping)
     }
 
-    fn promote_successor(&mut self, asked: &HandOver, chunk: ChunkId) {
+    fn promote_successor(&mut self, request: &HandOver, chunk: ChunkId) {
         self.change_replicas(chunk, |catalog, set| {
             let mut candidates = set.wanted.iter().chain(&set.in_sync).copied();
             let primary =
-                candidates.find(|node| set.primary == asked.node && catalog.may_succeed(asked, &set, *node))?;
+                candidates.find(|node| set.primary == request.node && catalog.may_succeed(request, &set, *node))?;
             Some(ReplicaSet { epoch: set.epoch.next(), primary, ..set })
         });
     }
 
-    fn may_succeed(&self, asked: &HandOver, set: &ReplicaSet, node: NodeId) -> bool {
+    fn may_succeed(&self, request: &HandOver, set: &ReplicaSet, node: NodeId) -> bool {
         let is_sound = set.in_sync.contains(&node) && !set.suspects.contains(&node);
-        is_sound && asked.peers.contains(&node) && self.lives(node) && !self.is_stopping(node)
+        is_sound && request.peers.contains(&node) && self.lives(node) && !self.is_stopping(node)
     }
 }

@@ -210,7 +210,7 @@ fn invalid_with_hint(message: String, hint: String) -> Rejection {
 }
 
 /// The chunk interval of a time column, in the column's unit.
-pub(super) fn chunk_interval(time: &Column, asked: Option<i64>) -> Result<i64, Rejection> {
+pub(super) fn chunk_interval(time: &Column, requested: Option<i64>) -> Result<i64, Rejection> {
     let (default, max) = match time.sql_type.of_times() {
         SqlType::Timestamptz | SqlType::Timestamp | SqlType::Date => (CHUNK_INTERVAL_US_DEFAULT, i64::MAX),
         SqlType::Int2 => (10_000, i64::from(i16::MAX)),
@@ -224,7 +224,7 @@ pub(super) fn chunk_interval(time: &Column, asked: Option<i64>) -> Result<i64, R
             });
         }
     };
-    let interval = asked.unwrap_or(default);
+    let interval = requested.unwrap_or(default);
     if !(1..=max).contains(&interval) {
         return Err(Rejection::catalog(
             INVALID_PARAMETER_VALUE,

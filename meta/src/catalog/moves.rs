@@ -13,22 +13,22 @@ use super::groups::accepts;
 use crate::failover;
 
 impl Catalog {
-    pub(super) fn move_chunk(&mut self, asked: MoveChunk) -> Result<(), Rejection> {
-        let unknown = || Rejection::catalog(UNDEFINED_TABLE, format!("chunk {} does not exist", asked.chunk));
-        let chunk = Chunk::clone(self.chunks.get(&asked.chunk).ok_or_else(unknown)?);
-        self.check_move(&chunk, &asked)?;
+    pub(super) fn move_chunk(&mut self, request: MoveChunk) -> Result<(), Rejection> {
+        let unknown = || Rejection::catalog(UNDEFINED_TABLE, format!("chunk {} does not exist", request.chunk));
+        let chunk = Chunk::clone(self.chunks.get(&request.chunk).ok_or_else(unknown)?);
+        self.check_move(&chunk, &request)?;
         let mut wanted = chunk.wanted.clone();
-        match wanted.iter_mut().find(|node| **node == asked.source && !asked.keeps_source) {
-            Some(source) => *source = asked.destination,
-            None => wanted.push(asked.destination),
+        match wanted.iter_mut().find(|node| **node == request.source && !request.keeps_source) {
+            Some(source) => *source = request.destination,
+            None => wanted.push(request.destination),
         }
-        self.put_chunk(Chunk { operation: Some(asked.operation), ..chunk });
-        self.change_replicas(asked.chunk, |_, set| failover::intend(&set, wanted));
+        self.put_chunk(Chunk { operation: Some(request.operation), ..chunk });
+        self.change_replicas(request.chunk, |_, set| failover::intend(&set, wanted));
         Ok(())
     }
 
-    fn check_move(&self, chunk: &Chunk, asked: &MoveChunk) -> Result<(), Rejection> {
-        let (source, target) = (self.data_node(asked.source)?, self.data_node(asked.destination)?);
+    fn check_move(&self, chunk: &Chunk, request: &MoveChunk) -> Result<(), Rejection> {
+        let (source, target) = (self.data_node(request.source)?, self.data_node(request.destination)?);
         let table = &self.tables[&chunk.table];
         let group = &self.groups[&table.group_at(chunk.range.start)];
         let (id, from, to) = (chunk.id, &source.name, &target.name);

@@ -248,13 +248,13 @@ fn a_dropped_table_takes_its_chunks_and_group_along() {
     lab.catalog.take_changed();
     let drop = |if_exists| MetaCommand::DropTable { namespace: "public".into(), name: "cpu".into(), if_exists };
     assert_eq!(lab.ok(drop(false)), CommandReply::Done);
-    let gone = [
+    let dropped = [
         CatalogObjectKey::Table(TableId(16_384)),
         CatalogObjectKey::Group(GroupId(2)),
         CatalogObjectKey::Chunk(ChunkId(1)),
     ];
     let changed = lab.catalog.take_changed();
-    assert!(gone.iter().all(|key| changed.contains(key)), "{changed:?}");
+    assert!(dropped.iter().all(|key| changed.contains(key)), "{changed:?}");
     assert_eq!((lab.catalog.chunks.len(), lab.catalog.groups.len()), (0, 0));
     lab.rejected(drop(false), "42P01", "table \"cpu\" does not exist");
     assert_eq!(lab.ok(drop(true)), CommandReply::Skipped("table \"cpu\" does not exist, skipping".into()));
@@ -432,8 +432,8 @@ fn an_invalid_cell_rejects_the_whole_allocation() {
     let with = |bad| MetaCommand::AllocateChunks { cells: vec![cell(id, 0, 0), bad], takes_turns: true, at: None };
     lab.rejected(with(cell(id, 4, 0)), "40001", "could not serialize access: table 16384 has no slot 4");
     lab.rejected(with(cell(id, 0, 5)), "40001", "could not serialize access: no chunk of table 16384 starts at 5");
-    let gone = "could not serialize access: table 9 was dropped";
-    lab.rejected(with(cell(TableId(9), 0, 0)), "40001", gone);
+    let dropped = "could not serialize access: table 9 was dropped";
+    lab.rejected(with(cell(TableId(9), 0, 0)), "40001", dropped);
     assert_eq!(lab.allocate(&[("cpu", 0, i64::MIN)]).len(), 1, "the interval that holds -infinity");
 }
 

@@ -70,7 +70,7 @@ struct PlacementDriver {
     idle_at: Option<(CatalogVersion, HeartbeatFacts)>,
     planning_time: Duration,
     /// Chunks that their primaries were asked to give back, with the time of the first order.
-    asked: BTreeMap<ChunkId, Instant>,
+    requested_at: BTreeMap<ChunkId, Instant>,
 }
 
 impl PlacementDriver {
@@ -117,11 +117,11 @@ impl PlacementDriver {
         catalog: &Catalog,
         commands: &mut Vec<PlacementCommand>,
     ) -> BTreeMap<NodeId, wire::GiveBack> {
-        let (mut orders, before) = (BTreeMap::<NodeId, wire::GiveBack>::new(), std::mem::take(&mut self.asked));
+        let (mut orders, before) = (BTreeMap::<NodeId, wire::GiveBack>::new(), std::mem::take(&mut self.requested_at));
         let mut is_urgent = |step: &ChunkStep| {
             let Some(primary) = replaced_for_balance(catalog, step) else { return true };
             let since = before.get(&step.chunk).copied().unwrap_or_else(Instant::now);
-            self.asked.insert(step.chunk, since);
+            self.requested_at.insert(step.chunk, since);
             let order = orders.entry(primary).or_default();
             order.chunks.push(step.chunk.0);
             if !order.nodes.contains(&step.primary.0) {

@@ -84,9 +84,9 @@ impl Shared {
     async fn ask_peers(&self) -> Result<Option<MemberIdentity>, MetaError> {
         let mut addresses: Vec<String> =
             self.options.peers.iter().filter(|peer| **peer != self.options.address).cloned().collect();
-        let mut asked = 0;
-        while let Some(address) = addresses.get(asked).cloned() {
-            asked += 1;
+        let mut tried = 0;
+        while let Some(address) = addresses.get(tried).cloned() {
+            tried += 1;
             match self.ask(&address).await {
                 Ok(response) if response.not_initialized => {}
                 Ok(wire::JoinResponse { not_leader: Some(other), .. }) => {
@@ -140,8 +140,8 @@ pub(super) fn reject_second_init(request: InitRequest, group: &RaftGroup) {
 }
 
 /// Checks the replication factor of a new cluster. 0 means that none was given.
-fn check_replication_factor(asked: u32) -> Result<u16, Rejection> {
-    let factor = i16::try_from(asked.max(1))
+fn check_replication_factor(requested: u32) -> Result<u16, Rejection> {
+    let factor = i16::try_from(requested.max(1))
         .map_err(|_| Rejection::catalog(INVALID_PARAMETER_VALUE, "invalid replication factor"))?;
     Ok(factor.unsigned_abs())
 }

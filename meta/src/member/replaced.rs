@@ -42,13 +42,13 @@ impl RecoveryWitnesses {
 
     /// The reason to end, if one of the nodes belongs to a later group.
     pub async fn ask(&self, cluster: ClusterId, channels: &ChannelPool) -> Option<String> {
-        let asked = self.addresses.iter().map(|address| async move {
+        let calls = self.addresses.iter().map(|address| async move {
             let mut client = RecoveryClient::new(channels.channel(address));
             let answer = tokio::time::timeout(PATIENCE, client.read_fence(wire::ReadFenceRequest {})).await;
             let fence = answer.ok()?.ok()?.into_inner();
             fence.group.filter(|_| fence.cluster_id == cluster.to_string())
         });
-        let mut groups = join_all(asked).await.into_iter().flatten();
+        let mut groups = join_all(calls).await.into_iter().flatten();
         let later =
             groups.find(|group| group.generation.is_some_and(|generation| generation.number > self.generation))?;
         Some(format!(

@@ -59,7 +59,7 @@ async fn ask(
         stage: wire::StartStage::Starting.into(),
     };
     let others = addresses.iter().filter(|address| **address != options.address);
-    let asked = join_all(others.map(|address| {
+    let responses = join_all(others.map(|address| {
         let request = request.clone();
         async move {
             let mut client = WireClient::new(options.channels.channel(address));
@@ -67,7 +67,7 @@ async fn ask(
             Some((address.as_str(), answer.ok()?.ok()?.into_inner()))
         }
     }));
-    let answers: Vec<_> = asked.await.into_iter().flatten().collect();
+    let answers: Vec<_> = responses.await.into_iter().flatten().collect();
     let against = answers.iter().find_map(|(peer, status)| contradiction(identity, options, peer, status));
     against.map_or(Ok(()), |reason| Err(rejection(options, &reason)))
 }

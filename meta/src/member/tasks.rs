@@ -249,9 +249,9 @@ impl Discovery {
                 continue;
             }
             let mut addresses = self.addresses();
-            let mut asked = 0;
-            while let Some(peer) = addresses.get(asked).filter(|_| !self.group.is_current(LEADER_SILENCE)).cloned() {
-                asked += 1;
+            let mut tried = 0;
+            while let Some(peer) = addresses.get(tried).filter(|_| !self.group.is_current(LEADER_SILENCE)).cloned() {
+                tried += 1;
                 self.options.channels.reconnect(&peer);
                 let mut client = WireClient::new(self.options.channels.channel(&peer));
                 let question = self.question();

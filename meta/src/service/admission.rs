@@ -26,9 +26,9 @@ impl RunningMember {
             return self.command(MetaCommand::JoinNode(join)).await;
         };
         // The old process may have died a moment ago. Its next heartbeat, or the lack of one, tells.
-        let asked = Instant::now();
-        while self.lives(old.id) && self.observed.heartbeat(old.id).is_none_or(|heartbeat| heartbeat.at < asked) {
-            if asked.elapsed() > VERDICT_WAIT {
+        let started = Instant::now();
+        while self.lives(old.id) && self.observed.heartbeat(old.id).is_none_or(|heartbeat| heartbeat.at < started) {
+            if started.elapsed() > VERDICT_WAIT {
                 return Err(Rejection::Unavailable(format!("data node \"{}\" may still be alive", old.name)));
             }
             tokio::time::sleep(LOOK).await;

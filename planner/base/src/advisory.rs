@@ -186,13 +186,13 @@ impl AdvisoryLocks {
 
     /// Renews the lease if this node lives by the newest catalog. A lost lease stays lost until its locks are gone.
     async fn confirm(&self, peers: &GatewayPeers, wait: Duration) -> Result<bool, Rejection> {
-        let asked = Instant::now();
-        let view = peers.cluster.confirmed_view(asked + wait).await?;
+        let started = Instant::now();
+        let view = peers.cluster.confirmed_view(started + wait).await?;
         let lives = view.node(peers.node).is_some_and(|node| node.state != NodeState::Dead);
         let is_renewed = lives && !self.has_lost_lease(&view);
         if is_renewed {
             let mut confirmed = lock(&self.confirmed);
-            *confirmed = Some(asked).max(*confirmed);
+            *confirmed = Some(started).max(*confirmed);
         }
         Ok(is_renewed)
     }

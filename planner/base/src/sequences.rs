@@ -219,8 +219,8 @@ impl SequenceCache {
         let runs_tasks =
             Handle::try_current().is_ok_and(|runtime| runtime.runtime_flavor() == RuntimeFlavor::MultiThread);
         let answer = if runs_tasks { tokio::task::block_in_place(wait) } else { wait() };
-        let gone = |_| SqlError::from(Rejection::Unavailable("the node is stopping".to_owned()));
-        Ok(answer.map_err(gone)??.0)
+        let stopping = |_| SqlError::from(Rejection::Unavailable("the node is stopping".to_owned()));
+        Ok(answer.map_err(stopping)??.0)
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {

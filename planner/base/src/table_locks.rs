@@ -132,10 +132,10 @@ impl TableLocks {
         let (mut pause, mut search_at, mut is_suspected) = (PAUSE_MIN, started + DEADLOCK_TIMEOUT, false);
         loop {
             let view = catalog.current();
-            let turn = Box::pin(self.attempt(&view, locks)).await?;
+            let outcome = Box::pin(self.attempt(&view, locks)).await?;
             match wait {
-                _ if turn != LockWaitOutcome::Busy => return Ok(turn),
-                LockWait::No => return Ok(turn),
+                _ if outcome != LockWaitOutcome::Busy => return Ok(outcome),
+                LockWait::No => return Ok(outcome),
                 LockWait::AtMost(most) if started.elapsed() >= most => {
                     return Err(SqlError::new(LOCK_NOT_AVAILABLE, "canceling statement due to lock timeout"));
                 }
@@ -161,12 +161,12 @@ impl TableLocks {
         if first.mode.is_strong() && !strong().any(|listed| listed == first) {
             return Err(Rejection::Aborted("its access node was declared dead".to_owned()));
         }
-        let (mut blockers, mut turn) = (self.blockers(locks, strong()), LockWaitOutcome::Granted);
+        let (mut blockers, mut outcome) = (self.blockers(locks, strong()), LockWaitOutcome::Granted);
         if blockers.is_empty() && first.mode.conflicts(LockMode::RowExclusive) {
             let (nodes, tables) = (access_nodes(view), locks.iter().map(|lock| lock.table).collect::<Vec<_>>());
             let answers = join_all(nodes.iter().map(|node| self.weak_locks_on(node, &tables, first))).await;
             blockers = self.blockers(locks, answers.iter().flatten().flatten());
-            turn = if answers.contains(&None) { LockWaitOutcome::Unconfirmed } else { turn };
+            outcome = if answers.contains(&None) { LockWaitOutcome::Unconfirmed } else { outcome };
         }
         let mut sessions = self.sessions();
         let own = sessions.entry(first.pid).or_default();
@@ -177,7 +177,7 @@ impl TableLocks {
                 entry.blockers = (!blockers.is_empty()).then(|| blockers.iter().copied().collect());
             }
         }
-        Ok(if blockers.is_empty() { turn } else { LockWaitOutcome::Busy })
+        Ok(if blockers.is_empty() { outcome } else { LockWaitOutcome::Busy })
     }
 
     /// The sessions whose requests among `others` block one of `locks`.
@@ -217,8 +217,8 @@ impl TableLocks {
         self.peers.cluster.catalog.wait_for(version, Instant::now() + CALL_TIMEOUT).await?;
         let (tables, mut listed) = (request.tables.iter().collect::<BTreeSet<_>>(), Vec::new());
         for own in self.sessions().values() {
-            let asked = own.by_table.iter().filter(|(table, _)| tables.is_empty() || tables.contains(&table.0));
-            listed.extend(asked.flat_map(|(_, entries)| entries).map(|entry| wire::ListedTableLock {
+            let requested = own.by_table.iter().filter(|(table, _)| tables.is_empty() || tables.contains(&table.0));
+            listed.extend(requested.flat_map(|(_, entries)| entries).map(|entry| wire::ListedTableLock {
                 lock: Some(entry.lock.into()),
                 is_granted: entry.blockers.is_none(),
                 asked_us: entry.requested_us,

@@ -17,16 +17,16 @@ use crate::template::{PlanRequest, QueryShape};
 const KEY_BYTES_MAX: usize = 16 << 10;
 
 /// The key that, together with the shape, identifies a statement's plan. `None` if its plan cannot be cached.
-pub fn key_of_values(shape: &QueryShape, asked: &PlanRequest) -> Option<Vec<u8>> {
-    let mut key = key_of_constants(shape, asked.fingerprint, asked.environment, asked.catalog)?;
+pub fn key_of_values(shape: &QueryShape, request: &PlanRequest) -> Option<Vec<u8>> {
+    let mut key = key_of_constants(shape, request.fingerprint, request.environment, request.catalog)?;
     // The target of an INSERT is not among the tables that its plan reads.
     let is_insert = |rows: &&OutputQuery| matches!(rows.uses.first(), Some(ColumnUse::Assigned(_)));
-    for usage in asked.change.into_iter().filter(is_insert).flat_map(|rows| &rows.uses) {
+    for usage in request.change.into_iter().filter(is_insert).flat_map(|rows| &rows.uses) {
         if let ColumnUse::Assigned(column) = usage {
             push_text(&mut key, &format!("{:?} {:?}", column.value_type, column.typmod));
         }
     }
-    for (index, parameter) in asked.parameters.iter().enumerate() {
+    for (index, parameter) in request.parameters.iter().enumerate() {
         if !shape.is_generic_parameter(index) {
             push_value(&mut key, parameter)?;
         } else if parameter.is_null() {

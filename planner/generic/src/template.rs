@@ -110,14 +110,14 @@ pub struct PlanTemplate {
 
 impl PlanTemplate {
     /// Creates a generic plan. An error means that the plan cannot be cached, not that the statement is wrong.
-    pub fn make(asked: &PlanRequest) -> Result<(QueryShape, Self), SqlError> {
+    pub fn make(request: &PlanRequest) -> Result<(QueryShape, Self), SqlError> {
         // Parsed from the query's own text. Within a longer statement, its constants have other positions.
-        let grammar = variables_of(asked.environment, asked.parameters).map(|variables| variables.scope.grammar());
-        let tree = grammar.unwrap_or_default().apply(|| parse_client_statement(asked.fingerprint.text()))?;
+        let grammar = variables_of(request.environment, request.parameters).map(|variables| variables.scope.grammar());
+        let tree = grammar.unwrap_or_default().apply(|| parse_client_statement(request.fingerprint.text()))?;
         let mut held = BTreeSet::new();
         // The second attempt keeps constants whose types cannot be found from their texts alone.
         for _ in 0..2 {
-            match attempt(asked, &tree, &held)? {
+            match attempt(request, &tree, &held)? {
                 Attempt::Made(made) => return Ok(*made),
                 Attempt::Unfit(unfit) => held.extend(unfit),
             }
@@ -148,20 +148,20 @@ impl PlanTemplate {
     }
 
     /// The plan for one statement.
-    pub async fn plan(&self, asked: &PlanRequest<'_>) -> Result<Arc<dyn ExecutionPlan>, SqlError> {
-        asked.environment.evaluation.note(self.hazards);
+    pub async fn plan(&self, request: &PlanRequest<'_>) -> Result<Arc<dyn ExecutionPlan>, SqlError> {
+        request.environment.evaluation.note(self.hazards);
         if self.hazards.has_effects {
-            asked.environment.evaluation.note_irreversible();
+            request.environment.evaluation.note_irreversible();
         }
         let value = |plan_parameter: &PlanParameter| {
-            plan_parameter.value(asked.fingerprint, asked.parameters, asked.environment)
+            plan_parameter.value(request.fingerprint, request.parameters, request.environment)
         };
         let values = self.plan_parameters.iter().map(value).collect::<Result<_, _>>()?;
-        let mut reader = asked.catalog.reader();
+        let mut reader = request.catalog.reader();
         reader.hides_rows = self.tables.0.iter().any(|found| found.policies.is_some());
-        let bindings = PlanBindings { values, reader, takes_fast_path: asked.takes_fast_path };
+        let bindings = PlanBindings { values, reader, takes_fast_path: request.takes_fast_path };
         if !self.joined.is_empty() {
-            asked.catalog.statistics_collector.refresh(&self.joined).await;
+            request.catalog.statistics_collector.refresh(&self.joined).await;
             self.drop_outdated(&bindings.reader.statistics_collector.statistics);
         }
         for (index, variant) in self.variants().into_iter().enumerate() {
@@ -173,7 +173,7 @@ impl PlanTemplate {
             }
         }
         let bindings = Arc::new(bindings);
-        let variant = self.variant(asked, &bindings).await?;
+        let variant = self.variant(request, &bindings).await?;
         let plan = bind(&variant, &bindings)?.ok_or_else(|| not_cacheable("partitions that change"))?;
         self.put_first(variant);
         Ok(plan)
@@ -203,10 +203,10 @@ impl PlanTemplate {
     /// Creates a physical plan for the numbers of partitions that this statement has.
     async fn variant(
         &self,
-        asked: &PlanRequest<'_>,
+        request: &PlanRequest<'_>,
         bindings: &Arc<PlanBindings>,
     ) -> Result<Arc<dyn ExecutionPlan>, SqlError> {
-        let base = asked.base;
+        let base = request.base;
         let mut state = base.clone();
         state.config_mut().set_extension(Arc::clone(bindings));
         let mut plan = base.query_planner().create_physical_plan(&self.logical, &state).await?;
@@ -215,7 +215,7 @@ impl PlanTemplate {
             state.config_mut().options_mut().execution.target_partitions = 1;
             plan = base.query_planner().create_physical_plan(&self.logical, &state).await?;
         }
-        if asked.catalog.uses_scan_strategies {
+        if request.catalog.uses_scan_strategies {
             plan = first_rows(plan)?;
         }
         check_cacheable(&plan)?;
@@ -254,21 +254,21 @@ enum Attempt {
     Unfit(BTreeSet<usize>),
 }
 
-fn attempt(asked: &PlanRequest, tree: &ast::Statement, held: &BTreeSet<usize>) -> Result<Attempt, SqlError> {
+fn attempt(request: &PlanRequest, tree: &ast::Statement, held: &BTreeSet<usize>) -> Result<Attempt, SqlError> {
     let mut tree = tree.clone();
-    let variables = variables_of(asked.environment, asked.parameters);
-    let generic = GenericPlanBuilder::lift(&mut tree, asked.fingerprint, asked.parameters, variables, held)
+    let variables = variables_of(request.environment, request.parameters);
+    let generic = GenericPlanBuilder::lift(&mut tree, request.fingerprint, request.parameters, variables, held)
         .ok_or_else(|| not_cacheable("constants that are not found again"))?;
     let mut shape = QueryShape {
         constants: generic.generic_constants().collect(),
         parameters: generic.generic_parameters().iter().copied().collect(),
         tables: Vec::new(),
     };
-    let catalog = GenericCatalog::new(asked.catalog);
+    let catalog = GenericCatalog::new(request.catalog);
     let planning =
-        StatementPlanner::new(asked.base, Arc::clone(asked.environment), &catalog).with_plan_parameters(&generic);
+        StatementPlanner::new(request.base, Arc::clone(request.environment), &catalog).with_plan_parameters(&generic);
     let planned = match &tree {
-        ast::Statement::Query(query) if asked.change.is_none() => planning.query(query),
+        ast::Statement::Query(query) if request.change.is_none() => planning.query(query),
         write => planning.bind_statement(write).and_then(|bound| {
             planning
                 .output(bound.cacheable_query().ok_or_else(|| not_cacheable("stored rows"))?, &StoredRows::default())
@@ -281,20 +281,20 @@ fn attempt(asked: &PlanRequest, tree: &ast::Statement, held: &BTreeSet<usize>) -
     let planned = planned?;
     // The value of a variable that the plan does not read is no part of its key.
     if let Some(inlined) = planning.inlined_variables() {
-        let is_generic = |index: &usize| !inlined.contains(index) && !asked.parameters[*index].is_null();
-        shape.parameters = (0..asked.parameters.len()).filter(is_generic).collect();
+        let is_generic = |index: &usize| !inlined.contains(index) && !request.parameters[*index].is_null();
+        shape.parameters = (0..request.parameters.len()).filter(is_generic).collect();
     }
-    check_clock_words(asked, &shape)?;
+    check_clock_words(request, &shape)?;
     check_times(&planned.plan)?;
     // Such a change must spare the rows that equal those which it has picked.
-    if asked.change.is_some() && planned.plan.exists(|node| Ok(node.expressions().iter().any(Expr::is_volatile)))? {
+    if request.change.is_some() && planned.plan.exists(|node| Ok(node.expressions().iter().any(Expr::is_volatile)))? {
         return Err(not_cacheable("a volatile function"));
     }
     let columns = traced_columns(&planned.plan, planned.columns.clone());
     let hazards = planned.hazards;
     let logical = plan_parameters_as_functions(planning.optimize(planned)?)?;
     drop(planning);
-    let size_bytes = size_of_plan(asked, &logical)?;
+    let size_bytes = size_of_plan(request, &logical)?;
     let tables = PlanTables(catalog.into_found());
     shape.tables = tables.0.iter().filter(|found| !found.is_in_policy).map(|found| found.name.clone()).collect();
     let joined =
@@ -323,16 +323,16 @@ fn not_cacheable(why: &str) -> SqlError {
 
 /// Rejects strings that are part of the plan and may be read as a time while planning: `today` means another day
 /// tomorrow.
-fn check_clock_words(asked: &PlanRequest, shape: &QueryShape) -> Result<(), SqlError> {
+fn check_clock_words(request: &PlanRequest, shape: &QueryShape) -> Result<(), SqlError> {
     let tells_time = |text: &str| {
         let text = text.to_ascii_lowercase();
         ["now", "today", "tomorrow", "yesterday"].iter().any(|word| text.contains(word))
     };
-    let constants = asked.fingerprint.constants().iter().enumerate();
+    let constants = request.fingerprint.constants().iter().enumerate();
     let mut held = constants.filter(|(index, constant)| constant.is_text && !shape.is_generic_constant(*index));
-    let parameters = asked.parameters.iter().enumerate().filter(|(index, _)| !shape.is_generic_parameter(*index));
+    let parameters = request.parameters.iter().enumerate().filter(|(index, _)| !shape.is_generic_parameter(*index));
     let mut texts = parameters.filter_map(|(_, value)| value.try_as_str().flatten().map(str::to_owned));
-    if held.any(|(index, _)| tells_time(asked.fingerprint.written(index))) || texts.any(|text| tells_time(&text)) {
+    if held.any(|(index, _)| tells_time(request.fingerprint.written(index))) || texts.any(|text| tells_time(&text)) {
         return Err(not_cacheable("the name of a day"));
     }
     Ok(())
@@ -352,7 +352,7 @@ fn check_times(plan: &LogicalPlan) -> Result<()> {
     Ok(())
 }
 
-fn size_of_plan(asked: &PlanRequest, plan: &LogicalPlan) -> Result<usize> {
+fn size_of_plan(request: &PlanRequest, plan: &LogicalPlan) -> Result<usize> {
     let (mut operators, mut expressions) = (0, 0);
     plan.apply_nested(|plan| {
         operators += 1;
@@ -364,5 +364,5 @@ fn size_of_plan(asked: &PlanRequest, plan: &LogicalPlan) -> Result<usize> {
         })
     })?;
     let plans = VARIANTS_MAX + 1;
-    Ok(asked.fingerprint.shape().len() * 2 + (operators * OPERATOR_BYTES + expressions * EXPRESSION_BYTES) * plans)
+    Ok(request.fingerprint.shape().len() * 2 + (operators * OPERATOR_BYTES + expressions * EXPRESSION_BYTES) * plans)
 }

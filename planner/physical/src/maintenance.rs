@@ -1,4 +1,4 @@
-//! The cluster as the functions on chunks need it. Tests put a twin in its place.
+//! The cluster as the functions on chunks need it. Tests put a fake in its place.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -251,9 +251,9 @@ impl RoutineInterpreter<'_> {
             LoopKind::Cursor { open, .. } if self.cursor_name(frame, &open.variable)?.is_none() => Some(&open.variable),
             _ => None,
         };
-        let turns = self.iterations(frame, over, label).await?;
-        let flow = self.run_iterations(frame, label, &turns, body).await;
-        let LoopIterations::Cursor(name) = turns else { return flow };
+        let iterations = self.iterations(frame, over, label).await?;
+        let flow = self.run_iterations(frame, label, &iterations, body).await;
+        let LoopIterations::Cursor(name) = iterations else { return flow };
         let closed = self.close(name).await;
         if let Some(variable) = unnamed {
             self.assign(frame, variable, VariableValue::Scalar(Datum::text(None)))?;
@@ -265,12 +265,12 @@ impl RoutineInterpreter<'_> {
         &mut self,
         frame: &mut CallFrame,
         label: Option<&str>,
-        turns: &LoopIterations<'_>,
+        iterations: &LoopIterations<'_>,
         body: &[PlLine],
     ) -> Result<StepFlow, SqlError> {
         let is_own = |named: &Option<String>| named.is_none() || named.as_deref() == label;
         let (mut count, mut flow) = (0, StepFlow::Next);
-        while matches!(flow, StepFlow::Next) && self.begin_iteration(frame, turns, count).await? {
+        while matches!(flow, StepFlow::Next) && self.begin_iteration(frame, iterations, count).await? {
             count += 1;
             match self.run_lines(frame, body).await? {
                 StepFlow::Continue(named) if is_own(&named) => {}
@@ -278,7 +278,7 @@ impl RoutineInterpreter<'_> {
                 other => flow = other,
             }
         }
-        if !matches!(turns, LoopIterations::While(_)) {
+        if !matches!(iterations, LoopIterations::While(_)) {
             frame.set_found(count);
         }
         Ok(flow)
@@ -337,27 +337,28 @@ impl RoutineInterpreter<'_> {
     async fn begin_iteration(
         &mut self,
         frame: &mut CallFrame,
-        turns: &LoopIterations<'_>,
-        turn: usize,
+        iterations: &LoopIterations<'_>,
+        iteration: usize,
     ) -> Result<bool, SqlError> {
-        match turns {
+        match iterations {
             LoopIterations::While(condition) => return self.holds_if_any(frame, *condition).await,
-            LoopIterations::Range { from, step, count } if turn < *count => {
+            LoopIterations::Range { from, step, count } if iteration < *count => {
                 let last = frame.variables.len() - 1;
-                frame.variables[last].value = VariableValue::Scalar(Datum::integer((from + step * turn as i64) as i32));
+                frame.variables[last].value =
+                    VariableValue::Scalar(Datum::integer((from + step * iteration as i64) as i32));
             }
-            LoopIterations::Rows(targets, rows) if turn < rows.count => {
-                self.assign_row(frame, targets, rows.record(turn))?
+            LoopIterations::Rows(targets, rows) if iteration < rows.count => {
+                self.assign_row(frame, targets, rows.record(iteration))?
             }
             // A query without rows sets the variables to NULL.
-            LoopIterations::Rows(targets, rows) if turn == 0 => {
+            LoopIterations::Rows(targets, rows) if iteration == 0 => {
                 return self.assign_row(frame, targets, rows.record(0)).map(|()| false);
             }
-            LoopIterations::Elements([target], all) if turn < all.values.len() => {
-                self.assign(frame, target, VariableValue::Scalar(all.row(turn)))?
+            LoopIterations::Elements([target], all) if iteration < all.values.len() => {
+                self.assign(frame, target, VariableValue::Scalar(all.row(iteration)))?
             }
-            LoopIterations::Elements(targets, all) if turn < all.values.len() => {
-                let VariableValue::Record(row) = VariableValue::of(all.row(turn)) else {
+            LoopIterations::Elements(targets, all) if iteration < all.values.len() => {
+                let VariableValue::Record(row) = VariableValue::of(all.row(iteration)) else {
                     return Err(SqlError::new(
                         DATATYPE_MISMATCH,
                         "cannot assign non-composite value to a row variable",

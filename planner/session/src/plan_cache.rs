@@ -107,30 +107,30 @@ impl PlanCache {
         self.read().shapes.get(fingerprint.shape()).is_some_and(|known| !known.templates.is_empty())
     }
 
-    pub(crate) fn find(&self, asked: &PlanRequest) -> PlanLookup {
-        let found = self.lookup(asked);
+    pub(crate) fn find(&self, request: &PlanRequest) -> PlanLookup {
+        let found = self.lookup(request);
         let counter = if matches!(found, PlanLookup::Hit(_)) { &self.hits } else { &self.misses };
         counter.fetch_add(1, Ordering::Relaxed);
         found
     }
 
-    fn lookup(&self, asked: &PlanRequest) -> PlanLookup {
+    fn lookup(&self, request: &PlanRequest) -> PlanLookup {
         let now = self.clock.fetch_add(1, Ordering::Relaxed);
         let key = {
             let state = self.read();
-            let Some(known) = state.shapes.get(asked.fingerprint.shape()) else {
+            let Some(known) = state.shapes.get(request.fingerprint.shape()) else {
                 drop(state);
-                return self.note_occurrence(asked.fingerprint.shape().as_bytes(), &[]);
+                return self.note_occurrence(request.fingerprint.shape().as_bytes(), &[]);
             };
             known.used.store(now, Ordering::Relaxed);
             if known.failures >= FAILURES_MAX {
                 return PlanLookup::New;
             }
             let Some(shape) = &known.shape else { return PlanLookup::Recurring };
-            let Some(key) = key_of_values(shape, asked) else { return PlanLookup::New };
+            let Some(key) = key_of_values(shape, request) else { return PlanLookup::New };
             if let Some(kept) = known.templates.get(key.as_slice()) {
                 kept.used.store(now, Ordering::Relaxed);
-                return if kept.template.holds(asked.catalog) {
+                return if kept.template.holds(request.catalog) {
                     PlanLookup::Hit(Arc::clone(&kept.template))
                 } else {
                     PlanLookup::Recurring
@@ -138,7 +138,7 @@ impl PlanCache {
             }
             key
         };
-        self.note_occurrence(asked.fingerprint.shape().as_bytes(), &key)
+        self.note_occurrence(request.fingerprint.shape().as_bytes(), &key)
     }
 
     /// Remembers a statement's first occurrence. From the second one on, its plan is worth caching.
@@ -148,15 +148,15 @@ impl PlanCache {
     }
 
     /// Caches a plan, and replaces an older one with the same key.
-    pub(crate) fn insert_plan(&self, asked: &PlanRequest, shape: QueryShape, template: &Arc<PlanTemplate>) {
-        let Some(key) = key_of_values(&shape, asked) else { return };
+    pub(crate) fn insert_plan(&self, request: &PlanRequest, shape: QueryShape, template: &Arc<PlanTemplate>) {
+        let Some(key) = key_of_values(&shape, request) else { return };
         let now = self.clock.fetch_add(1, Ordering::Relaxed);
-        self.write().change(asked.fingerprint.shape(), now, |known| {
+        self.write().change(request.fingerprint.shape(), now, |known| {
             if known.shape.as_deref() != Some(&shape) {
                 *known = ShapeEntry { shape: Some(Arc::new(shape)), ..ShapeEntry::default() };
             }
             known.failures = 0;
-            known.templates.retain(|_, kept| kept.template.has_its_tables(asked.catalog));
+            known.templates.retain(|_, kept| kept.template.has_its_tables(request.catalog));
             let kept = CachedTemplate { template: Arc::clone(template), used: AtomicU64::new(now) };
             known.templates.insert(key.into(), kept);
             if known.templates.len() > TEMPLATES_PER_SHAPE_MAX {

@@ -109,7 +109,7 @@ impl Session {
             schemas.map(|schema| if schema == "$user" { self.role_name() } else { schema.to_owned() }).collect();
         let committed =
             Arc::new(ClusterSource { cluster: source.cluster.clone(), stamp: ReadStamp { own: None, ..stamp } });
-        let surveyor = StatisticsCollector {
+        let collector = StatisticsCollector {
             view: Arc::clone(&view),
             source: Arc::clone(&committed) as Arc<dyn FragmentSource>,
             sizes: committed,
@@ -119,7 +119,7 @@ impl Session {
                 && self.transaction.as_ref().is_none_or(|open| open.transaction_snapshot().is_none()),
         };
         self.with_routine_state(StatementCatalog {
-            statistics_collector: Arc::new(surveyor),
+            statistics_collector: Arc::new(collector),
             actor: self.actor(&view),
             view: overlay.apply_to(view),
             overlay: Arc::new(overlay),
@@ -408,7 +408,7 @@ impl Session {
             return self.plan_by(catalog, environment, query.tree()?.as_ref(), parameters, cancel).await;
         };
         let gateway = Arc::clone(&self.gateway);
-        let asked = PlanRequest {
+        let request = PlanRequest {
             fingerprint,
             parameters,
             environment: &environment,
@@ -417,7 +417,7 @@ impl Session {
             change: None,
             takes_fast_path: self.takes_fast_path(catalog),
         };
-        let has_failed = match self.plan_cached(&asked, cancel).await {
+        let has_failed = match self.plan_cached(&request, cancel).await {
             Ok(Some(planned)) => return Ok(planned),
             Ok(None) => false,
             Err(error) => {
@@ -447,25 +447,25 @@ impl Session {
     /// planned without the cache.
     pub(crate) async fn plan_cached(
         &self,
-        asked: &PlanRequest<'_>,
+        request: &PlanRequest<'_>,
         cancel: &CancellationToken,
     ) -> Result<Option<PlannedQuery>, SqlError> {
-        let (template, new) = match self.gateway.plans.find(asked) {
+        let (template, new) = match self.gateway.plans.find(request) {
             PlanLookup::New => return Ok(None),
             PlanLookup::Hit(template) => (template, None),
             PlanLookup::Recurring => {
-                let (shape, template) = PlanTemplate::make(asked)?;
+                let (shape, template) = PlanTemplate::make(request)?;
                 (Arc::new(template), Some(shape))
             }
         };
-        let plan = match cancellable(cancel, template.plan(asked)).await {
-            Err(_) if template.lacks_session_value(asked.environment) => return Ok(None),
+        let plan = match cancellable(cancel, template.plan(request)).await {
+            Err(_) if template.lacks_session_value(request.environment) => return Ok(None),
             plan => plan?,
         };
         let plan = if has_joins(&plan) { prepare(plan, self.join_options(cancel))? } else { stoppable(plan, cancel)? };
         let was_cached = new.is_none();
         if let Some(shape) = new {
-            self.gateway.plans.insert_plan(asked, shape, &template);
+            self.gateway.plans.insert_plan(request, shape, &template);
         }
         Ok(Some(PlannedQuery { columns: template.columns().to_vec(), plan, was_cached, locks_rows: false }))
     }

@@ -91,13 +91,13 @@ fn with_permit(plan: Arc<dyn ExecutionPlan>, gateway: Arc<GatewayContext>) -> Ro
     let begin = async move {
         let permit = Arc::clone(&gateway.long_string_permits).acquire_owned().await.map_err(|_| canceled())?;
         let rows = run(plan, &gateway, StringLength::Long)?;
-        let turn = Arc::new(StreamPermit { permit: Mutex::new(Some(permit)), steps: AtomicU64::new(0) });
-        tokio::spawn(end_unless_polled(Arc::downgrade(&turn)));
-        Ok::<_, SqlError>(stream::unfold((rows, turn), |(mut rows, turn)| async move {
-            turn.steps.fetch_add(1, Ordering::Relaxed);
+        let stream_permit = Arc::new(StreamPermit { permit: Mutex::new(Some(permit)), steps: AtomicU64::new(0) });
+        tokio::spawn(end_unless_polled(Arc::downgrade(&stream_permit)));
+        Ok::<_, SqlError>(stream::unfold((rows, stream_permit), |(mut rows, stream_permit)| async move {
+            stream_permit.steps.fetch_add(1, Ordering::Relaxed);
             let next = rows.next().await?;
-            turn.steps.fetch_add(1, Ordering::Relaxed);
-            Some((next, (rows, turn)))
+            stream_permit.steps.fetch_add(1, Ordering::Relaxed);
+            Some((next, (rows, stream_permit)))
         }))
     };
     stream::once(begin).try_flatten().boxed()
@@ -110,14 +110,14 @@ struct StreamPermit {
     steps: AtomicU64,
 }
 
-async fn end_unless_polled(turn: Weak<StreamPermit>) {
+async fn end_unless_polled(stream_permit: Weak<StreamPermit>) {
     let mut seen = 1;
     loop {
         tokio::time::sleep(UNPOLLED_MAX).await;
-        let Some(turn) = turn.upgrade() else { return };
-        let steps = turn.steps.load(Ordering::Relaxed);
+        let Some(stream_permit) = stream_permit.upgrade() else { return };
+        let steps = stream_permit.steps.load(Ordering::Relaxed);
         if steps.is_multiple_of(2) && steps == seen {
-            drop(turn.permit.lock().unwrap_or_else(PoisonError::into_inner).take());
+            drop(stream_permit.permit.lock().unwrap_or_else(PoisonError::into_inner).take());
             return;
         }
         seen = steps;

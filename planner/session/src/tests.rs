@@ -194,7 +194,7 @@ impl QueryHarness {
         let (returned, compressed) = (Mutex::default(), Arc::default());
         let source = Arc::new(MemorySource { view: Arc::clone(&view), tables, returned, compressed });
         let environment = environment(zone);
-        let surveyor = StatisticsCollector {
+        let collector = StatisticsCollector {
             view: Arc::clone(&view),
             source: Arc::clone(&source) as Arc<dyn FragmentSource>,
             sizes: Arc::clone(&source) as Arc<dyn ChunkMaintenance>,
@@ -203,7 +203,7 @@ impl QueryHarness {
             has_fresh_snapshot: true,
         };
         let catalog = StatementCatalog {
-            statistics_collector: Arc::new(surveyor),
+            statistics_collector: Arc::new(collector),
             actor: Arc::new(meridian_planner_catalog::actor::EffectiveRole::superuser()),
             view,
             overlay: Arc::new(CatalogOverlay::default()),

@@ -35,21 +35,21 @@ impl From<PlacementCommand> for wire::PlacementCommand {
             PlacementCommand::AlterTables { tables, change, force } => {
                 Wire::AlterTables(message::AlterTables { tables: into_all(tables), change: Some(change.into()), force })
             }
-            PlacementCommand::MoveChunk(asked) => Wire::MoveChunk(message::MoveChunk {
-                chunk: asked.chunk.0,
-                source: asked.source.0,
-                destination: asked.destination.0,
-                keeps_source: asked.keeps_source,
-                operation: asked.operation,
+            PlacementCommand::MoveChunk(request) => Wire::MoveChunk(message::MoveChunk {
+                chunk: request.chunk.0,
+                source: request.source.0,
+                destination: request.destination.0,
+                keeps_source: request.keeps_source,
+                operation: request.operation,
             }),
             PlacementCommand::CancelMove { operation } => Wire::CancelMove(operation),
             PlacementCommand::PauseBalancing(is_paused) => Wire::PauseBalancing(is_paused),
-            PlacementCommand::HandOver(asked) => Wire::HandOver(message::HandOver {
-                node: asked.node.0,
-                incarnation: asked.incarnation.0,
-                peers: into_all(asked.peers),
-                chunks: into_all(asked.chunks),
-                occasion: match asked.occasion {
+            PlacementCommand::HandOver(request) => Wire::HandOver(message::HandOver {
+                node: request.node.0,
+                incarnation: request.incarnation.0,
+                peers: into_all(request.peers),
+                chunks: into_all(request.chunks),
+                occasion: match request.occasion {
                     HandoverReason::Balance => WireOccasion::Balance,
                     HandoverReason::Stopping => WireOccasion::Stopping,
                     HandoverReason::Stopped => WireOccasion::Stopped,
@@ -66,7 +66,9 @@ impl TryFrom<wire::PlacementCommand> for PlacementCommand {
 
     fn try_from(wire: wire::PlacementCommand) -> Result<Self, ConvertError> {
         Ok(match required(wire.command, "placement command")? {
-            Wire::Propose(asked) => Self::Propose { node: NodeId(asked.node), proposals: into_all(asked.proposals) },
+            Wire::Propose(request) => {
+                Self::Propose { node: NodeId(request.node), proposals: into_all(request.proposals) }
+            }
             Wire::DiscardCopy(copy) => Self::DiscardReplica { chunk: ChunkId(copy.chunk), node: NodeId(copy.node) },
             Wire::LoseNodes(lose) => Self::LoseNodes { nodes: into_all(lose.nodes), doubtful: into_all(lose.doubtful) },
             Wire::Steer(steer) => Self::Steer(into_all(steer.steps)),
@@ -84,25 +86,25 @@ impl TryFrom<wire::PlacementCommand> for PlacementCommand {
                 change: required(alter.change, "change of a placement")?.try_into()?,
                 force: alter.force,
             },
-            Wire::MoveChunk(asked) => Self::MoveChunk(MoveChunk {
-                chunk: ChunkId(asked.chunk),
-                source: NodeId(asked.source),
-                destination: NodeId(asked.destination),
-                keeps_source: asked.keeps_source,
-                operation: asked.operation,
+            Wire::MoveChunk(request) => Self::MoveChunk(MoveChunk {
+                chunk: ChunkId(request.chunk),
+                source: NodeId(request.source),
+                destination: NodeId(request.destination),
+                keeps_source: request.keeps_source,
+                operation: request.operation,
             }),
             Wire::CancelMove(operation) => Self::CancelMove { operation },
             Wire::PauseBalancing(is_paused) => Self::PauseBalancing(is_paused),
-            Wire::HandOver(asked) => Self::HandOver(HandOver {
-                occasion: match asked.occasion() {
+            Wire::HandOver(request) => Self::HandOver(HandOver {
+                occasion: match request.occasion() {
                     WireOccasion::Balance => HandoverReason::Balance,
                     WireOccasion::Stopping => HandoverReason::Stopping,
                     WireOccasion::Stopped => HandoverReason::Stopped,
                 },
-                node: NodeId(asked.node),
-                incarnation: Incarnation(asked.incarnation),
-                peers: into_all(asked.peers),
-                chunks: into_all(asked.chunks),
+                node: NodeId(request.node),
+                incarnation: Incarnation(request.incarnation),
+                peers: into_all(request.peers),
+                chunks: into_all(request.chunks),
             }),
         })
     }

@@ -18,15 +18,15 @@ impl From<Rejection> for wire::Refusal {
     fn from(rejection: Rejection) -> Self {
         use wire::refusal::{self, Refusal as Wire};
         let rejection = match rejection {
-            Rejection::StaleEpoch { chunk, asked, current } => {
-                Wire::StaleEpoch(refusal::StaleEpoch { chunk: chunk.0, asked: asked.0, current: current.0 })
+            Rejection::StaleEpoch { chunk, asked: requested, current } => {
+                Wire::StaleEpoch(refusal::StaleEpoch { chunk: chunk.0, asked: requested.0, current: current.0 })
             }
             Rejection::NotPrimary { chunk, known } => {
                 Wire::NotPrimary(refusal::NotPrimary { chunk: chunk.0, known: known.0 })
             }
             Rejection::Dropping(chunk) => Wire::Dropping(chunk.0),
-            Rejection::SchemaVersion { asked, current } => {
-                Wire::SchemaVersion(refusal::SchemaVersion { asked: asked.0, current: current.0 })
+            Rejection::SchemaVersion { asked: requested, current } => {
+                Wire::SchemaVersion(refusal::SchemaVersion { asked: requested.0, current: current.0 })
             }
             Rejection::Snapshot { snapshot, reason } => {
                 Wire::Snapshot(refusal::Snapshot { snapshot: snapshot.0, reason })

@@ -75,8 +75,8 @@ async fn front_page(State(admin): State<AdminServer>, headers: HeaderMap) -> Res
     let state = reason.map_or_else(|| "ready".to_owned(), |reason| format!("not ready: {reason}"));
     let mut facts = vec![("Node", admin.name), ("Role", admin.role.to_owned()), ("State", state)];
     facts.retain(|(_, value)| !value.is_empty());
-    let asked = headers.get(HOST).and_then(|host| host.to_str().ok()?.parse().ok());
-    ([(CONTENT_SECURITY_POLICY, page::POLICY)], Html(page::render(facts, &figures, admin.console, asked)))
+    let requested_host = headers.get(HOST).and_then(|host| host.to_str().ok()?.parse().ok());
+    ([(CONTENT_SECURITY_POLICY, page::POLICY)], Html(page::render(facts, &figures, admin.console, requested_host)))
         .into_response()
 }
 

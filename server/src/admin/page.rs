@@ -30,16 +30,16 @@ impl ConsoleAddress {
     }
 }
 
-/// `facts` are the first rows of the page. `asked` is the host by which the browser has reached this node.
+/// `facts` are the first rows of the page. `requested_host` is the host by which the browser has reached this node.
 pub fn render(
     mut facts: Vec<(&str, String)>,
     figures: &MetricValues,
     console: Option<ConsoleAddress>,
-    asked: Option<Authority>,
+    requested_host: Option<Authority>,
 ) -> String {
     facts.extend(facts_of(figures));
     let facts: String = facts.iter().map(|(name, value)| format!("<tr><th>{name}<td>{}", escaped(value))).collect();
-    let link = match console.map(|console| console.url(asked.as_ref().map_or("localhost", Authority::host))) {
+    let link = match console.map(|console| console.url(requested_host.as_ref().map_or("localhost", Authority::host))) {
         Some(url) => format!("<a href=\"{}\">Open the console</a>", escaped(&url)),
         None => "Every access node serves the console, by default on port 5434.<p>".to_owned(),
     };

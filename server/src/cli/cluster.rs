@@ -320,8 +320,8 @@ fn nearest_name<'a>(nodes: &[&'a wire::Node], name: &str) -> Option<&'a str> {
     // Names with a lower similarity have little in common.
     const SIMILARITY_MIN: f64 = 0.7;
     let likeness = |node: &&'a wire::Node| {
-        let (known, asked) = (node.name.to_lowercase(), name.to_lowercase());
-        (strsim::jaro_winkler(&known, &asked), node.name.as_str())
+        let (known, requested) = (node.name.to_lowercase(), name.to_lowercase());
+        (strsim::jaro_winkler(&known, &requested), node.name.as_str())
     };
     let best = nodes.iter().map(likeness).reduce(|best, next| if next.0 > best.0 { next } else { best });
     best.filter(|(likeness, _)| *likeness >= SIMILARITY_MIN).map(|(_, name)| name)

@@ -78,8 +78,8 @@ impl AccessRole {
         (budgets, (temporary_files, temporary_space)): (NodeBudgets, (PathBuf, u64)),
     ) -> Result<(), CommandFailure> {
         let producer = loop {
-            let asked = cluster.meta.propose(MetaCommand::AllocateProducer, Instant::now() + PRODUCER_TIMEOUT).await;
-            match asked {
+            let response = cluster.meta.propose(MetaCommand::AllocateProducer, Instant::now() + PRODUCER_TIMEOUT).await;
+            match response {
                 Ok((CommandReply::Producer(producer), _)) => break producer,
                 Ok((reply, _)) => {
                     return Err(CommandFailure::failed(format!(

@@ -59,8 +59,8 @@ pub async fn pass_fence(node: &mut Node) -> Result<(), CommandFailure> {
     let candidates: BTreeSet<String> = listed.chain(node.config.join.clone()).chain([group.address.clone()]).collect();
     let meta = MetaClient::new(node.channels.clone(), Vec::new());
     loop {
-        let asked = candidates.iter().map(|address| group_at(&meta, address, &fence.cluster_id, group.version));
-        let mut found = asked.collect::<FuturesUnordered<_>>().filter_map(std::future::ready);
+        let calls = candidates.iter().map(|address| group_at(&meta, address, &fence.cluster_id, group.version));
+        let mut found = calls.collect::<FuturesUnordered<_>>().filter_map(std::future::ready);
         if let Some(addresses) = found.next().await {
             node.config.join = addresses;
             return Ok(());

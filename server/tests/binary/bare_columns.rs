@@ -54,9 +54,9 @@ async fn functions_of_times_select_and_group_postgresqls_rows_in_every_zone() {
     let pair = create(&node, &postgres).await;
     for zone in ["UTC", "UTC-05:30", "Europe/Berlin", "America/St_Johns", "Australia/Lord_Howe"] {
         same(&pair, &format!("SET timezone = '{zone}'")).await;
-        for (turn, (expr, values)) in COMPARED.iter().enumerate() {
+        for (index, (expr, values)) in COMPARED.iter().enumerate() {
             // Each value meets a lower and an upper bound. The second value of a text finds its plan in the cache.
-            for op in if turn % 2 == 0 { ["<", ">=", "="] } else { [">", "<=", "<>"] } {
+            for op in if index % 2 == 0 { ["<", ">=", "="] } else { [">", "<=", "<>"] } {
                 for value in *values {
                     same(&pair, &format!("SELECT count(*), sum(n) FROM m WHERE {expr} {op} {value}")).await;
                 }

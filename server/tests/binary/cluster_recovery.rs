@@ -114,7 +114,7 @@ async fn rows_and_objects_outlive_all_access_nodes() {
     ] {
         sql.run(statement).await;
     }
-    let gone: u32 = sql.one("SELECT 'gone'::regclass::oid").await.parse().unwrap();
+    let dropped: u32 = sql.one("SELECT 'gone'::regclass::oid").await.parse().unwrap();
     let password = "SELECT rolpassword FROM pg_authid WHERE rolname = 'reader'";
     let verifier = sql.one(password).await;
     sql.run("DROP TABLE gone").await;
@@ -139,7 +139,7 @@ async fn rows_and_objects_outlive_all_access_nodes() {
     assert_eq!(sql.one(jobs).await, "1");
     sql.run("INSERT INTO m (time, v) VALUES ('2024-01-02', 32), ('2024-01-09', 64); CREATE TABLE open (v int)").await;
     assert_eq!(sql.one(SUM).await, "126|t");
-    assert_eq!(sql.one(&format!("SELECT 'open'::regclass::oid > {gone}")).await, "t");
+    assert_eq!(sql.one(&format!("SELECT 'open'::regclass::oid > {dropped}")).await, "t");
     sql.run("CALL refresh_continuous_aggregate('daily', NULL, NULL)").await;
     assert_eq!(sql.rows("SELECT v FROM daily ORDER BY day").await, ["42", "4", "16", "64"]);
     assert_eq!(sql.rows("SELECT DISTINCT chunk_name LIKE '%chunk' FROM timescaledb_information.chunks").await, ["t"]);

@@ -27,9 +27,9 @@ async fn data_nodes_resolve_intents_of_lost_gateway() {
     cluster.wait_voters(3);
     let lost = (0..3).find(|index| *index != cluster.leader()).unwrap();
     let left = (0..3).find(|index| *index != lost).unwrap();
-    let gone = cluster.access[lost].connect().await;
-    gone.run("CREATE TABLE a (v int); CREATE TABLE b (v int)").await;
-    gone.run("BEGIN; INSERT INTO a VALUES (1); INSERT INTO b VALUES (1)").await;
+    let lost_session = cluster.access[lost].connect().await;
+    lost_session.run("CREATE TABLE a (v int); CREATE TABLE b (v int)").await;
+    lost_session.run("BEGIN; INSERT INTO a VALUES (1); INSERT INTO b VALUES (1)").await;
     cluster.access[lost].kill();
     let sql = cluster.access[left].connect().await;
     sql.run("DROP TABLE a").await;

@@ -103,18 +103,18 @@ fn access_node_removed_while_down_cannot_restart() {
     let mut cluster = ServerCluster::start(3, 0);
     cluster.wait_voters(3);
     cluster.access[2].kill();
-    let mut gone = cluster.access.remove(2);
+    let mut removed = cluster.access.remove(2);
     remove(&cluster, "an3");
     // With a peer from `--join`, and with the peers stored in its directory.
-    let join = std::mem::take(&mut gone.spec_mut().join);
+    let join = std::mem::take(&mut removed.spec_mut().join);
     for join in [join, Vec::new()] {
-        gone.spec_mut().join = join;
-        let before = snapshot(gone.directory());
-        let output = gone.run_to_failure();
+        removed.spec_mut().join = join;
+        let before = snapshot(removed.directory());
+        let output = removed.run_to_failure();
         assert_eq!(output.code, Some(1), "{output:?}");
         let line = output.stderr.lines().last().unwrap();
         assert!(line.starts_with("meridian: ") && line.ends_with("was removed from the cluster"), "{line}");
-        assert_eq!(snapshot(gone.directory()), before, "untouched");
+        assert_eq!(snapshot(removed.directory()), before, "untouched");
     }
 }
 

@@ -203,8 +203,8 @@ async fn time_and_random_values_are_not_cached() {
     assert_eq!(plan_of(&sql, &query("now()", 3)).await, "hit");
     let count = |hour: usize| format!("SELECT count(*) FROM m WHERE n = {hour} AND random() < 0.5");
     let mut seen = BTreeSet::new();
-    for turn in 0..60 {
-        seen.insert(sql.one(&count(turn % 2)).await);
+    for round in 0..60 {
+        seen.insert(sql.one(&count(round % 2)).await);
     }
     assert!(seen.len() > 2, "{seen:?}");
     // In a transaction it stands still.

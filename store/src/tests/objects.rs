@@ -100,15 +100,15 @@ async fn failures_have_their_codes_and_no_secrets() {
 async fn shared_disk_writes_are_atomic_beside_commits() {
     use std::sync::atomic::{AtomicUsize, Ordering};
     let (directory, store) = in_directory().await;
-    let asked = std::sync::Arc::new(AtomicUsize::new(0));
-    let counted = std::sync::Arc::clone(&asked);
+    let request_count = std::sync::Arc::new(AtomicUsize::new(0));
+    let counted = std::sync::Arc::clone(&request_count);
     let is_busy = std::sync::Arc::new(move || counted.fetch_add(1, Ordering::Relaxed) % 5 < 3);
     let store = store.beside(directory.path().to_owned(), is_busy).await;
     for length in [0, 1, 1 << 20, (3 << 20) + 7] {
         let object = store.write(CLUSTER, 1, pattern(length)).await.unwrap();
         assert!(store.read(CLUSTER, &object).await.unwrap() == pattern(length).to_vec(), "{length}");
     }
-    assert!(asked.load(Ordering::Relaxed) > 8, "the bytes went in pieces");
+    assert!(request_count.load(Ordering::Relaxed) > 8, "the bytes went in pieces");
     let mut unfinished = store.upload(CLUSTER, 1).unwrap();
     unfinished.write(pattern(3 << 20)).await.unwrap();
     assert_eq!(store.inventory(CLUSTER).await.unwrap().sizes.len(), 4);

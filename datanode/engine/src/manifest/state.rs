@@ -84,7 +84,10 @@ impl From<&ReplicaState> for StateV3 {
             decisions: state.commit_records.values().map(DecisionV3::of).collect(),
             tombstones: state.tombstones.all().iter().map(TombstoneV3::of).collect(),
             invalidations: state.invalidations.0.iter().map(|range| (range.time, range.commit.0)).collect(),
-            wish: state.compression_request.as_ref().map(|wish| (wish.lsn.0, wish.order.as_ref().map(OrderV2::from))),
+            wish: state
+                .compression_request
+                .as_ref()
+                .map(|request| (request.lsn.0, request.order.as_ref().map(OrderV2::from))),
             objects: state.objects.iter().map(|object| object.0).collect(),
         }
     }
@@ -100,7 +103,7 @@ impl StateV3 {
     pub fn restore(&self) -> ReplicaState {
         let ranges =
             self.invalidations.iter().map(|(time, commit)| InvalidatedRange { time: *time, commit: Ts(*commit) });
-        let wish = self.wish.as_ref().map(|(lsn, order)| (Lsn(*lsn), order.as_ref().map(OrderV2::order)));
+        let request = self.wish.as_ref().map(|(lsn, order)| (Lsn(*lsn), order.as_ref().map(OrderV2::order)));
         let tombstones: Vec<_> = self.tombstones.iter().map(TombstoneV3::restore).collect();
         ReplicaState {
             position: LogPosition { epoch: Epoch(self.epoch), lsn: Lsn(self.lsn) },
@@ -113,7 +116,7 @@ impl StateV3 {
             tombstone_bytes: tombstones.iter().map(|(_, tombstone)| tombstone.rows.memory_bytes()).sum(),
             tombstones: tombstones.into_iter().collect(),
             invalidations: InvalidationLog(ranges.collect()),
-            compression_request: wish.map(|(lsn, order)| CompressionRequest { lsn, order }),
+            compression_request: request.map(|(lsn, order)| CompressionRequest { lsn, order }),
             objects: self.objects.iter().copied().map(SegmentId).collect(),
             floor: Ts(0),
         }

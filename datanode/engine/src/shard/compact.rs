@@ -243,7 +243,7 @@ impl<D: Disk> Inner<D> {
 
     /// Runs the chunk's next compaction; false when none is due any more.
     async fn compact_chunk(self: &Rc<Self>, chunk: &Rc<ShardChunk<D>>) -> Result<bool, EngineError> {
-        let _turn = self.lock_for_rewrite(chunk).await?;
+        let _rewrite_lock = self.lock_for_rewrite(chunk).await?;
         let started = executor::now();
         let rewrite = {
             let state = chunk.state.borrow();

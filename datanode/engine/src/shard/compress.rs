@@ -91,8 +91,8 @@ impl<D: Disk> Shard<D> {
         if chunk.state.borrow().is_as_requested(Some(&order)) {
             return Ok(CompressOutcome::AlreadyCompressed);
         }
-        let wish = Some(order.clone());
-        self.request_compression(chunk, epoch, wish, async move |inner, chunk, lsn| {
+        let requested_order = Some(order.clone());
+        self.request_compression(chunk, epoch, requested_order, async move |inner, chunk, lsn| {
             inner.compress_chunk(chunk, lsn, order).await
         })
         .await
@@ -131,7 +131,7 @@ impl<D: Disk> Shard<D> {
     ) -> Result<T, Rejection> {
         let inner = Rc::clone(self.inner());
         let work = async move {
-            let _wishing = chunk.compressing.lock().await;
+            let _compression_lock = chunk.compressing.lock().await;
             let lsn = inner.start(&chunk, |state| state.replica.request_compression(epoch, order))?.finish().await?;
             let done = carry_out(&inner, &chunk, lsn).await;
             // The background loop retries a request that failed.
@@ -148,11 +148,11 @@ impl<D: Disk> Inner<D> {
         let is_due =
             |chunk: &Rc<ShardChunk<D>>| !self.is_read_only() && chunk.rewrite_after.get().is_none_or(|at| at <= now);
         for chunk in self.chunks_with_compression_requests().into_iter().filter(is_due) {
-            let wish = chunk.state.borrow().replica.state().compression_request.clone();
-            let (Some(wish), Some(_wishing)) = (wish, chunk.compressing.try_lock()) else { continue };
-            let followed = match wish.order {
-                Some(order) => self.compress_chunk(&chunk, wish.lsn, order).await.map(drop),
-                None => self.decompress_chunk(&chunk, wish.lsn).await.map(drop),
+            let request = chunk.state.borrow().replica.state().compression_request.clone();
+            let (Some(request), Some(_compression_lock)) = (request, chunk.compressing.try_lock()) else { continue };
+            let followed = match request.order {
+                Some(order) => self.compress_chunk(&chunk, request.lsn, order).await.map(drop),
+                None => self.decompress_chunk(&chunk, request.lsn).await.map(drop),
             };
             self.note_rewrite(&chunk, followed, "could not compress or decompress chunk; will retry");
             return true;
@@ -161,34 +161,37 @@ impl<D: Disk> Inner<D> {
     }
 
     pub fn chunks_with_compression_requests(&self) -> Vec<Rc<ShardChunk<D>>> {
-        let has_wish = |chunk: Rc<ShardChunk<D>>| chunk.state.borrow().replica.state().compression_request.is_some();
-        let wishing = self.rewrites.due.compression_requests(|id| self.chunk(*id).is_ok_and(has_wish));
-        wishing.into_iter().flat_map(|id| self.chunk(id)).collect()
+        let has_request = |chunk: Rc<ShardChunk<D>>| chunk.state.borrow().replica.state().compression_request.is_some();
+        let pending = self.rewrites.due.compression_requests(|id| self.chunk(*id).is_ok_and(has_request));
+        pending.into_iter().flat_map(|id| self.chunk(id)).collect()
     }
 
     /// Ends a compression request that would change nothing.
-    async fn dismiss_compression_request(&self, chunk: &ShardChunk<D>, wish: Lsn) -> Result<(), EngineError> {
-        self.edit_manifest(chunk, |manifest| manifest.state.finish_compression_request(wish)).await?;
-        chunk.state.borrow_mut().replica.finish_compression_request(wish);
+    async fn dismiss_compression_request(&self, chunk: &ShardChunk<D>, request_lsn: Lsn) -> Result<(), EngineError> {
+        self.edit_manifest(chunk, |manifest| manifest.state.finish_compression_request(request_lsn)).await?;
+        chunk.state.borrow_mut().replica.finish_compression_request(request_lsn);
         Ok(())
     }
 
     async fn compress_chunk(
         self: &Rc<Self>,
         chunk: &Rc<ShardChunk<D>>,
-        wish: Lsn,
+        request_lsn: Lsn,
         order: RowOrder,
     ) -> Result<CompressOutcome, EngineError> {
-        let _turn = self.lock_for_rewrite(chunk).await?;
+        let _rewrite_lock = self.lock_for_rewrite(chunk).await?;
         // A rewrite works from the manifest, so the manifest must know every decision (R8).
         self.flush_chunk(chunk).await?;
         let Some((rewrite, bytes_before)) = self.plan_compression(chunk, order) else {
-            return self.dismiss_compression_request(chunk, wish).await.map(|()| CompressOutcome::AlreadyCompressed);
+            return self
+                .dismiss_compression_request(chunk, request_lsn)
+                .await
+                .map(|()| CompressOutcome::AlreadyCompressed);
         };
         let started = executor::now();
         let bytes_inputs = rewrite.inputs.iter().map(|input| input.stored.file_bytes).sum();
         let compression = CompressionV2 { order: (&rewrite.order).into(), bytes_before };
-        let fresh = self.rewrite(&rewrite, CompressionChange::Requested(wish, Some(compression))).await?;
+        let fresh = self.rewrite(&rewrite, CompressionChange::Requested(request_lsn, Some(compression))).await?;
         let (rows, bytes_after) = (fresh.iter().map(|s| s.rows).sum(), fresh.iter().map(|s| s.file_bytes).sum());
         let elapsed = executor::now() - started;
         info!(task = "compression", chunk = %chunk.id, rows, bytes_inputs, bytes_after, ?elapsed, "compressed");
@@ -218,13 +221,16 @@ impl<D: Disk> Inner<D> {
     async fn decompress_chunk(
         self: &Rc<Self>,
         chunk: &Rc<ShardChunk<D>>,
-        wish: Lsn,
+        request_lsn: Lsn,
     ) -> Result<DecompressOutcome, EngineError> {
-        let _turn = self.lock_for_rewrite(chunk).await?;
+        let _rewrite_lock = self.lock_for_rewrite(chunk).await?;
         self.flush_chunk(chunk).await?;
         let is_compressed = chunk.state.borrow().files.compression.is_some();
         if !is_compressed {
-            return self.dismiss_compression_request(chunk, wish).await.map(|()| DecompressOutcome::NotCompressed);
+            return self
+                .dismiss_compression_request(chunk, request_lsn)
+                .await
+                .map(|()| DecompressOutcome::NotCompressed);
         }
         let rewrite = {
             let state = chunk.state.borrow();
@@ -234,7 +240,7 @@ impl<D: Disk> Inner<D> {
             let inputs = compressed.cloned().collect();
             SegmentRewrite { chunk: Rc::clone(chunk), inputs, order, is_compressed: false, edit: RowEdit::Keep }
         };
-        self.rewrite(&rewrite, CompressionChange::Requested(wish, None)).await?;
+        self.rewrite(&rewrite, CompressionChange::Requested(request_lsn, None)).await?;
         self.finish_rewrite(rewrite).await?;
         self.rewrites.due.note_compaction(chunk.id, true);
         self.rewrites.due.raise();
@@ -246,14 +252,15 @@ impl<D: Disk> ChunkState<D> {
     /// The order by column ids, as segments are written: the time column is always part of it. If time is the only
     /// order-by column, it is ascending, whatever was asked. Segments are read in either direction, and a segment in
     /// the order of flushes can be merged instead of sorted anew.
-    pub(super) fn compression_order(&self, asked: &CompressionOrder) -> Result<RowOrder, Rejection> {
+    pub(super) fn compression_order(&self, requested: &CompressionOrder) -> Result<RowOrder, Rejection> {
         let column = |position: usize| {
             let column = self.schema.columns.get(position).map(|column| column.id);
             column.ok_or_else(|| Rejection::Protocol(format!("compression by column {position}, which is not there")))
         };
-        let segment_by = asked.segment_by.iter().map(|position| column(*position)).collect::<Result<Vec<_>, _>>()?;
+        let segment_by =
+            requested.segment_by.iter().map(|position| column(*position)).collect::<Result<Vec<_>, _>>()?;
         let mut order_by: Vec<OrderColumn> = Vec::new();
-        for by in &asked.order_by {
+        for by in &requested.order_by {
             let OrderBy { descending, nulls_first, .. } = *by;
             let by = OrderColumn { column: column(by.column)?, descending, nulls_first };
             let is_new = |known: ColumnId| known != by.column;

@@ -87,9 +87,9 @@ impl DueWork {
         }
     }
 
-    /// Keeps and returns the chunks for which `has_wish` is true.
-    pub fn compression_requests(&self, has_wish: impl FnMut(&ChunkId) -> bool) -> BTreeSet<ChunkId> {
-        self.compression_requests.borrow_mut().retain(has_wish);
+    /// Keeps and returns the chunks for which `has_request` is true.
+    pub fn compression_requests(&self, has_request: impl FnMut(&ChunkId) -> bool) -> BTreeSet<ChunkId> {
+        self.compression_requests.borrow_mut().retain(has_request);
         self.compression_requests.borrow().clone()
     }
 

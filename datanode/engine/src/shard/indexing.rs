@@ -78,7 +78,7 @@ impl<D: Disk> Inner<D> {
     }
 
     async fn index_segment(self: &Rc<Self>, chunk: &Rc<ShardChunk<D>>) -> Result<(), EngineError> {
-        let _turn = self.lock_for_rewrite(chunk).await?;
+        let _rewrite_lock = self.lock_for_rewrite(chunk).await?;
         let Some(segment) = self.unchecked_segment(&chunk.state.borrow()) else { return Ok(()) };
         if segment.filter_bytes.get().is_none() {
             let reader =

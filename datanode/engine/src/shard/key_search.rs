@@ -139,9 +139,9 @@ impl<D: Disk> Shard<D> {
 }
 
 impl<D: Disk> ChunkState<D> {
-    pub(super) fn check_schema(&self, asked: SchemaVersion) -> Result<(), Rejection> {
+    pub(super) fn check_schema(&self, requested: SchemaVersion) -> Result<(), Rejection> {
         let current = self.schema.version;
-        if asked == current { Ok(()) } else { Err(Rejection::SchemaVersion { asked, current }) }
+        if requested == current { Ok(()) } else { Err(Rejection::SchemaVersion { asked: requested, current }) }
     }
 
     fn index_keys(&self, keys: &SoughtKeys, view: &ReaderView) -> Result<usize, ArrowError> {

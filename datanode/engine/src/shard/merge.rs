@@ -68,11 +68,11 @@ impl MergeTarget {
         for (row, commit) in source.restamped.get(&group).into_iter().flatten() {
             commits[*row as usize] = commit.0;
         }
-        let Some(gone) = source.deleted.get(&group).filter(|gone| !gone.is_empty()) else {
+        let Some(deleted) = source.deleted.get(&group).filter(|deleted| !deleted.is_empty()) else {
             return Ok(GroupRows { batch: rows.batch, commits });
         };
         let is_left: BooleanArray =
-            (0..count as u32).map(|row| Some(gone.binary_search(&row).is_err())).collect::<Vec<_>>().into();
+            (0..count as u32).map(|row| Some(deleted.binary_search(&row).is_err())).collect::<Vec<_>>().into();
         let batch = filter_record_batch(&rows.batch, &is_left).map_err(arrow)?;
         Ok(GroupRows { commits: is_left.values().set_indices().map(|row| commits[row]).collect(), batch })
     }
@@ -89,17 +89,17 @@ impl MergeTarget {
     }
 }
 
-/// Adds to `gone` the rows with a later commit timestamp, or in a run those of a later command.
+/// Adds to `deleted` the rows with a later commit timestamp, or in a run those of a later command.
 pub async fn add_rows_after<F: DiskFile>(
     reader: &SegmentReader<F>,
     last: Ts,
-    gone: &mut BTreeMap<usize, Vec<u32>>,
+    deleted: &mut BTreeMap<usize, Vec<u32>>,
 ) -> Result<(), EngineError> {
     for (number, group) in reader.row_groups().enumerate() {
         if group.commits.is_some_and(|(_, max)| max > last)
             && let Some(commits) = reader.read(number, &[], &breathe).await?.commits
         {
-            let rows = gone.entry(number).or_default();
+            let rows = deleted.entry(number).or_default();
             rows.extend((0..group.rows).filter(|row| commits.get(*row) > last).map(|row| row as u32));
             rows.sort_unstable();
             rows.dedup();

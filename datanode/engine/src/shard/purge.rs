@@ -49,7 +49,7 @@ impl<D: Disk> Inner<D> {
     /// Raises the GC horizon, rewrites the segments without the deleted rows, and then forgets the tombstones. Each
     /// step leaves a state that readers, a crash and a copy may meet (R31).
     async fn purge_chunk(self: &Rc<Self>, chunk: &Rc<ShardChunk<D>>, which: &PurgeScope) -> Result<(), EngineError> {
-        let _turn = match which {
+        let _rewrite_lock = match which {
             PurgeScope::All => self.lock_for_urgent_rewrite(chunk).await?,
             PurgeScope::Marked(_) => self.lock_for_rewrite(chunk).await?,
         };

@@ -185,7 +185,7 @@ impl<D: Disk> Inner<D> {
                 manifest.segments.push(segment.store());
                 continue;
             }
-            let _turn = self.lock_for_rewrite(&chunk).await?;
+            let _rewrite_lock = self.lock_for_rewrite(&chunk).await?;
             let rewrite = SegmentRewrite::of_one(&chunk, segment, RowEdit::LeaveOut(unseen));
             manifest.segments.extend(self.write_fresh(&rewrite).await?);
         }

@@ -160,8 +160,8 @@ impl<D: Disk> Inner<D> {
         }
         manifest.bitmaps.retain(|bitmaps| !inputs.contains(&SegmentId(bitmaps.segment)));
         let mut fulfilled = Lsn(0);
-        if let CompressionChange::Requested(wish, settings) = compression {
-            (fulfilled, manifest.compression) = (wish, settings);
+        if let CompressionChange::Requested(request_lsn, settings) = compression {
+            (fulfilled, manifest.compression) = (request_lsn, settings);
         }
         manifest.state.finish_compression_request(fulfilled);
         self.store_manifest(chunk, &mut manifest, fresh).await?;
@@ -293,7 +293,7 @@ impl<'a, D: Disk> RewriteState<'a, D> {
             let inner = self.inner;
             let reader =
                 input.reader(&inner.disk, self.chunk.id_and_directory(), inner.options.cluster, &inner.opened).await?;
-            let mut gone = if let RowEdit::LeaveOut(rows) = &rewrite.edit {
+            let mut deleted = if let RowEdit::LeaveOut(rows) = &rewrite.edit {
                 rows.clone()
             } else if input.run.is_some() || !rewrite.purged().is_empty() {
                 let tombstones = self.chunk.state.borrow().chunk_tombstones();
@@ -303,12 +303,12 @@ impl<'a, D: Disk> RewriteState<'a, D> {
                 BTreeMap::new()
             };
             if let Some(last) = input.last_command() {
-                add_rows_after(&reader, last, &mut gone).await?;
+                add_rows_after(&reader, last, &mut deleted).await?;
             }
             let commit = input.commit.get().filter(|_| input.run.is_some());
-            self.left_out.set(self.left_out.get() + gone.values().map(|rows| rows.len() as u64).sum::<u64>());
+            self.left_out.set(self.left_out.get() + deleted.values().map(|rows| rows.len() as u64).sum::<u64>());
             let restamped = if let RowEdit::Restamp(rows) = &rewrite.edit { Rc::clone(rows) } else { Rc::default() };
-            let source = MergeInput { reader, commit, deleted: Rc::new(gone), restamped };
+            let source = MergeInput { reader, commit, deleted: Rc::new(deleted), restamped };
             if sort_all || input.stored.order.order() != rewrite.order {
                 sources.extend(self.sort(&source).await?);
             } else {

@@ -81,7 +81,7 @@ impl<D: Disk> Shard<D> {
         let objects = inner.options.objects.clone().ok_or_else(missing)?;
         let order = order.map(|order| chunk.state.borrow().compression_order(&order)).transpose()?;
         let work = async move {
-            let _wishing = chunk.compressing.lock().await;
+            let _compression_lock = chunk.compressing.lock().await;
             if !inner.needs_round(&chunk.state.borrow()) {
                 return Ok(TierOutcome::Unchanged);
             }
@@ -177,7 +177,7 @@ impl<D: Disk> Inner<D> {
         let explain = |error| chunk.explain(self.fail_if_unsynced(error).into());
         // The tier is asked without the shard's rewrite lock, so that an outage blocks no compaction.
         self.find_hits_in_objects(chunk).await.map_err(explain)?;
-        let _turn = self.lock_for_rewrite(chunk).await?;
+        let _rewrite_lock = self.lock_for_rewrite(chunk).await?;
         let begun = chunk.state.borrow().replica.quiet_end(epoch)?;
         self.flush_chunk(chunk).await.map_err(explain)?;
         chunk.state.borrow().replica.check_quiet_since(epoch, begun)?;

@@ -183,12 +183,16 @@ impl ModelWorld {
         match self.statement_bug {
             Some(StatementBug::LateTombstone) => tombstone.command = last,
             Some(StatementBug::EarlyRows) => rows.command = read,
-            Some(StatementBug::TwinsForgotten) => rows.spared.clear(),
+            Some(StatementBug::DuplicatesForgotten) => rows.spared.clear(),
             Some(StatementBug::AllColumnsKept) | None => {}
         }
         self.random_pause().await;
         if self.send(primary, transaction, snapshot, tombstone).await? {
-            self.count(if rows.spared.is_empty() { ModelActivity::UnseenTwin } else { ModelActivity::SparedTwin });
+            self.count(if rows.spared.is_empty() {
+                ModelActivity::UnseenDuplicate
+            } else {
+                ModelActivity::SparedDuplicate
+            });
             self.send(primary, transaction, snapshot, rows).await?;
         }
         Ok(())

@@ -34,9 +34,9 @@ pub enum ModelActivity {
     Conflict,
     RollbackToSavepoint,
     /// A statement added rows that equal those it had chosen, before their tombstone.
-    UnseenTwin,
+    UnseenDuplicate,
     /// A statement chose only some of several equal rows.
-    SparedTwin,
+    SparedDuplicate,
     Read,
     /// A search for keys has found rows, and has vouched that they are the latest.
     KeyFound,
@@ -105,7 +105,7 @@ pub enum StatementBug {
     /// New rows have the command of the statement's read.
     EarlyRows,
     /// The duplicates that were not chosen are not written again.
-    TwinsForgotten,
+    DuplicatesForgotten,
     /// R48: a write claims to keep the values of all rows that it deletes.
     AllColumnsKept,
 }

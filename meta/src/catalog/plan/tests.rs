@@ -266,8 +266,8 @@ fn disturb(lab: &mut TestCatalog, random: &mut ChaCha8Rng) -> CommandOutcome {
         13 => return lab.change_table(table, TableChange::Block(node)),
         _ => {
             let (source, operation) = (lab.catalog.chunks[&chunk].primary, "by_hand".to_owned());
-            let asked = MoveChunk { chunk, source, destination: node, keeps_source: random.random(), operation };
-            return lab.place(PlacementCommand::MoveChunk(asked));
+            let request = MoveChunk { chunk, source, destination: node, keeps_source: random.random(), operation };
+            return lab.place(PlacementCommand::MoveChunk(request));
         }
     }
     Ok(CommandReply::Done)

@@ -114,14 +114,14 @@ async fn table_rows(catalog: &StatementCatalog, nodes: &[UsageResponse], has_cat
 
 async fn row_counts(catalog: &StatementCatalog) -> BTreeMap<TableId, u64> {
     let deadline = Instant::now() + SIZES_WAIT;
-    let mut asked = Vec::new();
+    let mut calls = Vec::new();
     for table in catalog.tables() {
-        asked.push(async move {
+        calls.push(async move {
             let sizes = timeout_at(deadline, catalog.sizes_of(&table)).await.ok()?.ok()?;
             Some((table.id, sizes.values().map(|sizes| sizes.rows).sum()))
         });
     }
-    let answers: Vec<_> = futures::stream::iter(asked).buffer_unordered(TABLES_AT_A_TIME).collect().await;
+    let answers: Vec<_> = futures::stream::iter(calls).buffer_unordered(TABLES_AT_A_TIME).collect().await;
     answers.into_iter().flatten().collect()
 }
 

@@ -50,7 +50,7 @@ const COLUMN: &[&str] = &["SELECT", "INSERT", "UPDATE", "REFERENCES"];
 
 /// The last argument lists privileges, any of which is enough, each with or without the right to grant it.
 fn requested_privileges(arguments: &RowArguments, known: &[&str]) -> Result<Vec<(String, bool)>, SqlError> {
-    let asked = arguments.text(arguments.len() - 1).unwrap_or_default();
+    let requested = arguments.text(arguments.len() - 1).unwrap_or_default();
     let one = |privilege: &str| {
         let upper = privilege.trim().to_ascii_uppercase();
         let name = upper.trim_end_matches(" WITH GRANT OPTION").trim_end_matches(" WITH ADMIN OPTION");
@@ -59,7 +59,7 @@ fn requested_privileges(arguments: &RowArguments, known: &[&str]) -> Result<Vec<
         let known = known.contains(&name).then(|| (name.to_owned(), name.len() < upper.len()));
         known.ok_or_else(unknown)
     };
-    asked.split(',').map(one).collect()
+    requested.split(',').map(one).collect()
 }
 
 /// Index of the object's argument, which follows the optional role.
@@ -88,21 +88,21 @@ fn holds(
     actor: &EffectiveRole,
     oid: u32,
     class: ObjectClass,
-    asked: &[(String, bool)],
+    requested: &[(String, bool)],
 ) -> bool {
     let (held, grantable) = actor.privileges(&context.objects.catalog.view.access(oid), class);
-    asked.iter().any(|(name, is_grant)| {
+    requested.iter().any(|(name, is_grant)| {
         let wanted = Privileges::named(name).unwrap_or_default();
         if *is_grant { grantable.has(wanted) } else { held.has(wanted) }
     })
 }
 
 fn on_function(context: &SystemCallContext, arguments: &RowArguments) -> Result<CatalogValue, SqlError> {
-    let (asked, actor) = (requested_privileges(arguments, &["EXECUTE"])?, actor(context, arguments, 3)?);
+    let (requested, actor) = (requested_privileges(arguments, &["EXECUTE"])?, actor(context, arguments, 3)?);
     // Everybody may call the built-in functions.
     let found = object(context, arguments, object_place(arguments), CatalogType::Regprocedure).ok().flatten();
     let own = found.filter(|oid| context.objects.catalog.view.objects().any(|object| object.oid == *oid));
-    Ok(own.is_none_or(|oid| holds(context, &actor, oid, ObjectClass::Routine, &asked)).into())
+    Ok(own.is_none_or(|oid| holds(context, &actor, oid, ObjectClass::Routine, &requested)).into())
 }
 
 fn on_relation(
@@ -110,27 +110,27 @@ fn on_relation(
     arguments: &RowArguments,
     known: &[&str],
 ) -> Result<CatalogValue, SqlError> {
-    let asked = requested_privileges(arguments, known)?;
+    let requested = requested_privileges(arguments, known)?;
     let actor = actor(context, arguments, 3)?;
     let found = object(context, arguments, object_place(arguments), CatalogType::Regclass)?;
     // NULL for an OID without an object.
     let Some(oid) = found.filter(|oid| context.objects.relation(*oid).is_some()) else { return Ok(CatalogValue::Null) };
-    Ok(on_object(context, &actor, oid, &asked).into())
+    Ok(on_object(context, &actor, oid, &requested).into())
 }
 
-fn on_object(context: &SystemCallContext, actor: &EffectiveRole, oid: u32, asked: &[(String, bool)]) -> bool {
+fn on_object(context: &SystemCallContext, actor: &EffectiveRole, oid: u32, requested: &[(String, bool)]) -> bool {
     let catalog = &context.objects.catalog;
     // Everybody may read the catalogs.
     if oid < meridian_proto::FIRST_OID {
-        return actor.is_superuser || asked.iter().any(|(name, is_grant)| name == "SELECT" && !is_grant);
+        return actor.is_superuser || requested.iter().any(|(name, is_grant)| name == "SELECT" && !is_grant);
     }
     let mut objects = catalog.objects().into_iter();
     let is_sequence = objects.any(|object| object.oid == oid && matches!(object.kind, ObjectKind::Sequence(_)));
-    holds(context, actor, oid, if is_sequence { ObjectClass::Sequence } else { ObjectClass::Relation }, asked)
+    holds(context, actor, oid, if is_sequence { ObjectClass::Sequence } else { ObjectClass::Relation }, requested)
 }
 
 fn on_column(context: &SystemCallContext, arguments: &RowArguments) -> Result<CatalogValue, SqlError> {
-    let asked = requested_privileges(arguments, COLUMN)?;
+    let requested = requested_privileges(arguments, COLUMN)?;
     let actor = actor(context, arguments, 4)?;
     let place = arguments.len() - 3;
     let oid = object(context, arguments, place, CatalogType::Regclass)?;
@@ -143,38 +143,38 @@ fn on_column(context: &SystemCallContext, arguments: &RowArguments) -> Result<Ca
         }
         (None, number) => relation.columns.iter().any(|column| Some(i64::from(column.number)) == number),
     };
-    Ok(is_there.then(|| on_object(context, &actor, relation.oid, &asked)).into())
+    Ok(is_there.then(|| on_object(context, &actor, relation.oid, &requested)).into())
 }
 
 fn on_schema(context: &SystemCallContext, arguments: &RowArguments) -> Result<CatalogValue, SqlError> {
-    let asked = requested_privileges(arguments, &["CREATE", "USAGE"])?;
+    let requested = requested_privileges(arguments, &["CREATE", "USAGE"])?;
     let actor = actor(context, arguments, 3)?;
     let found = object(context, arguments, object_place(arguments), CatalogType::Regnamespace)?;
     let name = found.map(|oid| context.objects.name(CatalogType::Regnamespace, oid)).transpose()?;
     let Some(oid) = found.filter(|_| name.flatten().is_some()) else { return Ok(CatalogValue::Null) };
     let is_catalog = oid < meridian_proto::FIRST_OID && oid != meridian_proto::role::PUBLIC_SCHEMA_OID;
-    let reads = is_catalog && asked.iter().any(|(name, is_grant)| name == "USAGE" && !is_grant);
-    Ok((reads || holds(context, &actor, oid, ObjectClass::Schema, &asked)).into())
+    let reads = is_catalog && requested.iter().any(|(name, is_grant)| name == "USAGE" && !is_grant);
+    Ok((reads || holds(context, &actor, oid, ObjectClass::Schema, &requested)).into())
 }
 
 fn on_database(context: &SystemCallContext, arguments: &RowArguments) -> Result<CatalogValue, SqlError> {
-    let asked = requested_privileges(arguments, &["CREATE", "CONNECT", "TEMPORARY", "TEMP"])?;
+    let requested = requested_privileges(arguments, &["CREATE", "CONNECT", "TEMPORARY", "TEMP"])?;
     let actor = actor(context, arguments, 3)?;
     let (view, place) = (&context.objects.catalog.view, object_place(arguments));
     let database = match arguments.text(place) {
         Some(name) => Some(view.database_by_name(name)?),
         None => arguments.oid(place).and_then(|oid| view.database(DatabaseId(oid))),
     };
-    Ok(database.map(|database| holds(context, &actor, database.id.0, ObjectClass::Database, &asked)).into())
+    Ok(database.map(|database| holds(context, &actor, database.id.0, ObjectClass::Database, &requested)).into())
 }
 
 fn has_role(context: &SystemCallContext, arguments: &RowArguments) -> Result<CatalogValue, SqlError> {
-    let asked = requested_privileges(arguments, &["MEMBER", "USAGE"])?;
+    let requested = requested_privileges(arguments, &["MEMBER", "USAGE"])?;
     let actor = actor(context, arguments, 3)?;
     let Some(role) = object(context, arguments, object_place(arguments), CatalogType::Regrole)? else {
         return Ok(CatalogValue::Null);
     };
     let role = RoleId(role);
     let has = |(name, _): &(String, bool)| if name == "USAGE" { actor.acts_as(role) } else { actor.is_member(role) };
-    Ok(asked.iter().any(has).into())
+    Ok(requested.iter().any(has).into())
 }

@@ -599,8 +599,8 @@ impl QueryLowering<'_> {
             return LoweredExpr::new(Expr::Column(column), value.data_type);
         }
         let is_time = |part: &Expr| Ok(part.as_literal().is_some_and(|constant| constant.data_type().is_temporal()));
-        let has_twin = value.expr.exists(is_time).unwrap_or(true) && items.contains(&value.expr);
-        let is_free = !is_taken && !has_twin && !matches!(value.expr, Expr::Cast(_) | Expr::TryCast(_));
+        let has_collision = value.expr.exists(is_time).unwrap_or(true) && items.contains(&value.expr);
+        let is_free = !is_taken && !has_collision && !matches!(value.expr, Expr::Cast(_) | Expr::TryCast(_));
         let (item, column) = match is_free || matches!(value.expr, Expr::Column(_)) {
             true => (value.expr, self.column(column, value.data_type)),
             false => self.named(label, value),

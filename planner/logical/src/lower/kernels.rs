@@ -55,12 +55,12 @@ impl QueryLowering<'_> {
         };
         let kernel = self.find_kernel(kernel)?;
         // DataFusion would take this call for that with a timestamptz of the same digits, which shifts the other way.
-        let has_twin = matches!((name, arguments.as_slice()), ("timezone", [zone, time])
+        let has_collision = matches!((name, arguments.as_slice()), ("timezone", [zone, time])
             if matches!(time.data_type, DataType::Timestamp(_, None))
                 && zone.expr.any_column_refs()
                 && !time.expr.any_column_refs());
         let value = self.invoke(&kernel, arguments)?;
-        if has_twin { self.opaque(value) } else { Ok(value) }
+        if has_collision { self.opaque(value) } else { Ok(value) }
     }
 
     pub(super) fn invoke(&mut self, kernel: &ScalarUDF, arguments: Vec<LoweredExpr>) -> Result<LoweredExpr> {

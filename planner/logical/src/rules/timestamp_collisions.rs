@@ -34,9 +34,9 @@ fn find_collisions(node: &LogicalPlan) -> Result<TreeNodeRecursion> {
     let mut has_zone = HashMap::new();
     node.apply_exprs(|expr| {
         expr.apply(|part| {
-            let is_twin = matches!(part, Expr::Literal(ScalarValue::TimestampMicrosecond(time, zone), _)
+            let is_collision = matches!(part, Expr::Literal(ScalarValue::TimestampMicrosecond(time, zone), _)
                 if has_zone.insert(*time, zone.is_some()) == Some(zone.is_none()));
-            Ok(if is_twin { TreeNodeRecursion::Stop } else { TreeNodeRecursion::Continue })
+            Ok(if is_collision { TreeNodeRecursion::Stop } else { TreeNodeRecursion::Continue })
         })
     })
 }

@@ -50,21 +50,21 @@ impl FirstRowAggregate {
 fn replaced(aggregate: &AggregateExec) -> Result<Option<Arc<dyn ExecutionPlan>>> {
     use AggregateMode::{Final, FinalPartitioned, Single, SinglePartitioned};
     let whole = match aggregate.mode() {
-        Single | SinglePartitioned => first_row_aggregate(aggregate).and_then(|asked| {
-            let whole = asked.first_rows(FirstRowsMode::Whole, Arc::clone(aggregate.input()))?;
-            Some((whole, asked))
+        Single | SinglePartitioned => first_row_aggregate(aggregate).and_then(|spec| {
+            let whole = spec.first_rows(FirstRowsMode::Whole, Arc::clone(aggregate.input()))?;
+            Some((whole, spec))
         }),
         // In a single partition. Several partitions, each with more keys than memory holds, would take the memory from
         // one another.
-        Final | FinalPartitioned => first_of_parts(aggregate.input())?.and_then(|(parts, asked)| {
-            let whole = asked.first_rows(FirstRowsMode::Whole, in_one_partition(&parts))?;
-            Some((whole, asked))
+        Final | FinalPartitioned => first_of_parts(aggregate.input())?.and_then(|(parts, spec)| {
+            let whole = spec.first_rows(FirstRowsMode::Whole, in_one_partition(&parts))?;
+            Some((whole, spec))
         }),
         _ => None,
     };
-    let Some((whole, asked)) = whole else { return Ok(None) };
+    let Some((whole, spec)) = whole else { return Ok(None) };
     let schema = aggregate.schema();
-    let exprs = asked.keys.into_iter().chain(asked.values).zip(schema.fields());
+    let exprs = spec.keys.into_iter().chain(spec.values).zip(schema.fields());
     let exprs = exprs.map(|(expr, field)| ProjectionExpr { expr, alias: field.name().clone() });
     let rows = Arc::new(ProjectionExec::try_new(exprs, whole)?);
     spread_as_before(rows, aggregate.input()).map(Some)
@@ -107,10 +107,10 @@ fn is_volatile(expr: &Arc<dyn PhysicalExpr>) -> bool {
 /// Replaces the partial aggregate below the operators that merge its partitions.
 fn first_of_parts(plan: &Arc<dyn ExecutionPlan>) -> Result<Option<(Arc<dyn ExecutionPlan>, FirstRowAggregate)>> {
     if let Some(aggregate) = plan.downcast_ref::<AggregateExec>() {
-        let asked = first_row_aggregate(aggregate).filter(|_| *aggregate.mode() == AggregateMode::Partial);
-        return Ok(asked.and_then(|asked| {
-            let part = asked.first_rows(FirstRowsMode::Part, Arc::clone(aggregate.input()))?;
-            Some((part, asked))
+        let spec = first_row_aggregate(aggregate).filter(|_| *aggregate.mode() == AggregateMode::Partial);
+        return Ok(spec.and_then(|spec| {
+            let part = spec.first_rows(FirstRowsMode::Part, Arc::clone(aggregate.input()))?;
+            Some((part, spec))
         }));
     }
     let repartition = plan.downcast_ref::<RepartitionExec>();
@@ -118,13 +118,13 @@ fn first_of_parts(plan: &Arc<dyn ExecutionPlan>) -> Result<Option<(Arc<dyn Execu
         return Ok(None);
     }
     let ([input], None) = (&plan.children()[..], plan.fetch()) else { return Ok(None) };
-    let Some((parts, asked)) = first_of_parts(input)? else { return Ok(None) };
+    let Some((parts, spec)) = first_of_parts(input)? else { return Ok(None) };
     let Some(repartition) = repartition else {
         let options = ReplaceChildrenOptions::new(ChildrenPropertiesMode::Recompute);
-        return Ok(Some((Arc::clone(plan).replace_children(vec![parts], options)?, asked)));
+        return Ok(Some((Arc::clone(plan).replace_children(vec![parts], options)?, spec)));
     };
     let is_by_keys = matches!(repartition.partitioning(), Partitioning::Hash(..)) && !repartition.preserve_order();
-    Ok(is_by_keys.then_some((parts, asked)))
+    Ok(is_by_keys.then_some((parts, spec)))
 }
 
 /// Removes a sort by keys above first rows, which can return their rows sorted if they are in one partition.

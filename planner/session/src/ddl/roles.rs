@@ -354,8 +354,8 @@ impl DdlExecutor<'_> {
         };
         let mut commands = Vec::new();
         for object in objects {
-            let asked = change.privileges.unwrap_or(object.class.all());
-            let wanted = self.grantable(&object, asked, change.is_grant, catalog)?;
+            let requested = change.privileges.unwrap_or(object.class.all());
+            let wanted = self.grantable(&object, requested, change.is_grant, catalog)?;
             if wanted.is_empty() {
                 continue;
             }
@@ -381,14 +381,14 @@ impl DdlExecutor<'_> {
     fn grantable(
         &mut self,
         object: &Object,
-        asked: Privileges,
+        requested: Privileges,
         is_grant: bool,
         catalog: &StatementCatalog,
     ) -> Result<Privileges, SqlError> {
         let (held, grantable) = catalog.actor.privileges(&catalog.view.access(object.oid), object.class);
-        let granted = Privileges(asked.0 & grantable.0);
-        if granted == asked {
-            return Ok(asked);
+        let granted = Privileges(requested.0 & grantable.0);
+        if granted == requested {
+            return Ok(requested);
         }
         if held.is_empty() {
             return Err(permission_denied_for(object));
@@ -518,18 +518,20 @@ fn join(role: &mut Role, group: RoleId, is_admin: bool) {
     }
 }
 
-fn change_default(role: &mut Role, asked: DefaultGrant, is_grant: bool) {
+fn change_default(role: &mut Role, requested: DefaultGrant, is_grant: bool) {
     let place =
         |default: &DefaultGrant| (default.database, default.namespace.clone(), default.class, default.grant.grantee);
-    let grant = asked.grant;
-    match role.defaults.iter_mut().find(|default| place(default) == place(&asked)) {
+    let grant = requested.grant;
+    match role.defaults.iter_mut().find(|default| place(default) == place(&requested)) {
         Some(default) if is_grant => {
             default.grant.privileges = default.grant.privileges.with(grant.privileges);
             default.grant.grantable = default.grant.grantable.with(grant.grantable);
         }
         Some(default) => default.grant.privileges = default.grant.privileges.without(grant.privileges),
-        None if is_grant => role.defaults.push(asked),
-        None => role.defaults.push(DefaultGrant { grant: Grant { privileges: Privileges::NONE, ..grant }, ..asked }),
+        None if is_grant => role.defaults.push(requested),
+        None => {
+            role.defaults.push(DefaultGrant { grant: Grant { privileges: Privileges::NONE, ..grant }, ..requested })
+        }
     }
     role.defaults.retain(|default| !default.grant.privileges.is_empty() || is_closing(default));
 }

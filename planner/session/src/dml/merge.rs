@@ -106,22 +106,22 @@ impl WriteExecutor<'_> {
         self.note_all_rows(None);
         let (schema, mut command, mut count) = (table.schema.arrow(), snapshot.command, 0);
         for parts in [deleted, updated] {
-            let gone = concat_batches(&schema, parts.iter().map(|part| &part.deleted))?;
+            let deleted_rows = concat_batches(&schema, parts.iter().map(|part| &part.deleted))?;
             let inserted = concat_batches(&schema, parts.iter().map(|part| &part.inserted))?;
             if self.is_firing() {
-                pending.check_unchanged(table, &hashes_of_rows(table, &gone)?)?;
+                pending.check_unchanged(table, &hashes_of_rows(table, &deleted_rows)?)?;
             }
-            count += gone.num_rows() as u64;
+            count += deleted_rows.num_rows() as u64;
             let spares_duplicates = merge.is_volatile && may_have_duplicates(table)
                 || parts.iter().any(|part| part.splits_duplicates)
                 || self.session.open_mut()?.replaced().is_some_and(|replaced| replaced.has_spared(table));
             let mut checker = self.checker(None, catalog, command, cancel);
             let applied = async {
                 let snapshot = match spares_duplicates {
-                    true => Box::pin(checker.spare_duplicates_of(table, &gone, snapshot)).await?,
+                    true => Box::pin(checker.spare_duplicates_of(table, &deleted_rows, snapshot)).await?,
                     false => snapshot.clone(),
                 };
-                checker.apply(table, gone, inserted, &snapshot).await
+                checker.apply(table, deleted_rows, inserted, &snapshot).await
             };
             let applied = applied.await;
             command = checker.command;

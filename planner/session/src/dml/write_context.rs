@@ -170,7 +170,7 @@ impl WriteExecutor<'_> {
         if let Some(lookup) = context.early_lookup.lock().unwrap_or_else(PoisonError::into_inner).take() {
             return Ok(lookup);
         }
-        let asked = PlanRequest {
+        let request = PlanRequest {
             fingerprint,
             parameters,
             environment: &self.environment_in(context),
@@ -179,7 +179,7 @@ impl WriteExecutor<'_> {
             change: Some(rows),
             takes_fast_path: self.session.takes_fast_path(catalog),
         };
-        match self.session.plan_cached(&asked, cancel).await {
+        match self.session.plan_cached(&request, cancel).await {
             Ok(planned) => Ok(planned.map_or(CacheLookup::Missing, CacheLookup::Found)),
             Err(error) => {
                 debug!(%error, "the cached plan of a write was not used");

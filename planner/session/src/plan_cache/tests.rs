@@ -47,11 +47,11 @@ fn plan_request<'a>(
 /// Runs a statement with the plan cache, as a session does. `None` if the statement must be planned without it.
 fn try_kept(bench: &QueryHarness, plans: &PlanCache, sql: &str) -> (PlanOrigin, Option<Result<TextResult, SqlError>>) {
     let Some(fingerprint) = Fingerprint::of(sql) else { return (PlanOrigin::New, None) };
-    let asked = plan_request(bench, &fingerprint, &[]);
-    let (way, template, shape) = match plans.find(&asked) {
+    let request = plan_request(bench, &fingerprint, &[]);
+    let (way, template, shape) = match plans.find(&request) {
         PlanLookup::New => return (PlanOrigin::New, None),
         PlanLookup::Hit(template) => (PlanOrigin::Cached, template, None),
-        PlanLookup::Recurring => match PlanTemplate::make(&asked) {
+        PlanLookup::Recurring => match PlanTemplate::make(&request) {
             Ok((shape, template)) => (PlanOrigin::Made, Arc::new(template), Some(shape)),
             Err(error) => {
                 println!("not kept: {sql}: {}", error.message);
@@ -59,10 +59,10 @@ fn try_kept(bench: &QueryHarness, plans: &PlanCache, sql: &str) -> (PlanOrigin, 
             }
         },
     };
-    match block_on(template.plan(&asked)) {
+    match block_on(template.plan(&request)) {
         Ok(plan) => {
             if let Some(shape) = shape {
-                plans.insert_plan(&asked, shape, &template);
+                plans.insert_plan(&request, shape, &template);
             }
             (way, Some(bench.run(template.columns().to_vec(), staged(bench, plan))))
         }
@@ -77,13 +77,13 @@ fn try_kept(bench: &QueryHarness, plans: &PlanCache, sql: &str) -> (PlanOrigin, 
 /// checked like this.
 pub(crate) fn check_cached(bench: &QueryHarness, sql: &str, expected: &Result<TextResult, SqlError>) {
     let Some(fingerprint) = Fingerprint::of(sql) else { return };
-    let asked = plan_request(bench, &fingerprint, &[]);
-    let Ok((shape, _)) = PlanTemplate::make(&asked) else { return };
+    let request = plan_request(bench, &fingerprint, &[]);
+    let Ok((shape, _)) = PlanTemplate::make(&request) else { return };
     let other = with_other_constants(&fingerprint, &shape);
-    let made = PlanTemplate::make(&PlanRequest { fingerprint: &Fingerprint::of(&other).unwrap(), ..asked });
+    let made = PlanTemplate::make(&PlanRequest { fingerprint: &Fingerprint::of(&other).unwrap(), ..request });
     let (other_shape, template) = made.unwrap_or_else(|error| panic!("{other}: {error:?}"));
     assert_eq!(other_shape, shape, "{sql}");
-    let Ok(plan) = block_on(template.plan(&asked)) else { return };
+    let Ok(plan) = block_on(template.plan(&request)) else { return };
     if let Ok(new) = bench.plan_with(sql, &[])
         && !has_joins(&plan)
     {
@@ -96,9 +96,9 @@ pub(crate) fn check_cached(bench: &QueryHarness, sql: &str, expected: &Result<Te
 /// Runs a query by a cached plan for parameters of these types.
 pub(crate) fn rows_by_cached_plan(bench: &QueryHarness, sql: &str, parameters: &[ScalarValue]) -> TextResult {
     let fingerprint = Fingerprint::of(sql).unwrap();
-    let asked = plan_request(bench, &fingerprint, parameters);
-    let (_, template) = PlanTemplate::make(&asked).unwrap();
-    let plan = block_on(template.plan(&asked)).unwrap();
+    let request = plan_request(bench, &fingerprint, parameters);
+    let (_, template) = PlanTemplate::make(&request).unwrap();
+    let plan = block_on(template.plan(&request)).unwrap();
     bench.run(template.columns().to_vec(), staged(bench, plan)).unwrap()
 }
 
@@ -440,18 +440,18 @@ fn parameters_of_prepared_statements_are_plan_parameters() {
             ScalarValue::Int64(Some(10)),
         ];
         let fingerprint = Fingerprint::of(sql).unwrap();
-        let asked = plan_request(&bench, &fingerprint, &parameters);
-        let kept = match plans.find(&asked) {
+        let request = plan_request(&bench, &fingerprint, &parameters);
+        let kept = match plans.find(&request) {
             PlanLookup::New => return None,
             PlanLookup::Hit(template) => template,
             PlanLookup::Recurring => {
-                let (shape, template) = PlanTemplate::make(&asked).unwrap();
+                let (shape, template) = PlanTemplate::make(&request).unwrap();
                 let template = Arc::new(template);
-                plans.insert_plan(&asked, shape, &template);
+                plans.insert_plan(&request, shape, &template);
                 template
             }
         };
-        let plan = block_on(kept.plan(&asked)).unwrap();
+        let plan = block_on(kept.plan(&request)).unwrap();
         Some(bench.run(kept.columns().to_vec(), plan).unwrap().1[0][0].clone())
     };
     assert_eq!(run("host_1", 5.0, 70), None);
@@ -468,12 +468,12 @@ fn cache_entries_are_bounded() {
     for shape in 0..SHAPES_MAX + 10 {
         let sql = format!("SELECT v AS c{shape} FROM metrics WHERE host = 'a'");
         let fingerprint = Fingerprint::of(&sql).unwrap();
-        let asked = plan_request(&bench, &fingerprint, &[]);
+        let request = plan_request(&bench, &fingerprint, &[]);
         if shape < 3 {
-            let (shape, template) = PlanTemplate::make(&asked).unwrap();
-            plans.insert_plan(&asked, shape, &Arc::new(template));
+            let (shape, template) = PlanTemplate::make(&request).unwrap();
+            plans.insert_plan(&request, shape, &Arc::new(template));
         } else {
-            plans.note_failure(asked.fingerprint);
+            plans.note_failure(request.fingerprint);
         }
     }
     assert_eq!(plans.read().shapes.len(), SHAPES_MAX);
@@ -645,18 +645,18 @@ fn parameters_of_other_types_have_other_plans() {
                 let parameters = [value.clone()];
                 let expected = bench.plan_with(sql, &parameters).and_then(|(columns, plan)| bench.run(columns, plan));
                 let fingerprint = Fingerprint::of(sql).unwrap();
-                let asked = plan_request(&bench, &fingerprint, &parameters);
-                let template = match plans.find(&asked) {
+                let request = plan_request(&bench, &fingerprint, &parameters);
+                let template = match plans.find(&request) {
                     PlanLookup::New => continue,
                     PlanLookup::Hit(template) => template,
                     PlanLookup::Recurring => {
-                        let Ok((shape, template)) = PlanTemplate::make(&asked) else { continue };
+                        let Ok((shape, template)) = PlanTemplate::make(&request) else { continue };
                         let template = Arc::new(template);
-                        plans.insert_plan(&asked, shape, &template);
+                        plans.insert_plan(&request, shape, &template);
                         template
                     }
                 };
-                let Ok(plan) = block_on(template.plan(&asked)) else { continue };
+                let Ok(plan) = block_on(template.plan(&request)) else { continue };
                 assert_eq!(bench.run(template.columns().to_vec(), staged(&bench, plan)), expected, "{sql} {value:?}");
             }
         }

@@ -85,8 +85,8 @@ impl Session {
         let (_, version, view) = cancellable(cancel, self.gateway.transactions.snapshot(meta_deadline())).await?;
         // The leader is asked after the view was taken, so its answer covers every change in the view.
         if past.unaltered.as_ref().is_none_or(|(known, _)| *known != view.version()) {
-            let asked = self.gateway.cluster.meta.unaltered_since(past.time_entry.version, meta_deadline());
-            past.unaltered = Some((view.version(), cancellable(cancel, asked).await?.into()));
+            let call = self.gateway.cluster.meta.unaltered_since(past.time_entry.version, meta_deadline());
+            past.unaltered = Some((view.version(), cancellable(cancel, call).await?.into()));
         }
         self.check_pending_ddl()?;
         let (ts, open) = (past.time_entry.snapshot, self.open_mut()?);

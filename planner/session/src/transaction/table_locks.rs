@@ -158,8 +158,8 @@ impl Session {
             LockWaitOutcome::Unconfirmed => unconfirmed = ids,
             LockWaitOutcome::Busy => {
                 for id in ids {
-                    let turn = self.acquire(&[id], mode, self.lock_wait(), cancel).await?;
-                    unconfirmed.extend((turn == LockWaitOutcome::Unconfirmed).then_some(id));
+                    let outcome = self.acquire(&[id], mode, self.lock_wait(), cancel).await?;
+                    unconfirmed.extend((outcome == LockWaitOutcome::Unconfirmed).then_some(id));
                 }
             }
         }
@@ -205,19 +205,19 @@ impl Session {
         }
         let (locks, oid, mark) = (Arc::clone(&self.gateway.table_locks), self.pending_ddl().await?, next_number());
         let step = PendingDdlStep::Lock(tables.iter().map(|table| locks.enter(self.pid, *table, mode)).collect());
-        let turn = async {
+        let acquisition = async {
             let (_, view) = self.propose_private(MetaCommand::PendingDdl { oid, step }).await?;
             let lost = || Rejection::Aborted("its access node was declared dead".to_owned());
             let listed = view.pending_ddl(oid).ok_or_else(lost)?.locks.iter();
             let queued: Vec<TableLock> = listed.filter(|lock| lock.number > mark).copied().collect();
             cancellable(cancel, locks.wait(&queued, wait)).await
         };
-        let turn = turn.await;
-        match turn {
-            Ok(LockWaitOutcome::Granted | LockWaitOutcome::Unconfirmed) => turn,
+        let outcome = acquisition.await;
+        match outcome {
+            Ok(LockWaitOutcome::Granted | LockWaitOutcome::Unconfirmed) => outcome,
             _ => {
                 let withdrawn = self.unlock_tables_since(mark).await;
-                turn.and_then(|turn| withdrawn.map(|()| turn))
+                outcome.and_then(|outcome| withdrawn.map(|()| outcome))
             }
         }
     }
@@ -293,11 +293,11 @@ impl Session {
         if lock.mode != LockMode::AccessShare {
             self.pending_ddl().await?;
         }
-        let turn = match lock.mode.is_strong() {
+        let outcome = match lock.mode.is_strong() {
             true => self.acquire(&[table], lock.mode, wait, cancel).await?,
             false => cancellable(cancel, self.gateway.table_locks.take(self.pid, table, lock.mode, wait)).await?,
         };
-        match turn {
+        match outcome {
             LockWaitOutcome::Granted => Ok(()),
             LockWaitOutcome::Unconfirmed => Box::pin(self.fence(table, cancel)).await,
             LockWaitOutcome::Busy => {

@@ -49,14 +49,14 @@ pub async fn run(call: &mut CallSession, request: LoadRequest, upload: UploadedF
     let (is_new, path) = (existing.is_none(), upload.path()?.to_owned());
     let memory = MemoryConsumer::new("Parquet file").register(&call.front_end.context.runtime.memory_pool);
     let budget: MemoryBudget = Arc::new(move |bytes: usize| Ok(memory.try_resize(bytes)?));
-    let turn = cancellable(&call.cancel, async { LOAD_PERMITS.acquire().await.map_err(|_| canceled()) }).await?;
+    let permit = cancellable(&call.cancel, async { LOAD_PERMITS.acquire().await.map_err(|_| canceled()) }).await?;
     let planned = start_blocking(move || {
         let (name, options) = (&request.file_name, &request.options);
         let parquet = open_parquet(&path, name)?;
         let file = LoadFile::read(InputFile::open(&path, name.clone(), Arc::default())?, options, Arc::clone(&budget))?;
         let plan = TablePlan::try_new(vec![file], &[], existing, options)?;
         let first_rows = first_rows(&plan.copies[0], parquet, options, budget)?;
-        Ok(Arc::new(PlannedLoad { request, plan, first_rows, _permit: turn }))
+        Ok(Arc::new(PlannedLoad { request, plan, first_rows, _permit: permit }))
     });
     let load = cancellable(&call.cancel, planned).await?;
     let create = is_new.then(|| load.plan.create_table(&table));

@@ -86,12 +86,12 @@ async fn write_lines(
     let uri = request.uri().clone();
     let given = |name| parameter(&uri, name).filter(|value| !value.is_empty());
     let precision = given("precision").unwrap_or_else(|| usual.to_owned());
-    let wishes = PointWriteOptions {
+    let options = PointWriteOptions {
         bucket: InfluxBucket::new(IngestProtocol::Lines, &caller.permit.database.name, |name| parameter(&uri, name)),
         accepts_partial: given("accept_partial").is_none_or(|value| !value.eq_ignore_ascii_case("false")),
     };
     let decode = move |body: Vec<u8>| line_protocol::decode(&body, &precision, clock_us(), &cache);
-    write(caller, request, wishes, decode).await.map_err(response_of)
+    write(caller, request, options, decode).await.map_err(response_of)
 }
 
 async fn write_samples(
@@ -108,8 +108,8 @@ async fn write_samples(
     let bucket = InfluxBucket::new(IngestProtocol::RemoteWrite, &caller.permit.database.name, |name| {
         parameter(request.uri(), name)
     });
-    let wishes = PointWriteOptions { bucket, accepts_partial: true };
-    write(caller, request, wishes, move |body| remote_write::decode(body.into(), table, &cache))
+    let options = PointWriteOptions { bucket, accepts_partial: true };
+    write(caller, request, options, move |body| remote_write::decode(body.into(), table, &cache))
         .await
         .map_err(response_of)
 }
@@ -138,12 +138,12 @@ async fn query(Extension(caller): Extension<Arc<AuthenticatedCaller>>, request: 
 async fn write(
     caller: Arc<AuthenticatedCaller>,
     request: Request,
-    wishes: PointWriteOptions,
+    options: PointWriteOptions,
     decode: impl FnOnce(Vec<u8>) -> Result<DecodedPoints, SqlError> + Send + 'static,
 ) -> Result<StatusCode, SqlError> {
     let body = read_body(&caller, request).await?;
     let points = spawn_blocking(|| decode(body)).await.map_err(invalid_body)??;
-    caller.run(|call| Box::pin(write::write(call, wishes, points))).await?;
+    caller.run(|call| Box::pin(write::write(call, options, points))).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 

@@ -41,14 +41,14 @@ struct PreparedTable {
     groups: Vec<PointGroup>,
 }
 
-pub async fn write(call: &mut CallSession, wishes: PointWriteOptions, points: DecodedPoints) -> Result<(), SqlError> {
+pub async fn write(call: &mut CallSession, options: PointWriteOptions, points: DecodedPoints) -> Result<(), SqlError> {
     for _ in 1..ATTEMPTS {
-        match attempt(call, &wishes.bucket, &points, wishes.accepts_partial).await {
+        match attempt(call, &options.bucket, &points, options.accepts_partial).await {
             Err(error) if error.sqlstate.starts_with("40") => call.session.on_error().await,
             result => return result,
         }
     }
-    attempt(call, &wishes.bucket, &points, wishes.accepts_partial).await
+    attempt(call, &options.bucket, &points, options.accepts_partial).await
 }
 
 async fn attempt(

@@ -16,11 +16,11 @@ const BOUND: &str = "SCRAM-SHA-256-PLUS";
 /// Longest message of a client that is not logged in.
 const MESSAGE_BYTES_MAX: usize = 10_000;
 
-/// Answers whether the client knows the password. The proof is checked when its `turn` has come.
+/// Answers whether the client knows the password. The proof is checked once `admission` has resolved.
 pub async fn login(
     wire: &mut ClientSocket,
     verifier: ScramVerifier,
-    turn: impl Future<Output = Result<(), SqlError>>,
+    admission: impl Future<Output = Result<(), SqlError>>,
 ) -> Result<bool, ConnectionEnd> {
     let binding = wire.tls().map(|tls| tls.binding().to_vec());
     let mut mechanisms = vec![PLAIN.to_owned()];
@@ -39,7 +39,7 @@ pub async fn login(
     let server_first = Bytes::copy_from_slice(exchange.server_first().as_bytes());
     backend::authentication(wire.output(), Authentication::SASLContinue(server_first));
     let message = answer(wire).await?;
-    turn.await.map_err(ConnectionEnd::Fatal)?;
+    admission.await.map_err(ConnectionEnd::Fatal)?;
     let proof = utf8(&message).map_err(ConnectionEnd::Fatal)?;
     let Some(answer) = exchange.finish(proof).map_err(ConnectionEnd::Fatal)? else { return Ok(false) };
     backend::authentication(wire.output(), Authentication::SASLFinal(answer.into()));

@@ -245,10 +245,10 @@ fn enter(
     Ok(AdmittedClient { session, registered })
 }
 
-/// The protocol version for a client that asks for `asked` (3.x). Version 3.1 never existed, and there are none after
+/// The protocol version that answers `requested` (3.x). Version 3.1 never existed, and there are none after
 /// 3.2 yet.
-fn grant_version(asked: u32) -> u32 {
-    if asked >= VERSION_3_2 { VERSION_3_2 } else { VERSION_3_0 }
+fn grant_version(requested: u32) -> u32 {
+    if requested >= VERSION_3_2 { VERSION_3_2 } else { VERSION_3_0 }
 }
 
 pub fn too_many() -> SqlError {

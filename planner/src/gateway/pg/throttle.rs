@@ -54,8 +54,8 @@ impl LoginThrottle {
 
     /// Waits until the next password of an address may be checked.
     pub async fn pace(&self, address: IpAddr) -> Result<(), SqlError> {
-        if let Some(turn) = self.schedule_attempt(address, Instant::now())? {
-            tokio::time::sleep_until(turn).await;
+        if let Some(scheduled) = self.schedule_attempt(address, Instant::now())? {
+            tokio::time::sleep_until(scheduled).await;
         }
         Ok(())
     }

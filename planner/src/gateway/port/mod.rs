@@ -96,10 +96,10 @@ pub async fn serve(
 
 impl Port {
     async fn connect(self: Arc<Self>, stream: TcpStream, usage: Arc<ConnectionUsage>) {
-        let asked = Arc::new(Notify::new());
-        let first_request = self.front_end.closing.run_until_cancelled(asked.notified());
+        let request_arrived = Arc::new(Notify::new());
+        let first_request = self.front_end.closing.run_until_cancelled(request_arrived.notified());
         tokio::select! {
-            served = Arc::clone(&self).serve_http(stream, Arc::clone(&asked), usage) => {
+            served = Arc::clone(&self).serve_http(stream, Arc::clone(&request_arrived), usage) => {
                 served.unwrap_or_else(|error| debug!(%error, "a connection ended"));
             }
             Err(_) | Ok(None) = timeout(self.front_end.admission.login_timeout, first_request) => debug!("a connection sent no request"),
@@ -109,13 +109,13 @@ impl Port {
     async fn serve_http(
         self: Arc<Self>,
         stream: TcpStream,
-        asked: Arc<Notify>,
+        request_arrived: Arc<Notify>,
         usage: Arc<ConnectionUsage>,
     ) -> Result<(), BoxError> {
         let (socket, peer) = self.negotiate(stream).await?;
         let (peer, closing) = (Arc::new(peer), usage.closing.clone());
         let service = tower::service_fn(move |request: Request<_>| {
-            asked.notify_one();
+            request_arrived.notify_one();
             let running = usage.start_request();
             let answer = Arc::clone(&self).answer(Arc::clone(&peer), request.map(Body::new));
             answer.inspect(move |_| drop(running)).map(Ok::<_, Infallible>).boxed()
@@ -211,7 +211,7 @@ impl Port {
     }
 
     async fn admit(&self, peer: &Arc<ClientPeer>, head: &Parts) -> Result<AuthenticatedCaller, SqlError> {
-        let turn = Arc::clone(&self.call_slots)
+        let permit = Arc::clone(&self.call_slots)
             .try_acquire_owned()
             .map_err(|_| SqlError::new(TOO_MANY_CONNECTIONS, "too many calls at once"))?;
         let (user, password) = credentials(head)?;
@@ -221,7 +221,7 @@ impl Port {
             peer: Arc::clone(peer),
             cancel: Arc::default(),
             memory: Mutex::default(),
-            _call_slot: turn,
+            _call_slot: permit,
         })
     }
 }

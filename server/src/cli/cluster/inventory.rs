@@ -112,7 +112,7 @@ impl RecoveryInventory {
     ) -> Result<Self, CommandFailure> {
         let (mut inventory, mut silent) = (Self::default(), BTreeMap::new());
         let mut due: BTreeSet<String> = addresses.iter().cloned().collect();
-        let mut asked = BTreeSet::new();
+        let mut contacted = BTreeSet::new();
         while !due.is_empty() {
             let answers =
                 join_all(due.iter().map(|address| {
@@ -125,11 +125,11 @@ impl RecoveryInventory {
                 }
             }
             inventory.read_newest(caller).await?;
-            asked.append(&mut due);
+            contacted.append(&mut due);
             due = inventory
                 .missing(without)
                 .map(|node| node.address.clone())
-                .filter(|address| !asked.contains(address))
+                .filter(|address| !contacted.contains(address))
                 .collect();
         }
         if let Some((address, rejection)) = silent.iter().next().filter(|_| inventory.witnesses.is_empty()) {
@@ -156,12 +156,12 @@ impl RecoveryInventory {
 
     /// Refuses to give up a node that answers. It may have the newest catalog, and it could never return.
     async fn check_silence(&self, caller: &RecoveryCaller<'_>) -> Result<(), CommandFailure> {
-        let asked = self.absent().filter(|node| !self.was_given_up(node.id)).map(|node| async move {
+        let calls = self.absent().filter(|node| !self.was_given_up(node.id)).map(|node| async move {
             let mut client = caller.data_node(&node.address);
             let found = once(Instant::now() + SILENCE_WAIT, client.survey(wire::SurveyRequest {})).await.ok()?;
             (found.cluster_id == self.cluster_id && found.node == node.id.0).then_some(node)
         });
-        let Some(Node { name, address, .. }) = join_all(asked).await.into_iter().flatten().next() else {
+        let Some(Node { name, address, .. }) = join_all(calls).await.into_iter().flatten().next() else {
             return Ok(());
         };
         Err(CommandFailure::failed(format!(
@@ -178,8 +178,8 @@ impl RecoveryInventory {
             )));
         }
         self.cluster_id.clone_from(&found.cluster_id);
-        if let Some(twin) = self.witnesses.get(&NodeId(found.node)) {
-            let (node, other) = (found.node, &twin.address);
+        if let Some(duplicate) = self.witnesses.get(&NodeId(found.node)) {
+            let (node, other) = (found.node, &duplicate.address);
             return Err(CommandFailure::failed(format!(
                 "node {node} answers at {other} and at {address}; only one may"
             )));

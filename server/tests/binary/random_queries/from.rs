@@ -99,10 +99,11 @@ impl QueryGenerator {
         };
         let column = |entry: &FromColumn| {
             let is_bare = entry.is_listed && only_listed(entries, &entry.name).is_some();
-            let twins = entries.iter().filter(|other| other.relation == entry.relation && other.name == entry.name);
+            let same_named =
+                entries.iter().filter(|other| other.relation == entry.relation && other.name == entry.name);
             match &entry.relation {
                 _ if is_bare && prefers_bare => Some(named(entry, entry.name.clone())),
-                Some(relation) if twins.count() == 1 => Some(named(entry, format!("{relation}.{}", entry.name))),
+                Some(relation) if same_named.count() == 1 => Some(named(entry, format!("{relation}.{}", entry.name))),
                 _ => is_bare.then(|| named(entry, entry.name.clone())),
             }
         };

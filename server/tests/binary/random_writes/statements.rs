@@ -166,9 +166,9 @@ impl WriteGenerator {
             7 => format!("{column} {not}IN (WITH t AS ({}) SELECT t.k FROM t)", self.rows()),
             _ => {
                 // Without an alias, only the schema tells the inner table from the outer one.
-                let mut twins = TARGETS.iter().map(|target| target.name);
-                let twin = twins.find(|name| *name != row && row.ends_with(&name[1..]));
-                let inner = twin.filter(|_| self.choices.chance(60)).unwrap_or_else(|| self.relation());
+                let mut names = TARGETS.iter().map(|target| target.name);
+                let similar = names.find(|name| *name != row && row.ends_with(&name[1..]));
+                let inner = similar.filter(|_| self.choices.chance(60)).unwrap_or_else(|| self.relation());
                 let further = self.condition(inner, 0);
                 format!("{not}EXISTS (SELECT FROM {inner} WHERE {inner}.{} = {column} AND {further})", self.column())
             }

@@ -100,9 +100,9 @@ fn equal_values_with_other_bytes_pass() {
         let sought = sought(&table, 0, min, max).unwrap();
         block_on(open(&OneFile::new(bytes)).may_have(0, &table, &sought)).unwrap().0
     };
-    for (stored, asked) in [(0.0, -0.0), (-0.0, 0.0)] {
+    for (stored, bound) in [(0.0, -0.0), (-0.0, 0.0)] {
         let file = file_of_column(SqlType::Float8, Arc::new(Float64Array::from(vec![stored])), 10);
-        assert!(passes(file, ZoneValue::Float(asked), ZoneValue::Float(asked)));
+        assert!(passes(file, ZoneValue::Float(bound), ZoneValue::Float(bound)));
     }
     let (mut short, mut long) = (Vec::new(), Vec::new());
     numeric::encode_digits(false, vec![1, 5], 1, &mut short);

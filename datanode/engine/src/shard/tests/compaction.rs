@@ -262,7 +262,7 @@ fn flushes_wait_for_compaction_so_that_overlap_stays_bounded() {
         let (shard, _) = open(&SimulatedDisk::new(5), small).await.unwrap();
         let chunk = shard.inner().chunk(CHUNK).unwrap();
         // While this lock is held, nothing is compacted. Flushes continue, though slowly.
-        let turn = shard.inner().rewrites.running.lock().await;
+        let rewrite_lock = shard.inner().rewrites.running.lock().await;
         let mut sequence = 0;
         let mut most = async |shard: &Shard<SimulatedDisk>, writes: u64| {
             let mut most = 0;
@@ -276,7 +276,7 @@ fn flushes_wait_for_compaction_so_that_overlap_stays_bounded() {
         let started = executor::now();
         assert!(most(&shard, 300).await > 10);
         assert!(executor::now() - started > Duration::from_secs(4), "some flushes waited");
-        drop(turn);
+        drop(rewrite_lock);
         shard.compact().await.unwrap();
         // The tenth segment is flushed while the other nine are merged.
         assert!(most(&shard, 600).await <= 10);
@@ -289,7 +289,7 @@ fn a_write_does_not_wait_for_the_compaction_of_one_chunk_after_another() {
         let memory_wait = Duration::from_secs(3);
         let small = ShardOptions { memtable_bytes_max: 64 << 10, memory_wait, ..options(&simulated()) };
         let (shard, _) = open(&SimulatedDisk::new(6), small).await.unwrap();
-        let _turn = shard.inner().rewrites.running.lock().await;
+        let _rewrite_lock = shard.inner().rewrites.running.lock().await;
         let mut sequence = 0;
         let mut fill = async |chunk: ChunkId, until: usize| {
             let state = shard.inner().chunk(chunk).unwrap();

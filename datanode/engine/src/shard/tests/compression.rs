@@ -178,11 +178,11 @@ fn removal_before_a_queued_rewrite_is_no_damage() {
         let (_, shard) = open_simulated(1).await;
         shard.write(write(1, 0..10)).await.unwrap();
         shard.flush().await.unwrap();
-        let turn = shard.inner().rewrites.running.lock().await;
+        let rewrite_lock = shard.inner().rewrites.running.lock().await;
         let removal = async {
             crate::pace::executor::sleep(Duration::from_secs(1)).await;
             shard.remove_chunk(CHUNK).await.unwrap();
-            drop(turn);
+            drop(rewrite_lock);
         };
         let (compressed, ()) = futures::join!(shard.compress(CHUNK, EPOCH, CompressionOrder::default()), removal);
         assert!(matches!(compressed, Err(Rejection::Unavailable(_))), "{compressed:?}");

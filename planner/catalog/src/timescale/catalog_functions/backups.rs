@@ -54,15 +54,15 @@ pub(super) async fn restore_cluster(mut call: CatalogCall) -> Answer {
     let point = point(backup, as_of, call.text()?)?;
     let point = RecoveryTarget { skips_damaged: call.flag()? == Some(true), ..point };
     let replicas = replicas.map(u16::try_from).transpose().map_err(|_| invalid("invalid replication factor"))?;
-    let asked =
+    let request =
         ClusterRestore { point, replicas, is_standby: call.flag()? == Some(true), rewind: rewind_refresh_state };
-    call.report_restored(runner.restore(&asked).await?)
+    call.report_restored(runner.restore(&request).await?)
 }
 
 /// `restore_table(table_name, new_name, backup, as_of, cluster, database, skip_damaged)`
 pub(super) async fn restore_table(mut call: CatalogCall) -> Answer {
     let runner = call.runner()?;
-    let mut asked = TableRestore {
+    let mut request = TableRestore {
         table: relation(&call.text()?.ok_or_else(|| invalid("table_name cannot be NULL"))?)?,
         new_name: call.text()?.as_deref().map(relation).transpose()?,
         point: point(call.text()?, call.any_time()?, call.text()?)?,
@@ -75,8 +75,8 @@ pub(super) async fn restore_table(mut call: CatalogCall) -> Answer {
             rename_row(table, from).map_err(|error| meridian_proto::Rejection::catalog(&error.sqlstate, error.message))
         },
     };
-    asked.point.skips_damaged = call.flag()? == Some(true);
-    call.report_restored(runner.restore_table(&asked).await?)
+    request.point.skips_damaged = call.flag()? == Some(true);
+    call.report_restored(runner.restore_table(&request).await?)
 }
 
 /// `restore_database(database, new_name, backup, as_of, cluster, skip_damaged)`

@@ -652,9 +652,12 @@ pub fn refresh_of_job(
         return Err(missing("start_offset"));
     };
     let time = |age: Option<PolicyAge>, open| age.map_or(Ok(open), |age| age.time(&call.catalog, &call.environment));
-    let asked = TimeRange { start: time(start, TimeUs::NEG_INFINITY)?, end: time(end, TimeUs::INFINITY)? };
+    let requested = TimeRange { start: time(start, TimeUs::NEG_INFINITY)?, end: time(end, TimeUs::INFINITY)? };
     let aggregate = call.catalog.owned_aggregate(&table.id.to_string())?;
-    Ok((RefreshCall { view: aggregate.object.oid, window: aggregate.grid()?.inside(asked), is_forced: false }, batches))
+    Ok((
+        RefreshCall { view: aggregate.object.oid, window: aggregate.grid()?.inside(requested), is_forced: false },
+        batches,
+    ))
 }
 
 /// `CALL policy_retention(job_id, config)`

@@ -66,18 +66,19 @@ impl DdlExecutor<'_> {
         let aggregate = catalog.owned_aggregate(&view.to_string())?;
         let (environment, time) = (self.session.environment(), &time_column(&aggregate.materialization)?.sql_type);
         let [start, end] = bounds.map(|bound| time_bound(bound, time, catalog, &environment));
-        let asked = TimeRange { start: start?.unwrap_or(TimeUs::NEG_INFINITY), end: end?.unwrap_or(TimeUs::INFINITY) };
-        if asked.start >= asked.end {
+        let requested =
+            TimeRange { start: start?.unwrap_or(TimeUs::NEG_INFINITY), end: end?.unwrap_or(TimeUs::INFINITY) };
+        if requested.start >= requested.end {
             return Err(SqlError::new(INVALID_PARAMETER_VALUE, "invalid refresh window")
                 .with_hint("The start must be before the end."));
         }
         let grid = aggregate.grid()?;
-        if grid.is_too_small(asked) {
+        if grid.is_too_small(requested) {
             return Err(SqlError::new(INVALID_PARAMETER_VALUE, "refresh window too small")
                 .with_detail("It must cover a whole bucket."));
         }
         let is_forced = force.cast_to(&SqlType::Bool.arrow())? == ScalarValue::from(true);
-        Ok(RefreshCall { view: aggregate.object.oid, window: grid.inside(asked), is_forced })
+        Ok(RefreshCall { view: aggregate.object.oid, window: grid.inside(requested), is_forced })
     }
 
     pub(super) async fn refresh(&mut self, refresh: RefreshCall, cancel: &CancellationToken) -> Result<(), SqlError> {

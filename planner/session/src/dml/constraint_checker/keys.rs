@@ -317,22 +317,23 @@ impl ConstraintChecker {
             let offered = take_record_batch(rows, &UInt32Array::from(verdict.offered.clone()))?;
             let lent = self.lend_to_calls(table, &held)?;
             let applied = upsert.apply(self, &held, &offered).await;
-            Box::pin(self.reclaim_from_calls(table, lent, applied.as_ref().ok().map(|(_, gone, _)| gone))).await?;
-            let (chosen, gone, changed) = applied?;
+            Box::pin(self.reclaim_from_calls(table, lent, applied.as_ref().ok().map(|(_, deleted, _)| deleted)))
+                .await?;
+            let (chosen, deleted, changed) = applied?;
             let repeats = verdict.held.iter().collect::<HashSet<_>>().len() < verdict.held.len();
-            if rows.num_rows() > 1 && (repeats || watch.hashes(&gone)? != watch.hashes(&changed)?) {
+            if rows.num_rows() > 1 && (repeats || watch.hashes(&deleted)? != watch.hashes(&changed)?) {
                 return Ok(None);
             }
-            updated = Some((chosen, gone, changed, snapshot));
+            updated = Some((chosen, deleted, changed, snapshot));
         }
         verdict.error.map_or(Ok(()), Err)?;
         watch.seen.iter_mut().zip(verdict.taken).for_each(|(seen, taken)| seen.extend(taken));
         let is_new = BooleanArray::from(verdict.is_new.clone());
         let new = filter_record_batch(rows, &is_new)?;
-        let Some((chosen, gone, changed, snapshot)) = updated else {
+        let Some((chosen, deleted, changed, snapshot)) = updated else {
             return Ok(Some(AdmittedRows::inserted(new, verdict.is_new)));
         };
-        let (passed, gone, changed) = self.fire_before(table, gone, changed, snapshot).await?;
+        let (passed, deleted, changed) = self.fire_before(table, deleted, changed, snapshot).await?;
         if let Some(upsert) = upsert {
             upsert.policies.new_rows.check(&changed).await?;
         }
@@ -343,7 +344,7 @@ impl ConstraintChecker {
             .filter_map(|(row, passes)| passes.then_some(row))
             .collect();
         watch.remember(table, &changed, &format)?;
-        Box::pin(self.apply(table, gone, changed.clone(), snapshot)).await?;
+        Box::pin(self.apply(table, deleted, changed.clone(), snapshot)).await?;
         let mut order: BTreeMap<usize, _> = is_new.values().set_indices().map(|row| (row, (0, row))).collect();
         order.extend(chosen.into_iter().enumerate().map(|(at, row)| (verdict.offered[row] as usize, (1, at))));
         let is_written = (0..rows.num_rows()).map(|row| order.contains_key(&row)).collect();

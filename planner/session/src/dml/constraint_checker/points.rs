@@ -63,9 +63,9 @@ impl ConstraintChecker {
         if let Some(snapshot) =
             conflicts.and_then(|conflicts| conflicts.snapshot).filter(|_| !verdict.changed.is_empty())
         {
-            let (gone, offered): (Vec<_>, Vec<_>) = verdict.changed.into_iter().unzip();
-            let (gone, offered) = (rows_at(&all, gone)?, rows_at(&all, offered)?);
-            self.set_fields(&snapshot, watch, table, gone, &offered, merging).await?;
+            let (deleted, offered): (Vec<_>, Vec<_>) = verdict.changed.into_iter().unzip();
+            let (deleted, offered) = (rows_at(&all, deleted)?, rows_at(&all, offered)?);
+            self.set_fields(&snapshot, watch, table, deleted, &offered, merging).await?;
         }
         let mut is_written = vec![false; rows.num_rows()];
         verdict.new.iter().for_each(|row| is_written[*row as usize - stored_count] = true);

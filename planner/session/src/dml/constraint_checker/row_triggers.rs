@@ -35,9 +35,9 @@ impl ConstraintChecker {
     }
 
     /// Tells enclosing statements of a change of their rows. It is rejected if those rows are not known yet.
-    pub(super) fn check_not_pending(&self, table: &Table, gone: &RecordBatch) -> Result<(), SqlError> {
-        for (_, rows) in self.pending.iter().filter(|(id, _)| *id == table.id && gone.num_rows() > 0) {
-            rows.as_ref().ok_or_else(|| changed_twice(table))?.note_changed(&hashes_of_rows(table, gone)?);
+    pub(super) fn check_not_pending(&self, table: &Table, deleted: &RecordBatch) -> Result<(), SqlError> {
+        for (_, rows) in self.pending.iter().filter(|(id, _)| *id == table.id && deleted.num_rows() > 0) {
+            rows.as_ref().ok_or_else(|| changed_twice(table))?.note_changed(&hashes_of_rows(table, deleted)?);
         }
         Ok(())
     }

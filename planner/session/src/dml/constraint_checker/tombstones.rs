@@ -39,15 +39,15 @@ impl ConstraintChecker {
     pub(crate) async fn spare_duplicates_of(
         &mut self,
         table: &Arc<Table>,
-        gone: &RecordBatch,
+        deleted: &RecordBatch,
         snapshot: &StatementSnapshot,
     ) -> Result<StatementSnapshot, SqlError> {
         // Duplicates that the statement has spared before are rows of its own, which its snapshot lacks.
         self.command.0 += 1;
         let snapshot = StatementSnapshot { command: self.command, unseen: self.command, ..snapshot.clone() };
         let mut duplicates = DuplicateRows::default();
-        duplicates.note_picked(&hashes_of_rows(table, gone)?);
-        self.spare_duplicates(table, duplicates, Some(gone), &snapshot).await?;
+        duplicates.note_picked(&hashes_of_rows(table, deleted)?);
+        self.spare_duplicates(table, duplicates, Some(deleted), &snapshot).await?;
         Ok(snapshot)
     }
 

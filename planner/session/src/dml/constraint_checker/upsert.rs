@@ -80,12 +80,12 @@ impl CompiledUpsert {
             UpsertSource::Compiled(compiled) => compiled.evaluate(old, offered)?,
             UpsertSource::Queried(queried) => Box::pin(queried.evaluate(checker, old, offered)).await?,
         };
-        let gone = filter_record_batch(old, &chosen)?;
-        self.policies.old_rows.check(&gone).await?;
-        let mut new = gone.columns().to_vec();
+        let deleted = filter_record_batch(old, &chosen)?;
+        self.policies.old_rows.check(&deleted).await?;
+        let mut new = deleted.columns().to_vec();
         update.given.iter().zip(values).for_each(|(position, values)| new[*position] = values);
-        let changed = update.maker.complete(&new, gone.num_rows())?;
-        Ok((chosen, gone, changed))
+        let changed = update.maker.complete(&new, deleted.num_rows())?;
+        Ok((chosen, deleted, changed))
     }
 }
 

@@ -32,14 +32,14 @@ pub(super) async fn transfer(keeps_source: bool, mut call: CatalogCall) -> Answe
         return Err(SqlError::new(INVALID_NAME, format!("invalid operation_id \"{operation}\""))
             .with_hint("Use up to 63 lower case letters, digits and underscores."));
     }
-    let asked = MoveChunk { chunk: chunk.id, source, destination, keeps_source, operation };
-    call.place_now(PlacementCommand::MoveChunk(asked.clone())).await?;
+    let request = MoveChunk { chunk: chunk.id, source, destination, keeps_source, operation };
+    call.place_now(PlacementCommand::MoveChunk(request.clone())).await?;
     let cluster = call.catalog.maintenance.cluster()?;
     tokio::select! {
-        arrived = wait_for_arrival(cluster, &asked) => return arrived.map(|()| nothing()),
+        arrived = wait_for_arrival(cluster, &request) => return arrived.map(|()| nothing()),
         () = wait_until_blocked(cluster, chunk.id) => {}
     }
-    call.place_now(PlacementCommand::CancelMove { operation: asked.operation }).await?;
+    call.place_now(PlacementCommand::CancelMove { operation: request.operation }).await?;
     Err(SqlError::new(DATA_CORRUPTED, format!("chunk {} is damaged and cannot be copied", chunk.id))
         .with_hint("See meridian_information.damage."))
 }
@@ -61,24 +61,24 @@ async fn wait_until_blocked(cluster: &Cluster, chunk: ChunkId) {
     }
 }
 
-async fn wait_for_arrival(cluster: &Cluster, asked: &MoveChunk) -> Result<(), SqlError> {
+async fn wait_for_arrival(cluster: &Cluster, request: &MoveChunk) -> Result<(), SqlError> {
     let unknown = || {
         SqlError::new(
             TRANSACTION_RESOLUTION_UNKNOWN,
-            format!("operation \"{}\" has begun, but its end is not known", asked.operation),
+            format!("operation \"{}\" has begun, but its end is not known", request.operation),
         )
     };
     cluster.confirmed_view(Instant::now() + CALL_WAIT).await.map_err(|_| unknown())?;
     let mut views = cluster.catalog.subscribe();
     loop {
-        let chunk = views.borrow_and_update().chunk(asked.chunk).cloned();
-        match chunk.filter(|chunk| chunk.wanted.contains(&asked.destination)) {
+        let chunk = views.borrow_and_update().chunk(request.chunk).cloned();
+        match chunk.filter(|chunk| chunk.wanted.contains(&request.destination)) {
             Some(chunk) if chunk.is_placed() => return Ok(()),
             Some(_) => views.changed().await.map_err(|_| unknown())?,
             None => {
                 return Err(SqlError::new(
                     OBJECT_NOT_IN_PREREQUISITE_STATE,
-                    format!("operation \"{}\" was canceled", asked.operation),
+                    format!("operation \"{}\" was canceled", request.operation),
                 ));
             }
         }
