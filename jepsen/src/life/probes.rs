@@ -14,8 +14,7 @@ use super::script::ScriptStep;
 use crate::lab::LabSession;
 use crate::settings::RunSettings;
 
-/// With a much shorter pause the probes would write several times as often as life, and saturate a small machine.
-const PAUSE: Duration = Duration::from_millis(400);
+const PAUSE: Duration = Duration::from_millis(100);
 /// Enough keys for some on each data node.
 const KEYS: usize = 24;
 /// Pause between two writes that create chunks. It is shorter than the restart of a data node.
