@@ -25,6 +25,7 @@ pub mod scan;
 pub mod seal;
 pub mod split;
 pub mod chunk_limit;
+mod wait_for_graph;
 pub mod transaction;
 pub mod duplicates;
 pub mod maintenance;
@@ -48,6 +49,7 @@ pub use transaction::{
     ChunkLockSet, CommitError, LockWait, PendingDdlGuard, SingleChange, Transaction, TransactionClient, rows_to_lock,
 };
 pub use view::{CatalogView, sequence_reached};
+pub use wait_for_graph::WaitForGraph;
 pub use watch::CatalogWatch;
 
 /// The cluster as one node sees it: channels to every node, the meta group, and the newest catalog view.

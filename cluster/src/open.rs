@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use meridian_proto::ChunkId;
+use meridian_proto::{ChunkId, Epoch};
 use tokio::time::Instant;
 
 /// Age from which an open transaction is named in each write. Without that, its sequence would hold back the low-water
@@ -28,8 +28,10 @@ struct Entry {
     since: Instant,
     /// The commit record's chunk, until it has decided.
     record_chunk: Option<ChunkId>,
-    /// Chunks in which the transaction holds locks.
-    locks: BTreeSet<ChunkId>,
+    /// Chunks in which the transaction holds locks. Those that its commit has yet to confirm are watched, and have the
+    /// epoch of their grant or last check.
+    locks: BTreeMap<ChunkId, Option<Epoch>>,
+    has_lost_locks: bool,
 }
 
 /// Every sequence below `low_water` is resolved, except those in `open`.
@@ -51,7 +53,8 @@ impl OpenTransactions {
         let mut inner = self.lock();
         let sequence = inner.next;
         inner.next += 1;
-        inner.by_sequence.insert(sequence, Entry { since: now, record_chunk: None, locks: BTreeSet::new() });
+        let entry = Entry { since: now, record_chunk: None, locks: BTreeMap::new(), has_lost_locks: false };
+        inner.by_sequence.insert(sequence, entry);
         sequence
     }
 
@@ -77,8 +80,57 @@ impl OpenTransactions {
     /// Notes that the transaction holds locks in the chunk, or is about to ask for them.
     pub fn note_locks(&self, sequence: u64, chunk: ChunkId) {
         if let Some(entry) = self.lock().by_sequence.get_mut(&sequence) {
-            entry.locks.insert(chunk);
+            entry.locks.entry(chunk).or_default();
         }
+    }
+
+    /// Watches the locks that a chunk has granted in an epoch. `None`: their loss is harmless.
+    pub fn watch_locks(&self, sequence: u64, chunk: ChunkId, epoch: Option<Epoch>) {
+        if let Some(entry) = self.lock().by_sequence.get_mut(&sequence) {
+            entry.locks.insert(chunk, epoch);
+        }
+    }
+
+    /// Leaves the locks to the commit, which survives their loss once it has confirmed them.
+    pub fn unwatch_locks(&self, sequence: u64) {
+        if let Some(entry) = self.lock().by_sequence.get_mut(&sequence) {
+            entry.locks.values_mut().for_each(|epoch| *epoch = None);
+        }
+    }
+
+    /// The watched locks of transactions with write intents, once for each new epoch of their chunk.
+    pub fn take_stale_locks(&self, epoch_of: impl Fn(ChunkId) -> Option<Epoch>) -> Vec<(u64, ChunkId)> {
+        let mut stale = Vec::new();
+        for (sequence, entry) in self.lock().by_sequence.iter_mut().filter(|(_, entry)| entry.record_chunk.is_some()) {
+            for (chunk, checked_in) in &mut entry.locks {
+                if checked_in.is_some() && *checked_in < epoch_of(*chunk) {
+                    *checked_in = epoch_of(*chunk);
+                    stale.push((*sequence, *chunk));
+                }
+            }
+        }
+        stale
+    }
+
+    /// Makes watched locks stale again, after a check without an answer.
+    pub fn recheck_locks(&self, sequence: u64, chunk: ChunkId) {
+        let mut inner = self.lock();
+        if let Some(Some(epoch)) = inner.by_sequence.get_mut(&sequence).and_then(|entry| entry.locks.get_mut(&chunk)) {
+            *epoch = Epoch(0);
+        }
+    }
+
+    /// If the locks are still watched, stops the renewals. Returns the commit record's chunk, and those with locks.
+    pub fn note_locks_lost(&self, sequence: u64, chunk: ChunkId) -> Option<(ChunkId, BTreeSet<ChunkId>)> {
+        let mut inner = self.lock();
+        let entry = inner.by_sequence.get_mut(&sequence)?;
+        entry.locks.get(&chunk)?.as_ref()?;
+        entry.has_lost_locks = true;
+        Some((entry.record_chunk.take()?, std::mem::take(&mut entry.locks).into_keys().collect()))
+    }
+
+    pub fn has_lost_locks(&self, sequence: u64) -> bool {
+        self.lock().by_sequence.get(&sequence).is_some_and(|entry| entry.has_lost_locks)
     }
 
     /// Stops the renewals: the commit record's chunk has decided, or will decide without the gateway.
@@ -99,7 +151,7 @@ impl OpenTransactions {
         let inner = self.lock();
         let mut found = Vec::new();
         for (sequence, entry) in &inner.by_sequence {
-            let chunks: BTreeSet<ChunkId> = entry.record_chunk.iter().chain(&entry.locks).copied().collect();
+            let chunks: BTreeSet<ChunkId> = entry.record_chunk.iter().chain(entry.locks.keys()).copied().collect();
             found.extend(chunks.into_iter().map(|chunk| (*sequence, chunk)));
         }
         found
@@ -140,6 +192,26 @@ mod tests {
         (0..NAMED_MAX + 2).for_each(|_| assert!(open.begin(now) > 0));
         let marks = open.open_sequences(now + NAMED_AFTER);
         assert_eq!((marks.low_water, marks.open.len()), (NAMED_MAX as u64 + 1, NAMED_MAX));
+    }
+
+    #[test]
+    fn locks_are_checked_once_an_epoch_until_the_commit_begins() {
+        let (open, chunk) = (OpenTransactions::default(), ChunkId(7));
+        let [idle, committing] = [(); 2].map(|()| open.begin(Instant::now()));
+        for sequence in [idle, committing] {
+            open.note_record_chunk(sequence, chunk);
+            open.watch_locks(sequence, chunk, Some(Epoch(1)));
+        }
+        let stale = |epoch| open.take_stale_locks(|_| Some(Epoch(epoch)));
+        assert_eq!(stale(1), []);
+        assert_eq!(stale(2), [(idle, chunk), (committing, chunk)]);
+        assert_eq!(stale(2), []);
+        open.unwatch_locks(committing);
+        open.recheck_locks(idle, chunk);
+        open.recheck_locks(committing, chunk);
+        assert_eq!(stale(2), [(idle, chunk)]);
+        assert_eq!([idle, committing].map(|sequence| open.note_locks_lost(sequence, chunk).is_some()), [true, false]);
+        assert_eq!(open.undecided(), [(committing, chunk)]);
     }
 
     #[test]

@@ -16,6 +16,7 @@ mod floor;
 mod in_sync_min;
 mod single;
 mod lock_queue;
+mod lost_locks;
 mod replay;
 mod pending_ddl;
 
@@ -163,6 +164,7 @@ impl TransactionClient {
         });
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             runtime.spawn(renew(Arc::downgrade(&inner)));
+            runtime.spawn(lost_locks::watch_locks(Arc::downgrade(&inner)));
         }
         Self { inner, scope: None }
     }
@@ -418,6 +420,9 @@ impl Transaction {
 
     /// Fails if the commit record's chunk has aborted the transaction (R13). A missing answer proves nothing.
     pub async fn check_not_aborted(&self) -> Result<(), Rejection> {
+        if self.inner.open.has_lost_locks(self.id.sequence.0) {
+            return Err(Rejection::Aborted("its locks were lost in a failover or a restart".to_owned()));
+        }
         let view = self.inner.cluster.catalog.current();
         let Some(Ok(to)) = self.record_chunk.map(|record_chunk| route(&view, record_chunk)) else { return Ok(()) };
         let request = wire::OutcomeRequest {

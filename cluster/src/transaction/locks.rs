@@ -10,7 +10,7 @@ use futures::future::join_all;
 use meridian_proto::catalog::Table;
 use meridian_proto::sqlstate::{DEADLOCK_DETECTED, LOCK_NOT_AVAILABLE};
 use meridian_proto::{
-    CatalogVersion, ChunkId, CommandId, NodeId, Rejection, TableId, TransactionId, Ts, WIRE_VERSION, wire,
+    CatalogVersion, ChunkId, CommandId, Epoch, NodeId, Rejection, TableId, TransactionId, Ts, WIRE_VERSION, wire,
 };
 use tokio::time::Instant;
 use tracing::debug;
@@ -19,6 +19,7 @@ use super::{Inner, RetryBudget, Route, StatementStamp, Transaction, WRITE_TIMEOU
 use crate::coordinator::CommitAction;
 use crate::data::is_dead;
 use crate::view::CatalogView;
+use crate::wait_for_graph::WaitForGraph;
 
 /// Longest time for which a data node waits for a lock before it answers. The gateway then asks again.
 const WAIT_AT_NODE: Duration = Duration::from_secs(5);
@@ -79,6 +80,11 @@ pub(super) struct AcquiredLocks {
 }
 
 impl AcquiredLocks {
+    /// Whatever locks these chunks have granted, for their release.
+    pub fn in_chunks(requested: BTreeSet<ChunkId>) -> Self {
+        Self { requested, ..Self::default() }
+    }
+
     pub fn is_empty(&self) -> bool {
         self.requested.is_empty() && self.nodes.is_empty()
     }
@@ -130,6 +136,7 @@ impl Transaction {
         self.held.nodes.insert(route.node);
         if !request.exclusive.is_empty() || !request.shared.is_empty() || request.portion.is_some() || request.all {
             self.held.chunks.insert(chunk, (Instant::now(), route.version));
+            self.inner.open.watch_locks(self.id.sequence.0, chunk, Some(Epoch(route.chunk.epoch)));
             self.held.relied_on.extend((!request.all).then_some(chunk));
         }
     }
@@ -204,6 +211,7 @@ impl Transaction {
         self.lock(chunk, ChunkLockSet { shared: vec![0], ..ChunkLockSet::default() }, Ts(0), wait).await?;
         if !had_locks && self.held.chunks.remove(&chunk).is_some() {
             self.held.announced.insert(chunk);
+            self.inner.open.watch_locks(self.id.sequence.0, chunk, None);
         }
         if !relied {
             self.held.relied_on.remove(&chunk);
@@ -277,6 +285,7 @@ impl Transaction {
     /// Sends a trace to each chunk that has locks of the transaction and no intent. A primary rejects the trace if it
     /// lacks the locks. Afterwards every primary of the chunk keeps others out until it has the decision (R21).
     pub(super) async fn start_traces(&mut self) -> Result<(), Rejection> {
+        self.inner.open.unwatch_locks(self.id.sequence.0);
         let view = self.inner.cluster.catalog.current();
         let due: Vec<ChunkId> = self.held.relied_on.iter().copied().filter(|id| !self.core.has_intent(*id)).collect();
         for chunk in due {
@@ -293,25 +302,28 @@ impl Transaction {
     /// Checks that the locks still exist. A new primary does not have them, and others may have changed the rows
     /// that the transaction relies on (R21).
     pub(super) async fn confirm_old_locks(&self) -> Result<(), Rejection> {
+        self.inner.open.unwatch_locks(self.id.sequence.0);
         let view = self.inner.cluster.catalog.current();
         // Every new primary changes the catalog.
         let is_old = |(since, version): &(Instant, _)| since.elapsed() >= CONFIRM_AFTER || *version != view.version();
         let untraced = self.held.chunks.iter().filter(|(chunk, _)| !self.held.traced.contains(*chunk));
         let due = untraced.filter(|(chunk, granted)| is_old(granted) && view.chunk(**chunk).is_some());
-        let calls = due.map(|(chunk, _)| {
-            let request = wire::LockRequest {
-                wire_version: WIRE_VERSION,
-                transaction: Some(wire_transaction(self.id)),
-                has_locks: true,
-                ..wire::LockRequest::default()
-            };
-            self.inner.ask_for_lock(*chunk, request)
-        });
-        join_all(calls).await.into_iter().try_for_each(|confirmed| confirmed.map(drop))
+        join_all(due.map(|(chunk, _)| self.inner.confirm_locks_in(self.id, *chunk))).await.into_iter().collect()
     }
 }
 
 impl Inner {
+    /// Fails with `Aborted` if the chunk's primary has no lock of the transaction.
+    pub(super) async fn confirm_locks_in(&self, id: TransactionId, chunk: ChunkId) -> Result<(), Rejection> {
+        let request = wire::LockRequest {
+            wire_version: WIRE_VERSION,
+            transaction: Some(wire_transaction(id)),
+            has_locks: true,
+            ..wire::LockRequest::default()
+        };
+        self.ask_for_lock(chunk, request).await.map(drop)
+    }
+
     pub(super) async fn ask_for_lock(
         &self,
         chunk: ChunkId,
@@ -332,44 +344,11 @@ impl Inner {
     async fn deadlock(&self, own: TransactionId) {
         loop {
             tokio::time::sleep(DEADLOCK_TIMEOUT).await;
-            let view = self.cluster.catalog.current();
-            let deadline = Instant::now() + DEADLOCK_TIMEOUT;
-            let calls = view.data_nodes().map(|node| self.cluster.waits(node.id, deadline));
-            let mut edges: BTreeMap<TransactionId, BTreeSet<TransactionId>> = BTreeMap::new();
-            for answer in join_all(calls).await {
-                match answer {
-                    Ok(response) => response.waits.into_iter().for_each(|wait| note(&mut edges, wait)),
-                    Err(error) => debug!(error = %error.rejection, "could not read a data node's lock waits"),
-                }
-            }
-            if is_victim(&edges, own) {
+            if WaitForGraph::collect(&self.cluster, Instant::now() + DEADLOCK_TIMEOUT).await.is_victim(own) {
                 return;
             }
         }
     }
-}
-
-fn note(edges: &mut BTreeMap<TransactionId, BTreeSet<TransactionId>>, wait: wire::Wait) {
-    let id = |wire: wire::Transaction| TransactionId::try_from(wire).ok();
-    if let Some(waiter) = wait.waiter.and_then(id) {
-        edges.entry(waiter).or_default().extend(wait.holders.into_iter().filter_map(id));
-    }
-}
-
-/// Whether this transaction is in a cycle of waits, and none in that cycle is younger. Sequences of different gateways
-/// say little about time, but every member of the cycle comes to the same answer.
-fn is_victim(edges: &BTreeMap<TransactionId, BTreeSet<TransactionId>>, own: TransactionId) -> bool {
-    let reach = |from: TransactionId| {
-        let (mut found, mut next) = (BTreeSet::new(), vec![from]);
-        while let Some(at) = next.pop() {
-            next.extend(edges.get(&at).into_iter().flatten().copied().filter(|to| found.insert(*to)));
-        }
-        found
-    };
-    let ahead = reach(own);
-    let age = |id: &TransactionId| (id.sequence, id.producer);
-    ahead.contains(&own)
-        && ahead.iter().filter(|other| reach(**other).contains(&own)).all(|other| age(other) <= age(&own))
 }
 
 /// Releases the locks in the background.
@@ -406,23 +385,4 @@ fn packed(hashes: &[u64]) -> Vec<u8> {
 
 fn rejection(sqlstate: &str, message: &str) -> Rejection {
     Rejection::Statement { sqlstate: sqlstate.to_owned(), message: message.to_owned() }
-}
-
-#[cfg(test)]
-mod tests {
-    use meridian_proto::{ProducerId, Sequence};
-
-    use super::*;
-
-    fn id(sequence: u64) -> TransactionId {
-        TransactionId { producer: ProducerId(1), sequence: Sequence(sequence) }
-    }
-
-    #[test]
-    fn the_youngest_transaction_is_the_deadlock_victim() {
-        let ring = [(1, vec![2]), (2, vec![3, 9]), (3, vec![1]), (4, vec![1])];
-        let edges = ring.into_iter().map(|(from, to)| (id(from), to.into_iter().map(id).collect())).collect();
-        let victims: Vec<u64> = (1..=9).filter(|one| is_victim(&edges, id(*one))).collect();
-        assert_eq!(victims, [3], "4 waits for the ring, 9 for nobody");
-    }
 }
