@@ -2,12 +2,13 @@
 //! back. A chunk goes when no transaction has locks in it, since a new primary has none.
 
 use std::collections::BTreeSet;
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{join_all, try_join};
 use futures::{FutureExt, StreamExt, TryFutureExt, TryStreamExt};
-use meridian_cluster::Cluster;
+use meridian_cluster::{Cluster, WaitForGraph};
 use meridian_proto::catalog::{Chunk, NodeState};
 use meridian_proto::placement::{HandOver, HandoverReason, PlacementCommand};
 use meridian_proto::{ChunkId, Incarnation, NodeId, Rejection, wire};
@@ -19,7 +20,7 @@ use crate::lock_drain::LockDrain;
 use crate::replica_roles::ReplicaRoles;
 use crate::replication::NodeReplication;
 
-/// Longest wait for one entry of the catalog. Without a leader the node stops as if it had failed.
+/// Longest wait for one entry of the catalog. Without a leader, a node without locks stops as if it had failed.
 const STEP_WAIT: Duration = Duration::from_secs(1);
 /// Longest wait for another data node to answer.
 const PEER_WAIT: Duration = Duration::from_millis(500);
@@ -29,6 +30,10 @@ const ORDERS_END: Duration = Duration::from_secs(3);
 /// Nodes that were told to stop together learn of one another in a pause before the first round.
 const ROUND_PAUSE: Duration = Duration::from_millis(100);
 const LOOK_PAUSE: Duration = Duration::from_millis(2);
+/// Interval at which a round reads the wait-for graph.
+const GRAPH_INTERVAL: Duration = Duration::from_millis(10);
+/// Time after the drain time in which short transactions can end, before a chunk is taken from a long one.
+const LAST_GRACE: Duration = Duration::from_millis(500);
 /// Most chunks of a round. Their new primaries are promoted at the same time, and writes wait for that.
 const CHUNKS_MAX: usize = 1024;
 
@@ -70,34 +75,89 @@ impl PrimaryHandover {
 
     /// Prepares a stop. Waits until `deadline` for transactions, for scans, and for replicas that are catching up.
     pub async fn stop(&self, deadline: Instant) -> Result<(), Rejection> {
-        if !self.begin_stop().await? {
-            return Ok(());
-        }
         let (mut drain, mut handed_count) = (LockDrain::new(Some(deadline)), 0);
-        while Instant::now() < deadline {
-            sleep(ROUND_PAUSE).await;
-            let (peers, view) = (self.find_peers().await, self.cluster.catalog.current());
-            let awaits = |chunk: &Chunk| chunk.primary == self.node && chunk.nodes().any(|node| peers.contains(&node));
-            let led: Vec<_> = view.chunks_on(self.node).filter(|chunk| awaits(chunk)).collect();
-            if led.is_empty() {
-                break;
+        loop {
+            match self.drain_primaries(&mut drain, &mut handed_count, deadline).await {
+                Ok(true) => break,
+                Ok(false) => return Ok(()),
+                // An election must not cost transactions their locks.
+                Err(_) if Instant::now() < deadline && !self.roles.locks.holders().is_empty() => {
+                    sleep(ROUND_PAUSE).await;
+                }
+                Err(error) => return Err(error),
             }
-            let is_ready =
-                |chunk: &Chunk| chunk.in_sync.iter().any(|node| peers.contains(node) && !chunk.suspects.contains(node));
-            let ready = led.iter().filter(|chunk| is_ready(chunk)).map(|chunk| chunk.id).take(CHUNKS_MAX);
-            handed_count +=
-                self.round(&mut drain, HandoverReason::Stopping, &ready.collect::<Vec<_>>(), &peers).await?;
         }
         let readers = self.roles.readers.so_far();
         while !readers.have_ended() && Instant::now() < deadline {
             sleep(LOOK_PAUSE).await;
         }
+        let _round = self.round.lock().await;
+        let remaining: Vec<ChunkId> = self.primaries_to_hand_over().iter().map(|chunk| chunk.id).collect();
+        let _closed = self.roles.locks.close_to_newcomers(&remaining);
+        let unlocked = async {
+            while !self.roles.locks.holders_in_closed_chunks().is_empty() {
+                sleep(LOOK_PAUSE).await;
+            }
+        };
+        _ = self.admitting_blockers(timeout(LAST_GRACE, unlocked)).await;
         self.replication.stop_following();
         self.propose(HandoverReason::Stopped, Vec::new(), self.find_peers().await).await?;
         let left =
             self.cluster.catalog.current().chunks_on(self.node).filter(|chunk| chunk.primary == self.node).count();
         info!(chunks = handed_count, left, "handed over primaries before stopping");
         Ok(())
+    }
+
+    /// Makes rounds until no chunk is left. Returns false if no other data node stays.
+    async fn drain_primaries(
+        &self,
+        drain: &mut LockDrain,
+        handed_count: &mut usize,
+        deadline: Instant,
+    ) -> Result<bool, Rejection> {
+        if !self.begin_stop().await? {
+            return Ok(false);
+        }
+        while Instant::now() < deadline {
+            sleep(ROUND_PAUSE).await;
+            let (peers, led) = (self.find_peers().await, self.primaries_to_hand_over());
+            if led.is_empty() {
+                break;
+            }
+            // Only a meta group that still answers can end the wait for silent replicas.
+            if !led.iter().flat_map(|chunk| chunk.nodes()).any(|node| peers.contains(&node)) {
+                self.begin_stop().await?;
+                continue;
+            }
+            let is_ready =
+                |chunk: &Chunk| chunk.in_sync.iter().any(|node| peers.contains(node) && !chunk.suspects.contains(node));
+            let ready = led.iter().filter(|chunk| is_ready(chunk)).map(|chunk| chunk.id).take(CHUNKS_MAX);
+            *handed_count += self.round(drain, HandoverReason::Stopping, &ready.collect::<Vec<_>>(), &peers).await?;
+        }
+        Ok(true)
+    }
+
+    /// A replica that is slow to answer counts until the meta group declares its node dead.
+    fn primaries_to_hand_over(&self) -> Vec<Arc<Chunk>> {
+        let view = self.cluster.catalog.current();
+        let led = view.chunks_on(self.node).filter(|chunk| chunk.primary == self.node);
+        led.filter(|chunk| chunk.nodes().any(|node| self.is_staying(node))).cloned().collect()
+    }
+
+    /// While `draining` runs, lets new transactions into closed chunks if the holders there wait for them.
+    async fn admitting_blockers<T>(&self, draining: impl Future<Output = T>) -> T {
+        tokio::select! {
+            result = draining => result,
+            never = self.admit_blockers() => match never {},
+        }
+    }
+
+    async fn admit_blockers(&self) -> Infallible {
+        loop {
+            sleep(GRAPH_INTERVAL).await;
+            let graph = WaitForGraph::collect(&self.cluster, Instant::now() + PEER_WAIT).await;
+            self.roles.locks.admit(graph.blockers_of(self.roles.locks.holders_in_closed_chunks()));
+        }
     }
 
     /// Hands over those of the chunks whose locks end soon, and returns their number.
@@ -121,7 +181,7 @@ impl PrimaryHandover {
         let propose = |batch: Vec<ChunkId>| self.propose(occasion, batch.clone(), peers.to_vec()).map_ok(|()| batch);
         let proposed = ready.ready_chunks(CHUNKS_MAX).then(propose);
         let handing = proposed.try_for_each_concurrent(None, |batch| self.demote(batch).map(Ok)).boxed();
-        let result = try_join(draining.map(Ok), handing).await;
+        let result = try_join(self.admitting_blockers(draining).map(Ok), handing).await;
         *last_end = Some(Instant::now());
         let (postponed_count, ()) = result?;
         if postponed_count > 0 {

@@ -21,6 +21,8 @@ pub struct NodeLocks {
     time_ceilings: Mutex<HashMap<ChunkId, (Epoch, i64)>>,
     /// Locked after `table`.
     closed: Mutex<HashMap<ChunkId, LockClosure>>,
+    /// New transactions that the holders in closed chunks wait for. Locked after `closed`.
+    admitted: Mutex<HashSet<TransactionId>>,
     opened: Notify,
 }
 
@@ -40,6 +42,7 @@ pub struct ClosedChunksGuard<'a>(&'a NodeLocks);
 impl Drop for ClosedChunksGuard<'_> {
     fn drop(&mut self) {
         self.0.closed().clear();
+        self.0.admitted().clear();
         self.0.opened.notify_waiters();
     }
 }
@@ -117,6 +120,7 @@ impl NodeLocks {
         self.closed().get(&chunk).is_some_and(|to| match to {
             LockClosure::ToNewcomers(closed_at) => {
                 table.holder_since(transaction).is_none_or(|since| since > *closed_at)
+                    && !self.admitted().contains(&transaction)
             }
             LockClosure::ToAll | LockClosure::HandedOver => true,
         })
@@ -153,6 +157,23 @@ impl NodeLocks {
         let unlocked: Vec<ChunkId> = draining.filter(|chunk| !table.is_locked(*chunk)).collect();
         closed.extend(unlocked.iter().map(|chunk| (*chunk, LockClosure::ToAll)));
         unlocked
+    }
+
+    /// The transactions that keep closed chunks from being handed over.
+    pub fn holders_in_closed_chunks(&self) -> Vec<TransactionId> {
+        let table = self.lock();
+        self.closed().keys().flat_map(|chunk| table.holders_in(*chunk)).collect()
+    }
+
+    /// Lets these transactions into the chunks that are closed to new ones.
+    pub fn admit(&self, transactions: impl IntoIterator<Item = TransactionId>) {
+        if transactions.into_iter().filter(|transaction| self.admitted().insert(*transaction)).count() > 0 {
+            self.opened.notify_waiters();
+        }
+    }
+
+    fn admitted(&self) -> MutexGuard<'_, HashSet<TransactionId>> {
+        self.admitted.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub fn open(&self, chunks: &[ChunkId]) {

@@ -281,9 +281,13 @@ impl LockTable {
         self.holders.get(&transaction).map(|holder| holder.since)
     }
 
+    pub fn holders_in(&self, chunk: ChunkId) -> impl Iterator<Item = TransactionId> {
+        self.chunks.get(&chunk).into_iter().flat_map(|locks| locks.grants.keys().copied())
+    }
+
     /// The time at which the oldest holder of a lock in the chunk got its first lock.
     pub fn locked_since(&self, chunk: ChunkId) -> Option<Instant> {
-        self.chunks.get(&chunk)?.grants.keys().filter_map(|holder| self.holder_since(*holder)).min()
+        self.holders_in(chunk).filter_map(|holder| self.holder_since(holder)).min()
     }
 
     /// Drops all locks of a chunk.

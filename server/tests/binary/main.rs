@@ -46,6 +46,7 @@ mod formats;
 mod function_errors;
 mod gapfill;
 mod import;
+mod handover_locks;
 mod hangs;
 mod hidden_order;
 mod hypertables;

@@ -7,11 +7,11 @@ use nix::sys::signal::Signal;
 use crate::common::{BackgroundLoad, LoadOutcome, ServerCluster, ServerNode, SqlClient, check_rows, until};
 use crate::replicas::{primary_of, until_whole};
 
-const NEVER_DEAD: &str = "--set=cluster.dead_after=60s";
+pub const NEVER_DEAD: &str = "--set=cluster.dead_after=60s";
 const TWO_REPLICAS: &str = "ALTER ROLE meridian SET timescaledb.hypertable_replication_factor_default = 2";
 
 /// A cluster with the table `accounts` on two replicas, and the position of its primary.
-async fn with_accounts(flags: &[&str]) -> (ServerCluster, SqlClient, usize) {
+pub async fn with_accounts(flags: &[&str]) -> (ServerCluster, SqlClient, usize) {
     let cluster = ServerCluster::start_with(1, 2, flags);
     let sql = cluster.connect().await;
     sql.run("CREATE TABLE events (time timestamptz NOT NULL)").await;
@@ -23,7 +23,7 @@ async fn with_accounts(flags: &[&str]) -> (ServerCluster, SqlClient, usize) {
     (cluster, sql, primary)
 }
 
-async fn until_state(sql: &SqlClient, node: &ServerNode, state: &str) {
+pub async fn until_state(sql: &SqlClient, node: &ServerNode, state: &str) {
     let query = format!("SELECT state FROM meridian_information.nodes WHERE node_name = '{}'", node.name());
     sql.wait_for(&query, &[state]).await;
 }
@@ -149,7 +149,7 @@ async fn a_transaction_that_outlasts_the_drain_time_fails_whole() {
 
 #[tokio::test]
 async fn handover_avoids_undetected_dead_replica() {
-    let (mut cluster, sql, primary) = with_accounts(&[NEVER_DEAD]).await;
+    let (mut cluster, sql, primary) = with_accounts(&[NEVER_DEAD, "--set=node.drain_time=1s"]).await;
     cluster.data[1 - primary].kill();
     assert_eq!(cluster.data[primary].stop(), Some(0));
     cluster.data[primary].run();
