@@ -18,7 +18,6 @@ import threading
 import time
 from collections import Counter
 from collections.abc import Callable
-from contextlib import ExitStack
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -39,11 +38,6 @@ PAUSE_SECONDS = 0.1
 SETTLE_SECONDS = 7
 
 
-def free_ports(count: int) -> list[int]:
-    with ExitStack() as stack:
-        return [stack.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1] for _ in range(count)]
-
-
 def wait_until(condition: Callable[[], bool]) -> None:
     deadline = time.monotonic() + 60
     while not condition():
@@ -55,9 +49,19 @@ def wait_until(condition: Callable[[], bool]) -> None:
 class Cluster:
     def __init__(self, binary: Path, directory: Path) -> None:
         self.binary, self.directory = binary, directory
-        self.ports = {name: free_ports(3) for name in ("an1", "an2", "an3", "dn1", "dn2", "dn3")}
+        self.reservations: list[socket.socket] = []
+        names = ("an1", "an2", "an3", "dn1", "dn2", "dn3")
+        self.ports = {name: [self.reserve_port() for _ in range(3)] for name in names}
         self.addresses = [f"127.0.0.1:{ports[1]}" for ports in list(self.ports.values())[:3]]
         self.processes: dict[str, subprocess.Popen[bytes]] = {}
+
+    def reserve_port(self) -> int:
+        """Binds without listening, so that the kernel assigns the port to nobody else while its node is down."""
+        reservation = socket.socket()
+        reservation.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        reservation.bind(("127.0.0.1", 0))
+        self.reservations.append(reservation)
+        return int(reservation.getsockname()[1])
 
     def start(self, name: str) -> None:
         listeners = zip(("sql", "cluster", "admin"), self.ports[name], strict=True)
@@ -89,6 +93,8 @@ class Cluster:
         for process in self.processes.values():
             process.kill()
             process.wait()
+        for reservation in self.reservations:
+            reservation.close()
 
 
 @dataclass

@@ -17,7 +17,7 @@ use meridian_proto::schema::Column;
 use meridian_proto::start::ProcessStart;
 use meridian_proto::{CatalogVersion, ColumnId, Incarnation, NodeId, Rejection, SqlType, Ts, WIRE_VERSION, wire};
 use tempfile::TempDir;
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpSocket};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -34,6 +34,8 @@ fn deadline() -> Instant {
 struct AccessNode {
     directory: TempDir,
     address: String,
+    /// The port of `address`, and those of earlier addresses, which peers may still call.
+    reserved_ports: Vec<TcpSocket>,
     peers: Vec<String>,
     bootstrap: BootstrapMode,
     snapshot_every_entries: u64,
@@ -46,18 +48,23 @@ struct StartedMember {
     server: JoinHandle<()>,
 }
 
-/// The address of a port that is free at the moment. The listener is dropped, and the node binds the port when it
-/// starts.
-async fn free_address() -> String {
-    let listener = TcpListener::bind(SocketAddr::from(([127, 0, 0, 1], 0))).await.unwrap();
-    listener.local_addr().unwrap().to_string()
+/// Binds a port without listening. While the socket lives, the kernel assigns that port to no other socket, yet a
+/// listener can bind it by its number. Without a listener, connections are refused.
+fn reserve_port() -> (TcpSocket, String) {
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.set_reuseaddr(true).unwrap();
+    socket.bind(SocketAddr::from(([127, 0, 0, 1], 0))).unwrap();
+    let address = socket.local_addr().unwrap().to_string();
+    (socket, address)
 }
 
 impl AccessNode {
-    async fn new(bootstrap: BootstrapMode) -> Self {
+    fn new(bootstrap: BootstrapMode) -> Self {
+        let (port, address) = reserve_port();
         Self {
             directory: tempfile::tempdir().unwrap(),
-            address: free_address().await,
+            address,
+            reserved_ports: vec![port],
             peers: Vec::new(),
             bootstrap,
             snapshot_every_entries: 10_000,
@@ -88,13 +95,14 @@ impl AccessNode {
     }
 
     async fn stop(&mut self) {
-        let StartedMember { member, stop, server } = self.started.take().unwrap();
+        let StartedMember { member, stop, mut server } = self.started.take().unwrap();
         member.shutdown().await;
         drop(stop);
         // Connections of other nodes may stay open, but their requests no longer reach a member.
-        let abort = server.abort_handle();
-        if tokio::time::timeout(Duration::from_secs(2), server).await.is_err() {
-            abort.abort();
+        if tokio::time::timeout(Duration::from_secs(2), &mut server).await.is_err() {
+            server.abort();
+            // The listener closes only when the task has ended, and a restart needs its port.
+            drop(server.await);
         }
     }
 
@@ -135,7 +143,7 @@ impl Lab {
     async fn new(count: usize) -> Self {
         let mut nodes = Vec::new();
         for _ in 0..count {
-            nodes.push(AccessNode::new(BootstrapMode::Wait).await);
+            nodes.push(AccessNode::new(BootstrapMode::Wait));
         }
         let mut lab = Self { nodes };
         lab.introduce();
@@ -244,7 +252,7 @@ fn has_table(view: &wire::CatalogDelta, name: &str) -> bool {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_member_alone_serves_at_once_and_again_after_a_restart() {
-    let mut node = AccessNode::new(BootstrapMode::Init { replication_factor: 1 }).await;
+    let mut node = AccessNode::new(BootstrapMode::Init { replication_factor: 1 });
     let begun = Instant::now();
     node.start().await;
     assert_eq!(node.ready().await, NodeId(1));
@@ -396,7 +404,9 @@ async fn a_restart_of_all_members_keeps_everything_even_at_other_addresses() {
         lab.stop_all().await;
         if move_all {
             for node in &mut lab.nodes {
-                node.address = free_address().await;
+                let (port, address) = reserve_port();
+                node.reserved_ports.push(port);
+                node.address = address;
             }
             lab.introduce();
         }
@@ -425,7 +435,7 @@ async fn a_restart_of_all_members_keeps_everything_even_at_other_addresses() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn learner_replaces_a_departed_voter() {
     let mut lab = Lab::new(3).await;
-    let mut fourth = AccessNode::new(BootstrapMode::Wait).await;
+    let mut fourth = AccessNode::new(BootstrapMode::Wait);
     fourth.peers = lab.addresses();
     fourth.start().await;
     assert_eq!(fourth.ready().await, NodeId(4));
@@ -463,7 +473,7 @@ async fn learner_replaces_a_departed_voter() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_member_gets_a_snapshot_after_a_purge() {
-    let mut node = AccessNode::new(BootstrapMode::Init { replication_factor: 1 }).await;
+    let mut node = AccessNode::new(BootstrapMode::Init { replication_factor: 1 });
     node.snapshot_every_entries = 20;
     node.start().await;
     node.ready().await;
@@ -478,7 +488,7 @@ async fn a_new_member_gets_a_snapshot_after_a_purge() {
     let snapshot = lab.nodes[0].directory.path().join("meta/image");
     until("a Raft snapshot", || async { snapshot.exists() }).await;
 
-    let mut second = AccessNode::new(BootstrapMode::Wait).await;
+    let mut second = AccessNode::new(BootstrapMode::Wait);
     second.peers = lab.addresses();
     second.start().await;
     second.ready().await;
@@ -533,7 +543,7 @@ async fn catalog_watches_survive_a_leader_change() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn data_node_liveness_follows_heartbeats() {
-    let mut node = AccessNode::new(BootstrapMode::Init { replication_factor: 1 }).await;
+    let mut node = AccessNode::new(BootstrapMode::Init { replication_factor: 1 });
     node.start().await;
     node.ready().await;
     let lab = Lab { nodes: vec![node] };
@@ -617,7 +627,7 @@ async fn data_node_liveness_follows_heartbeats() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bad_requests_are_rejected_and_others_unaffected() {
-    let mut node = AccessNode::new(BootstrapMode::Init { replication_factor: 1 }).await;
+    let mut node = AccessNode::new(BootstrapMode::Init { replication_factor: 1 });
     node.start().await;
     node.ready().await;
     let lab = Lab { nodes: vec![node] };
@@ -643,7 +653,7 @@ async fn bad_requests_are_rejected_and_others_unaffected() {
 
 /// The directory of a stopped member that was the only one in its cluster.
 async fn stopped_member() -> AccessNode {
-    let mut node = AccessNode::new(BootstrapMode::Init { replication_factor: 1 }).await;
+    let mut node = AccessNode::new(BootstrapMode::Init { replication_factor: 1 });
     node.start().await;
     node.ready().await;
     node.stop().await;
@@ -701,7 +711,7 @@ async fn a_directory_that_lost_a_file_is_rejected() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn locked_and_foreign_directories_are_rejected() {
-    let mut node = AccessNode::new(BootstrapMode::Init { replication_factor: 1 }).await;
+    let mut node = AccessNode::new(BootstrapMode::Init { replication_factor: 1 });
     node.start().await;
     node.ready().await;
     assert!(matches!(MetaMember::start(node.options()).await.err(), Some(MetaError::InUse(_))));
@@ -726,7 +736,7 @@ async fn locked_and_foreign_directories_are_rejected() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_begins_with_its_replication_factor() {
-    let mut node = AccessNode::new(BootstrapMode::Wait).await;
+    let mut node = AccessNode::new(BootstrapMode::Wait);
     node.start().await;
     assert_eq!(node.status().await.state, "waiting");
     let mut lab = Lab { nodes: vec![node] };
@@ -749,10 +759,10 @@ async fn a_cluster_begins_with_its_replication_factor() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_joins_during_creation_does_not_get_the_founders_id() {
     for _ in 0..5 {
-        let mut founder = AccessNode::new(BootstrapMode::Init { replication_factor: 1 }).await;
+        let mut founder = AccessNode::new(BootstrapMode::Init { replication_factor: 1 });
         founder.start().await;
         let lab = Lab { nodes: vec![founder] };
-        let address = free_address().await;
+        let (_port, address) = reserve_port();
         let node = JoinNode { role: NodeRole::Data, name: "dn1".to_owned(), address, sql_address: None, shards: 1 };
         let request = wire::JoinRequest {
             node: Some(node.into()),

@@ -161,9 +161,10 @@ async fn unaccepted_proposal_is_not_applied() {
         assert_eq!(proposed.unwrap_err().sqlstate(), "57P03");
         assert_eq!(taken, []);
     }
-    // No process listens on this port.
-    let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
-    let client = MetaClient::new(ChannelPool::new(), vec![port.to_string()]);
+    // A socket that does not listen refuses connections, and keeps other tests off its port.
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let client = MetaClient::new(ChannelPool::new(), vec![socket.local_addr().unwrap().to_string()]);
     let proposed = client.propose(MetaCommand::AllocateProducer, Instant::now() + SHORT).await;
     assert!(matches!(proposed, Err(Rejection::Unavailable(_))), "{proposed:?}");
 }
