@@ -2,6 +2,7 @@
 //! random. Drivers never send most of these; a broken or hostile client does.
 
 mod client;
+mod encodings;
 mod interruptions;
 
 use std::io::{Read, Write};

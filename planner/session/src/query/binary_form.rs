@@ -35,7 +35,7 @@ impl Session {
     pub fn in_binary_form(&self, columns: &mut [OutputColumn], binary: &[bool], rows: RowStream) -> RowStream {
         let mut converted = Vec::new();
         for (position, (column, is_binary)) in columns.iter_mut().zip(binary).enumerate() {
-            if let Some(wire_type) = column.wire_type.take_if(|_| *is_binary) {
+            if let Some(wire_type) = column.wire_type.clone().filter(|_| *is_binary) {
                 converted.push((position, std::mem::replace(&mut column.sql_type, SqlType::Bytea), wire_type));
             }
         }

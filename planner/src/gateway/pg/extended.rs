@@ -30,8 +30,8 @@ use super::failure::{RequestFailure, violation};
 use super::frontend::{BindMessage, DescribeTarget};
 use super::parameters::{declared_type, read_parameter};
 use super::portal::{Portal, PortalState, SavedStatement};
-use super::recode::is_text;
 use super::rows::{RowSource, resolve_formats};
+use super::string_layout::StringLayout;
 use super::{backend, copy_in, copy_out};
 use crate::gateway::recording::{example_values, finish_prepared};
 
@@ -155,10 +155,14 @@ impl PgConnection<'_> {
         values
             .map(|(index, ((sql_type, value), is_binary))| {
                 let declared = saved.oids.get(index).copied().unwrap_or_default();
-                let is_text = is_text(&declared_type(declared).unwrap_or_else(|| sql_type.clone()), is_binary);
-                let value = value.as_ref().map(|value| match encoding.is_utf8() || !is_text {
-                    true => Ok(value.clone()),
-                    false => encoding.decode(value).map(|text| Bytes::from(text.into_owned())),
+                let value = value.as_ref().map(|value| {
+                    if encoding.is_utf8() {
+                        return Ok(value.clone());
+                    }
+                    let sent = declared_type(declared).unwrap_or_else(|| sql_type.clone());
+                    let decode = |string: &[u8]| Ok(encoding.decode(string)?.into_owned());
+                    let decoded = StringLayout::of_type(&sent, is_binary).recode(value, &decode);
+                    decoded.map(|value| Bytes::from(value.into_owned()))
                 });
                 let value = value.transpose()?;
                 read_parameter(sql_type, declared, is_binary, value.as_ref(), &format)

@@ -14,6 +14,7 @@ mod budget;
 mod failure;
 mod frontend;
 mod backend;
+mod string_layout;
 mod recode;
 mod tls;
 mod wire;

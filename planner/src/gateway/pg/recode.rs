@@ -2,12 +2,12 @@
 //! are sent. Rows and COPY data are converted by the modules that create them, since only those know which fields are
 //! strings.
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{BufMut, BytesMut};
 use meridian_pgtypes::{TextEncoding, ValueError};
-use meridian_proto::SqlType;
 
 use super::backend::{begin_message, end_message};
 use super::frontend::HEAD_BYTES;
+use super::string_layout::StringLayout;
 
 /// Size of a column's data after its name in a RowDescription: two identifiers, two numbers, a modifier and a format.
 const COLUMN_BYTES: usize = 18;
@@ -62,40 +62,22 @@ fn recode_columns(message: &[u8], encoding: TextEncoding, output: &mut BytesMut)
     end_message(output, place);
 }
 
-/// Whether a column's values are sent as text. Text types have the same representation in the binary format.
-pub fn is_text(sql_type: &SqlType, is_binary: bool) -> bool {
-    !is_binary || matches!(sql_type, SqlType::Text | SqlType::Varchar(_) | SqlType::Char(_) | SqlType::Json)
-}
-
-/// Converts the DataRow at the end of the output. `texts` tells for each column whether it is a text.
+/// Converts the DataRow at the end of the output. `layouts` has an entry for each column.
 pub fn recode_row(
     output: &mut BytesMut,
     start: usize,
-    texts: &[bool],
+    layouts: &[StringLayout],
     encoding: TextEncoding,
 ) -> Result<(), ValueError> {
-    let message = output.split_off(start).freeze();
-    let place = begin_message(output, b'D');
-    output.put_slice(&message[HEAD_BYTES..HEAD_BYTES + 2]);
-    let mut rest = message.slice(HEAD_BYTES + 2..);
-    for is_text in texts {
-        let Some(length) = rest.first_chunk::<4>().map(|length| i32::from_be_bytes(*length)) else { break };
-        let field = usize::try_from(length).ok().map(|length| rest.slice(4..4 + length));
-        rest = rest.slice(4 + field.as_ref().map_or(0, Bytes::len)..);
-        match field {
-            Some(text) if *is_text => {
-                let text = String::from_utf8_lossy(&text);
-                let text = encoding.encode(&text)?;
-                output.put_u32(u32::try_from(text.len()).unwrap_or(u32::MAX));
-                output.put_slice(&text);
-            }
-            Some(field) => {
-                output.put_i32(length);
-                output.put_slice(&field);
-            }
-            None => output.put_i32(length),
-        }
+    let encode = |string: &[u8]| Ok(encoding.encode(&String::from_utf8_lossy(string))?.into_owned());
+    let (count, mut rest) = output[start + HEAD_BYTES..].split_at(2);
+    let mut body = count.to_vec();
+    for layout in layouts {
+        layout.recode_field(&mut rest, &encode, &mut body)?;
     }
+    output.truncate(start);
+    let place = begin_message(output, b'D');
+    output.put_slice(&body);
     end_message(output, place);
     Ok(())
 }
@@ -106,6 +88,7 @@ mod tests {
     use crate::gateway::pg::backend;
     use meridian_planner_base::error::SqlError;
     use meridian_planner_base::outcome::OutputColumn;
+    use meridian_proto::SqlType;
 
     #[test]
     fn messages_are_rewritten_whole() {
@@ -145,7 +128,8 @@ mod tests {
         let place = begin_message(&mut output, b'D');
         output.put_slice(b"\0\x03\0\0\0\x02\xc3\xbc\xff\xff\xff\xff\0\0\0\x02\xc3\xbc");
         end_message(&mut output, place);
-        recode_row(&mut output, 0, &[true, true, false], TextEncoding::Win1252).unwrap();
+        let layouts = [StringLayout::Whole, StringLayout::Whole, StringLayout::None];
+        recode_row(&mut output, 0, &layouts, TextEncoding::Win1252).unwrap();
         assert_eq!(&output[HEAD_BYTES..], b"\0\x03\0\0\0\x01\xfc\xff\xff\xff\xff\0\0\0\x02\xc3\xbc");
     }
 }

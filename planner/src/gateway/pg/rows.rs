@@ -11,7 +11,8 @@ use meridian_proto::sqlstate::{INTERNAL_ERROR, INVALID_PARAMETER_VALUE};
 
 use super::cancel::StatementGuard;
 use super::failure::RequestFailure;
-use super::recode::{is_text, recode_row};
+use super::recode::recode_row;
+use super::string_layout::StringLayout;
 use super::wire::ClientSocket;
 
 /// A result that is sent in one or more parts, as Execute asks for them.
@@ -120,8 +121,8 @@ struct RowEncoder {
     writer: DataRowWriter,
     row_count: usize,
     encoding: TextEncoding,
-    /// Tells for each column whether it is sent as text.
-    is_string: Vec<bool>,
+    /// The strings of each column; empty if the encoding needs no conversion.
+    layouts: Vec<StringLayout>,
 }
 
 impl RowEncoder {
@@ -140,9 +141,9 @@ impl RowEncoder {
             ValueEncoder::new(&column.sql_type, array, format).with_element_oid(column.element_oid())
         });
         let writers = values.zip(binary).map(|(values, &is_binary)| ColumnWriter { values, is_binary });
-        let is_string = columns.iter().zip(binary).map(|(column, is_binary)| is_text(&column.sql_type, *is_binary));
-        let (writer, is_string) = (DataRowWriter::new(writers.collect()), is_string.collect());
-        Ok(Self { writer, row_count: batch.num_rows(), encoding, is_string })
+        let recoded = columns.iter().zip(binary).filter(|_| !encoding.is_utf8());
+        let layouts = recoded.map(|(column, is_binary)| StringLayout::of_column(column, *is_binary)).collect();
+        Ok(Self { writer: DataRowWriter::new(writers.collect()), row_count: batch.num_rows(), encoding, layouts })
     }
 
     async fn send(&mut self, wire: &mut ClientSocket) -> Result<(), RequestFailure> {
@@ -162,7 +163,7 @@ impl RowEncoder {
             let place = output.len();
             self.writer.write(row, output);
             if !self.encoding.is_utf8()
-                && let Err(error) = recode_row(output, place, &self.is_string, self.encoding)
+                && let Err(error) = recode_row(output, place, &self.layouts, self.encoding)
             {
                 // Half a message would corrupt the error that follows.
                 output.truncate(place);
