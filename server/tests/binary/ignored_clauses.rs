@@ -86,4 +86,12 @@ async fn each_ignored_clause_gets_a_notice() {
         notices.try_iter().collect::<Vec<_>>(),
         ["FREEZE has no effect", "FORCE_QUOTE in COPY FROM has no effect"]
     );
+    let uncopied = |option| format!("{option} of \"v\", which is no column of this COPY, has no effect");
+    let copy = "COPY t (id) FROM STDIN (FORMAT csv, FORCE_NULL (id, v), FORCE_NOT_NULL (v))";
+    std::pin::pin!(client.copy_in::<_, &[u8]>(copy).await.unwrap()).finish().await.unwrap();
+    assert_eq!(notices.try_iter().collect::<Vec<_>>(), ["FORCE_NOT_NULL", "FORCE_NULL"].map(uncopied));
+    let copy = "COPY (SELECT id FROM t) TO STDOUT (FORMAT csv, FORCE_QUOTE (id, v))";
+    assert_eq!(client.copy_out(copy).await.unwrap().count().await, 2);
+    client.batch_execute("").await.unwrap();
+    assert_eq!(notices.try_iter().collect::<Vec<_>>(), ["FORCE_QUOTE"].map(uncopied));
 }

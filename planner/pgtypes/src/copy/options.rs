@@ -1,8 +1,6 @@
 //! The options of a COPY statement.
 
-use meridian_proto::sqlstate::{
-    FEATURE_NOT_SUPPORTED, INVALID_COLUMN_REFERENCE, INVALID_PARAMETER_VALUE, SYNTAX_ERROR, UNDEFINED_COLUMN,
-};
+use meridian_proto::sqlstate::{FEATURE_NOT_SUPPORTED, INVALID_PARAMETER_VALUE, SYNTAX_ERROR};
 
 use crate::encoding::TextEncoding;
 use crate::error::ValueError;
@@ -44,11 +42,12 @@ impl CopyColumns {
         }
     }
 
-    /// The first selected name that is not in `columns`.
-    fn unknown<'a>(&'a self, columns: &[&str]) -> Option<&'a str> {
+    /// The columns that are selected by name.
+    #[must_use]
+    pub fn names(&self) -> &[String] {
         match self {
-            Self::Named(names) => names.iter().map(String::as_str).find(|name| !columns.contains(name)),
-            Self::None | Self::All => None,
+            Self::Named(names) => names,
+            Self::None | Self::All => &[],
         }
     }
 }
@@ -214,28 +213,6 @@ impl CopyOptions {
             return Err(unsupported("CSV quote character must not appear in the NULL specification"));
         }
         Ok(())
-    }
-
-    /// Checks that the columns of the FORCE options are copied.
-    pub fn check_columns(&self, columns: &[&str]) -> Result<(), ValueError> {
-        let forced = [
-            ("FORCE_QUOTE", &self.force_quote),
-            ("FORCE_NOT_NULL", &self.force_not_null),
-            ("FORCE_NULL", &self.force_null),
-        ];
-        for (option, names) in forced {
-            if let Some(name) = names.unknown(columns) {
-                let message = format!("{option} column \"{name}\" not referenced by COPY");
-                return Err(ValueError::new(INVALID_COLUMN_REFERENCE, message));
-            }
-        }
-        Ok(())
-    }
-
-    /// The error `column "x" of relation "t" does not exist`, for callers that look up names.
-    #[must_use]
-    pub fn unknown_column(column: &str, table: &str) -> ValueError {
-        ValueError::new(UNDEFINED_COLUMN, format!("column \"{column}\" of relation \"{table}\" does not exist"))
     }
 }
 

@@ -226,7 +226,6 @@ fn conflicting_options_are_rejected() {
     }
     let chosen = options("format csv, force_null (a, z)", In).expect("options");
     assert_eq!(chosen.force_null, CopyColumns::Named(vec!["a".to_owned(), "z".to_owned()]));
-    assert_eq!(chosen.check_columns(&["a", "b"]).expect_err("z").sqlstate, "42P10");
     assert_eq!(
         options("format csv, header off, freeze on, encoding 'UTF-8'", In),
         Ok(CopyOptions { encoding: Some(TextEncoding::Utf8), ..CopyOptions::of_format(CopyFormat::Csv) })

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use arrow::array::RecordBatch;
 use datafusion::scalar::ScalarValue;
 use futures::future::BoxFuture;
-use meridian_pgtypes::copy::{CopyFormat, CopyOptions};
+use meridian_pgtypes::copy::{CopyColumns, CopyFormat, CopyOptions};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::{CopyIn, StatementOutcome};
 use meridian_planner_binder::table_columns::{positions, why_generated};
@@ -45,7 +45,10 @@ impl WriteExecutor<'_> {
             let column = &table.schema.columns[*position];
             (column.name.clone(), catalog.type_of(column))
         };
-        let columns = given.iter().map(column).collect();
+        let columns: Vec<_> = given.iter().map(column).collect();
+        for (option, forced) in [("FORCE_NOT_NULL", &options.force_not_null), ("FORCE_NULL", &options.force_null)] {
+            self.note_uncopied_columns(option, forced, |name| columns.iter().any(|(copied, _)| copied == name));
+        }
         let modifiers = given.iter().map(|position| table.schema.columns[*position].modifier).collect();
         let (maker, reads_table) = self.copy_row_maker(copy, &table, given, &catalog)?;
         self.begin_events(&catalog, &table, &[TriggerEvent::Insert], &[]).await?;
@@ -81,6 +84,14 @@ impl WriteExecutor<'_> {
             return Err(SqlError::unsupported(message).with_hint("Use ENCODING 'UTF8'."));
         }
         Ok(CopyOptions { encoding: Some(encoding), ..options.clone() })
+    }
+
+    /// PostgreSQL rejects such a column. Programs for earlier releases may name one, so it only gets a notice.
+    fn note_uncopied_columns(&self, option: &str, forced: &CopyColumns, is_copied: impl Fn(&str) -> bool) {
+        for name in forced.names().iter().filter(|name| !is_copied(name)) {
+            let message = format!("{option} of \"{name}\", which is no column of this COPY, has no effect");
+            self.session.environment().send_notice_once(message);
+        }
     }
 
     /// Also returns the value of [`CopyState::reads_table`].
@@ -192,6 +203,8 @@ impl WriteExecutor<'_> {
             }
         };
         let StatementOutcome::Rows { columns, rows, .. } = outcome else { return Ok(outcome) };
+        let is_copied = |name: &str| columns.iter().any(|column| column.name == name);
+        self.note_uncopied_columns("FORCE_QUOTE", &options.force_quote, is_copied);
         Ok(StatementOutcome::CopyOut { options, parquet: copy.file.parquet, columns, rows })
     }
 }
