@@ -232,34 +232,34 @@ impl RestoreSource {
         let (older, newer) =
             self.contents.marks.split_at(self.contents.marks.partition_point(|entry| entry.time <= time.0));
         let is_unsure = newer.first().is_some_and(|next| self.contents.gaps.contains(&next.snapshot));
-        let Some(mark) = older.last().filter(|_| !is_unsure).map(|mark| TimeIndexEntry::from(*mark)) else {
+        let Some(entry) = older.last().filter(|_| !is_unsure).map(|entry| TimeIndexEntry::from(*entry)) else {
             return Err(self.out_of_reach(time, "no backup covers the state at that time"));
         };
         // Two clocks may differ.
-        if mark.snapshot >= cut.snapshot {
+        if entry.snapshot >= cut.snapshot {
             return Ok(cut);
         }
         let alterations = self.contents.alterations.clone().unwrap_or_default();
         let altered = table.map_or(Some(alterations.last), |table| alterations.tables.get(&table.0).copied());
-        if altered.is_none_or(|altered| altered > mark.version.0) {
+        if altered.is_none_or(|altered| altered > entry.version.0) {
             return Err(self.out_of_reach(time, "DDL or a dropped chunk lies between then and the next backup"));
         }
         let mut chunk_backups = self.chunks().filter(|(chunk, _)| table.is_none_or(|table| table == chunk.table));
-        if chunk_backups.any(|(_, chunk_backup)| Ts(chunk_backup.horizon) > mark.snapshot) {
+        if chunk_backups.any(|(_, chunk_backup)| Ts(chunk_backup.horizon) > entry.snapshot) {
             return Err(self.out_of_reach(time, "rows that were deleted since were purged before the next backup"));
         }
-        Ok(mark)
+        Ok(entry)
     }
 
     /// The object for a restore at a past time. A sequence that was set back since would repeat the ids of those rows.
-    pub fn object_at(&self, mark: TimeIndexEntry, mut object: SchemaObject) -> SchemaObject {
+    pub fn object_at(&self, entry: TimeIndexEntry, mut object: SchemaObject) -> SchemaObject {
         let ObjectKind::Sequence(sequence) = &mut object.kind else { return object };
         let name = sequence_reached(object.oid);
         let reached = self.catalog.iter().find_map(|object| match object {
             CatalogObject::Setting(setting) if setting.name == name => Some(setting.value.parse::<i64>().ok()),
             _ => None,
         });
-        if let Some(reached) = reached.filter(|_| mark != self.cut) {
+        if let Some(reached) = reached.filter(|_| entry != self.cut) {
             let further = if sequence.increment > 0 { i64::max } else { i64::min };
             let next = sequence.next.zip(reached).map(|(next, reached)| further(next, reached));
             sequence.next = next.filter(|next| (sequence.min..=sequence.max).contains(next));

@@ -84,7 +84,7 @@ impl BackupRunner {
         let mut sources = self.sources(point, None).await?;
         while let Some(source) = sources.next().await? {
             match source.time_entry(point.as_of, None) {
-                Ok(mark) => return Ok((source, mark)),
+                Ok(entry) => return Ok((source, entry)),
                 Err(rejection) => sources.pass_over(rejection)?,
             }
         }
@@ -119,11 +119,11 @@ fn paused_jobs(catalog: &[CatalogObject]) -> Option<String> {
     ))
 }
 
-fn check_replicas(copies: Option<u16>, nodes: usize) -> Result<(), Rejection> {
-    match copies.map_or(1, usize::from) {
+fn check_replicas(replica_count: Option<u16>, nodes: usize) -> Result<(), Rejection> {
+    match replica_count.map_or(1, usize::from) {
         0 => Err(Rejection::catalog(INVALID_PARAMETER_VALUE, "invalid replication factor")),
-        copies if copies > nodes => {
-            let message = format!("the restore needs {copies} data nodes, and the cluster has {nodes}");
+        replica_count if replica_count > nodes => {
+            let message = format!("the restore needs {replica_count} data nodes, and the cluster has {nodes}");
             Err(Rejection::catalog(INSUFFICIENT_NUM_DATA_NODES, message))
         }
         _ => Ok(()),

@@ -265,12 +265,16 @@ impl<'a> TableRemap<'a> {
     }
 
     /// The table's sequences in the backup, each with its copy.
-    fn adopt_sequences(&mut self, mark: TimeIndexEntry) -> Vec<(&'a SchemaObject, SchemaObject)> {
+    fn adopt_sequences(&mut self, time_entry: TimeIndexEntry) -> Vec<(&'a SchemaObject, SchemaObject)> {
         let mut adopted = Vec::new();
         for old in self.sequences() {
             let (namespace, name) = (self.table.namespace.clone(), self.free_name(&old.name));
-            let mut object =
-                SchemaObject { oid: self.oids[&old.oid], namespace, name, ..self.source.object_at(mark, old.clone()) };
+            let mut object = SchemaObject {
+                oid: self.oids[&old.oid],
+                namespace,
+                name,
+                ..self.source.object_at(time_entry, old.clone())
+            };
             object.database = self.table.database;
             if let ObjectKind::Sequence(sequence) = &mut object.kind
                 && let Some((table, _)) = &mut sequence.owner

@@ -28,12 +28,12 @@ impl BackupRunner {
     pub(crate) async fn resumption(
         &self,
         source: &RestoreSource,
-        mark: TimeIndexEntry,
+        time_entry: TimeIndexEntry,
         target: &str,
         oid_count: u32,
     ) -> Result<ResumeKey, Rejection> {
         let (backup, finished) = (&source.backup, source.backup.descriptor.finished);
-        let (cluster, number, state) = (backup.cluster, backup.number(), loaded_state(source, mark));
+        let (cluster, number, state) = (backup.cluster, backup.number(), loaded_state(source, time_entry));
         let key = format!("{cluster} {number} {finished} {state} {oid_count} {target}");
         let mut views = self.cluster.catalog.subscribe();
         let has_ended = async { views.wait_for(|view| find(view, &key, false).is_none()).await.is_ok() };
@@ -97,9 +97,9 @@ impl BackupRunner {
 
 /// Tells apart the states that a restore loads before it replays steps. A later step with the same tables and chunks
 /// needs the same ones, so a restore of a running cluster resumes too.
-fn loaded_state(source: &RestoreSource, mark: TimeIndexEntry) -> String {
+fn loaded_state(source: &RestoreSource, time_entry: TimeIndexEntry) -> String {
     if source.steps.is_empty() {
-        return mark.snapshot.to_string();
+        return time_entry.snapshot.to_string();
     }
     let mut hasher = DefaultHasher::new();
     for object in &source.catalog {

@@ -51,12 +51,8 @@ pub fn run(nodes: u64, chunks: u32) -> Result<Vec<BenchFigure>, BenchError> {
     times.of("save a Raft snapshot", || file.save(&snapshot))?;
     times.of("read a Raft snapshot", || file.read())?;
     times.0.extend([
-        BenchFigure::new("image", file.path().metadata()?.len() as f64 / 1e6, "MB"),
-        BenchFigure::new(
-            "longest piece",
-            snapshot.parts().map(|part| part.len()).max().unwrap_or(0) as f64 / 1e3,
-            "kB",
-        ),
+        BenchFigure::new("Raft snapshot", file.path().metadata()?.len() as f64 / 1e6, "MB"),
+        BenchFigure::new("longest part", snapshot.parts().map(|part| part.len()).max().unwrap_or(0) as f64 / 1e3, "kB"),
         BenchFigure::new("lost a replica", health.under_replicated as f64, "chunks"),
         BenchFigure::new("without a primary after the entry", health.unavailable as f64, "chunks"),
     ]);

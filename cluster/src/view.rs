@@ -24,8 +24,8 @@ use meridian_proto::role::{BOOTSTRAP, ObjectAcl, PUBLIC_SCHEMA_OID, Role};
 use meridian_proto::slot::shard_of;
 use meridian_proto::timeline::CatalogTimeline;
 use meridian_proto::{
-    CatalogVersion, ChunkId, ColumnId, DatabaseId, GroupId, JobId, NodeId, Rejection, RoleId, ShardId, Slot, StartMark,
-    TableId, TimeUs, timeline_segment,
+    CatalogVersion, ChunkId, ColumnId, DatabaseId, GroupId, JobId, NodeId, Rejection, RoleId, ShardId, Slot,
+    StartNonce, TableId, TimeUs, timeline_segment,
 };
 
 #[derive(Clone, Debug, Default)]
@@ -260,7 +260,7 @@ impl CatalogView {
 
     /// The timeline segment that a version of this view's history lies in.
     #[must_use]
-    pub fn timeline_segment_at(&self, version: CatalogVersion) -> StartMark {
+    pub fn timeline_segment_at(&self, version: CatalogVersion) -> StartNonce {
         timeline_segment::at(&self.settings, version)
     }
 

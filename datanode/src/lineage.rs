@@ -12,7 +12,7 @@ use std::time::Duration;
 use meridian_cluster::{CatalogView, CatalogWatch, Cluster};
 use meridian_engine::Shard;
 use meridian_proto::timeline_segment::OlderCatalog;
-use meridian_proto::{CatalogVersion, ChunkId, ClusterId, Epoch, NodeId, Rejection, StartMark, TableId, wire};
+use meridian_proto::{CatalogVersion, ChunkId, ClusterId, Epoch, NodeId, Rejection, StartNonce, TableId, wire};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -125,7 +125,7 @@ fn seen_in(view: &CatalogView) -> SeenCatalog {
 
 /// Checks that a catalog of `version` continues `seen`. `timeline_segment` is that catalog's timeline at the version of
 /// `seen`.
-fn check(seen: SeenCatalog, version: CatalogVersion, timeline_segment: StartMark) -> Result<(), OlderCatalog> {
+fn check(seen: SeenCatalog, version: CatalogVersion, timeline_segment: StartNonce) -> Result<(), OlderCatalog> {
     let own = seen.version;
     if version < own {
         return Err(OlderCatalog(format!("it has version {version}, the node has seen version {own}")));
@@ -137,7 +137,7 @@ fn check(seen: SeenCatalog, version: CatalogVersion, timeline_segment: StartMark
 }
 
 fn check_answer(seen: SeenCatalog, answer: &wire::LineageResponse) -> Result<(), OlderCatalog> {
-    check(seen, CatalogVersion(answer.version), StartMark(answer.era))
+    check(seen, CatalogVersion(answer.version), StartNonce(answer.era))
 }
 
 /// Checks the leader's catalog at the start of a node, before its directory is changed. Waits for a leader without a
@@ -244,7 +244,7 @@ mod tests {
     /// A view of `version` with timelines of (first version, nonce).
     fn view(version: u64, segments: &[(u64, u64)]) -> Arc<CatalogView> {
         let timeline_segment = |(first, mark): &(u64, u64)| {
-            CatalogObject::Setting(timeline_segment::setting(CatalogVersion(*first), StartMark(*mark)))
+            CatalogObject::Setting(timeline_segment::setting(CatalogVersion(*first), StartNonce(*mark)))
         };
         let (from, to, changed) =
             (CatalogVersion(0), CatalogVersion(version), segments.iter().map(timeline_segment).collect());
@@ -256,7 +256,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let (source, views) = watch::channel(view(3, &[(1, 7)]));
         let (failures, mut failed) = watch::channel(None);
-        let seen = SeenCatalog { version: CatalogVersion(5), timeline: StartMark(8) };
+        let seen = SeenCatalog { version: CatalogVersion(5), timeline: StartNonce(8) };
         let lineage =
             CatalogLineage::start(&CatalogWatch::relayed(views), directory.path(), seen, Arc::new(failures)).unwrap();
         let soon = |wait| Instant::now() + wait;
@@ -266,7 +266,7 @@ mod tests {
         lineage.catalog.wait_for(CatalogVersion(9), soon(ASK_WAIT * 6)).await.unwrap();
         assert_eq!(
             seen::read(directory.path()).unwrap(),
-            SeenCatalog { version: CatalogVersion(9), timeline: StartMark(9) }
+            SeenCatalog { version: CatalogVersion(9), timeline: StartNonce(9) }
         );
         assert_eq!(*failed.borrow(), None);
 

@@ -14,7 +14,7 @@ use meridian_engine::Shard;
 use meridian_proto::catalog::{ChunkState, NodeRole};
 use meridian_proto::series::UNKEYED_CHUNK_ROWS_MAX;
 use meridian_proto::timeline_segment::OlderCatalog;
-use meridian_proto::{ChunkId, ClusterId, Epoch, Incarnation, NodeId, Rejection, StartMark, wire};
+use meridian_proto::{ChunkId, ClusterId, Epoch, Incarnation, NodeId, Rejection, StartNonce, wire};
 
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior};
@@ -253,7 +253,7 @@ impl HeartbeatLoop {
             disk_free_bytes: disk.free_bytes,
             disk_used_bytes: disk.used_bytes,
             cluster_id: self.cluster_id.to_string(),
-            mark: StartMark::NONE.0,
+            mark: StartNonce::NONE.0,
             access_nodes,
             log_ends,
             copies: self.replication.copy_progress(),

@@ -325,7 +325,7 @@ struct RowsRequest {
     part: Arc<FragmentPart>,
     projection: Vec<usize>,
     bounds: Vec<ScanBound>,
-    want: meridian_fragment::ScanStrategy,
+    strategy: meridian_fragment::ScanStrategy,
     table_schema: SchemaRef,
     schema: SchemaRef,
     takes_encoded: bool,
@@ -345,7 +345,7 @@ impl ChunkRows {
             part: Arc::clone(&self.part),
             projection: leaf.projection().to_vec(),
             bounds: leaf.bounds().to_vec(),
-            want: leaf.want().clone(),
+            strategy: leaf.strategy().clone(),
             table_schema: Arc::clone(leaf.table_schema()),
             schema: leaf.schema(),
             takes_encoded,
@@ -425,17 +425,18 @@ impl LeafReader<'_> {
     async fn serve(&self, open: RowsRequest) {
         let bounds: Vec<_> = open.bounds.iter().filter_map(engine_bound).collect();
         let any_of: Vec<_> = any_of(&open.part.plan).iter().filter_map(|bounds| engine_bounds(bounds)).collect();
-        if let meridian_fragment::ScanStrategy::Sorted(order) = &open.want {
+        if let meridian_fragment::ScanStrategy::Sorted(order) = &open.strategy {
             return self.serve_sorted(order, bounds, any_of, &open).await;
         }
         // If a bound cannot be expressed for the engine, the predicate is incomplete there. The other ways of reading
         // need all of it, so plain rows are read.
-        let want = if bounds.len() == open.bounds.len() { self.engine_want(&open) } else { ReadStrategy::default() };
+        let strategy =
+            if bounds.len() == open.bounds.len() { self.read_strategy(&open) } else { ReadStrategy::default() };
         let mut facts =
-            if let ReadStrategy::Facts(facts) = &want { Some(FactAnswers::new(facts.clone())) } else { None };
+            if let ReadStrategy::Facts(facts) = &strategy { Some(FactAnswers::new(facts.clone())) } else { None };
         let (top, mut threads) = (top_rows(&open.part.plan), self.threads.take());
         let step = open.part.plan.downcast_ref::<StatisticsExec>().map_or(1, |analyze| analyze.steps().row_groups);
-        let chunks = self.chunks_for(&open, &want, top.as_ref());
+        let chunks = self.chunks_for(&open, &strategy, top.as_ref());
         for (at, chunk) in chunks.iter().copied().enumerate() {
             // A top-N mostly ends within its first chunks.
             let ahead = chunks.iter().take(at + 1 + CHUNKS_AHEAD).skip(if at == 0 { 0 } else { at + CHUNKS_AHEAD });
@@ -447,7 +448,7 @@ impl LeafReader<'_> {
             let scan = self.scan_of(chunk, &bounds, &any_of, &open);
             // The chunks' own numbers may lie at any distance. The first one makes the shards differ.
             let place = chunks[0].chunk.0 + at as u64;
-            let read = match self.shard.scan_for(scan, want.clone()) {
+            let read = match self.shard.scan_for(scan, strategy.clone()) {
                 Ok(stream) => {
                     self.read_chunk(
                         stream.sampled(step, place).counted_in(&self.memory),
@@ -471,7 +472,7 @@ impl LeafReader<'_> {
             }
         }
         // The plan takes the groups when the rows end, so they must be there before.
-        if let ReadStrategy::Buckets(search) = &want
+        if let ReadStrategy::Buckets(search) = &strategy
             && let Err(error) = self.hand_over_groups(search, &open)
         {
             // Sending fails only if the plan wants no more rows.
@@ -556,9 +557,9 @@ impl LeafReader<'_> {
 
     /// The chunks in the best order for reading. Searches for the last points or rows begin with the newest chunk.
     /// Chunk ids grow with time, except for rows that came late.
-    fn chunks_for(&self, open: &RowsRequest, want: &ReadStrategy, top: Option<&TopRows>) -> Vec<&ChunkRead> {
+    fn chunks_for(&self, open: &RowsRequest, strategy: &ReadStrategy, top: Option<&TopRows>) -> Vec<&ChunkRead> {
         let mut chunks = self.chunks_of(open);
-        let newest_first = match want {
+        let newest_first = match strategy {
             ReadStrategy::Series(search) => search.series.ends.last,
             ReadStrategy::Buckets(search) => search.buckets.top.is_some_and(|top| top.newest),
             ReadStrategy::Rows(_) => top.is_some_and(|top| top.is_descending),
@@ -603,9 +604,9 @@ impl LeafReader<'_> {
         Ok(stream.take_facts())
     }
 
-    fn engine_want(&self, open: &RowsRequest) -> ReadStrategy {
+    fn read_strategy(&self, open: &RowsRequest) -> ReadStrategy {
         let predicates = || row_predicates(&open.part.plan).into_iter().map(series_predicate).collect();
-        match &open.want {
+        match &open.strategy {
             meridian_fragment::ScanStrategy::Rows | meridian_fragment::ScanStrategy::Sorted(_) => {
                 ReadStrategy::Rows(Rc::new(predicates()))
             }
@@ -746,7 +747,7 @@ fn series_predicate(predicate: KeyPredicate) -> SeriesPredicate {
 
 /// The answers as values of the plan, in the order of the leaf's facts.
 fn answers(facts: &FactAnswers, open: &RowsRequest) -> DataFusionResult<Vec<ScalarValue>> {
-    let meridian_fragment::ScanStrategy::Facts(wanted) = &open.want else { return Ok(Vec::new()) };
+    let meridian_fragment::ScanStrategy::Facts(wanted) = &open.strategy else { return Ok(Vec::new()) };
     let answer = |(fact, answered): (&SummaryAggregate, &FactAnswer)| match (fact.column(), answered) {
         (_, FactAnswer::Count(count)) => Ok(ScalarValue::Int64(Some(i64::try_from(*count).unwrap_or(i64::MAX)))),
         (Some(column), FactAnswer::Value(value)) => {

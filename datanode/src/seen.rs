@@ -10,7 +10,7 @@ use std::io::ErrorKind;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-use meridian_proto::{CatalogVersion, StartMark, frame};
+use meridian_proto::{CatalogVersion, StartNonce, frame};
 
 use crate::identity::{IdentityError, io_error, replace};
 
@@ -23,7 +23,7 @@ const BLOCK_BYTES: usize = 4096;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SeenCatalog {
     pub version: CatalogVersion,
-    pub timeline: StartMark,
+    pub timeline: StartNonce,
 }
 
 pub struct SeenFile {
@@ -89,7 +89,7 @@ fn decode(block: &[u8]) -> Option<SeenCatalog> {
     let ([version, timeline_segment], []) = record.payload.as_chunks::<8>() else { return None };
     Some(SeenCatalog {
         version: CatalogVersion(u64::from_le_bytes(*version)),
-        timeline: StartMark(u64::from_le_bytes(*timeline_segment)),
+        timeline: StartNonce(u64::from_le_bytes(*timeline_segment)),
     })
 }
 
@@ -98,7 +98,7 @@ mod tests {
     use super::*;
 
     fn seen(version: u64) -> SeenCatalog {
-        SeenCatalog { version: CatalogVersion(version), timeline: StartMark(version + 100) }
+        SeenCatalog { version: CatalogVersion(version), timeline: StartNonce(version + 100) }
     }
 
     #[test]

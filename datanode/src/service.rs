@@ -223,13 +223,13 @@ impl DataServiceState {
     /// A snapshot that is at least as old as the history of commits; 0 if the meta group tells none (R38).
     pub(crate) async fn commit_floor(&self) -> Ts {
         let since_epoch = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().saturating_sub(self.commit_history);
-        let mark_at = |time| self.cluster.meta.time_entry_at(time, Instant::now() + STATUS_WAIT);
-        let mark = match mark_at(TimeUs(since_epoch.as_micros() as i64)).await {
+        let entry_at = |time| self.cluster.meta.time_entry_at(time, Instant::now() + STATUS_WAIT);
+        let entry = match entry_at(TimeUs(since_epoch.as_micros() as i64)).await {
             // The time lies in a gap between two leaders.
-            Ok(Err(TimeIndexGap { earlier: Some(earlier), .. })) => mark_at(earlier).await,
-            mark => mark,
+            Ok(Err(TimeIndexGap { earlier: Some(earlier), .. })) => entry_at(earlier).await,
+            entry => entry,
         };
-        mark.ok().and_then(Result::ok).map_or(Ts(0), |mark| mark.snapshot)
+        entry.ok().and_then(Result::ok).map_or(Ts(0), |entry| entry.snapshot)
     }
 
     pub(crate) async fn chunk_sizes(&self, call: ChunkSizesCall) -> Result<wire::ChunkSizesResponse, Rejection> {

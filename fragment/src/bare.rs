@@ -62,7 +62,7 @@ struct BareSort {
 /// Encodes a plan that is only a leaf of all rows, sorted or not. `None` for any other plan.
 pub fn encode_bare(plan: &Arc<dyn ExecutionPlan>) -> Result<Option<Vec<u8>>> {
     let Some(leaf) = plan.downcast_ref::<ChunkScanExec>() else { return Ok(None) };
-    let order = match leaf.want() {
+    let order = match leaf.strategy() {
         ScanStrategy::Rows => &[],
         ScanStrategy::Sorted(order) => order.as_slice(),
         ScanStrategy::Series(_) | ScanStrategy::Facts(_) | ScanStrategy::Buckets(_) => return Ok(None),
@@ -96,12 +96,12 @@ pub fn decode_bare(bytes: &[u8]) -> Result<Arc<dyn ExecutionPlan>> {
         descending: by.descending,
         nulls_first: by.nulls_first,
     };
-    let want = if scan.order.is_empty() {
+    let strategy = if scan.order.is_empty() {
         ScanStrategy::Rows
     } else {
         ScanStrategy::Sorted(scan.order.iter().map(sort).collect())
     };
-    Ok(Arc::new(leaf.with_want(want)?))
+    Ok(Arc::new(leaf.with_strategy(strategy)?))
 }
 
 fn encode_bound(bound: &ScanBound, table: &Schema) -> Result<BareBound> {
@@ -146,7 +146,7 @@ mod tests {
         ];
         let leaf = ChunkScanExec::try_new(TableId(9), SchemaVersion(2), Arc::new(Schema::new(fields)), vec![1], bounds);
         let order = vec![SortColumn { column: 1, descending: true, nulls_first: false }];
-        let plan: Arc<dyn ExecutionPlan> = Arc::new(leaf.unwrap().with_want(ScanStrategy::Sorted(order)).unwrap());
+        let plan: Arc<dyn ExecutionPlan> = Arc::new(leaf.unwrap().with_strategy(ScanStrategy::Sorted(order)).unwrap());
         let bytes = encode_bare(&plan).unwrap().unwrap();
         assert_eq!(format!("{:?}", decode_bare(&bytes).unwrap()), format!("{plan:?}"));
         assert!(decode_bare(&bytes[..bytes.len() - 1]).is_err());

@@ -102,7 +102,7 @@ pub(crate) fn over_buckets(
     if !question.buckets.key.iter().copied().chain(read).chain(bounded).all(is_series) {
         return Ok(None);
     }
-    let leaf = trace.leaf.with_bounds(question.bounds)?.with_want(ScanStrategy::Buckets(question.buckets))?;
+    let leaf = trace.leaf.with_bounds(question.bounds)?.with_strategy(ScanStrategy::Buckets(question.buckets))?;
     Ok(Some(Arc::new(BucketAggregateExec::try_new(with_leaf(partial, leaf)?)?)))
 }
 
@@ -286,21 +286,21 @@ pub struct BucketAggregateExec {
 }
 
 impl BucketAggregateExec {
-    /// `input`: a partial aggregate over a leaf that wants exactly its groups and measures.
+    /// `input`: a partial aggregate over a bucket scan with exactly its groups and measures.
     pub fn try_new(input: Arc<dyn ExecutionPlan>) -> Result<Self> {
         let Some(node) = input.downcast_ref::<AggregateExec>() else {
             return plan_err!("buckets are aggregated, not {}", input.name());
         };
-        let wanted = trace(node.input()).and_then(|trace| match trace.leaf.want() {
+        let wanted = trace(node.input()).and_then(|trace| match trace.leaf.strategy() {
             ScanStrategy::Buckets(buckets) => question_of(node, &trace, Some(buckets.time)).zip(Some(buckets.clone())),
             _ => None,
         });
         let Some((question, buckets)) = wanted else {
-            return plan_err!("an aggregate of buckets over a leaf that wants none");
+            return plan_err!("bucket aggregate needs a bucket scan as its input");
         };
         let is_asked = question.buckets == BucketQuery { top: None, ..buckets };
         if !is_asked || question.columns.len() != input.schema().fields().len() {
-            return plan_err!("a leaf wants other buckets than the aggregate above it");
+            return plan_err!("bucket scan does not match its aggregate");
         }
         let columns = question.columns;
         let properties = properties_over(&input);
@@ -315,14 +315,16 @@ impl BucketAggregateExec {
 
     /// The same aggregate, for only those groups that lie at one end of time.
     pub fn with_top(&self, top: BucketLimit) -> Result<Self> {
-        let Some(leaf) = leaf_of(&self.input) else { return internal_err!("buckets without a leaf") };
-        let ScanStrategy::Buckets(buckets) = leaf.want() else { return internal_err!("a leaf that wants no buckets") };
-        let leaf = leaf.with_want(ScanStrategy::Buckets(BucketQuery { top: Some(top), ..buckets.clone() }))?;
+        let Some(leaf) = leaf_of(&self.input) else { return internal_err!("bucket aggregate has no scan") };
+        let ScanStrategy::Buckets(buckets) = leaf.strategy() else {
+            return internal_err!("input of a bucket aggregate is no bucket scan");
+        };
+        let leaf = leaf.with_strategy(ScanStrategy::Buckets(BucketQuery { top: Some(top), ..buckets.clone() }))?;
         Self::try_new(with_leaf(&self.input, leaf)?)
     }
 }
 
-/// The predicates of a fragment that are not bounds of its leaf. They are given if the leaf wants buckets and they read
+/// The predicates of a fragment that are not bounds of its leaf. They are given for a bucket scan if they read
 /// only columns that may be constant within a series. The outer `None`: rows are also selected by something else.
 #[must_use]
 pub fn key_predicate(fragment: &Arc<dyn ExecutionPlan>) -> Option<Option<KeyPredicate>> {
@@ -336,7 +338,7 @@ pub fn key_predicate(fragment: &Arc<dyn ExecutionPlan>) -> Option<Option<KeyPred
         let [child] = node.children()[..] else { return None };
         node = child;
     };
-    let ScanStrategy::Buckets(buckets) = trace.leaf.want() else { return None };
+    let ScanStrategy::Buckets(buckets) = trace.leaf.strategy() else { return None };
     let question = question_of(aggregate, &trace, Some(buckets.time))?;
     // The leaf must have exactly the bounds of the predicate. Otherwise the leaf may not rely on its bounds alone.
     let known = trace.leaf.with_bounds(question.bounds).ok()?;

@@ -1,9 +1,9 @@
-//! Chooses the leaf for an aggregate or for first rows. A leaf can answer from metadata, read the ends of series, skip
-//! from series to series, aggregate groups of series and time, or read rows sorted by the groups. Otherwise the plain
-//! leaf is used.
+//! Chooses the scan strategy for an aggregate or for first rows. A scan can answer from metadata, read the ends of
+//! series, skip from series to series, aggregate groups of series and time, or read rows sorted by the groups.
+//! Otherwise it reads plain rows.
 //!
 //! Only the plan decides, so that EXPLAIN shows the choice. Where the data does not fit (new rows, segments with
-//! another sort order), the chosen leaf reads rows as the plain one does.
+//! another sort order), the scan falls back to plain rows.
 
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ use crate::sorted::over_sorted;
 use crate::trace::{ScanTrace, columns_of, source_of, trace, with_leaf};
 use crate::walk::TreeWalk;
 
-/// The operator over a better leaf, if there is one. `plan` is the top of a fragment.
+/// The operator over a better scan strategy, if there is one. `plan` is the top of a fragment.
 pub fn choose_scan_strategy(
     plan: &Arc<dyn ExecutionPlan>,
     order: &SeriesOrder,
@@ -45,14 +45,14 @@ pub fn choose_scan_strategy(
         && group.is_empty()
         && let Some((facts, bounds)) = facts_of(node, &trace)
     {
-        let leaf = trace.leaf.with_bounds(bounds)?.with_want(ScanStrategy::Facts(facts))?;
+        let leaf = trace.leaf.with_bounds(bounds)?.with_strategy(ScanStrategy::Facts(facts))?;
         let partial = with_leaf(plan, leaf)?;
         return Ok(Some(Arc::new(MetadataAggregateExec::try_new(partial)?)));
     }
     if let Some(series) = series_of(node, &trace, order) {
         return over_series(plan, &trace, series).map(Some);
     }
-    // The leaf of buckets takes the time column for a number, which a uuid is not.
+    // A bucket scan takes the time column for a number, which a uuid is not.
     let is_number = |time: &usize| *trace.leaf.table_schema().field(*time).data_type() != SqlType::Uuid.arrow();
     if let Some(time) = order.time.filter(is_number)
         && let Some(buckets) = over_buckets(plan, time, |column| order.segment_by.contains(&column))?
@@ -62,9 +62,9 @@ pub fn choose_scan_strategy(
     over_sorted(node, order)
 }
 
-/// The trace to a leaf for which no special way of reading was chosen yet.
+/// The trace to a leaf for which no scan strategy was chosen yet.
 fn trace_of_rows(input: &Arc<dyn ExecutionPlan>) -> Option<ScanTrace<'_>> {
-    trace(input).filter(|trace| *trace.leaf.want() == ScanStrategy::Rows)
+    trace(input).filter(|trace| *trace.leaf.strategy() == ScanStrategy::Rows)
 }
 
 fn over_series(
@@ -72,7 +72,7 @@ fn over_series(
     trace: &ScanTrace<'_>,
     (series, bounds): (SeriesEndsQuery, Vec<ScanBound>),
 ) -> Result<Arc<dyn ExecutionPlan>> {
-    let leaf = trace.leaf.with_bounds(bounds)?.with_want(ScanStrategy::Series(series))?;
+    let leaf = trace.leaf.with_bounds(bounds)?.with_strategy(ScanStrategy::Series(series))?;
     with_leaf(plan, leaf)
 }
 

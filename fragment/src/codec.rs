@@ -266,19 +266,19 @@ impl TryFrom<&ChunkScanExec> for Leaf {
             schema: encode_schema(leaf.table_schema())?,
             projection: leaf.projection().iter().map(|column| narrow(*column)).collect::<Result<_>>()?,
             bounds: bounds.collect::<Result<_>>()?,
-            series: match leaf.want() {
+            series: match leaf.strategy() {
                 ScanStrategy::Series(series) => Some(LeafSeries::try_from(series)?),
                 _ => None,
             },
-            facts: match leaf.want() {
+            facts: match leaf.strategy() {
                 ScanStrategy::Facts(facts) => facts.iter().map(LeafFact::try_from).collect::<Result<_>>()?,
                 _ => Vec::new(),
             },
-            buckets: match leaf.want() {
+            buckets: match leaf.strategy() {
                 ScanStrategy::Buckets(buckets) => Some(LeafBuckets::try_from(buckets)?),
                 _ => None,
             },
-            order: match leaf.want() {
+            order: match leaf.strategy() {
                 ScanStrategy::Sorted(order) => order.iter().map(LeafSort::try_from).collect::<Result<_>>()?,
                 _ => Vec::new(),
             },
@@ -334,7 +334,7 @@ impl TryFrom<LeafFact> for SummaryAggregate {
             2 => Ok(Self::Count(column)),
             3 => Ok(Self::Min(column)),
             4 => Ok(Self::Max(column)),
-            kind => plan_err!("a leaf wants facts of the unknown kind {kind}"),
+            kind => plan_err!("metadata scan has a fact of unknown kind {kind}"),
         }
     }
 }
@@ -408,13 +408,13 @@ impl TryFrom<LeafFact> for BucketMeasure {
             7 => Self::FirstTime,
             8 => Self::Last(column),
             9 => Self::LastTime,
-            kind => return plan_err!("a leaf wants measures of the unknown kind {kind}"),
+            kind => return plan_err!("bucket scan has a measure of unknown kind {kind}"),
         })
     }
 }
 
 impl Leaf {
-    fn want(&self) -> Result<ScanStrategy> {
+    fn strategy(&self) -> Result<ScanStrategy> {
         match (&self.series, self.facts.as_slice(), &self.buckets, self.order.as_slice()) {
             (None, [], None, []) => Ok(ScanStrategy::Rows),
             (None, [], None, order) => Ok(ScanStrategy::Sorted(order.iter().copied().map(SortColumn::from).collect())),
@@ -427,7 +427,7 @@ impl Leaf {
                 time: series.time as usize,
                 ends: WantedEnds { first: series.first, last: series.last },
             })),
-            _ => plan_err!("a leaf wants two things at the same time"),
+            _ => plan_err!("chunk scan has more than one scan strategy"),
         }
     }
 }
@@ -443,7 +443,7 @@ impl TryFrom<Leaf> for ChunkScanExec {
         let bounds = leaf.bounds.iter().map(|bound| {
             Ok(ScanBound { column: bound.column as usize, min: value(&bound.min)?, max: value(&bound.max)? })
         });
-        let want = leaf.want()?;
+        let strategy = leaf.strategy()?;
         let scan = ChunkScanExec::try_new(
             TableId(leaf.table),
             SchemaVersion(leaf.schema_version),
@@ -451,7 +451,7 @@ impl TryFrom<Leaf> for ChunkScanExec {
             leaf.projection.iter().map(|column| *column as usize).collect(),
             bounds.collect::<Result<_>>()?,
         )?;
-        scan.with_want(want)
+        scan.with_strategy(strategy)
     }
 }
 

@@ -43,14 +43,14 @@ pub struct ChunkScanExec {
     table_schema: SchemaRef,
     projection: Vec<usize>,
     bounds: Vec<ScanBound>,
-    want: ScanStrategy,
+    strategy: ScanStrategy,
     properties: Arc<PlanProperties>,
 }
 
 /// The source of a leaf's rows on a shard.
 pub trait ChunkSource: Send + Sync {
     /// Rows of the request's chunks, with the columns of the leaf's projection. Rows outside the leaf's bounds and rows
-    /// that it does not want may be left out.
+    /// that its strategy skips may be left out.
     fn open(&self, leaf: &ChunkScanExec) -> Result<SendableRecordBatchStream>;
 
     /// Like [`Self::open`], for an operator that decodes only the values that it needs.
@@ -58,7 +58,7 @@ pub trait ChunkSource: Send + Sync {
         Ok(Box::pin(self.open(leaf)?.map_ok(RowVector::Decoded)))
     }
 
-    /// One answer for each fact that the leaf wants. They cover the rows that the stream left out because their answers
+    /// One answer for each fact of a metadata scan. They cover the rows that the stream left out because their answers
     /// are known from metadata. To be called after the end of the stream. `None`: no rows were left out.
     fn facts(&self) -> Option<Vec<ScalarValue>> {
         None
@@ -222,7 +222,7 @@ impl ChunkScanExec {
         // operator that needs tokio.
         .with_scheduling_type(SchedulingType::Cooperative);
         let properties = Arc::new(properties);
-        Ok(Self { table, schema_version, table_schema, projection, bounds, want: ScanStrategy::Rows, properties })
+        Ok(Self { table, schema_version, table_schema, projection, bounds, strategy: ScanStrategy::Rows, properties })
     }
 
     #[must_use]
@@ -252,8 +252,8 @@ impl ChunkScanExec {
     }
 
     #[must_use]
-    pub fn want(&self) -> &ScanStrategy {
-        &self.want
+    pub fn strategy(&self) -> &ScanStrategy {
+        &self.strategy
     }
 
     /// The columns that bounds restrict to one value, with that value. Equal values of their types have equal bytes.
@@ -267,12 +267,12 @@ impl ChunkScanExec {
         })
     }
 
-    /// The points that [`Self::rows_at_points`] tests; `None` unless the leaf has some, and wants plain rows.
+    /// The points that [`Self::rows_at_points`] tests; `None` unless the leaf has some, and reads plain rows.
     #[must_use]
     pub fn point_values(&self) -> Option<Vec<(usize, arrow::array::Scalar<ArrayRef>)>> {
         let tested = self
             .points()
-            .filter(|(column, _)| matches!(self.want, ScanStrategy::Rows) && self.projection.contains(column));
+            .filter(|(column, _)| matches!(self.strategy, ScanStrategy::Rows) && self.projection.contains(column));
         let values: Vec<_> = tested.filter_map(|(column, value)| Some((column, value.to_scalar().ok()?))).collect();
         (!values.is_empty()).then_some(values)
     }
@@ -288,13 +288,13 @@ impl ChunkScanExec {
     }
 
     /// The same leaf, restricted to the rows that its plan needs.
-    pub fn with_want(&self, want: ScanStrategy) -> Result<Self> {
-        want.validate(&self.table_schema)?;
-        let properties = match &want {
+    pub fn with_strategy(&self, strategy: ScanStrategy) -> Result<Self> {
+        strategy.validate(&self.table_schema)?;
+        let properties = match &strategy {
             ScanStrategy::Sorted(order) => Arc::new(self.sorted_properties(order)?),
             _ => Arc::clone(&self.properties),
         };
-        Ok(Self { want, properties, ..self.bounded(Vec::new()) })
+        Ok(Self { strategy, properties, ..self.bounded(Vec::new()) })
     }
 
     /// The plain leaf with the same columns and bounds.
@@ -309,7 +309,7 @@ impl ChunkScanExec {
         let schema = self.schema();
         let sort = |by: &SortColumn| {
             let Some(place) = self.projection.iter().position(|column| *column == by.column) else {
-                return plan_err!("a leaf is sorted by column {}, which it does not read", by.column);
+                return plan_err!("chunk scan is sorted by column {}, which it does not read", by.column);
             };
             let expr = Arc::new(Column::new(schema.field(place).name(), place)) as Arc<dyn PhysicalExpr>;
             Ok(PhysicalSortExpr { expr, options: by.options() })
@@ -332,7 +332,7 @@ impl ChunkScanExec {
             table_schema: Arc::clone(&self.table_schema),
             projection: self.projection.clone(),
             bounds: intersect(&self.bounds, bounds),
-            want: self.want.clone(),
+            strategy: self.strategy.clone(),
             properties: Arc::clone(&self.properties),
         }
     }
@@ -377,12 +377,12 @@ impl DisplayAs for ChunkScanExec {
         write!(f, "table={}{separator}columns=[", self.table)?;
         self.write_names(&self.projection, f)?;
         write!(f, "]")?;
-        if let ScanStrategy::Series(series) = &self.want {
+        if let ScanStrategy::Series(series) = &self.strategy {
             write!(f, "{separator}key=[")?;
             self.write_names(&series.key, f)?;
             write!(f, "]")?;
         }
-        if let ScanStrategy::Sorted(order) = &self.want {
+        if let ScanStrategy::Sorted(order) = &self.strategy {
             write!(f, "{separator}order=[{}]", self.order_text(order))?;
         }
         if self.bounds.is_empty() {
@@ -401,7 +401,7 @@ impl ExecutionPlan for ChunkScanExec {
     operator_methods!(leaf);
 
     fn name(&self) -> &'static str {
-        match &self.want {
+        match &self.strategy {
             ScanStrategy::Rows | ScanStrategy::Facts(_) => "ChunkScan",
             ScanStrategy::Sorted(_) => "MergeScan",
             ScanStrategy::Buckets(_) => "BucketScan",

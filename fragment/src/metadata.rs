@@ -31,7 +31,7 @@ pub struct MetadataAggregateExec {
 }
 
 impl MetadataAggregateExec {
-    /// `input`: a partial aggregate without groups and with one state column per function, over a leaf that wants its
+    /// `input`: a partial aggregate without groups and with one state column per function, over a scan of its
     /// facts.
     pub fn try_new(input: Arc<dyn ExecutionPlan>) -> Result<Self> {
         let is_partial = |aggregate: &&AggregateExec| {
@@ -42,14 +42,14 @@ impl MetadataAggregateExec {
         let Some(aggregate) = input.downcast_ref::<AggregateExec>().filter(is_partial) else {
             return plan_err!("metadata answers a partial aggregate without groups, not {}", input.name());
         };
-        let Some(ScanStrategy::Facts(facts)) = leaf_of(&input).map(|leaf| leaf.want()) else {
-            return plan_err!("metadata answers over a leaf that wants facts");
+        let Some(ScanStrategy::Facts(facts)) = leaf_of(&input).map(|leaf| leaf.strategy()) else {
+            return plan_err!("metadata aggregate needs a metadata scan as its input");
         };
         let fit = |(function, fact): (&Arc<AggregateFunctionExpr>, &SummaryAggregate)| is_kind(function, *fact);
         let aggregates = aggregate.aggr_expr();
         let columns = input.schema().fields().len();
         if aggregates.len() != facts.len() || columns != facts.len() || !aggregates.iter().zip(facts).all(fit) {
-            return plan_err!("a leaf wants other facts than the aggregate above it");
+            return plan_err!("metadata scan does not match its aggregate");
         }
         let properties = properties_over(&input);
         Ok(Self { input, properties })

@@ -55,14 +55,14 @@ impl ScanStrategy {
             Self::Facts(facts) => facts.iter().filter_map(|fact| fact.column()).collect(),
             Self::Buckets(buckets) => {
                 if buckets.grid.is_some_and(|grid| grid.width <= 0) || buckets.top.is_some_and(|top| top.count == 0) {
-                    return plan_err!("a leaf wants buckets without width or number");
+                    return plan_err!("bucket scan has no bucket width or count");
                 }
                 let measured = buckets.measures.iter().filter_map(|measure| measure.column());
                 buckets.key.iter().copied().chain([buckets.time]).chain(measured).collect()
             }
         };
         match columns.iter().find(|column| **column >= table_schema.fields().len()) {
-            Some(column) => plan_err!("a leaf wants column {column}, which the table does not have"),
+            Some(column) => plan_err!("scan strategy names column {column}, which the table does not have"),
             None => Ok(()),
         }
     }

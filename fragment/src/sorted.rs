@@ -23,9 +23,9 @@ pub fn sorted_rows(
     sorts: &[PhysicalSortExpr],
     order: &SeriesOrder,
 ) -> Result<Option<Arc<dyn ExecutionPlan>>> {
-    let Some(trace) = trace(plan).filter(|trace| *trace.leaf.want() == ScanStrategy::Rows) else { return Ok(None) };
+    let Some(trace) = trace(plan).filter(|trace| *trace.leaf.strategy() == ScanStrategy::Rows) else { return Ok(None) };
     let Some(columns) = leaf_order(&trace, sorts, order) else { return Ok(None) };
-    let leaf = trace.leaf.with_want(ScanStrategy::Sorted(columns))?;
+    let leaf = trace.leaf.with_strategy(ScanStrategy::Sorted(columns))?;
     with_sorted_leaf(plan, leaf).map(Some)
 }
 

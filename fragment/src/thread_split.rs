@@ -68,7 +68,7 @@ fn partial_aggregate(fragment: &Plan) -> Option<Plan> {
 /// Whether each result follows from one plain row of the leaf.
 fn is_row_wise(plan: &Plan) -> bool {
     if let Some(leaf) = plan.downcast_ref::<ChunkScanExec>() {
-        return *leaf.want() == ScanStrategy::Rows;
+        return *leaf.strategy() == ScanStrategy::Rows;
     }
     let is_step = plan.is::<FilterExec>() || plan.is::<ProjectionExec>() || plan.is::<BroadcastHashJoinExec>();
     is_step && plan.fetch().is_none() && is_row_wise(plan.children()[0])

@@ -319,8 +319,11 @@ fn the_scan_strategy_follows_the_first_rows() {
     let order = SeriesOrder { segment_by: vec![0], flushed_by: vec![0], time: Some(3) };
     let chosen = |keys: &[&str], sorts: &[PhysicalSortExpr]| {
         let plan = choose_scan_strategy(&first_rows(Whole, keys, sorts), &order).unwrap()?;
-        let ScanStrategy::Series(series) = leaf_of(&plan).unwrap().want() else { panic!("{plan:?}") };
-        assert_eq!(leaf_of(&decode(&encode(&plan).unwrap()).unwrap()).unwrap().want(), leaf_of(&plan).unwrap().want());
+        let ScanStrategy::Series(series) = leaf_of(&plan).unwrap().strategy() else { panic!("{plan:?}") };
+        assert_eq!(
+            leaf_of(&decode(&encode(&plan).unwrap()).unwrap()).unwrap().strategy(),
+            leaf_of(&plan).unwrap().strategy()
+        );
         Some((series.ends.first, series.ends.last))
     };
     assert_eq!(chosen(&["host"], &[sort("n", true, false)]), Some((false, true)));

@@ -260,7 +260,7 @@ fn metadata_adds_to_what_is_read() {
     let chosen = choose_scan_strategy(&partial, &SeriesOrder::default()).unwrap().unwrap();
     let facts =
         vec![SummaryAggregate::Rows, SummaryAggregate::Count(2), SummaryAggregate::Min(3), SummaryAggregate::Max(3)];
-    assert_eq!(*leaf_of(&chosen).unwrap().want(), ScanStrategy::Facts(facts));
+    assert_eq!(*leaf_of(&chosen).unwrap().strategy(), ScanStrategy::Facts(facts));
     let decoded = decode(&encode(&chosen).unwrap()).unwrap();
     let context = meridian_fragment::task_context(Arc::new(Metadata), Arc::new(RuntimeEnv::default()), 8192);
     let states = block_on(collect(decoded, context)).unwrap();
@@ -300,7 +300,7 @@ fn aggregated_groups_follow_scanned_groups() {
         rows.aggregate(vec![bucket("1 hour"), col("host")], vec![count_rows(), agg("avg", "v"), agg("max", "v")]);
     let order = SeriesOrder { segment_by: vec![1], ..SERIES };
     let chosen = choose_scan_strategy(&partial_of(query), &order).unwrap().unwrap();
-    let ScanStrategy::Buckets(buckets) = leaf_of(&chosen).unwrap().want() else { panic!("{chosen:?}") };
+    let ScanStrategy::Buckets(buckets) = leaf_of(&chosen).unwrap().strategy() else { panic!("{chosen:?}") };
     assert_eq!((buckets.key.as_slice(), buckets.time), (&[1][..], 0));
     let hour = 3_600_000_000;
     assert_eq!(buckets.grid.map(|grid| (grid.width, grid.origin % hour)), Some((hour, 0)));
@@ -310,7 +310,7 @@ fn aggregated_groups_follow_scanned_groups() {
     );
 
     let decoded = decode(&encode(&chosen).unwrap()).unwrap();
-    assert_eq!(leaf_of(&decoded).unwrap().want(), leaf_of(&chosen).unwrap().want());
+    assert_eq!(leaf_of(&decoded).unwrap().strategy(), leaf_of(&chosen).unwrap().strategy());
     let predicate = key_predicate(&decoded).unwrap().unwrap();
     let hosts: ArrayRef = Arc::new(StringArray::from(vec![Some("host_1"), None, Some("other")]));
     assert_eq!(predicate.columns, [1]);
@@ -330,7 +330,7 @@ fn aggregated_groups_follow_scanned_groups() {
 fn scans_aggregate_only_by_series_and_time_bucket() {
     let order = SeriesOrder { segment_by: vec![1], ..SERIES };
     let is_chosen = |query: Result<DataFrame>| match choose_scan_strategy(&partial_of(query), &order).unwrap() {
-        Some(plan) => matches!(leaf_of(&plan).unwrap().want(), ScanStrategy::Buckets(_)),
+        Some(plan) => matches!(leaf_of(&plan).unwrap().strategy(), ScanStrategy::Buckets(_)),
         None => false,
     };
     let average = || agg("avg", "v");
@@ -365,7 +365,7 @@ fn a_series_scan_round_trips_and_is_shown() {
     let shown = |query: Result<DataFrame>| {
         let plan = chosen(query).unwrap();
         let decoded = decode(&encode(&plan).unwrap()).unwrap();
-        assert_eq!(leaf_of(&decoded).unwrap().want(), leaf_of(&plan).unwrap().want());
+        assert_eq!(leaf_of(&decoded).unwrap().strategy(), leaf_of(&plan).unwrap().strategy());
         displayable(decoded.as_ref()).indent(false).to_string()
     };
     assert_contains!(
@@ -398,7 +398,7 @@ fn groups_of_series_are_held_one_at_a_time_where_all_rows_are_sorted_by_them() {
     ] {
         let chosen = choose_scan_strategy(&partial_of(query), &order).unwrap();
         assert!(
-            chosen.iter().all(|plan| !matches!(leaf_of(plan).unwrap().want(), ScanStrategy::Sorted(_))),
+            chosen.iter().all(|plan| !matches!(leaf_of(plan).unwrap().strategy(), ScanStrategy::Sorted(_))),
             "{chosen:?}"
         );
     }

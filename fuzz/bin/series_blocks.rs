@@ -3,7 +3,7 @@
 #![no_main]
 
 #[global_allocator]
-static ALLOCATOR: meridian_fuzz::Counting = meridian_fuzz::Counting;
+static ALLOCATOR: meridian_fuzz::CountingAllocator = meridian_fuzz::CountingAllocator;
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     meridian_engine::arbitrary::series_blocks_arbitrary(bytes);

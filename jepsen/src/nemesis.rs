@@ -42,7 +42,7 @@ pub async fn run(
     faults: &mut Vec<FaultRecord>,
 ) -> Result<(), Error> {
     let random = ChaCha8Rng::seed_from_u64(settings.seed);
-    let mut striker = FaultInjector { lab, clients, random, has_backups: settings.copies > 1, is_first_round: true };
+    let mut striker = FaultInjector { lab, clients, random, has_replicas: settings.copies > 1, is_first_round: true };
     let mut nemeses = settings.active_nemeses();
     clients.wait_for_writes(0).await?;
     loop {
@@ -62,7 +62,7 @@ struct FaultInjector<'a> {
     lab: &'a mut LabCluster,
     clients: &'a WorkloadClients,
     random: ChaCha8Rng,
-    has_backups: bool,
+    has_replicas: bool,
     is_first_round: bool,
 }
 
@@ -149,7 +149,7 @@ impl FaultInjector<'_> {
     /// A long fault lasts until writes have gone on in spite of it.
     async fn hold(&mut self) -> Result<(), Error> {
         let is_brief = !self.is_first_round && self.random.random_bool(BRIEF_SHARE);
-        let (clients, must_write) = (self.clients, self.has_backups && !is_brief);
+        let (clients, must_write) = (self.clients, self.has_replicas && !is_brief);
         let written = async { if must_write { clients.wait_for_writes(clients.now_us()).await } else { Ok(()) } };
         tokio::join!(written, self.wait(if is_brief { BRIEF_MS } else { LONG_MS })).0
     }

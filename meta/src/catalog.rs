@@ -62,7 +62,7 @@ use meridian_proto::placement::PlacementCommand;
 use meridian_proto::role::{ObjectAcl, Role};
 use meridian_proto::sqlstate::PROGRAM_LIMIT_EXCEEDED;
 use meridian_proto::{
-    CatalogVersion, ChunkId, ColumnId, DatabaseId, GroupId, JobId, NodeId, Rejection, RoleId, StartMark, TableId, Ts,
+    CatalogVersion, ChunkId, ColumnId, DatabaseId, GroupId, JobId, NodeId, Rejection, RoleId, StartNonce, TableId, Ts,
 };
 pub(crate) use proposals::LeaderNonce;
 use proposals::ProposalCache;
@@ -98,7 +98,7 @@ pub struct Catalog {
     replicas: OrdSet<(NodeId, ChunkId)>,
     nodes: BTreeMap<NodeId, Arc<Node>>,
     /// Nonce of each node's last start, if the start had one.
-    start_nonces: BTreeMap<NodeId, StartMark>,
+    start_nonces: BTreeMap<NodeId, StartNonce>,
     settings: BTreeMap<String, String>,
     /// Sequences, views and schemas, by oid.
     objects: OrdMap<u32, Arc<SchemaObject>>,
@@ -251,7 +251,9 @@ impl Catalog {
                 self.create_object(object, replaces, if_not_exists)
             }
             MetaCommand::AlterObject(object) => self.alter_object(object),
-            MetaCommand::SetProgress { view, progress, read_chunks } => self.set_progress(view, progress, &read_chunks),
+            MetaCommand::SetRefreshState { view, refresh_state, read_chunks } => {
+                self.set_refresh_state(view, refresh_state, &read_chunks)
+            }
             MetaCommand::DropObject { oid } => self.drop_object(oid),
             MetaCommand::AdvanceSequence { oid, count } => self.advance_sequence(oid, count),
             MetaCommand::CreateRole(role) => self.create_role(*role),
@@ -263,7 +265,7 @@ impl Catalog {
                 Ok(CommandReply::Producer(self.counters.producer.into()))
             }
             MetaCommand::ExtendOracle { upto } => self.extend_oracle(upto),
-            MetaCommand::AppendTimeIndex { marks, follows_gap } => self.append_time_entries(&marks, follows_gap),
+            MetaCommand::AppendTimeIndex { entries, follows_gap } => self.append_time_entries(&entries, follows_gap),
             MetaCommand::AllocateJob => self.allocate_job(),
             MetaCommand::CreateJob(job) => self.create_job(*job),
             MetaCommand::AlterJob(alter) => self.alter_job(*alter),

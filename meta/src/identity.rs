@@ -4,7 +4,7 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use meridian_proto::start::{PastStart, ProcessStart};
-use meridian_proto::{ClusterId, Incarnation, NodeId, StartMark, wire};
+use meridian_proto::{ClusterId, Incarnation, NodeId, StartNonce, wire};
 use prost::Message;
 
 use crate::error::MetaError;
@@ -139,8 +139,8 @@ impl IdentityFile {
     }
 
     /// Counts a start of the node durably, before the process sends anything in the node's name (R3).
-    pub fn count_start(&self, identity: &mut MemberIdentity, mark: StartMark) -> Result<(), MetaError> {
-        identity.count_start(mark);
+    pub fn count_start(&self, identity: &mut MemberIdentity, nonce: StartNonce) -> Result<(), MetaError> {
+        identity.count_start(nonce);
         self.save(identity)
     }
 }
@@ -157,19 +157,19 @@ impl MemberIdentity {
     pub fn start(&self) -> ProcessStart {
         let mut before = self.starts.clone();
         let present = before.pop_if(|last| last.incarnation == self.incarnation);
-        let nonce = present.map_or(StartMark::NONE, |present| present.nonce);
+        let nonce = present.map_or(StartNonce::NONE, |present| present.nonce);
         ProcessStart { node: self.node, incarnation: self.incarnation, nonce, before }
     }
 
     /// The next start, if it gets this nonce.
     #[must_use]
-    pub fn next_start(&self, mark: StartMark) -> ProcessStart {
+    pub fn next_start(&self, nonce: StartNonce) -> ProcessStart {
         let mut next = self.clone();
-        next.count_start(mark);
+        next.count_start(nonce);
         next.start()
     }
 
-    fn count_start(&mut self, nonce: StartMark) {
+    fn count_start(&mut self, nonce: StartNonce) {
         self.incarnation = Incarnation(self.incarnation.0 + 1);
         self.starts.push(PastStart { incarnation: self.incarnation, nonce });
         if self.starts.len() > STARTS_MAX {
@@ -188,9 +188,9 @@ impl MemberIdentity {
 ///
 /// # Errors
 /// When the machine's source of random numbers cannot be read.
-pub fn random_nonce() -> Result<StartMark, MetaError> {
-    let mark = u64::from_le_bytes(random_bytes()?);
-    Ok(StartMark(mark.max(1)))
+pub fn random_nonce() -> Result<StartNonce, MetaError> {
+    let nonce = u64::from_le_bytes(random_bytes()?);
+    Ok(StartNonce(nonce.max(1)))
 }
 
 pub(crate) fn random_bytes<const N: usize>() -> Result<[u8; N], MetaError> {
@@ -213,7 +213,7 @@ mod tests {
         let stage = JoinStage::Founding { replication_factor: 2 };
         let mut identity = MemberIdentity::new(ClusterId(77), NodeId(3), stage);
         file.save(&identity).unwrap();
-        file.count_start(&mut identity, StartMark(5)).unwrap();
+        file.count_start(&mut identity, StartNonce(5)).unwrap();
         assert_eq!(identity.incarnation, Incarnation(1));
         assert_eq!(file.read().unwrap(), Some(identity));
     }
@@ -221,17 +221,17 @@ mod tests {
     #[test]
     fn starts_are_kept_until_one_is_acknowledged() {
         let mut identity = MemberIdentity::new(ClusterId(77), NodeId(3), JoinStage::Joined);
-        let past = |incarnation, mark| PastStart { incarnation: Incarnation(incarnation), nonce: StartMark(mark) };
-        identity.count_start(StartMark(10));
+        let past = |incarnation, nonce| PastStart { incarnation: Incarnation(incarnation), nonce: StartNonce(nonce) };
+        identity.count_start(StartNonce(10));
         identity.note_heard();
-        identity.count_start(StartMark(20));
-        identity.count_start(StartMark(30));
+        identity.count_start(StartNonce(20));
+        identity.count_start(StartNonce(30));
         let start = identity.start();
         assert_eq!((start.incarnation.0, start.nonce.0), (3, 30));
         assert_eq!(start.before, [past(1, 10), past(2, 20)]);
-        assert_eq!(identity.next_start(StartMark(40)).before.last(), Some(&past(3, 30)));
-        for mark in 0..1000 {
-            identity.count_start(StartMark(100 + mark));
+        assert_eq!(identity.next_start(StartNonce(40)).before.last(), Some(&past(3, 30)));
+        for nonce in 0..1000 {
+            identity.count_start(StartNonce(100 + nonce));
         }
         assert_eq!((identity.starts.len(), identity.starts[0]), (STARTS_MAX, past(1, 10)));
         identity.note_heard();

@@ -145,8 +145,8 @@ impl TimestampOracle {
     /// Notes the time index entry of a confirmed round, whose `count` callers get the timestamps from `timestamp` on.
     fn finish_round(&self, group: &RaftGroup, leadership: Leadership, timestamp: Ts, count: u64) -> IssuedTimestamp {
         let version = group.read(|state| state.catalog.version());
-        let mark = TimeIndexEntry { time: time_index::now(), snapshot: Ts(timestamp.0 + count), version };
-        self.unlogged.lock().unwrap_or_else(PoisonError::into_inner).push(leadership, mark);
+        let entry = TimeIndexEntry { time: time_index::now(), snapshot: Ts(timestamp.0 + count), version };
+        self.unlogged.lock().unwrap_or_else(PoisonError::into_inner).push(leadership, entry);
         self.entry_added.notify_one();
         IssuedTimestamp { timestamp, version }
     }

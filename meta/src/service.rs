@@ -26,8 +26,8 @@ use meridian_proto::timeline_segment::OlderCatalog;
 use meridian_proto::wire::meta_server::Meta;
 use meridian_proto::wire::past_request::Question;
 use meridian_proto::{
-    CatalogVersion, ClusterId, DatabaseId, Incarnation, NodeId, ProducerId, Rejection, Sequence, StartMark, TimeUs, Ts,
-    WIRE_VERSION, wire,
+    CatalogVersion, ClusterId, DatabaseId, Incarnation, NodeId, ProducerId, Rejection, Sequence, StartNonce, TimeUs,
+    Ts, WIRE_VERSION, wire,
 };
 use prost::Message;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -165,7 +165,7 @@ impl Meta for MetaService {
         let running = self.expect_running()?;
         let wire::WatchRequest { after, era: timeline_segment } = request.into_inner();
         let stream =
-            watch_stream::start(running.group, self.phase.clone(), CatalogVersion(after), StartMark(timeline_segment));
+            watch_stream::start(running.group, self.phase.clone(), CatalogVersion(after), StartNonce(timeline_segment));
         Ok(Response::new(Box::pin(stream)))
     }
 
@@ -177,8 +177,12 @@ impl Meta for MetaService {
         let running = self.expect_running()?;
         let not_leader = running.catch_up().await?.map(|leader| wire::NotLeader { leader });
         let facts = not_leader.is_none().then(|| {
-            let marks = running.timestamps.time_index(&running.group);
-            cut::facts(&running.group.read(|state| state.catalog.clone()), &marks, Ts(request.into_inner().marks_from))
+            let time_index = running.timestamps.time_index(&running.group);
+            cut::facts(
+                &running.group.read(|state| state.catalog.clone()),
+                &time_index,
+                Ts(request.into_inner().marks_from),
+            )
         });
         Ok(Response::new(wire::CutResponse { facts, not_leader }))
     }
@@ -416,7 +420,7 @@ impl RunningMember {
                 None
             }
             (None, Question::Time(time)) => match self.timestamps.time_entry_at(&self.group, TimeUs(time)).await {
-                Ok(Ok(mark)) => return Ok(wire::PastResponse { mark: Some(mark.into()), ..response }),
+                Ok(Ok(entry)) => return Ok(wire::PastResponse { mark: Some(entry.into()), ..response }),
                 Ok(Err(none)) => {
                     (response.earlier, response.later) = (none.earlier.map(|at| at.0), none.later.map(|at| at.0));
                     None
@@ -570,14 +574,14 @@ impl RunningMember {
             return Err(Rejection::Protocol("the heartbeat is from another cluster".to_owned()));
         }
         let start = ProcessStart {
-            nonce: StartMark(report.mark),
+            nonce: StartNonce(report.mark),
             ..ProcessStart::without_nonce(NodeId(report.node), Incarnation(report.incarnation))
         };
         if let Some(objection) = self.group.objection(&start) {
             return Err(Rejection::catalog(OBJECT_NOT_IN_PREREQUISITE_STATE, objection));
         }
         let own = report.access_nodes.iter().find(|known| known.node == self.group.node().0);
-        let heard = own.map(|own| KnownStart { incarnation: Incarnation(own.incarnation), nonce: StartMark::NONE });
+        let heard = own.map(|own| KnownStart { incarnation: Incarnation(own.incarnation), nonce: StartNonce::NONE });
         if let Some(objection) = heard.and_then(|heard| heard.objection(self.group.own_start())) {
             self.group.expel(objection);
             return Err(Rejection::Unavailable("another process has taken this member's place".to_owned()));
@@ -671,7 +675,7 @@ fn takes_space(command: &MetaCommand) -> bool {
         | MetaCommand::ChooseSeries { .. }
         | MetaCommand::ChangeDimensions(_)
         | MetaCommand::AllocateChunks { .. }
-        | MetaCommand::SetProgress { .. }
+        | MetaCommand::SetRefreshState { .. }
         | MetaCommand::JoinNode(_)
         | MetaCommand::CreateObject { .. }
         | MetaCommand::AlterObject(_)

@@ -49,7 +49,7 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "Damaged copies cannot be replaced; see meridian_information.damage."
+          summary: "Damaged replicas cannot be replaced; see meridian_information.damage."
       - alert: MeridianDiskLow
         expr: meridian_disk_free_bytes / meridian_disk_size_bytes < 0.15
         for: 5m
@@ -75,7 +75,7 @@ groups:
         for: 15m
         labels: { severity: warning }
         annotations:
-          summary: "A copy stays behind its primary on {{ $labels.instance }}."
+          summary: "A replica lags behind its primary on {{ $labels.instance }}."
       - alert: MeridianInternalErrors
         expr: sum by (job) (increase(meridian_sql_errors_total{class=~"58|XX"}[10m])) > 0
         labels: { severity: warning }

@@ -91,7 +91,7 @@ tests:
         alertname: MeridianCopiesDamaged
         exp_alerts:
           - exp_labels: { job: meridian, severity: critical }
-            exp_annotations: { summary: "Damaged copies cannot be replaced; see meridian_information.damage." }
+            exp_annotations: { summary: "Damaged replicas cannot be replaced; see meridian_information.damage." }
   - interval: 1m
     input_series:
       - series: 'meridian_disk_free_bytes{job="meridian",instance="n:5436"}'
@@ -141,7 +141,7 @@ tests:
         alertname: MeridianReplicationLag
         exp_alerts:
           - exp_labels: { job: meridian, severity: warning, instance: "n:5436" }
-            exp_annotations: { summary: "A copy stays behind its primary on n:5436." }
+            exp_annotations: { summary: "A replica lags behind its primary on n:5436." }
   - interval: 1m
     input_series:
       - series: 'meridian_sql_errors_total{job="meridian",instance="n:5436",class="XX"}'

@@ -120,7 +120,7 @@ pub enum MetaCommand {
     },
     /// Appends the leader's time index entries (R33). This does not change the catalog's version. Idempotent.
     AppendTimeIndex {
-        marks: Vec<TimeIndexEntry>,
+        entries: Vec<TimeIndexEntry>,
         /// Whether entries before the first one may have been lost.
         follows_gap: bool,
     },
@@ -136,9 +136,9 @@ pub enum MetaCommand {
         oid: u32,
     },
     /// Replaces the refresh state of a continuous aggregate by its next revision.
-    SetProgress {
+    SetRefreshState {
         view: u32,
-        progress: RefreshState,
+        refresh_state: RefreshState,
         /// The source's chunks at the refresh, if the aggregate was not in the catalog then.
         read_chunks: Vec<ChunkId>,
     },
@@ -478,7 +478,7 @@ pub enum PendingDdlStep {
     /// Prepares the DDL for the commit. Without intents there is no commit record, and the DDL is applied at once.
     Prepare {
         commands: Vec<MetaCommand>,
-        stages: Option<IntentChunks>,
+        intents: Option<IntentChunks>,
     },
     /// Applies the prepared DDL. Idempotent.
     Commit(Ts),

@@ -96,7 +96,7 @@ identity!(
 );
 identity!(
     /// Nonce of one start of a process. It differs for a process that was started on a copy of the same directory.
-    StartMark(u64)
+    StartNonce(u64)
 );
 identity!(
     /// One start of a gateway, for deduplication. The catalog assigns a new one at each start.
@@ -111,7 +111,7 @@ identity!(
     CommandId(u32)
 );
 
-impl StartMark {
+impl StartNonce {
     /// No nonce. Data nodes have none, nor do directories of releases without nonces.
     pub const NONE: Self = Self(0);
 

@@ -9,14 +9,14 @@
 
 use std::cmp::Ordering;
 
-use crate::ids::{Incarnation, NodeId, StartMark};
+use crate::ids::{Incarnation, NodeId, StartNonce};
 
 /// A start of a node's process, as recorded in its directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProcessStart {
     pub node: NodeId,
     pub incarnation: Incarnation,
-    pub nonce: StartMark,
+    pub nonce: StartNonce,
     /// Earlier starts of the same directory, in order. The first is the last one that the cluster is known to have
     /// heard of.
     pub before: Vec<PastStart>,
@@ -26,24 +26,24 @@ pub struct ProcessStart {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PastStart {
     pub incarnation: Incarnation,
-    pub nonce: StartMark,
+    pub nonce: StartNonce,
 }
 
 /// The last start of a node that a catalog knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KnownStart {
     pub incarnation: Incarnation,
-    pub nonce: StartMark,
+    pub nonce: StartNonce,
 }
 
 impl ProcessStart {
     /// A start without a nonce.
     #[must_use]
     pub fn without_nonce(node: NodeId, incarnation: Incarnation) -> Self {
-        Self { node, incarnation, nonce: StartMark::NONE, before: Vec::new() }
+        Self { node, incarnation, nonce: StartNonce::NONE, before: Vec::new() }
     }
 
-    fn nonce_of(&self, incarnation: Incarnation) -> Option<StartMark> {
+    fn nonce_of(&self, incarnation: Incarnation) -> Option<StartNonce> {
         if incarnation == self.incarnation {
             return Some(self.nonce);
         }
@@ -76,21 +76,21 @@ impl KnownStart {
 mod tests {
     use super::*;
 
-    fn start(incarnation: u64, mark: u64, before: &[(u64, u64)]) -> ProcessStart {
-        let past = |(incarnation, mark): &(u64, u64)| PastStart {
+    fn start(incarnation: u64, nonce: u64, before: &[(u64, u64)]) -> ProcessStart {
+        let past = |(incarnation, nonce): &(u64, u64)| PastStart {
             incarnation: Incarnation(*incarnation),
-            nonce: StartMark(*mark),
+            nonce: StartNonce(*nonce),
         };
         ProcessStart {
             node: NodeId(2),
             incarnation: Incarnation(incarnation),
-            nonce: StartMark(mark),
+            nonce: StartNonce(nonce),
             before: before.iter().map(past).collect(),
         }
     }
 
     fn check(heard: (u64, u64), start: &ProcessStart, expected: &str) {
-        let heard = KnownStart { incarnation: Incarnation(heard.0), nonce: StartMark(heard.1) };
+        let heard = KnownStart { incarnation: Incarnation(heard.0), nonce: StartNonce(heard.1) };
         assert_eq!(heard.objection(start).unwrap_or_default(), expected, "{heard:?} {start:?}");
     }
 

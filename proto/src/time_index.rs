@@ -26,8 +26,8 @@ pub struct TimeIndexGap {
 }
 
 impl From<TimeIndexEntry> for wire::TimeMark {
-    fn from(mark: TimeIndexEntry) -> Self {
-        Self { time: mark.time.0, snapshot: mark.snapshot.0, version: mark.version.0 }
+    fn from(entry: TimeIndexEntry) -> Self {
+        Self { time: entry.time.0, snapshot: entry.snapshot.0, version: entry.version.0 }
     }
 }
 

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use crate::ids::{CatalogVersion, StartMark};
+use crate::ids::{CatalogVersion, StartNonce};
 use crate::wire;
 
 /// The setting that a data node changes to get a point which no existing copy has. Its presence also shows that the
@@ -17,7 +17,7 @@ pub const TIER_ANNOUNCEMENT: &str = "tier.announcement";
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TimelinePoint {
     pub version: CatalogVersion,
-    pub segment: StartMark,
+    pub segment: StartNonce,
 }
 
 /// The states through which a catalog has gone.
@@ -41,7 +41,7 @@ impl TimelinePoint {
     pub fn parse(text: &str) -> Option<Self> {
         let (version, timeline_segment) = text.split_once('-')?;
         let (version, timeline_segment) = (version.parse().ok()?, u64::from_str_radix(timeline_segment, 16).ok()?);
-        Some(Self { version: CatalogVersion(version), segment: StartMark(timeline_segment) })
+        Some(Self { version: CatalogVersion(version), segment: StartNonce(timeline_segment) })
             .filter(|point| point.to_string() == text)
     }
 }
@@ -55,7 +55,7 @@ impl CatalogTimeline {
     #[must_use]
     pub fn point_at(&self, version: CatalogVersion) -> TimelinePoint {
         let begun = &self.segments[..self.segments.partition_point(|first| first.version <= version)];
-        TimelinePoint { version, segment: begun.last().map_or(StartMark::NONE, |first| first.segment) }
+        TimelinePoint { version, segment: begun.last().map_or(StartNonce::NONE, |first| first.segment) }
     }
 
     #[must_use]
@@ -102,9 +102,9 @@ impl fmt::Display for TimelinePoint {
 
 impl From<&CatalogTimeline> for wire::CatalogTimeline {
     fn from(timeline: &CatalogTimeline) -> Self {
-        let eras =
+        let segments =
             timeline.segments.iter().map(|first| wire::EraStart { version: first.version.0, mark: first.segment.0 });
-        Self { version: timeline.version.0, eras: eras.collect() }
+        Self { version: timeline.version.0, eras: segments.collect() }
     }
 }
 
@@ -112,7 +112,7 @@ impl From<&wire::CatalogTimeline> for CatalogTimeline {
     fn from(timeline: &wire::CatalogTimeline) -> Self {
         let point = |first: &wire::EraStart| TimelinePoint {
             version: CatalogVersion(first.version),
-            segment: StartMark(first.mark),
+            segment: StartNonce(first.mark),
         };
         Self { version: CatalogVersion(timeline.version), segments: timeline.eras.iter().map(point).collect() }
     }

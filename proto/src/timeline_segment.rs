@@ -10,7 +10,7 @@
 use std::collections::BTreeMap;
 
 use crate::catalog::ClusterSetting;
-use crate::ids::{CatalogVersion, NodeId, StartMark};
+use crate::ids::{CatalogVersion, NodeId, StartNonce};
 use crate::timeline::{CatalogTimeline, TimelinePoint};
 use crate::wire;
 
@@ -24,7 +24,7 @@ pub const RECOVERED: &str = "recovery";
 pub struct MetaRecovery {
     pub generation: u64,
     /// The nonce of the attempt, and of its timeline segment.
-    pub nonce: StartMark,
+    pub nonce: StartNonce,
     /// The group's first catalog version.
     pub version: CatalogVersion,
 }
@@ -34,8 +34,8 @@ impl MetaRecovery {
     #[must_use]
     pub fn of(setting: Option<&str>) -> Self {
         let mut numbers = setting.unwrap_or_default().split(' ').map(|number| number.parse().unwrap_or(0));
-        let [generation, mark, version] = std::array::from_fn(|_| numbers.next().unwrap_or(0));
-        Self { generation, nonce: StartMark(mark), version: CatalogVersion(version) }
+        let [generation, nonce, version] = std::array::from_fn(|_| numbers.next().unwrap_or(0));
+        Self { generation, nonce: StartNonce(nonce), version: CatalogVersion(version) }
     }
 
     #[must_use]
@@ -79,25 +79,25 @@ pub struct OlderCatalog(pub String);
 
 /// The setting for a timeline segment that begins with the change `first`.
 #[must_use]
-pub fn setting(first: CatalogVersion, mark: StartMark) -> ClusterSetting {
-    ClusterSetting { name: name(first), value: format!("{:016x}", mark.0) }
+pub fn setting(first: CatalogVersion, nonce: StartNonce) -> ClusterSetting {
+    ClusterSetting { name: name(first), value: format!("{:016x}", nonce.0) }
 }
 
 /// The timeline segment of `version`; none for changes of releases without timelines.
 #[must_use]
-pub fn at(settings: &BTreeMap<String, String>, version: CatalogVersion) -> StartMark {
+pub fn at(settings: &BTreeMap<String, String>, version: CatalogVersion) -> StartNonce {
     let found = settings.range(PREFIX.to_owned()..=name(version)).next_back();
-    found.and_then(|(_, mark)| u64::from_str_radix(mark, 16).ok()).map_or(StartMark::NONE, StartMark)
+    found.and_then(|(_, nonce)| u64::from_str_radix(nonce, 16).ok()).map_or(StartNonce::NONE, StartNonce)
 }
 
 /// The timeline of a catalog with these settings and this version.
 #[must_use]
 pub fn timeline(settings: &BTreeMap<String, String>, version: CatalogVersion) -> CatalogTimeline {
-    let eras = settings.range(PREFIX.to_owned()..=name(version)).filter_map(|(name, mark)| {
-        let (first, mark) = (name.strip_prefix(PREFIX)?.parse().ok()?, u64::from_str_radix(mark, 16).ok()?);
-        Some(TimelinePoint { version: CatalogVersion(first), segment: StartMark(mark) })
+    let segments = settings.range(PREFIX.to_owned()..=name(version)).filter_map(|(name, nonce)| {
+        let (first, nonce) = (name.strip_prefix(PREFIX)?.parse().ok()?, u64::from_str_radix(nonce, 16).ok()?);
+        Some(TimelinePoint { version: CatalogVersion(first), segment: StartNonce(nonce) })
     });
-    CatalogTimeline { version, segments: eras.collect() }
+    CatalogTimeline { version, segments: segments.collect() }
 }
 
 /// Names have one length, so that they sort by version.
@@ -111,12 +111,12 @@ mod tests {
 
     #[test]
     fn a_timeline_segment_lasts_until_the_next() {
-        let eras = [(9, 0xa), (10, u64::MAX), (200, 0xa)];
-        let eras = eras.map(|(first, mark)| setting(CatalogVersion(first), StartMark(mark)));
+        let segments = [(9, 0xa), (10, u64::MAX), (200, 0xa)];
+        let segments = segments.map(|(first, nonce)| setting(CatalogVersion(first), StartNonce(nonce)));
         let mut settings: BTreeMap<_, _> =
-            eras.into_iter().map(|timeline_segment| (timeline_segment.name, timeline_segment.value)).collect();
+            segments.into_iter().map(|timeline_segment| (timeline_segment.name, timeline_segment.value)).collect();
         settings.extend(["balancing", "timezone"].map(|name| (name.to_owned(), "1".to_owned())));
-        let marks = [8, 9, 10, 199, 200, u64::MAX].map(|version| at(&settings, CatalogVersion(version)).0);
-        assert_eq!(marks, [0, 0xa, u64::MAX, u64::MAX, 0xa, 0xa]);
+        let nonces = [8, 9, 10, 199, 200, u64::MAX].map(|version| at(&settings, CatalogVersion(version)).0);
+        assert_eq!(nonces, [0, 0xa, u64::MAX, u64::MAX, 0xa, 0xa]);
     }
 }

@@ -166,7 +166,7 @@ impl Transaction {
         self.wait_durable().await?;
         self.confirm_locks().await?;
         let CommitAction::Decide(mut decide) = self.core.end() else {
-            return self.inner.step(oid, PendingDdlStep::Prepare { commands, stages: None }).await.map(|_| None);
+            return self.inner.step(oid, PendingDdlStep::Prepare { commands, intents: None }).await.map(|_| None);
         };
         self.inner.wait_for_replicas(&decide.participants).await?;
         let intents = Some(IntentChunks {
@@ -176,7 +176,7 @@ impl Transaction {
         });
         let prepared = self
             .inner
-            .step(oid, PendingDdlStep::Prepare { commands, stages: intents })
+            .step(oid, PendingDdlStep::Prepare { commands, intents })
             .await
             .map_err(Rejection::not_applied)?;
         // R29: the commit record carries this version, so its node has stored the DDL before it commits the rows.

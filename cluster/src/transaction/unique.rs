@@ -34,10 +34,10 @@ impl Transaction {
     }
 
     /// The keys that a write to this chunk must have checked. A write in one phase releases their locks itself.
-    pub(super) fn keys_to_check(&mut self, chunk: ChunkId, is_staged: bool) -> Vec<wire::LockedKey> {
+    pub(super) fn keys_to_check(&mut self, chunk: ChunkId, has_intent: bool) -> Vec<wire::LockedKey> {
         match self.held.unique_keys.is_empty() {
             true => {}
-            false if is_staged => self.note_lock_request(chunk),
+            false if has_intent => self.note_lock_request(chunk),
             false => self.inner.open.note_locks(self.id.sequence.0, chunk),
         }
         self.held.unique_keys.clone()

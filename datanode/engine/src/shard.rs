@@ -292,15 +292,15 @@ impl<D: Disk> Shard<D> {
     }
 
     /// Like [`Self::scan`], but returns only some of the rows, or answers instead of rows.
-    pub fn scan_for(&self, scan: ScanSpec, want: ReadStrategy) -> Result<ScanStream<D>, Rejection> {
+    pub fn scan_for(&self, scan: ScanSpec, strategy: ReadStrategy) -> Result<ScanStream<D>, Rejection> {
         let chunk = self.readable(&scan)?;
-        ScanStream::new(self.inner(), chunk, scan, want)
+        ScanStream::new(self.inner(), chunk, scan, strategy)
     }
 
     /// The visible rows of several chunks in one order. [`Self::begin_read`] must come first for each of them.
     pub fn scan_sorted(&self, scan: SortedScan) -> Result<SortedStream<D>, Rejection> {
-        let want = ReadStrategy::Rows(Rc::clone(&scan.predicates));
-        let part = |spec: &ScanSpec| sorted::ScannedChunk::new(self.inner(), self.readable(spec)?, spec, &want);
+        let strategy = ReadStrategy::Rows(Rc::clone(&scan.predicates));
+        let part = |spec: &ScanSpec| sorted::ScannedChunk::new(self.inner(), self.readable(spec)?, spec, &strategy);
         let parts = scan.scans.iter().map(part).collect::<Result<_, _>>()?;
         SortedStream::new(self.inner(), scan, parts)
     }

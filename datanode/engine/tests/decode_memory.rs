@@ -11,7 +11,7 @@ use meridian_engine::arbitrary::{decode_arbitrary, series_blocks_arbitrary};
 use meridian_engine::segment::encoding::DECODED_BYTES_MAX;
 
 #[global_allocator]
-static ALLOCATOR: memory::Counting = memory::Counting;
+static ALLOCATOR: memory::CountingAllocator = memory::CountingAllocator;
 
 /// Tests run one at a time, since the allocator counts for all of them.
 static ALONE: Mutex<()> = Mutex::new(());

@@ -45,7 +45,7 @@ struct StartedCapture {
     resolved: Vec<(TransactionId, Ts)>,
 }
 
-enum Need {
+enum CapturePlan {
     Nothing(ChunkImage),
     Capture(ShardHandle<Shard>, StartedCapture),
 }
@@ -87,10 +87,10 @@ pub(super) async fn run(
     let mut by_shard: BTreeMap<ShardId, (ShardHandle<Shard>, Vec<StartedCapture>)> = BTreeMap::new();
     while let Some((chunk, need)) = begun.next().await {
         match need {
-            Ok(Need::Capture(shard, begun)) => {
+            Ok(CapturePlan::Capture(shard, begun)) => {
                 by_shard.entry(shard.shard()).or_insert((shard, Vec::new())).1.push(begun)
             }
-            Ok(Need::Nothing(chunk_backup)) => call.reports.tell(chunk, News::Captured(chunk_backup)).await,
+            Ok(CapturePlan::Nothing(chunk_backup)) => call.reports.tell(chunk, News::Captured(chunk_backup)).await,
             Err(rejection) => call.reports.finish(chunk, Err(rejection)).await,
         }
     }
@@ -106,13 +106,13 @@ impl DataServiceState {
         version: CatalogVersion,
         request: wire::ChunkToCapture,
         snapshot: Ts,
-    ) -> Result<Need, Rejection> {
+    ) -> Result<CapturePlan, Rejection> {
         let reference @ ChunkRef { chunk, epoch } =
             ChunkRef { chunk: ChunkId(request.chunk), epoch: Epoch(request.epoch) };
         let (shard, is_dropped) = match self.local_chunk(version, reference).await {
             Err(Rejection::Dropping(_)) => match self.shard_of_dropped(chunk).await? {
                 Some(shard) => (shard, true),
-                None => return Ok(Need::Nothing(ChunkImage { chunk: chunk.0, ..ChunkImage::default() })),
+                None => return Ok(CapturePlan::Nothing(ChunkImage { chunk: chunk.0, ..ChunkImage::default() })),
             },
             local => (local?.shard, false),
         };
@@ -123,10 +123,10 @@ impl DataServiceState {
         };
         let (intents, form) = shard.call(ShardLane::Write, begin).await?;
         if let Some(earlier) = request.earlier.as_ref().filter(|earlier| form == Some(form_of(earlier))) {
-            return Ok(Need::Nothing(earlier.clone()));
+            return Ok(CapturePlan::Nothing(earlier.clone()));
         }
         let resolved = self.commits_of_intents((&shard, reference), intents, snapshot, is_dropped).await?;
-        Ok(Need::Capture(shard, StartedCapture { request, resolved }))
+        Ok(CapturePlan::Capture(shard, StartedCapture { request, resolved }))
     }
 
     /// Asks the record chunks of write intents for their commits (R12).

@@ -21,7 +21,7 @@ use crate::replica_roles::LocalChunk;
 use crate::request::ChunkRef;
 
 const DISCARD_WAIT: Duration = Duration::from_secs(10);
-/// Pause after the catalog has refused to give up an outdated replica.
+/// Pause after the catalog has rejected giving up an outdated replica.
 const REJECTED_PAUSE: Duration = Duration::from_secs(1);
 /// Interval at which damage is healed that a rewrite has met, or for which there was no good replica before.
 const RETRY_EVERY: Duration = Duration::from_secs(300);

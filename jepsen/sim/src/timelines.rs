@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use meridian_cluster::CatalogView;
 use meridian_meta::catalog::{Catalog, CommandProposal};
-use meridian_proto::StartMark;
+use meridian_proto::StartNonce;
 use meridian_proto::command::MetaCommand;
 use meridian_proto::timeline::{CatalogTimeline, StoreTimelines, TIER_ANNOUNCEMENT, TimelinePoint};
 use rand::seq::IteratorRandom;
@@ -65,7 +65,7 @@ struct ChunkVersion {
 struct Cluster {
     directories: Directories,
     /// The nonce of the leader's process; `None` while the cluster is stopped.
-    leader: Option<StartMark>,
+    leader: Option<StartNonce>,
     uploading: Option<u64>,
     garbage: Vec<u64>,
     /// Copies that the cluster has not gone beyond yet. A start of one could not be told from a restart.
@@ -127,7 +127,7 @@ impl World {
     /// A start, a crash with a restart, or a new leader.
     fn start(&mut self, at: usize) {
         let cluster = &mut self.clusters[at];
-        (cluster.leader, cluster.uploading) = (Some(StartMark(self.random.random())), None);
+        (cluster.leader, cluster.uploading) = (Some(StartNonce(self.random.random())), None);
         cluster.garbage.clear();
         self.change_catalog(at);
         self.announce(at);

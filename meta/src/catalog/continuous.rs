@@ -9,22 +9,22 @@ use super::{Catalog, CommandOutcome};
 
 impl Catalog {
     /// Compares the revision, so that of two concurrent refreshes only one commits its rows.
-    pub(super) fn set_progress(
+    pub(super) fn set_refresh_state(
         &mut self,
         view: u32,
-        mut progress: RefreshState,
+        mut refresh_state: RefreshState,
         read_chunks: &[ChunkId],
     ) -> CommandOutcome {
         let conflict = || Rejection::Conflict(format!("continuous aggregate {view} was changed during its refresh"));
         let mut object = SchemaObject::clone(self.objects.get(&view).ok_or_else(conflict)?);
-        let is_next = |stored: &RefreshState| stored.revision.checked_add(1) == Some(progress.revision);
+        let is_next = |stored: &RefreshState| stored.revision.checked_add(1) == Some(refresh_state.revision);
         let continuous =
             object.continuous_mut().filter(|aggregate| is_next(&aggregate.refresh_state)).ok_or_else(conflict)?;
         // A drop before the aggregate's commit found nothing to invalidate, and the chunk's times may be forgotten.
         if read_chunks.iter().any(|chunk| !self.chunks.contains_key(chunk)) {
-            mark_stale(&mut progress, &[TimeRange::ALL]);
+            mark_stale(&mut refresh_state, &[TimeRange::ALL]);
         }
-        continuous.refresh_state = progress;
+        continuous.refresh_state = refresh_state;
         self.put_object(object);
         Ok(CommandReply::Done)
     }
@@ -43,7 +43,7 @@ impl Catalog {
     }
 }
 
-fn mark_stale(progress: &mut RefreshState, ranges: &[TimeRange]) {
-    progress.revision = progress.revision.wrapping_add(1);
-    progress.stale = progress.stale.with(ranges.iter().copied()).bounded();
+fn mark_stale(refresh_state: &mut RefreshState, ranges: &[TimeRange]) {
+    refresh_state.revision = refresh_state.revision.wrapping_add(1);
+    refresh_state.stale = refresh_state.stale.with(ranges.iter().copied()).bounded();
 }

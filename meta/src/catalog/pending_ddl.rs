@@ -77,7 +77,10 @@ impl Catalog {
     fn check_prepared(&self, version: CatalogVersion, own: Option<u32>) -> Result<(), Rejection> {
         let conflict = || Rejection::Conflict("a concurrent schema change is being committed".to_owned());
         let mut waiting: Vec<_> = self.pending_ddls.values().filter(|ddl| ddl.in_doubt().is_some()).collect();
-        if waiting.iter().filter_map(|ddl| ddl.in_doubt()).any(|stages| !self.chunks.contains_key(&stages.record_chunk))
+        if waiting
+            .iter()
+            .filter_map(|ddl| ddl.in_doubt())
+            .any(|intents| !self.chunks.contains_key(&intents.record_chunk))
         {
             return Err(conflict());
         }
@@ -113,10 +116,10 @@ impl Catalog {
                 pending_ddl.locks.retain(|lock| !numbers.contains(&lock.number));
                 self.put_pending_ddl(pending_ddl);
             }
-            (PendingDdlStep::Prepare { commands: prepared, stages: None }, false) => {
+            (PendingDdlStep::Prepare { commands: prepared, intents: None }, false) => {
                 self.commit_pending_ddl(version, PendingDdlEntry { prepared, ..pending_ddl }, Ts(0))?
             }
-            (PendingDdlStep::Prepare { commands: prepared, stages: intents }, false) => {
+            (PendingDdlStep::Prepare { commands: prepared, intents }, false) => {
                 self.put_pending_ddl(PendingDdlEntry { prepared, intents, ..pending_ddl })
             }
             (PendingDdlStep::Transfer(step), false) => return self.step_transfer(version, pending_ddl, step),

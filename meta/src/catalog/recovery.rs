@@ -9,7 +9,7 @@ use meridian_proto::catalog::{CatalogDelta, CatalogObject, Chunk, ClusterSetting
 use meridian_proto::command::{CommandReply, JoinNode};
 use meridian_proto::object::{ObjectKind, Sequence};
 use meridian_proto::timeline_segment::{self, MetaRecovery};
-use meridian_proto::{CatalogVersion, Epoch, NodeId, StartMark, Ts};
+use meridian_proto::{CatalogVersion, Epoch, NodeId, StartNonce, Ts};
 
 use super::timeline::ORACLE_UPTO;
 use super::{Catalog, Counters};
@@ -50,7 +50,7 @@ impl Catalog {
     /// When the view is no valid catalog, or the other arguments do not fit it.
     pub fn recover(
         view: CatalogDelta,
-        (generation, nonce): (u64, StartMark),
+        (generation, nonce): (u64, StartNonce),
         given_up: &[NodeId],
         founder: JoinNode,
     ) -> Result<(Self, NodeId), String> {
@@ -221,7 +221,7 @@ mod tests {
         fn apply(&mut self, command: MetaCommand) -> CommandReply {
             self.index += 1;
             let proposal = CommandProposal::once(command);
-            let reply = self.catalog.apply_entry(self.index, proposal, StartMark(7)).outcome.unwrap();
+            let reply = self.catalog.apply_entry(self.index, proposal, StartNonce(7)).outcome.unwrap();
             let mut history = CatalogHistory::starting_at(self.view.version());
             history.record(self.catalog.take_changed(), &self.catalog);
             self.view = self.view.apply(&history.delta(&self.catalog, self.view.version())).unwrap();
@@ -242,7 +242,7 @@ mod tests {
         }
 
         fn recover(&self, generation: u64, given_up: &[NodeId]) -> Catalog {
-            Catalog::recover(self.whole(), (generation, StartMark(9)), given_up, founder()).unwrap().0
+            Catalog::recover(self.whole(), (generation, StartNonce(9)), given_up, founder()).unwrap().0
         }
     }
 
@@ -278,9 +278,9 @@ mod tests {
         let (new, seen) = (old.recover(1, &[]), old.view.version());
         assert_eq!(
             (new.timeline_segment_at(seen), new.timeline_segment_at(CatalogVersion(seen.0 + 1))),
-            (StartMark(7), StartMark(9))
+            (StartNonce(7), StartNonce(9))
         );
-        assert_eq!(new.recovered(), MetaRecovery { generation: 1, nonce: StartMark(9), version: new.version() });
+        assert_eq!(new.recovered(), MetaRecovery { generation: 1, nonce: StartNonce(9), version: new.version() });
         let objection = |node| new.objection(&ProcessStart::without_nonce(NodeId(node), Incarnation(2)));
         assert_eq!((objection(1), objection(4)), (None, Some("node 4 was removed from the cluster".to_owned())));
     }
@@ -335,7 +335,7 @@ mod tests {
             views.iter_mut().filter(|_| random.random_bool(0.4)).for_each(|view| *view = old.view.clone());
         }
         let view = pick(&views).delta_since(&CatalogView::default());
-        let (new, _) = Catalog::recover(view, (1, StartMark(9)), &[], founder()).unwrap();
+        let (new, _) = Catalog::recover(view, (1, StartNonce(9)), &[], founder()).unwrap();
         let is_kept = |known: &Arc<Chunk>| {
             let is_in_sync = |now: &Arc<Chunk>| now.in_sync.iter().all(|node| known.in_sync.contains(node));
             new.chunks.get(&known.id).is_some_and(is_in_sync)
@@ -356,7 +356,7 @@ mod tests {
     fn an_unsuitable_view_is_rejected() {
         let old = WatchedCatalog::new();
         let rejection = |view, generation, given_up: &[NodeId]| {
-            Catalog::recover(view, (generation, StartMark(9)), given_up, founder()).unwrap_err()
+            Catalog::recover(view, (generation, StartNonce(9)), given_up, founder()).unwrap_err()
         };
         assert_eq!(rejection(old.recover(1, &[]).whole(), 1, &[]), "the catalog has had recovery 1 already");
         assert_eq!(rejection(old.whole(), u64::MAX, &[]), "the catalog has no ids left");

@@ -7,7 +7,7 @@ use meridian_proto::catalog::CatalogObject;
 use meridian_proto::command::CommandReply;
 use meridian_proto::job::FIRST_JOB;
 use meridian_proto::time_index::TimeIndexEntry;
-use meridian_proto::{CatalogVersion, NodeId, ProducerId, Rejection, Sequence, StartMark, Ts, wire};
+use meridian_proto::{CatalogVersion, NodeId, ProducerId, Rejection, Sequence, StartNonce, Ts, wire};
 use prost::Message;
 
 use super::proposals::ProducerResults;
@@ -142,7 +142,7 @@ impl Catalog {
             marks: self
                 .start_nonces
                 .iter()
-                .map(|(node, mark)| StartNonceMessage { node: node.0, mark: mark.0 })
+                .map(|(node, nonce)| StartNonceMessage { node: node.0, mark: nonce.0 })
                 .collect(),
             last_altered: Some(self.alterations.last.0),
             last_noted: self.alterations.last_noted.0,
@@ -211,7 +211,7 @@ impl Catalog {
                 job: counters.job.max(FIRST_JOB - 1),
             },
             oracle_upto: Ts(message.oracle_upto),
-            start_nonces: message.marks.iter().map(|m| (NodeId(m.node), StartMark(m.mark))).collect(),
+            start_nonces: message.marks.iter().map(|m| (NodeId(m.node), StartNonce(m.mark))).collect(),
             ..Self::default()
         })
     }

@@ -45,7 +45,7 @@ impl Catalog {
                 | MetaCommand::DropTable { .. }
                 | MetaCommand::AlterObject(_)
                 | MetaCommand::DropObject { .. }
-                | MetaCommand::SetProgress { .. }
+                | MetaCommand::SetRefreshState { .. }
                 | MetaCommand::AdvanceSequence { count: 1.., .. }
                 | MetaCommand::CreateDatabase { .. }
         );

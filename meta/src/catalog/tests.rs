@@ -11,7 +11,7 @@ use meridian_proto::slot::shard_of;
 use meridian_proto::start::{PastStart, ProcessStart};
 use meridian_proto::transfer::{BackupTransfer, TransferKind, TransferProgress};
 use meridian_proto::{
-    ColumnId, Epoch, Incarnation, ProducerId, SchemaVersion, Sequence, Slot, SqlType, StartMark, TimeUs,
+    ColumnId, Epoch, Incarnation, ProducerId, SchemaVersion, Sequence, Slot, SqlType, StartNonce, TimeUs,
 };
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -275,7 +275,7 @@ fn a_hypertable_has_slots_a_new_schema_version_and_times_that_are_not_null() {
     assert!(table.schema.columns[0].not_null);
     assert_eq!(table.hypertable().unwrap().chunk_interval_us, WEEK);
     assert_eq!(table.space_cells(), [16]);
-    assert_eq!(lab.catalog.chunks.len(), 0, "the reference table's chunk is gone");
+    assert_eq!(lab.catalog.chunks.len(), 0, "the plain table's chunk is gone");
     assert_eq!(lab.catalog.groups.len(), 1, "and so is its group");
     let led = |node| lab.group("cpu").slots.iter().filter(|nodes| nodes[0] == NodeId(node)).count();
     assert_eq!((led(1), led(2)), (8, 8));
@@ -528,14 +528,14 @@ fn a_start_raises_the_epochs_of_the_nodes_chunks() {
 #[test]
 fn a_copied_directory_is_rejected_also_after_a_snapshot() {
     let mut lab = TestCatalog::new(1);
-    let marked = |incarnation, mark, before: &[(u64, u64)]| {
-        let past = |(incarnation, mark): &(u64, u64)| PastStart {
+    let marked = |incarnation, nonce, before: &[(u64, u64)]| {
+        let past = |(incarnation, nonce): &(u64, u64)| PastStart {
             incarnation: Incarnation(*incarnation),
-            nonce: StartMark(*mark),
+            nonce: StartNonce(*nonce),
         };
         let before = before.iter().map(past).collect();
         let start =
-            ProcessStart { node: NodeId(1), incarnation: Incarnation(incarnation), nonce: StartMark(mark), before };
+            ProcessStart { node: NodeId(1), incarnation: Incarnation(incarnation), nonce: StartNonce(nonce), before };
         MetaCommand::StartNode {
             start,
             address: "d:1".into(),

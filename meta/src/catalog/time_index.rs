@@ -71,10 +71,10 @@ enum Alteration {
 }
 
 impl TimeIndex {
-    /// Appends the entries that are newer than the last one. `follows_gap` concerns the first of `marks`.
-    pub fn append(&mut self, marks: &[TimeIndexEntry], follows_gap: bool) {
-        for (place, mark) in marks.iter().enumerate() {
-            self.push(LoggedTimeEntry { entry: *mark, follows_gap: follows_gap && place == 0 });
+    /// Appends the entries that are newer than the last one. `follows_gap` concerns the first of `entries`.
+    pub fn append(&mut self, entries: &[TimeIndexEntry], follows_gap: bool) {
+        for (place, entry) in entries.iter().enumerate() {
+            self.push(LoggedTimeEntry { entry: *entry, follows_gap: follows_gap && place == 0 });
         }
     }
 
@@ -175,9 +175,9 @@ impl Catalog {
         readable_since.get(&oid).or(by_oid.get(&oid)).copied().unwrap_or(CatalogVersion(0))
     }
 
-    pub(super) fn append_time_entries(&mut self, marks: &[TimeIndexEntry], follows_gap: bool) -> CommandOutcome {
-        self.time_index.append(marks, follows_gap);
-        let Some(now) = marks.last().map(|mark| mark.time) else { return Ok(CommandReply::Done) };
+    pub(super) fn append_time_entries(&mut self, entries: &[TimeIndexEntry], follows_gap: bool) -> CommandOutcome {
+        self.time_index.append(entries, follows_gap);
+        let Some(now) = entries.last().map(|entry| entry.time) else { return Ok(CommandReply::Done) };
         self.time_index.expire(now);
         if self.time_index.0.len() > ENTRIES_MAX {
             let named = self.settings.iter().filter(|(name, _)| name.starts_with(RESTORE_POINT_PREFIX));

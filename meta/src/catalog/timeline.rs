@@ -2,7 +2,7 @@
 
 use meridian_proto::catalog::{CatalogObjectKey, ClusterSetting};
 use meridian_proto::command::MetaCommand;
-use meridian_proto::{CatalogVersion, ChunkId, StartMark, timeline_segment};
+use meridian_proto::{CatalogVersion, ChunkId, StartNonce, timeline_segment};
 
 use super::{Catalog, CommandProposal, ProposalResult};
 
@@ -11,7 +11,7 @@ pub(super) const ORACLE_UPTO: &str = "oracle.upto";
 
 impl Catalog {
     /// Applies a proposal of the leader whose process has the nonce `leader`. Releases without timelines log no nonce.
-    pub fn apply_entry(&mut self, index: u64, proposal: CommandProposal, leader: StartMark) -> ProposalResult {
+    pub fn apply_entry(&mut self, index: u64, proposal: CommandProposal, leader: StartNonce) -> ProposalResult {
         let (before, version) = (self.version, CatalogVersion(index));
         let advanced = match proposal.command {
             MetaCommand::AdvanceSequence { oid, .. } => Some((oid, self.stretch_of(oid))),
@@ -42,7 +42,7 @@ impl Catalog {
     }
 
     #[must_use]
-    pub fn timeline_segment_at(&self, version: CatalogVersion) -> StartMark {
+    pub fn timeline_segment_at(&self, version: CatalogVersion) -> StartNonce {
         timeline_segment::at(&self.settings, version)
     }
 
@@ -67,7 +67,7 @@ mod tests {
 
     fn apply(catalog: &mut Catalog, index: u64, leader: u64, command: MetaCommand) {
         let proposal = CommandProposal::once(command);
-        catalog.apply_entry(index, proposal, StartMark(leader)).outcome.unwrap();
+        catalog.apply_entry(index, proposal, StartNonce(leader)).outcome.unwrap();
     }
 
     fn set(value: u64) -> MetaCommand {
@@ -98,7 +98,7 @@ mod tests {
         apply(&mut catalog, 2, 7, MetaCommand::ExtendOracle { upto: Ts(20) });
         assert_eq!(
             (catalog.version(), catalog.timeline_segment_at(CatalogVersion(2))),
-            (CatalogVersion(2), StartMark(7))
+            (CatalogVersion(2), StartNonce(7))
         );
     }
 }

@@ -6,7 +6,7 @@ use std::path::Path;
 use meridian_proto::catalog::{CatalogDelta, Node, NodeRole};
 use meridian_proto::sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE;
 use meridian_proto::wire::founder_server::Founder;
-use meridian_proto::{ClusterId, NodeId, Rejection, StartMark, WIRE_VERSION, wire};
+use meridian_proto::{ClusterId, NodeId, Rejection, StartNonce, WIRE_VERSION, wire};
 use tokio::sync::{mpsc, oneshot, watch};
 use tonic::{Request, Response, Status};
 use tracing::info;
@@ -100,7 +100,7 @@ impl Shared {
         let wire::Generation { number, mark } = generation.unwrap_or_default();
         let view = CatalogDelta::try_from(view.unwrap_or_default())?;
         let given_up: Vec<NodeId> = given_up.into_iter().map(NodeId).collect();
-        let recovered = Catalog::recover(view, (number, StartMark(mark)), &given_up, self.join_command());
+        let recovered = Catalog::recover(view, (number, StartNonce(mark)), &given_up, self.join_command());
         let (catalog, node) =
             recovered.map_err(|reason| Rejection::catalog(OBJECT_NOT_IN_PREREQUISITE_STATE, reason))?;
         Ok((cluster_id.parse()?, catalog, node))

@@ -41,17 +41,17 @@ pub(super) struct TimeIndexBuffer {
 
 impl TimeIndexBuffer {
     /// Adds the entry of a round. It replaces a waiting entry of the same period.
-    pub(super) fn push(&mut self, leadership: Leadership, mark: TimeIndexEntry) {
+    pub(super) fn push(&mut self, leadership: Leadership, entry: TimeIndexEntry) {
         if self.last_of(leadership).is_none() {
             self.entries.clear();
-            self.gap_before = Some(mark.snapshot);
+            self.gap_before = Some(entry.snapshot);
         }
-        let period = |mark: &TimeIndexEntry| mark.time.0.div_euclid(TIME_INDEX_SPACING_US);
-        if self.entries.back().is_some_and(|last| period(last) == period(&mark)) {
+        let period = |entry: &TimeIndexEntry| entry.time.0.div_euclid(TIME_INDEX_SPACING_US);
+        if self.entries.back().is_some_and(|last| period(last) == period(&entry)) {
             self.entries.pop_back();
         }
-        self.entries.push_back(mark);
-        self.last = Some((leadership, mark));
+        self.entries.push_back(entry);
+        self.last = Some((leadership, entry));
         if self.entries.len() > UNLOGGED_MAX {
             self.entries.pop_front();
             self.gap_before = self.entries.front().map(|first| first.snapshot);
@@ -59,7 +59,7 @@ impl TimeIndexBuffer {
     }
 
     fn last_of(&self, leadership: Leadership) -> Option<TimeIndexEntry> {
-        self.last.filter(|(last_leadership, _)| *last_leadership == leadership).map(|(_, mark)| mark)
+        self.last.filter(|(last_leadership, _)| *last_leadership == leadership).map(|(_, entry)| entry)
     }
 
     /// The oldest waiting entries, and whether they follow a gap.
@@ -68,7 +68,7 @@ impl TimeIndexBuffer {
     }
 
     fn forget_upto(&mut self, logged: Ts) {
-        self.entries.retain(|mark| mark.snapshot > logged);
+        self.entries.retain(|entry| entry.snapshot > logged);
         self.gap_before = self.gap_before.filter(|gap| *gap > logged);
     }
 }
@@ -90,9 +90,9 @@ impl TimestampOracle {
     pub(crate) fn time_index(&self, group: &RaftGroup) -> TimeIndex {
         // The waiting entries are read first, since they leave only after the catalog has them.
         let (unlogged, follows_gap) = self.unlogged().oldest(UNLOGGED_MAX);
-        let mut marks = group.read(|state| state.catalog.time_index());
-        marks.append(&unlogged, follows_gap);
-        marks
+        let mut index = group.read(|state| state.catalog.time_index());
+        index.append(&unlogged, follows_gap);
+        index
     }
 
     /// Notes the free space that a node has reported.
@@ -147,15 +147,15 @@ impl TimestampOracle {
     }
 
     async fn log_oldest(&self, group: &RaftGroup) {
-        let (marks, follows_gap) = {
+        let (entries, follows_gap) = {
             let mut unlogged = self.unlogged();
             if group.leadership().and_then(|leadership| unlogged.last_of(leadership)).is_none() {
                 return unlogged.entries.clear();
             }
             unlogged.oldest(BATCH_ENTRIES_MAX)
         };
-        let Some(upto) = marks.last().map(|mark| mark.snapshot) else { return };
-        let command = MetaCommand::AppendTimeIndex { marks, follows_gap };
+        let Some(upto) = entries.last().map(|entry| entry.snapshot) else { return };
+        let command = MetaCommand::AppendTimeIndex { entries, follows_gap };
         let proposal = CommandProposal::once(command);
         match tokio::time::timeout(STEP_TIMEOUT, group.propose(&proposal)).await {
             Ok(Ok(_)) => self.unlogged().forget_upto(upto),
@@ -183,27 +183,27 @@ mod tests {
         Leadership { term, leader: NodeId(1) }
     }
 
-    fn mark(time_ms: u64) -> TimeIndexEntry {
+    fn entry(time_ms: u64) -> TimeIndexEntry {
         TimeIndexEntry { time: TimeUs(time_ms as i64 * 1000), snapshot: Ts(time_ms), version: CatalogVersion(1) }
     }
 
     #[test]
     fn the_last_round_of_each_period_waits_and_a_new_term_follows_a_gap() {
         let mut unlogged = TimeIndexBuffer::default();
-        [10, 90, 110, 400, 410].into_iter().for_each(|time| unlogged.push(term(1), mark(time)));
-        assert_eq!(unlogged.oldest(9), (vec![mark(90), mark(110), mark(410)], true));
+        [10, 90, 110, 400, 410].into_iter().for_each(|time| unlogged.push(term(1), entry(time)));
+        assert_eq!(unlogged.oldest(9), (vec![entry(90), entry(110), entry(410)], true));
         unlogged.forget_upto(Ts(110));
-        assert_eq!(unlogged.oldest(9), (vec![mark(410)], false));
-        unlogged.push(term(3), mark(900));
-        assert_eq!(unlogged.oldest(9), (vec![mark(900)], true));
+        assert_eq!(unlogged.oldest(9), (vec![entry(410)], false));
+        unlogged.push(term(3), entry(900));
+        assert_eq!(unlogged.oldest(9), (vec![entry(900)], true));
     }
 
     #[test]
     fn unlogged_entries_are_bounded_and_leave_a_gap() {
         let mut unlogged = TimeIndexBuffer::default();
-        unlogged.push(term(1), mark(0));
+        unlogged.push(term(1), entry(0));
         unlogged.forget_upto(Ts(0));
-        (1..=UNLOGGED_MAX as u64 + 1).for_each(|period| unlogged.push(term(1), mark(period * 100)));
-        assert_eq!((unlogged.entries.len(), unlogged.oldest(1)), (UNLOGGED_MAX, (vec![mark(200)], true)));
+        (1..=UNLOGGED_MAX as u64 + 1).for_each(|period| unlogged.push(term(1), entry(period * 100)));
+        assert_eq!((unlogged.entries.len(), unlogged.oldest(1)), (UNLOGGED_MAX, (vec![entry(200)], true)));
     }
 }

@@ -59,7 +59,7 @@ fn cluster(node_count: usize, shards: &[u32], zones: usize, slots_per_shard: u32
 
 fn shape(problem: &PlacementProblem) -> String {
     let PlacementProblem { candidates, slot_count, replicas, .. } = problem;
-    format!("{} nodes like {:?}, {slot_count} slots, {replicas} copies", candidates.len(), candidates.last())
+    format!("{} nodes like {:?}, {slot_count} slots, {replicas} replicas", candidates.len(), candidates.last())
 }
 
 #[track_caller]
@@ -146,7 +146,7 @@ fn all_nodes_send_and_receive_in_a_repair() {
             for lost in [1, 8, 20].map(NodeId) {
                 for counts in repair(&problem, &placement, lost) {
                     let (most, all) = (*counts.values().max().unwrap(), counts.values().sum::<usize>());
-                    assert!(counts.len() == 19 && most * 7 <= all, "{replicas} copies: {counts:?}");
+                    assert!(counts.len() == 19 && most * 7 <= all, "{replicas} replicas: {counts:?}");
                 }
             }
         }

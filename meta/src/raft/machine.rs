@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use meridian_proto::catalog::{CatalogObjectKey, NodeRole};
 use meridian_proto::release::Release;
-use meridian_proto::{CatalogVersion, StartMark};
+use meridian_proto::{CatalogVersion, StartNonce};
 use openraft::storage::RaftStateMachine;
 use openraft::{
     AnyError, BasicNode, Entry as RaftEntry, EntryPayload, LogId, OptionalSend, RaftSnapshotBuilder, Snapshot,
@@ -161,7 +161,7 @@ impl AppliedState {
                     let what = AnyError::error("the entry holds a command that this version does not know");
                     return Err(StorageIOError::apply(entry.log_id, what).into());
                 };
-                let leader = StartMark(LeaderNonce::decode(command.0.as_slice()).unwrap_or_default().mark);
+                let leader = StartNonce(LeaderNonce::decode(command.0.as_slice()).unwrap_or_default().mark);
                 Some(self.apply_proposal(id.index, proposal, leader, book))
             }
         };
@@ -173,7 +173,7 @@ impl AppliedState {
         &mut self,
         index: u64,
         proposal: CommandProposal,
-        leader: StartMark,
+        leader: StartNonce,
         book: &AddressBook,
     ) -> ProposalResult {
         let answer = self.catalog.apply_entry(index, proposal, leader);

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use meridian_proto::start::KnownStart;
-use meridian_proto::{Incarnation, Rejection, StartMark, wire};
+use meridian_proto::{Incarnation, Rejection, StartNonce, wire};
 use openraft::Raft;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse};
 use prost::Message;
@@ -67,7 +67,7 @@ impl EnvelopeMessage {
     /// The target's last start, as the sender knows it.
     pub(super) fn heard_of_target(&self) -> Option<KnownStart> {
         let incarnation = Incarnation(self.target_incarnation);
-        let heard = KnownStart { incarnation, nonce: StartMark(self.target_mark) };
+        let heard = KnownStart { incarnation, nonce: StartNonce(self.target_mark) };
         (incarnation > Incarnation(0)).then_some(heard)
     }
 }

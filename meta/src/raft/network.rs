@@ -145,7 +145,7 @@ impl RaftPeer {
         }
     }
 
-    /// Refuses to send while this leader pauses. Followers take every message for a sign that the leader works.
+    /// Sends nothing while this leader pauses. Followers take every message for a sign that the leader works.
     /// Stopping only the heartbeats is not enough, since Raft repeats entries that were not answered.
     fn check_awake(&self) -> Result<(), Unreachable> {
         if self.network.is_paused.load(Ordering::Acquire) {

@@ -6,7 +6,7 @@ use meridian_proto::{Ts, wire};
 
 use crate::catalog::{Catalog, TimeIndex};
 
-pub(super) fn facts(catalog: &Catalog, marks: &TimeIndex, from: Ts) -> wire::CutFacts {
+pub(super) fn facts(catalog: &Catalog, time_index: &TimeIndex, from: Ts) -> wire::CutFacts {
     let mut alterations = wire::Alterations { last: catalog.last_altered().0, ..Default::default() };
     let mut sequences = Vec::new();
     for object in catalog.catalog_objects() {
@@ -18,7 +18,8 @@ pub(super) fn facts(catalog: &Catalog, marks: &TimeIndex, from: Ts) -> wire::Cut
             _ => {}
         }
     }
-    let gaps = marks.since(from).filter(|(_, follows_gap)| *follows_gap).map(|(mark, _)| mark.snapshot.0).collect();
-    let marks = marks.since(from).map(|(mark, _)| mark.into()).collect();
-    wire::CutFacts { sequences, marks, alterations: Some(alterations), gaps }
+    let gaps =
+        time_index.since(from).filter(|(_, follows_gap)| *follows_gap).map(|(entry, _)| entry.snapshot.0).collect();
+    let entries = time_index.since(from).map(|(entry, _)| entry.into()).collect();
+    wire::CutFacts { sequences, marks: entries, alterations: Some(alterations), gaps }
 }

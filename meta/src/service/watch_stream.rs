@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use meridian_proto::{CatalogVersion, Rejection, StartMark, wire};
+use meridian_proto::{CatalogVersion, Rejection, StartNonce, wire};
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
@@ -27,7 +27,7 @@ pub(super) fn start(
     group: RaftGroup,
     phase: watch::Receiver<MemberPhase>,
     after: CatalogVersion,
-    timeline_segment: StartMark,
+    timeline_segment: StartNonce,
 ) -> ReceiverStream<Delta> {
     let (sender, receiver) = mpsc::channel(DELTAS_WAITING_MAX);
     tokio::spawn(follow(group, phase, after, timeline_segment, sender));
@@ -38,7 +38,7 @@ async fn follow(
     group: RaftGroup,
     mut phase: watch::Receiver<MemberPhase>,
     mut after: CatalogVersion,
-    timeline_segment: StartMark,
+    timeline_segment: StartNonce,
     sender: mpsc::Sender<Delta>,
 ) {
     let (mut progress, mut unchecked) = (group.progress(), Some(timeline_segment));

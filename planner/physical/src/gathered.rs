@@ -34,9 +34,12 @@ struct GatheredSource<F> {
 impl<F: Fn(ChunkScanExec) -> Vec<SendableRecordBatchStream> + Send + Sync> ChunkSource for GatheredSource<F> {
     fn open(&self, leaf: &ChunkScanExec) -> Result<SendableRecordBatchStream> {
         // Other kinds of leaves may leave out rows, and their plans are also right with all of them.
-        let want =
-            if matches!(leaf.want(), ScanStrategy::Sorted(_)) { leaf.want().clone() } else { ScanStrategy::Rows };
-        let parts = (self.open)(leaf.with_want(want)?);
+        let strategy = if matches!(leaf.strategy(), ScanStrategy::Sorted(_)) {
+            leaf.strategy().clone()
+        } else {
+            ScanStrategy::Rows
+        };
+        let parts = (self.open)(leaf.with_strategy(strategy)?);
         match leaf.properties().output_ordering().filter(|_| parts.len() > 1) {
             None => Ok(Box::pin(RecordBatchStreamAdapter::new(leaf.schema(), select_all(parts)))),
             Some(order) => StreamingMergeBuilder::new()

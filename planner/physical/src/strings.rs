@@ -83,7 +83,7 @@ fn has_long_strings(table: &Table, columns: &Schema) -> bool {
     columns.fields().iter().any(|field| is_text(field.data_type()) && !names_series(table, field.name()))
 }
 
-/// Whether a column has short strings, because it identifies series or belongs to a reference table. Reference tables
+/// Whether a column has short strings, because it identifies series or belongs to a plain table. Plain tables
 /// are small.
 fn names_series(table: &Table, column: &str) -> bool {
     let TableKind::Hypertable(hypertable) = &table.kind else { return true };

@@ -128,10 +128,10 @@ impl PlanCache {
             }
             let Some(shape) = &known.shape else { return PlanLookup::Recurring };
             let Some(key) = key_of_values(shape, request) else { return PlanLookup::New };
-            if let Some(kept) = known.templates.get(key.as_slice()) {
-                kept.used.store(now, Ordering::Relaxed);
-                return if kept.template.holds(request.catalog) {
-                    PlanLookup::Hit(Arc::clone(&kept.template))
+            if let Some(cached) = known.templates.get(key.as_slice()) {
+                cached.used.store(now, Ordering::Relaxed);
+                return if cached.template.holds(request.catalog) {
+                    PlanLookup::Hit(Arc::clone(&cached.template))
                 } else {
                     PlanLookup::Recurring
                 };
@@ -156,9 +156,9 @@ impl PlanCache {
                 *known = ShapeEntry { shape: Some(Arc::new(shape)), ..ShapeEntry::default() };
             }
             known.failures = 0;
-            known.templates.retain(|_, kept| kept.template.has_its_tables(request.catalog));
-            let kept = CachedTemplate { template: Arc::clone(template), used: AtomicU64::new(now) };
-            known.templates.insert(key.into(), kept);
+            known.templates.retain(|_, cached| cached.template.has_its_tables(request.catalog));
+            let cached = CachedTemplate { template: Arc::clone(template), used: AtomicU64::new(now) };
+            known.templates.insert(key.into(), cached);
             if known.templates.len() > TEMPLATES_PER_SHAPE_MAX {
                 known.drop_oldest();
             }
@@ -254,14 +254,14 @@ impl State {
 
 impl ShapeEntry {
     fn drop_oldest(&mut self) {
-        let oldest = self.templates.iter().min_by_key(|(_, kept)| kept.used.load(Ordering::Relaxed));
+        let oldest = self.templates.iter().min_by_key(|(_, cached)| cached.used.load(Ordering::Relaxed));
         if let Some(key) = oldest.map(|(key, _)| key.clone()) {
             self.templates.remove(&key);
         }
     }
 
     fn size_bytes(&self, shape: &str) -> usize {
-        let templates = self.templates.iter().map(|(key, kept)| key.len() + kept.template.size_bytes());
+        let templates = self.templates.iter().map(|(key, cached)| key.len() + cached.template.size_bytes());
         let descriptions = self.descriptions.iter().map(|(key, description)| key.len() + description.size_bytes());
         shape.len() + size_of::<Self>() + templates.chain(descriptions).sum::<usize>()
     }

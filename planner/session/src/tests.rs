@@ -68,7 +68,7 @@ struct Rows(RecordBatch);
 
 impl ChunkSource for Rows {
     fn open(&self, leaf: &ChunkScanExec) -> Result<SendableRecordBatchStream> {
-        let rows = match leaf.want() {
+        let rows = match leaf.strategy() {
             ScanStrategy::Sorted(order) => sorted(&self.0, order)?,
             _ => self.0.clone(),
         };

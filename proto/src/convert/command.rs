@@ -7,7 +7,7 @@ use crate::command::{CommandReply, CreateHypertable, CreateTable, JoinNode, Meta
 use crate::compression::{CompressionChange, OrderByName};
 use crate::database::{DatabaseChange, SchemaRename};
 use crate::ids::{
-    ChunkId, DatabaseId, Epoch, GroupId, Incarnation, JobId, NodeId, ProducerId, RoleId, SchemaVersion, StartMark,
+    ChunkId, DatabaseId, Epoch, GroupId, Incarnation, JobId, NodeId, ProducerId, RoleId, SchemaVersion, StartNonce,
     TableId, Ts,
 };
 use crate::object::SequenceRange;
@@ -25,7 +25,7 @@ impl From<PastStart> for wire::PastStart {
 
 impl From<wire::PastStart> for PastStart {
     fn from(wire: wire::PastStart) -> Self {
-        Self { incarnation: Incarnation(wire.incarnation), nonce: StartMark(wire.mark) }
+        Self { incarnation: Incarnation(wire.incarnation), nonce: StartNonce(wire.mark) }
     }
 }
 
@@ -45,7 +45,7 @@ impl From<wire::Start> for ProcessStart {
         Self {
             node: NodeId(wire.node),
             incarnation: Incarnation(wire.incarnation),
-            nonce: StartMark(wire.mark),
+            nonce: StartNonce(wire.mark),
             before: wire.before.into_iter().map(Into::into).collect(),
         }
     }
@@ -264,9 +264,9 @@ impl From<MetaCommand> for wire::Command {
             MetaCommand::ReopenChunk { chunk, epoch } => {
                 Wire::ReopenChunk(wire::ReopenChunk { chunk: chunk.0, epoch: epoch.0 })
             }
-            MetaCommand::SetProgress { view, progress, read_chunks } => {
+            MetaCommand::SetRefreshState { view, refresh_state, read_chunks } => {
                 let read_chunks = read_chunks.into_iter().map(u64::from).collect();
-                Wire::SetProgress(wire::SetProgress { view, progress: Some(progress.into()), read_chunks })
+                Wire::SetProgress(wire::SetProgress { view, progress: Some(refresh_state.into()), read_chunks })
             }
             MetaCommand::DropChunks { table, chunks } => {
                 let chunks = chunks.into_iter().map(u64::from).collect();
@@ -294,8 +294,8 @@ impl From<MetaCommand> for wire::Command {
             MetaCommand::Rehearsal => Wire::Rehearsal(true),
             MetaCommand::AllocateProducer => Wire::AllocateProducer(wire::AllocateProducer {}),
             MetaCommand::ExtendOracle { upto } => Wire::ExtendOracle(wire::ExtendOracle { upto: upto.0 }),
-            MetaCommand::AppendTimeIndex { marks, follows_gap } => {
-                Wire::NoteMarks(wire::NoteMarks { marks: into_all(marks), follows_gap })
+            MetaCommand::AppendTimeIndex { entries, follows_gap } => {
+                Wire::NoteMarks(wire::NoteMarks { marks: into_all(entries), follows_gap })
             }
             MetaCommand::OpenPendingDdl { node } => Wire::OpenWorkspace(node.0),
             MetaCommand::PendingDdl { oid, step } => {
@@ -369,7 +369,7 @@ impl TryFrom<wire::Command> for MetaCommand {
                 start: ProcessStart {
                     node: NodeId(start.node),
                     incarnation: Incarnation(start.incarnation),
-                    nonce: StartMark(start.mark),
+                    nonce: StartNonce(start.mark),
                     before: start.before.into_iter().map(Into::into).collect(),
                 },
                 address: start.address,
@@ -380,10 +380,10 @@ impl TryFrom<wire::Command> for MetaCommand {
             Wire::RemoveNode(remove) => Self::RemoveNode { node: NodeId(remove.node) },
             Wire::SetSetting(set) => Self::SetSetting { name: set.name, value: set.value },
             Wire::ReopenChunk(reopen) => Self::ReopenChunk { chunk: ChunkId(reopen.chunk), epoch: Epoch(reopen.epoch) },
-            Wire::SetProgress(set) => Self::SetProgress {
+            Wire::SetProgress(set) => Self::SetRefreshState {
                 view: set.view,
                 read_chunks: set.read_chunks.into_iter().map(ChunkId).collect(),
-                progress: required(set.progress, "progress of an aggregate")?.into(),
+                refresh_state: required(set.progress, "refresh state of an aggregate")?.into(),
             },
             Wire::DropSealedChunks(drop) => Self::DropSealedChunks(
                 drop.sealed.into_iter().map(|sealed| (ChunkId(sealed.chunk), Epoch(sealed.epoch))).collect(),
@@ -416,7 +416,7 @@ impl TryFrom<wire::Command> for MetaCommand {
             Wire::AllocateProducer(_) => Self::AllocateProducer,
             Wire::ExtendOracle(extend) => Self::ExtendOracle { upto: Ts(extend.upto) },
             Wire::NoteMarks(note) => {
-                Self::AppendTimeIndex { marks: into_all(note.marks), follows_gap: note.follows_gap }
+                Self::AppendTimeIndex { entries: into_all(note.marks), follows_gap: note.follows_gap }
             }
             Wire::OpenWorkspace(node) => Self::OpenPendingDdl { node: NodeId(node) },
             Wire::Workspace(step) => {
@@ -591,8 +591,8 @@ mod tests {
                 start: ProcessStart {
                     node: NodeId(1),
                     incarnation: Incarnation(2),
-                    nonce: StartMark(u64::MAX),
-                    before: vec![PastStart { incarnation: Incarnation(1), nonce: StartMark(7) }],
+                    nonce: StartNonce(u64::MAX),
+                    before: vec![PastStart { incarnation: Incarnation(1), nonce: StartNonce(7) }],
                 },
                 address: "a:1".into(),
                 sql_address: None,
@@ -610,7 +610,7 @@ mod tests {
             MetaCommand::AllocateProducer,
             MetaCommand::ExtendOracle { upto: Ts(u64::MAX) },
             MetaCommand::AppendTimeIndex {
-                marks: vec![wire::TimeMark { time: -1, snapshot: 2, version: 3 }.into()],
+                entries: vec![wire::TimeMark { time: -1, snapshot: 2, version: 3 }.into()],
                 follows_gap: true,
             },
             MetaCommand::Batch(vec![]),

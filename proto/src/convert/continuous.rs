@@ -36,7 +36,7 @@ impl TryFrom<wire::Continuous> for ContinuousView {
             materialization: TableId(wire.materialization),
             source: TableId(wire.source),
             is_real_time: wire.is_real_time,
-            refresh_state: required(wire.progress, "progress of an aggregate")?.into(),
+            refresh_state: required(wire.progress, "refresh state of an aggregate")?.into(),
             bucketing: BucketSpec {
                 width: wire.width,
                 is_monthly: wire.is_monthly,
@@ -49,10 +49,10 @@ impl TryFrom<wire::Continuous> for ContinuousView {
 }
 
 impl From<RefreshState> for wire::RefreshProgress {
-    fn from(progress: RefreshState) -> Self {
-        let stale = progress.stale.ranges().map(|range| wire::StaleRange { start: range.start.0, end: range.end.0 });
-        let (snapshot, watermark) = (progress.snapshot.0, progress.watermark.0);
-        Self { revision: progress.revision, snapshot, watermark, stale: stale.collect() }
+    fn from(state: RefreshState) -> Self {
+        let stale = state.stale.ranges().map(|range| wire::StaleRange { start: range.start.0, end: range.end.0 });
+        let (snapshot, watermark) = (state.snapshot.0, state.watermark.0);
+        Self { revision: state.revision, snapshot, watermark, stale: stale.collect() }
     }
 }
 

@@ -74,10 +74,10 @@ impl TryFrom<wire::TableLock> for TableLock {
 }
 
 impl From<IntentChunks> for wire::Stages {
-    fn from(stages: IntentChunks) -> Self {
-        let wire::Transaction { producer, sequence } = stages.transaction.into();
-        let participants = stages.participants.iter().map(|chunk| chunk.0).collect();
-        Self { producer, sequence, holder: stages.record_chunk.0, participants }
+    fn from(intents: IntentChunks) -> Self {
+        let wire::Transaction { producer, sequence } = intents.transaction.into();
+        let participants = intents.participants.iter().map(|chunk| chunk.0).collect();
+        Self { producer, sequence, holder: intents.record_chunk.0, participants }
     }
 }
 
@@ -97,8 +97,8 @@ impl From<PendingDdlStep> for Step {
     fn from(step: PendingDdlStep) -> Self {
         match step {
             PendingDdlStep::Fence(claim) => Self::Claim(claim.into()),
-            PendingDdlStep::Prepare { commands, stages } => {
-                Self::Prepare(wire::PrepareWorkspace { commands: into_all(commands), stages: stages.map(Into::into) })
+            PendingDdlStep::Prepare { commands, intents } => {
+                Self::Prepare(wire::PrepareWorkspace { commands: into_all(commands), stages: intents.map(Into::into) })
             }
             PendingDdlStep::Lock(locks) => Self::Lock(wire::LockTables { locks: into_all(locks) }),
             PendingDdlStep::Unlock(numbers) => Self::Unlock(wire::UnlockTables { numbers }),
@@ -117,7 +117,7 @@ impl TryFrom<Step> for PendingDdlStep {
             Step::Claim(claim) => Self::Fence(claim.try_into()?),
             Step::Prepare(prepare) => Self::Prepare {
                 commands: convert_all(prepare.commands)?,
-                stages: prepare.stages.map(TryInto::try_into).transpose()?,
+                intents: prepare.stages.map(TryInto::try_into).transpose()?,
             },
             Step::Lock(lock) => Self::Lock(convert_all(lock.locks)?),
             Step::Unlock(unlock) => Self::Unlock(unlock.numbers),

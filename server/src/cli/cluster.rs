@@ -78,7 +78,7 @@ pub enum ClusterVerb {
         cluster: ClusterArgs,
         /// Replicas of each chunk of a hypertable that sets none; stored as the setting
         /// timescaledb.hypertable_replication_factor_default
-        #[arg(long, value_name = "COPIES", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=32_767))]
+        #[arg(long, value_name = "REPLICAS", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=32_767))]
         replication_factor: u32,
         /// Succeed if the cluster exists already. --cluster may then list all access nodes: the first creates the
         /// cluster, and only when each has answered that it belongs to none

@@ -19,7 +19,7 @@ pub struct NarrowPage {
     base: i64,
     offsets: Offsets,
     nulls: Option<NullBuffer>,
-    meaning: Meaning,
+    encoding: IntegerEncoding,
     pub(super) data_type: DataType,
 }
 
@@ -47,7 +47,7 @@ enum Offsets {
 }
 
 /// The value that an integer stands for.
-enum Meaning {
+enum IntegerEncoding {
     Integer,
     /// A float: the integer divided by this power of ten.
     Scaled(f64),
@@ -59,16 +59,16 @@ enum Meaning {
 impl NarrowPage {
     /// `values`: a whole page in its compact form.
     pub(super) fn of(values: &ArrayRef) -> Option<Self> {
-        let (integers, meaning) = integers_of(values)?;
-        Some(Self::new(&integers, meaning, values.nulls().cloned(), values.data_type().clone()))
+        let (integers, encoding) = integers_of(values)?;
+        Some(Self::new(&integers, encoding, values.nulls().cloned(), values.data_type().clone()))
     }
 
     /// Floats that are these integers divided by `power`.
     pub(super) fn scaled(integers: &[i64], power: f64, nulls: Option<NullBuffer>, data_type: DataType) -> Self {
-        Self::new(integers, Meaning::Scaled(power), nulls, data_type)
+        Self::new(integers, IntegerEncoding::Scaled(power), nulls, data_type)
     }
 
-    fn new(integers: &[i64], meaning: Meaning, nulls: Option<NullBuffer>, data_type: DataType) -> Self {
+    fn new(integers: &[i64], encoding: IntegerEncoding, nulls: Option<NullBuffer>, data_type: DataType) -> Self {
         let (base, max) = vectorised(
             #[inline(always)]
             || integers.iter().fold((i64::MAX, i64::MIN), |(min, max), value| (min.min(*value), max.max(*value))),
@@ -79,7 +79,7 @@ impl NarrowPage {
             4 => Offsets::U32(map_values(integers, move |value| value.wrapping_sub(base) as u32)),
             _ => Offsets::U64(map_values(integers, move |value| value.wrapping_sub(base) as u64)),
         };
-        Self { base, offsets, nulls, meaning, data_type }
+        Self { base, offsets, nulls, encoding, data_type }
     }
 
     /// The size of an offset within a range.
@@ -99,14 +99,14 @@ impl NarrowPage {
     }
 
     pub(super) fn entries(&self) -> Option<&ArrayRef> {
-        if let Meaning::Code(entries) = &self.meaning { Some(entries) } else { None }
+        if let IntegerEncoding::Code(entries) = &self.encoding { Some(entries) } else { None }
     }
 
     /// The rows in their compact form.
     #[must_use]
     pub fn decode(&self, rows: &PageRows<'_>) -> ArrayRef {
-        match (&self.meaning, &self.data_type) {
-            (Meaning::Code(entries), _) => {
+        match (&self.encoding, &self.data_type) {
+            (IntegerEncoding::Code(entries), _) => {
                 let codes = PrimitiveArray::<UInt32Type>::from(self.values(rows, |code| code as u32));
                 // SAFETY: these codes came from a dictionary array with the same entries.
                 Arc::new(unsafe { DictionaryArray::new_unchecked(codes, Arc::clone(entries)) })
@@ -130,7 +130,7 @@ impl NarrowPage {
             bits_of(offsets, move |offset| (low <= offset) & (offset <= high))
         }
 
-        let Meaning::Integer = self.meaning else { return None };
+        let IntegerEncoding::Integer = self.encoding else { return None };
         if high < self.base {
             return Some(BooleanBuffer::new_unset(rows.len()));
         }
@@ -146,9 +146,11 @@ impl NarrowPage {
     }
 
     fn floats<T: ArrowPrimitiveType<Native: ScalableFloat>>(&self, rows: &PageRows<'_>) -> ArrayRef {
-        match self.meaning {
-            Meaning::Scaled(1.0) => self.array::<T>(rows, |value| ScalableFloat::from_f64(decimal::to_float(value))),
-            Meaning::Scaled(power) => {
+        match self.encoding {
+            IntegerEncoding::Scaled(1.0) => {
+                self.array::<T>(rows, |value| ScalableFloat::from_f64(decimal::to_float(value)))
+            }
+            IntegerEncoding::Scaled(power) => {
                 self.array::<T>(rows, move |value| ScalableFloat::from_f64(decimal::to_float(value) / power))
             }
             _ => self.array::<T>(rows, |value| ScalableFloat::of_bits(value as u64)),
@@ -190,7 +192,7 @@ fn pick<N: Copy>(offsets: &[N], picked: &[u32]) -> Vec<N> {
     picked.iter().map(|at| offsets[*at as usize]).collect()
 }
 
-fn integers_of(values: &ArrayRef) -> Option<(ScalarBuffer<i64>, Meaning)> {
+fn integers_of(values: &ArrayRef) -> Option<(ScalarBuffer<i64>, IntegerEncoding)> {
     let integers = match values.data_type() {
         DataType::Float32 => return Some(of_floats(values.as_primitive::<Float32Type>().values())),
         DataType::Float64 => return Some(of_floats(values.as_primitive::<Float64Type>().values())),
@@ -204,14 +206,14 @@ fn integers_of(values: &ArrayRef) -> Option<(ScalarBuffer<i64>, Meaning)> {
         _ => {
             let dictionary = values.as_dictionary_opt::<UInt32Type>()?;
             let codes = map_values(dictionary.keys().values(), i64::from);
-            return Some((codes.into(), Meaning::Code(Arc::clone(dictionary.values()))));
+            return Some((codes.into(), IntegerEncoding::Code(Arc::clone(dictionary.values()))));
         }
     };
-    Some((integers, Meaning::Integer))
+    Some((integers, IntegerEncoding::Integer))
 }
 
-fn of_floats<T: ScalableFloat>(values: &[T]) -> (ScalarBuffer<i64>, Meaning) {
-    (map_values(values, |value| value.to_bits() as i64).into(), Meaning::FloatBits)
+fn of_floats<T: ScalableFloat>(values: &[T]) -> (ScalarBuffer<i64>, IntegerEncoding) {
+    (map_values(values, |value| value.to_bits() as i64).into(), IntegerEncoding::FloatBits)
 }
 
 #[cfg(test)]

@@ -194,7 +194,7 @@ impl<D: Disk> Inner<D> {
         let fresh = self.rewrite(&rewrite, CompressionChange::Requested(request_lsn, Some(compression))).await?;
         let (rows, bytes_after) = (fresh.iter().map(|s| s.rows).sum(), fresh.iter().map(|s| s.file_bytes).sum());
         let elapsed = executor::now() - started;
-        info!(task = "compression", chunk = %chunk.id, rows, bytes_inputs, bytes_after, ?elapsed, "compressed");
+        info!(task = "compression", chunk = %chunk.id, rows, bytes_inputs, bytes_after, ?elapsed, "compressed chunk");
         self.finish_rewrite(rewrite).await?;
         self.rewrites.due.note_compaction(chunk.id, true);
         Ok(CompressOutcome::Compressed { rows, bytes_before: bytes_inputs, bytes_after })

@@ -66,7 +66,7 @@ pub struct ScanStream<D: Disk = LocalDisk> {
     any_of: Vec<Vec<ValueBound>>,
     sought: Option<IndexLookup>,
     batch_rows: usize,
-    want: ReadStrategy,
+    strategy: ReadStrategy,
     cache: Rc<ScanCache<D::File>>,
     segments: VecDeque<Rc<LiveSegment<D::File>>>,
     tombstones: ChunkTombstones,
@@ -101,7 +101,7 @@ impl<D: Disk> ScanStream<D> {
         inner: &Inner<D>,
         chunk: Rc<ShardChunk<D>>,
         scan: ScanSpec,
-        want: ReadStrategy,
+        strategy: ReadStrategy,
     ) -> Result<Self, Rejection> {
         let view = ReaderView::of(&scan);
         let state = chunk.state.borrow();
@@ -116,7 +116,8 @@ impl<D: Disk> ScanStream<D> {
         });
         let tombstones = state.chunk_tombstones();
         let sought = inner.indexes_of(state.table).sought(&scan, &state.common_sort(), &schema);
-        let request = MemoryRequest { schema: &schema, columns: &scan.columns, bounds: &scan.bounds, want: &want };
+        let request =
+            MemoryRequest { schema: &schema, columns: &scan.columns, bounds: &scan.bounds, strategy: &strategy };
         let series = inner.series_for(&state, request);
         drop(state);
         let in_memory = |state: &mut ChunkState<D>| {
@@ -125,7 +126,7 @@ impl<D: Disk> ScanStream<D> {
         let (memory, rows_scanned) = inner.counting(&chunk, in_memory).map_err(rows)?;
         let statistics =
             ScanStatistics { rows_scanned, segments_pruned: unseen.len() as u64, ..ScanStatistics::default() };
-        let reads_series = !series.is_empty() || !matches!(want, ReadStrategy::Rows(_));
+        let reads_series = !series.is_empty() || !matches!(strategy, ReadStrategy::Rows(_));
         Ok(Self {
             disk: inner.disk.clone(),
             cluster: inner.options.cluster,
@@ -143,8 +144,12 @@ impl<D: Disk> ScanStream<D> {
             sought,
             positions: scan.columns,
             batch_rows: scan.batch_rows.clamp(1, BATCH_ROWS_MAX),
-            facts: if let ReadStrategy::Facts(facts) = &want { Some(FactAnswers::new(facts.clone())) } else { None },
-            want,
+            facts: if let ReadStrategy::Facts(facts) = &strategy {
+                Some(FactAnswers::new(facts.clone()))
+            } else {
+                None
+            },
+            strategy,
             cache: Rc::clone(&inner.scan_cache),
             segments: seen.into(),
             tombstones,
@@ -337,7 +342,7 @@ impl<D: Disk> ScanStream<D> {
                 schema: &self.schema,
                 columns: &self.positions,
                 bounds: &self.bounds,
-                want: &self.want,
+                strategy: &self.strategy,
             };
             let (examined, spared) = Box::pin(memory.read_indexes(request)).await?;
             self.chunk.state.borrow().memtable.note_indexed_read(examined);
@@ -355,12 +360,12 @@ impl<D: Disk> ScanStream<D> {
     }
 
     fn series_predicates(&self) -> &[SeriesPredicate] {
-        if let ReadStrategy::Rows(predicates) = &self.want { predicates } else { &[] }
+        if let ReadStrategy::Rows(predicates) = &self.strategy { predicates } else { &[] }
     }
 
     /// End of time at which the search should begin: true for the newest row groups. `None`: any order is as good.
     fn wants_one_end(&self) -> Option<bool> {
-        match &self.want {
+        match &self.strategy {
             ReadStrategy::Series(search) => search.series.ends.last.then_some(true),
             ReadStrategy::Buckets(search) => search.buckets.top.map(|top| top.newest),
             ReadStrategy::Rows(_) | ReadStrategy::Facts(_) => None,
@@ -446,14 +451,14 @@ impl<D: Disk> ScanStream<D> {
         // Rows from before have been returned, or take little memory.
         self.permit = None;
         let mut permit = self.held.take(group.reader.row_group(group.row_group).rows * self.row_bytes).await?;
-        if let ReadStrategy::Buckets(search) = &self.want
+        if let ReadStrategy::Buckets(search) = &self.strategy
             && is_resolved
             && let Some(decoded) = scan.buckets(search).await?
         {
             self.note_read(decoded.bytes_read, decoded.rows);
             return Ok(());
         }
-        let found = match &self.want {
+        let found = match &self.strategy {
             ReadStrategy::Series(search) => {
                 scan.series(&self.columns, &search.series, &search.predicates, &search.newest).await?
             }
@@ -475,7 +480,7 @@ impl<D: Disk> ScanStream<D> {
             return Ok(());
         }
         // A cache examines no more rows than it returns.
-        let is_cached = found.bytes_read == 0 && (found.rows == 0 || matches!(self.want, ReadStrategy::Series(_)));
+        let is_cached = found.bytes_read == 0 && (found.rows == 0 || matches!(self.strategy, ReadStrategy::Series(_)));
         let looked_at = if is_cached { found.rows } else { group.reader.row_group(group.row_group).rows };
         self.note_read(found.bytes_read, looked_at);
         if found.bytes_read == 0 && found.rows == 0 {

@@ -281,7 +281,7 @@ impl<D: Disk> Inner<D> {
             Either::Right(_) => self.check_alive()?,
         }
         self.start(chunk, |state| state.replica.tier(epoch, begun, record))?.finish().await?;
-        info!(task = "tiering", chunk = %chunk.id, bytes, elapsed = ?(executor::now() - started), "tiered");
+        info!(task = "tiering", chunk = %chunk.id, bytes, elapsed = ?(executor::now() - started), "tiered chunk");
         // The record stands whether or not the files can be deleted now.
         if let Err(error) = self.flush_chunk(chunk).await {
             self.note_background(error, "could not delete tiered files; left for the next flush");

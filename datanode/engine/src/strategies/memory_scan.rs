@@ -65,7 +65,7 @@ pub struct MemoryRequest<'a> {
     pub schema: &'a TableSchema,
     pub columns: &'a [usize],
     pub bounds: &'a [ValueBound],
-    pub want: &'a ReadStrategy,
+    pub strategy: &'a ReadStrategy,
 }
 
 /// The result of a [`MemoryScan`].
@@ -101,8 +101,8 @@ impl MemoryRequest<'_> {
     pub fn gains_from(&self, key: &[usize]) -> bool {
         let is_of_key = |columns: &[usize]| columns.iter().all(|column| key.contains(column));
         self.bounds.iter().any(|bound| key.contains(&bound.column))
-            || self.want.predicates().iter().any(|predicate| is_of_key(&predicate.columns))
-            || match self.want {
+            || self.strategy.predicates().iter().any(|predicate| is_of_key(&predicate.columns))
+            || match self.strategy {
                 ReadStrategy::Series(search) => is_of_key(&search.series.key),
                 ReadStrategy::Buckets(search) => !search.buckets.key.is_empty() && is_of_key(&search.buckets.key),
                 ReadStrategy::Rows(_) | ReadStrategy::Facts(_) => false,
@@ -122,13 +122,13 @@ impl MemoryScan {
         let hull = self.hull();
         let mut scan = IndexedScan::select(&self.index, batches, request).await.map_err(flaw)?;
 
-        if let ReadStrategy::Buckets(search) = request.want
+        if let ReadStrategy::Buckets(search) = request.strategy
             && let Some(rows_examined) = scan.add_buckets(search, hull, row_count).await?
         {
             return Ok(MemoryAnswer { batch_count: batches.len(), rows: Vec::new(), rows_examined });
         }
         let rows_max = (row_count / GATHERED_PART).min(GATHERED_BYTES_MAX / self.row_bytes.max(1));
-        let places = match request.want {
+        let places = match request.strategy {
             ReadStrategy::Series(search) if scan.is_exact && scan.places_in_key(&search.series.key).is_some() => {
                 scan.ends(search, rows_max).await.map_err(flaw)?
             }
@@ -210,7 +210,7 @@ impl<'a> IndexedScan<'a> {
         }
         for block in blocks {
             let mut selected = scan.within_bounds(&block).await;
-            for predicate in request.want.predicates() {
+            for predicate in request.strategy.predicates() {
                 match scan.passing(&block, predicate, &selected).await? {
                     Some(passed) => selected = passed,
                     None => scan.is_exact = false,
@@ -225,7 +225,7 @@ impl<'a> IndexedScan<'a> {
     /// The series of a block that the label indexes and the bounds leave.
     async fn within_bounds(&mut self, block: &KeyBlock) -> BooleanBuffer {
         let mut selected = BooleanBuffer::new_set(block.ids.len());
-        for predicate in self.request.want.predicates() {
+        for predicate in self.request.strategy.predicates() {
             for matcher in &predicate.labels {
                 let Some(at) = self.place_in_key(predicate.columns[matcher.column]) else { continue };
                 if block.labels[at].get().is_none()

@@ -11,17 +11,17 @@ use crate::catalog::tests::{TestCatalog, create_table, hyper};
 
 const SECOND: i64 = 1_000_000;
 
-fn mark(time: i64, snapshot: u64) -> TimeIndexEntry {
+fn time_entry(time: i64, snapshot: u64) -> TimeIndexEntry {
     TimeIndexEntry { time: TimeUs(time), snapshot: Ts(snapshot), version: CatalogVersion(1) }
 }
 
-fn note(lab: &mut TestCatalog, marks: &[TimeIndexEntry], follows_gap: bool) {
-    lab.ok(MetaCommand::AppendTimeIndex { marks: marks.to_vec(), follows_gap });
+fn note(lab: &mut TestCatalog, entries: &[TimeIndexEntry], follows_gap: bool) {
+    lab.ok(MetaCommand::AppendTimeIndex { entries: entries.to_vec(), follows_gap });
 }
 
 fn snapshot_at(lab: &TestCatalog, time: i64) -> Result<u64, (Option<i64>, Option<i64>)> {
     let found = lab.catalog.time_index.at(TimeUs(time), TimeUs(time));
-    found.map(|mark| mark.snapshot.0).map_err(|none| (none.earlier.map(|at| at.0), none.later.map(|at| at.0)))
+    found.map(|entry| entry.snapshot.0).map_err(|none| (none.earlier.map(|at| at.0), none.later.map(|at| at.0)))
 }
 
 /// Applies a command, and tells whether it counts as an alteration of the catalog.
@@ -35,10 +35,10 @@ fn alters(lab: &mut TestCatalog, command: MetaCommand) -> bool {
 fn an_entry_holds_until_the_next_unless_there_is_a_gap() {
     let mut lab = TestCatalog::new(1);
     let version = lab.catalog.version();
-    note(&mut lab, &[mark(SECOND, 10), mark(2 * SECOND, 20)], true);
-    note(&mut lab, &[mark(SECOND, 10), mark(2 * SECOND, 20)], true);
-    note(&mut lab, &[mark(5 * SECOND, 50)], true);
-    note(&mut lab, &[mark(5 * SECOND + 1, 51)], false);
+    note(&mut lab, &[time_entry(SECOND, 10), time_entry(2 * SECOND, 20)], true);
+    note(&mut lab, &[time_entry(SECOND, 10), time_entry(2 * SECOND, 20)], true);
+    note(&mut lab, &[time_entry(5 * SECOND, 50)], true);
+    note(&mut lab, &[time_entry(5 * SECOND + 1, 51)], false);
     assert_eq!((lab.catalog.version(), lab.catalog.time_entries().count()), (version, 3));
     assert_eq!(snapshot_at(&lab, SECOND - 1), Err((None, Some(SECOND))));
     assert_eq!(snapshot_at(&lab, 2 * SECOND - 1), Ok(10));
@@ -52,11 +52,14 @@ fn an_entry_holds_until_the_next_unless_there_is_a_gap() {
 #[test]
 fn clock_regression_backdates_no_commit() {
     let mut lab = TestCatalog::new(1);
-    note(&mut lab, &[mark(SECOND, 10), mark(500 * SECOND, 20)], true);
+    note(&mut lab, &[time_entry(SECOND, 10), time_entry(500 * SECOND, 20)], true);
     for step in 0..100 {
-        note(&mut lab, &[mark((2 + step) * SECOND, 21 + step as u64)], false);
+        note(&mut lab, &[time_entry((2 + step) * SECOND, 21 + step as u64)], false);
     }
-    assert_eq!(lab.catalog.time_entries().collect::<Vec<_>>(), [mark(SECOND, 10), mark(500 * SECOND + 100, 120)]);
+    assert_eq!(
+        lab.catalog.time_entries().collect::<Vec<_>>(),
+        [time_entry(SECOND, 10), time_entry(500 * SECOND + 100, 120)]
+    );
     assert!(snapshot_at(&lab, 50 * SECOND).is_err());
 }
 
@@ -67,9 +70,10 @@ fn thinning_keeps_a_day_with_the_last_hour_and_restore_points_exact() {
     let value = Some((point * TIME_INDEX_SPACING_US + 7).to_string());
     lab.ok(MetaCommand::SetSetting { name: format!("{RESTORE_POINT_PREFIX}v42"), value });
     let is_busy = |tenth: &i64| tenth % 7 == point % 7 || *tenth > tenths - 40_000;
-    let marks: Vec<_> = (1..=tenths).filter(is_busy).map(|at| mark(at * TIME_INDEX_SPACING_US, at as u64)).collect();
-    for entry in marks.chunks(2000) {
-        note(&mut lab, entry, false);
+    let entries: Vec<_> =
+        (1..=tenths).filter(is_busy).map(|at| time_entry(at * TIME_INDEX_SPACING_US, at as u64)).collect();
+    for batch in entries.chunks(2000) {
+        note(&mut lab, batch, false);
         assert!(lab.catalog.time_index.0.len() <= ENTRIES_MAX);
     }
     let at = |tenth: i64| snapshot_at(&lab, tenth * TIME_INDEX_SPACING_US + 7).map(|snapshot| tenth - snapshot as i64);
@@ -143,7 +147,7 @@ fn pending_ddl_alters_nothing_before_its_commit() {
     let commands = vec![MetaCommand::AlterTable { from: table.schema.version, table }];
     assert!(alters(
         &mut lab,
-        MetaCommand::PendingDdl { oid, step: PendingDdlStep::Prepare { commands, stages: None } }
+        MetaCommand::PendingDdl { oid, step: PendingDdlStep::Prepare { commands, intents: None } }
     ));
     assert_eq!(lab.catalog.alterations.by_oid[&id.0], lab.catalog.version());
 }

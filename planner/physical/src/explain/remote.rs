@@ -167,7 +167,7 @@ pub(super) fn leaf_node(leaf: &ChunkScanExec, sql: &ExprPrinter<'_>) -> ExplainN
     let mut node = ExplainNode::new(facts_of(leaf).title.unwrap_or(leaf.name()));
     let name = |column: &usize| identifier(leaf.table_schema().field(*column).name());
     let names = |columns: &[usize]| columns.iter().map(name).collect::<Vec<_>>();
-    match leaf.want() {
+    match leaf.strategy() {
         ScanStrategy::Series(series) => node.add("Series Key", names(&series.key)),
         ScanStrategy::Sorted(order) => {
             let key = |by: &SortColumn| {

@@ -95,7 +95,7 @@ fn side_of(plan: &Plan) -> Result<Option<Side<'_>>> {
 
 fn rows_of(fragment: &Plan) -> Result<Option<Plan>> {
     if let Some(leaf) = fragment.downcast_ref::<ChunkScanExec>() {
-        let has_all_rows = matches!(leaf.want(), ScanStrategy::Rows | ScanStrategy::Sorted(_));
+        let has_all_rows = matches!(leaf.strategy(), ScanStrategy::Rows | ScanStrategy::Sorted(_));
         return Ok(has_all_rows.then_some(Arc::new(leaf.unsorted()?)));
     }
     if let Some(each) = fragment.downcast_ref::<EachSlotExec>() {

@@ -274,7 +274,9 @@ impl OpenTransaction {
                 overlay.objects.push(Arc::new(object.clone()));
             }
             MetaCommand::DropObject { oid } => overlay.dropped_objects.push(*oid),
-            MetaCommand::SetProgress { view, progress, .. } => drop(overlay.refreshed.insert(*view, progress.clone())),
+            MetaCommand::SetRefreshState { view, refresh_state, .. } => {
+                drop(overlay.refreshed.insert(*view, refresh_state.clone()))
+            }
             MetaCommand::SetComment(comment) => overlay.comments.push(comment.clone()),
             MetaCommand::ChangeDatabase(change) => overlay.database_changes.push(change.clone()),
             MetaCommand::ChangeAccess { object, change } => overlay.note_access(view, object, *change),

@@ -10,7 +10,7 @@ use meridian_proto::catalog::{CatalogDelta, Chunk, Node};
 use meridian_proto::timeline::TimelinePoint;
 use meridian_proto::timeline_segment::{self, MetaRecovery};
 use meridian_proto::wire::recovery_client::RecoveryClient;
-use meridian_proto::{CatalogVersion, DatabaseId, NodeId, Rejection, StartMark, TimeUs, wire};
+use meridian_proto::{CatalogVersion, DatabaseId, NodeId, Rejection, StartNonce, TimeUs, wire};
 use tokio::time::Instant;
 use tonic::transport::Channel;
 use tonic::{Response, Status};
@@ -154,7 +154,7 @@ impl RecoveryInventory {
         inventory.check(without).map_err(CommandFailure::failed).map(|()| inventory)
     }
 
-    /// Refuses to give up a node that answers. It may have the newest catalog, and it could never return.
+    /// Rejects giving up a node that answers. It may have the newest catalog, and it could never return.
     async fn check_silence(&self, caller: &RecoveryCaller<'_>) -> Result<(), CommandFailure> {
         let calls = self.absent().filter(|node| !self.was_given_up(node.id)).map(|node| async move {
             let mut client = caller.data_node(&node.address);
@@ -238,7 +238,7 @@ impl RecoveryInventory {
                 return Err(format!("node {id} at {address} is not part of the cluster; leave it out of --data-nodes"));
             };
             let (name, seen) = (&node.name, CatalogVersion(found.seen_version));
-            let point = TimelinePoint { version: seen, segment: StartMark(found.seen_era) };
+            let point = TimelinePoint { version: seen, segment: StartNonce(found.seen_era) };
             let view = self.replaced.as_ref().filter(|view| view.timeline().contains(point)).unwrap_or(&self.view);
             let doubt = if without.contains(name) {
                 "is to be given up, but still runs".to_owned()

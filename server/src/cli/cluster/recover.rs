@@ -14,7 +14,7 @@ use meridian_meta::catalog::Catalog;
 use meridian_proto::catalog::NodeRole;
 use meridian_proto::command::JoinNode;
 use meridian_proto::wire::founder_client::FounderClient;
-use meridian_proto::{CatalogVersion, Rejection, StartMark, WIRE_VERSION, wire};
+use meridian_proto::{CatalogVersion, Rejection, StartNonce, WIRE_VERSION, wire};
 use tokio::time::Instant;
 use tonic::transport::Channel;
 
@@ -170,7 +170,7 @@ impl Recovery<'_> {
     fn try_out(&self, inventory: &RecoveryInventory, generation: wire::Generation) -> Result<(), CommandFailure> {
         let (name, address) = (String::new(), self.founder.to_owned());
         let founder = JoinNode { role: NodeRole::Access, name, address, sql_address: None, shards: 0 };
-        let (view, mark) = (inventory.view.delta_since(&CatalogView::default()), StartMark(generation.mark));
+        let (view, mark) = (inventory.view.delta_since(&CatalogView::default()), StartNonce(generation.mark));
         let made = Catalog::recover(view, (generation.number, mark), &inventory.given_up, founder);
         made.map(drop).map_err(|reason| CommandFailure::failed(format!("the catalog cannot be recovered: {reason}")))
     }

@@ -55,7 +55,7 @@ impl<D: Disk> ScannedChunk<D> {
         inner: &Inner<D>,
         chunk: Rc<ShardChunk<D>>,
         scan: &ScanSpec,
-        want: &ReadStrategy,
+        strategy: &ReadStrategy,
     ) -> Result<Self, Rejection> {
         let view = ReaderView::of(scan);
         let state = chunk.state.borrow();
@@ -67,7 +67,7 @@ impl<D: Disk> ScannedChunk<D> {
         let (tombstones, segments) = (state.chunk_tombstones(), state.segments.clone());
         let sought = inner.indexes_of(state.table).sought(scan, &state.common_sort(), &schema);
         let series =
-            inner.series_for(&state, MemoryRequest { schema: &schema, columns: &all, bounds: &scan.bounds, want });
+            inner.series_for(&state, MemoryRequest { schema: &schema, columns: &all, bounds: &scan.bounds, strategy });
         drop(state);
         let in_memory =
             inner.counting(&chunk, |state| state.visible_in_memory((scan, &view), &all, sought.as_ref(), &series));
@@ -110,9 +110,9 @@ impl<D: Disk> ScannedChunk<D> {
     }
 
     /// Narrows an indexed source to the wanted series.
-    pub async fn read_index(&self, scan: MemoryScan, want: &ReadStrategy) -> Result<Vec<VisibleRows>, EngineError> {
+    pub async fn read_index(&self, scan: MemoryScan, strategy: &ReadStrategy) -> Result<Vec<VisibleRows>, EngineError> {
         let all: Vec<usize> = (0..self.schema.columns.len()).collect();
-        let request = MemoryRequest { schema: &self.schema, columns: &all, bounds: &self.bounds, want };
+        let request = MemoryRequest { schema: &self.schema, columns: &all, bounds: &self.bounds, strategy };
         let mut rows = MemoryRows { plain: Vec::new(), indexed: vec![scan] };
         Box::pin(rows.read_indexes(request)).await?;
         Ok(rows.plain)

@@ -66,7 +66,7 @@ impl<D: Disk> ScanStream<D> {
     /// The uncached pages that the read of a row group is sure to request.
     fn first_pages(&self, group: &OpenRowGroup<D>) -> UncachedPages {
         let scan = group.scan(&self.schema, &self.bounds, &self.view, &self.cache);
-        match &self.want {
+        match &self.strategy {
             ReadStrategy::Facts(_) if self.facts.is_some() && scan.is_whole() => UncachedPages::default(),
             ReadStrategy::Rows(_) | ReadStrategy::Facts(_) => {
                 let columns = scan.first_read(&self.columns, self.series_predicates());

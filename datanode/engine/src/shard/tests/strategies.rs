@@ -260,10 +260,10 @@ async fn read(
     shard: &Shard<SimulatedDisk>,
     look: &ModelRead,
     bounds: &[ValueBound],
-    want: ReadStrategy,
+    strategy: ReadStrategy,
 ) -> (Vec<ModelRow>, Option<crate::statistics::FactAnswers>) {
     let scan = ScanSpec { columns: vec![0, 1, 2, 3, 4], bounds: bounds.to_vec(), ..scan_at(look.snapshot) };
-    let mut stream = shard.scan_for(scan, want).unwrap();
+    let mut stream = shard.scan_for(scan, strategy).unwrap();
     let mut rows = Vec::new();
     while let Some(batch) = stream.next().await {
         rows.extend(decode(&batch.unwrap()));

@@ -37,9 +37,9 @@ pub(super) async fn set_refresh_state(mut call: CatalogCall) -> Answer {
     // Real time splits the rows at the watermark, so that must not lie within a bucket.
     let watermark = aggregate.grid()?.ceil(watermark);
     let revision = aggregate.continuous.refresh_state.revision + 1;
-    let progress = RefreshState { revision, snapshot, watermark, stale: stale.bounded() };
+    let refresh_state = RefreshState { revision, snapshot, watermark, stale: stale.bounded() };
     call.catalog
-        .change(MetaCommand::SetProgress { view: aggregate.object.oid, progress, read_chunks: Vec::new() })
+        .change(MetaCommand::SetRefreshState { view: aggregate.object.oid, refresh_state, read_chunks: Vec::new() })
         .await?;
     Ok(nothing())
 }

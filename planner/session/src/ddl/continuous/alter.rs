@@ -110,11 +110,11 @@ impl DdlExecutor<'_> {
         catalog: &StatementCatalog,
     ) -> Result<(), SqlError> {
         for aggregate in emptied.iter().filter_map(|table| catalog.aggregate_in(table.id)) {
-            let progress =
+            let refresh_state =
                 RefreshState { revision: aggregate.continuous.refresh_state.revision + 1, ..RefreshState::default() };
-            self.session.queue_ddl(MetaCommand::SetProgress {
+            self.session.queue_ddl(MetaCommand::SetRefreshState {
                 view: aggregate.object.oid,
-                progress,
+                refresh_state,
                 read_chunks: Vec::new(),
             })?;
         }

@@ -108,7 +108,7 @@ impl DdlExecutor<'_> {
                 format!("computed {computed}, deleted {deleted}, inserted {inserted} row(s)"),
             );
         }
-        let progress = RefreshState {
+        let refresh_state = RefreshState {
             revision: before.revision + 1,
             snapshot: snapshot.ts,
             watermark: self.watermark(&aggregate, &grid, cancel).await?,
@@ -117,7 +117,7 @@ impl DdlExecutor<'_> {
         let is_new = catalog.view.objects().all(|object| object.oid != refresh.view);
         let read_chunks =
             catalog.view.chunks_of(aggregate.source.id).take_while(|_| is_new).map(|chunk| chunk.id).collect();
-        self.session.queue_ddl(MetaCommand::SetProgress { view: refresh.view, progress, read_chunks })
+        self.session.queue_ddl(MetaCommand::SetRefreshState { view: refresh.view, refresh_state, read_chunks })
     }
 
     /// The buckets that may differ from their source at the snapshot, also outside of the window.
@@ -153,13 +153,13 @@ impl DdlExecutor<'_> {
         catalog: &StatementCatalog,
         snapshot: Ts,
     ) -> Result<TimeSet, SqlError> {
-        let (progress, time) = (&aggregate.continuous.refresh_state, &time_column(&aggregate.source)?.sql_type);
+        let (refresh_state, time) = (&aggregate.continuous.refresh_state, &time_column(&aggregate.source)?.sql_type);
         let mut chunks = Vec::new();
         for table in aggregate.relations()?.iter().filter_map(|name| catalog.storage(name)) {
-            let fresh = catalog.view.chunks_of(table.id).filter(|chunk| !progress.stale.covers(chunk.range));
+            let fresh = catalog.view.chunks_of(table.id).filter(|chunk| !refresh_state.stale.covers(chunk.range));
             chunks.extend(fresh.map(|chunk| chunk.id));
         }
-        let changes = self.session.gateway.cluster.changes_of(&chunks, progress.snapshot, snapshot).await?;
+        let changes = self.session.gateway.cluster.changes_of(&chunks, refresh_state.snapshot, snapshot).await?;
         // Each range costs queries over all slots. So the chunks of one period share a bounded number of ranges.
         let mut periods = BTreeMap::<TimeRange, Vec<_>>::new();
         for change in changes {

@@ -63,7 +63,7 @@ impl<'a> BroadcastSplit<'a> {
         }
         if let Some(leaf) = plan.downcast_ref::<ChunkScanExec>() {
             let is_whole = leaf.projection() == row && row.into_iter().eq(0..leaf.table_schema().fields().len());
-            return (is_whole && matches!(leaf.want(), ScanStrategy::Rows)).then(|| Arc::clone(plan));
+            return (is_whole && matches!(leaf.strategy(), ScanStrategy::Rows)).then(|| Arc::clone(plan));
         }
         let input = match plan.children()[..] {
             [input] => input,
