@@ -13,10 +13,10 @@ use crate::Cluster;
 pub struct WaitForGraph(BTreeMap<TransactionId, BTreeSet<TransactionId>>);
 
 impl WaitForGraph {
-    /// Leaves out the nodes that do not answer in time.
+    /// Leaves out the nodes that do not answer in time, and does not wait for dead ones.
     pub async fn collect(cluster: &Cluster, deadline: Instant) -> Self {
         let (view, mut graph) = (cluster.catalog.current(), Self::default());
-        for answer in join_all(view.data_nodes().map(|node| cluster.waits(node.id, deadline))).await {
+        for answer in join_all(view.live_data_nodes().map(|node| cluster.waits(node.id, deadline))).await {
             match answer {
                 Ok(response) => response.waits.into_iter().for_each(|wait| graph.add(wait)),
                 Err(error) => debug!(error = %error.rejection, "could not read a data node's lock waits"),
