@@ -28,10 +28,20 @@ struct Entry {
     since: Instant,
     /// The commit record's chunk, until it has decided.
     record_chunk: Option<ChunkId>,
+    /// Chunks that may have a write intent.
+    participants: Vec<ChunkId>,
     /// Chunks in which the transaction holds locks. Those that its commit has yet to confirm are watched, and have the
     /// epoch of their grant or last check.
     locks: BTreeMap<ChunkId, Option<Epoch>>,
     has_lost_locks: bool,
+}
+
+/// The chunks that a transaction with lost locks must free.
+#[derive(Debug)]
+pub struct UsedChunks {
+    pub record_chunk: ChunkId,
+    pub participants: Vec<ChunkId>,
+    pub locked: BTreeSet<ChunkId>,
 }
 
 /// Every sequence below `low_water` is resolved, except those in `open`.
@@ -53,7 +63,13 @@ impl OpenTransactions {
         let mut inner = self.lock();
         let sequence = inner.next;
         inner.next += 1;
-        let entry = Entry { since: now, record_chunk: None, locks: BTreeMap::new(), has_lost_locks: false };
+        let entry = Entry {
+            since: now,
+            record_chunk: None,
+            participants: Vec::new(),
+            locks: BTreeMap::new(),
+            has_lost_locks: false,
+        };
         inner.by_sequence.insert(sequence, entry);
         sequence
     }
@@ -74,6 +90,13 @@ impl OpenTransactions {
     pub fn note_record_chunk(&self, sequence: u64, record_chunk: ChunkId) {
         if let Some(entry) = self.lock().by_sequence.get_mut(&sequence) {
             entry.record_chunk = Some(record_chunk);
+        }
+    }
+
+    /// Notes the transaction's first write intent in a chunk.
+    pub fn note_participant(&self, sequence: u64, chunk: ChunkId) {
+        if let Some(entry) = self.lock().by_sequence.get_mut(&sequence) {
+            entry.participants.push(chunk);
         }
     }
 
@@ -120,13 +143,17 @@ impl OpenTransactions {
         }
     }
 
-    /// If the locks are still watched, stops the renewals. Returns the commit record's chunk, and those with locks.
-    pub fn note_locks_lost(&self, sequence: u64, chunk: ChunkId) -> Option<(ChunkId, BTreeSet<ChunkId>)> {
+    /// If the locks are still watched, stops the renewals and forbids the commit.
+    pub fn note_locks_lost(&self, sequence: u64, chunk: ChunkId) -> Option<UsedChunks> {
         let mut inner = self.lock();
         let entry = inner.by_sequence.get_mut(&sequence)?;
         entry.locks.get(&chunk)?.as_ref()?;
         entry.has_lost_locks = true;
-        Some((entry.record_chunk.take()?, std::mem::take(&mut entry.locks).into_keys().collect()))
+        Some(UsedChunks {
+            record_chunk: entry.record_chunk.take()?,
+            participants: std::mem::take(&mut entry.participants),
+            locked: std::mem::take(&mut entry.locks).into_keys().collect(),
+        })
     }
 
     pub fn has_lost_locks(&self, sequence: u64) -> bool {

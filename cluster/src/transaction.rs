@@ -375,7 +375,15 @@ impl Transaction {
         if self.is_on_standby {
             return Err(Rejection::catalog(READ_ONLY_SQL_TRANSACTION, "cannot write during recovery"));
         }
-        self.failed.clone().map_or(Ok(()), Err)
+        self.failed.clone().map_or_else(|| self.check_locks_kept(), Err)
+    }
+
+    /// Fails if the gateway has aborted the transaction for its lost locks (R21). This asks no node.
+    pub fn check_locks_kept(&self) -> Result<(), Rejection> {
+        if self.record_chunk.is_some() && self.inner.open.has_lost_locks(self.id.sequence.0) {
+            return Err(Rejection::Aborted("its locks were lost in a failover or a restart".to_owned()));
+        }
+        Ok(())
     }
 
     fn note_batch(&mut self, header: BatchHeader, stamp: StatementStamp) {
@@ -384,6 +392,9 @@ impl Transaction {
         {
             self.record_chunk = Some(record_chunk);
             self.inner.open.note_record_chunk(self.id.sequence.0, record_chunk);
+        }
+        if header.number == 0 {
+            self.inner.open.note_participant(self.id.sequence.0, header.chunk);
         }
     }
 
@@ -420,9 +431,7 @@ impl Transaction {
 
     /// Fails if the commit record's chunk has aborted the transaction (R13). A missing answer proves nothing.
     pub async fn check_not_aborted(&self) -> Result<(), Rejection> {
-        if self.inner.open.has_lost_locks(self.id.sequence.0) {
-            return Err(Rejection::Aborted("its locks were lost in a failover or a restart".to_owned()));
-        }
+        self.check_locks_kept()?;
         let view = self.inner.cluster.catalog.current();
         let Some(Ok(to)) = self.record_chunk.map(|record_chunk| route(&view, record_chunk)) else { return Ok(()) };
         let request = wire::OutcomeRequest {

@@ -102,6 +102,7 @@ impl Transaction {
         {
             self.core = CommitCoordinator::default();
             self.inner.open.forget_record_chunk(self.id.sequence.0);
+            self.check_locks_kept()?;
             self.confirm_old_locks().await?;
             return self.send_in_one_phase(record_chunk, request).await.map(|()| Vec::new());
         }

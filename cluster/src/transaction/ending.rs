@@ -65,7 +65,7 @@ async fn resolve_deferred(
 
 /// Returns whether all participants have logged the outcome. The locks are released then, so that waiting transactions
 /// see the outcome of the rows.
-async fn resolve_participants(
+pub(super) async fn resolve_participants(
     inner: &Arc<Inner>,
     id: TransactionId,
     decide: &DecisionRequest,

@@ -353,7 +353,7 @@ impl Inner {
 
 /// Releases the locks in the background.
 pub(super) fn unlock(inner: &Arc<Inner>, id: TransactionId, held: Option<AcquiredLocks>) {
-    let Some(held) = held.filter(|held| !held.nodes.is_empty()) else { return };
+    let Some(held) = held.filter(|held| !held.is_empty()) else { return };
     let client = Arc::clone(inner);
     inner.cluster.cleanup.spawn(async move { unlock_now(&client, id, &held).await });
 }

@@ -4,12 +4,15 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use futures::future::join;
 use meridian_proto::{ChunkId, Rejection, Sequence, TransactionId, Ts};
 use tracing::{debug, info};
 
+use super::ending::resolve_participants;
 use super::locks::{AcquiredLocks, unlock_now};
 use super::{Inner, RetryBudget};
 use crate::coordinator::DecisionRequest;
+use crate::open::UsedChunks;
 
 /// Short enough to free a chunk before its waiters search for a deadlock.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
@@ -34,14 +37,20 @@ async fn abort_if_lost(inner: Arc<Inner>, id: TransactionId, chunk: ChunkId) {
         Err(Rejection::Aborted(_)) => {}
         Err(_) => return inner.open.recheck_locks(id.sequence.0, chunk),
     }
-    let Some((record_chunk, locked)) = inner.open.note_locks_lost(id.sequence.0, chunk) else { return };
-    // The participants ask the commit record's chunk, as they do after a gateway's death (R13).
-    let abort = DecisionRequest { record_chunk, floor: Ts(0), participants: Vec::new(), batches: 0 };
-    match inner.decide(id, &abort, false, RetryBudget::statement()).await {
-        Ok(_) => {
-            info!(transaction = %id, %chunk, "aborted a transaction that has lost its locks");
-            unlock_now(&inner, id, &AcquiredLocks::in_chunks(locked)).await;
+    let Some(UsedChunks { record_chunk, participants, locked }) = inner.open.note_locks_lost(id.sequence.0, chunk)
+    else {
+        return;
+    };
+    info!(transaction = %id, %chunk, "aborting a transaction that has lost its locks");
+    let abort = DecisionRequest { record_chunk, floor: Ts(0), participants, batches: 0 };
+    let held = || AcquiredLocks::in_chunks(locked.clone());
+    let recorded = async {
+        match inner.decide(id, &abort, false, RetryBudget::statement()).await {
+            Ok(_) => unlock_now(&inner, id, &held()).await,
+            Err(error) => debug!(transaction = %id, %error, "abort not acknowledged; the transaction will expire"),
         }
-        Err(error) => debug!(transaction = %id, %error, "abort not acknowledged; the transaction will expire"),
-    }
+    };
+    // The commit record's chunk may be down too. The participants need not wait for it: only this gateway can ask for
+    // a commit, and each commit calls `check_locks_kept` after its locks are no longer watched.
+    join(recorded, resolve_participants(&inner, id, &abort, Ts(0), held())).await;
 }

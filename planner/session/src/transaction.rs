@@ -342,6 +342,8 @@ impl Session {
         }
         let mut command = CommandId(0);
         if let Some(open) = &mut self.transaction {
+            // R21: this snapshot may see rows that others wrote under the keys of an aborted transaction.
+            open.writes.as_ref().map(|writes| writes.check_locks_kept()).transpose()?;
             open.absorb_deferred();
             if keeps && let Some(table) = self.named.changed_in(&view) {
                 return Err(Rejection::Conflict(format!("table \"{table}\" was dropped or changed")).into());

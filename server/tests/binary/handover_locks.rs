@@ -42,6 +42,49 @@ async fn idle_transaction_with_lost_locks_does_not_block_its_chunk() {
 }
 
 #[tokio::test]
+async fn transaction_with_lost_locks_runs_no_further_statement() {
+    let (mut cluster, sql, primary) = with_accounts(&[]).await;
+    let first = counter_elsewhere(&cluster, &sql, primary).await;
+    sql.run(&format!("ALTER TABLE {first} RENAME TO record_table")).await;
+    sql.run(&(0..8).map(|number| format!("DROP TABLE IF EXISTS counter_{number};")).collect::<String>()).await;
+    let keys = counter_elsewhere(&cluster, &sql, primary).await;
+    sql.run(&format!("BEGIN; UPDATE record_table SET n = 1; INSERT INTO {keys} VALUES (2, 1)")).await;
+    sql.run("UPDATE accounts SET balance = 5 WHERE id = 1; SELECT FROM accounts; SAVEPOINT written").await;
+    cluster.data[primary].kill();
+    let other = cluster.connect().await;
+    until_state(&other, &cluster.data[primary], "down").await;
+    other.run(&format!("SET lock_timeout = '20s'; INSERT INTO {keys} VALUES (2, 7)")).await;
+    // The first would see two rows with one key, and the second would take a new lock.
+    for statement in [format!("SELECT n FROM {keys} WHERE id = 2"), "SELECT FROM accounts FOR UPDATE".to_owned()] {
+        assert_eq!(sql.fail(&statement).await.0, "40001", "{statement}");
+        sql.run("ROLLBACK TO written").await;
+    }
+    assert_eq!(sql.fail("COMMIT").await.0, "40001");
+    assert_eq!(other.rows(&format!("SELECT n FROM {keys} WHERE id = 2")).await, ["7"]);
+}
+
+#[tokio::test]
+async fn transaction_with_lost_locks_is_aborted_while_its_record_chunk_is_down() {
+    let (mut cluster, sql, primary) = with_accounts(&[]).await;
+    let counter = counter_elsewhere(&cluster, &sql, primary).await;
+    let node = cluster.data[primary].name();
+    sql.run("CREATE TABLE lone (time int NOT NULL)").await;
+    let options = format!("chunk_time_interval => 10, replication_factor => 1, data_nodes => ARRAY['{node}']");
+    sql.run(&format!("SELECT create_distributed_hypertable('lone', 'time', {options})")).await;
+    sql.run("BEGIN; INSERT INTO lone VALUES (1); UPDATE accounts SET balance = 5 WHERE id = 1").await;
+    sql.run(&format!("UPDATE {counter} SET n = 1; SELECT FROM accounts, {counter}")).await;
+    assert_eq!(primary_of(&cluster, &sql, "lone").await, primary);
+    cluster.data[primary].kill();
+    let other = cluster.connect().await;
+    until_state(&other, &cluster.data[primary], "down").await;
+    until("the transaction is aborted", || cluster.access[0].log().contains("has lost its locks")).await;
+    other.run(&format!("SET lock_timeout = '20s'; UPDATE {counter} SET n = n + 2")).await;
+    other.run("UPDATE accounts SET balance = 1 WHERE id = 2").await;
+    assert_eq!(sql.fail("COMMIT").await.0, "40001");
+    assert_eq!(other.rows(&format!("SELECT sum(balance), max(n) FROM accounts, {counter}")).await, ["1|2"]);
+}
+
+#[tokio::test]
 async fn idle_transaction_survives_the_restart_of_another_replica() {
     let (mut cluster, sql, primary) = with_accounts(&[NEVER_DEAD]).await;
     sql.run("BEGIN; UPDATE accounts SET balance = 5 WHERE id = 1; SELECT FROM accounts").await;
