@@ -230,8 +230,9 @@ pub(crate) fn parse_binary(bytes: &[u8], element_oid: u32) -> Result<Vec<Option<
     if !(0..=1).contains(&flags) {
         return Err(ValueError::new(INVALID_BINARY_REPRESENTATION, "invalid array flags"));
     }
-    // The OIDs of users' types differ between databases. Names are held as text.
-    if oid != element_oid && oid < FIRST_OID && (oid, element_oid) != (NAME_OID, SqlType::Text.oid()) {
+    // The OIDs of users' types differ between databases. Names and bpchars without a length are held as text.
+    let is_held_as_text = element_oid == SqlType::Text.oid() && [NAME_OID, SqlType::Char(1).oid()].contains(&oid);
+    if oid != element_oid && oid < FIRST_OID && !is_held_as_text {
         let (found, expected) = (type_name(oid), type_name(element_oid));
         let message = format!(
             "binary data has array element type {oid} ({found}) instead of expected {element_oid} ({expected})"

@@ -210,6 +210,8 @@ mod tests {
         assert_eq!(read(&SqlType::Int8, 26, true, b"\xff\0\0\0"), Ok(ScalarValue::Int64(Some(0xff00_0000))));
         let oids = read(&SqlType::Array(Box::new(SqlType::Int8)), OID_ARRAY, true, TWO_OIDS).unwrap();
         assert_eq!(oids.to_string(), "[16, 1184]");
+        let bpchars = b"\0\0\0\x01\0\0\0\0\0\0\x04\x12\0\0\0\x01\0\0\0\x01\0\0\0\x01a";
+        assert_eq!(read(&SqlType::Array(Box::new(SqlType::Text)), 1014, true, bpchars).unwrap().to_string(), "[a]");
         assert_eq!(read(&SqlType::Int4, 0, true, b"\0\x07"), Err("08P01".to_owned()));
         assert_eq!(read(&SqlType::Int4, 0, true, b"\0\0\0\x07\0"), Err("22P03".to_owned()));
         assert_eq!(read(&SqlType::Int4, 0, false, b"x"), Err("22P02".to_owned()));
