@@ -139,6 +139,10 @@ impl Transaction {
             self.inner.open.watch_locks(self.id.sequence.0, chunk, Some(Epoch(route.chunk.epoch)));
             self.held.relied_on.extend((!request.all).then_some(chunk));
         }
+        // The request was in flight when the transaction was aborted, so the abort has not released these locks.
+        if self.check_locks_kept().is_err() {
+            unlock(&self.inner, self.id, Some(AcquiredLocks::in_chunks([chunk].into())));
+        }
     }
 
     pub(super) async fn wait_for_lock(
@@ -169,7 +173,7 @@ impl Transaction {
             let (response, route) = answer?;
             if response.is_locked {
                 self.note_granted(chunk, &request, route);
-                return Ok(response);
+                return self.check_locks_kept().map(|()| response);
             }
             match wait {
                 LockWait::No => return Ok(response),

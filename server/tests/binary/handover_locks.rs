@@ -85,6 +85,24 @@ async fn transaction_with_lost_locks_is_aborted_while_its_record_chunk_is_down()
 }
 
 #[tokio::test]
+async fn lock_that_is_granted_after_the_abort_is_released() {
+    let (mut cluster, sql, primary) = with_accounts(&[]).await;
+    let lock = format!("SELECT FROM {} FOR UPDATE", counter_elsewhere(&cluster, &sql, primary).await);
+    let other = cluster.connect().await;
+    other.run(&format!("BEGIN; {lock}")).await;
+    sql.run("BEGIN; UPDATE accounts SET balance = 5 WHERE id = 1; SELECT FROM accounts; SAVEPOINT written").await;
+    let fail_over = async {
+        let waiters = "SELECT count(*) FROM pg_stat_activity WHERE cardinality(pg_blocking_pids(pid)) > 0";
+        cluster.connect().await.wait_for(waiters, &["1"]).await;
+        cluster.data[primary].kill();
+        until("the transaction is aborted", || cluster.access[0].log().contains("has lost its locks")).await;
+        other.run("SET lock_timeout = '20s'; UPDATE accounts SET balance = 1 WHERE id = 2; COMMIT").await;
+    };
+    assert_eq!(tokio::join!(sql.fail(&lock), fail_over).0.0, "40001");
+    other.run(&lock).await;
+}
+
+#[tokio::test]
 async fn idle_transaction_survives_the_restart_of_another_replica() {
     let (mut cluster, sql, primary) = with_accounts(&[NEVER_DEAD]).await;
     sql.run("BEGIN; UPDATE accounts SET balance = 5 WHERE id = 1; SELECT FROM accounts").await;
