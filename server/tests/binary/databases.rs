@@ -72,8 +72,9 @@ async fn logins_are_answered_as_by_postgresql() {
             ALTER ROLE ann IN DATABASE a SET app.z = 'both'").await;
         assert_eq!(login(port, "ann", "nothing").await, "3D000");
         assert_eq!(login(port, "meridian", "template0").await, "55000");
-        assert_eq!(login(port, "bob", "a").await, "42501");
+        // PostgreSQL counts a rejected login against the limit until its process has ended, so this one goes first.
         let ann = SqlClient::try_connect_as(port, "ann", "a").await.unwrap();
+        assert_eq!(login(port, "bob", "a").await, "42501");
         let settings = "SELECT current_setting('app.x'), current_setting('app.y'), current_setting('app.z')";
         assert_eq!(ann.one(settings).await, "database|role|both");
         assert_eq!([login(port, "ann", "a").await, login(port, "meridian", "a").await], ["53300", ""]);
