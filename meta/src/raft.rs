@@ -28,7 +28,7 @@ use openraft::error::{CheckIsLeaderError, ClientWriteError, RaftError};
 use openraft::{BasicNode, ChangeMembers, Config, Raft, ServerState, SnapshotPolicy};
 use prost::Message;
 use storage::RaftStorage;
-use tokio::sync::watch;
+use tokio::sync::{RwLock, watch};
 use tokio::time::Instant;
 
 use crate::catalog::{CommandProposal, LeaderNonce, ProposalResult};
@@ -155,8 +155,10 @@ struct Inner {
     is_paused: Arc<AtomicBool>,
     /// Whether this member believes that it leads, while another one may have been elected.
     is_doubted: AtomicBool,
-    /// Whether this leader is about to stop, and accepts no more commands.
+    /// Whether this leader is about to stop, and accepts no more commands. It stands in no further election.
     is_handing_over: AtomicBool,
+    /// Held shared by each proposal in flight, so that a handover can wait for them.
+    proposals: RwLock<()>,
     network: RaftTransport,
     /// The term in which this member leads, and when that was first noticed.
     leading_since: Mutex<Option<(Leadership, Instant)>>,
@@ -204,6 +206,7 @@ impl RaftGroup {
             is_paused,
             is_doubted: AtomicBool::new(false),
             is_handing_over: AtomicBool::new(false),
+            proposals: RwLock::default(),
             network,
             leading_since: Mutex::new(None),
         })))
@@ -275,7 +278,8 @@ impl RaftGroup {
     /// Proposes an entry and waits until it is applied here. Also returns the term of leadership in which it was
     /// proposed.
     pub async fn propose(&self, proposal: &CommandProposal) -> Result<(ProposalResult, Leadership), RaftFailure> {
-        if self.leadership().is_none() || self.is_paused() || self.0.is_handing_over.load(Ordering::Acquire) {
+        let _in_flight = self.0.proposals.read().await;
+        if self.leadership().is_none() || self.is_paused() || self.is_handing_over() {
             return Err(self.not_leader());
         }
         let request = wire::ProposeRequest {
@@ -521,7 +525,7 @@ impl RaftGroup {
             return Ok(wire::RaftResponse::default());
         }
         if request.kind == messages::INVITATION {
-            self.take_over(messages::decode_invitation(&request.body)?).await?;
+            self.take_over(messages::decode_invitation(&request.body)?);
             return Ok(wire::RaftResponse::default());
         }
         let answer = messages::dispatch(&self.0.raft, &self.0.arriving, request.kind, &request.body).await?;
@@ -530,6 +534,9 @@ impl RaftGroup {
         }
         if answer.heard_leader {
             *self.0.heard_leader.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+        }
+        if answer.is_ahead_of_invited {
+            self.stand_as_invited();
         }
         Ok(wire::RaftResponse { body: answer.body })
     }

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use meridian_cluster::{CatalogView, CatalogWatch, ChannelPool, MetaClient};
-use meridian_meta::{BootstrapMode, MemberOptions, MetaError, MetaMember};
+use meridian_meta::{BootstrapMode, MemberOptions, MetaError, MetaMember, RaftIntervals};
 use meridian_proto::catalog::{NodeRole, NodeState};
 use meridian_proto::command::{CommandReply, CreateTable, JoinNode, MetaCommand};
 use meridian_proto::release::Release;
@@ -19,7 +19,7 @@ use meridian_proto::{CatalogVersion, ColumnId, Incarnation, NodeId, Rejection, S
 use tempfile::TempDir;
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::sync::{mpsc, oneshot};
-use tokio::task::JoinHandle;
+use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::Instant;
 use tokio_stream::wrappers::{ReceiverStream, TcpListenerStream};
 
@@ -38,6 +38,7 @@ struct AccessNode {
     reserved_ports: Vec<TcpSocket>,
     peers: Vec<String>,
     bootstrap: BootstrapMode,
+    intervals: RaftIntervals,
     snapshot_every_entries: u64,
     started: Option<StartedMember>,
 }
@@ -67,6 +68,7 @@ impl AccessNode {
             reserved_ports: vec![port],
             peers: Vec::new(),
             bootstrap,
+            intervals: RaftIntervals::default(),
             snapshot_every_entries: 10_000,
             started: None,
         }
@@ -76,6 +78,7 @@ impl AccessNode {
         MemberOptions {
             peers: self.peers.clone(),
             bootstrap: self.bootstrap,
+            intervals: self.intervals,
             snapshot_every_entries: self.snapshot_every_entries,
             ..MemberOptions::new(self.directory.path(), self.address.as_str(), ChannelPool::new())
         }
@@ -141,9 +144,19 @@ struct Lab {
 impl Lab {
     /// Starts `count` nodes and lets the first one create the cluster.
     async fn new(count: usize) -> Self {
+        Self::with_intervals(count, RaftIntervals::default()).await
+    }
+
+    /// Three voters whose election timers outlast a test, so that only a transfer changes the leader.
+    async fn without_election_timers() -> Self {
+        let (election_min, election_max) = (PATIENCE * 10, PATIENCE * 20);
+        Self::with_intervals(3, RaftIntervals { election_min, election_max, ..Default::default() }).await
+    }
+
+    async fn with_intervals(count: usize, intervals: RaftIntervals) -> Self {
         let mut nodes = Vec::new();
         for _ in 0..count {
-            nodes.push(AccessNode::new(BootstrapMode::Wait));
+            nodes.push(AccessNode { intervals, ..AccessNode::new(BootstrapMode::Wait) });
         }
         let mut lab = Self { nodes };
         lab.introduce();
@@ -521,6 +534,74 @@ async fn a_repeated_proposal_is_applied_once_across_leaders() {
     let next = lab.wait_leader().await;
     let again = lab.raw(next).propose(request).await.unwrap().into_inner();
     assert_eq!(again, first);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn leadership_is_transferred_while_proposals_are_in_flight() {
+    // Few proposers, since the log must look complete while one more entry is being synced.
+    for proposer_count in [1, 2, 3].repeat(4) {
+        let mut lab = Lab::without_election_timers().await;
+        let leader = lab.wait_leader().await;
+        let applied = Arc::new(AtomicU64::new(0));
+        let mut proposers = JoinSet::new();
+        for proposer in 0..proposer_count {
+            let (client, applied) = (lab.client(), Arc::clone(&applied));
+            proposers.spawn(async move {
+                for number in 0.. {
+                    client.propose(create_table(&format!("t{proposer}_{number}")), deadline()).await.unwrap();
+                    applied.fetch_add(1, Ordering::Relaxed);
+                }
+            });
+        }
+        until("proposals", || async { applied.load(Ordering::Relaxed) > 8 }).await;
+        // On a busy machine the peers can count as dead for a moment, and the leader then invites none.
+        until("the handover", || async {
+            lab.nodes[leader].member().hand_over().await;
+            !lab.nodes[leader].leads().await
+        })
+        .await;
+        until("another leader", || async { lab.leader().await.is_some_and(|next| next != leader) }).await;
+        let before = applied.load(Ordering::Relaxed);
+        until("further proposals", || async { applied.load(Ordering::Relaxed) > before + 8 }).await;
+        assert!(proposers.try_join_next().is_none(), "a proposal failed");
+        proposers.shutdown().await;
+        lab.stop_all().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_voter_with_a_longer_log_stands_in_place_of_the_invited_one() {
+    let mut lab = Lab::without_election_timers().await;
+    let leader = lab.wait_leader().await;
+    let lagging = (leader + 1) % 3;
+    // This also commits the last change of voters, which may need the lagging one.
+    lab.client().propose(create_table("before"), deadline()).await.unwrap();
+    lab.wait_equal().await;
+    let (cluster, node) = lab.nodes[lagging].member().ready().await.unwrap();
+    let term = lab.nodes[lagging].status().await.term;
+    // Without its server the member gets no more entries, but can still ask for votes.
+    let StartedMember { member, stop, server } = lab.nodes[lagging].started.take().unwrap();
+    drop(stop);
+    until("a lagging voter", || async {
+        let name = format!("t{}", lab.nodes[leader].status().await.applied);
+        let client = MetaClient::new(ChannelPool::new(), vec![lab.nodes[leader].address.clone()]);
+        client.propose(create_table(&name), deadline()).await.unwrap();
+        member.status().await.applied + 10 < lab.nodes[leader].status().await.applied
+    })
+    .await;
+
+    // An invitation: the envelope with its target, and the leader's term.
+    let body = vec![0x0a, 2, 0x18, u8::try_from(node.0).unwrap(), 0x10, u8::try_from(term).unwrap()];
+    let invitation = wire::RaftRequest { wire_version: WIRE_VERSION, kind: 4, body, cluster_id: cluster.to_string() };
+    wire::meta_client::MetaClient::new(member.service()).raft(invitation).await.unwrap();
+    until("a leader after the failed election", || async {
+        let Some(next) = lab.leader().await else { return false };
+        lab.nodes[next].status().await.term > term + 1
+    })
+    .await;
+    lab.client().propose(create_table("after"), deadline()).await.unwrap();
+    member.shutdown().await;
+    server.abort();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

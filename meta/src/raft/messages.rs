@@ -261,11 +261,14 @@ pub(super) fn decode_snapshot_answer(body: &[u8]) -> Option<SnapshotResponse<u64
 }
 
 /// The result of another member's message.
+#[derive(Default)]
 pub(super) struct DispatchResult {
     pub body: Vec<u8>,
     pub sender: Option<(u64, String)>,
     /// Whether the sender leads, as far as this member knows.
     pub heard_leader: bool,
+    /// Whether this member has rejected an invited candidate for its shorter log.
+    pub is_ahead_of_invited: bool,
 }
 
 /// Passes a message to Raft.
@@ -333,27 +336,38 @@ async fn handle_append(raft: &Raft<TypeConfig>, body: &[u8]) -> Result<DispatchR
         matched: matched.as_ref().map(id_message),
         vote: vote.as_ref().map(ballot_message),
     };
-    Ok(DispatchResult { body: answer.encode_to_vec(), sender: sender(message.envelope), heard_leader })
+    Ok(DispatchResult {
+        body: answer.encode_to_vec(),
+        sender: sender(message.envelope),
+        heard_leader,
+        ..Default::default()
+    })
 }
 
 async fn handle_vote(raft: &Raft<TypeConfig>, body: &[u8]) -> Result<DispatchResult, Rejection> {
     let Ok(message) = VoteMessage::decode(body) else { return malformed() };
     let Some(vote) = ballot(message.vote) else { return malformed() };
+    let nobody = Ballot::new(vote.leader_id.term, 0);
     if message.is_invited {
         // A voter rejects all candidates while it hears its leader. It leaves that leader by entering the candidate's
         // term with a vote for nobody, since no node has the id 0. Raft allows any member to raise its term.
-        let nobody = Ballot::new(vote.leader_id.term, 0);
         let empty = AppendEntriesRequest { vote: nobody, prev_log_id: None, entries: Vec::new(), leader_commit: None };
         raft.append_entries(empty).await.map_err(stopped)?;
     }
-    let request = VoteRequest { vote, last_log_id: message.last.as_ref().map(raft_id) };
-    let response = raft.vote(request).await.map_err(stopped)?;
+    let last_log_id = message.last.as_ref().map(raft_id);
+    let response = raft.vote(VoteRequest { vote, last_log_id }).await.map_err(stopped)?;
+    let is_ahead_of_invited = message.is_invited && response.vote == nobody && response.last_log_id > last_log_id;
     let answer = VoteAnswer {
         vote: Some(ballot_message(&response.vote)),
         granted: response.vote_granted,
         last: response.last_log_id.as_ref().map(id_message),
     };
-    Ok(DispatchResult { body: answer.encode_to_vec(), sender: sender(message.envelope), heard_leader: false })
+    Ok(DispatchResult {
+        body: answer.encode_to_vec(),
+        sender: sender(message.envelope),
+        heard_leader: false,
+        is_ahead_of_invited,
+    })
 }
 
 async fn handle_snapshot(
@@ -365,9 +379,14 @@ async fn handle_snapshot(
     let Some(vote) = ballot(message.vote.take()) else { return malformed() };
     let sender = sender(message.envelope.take());
     let Some(snapshot) = arriving.add(message).await? else {
-        return Ok(DispatchResult { body: Vec::new(), sender, heard_leader: false });
+        return Ok(DispatchResult { sender, ..Default::default() });
     };
     let response = raft.install_full_snapshot(vote, to_snapshot(Arc::new(snapshot))).await.map_err(stopped)?;
     let answer = SnapshotAnswer { vote: Some(ballot_message(&response.vote)) };
-    Ok(DispatchResult { body: answer.encode_to_vec(), sender, heard_leader: response.vote == vote })
+    Ok(DispatchResult {
+        body: answer.encode_to_vec(),
+        sender,
+        heard_leader: response.vote == vote,
+        ..Default::default()
+    })
 }

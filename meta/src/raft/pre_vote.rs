@@ -16,7 +16,7 @@ impl RaftGroup {
         loop {
             let is_led_unheard = !self.is_current(heartbeat * 2)
                 && timeout(self.intervals().election_max, self.finds_leader()).await.unwrap_or(false);
-            self.0.raft.runtime_config().elect(!is_led_unheard);
+            self.0.raft.runtime_config().elect(!is_led_unheard && !self.is_handing_over());
             sleep(heartbeat).await;
         }
     }
