@@ -525,7 +525,7 @@ impl RaftGroup {
             return Ok(wire::RaftResponse::default());
         }
         if request.kind == messages::INVITATION {
-            self.take_over(messages::decode_invitation(&request.body)?);
+            self.take_over(messages::decode_invitation(&request.body)?).await?;
             return Ok(wire::RaftResponse::default());
         }
         let answer = messages::dispatch(&self.0.raft, &self.0.arriving, request.kind, &request.body).await?;
@@ -535,8 +535,8 @@ impl RaftGroup {
         if answer.heard_leader {
             *self.0.heard_leader.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
         }
-        if answer.is_ahead_of_invited {
-            self.stand_as_invited();
+        if let Some(term) = answer.lagging_candidate_term {
+            tokio::spawn(self.clone().replace_candidate(term));
         }
         Ok(wire::RaftResponse { body: answer.body })
     }

@@ -86,6 +86,10 @@ impl AccessNode {
 
     async fn start(&mut self) {
         let member = MetaMember::start(self.options()).await.unwrap();
+        self.serve(member).await;
+    }
+
+    async fn serve(&mut self, member: MetaMember) {
         let listener = TcpListener::bind(&self.address).await.unwrap();
         let (stop, stopped) = oneshot::channel();
         let service = member.service();
@@ -579,7 +583,7 @@ async fn a_voter_with_a_longer_log_stands_in_place_of_the_invited_one() {
     lab.wait_equal().await;
     let (cluster, node) = lab.nodes[lagging].member().ready().await.unwrap();
     let term = lab.nodes[lagging].status().await.term;
-    // Without its server the member gets no more entries, but can still ask for votes.
+    // Without its server the member gets no more entries.
     let StartedMember { member, stop, server } = lab.nodes[lagging].started.take().unwrap();
     drop(stop);
     until("a lagging voter", || async {
@@ -589,19 +593,17 @@ async fn a_voter_with_a_longer_log_stands_in_place_of_the_invited_one() {
         member.status().await.applied + 10 < lab.nodes[leader].status().await.applied
     })
     .await;
+    lab.nodes[leader].stop().await;
+    server.abort();
+    drop(server.await);
+    lab.nodes[lagging].serve(member).await;
 
     // An invitation: the envelope with its target, and the leader's term.
     let body = vec![0x0a, 2, 0x18, u8::try_from(node.0).unwrap(), 0x10, u8::try_from(term).unwrap()];
     let invitation = wire::RaftRequest { wire_version: WIRE_VERSION, kind: 4, body, cluster_id: cluster.to_string() };
-    wire::meta_client::MetaClient::new(member.service()).raft(invitation).await.unwrap();
-    until("a leader after the failed election", || async {
-        let Some(next) = lab.leader().await else { return false };
-        lab.nodes[next].status().await.term > term + 1
-    })
-    .await;
-    lab.client().propose(create_table("after"), deadline()).await.unwrap();
-    member.shutdown().await;
-    server.abort();
+    lab.raw(lagging).raft(invitation).await.unwrap();
+    let next = lab.wait_leader().await;
+    assert_eq!(lab.nodes[next].status().await.term, term + 2);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

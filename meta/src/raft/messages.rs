@@ -267,8 +267,8 @@ pub(super) struct DispatchResult {
     pub sender: Option<(u64, String)>,
     /// Whether the sender leads, as far as this member knows.
     pub heard_leader: bool,
-    /// Whether this member has rejected an invited candidate for its shorter log.
-    pub is_ahead_of_invited: bool,
+    /// The term of an invited candidate whose log is shorter than this member's.
+    pub lagging_candidate_term: Option<u64>,
 }
 
 /// Passes a message to Raft.
@@ -347,16 +347,16 @@ async fn handle_append(raft: &Raft<TypeConfig>, body: &[u8]) -> Result<DispatchR
 async fn handle_vote(raft: &Raft<TypeConfig>, body: &[u8]) -> Result<DispatchResult, Rejection> {
     let Ok(message) = VoteMessage::decode(body) else { return malformed() };
     let Some(vote) = ballot(message.vote) else { return malformed() };
-    let nobody = Ballot::new(vote.leader_id.term, 0);
     if message.is_invited {
         // A voter rejects all candidates while it hears its leader. It leaves that leader by entering the candidate's
         // term with a vote for nobody, since no node has the id 0. Raft allows any member to raise its term.
+        let nobody = Ballot::new(vote.leader_id.term, 0);
         let empty = AppendEntriesRequest { vote: nobody, prev_log_id: None, entries: Vec::new(), leader_commit: None };
         raft.append_entries(empty).await.map_err(stopped)?;
     }
     let last_log_id = message.last.as_ref().map(raft_id);
     let response = raft.vote(VoteRequest { vote, last_log_id }).await.map_err(stopped)?;
-    let is_ahead_of_invited = message.is_invited && response.vote == nobody && response.last_log_id > last_log_id;
+    let is_lagging = message.is_invited && response.last_log_id > last_log_id;
     let answer = VoteAnswer {
         vote: Some(ballot_message(&response.vote)),
         granted: response.vote_granted,
@@ -366,7 +366,7 @@ async fn handle_vote(raft: &Raft<TypeConfig>, body: &[u8]) -> Result<DispatchRes
         body: answer.encode_to_vec(),
         sender: sender(message.envelope),
         heard_leader: false,
-        is_ahead_of_invited,
+        lagging_candidate_term: is_lagging.then_some(vote.leader_id.term),
     })
 }
 

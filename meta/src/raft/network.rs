@@ -26,9 +26,6 @@ use super::messages::{self, EnvelopeMessage};
 /// Pause before a member that could not be reached is retried.
 const BACKOFF: Duration = Duration::from_millis(100);
 
-/// The value of `invited_term` until the term of the election is known.
-pub(super) const ANY_TERM: u64 = u64::MAX;
-
 type CallError = RPCError<u64, BasicNode, RaftError<u64>>;
 
 /// The reason why this process must no longer act for its member, once there is one.
@@ -188,8 +185,7 @@ impl RaftNetwork<TypeConfig> for RaftPeer {
     }
 
     async fn vote(&mut self, request: VoteRequest<u64>, option: RPCOption) -> Result<VoteResponse<u64>, CallError> {
-        let invited_term = self.network.invited_term.load(Ordering::Acquire);
-        let is_invited = invited_term == ANY_TERM || invited_term == request.vote.leader_id.term;
+        let is_invited = request.vote.leader_id.term == self.network.invited_term.load(Ordering::Acquire);
         let body = messages::encode_vote(self.envelope(), &request, is_invited);
         let answer = self.send(messages::VOTE, body, option.hard_ttl()).await;
         let answer = answer.map_err(|status| RPCError::Unreachable(Unreachable::new(&status)))?;
