@@ -30,8 +30,14 @@ pub async fn run(
     for is_next in PASSES {
         // The passes differ in which role goes first, and each way back meets other mixes than the way forth.
         nodes.rotate_left(1 + usize::from(!is_next));
-        for &node in &nodes {
+        for turn in 0..nodes.len() {
             sleep(share.saturating_sub(MOVE_TIME)).await;
+            // A leader of 0.2.0 can invite a successor that lacks an entry, and only later releases make up for that.
+            if is_next && nodes[turn] == lab.leader().await? {
+                let last_access_node = nodes.iter().rposition(|node| *node < lab.gateways().len());
+                nodes.swap(turn, last_access_node.unwrap_or(turn));
+            }
+            let node = nodes[turn];
             // Clients leave an earlier access node first, since 0.2.0 can stop without releasing its last locks.
             let avoided = Some(node).filter(|node| is_next && *node < lab.gateways().len());
             clients.life.iter().for_each(|life| life.avoid_gateway(avoided));
