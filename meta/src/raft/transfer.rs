@@ -15,7 +15,7 @@ use super::RaftGroup;
 const CATCH_UP_WAIT: Duration = Duration::from_millis(200);
 /// Longest wait for the successor's election. After a failed one the voters' own timers start another.
 const ELECTION_WAIT: Duration = Duration::from_secs(2);
-/// Time between the voters that replace a candidate. It lets that candidate win first, and keeps them from a split vote.
+/// Time between the voters that replace a candidate. It lets that candidate win first, and avoids a split vote.
 const REPLACEMENT_STAGGER: Duration = Duration::from_millis(50);
 
 impl RaftGroup {
@@ -68,8 +68,8 @@ impl RaftGroup {
         self.0.raft.trigger().elect().await.map_err(|error| Rejection::Unavailable(error.to_string()))
     }
 
-    /// Stands in place of a voter that was invited for `term` with a shorter log, unless that term gets a leader or ends
-    /// first. A leader of 0.2.0 can invite such a voter while a proposal is in flight.
+    /// Stands in place of a voter that was invited for `term` with a shorter log, unless that term gets a leader or
+    /// ends first. A leader of 0.2.0 can invite such a voter while a proposal is in flight.
     pub(super) async fn replace_candidate(self, term: u64) {
         let rank = self.membership().voters.iter().filter(|voter| **voter <= self.node().0).count();
         sleep(REPLACEMENT_STAGGER.saturating_mul(rank as u32)).await;
