@@ -14,7 +14,6 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use meridian_cluster::channel::CATALOG_BYTES_MAX;
 use meridian_cluster::{ChannelPool, LocalMember, MetaClient};
-use meridian_proto::catalog::NodeState;
 use meridian_proto::placement::{HandOver, HandoverReason, PlacementCommand};
 use meridian_proto::wire::founder_server::FounderServer;
 use meridian_proto::wire::meta_server::MetaServer;
@@ -244,12 +243,9 @@ impl MetaMember {
     /// Ends an orderly stop, after the last session: no node waits for this one any more, and another voter leads.
     pub async fn hand_over(&self) {
         // The entry comes first: of members that stop together, a later one must not invite an earlier one.
-        let Some(group) = self.propose_stop(HandoverReason::Stopped).await else { return };
-        let peers: Vec<NodeId> = group.read(|state| {
-            let live = state.catalog.access_nodes().filter(|node| node.state == NodeState::Live);
-            live.map(|node| node.id).filter(|node| *node != group.node()).collect()
-        });
-        group.hand_over(&peers).await;
+        if let Some(group) = self.propose_stop(HandoverReason::Stopped).await {
+            group.hand_over().await;
+        }
     }
 
     /// Returns the group if its catalog has the entry.

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use futures::FutureExt;
 use meridian_cluster::{CatalogView, CatalogWatch, ChannelPool, MetaClient};
 use meridian_meta::{BootstrapMode, MemberOptions, MetaError, MetaMember, RaftIntervals};
 use meridian_proto::catalog::{NodeRole, NodeState};
@@ -40,6 +41,7 @@ struct AccessNode {
     bootstrap: BootstrapMode,
     intervals: RaftIntervals,
     snapshot_every_entries: u64,
+    voters_max: usize,
     started: Option<StartedMember>,
 }
 
@@ -70,6 +72,7 @@ impl AccessNode {
             bootstrap,
             intervals: RaftIntervals::default(),
             snapshot_every_entries: 10_000,
+            voters_max: 3,
             started: None,
         }
     }
@@ -80,6 +83,7 @@ impl AccessNode {
             bootstrap: self.bootstrap,
             intervals: self.intervals,
             snapshot_every_entries: self.snapshot_every_entries,
+            voters_max: self.voters_max,
             ..MemberOptions::new(self.directory.path(), self.address.as_str(), ChannelPool::new())
         }
     }
@@ -148,19 +152,19 @@ struct Lab {
 impl Lab {
     /// Starts `count` nodes and lets the first one create the cluster.
     async fn new(count: usize) -> Self {
-        Self::with_intervals(count, RaftIntervals::default()).await
+        Self::with_options(count, 3, RaftIntervals::default()).await
     }
 
-    /// Three voters whose election timers outlast a test, so that only a transfer changes the leader.
-    async fn without_election_timers() -> Self {
+    /// Voters whose election timers outlast a test, so that only a transfer changes the leader.
+    async fn without_election_timers(count: usize) -> Self {
         let (election_min, election_max) = (PATIENCE * 10, PATIENCE * 20);
-        Self::with_intervals(3, RaftIntervals { election_min, election_max, ..Default::default() }).await
+        Self::with_options(count, count, RaftIntervals { election_min, election_max, ..Default::default() }).await
     }
 
-    async fn with_intervals(count: usize, intervals: RaftIntervals) -> Self {
+    async fn with_options(count: usize, voters_max: usize, intervals: RaftIntervals) -> Self {
         let mut nodes = Vec::new();
         for _ in 0..count {
-            nodes.push(AccessNode { intervals, ..AccessNode::new(BootstrapMode::Wait) });
+            nodes.push(AccessNode { intervals, voters_max, ..AccessNode::new(BootstrapMode::Wait) });
         }
         let mut lab = Self { nodes };
         lab.introduce();
@@ -173,7 +177,7 @@ impl Lab {
         for node in &lab.nodes {
             node.ready().await;
         }
-        lab.wait_members(count.min(3), count.saturating_sub(3)).await;
+        lab.wait_members(count.min(voters_max), count.saturating_sub(voters_max)).await;
         lab
     }
 
@@ -544,7 +548,7 @@ async fn a_repeated_proposal_is_applied_once_across_leaders() {
 async fn leadership_is_transferred_while_proposals_are_in_flight() {
     // Few proposers, since the log must look complete while one more entry is being synced.
     for proposer_count in [1, 2, 3].repeat(4) {
-        let mut lab = Lab::without_election_timers().await;
+        let mut lab = Lab::without_election_timers(3).await;
         let leader = lab.wait_leader().await;
         let applied = Arc::new(AtomicU64::new(0));
         let mut proposers = JoinSet::new();
@@ -574,8 +578,37 @@ async fn leadership_is_transferred_while_proposals_are_in_flight() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_next_voter_is_invited_if_the_first_is_silent() {
+    let mut lab = Lab::without_election_timers(5).await;
+    lab.client().propose(create_table("before"), deadline()).await.unwrap();
+    // Node 1 leads. Among equal logs it invites the lowest id first.
+    let ids = futures::future::join_all(lab.nodes.iter().map(AccessNode::ready)).await;
+    let [leader, first] = lab.nodes.get_disjoint_mut([0, ids.iter().position(|id| id.0 == 2).unwrap()]).unwrap();
+    // The handover is polled only until its entry is applied, so that the voter falls silent with the whole log.
+    let mut handover = Box::pin(leader.member().hand_over());
+    let is_stopping = |status: &wire::NodeStatus| status.node.as_ref().is_some_and(|node| node.is_stopping);
+    while !leader.status().await.nodes.iter().any(is_stopping) {
+        if handover.as_mut().now_or_never().is_some() {
+            handover = Box::pin(leader.member().hand_over());
+        }
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    until("equal logs", || async { first.status().await.applied >= leader.status().await.applied }).await;
+    first.stop().await;
+    let _silent = TcpListener::bind(&first.address).await.unwrap();
+    handover.await;
+    // On a busy machine the peers can count as dead for a moment, and the leader then invites none.
+    until("the handover", || async {
+        leader.member().hand_over().await;
+        !leader.leads().await
+    })
+    .await;
+    lab.client().propose(create_table("after"), deadline()).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_voter_with_a_longer_log_stands_in_place_of_the_invited_one() {
-    let mut lab = Lab::without_election_timers().await;
+    let mut lab = Lab::without_election_timers(3).await;
     let leader = lab.wait_leader().await;
     let lagging = (leader + 1) % 3;
     // This also commits the last change of voters, which may need the lagging one.

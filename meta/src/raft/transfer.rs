@@ -5,6 +5,7 @@ use std::cmp::Reverse;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use meridian_proto::catalog::NodeState;
 use meridian_proto::{NodeId, Rejection};
 use tokio::time::{sleep, timeout};
 use tracing::{debug, info};
@@ -13,22 +14,25 @@ use super::RaftGroup;
 
 /// Longest wait for the proposals in flight, and for a voter to have the whole log. No command is accepted meanwhile.
 const CATCH_UP_WAIT: Duration = Duration::from_millis(200);
-/// Longest wait for the successor's election. After a failed one the voters' own timers start another.
+/// Longest wait for an invited voter to stand, before the next is invited. It covers a slow sync of the voter's vote.
+const CANDIDACY_WAIT: Duration = Duration::from_millis(400);
+/// Longest wait for the successor's election. Afterwards this member stops, and the voters' own timers start another.
 const ELECTION_WAIT: Duration = Duration::from_secs(2);
 /// Time between the voters that replace a candidate. It lets that candidate win first, and avoids a split vote.
 const REPLACEMENT_STAGGER: Duration = Duration::from_millis(50);
 
 impl RaftGroup {
-    /// Lets another voter lead, if this member does and one of `peers` can. It accepts no further commands.
-    pub async fn hand_over(&self, peers: &[NodeId]) {
-        let voters = self.membership().voters;
-        let mut peers: Vec<u64> = peers.iter().map(|node| node.0).filter(|node| voters.contains(node)).collect();
-        let Some(leadership) = self.leadership().filter(|_| peers.len() > voters.len() / 2) else { return };
+    /// Lets another voter lead, if this member does and the live others are a quorum. It accepts no further commands.
+    pub async fn hand_over(&self) {
+        let peers = self.live_peers();
+        let has_quorum = peers.len() > self.membership().voters.len() / 2;
+        let Some(leadership) = self.leadership().filter(|_| has_quorum) else { return };
         self.0.is_handing_over.store(true, Ordering::Release);
         // If this member were elected again, the group would accept no command until it had stopped.
         self.0.raft.runtime_config().elect(false);
         _ = timeout(CATCH_UP_WAIT, self.wait_for_catch_up(&peers)).await;
-        let matched = self.membership().matched;
+        // One of the proposals may have been another voter's stop.
+        let (mut peers, matched) = (self.live_peers(), self.membership().matched);
         peers.sort_by_key(|node| Reverse(matched.get(node)));
         if let Ok(Some(successor)) = timeout(ELECTION_WAIT, self.invite(&peers, leadership.term)).await {
             info!(successor, "handed over the leadership");
@@ -39,17 +43,31 @@ impl RaftGroup {
         self.0.is_handing_over.load(Ordering::Acquire)
     }
 
-    /// Invites the first of these voters that answers, and returns the next leader.
+    /// The other voters that the catalog counts as live.
+    fn live_peers(&self) -> Vec<u64> {
+        let voters = self.membership().voters;
+        self.read(|state| {
+            let live = state.catalog.access_nodes().filter(|node| node.state == NodeState::Live);
+            live.map(|node| node.id.0).filter(|node| *node != self.node().0 && voters.contains(node)).collect()
+        })
+    }
+
+    /// Invites these voters in turn until one stands, and returns the next leader.
     async fn invite(&self, voters: &[u64], term: u64) -> Option<u64> {
+        let mut metrics = self.0.raft.metrics();
         for &node in voters {
-            let address = self.address_of(NodeId(node)).unwrap_or_default();
-            if let Err(status) = self.0.network.peer(node, address).invite(term, ELECTION_WAIT).await {
-                debug!(node, error = %status.message(), "no answer to the leadership transfer");
-                continue;
+            let peer = self.0.network.peer(node, self.address_of(NodeId(node)).unwrap_or_default());
+            let candidacy = async {
+                if peer.invite(term, CANDIDACY_WAIT).await.is_ok() {
+                    _ = metrics.wait_for(|metrics| metrics.current_term > term).await;
+                }
+            };
+            _ = timeout(CANDIDACY_WAIT, candidacy).await;
+            if self.term() > term {
+                let has_successor = |leader: Option<u64>| leader.is_some_and(|node| node != self.node().0);
+                return metrics.wait_for(|metrics| has_successor(metrics.current_leader)).await.ok()?.current_leader;
             }
-            let mut metrics = self.0.raft.metrics();
-            let elected = metrics.wait_for(|metrics| metrics.current_leader.is_some_and(|node| node != self.node().0));
-            return elected.await.ok()?.current_leader;
+            debug!(node, "the invited voter did not stand for election");
         }
         None
     }
