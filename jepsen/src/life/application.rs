@@ -12,6 +12,7 @@ use super::schema::{DEVICES_PER_TENANT, FIRST_TICK, KEPT_TICKS};
 use super::stalls::{STALL_MAX, StallClock};
 use super::summary::LifeSummary;
 use crate::lab::{LabSession, PATIENCE};
+use crate::settings::RunSettings;
 
 pub const TENANTS: i64 = 4;
 const RECONNECT_PAUSE: Duration = Duration::from_millis(100);
@@ -32,6 +33,8 @@ pub struct LifeApplication {
     /// The start and the end of the last acknowledged transaction.
     pub progress_us: Cell<Option<(u64, u64)>>,
     pub stall_clock: StallClock,
+    /// Multiplies the pauses of the clients that `--rate` does not pace. The probes keep theirs.
+    pub period_factor: u32,
     limits_stalls: bool,
     started: Instant,
 }
@@ -50,7 +53,7 @@ pub struct FailoverConnection {
 }
 
 impl LifeApplication {
-    pub fn new(gateways: Vec<SocketAddr>, limits_stalls: bool) -> Self {
+    pub fn new(gateways: Vec<SocketAddr>, settings: &RunSettings) -> Self {
         let tenant = |number: i64| {
             let first_device = number * DEVICES_PER_TENANT;
             let model = TenantModel::new(vec![TenantRow {
@@ -73,7 +76,8 @@ impl LifeApplication {
             restoring,
             progress_us,
             stall_clock: StallClock::start(),
-            limits_stalls,
+            period_factor: settings.period_factor,
+            limits_stalls: settings.upgrade_from.is_some(),
             started: Instant::now(),
         }
     }

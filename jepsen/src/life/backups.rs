@@ -24,7 +24,7 @@ impl LifeApplication {
     pub async fn restore_on(&self) {
         let (connection, mut of_policy) = (&mut FailoverConnection::new(2), BTreeSet::new());
         for round in 0.. {
-            sleep(CHECK_PAUSE).await;
+            sleep(CHECK_PAUSE * self.period_factor).await;
             if self.is_stopped.get() {
                 return;
             }

@@ -49,7 +49,7 @@ impl LifeApplication {
             if checked.is_err() || results.iter().any(Result::is_err) {
                 connections.clear();
             }
-            sleep(BURST_PAUSE).await;
+            sleep(BURST_PAUSE * self.period_factor).await;
         }
     }
 }

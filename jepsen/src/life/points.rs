@@ -34,7 +34,7 @@ impl LifeApplication {
                 self.report(self.call(&mut connection, "check of points", check).await.ok().flatten());
                 round += 1;
             }
-            sleep(ROUND_PAUSE).await;
+            sleep(ROUND_PAUSE * self.period_factor).await;
         }
     }
 }
