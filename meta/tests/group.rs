@@ -579,6 +579,16 @@ async fn leadership_is_transferred_while_proposals_are_in_flight() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_next_voter_is_invited_if_the_first_is_silent() {
+    for _ in 0..5 {
+        if hands_over_past_a_silent_voter().await {
+            return;
+        }
+    }
+    panic!("no handover passed the silent voter");
+}
+
+/// Also false if a busy machine spoils the schedule, so that the voter is invited too early or not at all.
+async fn hands_over_past_a_silent_voter() -> bool {
     let mut lab = Lab::without_election_timers(5).await;
     lab.client().propose(create_table("before"), deadline()).await.unwrap();
     // Node 1 leads. Among equal logs it invites the lowest id first.
@@ -596,14 +606,14 @@ async fn the_next_voter_is_invited_if_the_first_is_silent() {
     until("equal logs", || async { first.status().await.applied >= leader.status().await.applied }).await;
     first.stop().await;
     let _silent = TcpListener::bind(&first.address).await.unwrap();
+    let started = Instant::now();
     handover.await;
-    // On a busy machine the peers can count as dead for a moment, and the leader then invites none.
-    until("the handover", || async {
-        leader.member().hand_over().await;
-        !leader.leads().await
-    })
-    .await;
+    // The leader has waited for the silent voter's answer, and has not given up on the election.
+    if !(400..2000).contains(&started.elapsed().as_millis()) || leader.leads().await {
+        return false;
+    }
     lab.client().propose(create_table("after"), deadline()).await.unwrap();
+    true
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -14,8 +14,8 @@ use super::RaftGroup;
 
 /// Longest wait for the proposals in flight, and for a voter to have the whole log. No command is accepted meanwhile.
 const CATCH_UP_WAIT: Duration = Duration::from_millis(200);
-/// Longest wait for an invited voter to stand, before the next is invited. It covers a slow sync of the voter's vote.
-const CANDIDACY_WAIT: Duration = Duration::from_millis(400);
+/// Longest wait for an invited voter's answer, before the next is invited. The answer waits for no disk.
+const ANSWER_WAIT: Duration = Duration::from_millis(400);
 /// Longest wait for the successor's election. Afterwards this member stops, and the voters' own timers start another.
 const ELECTION_WAIT: Duration = Duration::from_secs(2);
 /// Time between the voters that replace a candidate. It lets that candidate win first, and avoids a split vote.
@@ -52,22 +52,18 @@ impl RaftGroup {
         })
     }
 
-    /// Invites these voters in turn until one stands, and returns the next leader.
+    /// Invites these voters in turn until one answers, and returns the next leader.
     async fn invite(&self, voters: &[u64], term: u64) -> Option<u64> {
-        let mut metrics = self.0.raft.metrics();
         for &node in voters {
             let peer = self.0.network.peer(node, self.address_of(NodeId(node)).unwrap_or_default());
-            let candidacy = async {
-                if peer.invite(term, CANDIDACY_WAIT).await.is_ok() {
-                    _ = metrics.wait_for(|metrics| metrics.current_term > term).await;
-                }
-            };
-            _ = timeout(CANDIDACY_WAIT, candidacy).await;
-            if self.term() > term {
-                let has_successor = |leader: Option<u64>| leader.is_some_and(|node| node != self.node().0);
-                return metrics.wait_for(|metrics| has_successor(metrics.current_leader)).await.ok()?.current_leader;
+            if !matches!(timeout(ANSWER_WAIT, peer.invite(term, ANSWER_WAIT)).await, Ok(Ok(()))) {
+                debug!(node, "no answer to the leadership transfer");
+                continue;
             }
-            debug!(node, "the invited voter did not stand for election");
+            // However slowly this voter syncs its vote, no second one is invited: the later would depose the earlier.
+            let mut metrics = self.0.raft.metrics();
+            let elected = metrics.wait_for(|metrics| metrics.current_leader.is_some_and(|node| node != self.node().0));
+            return elected.await.ok()?.current_leader;
         }
         None
     }
