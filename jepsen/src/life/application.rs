@@ -4,7 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::calls::{CallFailure, outcome, query};
 use super::model::{LifeAnomaly, LifeFinding, LifeTable, TenantModel, TenantRow};
@@ -16,6 +16,7 @@ use crate::settings::RunSettings;
 
 pub const TENANTS: i64 = 4;
 const RECONNECT_PAUSE: Duration = Duration::from_millis(100);
+const STOP_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Shortest time without a transaction that the summary lists.
 const GAP_MIN_US: u64 = 1_000_000;
 
@@ -88,6 +89,14 @@ impl LifeApplication {
 
     pub fn seconds(&self) -> f64 {
         self.started.elapsed().as_secs_f64()
+    }
+
+    /// Waits for a period times the factor, or until the clients are stopped.
+    pub async fn pause(&self, period: Duration) {
+        let end = Instant::now() + period * self.period_factor;
+        while !self.is_stopped.get() && Instant::now() < end {
+            sleep_until(end.min(Instant::now() + STOP_POLL_INTERVAL)).await;
+        }
     }
 
     /// The first time whose readings no policy can have dropped yet.

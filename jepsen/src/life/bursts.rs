@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::future::join_all;
-use tokio::time::sleep;
 
 use super::application::{FailoverConnection, LifeApplication};
 use super::calls::{CallFailure, query};
@@ -49,7 +48,7 @@ impl LifeApplication {
             if checked.is_err() || results.iter().any(Result::is_err) {
                 connections.clear();
             }
-            sleep(BURST_PAUSE * self.period_factor).await;
+            self.pause(BURST_PAUSE).await;
         }
     }
 }

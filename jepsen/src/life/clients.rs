@@ -75,7 +75,7 @@ impl LifeApplication {
             [LifeTable::Devices, LifeTable::Readings, LifeTable::Events].into_iter().cycle().enumerate()
         {
             for chore in 0..5 {
-                sleep(CHORE_PAUSE * self.period_factor).await;
+                self.pause(CHORE_PAUSE).await;
                 _ = match chore {
                     _ if self.is_stopped.get() => return,
                     0 => {
