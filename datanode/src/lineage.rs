@@ -166,7 +166,7 @@ pub async fn check_member(cluster: &Cluster, id: ClusterId, address: &str) -> Re
     let is_replaced = view.node(NodeId(answer.node)).is_some_and(|node| node.incarnation.0 > answer.incarnation);
     match check_answer(seen_in(&view), &answer) {
         // That process ends at the first heartbeat, which names the later start. Its successor may still be running.
-        Err(error) if is_replaced => error!(address, %error, "an access node was started elsewhere"),
+        Err(error) if is_replaced => error!(address, %error, "ignoring a stale incarnation of an access node"),
         checked => checked?,
     }
     Ok(true)

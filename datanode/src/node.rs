@@ -398,7 +398,7 @@ async fn watch_catalog(cluster: Cluster, node: NodeId, incarnation: Incarnation,
         let reason = match known {
             None => format!("node {node} was removed from the cluster"),
             Some(newer) if newer > incarnation => {
-                format!("node {node} was started elsewhere, for start {newer}; this is start {incarnation}")
+                format!("node {node} was started elsewhere as incarnation {newer}; this is incarnation {incarnation}")
             }
             Some(_) => match views.changed().await {
                 Ok(()) => continue,

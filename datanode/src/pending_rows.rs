@@ -13,7 +13,7 @@ use meridian_proto::{ChunkId, Incarnation, Rejection, TransactionId};
 use tokio::sync::oneshot;
 
 use crate::locks::RequestedLocks;
-use crate::request::SeenRows;
+use crate::request::DeletedRowsAtSnapshot;
 
 /// Memory of running changes for each shard. It suffices for full rounds of some thirty statements.
 const SHARD_BYTES_MAX: usize = 256 << 20;
@@ -22,7 +22,7 @@ pub type PendingKey = (TransactionId, ChunkId, u64);
 
 pub struct PendingRows {
     /// The rows to delete; `None` if rows are only added.
-    pub deleted: Option<SeenRows>,
+    pub deleted: Option<DeletedRowsAtSnapshot>,
     /// The new rows, encoded.
     pub inserted: Bytes,
     /// Hashes of the deleted rows and of their keys.
@@ -63,7 +63,7 @@ impl PendingRowsStore {
     }
 
     /// The locks of pending rows, and the rows that must be unchanged. If they are lost, their statement runs again.
-    pub fn locks(&self, key: PendingKey) -> Result<(RequestedLocks, Option<SeenRows>), Rejection> {
+    pub fn locks(&self, key: PendingKey) -> Result<(RequestedLocks, Option<DeletedRowsAtSnapshot>), Rejection> {
         let lost = || Rejection::Conflict(format!("the primary of chunk {} has lost the rows to change", key.1));
         let pending = self.get(key).ok_or_else(lost)?;
         Ok((RequestedLocks { exclusive: pending.locks.clone(), ..RequestedLocks::default() }, pending.deleted.clone()))

@@ -48,7 +48,7 @@ pub struct LockCall {
     pub has_locks: bool,
     pub wait: Duration,
     /// Rows that must be unchanged since this snapshot.
-    pub rows: Option<SeenRows>,
+    pub rows: Option<DeletedRowsAtSnapshot>,
     /// The portion that has the locks and the rows.
     pub portion: Option<u64>,
     pub wants_time_max: bool,
@@ -416,7 +416,7 @@ fn protocol<T>(reason: impl Into<String>) -> Result<T, Rejection> {
 }
 
 /// Rows with the snapshot at which they were read.
-pub type SeenRows = (std::sync::Arc<meridian_engine::DeletedRows>, Ts);
+pub type DeletedRowsAtSnapshot = (std::sync::Arc<meridian_engine::DeletedRows>, Ts);
 
 #[cfg(test)]
 mod tests {

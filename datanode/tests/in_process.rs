@@ -392,7 +392,7 @@ async fn superseded_or_removed_node_stops() {
     };
     lab.propose(start).await;
     let reason = tokio::time::timeout(Duration::from_secs(20), failed).await.unwrap();
-    assert!(reason.contains("start 9") && reason.contains("this is start 1"), "{reason}");
+    assert!(reason.contains("incarnation 9") && reason.contains("this is incarnation 1"), "{reason}");
     lab.stop_data_node().await;
 
     let lab = DataNodeLab::start(1).await;

@@ -18,7 +18,7 @@ use crate::bound::{ScanBound, exact_bound_of};
 use crate::buckets::over_buckets;
 use crate::first_rows::FirstRowsExec;
 use crate::metadata::{MetadataAggregateExec, fact_of};
-use crate::scan_strategy::{ScanStrategy, SeriesEndsQuery, SeriesOrder, WantedEnds};
+use crate::scan_strategy::{ScanStrategy, SeriesEndSelection, SeriesEndsQuery, SeriesOrder};
 use crate::sorted::over_sorted;
 use crate::trace::{ScanTrace, columns_of, source_of, trace, with_leaf};
 use crate::walk::TreeWalk;
@@ -166,7 +166,8 @@ fn series_for(
     let is_sorted = key.iter().all(|column| order.segment_by.contains(column));
     // Without a key there are no series to skip to. Then only a first or last row is worth a search.
     let is_worth_it = !key.is_empty() || first || last;
-    (is_sorted && is_worth_it).then_some((SeriesEndsQuery { key, time, ends: WantedEnds { first, last } }, bounds))
+    (is_sorted && is_worth_it)
+        .then_some((SeriesEndsQuery { key, time, ends: SeriesEndSelection { first, last } }, bounds))
 }
 
 /// The row that a function needs. For [`NeededRow::AnyRow`], also the columns that must be constant within a series.

@@ -45,8 +45,8 @@ use crate::gap_fill::message::GapFillMessage;
 use crate::leaf::ChunkScanExec;
 use crate::metadata::MetadataAggregateExec;
 use crate::scan_strategy::{
-    BucketLimit, BucketMeasure, BucketQuery, ScanStrategy, SeriesEndsQuery, SortColumn, SummaryAggregate, TimeGrid,
-    WantedEnds,
+    BucketLimit, BucketMeasure, BucketQuery, ScanStrategy, SeriesEndSelection, SeriesEndsQuery, SortColumn,
+    SummaryAggregate, TimeGrid,
 };
 use crate::schemas::{decode_schema, encode_schema};
 use crate::series_join::SeriesJoinExec;
@@ -425,7 +425,7 @@ impl Leaf {
             (Some(series), [], None, []) => Ok(ScanStrategy::Series(SeriesEndsQuery {
                 key: series.key.iter().map(|column| *column as usize).collect(),
                 time: series.time as usize,
-                ends: WantedEnds { first: series.first, last: series.last },
+                ends: SeriesEndSelection { first: series.first, last: series.last },
             })),
             _ => plan_err!("chunk scan has more than one scan strategy"),
         }

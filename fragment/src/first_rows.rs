@@ -1,7 +1,7 @@
 //! Returns one row per key, the first one in an order. Rows leave as they came in, so that the same operator serves a
 //! shard's part and the whole: the first row of all is among the first rows of the parts.
 
-mod kept;
+mod buffer;
 mod sorting;
 
 use std::fmt;
@@ -24,7 +24,7 @@ use datafusion::physical_plan::{
 };
 use futures::{StreamExt, stream};
 
-use self::kept::{FirstRowsBuffer, FirstRowsOutput};
+use self::buffer::{FirstRowsBuffer, FirstRowsOutput};
 use self::sorting::{firsts_by_sorting, nothing};
 use crate::operator_methods;
 use crate::pipeline::execute_input;

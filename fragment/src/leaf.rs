@@ -31,7 +31,7 @@ use meridian_proto::{SchemaVersion, TableId};
 
 use crate::bound::{ScanBound, bounds_of, intersect};
 use crate::operator_methods;
-use crate::scan_strategy::{ScanStrategy, SeriesEndsQuery, SortColumn, WantedEnds};
+use crate::scan_strategy::{ScanStrategy, SeriesEndSelection, SeriesEndsQuery, SortColumn};
 use crate::vector::{RowVector, VectorStream};
 
 /// Reads chunks of one table. This is only a description: the rows come from the [`ChunkSource`] in the
@@ -405,14 +405,16 @@ impl ExecutionPlan for ChunkScanExec {
             ScanStrategy::Rows | ScanStrategy::Facts(_) => "ChunkScan",
             ScanStrategy::Sorted(_) => "MergeScan",
             ScanStrategy::Buckets(_) => "BucketScan",
-            ScanStrategy::Series(SeriesEndsQuery { ends: WantedEnds { first: false, last: false }, .. }) => "SkipScan",
-            ScanStrategy::Series(SeriesEndsQuery { ends: WantedEnds { first: false, last: true }, .. }) => {
+            ScanStrategy::Series(SeriesEndsQuery {
+                ends: SeriesEndSelection { first: false, last: false }, ..
+            }) => "SkipScan",
+            ScanStrategy::Series(SeriesEndsQuery { ends: SeriesEndSelection { first: false, last: true }, .. }) => {
                 "LastPointScan"
             }
-            ScanStrategy::Series(SeriesEndsQuery { ends: WantedEnds { first: true, last: false }, .. }) => {
+            ScanStrategy::Series(SeriesEndsQuery { ends: SeriesEndSelection { first: true, last: false }, .. }) => {
                 "FirstPointScan"
             }
-            ScanStrategy::Series(SeriesEndsQuery { ends: WantedEnds { first: true, last: true }, .. }) => {
+            ScanStrategy::Series(SeriesEndsQuery { ends: SeriesEndSelection { first: true, last: true }, .. }) => {
                 "SeriesEndsScan"
             }
         }

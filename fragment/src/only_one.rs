@@ -13,8 +13,9 @@ use meridian_hyperfunctions::failures::function_error;
 use meridian_hyperfunctions::properties::Properties;
 use meridian_proto::sqlstate::CARDINALITY_VIOLATION;
 
-pub(crate) static ONLY_ONE: LazyLock<Arc<ScalarUDF>> =
-    LazyLock::new(|| Arc::new(ScalarUDF::from(OnlyOne { signature: Signature::any(1, Volatility::Immutable) })));
+pub(crate) static ONLY_ONE: LazyLock<Arc<ScalarUDF>> = LazyLock::new(|| {
+    Arc::new(ScalarUDF::from(ScalarSubqueryValue { signature: Signature::any(1, Volatility::Immutable) }))
+});
 
 /// The single value of a list; NULL for a NULL list. Fails with 21000 if there are two values.
 #[must_use]
@@ -23,17 +24,17 @@ pub fn only_one(values: Expr) -> Expr {
 }
 
 #[derive(Debug, PartialEq, Eq, Hash)]
-pub struct OnlyOne {
+pub struct ScalarSubqueryValue {
     signature: Signature,
 }
 
-impl Properties for OnlyOne {
+impl Properties for ScalarSubqueryValue {
     fn is_lasting(&self) -> bool {
         true
     }
 }
 
-impl ScalarUDFImpl for OnlyOne {
+impl ScalarUDFImpl for ScalarSubqueryValue {
     fn name(&self) -> &'static str {
         "only_one"
     }

@@ -3,7 +3,8 @@
 use arrow::datatypes::{DataType, SchemaRef, TimeUnit};
 use datafusion::common::{Result, plan_err};
 pub use meridian_proto::scan_requests::{
-    BucketLimit, BucketMeasure, BucketQuery, SeriesEndsQuery, SortColumn, SummaryAggregate, TimeGrid, WantedEnds,
+    BucketLimit, BucketMeasure, BucketQuery, SeriesEndSelection, SeriesEndsQuery, SortColumn, SummaryAggregate,
+    TimeGrid,
 };
 
 /// The wanted rows. Columns are positions in the table's schema.

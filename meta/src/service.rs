@@ -462,7 +462,8 @@ impl RunningMember {
         } else if !join.name.is_empty() && known.name != join.name {
             format!("the directory belongs to node \"{}\", this process was started as \"{}\"", known.name, join.name)
         } else if incarnation < known.incarnation {
-            format!("node {id} was started {} times, its directory knows {incarnation}: an old copy", known.incarnation)
+            let latest = known.incarnation;
+            format!("the directory of node {id} is an old copy: it has incarnation {incarnation}, the catalog {latest}")
         } else {
             return Ok(id);
         };
@@ -608,7 +609,8 @@ impl RunningMember {
         }
         let own_stage = if self.is_announced { wire::StartStage::Announced } else { wire::StartStage::Running };
         let tell = |start: &ProcessStart, at: &str| {
-            format!("node {} runs as start {} on another copy of this directory{at}", start.node, start.incarnation)
+            let ProcessStart { node, incarnation, .. } = start;
+            format!("node {node} runs as incarnation {incarnation} on another copy of this directory{at}")
         };
         if (stage, other.incarnation, other.nonce) > (own_stage, own.incarnation, own.nonce) {
             self.group.expel(tell(other, ""));

@@ -11,16 +11,16 @@ pub struct SeriesEndsQuery {
     pub key: Vec<usize>,
     /// Position of the time column.
     pub time: usize,
-    pub ends: WantedEnds,
+    pub ends: SeriesEndSelection,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct WantedEnds {
+pub struct SeriesEndSelection {
     pub first: bool,
     pub last: bool,
 }
 
-impl WantedEnds {
+impl SeriesEndSelection {
     /// Any row of each series.
     pub const ANY: Self = Self { first: false, last: false };
 }

@@ -58,7 +58,7 @@ impl KnownStart {
         let ProcessStart { node, incarnation, .. } = start;
         if incarnation.cmp(&self.incarnation) == Ordering::Less {
             return Some(format!(
-                "node {node} was started elsewhere, for start {}; this is start {incarnation}",
+                "node {node} was started elsewhere as incarnation {}; this is incarnation {incarnation}",
                 self.incarnation
             ));
         }
@@ -67,7 +67,10 @@ impl KnownStart {
         let own = start.nonce_of(self.incarnation)?;
         let is_other = own.is_set() && self.nonce.is_set() && own != self.nonce;
         is_other.then(|| {
-            format!("start {} of node {node} was another process: this data directory is a copy", self.incarnation)
+            format!(
+                "incarnation {} of node {node} was another process: this data directory is a copy",
+                self.incarnation
+            )
         })
     }
 }
@@ -105,11 +108,15 @@ mod tests {
 
     #[test]
     fn a_copied_directory_may_not_start() {
-        let copy = "start 6 of node 2 was another process: this data directory is a copy";
+        let copy = "incarnation 6 of node 2 was another process: this data directory is a copy";
         check((6, 61), &start(6, 60, &[(5, 50)]), copy);
         // The copy has had more starts than the original.
         check((6, 61), &start(9, 90, &[(5, 50), (6, 60), (7, 70), (8, 80)]), copy);
-        check((7, 70), &start(6, 60, &[(5, 50)]), "node 2 was started elsewhere, for start 7; this is start 6");
+        check(
+            (7, 70),
+            &start(6, 60, &[(5, 50)]),
+            "node 2 was started elsewhere as incarnation 7; this is incarnation 6",
+        );
     }
 
     #[test]
@@ -125,7 +132,7 @@ mod tests {
         check(
             (6, 0),
             &ProcessStart::without_nonce(NodeId(2), Incarnation(5)),
-            "node 2 was started elsewhere, for start 6; this is start 5",
+            "node 2 was started elsewhere as incarnation 6; this is incarnation 5",
         );
     }
 }

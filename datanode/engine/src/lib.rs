@@ -60,8 +60,8 @@ pub use replica::{
 };
 pub use resolved::ResolvedSequences;
 pub use scan::{
-    BucketLimit, BucketMeasure, BucketQuery, ScanSpec, ScanStatistics, SeriesEndsQuery, SortColumn, SortKey, TimeGrid,
-    ValueBound, WantedEnds, ZoneValue,
+    BucketLimit, BucketMeasure, BucketQuery, ScanSpec, ScanStatistics, SeriesEndSelection, SeriesEndsQuery, SortColumn,
+    SortKey, TimeGrid, ValueBound, ZoneValue,
 };
 pub use shard::{
     AppendedWrite, CaptureFacts, ChunkCapture, ChunkCopy, ChunkForm, ChunkSizes, ChunkSpec, CompactionLimits,

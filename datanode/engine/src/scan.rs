@@ -1,7 +1,7 @@
 //! The request of a reader to a chunk, and the value types that pruning works with.
 
 pub use meridian_proto::scan_requests::{
-    BucketLimit, BucketMeasure, BucketQuery, SeriesEndsQuery, SortColumn, TimeGrid, WantedEnds,
+    BucketLimit, BucketMeasure, BucketQuery, SeriesEndSelection, SeriesEndsQuery, SortColumn, TimeGrid,
 };
 use meridian_proto::uuidv7::Uuid;
 use meridian_proto::{ChunkId, ColumnId, CommandId, Epoch, TransactionId, Ts};

@@ -81,7 +81,7 @@ use self::compact::RewriteScheduler;
 use self::due::DueWork;
 use self::ends::IntentIndex;
 use self::flush::FlushScheduler;
-use self::lifecycle::{ShardLife, ShardLifecycle};
+use self::lifecycle::{ShardLifecycle, ShardPhase};
 use self::live_segment::OpenSegments;
 use self::memory::WriteMemory;
 use self::outbox::ShardOutbox;
@@ -401,7 +401,7 @@ impl<D: Disk> Shard<D> {
     /// Answers the queued requests, marks the end of the log and stops the shard.
     pub async fn close(self) {
         let inner = Rc::clone(self.inner());
-        inner.life.enter(ShardLife::Closing);
+        inner.life.enter(ShardPhase::Closing);
         inner.commits.filled.raise();
         inner.outbox.ticks_wanted.raise();
         inner.flushes.wanted.raise();

@@ -15,7 +15,7 @@ use meridian_proto::sqlstate::{
     OBJECT_NOT_IN_PREREQUISITE_STATE,
 };
 
-use super::courses::{self, TREND_ORIGIN};
+use super::counters::{self, TREND_ORIGIN};
 use super::points::{self, LTTB_POINTS_MIN, TimePoint, US_PER_SECOND};
 use super::reading::{each, lists, option, rows, summary_at, time_at, typed};
 use super::smoothing::smoothed;
@@ -258,12 +258,12 @@ fn covariance(columns: &[ArrayRef]) -> Result<ArrayRef> {
     })
 }
 
-fn trend(counter: &courses::CounterAgg) -> Result<statistics::BivariateStats> {
+fn trend(counter: &counters::CounterAgg) -> Result<statistics::BivariateStats> {
     counter.trend.ok_or_else(|| missing_from_summary("trend"))
 }
 
 /// The time at which the trend is zero; `None` if no timestamp is that far away.
-fn zero_time(counter: &courses::CounterAgg) -> Result<Option<i64>> {
+fn zero_time(counter: &counters::CounterAgg) -> Result<Option<i64>> {
     const US_MAX: f64 = 2e17;
     let us = trend(counter)?.x_intercept().map(|seconds| seconds * US_PER_SECOND);
     Ok(us.filter(|us| us.abs() < US_MAX).map(|us| TREND_ORIGIN.time + us.round() as i64))

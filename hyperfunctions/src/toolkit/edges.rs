@@ -12,7 +12,7 @@ use meridian_builtins::form::FormType::{Bytes, Double, Interval, Text, Timestamp
 use meridian_builtins::form::{self, FunctionForm};
 use meridian_proto::sqlstate::INVALID_PARAMETER_VALUE;
 
-use super::courses::{CounterAgg, TimeWeightAgg};
+use super::counters::{CounterAgg, TimeWeightAgg};
 use super::points::{SummaryBounds, TimePoint};
 use super::reading::{each, option, rows, span_at, summary_at};
 use super::summary::ToolkitSummary;

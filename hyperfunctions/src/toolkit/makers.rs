@@ -16,7 +16,7 @@ use meridian_proto::row_hash::value_hashes;
 use meridian_proto::sqlstate::{FEATURE_NOT_SUPPORTED, INVALID_PARAMETER_VALUE, NULL_VALUE_NOT_ALLOWED};
 
 use super::candle::CandlestickSummary;
-use super::courses::{CounterAgg, TimeWeightAgg};
+use super::counters::{CounterAgg, TimeWeightAgg};
 use super::extremes::{ExtremeEntry, ExtremeValues, ValueType, float_key};
 use super::frequencies::{FrequencySketch, SKEW_DEFAULT};
 use super::heartbeats::{HeartbeatSummary, LiveRange};

@@ -6,7 +6,7 @@
 
 mod points;
 mod statistics;
-mod courses;
+mod counters;
 mod candle;
 mod hyperloglog;
 mod sketch;

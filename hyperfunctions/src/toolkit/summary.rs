@@ -8,7 +8,7 @@ use meridian_proto::sqlstate::{
 use prost::{Message, Oneof};
 
 use super::candle::CandlestickSummary;
-use super::courses::{CounterAgg, TimeWeightAgg};
+use super::counters::{CounterAgg, TimeWeightAgg};
 use super::extremes::ExtremeValues;
 use super::frequencies::FrequencySketch;
 use super::heartbeats::{HeartbeatSummary, LiveRange};

@@ -9,7 +9,7 @@ use serde::Deserialize;
 
 /// Tasks that must run beside the policies.
 const REQUIRED: [&str; 8] =
-    ["flush", "compaction", "compression", "purge", "scrub", "log recycling", "catalog image", "chunk removal"];
+    ["flush", "compaction", "compression", "purge", "scrub", "log recycling", "Raft snapshot", "chunk removal"];
 /// Tasks that must run too, except in an older release.
 const NEWER: [&str; 4] = ["backup", "backup collector", "restore", "indexing"];
 
@@ -56,6 +56,8 @@ impl TaskCounter {
         while reader.read_until(b'\n', &mut line)? > 0 && line.ends_with(b"\n") {
             position += line.len() as u64;
             if let Ok(Event { task, job, damaged }) = serde_json::from_slice(&line) {
+                // Releases up to 0.2.0 have another name for it.
+                let task = if task == "catalog image" { "Raft snapshot".to_owned() } else { task };
                 let policy = job.and_then(|job| self.policies.get(&job).cloned());
                 *self.counts.entry(policy.unwrap_or(task)).or_default() += 1;
                 self.damaged += damaged;

@@ -107,7 +107,7 @@ impl Catalog {
         };
         if start.incarnation == node.incarnation {
             let same = started.address == node.address && started.shards == node.shards;
-            let message = format!("start {} of node {id} was registered by another process", start.incarnation);
+            let message = format!("incarnation {} of node {id} was registered by another process", start.incarnation);
             return if same {
                 Ok(CommandReply::Done)
             } else {

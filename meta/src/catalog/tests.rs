@@ -519,9 +519,9 @@ fn a_start_raises_the_epochs_of_the_nodes_chunks() {
     assert_eq!(lab.catalog.take_changed(), [CatalogObjectKey::Chunk(ChunkId(1)), CatalogObjectKey::Node(NodeId(1))]);
     assert_eq!(lab.ok(start(NodeId(1), 2, "d:1")), CommandReply::Done, "the answer was lost");
     assert_eq!(lab.catalog.take_changed(), []);
-    let copy = "node 1 was started elsewhere, for start 2; this is start 1";
+    let copy = "node 1 was started elsewhere as incarnation 2; this is incarnation 1";
     lab.rejected(start(NodeId(1), 1, "d:1"), "55000", copy);
-    lab.rejected(start(NodeId(1), 2, "x:1"), "55000", "start 2 of node 1 was registered by another process");
+    lab.rejected(start(NodeId(1), 2, "x:1"), "55000", "incarnation 2 of node 1 was registered by another process");
     lab.rejected(start(NodeId(9), 1, "x:1"), "42704", "node 9 does not exist");
 }
 
@@ -547,7 +547,7 @@ fn a_copied_directory_is_rejected_also_after_a_snapshot() {
     };
     lab.ok(marked(2, 20, &[]));
     lab.ok(marked(2, 20, &[]));
-    let copy = |start| format!("start {start} of node 1 was another process: this data directory is a copy");
+    let copy = |start| format!("incarnation {start} of node 1 was another process: this data directory is a copy");
     lab.rejected(marked(2, 21, &[]), "55000", &copy(2));
     lab.ok(marked(4, 40, &[(2, 20), (3, 30)]));
     lab.catalog = Catalog::decode(&lab.catalog.encode()).unwrap();

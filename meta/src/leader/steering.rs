@@ -49,7 +49,13 @@ pub async fn run(group: &RaftGroup, observed: &ObservedNodes, repair_after: Dura
         let nodes: Vec<Arc<Node>> = group.read(|state| state.catalog.nodes().cloned().collect());
         let (heard, changes) = steering.listen(&nodes, observed, repair_after);
         for (node, change) in changes {
-            info!(%node, ?change, "updating a data node's lost or full flag");
+            let event = match change {
+                NodeChange::Full(true) => "has a full disk",
+                NodeChange::Full(false) => "has disk space again",
+                _ => "is lost: its replicas will be rebuilt on other nodes",
+            };
+            let name = nodes.iter().find(|known| known.id == node).map_or("", |known| known.name.as_str());
+            info!(%node, "data node {name} {event}");
             attempt(group, MetaCommand::Placement(PlacementCommand::AlterNode { node, change })).await;
         }
         let mut commands = steering.plan(group, heard).await;

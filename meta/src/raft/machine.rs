@@ -220,7 +220,7 @@ impl RaftSnapshotBuilder<TypeConfig> for CatalogStateMachine {
     async fn build_snapshot(&mut self) -> Result<Snapshot<TypeConfig>> {
         let snapshot = Arc::new(self.published.read(AppliedState::snapshot));
         self.save(&snapshot).await?;
-        info!(task = "catalog image", version = %snapshot.catalog.version(), "saved a Raft snapshot");
+        info!(task = "Raft snapshot", version = %snapshot.catalog.version(), "saved a Raft snapshot");
         Ok(to_snapshot(snapshot))
     }
 }

@@ -201,13 +201,13 @@ impl RaftNetwork<TypeConfig> for RaftPeer {
     ) -> Result<SnapshotResponse<u64>, StreamingError<TypeConfig, Fatal<u64>>> {
         self.check_awake()?;
         let sending = async {
-            let (mut answer, mut pieces, mut bytes) = (Vec::new(), 0, 0);
-            for piece in snapshot.snapshot.parts() {
-                (pieces, bytes) = (pieces + 1, bytes + piece.len());
-                let body = messages::encode_snapshot(self.envelope(), &vote, piece);
+            let (mut answer, mut parts, mut bytes) = (Vec::new(), 0, 0);
+            for part in snapshot.snapshot.parts() {
+                (parts, bytes) = (parts + 1, bytes + part.len());
+                let body = messages::encode_snapshot(self.envelope(), &vote, part);
                 answer = self.send(messages::SNAPSHOT, body, option.hard_ttl()).await?;
             }
-            info!(to = self.node, pieces, bytes, "sent a Raft snapshot");
+            info!(to = self.node, parts, bytes, "sent a Raft snapshot");
             Ok::<_, tonic::Status>(answer)
         };
         let answer = tokio::select! {

@@ -68,7 +68,7 @@ pub use self::updatable_views::check_takes_check_option;
 use crate::Result;
 use crate::catalog::BinderCatalog;
 use crate::early_settings::check_query;
-use crate::session_calls::LoneCall;
+use crate::session_calls::SessionFunctionCall;
 use crate::tree::{BoundQuery, RelationSource};
 use crate::types::{BoundField, ExprType};
 use crate::variables::{StatementVariables, VariableParameter};
@@ -135,7 +135,7 @@ pub struct Binder<'a> {
     is_in_function: bool,
     /// Whether a default, a check or an index is new, and not one of the catalog.
     is_defining: bool,
-    /// Whether the outermost query runs only if it is a [`LoneCall`].
+    /// Whether the outermost query runs only if it is a [`SessionFunctionCall`].
     expects_lone_call: bool,
     /// The variable that was bound last, if its expression does not tell all about it.
     last_variable: Option<Box<(crate::tree::BoundExpr, VariableParameter)>>,
@@ -197,9 +197,9 @@ impl<'a> Binder<'a> {
         self.assigned(BoundQuery { locks_rows: self.locks_rows, ..bound }, purpose)
     }
 
-    pub fn bind_lone_call(mut self, query: &ast::Query) -> Result<Option<LoneCall>> {
+    pub fn bind_lone_call(mut self, query: &ast::Query) -> Result<Option<SessionFunctionCall>> {
         self.expects_lone_call = true;
-        Ok(LoneCall::find(&self.bind_query(query, QueryPurpose::default())?))
+        Ok(SessionFunctionCall::find(&self.bind_query(query, QueryPurpose::default())?))
     }
 
     /// Binds expressions over given rows, as the targets of a query that reads those rows.

@@ -10,7 +10,7 @@ use crate::registry;
 use crate::tree::{BoundExpr, BoundQuery, BoundRelation, ExprKind, RelationSource, ResolvedCall};
 use crate::types::ExprType;
 
-pub struct LoneCall {
+pub struct SessionFunctionCall {
     pub call: ResolvedCall,
     /// A row for each call, which begins with its arguments.
     pub arguments: OutputQuery,
@@ -18,7 +18,7 @@ pub struct LoneCall {
     pub result: OutputQuery,
 }
 
-impl LoneCall {
+impl SessionFunctionCall {
     /// False for a query that cannot be bound as one, whatever the catalog holds. Such a query keeps its cached plan.
     pub fn is_possible(query: &QuerySyntax) -> bool {
         let names = query.parsed().into_iter().flat_map(|tree| lone_call_names(tree)).flatten();

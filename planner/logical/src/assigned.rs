@@ -40,7 +40,7 @@ pub fn without_cast(
         _ if value.data_type() == wanted.arrow() && !needs_type(wanted) && *wanted.innermost() != Jsonb => {
             value.clone()
         }
-        // A text is read like a literal. PostgreSQL assigns no integer to a boolean, but 56241bd does.
+        // A text is read like a literal. PostgreSQL assigns no integer to a boolean, but 0.1.0 does.
         _ => match (SqlType::of_arrow(&value.data_type()), wanted) {
             (Some(given), _) if *given.innermost() == Text => cast_value(value, wanted, format)?,
             (Some(Int2 | Int4 | Int8), Bool) | (Some(Bool), Int2 | Int4 | Int8) => cast_value(value, wanted, format)?,

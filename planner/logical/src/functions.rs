@@ -66,7 +66,7 @@ fn properties(function: &ScalarUDF) -> Option<&dyn Properties> {
         .or_else(|| stated_by::<closure::ClosureFunction>(function))
         .or_else(|| stated_by::<json::ToJson>(function))
         .or_else(|| stated_by::<quantified::QuantifiedComparison>(function))
-        .or_else(|| stated_by::<meridian_fragment::only_one::OnlyOne>(function))
+        .or_else(|| stated_by::<meridian_fragment::only_one::ScalarSubqueryValue>(function))
         .or_else(|| stated_by::<spread::SpreadConstant>(function))
         .or_else(|| stated_by::<time_bound::TimeBound>(function))
         .or_else(|| stated_by::<typed::StripMetadata>(function))

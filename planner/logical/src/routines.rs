@@ -11,7 +11,7 @@ use meridian_planner_base::error::SqlError;
 use meridian_planner_base::supervision::interruptible;
 use meridian_planner_binder::binder::BoundCall;
 use meridian_planner_binder::registry::FunctionOverload;
-use meridian_planner_binder::session_calls::LoneCall;
+use meridian_planner_binder::session_calls::SessionFunctionCall;
 use meridian_planner_binder::types::{BoundField, ExprType};
 use meridian_planner_syntax::routines::statement::CallStatement;
 use meridian_planner_syntax::statement::QueryStatement;
@@ -26,7 +26,7 @@ impl StatementPlanner<'_> {
         interruptible(|| self.run_binder(|binder, _| binder.bind_call(call, routines)))
     }
 
-    pub fn bind_lone_call(&self, query: &QueryStatement) -> Result<Option<LoneCall>, SqlError> {
+    pub fn bind_lone_call(&self, query: &QueryStatement) -> Result<Option<SessionFunctionCall>, SqlError> {
         let tree = query.tree()?;
         interruptible(|| self.run_binder(|binder, _| binder.bind_lone_call(&tree)))
     }

@@ -20,7 +20,7 @@ use meridian_fragment::join::{ExecPlanRef, InMemoryJoin, JoinExprRef, position_o
 use meridian_fragment::operator_methods;
 use meridian_proto::rows::{bits_of, map_values};
 
-use crate::side::SideExec;
+use crate::side::JoinLeftInputExec;
 
 /// Left rows below which a hash table is as fast.
 const ROWS_MIN: usize = 4096;
@@ -46,7 +46,7 @@ struct DenseKeysExec {
 
 /// The operator itself, unless it is a hash join of a large side that has run.
 pub(crate) fn with_dense_keys(plan: ExecPlanRef) -> ExecPlanRef {
-    let side = plan.downcast_ref::<HashJoinExec>().and_then(|join| join.left().downcast_ref::<SideExec>());
+    let side = plan.downcast_ref::<HashJoinExec>().and_then(|join| join.left().downcast_ref::<JoinLeftInputExec>());
     if side.is_some_and(|side| side.rows() >= ROWS_MIN) {
         Arc::new(DenseKeysExec { join: plan, executed: OnceLock::new() })
     } else {
@@ -111,7 +111,7 @@ fn by_ranks(plan: &ExecPlanRef) -> Option<ExecPlanRef> {
     let mut join = InMemoryJoin::of(plan)
         .filter(|join| !join.nulls_equal && join.null_aware_keys.is_none() && plan.fetch().is_none())?;
     let [(left, right)] = &mut join.on[..] else { return None };
-    let keys = node.left().downcast_ref::<SideExec>()?.whole()?.column(position_of(left)?);
+    let keys = node.left().downcast_ref::<JoinLeftInputExec>()?.whole()?.column(position_of(left)?);
     let function = Arc::new(ScalarUDF::from(KeyRank::of(keys)?));
     let ranked = |key: &JoinExprRef| {
         let field = Arc::new(Field::new(function.name(), DataType::UInt32, true));

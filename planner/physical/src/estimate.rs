@@ -12,7 +12,7 @@ use meridian_fragment::{BroadcastHashJoinExec, ChunkScanExec, FirstRowsExec};
 use meridian_fragment::{PartnerChoice, SeriesJoinExec};
 
 use crate::remote_scan::RemoteScanExec;
-use crate::side::SideExec;
+use crate::side::JoinLeftInputExec;
 use crate::statistics::{ScanEstimate, UNKNOWN_ROWS, UNKNOWN_SHARE, compared_column};
 
 /// Rows for which one value of an expression, such as a bucket of time, is assumed to stand.
@@ -26,11 +26,11 @@ pub struct CardinalityEstimate {
 }
 
 /// Finds the estimate of a scan that this crate does not know, such as that of a cached plan.
-pub type OtherScans = fn(&ExecPlanRef) -> Option<CardinalityEstimate>;
+pub type ScanEstimator = fn(&ExecPlanRef) -> Option<CardinalityEstimate>;
 
 #[derive(Clone, Copy)]
 pub struct CardinalityEstimator<'a> {
-    others: OtherScans,
+    others: ScanEstimator,
     /// The scan in whose fragment the operators stand.
     scan: Option<&'a RemoteScanExec>,
 }
@@ -43,7 +43,7 @@ impl Default for CardinalityEstimator<'_> {
 
 impl<'a> CardinalityEstimator<'a> {
     #[must_use]
-    pub fn with(others: OtherScans) -> Self {
+    pub fn with(others: ScanEstimator) -> Self {
         Self { others, scan: None }
     }
 
@@ -117,7 +117,7 @@ impl<'a> CardinalityEstimator<'a> {
         {
             return CardinalityEstimate::of_scan(scan, leaf.projection());
         }
-        if let Some(side) = plan.downcast_ref::<SideExec>() {
+        if let Some(side) = plan.downcast_ref::<JoinLeftInputExec>() {
             return side
                 .plan()
                 .map_or_else(|| CardinalityEstimate::unique(side.rows() as f64, width(plan)), |plan| self.of(plan));

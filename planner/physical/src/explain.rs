@@ -26,7 +26,7 @@ pub use self::formats::ExplainDocument;
 pub use self::node::ExplainNode;
 use self::node::{ColumnLabel, CostEstimate, identifier};
 use self::sql::ExprPrinter;
-pub use self::sql::TextOf;
+pub use self::sql::ValueFormatter;
 use crate::estimate::CardinalityEstimator;
 use crate::joins::placement_of;
 use crate::operators::facts_of;
@@ -54,7 +54,7 @@ pub struct ExplainSections {
 pub struct ExplainBuilder<'a> {
     view: &'a CatalogView,
     shown: ExplainSections,
-    text_of: Option<TextOf<'a>>,
+    text_of: Option<ValueFormatter<'a>>,
     /// Whether columns are written with their tables.
     qualifies: bool,
     /// The number of scans so far, by the name of their table.
@@ -64,7 +64,7 @@ pub struct ExplainBuilder<'a> {
 
 impl<'a> ExplainBuilder<'a> {
     /// `plans` are all plans that will be drawn.
-    pub fn new(view: &'a CatalogView, shown: ExplainSections, text_of: TextOf<'a>, plans: &[&Plan]) -> Self {
+    pub fn new(view: &'a CatalogView, shown: ExplainSections, text_of: ValueFormatter<'a>, plans: &[&Plan]) -> Self {
         let qualifies = shown.outputs || plans.iter().map(|plan| remote::leaves_of(plan).len()).sum::<usize>() > 1;
         let text_of = (!shown.hides_constants).then_some(text_of);
         Self { view, shown, text_of, qualifies, scans: HashMap::new(), bytes_received: 0 }

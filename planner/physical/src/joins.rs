@@ -9,7 +9,7 @@ use datafusion::physical_plan::{ChildrenPropertiesMode, ReplaceChildrenOptions};
 use meridian_fragment::join::{ExecPlanRef, InMemoryJoin};
 use meridian_fragment::{BroadcastHashJoinExec, SeriesJoinExec};
 
-use crate::side::SideExec;
+use crate::side::JoinLeftInputExec;
 
 mod order;
 mod restrict;
@@ -42,11 +42,11 @@ pub(crate) fn placement_of(plan: &ExecPlanRef, is_on_shards: bool) -> Option<Str
     }
     let [mut left, _] = plan.children()[..] else { return None };
     while let [input] = left.children()[..]
-        && !left.is::<SideExec>()
+        && !left.is::<JoinLeftInputExec>()
     {
         left = input;
     }
-    match left.downcast_ref::<SideExec>() {
+    match left.downcast_ref::<JoinLeftInputExec>() {
         Some(side) if !side.reason().is_empty() => Some(format!("access node, since {}", side.reason())),
         _ => InMemoryJoin::of(plan)
             .map(|_| "access node, since it is part of a recursion or of a broadcast side".to_owned()),

@@ -25,7 +25,7 @@ const ENTRY_BYTES: usize = 48;
 const BATCH_BYTES_MAX: usize = i32::MAX as usize;
 
 #[derive(Clone)]
-pub struct SideExec {
+pub struct JoinLeftInputExec {
     rows: Rows,
     /// The plan that computed the rows, if it is kept for EXPLAIN.
     plan: Option<ExecPlanRef>,
@@ -44,7 +44,7 @@ enum Rows {
     Later(ExecPlanRef),
 }
 
-impl SideExec {
+impl JoinLeftInputExec {
     /// Runs a plan to its end, or until its rows and their hash table would take half of the statements' memory.
     pub(crate) async fn run(plan: ExecPlanRef, context: &Arc<TaskContext>) -> Result<Self> {
         let (schema, pool) = (plan.schema(), context.memory_pool());
@@ -124,23 +124,23 @@ impl SideExec {
     }
 }
 
-impl fmt::Debug for SideExec {
+impl fmt::Debug for JoinLeftInputExec {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.name())
     }
 }
 
-impl DisplayAs for SideExec {
+impl DisplayAs for JoinLeftInputExec {
     fn fmt_as(&self, _format: DisplayFormatType, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.name())
     }
 }
 
-impl ExecutionPlan for SideExec {
+impl ExecutionPlan for JoinLeftInputExec {
     operator_methods!(leaf);
 
     fn name(&self) -> &'static str {
-        "SideExec"
+        "JoinLeftInputExec"
     }
 
     fn properties(&self) -> &Arc<PlanProperties> {

@@ -6,7 +6,7 @@ use datafusion::scalar::ScalarValue;
 use futures::FutureExt;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::StatementOutcome;
-use meridian_planner_binder::session_calls::LoneCall;
+use meridian_planner_binder::session_calls::SessionFunctionCall;
 use meridian_planner_syntax::calls::{REFRESH, REFRESH_POLICY, called_procedure};
 use meridian_planner_syntax::name::QualifiedName;
 use meridian_planner_syntax::routines::statement::{CallStatement, RoutineStatement};
@@ -33,7 +33,7 @@ impl Session {
         cancel: &CancellationToken,
     ) -> Result<StatementOutcome, SqlError> {
         match statement {
-            Statement::Query(query) if LoneCall::is_possible(query) => {
+            Statement::Query(query) if SessionFunctionCall::is_possible(query) => {
                 Box::pin(RoutineExecutor::new(self).hypertable_query(query, parameters)).await
             }
             Statement::Query(query) => Box::pin(self.select(query, parameters, cancel)).await,
@@ -202,7 +202,7 @@ impl Session {
     ) -> Result<StatementDescription, SqlError> {
         let plain: Vec<SqlType> = known.iter().map(|t| t.clone().unwrap_or(SqlType::Text)).collect();
         Ok(match statement {
-            Statement::Query(query) if LoneCall::is_possible(query) => {
+            Statement::Query(query) if SessionFunctionCall::is_possible(query) => {
                 RoutineExecutor::new(self).describe_hypertable_query(query, known).await?
             }
             Statement::Query(query) => {

@@ -32,7 +32,7 @@ pub mod routines;
 pub mod statements;
 pub mod own_columns;
 pub mod relation_names;
-pub mod policy_texts;
+pub mod policy_conditions;
 pub mod qualifying;
 pub mod calls;
 mod scoped;

@@ -23,7 +23,7 @@ const QUERIES_MAX: usize = 1024;
 
 const NAME_BYTES_MAX: usize = 63;
 
-/// Tells whether the catalog has a longer name. Release 56241bd did not cut names, and its names stay whole.
+/// Tells whether the catalog has a longer name. Release 0.1.0 did not cut names, and its names stay whole.
 pub type IsStoredName = Box<dyn Fn(&str) -> bool + Send + Sync>;
 pub static IS_STORED_NAME: OnceLock<IsStoredName> = OnceLock::new();
 

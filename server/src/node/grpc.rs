@@ -155,8 +155,8 @@ impl ClusterPortServer {
             None => Box::pin(server().serve_with_incoming_shutdown(services.clone(), incoming, stopped)),
         };
         let over_memory = server().serve_with_incoming_shutdown(services, local, stop.clone().cancelled_owned());
-        let run = |over: &'static str, serving: Pin<Box<dyn Future<Output = _> + Send>>| {
-            tokio::spawn(run(over, serving, stop.clone(), failed.clone()))
+        let run = |transport: &'static str, serving: Pin<Box<dyn Future<Output = _> + Send>>| {
+            tokio::spawn(run(transport, serving, stop.clone(), failed.clone()))
         };
         let tasks = vec![run("TCP", over_tcp), run("memory", Box::pin(over_memory))];
         Ok(Self { stop, failed, tasks })
@@ -181,7 +181,7 @@ impl ClusterPortServer {
 }
 
 async fn run(
-    over: &str,
+    transport: &str,
     serving: impl Future<Output = Result<(), tonic::transport::Error>>,
     stop: CancellationToken,
     failed: CancellationToken,
@@ -189,7 +189,7 @@ async fn run(
     let ended = serving.await;
     if !stop.is_cancelled() {
         let error = ended.err().map(|error| error.to_string()).unwrap_or_default();
-        tracing::error!(error, over, "the cluster port is no longer served");
+        tracing::error!(error, transport, "the cluster port is no longer served");
         failed.cancel();
     }
 }

@@ -67,7 +67,7 @@ fn copy_of_only_access_node_probes_last_address() {
     let output = stray(directory.clone(), "an1").run_to_failure();
     assert_eq!(output.code, Some(1), "{output:?}");
     let expected = format!(
-        "cannot be used: node 1 runs as start 1 on another copy of this directory, at {}",
+        "cannot be used: node 1 runs as incarnation 1 on another copy of this directory, at {}",
         cluster.access[0].cluster_address()
     );
     let line = output.stderr.lines().last().unwrap();
@@ -134,7 +134,7 @@ async fn older_incarnation_ends_when_newer_is_detected() {
         elsewhere.wait_ready();
         cluster.access[position].signal(Signal::SIGCONT);
         assert_eq!(cluster.access[position].wait_end().code(), Some(1));
-        assert_last_line(&cluster.access[position], "was started elsewhere, for start 2; this is start 1");
+        assert_last_line(&cluster.access[position], "was started elsewhere as incarnation 2; this is incarnation 1");
         cluster.access[position] = elsewhere;
         cluster.wait_ready();
     }
@@ -200,7 +200,7 @@ async fn only_access_node_learns_of_duplicate_from_data_nodes() {
     // It asks whoever answers, in turn, once the newer process is gone for a moment.
     elsewhere.kill();
     assert_eq!(cluster.access[0].wait_end().code(), Some(1));
-    assert_last_line(&cluster.access[0], "node 1 was started elsewhere, for start 2; this is start 1");
+    assert_last_line(&cluster.access[0], "node 1 was started elsewhere as incarnation 2; this is incarnation 1");
     elsewhere.run();
     elsewhere.wait_ready();
     assert_eq!(elsewhere.connect().await.one("SELECT 1").await, "1");

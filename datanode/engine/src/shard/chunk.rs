@@ -18,7 +18,7 @@ use meridian_proto::{ChunkId, Epoch, Lsn, Rejection, SchemaVersion, SegmentId, T
 use super::due::DueWork;
 use super::footprints::WriteFootprints;
 use super::hidden::ChunkTombstones;
-use super::lifecycle::{ChunkLife, RemovalEvent};
+use super::lifecycle::{ChunkPhase, RemovalEvent};
 use super::live_segment::{LiveSegment, ObsoleteFiles};
 use super::options::ShardOptions;
 use super::pending::{LogPins, PendingRecords};
@@ -41,7 +41,7 @@ pub struct ShardChunk<D: Disk> {
     pub id: ChunkId,
     pub directory: PathBuf,
     pub state: RefCell<ChunkState<D>>,
-    life: Cell<ChunkLife>,
+    life: Cell<ChunkPhase>,
     /// Locked while a compression request is logged and carried out. Locked before the shard's rewrite lock.
     pub compressing: Mutex<()>,
     /// Locked while segments are rewritten, or the chunk is removed. Locked before `flushing`.
@@ -138,7 +138,7 @@ impl<D: Disk> ShardChunk<D> {
             id,
             directory: layout::chunk_directory(&options.directory, id),
             state: RefCell::new(state),
-            life: Cell::new(ChunkLife::Live),
+            life: Cell::new(ChunkPhase::Live),
             compressing: Mutex::new(()),
             rewriting: Mutex::new(()),
             flushing: Mutex::new(()),
@@ -156,11 +156,11 @@ impl<D: Disk> ShardChunk<D> {
 
     /// Whether the chunk is removed, or about to be.
     pub fn is_leaving(&self) -> bool {
-        self.life.get() != ChunkLife::Live
+        self.life.get() != ChunkPhase::Live
     }
 
     pub fn is_removed(&self) -> bool {
-        self.life.get() == ChunkLife::Removed
+        self.life.get() == ChunkPhase::Removed
     }
 
     pub fn note_removal(&self, event: RemovalEvent) {

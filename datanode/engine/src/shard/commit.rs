@@ -11,7 +11,7 @@ use tracing::{error, warn};
 
 use super::Inner;
 use super::chunk::ShardChunk;
-use super::lifecycle::ShardLife;
+use super::lifecycle::ShardPhase;
 use super::pending::AckWaiter;
 use super::space::read_only;
 use crate::disk::{Disk, DiskError};
@@ -217,7 +217,7 @@ impl<D: Disk> Inner<D> {
     pub fn fail(&self, error: EngineError) {
         error!(shard = %self.options.shard, %error, "shard stopped after a fatal error");
         let unknown = Rejection::OutcomeUnknown(error.to_string());
-        self.life.enter(ShardLife::Failed(Rc::new(error)));
+        self.life.enter(ShardPhase::Failed(Rc::new(error)));
         self.commits.records.borrow_mut().clear();
         for chunk in self.chunks.borrow().values() {
             chunk.state.borrow_mut().pending.reject_after(Lsn(0), &unknown);

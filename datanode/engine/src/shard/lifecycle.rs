@@ -10,12 +10,12 @@ use crate::pace::ShardSignal;
 
 #[derive(Default)]
 pub struct ShardLifecycle {
-    state: RefCell<ShardLife>,
+    state: RefCell<ShardPhase>,
     changed: ShardSignal,
 }
 
 #[derive(Clone, Default)]
-pub enum ShardLife {
+pub enum ShardPhase {
     #[default]
     Running,
     /// Rejects new requests, and answers the queued ones.
@@ -25,7 +25,7 @@ pub enum ShardLife {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ChunkLife {
+pub enum ChunkPhase {
     Live,
     /// A removal waits for flushes and rewrites to stop. The replica takes no more input.
     Leaving,
@@ -42,30 +42,30 @@ pub enum RemovalEvent {
 
 impl ShardLifecycle {
     /// Enters a later state. The first failure stays.
-    pub fn enter(&self, next: ShardLife) {
+    pub fn enter(&self, next: ShardPhase) {
         let mut state = self.state.borrow_mut();
-        if let (ShardLife::Running, _) | (ShardLife::Closing, ShardLife::Failed(_)) = (&*state, &next) {
+        if let (ShardPhase::Running, _) | (ShardPhase::Closing, ShardPhase::Failed(_)) = (&*state, &next) {
             *state = next;
             self.changed.raise();
         }
     }
 
     pub fn is_running(&self) -> bool {
-        matches!(*self.state.borrow(), ShardLife::Running)
+        matches!(*self.state.borrow(), ShardPhase::Running)
     }
 
     pub fn failure(&self) -> Option<Rc<EngineError>> {
         match &*self.state.borrow() {
-            ShardLife::Failed(error) => Some(Rc::clone(error)),
-            ShardLife::Running | ShardLife::Closing => None,
+            ShardPhase::Failed(error) => Some(Rc::clone(error)),
+            ShardPhase::Running | ShardPhase::Closing => None,
         }
     }
 
     pub fn check_running(&self) -> Result<(), Rejection> {
         match &*self.state.borrow() {
-            ShardLife::Running => Ok(()),
-            ShardLife::Closing => Err(Rejection::Unavailable("the shard is closing".to_owned())),
-            ShardLife::Failed(error) => Err(Rejection::Unavailable(error.to_string())),
+            ShardPhase::Running => Ok(()),
+            ShardPhase::Closing => Err(Rejection::Unavailable("the shard is closing".to_owned())),
+            ShardPhase::Failed(error) => Err(Rejection::Unavailable(error.to_string())),
         }
     }
 
@@ -87,7 +87,7 @@ impl ShardLifecycle {
     }
 }
 
-impl ChunkLife {
+impl ChunkPhase {
     /// The table of transitions.
     pub fn after(self, event: RemovalEvent) -> Self {
         match (self, event) {

@@ -16,7 +16,7 @@ use super::ranges::RowRanges;
 use super::runs::SeriesRuns;
 use crate::disk::DiskFile;
 use crate::keys::combined;
-use crate::scan::WantedEnds;
+use crate::scan::SeriesEndSelection;
 use crate::segment::SegmentReader;
 
 /// Size of the cache of one shard. The last rows of 4000 series with 12 columns, in 20 row groups of 200 series, take
@@ -28,7 +28,7 @@ const ENTRY_BYTES: usize = 128;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum ScanCacheKind {
     Runs,
-    Ends(WantedEnds),
+    Ends(SeriesEndSelection),
     /// A key directory, by the hash of its columns.
     Keys(u64),
     /// A label index, by the position of its column in the directory.
@@ -147,7 +147,7 @@ impl<F: DiskFile> ScanCache<F> {
         &self,
         reader: &Rc<SegmentReader<F>>,
         row_group: usize,
-        ends: WantedEnds,
+        ends: SeriesEndSelection,
     ) -> Option<Rc<EndRows>> {
         match self.get(reader, row_group, ScanCacheKind::Ends(ends))? {
             ScanCacheValue::Ends(rows) => Some(rows),
@@ -233,7 +233,7 @@ impl<F: DiskFile> ScanCache<F> {
         &self,
         reader: &Rc<SegmentReader<F>>,
         row_group: usize,
-        ends: WantedEnds,
+        ends: SeriesEndSelection,
         rows: &Rc<EndRows>,
     ) {
         let bytes = rows.memory_bytes();

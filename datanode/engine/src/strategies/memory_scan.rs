@@ -25,7 +25,7 @@ use super::within::within;
 use super::{ReadStrategy, SeriesSearch};
 use crate::error::{EngineError, flaw};
 use crate::pace::breathe;
-use crate::scan::{BATCH_ROWS_MAX, ValueBound, WantedEnds};
+use crate::scan::{BATCH_ROWS_MAX, SeriesEndSelection, ValueBound};
 
 /// Rows that are indexed without a pause: some 100 us.
 const INDEXED_ROWS_MAX: usize = 2048;
@@ -320,10 +320,10 @@ impl<'a> IndexedScan<'a> {
     }
 
     /// Returns the time of the series' last row if that was sought and found, and else the least time.
-    fn add_ends(&self, id: usize, ends: WantedEnds, places: &mut Vec<RowPlace>) -> i64 {
+    fn add_ends(&self, id: usize, ends: SeriesEndSelection, places: &mut Vec<RowPlace>) -> i64 {
         let mut index = self.index.borrow_mut();
         let postings = index.rows_of(id, self.times);
-        if ends == WantedEnds::ANY {
+        if ends == SeriesEndSelection::ANY {
             places.extend(self.visible(postings.iter()).next().map(|(_, place)| place));
         }
         let (mut first, mut last) = (None, None);

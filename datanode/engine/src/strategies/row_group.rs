@@ -26,7 +26,7 @@ use crate::disk::DiskFile;
 use crate::error::{EngineError, flaw};
 use crate::index::{IndexLookup, hashes_of};
 use crate::pace::breathe;
-use crate::scan::{SeriesEndsQuery, ValueBound, WantedEnds, ZoneValue};
+use crate::scan::{SeriesEndSelection, SeriesEndsQuery, ValueBound, ZoneValue};
 use crate::segment::{RowGroupRows, SegmentReader};
 
 /// Rows stay encoded if they are at least 1 / 4 of their row group. A cached window covers no more.
@@ -515,7 +515,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
             return Box::pin(self.ragged_ends(columns, search)).await;
         }
         let mut wanted: Vec<&Column> = columns.iter().collect();
-        if ends != WantedEnds::ANY {
+        if ends != SeriesEndSelection::ANY {
             wanted.push(search.time);
         }
         let known = self.with_end_columns(known, &wanted, search, &runs, &mut loaded).await?;
@@ -573,7 +573,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
     ) -> Result<Option<UInt32Array>, EngineError> {
         let ends = search.series.ends;
         let time = std::slice::from_ref(search.time);
-        let known = if ends == WantedEnds::ANY { None } else { self.end_blocks(runs, search).await? };
+        let known = if ends == SeriesEndSelection::ANY { None } else { self.end_blocks(runs, search).await? };
         Ok(match known {
             Some(among) => {
                 let read = self.reader.read_columns(self.row_group, time, among.as_slice(), &breathe).await?;
@@ -581,7 +581,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
                 runs.ends_among(&among, &read.arrays[0], ends)
             }
             None => {
-                if ends != WantedEnds::ANY {
+                if ends != SeriesEndSelection::ANY {
                     self.load(time, loaded).await?;
                 }
                 runs.ends(loaded.get(search.time.id), ends)

@@ -12,7 +12,7 @@ use arrow::error::ArrowError;
 use meridian_proto::row_hash::numbers_of_times;
 
 use super::ranges::RowRanges;
-use crate::scan::WantedEnds;
+use crate::scan::SeriesEndSelection;
 use crate::segment::{SeriesBlockColumn, SeriesBlocks};
 
 pub struct SeriesRuns {
@@ -96,8 +96,8 @@ impl SeriesRuns {
     /// where several rows have that time. Without either end it is the run's first row. `None`: a time is NULL or of
     /// another type.
     #[must_use]
-    pub fn ends(&self, times: Option<&ArrayRef>, ends: WantedEnds) -> Option<UInt32Array> {
-        if ends == WantedEnds::ANY {
+    pub fn ends(&self, times: Option<&ArrayRef>, ends: SeriesEndSelection) -> Option<UInt32Array> {
+        if ends == SeriesEndSelection::ANY {
             return Some(UInt32Array::from(self.starts.clone()));
         }
         let times = integers(times?)?;
@@ -117,7 +117,7 @@ impl SeriesRuns {
     /// Like [`Self::ends`], if only some rows were read, which must include all ends; `times` are the times of these
     /// rows.
     #[must_use]
-    pub fn ends_among(&self, read: &RowRanges, times: &ArrayRef, ends: WantedEnds) -> Option<UInt32Array> {
+    pub fn ends_among(&self, read: &RowRanges, times: &ArrayRef, ends: SeriesEndSelection) -> Option<UInt32Array> {
         let rows: Vec<u32> = read.rows().map(|row| row as u32).collect();
         let starts = self.starts.iter().map(|start| rows.partition_point(|row| row < start) as u32).collect();
         let among = Self { keys: Vec::new(), starts, rows: rows.len() };
@@ -128,7 +128,12 @@ impl SeriesRuns {
     /// Rows of the series blocks with the least and the greatest time of each run. `None`: the blocks do not fit the
     /// runs.
     #[must_use]
-    pub fn end_blocks(&self, blocks: &SeriesBlocks, times: &SeriesBlockColumn, ends: WantedEnds) -> Option<RowRanges> {
+    pub fn end_blocks(
+        &self,
+        blocks: &SeriesBlocks,
+        times: &SeriesBlockColumn,
+        ends: SeriesEndSelection,
+    ) -> Option<RowRanges> {
         let (firsts, lasts) = (integers(&times.mins)?, integers(&times.maxs)?);
         let (firsts, lasts) = (firsts.as_primitive::<Int64Type>().values(), lasts.as_primitive::<Int64Type>().values());
         let mut chosen = RowRanges::default();
@@ -190,12 +195,13 @@ mod tests {
     #[test]
     fn ends_are_all_rows_of_the_least_or_greatest_time() {
         let times: ArrayRef = Arc::new(TimestampMicrosecondArray::from(vec![3, 3, 9, 1, 4, 4]));
-        let ends = |first, last| runs().ends(Some(&times), WantedEnds { first, last }).unwrap().values().to_vec();
+        let ends =
+            |first, last| runs().ends(Some(&times), SeriesEndSelection { first, last }).unwrap().values().to_vec();
         assert_eq!(ends(false, true), [0, 1, 2, 4, 5]);
         assert_eq!(ends(true, false), [0, 1, 2, 3, 5]);
         assert_eq!(ends(true, true), [0, 1, 2, 3, 4, 5]);
-        assert_eq!(runs().ends(None, WantedEnds::ANY).unwrap().values(), &[0, 2, 3, 5]);
+        assert_eq!(runs().ends(None, SeriesEndSelection::ANY).unwrap().values(), &[0, 2, 3, 5]);
         let holes: ArrayRef = Arc::new(Int64Array::from(vec![Some(1), None, None, None, None, None]));
-        assert_eq!(runs().ends(Some(&holes), WantedEnds { first: true, last: false }), None);
+        assert_eq!(runs().ends(Some(&holes), SeriesEndSelection { first: true, last: false }), None);
     }
 }

@@ -7,7 +7,7 @@ use std::ops::ControlFlow;
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_logical::functions::identifiers::ObjectLookup;
 use meridian_planner_syntax::literals::relation_literals;
-use meridian_planner_syntax::policy_texts::relations_of;
+use meridian_planner_syntax::policy_conditions::relations_of;
 use meridian_planner_syntax::routines::calls::calls_in;
 use meridian_planner_syntax::trees::parse_query_text;
 use meridian_planner_syntax::type_names::types_in;

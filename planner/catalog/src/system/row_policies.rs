@@ -1,7 +1,7 @@
 //! `pg_policy` and `pg_policies`, from which psql and pg_dump read the policies of row-level security.
 
 use meridian_planner_syntax::name::QualifiedName;
-use meridian_planner_syntax::policy_texts::with_relations;
+use meridian_planner_syntax::policy_conditions::with_relations;
 use meridian_proto::catalog::Table;
 use meridian_proto::row_security::Policy;
 

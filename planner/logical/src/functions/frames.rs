@@ -20,7 +20,7 @@ use meridian_proto::sqlstate::INVALID_ARGUMENT_FOR_NTH_VALUE_FUNCTION;
 use super::frame_offsets::ComputedFrame;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum OfFrame {
+pub(crate) enum FrameKernel {
     Aggregate {
         function: Arc<AggregateUDF>,
         is_distinct: bool,
@@ -32,16 +32,16 @@ pub(crate) enum OfFrame {
 
 /// The function takes the arguments of `kernel`, then whether a row counts, and then the computed offsets.
 pub(crate) fn over_frames(
-    kernel: OfFrame,
+    kernel: FrameKernel,
     exclusion: Option<FrameExclusion>,
     computed: Option<ComputedFrame>,
     result: DataType,
 ) -> Arc<WindowUDF> {
     let mut name = match &kernel {
-        OfFrame::Aggregate { function, is_distinct: false } => function.name().to_owned(),
-        OfFrame::Aggregate { function, is_distinct: true } => format!("{}_distinct", function.name()),
-        OfFrame::Nth => "nth_value_by_row".to_owned(),
-        OfFrame::Last => "last_value".to_owned(),
+        FrameKernel::Aggregate { function, is_distinct: false } => function.name().to_owned(),
+        FrameKernel::Aggregate { function, is_distinct: true } => format!("{}_distinct", function.name()),
+        FrameKernel::Nth => "nth_value_by_row".to_owned(),
+        FrameKernel::Last => "last_value".to_owned(),
     };
     name.extend(exclusion.map(|exclusion| format!(" EXCLUDE {}", exclusion.words())));
     let signature = Signature::variadic_any(Volatility::Immutable);
@@ -50,7 +50,7 @@ pub(crate) fn over_frames(
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct FrameFunction {
-    kernel: OfFrame,
+    kernel: FrameKernel,
     exclusion: Option<FrameExclusion>,
     computed: Option<ComputedFrame>,
     result: DataType,
@@ -119,11 +119,11 @@ impl PartitionEvaluator for FrameEvaluator {
         let counted =
             |pieces: FrameRanges| pieces.into_iter().flatten().filter(|at| counts.is_valid(*at) && counts.value(*at));
         let places: Vec<Option<usize>> = match &self.function.kernel {
-            OfFrame::Aggregate { function, is_distinct } => {
+            FrameKernel::Aggregate { function, is_distinct } => {
                 return self.aggregates(function, *is_distinct, values, counts, pieces);
             }
-            OfFrame::Last => pieces.map(|pieces| counted(pieces).next_back()).collect(),
-            OfFrame::Nth => {
+            FrameKernel::Last => pieces.map(|pieces| counted(pieces).next_back()).collect(),
+            FrameKernel::Nth => {
                 let nth = |(pieces, position): (FrameRanges, Option<i64>)| match position {
                     Some(..1) => Err(function_error(
                         INVALID_ARGUMENT_FOR_NTH_VALUE_FUNCTION,

@@ -25,7 +25,7 @@ use super::verbatim::AGGREGATED;
 use super::{LoweredExpr, QueryLowering, Result, lost};
 use crate::functions::distinct_by::distinct_by;
 use crate::functions::frame_offsets::ComputedFrame;
-use crate::functions::frames::{OfFrame, over_frames};
+use crate::functions::frames::{FrameKernel, over_frames};
 use crate::functions::records::row_key;
 use crate::rules::decorrelate::has_subquery;
 use crate::rules::partial_functions::is_partial;
@@ -548,7 +548,7 @@ impl QueryLowering<'_> {
             let values =
                 values.into_iter().map(|value| LoweredExpr { expr: clauses.guarded(value.expr), ..value }).collect();
             if over.has_own_frames() {
-                let kernel = OfFrame::Aggregate { function, is_distinct: clauses.is_distinct };
+                let kernel = FrameKernel::Aggregate { function, is_distinct: clauses.is_distinct };
                 return Ok(self.add_framed(sink, kernel, values, data_type, clauses));
             }
             let may_be_reversed =
@@ -613,7 +613,7 @@ impl QueryLowering<'_> {
     pub(super) fn add_framed(
         &mut self,
         sink: &mut AggregateCalls,
-        kernel: OfFrame,
+        kernel: FrameKernel,
         mut values: Vec<LoweredExpr>,
         data_type: DataType,
         clauses: &AggregateClauses,

@@ -21,15 +21,15 @@ use super::keys::KeyPurpose;
 use super::numbers::as_decimals;
 use super::{LoweredExpr, QueryLowering, Result, lost};
 use crate::functions::frame_offsets::checked_offset;
-use crate::functions::frames::OfFrame;
+use crate::functions::frames::FrameKernel;
 use crate::functions::shift::shift;
 use crate::functions::tiles::computed_ntile;
 use crate::rules::decorrelate::has_subquery;
 use crate::rules::sorted_inputs::keep_order;
 
 /// DataFusion's kernels that pick a row of the frame, and ours for a frame with an exclusion.
-const OF_FRAMES: [(&str, OfFrame); 3] =
-    [("first_value", OfFrame::Nth), ("nth_value", OfFrame::Nth), ("last_value", OfFrame::Last)];
+const OF_FRAMES: [(&str, FrameKernel); 3] =
+    [("first_value", FrameKernel::Nth), ("nth_value", FrameKernel::Nth), ("last_value", FrameKernel::Last)];
 
 impl QueryLowering<'_> {
     pub(super) fn windows(&mut self, plan: LogicalPlan, query: &BoundQuery) -> Result<LogicalPlan> {
@@ -163,7 +163,7 @@ impl QueryLowering<'_> {
                 )),
                 None => {
                     let data_type = value.data_type.clone();
-                    Ok(self.add_framed(sink, OfFrame::Nth, vec![value, place], data_type, clauses))
+                    Ok(self.add_framed(sink, FrameKernel::Nth, vec![value, place], data_type, clauses))
                 }
             };
         }

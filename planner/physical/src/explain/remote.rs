@@ -18,7 +18,7 @@ use super::sql::ExprPrinter;
 use crate::joins::StagedExec;
 use crate::operators::facts_of;
 use crate::remote_scan::RemoteScanExec;
-use crate::side::SideExec;
+use crate::side::JoinLeftInputExec;
 use crate::source::PartitionTraffic;
 use crate::timing::OperatorActuals;
 
@@ -45,7 +45,7 @@ pub(super) fn hidden_in(plan: &Plan) -> Vec<&Plan> {
             .map_or(vec![staged.plan()], |recording| recording.folded.iter().chain([&recording.plan]).collect());
     }
     let broadcast = plan.downcast_ref::<BroadcastHashJoinExec>().and_then(|join| join.side().plan.as_ref());
-    broadcast.or_else(|| plan.downcast_ref::<SideExec>()?.plan()).into_iter().collect()
+    broadcast.or_else(|| plan.downcast_ref::<JoinLeftInputExec>()?.plan()).into_iter().collect()
 }
 
 pub(super) fn leaves_of(plan: &Plan) -> Vec<&ChunkScanExec> {

@@ -24,7 +24,7 @@ use super::node::{ColumnLabel, identifier};
 type Expr = Arc<dyn PhysicalExpr>;
 
 /// Gives the text of a value of a type in the session's formats; `None` for a value that has none.
-pub type TextOf<'a> = &'a dyn Fn(&ScalarValue, &SqlType) -> Option<String>;
+pub type ValueFormatter<'a> = &'a dyn Fn(&ScalarValue, &SqlType) -> Option<String>;
 
 /// Most items of an IN list, and most characters of a constant, that are written out.
 const ITEMS_MAX: usize = 32;
@@ -41,13 +41,13 @@ const HIDDEN: char = '\u{1}';
 pub(super) struct ExprPrinter<'a> {
     pub inputs: &'a [&'a [ColumnLabel]],
     /// `None` if constants are hidden.
-    text_of: Option<TextOf<'a>>,
+    text_of: Option<ValueFormatter<'a>>,
     /// The type of constants that are held as bytes. Only the operand beside them tells it.
     packed: Option<PackedType>,
 }
 
 impl<'a> ExprPrinter<'a> {
-    pub fn new(inputs: &'a [&'a [ColumnLabel]], text_of: Option<TextOf<'a>>) -> Self {
+    pub fn new(inputs: &'a [&'a [ColumnLabel]], text_of: Option<ValueFormatter<'a>>) -> Self {
         Self { inputs, text_of, packed: None }
     }
 

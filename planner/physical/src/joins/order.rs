@@ -19,7 +19,7 @@ use meridian_fragment::join::{
     ExecPlanRef, InMemoryJoin, JoinExprRef, column, columns_read, is_volatile, join_filter, position_of, substituted,
 };
 
-use crate::estimate::{CardinalityEstimate, CardinalityEstimator, OtherScans, inner_rows, matched_share};
+use crate::estimate::{CardinalityEstimate, CardinalityEstimator, ScanEstimator, inner_rows, matched_share};
 
 /// Relations that are ordered together. The search is cubic, and a set of them is one word.
 const RELATIONS_MAX: usize = 32;
@@ -30,7 +30,7 @@ const SEMI_SHARE_MAX: f64 = 0.5;
 
 /// Must run before DataFusion distributes the rows over partitions.
 #[derive(Debug)]
-pub struct OrderJoins(pub OtherScans);
+pub struct OrderJoins(pub ScanEstimator);
 
 impl PhysicalOptimizerRule for OrderJoins {
     fn name(&self) -> &'static str {

@@ -43,7 +43,7 @@ use crate::rules::cte_inputs::for_buffer;
 use crate::rules::distribute;
 use crate::rules::push_down::{absorbed, push_down};
 use crate::rules::series_joins::as_series_join;
-use crate::side::SideExec;
+use crate::side::JoinLeftInputExec;
 use crate::timing::timed;
 
 /// Limits of a broadcast side. Each shard builds a hash table of it, within its memory for scans.
@@ -112,8 +112,8 @@ impl JoinStager {
                 return Ok(plan);
             }
             let is_cte = plan.is::<MaterializedCteExec>();
-            if is_cte && !inputs[0].is::<SideExec>() {
-                inputs[0] = SideExec::later(for_buffer(self.finished(Arc::clone(&inputs[0])).await?));
+            if is_cte && !inputs[0].is::<JoinLeftInputExec>() {
+                inputs[0] = JoinLeftInputExec::later(for_buffer(self.finished(Arc::clone(&inputs[0])).await?));
                 // The scans of a CTE run the body that it was last built with.
                 over(&plan, inputs.clone())?;
             }
@@ -232,24 +232,29 @@ impl JoinStager {
         join.over(side.because(reason), right, PartitionMode::CollectLeft)
     }
 
-    async fn run(&self, side: &ExecPlanRef) -> Result<SideExec> {
-        if let Some(ran) = side.downcast_ref::<SideExec>() {
+    async fn run(&self, side: &ExecPlanRef) -> Result<JoinLeftInputExec> {
+        if let Some(ran) = side.downcast_ref::<JoinLeftInputExec>() {
             return Ok(ran.clone());
         }
         let plan = self.finished(Arc::clone(side)).await?;
         match self.purpose {
-            JoinStageMode::Run => Ok(SideExec::run(plan, &self.context).await?.without_plan()),
-            JoinStageMode::Record => SideExec::run(plan, &self.context).await,
-            JoinStageMode::Describe => Ok(SideExec::not_run(plan, &self.context)),
+            JoinStageMode::Run => Ok(JoinLeftInputExec::run(plan, &self.context).await?.without_plan()),
+            JoinStageMode::Record => JoinLeftInputExec::run(plan, &self.context).await,
+            JoinStageMode::Describe => Ok(JoinLeftInputExec::not_run(plan, &self.context)),
         }
     }
 
-    fn constants(&self, join: &InMemoryJoin, side: &SideExec, right: &ExecPlanRef) -> Result<Option<WithConstants>> {
+    fn constants(
+        &self,
+        join: &InMemoryJoin,
+        side: &JoinLeftInputExec,
+        right: &ExecPlanRef,
+    ) -> Result<Option<WithConstants>> {
         let constants = side.whole().map(|row| WithConstants::of(join, row, right)).transpose()?.flatten();
         Ok(constants.inspect(|_| self.note_folded(side)))
     }
 
-    fn note_folded(&self, side: &SideExec) {
+    fn note_folded(&self, side: &JoinLeftInputExec) {
         self.folded.lock().unwrap_or_else(PoisonError::into_inner).extend(side.plan().cloned());
     }
 
@@ -257,7 +262,7 @@ impl JoinStager {
     fn broadcast(
         &self,
         join: &InMemoryJoin,
-        side: &SideExec,
+        side: &JoinLeftInputExec,
         (rows, keys): (RecordBatch, &[ArrayRef]),
         right: &ExecPlanRef,
     ) -> Result<std::result::Result<ExecPlanRef, &'static str>> {

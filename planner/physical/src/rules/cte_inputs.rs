@@ -16,7 +16,7 @@ use futures::StreamExt;
 use meridian_fragment::join::ExecPlanRef;
 use meridian_fragment::{TreeWalk, operator_methods};
 
-use crate::side::SideExec;
+use crate::side::JoinLeftInputExec;
 
 /// The same rows, fit to be buffered.
 pub fn for_buffer(rows: ExecPlanRef) -> ExecPlanRef {
@@ -26,7 +26,8 @@ pub fn for_buffer(rows: ExecPlanRef) -> ExecPlanRef {
 /// Prepares the bodies of all CTEs. A body that is a side of a join was prepared when it became one.
 pub(super) fn prepare_bodies(plan: ExecPlanRef) -> Result<ExecPlanRef> {
     let prepared = plan.transform_up(|plan| {
-        let is_bare = |cte: &&MaterializedCteExec| !cte.body().is::<SideExec>() && !cte.body().is::<CteInputExec>();
+        let is_bare =
+            |cte: &&MaterializedCteExec| !cte.body().is::<JoinLeftInputExec>() && !cte.body().is::<CteInputExec>();
         let Some(cte) = plan.downcast_ref::<MaterializedCteExec>().filter(is_bare) else {
             return Ok(Transformed::no(plan));
         };

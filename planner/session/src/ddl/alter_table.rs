@@ -7,7 +7,7 @@ use meridian_planner_catalog::definition_printer::DefinitionPrinter;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_syntax::name::QualifiedName;
 use meridian_planner_syntax::own_columns::{rename_whole_row, unqualify_columns};
-use meridian_planner_syntax::policy_texts::rename_row;
+use meridian_planner_syntax::policy_conditions::rename_row;
 use meridian_planner_syntax::statement::ObjectChange;
 use meridian_planner_syntax::statements::alter_table::{NewType, TableAction, TableChange};
 use meridian_planner_syntax::statements::constraints::{ConstraintSpec, SpecKind, WrittenConstraint};

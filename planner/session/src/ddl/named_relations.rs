@@ -12,7 +12,7 @@ use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_logical::plan::AssignmentContext;
 use meridian_planner_syntax::literals::{is_cast_to_text, replace_literals};
 use meridian_planner_syntax::name::QualifiedName;
-use meridian_planner_syntax::policy_texts::{relations_of, with_relations};
+use meridian_planner_syntax::policy_conditions::{relations_of, with_relations};
 use meridian_planner_syntax::trees::parse_expression;
 use meridian_planner_syntax::type_names::types_in;
 use meridian_proto::catalog::Table;

@@ -9,7 +9,7 @@ use meridian_planner_binder::tree::BoundQuery;
 use meridian_planner_catalog::definition_printer::DefinitionPrinter;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_syntax::name::QualifiedName;
-use meridian_planner_syntax::policy_texts::{as_query, condition_of};
+use meridian_planner_syntax::policy_conditions::{as_query, condition_of};
 use meridian_planner_syntax::printing::sql_text;
 use meridian_planner_syntax::statements::alter_table::{PolicyChange, PolicyClauses};
 use meridian_planner_syntax::trees::parse_expression;

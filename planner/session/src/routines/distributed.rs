@@ -5,7 +5,7 @@ use arrow::array::Array;
 use meridian_pgtypes::FormatSettings;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::statement_text::split;
-use meridian_planner_binder::session_calls::LoneCall;
+use meridian_planner_binder::session_calls::SessionFunctionCall;
 use meridian_planner_catalog::routines::datum::Datum;
 use meridian_planner_plpgsql::executor::{NestedStatement, VariableValues};
 use meridian_planner_plpgsql::frame::{CallFrame, ResultRows, VariableValue};
@@ -115,7 +115,7 @@ impl RoutineExecutor<'_> {
     fn runs_by_node(&self, statement: &Statement) -> bool {
         match statement {
             Statement::Explain { statement, .. } => self.runs_by_node(statement),
-            Statement::Query(query) => !LoneCall::is_possible(query),
+            Statement::Query(query) => !SessionFunctionCall::is_possible(query),
             Statement::Change(change) => {
                 let catalog = self.session.current_catalog();
                 let bound = change.tree().and_then(|tree| self.session.planning(&catalog).bind_statement(tree));

@@ -6,7 +6,7 @@ use futures::stream;
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::StatementOutcome;
-use meridian_planner_binder::session_calls::LoneCall;
+use meridian_planner_binder::session_calls::SessionFunctionCall;
 use meridian_planner_catalog::routines::callee::{ResolvedRoutine, RoutineCandidate};
 use meridian_planner_catalog::routines::datum::{Datum, DatumType};
 use meridian_planner_catalog::routines::hypertable_arguments::hypertable_statement;
@@ -31,10 +31,10 @@ impl RoutineExecutor<'_> {
         let cancel = self.session.routine_state.cancel();
         let catalog = self.session.catalog_now(&cancel).await?;
         let bound = self.session.planning(&catalog).with_parameters(parameters).bind_lone_call(query)?;
-        if bound.as_ref().is_some_and(LoneCall::needs_transaction) {
+        if bound.as_ref().is_some_and(SessionFunctionCall::needs_transaction) {
             self.session.share_transaction();
         }
-        let Some(LoneCall { call, arguments, result }) = bound else {
+        let Some(SessionFunctionCall { call, arguments, result }) = bound else {
             return self.session.select(query, parameters, &cancel).await;
         };
         let RoutineCandidate { callee, places } = RoutineCandidate::of_call(&call)?;

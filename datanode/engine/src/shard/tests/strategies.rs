@@ -13,7 +13,8 @@ use meridian_proto::time::bucket_start;
 
 use super::*;
 use crate::scan::{
-    BucketLimit, BucketMeasure, BucketQuery, SeriesEndsQuery, SortColumn, TimeGrid, ValueBound, WantedEnds, ZoneValue,
+    BucketLimit, BucketMeasure, BucketQuery, SeriesEndSelection, SeriesEndsQuery, SortColumn, TimeGrid, ValueBound,
+    ZoneValue,
 };
 use crate::statistics::{FactAnswer, SummaryAggregate};
 use crate::strategies::{BucketSearch, GroupMemory, GroupStates, ReadStrategy, SeriesPredicate, SeriesSearch};
@@ -192,7 +193,7 @@ fn random_grid(random: &mut ChaCha8Rng, scale: Scale) -> TimeGrid {
 fn random_look(random: &mut ChaCha8Rng, scale: Scale) -> ModelRead {
     let keys = [vec![], vec![HOST], vec![RACK], vec![RACK, HOST], vec![VALUE]];
     let bounds = (0..random.random_range(0..3)).map(|_| random_bound(random, scale)).collect();
-    let ends = WantedEnds { first: random.random_bool(0.4), last: random.random_bool(0.6) };
+    let ends = SeriesEndSelection { first: random.random_bool(0.4), last: random.random_bool(0.6) };
     ModelRead {
         snapshot: random.random_range(8..40),
         bounds,
@@ -694,7 +695,7 @@ fn last_points_come_from_the_newest_rows_and_then_from_the_cache() {
     run(async {
         let shard = two_segments().await;
         let look = |key| async {
-            let series = SeriesEndsQuery { key, time: TIME, ends: WantedEnds { first: false, last: true } };
+            let series = SeriesEndsQuery { key, time: TIME, ends: SeriesEndSelection { first: false, last: true } };
             let scan = ScanSpec { columns: vec![0, 1, 2, 3, 4], ..scan_at(99) };
             let mut stream = shard.scan_for(scan, ReadStrategy::Series(SeriesSearch::new(series, Vec::new()))).unwrap();
             let mut rows = Vec::new();
@@ -751,7 +752,7 @@ fn a_short_range_before_the_newest_rows_is_cached_beside_the_tail() {
 fn distinct_series_are_cached() {
     run(async {
         let shard = two_segments().await;
-        let series = || SeriesEndsQuery { key: vec![HOST, RACK], time: TIME, ends: WantedEnds::ANY };
+        let series = || SeriesEndsQuery { key: vec![HOST, RACK], time: TIME, ends: SeriesEndSelection::ANY };
         for bytes_are_read in [true, false] {
             let scan = ScanSpec { columns: vec![HOST], ..scan_at(99) };
             let mut stream =

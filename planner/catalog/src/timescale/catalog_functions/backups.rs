@@ -12,7 +12,7 @@ use meridian_backup::{
 use meridian_planner_base::error::SqlError;
 use meridian_planner_logical::functions::session::clock_us;
 use meridian_planner_syntax::name::QualifiedName;
-use meridian_planner_syntax::policy_texts::rename_row;
+use meridian_planner_syntax::policy_conditions::rename_row;
 use meridian_proto::command::MetaCommand;
 use meridian_proto::sqlstate::INVALID_PARAMETER_VALUE;
 use meridian_proto::time_index::{RESTORE_POINT_PREFIX, TIME_INDEX_SPACING_US};
