@@ -78,9 +78,7 @@ impl LifeWorkload {
             timeout(PATIENCE, calls::query(&session, &statement)).await??;
         }
         let mut policies = BTreeMap::new();
-        let has_store = lab.store().is_some();
-        for (name, statement) in schema::policies(has_store, lab.has_tier(), standby.is_some(), settings.period_factor)
-        {
+        for (name, statement) in schema::policies(lab.store().is_some(), lab.has_tier(), standby.is_some()) {
             let job = timeout(PATIENCE, calls::query(&session, &statement)).await??.concat().concat();
             // By default, a policy that a fault has hit waits for minutes.
             let retry = format!("SELECT alter_job({job}, retry_period => INTERVAL '1 second')");
@@ -89,8 +87,9 @@ impl LifeWorkload {
         }
         let is_calm = settings.nemeses.is_empty() && settings.upgrade_from.is_none();
         let hands_over = is_calm && settings.copies > 1 && settings.data_nodes > settings.copies;
-        let (application, mut tasks) = (LifeApplication::new(lab.gateways(), settings), TaskCounter::new(policies));
-        if has_store {
+        let (application, mut tasks) =
+            (LifeApplication::new(lab.gateways(), settings.upgrade_from.is_some()), TaskCounter::new(policies));
+        if lab.store().is_some() {
             tasks.require_newer();
             application.summary.borrow_mut().backups_expired = Some(0);
         }

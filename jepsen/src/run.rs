@@ -35,9 +35,6 @@ pub fn run(
     {
         return Err("old-copy and clone need network namespaces; choose others with --nemesis".into());
     }
-    if settings.period_factor != 1 && !settings.is_life() {
-        return Err("--period-factor needs --workload life".into());
-    }
     if let Some(earlier) = &settings.upgrade_from {
         if !settings.is_life() || !settings.nemeses.is_empty() || settings.copies == 1 {
             return Err("--upgrade-from needs --workload life, --no-faults and several replicas".into());
@@ -60,7 +57,7 @@ pub fn run(
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
         let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
         let recorded = async {
-            let keys = if settings.is_life() { life::periods(settings.period_factor) } else { Vec::new() };
+            let keys = if settings.is_life() { life::periods() } else { Vec::new() };
             let lab = LabCluster::start(&settings, keys, isolation, bridge, binary, logs).await;
             let lab = lab.map_err(|error| format!("{error}; logs are in {}", logs.display()))?;
             if settings.is_life() { record_life(&settings, lab).await } else { record(&settings, lab).await }

@@ -24,10 +24,6 @@ pub struct RunSettings {
     /// Writes a second that each workload aims at; half as many reads come on top
     #[arg(long, default_value_t = 40, value_parser = value_parser!(u32).range(1..))]
     pub rate: u32,
-    /// Multiplies the periods of `life`: its ticks, policies, flushes, chores, bursts and restores
-    #[arg(long, default_value_t = 1, value_parser = value_parser!(u32).range(1..=8))]
-    #[serde(default = "period_factor")]
-    pub period_factor: u32,
     /// Replicas of each chunk
     #[arg(long, default_value_t = 2, value_parser = value_parser!(u8).range(1..=3))]
     pub copies: u8,
@@ -154,7 +150,6 @@ impl RunSettings {
             minutes,
             seed,
             rate,
-            period_factor,
             copies,
             data_nodes,
             backups,
@@ -171,7 +166,6 @@ impl RunSettings {
             list => words.push(format!("--nemesis {list}")),
         }
         words.push(format!("--minutes {minutes} --seed {seed} --rate {rate} --copies {copies}"));
-        words.extend((*period_factor != 1).then(|| format!("--period-factor {period_factor}")));
         words.extend((*data_nodes != DATA_NODES).then(|| format!("--data-nodes {data_nodes}")));
         words.extend(backups.then(|| "--backups".to_owned()));
         words.extend(standby.then(|| "--standby".to_owned()));
@@ -197,11 +191,6 @@ pub fn names<T: ValueEnum + PartialEq>(values: &[T]) -> String {
 /// The size of the cluster in a history that does not name it.
 fn data_nodes() -> u8 {
     DATA_NODES
-}
-
-/// The factor in a history that does not name it.
-fn period_factor() -> u32 {
-    1
 }
 
 fn parse_minutes(text: &str) -> Result<f64, &'static str> {

@@ -115,7 +115,6 @@ fn impossible_runs_are_rejected() {
         ("run --nemesis wipe --copies 1", "cannot survive a wipe"),
         ("run --workload life,bank", "without other workloads"),
         ("run --no-faults", "only --workload life"),
-        ("run --period-factor 2", "needs --workload life"),
         ("run --binary nowhere", "nowhere is missing"),
         ("check .", "could not read ./history.json"),
     ] {

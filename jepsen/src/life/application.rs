@@ -4,7 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::calls::{CallFailure, outcome, query};
 use super::model::{LifeAnomaly, LifeFinding, LifeTable, TenantModel, TenantRow};
@@ -12,11 +12,9 @@ use super::schema::{DEVICES_PER_TENANT, FIRST_TICK, KEPT_TICKS};
 use super::stalls::{STALL_MAX, StallClock};
 use super::summary::LifeSummary;
 use crate::lab::{LabSession, PATIENCE};
-use crate::settings::RunSettings;
 
 pub const TENANTS: i64 = 4;
 const RECONNECT_PAUSE: Duration = Duration::from_millis(100);
-const STOP_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Shortest time without a transaction that the summary lists.
 const GAP_MIN_US: u64 = 1_000_000;
 
@@ -34,8 +32,6 @@ pub struct LifeApplication {
     /// The start and the end of the last acknowledged transaction.
     pub progress_us: Cell<Option<(u64, u64)>>,
     pub stall_clock: StallClock,
-    /// Multiplies the pauses of the clients that `--rate` does not pace. The probes keep theirs.
-    pub period_factor: u32,
     limits_stalls: bool,
     started: Instant,
 }
@@ -54,7 +50,7 @@ pub struct FailoverConnection {
 }
 
 impl LifeApplication {
-    pub fn new(gateways: Vec<SocketAddr>, settings: &RunSettings) -> Self {
+    pub fn new(gateways: Vec<SocketAddr>, limits_stalls: bool) -> Self {
         let tenant = |number: i64| {
             let first_device = number * DEVICES_PER_TENANT;
             let model = TenantModel::new(vec![TenantRow {
@@ -77,8 +73,7 @@ impl LifeApplication {
             restoring,
             progress_us,
             stall_clock: StallClock::start(),
-            period_factor: settings.period_factor,
-            limits_stalls: settings.upgrade_from.is_some(),
+            limits_stalls,
             started: Instant::now(),
         }
     }
@@ -89,14 +84,6 @@ impl LifeApplication {
 
     pub fn seconds(&self) -> f64 {
         self.started.elapsed().as_secs_f64()
-    }
-
-    /// Waits for a period times the factor, or until the clients are stopped.
-    pub async fn pause(&self, period: Duration) {
-        let end = Instant::now() + period * self.period_factor;
-        while !self.is_stopped.get() && Instant::now() < end {
-            sleep_until(end.min(Instant::now() + STOP_POLL_INTERVAL)).await;
-        }
     }
 
     /// The first time whose readings no policy can have dropped yet.

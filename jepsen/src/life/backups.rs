@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use tokio::time::sleep;
+
 use super::application::{FailoverConnection, LifeApplication};
 use super::calls::{CallFailure, query, read_rows};
 use super::model::{LifeTable, nearest_differences};
@@ -22,7 +24,7 @@ impl LifeApplication {
     pub async fn restore_on(&self) {
         let (connection, mut of_policy) = (&mut FailoverConnection::new(2), BTreeSet::new());
         for round in 0.. {
-            self.pause(CHECK_PAUSE).await;
+            sleep(CHECK_PAUSE).await;
             if self.is_stopped.get() {
                 return;
             }

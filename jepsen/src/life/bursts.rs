@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::future::join_all;
+use tokio::time::sleep;
 
 use super::application::{FailoverConnection, LifeApplication};
 use super::calls::{CallFailure, query};
@@ -48,7 +49,7 @@ impl LifeApplication {
             if checked.is_err() || results.iter().any(Result::is_err) {
                 connections.clear();
             }
-            self.pause(BURST_PAUSE).await;
+            sleep(BURST_PAUSE).await;
         }
     }
 }

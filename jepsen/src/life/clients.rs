@@ -61,7 +61,7 @@ impl LifeApplication {
     pub async fn tick_on(&self) {
         let connection = &mut FailoverConnection::new(0);
         while !self.is_stopped.get() {
-            let next = Instant::now() + TICK * self.period_factor;
+            let next = Instant::now() + TICK;
             self.tick.set(self.tick.get() + 1);
             _ = self.execute(connection, "tick", &format!("UPDATE clock SET tick = {}", self.tick.get())).await;
             sleep_until(next).await;
@@ -75,7 +75,7 @@ impl LifeApplication {
             [LifeTable::Devices, LifeTable::Readings, LifeTable::Events].into_iter().cycle().enumerate()
         {
             for chore in 0..5 {
-                self.pause(CHORE_PAUSE).await;
+                sleep(CHORE_PAUSE).await;
                 _ = match chore {
                     _ if self.is_stopped.get() => return,
                     0 => {

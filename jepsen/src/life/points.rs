@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::application::{FailoverConnection, LifeApplication};
 use super::calls::{CallFailure, query};
@@ -34,7 +34,7 @@ impl LifeApplication {
                 self.report(self.call(&mut connection, "check of points", check).await.ok().flatten());
                 round += 1;
             }
-            self.pause(ROUND_PAUSE).await;
+            sleep(ROUND_PAUSE).await;
         }
     }
 }

@@ -21,13 +21,11 @@ pub const HISTORY: Duration = Duration::from_secs(2);
 
 /// Configuration keys that cut every period of a node to seconds, and let it log each run of a task. A large cache
 /// would fill so slowly that it looks like a leak.
-pub fn periods(factor: u32) -> Vec<String> {
-    let computed = [
-        format!("data.history={}ms", HISTORY.as_millis()),
-        format!("data.flush_after={}ms", 500 * factor),
-        format!("data.scrub_pause={}s", 5 * factor),
-    ];
+pub fn periods() -> Vec<String> {
+    let history = format!("data.history={}ms", HISTORY.as_millis());
     let others = [
+        "data.flush_after=500ms",
+        "data.scrub_pause=5s",
         "restore.resume_within=5s",
         "data.page_cache=2MiB",
         "data.commit_history=4s",
@@ -38,7 +36,7 @@ pub fn periods(factor: u32) -> Vec<String> {
         "log.format=json",
         "log.filter=info,meridian_engine::shard=debug,meridian_engine::wal=debug",
     ];
-    others.map(str::to_owned).into_iter().chain(computed).collect()
+    others.map(str::to_owned).into_iter().chain([history]).collect()
 }
 
 /// A continuous aggregate with the columns (bucket, subject, n, total). A subject is a device number.
@@ -151,10 +149,9 @@ pub fn tables(tenant_count: i64, replicas: u8) -> Vec<String> {
 }
 
 /// The name of each policy, and the query that adds it and returns its job.
-pub fn policies(has_backups: bool, has_tier: bool, has_standby: bool, period_factor: u32) -> Vec<(String, String)> {
-    let period = format!("'{} seconds'", 4 * period_factor);
+pub fn policies(has_backups: bool, has_tier: bool, has_standby: bool) -> Vec<(String, String)> {
     let policy = |kind: &str, function: &str, table: &str, ticks: String| {
-        let call = format!("SELECT {function}('{table}', {ticks}, schedule_interval => INTERVAL {period})");
+        let call = format!("SELECT {function}('{table}', {ticks}, schedule_interval => INTERVAL '4 seconds')");
         (format!("{kind} policy of {table}"), call)
     };
     let compression = |table| policy("compression", "add_compression_policy", table, "2".to_owned());
@@ -171,7 +168,7 @@ pub fn policies(has_backups: bool, has_tier: bool, has_standby: bool, period_fac
     // A standby needs the steps that it has not replayed yet.
     let kept =
         if has_standby { "keep_all => '45 seconds', archive_every => '1 second'" } else { "keep_all => '10 seconds'" };
-    let backups = format!("SELECT add_backup_policy(every => {period}, keep_daily => '0 seconds', {kept})");
+    let backups = format!("SELECT add_backup_policy(every => '4 seconds', keep_daily => '0 seconds', {kept})");
     policies.extend(has_backups.then(|| ("backup policy".to_owned(), backups)));
     policies
 }
