@@ -56,8 +56,9 @@ impl RaftGroup {
     async fn invite(&self, voters: &[u64], term: u64) -> Option<u64> {
         for &node in voters {
             let peer = self.0.network.peer(node, self.address_of(NodeId(node)).unwrap_or_default());
-            if !matches!(timeout(ANSWER_WAIT, peer.invite(term, ANSWER_WAIT)).await, Ok(Ok(()))) {
-                debug!(node, "no answer to the leadership transfer");
+            let wait = if voters.last() == Some(&node) { ELECTION_WAIT } else { ANSWER_WAIT };
+            if let Err(status) = peer.invite(term, wait).await {
+                debug!(node, error = %status.message(), "no answer to the leadership transfer");
                 continue;
             }
             // However slowly this voter syncs its vote, no second one is invited: the later would depose the earlier.
