@@ -8,5 +8,5 @@
 from ._client import Client, Rejected, Report, Rows, WriteError, connect
 from ._endpoints import Error
 
-__version__ = "0.3.0"
+__version__ = "0.4.0"
 __all__ = ["Client", "Error", "Rejected", "Report", "Rows", "WriteError", "connect"]
