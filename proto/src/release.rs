@@ -1,5 +1,5 @@
 //! Releases, and the version of the cluster that they run in (R43). A binary runs in a cluster of its own version and
-//! in one of the version before. It writes nothing new until its view shows its own version.
+//! in one of any earlier version. It writes nothing new until its view shows its own version.
 
 use std::fmt;
 use std::sync::LazyLock;
@@ -32,8 +32,10 @@ impl ClusterVersion {
     pub const FIRST: Self = Self(1);
     /// The version of 0.3.0.
     pub const SECOND: Self = Self(2);
+    /// The version of 0.4.0.
+    pub const THIRD: Self = Self(3);
     /// Raise this in the first release that writes anything which the last release cannot read.
-    pub const CURRENT: Self = Self::SECOND;
+    pub const CURRENT: Self = Self::THIRD;
     pub const NEXT: Self = Self(Self::CURRENT.0 + 1);
 
     /// The version in the setting [`CLUSTER_VERSION`].
@@ -69,22 +71,15 @@ impl Release {
         &OWN
     }
 
-    /// The oldest cluster version in which the binary runs.
-    #[must_use]
-    pub fn oldest(&self) -> ClusterVersion {
-        ClusterVersion(self.version.0.saturating_sub(1)).max(ClusterVersion::FIRST)
-    }
-
-    /// Rejects a cluster in which the binary cannot run.
+    /// Rejects a cluster of a later version. Earlier ones are accepted, so that the data of every release opens.
     pub fn check(&self, cluster: ClusterVersion) -> Result<(), Rejection> {
-        let remedy = match cluster {
-            ClusterVersion::NONE => return Ok(()),
-            _ if cluster > self.version => "start a newer release",
-            _ if cluster < self.oldest() => "upgrade one cluster version at a time, and finalize each",
-            _ => return Ok(()),
-        };
+        if cluster <= self.version {
+            return Ok(());
+        }
+
         let Self { number, version } = self;
-        let message = format!("the cluster has version {cluster}, and meridian {number} has {version}; {remedy}");
+        let message =
+            format!("the cluster has version {cluster}, and meridian {number} has {version}; start a newer release");
         Err(Rejection::catalog(OBJECT_NOT_IN_PREREQUISITE_STATE, message))
     }
 
@@ -106,9 +101,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_release_runs_in_its_own_version_and_the_one_before() {
+    fn a_release_runs_in_its_own_version_and_all_earlier_ones() {
         let release = Release { number: "0.4.0".to_owned(), version: ClusterVersion(3) };
         let runs = (0..5).map(|version| release.check(ClusterVersion(version)).is_ok());
-        assert_eq!(runs.collect::<Vec<_>>(), [true, false, true, true, false]);
+        assert_eq!(runs.collect::<Vec<_>>(), [true, true, true, true, false]);
     }
 }

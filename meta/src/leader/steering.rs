@@ -7,7 +7,7 @@ use std::time::Duration;
 use meridian_proto::catalog::{Node, NodeRole, NodeState};
 use meridian_proto::command::MetaCommand;
 use meridian_proto::placement::{ChunkStep, NodeChange, PlacementCommand};
-use meridian_proto::release::{ClusterVersion, Release};
+use meridian_proto::release::ClusterVersion;
 use meridian_proto::replicas::LogPosition;
 use meridian_proto::{CatalogVersion, ChunkId, Epoch, Incarnation, Lsn, NodeId, wire};
 use tokio::time::Instant;
@@ -41,7 +41,7 @@ pub async fn run(group: &RaftGroup, observed: &ObservedNodes, repair_after: Dura
             continue;
         }
         if group.read(|state| state.catalog.cluster_version()) == ClusterVersion::NONE {
-            attempt(group, MetaCommand::RaiseVersion(Release::own().oldest())).await;
+            attempt(group, MetaCommand::RaiseVersion(ClusterVersion::FIRST)).await;
         }
         if !group.read(|state| state.catalog.places_by_shard()) {
             attempt(group, Catalog::place_by_shard()).await;

@@ -4,6 +4,7 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use meridian_proto::release::ClusterVersion;
 use tempfile::TempDir;
 
 use crate::buckets::write;
@@ -44,7 +45,7 @@ fn read(node: &ServerNode, script: &Path) -> String {
 
 fn finalize(node: &ServerNode) {
     let output = meridian(&["cluster", "upgrade", "--finalize", "--cluster", &node.cluster_address()]);
-    assert_eq!(output.stdout, "the cluster has version 2 now\n", "{output:?}");
+    assert_eq!(output.stdout, format!("the cluster has version {} now\n", ClusterVersion::CURRENT), "{output:?}");
 }
 
 /// `read.sql` may write too, so each comparison has a copy of its own. `rewrite.sql` replaces rows by equal ones.
@@ -77,6 +78,12 @@ fn release_56241bd_answers_as_it_did_also_after_a_write_and_a_crash() {
 #[ignore = "second suite: needs psql and curl"]
 fn release_3af33f2a_answers_as_it_did_also_after_a_write_and_a_crash() {
     check("3af33f2a");
+}
+
+#[test]
+#[ignore = "second suite: needs psql and curl"]
+fn release_cf528f7c_answers_as_it_did_also_after_a_write_and_a_crash() {
+    check("cf528f7c");
 }
 
 #[tokio::test]
