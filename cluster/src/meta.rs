@@ -15,6 +15,7 @@ use meridian_proto::time_index::{TimeIndexEntry, TimeIndexGap};
 use meridian_proto::wire::meta_client::MetaClient as WireClient;
 use meridian_proto::wire::past_request::Question;
 use meridian_proto::{CatalogVersion, ChunkId, DatabaseId, NodeId, Rejection, TimeUs, Ts, wire};
+use prost::Message;
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 use tonic::transport::Channel;
@@ -31,6 +32,15 @@ const TIMESTAMP_TIMEOUT: Duration = Duration::from_secs(10);
 const SUCCESSOR_PAUSE: Duration = Duration::from_millis(250);
 const BACKOFF_MIN: Duration = Duration::from_millis(10);
 const BACKOFF_MAX: Duration = Duration::from_millis(200);
+/// Rate of the slowest link for which a proposal waits before it is repeated: 256 kbit/s.
+const SLOW_LINK_BYTES_PER_SECOND: u32 = 32_000;
+
+/// The time that a proposal of this length may need on one link. A repetition before that time would put a second copy
+/// into the log, and so slow the first one's successors down.
+#[must_use]
+pub fn transfer_allowance(bytes: usize) -> Duration {
+    Duration::from_secs(bytes as u64) / SLOW_LINK_BYTES_PER_SECOND
+}
 
 /// Asks the meta group. Cheap to clone; all clones share the known leader.
 #[derive(Clone)]
@@ -139,8 +149,10 @@ impl MetaClient {
                 sequence,
                 database: self.database.wire(),
             };
+            // The proposal travels to the leader, and from there to the other members.
+            let call_timeout = CALL_TIMEOUT * 4 + transfer_allowance(request.encoded_len()) * 2;
             let (outcome, version) = self
-                .at_leader(deadline, CALL_TIMEOUT * 4, |mut client| {
+                .at_leader(deadline, call_timeout, |mut client| {
                     let request = request.clone();
                     async move {
                         let response = client.propose(request).await?.into_inner();

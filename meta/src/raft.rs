@@ -4,7 +4,9 @@ mod addresses;
 mod storage;
 mod machine;
 mod messages;
+mod slices;
 mod network;
+mod replication;
 mod pre_vote;
 mod transfer;
 #[cfg(test)]
@@ -27,6 +29,7 @@ use network::{ExpulsionSignal, RaftTransport};
 use openraft::error::{CheckIsLeaderError, ClientWriteError, RaftError};
 use openraft::{BasicNode, ChangeMembers, Config, Raft, ServerState, SnapshotPolicy};
 use prost::Message;
+use slices::IncomingSlices;
 use storage::RaftStorage;
 use tokio::sync::{RwLock, watch};
 use tokio::time::Instant;
@@ -62,8 +65,6 @@ pub(crate) struct ApplyResult {
 const ENTRIES_PER_MESSAGE: u64 = 256;
 /// Entries that are kept although a Raft snapshot includes them, for members that are a little behind.
 const ENTRIES_KEPT: u64 = 1000;
-/// Longest wait for the answer to a part of a snapshot. The last part is answered when the snapshot is saved.
-const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Longest wait for Raft to publish the state that it found on disk.
 const FIRST_METRICS: Duration = Duration::from_millis(300);
@@ -142,6 +143,7 @@ struct Inner {
     raft: Raft<TypeConfig>,
     store: LogStore,
     arriving: IncomingSnapshot,
+    slices: IncomingSlices,
     published: Arc<PublishedState>,
     book: AddressBook,
     cluster: ClusterId,
@@ -179,6 +181,8 @@ impl RaftGroup {
             cluster: options.cluster,
             channels: options.channels,
             book: book.clone(),
+            heartbeat: options.intervals.heartbeat,
+            next_transfer: Arc::default(),
             start: options.start.clone(),
             address: options.address.clone(),
             published: Arc::clone(&published),
@@ -195,6 +199,7 @@ impl RaftGroup {
             raft,
             store: opened.store,
             arriving: IncomingSnapshot::default(),
+            slices: IncomingSlices::default(),
             published,
             book,
             cluster: options.cluster,
@@ -528,7 +533,20 @@ impl RaftGroup {
             self.take_over(messages::decode_invitation(&request.body)?).await?;
             return Ok(wire::RaftResponse::default());
         }
-        let answer = messages::dispatch(&self.0.raft, &self.0.arriving, request.kind, &request.body).await?;
+        if request.kind == messages::SLICE {
+            let slice = messages::decode_slice(&request.body)?;
+            let kind = slice.kind;
+            return match self.0.slices.add(envelope.sender, slice)? {
+                Some(body) => self.dispatch(kind, &body).await,
+                None => Ok(wire::RaftResponse::default()),
+            };
+        }
+        self.dispatch(request.kind, &request.body).await
+    }
+
+    /// Passes a whole message to Raft.
+    async fn dispatch(&self, kind: u32, body: &[u8]) -> Result<wire::RaftResponse, Rejection> {
+        let answer = messages::dispatch(&self.0.raft, &self.0.arriving, kind, body).await?;
         if let Some((node, address)) = answer.sender {
             self.0.book.set(node, &address);
         }
@@ -642,7 +660,6 @@ fn config(options: &GroupOptions) -> Result<Config, MetaError> {
         heartbeat_interval: millis(options.intervals.heartbeat),
         election_timeout_min: millis(options.intervals.election_min),
         election_timeout_max: millis(options.intervals.election_max),
-        install_snapshot_timeout: millis(SNAPSHOT_TIMEOUT),
         max_payload_entries: ENTRIES_PER_MESSAGE,
         replication_lag_threshold: options.snapshot_every_entries * 2,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(options.snapshot_every_entries),

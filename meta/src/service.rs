@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use meridian_cluster::meta::transfer_allowance;
 use meridian_cluster::subject::CertificateSubject;
 use meridian_cluster::{ChannelPool, LocalMember};
 use meridian_proto::catalog::{Node, NodeRole, NodeState};
@@ -129,11 +130,12 @@ impl Meta for MetaService {
     async fn propose(&self, request: Request<wire::ProposeRequest>) -> HandlerResult<wire::ProposeResponse> {
         let Some(running) = self.running() else { return Ok(Response::new(propose_elsewhere(String::new()))) };
         let caller = caller_of(&request);
+        let bytes = request.get_ref().encoded_len();
         let proposal = decode_proposal(request.into_inner())?;
         if let Some(caller) = caller {
             running.check_proposer(&caller, &proposal.command)?;
         }
-        Ok(Response::new(running.propose(&proposal).await?))
+        Ok(Response::new(running.propose(&proposal, bytes).await?))
     }
 
     async fn timestamp(&self, _: Request<wire::TimestampRequest>) -> HandlerResult<wire::TimestampResponse> {
@@ -272,7 +274,7 @@ fn decode_proposal(request: wire::ProposeRequest) -> Result<CommandProposal, Rej
 }
 
 impl RunningMember {
-    async fn propose(&self, proposal: &CommandProposal) -> Result<wire::ProposeResponse, Rejection> {
+    async fn propose(&self, proposal: &CommandProposal, bytes: usize) -> Result<wire::ProposeResponse, Rejection> {
         use wire::propose_response::Outcome;
         self.check_space(&proposal.command)?;
         // R43: a member of the release before would stop at this entry, even if the catalog rejected it.
@@ -288,7 +290,8 @@ impl RunningMember {
             MetaCommand::Placement(PlacementCommand::Propose { node, .. }) => self.check_reach(node).await?,
             _ => {}
         }
-        let proposed = tokio::time::timeout(PROPOSE_TIMEOUT, self.group.propose(proposal)).await;
+        let proposed =
+            tokio::time::timeout(PROPOSE_TIMEOUT + transfer_allowance(bytes), self.group.propose(proposal)).await;
         match proposed {
             Ok(Ok((answer, _))) => {
                 let outcome = match answer.outcome {

@@ -20,6 +20,8 @@ pub(super) const SNAPSHOT: u32 = 3;
 pub(super) const INVITATION: u32 = 4;
 /// Only an envelope, from which a leader learns the sender's address. It goes to no release before 0.3.0.
 pub(super) const ADDRESS: u32 = 5;
+/// A slice of a long message of another kind. Releases before 0.4.0 reject it.
+pub(super) const SLICE: u32 = 6;
 
 #[derive(Clone, PartialEq, Message)]
 struct IdMessage {
@@ -155,6 +157,25 @@ struct SnapshotMessage {
     piece: Vec<u8>,
 }
 
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct SliceMessage {
+    #[prost(message, optional, tag = "1")]
+    pub envelope: Option<EnvelopeMessage>,
+    /// The sender's number for the whole message.
+    #[prost(uint64, tag = "2")]
+    pub transfer: u64,
+    #[prost(uint64, tag = "3")]
+    pub offset: u64,
+    #[prost(bytes = "vec", tag = "4")]
+    pub bytes: Vec<u8>,
+    /// The last slice gets the whole message's answer, and the others an empty one.
+    #[prost(bool, tag = "5")]
+    pub is_last: bool,
+    /// The kind of the whole message.
+    #[prost(uint32, tag = "6")]
+    pub kind: u32,
+}
+
 /// The Raft snapshot that a leader is sending.
 #[derive(Default)]
 pub(super) struct IncomingSnapshot(Arc<Mutex<SnapshotDecoder>>);
@@ -242,6 +263,10 @@ pub(super) fn encode_invitation(envelope: EnvelopeMessage, term: u64) -> Vec<u8>
 
 pub(super) fn decode_invitation(body: &[u8]) -> Result<u64, Rejection> {
     InvitationMessage::decode(body).map(|message| message.term).or_else(|_| malformed())
+}
+
+pub(super) fn decode_slice(body: &[u8]) -> Result<SliceMessage, Rejection> {
+    SliceMessage::decode(body).or_else(|_| malformed())
 }
 
 pub(super) fn decode_vote_answer(body: &[u8]) -> Option<VoteResponse<u64>> {

@@ -1,7 +1,6 @@
 //! Sends messages to other members, through their `Meta.Raft`.
 
 use std::collections::BTreeSet;
-use std::future::Future;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -11,22 +10,20 @@ use meridian_cluster::channel::CATALOG_BYTES_MAX;
 use meridian_proto::start::ProcessStart;
 use meridian_proto::wire::meta_client::MetaClient as WireClient;
 use meridian_proto::{ClusterId, NodeId, Rejection, WIRE_VERSION, wire};
-use openraft::error::{Fatal, NetworkError, RPCError, RaftError, ReplicationClosed, StreamingError, Unreachable};
-use openraft::network::{Backoff, RPCOption, RaftNetwork, RaftNetworkFactory};
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse};
-use openraft::{AnyError, BasicNode, Snapshot, Vote};
+use openraft::AnyError;
+use openraft::error::Unreachable;
+use prost::Message;
 use tokio::sync::watch;
+use tokio::time::Instant;
 use tracing::{info, warn};
 
-use super::TypeConfig;
 use super::addresses::AddressBook;
 use super::machine::PublishedState;
-use super::messages::{self, EnvelopeMessage};
+use super::messages::{self, EnvelopeMessage, SliceMessage};
+use super::slices::SlicePacer;
 
-/// Pause before a member that could not be reached is retried.
-const BACKOFF: Duration = Duration::from_millis(100);
-
-type CallError = RPCError<u64, BasicNode, RaftError<u64>>;
+/// Longest wait for an answer within a transfer. The last answer comes when the entries or the snapshot are saved.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The reason why this process must no longer act for its member, once there is one.
 #[derive(Clone)]
@@ -66,6 +63,9 @@ pub(super) struct RaftTransport {
     pub(super) cluster: ClusterId,
     pub(super) channels: ChannelPool,
     pub(super) book: AddressBook,
+    pub(super) heartbeat: Duration,
+    /// The number of the next message that is sent in slices.
+    pub(super) next_transfer: Arc<AtomicU64>,
     /// The start and the address of this process.
     pub(super) start: ProcessStart,
     pub(super) address: String,
@@ -86,6 +86,7 @@ impl RaftTransport {
 }
 
 /// One member as the target of messages.
+#[derive(Clone)]
 pub(super) struct RaftPeer {
     network: RaftTransport,
     node: u64,
@@ -93,15 +94,25 @@ pub(super) struct RaftPeer {
     address: String,
 }
 
-impl RaftNetworkFactory<TypeConfig> for RaftTransport {
-    type Network = RaftPeer;
-
-    async fn new_client(&mut self, target: u64, node: &BasicNode) -> RaftPeer {
-        self.peer(target, node.addr.clone())
-    }
-}
-
 impl RaftPeer {
+    pub(super) fn node(&self) -> u64 {
+        self.node
+    }
+
+    /// The address at which the next message tries to reach the member.
+    pub(super) fn address(&self) -> String {
+        self.network.book.get(self.node).unwrap_or_else(|| self.address.clone())
+    }
+
+    pub(super) fn pacer(&self) -> SlicePacer {
+        SlicePacer::new(self.network.heartbeat)
+    }
+
+    /// Whether the last leader has invited this member to stand for the term.
+    pub(super) fn is_invited_for(&self, term: u64) -> bool {
+        term == self.network.invited_term.load(Ordering::Acquire)
+    }
+
     /// Asks the member to stand for the term after this leader's.
     pub(super) async fn invite(&self, term: u64, timeout: Duration) -> Result<(), tonic::Status> {
         self.send(messages::INVITATION, messages::encode_invitation(self.envelope(), term), timeout).await.map(drop)
@@ -112,13 +123,48 @@ impl RaftPeer {
         self.send(messages::ADDRESS, messages::encode_address(self.envelope()), timeout).await.map(drop)
     }
 
-    async fn send(&self, kind: u32, body: Vec<u8>, timeout: Duration) -> Result<Vec<u8>, tonic::Status> {
-        let address = self.network.book.get(self.node).unwrap_or_else(|| self.address.clone());
+    /// Sends a message of any length, and returns the answer's body.
+    pub(super) async fn transfer(
+        &self,
+        kind: u32,
+        body: Vec<u8>,
+        pacer: &mut SlicePacer,
+    ) -> Result<Vec<u8>, tonic::Status> {
+        if body.len() <= pacer.slice_bytes() {
+            return self.send(kind, body, TRANSFER_TIMEOUT).await;
+        }
+
+        let transfer = self.network.next_transfer.fetch_add(1, Ordering::Relaxed);
+        let mut offset = 0;
+        loop {
+            let end = body.len().min(offset + pacer.slice_bytes());
+            let is_last = end == body.len();
+            let bytes = body[offset..end].to_vec();
+            let envelope = Some(self.envelope());
+            let slice = SliceMessage { envelope, transfer, offset: offset as u64, bytes, is_last, kind };
+
+            let sent_at = Instant::now();
+            match self.send(messages::SLICE, slice.encode_to_vec(), TRANSFER_TIMEOUT).await {
+                Ok(answer) if is_last => return Ok(answer),
+                Ok(_) => pacer.note_round_trip(sent_at.elapsed()),
+                // The member is asked, since a restarted leader has no catalog until these entries are committed.
+                Err(status) if offset == 0 && rejects_slices(messages::SLICE, &status) => {
+                    return self.send(kind, body, TRANSFER_TIMEOUT).await;
+                }
+                Err(status) => return Err(status),
+            }
+            offset = end;
+        }
+    }
+
+    pub(super) async fn send(&self, kind: u32, body: Vec<u8>, timeout: Duration) -> Result<Vec<u8>, tonic::Status> {
+        let address = self.address();
         let mut client = WireClient::new(self.network.channels.node_channel(NodeId(self.node), &address))
             .max_encoding_message_size(CATALOG_BYTES_MAX);
         let cluster_id = self.network.cluster.to_string();
         let request = wire::RaftRequest { wire_version: WIRE_VERSION, kind, body, cluster_id };
         let answer = match tokio::time::timeout(timeout, client.raft(request)).await {
+            Ok(Err(status)) if rejects_slices(kind, &status) => return Err(status),
             Ok(response) => {
                 self.log_change(&address, response.as_ref().err());
                 response.map(|response| response.into_inner().body)
@@ -147,14 +193,14 @@ impl RaftPeer {
 
     /// Sends nothing while this leader pauses. Followers take every message for a sign that the leader works.
     /// Stopping only the heartbeats is not enough, since Raft repeats entries that were not answered.
-    fn check_awake(&self) -> Result<(), Unreachable> {
+    pub(super) fn check_awake(&self) -> Result<(), Unreachable> {
         if self.network.is_paused.load(Ordering::Acquire) {
             return Err(Unreachable::new(&AnyError::error("this leader is stepping down")));
         }
         Ok(())
     }
 
-    fn envelope(&self) -> EnvelopeMessage {
+    pub(super) fn envelope(&self) -> EnvelopeMessage {
         let heard = self.network.published.read(|state| state.catalog.known_start(NodeId(self.node)));
         EnvelopeMessage {
             sender: self.network.start.node.0,
@@ -167,58 +213,7 @@ impl RaftPeer {
     }
 }
 
-fn malformed() -> NetworkError {
-    NetworkError::from(AnyError::error("the answer is malformed"))
-}
-
-impl RaftNetwork<TypeConfig> for RaftPeer {
-    async fn append_entries(
-        &mut self,
-        request: AppendEntriesRequest<TypeConfig>,
-        option: RPCOption,
-    ) -> Result<AppendEntriesResponse<u64>, CallError> {
-        self.check_awake()?;
-        let body = messages::encode_append(self.envelope(), request);
-        let answer = self.send(messages::APPEND, body, option.hard_ttl()).await;
-        let answer = answer.map_err(|status| RPCError::Unreachable(Unreachable::new(&status)))?;
-        messages::decode_append_answer(&answer).ok_or_else(|| malformed().into())
-    }
-
-    async fn vote(&mut self, request: VoteRequest<u64>, option: RPCOption) -> Result<VoteResponse<u64>, CallError> {
-        let is_invited = request.vote.leader_id.term == self.network.invited_term.load(Ordering::Acquire);
-        let body = messages::encode_vote(self.envelope(), &request, is_invited);
-        let answer = self.send(messages::VOTE, body, option.hard_ttl()).await;
-        let answer = answer.map_err(|status| RPCError::Unreachable(Unreachable::new(&status)))?;
-        messages::decode_vote_answer(&answer).ok_or_else(|| malformed().into())
-    }
-
-    async fn full_snapshot(
-        &mut self,
-        vote: Vote<u64>,
-        snapshot: Snapshot<TypeConfig>,
-        cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
-        option: RPCOption,
-    ) -> Result<SnapshotResponse<u64>, StreamingError<TypeConfig, Fatal<u64>>> {
-        self.check_awake()?;
-        let sending = async {
-            let (mut answer, mut parts, mut bytes) = (Vec::new(), 0, 0);
-            for part in snapshot.snapshot.parts() {
-                (parts, bytes) = (parts + 1, bytes + part.len());
-                let body = messages::encode_snapshot(self.envelope(), &vote, part);
-                answer = self.send(messages::SNAPSHOT, body, option.hard_ttl()).await?;
-            }
-            info!(to = self.node, parts, bytes, "sent a Raft snapshot");
-            Ok::<_, tonic::Status>(answer)
-        };
-        let answer = tokio::select! {
-            answer = sending => answer,
-            closed = cancel => return Err(closed.into()),
-        };
-        let answer = answer.map_err(|status| StreamingError::Unreachable(Unreachable::new(&status)))?;
-        messages::decode_snapshot_answer(&answer).ok_or_else(|| malformed().into())
-    }
-
-    fn backoff(&self) -> Backoff {
-        Backoff::new(std::iter::repeat(BACKOFF))
-    }
+/// Whether the answer to a message of this kind may come from a release before 0.4.0, which takes only whole messages.
+fn rejects_slices(kind: u32, status: &tonic::Status) -> bool {
+    kind == messages::SLICE && matches!(Rejection::from_status(status.clone()), Rejection::Protocol(_))
 }

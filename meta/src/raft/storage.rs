@@ -13,8 +13,8 @@ use openraft::{
 use super::{CommandBytes, TypeConfig, to_entry_id, to_raft_id};
 use crate::log::{LogStore, MemberConfig, MetaLogEntry, RaftPayload, StoredVote};
 
-/// Most bytes of entries that are read for one message.
-const MESSAGE_BYTES_MAX: usize = 8 << 20;
+/// Most bytes of entries in one message, unless it has only one. A new leader sends an unfinished message again.
+const MESSAGE_BYTES_MAX: usize = 1 << 20;
 
 type Result<T> = std::result::Result<T, StorageError<u64>>;
 

@@ -1,4 +1,4 @@
-//! Connections that fall silent between access nodes, and first starts that end early.
+//! Connections that fall silent or are slow between access nodes, and first starts that end early.
 
 use std::time::{Duration, Instant};
 
@@ -53,6 +53,44 @@ async fn leader_without_inbound_traffic_is_replaced() {
         sql.run("INSERT INTO t VALUES (-2)").await;
         client.abort();
     }
+    cluster.assert_no_panic();
+}
+
+/// 25 routines of 20 kB. As one query they are one transaction, and one entry of the log.
+fn long_routines(prefix: &str) -> String {
+    let body = format!("SELECT $${}$$", "x".repeat(20_000));
+    (0..25).map(|n| format!("CREATE FUNCTION {prefix}{n}() RETURNS text LANGUAGE sql AS '{body}';")).collect()
+}
+
+#[tokio::test]
+async fn a_large_change_of_the_catalog_commits_over_slow_links() {
+    let (mut cluster, proxies) = behind_proxies();
+    // The entry needs four seconds, which is three times the silence that starts an election.
+    proxies.iter().for_each(|proxy| proxy.limit_rate(125_000));
+    cluster.connect().await.run(&long_routines("f")).await;
+
+    for node in &cluster.access {
+        assert_eq!(node.connect().await.one("SELECT length(f24())").await, "20000");
+    }
+    cluster.assert_no_panic();
+}
+
+#[tokio::test]
+async fn a_member_that_lags_catches_up_over_a_slow_link() {
+    let (mut cluster, proxies) = behind_proxies();
+    cluster.access[2].kill();
+    let sql = cluster.connect().await;
+    sql.run(&long_routines("f")).await;
+    sql.run(&long_routines("g")).await;
+
+    // Without an2, no entry commits before an3 has all earlier ones.
+    proxies[1].limit_rate(500_000);
+    cluster.access[1].kill();
+    cluster.access[2].run();
+    cluster.access[2].wait_ready();
+    let sql = cluster.access[2].connect().await;
+    sql.run("CREATE TABLE later AS SELECT length(g24())").await;
+    assert_eq!(sql.one("TABLE later").await, "20000");
     cluster.assert_no_panic();
 }
 

@@ -1,5 +1,5 @@
 //! A TCP proxy before a node, whose connections can fall silent without being closed: what a node sees of a machine
-//! that lost power, or of a network that lost a direction.
+//! that lost power, or of a network that lost a direction. It can also limit their rate.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -29,6 +29,8 @@ struct TcpProxyState {
     /// Process whose requests do not arrive; 0: none.
     mute: AtomicU32,
     bytes: AtomicUsize,
+    /// Rate of each direction of each connection; 0: no limit.
+    bytes_per_second: AtomicU32,
 }
 
 impl TcpProxy {
@@ -71,6 +73,10 @@ impl TcpProxy {
         self.shared.mute.store(process, Ordering::Release);
     }
 
+    pub fn limit_rate(&self, bytes_per_second: u32) {
+        self.shared.bytes_per_second.store(bytes_per_second, Ordering::Release);
+    }
+
     /// Bytes that have passed, in both directions.
     pub fn bytes(&self) -> usize {
         self.shared.bytes.load(Ordering::Acquire)
@@ -96,21 +102,23 @@ impl TcpProxyState {
         let upstream = Arc::clone(self);
         std::thread::spawn(move || {
             let is_held = || requests.load(Ordering::Acquire) || upstream.mute.load(Ordering::Acquire) == owner;
-            pump(client, server, &upstream.bytes, is_held);
+            pump(client, server, &upstream, is_held);
         });
         std::thread::spawn(move || {
             let is_held = || answers.load(Ordering::Acquire) || shared.deaf.load(Ordering::Acquire) == owner;
-            pump(server_too, client_too, &shared.bytes, is_held);
+            pump(server_too, client_too, &shared, is_held);
         });
     }
 }
 
 /// Copies bytes until one side ends, but none while `is_held`.
-fn pump(mut from: TcpStream, mut to: TcpStream, bytes: &AtomicUsize, is_held: impl Fn() -> bool) {
+fn pump(mut from: TcpStream, mut to: TcpStream, state: &TcpProxyState, is_held: impl Fn() -> bool) {
     let mut buffer = vec![0; BUFFER_BYTES];
     loop {
         let count = from.read(&mut buffer).unwrap_or(0);
-        bytes.fetch_add(count, Ordering::Release);
+        state.bytes.fetch_add(count, Ordering::Release);
+        let rate = state.bytes_per_second.load(Ordering::Acquire);
+        std::thread::sleep(Duration::from_secs(count as u64).checked_div(rate).unwrap_or_default());
         while is_held() {
             std::thread::sleep(POLL_INTERVAL);
         }
