@@ -8,6 +8,7 @@ mod proxy;
 mod sql;
 mod clock;
 mod fork;
+mod large_change;
 #[cfg(test)]
 mod tests;
 
@@ -31,6 +32,7 @@ use crate::settings::{Nemesis, RunSettings};
 use crate::{Error, describe};
 pub use bridge::NetworkBridge;
 use clock::FakeClocks;
+pub use large_change::commit_large_change;
 pub use link::{LinkCondition, SlowLinkSpec};
 use proxy::ProxyNetwork;
 pub use sql::LabSession;

@@ -11,7 +11,7 @@ use tempfile::TempDir;
 use tokio::time::sleep;
 
 use crate::history::{FaultRecord, seconds};
-use crate::lab::{ACCESS_NODES, LabCluster, LinkCondition, SHARDS, SlowLinkSpec, eventually};
+use crate::lab::{ACCESS_NODES, LabCluster, LinkCondition, SHARDS, SlowLinkSpec, commit_large_change, eventually};
 use crate::settings::{Nemesis, RunSettings, names};
 use crate::workload::WorkloadClients;
 use crate::{Error, describe};
@@ -33,6 +33,9 @@ const DELAY_MS: Range<u64> = 50..250;
 const JITTER_MS: Range<u64> = 0..200;
 /// The rate of a slow link. At the lower end, the workloads at their default rate fill it.
 const BYTES_PER_SECOND: Range<u32> = 50_000..500_000;
+/// The rate of the links between access nodes: 1 to 10 Mbit/s. Their delay is short, so that heartbeats are answered.
+const QUORUM_BYTES_PER_SECOND: Range<u32> = 125_000..1_250_000;
+const QUORUM_DELAY: Duration = Duration::from_millis(5);
 
 /// Runs rounds in which each nemesis has one turn. The first round is always completed.
 pub async fn run(
@@ -92,6 +95,7 @@ impl FaultInjector<'_> {
                 vec![data[0]]
             }
             Nemesis::KillLeader => vec![leader],
+            Nemesis::SlowQuorum => (0..ACCESS_NODES).collect(),
             Nemesis::Peers => vec![if self.random.random() { leader } else { data[0] }],
             Nemesis::Upgrade => vec![leader, data[0]],
             Nemesis::KillTwo => vec![data[0], data[1]],
@@ -127,6 +131,7 @@ impl FaultInjector<'_> {
             Nemesis::OneWay if self.random.random() => self.lab.break_links(victims, &others, LinkCondition::Cut)?,
             Nemesis::OneWay => self.lab.break_links(&others, victims, LinkCondition::Cut)?,
             Nemesis::SlowLink => self.slow_down(victims, &others)?,
+            Nemesis::SlowQuorum => self.slow_down_quorum(victims).await?,
             Nemesis::Clock => self.jump(victims).await?,
             Nemesis::Wipe => {
                 // No cluster survives the wipe of a last replica. Restores and busy machines make such replicas.
@@ -258,6 +263,19 @@ impl FaultInjector<'_> {
         let figures = format!("by {delay:?} and up to {jitter:?} more, to {bytes_per_second} bytes a second");
         println!("{:6.1} s    {figures}", seconds(self.clients.now_us()));
         self.separate(victims, others, LinkCondition::Slow(SlowLinkSpec { delay, jitter, bytes_per_second }))
+    }
+
+    /// The change takes longer than a heartbeat interval on every link, and must commit all the same.
+    async fn slow_down_quorum(&mut self, access_nodes: &[usize]) -> Result<(), Error> {
+        let bytes_per_second = self.random.random_range(QUORUM_BYTES_PER_SECOND);
+        println!("{:6.1} s    to {bytes_per_second} bytes a second", seconds(self.clients.now_us()));
+        let link = LinkCondition::Slow(SlowLinkSpec { delay: QUORUM_DELAY, jitter: Duration::ZERO, bytes_per_second });
+        for (index, node) in access_nodes.iter().enumerate() {
+            self.separate(&[*node], &access_nodes[..index], link)?;
+        }
+
+        let gateway = self.lab.gateways()[self.random.random_range(0..ACCESS_NODES)];
+        commit_large_change(gateway).await
     }
 
     fn separate(&mut self, some: &[usize], others: &[usize], link: LinkCondition) -> Result<(), Error> {

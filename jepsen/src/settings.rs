@@ -99,6 +99,8 @@ pub enum Nemesis {
     Clock,
     /// Give the links of a data node, the leader, or both a delay, jitter and a low rate
     SlowLink,
+    /// Give the links between all access nodes a low rate, and commit a large change of the catalog
+    SlowQuorum,
     /// Gracefully restart the leader and a data node with the other of two releases; later finalize
     Upgrade,
     /// Kill all processes, and run an earlier copy of their directories on the same store; only in `life`
