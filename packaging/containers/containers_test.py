@@ -217,6 +217,9 @@ def test_kubernetes():
         for owner in of_kind("StatefulSet")
         for number in range(owner["spec"]["replicas"])
     ]
+    # Only evictions obey the budgets. The controller's own update would take a pod while another one is down.
+    for owner in of_kind("StatefulSet"):
+        assert owner["spec"]["updateStrategy"] == {"type": "OnDelete"}
     for host in ["job"] + [host for _, host, _ in pods]:
         add_host(host)
     for is_new in (True, False):

@@ -39,7 +39,8 @@ spec:
   replicas: 3
   # No node is ready before a majority of the access nodes runs.
   podManagementPolicy: Parallel
-  minReadySeconds: 30
+  # A rolling update of parallel pods asks no budget, and would take a second pod while one is down.
+  updateStrategy: { type: OnDelete }
   selector:
     matchLabels: { app: meridian, role: access }
   template:
@@ -113,7 +114,8 @@ spec:
   replicas: 3
   # No node is ready before a majority of the access nodes runs.
   podManagementPolicy: Parallel
-  minReadySeconds: 30
+  # A rolling update of parallel pods asks no budget, and would take a second pod while one is down.
+  updateStrategy: { type: OnDelete }
   selector:
     matchLabels: { app: meridian, role: data }
   template:
