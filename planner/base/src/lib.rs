@@ -10,6 +10,7 @@ pub mod summary_types;
 pub mod typed_values;
 pub mod wire_type;
 pub mod copy_file;
+pub mod command_tag;
 pub mod outcome;
 pub mod panics;
 pub mod supervision;

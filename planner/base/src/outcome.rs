@@ -14,6 +14,7 @@ use meridian_proto::modifier::TypeModifier;
 use meridian_proto::sqlstate::OUT_OF_MEMORY;
 
 use crate::catalog_types::CatalogType;
+use crate::command_tag::{CommandTag, RowCommand};
 use crate::copy_file::ParquetOptions;
 use crate::error::SqlError;
 use crate::summary_types::SummaryType;
@@ -71,16 +72,24 @@ impl OutputColumn {
 
 /// The result of one statement.
 pub enum StatementOutcome {
-    /// Rows. The front end appends their number to `tag`: `SELECT` becomes `SELECT 5`.
-    Rows { columns: Vec<OutputColumn>, schema: SchemaRef, rows: RowStream, tag: &'static str },
-    /// No rows. `tag` is the complete command tag, such as `CREATE TABLE`, `INSERT 0 3` or `BEGIN`.
-    Done { tag: String },
+    /// Rows. The front end completes `tag` with their number.
+    Rows { columns: Vec<OutputColumn>, schema: SchemaRef, rows: RowStream, tag: RowCommand },
+    /// No rows.
+    Done { tag: CommandTag },
     /// A request for COPY data from the client. The front end decodes it, and passes batches to `Session::copy_batch`.
     CopyIn(CopyIn),
     /// Rows as COPY data. The tag is `COPY n`.
     CopyOut { options: CopyOptions, parquet: Option<ParquetOptions>, columns: Vec<OutputColumn>, rows: RowStream },
     /// An empty query string.
     Empty,
+}
+
+impl StatementOutcome {
+    /// The outcome of a command that has changed or passed rows without returning them.
+    #[must_use]
+    pub fn counted(command: RowCommand, rows: u64) -> Self {
+        Self::Done { tag: command.with_count(rows) }
+    }
 }
 
 /// A COPY FROM STDIN that has started.

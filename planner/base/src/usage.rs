@@ -14,6 +14,7 @@ use meridian_proto::usage::TableCounts;
 use meridian_proto::wire::{self, DatabaseUsage, StatementUsage};
 use meridian_proto::{DatabaseId, RoleId};
 
+use crate::command_tag::CommandTag;
 use crate::error::SqlError;
 use crate::statement_text::{example, normalized};
 
@@ -225,9 +226,9 @@ impl UsageRecorder {
     }
 
     /// Notes a command tag. That of a COMMIT tells whether it has rolled a failed transaction back.
-    pub fn note_tag(&mut self, tag: &str) {
-        self.rows_changed += tag.rsplit(' ').next().and_then(|rows| rows.parse().ok()).unwrap_or(0);
-        self.has_rolled_back = tag == "ROLLBACK";
+    pub fn note_tag(&mut self, tag: &CommandTag) {
+        self.rows_changed += tag.row_count();
+        self.has_rolled_back = *tag == CommandTag::Rollback;
     }
 
     /// Counts the statement that was started last.

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use meridian_planner_base::command_tag::RowCommand;
 use meridian_planner_syntax::name::QualifiedName;
 use meridian_planner_syntax::statements::insert_values::ValuesList;
 use meridian_proto::SqlType;
@@ -290,7 +291,7 @@ impl BoundOperation {
             Self::Lock(lock) if lock.tables.is_empty() => None,
             Self::Lock(lock) => Some(if lock.is_shared { "SELECT FOR SHARE" } else { "SELECT FOR UPDATE" }),
             Self::Insert(_) => Some("INSERT"),
-            Self::Change(change) => Some(change.tag()),
+            Self::Change(change) => Some(change.tag().name()),
             Self::Merge(_) => Some("MERGE"),
         }
     }
@@ -451,10 +452,9 @@ impl BoundSource {
 }
 
 impl BoundChange {
-    /// First word of the command tag.
     #[must_use]
-    pub fn tag(&self) -> &'static str {
-        if self.assigned.is_some() { "UPDATE" } else { "DELETE" }
+    pub fn tag(&self) -> RowCommand {
+        if self.assigned.is_some() { RowCommand::Update } else { RowCommand::Delete }
     }
 
     pub(crate) fn command(&self) -> PolicyCommand {

@@ -106,8 +106,8 @@ impl RoutineInterpreter<'_> {
         let (described, schema, mut rows, tag) = match outcome {
             StatementOutcome::Rows { columns, schema, rows, tag } => (columns, schema, rows, tag),
             StatementOutcome::Done { tag } => {
-                let count = tag.rsplit(' ').next().and_then(|count| count.parse().ok()).unwrap_or(0);
-                return Ok(ResultRows { count, tag, ..ResultRows::default() });
+                let count = usize::try_from(tag.row_count()).unwrap_or(usize::MAX);
+                return Ok(ResultRows { count, tag: Some(tag), ..ResultRows::default() });
             }
             _ => return Ok(ResultRows::default()),
         };
@@ -129,7 +129,7 @@ impl RoutineInterpreter<'_> {
             .zip(&columns)
             .map(|(column, values)| (column.name, values.value_type.clone()))
             .collect();
-        Ok(ResultRows { fields, columns, count: batch.num_rows(), tag: format!("{tag} {}", batch.num_rows()) })
+        Ok(ResultRows { fields, columns, count: batch.num_rows(), tag: Some(tag.with_count(batch.num_rows() as u64)) })
     }
 
     fn result_column(&mut self, column: &OutputColumn, values: &ArrayRef) -> Result<Datum, SqlError> {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use arrow::array::{Array, ArrayRef, AsArray};
 use datafusion::execution::memory_pool::MemoryReservation;
+use meridian_planner_base::command_tag::CommandTag;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::registry::TypePattern;
 use meridian_planner_catalog::routines::callee::{DeclarationType, ResolvedRoutine};
@@ -80,7 +81,7 @@ pub struct ResultRows {
     pub columns: Vec<Datum>,
     /// Rows that were returned or changed.
     pub count: usize,
-    pub tag: String,
+    pub tag: Option<CommandTag>,
 }
 
 impl ResultRows {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use arrow::array::Array;
 use futures::future::BoxFuture;
+use meridian_planner_base::command_tag::{CommandTag, RowCommand};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_catalog::routines::callee::DeclarationType;
 use meridian_planner_catalog::routines::datum::Datum;
@@ -406,7 +407,11 @@ impl RoutineInterpreter<'_> {
             }
             _ => self.run_source(frame, source).await?,
         };
-        note_count(frame, &rows, is_static && rows.tag.ends_with(|last: char| last.is_ascii_digit()));
+        let command = match rows.tag {
+            Some(CommandTag::Counted(command, _)) if is_static => Some(command),
+            _ => None,
+        };
+        note_count(frame, &rows, command.is_some());
         let Some(into) = into else {
             let unused = || {
                 SqlError::new(SYNTAX_ERROR, "query has no destination for result data")
@@ -414,7 +419,7 @@ impl RoutineInterpreter<'_> {
             };
             return if is_static && !rows.columns.is_empty() { Err(unused()) } else { Ok(()) };
         };
-        let has_written = is_static && ["INSERT", "UPDATE", "DELETE"].iter().any(|verb| rows.tag.starts_with(verb));
+        let has_written = matches!(command, Some(RowCommand::Insert | RowCommand::Update | RowCommand::Delete));
         match rows.count {
             0 if into.is_strict => Err(SqlError::new(NO_DATA_FOUND, "query returned no rows")),
             2.. if into.is_strict || has_written => {

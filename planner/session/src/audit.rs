@@ -3,6 +3,7 @@
 //! log, by `log_statement` and `log_min_duration_statement`.
 
 use meridian_planner_base::activity::ClientRegistration;
+use meridian_planner_base::command_tag::CommandTag;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::StatementOutcome;
 use meridian_planner_base::statement_text::logged;
@@ -30,7 +31,11 @@ impl Session {
             (Statement::CreateMaterialized(_), Ok(_)) => "CREATE MATERIALIZED VIEW",
             (Statement::CreateHypertable(call), Ok(_)) => call.function,
             (Statement::ChangeSpace(call), Ok(_)) => call.function,
-            (_, Ok(StatementOutcome::Done { tag })) if AUDITED.iter().any(|word| tag.starts_with(word)) => tag,
+            (_, Ok(StatementOutcome::Done { tag: CommandTag::Named(tag) }))
+                if AUDITED.iter().any(|word| tag.starts_with(word)) =>
+            {
+                tag.as_ref()
+            }
             (_, Err(error)) if error.sqlstate == INSUFFICIENT_PRIVILEGE => "permission denied",
             _ => return,
         };

@@ -19,7 +19,7 @@ use sqlparser::ast;
 use tokio_util::sync::CancellationToken;
 
 use crate::explain::plan_column;
-use crate::results::StatementDescription;
+use crate::results::{StatementDescription, done};
 use crate::routines::{RoutineExecutor, describe_routine_statement};
 use crate::session::Session;
 use crate::settings::{is_role, show_all_columns, show_columns};
@@ -83,7 +83,7 @@ impl Session {
             Statement::Declare(declare) => Box::pin(self.declare(declare, parameters, cancel)).await,
             Statement::Fetch { name, direction, moves } => Box::pin(self.fetch(name, *direction, *moves, cancel)).await,
             Statement::CloseCursor { name } => self.cursors.close(name.as_deref()),
-            Statement::Nothing { tag } => Ok(StatementOutcome::Done { tag: (*tag).to_owned() }),
+            Statement::Nothing { tag } => Ok(done(tag)),
             Statement::SetConstraints { names, defers } => {
                 Box::pin(self.dml().set_constraints(names, *defers, cancel)).await
             }
@@ -95,7 +95,7 @@ impl Session {
                 } else {
                     Box::pin(self.set_transaction(modes, cancel)).await?
                 }
-                Ok(StatementOutcome::Done { tag: "SET".to_owned() })
+                Ok(done("SET"))
             }
             Statement::Set { name, value, local } => {
                 self.check_past_setting(name)?;
@@ -112,7 +112,7 @@ impl Session {
                 let message =
                     "options of timescaledb_fdw have no effect: any small table is sent to the data nodes of a join";
                 self.notice("NOTICE", SUCCESSFUL_COMPLETION, message);
-                Ok(StatementOutcome::Done { tag: "ALTER FOREIGN DATA WRAPPER".to_owned() })
+                Ok(done("ALTER FOREIGN DATA WRAPPER"))
             }
             Statement::Reset { name } => {
                 self.check_past_setting(name.as_deref().unwrap_or_default())?;
@@ -129,7 +129,7 @@ impl Session {
                 };
                 let prepared = Box::pin(self.prepare(statement, &known)).await?;
                 self.save_prepared(name, prepared, true)?;
-                Ok(StatementOutcome::Done { tag: "PREPARE".to_owned() })
+                Ok(done("PREPARE"))
             }
             Statement::Execute { name, arguments } => {
                 let prepared = self.find_prepared(name)?;
@@ -153,7 +153,7 @@ impl Session {
             }
         }
         let tag = if name.is_none() { "DEALLOCATE ALL" } else { "DEALLOCATE" };
-        Ok(StatementOutcome::Done { tag: tag.to_owned() })
+        Ok(done(tag))
     }
 
     async fn vacuum(
@@ -178,7 +178,7 @@ impl Session {
             let message = format!("{tag} has nothing to do: data nodes maintain their tables by themselves");
             self.notice("NOTICE", SUCCESSFUL_COMPLETION, message);
         }
-        Ok(StatementOutcome::Done { tag: tag.to_owned() })
+        Ok(done(tag))
     }
 
     fn discard_all(&mut self) -> Result<StatementOutcome, SqlError> {
@@ -191,7 +191,7 @@ impl Session {
         self.settings().reset_all();
         self.gateway.locks.unlock_all(self.pid);
         self.notifications.unlisten_all();
-        Ok(StatementOutcome::Done { tag: "DISCARD ALL".to_owned() })
+        Ok(done("DISCARD ALL"))
     }
 
     /// The types of a statement's parameters, and the columns of its result.

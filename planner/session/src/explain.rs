@@ -8,6 +8,7 @@ use std::time::Duration;
 use datafusion::scalar::ScalarValue;
 use futures::TryStreamExt;
 use meridian_pgtypes::FormatSettings;
+use meridian_planner_base::command_tag::RowCommand;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::{OutputColumn, StatementOutcome};
 use meridian_planner_binder::statement::{
@@ -87,7 +88,7 @@ impl Session {
             ExplainFormat::Yaml => vec![document.yaml()],
             ExplainFormat::Xml => vec![document.xml()],
         };
-        text_result(vec![plan_column(options)], lines.into_iter().map(|line| vec![line]).collect(), "EXPLAIN")
+        text_result(vec![plan_column(options)], lines.into_iter().map(|line| vec![line]).collect(), RowCommand::Explain)
     }
 
     async fn explain_query(
@@ -181,9 +182,7 @@ impl Session {
                     StatementOutcome::Rows { columns, schema, rows: ready_within(rows, memory), tag },
                 )
             }
-            StatementOutcome::Done { ref tag } => {
-                (tag.rsplit(' ').next().and_then(|count| count.parse().ok()).unwrap_or(0), outcome)
-            }
+            StatementOutcome::Done { ref tag } => (tag.row_count(), outcome),
             other => (0, other),
         };
         let first = self.observed_plans.plans.replace(Vec::new()).into_iter().flatten().next();

@@ -15,6 +15,7 @@ use datafusion::physical_plan::ExecutionPlan;
 use datafusion::scalar::ScalarValue;
 use futures::StreamExt;
 use meridian_cluster::CatalogView;
+use meridian_planner_base::command_tag::RowCommand;
 use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::evaluation::EvaluationState;
@@ -49,7 +50,7 @@ use tracing::debug;
 
 use self::lazy::LazyStart;
 use crate::plan_cache::{CachedDescription, PlanLookup, PlanRequest, PlanTables, PlanTemplate, has_join};
-use crate::results::{StatementDescription, default_to_text};
+use crate::results::{StatementDescription, default_to_text, done};
 use crate::session::Session;
 use crate::state::temporary::TemporaryTables;
 use crate::statement_snapshot::{StatementSnapshot, meta_deadline};
@@ -281,7 +282,12 @@ impl Session {
         let schema = plan.schema();
         let rows = self.start_plan(plan, None, cancel).await?;
         let lazy = || self.lazy_start(query, parameters, catalog, &environment, cancel);
-        Ok(StatementOutcome::Rows { columns, schema, rows: self.first_rows(rows, lazy).await?, tag: "SELECT" })
+        Ok(StatementOutcome::Rows {
+            columns,
+            schema,
+            rows: self.first_rows(rows, lazy).await?,
+            tag: RowCommand::Select,
+        })
     }
 
     /// Like [`Self::select`], for COPY TO. That waits for a schema change of its tables.
@@ -302,7 +308,12 @@ impl Session {
         let schema = plan.schema();
         let rows = self.start_plan(plan, None, cancel).await?;
         let lazy = || self.lazy_start(query, &[], catalog, &environment, cancel);
-        Ok(StatementOutcome::Rows { columns, schema, rows: self.first_rows(rows, lazy).await?, tag: "SELECT" })
+        Ok(StatementOutcome::Rows {
+            columns,
+            schema,
+            rows: self.first_rows(rows, lazy).await?,
+            tag: RowCommand::Select,
+        })
     }
 
     /// The session may run other statements by the time that this plan is made.
@@ -350,7 +361,7 @@ impl Session {
         while let Some(batch) = rows.next().await {
             batch?;
         }
-        Ok(StatementOutcome::Done { tag: "CALL".to_owned() })
+        Ok(done("CALL"))
     }
 
     pub(crate) async fn plan_query(

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use arrow::array::{ArrayRef, RecordBatch, StringArray};
 use arrow::datatypes::{DataType, Field, Schema};
+use meridian_planner_base::command_tag::{CommandTag, RowCommand};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::{OutputColumn, StatementOutcome};
 use meridian_planner_base::summary_types::SummaryType;
@@ -84,14 +85,14 @@ pub(crate) fn creation_row(id: i32, names: &[&str], created: bool) -> Result<Sta
 pub(crate) fn single_row(values: Vec<Datum>) -> Result<StatementOutcome, SqlError> {
     let columns = values.iter().map(|value| column("", value.value_type.sql.clone())).collect();
     let row = RecordBatch::try_from_iter(values.into_iter().map(|value| ("", value.values)))?;
-    Ok(StatementOutcome::Rows { columns, schema: row.schema(), rows: ready(row), tag: "SELECT" })
+    Ok(StatementOutcome::Rows { columns, schema: row.schema(), rows: ready(row), tag: RowCommand::Select })
 }
 
 /// A result whose columns are strings.
 pub(crate) fn text_result(
     columns: Vec<OutputColumn>,
     rows: Vec<Vec<String>>,
-    tag: &'static str,
+    tag: RowCommand,
 ) -> Result<StatementOutcome, SqlError> {
     let schema = Arc::new(schema_of(&columns));
     let array =
@@ -102,7 +103,7 @@ pub(crate) fn text_result(
 }
 
 pub(crate) fn done(tag: &str) -> StatementOutcome {
-    StatementOutcome::Done { tag: tag.to_owned() }
+    StatementOutcome::Done { tag: CommandTag::Named(tag.to_owned().into()) }
 }
 
 /// The types of a statement's parameters, and the columns of its result if it has one.

@@ -3,6 +3,7 @@
 use std::sync::{Arc, PoisonError};
 
 use meridian_cluster::CatalogView;
+use meridian_planner_base::command_tag::RowCommand;
 use meridian_planner_base::environment::RoleSwitch;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::{OutputColumn, StatementOutcome};
@@ -12,7 +13,7 @@ use meridian_planner_syntax::statement::SetValue;
 use meridian_proto::sqlstate::{INSUFFICIENT_PRIVILEGE, NO_ACTIVE_SQL_TRANSACTION};
 
 use crate::context::GatewayContext;
-use crate::results::{text_column, text_result};
+use crate::results::{done, text_column, text_result};
 use crate::session::Session;
 
 impl Session {
@@ -33,7 +34,7 @@ impl Session {
             return self.set_role(name, value, local);
         }
         apply(&mut self.settings(), name, value, local)?;
-        Ok(StatementOutcome::Done { tag: "SET".to_owned() })
+        Ok(done("SET"))
     }
 
     pub(crate) fn reset(&mut self, name: Option<&str>) -> Result<StatementOutcome, SqlError> {
@@ -44,18 +45,18 @@ impl Session {
             Some(name) => self.settings().reset(name, false)?,
             None => self.settings().reset_preferences(),
         }
-        Ok(StatementOutcome::Done { tag: "RESET".to_owned() })
+        Ok(done("RESET"))
     }
 
     pub(crate) fn show(&mut self, name: &str) -> Result<StatementOutcome, SqlError> {
         let value = self.current_settings().get(name)?;
-        text_result(show_columns(name), vec![vec![value]], "SHOW")
+        text_result(show_columns(name), vec![vec![value]], RowCommand::Show)
     }
 
     pub(crate) fn show_all(&mut self) -> Result<StatementOutcome, SqlError> {
         let all = self.current_settings().all();
         let rows = all.into_iter().map(|setting| vec![setting.name, setting.value, setting.description.to_owned()]);
-        text_result(show_all_columns(), rows.collect(), "SHOW")
+        text_result(show_all_columns(), rows.collect(), RowCommand::Show)
     }
 
     /// Name of the role that statements run as.
@@ -99,7 +100,7 @@ impl Session {
         };
         if name == "role" {
             self.gateway.set_role(&mut self.settings(), value.as_deref(), local)?;
-            return Ok(StatementOutcome::Done { tag: "SET".to_owned() });
+            return Ok(done("SET"));
         }
         if let Some(wanted) = &value {
             let (role, actor) = (role_id(&view, wanted)?, actor_named(&view, &self.user));
@@ -110,7 +111,7 @@ impl Session {
         let mut settings = self.settings();
         settings.put(name, value, local);
         self.gateway.set_role(&mut settings, None, local)?;
-        Ok(StatementOutcome::Done { tag: "SET".to_owned() })
+        Ok(done("SET"))
     }
 }
 

@@ -18,6 +18,7 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use meridian_cluster::LockWait;
+use meridian_planner_base::command_tag::CommandTag;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::StatementOutcome;
 use meridian_planner_catalog::statement_catalog::NamedTables;
@@ -32,6 +33,7 @@ use meridian_proto::sqlstate::{
 use meridian_proto::{CommandId, Rejection};
 use tokio_util::sync::CancellationToken;
 
+use crate::results::done;
 use crate::session::{Session, TransactionStatus};
 use crate::state::open_transaction::{OpenTransaction, TransactionExtent, TransactionHealth, end_pending};
 use crate::statement_snapshot::{StatementSnapshot, meta_deadline};
@@ -130,7 +132,7 @@ impl Session {
         }
         self.set_transaction(modes, cancel).await?;
         let tag = if start { "START TRANSACTION" } else { "BEGIN" };
-        Ok(StatementOutcome::Done { tag: tag.to_owned() })
+        Ok(done(tag))
     }
 
     pub(crate) async fn set_transaction(
@@ -211,7 +213,7 @@ impl Session {
                 ));
             }
             self.notice("WARNING", NO_ACTIVE_SQL_TRANSACTION, "there is no transaction in progress");
-            return Ok(StatementOutcome::Done { tag: if commits { "COMMIT" } else { "ROLLBACK" }.to_owned() });
+            return Ok(end_outcome(commits));
         };
         let (failed, implicit) = (open.has_failed(), !open.is_block());
         if implicit {
@@ -234,7 +236,7 @@ impl Session {
             self.set_modes(&modes, false)?;
             mark.map_or(Ok(()), |mark| self.read_at(mark))?;
         }
-        Ok(StatementOutcome::Done { tag: if commits { "COMMIT" } else { "ROLLBACK" }.to_owned() })
+        Ok(end_outcome(commits))
     }
 
     pub(crate) async fn commit(&mut self) -> Result<(), SqlError> {
@@ -400,4 +402,8 @@ fn check_isolation(isolation: SqlIsolation) -> Result<(), SqlError> {
             .with_hint("REPEATABLE READ is snapshot isolation."));
     }
     Ok(())
+}
+
+fn end_outcome(commits: bool) -> StatementOutcome {
+    if commits { done("COMMIT") } else { StatementOutcome::Done { tag: CommandTag::Rollback } }
 }

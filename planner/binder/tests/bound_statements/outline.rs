@@ -42,7 +42,7 @@ fn insert(insert: &BoundInsert) -> Vec<String> {
 
 fn change(change: &BoundChange) -> Vec<String> {
     let rows = if change.needs_numbers() { change.numbered_rows() } else { change.rows.clone() };
-    let first = format!("{} {} {:?}: {}", change.tag(), change.table.name, change.computed, output(&rows));
+    let first = format!("{} {} {:?}: {}", change.tag().name(), change.table.name, change.computed, output(&rows));
     [first].into_iter().chain(change.returning.iter().map(returning)).collect()
 }
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use datafusion::scalar::ScalarValue;
 use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::catalog_types::CatalogType;
+use meridian_planner_base::command_tag::RowCommand;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::{OutputColumn, StatementOutcome};
 use meridian_planner_catalog::definition_printer::DefinitionPrinter;
@@ -80,7 +81,7 @@ impl DdlExecutor<'_> {
         let mut writer = TableWriter::new(with_table.target_of_rows(&table)?, snapshot, None, &catalog, cancel);
         self.session.check_unfenced(&writer.snapshot.view)?;
         self.session.dml().fill_table(&mut writer, &query, parameters).await?;
-        Ok(StatementOutcome::Done { tag: format!("SELECT {}", self.session.dml().finish(writer).await?) })
+        Ok(StatementOutcome::counted(RowCommand::Select, self.session.dml().finish(writer).await?))
     }
 
     /// Returns the table's full name; `None` if it existed. `is_all`: the transaction does nothing else.

@@ -5,6 +5,7 @@ use datafusion::execution::memory_pool::MemoryConsumer;
 use futures::TryStreamExt;
 use meridian_pgtypes::TextEncoding;
 use meridian_pgtypes::copy::{CopyDecoder, CopyEncoder, CopyFormat};
+use meridian_planner_base::command_tag::RowCommand;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::{CopyIn, StatementOutcome};
 use meridian_planner_syntax::statement::{CopyFrom, CopyTo};
@@ -37,7 +38,7 @@ impl WriteExecutor<'_> {
             copied.inspect_err(|_| self.session.copy = None)?;
         }
         self.copy_flush().await?;
-        Ok(StatementOutcome::Done { tag: format!("COPY {}", Box::pin(self.finish_copy_writes()).await?) })
+        Ok(StatementOutcome::counted(RowCommand::Copy, Box::pin(self.finish_copy_writes()).await?))
     }
 
     pub(crate) async fn copy_to(
@@ -99,7 +100,7 @@ impl WriteExecutor<'_> {
         if let Some(parquet) = parquet {
             let mut encoder = self.parquet_encoder(&columns, parquet)?;
             while let Some(batch) = rows.try_next().await? {
-                row_count += batch.num_rows();
+                row_count += batch.num_rows() as u64;
                 let bytes;
                 (encoder, bytes) = encoder.write(batch).await?;
                 file.write(&bytes).await?;
@@ -112,7 +113,7 @@ impl WriteExecutor<'_> {
             let (encoding, mut lines) = (options.encoding.unwrap_or_default(), Vec::new());
             let mut encoder = CopyEncoder::new(options, &columns, self.session.format());
             while let Some(batch) = rows.try_next().await? {
-                row_count += batch.num_rows();
+                row_count += batch.num_rows() as u64;
                 encoder.encode(&batch, &mut lines);
                 write_lines(&mut file, &mut lines, encoding).await?;
             }
@@ -120,7 +121,7 @@ impl WriteExecutor<'_> {
             write_lines(&mut file, &mut lines, encoding).await?;
         }
         file.finish().await?;
-        Ok(StatementOutcome::Done { tag: format!("COPY {row_count}") })
+        Ok(StatementOutcome::counted(RowCommand::Copy, row_count))
     }
 }
 

@@ -11,6 +11,7 @@ use arrow::array::RecordBatch;
 use arrow::compute::concat_batches;
 use datafusion::scalar::ScalarValue;
 use futures::TryStreamExt;
+use meridian_planner_base::command_tag::RowCommand;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::StatementOutcome;
 use meridian_planner_binder::statement::{BoundInsert, BoundOperation, BoundSource};
@@ -86,7 +87,7 @@ impl WriteExecutor<'_> {
             self.take_written(writer, insert, context).await?;
             check(context.cancel)?;
             // The last write may find conflicts, which change the count.
-            return Ok(StatementOutcome::Done { tag: format!("INSERT 0 {}", self.finish_in_place(writer).await?) });
+            return Ok(StatementOutcome::counted(RowCommand::Insert, self.finish_in_place(writer).await?));
         }
         let outcome = self.inserted(writer, insert, context).await?;
         check(context.cancel)?;
@@ -138,8 +139,10 @@ impl WriteExecutor<'_> {
     ) -> Result<StatementOutcome, SqlError> {
         let count = std::mem::take(&mut writer.rows);
         match (self.take_written(writer, insert, context).await?, &insert.returning) {
-            (Some(rows), Some(returning)) => Box::pin(self.returned(returning, &rows, "INSERT 0", context)).await,
-            _ => Ok(StatementOutcome::Done { tag: format!("INSERT 0 {count}") }),
+            (Some(rows), Some(returning)) => {
+                Box::pin(self.returned(returning, &rows, RowCommand::Insert, context)).await
+            }
+            _ => Ok(StatementOutcome::counted(RowCommand::Insert, count)),
         }
     }
 

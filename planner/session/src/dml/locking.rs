@@ -7,6 +7,7 @@ use arrow::array::{Array, AsArray, RecordBatch, UInt64Array};
 use arrow::compute::{concat_batches, take_arrays, take_record_batch};
 use arrow::datatypes::Int64Type;
 use meridian_cluster::LockWait;
+use meridian_planner_base::command_tag::RowCommand;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::StatementOutcome;
 use meridian_planner_binder::statement::{BoundLock, BoundOperation};
@@ -88,7 +89,12 @@ impl WriteExecutor<'_> {
         }
         let rows = kept.project(&(0..width).collect::<Vec<_>>())?;
         columns.truncate(width);
-        Ok(StatementOutcome::Rows { columns, schema: rows.schema(), rows: ready_within(rows, memory), tag: "SELECT" })
+        Ok(StatementOutcome::Rows {
+            columns,
+            schema: rows.schema(),
+            rows: ready_within(rows, memory),
+            tag: RowCommand::Select,
+        })
     }
 
     /// SKIP LOCKED with side effects, which must end with the last row that the limit keeps.

@@ -9,6 +9,7 @@ use arrow::array::Int32Array;
 use arrow::compute::kernels::cmp::neq;
 use arrow::compute::{concat_batches, filter_record_batch};
 use futures::StreamExt;
+use meridian_planner_base::command_tag::RowCommand;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::StatementOutcome;
 use meridian_planner_binder::statement::{BoundInsert, BoundMerge, NO_ACTION};
@@ -40,14 +41,14 @@ impl WriteExecutor<'_> {
             || merge.matched.iter().any(|change| self.sees_earlier_changes(change, context))
         {
             let count = Box::pin(self.merge_singly(merge, acts, context, snapshot)).await?;
-            return Ok(StatementOutcome::Done { tag: format!("MERGE {count}") });
+            return Ok(StatementOutcome::counted(RowCommand::Merge, count));
         }
         let context = &context.with_input(Arc::new(self.spool_join(merge, context).await?));
         let mut count = self.merge_matched(merge, context, &mut snapshot).await?;
         for insert in &merge.unmatched {
             count += self.merge_unmatched(insert, context).await?;
         }
-        Ok(StatementOutcome::Done { tag: format!("MERGE {count}") })
+        Ok(StatementOutcome::counted(RowCommand::Merge, count))
     }
 
     async fn merge_unmatched(&mut self, insert: &BoundInsert, context: &WriteContext<'_>) -> Result<u64, SqlError> {

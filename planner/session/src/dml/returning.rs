@@ -5,6 +5,7 @@ use std::sync::Arc;
 use arrow::array::{ArrayRef, BooleanArray, RecordBatch};
 use arrow::datatypes::{DataType, Field, FieldRef, Schema, SchemaRef};
 use meridian_planner_base::catalog_types::CatalogType;
+use meridian_planner_base::command_tag::RowCommand;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::{OutputColumn, StatementOutcome};
 use meridian_planner_binder::statement::BoundReturning;
@@ -21,7 +22,7 @@ impl WriteExecutor<'_> {
         &self,
         returning: &BoundReturning,
         written: &RecordBatch,
-        tag: &'static str,
+        tag: RowCommand,
         context: &WriteContext<'_>,
     ) -> Result<StatementOutcome, SqlError> {
         if let Some(positions) = &returning.positions {
@@ -36,7 +37,7 @@ impl WriteExecutor<'_> {
     pub(crate) async fn returned_columns(
         &self,
         rows: RecordBatch,
-        tag: &'static str,
+        tag: RowCommand,
     ) -> Result<StatementOutcome, SqlError> {
         let column =
             |field: &FieldRef| Ok(OutputColumn { catalog_type: CatalogType::of_field(field), ..stored_column(field)? });
@@ -48,7 +49,7 @@ impl WriteExecutor<'_> {
         &self,
         columns: Vec<OutputColumn>,
         rows: RecordBatch,
-        tag: &'static str,
+        tag: RowCommand,
     ) -> Result<StatementOutcome, SqlError> {
         let outcome = StatementOutcome::Rows { columns, schema: rows.schema(), rows: ready(rows), tag };
         // Without a transaction, the last write may be the commit.

@@ -133,7 +133,7 @@ impl WriteExecutor<'_> {
             Err(_) => Box::pin(self.change_at_gateway(change, context, found, snapshot)).await?,
         };
         self.session.observed_plans.note_change(plan);
-        Ok(returned.unwrap_or_else(|| StatementOutcome::Done { tag: format!("{} {row_count}", change.tag()) }))
+        Ok(returned.unwrap_or_else(|| StatementOutcome::counted(change.tag(), row_count)))
     }
 
     /// Changes rows that pass through the gateway. Returns their number, and the result of RETURNING.
@@ -342,7 +342,7 @@ impl WriteExecutor<'_> {
     }
 
     fn search_of(&self, change: &BoundChange, found: SearchPlan, rows: RowStream) -> TargetRowQuery {
-        let memory = MemoryConsumer::new(change.tag()).register(&self.session.gateway.runtime.memory_pool);
+        let memory = MemoryConsumer::new(change.tag().name()).register(&self.session.gateway.runtime.memory_pool);
         TargetRowQuery {
             table: Arc::clone(&change.table),
             rows,

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use datafusion::scalar::ScalarValue;
+use meridian_planner_base::command_tag::RowCommand;
 use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::{OutputColumn, StatementOutcome};
@@ -162,9 +163,7 @@ impl WriteExecutor<'_> {
         context.environment = environment.into();
         let outcome = Box::pin(self.run_steps(&bound, &mut context, snapshot)).await;
         match self.end_writes(outcome, &catalog, cancel).await {
-            Ok(StatementOutcome::Done { tag }) => {
-                Ok(StatementOutcome::Done { tag: tag.replacen("INSERT 0", "SELECT", 1) })
-            }
+            Ok(StatementOutcome::Done { tag }) => Ok(StatementOutcome::counted(RowCommand::Select, tag.row_count())),
             other => other.map_err(|error| without_hidden_values(error, &bound, &catalog)),
         }
     }
@@ -256,7 +255,7 @@ impl WriteExecutor<'_> {
                 let schema = planned.plan.schema();
                 let plan = self.session.observed_plans.note(planned.plan)?;
                 let rows = self.session.run_plan(plan, None, context.cancel).await?;
-                StatementOutcome::Rows { columns: planned.columns, schema, rows, tag: "SELECT" }
+                StatementOutcome::Rows { columns: planned.columns, schema, rows, tag: RowCommand::Select }
             }
             BoundOperation::Lock(lock) => Box::pin(self.select_locked(lock, context, snapshot)).await?,
             BoundOperation::Insert(insert) => Box::pin(self.insert(insert, syntax, context, snapshot)).await?,

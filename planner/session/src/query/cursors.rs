@@ -7,6 +7,7 @@ use arrow::array::RecordBatch;
 use datafusion::scalar::ScalarValue;
 use futures::stream;
 use meridian_planner_base::activity::ListedStatementKind;
+use meridian_planner_base::command_tag::RowCommand;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::{OutputColumn, RowStream, StatementOutcome};
 use meridian_planner_syntax::statement::{CursorDirection, DeclareCursor};
@@ -16,6 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::PlannedQuery;
 use super::lazy::or_lazy;
+use crate::results::done;
 use crate::session::Session;
 use crate::state::cursor_locks::CursorLocks;
 use crate::state::cursor_rows::{CursorRows, FetchRows};
@@ -93,7 +95,7 @@ impl Session {
             ..self.cursors.new_cursor(columns, schema, rows)
         };
         self.cursors.by_name().insert(name.clone(), cursor);
-        Ok(StatementOutcome::Done { tag: "DECLARE CURSOR".to_owned() })
+        Ok(done("DECLARE CURSOR"))
     }
 
     pub(crate) async fn fetch(
@@ -107,9 +109,9 @@ impl Session {
         moved.store(self.cursors.next_number(), Ordering::Relaxed);
         if moves {
             let passed = cancellable(cancel, pass(rows, direction)).await?;
-            return Ok(StatementOutcome::Done { tag: format!("MOVE {passed}") });
+            return Ok(StatementOutcome::counted(RowCommand::Move, passed));
         }
-        Ok(StatementOutcome::Rows { columns, schema, rows: fetched(rows, direction), tag: "FETCH" })
+        Ok(StatementOutcome::Rows { columns, schema, rows: fetched(rows, direction), tag: RowCommand::Fetch })
     }
 }
 

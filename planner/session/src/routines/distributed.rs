@@ -3,6 +3,7 @@
 
 use arrow::array::Array;
 use meridian_pgtypes::FormatSettings;
+use meridian_planner_base::command_tag::CommandTag;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::statement_text::split;
 use meridian_planner_binder::session_calls::SessionFunctionCall;
@@ -128,7 +129,8 @@ impl RoutineExecutor<'_> {
     fn report_result(&mut self, node: Option<&str>, result: Result<ResultRows, SqlError>) -> Result<(), SqlError> {
         match (node, result) {
             (Some(node), Ok(rows)) => {
-                self.session.notice("NOTICE", SUCCESSFUL_COMPLETION, format!("[{node}]: {}", rows.tag))
+                let tag = rows.tag.as_ref().map(CommandTag::to_string).unwrap_or_default();
+                self.session.notice("NOTICE", SUCCESSFUL_COMPLETION, format!("[{node}]: {tag}"));
             }
             (Some(node), Err(error)) => {
                 return Err(SqlError { message: format!("[{node}]: {}", error.message), position: None, ..error });
@@ -159,13 +161,14 @@ impl RoutineExecutor<'_> {
         };
         let (to_json, count) =
             (EmbeddedSql::expression("to_jsonb(r)"), if rows.columns.is_empty() { 0 } else { rows.count });
+        let tag = rows.tag.as_ref().map(CommandTag::to_string).unwrap_or_default();
         let mut returned = Vec::new();
         for row in 0..count.max(1) {
             let mut values = CallFrame::default();
             values.declare("r", VariableValue::Record(rows.record(row)));
             let json =
                 if row < count { interpreter(self.session).evaluate_text(&values, &to_json).await? } else { None };
-            returned.push([node, Some(&rows.tag), json.as_deref(), None, None].map(Datum::text).into());
+            returned.push([node, Some(tag.as_str()), json.as_deref(), None, None].map(Datum::text).into());
         }
         Ok(returned)
     }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use arrow::array::RecordBatch;
 use datafusion::scalar::ScalarValue;
 use meridian_planner_base::catalog_types::CatalogType;
+use meridian_planner_base::command_tag::RowCommand;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::{OutputColumn, StatementOutcome};
 use meridian_planner_binder::binder::BoundCall;
@@ -66,7 +67,7 @@ impl RoutineExecutor<'_> {
             let schema = Arc::new(schema_of(&columns));
             let values = outputs.into_iter().map(|output| output.value.values).collect();
             let row = RecordBatch::try_new(Arc::clone(&schema), values)?;
-            Ok(StatementOutcome::Rows { columns, schema, rows: ready(row), tag: "CALL" })
+            Ok(StatementOutcome::Rows { columns, schema, rows: ready(row), tag: RowCommand::Call })
         })
     }
 
@@ -143,7 +144,7 @@ impl RoutineExecutor<'_> {
             columns,
             schema,
             rows: self.session.start_plan(plan, None, cancel).await?,
-            tag: "SELECT",
+            tag: RowCommand::Select,
         })
     }
 

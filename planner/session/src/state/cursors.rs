@@ -17,6 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::cursor_locks::{CursorLocks, LockedRows, RowVersion};
 use super::cursor_rows::CursorRows;
+use crate::results::done;
 
 /// The cursors of a session. A clone has the same ones.
 #[derive(Clone, Default)]
@@ -230,12 +231,12 @@ impl SessionCursors {
     pub(crate) fn close(&self, name: Option<&str>) -> Result<StatementOutcome, SqlError> {
         let Some(name) = name else {
             self.by_name().clear();
-            return Ok(StatementOutcome::Done { tag: "CLOSE CURSOR ALL".to_owned() });
+            return Ok(done("CLOSE CURSOR ALL"));
         };
         if self.by_name().remove(name).is_none() {
             return self.0.outer.as_ref().ok_or_else(|| missing(name))?.close(Some(name));
         }
-        Ok(StatementOutcome::Done { tag: "CLOSE CURSOR".to_owned() })
+        Ok(done("CLOSE CURSOR"))
     }
 }
 

@@ -7,6 +7,7 @@ use meridian_planner_base::notifications::{ListenChange, SessionNotifications};
 use meridian_planner_base::outcome::StatementOutcome;
 use meridian_proto::release::ClusterVersion;
 
+use crate::results::done;
 use crate::session::Session;
 use crate::statement_snapshot::meta_deadline;
 
@@ -26,11 +27,11 @@ impl Session {
             view.cluster_version().require(ClusterVersion::SECOND, "LISTEN")?;
         }
         self.notifications.change(change.clone())?;
-        Ok(StatementOutcome::Done { tag: if listens { "LISTEN" } else { "UNLISTEN" }.to_owned() })
+        Ok(done(if listens { "LISTEN" } else { "UNLISTEN" }))
     }
 
     pub(crate) fn notify(&self, channel: &str, payload: &str) -> Result<StatementOutcome, SqlError> {
         self.notifications.notify(self.pid, channel, payload)?;
-        Ok(StatementOutcome::Done { tag: "NOTIFY".to_owned() })
+        Ok(done("NOTIFY"))
     }
 }

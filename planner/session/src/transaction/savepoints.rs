@@ -1,12 +1,14 @@
 //! Savepoints. The session restores its own part of a transaction, which are tables and settings. Data nodes discard
 //! the rows that they received since the savepoint.
 
+use meridian_planner_base::command_tag::CommandTag;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::StatementOutcome;
 use meridian_planner_base::table_locks::next_number;
 use meridian_proto::sqlstate::{INVALID_SAVEPOINT_SPECIFICATION, NO_ACTIVE_SQL_TRANSACTION};
 use meridian_proto::{CommandId, Rejection};
 
+use crate::results::done;
 use crate::session::Session;
 use crate::state::open_transaction::{OpenTransaction, TransactionHealth, end_pending};
 use crate::state::saved::{RollbackPoint, SavepointState};
@@ -27,7 +29,7 @@ impl Session {
         let savepoint =
             SavepointState { name: name.to_owned(), rollback_point: open.rollback_point(), settings, cursors };
         open.savepoints.push(savepoint);
-        Ok(StatementOutcome::Done { tag: "SAVEPOINT".to_owned() })
+        Ok(done("SAVEPOINT"))
     }
 
     /// Removes the savepoint and all later ones. The changes since then are kept.
@@ -35,7 +37,7 @@ impl Session {
         let open = self.block("RELEASE SAVEPOINT")?;
         let place = open.savepoint(name)?;
         open.savepoints.truncate(place);
-        Ok(StatementOutcome::Done { tag: "RELEASE".to_owned() })
+        Ok(done("RELEASE"))
     }
 
     /// Undoes all changes since the savepoint. The savepoint itself is kept, and can be used again.
@@ -50,7 +52,7 @@ impl Session {
         self.open_mut()?.health = TransactionHealth::Active;
         self.settings().roll_back_to(settings);
         self.cursors.end_since(cursors);
-        Ok(StatementOutcome::Done { tag: "ROLLBACK".to_owned() })
+        Ok(StatementOutcome::Done { tag: CommandTag::Rollback })
     }
 
     /// Undoes the rows and the DDL since a rollback point.

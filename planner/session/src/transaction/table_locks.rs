@@ -26,6 +26,7 @@ use meridian_proto::table_lock::{LockMode, TableLock};
 use meridian_proto::{Rejection, TableId};
 use tokio_util::sync::CancellationToken;
 
+use crate::results::done;
 use crate::session::Session;
 use crate::statement_snapshot::StatementSnapshot;
 use crate::stream::cancellable;
@@ -277,7 +278,7 @@ impl Session {
                 locked = Some(tables);
             }
         }
-        Ok(StatementOutcome::Done { tag: "LOCK TABLE".to_owned() })
+        Ok(done("LOCK TABLE"))
     }
 
     async fn lock_one(

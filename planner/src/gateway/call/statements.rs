@@ -214,9 +214,7 @@ impl CallSession {
             StatementOutcome::Rows { columns, rows, .. } | StatementOutcome::CopyOut { columns, rows, .. } => {
                 (columns, rows)
             }
-            StatementOutcome::Done { tag } => {
-                return Ok(tag.rsplit(' ').next().and_then(|count| count.parse().ok()).unwrap_or(0));
-            }
+            StatementOutcome::Done { tag } => return Ok(tag.row_count()),
             StatementOutcome::Empty => return Ok(0),
             StatementOutcome::CopyIn(_) => {
                 return Err(SqlError::unsupported("COPY FROM STDIN needs the SQL port").with_hint("Use a writer."));

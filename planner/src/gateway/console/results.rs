@@ -5,6 +5,7 @@ use bytes::BytesMut;
 use datafusion::scalar::ScalarValue;
 use futures::TryStreamExt;
 use meridian_pgtypes::{FormatSettings, ValueEncoder};
+use meridian_planner_base::command_tag::CommandTag;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::{OutputColumn, StatementOutcome};
 use meridian_planner_base::statement_text::split;
@@ -41,7 +42,7 @@ pub(super) struct ResultTable {
     bytes: usize,
     is_cut: bool,
     /// The command tag of a statement without rows.
-    tag: Option<String>,
+    tag: Option<CommandTag>,
 }
 
 impl ConsoleQuery {
@@ -56,7 +57,8 @@ impl ConsoleQuery {
             table.columns.iter().map(|column| json!({ "name": column.name, "type": column.type_oid() })).collect();
         let notices = call.session.take_notices().into_iter().take(NOTICES_MAX);
         let notices: Vec<_> = notices.map(|notice| format!("{}: {}", notice.severity, notice.message)).collect();
-        let mut body = json!({ "columns": columns, "isCut": table.is_cut, "tag": table.tag, "notices": notices });
+        let tag = table.tag.as_ref().map(CommandTag::to_string);
+        let mut body = json!({ "columns": columns, "isCut": table.is_cut, "tag": tag, "notices": notices });
         body["rows"] = Value::Array(table.rows);
         Ok(body)
     }
@@ -108,7 +110,9 @@ async fn run_script(call: &mut CallSession, sql: &str) -> Result<ResultTable, Sq
         let outcome = call.session.run(statement, call.cancel.clone()).await?;
         table = collect(outcome, call.session.format(), index + 1 == count).await?;
         call.recorder.note_sent(table.rows.len() as u64);
-        call.recorder.note_tag(table.tag.as_deref().unwrap_or_default());
+        if let Some(tag) = &table.tag {
+            call.recorder.note_tag(tag);
+        }
         finish_text(&mut call.recorder, &call.session, text);
     }
     call.session.end_implicit(true).await?;

@@ -2,6 +2,7 @@
 //! written by the modules that create their values, since they are sent by the million.
 
 use bytes::{BufMut, BytesMut};
+use meridian_planner_base::command_tag::CommandTag;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::{OutputColumn, SqlNotice};
 use meridian_planner_session::TransactionStatus;
@@ -79,8 +80,8 @@ pub fn ready_for_query(output: &mut BytesMut, status: TransactionStatus) {
     put(output, &ReadyForQuery::new(status));
 }
 
-pub fn command_complete(output: &mut BytesMut, tag: &str) {
-    put(output, &CommandComplete::new(tag.to_owned()));
+pub fn command_complete(output: &mut BytesMut, tag: &CommandTag) {
+    put(output, &CommandComplete::new(tag.to_string()));
 }
 
 pub fn empty_query(output: &mut BytesMut) {

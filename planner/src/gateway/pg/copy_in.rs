@@ -12,6 +12,7 @@ use std::sync::Arc;
 use arrow::array::RecordBatch;
 use bytes::{Bytes, BytesMut};
 use meridian_pgtypes::copy::{CopyDecoder, CopyFormat};
+use meridian_planner_base::command_tag::{CommandTag, RowCommand};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::CopyIn;
 use meridian_planner_session::Session;
@@ -43,7 +44,7 @@ pub async fn receive(
     connection: &mut PgConnection<'_>,
     running: &StatementGuard,
     copy: CopyIn,
-) -> Result<String, RequestFailure> {
+) -> Result<CommandTag, RequestFailure> {
     let PgConnection { wire, session, front_end, .. } = connection;
     let is_binary = copy.is_parquet || copy.options.format == CopyFormat::Binary;
     session.dml().check_copy_as_whole();
@@ -59,7 +60,7 @@ pub async fn receive(
     let finished = running.watch(wire, session.dml().copy_finish()).await;
     let rows = finished.map_err(|error| running.explain(error))?;
     front_end.counters.rows_copied.add(rows);
-    Ok(format!("COPY {rows}"))
+    Ok(RowCommand::Copy.with_count(rows))
 }
 
 fn reason(failure: &RequestFailure) -> String {

@@ -3,6 +3,7 @@
 use bytes::{BufMut, Bytes};
 use meridian_pgtypes::TextEncoding;
 use meridian_pgtypes::copy::{CopyEncoder, CopyFormat, CopyOptions};
+use meridian_planner_base::command_tag::{CommandTag, RowCommand};
 use meridian_planner_base::copy_file::ParquetOptions;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::{OutputColumn, RowStream};
@@ -25,7 +26,7 @@ pub async fn send(
     options: &CopyOptions,
     columns: &[OutputColumn],
     rows: RowStream,
-) -> Result<String, RequestFailure> {
+) -> Result<CommandTag, RequestFailure> {
     let PgConnection { wire, session, front_end, .. } = connection;
     backend::copy_out_response(wire.output(), options.format == CopyFormat::Binary, columns.len());
     let (binary, mut columns) = (vec![options.format == CopyFormat::Binary; columns.len()], columns.to_vec());
@@ -44,7 +45,7 @@ pub async fn send(
     send_messages(wire, &mut messages, encoding).await?;
     backend::copy_done(wire.output());
     front_end.counters.rows_sent.add(row_count);
-    Ok(format!("COPY {row_count}"))
+    Ok(RowCommand::Copy.with_count(row_count))
 }
 
 pub async fn send_parquet(
@@ -53,7 +54,7 @@ pub async fn send_parquet(
     options: ParquetOptions,
     columns: &[OutputColumn],
     mut rows: RowStream,
-) -> Result<String, RequestFailure> {
+) -> Result<CommandTag, RequestFailure> {
     let PgConnection { wire, session, front_end, .. } = connection;
     let mut encoder = session.dml().parquet_encoder(columns, options)?;
     backend::copy_out_response(wire.output(), true, columns.len());
@@ -67,7 +68,7 @@ pub async fn send_parquet(
     send_bytes(wire, encoder.finish().await?).await?;
     backend::copy_done(wire.output());
     front_end.counters.rows_sent.add(row_count);
-    Ok(format!("COPY {row_count}"))
+    Ok(RowCommand::Copy.with_count(row_count))
 }
 
 async fn send_bytes(wire: &mut ClientSocket, bytes: Bytes) -> Result<(), RequestFailure> {

@@ -6,6 +6,7 @@ use arrow::array::ArrayRef;
 use bytes::Bytes;
 
 use meridian_pgtypes::TextEncoding;
+use meridian_planner_base::command_tag::RowCommand;
 use meridian_planner_session::session::{BatchValues, RawParameters};
 use tokio_util::sync::CancellationToken;
 
@@ -78,7 +79,7 @@ impl PgConnection<'_> {
             self.recorder.note_changed(1);
             finish_prepared(&mut self.recorder, &self.session, text, (&[], &[]), 1);
             self.wire.consume(bytes);
-            self.answer_execution(is_described, "INSERT 0 1");
+            self.answer_execution(is_described, 1);
         }
         Ok(is_done)
     }
@@ -156,20 +157,20 @@ impl PgConnection<'_> {
         self.wire.consume(batch.bytes);
         self.send_notices();
         for (rows, is_described) in counts.into_iter().zip(&batch.is_described) {
-            self.answer_execution(*is_described, &format!("INSERT 0 {rows}"));
+            self.answer_execution(*is_described, rows as u64);
         }
         self.wire.flush_if_large().await?;
         Ok(true)
     }
 
-    fn answer_execution(&mut self, is_described: bool, tag: &str) {
+    fn answer_execution(&mut self, is_described: bool, rows: u64) {
         self.portals.remove("");
         self.front_end.counters.statements.add(1);
         backend::bind_complete(self.wire.output());
         if is_described {
             backend::no_data(self.wire.output());
         }
-        backend::command_complete(self.wire.output(), tag);
+        backend::command_complete(self.wire.output(), &RowCommand::Insert.with_count(rows));
     }
 }
 

@@ -84,6 +84,8 @@ pub fn recode_row(
 
 #[cfg(test)]
 mod tests {
+    use meridian_planner_base::command_tag::RowCommand;
+
     use super::*;
     use crate::gateway::pg::backend;
     use meridian_planner_base::error::SqlError;
@@ -108,7 +110,7 @@ mod tests {
         let mut output = BytesMut::from(&b"before"[..]);
         backend::error(&mut output, backend::ErrorSeverity::Error, &rejected);
         backend::row_description(&mut output, std::slice::from_ref(&column), &[false]);
-        backend::command_complete(&mut output, "SELECT 1");
+        backend::command_complete(&mut output, &RowCommand::Select.with_count(1));
         recode(&mut output, 6, TextEncoding::Latin1);
         let mut expected = BytesMut::from(&b"before"[..]);
         let body = b"SERROR\0VERROR\0C22P02\0Mf\xfcr ?\0\0";
@@ -118,7 +120,7 @@ mod tests {
         let place = begin_message(&mut expected, b'T');
         expected.put_slice(b"\0\x01gr\xf6\xdfe\0\0\0\0\0\0\0\0\0\0\x17\0\x04\xff\xff\xff\xff\0\0");
         end_message(&mut expected, place);
-        backend::command_complete(&mut expected, "SELECT 1");
+        backend::command_complete(&mut expected, &RowCommand::Select.with_count(1));
         assert_eq!(output, expected);
     }
 

@@ -4,6 +4,7 @@ use arrow::array::RecordBatch;
 use bytes::BytesMut;
 use futures::StreamExt;
 use meridian_pgtypes::{ColumnWriter, DataRowWriter, FormatSettings, TextEncoding, ValueEncoder};
+use meridian_planner_base::command_tag::{CommandTag, RowCommand};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::errors::after_commit;
 use meridian_planner_base::outcome::{OutputColumn, RowStream};
@@ -21,7 +22,7 @@ pub struct RowSource {
     rows: RowStream,
     /// Rows of the last batch that were not sent yet.
     rest: Option<RecordBatch>,
-    tag: &'static str,
+    tag: RowCommand,
     /// Whether the statement has committed changes, so that it is too late to cancel it.
     is_committed: bool,
 }
@@ -35,7 +36,7 @@ pub struct SendProgress {
 }
 
 impl RowSource {
-    pub fn new(columns: Vec<OutputColumn>, rows: RowStream, tag: &'static str, is_committed: bool) -> Self {
+    pub fn new(columns: Vec<OutputColumn>, rows: RowStream, tag: RowCommand, is_committed: bool) -> Self {
         Self { columns, rows, rest: None, tag, is_committed }
     }
 
@@ -88,17 +89,8 @@ impl RowSource {
     }
 
     /// The command tag for a last part with `rows` rows.
-    pub fn complete_tag(&self, rows: u64) -> String {
-        complete_tag(self.tag, rows)
-    }
-}
-
-/// Appends the number of rows to the tags that have one in PostgreSQL. SHOW, EXPLAIN and similar commands have none.
-fn complete_tag(tag: &str, rows: u64) -> String {
-    let counted = ["SELECT", "INSERT", "UPDATE", "DELETE", "MERGE", "FETCH", "MOVE", "COPY"];
-    match tag.split_once(' ').map_or(tag, |(word, _)| word) {
-        word if counted.contains(&word) => format!("{tag} {rows}"),
-        _ => tag.to_owned(),
+    pub fn complete_tag(&self, rows: u64) -> CommandTag {
+        self.tag.with_count(rows)
     }
 }
 
@@ -204,13 +196,5 @@ mod tests {
         assert_eq!(resolve_formats(&[0, 1], 2), Ok(Some(vec![false, true])));
         assert_eq!(resolve_formats(&[0, 1], 3), Ok(None));
         assert_eq!(resolve_formats(&[2], 1).unwrap_err().sqlstate, "22023");
-    }
-
-    #[test]
-    fn tags_count_rows_where_postgresql_does() {
-        assert_eq!(complete_tag("SELECT", 5), "SELECT 5");
-        assert_eq!(complete_tag("INSERT 0", 1), "INSERT 0 1");
-        assert_eq!(complete_tag("SHOW", 1), "SHOW");
-        assert_eq!(complete_tag("EXPLAIN", 7), "EXPLAIN");
     }
 }

@@ -1,6 +1,7 @@
 //! The simple query protocol. A text may have several statements, each of which is answered completely before the next
 //! one starts.
 
+use meridian_planner_base::command_tag::{CommandTag, RowCommand};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::{OutputColumn, RowStream, StatementOutcome};
 use meridian_planner_base::statement_text::split;
@@ -73,7 +74,9 @@ impl PgConnection<'_> {
             // Committed before the command tag is sent, so that a failed commit does not follow a message of success.
             self.end_implicit().await?;
         }
-        self.recorder.note_tag(tag.as_deref().unwrap_or_default());
+        if let Some(tag) = &tag {
+            self.recorder.note_tag(tag);
+        }
         self.send_notices();
         match tag {
             Some(tag) => backend::command_complete(self.wire.output(), &tag),
@@ -88,8 +91,8 @@ impl PgConnection<'_> {
         running: &StatementGuard,
         columns: Vec<OutputColumn>,
         rows: RowStream,
-        tag: &'static str,
-    ) -> Result<String, RequestFailure> {
+        tag: RowCommand,
+    ) -> Result<CommandTag, RequestFailure> {
         let binary = vec![false; columns.len()];
         backend::row_description(self.wire.output(), &columns, &binary);
         let mut source = RowSource::new(columns, rows, tag, self.session.has_autocommitted());

@@ -9,6 +9,7 @@ use meridian_proto::sqlstate::{NO_ACTIVE_SQL_TRANSACTION, UNDEFINED_OBJECT, WRON
 use tokio_util::sync::CancellationToken;
 
 use crate::dml::executor::WriteExecutor;
+use crate::results::done;
 use crate::write::after_events::DanglingKeys;
 use crate::write::deferred::ConstraintModes;
 
@@ -37,7 +38,7 @@ impl WriteExecutor<'_> {
             Some(open) => open.deferral_mut().modes.by_oid.extend(oids.into_iter().flatten().map(|oid| (oid, defers))),
         }
         self.check_deferred(false, cancel).await?;
-        Ok(StatementOutcome::Done { tag: "SET CONSTRAINTS".to_owned() })
+        Ok(done("SET CONSTRAINTS"))
     }
 
     /// Checks the noted keys: all at the commit, otherwise those whose constraints are immediate now. The notes

@@ -216,7 +216,7 @@ impl WriteExecutor<'_> {
         let transaction = self.writes(&mut own).id();
         let stamp = ReadStamp { own: Some((transaction, snapshot.unseen)), ..self.session.read_stamp(&snapshot) };
         let source = ClusterSource { cluster: self.session.gateway.cluster.clone(), stamp };
-        let memory = MemoryConsumer::new(change.tag()).register(&self.session.gateway.runtime.memory_pool);
+        let memory = MemoryConsumer::new(change.tag().name()).register(&self.session.gateway.runtime.memory_pool);
         let mut rounds =
             ChangeRounds::new(source, &pushed.scan, pushed.change.clone(), Arc::clone(&pushed.returned), memory);
         loop {
