@@ -95,9 +95,23 @@ impl DataServiceState {
         if view.chunk(chunk.chunk).is_some_and(|known| known.primary != self.node) {
             return Err(Rejection::NotPrimary { chunk: chunk.chunk, known: view.version() });
         }
-        check_unchanged(local, &call).await?;
+        check_unchanged(local, &call).await.inspect_err(|_| self.release_keys(&call))?;
         let time_max = if call.wants_time_max { Some(time_max(local, chunk).await?) } else { None };
         Ok(wire::LockResponse { is_locked: true, time_max, ..Default::default() })
+    }
+
+    /// Releases the keys that came with rows which have changed. The holder of a row's new version may ask for its
+    /// keys, while this transaction waits for that version.
+    fn release_keys(&self, call: &LockCall) {
+        let Some(rows) = call.rows.as_ref().and_then(|(rows, _)| rows.hashes.as_ref()) else { return };
+
+        let mut keys: HashSet<u64> = call.wanted.exclusive.iter().copied().collect();
+        for row in rows {
+            keys.remove(&(*row as u64));
+        }
+        if !keys.is_empty() {
+            self.locks.release_added(call.chunk.chunk, call.transaction, &keys);
+        }
     }
 
     async fn acquire(&self, local: &LocalChunk, call: &LockCall, deadline: Instant) -> Result<LockAttempt, Rejection> {

@@ -116,6 +116,12 @@ impl NodeLocks {
         self.released.notify_waiters();
     }
 
+    /// See [`LockTable::release_added`].
+    pub fn release_added(&self, chunk: ChunkId, transaction: TransactionId, hashes: &HashSet<u64>) {
+        self.lock().release_added(chunk, transaction, hashes);
+        self.released.notify_waiters();
+    }
+
     fn is_closed(&self, table: &LockTable, chunk: ChunkId, transaction: TransactionId) -> bool {
         self.closed().get(&chunk).is_some_and(|to| match to {
             LockClosure::ToNewcomers(closed_at) => {

@@ -60,9 +60,10 @@ struct Grants {
     revocable: Option<RevocableGrant>,
 }
 
-/// The locks that a transaction's last request in a chunk has added, if that was part of a parallel round.
+/// The locks that a transaction's last request in a chunk has added.
 struct RevocableGrant {
-    round: u64,
+    /// `None` unless the request was part of a parallel round.
+    round: Option<u64>,
     added: RequestedLocks,
     is_first: bool,
 }
@@ -175,7 +176,7 @@ impl LockTable {
         let grants = locks.grants.entry(transaction).or_default();
         holder.granted += added.count();
         grants.count += added.count();
-        grants.revocable = round.map(|round| RevocableGrant { round, added, is_first });
+        grants.revocable = Some(RevocableGrant { round, added, is_first });
         Ok(())
     }
 
@@ -183,7 +184,8 @@ impl LockTable {
     pub fn revoke(&mut self, chunk: ChunkId, transaction: TransactionId, round: u64) {
         let Some(locks) = self.chunks.get_mut(&chunk) else { return };
         let Some(grants) = locks.grants.get_mut(&transaction) else { return };
-        let Some(RevocableGrant { added, is_first, .. }) = grants.revocable.take_if(|last| last.round == round) else {
+        let Some(RevocableGrant { added, is_first, .. }) = grants.revocable.take_if(|last| last.round == Some(round))
+        else {
             return;
         };
         grants.count -= added.count();
@@ -197,6 +199,23 @@ impl LockTable {
                 for hash in hashes {
                     set.remove(&hash);
                 }
+            }
+        }
+    }
+
+    /// Releases those of these exclusive locks that the transaction's last request in the chunk has added.
+    pub fn release_added(&mut self, chunk: ChunkId, transaction: TransactionId, hashes: &HashSet<u64>) {
+        let Some(locks) = self.chunks.get_mut(&chunk) else { return };
+        let Some(Grants { count, revocable: Some(last), .. }) = locks.grants.get_mut(&transaction) else { return };
+
+        let released: Vec<u64> = last.added.exclusive.extract_if(.., |hash| hashes.contains(hash)).collect();
+        *count -= released.len();
+        self.holders.entry(transaction).and_modify(|holder| holder.granted -= released.len());
+
+        locks.remove_common(transaction, &released);
+        if let Some(sets) = locks.own_sets.get_mut(&transaction) {
+            for hash in &released {
+                sets.exclusive.remove(hash);
             }
         }
     }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use meridian_planner_base::command_tag::RowCommand;
+use meridian_planner_syntax::lock_strength::LockStrength;
 use meridian_planner_syntax::name::QualifiedName;
 use meridian_planner_syntax::statements::insert_values::ValuesList;
 use meridian_proto::SqlType;
@@ -12,7 +13,7 @@ use meridian_proto::row_security::PolicyCommand;
 use meridian_proto::table_lock::LockMode;
 
 use crate::output::{ColumnUse, OutputQuery, visit_sources};
-use crate::tree::{BoundExpr, BoundQuery, ExprKind, RelationSource, RowWait};
+use crate::tree::{BoundExpr, BoundQuery, ExprKind, LockedTable, RelationSource, RowWait};
 
 /// The number of a row that a MERGE leaves alone. DataFusion evaluates the condition of a NULL branch while planning.
 pub const NO_ACTION: i32 = -1;
@@ -199,14 +200,15 @@ pub struct BoundLock {
     pub width: usize,
     pub tables: Vec<(Arc<Table>, TableAccess)>,
     /// The tables whose rows need locks. The transaction holds the others as a whole.
-    pub locked: Vec<Arc<Table>>,
+    pub locked: Vec<LockedTable>,
     /// OFFSET and LIMIT of SKIP LOCKED. Skipped rows do not count, so both apply while locking.
     pub window: Option<OutputQuery>,
     /// A further limit for SKIP LOCKED: the rows that the caller will read.
     pub rows_max: usize,
     /// Whether a LATERAL subquery may have no row for an outer join, and so nothing to lock.
     pub skips_unmatched: bool,
-    pub is_shared: bool,
+    /// The strongest of its locks.
+    pub strength: LockStrength,
     pub wait: RowWait,
 }
 
@@ -289,7 +291,12 @@ impl BoundOperation {
         match self {
             Self::Query(_) => None,
             Self::Lock(lock) if lock.tables.is_empty() => None,
-            Self::Lock(lock) => Some(if lock.is_shared { "SELECT FOR SHARE" } else { "SELECT FOR UPDATE" }),
+            Self::Lock(lock) => Some(match lock.strength {
+                LockStrength::KeyShare => "SELECT FOR KEY SHARE",
+                LockStrength::Share => "SELECT FOR SHARE",
+                LockStrength::NoKeyUpdate => "SELECT FOR NO KEY UPDATE",
+                LockStrength::Update => "SELECT FOR UPDATE",
+            }),
             Self::Insert(_) => Some("INSERT"),
             Self::Change(change) => Some(change.tag().name()),
             Self::Merge(_) => Some("MERGE"),

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use datafusion::common::ScalarValue;
 use meridian_planner_base::error::SourceLocation;
+use meridian_planner_syntax::lock_strength::LockStrength;
 use meridian_planner_syntax::name::QualifiedName;
 pub use meridian_planner_syntax::query_spellings::FrameExclusion;
 
@@ -56,8 +57,15 @@ pub struct BoundQuery {
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct RowLock {
     pub relation: usize,
-    pub is_shared: bool,
+    pub strength: LockStrength,
     pub wait: RowWait,
+}
+
+/// A table whose rows a query locks.
+#[derive(Clone, Debug, PartialEq)]
+pub struct LockedTable {
+    pub table: Arc<meridian_proto::catalog::Table>,
+    pub strength: LockStrength,
 }
 
 /// Locks each row of a query between its sort and its limit. The last targets are all columns of `tables`.
@@ -65,8 +73,7 @@ pub struct RowLock {
 pub struct InlineLock {
     /// The statement's part that stands for the privileges and the table locks.
     pub part: usize,
-    pub tables: Vec<Arc<meridian_proto::catalog::Table>>,
-    pub is_shared: bool,
+    pub tables: Vec<LockedTable>,
     pub wait: RowWait,
     pub pace: LockPace,
 }

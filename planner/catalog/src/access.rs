@@ -2,11 +2,12 @@
 //! anything.
 
 use std::borrow::Cow;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, LazyLock};
 
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::statement::TableUse;
+use meridian_planner_logical::relations::UncheckedRelations;
 use meridian_planner_syntax::name::QualifiedName;
 use meridian_proto::DatabaseId;
 use meridian_proto::catalog::Table;
@@ -17,15 +18,27 @@ use meridian_proto::pending_ddl::pending_ddl_of;
 use meridian_proto::role::{ObjectClass, PUBLIC_SCHEMA_OID, Privileges, SIGNAL_BACKEND};
 use meridian_proto::sqlstate::INSUFFICIENT_PRIVILEGE;
 
-use crate::actor::{EffectiveRole, denied};
+use crate::actor::{EffectiveRole, denied, role_name};
 use crate::statement_catalog::{CatalogOverlay, PUBLIC, PolicySubject, StatementCatalog};
 
 impl StatementCatalog {
-    /// The same catalog without checks, for what the server does by itself: constraints, and their actions on other
-    /// tables.
-    pub fn unchecked(&self) -> Self {
-        static SUPERUSER: LazyLock<Arc<EffectiveRole>> = LazyLock::new(|| Arc::new(EffectiveRole::superuser()));
-        Self { actor: Arc::clone(&SUPERUSER), view_owner: None, policy_subject: PolicySubject::Exempt, ..self.clone() }
+    /// The relations of this catalog without checks, to bind the stored definitions of any role.
+    pub fn unchecked(self) -> UncheckedRelations {
+        let actor = Arc::new(EffectiveRole::superuser());
+        let catalog = Self { actor, view_owner: None, policy_subject: PolicySubject::Exempt, ..self };
+        UncheckedRelations::new(Box::new(catalog))
+    }
+
+    /// The catalog of the expressions that an action of a foreign key evaluates in a table: that of its owner.
+    pub fn for_owner_of(&self, table: &Table) -> Self {
+        let owner = self.role_that_owns(table.id.0);
+        let mut catalog = Self { is_in_view: true, view_owner: None, ..self.clone() };
+        if owner.role != self.actor.role {
+            // The caller's search path could lead a call to the caller's own function.
+            catalog.search_path = vec![PUBLIC.to_owned(), table.namespace.clone()];
+            catalog.actor = owner;
+        }
+        catalog
     }
 
     /// Checks for privileges on a table.
@@ -85,7 +98,7 @@ impl StatementCatalog {
         if self.actor.acts_as(role) {
             return Ok(());
         }
-        let name = crate::actor::role_name(&self.view, role).unwrap_or_default();
+        let name = role_name(&self.view, role).unwrap_or_default();
         let message = format!("must be superuser or have privileges of the {name} role to COPY with a URL");
         Err(SqlError::new(INSUFFICIENT_PRIVILEGE, message).with_hint("psql's \\copy works for every role."))
     }
@@ -209,8 +222,13 @@ impl StatementCatalog {
     }
 
     pub(crate) fn owner_of(&self, object: &SchemaObject) -> Arc<EffectiveRole> {
-        let owner = self.view.access(object.oid).owner;
+        self.role_that_owns(object.oid)
+    }
+
+    fn role_that_owns(&self, oid: u32) -> Arc<EffectiveRole> {
+        let owner = self.view.access(oid).owner;
         let role = self.view.roles().find(|role| role.id == owner);
-        Arc::new(role.map_or_else(|| EffectiveRole::nobody("nobody"), |role| EffectiveRole::of_role(&self.view, &role)))
+        let without_rights = || EffectiveRole::nobody(&role_name(&self.view, owner).unwrap_or_default());
+        Arc::new(role.map_or_else(without_rights, |role| EffectiveRole::of_role(&self.view, &role)))
     }
 }

@@ -9,7 +9,7 @@ use meridian_planner_binder::print::{relation_constants, time_constants};
 use meridian_planner_binder::registry::{FunctionImpl, Volatility};
 use meridian_planner_binder::tree::{BoundQuery, ExprKind};
 use meridian_planner_logical::plan::{AssignmentContext, StatementPlanner, is_built_in};
-use meridian_planner_logical::stored::ExpressionScope;
+use meridian_planner_logical::stored::{DefinitionBinder, ExpressionScope};
 use meridian_planner_syntax::literals::{is_cast_to_text, relation_literals, starts_at};
 use meridian_planner_syntax::name::QualifiedName;
 use meridian_planner_syntax::own_columns::unqualify_expression;
@@ -41,7 +41,7 @@ impl<'a> DefinitionPrinter<'a> {
 
     /// A view is printed from its bound query, which fixes the meaning of `*` and of bare columns. `reader` binds as
     /// the view's readers will. A query that has no such spelling keeps its written form.
-    pub fn view(&self, written: &ast::Query, reader: &StatementPlanner<'_>) -> Result<String, SqlError> {
+    pub fn view(&self, written: &ast::Query, reader: &DefinitionBinder<'_>) -> Result<String, SqlError> {
         let query = self.qualified(written, &self.planning.bind(written)?, DefinitionOwner::View)?;
         Ok(reader.printed(&self.planning.bind(&query)?, None).unwrap_or_else(|| sql_text(&query)))
     }

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use meridian_planner_base::error::SqlError;
-use meridian_planner_logical::relations::{AppliedPolicies, RelationProvider};
+use meridian_planner_logical::relations::AppliedPolicies;
 use meridian_planner_physical::table::TableReader;
 use meridian_planner_syntax::name::QualifiedName;
 use meridian_planner_syntax::trees::parse_query_text;
@@ -35,8 +35,7 @@ impl StatementCatalog {
         let own = self.restricts(subject, &table).then(|| policies_for(subject, &table).cloned().collect());
         let mut aggregate = None;
         if let Some(stored) = self.stored_aggregate(&table).filter(|stored| self.inherits(subject, stored)) {
-            let unchecked: Box<dyn RelationProvider> = Box::new(self.within_policy().unchecked());
-            aggregate = Some((parse_query_text(&stored.query)?, unchecked));
+            aggregate = Some((parse_query_text(&stored.query)?, self.within_policy().unchecked()));
         }
         Ok(Some(AppliedPolicies { table, own, relations: Box::new(self.within_policy()), aggregate }))
     }

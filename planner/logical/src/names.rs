@@ -22,7 +22,7 @@ use meridian_proto::modifier::DOMAIN_KEY;
 use meridian_proto::schema::Column;
 
 use crate::lower::{LoweringContext, derive};
-use crate::relations::{AppliedPolicies, RelationMetadata, RelationProvider};
+use crate::relations::{AppliedPolicies, RelationMetadata, RelationProvider, UncheckedRelations};
 
 pub(crate) struct NameResolver<'a> {
     relations: &'a dyn RelationProvider,
@@ -126,7 +126,7 @@ impl BinderCatalog for NameResolver<'_> {
         };
         let shown = table.schema.columns.iter().filter(|column| !column.is_hidden());
         let columns = shown.map(|column| self.column(column)).collect();
-        let aggregate = aggregate.map(|(query, relations)| (query, self.within(relations)));
+        let aggregate = aggregate.map(|(query, relations)| (query, self.within(relations.0)));
         Ok(Some(TablePolicies { table, columns, own, catalog: self.within(relations), aggregate }))
     }
 
@@ -201,8 +201,8 @@ impl TargetCatalog for NameResolver<'_> {
 }
 
 /// For each column of a view, whether it can be assigned. `None` if the view takes no writes at all.
-pub fn updatable_columns(relations: &dyn RelationProvider, view: &QualifiedName) -> Option<Vec<bool>> {
-    let names = NameResolver { relations, statement: None, owner: None, enums: OnceCell::new() };
+pub fn updatable_columns(relations: &UncheckedRelations, view: &QualifiedName) -> Option<Vec<bool>> {
+    let names = NameResolver { relations: &*relations.0, statement: None, owner: None, enums: OnceCell::new() };
     Binder::new(&names, &FormatSettings::default(), &mut QueryParameters::default())
         .bind_updatable_columns(&names, view)
 }

@@ -76,6 +76,17 @@ pub trait RelationProvider: Send + Sync {
     }
 }
 
+/// Relations that are found without checks of privileges. They are no [`RelationProvider`], so no planner takes them,
+/// and no call is ever compiled with them. They only tell what the names of a stored definition mean.
+pub struct UncheckedRelations(pub(crate) Box<dyn RelationProvider>);
+
+impl UncheckedRelations {
+    #[must_use]
+    pub fn new(relations: Box<dyn RelationProvider>) -> Self {
+        Self(relations)
+    }
+}
+
 #[derive(Clone, Debug, Default)]
 pub struct RelationMetadata {
     pub schema: Option<String>,
@@ -91,5 +102,5 @@ pub struct AppliedPolicies {
     pub table: Arc<Table>,
     pub own: Option<Vec<Policy>>,
     pub relations: Box<dyn RelationProvider>,
-    pub aggregate: Option<(Arc<ast::Query>, Box<dyn RelationProvider>)>,
+    pub aggregate: Option<(Arc<ast::Query>, UncheckedRelations)>,
 }

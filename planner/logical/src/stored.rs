@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use datafusion::execution::SessionState;
+use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::supervision::interruptible;
 use meridian_planner_binder::binder::ClauseKind;
@@ -14,6 +16,7 @@ use meridian_proto::catalog::Table;
 use sqlparser::ast;
 
 use crate::plan::{AssignmentContext, StatementPlanner};
+use crate::relations::UncheckedRelations;
 
 /// The place of an expression that belongs to a trigger or a routine.
 pub enum ExpressionScope {
@@ -23,7 +26,19 @@ pub enum ExpressionScope {
     Parameter(String),
 }
 
-impl StatementPlanner<'_> {
+/// Binds stored definitions whatever the privileges of the session's role, as DDL must for the objects of other roles.
+/// It has no way to plan or compile them.
+pub struct DefinitionBinder<'a> {
+    base: &'a SessionState,
+    environment: Arc<StatementEnvironment>,
+    relations: UncheckedRelations,
+}
+
+impl<'a> DefinitionBinder<'a> {
+    pub fn new(base: &'a SessionState, environment: Arc<StatementEnvironment>, relations: UncheckedRelations) -> Self {
+        Self { base, environment, relations }
+    }
+
     /// SQL that binds here to the same meaning as the bound query; `None` if the printer has none.
     pub fn printed(&self, query: &BoundQuery, naming: Option<ColumnNaming<'_>>) -> Option<String> {
         let mut texts = [PrintStyle::Terse, PrintStyle::Typed].into_iter().map(|style| print(query, style, naming));
@@ -38,6 +53,36 @@ impl StatementPlanner<'_> {
         })
     }
 
+    pub fn bind(&self, query: &ast::Query) -> Result<BoundQuery, SqlError> {
+        self.planner().bind(query)
+    }
+
+    /// Fails if the statement cannot be bound.
+    pub fn check_statement(&self, statement: &ast::Statement) -> Result<(), SqlError> {
+        self.planner().bind_statement(statement).map(drop)
+    }
+
+    /// See [`StatementPlanner::bind_value`].
+    pub fn bind_value(
+        &self,
+        value: &ast::Expr,
+        table: &Table,
+        to: AssignmentContext<'_>,
+    ) -> Result<BoundQuery, SqlError> {
+        self.planner().bind_value(value, table, to)
+    }
+
+    /// See [`StatementPlanner::bind_routine_expression`].
+    pub fn bind_routine_expression(&self, value: &ast::Expr, scope: &ExpressionScope) -> Result<BoundQuery, SqlError> {
+        self.planner().bind_routine_expression(value, scope)
+    }
+
+    fn planner(&self) -> StatementPlanner<'_> {
+        StatementPlanner::new(self.base, Arc::clone(&self.environment), &*self.relations.0)
+    }
+}
+
+impl StatementPlanner<'_> {
     /// An expression over the rows of a table, as the one target of a query.
     pub fn bind_value(
         &self,

@@ -16,6 +16,7 @@ pub(crate) mod bound_rows;
 pub(crate) mod compiled_conflict;
 pub(crate) mod upsert;
 pub(crate) mod unique;
+pub(crate) mod referenced_keys;
 pub(crate) mod deferred;
 pub(crate) mod replaced;
 pub(crate) mod writer;

@@ -14,6 +14,7 @@ pub mod name;
 mod ambiguous_words;
 mod column_options;
 mod dialect;
+pub mod lock_strength;
 pub mod spellings;
 pub mod query_spellings;
 mod write_spellings;

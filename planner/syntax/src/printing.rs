@@ -5,9 +5,10 @@ use std::fmt::Display;
 use std::ops::ControlFlow;
 
 use sqlparser::ast::{
-    Expr, Ident, ObjectName, TableFactor, UnaryOperator, Value, ValueWithSpan, VisitMut, VisitorMut, WindowType,
+    Expr, Ident, ObjectName, Query, TableFactor, UnaryOperator, Value, ValueWithSpan, VisitMut, VisitorMut, WindowType,
 };
 
+use crate::lock_strength::{prepare_printing, with_weaker_locks};
 use crate::query_spellings::FrameExclusion;
 use crate::spellings::is_only;
 use crate::walk::AstWalkMut;
@@ -15,13 +16,18 @@ use crate::walk::AstWalkMut;
 pub fn sql_text<T: Clone + Display + VisitMut>(tree: &T) -> String {
     let mut escaped = tree.clone();
     let _ = escaped.walk_mut(&mut EscapeVisitor);
-    escaped.to_string()
+    with_weaker_locks(escaped.to_string())
 }
 
 struct EscapeVisitor;
 
 impl VisitorMut for EscapeVisitor {
     type Break = ();
+
+    fn post_visit_query(&mut self, query: &mut Query) -> ControlFlow<()> {
+        query.locks.iter_mut().for_each(prepare_printing);
+        ControlFlow::Continue(())
+    }
 
     fn post_visit_value(&mut self, literal: &mut ValueWithSpan) -> ControlFlow<()> {
         if let Value::SingleQuotedString(text) | Value::NationalStringLiteral(text) = &mut literal.value {

@@ -13,6 +13,7 @@ use sqlparser::tokenizer::{Span, Token, TokenWithSpan};
 use crate::dialect::{PgDialect, is_isnull_word};
 use crate::ignored_clauses::note_ignored;
 pub(crate) use crate::keywords::keyword;
+use crate::lock_strength::mark_weaker_lock;
 use crate::walk::AstWalkMut;
 
 /// The table hint that stands for ONLY, which sqlparser does not know.
@@ -46,11 +47,8 @@ pub(crate) fn respelled(mut tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
     let mut at = 0;
     while at < tokens.len() {
         match [0, 1, 2].map(|ahead| tokens.get(at + ahead).map_or(Keyword::NoKeyword, keyword)) {
-            // Row locks never block foreign keys here, so each weaker mode is the stronger one.
-            [Keyword::FOR, Keyword::NO, Keyword::KEY]
-            | [Keyword::FOR, Keyword::KEY, Keyword::UPDATE | Keyword::SHARE] => {
-                tokens.remove(at + 1);
-                continue;
+            [Keyword::FOR, Keyword::NO, Keyword::KEY] | [Keyword::FOR, Keyword::KEY, _] => {
+                mark_weaker_lock(&mut tokens, at)
             }
             // The dialect reads ISNULL too, but copies its left side, which is slow in a nest.
             [before, Keyword::NoKeyword, _]

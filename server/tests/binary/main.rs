@@ -91,6 +91,7 @@ mod released;
 mod replicas;
 mod roles;
 mod row_locks;
+mod referenced_rows;
 mod scan_strategies;
 mod scenarios;
 mod schema_changes;

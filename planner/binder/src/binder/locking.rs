@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use datafusion::common::ScalarValue;
 use meridian_planner_base::error::SqlError;
+use meridian_planner_syntax::lock_strength::{LockStrength, locked_name};
 use meridian_planner_syntax::name::{QualifiedName, object_name};
 use meridian_proto::row_security::PolicyCommand;
 use meridian_proto::sqlstate::UNDEFINED_TABLE;
@@ -16,8 +17,8 @@ use crate::registry::Volatility;
 use crate::rewrite::rewrite_expr;
 use crate::statement::{BoundLock, BoundOperation, TableAccess};
 use crate::tree::{
-    BoundExpr, BoundQuery, BoundRelation, ExprKind, FromItem, InlineLock, JoinKind, LockPace, RelationSource, RowLock,
-    RowWait,
+    BoundExpr, BoundQuery, BoundRelation, ExprKind, FromItem, InlineLock, JoinKind, LockPace, LockedTable,
+    RelationSource, RowLock, RowWait,
 };
 use crate::types::ExprType;
 use crate::{Result, deeper};
@@ -76,11 +77,11 @@ impl Binder<'_> {
             window,
             rows_max: usize::MAX,
             skips_unmatched,
-            is_shared: locks.iter().all(|lock| lock.is_shared),
+            strength: strongest(&locks),
             wait,
         };
-        for RowLock { relation, .. } in locks {
-            let stored = self.stored_columns(relation, &mut relations[relation], &[], &mut lock)?;
+        for RowLock { relation, strength, .. } in locks {
+            let stored = self.stored_columns(relation, &mut relations[relation], &[], strength, &mut lock)?;
             if is_correlated {
                 Arc::make_mut(&mut lock.rows.query).targets.extend(stored.into_iter().map(|(_, value)| value));
             } else {
@@ -111,6 +112,7 @@ impl Binder<'_> {
         index: usize,
         relation: &mut BoundRelation,
         views: &[QualifiedName],
+        strength: LockStrength,
         lock: &mut BoundLock,
     ) -> Result<Vec<(String, BoundExpr)>> {
         let mut views = views.to_vec();
@@ -124,7 +126,7 @@ impl Binder<'_> {
                 if table.schema.columns.len() != relation.columns.len() {
                     return Ok(Vec::new());
                 }
-                lock.locked.push(table);
+                lock.locked.push(LockedTable { table, strength });
                 return Ok(columns_of(index, &relation.columns));
             }
             RelationSource::View { name, query, .. } => {
@@ -132,6 +134,13 @@ impl Binder<'_> {
                 Arc::make_mut(query)
             }
             RelationSource::Query(query) => Arc::make_mut(query),
+            // A subquery with a clause of its own has become a part.
+            RelationSource::Part { index, query: None } => {
+                if let BoundOperation::Lock(inner) = &mut self.state().parts[*index].operation {
+                    inner.locked.iter_mut().for_each(|locked| locked.strength = locked.strength.max(strength));
+                }
+                return Ok(Vec::new());
+            }
             _ => return Ok(Vec::new()),
         };
         check_lockable(query)?;
@@ -140,7 +149,7 @@ impl Binder<'_> {
         let chosen = std::mem::take(&mut query.locks);
         for (index, inner) in query.relations.iter_mut().enumerate() {
             if chosen.is_empty() || chosen.iter().any(|lock| lock.relation == index) {
-                added.extend(deeper(|| self.stored_columns(index, inner, &views, lock))?);
+                added.extend(deeper(|| self.stored_columns(index, inner, &views, strength, lock))?);
             }
         }
         let width = relation.columns.len();
@@ -159,7 +168,7 @@ pub(super) fn take_inline_query(lock: &mut BoundLock, part: usize, pace: LockPac
     let tables = std::mem::take(&mut lock.locked);
     lock.width = 1;
     BoundQuery {
-        inline_lock: Some(Arc::new(InlineLock { part, tables, is_shared: lock.is_shared, wait: lock.wait, pace })),
+        inline_lock: Some(Arc::new(InlineLock { part, tables, wait: lock.wait, pace })),
         volatility: rows.query.volatility.max(Volatility::Volatile),
         may_vary: true,
         ..Arc::unwrap_or_clone(rows.query)
@@ -170,7 +179,7 @@ pub(super) fn take_inline_query(lock: &mut BoundLock, part: usize, pace: LockPac
 pub(super) fn take_lateral_locks(query: &mut BoundQuery) {
     for (relation, inner) in query.relations.iter().map(lateral_locks).enumerate() {
         if let Some(wait) = inner.iter().map(|lock| lock.wait).max() {
-            query.locks.push(RowLock { relation, is_shared: inner.iter().all(|lock| lock.is_shared), wait });
+            query.locks.push(RowLock { relation, strength: strongest(inner), wait });
         }
     }
 }
@@ -206,6 +215,10 @@ fn take_routine_calls(query: &mut BoundQuery) -> Option<LateCalls> {
     Some(LateCalls { width, values: positions.into_iter().zip(values).collect(), volatility })
 }
 
+fn strongest(locks: &[RowLock]) -> LockStrength {
+    locks.iter().map(|lock| lock.strength).max().unwrap_or(LockStrength::KeyShare)
+}
+
 fn lateral_locks(relation: &BoundRelation) -> &[RowLock] {
     if let RelationSource::Query(query) = &relation.source { &query.locks } else { &[] }
 }
@@ -227,14 +240,14 @@ fn has_outer_join(from: &FromItem) -> bool {
 /// A relation that several clauses cover gets the strongest lock and the least patience.
 fn with_locks(mut query: BoundQuery, clauses: &[ast::LockClause], is_final: bool) -> Result<BoundQuery> {
     check_lockable(&query)?;
-    for ast::LockClause { lock_type, of: locked, nonblock } in clauses {
-        let alias = locked.as_ref().map(object_name).transpose()?.map(|name| name.name);
+    for clause in clauses {
+        let alias = locked_name(clause).as_ref().map(object_name).transpose()?.map(|name| name.name);
         if let Some(alias) = alias.as_ref().filter(|alias| query.relations.iter().all(|known| known.alias != **alias)) {
             let message = format!("relation \"{alias}\" in FOR UPDATE clause not found in FROM clause");
             return Err(SqlError::new(UNDEFINED_TABLE, message));
         }
-        let is_shared = *lock_type == ast::LockType::Share;
-        let wait = match nonblock {
+        let strength = LockStrength::of_clause(clause);
+        let wait = match clause.nonblock {
             None => RowWait::Wait,
             Some(ast::NonBlock::SkipLocked) => RowWait::Skip,
             Some(ast::NonBlock::Nowait) => RowWait::Fail,
@@ -254,9 +267,9 @@ fn with_locks(mut query: BoundQuery, clauses: &[ast::LockClause], is_final: bool
             }
             match query.locks.iter_mut().find(|lock| lock.relation == index) {
                 Some(lock) => {
-                    *lock = RowLock { is_shared: is_shared && lock.is_shared, wait: wait.max(lock.wait), ..*lock }
+                    *lock = RowLock { strength: strength.max(lock.strength), wait: wait.max(lock.wait), ..*lock }
                 }
-                None => query.locks.push(RowLock { relation: index, is_shared, wait }),
+                None => query.locks.push(RowLock { relation: index, strength, wait }),
             }
         }
     }

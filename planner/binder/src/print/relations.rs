@@ -101,13 +101,13 @@ impl<'a> Printer<'a> {
 
     pub(super) fn locks(&self, query: &BoundQuery) -> String {
         let clause = |lock: &RowLock| {
-            let strength = if lock.is_shared { "SHARE" } else { "UPDATE" };
+            let strength = lock.strength.words();
             let wait = match lock.wait {
                 RowWait::Wait => "",
                 RowWait::Skip => " SKIP LOCKED",
                 RowWait::Fail => " NOWAIT",
             };
-            format!(" FOR {strength} OF {}{wait}", path(None, &self.level(0).relations[lock.relation].alias))
+            format!(" {strength} OF {}{wait}", path(None, &self.level(0).relations[lock.relation].alias))
         };
         query.locks.iter().map(clause).collect()
     }

@@ -18,7 +18,7 @@ fn operation(operation: &BoundOperation) -> Vec<String> {
     match operation {
         BoundOperation::Query(rows) => vec![output(rows)],
         BoundOperation::Lock(lock) => {
-            let tables = list(&lock.locked, |table| table.name.clone());
+            let tables = list(&lock.locked, |locked| locked.table.name.clone());
             let window = lock.window.iter().map(|window| format!("window: {}", output(window)));
             [format!("lock {tables} {:?}: {}", lock.wait, output(&lock.rows))].into_iter().chain(window).collect()
         }

@@ -99,8 +99,8 @@ pub(super) fn updatable_columns(catalog: &StatementCatalog, relation: &RelationR
     let name = QualifiedName { schema: Some(relation.schema.clone()), name: relation.name.clone() };
     catalog.object(&name)?;
     // The statement does not read the view's tables, so their changes must not end its transaction.
-    let catalog = StatementCatalog { named: NamedTables::default(), ..catalog.unchecked() };
-    uninterrupted(|| names::updatable_columns(&catalog, &name))
+    let relations = StatementCatalog { named: NamedTables::default(), ..catalog.clone() }.unchecked();
+    uninterrupted(|| names::updatable_columns(&relations, &name))
 }
 
 /// `kind` begins the names of the columns.

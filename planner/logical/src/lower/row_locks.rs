@@ -14,7 +14,7 @@ impl QueryLowering<'_> {
     /// `plan` has the query's sorted rows, with all columns of its relations.
     pub(super) fn lock_rows(&mut self, plan: LogicalPlan, query: &BoundQuery) -> Result<LogicalPlan> {
         let Some(lock) = query.inline_lock.as_ref().filter(|lock| !lock.tables.is_empty()) else { return Ok(plan) };
-        let width: usize = lock.tables.iter().map(|table| table.schema.columns.len()).sum();
+        let width: usize = lock.tables.iter().map(|locked| locked.table.schema.columns.len()).sum();
         let mut columns = Vec::with_capacity(width);
         for target in &query.targets[query.targets.len() - width..] {
             let value = self.value(target)?;

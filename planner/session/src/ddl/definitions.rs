@@ -10,6 +10,7 @@ use meridian_planner_binder::print::{ColumnNaming, relation_constants, used_colu
 use meridian_planner_binder::tree::{BoundQuery, ExprKind, RelationSource};
 use meridian_planner_binder::types::ExprType;
 use meridian_planner_catalog::statement_catalog::{PUBLIC, StatementCatalog};
+use meridian_planner_logical::stored::DefinitionBinder;
 use meridian_planner_syntax::literals::replace_literals;
 use meridian_planner_syntax::name::QualifiedName;
 use meridian_planner_syntax::relation_names::map_relations;
@@ -32,6 +33,16 @@ pub(crate) struct DependentView {
 }
 
 impl DdlExecutor<'_> {
+    /// Binds as the text of a view is bound.
+    pub(super) fn view_binder(&self, catalog: &StatementCatalog) -> DefinitionBinder<'_> {
+        let search_path = vec![PUBLIC.to_owned()];
+        self.definition_binder(StatementCatalog { search_path, is_in_view: true, ..catalog.clone() })
+    }
+
+    pub(super) fn definition_binder(&self, catalog: StatementCatalog) -> DefinitionBinder<'_> {
+        DefinitionBinder::new(&self.session.gateway.base, self.session.environment(), catalog.unchecked())
+    }
+
     /// The text of a view with `to` in the literals that name a relation, as that of `nextval('s')` does.
     pub(super) fn with_constants_redirected(
         &self,
@@ -52,7 +63,7 @@ impl DdlExecutor<'_> {
     /// `None` if the text of a view is not valid in this catalog.
     pub(super) fn bound_view(&self, text: &str, catalog: &StatementCatalog) -> Option<BoundQuery> {
         let tree = parse_query_text(text).ok()?;
-        uninterrupted(|| self.session.planning(&within_view(catalog)).bind(&tree).ok())
+        uninterrupted(|| self.view_binder(catalog).bind(&tree).ok())
     }
 
     /// Rejects a CHECK OPTION or a FOR UPDATE that could have no effect.
@@ -60,9 +71,10 @@ impl DdlExecutor<'_> {
         let Some(query) = self.bound_view(&view.query, catalog) else { return Ok(()) };
         if query.locks_rows {
             let statement = WriteStatement::of_query(&*parse_query_text(&view.query)?);
-            self.session
-                .planning(&StatementCatalog { is_in_view: false, ..within_view(catalog) })
-                .bind_statement(statement.tree()?)?;
+            // Within a view, the binder ignores a lock that cannot be taken.
+            let outside =
+                StatementCatalog { search_path: vec![PUBLIC.to_owned()], is_in_view: false, ..catalog.clone() };
+            self.definition_binder(outside).check_statement(statement.tree()?)?;
         }
         if has_check_option(&view.options) { check_takes_check_option(&query) } else { Ok(()) }
     }
@@ -121,12 +133,12 @@ impl DdlExecutor<'_> {
         // A view can only be bound once the views below it have their new SQL.
         readers.sort_by_cached_key(|reader| height(&reader.query));
         for reader in readers {
-            let after = within_view(&self.session.describing_catalog(false).await?);
-            let planning = self.session.planning(&after);
-            if uninterrupted(|| planning.means(&reader.view.query, &reader.query, naming)) {
+            let after = self.session.describing_catalog(false).await?;
+            let binder = self.view_binder(&after);
+            if uninterrupted(|| binder.means(&reader.view.query, &reader.query, naming)) {
                 continue;
             }
-            let printed = uninterrupted(|| planning.printed(&reader.query, naming));
+            let printed = uninterrupted(|| binder.printed(&reader.query, naming));
             let query = printed.map_or_else(|| shielded(&reader, relation, columns, naming), Ok)?;
             if self.bound_view(&query, &after).is_none() {
                 let message = format!("view {} cannot follow this change of {}", reader.object.name, relation.name);
@@ -173,11 +185,6 @@ impl DdlExecutor<'_> {
         let is_broken = |reader: &DependentView| self.bound_view(&reader.view.query, &catalog).is_none();
         readers.into_iter().filter(is_broken).map(|reader| reader.object).collect()
     }
-}
-
-/// The catalog in which a view's text is bound.
-pub(crate) fn within_view(catalog: &StatementCatalog) -> StatementCatalog {
-    StatementCatalog { search_path: vec![PUBLIC.to_owned()], is_in_view: true, ..catalog.unchecked() }
 }
 
 pub(super) fn name_of(table: &Table) -> QualifiedName {

@@ -134,7 +134,7 @@ impl DdlExecutor<'_> {
     ) -> Vec<(SourceLocation, QualifiedName)> {
         let to = AssignmentContext::to(ClauseKind::Where, &[]);
         let Ok(tree) = parse_expression(text) else { return Vec::new() };
-        let query = uninterrupted(|| self.session.planning(&catalog.unchecked()).bind_value(&tree, table, to).ok());
+        let query = uninterrupted(|| self.definition_binder(catalog.clone()).bind_value(&tree, table, to).ok());
         let constants = query.iter().flat_map(relation_constants).filter(|(place, _)| !is_cast_to_text(&tree, *place));
         constants.filter_map(|(place, name)| Some((place, QualifiedName::parse(&name).ok()?))).collect()
     }

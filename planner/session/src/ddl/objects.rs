@@ -31,7 +31,6 @@ use tokio_util::sync::CancellationToken;
 use super::composites::new_attributes;
 use super::constraints::find_index;
 use super::create_table::relation_name;
-use super::definitions::within_view;
 use super::dependents::check_no_cycle;
 use super::object_kinds::kind_of;
 use super::{DdlExecutor, named_column};
@@ -166,8 +165,8 @@ impl DdlExecutor<'_> {
             }
         }
         let types = found.into_iter().map(|column| column.sql_type.stored()).collect();
-        let query = DefinitionPrinter::new(&self.session.planning(catalog), catalog)
-            .view(query, &self.session.planning(&within_view(catalog)))?;
+        let query =
+            DefinitionPrinter::new(&self.session.planning(catalog), catalog).view(query, &self.view_binder(catalog))?;
         Ok(View { query, columns, types, continuous: None, materialized: None, options })
     }
 

@@ -21,7 +21,7 @@ use meridian_proto::command::MetaCommand;
 use meridian_proto::object::{ObjectKind, SchemaObject, View};
 
 use super::DdlExecutor;
-use super::definitions::{height, within_view};
+use super::definitions::height;
 
 #[derive(Clone, Copy)]
 pub(crate) struct RoutineRename<'a> {
@@ -88,16 +88,14 @@ impl DdlExecutor<'_> {
             if let Some(RoutineRename { oid, to, .. }) = rename {
                 meant.rename_calls(&|function| is_routine(function, oid), to);
             }
-            let after = within_view(&self.session.current_catalog());
-            let planning = self.session.planning(&after);
-            if uninterrupted(|| planning.means(&view.query, &meant, None)) {
+            let binder = self.view_binder(&self.session.current_catalog());
+            if uninterrupted(|| binder.means(&view.query, &meant, None)) {
                 continue;
             }
             // A refresh reads the text of a continuous aggregate as its user wrote it.
             let printed = uninterrupted(|| {
-                let printed = planning.printed(&meant, None).filter(|_| view.continuous.is_none());
-                printed
-                    .or_else(|| Some(rename?.respelled(&view.query)).filter(|text| planning.means(text, &meant, None)))
+                let printed = binder.printed(&meant, None).filter(|_| view.continuous.is_none());
+                printed.or_else(|| Some(rename?.respelled(&view.query)).filter(|text| binder.means(text, &meant, None)))
             });
             let query = printed.ok_or_else(|| would_change(name, &format!("view {}", object.name)))?;
             let kind = ObjectKind::View(View { query, ..view });
@@ -109,9 +107,7 @@ impl DdlExecutor<'_> {
     /// `None` if an expression of a table is not valid in this catalog.
     pub(super) fn bound_value(&self, text: &str, table: &Table, catalog: &StatementCatalog) -> Option<BoundQuery> {
         let to = AssignmentContext::to(ClauseKind::Where, &[]);
-        uninterrupted(|| {
-            self.session.planning(&within_view(catalog)).bind_value(&parse_expression(text).ok()?, table, to).ok()
-        })
+        uninterrupted(|| self.view_binder(catalog).bind_value(&parse_expression(text).ok()?, table, to).ok())
     }
 }
 

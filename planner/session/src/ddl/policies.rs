@@ -23,7 +23,7 @@ use meridian_proto::sqlstate::{DUPLICATE_OBJECT, INVALID_PARAMETER_VALUE, SYNTAX
 use sqlparser::ast;
 
 use super::DdlExecutor;
-use super::definitions::{name_of, within_view};
+use super::definitions::name_of;
 use super::table_expressions::may_name;
 
 /// A condition of a policy, bound as a query over its table.
@@ -124,10 +124,7 @@ impl DdlExecutor<'_> {
         if planning.bind(&query)?.locks_rows {
             return Err(SqlError::unsupported("FOR UPDATE and FOR SHARE are not supported in a policy"));
         }
-        condition_of(
-            &DefinitionPrinter::new(&planning, &catalog)
-                .view(&query, &self.session.planning(&within_view(&catalog)))?,
-        )
+        condition_of(&DefinitionPrinter::new(&planning, &catalog).view(&query, &self.view_binder(&catalog))?)
     }
 
     /// Drops a policy that depends on `what`, or rejects that DROP.
@@ -204,12 +201,12 @@ impl DdlExecutor<'_> {
     ) -> Result<(), SqlError> {
         for reader in readers {
             let (mut table, catalog) = self.session.definition(reader.table.id).await?;
-            let (after, written) = (within_view(&catalog), query_text(&table, &reader.text)?);
-            let planning = self.session.planning(&after);
-            if uninterrupted(|| planning.means(&written, &reader.query, Some(naming))) {
+            let written = query_text(&table, &reader.text)?;
+            let binder = self.view_binder(&catalog);
+            if uninterrupted(|| binder.means(&written, &reader.query, Some(naming))) {
                 continue;
             }
-            let printed = match uninterrupted(|| planning.printed(&reader.query, Some(naming))) {
+            let printed = match uninterrupted(|| binder.printed(&reader.query, Some(naming))) {
                 Some(printed) => condition_of(&printed)?,
                 None => {
                     let message =

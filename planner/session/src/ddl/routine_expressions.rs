@@ -17,7 +17,6 @@ use meridian_proto::catalog::Table;
 use meridian_proto::object::{ObjectKind, SchemaObject, StoredRoutine, Trigger};
 
 use super::DdlExecutor;
-use super::definitions::within_view;
 
 pub(super) struct RoutineExpression {
     /// The trigger or the routine.
@@ -76,7 +75,7 @@ impl DdlExecutor<'_> {
         catalog: &StatementCatalog,
     ) -> Option<BoundQuery> {
         let tree = parse_expression(text).ok()?;
-        uninterrupted(|| self.session.planning(&within_view(catalog)).bind_routine_expression(&tree, scope).ok())
+        uninterrupted(|| self.view_binder(catalog).bind_routine_expression(&tree, scope).ok())
     }
 
     /// Gives an expression a new text.

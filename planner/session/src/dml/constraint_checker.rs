@@ -5,6 +5,7 @@
 mod deferral;
 mod conversion;
 mod tombstones;
+mod rights;
 mod row_triggers;
 mod change_sequence;
 mod related_locks;
@@ -26,14 +27,19 @@ use meridian_planner_base::outcome::RowStream;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_physical::look_up::rows_like;
 use meridian_planner_physical::source::{ClusterSource, ReadStamp};
+use meridian_planner_physical::table::TableReader;
+use meridian_planner_syntax::lock_strength::LockStrength;
 use meridian_proto::catalog::Table;
 use meridian_proto::object::TriggerEvent;
+use meridian_proto::sqlstate::SERIALIZATION_FAILURE;
 use meridian_proto::{CommandId, Ts};
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::change_sequence::ChangeSequence;
 pub(crate) use self::foreign::has_references;
+use self::foreign::reference_locks;
 pub(crate) use self::keys::AdmittedRows;
+use self::rights::OwnerRights;
 pub(crate) use self::row_triggers::{PassedRows, all_passed};
 pub(crate) use self::tombstones::{may_have_duplicates, splits_duplicates};
 use super::executor::WriteExecutor;
@@ -45,13 +51,15 @@ use crate::stream::{cancellable, start};
 use crate::write::after_events::{AfterEvent, enqueue};
 use crate::write::deferred::DeferredConstraints;
 use crate::write::pending_rows::PendingRows;
+use crate::write::referenced_keys::ReferencedKeys;
 use crate::write::replaced::ReplacedRows;
-use crate::write::unique::KeyHashSet;
 
 pub(crate) struct ConstraintChecker {
     pub gateway: Arc<GatewayContext>,
     /// Catalog of the statement.
     pub catalog: StatementCatalog,
+    /// The rights of the running action of a foreign key; `None` outside of one.
+    owner: Option<OwnerRights>,
     pub writes: Transaction,
     /// Number with which the next rows are written. Lookups see all rows with lower ones.
     pub command: CommandId,
@@ -60,8 +68,6 @@ pub(crate) struct ConstraintChecker {
     pub priority: u64,
     /// Whether a change may be answered before it is stored. A routine could not catch its error then.
     may_write_late: bool,
-    /// Whether other transactions may lock the same rows in shared mode, too.
-    pub is_shared: bool,
     pub cancel: CancellationToken,
     pub environment: Arc<StatementEnvironment>,
     /// Snapshot of a REPEATABLE READ transaction.
@@ -71,7 +77,7 @@ pub(crate) struct ConstraintChecker {
     /// Whether a search has found a stored row with a new row's key.
     pub has_conflicts: bool,
     /// Referenced keys that were found, and are locked.
-    pub referenced: KeyHashSet,
+    pub referenced: ReferencedKeys,
     /// Deferred foreign keys of the open transaction; `None` without one.
     pub deferral: Option<DeferredConstraints>,
     /// `None` unless the statement has several parts.
@@ -87,10 +93,15 @@ pub(crate) struct ConstraintChecker {
     host: Option<Box<Session>>,
 }
 
-/// A snapshot taken after locks were acquired, with its catalog.
+/// A snapshot taken after locks were acquired. Its reader finds all rows, whatever the role may see.
 pub(crate) struct LatestSnapshot {
     pub snapshot: StatementSnapshot,
-    pub catalog: StatementCatalog,
+    reader: TableReader,
+}
+
+/// The error for a row of the latest state that a REPEATABLE READ transaction cannot see.
+fn concurrent_update() -> SqlError {
+    SqlError::new(SERIALIZATION_FAILURE, "could not serialize access due to concurrent update")
 }
 
 impl WriteExecutor<'_> {
@@ -111,18 +122,18 @@ impl WriteExecutor<'_> {
         ConstraintChecker {
             writes: writes.unwrap_or_else(|| self.session.gateway.begin(self.session.pid)),
             gateway: Arc::clone(&self.session.gateway),
-            catalog: catalog.unchecked(),
+            catalog: catalog.clone(),
+            owner: None,
             command,
             wait,
             priority: if self.session.keeps_snapshot() { 0 } else { self.session.priority },
             may_write_late: self.session.transaction.is_some() && !self.session.code_context().is_nested,
-            is_shared: false,
             cancel: cancel.clone(),
             environment: self.session.environment(),
             transaction_snapshot: self.session.transaction.as_ref().and_then(|open| open.transaction_snapshot()),
             recent_snapshot: None,
             has_conflicts: false,
-            referenced: KeyHashSet::default(),
+            referenced: ReferencedKeys::default(),
             replaced: self.session.transaction.as_mut().and_then(|open| open.replaced_mut().take()),
             deferral: self.session.transaction.as_mut().map(|open| std::mem::take(open.deferral_mut())),
             events: VecDeque::new(),
@@ -178,14 +189,18 @@ impl ConstraintChecker {
         Ok(StatementSnapshot { ts: snapshot, version, view, command: self.command, unseen: self.command })
     }
 
+    /// The transaction's snapshot with all its writes so far; `None` in READ COMMITTED.
+    fn kept_snapshot(&self, now: &StatementSnapshot) -> Option<StatementSnapshot> {
+        Some(StatementSnapshot { ts: self.transaction_snapshot?, ..now.clone() })
+    }
+
     fn at(&self, snapshot: StatementSnapshot) -> LatestSnapshot {
         let (cluster, ts, version) = (&self.gateway.cluster, snapshot.ts, snapshot.version);
         let own = Some((self.writes.id(), snapshot.unseen));
         let stamp = ReadStamp { snapshot: ts, version, own, query: self.gateway.next_query() };
         let source = Arc::new(ClusterSource { cluster: cluster.clone(), stamp });
         let view = self.catalog.overlay.apply_access(Arc::clone(&snapshot.view));
-        let catalog = StatementCatalog { view, source, ..self.catalog.clone() };
-        LatestSnapshot { snapshot, catalog }
+        LatestSnapshot { snapshot, reader: TableReader { view, source, ..self.catalog.reader() } }
     }
 
     /// Rows of a table that may have these values in the columns at `positions`. Without values, all rows. `is_narrow`:
@@ -198,7 +213,7 @@ impl ConstraintChecker {
         values: &[ArrayRef],
         is_narrow: bool,
     ) -> Result<RowStream, SqlError> {
-        match rows_like(&now.catalog.reader(), table, positions, values, is_narrow)? {
+        match rows_like(&now.reader, table, positions, values, is_narrow)? {
             Some(plan) => start(plan, &self.gateway, &self.cancel),
             None => Ok(Box::pin(futures::stream::empty())),
         }
@@ -223,6 +238,17 @@ impl ConstraintChecker {
         rows: &RecordBatch,
         snapshot: &StatementSnapshot,
     ) -> Result<bool, SqlError> {
+        self.lock_rows_for(LockStrength::NoKeyUpdate, table, rows, snapshot).await
+    }
+
+    /// Like [`Self::lock_rows`], for a locking clause.
+    pub(crate) async fn lock_rows_for(
+        &mut self,
+        strength: LockStrength,
+        table: &Arc<Table>,
+        rows: &RecordBatch,
+        snapshot: &StatementSnapshot,
+    ) -> Result<bool, SqlError> {
         if rows.num_rows() == 0 {
             return Ok(true);
         }
@@ -230,8 +256,11 @@ impl ConstraintChecker {
         for (chunk, part) in cancellable(&self.cancel, self.writes.by_chunk(table, rows, snapshot.version)).await? {
             let priority = if self.wait == LockWait::No { 0 } else { self.priority };
             let mut lock = ChunkLockSet { priority, ..rows_to_lock(table, &part)? };
-            if self.is_shared {
-                lock.shared = std::mem::take(&mut lock.exclusive);
+            match strength {
+                LockStrength::KeyShare | LockStrength::Share => lock.shared = std::mem::take(&mut lock.exclusive),
+                LockStrength::NoKeyUpdate => {}
+                // One request takes all or nothing. So a transaction that refers to the row can still update it.
+                LockStrength::Update => lock.exclusive.extend(reference_locks(table, &part)?),
             }
             locks.push((chunk, lock));
         }

@@ -11,7 +11,7 @@ use meridian_planner_base::command_tag::RowCommand;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::StatementOutcome;
 use meridian_planner_binder::statement::{BoundLock, BoundOperation};
-use meridian_planner_binder::tree::{InlineLock, RowWait};
+use meridian_planner_binder::tree::{InlineLock, LockedTable, RowWait};
 use meridian_planner_logical::plan::with_limit;
 use meridian_proto::catalog::Table;
 use meridian_proto::sqlstate::{
@@ -37,7 +37,7 @@ struct Candidates {
     rows: RecordBatch,
     /// Number of the client's columns.
     width: usize,
-    tables: Vec<Arc<Table>>,
+    tables: Vec<LockedTable>,
     skips_unmatched: bool,
     snapshot: StatementSnapshot,
 }
@@ -79,12 +79,13 @@ impl WriteExecutor<'_> {
             let plan = self.session.observed_plans.note(plan)?;
             let rows = self.session.run_plan(plan, None, cancel).await?;
             (candidates.rows, memory) = collect(rows, &schema, &self.session.gateway).await?;
-            kept = self.lock_candidates(&candidates, query.is_shared, query.wait, window, context).await?;
+            kept = self.lock_candidates(&candidates, query.wait, window, context).await?;
         }
         if self.session.cursor_locks.are_wanted && !query.skips_unmatched {
             let held = memory.new_empty();
             held.try_grow(memory.size())?;
-            let tables = candidates.stored_rows(&kept)?.into_iter().map(|(table, rows)| (Arc::clone(table), rows));
+            let tables =
+                candidates.stored_rows(&kept)?.into_iter().map(|(locked, rows)| (Arc::clone(&locked.table), rows));
             self.session.cursor_locks.rows = Some(Arc::new(LockedRows { tables: tables.collect(), _memory: held }));
         }
         let rows = kept.project(&(0..width).collect::<Vec<_>>())?;
@@ -110,7 +111,7 @@ impl WriteExecutor<'_> {
         while !feed.is_done() && limit > 0 && kept.len() < offset.saturating_add(limit) {
             let Some(row) = self.next_row(&mut feed, context).await? else { continue };
             candidates.rows = row;
-            let locked = self.lock_candidates(candidates, query.is_shared, query.wait, (0, 1), context).await?;
+            let locked = self.lock_candidates(candidates, query.wait, (0, 1), context).await?;
             kept.extend((locked.num_rows() > 0).then_some(locked));
         }
         Ok(kept.split_off(offset.min(kept.len())))
@@ -128,21 +129,19 @@ impl WriteExecutor<'_> {
         let candidates =
             Candidates { rows: row, width: 0, tables: lock.tables.clone(), skips_unmatched: false, snapshot };
         let context = WriteContext::new(&catalog, &[], cancel);
-        Ok(self.lock_candidates(&candidates, lock.is_shared, lock.wait, (0, 1), &context).await?.num_rows() > 0)
+        Ok(self.lock_candidates(&candidates, lock.wait, (0, 1), &context).await?.num_rows() > 0)
     }
 
     /// Returns the rows that SKIP LOCKED keeps within its offset and limit, or else all.
     async fn lock_candidates(
         &mut self,
         candidates: &Candidates,
-        is_shared: bool,
         wait: RowWait,
         (offset, limit): (usize, usize),
         context: &WriteContext<'_>,
     ) -> Result<RecordBatch, SqlError> {
         let skips_changed = !self.session.keeps_snapshot();
         let mut checker = self.checker(None, context.catalog, candidates.snapshot.command, context.cancel);
-        checker.is_shared = is_shared;
         if wait != RowWait::Wait {
             checker.wait = LockWait::No;
         }
@@ -213,8 +212,8 @@ impl Candidates {
 
     /// Locks rows in all tables. Returns the table in which another transaction's lock is in the way.
     async fn lock(&self, checker: &mut ConstraintChecker, rows: &RecordBatch) -> Result<Option<&Table>, SqlError> {
-        for (table, stored) in self.stored_rows(rows)? {
-            if !checker.lock_rows(table, &stored, &self.snapshot).await? {
+        for (LockedTable { table, strength }, stored) in self.stored_rows(rows)? {
+            if !checker.lock_rows_for(*strength, table, &stored, &self.snapshot).await? {
                 return Ok(Some(table));
             }
         }
@@ -222,17 +221,18 @@ impl Candidates {
     }
 
     /// The rows of each table behind some rows of the query.
-    fn stored_rows(&self, rows: &RecordBatch) -> Result<Vec<(&Arc<Table>, RecordBatch)>, SqlError> {
+    fn stored_rows(&self, rows: &RecordBatch) -> Result<Vec<(&LockedTable, RecordBatch)>, SqlError> {
         let mut stored = Vec::with_capacity(self.tables.len());
         let mut rest = &rows.columns()[self.width..];
-        for table in &self.tables {
+        for locked in &self.tables {
+            let table = &locked.table;
             let (own, behind) = rest.split_at(table.schema.columns.len());
             rest = behind;
             if self.skips_unmatched {
                 let is_matched = |row: &usize| own.iter().any(|values| values.is_valid(*row));
                 let matched =
                     UInt64Array::from_iter_values((0..rows.num_rows()).filter(is_matched).map(|row| row as u64));
-                stored.push((table, whole_rows(table, take_arrays(own, &matched, None)?, matched.len())?));
+                stored.push((locked, whole_rows(table, take_arrays(own, &matched, None)?, matched.len())?));
                 continue;
             }
             if own.iter().zip(&table.schema.columns).any(|(values, column)| column.not_null && values.null_count() > 0)
@@ -241,7 +241,7 @@ impl Candidates {
                     "FOR UPDATE cannot be applied to the nullable side of an outer join",
                 ));
             }
-            stored.push((table, whole_rows(table, own.to_vec(), rows.num_rows())?));
+            stored.push((locked, whole_rows(table, own.to_vec(), rows.num_rows())?));
         }
         Ok(stored)
     }

@@ -18,6 +18,7 @@ use crate::write::pending_rows::PendingRows;
 
 pub(crate) trait RoutineHost {
     type Loan;
+    type Caller;
 
     /// The state of the running statement. The statements of its triggers and functions have their own.
     fn write_state(&self) -> &WriteState;
@@ -52,6 +53,11 @@ pub(crate) trait RoutineHost {
     fn fork(&mut self) -> Self;
 
     fn rejoin(&mut self, forked: Self);
+
+    /// Makes all routines run as the owner of a table until [`Self::leave_owner`]. They cannot change that role.
+    fn enter_owner(&mut self, table: TableId, owner: String) -> Self::Caller;
+
+    fn leave_owner(&mut self, caller: Self::Caller);
 
     /// Returns the rows of BEFORE ROW triggers, and none for other triggers.
     fn call_triggers<'a>(&'a mut self, call: TriggerCall<'a>) -> BoxFuture<'a, Result<TriggerRows, SqlError>>;

@@ -19,8 +19,8 @@ use super::returning::with_update_flags;
 use super::routine_host::RoutineHost;
 use crate::statement_snapshot::StatementSnapshot;
 use crate::write::policies::PolicyChecks;
+use crate::write::referenced_keys::ReferencedKeys;
 use crate::write::table_keys::{keys_of, refers_to_itself};
-use crate::write::unique::KeyHashSet;
 use crate::write::upsert::CompiledUpsert;
 use crate::write::writer::{KeyTracker, TableWriter};
 
@@ -36,7 +36,7 @@ impl TableWriter {
         cancel: &CancellationToken,
     ) -> Self {
         let referenced =
-            table.constraints.iter().any(|constraint| constraint.foreign().is_some()).then(KeyHashSet::default);
+            table.constraints.iter().any(|constraint| constraint.foreign().is_some()).then(ReferencedKeys::default);
         Self {
             key_tracker: None,
             is_written: Vec::new(),
@@ -57,6 +57,7 @@ impl TableWriter {
             merging: None,
             policies: PolicyChecks::default(),
             referenced,
+            stores_singly: false,
         }
     }
 
@@ -105,7 +106,7 @@ impl TableWriter {
         if let Some(referenced) = &mut self.referenced {
             let format = Arc::clone(&checker.environment.format);
             checker.check_references(&self.table, &new.slice(0, 0), &new, &format).await?;
-            if checker.referenced.len() < REFERENCED_MAX {
+            if checker.referenced.count() < REFERENCED_MAX {
                 *referenced = std::mem::take(&mut checker.referenced);
             }
         }
@@ -204,7 +205,7 @@ impl WriteExecutor<'_> {
             writer.key_tracker.iter_mut().filter(|watch| watch.is_full()).for_each(KeyTracker::forget);
         }
         let is_firing = self.is_firing();
-        let may_have_lost_keys = is_firing || self.session.write_state().checker_calls_write;
+        let may_have_lost_keys = is_firing || writer.stores_singly || self.session.write_state().checker_calls_write;
         let mut checker = self.checker(writer.own.take(), &writer.catalog, writer.snapshot.command, &writer.cancel);
         let admitted = async {
             if let Some(watch) = writer.key_tracker.as_mut().filter(|_| may_have_lost_keys) {

@@ -326,7 +326,8 @@ impl WriteExecutor<'_> {
         if event == TriggerEvent::Delete {
             return Ok((kept, deleted, inserted));
         }
-        let catalog = self.triggers()?.catalog.clone();
+        let active = self.triggers()?;
+        let catalog = if active.is_within_action { active.catalog.for_owner_of(table) } else { active.catalog.clone() };
         let writes = self.constraints_write(table, &catalog);
         let planning = self.session.planning(&catalog);
         let maker = RowMaker::new(Arc::clone(table), (0..columns.len()).collect(), &planning)?;

@@ -18,10 +18,18 @@ use super::host::TransactionLoan;
 use super::reach::{effects_of, may_reach, reads_table};
 use crate::dml::routine_host::{RoutineContext, RoutineEffects, RoutineHost, RowRoutine, TriggerCall, TriggerRows};
 use crate::session::Session;
+use crate::state::nesting::NestingLevel;
 use crate::state::write_state::WriteState;
+
+/// The role and the rules of a statement, while an action of a foreign key runs as another role.
+pub(crate) struct ActionCaller {
+    role: String,
+    level: NestingLevel,
+}
 
 impl RoutineHost for Session {
     type Loan = TransactionLoan;
+    type Caller = ActionCaller;
 
     fn write_state(&self) -> &WriteState {
         &self.routine_state.running.writes
@@ -81,6 +89,18 @@ impl RoutineHost for Session {
 
     fn rejoin(&mut self, forked: Self) {
         self.join(forked);
+    }
+
+    fn enter_owner(&mut self, table: TableId, owner: String) -> ActionCaller {
+        let level = self.routine_state.level.clone();
+        self.routine_state.level.enter_scope(table.0, true);
+        ActionCaller { role: self.switch_role(owner), level }
+    }
+
+    fn leave_owner(&mut self, caller: ActionCaller) {
+        self.switch_role(caller.role);
+        self.routine_state.level = caller.level;
+        self.routine_state.publish();
     }
 
     fn call_triggers<'a>(&'a mut self, call: TriggerCall<'a>) -> BoxFuture<'a, Result<TriggerRows, SqlError>> {

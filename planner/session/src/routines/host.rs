@@ -100,7 +100,14 @@ impl FunctionHost for SessionHost {
 }
 
 impl SessionHost {
-    fn reader(&self, caller: RoutineCaller, catalog: &StatementCatalog, environment: &StatementEnvironment) -> Session {
+    fn reader(
+        &self,
+        mut caller: RoutineCaller,
+        catalog: &StatementCatalog,
+        environment: &StatementEnvironment,
+    ) -> Session {
+        // The action of a foreign key fixes the role of its expressions, but not that of the statement around it.
+        caller.level.is_in_definer |= environment.roles.is_none();
         // A copy, since several readers may run at once with different roles.
         let mut settings = environment.settings().clone();
         settings.assign("role", Some(environment.user.clone()), true);

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use arrow::array::{ArrayRef, BooleanArray, RecordBatch, StringArray, new_null_array};
 use datafusion::common::utils::SingleRowListArrayBuilder;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_catalog::actor::role_name;
 use meridian_planner_catalog::routines::callee::{DeclarationType, ResolvedRoutine};
 use meridian_planner_catalog::routines::datum::{Datum, DatumFields, DatumType};
 use meridian_planner_plpgsql::call::joined;
@@ -15,7 +14,6 @@ use meridian_planner_syntax::routines::program::EmbeddedSql;
 use meridian_proto::SqlType;
 use meridian_proto::catalog::Table;
 use meridian_proto::object::{Trigger, TriggerEvent};
-use meridian_proto::sqlstate::UNDEFINED_OBJECT;
 
 use super::executor::interpreter;
 use crate::dml::routine_host::{TriggerCall, TriggerRows};
@@ -40,16 +38,7 @@ impl Session {
             Ok(PreparedTrigger { callee, condition, variables: variables_of(trigger, table, event, &fields) })
         };
         let triggers = triggers.iter().map(armed).collect::<Result<Vec<_>, SqlError>>()?;
-        // The action of a foreign key runs as the owner of its table, on which the caller needs no privilege.
-        let no_owner = || SqlError::new(UNDEFINED_OBJECT, "the owner of the table does not exist");
-        let owner = is_within_action
-            .then(|| role_name(&catalog.view, catalog.view.access(table.id.0).owner).ok_or_else(no_owner))
-            .transpose()?;
         let suspended = self.suspend(false)?;
-        let caller = owner.map(|owner| {
-            self.routine_state.level.enter_scope(table.id.0, true);
-            self.switch_role(owner)
-        });
         self.routine_state.level.node = None;
         self.routine_state.level.pending.extend(pending);
         self.routine_state.level.trigger_depth += i32::from(is_within_action);
@@ -65,11 +54,7 @@ impl Session {
             Ok(results)
         };
         let fired = fired.await;
-        let results = self.resume(suspended, fired).await;
-        if let Some(caller) = caller {
-            self.switch_role(caller);
-        }
-        let results = results?;
+        let results = self.resume(suspended, fired).await?;
         let kept = BooleanArray::from(results.iter().map(Option::is_some).collect::<Vec<_>>());
         if !decides || event == TriggerEvent::Delete {
             return Ok((kept, Vec::new()));

@@ -15,6 +15,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::bound_rows::BoundRows;
 use super::policies::PolicyChecks;
+use super::referenced_keys::ReferencedKeys;
 use super::rows::RowMaker;
 use super::unique::{KeyHashSet, UniqueKey};
 use super::upsert::{CompiledUpsert, PointMerge};
@@ -53,7 +54,9 @@ pub(crate) struct TableWriter {
     /// `None` unless the rows are points, which are merged into known ones.
     pub merging: Option<PointMerge>,
     /// Referenced keys that exist; `None` for a table without foreign keys.
-    pub referenced: Option<KeyHashSet>,
+    pub referenced: Option<ReferencedKeys>,
+    /// Whether each row is stored before the next is computed, so that a function can delete it.
+    pub stores_singly: bool,
 }
 
 /// The keys of a table, and the values that the current statement has written.

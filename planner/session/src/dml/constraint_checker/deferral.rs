@@ -1,5 +1,5 @@
-//! Deferred foreign keys. Each statement checks them like others, but only notes the keys that dangle. COMMIT looks at
-//! those keys again, so a note whose rows were rolled back does no harm.
+//! Deferred foreign keys. Each statement only notes the keys that may dangle. COMMIT looks for rows that still refer to
+//! them, so a note whose rows were rolled back does no harm.
 
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::StatementOutcome;
@@ -10,7 +10,6 @@ use tokio_util::sync::CancellationToken;
 
 use crate::dml::executor::WriteExecutor;
 use crate::results::done;
-use crate::write::after_events::DanglingKeys;
 use crate::write::deferred::ConstraintModes;
 
 impl WriteExecutor<'_> {
@@ -45,8 +44,7 @@ impl WriteExecutor<'_> {
     /// stay, since a rollback to a savepoint can make their keys dangle again.
     pub(crate) async fn check_deferred(&mut self, commits: bool, cancel: &CancellationToken) -> Result<(), SqlError> {
         let Some(deferral) = self.session.transaction.as_ref().map(|open| open.deferral()) else { return Ok(()) };
-        let due: Vec<DanglingKeys> =
-            deferral.dangling.iter().filter(|keys| commits || !deferral.defers(keys)).cloned().collect();
+        let due = deferral.due(commits)?;
         if due.is_empty() {
             return Ok(());
         }

@@ -12,25 +12,25 @@ use meridian_cluster::ChunkLockSet;
 use meridian_pgtypes::FormatSettings;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
-use meridian_planner_logical::plan::StatementPlanner;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::{Constraint, ConstraintTiming, ForeignKey, ReferenceAction};
 use meridian_proto::key_hash::{as_referenced, key_hashes};
 use meridian_proto::object::{Trigger, TriggerEvent};
 use meridian_proto::rows::batch_bytes;
 use meridian_proto::sqlstate::{FOREIGN_KEY_VIOLATION, SERIALIZATION_FAILURE};
-use meridian_proto::{SqlType, Ts};
+use meridian_proto::{ChunkId, SqlType, Ts};
 
 use super::conversion::{assigned_values, equal_values};
 use super::tombstones::splits_duplicates;
-use super::{ConstraintChecker, LatestSnapshot};
+use super::{ConstraintChecker, LatestSnapshot, concurrent_update};
 use crate::dml::routine_host::RoutineHost;
 use crate::state::write_state::TriggerTiming;
 use crate::statement_snapshot::StatementSnapshot;
 use crate::stream::cancellable;
 use crate::write::after_events::{AfterEvent, ChangedRows, DanglingKeys, event_of, precedes_foreign_keys};
+use crate::write::row_identity::hashes_of_rows;
 use crate::write::rows::RowMaker;
-use crate::write::table_keys::{MIXED_NULLS, referring};
+use crate::write::table_keys::{MIXED_NULLS, keys_of, referring};
 use crate::write::unique::{KeyHashSet, key_text};
 
 /// A foreign key, with its columns in the order of the key that it refers to.
@@ -208,6 +208,24 @@ pub(crate) fn has_references(table: &Table, catalog: &StatementCatalog) -> bool 
         || may_be_referenced && !referring(catalog, table.id).is_empty()
 }
 
+/// The locks that a transaction shares while its new rows refer to these rows.
+pub(super) fn reference_locks(table: &Table, rows: &RecordBatch) -> Result<Vec<u64>, SqlError> {
+    let mut locks = Vec::new();
+    // No foreign key can refer to a hypertable.
+    if table.hypertable().is_some() {
+        return Ok(locks);
+    }
+
+    for (constraint, _) in keys_of(table).filter(|(_, key)| key.is_plain()) {
+        let positions = constraint.columns.iter().filter_map(|id| table.schema.position_of(*id));
+        let columns: Vec<_> =
+            positions.map(|at| (Arc::clone(rows.column(at)), &table.schema.columns[at].sql_type)).collect();
+        let hashes = key_hashes(&columns, false, constraint.oid.into())?;
+        locks.extend(hashes.into_iter().flatten().map(|hash| as_referenced(hash) as u64));
+    }
+    Ok(locks)
+}
+
 impl ConstraintChecker {
     /// Checks that inserted rows refer to existing rows. `deleted` are the rows that they replace, whose references are
     /// valid already.
@@ -236,16 +254,18 @@ impl ConstraintChecker {
                 known.extend(reference.hashes_of_keys(inserted)?.into_iter().flatten());
             }
             let old = reference.hashes_of_pointing(deleted)?;
+            let found = self.chunk_of(&other).map(|chunk| &*self.referenced.of_chunk(chunk, &self.writes));
+            let is_found = |hash: u128| found.is_some_and(|found| found.contains(&hash));
             let is_new = |(row, hash): (usize, Option<u128>)| {
-                Some(
-                    old.get(row) != Some(&hash)
-                        && hash.is_some_and(|hash| !self.referenced.contains(&hash) && known.insert(hash)),
-                )
+                Some(old.get(row) != Some(&hash) && hash.is_some_and(|hash| !is_found(hash) && known.insert(hash)))
             };
             let is_new: BooleanArray = reference.hashes(&values)?.into_iter().enumerate().map(is_new).collect();
-            let mut values = values.iter().map(|values| filter(values, &is_new)).collect::<Result<_, _>>()?;
+            let mut values: Vec<_> = values.iter().map(|values| filter(values, &is_new)).collect::<Result<_, _>>()?;
+            if self.postpone(table, &reference, &values)? {
+                continue;
+            }
             if !self.has_changing_parts {
-                values = self.missing(&other, &reference, values).await?;
+                values = self.missing(&other, &reference, values, false).await?;
             }
             let keys = reference.dangling(table, values, false);
             if keys.values[0].is_empty() || self.defer(&keys) {
@@ -253,6 +273,7 @@ impl ConstraintChecker {
             }
             // An action of the same UPDATE may still change the rows.
             if !self.queues_foreign_keys && deleted.num_rows() == 0 {
+                self.check_not_deleted_unseen(&other, &reference, &keys).await?;
                 return Err(reference.violated(table, &other, &keys, format));
             }
             self.events.push_back(AfterEvent::References(keys));
@@ -267,6 +288,21 @@ impl ConstraintChecker {
 
     fn defer(&mut self, keys: &DanglingKeys) -> bool {
         self.deferral.as_mut().is_some_and(|deferral| deferral.defer(keys))
+    }
+
+    /// Leaves the keys of a deferred foreign key to the commit, unlocked. Otherwise two transactions would deadlock that
+    /// both add a referring row, and then lock the referenced one. Returns false if the keys must be looked up now.
+    fn postpone(&mut self, table: &Table, reference: &Reference, values: &[ArrayRef]) -> Result<bool, SqlError> {
+        let Some(deferral) = &mut self.deferral else { return Ok(false) };
+        if !deferral.may_postpone(reference.oid, reference.timing) {
+            return Ok(false);
+        }
+
+        let unnoted = reference.select(values, |hash| deferral.note_postponed(reference.oid, hash))?;
+        if !unnoted[0].is_empty() {
+            deferral.defer(&reference.dangling(table, unnoted, false));
+        }
+        Ok(true)
     }
 
     /// Fails if one of the keys is still missing and still referred to.
@@ -284,50 +320,106 @@ impl ConstraintChecker {
             .zip(&reference.types)
             .map(|(values, sql_type)| cast(values, &sql_type.arrow()))
             .collect::<Result<_, _>>()?;
-        let missing = self.missing(&other, &reference, values).await?;
+        let missing = self.missing(&other, &reference, values, keys.was_deleted).await?;
         if missing[0].is_empty() {
             return Ok(());
         }
-        let now = self.now().await?;
-        let pointing = self.pointing(&now, &table, &reference, &missing, true).await?;
+        let mut snapshot = self.new_snapshot().await?;
+        if !keys.was_deleted {
+            // Rows of later transactions may well refer to a key that this one cannot see.
+            snapshot = self.kept_snapshot(&snapshot).unwrap_or(snapshot);
+        }
+        let pointing = self.pointing(&self.at(snapshot), &table, &reference, &missing, true).await?;
         if pointing.num_rows() == 0 {
             return Ok(());
         }
         let found: KeyHashSet = reference.hashes_of_pointing(&pointing)?.into_iter().flatten().collect();
         let left =
             reference.dangling(&table, reference.select(&missing, |hash| found.contains(&hash))?, keys.was_deleted);
+        self.check_not_deleted_unseen(&other, &reference, &left).await?;
         Err(reference.violated(&table, &other, &left, &self.environment.format))
     }
 
-    /// Locks keys of a referenced table, and returns those that it lacks.
+    /// Fails with 40001 if new rows refer to a key that only the transaction's snapshot still has.
+    async fn check_not_deleted_unseen(
+        &self,
+        table: &Arc<Table>,
+        reference: &Reference,
+        keys: &DanglingKeys,
+    ) -> Result<(), SqlError> {
+        if keys.was_deleted || self.transaction_snapshot.is_none() {
+            return Ok(());
+        }
+
+        let Some(kept) = self.kept_snapshot(&self.new_snapshot().await?) else { return Ok(()) };
+        let seen = self.existing(&self.at(kept), table, reference, &keys.values).await?;
+        if seen.is_empty() { Ok(()) } else { Err(concurrent_update()) }
+    }
+
+    /// Locks keys of a referenced table, and returns those that it lacks. In REPEATABLE READ, a new row can only refer
+    /// to a key that the snapshot has too.
     async fn missing(
         &mut self,
         table: &Arc<Table>,
         reference: &Reference,
         values: Vec<ArrayRef>,
+        was_deleted: bool,
     ) -> Result<Vec<ArrayRef>, SqlError> {
         if values[0].is_empty() {
             return Ok(values);
         }
-        let mut missing: KeyHashSet = reference.hashes(&values)?.into_iter().flatten().collect();
+
         self.lock_related(table, false).await?;
-        self.lock_referred(table, &missing).await?;
-        let now = self.now().await?;
-        let mut batches = self.search(&now, table, &reference.referred, &values, true)?;
-        while let Some(keys) = batches.try_next().await? {
-            self.referenced
-                .extend(reference.hashes(keys.columns())?.into_iter().flatten().filter(|hash| missing.remove(hash)));
+        let chunk = self.chunk_of(table);
+        if let Some(chunk) = chunk {
+            self.lock_referred(chunk, &reference.hashes(&values)?).await?;
         }
-        reference.select(&values, |hash| missing.contains(&hash))
+
+        let now = self.now().await?;
+        let mut found = self.existing(&now, table, reference, &values).await?;
+        if !was_deleted && let Some(kept) = self.kept_snapshot(&now.snapshot) {
+            let seen = self.existing(&self.at(kept), table, reference, &values).await?;
+            found.retain(|hash| seen.contains(hash));
+        }
+
+        let missing = reference.select(&values, |hash| !found.contains(&hash))?;
+        match chunk {
+            Some(chunk) => self.referenced.of_chunk(chunk, &self.writes).extend(found),
+            // The chunk is newer than this node's catalog was, so the keys are not locked yet.
+            None if !found.is_empty() && self.chunk_of(table).is_some() => {
+                return Box::pin(self.missing(table, reference, values, was_deleted)).await;
+            }
+            None => {}
+        }
+        Ok(missing)
+    }
+
+    /// The hashes of those keys that a referenced table has.
+    async fn existing(
+        &self,
+        at: &LatestSnapshot,
+        table: &Arc<Table>,
+        reference: &Reference,
+        values: &[ArrayRef],
+    ) -> Result<KeyHashSet, SqlError> {
+        let wanted: KeyHashSet = reference.hashes(values)?.into_iter().flatten().collect();
+        let mut found = KeyHashSet::default();
+        let mut batches = self.search(at, table, &reference.referred, values, true)?;
+        while let Some(keys) = batches.try_next().await? {
+            found.extend(reference.hashes(keys.columns())?.into_iter().flatten().filter(|hash| wanted.contains(hash)));
+        }
+        Ok(found)
+    }
+
+    /// A referenced table has one chunk, or none yet.
+    fn chunk_of(&self, table: &Table) -> Option<ChunkId> {
+        self.gateway.cluster.catalog.current().chunks_of(table.id).next().map(|chunk| chunk.id)
     }
 
     /// Locks referenced keys, so that they exist until the end of the transaction.
-    async fn lock_referred(&mut self, table: &Table, hashes: &KeyHashSet) -> Result<(), SqlError> {
-        // A referenced table has one chunk, or none yet.
-        let chunk = self.gateway.cluster.catalog.current().chunks_of(table.id).next().map(|chunk| chunk.id);
-        let Some(chunk) = chunk else { return Ok(()) };
+    async fn lock_referred(&mut self, chunk: ChunkId, hashes: &[Option<u128>]) -> Result<(), SqlError> {
         let lock = ChunkLockSet {
-            shared: hashes.iter().map(|hash| as_referenced(*hash) as u64).collect(),
+            shared: hashes.iter().flatten().map(|hash| as_referenced(*hash) as u64).collect(),
             ..ChunkLockSet::default()
         };
         cancellable(&self.cancel, self.writes.lock(chunk, lock, Ts(0), self.wait)).await.map(drop)
@@ -358,7 +450,6 @@ impl ConstraintChecker {
     /// Queues the foreign keys and the AFTER triggers of rows that were replaced or deleted.
     pub(super) async fn queue_events(&mut self, rows: ChangedRows) -> Result<(), SqlError> {
         self.command.0 += 1;
-        self.referenced.clear();
         if rows.deleted.num_rows() == 0 {
             return Ok(());
         }
@@ -502,17 +593,40 @@ impl ConstraintChecker {
         if !changes_rows(action) {
             return self.check_unreferenced(action, (&rows.table, other), reference, keys).await;
         }
+
+        self.enter_owner(other);
+        let changed = Box::pin(self.run_action(action, rows, other, reference, keys, &lost)).await;
+        self.leave_owner();
+        changed
+    }
+
+    /// CASCADE, SET NULL and SET DEFAULT. `keys` are the values of the `lost` keys.
+    async fn run_action(
+        &mut self,
+        action: ReferenceAction,
+        rows: &ChangedRows,
+        other: &Arc<Table>,
+        reference: &Reference,
+        keys: Vec<ArrayRef>,
+        lost: &HashMap<u128, usize>,
+    ) -> Result<(), SqlError> {
         let deletes = action == ReferenceAction::Cascade && rows.inserted.num_rows() == 0;
         let event = if deletes { TriggerEvent::Delete } else { TriggerEvent::Update };
         let after = self.begin_action(other, event, reference.set_positions(&rows.inserted)).await?;
         let now = self.now().await?;
         let pointing = self.pointing(&now, other, reference, &keys, false).await?;
         if pointing.num_rows() > 0 {
+            if let Some(kept) = self.kept_snapshot(&now.snapshot) {
+                let seen = self.pointing(&self.at(kept.clone()), other, reference, &keys, false).await?;
+                check_all_seen(other, &pointing, &seen)?;
+                // Equal values may still be another version.
+                self.lock_rows(other, &pointing, &kept).await?;
+            }
             let changed = if deletes {
                 pointing.slice(0, 0)
             } else {
                 let lent = self.lend_to_calls(other, &pointing)?;
-                let repointed = self.repointed(action, other, reference, &pointing, &rows.inserted, &lost);
+                let repointed = self.repointed(action, other, reference, &pointing, &rows.inserted, lost);
                 self.reclaim_from_calls(other, lent, Some(&pointing)).await.and(repointed)?
             };
             self.write_action(other, pointing, changed, now.snapshot).await?;
@@ -611,8 +725,7 @@ impl ConstraintChecker {
         let given: Vec<usize> = (0..table.schema.columns.len())
             .filter(|position| action != ReferenceAction::SetDefault || !set.contains(position))
             .collect();
-        let planning = StatementPlanner::new(&self.gateway.base, Arc::clone(&self.environment), &self.catalog);
-        let maker = RowMaker::new(Arc::clone(table), given.clone(), &planning)?;
+        let maker = RowMaker::new(Arc::clone(table), given.clone(), &self.planning())?;
         let before = self.triggers().map(|active| active.select(table, TriggerEvent::Update, TriggerTiming::BeforeRow));
         let maker = maker.before_triggers(before.is_some_and(|triggers| !triggers.is_empty()));
         let mut columns = pointing.columns().to_vec();
@@ -632,6 +745,20 @@ impl ConstraintChecker {
         let given: Vec<ArrayRef> = given.into_iter().map(|position| Arc::clone(&columns[position])).collect();
         maker.complete(&given, rows)
     }
+}
+
+/// Fails with 40001 unless each row of the latest state has an equal one of its own among those `seen` by a snapshot.
+fn check_all_seen(table: &Table, latest: &RecordBatch, seen: &RecordBatch) -> Result<(), SqlError> {
+    let mut counts = HashMap::<u128, usize>::new();
+    for hash in hashes_of_rows(table, seen)? {
+        *counts.entry(hash).or_default() += 1;
+    }
+
+    for hash in hashes_of_rows(table, latest)? {
+        let count = counts.entry(hash).or_default();
+        *count = count.checked_sub(1).ok_or_else(concurrent_update)?;
+    }
+    Ok(())
 }
 
 fn action_for(foreign: &ForeignKey, rows: &ChangedRows) -> ReferenceAction {

@@ -5,17 +5,20 @@ use std::sync::Arc;
 
 use arrow::array::{BooleanArray, RecordBatch, UInt32Array};
 use arrow::compute::{concat_batches, filter_record_batch, interleave_record_batch, take_record_batch};
+use meridian_cluster::{ChunkLockSet, LockWait, rows_to_lock};
 use meridian_pgtypes::FormatSettings;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_logical::plan::StatementPlanner;
+use meridian_planner_syntax::lock_strength::LockStrength;
+use meridian_proto::Rejection;
 use meridian_proto::catalog::Table;
 use meridian_proto::key_hash::{PrehashedState, as_referenced};
-use meridian_proto::sqlstate::SERIALIZATION_FAILURE;
 
-use super::ConstraintChecker;
 use super::conflicts::{KeyConflicts, KeyProbe, StoredMatches};
 use super::upsert::twice;
+use super::{ConstraintChecker, concurrent_update};
 use crate::statement_snapshot::StatementSnapshot;
+use crate::stream::cancellable;
 use crate::write::table_keys::keys_of;
 use crate::write::unique::{KeyHashSet, RowKeys, UniqueKey};
 use crate::write::upsert::CompiledUpsert;
@@ -180,10 +183,6 @@ impl KeyTracker {
 }
 
 impl ConstraintChecker {
-    pub(crate) fn watch(&self, table: &Table) -> Result<Option<KeyTracker>, SqlError> {
-        KeyTracker::new(table, &StatementPlanner::new(&self.gateway.base, Arc::clone(&self.environment), &self.catalog))
-    }
-
     /// Locks the keys of rows that will be admitted in several parts.
     pub(crate) async fn lock_ahead(&mut self, table: &Arc<Table>, rows: &RecordBatch) -> Result<(), SqlError> {
         let Some(watch) = self.watch(table)? else { return Ok(()) };
@@ -298,9 +297,11 @@ impl ConstraintChecker {
     ) -> Result<Option<AdmittedRows>, SqlError> {
         let (KeyConflicts { by_key: holders, snapshot }, format) = (conflicts, Arc::clone(&self.environment.format));
         let upsert_at = upsert.zip(snapshot.as_ref());
-        if let Some((_, snapshot)) = upsert_at {
+        if let Some((upsert, snapshot)) = upsert_at {
             for (probe, there) in watch.probes(table, rows, hashes, true).into_iter().zip(&holders) {
-                self.check_visible(snapshot, probe, there).await?;
+                if upsert.arbiters.contains(&probe.key.name) {
+                    Box::pin(self.check_visible(snapshot, probe, there)).await?;
+                }
             }
         }
         let verdict = watch.judge(hashes, &holders, upsert, |key, row| key.violated(table, rows, row, &format));
@@ -353,20 +354,50 @@ impl ConstraintChecker {
         Ok(Some(AdmittedRows { new, written, is_written, updated }))
     }
 
-    /// Fails with 40001 if ON CONFLICT meets a row that a REPEATABLE READ transaction cannot see.
-    async fn check_visible(
+    /// Fails with 40001 if a new row meets one that a REPEATABLE READ transaction cannot see.
+    pub(super) async fn check_visible(
         &mut self,
         now: &StatementSnapshot,
         probe: KeyProbe<'_>,
         there: &StoredMatches,
     ) -> Result<(), SqlError> {
-        let Some(ts) = self.transaction_snapshot.filter(|_| !there.by_hash.is_empty()) else { return Ok(()) };
-        let then = self.find_at(&StatementSnapshot { ts, ..now.clone() }, probe).await?;
+        let Some(kept) = self.kept_snapshot(now) else { return Ok(()) };
+        if there.by_hash.is_empty() {
+            return Ok(());
+        }
+
+        let then = self.find_at(&kept, probe).await?;
         let row = |stored: &StoredMatches, hash: &u128| stored.by_hash.get(hash).map(|row| stored.rows.slice(*row, 1));
         if there.by_hash.keys().any(|hash| row(there, hash) != row(&then, hash)) {
-            return Err(SqlError::new(SERIALIZATION_FAILURE, "could not serialize access due to concurrent update"));
+            return Err(concurrent_update());
+        }
+
+        // Equal values may still be another version. Only a lock waits for the outcome of an open transaction's change.
+        if self.may_have_changed(probe.table, &there.rows, &kept).await? {
+            self.lock_rows_for(LockStrength::Share, probe.table, &there.rows, &kept).await?;
         }
         Ok(())
+    }
+
+    /// Whether another transaction has replaced one of the rows since a snapshot, or is about to. Nothing is locked.
+    async fn may_have_changed(
+        &mut self,
+        table: &Arc<Table>,
+        rows: &RecordBatch,
+        snapshot: &StatementSnapshot,
+    ) -> Result<bool, SqlError> {
+        let mut checks = Vec::new();
+        for (chunk, part) in cancellable(&self.cancel, self.writes.by_chunk(table, rows, snapshot.version)).await? {
+            checks.push((chunk, ChunkLockSet { exclusive: Vec::new(), ..rows_to_lock(table, &part)? }));
+        }
+
+        let checked = async {
+            match self.writes.lock_many(checks, snapshot.ts, LockWait::No).await {
+                Err(Rejection::Conflict(_)) => Ok(true),
+                answers => answers.map(|answers| answers.is_none()),
+            }
+        };
+        cancellable(&self.cancel, Box::pin(checked)).await
     }
 
     /// Locks the keys that a change adds to the table or takes from it. Transactions that want to reuse a deleted key,

@@ -8,12 +8,12 @@ use arrow::array::{DynComparator, RecordBatch, UInt32Array, make_comparator};
 use arrow::buffer::BooleanBuffer;
 use arrow::compute::{SortOptions, concat_batches, take_record_batch};
 use meridian_planner_base::error::SqlError;
-use meridian_planner_logical::plan::StatementPlanner;
 use meridian_proto::catalog::Table;
 use meridian_proto::key_hash::PrehashedState;
 use meridian_proto::sqlstate::UNIQUE_VIOLATION;
 
 use super::ConstraintChecker;
+use super::conflicts::KeyConflicts;
 use super::keys::AdmittedRows;
 use crate::statement_snapshot::StatementSnapshot;
 use crate::write::rows::RowMaker;
@@ -47,12 +47,13 @@ impl ConstraintChecker {
         // The lookup must find the transaction's earlier rows, which a trigger sends one at a time.
         self.writes.wait_durable().await?;
         let offered_hashes = watch.hashes(rows)?;
-        let conflicts = self.lock_and_find(&watch.probes(table, rows, &offered_hashes, true)).await?;
+        let probes = watch.probes(table, rows, &offered_hashes, true);
+        let conflicts = self.lock_and_find(&probes).await?;
         // A stored row is there once for each of its keys that a new row has.
         let stored = conflicts.iter().flat_map(|conflicts| &conflicts.by_key).map(|matches| &matches.rows);
         let stored = concat_batches(rows.schema_ref(), stored)?;
         let (stored_count, mut hashes) = (stored.num_rows(), watch.hashes(&stored)?);
-        hashes.iter_mut().zip(offered_hashes).for_each(|(hashes, offered)| hashes.extend(offered));
+        hashes.iter_mut().zip(&offered_hashes).for_each(|(hashes, offered)| hashes.extend(offered));
         let all = if stored_count == 0 { rows.clone() } else { concat_batches(rows.schema_ref(), [&stored, rows])? };
         let is_visible = merging.visible.passing(&stored).await?;
         let verdict = merging.judge(&all, &is_visible, &hashes)?;
@@ -60,9 +61,12 @@ impl ConstraintChecker {
         let violation =
             |(row, key): &(usize, usize)| (row - stored_count, watch.keys[*key].violated(table, &all, *row, &format));
         merging.rejected = verdict.rejected.iter().map(violation).collect();
-        if let Some(snapshot) =
-            conflicts.and_then(|conflicts| conflicts.snapshot).filter(|_| !verdict.changed.is_empty())
+        if let Some(KeyConflicts { by_key, snapshot: Some(snapshot) }) = conflicts
+            && !verdict.changed.is_empty()
         {
+            for (probe, there) in probes.into_iter().zip(&by_key) {
+                Box::pin(self.check_visible(&snapshot, probe, there)).await?;
+            }
             let (deleted, offered): (Vec<_>, Vec<_>) = verdict.changed.into_iter().unzip();
             let (deleted, offered) = (rows_at(&all, deleted)?, rows_at(&all, offered)?);
             self.set_fields(&snapshot, watch, table, deleted, &offered, merging).await?;
@@ -86,8 +90,7 @@ impl ConstraintChecker {
         let mut columns = deleted.columns().to_vec();
         merging.fields.iter().for_each(|position| columns[*position] = Arc::clone(offered.column(*position)));
         let inserted = {
-            let planning = StatementPlanner::new(&self.gateway.base, Arc::clone(&self.environment), &self.catalog);
-            let maker = RowMaker::new(Arc::clone(table), (0..columns.len()).collect(), &planning)?;
+            let maker = RowMaker::new(Arc::clone(table), (0..columns.len()).collect(), &self.planning())?;
             maker.complete(&columns, deleted.num_rows())?
         };
         let (_, deleted, inserted) = self.fire_before(table, deleted, inserted, snapshot).await?;

@@ -208,6 +208,7 @@ impl WriteExecutor<'_> {
         writer: &mut TableWriter,
         row: RecordBatch,
     ) -> Result<(), SqlError> {
+        writer.stores_singly = true;
         self.send(writer, row).await?;
         self.send_held(writer, false).await?;
         self.writes(&mut None).wait_durable().await?;
