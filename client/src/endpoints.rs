@@ -7,7 +7,8 @@ use std::time::{Duration, SystemTime};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use meridian_types::sqlstate::{
-    ADMIN_SHUTDOWN, INVALID_PARAMETER_VALUE, OUT_OF_MEMORY, PROGRAM_LIMIT_EXCEEDED, TRANSACTION_RESOLUTION_UNKNOWN,
+    ADMIN_SHUTDOWN, INVALID_PARAMETER_VALUE, OUT_OF_MEMORY, PROGRAM_LIMIT_EXCEEDED, READ_ONLY_SQL_TRANSACTION,
+    TRANSACTION_RESOLUTION_UNKNOWN,
 };
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::metadata::{AsciiMetadataValue, BinaryMetadataValue};
@@ -101,7 +102,7 @@ impl EndpointPool {
                 Err(error) => error,
             };
             may_be_applied |= error.is_outcome_unknown();
-            if error.is_transient() || error.is_outcome_unknown() {
+            if error.is_transient() || error.is_outcome_unknown() || retry.awaits_promotion(&error) {
                 self.leave(node);
             }
             if !retry.allows(&error) || !backoff.pause(expiry).await {
@@ -125,8 +126,14 @@ impl EndpointPool {
 impl RetryCondition {
     fn allows(self, error: &Error) -> bool {
         error.is_transient()
+            || self.awaits_promotion(error)
             || (self == Self::Idempotent
                 && (error.is_outcome_unknown() || matches!(&*error.sqlstate, OUT_OF_MEMORY | ADMIN_SHUTDOWN)))
+    }
+
+    /// Whether a batch has met a standby. A statement may get the same error from its own READ ONLY.
+    fn awaits_promotion(self, error: &Error) -> bool {
+        self == Self::Idempotent && error.sqlstate == READ_ONLY_SQL_TRANSACTION
     }
 }
 

@@ -12,6 +12,7 @@ from .v1 import database_pb2 as v1
 
 OUTCOME_UNKNOWN = "08007"
 NOT_CONNECTED = "08001"
+READ_ONLY = "25006"
 TRANSIENT = {NOT_CONNECTED, "40001", "40P01", "53300", "57P03"}
 MESSAGE_BYTES_MAX = 32 << 20
 # Servers forget an idle producer after a week, and would then apply its batch again.
@@ -74,7 +75,8 @@ class Endpoints:
         def attempt(channel, *arguments):
             return response_type.FromString(channel.unary_unary(f"/meridian.v1.Database/{method}")(*arguments))
 
-        return self._retry(attempt, request, TRANSIENT | {OUTCOME_UNKNOWN, "53200", "57P01"})
+        # A standby rejects batches until it is promoted.
+        return self._retry(attempt, request, TRANSIENT | {OUTCOME_UNKNOWN, READ_ONLY, "53200", "57P01"})
 
     def query(self, request):
         """Returns the running call and its first response."""
@@ -103,7 +105,7 @@ class Endpoints:
             except grpc.RpcError as call:
                 error = error_of_call(call)
             may_be_applied |= error.sqlstate == OUTCOME_UNKNOWN
-            if error.sqlstate in TRANSIENT | {OUTCOME_UNKNOWN}:
+            if error.sqlstate in TRANSIENT | {OUTCOME_UNKNOWN} | (retried & {READ_ONLY}):
                 self._current = (node + 1) % len(self._channels)
             if error.sqlstate not in retried or not self._has_time(attempts, time.time() + pause - started):
                 raise Error(OUTCOME_UNKNOWN, error.message) if may_be_applied else error

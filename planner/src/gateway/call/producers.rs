@@ -123,6 +123,9 @@ pub async fn expire(front_end: Arc<FrontEndState>) {
     let mut ticks = tokio::time::interval(EXPIRE_EVERY);
     while front_end.closing.run_until_cancelled(ticks.tick()).await.is_some() {
         let Ok(view) = front_end.newest_catalog().await else { continue };
+        if view.is_standby() {
+            continue;
+        }
         for database in view.databases() {
             if has_producers(&view.of_database(database.id)) == Ok(true)
                 && let Err(error) = maintain(&front_end, database, EXPIRE, &front_end.closing).await

@@ -105,10 +105,13 @@ pub fn response_of(result: Result<Value, SqlError>) -> Response {
     guarded(match result {
         Ok(body) => json_response(StatusCode::OK, &body),
         Err(SqlError { sqlstate, message, detail, hint, position, .. }) => {
+            // 08P01 is the console's own answer to a malformed request.
+            let passes = super::http::may_pass(&sqlstate) && sqlstate != PROTOCOL_VIOLATION;
+            let status = if passes { StatusCode::SERVICE_UNAVAILABLE } else { StatusCode::BAD_REQUEST };
             let body = json!({
                 "sqlstate": sqlstate, "message": message, "detail": detail, "hint": hint, "position": position,
             });
-            json_response(StatusCode::BAD_REQUEST, &body)
+            json_response(status, &body)
         }
     })
 }

@@ -12,7 +12,7 @@ use meridian_planner_base::error::SqlError;
 use meridian_planner_syntax::name::QualifiedName;
 use tonic::{Request, Response, Status};
 
-use super::status::{report_of, status_of};
+use super::status::{report_of, status_of, status_of_write};
 use super::{GrpcFuture, open};
 use crate::gateway::call::CallSession;
 use crate::gateway::call::statements::{CallScript, ResultPart};
@@ -59,7 +59,7 @@ fn describe(request: Request<DescribeRequest>) -> GrpcFuture<DescribeResponse> {
 fn ingest(request: Request<IngestRequest>) -> GrpcFuture<IngestResponse> {
     Box::pin(async move {
         let (caller, request) = open(request)?;
-        Ok(Response::new(caller.run(|call| Box::pin(apply(call, request))).await?))
+        Ok(Response::new(caller.run(|call| Box::pin(apply(call, request))).await.map_err(status_of_write)?))
     })
 }
 

@@ -3,8 +3,9 @@
 use meridian_client::v1::{ERROR_TRAILER, ErrorReport};
 use meridian_planner_base::error::SqlError;
 use meridian_proto::sqlstate::{
-    DATA_CORRUPTED, DUPLICATE_TABLE, INSUFFICIENT_PRIVILEGE, INVALID_CATALOG_NAME, INVALID_SCHEMA_NAME,
-    PROTOCOL_VIOLATION, QUERY_CANCELED, TRANSACTION_RESOLUTION_UNKNOWN, UNDEFINED_TABLE, UNIQUE_VIOLATION,
+    DATA_CORRUPTED, DUPLICATE_TABLE, INSUFFICIENT_NUM_DATA_NODES, INSUFFICIENT_PRIVILEGE, INVALID_CATALOG_NAME,
+    INVALID_SCHEMA_NAME, PROTOCOL_VIOLATION, QUERY_CANCELED, READ_ONLY_SQL_TRANSACTION, TRANSACTION_RESOLUTION_UNKNOWN,
+    UNDEFINED_TABLE, UNIQUE_VIOLATION,
 };
 use prost::Message;
 use tonic::metadata::MetadataValue;
@@ -45,8 +46,21 @@ pub fn report_of(error: SqlError) -> ErrorReport {
 }
 
 pub fn status_of(error: SqlError) -> Status {
+    status_with(code(&error.sqlstate), error)
+}
+
+/// The status of a call that brings rows. Its sender should repeat it once a standby is promoted or data nodes have
+/// joined, whereas a query gets the same errors from its own READ ONLY or its own arguments.
+pub fn status_of_write(error: SqlError) -> Status {
+    match error.sqlstate.as_str() {
+        READ_ONLY_SQL_TRANSACTION | INSUFFICIENT_NUM_DATA_NODES => status_with(Code::Unavailable, error),
+        _ => status_of(error),
+    }
+}
+
+fn status_with(code: Code, error: SqlError) -> Status {
     let report = report_of(error);
-    let mut status = Status::new(code(&report.sqlstate), format!("{} ({})", report.message, report.sqlstate));
+    let mut status = Status::new(code, format!("{} ({})", report.message, report.sqlstate));
     status.metadata_mut().insert_bin(ERROR_TRAILER, MetadataValue::from_bytes(&report.encode_to_vec()));
     status
 }

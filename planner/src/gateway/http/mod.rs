@@ -36,8 +36,8 @@ use futures::TryStreamExt;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_logical::functions::session::clock_us;
 use meridian_proto::sqlstate::{
-    INSUFFICIENT_PRIVILEGE, INVALID_BINARY_REPRESENTATION, INVALID_CATALOG_NAME, INVALID_SCHEMA_NAME,
-    PROGRAM_LIMIT_EXCEEDED,
+    INSUFFICIENT_NUM_DATA_NODES, INSUFFICIENT_PRIVILEGE, INVALID_BINARY_REPRESENTATION, INVALID_CATALOG_NAME,
+    INVALID_SCHEMA_NAME, PROGRAM_LIMIT_EXCEEDED, READ_ONLY_SQL_TRANSACTION,
 };
 use serde_json::json;
 use tokio::task::spawn_blocking;
@@ -196,6 +196,12 @@ fn invalid_body(error: impl std::fmt::Display) -> SqlError {
     SqlError::new(INVALID_BINARY_REPRESENTATION, format!("invalid body: {error}"))
 }
 
+/// Whether the same request may succeed later. A standby is promoted, for example, and data nodes join.
+pub fn may_pass(sqlstate: &str) -> bool {
+    matches!(sqlstate, READ_ONLY_SQL_TRANSACTION | INSUFFICIENT_NUM_DATA_NODES)
+        || matches!(sqlstate.get(..2), Some("08" | "40" | "53" | "55" | "57" | "72"))
+}
+
 pub fn response_of(error: SqlError) -> Response {
     let (status, code) = match (error.sqlstate.as_str(), error.sqlstate.get(..2).unwrap_or_default()) {
         (_, "28") => (StatusCode::UNAUTHORIZED, "unauthorized"),
@@ -203,7 +209,7 @@ pub fn response_of(error: SqlError) -> Response {
         (INVALID_SCHEMA_NAME | INVALID_CATALOG_NAME, _) => (StatusCode::NOT_FOUND, "not found"),
         (PROGRAM_LIMIT_EXCEEDED, _) => (StatusCode::PAYLOAD_TOO_LARGE, "request too large"),
         (_, "0A") => (StatusCode::UNSUPPORTED_MEDIA_TYPE, "unsupported media type"),
-        (_, "08" | "40" | "53" | "55" | "57" | "72") => (StatusCode::SERVICE_UNAVAILABLE, "unavailable"),
+        (sqlstate, _) if may_pass(sqlstate) => (StatusCode::SERVICE_UNAVAILABLE, "unavailable"),
         (_, "58" | "XX") => (StatusCode::INTERNAL_SERVER_ERROR, "internal error"),
         _ => (StatusCode::BAD_REQUEST, "invalid"),
     };

@@ -31,6 +31,10 @@ pub async fn answer(front_end: &FrontEndState, path: &str) -> Option<Response> {
         _ => return None,
     };
     let (code, status, message) = match timeout(CONFIRMATION_MAX, front_end.newest_catalog()).await {
+        Ok(Ok(view)) if view.is_standby() => (StatusCode::SERVICE_UNAVAILABLE, bad, "a standby takes no writes"),
+        Ok(Ok(view)) if view.data_nodes().next().is_none() => {
+            (StatusCode::SERVICE_UNAVAILABLE, bad, "the cluster has no data node")
+        }
         Ok(Ok(_)) => (StatusCode::OK, good, "ready for writes"),
         _ => (StatusCode::SERVICE_UNAVAILABLE, bad, "the meta group does not answer"),
     };

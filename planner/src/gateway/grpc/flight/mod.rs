@@ -32,6 +32,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use self::handle::{StatementHandle, decode, encode};
 use self::queries::FlightQueries;
+use super::status::status_of_write;
 use super::{GrpcFuture, open, status_of};
 use crate::gateway::call::AuthenticatedCaller;
 use crate::gateway::call::statements::ResultPart;
@@ -165,7 +166,8 @@ fn do_put(request: Request<Streaming<FlightData>>) -> GrpcFuture<Answers<PutResu
         let missing = || SqlError::new(PROTOCOL_VIOLATION, "the first message of DoPut has no command");
         let command = command(&first.flight_descriptor.as_ref().ok_or_else(missing)?.cmd)?;
         let messages = stream::iter([Ok(first)]).chain(messages).boxed();
-        let app_metadata = caller.run(|call| Box::pin(put::put(call, command, messages))).await?;
+        let app_metadata =
+            caller.run(|call| Box::pin(put::put(call, command, messages))).await.map_err(status_of_write)?;
         Ok(answers([PutResult { app_metadata }]))
     })
 }
