@@ -17,6 +17,7 @@ use prost::Message;
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
+use crate::clones::{archive_hold, has_new_segment, hold_error};
 use crate::cut::BackupCut;
 use crate::runner::{BackupRunner, deadline, if_same, set, unset, with_hint};
 use crate::step::{ArchivedStep, StepCatalog, unplaced};
@@ -55,10 +56,11 @@ struct StepWriter<'a> {
 }
 
 impl BackupRunner {
-    /// Whether the backup policy asks for an archive, even if it is paused.
+    /// Whether the backup policy asks for an archive, even if an operator has paused it.
     pub(crate) fn has_archive(&self, view: &CatalogView) -> bool {
         view.jobs().any(|job| job.is_backup_policy() && (self.archive_period)(job).is_some())
             && !view.is_standby()
+            && archive_hold(view).is_none()
             && view.cluster_version() >= ClusterVersion::SECOND
     }
 
@@ -70,7 +72,11 @@ impl BackupRunner {
 
     /// Returns when all earlier commits are in the archive, with the cut of the new step.
     pub async fn archive_now(&self) -> Result<TimeIndexEntry, Rejection> {
-        if !self.has_archive(&*self.cluster.confirmed_view(deadline()).await?) {
+        let view = self.cluster.confirmed_view(deadline()).await?;
+        if let Some(hold) = archive_hold(&view) {
+            return Err(hold);
+        }
+        if !self.has_archive(&view) {
             let hint = "Give the backup policy an archive_every.".to_owned();
             return Err(with_hint(OBJECT_NOT_IN_PREREQUISITE_STATE, "the archive is not enabled".to_owned(), hint));
         }
@@ -166,6 +172,9 @@ impl BackupRunner {
             StepReason::Period => self.unclaimed_view().await?,
             _ => self.cluster.confirmed_view(deadline()).await?,
         };
+        if self.hold_if_copy(&view).await? {
+            return Err(hold_error(&view));
+        }
         let name = head_of(&view).filter(|_| view.setting(ARCHIVE_START).is_some());
         // A store that was emptied takes new steps without an error, and none of them could be restored.
         if let Some(cached) = last_step
@@ -189,6 +198,11 @@ impl BackupRunner {
         };
         // The cut is taken after the head is known, and so lies above the head's.
         let cut = self.cut(marks_from).await?;
+        // A standby must find the timeline of a step no later than the step itself.
+        if head_of(&view).is_some_and(|head| has_new_segment(&cut.view, &head)) {
+            let (store, cluster) = self.open_mounted().await?;
+            store.announce(cluster, &cut.view.timeline()).await?;
+        }
         let step = StepWriter { runner: self, files, reason, view, head: last_step.clone() }.write(&cut).await?;
         Ok((cut, last_step.insert(step).name))
     }
@@ -212,7 +226,9 @@ impl StepWriter<'_> {
             (step.descriptor.objects, step.descriptor.tables) =
                 self.runner.write_differences(head, cut, self.files.key_id()).await?;
             let changes = step.catalog.changes_since(&head.catalog);
-            let is_idle = changes.is_empty() && step.descriptor.objects.is_empty();
+            // The first step after a start tells every earlier copy of the directories that it is not the original.
+            let is_idle =
+                changes.is_empty() && step.descriptor.objects.is_empty() && !has_new_segment(&cut.view, &head.name);
             if is_idle && self.reason == StepReason::Period && name.time.0 - head.name.time.0 < IDLE_STEP_US {
                 return Ok(ArchivedStep { catalog: step.catalog, ..head.clone() });
             }

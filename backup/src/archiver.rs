@@ -5,6 +5,7 @@ use std::time::Duration;
 use meridian_cluster::CatalogView;
 use meridian_proto::Rejection;
 use meridian_proto::archive::{ARCHIVE_FAILURES, ARCHIVE_START, ArchiveFailures};
+use meridian_proto::transfer::LAST_BACKUP;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, info, warn};
 
@@ -18,6 +19,8 @@ const PAUSE_DIVISOR: u32 = 20;
 const STEP_RETRY_PERIOD: Duration = Duration::from_secs(2);
 /// Pause after a failed backup.
 const BACKUP_RETRY_PAUSE: Duration = Duration::from_secs(30);
+/// Time by which another node's clock may be ahead, so that a new policy's first start seems to lie in the future.
+const SKEW_US_MAX: i64 = 10_000_000;
 
 impl BackupRunner {
     pub async fn archive_for_ever(&self) {
@@ -56,22 +59,26 @@ impl BackupRunner {
         let mut views = self.cluster.catalog.subscribe();
         while views.wait_for(|view| self.lacks_backup(view)).await.is_ok() {
             if let Err(error) = self.backup(&BackupOptions::default()).await {
-                warn!(%error, "could not take the backup that begins the archive");
+                warn!(%error, "could not take the first backup of the policy or its archive");
                 self.note_failure(&error).await;
                 sleep(BACKUP_RETRY_PAUSE).await;
             }
         }
     }
 
-    /// Whether the archive's chain has no backup, and none is in progress.
+    /// Whether the archive's chain has no backup, or a cluster that has taken over a policy has none at all. That
+    /// policy keeps its next start, which may be far away.
     fn lacks_backup(&self, view: &CatalogView) -> bool {
-        let is_policy_running =
-            || view.jobs().any(|job| job.is_backup_policy() && (job.history.runs == 0 || job.history.lease.is_some()));
-        self.step_period(view).is_some()
-            && self.is_first_access_node(view)
-            && !has_first_backup(view)
-            && !is_policy_running()
-            && !is_backup_running(view)
+        let Some(policy) = view.jobs().find(|job| job.is_backup_policy() && job.is_scheduled) else { return false };
+        let history = &policy.history;
+        let is_due = history.next_start.is_none_or(|start| start.0 <= now().0 + SKEW_US_MAX);
+        let is_policy_running = history.lease.is_some() || (history.runs == 0 && is_due);
+        let is_lacking = if self.has_archive(view) {
+            !has_first_backup(view)
+        } else {
+            history.runs == 0 && view.setting(LAST_BACKUP).is_none() && !view.is_standby()
+        };
+        is_lacking && self.is_first_access_node(view) && !is_policy_running && !is_backup_running(view)
     }
 
     async fn note_failure(&self, error: &Rejection) {

@@ -48,6 +48,8 @@ pub(crate) struct RestoreSource {
     /// The backup before it.
     pub earlier: Option<Backup>,
     pub fork_notice: Option<String>,
+    /// The notice that the state is one of a promoted cluster's source.
+    pub promotion_notice: Option<String>,
     pub catalog: Vec<CatalogObject>,
     /// The contents without their catalog.
     pub contents: wire::BackupContents,
@@ -139,6 +141,7 @@ impl BackupRunner {
             backup,
             earlier,
             fork_notice,
+            promotion_notice: None,
             catalog,
             contents,
             steps: Vec::new(),

@@ -15,6 +15,7 @@ use meridian_proto::pending_ddl::pending_ddl_of;
 use meridian_proto::time_index::TimeIndexEntry;
 use meridian_proto::{DatabaseId, FIRST_OID, Rejection, Ts, wire};
 
+use crate::promotions::PROMOTIONS;
 use crate::runner::{BackupRunner, deadline, now};
 
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
@@ -105,9 +106,9 @@ impl BackupCut {
             let reached = view.setting(&name).map(str::to_owned);
             catalog.extend(reached.map(|value| CatalogObject::Setting(ClusterSetting { name, value })));
         }
-        for name in oids.iter().copied().map(bucket_setting) {
-            let bucket = view.setting(&name).map(str::to_owned);
-            catalog.extend(bucket.map(|value| CatalogObject::Setting(ClusterSetting { name, value })));
+        for name in oids.iter().copied().map(bucket_setting).chain([PROMOTIONS.to_owned()]) {
+            let value = view.setting(&name).map(str::to_owned);
+            catalog.extend(value.map(|value| CatalogObject::Setting(ClusterSetting { name, value })));
         }
         catalog.extend(view.roles().map(|role| CatalogObject::Role((*role).clone())));
         let home = |job: &Job| if job.action.is_some() { job.database.0 } else { job.table.0 };

@@ -8,14 +8,19 @@
 //! The next one continues its work (`checkpoint`, `resume`).
 //!
 //! The `archive` has the `differences` between successive cuts as steps, which the `archiver` writes every few seconds.
-//! A restore finds its steps among its `sources`, and `replay`s them (`roll_forward`). A `standby` does so for ever.
+//! A restore finds its steps among its `sources`, and `replay`s them (`roll_forward`). A `standby` does so for ever,
+//! or until an operator has it `promote` itself. A restore reads the `history` across such `promotions`. Both keep the
+//! `job_starts`. The `clones` of a cluster do not continue its archive.
 //!
 //! Modules in order; each uses only those above it.
 
 mod step;
 mod runner;
+mod job_starts;
+mod promotions;
 mod lease;
 mod writer;
+mod clones;
 mod spread;
 mod cut;
 mod differences;
@@ -28,6 +33,7 @@ mod archiver;
 mod chains;
 mod choose;
 mod sources;
+mod history;
 mod damage;
 mod resume;
 mod replay;
@@ -37,15 +43,19 @@ mod restore;
 mod restore_table;
 mod restore_database;
 mod standby_step;
+mod promote;
 mod standby;
 mod verify;
 
 pub use archive::restorable_head;
 pub use choose::{AvailableBackups, RecoveryTarget};
+pub use clones::archive_hold;
+pub use job_starts::ESTIMATED_STARTS;
 pub use load::{RestoreOutcome, RewindProgress};
+pub use promote::HAS_ESTIMATED_STARTS;
 pub use restore::ClusterRestore;
 pub use restore_database::DatabaseRestore;
 pub use restore_table::{RestoreTableName, TableRestore};
-pub use runner::{ArchivePeriod, BackupRunner, format_time};
+pub use runner::{ArchivePeriod, BackupRunner, StartAfter, format_time};
 pub use take::{BackupOptions, BackupOutcome};
 pub use verify::{ArchiveReport, verify_archive};

@@ -141,7 +141,7 @@ impl BackupRunner {
         self.rewind_aggregates(&mut plan).await?;
         let mut warnings = plan.leave_out(source, &loads.flaws);
         warnings.extend(source.gap_warning.clone());
-        plan.notices.extend(source.fork_notice.clone());
+        plan.notices.extend(source.fork_notice.iter().chain(&source.promotion_notice).cloned());
         let tables = plan.tables.len();
         plan.objects.extend(plan.tables.into_values().map(CatalogObject::Table));
         lease.step(TransferStep::Publish(plan.objects)).await?;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use meridian_proto::Rejection;
 use meridian_proto::archive::{ReplayPhase, STANDBY_POSITION, STANDBY_SOURCE, StandbyPosition, StandbySource};
 use meridian_proto::catalog::{CatalogObject, ClusterSetting, Table};
-use meridian_proto::job::{Job, JobHistory};
+use meridian_proto::job::Job;
 use meridian_proto::object::{ObjectKind, SchemaObject};
 use meridian_proto::release::ClusterVersion;
 use meridian_proto::role::{BOOTSTRAP, Role};
@@ -42,7 +42,8 @@ impl BackupRunner {
                 return Err(Rejection::catalog(INVALID_PARAMETER_VALUE, message));
             }
         }
-        let (source, time_entry) = self.cluster_source(point).await?;
+        let (mut source, time_entry) = self.cluster_source(point).await?;
+        let estimate_notice = source.adopt_jobs(self, |_| true).await?;
         let floors = floors(source.catalog.iter());
         let mut plan = RestorePlan {
             kind: TransferKind::Restore,
@@ -50,7 +51,7 @@ impl BackupRunner {
             floors,
             tables: BTreeMap::new(),
             objects: vec![],
-            notices: vec![],
+            notices: Vec::from_iter(estimate_notice),
             rewind: (time_entry != source.cut).then_some(rewind),
             resumption: Some(self.resumption(&source, time_entry, "cluster", 0).await?),
             skips_damaged: point.skips_damaged,
@@ -66,9 +67,7 @@ impl BackupRunner {
                 CatalogObject::Object(object) => {
                     plan.objects.push(CatalogObject::Object(source.object_at(time_entry, object)))
                 }
-                CatalogObject::Job(job) if is_standby => {
-                    plan.objects.push(CatalogObject::Job(Job { history: JobHistory::default(), ..job }))
-                }
+                CatalogObject::Job(job) if is_standby => plan.objects.push(CatalogObject::Job(job)),
                 object => plan.objects.push(adapt(object, own.as_ref())),
             }
         }
@@ -81,7 +80,7 @@ impl BackupRunner {
     }
 
     async fn cluster_source(&self, point: &RecoveryTarget) -> Result<(RestoreSource, TimeIndexEntry), Rejection> {
-        let mut sources = self.sources(point, None).await?;
+        let mut sources = self.history(point, None).await?;
         while let Some(source) = sources.next().await? {
             match source.time_entry(point.as_of, None) {
                 Ok(entry) => return Ok((source, entry)),
@@ -136,9 +135,7 @@ fn adapt(object: CatalogObject, verifier: Option<&String>) -> CatalogObject {
         CatalogObject::Role(role) if role.id == BOOTSTRAP && verifier.is_some() => {
             CatalogObject::Role(Role { verifier: verifier.cloned(), ..role })
         }
-        CatalogObject::Job(job) => {
-            CatalogObject::Job(Job { is_scheduled: false, history: JobHistory::default(), ..job })
-        }
+        CatalogObject::Job(job) => CatalogObject::Job(Job { is_scheduled: false, ..job }),
         object => object,
     }
 }

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use meridian_cluster::CatalogView;
 use meridian_proto::catalog::{CatalogObject, ClusterSetting, Table};
 use meridian_proto::database::{Database, DatabaseSetting, bucket_setting};
-use meridian_proto::job::{Job, JobHistory};
+use meridian_proto::job::Job;
 use meridian_proto::object::{ObjectComment, SchemaObject};
 use meridian_proto::release::ClusterVersion;
 use meridian_proto::renumbering::{OidMapping, oids_of};
@@ -52,11 +52,11 @@ impl BackupRunner {
                 hint,
             ));
         }
-        let mut sources = self.sources(&request.point, Some(self.cluster_id().await?)).await?;
-        while let Some(source) = sources.next().await? {
+        let mut sources = self.history(&request.point, Some(self.cluster_id().await?)).await?;
+        while let Some(mut source) = sources.next().await? {
             let found = source.databases().into_values().find(|database| database.name == *name);
             let plan = match (found, request.point.as_of) {
-                (Some(old), _) => self.plan_database(&source, &old, request).await,
+                (Some(old), _) => self.plan_database(&mut source, &old, request).await,
                 (None, Some(time)) => Err(source.lacks_at(time, &format!("database \"{name}\""))),
                 (None, None) => continue,
             };
@@ -75,11 +75,13 @@ impl BackupRunner {
 
     async fn plan_database(
         &self,
-        source: &RestoreSource,
+        source: &mut RestoreSource,
         old: &Database,
         request: &DatabaseRestore,
     ) -> Result<RestorePlan, Rejection> {
         let time_entry = source.time_entry(request.point.as_of, None)?;
+        let estimate_notice = source.adopt_jobs(self, |job| job.database == old.id && !job.is_backup_policy()).await?;
+        let source = &*source;
         let tables: Vec<Table> = source.tables().filter(|table| table.database == old.id).cloned().collect();
         let objects: Vec<SchemaObject> = source.objects().filter(|object| object.database == old.id).cloned().collect();
         let old_oids: BTreeSet<u32> = oids_of(&tables, &objects).collect();
@@ -104,7 +106,7 @@ impl BackupRunner {
             time_entry,
             floors: CounterFloors { hypertable, ..CounterFloors::default() },
             tables,
-            notices: adoption.check_roles()?.into_iter().chain(paused_jobs(&parts)).collect(),
+            notices: adoption.check_roles()?.into_iter().chain(paused_jobs(&parts)).chain(estimate_notice).collect(),
             objects: parts,
             rewind: (time_entry != source.cut).then_some(request.rewind),
             resumption: Some(resumption),
@@ -138,8 +140,8 @@ impl DatabaseRemap<'_> {
                 grants: access.grants.iter().filter_map(|grant| self.grant(*grant)).collect(),
             }),
             CatalogObject::Job(job) if job.database == self.old && !job.is_backup_policy() => {
-                let (database, table, history) = (self.new, self.oids.of_table(job.table), JobHistory::default());
-                let mut job = Job { database, table, history, is_scheduled: false, ..job.clone() };
+                let table = self.oids.of_table(job.table);
+                let mut job = Job { database: self.new, table, is_scheduled: false, ..job.clone() };
                 if let Some(action) = &mut job.action {
                     action.owner = self.owner(action.owner)?;
                 }

@@ -14,7 +14,7 @@ use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::{DUPLICATE_TABLE, INVALID_SCHEMA_NAME, UNDEFINED_OBJECT, UNDEFINED_TABLE};
 use meridian_proto::time_index::TimeIndexEntry;
 use meridian_proto::transfer::{CounterFloors, TransferKind};
-use meridian_proto::{ClusterId, Rejection, RoleId, SqlType, TableId};
+use meridian_proto::{Rejection, RoleId, SqlType, TableId};
 
 use crate::choose::{RecoveryTarget, RestoreSource};
 use crate::load::{RestoreOutcome, RestorePlan};
@@ -66,9 +66,9 @@ struct TableRemap<'a> {
 impl BackupRunner {
     pub async fn restore_table(&self, request: &TableRestore) -> Result<RestoreOutcome, Rejection> {
         let own = self.cluster_id().await?;
-        let (mut sources, name) = (self.sources(&request.point, Some(own)).await?, &request.table.name);
+        let (mut sources, name) = (self.history(&request.point, Some(own)).await?, &request.table.name);
         while let Some(mut source) = sources.next().await? {
-            narrow(&mut source, request, own);
+            narrow(&mut source, request, sources.cluster == own);
             let plan = match (find(&source, request), request.point.as_of) {
                 (Some((table, new)), _) => self.plan_table(&source, table, new, request).await,
                 (None, Some(time)) => Err(source.lacks_at(time, &format!("table \"{name}\""))),
@@ -81,7 +81,7 @@ impl BackupRunner {
         }
         let message = match &request.point.backup {
             Some(backup) => format!("backup \"{backup}\" has no table \"{name}\""),
-            None => format!("no backup of cluster {} has a table \"{name}\"", sources.listed.backups[0].1.cluster),
+            None => format!("no backup of cluster {} has a table \"{name}\"", sources.cluster),
         };
         Err(with_hint(
             UNDEFINED_TABLE,
@@ -131,10 +131,9 @@ impl BackupRunner {
 
 /// Leaves only the tables and objects of the database that is meant. That is the target itself, under whichever name
 /// the backup has it, or else an earlier database with the target's name.
-fn narrow(source: &mut RestoreSource, request: &TableRestore, own: ClusterId) {
+fn narrow(source: &mut RestoreSource, request: &TableRestore, is_own_history: bool) {
     let databases = source.databases();
-    let itself =
-        databases.get(&request.target.id).filter(|_| request.database.is_none() && source.backup.cluster == own);
+    let itself = databases.get(&request.target.id).filter(|_| request.database.is_none() && is_own_history);
     let name = request.database.as_ref().unwrap_or(&request.target.name);
     let meant =
         itself.or_else(|| databases.values().find(|database| database.name == *name)).map(|database| database.id);

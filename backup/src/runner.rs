@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 use meridian_cluster::{CatalogView, Cluster, TransactionClient};
 use meridian_proto::catalog::{NodeRole, NodeState};
 use meridian_proto::command::MetaCommand;
-use meridian_proto::job::Job;
+use meridian_proto::job::{Job, JobSchedule};
 use meridian_proto::timeline::CatalogTimeline;
 use meridian_proto::{CatalogVersion, ClusterId, NodeId, Rejection, TimeUs};
 use meridian_store::StoreLocations;
@@ -26,12 +26,16 @@ pub struct BackupRunner {
     pub node: NodeId,
     pub locations: StoreLocations,
     pub(crate) archive_period: ArchivePeriod,
+    pub(crate) start_after: StartAfter,
     /// The last step that this node has written. The lock orders the node's own writers of steps.
     pub(crate) last_step: Arc<Mutex<Option<ArchivedStep>>>,
 }
 
 /// Reads the time between two steps from the backup policy; `None` without an archive. It takes a parser of intervals.
 pub type ArchivePeriod = fn(&Job) -> Option<Duration>;
+
+/// Computes the start of a job whose last run has ended at a time. It takes the rules of time zones.
+pub type StartAfter = fn(&JobSchedule, TimeUs) -> TimeUs;
 
 impl BackupRunner {
     #[must_use]
@@ -41,8 +45,9 @@ impl BackupRunner {
         node: NodeId,
         locations: StoreLocations,
         archive_period: ArchivePeriod,
+        start_after: StartAfter,
     ) -> Self {
-        Self { cluster, transactions, node, locations, archive_period, last_step: Arc::default() }
+        Self { cluster, transactions, node, locations, archive_period, start_after, last_step: Arc::default() }
     }
 
     /// Whether this node runs the archiver or the replay. Both stay right if two nodes believe so (R54, R56).

@@ -4,6 +4,7 @@ use std::collections::{HashMap, VecDeque};
 
 use meridian_proto::archive::StepName;
 use meridian_proto::catalog::CatalogObject;
+use meridian_proto::job::Job;
 use meridian_proto::sqlstate::{DATA_CORRUPTED, SNAPSHOT_TOO_OLD, UNDEFINED_FILE};
 use meridian_proto::wire::{BackupContents, ChunkImage};
 use meridian_proto::{ClusterId, Rejection, TimeUs};
@@ -11,8 +12,9 @@ use meridian_proto::{ClusterId, Rejection, TimeUs};
 use crate::archive::head_of;
 use crate::chains::{StepChain, StepTree, broken_chain};
 use crate::choose::{AvailableBackups, RecoveryTarget, RestoreSource};
+use crate::job_starts::{ESTIMATED_STARTS, JobStarts, read_starts};
 use crate::runner::{BackupRunner, deadline, format_time};
-use crate::step::ArchivedStep;
+use crate::step::{ArchivedStep, without_runs};
 
 /// Longest time without a step of which a restore does not warn. An idle cluster writes one a minute.
 const GAP_US_MAX: i64 = 120_000_000;
@@ -21,8 +23,8 @@ const GAP_US_MAX: i64 = 120_000_000;
 /// With a time, the backup after it comes first, since only that is exact.
 pub(crate) struct RestoreSources<'a> {
     runner: &'a BackupRunner,
-    point: &'a RecoveryTarget,
-    pub listed: AvailableBackups,
+    point: RecoveryTarget,
+    listed: AvailableBackups,
     backups: VecDeque<usize>,
     /// `None` without an archive.
     tree: Option<StepTree>,
@@ -33,12 +35,12 @@ pub(crate) struct RestoreSources<'a> {
 
 impl BackupRunner {
     /// `own` is preferred over other clusters. There is at least one source.
-    pub(crate) async fn sources<'a>(
-        &'a self,
-        point: &'a RecoveryTarget,
+    pub(crate) async fn sources(
+        &self,
+        point: RecoveryTarget,
         own: Option<ClusterId>,
-    ) -> Result<RestoreSources<'a>, Rejection> {
-        let (listed, backups) = self.candidates(point, own).await?;
+    ) -> Result<RestoreSources<'_>, Rejection> {
+        let (listed, backups) = self.candidates(&point, own).await?;
         let tree = if point.backup.is_none() { self.step_tree(&listed, own).await? } else { None };
         let time = point.as_of.unwrap_or(TimeUs::INFINITY);
         let mut chain = tree.as_ref().and_then(|tree| tree.chain_upto(time).transpose());
@@ -49,7 +51,7 @@ impl BackupRunner {
             point.as_of.is_some() && end.is_some_and(|end| cuts.any(|cut| end < cut && cut <= time))
         });
         if backups.is_empty() && chain.is_none() {
-            return Err(listed.too_early_for(point, time));
+            return Err(listed.too_early_for(&point, time));
         }
         Ok(RestoreSources { runner: self, point, listed, backups: backups.into(), tree, chain, last_step: None })
     }
@@ -75,6 +77,16 @@ impl BackupRunner {
 }
 
 impl RestoreSources<'_> {
+    pub fn cluster(&self) -> ClusterId {
+        self.listed.backups[0].1.cluster
+    }
+
+    /// Whether a step is left, or a backup that is no older than `time`.
+    pub fn has_state_since(&self, time: TimeUs) -> bool {
+        let is_later = |position: &usize| self.listed.backups[*position].1.cut().time >= time;
+        self.chain.is_some() || self.backups.front().is_some_and(is_later)
+    }
+
     pub async fn next(&mut self) -> Result<Option<RestoreSource>, Rejection> {
         let backup_time = self.backups.front().map(|position| self.listed.backups[*position].1.cut().time);
         let is_first = |chain: &mut Result<StepChain, Rejection>| match (backup_time, chain) {
@@ -141,6 +153,7 @@ impl RestoreSources<'_> {
             backup,
             earlier: None,
             fork_notice,
+            promotion_notice: None,
             catalog,
             contents,
             steps,
@@ -160,6 +173,35 @@ impl RestoreSources<'_> {
 }
 
 impl RestoreSource {
+    /// Leaves each of the meant jobs with its next start, and without its runs. Returns a notice if a start was unknown.
+    pub async fn adopt_jobs(
+        &mut self,
+        runner: &BackupRunner,
+        is_meant: impl Fn(&Job) -> bool,
+    ) -> Result<Option<String>, Rejection> {
+        let mut unknown = Vec::new();
+        for object in &mut self.catalog {
+            if let CatalogObject::Job(job) = object
+                && is_meant(job)
+            {
+                job.history = without_runs(&job.history);
+                if job.history.next_start.is_none() {
+                    unknown.push(job);
+                }
+            }
+        }
+        if unknown.is_empty() {
+            return Ok(None);
+        }
+
+        let earlier =
+            if self.steps.is_empty() { JobStarts::new() } else { read_starts(&self.store, &self.backup).await? };
+        for job in unknown {
+            job.history.next_start = Some(runner.estimate_start(job, earlier.get(&job.id).copied()));
+        }
+        Ok(Some(ESTIMATED_STARTS.to_owned()))
+    }
+
     /// Gives the chunks at the last step their chunk backups. A chunk that is newer than the backup gets an empty one.
     pub async fn read_chunk_backups(&mut self) -> Result<(), Rejection> {
         if self.steps.is_empty() {

@@ -4,18 +4,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_cluster::CatalogView;
-use meridian_proto::Rejection;
 use meridian_proto::archive::{
-    ReplayPhase, STANDBY_END, STANDBY_ERROR, STANDBY_PAUSE, STANDBY_POSITION, STANDBY_PROMOTION, STANDBY_SOURCE,
-    StandbyPosition, StandbySource, StepName,
+    ReplayPhase, STANDBY_ERROR, STANDBY_PAUSE, STANDBY_POSITION, STANDBY_PROMOTION, STANDBY_SOURCE, StandbyPosition,
+    StepName,
 };
 use meridian_proto::command::MetaCommand;
 use meridian_proto::sqlstate::{DATA_CORRUPTED, OBJECT_NOT_IN_PREREQUISITE_STATE, UNDEFINED_FILE};
-use meridian_store::{ArchiveFiles, UrlSetting};
+use meridian_proto::{ClusterId, Rejection};
+use meridian_store::{ArchiveFiles, BlobStore};
 use tokio::time::{Instant, timeout};
 use tracing::{debug, info, warn};
 
 use crate::archive::may_pass;
+use crate::promote::STANDBY_FORK;
 use crate::runner::{BackupRunner, deadline, format_time, if_same, set, unset};
 use crate::standby_step::StandbyStep;
 use crate::step::ArchivedStep;
@@ -24,15 +25,19 @@ use crate::step::ArchivedStep;
 const POLL_PAUSE: Duration = Duration::from_millis(500);
 /// Pause between two looks for steps beyond a missing one. Each takes two listings.
 const GAP_CHECK_PAUSE: Duration = Duration::from_secs(5);
+/// Pause between two looks for another timeline of the source. Each takes a listing and a read.
+const FORK_CHECK_PAUSE: Duration = Duration::from_secs(2);
 /// Time for which a store must fail before a promotion gives up on it. Each request has had its own repetitions.
 const STORE_PATIENCE: Duration = Duration::from_secs(10);
 
 struct ArchiveFollower<'a> {
     runner: &'a BackupRunner,
-    files: Option<ArchiveFiles>,
+    /// The store and the id of the source.
+    source: Option<(BlobStore, ClusterId)>,
     /// The step of the position, or the one before it.
     last_read: Option<ArchivedStep>,
     next_gap_check: Instant,
+    next_fork_check: Instant,
     /// The first of the store's failures in a row.
     failing_since: Option<Instant>,
 }
@@ -42,9 +47,10 @@ impl BackupRunner {
         let mut views = self.cluster.catalog.subscribe();
         let mut follower = ArchiveFollower {
             runner: self,
-            files: None,
+            source: None,
             last_read: None,
             next_gap_check: Instant::now(),
+            next_fork_check: Instant::now(),
             failing_since: None,
         };
         while views.wait_for(|view| view.is_standby() && self.is_first_access_node(view)).await.is_ok() {
@@ -95,6 +101,12 @@ impl ArchiveFollower<'_> {
         let (is_between_steps, is_promoting) =
             (position.phase == ReplayPhase::Done, view.setting(STANDBY_PROMOTION).is_some());
         if is_between_steps && !is_promoting && view.setting(STANDBY_PAUSE).is_some() {
+            if self.next_fork_check <= Instant::now()
+                && let Err(error) = self.check_timeline(&view, position.step).await
+                && error.sqlstate() == DATA_CORRUPTED
+            {
+                self.note_error(&view, Some(describe(&error, position))).await?;
+            }
             return Ok(false);
         }
         let replayed = self.replay(&view, position, is_promoting).await;
@@ -123,7 +135,8 @@ impl ArchiveFollower<'_> {
         position: StandbyPosition,
         is_promoting: bool,
     ) -> Result<bool, Rejection> {
-        let (runner, files, view) = (self.runner, &self.open(view).await?, Arc::clone(view));
+        let (store, source) = self.open(view).await?;
+        let (runner, files, view) = (self.runner, &store.archive(source), Arc::clone(view));
         if position.phase != ReplayPhase::Done {
             let step = StandbyStep { runner, files, step: &self.read(files, position.step).await?, view };
             let finished = if position.phase == ReplayPhase::Rows {
@@ -133,26 +146,56 @@ impl ArchiveFollower<'_> {
             };
             return finished.map(|()| true);
         }
-        let Some(next) = self.next_step(files, position.step, is_promoting).await? else { return Ok(false) };
+        // The timelines are read after the steps, since a writer announces a new segment before its first step there.
+        let next = self.next_step(files, position.step, is_promoting).await;
+        let was_forked = view.setting(STANDBY_FORK).is_some();
+        let needs_check = match &next {
+            Ok(Some(next)) if next.origin.segment != position.step.origin.segment => true,
+            // One process has led the source at both steps, so a promotion need not lose this one to a fork.
+            Ok(Some(_)) if is_promoting => false,
+            _ => is_promoting || was_forked || self.next_fork_check <= Instant::now(),
+        };
+        if needs_check {
+            self.check_timeline(&view, position.step).await?;
+        }
+        let Some(next) = next? else {
+            // The released timeline may be the standby's own. Only a further step shows that it is not.
+            let flaw = "the source has had another timeline, and no step has followed the standby's position since";
+            return if was_forked { Err(Rejection::catalog(DATA_CORRUPTED, flaw)) } else { Ok(false) };
+        };
         let earlier = self.read(files, position.step).await?;
         let step = ArchivedStep::read(files, next, Some(&earlier)).await?;
         StandbyStep { runner, files, step: &step, view }.begin(&earlier).await?;
         self.last_read = Some(step);
+        if was_forked {
+            runner.change_catalog(vec![unset(STANDBY_FORK)]).await?;
+        }
         Ok(true)
     }
 
-    async fn open(&mut self, view: &CatalogView) -> Result<ArchiveFiles, Rejection> {
-        if let Some(files) = &self.files {
-            return Ok(files.clone());
+    /// Fails while the store shows another timeline than the standby's own. Nothing tells which of them is the source.
+    async fn check_timeline(&mut self, view: &CatalogView, position: StepName) -> Result<(), Rejection> {
+        let (store, source) = self.open(view).await?;
+        self.next_fork_check = Instant::now() + FORK_CHECK_PAUSE;
+        if !store.has_other_timeline(source, position.origin).await? {
+            return Ok(());
         }
-        let source = view.setting(STANDBY_SOURCE).and_then(StandbySource::parse);
-        let source = source.ok_or_else(|| Rejection::Protocol("the standby has no source".to_owned()))?;
-        let store = self
-            .runner
-            .locations
-            .open(if source.is_at_restore_url { UrlSetting::Restore } else { UrlSetting::Backup })
-            .await?;
-        Ok(self.files.insert(store.archive(source.cluster)).clone())
+        if view.setting(STANDBY_FORK).is_none() {
+            self.runner.change_standby(view, set(STANDBY_FORK, true)).await?;
+        }
+        let flaw = format!(
+            "the source has another timeline, since a copy of its data directories was started (if the copy will never \
+             run again, delete {})",
+            store.timelines_url(source)
+        );
+        Err(Rejection::catalog(DATA_CORRUPTED, flaw))
+    }
+
+    async fn open(&mut self, view: &CatalogView) -> Result<(BlobStore, ClusterId), Rejection> {
+        if let Some(source) = &self.source {
+            return Ok(source.clone());
+        }
+        Ok(self.source.insert(self.runner.open_followed(view).await?).clone())
     }
 
     async fn read(&mut self, files: &ArchiveFiles, name: StepName) -> Result<ArchivedStep, Rejection> {
@@ -202,13 +245,17 @@ impl ArchiveFollower<'_> {
         self.runner.change_standby(view, MetaCommand::SetSetting { name: STANDBY_ERROR.to_owned(), value: error }).await
     }
 
-    /// The error stays, since it tells why the replay has ended early.
     async fn promote(&mut self, view: &CatalogView, last: StepName) -> Result<(), Rejection> {
-        let mut commands = vec![if_same(view, STANDBY_POSITION), set(STANDBY_END, last.time.0)];
-        commands.extend([STANDBY_POSITION, STANDBY_SOURCE, STANDBY_PAUSE, STANDBY_PROMOTION].map(unset));
-        self.runner.change_catalog(commands).await?;
-        info!(as_of = format_time(last.time), "promoted the standby");
-        (self.files, self.last_read) = (None, None);
+        // A store that has failed is not asked again.
+        let step = if self.failing_since.is_some() {
+            self.last_read.clone().filter(|step| step.name == last)
+        } else {
+            let (store, source) = self.open(view).await?;
+            self.read(&store.archive(source), last).await.ok()
+        };
+        self.runner.promote(view, last, step.as_ref().map(|step| &*step.catalog)).await?;
+        self.source = None;
+        self.last_read = None;
         Ok(())
     }
 }

@@ -12,6 +12,7 @@ use meridian_proto::transfer::{CatalogReplay, CounterFloors};
 use meridian_proto::{ChunkId, Rejection};
 use meridian_store::{ArchiveFiles, VerifyDepth};
 
+use crate::job_starts::set_start;
 use crate::replay::{ReplayTarget, ReplayTargets, chunks_of};
 use crate::restore::floors;
 use crate::runner::{BackupRunner, if_same, set};
@@ -30,6 +31,7 @@ impl StandbyStep<'_> {
     pub async fn begin(mut self, earlier: &ArchivedStep) -> Result<(), Rejection> {
         let CatalogChanges { mut changed, removed } = self.step.catalog.changes_since(&earlier.catalog);
         changed.iter_mut().for_each(|object| self.keep_password(object, earlier));
+        changed.extend(self.jobs_with_stale_starts(earlier));
         // Rows commit above the source's cut, so each refresh of an aggregate finds them as the source's would.
         let floors = CounterFloors { timestamp: self.step.cut().snapshot, ..floors(changed.iter()) };
         let removed: Vec<_> = removed.into_iter().filter_map(|key| self.own_key(key, earlier)).collect();
@@ -78,7 +80,27 @@ impl StandbyStep<'_> {
 
     fn commands(&self, replay: CatalogReplay, phase: ReplayPhase) -> Vec<MetaCommand> {
         let position = StandbyPosition { step: self.step.name, phase };
-        vec![if_same(&self.view, STANDBY_POSITION), MetaCommand::Replay(replay), set(STANDBY_POSITION, position)]
+        // A replayed job keeps the standby's own history, so its start takes a command of its own.
+        let starts = replay.changed.iter().filter_map(|object| {
+            let CatalogObject::Job(job) = object else { return None };
+            Some(set_start(job, job.history.next_start?))
+        });
+        let starts: Vec<_> = starts.collect();
+
+        let mut commands = vec![if_same(&self.view, STANDBY_POSITION), MetaCommand::Replay(replay)];
+        commands.extend(starts);
+        commands.push(set(STANDBY_POSITION, position));
+        commands
+    }
+
+    /// The jobs that the step leaves unchanged, but whose start an earlier release has not replayed.
+    fn jobs_with_stale_starts(&self, earlier: &ArchivedStep) -> Vec<CatalogObject> {
+        let stale = self.view.jobs().filter(|own| !own.runs_on_standby()).filter_map(|own| {
+            let job = self.step.catalog.job(own.id)?;
+            let is_stale = job.history.next_start.is_some_and(|start| own.history.next_start != Some(start));
+            (is_stale && earlier.catalog.job(own.id) == Some(job)).then(|| CatalogObject::Job(job.clone()))
+        });
+        stale.collect()
     }
 
     fn targets(&self) -> Result<ReplayTargets, Rejection> {

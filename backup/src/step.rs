@@ -7,11 +7,11 @@ use std::sync::Arc;
 use meridian_cluster::CatalogView;
 use meridian_proto::archive::StepName;
 use meridian_proto::catalog::{CatalogObject, CatalogObjectKey, Chunk, Table};
-use meridian_proto::job::JobHistory;
+use meridian_proto::job::{Job, JobHistory};
 use meridian_proto::role::Role;
 use meridian_proto::time_index::TimeIndexEntry;
 use meridian_proto::wire::{CatalogCheckpoint, StepDescriptor};
-use meridian_proto::{ChunkId, Epoch, NodeId, Rejection, RoleId};
+use meridian_proto::{ChunkId, Epoch, JobId, NodeId, Rejection, RoleId};
 use meridian_store::ArchiveFiles;
 
 #[derive(Clone)]
@@ -23,7 +23,7 @@ pub(crate) struct ArchivedStep {
     pub checkpoint: Arc<StepCatalog>,
 }
 
-/// The objects of a backup's catalog, without the places of chunks and the runs of jobs.
+/// The objects of a backup's catalog, without the places of chunks and the past runs of jobs.
 #[derive(Clone, Default)]
 pub(crate) struct StepCatalog {
     /// Shared by the steps between which no chunk has come or gone, so that their cost does not grow with the chunks.
@@ -73,7 +73,7 @@ impl StepCatalog {
     pub fn new(objects: Vec<CatalogObject>) -> Self {
         let keyed = objects.into_iter().map(|mut object| {
             if let CatalogObject::Job(job) = &mut object {
-                job.history = JobHistory::default();
+                job.history = without_runs(&job.history);
             }
             (object.key(), object)
         });
@@ -126,6 +126,10 @@ impl StepCatalog {
         if let CatalogObject::Role(role) = self.others.get(&CatalogObjectKey::Role(id))? { Some(role) } else { None }
     }
 
+    pub fn job(&self, id: JobId) -> Option<&Job> {
+        if let CatalogObject::Job(job) = self.others.get(&CatalogObjectKey::Job(id))? { Some(job) } else { None }
+    }
+
     /// In the order of the keys.
     pub fn changes_since(&self, earlier: &Self) -> CatalogChanges {
         let mut changes = CatalogChanges::default();
@@ -170,6 +174,11 @@ impl CatalogChanges {
         }
         self.removed.extend(earlier.map(|(removed, _)| removed.clone()));
     }
+}
+
+/// A job's history as another cluster takes it over. A run that has not ended is due again, as after a node's loss.
+pub(crate) fn without_runs(history: &JobHistory) -> JobHistory {
+    JobHistory { next_start: history.next_start.or(history.last_start), ..JobHistory::default() }
 }
 
 /// A chunk without its replicas, so that no failover or move changes the archive's catalog.

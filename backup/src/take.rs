@@ -19,9 +19,10 @@ use tracing::{info, warn};
 
 use crate::archive::StepReason;
 use crate::checkpoint::UPLOAD_RATIO;
+use crate::clones::hold_error;
 use crate::cut::BackupCut;
 use crate::remove::uncollected;
-use crate::runner::{BackupRunner, now, with_hint};
+use crate::runner::{BackupRunner, deadline, now, with_hint};
 use crate::spread::{ChunkDispatcher, ChunkWork, ChunkWorkRequest};
 use crate::writer::StoreWriter;
 
@@ -75,6 +76,11 @@ impl BackupRunner {
     /// Waits for a backup that is running, and then takes one.
     pub async fn backup(&self, options: &BackupOptions) -> Result<BackupOutcome, Rejection> {
         options.name.as_deref().map(check_name).transpose()?;
+        let view = self.cluster.confirmed_view(deadline()).await?;
+        // A copy takes only the backups that somebody asks for, and those without a step.
+        if self.has_archive(&view) && self.hold_if_copy(&view).await? && options.retention.is_some() {
+            return Err(hold_error(&view));
+        }
         let writer = self.store_writer(TransferKind::Backup, options.name.as_deref().unwrap_or_default()).await?;
         let mut taking =
             RunningBackup { warnings: writer.warnings(), writer, chunk_backups: BTreeMap::new(), step: None };

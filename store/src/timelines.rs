@@ -9,6 +9,8 @@ use crate::store::BlobStore;
 
 /// Seconds for which an announcement outlives its successor. A listing is not atomic, and must not miss both.
 const OVERLAP_SECONDS: i64 = 30;
+/// Start of the name of an empty file by which a copy says that it has forked. The copy's point follows.
+const FORK_PREFIX: &str = "fork-";
 
 #[derive(Clone, Copy)]
 struct Announcement {
@@ -54,6 +56,31 @@ impl BlobStore {
         Ok(StoreTimelines { own, others })
     }
 
+    /// Tells the cluster's standbys that the timeline of `point` has left another one.
+    pub async fn note_fork(&self, cluster: ClusterId, point: TimelinePoint) -> Result<(), Rejection> {
+        self.write_empty(&directory(cluster).join(format!("{FORK_PREFIX}{point}"))).await
+    }
+
+    /// Whether the store shows several timelines of a cluster, or one that has passed `point` by. It changes nothing,
+    /// and needs no catalog of that cluster.
+    pub async fn has_other_timeline(&self, cluster: ClusterId, point: TimelinePoint) -> Result<bool, Rejection> {
+        let mut names = Vec::new();
+        self.list(&directory(cluster), |file| names.extend(file.location.filename().map(str::to_owned))).await?;
+        if names.iter().any(|name| name.starts_with(FORK_PREFIX)) {
+            return Ok(true);
+        }
+
+        let announced: Vec<_> = names.iter().filter_map(|name| TimelinePoint::parse(name)).collect();
+        let Some(newest) = announced.iter().max() else { return Ok(false) };
+        let longest = match self.read_framed::<wire::CatalogTimeline>(&path_of(cluster, *newest)).await {
+            // The timelines have just been released.
+            Err(rejection) if rejection.sqlstate() == UNDEFINED_FILE => return Ok(false),
+            read => CatalogTimeline::from(&read?),
+        };
+        let is_passed_by = |point: &TimelinePoint| point.version <= longest.version && !longest.contains(*point);
+        Ok(announced.iter().chain([&point]).any(is_passed_by))
+    }
+
     /// The warning of a cluster that has found another timeline here.
     #[must_use]
     pub fn fork_warning(&self, cluster: ClusterId) -> String {
@@ -67,7 +94,12 @@ impl BlobStore {
 
     #[must_use]
     pub fn release_hint(&self, cluster: ClusterId) -> String {
-        format!("If the other timeline will never run again, delete {}/{}.", self.url, directory(cluster))
+        format!("If the other timeline will never run again, delete {}.", self.timelines_url(cluster))
+    }
+
+    #[must_use]
+    pub fn timelines_url(&self, cluster: ClusterId) -> String {
+        format!("{}/{}", self.url, directory(cluster))
     }
 }
 

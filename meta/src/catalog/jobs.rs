@@ -80,7 +80,8 @@ impl Catalog {
     /// The commands that start due jobs, the most overdue first. Each goes to the runner with the fewest runs.
     #[must_use]
     pub fn pick_runs(&self, runners: &[NodeId], now: TimeUs) -> Vec<MetaCommand> {
-        let mut due: Vec<_> = self.jobs.values().filter(|job| self.is_due(job, now)).collect();
+        let mut due: Vec<_> =
+            self.jobs.values().filter(|job| self.is_due(job, now) && !awaits_initial_start(job, now)).collect();
         due.sort_by_key(|job| job.history.next_start);
         let mut busy: Vec<NodeId> = self.jobs.values().filter_map(|job| self.runner_of(job)).collect();
         let start = |job: &Arc<Job>| {
@@ -193,6 +194,12 @@ impl Catalog {
     }
 }
 
+/// Whether a job that 0.3.0 has restored without its next start has yet to reach its first one. Only the leader's choice
+/// asks this, since the logs of 0.3.0 may have started such a job.
+fn awaits_initial_start(job: &Job, now: TimeUs) -> bool {
+    job.history.runs == 0 && job.history.next_start.is_none() && job.schedule.initial_start > Some(now)
+}
+
 /// Whether a job whose last run ended in the future has had its pause. A clock was wrong then, and would stop the job
 /// for as long as it was ahead. The pause counts from the run's start, which is by the leader's clock.
 fn has_paused_enough(job: &Job, next_start: TimeUs, now: TimeUs) -> bool {
@@ -276,6 +283,16 @@ mod tests {
         assert!(picked(&lab, 30).is_empty());
         lab.ok(start(NodeId(2), 2, "d:2"));
         assert_eq!(picked(&lab, 30), [take(2, 1)]);
+    }
+
+    #[test]
+    fn a_job_without_a_next_start_waits_for_its_initial_one() {
+        let mut lab = lab();
+        let mut job = Job { history: JobHistory::default(), ..new_job(lab.table("cpu").id) };
+        job.schedule.initial_start = Some(TimeUs(30));
+        lab.catalog.put_job(job);
+        let picked = [29, 30].map(|now| lab.catalog.pick_runs(&[NodeId(1)], TimeUs(now)).len());
+        assert_eq!(picked, [0, 1]);
     }
 
     #[test]

@@ -21,6 +21,7 @@ use meridian_planner_base::error::SqlError;
 use meridian_planner_base::notifications::NotificationBroker;
 use meridian_planner_base::peers::GatewayPeers;
 use meridian_planner_base::role_memory::RolePool;
+use meridian_planner_base::schedule::after_success;
 use meridian_planner_base::sequences::SequenceCache;
 use meridian_planner_base::supervision::InheritedAccounts;
 use meridian_planner_base::table_locks::TableLocks;
@@ -136,7 +137,8 @@ impl GatewayContext {
         let peers = GatewayPeers { cluster: cluster.clone(), node };
         let directories =
             NodeDirectories { data: resources.data_directory.clone(), temporary: resources.temporary_files.clone() };
-        let backups = BackupRunner::new(cluster.clone(), transactions.clone(), node, locations, archive_period);
+        let backups =
+            BackupRunner::new(cluster.clone(), transactions.clone(), node, locations, archive_period, after_success);
         Ok(Arc::new(Self {
             cluster,
             transactions,

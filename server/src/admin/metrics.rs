@@ -209,7 +209,10 @@ impl Families {
 
     fn add_archive(&mut self, catalog: &CatalogView) {
         let age_s = |time: TimeUs| ((now_us() - time.0).max(0) / 1_000_000) as f64;
-        let policy = catalog.jobs().find(|job| job.is_backup_policy() && job.is_scheduled && !catalog.is_standby());
+        // A copy has paused its policy by itself. It may have replaced its original, so its archive counts as behind.
+        let is_held = meridian_backup::archive_hold(catalog).is_some();
+        let policy =
+            catalog.jobs().find(|job| job.is_backup_policy() && (job.is_scheduled || is_held) && !catalog.is_standby());
         let period_s = policy.and_then(|job| archive_period(job)).unwrap_or_default().as_secs_f64();
         self.gauge(
             "meridian_archive_period_seconds",

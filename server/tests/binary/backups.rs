@@ -2,12 +2,14 @@
 
 mod archive;
 mod archive_judge;
+mod clones;
 mod definitions;
 mod faults;
 mod credentials;
 mod encryption;
 mod outages;
 mod partial;
+mod promotions;
 mod s3;
 
 use std::path::{Path, PathBuf};

@@ -92,7 +92,7 @@ impl Site {
     }
 }
 
-fn copy_directory(source: &Path, target: &Path) {
+pub fn copy_directory(source: &Path, target: &Path) {
     fs::create_dir(target).unwrap();
     for entry in fs::read_dir(source).unwrap().map(Result::unwrap) {
         if entry.path().is_dir() {

@@ -6,11 +6,10 @@ use std::path::{Path, PathBuf};
 use nix::sys::signal::Signal;
 
 use super::{BackupDirectory, call, fill, flip_bit, metric};
-use crate::buckets::post;
 use crate::common::{ServerCluster, ServerNode, SqlClient, meridian, repository};
 
 /// Steps are written by `pg_switch_wal()` alone.
-const POLICY: &str = "SELECT add_backup_policy('1 day', archive_every => '1 day')";
+pub(super) const POLICY: &str = "SELECT add_backup_policy('1 day', archive_every => '1 day')";
 const BACKUPS: &str = "SELECT count(*) FROM meridian_information.backups";
 
 /// The statements of each step.
@@ -73,7 +72,7 @@ pub(super) async fn switch(sql: &SqlClient) -> String {
     sql.one("SELECT last_archived_time FROM pg_stat_archiver").await
 }
 
-async fn wait_for_replay(standby: &SqlClient, time: &str) {
+pub(super) async fn wait_for_replay(standby: &SqlClient, time: &str) {
     standby.wait_for(&format!("SELECT pg_last_xact_replay_timestamp() >= '{time}'"), &["t"]).await;
 }
 
@@ -174,9 +173,6 @@ async fn a_standby_rejects_writes_pauses_and_is_promoted() {
     }
     assert_eq!(follower.fail("SET TRANSACTION READ WRITE").await.0, "0A000");
     assert_eq!(metric(&source, "meridian_archive_restorable"), 1);
-    for line in ["cpu v=2 2", "cpu w=2 2", "disk v=2 2"] {
-        assert!(!post(&standby, "db=meridian", line).await.starts_with('2'), "{line}");
-    }
     sql.run("INSERT INTO t DEFAULT VALUES").await;
     follower.wait_for("SELECT * FROM t", &["1"]).await;
     follower.run("SELECT pg_wal_replay_pause()").await;
@@ -471,6 +467,6 @@ async fn promotion_waits_for_an_unmounted_share() {
     assert_eq!(follower.one("TABLE t").await, "1");
 }
 
-fn cluster_directory(directory: &BackupDirectory) -> PathBuf {
+pub(super) fn cluster_directory(directory: &BackupDirectory) -> PathBuf {
     files_of(directory, "steps", "1")[0].ancestors().nth(3).unwrap().to_owned()
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use meridian_backup::{ESTIMATED_STARTS, HAS_ESTIMATED_STARTS};
 use meridian_planner_base::error::SqlError;
 use meridian_proto::archive::STANDBY_ERROR;
 use meridian_proto::sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE;
@@ -42,7 +43,8 @@ pub(super) async fn promote(mut call: CatalogCall) -> Answer {
     let promoted = async { views.wait_for(|view| !view.is_standby()).await.is_ok() };
     let is_promoted =
         tokio::time::timeout(Duration::from_secs(seconds.unsigned_abs().into()), promoted).await == Ok(true);
-    let error = runner.cluster.catalog.current().setting(STANDBY_ERROR).map(str::to_owned);
+    let view = runner.cluster.catalog.current();
+    let error = view.setting(STANDBY_ERROR).map(str::to_owned);
     if !is_promoted {
         call.environment.send_notice(
             "WARNING",
@@ -51,6 +53,9 @@ pub(super) async fn promote(mut call: CatalogCall) -> Answer {
         );
     } else if let Some(error) = error {
         call.environment.send_notice("WARNING", format!("the source's last commits may be missing: {error}"), None);
+    }
+    if view.setting(HAS_ESTIMATED_STARTS).is_some() {
+        call.environment.send_notice("WARNING", ESTIMATED_STARTS.to_owned(), None);
     }
     Ok(is_promoted.into())
 }
