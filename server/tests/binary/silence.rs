@@ -67,7 +67,9 @@ async fn a_large_change_of_the_catalog_commits_over_slow_links() {
     let (mut cluster, proxies) = behind_proxies();
     // The entry needs four seconds, which is three times the silence that starts an election.
     proxies.iter().for_each(|proxy| proxy.limit_rate(125_000));
+    let leader = leader_by(&cluster.access[0]);
     cluster.connect().await.run(&long_routines("f")).await;
+    assert_eq!(leader_by(&cluster.access[0]), leader, "heartbeats did not pass the entry");
 
     for node in &cluster.access {
         assert_eq!(node.connect().await.one("SELECT length(f24())").await, "20000");
