@@ -20,6 +20,7 @@ const SUM: &str = "SELECT count(*), sum(value) FROM conditions";
 const WHOLE: &str = "400|80200";
 const RUNNING: &str = "SELECT operation, backup FROM meridian_information.backup_progress";
 const NAMES: &str = "SELECT name FROM meridian_information.backups ORDER BY number";
+const LOST_CHUNKS: &str = "Restore the chunks of a lost data node";
 
 /// An operator's directory, with a store and the configuration that names it.
 struct OperatorDirectory {
@@ -382,6 +383,7 @@ async fn the_commands_of_the_manual_work() {
     for (heading, language, code) in blocks(&page) {
         let mut query = SUM.to_owned();
         match (heading, language) {
+            (LOST_CHUNKS, _) => continue,
             ("Undo a wrong UPDATE or DELETE", _) => time = blunder(&sql).await,
             ("Restore a dropped table", _) => sql.run("DROP TABLE conditions").await,
             ("Restore to a point in time", "sql") => (time, query) = (blunder(&sql).await, format!("{SUM}_old")),
@@ -417,6 +419,57 @@ fn cure(disaster: &str) -> Vec<String> {
     row.split('`').skip(1).step_by(2).map(str::to_owned).collect()
 }
 
+/// Follows the manual after the loss of dn2.
+async fn restore_lost_chunks(sql: &SqlClient) {
+    sql.wait_for("SELECT min(live_copies) FROM meridian_information.placement", &["0"]).await;
+    let page = crate::common::read_document("docs/operating/backup.md");
+    for (_, _, code) in blocks(&page).into_iter().filter(|(heading, ..)| *heading == LOST_CHUNKS) {
+        for statement in code.split("\n\n") {
+            sql.run(statement).await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_recipe_for_a_lost_data_node_keeps_the_rows_of_the_others() {
+    let by_time = TABLE.replace("'time');", "'time', replication_factor => 1);");
+    let by_device = TABLE
+        .replace("'time');", "'time', 'device', 4, replication_factor => 1);")
+        .replace("n % 2", "n % 20")
+        .replace("value float8", "value float8, PRIMARY KEY (device, time)");
+    for table in [by_time, by_device] {
+        let desk = OperatorDirectory::new();
+        let mut cluster = ServerCluster::start_with(1, 2, &["--config", &desk.config]);
+        let sql = cluster.connect().await;
+        sql.run(&table).await;
+        sql.run("SELECT add_backup_policy('1 day', archive_every => '200 ms')").await;
+        sql.run("SELECT add_retention_policy('conditions', interval '100 years')").await;
+        sql.run("SELECT pg_switch_wal()").await;
+        sql.run("UPDATE conditions SET value = -value").await;
+        sql.run("SELECT pg_switch_wal()").await;
+        cluster.data[1].kill();
+        sql.wait_for("SELECT min(live_copies) FROM meridian_information.placement", &["0"]).await;
+
+        // Neither these rows nor the deletion reach the archive.
+        sql.run(
+            "INSERT INTO conditions SELECT timestamptz '2026-06-01' + n * interval '1 hour', 'a', 0
+                 FROM generate_series(1, 40) n",
+        )
+        .await;
+        let healthy = "SELECT min(chunk_name) FROM meridian_information.placement WHERE live_copies > 0";
+        let healthy = format!("_timescaledb_internal.{}", sql.one(healthy).await);
+        let row = sql.one(&format!("SELECT time, device, value FROM {healthy} ORDER BY time LIMIT 1")).await;
+        let [time, device, value] = row.split('|').collect::<Vec<_>>()[..] else { panic!("{row}") };
+        sql.run(&format!("DELETE FROM conditions WHERE time = '{time}' AND device = '{device}'")).await;
+
+        restore_lost_chunks(&sql).await;
+        assert_eq!(sql.one("SELECT count(*) FROM conditions WHERE time > '2026-06-01'").await, "40");
+        assert_eq!(sql.one(SUM).await, format!("439|{}", -80200 - value.parse::<i32>().unwrap()));
+        assert_eq!(sql.one("SELECT count(*) FROM timescaledb_information.jobs").await, "2");
+        sql.run("SELECT pg_switch_wal()").await;
+    }
+}
+
 #[tokio::test]
 #[ignore = "second suite: a long run"]
 async fn documented_recovery_commands_work() {
@@ -429,9 +482,7 @@ async fn documented_recovery_commands_work() {
     sql.run("CALL backup_cluster()").await;
     cluster.data[1].kill();
     assert_eq!(sql.fail(SUM).await.0, "57P03");
-    for statement in cure("a data node is lost with the only replica") {
-        sql.run(&statement).await;
-    }
+    restore_lost_chunks(&sql).await;
     assert_eq!(sql.one(SUM).await, WHOLE);
 
     sql.run("SELECT tier_chunk(chunk) FROM show_chunks('conditions') chunk").await;
