@@ -105,7 +105,7 @@ async fn prepare(
 ) -> Result<ImportTable, CommandFailure> {
     let Some(Store { name, bucket }) = store.filter(|_| !aggregate.has_summaries) else {
         let statement = format!("CREATE TABLE {} ({})", aggregate.spare, aggregate.spare_columns);
-        schema::apply(target, ledger, [&ImportStep { statement, is_required: true }]).await?;
+        schema::apply(target, ledger, [&ImportStep::required(statement)]).await?;
         return Ok(aggregate.rows_into(&aggregate.spare, &aggregate.bucket));
     };
     let claim = LedgerKey::Table(name.clone());

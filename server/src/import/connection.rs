@@ -76,6 +76,11 @@ impl SqlEndpoint {
         self
     }
 
+    /// The database that the URL names.
+    pub fn database(&self) -> &str {
+        self.config.get_dbname().or(self.config.get_user()).unwrap_or_default()
+    }
+
     pub async fn connect(&self) -> Result<Client, tokio_postgres::Error> {
         self.connect_with(drop).await
     }

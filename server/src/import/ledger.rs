@@ -6,10 +6,10 @@ use std::collections::BTreeMap;
 use tokio_postgres::Client;
 
 use super::connection::{FailureContext, first_row, literal};
-use super::plan::ImportTable;
+use super::plan::{ImportStep, ImportTable};
 use crate::failure::CommandFailure;
 
-const TABLE: &str = "_meridian_import";
+const TABLE: &str = "public._meridian_import";
 /// The advisory lock of a running import: "import" in ASCII. The lock of a killed import is free after a moment.
 const LOCK: &str = "SET lock_timeout = '3s'; SELECT pg_advisory_lock(115922936033908); SET lock_timeout = 0";
 
@@ -20,6 +20,8 @@ pub enum LedgerKey {
     /// The table of this name was absent when the import first met it, so the import may replace its rows.
     Table(String),
     Statement(String),
+    /// The import has created this routine. The value is its statement.
+    Routine(String),
     /// Copied rows, as `table WHERE condition`. The value is their fingerprint in the source.
     Range(String),
     /// All rows are copied and checked. They are never replaced afterwards, since triggers and cascades would act.
@@ -85,6 +87,23 @@ impl ImportLedger {
         self.0.get(&entry.key()).map(String::as_str)
     }
 
+    /// Whether an earlier run has run the step as it is now.
+    pub fn has_run(&self, step: &ImportStep) -> bool {
+        match self.definition(step) {
+            Some(definition) => definition == step.statement,
+            None => self.has(&LedgerKey::Statement(step.statement.clone())),
+        }
+    }
+
+    /// Whether an earlier run has created the step's object. A routine may have had another definition then.
+    pub fn has_created(&self, step: &ImportStep) -> bool {
+        self.definition(step).is_some() || self.has_run(step)
+    }
+
+    fn definition(&self, step: &ImportStep) -> Option<&str> {
+        self.value(&LedgerKey::Routine(step.routine.clone()?))
+    }
+
     /// The import ranges of a table, with their fingerprints.
     pub fn ranges(&self, table: &ImportTable) -> impl Iterator<Item = (&str, &str)> {
         let start = format!("{} WHERE ", table.name);
@@ -112,6 +131,7 @@ impl LedgerKey {
             Self::Source => "source".to_owned(),
             Self::Table(name) => format!("table {name}"),
             Self::Statement(statement) => format!("statement {statement}"),
+            Self::Routine(name) => format!("routine {name}"),
             Self::Range(rows) => format!("piece {rows}"),
             Self::Rows => "rows".to_owned(),
             Self::Aggregate(name) => format!("aggregate {name}"),

@@ -9,9 +9,13 @@ pub mod progress;
 mod plan;
 mod ledger;
 mod schema;
+mod access;
+mod settings;
 mod sums;
 mod rows;
 mod aggregates;
+
+use std::fmt::Display;
 
 use clap::Args;
 use tokio_postgres::Client;
@@ -20,7 +24,7 @@ use crate::failure::CommandFailure;
 use crate::output::print_line;
 use connection::{FailureContext, SqlEndpoint, first_row};
 use ledger::{ImportLedger, LedgerKey};
-use plan::{ImportPlan, ImportSelection, ImportStep};
+use plan::{ImportOwner, ImportPlan, ImportSelection, ImportStep};
 use rows::CopyLane;
 use schema::RejectedStep;
 use source::{ImportSource, release};
@@ -34,6 +38,12 @@ Examples:
 
 const SOURCE_NAME: &str =
     "SELECT format('database %I (OID %s)', datname, oid) FROM pg_database WHERE datname = current_database()";
+/// The import must be able to write after it has copied the source's settings.
+const TARGET_SETTINGS: &str =
+    "SET default_transaction_read_only = off; SET default_transaction_isolation = 'read committed'";
+/// A materialized view is computed as a session of the database would compute it, for example in its time zone.
+const REFRESH_SETTINGS: &str =
+    "RESET timezone; RESET datestyle; RESET intervalstyle; RESET search_path; RESET row_security";
 
 #[derive(Debug, Args)]
 pub struct ImportArgs {
@@ -83,7 +93,8 @@ async fn read_and_copy(
     readers: Vec<Client>,
     to: &SqlEndpoint,
 ) -> Result<(), CommandFailure> {
-    let plan = ImportPlan::read(&readers[0], source.has_timescaledb, &args.choice).await?;
+    let database = if args.dry_run { to.database().to_owned() } else { read_database(to).await? };
+    let plan = ImportPlan::read(&readers[0], source.has_timescaledb, &args.choice, &database).await?;
     release(&readers[0]).await?;
     if args.dry_run {
         return print_script(&plan);
@@ -98,11 +109,14 @@ async fn read_and_copy(
         aggregates::check_takes_rows(target, aggregate).await?;
         source_name = format!("{} in {source_name}", aggregate.name);
     }
+    access::check(target, &plan).await?;
     let ledger = ImportLedger::open(target, &source_name, &plan.tables).await?;
     let verb = if ledger.has(&LedgerKey::Source) { "Resuming" } else { "Beginning" };
     print_line(&format!("{verb} the import of {source_name}."))?;
     plan.notes.iter().try_for_each(|note| print_line(&format!("note: {note}")))?;
 
+    access::close(target, &ledger, &plan).await?;
+    settings::apply(target, &plan.settings).await?;
     let postponed = schema::apply(target, &ledger, &plan.before_rows).await?;
     if ledger.has(&LedgerKey::Rows) {
         print_line("An earlier run has copied and checked the rows. Later changes of the source are not copied.")?;
@@ -112,12 +126,13 @@ async fn read_and_copy(
     if args.no_finish {
         return print_line("Run the command without --no-finish to catch up, and to add keys, views and policies.");
     }
-    finish(source, &lanes, &ledger, &plan, postponed).await
+    finish(source, to, &lanes, &ledger, &plan, postponed).await
 }
 
 /// Adds everything that comes after the rows.
 async fn finish(
     source: &ImportSource,
+    to: &SqlEndpoint,
     lanes: &[CopyLane],
     ledger: &ImportLedger,
     plan: &ImportPlan,
@@ -129,10 +144,18 @@ async fn finish(
     }
     let steps = postponed.iter().map(|rejected| rejected.step).chain(&plan.after_rows);
     let mut rejected = schema::apply(target, ledger, steps).await?;
+    access::hand_over(target, plan, &rejected).await?;
     let lacks = aggregates::fill(source, lanes, ledger, &plan.aggregates).await?;
+    if !plan.refreshes.is_empty() {
+        // Only a new session has the settings that this run has copied.
+        let session = connect_target(to).await?;
+        session.batch_execute(REFRESH_SETTINGS).await.tried("take the settings of the database")?;
+        rejected.extend(schema::apply(&session, ledger, &plan.refreshes).await?);
+    }
     rejected.extend(schema::apply(target, ledger, &plan.jobs).await?);
     for RejectedStep { step, reason } in &rejected {
-        print_line(&format!("\n-- rejected: {reason}\n{};", step.statement))?;
+        print_line(&format!("\n-- rejected: {reason}\n{};", step.script()))?;
+        print_statements(&step.handover)?;
     }
     lacks.iter().try_for_each(|lack| print_line(&format!("incomplete: {lack}")))?;
     if !plan.paused_jobs.is_empty() {
@@ -158,16 +181,33 @@ async fn connect_target(to: &SqlEndpoint) -> Result<Client, CommandFailure> {
     if !version.contains("Meridian") {
         return Err(CommandFailure::usage(format!("--to names no Meridian, but {version}")));
     }
+    target.batch_execute(TARGET_SETTINGS).await.tried("prepare a session of the target")?;
     Ok(target)
 }
 
+/// A pooler may give the target's database another name in the URL.
+async fn read_database(to: &SqlEndpoint) -> Result<String, CommandFailure> {
+    let target = connect_target(to).await?;
+    Ok(first_row(&target, "SELECT current_database()").await.tried("read the target's name")?.concat())
+}
+
 fn print_script(plan: &ImportPlan) -> Result<(), CommandFailure> {
-    let print = |steps: &[ImportStep]| steps.iter().try_for_each(|step| print_line(&format!("{};", step.statement)));
+    let print = |steps: &[ImportStep]| print_statements(steps.iter().map(ImportStep::script));
     // A line break in a name would end the comment.
     plan.notes.iter().try_for_each(|note| print_line(&format!("-- {}", note.replace(['\n', '\r'], " "))))?;
+    print_statements(plan.owners.iter().map(ImportOwner::creation))?;
+    print_statements(&plan.settings)?;
     print(&plan.before_rows)?;
+    print_statements(plan.closings.iter().map(|closing| &closing.statement))?;
     print_line("-- The rows are copied here.")?;
     print(&plan.after_rows)?;
+    print_statements(&plan.container_grants)?;
+    print_statements(plan.before_rows.iter().chain(&plan.after_rows).flat_map(|step| &step.handover))?;
     print_line("-- The rows of continuous aggregates are copied here.")?;
+    print(&plan.refreshes)?;
     print(&plan.jobs)
+}
+
+fn print_statements(statements: impl IntoIterator<Item = impl Display>) -> Result<(), CommandFailure> {
+    statements.into_iter().try_for_each(|statement| print_line(&format!("{statement};")))
 }

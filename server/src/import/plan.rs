@@ -10,7 +10,9 @@ use super::connection::{FailureContext, first_row, literal};
 use super::source::source_rejection;
 use crate::failure::CommandFailure;
 
-const CHOSEN: &str = include_str!("plan/chosen.sql");
+const CHOSEN: &str = concat!(include_str!("plan/chosen.sql"), include_str!("plan/owners.sql"));
+const NOTES: [&str; 3] =
+    [include_str!("plan/notes.sql"), include_str!("plan/collations.sql"), include_str!("plan/omissions.sql")];
 /// The views of `timescaledb_information` that every known version has.
 const VIEWS: [&str; 6] =
     ["hypertables", "dimensions", "chunks", "compression_settings", "continuous_aggregates", "jobs"];
@@ -31,6 +33,14 @@ const BUILT_IN_CALLS: &str = "
 const UNFIT_HYPERTABLES: &str = "
     SELECT rel::text, column_name FROM new_hypertables
     WHERE rel IN (SELECT rel FROM hypertables) OR (rel, column_name) NOT IN (SELECT rel, attname::text FROM columns)";
+const OWNERS: &str = "
+    SELECT rolname::text AS name, quote_ident(rolname) AS quoted, rolbypassrls, rolcreaterole,
+           ARRAY(SELECT g.rolname::text FROM pg_roles g WHERE pg_has_role(o.oid, g.oid, 'MEMBER')) AS groups
+    FROM owners o ORDER BY 1";
+/// The names have their schemas, since a refresh runs with the search path of the database.
+const REFRESHES: &str = "
+    SELECT format('REFRESH MATERIALIZED VIEW %s.%I', relnamespace::regnamespace, relname)
+    FROM relations r JOIN pg_class ON oid = rel WHERE r.relkind = 'm' AND relispopulated ORDER BY oid";
 
 /// The part of the source that is imported.
 #[derive(Debug, Args)]
@@ -47,23 +57,59 @@ pub struct ImportSelection {
     /// Import only the rows and policies of this continuous aggregate, which the target has without rows
     #[arg(long, value_name = "NAME", conflicts_with_all = ["schema", "exclude", "hypertable", "no_finish"])]
     pub aggregate: Option<String>,
+    /// Give all objects to the importing role, whose privileges their views, routines and jobs then have
+    #[arg(long)]
+    no_owner: bool,
+    /// Call the routines in checks, keys and generated columns as the importing role, whoever wrote them
+    #[arg(long)]
+    trust_routines: bool,
 }
 
 #[derive(Default)]
 pub struct ImportPlan {
+    pub closings: Vec<PublicClosing>,
+    pub owners: Vec<ImportOwner>,
+    pub settings: Vec<String>,
     pub before_rows: Vec<ImportStep>,
     pub tables: Vec<ImportTable>,
     pub after_rows: Vec<ImportStep>,
+    /// The grants of the owners on the database and its schemas.
+    pub container_grants: Vec<String>,
     pub aggregates: Vec<ImportAggregate>,
+    /// The statements that fill materialized views, which then run as their owners.
+    pub refreshes: Vec<ImportStep>,
     pub jobs: Vec<ImportStep>,
     pub paused_jobs: Vec<String>,
     pub notes: Vec<String>,
 }
 
+#[derive(Default)]
 pub struct ImportStep {
     pub statement: String,
     /// Whether the import ends if the target rejects the statement.
     pub is_required: bool,
+    /// The routine that the statement creates, as GRANT names it.
+    pub routine: Option<String>,
+    /// The statements that give the new object its owner and grants.
+    pub handover: Option<String>,
+    /// The quoted role that runs the statement, if the importing role does not.
+    role: Option<String>,
+}
+
+/// A privilege on the database or a schema that PUBLIC lacks in the source.
+pub struct PublicClosing {
+    pub statement: String,
+    /// A query that gives a row if PUBLIC has the privilege in the target.
+    pub probe: String,
+}
+
+/// A role that owns objects or jobs in the source, and is no superuser there.
+pub struct ImportOwner {
+    pub name: String,
+    pub quoted: String,
+    pub bypasses_row_security: bool,
+    pub creates_roles: bool,
+    pub groups: Vec<String>,
 }
 
 /// Names are quoted for SQL, here and in the types below.
@@ -121,9 +167,10 @@ impl ImportPlan {
         source: &Client,
         has_timescaledb: bool,
         choice: &ImportSelection,
+        target_database: &str,
     ) -> Result<Self, CommandFailure> {
         let what = "read the source's schema";
-        let catalog = Catalog::open(source, has_timescaledb, choice).await.tried(what)?;
+        let catalog = Catalog::open(source, has_timescaledb, choice, target_database).await.tried(what)?;
         if let Some(row) = catalog.query(include_str!("plan/rejections.sql")).await.tried(what)?.first() {
             return Err(source_rejection(row.get(0)));
         }
@@ -135,7 +182,10 @@ impl ImportPlan {
         }
         let mut plan = catalog.aggregates_and_jobs().await.tried(what)?;
         if choice.aggregate.is_none() {
+            catalog.check_called_routines(choice).await?;
             catalog.add_schema(&mut plan).await.tried(what)?;
+            catalog.add_access(&mut plan).await.tried(what)?;
+            catalog.add_settings(&mut plan).await.tried(what)?;
         }
         Ok(plan)
     }
@@ -162,19 +212,51 @@ impl ImportAggregate {
 }
 
 impl ImportStep {
+    pub fn required(statement: String) -> Self {
+        Self { statement, is_required: true, ..Self::default() }
+    }
+
     fn optional(statement: String) -> Self {
-        Self { statement, is_required: false }
+        Self { statement, ..Self::default() }
+    }
+
+    /// The statement, with those that must share its transaction.
+    pub fn script(&self) -> String {
+        let statement = &self.statement;
+        match (&self.role, self.closing()) {
+            (Some(role), _) => format!("SET ROLE {role};\n{statement};\nRESET ROLE"),
+            (None, Some(closing)) => format!("{statement};\n{closing}"),
+            (None, None) => statement.clone(),
+        }
+    }
+
+    /// The statement that takes away the EXECUTE that every role has on a new routine.
+    pub fn closing(&self) -> Option<String> {
+        self.routine.as_ref().map(|routine| format!("REVOKE ALL ON {routine} FROM PUBLIC"))
+    }
+}
+
+impl ImportOwner {
+    pub fn creation(&self) -> String {
+        format!("CREATE ROLE {}", self.quoted)
     }
 }
 
 impl<'a> Catalog<'a> {
-    async fn open(source: &'a Client, has_timescaledb: bool, choice: &ImportSelection) -> Result<Self, Error> {
-        let ImportSelection { schema, exclude, hypertable, aggregate } = choice;
+    async fn open(
+        source: &'a Client,
+        has_timescaledb: bool,
+        choice: &ImportSelection,
+        target_database: &str,
+    ) -> Result<Self, Error> {
+        let ImportSelection { schema, exclude, hypertable, aggregate, no_owner, .. } = choice;
         let choice = json!({
             "schemas": schema,
             "excluded": exclude,
             "new_hypertables": hypertable,
             "aggregate": aggregate,
+            "keeps_owners": !no_owner,
+            "target_database": target_database,
             "chunk_rows_max": UNKEYED_CHUNK_ROWS_MAX,
         });
         let mut query = format!("SELECT {}::jsonb", literal(&choice.to_string()));
@@ -196,6 +278,24 @@ impl<'a> Catalog<'a> {
         self.source.query(&format!("{CHOSEN}{query}"), &[&self.input]).await
     }
 
+    /// The first column of a query.
+    async fn strings(&self, query: &str) -> Result<Vec<String>, Error> {
+        Ok(self.query(query).await?.iter().map(|row| row.get(0)).collect())
+    }
+
+    async fn check_called_routines(&self, choice: &ImportSelection) -> Result<(), CommandFailure> {
+        let called =
+            self.strings(include_str!("plan/called_routines.sql")).await.tried("read the source's routines")?;
+        if called.is_empty() || choice.trust_routines {
+            return Ok(());
+        }
+        Err(CommandFailure::failed(format!(
+            "checks, keys or generated columns would call these routines with the privileges of the importing role: {}; \
+             read them and what they call, and pass --trust-routines",
+            called.join(", ")
+        )))
+    }
+
     async fn aggregates_and_jobs(&self) -> Result<ImportPlan, Error> {
         let aggregates = self.query(include_str!("plan/aggregates.sql")).await?.iter().map(aggregate).collect();
         let mut plan = ImportPlan { aggregates, ..ImportPlan::default() };
@@ -205,7 +305,7 @@ impl<'a> Catalog<'a> {
             )));
         }
         for row in self.query(include_str!("plan/jobs.sql")).await? {
-            plan.jobs.push(ImportStep::optional(row.get("statement")));
+            plan.jobs.push(ImportStep { role: row.get("role"), ..ImportStep::optional(row.get("statement")) });
             plan.paused_jobs.extend(row.get::<_, Option<String>>("paused"));
         }
         Ok(plan)
@@ -216,7 +316,10 @@ impl<'a> Catalog<'a> {
         plan.tables = self.tables().await?;
         plan.after_rows = self.steps(include_str!("plan/after_rows.sql")).await?;
         plan.after_rows.extend(self.sequence_values().await?);
-        plan.notes = self.query(include_str!("plan/notes.sql")).await?.iter().map(|row| row.get(0)).collect();
+        plan.refreshes = self.strings(REFRESHES).await?.into_iter().map(ImportStep::optional).collect();
+        for query in NOTES {
+            plan.notes.extend(self.strings(query).await?);
+        }
         for row in self.query(include_str!("plan/space_keys.sql")).await? {
             plan.before_rows.push(ImportStep::optional(row.get("statement")));
             plan.notes.push(row.get("note"));
@@ -229,13 +332,28 @@ impl<'a> Catalog<'a> {
         Ok(())
     }
 
+    async fn add_access(&self, plan: &mut ImportPlan) -> Result<(), Error> {
+        for row in self.query(include_str!("plan/closings.sql")).await? {
+            plan.closings.push(PublicClosing { statement: row.get("statement"), probe: row.get("probe") });
+        }
+        plan.owners = self.query(OWNERS).await?.iter().map(owner).collect();
+        plan.container_grants = self.strings(include_str!("plan/container_grants.sql")).await?;
+        Ok(())
+    }
+
+    async fn add_settings(&self, plan: &mut ImportPlan) -> Result<(), Error> {
+        for row in self.query(include_str!("plan/settings.sql")).await? {
+            let statement: String = row.get("statement");
+            match row.get::<_, Option<&str>>("why_left_out") {
+                Some(reason) => plan.notes.push(format!("a setting is not copied, since {reason}: {statement}")),
+                None => plan.settings.push(statement),
+            }
+        }
+        Ok(())
+    }
+
     async fn steps(&self, query: &str) -> Result<Vec<ImportStep>, Error> {
-        Ok(self
-            .query(query)
-            .await?
-            .iter()
-            .map(|row| ImportStep { statement: row.get(0), is_required: row.get(1) })
-            .collect())
+        Ok(self.query(query).await?.iter().map(step).collect())
     }
 
     async fn sequence_values(&self) -> Result<Vec<ImportStep>, Error> {
@@ -277,6 +395,26 @@ impl<'a> Catalog<'a> {
         let months = format!("SELECT DISTINCT date_trunc('month', {name}) AS m FROM {scanned} WHERE isfinite({name})");
         let query = format!("SELECT format('%L::{type_name}', m) FROM ({months}) months ORDER BY m OFFSET 1");
         Ok(self.source.query(&query, &[]).await?.iter().map(|row| row.get(0)).collect())
+    }
+}
+
+fn step(row: &Row) -> ImportStep {
+    ImportStep {
+        statement: row.get("statement"),
+        is_required: row.get("is_required"),
+        routine: row.get("routine"),
+        handover: row.get("handover"),
+        role: None,
+    }
+}
+
+fn owner(row: &Row) -> ImportOwner {
+    ImportOwner {
+        name: row.get("name"),
+        quoted: row.get("quoted"),
+        bypasses_row_security: row.get("rolbypassrls"),
+        creates_roles: row.get("rolcreaterole"),
+        groups: row.get("groups"),
     }
 }
 

@@ -25,21 +25,23 @@ pub async fn apply<'a>(
     ledger: &ImportLedger,
     steps: impl IntoIterator<Item = &'a ImportStep>,
 ) -> Result<Vec<RejectedStep<'a>>, CommandFailure> {
-    let is_open = |step: &&ImportStep| !ledger.has(&LedgerKey::Statement(step.statement.clone()));
-    let open: Vec<&ImportStep> = steps.into_iter().filter(is_open).collect();
-    shown("running", open.len() as u64, "statements", async |bar| run_all(target, open, bar).await).await
+    let open: Vec<&ImportStep> = steps.into_iter().filter(|step| !ledger.has_run(step)).collect();
+    shown("running", open.len() as u64, "statements", async |bar| run_all(target, ledger, open, bar).await).await
 }
 
 async fn run_all<'a>(
     target: &Client,
+    ledger: &ImportLedger,
     mut open: Vec<&'a ImportStep>,
     bar: &ProgressBar,
 ) -> Result<Vec<RejectedStep<'a>>, CommandFailure> {
     loop {
         let mut rejected = Vec::new();
         for &step in &open {
-            match run(target, &step.statement).await {
-                Err(error) if !step.is_required && is_final(&error) => {
+            // The source has changed this routine. Its old definition must not stay, since it may have other rights.
+            let replaces = ledger.has_created(step);
+            match run(target, step, replaces).await {
+                Err(error) if !step.is_required && !replaces && is_final(&error) => {
                     rejected.push(RejectedStep { step, reason: reason(&error) });
                 }
                 result => result.map(|()| bar.inc(1)).tried(&format!("run `{}`", step.statement))?,
@@ -53,20 +55,26 @@ async fn run_all<'a>(
 }
 
 /// Whether a repeated statement would fail in the same way.
-fn is_final(error: &Error) -> bool {
+pub fn is_final(error: &Error) -> bool {
     error.code().is_some_and(|code| !TRANSIENT_CLASSES.iter().any(|class| code.code().starts_with(class)))
 }
 
-async fn run(target: &Client, statement: &str) -> Result<(), Error> {
-    let record = LedgerKey::Statement(statement.to_owned()).insert("");
+async fn run(target: &Client, step: &ImportStep, replaces: bool) -> Result<(), Error> {
+    let statement = &step.statement;
+    let script = if replaces { step.script().replacen("CREATE", "CREATE OR REPLACE", 1) } else { step.script() };
+    let record = match step.routine.clone().map(LedgerKey::Routine) {
+        Some(key) => format!("{}; {}", key.delete(), key.insert(statement)),
+        None => LedgerKey::Statement(statement.clone()).insert(""),
+    };
+
     // Continuous aggregates and most function calls take effect outside of transactions, and the plan makes them
     // repeatable. A job would be added twice, so it shares the transaction of its record.
     let is_repeatable =
         ["SELECT", "CREATE MATERIALIZED", "ALTER MATERIALIZED"].iter().any(|s| statement.starts_with(s));
     if is_repeatable && !statement.starts_with("SELECT alter_job(") {
-        target.batch_execute(statement).await?;
+        target.batch_execute(&script).await?;
         return target.batch_execute(&record).await;
     }
     // The statements of one message are one transaction.
-    target.batch_execute(&format!("{statement};\n{record}")).await
+    target.batch_execute(&format!("{script};\n{record}")).await
 }

@@ -125,6 +125,155 @@ async fn hypertables_come_with_their_settings_aggregates_and_policies() {
 
 #[tokio::test]
 #[ignore = "second suite: needs PostgreSQL"]
+async fn no_object_is_more_open_than_in_the_source() {
+    let (postgres, node) = (PostgresServer::start(), ServerNode::start());
+    let (source, target) = (postgres.connect().await, node.connect().await);
+    source.run(include_str!("import/privileges.sql")).await;
+    target.run("CREATE ROLE guest LOGIN; CREATE ROLE limited; GRANT CREATE ON SCHEMA public TO PUBLIC").await;
+    let run = |flags: &str| import(&postgres, &url(node.sql_port(), "meridian"), flags);
+    let first = run("--no-finish");
+    let guest = SqlClient::try_connect_as(node.sql_port(), "guest", "meridian").await.unwrap();
+    for query in ["SELECT purge()", "SELECT later()", "SELECT peek()", "SELECT whom()"] {
+        assert_eq!(guest.fail(query).await.0, "42501", "{query}");
+    }
+    check(&first, 0, &["purge() is closed to PUBLIC", "closed, as in the source: REVOKE TEMPORARY", "the role app"]);
+
+    source.run("REVOKE EXECUTE ON FUNCTION later FROM PUBLIC; ALTER FUNCTION changed SECURITY INVOKER").await;
+    check(&run(""), 0, &["Resuming", "The import is finished."]);
+    let guest_of_source = SqlClient::try_connect_as(postgres.port(), "guest", "postgres").await.unwrap();
+    compare(&guest_of_source, &guest, &["SELECT twice(2), whom(), changed()"]).await;
+    for query in [
+        "SELECT purge()",
+        "CALL wipe(1, NULL)",
+        "SELECT twice('a'::text)",
+        "SELECT later()",
+        "SELECT peek()",
+        "SELECT * FROM mine",
+        "CREATE TABLE planted (n int)",
+        "CREATE TEMPORARY TABLE scratch (n int)",
+    ] {
+        assert_eq!(guest_of_source.fail(query).await.0, "42501", "{query}");
+        assert_eq!(guest.fail(query).await.0, "42501", "{query}");
+    }
+
+    let queries = [
+        "SELECT * FROM mine",
+        "SELECT * FROM kept",
+        "INSERT INTO sales.pay (tenant) VALUES ('new') RETURNING id, writer",
+        "SELECT relname, pg_get_userbyid(relowner) FROM pg_class
+         WHERE relname IN ('secret', 'pay', 'pay_id_seq', 'tickets', 'leak', 'kept') ORDER BY 1",
+    ];
+    compare(&source, &target, &queries).await;
+    assert_eq!(target.fail("SELECT * FROM leak").await.0, "42501");
+    assert_eq!(target.one("SELECT has_table_privilege('the analyst', 'sales.fenced', 'SELECT')").await, "f");
+    assert_eq!(target.one("SELECT rolcanlogin FROM pg_roles WHERE rolname = 'app'").await, "f");
+    node.assert_no_panic();
+}
+
+#[tokio::test]
+#[ignore = "second suite: needs PostgreSQL"]
+async fn an_import_that_would_open_something_does_not_begin() {
+    let (postgres, node) = (PostgresServer::start(), ServerNode::start());
+    let (source, target) = (postgres.connect().await, node.connect().await);
+    source.run(include_str!("import/privileges.sql")).await;
+    source.run("REVOKE CONNECT ON DATABASE postgres FROM PUBLIC; GRANT CONNECT ON DATABASE postgres TO app").await;
+    target.run("CREATE ROLE guest LOGIN; CREATE ROLE limited; CREATE ROLE app; CREATE ROLE \"the analyst\"").await;
+    let run = |flags: &str| import(&postgres, &url(node.sql_port(), "meridian"), flags);
+    for (change, remedy) in [
+        (
+            "ALTER DEFAULT PRIVILEGES GRANT SELECT ON TABLES TO guest",
+            "ALTER DEFAULT PRIVILEGES REVOKE ALL ON TABLES FROM guest",
+        ),
+        (
+            "ALTER DEFAULT PRIVILEGES IN SCHEMA public GRANT EXECUTE ON FUNCTIONS TO guest",
+            "ALTER DEFAULT PRIVILEGES IN SCHEMA public REVOKE ALL ON ROUTINES FROM guest",
+        ),
+        ("ALTER ROLE app SUPERUSER", "ALTER ROLE app NOSUPERUSER"),
+        ("GRANT pg_read_all_data TO app", "REVOKE pg_read_all_data FROM app"),
+    ] {
+        target.run(change).await;
+        check(&run(""), 1, &[remedy]);
+        target.run(remedy).await;
+    }
+    let as_guest = format!("postgresql://guest@127.0.0.1:{}/meridian", node.sql_port());
+    check(&import(&postgres, &as_guest, ""), 1, &["grant it to the importing role"]);
+
+    source
+        .run("CREATE FUNCTION fits(int) RETURNS boolean IMMUTABLE RETURN true; ALTER FUNCTION fits OWNER TO app")
+        .await;
+    source.run("ALTER TABLE sales.fenced ADD CHECK (fits(n))").await;
+    check(&run(""), 1, &["fits(integer) of role app", "--trust-routines"]);
+    assert_eq!(target.one("SELECT to_regclass('secret'), to_regclass('_meridian_import')").await, "-|-");
+
+    check(&run("--trust-routines --no-owner"), 0, &["role app will run as the importing role", "REVOKE CONNECT"]);
+    assert!(SqlClient::try_connect_as(node.sql_port(), "guest", "meridian").await.is_err());
+    let is_open = |routine: &str| format!("SELECT has_function_privilege('guest', '{routine}', 'EXECUTE')");
+    for (routine, expected) in [("twice(int)", "t"), ("whom()", "f"), ("later()", "f")] {
+        assert_eq!(target.one(&is_open(routine)).await, expected, "{routine}");
+    }
+}
+
+#[tokio::test]
+#[ignore = "second suite: needs PostgreSQL"]
+async fn jobs_and_aggregates_keep_their_owners() {
+    let (postgres, node) = (PostgresServer::start(), ServerNode::start());
+    let (source, target) = (postgres.connect().await, node.connect().await);
+    source.run(include_str!("import/timescaledb.sql")).await;
+    source.run("CREATE ROLE app; ALTER TABLE conditions OWNER TO app; ALTER VIEW daily OWNER TO app").await;
+    source.run("ALTER TABLE timescaledb_information.jobs ADD owner regrole DEFAULT 'app'").await;
+    check(&import(&postgres, &url(node.sql_port(), "meridian"), "--exclude tops --exclude spread"), 0, &[]);
+    let jobs = "SELECT DISTINCT proc_name, owner FROM timescaledb_information.jobs
+                WHERE job_id >= 1000 AND hypertable_name IS DISTINCT FROM 'ticks' ORDER BY 1";
+    assert_eq!(
+        target.rows(jobs).await,
+        ["greet|app", "policy_compression|app", "policy_refresh_continuous_aggregate|app", "policy_retention|app"]
+    );
+    target.run("SET ROLE app").await;
+    target.run("CALL refresh_continuous_aggregate('daily', NULL, NULL)").await;
+    assert_eq!(target.rows("SELECT total FROM daily ORDER BY day, device").await, ["5", "77", "19", "4", "8"]);
+}
+
+#[tokio::test]
+#[ignore = "second suite: needs PostgreSQL"]
+async fn settings_are_copied_and_everything_else_gets_a_note() {
+    let (postgres, node) = (PostgresServer::start(), ServerNode::start());
+    let server = postgres.connect().await;
+    server.run("CREATE DATABASE shop LOCALE_PROVIDER icu ICU_LOCALE 'en-US' TEMPLATE template0").await;
+    SqlClient::connect_to(postgres.port(), "shop").await.run(include_str!("import/settings.sql")).await;
+    server.run("ALTER SYSTEM SET datestyle = 'ISO, DMY'").await;
+    server.run("SELECT pg_reload_conf()").await;
+    server.wait_for("SELECT reset_val FROM pg_settings WHERE name = 'DateStyle'", &["ISO, DMY"]).await;
+    node.connect().await.run("CREATE ROLE ann LOGIN").await;
+
+    let (from, to) = (url(postgres.port(), "shop"), url(node.sql_port(), "meridian"));
+    check(&meridian(&["import", "--from", &from, "--to", &to, "--no-finish"]), 0, &[]);
+    let notes = [
+        "sorts strings by the locale en-US",
+        "column m.site loses its collation",
+        "role \"bob\" does not exist",
+        "SET default_transaction_read_only",
+        "every role may use: pg_sleep(double precision), type amount",
+        "memberships: ann, bob",
+        "default privileges are not copied",
+        "index by_day is not copied",
+        "operator ===(integer,integer) is not copied",
+        "publication everything is not copied",
+        "constraint small on table part belongs to a single partition",
+    ];
+    check(&meridian(&["import", "--from", &from, "--to", &to]), 0, &notes);
+    for (user, queries) in [
+        ("meridian", ["SELECT time::date, count(*) FROM m GROUP BY 1", "TABLE days", "TABLE pay"]),
+        ("ann", ["SHOW timezone", "SHOW app.mode", "SELECT interval '1 day', '01/02/2024'::date, current_schema()"]),
+    ] {
+        let source = SqlClient::try_connect_as(postgres.port(), user, "shop").await.unwrap();
+        let target = SqlClient::try_connect_as(node.sql_port(), user, "meridian").await.unwrap();
+        compare(&source, &target, &queries).await;
+    }
+    node.connect().await.run("INSERT INTO pay VALUES (2)").await;
+}
+
+#[tokio::test]
+#[ignore = "second suite: needs PostgreSQL"]
 async fn sources_that_would_hide_rows_are_rejected() {
     let postgres = PostgresServer::start();
     let source = postgres.connect().await;

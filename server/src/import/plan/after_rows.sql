@@ -1,5 +1,5 @@
 -- The statements that come after the rows. Earlier, constraints would slow the copy, and triggers would fire.
-SELECT statement, false FROM (
+SELECT statement, false AS is_required, routine, handover FROM (
     SELECT 1, rel::oid,
            CASE WHEN is_identity
            THEN format('ALTER TABLE %s ALTER COLUMN %I ADD GENERATED %s AS IDENTITY (SEQUENCE NAME %s %s)', owner, attname,
@@ -43,7 +43,7 @@ SELECT statement, false FROM (
     UNION ALL
     SELECT 9, rel, format('CREATE %s %s%s AS%s%s', CASE r.relkind WHEN 'v' THEN 'VIEW' ELSE 'MATERIALIZED VIEW' END, rel,
                           ' WITH (' || array_to_string(reloptions, ', ') || ')', rtrim(pg_get_viewdef(rel), ';'),
-                          CASE WHEN NOT pg_class.relispopulated THEN ' WITH NO DATA' END)
+                          CASE r.relkind WHEN 'm' THEN ' WITH NO DATA' END)
     FROM relations r JOIN pg_class ON oid = rel WHERE r.relkind IN ('v', 'm') AND rel NOT IN (SELECT rel FROM aggregates)
     UNION ALL
     SELECT 10, t.oid, pg_get_triggerdef(t.oid)
@@ -79,4 +79,5 @@ SELECT statement, false FROM (
         E';\n' ORDER BY polname)
     FROM tables JOIN pg_policy ON polrelid = rel GROUP BY rel
 ) steps (stage, place, statement)
+LEFT JOIN handovers h ON h.oid = place AND stage IN (1, 8, 9) AND class = 'pg_class'::regclass
 ORDER BY stage, place, statement

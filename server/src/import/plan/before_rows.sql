@@ -1,5 +1,5 @@
 -- The statements that come before the rows, and whether the rows need them.
-SELECT statement, is_required FROM (
+SELECT statement, is_required, routine, handover FROM (
     SELECT 1, oid::bigint, format('CREATE SCHEMA IF NOT EXISTS %I', nspname), true FROM schemas WHERE nspname <> 'public'
     UNION ALL
     SELECT 2, t.oid::bigint,
@@ -66,4 +66,5 @@ SELECT statement, is_required FROM (
         WHERE (s.hypertable_schema, s.hypertable_name) = (h.hypertable_schema, h.hypertable_name)) settings
     WHERE compression_enabled
 ) steps (stage, place, statement, is_required)
+LEFT JOIN handovers h ON h.oid::bigint = place AND (stage, class) IN ((4, 'pg_proc'::regclass), (6, 'pg_class'::regclass))
 ORDER BY stage, place, statement

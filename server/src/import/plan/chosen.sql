@@ -73,7 +73,7 @@ jobs AS (
         job_id integer, application_name text, schedule_interval text, max_runtime text, max_retries integer,
         retry_period text, proc_schema text, proc_name text, scheduled boolean, fixed_schedule boolean, config jsonb,
         initial_start timestamptz, next_start timestamptz, hypertable_schema text, hypertable_name text,
-        check_schema text, check_name text)
+        check_schema text, check_name text, owner text)
     LEFT JOIN jsonb_to_recordset(input->'bgw_job') zones (id integer, timezone text) ON id = job_id,
     to_regclass(quote_ident(hypertable_schema) || '.' || quote_ident(hypertable_name)) named
 ),

@@ -17,8 +17,8 @@ SELECT format('SELECT alter_job(add_job(%L, %s), max_runtime => INTERVAL %L, max
                         THEN 'check_config => '
                              || quote_literal(quote_ident(check_schema) || '.' || quote_ident(check_name)) END),
               max_runtime, max_retries, retry_period, job_id) AS statement,
-       CASE WHEN NOT is_running THEN concat_ws(' of ', proc_name, rel) END AS paused
-FROM jobs, given
-WHERE CASE WHEN is_policy THEN rel IN (SELECT rel FROM relations)
-           ELSE proc_schema IN (SELECT nspname FROM schemas) AND input->>'aggregate' IS NULL END
+       CASE WHEN NOT is_running THEN concat_ws(' of ', proc_name, rel) END AS paused,
+       (SELECT quote_ident(rolname) FROM user_jobs u JOIN owners ON oid = owner_id WHERE u.job_id = jobs.job_id) AS role
+FROM jobs
+WHERE CASE WHEN is_policy THEN rel IN (SELECT rel FROM relations) ELSE job_id IN (SELECT job_id FROM user_jobs) END
 ORDER BY job_id

@@ -10,8 +10,20 @@ UNION ALL
 SELECT format('%s no longer inherits from %s, so queries and views of %2$s miss its rows', rel, inhparent::regclass)
 FROM tables JOIN pg_inherits ON inhrelid = rel
 UNION ALL
-SELECT format('policy %I of %s needs its roles in the target: %s', polname, rel, array_to_string(polroles::regrole[], ', '))
+SELECT format('policy %I of %s needs its roles and their members in the target: %s', polname, rel, array_to_string(polroles::regrole[], ', '))
 FROM tables JOIN pg_policy ON polrelid = rel WHERE polroles <> '{0}'
+UNION ALL
+SELECT format('%s %s is closed to PUBLIC, %s', lower(kind), name,
+              CASE WHEN is_public THEN 'since it could do more than its owner in the source' ELSE 'as in the source' END)
+FROM accesses WHERE class = 'pg_proc'::regclass AND (gains_privileges OR NOT is_public)
+UNION ALL
+SELECT format('the views, routines and jobs of role %I will run as the importing role (--no-owner)', rolname)
+FROM weak_roles
+WHERE oid IN (SELECT owner FROM secured UNION SELECT owner_id FROM user_jobs) AND oid NOT IN (SELECT oid FROM owners)
+UNION ALL
+SELECT format('role %s gets no privileges on %s, since a rule or a policy of its group would no longer limit it',
+              role::regrole, l.rel::regclass)
+FROM (SELECT DISTINCT * FROM lost_limits) l JOIN secured ON oid = rel AND owner <> role
 UNION ALL
 SELECT format('table %s has no columns and is not copied', rel) FROM tables WHERE rel NOT IN (SELECT rel FROM columns)
 UNION ALL

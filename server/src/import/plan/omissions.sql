@@ -1,0 +1,114 @@
+-- The items of pg_dumpall that are not copied, apart from those of notes.sql.
+, database AS (SELECT * FROM pg_database WHERE datname = current_database()),
+others AS (
+    SELECT tableoid, oid, 0::oid AS namespace FROM pg_cast
+    UNION ALL SELECT tableoid, oid, 0 FROM pg_am
+    UNION ALL SELECT tableoid, oid, 0 FROM pg_event_trigger
+    UNION ALL SELECT tableoid, oid, 0 FROM pg_foreign_data_wrapper
+    UNION ALL SELECT tableoid, oid, 0 FROM pg_foreign_server
+    UNION ALL SELECT tableoid, oid, 0 FROM pg_language
+    UNION ALL SELECT tableoid, oid, 0 FROM pg_publication
+    UNION ALL SELECT tableoid, oid, 0 FROM pg_tablespace
+    UNION ALL SELECT tableoid, oid, 0 FROM pg_transform
+    UNION ALL SELECT tableoid, oid, collnamespace FROM pg_collation
+    UNION ALL SELECT tableoid, oid, connamespace FROM pg_conversion
+    UNION ALL SELECT tableoid, oid, oprnamespace FROM pg_operator
+    UNION ALL SELECT tableoid, oid, opcnamespace FROM pg_opclass
+    UNION ALL SELECT tableoid, oid, opfnamespace FROM pg_opfamily
+    UNION ALL SELECT tableoid, oid, stxnamespace FROM pg_statistic_ext
+    UNION ALL SELECT tableoid, oid, cfgnamespace FROM pg_ts_config
+    UNION ALL SELECT tableoid, oid, dictnamespace FROM pg_ts_dict
+    UNION ALL SELECT tableoid, oid, prsnamespace FROM pg_ts_parser
+    UNION ALL SELECT tableoid, oid, tmplnamespace FROM pg_ts_template
+    UNION ALL SELECT tableoid, oid, typnamespace FROM pg_type WHERE typtype IN ('b', 'r') AND typcategory <> 'A'
+    UNION ALL
+    SELECT 'pg_class'::regclass, indexrelid, 0 FROM relations JOIN pg_index ON indrelid = rel
+    WHERE relkind = 'm' OR NOT indisvalid
+),
+partitions AS (
+    SELECT relid AS rel FROM tables, pg_partition_tree(rel) WHERE relkind = 'p' AND level > 0
+),
+partition_parts AS (
+    SELECT 'pg_class'::regclass::oid AS class, indexrelid AS oid FROM partitions JOIN pg_index ON indrelid = rel
+    WHERE indexrelid NOT IN (SELECT inhrelid FROM pg_inherits)
+    UNION ALL SELECT c.tableoid, c.oid FROM partitions JOIN pg_constraint c ON conrelid = rel WHERE conislocal
+    UNION ALL SELECT p.tableoid, p.oid FROM partitions JOIN pg_policy p ON polrelid = rel
+    UNION ALL
+    SELECT t.tableoid, t.oid FROM partitions JOIN pg_trigger t ON tgrelid = rel
+    WHERE NOT tgisinternal AND tgname NOT IN (SELECT tgname FROM tables JOIN pg_trigger ON tgrelid = tables.rel)
+),
+-- Each kind is one note, with its first few names.
+lists (what, name) AS (
+    SELECT 'roles are not copied with their passwords, attributes and memberships', quote_ident(rolname)
+    FROM pg_roles WHERE rolname !~ '^pg_' AND oid <> 10
+    UNION ALL
+    SELECT 'other databases need an import of their own', quote_ident(datname)
+    FROM pg_database WHERE datname NOT IN (current_database(), 'postgres', 'template0', 'template1')
+    UNION ALL
+    SELECT 'grants are not copied, except those that owners of imported objects need', name FROM (
+        SELECT rel::text, relowner, relacl FROM relations JOIN pg_class ON oid = rel
+        UNION ALL SELECT rel::text, NULL, attacl FROM relations JOIN pg_attribute ON attrelid = rel
+        UNION ALL SELECT oid::regprocedure::text, proowner, proacl FROM routines JOIN pg_proc USING (oid)
+                  WHERE EXISTS (SELECT FROM aclexplode(proacl) WHERE grantee NOT IN (0, proowner))
+        UNION ALL SELECT 'schema ' || oid::regnamespace, nspowner, nspacl FROM schemas JOIN pg_namespace n USING (oid)
+                  WHERE n.nspname <> 'public' OR EXISTS (SELECT FROM aclexplode(nspacl) WHERE grantee NOT IN (0, nspowner)
+                                                         OR grantee = 0 AND privilege_type = 'CREATE')
+        UNION ALL SELECT 'the database', datdba, datacl FROM database
+                  WHERE EXISTS (SELECT FROM aclexplode(datacl) WHERE grantee NOT IN (0, datdba))
+    ) acls (name, owner, acl) WHERE EXISTS (SELECT FROM aclexplode(acl) WHERE grantee IS DISTINCT FROM owner)
+    UNION ALL
+    SELECT 'default privileges are not copied, so new objects get the built-in ones', 'role ' || defaclrole::regrole
+    FROM pg_default_acl
+    UNION ALL
+    SELECT 'the database, schemas and types do not keep their owners', name FROM (
+        SELECT 'the database', datdba FROM database
+        UNION ALL SELECT 'schema ' || oid::regnamespace, nspowner FROM schemas JOIN pg_namespace USING (oid)
+        UNION ALL SELECT 'type ' || oid::regtype, typowner FROM pg_type
+                  WHERE oid IN (SELECT oid FROM own_types) OR typtype = 'e' AND typnamespace IN (SELECT oid FROM schemas)
+    ) owned (name, owner) WHERE owner IN (SELECT oid FROM weak_roles WHERE rolname !~ '^pg_')
+    UNION ALL
+    SELECT 'Meridian has no privileges on types, languages, built-in functions and catalogs, so every role may use', name
+    FROM (
+        SELECT 'type ' || oid::regtype, tableoid, oid, typacl, 'USAGE' FROM pg_type
+        UNION ALL SELECT 'language ' || lanname, tableoid, oid, lanacl, 'USAGE' FROM pg_language
+        UNION ALL SELECT oid::regprocedure::text, tableoid, oid, proacl, 'EXECUTE' FROM pg_proc
+                  WHERE pronamespace = 'pg_catalog'::regnamespace OR oid IN (TABLE of_extensions)
+        UNION ALL SELECT oid::regclass::text, tableoid, oid, relacl, 'SELECT' FROM pg_class
+                  WHERE relnamespace = 'pg_catalog'::regnamespace
+    ) acls (name, class, oid, acl, privilege) LEFT JOIN pg_init_privs ON (classoid, objoid, objsubid) = (class, oid, 0)
+    WHERE acl IS NOT NULL AND NOT EXISTS (SELECT FROM aclexplode(acl) WHERE grantee = 0 AND privilege_type = privilege)
+      AND (initprivs IS NULL OR EXISTS (SELECT FROM aclexplode(initprivs) WHERE grantee = 0 AND privilege_type = privilege))
+    UNION ALL
+    SELECT 'comments are copied only for tables, views and their columns, and not for', pg_describe_object(classoid, objoid, 0)
+    FROM (SELECT classoid, objoid FROM pg_description
+          UNION ALL SELECT classoid, objoid FROM pg_shdescription JOIN database ON objoid = database.oid) d
+    WHERE objoid >= 16384 AND objoid NOT IN (TABLE of_extensions) AND classoid <> 'pg_extension'::regclass
+      AND objoid NOT IN (SELECT oid FROM pg_class WHERE relkind IN ('r', 'p', 'v'))
+    UNION ALL
+    SELECT 'security labels are not copied', objname FROM pg_seclabels
+    UNION ALL
+    SELECT 'subscriptions are not copied', quote_ident(subname) FROM pg_subscription JOIN database ON subdbid = database.oid
+    UNION ALL
+    SELECT 'storage options, UNLOGGED, CLUSTER ON, REPLICA IDENTITY and statistics targets are not copied', rel::text
+    FROM tables JOIN pg_class c ON c.oid = rel
+    WHERE reloptions IS NOT NULL OR relpersistence = 'u' OR relreplident <> 'd'
+       OR EXISTS (SELECT FROM pg_index WHERE indrelid = rel AND indisclustered)
+       OR EXISTS (SELECT FROM pg_attribute a JOIN pg_type t ON t.oid = atttypid
+                  WHERE attrelid = rel AND attnum > 0
+                    AND (attstorage <> typstorage OR attstattarget >= 0 OR attoptions IS NOT NULL
+                         OR to_jsonb(a)->>'attcompression' <> ''))
+)
+SELECT format('%s: %s%s', what, array_to_string((array_agg(DISTINCT name ORDER BY name))[:10], ', '),
+              CASE WHEN count(DISTINCT name) > 10 THEN format(', and %s more', count(DISTINCT name) - 10) END)
+FROM lists GROUP BY what
+UNION ALL
+SELECT format('%s is not copied', pg_describe_object(tableoid, oid, 0))
+FROM others o
+-- Lower OIDs are built in. An internal dependency makes an object a part of another one.
+WHERE oid >= 16384 AND (namespace = 0 OR namespace IN (SELECT oid FROM schemas))
+  AND NOT EXISTS (SELECT FROM pg_depend WHERE (classid, objid) = (o.tableoid, o.oid) AND deptype IN ('e', 'i'))
+UNION ALL
+SELECT format('%s belongs to a single partition, and is not copied', pg_describe_object(class, oid, 0)) FROM partition_parts
+UNION ALL
+SELECT format('the connection limit %s of the database is not copied', datconnlimit) FROM database WHERE datconnlimit >= 0
+ORDER BY 1

@@ -1,0 +1,32 @@
+-- A database with settings, collations and objects that have no counterpart in Meridian.
+CREATE SCHEMA "App; 1";
+CREATE TABLE "App; 1".pay AS SELECT 1 AS n;
+CREATE TABLE m (time timestamptz, site text COLLATE "en-x-icu", code text COLLATE "C") WITH (fillfactor = 50);
+INSERT INTO m VALUES ('2024-01-01 23:30Z'), ('2024-01-02 00:30Z');
+SET timezone = 'Europe/Berlin';
+CREATE MATERIALIZED VIEW days AS SELECT time::date, count(*) FROM m GROUP BY 1;
+CREATE UNIQUE INDEX by_day ON days (time);
+COMMENT ON SCHEMA "App; 1" IS 'of the application';
+CREATE OPERATOR === (FUNCTION = int4eq, LEFTARG = int, RIGHTARG = int);
+CREATE STATISTICS pairs ON site, code FROM m;
+CREATE PUBLICATION everything;
+CREATE DOMAIN amount AS int;
+REVOKE USAGE ON DOMAIN amount FROM PUBLIC;
+REVOKE EXECUTE ON FUNCTION pg_sleep FROM PUBLIC;
+ALTER DEFAULT PRIVILEGES REVOKE EXECUTE ON FUNCTIONS FROM PUBLIC;
+CREATE TABLE parts (n int CHECK (n > 0)) PARTITION BY LIST (n);
+CREATE TABLE part PARTITION OF parts (CONSTRAINT small CHECK (n < 9)) DEFAULT;
+
+CREATE ROLE ann LOGIN;
+CREATE ROLE bob LOGIN;
+GRANT SELECT ON m TO bob;
+ALTER DATABASE shop SET timezone = 'Europe/Berlin';
+ALTER DATABASE shop SET search_path = "App; 1", public;
+ALTER DATABASE shop SET app.mode = 'it''s=on';
+ALTER DATABASE shop SET default_transaction_isolation = serializable;
+ALTER DATABASE shop SET default_transaction_read_only = on;
+ALTER ROLE ALL SET intervalstyle = iso_8601;
+ALTER ROLE ann SET timezone = 'Asia/Tokyo';
+ALTER ROLE ann SET search_path = '';
+ALTER ROLE ann IN DATABASE shop SET timezone = 'Asia/Kolkata';
+ALTER ROLE bob SET timezone = 'Asia/Tokyo';
