@@ -28,6 +28,8 @@ const OPTIONS = {
   skip: "lines",
   "skip-after-header": "rows",
   "skip-footer": "rows",
+  rows: "a path in JSON",
+  "whole-objects": ["yes"],
 };
 /** Options that take several values, with semicolons between them. */
 const LISTS = new Set(["type", "null"]);

@@ -4,10 +4,13 @@ use std::path::PathBuf;
 
 use bytes::{Bytes, BytesMut};
 use meridian_proto::Rejection;
-use meridian_proto::sqlstate::{INSUFFICIENT_PRIVILEGE, INVALID_NAME, SERIALIZATION_FAILURE, UNDEFINED_FILE};
+use meridian_proto::sqlstate::{
+    FEATURE_NOT_SUPPORTED, INSUFFICIENT_PRIVILEGE, INVALID_NAME, SERIALIZATION_FAILURE, UNDEFINED_FILE,
+};
 use object_store::path::Path;
 use object_store::{GetOptions, MultipartUpload, ObjectMeta, ObjectStoreExt};
 
+use crate::file_names::{is_hidden_or_marker, table_format_of};
 use crate::location::StoreLocations;
 use crate::store::{BlobStore, failure};
 
@@ -18,6 +21,8 @@ const PART_BYTES: usize = 8 << 20;
 pub struct FileReader {
     store: BlobStore,
     object: ObjectMeta,
+    /// Length of the path's beginning that the URL spells out.
+    fixed_bytes: usize,
     offset: u64,
 }
 
@@ -30,14 +35,15 @@ pub struct FileWriter {
 }
 
 impl StoreLocations {
-    /// The files that match a URL, in the order of their names. A `*` stands for any text within one part of the path.
+    /// The files that match a URL, in the order of their names. A `*` stands for any text within one part of the path,
+    /// and a directory for all files below it. Neither finds hidden files or markers.
     pub async fn read_files(&self, url: &str) -> Result<Vec<FileReader>, Rejection> {
-        let (store, pattern) = self.open_prefix(url).await?;
+        let (store, pattern) = self.open_prefix(url.strip_suffix('/').unwrap_or(url)).await?;
         let fixed: Path = pattern.parts().take_while(|part| !part.as_ref().contains('*')).collect();
         store.check_within(&fixed).await?;
         let mut objects = Vec::new();
         if fixed == pattern {
-            objects.push(store.request("read", &fixed, store.objects.head(&fixed)).await?);
+            objects = store.files_at(&fixed).await?;
         } else {
             store.list(&fixed, |object| objects.extend(matches(&pattern, &object.location).then_some(object))).await?;
         }
@@ -45,7 +51,11 @@ impl StoreLocations {
             return Err(failure(UNDEFINED_FILE, format!("no file matches {url}")));
         }
         objects.sort_by(|a, b| a.location.cmp(&b.location));
-        Ok(objects.into_iter().map(|object| FileReader { store: store.clone(), object, offset: 0 }).collect())
+        let fixed_bytes = fixed.as_ref().len();
+        Ok(objects
+            .into_iter()
+            .map(|object| FileReader { store: store.clone(), object, fixed_bytes, offset: 0 })
+            .collect())
     }
 
     pub async fn write_file(&self, url: &str) -> Result<FileWriter, Rejection> {
@@ -69,6 +79,39 @@ impl StoreLocations {
 }
 
 impl BlobStore {
+    /// The file at a path, or else the files below it.
+    async fn files_at(&self, path: &Path) -> Result<Vec<ObjectMeta>, Rejection> {
+        let head = async {
+            match self.objects.head(path).await {
+                Err(object_store::Error::NotFound { .. }) => Ok(None),
+                answer => answer.map(Some),
+            }
+        };
+        if let Some(object) = self.request("read", path, head).await? {
+            return Ok(vec![object]);
+        }
+
+        let mut objects = Vec::new();
+        self.list(path, |object| objects.push(object)).await?;
+        let depth = path.parts().count();
+        let mut files = Vec::new();
+        for object in objects {
+            let names: Vec<_> = object.location.as_ref().split('/').skip(depth).collect();
+            if let Some(format) = names.iter().copied().find_map(table_format_of) {
+                return Err(Rejection::Catalog {
+                    sqlstate: FEATURE_NOT_SUPPORTED.to_owned(),
+                    message: format!("{}/{path} is a table of {format}, whose files also hold deleted rows", self.url),
+                    hint: Some("Export the table as plain Parquet, or name its current files.".to_owned()),
+                });
+            }
+            // Spark writes an empty file for a task without rows.
+            if object.size > 0 && !names.into_iter().any(is_hidden_or_marker) {
+                files.push(object);
+            }
+        }
+        Ok(files)
+    }
+
     async fn check_within(&self, path: &Path) -> Result<(), Rejection> {
         let Some(root) = self.directory.clone() else { return Ok(()) };
         let file = root.join(path.as_ref());
@@ -81,6 +124,12 @@ impl FileReader {
     #[must_use]
     pub fn url(&self) -> String {
         format!("{}/{}", self.store.url, self.object.location)
+    }
+
+    /// The end of the path, from the first part on that the URL does not spell out.
+    #[must_use]
+    pub fn found_path(&self) -> &str {
+        self.object.location.as_ref().get(self.fixed_bytes..).unwrap_or_default()
     }
 
     pub async fn next_part(&mut self) -> Result<Option<Bytes>, Rejection> {
@@ -172,6 +221,9 @@ fn matches(pattern: &Path, path: &Path) -> bool {
 
 fn matches_name(pattern: &str, name: &str) -> bool {
     let Some((head, rest)) = pattern.split_once('*') else { return pattern == name };
+    if head.is_empty() && is_hidden_or_marker(name) {
+        return false;
+    }
     let (middle, tail) = rest.rsplit_once('*').unwrap_or(("", rest));
     let name = name.strip_prefix(head).and_then(|name| name.strip_suffix(tail));
     name.and_then(|name| middle.split('*').try_fold(name, |name, part| Some(name.split_once(part)?.1))).is_some()

@@ -27,6 +27,7 @@ mod verify;
 mod collector;
 mod steps;
 
+mod file_names;
 mod files;
 mod tier;
 #[cfg(test)]
@@ -38,6 +39,7 @@ pub use collector::{BackupRetention, GarbageObjects};
 pub use counters::{RequestEvent, StorePurpose};
 pub use credentials::S3Credentials;
 pub use encryption::KeyRing;
+pub use file_names::{is_hidden_or_marker, table_format_of};
 pub use files::{FileReader, FileWriter, resolve_links};
 pub use frame::BACKUP_FORMAT_VERSION;
 pub use inventory::ObjectInventory;

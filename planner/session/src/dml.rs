@@ -25,5 +25,6 @@ mod writable_ctes;
 pub(crate) mod write_statement;
 pub(crate) mod copy;
 pub(crate) mod copy_points;
+mod copy_keys;
 pub(crate) mod copy_parquet;
 mod copy_url;

@@ -21,7 +21,7 @@ const UNITS: [(&str, EpochUnit); 5] = [
 
 #[derive(Debug, Args)]
 pub struct LoadArgs {
-    /// Parquet, CSV, TSV, JSON lines or JSON arrays; plain, or with gzip or zstd
+    /// Parquet, CSV, TSV, JSON lines or JSON arrays; plain, or with gzip or zstd; or directories of them
     #[arg(value_name = "FILE", required = true)]
     pub(super) files: Vec<PathBuf>,
     /// An access node
@@ -33,7 +33,7 @@ pub struct LoadArgs {
         default_value = "postgresql://meridian@127.0.0.1:5433/meridian"
     )]
     pub(super) to: String,
-    /// The table for all files, as SQL names it [default: one for each file, by its name]
+    /// The table for all files, as SQL names it [default: one for each argument, by its name]
     #[arg(long, value_name = "NAME")]
     pub(super) table: Option<String>,
     /// Print the CREATE TABLE, without connecting
@@ -87,6 +87,15 @@ pub struct LoadArgs {
     /// Rows below the data, such as totals
     #[arg(long, value_name = "COUNT", default_value_t = 0)]
     skip_footer: u16,
+    /// Where the rows are within a JSON document, such as data.records
+    #[arg(long, value_name = "PATH")]
+    rows: Option<String>,
+    /// Load a JSON document as one row, even if it holds a table
+    #[arg(long, conflicts_with = "rows")]
+    whole_objects: bool,
+    /// Make no columns of directories like pump=p1
+    #[arg(long)]
+    pub(super) no_path_keys: bool,
 }
 
 impl LoadArgs {
@@ -106,6 +115,8 @@ impl LoadArgs {
             lines_before_header: self.skip,
             rows_after_header: self.skip_after_header.into(),
             footer_rows: self.skip_footer.into(),
+            rows_path: self.rows.clone(),
+            has_whole_objects: self.whole_objects,
             format: FormatSettings { time_zone: self.timezone.clone(), ..FormatSettings::default() },
         }
     }

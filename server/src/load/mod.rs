@@ -3,19 +3,20 @@
 //! Modules in order; each uses only those before it.
 
 mod arguments;
+mod sources;
 mod violations;
 mod target;
 mod early_copy;
 
 use std::error::Error;
 use std::panic::resume_unwind;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use meridian_planner::SqlError;
-use meridian_planner_files::load::{InputFile, LoadFile, LoadOptions, TablePlan, TargetColumn, quoted, table_name};
+use meridian_planner_files::load::{InputFile, LoadFile, LoadOptions, TablePlan, TargetColumn};
+use meridian_planner_files::path_keys::PathKey;
 use tokio::sync::oneshot;
 use tokio_postgres::Client;
 
@@ -25,6 +26,7 @@ use crate::import::progress;
 use crate::output::print_line;
 pub use arguments::LoadArgs;
 use early_copy::EarlyCopy;
+use sources::{EqualFiles, FileGroup, common_keys};
 use target::{TargetTable, describe};
 
 pub const EXAMPLES: &str = "\
@@ -32,7 +34,8 @@ Each file loads whole or not at all. The same command resumes, and skips the fil
 
 Examples:
   meridian load readings.csv --dry-run
-  meridian load trips/*.parquet --table trips";
+  meridian load trips/*.parquet --table trips
+  meridian load exports/pumps";
 
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(300);
 
@@ -44,12 +47,20 @@ pub fn run(args: &LoadArgs) -> Result<(), CommandFailure> {
 async fn load(args: &LoadArgs) -> Result<(), CommandFailure> {
     let options = args.options();
     let client = if args.dry_run { None } else { Some(connect(&args.to, &options).await?) };
-    let group_size = if args.table.is_some() { args.files.len() } else { 1 };
-    for paths in args.files.chunks(group_size) {
-        let by_file = || quoted(&table_name(&paths[0].file_name().unwrap_or_default().to_string_lossy()));
-        let table = args.table.clone().unwrap_or_else(by_file);
-        let open = |path: &PathBuf| InputFile::open(path, path.display().to_string(), Arc::new(AtomicU64::new(0)));
-        let inputs = paths.iter().map(open).collect::<Result<_, _>>().map_err(failed)?;
+    let groups = FileGroup::of_arguments(&args.files, args.table.as_deref())?;
+    let common_keys = common_keys(&args.files);
+    let mut equal_files = EqualFiles::default();
+    for FileGroup { table, paths } in groups {
+        let mut inputs = Vec::new();
+        for path in &paths {
+            let mut input = InputFile::open(path, path.display().to_string(), Arc::default()).map_err(failed)?;
+            if !args.no_path_keys {
+                input.keys = PathKey::of_path(&input.name);
+                input.common_keys.clone_from(&common_keys);
+            }
+            equal_files.identify(&table, path, &mut input);
+            inputs.push(input);
+        }
         match &client {
             Some(client) => load_table(client, &table, inputs, args.again, &options).await?,
             None => drop(plan(&table, inputs, Vec::new(), None, &options).await?),
@@ -85,9 +96,9 @@ async fn load_table(
     if target.ledger.is_none() {
         comment("the role lacks CREATE or SELECT, so a second run will load these files again")?;
     }
-    let mut seen = target.loaded_hashes.clone();
+    let mut seen = target.loaded.clone();
     let (due, loaded): (Vec<_>, Vec<_>) =
-        inputs.into_iter().partition(|input| seen.insert(input.hash.clone()) || repeats);
+        inputs.into_iter().partition(|input| seen.insert(input.identity.clone()) || repeats);
     for input in &loaded {
         comment(&format!("{}: skipped, since {table} has a file with the same contents (--again)", input.name))?;
     }
@@ -108,7 +119,7 @@ async fn load_table(
     for copy in &plan.copies {
         let (input, create) = (&copy.file.input, create.take().unwrap_or_default());
         let row_count = with_progress("loading", gauge(input), target.load(&create, copy, options)).await?;
-        target.loaded_hashes.insert(input.hash.clone());
+        target.loaded.insert(input.identity.clone());
         report(input, row_count, table)?;
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! The table of a load. Each file is one transaction, which also notes the file's hash.
+//! The table of a load. Each file is one transaction, which also notes the file's identity.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -7,10 +7,12 @@ use bytes::Bytes;
 use futures::SinkExt;
 use meridian_planner::SqlError;
 use meridian_planner_files::load::{FileCopy, InputFile, LoadOptions, TARGET_COLUMNS, TargetColumn};
+use meridian_planner_files::path_keys::PathKey;
 use tokio::runtime::Handle;
 use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
 
+use super::sources::identity;
 use super::violations::{self, is_of_row};
 use crate::failure::CommandFailure;
 use crate::import::connection::{FailureContext, literal, reason};
@@ -27,7 +29,8 @@ pub(super) struct TargetTable<'a> {
     pub ledger: Option<String>,
     /// `None` for a table that does not exist yet.
     pub columns: Option<Vec<TargetColumn>>,
-    pub loaded_hashes: HashSet<String>,
+    /// The identities of the files that the table has.
+    pub loaded: HashSet<String>,
     enum_labels: HashMap<String, Vec<String>>,
 }
 
@@ -38,7 +41,7 @@ impl<'a> TargetTable<'a> {
         let columns = (!rows.is_empty()).then(|| columns.collect());
         let enums = client.query(ENUM_LABELS, &[&name]).await.tried(&format!("look up the enums of {name}"))?;
         let enum_labels = enums.iter().map(|row| (row.get(0), row.get(1))).collect();
-        let mut table = Self { client, name, ledger: None, columns, loaded_hashes: HashSet::new(), enum_labels };
+        let mut table = Self { client, name, ledger: None, columns, loaded: HashSet::new(), enum_labels };
         match table.open_ledger().await {
             Err(error) if error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE) => Ok(table),
             opened => opened.tried("read the list of loaded files").map(|()| table),
@@ -69,10 +72,11 @@ impl<'a> TargetTable<'a> {
             .await
             .tried(&format!("create the table {}", self.name))?;
         // The key stops a second load of the same file that runs at the same time.
-        if let Some(ledger) = self.ledger.as_ref().filter(|_| !self.loaded_hashes.contains(&input.hash)) {
-            let (hash, file) = (&input.hash, literal(&input.name));
+        if let Some(ledger) = self.ledger.as_ref().filter(|_| !self.loaded.contains(&input.identity)) {
+            let identity = literal(&input.identity);
+            let file = literal(&input.name);
             let insert =
-                format!("INSERT INTO {ledger} VALUES ({table}::regclass::oid::bigint, '{hash}', {file}, now())");
+                format!("INSERT INTO {ledger} VALUES ({table}::regclass::oid::bigint, {identity}, {file}, now())");
             self.client.batch_execute(&insert).await.tried(&format!("note {} as loaded", input.name))?;
         }
         Ok(())
@@ -142,8 +146,14 @@ impl<'a> TargetTable<'a> {
             self.client
                 .batch_execute(&format!("DELETE FROM {own} AND NOT EXISTS (SELECT 1 FROM {})", self.name))
                 .await?;
-            let hashes = self.client.query(&format!("SELECT hash FROM {own}"), &[]).await?;
-            self.loaded_hashes = hashes.iter().map(|row| row.get(0)).collect();
+            for row in self.client.query(&format!("SELECT hash, file FROM {own}"), &[]).await? {
+                let noted: &str = row.get(0);
+                // Up to version 0.3.0, and with --no-path-keys, an entry has its keys only in the name of its file.
+                if !noted.contains('/') {
+                    self.loaded.insert(identity(noted, &PathKey::of_path(row.get(1))));
+                }
+                self.loaded.insert(noted.to_owned());
+            }
         }
         self.ledger = Some(ledger);
         Ok(())

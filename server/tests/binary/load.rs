@@ -126,6 +126,111 @@ async fn rows_are_not_taken_for_a_title_or_a_header() {
 }
 
 #[tokio::test]
+async fn a_table_above_another_is_no_title() {
+    let site = LoadSite::start().await;
+    let narrow = "boiler,2024-05-01 10:00:00,61.5\n";
+    let wide = format!("unit,time,temp,flow,bar\n{}", "boiler,2024-05-01 10:20:00,62.5,3,1.8\n".repeat(30));
+    for above in [
+        format!("unit,time,temp\n{}", narrow.repeat(20)),
+        narrow.repeat(2),
+        narrow.to_owned(),
+        "name,height,zone\nroof,12,east\n\n".to_owned(),
+        "temp\n61.5\n61.7\n".to_owned(),
+    ] {
+        site.write("two.csv", format!("{above}{wide}"));
+        site.assert_fails("two.csv", &format!("use --skip {} if they are a title", above.lines().count()));
+    }
+    site.load("two.csv --skip 3");
+    site.write("titled.csv", format!("Boilers of 2024\nExported,2024-06-01\nBy,Ann\n\n{wide}"));
+    site.load("titled.csv");
+    assert_eq!(site.sql.one("SELECT count(*), (SELECT count(*) FROM two) FROM titled").await, "30|30");
+}
+
+#[tokio::test]
+async fn the_rows_within_a_json_document_are_loaded() {
+    let site = LoadSite::start().await;
+    let rows = r#"[{"day": "2024-01-01", "n": 1}, {"day": "2024-01-02", "n": 2}]"#;
+    let columns = r#"{"day": ["2024-01-01", "2024-01-02"], "n": [1, 2]}"#;
+    let pages = r#"{"page": [{"day": "2024-01-01", "n": 1}]} {"page": [{"day": "2024-01-02", "n": 2}]}"#;
+    let cases = [
+        (format!(r#"{{"total": 2, "made": "2024-03-01", "records": {rows}}}"#), ""),
+        (format!(r#"{{"data": {{"tags": ["a"], "a.b": {rows}}}}}"#), ""),
+        (format!(r#"{{"units": {{"n": "m"}}, "hourly": {columns}}}"#), ""),
+        (columns.to_owned(), ""),
+        (format!(r#"{{"links": [{{"to": "next"}}], "daily": {columns}}}"#), " --rows daily"),
+        (pages.to_owned(), " --rows page"),
+    ];
+    for (index, (contents, flags)) in cases.iter().enumerate() {
+        site.write(&format!("f{index}"), contents);
+        site.load(&format!("f{index}{flags}"));
+        let loaded = site.sql.rows(&format!("SELECT * FROM f{index} ORDER BY 1")).await;
+        assert_eq!(loaded, ["2024-01-01|1", "2024-01-02|2"], "{contents}");
+    }
+    site.assert_fails("f4 --again", "use --rows with one of links, daily");
+    site.assert_fails("f0 --again --rows total", "--rows total names no array");
+
+    for (contents, message) in [
+        (r#"{"time": 1704448800, "tags": [{"name": "a"}]}"#, "rows without one: use --rows tags"),
+        (r#"{"columns": ["a", "b", "c"], "data": [[1, 2, 3]]}"#, "the table at data is no array of objects"),
+        (r#"{"series": {"2024-01-01": 1, "2024-01-02": 2}}"#, "the table at series is no array of objects"),
+    ] {
+        site.write("unclear.json", contents);
+        site.assert_fails("unclear.json", message);
+    }
+    site.load("f0 --whole-objects --table documents");
+    assert_eq!(site.sql.one("SELECT total, jsonb_array_length(records) FROM documents").await, "2|2");
+    site.assert_fails("f0 --again --table documents", "--whole-objects");
+}
+
+#[tokio::test]
+async fn the_keys_of_directories_become_columns() {
+    let site = LoadSite::start().await;
+    let parquet = crate::parquet::copy_out(&site.sql, "COPY (SELECT 7 AS n) TO STDOUT (FORMAT parquet)").await;
+    for (root, contents) in [("typed", parquet.as_slice()), ("plain", b"n\n7\n")] {
+        for place in ["p1/a", "p1/b", "p%2F2/a", "__HIVE_DEFAULT_PARTITION__/a"] {
+            site.write(&format!("{root}/day=2024-05-01/pump={place}"), contents);
+        }
+        for other in ["_SUCCESS", ".a.crc", "_temporary/a"] {
+            site.write(&format!("{root}/{other}"), "no rows");
+        }
+        assert!(site.load(root).stdout.contains("partition_column = 'day'"));
+        site.load(&format!("{root}/_SUCCESS {root}/day=2024-05-01 --table {root}"));
+        site.write(&format!("{root}/day=2024-05-02/pump=p1/a"), contents);
+        site.load(&format!("{root}/day=2024-05-02/pump=p1/a --table {root}"));
+        assert_eq!(
+            site.sql.rows(&format!("SELECT * FROM {root} ORDER BY day, pump")).await,
+            ["7|2024-05-01|p/2", "7|2024-05-01|p1", "7|2024-05-01|p1", "7|2024-05-01|-", "7|2024-05-02|p1"]
+        );
+    }
+
+    site.sql.run("CREATE TABLE narrow (n int, pump text, twice int GENERATED ALWAYS AS (n * 2) STORED)").await;
+    site.assert_fails("typed --table narrow", "has a key \"day\", which the table lacks");
+    assert!(site.load("typed/day=2024-05-02 --table narrow").stdout.contains("day=2024-05-02: left out"));
+    assert_eq!(site.sql.one("SELECT * FROM narrow").await, "7|p1|14");
+    site.load("plain --table bare --no-path-keys");
+    assert_eq!(site.sql.rows("SELECT * FROM bare").await, ["7"; 5]);
+    site.write("plain/_delta_log/0.json", "{}");
+    site.assert_fails("plain", "Delta Lake");
+}
+
+#[tokio::test]
+async fn two_files_of_one_run_are_no_duplicates() {
+    let site = LoadSite::start().await;
+    for name in ["east/t.csv", "west/t.csv", "pump=p1/t.csv"] {
+        site.write(name, "n\n7\n");
+    }
+    for _ in 0..2 {
+        site.load("east/t.csv west/t.csv ./east/t.csv");
+        assert_eq!(site.sql.one("SELECT count(*) FROM t").await, "2");
+    }
+
+    // Version 0.3.0 has noted the file by its contents alone.
+    site.load("pump=p1/t.csv --table old");
+    site.sql.run("UPDATE _loaded_by_meridian SET hash = split_part(hash, '/', 1)").await;
+    assert!(site.load("pump=p1/t.csv --table old").stdout.contains("skipped"));
+}
+
+#[tokio::test]
 async fn late_digits_clock_changes_and_containers_change_nothing_silently() {
     let site = LoadSite::start().await;
     site.write("long.csv", format!("v\n{}99999999999999.999\n", "0.30000000000000004\n".repeat(2500)));
@@ -341,7 +446,9 @@ impl LoadSite {
     }
 
     fn write(&self, name: &str, contents: impl AsRef<[u8]>) {
-        std::fs::write(self.directory.path().join(name), contents).unwrap();
+        let path = self.directory.path().join(name);
+        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+        std::fs::write(path, contents).unwrap();
     }
 
     fn run(&self, arguments: &str) -> ProgramOutput {

@@ -101,6 +101,51 @@ async fn a_copy_of_many_files_is_atomic_and_an_export_whole_or_absent() {
 }
 
 #[tokio::test]
+async fn a_footer_that_counts_no_rows_hides_none() {
+    let node = ServerNode::start();
+    let sql = node.connect().await;
+    sql.run("CREATE TABLE t (n int)").await;
+    let mut file = copy_out(&sql, "COPY (SELECT generate_series(1, 6) AS n) TO STDOUT (FORMAT parquet)").await;
+    // Thrift's form of the count 6, before the list with one row group.
+    let count = file.windows(4).position(|bytes| bytes == b"\x16\x0c\x19\x1c").unwrap() + 1;
+    file[count] = 0;
+    assert_eq!(copy_in(&sql, "COPY t FROM STDIN (FORMAT parquet)", file.clone()).await.unwrap(), 6);
+    file[count] = 4;
+    assert_eq!(sqlstate_of(&copy_in(&sql, "COPY t FROM STDIN (FORMAT parquet)", file).await.unwrap_err()), "22P04");
+}
+
+#[tokio::test]
+async fn the_keys_of_directories_fill_columns() {
+    let (node, directory, url) = node_with_files();
+    let sql = node.connect().await;
+    sql.run("CREATE TABLE t (n int, pump text, day date); CREATE TABLE narrow (n int)").await;
+    for (format, columns) in [("parquet", ""), ("csv", "(n)")] {
+        let root = format!("{url}/{format}");
+        for pump in ["p1", "p%2F2", "__HIVE_DEFAULT_PARTITION__"] {
+            sql.run(&format!("COPY (SELECT 7 AS n) TO '{root}/Day=2024-05-01/pump={pump}/a' (FORMAT {format})")).await;
+        }
+        for other in ["_SUCCESS", "Day=2024-05-01/pump=p1/.a.crc"] {
+            std::fs::write(directory.path().join("lake").join(format).join(other), "no rows").unwrap();
+        }
+        for files in ["", "/", "/*/*/*", "/Day=2024-05-01/pump=*/a"] {
+            sql.run(&format!("COPY t {columns} FROM '{root}{files}' (FORMAT {format})")).await;
+            let rows = sql.rows("SELECT * FROM t ORDER BY pump; DELETE FROM t").await;
+            assert_eq!(rows, ["7|p/2|2024-05-01", "7|p1|2024-05-01", "7|-|2024-05-01"], "{format}{files}");
+        }
+
+        assert_eq!(sql.fail(&format!("COPY narrow FROM '{root}' (FORMAT {format})")).await.0, "42703");
+        sql.run(&format!("COPY narrow (n) FROM '{root}' (FORMAT {format})")).await;
+        sql.run(&format!("COPY narrow FROM '{root}/Day=2024-05-01/pump=p1/*' (FORMAT {format})")).await;
+        assert_eq!(sql.rows("DELETE FROM narrow RETURNING n").await, ["7"; 4]);
+    }
+
+    sql.run(&format!("COPY (SELECT 7 AS n) TO '{url}/bad/day=never/a.parquet'")).await;
+    assert_eq!(sql.fail(&format!("COPY t FROM '{url}/bad/*/*.parquet'")).await.0, "22007");
+    sql.run(&format!("COPY (SELECT 1) TO '{url}/csv/_delta_log/0.json'")).await;
+    assert_eq!(sql.fail(&format!("COPY t FROM '{url}/csv'")).await.0, "0A000");
+}
+
+#[tokio::test]
 async fn a_url_needs_its_role_and_a_prefix() {
     let (node, directory, url) = node_with_files();
     let (sql, root) = (node.connect().await, directory.path());

@@ -14,9 +14,10 @@ use super::options::{LoadOptions, bad_file};
 use super::parquet_records::for_records;
 use super::profile::{ColumnProfile, ValueSpelling};
 use super::profile_threads::profile_rows;
-use super::record::TextRecord;
+use super::record::{CellKind, TextRecord};
 use super::row_batch::{RowBatch, RowSpan};
 use crate::parquet::{MemoryBudget, ParquetFile};
+use crate::path_keys::PathKey;
 
 /// Names that no table may use. A file's `xmin` becomes `xmin_2`.
 const SYSTEM_COLUMNS: [&str; 6] = ["tableoid", "xmin", "cmin", "xmax", "cmax", "ctid"];
@@ -44,6 +45,8 @@ pub(super) struct FileColumn {
     pub name: String,
     /// The type that Parquet declares.
     pub declared: Option<SqlType>,
+    /// The key of the file's path that gives all rows their value. Such a column has no position.
+    pub key: Option<PathKey>,
     pub has_nulls: bool,
     pub profile: ColumnProfile,
 }
@@ -82,6 +85,7 @@ impl LoadFile {
         if file.columns.is_empty() {
             return Err(bad_file(format!("{} has no columns", file.input.name)));
         }
+        file.add_keys(options);
         file.separate_names();
         Ok(file)
     }
@@ -92,9 +96,10 @@ impl LoadFile {
         let Some(layout) = &self.layout else { return "Parquet".to_owned() };
         let (encoding, line) = (layout.encoding.name(), layout.skipped_lines + 1);
         let top = if layout.has_header { "header in" } else { "no header, rows from" };
-        match layout.delimiter {
-            Some(delimiter) => format!("{encoding}, delimiter {:?}, {top} line {line}", char::from(delimiter)),
-            None => format!("{encoding}, JSON"),
+        match (layout.delimiter, &layout.rows_path) {
+            (Some(delimiter), _) => format!("{encoding}, delimiter {:?}, {top} line {line}", char::from(delimiter)),
+            (None, Some(path)) => format!("{encoding}, JSON, only the rows at {path}"),
+            (None, None) => format!("{encoding}, JSON"),
         }
     }
 
@@ -143,7 +148,7 @@ impl LoadFile {
             let name = name.unwrap_or_else(|| format!("column{}", position + 1));
             let has_nulls = profile.value_count() < self.row_count;
             if !label.is_empty() || profile.value_count() > 0 || !profile.markers.is_empty() {
-                self.columns.push(FileColumn { position, label, name, declared: None, has_nulls, profile });
+                self.columns.push(FileColumn { position, label, name, declared: None, key: None, has_nulls, profile });
             }
         }
         self.layout = Some(layout);
@@ -197,6 +202,30 @@ impl LoadFile {
             column.has_nulls = column.profile.value_count() < self.row_count;
         }
         Ok(())
+    }
+
+    /// Adds a column for each key of the path, unless the file has that column too.
+    fn add_keys(&mut self, options: &LoadOptions) {
+        for key in &self.input.keys {
+            let name = sql_name(&key.name);
+            if name.is_empty() || self.columns.iter().any(|column| sql_name(&column.name) == name) {
+                continue;
+            }
+            let mut profile = ColumnProfile::default();
+            if let Some(value) = &key.value {
+                profile.add(value.as_bytes(), CellKind::Untyped, 1, options);
+            }
+            profile.finish();
+            self.columns.push(FileColumn {
+                position: usize::MAX,
+                label: key.name.clone(),
+                name,
+                declared: None,
+                key: Some(key.clone()),
+                has_nulls: profile.value_count() == 0,
+                profile,
+            });
+        }
     }
 
     /// Names that would collide keep their spelling, which does not depend on their order. Equal ones get a number.

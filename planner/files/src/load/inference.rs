@@ -33,7 +33,9 @@ pub(super) struct ColumnInference<'a> {
 
 impl ReadingEvidence {
     pub(super) fn of<'a>(files: impl IntoIterator<Item = &'a LoadFile>) -> Self {
-        let profiles = files.into_iter().flat_map(|file| &file.columns).map(|column| &column.profile);
+        // The spelling of a path says nothing about that of the values within its file.
+        let columns = files.into_iter().flat_map(|file| &file.columns).filter(|column| column.key.is_none());
+        let profiles = columns.map(|column| &column.profile);
         profiles.filter(|profile| profile.classes.len() == 1 && !profile.has(ValueClass::QuotedNumber)).fold(
             Self::default(),
             |sum, profile| Self {
@@ -105,8 +107,10 @@ impl ColumnInference<'_> {
                 }
             }
         }
-        let is_plain = self.is_plain(&target.sql_type, mark);
-        let conversion = ColumnConversion { position: *position, target, is_verbatim, is_plain, mark, order, epoch };
+        let key = self.column.key.clone();
+        let is_plain = key.is_none() && self.is_plain(&target.sql_type, mark);
+        let conversion =
+            ColumnConversion { position: *position, key, target, is_verbatim, is_plain, mark, order, epoch };
         self.note_changes(&conversion, is_number);
         Ok(conversion)
     }
@@ -302,7 +306,7 @@ impl ColumnInference<'_> {
     /// A position in [`DECIMAL_MARKS`].
     fn mark(&mut self) -> Result<usize, SqlError> {
         let readings = &self.column.profile.marks;
-        let delimiter = self.delimiter();
+        let delimiter = if self.column.key.is_some() { None } else { self.delimiter() };
         if delimiter.is_none() && !self.column.profile.has(ValueClass::QuotedNumber) {
             return Ok(0);
         }

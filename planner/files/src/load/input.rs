@@ -12,6 +12,7 @@ use meridian_planner_base::error::SqlError;
 use xxhash_rust::xxh3::Xxh3;
 
 use super::options::{LoadOptions, bad_file};
+use crate::path_keys::PathKey;
 
 pub(super) const BLOCK_BYTES: usize = 256 << 10;
 
@@ -23,8 +24,12 @@ pub struct InputFile {
     path: std::path::PathBuf,
     /// Size when the file was hashed. Rows that are appended later are not read.
     pub size_bytes: u64,
-    /// Identifies the contents.
-    pub hash: String,
+    /// The name by which a second run knows the file. It begins with the hash of the contents.
+    pub identity: String,
+    /// The keys of its path, which become columns.
+    pub keys: Vec<PathKey>,
+    /// The keys that all files of the run share, which a table need not have.
+    pub common_keys: Vec<PathKey>,
     /// Whether the bytes are valid UTF-8 as they are, without any decompression.
     is_utf8: bool,
     /// Offset of the current pass over the file.
@@ -55,8 +60,16 @@ struct RawReader {
 impl InputFile {
     /// Hashes the file. `name` stands for it in messages.
     pub fn open(path: &std::path::Path, name: String, position: Arc<AtomicU64>) -> Result<Self, SqlError> {
-        let mut input =
-            Self { name, path: path.to_owned(), size_bytes: 0, hash: String::new(), is_utf8: false, position };
+        let mut input = Self {
+            name,
+            path: path.to_owned(),
+            size_bytes: 0,
+            identity: String::new(),
+            keys: Vec::new(),
+            common_keys: Vec::new(),
+            is_utf8: false,
+            position,
+        };
         let metadata = path.metadata().map_err(|error| input.unreadable(&error))?;
         if !metadata.is_file() {
             return Err(bad_file(format!("{} is a directory or a pipe: name regular files", input.name)));
@@ -69,7 +82,7 @@ impl InputFile {
         };
         input.raw().and_then(|raw| for_blocks(raw, read)).map_err(|error| input.unreadable(&error))?;
         let is_utf8 = !check.has_failed && check.unfinished.is_empty();
-        Ok(Self { hash: format!("{:032x}", hash.digest128()), is_utf8, ..input })
+        Ok(Self { identity: format!("{:032x}", hash.digest128()), is_utf8, ..input })
     }
 
     pub(super) fn unreadable(&self, error: &io::Error) -> SqlError {

@@ -3,9 +3,10 @@
 use std::collections::HashMap;
 use std::io::{self, BufRead};
 
-use serde_json::{Map, Value};
+use serde_json::Value;
 
 use super::input::TextReader;
+use super::json_document::{JsonObject, pick_rows, take_rows};
 use super::record::{COLUMNS_MAX, CellKind, RECORD_BYTES_MAX, TextRecord, malformed};
 
 /// Lines above JSON that count as its title. Further down, an object is likelier a value of a text file.
@@ -18,27 +19,42 @@ pub(super) struct JsonReader {
     positions: HashMap<String, usize>,
     line: u64,
     is_in_array: bool,
+    /// The line where the last outermost object begins.
+    object_line: u64,
+    /// The path of the rows within each outermost object, unless those objects are the rows.
+    rows_path: Option<String>,
+    /// The rows of the last outermost object that are still to be read.
+    pending: std::vec::IntoIter<JsonObject>,
 }
 
 impl JsonReader {
-    pub(super) fn open(mut input: TextReader, skipped_lines: u64) -> io::Result<Self> {
+    pub(super) fn open(mut input: TextReader, skipped_lines: u64, rows_path: Option<String>) -> io::Result<Self> {
         (0..skipped_lines).try_for_each(|_| input.skip_until(b'\n').map(drop))?;
-        Ok(Self { input, names: Vec::new(), positions: HashMap::new(), line: skipped_lines + 1, is_in_array: false })
+        Ok(Self {
+            input,
+            names: Vec::new(),
+            positions: HashMap::new(),
+            line: skipped_lines + 1,
+            is_in_array: false,
+            object_line: 0,
+            rows_path,
+            pending: Vec::new().into_iter(),
+        })
+    }
+
+    /// The path of the rows, if the file is a single object that holds them.
+    pub(super) fn find_rows_path(mut self) -> io::Result<Option<String>> {
+        let Some(document) = self.next_object(&mut TextRecord::default())? else { return Ok(None) };
+        if self.is_in_array || self.find_object()? {
+            return Ok(None);
+        }
+        pick_rows(&document)
     }
 
     pub(super) fn read(&mut self, record: &mut TextRecord) -> io::Result<bool> {
-        if !self.find_object()? {
-            return Ok(false);
-        }
+        let Some(object) = self.next_row(record)? else { return Ok(false) };
         record.clear();
-        record.line = self.line;
-        let key_count = self.read_object(record)?;
-        let object: Map<String, Value> = serde_json::from_slice(&record.bytes)
-            .map_err(|error| malformed(record.line, &format!("invalid JSON: {error} of this object")))?;
-        if object.len() + object.values().map(nested_key_count).sum::<usize>() < key_count {
-            return Err(malformed(record.line, "a key occurs twice in this object"));
-        }
-        record.clear();
+        record.line = self.object_line;
         for (key, value) in object {
             let (position, start) = (self.position_of(key)?, record.bytes.len());
             let kind = match &value {
@@ -55,6 +71,34 @@ impl JsonReader {
             record.cells[position] = (start..record.bytes.len(), kind);
         }
         Ok(true)
+    }
+
+    fn next_row(&mut self, scratch: &mut TextRecord) -> io::Result<Option<JsonObject>> {
+        loop {
+            if let Some(row) = self.pending.next() {
+                return Ok(Some(row));
+            }
+            let Some(object) = self.next_object(scratch)? else { return Ok(None) };
+            let Some(path) = &self.rows_path else { return Ok(Some(object)) };
+            self.pending = take_rows(object, path).map_err(|reason| malformed(self.object_line, &reason))?.into_iter();
+        }
+    }
+
+    fn next_object(&mut self, scratch: &mut TextRecord) -> io::Result<Option<JsonObject>> {
+        if !self.find_object()? {
+            return Ok(None);
+        }
+        self.object_line = self.line;
+        scratch.clear();
+        scratch.line = self.line;
+
+        let key_count = self.read_object(scratch)?;
+        let object: JsonObject = serde_json::from_slice(&scratch.bytes)
+            .map_err(|error| malformed(scratch.line, &format!("invalid JSON: {error} of this object")))?;
+        if object.len() + object.values().map(nested_key_count).sum::<usize>() < key_count {
+            return Err(malformed(scratch.line, "a key occurs twice in this object"));
+        }
+        Ok(Some(object))
     }
 
     fn position_of(&mut self, key: String) -> io::Result<usize> {

@@ -30,6 +30,8 @@ pub(super) struct TextLayout {
     pub delimiter: Option<u8>,
     pub skipped_lines: u64,
     pub has_header: bool,
+    /// The path of the rows within a JSON document.
+    pub rows_path: Option<String>,
     /// Empty for a column without a name.
     names: Vec<String>,
 }
@@ -44,11 +46,18 @@ pub(super) struct TextSummary {
 impl TextLayout {
     pub(super) fn detect(input: &InputFile, options: &LoadOptions) -> io::Result<Self> {
         let encoding = input.find_encoding(options)?;
-        let mut layout = Self { encoding, delimiter: None, skipped_lines: 0, has_header: true, names: Vec::new() };
+        let mut layout =
+            Self { encoding, delimiter: None, skipped_lines: 0, has_header: true, rows_path: None, names: Vec::new() };
         if options.delimiter.is_none() {
             let skipped_lines = options.lines_before_header.unwrap_or(0);
             match lines_before_json(input.text(encoding)?.fill_buf()?, skipped_lines) {
-                Some(count) if count == skipped_lines => return Ok(Self { skipped_lines, ..layout }),
+                Some(count) if count == skipped_lines => {
+                    let mut rows_path = options.rows_path.clone();
+                    if rows_path.is_none() && !options.has_whole_objects {
+                        rows_path = JsonReader::open(input.text(encoding)?, skipped_lines, None)?.find_rows_path()?;
+                    }
+                    return Ok(Self { skipped_lines, rows_path, ..layout });
+                }
                 Some(count) => {
                     return Err(malformed(count + 1, &format!("JSON begins here: use --skip {count}, or --delimiter")));
                 }
@@ -86,7 +95,7 @@ impl TextLayout {
     ) -> io::Result<Vec<String>> {
         let (text, mut record) = (input.text(self.encoding)?, TextRecord::default());
         let Some(delimiter) = self.delimiter else {
-            let mut reader = JsonReader::open(text, self.skipped_lines)?;
+            let mut reader = JsonReader::open(text, self.skipped_lines, self.rows_path.clone())?;
             while reader.read(&mut record)? && visit(&record) {}
             return Ok(reader.names);
         };
@@ -310,8 +319,9 @@ fn find_top<'a>(rows: &'a [TextRecord], options: &LoadOptions) -> io::Result<(&'
         true => above.len() > rows.len() - index - 1 || above.iter().any(|row| row.cells.len() == width),
         false => above.iter().filter(|row| is_typed(row.cell(0).0)).count() > 1,
     };
-    if may_be_data {
-        let flags = format!("use --skip {} if they are a title, or --skip 0", top.line - 1);
+    if may_be_data || has_table(&rows[..index], body[body.len() - 1]) {
+        let flags =
+            format!("use --skip {} if they are a title, or --skip 0; split a file with several tables", top.line - 1);
         return Err(malformed(top.line, &format!("this row does not fit those above: {flags}")));
     }
     let has_date = top.values().filter(|value| DateShape::of(value).is_some()).count() == 1;
@@ -339,6 +349,30 @@ fn find_top<'a>(rows: &'a [TextRecord], options: &LoadOptions) -> io::Result<(&'
         }
         _ => Ok((top, has_header)),
     }
+}
+
+/// Whether the lines above a header have rows of data, of a table of their own or like the row `sample` below.
+fn has_table(above: &[TextRecord], sample: &TextRecord) -> bool {
+    let lines: Vec<_> = above.iter().filter(|line| !line.bytes.starts_with(b"#")).collect();
+    let has_value = |line: &TextRecord, column: usize| is_typed(line.cell(column).0);
+    let width = lines.iter().map(|line| line.cells.len()).max().unwrap_or(0);
+    let has_common_column = (0..width).any(|column| lines.iter().filter(|line| has_value(line, column)).count() > 1);
+
+    // A single row shows by a header of its own. Two cells are likelier a label and its value.
+    let is_header = |line: &TextRecord| line.used_width() > 2 && !line.values().any(is_typed);
+    let has_own_header = lines
+        .windows(2)
+        .any(|pair| is_header(pair[0]) && pair[0].cells.len() == pair[1].cells.len() && pair[1].values().any(is_typed));
+
+    // Without a header, it shows by a time and a number in the columns where the rows below have theirs.
+    let is_date = |value: &[u8]| DateShape::of(value).is_some();
+    let is_number = |value: &[u8]| is_typed(value) && !is_date(value);
+    let is_like_sample = |line: &&TextRecord| {
+        let pairs = || line.values().zip(sample.values());
+        pairs().any(|(own, other)| is_date(own) && is_date(other))
+            && pairs().any(|(own, other)| is_number(own) && is_number(other))
+    };
+    has_common_column || has_own_header || lines.iter().any(is_like_sample)
 }
 
 fn is_typed(value: &[u8]) -> bool {

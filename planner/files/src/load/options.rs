@@ -24,6 +24,10 @@ pub struct LoadOptions {
     pub lines_before_header: Option<u64>,
     pub rows_after_header: usize,
     pub footer_rows: usize,
+    /// The path of the rows within each outermost object of JSON.
+    pub rows_path: Option<String>,
+    /// Whether a single outermost object is a row, even if it holds a table.
+    pub has_whole_objects: bool,
     /// Has the zone of times that name none.
     pub format: FormatSettings,
 }

@@ -28,10 +28,13 @@ use super::parquet_records::for_records;
 use super::record::{CellKind, TextRecord};
 use super::row_batch::{BATCH_BYTES, RowBatch, RowSpan, WINDOW_BYTES};
 use super::target::TargetColumn;
+use crate::path_keys::PathKey;
 
 /// The conversion of one column's values.
 pub(super) struct ColumnConversion {
     pub position: usize,
+    /// The key that has the value of all rows, in place of a position.
+    pub key: Option<PathKey>,
     pub target: TargetColumn,
     /// Whether the values have a type already, as in Parquet.
     pub is_verbatim: bool,
@@ -125,8 +128,8 @@ impl FileCopy {
             for conversion @ ColumnConversion { target, .. } in &self.conversions {
                 value.clear();
                 let checked =
-                    conversion.write(record.cell(conversion.position), options, &mut value).and_then(|is_value| {
-                        match is_value {
+                    conversion.write(conversion.cell(record), options, &mut value).and_then(
+                        |is_value| match is_value {
                             true if labels
                                 .get(&target.name)
                                 .is_some_and(|all| all.iter().all(|label| label.as_bytes() != value)) =>
@@ -140,8 +143,8 @@ impl FileCopy {
                                 Err("the column is NOT NULL, and the value is missing".to_owned())
                             }
                             false => Ok(()),
-                        }
-                    });
+                        },
+                    );
                 checked.map_err(|reason| self.locate(record.line, conversion, &reason))?;
             }
             Ok(true)
@@ -206,6 +209,11 @@ impl FileCopy {
         out: &mut Vec<u8>,
     ) -> Result<(), SqlError> {
         for conversion in &self.conversions {
+            if let Some(key) = &conversion.key {
+                self.write_cell(key_cell(key), row.line, conversion, options, out)?;
+                out.push(b'\t');
+                continue;
+            }
             let cell = batch.cell(row, conversion.position);
             let value = batch.value(cell);
             if row.is_unescaped && conversion.is_plain && !is_missing(value) && !options.is_null(value) {
@@ -227,7 +235,7 @@ impl FileCopy {
 
     fn write_row(&self, record: &TextRecord, options: &LoadOptions, out: &mut Vec<u8>) -> Result<(), SqlError> {
         for conversion in &self.conversions {
-            self.write_cell(record.cell(conversion.position), record.line, conversion, options, out)?;
+            self.write_cell(conversion.cell(record), record.line, conversion, options, out)?;
             out.push(b'\t');
         }
         out.pop();
@@ -283,16 +291,13 @@ impl FileCopy {
         mut visit: impl FnMut(&TextRecord) -> bool,
     ) -> Result<(), SqlError> {
         let changed = || self.file.input.unreadable(&io::Error::other("it has changed since the load began"));
-        let file = self
-            .file
-            .open_parquet()?
-            .filter(|file| file.columns.len() == self.conversions.len())
-            .ok_or_else(changed)?;
-        let types = self.conversions.iter().zip(&file.columns).map(|(conversion, own)| {
+        let file = self.file.open_parquet()?.ok_or_else(changed)?;
+        let types = self.conversions.iter().filter(|conversion| conversion.key.is_none()).map(|conversion| {
+            let own = file.columns.get(conversion.position)?;
             let sql_type = if conversion.is_verbatim { &conversion.target.sql_type } else { &own.sql_type };
-            (conversion.position, sql_type.clone())
+            Some((conversion.position, sql_type.clone()))
         });
-        let types: Vec<_> = types.collect();
+        let types = types.collect::<Option<Vec<_>>>().ok_or_else(changed)?;
         let (mut rows, mut record) = (file.rows(types.clone(), options.format.clone()), TextRecord::default());
         while let Some(batch) = rows.next_batch()?
             && for_records(&batch, &types, &mut record, &mut visit)
@@ -309,6 +314,10 @@ impl FileCopy {
 }
 
 impl ColumnConversion {
+    fn cell<'a>(&'a self, record: &'a TextRecord) -> (&'a [u8], CellKind) {
+        self.key.as_ref().map_or_else(|| record.cell(self.position), key_cell)
+    }
+
     /// Appends the value in SQL's spelling. Returns false for NULL.
     fn write(
         &self,
@@ -401,6 +410,13 @@ impl ColumnConversion {
             _ => out.extend_from_slice(value),
         }
         Ok(())
+    }
+}
+
+fn key_cell(key: &PathKey) -> (&[u8], CellKind) {
+    match &key.value {
+        Some(value) => (value.as_bytes(), CellKind::String),
+        None => (&[], CellKind::Null),
     }
 }
 

@@ -10,6 +10,7 @@ use meridian_proto::time::US_PER_DAY;
 
 use super::file::{FileColumn, LoadFile, is_instant, sql_name};
 use super::inference::{ColumnInference, ReadingEvidence};
+use super::json_document::WHOLE_HINT;
 use super::numbers::NumberKind;
 use super::options::{LoadOptions, bad_file};
 use super::profile::widen;
@@ -48,6 +49,10 @@ impl TablePlan {
         let (mut notes, overall, is_new) =
             (BTreeSet::new(), ReadingEvidence::of(files.iter().chain(loaded)), existing.is_none());
         let columns = existing.map_or_else(|| infer_columns(&files, overall, options, &mut notes), Ok)?;
+        if !is_new {
+            notes.extend(drop_common_keys(&mut files, &columns)?);
+            files.iter().try_for_each(|file| check_rows_path(file, &columns, options))?;
+        }
         let mut copies = Vec::new();
         for mut file in files {
             notes.extend(drop_generated(&mut file, &columns));
@@ -193,18 +198,58 @@ fn share_header(files: &mut [LoadFile]) {
     let Some(named) = files.iter().find(|file| !file.lacks_header()) else { return };
     let names: HashMap<_, _> = named.columns.iter().map(|column| (column.position, column.name.clone())).collect();
     for column in files.iter_mut().filter(|file| file.lacks_header()).flat_map(|file| &mut file.columns) {
-        if let Some(name) = names.get(&column.position) {
+        if column.key.is_none()
+            && let Some(name) = names.get(&column.position)
+        {
             column.name.clone_from(name);
         }
     }
 }
 
-/// Leaves out the values of a text file that the table computes itself, as COPY does for Parquet. Returns the notes.
+/// Leaves out the keys that the table lacks, if they only name the place of all files. Returns the notes.
+fn drop_common_keys(files: &mut [LoadFile], targets: &[TargetColumn]) -> Result<Vec<String>, SqlError> {
+    let mut notes = Vec::new();
+    for file in files {
+        let is_unknown = |column: &&FileColumn| find_target(file, column, targets, false).is_err();
+        let unknown: Vec<_> = file.columns.iter().filter(is_unknown).filter_map(|column| column.key.clone()).collect();
+        for key in &unknown {
+            if !file.input.common_keys.contains(key) {
+                return Err(bad_file(format!(
+                    "the path {} has a key \"{}\", which the table lacks: add that column, or use --no-path-keys",
+                    file.input.name, key.name
+                )));
+            }
+            notes.push(format!("{key}: left out, since the table lacks that column"));
+        }
+        file.columns.retain(|column| column.key.as_ref().is_none_or(|key| !unknown.contains(key)));
+    }
+    Ok(notes)
+}
+
+/// A table with a column for the array of rows may be meant for whole documents.
+fn check_rows_path(file: &LoadFile, targets: &[TargetColumn], options: &LoadOptions) -> Result<(), SqlError> {
+    let Some(path) = file.layout.as_ref().and_then(|layout| layout.rows_path.as_ref()) else { return Ok(()) };
+    let outermost = sql_name(path.split('.').next().unwrap_or_default());
+    let is_document = |target: &TargetColumn| {
+        matches!(target.sql_type, SqlType::Json | SqlType::Jsonb)
+            && (outermost.is_empty() || sql_name(&target.name) == outermost)
+    };
+    if options.rows_path.is_none() && targets.iter().any(is_document) {
+        let flags = format!("use --rows {path}, or {WHOLE_HINT}");
+        return Err(bad_file(format!(
+            "{} holds rows, and the table has a column for them all: {flags}",
+            file.input.name
+        )));
+    }
+    Ok(())
+}
+
+/// Leaves out the values that the table computes itself, as COPY does for Parquet. Returns the notes.
 fn drop_generated(file: &mut LoadFile, targets: &[TargetColumn]) -> Vec<String> {
     let is_generated =
         |column: &&FileColumn| find_target(file, column, targets, false).is_ok_and(|target| target.is_generated);
     let generated: Vec<_> = file.columns.iter().filter(is_generated).map(|column| column.name.clone()).collect();
-    if file.layout.is_some() && generated.len() < file.columns.len() {
+    if generated.len() < file.columns.len() {
         file.columns.retain(|column| !generated.contains(&column.name));
     }
     generated.iter().map(|name| format!("{name}: left out, since the table generates it")).collect()

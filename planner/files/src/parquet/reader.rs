@@ -19,6 +19,7 @@ use parquet::arrow::arrow_reader::{
 };
 use parquet::basic::{ConvertedType, LogicalType, Type as PhysicalType};
 use parquet::errors::ParquetError;
+use parquet::file::metadata::{FileMetaData, ParquetMetaData, RowGroupMetaData};
 use parquet::schema::types::Type;
 
 use super::json::to_json;
@@ -48,6 +49,7 @@ pub struct ParquetColumn {
     pub sql_type: SqlType,
     /// Whether its times are finer than SQL's.
     pub has_nanoseconds: bool,
+    has_variant: bool,
     /// The types of its primitive parts, depth first.
     leaves: Vec<SqlType>,
 }
@@ -142,7 +144,11 @@ impl ParquetRows {
     fn convert_batch(&mut self, batch: &RecordBatch) -> Result<RecordBatch, SqlError> {
         let (mut fields, mut arrays) = (Vec::new(), Vec::new());
         for ((position, wanted), array) in self.targets.iter().zip(batch.columns()) {
-            let ParquetColumn { name, sql_type, leaves, .. } = &self.file.columns[*position];
+            let ParquetColumn { name, sql_type, has_variant, leaves, .. } = &self.file.columns[*position];
+            if *has_variant {
+                let message = format!("column \"{name}\" of {} is a VARIANT, which is not supported", self.file.name);
+                return Err(SqlError::unsupported(message).with_hint("Write the column as JSON, or leave it out."));
+            }
             let is_json = *sql_type == SqlType::Jsonb || matches!(wanted, SqlType::Json | SqlType::Jsonb);
             let convert = |array: &ArrayRef| match is_json && array.data_type().is_nested() {
                 true => convert(name, &to_json(name, array, leaves)?, &SqlType::Jsonb, wanted, &self.format),
@@ -181,7 +187,32 @@ fn read_metadata(file: &File) -> Result<(ArrowReaderMetadata, Vec<ParquetColumn>
     let fields: Vec<_> =
         stored.schema().fields().iter().zip(roots).map(|(field, root)| decoded_as(field, root)).collect();
     let options = ArrowReaderOptions::new().with_parquet_schema(Arc::new(plain));
-    Ok((ArrowReaderMetadata::load(file, options.with_schema(Arc::new(Schema::new(fields))))?, columns.collect()))
+    let options = options.with_schema(Arc::new(Schema::new(fields)));
+    let mut metadata = ArrowReaderMetadata::load(file, options.clone())?;
+    if metadata.metadata().file_metadata().num_rows() == 0 {
+        metadata = ArrowReaderMetadata::try_new(Arc::new(with_rows_of_groups(metadata.metadata())), options)?;
+    }
+    Ok((metadata, columns.collect()))
+}
+
+/// Some writers leave the footer's count of rows at 0. The crate would then read no row, since it caps batches at it.
+fn with_rows_of_groups(stored: &ParquetMetaData) -> ParquetMetaData {
+    let footer = stored.file_metadata();
+    let row_count = stored.row_groups().iter().map(RowGroupMetaData::num_rows).fold(0, i64::saturating_add);
+    let footer = FileMetaData::new(
+        footer.version(),
+        row_count,
+        footer.created_by().map(str::to_owned),
+        footer.key_value_metadata().cloned(),
+        footer.schema_descr_ptr(),
+        footer.column_orders().cloned(),
+    );
+    ParquetMetaData::new(footer, stored.row_groups().to_vec())
+}
+
+fn has_variant(column: &Type) -> bool {
+    matches!(column.get_basic_info().logical_type_ref(), Some(LogicalType::Variant(_)))
+        || column.is_group() && column.get_fields().iter().any(|part| has_variant(part))
 }
 
 fn describe(field: &Field, root: &Type) -> ParquetColumn {
@@ -195,7 +226,13 @@ fn describe(field: &Field, root: &Type) -> ParquetColumn {
         _ => false,
     });
     let leaves = fields.iter().zip(primitives).map(|(leaf, primitive)| type_of(leaf, primitive)).collect();
-    ParquetColumn { name: field.name().clone(), sql_type: type_of(field, root), has_nanoseconds, leaves }
+    ParquetColumn {
+        name: field.name().clone(),
+        sql_type: type_of(field, root),
+        has_nanoseconds,
+        has_variant: has_variant(root),
+        leaves,
+    }
 }
 
 fn add_leaf_fields<'a>(field: &'a Field, leaves: &mut Vec<&'a Field>) {

@@ -20,6 +20,7 @@ use meridian_proto::catalog::Table;
 use meridian_proto::sqlstate::{AMBIGUOUS_COLUMN, INTERNAL_ERROR, UNDEFINED_COLUMN};
 
 use super::copy::no_copy;
+use super::copy_keys::{KeyValues, UrlKeys};
 use super::executor::WriteExecutor;
 use crate::stream::cancellable;
 
@@ -69,35 +70,46 @@ impl WriteExecutor<'_> {
     }
 
     /// Writes the rows of one file within the running COPY. `name` stands for the file in errors.
-    pub fn copy_parquet(&mut self, mut spool: SpoolFile, name: String) -> BoxFuture<'_, Result<(), SqlError>> {
+    pub fn copy_parquet(&mut self, spool: SpoolFile, name: String) -> BoxFuture<'_, Result<(), SqlError>> {
+        self.copy_parquet_with(spool, name, UrlKeys::default())
+    }
+
+    pub(super) fn copy_parquet_with(
+        &mut self,
+        mut spool: SpoolFile,
+        name: String,
+        keys: UrlKeys,
+    ) -> BoxFuture<'_, Result<(), SqlError>> {
         Box::pin(async move {
             let (budget, shown) = (self.parquet_budget(), name.clone());
             let open = move || Ok((ParquetFile::open(spool.open()?, &shown, budget)?, spool));
             let (file, _spool) = start_blocking(open).await?;
-            let targets = self.expect_columns(&file.columns).map_err(|error| error.with_context(name))?;
+            let (targets, values) =
+                self.expect_columns(&file.columns, &keys).map_err(|error| error.with_context(name))?;
             let cancel = self.session.copy.as_ref().ok_or_else(no_copy)?.writer.cancel.clone();
             let decode = |mut rows: Box<ParquetRows>| start_blocking(move || Ok((rows.next_batch()?, rows)));
             let mut next = decode(Box::new(file.rows(targets, self.session.format())));
             while let (Some(batch), rows) = cancellable(&cancel, next).await? {
                 next = decode(rows);
-                self.copy_batch(batch).await?;
+                self.copy_batch(values.append_to(batch)?).await?;
             }
             self.copy_flush().await
         })
     }
 
     /// Prepares the COPY for the columns of a file. Returns the positions and types of those that it reads.
-    fn expect_columns(&mut self, columns: &[ParquetColumn]) -> Result<Vec<(usize, SqlType)>, SqlError> {
-        let mut copy = self.session.copy.take().ok_or_else(no_copy)?;
+    fn expect_columns(
+        &mut self,
+        columns: &[ParquetColumn],
+        keys: &UrlKeys,
+    ) -> Result<(Vec<(usize, SqlType)>, KeyValues), SqlError> {
+        let copy = self.session.copy.as_ref().ok_or_else(no_copy)?;
         let (table, catalog) = (&copy.writer.table, &copy.writer.catalog);
         let matched = match_columns(table, &copy.statement.columns, columns)?;
         let targets = matched.iter().map(|(source, target)| (*source, catalog.type_of(&table.schema.columns[*target])));
-        let (targets, given) = (targets.collect(), matched.iter().map(|(_, target)| *target).collect());
-        let (maker, reads_table) = self.copy_row_maker(&copy.statement, table, given, catalog)?;
-        copy.maker = self.for_triggers(maker, meridian_proto::object::TriggerEvent::Insert);
-        copy.reads_table = reads_table;
-        self.session.copy = Some(copy);
-        Ok(targets)
+        let targets = targets.collect();
+        let given = matched.iter().map(|(_, target)| *target).collect();
+        Ok((targets, self.expect_file(given, keys)?))
     }
 
     fn parquet_budget(&self) -> MemoryBudget {

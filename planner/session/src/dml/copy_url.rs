@@ -10,9 +10,12 @@ use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::{CopyIn, StatementOutcome};
 use meridian_planner_syntax::statement::{CopyFrom, CopyTo};
 use meridian_proto::role::{READ_SERVER_FILES, WRITE_SERVER_FILES};
+use meridian_proto::sqlstate::BAD_COPY_FILE_FORMAT;
 use meridian_store::{FileReader, FileWriter};
 use tokio_util::sync::CancellationToken;
 
+use super::copy::no_copy;
+use super::copy_keys::UrlKeys;
 use super::copy_parquet::start_blocking;
 use super::executor::WriteExecutor;
 use crate::stream::cancellable;
@@ -30,10 +33,11 @@ impl WriteExecutor<'_> {
         let files = cancellable(cancel, Box::pin(self.session.gateway.backups.locations.read_files(url))).await?;
         let input = Box::pin(self.start_copy(copy, cancel)).await?;
         self.check_copy_as_whole();
+        let given = self.session.copy.as_ref().ok_or_else(no_copy)?.maker.given.clone();
         for file in files {
             let copied = match input.is_parquet {
                 true => Box::pin(self.copy_parquet_url(file, cancel)).await,
-                false => Box::pin(self.copy_rows_url(file, &input, cancel)).await,
+                false => Box::pin(self.copy_rows_url(file, &input, &given, cancel)).await,
             };
             copied.inspect_err(|_| self.session.copy = None)?;
         }
@@ -62,30 +66,42 @@ impl WriteExecutor<'_> {
         while let Some(part) = cancellable(cancel, file.next_part()).await? {
             spool = spool.append(part).await?;
         }
-        self.copy_parquet(spool, file.url()).await
+        self.copy_parquet_with(spool, file.url(), UrlKeys::of(&file)).await
     }
 
     async fn copy_rows_url(
         &mut self,
         mut file: FileReader,
         input: &CopyIn,
+        given: &[usize],
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
+        let keys = UrlKeys::of(&file);
+        let values = self.expect_file(given.to_vec(), &keys).map_err(|error| error.with_context(file.url()))?;
+        let expects_key = keys.all.iter().any(|key| input.columns.iter().any(|(name, _)| *name == key.name));
+
         let decoder = CopyDecoder::new(input.options.clone(), &input.columns, self.session.format());
         let mut decoder = decoder.with_modifiers(&input.modifiers);
         let memory = MemoryConsumer::new("COPY").register(&self.session.gateway.runtime.memory_pool);
         let place = format!("{}, {}", input.table, file.url());
+        let explain = |error| {
+            let error = SqlError::of_copy(error, &place);
+            if expects_key && error.sqlstate == BAD_COPY_FILE_FORMAT {
+                return error.with_hint("List only the columns within the files. The keys of their paths fill others.");
+            }
+            error
+        };
         while let Some(part) = cancellable(cancel, file.next_part()).await? {
             let pushed;
             (pushed, decoder) = start_blocking(move || Ok((decoder.push(&part), decoder))).await?;
-            pushed.map_err(|error| SqlError::of_copy(error, &place))?;
+            pushed.map_err(explain)?;
             memory.try_resize(decoder.held_bytes())?;
             while let Some(batch) = decoder.take_batch(1) {
-                self.copy_batch(batch).await?;
+                self.copy_batch(values.append_to(batch)?).await?;
             }
         }
-        while let Some(batch) = decoder.finish().map_err(|error| SqlError::of_copy(error, &place))? {
-            self.copy_batch(batch).await?;
+        while let Some(batch) = decoder.finish().map_err(explain)? {
+            self.copy_batch(values.append_to(batch)?).await?;
         }
         Ok(())
     }

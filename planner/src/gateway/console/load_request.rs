@@ -69,6 +69,8 @@ impl LoadRequest {
             "skip" => options.lines_before_header = Some(value.parse().ok()?),
             "skip-after-header" => options.rows_after_header = value.parse::<u16>().ok()?.into(),
             "skip-footer" => options.footer_rows = value.parse::<u16>().ok()?.into(),
+            "rows" => options.rows_path = Some(value.to_owned()),
+            "whole-objects" => options.has_whole_objects = one_of(&ANSWERS, value)?,
             _ => return None,
         }
         Some(())

@@ -1,0 +1,121 @@
+//! The files that the arguments of a load name, and the identities by which a second run knows them.
+
+use std::collections::HashMap;
+use std::path::{Path, PathBuf};
+
+use meridian_planner_files::load::{InputFile, quoted, table_name};
+use meridian_planner_files::path_keys::PathKey;
+use meridian_store::{is_hidden_or_marker, table_format_of};
+
+use crate::failure::CommandFailure;
+
+/// The files for one table.
+pub(super) struct FileGroup {
+    /// The name as SQL spells it.
+    pub table: String,
+    pub paths: Vec<PathBuf>,
+}
+
+/// Tells apart the files of one run that have the same table, contents and keys.
+#[derive(Default)]
+pub(super) struct EqualFiles(HashMap<(String, String), Vec<PathBuf>>);
+
+impl FileGroup {
+    /// One group for each argument, or a single one for `table`.
+    pub(super) fn of_arguments(arguments: &[PathBuf], table: Option<&str>) -> Result<Vec<Self>, CommandFailure> {
+        let mut groups = Vec::new();
+        for argument in arguments {
+            let name = file_name(argument);
+            let mut paths = Vec::new();
+            if argument.is_dir() {
+                check_no_table_format(argument)?;
+                add_files(argument, &mut paths)?;
+            } else {
+                paths.push(argument.clone());
+            }
+
+            // A shell's `*` brings the markers of a directory along with its files.
+            let is_marker = arguments.len() > 1 && !name.starts_with('.') && is_hidden_or_marker(&name);
+            if !is_marker && !paths.is_empty() {
+                groups.push(Self { table: quoted(&table_name(&name)), paths });
+            }
+        }
+
+        if groups.is_empty() {
+            return Err(CommandFailure::failed(format!("{} has no files with rows", arguments[0].display())));
+        }
+        let Some(table) = table else { return Ok(groups) };
+        Ok(vec![Self { table: table.to_owned(), paths: groups.into_iter().flat_map(|group| group.paths).collect() }])
+    }
+}
+
+impl EqualFiles {
+    /// Completes the identity of a file. The second of two equal files gets `#2`, unless it is the first one again.
+    pub(super) fn identify(&mut self, table: &str, path: &Path, input: &mut InputFile) {
+        let path = path.canonicalize().unwrap_or_else(|_| path.to_owned());
+        let equals = self.0.entry((table.to_owned(), identity(&input.identity, &input.keys))).or_default();
+        let place = equals.iter().position(|equal| *equal == path).unwrap_or(equals.len());
+        if place == equals.len() {
+            equals.push(path);
+        }
+        if place > 0 {
+            input.identity = format!("{}#{}", input.identity, place + 1);
+        }
+        input.identity = identity(&input.identity, &input.keys);
+    }
+}
+
+/// Equal contents are other rows if the keys of their paths differ.
+pub(super) fn identity(contents: &str, keys: &[PathKey]) -> String {
+    keys.iter().fold(contents.to_owned(), |identity, key| format!("{identity}/{key}"))
+}
+
+/// The keys that every argument spells out.
+pub(super) fn common_keys(arguments: &[PathBuf]) -> Vec<PathKey> {
+    let keys_of = |path: &PathBuf| {
+        let end = if path.is_dir() { "/" } else { "" };
+        PathKey::of_path(&format!("{}{end}", path.display()))
+    };
+    let shared = |mut common: Vec<PathKey>, keys: Vec<PathKey>| {
+        common.retain(|key| keys.contains(key));
+        common
+    };
+    arguments.iter().map(keys_of).reduce(shared).unwrap_or_default()
+}
+
+/// Adds the files below a directory, in the order of their names.
+fn add_files(directory: &Path, files: &mut Vec<PathBuf>) -> Result<(), CommandFailure> {
+    let entries = directory.read_dir().and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
+    let mut paths: Vec<PathBuf> = entries.map_err(|error| CommandFailure::path("read", directory, &error))?;
+    paths.sort();
+
+    for path in paths {
+        check_no_table_format(&path)?;
+        if is_hidden_or_marker(&file_name(&path)) {
+            continue;
+        }
+        let metadata = path.metadata().map_err(|error| CommandFailure::path("read", &path, &error))?;
+        if metadata.is_dir() {
+            add_files(&path, files)?;
+        } else if metadata.len() > 0 {
+            // Spark writes an empty file for a task without rows.
+            files.push(path);
+        }
+    }
+    Ok(())
+}
+
+fn check_no_table_format(path: &Path) -> Result<(), CommandFailure> {
+    let Some(format) = table_format_of(&file_name(path)) else { return Ok(()) };
+    Err(CommandFailure::failed(format!(
+        "{} belongs to a table of {format}, whose files also hold deleted rows: \
+         export the table as plain Parquet, or name its current files",
+        path.display()
+    )))
+}
+
+/// The last part of a path, also of `.` and `..`.
+fn file_name(path: &Path) -> String {
+    let resolved = if path.file_name().is_some() { path.to_owned() } else { path.canonicalize().unwrap_or_default() };
+    resolved.file_name().unwrap_or_default().to_string_lossy().into_owned()
+}
