@@ -23,7 +23,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 pub(crate) use self::table::conflict;
 pub use self::table::{AdvisoryLockMode, AdvisoryRequest};
-use self::table::{AdvisoryLockTable, closes_cycle};
+use self::table::{AdvisoryLockEntry, AdvisoryLockTable, closes_cycle};
 use crate::activity::ActivityRegistry;
 use crate::error::SqlError;
 use crate::peers::{GatewayPeers, access_nodes};
@@ -122,26 +122,31 @@ impl AdvisoryLocks {
         if closes_cycle(request, &locks) { Err(SqlError::new(DEADLOCK_DETECTED, "deadlock detected")) } else { Ok(()) }
     }
 
-    /// Unlocks once. Returns whether the session had the lock.
-    pub fn unlock(&self, pid: i32, key: Key, is_shared: bool) -> bool {
+    /// The number of the latest request on this node. Numbers begin at 1.
+    pub fn last_request(&self) -> u64 {
+        lock(&self.table).last_number()
+    }
+
+    /// Unlocks once. Returns whether the session had the lock from a request after the number `after`.
+    pub fn unlock(&self, pid: i32, key: Key, is_shared: bool, after: u64) -> bool {
         let held = (pid, AdvisoryLockMode { is_shared, of_transaction: false }, AdvisoryState::Granted);
         let was_locked =
-            lock(&self.table).remove(key, |entry| (entry.request.pid, entry.request.mode, entry.state) == held);
+            lock(&self.table).remove(key, |entry| entry.number > after && (entry.request.pid, entry.request.mode, entry.state) == held);
         self.released.notify_waiters();
         was_locked
     }
 
     /// Releases all locks of a session, or only those of its transaction.
     pub fn end(&self, pid: i32, only_of_transaction: bool) {
-        self.release(|request| request.pid == pid && (request.mode.of_transaction || !only_of_transaction));
+        self.release(|AdvisoryLockEntry { request, .. }| request.pid == pid && (request.mode.of_transaction || !only_of_transaction));
     }
 
-    /// Releases a session's own locks, but not those of its transaction.
-    pub fn unlock_all(&self, pid: i32) {
-        self.release(|request| request.pid == pid && !request.mode.of_transaction);
+    /// Releases a session's own locks from requests after the number `after`, but not those of its transaction.
+    pub fn unlock_all(&self, pid: i32, after: u64) {
+        self.release(|entry| entry.number > after && entry.request.pid == pid && !entry.request.mode.of_transaction);
     }
 
-    fn release(&self, is_chosen: impl Fn(&AdvisoryRequest) -> bool) {
+    fn release(&self, is_chosen: impl Fn(&AdvisoryLockEntry) -> bool) {
         if lock(&self.table).remove_all(is_chosen) {
             self.released.notify_waiters();
         }

@@ -2,7 +2,7 @@
 //! values that differ from the defaults. A rollback restores the values from before the transaction. SET LOCAL ends
 //! with the transaction in any case.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{LazyLock, OnceLock};
 use std::time::Duration;
 
@@ -14,6 +14,7 @@ use meridian_proto::sqlstate::{
     CANT_CHANGE_RUNTIME_PARAM, INSUFFICIENT_PRIVILEGE, INVALID_PARAMETER_VALUE, SYNTAX_ERROR, UNDEFINED_OBJECT,
 };
 
+use self::restricted::Restriction;
 use crate::error::SqlError;
 use crate::random::SessionRandom;
 
@@ -82,6 +83,7 @@ macro_rules! definitions {
 mod facts;
 mod inert;
 pub mod listing;
+pub mod restricted;
 
 const fn integer(min: i64, max: i64, unit: Unit) -> SettingType {
     SettingType::Integer { min, max, unit }
@@ -227,6 +229,10 @@ pub struct SessionSettings {
     pub set_config_count: u64,
     /// Whether the cluster was a standby when the session last looked.
     is_standby: bool,
+    /// `None` outside of a restricted scope.
+    restriction: Option<Restriction>,
+    /// The roles without SUPERUSER that routines have run as. `is_superuser` keeps telling about their caller.
+    ordinary_roles: BTreeSet<String>,
 }
 
 #[derive(Clone, Debug)]
@@ -283,10 +289,29 @@ impl SessionSettings {
     /// The value as SHOW prints it; fails with 42704 for an unknown name.
     pub fn get(&self, name: &str) -> Result<String, SqlError> {
         let key = canonical_key(name);
-        if key == DATA_DIRECTORY && !self.is_on("is_superuser") {
+        if key == DATA_DIRECTORY && !self.runs_as_superuser() {
             return Err(SqlError::new(INSUFFICIENT_PRIVILEGE, format!("must be superuser to examine \"{key}\"")));
         }
         self.find(&key).ok_or_else(|| unrecognized(name))
+    }
+
+    /// The role that has logged in, to which RESET SESSION AUTHORIZATION returns.
+    #[must_use]
+    pub fn login(&self) -> &str {
+        self.start.get("session_authorization").map_or("", String::as_str)
+    }
+
+    /// Notes a role that statements are about to run as.
+    pub fn note_role(&mut self, role: &str, is_superuser: bool) {
+        if is_superuser {
+            self.ordinary_roles.remove(role);
+        } else if !self.ordinary_roles.contains(role) {
+            self.ordinary_roles.insert(role.to_owned());
+        }
+    }
+
+    fn runs_as_superuser(&self) -> bool {
+        self.is_on("is_superuser") && !self.ordinary_roles.contains(self.raw("role"))
     }
 
     pub fn note_standby(&mut self, is_standby: bool) {
@@ -331,7 +356,7 @@ impl SessionSettings {
             return Err(cannot_change(&key).with_hint("A superuser sets it by ALTER ROLE ... SET."));
         }
         let value = self.check(&key, value)?;
-        if OF_SUPERUSERS.contains(&key.as_str()) && !self.is_on("is_superuser") && value != self.raw(&key) {
+        if OF_SUPERUSERS.contains(&key.as_str()) && !self.runs_as_superuser() && value != self.raw(&key) {
             return Err(not_superuser(&key));
         }
         self.put(&key, Some(value), local);

@@ -37,6 +37,12 @@ impl EffectiveRole {
         view.role_by_name(name).map(|role| Self::of_role(view, &role))
     }
 
+    /// The role as which the code of an object runs.
+    pub fn of_owner(view: &CatalogView, owner: RoleId) -> Result<Self, SqlError> {
+        let name = role_name(view, owner).ok_or_else(|| SqlError::new(UNDEFINED_OBJECT, "the owner does not exist"))?;
+        Ok(Self::find(view, &name).unwrap_or_else(|| Self::nobody(&name)))
+    }
+
     pub fn of_role(view: &CatalogView, role: &Role) -> Self {
         Self {
             role: role.id,

@@ -24,6 +24,9 @@ use crate::statement_catalog::{PUBLIC, StatementCatalog};
 /// Types that values can have, but no column.
 const UNSTORED_TYPES: &str = "cid oid regclass regnamespace regproc regprocedure regrole regtype tid xid";
 
+/// The action that a restricted scope rejects.
+pub const CREATE_TEMPORARY: &str = "create a temporary object";
+
 impl StatementCatalog {
     pub fn schema(&self, name: &str) -> Option<Arc<SchemaObject>> {
         self.objects().into_iter().find(|object| object.kind == ObjectKind::Schema && object.name == name)
@@ -57,6 +60,9 @@ impl StatementCatalog {
             Some(schema) => SqlError::new(INVALID_SCHEMA_NAME, format!("schema \"{schema}\" does not exist")),
             None => SqlError::new(INVALID_SCHEMA_NAME, "no schema has been selected to create in"),
         })?;
+        if self.overlay.temporary.as_ref() == Some(namespace) {
+            self.settings().check_unrestricted(CREATE_TEMPORARY)?;
+        }
         self.check_schema(namespace, Privileges::CREATE)?;
         Ok(namespace.clone())
     }

@@ -7,4 +7,5 @@ pub mod callee;
 pub mod hypertable_arguments;
 pub mod lookup;
 pub mod function;
+mod owners_calls;
 mod aggregate;

@@ -60,6 +60,8 @@ pub struct CatalogOverlay {
     pub temporary: Option<String>,
     /// The session that runs users' functions. Its type depends on this catalog, so it is not named here.
     pub host: Option<Arc<dyn Any + Send + Sync>>,
+    /// Whether expressions are compiled only to find their mistakes. No routine runs then, even with constants.
+    pub runs_no_routines: bool,
     /// Number of triggers within which the statement runs.
     pub trigger_depth: i32,
     /// Whether the statement runs in a function that may only read, while its transaction may write.

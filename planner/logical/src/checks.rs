@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use arrow::array::{Array, AsArray, RecordBatch};
 use datafusion::physical_expr::PhysicalExpr;
+use meridian_proto::ColumnId;
 use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::summary_types::SummaryType;
@@ -30,6 +31,8 @@ pub struct RowCheck {
     pub condition: Arc<dyn PhysicalExpr>,
     /// The error of a domain's constraint; `None` for one of the table.
     pub violation: Option<SqlError>,
+    /// The column whose type has the constraint; `None` for one of the table.
+    pub column: Option<ColumnId>,
 }
 
 impl RowCheck {
@@ -48,21 +51,24 @@ impl RowCheck {
     fn of_domains(table: &Table, planning: &StatementPlanner) -> Result<Vec<Self>, SqlError> {
         let (mut checks, domains) = (Vec::new(), LazyCell::new(|| planning.domains()));
         for column in table.schema.columns.iter().filter(|column| !column.is_hidden()) {
+            let compile = |name: &str, text: &str| {
+                Self::compile(name, text, table, planning).map(|check| Self { column: Some(column.id), ..check })
+            };
             if let Some(name) = column.user_type().and_then(|_| container_of_domains(column, planning, &domains)) {
                 // The cast fails for a part that violates its domain.
                 let text = format!("length(({}::{name})::text) >= 0", quote_identifier(&column.name));
-                checks.push(Self::compile("", &text, table, planning)?);
+                checks.push(compile("", &text)?);
             }
             if column.domain_oid().and_then(SummaryType::of_oid).is_some() {
                 let text = format!("pg_catalog.check_summary({})", quote_identifier(&column.name));
-                checks.push(Self::compile("", &text, table, planning)?);
+                checks.push(compile("", &text)?);
             }
             let Some(domain) = column.domain_oid().and_then(|oid| domains.by_oid(oid)) else { continue };
             let not_null = domain.not_null.then_some((None, "VALUE IS NOT NULL"));
             let named = domain.checks.iter().map(|(name, text)| (Some(name.as_str()), text.as_str()));
             for (name, text) in not_null.into_iter().chain(named) {
                 let text = renamed(text, Domain::VALUE, &column.name)?;
-                let check = Self::compile(name.unwrap_or_default(), &text, table, planning)?;
+                let check = compile(name.unwrap_or_default(), &text)?;
                 checks.push(Self { violation: Some(domain.violation(name)), ..check });
             }
         }
@@ -73,7 +79,7 @@ impl RowCheck {
         let (columns, _) = loose_columns(table)?;
         let condition =
             planning.value(&parse_expression(text)?, &columns, AssignmentContext::to(ClauseKind::Check, &[]))?;
-        Ok(Self { name: name.to_owned(), condition: planning.compile(condition.expr, &columns)?, violation: None })
+        Ok(Self { name: name.to_owned(), condition: planning.compile(condition.expr, &columns)?, violation: None, column: None })
     }
 
     /// The first row for which the condition is false. NULL counts as true.

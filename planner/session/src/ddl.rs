@@ -115,10 +115,13 @@ impl DdlExecutor<'_> {
     }
 
     /// Compiles the DEFAULT, CHECK, key and generated expressions of a table, so that an invalid one is rejected now
-    /// and not at the first row.
+    /// and not at the first row. The expressions may be another role's, so none of their routines runs.
     fn check_expressions(&self, table: &Table, catalog: &StatementCatalog) -> Result<(), SqlError> {
-        KeyTracker::new(table, &self.session.planning(catalog))?;
-        RowMaker::new(Arc::new(table.clone()), vec![], &self.session.planning(catalog)).map(drop)
+        let mut catalog = catalog.clone();
+        Arc::make_mut(&mut catalog.overlay).runs_no_routines = true;
+
+        KeyTracker::new(table, &self.session.planning(&catalog))?;
+        RowMaker::new(Arc::new(table.clone()), vec![], &self.session.planning(&catalog)).map(drop)
     }
 
     /// Proposes a command, and sends the notices of its reply to the client.

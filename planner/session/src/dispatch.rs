@@ -32,6 +32,7 @@ impl Session {
         parameters: &[ScalarValue],
         cancel: &CancellationToken,
     ) -> Result<StatementOutcome, SqlError> {
+        self.check_stays_in_scope(statement)?;
         match statement {
             Statement::Query(query) if SessionFunctionCall::is_possible(query) => {
                 Box::pin(RoutineExecutor::new(self).hypertable_query(query, parameters)).await
@@ -189,7 +190,7 @@ impl Session {
         self.prepared.clear();
         self.cursors.close(None)?;
         self.settings().reset_all();
-        self.gateway.locks.unlock_all(self.pid);
+        self.gateway.locks.unlock_all(self.pid, 0);
         self.notifications.unlisten_all();
         Ok(done("DISCARD ALL"))
     }

@@ -16,6 +16,7 @@ mod results;
 mod write;
 mod state;
 pub mod session;
+mod restricted_scope;
 mod transaction;
 mod settings;
 mod query;

@@ -569,17 +569,19 @@ impl Session {
 
     /// All rows of a query that the gateway asks for itself. No policy hides any.
     pub(crate) async fn rows_of(&mut self, text: &str, cancel: &CancellationToken) -> Result<RecordBatch, SqlError> {
-        self.rows_of_guarded(text, None, cancel).await
+        let catalog = self.catalog_now(cancel).await?;
+        self.rows_of_guarded(text, catalog, None, cancel).await
     }
 
     /// Like [`Self::rows_of`], for a query whose functions must leave the rows of a table alone.
     pub(crate) async fn rows_of_guarded(
         &mut self,
         text: &str,
+        catalog: StatementCatalog,
         guarded: Option<TableId>,
         cancel: &CancellationToken,
     ) -> Result<RecordBatch, SqlError> {
-        let catalog = self.catalog_now(cancel).await?.without_policies();
+        let catalog = catalog.without_policies();
         let query = parse_query_text(text)?;
         let PlannedQuery { plan, .. } = self.plan_by(&catalog, self.environment(), &query, &[], cancel).await?;
         self.check_unfenced(&catalog.view)?;

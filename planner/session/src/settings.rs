@@ -83,7 +83,11 @@ impl Session {
 
     /// SET LOCAL ROLE without its check, for statements of the gateway's own. Returns the previous value.
     pub fn switch_role(&mut self, role: String) -> String {
+        let known = self.gateway.cluster.catalog.current().role_by_name(&role);
         let mut settings = self.settings();
+        if let Some(known) = known {
+            settings.note_role(&role, known.is_superuser);
+        }
         let before = settings.text("role").to_owned();
         settings.assign("role", Some(role), true);
         before
@@ -91,6 +95,7 @@ impl Session {
 
     /// SET ROLE and SET SESSION AUTHORIZATION.
     pub(crate) fn set_role(&mut self, name: &str, value: &SetValue, local: bool) -> Result<StatementOutcome, SqlError> {
+        self.settings().check_unrestricted(&format!("set parameter \"{name}\""))?;
         self.routine_state.check_may_set_role(name)?;
         let view = self.gateway.cluster.catalog.current();
         let value = match value {
@@ -124,6 +129,7 @@ impl RoleSwitch for GatewayContext {
             return Err(SqlError::new(INSUFFICIENT_PRIVILEGE, format!("permission denied to set role \"{wanted}\"")));
         }
         let is_superuser = actor_named(&view, role.unwrap_or(&user)).is_superuser;
+        settings.note_role(role.unwrap_or(&user), is_superuser);
         settings.put("role", role.map(str::to_owned), local);
         settings.put("is_superuser", Some(if is_superuser { "on" } else { "off" }.to_owned()), local);
         Ok(())

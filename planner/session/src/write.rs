@@ -4,6 +4,7 @@
 //! Modules in order; each uses only those above it.
 
 pub(crate) mod table_keys;
+pub(crate) mod table_rewrite;
 pub(crate) mod row_identity;
 pub(crate) mod shippable;
 pub(crate) mod rejections;

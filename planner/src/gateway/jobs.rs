@@ -111,7 +111,11 @@ async fn execute(context: &Arc<GatewayContext>, job: &Job, lost: &CancellationTo
     let owner = owner.ok_or_else(|| SqlError::new(UNDEFINED_OBJECT, "the owner of the job does not exist"))?;
     let (statement, name) = call_of(job, &view);
     let settings = vec![("application_name".to_owned(), name)];
+    let is_superuser = view.role_by_name(&owner).is_some_and(|role| role.is_superuser);
     let mut session = Session::new(Arc::clone(context), owner, database, settings)?;
+    if !is_superuser {
+        session.begin_limited(&[])?;
+    }
     let cancel = CancellationToken::new();
     let longest = u64::try_from(length_us(job.schedule.runtime_max)).ok().filter(|us| *us > 0);
     let supervision =

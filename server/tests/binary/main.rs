@@ -125,6 +125,7 @@ mod types;
 mod upgrades;
 mod uuid_times;
 mod view_security;
+mod whose_rights;
 mod row_security;
 mod whole_slots;
 mod wire_protocol;

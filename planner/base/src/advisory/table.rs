@@ -54,6 +54,10 @@ impl AdvisoryLockTable {
         self.len
     }
 
+    pub(super) fn last_number(&self) -> u64 {
+        self.numbers
+    }
+
     /// Adds a waiting request, and returns its number.
     pub(super) fn add(&mut self, request: AdvisoryRequest) -> u64 {
         (self.numbers, self.len) = (self.numbers + 1, self.len + 1);
@@ -81,9 +85,9 @@ impl AdvisoryLockTable {
     }
 
     /// Removes all chosen requests. Returns whether there were any.
-    pub(super) fn remove_all(&mut self, is_chosen: impl Fn(&AdvisoryRequest) -> bool) -> bool {
+    pub(super) fn remove_all(&mut self, is_chosen: impl Fn(&AdvisoryLockEntry) -> bool) -> bool {
         self.entries.retain(|_, entries| {
-            entries.retain(|entry| !is_chosen(&entry.request));
+            entries.retain(|entry| !is_chosen(entry));
             !entries.is_empty()
         });
         let left = self.entries.values().map(Vec::len).sum();

@@ -29,7 +29,7 @@ use meridian_planner_syntax::name::QualifiedName;
 use meridian_planner_syntax::routines::routine::ParameterMode;
 use meridian_planner_syntax::routines::statement::CallStatement as CallSyntax;
 use meridian_proto::SqlType;
-use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, NULL_VALUE_NOT_ALLOWED};
+use meridian_proto::sqlstate::{INTERNAL_ERROR, INVALID_PARAMETER_VALUE};
 
 use super::callee::{DeclarationType, ResolvedRoutine, RoutineCandidate};
 use super::datum::{Datum, DatumType};
@@ -45,6 +45,14 @@ pub trait FunctionHost: SubplanRunner {
 
     /// Makes the calls in their order, and blocks the thread meanwhile.
     fn call(
+        &self,
+        calls: RoutineCallBatch<'_>,
+        catalog: &StatementCatalog,
+        environment: &StatementEnvironment,
+    ) -> Result<RoutineResults, SqlError>;
+
+    /// Like [`Self::call`], in a session that only reads, and shares no cursors with the statement.
+    fn call_apart(
         &self,
         calls: RoutineCallBatch<'_>,
         catalog: &StatementCatalog,
@@ -66,18 +74,6 @@ pub struct RoutineResults {
 }
 
 impl StatementCatalog {
-    /// Calls a routine for a built-in function. The routine cannot write.
-    pub(crate) fn call_once(
-        &self,
-        callee: Arc<ResolvedRoutine>,
-        arguments: Vec<Datum>,
-        environment: &StatementEnvironment,
-    ) -> Result<RoutineResults, SqlError> {
-        self.check_execute(&callee, &environment.user)?;
-        let candidate = RoutineCandidate { callee, places: (0..arguments.len()).collect() };
-        self.host()?.call(RoutineCallBatch { candidate: &candidate, arguments, count: 1 }, self, environment)
-    }
-
     /// Checks the function that tells the current time of an integer dimension. Returns its name with its schema.
     pub(crate) fn integer_now_function(&self, name: &str, time: &SqlType) -> Result<String, SqlError> {
         let callee = self.routine_of_text(name)?;
@@ -90,16 +86,6 @@ impl StatementCatalog {
             return invalid("The function must return the type of the hypertable's time column.");
         }
         self.check_execute(&callee, &self.actor.name).map(|()| callee.routine.path())
-    }
-
-    /// The current time by a function of [`Self::integer_now_function`].
-    pub(crate) fn integer_now(&self, name: &str, environment: &StatementEnvironment) -> Result<i64, SqlError> {
-        let results = self.call_once(self.routine_of_text(&format!("{name}()"))?, Vec::new(), environment)?;
-        let value =
-            results.columns.first().filter(|_| results.counts == [1]).and_then(|now| now.shown(&environment.format));
-        value
-            .and_then(|now| now.parse().ok())
-            .ok_or_else(|| SqlError::new(NULL_VALUE_NOT_ALLOWED, format!("function {name} returned no integer")))
     }
 
     /// The routines that a CALL may mean.
@@ -250,6 +236,10 @@ struct UserFunction {
 impl UserFunction {
     fn run(&self, args: &ScalarFunctionArgs) -> Result<ArrayRef, SqlError> {
         let (candidate, count) = (&self.candidate, args.number_rows);
+        if self.catalog.overlay.runs_no_routines {
+            // The simplifier keeps a call that fails.
+            return Err(SqlError::new(INTERNAL_ERROR, "a routine was called while its expression was only checked"));
+        }
         self.catalog.check_call(&candidate.callee, &self.environment.user)?;
         if count == 0 {
             return Ok(new_empty_array(args.return_type()));

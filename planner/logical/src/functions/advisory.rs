@@ -162,6 +162,7 @@ impl AdvisoryFunction {
         let (locks, holder) = (&self.environment.locks, self.environment.pid);
         let key = Key { database: self.environment.database_id.wire(), ..key };
         let request = |mode| AdvisoryRequest { pid: holder, key, mode, requested_us: clock_us() };
+        let after = self.environment.settings().last_foreign_advisory_request();
         match self.action {
             Action::TryLock(mode) => locks.lock(request(mode), false).await,
             Action::Lock(mode) => {
@@ -172,14 +173,14 @@ impl AdvisoryFunction {
                 }
             }
             Action::Unlock { is_shared } => {
-                let was_locked = locks.unlock(holder, key, is_shared);
+                let was_locked = locks.unlock(holder, key, is_shared, after);
                 if !was_locked {
                     self.warn(if is_shared { "ShareLock" } else { "ExclusiveLock" });
                 }
                 Ok(was_locked)
             }
             Action::UnlockAll => {
-                locks.unlock_all(holder);
+                locks.unlock_all(holder, after);
                 Ok(true)
             }
         }

@@ -387,6 +387,7 @@ impl SessionFunction {
             let local = locals.is_valid(row) && locals.value(row);
             let name = names.value(row);
             let shown = if name.eq_ignore_ascii_case("role") {
+                settings.check_unrestricted("set parameter \"role\"").map_err(external)?;
                 let rejected = "cannot set parameter \"role\" within security-definer function";
                 let roles =
                     self.environment.roles.as_ref().ok_or_else(|| SqlError::new(INSUFFICIENT_PRIVILEGE, rejected));

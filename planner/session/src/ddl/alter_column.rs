@@ -27,6 +27,7 @@ use meridian_proto::{ColumnId, TableId};
 use sqlparser::ast;
 use tokio_util::sync::CancellationToken;
 
+use crate::write::table_rewrite::TableRewrite;
 use super::column_names::check_column_name;
 use super::create_table::{relation_name, sequence_for};
 use super::missing_value::InitialValue;
@@ -284,11 +285,13 @@ impl DdlExecutor<'_> {
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
         self.session.store_columns(table.id, cancel).await?;
-        let update = backfill_update(
-            &QualifiedName { schema: Some(table.namespace.clone()), name: table.name.clone() },
-            values,
-        )?;
-        Box::pin(self.session.dml().rewrite(table, &update, cancel)).await
+        let name = QualifiedName { schema: Some(table.namespace.clone()), name: table.name.clone() };
+        let stored = self.session.current_catalog().table(table.id).ok_or_else(|| name.not_found())?;
+        let filled = values.iter().map(|(name, _)| named_column(&stored, name).map(|column| column.id));
+        let rewrite = TableRewrite::new(table.id, &stored, filled.collect::<Result<_, _>>()?);
+
+        let update = backfill_update(&name, values)?;
+        Box::pin(self.session.dml().rewrite(rewrite, &update, cancel)).await
     }
 }
 

@@ -162,7 +162,7 @@ impl DdlExecutor<'_> {
         }
         for constraint in &table.constraints {
             if filled.iter().any(|change| depends_on(constraint, change.new.id, &change.new.name)) {
-                Box::pin(self.validate_rows(&table, constraint, cancel)).await?;
+                Box::pin(self.validate_constraint(&table, constraint, cancel)).await?;
             }
         }
         for (other, mut constraint) in references {

@@ -265,7 +265,7 @@ impl DdlExecutor<'_> {
         let (mut table, _) = self.session.definition(id).await?;
         table.constraints.push(constraint.clone());
         self.session.queue_table(table.clone())?;
-        Box::pin(self.validate_rows(&table, &constraint, cancel)).await
+        Box::pin(self.validate_constraint(&table, &constraint, cancel)).await
     }
 }
 

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::StatementOutcome;
-use meridian_planner_catalog::actor::role_name;
 use meridian_planner_catalog::statement_catalog::{PUBLIC, StatementCatalog};
 use meridian_planner_syntax::name::QualifiedName;
 use meridian_planner_syntax::relation_names::with_column_names;
@@ -50,7 +49,11 @@ impl DdlExecutor<'_> {
         if pending_ddl_of(&query.namespace).is_some() {
             return Err(SqlError::unsupported("materialized views must not use temporary tables or views"));
         }
-        let filled = self.create_table_as(create, &[], cancel).await?;
+        // A query that a refresh would reject fails now.
+        let mut scope = self.session.restrict_to(catalog.actor.role, &catalog.view)?;
+        let filled = scope.ddl().create_table_as(create, &[], cancel).await?;
+        drop(scope);
+
         let name = QualifiedName { schema: Some(namespace), name: create.table.name.clone() };
         let table = self.session.describing_catalog(false).await?.target(&name)?.id;
         let materialized = MaterializedStorage { table, is_populated: create.has_rows };
@@ -76,12 +79,8 @@ impl DdlExecutor<'_> {
         self.empty_tables(std::slice::from_ref(&table), cancel).await?;
         let mut query = SchemaObject::clone(catalog.query_of(table.id).ok_or_else(|| name.not_found())?);
         if has_rows {
-            // The query may call its owner's routines, which must not get the privileges of a superuser who refreshes.
-            let owner = role_name(&catalog.view, catalog.view.access(query.oid).owner);
-            let before = owner.map(|owner| self.session.switch_role(owner));
-            let filled = self.store_result(&table, view_in(&mut query)?, cancel).await;
-            before.into_iter().for_each(|before| drop(self.session.switch_role(before)));
-            filled?;
+            let mut scope = self.session.restrict_to(catalog.view.access(query.oid).owner, &catalog.view)?;
+            scope.ddl().store_result(&table, view_in(&mut query)?, cancel).await?;
         }
         if catalog.is_populated(table.id) != has_rows {
             view_in(&mut query)?.materialized = Some(MaterializedStorage { table: table.id, is_populated: has_rows });

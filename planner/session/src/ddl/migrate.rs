@@ -20,6 +20,7 @@ use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::SUCCESSFUL_COMPLETION;
 use tokio_util::sync::CancellationToken;
 
+use crate::write::table_rewrite::TableRewrite;
 use super::DdlExecutor;
 use super::create_table::{defined, relation_name};
 use crate::transaction::pending_ddl::path;
@@ -48,8 +49,9 @@ impl DdlExecutor<'_> {
         let id = self.create_private(defined(&create, INTERNAL.to_owned(), &catalog)?.0, &catalog).await?;
         self.partition(&HypertableCall { table: table.clone(), create_default_indexes: false, ..call.clone() }, cancel)
             .await?;
+        let rewrite = TableRewrite::new(old.id, &*self.session.current_catalog().target(&table)?, Vec::new());
         let copy = InsertStatement::of_query(table, parse_query_text(&format!("SELECT * FROM {}", path(&old)))?);
-        Box::pin(self.session.dml().rewrite(&old, &Statement::Insert(Arc::new(copy)), cancel)).await?;
+        Box::pin(self.session.dml().rewrite(rewrite, &Statement::Insert(Arc::new(copy)), cancel)).await?;
         let (new, _) = self.session.definition(id).await?;
         let number = new.hypertable().map_or(0, |hypertable| hypertable.id);
         self.replace_table(&old, new, &catalog).map(|()| number)

@@ -1,5 +1,5 @@
 //! Validates that the existing rows of a table satisfy a new constraint. The table is fenced first, so no row can
-//! arrive that was checked by the old definition (R17, R18).
+//! arrive that was checked by the old definition (R17, R18). The expressions of checks and keys run as its owner.
 
 use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::error::SqlError;
@@ -28,12 +28,35 @@ impl DdlExecutor<'_> {
         Err(SqlError::new(NOT_NULL_VIOLATION, message).about_column(table, column))
     }
 
+    /// Validates a constraint of the table itself.
+    pub(super) async fn validate_constraint(
+        &mut self,
+        table: &Table,
+        constraint: &Constraint,
+        cancel: &CancellationToken,
+    ) -> Result<(), SqlError> {
+        let has_expressions = match &constraint.kind {
+            ConstraintKind::Check(_) => true,
+            ConstraintKind::Key(key) => !key.is_plain(),
+            ConstraintKind::Foreign(_) | ConstraintKind::Index(_) => false,
+        };
+        if !has_expressions {
+            return Box::pin(self.validate_rows(table, constraint, cancel)).await;
+        }
+
+        let view = self.session.current_catalog().view;
+        let mut scope = self.session.restrict_to(view.access(table.id.0).owner, &view)?;
+        Box::pin(scope.ddl().validate_rows(table, constraint, cancel)).await
+    }
+
+    /// Validates as the session's role. The check of a domain needs that, or it would get the rights of tables' owners.
     pub(super) async fn validate_rows(
         &mut self,
         table: &Table,
         constraint: &Constraint,
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
+        let hides_keys = self.session.current_catalog().hides_rows(table);
         let (name, rows, columns) = (&constraint.name, path(table), quoted_names(table, &constraint.columns));
         let list = columns.join(", ");
         let present = columns.iter().map(|column| format!("a.{column} IS NOT NULL")).collect::<Vec<_>>().join(" AND ");
@@ -45,9 +68,11 @@ impl DdlExecutor<'_> {
                 let parts = if key.parts.is_empty() { &columns } else { &key.parts };
                 let (list, query) = (parts.join(", "), duplicates(&rows, key, parts));
                 let error = SqlError::new(UNIQUE_VIOLATION, format!("could not create unique index \"{name}\""));
-                self.first_violating_row(table, &query, cancel)
-                    .await?
-                    .map(|key| error.with_detail(format!("Key ({list})=({key}) is duplicated.")))
+                let detail = |key| match hides_keys {
+                    true => "Duplicate keys exist.".to_owned(),
+                    false => format!("Key ({list})=({key}) is duplicated."),
+                };
+                self.first_violating_row(table, &query, cancel).await?.map(|key| error.with_detail(detail(key)))
             }
             ConstraintKind::Check(condition) => {
                 let message =
@@ -74,7 +99,10 @@ impl DdlExecutor<'_> {
                         return Err(error.about(table, Some(name)));
                     }
                 }
-                let detail = |key| format!("Key ({list})=({key}) is not present in table \"{}\".", other.name);
+                let detail = |key| match hides_keys {
+                    true => format!("Key is not present in table \"{}\".", other.name),
+                    false => format!("Key ({list})=({key}) is not present in table \"{}\".", other.name),
+                };
                 self.first_violating_row(table, &query, cancel)
                     .await?
                     .map(|key| SqlError::new(FOREIGN_KEY_VIOLATION, message).with_detail(detail(key)))
@@ -102,7 +130,10 @@ impl DdlExecutor<'_> {
         cancel: &CancellationToken,
     ) -> Result<Option<String>, SqlError> {
         self.session.store_columns(table.id, cancel).await?;
-        let row = self.session.rows_of_guarded(&format!("{query} LIMIT 1"), Some(table.id), cancel).await?;
+        let mut catalog = self.session.catalog_now(cancel).await?;
+        // The statement has found the names. An owner may lack USAGE on their schemas, as during a restore of a dump.
+        catalog.is_in_view = self.session.settings().is_restricted();
+        let row = self.session.rows_of_guarded(&format!("{query} LIMIT 1"), catalog, Some(table.id), cancel).await?;
         let format = self.session.format();
         let values = row.schema_ref().fields().iter().zip(row.columns());
         let texts = values.map(|(field, values)| {

@@ -167,7 +167,11 @@ impl WriteExecutor<'_> {
     }
 
     /// Lets a statement's rows reach its BEFORE ROW triggers unchecked.
+    /// A rewrite by DDL fires none, and checks only its new values.
     pub(super) fn for_triggers(&self, maker: RowMaker, event: TriggerEvent) -> RowMaker {
+        if let Some(rewrite) = &self.session.write_state().rewrite {
+            return maker.checking_only(&rewrite.filled);
+        }
         let fires = !self.before_row(&maker.table, event).is_empty();
         maker.before_triggers(fires)
     }

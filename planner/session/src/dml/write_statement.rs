@@ -22,6 +22,7 @@ use meridian_proto::sqlstate::WITH_CHECK_OPTION_VIOLATION;
 use meridian_proto::table_lock::LockMode;
 use tokio_util::sync::CancellationToken;
 
+use crate::write::table_rewrite::TableRewrite;
 use super::cached_binding::WriteBinding;
 use super::executor::WriteExecutor;
 use super::locking::limit_rows;
@@ -48,13 +49,13 @@ impl WriteExecutor<'_> {
     /// Runs the write by which DDL changes or copies all rows of a table.
     pub(crate) async fn rewrite(
         &mut self,
-        table: &Table,
+        rewrite: TableRewrite,
         statement: &Statement,
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
-        self.session.write_state_mut().rewritten = Some(table.id);
+        self.session.write_state_mut().rewrite = Some(rewrite);
         let outcome = self.write(statement, &[], cancel).await;
-        self.session.write_state_mut().rewritten = None;
+        self.session.write_state_mut().rewrite = None;
         outcome.map(drop)
     }
 

@@ -121,7 +121,7 @@ impl RoutineHost for Session {
     fn effects_of(&self, code: RowRoutine<'_>, catalog: &StatementCatalog) -> RoutineEffects {
         let running = &self.routine_state.running;
         let has_own_transaction =
-            (running.may_fire || running.writes.rewritten.is_some()) && self.routine_state.level.node.is_none();
+            (running.may_fire || running.writes.rewrite.is_some()) && self.routine_state.level.node.is_none();
         if has_own_transaction { effects_of(code, catalog) } else { RoutineEffects::None }
     }
 }

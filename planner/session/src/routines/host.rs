@@ -28,11 +28,12 @@ use tokio::sync::Semaphore;
 use tokio::task::{JoinSet, block_in_place};
 use tokio_util::sync::CancellationToken;
 
+use crate::write::table_rewrite::TableRewrite;
 use super::executor::RoutineExecutor;
 use super::reach::effects_of;
 use crate::dml::routine_host::{RoutineEffects, RowRoutine};
 use crate::session::{BorrowingSession, RoutineCaller, RoutineState, Session, SessionHost};
-use crate::state::cursors::SessionCursors;
+use crate::state::cursors::{SessionCursors, WeakCursors};
 use crate::state::open_transaction::OpenTransaction;
 use crate::statement_snapshot::StatementSnapshot;
 use crate::stream::start;
@@ -64,6 +65,31 @@ impl FunctionHost for SessionHost {
         catalog: &StatementCatalog,
         environment: &StatementEnvironment,
     ) -> Result<RoutineResults, SqlError> {
+        let is_volatile = calls.candidate.callee.routine.stability.is_none();
+        let borrower = if is_volatile { self.caller().borrower.upgrade() } else { None };
+        self.block_on_calls(calls, borrower, &self.cursors, catalog, environment)
+    }
+
+    fn call_apart(
+        &self,
+        calls: RoutineCallBatch<'_>,
+        catalog: &StatementCatalog,
+        environment: &StatementEnvironment,
+    ) -> Result<RoutineResults, SqlError> {
+        self.block_on_calls(calls, None, &WeakCursors::default(), catalog, environment)
+    }
+}
+
+impl SessionHost {
+    /// Without a `borrower`, the calls run in a session that only reads, and that can use `cursors`.
+    fn block_on_calls(
+        &self,
+        calls: RoutineCallBatch<'_>,
+        borrower: Option<Arc<BorrowingSession>>,
+        cursors: &WeakCursors,
+        catalog: &StatementCatalog,
+        environment: &StatementEnvironment,
+    ) -> Result<RoutineResults, SqlError> {
         let crowded = |_| SqlError::new(INSUFFICIENT_RESOURCES, "too many functions are running at once");
         let _permit = BLOCKING_CALLS.try_acquire().map_err(crowded)?;
         let (caller, timeout) = (self.caller().clone(), environment.settings().statement_timeout());
@@ -76,7 +102,6 @@ impl FunctionHost for SessionHost {
                 cancel.cancel();
             });
         }
-        let borrower = caller.borrower.upgrade().filter(|_| calls.candidate.callee.routine.stability.is_none());
         let pool = Arc::clone(&self.gateway.runtime.memory_pool);
         let limits = PlanningLimits { cancel: caller.cancel.clone(), deadline: None, pool };
         let work = async {
@@ -87,7 +112,7 @@ impl FunctionHost for SessionHost {
                         .await
                 }
                 None => {
-                    let mut reader = self.reader(caller, catalog, environment);
+                    let mut reader = self.reader(caller, cursors.nested(), catalog, environment);
                     let results = RoutineExecutor::new(&mut reader).call_all(calls, false).await?;
                     reader.cursors.pass_outward();
                     environment.notifications.iter().try_for_each(|outer| outer.absorb(&reader.notifications))?;
@@ -97,12 +122,11 @@ impl FunctionHost for SessionHost {
         };
         block_in_place(|| Handle::current().block_on(limits.run(pin!(work))))
     }
-}
 
-impl SessionHost {
     fn reader(
         &self,
         mut caller: RoutineCaller,
+        cursors: SessionCursors,
         catalog: &StatementCatalog,
         environment: &StatementEnvironment,
     ) -> Session {
@@ -114,7 +138,7 @@ impl SessionHost {
         settings.assign("transaction_read_only", Some("on".to_owned()), true);
         let mut session = self.session(
             caller,
-            self.cursors.nested(),
+            cursors,
             &StatementEnvironment { settings: Arc::new(Mutex::new(settings)), ..environment.clone() },
         );
         let (view, command) = (Arc::clone(&catalog.view), CommandId(0));
@@ -143,10 +167,13 @@ impl SessionHost {
 impl Session {
     /// Adds the needs and restrictions of running routines to a statement's catalog.
     pub(crate) fn with_routine_state(&self, mut catalog: StatementCatalog) -> StatementCatalog {
-        if let Some(table) = self.routine_state.running.writes.rewritten {
-            catalog.policy_subject = PolicySubject::ExemptOn(table);
+        if let Some(rewrite) = &self.routine_state.running.writes.rewrite {
+            catalog.policy_subject = PolicySubject::ExemptOn(rewrite.source);
         }
         let overlay = Arc::make_mut(&mut catalog.overlay);
+        if let Some(TableRewrite { target, .. }) = &self.routine_state.running.writes.rewrite {
+            overlay.altered.insert(target.id, Arc::clone(target));
+        }
         overlay.host = Some(Arc::new(Arc::clone(&self.routine_state.host) as Arc<dyn FunctionHost>));
         (overlay.trigger_depth, overlay.node) = (self.routine_state.level.trigger_depth, self.routine_state.level.node);
         if let (Some(source), Some(open)) = (&self.routine_state.source, &self.transaction) {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use arrow::array::RecordBatch;
 use datafusion::scalar::ScalarValue;
+use meridian_proto::job::Job;
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::command_tag::RowCommand;
 use meridian_planner_base::error::SqlError;
@@ -148,7 +149,7 @@ impl RoutineExecutor<'_> {
         })
     }
 
-    /// Runs a job now, in this session. As in TimescaleDB, its statistics do not count this.
+    /// Runs a job now, in this session and as its owner. As in TimescaleDB, its statistics do not count this.
     async fn run_job(&mut self, call: &CallStatement, parameters: &[ScalarValue]) -> Result<(), SqlError> {
         self.session.check_may_write("run_job()")?;
         let may_commit = self.may_commit();
@@ -162,10 +163,22 @@ impl RoutineExecutor<'_> {
         // An argument such as `add_job(...)` may have changed the catalog.
         let catalog = self.catalog_for_call().await?;
         let job = catalog.own_job(id.as_integer(), "run")?;
+
+        // A run in the background has a session of its own, which the job may use as it likes.
+        let (owner, name) = catalog.owner_of_job(&job);
+        if self.session.belongs_to(&name) {
+            return self.call_job(&job, id, may_commit).await;
+        }
+        let mut scope = self.session.restrict_to(owner, &catalog.view)?;
+        RoutineExecutor::new(&mut scope).call_job(&job, id, may_commit).await
+    }
+
+    async fn call_job(&mut self, job: &Job, id: Datum, may_commit: bool) -> Result<(), SqlError> {
+        let catalog = self.session.current_catalog();
         if job.action.is_none() || job.is_backup_policy() {
             // A policy gets no transaction around it, but the argument may have opened one.
             let running = std::mem::take(&mut self.session.routine_state.running);
-            let result = interpreter(self.session).run_text(call_of(&job, &catalog.view).0).await;
+            let result = interpreter(self.session).run_text(call_of(job, &catalog.view).0).await;
             self.session.routine_state.running = running;
             return result.map(drop);
         }

@@ -9,6 +9,7 @@ use meridian_proto::TableId;
 use meridian_proto::catalog::Table;
 use meridian_proto::object::{Trigger, TriggerEvent};
 
+use crate::write::table_rewrite::TableRewrite;
 use super::saved::RollbackPoint;
 use crate::write::after_events::AfterEvent;
 use crate::write::pending_rows::PendingSet;
@@ -28,8 +29,8 @@ pub(crate) struct WriteState {
     pub checker_calls_write: bool,
     /// The table of the running operation.
     pub target: Option<TableId>,
-    /// The table whose rows DDL rewrites, whatever its policies hide.
-    pub rewritten: Option<TableId>,
+    /// `None` unless DDL rewrites the rows of a table.
+    pub rewrite: Option<TableRewrite>,
     /// The rows of an operation that changes them one at a time. Its functions may change all others.
     pub pending: Option<(TableId, Arc<PendingSet>)>,
     /// The results so far of a RETURNING that is evaluated after each row.

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use meridian_planner_catalog::new_objects::CREATE_TEMPORARY;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::StatementOutcome;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
@@ -27,6 +28,7 @@ impl Session {
         if name.schema.as_deref() != Some(TEMPORARY) {
             return Ok(catalog);
         }
+        self.settings().check_unrestricted(CREATE_TEMPORARY)?;
         catalog.check_database(Privileges::TEMPORARY)?;
         match &self.temporary {
             Some(own) if catalog.view.pending_ddl(own.pending_ddl.oid()).is_some() => return Ok(catalog),

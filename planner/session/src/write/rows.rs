@@ -25,7 +25,7 @@ use meridian_planner_logical::checks::RowCheck;
 use meridian_planner_logical::functions::session;
 use meridian_planner_logical::plan::StatementPlanner;
 use meridian_planner_logical::row_expressions::{compile_default, compile_generated, loose_columns};
-use meridian_proto::SqlType;
+use meridian_proto::{ColumnId, SqlType};
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::GeneratedKind;
 use meridian_proto::modifier::{ARRAY_OID_BIT, TypeModifier};
@@ -200,6 +200,12 @@ impl RowMaker {
     /// Leaves generated columns and checks to the time after BEFORE triggers, if there are any.
     pub(crate) fn before_triggers(self, has_triggers: bool) -> Self {
         Self { is_draft: has_triggers, ..self }
+    }
+
+    /// Keeps only the constraints of these columns' types.
+    pub(crate) fn checking_only(mut self, columns: &[ColumnId]) -> Self {
+        self.checks.retain(|check| check.column.is_some_and(|column| columns.contains(&column)));
+        self
     }
 
     pub(crate) fn is_draft(&self) -> bool {

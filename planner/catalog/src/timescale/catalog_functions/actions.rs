@@ -30,8 +30,8 @@ impl CatalogCall {
         let (procedure, config) =
             (self.catalog.routine_of_text(&procedure)?.routine.path(), config.unwrap_or_default());
         self.catalog.job_routine(&procedure)?;
-        let action =
-            Some(UserAction { owner: self.catalog.actor.role, check: self.check_config(check.as_deref(), &config)? });
+        let owner = self.catalog.actor.role;
+        let action = Some(UserAction { owner, check: self.check_config(owner, check.as_deref(), &config)? });
         let CommandReply::Job(id) = self.catalog.change_now(MetaCommand::AllocateJob).await? else {
             return Err(SqlError::new(INTERNAL_ERROR, "the catalog returned no job id"));
         };
@@ -53,14 +53,15 @@ impl CatalogCall {
         self.catalog.change(MetaCommand::CreateJob(Box::new(job))).await.map(|()| id)
     }
 
-    /// Passes a configuration to the routine that checks it. Returns the routine's name with its schema.
-    pub(super) fn check_config(&self, check: Option<&str>, config: &str) -> Result<Option<String>, SqlError> {
+    /// Passes a configuration to the routine that checks it for a job's owner. Returns its name with its schema.
+    pub(super) fn check_config(&self, owner: RoleId, check: Option<&str>, config: &str) -> Result<Option<String>, SqlError> {
         // OID 0 removes the check.
         let Some(check) = check.filter(|check| !["0", "-"].contains(check)) else { return Ok(None) };
         let path = self.catalog.routine_of_text(check)?.routine.path();
         let callee = self.catalog.routine_of_text(&format!("{path}(jsonb)"))?;
         let config = Datum::text(Some(config).filter(|config| !config.is_empty()));
-        self.catalog.call_once(callee, vec![config], &self.environment).map(|_| Some(path))
+        self.catalog.check_execute(&callee, &self.environment.user)?;
+        self.catalog.call_as(owner, callee, vec![config], &self.environment).map(|_| Some(path))
     }
 }
 

@@ -11,7 +11,7 @@ use meridian_planner_base::schedule::{length_us, plus};
 use meridian_proto::catalog::Table;
 use meridian_proto::sqlstate::{DATETIME_FIELD_OVERFLOW, INVALID_PARAMETER_VALUE};
 use meridian_proto::time::US_PER_DAY;
-use meridian_proto::{SqlType, TimeUs};
+use meridian_proto::{RoleId, SqlType, TimeUs};
 use serde_json::Value;
 
 use crate::continuous::time_column;
@@ -21,8 +21,8 @@ use crate::statement_catalog::StatementCatalog;
 pub(super) enum PolicyAge {
     /// An interval, and the type of the time that it is taken from.
     Interval(IntervalMonthDayNano, SqlType),
-    /// A number, and the function that returns the current time.
-    Integer(i64, String),
+    /// A number, the function that returns the current time, and the owner of that function's hypertable.
+    Integer(i64, String, RoleId),
 }
 
 /// An argument as the configuration stores it. `is_integer`: a text without a type means a number.
@@ -57,12 +57,13 @@ impl PolicyAge {
             return Self::of_time(key, value, time.clone());
         }
         let age = value.as_i64().ok_or_else(|| wrong_type_error(key, "an integer"))?;
-        let function = catalog.integer_now_of(&catalog.raw_table(table));
+        let raw = catalog.raw_table(table);
+        let function = catalog.integer_now_of(&raw);
         let missing = || {
             SqlError::new(INVALID_PARAMETER_VALUE, "integer_now function not set")
                 .with_hint("Call set_integer_now_func first.")
         };
-        Ok(Self::Integer(age, function.ok_or_else(missing)?))
+        Ok(Self::Integer(age, function.ok_or_else(missing)?, catalog.view.access(raw.id.0).owner))
     }
 
     pub(super) fn of_time(key: &str, value: &Value, time: SqlType) -> Result<Self, SqlError> {
@@ -73,7 +74,7 @@ impl PolicyAge {
     pub(super) fn length(&self) -> i64 {
         match self {
             Self::Interval(interval, _) => length_us(*interval),
-            Self::Integer(age, _) => *age,
+            Self::Integer(age, ..) => *age,
         }
     }
 
@@ -84,8 +85,8 @@ impl PolicyAge {
         environment: &Arc<StatementEnvironment>,
     ) -> Result<TimeUs, SqlError> {
         let (age, time_type) = match self {
-            Self::Integer(age, function) => {
-                return Ok(TimeUs(catalog.integer_now(function, environment)?.saturating_sub(*age)));
+            Self::Integer(age, function, owner) => {
+                return Ok(TimeUs(catalog.integer_now(function, *owner, environment)?.saturating_sub(*age)));
             }
             Self::Interval(age, time_type) => (age, time_type),
         };

@@ -80,7 +80,7 @@ impl StatementCatalog {
     }
 
     /// The owner of a job. A policy belongs to the owner of its hypertable.
-    pub(super) fn owner_of_job(&self, job: &Job) -> (RoleId, String) {
+    pub fn owner_of_job(&self, job: &Job) -> (RoleId, String) {
         let own = self.overlay.created.contains(&job.table);
         let owner = if own { self.actor.role } else { self.view.access(job.table.0).owner };
         let owner = job.action.as_ref().map_or(owner, |action| action.owner);
@@ -219,7 +219,7 @@ pub(super) async fn alter_job(mut call: CatalogCall) -> Answer {
     let action = match &job.action {
         Some(action) if check.is_some() || config.is_some() => {
             let check = call
-                .check_config(check.as_deref().or(action.check.as_deref()), config.as_ref().unwrap_or(&job.config))?;
+                .check_config(action.owner, check.as_deref().or(action.check.as_deref()), config.as_ref().unwrap_or(&job.config))?;
             Some(UserAction { check, ..action.clone() })
         }
         action => check_built_in(check.as_deref()).map(|()| action.clone())?,

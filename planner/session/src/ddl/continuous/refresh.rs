@@ -83,6 +83,14 @@ impl DdlExecutor<'_> {
 
     pub(super) async fn refresh(&mut self, refresh: RefreshCall, cancel: &CancellationToken) -> Result<(), SqlError> {
         self.await_other_refresh(refresh.view, cancel).await?;
+
+        let catalog = self.session.describing_catalog(false).await?;
+        let owner = catalog.view.access(find(&catalog, refresh.view)?.object.oid).owner;
+        let mut scope = self.session.restrict_to(owner, &catalog.view)?;
+        Box::pin(scope.ddl().refresh_as_owner(refresh, cancel)).await
+    }
+
+    async fn refresh_as_owner(&mut self, refresh: RefreshCall, cancel: &CancellationToken) -> Result<(), SqlError> {
         let snapshot = self.session.statement_snapshot(cancel).await?;
         let catalog = self.session.statement_catalog(&snapshot);
         let aggregate = find(&catalog, refresh.view)?;
