@@ -84,6 +84,12 @@ impl ClientActivity {
         self.statement = logged(&self.statement, true).into_owned();
     }
 
+    /// The running statement for the log.
+    #[must_use]
+    pub fn logged_statement(&self, hides_constants: bool) -> String {
+        logged(&self.statement, hides_constants).into_owned()
+    }
+
     fn note_statement(&mut self, text: &str) {
         self.statement.clear();
         self.statement.push_str(&logged(text, self.has_password));

@@ -22,8 +22,8 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
 pub(crate) use self::table::conflict;
-pub use self::table::{AdvisoryLockMode, AdvisoryRequest};
 use self::table::{AdvisoryLockEntry, AdvisoryLockTable, closes_cycle};
+pub use self::table::{AdvisoryLockMode, AdvisoryRequest};
 use crate::activity::ActivityRegistry;
 use crate::error::SqlError;
 use crate::peers::{GatewayPeers, access_nodes};
@@ -130,15 +130,17 @@ impl AdvisoryLocks {
     /// Unlocks once. Returns whether the session had the lock from a request after the number `after`.
     pub fn unlock(&self, pid: i32, key: Key, is_shared: bool, after: u64) -> bool {
         let held = (pid, AdvisoryLockMode { is_shared, of_transaction: false }, AdvisoryState::Granted);
-        let was_locked =
-            lock(&self.table).remove(key, |entry| entry.number > after && (entry.request.pid, entry.request.mode, entry.state) == held);
+        let was_locked = lock(&self.table)
+            .remove(key, |entry| entry.number > after && (entry.request.pid, entry.request.mode, entry.state) == held);
         self.released.notify_waiters();
         was_locked
     }
 
     /// Releases all locks of a session, or only those of its transaction.
     pub fn end(&self, pid: i32, only_of_transaction: bool) {
-        self.release(|AdvisoryLockEntry { request, .. }| request.pid == pid && (request.mode.of_transaction || !only_of_transaction));
+        self.release(|AdvisoryLockEntry { request, .. }| {
+            request.pid == pid && (request.mode.of_transaction || !only_of_transaction)
+        });
     }
 
     /// Releases a session's own locks from requests after the number `after`, but not those of its transaction.

@@ -344,6 +344,7 @@ impl Call {
     }
 
     async fn tier(&self, table: &Table, chunk: &Chunk) -> Result<Answer, SqlError> {
+        self.catalog.audit("tier_chunk", chunk_answer(table, chunk).name().as_deref(), &self.environment);
         if !self.rewrite(chunk, MaintenanceKind::Tier).await?.changed {
             let message = format!("chunk \"{}\" has no rows outside of the tier", name_of(table, chunk).name());
             self.notice_or_error(SUCCESSFUL_COMPLETION, message, true)?;

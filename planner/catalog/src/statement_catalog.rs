@@ -29,6 +29,7 @@ use meridian_proto::time_index::TimeIndexEntry;
 use meridian_proto::{CatalogVersion, ChunkId, ColumnId, NodeId, TableId};
 
 use crate::actor::EffectiveRole;
+use crate::audited_call::AuditedCall;
 use crate::backups::BackupAccess;
 
 pub const PUBLIC: &str = "public";
@@ -62,6 +63,10 @@ pub struct CatalogOverlay {
     pub host: Option<Arc<dyn Any + Send + Sync>>,
     /// Whether expressions are compiled only to find their mistakes. No routine runs then, even with constants.
     pub runs_no_routines: bool,
+    /// Whether a routine or a DO block runs the statement.
+    pub is_nested: bool,
+    /// The call of a built-in function that this catalog serves.
+    pub call: Option<Arc<AuditedCall>>,
     /// Number of triggers within which the statement runs.
     pub trigger_depth: i32,
     /// Whether the statement runs in a function that may only read, while its transaction may write.

@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use arrow::array::{Array, AsArray, RecordBatch};
 use datafusion::physical_expr::PhysicalExpr;
-use meridian_proto::ColumnId;
 use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::summary_types::SummaryType;
@@ -15,6 +14,7 @@ use meridian_planner_binder::types::DomainTypes;
 use meridian_planner_syntax::routines::qualified;
 use meridian_planner_syntax::statements::constraints::renamed;
 use meridian_planner_syntax::trees::parse_expression;
+use meridian_proto::ColumnId;
 use meridian_proto::SqlType;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::ConstraintKind;
@@ -79,7 +79,12 @@ impl RowCheck {
         let (columns, _) = loose_columns(table)?;
         let condition =
             planning.value(&parse_expression(text)?, &columns, AssignmentContext::to(ClauseKind::Check, &[]))?;
-        Ok(Self { name: name.to_owned(), condition: planning.compile(condition.expr, &columns)?, violation: None, column: None })
+        Ok(Self {
+            name: name.to_owned(),
+            condition: planning.compile(condition.expr, &columns)?,
+            violation: None,
+            column: None,
+        })
     }
 
     /// The first row for which the condition is false. NULL counts as true.

@@ -1,6 +1,7 @@
-//! The statements of the audit log: changes of definitions, roles and privileges, and denied statements. A statement is
-//! logged when it has run, whether its transaction commits or not. Also the statements that a superuser has asked to
-//! log, by `log_statement` and `log_min_duration_statement`.
+//! The statements of the audit log: those that have changed the catalog or emptied a table, and denied ones. Each
+//! is logged when it has run, whether its transaction commits or not. Built-in functions write their own lines.
+//!
+//! Also the statements that a superuser has asked to log, by `log_statement` and `log_min_duration_statement`.
 
 use meridian_planner_base::activity::ClientRegistration;
 use meridian_planner_base::command_tag::CommandTag;
@@ -10,40 +11,33 @@ use meridian_planner_base::statement_text::logged;
 use meridian_planner_logical::functions::session::clock_us;
 use meridian_planner_syntax::routines::statement::RoutineStatement;
 use meridian_planner_syntax::statement::Statement;
-use meridian_proto::sqlstate::INSUFFICIENT_PRIVILEGE;
+use meridian_proto::sqlstate::{INSUFFICIENT_PRIVILEGE, TRANSACTION_RESOLUTION_UNKNOWN};
 use tracing::info;
 
 use crate::session::Session;
 
-/// First words of the command tags that are logged.
-const AUDITED: [&str; 7] = ["CREATE", "ALTER", "DROP", "TRUNCATE", "GRANT", "REVOKE", "REASSIGN"];
-
 impl Session {
     /// `nested` is the text of a statement that a routine runs. Its constants may be secrets, and are hidden.
     pub(crate) fn audit(
-        &self,
+        &mut self,
         statement: &Statement,
         nested: Option<&str>,
         outcome: &Result<StatementOutcome, SqlError>,
     ) {
-        let event = match (statement, outcome) {
-            (Statement::CreateTableAs(_), Ok(_)) => "CREATE TABLE AS",
-            (Statement::CreateMaterialized(_), Ok(_)) => "CREATE MATERIALIZED VIEW",
-            (Statement::CreateHypertable(call), Ok(_)) => call.function,
-            (Statement::ChangeSpace(call), Ok(_)) => call.function,
-            (_, Ok(StatementOutcome::Done { tag: CommandTag::Named(tag) }))
-                if AUDITED.iter().any(|word| tag.starts_with(word)) =>
-            {
-                tag.as_ref()
-            }
-            (_, Err(error)) if error.sqlstate == INSUFFICIENT_PRIVILEGE => "permission denied",
+        let has_changed = std::mem::take(&mut self.needs_audit);
+        let event = match outcome {
+            Ok(outcome) if has_changed => event_of(statement, outcome),
+            Err(error) if error.sqlstate == INSUFFICIENT_PRIVILEGE => "permission denied",
+            Err(error) if has_changed && error.sqlstate == TRANSACTION_RESOLUTION_UNKNOWN => "outcome unknown",
             _ => return,
         };
         let text = match nested {
             Some(text) => Some(logged(text, true).into_owned()),
             None => self.registration.as_ref().map(ClientRegistration::statement),
         };
-        info!(target: "audit", user = self.user, pid = self.pid, database = self.database, statement = text, "{event}");
+        let user = self.settings().login().to_owned();
+        let role = self.role_name();
+        info!(target: "audit", user, role, pid = self.pid, database = self.database, statement = text, "{event}");
     }
 
     pub(crate) fn log_statement(&self, statement: &Statement) {
@@ -84,6 +78,19 @@ impl Session {
             let statement = present.query();
             info!(user = self.user, pid = self.pid, database = self.database, duration_ms, statement, "duration");
         }
+    }
+}
+
+fn event_of<'a>(statement: &Statement, outcome: &'a StatementOutcome) -> &'a str {
+    match (statement, outcome) {
+        (Statement::CreateTableAs(_), _) => "CREATE TABLE AS",
+        (Statement::CreateMaterialized(_), _) => "CREATE MATERIALIZED VIEW",
+        (Statement::CreateHypertable(call), _) => call.function,
+        (Statement::ChangeSpace(call), _) => call.function,
+        (_, StatementOutcome::Done { tag: CommandTag::Named(name) }) => name,
+        (_, StatementOutcome::Done { tag: CommandTag::Counted(command, _) }) => command.name(),
+        (_, StatementOutcome::Rows { tag, .. }) => tag.name(),
+        _ => "catalog change",
     }
 }
 

@@ -130,6 +130,7 @@ impl DdlExecutor<'_> {
         let proposed = gateway.cluster.meta.propose(command, meta_deadline());
         // Not cancelled once it is sent, since it may be applied all the same.
         check(cancel)?;
+        self.session.needs_audit = true;
         let (reply, _) = proposed.await?;
         self.report_skipped(&reply);
         Ok(reply)

@@ -68,6 +68,7 @@ impl Session {
             }
             self.settings().end_autocommit(true);
             self.has_committed = false;
+            self.needs_audit = false;
             self.binary_columns = binary_columns;
             let outcome = caught(self.run_statement(&prepared.statement, &parameters, &cancel)).await;
             self.binary_columns.clear();
@@ -85,6 +86,7 @@ impl Session {
             self.check_not_failed(&statement)?;
             self.settings().end_autocommit(true);
             self.has_committed = false;
+            self.needs_audit = false;
             let outcome = caught(self.run_statement(&statement, &[], &cancel)).await;
             self.conclude(&statement, outcome)
         })

@@ -97,6 +97,8 @@ pub struct Session {
     pub(crate) result_format: Option<ResultFormat>,
     /// Whether changes were committed since the client's last statement began.
     pub(crate) has_committed: bool,
+    /// Whether the running statement has sent or queued a catalog command, or emptied a table.
+    pub(crate) needs_audit: bool,
     /// Number of relations so far that the session could read only with the privileges of a view's owner.
     pub(crate) privileged_reads: Arc<AtomicU64>,
     /// Start of the running statement in microseconds. It lasts over all its attempts.
@@ -168,6 +170,7 @@ impl Session {
             binary_columns: Vec::new(),
             result_format: None,
             has_committed: false,
+            needs_audit: false,
             privileged_reads: Arc::default(),
             priority: 0,
             evaluation: SharedEvaluation::default(),

@@ -269,7 +269,10 @@ impl Session {
         }
         self.dml().end_run(false).await?;
         Box::pin(self.dml().check_deferred(true, &CancellationToken::new())).await?;
+        // ON COMMIT belongs to the definition of a temporary table, not to the statement that commits.
+        let needs_audit = self.needs_audit;
         Box::pin(self.act_on_commit()).await?;
+        self.needs_audit = needs_audit;
         self.notifications.prepare(meta_deadline()).await?;
         Box::pin(self.check_still_empty()).await?;
         self.open_mut()?.drop_chunks_at_commit()?;

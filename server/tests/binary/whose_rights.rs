@@ -97,7 +97,11 @@ const CASES: &[Case] = &[
     case("a default", &["CREATE TABLE own.t (x int CHECK (own.volatile(x) > 0))"], INSERT),
     case("a default", &["CREATE TABLE own.t (x int, y int GENERATED ALWAYS AS (own.immutable(x)) STORED)"], INSERT),
     case("a default", &[PLAIN, "CREATE UNIQUE INDEX ON own.t (own.immutable(x))"], INSERT),
-    case("a trigger", &[PLAIN, "CREATE TRIGGER g BEFORE INSERT ON own.t FOR EACH ROW EXECUTE FUNCTION own.on_row()"], INSERT),
+    case(
+        "a trigger",
+        &[PLAIN, "CREATE TRIGGER g BEFORE INSERT ON own.t FOR EACH ROW EXECUTE FUNCTION own.on_row()"],
+        INSERT,
+    ),
     case("a trigger", &[PLAIN, "CREATE TRIGGER g AFTER INSERT ON own.t EXECUTE FUNCTION own.on_row()"], INSERT),
     case("a view", &[PLAIN, "CREATE VIEW own.v AS SELECT own.volatile(x) FROM own.t"], &["TABLE own.v"]),
     case(
@@ -168,7 +172,11 @@ const CASES: &[Case] = &[
     ),
     case("the new default", &[PLAIN], &["ALTER TABLE own.t ALTER x TYPE int USING own.immutable(x)"]),
     case("`CALL run_job`", &[JOB], &[RUN_JOB]),
-    case("`CALL run_job`", &[JOB], &["DO 'BEGIN CALL run_job((SELECT max(job_id) FROM timescaledb_information.jobs)); END'"]),
+    case(
+        "`CALL run_job`",
+        &[JOB],
+        &["DO 'BEGIN CALL run_job((SELECT max(job_id) FROM timescaledb_information.jobs)); END'"],
+    ),
     Case { place: "a job in the background", objects: &[JOB], action: Action::Background },
     case(
         "the `check_config`",
@@ -187,8 +195,10 @@ const CASES: &[Case] = &[
     ),
     Case {
         place: "ingest",
-        objects: &["CREATE TABLE own.t (time timestamptz PRIMARY KEY, x int8 CHECK (own.immutable(x::int) > 0), y int8);
-                    SELECT create_hypertable('own.t', 'time')"],
+        objects: &[
+            "CREATE TABLE own.t (time timestamptz PRIMARY KEY, x int8 CHECK (own.immutable(x::int) > 0), y int8);
+                    SELECT create_hypertable('own.t', 'time')",
+        ],
         action: Action::Point("t x=1i 1"),
     },
 ];
@@ -256,6 +266,18 @@ async fn other_maintenance_runs_none_of_the_owners_code() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
+#[tokio::test]
+async fn a_job_in_the_background_may_have_temporary_tables_but_no_settings_of_superusers() {
+    let node = ServerNode::start();
+    let Probed { admin, owner, .. } = Probed::start(&node).await;
+    let body = "CREATE TEMP TABLE scratch (a int); SET session_replication_role = replica";
+    owner.run(&format!("CREATE PROCEDURE own.p(id int, config jsonb) LANGUAGE plpgsql AS 'BEGIN {body}; END'")).await;
+    owner.run("SELECT add_job('own.p', '1 day')").await;
+
+    let errors = "SELECT DISTINCT err_message FROM timescaledb_information.job_errors";
+    admin.wait_for(errors, &["permission denied to set parameter \"session_replication_role\""]).await;
+}
+
 async fn check_table(node: &ServerNode) {
     let stated = stated_rights();
     for (place, _) in &stated {
@@ -303,7 +325,9 @@ impl<'a> Probed<'a> {
         admin.run("ALTER ROLE caller SET search_path = own").await;
         let owner = SqlClient::try_connect_as(node.sql_port(), "owner", "meridian").await.unwrap();
         for name in ["volatile", "immutable"] {
-            owner.run(&format!("CREATE FUNCTION own.{name}(x int) RETURNS int {name} LANGUAGE plpgsql AS $${PROBE}$$")).await;
+            owner
+                .run(&format!("CREATE FUNCTION own.{name}(x int) RETURNS int {name} LANGUAGE plpgsql AS $${PROBE}$$"))
+                .await;
         }
         owner.run(ROUTINES).await;
         Self { node, admin, owner, read_bytes: 0 }
@@ -349,6 +373,8 @@ impl<'a> Probed<'a> {
 
     async fn drop_objects(&self) {
         self.admin.run("SELECT delete_job(job_id) FROM timescaledb_information.jobs").await;
-        self.admin.run("DROP MATERIALIZED VIEW IF EXISTS own.a, own.m; DROP TABLE IF EXISTS own.t, own.p CASCADE").await;
+        self.admin
+            .run("DROP MATERIALIZED VIEW IF EXISTS own.a, own.m; DROP TABLE IF EXISTS own.t, own.p CASCADE")
+            .await;
     }
 }

@@ -264,11 +264,12 @@ impl AsyncScalarUDFImpl for CatalogFunction {
         let mut answers = Vec::with_capacity(args.number_rows);
         for row in 0..args.number_rows {
             let values = columns.iter().map(|column| ScalarValue::try_from_array(column, row));
+            let values = values.collect::<Result<Vec<_>>>()?;
             let call = CatalogCall {
                 name: self.function.name,
-                catalog: self.catalog.clone(),
+                catalog: self.catalog.for_call(self.function.name, &values, &self.environment),
                 environment: Arc::clone(&self.environment),
-                values: values.collect::<Result<Vec<_>>>()?.into_iter(),
+                values: values.into_iter(),
             };
             answers.push((self.function.run)(call).await.map_err(external)?);
         }
@@ -301,17 +302,17 @@ fn nothing() -> ScalarValue {
 impl StatementCatalog {
     /// Changes the catalog: now, or with the commit of the open transaction block.
     async fn change(&self, command: MetaCommand) -> Result<(), SqlError> {
+        self.audit_call(None);
         match &self.deferred {
             Some(deferred) => deferred.push(command),
-            None => {
-                self.maintenance.propose(command).await?;
-            }
+            None => drop(self.change_now(command).await?),
         }
         Ok(())
     }
 
     /// Like [`Self::change`], for commands that take effect together.
     async fn change_all(&self, commands: Vec<MetaCommand>) -> Result<(), SqlError> {
+        self.audit_call(None);
         match &self.deferred {
             Some(deferred) => commands.into_iter().for_each(|command| deferred.push(command)),
             None => drop(self.change_now(MetaCommand::Batch(commands)).await?),
@@ -321,6 +322,7 @@ impl StatementCatalog {
 
     /// Changes the catalog now, also in a transaction block.
     pub(crate) async fn change_now(&self, command: MetaCommand) -> Result<CommandReply, SqlError> {
+        self.audit_call(None);
         Ok(self.maintenance.propose(command).await?)
     }
 }

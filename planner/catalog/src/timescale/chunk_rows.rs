@@ -48,6 +48,7 @@ impl StatementCatalog {
         if chunks.is_empty() {
             return Ok(vec![]);
         }
+        self.audit_call(Some(&format!("{}.{}", table.namespace, table.name)));
         let chunks: Vec<ChunkId> = chunks.iter().map(|chunk| chunk.id).collect();
         if let Some(deferred) = &self.deferred {
             deferred.push(MetaCommand::DropChunks { table: table.id, chunks: chunks.clone() });

@@ -27,13 +27,13 @@ use meridian_proto::{ColumnId, TableId};
 use sqlparser::ast;
 use tokio_util::sync::CancellationToken;
 
-use crate::write::table_rewrite::TableRewrite;
 use super::column_names::check_column_name;
 use super::create_table::{relation_name, sequence_for};
 use super::missing_value::InitialValue;
 use super::{DdlExecutor, column_mut, named_column};
 use crate::transaction::pending_ddl::sequence_owner;
 use crate::write::table_keys::referring;
+use crate::write::table_rewrite::TableRewrite;
 
 impl DdlExecutor<'_> {
     pub(super) async fn add_column(

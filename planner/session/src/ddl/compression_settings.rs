@@ -119,6 +119,7 @@ impl DdlExecutor<'_> {
         let mut shown = Hypertable { compression, ..hypertable.clone() };
         shown.set_by_time_alone(is_by_time_alone);
         let kind = TableKind::Hypertable(shown);
+        self.session.needs_audit = true;
         self.session
             .open_mut()?
             .alter_at_commit(MetaCommand::SetCompression(command), Arc::new(Table { kind, ..table.clone() }));

@@ -205,6 +205,7 @@ impl DdlExecutor<'_> {
                     return Err(SqlError::new(OBJECT_IN_USE, message));
                 }
             };
+            self.session.needs_audit = true;
             let proposed = cluster
                 .meta
                 .propose(command(stored.as_deref().unwrap_or(table), sealed.clone()), meta_deadline())

@@ -20,10 +20,10 @@ use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::SUCCESSFUL_COMPLETION;
 use tokio_util::sync::CancellationToken;
 
-use crate::write::table_rewrite::TableRewrite;
 use super::DdlExecutor;
 use super::create_table::{defined, relation_name};
 use crate::transaction::pending_ddl::path;
+use crate::write::table_rewrite::TableRewrite;
 
 impl DdlExecutor<'_> {
     /// Returns the id of the hypertable.

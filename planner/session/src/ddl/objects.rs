@@ -197,6 +197,7 @@ impl DdlExecutor<'_> {
         tables.iter().try_for_each(|table| catalog.check_table_owner(table))?;
         self.remove_tables(&tables, cascade, cancel).await?;
         for (table, chunk) in chunks {
+            self.session.needs_audit = true;
             catalog.drop_chunks(&table, &[chunk]).await?;
         }
         Ok(done("DROP TABLE"))

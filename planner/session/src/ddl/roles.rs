@@ -185,6 +185,7 @@ impl DdlExecutor<'_> {
             return Ok(());
         }
         Self::check_new_owners(&commands, catalog)?;
+        self.session.needs_audit = true;
         match &mut self.session.transaction {
             Some(open) => commands.into_iter().for_each(|command| open.push(&catalog.view, command)),
             None => {

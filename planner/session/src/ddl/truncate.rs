@@ -72,6 +72,7 @@ impl DdlExecutor<'_> {
             Arc::clone(&self.session.gateway),
             self.session.pid,
         );
+        self.session.needs_audit = true;
         let writes = self.session.open_mut()?.writes_mut().get_or_insert_with(|| gateway.begin(pid));
         for table in tables {
             writes.empty(table, stamp, false).await?;

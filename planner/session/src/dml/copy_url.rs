@@ -9,6 +9,7 @@ use meridian_planner_base::command_tag::RowCommand;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::{CopyIn, StatementOutcome};
 use meridian_planner_syntax::statement::{CopyFrom, CopyTo};
+use meridian_proto::RoleId;
 use meridian_proto::role::{READ_SERVER_FILES, WRITE_SERVER_FILES};
 use meridian_proto::sqlstate::BAD_COPY_FILE_FORMAT;
 use meridian_store::{FileReader, FileWriter};
@@ -29,7 +30,7 @@ impl WriteExecutor<'_> {
         let Some(url) = &copy.file.url else {
             return self.start_copy(copy, cancel).await.map(StatementOutcome::CopyIn);
         };
-        self.session.current_catalog().check_file_role(READ_SERVER_FILES)?;
+        self.admit_url(url, READ_SERVER_FILES, "COPY FROM")?;
         let files = cancellable(cancel, Box::pin(self.session.gateway.backups.locations.read_files(url))).await?;
         let input = Box::pin(self.start_copy(copy, cancel)).await?;
         self.check_copy_as_whole();
@@ -51,7 +52,7 @@ impl WriteExecutor<'_> {
         cancel: &CancellationToken,
     ) -> Result<StatementOutcome, SqlError> {
         let Some(url) = &copy.file.url else { return self.start_copy_out(copy, cancel).await };
-        self.session.current_catalog().check_file_role(WRITE_SERVER_FILES)?;
+        self.admit_url(url, WRITE_SERVER_FILES, "COPY TO")?;
         if [".gz", ".zst"].iter().any(|suffix| url.ends_with(suffix)) {
             let error = SqlError::unsupported("COPY cannot write a file that is compressed as a whole");
             return Err(error.with_hint("Write Parquet, which compresses its pages, or choose another name."));
@@ -59,6 +60,14 @@ impl WriteExecutor<'_> {
         let file = cancellable(cancel, Box::pin(self.session.gateway.backups.locations.write_file(url))).await?;
         let outcome = Box::pin(self.start_copy_out(copy, cancel)).await?;
         cancellable(cancel, Box::pin(self.write_rows(outcome, file))).await
+    }
+
+    /// Checks for the privileges of `role`, and tells the audit log of the URL.
+    fn admit_url(&self, url: &str, role: RoleId, event: &str) -> Result<(), SqlError> {
+        let catalog = self.session.current_catalog();
+        catalog.check_file_role(role)?;
+        catalog.audit(event, Some(url), &self.session.environment());
+        Ok(())
     }
 
     async fn copy_parquet_url(&mut self, mut file: FileReader, cancel: &CancellationToken) -> Result<(), SqlError> {

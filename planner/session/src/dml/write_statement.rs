@@ -22,7 +22,6 @@ use meridian_proto::sqlstate::WITH_CHECK_OPTION_VIOLATION;
 use meridian_proto::table_lock::LockMode;
 use tokio_util::sync::CancellationToken;
 
-use crate::write::table_rewrite::TableRewrite;
 use super::cached_binding::WriteBinding;
 use super::executor::WriteExecutor;
 use super::locking::limit_rows;
@@ -31,6 +30,7 @@ use super::write_context::{CacheLookup, LockedWrite, WriteContext};
 use crate::query::syntax_of;
 use crate::session::Session;
 use crate::statement_snapshot::StatementSnapshot;
+use crate::write::table_rewrite::TableRewrite;
 
 /// Binds a statement against a catalog. The statement's plans get the same environment.
 type Binding<'a> =

@@ -281,9 +281,11 @@ impl<'s> RoutineExecutor<'s> {
         let cancel = session.routine_state.cancel();
         let variables = if statement.takes_variables() { variables } else { &VariableValues::default() };
         let outer = self.enter_scope(variables);
+        let outer_needs_audit = std::mem::take(&mut self.session.needs_audit);
         let outcome = self.session.run_statement(statement, &variables.parameters, &cancel).await;
         self.session.routine_state.level.variables = outer;
         self.session.audit(statement, Some(text), &outcome);
+        self.session.needs_audit = outer_needs_audit;
         outcome
     }
 

@@ -28,7 +28,6 @@ use tokio::sync::Semaphore;
 use tokio::task::{JoinSet, block_in_place};
 use tokio_util::sync::CancellationToken;
 
-use crate::write::table_rewrite::TableRewrite;
 use super::executor::RoutineExecutor;
 use super::reach::effects_of;
 use crate::dml::routine_host::{RoutineEffects, RowRoutine};
@@ -37,6 +36,7 @@ use crate::state::cursors::{SessionCursors, WeakCursors};
 use crate::state::open_transaction::OpenTransaction;
 use crate::statement_snapshot::StatementSnapshot;
 use crate::stream::start;
+use crate::write::table_rewrite::TableRewrite;
 
 /// Limits the calls that block a thread at once. Tokio has 512 spare threads, and stalls without one.
 pub(super) static BLOCKING_CALLS: Semaphore = Semaphore::const_new(400);
@@ -174,6 +174,7 @@ impl Session {
         if let Some(TableRewrite { target, .. }) = &self.routine_state.running.writes.rewrite {
             overlay.altered.insert(target.id, Arc::clone(target));
         }
+        overlay.is_nested = self.routine_state.is_nested();
         overlay.host = Some(Arc::new(Arc::clone(&self.routine_state.host) as Arc<dyn FunctionHost>));
         (overlay.trigger_depth, overlay.node) = (self.routine_state.level.trigger_depth, self.routine_state.level.node);
         if let (Some(source), Some(open)) = (&self.routine_state.source, &self.transaction) {

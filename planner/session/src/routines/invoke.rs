@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use arrow::array::RecordBatch;
 use datafusion::scalar::ScalarValue;
-use meridian_proto::job::Job;
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::command_tag::RowCommand;
 use meridian_planner_base::error::SqlError;
@@ -21,6 +20,7 @@ use meridian_planner_logical::spool::StoredRows;
 use meridian_planner_plpgsql::executor::{ProcedureOutput, SqlFuture};
 use meridian_planner_syntax::routines::statement::{CallStatement, RoutineStatement};
 use meridian_proto::SqlType;
+use meridian_proto::job::Job;
 use tokio_util::sync::CancellationToken;
 
 use super::executor::{RoutineExecutor, interpreter};

@@ -9,10 +9,10 @@ use meridian_proto::TableId;
 use meridian_proto::catalog::Table;
 use meridian_proto::object::{Trigger, TriggerEvent};
 
-use crate::write::table_rewrite::TableRewrite;
 use super::saved::RollbackPoint;
 use crate::write::after_events::AfterEvent;
 use crate::write::pending_rows::PendingSet;
+use crate::write::table_rewrite::TableRewrite;
 
 #[derive(Default)]
 pub(crate) struct WriteState {

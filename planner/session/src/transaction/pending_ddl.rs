@@ -25,6 +25,8 @@ use crate::stream::cancellable;
 impl Session {
     /// Keeps a command for the commit.
     pub(crate) fn queue_ddl(&mut self, command: MetaCommand) -> Result<(), SqlError> {
+        // The state of a refresh is no definition, and a policy may move it every few seconds.
+        self.needs_audit |= !matches!(command, MetaCommand::SetRefreshState { .. });
         let view = self.gateway.cluster.catalog.current();
         self.open_mut()?.overlay.temporary = self.temporary.as_ref().map(|temporary| temporary.namespace());
         self.open_mut()?.push(&view, command);

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use meridian_planner_catalog::new_objects::CREATE_TEMPORARY;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::StatementOutcome;
+use meridian_planner_catalog::new_objects::CREATE_TEMPORARY;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_syntax::name::{QualifiedName, TEMPORARY};
 use meridian_planner_syntax::statement::OnCommit;

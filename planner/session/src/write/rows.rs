@@ -25,7 +25,6 @@ use meridian_planner_logical::checks::RowCheck;
 use meridian_planner_logical::functions::session;
 use meridian_planner_logical::plan::StatementPlanner;
 use meridian_planner_logical::row_expressions::{compile_default, compile_generated, loose_columns};
-use meridian_proto::{ColumnId, SqlType};
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::GeneratedKind;
 use meridian_proto::modifier::{ARRAY_OID_BIT, TypeModifier};
@@ -33,6 +32,7 @@ use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::{CHECK_VIOLATION, NOT_NULL_VIOLATION};
 use meridian_proto::types::RecordField;
 use meridian_proto::uuidv7::Uuid;
+use meridian_proto::{ColumnId, SqlType};
 
 use super::copy_condition::CopyCondition;
 use super::policies::PolicyChecks;

@@ -54,7 +54,12 @@ impl CatalogCall {
     }
 
     /// Passes a configuration to the routine that checks it for a job's owner. Returns its name with its schema.
-    pub(super) fn check_config(&self, owner: RoleId, check: Option<&str>, config: &str) -> Result<Option<String>, SqlError> {
+    pub(super) fn check_config(
+        &self,
+        owner: RoleId,
+        check: Option<&str>,
+        config: &str,
+    ) -> Result<Option<String>, SqlError> {
         // OID 0 removes the check.
         let Some(check) = check.filter(|check| !["0", "-"].contains(check)) else { return Ok(None) };
         let path = self.catalog.routine_of_text(check)?.routine.path();

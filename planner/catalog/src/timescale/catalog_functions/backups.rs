@@ -135,6 +135,7 @@ impl CatalogCall {
     pub(super) fn runner_in_any_transaction(&self) -> Result<Arc<BackupRunner>, SqlError> {
         self.check_superuser()?;
         let backups = self.catalog.backups.as_ref().ok_or_else(|| SqlError::unsupported("backups need a cluster"))?;
+        self.catalog.audit_call(None);
         Ok(Arc::clone(&backups.runner))
     }
 

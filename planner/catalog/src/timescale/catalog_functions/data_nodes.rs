@@ -69,6 +69,7 @@ async fn add(mut call: CatalogCall) -> Answer {
             format!("{address} belongs to the cluster already, as \"{}\"", other.name),
         ));
     }
+    call.catalog.audit_call(None);
     invite(call.catalog.maintenance.cluster()?, &name, &address).boxed().await?;
     call.server_record(&name, &address, &[true; 3])
 }

@@ -218,8 +218,11 @@ pub(super) async fn alter_job(mut call: CatalogCall) -> Answer {
     }
     let action = match &job.action {
         Some(action) if check.is_some() || config.is_some() => {
-            let check = call
-                .check_config(action.owner, check.as_deref().or(action.check.as_deref()), config.as_ref().unwrap_or(&job.config))?;
+            let check = call.check_config(
+                action.owner,
+                check.as_deref().or(action.check.as_deref()),
+                config.as_ref().unwrap_or(&job.config),
+            )?;
             Some(UserAction { check, ..action.clone() })
         }
         action => check_built_in(check.as_deref()).map(|()| action.clone())?,

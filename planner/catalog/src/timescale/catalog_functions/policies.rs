@@ -628,6 +628,9 @@ async fn compress(chunks: &[Arc<Chunk>], chunks_max: usize, catalog: &StatementC
 async fn tier(chunks: &[Arc<Chunk>], catalog: &StatementCatalog) -> Result<(), SqlError> {
     let mut sizes = catalog.maintenance.sizes(chunks.iter().map(|chunk| chunk.id).collect()).await?;
     sizes.retain(|_, sizes| sizes.rows > sizes.tiered_rows);
+    if !sizes.is_empty() {
+        catalog.audit_call(None);
+    }
     let nodes = catalog.view.data_nodes().count().max(1);
     let rounds = stream::iter(sizes.into_keys()).map(|chunk| {
         catalog.maintenance.maintain(chunk, MaintenanceKind::Tier).map(|tiered| match tiered {
