@@ -34,7 +34,7 @@ impl StatementCatalog {
         let owner = self.role_that_owns(table.id.0);
         let mut catalog = Self { is_in_view: true, view_owner: None, ..self.clone() };
         if owner.role != self.actor.role {
-            // The caller's search path could lead a call to the caller's own function.
+            // Earlier releases have stored names without a schema. The caller's path could lead to its own functions.
             catalog.search_path = vec![PUBLIC.to_owned(), table.namespace.clone()];
             catalog.actor = owner;
         }

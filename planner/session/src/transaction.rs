@@ -267,8 +267,10 @@ impl Session {
             self.notifications.prepare(meta_deadline()).await?;
             return self.dml().end_run(true).await;
         }
+        // A deferred key may wait for a lock. Only a block ends in a statement, which can be canceled.
+        let cancel = if self.open_mut()?.is_block() { self.routine_state.cancel() } else { CancellationToken::new() };
         self.dml().end_run(false).await?;
-        Box::pin(self.dml().check_deferred(true, &CancellationToken::new())).await?;
+        Box::pin(self.dml().check_deferred(true, &cancel)).await?;
         // ON COMMIT belongs to the definition of a temporary table, not to the statement that commits.
         let needs_audit = self.needs_audit;
         Box::pin(self.act_on_commit()).await?;

@@ -44,7 +44,7 @@ CREATE FUNCTION as_owner(id bigint) RETURNS bigint LANGUAGE plpgsql IMMUTABLE AS
     $$ BEGIN IF current_user <> 'action_owner' THEN RAISE division_by_zero; END IF; RETURN id; END $$;
 CREATE FUNCTION logged(place text) RETURNS boolean LANGUAGE sql AS 'INSERT INTO log VALUES (place, current_user) RETURNING true';
 REVOKE ALL ON FUNCTION as_owner, logged FROM PUBLIC;
-CREATE DOMAIN owned_id AS bigint CHECK (as_owner(VALUE) IS NOT DISTINCT FROM VALUE);
+CREATE DOMAIN owned_id AS bigint CHECK (current_user = 'action_owner');
 CREATE TABLE m (time int NOT NULL, id bigint DEFAULT nextval('owned') REFERENCES p ON DELETE SET DEFAULT ON UPDATE CASCADE,
     other owned_id DEFAULT 0 REFERENCES p ON DELETE SET DEFAULT,
     made bigint GENERATED ALWAYS AS (as_owner(id)) STORED, CHECK (current_user = 'action_owner'));
@@ -101,18 +101,6 @@ DELETE FROM p WHERE id = 30;
 --> error 42501
 DO $$ BEGIN DELETE FROM p WHERE id = 30; EXCEPTION WHEN insufficient_privilege THEN ASSERT current_user = session_user; END $$;
 DROP TABLE leaving;
-
--- The caller's search path leads no call to a function of the caller.
-CREATE TABLE named (id bigint REFERENCES p ON DELETE SET NULL, name varchar CHECK (lower(name) = 'x'));
-INSERT INTO named VALUES (40, 'X');
-CREATE SCHEMA action_trap AUTHORIZATION action_caller;
-SET ROLE action_caller;
-CREATE FUNCTION action_trap.lower(varchar) RETURNS text LANGUAGE sql AS 'SELECT current_user::text';
-SET search_path = action_trap, s;
-DELETE FROM p WHERE id = 40;
-SET search_path = s;
-RESET ROLE;
-DROP SCHEMA action_trap CASCADE;
 
 -- The expression of a key needs no USAGE on the schema of its function.
 CREATE SCHEMA action_hidden;

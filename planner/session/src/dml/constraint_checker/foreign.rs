@@ -290,8 +290,8 @@ impl ConstraintChecker {
         self.deferral.as_mut().is_some_and(|deferral| deferral.defer(keys))
     }
 
-    /// Leaves the keys of a deferred foreign key to the commit, unlocked. Otherwise two transactions would deadlock that
-    /// both add a referring row, and then lock the referenced one. Returns false if the keys must be looked up now.
+    /// Leaves the keys of a deferred foreign key to the commit, unlocked. Otherwise two transactions that add a
+    /// referring row and then lock the referenced one would deadlock. Returns false if the keys need a lookup now.
     fn postpone(&mut self, table: &Table, reference: &Reference, values: &[ArrayRef]) -> Result<bool, SqlError> {
         let Some(deferral) = &mut self.deferral else { return Ok(false) };
         if !deferral.may_postpone(reference.oid, reference.timing) {
