@@ -1,6 +1,6 @@
 //! Keeps the target at most as open as the source, at every moment of an import.
 //!
-//! Only the importing role can use a new object. One transaction near the end gives all objects their owners and grants.
+//! Only the importing role can use a new object. A single transaction gives all objects their owners and grants.
 //! Two would leave a moment in which a role can run an object that the importing role still owns.
 
 use tokio_postgres::Client;

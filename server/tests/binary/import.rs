@@ -165,7 +165,8 @@ async fn no_object_is_more_open_than_in_the_source() {
     ];
     compare(&source, &target, &queries).await;
     assert_eq!(target.fail("SELECT * FROM leak").await.0, "42501");
-    assert_eq!(target.one("SELECT has_table_privilege('the analyst', 'sales.fenced', 'SELECT')").await, "f");
+    let reads = "SELECT has_table_privilege(oid, 'sales.fenced', 'SELECT') FROM pg_roles WHERE rolname = 'the analyst'";
+    assert_eq!(target.one(reads).await, "f");
     assert_eq!(target.one("SELECT rolcanlogin FROM pg_roles WHERE rolname = 'app'").await, "f");
     node.assert_no_panic();
 }
@@ -220,7 +221,7 @@ async fn jobs_and_aggregates_keep_their_owners() {
     let (source, target) = (postgres.connect().await, node.connect().await);
     source.run(include_str!("import/timescaledb.sql")).await;
     source.run("CREATE ROLE app; ALTER TABLE conditions OWNER TO app; ALTER VIEW daily OWNER TO app").await;
-    source.run("ALTER TABLE timescaledb_information.jobs ADD owner regrole DEFAULT 'app'").await;
+    source.run("ALTER TABLE timescaledb_information.jobs ADD owner name DEFAULT 'app'").await;
     check(&import(&postgres, &url(node.sql_port(), "meridian"), "--exclude tops --exclude spread"), 0, &[]);
     let jobs = "SELECT DISTINCT proc_name, owner FROM timescaledb_information.jobs
                 WHERE job_id >= 1000 AND hypertable_name IS DISTINCT FROM 'ticks' ORDER BY 1";
