@@ -31,6 +31,7 @@ use meridian_planner_syntax::name::QualifiedName;
 use meridian_proto::catalog::Table;
 use meridian_proto::modifier::TypeModifier;
 use meridian_proto::object::View;
+use meridian_proto::role::Privileges;
 use meridian_proto::sqlstate::INTERNAL_ERROR;
 use sqlparser::ast;
 
@@ -53,15 +54,39 @@ pub struct GenericCatalog<'a> {
     found: Arc<Mutex<Vec<FoundTable>>>,
 }
 
-/// A table that a cached plan reads.
+/// A table on which a cached plan depends.
 #[derive(Clone, Debug)]
 pub struct FoundTable {
     pub(crate) name: QualifiedName,
     pub(crate) table: Arc<Table>,
     /// OIDs of the policies that the plan applies; `None` for an exempt role.
     pub(crate) policies: Option<Vec<u32>>,
-    /// Whether a policy names the table, and not the statement.
-    pub(crate) is_in_policy: bool,
+    pub(crate) usage: TableUsage,
+}
+
+/// The privileges on a target are not the plan's concern, since each write checks them before it looks for its plan.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum TableUsage {
+    Read,
+    ReadByPolicy,
+    /// The table in which an UPDATE or DELETE looks for its rows.
+    ScannedTarget,
+    /// A written table. Its columns decide which values the plan computes, and their types.
+    Target,
+}
+
+impl FoundTable {
+    /// Whether the name still means the same table, of which the statement's role may read the same rows.
+    pub(crate) fn is_current(&self, catalog: &StatementCatalog) -> bool {
+        let is_same = |now: &Arc<Table>| Arc::ptr_eq(now, &self.table) || *now == self.table;
+        if self.usage == TableUsage::Target {
+            return catalog.target(&self.name).is_ok_and(|now| is_same(&now));
+        }
+
+        let Some(now) = catalog.resolve(&self.name) else { return false };
+        let is_allowed = self.usage == TableUsage::ScannedTarget || catalog.check_table(&now, Privileges::SELECT).is_ok();
+        is_same(&now) && is_allowed && catalog.policy_oids(&now) == self.policies
+    }
 }
 
 impl<'a> GenericCatalog<'a> {
@@ -72,6 +97,24 @@ impl<'a> GenericCatalog<'a> {
     /// All tables that the plan uses, by the names in the query.
     pub fn into_found(self) -> Vec<FoundTable> {
         std::mem::take(&mut *self.found.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    fn find_scanned(&self, name: &QualifiedName, usage: TableUsage) -> Option<Arc<dyn TableProvider>> {
+        let table = self.catalog.resolve(name)?;
+        if !self.catalog.is_populated(table.id) || has_user_type(&table) {
+            return None;
+        }
+
+        let policies = self.catalog.policy_oids(&table);
+        self.note(FoundTable { name: name.clone(), table: Arc::clone(&table), policies, usage });
+        Some(Arc::new(GenericTable { schema: table.schema.arrow(), table }))
+    }
+
+    fn note(&self, table: FoundTable) {
+        let mut found = self.found.lock().unwrap_or_else(PoisonError::into_inner);
+        if !found.iter().any(|known| known.name == table.name && known.usage == table.usage) {
+            found.push(table);
+        }
     }
 }
 
@@ -100,31 +143,21 @@ impl RelationProvider for GenericCatalog<'_> {
 
     fn find(&self, schema: Option<&str>, name: &str) -> Option<Arc<dyn TableProvider>> {
         let name = QualifiedName { schema: schema.map(str::to_owned), name: name.to_owned() };
-        let table = self.catalog.resolve(&name).filter(|table| self.catalog.is_populated(table.id))?;
-        // A plan contains the labels of enum types, which may change without the table.
-        if table.schema.columns.iter().any(|column| column.modifier.and_then(TypeModifier::type_oid).is_some()) {
-            return None;
-        }
-        let schema = table.schema.arrow();
-        let mut found = self.found.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_in_policy = self.catalog.is_in_view;
-        if !found.iter().any(|known| known.name == name && known.is_in_policy == is_in_policy) {
-            found.push(FoundTable {
-                name,
-                table: Arc::clone(&table),
-                policies: self.catalog.policy_oids(&table),
-                is_in_policy,
-            });
-        }
-        Some(Arc::new(GenericTable { table, schema }))
+        self.find_scanned(&name, if self.catalog.is_in_view { TableUsage::ReadByPolicy } else { TableUsage::Read })
     }
 
     fn target(&self, name: &QualifiedName) -> Result<Arc<Table>, SqlError> {
-        self.catalog.target(name)
+        let table = self.catalog.target(name)?;
+        if has_user_type(&table) {
+            return Err(SqlError::new(INTERNAL_ERROR, "a cached plan cannot look up the types of its target"));
+        }
+
+        self.note(FoundTable { name: name.clone(), table: Arc::clone(&table), policies: None, usage: TableUsage::Target });
+        Ok(table)
     }
 
     fn target_rows(&self, name: &QualifiedName, _table: &Arc<Table>) -> Option<Arc<dyn TableProvider>> {
-        self.find(name.schema.as_deref(), &name.name)
+        self.find_scanned(name, TableUsage::ScannedTarget)
     }
 
     fn facts(&self, name: &QualifiedName) -> RelationMetadata {
@@ -154,6 +187,11 @@ impl RelationProvider for GenericCatalog<'_> {
     fn enums(&self) -> EnumTypes {
         EnumTypes::default()
     }
+}
+
+/// A plan would contain the definition of a user's type, which may change without the table.
+fn has_user_type(table: &Table) -> bool {
+    table.schema.columns.iter().any(|column| column.modifier.and_then(TypeModifier::type_oid).is_some())
 }
 
 /// Routines come and go while a plan is cached, so no call may depend on which of them exist.

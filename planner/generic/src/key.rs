@@ -4,7 +4,6 @@ use arrow::array::Array;
 use datafusion::scalar::ScalarValue;
 use meridian_pgtypes::ByteaOutput;
 use meridian_planner_base::environment::StatementEnvironment;
-use meridian_planner_binder::output::{ColumnUse, OutputQuery};
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_logical::generic_plan::NumberLiteralType;
 use meridian_planner_syntax::fingerprint::Fingerprint;
@@ -18,14 +17,7 @@ const KEY_BYTES_MAX: usize = 16 << 10;
 
 /// The key that, together with the shape, identifies a statement's plan. `None` if its plan cannot be cached.
 pub fn key_of_values(shape: &QueryShape, request: &PlanRequest) -> Option<Vec<u8>> {
-    let mut key = key_of_constants(shape, request.fingerprint, request.environment, request.catalog)?;
-    // The target of an INSERT is not among the tables that its plan reads.
-    let is_insert = |rows: &&OutputQuery| matches!(rows.uses.first(), Some(ColumnUse::Assigned(_)));
-    for usage in request.change.into_iter().filter(is_insert).flat_map(|rows| &rows.uses) {
-        if let ColumnUse::Assigned(column) = usage {
-            push_text(&mut key, &format!("{:?} {:?}", column.value_type, column.typmod));
-        }
-    }
+    let mut key = key_of_constants(shape, request.fingerprint(), request.environment, request.catalog)?;
     for (index, parameter) in request.parameters.iter().enumerate() {
         if !shape.is_generic_parameter(index) {
             push_value(&mut key, parameter)?;

@@ -1,5 +1,5 @@
 //! Generic plans: physical plans with plan parameters where a statement has its values. A [`template::PlanTemplate`] is
-//! made once from a text, and is then bound to the values, the snapshot and the chunks of each statement.
+//! made once from a statement, and is then bound to the values, the snapshot and the chunks of each statement.
 //!
 //! Modules in order; each uses only those above it.
 

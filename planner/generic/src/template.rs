@@ -15,7 +15,6 @@ use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::evaluation::PlanHazards;
 use meridian_planner_base::outcome::OutputColumn;
-use meridian_planner_binder::output::OutputQuery;
 use meridian_planner_catalog::origins::traced_columns;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_logical::functions::convert::reads_times;
@@ -25,16 +24,15 @@ use meridian_planner_logical::spool::StoredRows;
 use meridian_planner_physical::rules::first_rows::first_rows;
 use meridian_planner_physical::rules::push_down::for_shards;
 use meridian_planner_physical::statistics::StatisticsCache;
+use meridian_planner_syntax::cacheable::CacheableStatement;
 use meridian_planner_syntax::fingerprint::Fingerprint;
 use meridian_planner_syntax::name::QualifiedName;
-use meridian_planner_syntax::trees::parse_client_statement;
 use meridian_proto::catalog::Table;
-use meridian_proto::role::Privileges;
 use meridian_proto::sqlstate::INTERNAL_ERROR;
 use sqlparser::ast;
 
 use crate::bind::{bind, check_cacheable};
-use crate::generic_scan::{FoundTable, GenericCatalog, GenericScanExec, PlanBindings};
+use crate::generic_scan::{FoundTable, GenericCatalog, GenericScanExec, PlanBindings, TableUsage};
 
 /// Maximum number of physical plans of one template. They differ by the numbers of partitions of their scans.
 const VARIANTS_MAX: usize = 8;
@@ -44,15 +42,19 @@ const EXPRESSION_BYTES: usize = 256;
 
 /// A statement that looks for its plan.
 pub struct PlanRequest<'a> {
-    pub fingerprint: &'a Fingerprint,
+    pub statement: CacheableStatement<'a>,
     pub parameters: &'a [ScalarValue],
     pub environment: &'a Arc<StatementEnvironment>,
     pub catalog: &'a StatementCatalog,
     pub base: &'a SessionState,
-    /// The cacheable query of a statement that writes; `None` for a query of a client.
-    pub change: Option<&'a OutputQuery>,
     /// Whether a row whose key is named may be read by the fast path, which EXPLAIN cannot show.
     pub takes_fast_path: bool,
+}
+
+impl<'a> PlanRequest<'a> {
+    pub fn fingerprint(&self) -> &'a Fingerprint {
+        self.statement.fingerprint()
+    }
 }
 
 /// The constants and parameters of a text that become plan parameters.
@@ -74,21 +76,14 @@ impl QueryShape {
     }
 }
 
-/// The tables that a plan reads, as they were when it was made, with the names by which the query refers to them.
+/// The tables that a plan reads or writes, as they were when it was made, with the names by which the query refers to them.
 #[derive(Clone, Debug, Default)]
 pub struct PlanTables(pub Vec<FoundTable>);
 
 impl PlanTables {
     /// Whether the names still refer to the same, unchanged tables.
     pub fn are_current(&self, catalog: &StatementCatalog) -> bool {
-        self.0.iter().all(|FoundTable { name, table, policies, .. }| match catalog.resolve(name) {
-            Some(now) => {
-                (Arc::ptr_eq(&now, table) || now == *table)
-                    && catalog.check_table(&now, Privileges::SELECT).is_ok()
-                    && catalog.policy_oids(&now) == *policies
-            }
-            _ => false,
-        })
+        self.0.iter().all(|found| found.is_current(catalog))
     }
 }
 
@@ -111,13 +106,10 @@ pub struct PlanTemplate {
 impl PlanTemplate {
     /// Creates a generic plan. An error means that the plan cannot be cached, not that the statement is wrong.
     pub fn make(request: &PlanRequest) -> Result<(QueryShape, Self), SqlError> {
-        // Parsed from the query's own text. Within a longer statement, its constants have other positions.
-        let grammar = variables_of(request.environment, request.parameters).map(|variables| variables.scope.grammar());
-        let tree = grammar.unwrap_or_default().apply(|| parse_client_statement(request.fingerprint.text()))?;
         let mut held = BTreeSet::new();
         // The second attempt keeps constants whose types cannot be found from their texts alone.
         for _ in 0..2 {
-            match attempt(request, &tree, &held)? {
+            match attempt(request, &held)? {
                 Attempt::Made(made) => return Ok(*made),
                 Attempt::Unfit(unfit) => held.extend(unfit),
             }
@@ -154,7 +146,7 @@ impl PlanTemplate {
             request.environment.evaluation.note_irreversible();
         }
         let value = |plan_parameter: &PlanParameter| {
-            plan_parameter.value(request.fingerprint, request.parameters, request.environment)
+            plan_parameter.value(request.fingerprint(), request.parameters, request.environment)
         };
         let values = self.plan_parameters.iter().map(value).collect::<Result<_, _>>()?;
         let mut reader = request.catalog.reader();
@@ -254,10 +246,10 @@ enum Attempt {
     Unfit(BTreeSet<usize>),
 }
 
-fn attempt(request: &PlanRequest, tree: &ast::Statement, held: &BTreeSet<usize>) -> Result<Attempt, SqlError> {
-    let mut tree = tree.clone();
+fn attempt(request: &PlanRequest, held: &BTreeSet<usize>) -> Result<Attempt, SqlError> {
+    let mut tree = request.statement.copy_tree()?;
     let variables = variables_of(request.environment, request.parameters);
-    let generic = GenericPlanBuilder::lift(&mut tree, request.fingerprint, request.parameters, variables, held)
+    let generic = GenericPlanBuilder::lift(&mut tree, request.fingerprint(), request.parameters, variables, held)
         .ok_or_else(|| not_cacheable("constants that are not found again"))?;
     let mut shape = QueryShape {
         constants: generic.generic_constants().collect(),
@@ -268,7 +260,7 @@ fn attempt(request: &PlanRequest, tree: &ast::Statement, held: &BTreeSet<usize>)
     let planning =
         StatementPlanner::new(request.base, Arc::clone(request.environment), &catalog).with_plan_parameters(&generic);
     let planned = match &tree {
-        ast::Statement::Query(query) if request.change.is_none() => planning.query(query),
+        ast::Statement::Query(query) if !request.statement.is_write() => planning.query(query),
         write => planning.bind_statement(write).and_then(|bound| {
             planning
                 .output(bound.cacheable_query().ok_or_else(|| not_cacheable("stored rows"))?, &StoredRows::default())
@@ -287,7 +279,7 @@ fn attempt(request: &PlanRequest, tree: &ast::Statement, held: &BTreeSet<usize>)
     check_clock_words(request, &shape)?;
     check_times(&planned.plan)?;
     // Such a change must spare the rows that equal those which it has picked.
-    if request.change.is_some() && planned.plan.exists(|node| Ok(node.expressions().iter().any(Expr::is_volatile)))? {
+    if request.statement.is_write() && planned.plan.exists(|node| Ok(node.expressions().iter().any(Expr::is_volatile)))? {
         return Err(not_cacheable("a volatile function"));
     }
     let columns = traced_columns(&planned.plan, planned.columns.clone());
@@ -296,9 +288,10 @@ fn attempt(request: &PlanRequest, tree: &ast::Statement, held: &BTreeSet<usize>)
     drop(planning);
     let size_bytes = size_of_plan(request, &logical)?;
     let tables = PlanTables(catalog.into_found());
-    shape.tables = tables.0.iter().filter(|found| !found.is_in_policy).map(|found| found.name.clone()).collect();
-    let joined =
-        if has_join(&logical)? { tables.0.iter().map(|found| Arc::clone(&found.table)).collect() } else { Vec::new() };
+    let named = tables.0.iter().filter(|found| matches!(found.usage, TableUsage::Read | TableUsage::ScannedTarget));
+    shape.tables = named.map(|found| found.name.clone()).collect();
+    let scanned = tables.0.iter().filter(|found| found.usage != TableUsage::Target);
+    let joined = if has_join(&logical)? { scanned.map(|found| Arc::clone(&found.table)).collect() } else { Vec::new() };
     let template = PlanTemplate {
         tables,
         joined,
@@ -328,11 +321,11 @@ fn check_clock_words(request: &PlanRequest, shape: &QueryShape) -> Result<(), Sq
         let text = text.to_ascii_lowercase();
         ["now", "today", "tomorrow", "yesterday"].iter().any(|word| text.contains(word))
     };
-    let constants = request.fingerprint.constants().iter().enumerate();
+    let constants = request.fingerprint().constants().iter().enumerate();
     let mut held = constants.filter(|(index, constant)| constant.is_text && !shape.is_generic_constant(*index));
     let parameters = request.parameters.iter().enumerate().filter(|(index, _)| !shape.is_generic_parameter(*index));
     let mut texts = parameters.filter_map(|(_, value)| value.try_as_str().flatten().map(str::to_owned));
-    if held.any(|(index, _)| tells_time(request.fingerprint.written(index))) || texts.any(|text| tells_time(&text)) {
+    if held.any(|(index, _)| tells_time(request.fingerprint().written(index))) || texts.any(|text| tells_time(&text)) {
         return Err(not_cacheable("the name of a day"));
     }
     Ok(())
@@ -364,5 +357,5 @@ fn size_of_plan(request: &PlanRequest, plan: &LogicalPlan) -> Result<usize> {
         })
     })?;
     let plans = VARIANTS_MAX + 1;
-    Ok(request.fingerprint.shape().len() * 2 + (operators * OPERATOR_BYTES + expressions * EXPRESSION_BYTES) * plans)
+    Ok(request.fingerprint().shape().len() * 2 + (operators * OPERATOR_BYTES + expressions * EXPRESSION_BYTES) * plans)
 }

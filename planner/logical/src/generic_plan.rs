@@ -26,7 +26,6 @@ use meridian_planner_binder::variables::{ScopedVariable, StatementVariables};
 use meridian_planner_syntax::fingerprint::Fingerprint;
 use meridian_planner_syntax::routines::names::written_name;
 use meridian_planner_syntax::routines::program::OnConflict;
-use meridian_planner_syntax::tokens::offset_of;
 use meridian_planner_syntax::types::{modifier, sql_type};
 use meridian_planner_syntax::walk::AstWalkMut;
 use meridian_proto::SqlType;
@@ -542,7 +541,7 @@ impl ConstantLifter<'_> {
             _ => {}
         }
         let Some((value, cast)) = constant_of(expr) else { return ControlFlow::Continue(()) };
-        let Some(index) = self.fingerprint.constant_at(offset_of(self.fingerprint.text(), value.span.start)) else {
+        let Some(index) = self.fingerprint.constant_at(value.span.start) else {
             return ControlFlow::Break(());
         };
         let what = match (&value.value, cast) {

@@ -19,6 +19,7 @@ use meridian_planner_physical::explain::{
 };
 use meridian_planner_physical::joins::{StagedExec, measured};
 use meridian_planner_physical::operators::StringLength;
+use meridian_planner_syntax::cacheable::CacheableStatement;
 use meridian_planner_syntax::statement::{QueryStatement, Statement};
 use meridian_planner_syntax::statements::explain::{ExplainFormat, ExplainOptions};
 use meridian_planner_syntax::statements::writes::{WriteStatement, WriteSyntax};
@@ -152,7 +153,7 @@ impl Session {
         let bound = self.planning(&catalog).with_parameters(parameters).bind_write(syntax);
         let bound = self.dml().authorized(bound, &mut catalog)?;
         let mut context = WriteContext::new(&catalog, parameters, cancel);
-        context.cacheable = syntax.fingerprint().zip(bound.cacheable_query());
+        context.cacheable = CacheableStatement::of_write(syntax).zip(bound.cacheable_query());
         context.stored.is_explained = bound.has_steps();
         // The plan of a CTE that only reads is shown within those of its readers.
         let is_shown = |operation: &&BoundOperation| {

@@ -118,9 +118,9 @@ impl PlanCache {
         let now = self.clock.fetch_add(1, Ordering::Relaxed);
         let key = {
             let state = self.read();
-            let Some(known) = state.shapes.get(request.fingerprint.shape()) else {
+            let Some(known) = state.shapes.get(request.fingerprint().shape()) else {
                 drop(state);
-                return self.note_occurrence(request.fingerprint.shape().as_bytes(), &[]);
+                return self.note_occurrence(request.fingerprint().shape().as_bytes(), &[]);
             };
             known.used.store(now, Ordering::Relaxed);
             if known.failures >= FAILURES_MAX {
@@ -138,7 +138,7 @@ impl PlanCache {
             }
             key
         };
-        self.note_occurrence(request.fingerprint.shape().as_bytes(), &key)
+        self.note_occurrence(request.fingerprint().shape().as_bytes(), &key)
     }
 
     /// Remembers a statement's first occurrence. From the second one on, its plan is worth caching.
@@ -151,7 +151,7 @@ impl PlanCache {
     pub(crate) fn insert_plan(&self, request: &PlanRequest, shape: QueryShape, template: &Arc<PlanTemplate>) {
         let Some(key) = key_of_values(&shape, request) else { return };
         let now = self.clock.fetch_add(1, Ordering::Relaxed);
-        self.write().change(request.fingerprint.shape(), now, |known| {
+        self.write().change(request.fingerprint().shape(), now, |known| {
             if known.shape.as_deref() != Some(&shape) {
                 *known = ShapeEntry { shape: Some(Arc::new(shape)), ..ShapeEntry::default() };
             }

@@ -38,6 +38,7 @@ use meridian_planner_physical::keyed::KeyedExec;
 use meridian_planner_physical::operators::StringLength;
 use meridian_planner_physical::source::{ClusterSource, FragmentSource, ReadStamp};
 use meridian_planner_physical::table::analyze_tables;
+use meridian_planner_syntax::cacheable::CacheableStatement;
 use meridian_planner_syntax::statement::{QueryStatement, Statement};
 use meridian_planner_syntax::statements::writes::WriteSyntax;
 use meridian_planner_syntax::trees::parse_query_text;
@@ -414,18 +415,18 @@ impl Session {
         cancel: &CancellationToken,
     ) -> Result<PlannedQuery, SqlError> {
         // A cached plan must not depend on tables that only this transaction has created or changed.
-        let fingerprint = query.fingerprint().filter(|_| self.caches_plans() && catalog.overlay.is_empty());
-        let Some(fingerprint) = fingerprint else {
+        let may_be_cached = self.caches_plans() && catalog.overlay.is_empty();
+        let statement = if may_be_cached { CacheableStatement::of_query(query) } else { None };
+        let Some(statement) = statement else {
             return self.plan_by(catalog, environment, query.tree()?.as_ref(), parameters, cancel).await;
         };
         let gateway = Arc::clone(&self.gateway);
         let request = PlanRequest {
-            fingerprint,
+            statement,
             parameters,
             environment: &environment,
             catalog,
             base: &gateway.base,
-            change: None,
             takes_fast_path: self.takes_fast_path(catalog),
         };
         let has_failed = match self.plan_cached(&request, cancel).await {
@@ -440,7 +441,7 @@ impl Session {
         let tree = query.tree()?;
         let planned = self.plan_by(catalog, Arc::clone(&environment), &tree, parameters, cancel).await?;
         if has_failed {
-            gateway.plans.note_failure(fingerprint);
+            gateway.plans.note_failure(statement.fingerprint());
         }
         Ok(planned)
     }

@@ -7,6 +7,10 @@
 
 use std::borrow::Cow;
 
+use sqlparser::tokenizer::Location;
+
+use crate::tokens::{TokenCursor, offset_of};
+
 /// Length of the longest query with a fingerprint. Longer ones are planned each time.
 const BYTES_MAX: usize = 16 << 10;
 const CONSTANTS_MAX: usize = 500;
@@ -22,6 +26,8 @@ pub struct Fingerprint {
     text: Box<str>,
     shape: Box<str>,
     constants: Vec<ConstantSpan>,
+    /// Place of the text within the message, to which the places in its tree refer.
+    origin: Location,
 }
 
 /// Position of a constant in the text, in bytes. The quotes of a string are included.
@@ -44,6 +50,18 @@ impl Fingerprint {
         Self::scan(text, true)
     }
 
+    /// Splits the query of which the cursor has all tokens left.
+    pub(crate) fn of_query_tokens(cursor: &TokenCursor) -> Option<Self> {
+        let origin = cursor.rest().first()?.span.start;
+        Some(Self { origin, ..Self::of(cursor.rest_text())? })
+    }
+
+    /// Like [`Self::of_query_tokens`], for a statement that writes.
+    pub(crate) fn of_write_tokens(cursor: &TokenCursor) -> Option<Self> {
+        let origin = cursor.rest().first()?.span.start;
+        Some(Self { origin, ..Self::of_write(cursor.rest_text())? })
+    }
+
     fn scan(text: &str, is_write: bool) -> Option<Self> {
         if text.len() > BYTES_MAX {
             return None;
@@ -53,17 +71,12 @@ impl Fingerprint {
         scanner.shape.extend(is_write.then_some(char::from(WRITE)));
         scanner.run()?;
         let Scanner { end, shape, constants, is_accepted, .. } = scanner;
-        is_accepted.then(|| Self { text: text[..end].into(), shape: shape.into(), constants })
+        is_accepted.then(|| Self { text: text[..end].into(), shape: shape.into(), constants, origin: Location::new(1, 1) })
     }
 
     /// The fingerprint of the same text within a routine. No text has the shape, since it contains a NUL.
     pub(crate) fn in_scope(&self, key: &str) -> Self {
         Self { shape: format!("{}\0{key}", self.shape).into(), ..self.clone() }
-    }
-
-    /// This text under the key of another, from which it differs only by constants and by a clause that no plan has.
-    pub(crate) fn with_shape_of(self, other: &Self) -> Self {
-        if self.shape == other.shape { self } else { Self { shape: other.shape.clone(), ..self } }
     }
 
     pub fn text(&self) -> &str {
@@ -92,8 +105,13 @@ impl Fingerprint {
         if inner.contains('\'') { Cow::Owned(inner.replace("''", "'")) } else { Cow::Borrowed(inner) }
     }
 
-    /// Index of the constant that begins at this byte.
-    pub fn constant_at(&self, start: usize) -> Option<usize> {
+    /// Index of the constant that begins at a place of the statement's tree.
+    pub fn constant_at(&self, place: Location) -> Option<usize> {
+        let within = match place.line.checked_sub(self.origin.line)? {
+            0 => Location::new(1, place.column.checked_sub(self.origin.column)? + 1),
+            lines_below => Location::new(lines_below + 1, place.column),
+        };
+        let start = offset_of(&self.text, within);
         self.constants.binary_search_by_key(&start, |constant| constant.start).ok()
     }
 }
@@ -367,9 +385,9 @@ mod tests {
         let text = "SELECT 1 FROM t WHERE a = 'x''y' AND b < 2.5";
         let fingerprint = Fingerprint::of(text).unwrap();
         assert_eq!(fingerprint.constants().len(), 3);
-        let second = fingerprint.constant_at(text.find('\'').unwrap()).unwrap();
+        let second = fingerprint.constant_at(Location::new(1, 27)).unwrap();
         assert_eq!((second, fingerprint.written(second), fingerprint.unquoted(second).as_ref()), (1, "'x''y'", "x'y"));
         assert_eq!(fingerprint.written(2), "2.5");
-        assert_eq!(fingerprint.constant_at(3), None);
+        assert_eq!(fingerprint.constant_at(Location::new(1, 4)), None);
     }
 }

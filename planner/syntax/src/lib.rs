@@ -38,4 +38,5 @@ pub mod qualifying;
 pub mod calls;
 mod scoped;
 pub mod parse;
+pub mod cacheable;
 pub mod positions;

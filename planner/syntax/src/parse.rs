@@ -267,7 +267,7 @@ fn query_statement(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
     if has_ignored() || !written_databases(&*query, cursor.rest()).is_empty() {
         return Ok(Statement::Query(QueryStatement::of_tree(query.into())));
     }
-    Ok(Statement::Query(QueryStatement::read(cursor.rest_text(), query.into())))
+    Ok(Statement::Query(QueryStatement::read(cursor, query.into())))
 }
 
 /// Plans `CALL f(...)` as `SELECT f(...)`.
@@ -532,7 +532,7 @@ fn prepared_body(cursor: &TokenCursor, declared: Vec<ast::DataType>) -> Result<O
     }
     let user_types = declared.into_iter().map(|name| Some(name).filter(needs_cast)).collect();
     let tree = parse_sql(cursor.text, cursor.rest())?;
-    Ok(Some(Arc::new(PreparedBody { user_types, tree, text: cursor.rest_text().to_owned() })))
+    Ok(Some(Arc::new(PreparedBody { user_types, tree })))
 }
 
 /// `DECLARE name [BINARY] [[NO] SCROLL] CURSOR [{WITH | WITHOUT} HOLD] FOR query`

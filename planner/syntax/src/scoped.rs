@@ -28,20 +28,27 @@ impl Statement {
             Self::Explain { statement, .. } => **statement = statement.in_scope(key, cells)?,
             Self::Query(query) => *query = query.in_scope(key),
             Self::Insert(insert) => {
-                let InsertStatement { fingerprint, source, shape, .. } = Arc::make_mut(insert);
+                let InsertStatement { whole, source, shape, .. } = Arc::make_mut(insert);
                 *shape = None;
-                *fingerprint = fingerprint.as_ref().map(|fingerprint| fingerprint.in_scope(key).into());
+                if let Some(whole) = whole {
+                    Arc::make_mut(whole).enter_scope(key);
+                }
                 if let InsertSource::Values(values, _) = source {
                     *values = cells(values)?.into();
                 }
             }
             Self::LockingQuery(write) | Self::Change(write) | Self::Merge(write) | Self::Steps(write) => {
-                let WriteStatement { fingerprint, shape, .. } = Arc::make_mut(write);
-                *shape = None;
-                *fingerprint = fingerprint.as_ref().map(|fingerprint| fingerprint.in_scope(key));
+                Arc::make_mut(write).enter_scope(key);
             }
             _ => {}
         }
         Ok(scoped)
+    }
+}
+
+impl WriteStatement {
+    fn enter_scope(&mut self, key: &str) {
+        self.shares_binding = false;
+        self.fingerprint = self.fingerprint.as_ref().map(|fingerprint| fingerprint.in_scope(key));
     }
 }

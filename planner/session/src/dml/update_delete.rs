@@ -255,8 +255,8 @@ impl WriteExecutor<'_> {
             let spares_duplicates =
                 may_have_duplicates(table) && (change.cursor.is_some() || has_volatile_selection(&plan)?);
             let query = self.session.uncut_plan(&plan, context.cancel).await?;
-            if let (CacheLookup::Failed, Some((fingerprint, _))) = (&lookup, context.cacheable) {
-                self.session.gateway.plans.note_failure(fingerprint);
+            if let (CacheLookup::Failed, Some((statement, _))) = (&lookup, context.cacheable) {
+                self.session.gateway.plans.note_failure(statement.fingerprint());
             }
             (query, spares_duplicates, false)
         };

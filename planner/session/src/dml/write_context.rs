@@ -8,14 +8,13 @@ use datafusion::physical_plan::ExecutionPlan;
 use datafusion::scalar::ScalarValue;
 use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_binder::output::{ColumnUse, OutputQuery};
+use meridian_planner_binder::output::OutputQuery;
 use meridian_planner_binder::statement::{BoundStatement, WritePolicies};
-use meridian_planner_binder::types::ExprType;
 use meridian_planner_catalog::origins::traced_columns;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_logical::plan::StatementPlanner;
 use meridian_planner_logical::spool::StoredRows;
-use meridian_planner_syntax::fingerprint::Fingerprint;
+use meridian_planner_syntax::cacheable::CacheableStatement;
 use meridian_proto::catalog::Table;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
@@ -34,8 +33,8 @@ pub(crate) struct WriteContext<'a> {
     pub parameters: &'a [ScalarValue],
     pub cancel: &'a CancellationToken,
     pub stored: StoredRows,
-    /// The statement's text, and the query whose plan it finds in the cache.
-    pub cacheable: Option<(&'a Fingerprint, &'a OutputQuery)>,
+    /// The whole statement, and the query whose plan it finds in the cache.
+    pub cacheable: Option<(CacheableStatement<'a>, &'a OutputQuery)>,
     pub(super) environment: OnceLock<Arc<StatementEnvironment>>,
     /// The cached write from which the statement was bound.
     pub(super) generic: Option<&'a GenericWrite>,
@@ -150,8 +149,8 @@ impl WriteExecutor<'_> {
             return Ok(planned.plan);
         }
         let planned = self.plan_output(rows, context).await?;
-        if let (CacheLookup::Failed, Some((fingerprint, _))) = (lookup, context.cacheable) {
-            self.session.gateway.plans.note_failure(fingerprint);
+        if let (CacheLookup::Failed, Some((statement, _))) = (lookup, context.cacheable) {
+            self.session.gateway.plans.note_failure(statement.fingerprint());
         }
         Ok(planned.plan)
     }
@@ -162,21 +161,20 @@ impl WriteExecutor<'_> {
         context: &WriteContext<'_>,
     ) -> Result<CacheLookup, SqlError> {
         let WriteContext { catalog, parameters, cancel, .. } = *context;
-        // A cached plan must not depend on a user's type, or on tables that only this transaction has changed.
+        // A cached plan must not depend on tables that only this transaction has changed.
         let may_be_cached =
-            self.session.caches_plans() && catalog.overlay.is_empty() && !rows.uses.iter().any(has_user_type);
+            self.session.caches_plans() && catalog.overlay.is_empty();
         let cacheable = context.cacheable.filter(|(_, query)| may_be_cached && std::ptr::eq(*query, rows));
-        let Some((fingerprint, _)) = cacheable else { return Ok(CacheLookup::Missing) };
+        let Some((statement, _)) = cacheable else { return Ok(CacheLookup::Missing) };
         if let Some(lookup) = context.early_lookup.lock().unwrap_or_else(PoisonError::into_inner).take() {
             return Ok(lookup);
         }
         let request = PlanRequest {
-            fingerprint,
+            statement,
             parameters,
             environment: &self.environment_in(context),
             catalog,
             base: &self.session.gateway.base,
-            change: Some(rows),
             takes_fast_path: self.session.takes_fast_path(catalog),
         };
         match self.session.plan_cached(&request, cancel).await {
@@ -187,9 +185,4 @@ impl WriteExecutor<'_> {
             }
         }
     }
-}
-
-fn has_user_type(usage: &ColumnUse) -> bool {
-    let ColumnUse::Assigned(column) = usage else { return false };
-    matches!(column.value_type.innermost(), ExprType::Enum(_) | ExprType::Record(_))
 }

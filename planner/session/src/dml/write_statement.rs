@@ -11,6 +11,7 @@ use meridian_planner_base::outcome::{OutputColumn, StatementOutcome};
 use meridian_planner_binder::statement::{BoundOperation, BoundStatement, TableUse};
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_logical::spool::StoredRows;
+use meridian_planner_syntax::cacheable::CacheableStatement;
 use meridian_planner_syntax::name::QualifiedName;
 use meridian_planner_syntax::statement::{QueryStatement, Statement};
 use meridian_planner_syntax::statements::insert::InsertStatement;
@@ -88,7 +89,7 @@ impl WriteExecutor<'_> {
         }
         let mut context = WriteContext::new(&catalog, parameters, cancel);
         context.environment = environment.into();
-        context.cacheable = syntax.fingerprint().and_then(|fingerprint| Some((fingerprint, bound.cacheable_query()?)));
+        context.cacheable = CacheableStatement::of_write(syntax).zip(bound.cacheable_query());
         context.generic = generic.as_deref();
         context.early_lookup = early_lookup.into();
         let outcome = match syntax {
@@ -114,7 +115,7 @@ impl WriteExecutor<'_> {
         let (BoundOperation::Change(change), Some(_)) = (&locked.bound.main, &locked.generic) else { return Ok(None) };
         let mut context = WriteContext::new(&locked.catalog, parameters, cancel);
         context.environment = Arc::clone(&locked.environment).into();
-        context.cacheable = syntax.fingerprint().zip(Some(&change.rows));
+        context.cacheable = CacheableStatement::of_write(syntax).zip(Some(&change.rows));
         let lookup = Box::pin(self.cached_plan(&change.rows, &context)).await?;
         if !matches!(lookup, CacheLookup::Found(_)) {
             let bound = self.planning_in(&context).with_parameters(parameters).bind_write(syntax);

@@ -11,6 +11,8 @@ use meridian_planner_base::fixtures::environment;
 use meridian_planner_logical::generic_plan::NumberLiteralType;
 use meridian_planner_physical::joins::{JoinStageOptions, has_joins, prepare};
 use meridian_planner_physical::remote_scan::RemoteScanExec;
+use meridian_planner_syntax::cacheable::CacheableStatement;
+use meridian_planner_syntax::statement::QueryStatement;
 use meridian_proto::catalog::{CatalogDelta, CatalogObject, CatalogObjectKey, Table};
 use meridian_proto::schema::Column;
 use meridian_proto::{CatalogVersion, ColumnId, SqlType};
@@ -28,26 +30,29 @@ enum PlanOrigin {
     Failed,
 }
 
+fn statement_of(sql: &str) -> Option<QueryStatement> {
+    Fingerprint::of(sql).map(QueryStatement::unread)
+}
+
 fn plan_request<'a>(
     bench: &'a QueryHarness,
-    fingerprint: &'a Fingerprint,
+    statement: &'a QueryStatement,
     parameters: &'a [ScalarValue],
 ) -> PlanRequest<'a> {
     PlanRequest {
-        fingerprint,
+        statement: CacheableStatement::of_query(statement).unwrap(),
         parameters,
         environment: &bench.environment,
         catalog: &bench.catalog,
         base: &bench.base,
-        change: None,
         takes_fast_path: true,
     }
 }
 
 /// Runs a statement with the plan cache, as a session does. `None` if the statement must be planned without it.
 fn try_kept(bench: &QueryHarness, plans: &PlanCache, sql: &str) -> (PlanOrigin, Option<Result<TextResult, SqlError>>) {
-    let Some(fingerprint) = Fingerprint::of(sql) else { return (PlanOrigin::New, None) };
-    let request = plan_request(bench, &fingerprint, &[]);
+    let Some(statement) = statement_of(sql) else { return (PlanOrigin::New, None) };
+    let request = plan_request(bench, &statement, &[]);
     let (way, template, shape) = match plans.find(&request) {
         PlanLookup::New => return (PlanOrigin::New, None),
         PlanLookup::Hit(template) => (PlanOrigin::Cached, template, None),
@@ -76,11 +81,11 @@ fn try_kept(bench: &QueryHarness, plans: &PlanCache, sql: &str) -> (PlanOrigin, 
 /// Checks that a plan that was cached for other constants returns the expected result. Every query of the bench is
 /// checked like this.
 pub(crate) fn check_cached(bench: &QueryHarness, sql: &str, expected: &Result<TextResult, SqlError>) {
-    let Some(fingerprint) = Fingerprint::of(sql) else { return };
-    let request = plan_request(bench, &fingerprint, &[]);
+    let Some(statement) = statement_of(sql) else { return };
+    let request = plan_request(bench, &statement, &[]);
     let Ok((shape, _)) = PlanTemplate::make(&request) else { return };
-    let other = with_other_constants(&fingerprint, &shape);
-    let made = PlanTemplate::make(&PlanRequest { fingerprint: &Fingerprint::of(&other).unwrap(), ..request });
+    let other = with_other_constants(request.fingerprint(), &shape);
+    let made = PlanTemplate::make(&plan_request(bench, &statement_of(&other).unwrap(), &[]));
     let (other_shape, template) = made.unwrap_or_else(|error| panic!("{other}: {error:?}"));
     assert_eq!(other_shape, shape, "{sql}");
     let Ok(plan) = block_on(template.plan(&request)) else { return };
@@ -95,8 +100,8 @@ pub(crate) fn check_cached(bench: &QueryHarness, sql: &str, expected: &Result<Te
 
 /// Runs a query by a cached plan for parameters of these types.
 pub(crate) fn rows_by_cached_plan(bench: &QueryHarness, sql: &str, parameters: &[ScalarValue]) -> TextResult {
-    let fingerprint = Fingerprint::of(sql).unwrap();
-    let request = plan_request(bench, &fingerprint, parameters);
+    let statement = statement_of(sql).unwrap();
+    let request = plan_request(bench, &statement, parameters);
     let (_, template) = PlanTemplate::make(&request).unwrap();
     let plan = block_on(template.plan(&request)).unwrap();
     bench.run(template.columns().to_vec(), staged(bench, plan)).unwrap()
@@ -172,8 +177,7 @@ fn compare(bench: &QueryHarness, plans: &PlanCache, sql: &str) -> PlanOrigin {
     if let Some(kept) = kept {
         assert_eq!(kept, expected, "{way:?}: {sql}");
     } else if way == PlanOrigin::Failed && expected.is_ok() {
-        let fingerprint = Fingerprint::of(sql).unwrap();
-        plans.note_failure(&fingerprint);
+        plans.note_failure(&Fingerprint::of(sql).unwrap());
     }
     way
 }
@@ -409,8 +413,8 @@ fn table_changes_invalidate_plans() {
         missing: None,
     });
     bench.catalog.view = after(&bench.catalog.view, vec![CatalogObject::Table(changed)], vec![]);
-    let fingerprint = Fingerprint::of(sql).unwrap();
-    assert!(matches!(plans.find(&plan_request(&bench, &fingerprint, &[])), PlanLookup::Recurring));
+    let statement = statement_of(sql).unwrap();
+    assert!(matches!(plans.find(&plan_request(&bench, &statement, &[])), PlanLookup::Recurring));
 
     // So does another table of the same name. Its column has another type, for which the constant has another meaning.
     let mut changed = table(&view, "hosts");
@@ -418,12 +422,12 @@ fn table_changes_invalidate_plans() {
     changed.schema.columns[1].sql_type = SqlType::Text;
     let dropped = CatalogObjectKey::Table(table(&view, "hosts").id);
     bench.catalog.view = after(&bench.catalog.view, vec![CatalogObject::Table(changed)], vec![dropped]);
-    assert!(matches!(plans.find(&plan_request(&bench, &fingerprint, &[])), PlanLookup::Recurring));
+    assert!(matches!(plans.find(&plan_request(&bench, &statement, &[])), PlanLookup::Recurring));
     assert_eq!(bench.rows(sql).unwrap_err().sqlstate, "42883");
 
     let dropped = CatalogObjectKey::Table(table(&bench.catalog.view, "hosts").id);
     bench.catalog.view = after(&bench.catalog.view, vec![], vec![dropped]);
-    assert!(matches!(plans.find(&plan_request(&bench, &fingerprint, &[])), PlanLookup::Recurring));
+    assert!(matches!(plans.find(&plan_request(&bench, &statement, &[])), PlanLookup::Recurring));
     bench.catalog.view = view;
     assert_eq!(compare(&bench, &plans, sql), PlanOrigin::Cached);
 }
@@ -439,8 +443,8 @@ fn parameters_of_prepared_statements_are_plan_parameters() {
             ScalarValue::Int32(Some(most)),
             ScalarValue::Int64(Some(10)),
         ];
-        let fingerprint = Fingerprint::of(sql).unwrap();
-        let request = plan_request(&bench, &fingerprint, &parameters);
+        let statement = statement_of(sql).unwrap();
+        let request = plan_request(&bench, &statement, &parameters);
         let kept = match plans.find(&request) {
             PlanLookup::New => return None,
             PlanLookup::Hit(template) => template,
@@ -467,13 +471,13 @@ fn cache_entries_are_bounded() {
     let (bench, plans) = (QueryHarness::new(), PlanCache::default());
     for shape in 0..SHAPES_MAX + 10 {
         let sql = format!("SELECT v AS c{shape} FROM metrics WHERE host = 'a'");
-        let fingerprint = Fingerprint::of(&sql).unwrap();
-        let request = plan_request(&bench, &fingerprint, &[]);
+        let statement = statement_of(&sql).unwrap();
+        let request = plan_request(&bench, &statement, &[]);
         if shape < 3 {
             let (shape, template) = PlanTemplate::make(&request).unwrap();
             plans.insert_plan(&request, shape, &Arc::new(template));
         } else {
-            plans.note_failure(request.fingerprint);
+            plans.note_failure(request.fingerprint());
         }
     }
     assert_eq!(plans.read().shapes.len(), SHAPES_MAX);
@@ -482,7 +486,7 @@ fn cache_entries_are_bounded() {
     assert!(figures.bytes < 1 << 20, "{figures:?}");
     for number in 0..SEEN_MAX + 10 {
         let sql = format!("SELECT {number} AS once{number}");
-        assert!(matches!(plans.find(&plan_request(&bench, &Fingerprint::of(&sql).unwrap(), &[])), PlanLookup::New));
+        assert!(matches!(plans.find(&plan_request(&bench, &statement_of(&sql).unwrap(), &[])), PlanLookup::New));
     }
     let state = plans.read();
     assert_eq!((state.seen.set.len(), state.seen.order.len()), (SEEN_MAX, SEEN_MAX));
@@ -494,12 +498,12 @@ fn the_memory_of_plans_is_bounded() {
     let part = "SELECT v FROM metrics WHERE host = 'a'";
     let sql = |number: usize| format!("{} LIMIT {number}", [part; 40].join(" UNION ALL "));
     let cuts: Vec<_> = (0..90)
-        .map(|number| Fingerprint::of(&sql(1 + number % 10).replacen('v', &format!("v AS v{number}"), 1)).unwrap())
+        .map(|number| statement_of(&sql(1 + number % 10).replacen('v', &format!("v AS v{number}"), 1)).unwrap())
         .collect();
     let (shape, template) = PlanTemplate::make(&plan_request(&bench, &cuts[0], &[])).unwrap();
     let template = Arc::new(template);
-    for fingerprint in &cuts {
-        plans.insert_plan(&plan_request(&bench, fingerprint, &[]), shape.clone(), &template);
+    for statement in &cuts {
+        plans.insert_plan(&plan_request(&bench, statement, &[]), shape.clone(), &template);
         let figures = plans.figures();
         assert!(figures.bytes <= BYTES_MAX as u64, "{figures:?}");
     }
@@ -591,11 +595,11 @@ fn statements_share_a_cached_plan_concurrently() {
         "SELECT DISTINCT host FROM metrics WHERE host >= {} UNION SELECT host FROM hosts ORDER BY 1",
     ] {
         let texts = ["'host_1'", "'host_3'", "'host_6'"].map(|host| pattern.replace("{}", host));
-        let cuts = texts.each_ref().map(|text| Fingerprint::of(text).unwrap());
+        let cuts = texts.each_ref().map(|text| statement_of(text).unwrap());
         let (_, template) = PlanTemplate::make(&plan_request(&bench, &cuts[0], &[])).unwrap();
         let plans = cuts
             .each_ref()
-            .map(|fingerprint| block_on(template.plan(&plan_request(&bench, fingerprint, &[]))).unwrap());
+            .map(|statement| block_on(template.plan(&plan_request(&bench, statement, &[]))).unwrap());
         let answers = std::thread::scope(|scope| {
             let run = |plan| scope.spawn(|| bench.run(template.columns().to_vec(), staged(&bench, plan)));
             plans.map(run).map(|thread| thread.join().unwrap())
@@ -644,8 +648,8 @@ fn parameters_of_other_types_have_other_plans() {
             for value in values {
                 let parameters = [value.clone()];
                 let expected = bench.plan_with(sql, &parameters).and_then(|(columns, plan)| bench.run(columns, plan));
-                let fingerprint = Fingerprint::of(sql).unwrap();
-                let request = plan_request(&bench, &fingerprint, &parameters);
+                let statement = statement_of(sql).unwrap();
+                let request = plan_request(&bench, &statement, &parameters);
                 let template = match plans.find(&request) {
                     PlanLookup::New => continue,
                     PlanLookup::Hit(template) => template,

@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 use sqlparser::ast::{self, DataType};
 
 use crate::fingerprint::Fingerprint;
+use crate::tokens::TokenCursor;
 
 /// A query as text, with its syntax tree. The text is parsed only when the tree is needed. A query with a cached plan
 /// never needs it.
@@ -16,9 +17,9 @@ pub struct QueryStatement {
 }
 
 impl QueryStatement {
-    /// `text` must be the text of this query alone.
-    pub(crate) fn read(text: &str, tree: Arc<ast::Query>) -> Self {
-        Self { fingerprint: Fingerprint::of(text).map(Arc::new), tree: Arc::new(OnceLock::from(tree)) }
+    /// `tree` must have been parsed from the tokens that the cursor has left.
+    pub(crate) fn read(cursor: &TokenCursor, tree: Arc<ast::Query>) -> Self {
+        Self { fingerprint: Fingerprint::of_query_tokens(cursor).map(Arc::new), tree: Arc::new(OnceLock::from(tree)) }
     }
 
     /// A query that has no text of its own.
@@ -73,8 +74,6 @@ pub struct PreparedBody {
     /// The declared type of each parameter; `None` for one that needs no cast.
     pub user_types: Vec<Option<DataType>>,
     pub(crate) tree: ast::Statement,
-    /// The key of the cached plan, together with the types.
-    pub(crate) text: String,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -14,10 +14,10 @@ use crate::name::QualifiedName;
 pub struct WriteStatement {
     pub(crate) tree: OnceLock<Box<ast::Statement>>,
     /// The key of the cached plan.
-    pub fingerprint: Option<Fingerprint>,
+    pub(crate) fingerprint: Option<Fingerprint>,
     pub has_returning: bool,
-    /// The shape of a whole UPDATE or DELETE, which is the key of its cached binding.
-    pub(crate) shape: Option<Arc<str>>,
+    /// Whether the fingerprint's shape is also the key of a cached binding.
+    pub(crate) shares_binding: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -28,8 +28,8 @@ pub struct InsertStatement {
     pub source: InsertSource,
     pub conflict: Option<OnConflict>,
     pub returning: Option<Vec<ast::SelectItem>>,
-    /// The key of the source's cached plan; `None` for VALUES.
-    pub fingerprint: Option<Arc<Fingerprint>>,
+    /// The statement as it was parsed, from which the source's cached plan is made; `None` for VALUES.
+    pub whole: Option<Arc<WriteStatement>>,
     /// The text without the constants of VALUES, which is the key of the cached binding.
     pub shape: Option<String>,
     /// Whether the trees are those of an earlier text, to which their positions refer.

@@ -33,7 +33,7 @@ impl InsertStatement {
             source,
             conflict,
             returning: insert.returning,
-            fingerprint: None,
+            whole: None,
             shape: None,
             is_from_cache: false,
         })
@@ -48,7 +48,7 @@ impl InsertStatement {
             source: InsertSource::Query(query),
             conflict: None,
             returning: None,
-            fingerprint: None,
+            whole: None,
             shape: None,
             is_from_cache: false,
         }

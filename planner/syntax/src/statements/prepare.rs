@@ -12,9 +12,8 @@ use crate::name::ident;
 use crate::output_names::column_name;
 pub use crate::parts::queries::PreparedBody;
 use crate::parts::queries::QueryStatement;
-use crate::printing::sql_text;
 use crate::statement::Statement;
-use crate::tokens::{TokenCursor, tokenize};
+use crate::tokens::TokenCursor;
 use crate::walk::AstWalkMut;
 
 impl PreparedBody {
@@ -22,14 +21,13 @@ impl PreparedBody {
     pub fn with_casts(&self, types: &[Option<DataType>]) -> Result<Statement, SqlError> {
         let mut tree = self.tree.clone();
         let _ = tree.walk_mut(&mut ParameterCasts(types));
-        let statement = match tree {
+        // The tree no longer agrees with a text, so it gets no fingerprint.
+        match tree {
             ast::Statement::Query(query) if !writes_or_locks(&query) => {
-                Statement::Query(QueryStatement::read(&self.text, query.into()))
+                Ok(Statement::Query(QueryStatement::of_tree(query.into())))
             }
-            write => classify(write, &TokenCursor::new(&self.text, &tokenize(&self.text)?))?,
-        };
-        let key: Vec<_> = types.iter().map(|declared| declared.as_ref().map(sql_text)).collect();
-        statement.in_scope(&format!("{key:?}"), &|values| Ok(values.clone()))
+            write => classify(write, &TokenCursor::new("", &[])),
+        }
     }
 }
 

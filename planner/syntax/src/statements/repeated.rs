@@ -25,7 +25,7 @@ pub(crate) fn read_directly(text: &str, earlier: ShapeLookup<'_>) -> Option<Stat
     if is("update") || is("delete") {
         let fingerprint = Fingerprint::of_write(text)?;
         let Statement::Change(model) = &*earlier(fingerprint.shape())? else { return None };
-        return Some(Statement::Change(model.with_text(fingerprint)?.into()));
+        return Some(Statement::Change(model.with_text(fingerprint).into()));
     }
     match rest.trim_ascii() {
         "" | ";" if is("begin") => Some(Statement::Begin { modes: TransactionModes::default(), start: false }),

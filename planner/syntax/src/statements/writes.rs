@@ -22,7 +22,7 @@ impl WriteStatement {
     /// A query that has row locks, or a write in WITH.
     pub fn of_query(query: &ast::Query) -> Self {
         let tree = Box::new(ast::Statement::Query(Box::new(query.clone()))).into();
-        Self { tree, fingerprint: None, has_returning: false, shape: None }
+        Self { tree, fingerprint: None, has_returning: false, shares_binding: false }
     }
 
     /// Whether only the WITH clause writes.
@@ -32,10 +32,9 @@ impl WriteStatement {
         matches!(self.tree.get().map(AsRef::as_ref), Some(ast::Statement::Query(query)) if !writes(query))
     }
 
-    /// Another statement of this shape. Its RETURNING has no constants, so the plan's key has all of them.
-    pub(crate) fn with_text(&self, whole: Fingerprint) -> Option<Self> {
-        let fingerprint = Some(whole.with_shape_of(self.fingerprint.as_ref()?));
-        Some(Self { tree: OnceLock::new(), fingerprint, has_returning: self.has_returning, shape: self.shape.clone() })
+    /// Another statement of this shape. The fingerprint's text is parsed by itself, if a tree is needed.
+    pub(crate) fn with_text(&self, fingerprint: Fingerprint) -> Self {
+        Self { tree: OnceLock::new(), fingerprint: Some(fingerprint), ..*self }
     }
 
     /// The syntax tree, parsed when it is first needed.
@@ -56,18 +55,24 @@ pub enum WriteSyntax<'a> {
 }
 
 impl<'a> WriteSyntax<'a> {
-    pub fn fingerprint(self) -> Option<&'a Fingerprint> {
+    /// The statement with its tree; `None` for an INSERT whose plan is never cached.
+    pub(crate) fn whole(self) -> Option<&'a WriteStatement> {
         match self {
-            Self::Insert(insert) => insert.fingerprint.as_deref(),
-            Self::Other(write) => write.fingerprint.as_ref(),
+            Self::Insert(insert) => insert.whole.as_deref(),
+            Self::Other(write) => Some(write),
         }
+    }
+
+    pub fn fingerprint(self) -> Option<&'a Fingerprint> {
+        self.whole()?.fingerprint.as_ref()
     }
 
     /// The text without its constants, if the statement's binding may be cached.
     pub fn shape(self) -> Option<&'a str> {
         match self {
             Self::Insert(insert) => insert.shape.as_deref(),
-            Self::Other(write) => write.shape.as_deref(),
+            Self::Other(write) if write.shares_binding => write.fingerprint.as_ref().map(Fingerprint::shape),
+            Self::Other(_) => None,
         }
     }
 
@@ -82,7 +87,7 @@ impl<'a> WriteSyntax<'a> {
     pub fn model(self) -> Option<Statement> {
         Some(match self {
             Self::Insert(insert) => Statement::Insert(insert.without_constants()?.into()),
-            Self::Other(write) => Statement::Change(write.with_text(write.fingerprint.clone()?)?.into()),
+            Self::Other(write) => Statement::Change(write.with_text(Fingerprint::of_write(self.fingerprint()?.text())?).into()),
         })
     }
 }
@@ -140,7 +145,8 @@ pub fn writes_or_locks(tree: &impl ast::Visit) -> bool {
     tree.walk(&mut Search).is_break()
 }
 
-/// The statement of a tree that writes or locks rows. The cursor stands at its first token.
+/// The statement of a tree that writes or locks rows. The cursor has all of its tokens left, or none if
+/// no client has written the tree.
 pub(crate) fn classify(tree: ast::Statement, cursor: &TokenCursor) -> Result<Statement, SqlError> {
     let mut search = OperationSearch::default();
     tree.walk(&mut search).break_value().map_or(Ok(()), Err)?;
@@ -156,27 +162,50 @@ pub(crate) fn classify(tree: ast::Statement, cursor: &TokenCursor) -> Result<Sta
         ast::Statement::Query(_) => Statement::LockingQuery,
         ast::Statement::Merge(_) => Statement::Merge,
         ast::Statement::Insert(insert) if matches!(tree, ast::Statement::Query(_)) => {
-            return single_insert(insert.clone(), with.cloned(), cursor);
+            let whole = copy_for_plan(insert, &tree, has_returning, cursor);
+            return single_insert(insert.clone(), with.cloned(), whole);
         }
         _ => Statement::Change,
     };
+    let whole = match &tree {
+        ast::Statement::Insert(insert) if operation_count == 1 => copy_for_plan(insert, &tree, has_returning, cursor),
+        _ => None,
+    };
     match tree {
-        ast::Statement::Insert(insert) if operation_count == 1 => single_insert(insert, None, cursor),
+        ast::Statement::Insert(insert) if operation_count == 1 => single_insert(insert, None, whole),
         tree => {
             let is_single =
                 operation_count == 1 && matches!(&tree, ast::Statement::Update(_) | ast::Statement::Delete(_));
-            let fingerprint = fingerprint_of(cursor, has_returning && is_single);
-            let has_shape = is_single && !has_string_as_name && returns_only_names(cursor) && !has_ignored();
-            let shape = has_shape.then(|| fingerprint_of(cursor, false)).flatten().map(|whole| whole.shape().into());
-            Ok(variant(Arc::new(WriteStatement { tree: Box::new(tree).into(), fingerprint, has_returning, shape })))
+            let fingerprint = Fingerprint::of_write_tokens(cursor);
+            let shares_binding = is_single && !has_string_as_name && returns_only_names(cursor) && !has_ignored();
+            let tree = Box::new(tree).into();
+            Ok(variant(Arc::new(WriteStatement { tree, fingerprint, has_returning, shares_binding })))
         }
     }
 }
 
-fn single_insert(insert: ast::Insert, with: Option<ast::With>, cursor: &TokenCursor) -> Result<Statement, SqlError> {
+/// The statement around an INSERT, if the plan of its source may be cached. VALUES need no plan.
+fn copy_for_plan(
+    insert: &ast::Insert,
+    tree: &ast::Statement,
+    has_returning: bool,
+    cursor: &TokenCursor,
+) -> Option<WriteStatement> {
+    if matches!(*insert.source.as_ref()?.body, ast::SetExpr::Values(_)) {
+        return None;
+    }
+    let fingerprint = Some(Fingerprint::of_write_tokens(cursor)?);
+    Some(WriteStatement { tree: Box::new(tree.clone()).into(), fingerprint, has_returning, shares_binding: false })
+}
+
+fn single_insert(
+    insert: ast::Insert,
+    with: Option<ast::With>,
+    whole: Option<WriteStatement>,
+) -> Result<Statement, SqlError> {
     let mut insert = InsertStatement::try_new(insert, with)?;
     if matches!(insert.source, InsertSource::Query(_)) {
-        insert.fingerprint = fingerprint_of(cursor, insert.returning.is_some()).map(Arc::new);
+        insert.whole = whole.map(Arc::new);
     }
     Ok(Statement::Insert(insert.into()))
 }
@@ -185,16 +214,6 @@ fn returns_only_names(cursor: &TokenCursor) -> bool {
     let tokens = cursor.rest().iter().enumerate();
     let mut list = tokens.skip_while(|(at, _)| !cursor.is_word_at(*at, "returning")).map(|(_, token)| &token.token);
     list.all(|token| matches!(token, Token::Word(_) | Token::Comma | Token::Period | Token::Mul))
-}
-
-/// A cached plan only finds rows, so a RETURNING at the statement's end is no part of its key.
-fn fingerprint_of(cursor: &TokenCursor, ends_with_returning: bool) -> Option<Fingerprint> {
-    // A tree that no client has written has no key.
-    let tokens = Some(cursor.rest()).filter(|tokens| !tokens.is_empty())?;
-    let mut words = (0..tokens.len()).filter(|at| ends_with_returning && cursor.is_word_at(*at, "returning"));
-    // Of several such words, any may be the label of a column.
-    let end = words.next().filter(|_| words.next().is_none()).unwrap_or(tokens.len());
-    Fingerprint::of_write(cursor.text_of(&tokens[..end]))
 }
 
 /// Finds the writes and the queries with row locks.

@@ -241,8 +241,8 @@ impl WriteExecutor<'_> {
             binding = self.session.bind_cached(WriteSyntax::Insert(statement), parameters, &catalog, &environment)?;
             context.generic = binding.generic.as_deref();
             match binding.bound.main {
-                // The privileges were checked for the first statement only.
-                BoundOperation::Insert(insert) if insert.access.is_read && !run.first_bound.access.is_read => {
+                // The run has the privileges and the policies of its first statement.
+                BoundOperation::Insert(insert) if insert.access.is_read != run.first_bound.access.is_read => {
                     return Ok(None);
                 }
                 BoundOperation::Insert(insert) if run.maker.may_share(&insert) => insert,
