@@ -83,15 +83,38 @@ pub fn reads_column(table: &Table, text: &str, planning: &StatementPlanner, test
     )
 }
 
-/// Evaluates a constant as a parameter of `sql_type`.
+/// Evaluates a constant as a parameter of `sql_type`. No routine runs, so `planning` needs no snapshot.
 pub fn constant_of(planning: &StatementPlanner, expr: &ast::Expr, sql_type: &SqlType) -> Result<ScalarValue, SqlError> {
-    let (name, sql_type) = ("argument".to_owned(), sql_type.clone());
-    let column =
-        Column { id: ColumnId(0), name, sql_type, not_null: false, default: None, modifier: None, missing: None };
-    let value = planning.value(expr, &DFSchema::empty(), AssignmentContext::to(ClauseKind::Argument, &[&column]))?;
-    let value = planning.folded(value.expr)?;
-    let value = value.ok_or_else(|| SqlError::unsupported(format!("argument {expr} must be a constant")))?;
-    Ok(with_type(value, &column.sql_type)?)
+    let not_constant = || SqlError::unsupported(format!("argument {expr} must be a constant"));
+    let value = plan_argument(planning, expr, sql_type)?;
+    if planning.is_tied_to_statement() {
+        return Err(not_constant());
+    }
+
+    let value = planning.folded(value)?.ok_or_else(not_constant)?;
+    Ok(with_type(value, sql_type)?)
+}
+
+/// Compiles any expression without columns as a parameter of `sql_type`.
+pub fn compile_argument(
+    planning: &StatementPlanner,
+    expr: &ast::Expr,
+    sql_type: &SqlType,
+) -> Result<Arc<dyn PhysicalExpr>, SqlError> {
+    planning.compile(plan_argument(planning, expr, sql_type)?, &Arc::new(DFSchema::empty()))
+}
+
+fn plan_argument(planning: &StatementPlanner, expr: &ast::Expr, sql_type: &SqlType) -> Result<Expr, SqlError> {
+    let column = Column {
+        id: ColumnId(0),
+        name: "argument".to_owned(),
+        sql_type: sql_type.clone(),
+        not_null: false,
+        default: None,
+        modifier: None,
+        missing: None,
+    };
+    Ok(planning.value(expr, &DFSchema::empty(), AssignmentContext::to(ClauseKind::Argument, &[&column]))?.expr)
 }
 
 /// The columns of a table, all of them nullable.

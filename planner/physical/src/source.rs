@@ -26,6 +26,7 @@ use meridian_fragment::{
 use meridian_fragment::{
     BroadcastHashJoinExec, BucketAggregateExec, FirstRowsExec, FirstRowsMode, MetadataAggregateExec, TreeWalk,
 };
+use meridian_planner_base::error::SqlError;
 use meridian_planner_base::errors::external;
 use meridian_proto::rows::batch_bytes;
 use meridian_proto::sqlstate::{OUT_OF_MEMORY, STATEMENT_TOO_COMPLEX};
@@ -150,6 +151,24 @@ pub trait FragmentSource: fmt::Debug + Send + Sync {
         traffic: Arc<PartitionTraffic>,
         context: Arc<TaskContext>,
     ) -> BoxStream<'static, Result<RecordBatch>>;
+}
+
+/// The source of a catalog that only serves to analyse statements. It rejects every read.
+#[derive(Debug)]
+pub struct NoSnapshotSource;
+
+impl FragmentSource for NoSnapshotSource {
+    fn open(
+        &self,
+        _target: ScanTarget,
+        _fragment: Arc<PlannedFragment>,
+        _schema: SchemaRef,
+        _traffic: Arc<PartitionTraffic>,
+        _context: Arc<TaskContext>,
+    ) -> BoxStream<'static, Result<RecordBatch>> {
+        let error = SqlError::unsupported("a function cannot read a table while a statement is being analyzed");
+        stream::iter([Err(external(error))]).boxed()
+    }
 }
 
 /// Counters of the data received for one partition.

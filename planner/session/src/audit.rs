@@ -58,8 +58,8 @@ impl Session {
         match statement {
             Statement::Prepare { statement, .. } => is_of_kind(statement),
             Statement::Explain { options, statement } => options.analyze && self.contains(statement, is_of_kind),
-            Statement::Execute { name, .. } => {
-                self.find_prepared(name).is_ok_and(|prepared| is_of_kind(&prepared.statement))
+            Statement::Execute(execute) if execute.new_table.is_none() => {
+                self.find_prepared(&execute.name).is_ok_and(|prepared| is_of_kind(&prepared.statement))
             }
             statement => is_of_kind(statement),
         }
@@ -84,6 +84,7 @@ impl Session {
 fn event_of<'a>(statement: &Statement, outcome: &'a StatementOutcome) -> &'a str {
     match (statement, outcome) {
         (Statement::CreateTableAs(_), _) => "CREATE TABLE AS",
+        (Statement::Execute(execute), _) if execute.new_table.is_some() => "CREATE TABLE AS",
         (Statement::CreateMaterialized(_), _) => "CREATE MATERIALIZED VIEW",
         (Statement::CreateHypertable(call), _) => call.function,
         (Statement::ChangeSpace(call), _) => call.function,
@@ -103,6 +104,7 @@ fn changes_rows(statement: &Statement) -> bool {
 fn changes_definitions(statement: &Statement) -> bool {
     match statement {
         Statement::Routine(code) => matches!(**code, RoutineStatement::Define { .. }),
+        Statement::Execute(execute) => execute.new_table.is_some(),
         Statement::CreateTable(_)
         | Statement::CreateTableAs(_)
         | Statement::CreateMaterialized(_)

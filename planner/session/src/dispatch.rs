@@ -132,11 +132,7 @@ impl Session {
                 self.save_prepared(name, prepared, true)?;
                 Ok(done("PREPARE"))
             }
-            Statement::Execute { name, arguments } => {
-                let prepared = self.find_prepared(name)?;
-                let parameters = self.evaluate_arguments(name, arguments, &prepared.parameters)?;
-                Box::pin(self.run_statement(&prepared.statement, &parameters, cancel)).await
-            }
+            Statement::Execute(execute) => Box::pin(self.execute_prepared(execute, None, cancel)).await,
             Statement::Deallocate { name } => self.deallocate(name.as_deref()),
             Statement::Explain { options, statement } => {
                 Box::pin(self.explain(*options, statement, parameters, cancel)).await
@@ -242,7 +238,7 @@ impl Session {
                 let (parameters, _) = Box::pin(self.describe(statement, known)).await?;
                 (parameters, Some(vec![plan_column(*options)]))
             }
-            Statement::Execute { name, .. } => (plain, self.find_prepared(name)?.columns),
+            Statement::Execute(execute) if execute.new_table.is_none() => (plain, self.find_prepared(&execute.name)?.columns),
             Statement::Declare(declare) => (self.describe_prepared(&declare.query, known).await?.0, None),
             Statement::Fetch { name, moves: false, .. } => (plain, Some(self.cursors.columns(name)?)),
             Statement::Show { name } => {

@@ -55,13 +55,7 @@ impl Session {
     ) -> Result<StatementOutcome, SqlError> {
         let privileged_reads = self.privileged_reads.load(Ordering::Relaxed);
         let explained = match statement {
-            Statement::Execute { name, arguments } => {
-                let prepared = self.find_prepared(name)?;
-                let parameters = self.evaluate_arguments(name, arguments, &prepared.parameters)?;
-                // The prepared statement decides how the EXPLAIN is run and repeated.
-                let explain = Statement::Explain { options, statement: Box::new(prepared.statement.clone()) };
-                return Box::pin(self.run_statement(&explain, &parameters, cancel)).await;
-            }
+            Statement::Execute(execute) => return Box::pin(self.execute_prepared(execute, Some(options), cancel)).await,
             Statement::Query(query) => self.explain_query(options, query, parameters, cancel).await?,
             Statement::Rejected(error) => return Err(error.clone()),
             _ => {

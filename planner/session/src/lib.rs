@@ -24,6 +24,7 @@ mod dml;
 mod explain;
 mod ddl;
 mod routines;
+mod execute;
 mod dispatch;
 mod audit;
 mod requests;

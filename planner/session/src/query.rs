@@ -29,21 +29,20 @@ use meridian_planner_generic::generic_scan::GenericCatalog;
 use meridian_planner_logical::functions::identifiers::keep_oids;
 use meridian_planner_logical::functions::session::clock_us;
 use meridian_planner_logical::plan::StatementPlanner;
-use meridian_planner_logical::row_expressions::constant_of;
 use meridian_planner_logical::spool::StoredRows;
 use meridian_planner_physical::analyze::StatisticsCollector;
 use meridian_planner_physical::heavy::stoppable;
 use meridian_planner_physical::joins::{JoinStageOptions, has_joins, prepare};
 use meridian_planner_physical::keyed::KeyedExec;
 use meridian_planner_physical::operators::StringLength;
-use meridian_planner_physical::source::{ClusterSource, FragmentSource, ReadStamp};
+use meridian_planner_physical::source::{ClusterSource, FragmentSource, NoSnapshotSource, ReadStamp};
 use meridian_planner_physical::table::analyze_tables;
 use meridian_planner_syntax::cacheable::CacheableStatement;
 use meridian_planner_syntax::statement::{QueryStatement, Statement};
 use meridian_planner_syntax::statements::writes::WriteSyntax;
 use meridian_planner_syntax::trees::parse_query_text;
 use meridian_planner_syntax::types::VARCHAR_LENGTH_MAX;
-use meridian_proto::sqlstate::{INTERNAL_ERROR, INVALID_TEXT_REPRESENTATION, SYNTAX_ERROR};
+use meridian_proto::sqlstate::{INTERNAL_ERROR, INVALID_TEXT_REPRESENTATION};
 use meridian_proto::{SqlType, TableId};
 use sqlparser::ast;
 use tokio_util::sync::CancellationToken;
@@ -149,9 +148,18 @@ impl Session {
 
     /// The newest catalog that this node has. No table can be read through it.
     pub(crate) fn current_catalog(&self) -> StatementCatalog {
-        let view = self.gateway.cluster.catalog.current();
+        self.catalog_without_snapshot(self.gateway.cluster.catalog.current())
+    }
+
+    /// A function that reads a table through this catalog fails, instead of finding the table empty.
+    fn catalog_without_snapshot(&self, view: Arc<CatalogView>) -> StatementCatalog {
         let stamp = ReadStamp { snapshot: 0.into(), version: view.version(), own: None, query: 0 };
-        self.catalog_of(view, stamp)
+        let mut catalog = self.catalog_of(view, stamp);
+        // A reader has the snapshot of the statement that called its function.
+        if !self.is_reader() {
+            catalog.source = Arc::new(NoSnapshotSource);
+        }
+        catalog
     }
 
     /// A catalog for the analysis of a statement, not for its execution. It is the newest one that this node has, or
@@ -164,8 +172,7 @@ impl Session {
             view = cluster.catalog.wait_for(version, meta_deadline()).await?;
         }
         self.check_pending_ddl()?;
-        let stamp = ReadStamp { snapshot: 0.into(), version: view.version(), own: None, query: 0 };
-        Ok(self.catalog_of(view, stamp))
+        Ok(self.catalog_without_snapshot(view))
     }
 
     /// Types of a prepared query's parameters and columns, from the plan cache if they are there.
@@ -229,8 +236,7 @@ impl Session {
     /// The parameters, counted from 0, that a query compares with OIDs. Drivers look up an unknown type by
     /// `WHERE oid = $1`, and some send the value only as an `oid`.
     pub fn oid_parameters(&self, query: &QueryStatement) -> Result<Vec<usize>, SqlError> {
-        let stamp = ReadStamp { snapshot: 0.into(), version: 0.into(), own: None, query: 0 };
-        let catalog = self.catalog_of(self.gateway.cluster.catalog.current(), stamp);
+        let catalog = self.current_catalog();
         let tree = query.tree()?;
         let planning = self.planning(&catalog).with_types(&[]);
         planning.bind(&tree)?;
@@ -269,6 +275,16 @@ impl Session {
         cancel: &CancellationToken,
     ) -> Result<StatementOutcome, SqlError> {
         let snapshot = self.statement_snapshot(cancel).await?;
+        self.select_at(snapshot, query, parameters, cancel).await
+    }
+
+    pub(crate) async fn select_at(
+        &mut self,
+        snapshot: StatementSnapshot,
+        query: &QueryStatement,
+        parameters: &[ScalarValue],
+        cancel: &CancellationToken,
+    ) -> Result<StatementOutcome, SqlError> {
         let catalog = self.statement_catalog(&snapshot);
         let environment = self.environment();
         let PlannedQuery { columns, plan, locks_rows, .. } =
@@ -547,25 +563,6 @@ impl Session {
         cancel: &CancellationToken,
     ) -> Result<Arc<dyn ExecutionPlan>, SqlError> {
         uncut_plan_in(&self.gateway.base, plan, cancel).await
-    }
-
-    /// Evaluates the arguments of `EXECUTE name(...)`.
-    pub(crate) fn evaluate_arguments(
-        &self,
-        name: &str,
-        arguments: &[ast::Expr],
-        types: &[SqlType],
-    ) -> Result<Vec<ScalarValue>, SqlError> {
-        if arguments.len() != types.len() {
-            let message = format!("wrong number of parameters for prepared statement \"{name}\"");
-            let detail = format!("Expected {} parameters but got {}.", types.len(), arguments.len());
-            return Err(SqlError::new(SYNTAX_ERROR, message).with_detail(detail));
-        }
-        let stamp = ReadStamp { snapshot: 0.into(), version: 0.into(), own: None, query: 0 };
-        let catalog = self.catalog_of(self.gateway.cluster.catalog.current(), stamp);
-        let planning = StatementPlanner::new(&self.gateway.base, self.environment(), &catalog);
-        let evaluate = |(expr, sql_type): (&ast::Expr, &SqlType)| constant_of(&planning, expr, sql_type);
-        arguments.iter().zip(types).map(evaluate).collect()
     }
 
     /// All rows of a query that the gateway asks for itself. No policy hides any.

@@ -11,4 +11,5 @@ pub(crate) mod cursor_rows;
 pub(crate) mod cursors;
 pub(crate) mod observed_plans;
 pub(crate) mod nesting;
+pub(crate) mod parameters;
 pub(crate) mod result_format;

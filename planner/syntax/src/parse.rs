@@ -9,13 +9,10 @@ use meridian_planner_base::supervision::{checkpoint, interruptible};
 use meridian_proto::SqlType;
 use meridian_proto::sqlstate::SYNTAX_ERROR;
 use sqlparser::ast;
-use sqlparser::parser::{Parser, ParserError};
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
 use crate::calls::{PROCEDURES, function_name, procedure_call};
 use crate::current_database::{check_database, written_databases};
-use crate::dialect::PgDialect;
-use crate::foreign_clauses::check_clauses;
 use crate::grammar::is_legacy;
 use crate::ignored_clauses::{clear_ignored, has_ignored, ignore, note_ignored};
 use crate::name::{QualifiedName, identifier, object_name};
@@ -33,6 +30,7 @@ use crate::statements::cursors::{close, fetch};
 use crate::statements::definitions::{alter_object, changes_owner, comment_on, create_type};
 use crate::statements::discard::discard;
 use crate::statements::domains::create_domain;
+use crate::statements::execute::{parse_execute, parse_list};
 use crate::statements::extensions::{create_extension, drop_extensions};
 use crate::statements::lock_table::lock;
 use crate::statements::notifications::{listen, notify, unlisten};
@@ -44,7 +42,7 @@ use crate::statements::vacuum::{cluster, reindex, vacuum};
 use crate::statements::views::{alter_as_table, create_view};
 use crate::statements::{alter_table, create_table, databases, roles, sequences, tuning, update_delete, writes};
 use crate::tokens::{TextPosition, TokenCursor, split, syntax_error, tokenize};
-use crate::trees::{parse_client_query, parse_query, parse_sql, parser_error};
+use crate::trees::{parse_client_query, parse_query, parse_sql};
 use crate::types::sql_type;
 use crate::unbuilt::{unbuilt, unbuilt_statement};
 
@@ -486,14 +484,7 @@ fn prepared(cursor: &mut TokenCursor, word: &str) -> Result<Statement, SqlError>
                 _ => Err(cursor.error()),
             }
         }
-        "execute" => {
-            let name = cursor.identifier()?;
-            let arguments =
-                if cursor.eat(&Token::LParen) { parse_list(cursor, |parser| parser.parse_expr())? } else { vec![] };
-            cursor.expect_end()?;
-            check_clauses(&arguments, &[])?;
-            Ok(Statement::Execute { name, arguments })
-        }
+        "execute" => parse_execute(cursor, None),
         _ => {
             let _ = cursor.rest().len() > 1 && cursor.eat_word("prepare");
             let name = if cursor.eat_word("all") { None } else { Some(cursor.identifier()?) };
@@ -501,18 +492,6 @@ fn prepared(cursor: &mut TokenCursor, word: &str) -> Result<Statement, SqlError>
             Ok(Statement::Deallocate { name })
         }
     }
-}
-
-/// Parses a list up to its closing parenthesis.
-fn parse_list<T>(
-    cursor: &mut TokenCursor,
-    item: fn(&mut Parser) -> Result<T, ParserError>,
-) -> Result<Vec<T>, SqlError> {
-    let inner = cursor.up_to_close()?;
-    let dialect = PgDialect::for_tokens(inner.len());
-    let mut parser = Parser::new(&dialect).with_tokens_with_locations(inner.to_vec());
-    let list = parser.parse_comma_separated(item).map_err(|error| parser_error(cursor.text, inner, &error))?;
-    inner.get(parser.index()).map_or(Ok(list), |rest| Err(syntax_error(cursor.text, Some(rest))))
 }
 
 fn parameter_type(declared: &ast::DataType) -> Result<SqlType, SqlError> {
@@ -598,8 +577,8 @@ fn explain(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
         | Statement::Insert(_)
         | Statement::Merge(_)
         | Statement::Steps(_)
-        | Statement::Execute { .. }
         | Statement::Rejected(_) => Ok(Statement::Explain { options, statement }),
+        Statement::Execute(ref execute) if execute.new_table.is_none() => Ok(Statement::Explain { options, statement }),
         _ => Err(SqlError::unsupported("EXPLAIN of this statement is not supported")),
     }
 }

@@ -30,7 +30,7 @@ use crate::parts::routines::{CallStatement, RoutineDdl};
 pub use crate::parts::settings::{SetValue, SqlIsolation, TransactionModes};
 pub use crate::parts::table_changes::OptionChange;
 use crate::parts::table_changes::TableChange;
-pub use crate::parts::tables::{CreateTable, CreateTableAs, LikeClause, OnCommit};
+pub use crate::parts::tables::{CreateTable, CreateTableAs, ExecuteStatement, LikeClause, OnCommit};
 use crate::parts::writes::{InsertStatement, WriteStatement};
 
 /// One statement of a client.
@@ -186,10 +186,7 @@ pub enum Statement {
         /// `None` unless a parameter has a type that only the catalog knows.
         body: Option<Arc<PreparedBody>>,
     },
-    Execute {
-        name: String,
-        arguments: Vec<ast::Expr>,
-    },
+    Execute(Arc<ExecuteStatement>),
     /// Removes one prepared statement, or all for `None`.
     Deallocate {
         name: Option<String>,

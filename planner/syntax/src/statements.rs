@@ -17,6 +17,7 @@ pub(crate) mod compression_settings;
 pub mod assignments;
 pub mod update_delete;
 pub mod table_options;
+pub(crate) mod execute;
 pub(crate) mod create_table;
 pub mod domains;
 pub(crate) mod composites;

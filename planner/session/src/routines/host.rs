@@ -226,7 +226,7 @@ impl Session {
         next.ok_or_else(task_ended)?
     }
 
-    fn lend_if_needed(&mut self, changed: Option<TableId>) -> Option<TransactionLoan> {
+    pub(crate) fn lend_if_needed(&mut self, changed: Option<TableId>) -> Option<TransactionLoan> {
         if self.routine_state.host.expects_writes.swap(false, Ordering::Relaxed) { self.lend(changed) } else { None }
     }
 

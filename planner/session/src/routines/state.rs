@@ -2,7 +2,6 @@
 
 use std::sync::atomic::Ordering;
 
-use datafusion::scalar::ScalarValue;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::StatementOutcome;
 use meridian_planner_catalog::statement_catalog::NamedTables;
@@ -15,6 +14,7 @@ use crate::session::{InnermostStatement, Session};
 use crate::state::nesting::NestingLevel;
 use crate::state::observed_plans::ObservedPlans;
 use crate::state::open_transaction::{OpenTransaction, TransactionExtent};
+use crate::state::parameters::ParameterSource;
 use crate::statement_snapshot::StatementSnapshot;
 
 /// Deepest nesting of calls and triggers. Each level holds a plan and its stack.
@@ -34,7 +34,7 @@ impl Session {
     pub(crate) async fn attempt(
         &mut self,
         statement: &Statement,
-        parameters: &[ScalarValue],
+        parameters: ParameterSource<'_>,
         cancel: &CancellationToken,
     ) -> Result<StatementOutcome, SqlError> {
         if self.hides_chunks() {
@@ -47,7 +47,11 @@ impl Session {
         self.routine_state.host.expects_writes.store(false, Ordering::Relaxed);
         self.routine_state.host.caller().cancel = cancel.clone();
         self.routine_state.publish();
-        let result = match self.dispatch(statement, parameters, cancel).await {
+        let dispatched = match parameters {
+            ParameterSource::Values(values) => self.dispatch(statement, values, cancel).await,
+            ParameterSource::Arguments(arguments) => Box::pin(self.dispatch_with_arguments(statement, arguments, cancel)).await,
+        };
+        let result = match dispatched {
             copy @ Ok(StatementOutcome::CopyIn(_)) => return copy,
             copy @ Ok(StatementOutcome::CopyOut { .. })
                 if self.result_format.is_some() && !self.routine_state.is_nested() =>

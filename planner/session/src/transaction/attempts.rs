@@ -23,6 +23,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::session::Session;
 use crate::state::open_transaction::{OpenTransaction, TransactionExtent};
+use crate::state::parameters::ParameterSource;
 use crate::state::saved::EffectMarker;
 use crate::stream::cancellable;
 
@@ -52,9 +53,19 @@ impl Session {
         parameters: &[ScalarValue],
         cancel: &CancellationToken,
     ) -> Result<StatementOutcome, SqlError> {
+        self.run_attempts(statement, ParameterSource::Values(parameters), cancel).await
+    }
+
+    pub(crate) async fn run_attempts(
+        &mut self,
+        statement: &Statement,
+        parameters: ParameterSource<'_>,
+        cancel: &CancellationToken,
+    ) -> Result<StatementOutcome, SqlError> {
         let rows_max = self.rows_wanted.take();
         self.check_pending_ddl()?;
-        if let Some(outcome) = self.dml().continue_run(statement, parameters, cancel).await? {
+        if let ParameterSource::Values(values) = parameters
+ && let Some(outcome) = self.dml().continue_run(statement, values, cancel).await? {
             return Ok(outcome);
         }
         let priority = clock_us().unsigned_abs();
@@ -132,7 +143,7 @@ impl Session {
             | Statement::Database(_)
             | Statement::Deallocate { .. }
             | Statement::DiscardAll
-            | Statement::Execute { .. }
+            | Statement::Execute(_)
             | Statement::Explain { .. }
             | Statement::Fetch { .. }
             | Statement::ImportSnapshot { .. }
@@ -159,7 +170,7 @@ impl Session {
         &mut self,
         policy: RetryPolicy,
         statement: &Statement,
-        parameters: &[ScalarValue],
+        parameters: ParameterSource<'_>,
         effects: &EffectMarker,
         cancel: &CancellationToken,
     ) -> Result<StatementOutcome, SqlError> {
@@ -194,7 +205,7 @@ impl Session {
     async fn attempt_at_fixed_snapshot(
         &mut self,
         statement: &Statement,
-        parameters: &[ScalarValue],
+        parameters: ParameterSource<'_>,
         effects: &EffectMarker,
         cancel: &CancellationToken,
     ) -> Result<StatementOutcome, SqlError> {
@@ -221,7 +232,7 @@ impl Session {
     async fn run_alone(
         &mut self,
         statement: &Statement,
-        parameters: &[ScalarValue],
+        parameters: ParameterSource<'_>,
         cancel: &CancellationToken,
     ) -> Result<StatementOutcome, SqlError> {
         self.open(TransactionExtent::Statement);

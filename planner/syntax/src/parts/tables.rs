@@ -14,14 +14,30 @@ use crate::name::QualifiedName;
 
 /// CREATE TABLE AS and SELECT INTO.
 #[derive(Clone, Debug)]
-pub struct CreateTableAs {
+pub struct CreateTableAs<Query = Arc<ast::Query>> {
     pub table: QualifiedName,
     /// Names of the columns; empty for those of the query.
     pub columns: Vec<String>,
-    pub query: Arc<ast::Query>,
+    pub query: Query,
     pub has_rows: bool,
     pub on_commit: OnCommit,
     pub if_not_exists: bool,
+}
+
+impl CreateTableAs<()> {
+    pub fn with_query(&self, query: Arc<ast::Query>) -> CreateTableAs {
+        let Self { has_rows, on_commit, if_not_exists, .. } = *self;
+        CreateTableAs { table: self.table.clone(), columns: self.columns.clone(), query, has_rows, on_commit, if_not_exists }
+    }
+}
+
+#[derive(Debug)]
+pub struct ExecuteStatement {
+    /// Name of the prepared statement.
+    pub name: String,
+    pub arguments: Vec<Expr>,
+    /// The table of CREATE TABLE AS EXECUTE, whose query is known only when the statement runs.
+    pub new_table: Option<CreateTableAs<()>>,
 }
 
 #[derive(Clone, Debug, Default)]

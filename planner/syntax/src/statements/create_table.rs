@@ -7,6 +7,7 @@ use sqlparser::ast;
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
 use super::columns::create_table;
+use super::execute::parse_execute;
 use super::table_options;
 use crate::ignored_clauses::{ignore, note_ignored};
 use crate::name::{QualifiedName, TEMPORARY};
@@ -41,10 +42,12 @@ pub(crate) fn parse_create_table(cursor: &mut TokenCursor) -> Result<Statement, 
         cursor.identifier()?;
     }
     if options.is_empty() && cursor.eat_word("as") {
-        let (columns, query) = (column_names(&mut elements)?, parse_query(text, cursor.rest())?);
-        return Ok(Statement::CreateTableAs(
-            CreateTableAs { table, columns, query, has_rows, on_commit, if_not_exists }.into(),
-        ));
+        let columns = column_names(&mut elements)?;
+        let create = CreateTableAs { table, columns, query: (), has_rows, on_commit, if_not_exists };
+        if cursor.eat_word("execute") {
+            return parse_execute(&mut cursor, Some(create));
+        }
+        return Ok(Statement::CreateTableAs(create.with_query(parse_query(text, cursor.rest())?).into()));
     }
     ignore(&[(!has_rows, "WITH NO DATA without a query")]);
     let like = like(&mut elements)?;

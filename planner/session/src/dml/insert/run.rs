@@ -105,7 +105,7 @@ impl WriteExecutor<'_> {
     ) -> Result<Option<StatementOutcome>, SqlError> {
         let Some(open) = &mut self.session.transaction else { return Ok(None) };
         match statement {
-            Statement::Commit { .. } | Statement::Rollback { .. } | Statement::Execute { .. } => return Ok(None),
+            Statement::Commit { .. } | Statement::Rollback { .. } | Statement::Execute(_) => return Ok(None),
             Statement::Insert(insert) => {
                 if let Some(values) = values_for_run(insert)
                     && let Some(mut run) = open
