@@ -84,7 +84,8 @@ impl FoundTable {
         }
 
         let Some(now) = catalog.resolve(&self.name) else { return false };
-        let is_allowed = self.usage == TableUsage::ScannedTarget || catalog.check_table(&now, Privileges::SELECT).is_ok();
+        let is_allowed =
+            self.usage == TableUsage::ScannedTarget || catalog.check_table(&now, Privileges::SELECT).is_ok();
         is_same(&now) && is_allowed && catalog.policy_oids(&now) == self.policies
     }
 }
@@ -152,7 +153,12 @@ impl RelationProvider for GenericCatalog<'_> {
             return Err(SqlError::new(INTERNAL_ERROR, "a cached plan cannot look up the types of its target"));
         }
 
-        self.note(FoundTable { name: name.clone(), table: Arc::clone(&table), policies: None, usage: TableUsage::Target });
+        self.note(FoundTable {
+            name: name.clone(),
+            table: Arc::clone(&table),
+            policies: None,
+            usage: TableUsage::Target,
+        });
         Ok(table)
     }
 

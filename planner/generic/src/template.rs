@@ -279,7 +279,9 @@ fn attempt(request: &PlanRequest, held: &BTreeSet<usize>) -> Result<Attempt, Sql
     check_clock_words(request, &shape)?;
     check_times(&planned.plan)?;
     // Such a change must spare the rows that equal those which it has picked.
-    if request.statement.is_write() && planned.plan.exists(|node| Ok(node.expressions().iter().any(Expr::is_volatile)))? {
+    if request.statement.is_write()
+        && planned.plan.exists(|node| Ok(node.expressions().iter().any(Expr::is_volatile)))?
+    {
         return Err(not_cacheable("a volatile function"));
     }
     let columns = traced_columns(&planned.plan, planned.columns.clone());

@@ -25,7 +25,7 @@ use crate::statements::RunnableSql;
 impl RoutineInterpreter<'_> {
     /// Runs the statements of a text without variables, and returns the result of the last one.
     pub fn run_text(&mut self, text: String) -> SqlFuture<'_, ResultRows> {
-        Box::pin(async move { self.run(self.without_variables(text)?).await })
+        Box::pin(async move { self.run(self.without_variables(text, SqlGrammar::Current)?).await })
     }
 
     pub(crate) async fn run_sql(&mut self, frame: &CallFrame, sql: &EmbeddedSql) -> Result<ResultRows, SqlError> {
@@ -68,8 +68,8 @@ impl RoutineInterpreter<'_> {
         };
         let text =
             text.ok_or_else(|| SqlError::new(NULL_VALUE_NOT_ALLOWED, "query string argument of EXECUTE is null"))?;
-        if using.is_empty() && grammar == SqlGrammar::Current {
-            return self.without_variables(text);
+        if using.is_empty() && grammar != SqlGrammar::Legacy {
+            return self.without_variables(text, grammar);
         }
         let mut values = CallFrame::default();
         for (number, sql) in (1..).zip(using) {

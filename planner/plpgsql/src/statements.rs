@@ -80,7 +80,7 @@ impl RoutineInterpreter<'_> {
         let scope = &prepared.scope;
         let parameters = scope.values(frame)?.into_iter().map(|values| ScalarValue::try_from_array(&values, 0));
         let mut parameters = parameters.collect::<Result<Vec<_>, _>>()?;
-        // The binder and the plan cache learn the grammar from the scope, which only a statement with parameters has.
+        // The binder learns the grammar from the scope, which only a statement with parameters has.
         if parameters.is_empty() && sql.grammar == SqlGrammar::Legacy {
             parameters.push(true.into());
         }
@@ -101,9 +101,9 @@ impl RoutineInterpreter<'_> {
         Ok(RunnableSql { text: sql.text.clone(), statements: Arc::clone(&scoped[&nulls]), variables })
     }
 
-    pub(crate) fn without_variables(&self, text: String) -> Result<RunnableSql, SqlError> {
+    pub(crate) fn without_variables(&self, text: String, grammar: SqlGrammar) -> Result<RunnableSql, SqlError> {
         Ok(RunnableSql {
-            statements: self.executor.parse(&text, SqlGrammar::Current)?.into(),
+            statements: self.executor.parse(&text, grammar)?.into(),
             text,
             variables: VariableValues::default(),
         })

@@ -238,7 +238,9 @@ impl Session {
                 let (parameters, _) = Box::pin(self.describe(statement, known)).await?;
                 (parameters, Some(vec![plan_column(*options)]))
             }
-            Statement::Execute(execute) if execute.new_table.is_none() => (plain, self.find_prepared(&execute.name)?.columns),
+            Statement::Execute(execute) if execute.new_table.is_none() => {
+                (plain, self.find_prepared(&execute.name)?.columns)
+            }
             Statement::Declare(declare) => (self.describe_prepared(&declare.query, known).await?.0, None),
             Statement::Fetch { name, moves: false, .. } => (plain, Some(self.cursors.columns(name)?)),
             Statement::Show { name } => {

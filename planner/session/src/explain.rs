@@ -55,7 +55,9 @@ impl Session {
     ) -> Result<StatementOutcome, SqlError> {
         let privileged_reads = self.privileged_reads.load(Ordering::Relaxed);
         let explained = match statement {
-            Statement::Execute(execute) => return Box::pin(self.execute_prepared(execute, Some(options), cancel)).await,
+            Statement::Execute(execute) => {
+                return Box::pin(self.execute_prepared(execute, Some(options), cancel)).await;
+            }
             Statement::Query(query) => self.explain_query(options, query, parameters, cancel).await?,
             Statement::Rejected(error) => return Err(error.clone()),
             _ => {

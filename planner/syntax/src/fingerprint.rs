@@ -9,6 +9,7 @@ use std::borrow::Cow;
 
 use sqlparser::tokenizer::Location;
 
+use crate::grammar::SqlGrammar;
 use crate::tokens::{TokenCursor, offset_of};
 
 /// Length of the longest query with a fingerprint. Longer ones are planned each time.
@@ -20,6 +21,8 @@ const NUMBER: u8 = 2;
 
 /// First character of the shape of a write.
 const WRITE: u8 = 3;
+/// Character before the number of an earlier grammar, at the end of a shape.
+const EARLIER_GRAMMAR: u8 = 4;
 
 #[derive(Clone, Debug)]
 pub struct Fingerprint {
@@ -70,8 +73,17 @@ impl Fingerprint {
         let mut scanner = Scanner { text, at: 0, end: text.len(), shape, constants, is_accepted: is_write };
         scanner.shape.extend(is_write.then_some(char::from(WRITE)));
         scanner.run()?;
-        let Scanner { end, shape, constants, is_accepted, .. } = scanner;
-        is_accepted.then(|| Self { text: text[..end].into(), shape: shape.into(), constants, origin: Location::new(1, 1) })
+        let Scanner { end, mut shape, constants, is_accepted, .. } = scanner;
+        // A cached plan spares its shape the parser, so it must not serve a text that the current grammar rejects.
+        if SqlGrammar::active() != SqlGrammar::Current {
+            shape.extend([char::from(EARLIER_GRAMMAR), char::from(SqlGrammar::active() as u8)]);
+        }
+        is_accepted.then(|| Self {
+            text: text[..end].into(),
+            shape: shape.into(),
+            constants,
+            origin: Location::new(1, 1),
+        })
     }
 
     /// The fingerprint of the same text within a routine. No text has the shape, since it contains a NUL.

@@ -7,7 +7,9 @@ use std::cell::Cell;
 pub enum SqlGrammar {
     #[default]
     Current,
-    /// The rules of the releases up to 0.2.0, which ignore more clauses and read some names as keywords.
+    /// The rules of 0.3.0, by which a join without a condition is a cross join.
+    Second,
+    /// The rules of the releases up to 0.2.0, which also ignore more clauses and read some names as keywords.
     Legacy,
 }
 

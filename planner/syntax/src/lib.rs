@@ -18,6 +18,7 @@ pub mod lock_strength;
 pub mod spellings;
 pub mod query_spellings;
 mod write_spellings;
+mod joins;
 pub mod printing;
 mod unbuilt;
 pub mod fingerprint;

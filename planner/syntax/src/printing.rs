@@ -5,9 +5,10 @@ use std::fmt::Display;
 use std::ops::ControlFlow;
 
 use sqlparser::ast::{
-    Expr, Ident, ObjectName, Query, TableFactor, UnaryOperator, Value, ValueWithSpan, VisitMut, VisitorMut, WindowType,
+    Expr, Ident, ObjectName, Query, Select, TableFactor, UnaryOperator, Value, ValueWithSpan, VisitMut, VisitorMut, WindowType,
 };
 
+use crate::joins::spell_out_conditions;
 use crate::lock_strength::{prepare_printing, with_weaker_locks};
 use crate::query_spellings::FrameExclusion;
 use crate::spellings::is_only;
@@ -29,6 +30,11 @@ impl VisitorMut for EscapeVisitor {
         ControlFlow::Continue(())
     }
 
+    fn post_visit_select(&mut self, select: &mut Select) -> ControlFlow<()> {
+        select.from.iter_mut().for_each(spell_out_conditions);
+        ControlFlow::Continue(())
+    }
+
     fn post_visit_value(&mut self, literal: &mut ValueWithSpan) -> ControlFlow<()> {
         if let Value::SingleQuotedString(text) | Value::NationalStringLiteral(text) = &mut literal.value {
             *text = text.replace('\'', "''");
@@ -44,6 +50,9 @@ impl VisitorMut for EscapeVisitor {
     }
 
     fn post_visit_table_factor(&mut self, factor: &mut TableFactor) -> ControlFlow<()> {
+        if let TableFactor::NestedJoin { table_with_joins, alias: _ } = factor {
+            spell_out_conditions(table_with_joins);
+        }
         if is_only(factor)
             && let TableFactor::Table {
                 name,

@@ -158,6 +158,46 @@ async fn routines_and_triggers_keep_their_grammar_until_they_are_replaced() {
     assert_eq!(sql.one("TABLE answers").await, "t|1|21|2|4");
 }
 
+/// `joins.sql` beside the archive has the definitions.
+#[tokio::test]
+async fn stored_joins_without_a_condition_keep_their_meaning() {
+    let (_directory, node) = open(&releases().join("cf528f7c/joins.tar.zst"));
+    let sql = node.connect().await;
+    let insert = "INSERT INTO log VALUES (6) RETURNING (SELECT count(*) FROM a JOIN b)";
+    // The routines must not share cached plans with a client's equal texts.
+    for _ in 0..4 {
+        assert_eq!(sql.one("SELECT in_sql(), in_return(), in_plpgsql(2), count(*) FROM pairs").await, "6|6|3|6");
+        sql.run(&format!("CALL run('{insert}'); CALL run('DO $$ BEGIN PERFORM FROM a JOIN b; END $$')")).await;
+        sql.run("INSERT INTO m VALUES ('2024-01-01Z', 1)").await;
+        for text in ["SELECT count(*) FROM a JOIN b", "INSERT INTO log SELECT count(*) FROM a JOIN b", insert] {
+            assert_eq!(sql.fail(text).await.0, "42601", "{text}");
+        }
+        assert_eq!(sql.one("SET ROLE guest; TABLE guarded; RESET ROLE").await, "6");
+    }
+    assert_eq!(sql.one("SELECT count(*), min(pairs), max(pairs) FROM log").await, "8|6|6");
+
+    // These statements store the definitions again.
+    finalize(&node);
+    sql.run("ALTER FUNCTION in_sql STABLE; ALTER TABLE b RENAME TO renamed; INSERT INTO renamed VALUES (4)").await;
+    sql.run("ALTER TABLE renamed RENAME TO b; ALTER TABLE b RENAME n TO number").await;
+    sql.run("REFRESH MATERIALIZED VIEW stored_pairs").await;
+    sql.run("CALL refresh_continuous_aggregate('daily', NULL, NULL)").await;
+    assert_eq!(sql.one("SELECT in_sql(), count(*), (SELECT total FROM daily) FROM stored_pairs").await, "8|8|20");
+
+    // A dump has each definition in a form that this release accepts.
+    for view in ["pairs", "stored_pairs"] {
+        let definition = sql.one(&format!("SELECT pg_get_viewdef('{view}')")).await;
+        assert_eq!(sql.rows(&definition).await.len(), 8, "{definition}");
+    }
+    let aggregate = sql.one("SELECT view_definition FROM timescaledb_information.continuous_aggregates").await;
+    assert_eq!(sql.rows(&aggregate).await.len(), 1, "{aggregate}");
+    let policy = sql.one("SELECT qual FROM pg_policies").await;
+    sql.run(&format!("ALTER POLICY counted ON guarded USING ({policy})")).await;
+
+    let replace = "CREATE OR REPLACE FUNCTION in_sql() RETURNS bigint LANGUAGE sql AS 'SELECT count(*) FROM a JOIN b'";
+    assert_eq!(sql.fail(replace).await.0, "42601");
+}
+
 /// `orphans.md` beside the archive has the statements and crashes that left its tables unreadable.
 #[tokio::test]
 async fn tables_that_a_drop_left_unreadable_are_repaired() {

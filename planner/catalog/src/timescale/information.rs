@@ -9,6 +9,8 @@ use futures::FutureExt;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_syntax::name::QualifiedName;
 use meridian_planner_syntax::types::row_schema;
+use meridian_planner_syntax::printing::sql_text;
+use meridian_planner_syntax::trees::parse_query_text;
 use meridian_proto::catalog::{Chunk, Dimension, DimensionDivision, Hypertable, Table};
 use meridian_proto::compression::Compression;
 use meridian_proto::role::BOOTSTRAP_NAME;
@@ -173,6 +175,8 @@ const CONTINUOUS_AGGREGATES: Columns = &[
 
 fn continuous_aggregates(catalog: &StatementCatalog) -> Vec<VirtualRow> {
     let row = |ResolvedAggregate { object, query, continuous, materialization, source }| {
+        // An earlier release may have stored a form that the parser now takes only from the catalog.
+        let query = parse_query_text(&query).map_or(query, |tree| sql_text(tree.as_ref()));
         vec![
             text(&source.namespace),
             text(&source.name),

@@ -162,8 +162,7 @@ impl WriteExecutor<'_> {
     ) -> Result<CacheLookup, SqlError> {
         let WriteContext { catalog, parameters, cancel, .. } = *context;
         // A cached plan must not depend on tables that only this transaction has changed.
-        let may_be_cached =
-            self.session.caches_plans() && catalog.overlay.is_empty();
+        let may_be_cached = self.session.caches_plans() && catalog.overlay.is_empty();
         let cacheable = context.cacheable.filter(|(_, query)| may_be_cached && std::ptr::eq(*query, rows));
         let Some((statement, _)) = cacheable else { return Ok(CacheLookup::Missing) };
         if let Some(lookup) = context.early_lookup.lock().unwrap_or_else(PoisonError::into_inner).take() {

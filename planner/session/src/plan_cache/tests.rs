@@ -597,9 +597,8 @@ fn statements_share_a_cached_plan_concurrently() {
         let texts = ["'host_1'", "'host_3'", "'host_6'"].map(|host| pattern.replace("{}", host));
         let cuts = texts.each_ref().map(|text| statement_of(text).unwrap());
         let (_, template) = PlanTemplate::make(&plan_request(&bench, &cuts[0], &[])).unwrap();
-        let plans = cuts
-            .each_ref()
-            .map(|statement| block_on(template.plan(&plan_request(&bench, statement, &[]))).unwrap());
+        let plans =
+            cuts.each_ref().map(|statement| block_on(template.plan(&plan_request(&bench, statement, &[]))).unwrap());
         let answers = std::thread::scope(|scope| {
             let run = |plan| scope.spawn(|| bench.run(template.columns().to_vec(), staged(&bench, plan)));
             plans.map(run).map(|thread| thread.join().unwrap())

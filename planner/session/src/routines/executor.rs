@@ -106,7 +106,9 @@ impl StatementExecutor for RoutineExecutor<'_> {
         match grammar {
             SqlGrammar::Current => self.session.parse(text),
             // The session would skip a text that has a cached plan, and later read it by the current grammar.
-            SqlGrammar::Legacy => grammar.apply(|| within_database(&self.session.database, || parse(text))),
+            SqlGrammar::Second | SqlGrammar::Legacy => {
+                grammar.apply(|| within_database(&self.session.database, || parse(text)))
+            }
         }
     }
 

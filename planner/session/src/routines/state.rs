@@ -49,7 +49,9 @@ impl Session {
         self.routine_state.publish();
         let dispatched = match parameters {
             ParameterSource::Values(values) => self.dispatch(statement, values, cancel).await,
-            ParameterSource::Arguments(arguments) => Box::pin(self.dispatch_with_arguments(statement, arguments, cancel)).await,
+            ParameterSource::Arguments(arguments) => {
+                Box::pin(self.dispatch_with_arguments(statement, arguments, cancel)).await
+            }
         };
         let result = match dispatched {
             copy @ Ok(StatementOutcome::CopyIn(_)) => return copy,

@@ -80,7 +80,7 @@ pub(super) fn update(update: &ast::Update) -> ClauseCheck {
     } = update;
     target(&table.relation)?;
     if let Some(ast::UpdateTableFromKind::AfterSet(from)) = from {
-        from.iter().for_each(joins);
+        from.iter().try_for_each(joins)?;
     }
     returning.iter().flatten().try_for_each(select_item)?;
     reject_unless_legacy(&[(output.is_some(), "OUTPUT")])?;
@@ -104,7 +104,7 @@ pub(super) fn delete(delete: &ast::Delete) -> ClauseCheck {
         limit,
     } = delete;
     let (ast::FromTable::WithFromKeyword(from) | ast::FromTable::WithoutKeyword(from)) = from;
-    using.iter().flatten().for_each(joins);
+    using.iter().flatten().try_for_each(joins)?;
     from.iter().try_for_each(|table| target(&table.relation))?;
     returning.iter().flatten().try_for_each(select_item)?;
     reject_unless_legacy(&[(output.is_some(), "OUTPUT")])?;

@@ -5,7 +5,9 @@ use std::ops::ControlFlow;
 use sqlparser::ast;
 
 use super::rejection::{ClauseCheck, reject, reject_unless_legacy};
+use crate::grammar::SqlGrammar;
 use crate::ignored_clauses::ignore;
+use crate::joins::lacks_condition;
 use crate::spellings::is_only;
 
 pub(super) fn query(query: &ast::Query) -> ClauseCheck {
@@ -78,7 +80,7 @@ pub(super) fn select(select: &ast::Select) -> ClauseCheck {
         flavor: _,
     } = select;
     projection.iter().try_for_each(select_item)?;
-    from.iter().for_each(joins);
+    from.iter().try_for_each(joins)?;
     ignore(&[(!distribute_by.is_empty(), "DISTRIBUTE BY")]);
     reject(&[
         (select_modifiers.is_some() || value_table_mode.is_some(), "a modifier of SELECT"),
@@ -92,11 +94,16 @@ pub(super) fn select(select: &ast::Select) -> ClauseCheck {
     ])
 }
 
-pub(super) fn joins(joined: &ast::TableWithJoins) {
+pub(super) fn joins(joined: &ast::TableWithJoins) -> ClauseCheck {
     let ast::TableWithJoins { relation: _, joins } = joined;
-    for ast::Join { relation: _, global, join_operator: _ } in joins {
+    for ast::Join { relation: _, global, join_operator } in joins {
         ignore(&[(*global, "GLOBAL")]);
+        // The routines of earlier releases keep reading such a join as one with ON true.
+        if SqlGrammar::active() == SqlGrammar::Current {
+            reject(&[(lacks_condition(join_operator), "JOIN without ON or USING")])?;
+        }
     }
+    ControlFlow::Continue(())
 }
 
 pub(super) fn select_item(item: &ast::SelectItem) -> ClauseCheck {
@@ -162,7 +169,7 @@ pub(super) fn table_factor(factor: &ast::TableFactor) -> ClauseCheck {
             table_alias(alias.as_ref())
         }
         ast::TableFactor::NestedJoin { table_with_joins, alias } => {
-            joins(table_with_joins);
+            joins(table_with_joins)?;
             table_alias(alias.as_ref())
         }
         // The binder rejects all other kinds.

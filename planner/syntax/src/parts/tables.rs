@@ -27,7 +27,14 @@ pub struct CreateTableAs<Query = Arc<ast::Query>> {
 impl CreateTableAs<()> {
     pub fn with_query(&self, query: Arc<ast::Query>) -> CreateTableAs {
         let Self { has_rows, on_commit, if_not_exists, .. } = *self;
-        CreateTableAs { table: self.table.clone(), columns: self.columns.clone(), query, has_rows, on_commit, if_not_exists }
+        CreateTableAs {
+            table: self.table.clone(),
+            columns: self.columns.clone(),
+            query,
+            has_rows,
+            on_commit,
+            if_not_exists,
+        }
     }
 }
 

@@ -14,8 +14,10 @@ use crate::parts::routines::AggregateOptions;
 pub use crate::parts::routines::{ParameterMode, RoutineDefinition, RoutineName, RoutineParameter};
 use crate::tokens::{TokenCursor, tokenize};
 
-/// The last line of a stored definition in the current grammar. To earlier releases it is a comment.
-const GRAMMAR_MARKER: &str = "-- grammar 2";
+/// The last lines of a stored definition name its grammar, in comments. Each marker ends with that of the grammar
+/// before it, so that an earlier release reads a new definition by the latest grammar that it knows.
+const GRAMMAR_MARKERS: [(SqlGrammar, &str); 2] =
+    [(SqlGrammar::Current, "-- grammar 3\n-- grammar 2"), (SqlGrammar::Second, "-- grammar 2")];
 const AGGREGATE_START: &str = "CREATE OR REPLACE AGGREGATE";
 
 /// Words that begin an option, and so end the type of the result.
@@ -98,7 +100,8 @@ impl RoutineDefinition {
         let tokens = tokenize(definition)?;
         let mut cursor = TokenCursor::new(definition, &tokens);
         let _ = cursor.eat_words(&["create", "or", "replace"]);
-        let grammar = if definition.ends_with(GRAMMAR_MARKER) { SqlGrammar::Current } else { SqlGrammar::Legacy };
+        let marked = GRAMMAR_MARKERS.iter().find(|(_, marker)| definition.ends_with(marker));
+        let grammar = marked.map_or(SqlGrammar::Legacy, |(grammar, _)| *grammar);
         let mut routine = Self::read(&mut cursor)?;
         if routine.aggregate.is_some() && cursor.eat_word("returns") {
             routine.returns = Some(text_until(&mut cursor, &[])?.to_owned());
@@ -114,9 +117,8 @@ impl RoutineDefinition {
     /// The text for the catalog.
     pub fn stored(&self) -> String {
         let result = self.aggregate.as_ref().and(self.returns.as_ref()).map(|result| format!(" RETURNS {result}\n"));
-        self.definition()
-            + &result.unwrap_or_default()
-            + if self.grammar == SqlGrammar::Current { GRAMMAR_MARKER } else { "" }
+        let marked = GRAMMAR_MARKERS.iter().find(|(grammar, _)| *grammar == self.grammar);
+        self.definition() + &result.unwrap_or_default() + marked.map_or("", |(_, marker)| marker)
     }
 
     /// Reads a definition from the word FUNCTION, PROCEDURE or AGGREGATE on.

@@ -87,7 +87,9 @@ impl<'a> WriteSyntax<'a> {
     pub fn model(self) -> Option<Statement> {
         Some(match self {
             Self::Insert(insert) => Statement::Insert(insert.without_constants()?.into()),
-            Self::Other(write) => Statement::Change(write.with_text(Fingerprint::of_write(self.fingerprint()?.text())?).into()),
+            Self::Other(write) => {
+                Statement::Change(write.with_text(Fingerprint::of_write(self.fingerprint()?.text())?).into())
+            }
         })
     }
 }
