@@ -33,6 +33,8 @@ pub(crate) struct SpecialCalls {
     /// Whether such rows also leave the plan one by one.
     pub stream_rows: bool,
     pub have_policies: bool,
+    /// Whether the calls of subplans may get larger batches, since the plan is lazy and all its rows are read.
+    pub take_growing_batches: bool,
 }
 
 pub(crate) fn join_subqueries(

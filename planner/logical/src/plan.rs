@@ -41,6 +41,7 @@ use crate::rules::effects::blocking;
 use crate::rules::guards::guard;
 use crate::rules::nested_cases::split_cases;
 use crate::rules::sorted_inputs::with_deferred_errors;
+use crate::subplan::with_growing_batches;
 
 /// The planner of one statement.
 pub struct StatementPlanner<'a> {
@@ -249,6 +250,7 @@ impl<'a> StatementPlanner<'a> {
 
     pub fn optimize(&self, planned: UnoptimizedPlan) -> Result<LogicalPlan, SqlError> {
         let plan = optimize(planned.plan, self.base, planned.calls)?;
+        let plan = with_growing_batches(plan, planned.calls)?;
         let defers_errors = planned.hazards.fails_in_batches && self.environment.evaluation.get().stops_early;
         Ok(if defers_errors { with_deferred_errors(plan)? } else { plan })
     }

@@ -11,6 +11,7 @@ pub(crate) mod partial_functions;
 pub(crate) mod nested_cases;
 pub(crate) mod inherited_order;
 pub(crate) mod decorrelate;
+pub(crate) mod excluded_rows;
 pub(crate) mod sorted_inputs;
 pub(crate) mod serial_unions;
 pub(crate) mod row_by_row;

@@ -1,6 +1,8 @@
 //! An operator that reads its inputs one after the other, each only when its rows are asked for. With batches of one
 //! row, the operators above it finish a row before they begin the next, as PostgreSQL's do.
 
+mod sizes;
+
 use std::cmp::Ordering;
 use std::fmt;
 use std::sync::Arc;
@@ -24,6 +26,8 @@ use meridian_fragment::join::ExecPlanRef;
 use meridian_fragment::operator_methods;
 use meridian_planner_base::errors::external;
 
+use self::sizes::{grow_batches, split_batches};
+
 /// Most single rows that become one batch again. Plans with long strings have batches of this size.
 const GATHERED_ROWS_MAX: usize = 1024;
 
@@ -32,6 +36,12 @@ pub(crate) enum SerialBatching {
     Unchanged,
     SingleRows,
     Gathered,
+    /// Ever larger batches, of at most this many ordinary ones.
+    Growing {
+        factor_max: usize,
+    },
+    /// Ordinary batches again, after growing ones.
+    Split,
 }
 
 /// Enters a plan after the logical optimizer.
@@ -124,7 +134,7 @@ impl ExecutionPlan for SerialExec {
         match self.batching {
             SerialBatching::Unchanged => "SerialAppendExec",
             SerialBatching::SingleRows => "RowByRowExec",
-            SerialBatching::Gathered => "GatherRowsExec",
+            SerialBatching::Gathered | SerialBatching::Growing { .. } | SerialBatching::Split => "GatherRowsExec",
         }
     }
 
@@ -153,7 +163,8 @@ impl ExecutionPlan for SerialExec {
     }
 
     fn execute(&self, _partition: usize, context: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
-        let inputs = stream::iter(self.inputs.clone()).map(move |input| execute_stream(input, Arc::clone(&context)));
+        let tasks = Arc::clone(&context);
+        let inputs = stream::iter(self.inputs.clone()).map(move |input| execute_stream(input, Arc::clone(&tasks)));
         let (batches, schema) = (inputs.try_flatten(), self.schema());
         let batches = match self.batching {
             SerialBatching::Unchanged => {
@@ -166,6 +177,8 @@ impl ExecutionPlan for SerialExec {
                 .try_ready_chunks(GATHERED_ROWS_MAX)
                 .map(move |rows| Ok(concat_batches(&schema, &rows.map_err(|failure| failure.1)?)?))
                 .boxed(),
+            SerialBatching::Growing { factor_max } => grow_batches(batches.boxed(), schema, factor_max, &context),
+            SerialBatching::Split => split_batches(batches.boxed(), &context),
         };
         Ok(Box::pin(RecordBatchStreamAdapter::new(self.schema(), batches)))
     }

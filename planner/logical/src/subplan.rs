@@ -2,6 +2,7 @@
 //! it sees only a table or a call. So no rule walks into it, and no join makes it run early or again.
 
 mod call;
+mod growing;
 mod row_lock;
 mod table;
 
@@ -21,6 +22,7 @@ use meridian_planner_base::supervision::interruptible;
 use meridian_planner_binder::tree::InlineLock;
 
 pub(crate) use self::call::{SubplanCall, SubplanCallOptions};
+pub(crate) use self::growing::with_growing_batches;
 pub(crate) use self::row_lock::RowLockCall;
 pub(crate) use self::table::SubplanTable;
 use crate::passes::{SpecialCalls, join_subqueries, optimize};
@@ -58,7 +60,8 @@ impl SubplanContext {
     async fn start(&self, plan: LogicalPlan) -> Result<RowStream, SqlError> {
         let base = self.runner.base_state();
         let plan = interruptible(|| join_subqueries(plan, base, &self.environment))?;
-        let plan = with_serial_calls(optimize(plan, base, self.calls)?)?;
+        let plan = with_growing_batches(optimize(plan, base, self.calls)?, self.calls)?;
+        let plan = with_serial_calls(plan)?;
         self.runner.start(&plan, &self.environment).await
     }
 }

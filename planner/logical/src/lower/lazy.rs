@@ -19,6 +19,7 @@ use super::value::joined;
 use super::{LoweredQuery, QueryLowering, Result, filtered, one_row};
 use crate::rules::barrier::SecurityBarrier;
 use crate::rules::decorrelate::has_subquery;
+use crate::rules::excluded_rows::AvoidableErrors;
 use crate::rules::partial_functions::{
     has_fallible_row_function, has_partial_condition, has_partial_row_function, is_fallible, is_partial,
     is_partial_node,
@@ -44,10 +45,12 @@ impl QueryLowering<'_> {
             }
             Ok(TreeNodeRecursion::Continue)
         })?;
+
+        let reaches_excluded_rows = self.has_subqueries || has_cte || has_join && has_limit;
+        let avoidable = if reaches_excluded_rows { AvoidableErrors::of(plan) } else { AvoidableErrors::default() };
         Ok(PlanHazards {
-            is_speculative: self.is_speculative
-                || may_fail && (self.has_subqueries || has_cte || has_join && has_limit),
-            may_overflow: self.may_overflow || self.has_subqueries || has_cte || has_join && has_limit,
+            is_speculative: self.is_speculative || may_fail && avoidable.has_partial_function,
+            may_overflow: self.may_overflow || avoidable.may_overflow,
             fails_in_batches: may_fail && !may_sort,
             has_effects: self.has_effects,
             may_vary: self.may_vary,

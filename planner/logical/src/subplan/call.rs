@@ -4,11 +4,13 @@
 use std::collections::HashMap;
 use std::fmt;
 use std::hash::{Hash, Hasher};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use arrow::array::{ArrayRef, AsArray, RecordBatch, UInt64Array, new_empty_array};
-use arrow::compute::cast;
+use arrow::array::{Array, ArrayRef, AsArray, RecordBatch, UInt64Array, new_empty_array, new_null_array};
+use arrow::compute::{cast, concat, take, take_arrays};
 use arrow::datatypes::{DataType, UInt64Type};
+use arrow::row::{RowConverter, SortField};
 use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::common::{Column, Result, ScalarValue};
 use datafusion::datasource::provider_as_source;
@@ -27,8 +29,12 @@ use crate::spool::in_memory;
 
 /// Most bytes of the results that one call site caches for later batches.
 const CACHED_BYTES_MAX: usize = 1 << 20;
-/// Parts into which the arguments of a failed join are split. Three splits reduce a batch to single rows.
-const SPLIT_PARTS: usize = 24;
+/// Most distinct arguments of a batch that pass through the cache. It would not hold the results of more.
+const CACHED_ROWS_MAX: usize = 8192;
+/// Parts into which the arguments of a failed join are split. Few parts find one failing row in the fewest runs.
+const SPLIT_PARTS: usize = 4;
+/// The same once a join has failed although none of its rows does. Most may then need a plan of their own.
+const FINE_SPLIT_PARTS: usize = 24;
 
 type Arguments = Vec<ScalarValue>;
 
@@ -43,6 +49,8 @@ pub(crate) struct SubplanCall {
     signature: Signature,
     context: SubplanContext,
     cache: Mutex<ResultCache>,
+    /// Whether a join has failed for arguments of which none fails alone.
+    has_spurious_errors: AtomicBool,
 }
 
 #[derive(Clone, Copy)]
@@ -61,6 +69,13 @@ struct ResultCache {
     bytes: usize,
 }
 
+struct DistinctRows {
+    /// Position of the first occurrence of each distinct row.
+    firsts: UInt64Array,
+    /// Index in `firsts` for each row.
+    numbers: UInt64Array,
+}
+
 impl SubplanCall {
     pub(crate) fn new(
         name: String,
@@ -72,12 +87,71 @@ impl SubplanCall {
     ) -> Self {
         let volatility = if options.is_volatile { Volatility::Volatile } else { Volatility::Stable };
         let signature = Signature::variadic_any(volatility);
-        Self { name, body, inputs, result_type, options, signature, context, cache: Mutex::default() }
+        Self {
+            name,
+            body,
+            inputs,
+            result_type,
+            options,
+            signature,
+            context,
+            cache: Mutex::default(),
+            has_spurious_errors: false.into(),
+        }
     }
 
     pub(crate) fn is_within(expr: &Expr) -> bool {
         let is_call = |part: &Expr| matches!(part, Expr::ScalarFunction(call) if call.func.inner().is::<Self>());
         expr.exists(|part| Ok(is_call(part))).unwrap_or(false)
+    }
+
+    /// Whether an expression has a call that runs its subquery for each batch.
+    pub(super) fn reads_rows_within(expr: &Expr) -> bool {
+        let reads_rows = |part: &Expr| {
+            let Expr::ScalarFunction(call) = part else { return Ok(false) };
+            let subplan = call.func.inner().downcast_ref::<Self>();
+            Ok(subplan.is_some_and(|subplan| !subplan.inputs.is_empty() && !subplan.options.is_volatile))
+        };
+        expr.exists(reads_rows).unwrap_or(false)
+    }
+
+    fn evaluate_batch(&self, arguments: &[ArrayRef], row_count: usize) -> Result<ArrayRef, SqlError> {
+        if self.options.is_volatile {
+            let rows = rows_of(arguments, row_count)?;
+            let values = rows.iter().map(|row| self.evaluate_row(row)).collect::<Result<Vec<_>, _>>()?;
+            return Ok(ScalarValue::iter_to_array(values)?);
+        }
+
+        let DistinctRows { firsts, numbers } = DistinctRows::find(arguments, row_count)?;
+        let results = self.evaluate_columns(&take_arrays(arguments, &firsts, None)?, firsts.len())?;
+        Ok(take(&results, &numbers, None)?)
+    }
+
+    fn evaluate_columns(&self, arguments: &[ArrayRef], row_count: usize) -> Result<ArrayRef, SqlError> {
+        if row_count <= CACHED_ROWS_MAX {
+            return Ok(ScalarValue::iter_to_array(self.evaluate_cached(&rows_of(arguments, row_count)?)?)?);
+        }
+        match self.run(self.plan_for_columns(arguments, row_count)?, row_count) {
+            Err(error) if self.options.is_lazy && is_data_exception(&error.sqlstate) => {}
+            results => return results,
+        }
+
+        let part_rows = self.rows_of_part(row_count);
+        let mut results = Vec::new();
+        for start in (0..row_count).step_by(part_rows) {
+            let count = part_rows.min(row_count - start);
+            let part: Vec<_> = arguments.iter().map(|values| values.slice(start, count)).collect();
+            results.push(self.evaluate_columns(&part, count)?);
+        }
+        Ok(concatenate(&results)?)
+    }
+
+    fn rows_of_part(&self, row_count: usize) -> usize {
+        row_count.div_ceil(if self.has_spurious_errors.load(Ordering::Relaxed) {
+            FINE_SPLIT_PARTS
+        } else {
+            SPLIT_PARTS
+        })
     }
 
     fn evaluate_cached(&self, rows: &[Arguments]) -> Result<Vec<ScalarValue>, SqlError> {
@@ -104,13 +178,16 @@ impl SubplanCall {
             return Ok(vec![result?]);
         }
         match self.run(self.plan_for_rows(rows)?, rows.len()) {
-            Ok(values) => {
+            Ok(results) => {
+                let values = (0..rows.len()).map(|row| value_at(&results, row)).collect::<Result<Vec<_>>>()?;
                 rows.iter().zip(&values).for_each(|(row, value)| self.cache().insert(row, Ok(value.clone())));
                 Ok(values)
             }
             Err(error) if self.options.is_lazy && is_data_exception(&error.sqlstate) => {
-                let parts = rows.chunks(rows.len().div_ceil(SPLIT_PARTS)).map(|part| self.evaluate_distinct(part));
-                Ok(parts.collect::<Result<Vec<_>, _>>()?.concat())
+                let parts = rows.chunks(self.rows_of_part(rows.len())).map(|part| self.evaluate_distinct(part));
+                let values = parts.collect::<Result<Vec<_>, _>>()?.concat();
+                self.has_spurious_errors.store(true, Ordering::Relaxed);
+                Ok(values)
             }
             Err(error) => {
                 // The statement's lazy attempt finds out which row has failed.
@@ -121,31 +198,39 @@ impl SubplanCall {
     }
 
     fn evaluate_row(&self, row: &[ScalarValue]) -> Result<ScalarValue, SqlError> {
-        Ok(self.run(self.plan_for_row(row)?, 1)?.remove(0))
+        Ok(value_at(&self.run(self.plan_for_row(row)?, 1)?, 0)?)
     }
 
     /// Runs a plan that returns the position of each row of arguments, and its result.
-    fn run(&self, plan: LogicalPlan, row_count: usize) -> Result<Vec<ScalarValue>, SqlError> {
-        let mut values = vec![ScalarValue::try_from(&self.result_type)?; row_count];
+    fn run(&self, plan: LogicalPlan, row_count: usize) -> Result<ArrayRef, SqlError> {
+        // A row of arguments for which the plan returns nothing gets this NULL.
+        let mut results = vec![new_null_array(&self.result_type, 1)];
+        let mut places = vec![0; row_count];
         let work = async {
             let mut batches = self.context.start(plan).await?;
+            let mut next_place = 1_u64;
             while let Some(batch) = batches.try_next().await? {
-                let results = cast(batch.column(1), &self.result_type)?;
-                for (row, position) in batch.column(0).as_primitive::<UInt64Type>().values().iter().enumerate() {
-                    values[*position as usize] = ScalarValue::try_from_array(&results, row)?.compacted();
+                results.push(cast(batch.column(1), &self.result_type)?);
+                for position in batch.column(0).as_primitive::<UInt64Type>().values() {
+                    places[*position as usize] = next_place;
+                    next_place += 1;
                 }
             }
             Ok::<_, SqlError>(())
         };
         self.context.runner.block_on(Box::pin(work))?;
-        Ok(values)
+        Ok(take(&concatenate(&results)?, &UInt64Array::from(places), None)?)
     }
 
     fn plan_for_rows(&self, rows: &[Arguments]) -> Result<LogicalPlan> {
-        let mut arrays = vec![Arc::new(UInt64Array::from_iter_values(0..rows.len() as u64)) as ArrayRef];
-        for input in 0..self.inputs.len() {
-            arrays.push(ScalarValue::iter_to_array(rows.iter().map(|row| row[input].clone()))?);
-        }
+        let column = |input: usize| ScalarValue::iter_to_array(rows.iter().map(|row| row[input].clone()));
+        let columns = (0..self.inputs.len()).map(column).collect::<Result<Vec<_>>>()?;
+        self.plan_for_columns(&columns, rows.len())
+    }
+
+    fn plan_for_columns(&self, arguments: &[ArrayRef], row_count: usize) -> Result<LogicalPlan> {
+        let mut arrays = vec![Arc::new(UInt64Array::from_iter_values(0..row_count as u64)) as ArrayRef];
+        arrays.extend_from_slice(arguments);
         let table = in_memory(&RecordBatch::try_from_iter(arrays.into_iter().map(|array| ("__argument", array)))?)?;
         let scan = LogicalPlanBuilder::scan("__arguments", provider_as_source(table), None)?.build()?;
         let mut items: Vec<Expr> = scan.schema().columns().into_iter().map(Expr::Column).collect();
@@ -173,6 +258,31 @@ impl SubplanCall {
 
     fn cache(&self) -> MutexGuard<'_, ResultCache> {
         self.cache.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl DistinctRows {
+    fn find(columns: &[ArrayRef], row_count: usize) -> Result<Self> {
+        if columns.is_empty() {
+            return Ok(Self { firsts: vec![0].into(), numbers: vec![0; row_count].into() });
+        }
+        let fields: Vec<_> = columns.iter().map(|column| SortField::new(column.data_type().clone())).collect();
+        if !RowConverter::supports_fields(&fields) {
+            let all = UInt64Array::from_iter_values(0..row_count as u64);
+            return Ok(Self { firsts: all.clone(), numbers: all });
+        }
+
+        let rows = RowConverter::new(fields)?.convert_columns(columns)?;
+        let mut known = datafusion::common::HashMap::<_, u64>::default();
+        let mut firsts = Vec::new();
+        let mut numbers = Vec::with_capacity(row_count);
+        for (position, row) in rows.iter().enumerate() {
+            numbers.push(*known.entry(row).or_insert_with(|| {
+                firsts.push(position as u64);
+                firsts.len() as u64 - 1
+            }));
+        }
+        Ok(Self { firsts: firsts.into(), numbers: numbers.into() })
     }
 }
 
@@ -227,18 +337,23 @@ impl ScalarUDFImpl for SubplanCall {
         if args.number_rows == 0 {
             return Ok(ColumnarValue::Array(new_empty_array(&self.result_type)));
         }
-        let value_at = |argument: &ColumnarValue, row: usize| match argument {
-            ColumnarValue::Scalar(value) => Ok(value.clone()),
-            ColumnarValue::Array(values) => ScalarValue::try_from_array(values, row),
-        };
-        let row_at = |row| args.args[1..].iter().map(|argument| value_at(argument, row)).collect::<Result<Arguments>>();
-        let rows = (0..args.number_rows).map(row_at).collect::<Result<Vec<_>>>()?;
-        let values = match self.options.is_volatile {
-            true => rows.iter().map(|row| self.evaluate_row(row)).collect(),
-            false => self.evaluate_cached(&rows),
-        };
-        Ok(ColumnarValue::Array(ScalarValue::iter_to_array(values.map_err(external)?)?))
+        let arguments = args.args[1..].iter().map(|argument| argument.to_array(args.number_rows));
+        let arguments = arguments.collect::<Result<Vec<_>>>()?;
+        Ok(ColumnarValue::Array(self.evaluate_batch(&arguments, args.number_rows).map_err(external)?))
     }
+}
+
+fn rows_of(columns: &[ArrayRef], row_count: usize) -> Result<Vec<Arguments>> {
+    (0..row_count).map(|row| columns.iter().map(|column| value_at(column, row)).collect()).collect()
+}
+
+/// A value that does not keep its whole array in memory.
+fn value_at(values: &ArrayRef, row: usize) -> Result<ScalarValue> {
+    Ok(ScalarValue::try_from_array(values, row)?.compacted())
+}
+
+fn concatenate(arrays: &[ArrayRef]) -> Result<ArrayRef> {
+    Ok(concat(&arrays.iter().map(AsRef::as_ref).collect::<Vec<_>>())?)
 }
 
 fn results_over(input: LogicalPlan, position: Expr, result: Expr) -> Result<LogicalPlan> {
