@@ -1,7 +1,7 @@
 //! The places where DataFusion's SQL differs from PostgreSQL's, and the catalog queries of tools. Each statement gives
 //! PostgreSQL's names, types and values, or is rejected with 0A000 and a hint.
 
-use crate::common::{PostgresServer, ServerNode, SqlClient, sqlstate_of};
+use crate::common::{PostgresServer, ServerNode, SqlClient, ask_three_times, sqlstate_of};
 
 const REJECTED: &str = "0A000 with a hint";
 
@@ -21,14 +21,15 @@ async fn answer(sql: &SqlClient, statement: &str) -> String {
 }
 
 /// `statements` has one statement a line. A line that ends in `-- refused` is not run by PostgreSQL.
-async fn compare(statements: &str) {
+async fn compare(statements: &str, runs_three_times: bool) {
     let (node, postgres) = (ServerNode::start(), PostgresServer::start());
     postgres.connect().await.run("CREATE DATABASE meridian").await;
     let (ours, theirs) = (node.connect().await, SqlClient::connect(postgres.port()).await);
     let mut differences = Vec::new();
     for line in statements.lines().filter(|line| !line.is_empty() && !line.starts_with("--")) {
         let expected = if line.ends_with("-- refused") { REJECTED.to_owned() } else { answer(&theirs, line).await };
-        let own = answer(&ours, line).await;
+        let ask = async || answer(&ours, line).await;
+        let own = if runs_three_times { ask_three_times(&ours, line, ask).await } else { ask().await };
         if own != expected {
             differences.push(format!("{line}\n  is {own}\n  not {expected}"));
         }
@@ -39,17 +40,17 @@ async fn compare(statements: &str) {
 #[tokio::test]
 #[ignore = "second suite: needs PostgreSQL"]
 async fn no_known_difference_of_datafusion_shows() {
-    compare(include_str!("dialect_table/dialect.sql")).await;
+    compare(include_str!("dialect_table/dialect.sql"), false).await;
 }
 
 #[tokio::test]
 #[ignore = "second suite: needs PostgreSQL"]
 async fn sessions_and_catalogs_answer_as_tools_expect() {
-    compare(include_str!("dialect_table/tools.sql")).await;
+    compare(include_str!("dialect_table/tools.sql"), false).await;
 }
 
 #[tokio::test]
 #[ignore = "second suite: needs PostgreSQL"]
 async fn no_statement_gets_around_privileges() {
-    compare(include_str!("dialect_table/privileges.sql")).await;
+    compare(include_str!("dialect_table/privileges.sql"), true).await;
 }

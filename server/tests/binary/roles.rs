@@ -4,7 +4,9 @@ use std::process::Command;
 
 use tokio_postgres::Config;
 
-use crate::common::{PostgresServer, ProgramOutput, ServerNode, SqlClient, assert_rejected, run, sqlstate_of};
+use crate::common::{
+    PostgresServer, ProgramOutput, ServerNode, SqlClient, ask_three_times, assert_rejected, run, sqlstate_of,
+};
 
 /// Statements under one role after another. Each result must equal PostgreSQL's.
 const SCENARIO: &[&str] = &[
@@ -112,7 +114,8 @@ async fn privileges_match_postgresql() {
     let (ours, theirs) = (SqlClient::connect(node.sql_port()).await, postgres.connect().await);
     let mut differences = Vec::new();
     for statement in SCENARIO {
-        let (own, expected) = (answer(&ours, statement).await, answer(&theirs, statement).await);
+        let own = ask_three_times(&ours, statement, async || answer(&ours, statement).await).await;
+        let expected = answer(&theirs, statement).await;
         if own != expected {
             differences.push(format!("{statement}\n  is {own}\n  PostgreSQL: {expected}"));
         }

@@ -1,7 +1,9 @@
 //! Row-level security where PostgreSQL is no oracle. `scenarios/row_security.sql` has the rules that both share.
 
 use crate::buckets::{post, write};
-use crate::common::{AnswerOracle, RawClient, ServerCluster, ServerNode, SqlClient, run_script, snapshot, sqlstate_of};
+use crate::common::{
+    AnswerOracle, RawClient, ServerCluster, ServerNode, SqlClient, rows_three_times, run_script, snapshot, sqlstate_of,
+};
 use crate::view_security::{QUERIES, load};
 
 const READINGS: &str = "
@@ -38,8 +40,7 @@ async fn readings() -> (ServerNode, SqlClient, SqlClient) {
     (node, owner, app)
 }
 
-/// The second run of a statement has a cached plan, if it can have one.
-async fn check_poisoned_rows(sql: &SqlClient, runs: usize) {
+async fn check_poisoned_rows(sql: &SqlClient) {
     let mut expected = Vec::new();
     sql.run("DROP VIEW w; ALTER TABLE visible RENAME TO w").await;
     for statement in QUERIES.iter().chain(&FURTHER_STATEMENTS) {
@@ -50,9 +51,8 @@ async fn check_poisoned_rows(sql: &SqlClient, runs: usize) {
     sql.run("CREATE POLICY p ON w; SET app.hidden = secret").await;
     for policy in POLICIES {
         sql.run(&format!("RESET ROLE; ALTER POLICY p ON w USING ({policy}); SET ROLE app")).await;
-        for (statement, rows) in expected.iter().cycle().take(runs * expected.len()) {
-            let answer = sql.try_rows(statement).await;
-            assert!(answer.as_ref().is_ok_and(|answer| answer == rows), "{policy}: {statement}: {answer:?}");
+        for (statement, rows) in &expected {
+            assert_eq!(rows_three_times(sql, statement).await.as_ref(), Ok(rows), "{policy}: {statement}");
         }
     }
 }
@@ -62,7 +62,7 @@ async fn no_expression_of_a_tenant_meets_a_hidden_row() {
     let node = ServerNode::start();
     let sql = node.connect().await;
     load(&sql).await;
-    check_poisoned_rows(&sql, 2).await;
+    check_poisoned_rows(&sql).await;
 }
 
 #[tokio::test]
@@ -71,8 +71,8 @@ async fn expressions_never_see_hidden_rows() {
     let sql = cluster.connect().await;
     load(&sql).await;
     sql.run("ALTER TABLE m SET (timescaledb.compress, timescaledb.compress_segmentby = 'tenant')").await;
-    sql.run("SELECT compress_chunk(chunk) FROM show_chunks('m') chunk; SET meridian.enable_plan_cache = off").await;
-    check_poisoned_rows(&sql, 1).await;
+    sql.run("SELECT compress_chunk(chunk) FROM show_chunks('m') chunk").await;
+    check_poisoned_rows(&sql).await;
 }
 
 #[tokio::test]
@@ -204,7 +204,7 @@ async fn switching_tenants_leaks_no_rows() {
         format!("WITH c AS (SELECT {choice}) INSERT INTO m SELECT 9, 1, 1 FROM c"),
         format!("WITH c AS (SELECT {choice}) MERGE INTO m USING c ON true WHEN MATCHED THEN DELETE"),
     ] {
-        assert_eq!(app.fail(&query).await.0, "0A000", "{query}");
+        assert_eq!(rows_three_times(&app, &query).await, Err("0A000".to_owned()), "{query}");
     }
     assert_eq!(app.one("SELECT set_config('app.other', '2', true), (SELECT max(v) FROM m)").await, "2|1");
     assert_eq!(app.one("SELECT set_config('app.tenant', (SELECT max(v) + 1 FROM m)::text, false)").await, "2");

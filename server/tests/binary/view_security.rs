@@ -1,6 +1,6 @@
 //! Rows and columns that a view hides show in no error and no plan. `scenarios/view_privileges.sql` has the options.
 
-use crate::common::{ServerCluster, ServerNode, SqlClient, snapshot};
+use crate::common::{ServerCluster, ServerNode, SqlClient, ask_three_times, rows_three_times, snapshot};
 
 /// Casts and divisions fail on the rows of the tenant `secret`, and on no others. Only divisions run on shards.
 const SCHEMA: &[&str] = &[
@@ -64,8 +64,7 @@ async fn check_barriers(sql: &SqlClient) {
     for view in VIEWS {
         define(sql, view).await;
         for (query, rows) in QUERIES.iter().zip(&expected) {
-            let answer = sql.try_rows(query).await;
-            assert!(answer.as_ref().is_ok_and(|answer| answer == rows), "{view}: {query}: {answer:?}");
+            assert_eq!(rows_three_times(sql, query).await.as_ref(), Ok(rows), "{view}: {query}");
         }
     }
 }
@@ -135,8 +134,9 @@ async fn explain_analyze_shows_no_value_that_the_role_cannot_read() {
     {
         for (role, format) in [("meridian", "TEXT"), ("guest", "TEXT"), ("guest", "JSON")] {
             sql.run(&format!("SET ROLE {role}")).await;
-            let plan = sql.rows(&format!("EXPLAIN (ANALYZE, VERBOSE, FORMAT {format}) {statement}")).await.join("\n");
-            assert_eq!(plan.contains("secret"), role == "meridian", "{role}: {plan}");
+            let explain = format!("EXPLAIN (ANALYZE, VERBOSE, FORMAT {format}) {statement}");
+            let shows_secret = async || sql.rows(&explain).await.join("\n").contains("secret");
+            assert_eq!(ask_three_times(&sql, &explain, shows_secret).await, role == "meridian", "{role}: {explain}");
         }
     }
 }

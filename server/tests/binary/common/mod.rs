@@ -14,6 +14,7 @@ mod s3;
 mod small_disk;
 mod sql;
 mod session_pair;
+mod rehearsal;
 mod script;
 
 pub use certs::{TestCerts, assert_rejected, log_in};
@@ -26,6 +27,7 @@ pub use ports::ReservedPort;
 pub use postgres::{PostgresServer, postgres_program, unprivileged};
 pub use proxy::TcpProxy;
 pub use raw_client::{RawClient, StalledReader};
+pub use rehearsal::{ask_three_times, rows_three_times};
 pub use s3::{HttpFault, HttpRequest, S3Server};
 pub use script::{AnswerOracle, WriteMode, record_script, run_script, run_writes_together};
 pub use session_pair::{SessionPair, SqlAnswer, answer};

@@ -3,10 +3,15 @@
 //! A statement ends with `;` at the end of a line. It must succeed, unless `-->` lines after it state another answer:
 //! rows such as `a|b; c|d`, `error 42883`, or `error` alone for any error. A statement that starts with `--!` is never
 //! sent to PostgreSQL.
+//!
+//! After SET ROLE or SET SESSION AUTHORIZATION, a query or a write runs three times, so that the caches take part. Each
+//! run must give the answer, and only the last one stays. A line `-- once` exempts the next statement, for example one
+//! that shows the value of a sequence.
 
 use futures::future::try_join_all;
 use serde_json::json;
 
+use super::rehearsal::{REHEARSAL_COUNT, SessionState, can_rehearse, rehearse};
 use super::session_pair::{SqlAnswer, answer, compress_all};
 use super::{SessionPair, SqlClient, error_of, sqlstate_of};
 
@@ -32,6 +37,7 @@ struct Step {
     line: usize,
     sql: String,
     is_ours_alone: bool,
+    runs_once: bool,
     stated: Option<String>,
 }
 
@@ -44,7 +50,7 @@ pub async fn run_script(judge: AnswerOracle<'_>, text: &str) -> Vec<String> {
     };
     let mut recorded = answers.lines();
     let mut differences = Vec::new();
-    let mut is_in_block = false;
+    let mut session = SessionState::default();
     for step in steps(text) {
         let sql = step.sql.as_str();
         let expected = match judge {
@@ -53,24 +59,21 @@ pub async fn run_script(judge: AnswerOracle<'_>, text: &str) -> Vec<String> {
             AnswerOracle::Postgres { sessions, .. } => Some(step.record(&answer(&sessions.theirs, sql).await)),
             AnswerOracle::Recorded { .. } => Some(recorded.next().unwrap_or("no answer is recorded").to_owned()),
         };
-        let wrong = match expected {
-            None => step.ask(ours).await,
-            Some(expected) => {
-                let actual = answer(ours, sql).await;
-                is_in_block = sql.starts_with("BEGIN") || is_in_block && !["COMMIT;", "ROLLBACK;"].contains(&sql);
-                let has_written = sql == "COMMIT;" || sql.contains(" m ") && !sql.starts_with("SELECT");
-                if compresses && has_written && !is_in_block && actual.sqlstate().is_none() {
-                    compress_all(ours).await;
-                }
-                let is_stated = match &actual {
-                    SqlAnswer::Done(_, rows) => step.accepts(Ok(rows)),
-                    SqlAnswer::Failed(sqlstate, _) => step.accepts(Err(sqlstate)),
-                };
-                let actual = step.record(&actual);
-                (actual != expected || !is_stated).then(|| format!("Meridian:   {actual}\n  PostgreSQL: {expected}"))
+
+        let was_in_block = session.is_in_block;
+        if session.follow(sql) && can_rehearse(sql) && !step.runs_once {
+            for run in 1..=REHEARSAL_COUNT {
+                let wrong = rehearse(ours, was_in_block, step.judge(ours, expected.as_deref())).await.flatten();
+                differences.extend(wrong.map(|answer| format!("{}, rehearsal {run}: {sql}\n  {answer}", step.line)));
             }
-        };
+        }
+        let wrong = step.judge(ours, expected.as_deref()).await;
         differences.extend(wrong.map(|answer| format!("{}: {sql}\n  {answer}", step.line)));
+
+        let has_written = sql == "COMMIT;" || sql.contains(" m ") && !sql.starts_with("SELECT");
+        if compresses && expected.is_some() && has_written && !session.is_in_block && !step.fails() {
+            compress_all(ours).await;
+        }
     }
     differences.extend(recorded.next().map(|answer| format!("a recorded answer without a statement: {answer}")));
     differences
@@ -170,6 +173,19 @@ impl Step {
         }
     }
 
+    /// Meridian's answer, if that is not the stated one or not PostgreSQL's.
+    async fn judge(&self, ours: &SqlClient, expected: Option<&str>) -> Option<String> {
+        let Some(expected) = expected else { return self.ask(ours).await };
+        let actual = answer(ours, &self.sql).await;
+        let is_stated = match &actual {
+            SqlAnswer::Done(_, rows) => self.accepts(Ok(rows)),
+            SqlAnswer::Failed(sqlstate, _) => self.accepts(Err(sqlstate)),
+        };
+
+        let actual = self.record(&actual);
+        (actual != expected || !is_stated).then(|| format!("Meridian:   {actual}\n  PostgreSQL: {expected}"))
+    }
+
     /// Meridian's answer, if that is not the stated one.
     async fn ask(&self, ours: &SqlClient) -> Option<String> {
         let wrong = match ours.try_rows(&self.sql).await {
@@ -191,7 +207,9 @@ impl Step {
 
 fn steps(text: &str) -> Vec<Step> {
     let (mut steps, mut lines) = (Vec::new(), (1..).zip(text.lines()).peekable());
+    let mut runs_once = false;
     while let Some((line, first)) = lines.next() {
+        runs_once |= first == "-- once";
         assert!(!first.starts_with("-->"), "line {line}: an answer without a statement");
         let alone = first.strip_prefix("--! ");
         if alone.is_none() && (first.is_empty() || first.starts_with("--")) {
@@ -204,7 +222,13 @@ fn steps(text: &str) -> Vec<Step> {
         }
         let answers = std::iter::from_fn(|| lines.next_if(|(_, next)| next.starts_with("-->")));
         let stated = answers.map(|(_, answer)| answer[3..].trim().to_owned()).reduce(|a, b| format!("{a}; {b}"));
-        steps.push(Step { line, sql, is_ours_alone: alone.is_some(), stated });
+        steps.push(Step {
+            line,
+            sql,
+            is_ours_alone: alone.is_some(),
+            runs_once: std::mem::take(&mut runs_once),
+            stated,
+        });
     }
     steps
 }
