@@ -6,7 +6,6 @@ use meridian_proto::Rejection;
 use meridian_proto::archive::{ARCHIVE_HEAD, StepName};
 use meridian_proto::command::MetaCommand;
 use meridian_proto::sqlstate::{OBJECT_NOT_IN_PREREQUISITE_STATE, UNDEFINED_FILE};
-use meridian_proto::timeline::CatalogTimeline;
 use meridian_proto::timeline_segment::{MetaRecovery, RECOVERED};
 use tracing::warn;
 
@@ -59,10 +58,12 @@ impl BackupRunner {
             newest = files.steps_numbered(files.last_number().await?).await?;
         }
 
-        // The timeline is read last, so that a new step of another node of this cluster does not look foreign.
-        let timeline = self.timeline().await?;
-        let is_ahead = |step: &StepName| step.number > head.number && !timeline.contains(step.origin);
-        Ok(has_foreign_successor(head, &nearby, &timeline) || newest.iter().any(is_ahead))
+        // The head is read again last. While it stands, no later step in the store can be one of this cluster.
+        let view = self.cluster.confirmed_view(deadline()).await?;
+        if view.setting(ARCHIVE_HEAD).and_then(StepName::parse) != Some(*head) {
+            return Ok(false);
+        }
+        Ok(has_successor(head, &nearby) || newest.iter().any(|step| step.number > head.number))
     }
 }
 
@@ -92,9 +93,9 @@ fn was_held(view: &CatalogView) -> bool {
 }
 
 /// `nearby` has the steps with the head's number and the next one.
-fn has_foreign_successor(head: &StepName, nearby: &[StepName], timeline: &CatalogTimeline) -> bool {
-    let foreign = || nearby.iter().filter(|step| !timeline.contains(step.origin));
+fn has_successor(head: &StepName, nearby: &[StepName]) -> bool {
     // A step that begins a chain names no parent. It is the head's successor unless the timelines have parted earlier.
-    let has_parted = foreign().any(|step| step.number == head.number);
-    foreign().any(|step| step.follows(head) || (step.parent == 0 && !has_parted))
+    let has_parted = nearby.iter().any(|step| step.number == head.number && step != head);
+    let mut later = nearby.iter().filter(|step| step.number > head.number);
+    later.any(|step| step.follows(head) || (step.parent == 0 && !has_parted))
 }

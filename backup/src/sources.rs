@@ -173,7 +173,7 @@ impl RestoreSources<'_> {
 }
 
 impl RestoreSource {
-    /// Leaves each of the meant jobs with its next start, and without its runs. Returns a notice if a start was unknown.
+    /// Leaves the meant jobs with their next starts, and without their runs. Returns a notice if a start was unknown.
     pub async fn adopt_jobs(
         &mut self,
         runner: &BackupRunner,

@@ -194,8 +194,8 @@ impl Catalog {
     }
 }
 
-/// Whether a job that 0.3.0 has restored without its next start has yet to reach its first one. Only the leader's choice
-/// asks this, since the logs of 0.3.0 may have started such a job.
+/// Whether a job that 0.3.0 has restored without its next start has yet to reach its first one. Only the leader's
+/// choice asks this, since the logs of 0.3.0 may have started such a job.
 fn awaits_initial_start(job: &Job, now: TimeUs) -> bool {
     job.history.runs == 0 && job.history.next_start.is_none() && job.schedule.initial_start > Some(now)
 }

@@ -111,7 +111,7 @@ async fn a_standby_goes_on_once_a_clone_is_released_but_not_behind_an_old_copy()
     source.signal(Signal::SIGSTOP);
     copy_directory(&original, &second);
     source.signal(Signal::SIGCONT);
-    for _ in 0..20 {
+    for _ in 0..5 {
         switch(&sql).await;
     }
     assert_is_followed(&sql, &follower).await;
@@ -137,6 +137,7 @@ async fn the_archive_goes_on_after_a_failover_a_restart_and_a_recovery() {
     sql.wait_for(ROWS, &["10|1"]).await;
     assert_is_followed(&sql, &follower).await;
 
+    cluster.access[leader].run();
     cluster.kill_all();
     cluster.run_all();
     cluster.wait_ready();

@@ -163,11 +163,12 @@ async fn the_past_of_a_promoted_cluster_comes_from_its_sources() {
     let source_id = own_id(&sql).await;
     follower.run("CALL restore_cluster(standby => true)").await;
     follower.run("SELECT pg_wal_replay_pause()").await;
-    follower.run("CALL backup_cluster()").await;
+    assert_eq!(follower.one("SELECT count(*) FROM t").await, "10");
     sql.run("INSERT INTO t SELECT generate_series(11, 50); INSERT INTO gone VALUES (2)").await;
     let time = format!(", as_of => '{}'", switch(&sql).await);
     sql.run("DELETE FROM t; DROP TABLE gone").await;
     switch(&sql).await;
+    follower.run("CALL backup_cluster('as a standby')").await;
     follower.run("SELECT pg_promote()").await;
     follower.run("INSERT INTO t VALUES (1)").await;
     let later = format!(", as_of => '{}'", switch(&follower).await);
@@ -180,9 +181,8 @@ async fn the_past_of_a_promoted_cluster_comes_from_its_sources() {
     follower.run(&format!("CALL restore_database('meridian', 'old'{time})")).await;
     let old = SqlClient::connect_to(standby.sql_port(), "old").await;
     assert_eq!(old.one("SELECT count(*) FROM t").await, "50");
-    let first =
-        follower.one("SELECT name FROM meridian_information.backups WHERE is_own ORDER BY number OFFSET 1").await;
-    let notices = notices_of(&standby, &format!("CALL restore_table('t', 'shown', backup => '{first}'{time})")).await;
+    let named = format!("CALL restore_table('t', 'shown', backup => 'as a standby'{time})");
+    let notices = notices_of(&standby, &named).await;
     assert!(notices.contains("WARNING: until"), "{notices}");
 
     // A cluster that has never met the source learns of it from the promoted cluster's backup.
