@@ -227,8 +227,6 @@ impl StatementCatalog {
 
     fn role_that_owns(&self, oid: u32) -> Arc<EffectiveRole> {
         let owner = self.view.access(oid).owner;
-        let role = self.view.roles().find(|role| role.id == owner);
-        let without_rights = || EffectiveRole::nobody(&role_name(&self.view, owner).unwrap_or_default());
-        Arc::new(role.map_or_else(without_rights, |role| EffectiveRole::of_role(&self.view, &role)))
+        Arc::new(EffectiveRole::of_owner(&self.view, owner).unwrap_or_else(|_| EffectiveRole::nobody("")))
     }
 }

@@ -34,13 +34,18 @@ impl EffectiveRole {
 
     /// `None`: the role was dropped.
     pub fn find(view: &CatalogView, name: &str) -> Option<Self> {
-        view.role_by_name(name).map(|role| Self::of_role(view, &role))
+        if let Some(role) = view.role_by_name(name) {
+            return Some(Self::of_role(view, &role));
+        }
+        // A predefined role cannot log in, but it can own objects, whose code then runs as that role.
+        let (id, _) = PREDEFINED.iter().find(|(_, known)| *known == name)?;
+        Some(Self::of_role(view, &Role { id: *id, name: name.to_owned(), ..Role::default() }))
     }
 
     /// The role as which the code of an object runs.
     pub fn of_owner(view: &CatalogView, owner: RoleId) -> Result<Self, SqlError> {
-        let name = role_name(view, owner).ok_or_else(|| SqlError::new(UNDEFINED_OBJECT, "the owner does not exist"))?;
-        Ok(Self::find(view, &name).unwrap_or_else(|| Self::nobody(&name)))
+        let found = role_name(view, owner).and_then(|name| Self::find(view, &name));
+        found.ok_or_else(|| SqlError::new(UNDEFINED_OBJECT, "the owner does not exist"))
     }
 
     pub fn of_role(view: &CatalogView, role: &Role) -> Self {

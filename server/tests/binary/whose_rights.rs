@@ -322,7 +322,6 @@ impl<'a> Probed<'a> {
     async fn start(node: &'a ServerNode) -> Self {
         let admin = node.connect().await;
         admin.run(ROLES).await;
-        admin.run("ALTER ROLE caller SET search_path = own").await;
         let owner = SqlClient::try_connect_as(node.sql_port(), "owner", "meridian").await.unwrap();
         for name in ["volatile", "immutable"] {
             owner
@@ -345,7 +344,7 @@ impl<'a> Probed<'a> {
                 }
                 self.admin.run("RESET ROLE; ALTER ROLE caller SUPERUSER").await;
             }
-            Action::Point(line) => write(self.node, "u=caller", line).await,
+            Action::Point(line) => write(self.node, "u=caller&schema=own", line).await,
             Action::Background => {
                 let runs = || self.node.log().matches("job succeeded").count();
                 let runs_before = runs();

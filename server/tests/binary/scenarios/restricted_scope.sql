@@ -47,8 +47,8 @@ REFRESH MATERIALIZED VIEW obeyed;
 UPDATE orders SET command = 'CREATE VIEW later AS TABLE earlier';
 REFRESH MATERIALIZED VIEW obeyed;
 --> error 42501
-UPDATE orders SET command = 'CREATE TEMP SEQUENCE counter';
-REFRESH MATERIALIZED VIEW obeyed;
+--! UPDATE orders SET command = $$ CREATE FUNCTION pg_temp.f() RETURNS int LANGUAGE sql AS 'SELECT 1' $$;
+--! REFRESH MATERIALIZED VIEW obeyed;
 --> error 42501
 UPDATE orders SET command = 'PREPARE p AS SELECT 1';
 REFRESH MATERIALIZED VIEW obeyed;
@@ -108,7 +108,24 @@ CREATE UNIQUE INDEX ON closed.t (closed.twice(x));
 ALTER TABLE closed.t ADD CHECK (closed.twice(x) > 0);
 CREATE UNIQUE INDEX ON closed.t (peek(x));
 --> error 42501
+ALTER TABLE closed.t OWNER TO pg_database_owner;
+ALTER TABLE closed.t ADD CHECK (closed.twice(x) < 9);
+CREATE MATERIALIZED VIEW closed.total AS SELECT sum(x), current_user AS who FROM closed.t;
+ALTER MATERIALIZED VIEW closed.total OWNER TO pg_database_owner;
+REFRESH MATERIALIZED VIEW closed.total;
+TABLE closed.total;
+--> 3|pg_database_owner
 DROP SCHEMA closed CASCADE;
+
+-- A failed validation quotes no key that policies hide.
+SET ROLE scope_owner;
+CREATE TABLE hidden (x int);
+INSERT INTO hidden VALUES (1), (1);
+ALTER TABLE hidden ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
+CREATE FUNCTION detail_of(command text) RETURNS text LANGUAGE plpgsql AS $$ DECLARE detail text; BEGIN EXECUTE command; EXCEPTION WHEN OTHERS THEN GET STACKED DIAGNOSTICS detail = PG_EXCEPTION_DETAIL; RETURN detail; END $$;
+SELECT detail_of('CREATE UNIQUE INDEX ON hidden (x)');
+--> Duplicate keys exist.
+RESET ROLE;
 
 -- A rewrite checks only its new values, so the built-in functions in a domain do not run as the superuser.
 SET ROLE scope_owner;
@@ -151,6 +168,25 @@ RESET session_replication_role;
 --! SELECT step, count(*), current_user = session_user FROM steps GROUP BY 1 ORDER BY 1;
 --> 1|2|t; 3|1|t
 --! SELECT delete_job(id) FROM job;
+
+-- The clock of a hypertable runs as its owner, so the owner of an aggregate on it must not choose what its names mean.
+--! CREATE TABLE ticks (at int NOT NULL);
+--! SELECT 1 FROM create_hypertable('ticks', 'at', chunk_time_interval => 100);
+--! INSERT INTO ticks VALUES (1), (11), (21);
+--! CREATE TABLE public.scope_clock AS SELECT 20 AS now;
+--! CREATE FUNCTION clock() RETURNS int STABLE LANGUAGE plpgsql AS 'BEGIN RETURN (TABLE scope_clock); END';
+--! SELECT set_integer_now_func('ticks', 'clock');
+--! CREATE MATERIALIZED VIEW tens WITH (timescaledb.continuous) AS SELECT time_bucket(10, at) AS ten, count(*) FROM ticks GROUP BY 1 WITH NO DATA;
+--! GRANT SELECT ON ticks TO scope_owner;
+--! ALTER MATERIALIZED VIEW tens OWNER TO scope_owner;
+--! SET ROLE scope_owner;
+--! CREATE TABLE scope_clock AS SELECT 30 AS now;
+--! CREATE TEMP TABLE scope_clock AS SELECT 10 AS now;
+--! CALL run_job(add_continuous_aggregate_policy('tens', 100, 0, '1 day', initial_start => '2999-01-01'));
+--! SELECT ten FROM tens ORDER BY 1;
+--> 0; 10
+--! RESET ROLE;
+--! DROP TABLE public.scope_clock;
 
 DROP OWNED BY scope_owner CASCADE;
 DROP ROLE scope_owner;
