@@ -1,5 +1,8 @@
-//! Strings that functions build from smaller ones. The bytes of all such strings in the process are limited. Otherwise
+//! Strings that functions build from smaller ones. The bytes of all long ones in the process are limited. Otherwise
 //! a short expression like `repeat('x', 1000000000)` could take down the node with all statements on it.
+//!
+//! Short strings take nothing from this budget, so no other statement can make them fail. Like any other column, they
+//! are charged by the operator that keeps them.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -9,17 +12,19 @@ use arrow::buffer::{Buffer, OffsetBuffer, ScalarBuffer};
 use bytes::Bytes;
 use datafusion::common::{DataFusionError, Result, ScalarValue};
 use datafusion::logical_expr::ColumnarValue;
-use meridian_types::sqlstate::PROGRAM_LIMIT_EXCEEDED;
+use meridian_types::sqlstate::{OUT_OF_MEMORY, PROGRAM_LIMIT_EXCEEDED};
 
 use crate::failures::function_error;
 
 /// Longest value in PostgreSQL.
 const VALUE_BYTES_MAX: usize = (1 << 30) - 1;
 const DEFAULT_BYTES_MAX: usize = 128 << 20;
-/// Amount by which a builder extends its share of the budget.
+/// Amount by which a builder extends its share of the budget. The unused rest is returned when the array is finished.
 const STEP_BYTES: usize = 64 << 10;
 /// Length per value that is always allowed, whatever the number of rows.
 const SMALL_BYTES: usize = 1 << 10;
+/// Bytes of an array that are always allowed, however few rows it has. Routines compute one row at a time.
+const SMALL_ARRAY_BYTES: usize = 8 << 10;
 
 static BYTES_MAX: AtomicUsize = AtomicUsize::new(DEFAULT_BYTES_MAX);
 static LIVE_BYTES: AtomicUsize = AtomicUsize::new(0);
@@ -45,14 +50,17 @@ pub fn column_of(argument: &ColumnarValue, rows: usize) -> Result<ArrayRef> {
 /// Checks whether a function may build `bytes` bytes for `rows` rows.
 pub fn check_bytes(bytes: usize, rows: usize) -> Result<()> {
     let most = BYTES_MAX.load(Ordering::Relaxed);
-    if bytes > most.max(SMALL_BYTES.saturating_mul(rows)) { Err(exhausted(most)) } else { Ok(()) }
+    if bytes > most.max(free_bytes(rows)) { Err(exhausted(most)) } else { Ok(()) }
+}
+
+/// The bytes that an array of `rows` rows may hold without the budget.
+fn free_bytes(rows: usize) -> usize {
+    SMALL_BYTES.saturating_mul(rows).max(SMALL_ARRAY_BYTES)
 }
 
 fn exhausted(most: usize) -> DataFusionError {
-    DataFusionError::ResourcesExhausted(format!(
-        "Strings and arrays built by functions may take {} MiB at a time.",
-        most >> 20
-    ))
+    let limit = format!("long strings and arrays that functions build may take {} MiB at a time", most >> 20);
+    function_error(OUT_OF_MEMORY, format!("out of memory: {limit}"))
 }
 
 /// A part of the budget, returned when it is dropped.
@@ -71,11 +79,19 @@ impl BudgetReservation {
             Err(_) => Err(exhausted(most)),
         }
     }
+
+    fn shrink_to(&mut self, bytes: usize) {
+        let unused = self.0.saturating_sub(bytes);
+        if unused > 0 {
+            LIVE_BYTES.fetch_sub(unused, Ordering::Relaxed);
+            self.0 = bytes;
+        }
+    }
 }
 
 impl Drop for BudgetReservation {
     fn drop(&mut self) {
-        LIVE_BYTES.fetch_sub(self.0, Ordering::Relaxed);
+        self.shrink_to(0);
     }
 }
 
@@ -85,6 +101,8 @@ pub(crate) struct BudgetedStringBuilder {
     bytes: Vec<u8>,
     offsets: Vec<i32>,
     nulls: NullBufferBuilder,
+    /// Bytes that need no share of the budget.
+    free_bytes: usize,
     share: BudgetReservation,
 }
 
@@ -92,7 +110,13 @@ impl BudgetedStringBuilder {
     pub(crate) fn with_rows(rows: usize) -> Self {
         let mut offsets = Vec::with_capacity(rows + 1);
         offsets.push(0);
-        Self { bytes: Vec::new(), offsets, nulls: NullBufferBuilder::new(rows), share: BudgetReservation::default() }
+        Self {
+            bytes: Vec::new(),
+            offsets,
+            nulls: NullBufferBuilder::new(rows),
+            free_bytes: free_bytes(rows),
+            share: BudgetReservation::default(),
+        }
     }
 
     /// Reserves `bytes` further bytes for the current value. Must be called before they are built.
@@ -105,8 +129,9 @@ impl BudgetedStringBuilder {
         if wanted > i32::MAX as usize {
             return Err(function_error(PROGRAM_LIMIT_EXCEEDED, "requested length too large"));
         }
-        if wanted > self.share.0 {
-            self.share.grow((wanted - self.share.0).next_multiple_of(STEP_BYTES))?;
+        let missing = wanted.saturating_sub(self.free_bytes + self.share.0);
+        if missing > 0 {
+            self.share.grow(missing.next_multiple_of(STEP_BYTES))?;
         }
         Ok(())
     }
@@ -141,6 +166,7 @@ impl BudgetedStringBuilder {
     }
 
     pub(crate) fn finish(mut self) -> Result<ArrayRef> {
+        self.share.shrink_to(self.bytes.len().saturating_sub(self.free_bytes));
         let offsets = OffsetBuffer::new(ScalarBuffer::from(self.offsets));
         let values = Buffer::from(Bytes::from_owner(BudgetedBytes { bytes: self.bytes, _share: self.share }));
         Ok(Arc::new(StringArray::try_new(offsets, values, self.nulls.finish())?))
@@ -164,6 +190,7 @@ mod tests {
     use arrow::array::{Array, AsArray};
 
     use super::*;
+    use crate::failures::failure_of;
 
     #[test]
     fn strings_are_built_value_by_value() {
@@ -181,8 +208,9 @@ mod tests {
     #[test]
     fn oversized_strings_are_rejected_before_allocation() {
         let mut texts = BudgetedStringBuilder::with_rows(1);
-        assert!(matches!(texts.reserve(2 << 30), Err(DataFusionError::External(_))));
-        assert!(matches!(texts.reserve(900 << 20), Err(DataFusionError::ResourcesExhausted(_))));
+        let mut sqlstate_for = |bytes| failure_of(&texts.reserve(bytes).unwrap_err()).unwrap().sqlstate;
+        assert_eq!(sqlstate_for(2 << 30), PROGRAM_LIMIT_EXCEEDED);
+        assert_eq!(sqlstate_for(900 << 20), OUT_OF_MEMORY);
         texts.push("still works").unwrap();
         texts.end_value();
         assert_eq!(texts.finish().unwrap().len(), 1);

@@ -24,6 +24,7 @@ use arrow::ipc::reader::read_record_batch;
 use arrow::ipc::writer::{DictionaryTracker, IpcDataGenerator, IpcWriteContext, IpcWriteOptions};
 use arrow::ipc::{MessageHeader, root_as_message};
 use bytes::{BufMut, Bytes, BytesMut};
+use meridian_types::slices::own_bytes;
 
 use crate::rejection::Rejection;
 
@@ -66,7 +67,7 @@ pub fn encode_rows(batch: &RecordBatch) -> Result<Bytes, RowsError> {
 /// The size of a batch's own rows. Its buffers may be shared with others.
 #[must_use]
 pub fn batch_bytes(rows: &RecordBatch) -> usize {
-    rows.columns().iter().filter_map(|column| column.to_data().get_slice_memory_size().ok()).sum()
+    rows.columns().iter().map(|column| own_bytes(column)).sum()
 }
 
 /// Decodes rows of `schema`. Lengths, offsets and UTF-8 of the bytes are checked. The arrays share `bytes`.

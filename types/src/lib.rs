@@ -1,6 +1,6 @@
 //! SQL's value types, independent of the catalog and of the messages between nodes. `types` and `modifier` describe
 //! a column's type. `numeric` and `packed` hold values as byte strings. `calendar`, `time` and `zone` have the
-//! arithmetic of times. `sqlstate` names the codes of errors.
+//! arithmetic of times. `sqlstate` names the codes of errors. `slices` measures and cuts arrays of values.
 //!
 //! Modules in order; each uses only those above it.
 
@@ -14,6 +14,7 @@ pub mod packed;
 pub mod types;
 pub mod modifier;
 pub mod zone;
+pub mod slices;
 
 pub use time::{TimeRange, TimeUs};
 pub use types::{FIRST_OID, SqlType};

@@ -3,13 +3,13 @@
 
 use std::sync::Arc;
 
-use arrow::array::Array;
 use arrow::datatypes::{DataType, FieldRef};
 use datafusion::common::Result;
 use datafusion::functions_nested::all_default_nested_functions;
 use datafusion::logical_expr::{
     ColumnarValue, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature,
 };
+use meridian_types::slices::own_bytes;
 
 use crate::string_budget::check_bytes;
 
@@ -56,7 +56,7 @@ impl ScalarUDFImpl for BoundedFunction {
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
         let bytes = |argument: &ColumnarValue| match argument {
-            ColumnarValue::Array(array) => array.get_array_memory_size(),
+            ColumnarValue::Array(array) => own_bytes(array),
             ColumnarValue::Scalar(value) => value.size().saturating_mul(args.number_rows),
         };
         // The result is at most as large as all arguments together.

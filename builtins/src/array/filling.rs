@@ -10,6 +10,7 @@ use arrow::compute::interleave;
 use arrow::datatypes::{DataType, Field, Int32Type};
 use datafusion::common::{DataFusionError, Result, ScalarValue};
 use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility};
+use meridian_types::slices::own_bytes;
 use meridian_types::sqlstate::{
     ARRAY_SUBSCRIPT_ERROR, FEATURE_NOT_SUPPORTED, NULL_VALUE_NOT_ALLOWED, PROGRAM_LIMIT_EXCEEDED,
 };
@@ -86,7 +87,7 @@ impl ArrayFillFunction {
             ArrayFillKind::Element => (elements(0), &columns[1]),
             ArrayFillKind::Slice => (elements(0), elements(1)),
         };
-        let repeated_bytes = if self.kind == ArrayFillKind::Fill { new.to_data().get_slice_memory_size()? } else { 0 };
+        let repeated_bytes = if self.kind == ArrayFillKind::Fill { own_bytes(new) } else { 0 };
         let mut picks =
             ElementRefs { all: Vec::new(), bytes: size_of::<ElementRef>() + repeated_bytes / new.len().max(1) };
         let (mut lengths, mut valid) = (Vec::new(), Vec::new());

@@ -2,11 +2,10 @@
 
 use std::sync::Arc;
 
-use arrow::array::{Array, new_empty_array};
-use arrow::compute::concat;
+use arrow::array::Array;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_catalog::routines::callee::{DeclarationType, INTERNAL, ResolvedRoutine};
-use meridian_planner_catalog::routines::datum::{Datum, DatumType};
+use meridian_planner_catalog::routines::datum::Datum;
 use meridian_planner_catalog::routines::function::{RoutineCallBatch, RoutineResults};
 use meridian_planner_syntax::routines::program::{EmbeddedSql, PlProgram};
 use meridian_proto::SqlType;
@@ -16,6 +15,7 @@ use crate::cache::RoutineBody;
 use crate::executor::{BlockEnd, BlockKind, RoutineInterpreter, SqlFuture, with_stack};
 use crate::frame::{CallFrame, ResultRows, within};
 use crate::interpret::StepFlow;
+use crate::kept_rows::KeptRows;
 
 impl RoutineInterpreter<'_> {
     /// Makes the calls in their order.
@@ -48,8 +48,8 @@ impl RoutineInterpreter<'_> {
                 .map(|parameter| parameter.default.as_deref().map(EmbeddedSql::expression))
                 .collect()
         });
-        let (mut pieces, mut counts, mut memory) =
-            (Vec::new(), Vec::with_capacity(count), Some(self.executor.memory()));
+        let mut rows = KeptRows::within(self.executor.memory());
+        let mut counts = Vec::with_capacity(count);
         for row in 0..count {
             let (mut values, mut has_null) = (Vec::with_capacity(given.len()), false);
             for (place, parameter) in callee.routine.parameters.iter().enumerate() {
@@ -63,22 +63,20 @@ impl RoutineInterpreter<'_> {
                 });
                 has_null |= parameter.is_input() && values[place].is_null();
             }
-            let mut frame = CallFrame { memory, ..CallFrame::of_call(callee, values) };
+
+            let earlier_count = rows.row_count();
+            let mut frame = CallFrame { rows, ..CallFrame::of_call(callee, values) };
             if !(has_null && callee.routine.is_strict) {
                 self.run_routine(callee, &mut frame).await?;
             }
-            if frame.rows.is_empty() && !callee.routine.returns_set {
-                frame.rows.push(callee.columns().iter().map(|(_, column_type)| Datum::null(column_type)).collect());
+            rows = frame.rows;
+            if rows.row_count() == earlier_count && !callee.routine.returns_set {
+                rows.push(callee.columns().iter().map(|(_, column_type)| Datum::null(column_type)).collect())?;
             }
-            counts.push(frame.rows.iter().map(|piece| piece[0].values.len()).sum());
-            pieces.append(&mut frame.rows);
-            memory = frame.memory;
+            counts.push(rows.row_count() - earlier_count);
         }
-        let columns = callee
-            .columns()
-            .into_iter()
-            .enumerate()
-            .map(|(place, (_, column_type))| joined(&pieces, place, column_type));
+        let columns =
+            callee.columns().into_iter().enumerate().map(|(place, (_, column_type))| rows.column(place, column_type));
         Ok(RoutineResults { columns: columns.collect::<Result<_, _>>()?, counts })
     }
 
@@ -188,13 +186,4 @@ impl RoutineInterpreter<'_> {
             _ => self.return_rows(frame, rows.record(0).values),
         }
     }
-}
-
-/// Concatenates arrays into one column.
-pub fn joined(pieces: &[Vec<Datum>], place: usize, value_type: DatumType) -> Result<Datum, SqlError> {
-    let arrays: Vec<&dyn Array> = pieces.iter().map(|piece| piece[place].values.as_ref()).collect();
-    Ok(Datum {
-        values: if arrays.is_empty() { new_empty_array(&value_type.sql.arrow()) } else { concat(&arrays)? },
-        value_type,
-    })
 }

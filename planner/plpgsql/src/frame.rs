@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use arrow::array::{Array, ArrayRef, AsArray};
-use datafusion::execution::memory_pool::MemoryReservation;
 use meridian_planner_base::command_tag::CommandTag;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::registry::TypePattern;
@@ -12,6 +11,8 @@ use meridian_planner_catalog::routines::datum::{Datum, DatumFields, DatumType};
 use meridian_planner_syntax::routines::program::OnConflict;
 use meridian_proto::SqlType;
 use meridian_proto::sqlstate::{OBJECT_NOT_IN_PREREQUISITE_STATE, SYNTAX_ERROR, UNDEFINED_COLUMN};
+
+use crate::kept_rows::KeptRows;
 
 #[derive(Default)]
 pub struct CallFrame {
@@ -29,9 +30,10 @@ pub struct CallFrame {
     pub caught: Option<(SqlError, StepPosition)>,
     /// The running statement.
     pub at: StepPosition,
-    /// The returned rows, as batches of columns.
-    pub rows: Vec<Vec<Datum>>,
-    pub memory: Option<MemoryReservation>,
+    /// The returned rows, after those of earlier calls in the same batch.
+    pub rows: KeptRows,
+    /// The row that a trigger has returned; `None` for NULL.
+    pub trigger_row: Option<Vec<Datum>>,
 }
 
 #[derive(Clone, Debug)]

@@ -4,6 +4,7 @@
 //!
 //! Modules in order; each uses only those above it.
 
+pub mod kept_rows;
 pub mod frame;
 mod scope;
 pub mod cache;

@@ -9,9 +9,6 @@ use meridian_proto::SqlType;
 use crate::executor::RoutineInterpreter;
 use crate::frame::{CallFrame, VariableValue};
 
-/// Memory of one array of a column, besides its values.
-const ARRAY_OVERHEAD_BYTES: usize = 200;
-
 impl RoutineInterpreter<'_> {
     /// Adds a row to the result: the value, or else the output parameters.
     pub(crate) fn return_row(&mut self, frame: &mut CallFrame, value: Option<VariableValue>) -> Result<(), SqlError> {
@@ -33,7 +30,7 @@ impl RoutineInterpreter<'_> {
             (Some(value), _) => self.fields_of(value)?,
         };
         if callee.result == DeclarationType::Trigger {
-            frame.rows.push(row);
+            frame.trigger_row = Some(row);
             return Ok(());
         }
         self.return_rows(frame, row)
@@ -51,12 +48,7 @@ impl RoutineInterpreter<'_> {
             }
             _ => self.convert_row(columns, wanted.iter().map(|(_, column_type)| column_type))?,
         };
-        if let Some(memory) = &frame.memory {
-            let sizes = piece.iter().filter_map(|column| column.values.to_data().get_slice_memory_size().ok());
-            memory.try_grow(sizes.map(|bytes| bytes + ARRAY_OVERHEAD_BYTES).sum())?;
-        }
-        frame.rows.push(piece);
-        Ok(())
+        frame.rows.push(piece)
     }
 
     /// The one column of a result. For a composite type the query may have returned the fields.

@@ -131,6 +131,43 @@ async fn locked_rows_and_results_of_steps_are_counted() {
 }
 
 #[tokio::test]
+async fn a_statement_that_holds_long_strings_fails_no_short_ones() {
+    let small = SmallNode::start().await;
+    // Variables fill the budget of 8 MiB with ever shorter strings, down to 16 KiB, and then wait for the lock.
+    let fill = "CREATE FUNCTION fill(bytes int) RETURNS void LANGUAGE plpgsql AS $$ DECLARE held text; BEGIN \
+                IF bytes < 16384 THEN PERFORM pg_advisory_lock(1); RETURN; END IF; \
+                BEGIN held := repeat('x', bytes); EXCEPTION WHEN out_of_memory THEN bytes := bytes / 2; END; \
+                PERFORM fill(bytes); END $$";
+    small.sql.run(&format!("{fill}; SELECT pg_advisory_lock(1)")).await;
+
+    let holder = small.node.connect().await;
+    let beside = async {
+        small.sql.wait_for("SELECT count(*) FROM pg_locks WHERE NOT granted", &["1"]).await;
+        small.check("SELECT length(repeat('x', v * 1000000)) FROM small", "53200").await;
+        small.check("SELECT max('a' || v) FROM small", "a1").await;
+        small.check("SELECT count(DISTINCT lpad(g::text, 200)) FROM generate_series(1, 3000) g", "3000").await;
+        small.sql.run("SELECT pg_advisory_unlock(1)").await;
+    };
+    tokio::join!(holder.run("SELECT fill(4194304)"), beside);
+}
+
+#[tokio::test]
+async fn rows_of_routines_are_charged_for_their_own_values() {
+    let small = SmallNode::start().await;
+    small
+        .sql
+        .run(
+            "CREATE FUNCTION same(a int[]) RETURNS int[] LANGUAGE plpgsql AS 'BEGIN RETURN a; END'; \
+             CREATE FUNCTION pages(count int) RETURNS SETOF text LANGUAGE plpgsql AS \
+             $$ BEGIN FOR i IN 1..count LOOP RETURN NEXT repeat('x', 20000); END LOOP; END $$",
+        )
+        .await;
+    small.check("SELECT sum(cardinality(same(ARRAY[g, g, g]))) FROM generate_series(1, 3000) g", "9000").await;
+    small.check("SELECT count(*) FROM pages(500)", "500").await;
+    small.check("SELECT count(*) FROM pages(100000)", "53200").await;
+}
+
+#[tokio::test]
 async fn notices_are_counted_until_they_are_sent() {
     let small = SmallNode::start().await;
     let raise = |count| {

@@ -20,6 +20,7 @@ use meridian_proto::SqlType;
 use meridian_proto::modifier::ARRAY_OID_BIT;
 use meridian_proto::modifier::TypeModifier;
 use meridian_proto::packed::PackedType;
+use meridian_proto::slices::single_row;
 use meridian_proto::types::RecordField;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -248,7 +249,7 @@ impl Datum {
     }
 
     pub fn row(&self, row: usize) -> Self {
-        Self { values: self.values.slice(row, 1), value_type: self.value_type.clone() }
+        Self { values: single_row(&self.values, row), value_type: self.value_type.clone() }
     }
 
     pub fn is_null(&self) -> bool {

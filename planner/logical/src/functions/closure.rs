@@ -22,6 +22,7 @@ use meridian_hyperfunctions::string_budget::column_of;
 use meridian_planner_base::errors::external;
 use meridian_planner_base::supervision::block_on;
 use meridian_planner_binder::deeper;
+use meridian_proto::slices::single_row;
 use tokio::sync::Mutex;
 
 /// Longest body that a name shows. The names of nested closures would otherwise grow with each level.
@@ -100,7 +101,7 @@ impl ClosureFunction {
         let _serial = self.serial.try_lock().or_else(|_| block_on(self.serial.lock())).map_err(external)?;
         let mut results = vec![new_empty_array(&self.body_type)];
         for row in 0..columns[0].len() {
-            results.push(self.evaluate(&columns.iter().map(|column| column.slice(row, 1)).collect::<Vec<_>>())?);
+            results.push(self.evaluate(&columns.iter().map(|column| single_row(column, row)).collect::<Vec<_>>())?);
         }
         Ok(concat(&results.iter().map(AsRef::as_ref).collect::<Vec<_>>())?)
     }

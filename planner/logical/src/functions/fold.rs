@@ -14,6 +14,7 @@ use datafusion::logical_expr::{
     Signature, Volatility,
 };
 use meridian_hyperfunctions::string_budget::column_of;
+use meridian_proto::slices::{own_bytes, single_row};
 
 use super::closure::ClosureFunction;
 
@@ -120,7 +121,7 @@ impl Accumulator for FoldState {
                 Some(_) if self.state.is_null(0) => break,
                 _ => &self.steps.next,
             };
-            let values = arguments.iter().map(|values| values.slice(row, 1));
+            let values = arguments.iter().map(|values| single_row(values, row));
             let inputs: Vec<ArrayRef> = [Arc::clone(&self.state)].into_iter().chain(values).collect();
             (self.state, self.has_started) = (FoldSteps::evaluate(step, &inputs)?, true);
         }
@@ -132,7 +133,7 @@ impl Accumulator for FoldState {
     }
 
     fn size(&self) -> usize {
-        size_of_val(self) + self.state.get_array_memory_size()
+        size_of_val(self) + own_bytes(&self.state)
     }
 
     fn state(&mut self) -> Result<Vec<ScalarValue>> {

@@ -11,8 +11,8 @@ use meridian_planner_catalog::routines::callee::{ResolvedRoutine, RoutineCandida
 use meridian_planner_catalog::routines::datum::{Datum, DatumType};
 use meridian_planner_catalog::routines::hypertable_arguments::hypertable_statement;
 use meridian_planner_logical::spool::{StoredRows, in_memory};
-use meridian_planner_plpgsql::call::joined;
 use meridian_planner_plpgsql::executor::{NestedStatement, VariableValues};
+use meridian_planner_plpgsql::kept_rows::KeptRows;
 use meridian_planner_syntax::statement::{QueryStatement, Statement};
 use meridian_proto::SqlType;
 
@@ -40,7 +40,7 @@ impl RoutineExecutor<'_> {
         let RoutineCandidate { callee, places } = RoutineCandidate::of_call(&call)?;
         let arguments = self.start_query(&arguments, &catalog, &StoredRows::default(), &cancel).await?;
         let arguments = interpreter(self.session).collect(arguments).await?;
-        let mut returned = Vec::new();
+        let mut returned = KeptRows::default();
         for row in 0..arguments.count {
             let mut values: Vec<_> = callee.types.iter().map(Datum::null).collect();
             places.iter().zip(arguments.record(row).values).for_each(|(place, value)| values[*place] = value);
@@ -60,10 +60,10 @@ impl RoutineExecutor<'_> {
             if outcome.is_ok() {
                 self.session.audit(&statement, nested.as_deref(), &outcome);
             }
-            returned.push(interpreter(self.session).collect(outcome?).await?.columns);
+            returned.push(interpreter(self.session).collect(outcome?).await?.columns)?;
         }
         let columns = callee.columns().into_iter().enumerate();
-        let columns = columns.map(|(place, (_, own))| Ok(("", joined(&returned, place, own)?.values)));
+        let columns = columns.map(|(place, (_, own))| Ok(("", returned.column(place, own)?.values)));
         let rows = RecordBatch::try_from_iter(columns.collect::<Result<Vec<_>, SqlError>>()?)?;
         // A call that has committed must not be reported as canceled.
         let cancel = if self.session.is_in_transaction() { cancel } else { Default::default() };

@@ -7,13 +7,14 @@ use datafusion::common::utils::SingleRowListArrayBuilder;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_catalog::routines::callee::{DeclarationType, ResolvedRoutine};
 use meridian_planner_catalog::routines::datum::{Datum, DatumFields, DatumType};
-use meridian_planner_plpgsql::call::joined;
 use meridian_planner_plpgsql::frame::{CallFrame, FrameVariable, RecordValue, VariableValue};
+use meridian_planner_plpgsql::kept_rows::KeptRows;
 use meridian_planner_syntax::routines::expressions::TRIGGER_GRAMMAR;
 use meridian_planner_syntax::routines::program::EmbeddedSql;
 use meridian_proto::SqlType;
 use meridian_proto::catalog::Table;
 use meridian_proto::object::{Trigger, TriggerEvent};
+use meridian_proto::slices::single_row;
 
 use super::executor::interpreter;
 use crate::dml::routine_host::{TriggerCall, TriggerRows};
@@ -43,23 +44,27 @@ impl Session {
         self.routine_state.level.pending.extend(pending);
         self.routine_state.level.trigger_depth += i32::from(is_within_action);
         let (deleted, inserted) = rows.unzip();
+        let changes_rows = decides && event != TriggerEvent::Delete;
+        let mut new_rows = KeptRows::within(self.routine_memory());
         let fired = async {
-            let mut results = Vec::new();
+            let mut kept = Vec::new();
             for row in 0..rows.map_or(1, |(deleted, inserted)| deleted.num_rows().max(inserted.num_rows())) {
                 let passed = self
                     .fire_row(&triggers, record(&fields, deleted, row), record(&fields, inserted, row), decides)
                     .await?;
-                results.extend(decides.then_some(passed));
+                if decides {
+                    kept.push(passed.is_some());
+                }
+                if changes_rows && let Some(values) = passed {
+                    new_rows.push(values)?;
+                }
             }
-            Ok(results)
+            Ok(kept)
         };
         let fired = fired.await;
-        let results = self.resume(suspended, fired).await?;
-        let kept = BooleanArray::from(results.iter().map(Option::is_some).collect::<Vec<_>>());
-        if !decides || event == TriggerEvent::Delete {
-            return Ok((kept, Vec::new()));
-        }
-        Ok((kept, stored_columns(table, &results.into_iter().flatten().collect::<Vec<_>>())?))
+        let kept = BooleanArray::from(self.resume(suspended, fired).await?);
+        let columns = if changes_rows { stored_columns(table, &new_rows)? } else { Vec::new() };
+        Ok((kept, columns))
     }
 
     /// `decides`: each trigger returns the row for the next one, or NULL to skip it.
@@ -81,7 +86,7 @@ impl Session {
             self.routine_state.level.trigger_depth += 1;
             interpreter(self).run_routine(callee, &mut frame).await?;
             self.routine_state.level.trigger_depth -= 1;
-            match frame.rows.pop() {
+            match frame.trigger_row {
                 None if decides => return Ok(None),
                 Some(row) if decides && !new.is_null => {
                     new.values = interpreter(self).convert_row(row, new.fields.iter().map(|(_, trigger)| trigger))?
@@ -93,10 +98,10 @@ impl Session {
     }
 }
 
-fn stored_columns(table: &Table, rows: &[Vec<Datum>]) -> Result<Vec<ArrayRef>, SqlError> {
+fn stored_columns(table: &Table, rows: &KeptRows) -> Result<Vec<ArrayRef>, SqlError> {
     let columns = table.schema.columns.iter().enumerate().map(|(place, column)| match column.is_hidden() {
-        true => Ok(new_null_array(&column.sql_type.arrow(), rows.len())),
-        false => Ok(joined(rows, place, column.sql_type.clone().into())?.values),
+        true => Ok(new_null_array(&column.sql_type.arrow(), rows.row_count())),
+        false => Ok(rows.column(place, column.sql_type.clone().into())?.values),
     });
     columns.collect()
 }
@@ -106,7 +111,7 @@ fn record(fields: &DatumFields, rows: Option<&RecordBatch>, row: usize) -> Recor
     let values = fields
         .iter()
         .zip(rows.columns())
-        .map(|((_, field_type), values)| Datum { values: values.slice(row, 1), value_type: field_type.clone() });
+        .map(|((_, field_type), values)| Datum { values: single_row(values, row), value_type: field_type.clone() });
     RecordValue { fields: Arc::clone(fields), values: values.collect(), is_null: false, value_type: None }
 }
 

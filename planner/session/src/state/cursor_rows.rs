@@ -10,8 +10,12 @@ use futures::StreamExt;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::RowStream;
 use meridian_planner_syntax::statement::CursorDirection;
+use meridian_proto::rows::batch_bytes;
 use meridian_proto::sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE;
 use tokio_util::sync::{CancellationToken, DropGuard};
+
+/// Memory of a column's array besides its values. It counts where a query gives one row at a time.
+const ARRAY_OVERHEAD_BYTES: usize = 200;
 
 pub(crate) struct CursorRows {
     /// Stream of the query's rows; `None` when all are read.
@@ -62,7 +66,7 @@ impl CursorRows {
         let batch = batch.inspect_err(|_| self.has_failed = true)?;
         if batch.num_rows() > 0 {
             if stays || self.scrolls {
-                self.memory.try_grow(batch.get_array_memory_size())?;
+                self.memory.try_grow(kept_bytes(&batch))?;
             }
             let rows = batch.num_rows() as i64;
             self.kept.push_back((self.read + 1, batch));
@@ -129,8 +133,8 @@ impl CursorRows {
 
     /// Rows of one batch from `first` on, at most `most`.
     fn rows_from(&self, first: i64, most: i64) -> Option<RecordBatch> {
-        let holds = |(start, batch): &&(i64, RecordBatch)| (*start..*start + batch.num_rows() as i64).contains(&first);
-        let (start, batch) = self.kept.iter().find(holds)?;
+        let place = self.kept.partition_point(|(start, batch)| start + batch.num_rows() as i64 <= first);
+        let (start, batch) = self.kept.get(place).filter(|(start, _)| *start <= first)?;
         let skipped = (first - start) as usize;
         let count = (batch.num_rows() - skipped).min(usize::try_from(most).unwrap_or(usize::MAX));
         Some(batch.slice(skipped, count))
@@ -140,7 +144,7 @@ impl CursorRows {
         let is_passed = |(start, batch): &(i64, RecordBatch)| start + batch.num_rows() as i64 <= self.place + 1;
         while !self.scrolls && self.kept.front().is_some_and(is_passed) {
             if let Some((_, batch)) = self.kept.pop_front() {
-                self.memory.shrink(batch.get_array_memory_size().min(self.memory.size()));
+                self.memory.shrink(kept_bytes(&batch).min(self.memory.size()));
             }
         }
     }
@@ -192,6 +196,11 @@ pub(crate) enum FetchRows {
     Forward(i64),
     /// Rows that were read already.
     Ready(VecDeque<RecordBatch>),
+}
+
+/// The memory of a batch. Its buffers do not count, since many batches may be slices of the same ones.
+fn kept_bytes(batch: &RecordBatch) -> usize {
+    batch_bytes(batch) + batch.num_columns() * ARRAY_OVERHEAD_BYTES
 }
 
 #[cfg(test)]
