@@ -3,9 +3,10 @@
 use std::any::Any;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use meridian_cluster::LockWait;
 use meridian_pgtypes::FormatSettings;
-use meridian_proto::DatabaseId;
 use meridian_proto::sqlstate::{READ_ONLY_SQL_TRANSACTION, SUCCESSFUL_COMPLETION};
+use meridian_proto::{DatabaseId, TableId};
 
 use crate::advisory::AdvisoryLocks;
 use crate::error::SqlError;
@@ -14,6 +15,7 @@ use crate::notifications::SessionNotifications;
 use crate::outcome::{SharedNotices, SqlNotice};
 use crate::sequences::SequenceCache;
 use crate::settings::SessionSettings;
+use crate::table_locks::TableLocks;
 
 /// SET ROLE for a function.
 pub trait RoleSwitch: Send + Sync {
@@ -47,6 +49,8 @@ pub struct StatementEnvironment {
     pub database_id: DatabaseId,
     pub pid: i32,
     pub locks: Arc<AdvisoryLocks>,
+    /// `None` for statements that are planned without a cluster.
+    pub table_locks: Option<Arc<TableLocks>>,
     pub sequences: Arc<SequenceCache>,
     /// Formats for reading and writing values as text. Its `now_us` is the start of the transaction.
     pub format: Arc<FormatSettings>,
@@ -60,6 +64,13 @@ pub struct StatementEnvironment {
 impl StatementEnvironment {
     pub fn settings(&self) -> MutexGuard<'_, SessionSettings> {
         self.settings.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Waits until no other session holds ACCESS SHARE on a table, up to `lock_timeout`.
+    pub async fn wait_for_readers(&self, table: TableId) -> Result<(), SqlError> {
+        let Some(locks) = &self.table_locks else { return Ok(()) };
+        let wait = self.settings().lock_timeout().map_or(LockWait::ForEver, LockWait::AtMost);
+        locks.wait_for_readers(self.pid, table, wait).await.map(drop)
     }
 
     /// Rejects a function in a read-only transaction, and on a standby.

@@ -36,6 +36,7 @@ pub fn environment(zone: &str) -> Arc<StatementEnvironment> {
         database_id: meridian_proto::DatabaseId::MAIN,
         pid: 7,
         locks: Arc::default(),
+        table_locks: None,
         sequences: Arc::default(),
         transaction_us: now_us,
         statement_us: now_us + 1,

@@ -3,8 +3,11 @@
 //! A weak lock, such as every writer's, is an entry in the memory of its session's node. A strong lock is also in its
 //! transaction's pending DDL, where all nodes see it. Requests queue by catalog version. A weak one waits for the
 //! strong ones in its node's view. A strong one asks each node, once that node knows it, for earlier weak ones.
+//!
+//! A drop of chunks waits for the holders of ACCESS SHARE, such as a dump. It joins no queue, so writers go on.
 
 use std::collections::{BTreeSet, HashMap};
+use std::fmt;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -14,7 +17,7 @@ use meridian_cluster::{CatalogView, LockWait};
 use meridian_proto::catalog::{Node, NodeState};
 use meridian_proto::sqlstate::{DEADLOCK_DETECTED, LOCK_NOT_AVAILABLE};
 use meridian_proto::table_lock::{LockMode, TableLock};
-use meridian_proto::{CatalogVersion, Rejection, TableId, TransactionId, wire};
+use meridian_proto::{CatalogVersion, NodeId, Rejection, TableId, TransactionId, wire};
 use tokio::time::Instant;
 use tracing::debug;
 
@@ -61,8 +64,16 @@ pub enum LockWaitOutcome {
     Busy,
 }
 
-/// A weak request. Dropping this withdraws the request unless it was granted.
-struct WeakRequestGuard<'a>(&'a TableLocks, TableLock);
+/// The locks that a request waits for.
+enum Obstacles {
+    /// Conflicting requests before it in the table's queue.
+    Queue,
+    /// ACCESS SHARE locks of other sessions, with the last ones that each access node has listed.
+    Readers(HashMap<NodeId, Vec<TableLock>>),
+}
+
+/// A request that only this node knows. Dropping this withdraws the request unless it was granted.
+struct LocalRequestGuard<'a>(&'a TableLocks, TableLock);
 
 /// A number above those of all earlier requests, and below those of all later ones.
 pub fn next_number() -> u64 {
@@ -93,7 +104,7 @@ impl TableLocks {
         mode: LockMode,
         wait: LockWait,
     ) -> Result<LockWaitOutcome, SqlError> {
-        let entered = WeakRequestGuard(self, self.enter(pid, table, mode));
+        let entered = LocalRequestGuard(self, self.enter(pid, table, mode));
         self.wait(&[entered.1], wait).await
     }
 
@@ -105,10 +116,25 @@ impl TableLocks {
         place: CatalogVersion,
         wait: LockWait,
     ) -> Result<(), SqlError> {
-        let entered = WeakRequestGuard(self, TableLock { place, ..self.enter(pid, table, LockMode::RowExclusive) });
+        let entered = LocalRequestGuard(self, TableLock { place, ..self.enter(pid, table, LockMode::RowExclusive) });
         self.wait(&[entered.1], wait).await?;
         self.release(pid, |lock, _| lock.number == entered.1.number);
         Ok(())
+    }
+
+    /// Waits until no other session holds ACCESS SHARE on a table, and takes nothing.
+    ///
+    /// # Errors
+    /// As [`Self::wait`].
+    pub async fn wait_for_readers(
+        &self,
+        pid: i32,
+        table: TableId,
+        wait: LockWait,
+    ) -> Result<LockWaitOutcome, SqlError> {
+        // The request is never granted and never in the catalog. It shows the wait to the search for deadlocks.
+        let entered = LocalRequestGuard(self, self.enter(pid, table, LockMode::AccessExclusive));
+        self.wait_for(Obstacles::Readers(HashMap::new()), &[entered.1], wait).await
     }
 
     /// Adds a request that is not granted yet.
@@ -128,11 +154,23 @@ impl TableLocks {
     /// # Errors
     /// 55P03 and 40P01 as in PostgreSQL.
     pub async fn wait(&self, locks: &[TableLock], wait: LockWait) -> Result<LockWaitOutcome, SqlError> {
+        self.wait_for(Obstacles::Queue, locks, wait).await
+    }
+
+    async fn wait_for(
+        &self,
+        mut obstacles: Obstacles,
+        locks: &[TableLock],
+        wait: LockWait,
+    ) -> Result<LockWaitOutcome, SqlError> {
         let (catalog, started) = (&self.peers.cluster.catalog, Instant::now());
         let (mut pause, mut search_at, mut is_suspected) = (PAUSE_MIN, started + DEADLOCK_TIMEOUT, false);
         loop {
             let view = catalog.current();
-            let outcome = Box::pin(self.attempt(&view, locks)).await?;
+            let outcome = match &mut obstacles {
+                Obstacles::Queue => Box::pin(self.attempt(&view, locks)).await?,
+                Obstacles::Readers(known) => Box::pin(self.look_for_readers(&view, &locks[0], known)).await,
+            };
             match wait {
                 _ if outcome != LockWaitOutcome::Busy => return Ok(outcome),
                 LockWait::No => return Ok(outcome),
@@ -178,6 +216,31 @@ impl TableLocks {
             }
         }
         Ok(if blockers.is_empty() { outcome } else { LockWaitOutcome::Busy })
+    }
+
+    async fn look_for_readers(
+        &self,
+        view: &CatalogView,
+        request: &TableLock,
+        known: &mut HashMap<NodeId, Vec<TableLock>>,
+    ) -> LockWaitOutcome {
+        let mut nodes = access_nodes(view);
+        nodes.retain(|node| node.state != NodeState::Dead || node.id == self.peers.node);
+        known.retain(|id, _| nodes.iter().any(|node| node.id == *id));
+
+        // One lost answer must not end a dump of hours, so a silent node keeps its readers until it is dead.
+        let tables = [request.table];
+        let answers = join_all(nodes.iter().map(|node| self.weak_locks_on(node, &tables, request))).await;
+        known.extend(nodes.iter().zip(answers).filter_map(|(node, locks)| Some((node.id, locks?))));
+
+        let readers = known.values().flatten().filter(|lock| lock.mode == LockMode::AccessShare);
+        let pids: BTreeSet<i32> = readers.map(|lock| lock.pid).collect();
+        let mut sessions = self.sessions();
+        let entries = sessions.get_mut(&request.pid).and_then(|own| own.by_table.get_mut(&request.table));
+        for entry in entries.into_iter().flatten().filter(|entry| entry.lock == *request) {
+            entry.blockers = Some(pids.iter().copied().collect());
+        }
+        if pids.is_empty() { LockWaitOutcome::Granted } else { LockWaitOutcome::Busy }
     }
 
     /// The sessions whose requests among `others` block one of `locks`.
@@ -285,6 +348,12 @@ impl TableLocks {
     }
 }
 
+impl fmt::Debug for TableLocks {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("TableLocks").finish_non_exhaustive()
+    }
+}
+
 impl Requests {
     fn granted(&self, table: TableId) -> impl Iterator<Item = &TableLock> {
         let entries = self.by_table.get(&table).into_iter().flatten();
@@ -292,7 +361,7 @@ impl Requests {
     }
 }
 
-impl Drop for WeakRequestGuard<'_> {
+impl Drop for LocalRequestGuard<'_> {
     fn drop(&mut self) {
         let Self(locks, lock) = self;
         if let Some(entries) = locks.sessions().get_mut(&lock.pid).and_then(|own| own.by_table.get_mut(&lock.table)) {

@@ -89,7 +89,8 @@ pub(crate) fn find(
     };
     let arguments = (1..=kind.parameters()).map(TypeSignature::Any).collect();
     let signature = Signature::one_of(arguments, Volatility::Volatile);
-    let call = Arc::new(Call { kind, catalog: catalog.clone(), environment: Arc::clone(environment) });
+    let catalog = if matches!(kind, ChunkFunctionKind::Maintain(_)) { catalog.clone() } else { catalog.untracked() };
+    let call = Arc::new(Call { kind, catalog, environment: Arc::clone(environment) });
     let function = ChunkFunction { call, signature };
     Some(Arc::new(AsyncScalarUDF::new(Arc::new(function)).into_scalar_udf()))
 }

@@ -61,14 +61,16 @@ impl RelationProvider for StatementCatalog {
     }
 
     fn find(&self, schema: Option<&str>, name: &str) -> Option<Arc<dyn TableProvider>> {
-        if let Some(table) = system_table(self, schema, name).or_else(|| cluster_view(self, schema, name)) {
+        // Reading a catalog uses none of the tables that it lists.
+        let listed = &self.untracked();
+        if let Some(table) = system_table(listed, schema, name).or_else(|| cluster_view(listed, schema, name)) {
             return Some(table);
         }
         if schema == Some(TIMESCALEDB_INFORMATION) {
-            return information_table(self, name);
+            return information_table(listed, name);
         }
-        if schema == Some(TIMESCALEDB_CATALOG) && has_catalog_views(self) {
-            return catalog_view(self, name);
+        if schema == Some(TIMESCALEDB_CATALOG) && has_catalog_views(listed) {
+            return catalog_view(listed, name);
         }
         let name = QualifiedName { schema: schema.map(str::to_owned), name: name.to_owned() };
         if let Some(TableOrChunk::Chunk(table, chunk)) = self.named_chunk(&name) {
@@ -78,7 +80,7 @@ impl RelationProvider for StatementCatalog {
         match self.resolve(&name) {
             Some(table) if self.is_populated(table.id) => self.provider(&table),
             Some(table) => Some(unpopulated(&table)),
-            None => system::sequence_table(self, &name).or_else(|| system::statements_view(self, &name)),
+            None => system::sequence_table(self, &name).or_else(|| system::statements_view(listed, &name)),
         }
     }
 
@@ -135,7 +137,7 @@ impl RelationProvider for StatementCatalog {
     fn function(&self, name: &str, environment: &Arc<StatementEnvironment>) -> Option<Arc<ScalarUDF>> {
         maintenance::find(name, self, environment)
             .or_else(|| catalog_functions::find(name, self, environment))
-            .or_else(|| system::find_function(name, self, environment))
+            .or_else(|| system::find_function(name, &self.untracked(), environment))
             .or_else(|| sequence_functions::find(name, self, environment))
     }
 
@@ -171,7 +173,7 @@ impl RelationProvider for StatementCatalog {
     }
 
     fn objects(&self) -> Arc<dyn ObjectLookup> {
-        Arc::new(StatementObjects::new(self.clone()))
+        Arc::new(StatementObjects::new(self.untracked()))
     }
 
     fn enums(&self) -> EnumTypes {

@@ -18,7 +18,7 @@ use meridian_proto::sqlstate::INSUFFICIENT_PRIVILEGE;
 use crate::actor::EffectiveRole;
 use crate::continuous::ResolvedAggregate;
 use crate::relation::TableOrChunk;
-use crate::statement_catalog::{NamedTables, PUBLIC, PolicySubject, StatementCatalog};
+use crate::statement_catalog::{PUBLIC, PolicySubject, StatementCatalog};
 
 impl StatementCatalog {
     pub(crate) fn applied_policies(&self, name: &QualifiedName) -> Result<Option<AppliedPolicies>, SqlError> {
@@ -154,11 +154,6 @@ impl StatementCatalog {
 
     fn has_row_security(&self) -> bool {
         self.view.tables().chain(self.overlay.altered.values()).any(|table| table.row_security.is_enabled)
-    }
-
-    /// A catalog for tables that the statement does not read, so that their changes do not end its transaction.
-    fn untracked(&self) -> Self {
-        Self { named: NamedTables::default(), ..self.clone() }
     }
 }
 

@@ -24,6 +24,7 @@ use meridian_proto::database::DatabaseChange;
 use meridian_proto::object::{ObjectComment, ObjectKind, SchemaObject};
 use meridian_proto::pending_ddl::pending_ddl_of;
 use meridian_proto::role::{AccessChange, ObjectAcl, ObjectName};
+use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::WRONG_OBJECT_TYPE;
 use meridian_proto::time_index::TimeIndexEntry;
 use meridian_proto::{CatalogVersion, ChunkId, ColumnId, NodeId, TableId};
@@ -231,7 +232,7 @@ pub fn without_hidden(mut table: Arc<Table>) -> Arc<Table> {
 }
 
 pub fn has_hidden(table: &Table) -> bool {
-    table.schema.columns.last().is_some_and(meridian_proto::schema::Column::is_hidden)
+    table.schema.columns.last().is_some_and(Column::is_hidden)
 }
 
 /// Commands of functions in a transaction block, which the session makes a part of the transaction's DDL.
@@ -328,9 +329,14 @@ impl NamedTables {
 
     /// The name of a table that was dropped or altered since the transaction used it. The transaction must fail then:
     /// its snapshot has no rows for new columns or for a new table of the same name.
-    pub fn changed_in(&self, view: &CatalogView) -> Option<String> {
-        let is_changed =
-            |table: &&Arc<Table>| view.table(table.id).is_none_or(|now| now.schema.version != table.schema.version);
+    ///
+    /// A table that `is_locked` may have got an index or empty columns, since the lock lets such changes pass.
+    pub fn changed_in(&self, view: &CatalogView, is_locked: impl Fn(TableId) -> bool) -> Option<String> {
+        let is_changed = |table: &&Arc<Table>| match view.table(table.id) {
+            Some(now) if now.schema.version == table.schema.version => false,
+            Some(now) => !(is_locked(table.id) && has_same_rows(table, now)),
+            None => true,
+        };
         self.lock().values().find(is_changed).map(|table| table.name.clone())
     }
 
@@ -346,6 +352,17 @@ impl NamedTables {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<TableId, Arc<Table>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Whether a snapshot has the same rows in both definitions of a table, with NULL in the added columns.
+fn has_same_rows(before: &Table, now: &Table) -> bool {
+    let Some(added) = now.schema.columns.strip_prefix(before.schema.columns.as_slice()) else { return false };
+    let is_empty = |column: &Column| !column.not_null && column.default.is_none() && column.missing.is_none();
+    added.iter().all(is_empty)
+        && now.namespace == before.namespace
+        && now.name == before.name
+        && now.generated == before.generated
+        && now.row_security == before.row_security
 }
 
 impl StatementCatalog {
@@ -364,6 +381,24 @@ impl StatementCatalog {
             self.named.note(stored);
         }
         self.overlay.table(stored)
+    }
+
+    /// A catalog for tables that the statement does not read, so that their changes do not end its transaction.
+    #[must_use]
+    pub fn untracked(&self) -> Self {
+        Self { named: NamedTables::default(), ..self.clone() }
+    }
+
+    /// The catalog that the system catalogs list. A read-only transaction that keeps its snapshot gets the same in
+    /// every statement: pg_dump joins the results of many queries, and fails on a rule of a table that it has not seen.
+    pub(crate) fn at_snapshot(&self) -> Self {
+        // A transaction may have become read-only after its own DDL.
+        let has_no_ddl = self.overlay.is_empty() && self.overlay.created.is_empty() && self.overlay.comments.is_empty();
+        let is_read_only = self.settings().is_on("transaction_read_only");
+        match &self.overlay.first_view {
+            Some(first) if has_no_ddl && is_read_only => Self { view: Arc::clone(first), ..self.clone() },
+            _ => self.clone(),
+        }
     }
 
     /// The schemas in which a name is searched, in order.

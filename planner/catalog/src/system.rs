@@ -99,6 +99,7 @@ pub(crate) fn system_table(
         let read = move || sessions::read(definition, catalog.clone());
         return Some(VirtualTable::of_future(Arc::clone(&definition.arrow), read));
     }
+    let catalog = catalog.at_snapshot();
     Some(VirtualTable::of_batches(Arc::clone(&definition.arrow), move || read(definition, &catalog)))
 }
 

@@ -83,6 +83,7 @@ impl Session {
             database_id: self.database_id(),
             pid: self.pid,
             locks: Arc::clone(&self.gateway.locks),
+            table_locks: Some(Arc::clone(&self.gateway.table_locks)),
             sequences: Arc::clone(&self.gateway.sequences),
             format,
             transaction_us,

@@ -108,6 +108,8 @@ pub struct Session {
     pub(crate) rows_wanted: Option<usize>,
     /// Whether the last ON CONFLICT has met no stored row. The next one is then tried as a plain insert.
     pub(crate) has_free_upsert_keys: bool,
+    /// Whether the statement adds the columns for new fields of points. They are empty, so no reader is waited for.
+    pub is_adding_fields: bool,
     pub(crate) routine_state: RoutineState,
     /// The role that statements run as, and the catalog version for which its privileges were found.
     pub(crate) actor: Mutex<Option<(CatalogVersion, Arc<EffectiveRole>)>>,
@@ -176,6 +178,7 @@ impl Session {
             evaluation: SharedEvaluation::default(),
             rows_wanted: None,
             has_free_upsert_keys: false,
+            is_adding_fields: false,
             actor: Mutex::default(),
         }
     }

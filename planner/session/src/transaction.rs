@@ -30,6 +30,7 @@ use meridian_proto::sqlstate::{
     ACTIVE_SQL_TRANSACTION, IN_FAILED_SQL_TRANSACTION, INTERNAL_ERROR, NO_ACTIVE_SQL_TRANSACTION,
     READ_ONLY_SQL_TRANSACTION,
 };
+use meridian_proto::table_lock::LockMode;
 use meridian_proto::{CommandId, Rejection};
 use tokio_util::sync::CancellationToken;
 
@@ -275,6 +276,7 @@ impl Session {
         let needs_audit = self.needs_audit;
         Box::pin(self.act_on_commit()).await?;
         self.needs_audit = needs_audit;
+        Box::pin(self.wait_for_late_readers()).await?;
         self.notifications.prepare(meta_deadline()).await?;
         Box::pin(self.check_still_empty()).await?;
         self.open_mut()?.drop_chunks_at_commit()?;
@@ -352,7 +354,8 @@ impl Session {
             // R21: this snapshot may see rows that others wrote under the keys of an aborted transaction.
             open.writes.as_ref().map(|writes| writes.check_locks_kept()).transpose()?;
             open.absorb_deferred();
-            if keeps && let Some(table) = self.named.changed_in(&view) {
+            let is_locked = |table| self.gateway.table_locks.holds(self.pid, table, LockMode::AccessShare);
+            if keeps && let Some(table) = self.named.changed_in(&view, is_locked) {
                 return Err(Rejection::Conflict(format!("table \"{table}\" was dropped or changed")).into());
             }
             if keeps

@@ -39,6 +39,7 @@ mod dialect_table;
 mod dialect_values;
 mod disk;
 mod drops;
+mod dumps;
 mod emptied_tables;
 mod event_loops;
 mod explain;

@@ -13,7 +13,6 @@ use meridian_proto::zone::{ZoneDatabase, ZoneRules};
 use super::extensions;
 use super::relations::{RelationKind, RelationRow, built_in, of_statement, relation_of};
 use super::values::{CatalogValue, NamedRow};
-use crate::statement_catalog::NamedTables;
 use crate::statement_catalog::{PUBLIC, StatementCatalog};
 
 pub(super) fn rows(catalog: &StatementCatalog, view: &str) -> Option<Vec<NamedRow>> {
@@ -98,8 +97,7 @@ pub(super) fn updatable_columns(catalog: &StatementCatalog, relation: &RelationR
     }
     let name = QualifiedName { schema: Some(relation.schema.clone()), name: relation.name.clone() };
     catalog.object(&name)?;
-    // The statement does not read the view's tables, so their changes must not end its transaction.
-    let relations = StatementCatalog { named: NamedTables::default(), ..catalog.clone() }.unchecked();
+    let relations = catalog.clone().unchecked();
     uninterrupted(|| names::updatable_columns(&relations, &name))
 }
 

@@ -64,6 +64,8 @@ type Answer = Result<ScalarValue, SqlError>;
 struct Function {
     name: &'static str,
     is_procedure: bool,
+    /// Whether the function only reports on its table, which its transaction then has not used.
+    is_report: bool,
     returns: Returns,
     run: fn(CatalogCall) -> BoxFuture<'static, Answer>,
 }
@@ -85,11 +87,15 @@ const fn function(
     returns: Returns,
     run: fn(CatalogCall) -> BoxFuture<'static, Answer>,
 ) -> Function {
-    Function { name, is_procedure: false, returns, run }
+    Function { name, is_procedure: false, is_report: false, returns, run }
+}
+
+const fn report(name: &'static str, returns: Returns, run: fn(CatalogCall) -> BoxFuture<'static, Answer>) -> Function {
+    Function { is_report: true, ..function(name, returns, run) }
 }
 
 const fn procedure(name: &'static str, run: fn(CatalogCall) -> BoxFuture<'static, Answer>) -> Function {
-    Function { name, is_procedure: true, returns: Returns::Void, run }
+    Function { name, is_procedure: true, is_report: false, returns: Returns::Void, run }
 }
 
 const FUNCTIONS: &[Function] = &[
@@ -99,10 +105,10 @@ const FUNCTIONS: &[Function] = &[
     function("attach_tablespace", Returns::Void, |call| dimensions::attach_tablespace(call).boxed()),
     function("detach_tablespace", Returns::Int4, |call| dimensions::detach_tablespace(call).boxed()),
     function("detach_tablespaces", Returns::Int4, |call| dimensions::detach_tablespaces(call).boxed()),
-    function("show_tablespaces", Returns::List, |call| dimensions::show_tablespaces(call).boxed()),
+    report("show_tablespaces", Returns::List, |call| dimensions::show_tablespaces(call).boxed()),
     function("reorder_chunk", Returns::Void, |call| dimensions::reorder_chunk(call).boxed()),
     function("move_chunk", Returns::Void, |call| dimensions::move_to_tablespace(call).boxed()),
-    function("hypertable_index_size", Returns::Int8, |call| dimensions::index_size(call).boxed()),
+    report("hypertable_index_size", Returns::Int8, |call| dimensions::index_size(call).boxed()),
     function("add_continuous_aggregate_policy", Returns::Int4, |call| policies::add_refresh(call).boxed()),
     function("remove_continuous_aggregate_policy", Returns::Void, |call| {
         policies::remove(JobPolicy::Refresh, call).boxed()
@@ -135,22 +141,22 @@ const FUNCTIONS: &[Function] = &[
     function("alter_policies", Returns::Bool, |call| policy_sets::alter(call).boxed()),
     function("remove_policies", Returns::Bool, |call| policy_sets::remove(call).boxed()),
     function("remove_all_policies", Returns::Bool, |call| policy_sets::remove_all(call).boxed()),
-    function("show_policies", Returns::List, |call| policy_sets::show(call).boxed()),
-    function("show_chunks", Returns::List, |call| chunk_lists::show(call).boxed()),
+    report("show_policies", Returns::List, |call| policy_sets::show(call).boxed()),
+    report("show_chunks", Returns::List, |call| chunk_lists::show(call).boxed()),
     function("drop_chunks", Returns::List, |call| chunk_lists::drop_chosen(call).boxed()),
-    function("chunk_compression_stats", Returns::List, |call| {
+    report("chunk_compression_stats", Returns::List, |call| {
         chunk_lists::sizes(SizeFunction::ChunkCompression, call).boxed()
     }),
-    function("hypertable_compression_stats", Returns::List, |call| {
+    report("hypertable_compression_stats", Returns::List, |call| {
         chunk_lists::sizes(SizeFunction::HypertableCompression, call).boxed()
     }),
-    function("hypertable_detailed_size", Returns::List, |call| {
+    report("hypertable_detailed_size", Returns::List, |call| {
         chunk_lists::sizes(SizeFunction::Hypertable, call).boxed()
     }),
-    function("hypertable_approximate_detailed_size", Returns::List, |call| {
+    report("hypertable_approximate_detailed_size", Returns::List, |call| {
         chunk_lists::sizes(SizeFunction::Total, call).boxed()
     }),
-    function("chunks_detailed_size", Returns::List, |call| chunk_lists::sizes(SizeFunction::Chunks, call).boxed()),
+    report("chunks_detailed_size", Returns::List, |call| chunk_lists::sizes(SizeFunction::Chunks, call).boxed()),
     function("add_job", Returns::Int4, |call| jobs::add_job(call).boxed()),
     function("alter_job", Returns::Record, |call| jobs::alter_job(call).boxed()),
     function("timescaledb_pre_restore", Returns::Bool, |call| jobs::set_restoring(true, call).boxed()),
@@ -189,7 +195,8 @@ pub(crate) fn find(
     };
     let function = FUNCTIONS.iter().chain(data_nodes::FUNCTIONS).find(is_it)?;
     let signature = Signature::one_of(vec![TypeSignature::Nullary, TypeSignature::VariadicAny], Volatility::Volatile);
-    let made = CatalogFunction { function, catalog: catalog.clone(), environment: Arc::clone(environment), signature };
+    let catalog = if function.is_report { catalog.untracked() } else { catalog.clone() };
+    let made = CatalogFunction { function, catalog, environment: Arc::clone(environment), signature };
     Some(Arc::new(AsyncScalarUDF::new(Arc::new(made)).into_scalar_udf()))
 }
 

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use datafusion::scalar::ScalarValue;
 use meridian_cluster::ChunkSizes;
+use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::catalog::{Chunk, Hypertable, Table};
 use meridian_proto::command::{CommandReply, MetaCommand};
@@ -44,11 +45,19 @@ impl StatementCatalog {
     }
 
     /// Drops chunks by one entry of the catalog (R14), or with the open transaction. Returns the dropped ones.
-    pub async fn drop_chunks(&self, table: &Table, chunks: &[Arc<Chunk>]) -> Result<Vec<ChunkId>, SqlError> {
+    /// It first waits for dumps of the table, whose snapshots would lose the rows (R32).
+    pub async fn drop_chunks(
+        &self,
+        table: &Table,
+        chunks: &[Arc<Chunk>],
+        environment: &StatementEnvironment,
+    ) -> Result<Vec<ChunkId>, SqlError> {
         if chunks.is_empty() {
             return Ok(vec![]);
         }
         self.audit_call(Some(&format!("{}.{}", table.namespace, table.name)));
+        environment.wait_for_readers(table.id).await?;
+
         let chunks: Vec<ChunkId> = chunks.iter().map(|chunk| chunk.id).collect();
         if let Some(deferred) = &self.deferred {
             deferred.push(MetaCommand::DropChunks { table: table.id, chunks: chunks.clone() });

@@ -30,6 +30,7 @@ use super::object_kinds::kind_of;
 use super::roles::own_sequences;
 use super::{DdlExecutor, named_column, no_constraint};
 use crate::results::done;
+use crate::session::Session;
 use crate::transaction::pending_ddl::path;
 use crate::write::table_keys::referring;
 
@@ -54,7 +55,7 @@ impl DdlExecutor<'_> {
         if !change.actions.iter().all(fits_materialized) {
             catalog.check_not_materialized(&before)?;
         }
-        let modes = change.actions.iter().map(|action| lock_mode(action, self.session.is_alone()));
+        let modes = change.actions.iter().map(|action| lock_mode(action, self.session));
         let mode = modes.max().unwrap_or(LockMode::AccessExclusive);
         self.session.lock_definition(&before, mode, &catalog, cancel).await?;
         // A row lock needs a write at the commit, which a table below its minimum would reject.
@@ -289,11 +290,13 @@ fn check_rename_schema(change: &TableChange, catalog: &StatementCatalog) -> Resu
     Ok(())
 }
 
-fn lock_mode(action: &TableAction, is_alone: bool) -> LockMode {
+fn lock_mode(action: &TableAction, session: &Session) -> LockMode {
     match action {
+        // A request that queued behind a dump would hold up all writers of the table until the dump's end.
+        TableAction::AddColumn(_) if session.is_adding_fields => LockMode::Exclusive,
         // It then waits for the holders of row locks at the table, where their writes can pass it (R32). In a
         // transaction that holds other locks, the stronger mode would add deadlocks.
-        TableAction::AddIndex { .. } if is_alone => LockMode::Exclusive,
+        TableAction::AddIndex { .. } if session.is_alone() => LockMode::Exclusive,
         TableAction::AddIndex { .. } => LockMode::ShareRowExclusive,
         TableAction::AddConstraint(WrittenConstraint::OfColumns(spec))
             if matches!(spec.kind, SpecKind::Foreign { .. }) =>

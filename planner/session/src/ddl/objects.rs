@@ -35,6 +35,7 @@ use super::dependents::check_no_cycle;
 use super::object_kinds::kind_of;
 use super::{DdlExecutor, named_column};
 use crate::results::done;
+use crate::stream::cancellable;
 
 impl DdlExecutor<'_> {
     pub(super) async fn create_object(
@@ -198,7 +199,8 @@ impl DdlExecutor<'_> {
         self.remove_tables(&tables, cascade, cancel).await?;
         for (table, chunk) in chunks {
             self.session.needs_audit = true;
-            catalog.drop_chunks(&table, &[chunk]).await?;
+            let environment = self.session.environment();
+            cancellable(cancel, catalog.drop_chunks(&table, &[chunk], &environment)).await?;
         }
         Ok(done("DROP TABLE"))
     }

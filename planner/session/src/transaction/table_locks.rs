@@ -8,7 +8,7 @@ use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::StatementOutcome;
 use meridian_planner_base::table_locks::{LockWaitOutcome, next_number};
 use meridian_planner_catalog::relation::TableOrChunk;
-use meridian_planner_catalog::statement_catalog::{NamedTables, StatementCatalog};
+use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_syntax::name::{QualifiedName, TEMPORARY};
 use meridian_planner_syntax::relation_names::map_relations;
 use meridian_planner_syntax::statement::LockTables;
@@ -247,6 +247,20 @@ impl Session {
         self.gateway.table_locks.wait_behind(self.pid, table, place, self.lock_wait()).await
     }
 
+    /// Waits for the readers that have locked a table since the transaction dropped chunks of it (R32).
+    pub(super) async fn wait_for_late_readers(&mut self) -> Result<(), SqlError> {
+        let tables = self.open_mut()?.dropped_by_table(|_, _| true).into_keys();
+        let locks = &self.gateway.table_locks;
+        for table in tables {
+            // A commit that need not wait is not canceled.
+            if locks.wait_for_readers(self.pid, table, LockWait::No).await? == LockWaitOutcome::Busy {
+                let waiting = locks.wait_for_readers(self.pid, table, self.lock_wait());
+                cancellable(&self.routine_state.cancel(), waiting).await?;
+            }
+        }
+        Ok(())
+    }
+
     /// LOCK TABLE. It takes no snapshot, so the first query of a REPEATABLE READ transaction sees what it waited for.
     pub(crate) async fn lock_tables(
         &mut self,
@@ -261,12 +275,7 @@ impl Session {
             loop {
                 let catalog = self.describing_catalog(locked.is_none()).await?;
                 let mut tables = Vec::new();
-                add_lockable(
-                    &StatementCatalog { named: NamedTables::default(), ..catalog },
-                    name,
-                    lock.mode,
-                    &mut tables,
-                )?;
+                add_lockable(&catalog.untracked(), name, lock.mode, &mut tables)?;
                 if locked.as_ref() == Some(&tables) {
                     break;
                 }

@@ -179,7 +179,10 @@ async fn prepare(
             Err(error) if error.sqlstate == UNDEFINED_COLUMN => add_columns(name, &fitted)?,
             result => return result.map(drop),
         };
-        if let Err(error) = call.run_script(CallScript { sql, parameters: None }, ResultSink::default()).await {
+        call.session.is_adding_fields = true;
+        let changed = call.run_script(CallScript { sql, parameters: None }, ResultSink::default()).await;
+        call.session.is_adding_fields = false;
+        if let Err(error) = changed {
             call.session.on_error().await;
             if !matches!(error.sqlstate.as_str(), DUPLICATE_TABLE | SERIALIZATION_FAILURE) {
                 return Err(error);

@@ -44,7 +44,8 @@ pub(super) async fn drop_chosen(mut call: CatalogCall) -> Answer {
     }
     let chunks = chosen(&call.catalog, &table, of_rows, of_creation)?;
     call.catalog.check_table_owner(&table)?;
-    let names = names_of(&table, call.catalog.drop_chunks(&table, &chunks).await?.into_iter());
+    let dropped = call.catalog.drop_chunks(&table, &chunks, &call.environment).await?;
+    let names = names_of(&table, dropped.into_iter());
     for name in names.iter().filter(|_| is_verbose) {
         call.environment.send_notice("INFO", format!("dropping chunk {name}"), None);
     }

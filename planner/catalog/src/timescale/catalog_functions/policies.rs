@@ -533,7 +533,7 @@ impl PolicyTask {
         let end = |chunk: &Chunk| if is_by_creation { chunk.created } else { Some(chunk.range.end) };
         chunks.retain(|chunk| end(chunk).is_some_and(|end| end <= before));
         match self.policy {
-            JobPolicy::Retention => catalog.drop_chunks(&self.table, &chunks).await.map(drop),
+            JobPolicy::Retention => catalog.drop_chunks(&self.table, &chunks, environment).await.map(drop),
             JobPolicy::Tiering => tier(&chunks, catalog).await,
             _ => compress(&chunks, chunks_max, catalog).await,
         }
