@@ -3,6 +3,8 @@
 //!
 //! `answers/` holds what PostgreSQL answered. After a change of a scenario, record it again:
 //! `UPDATE_ANSWERS=1 cargo test --test binary recorded_answers -- --ignored`. `SCENARIO=json` runs one file alone.
+//!
+//! A file with the view `numbers` has a large form too, named like `many_calls_large`, with answers of its own.
 
 use std::path::{Path, PathBuf};
 
@@ -13,6 +15,9 @@ use crate::common::{
 
 const SETUP: &str = "CREATE SCHEMA s; SET search_path = s";
 const TEARDOWN: &str = "DROP SCHEMA s CASCADE";
+/// The source of a file's view `numbers`, and what stands in its place in the large form.
+const FEW_NUMBERS: &str = "CREATE VIEW numbers AS SELECT n FROM generate_series(1, 2500) n;";
+const MANY_NUMBERS: &str = "CREATE VIEW numbers AS SELECT n FROM generate_series(1, 100000) n;";
 /// The files that are mainly about writes.
 const WRITES: &str = "after_events assignments bound_writes changes code_within_parts consecutive_inserts earlier_rows \
     equal_rows ordered_defaults referential_actions \
@@ -62,10 +67,18 @@ async fn writes_leave_the_same_rows_in_a_transaction_a_batch_and_a_routine() {
 }
 
 #[tokio::test]
+#[ignore = "second suite: a long run"]
+async fn routines_triggers_and_defaults_take_100_000_rows() {
+    let node = ServerNode::start();
+    run_each(large_scenarios(), node.sql_port(), false).await;
+    node.assert_no_panic();
+}
+
+#[tokio::test]
 #[ignore = "second suite: needs PostgreSQL"]
 async fn recorded_answers_are_those_of_postgres() {
     let postgres = PostgresServer::start();
-    for Scenario { name, text, answers_path } in scenarios() {
+    for Scenario { name, text, answers_path } in scenarios().into_iter().chain(large_scenarios()) {
         let sql = postgres.connect().await;
         sql.run(SETUP).await;
         let live = record_script(&sql, &text).await;
@@ -80,8 +93,12 @@ async fn recorded_answers_are_those_of_postgres() {
 }
 
 async fn run_all(port: u16, compresses: bool) {
+    run_each(scenarios(), port, compresses).await;
+}
+
+async fn run_each(scenarios: Vec<Scenario>, port: u16, compresses: bool) {
     let mut differences = Vec::new();
-    for Scenario { name, text, answers_path } in scenarios() {
+    for Scenario { name, text, answers_path } in scenarios {
         if !compresses || text.contains("timescaledb.compress") {
             let answers = std::fs::read_to_string(answers_path).unwrap_or_default();
             let ours = SqlClient::connect(port).await;
@@ -98,6 +115,15 @@ struct Scenario {
     name: String,
     text: String,
     answers_path: PathBuf,
+}
+
+fn large_scenarios() -> Vec<Scenario> {
+    let enlarge = |small: Scenario| {
+        let name = format!("{}_large", small.name);
+        let answers_path = small.answers_path.with_file_name(format!("{name}.txt"));
+        Scenario { name, text: small.text.replace(FEW_NUMBERS, MANY_NUMBERS), answers_path }
+    };
+    scenarios().into_iter().filter(|scenario| scenario.text.contains(FEW_NUMBERS)).map(enlarge).collect()
 }
 
 fn scenarios() -> Vec<Scenario> {

@@ -2,7 +2,7 @@
 //!
 //! A statement ends with `;` at the end of a line. It must succeed, unless `-->` lines after it state another answer:
 //! rows such as `a|b; c|d`, `error 42883`, or `error` alone for any error. A statement that starts with `--!` is never
-//! sent to PostgreSQL.
+//! sent to PostgreSQL. `COPY t FROM STDIN <- SELECT ...` gets the rows of that query.
 //!
 //! After SET ROLE or SET SESSION AUTHORIZATION, a query or a write runs three times, so that the caches take part. Each
 //! run must give the answer, and only the last one stays. A line `-- once` exempts the next statement, for example one

@@ -55,6 +55,14 @@ pub async fn compress_all(sql: &SqlClient) {
 }
 
 pub async fn answer(sql: &SqlClient, statement: &str) -> SqlAnswer {
+    if let Some((copy, query)) = statement.split_once(" FROM STDIN <- ") {
+        let data = sql.rows(query).await.join("\n") + "\n";
+        return match sql.copy(&format!("{copy} FROM STDIN (DELIMITER '|')"), &data).await {
+            Ok(count) => SqlAnswer::Done(count, Vec::new()),
+            Err(error) => SqlAnswer::Failed(sqlstate_of(&error), None),
+        };
+    }
+
     let messages = match sql.client.simple_query(statement).await {
         Ok(messages) => messages,
         Err(error) => {
