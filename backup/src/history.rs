@@ -30,12 +30,21 @@ impl BackupRunner {
         point: &'a RecoveryTarget,
         own: Option<ClusterId>,
     ) -> Result<RestoreHistory<'a>, Rejection> {
-        let promotions = Promotions::of_view(&*self.cluster.confirmed_view(deadline()).await?);
+        let mut promotions = Promotions::of_view(&*self.cluster.confirmed_view(deadline()).await?);
         let known = point.cluster.or(own).and_then(|cluster| promotions.find(cluster));
         let Some(promotion) = known.filter(|_| point.backup.is_none()) else {
             let sources = self.sources(point.clone(), own).await?;
             let cluster = sources.cluster();
-            let lacks_promotions = promotions.find(cluster).is_none();
+            let mut lacks_promotions = promotions.find(cluster).is_none();
+            // The backup after the time may be one that the cluster has taken as a standby, before it had a record.
+            if lacks_promotions
+                && point.as_of.is_some()
+                && own != Some(cluster)
+                && let Ok(catalog) = sources.newest_catalog().await
+            {
+                promotions = Promotions::of_catalog(&catalog);
+                lacks_promotions = false;
+            }
             let parts = vec![sources];
             return Ok(RestoreHistory { runner: self, point, own, cluster, parts, promotions, lacks_promotions });
         };

@@ -81,6 +81,11 @@ impl RestoreSources<'_> {
         self.listed.backups[0].1.cluster
     }
 
+    /// The catalog of the cluster's newest backup.
+    pub async fn newest_catalog(&self) -> Result<Vec<CatalogObject>, Rejection> {
+        Ok(self.runner.open_source(&self.listed, self.listed.backups.len() - 1).await?.catalog)
+    }
+
     /// Whether a step is left, or a backup that is no older than `time`.
     pub fn has_state_since(&self, time: TimeUs) -> bool {
         let is_later = |position: &usize| self.listed.backups[*position].1.cut().time >= time;
