@@ -44,6 +44,32 @@ async fn the_answers_are_those_of_postgres() {
 }
 
 #[tokio::test]
+async fn a_deferred_key_follows_its_rows_into_a_hypertable() {
+    let node = ServerNode::start();
+    let sql = node.connect().await;
+    sql.run(
+        "CREATE TABLE p (id int PRIMARY KEY); INSERT INTO p VALUES (1);
+         CREATE TABLE c (time int NOT NULL, p int REFERENCES p INITIALLY DEFERRED); INSERT INTO c VALUES (0, 1)",
+    )
+    .await;
+    let migrate = "SELECT create_hypertable('c', 'time', chunk_time_interval => 5, migrate_data => true)";
+    let add_child = "INSERT INTO c VALUES (1, 2)";
+
+    for steps in [
+        format!("{add_child}; {migrate}"),
+        format!("DELETE FROM p; {migrate}"),
+        format!("SAVEPOINT s; {add_child}; ROLLBACK TO s; {migrate}; {add_child}"),
+        format!("SAVEPOINT s; {migrate}; {add_child}; ROLLBACK TO s; {add_child}"),
+    ] {
+        sql.run(&format!("BEGIN; {steps}")).await;
+        assert_eq!(sql.fail("COMMIT").await.0, "23503", "{steps}");
+    }
+
+    sql.run(&format!("BEGIN; {add_child}; {migrate}; INSERT INTO p VALUES (2); COMMIT")).await;
+    assert_eq!(sql.one("SELECT count(*) FROM c JOIN p ON c.p = p.id").await, "2");
+}
+
+#[tokio::test]
 async fn a_merged_point_is_checked_with_the_rights_of_its_writer() {
     let node = ServerNode::start();
     let sql = node.connect().await;

@@ -307,7 +307,7 @@ impl ConstraintChecker {
 
     /// Fails if one of the keys is still missing and still referred to.
     pub(super) async fn check_dangling(&mut self, keys: &DanglingKeys) -> Result<(), SqlError> {
-        let resolved = self.catalog.table(keys.table).and_then(|table| {
+        let resolved = self.find_referring_table(keys).and_then(|table| {
             let constraint = table.constraints.iter().find(|constraint| constraint.oid == keys.constraint)?;
             let other = self.catalog.table(constraint.foreign()?.table)?;
             Some((Reference::new(&table, constraint, constraint.foreign()?, &other)?, Arc::clone(&table), other))
@@ -338,6 +338,19 @@ impl ConstraintChecker {
             reference.dangling(&table, reference.select(&missing, |hash| found.contains(&hash))?, keys.was_deleted);
         self.check_not_deleted_unseen(&other, &reference, &left).await?;
         Err(reference.violated(&table, &other, &left, &self.environment.format))
+    }
+
+    /// The table that has the foreign key now. `migrate_data` moves the rows and the constraints to a new table, and
+    /// ROLLBACK TO brings the old one back.
+    fn find_referring_table(&self, keys: &DanglingKeys) -> Option<Arc<Table>> {
+        if let Some(table) = self.catalog.table(keys.table) {
+            return Some(table);
+        }
+
+        let tables = self.catalog.tables();
+        let is_the_key = |constraint: &Constraint| constraint.oid == keys.constraint;
+        let successor = tables.iter().find(|table| table.constraints.iter().any(is_the_key))?;
+        self.catalog.table(successor.id)
     }
 
     /// Fails with 40001 if new rows refer to a key that only the transaction's snapshot still has.
