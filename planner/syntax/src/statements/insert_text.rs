@@ -4,6 +4,7 @@
 //! neither on the number of rows nor on the signs and the NULLs among their constants.
 
 use super::insert_values::ScannedRows;
+use crate::grammar::SqlGrammar;
 use crate::parts::writes::{InsertSource, InsertStatement, ValuesList};
 
 /// Length of the longest shape. A statement with a longer one is parsed and bound each time.
@@ -27,7 +28,9 @@ impl<'a> InsertText<'a> {
             return None;
         }
         let rows = ValuesList::scan(rows)?;
-        Some(Self { head, shape: shape_of(head, &rows), rows })
+        // A cached shape spares its text the parser, so the current grammar must accept that text.
+        let shape = if SqlGrammar::active() == SqlGrammar::Current { shape_of(head, &rows) } else { None };
+        Some(Self { head, shape, rows })
     }
 
     /// The statement with one short row; `None` if the rows have expressions, whose errors need their positions.

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use super::insert_text::InsertText;
 use super::writes::parse_write;
 use crate::fingerprint::Fingerprint;
-use crate::grammar::SqlGrammar;
 use crate::ignored_clauses::has_ignored;
 use crate::parts::settings::TransactionModes;
 use crate::parts::writes::InsertSource;
@@ -53,9 +52,7 @@ fn insert(mut text: InsertText<'_>, earlier: ShapeLookup<'_>) -> Option<Statemen
 
 /// Gives a parsed INSERT its shape. The cursor stands at its first token.
 pub(crate) fn with_shape(statement: Statement, cursor: &TokenCursor) -> Statement {
-    // A cached shape spares its text the parser, so the current grammar must accept that text.
-    if SqlGrammar::active() == SqlGrammar::Current
-        && let Statement::Insert(parsed) = &statement
+    if let Statement::Insert(parsed) = &statement
         && let Some(values) = parsed.simple_values().filter(|_| !has_ignored())
         && let Some(text) = InsertText::scan(cursor.rest_text()).filter(|text| text.row_count() == values.rows)
         && let Some(insert) = text.within(parsed, false)

@@ -53,7 +53,7 @@ CREATE FUNCTION f() RETURNS bigint LANGUAGE sql AS 'SELECT count(*) FROM a JOIN 
 --> error 42601
 CREATE FUNCTION f() RETURNS bigint RETURN (SELECT count(*) FROM a JOIN b);
 --> error 42601
-CREATE FUNCTION f() RETURNS bigint LANGUAGE plpgsql AS 'BEGIN RETURN (SELECT count(*) FROM a JOIN b); END';
+CREATE FUNCTION f() RETURNS bigint LANGUAGE plpgsql AS 'BEGIN RETURN (SELECT count(*) FROM a JOIN b); END'; SELECT f();
 --> error 42601
 CREATE PROCEDURE run(statement text) LANGUAGE plpgsql AS 'BEGIN EXECUTE statement; END';
 CALL run('DELETE FROM a USING b JOIN c');
