@@ -76,7 +76,7 @@ impl QueryShape {
     }
 }
 
-/// The tables that a plan reads or writes, as they were when it was made, with the names by which the query refers to them.
+/// The tables that a plan reads or writes, as they were when it was made, with their names in the statement.
 #[derive(Clone, Debug, Default)]
 pub struct PlanTables(pub Vec<FoundTable>);
 

@@ -394,7 +394,10 @@ async fn cached_dml_plans_match_fresh_plans() {
     for change in
         ["UPDATE c SET n = n + 9 WHERE id = 9", "UPDATE c SET v = 'z' WHERE id = 9", "DELETE FROM c WHERE id = 9"]
     {
-        assert_eq!([plan_of(&kept, change).await, plan_of(&plain, change).await], ["hit", "miss"], "{change}");
+        let whole = format!("{change} RETURNING *");
+        assert_eq!([plan_of(&kept, &whole).await, plan_of(&plain, &whole).await], ["hit", "miss"], "{whole}");
+        // RETURNING may bring in policies, so the text without it has a plan of its own.
+        assert_eq!(plan_of(&kept, change).await, "miss", "{change}");
     }
     kept.run("ALTER TABLE c ALTER v TYPE varchar(1); INSERT INTO c (id) VALUES (9)").await;
     assert_eq!(kept.fail("UPDATE c SET v = 'zz' WHERE id = 9").await.0, "22001");

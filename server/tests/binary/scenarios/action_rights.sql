@@ -52,8 +52,11 @@ CREATE TABLE m (time int NOT NULL, id bigint DEFAULT nextval('owned') REFERENCES
 CREATE UNIQUE INDEX ON m (time, as_owner(id));
 INSERT INTO m VALUES (1, 1, 11), (2, 2, 12), (7, 3, 13), (8, 4, 14), (9, 5, 15), (10, 6, 16);
 SET ROLE action_caller;
+-- once
 DELETE FROM p WHERE id = 1;
+-- once
 DELETE FROM p WHERE id = 2;
+-- once
 DELETE FROM p WHERE id = 3;
 DELETE FROM p WHERE id = 14;
 UPDATE p SET id = 104 WHERE id = 4;
@@ -61,6 +64,7 @@ SET ROLE action_owner;
 CREATE FUNCTION pass() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM logged(tg_when); RETURN new; END';
 CREATE TRIGGER early BEFORE UPDATE ON m FOR EACH ROW EXECUTE FUNCTION pass();
 SET ROLE action_caller;
+-- once
 DELETE FROM p WHERE id = 5;
 SELECT current_user;
 --> action_caller

@@ -122,6 +122,7 @@ ALTER VIEW door OWNER TO view_keeper;
 GRANT INSERT, UPDATE ON t TO view_keeper;
 GRANT INSERT, UPDATE, DELETE ON door, labels TO view_writer;
 SET ROLE view_writer;
+-- once
 INSERT INTO door VALUES (200) RETURNING 1;
 UPDATE door SET v = 300;
 UPDATE door SET id = 1;

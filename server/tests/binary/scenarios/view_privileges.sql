@@ -149,6 +149,7 @@ SELECT nextval('payroll.numbers');
 --> error 42501
 SELECT pg_relation_size(oid) >= 0 FROM pg_class WHERE relname = 'pay';
 SELECT * FROM pay_size;
+-- once
 INSERT INTO slips DEFAULT VALUES RETURNING n;
 RESET ROLE;
 DROP OWNED BY outsider;
