@@ -75,9 +75,12 @@ fn each_value(array: &ArrayRef, seed: u64, add: &mut dyn FnMut(usize, u128)) -> 
         }
         DataType::List(_) => {
             let lists = array.as_list::<i32>();
-            let elements = element_hashes(lists.values())?;
+            // A slice keeps the elements of its whole batch, and a search for keys hashes one row at a time.
+            let offsets = lists.value_offsets();
+            let first = offsets[0] as usize;
+            let elements = element_hashes(&lists.values().slice(first, offsets[array.len()] as usize - first))?;
             for row in 0..array.len() {
-                let (start, end) = (lists.value_offsets()[row] as usize, lists.value_offsets()[row + 1] as usize);
+                let (start, end) = (offsets[row] as usize - first, offsets[row + 1] as usize - first);
                 let bytes: Vec<u8> = elements[start..end].iter().flat_map(|element| element.to_le_bytes()).collect();
                 add(row, hash(&bytes));
             }
