@@ -34,8 +34,8 @@ impl FileGroup {
                 paths.push(argument.clone());
             }
 
-            // A shell's `*` brings the markers of a directory along with its files.
-            let is_marker = arguments.len() > 1 && !name.starts_with('.') && is_hidden_or_marker(&name);
+            // A shell's `*` brings the markers of a directory along with its files. No marker has an extension.
+            let is_marker = arguments.len() > 1 && !name.contains('.') && is_hidden_or_marker(&name);
             if !is_marker && !paths.is_empty() {
                 groups.push(Self { table: quoted(&table_name(&name)), paths });
             }

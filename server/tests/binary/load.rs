@@ -183,6 +183,29 @@ async fn the_rows_within_a_json_document_are_loaded() {
 }
 
 #[tokio::test]
+async fn the_json_files_of_one_table_are_read_alike() {
+    let site = LoadSite::start().await;
+    site.write("lines/0.json", r#"{"id": 1, "tags": [{"k": "x"}]} {"id": 2, "tags": [{"k": "y"}]}"#);
+    site.write("lines/1.json", r#"{"id": 3, "tags": [{"k": "z"}]}"#);
+    site.assert_fails("lines", "use --rows tags, or --whole-objects");
+    site.load("lines --whole-objects");
+    assert_eq!(site.sql.rows("SELECT id FROM lines ORDER BY 1").await, ["1", "2", "3"]);
+
+    site.write("pages/0.json", r#"{"total": 2, "records": [{"n": 1}, {"n": 2}]}"#);
+    site.write("pages/1.json", r#"{"total": 2, "records": []}"#);
+    site.assert_fails("pages", "use --rows records");
+}
+
+#[tokio::test]
+async fn a_named_file_with_an_extension_is_no_marker() {
+    let site = LoadSite::start().await;
+    site.write("_started_jobs.csv", "n\n1\n");
+    site.write("other.csv", "n\n2\n");
+    site.load("_started_jobs.csv other.csv --table jobs");
+    assert_eq!(site.sql.rows("SELECT n FROM jobs ORDER BY 1").await, ["1", "2"]);
+}
+
+#[tokio::test]
 async fn the_keys_of_directories_become_columns() {
     let site = LoadSite::start().await;
     let parquet = crate::parquet::copy_out(&site.sql, "COPY (SELECT 7 AS n) TO STDOUT (FORMAT parquet)").await;

@@ -37,6 +37,7 @@ impl TablePlan {
         existing: Option<Vec<TargetColumn>>,
         options: &LoadOptions,
     ) -> Result<Self, SqlError> {
+        check_read_alike(&files)?;
         keep_labels(&mut files);
         if existing.is_none() {
             share_header(&mut files);
@@ -224,6 +225,33 @@ fn drop_common_keys(files: &mut [LoadFile], targets: &[TargetColumn]) -> Result<
         file.columns.retain(|column| column.key.as_ref().is_none_or(|key| !unknown.contains(key)));
     }
     Ok(notes)
+}
+
+/// Rejects files of which one gives the rows within its only object, while another gives such objects as rows. The
+/// first may be JSON lines with a single line, or the second a document without rows.
+fn check_read_alike(files: &[LoadFile]) -> Result<(), SqlError> {
+    let mut documents = Vec::new();
+    let mut plain_files = Vec::new();
+    for file in files {
+        let Some(layout) = &file.layout else { continue };
+        match &layout.rows_path {
+            Some(path) => documents.push((file, path)),
+            None if layout.delimiter.is_none() => plain_files.push(file),
+            None => {}
+        }
+    }
+
+    for (document, path) in documents {
+        let outermost = path.split('.').next().unwrap_or_default();
+        let has_key = |file: &&&LoadFile| file.columns.iter().any(|column| column.label == outermost);
+        if let Some(other) = plain_files.iter().find(has_key) {
+            return Err(bad_file(format!(
+                "{} holds rows at {path}, but the objects of {} are rows: use --rows {path}, or {WHOLE_HINT}",
+                document.input.name, other.input.name
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// A table with a column for the array of rows may be meant for whole documents.
