@@ -216,6 +216,22 @@ async fn an_import_that_would_open_something_does_not_begin() {
 
 #[tokio::test]
 #[ignore = "second suite: needs PostgreSQL"]
+async fn an_owner_that_loses_rows_or_columns_gets_a_note() {
+    let postgres = PostgresServer::start();
+    let source = postgres.connect().await;
+    source.run(include_str!("import/privileges.sql")).await;
+    let run = || import(&postgres, "postgresql://meridian@127.0.0.1:1/meridian", "--dry-run");
+    let notes = ["role \"the analyst\" lack rows of sales.pay", "role app loses its privileges on single columns of"];
+    let before = run();
+    check(&before, 0, &[]);
+    assert!(notes.iter().all(|note| !before.stdout.contains(note)), "{}", before.stdout);
+
+    source.run("CREATE POLICY shared ON sales.pay TO limited USING (true); GRANT SELECT (n) ON secret TO app").await;
+    check(&run(), 0, &notes);
+}
+
+#[tokio::test]
+#[ignore = "second suite: needs PostgreSQL"]
 async fn jobs_and_aggregates_keep_their_owners() {
     let (postgres, node) = (PostgresServer::start(), ServerNode::start());
     let (source, target) = (postgres.connect().await, node.connect().await);

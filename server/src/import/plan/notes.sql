@@ -25,6 +25,21 @@ SELECT format('role %s gets no privileges on %s, since a rule or a policy of its
               role::regrole, l.rel::regclass)
 FROM (SELECT DISTINCT * FROM lost_limits) l JOIN secured ON oid = rel AND owner <> role
 UNION ALL
+SELECT format('the views and routines of role %I lack rows of %s until the role has its groups in the target; '
+              'grant them, and refresh its materialized views', rolname, rel)
+FROM tables t JOIN secured s ON s.oid = rel AND class = 'pg_class'::regclass JOIN owners o ON o.oid <> s.owner
+WHERE t.relrowsecurity AND NOT rolbypassrls AND o.oid IN (SELECT owner FROM secured WHERE runs_as_owner)
+  AND (pg_has_role(o.oid, s.owner, 'USAGE') OR EXISTS (
+      SELECT FROM pg_policy, unnest(polroles) named
+      WHERE polrelid = rel AND polpermissive
+        AND CASE WHEN named IN (0, o.oid) THEN false ELSE pg_has_role(o.oid, named, 'USAGE') END))
+UNION ALL
+SELECT format('role %I loses its privileges on single columns of %s, so its views, routines and jobs need a grant '
+              'on the whole table', rolname, rel)
+FROM relations, owners o
+WHERE EXISTS (SELECT FROM unnest('{SELECT,INSERT,UPDATE}'::text[]) privilege
+              WHERE has_any_column_privilege(o.oid, rel, privilege) AND NOT has_table_privilege(o.oid, rel, privilege))
+UNION ALL
 SELECT format('table %s has no columns and is not copied', rel) FROM tables WHERE rel NOT IN (SELECT rel FROM columns)
 UNION ALL
 SELECT format('foreign table %s is not copied', rel) FROM relations
