@@ -70,7 +70,9 @@ async fn writes_leave_the_same_rows_in_a_transaction_a_batch_and_a_routine() {
 #[ignore = "second suite: a long run"]
 async fn routines_triggers_and_defaults_take_100_000_rows() {
     let node = ServerNode::start();
-    run_each(large_scenarios(), node.sql_port(), false).await;
+    let large = large_scenarios();
+    assert!(!large.is_empty(), "no scenario has {FEW_NUMBERS}");
+    run_each(large, node.sql_port(), false).await;
     node.assert_no_panic();
 }
 
