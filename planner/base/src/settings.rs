@@ -142,6 +142,8 @@ static DEFINITIONS: &[Definition] = definitions! {
     "meridian.enable_leaves" = "on", SettingType::Bool, false,
         "Enables the scan strategies that answer from metadata, series directories and the ends of series.";
     "meridian.enable_plan_cache" = "on", SettingType::Bool, false, "Enables cached plans, which later statements reuse.";
+    "meridian.enable_write_fast_paths" = "on", SettingType::Bool, false,
+        "Enables the fast paths of writes. Without them, each write takes the general path, and leaves the same rows.";
     "meridian.time_zone_rules" = "", SettingType::Fixed, false, "Shows the release of the time zone rules of this access node.";
     "meridian.role_memory" = "0", integer(0, INTEGER_MAX, Unit::KiB), false, "Limits the memory of a role's statements on each access node; 0 for no limit of its own.";
     "meridian.show_table_options" = "on", SettingType::Bool, false, "Shows the definition of a hypertable in pg_class.reloptions, from which pg_dump writes it.";

@@ -78,9 +78,13 @@ impl Round {
         assert!(succeeded > STEPS / 3, "the statements hardly test anything");
     }
 
-    /// Sends some statements through the gateway that data nodes could run.
+    /// Sends some statements through the gateway that data nodes could run, and some by the general path.
     async fn choose_way(&mut self) {
-        let set = format!("SET meridian.enable_change_pushdown = {}", self.statements.choices.chance(70));
+        let has_pushdown = self.statements.choices.chance(80);
+        let has_fast_paths = self.statements.choices.chance(80);
+        let set = format!(
+            "SET meridian.enable_change_pushdown = {has_pushdown}; SET meridian.enable_write_fast_paths = {has_fast_paths}"
+        );
         self.sessions.ours.run(&set).await;
         self.script.push(set);
     }

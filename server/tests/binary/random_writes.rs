@@ -2,7 +2,8 @@
 //! foreign keys. Each text runs three times, so that its plan is new, then cached, and then found in the cache.
 //!
 //! `RANDOM_WRITES=50000 RANDOM_SEED=7 cargo test --release --test binary random_writes:: -- --ignored` runs that many
-//! statements on one node and on three. A round that fails prints its statements, and the seed that repeats it.
+//! statements on one node and on three, each with the fast paths of writes and without them. A round that fails prints
+//! its statements, and the seed that repeats it.
 
 mod schema;
 mod statements;
@@ -90,7 +91,7 @@ async fn compare_with_postgres(port: u16, default_seed: u64) {
     let first = setting("RANDOM_SEED").unwrap_or(default_seed);
     let round_count = setting("RANDOM_WRITES").unwrap_or(WRITES).div_ceil((TEXTS_PER_ROUND * RUNS_PER_TEXT) as u64);
     let mut failed = Vec::new();
-    for seed in first..first + round_count {
+    for (seed, fast_paths) in (first..first + round_count).flat_map(|seed| [(seed, "on"), (seed, "off")]) {
         let sessions = SessionPair { ours: SqlClient::connect(port).await, theirs: postgres.connect().await };
         let mut round = Round {
             sessions,
@@ -98,13 +99,13 @@ async fn compare_with_postgres(port: u16, default_seed: u64) {
             generator: WriteGenerator::new(seed),
             script: Vec::new(),
         };
-        if let Err(difference) = round.play().await {
+        if let Err(difference) = round.play(fast_paths).await {
             println!("-- RANDOM_SEED={seed}\n{};\n{difference}", round.script.join(";\n"));
-            failed.push(seed);
+            failed.push((seed, fast_paths));
         }
         round.prepare("DROP SCHEMA a, b CASCADE").await;
     }
-    assert!(failed.is_empty(), "of {round_count} rounds, those with these seeds differ: {failed:?}");
+    assert!(failed.is_empty(), "of {round_count} rounds, those with these seeds and fast paths differ: {failed:?}");
 }
 
 struct Round {
@@ -117,7 +118,11 @@ struct Round {
 }
 
 impl Round {
-    async fn play(&mut self) -> Result<(), String> {
+    async fn play(&mut self, fast_paths: &str) -> Result<(), String> {
+        let set = format!("SET meridian.enable_write_fast_paths = {fast_paths}");
+        self.only_ours(&set).await;
+        self.driver.batch(&set, &[[]]).unwrap();
+
         let definitions = definitions(&mut self.generator.choices, true);
         self.prepare(&definitions).await;
         self.only_ours(HYPERTABLES).await;

@@ -68,6 +68,19 @@ async fn writes_leave_the_same_rows_in_a_transaction_a_batch_and_a_routine() {
 
 #[tokio::test]
 #[ignore = "second suite: a long run"]
+async fn writes_leave_the_same_rows_without_their_fast_paths() {
+    let node = ServerNode::start();
+    node.connect().await.run("ALTER DATABASE meridian SET meridian.enable_write_fast_paths = off").await;
+    assert_eq!(node.connect().await.one("SHOW meridian.enable_write_fast_paths").await, "off");
+
+    let mut writes = scenarios();
+    writes.retain(|scenario| WRITES.split(' ').any(|listed| listed == scenario.name));
+    run_each(writes, node.sql_port(), false).await;
+    node.assert_no_panic();
+}
+
+#[tokio::test]
+#[ignore = "second suite: a long run"]
 async fn routines_triggers_and_defaults_take_100_000_rows() {
     let node = ServerNode::start();
     let large = large_scenarios();

@@ -60,6 +60,7 @@ impl WriteExecutor<'_> {
                 let computed = self.compute_cells_with_writes(groups, context).await?;
                 if let Some(statement) = statement
                     && !self.is_firing()
+                    && self.has_fast_paths()
                     && self.may_begin_run(statement, context.parameters)
                     && maker.may_share(insert)
                 {

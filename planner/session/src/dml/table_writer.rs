@@ -142,6 +142,7 @@ impl WriteExecutor<'_> {
     /// transaction, which therefore must have done nothing else. RETURNING needs the outcome of ON CONFLICT earlier.
     pub(super) fn may_check_in_write(&self, writer: &TableWriter) -> bool {
         self.session.transaction.is_none()
+            && self.has_fast_paths()
             && writer.own.is_none()
             && writer.merging.is_none()
             && !writer.evaluates_returned

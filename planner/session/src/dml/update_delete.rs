@@ -146,7 +146,7 @@ impl WriteExecutor<'_> {
     ) -> Result<(u64, Option<StatementOutcome>), SqlError> {
         let WriteContext { catalog, cancel, .. } = *context;
         let table = &change.table;
-        let is_single = found.query.is::<KeyedExec>() && !self.is_firing();
+        let is_single = found.query.is::<KeyedExec>() && !self.is_firing() && self.has_fast_paths();
         // A trigger may set any column.
         let touches_keys = touches_keys(change, &self.planning_in(context)) || catalog.has_triggers(table.id);
         if is_single && !touches_keys {

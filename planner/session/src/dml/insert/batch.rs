@@ -34,6 +34,7 @@ impl WriteExecutor<'_> {
     /// Whether [`Self::execute_batch`] is worth a try. Rows that need no lookup gain nothing by it.
     pub fn takes_batches(&self) -> bool {
         self.session.transaction.as_ref().is_some_and(|open| open.inserts().was_guarded && !open.has_failed())
+            && self.has_fast_paths()
     }
 
     /// Executes a statement once for each set of values. Returns the number of rows that each execution has written;

@@ -96,6 +96,7 @@ impl WriteExecutor<'_> {
         let may_be_referenced = !is_update && table.hypertable().is_none() && !table.constraints.is_empty();
         let is_enabled = self.session.settings().is_on("meridian.enable_change_pushdown");
         let reasons = [
+            (!self.has_fast_paths(), "meridian.enable_write_fast_paths is off"),
             (!is_enabled, "meridian.enable_change_pushdown is off"),
             (
                 context.stored.is_explained
