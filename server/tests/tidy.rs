@@ -72,6 +72,8 @@ const ARROWS: &[(&str, &[&str])] = &[
         "planner/plpgsql",
         &["pgtypes", "planner-base", "planner-binder", "planner-catalog", "planner-logical", "planner-syntax", "proto"],
     ),
+    // Its tests parse the statements that they plan.
+    ("planner/write", &["pgtypes", "planner-base", "planner-binder", "planner-syntax", "proto"]),
     (
         "planner/session",
         &[
@@ -89,6 +91,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "planner-physical",
             "planner-plpgsql",
             "planner-syntax",
+            "planner-write",
             "proto",
             "store",
         ],
@@ -184,6 +187,7 @@ const LINES_MAX: usize = 1000;
 
 /// Directories that run bound statements, and the names that their code must not contain.
 const BOUND_CODE: &[(&str, &[&str])] = &[
+    ("planner/write/src", &["meridian_planner_syntax", "async"]),
     ("planner/session/src/dml", FORBIDDEN_IN_WRITES),
     ("planner/session/src/write/", FORBIDDEN_IN_WRITES),
     ("planner/session/src/state/write_state.rs", FORBIDDEN_IN_WRITES),

@@ -4,17 +4,19 @@
 
 pub(crate) mod routine_host;
 pub(crate) mod executor;
+mod write_catalog;
+mod checker_calls;
 mod policy_checker;
 mod generic_write;
 mod cached_binding;
 pub(crate) mod write_context;
+mod write_planning;
 mod returning;
 mod row_feed;
 mod row_results;
 pub(crate) mod constraint_checker;
 pub(crate) mod table_writer;
 pub(crate) mod update_delete;
-mod checker_calls;
 mod triggers;
 mod check_option;
 pub(crate) mod insert;

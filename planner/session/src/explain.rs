@@ -22,7 +22,9 @@ use meridian_planner_physical::operators::StringLength;
 use meridian_planner_syntax::cacheable::CacheableStatement;
 use meridian_planner_syntax::statement::{QueryStatement, Statement};
 use meridian_planner_syntax::statements::explain::{ExplainFormat, ExplainOptions};
+use meridian_planner_syntax::statements::insert::InsertStatement;
 use meridian_planner_syntax::statements::writes::{WriteStatement, WriteSyntax};
+use meridian_planner_write::plan::WritePlan;
 use meridian_proto::SqlType;
 use meridian_proto::role::Privileges;
 use tokio::time::Instant;
@@ -126,7 +128,7 @@ impl Session {
             ObservedPlans { plans: options.analyze.then(Vec::new), is_explained: true, ..ObservedPlans::default() };
         let result = match options.analyze {
             true => self.dml().run(syntax, parameters, cancel).await.map(drop),
-            false => self.plan_write(syntax, parameters, cancel).await,
+            false => self.plan_without_running(syntax, parameters, cancel).await,
         };
         let ObservedPlans { first_started, operations, .. } = std::mem::take(&mut self.observed_plans);
         result?;
@@ -139,7 +141,7 @@ impl Session {
         Ok(ExplainedStatement { part, was_cached, planning, execution })
     }
 
-    async fn plan_write(
+    async fn plan_without_running(
         &mut self,
         syntax: WriteSyntax<'_>,
         parameters: &[ScalarValue],
@@ -156,8 +158,12 @@ impl Session {
             std::ptr::eq(*operation, &bound.main) || !matches!(operation, BoundOperation::Query(_))
         };
         let shown: Vec<_> = bound.operations().filter(is_shown).collect();
+        let statement = match syntax {
+            WriteSyntax::Insert(insert) if !bound.has_steps() => Some(insert),
+            _ => None,
+        };
         for operation in shown {
-            let planned = self.plan_operation(operation, &context).await?;
+            let planned = self.plan_operation(operation, statement, &context).await?;
             self.observed_plans.operations.push(planned);
         }
         self.observed_plans.note_main();
@@ -188,7 +194,7 @@ impl Session {
                 plan.rows = first.unwrap_or(plan.rows);
                 (plan.was_cached, ExplainedPart::Write(ExplainedWrite::of_change(change, plan)))
             }
-            _ => (false, ExplainedPart::of_operation(operation, first)?),
+            _ => (false, ExplainedPart::of_operation(operation, first, self.observed_plans.write.take())?),
         };
         if let ExplainedPart::Write(write) = &mut part {
             let started = self.observed_plans.first_started.map_or(started, |first| first.max(started));
@@ -202,11 +208,14 @@ impl Session {
     async fn plan_operation(
         &mut self,
         operation: &BoundOperation,
+        statement: Option<&Arc<InsertStatement>>,
         context: &WriteContext<'_>,
     ) -> Result<(ExplainedPart, bool), SqlError> {
+        let state = self.dml().expect_state(operation, context);
+        let mut write = None;
         let rows = match operation {
             BoundOperation::Change(change) => {
-                let plan = self.dml().plan_of_change(change, context).await?;
+                let plan = self.dml().plan_of_change(change, context, &state).await?;
                 let was_kept = plan.was_cached;
                 return Ok((ExplainedPart::Write(ExplainedWrite::of_change(change, plan)), was_kept));
             }
@@ -216,15 +225,19 @@ impl Session {
                 if let Some(conflict) = &insert.conflict {
                     self.planning(context.catalog).arbiters(&insert.table, &conflict.key)?;
                 }
+                write = Some(self.dml().explain_insert(insert, statement, context, &state)?);
                 insert.source.query()
             }
-            BoundOperation::Merge(merge) => Some(&merge.join),
+            BoundOperation::Merge(merge) => {
+                write = Some(self.dml().plan_merge(merge, context.catalog, &state));
+                Some(&merge.join)
+            }
         };
         let plan = match rows {
             Some(rows) => Some(self.dml().plan_output(rows, context).await?.plan),
             None => None,
         };
-        Ok((ExplainedPart::of_operation(operation, plan)?, false))
+        Ok((ExplainedPart::of_operation(operation, plan, write)?, false))
     }
 
     /// Whether the role may read all scanned tables. It may change a table without that.
@@ -277,12 +290,20 @@ impl Session {
 
 impl ExplainedPart {
     /// `plan` is that of the operation's first query.
-    fn of_operation(operation: &BoundOperation, plan: Option<SharedPlan>) -> Result<Self, SqlError> {
+    fn of_operation(
+        operation: &BoundOperation,
+        plan: Option<SharedPlan>,
+        write: Option<WritePlan>,
+    ) -> Result<Self, SqlError> {
+        let with_plan = |mut explained: ExplainedWrite| {
+            explained.details.extend(write.iter().flat_map(WritePlan::describe));
+            Ok(Self::Write(explained))
+        };
         match (operation, plan) {
             (BoundOperation::Query(_), Some(plan)) => Ok(Self::Query(plan)),
             (BoundOperation::Lock(_), Some(plan)) => Ok(Self::Locked(plan)),
-            (BoundOperation::Insert(insert), plan) => Ok(Self::Write(ExplainedWrite::of_insert(insert, plan))),
-            (BoundOperation::Merge(merge), Some(join)) => Ok(Self::Write(ExplainedWrite::of_merge(merge, join))),
+            (BoundOperation::Insert(insert), plan) => with_plan(ExplainedWrite::of_insert(insert, plan)),
+            (BoundOperation::Merge(merge), Some(join)) => with_plan(ExplainedWrite::of_merge(merge, join)),
             _ => Err(not_explained()),
         }
     }
@@ -332,10 +353,7 @@ impl ExplainedWrite {
     fn of_change(change: &BoundChange, plan: ChangePlan) -> Self {
         let sources =
             plan.sides.into_iter().map(ExplainedPart::Broadcast).chain([ExplainedPart::Query(plan.rows)]).collect();
-        let place = if plan.pushdown_blocker.is_some() { "access node" } else { "data nodes" };
-        let details =
-            vec![("Changed On", place.to_owned()), ("Reason", plan.pushdown_blocker.unwrap_or_default().to_owned())];
-        Self { details, ..Self::of_rows(change, sources) }
+        Self { details: plan.write.describe(), ..Self::of_rows(change, sources) }
     }
 
     fn of_insert(insert: &BoundInsert, query: Option<SharedPlan>) -> Self {

@@ -2,6 +2,7 @@
 
 use datafusion::scalar::ScalarValue;
 use futures::future::BoxFuture;
+use meridian_planner_base::activity::ClientRegistration;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::StatementOutcome;
 use meridian_planner_base::panics::caught;
@@ -13,6 +14,7 @@ use meridian_planner_syntax::statement::{QueryStatement, Statement};
 use meridian_proto::SqlType;
 use meridian_proto::sqlstate::{PROTOCOL_VIOLATION, SUCCESSFUL_COMPLETION};
 use tokio_util::sync::CancellationToken;
+use tracing::{Instrument, Span, debug_span};
 
 use crate::session::{AnalyzedStatement, Session};
 
@@ -70,7 +72,8 @@ impl Session {
             self.has_committed = false;
             self.needs_audit = false;
             self.binary_columns = binary_columns;
-            let outcome = caught(self.run_statement(&prepared.statement, &parameters, &cancel)).await;
+            let span = self.statement_span();
+            let outcome = caught(self.run_statement(&prepared.statement, &parameters, &cancel)).instrument(span).await;
             self.binary_columns.clear();
             self.conclude(&prepared.statement, outcome)
         })
@@ -87,9 +90,16 @@ impl Session {
             self.settings().end_autocommit(true);
             self.has_committed = false;
             self.needs_audit = false;
-            let outcome = caught(self.run_statement(&statement, &[], &cancel)).await;
+            let span = self.statement_span();
+            let outcome = caught(self.run_statement(&statement, &[], &cancel)).instrument(span).await;
             self.conclude(&statement, outcome)
         })
+    }
+
+    /// Names the running statement in each line that it logs. The fields are computed only if the span is enabled.
+    fn statement_span(&self) -> Span {
+        let text = || self.registration.as_ref().map(ClientRegistration::statement);
+        debug_span!(target: "statement", "statement", pid = self.pid, user = self.user, database = self.database, text = text())
     }
 
     fn conclude(

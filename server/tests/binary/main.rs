@@ -130,5 +130,6 @@ mod whose_rights;
 mod row_security;
 mod whole_slots;
 mod wire_protocol;
+mod write_plans;
 mod writers;
 mod zones;

@@ -76,10 +76,6 @@ pub(crate) fn suits_cached_write(name: &str) -> bool {
     MachineClock::find(name).is_some() || SessionFunctionKind::find(name) == Some(SessionFunctionKind::User)
 }
 
-pub fn changes_settings(name: &str) -> bool {
-    SessionFunctionKind::find(name) == Some(SessionFunctionKind::SetConfig)
-}
-
 /// Whether a compiled call of a built-in function is wrong for the next statement of its transaction.
 pub(crate) fn is_tied_to_statement(name: &str) -> bool {
     matches!(SessionFunctionKind::find(name), Some(SessionFunctionKind::StatementTime | SessionFunctionKind::SetConfig))

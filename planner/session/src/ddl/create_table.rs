@@ -32,8 +32,8 @@ use tokio_util::sync::CancellationToken;
 use super::DdlExecutor;
 use super::column_names::check_column_name;
 use super::constraints::add_constraints;
+use crate::dml::write_context::WriteContext;
 use crate::results::{done, modifier_of};
-use crate::write::writer::TableWriter;
 
 impl DdlExecutor<'_> {
     pub(super) async fn create_table(
@@ -78,10 +78,11 @@ impl DdlExecutor<'_> {
             let table = with_table.target_of_rows(&table)?;
             return Box::pin(self.session.dml().fill_table_with_writes(&table, &query, parameters, cancel)).await;
         }
-        let mut writer = TableWriter::new(with_table.target_of_rows(&table)?, snapshot, None, &catalog, cancel);
-        self.session.check_unfenced(&writer.snapshot.view)?;
-        self.session.dml().fill_table(&mut writer, &query, parameters).await?;
-        Ok(StatementOutcome::counted(RowCommand::Select, self.session.dml().finish(writer).await?))
+        let table = with_table.target_of_rows(&table)?;
+        self.session.check_unfenced(&snapshot.view)?;
+        let context = WriteContext::new(&catalog, parameters, cancel);
+        let row_count = self.session.dml().fill_table(&table, &query, &context, snapshot).await?;
+        Ok(StatementOutcome::counted(RowCommand::Select, row_count))
     }
 
     /// Returns the table's full name; `None` if it existed. `is_all`: the transaction does nothing else.

@@ -19,9 +19,9 @@ use meridian_proto::table_lock::LockMode;
 use tokio_util::sync::CancellationToken;
 
 use super::DdlExecutor;
+use crate::dml::write_context::WriteContext;
 use crate::results::done;
 use crate::transaction::pending_ddl::path;
-use crate::write::writer::TableWriter;
 
 const CREATE: &str = "CREATE MATERIALIZED VIEW";
 const REFRESH: &str = "REFRESH MATERIALIZED VIEW";
@@ -101,9 +101,8 @@ impl DdlExecutor<'_> {
         let (snapshot, query) = (self.session.statement_snapshot(cancel).await?, parse_query_text(&view.query)?);
         let catalog = self.session.statement_catalog(&snapshot);
         let catalog = StatementCatalog { search_path: vec![PUBLIC.to_owned()], is_in_view: true, ..catalog };
-        let mut writer = TableWriter::new(Arc::clone(table), snapshot, None, &catalog, cancel);
-        self.session.dml().fill_table(&mut writer, &QueryStatement::of_tree(query), &[]).await?;
-        self.session.dml().finish(writer).await.map(drop)
+        let context = WriteContext::new(&catalog, &[], cancel);
+        self.session.dml().fill_table(table, &QueryStatement::of_tree(query), &context, snapshot).await.map(drop)
     }
 }
 

@@ -12,6 +12,8 @@ use meridian_planner_binder::table_columns::{positions, why_generated};
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_logical::plan::StatementPlanner;
 use meridian_planner_syntax::statement::{CopyFrom, CopySource, CopyTo, QueryStatement};
+use meridian_planner_write::plan::{ForeignKeyCheck, RowOrder};
+use meridian_planner_write::properties::RowSource;
 use meridian_proto::catalog::Table;
 use meridian_proto::object::TriggerEvent;
 use meridian_proto::role::Privileges;
@@ -20,12 +22,11 @@ use meridian_proto::sqlstate::{INVALID_COLUMN_REFERENCE, PROTOCOL_VIOLATION, QUE
 use tokio_util::sync::CancellationToken;
 
 use super::executor::WriteExecutor;
-use super::routine_host::{RoutineHost, RowRoutine};
+use super::routine_host::RoutineHost;
 use crate::stream::check;
 use crate::write::copy_condition::CopyCondition;
 use crate::write::policies::PolicyChecker;
 use crate::write::rows::RowMaker;
-use crate::write::table_keys::refers_to_itself;
 use crate::write::writer::{CopyState, TableWriter};
 
 impl WriteExecutor<'_> {
@@ -50,14 +51,16 @@ impl WriteExecutor<'_> {
             self.note_uncopied_columns(option, forced, |name| columns.iter().any(|(copied, _)| copied == name));
         }
         let modifiers = given.iter().map(|position| table.schema.columns[*position].modifier).collect();
-        let (maker, reads_table) = self.copy_row_maker(copy, &table, given, &catalog)?;
+        let maker = self.copy_row_maker(copy, &table, given, &catalog)?;
         self.begin_events(&catalog, &table, &[TriggerEvent::Insert], &[]).await?;
         let maker = self.for_triggers(maker, TriggerEvent::Insert);
         let name = table.name.clone();
-        let mut writer = TableWriter::new(table, snapshot, None, &catalog, cancel);
+
+        let source = RowSource::Load;
+        let plan = self.plan_copy(&table, source, maker.completion(), &catalog, &self.transaction_state(&catalog));
+        let mut writer = TableWriter::new(table, plan, snapshot, None, &catalog, cancel);
         writer.policies = self.copy_policies(&writer, &[], &[PolicyCommand::Insert])?.new_rows;
-        self.session.copy =
-            Some(CopyState { writer, maker, statement: Box::new(copy.clone()), reads_table, is_whole: false });
+        self.session.copy = Some(CopyState { writer, maker, statement: Box::new(copy.clone()), source });
         Ok(CopyIn { table: name, options, is_parquet: copy.file.parquet.is_some(), columns, modifiers })
     }
 
@@ -94,29 +97,31 @@ impl WriteExecutor<'_> {
         }
     }
 
-    /// Also returns the value of [`CopyState::reads_table`].
     pub(super) fn copy_row_maker(
-        &mut self,
+        &self,
         copy: &CopyFrom,
         table: &Arc<Table>,
         given: Vec<usize>,
         catalog: &StatementCatalog,
-    ) -> Result<(RowMaker, bool), SqlError> {
+    ) -> Result<RowMaker, SqlError> {
         let planning = StatementPlanner::new(&self.session.gateway.base, self.session.environment(), catalog);
         let condition = CopyCondition::try_new(copy, table, &planning)?;
-        let condition_reads = condition
-            .iter()
-            .flat_map(|condition| &condition.called)
-            .any(|name| self.session.reads_table(RowRoutine::Routine(name), table, catalog));
-        let maker = RowMaker::new(Arc::clone(table), given, &planning)?.with_condition(condition);
-        let reads_table = condition_reads || self.defaults_read(&maker, catalog) || self.maker_writes(&maker, catalog);
-        Ok((maker, reads_table))
+        Ok(RowMaker::new(Arc::clone(table), given, &planning)?.with_condition(condition))
     }
 
     /// Lets a row of the COPY refer to one of a later batch. A loader that skips bad rows needs their errors at once.
     pub fn check_copy_as_whole(&mut self) {
-        self.session.copy.iter_mut().for_each(|copy| copy.is_whole = true);
-        if self.is_firing() || self.session.copy.as_ref().is_some_and(|copy| refers_to_itself(&copy.writer.table)) {
+        let Some(mut copy) = self.session.copy.take() else { return };
+        copy.source = RowSource::Copy;
+        self.replan_copy(&mut copy);
+        self.session.copy = Some(copy);
+    }
+
+    /// Plans a COPY anew, after its source or its columns have changed.
+    pub(super) fn replan_copy(&mut self, copy: &mut CopyState) {
+        let TableWriter { table, catalog, plan, .. } = &mut copy.writer;
+        *plan = self.plan_copy(table, copy.source, copy.maker.completion(), catalog, &self.transaction_state(catalog));
+        if matches!(plan.foreign_keys, ForeignKeyCheck::AtEnd(_)) {
             self.queue_foreign_keys();
         }
     }
@@ -134,8 +139,8 @@ impl WriteExecutor<'_> {
     }
 
     async fn copy_rows(&mut self, copy: &mut CopyState, batch: &RecordBatch) -> Result<(), SqlError> {
-        let CopyState { writer, maker, statement, reads_table, is_whole } = copy;
-        if !(*reads_table && *is_whole) {
+        let CopyState { writer, maker, statement, .. } = copy;
+        if !matches!(writer.plan.row_order, RowOrder::Singly(_)) {
             return self.send_buffered(writer, maker.complete(batch.columns(), batch.num_rows())?).await;
         }
         self.begin_single_rows();

@@ -78,9 +78,9 @@ impl WriteExecutor<'_> {
             given.push(position);
         }
 
-        let (maker, reads_table) = self.copy_row_maker(&copy.statement, table, given, catalog)?;
+        let maker = self.copy_row_maker(&copy.statement, table, given, catalog)?;
         copy.maker = self.for_triggers(maker, TriggerEvent::Insert);
-        copy.reads_table = reads_table;
+        self.replan_copy(&mut copy);
         self.session.copy = Some(copy);
         Ok(values)
     }

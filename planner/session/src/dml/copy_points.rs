@@ -5,6 +5,11 @@ use arrow::array::{ArrayRef, RecordBatch, new_null_array};
 use arrow::compute::concat_batches;
 use futures::future::BoxFuture;
 use meridian_planner_base::error::SqlError;
+use meridian_planner_write::calls::RowCompletion;
+use meridian_planner_write::keys::is_in_key;
+use meridian_planner_write::plan::KeyCheck;
+use meridian_planner_write::properties::RowSource;
+use meridian_planner_write::state::TransactionState;
 use meridian_proto::catalog::Table;
 use meridian_proto::object::TriggerEvent;
 use meridian_proto::role::Privileges;
@@ -43,6 +48,9 @@ impl WriteExecutor<'_> {
             let open = self.session.open_mut()?;
             let start = open.rollback_point();
             copy.writer.snapshot.command = open.next_command();
+            copy.source = RowSource::Points;
+            self.replan_copy(&mut copy);
+
             let written = self.write_points(&mut copy, rows, identity_count, convert).await;
             match &written {
                 Ok(_) => self.session.copy = Some(copy),
@@ -57,9 +65,11 @@ impl WriteExecutor<'_> {
 
     /// Whether [`Self::commit_new_points`] is worth a COPY, whose start already fires statement triggers.
     pub fn may_commit_new_points(&self, table: &Table) -> bool {
-        keys_of(table).next().is_some()
-            && table.constraints.iter().all(|constraint| constraint.foreign().is_none())
-            && !self.session.current_catalog().has_triggers(table.id)
+        let catalog = self.session.current_catalog();
+        let state =
+            TransactionState { fires_triggers: catalog.has_triggers(table.id), ..self.transaction_state(&catalog) };
+        self.plan_copy(table, RowSource::Load, RowCompletion::default(), &catalog, &state).key_check
+            == KeyCheck::InWrite
     }
 
     /// The fast path: commits the only batch of a COPY in one round, if all rows are good and all keys free (R46).
@@ -74,7 +84,7 @@ impl WriteExecutor<'_> {
             let mut copy = self.session.copy.take().ok_or_else(no_copy)?;
             let (writer, count) = (&mut copy.writer, rows.num_rows());
             let is_current = writer.table.id == table.id && writer.table.schema.version == table.schema.version;
-            if !is_current || self.is_firing() || !self.may_check_in_write(writer) {
+            if !is_current || writer.plan.key_check != KeyCheck::InWrite {
                 return Ok(false);
             }
             let Ok(whole) = convert(rows).and_then(|columns| copy.maker.complete(&columns, count)) else {
@@ -152,11 +162,8 @@ impl WriteExecutor<'_> {
 fn merging(copy: &CopyState, identity_count: usize) -> Option<PointMerge> {
     let (table, given) = (&copy.writer.table, &copy.maker.given);
     keys_of(table).next()?;
-    let is_in_key = |position: usize| {
-        keys_of(table).any(|(constraint, _)| constraint.columns.contains(&table.schema.columns[position].id))
-    };
     let (identity, fields) =
-        given.iter().partition(|position| given[..identity_count].contains(position) || is_in_key(**position));
+        given.iter().partition(|position| given[..identity_count].contains(position) || is_in_key(table, **position));
     let may_update = copy.writer.catalog.check_table(table, Privileges::UPDATE).is_ok();
     Some(PointMerge { identity, fields, may_update, ..PointMerge::default() })
 }

@@ -20,10 +20,6 @@ impl WriteExecutor<'_> {
         self.session.write_state().triggers.is_some()
     }
 
-    pub(super) fn has_fast_paths(&self) -> bool {
-        self.session.settings().is_on("meridian.enable_write_fast_paths")
-    }
-
     /// Lets foreign keys act and be checked at the statement's end, until which it needs a transaction.
     pub(super) fn queue_foreign_keys(&mut self) {
         if self.session.transaction.is_none() {

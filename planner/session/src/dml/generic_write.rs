@@ -1,7 +1,7 @@
 //! A bound write without the values of one statement, and the expressions that are compiled from it. Like a generic
 //! plan it holds no snapshot, no session and no time.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use arrow::array::ArrayRef;
 use arrow::datatypes::SchemaRef;
@@ -17,6 +17,7 @@ use meridian_planner_logical::plan::StatementPlanner;
 use meridian_planner_syntax::statements::insert::{InsertSource, InsertStatement};
 use meridian_planner_syntax::statements::insert_values::{ValuesCell, ValuesList};
 use meridian_planner_syntax::statements::writes::WriteSyntax;
+use meridian_planner_write::properties::WriteProperties;
 use meridian_proto::SqlType;
 use meridian_proto::catalog::Table;
 
@@ -34,6 +35,8 @@ pub(crate) struct GenericWrite {
     maker: Option<RowMaker>,
     conflict: Option<CompiledConflict>,
     clocks: ClockParameters,
+    /// Filled by the first statement that finds this write in the cache.
+    pub properties: OnceLock<WriteProperties>,
 }
 
 enum ValuesColumn {
@@ -66,6 +69,7 @@ impl GenericWrite {
             clocks: ClockParameters::new(generic),
             schema: table.schema.arrow(),
             operation: BoundOperation::Insert(insert),
+            properties: OnceLock::new(),
             table,
         })
     }
@@ -91,6 +95,7 @@ impl GenericWrite {
             // With a routine in a default or a check, the rows may be changed one by one, which needs the query.
             maker: RowMaker::for_change(change, planning).ok()?,
             conflict: None,
+            properties: OnceLock::new(),
             clocks: ClockParameters::new(generic),
         })
     }

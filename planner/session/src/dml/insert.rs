@@ -9,7 +9,6 @@ use std::sync::Arc;
 
 use arrow::array::RecordBatch;
 use arrow::compute::concat_batches;
-use datafusion::scalar::ScalarValue;
 use futures::TryStreamExt;
 use meridian_planner_base::command_tag::RowCommand;
 use meridian_planner_base::error::SqlError;
@@ -18,6 +17,11 @@ use meridian_planner_binder::statement::{BoundInsert, BoundOperation, BoundSourc
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_syntax::statement::QueryStatement;
 use meridian_planner_syntax::statements::insert::InsertStatement;
+use meridian_planner_write::plan::{Batching, ForeignKeyCheck, RowOrder, WritePlan};
+use meridian_planner_write::properties::RowSource;
+use meridian_planner_write::rules::VALUES_BATCH_ROWS;
+use meridian_planner_write::state::TransactionState;
+use meridian_proto::catalog::Table;
 use meridian_proto::object::TriggerEvent;
 
 use super::executor::WriteExecutor;
@@ -26,13 +30,10 @@ use super::routine_host::RoutineHost;
 use super::write_context::WriteContext;
 use crate::statement_snapshot::StatementSnapshot;
 use crate::stream::check;
+use crate::write::policies::PolicyChecks;
 use crate::write::rows::RowMaker;
-use crate::write::table_keys::{keys_of, referring, refers_to_itself};
 use crate::write::upsert::CompiledUpsert;
 use crate::write::writer::TableWriter;
-
-/// Number of rows of a VALUES list that are sent in one batch.
-const BATCH_ROWS: usize = 65_536;
 
 impl WriteExecutor<'_> {
     /// `statement` is the INSERT's syntax, if it stands alone and so may begin a run.
@@ -43,39 +44,85 @@ impl WriteExecutor<'_> {
         context: &WriteContext<'_>,
         snapshot: StatementSnapshot,
     ) -> Result<StatementOutcome, SqlError> {
-        let mut writer = self.writer_for(insert, context, snapshot)?;
-        if needs_all_rows(insert, context.catalog) {
+        let (mut writer, mut maker) = self.prepare_insert(insert, statement, context, snapshot)?;
+        self.note_insert(&writer.plan, statement);
+
+        if matches!(writer.plan.foreign_keys, ForeignKeyCheck::AtEnd(_))
+            && !self.session.write_state().queues_foreign_keys
+        {
             self.queue_foreign_keys();
+            // That may have opened a transaction, whose time the defaults must share with the rows.
+            maker = self.maker_for(insert, &writer.policies, context)?;
         }
-        match &insert.source {
-            BoundSource::Query(_) => Box::pin(self.insert_query(&mut writer, insert, context)).await?,
-            BoundSource::Values(values, groups) => {
-                let maker = self.maker_for(&writer, &insert.given, context)?;
-                if values.rows > 1 && self.reads_earlier_rows(insert, &maker, context)
-                    || self.has_acting_clause(insert, &maker, context)
-                {
-                    Box::pin(self.insert_values_singly(&mut writer, maker, values, insert, context)).await?;
-                    return self.finish_insert(&mut writer, insert, context).await;
-                }
-                let computed = self.compute_cells_with_writes(groups, context).await?;
-                if let Some(statement) = statement
-                    && !self.is_firing()
-                    && self.has_fast_paths()
-                    && self.may_begin_run(statement, context.parameters)
-                    && maker.may_share(insert)
-                {
-                    let batch = self.rows_of_values(&maker, values, 0..values.rows, &computed, context)?;
-                    return Box::pin(self.begin_run(statement, insert, writer, maker, batch, context)).await;
-                }
-                for start in (0..values.rows).step_by(BATCH_ROWS) {
-                    check(context.cancel)?;
-                    let rows = start..values.rows.min(start + BATCH_ROWS);
-                    let batch = self.rows_of_values(&maker, values, rows, &computed, context)?;
-                    self.send(&mut writer, batch).await?;
-                }
-            }
+
+        let BoundSource::Values(values, groups) = &insert.source else {
+            Box::pin(self.insert_query(&mut writer, maker, insert, context)).await?;
+            return self.finish_insert(&mut writer, insert, context).await;
+        };
+        if let RowOrder::Singly(steps) = writer.plan.row_order {
+            Box::pin(self.insert_values_singly(&mut writer, maker, steps, values, insert, context)).await?;
+            return self.finish_insert(&mut writer, insert, context).await;
+        }
+
+        let computed = self.compute_cells_with_writes(groups, context).await?;
+        if let (Batching::Buffered(_), Some(statement)) = (writer.plan.batching, statement) {
+            let batch = self.rows_of_values(&maker, values, 0..values.rows, &computed, context)?;
+            return Box::pin(self.begin_run(statement, insert, writer, maker, batch, context)).await;
+        }
+
+        for start in (0..values.rows).step_by(VALUES_BATCH_ROWS) {
+            check(context.cancel)?;
+            let rows = start..values.rows.min(start + VALUES_BATCH_ROWS);
+            let batch = self.rows_of_values(&maker, values, rows, &computed, context)?;
+            self.send(&mut writer, batch).await?;
         }
         self.finish_insert(&mut writer, insert, context).await
+    }
+
+    /// Compiles the clauses of an INSERT, and plans it.
+    fn prepare_insert(
+        &self,
+        insert: &BoundInsert,
+        statement: Option<&Arc<InsertStatement>>,
+        context: &WriteContext<'_>,
+        snapshot: StatementSnapshot,
+    ) -> Result<(TableWriter, RowMaker), SqlError> {
+        let table = &insert.table;
+        let upsert = insert.conflict.as_ref().map(|conflict| CompiledUpsert::new(conflict, table, self, context));
+        let upsert = upsert.transpose()?;
+        let policies = self.policies_in(&insert.policies, table, context)?.new_rows;
+        let maker = self.maker_for(insert, &policies, context)?;
+
+        let plan = self.plan_insert(insert, source_of(insert, statement), &maker, context, &self.state_in(context));
+        let mut writer = TableWriter::new(Arc::clone(table), plan, snapshot, upsert, context.catalog, context.cancel);
+        writer.policies = policies;
+        writer.returned = (insert.returning.is_some() || !insert.checks.is_empty()).then(Vec::new);
+        writer.returns_xmax = insert.returning.as_ref().is_some_and(|returning| returning.reads_xmax);
+        Ok((writer, maker))
+    }
+
+    /// Plans an INSERT for EXPLAIN, without running it.
+    pub(crate) fn explain_insert(
+        &self,
+        insert: &BoundInsert,
+        statement: Option<&Arc<InsertStatement>>,
+        context: &WriteContext<'_>,
+        state: &TransactionState,
+    ) -> Result<WritePlan, SqlError> {
+        let maker = self.maker_for(insert, &PolicyChecks::default(), context)?;
+        Ok(self.plan_insert(insert, source_of(insert, statement), &maker, context, state))
+    }
+
+    /// Tells EXPLAIN ANALYZE and the transaction's next statement of an INSERT.
+    fn note_insert(&mut self, plan: &WritePlan, statement: Option<&Arc<InsertStatement>>) {
+        self.session.observed_plans.note_write(*plan);
+
+        // The INSERT of a trigger must not take that of its own statement for an earlier one.
+        let may_lead_batch = statement.is_some() && !self.is_firing();
+        if let Some(open) = &mut self.session.transaction {
+            open.inserts_mut().has_inserted |= may_lead_batch;
+            open.inserts_mut().joins_executions = plan.joins_executions;
+        }
     }
 
     async fn finish_insert(
@@ -97,38 +144,17 @@ impl WriteExecutor<'_> {
         self.with_row_results(outcome)
     }
 
-    pub(super) fn writer_for(
-        &mut self,
-        insert: &BoundInsert,
-        context: &WriteContext<'_>,
-        snapshot: StatementSnapshot,
-    ) -> Result<TableWriter, SqlError> {
-        let upsert =
-            insert.conflict.as_ref().map(|conflict| CompiledUpsert::new(conflict, &insert.table, self, context));
-        let mut writer =
-            TableWriter::new(Arc::clone(&insert.table), snapshot, upsert.transpose()?, context.catalog, context.cancel);
-        if let Some(open) = &mut self.session.transaction {
-            open.inserts_mut().was_guarded = writer.is_guarded();
-        }
-        writer.policies = self.policies_in(&insert.policies, &insert.table, context)?.new_rows;
-        writer.returned = (insert.returning.is_some() || !insert.checks.is_empty()).then(Vec::new);
-        writer.evaluates_returned = !insert.checks.is_empty()
-            || insert.returning.as_ref().is_some_and(|returning| returning.positions.is_none());
-        writer.returns_xmax = insert.returning.as_ref().is_some_and(|returning| returning.reads_xmax);
-        Ok(writer)
-    }
-
     fn maker_for(
         &self,
-        writer: &TableWriter,
-        given: &[usize],
+        insert: &BoundInsert,
+        policies: &PolicyChecks,
         context: &WriteContext<'_>,
     ) -> Result<RowMaker, SqlError> {
         if let Some(cached) = context.generic.and_then(|generic| generic.maker(&self.environment_in(context))) {
-            return Ok(cached.under(&writer.policies));
+            return Ok(cached.under(policies));
         }
-        let maker = RowMaker::new(Arc::clone(&writer.table), given.to_vec(), &self.planning_in(context))?;
-        Ok(self.for_triggers(maker.under(&writer.policies), TriggerEvent::Insert))
+        let maker = RowMaker::new(Arc::clone(&insert.table), insert.given.clone(), &self.planning_in(context))?;
+        Ok(self.for_triggers(maker.under(policies), TriggerEvent::Insert))
     }
 
     /// The answer for the rows that the writer has taken since the last one.
@@ -162,18 +188,31 @@ impl WriteExecutor<'_> {
         Ok(Some(rows))
     }
 
+    /// Runs the INSERT of a MERGE. Returns the number of rows.
+    pub(super) async fn insert_unmatched(
+        &mut self,
+        insert: &BoundInsert,
+        context: &WriteContext<'_>,
+        snapshot: StatementSnapshot,
+    ) -> Result<u64, SqlError> {
+        let (mut writer, maker) = self.prepare_insert(insert, None, context, snapshot)?;
+        self.insert_query(&mut writer, maker, insert, context).await?;
+        self.finish_in_place(&mut writer).await
+    }
+
     /// Inserts the rows of a source that is a query.
-    pub(super) async fn insert_query(
+    async fn insert_query(
         &mut self,
         writer: &mut TableWriter,
+        maker: RowMaker,
         insert: &BoundInsert,
         context: &WriteContext<'_>,
     ) -> Result<(), SqlError> {
         let Some(rows) = insert.source.query() else { return Ok(()) };
-        let maker = self.maker_for(writer, &insert.given, context)?;
-        if self.reads_earlier_rows(insert, &maker, context) || self.has_acting_clause(insert, &maker, context) {
-            return Box::pin(self.insert_query_singly(writer, maker, rows, insert, context)).await;
+        if let RowOrder::Singly(steps) = writer.plan.row_order {
+            return Box::pin(self.insert_query_singly(writer, maker, steps, rows, insert, context)).await;
         }
+
         let plan = self.plan_source(rows, context).await?;
         let plan = self.session.observed_plans.note(plan)?;
         let mut rows = self.session.run_plan(plan, None, context.cancel).await?;
@@ -186,48 +225,48 @@ impl WriteExecutor<'_> {
         self.flush_buffered(writer).await
     }
 
-    /// Inserts the rows of the query that defines a table.
+    /// Inserts the rows of the query that defines a table. Returns their number.
     pub(crate) async fn fill_table(
         &mut self,
-        writer: &mut TableWriter,
+        table: &Arc<Table>,
         query: &QueryStatement,
-        parameters: &[ScalarValue],
-    ) -> Result<(), SqlError> {
+        context: &WriteContext<'_>,
+        snapshot: StatementSnapshot,
+    ) -> Result<u64, SqlError> {
+        let WriteContext { parameters, cancel, .. } = *context;
         let bind = |catalog: &StatementCatalog| {
-            self.session.planning(catalog).with_parameters(parameters).bind_table_rows(&writer.table, &*query.tree()?)
+            self.session.planning(catalog).with_parameters(parameters).bind_table_rows(table, &*query.tree()?)
         };
-        let mut catalog = writer.catalog.clone();
+        let mut catalog = context.catalog.clone();
         let mut bound = bind(&catalog)?;
         if bound.has_steps() {
             // Rows must be read at the snapshot at which they are locked. The new table shadows no name there either.
-            let StatementCatalog { view, source, .. } = self.session.statement_catalog(&writer.snapshot);
+            let StatementCatalog { view, source, .. } = self.session.statement_catalog(&snapshot);
             catalog = StatementCatalog { view, source, ..catalog };
-            Arc::make_mut(&mut catalog.overlay).dropped.push(writer.table.id);
+            Arc::make_mut(&mut catalog.overlay).dropped.push(table.id);
             bound = bind(&catalog)?;
         }
-        let cancel = writer.cancel.clone();
-        let mut context = WriteContext::new(&catalog, parameters, &cancel);
-        let _results = Box::pin(self.run_parts_of_definition(&bound, &mut context, &writer.snapshot)).await?;
-        let BoundOperation::Insert(insert) = &bound.main else { return Ok(()) };
-        if !bound.has_steps() {
-            return self.insert_query(writer, insert, &context).await;
+
+        let mut query_context = WriteContext::new(&catalog, parameters, cancel);
+        let _results = Box::pin(self.run_parts_of_definition(&bound, &mut query_context, &snapshot)).await?;
+        let BoundOperation::Insert(insert) = &bound.main else { return Ok(0) };
+        let (mut writer, maker) = self.prepare_insert(insert, None, &query_context, snapshot)?;
+        // The checks must find the table, which the query's catalog may hide.
+        writer.catalog = context.catalog.clone();
+
+        if bound.has_steps() {
+            // A correlated subquery locks its rows at the pinned snapshot.
+            let pinned = self.session.open_mut()?.pin(Some(writer.snapshot.clone()));
+            let inserted = self.insert_query(&mut writer, maker, insert, &query_context).await;
+            self.session.open_mut()?.pin(pinned);
+            inserted?;
+        } else {
+            self.insert_query(&mut writer, maker, insert, &query_context).await?;
         }
-        // A correlated subquery locks its rows at the pinned snapshot.
-        let pinned = self.session.open_mut()?.pin(Some(writer.snapshot.clone()));
-        let result = self.insert_query(writer, insert, &context).await;
-        self.session.open_mut()?.pin(pinned);
-        result
+        self.finish_in_place(&mut writer).await
     }
 }
 
-/// Whether a later batch of rows, or the update by a later row, could change what a foreign key finds.
-fn needs_all_rows(insert: &BoundInsert, catalog: &StatementCatalog) -> bool {
-    let table = &insert.table;
-    let Some(update) = insert.update() else {
-        let is_one_batch = matches!(&insert.source, BoundSource::Values(values, _) if values.rows <= BATCH_ROWS);
-        return !is_one_batch && refers_to_itself(table);
-    };
-    let is_in_key =
-        |position: &usize| keys_of(table).any(|(key, _)| key.columns.contains(&table.schema.columns[*position].id));
-    refers_to_itself(table) || update.assigned.iter().any(is_in_key) && !referring(catalog, table.id).is_empty()
+fn source_of(insert: &BoundInsert, statement: Option<&Arc<InsertStatement>>) -> RowSource {
+    RowSource::for_insert(insert, statement.is_some_and(|statement| statement.simple_values().is_some()))
 }

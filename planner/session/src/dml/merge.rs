@@ -16,6 +16,7 @@ use meridian_planner_binder::statement::{BoundInsert, BoundMerge, NO_ACTION};
 use meridian_planner_logical::spool::SpooledRows;
 use meridian_planner_physical::operators::StringLength;
 use meridian_planner_physical::rules::cte_inputs::for_buffer;
+use meridian_planner_write::plan::RowOrder;
 use meridian_proto::sqlstate::CARDINALITY_VIOLATION;
 
 use super::constraint_checker::may_have_duplicates;
@@ -34,13 +35,10 @@ impl WriteExecutor<'_> {
         context: &WriteContext<'_>,
         mut snapshot: StatementSnapshot,
     ) -> Result<StatementOutcome, SqlError> {
-        let acts = merge.matched.iter().any(|change| change.assigned.is_some())
-            && self.constraints_write(&merge.table, context.catalog);
-        if acts
-            || self.values_read(&merge.join, &merge.table, context)
-            || merge.matched.iter().any(|change| self.sees_earlier_changes(change, context))
-        {
-            let count = Box::pin(self.merge_singly(merge, acts, context, snapshot)).await?;
+        let plan = self.plan_merge(merge, context.catalog, &self.state_in(context));
+        self.session.observed_plans.note_write(plan);
+        if let RowOrder::Singly(steps) = plan.row_order {
+            let count = Box::pin(self.merge_singly(merge, steps, context, snapshot)).await?;
             return Ok(StatementOutcome::counted(RowCommand::Merge, count));
         }
         let context = &context.with_input(Arc::new(self.spool_join(merge, context).await?));
@@ -54,9 +52,7 @@ impl WriteExecutor<'_> {
     async fn merge_unmatched(&mut self, insert: &BoundInsert, context: &WriteContext<'_>) -> Result<u64, SqlError> {
         // The keys are checked with a later command, which sees the earlier actions.
         let snapshot = self.session.statement_snapshot(context.cancel).await?;
-        let mut writer = self.writer_for(insert, context, snapshot)?;
-        self.insert_query(&mut writer, insert, context).await?;
-        self.finish(writer).await
+        self.insert_unmatched(insert, context, snapshot).await
     }
 
     /// Stores the rows of the join that have an action. A filter in the plan could evaluate the conditions twice.

@@ -8,6 +8,7 @@ use futures::future::BoxFuture;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::RowStream;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
+use meridian_planner_write::catalog::{RoutineEffects, RowRoutine};
 use meridian_proto::TableId;
 use meridian_proto::catalog::Table;
 use meridian_proto::object::{Trigger, TriggerEvent};
@@ -71,30 +72,13 @@ pub(crate) trait RoutineHost {
     fn effects_of(&self, code: RowRoutine<'_>, catalog: &StatementCatalog) -> RoutineEffects;
 }
 
-/// The side effects that a volatile routine may have.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum RoutineEffects {
-    None,
-    /// Notices, or calls of built-in functions such as `nextval`.
-    Other,
-    Writes,
-}
-
-/// A trigger, routine or expression that runs for each row of a write.
-#[derive(Clone, Copy)]
-pub(crate) enum RowRoutine<'a> {
-    Trigger(&'a Trigger),
-    /// The routines of this name.
-    Routine(&'a str),
-    /// A stored default or check.
-    Expression(&'a str),
-}
-
 /// The routines around the running statement, and within it.
 pub(crate) struct RoutineContext<'a> {
     /// Whether the statement fires triggers. The rewrite of a table by ALTER TABLE does not.
     pub may_fire: bool,
     pub has_run_routine: bool,
+    /// Whether the transaction was opened for the statement's routines, and ends with the statement.
+    pub owns_transaction: bool,
     /// Whether the statement's last plan calls a volatile function.
     pub expects_writes: bool,
     /// Whether the statement is one of a routine or a DO block.

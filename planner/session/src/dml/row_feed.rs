@@ -12,10 +12,9 @@ use meridian_planner_binder::output::OutputQuery;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_logical::spool::in_memory;
 use meridian_proto::TableId;
-use meridian_proto::catalog::Table;
 
 use super::executor::WriteExecutor;
-use super::routine_host::{RoutineHost, RowRoutine};
+use super::routine_host::RoutineHost;
 use super::write_context::WriteContext;
 use crate::statement_snapshot::StatementSnapshot;
 use crate::stream::{check, collect};
@@ -49,12 +48,6 @@ impl WriteContext<'_> {
 }
 
 impl WriteExecutor<'_> {
-    /// Whether the select list or WHERE calls a volatile function that reads a table.
-    pub(super) fn values_read(&self, rows: &OutputQuery, table: &Table, context: &WriteContext<'_>) -> bool {
-        let reads = |name: &String| self.session.reads_table(RowRoutine::Routine(name), table, context.catalog);
-        rows.volatile_routines().iter().any(reads)
-    }
-
     /// Lets the statement's routines see each row that is sent. Foreign keys still wait for the last one.
     pub(super) fn begin_single_rows(&mut self) {
         self.session.open_shared_transaction();

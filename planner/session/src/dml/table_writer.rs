@@ -8,9 +8,9 @@ use meridian_cluster::Transaction;
 use meridian_cluster::chunk_limit::SparseRowBuffer;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
+use meridian_planner_write::plan::{KeyCheck, RowOrder, WritePlan};
 use meridian_proto::Rejection;
 use meridian_proto::catalog::Table;
-use meridian_proto::release::ClusterVersion;
 use tokio_util::sync::CancellationToken;
 
 use super::constraint_checker::{AdmittedRows, ConstraintChecker};
@@ -30,6 +30,7 @@ const REFERENCED_MAX: usize = 1 << 20;
 impl TableWriter {
     pub(crate) fn new(
         table: Arc<Table>,
+        plan: WritePlan,
         snapshot: StatementSnapshot,
         upsert: Option<CompiledUpsert>,
         catalog: &StatementCatalog,
@@ -41,12 +42,12 @@ impl TableWriter {
             key_tracker: None,
             is_written: Vec::new(),
             table,
+            plan,
             snapshot,
             catalog: catalog.clone(),
             cancel: cancel.clone(),
             rows: 0,
             returned: None,
-            evaluates_returned: false,
             returns_xmax: false,
             updated: Vec::new(),
             held: Vec::new(),
@@ -57,26 +58,13 @@ impl TableWriter {
             merging: None,
             policies: PolicyChecks::default(),
             referenced,
-            stores_singly: false,
         }
     }
 
-    /// Whether rows are checked against other rows.
-    pub(crate) fn is_guarded(&self) -> bool {
-        keys_of(&self.table).next().is_some() || self.referenced.is_some()
-    }
-
-    /// Whether a rejected batch leaves the writer as it was, so that it can take other rows.
-    pub(crate) fn checks_only_keys(&self) -> bool {
-        self.is_guarded() && self.referenced.is_none() && !self.needs_own_rows()
-    }
-
-    /// The positions of all unique columns; `None` unless their values alone decide whether a row is written.
-    pub(crate) fn key_positions(&self) -> Option<Vec<usize>> {
-        let is_plain = keys_of(&self.table).all(|(_, key)| key.is_plain() && self.upsert.is_none());
+    /// The positions of all unique columns.
+    pub(crate) fn key_positions(&self) -> Vec<usize> {
         let columns = keys_of(&self.table).flat_map(|(constraint, _)| &constraint.columns);
-        let positions = columns.filter_map(|id| self.table.schema.position_of(*id));
-        (is_plain && self.referenced.is_none()).then(|| positions.collect())
+        columns.filter_map(|id| self.table.schema.position_of(*id)).collect()
     }
 
     /// Whether the next check must find the earlier rows on their data nodes.
@@ -127,7 +115,10 @@ impl WriteExecutor<'_> {
         writer.policies.check(&batch).await?;
         if let Some(first) = writer.unchecked.take() {
             self.check_first(writer, first).await?;
-        } else if self.may_check_in_write(writer) {
+        } else if writer.plan.key_check == KeyCheck::InWrite
+            && writer.own.is_none()
+            && self.session.transaction.is_none()
+        {
             writer.returned.iter_mut().for_each(|returned| returned.push(batch.clone()));
             writer.unchecked = Some(batch);
             return Ok(());
@@ -136,20 +127,6 @@ impl WriteExecutor<'_> {
             Box::pin(self.send_held(writer, false)).await?;
         }
         self.hold(writer, batch).await
-    }
-
-    /// Whether the first batch can be written on the guess that its keys are free (R46). A wrong guess aborts the
-    /// transaction, which therefore must have done nothing else. RETURNING needs the outcome of ON CONFLICT earlier.
-    pub(super) fn may_check_in_write(&self, writer: &TableWriter) -> bool {
-        self.session.transaction.is_none()
-            && self.has_fast_paths()
-            && writer.own.is_none()
-            && writer.merging.is_none()
-            && !writer.evaluates_returned
-            && writer.checks_only_keys()
-            && keys_of(&writer.table).all(|(_, key)| key.is_plain())
-            && (writer.upsert.is_none() || (writer.returned.is_none() && self.session.has_free_upsert_keys))
-            && writer.snapshot.view.cluster_version() >= ClusterVersion::SECOND
     }
 
     /// Checks the batch that was set aside. RETURNING has its rows already.
@@ -182,8 +159,11 @@ impl WriteExecutor<'_> {
 
     /// Checks a batch of whole rows, and keeps it to be sent.
     pub(crate) async fn hold(&mut self, writer: &mut TableWriter, batch: RecordBatch) -> Result<(), SqlError> {
-        let (new, written) =
-            if writer.is_guarded() { Box::pin(self.admit(writer, batch)).await? } else { (batch.clone(), batch) };
+        let (new, written) = if writer.plan.checks_other_rows() {
+            Box::pin(self.admit(writer, batch)).await?
+        } else {
+            (batch.clone(), batch)
+        };
         writer.rows += written.num_rows() as u64;
         if let Some(returned) = &mut writer.returned {
             returned.push(if writer.returns_xmax { with_update_flags(&written, &writer.updated)? } else { written });
@@ -206,7 +186,8 @@ impl WriteExecutor<'_> {
             writer.key_tracker.iter_mut().filter(|watch| watch.is_full()).for_each(KeyTracker::forget);
         }
         let is_firing = self.is_firing();
-        let may_have_lost_keys = is_firing || writer.stores_singly || self.session.write_state().checker_calls_write;
+        let stores_singly = matches!(writer.plan.row_order, RowOrder::Singly(_));
+        let may_have_lost_keys = is_firing || stores_singly || self.session.write_state().checker_calls_write;
         let mut checker = self.checker(writer.own.take(), &writer.catalog, writer.snapshot.command, &writer.cancel);
         let admitted = async {
             if let Some(watch) = writer.key_tracker.as_mut().filter(|_| may_have_lost_keys) {
@@ -257,7 +238,8 @@ impl WriteExecutor<'_> {
             }
             self.check_first(writer, rows).await?;
         }
-        Box::pin(self.send_held(writer, self.session.transaction.is_none())).await?;
+        let is_last = writer.plan.commit.is_with_last_write() && self.session.transaction.is_none();
+        Box::pin(self.send_held(writer, is_last)).await?;
         if let Some(writes) = self.session.transaction.as_mut().and_then(|open| open.writes_mut().as_mut()) {
             writes.wait_durable().await?;
         }

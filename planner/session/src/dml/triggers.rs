@@ -8,9 +8,10 @@ use arrow::compute::filter_record_batch;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::statement::BoundOperation;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
-use meridian_planner_logical::row_expressions::reads_column;
+use meridian_planner_write::calls::constraints_write;
+use meridian_planner_write::catalog::RowRoutine;
+use meridian_planner_write::plan::RowOrder;
 use meridian_proto::catalog::Table;
-use meridian_proto::constraint::GeneratedKind;
 use meridian_proto::object::{Trigger, TriggerEvent};
 use meridian_proto::rows::batch_bytes;
 use meridian_proto::sqlstate::INTERNAL_ERROR;
@@ -18,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::constraint_checker::{PassedRows, all_passed, splits_duplicates};
 use super::executor::WriteExecutor;
-use super::routine_host::{RoutineHost, RowRoutine, TriggerCall, TriggerRows};
+use super::routine_host::{RoutineHost, TriggerCall, TriggerRows};
 use super::update_delete::RowChanges;
 use super::write_context::WriteContext;
 use crate::state::write_state::{ActiveTriggers, TriggerTiming, WriteState};
@@ -93,16 +94,12 @@ impl WriteExecutor<'_> {
         events: &[TriggerEvent],
         assigned: &[usize],
     ) -> Result<(), SqlError> {
-        // Actions of foreign keys may lead to other tables.
-        let may_cascade = events.iter().any(|event| replaces_rows(*event))
-            && table.hypertable().is_none()
-            && !table.constraints.is_empty();
-        if !self.session.code_context().may_fire
-            || !(may_cascade || catalog.has_triggers(table.id))
-            || catalog.actor.is_superuser && self.session.settings().is_replica()
+        let replaces_rows = events.iter().any(|event| replaces_rows(*event));
+        if !self.session.code_context().may_fire || !self.write_catalog(catalog).may_fire_triggers(table, replaces_rows)
         {
             return Ok(());
         }
+
         self.session.open_shared_transaction();
         if !self.is_firing() {
             let triggers = ActiveTriggers::new(catalog.clone(), self.session.open_mut()?.rollback_point());
@@ -123,7 +120,7 @@ impl WriteExecutor<'_> {
         assigned: &[usize],
     ) -> Result<Option<AfterEvent>, SqlError> {
         if event == TriggerEvent::Update {
-            let set = self.with_generated(table, assigned)?;
+            let set = self.write_catalog(&self.triggers()?.catalog).find_set_columns(table, assigned);
             self.triggers_mut()?.set_columns.insert(table.id, set);
         }
         if !self.triggers()?.begun.contains(&(table.id, event)) {
@@ -135,27 +132,6 @@ impl WriteExecutor<'_> {
             self.fire(table, event, &triggers, None, is_exposed.then_some((table.id, None))).await?;
         }
         Ok(self.triggers()?.after_statement(table, event))
-    }
-
-    /// The columns that count for UPDATE OF. A generated column is set with its sources, of which a BEFORE UPDATE
-    /// trigger may change any.
-    fn with_generated(&self, table: &Table, assigned: &[usize]) -> Result<Vec<usize>, SqlError> {
-        let catalog = &self.triggers()?.catalog;
-        let changes_rows = |trigger: &Trigger| {
-            trigger.table == table.id
-                && trigger.is_before
-                && trigger.is_for_rows
-                && trigger.fires_on(TriggerEvent::Update)
-        };
-        let is_set = |position: &usize| match table.generated(table.schema.columns[*position].id) {
-            _ if assigned.contains(position) => true,
-            Some(GeneratedKind::Stored(text)) => {
-                catalog.triggers().any(|(_, trigger)| changes_rows(trigger))
-                    || reads_column(table, text, &self.session.planning(catalog), &|source| assigned.contains(&source))
-            }
-            _ => false,
-        };
-        Ok((0..table.schema.columns.len()).filter(is_set).collect())
     }
 
     fn triggers(&self) -> Result<&ActiveTriggers, SqlError> {
@@ -182,24 +158,15 @@ impl WriteExecutor<'_> {
         }
     }
 
-    pub(super) fn before_row(&self, table: &Table, event: TriggerEvent) -> Vec<Trigger> {
+    fn before_row(&self, table: &Table, event: TriggerEvent) -> Vec<Trigger> {
         let active = self.session.write_state().triggers.as_ref();
         active.map(|active| active.select(table, event, TriggerTiming::BeforeRow)).unwrap_or_default()
     }
 
-    /// Whether a BEFORE ROW trigger names its own table, so that changes must be stored one at a time.
+    /// Whether a BEFORE ROW trigger names its own table. The action of a foreign key then stores one change at a time.
     pub(super) fn triggers_read(&self, table: &Table, event: TriggerEvent, catalog: &StatementCatalog) -> bool {
-        self.before_row(table, event)
-            .iter()
-            .any(|trigger| self.session.reads_table(RowRoutine::Trigger(trigger), table, catalog))
-    }
-
-    /// Whether a BEFORE trigger may read its own table. It must then see the statement's earlier rows.
-    fn trigger_reads_own_table(&self, table: &Table) -> Result<bool, SqlError> {
-        let active = self.triggers()?;
-        let events = active.begun.iter().filter(|(id, _)| *id == table.id);
-        let mut triggers = events.flat_map(|(_, event)| self.before_row(table, *event));
-        Ok(triggers.any(|trigger| self.session.may_reach(&trigger, table, &active.catalog)))
+        let reads = |trigger: &Trigger| self.session.reads_table(RowRoutine::Trigger(trigger.function), table, catalog);
+        self.before_row(table, event).iter().any(reads)
     }
 
     /// Writes new rows with their triggers.
@@ -207,7 +174,7 @@ impl WriteExecutor<'_> {
         let table = Arc::clone(&writer.table);
         let none = batch.slice(0, 0);
         let after = self.triggers()?.select(&table, TriggerEvent::Insert, TriggerTiming::AfterRow);
-        let length = if batch.num_rows() < 2 || self.trigger_reads_own_table(&table)? { 1 } else { batch.num_rows() };
+        let length = if writer.plan.row_order == RowOrder::Together { batch.num_rows().max(1) } else { 1 };
         for start in (0..batch.num_rows()).step_by(length) {
             let (.., rows) = self.fire_before(&table, none.clone(), batch.slice(start, length)).await?;
             if rows.num_rows() == 0 {
@@ -332,7 +299,7 @@ impl WriteExecutor<'_> {
         }
         let active = self.triggers()?;
         let catalog = if active.is_within_action { active.catalog.for_owner_of(table) } else { active.catalog.clone() };
-        let writes = self.constraints_write(table, &catalog);
+        let writes = constraints_write(table, &self.write_catalog(&catalog));
         let planning = self.session.planning(&catalog);
         let maker = RowMaker::new(Arc::clone(table), (0..columns.len()).collect(), &planning)?;
         let complete = |_: &Self| maker.complete(&columns, kept.true_count());

@@ -22,19 +22,18 @@ use meridian_fragment::TreeWalk;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::{RowStream, StatementOutcome};
 use meridian_planner_binder::statement::BoundChange;
-use meridian_planner_logical::plan::StatementPlanner;
-use meridian_planner_logical::row_expressions::{loose_columns, reads_column};
+use meridian_planner_logical::row_expressions::loose_columns;
 use meridian_planner_logical::spool::numbered_fields;
 use meridian_planner_physical::keyed::KeyedExec;
-use meridian_proto::ColumnId;
+use meridian_planner_write::plan::{Batching, ChangeSite, ForeignKeyCheck, RowOrder, WritePlan};
+use meridian_planner_write::state::TransactionState;
 use meridian_proto::catalog::Table;
-use meridian_proto::constraint::{GeneratedKind, KeyConstraint};
 use meridian_proto::object::TriggerEvent;
 use meridian_proto::rows::batch_bytes;
 use tokio_util::sync::CancellationToken;
 
-use self::pushed::PushdownDecision;
-use super::constraint_checker::{has_references, may_have_duplicates};
+use self::pushed::PlannedChange;
+use super::constraint_checker::may_have_duplicates;
 use super::executor::WriteExecutor;
 use super::routine_host::RoutineHost;
 use super::table_writer::commit_own;
@@ -45,7 +44,6 @@ use crate::write::policies::PolicyChecker;
 use crate::write::replaced::ReplacedFilter;
 use crate::write::row_identity::hashes_of_rows;
 use crate::write::rows::RowMaker;
-use crate::write::table_keys::referring;
 
 /// Size at which found rows are written while the query runs. It keeps a write batch below a message's limit.
 const PORTION_BYTES: usize = 16 << 20;
@@ -107,17 +105,21 @@ impl WriteExecutor<'_> {
         snapshot: StatementSnapshot,
     ) -> Result<StatementOutcome, SqlError> {
         let cancel = context.cancel;
-        let (mut found, mut way) = Box::pin(self.plan_change(change, context)).await?;
+        let state = self.state_in(context);
+        let mut planned = Box::pin(self.plan_change(change, context, &state)).await?;
         self.session.observed_plans.note_planned();
-        if let Ok(pushed) = &mut way
-            && let Some(detour) = Box::pin(self.broadcast(pushed, cancel)).await?
+        if let Some(pushed) = &mut planned.pushed
+            && let Some(reason) = Box::pin(self.broadcast(pushed, cancel)).await?
         {
             // A plan cannot run twice, and the sides of this one have run.
-            (found, way) = (Box::pin(self.plan_search(change, context, change.needs_numbers())).await?, Err(detour));
+            let search = Box::pin(self.plan_search(change, context, change.needs_numbers())).await?;
+            planned = PlannedChange { plan: planned.plan.at_gateway(reason), search, pushed: None };
         }
-        let plan = self.shown_plan(&mut found, &way, cancel)?;
-        let (row_count, returned) = match way {
-            Ok(pushed) => {
+
+        let shown = self.shown_plan(&mut planned, cancel)?;
+        let PlannedChange { plan, search: found, pushed } = planned;
+        let (row_count, returned) = match (pushed, plan.row_order) {
+            (Some(pushed), _) => {
                 let (rows, returned) =
                     Box::pin(self.change_on_nodes(change, context, &found, &pushed, snapshot)).await?;
                 self.session.gateway.activity.usage.note_change(
@@ -127,12 +129,12 @@ impl WriteExecutor<'_> {
                 );
                 (rows, returned)
             }
-            Err(_) if self.needs_single_rows(change, &found, context) => {
-                Box::pin(self.change_singly(change, context, found, snapshot)).await?
+            (None, RowOrder::Singly(steps)) => {
+                Box::pin(self.change_singly(change, steps, context, found, snapshot)).await?
             }
-            Err(_) => Box::pin(self.change_at_gateway(change, context, found, snapshot)).await?,
+            (None, _) => Box::pin(self.change_at_gateway(change, &plan, context, found, snapshot)).await?,
         };
-        self.session.observed_plans.note_change(plan);
+        self.session.observed_plans.note_change(shown);
         Ok(returned.unwrap_or_else(|| StatementOutcome::counted(change.tag(), row_count)))
     }
 
@@ -140,26 +142,21 @@ impl WriteExecutor<'_> {
     async fn change_at_gateway(
         &mut self,
         change: &BoundChange,
+        plan: &WritePlan,
         context: &WriteContext<'_>,
         mut found: SearchPlan,
         mut snapshot: StatementSnapshot,
     ) -> Result<(u64, Option<StatementOutcome>), SqlError> {
         let WriteContext { catalog, cancel, .. } = *context;
         let table = &change.table;
-        let is_single = found.query.is::<KeyedExec>() && !self.is_firing() && self.has_fast_paths();
-        // A trigger may set any column.
-        let touches_keys = touches_keys(change, &self.planning_in(context)) || catalog.has_triggers(table.id);
-        if is_single && !touches_keys {
+        let is_single = matches!(plan.change_site, Some(ChangeSite::SingleRow { .. }));
+        if plan.change_site == Some(ChangeSite::SingleRow { locks_in_read: true }) {
             Box::pin(self.read_and_lock(&mut found, &snapshot, cancel)).await?;
         }
         let mut search = self.start_search(change, context, found).await?;
         let mut duplicates = self.duplicates_to_count(&search, &mut snapshot);
         let duplicates_memory = search.memory.new_empty();
-        let follows = touches_keys && has_references(table, catalog);
-        // Keys may be swapped between rows, and rows may refer to one another. Such rows are judged together.
-        let is_whole = change.returning.is_some()
-            || catalog.has_triggers(table.id)
-            || touches_keys && (change.assigned.is_some() || !referring(catalog, table.id).is_empty());
+        let is_whole = matches!(plan.batching, Batching::Whole(_));
         let (mut own, mut count, mut outcome) = (None, 0, None);
         while !search.is_done {
             let changed = search.next_portion(if is_whole { usize::MAX } else { PORTION_BYTES }).await?;
@@ -187,9 +184,9 @@ impl WriteExecutor<'_> {
                 own = self.return_writes(checker);
                 spared?;
             }
-            let is_all = search.is_done && self.session.transaction.is_none();
+            let is_all = search.is_done && plan.commit.is_with_last_write() && self.session.transaction.is_none();
             let mut checker = self.checker(own.take(), catalog, snapshot.command, cancel);
-            let applied = match follows && is_whole {
+            let applied = match plan.foreign_keys != ForeignKeyCheck::None {
                 true => Box::pin(checker.apply(table, deleted, inserted, &snapshot)).await,
                 false if is_single => {
                     Box::pin(checker.replace_single(table, &deleted, &inserted, &snapshot, is_all)).await
@@ -231,9 +228,10 @@ impl WriteExecutor<'_> {
         &self,
         change: &BoundChange,
         context: &WriteContext<'_>,
+        state: &TransactionState,
     ) -> Result<ChangePlan, SqlError> {
-        let (mut found, way) = self.plan_change(change, context).await?;
-        self.shown_plan(&mut found, &way, context.cancel)
+        let mut planned = self.plan_change(change, context, state).await?;
+        self.shown_plan(&mut planned, context.cancel)
     }
 
     async fn plan_search(
@@ -294,30 +292,20 @@ impl WriteExecutor<'_> {
     }
 
     /// The plan for EXPLAIN. A query that runs at the gateway gets its last form here.
-    fn shown_plan(
-        &self,
-        found: &mut SearchPlan,
-        way: &PushdownDecision,
-        cancel: &CancellationToken,
-    ) -> Result<ChangePlan, SqlError> {
-        let was_cached = found.was_cached;
-        Ok(match way {
-            Ok(pushed) => ChangePlan {
+    fn shown_plan(&self, planned: &mut PlannedChange, cancel: &CancellationToken) -> Result<ChangePlan, SqlError> {
+        let write = planned.plan;
+        let was_cached = planned.search.was_cached;
+        if let Some(pushed) = &planned.pushed {
+            return Ok(ChangePlan {
                 rows: Arc::clone(&pushed.scan) as _,
                 sides: pushed.sides.clone(),
-                pushdown_blocker: None,
+                write,
                 was_cached,
-            },
-            Err(detour) => {
-                self.make_ready(found, cancel)?;
-                ChangePlan {
-                    rows: Arc::clone(&found.query),
-                    sides: Vec::new(),
-                    pushdown_blocker: Some(detour),
-                    was_cached,
-                }
-            }
-        })
+            });
+        }
+
+        self.make_ready(&mut planned.search, cancel)?;
+        Ok(ChangePlan { rows: Arc::clone(&planned.search.query), sides: Vec::new(), write, was_cached })
     }
 
     fn make_ready(&self, found: &mut SearchPlan, cancel: &CancellationToken) -> Result<(), SqlError> {
@@ -442,25 +430,4 @@ fn has_volatile_selection(plan: &LogicalPlan) -> Result<bool, SqlError> {
         LogicalPlan::Projection(values) => has_volatile_selection(&values.input),
         _ => Ok(plan.exists(|node| Ok(node.expressions().iter().any(Expr::is_volatile)))?),
     }
-}
-
-/// Whether the change may affect a key or a foreign key.
-pub(super) fn touches_keys(change: &BoundChange, planning: &StatementPlanner) -> bool {
-    let table = &change.table;
-    let is_changed = |position: usize| may_change(change, table, table.schema.columns[position].id);
-    let reads_changed = |key: &KeyConstraint| {
-        key.parts.iter().chain(&key.condition).any(|text| reads_column(table, text, planning, &is_changed))
-    };
-    let mut keys =
-        table.constraints.iter().filter(|constraint| constraint.key().is_some() || constraint.foreign().is_some());
-    keys.any(|constraint| {
-        constraint.columns.iter().any(|id| may_change(change, table, *id))
-            || constraint.key().is_some_and(reads_changed)
-    })
-}
-
-fn may_change(change: &BoundChange, table: &Table, id: ColumnId) -> bool {
-    let is_set = |position: &usize| table.schema.columns[*position].id == id;
-    matches!(table.generated(id), Some(GeneratedKind::Stored(_)))
-        || change.assigned.as_ref().is_none_or(|values| values.iter().any(is_set))
 }

@@ -96,10 +96,8 @@ impl WriteExecutor<'_> {
             _ if bound.has_steps() || matches!(bound.main, BoundOperation::Merge(_)) => {
                 Box::pin(self.run_steps(&bound, &mut context, snapshot)).await
             }
-            WriteSyntax::Insert(insert) if !self.session.observed_plans.is_explained => {
-                self.run_single(&bound, Some(insert), &mut context, snapshot).await
-            }
-            _ => self.run_single(&bound, None, &mut context, snapshot).await,
+            WriteSyntax::Insert(insert) => self.run_single(&bound, Some(insert), &mut context, snapshot).await,
+            WriteSyntax::Other(_) => self.run_single(&bound, None, &mut context, snapshot).await,
         };
         self.end_writes(outcome, &catalog, cancel).await.map_err(|error| without_hidden_values(error, &bound, &catalog))
     }

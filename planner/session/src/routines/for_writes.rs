@@ -9,6 +9,7 @@ use futures::future::BoxFuture;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::RowStream;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
+use meridian_planner_write::catalog::{RoutineEffects, RowRoutine};
 use meridian_proto::TableId;
 use meridian_proto::catalog::Table;
 use meridian_proto::object::Trigger;
@@ -16,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::host::TransactionLoan;
 use super::reach::{effects_of, may_reach, reads_table};
-use crate::dml::routine_host::{RoutineContext, RoutineEffects, RoutineHost, RowRoutine, TriggerCall, TriggerRows};
+use crate::dml::routine_host::{RoutineContext, RoutineHost, TriggerCall, TriggerRows};
 use crate::session::Session;
 use crate::state::nesting::NestingLevel;
 use crate::state::write_state::WriteState;
@@ -44,6 +45,7 @@ impl RoutineHost for Session {
         RoutineContext {
             may_fire: code.running.may_fire,
             has_run_routine: code.running.has_run_routine,
+            owns_transaction: code.running.owns_transaction,
             expects_writes: code.host.expects_writes.load(Ordering::Relaxed),
             is_nested: code.is_nested(),
             is_by_node: code.level.node.is_some(),
@@ -113,15 +115,19 @@ impl RoutineHost for Session {
 
     fn reads_table(&self, code: RowRoutine<'_>, table: &Table, catalog: &StatementCatalog) -> bool {
         // The rewrite of a table by DDL has no earlier rows to show.
-        self.routine_state.running.may_fire
-            && self.routine_state.level.node.is_none()
-            && reads_table(code, table, catalog)
+        self.lends_to_routines() && reads_table(code, table, catalog)
     }
 
     fn effects_of(&self, code: RowRoutine<'_>, catalog: &StatementCatalog) -> RoutineEffects {
-        let running = &self.routine_state.running;
-        let has_own_transaction =
-            (running.may_fire || running.writes.rewrite.is_some()) && self.routine_state.level.node.is_none();
-        if has_own_transaction { effects_of(code, catalog) } else { RoutineEffects::None }
+        let is_rewrite = self.write_state().rewrite.is_some() && self.routine_state.level.node.is_none();
+        if is_rewrite || self.lends_to_routines() { effects_of(code, catalog) } else { RoutineEffects::None }
+    }
+}
+
+impl Session {
+    /// Whether the routines of the running write get its transaction. EXPLAIN plans a write as if it ran.
+    fn lends_to_routines(&self) -> bool {
+        let is_write = self.routine_state.running.may_fire || self.observed_plans.is_explained;
+        is_write && self.routine_state.level.node.is_none()
     }
 }

@@ -20,6 +20,7 @@ use meridian_planner_base::outcome::RowStream;
 use meridian_planner_base::supervision::PlanningLimits;
 use meridian_planner_catalog::routines::function::{FunctionHost, RoutineCallBatch, RoutineResults};
 use meridian_planner_catalog::statement_catalog::{CatalogOverlay, PolicySubject, StatementCatalog};
+use meridian_planner_write::catalog::{RoutineEffects, RowRoutine};
 use meridian_proto::rows::batch_bytes;
 use meridian_proto::sqlstate::{INSUFFICIENT_RESOURCES, INTERNAL_ERROR};
 use meridian_proto::{CommandId, TableId, Ts};
@@ -30,7 +31,6 @@ use tokio_util::sync::CancellationToken;
 
 use super::executor::RoutineExecutor;
 use super::reach::effects_of;
-use crate::dml::routine_host::{RoutineEffects, RowRoutine};
 use crate::session::{BorrowingSession, RoutineCaller, RoutineState, Session, SessionHost};
 use crate::state::cursors::{SessionCursors, WeakCursors};
 use crate::state::open_transaction::OpenTransaction;

@@ -9,11 +9,11 @@ use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_plpgsql::cache::RoutineBody;
 use meridian_planner_syntax::routines::program::EmbeddedSql;
 use meridian_planner_syntax::routines::reach::{ReferencedRelations, raises_notices, statements_of};
+use meridian_planner_write::catalog::{RoutineEffects, RowRoutine};
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::{ConstraintKind, GeneratedKind};
 use meridian_proto::object::{ObjectKind, Trigger};
 
-use crate::dml::routine_host::{RoutineEffects, RowRoutine};
 use crate::write::table_keys::referring;
 
 /// Whether a trigger or its condition may read or write a table.
@@ -74,7 +74,7 @@ pub(super) fn effects_of(code: RowRoutine<'_>, catalog: &StatementCatalog) -> Ro
 /// The OIDs of the volatile routines that are called directly.
 fn volatile_routines(code: RowRoutine<'_>, catalog: &StatementCatalog) -> Vec<u32> {
     let mut called = match code {
-        RowRoutine::Trigger(trigger) => vec![trigger.function],
+        RowRoutine::Trigger(function) => vec![function],
         RowRoutine::Routine(name) => routines_named(name, catalog),
         RowRoutine::Expression(text) => {
             with_calls(&EmbeddedSql::expression(text).text, catalog).map(|(_, called)| called).unwrap_or_default()

@@ -6,6 +6,7 @@ use datafusion::physical_plan::ExecutionPlan;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_physical::explain::OperatorActuals;
 use meridian_planner_physical::joins::measured;
+use meridian_planner_write::plan::WritePlan;
 use tokio::time::Instant;
 
 pub(crate) type SharedPlan = Arc<dyn ExecutionPlan>;
@@ -38,8 +39,7 @@ pub(crate) struct ChangePlan {
     pub rows: SharedPlan,
     /// The queries whose rows are broadcast.
     pub sides: Vec<SharedPlan>,
-    /// Why the rows pass through the gateway; `None` if they stay on their data nodes.
-    pub pushdown_blocker: Option<&'static str>,
+    pub write: WritePlan,
     /// Whether the plan came from the plan cache.
     pub was_cached: bool,
 }
@@ -52,6 +52,8 @@ pub(crate) struct ObservedPlans {
     pub first_started: Option<Instant>,
     /// The plan of the running UPDATE or DELETE.
     pub change: Option<ChangePlan>,
+    /// The plan of the running INSERT or MERGE.
+    pub write: Option<WritePlan>,
     /// The finished operations, the main one first.
     pub operations: Vec<(ExplainedPart, bool)>,
     /// Whether the statement is under EXPLAIN, with or without ANALYZE.
@@ -70,6 +72,13 @@ impl ObservedPlans {
 
     pub(crate) fn note_change(&mut self, plan: ChangePlan) {
         self.change = self.plans.as_ref().map(|_| plan);
+    }
+
+    /// Only an operation's first plan counts, since each INSERT of a MERGE has one of its own.
+    pub(crate) fn note_write(&mut self, plan: WritePlan) {
+        if self.plans.is_some() {
+            self.write.get_or_insert(plan);
+        }
     }
 
     /// Notes that the last operation was the main one.

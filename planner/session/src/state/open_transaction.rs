@@ -147,6 +147,11 @@ impl OpenTransaction {
         &mut self.writes
     }
 
+    /// Whether a change of a single row has waited at the gateway (R49).
+    pub(crate) fn has_buffered_changes(&self) -> bool {
+        self.writes.as_ref().is_some_and(Transaction::has_buffered_changes)
+    }
+
     pub(crate) fn ddl(&self) -> &[MetaCommand] {
         &self.ddl
     }

@@ -74,23 +74,35 @@ impl ActiveTriggers {
 
     /// The triggers that fire, in their order.
     pub fn select(&self, table: &Table, event: TriggerEvent, timing: TriggerTiming) -> Vec<Trigger> {
-        let is_before = matches!(timing, TriggerTiming::BeforeStatement | TriggerTiming::BeforeRow);
-        let is_for_rows = matches!(timing, TriggerTiming::BeforeRow | TriggerTiming::AfterRow);
         let set = self.set_columns.get(&table.id).map_or(&[][..], Vec::as_slice);
-        let is_set = |name: &String| table.schema.position(name).is_some_and(|position| set.contains(&position));
-        let fires = |trigger: &&Trigger| {
-            (trigger.table, trigger.is_before, trigger.is_for_rows) == (table.id, is_before, is_for_rows)
-                && trigger.is_enabled
-                && trigger.fires_on(event)
-                && (event != TriggerEvent::Update || trigger.columns.is_empty() || trigger.columns.iter().any(is_set))
-        };
-        let mut found: Vec<_> = self.catalog.triggers().map(|(_, trigger)| trigger).filter(fires).cloned().collect();
-        found.sort_by(|one, other| one.name.cmp(&other.name));
-        found
+        select_triggers(&self.catalog, table, event, timing, set)
     }
 
     pub fn after_statement(&self, table: &Arc<Table>, event: TriggerEvent) -> Option<AfterEvent> {
         let triggers = self.select(table, event, TriggerTiming::AfterStatement);
         (!triggers.is_empty()).then(|| AfterEvent::StatementTriggers(Arc::clone(table), event, triggers))
     }
+}
+
+/// The triggers that fire, in their order. `set` has the positions of the columns that count for UPDATE OF.
+pub(crate) fn select_triggers(
+    catalog: &StatementCatalog,
+    table: &Table,
+    event: TriggerEvent,
+    timing: TriggerTiming,
+    set: &[usize],
+) -> Vec<Trigger> {
+    let is_before = matches!(timing, TriggerTiming::BeforeStatement | TriggerTiming::BeforeRow);
+    let is_for_rows = matches!(timing, TriggerTiming::BeforeRow | TriggerTiming::AfterRow);
+    let is_set = |name: &String| table.schema.position(name).is_some_and(|position| set.contains(&position));
+    let fires = |trigger: &&Trigger| {
+        (trigger.table, trigger.is_before, trigger.is_for_rows) == (table.id, is_before, is_for_rows)
+            && trigger.is_enabled
+            && trigger.fires_on(event)
+            && (event != TriggerEvent::Update || trigger.columns.is_empty() || trigger.columns.iter().any(is_set))
+    };
+
+    let mut found: Vec<_> = catalog.triggers().map(|(_, trigger)| trigger).filter(fires).cloned().collect();
+    found.sort_by(|one, other| one.name.cmp(&other.name));
+    found
 }

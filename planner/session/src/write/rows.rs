@@ -16,15 +16,14 @@ use meridian_pgtypes::records::{pack, unpack, with_elements};
 use meridian_pgtypes::{FormatSettings, fit_length, to_text};
 use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_binder::output::OutputQuery;
 use meridian_planner_binder::side_effects::StateAccess;
-use meridian_planner_binder::statement::{BoundChange, BoundInsert, BoundSource, WritePolicies};
+use meridian_planner_binder::statement::BoundChange;
 use meridian_planner_binder::types::{EnumType, EnumTypes};
 use meridian_planner_generic::clocks::ClockParameters;
 use meridian_planner_logical::checks::RowCheck;
-use meridian_planner_logical::functions::session;
 use meridian_planner_logical::plan::StatementPlanner;
 use meridian_planner_logical::row_expressions::{compile_default, compile_generated, loose_columns};
+use meridian_planner_write::calls::RowCompletion;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::GeneratedKind;
 use meridian_proto::modifier::{ARRAY_OID_BIT, TypeModifier};
@@ -60,9 +59,9 @@ pub(crate) struct RowMaker {
     /// Whether a default can observe the side effects of another, so that they are evaluated row by row.
     defaults_interfere: bool,
     /// The session's state that the defaults read or change.
-    pub accesses: Arc<[StateAccess]>,
+    accesses: Arc<[StateAccess]>,
     /// Whether a default or a check is compiled for one statement only.
-    pub is_tied_to_statement: bool,
+    is_tied_to_statement: bool,
 }
 
 #[derive(Clone)]
@@ -161,24 +160,19 @@ impl RowMaker {
         })
     }
 
-    /// Whether an INSERT may share this maker and a snapshot with others. A routine or a query would miss their rows.
-    pub(crate) fn may_share(&self, insert: &BoundInsert) -> bool {
-        let is_self_contained = |rows: &OutputQuery| {
-            rows.is_scalar()
-                && !rows.calls_routine()
-                && !rows.calls(&|function| session::changes_settings(&function.name))
-        };
-        let has_own_columns =
-            matches!(&insert.source, BoundSource::Values(values, _) if values.width == insert.given.len());
-        !self.is_tied_to_statement
-            && has_own_columns
-            && insert.access.views.is_empty()
-            && insert.all_policies().all(WritePolicies::is_empty)
-            && insert.queries().all(is_self_contained)
+    /// The facts about the compiled defaults and checks from which a write is planned.
+    pub(crate) fn completion(&self) -> RowCompletion<'_> {
+        RowCompletion {
+            given: &self.given,
+            accesses: &self.accesses,
+            condition_calls: self.condition.as_ref().map_or(&[], |condition| &condition.called),
+            is_tied_to_statement: self.is_tied_to_statement,
+            rejects_only_nulls: self.rejects_only_nulls(),
+        }
     }
 
     /// Whether a provided NULL is the only reason for which a row can be rejected.
-    pub(crate) fn rejects_only_nulls(&self) -> bool {
+    fn rejects_only_nulls(&self) -> bool {
         let is_free = |(source, column): (&Source, &Column)| match source {
             Source::Given(_) => {
                 column.modifier.is_none() && !matches!(column.sql_type, SqlType::Varchar(Some(_)) | SqlType::Char(_))

@@ -4,17 +4,13 @@ use std::sync::Arc;
 
 use meridian_planner_base::error::SqlError;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
+pub(crate) use meridian_planner_write::keys::{keys_of, refers_to_itself};
 use meridian_proto::catalog::Table;
-use meridian_proto::constraint::{Constraint, KeyConstraint};
+use meridian_proto::constraint::Constraint;
 use meridian_proto::key_hash::has_one_spelling;
 use meridian_proto::{SqlType, TableId};
 
 pub(crate) const MIXED_NULLS: &str = "MATCH FULL does not allow mixing of null and nonnull key values.";
-
-/// The keys of a table, each with its constraint.
-pub(crate) fn keys_of(table: &Table) -> impl Iterator<Item = (&Constraint, &KeyConstraint)> {
-    table.constraints.iter().filter_map(|constraint| constraint.key().map(|key| (constraint, key)))
-}
 
 /// The foreign keys that refer to a table, its own included, each with the table that has it.
 pub(crate) fn referring(catalog: &StatementCatalog, table: TableId) -> Vec<(Arc<Table>, Constraint)> {
@@ -35,8 +31,4 @@ pub(crate) fn check_one_spelling(sql_type: &SqlType) -> Result<(), SqlError> {
     }
     Err(SqlError::unsupported(format!("unique keys on type {sql_type} are not supported"))
         .with_hint("Create a unique index on the fields, such as ((c).a)."))
-}
-
-pub(crate) fn refers_to_itself(table: &Table) -> bool {
-    table.constraints.iter().filter_map(Constraint::foreign).any(|foreign| foreign.table == table.id)
 }

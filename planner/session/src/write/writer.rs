@@ -10,6 +10,8 @@ use meridian_planner_binder::statement::BoundInsert;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_syntax::statement::CopyFrom;
 use meridian_planner_syntax::statements::insert::InsertStatement;
+use meridian_planner_write::plan::WritePlan;
+use meridian_planner_write::properties::RowSource;
 use meridian_proto::catalog::Table;
 use tokio_util::sync::CancellationToken;
 
@@ -24,6 +26,7 @@ use crate::statement_snapshot::StatementSnapshot;
 /// Destination of a statement's rows, with its progress.
 pub(crate) struct TableWriter {
     pub table: Arc<Table>,
+    pub plan: WritePlan,
     pub snapshot: StatementSnapshot,
     pub catalog: StatementCatalog,
     pub cancel: CancellationToken,
@@ -31,8 +34,6 @@ pub(crate) struct TableWriter {
     pub rows: u64,
     /// All written rows; `None` without RETURNING and CHECK OPTION.
     pub returned: Option<Vec<RecordBatch>>,
-    /// Whether RETURNING or a CHECK OPTION evaluates expressions, which must not run for a row with a taken key.
-    pub evaluates_returned: bool,
     /// Whether each returned row is followed by the flag from which RETURNING computes `xmax`.
     pub returns_xmax: bool,
     /// Positions among the written rows of the last guarded batch of those that DO UPDATE has changed.
@@ -55,8 +56,6 @@ pub(crate) struct TableWriter {
     pub merging: Option<PointMerge>,
     /// Referenced keys that exist; `None` for a table without foreign keys.
     pub referenced: Option<ReferencedKeys>,
-    /// Whether each row is stored before the next is computed, so that a function can delete it.
-    pub stores_singly: bool,
 }
 
 /// The keys of a table, and the values that the current statement has written.
@@ -71,10 +70,8 @@ pub(crate) struct CopyState {
     pub writer: TableWriter,
     pub maker: RowMaker,
     pub statement: Box<CopyFrom>,
-    /// Whether a volatile function of a default or of WHERE reads the table.
-    pub reads_table: bool,
-    /// Whether an error ends the COPY. A loader may instead repeat the batch without its bad rows.
-    pub is_whole: bool,
+    /// The kind of COPY, as far as its caller has told.
+    pub source: RowSource,
 }
 
 pub(crate) struct InsertRun {
@@ -102,6 +99,6 @@ pub(crate) struct InsertRunState {
     pub run: Option<Box<InsertRun>>,
     /// Whether the last statement was an INSERT.
     pub has_inserted: bool,
-    /// Whether the rows of the last INSERT were checked against other rows.
-    pub was_guarded: bool,
+    /// Whether the plan of the last INSERT lets its executions be joined.
+    pub joins_executions: bool,
 }

@@ -33,8 +33,7 @@ const AFTER_WAIT: [&str; 3] = [DEADLOCK_DETECTED, LOCK_NOT_AVAILABLE, QUERY_CANC
 impl WriteExecutor<'_> {
     /// Whether [`Self::execute_batch`] is worth a try. Rows that need no lookup gain nothing by it.
     pub fn takes_batches(&self) -> bool {
-        self.session.transaction.as_ref().is_some_and(|open| open.inserts().was_guarded && !open.has_failed())
-            && self.has_fast_paths()
+        self.session.transaction.as_ref().is_some_and(|open| open.inserts().joins_executions && !open.has_failed())
     }
 
     /// Executes a statement once for each set of values. Returns the number of rows that each execution has written;
@@ -86,15 +85,11 @@ impl WriteExecutor<'_> {
         let LockedWrite { bound, snapshot, catalog, .. } = locked;
         let context = WriteContext::new(&catalog, &parameters[..width], cancel);
         let BoundOperation::Insert(insert) = bound.main else { return Ok(None) };
-        let mut writer = self.writer_for(&insert, &context, snapshot)?;
-        // Within one statement a row may refer to a later row.
-        if !writer.is_guarded() || writer.needs_own_rows() || writer.catalog.has_triggers(writer.table.id) {
+        let (mut writer, maker) = self.prepare_insert(&insert, Some(statement), &context, snapshot)?;
+        if !writer.plan.joins_executions {
             return Ok(None);
         }
-        let maker = RowMaker::new(Arc::clone(&writer.table), insert.given.clone(), &self.planning_in(&context))?;
-        if !maker.may_share(&insert) {
-            return Ok(None);
-        }
+
         let rows = self.rows_of_batch(&insert, &writer, &maker, values, parameters, width).await?;
         self.hold(&mut writer, rows).await?;
         let counts = counts_of(&writer, values);

@@ -17,14 +17,16 @@ use meridian_planner_syntax::statement::Statement;
 use meridian_planner_syntax::statements::insert::InsertStatement;
 use meridian_planner_syntax::statements::insert_values::ValuesList;
 use meridian_planner_syntax::statements::writes::WriteSyntax;
+use meridian_planner_write::plan::Batching;
+use meridian_planner_write::rules::BUFFERED_ROWS_MAX;
 use meridian_proto::Rejection;
 use meridian_proto::sqlstate::UNIQUE_VIOLATION;
 use tokio_util::sync::CancellationToken;
 
+use super::source_of;
 use crate::dml::executor::WriteExecutor;
 use crate::dml::write_context::WriteContext;
 use crate::session::AnalyzedStatement;
-use crate::state::open_transaction::{OpenTransaction, TransactionExtent};
 use crate::statement_snapshot::meta_deadline;
 use crate::write::bound_rows::{BadParameter, BoundRows, RawParameters};
 use crate::write::rows::RowMaker;
@@ -32,23 +34,8 @@ use crate::write::writer::{InsertRun, TableWriter};
 
 /// Memory of held rows at which they are sent. Each session may hold this much.
 const HELD_BYTES_MAX: usize = 2 << 20;
-/// Most rows of a statement in a run. A longer one is a batch by itself.
-const STATEMENT_ROWS_MAX: usize = 4096;
 
 impl WriteExecutor<'_> {
-    /// Whether an INSERT looks like the start of a batch: it has parameters, or follows another one. One that
-    /// follows buffered changes waits for the commit with them (R49).
-    pub(crate) fn may_begin_run(&mut self, insert: &InsertStatement, parameters: &[ScalarValue]) -> bool {
-        let is_free =
-            |open: &&mut OpenTransaction| open.extent() != TransactionExtent::Statement && open.pinned().is_none();
-        let Some(open) = self.session.transaction.as_mut().filter(is_free) else {
-            return false;
-        };
-        let follows = std::mem::replace(&mut open.inserts_mut().has_inserted, true);
-        let is_buffering = open.writes_mut().as_ref().is_some_and(|writes| writes.has_buffered_changes());
-        (follows || is_buffering || !parameters.is_empty()) && values_for_run(insert).is_some()
-    }
-
     /// `batch` has the rows of the first statement.
     pub(super) async fn begin_run(
         &mut self,
@@ -71,12 +58,10 @@ impl WriteExecutor<'_> {
         let held_bytes = batch.get_array_memory_size();
         self.hold(&mut writer, batch).await?;
         let outcome = self.inserted(&mut writer, insert, context).await?;
+        let takes_bytes = matches!(writer.plan.batching, Batching::Buffered(intake) if intake.takes_bytes);
+        let bound = takes_bytes.then(BoundRows::default);
         let keys = writer.key_positions();
-        let is_free = maker.rejects_only_nulls()
-            && keys.is_some()
-            && writer.returned.is_none()
-            && writer.table.generated.is_empty();
-        let (bound, keys, format) = (is_free.then(BoundRows::default), keys.unwrap_or_default(), self.session.format());
+        let format = self.session.format();
         let is_binding_generic = statement.simple_values().is_some_and(|values| maker.reads_directly(values))
             && insert.returning.as_ref().is_none_or(|returning| returning.positions.is_some());
         let run = InsertRun {
@@ -245,7 +230,14 @@ impl WriteExecutor<'_> {
                 BoundOperation::Insert(insert) if insert.access.is_read != run.first_bound.access.is_read => {
                     return Ok(None);
                 }
-                BoundOperation::Insert(insert) if run.maker.may_share(&insert) => insert,
+                BoundOperation::Insert(insert) => {
+                    let source = source_of(&insert, Some(statement));
+                    let plan = self.plan_insert(&insert, source, &run.maker, &context, &self.state_in(&context));
+                    if !matches!(plan.batching, Batching::Buffered(_)) {
+                        return Ok(None);
+                    }
+                    insert
+                }
                 _ => return Ok(None),
             }
         };
@@ -332,8 +324,8 @@ impl InsertRun {
         // Only the binder could tell whether the expressions of another statement call a routine.
         let is_known = |values| Arc::ptr_eq(insert, &self.first) || self.maker.reads_directly(values);
         values_for_run(insert).is_some_and(|values| self.fits(insert, values, view) && is_known(values))
-            && self.writer.checks_only_keys()
-            && self.writer.table.generated.is_empty()
+            && matches!(self.writer.plan.batching, Batching::Buffered(intake) if intake.takes_executions)
+            && !self.writer.needs_own_rows()
     }
 
     /// Turns the bound rows into a held batch.
@@ -349,5 +341,5 @@ impl InsertRun {
 /// The VALUES of an INSERT whose form allows a run. DO UPDATE would miss the held rows.
 fn values_for_run(insert: &InsertStatement) -> Option<&ValuesList> {
     let updates = insert.conflict.as_ref().is_some_and(|conflict| conflict.update.is_some());
-    insert.simple_values().filter(|values| !updates && values.rows <= STATEMENT_ROWS_MAX)
+    insert.simple_values().filter(|values| !updates && values.rows <= BUFFERED_ROWS_MAX)
 }

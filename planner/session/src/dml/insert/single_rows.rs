@@ -7,15 +7,13 @@ use meridian_planner_base::outcome::RowStream;
 use meridian_planner_binder::output::OutputQuery;
 use meridian_planner_binder::registry::Volatility;
 use meridian_planner_binder::statement::{BoundInsert, CellGroup};
-use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_syntax::statements::insert_values::ValuesList;
-use meridian_proto::catalog::Table;
-use meridian_proto::constraint::ConstraintKind;
+use meridian_planner_write::plan::{RowByRow, RowOrder};
+use meridian_planner_write::results::ResultClauses;
 
 use crate::dml::executor::WriteExecutor;
-use crate::dml::routine_host::{RoutineEffects, RoutineHost, RowRoutine};
+use crate::dml::routine_host::RoutineHost;
 use crate::dml::row_feed::RowFeed;
-use crate::dml::row_results::ResultClauses;
 use crate::dml::write_context::WriteContext;
 use crate::stream::{check, start_on_demand};
 use crate::write::rows::RowMaker;
@@ -29,68 +27,6 @@ enum RowSource {
 }
 
 impl WriteExecutor<'_> {
-    pub(super) fn reads_earlier_rows(
-        &self,
-        insert: &BoundInsert,
-        maker: &RowMaker,
-        context: &WriteContext<'_>,
-    ) -> bool {
-        let reads = |name: &String| self.session.reads_table(RowRoutine::Routine(name), &insert.table, context.catalog);
-        insert.source.cells().iter().any(|group| self.values_read(&group.row, &insert.table, context))
-            || insert.source.query().is_some_and(|rows| rows.query.streamed_routines().iter().any(reads))
-            || self.compiled_routines_read(insert, maker, context)
-    }
-
-    /// Whether a default, a check, DO UPDATE or a result clause must run after each row, even if there is only one.
-    pub(super) fn has_acting_clause(&self, insert: &BoundInsert, maker: &RowMaker, context: &WriteContext<'_>) -> bool {
-        self.results_wait(insert, maker, context)
-            || self.maker_writes(maker, context.catalog)
-            || insert.update().is_some() && self.session.write_state().checker_calls_write
-    }
-
-    fn results_wait(&self, insert: &BoundInsert, maker: &RowMaker, context: &WriteContext<'_>) -> bool {
-        self.results_read(ResultClauses::from(insert).after(&maker.accesses), context)
-    }
-
-    /// Whether a default, a check or a DO UPDATE without subqueries reads its own table.
-    fn compiled_routines_read(&self, insert: &BoundInsert, maker: &RowMaker, context: &WriteContext<'_>) -> bool {
-        self.maker_reads(maker, context)
-            || insert
-                .update()
-                .is_some_and(|update| self.values_read(&update.rows, &insert.table, context) && update.rows.is_scalar())
-    }
-
-    /// Whether a default or a check reads its own table.
-    pub(in crate::dml) fn maker_reads(&self, maker: &RowMaker, context: &WriteContext<'_>) -> bool {
-        let reads =
-            |text: &String| self.session.reads_table(RowRoutine::Expression(text), &maker.table, context.catalog);
-        maker.is_tied_to_statement && defaults_of(maker).chain(checks_of(&maker.table)).any(reads)
-    }
-
-    pub(in crate::dml) fn defaults_read(&self, maker: &RowMaker, catalog: &StatementCatalog) -> bool {
-        let reads = |text: &String| self.session.reads_table(RowRoutine::Expression(text), &maker.table, catalog);
-        maker.is_tied_to_statement && defaults_of(maker).any(reads)
-    }
-
-    /// Whether a default or a check may write to any table.
-    pub(in crate::dml) fn maker_writes(&self, maker: &RowMaker, catalog: &StatementCatalog) -> bool {
-        let writes =
-            |text: &String| self.session.effects_of(RowRoutine::Expression(text), catalog) == RoutineEffects::Writes;
-        maker.is_tied_to_statement && defaults_of(maker).chain(checks_of(&maker.table)).any(writes)
-    }
-
-    /// Like [`Self::maker_writes`], for all defaults and checks of a table.
-    pub(in crate::dml) fn constraints_write(&self, table: &Table, catalog: &StatementCatalog) -> bool {
-        let writes =
-            |text: &String| self.session.effects_of(RowRoutine::Expression(text), catalog) == RoutineEffects::Writes;
-        table.schema.columns.iter().filter_map(|column| column.default.as_ref()).chain(checks_of(table)).any(writes)
-    }
-
-    pub(in crate::dml) fn checks_write(&self, table: &Table, catalog: &StatementCatalog) -> bool {
-        checks_of(table)
-            .any(|text| self.session.effects_of(RowRoutine::Expression(text), catalog) == RoutineEffects::Writes)
-    }
-
     /// Lends the transaction to the functions that `compute` calls.
     pub(in crate::dml) async fn with_writes<T>(&mut self, compute: impl FnOnce(&Self) -> T) -> T {
         let loan = self.session.lend_transaction();
@@ -105,18 +41,18 @@ impl WriteExecutor<'_> {
         &mut self,
         writer: &mut TableWriter,
         mut maker: RowMaker,
+        steps: RowByRow,
         values: &ValuesList,
         insert: &BoundInsert,
         context: &WriteContext<'_>,
     ) -> Result<(), SqlError> {
         self.begin_single_rows();
-        let renews = self.compiled_routines_read(insert, &maker, context);
-        let results = self.results_wait(insert, &maker, context).then(|| insert.into());
+        let results = steps.evaluates_results.then(|| insert.into());
         for row in 0..values.rows {
             check(context.cancel)?;
             let cells: Vec<_> = insert.source.cells().iter().filter_map(|group| cells_of_row(group, row)).collect();
             let computed = self.compute_cells_with_writes(&cells, context).await?;
-            if renews {
+            if steps.recompiles {
                 maker = self.recompile(writer, insert, context)?;
             }
             let compute = |executor: &Self| executor.rows_of_values(&maker, values, row..row + 1, &computed, context);
@@ -130,17 +66,17 @@ impl WriteExecutor<'_> {
         &mut self,
         writer: &mut TableWriter,
         mut maker: RowMaker,
+        steps: RowByRow,
         query: &OutputQuery,
         insert: &BoundInsert,
         context: &WriteContext<'_>,
     ) -> Result<(), SqlError> {
-        let renews = self.compiled_routines_read(insert, &maker, context);
-        let results = self.results_wait(insert, &maker, context).then(|| insert.into());
+        let results = steps.evaluates_results.then(|| insert.into());
         let mut source = self.start_source(query, context).await?;
         while let Some(rows) = self.next_rows(&mut source, context).await? {
             for index in 0..rows.num_rows() {
                 check(context.cancel)?;
-                if renews {
+                if steps.recompiles {
                     maker = self.recompile(writer, insert, context)?;
                 }
                 let row = self.with_writes(|_| maker.complete(rows.slice(index, 1).columns(), 1)).await?;
@@ -208,7 +144,7 @@ impl WriteExecutor<'_> {
         writer: &mut TableWriter,
         row: RecordBatch,
     ) -> Result<(), SqlError> {
-        writer.stores_singly = true;
+        debug_assert!(matches!(writer.plan.row_order, RowOrder::Singly(_)));
         self.send(writer, row).await?;
         self.send_held(writer, false).await?;
         self.writes(&mut None).wait_durable().await?;
@@ -230,7 +166,7 @@ impl WriteExecutor<'_> {
         {
             writer.upsert = Some(CompiledUpsert::new(conflict, &insert.table, self, context)?);
         }
-        self.maker_for(writer, &insert.given, context)
+        self.maker_for(insert, &writer.policies, context)
     }
 }
 
@@ -238,15 +174,4 @@ fn cells_of_row(group: &CellGroup, row: usize) -> Option<CellGroup> {
     let own = group.places.iter().copied().enumerate().filter(|(_, place)| place.0 == row);
     let (positions, places): (Vec<_>, Vec<_>) = own.unzip();
     (!places.is_empty()).then(|| CellGroup { places, row: group.row.values_at(&positions) })
-}
-
-/// The defaults of the columns that a statement omits.
-fn defaults_of(maker: &RowMaker) -> impl Iterator<Item = &String> {
-    let omitted = maker.table.schema.columns.iter().enumerate().filter(|(position, _)| !maker.given.contains(position));
-    omitted.filter_map(|(_, column)| column.default.as_ref())
-}
-
-fn checks_of(table: &Table) -> impl Iterator<Item = &String> {
-    let kinds = table.constraints.iter().map(|constraint| &constraint.kind);
-    kinds.filter_map(|kind| if let ConstraintKind::Check(text) = kind { Some(text) } else { None })
 }

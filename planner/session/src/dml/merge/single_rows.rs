@@ -9,21 +9,20 @@ use arrow::datatypes::Int32Type;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::statement::BoundMerge;
 use meridian_planner_logical::spool::in_memory;
+use meridian_planner_write::plan::RowByRow;
 
 use super::matched_twice;
 use crate::dml::constraint_checker::ChangeSequence;
 use crate::dml::executor::WriteExecutor;
 use crate::dml::routine_host::RoutineHost;
-use crate::dml::update_delete::touches_keys;
 use crate::dml::write_context::WriteContext;
 use crate::statement_snapshot::StatementSnapshot;
 
 impl WriteExecutor<'_> {
-    /// `acts` tells whether the defaults or checks of an UPDATE may write.
     pub(super) async fn merge_singly(
         &mut self,
         merge: &BoundMerge,
-        acts: bool,
+        steps: RowByRow,
         context: &WriteContext<'_>,
         mut snapshot: StatementSnapshot,
     ) -> Result<u64, SqlError> {
@@ -32,10 +31,9 @@ impl WriteExecutor<'_> {
             .await?;
         let mut sequence = ChangeSequence::for_any_rows(&merge.table);
         self.begin_sequence(&sequence);
-        // The order of the join must not decide whether a new row finds its key free.
-        let frees_keys = merge.matched.iter().any(|change| touches_keys(change, &self.planning_in(context)));
         let width = merge.join.uses.len();
-        if frees_keys {
+        // The order of the join must not decide whether a new row finds its key free.
+        if steps.frees_keys {
             feed.rows = true_rows_first(&feed.rows, width)?;
         }
         let (mut seen, mut replaced) = (Some(HashSet::new()), None);
@@ -48,7 +46,7 @@ impl WriteExecutor<'_> {
             let context = &context.with_input(in_memory(&row)?);
             match action.checked_sub(merge.matched.len()).map(|index| &merge.unmatched[index]) {
                 Some(insert) => {
-                    if frees_keys {
+                    if steps.frees_keys {
                         self.finish_sequence(&mut sequence, &mut snapshot, context).await?;
                     }
                     count += Box::pin(self.merge_unmatched(insert, context)).await?;
@@ -57,7 +55,7 @@ impl WriteExecutor<'_> {
                     let mut search = self.search(&merge.matched[action], context).await?;
                     // A later filter would have this operation's own rows, and so skip their duplicates.
                     (search.seen, search.replaced) = (seen, replaced.or(search.replaced.take()));
-                    let loan = if acts { self.session.lend_transaction() } else { None };
+                    let loan = if steps.lends_transaction { self.session.lend_transaction() } else { None };
                     let changed = search.next_portion(usize::MAX).await;
                     if let Some(loan) = loan {
                         self.session.reclaim_transaction(loan).await;

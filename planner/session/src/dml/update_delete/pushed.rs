@@ -20,16 +20,18 @@ use meridian_planner_physical::remote_scan::RemoteScanExec;
 use meridian_planner_physical::rounds::ChangeRounds;
 use meridian_planner_physical::rules::distribute;
 use meridian_planner_physical::source::{ClusterSource, ReadStamp};
+use meridian_planner_write::plan::{ChangeSite, Reason, WritePlan};
+use meridian_planner_write::properties::RowSource;
+use meridian_planner_write::state::TransactionState;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::{Constraint, KeyConstraint};
-use meridian_proto::object::TriggerEvent;
 use meridian_proto::rows::batch_bytes;
 use meridian_proto::{ChunkId, wire};
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
+use super::SearchPlan;
 use super::broadcast::{BroadcastSplit, with_sides};
-use super::{SearchPlan, may_change, touches_keys};
 use crate::dml::constraint_checker::ConstraintChecker;
 use crate::dml::executor::WriteExecutor;
 use crate::dml::routine_host::RoutineHost;
@@ -37,7 +39,7 @@ use crate::dml::table_writer::commit_own;
 use crate::dml::write_context::WriteContext;
 use crate::statement_snapshot::StatementSnapshot;
 use crate::stream::{cancellable, start};
-use crate::write::table_keys::{keys_of, referring};
+use crate::write::table_keys::keys_of;
 
 /// Limits of a statement's broadcast rows. Every shard gets a copy, and builds a hash table of some 80 bytes a row.
 const BROADCAST_ROWS_MAX: usize = 100_000;
@@ -45,9 +47,13 @@ const BROADCAST_BYTES_MAX: usize = 8 << 20;
 /// Most joins of a fragment. Each adds three operators, and a decoder follows only so many.
 const JOINS_MAX: usize = 4;
 
-/// The reason for which rows pass through the gateway, as EXPLAIN words it.
-pub(super) type PushdownBlocker = &'static str;
-pub(super) type PushdownDecision = Result<PushedChangePlan, PushdownBlocker>;
+/// An UPDATE or DELETE that is ready to run.
+pub(super) struct PlannedChange {
+    pub plan: WritePlan,
+    pub search: SearchPlan,
+    /// `None` if the rows pass through the gateway.
+    pub pushed: Option<PushedChangePlan>,
+}
 
 pub(super) struct PushedChangePlan {
     pub scan: Arc<RemoteScanExec>,
@@ -63,82 +69,38 @@ impl WriteExecutor<'_> {
         &self,
         change: &BoundChange,
         context: &WriteContext<'_>,
-    ) -> Result<(SearchPlan, PushdownDecision), SqlError> {
-        let is_numbered = change.needs_numbers();
-        if let Some(detour) = self.pushdown_blocker(change, context) {
-            return Ok((self.plan_search(change, context, is_numbered).await?, Err(detour)));
-        }
+        state: &TransactionState,
+    ) -> Result<PlannedChange, SqlError> {
         // A fragment repeats no row, so it needs no numbers.
-        let found = self.plan_search(change, context, false).await?;
-        match self.push(change, context, &found)? {
-            Err(detour) if is_numbered => Ok((self.plan_search(change, context, true).await?, Err(detour))),
-            way => Ok((found, way)),
+        let is_numbered = change.needs_numbers()
+            && self.plan_update_or_delete(change, RowSource::Query, None, context, state).pushdown_blocker().is_some();
+        let mut search = self.plan_search(change, context, is_numbered).await?;
+
+        let source = if search.query.is::<KeyedExec>() { RowSource::Key } else { RowSource::Query };
+        let mut plan = self.plan_update_or_delete(change, source, search.maker.as_ref(), context, state);
+        if plan.change_site == Some(ChangeSite::DataNodes) {
+            assert!(!is_numbered, "a query can only add obstacles to a pushdown");
+            match self.push(change, context, &search)? {
+                Ok(pushed) => return Ok(PlannedChange { plan, search, pushed: Some(pushed) }),
+                Err(reason) => plan = plan.at_gateway(reason),
+            }
         }
+
+        if change.needs_numbers() && !is_numbered {
+            search = self.plan_search(change, context, true).await?;
+        }
+        Ok(PlannedChange { plan, search, pushed: None })
     }
 
-    /// Why the gateway needs the rows, whatever the query is.
-    fn pushdown_blocker(&self, change: &BoundChange, context: &WriteContext<'_>) -> Option<PushdownBlocker> {
-        let table = &change.table;
-        let catalog = context.catalog;
-        let is_update = change.assigned.is_some();
-        let event = if is_update { TriggerEvent::Update } else { TriggerEvent::Delete };
-        let fires = catalog.triggers().any(|(_, trigger)| {
-            trigger.table == table.id && trigger.is_enabled && trigger.is_for_rows && trigger.fires_on(event)
-        });
-        let moves = table.hypertable().is_some_and(|hypertable| {
-            hypertable
-                .space
-                .iter()
-                .map(|space| space.column)
-                .chain([hypertable.time_column])
-                .any(|id| may_change(change, table, id))
-        });
-        let may_be_referenced = !is_update && table.hypertable().is_none() && !table.constraints.is_empty();
-        let is_enabled = self.session.settings().is_on("meridian.enable_change_pushdown");
-        let reasons = [
-            (!self.has_fast_paths(), "meridian.enable_write_fast_paths is off"),
-            (!is_enabled, "meridian.enable_change_pushdown is off"),
-            (
-                context.stored.is_explained
-                    || self.session.transaction.as_ref().is_some_and(|open| open.replaced().is_some()),
-                "the statement has several parts",
-            ),
-            (
-                catalog.view.table(table.id).is_none_or(|current| current.kind.definition() != table.kind.definition()),
-                "the partitioning is not committed",
-            ),
-            (
-                catalog.view.data_nodes().any(|node| !node.release.shares_fragments()),
-                "a data node runs another release",
-            ),
-            (change.cursor.is_some(), "a cursor has the row"),
-            (fires, "the table has row triggers"),
-            (self.results_read(change.into(), context), "a volatile function reads the changed rows"),
-            (!change.checks.is_empty(), "a view has a check option"),
-            (change.policies.new_rows.iter().any(|check| !check.passing.is_scalar()), "a policy has a subquery"),
-            (is_update && moves, "a partitioning column is set"),
-            (!is_update && keys_of(table).any(|(_, key)| !key.is_plain()), "a key has an expression or a condition"),
-            (is_update && touches_keys(change, &self.planning_in(context)), "a column of a key or foreign key is set"),
-            (may_be_referenced && !referring(catalog, table.id).is_empty(), "a foreign key refers to the table"),
-        ];
-        reasons.into_iter().find_map(|(applies, detour)| applies.then_some(detour))
-    }
-
+    /// Cuts the query into a fragment and its broadcast sides, or tells why data nodes cannot run it.
     fn push(
         &self,
         change: &BoundChange,
         context: &WriteContext<'_>,
         found: &SearchPlan,
-    ) -> Result<PushdownDecision, SqlError> {
+    ) -> Result<Result<PushedChangePlan, Reason>, SqlError> {
         let table = &change.table;
-        if found.query.is::<KeyedExec>() {
-            return Ok(Err("the row is read by its key"));
-        }
-        let code = self.session.code_context();
-        if code.expects_writes
-            || code.pending.iter().any(|(id, _)| *id == table.id)
-            || code.is_by_node && self.is_firing()
-        {
+        if self.session.code_context().expects_writes {
             return Ok(Err("a volatile function or a trigger is involved"));
         }
         let (query, leaves) = (Arc::clone(&found.query), self.session.settings().is_on("meridian.enable_leaves"));
@@ -177,7 +139,7 @@ impl WriteExecutor<'_> {
         &self,
         pushed: &mut PushedChangePlan,
         cancel: &CancellationToken,
-    ) -> Result<Option<PushdownBlocker>, SqlError> {
+    ) -> Result<Option<Reason>, SqlError> {
         if pushed.sides.is_empty() {
             return Ok(None);
         }

@@ -8,7 +8,7 @@ use futures::{StreamExt, stream};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::StatementOutcome;
 use meridian_planner_binder::statement::BoundChange;
-use meridian_planner_physical::keyed::KeyedExec;
+use meridian_planner_write::plan::RowByRow;
 use meridian_proto::object::TriggerEvent;
 
 use super::{RowChanges, SearchPlan};
@@ -22,28 +22,11 @@ use crate::write::row_identity::hashes_of_rows;
 use crate::write::rows::RowMaker;
 
 impl WriteExecutor<'_> {
-    pub(super) fn needs_single_rows(
-        &self,
-        change: &BoundChange,
-        found: &SearchPlan,
-        context: &WriteContext<'_>,
-    ) -> bool {
-        let maker_reads = || found.maker.as_ref().is_some_and(|maker| self.maker_reads(maker, context));
-        self.results_read(change.into(), context)
-            || found.maker.as_ref().is_some_and(|maker| self.maker_writes(maker, context.catalog))
-            || !found.query.is::<KeyedExec>() && (self.sees_earlier_changes(change, context) || maker_reads())
-    }
-
-    pub(in crate::dml) fn sees_earlier_changes(&self, change: &BoundChange, context: &WriteContext<'_>) -> bool {
-        let event = if change.assigned.is_some() { TriggerEvent::Update } else { TriggerEvent::Delete };
-        self.values_read(&change.rows, &change.table, context)
-            || self.triggers_read(&change.table, event, context.catalog)
-    }
-
     /// Returns the number of changed rows, and the result of RETURNING.
     pub(super) async fn change_singly(
         &mut self,
         change: &BoundChange,
+        steps: RowByRow,
         context: &WriteContext<'_>,
         found: SearchPlan,
         mut snapshot: StatementSnapshot,
@@ -57,13 +40,12 @@ impl WriteExecutor<'_> {
             None => ChangeSequence::for_rows(table, &feed.rows)?,
         };
         self.begin_sequence(&sequence);
-        let results_read = self.results_read(change.into(), context);
-        let renews = search.plan.maker.as_ref().is_some_and(|maker| self.maker_reads(maker, context));
-        let writes = search.plan.maker.as_ref().is_some_and(|maker| self.maker_writes(maker, context.catalog));
         let (mut count, mut returned) = (0, Vec::new());
         while !feed.is_done() {
             let Some(row) = self.next_row(&mut feed, context).await? else { continue };
-            if let Some(maker) = search.plan.maker.as_mut().filter(|_| renews) {
+            if steps.recompiles
+                && let Some(maker) = &mut search.plan.maker
+            {
                 let catalog = self.catalog_with_own_rows(&mut snapshot, context.catalog);
                 let renewed = RowMaker::new(
                     Arc::clone(table),
@@ -73,7 +55,7 @@ impl WriteExecutor<'_> {
                 *maker = self.for_triggers(renewed, TriggerEvent::Update);
             }
             search.rows = ready(row);
-            let loan = if writes { self.session.lend_transaction() } else { None };
+            let loan = if steps.lends_transaction { self.session.lend_transaction() } else { None };
             let changed = search.next_portion(usize::MAX).await;
             if let Some(loan) = loan {
                 self.session.reclaim_transaction(loan).await;
@@ -84,7 +66,7 @@ impl WriteExecutor<'_> {
                 continue;
             };
             count += 1;
-            if results_read {
+            if steps.evaluates_results {
                 self.evaluate_results(change.into(), &inserted, &written, context).await?;
             } else {
                 self.check_views(&change.checks, table, &inserted, context).await?;

@@ -1,0 +1,110 @@
+//! Answers the questions that the planner of writes asks about triggers, routines and other tables.
+
+use meridian_planner_catalog::statement_catalog::StatementCatalog;
+use meridian_planner_logical::row_expressions::reads_column;
+use meridian_planner_write::catalog::{RoutineEffects, RowRoutine, WriteCatalog};
+use meridian_proto::catalog::Table;
+use meridian_proto::constraint::GeneratedKind;
+use meridian_proto::object::{Trigger, TriggerEvent};
+
+use super::executor::WriteExecutor;
+use super::routine_host::RoutineHost;
+use crate::session::Session;
+use crate::state::write_state::{TriggerTiming, select_triggers};
+use crate::write::table_keys::referring;
+
+/// A statement's catalog, with the session that knows what routines do.
+pub(super) struct SessionCatalog<'a> {
+    session: &'a Session,
+    catalog: &'a StatementCatalog,
+}
+
+impl WriteExecutor<'_> {
+    pub(super) fn write_catalog<'a>(&'a self, catalog: &'a StatementCatalog) -> SessionCatalog<'a> {
+        SessionCatalog { session: self.session, catalog }
+    }
+}
+
+impl SessionCatalog<'_> {
+    /// Whether a write to the table may fire triggers. The actions of foreign keys may lead to those of other tables.
+    pub(super) fn may_fire_triggers(&self, table: &Table, replaces_rows: bool) -> bool {
+        let may_cascade = replaces_rows && may_be_referenced(table);
+        if !may_cascade && !self.has_triggers(table) {
+            return false;
+        }
+        !(self.catalog.actor.is_superuser && self.session.settings().is_replica())
+    }
+
+    /// The columns that count for UPDATE OF. A generated column is set with its sources, of which a BEFORE UPDATE
+    /// trigger may change any.
+    pub(super) fn find_set_columns(&self, table: &Table, assigned: &[usize]) -> Vec<usize> {
+        let changes_rows =
+            |trigger: &Trigger| trigger.is_before && trigger.is_for_rows && trigger.fires_on(TriggerEvent::Update);
+        let is_set = |position: &usize| match table.generated(table.schema.columns[*position].id) {
+            _ if assigned.contains(position) => true,
+            Some(GeneratedKind::Stored(text)) => {
+                self.triggers_of(table).any(changes_rows)
+                    || self.reads_column(table, text, &|source| assigned.contains(&source))
+            }
+            _ => false,
+        };
+        (0..table.schema.columns.len()).filter(is_set).collect()
+    }
+
+    fn triggers_of(&self, table: &Table) -> impl Iterator<Item = &Trigger> {
+        let id = table.id;
+        self.catalog.triggers().map(|(_, trigger)| trigger).filter(move |trigger| trigger.table == id)
+    }
+}
+
+impl WriteCatalog for SessionCatalog<'_> {
+    fn is_referenced(&self, table: &Table) -> bool {
+        may_be_referenced(table) && !referring(self.catalog, table.id).is_empty()
+    }
+
+    fn has_policies(&self, table: &Table) -> bool {
+        self.catalog.hides_rows(table)
+    }
+
+    fn reads_column(&self, table: &Table, expression: &str, test: &dyn Fn(usize) -> bool) -> bool {
+        reads_column(table, expression, &self.session.planning(self.catalog), test)
+    }
+
+    fn has_triggers(&self, table: &Table) -> bool {
+        self.catalog.has_triggers(table.id)
+    }
+
+    fn has_row_triggers(&self, table: &Table, event: TriggerEvent) -> bool {
+        self.triggers_of(table).any(|trigger| trigger.is_enabled && trigger.is_for_rows && trigger.fires_on(event))
+    }
+
+    fn triggers_read(&self, table: &Table, event: TriggerEvent, assigned: &[usize]) -> bool {
+        if !self.has_row_triggers(table, event) {
+            return false;
+        }
+
+        let set = self.find_set_columns(table, assigned);
+        let triggers = select_triggers(self.catalog, table, event, TriggerTiming::BeforeRow, &set);
+        triggers.iter().any(|trigger| self.reads_table(RowRoutine::Trigger(trigger.function), table))
+    }
+
+    fn triggers_may_reach(&self, table: &Table, event: TriggerEvent) -> bool {
+        self.triggers_of(table).any(|trigger| {
+            let fires = trigger.is_enabled && trigger.is_before && trigger.is_for_rows && trigger.fires_on(event);
+            fires && self.session.may_reach(trigger, table, self.catalog)
+        })
+    }
+
+    fn reads_table(&self, code: RowRoutine<'_>, table: &Table) -> bool {
+        self.session.reads_table(code, table, self.catalog)
+    }
+
+    fn effects_of(&self, code: RowRoutine<'_>) -> RoutineEffects {
+        self.session.effects_of(code, self.catalog)
+    }
+}
+
+/// A foreign key needs a key of a plain table.
+fn may_be_referenced(table: &Table) -> bool {
+    table.hypertable().is_none() && !table.constraints.is_empty()
+}
