@@ -65,7 +65,7 @@ pub(crate) use self::select::calls_routine;
 pub(crate) use self::value::LoweredExpr;
 use crate::functions::session::SessionInput;
 use crate::generic_plan::GenericPlanBuilder;
-use crate::passes::SpecialCalls;
+use crate::passes::{GrowthScope, SpecialCalls};
 use crate::relations::RelationProvider;
 use crate::spool::StoredRows;
 use crate::wide_schemas::projection;
@@ -237,14 +237,12 @@ impl<'a> QueryLowering<'a> {
 
     pub(crate) fn special_calls(&self) -> SpecialCalls {
         let need_single_rows = self.has_row_locks || self.has_single_row_terms || !self.interleaved.is_empty();
-        let evaluation = self.statement.environment.evaluation.get();
-        let is_read_whole = !evaluation.stops_early && evaluation.rows_max.is_none() && !self.streams_rows;
         SpecialCalls {
             have_policies: self.has_policies,
             are_awaited: self.has_awaited_calls,
             stream_rows: false,
             need_single_rows,
-            take_growing_batches: self.is_lazy && is_read_whole && !need_single_rows,
+            growth: if need_single_rows { GrowthScope::Nowhere } else { self.growth_scope() },
         }
     }
 

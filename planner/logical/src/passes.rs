@@ -33,8 +33,16 @@ pub(crate) struct SpecialCalls {
     /// Whether such rows also leave the plan one by one.
     pub stream_rows: bool,
     pub have_policies: bool,
-    /// Whether the calls of subplans may get larger batches, since the plan is lazy and all its rows are read.
-    pub take_growing_batches: bool,
+    pub growth: GrowthScope,
+}
+
+/// Where the calls of subplans get growing batches.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum GrowthScope {
+    Nowhere,
+    /// Only where all rows are read, since a volatile call or a routine must not run for more rows.
+    WholeInputs,
+    Everywhere,
 }
 
 pub(crate) fn join_subqueries(

@@ -1,6 +1,7 @@
 //! A subplan is a part of a query that is optimized and run by itself, when its rows are first needed. The plan around
 //! it sees only a table or a call. So no rule walks into it, and no join makes it run early or again.
 
+mod cache;
 mod call;
 mod growing;
 mod row_lock;
@@ -12,6 +13,7 @@ use std::sync::Arc;
 use arrow::array::RecordBatch;
 use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::execution::SessionState;
+use datafusion::execution::memory_pool::MemoryPool;
 use datafusion::logical_expr::LogicalPlan;
 use futures::future::BoxFuture;
 use meridian_fragment::TreeWalk;
@@ -31,6 +33,8 @@ use crate::serial::{SerialBatching, SerialNode};
 /// Runs subplans for the statements of a session.
 pub trait SubplanRunner: fmt::Debug + Send + Sync {
     fn base_state(&self) -> &SessionState;
+
+    fn memory_pool(&self) -> &Arc<dyn MemoryPool>;
 
     /// Starts an optimized plan.
     fn start<'a>(
@@ -60,7 +64,7 @@ impl SubplanContext {
     async fn start(&self, plan: LogicalPlan) -> Result<RowStream, SqlError> {
         let base = self.runner.base_state();
         let plan = interruptible(|| join_subqueries(plan, base, &self.environment))?;
-        let plan = with_growing_batches(optimize(plan, base, self.calls)?, self.calls)?;
+        let plan = with_growing_batches(optimize(plan, base, self.calls)?, self.calls.growth, false)?;
         let plan = with_serial_calls(plan)?;
         self.runner.start(&plan, &self.environment).await
     }

@@ -12,7 +12,7 @@ use meridian_proto::rows::batch_bytes;
 
 type BatchStream = BoxStream<'static, Result<RecordBatch>>;
 
-/// Ratio between the rows of a batch and of the one before it. An early error then wastes little work.
+/// Ratio between the rows of a batch and of the one before it. An early error or a LIMIT then wastes little work.
 const GROWTH: usize = 4;
 /// Most memory for one grown batch: about a million rows of a few numbers, with their overhead.
 const BYTES_MAX: usize = 96 << 20;
@@ -22,7 +22,7 @@ const ROW_OVERHEAD_BYTES: usize = 64;
 struct BatchGrowth {
     input: Fuse<BatchStream>,
     schema: SchemaRef,
-    /// Rows at which the next batch is complete.
+    /// Rows at which the next batch is complete. The first one waits for no others, since a cursor may need no more.
     rows_wanted: usize,
     rows_max: usize,
     memory: MemoryReservation,
@@ -41,7 +41,7 @@ pub(super) fn grow_batches(
     let growth = BatchGrowth {
         input: input.fuse(),
         schema,
-        rows_wanted: ordinary_rows,
+        rows_wanted: 1,
         rows_max: ordinary_rows * factor_max,
         memory: MemoryConsumer::new("arguments of a subquery").register(context.memory_pool()),
         failure: None,
@@ -86,7 +86,7 @@ impl BatchGrowth {
             return self.failure.take().map_or(Ok(None), Err);
         }
 
-        self.rows_wanted = self.rows_max.min(self.rows_wanted * GROWTH);
+        self.rows_wanted = self.rows_max.min(row_count.max(self.rows_wanted) * GROWTH);
         Ok(Some(concat_batches(&self.schema, &held)?))
     }
 

@@ -1,16 +1,14 @@
 //! A subquery as a function of its outer columns. One plan answers all distinct arguments of a batch, by the usual
 //! joins. A volatile subquery gets a plan for each row, with constants in place of the outer columns.
 
-use std::collections::HashMap;
 use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use arrow::array::{Array, ArrayRef, AsArray, RecordBatch, UInt64Array, new_empty_array, new_null_array};
-use arrow::compute::{cast, concat, take, take_arrays};
+use arrow::compute::{cast, take, take_arrays};
 use arrow::datatypes::{DataType, UInt64Type};
-use arrow::row::{RowConverter, SortField};
 use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::common::{Column, Result, ScalarValue};
 use datafusion::datasource::provider_as_source;
@@ -25,18 +23,12 @@ use meridian_planner_base::error::SqlError;
 use meridian_planner_base::errors::external;
 
 use super::SubplanContext;
+use super::cache::{BatchLookup, ResultCache, concatenate};
 use crate::spool::in_memory;
 
-/// Most bytes of the results that one call site caches for later batches.
-const CACHED_BYTES_MAX: usize = 1 << 20;
-/// Most distinct arguments of a batch that pass through the cache. It would not hold the results of more.
-const CACHED_ROWS_MAX: usize = 8192;
-/// Parts into which the arguments of a failed join are split. Few parts find one failing row in the fewest runs.
-const SPLIT_PARTS: usize = 4;
-/// The same once a join has failed although none of its rows does. Most may then need a plan of their own.
+/// Parts into which the arguments of a failed join are split, once a join has failed although none of its rows does.
+/// Most rows may then need a plan of their own. Until then, halves find one failing row in the fewest runs.
 const FINE_SPLIT_PARTS: usize = 24;
-
-type Arguments = Vec<ScalarValue>;
 
 /// The first argument is a constant, since a call needs at least one.
 pub(crate) struct SubplanCall {
@@ -48,7 +40,8 @@ pub(crate) struct SubplanCall {
     options: SubplanCallOptions,
     signature: Signature,
     context: SubplanContext,
-    cache: Mutex<ResultCache>,
+    /// The caches that no batch is using. Partitions that call at the same time take one each.
+    idle_caches: Mutex<Vec<ResultCache>>,
     /// Whether a join has failed for arguments of which none fails alone.
     has_spurious_errors: AtomicBool,
 }
@@ -62,18 +55,11 @@ pub(crate) struct SubplanCallOptions {
     pub is_foldable: bool,
 }
 
-/// Holds errors too. Each level of nested calls would otherwise repeat the failed attempts of all levels below it.
-#[derive(Default)]
-struct ResultCache {
-    results: HashMap<Arguments, Result<ScalarValue, SqlError>>,
-    bytes: usize,
-}
-
-struct DistinctRows {
-    /// Position of the first occurrence of each distinct row.
-    firsts: UInt64Array,
-    /// Index in `firsts` for each row.
-    numbers: UInt64Array,
+/// Distinct rows of arguments whose results are not cached.
+struct MissingArguments<'a> {
+    columns: Vec<ArrayRef>,
+    /// The number of each row in the cache.
+    numbers: &'a [usize],
 }
 
 impl SubplanCall {
@@ -95,7 +81,7 @@ impl SubplanCall {
             options,
             signature,
             context,
-            cache: Mutex::default(),
+            idle_caches: Mutex::default(),
             has_spurious_errors: false.into(),
         }
     }
@@ -117,88 +103,79 @@ impl SubplanCall {
 
     fn evaluate_batch(&self, arguments: &[ArrayRef], row_count: usize) -> Result<ArrayRef, SqlError> {
         if self.options.is_volatile {
-            let rows = rows_of(arguments, row_count)?;
-            let values = rows.iter().map(|row| self.evaluate_row(row)).collect::<Result<Vec<_>, _>>()?;
-            return Ok(ScalarValue::iter_to_array(values)?);
+            let results = (0..row_count).map(|row| self.evaluate_row(arguments, row));
+            return Ok(concatenate(&results.collect::<Result<Vec<_>, _>>()?)?);
         }
 
-        let DistinctRows { firsts, numbers } = DistinctRows::find(arguments, row_count)?;
-        let results = self.evaluate_columns(&take_arrays(arguments, &firsts, None)?, firsts.len())?;
-        Ok(take(&results, &numbers, None)?)
+        let mut cache = self.idle_caches().pop().unwrap_or_default();
+        let results = self.evaluate_cached(arguments, row_count, &mut cache);
+        if cache.reserve(self.context.runner.memory_pool()) {
+            self.idle_caches().push(cache);
+        }
+        results
     }
 
-    fn evaluate_columns(&self, arguments: &[ArrayRef], row_count: usize) -> Result<ArrayRef, SqlError> {
-        if row_count <= CACHED_ROWS_MAX {
-            return Ok(ScalarValue::iter_to_array(self.evaluate_cached(&rows_of(arguments, row_count)?)?)?);
+    fn evaluate_cached(
+        &self,
+        arguments: &[ArrayRef],
+        row_count: usize,
+        cache: &mut ResultCache,
+    ) -> Result<ArrayRef, SqlError> {
+        let BatchLookup { numbers, missing_rows } = cache.look_up(arguments, row_count)?;
+        if !missing_rows.is_empty() {
+            let positions = UInt64Array::from_iter_values(missing_rows.iter().map(|row| *row as u64));
+            let columns = take_arrays(arguments, &positions, None)?;
+            let missing_numbers: Vec<_> = missing_rows.into_iter().map(|row| numbers[row]).collect();
+            self.evaluate_missing(&MissingArguments { columns, numbers: &missing_numbers }, cache)?;
         }
-        match self.run(self.plan_for_columns(arguments, row_count)?, row_count) {
-            Err(error) if self.options.is_lazy && is_data_exception(&error.sqlstate) => {}
-            results => return results,
-        }
-
-        let part_rows = self.rows_of_part(row_count);
-        let mut results = Vec::new();
-        for start in (0..row_count).step_by(part_rows) {
-            let count = part_rows.min(row_count - start);
-            let part: Vec<_> = arguments.iter().map(|values| values.slice(start, count)).collect();
-            results.push(self.evaluate_columns(&part, count)?);
-        }
-        Ok(concatenate(&results)?)
+        Ok(cache.results_of(&numbers)?)
     }
 
-    fn rows_of_part(&self, row_count: usize) -> usize {
-        row_count.div_ceil(if self.has_spurious_errors.load(Ordering::Relaxed) {
-            FINE_SPLIT_PARTS
+    fn evaluate_missing(&self, rows: &MissingArguments<'_>, cache: &mut ResultCache) -> Result<(), SqlError> {
+        let has_own_plan = rows.len() == 1 && (self.options.is_lazy || self.inputs.is_empty());
+        let results = if has_own_plan {
+            self.evaluate_row(&rows.columns, 0)
         } else {
-            SPLIT_PARTS
-        })
-    }
+            self.run(self.plan_for_columns(&rows.columns, rows.len())?, rows.len())
+        };
 
-    fn evaluate_cached(&self, rows: &[Arguments]) -> Result<Vec<ScalarValue>, SqlError> {
-        let (mut known, mut missing) = (HashMap::new(), Vec::new());
-        for row in rows {
-            if !known.contains_key(row) {
-                let cached = self.cache().results.get(row).cloned().transpose()?;
-                missing.extend(cached.is_none().then(|| row.clone()));
-                known.insert(row, cached.unwrap_or(ScalarValue::Null));
-            }
-        }
-        if !missing.is_empty() {
-            known.extend(missing.iter().zip(self.evaluate_distinct(&missing)?));
-        }
-        Ok(rows.iter().map(|row| known[row].clone()).collect())
-    }
-
-    fn evaluate_distinct(&self, rows: &[Arguments]) -> Result<Vec<ScalarValue>, SqlError> {
-        if let [row] = rows
-            && (self.options.is_lazy || row.is_empty())
-        {
-            let result = self.evaluate_row(row);
-            self.cache().insert(row, result.clone());
-            return Ok(vec![result?]);
-        }
-        match self.run(self.plan_for_rows(rows)?, rows.len()) {
+        match results {
             Ok(results) => {
-                let values = (0..rows.len()).map(|row| value_at(&results, row)).collect::<Result<Vec<_>>>()?;
-                rows.iter().zip(&values).for_each(|(row, value)| self.cache().insert(row, Ok(value.clone())));
-                Ok(values)
+                cache.insert_results(rows.numbers, results);
+                Ok(())
             }
-            Err(error) if self.options.is_lazy && is_data_exception(&error.sqlstate) => {
-                let parts = rows.chunks(self.rows_of_part(rows.len())).map(|part| self.evaluate_distinct(part));
-                let values = parts.collect::<Result<Vec<_>, _>>()?.concat();
-                self.has_spurious_errors.store(true, Ordering::Relaxed);
-                Ok(values)
+            Err(error) if !has_own_plan && self.options.is_lazy && is_data_exception(&error.sqlstate) => {
+                self.evaluate_in_parts(rows, cache)
             }
             Err(error) => {
-                // The statement's lazy attempt finds out which row has failed.
-                rows.iter().for_each(|row| self.cache().insert(row, Err(error.clone())));
+                // If the call is not lazy, the statement's lazy attempt finds out which row has failed.
+                cache.insert_error(rows.numbers, error.clone());
                 Err(error)
             }
         }
     }
 
-    fn evaluate_row(&self, row: &[ScalarValue]) -> Result<ScalarValue, SqlError> {
-        Ok(value_at(&self.run(self.plan_for_row(row)?, 1)?, 0)?)
+    /// Evaluates rows whose join has failed, up to the first row that fails alone.
+    fn evaluate_in_parts(&self, rows: &MissingArguments<'_>, cache: &mut ResultCache) -> Result<(), SqlError> {
+        let has_spurious_errors = || self.has_spurious_errors.load(Ordering::Relaxed);
+        let part_rows = rows.len().div_ceil(if has_spurious_errors() { FINE_SPLIT_PARTS } else { 2 });
+
+        for start in (0..rows.len()).step_by(part_rows) {
+            let part = rows.slice(start, part_rows.min(rows.len() - start));
+            // After a first half without an error, the join of the second would only fail again.
+            if start > 0 && part.len() > 1 && !has_spurious_errors() {
+                self.evaluate_in_parts(&part, cache)?;
+            } else {
+                self.evaluate_missing(&part, cache)?;
+            }
+        }
+        self.has_spurious_errors.store(true, Ordering::Relaxed);
+        Ok(())
+    }
+
+    fn evaluate_row(&self, arguments: &[ArrayRef], row: usize) -> Result<ArrayRef, SqlError> {
+        let values = arguments.iter().map(|column| value_at(column, row)).collect::<Result<Vec<_>>>()?;
+        self.run(self.plan_for_row(&values)?, 1)
     }
 
     /// Runs a plan that returns the position of each row of arguments, and its result.
@@ -220,12 +197,6 @@ impl SubplanCall {
         };
         self.context.runner.block_on(Box::pin(work))?;
         Ok(take(&concatenate(&results)?, &UInt64Array::from(places), None)?)
-    }
-
-    fn plan_for_rows(&self, rows: &[Arguments]) -> Result<LogicalPlan> {
-        let column = |input: usize| ScalarValue::iter_to_array(rows.iter().map(|row| row[input].clone()));
-        let columns = (0..self.inputs.len()).map(column).collect::<Result<Vec<_>>>()?;
-        self.plan_for_columns(&columns, rows.len())
     }
 
     fn plan_for_columns(&self, arguments: &[ArrayRef], row_count: usize) -> Result<LogicalPlan> {
@@ -256,43 +227,19 @@ impl SubplanCall {
         })
     }
 
-    fn cache(&self) -> MutexGuard<'_, ResultCache> {
-        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
+    fn idle_caches(&self) -> MutexGuard<'_, Vec<ResultCache>> {
+        self.idle_caches.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl DistinctRows {
-    fn find(columns: &[ArrayRef], row_count: usize) -> Result<Self> {
-        if columns.is_empty() {
-            return Ok(Self { firsts: vec![0].into(), numbers: vec![0; row_count].into() });
-        }
-        let fields: Vec<_> = columns.iter().map(|column| SortField::new(column.data_type().clone())).collect();
-        if !RowConverter::supports_fields(&fields) {
-            let all = UInt64Array::from_iter_values(0..row_count as u64);
-            return Ok(Self { firsts: all.clone(), numbers: all });
-        }
-
-        let rows = RowConverter::new(fields)?.convert_columns(columns)?;
-        let mut known = datafusion::common::HashMap::<_, u64>::default();
-        let mut firsts = Vec::new();
-        let mut numbers = Vec::with_capacity(row_count);
-        for (position, row) in rows.iter().enumerate() {
-            numbers.push(*known.entry(row).or_insert_with(|| {
-                firsts.push(position as u64);
-                firsts.len() as u64 - 1
-            }));
-        }
-        Ok(Self { firsts: firsts.into(), numbers: numbers.into() })
+impl MissingArguments<'_> {
+    fn len(&self) -> usize {
+        self.numbers.len()
     }
-}
 
-impl ResultCache {
-    fn insert(&mut self, row: &[ScalarValue], result: Result<ScalarValue, SqlError>) {
-        if self.bytes > CACHED_BYTES_MAX {
-            *self = Self::default();
-        }
-        self.bytes += row.iter().chain(&result).map(ScalarValue::size).sum::<usize>();
-        self.results.insert(row.to_vec(), result);
+    fn slice(&self, start: usize, count: usize) -> Self {
+        let columns = self.columns.iter().map(|column| column.slice(start, count)).collect();
+        Self { columns, numbers: &self.numbers[start..start + count] }
     }
 }
 
@@ -343,17 +290,9 @@ impl ScalarUDFImpl for SubplanCall {
     }
 }
 
-fn rows_of(columns: &[ArrayRef], row_count: usize) -> Result<Vec<Arguments>> {
-    (0..row_count).map(|row| columns.iter().map(|column| value_at(column, row)).collect()).collect()
-}
-
 /// A value that does not keep its whole array in memory.
 fn value_at(values: &ArrayRef, row: usize) -> Result<ScalarValue> {
     Ok(ScalarValue::try_from_array(values, row)?.compacted())
-}
-
-fn concatenate(arrays: &[ArrayRef]) -> Result<ArrayRef> {
-    Ok(concat(&arrays.iter().map(AsRef::as_ref).collect::<Vec<_>>())?)
 }
 
 fn results_over(input: LogicalPlan, position: Expr, result: Expr) -> Result<LogicalPlan> {

@@ -1,5 +1,5 @@
-//! Gives growing batches to the operators of a lazy plan that call a subplan. A call plans and runs its subquery once
-//! for each batch, so ordinary batches would read the subquery's tables hundreds of times.
+//! Gives growing batches to the operators of a lazy plan or a cursor that call a subplan. A call plans and runs its
+//! subquery once for each batch, so ordinary batches would read the subquery's tables hundreds of times.
 
 use std::sync::Arc;
 
@@ -12,8 +12,9 @@ use meridian_fragment::TreeWalk;
 use meridian_planner_binder::deeper;
 
 use super::call::SubplanCall;
-use crate::passes::SpecialCalls;
+use crate::passes::GrowthScope;
 use crate::rules::partial_functions::is_fallible;
+use crate::rules::sorted_inputs::with_deferred_errors;
 use crate::serial::{SerialBatching, SerialNode};
 
 /// Most ordinary batches in a grown one. With 8192 rows each, a million rows share one run of the subquery.
@@ -21,29 +22,39 @@ const FACTOR_MAX: usize = 128;
 /// The same for an operator that computes strings or arrays, whose size is not known in advance.
 const UNSIZED_FACTOR_MAX: usize = 16;
 
-pub(crate) fn with_growing_batches(plan: LogicalPlan, calls: SpecialCalls) -> Result<LogicalPlan> {
-    if calls.take_growing_batches { rebatch_calls(plan, false) } else { Ok(plan) }
-}
+/// `is_limited`: whether a cursor or a LIMIT above the plan may leave rows unread, which then must not fail.
+pub(crate) fn with_growing_batches(plan: LogicalPlan, scope: GrowthScope, is_limited: bool) -> Result<LogicalPlan> {
+    if scope == GrowthScope::Nowhere {
+        return Ok(plan);
+    }
 
-/// `is_limited`: whether a LIMIT above the plan may leave rows unread, which then must not fail.
-fn rebatch_calls(plan: LogicalPlan, is_limited: bool) -> Result<LogicalPlan> {
     let is_input_limited = match plan {
         LogicalPlan::Limit(_) => true,
         LogicalPlan::Aggregate(_) | LogicalPlan::Sort(_) => false,
         _ => is_limited,
     };
-    let grow = |input| deeper(|| rebatch_calls(input, is_input_limited)).map(Transformed::yes);
+    let grow = |input| deeper(|| with_growing_batches(input, scope, is_input_limited)).map(Transformed::yes);
     let plan = plan.map_children(grow).data()?;
-    if is_input_limited || !plan.expressions().iter().any(SubplanCall::reads_rows_within) {
+    if !plan.expressions().iter().any(SubplanCall::reads_rows_within) {
+        return Ok(plan);
+    }
+    if is_input_limited && (scope == GrowthScope::WholeInputs || may_be_endless(&plan)?) {
         return Ok(plan);
     }
 
-    Ok(match plan {
-        LogicalPlan::Filter(filter) => split(grow_input(with_early_terms_apart(filter))?),
-        LogicalPlan::Projection(_) => split(grow_input(plan)?),
-        LogicalPlan::Aggregate(_) => grow_input(plan)?,
-        other => other,
-    })
+    let grown = match plan {
+        LogicalPlan::Filter(filter) => grow_input(with_early_terms_apart(filter))?,
+        LogicalPlan::Projection(_) => grow_input(plan)?,
+        LogicalPlan::Aggregate(_) => return grow_input(plan),
+        other => return Ok(other),
+    };
+    let grown = if is_limited { with_deferred_errors(grown)? } else { grown };
+    Ok(SerialNode::rebatch(grown, SerialBatching::Split))
+}
+
+/// A recursion may rely on its reader to end it, and never fill a batch.
+fn may_be_endless(plan: &LogicalPlan) -> Result<bool> {
+    plan.exists(|node| Ok(matches!(node, LogicalPlan::RecursiveQuery(_))))
 }
 
 /// Terms that need not wait for a call stay next to the scan, so that the shards still apply them.
@@ -67,10 +78,6 @@ fn grow_input(plan: LogicalPlan) -> Result<LogicalPlan> {
     let is_unsized = plan.expressions().iter().any(|expr| computes_unsized_value(expr, columns));
     let batching = SerialBatching::Growing { factor_max: if is_unsized { UNSIZED_FACTOR_MAX } else { FACTOR_MAX } };
     plan.map_children(|input| Ok(Transformed::yes(SerialNode::rebatch(input, batching)))).data()
-}
-
-fn split(plan: LogicalPlan) -> LogicalPlan {
-    SerialNode::rebatch(plan, SerialBatching::Split)
 }
 
 fn computes_unsized_value(expr: &Expr, columns: &DFSchema) -> bool {

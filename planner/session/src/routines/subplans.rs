@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 
 use arrow::array::RecordBatch;
 use datafusion::execution::SessionState;
+use datafusion::execution::memory_pool::MemoryPool;
 use datafusion::logical_expr::LogicalPlan;
 use datafusion::physical_plan::execute_stream;
 use futures::future::BoxFuture;
@@ -42,6 +43,10 @@ struct BlockedThread {
 impl SubplanRunner for SessionHost {
     fn base_state(&self) -> &SessionState {
         &self.gateway.base
+    }
+
+    fn memory_pool(&self) -> &Arc<dyn MemoryPool> {
+        &self.gateway.runtime.memory_pool
     }
 
     fn start<'a>(
