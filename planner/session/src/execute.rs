@@ -38,11 +38,11 @@ impl Session {
             statement = Statement::Explain { options, statement: Box::new(statement) };
         }
 
-        // Constants need no snapshot, so that consecutive INSERTs can share a run.
+        // Constants need no snapshot, so that consecutive INSERTs can be buffered.
         if let Some(values) = self.constant_arguments(arguments) {
             return self.run_statement(&statement, &values, cancel).await;
         }
-        self.dml().end_run(false).await?;
+        self.dml().flush_inserts().await?;
         self.dml().flush_changes().await?;
         self.run_attempts(&statement, ParameterSource::Arguments(arguments), cancel).await
     }

@@ -34,4 +34,5 @@ pub(crate) mod tests;
 
 pub use dml::copy_parquet::{ParquetEncoder, SpoolFile};
 pub use dml::executor::WriteExecutor;
+pub use dml::insert::executions::RawExecution;
 pub use session::{AnalyzedStatement, Session, TransactionStatus};

@@ -44,6 +44,7 @@ use crate::state::temporary::TemporaryTables;
 use crate::state::write_state::WriteState;
 pub use crate::statement_snapshot::meta_deadline;
 pub use crate::write::bound_rows::{BatchValues, RawParameters};
+pub use crate::write::insert_buffer::ByteIntake;
 pub use crate::write::rejections::{RejectedPoint, is_about_row};
 use crate::write::writer::CopyState;
 

@@ -266,11 +266,11 @@ impl Session {
         let has_ddl = !open.ddl.is_empty() || open.pending_ddl.is_some() || !open.overlay.dropped_chunks.is_empty();
         if !has_ddl && open.deferral.is_empty() && !self.acts_on_commit() {
             self.notifications.prepare(meta_deadline()).await?;
-            return self.dml().end_run(true).await;
+            return self.dml().flush_inserts_to_commit().await;
         }
         // A deferred key may wait for a lock. Only a block ends in a statement, which can be canceled.
         let cancel = if self.open_mut()?.is_block() { self.routine_state.cancel() } else { CancellationToken::new() };
-        self.dml().end_run(false).await?;
+        self.dml().flush_inserts().await?;
         Box::pin(self.dml().check_deferred(true, &cancel)).await?;
         // ON COMMIT belongs to the definition of a temporary table, not to the statement that commits.
         let needs_audit = self.needs_audit;

@@ -21,3 +21,4 @@ pub(crate) mod referenced_keys;
 pub(crate) mod deferred;
 pub(crate) mod replaced;
 pub(crate) mod writer;
+pub(crate) mod insert_buffer;

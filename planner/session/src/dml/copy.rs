@@ -178,10 +178,10 @@ impl WriteExecutor<'_> {
     }
 
     pub(super) async fn finish_copy_writes(&mut self) -> Result<u64, SqlError> {
-        let copy = self.session.copy.take().ok_or_else(no_copy)?;
+        let mut copy = self.session.copy.take().ok_or_else(no_copy)?;
         let catalog = copy.writer.catalog.clone();
         let cancel = copy.writer.cancel.clone();
-        let finished = self.finish(copy.writer).await;
+        let finished = self.finish_in_place(&mut copy.writer).await;
         self.end_writes(finished, &catalog, &cancel).await
     }
 

@@ -2,8 +2,8 @@
 
 mod values;
 mod single_rows;
-pub(crate) mod run;
-pub(crate) mod batch;
+mod buffered;
+pub(crate) mod executions;
 
 use std::sync::Arc;
 
@@ -30,13 +30,14 @@ use super::routine_host::RoutineHost;
 use super::write_context::WriteContext;
 use crate::statement_snapshot::StatementSnapshot;
 use crate::stream::check;
+use crate::write::insert_buffer::InsertBuffer;
 use crate::write::policies::PolicyChecks;
 use crate::write::rows::RowMaker;
 use crate::write::upsert::CompiledUpsert;
 use crate::write::writer::TableWriter;
 
 impl WriteExecutor<'_> {
-    /// `statement` is the INSERT's syntax, if it stands alone and so may begin a run.
+    /// `statement` is the INSERT's syntax, if it stands alone and so may be buffered.
     pub(super) async fn insert(
         &mut self,
         insert: &Arc<BoundInsert>,
@@ -67,7 +68,8 @@ impl WriteExecutor<'_> {
         let computed = self.compute_cells_with_writes(groups, context).await?;
         if let (Batching::Buffered(_), Some(statement)) = (writer.plan.batching, statement) {
             let batch = self.rows_of_values(&maker, values, 0..values.rows, &computed, context)?;
-            return Box::pin(self.begin_run(statement, insert, writer, maker, batch, context)).await;
+            let buffer = Box::new(InsertBuffer::new(statement, insert, writer, maker, self.session.format()));
+            return Box::pin(self.start_buffer(buffer, batch, context)).await;
         }
 
         for start in (0..values.rows).step_by(VALUES_BATCH_ROWS) {
@@ -137,7 +139,7 @@ impl WriteExecutor<'_> {
             // The last write may find conflicts, which change the count.
             return Ok(StatementOutcome::counted(RowCommand::Insert, self.finish_in_place(writer).await?));
         }
-        let outcome = self.inserted(writer, insert, context).await?;
+        let outcome = self.take_outcome(writer, insert, context).await?;
         check(context.cancel)?;
         // Not cancelled from here on, since the outcome would be unknown.
         self.finish_in_place(writer).await?;
@@ -158,7 +160,7 @@ impl WriteExecutor<'_> {
     }
 
     /// The answer for the rows that the writer has taken since the last one.
-    pub(super) async fn inserted(
+    async fn take_outcome(
         &self,
         writer: &mut TableWriter,
         insert: &BoundInsert,

@@ -20,7 +20,7 @@ use super::routine_host::RoutineHost;
 use crate::statement_snapshot::StatementSnapshot;
 use crate::write::policies::PolicyChecks;
 use crate::write::referenced_keys::ReferencedKeys;
-use crate::write::table_keys::{keys_of, refers_to_itself};
+use crate::write::table_keys::refers_to_itself;
 use crate::write::upsert::CompiledUpsert;
 use crate::write::writer::{KeyTracker, TableWriter};
 
@@ -59,12 +59,6 @@ impl TableWriter {
             policies: PolicyChecks::default(),
             referenced,
         }
-    }
-
-    /// The positions of all unique columns.
-    pub(crate) fn key_positions(&self) -> Vec<usize> {
-        let columns = keys_of(&self.table).flat_map(|(constraint, _)| &constraint.columns);
-        columns.filter_map(|id| self.table.schema.position_of(*id)).collect()
     }
 
     /// Whether the next check must find the earlier rows on their data nodes.
@@ -224,11 +218,6 @@ impl WriteExecutor<'_> {
     }
 
     /// Waits until all rows are durable, and commits them unless a transaction is open. Returns the number of rows.
-    pub(crate) async fn finish(&mut self, mut writer: TableWriter) -> Result<u64, SqlError> {
-        self.finish_in_place(&mut writer).await
-    }
-
-    /// Each future that takes a writer by value grows by twice its size.
     pub(super) async fn finish_in_place(&mut self, writer: &mut TableWriter) -> Result<u64, SqlError> {
         if let Some(rows) = writer.unchecked.take() {
             let (own, count) = (self.session.gateway.begin(self.session.pid), rows.num_rows() as u64);

@@ -226,7 +226,7 @@ impl WriteExecutor<'_> {
         Ok(bound)
     }
 
-    /// Runs a statement whose parts only read. With its `syntax`, an INSERT may begin a run.
+    /// Runs a statement whose parts only read. With its `syntax`, an INSERT may be buffered.
     pub(super) async fn run_single(
         &mut self,
         statement: &BoundStatement,

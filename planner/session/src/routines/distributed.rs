@@ -62,7 +62,7 @@ impl RoutineExecutor<'_> {
                 None
             };
             for target in targets {
-                self.session.dml().end_run(false).await?;
+                self.session.dml().flush_inserts().await?;
                 let open = self.session.open_mut()?;
                 let (mark, before) = (open.rollback_point(), open.pinned().cloned());
                 open.pin(snapshot.clone().or(before.clone()));

@@ -116,7 +116,7 @@ impl StatementExecutor for RoutineExecutor<'_> {
         Box::pin(async move {
             let cancel = self.session.routine_state.cancel();
             match nested.statement {
-                // A cursor has its snapshot, so these need not end a run of INSERTs.
+                // A cursor has its snapshot, so these need not flush buffered INSERTs.
                 Statement::Fetch { name, direction, moves } => self
                     .session
                     .fetch(name, *direction, *moves, &cancel)
@@ -199,8 +199,8 @@ impl StatementExecutor for RoutineExecutor<'_> {
 
     fn enter<'a>(&'a mut self, block: BlockKind<'a>) -> SqlFuture<'a, ()> {
         Box::pin(async move {
-            // INSERTs must not share a run with those of another subtransaction, role or search path.
-            self.session.dml().end_run(false).await?;
+            // INSERTs must not share a buffer with those of another subtransaction, role or search path.
+            self.session.dml().flush_inserts().await?;
             let outer = self.session.routine_state.level.clone();
             let entered = match block {
                 BlockKind::Routine(callee) => self.enter_routine(callee)?,
@@ -223,7 +223,7 @@ impl StatementExecutor for RoutineExecutor<'_> {
             match entered {
                 EnteredBlock::Routine(former) => {
                     let sent =
-                        if end == BlockEnd::Succeeded { self.session.dml().end_run(false).await } else { Ok(()) };
+                        if end == BlockEnd::Succeeded { self.session.dml().flush_inserts().await } else { Ok(()) };
                     self.restore_settings(former);
                     sent?;
                 }
@@ -276,8 +276,8 @@ impl<'s> RoutineExecutor<'s> {
             session.evaluation.note_irreversible();
         }
         // A trigger's statements must see the rows that the firing statement has sent.
-        let without_run = session.transaction.as_mut().filter(|open| open.inserts().run.is_none());
-        if let Some(writes) = without_run.and_then(|open| open.writes_mut().as_mut()) {
+        let without_buffer = session.transaction.as_mut().filter(|open| open.inserts().buffer.is_none());
+        if let Some(writes) = without_buffer.and_then(|open| open.writes_mut().as_mut()) {
             writes.wait_durable().await?;
         }
         let cancel = session.routine_state.cancel();

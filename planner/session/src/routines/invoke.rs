@@ -114,7 +114,7 @@ impl RoutineExecutor<'_> {
     }
 
     async fn catalog_for_call(&mut self) -> Result<StatementCatalog, SqlError> {
-        self.session.dml().end_run(false).await?;
+        self.session.dml().flush_inserts().await?;
         self.session.catalog_now(&self.session.routine_state.cancel()).await
     }
 

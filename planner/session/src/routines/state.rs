@@ -127,7 +127,7 @@ impl Session {
         mut result: Result<T, SqlError>,
     ) -> Result<T, SqlError> {
         if result.is_ok() {
-            result = Box::pin(self.dml().end_run(false)).await.and(result);
+            result = Box::pin(self.dml().flush_inserts()).await.and(result);
         }
         self.transaction.iter_mut().for_each(OpenTransaction::absorb_deferred);
         let SuspendedStatement { level, running, named, pinned, observed_plans } = suspended;

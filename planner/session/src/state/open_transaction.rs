@@ -15,8 +15,8 @@ use super::saved::SavepointState;
 use crate::context::GatewayContext;
 use crate::statement_snapshot::StatementSnapshot;
 use crate::write::deferred::DeferredConstraints;
+use crate::write::insert_buffer::RecentInserts;
 use crate::write::replaced::ReplacedRows;
-use crate::write::writer::InsertRunState;
 
 #[derive(Default)]
 pub(crate) struct OpenTransaction {
@@ -44,7 +44,7 @@ pub(crate) struct OpenTransaction {
     /// Existing tables that the pending DDL has fenced.
     pub fenced: Vec<TableId>,
     pub savepoints: Vec<SavepointState>,
-    inserts: InsertRunState,
+    inserts: RecentInserts,
     pub deferral: DeferredConstraints,
     /// The snapshot at which all steps of the running statement read.
     pub pinned: Option<StatementSnapshot>,
@@ -174,11 +174,11 @@ impl OpenTransaction {
         &mut self.overlay
     }
 
-    pub(crate) fn inserts(&self) -> &InsertRunState {
+    pub(crate) fn inserts(&self) -> &RecentInserts {
         &self.inserts
     }
 
-    pub(crate) fn inserts_mut(&mut self) -> &mut InsertRunState {
+    pub(crate) fn inserts_mut(&mut self) -> &mut RecentInserts {
         &mut self.inserts
     }
 
@@ -200,7 +200,7 @@ impl OpenTransaction {
 
     /// Forgets the state of a statement that has failed.
     pub(crate) fn drop_statement(&mut self) {
-        (self.inserts.run, self.pinned, self.replaced) = (None, None, None);
+        (self.inserts.buffer, self.pinned, self.replaced) = (None, None, None);
     }
 
     pub(crate) fn next_command(&mut self) -> CommandId {

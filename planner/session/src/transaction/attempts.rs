@@ -65,7 +65,7 @@ impl Session {
         let rows_max = self.rows_wanted.take();
         self.check_pending_ddl()?;
         if let ParameterSource::Values(values) = parameters
-            && let Some(outcome) = self.dml().continue_run(statement, values, cancel).await?
+            && let Some(outcome) = self.dml().buffer_or_flush(statement, values, cancel).await?
         {
             return Ok(outcome);
         }

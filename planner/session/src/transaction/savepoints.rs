@@ -63,7 +63,7 @@ impl Session {
             return Err(Rejection::Aborted("a statement was interrupted while it checked keys".to_owned()).into());
         }
         self.notifications.roll_back_to(mark.number);
-        open.inserts_mut().run = None;
+        open.inserts_mut().buffer = None;
         open.deferred.take();
         end_pending(&self.gateway, &mut open.ddl.split_off(mark.ddl_count));
         open.overlay = mark.overlay;

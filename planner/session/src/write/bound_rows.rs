@@ -168,6 +168,6 @@ fn integer(bytes: &[u8]) -> i64 {
 /// The values of a batch's executions.
 pub enum BatchValues {
     Parameters(Vec<ScalarValue>),
-    /// From `WriteExecutor::columns_of_batch`.
+    /// From `WriteExecutor::decode_executions`.
     Columns(Vec<ArrayRef>),
 }

@@ -23,6 +23,7 @@ use meridian_planner_generic::clocks::ClockParameters;
 use meridian_planner_logical::checks::RowCheck;
 use meridian_planner_logical::plan::StatementPlanner;
 use meridian_planner_logical::row_expressions::{compile_default, compile_generated, loose_columns};
+use meridian_planner_syntax::statements::insert_values::ValuesList;
 use meridian_planner_write::calls::RowCompletion;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::GeneratedKind;
@@ -169,6 +170,14 @@ impl RowMaker {
             is_tied_to_statement: self.is_tied_to_statement,
             rejects_only_nulls: self.rejects_only_nulls(),
         }
+    }
+
+    /// Whether all cells are read straight into their columns, so that none needs the binder.
+    pub(crate) fn reads_directly(&self, values: &ValuesList) -> bool {
+        let is_plain = |(index, position): (usize, &usize)| {
+            (0..values.rows).all(|row| values.is_plain(row, index, &self.types[*position]))
+        };
+        self.given.iter().enumerate().all(is_plain)
     }
 
     /// Whether a provided NULL is the only reason for which a row can be rejected.

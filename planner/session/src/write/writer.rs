@@ -5,17 +5,13 @@ use std::sync::Arc;
 use arrow::array::RecordBatch;
 use meridian_cluster::Transaction;
 use meridian_cluster::chunk_limit::SparseRowBuffer;
-use meridian_pgtypes::FormatSettings;
-use meridian_planner_binder::statement::BoundInsert;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_syntax::statement::CopyFrom;
-use meridian_planner_syntax::statements::insert::InsertStatement;
 use meridian_planner_write::plan::WritePlan;
 use meridian_planner_write::properties::RowSource;
 use meridian_proto::catalog::Table;
 use tokio_util::sync::CancellationToken;
 
-use super::bound_rows::BoundRows;
 use super::policies::PolicyChecks;
 use super::referenced_keys::ReferencedKeys;
 use super::rows::RowMaker;
@@ -72,33 +68,4 @@ pub(crate) struct CopyState {
     pub statement: Box<CopyFrom>,
     /// The kind of COPY, as far as its caller has told.
     pub source: RowSource,
-}
-
-pub(crate) struct InsertRun {
-    pub first: Arc<InsertStatement>,
-    pub first_bound: Arc<BoundInsert>,
-    /// Whether the first statement's binding has none of its values, and so serves all statements without expressions.
-    pub is_binding_generic: bool,
-    pub catalog: Arc<StatementCatalog>,
-    pub writer: TableWriter,
-    pub maker: RowMaker,
-    pub format: FormatSettings,
-    /// The newest rows, if they were read straight from their parameters. `None` if rows need further checks.
-    pub bound: Option<BoundRows>,
-    /// Positions of the unique columns, which are checked before a row joins the bound ones.
-    pub keys: Vec<usize>,
-    /// Whether the keys of the next bound row were found free.
-    pub is_admitted: bool,
-    pub held_bytes: usize,
-}
-
-/// The state of a transaction's latest INSERTs.
-#[derive(Default)]
-pub(crate) struct InsertRunState {
-    /// Rows of consecutive INSERTs that are not sent yet.
-    pub run: Option<Box<InsertRun>>,
-    /// Whether the last statement was an INSERT.
-    pub has_inserted: bool,
-    /// Whether the plan of the last INSERT lets its executions be joined.
-    pub joins_executions: bool,
 }

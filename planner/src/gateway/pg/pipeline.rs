@@ -7,7 +7,8 @@ use bytes::Bytes;
 
 use meridian_pgtypes::TextEncoding;
 use meridian_planner_base::command_tag::RowCommand;
-use meridian_planner_session::session::{BatchValues, RawParameters};
+use meridian_planner_session::RawExecution;
+use meridian_planner_session::session::{BatchValues, ByteIntake, RawParameters};
 use tokio_util::sync::CancellationToken;
 
 use super::backend;
@@ -43,9 +44,11 @@ impl PgConnection<'_> {
     /// nothing was done.
     pub(super) async fn insert_bound(&mut self, bind: &BindMessage) -> Result<bool, RequestFailure> {
         let mut ahead = RequestLookahead { rest: self.wire.ahead(), encoding: self.wire.encoding() };
-        if !self.session.dml().takes_bound_rows() || !ahead.encoding.is_utf8() {
+        let Some(intake) = self.session.dml().byte_intake() else { return Ok(false) };
+        if !ahead.encoding.is_utf8() {
             return Ok(false);
         }
+
         let declared = match bind.statement.as_str() {
             "" => self.unnamed.as_ref().map(|saved| (&saved.oids, &saved.text)),
             name => self.declared.get(name).map(|(oids, text)| (oids, text)),
@@ -56,24 +59,27 @@ impl PgConnection<'_> {
         else {
             return Ok(false);
         };
-        let unnamed = self.unnamed.as_ref().and_then(|saved| saved.prepared.as_ref());
-        let bound = RawParameters { oids, values: &bind.parameters, is_binary: &is_binary };
+        let execution = RawExecution {
+            name: &bind.statement,
+            unnamed: self.unnamed.as_ref().and_then(|saved| saved.prepared.as_ref()),
+            parameters: RawParameters { oids, values: &bind.parameters, is_binary: &is_binary },
+        };
         let bytes = self.wire.ahead().len() - ahead.rest.len();
+
         self.recorder.start();
-        if self.session.dml().bound_rows_have_keys() {
-            let running = self.start(CancellationToken::new());
-            self.session.begin_statement(Some(&text.logged));
-            let mut dml = self.session.dml();
-            let admitted = dml.admit_bound(&bind.statement, unnamed, &bound, running.token());
-            if !Box::pin(running.watch(self.wire, admitted)).await.map_err(|error| running.explain(error))? {
-                return Ok(false);
+        let buffered = match intake {
+            ByteIntake::AtOnce => self.session.dml().buffer_bytes(&execution),
+            // Only a wait for a lock needs a timeout and a way to cancel.
+            ByteIntake::AfterKeyCheck => {
+                let running = self.start(CancellationToken::new());
+                self.session.begin_statement(Some(&text.logged));
+                let mut dml = self.session.dml();
+                let buffered = dml.buffer_keyed_bytes(&execution, running.token());
+                running.watch(self.wire, buffered).await.map_err(|error| running.explain(error))?
             }
-        }
-        let is_done = self
-            .session
-            .dml()
-            .insert_bound(&bind.statement, unnamed, &bound)
-            .map_err(|(number, error)| in_parameter(error.into(), "", number))?;
+        };
+
+        let is_done = buffered.map_err(|(number, error)| in_parameter(error.into(), "", number))?;
         if is_done {
             self.session.begin_statement(Some(&text.logged));
             self.recorder.note_changed(1);
@@ -86,7 +92,7 @@ impl PgConnection<'_> {
 
     /// The batch that begins with this Bind, if there is one.
     pub(super) fn batch_from(&mut self, first: &BindMessage) -> Option<PipelinedBatch> {
-        if !self.session.dml().takes_batches() {
+        if !self.session.dml().joins_executions() {
             return None;
         }
         self.batch_max = self.batch_max.saturating_add(1);
@@ -131,7 +137,7 @@ impl PgConnection<'_> {
             .map(|bind| RawParameters { oids: &saved.oids, values: &bind.parameters, is_binary: &is_binary })
             .collect();
         let prepared = saved.prepared.as_ref().filter(|_| executions.len() == binds.len())?;
-        self.session.dml().columns_of_batch(prepared, &executions)
+        self.session.dml().decode_executions(prepared, &executions)
     }
 
     /// Executes and answers a batch. Returns false if nothing was done.

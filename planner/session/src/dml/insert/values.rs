@@ -114,16 +114,6 @@ impl WriteExecutor<'_> {
     }
 }
 
-impl RowMaker {
-    /// Whether all cells are read straight into their columns, so that none needs the binder.
-    pub(super) fn reads_directly(&self, values: &ValuesList) -> bool {
-        let is_plain = |(index, position): (usize, &usize)| {
-            (0..values.rows).all(|row| values.is_plain(row, index, &self.types[*position]))
-        };
-        self.given.iter().enumerate().all(is_plain)
-    }
-}
-
 struct Cells<'a> {
     values: &'a ValuesList,
     rows: Range<usize>,
