@@ -5,6 +5,7 @@ use std::sync::Arc;
 use arrow::array::RecordBatch;
 use datafusion::scalar::ScalarValue;
 use futures::future::BoxFuture;
+use meridian_cluster::chunk_limit::SparseRowBuffer;
 use meridian_pgtypes::copy::{CopyColumns, CopyFormat, CopyOptions};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::{CopyIn, StatementOutcome};
@@ -58,9 +59,15 @@ impl WriteExecutor<'_> {
 
         let source = RowSource::Load;
         let plan = self.plan_copy(&table, source, maker.completion(), &catalog, &self.transaction_state(&catalog));
-        let mut writer = TableWriter::new(table, plan, snapshot, None, &catalog, cancel);
-        writer.policies = self.copy_policies(&writer, &[], &[PolicyCommand::Insert])?.new_rows;
-        self.session.copy = Some(CopyState { writer, maker, statement: Box::new(copy.clone()), source });
+        let mut writer = TableWriter::new(table, plan, snapshot, &catalog, cancel);
+        writer.checks.policies = self.copy_policies(&writer, &[], &[PolicyCommand::Insert])?.new_rows;
+        self.session.copy = Some(CopyState {
+            writer,
+            maker,
+            statement: Box::new(copy.clone()),
+            source,
+            sparse: SparseRowBuffer::default(),
+        });
         Ok(CopyIn { table: name, options, is_parquet: copy.file.parquet.is_some(), columns, modifiers })
     }
 
@@ -139,9 +146,9 @@ impl WriteExecutor<'_> {
     }
 
     async fn copy_rows(&mut self, copy: &mut CopyState, batch: &RecordBatch) -> Result<(), SqlError> {
-        let CopyState { writer, maker, statement, .. } = copy;
+        let CopyState { writer, maker, statement, sparse, .. } = copy;
         if !matches!(writer.plan.row_order, RowOrder::Singly(_)) {
-            return self.send_buffered(writer, maker.complete(batch.columns(), batch.num_rows())?).await;
+            return self.write_unless_sparse(writer, sparse, maker.complete(batch.columns(), batch.num_rows())?).await;
         }
         self.begin_single_rows();
         for index in 0..batch.num_rows() {
@@ -162,7 +169,7 @@ impl WriteExecutor<'_> {
     pub fn copy_flush(&mut self) -> BoxFuture<'_, Result<(), SqlError>> {
         Box::pin(async move {
             let mut copy = self.session.copy.take().ok_or_else(no_copy)?;
-            self.flush_buffered(&mut copy.writer).await?;
+            self.flush_sparse(&mut copy.writer, &mut copy.sparse).await?;
             self.session.copy = Some(copy);
             Ok(())
         })
@@ -181,7 +188,7 @@ impl WriteExecutor<'_> {
         let mut copy = self.session.copy.take().ok_or_else(no_copy)?;
         let catalog = copy.writer.catalog.clone();
         let cancel = copy.writer.cancel.clone();
-        let finished = self.finish_in_place(&mut copy.writer).await;
+        let finished = self.finish_writer(&mut copy.writer).await;
         self.end_writes(finished, &catalog, &cancel).await
     }
 

@@ -90,15 +90,11 @@ impl WriteExecutor<'_> {
             let Ok(whole) = convert(rows).and_then(|columns| copy.maker.complete(&columns, count)) else {
                 return Ok(false);
             };
-            if writer.policies.check(&whole).await.is_err() {
+            if writer.checks.policies.check(&whole).await.is_err()
+                || !self.commit_if_keys_are_free(writer, &whole).await?
+            {
                 return Ok(false);
             }
-            let own = self.session.gateway.begin(self.session.pid);
-            if !Box::pin(own.insert_unique(&writer.table, whole, writer.snapshot.stamp())).await? {
-                return Ok(false);
-            }
-            writer.rows = count as u64;
-            self.session.gateway.activity.usage.note_rows(&writer.table, writer.rows, 0, 0);
             self.session.copy = Some(copy);
             Ok(true)
         })
@@ -149,10 +145,10 @@ impl WriteExecutor<'_> {
                 self.begin_events(&copy.writer.catalog, &copy.writer.table, &[TriggerEvent::Update], &merging.fields)
                     .await?;
             }
-            copy.writer.merging = Some(merging);
+            copy.writer.checks.merging = Some(merging);
         }
-        self.send(&mut copy.writer, whole).await?;
-        let conflicts = copy.writer.merging.take().into_iter().flat_map(|merging| merging.rejected);
+        self.write_batch(&mut copy.writer, whole).await?;
+        let conflicts = copy.writer.checks.merging.take().into_iter().flat_map(|merging| merging.rejected);
         rejected.extend(conflicts.map(|(row, error)| (positions[row], error)));
         Ok(rejected)
     }

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use arrow::array::RecordBatch;
 use arrow::compute::concat_batches;
 use futures::TryStreamExt;
+use meridian_cluster::chunk_limit::SparseRowBuffer;
 use meridian_planner_base::command_tag::RowCommand;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::StatementOutcome;
@@ -34,7 +35,7 @@ use crate::write::insert_buffer::InsertBuffer;
 use crate::write::policies::PolicyChecks;
 use crate::write::rows::RowMaker;
 use crate::write::upsert::CompiledUpsert;
-use crate::write::writer::TableWriter;
+use crate::write::writer::{TableWriter, WrittenRows};
 
 impl WriteExecutor<'_> {
     /// `statement` is the INSERT's syntax, if it stands alone and so may be buffered.
@@ -53,7 +54,7 @@ impl WriteExecutor<'_> {
         {
             self.queue_foreign_keys();
             // That may have opened a transaction, whose time the defaults must share with the rows.
-            maker = self.maker_for(insert, &writer.policies, context)?;
+            maker = self.maker_for(insert, &writer.checks.policies, context)?;
         }
 
         let BoundSource::Values(values, groups) = &insert.source else {
@@ -76,7 +77,7 @@ impl WriteExecutor<'_> {
             check(context.cancel)?;
             let rows = start..values.rows.min(start + VALUES_BATCH_ROWS);
             let batch = self.rows_of_values(&maker, values, rows, &computed, context)?;
-            self.send(&mut writer, batch).await?;
+            self.write_batch(&mut writer, batch).await?;
         }
         self.finish_insert(&mut writer, insert, context).await
     }
@@ -96,10 +97,14 @@ impl WriteExecutor<'_> {
         let maker = self.maker_for(insert, &policies, context)?;
 
         let plan = self.plan_insert(insert, source_of(insert, statement), &maker, context, &self.state_in(context));
-        let mut writer = TableWriter::new(Arc::clone(table), plan, snapshot, upsert, context.catalog, context.cancel);
-        writer.policies = policies;
-        writer.returned = (insert.returning.is_some() || !insert.checks.is_empty()).then(Vec::new);
-        writer.returns_xmax = insert.returning.as_ref().is_some_and(|returning| returning.reads_xmax);
+        let mut writer = TableWriter::new(Arc::clone(table), plan, snapshot, context.catalog, context.cancel);
+        writer.checks.policies = policies;
+        writer.checks.upsert = upsert;
+
+        if insert.returning.is_some() || !insert.checks.is_empty() {
+            let has_update_flags = insert.returning.as_ref().is_some_and(|returning| returning.reads_xmax);
+            writer.results = Some(WrittenRows { batches: Vec::new(), has_update_flags });
+        }
         Ok((writer, maker))
     }
 
@@ -137,12 +142,12 @@ impl WriteExecutor<'_> {
             self.take_written(writer, insert, context).await?;
             check(context.cancel)?;
             // The last write may find conflicts, which change the count.
-            return Ok(StatementOutcome::counted(RowCommand::Insert, self.finish_in_place(writer).await?));
+            return Ok(StatementOutcome::counted(RowCommand::Insert, self.finish_writer(writer).await?));
         }
         let outcome = self.take_outcome(writer, insert, context).await?;
         check(context.cancel)?;
         // Not cancelled from here on, since the outcome would be unknown.
-        self.finish_in_place(writer).await?;
+        self.finish_writer(writer).await?;
         self.with_row_results(outcome)
     }
 
@@ -166,7 +171,7 @@ impl WriteExecutor<'_> {
         insert: &BoundInsert,
         context: &WriteContext<'_>,
     ) -> Result<StatementOutcome, SqlError> {
-        let count = std::mem::take(&mut writer.rows);
+        let count = std::mem::take(&mut writer.row_count);
         match (self.take_written(writer, insert, context).await?, &insert.returning) {
             (Some(rows), Some(returning)) => {
                 Box::pin(self.returned(returning, &rows, RowCommand::Insert, context)).await
@@ -182,10 +187,10 @@ impl WriteExecutor<'_> {
         insert: &BoundInsert,
         context: &WriteContext<'_>,
     ) -> Result<Option<RecordBatch>, SqlError> {
-        let Some(written) = &mut writer.returned else { return Ok(None) };
+        let Some(written) = &mut writer.results else { return Ok(None) };
         let schema = context.schema_of(&writer.table);
-        let schema = if writer.returns_xmax { with_update_field(&schema) } else { schema };
-        let rows = concat_batches(&schema, &std::mem::take(written))?;
+        let schema = if written.has_update_flags { with_update_field(&schema) } else { schema };
+        let rows = concat_batches(&schema, &std::mem::take(&mut written.batches))?;
         self.check_views(&insert.checks, &insert.table, &rows, context).await?;
         Ok(Some(rows))
     }
@@ -199,7 +204,7 @@ impl WriteExecutor<'_> {
     ) -> Result<u64, SqlError> {
         let (mut writer, maker) = self.prepare_insert(insert, None, context, snapshot)?;
         self.insert_query(&mut writer, maker, insert, context).await?;
-        self.finish_in_place(&mut writer).await
+        self.finish_writer(&mut writer).await
     }
 
     /// Inserts the rows of a source that is a query.
@@ -218,13 +223,16 @@ impl WriteExecutor<'_> {
         let plan = self.plan_source(rows, context).await?;
         let plan = self.session.observed_plans.note(plan)?;
         let mut rows = self.session.run_plan(plan, None, context.cancel).await?;
+
+        let mut sparse = SparseRowBuffer::default();
         while let Some(batch) = rows.try_next().await? {
-            self.send_buffered(writer, maker.complete(batch.columns(), batch.num_rows())?).await?;
+            let whole = maker.complete(batch.columns(), batch.num_rows())?;
+            self.write_unless_sparse(writer, &mut sparse, whole).await?;
             if insert.returning.is_none() {
                 self.take_written(writer, insert, context).await?;
             }
         }
-        self.flush_buffered(writer).await
+        self.flush_sparse(writer, &mut sparse).await
     }
 
     /// Inserts the rows of the query that defines a table. Returns their number.
@@ -265,7 +273,7 @@ impl WriteExecutor<'_> {
         } else {
             self.insert_query(&mut writer, maker, insert, &query_context).await?;
         }
-        self.finish_in_place(&mut writer).await
+        self.finish_writer(&mut writer).await
     }
 }
 

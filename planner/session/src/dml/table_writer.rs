@@ -1,4 +1,12 @@
-//! The write path of new rows into a table: checked against keys and foreign keys, then sent to their chunks.
+//! The stages through which new rows reach a table, as their [`WritePlan`] orders them:
+//!
+//! 1. *Complete.* A `RowMaker` adds defaults and checks each row by itself. Its rows enter at
+//!    [`WriteExecutor::write_batch`].
+//! 2. *Check.* Policies, then keys and foreign keys, which compare a row with others.
+//! 3. *Buffer.* The [`TableWriter`] keeps checked rows until the next batch comes, or the end.
+//! 4. *Send.* The transaction splits the rows by chunk. [`WriteExecutor::finish_writer`] sends the last ones.
+//!
+//! [`WritePlan`]: meridian_planner_write::plan::WritePlan
 
 use std::sync::Arc;
 
@@ -7,233 +15,236 @@ use arrow::compute::concat_batches;
 use meridian_cluster::Transaction;
 use meridian_cluster::chunk_limit::SparseRowBuffer;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_catalog::statement_catalog::StatementCatalog;
-use meridian_planner_write::plan::{KeyCheck, RowOrder, WritePlan};
+use meridian_planner_write::keys::has_foreign_keys;
+use meridian_planner_write::plan::{KeyCheck, RowOrder};
 use meridian_proto::Rejection;
-use meridian_proto::catalog::Table;
-use tokio_util::sync::CancellationToken;
 
 use super::constraint_checker::{AdmittedRows, ConstraintChecker};
 use super::executor::WriteExecutor;
 use super::returning::with_update_flags;
 use super::routine_host::RoutineHost;
-use crate::statement_snapshot::StatementSnapshot;
-use crate::write::policies::PolicyChecks;
-use crate::write::referenced_keys::ReferencedKeys;
-use crate::write::table_keys::refers_to_itself;
-use crate::write::upsert::CompiledUpsert;
-use crate::write::writer::{KeyTracker, TableWriter};
+use crate::write::writer::{RowChecks, TableWriter, WrittenRows};
 
 /// Most referenced keys that are remembered as existing, 16 bytes each.
 const REFERENCED_MAX: usize = 1 << 20;
 
-impl TableWriter {
-    pub(crate) fn new(
-        table: Arc<Table>,
-        plan: WritePlan,
-        snapshot: StatementSnapshot,
-        upsert: Option<CompiledUpsert>,
-        catalog: &StatementCatalog,
-        cancel: &CancellationToken,
-    ) -> Self {
-        let referenced =
-            table.constraints.iter().any(|constraint| constraint.foreign().is_some()).then(ReferencedKeys::default);
-        Self {
-            key_tracker: None,
-            is_written: Vec::new(),
-            table,
-            plan,
-            snapshot,
-            catalog: catalog.clone(),
-            cancel: cancel.clone(),
-            rows: 0,
-            returned: None,
-            returns_xmax: false,
-            updated: Vec::new(),
-            held: Vec::new(),
-            sparse: SparseRowBuffer::default(),
-            unchecked: None,
-            own: None,
-            upsert,
-            merging: None,
-            policies: PolicyChecks::default(),
-            referenced,
-        }
-    }
-
-    /// Whether the next check must find the earlier rows on their data nodes.
-    pub(crate) fn needs_own_rows(&self) -> bool {
-        refers_to_itself(&self.table) || self.key_tracker.as_ref().is_some_and(KeyTracker::is_full)
-    }
-
-    async fn admit(
-        &mut self,
-        checker: &mut ConstraintChecker,
-        batch: RecordBatch,
-    ) -> Result<(RecordBatch, RecordBatch), SqlError> {
-        if let Some(referenced) = &mut self.referenced {
-            checker.referenced = std::mem::take(referenced);
-        }
-        if self.key_tracker.is_none() {
-            self.key_tracker = checker.watch(&self.table)?;
-            checker.recent_snapshot = Some(self.snapshot.clone());
-        }
-        let AdmittedRows { new, written, is_written, updated } = match (&mut self.key_tracker, &mut self.merging) {
-            (Some(watch), Some(merging)) => Box::pin(checker.admit_points(watch, &self.table, &batch, merging)).await?,
-            (Some(watch), None) => checker.admit(watch, &self.table, &batch, self.upsert.as_ref()).await?,
-            (None, _) => AdmittedRows::inserted(batch.clone(), vec![true; batch.num_rows()]),
-        };
-        self.is_written = is_written;
-        self.updated = updated;
-        if let Some(referenced) = &mut self.referenced {
-            let format = Arc::clone(&checker.environment.format);
-            checker.check_references(&self.table, &new.slice(0, 0), &new, &format).await?;
-            if checker.referenced.count() < REFERENCED_MAX {
-                *referenced = std::mem::take(&mut checker.referenced);
-            }
-        }
-        Ok((new, written))
-    }
-}
-
 impl WriteExecutor<'_> {
-    /// Writes a batch of whole rows.
-    pub(crate) async fn send(&mut self, writer: &mut TableWriter, batch: RecordBatch) -> Result<(), SqlError> {
+    /// Takes a batch of whole rows, and sends the batch before it.
+    pub(super) async fn write_batch(&mut self, writer: &mut TableWriter, rows: RecordBatch) -> Result<(), SqlError> {
         if self.is_firing() {
-            return Box::pin(self.send_firing(writer, batch)).await;
+            return Box::pin(self.write_with_triggers(writer, rows)).await;
         }
         self.renew(&mut writer.snapshot);
-        if batch.num_rows() == 0 {
+        if rows.num_rows() == 0 {
             return Ok(());
         }
-        writer.policies.check(&batch).await?;
-        if let Some(first) = writer.unchecked.take() {
-            self.check_first(writer, first).await?;
-        } else if writer.plan.key_check == KeyCheck::InWrite
-            && writer.own.is_none()
-            && self.session.transaction.is_none()
-        {
-            writer.returned.iter_mut().for_each(|returned| returned.push(batch.clone()));
-            writer.unchecked = Some(batch);
+        writer.checks.policies.check(&rows).await?;
+
+        if writer.is_fresh() && self.checks_in_write(writer) {
+            // A statement with results has no ON CONFLICT here, so it writes all rows or fails.
+            collect_results(&mut writer.results, &rows, &[])?;
+            writer.postpone_check(rows);
             return Ok(());
         }
-        if !writer.held.is_empty() {
-            Box::pin(self.send_held(writer, false)).await?;
+
+        if let Some(first) = writer.take_unchecked() {
+            Box::pin(self.check_postponed(writer, first)).await?;
         }
-        self.hold(writer, batch).await
+        if !writer.checked().is_empty() {
+            Box::pin(self.send_checked(writer)).await?;
+        }
+        self.check_and_buffer(writer, rows).await.map(drop)
     }
 
-    /// Checks the batch that was set aside. RETURNING has its rows already.
-    async fn check_first(&mut self, writer: &mut TableWriter, first: RecordBatch) -> Result<(), SqlError> {
-        let returned = writer.returned.take();
-        let held = Box::pin(self.hold(writer, first)).await;
-        writer.returned = returned;
-        held
-    }
-
-    /// Like [`Self::send`], for one of many batches. [`Self::flush_buffered`] must follow the last one.
-    pub(crate) async fn send_buffered(&mut self, writer: &mut TableWriter, batch: RecordBatch) -> Result<(), SqlError> {
-        // Triggers may change the times of rows, or skip rows.
-        let due = match self.is_firing() {
-            true => Ok([writer.sparse.take(), vec![batch]].concat()),
-            false => writer.sparse.push(&writer.table, &self.session.gateway.cluster.catalog.current(), batch),
-        };
-        for batch in due.inspect_err(|_| self.writes(&mut writer.own).note_chunk_overflow(&writer.table))? {
-            self.send(writer, batch).await?;
-        }
-        Ok(())
-    }
-
-    pub(crate) async fn flush_buffered(&mut self, writer: &mut TableWriter) -> Result<(), SqlError> {
-        for batch in writer.sparse.take() {
-            Box::pin(self.send(writer, batch)).await?;
-        }
-        Ok(())
-    }
-
-    /// Checks a batch of whole rows, and keeps it to be sent.
-    pub(crate) async fn hold(&mut self, writer: &mut TableWriter, batch: RecordBatch) -> Result<(), SqlError> {
-        let (new, written) = if writer.plan.checks_other_rows() {
-            Box::pin(self.admit(writer, batch)).await?
-        } else {
-            (batch.clone(), batch)
-        };
-        writer.rows += written.num_rows() as u64;
-        if let Some(returned) = &mut writer.returned {
-            returned.push(if writer.returns_xmax { with_update_flags(&written, &writer.updated)? } else { written });
-        }
-        if new.num_rows() > 0 {
-            writer.held.push(new);
-        }
-        Ok(())
-    }
-
-    pub(super) async fn admit(
+    /// Like [`Self::write_batch`], for one of many batches. [`Self::flush_sparse`] must follow the last one.
+    pub(super) async fn write_unless_sparse(
         &mut self,
         writer: &mut TableWriter,
-        batch: RecordBatch,
-    ) -> Result<(RecordBatch, RecordBatch), SqlError> {
-        if writer.needs_own_rows() {
-            self.send_held(writer, false).await?;
-            self.writes(&mut writer.own).wait_durable().await?;
-            writer.snapshot.command.0 += 1;
-            writer.key_tracker.iter_mut().filter(|watch| watch.is_full()).for_each(KeyTracker::forget);
-        }
-        let is_firing = self.is_firing();
-        let stores_singly = matches!(writer.plan.row_order, RowOrder::Singly(_));
-        let may_have_lost_keys = is_firing || stores_singly || self.session.write_state().checker_calls_write;
-        let mut checker = self.checker(writer.own.take(), &writer.catalog, writer.snapshot.command, &writer.cancel);
-        let admitted = async {
-            if let Some(watch) = writer.key_tracker.as_mut().filter(|_| may_have_lost_keys) {
-                checker.forget_deleted(watch, &writer.table, &batch).await?;
-            }
-            writer.admit(&mut checker, batch).await
+        sparse: &mut SparseRowBuffer,
+        rows: RecordBatch,
+    ) -> Result<(), SqlError> {
+        // Triggers may change the times of rows, or skip rows.
+        let due = if self.is_firing() {
+            Ok([sparse.take(), vec![rows]].concat())
+        } else {
+            sparse.push(&writer.table, &self.session.gateway.cluster.catalog.current(), rows)
         };
-        let admitted = admitted.await;
-        if writer.upsert.is_some() {
-            self.session.has_free_upsert_keys = !checker.has_conflicts;
+        if due.is_err() {
+            self.writes(&mut writer.own).note_chunk_overflow(&writer.table);
         }
-        writer.snapshot.command = checker.command;
-        writer.own = self.return_writes(checker);
-        // Triggers drop rows and split batches, so the position of a rejected row is unknown.
-        let rejected = writer.merging.as_mut().filter(|_| is_firing).and_then(|merging| merging.rejected.pop());
-        admitted.and_then(|admitted| rejected.map_or(Ok(admitted), |(_, error)| Err(error)))
+
+        for rows in due? {
+            self.write_batch(writer, rows).await?;
+        }
+        Ok(())
     }
 
-    /// Sends the held rows. `is_last`: the commit follows.
-    pub(crate) async fn send_held(&mut self, writer: &mut TableWriter, is_last: bool) -> Result<(), SqlError> {
-        let batch = match std::mem::take(&mut writer.held).as_slice() {
-            [] => return Ok(()),
-            [batch] => batch.clone(),
-            all => concat_batches(all[0].schema_ref(), all)?,
-        };
-        self.session.gateway.activity.usage.note_rows(&writer.table, batch.num_rows() as u64, 0, 0);
-        let (writes, stamp) = (self.writes(&mut writer.own), writer.snapshot.stamp());
-        if is_last {
-            writes.finish_insert(&writer.table, batch, stamp).await?;
-        } else {
-            writes.send(&writer.table, batch, stamp).await?;
+    pub(super) async fn flush_sparse(
+        &mut self,
+        writer: &mut TableWriter,
+        sparse: &mut SparseRowBuffer,
+    ) -> Result<(), SqlError> {
+        for rows in sparse.take() {
+            Box::pin(self.write_batch(writer, rows)).await?;
         }
         Ok(())
     }
 
     /// Waits until all rows are durable, and commits them unless a transaction is open. Returns the number of rows.
-    pub(super) async fn finish_in_place(&mut self, writer: &mut TableWriter) -> Result<u64, SqlError> {
-        if let Some(rows) = writer.unchecked.take() {
-            let (own, count) = (self.session.gateway.begin(self.session.pid), rows.num_rows() as u64);
-            if Box::pin(own.insert_unique(&writer.table, rows.clone(), writer.snapshot.stamp())).await? {
-                self.session.gateway.activity.usage.note_rows(&writer.table, count, 0, 0);
-                return Ok(count);
+    pub(super) async fn finish_writer(&mut self, writer: &mut TableWriter) -> Result<u64, SqlError> {
+        if let Some(rows) = writer.take_unchecked() {
+            if self.commit_if_keys_are_free(writer, &rows).await? {
+                writer.close();
+                return Ok(writer.row_count);
             }
-            self.check_first(writer, rows).await?;
+            Box::pin(self.check_postponed(writer, rows)).await?;
         }
-        let is_last = writer.plan.commit.is_with_last_write() && self.session.transaction.is_none();
-        Box::pin(self.send_held(writer, is_last)).await?;
+
+        if writer.plan.commit.is_with_last_write() && self.session.transaction.is_none() {
+            Box::pin(self.send_last(writer)).await?;
+        } else if !writer.checked().is_empty() {
+            Box::pin(self.send_checked(writer)).await?;
+        }
+        writer.close();
+
         if let Some(writes) = self.session.transaction.as_mut().and_then(|open| open.writes_mut().as_mut()) {
             writes.wait_durable().await?;
         }
         commit_own(writer.own.take()).await?;
-        Ok(writer.rows)
+        Ok(writer.row_count)
+    }
+
+    /// Commits a writer's only batch in one round, in which the shards check its keys (R46). Returns false, with
+    /// nothing written, if the rows need the check with locks.
+    pub(super) async fn commit_if_keys_are_free(
+        &self,
+        writer: &mut TableWriter,
+        rows: &RecordBatch,
+    ) -> Result<bool, SqlError> {
+        if !self.checks_in_write(writer) {
+            return Ok(false);
+        }
+        assert!(writer.own.is_none() && writer.row_count == 0, "R46: the batch must be its whole transaction");
+
+        let gateway = &self.session.gateway;
+        let own = gateway.begin(self.session.pid);
+        if !Box::pin(own.insert_unique(&writer.table, rows.clone(), writer.snapshot.stamp())).await? {
+            return Ok(false);
+        }
+
+        writer.row_count = rows.num_rows() as u64;
+        gateway.activity.usage.note_rows(&writer.table, writer.row_count, 0, 0);
+        Ok(true)
+    }
+
+    /// A function within a view may have opened a transaction that the plan could not foresee.
+    fn checks_in_write(&self, writer: &TableWriter) -> bool {
+        writer.plan.key_check == KeyCheck::InWrite && self.session.transaction.is_none()
+    }
+
+    /// Checks a batch against other rows, and keeps it to be sent. Returns for each row whether it was inserted or has
+    /// updated a row; no flags if the plan has no such check.
+    pub(super) async fn check_and_buffer(
+        &mut self,
+        writer: &mut TableWriter,
+        rows: RecordBatch,
+    ) -> Result<Vec<bool>, SqlError> {
+        let admitted = if writer.plan.checks_other_rows() {
+            Box::pin(self.check_against_others(writer, rows)).await?
+        } else {
+            AdmittedRows::inserted(rows, Vec::new())
+        };
+
+        collect_results(&mut writer.results, &admitted.written, &admitted.updated)?;
+        writer.row_count += admitted.written.num_rows() as u64;
+        writer.push_checked(admitted.new);
+        Ok(admitted.is_written)
+    }
+
+    /// Like [`Self::check_and_buffer`], for the batch whose results are collected already.
+    async fn check_postponed(&mut self, writer: &mut TableWriter, rows: RecordBatch) -> Result<(), SqlError> {
+        let admitted = self.check_against_others(writer, rows).await?;
+        writer.row_count += admitted.written.num_rows() as u64;
+        writer.push_checked(admitted.new);
+        Ok(())
+    }
+
+    /// Locks and checks the keys and foreign keys of a batch. ON CONFLICT makes its changes here.
+    pub(super) async fn check_against_others(
+        &mut self,
+        writer: &mut TableWriter,
+        rows: RecordBatch,
+    ) -> Result<AdmittedRows, SqlError> {
+        if writer.needs_own_rows() {
+            self.store_earlier_rows(writer).await?;
+        }
+
+        // A trigger or a function may have deleted an earlier row of the statement, which frees its key.
+        let is_firing = self.is_firing();
+        let stores_singly = matches!(writer.plan.row_order, RowOrder::Singly(_));
+        let may_have_freed_keys = is_firing || stores_singly || self.session.write_state().checker_calls_write;
+
+        let mut checker = self.checker(writer.own.take(), &writer.catalog, writer.snapshot.command, &writer.cancel);
+        let admitted = run_checks(&mut checker, writer, rows, may_have_freed_keys).await;
+        if writer.checks.upsert.is_some() {
+            self.session.has_free_upsert_keys = !checker.has_conflicts;
+        }
+        writer.snapshot.command = checker.command;
+        writer.own = self.return_writes(checker);
+        let admitted = admitted?;
+
+        // Triggers drop rows and split batches, so the position of a rejected point is unknown.
+        if is_firing
+            && let Some(merging) = &mut writer.checks.merging
+            && let Some((_, error)) = merging.rejected.pop()
+        {
+            return Err(error);
+        }
+        Ok(admitted)
+    }
+
+    /// Lets the next check find the writer's rows on their data nodes.
+    async fn store_earlier_rows(&mut self, writer: &mut TableWriter) -> Result<(), SqlError> {
+        self.send_checked(writer).await?;
+        self.writes(&mut writer.own).wait_durable().await?;
+        writer.snapshot.command.0 += 1;
+
+        if let Some(tracker) = &mut writer.checks.key_tracker
+            && tracker.is_full()
+        {
+            tracker.forget();
+        }
+        Ok(())
+    }
+
+    /// Sends the checked rows as write intents, without waiting for their sync.
+    pub(super) async fn send_checked(&mut self, writer: &mut TableWriter) -> Result<(), SqlError> {
+        if let Some(rows) = self.take_rows_to_send(writer)? {
+            let stamp = writer.snapshot.stamp();
+            self.writes(&mut writer.own).send(&writer.table, rows, stamp).await?;
+        }
+        Ok(())
+    }
+
+    /// Like [`Self::send_checked`], for the transaction's last rows. The commit must follow.
+    pub(super) async fn send_last(&mut self, writer: &mut TableWriter) -> Result<(), SqlError> {
+        if let Some(rows) = self.take_rows_to_send(writer)? {
+            let stamp = writer.snapshot.stamp();
+            self.writes(&mut writer.own).finish_insert(&writer.table, rows, stamp).await?;
+        }
+        Ok(())
+    }
+
+    fn take_rows_to_send(&self, writer: &mut TableWriter) -> Result<Option<RecordBatch>, SqlError> {
+        let mut batches = writer.take_checked();
+        let rows = match batches.len() {
+            0 => return Ok(None),
+            1 => batches.swap_remove(0),
+            _ => concat_batches(batches[0].schema_ref(), &batches)?,
+        };
+
+        self.session.gateway.activity.usage.note_rows(&writer.table, rows.num_rows() as u64, 0, 0);
+        Ok(Some(rows))
     }
 
     pub(crate) fn writes<'a>(&'a mut self, own: &'a mut Option<Transaction>) -> &'a mut Transaction {
@@ -249,6 +260,52 @@ impl WriteExecutor<'_> {
 pub(crate) async fn commit_own(own: Option<Transaction>) -> Result<(), SqlError> {
     if let Some(own) = own {
         Box::pin(own.commit()).await.map_err(Rejection::from)?;
+    }
+    Ok(())
+}
+
+async fn run_checks(
+    checker: &mut ConstraintChecker,
+    writer: &mut TableWriter,
+    rows: RecordBatch,
+    may_have_freed_keys: bool,
+) -> Result<AdmittedRows, SqlError> {
+    let table = &writer.table;
+    let RowChecks { key_tracker, upsert, merging, referenced, .. } = &mut writer.checks;
+    if may_have_freed_keys && let Some(tracker) = key_tracker {
+        checker.forget_deleted(tracker, table, &rows).await?;
+    }
+    if key_tracker.is_none() {
+        *key_tracker = checker.watch(table)?;
+        checker.recent_snapshot = Some(writer.snapshot.clone());
+    }
+
+    checker.referenced = std::mem::take(referenced);
+    let admitted = match (key_tracker, merging) {
+        (Some(tracker), Some(merging)) => Box::pin(checker.admit_points(tracker, table, &rows, merging)).await?,
+        (Some(tracker), None) => checker.admit(tracker, table, &rows, upsert.as_ref()).await?,
+        (None, _) => AdmittedRows::inserted(rows.clone(), vec![true; rows.num_rows()]),
+    };
+
+    if has_foreign_keys(table) {
+        let format = Arc::clone(&checker.environment.format);
+        checker.check_references(table, &admitted.new.slice(0, 0), &admitted.new, &format).await?;
+        if checker.referenced.count() < REFERENCED_MAX {
+            *referenced = std::mem::take(&mut checker.referenced);
+        }
+    }
+    Ok(admitted)
+}
+
+/// `updated` has the positions among the `written` rows of those that DO UPDATE has changed.
+fn collect_results(
+    results: &mut Option<WrittenRows>,
+    written: &RecordBatch,
+    updated: &[usize],
+) -> Result<(), SqlError> {
+    if let Some(results) = results {
+        let rows = if results.has_update_flags { with_update_flags(written, updated)? } else { written.clone() };
+        results.batches.push(rows);
     }
     Ok(())
 }

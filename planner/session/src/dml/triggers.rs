@@ -170,7 +170,11 @@ impl WriteExecutor<'_> {
     }
 
     /// Writes new rows with their triggers.
-    pub(super) async fn send_firing(&mut self, writer: &mut TableWriter, batch: RecordBatch) -> Result<(), SqlError> {
+    pub(super) async fn write_with_triggers(
+        &mut self,
+        writer: &mut TableWriter,
+        batch: RecordBatch,
+    ) -> Result<(), SqlError> {
         let table = Arc::clone(&writer.table);
         let none = batch.slice(0, 0);
         let after = self.triggers()?.select(&table, TriggerEvent::Insert, TriggerTiming::AfterRow);
@@ -180,15 +184,15 @@ impl WriteExecutor<'_> {
             if rows.num_rows() == 0 {
                 continue;
             }
-            writer.policies.check(&rows).await?;
+            writer.checks.policies.check(&rows).await?;
             self.renew(&mut writer.snapshot);
             let before_checks = self.session.write_state().queue.len();
-            self.hold(writer, rows).await?;
+            self.check_and_buffer(writer, rows).await?;
             let state = self.session.write_state_mut();
             let has_checks = state.queue.range(before_checks..).any(|event| matches!(event, AfterEvent::References(_)));
             let (early, late) =
                 after.split_at(if has_checks { after.partition_point(precedes_foreign_keys) } else { 0 });
-            for new in &writer.held {
+            for new in writer.checked() {
                 for (triggers, place) in [(late, state.queue.len()), (early, before_checks)] {
                     if !triggers.is_empty() {
                         let rows =
@@ -202,7 +206,7 @@ impl WriteExecutor<'_> {
                     state.queued_bytes += batch_bytes(&rows.deleted) + batch_bytes(&rows.inserted);
                 }
             }
-            self.send_held(writer, false).await?;
+            self.send_checked(writer).await?;
         }
         if self.session.write_state().queued_bytes > QUEUE_BYTES_MAX {
             self.fire_row_triggers(&writer.catalog, &writer.cancel).await?;

@@ -196,7 +196,7 @@ impl InsertBuffer {
     pub fn complete_decoded(&mut self) -> Result<(), SqlError> {
         let columns = self.decoded.take();
         if let Some(first) = columns.first() {
-            self.writer.held.push(self.maker.complete(&columns, first.len())?);
+            self.writer.push_checked(self.maker.complete(&columns, first.len())?);
         }
         Ok(())
     }

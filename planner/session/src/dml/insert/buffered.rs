@@ -87,14 +87,14 @@ impl WriteExecutor<'_> {
     pub(crate) async fn flush_inserts(&mut self) -> Result<(), SqlError> {
         let Some(mut buffer) = self.take_buffer() else { return Ok(()) };
         buffer.complete_decoded()?;
-        self.finish_in_place(&mut buffer.writer).await.map(drop)
+        self.finish_writer(&mut buffer.writer).await.map(drop)
     }
 
     /// Sends the buffered rows right before a commit that has nothing else to do. They may then commit in one phase.
     pub(crate) async fn flush_inserts_to_commit(&mut self) -> Result<(), SqlError> {
         let Some(mut buffer) = self.take_buffer() else { return Ok(()) };
         buffer.complete_decoded()?;
-        self.send_held(&mut buffer.writer, true).await
+        self.send_last(&mut buffer.writer).await
     }
 
     /// Stores the buffered changes before a statement that may alter or seal a chunk, which would then reject them.
@@ -149,15 +149,20 @@ impl WriteExecutor<'_> {
     pub(super) async fn make_room(&mut self, buffer: &mut InsertBuffer) -> Result<(), SqlError> {
         buffer.complete_decoded()?;
         if buffer.is_full() {
-            Box::pin(self.send_held(&mut buffer.writer, false)).await?;
+            Box::pin(self.send_checked(&mut buffer.writer)).await?;
             buffer.note_sent();
         }
         Ok(())
     }
 
-    pub(super) async fn add_rows(&mut self, buffer: &mut InsertBuffer, rows: RecordBatch) -> Result<(), SqlError> {
+    /// Returns the flags of [`Self::check_and_buffer`].
+    pub(super) async fn add_rows(
+        &mut self,
+        buffer: &mut InsertBuffer,
+        rows: RecordBatch,
+    ) -> Result<Vec<bool>, SqlError> {
         buffer.note_added(&rows);
-        self.hold(&mut buffer.writer, rows).await
+        self.check_and_buffer(&mut buffer.writer, rows).await
     }
 
     pub(super) fn buffer(&self) -> Option<&InsertBuffer> {

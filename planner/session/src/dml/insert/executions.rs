@@ -75,7 +75,7 @@ impl WriteExecutor<'_> {
 
             // The writer notes the keys, so the row must then join even if the catalog has changed meanwhile.
             buffer.writer.cancel = cancel;
-            let checked = caught(self.admit(&mut buffer.writer, keys)).await;
+            let checked = caught(self.check_against_others(&mut buffer.writer, keys)).await;
             let pushed = checked.map(|_| buffer.push_bytes(&execution.parameters));
             self.put_buffer(buffer)?;
 
@@ -197,7 +197,7 @@ impl WriteExecutor<'_> {
         let mut buffer = InsertBuffer::new(joined.statement, &insert, writer, maker, self.session.format());
         let rows = self.complete_executions(&buffer, joined, parameters).await?;
         let counts = self.add_executions(&mut buffer, joined, rows).await?;
-        self.finish_in_place(&mut buffer.writer).await?;
+        self.finish_writer(&mut buffer.writer).await?;
         Ok(Some(counts))
     }
 
@@ -208,10 +208,9 @@ impl WriteExecutor<'_> {
         joined: &JoinedExecutions<'_>,
         rows: RecordBatch,
     ) -> Result<Vec<usize>, SqlError> {
-        self.add_rows(buffer, rows).await?;
-        let is_written = &buffer.writer.is_written;
+        let is_written = self.add_rows(buffer, rows).await?;
         // The buffer's next statement counts only its own rows.
-        buffer.writer.rows = 0;
+        buffer.writer.row_count = 0;
 
         let count = |rows: &[bool]| rows.iter().filter(|is_written| **is_written).count();
         Ok(is_written.chunks(joined.values.rows).map(count).collect())

@@ -131,7 +131,8 @@ impl WriteExecutor<'_> {
     ) -> Result<(), SqlError> {
         self.store_row(writer, row).await?;
         let Some(clauses) = results else { return Ok(()) };
-        for written in writer.returned.as_mut().map(std::mem::take).unwrap_or_default() {
+        let Some(collected) = &mut writer.results else { return Ok(()) };
+        for written in std::mem::take(&mut collected.batches) {
             if written.num_rows() > 0 {
                 self.evaluate_results(clauses, &written, &written, context).await?;
             }
@@ -145,8 +146,12 @@ impl WriteExecutor<'_> {
         row: RecordBatch,
     ) -> Result<(), SqlError> {
         debug_assert!(matches!(writer.plan.row_order, RowOrder::Singly(_)));
-        self.send(writer, row).await?;
-        self.send_held(writer, false).await?;
+        if row.num_rows() == 0 {
+            return Ok(());
+        }
+
+        self.write_batch(writer, row).await?;
+        self.send_checked(writer).await?;
         self.writes(&mut None).wait_durable().await?;
         self.renew(&mut writer.snapshot);
         Ok(())
@@ -164,9 +169,9 @@ impl WriteExecutor<'_> {
         if let Some(conflict) = &insert.conflict
             && insert.update().is_some_and(|update| update.rows.is_scalar())
         {
-            writer.upsert = Some(CompiledUpsert::new(conflict, &insert.table, self, context)?);
+            writer.checks.upsert = Some(CompiledUpsert::new(conflict, &insert.table, self, context)?);
         }
-        self.maker_for(insert, &writer.policies, context)
+        self.maker_for(insert, &writer.checks.policies, context)
     }
 }
 
