@@ -1,6 +1,6 @@
 //! The plans of writes as a running node makes them. `planner/write/tests` has the rules themselves.
 
-use crate::common::{ServerNode, SqlClient};
+use crate::common::{RawClient, ServerNode, SqlClient};
 
 const TABLES: &str = "CREATE TABLE keyed (id int PRIMARY KEY, v int);
     CREATE TABLE tree (id int PRIMARY KEY, v int REFERENCES tree);
@@ -54,4 +54,44 @@ async fn check_plan(sql: &SqlClient, statement: &str, line: &str) {
 
     assert!(plans[0].contains(line), "{statement}\n{}", plans[0]);
     assert_eq!(plans[0], plans[1], "{statement}");
+}
+
+#[tokio::test]
+async fn the_general_path_leaves_the_rows_of_the_fast_paths() {
+    let node = ServerNode::start_with(&["--log-filter=info,statement=debug"]);
+    let sql = node.connect().await;
+    sql.run(TABLES).await;
+
+    for (fast_paths, marks) in [("off", false), ("on", true)] {
+        let set = format!("SET meridian.enable_write_fast_paths = {fast_paths}");
+        sql.run(&format!("{set}; TRUNCATE keyed")).await;
+        let mut driver = RawClient::connect(node.sql_port());
+        driver.batch(&set, &[[]]).unwrap();
+
+        let rows: Vec<_> = (1..=8).map(|id| [id, 1]).collect();
+        assert_eq!(driver.batch("INSERT INTO keyed VALUES ($1, $2)", &rows), Ok(1));
+        assert_eq!(
+            driver.batch("INSERT INTO keyed VALUES ($1, $2)", &[[20, 1], [21, 1], [20, 1]]),
+            Err("23505".to_owned())
+        );
+        let upsert = "INSERT INTO keyed VALUES ($1, $2) ON CONFLICT (id) DO UPDATE SET v = keyed.v + excluded.v";
+        assert_eq!(driver.batch(upsert, &rows), Ok(1));
+
+        assert_eq!(sql.copy("COPY keyed FROM STDIN", "9\t2\n10\t2\n").await.unwrap(), 2);
+        assert_eq!(sql.fail("INSERT INTO keyed VALUES (11, 0), (10, 0)").await.0, "23505");
+        for id in 1..=4 {
+            sql.run(&format!("UPDATE keyed SET v = v + 1 WHERE id = {id}")).await;
+        }
+        sql.run("DELETE FROM keyed WHERE id > 9").await;
+        assert_eq!(sql.rows("SELECT count(*), sum(id), sum(v) FROM keyed").await, ["9|45|22"], "{fast_paths}");
+
+        let log = node.log();
+        for fast_path in ["Buffered", "joins_executions: true", "InWrite", "SingleRow", "DataNodes", "Blind"] {
+            assert_eq!(log.contains(fast_path), marks, "{fast_path} with fast paths {fast_paths}");
+        }
+    }
+
+    let log = node.log();
+    let is_within_span = |line: &str| line.contains("statement{") && line.contains("DELETE FROM keyed WHERE id > 9");
+    assert!(log.lines().any(|line| line.contains("planned write") && is_within_span(line)), "{log}");
 }

@@ -120,8 +120,10 @@ impl ServerNode {
         }
         command.arg("--data-dir").arg(&self.spec.directory);
         command.args(["--sql-listen", &sql.address(), "--cluster-listen", &cluster.address()]);
-        command.args(["--admin-listen", &admin.address(), "--log-filter", "info"]);
-        command.args(["--grpc-listen", &grpc.address()]);
+        command.args(["--admin-listen", &admin.address(), "--grpc-listen", &grpc.address()]);
+        // Variables rank below flags, so a test can ask for other values. With the default size, each shard would fill
+        // over 100 MiB with zeros at its start.
+        command.env("MERIDIAN_LOG__FILTER", "info").env("MERIDIAN_DATA__WAL_FILE", "1MiB");
         if !self.spec.join.is_empty() {
             command.args(["--join", &self.spec.join.join(",")]);
         }
