@@ -26,6 +26,7 @@ pub mod seal;
 pub mod split;
 pub mod chunk_limit;
 mod wait_for_graph;
+mod lock_wait;
 pub mod transaction;
 pub mod duplicates;
 pub mod maintenance;
@@ -41,12 +42,13 @@ pub use channel::{ChannelPool, LocalListener};
 pub use cleanup::CleanupTasks;
 pub use data::SendError;
 pub use local::{LocalDataNode, LocalMember, PlanObject, ScanPart, ScanParts, SendableFragment};
+pub use lock_wait::{LockWait, WaitLimits};
 pub use maintenance::{ChunkSizes, MaintenanceKind, MaintenanceOutcome};
 pub use meta::MetaClient;
 pub use scan::ScanStream;
 pub use seal::SealOutcome;
 pub use transaction::{
-    ChunkLockSet, CommitError, LockWait, PendingDdlGuard, SingleChange, Transaction, TransactionClient, rows_to_lock,
+    ChunkLockSet, CommitError, PendingDdlGuard, SingleChange, Transaction, TransactionClient, rows_to_lock,
 };
 pub use view::{CatalogView, sequence_reached};
 pub use wait_for_graph::WaitForGraph;

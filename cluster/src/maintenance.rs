@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 use meridian_proto::catalog::{Chunk, ChunkState};
+use meridian_proto::compression::Compression;
 use meridian_proto::{ChunkId, ColumnId, NodeId, Rejection, Ts, WIRE_VERSION, wire};
 use tokio::time::Instant;
 use tracing::debug;
@@ -97,11 +98,13 @@ impl From<wire::ChunkSizes> for ChunkSizes {
 }
 
 impl Cluster {
-    /// Rewrites a chunk; `None` if it was dropped. The rewrite continues if the caller stops waiting.
+    /// Rewrites a chunk; `None` if it was dropped. The rewrite continues if the caller stops waiting. `uncommitted` are
+    /// the settings of the caller's transaction, which take the place of the table's.
     pub async fn maintain_chunk(
         &self,
         chunk: ChunkId,
         maintenance: MaintenanceKind,
+        uncommitted: Option<Compression>,
     ) -> Result<Option<MaintenanceOutcome>, Rejection> {
         let mut routing = RouteRetry::default();
         // A request whose answer was lost may have been carried out.
@@ -114,6 +117,7 @@ impl Cluster {
                 catalog_version: view.version().0,
                 chunk: Some(reference(known)),
                 action: wire::MaintainAction::from(maintenance).into(),
+                compression: uncommitted.clone().map(Into::into),
             };
             let call = self.maintain(known.primary, request, Instant::now() + MAINTAIN_WAIT);
             match self.at_primary(known.primary, chunk, call).await {

@@ -29,7 +29,7 @@ use std::time::Duration;
 
 use arrow::array::RecordBatch;
 use futures::future::join_all;
-pub use locks::{ChunkLockSet, LockWait, rows_to_lock};
+pub use locks::{ChunkLockSet, rows_to_lock};
 use meridian_proto::catalog::{Chunk, Table};
 use meridian_proto::rows::encode_rows;
 use meridian_proto::sqlstate::READ_ONLY_SQL_TRANSACTION;

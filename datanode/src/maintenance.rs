@@ -6,7 +6,7 @@ use meridian_proto::catalog::{Hypertable, Table};
 use meridian_proto::sqlstate::FEATURE_NOT_SUPPORTED;
 use meridian_proto::{ChunkId, ColumnId, Rejection, Ts, wire};
 
-use crate::request::ChunkRef;
+use crate::request::{ChunkRef, MaintainCall};
 
 /// A rewrite of a chunk that the table's settings allow.
 pub struct ChunkRewrite {
@@ -19,8 +19,12 @@ pub struct ChunkRewrite {
 impl ChunkRewrite {
     /// # Errors
     /// 0A000 when compression is not enabled.
-    pub fn try_new(maintenance: MaintenanceKind, chunk: ChunkRef, table: &Table) -> Result<Self, Rejection> {
-        let order = table.hypertable().and_then(|hypertable| order_of(table, hypertable));
+    pub fn try_new(call: MaintainCall, table: &Table) -> Result<Self, Rejection> {
+        let MaintainCall { maintenance, chunk, compression, .. } = call;
+        let order = table.hypertable().and_then(|stored| {
+            let compression = compression.or_else(|| stored.compression.clone());
+            order_of(table, &Hypertable { compression, ..stored.clone() })
+        });
         // A compressed chunk can be decompressed even if compression was disabled since.
         if order.is_none() && maintenance != MaintenanceKind::Decompress {
             return Err(Rejection::catalog(
@@ -177,8 +181,9 @@ mod tests {
     #[test]
     fn only_a_table_with_compression_enabled_is_compressed() {
         let chunk = ChunkRef { chunk: ChunkId(1), epoch: Epoch(1) };
-        let rejection = ChunkRewrite::try_new(MaintenanceKind::Compress, chunk, &table(None)).err().unwrap();
+        let call = |maintenance| MaintainCall { version: CatalogVersion(1), chunk, maintenance, compression: None };
+        let rejection = ChunkRewrite::try_new(call(MaintenanceKind::Compress), &table(None)).err().unwrap();
         assert_eq!(rejection.to_string(), "compression not enabled on \"cpu\"");
-        assert!(ChunkRewrite::try_new(MaintenanceKind::Decompress, chunk, &table(None)).is_ok());
+        assert!(ChunkRewrite::try_new(call(MaintenanceKind::Decompress), &table(None)).is_ok());
     }
 }

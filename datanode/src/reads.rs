@@ -42,7 +42,8 @@ impl DataServiceState {
         let shard = locals[0].shard.clone();
         let (sender, batches) = flume::bounded(RESULT_BATCHES_MAX);
         let cells: Arc<[_]> = locals.iter().map(|local| (local.table.id, local.chunk.slot)).collect();
-        let (work, chunks) = (self.work(&call, Vec::new(), &cells, &locals[0].table), call.chunks.clone());
+        let tables = distinct_tables(&locals);
+        let (work, chunks) = (self.work(&call, Vec::new(), &cells, &tables), call.chunks.clone());
         let statement = MemoryAccount::current();
         let run =
             move |shard: Shard, place: ScanSlot| endable(statement, begin_and_run(shard, place, work, chunks, sender));
@@ -54,6 +55,7 @@ impl DataServiceState {
             shard,
             call,
             cells,
+            tables,
             batches,
             answer,
             rest: VecDeque::new(),
@@ -67,7 +69,7 @@ impl DataServiceState {
         call: &ScanCall,
         chunks: Vec<ChunkRead>,
         cells: &Arc<[(TableId, Slot)]>,
-        table: &Arc<Table>,
+        tables: &Arc<[Arc<Table>]>,
     ) -> ScanWork {
         let lock = call
             .lock
@@ -75,13 +77,22 @@ impl DataServiceState {
             .filter(|lock| call.chunks == [lock.chunk] && !self.lock_queue.is_preceded(lock.queue_entry));
         let lock = lock.map(|lock| ReadLock {
             locks: Arc::clone(&self.locks),
-            table: Arc::clone(table),
+            table: Arc::clone(&tables[0]),
             chunk: lock.chunk,
             transaction: lock.transaction,
             has_locks: lock.has_locks,
         });
         let (plan, runtime) = (Arc::clone(&call.plan), Arc::clone(&self.runtimes[usize::from(call.shard.0)]));
-        ScanWork { plan, chunks, cells: Arc::clone(cells), snapshot: call.snapshot, own: call.own, runtime, lock }
+        ScanWork {
+            plan,
+            chunks,
+            cells: Arc::clone(cells),
+            tables: Arc::clone(tables),
+            snapshot: call.snapshot,
+            own: call.own,
+            runtime,
+            lock,
+        }
     }
 
     /// Promotes the replicas of a scan's chunks. All must belong to its tables and lie on the shard that it names.
@@ -164,6 +175,7 @@ pub(crate) struct ScanResults {
     shard: ShardHandle<Shard>,
     call: ScanCall,
     cells: Arc<[(TableId, Slot)]>,
+    tables: Arc<[Arc<Table>]>,
     batches: flume::Receiver<RecordBatch>,
     answer: Option<ShardReply<ScanAttempt>>,
     /// Batches that remain after the shard has finished.
@@ -213,7 +225,7 @@ impl ScanResults {
     /// Runs the scan after the outcomes of its foreign write intents were learned.
     async fn run_resolved(&mut self, begun: Vec<UndecidedIntents>) -> Result<(), Rejection> {
         let chunks = self.service.learn_outcomes(&self.shard, begun, &self.call).await?;
-        let work = self.service.work(&self.call, chunks, &self.cells, &self.table);
+        let work = self.service.work(&self.call, chunks, &self.cells, &self.tables);
         let (sender, batches) = flume::bounded(RESULT_BATCHES_MAX);
         let statement = MemoryAccount::current();
         let run = move |shard: Shard, place: ScanSlot| endable(statement, run_scan(shard, place, work, sender));
@@ -221,6 +233,17 @@ impl ScanResults {
         self.batches = batches;
         Ok(())
     }
+}
+
+/// The tables of a scan's chunks, in the order of their first chunks.
+fn distinct_tables(locals: &[LocalChunk]) -> Arc<[Arc<Table>]> {
+    let mut tables: Vec<Arc<Table>> = Vec::new();
+    for local in locals {
+        if tables.iter().all(|table| table.id != local.table.id) {
+            tables.push(Arc::clone(&local.table));
+        }
+    }
+    tables.into()
 }
 
 /// Checks that the fragment was planned for the table's current schema (R18).

@@ -7,6 +7,7 @@ use datafusion::physical_plan::ExecutionPlan;
 use meridian_cluster::{MaintenanceKind, PlanObject};
 use meridian_engine::{DecideTransaction, DeletedRows, ReplicaWrite, ResolvedSequences, WriteMode};
 use meridian_fragment::{BARE_VERSION, SharedFragment, decode, decode_bare, fragment_version, leaf_of, leaves_of};
+use meridian_proto::compression::Compression;
 use meridian_proto::convert::ConvertError;
 use meridian_proto::{
     CatalogVersion, ChunkId, CommandId, Epoch, Rejection, SchemaVersion, Sequence, ShardId, TransactionId, Ts,
@@ -100,6 +101,8 @@ pub struct MaintainCall {
     pub version: CatalogVersion,
     pub chunk: ChunkRef,
     pub maintenance: MaintenanceKind,
+    /// Settings of the sender's transaction, in place of the table's.
+    pub compression: Option<Compression>,
 }
 
 pub struct ChunkSizesCall {
@@ -295,7 +298,13 @@ impl TryFrom<wire::MaintainRequest> for MaintainCall {
             wire::MaintainAction::Tier => MaintenanceKind::Tier,
             wire::MaintainAction::Unspecified => return protocol(format!("maintenance {}", wire.action)),
         };
-        Ok(Self { version: CatalogVersion(wire.catalog_version), chunk: chunk_ref(wire.chunk)?, maintenance })
+        let compression = wire.compression.map(Compression::try_from).transpose()?;
+        Ok(Self {
+            version: CatalogVersion(wire.catalog_version),
+            chunk: chunk_ref(wire.chunk)?,
+            maintenance,
+            compression,
+        })
     }
 }
 

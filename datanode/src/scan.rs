@@ -38,6 +38,7 @@ use meridian_fragment::{
     VectorStream, any_of, decode_vectors, key_predicate, paced, row_predicates, split_long_rows, task_context,
     top_rows,
 };
+use meridian_proto::catalog::Table;
 use meridian_proto::{ChunkId, CommandId, Epoch, Rejection, Slot, TableId, TransactionId, Ts, numeric};
 
 use crate::bridge::ScanSlot;
@@ -70,6 +71,8 @@ pub struct ScanWork {
     pub chunks: Vec<ChunkRead>,
     /// The table and the slot of each chunk, in the order of the request.
     pub cells: Arc<[(TableId, Slot)]>,
+    /// The tables as the plan was checked against them.
+    pub tables: Arc<[Arc<Table>]>,
     pub snapshot: Ts,
     pub own: Option<(TransactionId, CommandId)>,
     /// Runtime of the shard. Its memory pool limits all scans together.
@@ -448,7 +451,9 @@ impl LeafReader<'_> {
             let scan = self.scan_of(chunk, &bounds, &any_of, &open);
             // The chunks' own numbers may lie at any distance. The first one makes the shards differ.
             let place = chunks[0].chunk.0 + at as u64;
-            let read = match self.shard.scan_for(scan, strategy.clone()) {
+            let begun =
+                self.check_columns_kept(chunk, &open).and_then(|()| self.shard.scan_for(scan, strategy.clone()));
+            let read = match begun {
                 Ok(stream) => {
                     self.read_chunk(
                         stream.sampled(step, place).counted_in(&self.memory),
@@ -487,6 +492,12 @@ impl LeafReader<'_> {
         }
     }
 
+    /// A cursor may reach a chunk long after its scan began. A dropped column would shift the positions that it reads.
+    fn check_columns_kept(&self, chunk: &ChunkRead, open: &RowsRequest) -> Result<(), Rejection> {
+        let mut planned = self.work.tables.iter().filter(|table| table.id == open.table);
+        planned.try_for_each(|table| self.shard.check_columns_kept(chunk.chunk, &table.schema))
+    }
+
     fn scan_of(
         &self,
         chunk: &ChunkRead,
@@ -523,7 +534,8 @@ impl LeafReader<'_> {
         let predicates = row_predicates(&open.part.plan).into_iter().map(series_predicate).collect();
         let order = order.to_vec();
         let scan = SortedScan { scans, order, predicates: Rc::new(predicates) };
-        let mut stream = match self.shard.scan_sorted(scan) {
+        let checked = self.chunks_of(open).into_iter().try_for_each(|chunk| self.check_columns_kept(chunk, open));
+        let mut stream = match checked.and_then(|()| self.shard.scan_sorted(scan)) {
             Ok(stream) => stream.counted_in(&self.memory),
             // Sending fails only if the plan wants no more rows.
             Err(rejection) => return drop(self.hand_over(open, Err(rejection)).await),

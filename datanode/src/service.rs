@@ -210,7 +210,7 @@ impl DataServiceState {
         let maintained = if call.maintenance == MaintenanceKind::Tier {
             self.tier_chunk(&local).await?
         } else {
-            let rewrite = ChunkRewrite::try_new(call.maintenance, call.chunk, &local.table)?;
+            let rewrite = ChunkRewrite::try_new(call, &local.table)?;
             let permit = self.rewrites[usize::from(local.shard.shard().0)].acquire().await;
             let _permit = permit.map_err(|_| Rejection::Unavailable(format!("node {} is stopping", self.node)))?;
             self.admit()?;

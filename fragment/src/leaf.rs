@@ -13,7 +13,7 @@ use arrow::array::RecordBatch;
 use arrow::compute::filter_record_batch;
 use arrow::compute::kernels::cmp::eq;
 use arrow::datatypes::DataType;
-use arrow::datatypes::SchemaRef;
+use arrow::datatypes::{Schema, SchemaRef};
 use datafusion::common::config::ConfigOptions;
 use datafusion::common::{Result, exec_err, internal_err, plan_err};
 use datafusion::execution::runtime_env::RuntimeEnv;
@@ -27,6 +27,7 @@ use datafusion::prelude::SessionConfig;
 use datafusion::scalar::ScalarValue;
 use futures::TryStreamExt;
 use futures::future::BoxFuture;
+use meridian_proto::schema::TableSchema;
 use meridian_proto::{SchemaVersion, TableId};
 
 use crate::bound::{ScanBound, bounds_of, intersect};
@@ -295,6 +296,19 @@ impl ChunkScanExec {
             _ => Arc::clone(&self.properties),
         };
         Ok(Self { strategy, properties, ..self.bounded(Vec::new()) })
+    }
+
+    /// The same leaf for a later schema of its table, which begins with the same columns. These keep their names, which
+    /// the operators above the leaf know.
+    #[must_use]
+    pub fn in_later_schema(&self, later: &TableSchema) -> Self {
+        let known = self.table_schema.fields();
+        let added = later.columns.iter().skip(known.len()).map(|column| {
+            // The present name could be a former one of another column.
+            Arc::new(column.field().with_name(format!("meridian.added.{}", column.id)))
+        });
+        let fields: Vec<_> = known.iter().cloned().chain(added).collect();
+        Self { schema_version: later.version, table_schema: Arc::new(Schema::new(fields)), ..self.bounded(Vec::new()) }
     }
 
     /// The plain leaf with the same columns and bounds.

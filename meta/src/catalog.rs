@@ -258,6 +258,7 @@ impl Catalog {
             MetaCommand::AdvanceSequence { oid, count } => self.advance_sequence(oid, count),
             MetaCommand::CreateRole(role) => self.create_role(*role),
             MetaCommand::AlterRole(role) => self.alter_role(*role),
+            MetaCommand::EditRole(edit) => self.edit_role(&edit),
             MetaCommand::DropRole { role } => self.drop_role(role),
             MetaCommand::ChangeAccess { object, change } => self.change_access(&object, change),
             MetaCommand::AllocateProducer => {
@@ -284,6 +285,7 @@ impl Catalog {
                 self.create_database(version, *database, owner, template)
             }
             MetaCommand::AlterDatabase(database) => self.alter_database(*database),
+            MetaCommand::EditDatabase(edit) => self.edit_database(&edit),
             MetaCommand::DropDatabase(id) => self.drop_database(id),
             MetaCommand::ChangeDatabase(change) => self.change_database(&change),
             MetaCommand::FinishSchemaRename(rename) => self.finish_schema_rename(&rename),

@@ -689,6 +689,8 @@ fn takes_space(command: &MetaCommand) -> bool {
         | MetaCommand::AlterDatabase(_)
         | MetaCommand::CreateRole(_)
         | MetaCommand::AlterRole(_)
+        | MetaCommand::EditRole(_)
+        | MetaCommand::EditDatabase(_)
         | MetaCommand::ChangeAccess { .. }
         | MetaCommand::CreateJob(_)
         | MetaCommand::AlterJob(_)

@@ -8,7 +8,7 @@ pub use crate::object_key::CatalogObjectKey;
 pub use crate::setting::ClusterSetting;
 pub use crate::table::{
     CHUNK_INTERVAL_US_DEFAULT, Dimension, DimensionDivision, Hypertable, IN_SYNC_MIN_OPTION, PastInterval, PastSlots,
-    REPLICATION_FACTOR_DEFAULT, SpaceDimension, Table, TableKind,
+    REPLICATION_FACTOR_DEFAULT, SpaceDimension, Table, TableKind, filled_column_setting,
 };
 
 /// The changes from one catalog version to a later one. With `from` 0, a whole catalog.

@@ -8,6 +8,7 @@ use crate::compression::CompressionChange;
 use crate::constraint::{Constraint, GeneratedColumn};
 use crate::continuous::RefreshState;
 use crate::database::{Database, DatabaseChange, SchemaRename};
+use crate::edit::Edit;
 use crate::ids::{
     ChunkId, ColumnId, DatabaseId, Epoch, GroupId, Incarnation, JobId, NodeId, ProducerId, RoleId, SchemaVersion,
     TableId, Ts,
@@ -147,10 +148,12 @@ pub enum MetaCommand {
         oid: u32,
         count: u64,
     },
-    /// The catalog gives the role its id.
+    /// The catalog gives the role its id, unless the transaction has allocated one.
     CreateRole(Box<Role>),
     /// Replaces a role, unless it was changed since it had this revision.
     AlterRole(Box<Role>),
+    /// Changes parts of a role. Rejected with `Conflict` if another transaction has changed the same ones.
+    EditRole(Box<Edit<Role>>),
     DropRole {
         role: RoleId,
     },
@@ -204,6 +207,8 @@ pub enum MetaCommand {
     },
     /// Replaces a database's properties, unless they were changed since they had this revision.
     AlterDatabase(Box<Database>),
+    /// Like [`Self::EditRole`], for the settings of a database.
+    EditDatabase(Box<Edit<Database>>),
     /// Drops a database with all that it contains.
     DropDatabase(DatabaseId),
     ChangeDatabase(DatabaseChange),
@@ -222,6 +227,8 @@ impl MetaCommand {
     #[must_use]
     pub fn version(&self) -> ClusterVersion {
         match self {
+            Self::EditRole(_) | Self::EditDatabase(_) => ClusterVersion::THIRD,
+            Self::CreateRole(role) if role.id != RoleId(0) => ClusterVersion::THIRD,
             Self::DropSealedChunks(_)
             | Self::ChooseSeries { .. }
             | Self::ChangeDatabase(_)

@@ -9,7 +9,7 @@
 //! what nodes count, and `safety` tells whether a node may be lost. `release` has the cluster version. `uuidv7` reads
 //! the times of uuids. `timeline` tells a cluster from the copies of its directories. `missing` has the value of an
 //! added column in older rows. `time_cover` sums up the times of changed rows. `series` has the columns by which
-//! segments are sorted.
+//! segments are sorted. `role_rules` checks roles, and `edit` merges concurrent changes of them.
 //!
 //! Modules in order; each uses only those above it. `catalog`, `transfer` and `pending_ddl` also export the types of
 //! their subjects that `command` needs, which are defined in it or above it.
@@ -30,8 +30,10 @@ pub mod object;
 pub mod replicas;
 pub mod placement;
 pub mod role;
+pub mod role_rules;
 pub mod row_security;
 pub mod database;
+pub mod edit;
 pub mod start;
 pub mod table_lock;
 pub mod time_index;

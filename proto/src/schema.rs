@@ -117,6 +117,15 @@ impl TableSchema {
         !self.is_narrowed_by(later) && later.columns.iter().all(has_value)
     }
 
+    /// Whether a later schema has all columns of this one in their places, and in the same representation. A scan that
+    /// was planned for this schema then reads the same values in the later one.
+    #[must_use]
+    pub fn is_prefix_of(&self, later: &Self) -> bool {
+        let is_kept =
+            |(own, later): (&Column, &Column)| own.id == later.id && own.sql_type.arrow() == later.sql_type.arrow();
+        self.columns.len() <= later.columns.len() && self.columns.iter().zip(&later.columns).all(is_kept)
+    }
+
     /// Position of the column with this id.
     #[must_use]
     pub fn position_of(&self, id: ColumnId) -> Option<usize> {

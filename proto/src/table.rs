@@ -222,6 +222,20 @@ impl Table {
         }
     }
 
+    /// This definition with the chunk intervals of a later one; `None` if they are the same.
+    #[must_use]
+    pub fn with_intervals_of(&self, later: &Self) -> Option<Self> {
+        let own = self.hypertable()?;
+        let Hypertable { chunk_interval_us, past_intervals, .. } = later.hypertable()?;
+        if own.chunk_interval_us == *chunk_interval_us && own.past_intervals == *past_intervals {
+            return None;
+        }
+
+        let followed =
+            Hypertable { chunk_interval_us: *chunk_interval_us, past_intervals: past_intervals.clone(), ..own.clone() };
+        Some(Self { kind: TableKind::Hypertable(followed), ..self.clone() })
+    }
+
     /// The time range of the chunk that contains `time`.
     #[must_use]
     pub fn chunk_range(&self, time: TimeUs) -> TimeRange {
@@ -308,6 +322,13 @@ impl Hypertable {
 pub struct TableFence {
     pub table: TableId,
     pub schema: TableSchema,
+}
+
+/// The cluster's setting with the id of the last column that ALTER TABLE has filled row by row. The rows of an older
+/// snapshot lack its values (R18).
+#[must_use]
+pub fn filled_column_setting(table: TableId) -> String {
+    format!("table.filled.{table}")
 }
 
 #[cfg(test)]

@@ -26,26 +26,40 @@ impl Transaction {
         self.locate_parts(table, batch, RowsByCell::try_new(table, batch)?, version).await
     }
 
+    /// The chunk intervals are those of the view in which the chunks are found, since they change beside writers (R18).
     pub(super) async fn locate_parts(
         &mut self,
         table: &Arc<Table>,
         batch: &RecordBatch,
-        parts: RowsByCell,
+        mut parts: RowsByCell,
         version: CatalogVersion,
     ) -> Result<Vec<(ChunkId, CellRows)>, Rejection> {
         let deadline = Instant::now() + WRITE_TIMEOUT;
         let mut view = self.inner.cluster.catalog.wait_for(version, deadline).await?;
-        let missing = parts.missing_cells(table, &view);
-        if !missing.is_empty() {
-            self.new_cells.entry(table.id).or_default().admit(table, &view, &missing)?;
-            view = self.inner.allocate(missing, deadline).await?;
+        let mut table = Arc::clone(table);
+        loop {
+            if let Some(followed) = with_intervals_in(&view, &table) {
+                table = Arc::new(followed);
+                parts = RowsByCell::try_new(&table, batch)?;
+            }
+            let missing = parts.missing_cells(&table, &view);
+            if missing.is_empty() {
+                break;
+            }
+
+            self.new_cells.entry(table.id).or_default().admit(&table, &view, &missing)?;
+            view = self.inner.allocate(&table, missing, deadline).await?;
+            if with_intervals_in(&view, &table).is_none() {
+                break;
+            }
         }
+
         let locate = |part: CellRows| match view.chunk_at(part.cell) {
             Some(chunk) => Ok((chunk.id, part)),
             // The chunk was dropped in the meantime.
             None => Err(Rejection::Conflict(format!("table {} was changed", table.name))),
         };
-        parts.take(table, batch)?.into_iter().map(locate).collect()
+        parts.take(&table, batch)?.into_iter().map(locate).collect()
     }
 
     /// Notes that a statement was denied further chunks of a table before it sent their rows.
@@ -73,16 +87,29 @@ impl Transaction {
 }
 
 impl Inner {
-    /// Returns a view that has the new chunks.
-    async fn allocate(&self, cells: Vec<ChunkCell>, deadline: Instant) -> Result<Arc<CatalogView>, Rejection> {
+    /// Returns a view that has the new chunks, or else other chunk intervals than `table`.
+    async fn allocate(
+        &self,
+        table: &Table,
+        cells: Vec<ChunkCell>,
+        deadline: Instant,
+    ) -> Result<Arc<CatalogView>, Rejection> {
         let at = std::time::UNIX_EPOCH.elapsed().ok().map(|now| TimeUs(now.as_micros() as i64));
-        let proposed =
-            self.cluster.meta.propose(MetaCommand::AllocateChunks { cells, takes_turns: true, at }, deadline);
-        // If the chunk was allocated all the same, it is empty: no row of this statement was sent.
-        let (_, allocated) = proposed.await.map_err(|rejection| match rejection {
-            Rejection::OutcomeUnknown(reason) => Rejection::Unavailable(reason),
-            rejection => rejection,
-        })?;
-        self.cluster.catalog.wait_for(allocated, deadline).await
+        let command = MetaCommand::AllocateChunks { cells, takes_turns: true, at };
+        match self.cluster.meta.propose(command, deadline).await {
+            Ok((_, allocated)) => self.cluster.catalog.wait_for(allocated, deadline).await,
+            // If the chunk was allocated all the same, it is empty: no row of this statement was sent.
+            Err(Rejection::OutcomeUnknown(reason)) => Err(Rejection::Unavailable(reason)),
+            Err(conflict @ Rejection::Conflict(_)) => {
+                let view = self.cluster.confirmed_view(deadline).await?;
+                if with_intervals_in(&view, table).is_some() { Ok(view) } else { Err(conflict) }
+            }
+            Err(rejection) => Err(rejection),
+        }
     }
+}
+
+/// The table with the view's chunk intervals; `None` if it has them already.
+fn with_intervals_in(view: &CatalogView, table: &Table) -> Option<Table> {
+    table.with_intervals_of(view.table(table.id)?)
 }

@@ -9,8 +9,9 @@ use futures::future::join_all;
 use meridian_proto::release::ClusterVersion;
 use meridian_proto::{ChunkId, NodeId, Rejection, Ts, wire};
 
-use super::locks::{ChunkLockSet, LockWait};
+use super::locks::ChunkLockSet;
 use super::{Inner, RetryBudget, Route, Transaction, route};
+use crate::lock_wait::LockWait;
 
 /// Size of the requests in one call, unless a single one is larger. A message may have ten times as much.
 const CALL_BYTES_MAX: usize = 8 << 20;

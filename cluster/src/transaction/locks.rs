@@ -18,13 +18,17 @@ use tracing::debug;
 use super::{Inner, RetryBudget, Route, StatementStamp, Transaction, WRITE_TIMEOUT, change, wire_transaction};
 use crate::coordinator::CommitAction;
 use crate::data::is_dead;
+use crate::lock_wait::LockWait;
 use crate::view::CatalogView;
 use crate::wait_for_graph::WaitForGraph;
 
 /// Longest time for which a data node waits for a lock before it answers. The gateway then asks again.
 const WAIT_AT_NODE: Duration = Duration::from_secs(5);
-/// Wait after which a transaction looks for a deadlock, and the interval of further checks.
-const DEADLOCK_TIMEOUT: Duration = Duration::from_secs(1);
+/// Longest wait for the data nodes' lists of waits.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(1);
+/// Searches in a row that find a deadlock, after which a member ends that is not the youngest. With equal settings the
+/// youngest has ended after two. Its `deadlock_timeout` may be much longer, though.
+const SEARCHES_MAX: u32 = 4;
 /// Age from which a lock is confirmed before the commit. A node cannot restart and give the lock to another transaction
 /// within this time.
 const CONFIRM_AFTER: Duration = Duration::from_millis(200);
@@ -47,16 +51,6 @@ pub struct ChunkLockSet {
     pub row_key: u64,
     /// Keys whose rows the answer is to have. Only for [`Transaction::lock_many`].
     pub search: Option<wire::KeySearch>,
-}
-
-/// How long to wait for locks of other transactions.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LockWait {
-    /// Not at all: NOWAIT and SKIP LOCKED.
-    No,
-    /// Up to `lock_timeout`.
-    AtMost(Duration),
-    ForEver,
 }
 
 /// Chunks and nodes at which the transaction holds locks.
@@ -153,18 +147,16 @@ impl Transaction {
     ) -> Result<wire::LockResponse, Rejection> {
         let started = Instant::now();
         self.note_lock_request(chunk);
+        let inner = Arc::clone(&self.inner);
+        let mut deadlock = std::pin::pin!(inner.deadlock(self.id, wait));
         loop {
-            let left = match wait {
-                LockWait::No => Duration::ZERO,
-                LockWait::AtMost(most) => most.saturating_sub(started.elapsed()).min(WAIT_AT_NODE),
-                LockWait::ForEver => WAIT_AT_NODE,
-            };
+            let left = wait.left_after(started.elapsed()).map_or(WAIT_AT_NODE, |left| left.min(WAIT_AT_NODE));
             let outcome = self
                 .inner
                 .ask_for_lock(chunk, wire::LockRequest { wait_ms: left.as_millis() as u32, ..request.clone() });
             let answer = tokio::select! {
                 response = outcome => response,
-                () = self.inner.deadlock(self.id) => return Err(rejection(DEADLOCK_DETECTED, "deadlock detected")),
+                () = &mut deadlock => return Err(rejection(DEADLOCK_DETECTED, "deadlock detected")),
             };
             if let Err(lost @ Rejection::Aborted(_)) = &answer {
                 self.failed = Some(lost.clone());
@@ -175,12 +167,11 @@ impl Transaction {
                 self.note_granted(chunk, &request, route);
                 return self.check_locks_kept().map(|()| response);
             }
-            match wait {
-                LockWait::No => return Ok(response),
-                LockWait::AtMost(most) if started.elapsed() >= most => {
-                    return Err(rejection(LOCK_NOT_AVAILABLE, "canceling statement due to lock timeout"));
-                }
-                _ => {}
+            if wait == LockWait::No {
+                return Ok(response);
+            }
+            if wait.has_timed_out(started.elapsed()) {
+                return Err(rejection(LOCK_NOT_AVAILABLE, "canceling statement due to lock timeout"));
             }
         }
     }
@@ -344,13 +335,21 @@ impl Inner {
         self.retry_at_primary(chunk, patience, attempt).await.map_err(|error| error.rejection)
     }
 
-    /// Returns when the transaction is part of a deadlock and is the youngest in it.
-    async fn deadlock(&self, own: TransactionId) {
+    /// Returns when the transaction is part of a deadlock, and is the one to end (R21).
+    async fn deadlock(&self, own: TransactionId, wait: LockWait) {
+        let LockWait::Within(limits) = wait else { return std::future::pending().await };
+        let mut pause = limits.deadlock_timeout;
+        let mut found_count = 0;
         loop {
-            tokio::time::sleep(DEADLOCK_TIMEOUT).await;
-            if WaitForGraph::collect(&self.cluster, Instant::now() + DEADLOCK_TIMEOUT).await.is_victim(own) {
+            tokio::time::sleep(pause).await;
+            let graph = WaitForGraph::collect(&self.cluster, Instant::now() + SEARCH_TIMEOUT).await;
+
+            let is_deadlocked = graph.blockers_of(vec![own]).contains(&own);
+            found_count = if is_deadlocked { found_count + 1 } else { 0 };
+            if graph.is_victim(own) || found_count == SEARCHES_MAX {
                 return;
             }
+            pause = if is_deadlocked { limits.deadlock_timeout } else { limits.search_period() };
         }
     }
 }

@@ -7,9 +7,10 @@ use arrow::datatypes::SchemaRef;
 use meridian_proto::catalog::Table;
 use meridian_proto::{ChunkId, Rejection, Ts, wire};
 
-use super::{ChunkLockSet, LockWait, StatementStamp, Transaction, route};
+use super::{ChunkLockSet, StatementStamp, Transaction, route};
 use crate::buffered_changes::ChangedRow;
 use crate::local::{ScanPart, SendableFragment};
+use crate::lock_wait::LockWait;
 
 /// The change of a row that stays in its chunk.
 pub struct SingleChange<'a> {

@@ -72,6 +72,7 @@ use std::rc::Rc;
 use futures::FutureExt;
 use futures::channel::oneshot;
 use futures::future::LocalBoxFuture;
+use meridian_proto::schema::TableSchema;
 use meridian_proto::{CatalogVersion, ChunkId, Epoch, Lsn, Rejection, TableId, TransactionId, Ts};
 
 use self::budget::ScanBudget;
@@ -295,6 +296,16 @@ impl<D: Disk> Shard<D> {
     pub fn scan_for(&self, scan: ScanSpec, strategy: ReadStrategy) -> Result<ScanStream<D>, Rejection> {
         let chunk = self.readable(&scan)?;
         ScanStream::new(self.inner(), chunk, scan, strategy)
+    }
+
+    /// Rejects a scan that names columns by their positions in `planned`, if the chunk has lost one of them since.
+    pub fn check_columns_kept(&self, chunk: ChunkId, planned: &TableSchema) -> Result<(), Rejection> {
+        let chunk = self.inner().chunk(chunk)?;
+        let present = &chunk.state.borrow().schema;
+        if present.version <= planned.version || planned.is_prefix_of(present) {
+            return Ok(());
+        }
+        Err(Rejection::SchemaVersion { asked: planned.version, current: present.version })
     }
 
     /// The visible rows of several chunks in one order. [`Self::begin_read`] must come first for each of them.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use meridian_proto::catalog::CatalogObjectKey;
 use meridian_proto::command::CommandReply;
 use meridian_proto::database::{Database, restoring_setting, stored_or_initial};
+use meridian_proto::edit::{Edit, MergeOutcome};
 use meridian_proto::role::{EVERYBODY, ObjectAcl, Role};
 use meridian_proto::sqlstate::{DUPLICATE_DATABASE, INVALID_CATALOG_NAME, OBJECT_IN_USE, SYNTAX_ERROR};
 use meridian_proto::{CatalogVersion, DatabaseId, Rejection, RoleId};
@@ -70,6 +71,14 @@ impl Catalog {
         self.store_initial_databases();
         self.put_database(database);
         Ok(CommandReply::Done)
+    }
+
+    pub(super) fn edit_database(&mut self, edit: &Edit<Database>) -> CommandOutcome {
+        let mut database = Database::clone(self.database(edit.before.id).ok_or_else(dropped_database)?);
+        match edit.merge_into(&mut database) {
+            MergeOutcome::Merged => self.alter_database(database),
+            MergeOutcome::Conflict => Err(Rejection::Conflict(format!("database \"{}\" was changed", database.name))),
+        }
     }
 
     pub(super) fn drop_database(&mut self, id: DatabaseId) -> CommandOutcome {

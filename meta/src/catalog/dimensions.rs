@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use meridian_proto::catalog::{Dimension, DimensionDivision, Hypertable, PastInterval, Table, TableKind};
 use meridian_proto::command::{ChangeDimensions, CommandReply, DimensionChange};
+use meridian_proto::release::ClusterVersion;
 use meridian_proto::sqlstate::{FEATURE_NOT_SUPPORTED, HYPERTABLE_NOT_EXIST, UNDEFINED_TABLE};
 use meridian_proto::{Rejection, SchemaVersion, TimeRange, TimeUs};
 
@@ -87,9 +88,11 @@ impl Catalog {
         if chunk_interval_us != last_width {
             past_intervals.extend(end.map(|before| PastInterval { before, chunk_interval_us: last_width }));
         }
-        // A writer that places rows by the old width is rejected by its schema version (R18).
+        // R18: a writer of 0.3.0 would go on placing rows by the old width, so its schema version must reject it.
         let mut schema = table.schema.clone();
-        schema.version = SchemaVersion(schema.version.0 + 1);
+        if self.cluster_version() < ClusterVersion::THIRD {
+            schema.version = SchemaVersion(schema.version.0 + 1);
+        }
         let kind = TableKind::Hypertable(Hypertable { chunk_interval_us, past_intervals, ..hypertable.clone() });
         self.put_table(Table { schema, kind, ..table.clone() });
         Ok(())

@@ -4,13 +4,10 @@ use std::sync::Arc;
 
 use meridian_proto::catalog::CatalogObjectKey;
 use meridian_proto::command::CommandReply;
-use meridian_proto::role::{
-    AccessChange, BOOTSTRAP, BOOTSTRAP_NAME, EVERYBODY, ObjectAcl, ObjectName, PREDEFINED, Role,
-};
-use meridian_proto::sqlstate::{
-    DEPENDENT_OBJECTS_STILL_EXIST, DUPLICATE_OBJECT, INVALID_GRANT_OPERATION, INVALID_SCHEMA_NAME, RESERVED_NAME,
-    SYNTAX_ERROR, UNDEFINED_OBJECT, UNDEFINED_TABLE,
-};
+use meridian_proto::edit::{Edit, MergeOutcome};
+use meridian_proto::role::{AccessChange, BOOTSTRAP, EVERYBODY, ObjectAcl, ObjectName, PREDEFINED, Role};
+use meridian_proto::role_rules::{check_role, has_dependents, is_required, without_dropped};
+use meridian_proto::sqlstate::{INVALID_SCHEMA_NAME, UNDEFINED_OBJECT, UNDEFINED_TABLE};
 use meridian_proto::{Rejection, RoleId};
 
 use super::databases::dropped_database;
@@ -19,30 +16,37 @@ use super::{Catalog, CommandOutcome};
 
 impl Catalog {
     pub(super) fn create_role(&mut self, mut role: Role) -> CommandOutcome {
-        self.check_role_name(&role)?;
-        self.check_members(&role)?;
-        role.id = RoleId(self.next_oid());
+        if self.has_role(role.id) {
+            return Err(Rejection::Protocol(format!("role {} is created twice", role.id)));
+        }
+        check_role(&role, &self.all_roles())?;
+
+        if role.id == RoleId(0) {
+            role.id = RoleId(self.next_oid());
+        }
         role.revision = 0;
         self.put_role(role);
         Ok(CommandReply::Done)
     }
 
     pub(super) fn alter_role(&mut self, mut role: Role) -> CommandOutcome {
-        let was = match self.roles.get(&role.id) {
-            Some(was) => Role::clone(was),
-            None if role.id == BOOTSTRAP => Role::bootstrap(),
-            None => return Err(Rejection::catalog(UNDEFINED_OBJECT, format!("role \"{}\" does not exist", role.name))),
-        };
+        let was = self.present_role(&role)?;
         if was.revision != role.revision {
-            return Err(Rejection::Conflict(format!("role \"{}\" was changed", was.name)));
+            return Err(changed(&was));
         }
-        if was.name != role.name {
-            self.check_role_name(&role)?;
-        }
-        self.check_members(&role)?;
+        check_role(&role, &self.all_roles())?;
+
         role.revision += 1;
         self.put_role(role);
         Ok(CommandReply::Done)
+    }
+
+    pub(super) fn edit_role(&mut self, edit: &Edit<Role>) -> CommandOutcome {
+        let mut role = self.present_role(&edit.before)?;
+        match edit.merge_into(&mut role) {
+            MergeOutcome::Merged => self.alter_role(role),
+            MergeOutcome::Conflict => Err(changed(&edit.before)),
+        }
     }
 
     /// Fails while the role owns something or has a privilege, as PostgreSQL does.
@@ -51,29 +55,19 @@ impl Catalog {
             return Err(Rejection::catalog(UNDEFINED_OBJECT, format!("role {id} does not exist")));
         };
         if id == BOOTSTRAP {
-            let message = format!("cannot drop role {} because it is required by the database system", role.name);
-            return Err(Rejection::catalog(DEPENDENT_OBJECTS_STILL_EXIST, message));
+            return Err(is_required(&role.name));
         }
         let names = |access: &ObjectAcl| access.owner == id || access.grants.iter().any(|grant| grant.grantee == id);
         let has_jobs = self.jobs.values().any(|job| job.action.as_ref().is_some_and(|action| action.owner == id));
         let has_policies = self.tables.values().any(|table| table.row_security.roles().any(|role| role == id));
         if self.access.values().any(|access| names(access)) || has_jobs || has_policies {
-            let message = format!("role \"{}\" cannot be dropped because some objects depend on it", role.name);
-            let hint = Some("Use REASSIGN OWNED BY and DROP OWNED BY first.".to_owned());
-            return Err(Rejection::Catalog { sqlstate: DEPENDENT_OBJECTS_STILL_EXIST.to_owned(), message, hint });
+            return Err(has_dependents(&role.name));
         }
         self.roles.remove(&id);
         self.changed.insert(CatalogObjectKey::Role(id));
         self.forget_settings_of(id);
-        let concerned = |role: &&Arc<Role>| {
-            role.member_of.iter().any(|group| group.role == id)
-                || role.defaults.iter().any(|default| default.grant.grantee == id)
-        };
-        let others: Vec<_> = self.roles.values().filter(concerned).cloned().collect();
-        for other in others {
-            let mut other = Role::clone(&other);
-            other.member_of.retain(|group| group.role != id);
-            other.defaults.retain(|default| default.grant.grantee != id);
+        let others: Vec<_> = self.roles.values().filter_map(|other| without_dropped(other, id)).collect();
+        for mut other in others {
             other.revision += 1;
             self.put_role(other);
         }
@@ -130,43 +124,20 @@ impl Catalog {
         id == BOOTSTRAP || self.roles.contains_key(&id) || PREDEFINED.iter().any(|(known, _)| *known == id)
     }
 
-    fn check_role_name(&self, role: &Role) -> Result<(), Rejection> {
-        let name = role.name.as_str();
-        if name.is_empty() {
-            return Err(Rejection::catalog(SYNTAX_ERROR, "zero-length delimited identifier"));
+    fn present_role(&self, known: &Role) -> Result<Role, Rejection> {
+        match self.roles.get(&known.id) {
+            Some(role) => Ok(Role::clone(role)),
+            None if known.id == BOOTSTRAP => Ok(Role::bootstrap()),
+            None => Err(Rejection::catalog(UNDEFINED_OBJECT, format!("role \"{}\" does not exist", known.name))),
         }
-        if name.starts_with("pg_") || ["public", "none"].contains(&name) {
-            return Err(Rejection::catalog(RESERVED_NAME, format!("role name \"{name}\" is reserved")));
-        }
-        let is_bootstrap = name == BOOTSTRAP_NAME && !self.roles.contains_key(&BOOTSTRAP);
-        if is_bootstrap || self.roles.values().any(|other| other.name == name && other.id != role.id) {
-            return Err(Rejection::catalog(DUPLICATE_OBJECT, format!("role \"{name}\" already exists")));
-        }
-        Ok(())
     }
 
-    /// Groups must exist, and no role may be a member of itself.
-    fn check_members(&self, role: &Role) -> Result<(), Rejection> {
-        for group in &role.member_of {
-            if !self.has_role(group.role) {
-                return Err(Rejection::catalog(UNDEFINED_OBJECT, format!("role {} does not exist", group.role)));
-            }
-            if role.id != RoleId(0) && self.is_member(group.role, role.id) {
-                let other = self.roles.get(&group.role).map_or("", |group| group.name.as_str());
-                let message = format!("role \"{}\" is a member of role \"{other}\"", role.name);
-                return Err(Rejection::catalog(INVALID_GRANT_OPERATION, message));
-            }
+    fn all_roles(&self) -> Vec<Arc<Role>> {
+        let mut roles: Vec<_> = self.roles.values().cloned().collect();
+        if !self.roles.contains_key(&BOOTSTRAP) {
+            roles.push(Arc::new(Role::bootstrap()));
         }
-        Ok(())
-    }
-
-    /// Whether `role` is `group`, or a member of it by any way. Roles have no circles, so this ends.
-    fn is_member(&self, role: RoleId, group: RoleId) -> bool {
-        role == group
-            || self
-                .roles
-                .get(&role)
-                .is_some_and(|role| role.member_of.iter().any(|membership| self.is_member(membership.role, group)))
+        roles
     }
 
     pub(super) fn put_role(&mut self, role: Role) {
@@ -185,6 +156,10 @@ impl Catalog {
             self.changed.insert(CatalogObjectKey::Access(oid));
         }
     }
+}
+
+fn changed(role: &Role) -> Rejection {
+    Rejection::Conflict(format!("role \"{}\" was changed", role.name))
 }
 
 #[cfg(test)]

@@ -39,6 +39,8 @@ impl Catalog {
             MetaCommand::CreateTable(_)
                 | MetaCommand::CreateObject { .. }
                 | MetaCommand::CreateRole(_)
+                | MetaCommand::EditRole(_)
+                | MetaCommand::EditDatabase(_)
                 | MetaCommand::CreateJob(_)
                 | MetaCommand::DropJob { .. }
                 | MetaCommand::AlterTable { .. }

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use meridian_proto::catalog::{CatalogObjectKey, Chunk, ChunkCell, ChunkState, Table, TableKind};
+use meridian_proto::catalog::{
+    CatalogObjectKey, Chunk, ChunkCell, ChunkState, Table, TableKind, filled_column_setting,
+};
 use meridian_proto::command::{CommandReply, CreateTable};
 use meridian_proto::schema::{Column, TableSchema};
 use meridian_proto::sqlstate::{
@@ -84,6 +86,8 @@ impl Catalog {
         self.drop_jobs_of(id);
         self.forget_access(id.0);
         self.forget_bucket(id.0);
+        // No setting is rejected when it is removed.
+        _ = self.set_setting(filled_column_setting(id), None);
         if let Some(table) = self.tables.remove(&id) {
             self.names.remove(&name_of(&table));
             self.changed.insert(CatalogObjectKey::Table(id));

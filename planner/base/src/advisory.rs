@@ -12,7 +12,7 @@ use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use meridian_cluster::CatalogView;
+use meridian_cluster::{CatalogView, LockWait};
 use meridian_proto::catalog::NodeState;
 use meridian_proto::sqlstate::{DEADLOCK_DETECTED, OUT_OF_MEMORY};
 pub use meridian_proto::wire::AdvisoryKey as Key;
@@ -34,8 +34,6 @@ const LEASE: Duration = Duration::from_secs(8);
 const RENEWAL: Duration = Duration::from_secs(1);
 /// Time after which a dead node is no longer asked: its lease, and the two renewals in which it notices the end.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(10);
-/// Wait between searches for a deadlock, as PostgreSQL's `deadlock_timeout`.
-const DEADLOCK_TIMEOUT: Duration = Duration::from_secs(1);
 /// Bounds of the growing pause before other nodes are asked again.
 const PAUSE_MIN: Duration = Duration::from_millis(4);
 const PAUSE_MAX: Duration = Duration::from_millis(200);
@@ -65,24 +63,29 @@ impl AdvisoryLocks {
         Self { peers: Some(peers), ..Self::default() }
     }
 
-    /// Takes a lock. Unless it `waits`, it returns false if another session holds the lock, or a silent node may.
+    /// Takes a lock. With [`LockWait::No`] it returns false if another session holds the lock, or a silent node may.
+    /// The caller ends the wait at `lock_timeout`.
     ///
     /// # Errors
     /// 40P01 for a deadlock, 57P03 without a quorum.
-    pub async fn lock(&self, request: AdvisoryRequest, waits: bool) -> Result<bool, SqlError> {
+    pub async fn lock(&self, request: AdvisoryRequest, wait: LockWait) -> Result<bool, SqlError> {
         let entered = self.enter(request)?;
-        let (mut pause, mut searched) = (PAUSE_MIN, Instant::now());
+        let started = Instant::now();
+        let mut pause = PAUSE_MIN;
+        let mut search_at = None;
         loop {
             // Created before the attempt, so that no release is missed.
             let released = self.released.notified();
             match entered.attempt().await? {
                 AdvisoryState::Waiting => return Ok(true),
-                AdvisoryState::Granted if !waits => return Ok(false),
+                AdvisoryState::Granted if wait == LockWait::No => return Ok(false),
                 AdvisoryState::Granted | AdvisoryState::Claimed => {}
             }
-            if searched.elapsed() >= DEADLOCK_TIMEOUT {
+            if let LockWait::Within(limits) = wait
+                && Instant::now() >= search_at.unwrap_or(started + limits.deadlock_timeout)
+            {
                 self.check_deadlock(&request).await?;
-                searched = Instant::now();
+                search_at = Some(Instant::now() + limits.search_period());
             }
             // A random pause parts two sessions that stepped back for each other.
             let _ = timeout(pause.mul_f64(rand::random()), released).await;

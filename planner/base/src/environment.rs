@@ -3,7 +3,6 @@
 use std::any::Any;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use meridian_cluster::LockWait;
 use meridian_pgtypes::FormatSettings;
 use meridian_proto::sqlstate::{READ_ONLY_SQL_TRANSACTION, SUCCESSFUL_COMPLETION};
 use meridian_proto::{DatabaseId, TableId};
@@ -69,7 +68,7 @@ impl StatementEnvironment {
     /// Waits until no other session holds ACCESS SHARE on a table, up to `lock_timeout`.
     pub async fn wait_for_readers(&self, table: TableId) -> Result<(), SqlError> {
         let Some(locks) = &self.table_locks else { return Ok(()) };
-        let wait = self.settings().lock_timeout().map_or(LockWait::ForEver, LockWait::AtMost);
+        let wait = self.settings().lock_wait();
         locks.wait_for_readers(self.pid, table, wait).await.map(drop)
     }
 

@@ -7,7 +7,7 @@ use std::sync::{LazyLock, OnceLock};
 use std::time::Duration;
 
 use datafusion::common::HashMap;
-use meridian_cluster::CatalogView;
+use meridian_cluster::{CatalogView, LockWait, WaitLimits};
 use meridian_pgtypes::{ByteaOutput, DateStyle, FormatSettings, IntervalStyle, TextEncoding, TimeZone};
 use meridian_proto::catalog::REPLICATION_FACTOR_DEFAULT;
 use meridian_proto::sqlstate::{
@@ -107,6 +107,8 @@ static DEFINITIONS: &[Definition] = definitions! {
     "client_min_messages" = "notice", LEVELS, false, "Least severity of the notices that the client gets.";
     "data_directory_mode" = "0700", SettingType::Fixed, false, "Permission bits that tools expect of a data directory.";
     "DateStyle" = "ISO, MDY", SettingType::DateStyle, true, "How dates are written, and the order of day and month in input.";
+    "deadlock_timeout" = "1000", integer(1, INTEGER_MAX, Unit::Ms), false,
+        "Wait for a lock after which the session searches for a deadlock.";
     "default_table_access_method" = "heap", SettingType::Text, false,
         "Always heap, which stands for Meridian's only storage engine.";
     "default_transaction_isolation" = "read committed", ISOLATIONS, false, "Isolation of transactions that name none.";
@@ -187,8 +189,6 @@ static DEFINITIONS: &[Definition] = definitions! {
     "shared_buffers" = "16384", SettingType::Fixed, false, "Constant for tools; the caches are those of the data nodes.";
     "track_activities" = "on", SettingType::Fixed, false, "Always on: pg_stat_activity has each session's statement.";
     "wal_level" = "replica", SettingType::Fixed, false, "Constant for tools; there is no logical decoding.";
-    "deadlock_timeout" = "1s", SettingType::Fixed, false,
-        "Shows the wait for a lock after which deadlocks are searched.";
     "timescaledb.license" = "timescale", SettingType::Fixed, false,
         "Tells programs that compression and continuous aggregates exist.";
 };
@@ -582,6 +582,15 @@ impl SessionSettings {
         (ms > 0).then(|| Duration::from_millis(ms))
     }
 
+    pub fn deadlock_timeout(&self) -> Duration {
+        Duration::from_millis(self.number("deadlock_timeout"))
+    }
+
+    /// How a statement without NOWAIT waits for a lock.
+    pub fn lock_wait(&self) -> LockWait {
+        LockWait::Within(WaitLimits { lock_timeout: self.lock_timeout(), deadlock_timeout: self.deadlock_timeout() })
+    }
+
     /// The value of an integer parameter in its own unit. Negative values become 0.
     #[must_use]
     pub fn number(&self, name: &str) -> u64 {
@@ -607,8 +616,9 @@ impl SessionSettings {
 
 /// Parameters that say who the session is.
 const IDENTITY: [&str; 3] = ["role", "session_authorization", "is_superuser"];
-/// Parameters that turn checks off, or decide what is logged.
-pub const OF_SUPERUSERS: [&str; 3] = ["session_replication_role", "log_statement", "log_min_duration_statement"];
+/// Parameters that turn checks off, decide what is logged, or decide who loses a deadlock.
+pub const OF_SUPERUSERS: [&str; 4] =
+    ["session_replication_role", "log_statement", "log_min_duration_statement", "deadlock_timeout"];
 
 const DATE_STYLE: &str = "datestyle";
 

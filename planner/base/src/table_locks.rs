@@ -25,8 +25,6 @@ use crate::error::SqlError;
 use crate::peers::{CALL_TIMEOUT, CONNECTION_BITS, GatewayPeers, access_nodes, pid_bits};
 use crate::waits::is_deadlocked;
 
-/// Wait between searches for a deadlock, as PostgreSQL's `deadlock_timeout`.
-const DEADLOCK_TIMEOUT: Duration = Duration::from_secs(1);
 /// Bounds of the growing pause after which a request looks again. A new catalog version ends the pause.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
 const PAUSE_MAX: Duration = Duration::from_millis(100);
@@ -164,29 +162,31 @@ impl TableLocks {
         wait: LockWait,
     ) -> Result<LockWaitOutcome, SqlError> {
         let (catalog, started) = (&self.peers.cluster.catalog, Instant::now());
-        let (mut pause, mut search_at, mut is_suspected) = (PAUSE_MIN, started + DEADLOCK_TIMEOUT, false);
+        let mut pause = PAUSE_MIN;
+        let mut search_at = None;
+        let mut is_suspected = false;
         loop {
             let view = catalog.current();
             let outcome = match &mut obstacles {
                 Obstacles::Queue => Box::pin(self.attempt(&view, locks)).await?,
                 Obstacles::Readers(known) => Box::pin(self.look_for_readers(&view, &locks[0], known)).await,
             };
-            match wait {
-                _ if outcome != LockWaitOutcome::Busy => return Ok(outcome),
-                LockWait::No => return Ok(outcome),
-                LockWait::AtMost(most) if started.elapsed() >= most => {
-                    return Err(SqlError::new(LOCK_NOT_AVAILABLE, "canceling statement due to lock timeout"));
-                }
-                _ => {}
+            let LockWait::Within(limits) = wait else { return Ok(outcome) };
+            if outcome != LockWaitOutcome::Busy {
+                return Ok(outcome);
             }
-            if Instant::now() >= search_at {
+            if wait.has_timed_out(started.elapsed()) {
+                return Err(SqlError::new(LOCK_NOT_AVAILABLE, "canceling statement due to lock timeout"));
+            }
+
+            if Instant::now() >= search_at.unwrap_or(started + limits.deadlock_timeout) {
                 let was_suspected = is_suspected;
                 is_suspected = Box::pin(is_deadlocked(&self.peers, locks[0].pid)).await;
                 // A listed wait may have ended a pause ago, so a ring counts only when it is found twice.
                 if was_suspected && is_suspected {
                     return Err(SqlError::new(DEADLOCK_DETECTED, "deadlock detected"));
                 }
-                search_at = Instant::now() + if is_suspected { 2 * PAUSE_MAX } else { DEADLOCK_TIMEOUT };
+                search_at = Some(Instant::now() + if is_suspected { 2 * PAUSE_MAX } else { limits.search_period() });
             }
             let _ = catalog.wait_for(CatalogVersion(view.version().0 + 1), Instant::now() + pause).await;
             pause = (pause * 2).min(PAUSE_MAX);

@@ -24,6 +24,7 @@ use meridian_planner_logical::functions::identifiers::ObjectLookup;
 use meridian_planner_syntax::calls::{hidden_name, no_such_function};
 use meridian_proto::catalog::{Chunk, Table};
 use meridian_proto::constraint::Constraint;
+use meridian_proto::release::ClusterVersion;
 use meridian_proto::role::Privileges;
 use meridian_proto::sqlstate::{
     DUPLICATE_OBJECT, INVALID_TEXT_REPRESENTATION, OBJECT_NOT_IN_PREREQUISITE_STATE, RAISE_EXCEPTION,
@@ -301,13 +302,7 @@ impl Call {
         if_not_compressed: bool,
         is_anew: bool,
     ) -> Result<Answer, SqlError> {
-        check_enabled(table).map_err(|disabled| match self.catalog.table(table.id) {
-            Some(own) if check_enabled(&own).is_ok() => {
-                SqlError::unsupported("chunks cannot be compressed in the transaction that enables compression")
-                    .with_hint("Commit the ALTER TABLE first.")
-            }
-            _ => disabled,
-        })?;
+        self.check_compressible(table)?;
         let maintain = |maintenance| self.rewrite(chunk, maintenance);
         if is_anew {
             maintain(MaintenanceKind::Decompress).await?;
@@ -331,7 +326,7 @@ impl Call {
     }
 
     async fn recompress(&self, table: &Table, chunk: &Chunk, if_not_compressed: bool) -> Result<Answer, SqlError> {
-        check_enabled(table)?;
+        self.check_compressible(table)?;
         let maintained = self.rewrite(chunk, MaintenanceKind::Recompress).await?;
         if !maintained.was_compressed {
             return Err(SqlError::new(RAISE_EXCEPTION, "call compress_chunk instead of recompress_chunk"));
@@ -353,8 +348,21 @@ impl Call {
         Ok(chunk_answer(table, chunk))
     }
 
+    /// `table` is the transaction's definition.
+    fn check_compressible(&self, table: &Table) -> Result<(), SqlError> {
+        check_enabled(table)?;
+
+        let view = &self.catalog.view;
+        if view.table(table.id).is_some_and(|stored| check_enabled(stored).is_err()) {
+            let what = "compressing a chunk in the transaction that enables compression";
+            view.cluster_version().require(ClusterVersion::THIRD, what)?;
+        }
+        Ok(())
+    }
+
     async fn rewrite(&self, chunk: &Chunk, kind: MaintenanceKind) -> Result<MaintenanceOutcome, Rejection> {
-        let outcome = self.catalog.maintenance.maintain(chunk.id, kind).await?;
+        let uncommitted = self.catalog.uncommitted_compression(chunk.id);
+        let outcome = self.catalog.maintenance.maintain(chunk.id, kind, uncommitted).await?;
         outcome.ok_or_else(|| Rejection::Conflict(format!("chunk {} was dropped", chunk.id)))
     }
 

@@ -7,7 +7,9 @@ use meridian_planner_base::error::SqlError;
 use meridian_planner_syntax::name::QualifiedName;
 use meridian_proto::ChunkId;
 use meridian_proto::catalog::{Chunk, ChunkState, Hypertable, Table};
+use meridian_proto::compression::Compression;
 pub(crate) use meridian_proto::continuous::INTERNAL;
+use meridian_proto::release::ClusterVersion;
 use meridian_proto::sqlstate::{HYPERTABLE_NOT_EXIST, INVALID_PARAMETER_VALUE, UNDEFINED_TABLE};
 
 use crate::continuous::ResolvedAggregate;
@@ -124,6 +126,15 @@ impl StatementCatalog {
             active.filter(|chunk| self.overlay.node.is_none_or(|node| chunk.primary == node)).cloned().collect();
         chunks.sort_unstable_by_key(|chunk| chunk.id);
         chunks
+    }
+
+    /// The transaction's own compression settings for a chunk's table, which data nodes do not know yet.
+    pub(crate) fn uncommitted_compression(&self, chunk: ChunkId) -> Option<Compression> {
+        if self.view.cluster_version() < ClusterVersion::THIRD {
+            return None;
+        }
+        let own = self.overlay.altered.get(&self.view.chunk(chunk)?.table)?;
+        own.hypertable()?.compression.clone()
     }
 
     /// All tables, sorted by schema and name.

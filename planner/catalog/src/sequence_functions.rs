@@ -181,8 +181,7 @@ impl SequenceFunction {
             let missing = || SqlError::new(UNDEFINED_TABLE, format!("relation with OID {oid} does not exist"));
             let found = self.catalog.objects().into_iter().find(|object| i64::from(object.oid) == oid);
             let object = found.ok_or_else(missing)?;
-            self.check(&object)?;
-            return Ok(Some(SchemaObject::clone(&object)));
+            return self.admit(&object).map(Some);
         }
         let names = cast(names, &DataType::Utf8)?;
         let name = QualifiedName::parse_in(&self.catalog.database, names.as_string::<i32>().value(row))?;
@@ -190,8 +189,16 @@ impl SequenceFunction {
         if !matches!(object.kind, ObjectKind::Sequence(_)) {
             return Err(SqlError::new(WRONG_OBJECT_TYPE, format!("\"{}\" is not a sequence", name.name)));
         }
-        self.check(&object)?;
-        Ok(Some(SchemaObject::clone(&object)))
+        self.admit(&object).map(Some)
+    }
+
+    /// Checks the call, and locks a sequence that it changes.
+    fn admit(&self, sequence: &SchemaObject) -> Result<SchemaObject, SqlError> {
+        self.check(sequence)?;
+        match self.function {
+            Function::Next | Function::Set => self.catalog.lock_sequence(sequence.clone(), &self.environment),
+            Function::Current | Function::Last => Ok(sequence.clone()),
+        }
     }
 
     /// `setval(sequence, value [, is_called])`

@@ -32,6 +32,7 @@ use meridian_proto::{CatalogVersion, ChunkId, ColumnId, NodeId, TableId};
 use crate::actor::EffectiveRole;
 use crate::audited_call::AuditedCall;
 use crate::backups::BackupAccess;
+use crate::role_changes::RoleChanges;
 
 pub const PUBLIC: &str = "public";
 
@@ -52,6 +53,7 @@ pub struct CatalogOverlay {
     pub database_changes: Vec<DatabaseChange>,
     /// Changes of owners and privileges, with the OIDs of their objects.
     pub access: Vec<(u32, AccessChange)>,
+    pub roles: RoleChanges,
     /// Refresh states of the continuous aggregates that the transaction has refreshed, by OID.
     pub refreshed: BTreeMap<u32, RefreshState>,
     /// The catalog at the snapshot that the transaction keeps.
@@ -110,9 +112,15 @@ impl CatalogOverlay {
         if self.dropped_chunks.is_empty() { view } else { without_chunks(&view, hidden) }
     }
 
-    /// The view with the transaction's owners and grants.
+    /// The view with the transaction's roles, owners and grants.
     pub fn apply_access(&self, view: Arc<CatalogView>) -> Arc<CatalogView> {
+        let view = self.roles.apply_to(view);
         if self.access.is_empty() { view } else { with_access(&view, &self.access) }
+    }
+
+    /// Whether a role may have other rights in the transaction than outside of it.
+    pub fn changes_rights(&self) -> bool {
+        !self.access.is_empty() || !self.roles.is_empty()
     }
 
     /// Notes a GRANT, a REVOKE or a new owner. A name without an object is rejected at the commit.
@@ -173,7 +181,7 @@ impl CatalogOverlay {
             && self.altered.is_empty()
             && self.objects.is_empty()
             && self.dropped_objects.is_empty()
-            && self.access.is_empty()
+            && !self.changes_rights()
             && self.database_changes.is_empty()
             && self.dropped_chunks.is_empty()
             && self.jobs.is_empty()
@@ -327,17 +335,10 @@ impl NamedTables {
         self.lock().keys().copied().collect()
     }
 
-    /// The name of a table that was dropped or altered since the transaction used it. The transaction must fail then:
-    /// its snapshot has no rows for new columns or for a new table of the same name.
-    ///
-    /// A table that `is_locked` may have got an index or empty columns, since the lock lets such changes pass.
-    pub fn changed_in(&self, view: &CatalogView, is_locked: impl Fn(TableId) -> bool) -> Option<String> {
-        let is_changed = |table: &&Arc<Table>| match view.table(table.id) {
-            Some(now) if now.schema.version == table.schema.version => false,
-            Some(now) => !(is_locked(table.id) && has_same_rows(table, now)),
-            None => true,
-        };
-        self.lock().values().find(is_changed).map(|table| table.name.clone())
+    /// The name of a table that was dropped since the transaction used it, or one of whose names has passed to another
+    /// table or column. The transaction must fail then, since it would read other rows under the same names.
+    pub fn replaced_in(&self, view: &CatalogView) -> Option<String> {
+        self.lock().values().find(|table| is_replaced(table, view)).map(|table| table.name.clone())
     }
 
     /// The name of a table that had a chunk `before` which it has no longer. The snapshot has lost those rows.
@@ -354,15 +355,17 @@ impl NamedTables {
     }
 }
 
-/// Whether a snapshot has the same rows in both definitions of a table, with NULL in the added columns.
-fn has_same_rows(before: &Table, now: &Table) -> bool {
-    let Some(added) = now.schema.columns.strip_prefix(before.schema.columns.as_slice()) else { return false };
-    let is_empty = |column: &Column| !column.not_null && column.default.is_none() && column.missing.is_none();
-    added.iter().all(is_empty)
-        && now.namespace == before.namespace
-        && now.name == before.name
-        && now.generated == before.generated
-        && now.row_security == before.row_security
+fn is_replaced(used: &Table, view: &CatalogView) -> bool {
+    let Some(now) = view.table(used.id) else { return true };
+    if now.schema.version == used.schema.version {
+        return false;
+    }
+
+    let has_table_name = view.table_by_name(&used.namespace, &used.name).is_some_and(|other| other.id != used.id);
+    let has_view_name = view.objects().any(|object| object.namespace == used.namespace && object.name == used.name);
+    let has_passed =
+        |column: &Column| now.schema.columns.iter().any(|other| other.name == column.name && other.id != column.id);
+    has_table_name || has_view_name || used.schema.columns.iter().any(has_passed)
 }
 
 impl StatementCatalog {

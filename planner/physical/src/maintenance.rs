@@ -9,6 +9,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use meridian_cluster::{ChunkSizes, Cluster, MaintenanceKind, MaintenanceOutcome};
 use meridian_proto::command::{CommandReply, MetaCommand};
+use meridian_proto::compression::Compression;
 use meridian_proto::{ChunkId, Rejection};
 use tokio::time::Instant;
 
@@ -19,11 +20,12 @@ const PROPOSE_WAIT: Duration = Duration::from_secs(15);
 
 /// Rewrites and measures chunks on their data nodes, and changes the catalog.
 pub trait ChunkMaintenance: fmt::Debug + Send + Sync {
-    /// `None` if the chunk was dropped.
+    /// `None` if the chunk was dropped. `uncommitted` are settings that only the caller's transaction has.
     fn maintain(
         &self,
         chunk: ChunkId,
         maintenance: MaintenanceKind,
+        uncommitted: Option<Compression>,
     ) -> BoxFuture<'static, Result<Option<MaintenanceOutcome>, Rejection>>;
 
     /// Sizes of these chunks. Chunks that no longer exist are left out.
@@ -44,9 +46,10 @@ impl ChunkMaintenance for ClusterSource {
         &self,
         chunk: ChunkId,
         maintenance: MaintenanceKind,
+        uncommitted: Option<Compression>,
     ) -> BoxFuture<'static, Result<Option<MaintenanceOutcome>, Rejection>> {
         let cluster = self.cluster.clone();
-        async move { cluster.maintain_chunk(chunk, maintenance).await }.boxed()
+        async move { cluster.maintain_chunk(chunk, maintenance, uncommitted).await }.boxed()
     }
 
     fn sizes(&self, chunks: Vec<ChunkId>) -> BoxFuture<'static, Result<BTreeMap<ChunkId, ChunkSizes>, Rejection>> {

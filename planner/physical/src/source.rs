@@ -19,9 +19,10 @@ use futures::StreamExt;
 use futures::stream::{self, BoxStream};
 use meridian_cluster::local::PointRead;
 use meridian_cluster::scan::with_schema;
-use meridian_cluster::{Cluster, PlanObject, ScanPart, ScanStream, SendableFragment};
+use meridian_cluster::{CatalogView, Cluster, PlanObject, ScanPart, ScanStream, SendableFragment};
 use meridian_fragment::{
     BARE_VERSION, ChunkScanExec, EachSlotExec, SharedFragment, encode, encode_bare, finishes_slots, fragment_version,
+    leaves_of,
 };
 use meridian_fragment::{
     BroadcastHashJoinExec, BucketAggregateExec, FirstRowsExec, FirstRowsMode, MetadataAggregateExec, TreeWalk,
@@ -35,6 +36,7 @@ use tokio::time::Instant;
 use tracing::debug;
 
 use crate::gathered::run_gathered;
+use crate::later_schemas::in_later_schemas;
 use crate::prune::{ScanTarget, route};
 use crate::wide_limits::with_wide_limits;
 
@@ -251,9 +253,26 @@ impl FragmentSource for ClusterSource {
         traffic: Arc<PartitionTraffic>,
         context: Arc<TaskContext>,
     ) -> BoxStream<'static, Result<RecordBatch>> {
+        self.run(target, fragment, schema, traffic, context, None)
+    }
+}
+
+impl ClusterSource {
+    /// With the view that the fragment was `planned` with, the scan follows later changes of its tables.
+    pub(crate) fn run(
+        &self,
+        target: ScanTarget,
+        fragment: Arc<PlannedFragment>,
+        schema: SchemaRef,
+        traffic: Arc<PartitionTraffic>,
+        context: Arc<TaskContext>,
+        planned: Option<Arc<CatalogView>>,
+    ) -> BoxStream<'static, Result<RecordBatch>> {
         let run = PartitionRun {
             source: self.clone(),
+            sent: Arc::clone(&fragment),
             fragment,
+            planned,
             schema,
             traffic,
             context,
@@ -271,9 +290,7 @@ impl FragmentSource for ClusterSource {
         })
         .boxed()
     }
-}
 
-impl ClusterSource {
     /// Finds the target's chunks in the newest catalog view, since routes must always be the newest (R2).
     pub(crate) async fn route_again(
         &self,
@@ -338,6 +355,10 @@ impl ClusterSource {
 struct PartitionRun {
     source: ClusterSource,
     fragment: Arc<PlannedFragment>,
+    /// The fragment with the schema versions that data nodes are known to have.
+    sent: Arc<PlannedFragment>,
+    /// The view that the fragment was planned with; `None` if a change of its tables is to fail the scan.
+    planned: Option<Arc<CatalogView>>,
     schema: SchemaRef,
     traffic: Arc<PartitionTraffic>,
     context: Arc<TaskContext>,
@@ -393,11 +414,13 @@ impl PartitionRun {
     fn gather(&mut self) -> Result<SendableRecordBatchStream> {
         let targets = std::mem::take(&mut self.waiting);
         let (source, traffic, context) = (self.source.clone(), Arc::clone(&self.traffic), Arc::clone(&self.context));
+        let planned = self.planned.clone();
         run_gathered(&self.fragment.encoded().map_err(external)?, &self.context, move |leaf| {
             let (table, schema, leaf) = (leaf.table(), leaf.schema(), Arc::new(PlannedFragment::new(Arc::new(leaf))));
             let open = |target| -> SendableRecordBatchStream {
                 let (traffic, context) = (Arc::clone(&traffic), Arc::clone(&context));
-                let rows = source.open(target, Arc::clone(&leaf), Arc::clone(&schema), traffic, context);
+                let rows =
+                    source.run(target, Arc::clone(&leaf), Arc::clone(&schema), traffic, context, planned.clone());
                 Box::pin(RecordBatchStreamAdapter::new(Arc::clone(&schema), rows))
             };
             targets.iter().filter_map(|target| target.only(|_, table_id, _| table_id == table)).map(open).collect()
@@ -448,10 +471,10 @@ impl PartitionRun {
                 }
                 Err(rejection) => {
                     // Returned rows cannot be taken back, so only a fragment that has returned none is retried.
-                    if current.has_returned || !rejection.is_routing() {
+                    if current.has_returned {
                         return Err(rejection);
                     }
-                    self.route_again(current.target, rejection).await?;
+                    self.prepare_retry(current.target, rejection).await?;
                 }
             }
         }
@@ -462,15 +485,14 @@ impl PartitionRun {
         let (mut request, mut bare) = (self.source.request(&target), None);
         request.is_measured = self.traffic.is_measured.load(Ordering::Relaxed);
         if !self.source.shares_fragments(&target) {
-            let bytes =
-                encode_bare(self.fragment.plan()).map_err(|error| Rejection::Protocol(error.strip_backtrace()))?;
+            let bytes = encode_bare(self.sent.plan()).map_err(|error| Rejection::Protocol(error.strip_backtrace()))?;
             let Some(bytes) = bytes else {
                 (self.waiting, self.is_taken_back) = (vec![target], true);
                 return Ok(());
             };
             (request.fragment_version, bare) = (BARE_VERSION, Some(BareScan(bytes.into())));
         }
-        let fragment = bare.as_ref().map_or(self.fragment.as_ref() as &dyn SendableFragment, |bare| bare);
+        let fragment = bare.as_ref().map_or(self.sent.as_ref() as &dyn SendableFragment, |bare| bare);
         let scan = Box::pin(self.source.cluster.scan(target.node, request, fragment, &self.schema));
         match self.source.cluster.read_at_primary(target.node, first_chunk(&target), scan).await {
             Ok(stream) => {
@@ -488,9 +510,33 @@ impl PartitionRun {
                 self.take_back(target);
                 Ok(())
             }
-            Err(rejection) if rejection.is_routing() => self.route_again(target, rejection).await,
-            Err(rejection) => Err(rejection),
+            Err(rejection) => self.prepare_retry(target, rejection).await,
         }
+    }
+
+    /// Returns the rejection if another attempt would meet it again.
+    async fn prepare_retry(&mut self, target: ScanTarget, rejection: Rejection) -> Result<(), Rejection> {
+        if rejection.is_routing() {
+            return self.route_again(target, rejection).await;
+        }
+        if matches!(rejection, Rejection::SchemaVersion { .. }) && Box::pin(self.follow_schemas()).await? {
+            self.waiting = vec![target];
+            return Ok(());
+        }
+        Err(rejection)
+    }
+
+    /// Gives the fragment the newest schemas that it can read. Returns whether it has got another one.
+    async fn follow_schemas(&mut self) -> Result<bool, Rejection> {
+        let Some(planned) = &self.planned else { return Ok(false) };
+        let newest = self.source.cluster.confirmed_view(Instant::now() + ROUTE_TIMEOUT).await?;
+        let followed = in_later_schemas(self.fragment.plan(), planned, &newest)
+            .map_err(|error| Rejection::Protocol(error.strip_backtrace()))?;
+
+        let versions_of = |plan| leaves_of(plan).into_iter().map(ChunkScanExec::schema_version).collect::<Vec<_>>();
+        let has_changed = versions_of(&followed) != versions_of(self.sent.plan());
+        self.sent = Arc::new(PlannedFragment::new(followed));
+        Ok(has_changed)
     }
 
     /// Holds rows back. A long result begins again slot by slot, so that the gateway can still take over any slot.

@@ -21,6 +21,7 @@ pub(crate) mod routine_dependents;
 mod objects;
 mod materialized;
 mod continuous;
+mod role_commands;
 mod roles;
 mod policies;
 mod alter_table;

@@ -35,6 +35,7 @@ use meridian_planner_physical::heavy::stoppable;
 use meridian_planner_physical::joins::{JoinStageOptions, has_joins, prepare};
 use meridian_planner_physical::keyed::KeyedExec;
 use meridian_planner_physical::operators::StringLength;
+use meridian_planner_physical::query_source::QuerySource;
 use meridian_planner_physical::source::{ClusterSource, FragmentSource, NoSnapshotSource, ReadStamp};
 use meridian_planner_physical::table::analyze_tables;
 use meridian_planner_syntax::cacheable::CacheableStatement;
@@ -78,7 +79,7 @@ impl Session {
             read_only: self.is_read_only(),
             user: self.role_name(),
             session_user: self.settings().text("session_authorization").to_owned(),
-            roles: self.routine_state.check_may_set_role("role").is_ok().then(|| Arc::clone(&self.gateway) as _),
+            roles: self.routine_state.check_may_set_role("role").is_ok().then(|| self.role_switch()),
             database: self.database.clone(),
             database_id: self.database_id(),
             pid: self.pid,
@@ -120,12 +121,13 @@ impl Session {
             has_fresh_snapshot: stamp.snapshot.0 != 0
                 && self.transaction.as_ref().is_none_or(|open| open.transaction_snapshot().is_none()),
         };
+        let own_view = overlay.apply_to(Arc::clone(&view));
         self.with_routine_state(StatementCatalog {
             statistics_collector: Arc::new(collector),
-            actor: self.actor(&view),
-            view: overlay.apply_to(view),
+            actor: self.actor(&own_view),
+            view: own_view,
+            source: self.source_of_rows(&source, view, overlay.first_view.clone()),
             overlay: Arc::new(overlay),
-            source: Arc::clone(&source) as Arc<dyn FragmentSource>,
             is_system_name,
             maintenance: source,
             backups: Some(BackupAccess {
@@ -145,6 +147,19 @@ impl Session {
             deferred: self.transaction.as_ref().map(|open| open.deferred()),
             is_in_block: self.is_in_block(),
         })
+    }
+
+    /// A write in READ COMMITTED starts again when one of its tables changes. Any other statement reads on (R18).
+    fn source_of_rows(
+        &self,
+        source: &Arc<ClusterSource>,
+        view: Arc<CatalogView>,
+        first_view: Option<Arc<CatalogView>>,
+    ) -> Arc<dyn FragmentSource> {
+        if self.routine_state.is_in_write() && first_view.is_none() {
+            return Arc::clone(source) as Arc<dyn FragmentSource>;
+        }
+        Arc::new(QuerySource { source: ClusterSource::clone(source), view, first_view })
     }
 
     /// The newest catalog that this node has. No table can be read through it.
@@ -290,7 +305,7 @@ impl Session {
         let environment = self.environment();
         let PlannedQuery { columns, plan, locks_rows, .. } =
             self.plan_through_cache(query, parameters, &catalog, Arc::clone(&environment), cancel).await?;
-        self.check_replayed(&snapshot.view)?;
+        self.check_readable(&snapshot.view)?;
         if !plan.is::<KeyedExec>() {
             self.dml().flush_changes().await?;
         }
@@ -308,7 +323,7 @@ impl Session {
         })
     }
 
-    /// Like [`Self::select`], for COPY TO. That waits for a schema change of its tables.
+    /// Like [`Self::select`], for COPY TO.
     pub(crate) async fn select_for_copy(
         &mut self,
         query: &QueryStatement,
@@ -319,7 +334,7 @@ impl Session {
         let environment = self.environment();
         let PlannedQuery { columns, plan, locks_rows, .. } =
             self.plan_by(&catalog, Arc::clone(&environment), &*query.tree()?, &[], cancel).await?;
-        self.check_unfenced(&snapshot.view)?;
+        self.check_readable(&snapshot.view)?;
         if locks_rows {
             return Box::pin(self.dml().run_query(query, &[], cancel)).await;
         }

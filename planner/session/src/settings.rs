@@ -69,6 +69,11 @@ impl Session {
     /// The role that statements run as, with its privileges in this view.
     pub(crate) fn actor(&self, view: &CatalogView) -> Arc<EffectiveRole> {
         let name = self.role_name();
+        // Uncommitted rights have no catalog version, and must not outlive a rollback.
+        if self.transaction.as_ref().is_some_and(|open| open.overlay().changes_rights()) {
+            return Arc::new(actor_named(view, &name));
+        }
+
         let mut known = self.actor.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((version, actor)) = &*known
             && *version == view.version()
@@ -81,9 +86,26 @@ impl Session {
         actor
     }
 
+    /// The newest catalog that this node has, with the transaction's roles and grants.
+    pub(crate) fn view_of_roles(&self) -> Arc<CatalogView> {
+        let view = self.gateway.cluster.catalog.current();
+        match &self.transaction {
+            Some(open) => open.overlay().apply_access(view),
+            None => view,
+        }
+    }
+
+    /// Decides on SET ROLE by the transaction's roles.
+    pub(crate) fn role_switch(&self) -> Arc<dyn RoleSwitch> {
+        if self.transaction.as_ref().is_some_and(|open| open.overlay().changes_rights()) {
+            return Arc::new(TransactionRoles(self.view_of_roles()));
+        }
+        Arc::clone(&self.gateway) as Arc<dyn RoleSwitch>
+    }
+
     /// SET LOCAL ROLE without its check, for statements of the gateway's own. Returns the previous value.
     pub fn switch_role(&mut self, role: String) -> String {
-        let known = self.gateway.cluster.catalog.current().role_by_name(&role);
+        let known = self.view_of_roles().role_by_name(&role);
         let mut settings = self.settings();
         if let Some(known) = known {
             settings.note_role(&role, known.is_superuser);
@@ -97,14 +119,14 @@ impl Session {
     pub(crate) fn set_role(&mut self, name: &str, value: &SetValue, local: bool) -> Result<StatementOutcome, SqlError> {
         self.settings().check_unrestricted(&format!("set parameter \"{name}\""))?;
         self.routine_state.check_may_set_role(name)?;
-        let view = self.gateway.cluster.catalog.current();
+        let view = self.view_of_roles();
         let value = match value {
             SetValue::Default => None,
             SetValue::Value(value) if value == "none" && name == "role" => None,
             SetValue::Value(value) => Some(value.trim_matches('"').replace("\"\"", "\"")),
         };
         if name == "role" {
-            self.gateway.set_role(&mut self.settings(), value.as_deref(), local)?;
+            set_role_in(&view, &mut self.settings(), value.as_deref(), local)?;
             return Ok(done("SET"));
         }
         if let Some(wanted) = &value {
@@ -115,25 +137,44 @@ impl Session {
         }
         let mut settings = self.settings();
         settings.put(name, value, local);
-        self.gateway.set_role(&mut settings, None, local)?;
+        set_role_in(&view, &mut settings, None, local)?;
         Ok(done("SET"))
+    }
+}
+
+/// A view with the uncommitted roles and grants of a transaction.
+struct TransactionRoles(Arc<CatalogView>);
+
+impl RoleSwitch for TransactionRoles {
+    fn set_role(&self, settings: &mut SessionSettings, role: Option<&str>, local: bool) -> Result<(), SqlError> {
+        set_role_in(&self.0, settings, role, local)
     }
 }
 
 impl RoleSwitch for GatewayContext {
     fn set_role(&self, settings: &mut SessionSettings, role: Option<&str>, local: bool) -> Result<(), SqlError> {
-        let (view, user) = (self.cluster.catalog.current(), settings.text("session_authorization").to_owned());
-        if let Some(wanted) = role
-            && !actor_named(&view, &user).is_member(role_id(&view, wanted)?)
-        {
-            return Err(SqlError::new(INSUFFICIENT_PRIVILEGE, format!("permission denied to set role \"{wanted}\"")));
-        }
-        let is_superuser = actor_named(&view, role.unwrap_or(&user)).is_superuser;
-        settings.note_role(role.unwrap_or(&user), is_superuser);
-        settings.put("role", role.map(str::to_owned), local);
-        settings.put("is_superuser", Some(if is_superuser { "on" } else { "off" }.to_owned()), local);
-        Ok(())
+        set_role_in(&self.cluster.catalog.current(), settings, role, local)
     }
+}
+
+fn set_role_in(
+    view: &CatalogView,
+    settings: &mut SessionSettings,
+    role: Option<&str>,
+    local: bool,
+) -> Result<(), SqlError> {
+    let user = settings.text("session_authorization").to_owned();
+    if let Some(wanted) = role
+        && !actor_named(view, &user).is_member(role_id(view, wanted)?)
+    {
+        return Err(SqlError::new(INSUFFICIENT_PRIVILEGE, format!("permission denied to set role \"{wanted}\"")));
+    }
+
+    let is_superuser = actor_named(view, role.unwrap_or(&user)).is_superuser;
+    settings.note_role(role.unwrap_or(&user), is_superuser);
+    settings.put("role", role.map(str::to_owned), local);
+    settings.put("is_superuser", Some(if is_superuser { "on" } else { "off" }.to_owned()), local);
+    Ok(())
 }
 
 fn actor_named(view: &CatalogView, name: &str) -> EffectiveRole {

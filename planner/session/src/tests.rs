@@ -130,6 +130,7 @@ impl ChunkMaintenance for MemorySource {
         &self,
         chunk: ChunkId,
         maintenance: MaintenanceKind,
+        _uncommitted: Option<meridian_proto::compression::Compression>,
     ) -> BoxFuture<'static, Result<Option<MaintenanceOutcome>, Rejection>> {
         let compressed = Arc::clone(&self.compressed);
         async move {

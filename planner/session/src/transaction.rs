@@ -30,7 +30,6 @@ use meridian_proto::sqlstate::{
     ACTIVE_SQL_TRANSACTION, IN_FAILED_SQL_TRANSACTION, INTERNAL_ERROR, NO_ACTIVE_SQL_TRANSACTION,
     READ_ONLY_SQL_TRANSACTION,
 };
-use meridian_proto::table_lock::LockMode;
 use meridian_proto::{CommandId, Rejection};
 use tokio_util::sync::CancellationToken;
 
@@ -277,6 +276,7 @@ impl Session {
         Box::pin(self.act_on_commit()).await?;
         self.needs_audit = needs_audit;
         Box::pin(self.wait_for_late_readers()).await?;
+        Box::pin(self.lock_altered_tables()).await?;
         self.notifications.prepare(meta_deadline()).await?;
         Box::pin(self.check_still_empty()).await?;
         self.open_mut()?.drop_chunks_at_commit()?;
@@ -354,8 +354,7 @@ impl Session {
             // R21: this snapshot may see rows that others wrote under the keys of an aborted transaction.
             open.writes.as_ref().map(|writes| writes.check_locks_kept()).transpose()?;
             open.absorb_deferred();
-            let is_locked = |table| self.gateway.table_locks.holds(self.pid, table, LockMode::AccessShare);
-            if keeps && let Some(table) = self.named.changed_in(&view, is_locked) {
+            if keeps && let Some(table) = self.named.replaced_in(&view) {
                 return Err(Rejection::Conflict(format!("table \"{table}\" was dropped or changed")).into());
             }
             if keeps
@@ -389,7 +388,7 @@ impl Session {
     }
 
     pub(crate) fn lock_wait(&self) -> LockWait {
-        self.settings().lock_timeout().map_or(LockWait::ForEver, LockWait::AtMost)
+        self.settings().lock_wait()
     }
 
     /// The snapshot, version and own writes that a statement reads by.

@@ -6,6 +6,7 @@ use super::{ConvertError, convert_all, into_all, narrow, required};
 use crate::command::{CommandReply, CreateHypertable, CreateTable, JoinNode, MetaCommand, SetCompression};
 use crate::compression::{CompressionChange, OrderByName};
 use crate::database::{DatabaseChange, SchemaRename};
+use crate::edit::Edit;
 use crate::ids::{
     ChunkId, DatabaseId, Epoch, GroupId, Incarnation, JobId, NodeId, ProducerId, RoleId, SchemaVersion, StartNonce,
     TableId, Ts,
@@ -286,6 +287,14 @@ impl From<MetaCommand> for wire::Command {
             MetaCommand::AdvanceSequence { oid, count } => Wire::AdvanceSequence(wire::AdvanceSequence { oid, count }),
             MetaCommand::CreateRole(role) => Wire::CreateRole((*role).into()),
             MetaCommand::AlterRole(role) => Wire::AlterRole((*role).into()),
+            MetaCommand::EditRole(edit) => {
+                let Edit { before, after } = *edit;
+                Wire::EditRole(wire::RoleEdit { before: Some(before.into()), after: Some(after.into()) })
+            }
+            MetaCommand::EditDatabase(edit) => {
+                let Edit { before, after } = *edit;
+                Wire::EditDatabase(wire::DatabaseEdit { before: Some(before.into()), after: Some(after.into()) })
+            }
             MetaCommand::DropRole { role } => Wire::DropRole(role.0),
             MetaCommand::ChangeAccess { object, change } => Wire::ChangeAccess(change_access(object, change)),
             MetaCommand::RaiseVersion(version) => Wire::RaiseVersion(version.0),
@@ -404,6 +413,14 @@ impl TryFrom<wire::Command> for MetaCommand {
             Wire::AdvanceSequence(advance) => Self::AdvanceSequence { oid: advance.oid, count: advance.count },
             Wire::CreateRole(role) => Self::CreateRole(Box::new(role.try_into()?)),
             Wire::AlterRole(role) => Self::AlterRole(Box::new(role.try_into()?)),
+            Wire::EditRole(edit) => Self::EditRole(Box::new(Edit {
+                before: required(edit.before, "role")?.try_into()?,
+                after: required(edit.after, "role")?.try_into()?,
+            })),
+            Wire::EditDatabase(edit) => Self::EditDatabase(Box::new(Edit {
+                before: required(edit.before, "database")?.into(),
+                after: required(edit.after, "database")?.into(),
+            })),
             Wire::DropRole(role) => Self::DropRole { role: RoleId(role) },
             Wire::ChangeAccess(change) => {
                 let (object, change) = read_change(change)?;

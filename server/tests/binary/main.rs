@@ -10,6 +10,7 @@ mod audit;
 mod backup_commands;
 mod backups;
 mod bare_columns;
+mod beside_ddl;
 mod buckets;
 mod binary_results;
 mod certificates;

@@ -113,7 +113,7 @@ async fn run_script(clients: [SqlClient; 3], has_hypertables: bool) {
     assert!(differences.is_empty(), "{}", differences.join("\n"));
 }
 
-async fn first_difference(sessions: &HashMap<&str, Arc<SqlClient>>, paragraph: &str) -> Option<String> {
+pub async fn first_difference(sessions: &HashMap<&str, Arc<SqlClient>>, paragraph: &str) -> Option<String> {
     let mut waiting = HashMap::new();
     for line in paragraph.lines().filter(|line| !line.starts_with("--")) {
         let (step, stated) = line.split_once(" --> ").map_or((line, None), |(step, stated)| (step, Some(stated)));

@@ -11,6 +11,7 @@ use datafusion::common::{Result, ScalarValue};
 use datafusion::logical_expr::{
     ColumnarValue, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, TypeSignature, Volatility,
 };
+use futures::future::BoxFuture;
 use meridian_pgtypes::records::{unpack, unpacked_type};
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::environment::StatementEnvironment;
@@ -33,12 +34,15 @@ use meridian_proto::sqlstate::{INTERNAL_ERROR, INVALID_PARAMETER_VALUE};
 
 use super::callee::{DeclarationType, ResolvedRoutine, RoutineCandidate};
 use super::datum::{Datum, DatumType};
-use crate::statement_catalog::{PUBLIC, StatementCatalog};
+use crate::statement_catalog::{DeferredCommands, PUBLIC, StatementCatalog};
 
 /// Runs routines for the plans of one session.
 pub trait FunctionHost: SubplanRunner {
     /// Notes that the statement's plan has a function that may write.
     fn expect_writes(&self);
+
+    /// The commands for the commit of the transaction that a plan with such a function runs in.
+    fn deferred_commands(&self) -> BoxFuture<'static, Option<DeferredCommands>>;
 
     /// See [`RelationProvider::has_visible_effects`].
     fn has_visible_effects(&self, routine: &str, catalog: &StatementCatalog) -> bool;

@@ -66,6 +66,8 @@ struct Function {
     is_procedure: bool,
     /// Whether the function only reports on its table, which its transaction then has not used.
     is_report: bool,
+    /// Whether the function gives its table a new schema version. Only a commit can wait for the table's writers.
+    needs_transaction: bool,
     returns: Returns,
     run: fn(CatalogCall) -> BoxFuture<'static, Answer>,
 }
@@ -87,15 +89,19 @@ const fn function(
     returns: Returns,
     run: fn(CatalogCall) -> BoxFuture<'static, Answer>,
 ) -> Function {
-    Function { name, is_procedure: false, is_report: false, returns, run }
+    Function { name, is_procedure: false, is_report: false, needs_transaction: false, returns, run }
 }
 
 const fn report(name: &'static str, returns: Returns, run: fn(CatalogCall) -> BoxFuture<'static, Answer>) -> Function {
     Function { is_report: true, ..function(name, returns, run) }
 }
 
+const fn alteration(name: &'static str, run: fn(CatalogCall) -> BoxFuture<'static, Answer>) -> Function {
+    Function { needs_transaction: true, ..function(name, Returns::Record, run) }
+}
+
 const fn procedure(name: &'static str, run: fn(CatalogCall) -> BoxFuture<'static, Answer>) -> Function {
-    Function { name, is_procedure: true, is_report: false, returns: Returns::Void, run }
+    Function { name, is_procedure: true, is_report: false, needs_transaction: false, returns: Returns::Void, run }
 }
 
 const FUNCTIONS: &[Function] = &[
@@ -130,8 +136,8 @@ const FUNCTIONS: &[Function] = &[
     function("add_tiering_policy", Returns::Int4, |call| policies::add(JobPolicy::Tiering, call).boxed()),
     function("remove_tiering_policy", Returns::Void, |call| policies::remove(JobPolicy::Tiering, call).boxed()),
     procedure("policy_tiering", |call| policies::run_call(JobPolicy::Tiering, call).boxed()),
-    function("enable_chunk_skipping", Returns::Record, |call| hints::enable_skipping(call).boxed()),
-    function("disable_chunk_skipping", Returns::Record, |call| hints::disable_skipping(call).boxed()),
+    alteration("enable_chunk_skipping", |call| hints::enable_skipping(call).boxed()),
+    alteration("disable_chunk_skipping", |call| hints::disable_skipping(call).boxed()),
     procedure("merge_chunks", |call| hints::reject_new_ranges(call).boxed()),
     procedure("merge_chunks_concurrently", |call| hints::reject_new_ranges(call).boxed()),
     procedure("split_chunk", |call| hints::reject_new_ranges(call).boxed()),
@@ -195,6 +201,11 @@ pub(crate) fn find(
     };
     let function = FUNCTIONS.iter().chain(data_nodes::FUNCTIONS).find(is_it)?;
     let signature = Signature::one_of(vec![TypeSignature::Nullary, TypeSignature::VariadicAny], Volatility::Volatile);
+    if function.needs_transaction
+        && let Ok(host) = catalog.host()
+    {
+        host.expect_writes();
+    }
     let catalog = if function.is_report { catalog.untracked() } else { catalog.clone() };
     let made = CatalogFunction { function, catalog, environment: Arc::clone(environment), signature };
     Some(Arc::new(AsyncScalarUDF::new(Arc::new(made)).into_scalar_udf()))
@@ -272,12 +283,19 @@ impl AsyncScalarUDFImpl for CatalogFunction {
         for row in 0..args.number_rows {
             let values = columns.iter().map(|column| ScalarValue::try_from_array(column, row));
             let values = values.collect::<Result<Vec<_>>>()?;
-            let call = CatalogCall {
+            let mut call = CatalogCall {
                 name: self.function.name,
                 catalog: self.catalog.for_call(self.function.name, &values, &self.environment),
                 environment: Arc::clone(&self.environment),
                 values: values.into_iter(),
             };
+            // The statement was planned before its transaction was opened.
+            if self.function.needs_transaction
+                && call.catalog.deferred.is_none()
+                && let Ok(host) = self.catalog.host()
+            {
+                call.catalog.deferred = host.deferred_commands().await;
+            }
             answers.push((self.function.run)(call).await.map_err(external)?);
         }
         if answers.is_empty() {

@@ -13,6 +13,7 @@ use datafusion::logical_expr::async_udf::{AsyncScalarUDF, AsyncScalarUDFImpl};
 use datafusion::logical_expr::{
     ColumnarValue, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, TypeSignature, Volatility,
 };
+use meridian_cluster::LockWait;
 use meridian_planner_base::advisory::{AdvisoryLockMode, AdvisoryRequest, Key};
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::environment::StatementEnvironment;
@@ -164,10 +165,11 @@ impl AdvisoryFunction {
         let request = |mode| AdvisoryRequest { pid: holder, key, mode, requested_us: clock_us() };
         let after = self.environment.settings().last_foreign_advisory_request();
         match self.action {
-            Action::TryLock(mode) => locks.lock(request(mode), false).await,
+            Action::TryLock(mode) => locks.lock(request(mode), LockWait::No).await,
             Action::Lock(mode) => {
                 let longest = self.environment.settings().lock_timeout().unwrap_or(Duration::MAX);
-                match tokio::time::timeout(longest, locks.lock(request(mode), true)).await {
+                let wait = self.environment.settings().lock_wait();
+                match tokio::time::timeout(longest, locks.lock(request(mode), wait)).await {
                     Ok(locked) => locked,
                     Err(_) => Err(SqlError::new(LOCK_NOT_AVAILABLE, "canceling statement due to lock timeout")),
                 }

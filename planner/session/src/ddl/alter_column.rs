@@ -16,10 +16,11 @@ use meridian_planner_syntax::statements::constraints::{columns_in, is_computed_f
 use meridian_planner_syntax::statements::indexes::IndexShape;
 use meridian_planner_syntax::statements::sequences::SequenceChange;
 use meridian_planner_syntax::trees::parse_expression;
-use meridian_proto::catalog::Table;
+use meridian_proto::catalog::{Table, filled_column_setting};
 use meridian_proto::command::MetaCommand;
 use meridian_proto::constraint::{Constraint, ConstraintKind, GeneratedColumn, GeneratedKind};
 use meridian_proto::object::SchemaObject;
+use meridian_proto::release::ClusterVersion;
 use meridian_proto::role::AccessChange;
 use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::{INVALID_TABLE_DEFINITION, OBJECT_NOT_IN_PREREQUISITE_STATE, SYNTAX_ERROR};
@@ -289,6 +290,11 @@ impl DdlExecutor<'_> {
         let stored = self.session.current_catalog().table(table.id).ok_or_else(|| name.not_found())?;
         let filled = values.iter().map(|(name, _)| named_column(&stored, name).map(|column| column.id));
         let rewrite = TableRewrite::new(table.id, &stored, filled.collect::<Result<_, _>>()?);
+
+        if self.session.gateway.cluster.catalog.current().cluster_version() >= ClusterVersion::THIRD {
+            let value = Some(stored.last_column.to_string());
+            self.session.queue_ddl(MetaCommand::SetSetting { name: filled_column_setting(table.id), value })?;
+        }
 
         let update = backfill_update(&name, values)?;
         Box::pin(self.session.dml().rewrite(rewrite, &update, cancel)).await

@@ -96,6 +96,7 @@ impl DdlExecutor<'_> {
             }
             (ObjectChange::Sequence(change), ObjectKind::Sequence(was)) => {
                 let mut sequence = change.alter(was)?;
+                self.session.lock_sequence(object).await?;
                 if let Some(owner) = &change.owner {
                     sequence.owner = owning_column(owner.as_ref(), catalog)?;
                 }
@@ -164,6 +165,7 @@ impl DdlExecutor<'_> {
         sequence: Sequence,
         catalog: &StatementCatalog,
     ) -> Result<(), SqlError> {
+        self.session.lock_sequence(object).await?;
         self.session.queue_ddl(MetaCommand::DropObject { oid: object.oid })?;
         let oid = self
             .queue_new_object(SchemaObject { kind: ObjectKind::Sequence(sequence), ..object.clone() }, catalog)

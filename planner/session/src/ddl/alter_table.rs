@@ -59,7 +59,8 @@ impl DdlExecutor<'_> {
         let mode = modes.max().unwrap_or(LockMode::AccessExclusive);
         self.session.lock_definition(&before, mode, &catalog, cancel).await?;
         // A row lock needs a write at the commit, which a table below its minimum would reject.
-        if !matches!(change.actions[..], [TableAction::SetInSyncMin(_)]) {
+        let needs_no_rows = matches!(change.actions[..], [TableAction::SetInSyncMin(_)]);
+        if !needs_no_rows && mode > LockMode::ShareUpdateExclusive {
             self.session.lock_table(before.id, None, cancel).await?;
         }
         let mut actions: Vec<&TableAction> = change.actions.iter().collect();
@@ -303,6 +304,8 @@ fn lock_mode(action: &TableAction, session: &Session) -> LockMode {
         {
             LockMode::ShareRowExclusive
         }
+        // Every constraint was validated when it was added.
+        TableAction::ValidateConstraint { .. } => LockMode::ShareUpdateExclusive,
         _ => LockMode::AccessExclusive,
     }
 }

@@ -1,4 +1,4 @@
-//! CREATE, ALTER and DROP DATABASE. Like roles, databases belong to the cluster, and change at once.
+//! CREATE, ALTER and DROP DATABASE. Databases belong to the cluster. Only their settings wait for a commit.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,6 +12,7 @@ use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_syntax::statements::databases::{DatabaseAction, DatabaseOptions, DatabaseStatement};
 use meridian_proto::command::{CommandReply, MetaCommand};
 use meridian_proto::database::Database;
+use meridian_proto::edit::Edit;
 use meridian_proto::sqlstate::{
     ACTIVE_SQL_TRANSACTION, DUPLICATE_DATABASE, INSUFFICIENT_PRIVILEGE, INTERNAL_ERROR, INVALID_CATALOG_NAME,
     INVALID_PARAMETER_VALUE, OBJECT_IN_USE, SERIALIZATION_FAILURE, UNDEFINED_OBJECT, WARNING, WRONG_OBJECT_TYPE,
@@ -22,7 +23,8 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::DdlExecutor;
-use super::roles::{TRIES_MAX, permission_denied};
+use super::role_commands::{TRIES_MAX, queues_roles};
+use super::roles::permission_denied;
 use crate::results::done;
 use crate::statement_snapshot::{StatementSnapshot, meta_deadline};
 use crate::stream::check;
@@ -44,6 +46,9 @@ impl DdlExecutor<'_> {
             if self.session.routine_state.is_nested() {
                 return Err(SqlError::new(ACTIVE_SQL_TRANSACTION, format!("{tag} cannot be executed from a function")));
             }
+        }
+        if matches!(statement.action, DatabaseAction::Create(_)) {
+            Box::pin(self.commit_earlier_roles()).await?;
         }
         let catalog = self.session.describing_catalog(true).await?;
         match &statement.action {
@@ -67,6 +72,33 @@ impl DdlExecutor<'_> {
             },
         }
         Ok(done(tag))
+    }
+
+    /// A new database is visible at once, and so must be an owner that the same pipeline has created.
+    async fn commit_earlier_roles(&mut self) -> Result<(), SqlError> {
+        if self.session.transaction.as_ref().is_some_and(|open| !open.overlay().roles.is_empty()) {
+            self.session.end_implicit(true).await?;
+            self.session.begin_implicit().await;
+        }
+        Ok(())
+    }
+
+    /// Changes the settings of a database at the commit.
+    pub(super) async fn change_database_settings(
+        &mut self,
+        id: DatabaseId,
+        cancel: &CancellationToken,
+        change: impl Fn(&mut Database),
+    ) -> Result<(), SqlError> {
+        let view = self.session.describing_catalog(true).await?.view;
+        if !queues_roles(&view) {
+            return self.alter_database(id, cancel, change).await;
+        }
+
+        let before = Database::clone(view.database(id).ok_or_else(dropped_database)?);
+        let mut after = before.clone();
+        change(&mut after);
+        self.session.queue_ddl(MetaCommand::EditDatabase(Box::new(Edit { before, after })))
     }
 
     async fn create_database(
@@ -167,9 +199,9 @@ impl DdlExecutor<'_> {
     ) -> Result<(), SqlError> {
         let mut tries = 0;
         loop {
-            let view = self.session.describing_catalog(true).await?.view;
-            let dropped = || SqlError::new(INVALID_CATALOG_NAME, "the database was dropped");
-            let mut database = Database::clone(view.database(id).ok_or_else(dropped)?);
+            // This view lacks the transaction's settings, which must not be stored before its commit.
+            let view = self.session.gateway.cluster.confirmed_view(meta_deadline()).await?;
+            let mut database = Database::clone(view.database(id).ok_or_else(dropped_database)?);
             change(&mut database);
             match self.propose(MetaCommand::AlterDatabase(Box::new(database)), cancel).await {
                 Err(error) if error.sqlstate == SERIALIZATION_FAILURE && tries < TRIES_MAX => tries += 1,
@@ -213,6 +245,10 @@ impl DdlExecutor<'_> {
 pub(super) fn owned_database(name: &str, catalog: &StatementCatalog) -> Result<Arc<Database>, SqlError> {
     let database = catalog.view.database_by_name(name)?;
     catalog.check_owner(database.id.0, "database", name).map(|()| Arc::clone(database))
+}
+
+fn dropped_database() -> SqlError {
+    SqlError::new(INVALID_CATALOG_NAME, "the database was dropped")
 }
 
 fn template(name: &str, catalog: &StatementCatalog) -> Result<Arc<Database>, SqlError> {

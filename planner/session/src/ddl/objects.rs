@@ -225,6 +225,9 @@ impl DdlExecutor<'_> {
                 Box::pin(self.drop_public_schema(drop.cascade, &catalog, cancel)).await?;
             } else if let Some(object) = owned_object(&catalog, drop.kind, name)? {
                 check_plain_view(&object)?;
+                if matches!(object.kind, ObjectKind::Sequence(_)) {
+                    self.session.lock_sequence(&object).await?;
+                }
                 objects.push(object);
             } else {
                 self.session.skip_if(drop.if_exists, no_object(drop.kind, name))?;

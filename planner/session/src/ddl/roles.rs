@@ -1,7 +1,4 @@
-//! Roles, owners and privileges. Roles change at once, also in a transaction block. Grants on objects are part of the
-//! transaction, like the objects themselves.
-
-use std::sync::Arc;
+//! Roles, owners and privileges. Their changes are part of the transaction (R16).
 
 use datafusion::scalar::ScalarValue;
 use meridian_planner_base::error::SqlError;
@@ -17,7 +14,7 @@ use meridian_planner_syntax::statements::roles::{
     GrantTarget, GrantTargets, MemberChange, PrivilegeChange, RoleOptions, RoleSpec, RoleStatement,
 };
 use meridian_proto::command::MetaCommand;
-use meridian_proto::database::{Database, no_database};
+use meridian_proto::database::no_database;
 use meridian_proto::object::ObjectKind;
 use meridian_proto::release::ClusterVersion;
 use meridian_proto::role::{
@@ -25,8 +22,8 @@ use meridian_proto::role::{
     PUBLIC_SCHEMA_OID, Privileges, Role, RoleMembership,
 };
 use meridian_proto::sqlstate::{
-    DEPENDENT_OBJECTS_STILL_EXIST, INSUFFICIENT_PRIVILEGE, INVALID_DATETIME_FORMAT, INVALID_SCHEMA_NAME, OBJECT_IN_USE,
-    PRIVILEGE_NOT_GRANTED, PRIVILEGE_NOT_REVOKED, SERIALIZATION_FAILURE, SUCCESSFUL_COMPLETION, UNDEFINED_OBJECT,
+    INSUFFICIENT_PRIVILEGE, INVALID_DATETIME_FORMAT, INVALID_SCHEMA_NAME, OBJECT_IN_USE, PRIVILEGE_NOT_GRANTED,
+    PRIVILEGE_NOT_REVOKED, SUCCESSFUL_COMPLETION, UNDEFINED_OBJECT,
 };
 use meridian_proto::{RoleId, SqlType, TableId, TimeUs};
 use sqlparser::ast;
@@ -34,9 +31,6 @@ use tokio_util::sync::CancellationToken;
 
 use super::DdlExecutor;
 use crate::results::done;
-
-/// Attempts to change a role or a database that others change at the same time.
-pub(super) const TRIES_MAX: u32 = 5;
 
 /// An object whose access can change.
 struct Object {
@@ -116,7 +110,7 @@ impl DdlExecutor<'_> {
             RoleStatement::Members(change) => self.change_members(change, &catalog, cancel).await?,
             RoleStatement::Privileges(change) => {
                 let commands = self.privilege_commands(change, &catalog)?;
-                self.propose_or_queue(commands, &catalog, cancel).await?;
+                self.queue_access(commands, &catalog)?;
             }
             RoleStatement::Defaults { creators, schemas, change } => {
                 self.change_defaults(creators, schemas, change, &catalog, cancel).await?;
@@ -131,7 +125,7 @@ impl DdlExecutor<'_> {
                 {
                     return Err(permission_denied("change owner of database"));
                 }
-                self.propose_or_queue(commands, &catalog, cancel).await?;
+                self.queue_access(commands, &catalog)?;
             }
             RoleStatement::ReassignOwned { from, to } => {
                 let to = self.role_of(to, &catalog)?;
@@ -143,7 +137,7 @@ impl DdlExecutor<'_> {
                     }
                 }
                 commands.extend(catalog.reassign_jobs(&from, to)?);
-                self.propose_or_queue(commands, &catalog, cancel).await?;
+                self.queue_access(commands, &catalog)?;
             }
             RoleStatement::DropOwned { roles, cascade } => {
                 let roles = self.roles_of(roles, &catalog)?;
@@ -153,7 +147,7 @@ impl DdlExecutor<'_> {
                     self.session.notice("NOTICE", SUCCESSFUL_COMPLETION, message.to_owned());
                     commands.push(release);
                 }
-                self.propose_or_queue(commands, &catalog, cancel).await?;
+                self.queue_access(commands, &catalog)?;
                 Box::pin(self.remove_owned(&roles, *cascade, &catalog, cancel)).await?;
                 Box::pin(self.release_policies(&roles)).await?;
             }
@@ -174,25 +168,10 @@ impl DdlExecutor<'_> {
         specs.iter().map(|spec| self.role_of(spec, catalog)).collect()
     }
 
-    /// Proposes the commands, or keeps them for the commit of the open transaction.
-    async fn propose_or_queue(
-        &mut self,
-        commands: Vec<MetaCommand>,
-        catalog: &StatementCatalog,
-        cancel: &CancellationToken,
-    ) -> Result<(), SqlError> {
-        if commands.is_empty() {
-            return Ok(());
-        }
+    /// Keeps changes of owners and privileges for the commit.
+    fn queue_access(&mut self, commands: Vec<MetaCommand>, catalog: &StatementCatalog) -> Result<(), SqlError> {
         Self::check_new_owners(&commands, catalog)?;
-        self.session.needs_audit = true;
-        match &mut self.session.transaction {
-            Some(open) => commands.into_iter().for_each(|command| open.push(&catalog.view, command)),
-            None => {
-                self.propose(MetaCommand::Batch(commands), cancel).await?;
-            }
-        }
-        Ok(())
+        commands.into_iter().try_for_each(|command| self.session.queue_ddl(command))
     }
 
     async fn create_role(
@@ -219,7 +198,7 @@ impl DdlExecutor<'_> {
         let member_of = groups.into_iter().map(|role| RoleMembership { role, is_admin: false }).collect();
         let mut role = Role { name: name.to_owned(), inherits: true, member_of, ..Role::default() };
         read.apply(&mut role);
-        self.propose(MetaCommand::CreateRole(Box::new(role)), cancel).await?;
+        self.add_role(role, cancel).await?;
         if members.is_empty() {
             return Ok(());
         }
@@ -231,27 +210,6 @@ impl DdlExecutor<'_> {
         Ok(())
     }
 
-    /// Changes a role's current definition, and retries after a concurrent change.
-    pub(super) async fn alter_role(
-        &mut self,
-        id: RoleId,
-        cancel: &CancellationToken,
-        change: impl Fn(&mut Role),
-    ) -> Result<(), SqlError> {
-        let mut tries = 0;
-        loop {
-            let view = self.session.describing_catalog(true).await?.view;
-            let role = view.roles().find(|role| role.id == id);
-            let role = role.ok_or_else(|| SqlError::unsupported("predefined roles cannot be changed"))?;
-            let mut role = Role::clone(&role);
-            change(&mut role);
-            match self.propose(MetaCommand::AlterRole(Box::new(role)), cancel).await {
-                Err(error) if error.sqlstate == SERIALIZATION_FAILURE && tries < TRIES_MAX => tries += 1,
-                result => return result.map(|_| ()),
-            }
-        }
-    }
-
     async fn drop_roles(
         &mut self,
         roles: &[RoleSpec],
@@ -259,7 +217,7 @@ impl DdlExecutor<'_> {
         catalog: &StatementCatalog,
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
-        let mut commands = Vec::new();
+        let mut dropped = Vec::new();
         for spec in roles {
             match self.role_of(spec, catalog) {
                 Ok(id) if id == catalog.actor.role => {
@@ -267,7 +225,7 @@ impl DdlExecutor<'_> {
                 }
                 Ok(id) => {
                     check_manages(catalog, id, &RoleOptions::default())?;
-                    commands.push(MetaCommand::DropRole { role: id });
+                    dropped.push(id);
                 }
                 Err(error) if if_exists && error.sqlstate == UNDEFINED_OBJECT => {
                     self.session.notice("NOTICE", SUCCESSFUL_COMPLETION, format!("{}, skipping", error.message));
@@ -275,14 +233,7 @@ impl DdlExecutor<'_> {
                 Err(error) => return Err(error),
             }
         }
-        if commands.is_empty() {
-            return Ok(());
-        }
-        let holdings = holdings(&commands, catalog);
-        self.propose(MetaCommand::Batch(commands), cancel).await.map(drop).map_err(|error| match holdings {
-            Some(detail) if error.sqlstate == DEPENDENT_OBJECTS_STILL_EXIST => error.with_detail(detail),
-            _ => error,
-        })
+        self.remove_roles(&dropped, catalog, cancel).await
     }
 
     async fn change_members(
@@ -581,25 +532,6 @@ pub(super) fn check_manages(catalog: &StatementCatalog, role: RoleId, options: &
     Ok(())
 }
 
-/// Names the databases in which the roles of these DROP ROLE commands own something or have privileges.
-fn holdings(commands: &[MetaCommand], catalog: &StatementCatalog) -> Option<String> {
-    let is_dropped = |role: RoleId| commands.contains(&MetaCommand::DropRole { role });
-    let holds = |database: &&Arc<Database>| {
-        let view = catalog.view.of_database(database.id);
-        let oids = view.tables().map(|table| table.id.0).chain(view.objects().map(|object| object.oid));
-        let mut all = oids.chain([database.id.0, PUBLIC_SCHEMA_OID]).map(|oid| view.access(oid));
-        all.any(|access| is_dropped(access.owner) || access.grants.iter().any(|grant| is_dropped(grant.grantee)))
-            || view.tables().any(|table| table.row_security.roles().any(is_dropped))
-            || view.jobs().flat_map(|job| &job.action).any(|action| is_dropped(action.owner))
-    };
-    let lines = catalog
-        .view
-        .databases()
-        .filter(holds)
-        .map(|database| format!("objects or privileges in database {}", database.name));
-    lines.reduce(|all, line| format!("{all}\n{line}"))
-}
-
 fn permission_denied_for(object: &Object) -> SqlError {
     let kind = match object.class {
         ObjectClass::Relation => "table",
@@ -745,8 +677,10 @@ fn release_grants_and_jobs(roles: &[RoleId], catalog: &StatementCatalog) -> Resu
             commands.push(MetaCommand::ChangeAccess { object: object.name.clone(), change });
         }
     }
-    let jobs =
-        catalog.view.jobs().filter(|job| job.action.as_ref().is_some_and(|action| roles.contains(&action.owner)));
+    let jobs = catalog
+        .jobs()
+        .into_iter()
+        .filter(|job| job.action.as_ref().is_some_and(|action| roles.contains(&action.owner)));
     commands.extend(jobs.filter(|job| !job.is_backup_policy()).map(|job| MetaCommand::DropJob { id: job.id }));
     Ok(commands)
 }

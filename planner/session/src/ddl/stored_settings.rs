@@ -48,7 +48,7 @@ impl DdlExecutor<'_> {
         match (database, role) {
             (Some(id), role) => {
                 let role = role.unwrap_or(EVERYBODY);
-                self.alter_database(id, cancel, |database| {
+                self.change_database_settings(id, cancel, |database| {
                     database.settings.retain(|setting| setting.role != role || stays(&setting.name));
                     database.settings.extend(new.clone().map(|(name, value)| DatabaseSetting { role, name, value }));
                 })

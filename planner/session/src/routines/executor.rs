@@ -312,7 +312,7 @@ impl<'s> RoutineExecutor<'s> {
     fn enter_routine(&mut self, callee: &ResolvedRoutine) -> Result<EnteredBlock, SqlError> {
         let mut former = Vec::new();
         if callee.routine.is_definer {
-            let owner = role_name(&self.session.gateway.cluster.catalog.current(), callee.owner);
+            let owner = role_name(&self.session.view_of_roles(), callee.owner);
             let owner =
                 owner.ok_or_else(|| SqlError::new(UNDEFINED_OBJECT, "the owner of the routine does not exist"))?;
             former.push(("role".to_owned(), self.session.switch_role(owner)));

@@ -11,6 +11,7 @@ use std::sync::{Arc, Mutex};
 use arrow::array::RecordBatch;
 use datafusion::execution::memory_pool::{MemoryConsumer, MemoryReservation};
 use datafusion::physical_plan::ExecutionPlan;
+use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt, stream};
 use meridian_fragment::inherit_account;
 use meridian_planner_base::environment::StatementEnvironment;
@@ -19,7 +20,7 @@ use meridian_planner_base::errors::canceled;
 use meridian_planner_base::outcome::RowStream;
 use meridian_planner_base::supervision::PlanningLimits;
 use meridian_planner_catalog::routines::function::{FunctionHost, RoutineCallBatch, RoutineResults};
-use meridian_planner_catalog::statement_catalog::{CatalogOverlay, PolicySubject, StatementCatalog};
+use meridian_planner_catalog::statement_catalog::{CatalogOverlay, DeferredCommands, PolicySubject, StatementCatalog};
 use meridian_planner_write::catalog::{RoutineEffects, RowRoutine};
 use meridian_proto::rows::batch_bytes;
 use meridian_proto::sqlstate::{INSUFFICIENT_RESOURCES, INTERNAL_ERROR};
@@ -53,6 +54,11 @@ impl fmt::Debug for SessionHost {
 impl FunctionHost for SessionHost {
     fn expect_writes(&self) {
         self.expects_writes.store(true, Ordering::Relaxed);
+    }
+
+    fn deferred_commands(&self) -> BoxFuture<'static, Option<DeferredCommands>> {
+        let borrower = self.caller().borrower.upgrade();
+        Box::pin(async move { Some(borrower?.lock().await.as_ref()?.transaction.as_ref()?.deferred()) })
     }
 
     fn has_visible_effects(&self, routine: &str, catalog: &StatementCatalog) -> bool {

@@ -285,6 +285,11 @@ impl OpenTransaction {
             MetaCommand::SetComment(comment) => overlay.comments.push(comment.clone()),
             MetaCommand::ChangeDatabase(change) => overlay.database_changes.push(change.clone()),
             MetaCommand::ChangeAccess { object, change } => overlay.note_access(view, object, *change),
+            MetaCommand::CreateRole(_)
+            | MetaCommand::EditRole(_)
+            | MetaCommand::DropRole { .. }
+            | MetaCommand::EditDatabase(_) => overlay.roles.push(command.clone()),
+            MetaCommand::AlterJob(_) | MetaCommand::DropJob { .. } => overlay.jobs.push(command.clone()),
             _ => {}
         }
         self.ddl.push(command);

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use datafusion::scalar::ScalarValue;
-use meridian_cluster::LockWait;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::evaluation::EvaluationState;
 use meridian_planner_base::outcome::StatementOutcome;
@@ -13,7 +12,6 @@ use meridian_planner_catalog::statement_catalog::NamedTables;
 use meridian_planner_logical::functions::session::clock_us;
 use meridian_planner_syntax::routines::statement::RoutineStatement;
 use meridian_planner_syntax::statement::Statement;
-use meridian_planner_syntax::statements::roles::RoleStatement;
 use meridian_proto::CatalogVersion;
 use meridian_proto::sqlstate::{
     DEADLOCK_DETECTED, DUPLICATE_SCHEMA, DUPLICATE_TABLE, LOCK_NOT_AVAILABLE, SERIALIZATION_FAILURE,
@@ -129,10 +127,10 @@ impl Session {
             | Statement::AlterObject(_)
             | Statement::DropObjects(_)
             | Statement::Comment { .. }
+            | Statement::Role(_)
             | Statement::Listen(_)
             | Statement::Notify { .. }
             | Statement::DiscardTemporary => RetryPolicy::InTransaction,
-            Statement::Role(role) if matches!(**role, RoleStatement::DropOwned { .. }) => RetryPolicy::InTransaction,
             Statement::Routine(code) if matches!(**code, RoutineStatement::Define { .. }) => RetryPolicy::InTransaction,
             Statement::CreateHypertable(call) if call.migrate_data => RetryPolicy::InTransaction,
             Statement::Begin { .. }
@@ -154,7 +152,6 @@ impl Session {
             | Statement::Rejected(_)
             | Statement::Release { .. }
             | Statement::Reset { .. }
-            | Statement::Role(_)
             | Statement::Rollback { .. }
             | Statement::RollbackTo { .. }
             | Statement::Savepoint { .. }
@@ -280,7 +277,7 @@ impl Session {
                 }
             }
             self.wait_for_fence_owner(&view, table).await?;
-            if matches!(wait, LockWait::AtMost(most) if started.elapsed() >= most) {
+            if wait.has_timed_out(started.elapsed()) {
                 return Err(SqlError::new(LOCK_NOT_AVAILABLE, "canceling statement due to lock timeout"));
             }
             let next =

@@ -191,6 +191,11 @@ impl Session {
         Err(Rejection::Conflict(format!("table \"{}\" is changed by another transaction", table.name)).into())
     }
 
+    /// Like [`Self::check_unfenced`], for a query. One at the transaction's snapshot would gain nothing by waiting.
+    pub(crate) fn check_readable(&self, view: &CatalogView) -> Result<(), SqlError> {
+        if self.keeps_snapshot() { self.check_replayed(view) } else { self.check_unfenced(view) }
+    }
+
     /// The transaction's newest definition of a table, to be changed.
     pub(crate) async fn definition(&mut self, id: TableId) -> Result<(Table, StatementCatalog), SqlError> {
         let catalog = self.describing_catalog(false).await?;

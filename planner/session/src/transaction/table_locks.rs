@@ -9,6 +9,7 @@ use meridian_planner_base::outcome::StatementOutcome;
 use meridian_planner_base::table_locks::{LockWaitOutcome, next_number};
 use meridian_planner_catalog::relation::TableOrChunk;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
+use meridian_planner_physical::query_source::check_not_filled;
 use meridian_planner_syntax::name::{QualifiedName, TEMPORARY};
 use meridian_planner_syntax::relation_names::map_relations;
 use meridian_planner_syntax::statement::LockTables;
@@ -65,12 +66,9 @@ impl Session {
                 taken.clear();
             }
             for (table, mode) in wanted {
+                check_not_rewritten(table, &catalog)?;
                 if locks.holds(self.pid, table, mode) {
                     continue;
-                }
-                if snapshot.view.fence_owner(table).is_some() && self.keeps_snapshot() && catalog.table(table).is_some()
-                {
-                    self.check_unfenced(&snapshot.view)?;
                 }
                 cancellable(cancel, locks.take(self.pid, table, mode, self.lock_wait())).await?;
                 taken.push((table, mode));
@@ -261,6 +259,47 @@ impl Session {
         Ok(())
     }
 
+    /// Waits for the writers of the tables that get a new schema version with the commit, which would reject their
+    /// rows (R18). Most statements have locked their table already, but not the tables that only depend on it.
+    pub(super) async fn lock_altered_tables(&mut self) -> Result<(), SqlError> {
+        let mut altered = Vec::new();
+        for command in self.open_mut()?.ddl() {
+            if let MetaCommand::AlterTable { table, .. } = command {
+                altered.push(table.id);
+            }
+        }
+
+        let cancel = self.routine_state.cancel();
+        for table in self.not_locked(altered, LockMode::ShareRowExclusive) {
+            self.keep_writers_out(table, &cancel).await?;
+        }
+        Ok(())
+    }
+
+    /// Waits for the transactions that use a sequence, and keeps further ones out.
+    ///
+    /// # Errors
+    /// 40001 if the sequence was changed meanwhile. The statement then runs again.
+    pub(crate) async fn lock_sequence(&mut self, sequence: &SchemaObject) -> Result<(), SqlError> {
+        let id = TableId(sequence.oid);
+        let mode = LockMode::ShareRowExclusive;
+        let is_private =
+            self.current_catalog().is_new_object(sequence.oid) || pending_ddl_of(&sequence.namespace).is_some();
+        if is_private || self.gateway.table_locks.holds(self.pid, id, mode) {
+            return Ok(());
+        }
+
+        // The sessions of a silent access node cannot be waited for. Their values stay unique without that.
+        let cancel = self.routine_state.cancel();
+        Box::pin(self.acquire(&[id], mode, self.lock_wait(), &cancel)).await?;
+
+        let is_kept = |now: &Arc<SchemaObject>| without_position(now) == without_position(sequence);
+        if !self.current_catalog().objects().iter().any(is_kept) {
+            return Err(Rejection::Conflict(format!("sequence \"{}\" was changed", sequence.name)).into());
+        }
+        Ok(())
+    }
+
     /// LOCK TABLE. It takes no snapshot, so the first query of a REPEATABLE READ transaction sees what it waited for.
     pub(crate) async fn lock_tables(
         &mut self,
@@ -317,6 +356,18 @@ impl Session {
     }
 }
 
+/// Rejects a write or a row lock at a snapshot from before a table's rows were rewritten. Data nodes would evaluate
+/// its conditions without the values of the new column.
+fn check_not_rewritten(table: TableId, catalog: &StatementCatalog) -> Result<(), Rejection> {
+    let (Some(first_view), Some(table)) = (&catalog.overlay.first_view, catalog.view.table(table)) else {
+        return Ok(());
+    };
+    if first_view.has_definitions_of(&catalog.view) {
+        return Ok(());
+    }
+    check_not_filled(table, &table.schema.columns, first_view, &catalog.view)
+}
+
 /// Whether other sessions can see a table. Temporary tables and those of open transactions need no locks.
 pub(crate) fn is_shared(view: &CatalogView, table: TableId) -> bool {
     view.table(table).is_some_and(|stored| pending_ddl_of(&stored.namespace).is_none())
@@ -330,6 +381,15 @@ pub(crate) fn is_defined_alike(one: &CatalogView, other: &CatalogView, table: Ta
     one.has_definitions_of(other)
         || definition(one) == definition(other)
             && one.objects().filter(is_trigger).eq(other.objects().filter(is_trigger))
+}
+
+/// A sequence without its position, which moves without DDL.
+fn without_position(object: &SchemaObject) -> SchemaObject {
+    let mut object = object.clone();
+    if let ObjectKind::Sequence(sequence) = &mut object.kind {
+        sequence.next = None;
+    }
+    object
 }
 
 pub(crate) fn changed(table: &Table) -> SqlError {

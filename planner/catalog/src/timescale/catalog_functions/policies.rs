@@ -617,9 +617,8 @@ async fn compress(chunks: &[Arc<Chunk>], chunks_max: usize, catalog: &StatementC
     let mut sizes = catalog.maintenance.sizes(chunks.iter().map(|chunk| chunk.id).collect()).await?;
     sizes.retain(|_, sizes| !sizes.is_compressed || sizes.has_uncompressed_rows);
     let rewrites = stream::iter(sizes).take(chunks_max).map(|(chunk, sizes)| {
-        catalog
-            .maintenance
-            .maintain(chunk, if sizes.is_compressed { MaintenanceKind::Recompress } else { MaintenanceKind::Compress })
+        let kind = if sizes.is_compressed { MaintenanceKind::Recompress } else { MaintenanceKind::Compress };
+        catalog.maintenance.maintain(chunk, kind, catalog.uncommitted_compression(chunk))
     });
     Ok(rewrites.buffer_unordered(CHUNKS_AT_ONCE).boxed().try_collect::<Vec<_>>().await.map(drop)?)
 }
@@ -633,7 +632,7 @@ async fn tier(chunks: &[Arc<Chunk>], catalog: &StatementCatalog) -> Result<(), S
     }
     let nodes = catalog.view.data_nodes().count().max(1);
     let rounds = stream::iter(sizes.into_keys()).map(|chunk| {
-        catalog.maintenance.maintain(chunk, MaintenanceKind::Tier).map(|tiered| match tiered {
+        catalog.maintenance.maintain(chunk, MaintenanceKind::Tier, None).map(|tiered| match tiered {
             Err(rejection) if rejection.sqlstate() != OBJECT_IN_USE => Err(rejection),
             _ => Ok(()),
         })
