@@ -16,6 +16,7 @@ import random
 import re
 import subprocess
 import sys
+import time
 import traceback
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -30,6 +31,9 @@ Figures = Iterator[tuple[str, float]]
 TABLES = {"lines": "points", "remote": "prometheus"}
 SCATTERED_ROWS = 17
 CLUSTER_METRICS = 10
+# Few jobs, so that producers often meet the one that is being consumed.
+QUEUE_JOBS = 20
+NEXT_JOB = "SELECT id FROM jobs ORDER BY id LIMIT 1 FOR UPDATE SKIP LOCKED"
 
 
 @dataclasses.dataclass(frozen=True)
@@ -219,6 +223,48 @@ def pgbench(run: Run) -> Figures:
     return run.beside_postgres(costs)
 
 
+def queue(run: Run) -> Figures:
+    """a job queue with two producers that upsert and one consumer, beside PostgreSQL; a deadlock fails the step"""
+    forms = {"two statements": consume_in_two_statements, "one statement": consume_in_one_statement}
+    with Postgres(run.port, run.postgres_binaries, 20) as postgres:
+        theirs = {name: job_rate(run, postgres, consume) for name, consume in forms.items()}
+    with run.meridian() as node:
+        for name, consume in forms.items():
+            ours = job_rate(run, node, consume)
+            yield f"{name}, jobs a second", ours
+            yield f"{name}, that rate over PostgreSQL's", ours / theirs[name]
+
+
+def job_rate(run: Run, server: SqlServer, consume: Callable[[SqlServer], bool]) -> float:
+    server.execute("DROP TABLE IF EXISTS jobs", "CREATE TABLE jobs (id int PRIMARY KEY, n int)")
+    produce = f"""\\set id random(1, {QUEUE_JOBS})
+        INSERT INTO jobs VALUES (:id, 1) ON CONFLICT (id) DO UPDATE SET n = jobs.n + 1"""
+    options = ["--no-vacuum", "--client=2", f"--time={run.sizes.pgbench_seconds}"]
+
+    count = 0
+    started = time.monotonic()
+    with ThreadPoolExecutor() as pool:
+        producers = pool.submit(run.pgbench, server, *options, script=produce)
+        while not producers.done():
+            count += consume(server)
+    if "number of failed transactions: 0 " not in producers.result():
+        raise RuntimeError(producers.result())
+    return count / (time.monotonic() - started)
+
+
+def consume_in_two_statements(server: SqlServer) -> bool:
+    connection = server.connections[0]
+    with connection.transaction():
+        job = connection.execute(NEXT_JOB).fetchone()
+        if job:
+            connection.execute(f"DELETE FROM jobs WHERE id = {job[0]}")
+    return job is not None
+
+
+def consume_in_one_statement(server: SqlServer) -> bool:
+    return bool(server.connections[0].execute(f"DELETE FROM jobs WHERE id = ({NEXT_JOB})").rowcount)
+
+
 def nodes(run: Run) -> Figures:
     """the cost of a row on more data nodes, with one access node and one replica"""
     many = run.sizes
@@ -286,7 +332,7 @@ def create_readings(server: SqlServer, table: str, metrics: int, has_key: bool) 
     server.organize(table)
 
 
-STEPS = {step.__name__: step for step in (protocols, keys, memory, late, writers, pgbench, nodes, pairs)}
+STEPS = {step.__name__: step for step in (protocols, keys, memory, late, writers, pgbench, queue, nodes, pairs)}
 
 
 def parse_arguments() -> argparse.Namespace:

@@ -27,6 +27,7 @@ pub mod split;
 pub mod chunk_limit;
 mod wait_for_graph;
 mod lock_wait;
+pub mod row_locks;
 pub mod transaction;
 pub mod duplicates;
 pub mod maintenance;
@@ -45,10 +46,11 @@ pub use local::{LocalDataNode, LocalMember, PlanObject, ScanPart, ScanParts, Sen
 pub use lock_wait::{LockWait, WaitLimits};
 pub use maintenance::{ChunkSizes, MaintenanceKind, MaintenanceOutcome};
 pub use meta::MetaClient;
+pub use row_locks::{RowLockMode, RowLocks};
 pub use scan::ScanStream;
 pub use seal::SealOutcome;
 pub use transaction::{
-    ChunkLockSet, CommitError, PendingDdlGuard, SingleChange, Transaction, TransactionClient, rows_to_lock,
+    ChunkLockSet, CommitError, LockMark, PendingDdlGuard, SingleChange, Transaction, TransactionClient, rows_to_lock,
 };
 pub use view::{CatalogView, sequence_reached};
 pub use wait_for_graph::WaitForGraph;

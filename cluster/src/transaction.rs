@@ -9,6 +9,7 @@ mod locks;
 mod bundles;
 
 mod lock_rounds;
+mod lock_marks;
 mod unique;
 
 mod ending;
@@ -29,6 +30,7 @@ use std::time::Duration;
 
 use arrow::array::RecordBatch;
 use futures::future::join_all;
+pub use lock_marks::LockMark;
 pub use locks::{ChunkLockSet, rows_to_lock};
 use meridian_proto::catalog::{Chunk, Table};
 use meridian_proto::rows::encode_rows;

@@ -14,10 +14,9 @@ use futures::stream;
 use meridian_cluster::duplicates::DuplicateRows;
 use meridian_cluster::scan::with_schema;
 use meridian_cluster::split::{CellRows, split};
-use meridian_cluster::{CatalogView, ScanPart, ScanParts};
+use meridian_cluster::{CatalogView, RowLockMode, RowLocks, ScanPart, ScanParts};
 use meridian_engine::DeletedRows;
 use meridian_proto::catalog::Table;
-use meridian_proto::key_hash::{as_referenced, key_hashes};
 use meridian_proto::row_hash::{numbers_of_times, row_hashes};
 use meridian_proto::rows::{batch_bytes, encode_rows};
 use meridian_proto::time_cover::TimeCover;
@@ -33,8 +32,8 @@ use crate::statement_error::rejection_of;
 
 /// Size of the found rows at which a round ends. Twice as much stays well below the 64 MiB of a write.
 const ROUND_BYTES: usize = 8 << 20;
-/// Memory of a deleted row: its hash, its lock, and the lock of a key.
-const DELETED_ROW_BYTES: usize = 32;
+/// Memory of a deleted row: its hash, its lock, and the two locks of a key.
+const DELETED_ROW_BYTES: usize = 40;
 
 /// A running change. Dropping it ends the scan and discards the rows that are not written.
 struct Change {
@@ -74,7 +73,7 @@ struct Round {
 struct CollectedRows {
     hashes: Vec<u128>,
     cover: TimeCover,
-    keys: Vec<u64>,
+    locks: RowLocks,
     inserted: Vec<RecordBatch>,
 }
 
@@ -195,12 +194,15 @@ impl Change {
             self.phase = Phase::Done;
             return Ok(Some(ScanPart::Round(wire::Round { violation, is_last: true, ..wire::Round::default() })));
         }
+        // The gateway keeps an UPDATE that sets a key.
+        let mode = if self.layout.new_columns.is_empty() { RowLockMode::Delete } else { RowLockMode::Update };
+        let mode = mode.in_cluster(self.view.cluster_version());
         for (chunk, rows) in self.by_chunk(rows)? {
             let hashes = hashes_of(&self.table, &rows)?;
             if self.layout.spares_twins {
                 self.duplicates.note_picked(&hashes);
             }
-            self.round.chunks.entry(chunk).or_default().add(&self.table, &self.layout, &rows, hashes)?;
+            self.round.chunks.entry(chunk).or_default().add(&self.table, &self.layout, mode, &rows, hashes)?;
         }
         self.round.row_count += rows.num_rows() as u64;
         let returned = &self.layout.returned;
@@ -254,9 +256,11 @@ impl CollectedRows {
         &mut self,
         table: &Table,
         layout: &wire::RowChange,
+        mode: RowLockMode,
         rows: &RecordBatch,
         hashes: Vec<u128>,
     ) -> Result<(), Rejection> {
+        self.locks.append(mode.locks_of_rows(table, rows, &hashes)?);
         self.hashes.extend(hashes);
         if let Some(time) = table.hypertable().and_then(|hypertable| table.schema.position_of(hypertable.time_column)) {
             let times = numbers_of_times(rows.column(time)).map_err(malformed)?;
@@ -265,30 +269,14 @@ impl CollectedRows {
         if !layout.new_columns.is_empty() {
             self.inserted.push(project(rows, &layout.new_columns)?);
         }
-        layout.keys.iter().try_for_each(|key| self.add_key(table, key, rows))
-    }
-
-    /// R21: a transaction that wants to reuse a deleted key, or to refer to it, must wait.
-    fn add_key(&mut self, table: &Table, key: &wire::LockedKey, rows: &RecordBatch) -> Result<(), Rejection> {
-        let part = |position: &u32| {
-            let column = table.schema.columns.get(*position as usize)?;
-            Some((Arc::clone(rows.column(*position as usize)), &column.sql_type))
-        };
-        let parts: Vec<_> =
-            key.columns.iter().map(part).collect::<Option<_>>().ok_or_else(|| malformed("no such key"))?;
-        for hash in key_hashes(&parts, key.nulls_equal, key.seed).map_err(malformed)?.into_iter().flatten() {
-            self.keys.push(hash as u64);
-            self.keys.extend(table.hypertable().is_none().then_some(as_referenced(hash) as u64));
-        }
         Ok(())
     }
 
     fn finish(self, table: &Table, snapshot: Ts) -> Result<PendingRows, Rejection> {
-        let Self { mut hashes, cover, keys, inserted } = self;
+        let Self { mut hashes, cover, locks, inserted } = self;
         let time = cover.hull();
         hashes.sort_unstable();
         hashes.dedup();
-        let locks = hashes.iter().map(|hash| *hash as u64).chain(keys).collect();
         let deleted =
             (!hashes.is_empty()).then(|| (Arc::new(DeletedRows { time, cover, hashes: Some(hashes) }), snapshot));
         let schema = table.schema.arrow();

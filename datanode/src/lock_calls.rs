@@ -14,7 +14,7 @@ use crate::key_searches::FOUND_BYTES_MAX;
 use crate::lock_queue::LockQueueEntry;
 use crate::locks::{LockAttempt, ReleaseGuard, RequestedLocks, lost_locks};
 use crate::replica_roles::LocalChunk;
-use crate::request::{ChunkRef, LockCall};
+use crate::request::{ChunkRef, LockCall, LockRelease};
 use crate::service::DataServiceState;
 
 /// Interval at which a lock on a whole chunk looks whether its write intents are decided.
@@ -44,6 +44,11 @@ impl DataServiceState {
             self.lock_queue.give_up(call.queue_entry);
             return Ok(wire::LockResponse::default());
         }
+        if let Some(LockRelease { since, only }) = &call.release {
+            self.locks.release_marked(call.chunk.chunk, transaction, *since..=call.wanted.mark, only.as_ref());
+            return Ok(wire::LockResponse::default());
+        }
+
         let is_read = search.as_ref().is_some_and(|search| search.is_snapshot_read);
         if !is_read && call.round.is_none() {
             self.locks.wait_open(call.chunk.chunk, transaction).await;
@@ -63,8 +68,9 @@ impl DataServiceState {
     async fn lock_keeping_priority(&self, local: &LocalChunk, call: LockCall) -> Result<wire::LockResponse, Rejection> {
         let queue_entry = call.queue_entry;
         let answer = self.lock_in_queue_order(local, call).await;
-        match answer {
+        match &answer {
             Err(Rejection::Conflict(_)) => self.lock_queue.keep(queue_entry),
+            Ok(response) if !response.changed.is_empty() => self.lock_queue.keep(queue_entry),
             _ => self.lock_queue.give_up(queue_entry),
         }
         answer
@@ -77,7 +83,9 @@ impl DataServiceState {
     ) -> Result<wire::LockResponse, Rejection> {
         let (chunk, transaction) = (call.chunk, call.transaction);
         if let Some(id) = call.portion {
-            (call.wanted, call.rows) = self.pending.locks((transaction, chunk.chunk, id))?;
+            let (wanted, rows) = self.pending.locks((transaction, chunk.chunk, id))?;
+            call.wanted = RequestedLocks { mark: call.wanted.mark, ..wanted };
+            call.rows = rows;
         }
         let deadline = Instant::now() + call.wait;
         // The write intents are awaited first: their transactions may need further locks to finish.
@@ -95,23 +103,32 @@ impl DataServiceState {
         if view.chunk(chunk.chunk).is_some_and(|known| known.primary != self.node) {
             return Err(Rejection::NotPrimary { chunk: chunk.chunk, known: view.version() });
         }
-        check_unchanged(local, &call).await.inspect_err(|_| self.release_keys(&call))?;
-        let time_max = if call.wants_time_max { Some(time_max(local, chunk).await?) } else { None };
-        Ok(wire::LockResponse { is_locked: true, time_max, ..Default::default() })
+
+        let changed = find_changed(local, &call).await?;
+        let mut response = self.report_changed(&call, &changed)?;
+        if call.wants_time_max {
+            response.time_max = Some(time_max(local, chunk).await?);
+        }
+        Ok(response)
     }
 
-    /// Releases the keys that came with rows which have changed. The holder of a row's new version may ask for its
-    /// keys, while this transaction waits for that version.
-    fn release_keys(&self, call: &LockCall) {
-        let Some(rows) = call.rows.as_ref().and_then(|(rows, _)| rows.hashes.as_ref()) else { return };
+    /// Answers a granted request. Changed rows give back all their locks: the holder of a row's new version may ask for
+    /// its keys, while this transaction waits for that version (R57).
+    fn report_changed(&self, call: &LockCall, changed: &[u128]) -> Result<wire::LockResponse, Rejection> {
+        let mut response = wire::LockResponse { is_locked: true, ..Default::default() };
+        if changed.is_empty() {
+            return Ok(response);
+        }
 
-        let mut keys: HashSet<u64> = call.wanted.exclusive.iter().copied().collect();
-        for row in rows {
-            keys.remove(&(*row as u64));
+        let rows = call.rows.as_ref().and_then(|(rows, _)| rows.hashes.as_deref()).unwrap_or_default();
+        let locks = call.wanted.of_changed_rows(rows, changed);
+        self.locks.release_added(call.chunk.chunk, call.transaction, call.wanted.mark, &locks);
+        if !call.reports_changed {
+            return Err(row_changed());
         }
-        if !keys.is_empty() {
-            self.locks.release_added(call.chunk.chunk, call.transaction, &keys);
-        }
+
+        response.changed = changed.iter().flat_map(|hash| hash.to_le_bytes()).collect();
+        Ok(response)
     }
 
     async fn acquire(&self, local: &LocalChunk, call: &LockCall, deadline: Instant) -> Result<LockAttempt, Rejection> {
@@ -126,40 +143,54 @@ impl DataServiceState {
             }
             return Ok(if is_free() { LockAttempt::Yes } else { LockAttempt::Busy(Vec::new()) });
         }
+
+        let mut waiter = self.locks.waiter(transaction);
         if queue_entry.priority == 0 {
-            return self.locks.acquire(chunk, transaction, wanted, has_locks, deadline).await;
+            return waiter.acquire(chunk, wanted, has_locks, deadline).await;
         }
         loop {
-            self.lock_queue.wait_for(queue_entry, deadline).await;
-            let locked = self.locks.acquire(chunk, transaction, wanted, has_locks, Instant::now()).await?;
+            // The statements that are ahead in the queue would yield to this one's claim.
+            if self.lock_queue.is_preceded(queue_entry) {
+                waiter.leave();
+                self.lock_queue.wait_for(queue_entry, deadline).await;
+            }
+            let locked = waiter.acquire_in_turn(chunk, wanted, has_locks, deadline).await?;
             if locked == LockAttempt::Yes || Instant::now() >= deadline {
                 return Ok(locked);
             }
+
             self.lock_queue.give_up(queue_entry);
-            if let busy @ LockAttempt::Busy(_) = self.locks.wait_free(chunk, transaction, wanted, deadline).await {
-                return Ok(busy);
+            waiter.wait_for_holders(deadline).await;
+            if Instant::now() >= deadline {
+                return Ok(locked);
             }
+
             self.lock_queue.keep(queue_entry);
             // A lock on a version that is gone would only keep the other writers from learning that.
-            check_unchanged(local, call).await?;
+            if !call.reports_changed
+                && self.locks.is_free(chunk, transaction, wanted)
+                && !find_changed(local, call).await?.is_empty()
+            {
+                return Err(row_changed());
+            }
         }
     }
 
     /// Takes the locks of a write that is a whole transaction, if they are free and it is first in the lock queue.
-    pub(crate) async fn lock_for(
+    pub(crate) fn lock_for(
         &self,
         write: &ReplicaWrite,
         wanted: &RequestedLocks,
         queue_entry: LockQueueEntry,
-    ) -> Result<Option<ReleaseGuard>, Rejection> {
+    ) -> Option<ReleaseGuard> {
         if self.lock_queue.is_preceded(queue_entry) {
-            return Ok(None);
+            return None;
         }
-        let locked = self.locks.acquire(write.chunk, write.transaction, wanted, false, Instant::now()).await?;
-        Ok((locked == LockAttempt::Yes).then(|| {
-            self.lock_queue.give_up(queue_entry);
-            ReleaseGuard(Arc::clone(&self.locks), write.transaction)
-        }))
+        if !self.locks.try_acquire(write.chunk, write.transaction, wanted, None) {
+            return None;
+        }
+        self.lock_queue.give_up(queue_entry);
+        Some(ReleaseGuard(Arc::clone(&self.locks), write.transaction))
     }
 
     /// Waits for the other transactions that have a write intent in the chunk now. Inserts into a table without keys
@@ -195,7 +226,7 @@ impl DataServiceState {
     pub(crate) async fn wait_for_rows(&self, write: &ReplicaWrite) -> Result<(), Rejection> {
         let Some(deleted) = &write.deleted else { return Ok(()) };
         let exclusive = deleted.hashes.iter().flatten().map(|hash| *hash as u64).collect();
-        let wanted = RequestedLocks { exclusive, shared: Vec::new(), all: deleted.hashes.is_none() };
+        let wanted = RequestedLocks { exclusive, all: deleted.hashes.is_none(), ..RequestedLocks::default() };
         let deadline = Instant::now() + ROWS_WAIT;
         match self.locks.wait_free(write.chunk, write.transaction, &wanted, deadline).await {
             LockAttempt::Yes => Ok(()),
@@ -223,11 +254,16 @@ impl DataServiceState {
     }
 }
 
-async fn check_unchanged(local: &LocalChunk, call: &LockCall) -> Result<(), Rejection> {
-    let Some((rows, snapshot)) = call.rows.clone() else { return Ok(()) };
+/// The hashes of the call's rows that another transaction has changed since their snapshot.
+async fn find_changed(local: &LocalChunk, call: &LockCall) -> Result<Vec<u128>, Rejection> {
+    let Some((rows, snapshot)) = call.rows.clone() else { return Ok(Vec::new()) };
     let (ChunkRef { chunk, epoch }, transaction) = (call.chunk, call.transaction);
-    let check = move |shard: Shard| async move { shard.check_unchanged(chunk, epoch, transaction, snapshot, &rows) };
-    local.shard.call(ShardLane::Write, check).await
+    let find = move |shard: Shard| async move { shard.find_changed(chunk, epoch, transaction, snapshot, &rows) };
+    local.shard.call(ShardLane::Write, find).await
+}
+
+fn row_changed() -> Rejection {
+    Rejection::Conflict("a row was changed by a concurrent statement".to_owned())
 }
 
 /// A time that no row of the chunk exceeds. Gateways ask for it while some node has release 0.2.0.

@@ -2,10 +2,11 @@
 //! At a new primary, an undecided transaction therefore locks each chunk that it wrote to as a whole.
 
 use std::collections::{HashMap, HashSet};
+use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use meridian_engine::locks::LockTable;
-pub use meridian_engine::locks::RequestedLocks;
+pub use meridian_engine::locks::{LockHashes, RequestedLocks};
+use meridian_engine::locks::{LockTable, WaitId};
 use meridian_proto::{ChunkId, Epoch, Rejection, TransactionId};
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -16,6 +17,8 @@ pub struct NodeLocks {
     /// Chunks that this node has led without a break since their locks were last dropped.
     led: Mutex<HashSet<ChunkId>>,
     released: Notify,
+    /// Wakes the requests that yield to a claim (R59).
+    claims_changed: Notify,
     /// For chunks whose keys are searched, a time that no row exceeds, with the epoch in which that holds (R46).
     /// Only a chunk's shard adds an entry.
     time_ceilings: Mutex<HashMap<ChunkId, (Epoch, i64)>>,
@@ -63,42 +66,141 @@ pub enum LockAttempt {
     Busy(Vec<TransactionId>),
 }
 
-/// Removes a waiting transaction's entry when dropped, even if the wait is canceled.
-pub struct LockWaitGuard<'a> {
+/// One request's wait for locks. It is listed from the first failed attempt until this is dropped.
+pub struct LockWaiter<'a> {
     locks: &'a NodeLocks,
     transaction: TransactionId,
+    id: Option<WaitId>,
 }
 
-impl Drop for LockWaitGuard<'_> {
-    fn drop(&mut self) {
-        self.locks.lock().end_wait(self.transaction);
-    }
+/// The reason for which an attempt has got no locks.
+enum Obstacle {
+    Holders(Vec<TransactionId>),
+    /// An earlier request claims them, at most until this time (R59).
+    Claim(Instant),
 }
 
-impl NodeLocks {
-    /// Locks all that is wanted, or nothing. Waits until `deadline` for conflicting locks.
+impl LockWaiter<'_> {
+    /// Locks all that is wanted, or nothing. Waits until `deadline` for conflicting locks, and for earlier requests.
     pub async fn acquire(
-        &self,
+        &mut self,
         chunk: ChunkId,
-        transaction: TransactionId,
         wanted: &RequestedLocks,
         has_locks: bool,
         deadline: Instant,
     ) -> Result<LockAttempt, Rejection> {
-        if has_locks && !self.holds(chunk, transaction) {
-            return Err(lost_locks());
+        loop {
+            let attempt = self.acquire_in_turn(chunk, wanted, has_locks, deadline).await?;
+            if attempt == LockAttempt::Yes || Instant::now() >= deadline {
+                return Ok(attempt);
+            }
+            self.wait_for_holders(deadline).await;
         }
-        let mut is_closed = false;
-        let take = |table: &mut LockTable| {
-            is_closed = self.is_closed(table, chunk, transaction);
-            if is_closed { Ok(()) } else { table.acquire(chunk, transaction, wanted, Instant::now().into_std()) }
-        };
-        let locked =
-            self.wait_until(transaction, deadline, take).await.map_or_else(LockAttempt::Busy, |()| LockAttempt::Yes);
-        if is_closed { Err(Rejection::Unavailable(format!("chunk {chunk} is being handed over"))) } else { Ok(locked) }
     }
 
-    /// Locks all that is wanted if it is free now. The new locks of a `round` can be revoked.
+    /// Like [`Self::acquire`], but waits only for claims. [`Self::wait_for_holders`] may follow.
+    pub async fn acquire_in_turn(
+        &mut self,
+        chunk: ChunkId,
+        wanted: &RequestedLocks,
+        has_locks: bool,
+        deadline: Instant,
+    ) -> Result<LockAttempt, Rejection> {
+        let locks = self.locks;
+        loop {
+            // Registered before the attempt, so that the end of a claim in between is not missed.
+            let claims_changed = locks.claims_changed.notified();
+            match self.attempt(chunk, wanted, has_locks, deadline)? {
+                None => return Ok(LockAttempt::Yes),
+                Some(Obstacle::Holders(holders)) => return Ok(LockAttempt::Busy(holders)),
+                // The expiry of the claim is a reason to try again, too.
+                Some(Obstacle::Claim(end)) => _ = tokio::time::timeout_at(end.min(deadline), claims_changed).await,
+            }
+        }
+    }
+
+    /// At its deadline a request passes all claims, so it fails only for locks that are held.
+    fn attempt(
+        &mut self,
+        chunk: ChunkId,
+        wanted: &RequestedLocks,
+        has_locks: bool,
+        deadline: Instant,
+    ) -> Result<Option<Obstacle>, Rejection> {
+        let (locks, transaction) = (self.locks, self.transaction);
+        let mut table = locks.lock();
+        if has_locks && !table.holds(chunk, transaction) {
+            return Err(lost_locks());
+        }
+        if locks.is_closed(&table, chunk, transaction) {
+            return Err(Rejection::Unavailable(format!("chunk {chunk} is being handed over")));
+        }
+
+        let now = Instant::now();
+        let may_wait = now < deadline;
+        if may_wait
+            && let Some(end) = table.waits.claimed_until(chunk, transaction, wanted, self.id, now.into_std())
+            && table.check(chunk, transaction, wanted).is_ok()
+        {
+            return Ok(Some(Obstacle::Claim(end.into())));
+        }
+
+        let Err(holders) = table.acquire(chunk, transaction, wanted, now.into_std()) else { return Ok(None) };
+        if may_wait {
+            self.note_holders(&mut table, holders.clone(), Some((chunk, wanted)));
+        }
+        Ok(Some(Obstacle::Holders(holders)))
+    }
+
+    fn note_holders(
+        &mut self,
+        table: &mut LockTable,
+        holders: Vec<TransactionId>,
+        claimed: Option<(ChunkId, &RequestedLocks)>,
+    ) {
+        match self.id {
+            None => self.id = Some(table.waits.begin(self.transaction, holders, claimed)),
+            Some(id) => {
+                table.waits.renew(id, holders, Instant::now().into_std());
+                self.locks.claims_changed.notify_waiters();
+            }
+        }
+    }
+
+    /// Waits until each holder that the last attempt has met has released locks, at most until `deadline`.
+    pub async fn wait_for_holders(&self, deadline: Instant) {
+        let Some(id) = self.id else { return };
+        while Instant::now() < deadline {
+            let released = self.locks.released.notified();
+            if self.locks.lock().waits.is_due(id) {
+                return;
+            }
+            // The loop tests the deadline.
+            let _ = tokio::time::timeout_at(deadline, released).await;
+        }
+    }
+
+    /// Ends the wait and its claim.
+    pub fn leave(&mut self) {
+        if let Some(id) = self.id.take() {
+            self.locks.lock().waits.end(id);
+            self.locks.claims_changed.notify_waiters();
+        }
+    }
+}
+
+impl Drop for LockWaiter<'_> {
+    fn drop(&mut self) {
+        self.leave();
+    }
+}
+
+impl NodeLocks {
+    pub fn waiter(&self, transaction: TransactionId) -> LockWaiter<'_> {
+        LockWaiter { locks: self, transaction, id: None }
+    }
+
+    /// Locks all that is wanted if it is free and unclaimed now. The new locks of a `round` can be revoked.
     pub fn try_acquire(
         &self,
         chunk: ChunkId,
@@ -107,8 +209,10 @@ impl NodeLocks {
         round: Option<u64>,
     ) -> bool {
         let mut table = self.lock();
+        let now = std::time::Instant::now();
         !self.is_closed(&table, chunk, transaction)
-            && table.acquire_in_round(chunk, transaction, wanted, round, std::time::Instant::now()).is_ok()
+            && table.waits.claimed_until(chunk, transaction, wanted, None, now).is_none()
+            && table.acquire_in_round(chunk, transaction, wanted, round, now).is_ok()
     }
 
     pub fn revoke(&self, chunk: ChunkId, transaction: TransactionId, round: u64) {
@@ -117,8 +221,20 @@ impl NodeLocks {
     }
 
     /// See [`LockTable::release_added`].
-    pub fn release_added(&self, chunk: ChunkId, transaction: TransactionId, hashes: &HashSet<u64>) {
-        self.lock().release_added(chunk, transaction, hashes);
+    pub fn release_added(&self, chunk: ChunkId, transaction: TransactionId, mark: u64, hashes: &LockHashes) {
+        self.lock().release_added(chunk, transaction, mark, hashes);
+        self.released.notify_waiters();
+    }
+
+    /// See [`LockTable::release_marked`].
+    pub fn release_marked(
+        &self,
+        chunk: ChunkId,
+        transaction: TransactionId,
+        marks: RangeInclusive<u64>,
+        only: Option<&LockHashes>,
+    ) {
+        self.lock().release_marked(chunk, transaction, marks, only);
         self.released.notify_waiters();
     }
 
@@ -202,6 +318,11 @@ impl NodeLocks {
         self.closed.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Whether no other transaction holds a conflicting lock.
+    pub fn is_free(&self, chunk: ChunkId, transaction: TransactionId, wanted: &RequestedLocks) -> bool {
+        self.lock().check(chunk, transaction, wanted).is_ok()
+    }
+
     /// Waits until none of these hashes is locked by another transaction.
     pub async fn wait_free(
         &self,
@@ -210,38 +331,25 @@ impl NodeLocks {
         wanted: &RequestedLocks,
         deadline: Instant,
     ) -> LockAttempt {
-        let look = |table: &mut LockTable| table.check(chunk, transaction, wanted);
-        self.wait_until(transaction, deadline, look).await.map_or_else(LockAttempt::Busy, |()| LockAttempt::Yes)
-    }
-
-    async fn wait_until(
-        &self,
-        transaction: TransactionId,
-        deadline: Instant,
-        mut attempt: impl FnMut(&mut LockTable) -> Result<(), Vec<TransactionId>>,
-    ) -> Result<(), Vec<TransactionId>> {
-        let mut waiting = None;
+        let mut waiter = self.waiter(transaction);
         loop {
-            // Registered before the attempt, so that a release in between is not missed.
-            let released = self.released.notified();
-            let holders = match attempt(&mut self.lock()) {
-                Ok(()) => return Ok(()),
-                Err(holders) => holders,
-            };
-            if Instant::now() >= deadline {
-                return Err(holders);
+            {
+                let mut table = self.lock();
+                let Err(holders) = table.check(chunk, transaction, wanted) else { return LockAttempt::Yes };
+                if Instant::now() >= deadline {
+                    return LockAttempt::Busy(holders);
+                }
+                waiter.note_holders(&mut table, holders, None);
             }
-            self.lock().note_wait(transaction, holders);
-            waiting.get_or_insert_with(|| LockWaitGuard { locks: self, transaction });
-            // Either locks were released or the deadline has passed. Both are a reason to try again.
-            let _ = tokio::time::timeout_at(deadline, released).await;
+            waiter.wait_for_holders(deadline).await;
         }
     }
 
     /// Shows the search for deadlocks a wait for something else than a lock, until the result is dropped.
-    pub fn note_wait(&self, transaction: TransactionId, others: Vec<TransactionId>) -> LockWaitGuard<'_> {
-        self.lock().note_wait(transaction, others);
-        LockWaitGuard { locks: self, transaction }
+    pub fn note_wait(&self, transaction: TransactionId, others: Vec<TransactionId>) -> LockWaiter<'_> {
+        let mut waiter = self.waiter(transaction);
+        waiter.note_holders(&mut self.lock(), others, None);
+        waiter
     }
 
     pub fn release(&self, transaction: TransactionId) {
@@ -265,6 +373,7 @@ impl NodeLocks {
             let mut table = self.lock();
             table.forget_chunk(chunk);
             table.presume(intents.into_iter().map(|transaction| (chunk, transaction)).collect());
+            self.released.notify_waiters();
         }
     }
 
@@ -307,7 +416,7 @@ impl NodeLocks {
 
     /// The waiting transactions, each with those that it waits for.
     pub fn waits(&self) -> Vec<(TransactionId, Vec<TransactionId>)> {
-        self.lock().waits()
+        self.lock().waits.edges()
     }
 
     fn lock(&self) -> MutexGuard<'_, LockTable> {

@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use datafusion::execution::memory_pool::{GreedyMemoryPool, MemoryConsumer, MemoryPool, MemoryReservation};
+use meridian_cluster::RowLocks;
 use meridian_engine::ReplicaWrite;
 use meridian_proto::{ChunkId, Incarnation, Rejection, TransactionId};
 use tokio::sync::oneshot;
@@ -25,8 +26,8 @@ pub struct PendingRows {
     pub deleted: Option<DeletedRowsAtSnapshot>,
     /// The new rows, encoded.
     pub inserted: Bytes,
-    /// Hashes of the deleted rows and of their keys.
-    pub locks: Vec<u64>,
+    /// The locks of the deleted rows.
+    pub locks: RowLocks,
 }
 
 /// Pending rows, with a sender whose end wakes their scan.
@@ -66,7 +67,8 @@ impl PendingRowsStore {
     pub fn locks(&self, key: PendingKey) -> Result<(RequestedLocks, Option<DeletedRowsAtSnapshot>), Rejection> {
         let lost = || Rejection::Conflict(format!("the primary of chunk {} has lost the rows to change", key.1));
         let pending = self.get(key).ok_or_else(lost)?;
-        Ok((RequestedLocks { exclusive: pending.locks.clone(), ..RequestedLocks::default() }, pending.deleted.clone()))
+        let RowLocks { hashes, per_row } = pending.locks.clone();
+        Ok((RequestedLocks { exclusive: hashes, per_row, ..RequestedLocks::default() }, pending.deleted.clone()))
     }
 
     /// Gives a write its pending rows. Returns false if they are lost, or written already.

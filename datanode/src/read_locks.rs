@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use arrow::array::RecordBatch;
-use meridian_cluster::rows_to_lock;
+use meridian_cluster::{RowLockMode, rows_to_lock};
 use meridian_engine::Shard;
 use meridian_proto::catalog::Table;
 use meridian_proto::{TransactionId, Ts};
@@ -19,10 +19,13 @@ pub struct ReadLock {
     pub transaction: TransactionId,
     /// Whether the transaction relies on earlier locks in the chunk. A new lock must not hide their loss (R21).
     pub has_locks: bool,
+    pub mode: RowLockMode,
+    /// The transaction's lock mark (R58).
+    pub mark: u64,
 }
 
 impl ReadLock {
-    /// Runs on the shard, so no tombstone is appended between the check and the lock. Returns the granted lock.
+    /// Runs on the shard, so no tombstone is appended between the check and the lock. Returns the row's own lock.
     pub fn try_acquire(&self, shard: &Shard, row: &RecordBatch, snapshot: Ts) -> Option<u64> {
         let (ChunkRef { chunk, epoch }, transaction) = (self.chunk, self.transaction);
         if row.num_columns() != self.table.schema.columns.len()
@@ -30,10 +33,10 @@ impl ReadLock {
         {
             return None;
         }
-        let lock = rows_to_lock(&self.table, row).ok()?;
+        let lock = rows_to_lock(&self.table, row, self.mode).ok()?;
         let (hash, unchanged) = (*lock.exclusive.first()?, deleted_rows(lock.unchanged?).ok()?);
         shard.check_unchanged(chunk, epoch, transaction, snapshot, &unchanged).ok()?;
-        let wanted = RequestedLocks { exclusive: lock.exclusive, ..RequestedLocks::default() };
+        let wanted = RequestedLocks { exclusive: lock.exclusive, mark: self.mark, ..RequestedLocks::default() };
         self.locks.try_acquire(chunk, transaction, &wanted, None).then_some(hash)
     }
 }

@@ -9,7 +9,7 @@ use arrow::array::RecordBatch;
 use datafusion::physical_plan::ExecutionPlan;
 use futures::future::try_join_all;
 use futures::{StreamExt, TryStreamExt, stream};
-use meridian_cluster::ScanPart;
+use meridian_cluster::{RowLockMode, ScanPart};
 use meridian_engine::{ResolveIntent, ScanStatistics, Shard, TransactionOutcome as Outcome};
 use meridian_fragment::{MemoryAccount, OperatorTiming, is_one_step, leaves_of, measured, timed};
 use meridian_proto::catalog::Table;
@@ -81,6 +81,8 @@ impl DataServiceState {
             chunk: lock.chunk,
             transaction: lock.transaction,
             has_locks: lock.has_locks,
+            mode: RowLockMode::Update.in_cluster(self.cluster.catalog.current().cluster_version()),
+            mark: lock.wanted.mark,
         });
         let (plan, runtime) = (Arc::clone(&call.plan), Arc::clone(&self.runtimes[usize::from(call.shard.0)]));
         ScanWork {

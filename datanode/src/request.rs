@@ -15,7 +15,7 @@ use meridian_proto::{
 };
 
 use crate::lock_queue::LockQueueEntry;
-use crate::locks::RequestedLocks;
+use crate::locks::{LockHashes, RequestedLocks};
 
 /// A chunk with its epoch, as the sender knows them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,6 +58,17 @@ pub struct LockCall {
     /// The parallel round that the request belongs to, or that it revokes.
     pub round: Option<u64>,
     pub revokes: bool,
+    /// Whether changed rows are listed in the answer instead of being a conflict.
+    pub reports_changed: bool,
+    /// Set if locks are to be released instead.
+    pub release: Option<LockRelease>,
+}
+
+/// The locks that were added from a lock mark on, up to that of the call (R58).
+pub struct LockRelease {
+    pub since: u64,
+    /// `None` for all of them.
+    pub only: Option<LockHashes>,
 }
 
 pub struct UndoCall {
@@ -193,12 +204,29 @@ impl TryFrom<wire::LockRequest> for LockCall {
             search: wire.search,
             round: (wire.round != 0).then_some(wire.round),
             revokes: wire.revokes,
+            reports_changed: wire.reports_changed,
+            release: wire.release.map(LockRelease::try_from).transpose()?,
         })
     }
 }
 
+impl TryFrom<wire::LockRelease> for LockRelease {
+    type Error = Rejection;
+
+    fn try_from(wire: wire::LockRelease) -> Result<Self, Rejection> {
+        let only = wire.hashes.as_deref().map(hashes).transpose()?;
+        Ok(Self { since: wire.since, only: only.map(LockHashes::from_iter) })
+    }
+}
+
 fn locks_of(wire: &wire::LockRequest, chunk: ChunkId) -> Result<(RequestedLocks, LockQueueEntry), Rejection> {
-    let wanted = RequestedLocks { exclusive: hashes(&wire.exclusive)?, shared: hashes(&wire.shared)?, all: wire.all };
+    let wanted = RequestedLocks {
+        exclusive: hashes(&wire.exclusive)?,
+        shared: hashes(&wire.shared)?,
+        all: wire.all,
+        mark: wire.mark,
+        per_row: wire.locks_per_row as usize,
+    };
     Ok((wanted, LockQueueEntry { chunk, row_key: wire.row_key, priority: wire.ticket }))
 }
 

@@ -138,7 +138,7 @@ impl DataServiceState {
             self.renewals.renew(write.transaction, Instant::now());
         }
         let own_locks = match &call.lock {
-            Some((wanted, queue_entry)) => self.lock_for(&write, wanted, *queue_entry).await?,
+            Some((wanted, queue_entry)) => self.lock_for(&write, wanted, *queue_entry),
             None => None,
         };
         let (locks, relies_on_locks) = (Arc::clone(&self.locks), call.has_locks || call.lock.is_some());

@@ -102,6 +102,24 @@ impl Transaction {
         self.start_batches(writes, table.schema.version, stamp).await
     }
 
+    /// Like [`Self::send_tombstones`], for hashes that the caller has computed.
+    pub async fn send_named_tombstones(
+        &mut self,
+        table: &Table,
+        tombstones: Vec<(ChunkId, wire::DeletedRows)>,
+        stamp: StatementStamp,
+    ) -> Result<(), Rejection> {
+        self.check_failed()?;
+        self.core.note_snapshot(stamp.snapshot);
+
+        let mut writes = Vec::with_capacity(tombstones.len());
+        for (chunk, named) in tombstones {
+            let rows = RecordBatch::new_empty(table.schema.arrow());
+            writes.push(ChunkWrite { chunk, rows, deleted: Some(RowsToDelete::Named(named)) });
+        }
+        self.start_batches(writes, table.schema.version, stamp).await
+    }
+
     /// Like [`Self::change`], for rows that the primaries hold. The portions must be locked, and of different chunks.
     pub async fn write_portions(
         &mut self,

@@ -96,7 +96,7 @@ impl Transaction {
         let grants = self.inner.ask_in_round(requests, self.held.round).await.into_iter().map_while(|grant| grant);
         let mut responses = Vec::with_capacity(requests.len());
         for ((chunk, request), (response, route)) in requests.iter().zip(grants) {
-            self.inner.queue_places.note(request.ticket, *chunk, false);
+            self.inner.queue_places.note(request.ticket, *chunk, !response.changed.is_empty());
             self.note_granted(*chunk, request, route);
             responses.push(response);
         }
@@ -113,7 +113,7 @@ impl Transaction {
 
 impl Inner {
     /// Sends each request once. Returns the answers of those that were granted.
-    async fn ask_in_round(&self, requests: &[ChunkRequest], round: u64) -> Vec<Option<Grant>> {
+    pub(super) async fn ask_in_round(&self, requests: &[ChunkRequest], round: u64) -> Vec<Option<Grant>> {
         let (view, mut by_node) = (self.cluster.catalog.current(), BTreeMap::<NodeId, Vec<_>>::new());
         for (index, (chunk, _)) in requests.iter().enumerate() {
             if let Ok(to) = route(&view, *chunk) {

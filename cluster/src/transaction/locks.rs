@@ -8,6 +8,7 @@ use std::time::Duration;
 use arrow::array::RecordBatch;
 use futures::future::join_all;
 use meridian_proto::catalog::Table;
+use meridian_proto::release::ClusterVersion;
 use meridian_proto::sqlstate::{DEADLOCK_DETECTED, LOCK_NOT_AVAILABLE};
 use meridian_proto::{
     CatalogVersion, ChunkId, CommandId, Epoch, NodeId, Rejection, TableId, TransactionId, Ts, WIRE_VERSION, wire,
@@ -19,6 +20,7 @@ use super::{Inner, RetryBudget, Route, StatementStamp, Transaction, WRITE_TIMEOU
 use crate::coordinator::CommitAction;
 use crate::data::is_dead;
 use crate::lock_wait::LockWait;
+use crate::row_locks::{RowLockMode, RowLocks};
 use crate::view::CatalogView;
 use crate::wait_for_graph::WaitForGraph;
 
@@ -41,6 +43,10 @@ pub struct ChunkLockSet {
     pub shared: Vec<u64>,
     /// Rows that must be unchanged since the statement's snapshot.
     pub unchanged: Option<wire::DeletedRows>,
+    /// Number of hashes for each of those rows, as in [`RowLocks`].
+    pub per_row: usize,
+    /// Whether changed rows are listed in the answer, and stay unlocked. Below cluster version 3 they are a conflict.
+    pub reports_changed: bool,
     /// A portion at the chunk's primary, whose rows and keys are locked instead.
     pub portion: Option<u64>,
     /// Whether the answer is to have a bound of the chunk's times.
@@ -69,6 +75,12 @@ pub(super) struct AcquiredLocks {
     nodes: BTreeSet<NodeId>,
     /// Number of the last parallel round.
     pub round: u64,
+    /// Number of the lock marks that were set.
+    pub mark_count: u64,
+    /// For each chunk, the value of `mark_count` at the last request that was not rolled back.
+    pub last_marks: BTreeMap<ChunkId, u64>,
+    /// For each of `chunks`, the value of `mark_count` at the first grant. A chunk that is locked whole has none.
+    first_marks: BTreeMap<ChunkId, u64>,
     /// Keys that the transaction's writes lock and check themselves.
     pub unique_keys: Vec<wire::LockedKey>,
 }
@@ -81,6 +93,20 @@ impl AcquiredLocks {
 
     pub fn is_empty(&self) -> bool {
         self.requested.is_empty() && self.nodes.is_empty()
+    }
+
+    /// Stops relying on a chunk if all its locks were granted since this mark. Returns whether they were.
+    pub fn forget_since(&mut self, chunk: ChunkId, mark: u64) -> bool {
+        if self.first_marks.get(&chunk).is_none_or(|first| *first < mark) {
+            return false;
+        }
+
+        self.first_marks.remove(&chunk);
+        self.chunks.remove(&chunk);
+        self.relied_on.remove(&chunk);
+        // The primary still lists the transaction, so a schema change waits for it.
+        self.announced.insert(chunk);
+        true
     }
 
     /// The locks on all other nodes than these, for their release.
@@ -123,13 +149,19 @@ impl Transaction {
     pub(super) fn note_lock_request(&mut self, chunk: ChunkId) {
         self.inner.open.note_locks(self.id.sequence.0, chunk);
         self.held.requested.insert(chunk);
+        self.held.last_marks.insert(chunk, self.held.mark_count);
         self.held.nodes.extend(self.inner.cluster.catalog.current().chunk(chunk).map(|chunk| chunk.primary));
     }
 
     pub(super) fn note_granted(&mut self, chunk: ChunkId, request: &wire::LockRequest, route: Route) {
         self.held.nodes.insert(route.node);
         if !request.exclusive.is_empty() || !request.shared.is_empty() || request.portion.is_some() || request.all {
-            self.held.chunks.insert(chunk, (Instant::now(), route.version));
+            let is_first = self.held.chunks.insert(chunk, (Instant::now(), route.version)).is_none();
+            if request.all {
+                self.held.first_marks.remove(&chunk);
+            } else if is_first {
+                self.held.first_marks.insert(chunk, self.held.mark_count);
+            }
             self.inner.open.watch_locks(self.id.sequence.0, chunk, Some(Epoch(route.chunk.epoch)));
             self.held.relied_on.extend((!request.all).then_some(chunk));
         }
@@ -161,7 +193,11 @@ impl Transaction {
             if let Err(lost @ Rejection::Aborted(_)) = &answer {
                 self.failed = Some(lost.clone());
             }
-            self.inner.queue_places.note(request.ticket, chunk, matches!(answer, Err(Rejection::Conflict(_))));
+            let has_changed_rows = match &answer {
+                Ok((response, _)) => !response.changed.is_empty(),
+                Err(rejection) => matches!(rejection, Rejection::Conflict(_)),
+            };
+            self.inner.queue_places.note(request.ticket, chunk, has_changed_rows);
             let (response, route) = answer?;
             if response.is_locked {
                 self.note_granted(chunk, &request, route);
@@ -177,7 +213,7 @@ impl Transaction {
     }
 
     pub(super) fn lock_request(&self, chunk: ChunkId, lock: ChunkLockSet, snapshot: Ts) -> wire::LockRequest {
-        wire::LockRequest {
+        let mut request = wire::LockRequest {
             wire_version: WIRE_VERSION,
             catalog_version: 0,
             chunk: None,
@@ -194,9 +230,25 @@ impl Transaction {
             ticket: lock.priority,
             row_key: lock.row_key,
             search: lock.search,
-            round: 0,
-            revokes: false,
+            ..wire::LockRequest::default()
+        };
+        if self.releases_locks_early() {
+            request.mark = self.held.mark_count + 1;
+            request.locks_per_row = lock.per_row as u32;
+            request.reports_changed = lock.reports_changed;
         }
+        request
+    }
+
+    /// Whether all data nodes release locks before their transaction ends, and report changed rows (R43).
+    #[must_use]
+    pub fn releases_locks_early(&self) -> bool {
+        self.cluster_version() >= ClusterVersion::THIRD
+    }
+
+    #[must_use]
+    pub fn cluster_version(&self) -> ClusterVersion {
+        self.inner.cluster.catalog.current().cluster_version()
     }
 
     /// Makes schema changes wait for this transaction, as if it had write intents in the chunk.
@@ -374,15 +426,26 @@ pub(super) async fn unlock_now(inner: &Inner, id: TransactionId, held: &Acquired
     }
 }
 
-/// Locks for rows that must be unchanged since they were read.
-pub fn rows_to_lock(table: &Table, rows: &RecordBatch) -> Result<ChunkLockSet, Rejection> {
-    let rows = change::deleted_rows(table, rows)?;
-    // The low half of each row's hash.
-    let exclusive = rows.hashes.as_chunks::<16>().0.iter().map(|hash| u128::from_le_bytes(*hash) as u64).collect();
-    Ok(ChunkLockSet { exclusive, unchanged: Some(rows), ..ChunkLockSet::default() })
+/// The locks of whole rows that must be unchanged since they were read. FOR KEY SHARE lets other columns change, so
+/// its caller must look for the keys instead.
+pub fn rows_to_lock(table: &Table, rows: &RecordBatch, mode: RowLockMode) -> Result<ChunkLockSet, Rejection> {
+    let unchanged = change::deleted_rows(table, rows)?;
+    let row_hashes: Vec<u128> = unchanged.hashes.as_chunks::<16>().0.iter().copied().map(u128::from_le_bytes).collect();
+    let RowLocks { hashes, per_row } = mode.locks_of_rows(table, rows, &row_hashes)?;
+
+    let mut locks = ChunkLockSet { per_row, ..ChunkLockSet::default() };
+    if mode.is_shared() {
+        locks.shared = hashes;
+    } else {
+        locks.exclusive = hashes;
+    }
+    if mode != RowLockMode::ForKeyShare {
+        locks.unchanged = Some(unchanged);
+    }
+    Ok(locks)
 }
 
-fn packed(hashes: &[u64]) -> Vec<u8> {
+pub(super) fn packed(hashes: &[u64]) -> Vec<u8> {
     hashes.iter().map(|hash| hash.to_le_bytes()).collect::<Vec<_>>().into_flattened()
 }
 

@@ -88,8 +88,10 @@ impl Transaction {
     /// Takes the locks of a change, unless its read has.
     pub async fn lock_single(&mut self, change: &SingleChange<'_>, wait: LockWait) -> Result<(), Rejection> {
         let SingleChange { chunk, ref lock, stamp, .. } = *change;
-        if let [hash] = lock.exclusive[..]
-            && self.locked_by_read.take() == Some((chunk, hash, stamp.snapshot))
+        // The read has taken the locks of an UPDATE, and names the first.
+        if change.inserted.num_rows() > 0
+            && let Some(hash) = lock.exclusive.first()
+            && self.locked_by_read.take() == Some((chunk, *hash, stamp.snapshot))
         {
             return Ok(());
         }

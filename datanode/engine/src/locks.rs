@@ -1,13 +1,22 @@
 //! The table of locks: which transaction holds which, and which ones wait for them. Nothing blocks here.
 
-use std::collections::hash_map::Entry;
+mod request;
+mod grants;
+mod waits;
+
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::ops::RangeInclusive;
 use std::time::Instant;
 
 use meridian_proto::key_hash::PrehashedState;
 use meridian_proto::{ChunkId, TransactionId};
 
-/// Hashes that one transaction may lock on a node, some 100 MB. Then it locks whole chunks, which blocks other writers.
+use self::grants::{GrantPosition, Grants, LockLists};
+use self::request::LockSets;
+pub use self::request::{LockHashes, RequestedLocks};
+pub use self::waits::{LockWaits, WaitId};
+
+/// Hashes that one transaction may lock on a node, some 200 MB. Then it locks whole chunks, which blocks other writers.
 const HASHES_MAX: usize = 1 << 23;
 /// Hashes in one chunk that never become a lock on the chunk. So a long COPY does not block a table that it refers to.
 const FEW_HASHES: usize = 4096;
@@ -17,21 +26,11 @@ const COMMON_HASHES_MAX: usize = 1 << 17;
 /// The hash that an insert without keys shares, so that a lock on the whole chunk waits for it.
 const NO_KEY: u64 = 0;
 
-/// The locks that a transaction asks for in one chunk.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct RequestedLocks {
-    /// Hashes that no other transaction may have locked in any way.
-    pub exclusive: Vec<u64>,
-    /// Hashes on which other transactions may have shared locks, too.
-    pub shared: Vec<u64>,
-    pub all: bool,
-}
-
 #[derive(Default)]
 pub struct LockTable {
     chunks: HashMap<ChunkId, ChunkLocks>,
     holders: HashMap<TransactionId, LockOwner>,
-    waits: HashMap<TransactionId, Vec<TransactionId>>,
+    pub waits: LockWaits,
     presumed: HashSet<(ChunkId, TransactionId)>,
 }
 
@@ -48,45 +47,7 @@ struct ChunkLocks {
     owners: HashMap<u64, TransactionId, PrehashedState>,
     grants: BTreeMap<TransactionId, Grants>,
     /// The other locks, which a request tests for each of their holders.
-    own_sets: BTreeMap<TransactionId, OwnSets>,
-}
-
-/// The account of one transaction in one chunk.
-#[derive(Default)]
-struct Grants {
-    /// The hashes that were added to the common table.
-    common: Vec<u64>,
-    count: usize,
-    revocable: Option<RevocableGrant>,
-}
-
-/// The locks that a transaction's last request in a chunk has added.
-struct RevocableGrant {
-    /// `None` unless the request was part of a parallel round.
-    round: Option<u64>,
-    added: RequestedLocks,
-    is_first: bool,
-}
-
-#[derive(Default)]
-struct OwnSets {
-    exclusive: HashSet<u64, PrehashedState>,
-    shared: HashSet<u64, PrehashedState>,
-    all: bool,
-}
-
-impl OwnSets {
-    fn blocks(&self, wanted: &RequestedLocks) -> bool {
-        self.all
-            || wanted.exclusive.iter().any(|hash| self.exclusive.contains(hash) || self.shared.contains(hash))
-            || wanted.shared.iter().any(|hash| self.exclusive.contains(hash))
-    }
-}
-
-impl RequestedLocks {
-    fn count(&self) -> usize {
-        self.exclusive.len() + self.shared.len()
-    }
+    own_sets: BTreeMap<TransactionId, LockSets>,
 }
 
 impl ChunkLocks {
@@ -94,32 +55,46 @@ impl ChunkLocks {
         self.own_sets.get(&transaction).is_some_and(|sets| sets.all)
     }
 
-    /// Adds hashes that no other transaction holds. Returns those that are new.
-    fn add(&mut self, transaction: TransactionId, wanted: &RequestedLocks, is_common: bool) -> RequestedLocks {
-        let mut added = wanted.clone();
+    /// Adds hashes that no other transaction holds. Returns the number of those that are new.
+    fn add(&mut self, transaction: TransactionId, wanted: &RequestedLocks, is_common: bool) -> usize {
+        let listed = &mut self.grants.entry(transaction).or_default().locks;
+        let earlier_count = listed.count();
+
         // No key has this hash, so the mere grant is enough: a lock on the whole chunk waits for it.
-        added
-            .shared
-            .retain(|hash| *hash != NO_KEY && self.own_sets.entry(transaction).or_default().shared.insert(*hash));
-        if is_common {
-            self.owners.reserve(added.exclusive.len());
-            added.exclusive.retain(|hash| self.owners.insert(*hash, transaction).is_none());
-            self.grants.entry(transaction).or_default().common.extend(&added.exclusive);
-        } else {
-            let sets = self.own_sets.entry(transaction).or_default();
-            added.exclusive.retain(|hash| !self.owners.contains_key(hash) && sets.exclusive.insert(*hash));
+        for hash in wanted.shared.iter().copied().filter(|hash| *hash != NO_KEY) {
+            if self.own_sets.entry(transaction).or_default().shared.insert(hash) {
+                listed.shared.push(hash);
+            }
         }
-        added
+
+        if is_common {
+            self.owners.reserve(wanted.exclusive.len());
+            for hash in &wanted.exclusive {
+                match self.owners.insert(*hash, transaction) {
+                    None => listed.common.push(*hash),
+                    Some(owner) => assert_eq!(owner, transaction, "an exclusive lock has one owner"),
+                }
+            }
+        } else {
+            let own = &mut self.own_sets.entry(transaction).or_default().exclusive;
+            let new = wanted.exclusive.iter().filter(|hash| !self.owners.contains_key(*hash) && own.insert(**hash));
+            listed.exclusive.extend(new);
+        }
+        listed.count() - earlier_count
     }
 
-    fn remove_common(&mut self, transaction: TransactionId, hashes: &[u64]) {
-        for hash in hashes {
-            // A revoked hash may have another owner by now.
-            if let Entry::Occupied(owner) = self.owners.entry(*hash)
-                && *owner.get() == transaction
-            {
-                owner.remove();
-            }
+    fn remove(&mut self, transaction: TransactionId, locks: &LockLists) {
+        for hash in &locks.common {
+            let owner = self.owners.remove(hash);
+            assert_eq!(owner, Some(transaction), "a listed lock is held");
+        }
+
+        let Some(sets) = self.own_sets.get_mut(&transaction) else { return };
+        for hash in &locks.exclusive {
+            sets.exclusive.remove(hash);
+        }
+        for hash in &locks.shared {
+            sets.shared.remove(hash);
         }
     }
 }
@@ -156,7 +131,7 @@ impl LockTable {
             return Err(Vec::new());
         }
         self.check_all(chunk, transaction, wanted, takes_all)?;
-        if had_all || *wanted == RequestedLocks::default() {
+        if had_all || (wanted.count() == 0 && !wanted.all) {
             return Ok(());
         }
         let holder =
@@ -167,57 +142,78 @@ impl LockTable {
         if takes_all {
             *locks = ChunkLocks::default();
             locks.grants.insert(transaction, Grants::default());
-            locks.own_sets.insert(transaction, OwnSets { all: true, ..OwnSets::default() });
+            locks.own_sets.insert(transaction, LockSets { all: true, ..LockSets::default() });
             return Ok(());
         }
+
         let has_own_set = locks.own_sets.get(&transaction).is_some_and(|sets| !sets.exclusive.is_empty());
-        let added =
-            locks.add(transaction, wanted, !has_own_set && holder.granted + wanted.count() <= COMMON_HASHES_MAX);
-        let grants = locks.grants.entry(transaction).or_default();
-        holder.granted += added.count();
-        grants.count += added.count();
-        grants.revocable = Some(RevocableGrant { round, added, is_first });
+        let is_common = !has_own_set && holder.granted + wanted.count() <= COMMON_HASHES_MAX;
+        locks.grants.entry(transaction).or_default().begin_request(wanted.mark, round, is_first);
+        holder.granted += locks.add(transaction, wanted, is_common);
         Ok(())
     }
 
     /// Releases the locks that a round has added. A later request may rely on them, and so makes them final.
     pub fn revoke(&mut self, chunk: ChunkId, transaction: TransactionId, round: u64) {
-        let Some(locks) = self.chunks.get_mut(&chunk) else { return };
-        let Some(grants) = locks.grants.get_mut(&transaction) else { return };
-        let Some(RevocableGrant { added, is_first, .. }) = grants.revocable.take_if(|last| last.round == Some(round))
-        else {
+        let Some(last) = self.grants(chunk, transaction).and_then(|grants| grants.last) else { return };
+        if last.round != Some(round) {
             return;
-        };
-        grants.count -= added.count();
-        self.holders.entry(transaction).and_modify(|holder| holder.granted -= added.count());
-        if is_first {
-            return self.release_in(chunk, transaction);
         }
-        locks.remove_common(transaction, &added.exclusive);
-        if let Some(sets) = locks.own_sets.get_mut(&transaction) {
-            for (set, hashes) in [(&mut sets.exclusive, added.exclusive), (&mut sets.shared, added.shared)] {
-                for hash in hashes {
-                    set.remove(&hash);
-                }
-            }
+
+        self.release_from(chunk, transaction, last.start, None);
+        if last.is_first {
+            self.release_in(chunk, transaction);
         }
     }
 
-    /// Releases those of these exclusive locks that the transaction's last request in the chunk has added.
-    pub fn release_added(&mut self, chunk: ChunkId, transaction: TransactionId, hashes: &HashSet<u64>) {
-        let Some(locks) = self.chunks.get_mut(&chunk) else { return };
-        let Some(Grants { count, revocable: Some(last), .. }) = locks.grants.get_mut(&transaction) else { return };
+    /// Releases those of these locks that the transaction's last request in the chunk has added, unless that request
+    /// has a later mark.
+    pub fn release_added(&mut self, chunk: ChunkId, transaction: TransactionId, mark: u64, hashes: &LockHashes) {
+        let grants = self.grants(chunk, transaction).filter(|grants| grants.newest_mark() <= mark);
+        let Some(last) = grants.and_then(|grants| grants.last) else { return };
 
-        let released: Vec<u64> = last.added.exclusive.extract_if(.., |hash| hashes.contains(hash)).collect();
-        *count -= released.len();
-        self.holders.entry(transaction).and_modify(|holder| holder.granted -= released.len());
-
-        locks.remove_common(transaction, &released);
-        if let Some(sets) = locks.own_sets.get_mut(&transaction) {
-            for hash in &released {
-                sets.exclusive.remove(hash);
-            }
+        if let Some(grants) = self.release_from(chunk, transaction, last.start, Some(hashes)) {
+            // The request's round may still revoke the other locks.
+            grants.last = Some(last);
         }
+    }
+
+    /// Releases the locks that were added under some lock marks: those in `only`, or else all (R58). The call is late
+    /// if a request under a later mark was granted. That request may rely on the locks, so they stay.
+    pub fn release_marked(
+        &mut self,
+        chunk: ChunkId,
+        transaction: TransactionId,
+        marks: RangeInclusive<u64>,
+        only: Option<&LockHashes>,
+    ) {
+        let Some(grants) = self.grants(chunk, transaction) else { return };
+        if grants.newest_mark() <= *marks.end()
+            && let Some(start) = grants.position_of(*marks.start())
+        {
+            self.release_from(chunk, transaction, start, only);
+        }
+    }
+
+    /// The transaction remains a holder in the chunk, so that its writes can tell a release from a loss (R21).
+    fn release_from(
+        &mut self,
+        chunk: ChunkId,
+        transaction: TransactionId,
+        start: GrantPosition,
+        only: Option<&LockHashes>,
+    ) -> Option<&mut Grants> {
+        let locks = self.chunks.get_mut(&chunk)?;
+        let released = locks.grants.get_mut(&transaction)?.take_from(start, only);
+        locks.remove(transaction, &released);
+
+        self.holders.entry(transaction).and_modify(|holder| holder.granted -= released.count());
+        self.waits.note_release(transaction);
+        locks.grants.get_mut(&transaction)
+    }
+
+    fn grants(&self, chunk: ChunkId, transaction: TransactionId) -> Option<&Grants> {
+        self.chunks.get(&chunk)?.grants.get(&transaction)
     }
 
     /// Checks that no other transaction holds a conflicting lock.
@@ -255,9 +251,7 @@ impl LockTable {
     }
 
     fn is_too_much(&self, chunk: ChunkId, transaction: TransactionId, wanted: &RequestedLocks) -> bool {
-        let held = || {
-            self.chunks.get(&chunk).and_then(|locks| locks.grants.get(&transaction)).map_or(0, |grants| grants.count)
-        };
+        let held = || self.grants(chunk, transaction).map_or(0, |grants| grants.locks.count());
         let granted = self.holders.get(&transaction).map_or(0, |holder| holder.granted);
         let more = wanted.count();
         more > 0 && granted + more > HASHES_MAX && held() + more > FEW_HASHES
@@ -267,6 +261,7 @@ impl LockTable {
     pub fn release(&mut self, transaction: TransactionId) -> bool {
         let Some(holder) = self.holders.remove(&transaction) else { return false };
         holder.chunks.into_iter().for_each(|chunk| self.release_in(chunk, transaction));
+        self.waits.note_release(transaction);
         true
     }
 
@@ -278,7 +273,7 @@ impl LockTable {
             return;
         }
         locks.own_sets.remove(&transaction);
-        locks.remove_common(transaction, &grants.common);
+        locks.remove(transaction, &grants.locks);
     }
 
     pub fn holders(&self) -> Vec<(TransactionId, Instant)> {
@@ -313,6 +308,7 @@ impl LockTable {
     pub fn forget_chunk(&mut self, chunk: ChunkId) {
         self.chunks.remove(&chunk);
         self.presumed.retain(|(presumed, _)| *presumed != chunk);
+        self.waits.make_all_due();
     }
 
     pub fn presume(&mut self, open: HashSet<(ChunkId, TransactionId)>) {
@@ -325,19 +321,11 @@ impl LockTable {
 
     /// Drops the presumed lock of a write intent. Returns whether there was one.
     pub fn release_presumed(&mut self, chunk: ChunkId, transaction: TransactionId) -> bool {
-        self.presumed.remove(&(chunk, transaction))
-    }
-
-    pub fn note_wait(&mut self, waiter: TransactionId, holders: Vec<TransactionId>) {
-        self.waits.insert(waiter, holders);
-    }
-
-    pub fn end_wait(&mut self, waiter: TransactionId) {
-        self.waits.remove(&waiter);
-    }
-
-    pub fn waits(&self) -> Vec<(TransactionId, Vec<TransactionId>)> {
-        self.waits.iter().map(|(waiter, holders)| (*waiter, holders.clone())).collect()
+        let was_presumed = self.presumed.remove(&(chunk, transaction));
+        if was_presumed {
+            self.waits.note_release(transaction);
+        }
+        was_presumed
     }
 }
 
@@ -416,6 +404,59 @@ mod tests {
         assert!([1, 2].iter().all(|hash| table.check(CHUNK, id(2), &exclusive(&[*hash])).is_err()));
     }
 
+    fn is_free(table: &LockTable, hash: u64) -> bool {
+        table.check(CHUNK, id(9), &exclusive(&[hash])).is_ok()
+    }
+
+    #[test]
+    fn a_release_by_marks_keeps_the_earlier_locks_and_modes() {
+        let mut table = LockTable::default();
+        table.acquire(CHUNK, id(1), &RequestedLocks { mark: 1, ..shared(&[1]) }, now()).unwrap();
+        table.acquire(CHUNK, id(1), &RequestedLocks { mark: 2, ..exclusive(&[1, 2, 3]) }, now()).unwrap();
+        table.acquire(CHUNK, id(1), &RequestedLocks { mark: 3, ..exclusive(&[3, 4]) }, now()).unwrap();
+
+        table.release_marked(CHUNK, id(1), 2..=2, None);
+        assert!(!is_free(&table, 2), "the release is late");
+
+        table.release_marked(CHUNK, id(1), 3..=3, Some(&[3, 4].into_iter().collect()));
+        assert_eq!([1, 2, 3, 4].map(|hash| is_free(&table, hash)), [false, false, false, true]);
+
+        table.release_marked(CHUNK, id(1), 2..=4, None);
+        assert_eq!([1, 2, 3, 4].map(|hash| is_free(&table, hash)), [false, true, true, true]);
+        assert_eq!(table.check(CHUNK, id(2), &shared(&[1])), Ok(()));
+    }
+
+    #[test]
+    fn a_changed_row_gives_back_all_its_locks() {
+        let mut table = LockTable::default();
+        let wanted = RequestedLocks { per_row: 2, ..exclusive(&[1, 11, 2, 12]) };
+        table.acquire(CHUNK, id(1), &wanted, now()).unwrap();
+
+        table.release_added(CHUNK, id(1), 0, &wanted.of_changed_rows(&[1, 2], &[2]));
+        assert_eq!([1, 11, 2, 12].map(|hash| is_free(&table, hash)), [false, false, true, true]);
+    }
+
+    #[test]
+    fn an_overtaken_request_claims_its_locks_for_a_while() {
+        let mut table = LockTable::default();
+        let start = now();
+        let yields = |table: &LockTable, sequence, time| {
+            table.waits.claimed_until(CHUNK, id(sequence), &shared(&[1]), None, time).is_some()
+        };
+        table.acquire(CHUNK, id(1), &shared(&[1]), start).unwrap();
+        let wait = table.waits.begin(id(2), vec![id(1)], Some((CHUNK, &exclusive(&[1]))));
+        assert!(!yields(&table, 3, start), "a long holder must not slow the others");
+
+        table.acquire(CHUNK, id(3), &shared(&[1]), start).unwrap();
+        table.release(id(1));
+        assert!(table.waits.is_due(wait) && yields(&table, 4, start));
+
+        table.waits.renew(wait, vec![id(3)], start);
+        assert!(yields(&table, 4, start));
+        assert!(!yields(&table, 3, start), "the waiter waits for it");
+        assert!(!yields(&table, 4, start + std::time::Duration::from_secs(1)));
+    }
+
     #[test]
     fn many_locks_escalate_to_a_chunk_lock() {
         let mut table = LockTable::default();
@@ -424,7 +465,7 @@ mod tests {
         assert_eq!(table.acquire(CHUNK, id(1), &exclusive(&many), now()), Err(vec![id(2)]));
         table.release(id(2));
         assert_eq!(table.acquire(CHUNK, id(1), &exclusive(&many), now()), Ok(()));
-        assert_eq!(table.chunks[&CHUNK].grants[&id(1)].count, 0);
+        assert_eq!(table.chunks[&CHUNK].grants[&id(1)].locks.count(), 0);
         assert_eq!(table.acquire(CHUNK, id(2), &shared(&[u64::MAX]), now()), Err(vec![id(1)]));
         table.release(id(1));
         assert_eq!(table.acquire(CHUNK, id(2), &shared(&[u64::MAX]), now()), Ok(()));

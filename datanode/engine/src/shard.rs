@@ -264,6 +264,21 @@ impl<D: Disk> Shard<D> {
         state.replica.check_unchanged(transaction, snapshot, rows)
     }
 
+    /// The sorted hashes of the rows for which [`Self::check_unchanged`] fails.
+    pub fn find_changed(
+        &self,
+        chunk: ChunkId,
+        epoch: Epoch,
+        transaction: TransactionId,
+        snapshot: Ts,
+        rows: &DeletedRows,
+    ) -> Result<Vec<u128>, Rejection> {
+        let chunk = self.inner().chunk(chunk)?;
+        let state = chunk.state.borrow();
+        state.replica.check(epoch)?;
+        state.replica.find_changed(transaction, snapshot, rows)
+    }
+
     /// Outcome of a transaction, asked at its commit record's chunk (R12, R25).
     pub async fn outcome(&self, question: OutcomeQuery) -> Result<TransactionOutcome, Rejection> {
         self.inner().step(question.chunk, |state| state.replica.outcome(&question)).await

@@ -66,6 +66,14 @@ impl DeletedRows {
         is_then && self.hashes.as_ref().is_none_or(|hashes| hashes.binary_search(&row.hash).is_ok())
     }
 
+    /// Those of some sorted hashes that may be among these rows.
+    pub(crate) fn among(&self, hashes: &[u128]) -> Vec<u128> {
+        let Some(own) = &self.hashes else { return hashes.to_vec() };
+
+        let (few, many) = if own.len() < hashes.len() { (&own[..], hashes) } else { (hashes, &own[..]) };
+        few.iter().copied().filter(|hash| many.binary_search(hash).is_ok()).collect()
+    }
+
     /// Whether both may name the same row.
     fn meets(&self, other: &Self) -> bool {
         self.overlaps(other.time)

@@ -109,8 +109,8 @@ impl TombstoneList {
         then.filter(|tombstone| tombstone.transaction == transaction).cloned().collect()
     }
 
-    /// R20: whether another transaction has deleted one of the rows since the snapshot, or is about to. `is_seen`
-    /// tells the transactions that have committed up to the snapshot, although the list has them as undecided.
+    /// R20: the rows of other transactions' tombstones that name one of `rows`, and that the snapshot does not see.
+    /// `is_seen` tells the transactions that have committed up to the snapshot, though the list has them as undecided.
     #[must_use]
     pub fn conflicts(
         &self,
@@ -118,12 +118,13 @@ impl TombstoneList {
         snapshot: Ts,
         rows: &DeletedRows,
         is_seen: impl Fn(TransactionId) -> bool,
-    ) -> bool {
+    ) -> Vec<Arc<DeletedRows>> {
         let entries = self.0.borrow();
         let others = entries.undecided.iter().filter(|(other, _)| **other != transaction && !is_seen(**other));
         let undecided = others.flat_map(|(_, listed)| listed).map(|(_, tombstone)| tombstone);
         let later = entries.by_commit.range((snapshot, Lsn(u64::MAX))..).map(|(_, tombstone)| tombstone);
-        undecided.chain(later).any(|tombstone| tombstone.conflicts(transaction, snapshot, rows))
+        let conflicting = undecided.chain(later).filter(|tombstone| tombstone.conflicts(transaction, snapshot, rows));
+        conflicting.map(|tombstone| Arc::clone(&tombstone.rows)).collect()
     }
 
     /// Adds a tombstone behind all others.

@@ -8,7 +8,8 @@
 //! `model` runs two whole shards as replicas, with updates, deletes and purges, beside a model that counts rows. It
 //! also takes backups of them, and restores each one.
 //!
-//! `timelines` starts old copies and clones of a cluster on its store.
+//! `timelines` starts old copies and clones of a cluster on its store. `row_locks` sets the lock table against
+//! PostgreSQL's conflicts, during an upgrade.
 
 pub mod cluster;
 pub mod ledger;
@@ -16,5 +17,6 @@ pub mod seeds;
 
 pub mod engine;
 pub mod model;
+pub mod row_locks;
 pub mod steps;
 pub mod timelines;

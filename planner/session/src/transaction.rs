@@ -71,6 +71,18 @@ impl Session {
         })
     }
 
+    /// Whether the commit may wait for a lock on a row.
+    #[must_use]
+    pub fn has_deferred_keys(&self) -> bool {
+        self.transaction.as_ref().is_some_and(|open| !open.deferral.is_empty())
+    }
+
+    /// Commits an implicit transaction after its last statement. `cancel` ends a wait for a lock.
+    pub fn commit_implicit(&mut self, cancel: CancellationToken) -> BoxFuture<'_, Result<(), SqlError>> {
+        self.routine_state.host.caller().cancel = cancel;
+        self.end_implicit(true)
+    }
+
     /// Handles an error of a statement. An explicit transaction becomes failed, an implicit one is rolled back.
     pub fn on_error(&mut self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
@@ -267,8 +279,8 @@ impl Session {
             self.notifications.prepare(meta_deadline()).await?;
             return self.dml().flush_inserts_to_commit().await;
         }
-        // A deferred key may wait for a lock. Only a block ends in a statement, which can be canceled.
-        let cancel = if self.open_mut()?.is_block() { self.routine_state.cancel() } else { CancellationToken::new() };
+        // A deferred key may wait for a lock.
+        let cancel = self.routine_state.cancel();
         self.dml().flush_inserts().await?;
         Box::pin(self.dml().check_deferred(true, &cancel)).await?;
         // ON COMMIT belongs to the definition of a temporary table, not to the statement that commits.

@@ -63,6 +63,7 @@ mod late_keys;
 mod limits;
 mod links;
 mod load;
+mod lock_pairs;
 mod late_errors;
 mod long_strings;
 mod lost_locks;

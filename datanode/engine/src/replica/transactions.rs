@@ -1,6 +1,8 @@
 //! The primary's answers to writers, coordinators and readers. Each looks at the acknowledged state and at the pending
 //! records; an answer that depends on a pending record waits for it.
 
+use std::sync::Arc;
+
 use meridian_proto::{ChunkId, CommandId, Epoch, Lsn, Rejection, TransactionId, Ts};
 
 use super::Replica;
@@ -13,7 +15,7 @@ use super::requests::{
 use super::state::{ANY_TIME, tombstone_of};
 use crate::order::RowOrder;
 use crate::record::{AddedRows, CommitState, DecisionBody, LogRecord, RecordBody, RowsBody};
-use crate::tombstone::{DeletedRows, RowTombstone};
+use crate::tombstone::DeletedRows;
 
 /// A transaction as of the last appended record.
 #[derive(Clone, Copy)]
@@ -110,17 +112,43 @@ impl Replica {
         snapshot: Ts,
         rows: &DeletedRows,
     ) -> Result<(), Rejection> {
+        if self.conflicts(transaction, snapshot, rows)?.is_empty() { Ok(()) } else { Err(row_changed()) }
+    }
+
+    /// The sorted hashes of the rows for which [`Self::check_unchanged`] fails. Rows without hashes get its rejection.
+    pub fn find_changed(
+        &self,
+        transaction: TransactionId,
+        snapshot: Ts,
+        rows: &DeletedRows,
+    ) -> Result<Vec<u128>, Rejection> {
+        let mut changed = Vec::new();
+        for deleted in self.conflicts(transaction, snapshot, rows)? {
+            changed.extend(deleted.among(rows.hashes.as_ref().ok_or_else(row_changed)?));
+        }
+        changed.sort_unstable();
+        changed.dedup();
+        Ok(changed)
+    }
+
+    fn conflicts(
+        &self,
+        transaction: TransactionId,
+        snapshot: Ts,
+        rows: &DeletedRows,
+    ) -> Result<Vec<Arc<DeletedRows>>, Rejection> {
         if snapshot < self.state.gc_horizon {
             return Err(Rejection::Conflict(format!("snapshot {snapshot} is too old to check for write conflicts")));
         }
-        let conflicts = |tombstone: &RowTombstone| tombstone.conflicts(transaction, snapshot, rows);
-        let pending = self.log.pending().filter(|_| !is_planted(EngineBug::ConflictCheckedEarly));
-        let mut pending = pending.filter_map(rows_of).filter_map(|(_, rows)| tombstone_of(rows));
+
         let is_seen = |id| self.bounds(id).commit.is_some_and(|commit| commit <= snapshot);
-        if self.state.tombstones.conflicts(transaction, snapshot, rows, is_seen) || pending.any(|new| conflicts(&new)) {
-            return Err(Rejection::Conflict("a row was changed by a concurrent statement".to_owned()));
+        let mut conflicts = self.state.tombstones.conflicts(transaction, snapshot, rows, is_seen);
+        if !is_planted(EngineBug::ConflictCheckedEarly) {
+            let pending = self.log.pending().filter_map(rows_of).filter_map(|(_, rows)| tombstone_of(rows));
+            let conflicting = pending.filter(|new| new.conflicts(transaction, snapshot, rows));
+            conflicts.extend(conflicting.map(|new| Arc::clone(&new.rows)));
         }
-        Ok(())
+        Ok(conflicts)
     }
 
     /// Appends the commit record (R11). A commit becomes an abort unless all batches of the write intent are here, so
@@ -362,6 +390,10 @@ fn rows_of(record: &LogRecord) -> Option<(Lsn, &RowsBody)> {
         RecordBody::Rows(rows) => Some((record.lsn, rows)),
         _ => None,
     }
+}
+
+fn row_changed() -> Rejection {
+    Rejection::Conflict("a row was changed by a concurrent statement".to_owned())
 }
 
 fn already_resolved(transaction: TransactionId) -> Rejection {

@@ -6,21 +6,23 @@ mod deferral;
 mod conversion;
 mod tombstones;
 mod rights;
+mod conflicts;
+mod row_locks;
 mod row_triggers;
 mod change_sequence;
 mod related_locks;
 mod foreign;
 mod upsert;
-mod conflicts;
+mod upsert_locks;
 mod keys;
 mod points;
 mod single;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::sync::Arc;
 
 use arrow::array::{ArrayRef, RecordBatch};
-use meridian_cluster::{ChunkLockSet, LockWait, Transaction, rows_to_lock};
+use meridian_cluster::{LockWait, Transaction};
 use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::RowStream;
@@ -28,18 +30,17 @@ use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_physical::look_up::rows_like;
 use meridian_planner_physical::source::{ClusterSource, ReadStamp};
 use meridian_planner_physical::table::TableReader;
-use meridian_planner_syntax::lock_strength::LockStrength;
 use meridian_proto::catalog::Table;
 use meridian_proto::object::TriggerEvent;
 use meridian_proto::sqlstate::SERIALIZATION_FAILURE;
-use meridian_proto::{CommandId, Ts};
+use meridian_proto::{CommandId, TableId, Ts};
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::change_sequence::ChangeSequence;
 pub(crate) use self::foreign::has_references;
-use self::foreign::reference_locks;
 pub(crate) use self::keys::AdmittedRows;
 use self::rights::OwnerRights;
+pub(crate) use self::row_locks::lock_mode;
 pub(crate) use self::row_triggers::{PassedRows, all_passed};
 pub(crate) use self::tombstones::{may_have_duplicates, splits_duplicates};
 use super::executor::WriteExecutor;
@@ -78,6 +79,8 @@ pub(crate) struct ConstraintChecker {
     pub has_conflicts: bool,
     /// Referenced keys that were found, and are locked.
     pub referenced: ReferencedKeys,
+    /// Hashes of the rows that an upsert has locked for its UPDATE, which saves that UPDATE a request.
+    upserted_rows: BTreeMap<TableId, HashSet<u128>>,
     /// Deferred foreign keys of the open transaction; `None` without one.
     pub deferral: Option<DeferredConstraints>,
     /// `None` unless the statement has several parts.
@@ -134,6 +137,7 @@ impl WriteExecutor<'_> {
             recent_snapshot: None,
             has_conflicts: false,
             referenced: ReferencedKeys::default(),
+            upserted_rows: BTreeMap::new(),
             replaced: self.session.transaction.as_mut().and_then(|open| open.replaced_mut().take()),
             deferral: self.session.transaction.as_mut().map(|open| std::mem::take(open.deferral_mut())),
             events: VecDeque::new(),
@@ -228,42 +232,5 @@ impl ConstraintChecker {
             cancellable(&self.cancel, self.writes.announce(chunk, self.wait)).await?;
         }
         Ok(())
-    }
-
-    /// Locks rows as `snapshot` saw them. Fails with `Conflict` if one was changed since. Returns false if another
-    /// transaction has locked one and this one does not wait.
-    pub(crate) async fn lock_rows(
-        &mut self,
-        table: &Arc<Table>,
-        rows: &RecordBatch,
-        snapshot: &StatementSnapshot,
-    ) -> Result<bool, SqlError> {
-        self.lock_rows_for(LockStrength::NoKeyUpdate, table, rows, snapshot).await
-    }
-
-    /// Like [`Self::lock_rows`], for a locking clause.
-    pub(crate) async fn lock_rows_for(
-        &mut self,
-        strength: LockStrength,
-        table: &Arc<Table>,
-        rows: &RecordBatch,
-        snapshot: &StatementSnapshot,
-    ) -> Result<bool, SqlError> {
-        if rows.num_rows() == 0 {
-            return Ok(true);
-        }
-        let mut locks = Vec::new();
-        for (chunk, part) in cancellable(&self.cancel, self.writes.by_chunk(table, rows, snapshot.version)).await? {
-            let priority = if self.wait == LockWait::No { 0 } else { self.priority };
-            let mut lock = ChunkLockSet { priority, ..rows_to_lock(table, &part)? };
-            match strength {
-                LockStrength::KeyShare | LockStrength::Share => lock.shared = std::mem::take(&mut lock.exclusive),
-                LockStrength::NoKeyUpdate => {}
-                // One request takes all or nothing. So a transaction that refers to the row can still update it.
-                LockStrength::Update => lock.exclusive.extend(reference_locks(table, &part)?),
-            }
-            locks.push((chunk, lock));
-        }
-        Ok(cancellable(&self.cancel, Box::pin(self.writes.lock_many(locks, snapshot.ts, self.wait))).await?.is_some())
     }
 }

@@ -20,7 +20,7 @@ use meridian_proto::sqlstate::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::constraint_checker::ConstraintChecker;
+use super::constraint_checker::{ConstraintChecker, lock_mode};
 use super::executor::WriteExecutor;
 use super::routine_host::RoutineHost;
 use super::row_feed::RowFeed;
@@ -213,7 +213,7 @@ impl Candidates {
     /// Locks rows in all tables. Returns the table in which another transaction's lock is in the way.
     async fn lock(&self, checker: &mut ConstraintChecker, rows: &RecordBatch) -> Result<Option<&Table>, SqlError> {
         for (LockedTable { table, strength }, stored) in self.stored_rows(rows)? {
-            if !checker.lock_rows_for(*strength, table, &stored, &self.snapshot).await? {
+            if !checker.lock_rows(lock_mode(*strength), table, &stored, &self.snapshot).await? {
                 return Ok(Some(table));
             }
         }

@@ -232,7 +232,7 @@ impl StatementExecutor for RoutineExecutor<'_> {
                     if self.session.is_reader() {
                         self.session.notifications.roll_back_to(mark.number);
                     } else {
-                        self.session.undo_to(*mark).await?;
+                        self.session.roll_back_subtransaction(*mark).await?;
                     }
                     self.session.settings().roll_back_to(*settings);
                     self.session.routine_state.cache.invalidate();

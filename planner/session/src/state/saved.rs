@@ -1,5 +1,6 @@
 //! The state that is saved at a savepoint or before a statement, for a rollback or a retry.
 
+use meridian_cluster::LockMark;
 use meridian_planner_base::settings::SessionSettings;
 use meridian_planner_catalog::statement_catalog::CatalogOverlay;
 
@@ -22,6 +23,8 @@ pub(crate) struct RollbackPoint {
     pub replaced_count: usize,
     /// Whether the transaction had already sent rows to data nodes, or locked any.
     pub had_writes: bool,
+    /// The mark that all later locks on rows and keys follow.
+    pub locks: LockMark,
     /// Number of the next statement.
     pub command: u32,
     /// Number below those of all later table locks and notifications.

@@ -1,6 +1,7 @@
 //! Savepoints. The session restores its own part of a transaction, which are tables and settings. Data nodes discard
 //! the rows that they received since the savepoint.
 
+use meridian_cluster::{LockMark, Transaction};
 use meridian_planner_base::command_tag::CommandTag;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::StatementOutcome;
@@ -48,11 +49,22 @@ impl Session {
         let (mark, settings, cursors) =
             (savepoint.rollback_point.clone(), savepoint.settings.clone(), savepoint.cursors);
         open.savepoints.truncate(place + 1);
-        self.undo_to(mark).await?;
+        self.roll_back_subtransaction(mark).await?;
         self.open_mut()?.health = TransactionHealth::Active;
         self.settings().roll_back_to(settings);
         self.cursors.end_since(cursors);
         Ok(StatementOutcome::Done { tag: CommandTag::Rollback })
+    }
+
+    /// Like [`Self::undo_to`], and releases the later locks on rows and keys (R58).
+    pub(crate) async fn roll_back_subtransaction(&mut self, point: RollbackPoint) -> Result<(), SqlError> {
+        let mark = point.locks;
+        self.undo_to(point).await?;
+
+        if let Some(writes) = self.transaction.as_mut().and_then(|open| open.writes.as_mut()) {
+            Box::pin(writes.release_since(mark)).await;
+        }
+        Ok(())
     }
 
     /// Undoes the rows and the DDL since a rollback point.
@@ -111,6 +123,7 @@ impl OpenTransaction {
             constraints: self.deferral.modes.clone(),
             replaced_count: self.replaced().map_or(0, ReplacedRows::batch_count),
             had_writes: self.writes.is_some(),
+            locks: self.writes.as_mut().map_or_else(LockMark::default, Transaction::mark_locks),
             command: self.command,
             number: next_number(),
         }

@@ -47,10 +47,6 @@ impl CompiledUpsert {
     pub(crate) fn changes_rows(&self) -> bool {
         self.update.is_some()
     }
-
-    pub(crate) fn has_condition(&self) -> bool {
-        self.update.as_ref().is_some_and(|update| update.has_condition)
-    }
 }
 
 /// The rules for merging a statement's rows into stored ones.

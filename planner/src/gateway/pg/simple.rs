@@ -105,11 +105,16 @@ impl PgConnection<'_> {
 
     /// Commits the implicit transaction, if there is one.
     pub(super) async fn end_implicit(&mut self) -> Result<(), RequestFailure> {
-        if self.implicit {
-            self.implicit = false;
-            self.session.end_implicit(true).await?;
+        if !std::mem::take(&mut self.implicit) {
+            return Ok(());
         }
-        Ok(())
+        if !self.session.has_deferred_keys() {
+            return Ok(self.session.end_implicit(true).await?);
+        }
+
+        let running = self.start(CancellationToken::new());
+        let committed = running.watch(self.wire, self.session.commit_implicit(running.token())).await;
+        committed.map_err(|error| running.explain(error))
     }
 }
 

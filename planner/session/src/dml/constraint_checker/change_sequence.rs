@@ -54,7 +54,7 @@ impl ConstraintChecker {
             && let Some(watch) = self.watch(&sequence.table)?
             && watch.hashes(deleted)? != watch.hashes(inserted)?
         {
-            self.lock_rows(&sequence.table, deleted, snapshot).await?;
+            self.lock_change(&sequence.table, deleted, inserted, snapshot).await?;
             match self.check_keys_of_change(&watch, &sequence.table, deleted, inserted).await {
                 Err(error) if error.sqlstate == UNIQUE_VIOLATION => {
                     sequence.postponed.push((deleted.clone(), inserted.clone()));

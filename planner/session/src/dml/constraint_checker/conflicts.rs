@@ -8,7 +8,7 @@ use arrow::array::{ArrayRef, AsArray, BooleanArray, NullArray, RecordBatch, UInt
 use arrow::compute::{concat_batches, filter, filter_record_batch, min, take, take_record_batch};
 use arrow::datatypes::{SchemaRef, UInt32Type};
 use futures::TryStreamExt;
-use meridian_cluster::ChunkLockSet;
+use meridian_cluster::{ChunkLockSet, LockWait};
 use meridian_planner_base::error::SqlError;
 use meridian_proto::catalog::Table;
 use meridian_proto::key_hash::PrehashedState;
@@ -47,6 +47,15 @@ pub(super) struct KeyConflicts {
     pub snapshot: Option<StatementSnapshot>,
 }
 
+/// The result of a request for keys.
+pub(super) enum KeyLookup {
+    /// The keys are locked, and no stored row has any of them.
+    Free,
+    Found(KeyConflicts),
+    /// Another transaction has locked a key, and the request did not wait. Keys in other chunks may be locked.
+    Busy,
+}
+
 /// Keeps those candidates of a search or a scan that have a sought key.
 struct MatchCollector<'a> {
     probe: KeyProbe<'a>,
@@ -66,33 +75,64 @@ impl ConstraintChecker {
     ) -> Result<(), SqlError> {
         let hashes: Vec<&[_]> = hashes.iter().map(Vec::as_slice).collect();
         let parts = self.keyed_rows_by_chunk(table, rows, &hashes).await?;
-        self.lock_chunks(parts.iter().map(|(chunk, numbers)| (*chunk, key_locks(&hashes, numbers))).collect())
-            .await
-            .map(drop)
+        let locks = parts.iter().map(|(chunk, numbers)| (*chunk, key_locks(&hashes, numbers))).collect();
+        self.lock_chunks(locks, self.wait).await?.map(drop).ok_or_else(key_locked)
     }
 
     /// Locks the keys of a batch, and finds their stored rows. `None` if all keys are free.
     pub(super) async fn lock_and_find(&mut self, probes: &[KeyProbe<'_>]) -> Result<Option<KeyConflicts>, SqlError> {
-        let (KeyProbe { table, rows, .. }, hashes) =
-            (probes[0], probes.iter().map(|probe| probe.hashes).collect::<Vec<_>>());
-        let parts = self.keyed_rows_by_chunk(table, rows, &hashes).await?;
+        let parts = self.split_keys_by_chunk(probes).await?;
+        self.look_up_keys(probes, &parts, self.wait).await?.into_conflicts()
+    }
+
+    pub(super) async fn split_keys_by_chunk(
+        &mut self,
+        probes: &[KeyProbe<'_>],
+    ) -> Result<Vec<(ChunkId, UInt32Array)>, SqlError> {
+        let hashes: Vec<_> = probes.iter().map(|probe| probe.hashes).collect();
+        self.keyed_rows_by_chunk(probes[0].table, probes[0].rows, &hashes).await
+    }
+
+    /// Like [`Self::lock_and_find`], for keys that are split by chunk.
+    pub(super) async fn look_up_keys(
+        &mut self,
+        probes: &[KeyProbe<'_>],
+        parts: &[(ChunkId, UInt32Array)],
+        wait: LockWait,
+    ) -> Result<KeyLookup, SqlError> {
         if parts.is_empty() {
-            return Ok(None);
+            return Ok(KeyLookup::Free);
         }
-        let found = if self.writes.shards_search_keys() && probes.iter().all(|probe| probe.key.is_searchable) {
-            self.lock_with_search(probes, &hashes, &parts).await?
-        } else if self.lock_as_newest(table, rows, &hashes, &parts).await? {
-            return Ok(None);
-        } else {
-            None
-        };
-        let found = match found {
-            Some(found) => found,
+
+        let KeyProbe { table, rows, needs_rows, .. } = probes[0];
+        let is_searched = self.writes.shards_search_keys() && probes.iter().all(|probe| probe.key.is_searchable);
+        let snapshot = if is_searched && needs_rows { Some(self.snapshot_for_search().await?) } else { None };
+        let hashes: Vec<_> = probes.iter().map(|probe| probe.hashes).collect();
+        let mut locks = Vec::with_capacity(parts.len());
+        for (chunk, numbers) in parts {
+            let mut lock = key_locks(&hashes, numbers);
+            if is_searched {
+                lock.search = Some(self.key_search(probes, numbers, snapshot.as_ref())?);
+            } else {
+                lock.wants_time_max = table.hypertable().is_some();
+            }
+            locks.push((*chunk, lock));
+        }
+
+        let Some(responses) = self.lock_chunks(locks, wait).await? else { return Ok(KeyLookup::Busy) };
+        if !is_searched && are_newest(table, rows, parts, &responses) {
+            return Ok(KeyLookup::Free);
+        }
+
+        let found = match conclusive(responses, probes.len()) {
+            Some(answers) => KeyConflicts { by_key: collect_matches(probes, &answers)?, snapshot },
             None => Box::pin(self.find_now(probes)).await?,
         };
-        let has_conflicts = found.by_key.iter().any(|matches| !matches.by_hash.is_empty());
-        self.has_conflicts |= has_conflicts;
-        Ok(has_conflicts.then_some(found))
+        if found.by_key.iter().all(|matches| matches.by_hash.is_empty()) {
+            return Ok(KeyLookup::Free);
+        }
+        self.has_conflicts = true;
+        Ok(KeyLookup::Found(found))
     }
 
     /// Finds the stored rows of locked keys at a new snapshot.
@@ -128,54 +168,21 @@ impl ConstraintChecker {
         collector.finish()
     }
 
-    /// `None` if the keys are locked, but a search was inconclusive.
-    async fn lock_with_search(
-        &mut self,
-        probes: &[KeyProbe<'_>],
-        hashes: &[&[Option<u128>]],
-        parts: &[(ChunkId, UInt32Array)],
-    ) -> Result<Option<KeyConflicts>, SqlError> {
-        let snapshot = match self.recent_snapshot.take().filter(|_| self.transaction_snapshot.is_none()) {
-            _ if !probes[0].needs_rows => None,
-            Some(recent) => Some(StatementSnapshot { command: self.command, unseen: self.command, ..recent }),
-            None => Some(self.new_snapshot().await?),
-        };
-        let mut locks = Vec::with_capacity(parts.len());
-        for (chunk, numbers) in parts {
-            let search = Some(self.key_search(probes, numbers, snapshot.as_ref())?);
-            locks.push((*chunk, ChunkLockSet { search, ..key_locks(hashes, numbers) }));
+    async fn snapshot_for_search(&mut self) -> Result<StatementSnapshot, SqlError> {
+        match self.recent_snapshot.take() {
+            Some(recent) if self.transaction_snapshot.is_none() => {
+                Ok(StatementSnapshot { command: self.command, unseen: self.command, ..recent })
+            }
+            _ => self.new_snapshot().await,
         }
-        let Some(answers) = conclusive(self.lock_chunks(locks).await?, probes.len()) else { return Ok(None) };
-        let mut by_key = Vec::with_capacity(probes.len());
-        for (key, probe) in probes.iter().enumerate() {
-            let mut collector = MatchCollector::new(*probe);
-            collector.add_answers(&answers, key)?;
-            by_key.push(collector.finish()?);
-        }
-        Ok(Some(KeyConflicts { by_key, snapshot }))
     }
 
-    /// Locks keys without a search. Returns whether the rows are newer than their chunks, so that no key is taken.
-    async fn lock_as_newest(
+    async fn lock_chunks(
         &mut self,
-        table: &Table,
-        rows: &RecordBatch,
-        hashes: &[&[Option<u128>]],
-        parts: &[(ChunkId, UInt32Array)],
-    ) -> Result<bool, SqlError> {
-        let time = table.hypertable().and_then(|hypertable| table.schema.position_of(hypertable.time_column));
-        let lock = |numbers| ChunkLockSet { wants_time_max: time.is_some(), ..key_locks(hashes, numbers) };
-        let responses =
-            self.lock_chunks(parts.iter().map(|(chunk, numbers)| (*chunk, lock(numbers))).collect()).await?;
-        let time_min = |numbers| min(&numbers_of_times(&take(rows.column(time?), numbers, None).ok()?).ok()?);
-        let mut ends =
-            parts.iter().zip(responses).map(|((_, numbers), response)| time_min(numbers).zip(response.time_max));
-        Ok(ends.all(|ends| ends.is_some_and(|(new, stored)| new > stored)))
-    }
-
-    async fn lock_chunks(&mut self, locks: Vec<(ChunkId, ChunkLockSet)>) -> Result<Vec<wire::LockResponse>, SqlError> {
-        let responses = cancellable(&self.cancel, Box::pin(self.writes.lock_many(locks, Ts(0), self.wait))).await?;
-        Ok(responses.ok_or_else(|| Rejection::Conflict("a key is locked by another transaction".to_owned()))?)
+        locks: Vec<(ChunkId, ChunkLockSet)>,
+        wait: LockWait,
+    ) -> Result<Option<Vec<wire::LockResponse>>, SqlError> {
+        cancellable(&self.cancel, Box::pin(self.writes.lock_many(locks, Ts(0), wait))).await
     }
 
     async fn read_keys(
@@ -250,6 +257,30 @@ impl ConstraintChecker {
     }
 }
 
+impl KeyLookup {
+    /// The stored rows for a request that has waited; `None` if all keys are free.
+    pub(super) fn into_conflicts(self) -> Result<Option<KeyConflicts>, SqlError> {
+        match self {
+            Self::Free => Ok(None),
+            Self::Found(conflicts) => Ok(Some(conflicts)),
+            Self::Busy => Err(key_locked()),
+        }
+    }
+}
+
+impl KeyConflicts {
+    /// Adds the result of a later search for other keys. Its snapshot sees the earlier rows that are still locked.
+    pub(super) fn append(&mut self, later: Self) -> Result<(), SqlError> {
+        for (matches, more) in self.by_key.iter_mut().zip(later.by_key) {
+            let offset = matches.by_hash.len();
+            matches.by_hash.extend(more.by_hash.into_iter().map(|(hash, row)| (hash, offset + row)));
+            matches.rows = concat_batches(matches.rows.schema_ref(), [&matches.rows, &more.rows])?;
+        }
+        self.snapshot = later.snapshot;
+        Ok(())
+    }
+}
+
 impl KeyProbe<'_> {
     /// Whether the key's own columns are all that is read of stored rows.
     fn is_narrow(&self) -> bool {
@@ -309,6 +340,33 @@ impl<'a> MatchCollector<'a> {
     fn finish(self) -> Result<StoredMatches, SqlError> {
         Ok(StoredMatches { rows: concat_batches(self.probe.rows.schema_ref(), &self.found)?, by_hash: self.by_hash })
     }
+}
+
+pub(super) fn key_locked() -> SqlError {
+    Rejection::Conflict("a key is locked by another transaction".to_owned()).into()
+}
+
+fn collect_matches(probes: &[KeyProbe<'_>], answers: &[wire::KeyMatches]) -> Result<Vec<StoredMatches>, SqlError> {
+    let mut by_key = Vec::with_capacity(probes.len());
+    for (key, probe) in probes.iter().enumerate() {
+        let mut collector = MatchCollector::new(*probe);
+        collector.add_answers(answers, key)?;
+        by_key.push(collector.finish()?);
+    }
+    Ok(by_key)
+}
+
+/// Whether the rows are newer than their chunks, so that no key is taken.
+fn are_newest(
+    table: &Table,
+    rows: &RecordBatch,
+    parts: &[(ChunkId, UInt32Array)],
+    responses: &[wire::LockResponse],
+) -> bool {
+    let time = table.hypertable().and_then(|hypertable| table.schema.position_of(hypertable.time_column));
+    let time_min = |numbers| min(&numbers_of_times(&take(rows.column(time?), numbers, None).ok()?).ok()?);
+    let mut ends = parts.iter().zip(responses).map(|((_, numbers), response)| time_min(numbers).zip(response.time_max));
+    ends.all(|ends| ends.is_some_and(|(new, stored)| new > stored))
 }
 
 /// The least time of these rows; `None` unless each key compares the time column itself.

@@ -10,9 +10,13 @@ use arrow::compute::{cast, nullif};
 use meridian_pgtypes::{ColumnBuilder, FormatSettings, to_text};
 use meridian_planner_base::error::SqlError;
 use meridian_proto::SqlType;
+use meridian_proto::key_hash::canonical;
 
 /// The equal values of another type; NULL where that type has none.
 pub(super) fn equal_values(values: &ArrayRef, from: &SqlType, to: &SqlType) -> Result<ArrayRef, SqlError> {
+    if may_differ_in_padding(to, from) {
+        return Ok(canonical(values, to));
+    }
     if *values.data_type() == to.arrow() {
         return Ok(Arc::clone(values));
     }
@@ -35,11 +39,21 @@ pub(super) fn equal_values(values: &ArrayRef, from: &SqlType, to: &SqlType) -> R
     Ok(builder.finish())
 }
 
-/// The values as an assignment stores them: rounded, and rejected with 22003 if they are out of range.
+/// Whether a value of type `other` equals one of type `padded` with any number of spaces at its end. A `char` is stored
+/// without them.
+pub(super) fn may_differ_in_padding(padded: &SqlType, other: &SqlType) -> bool {
+    matches!(padded, SqlType::Char(_)) && !matches!(other, SqlType::Char(_))
+}
+
+/// The values as an assignment stores them: rounded, and rejected if they are out of range or too long.
 pub(super) fn assigned_values(values: &ArrayRef, from: &SqlType, to: &SqlType) -> Result<ArrayRef, SqlError> {
-    if *values.data_type() == to.arrow() {
+    let has_length = matches!(to, SqlType::Char(_) | SqlType::Varchar(Some(_)));
+    if *values.data_type() == to.arrow() && !has_length {
         return Ok(Arc::clone(values));
     }
+
+    // A `char` is assigned without its padding.
+    let from = if has_length { &SqlType::Text } else { from };
     let (format, mut builder) = (FormatSettings::default(), ColumnBuilder::new(to, values.len()));
     // Reading the digits checks the range.
     for row in 0..values.len() {

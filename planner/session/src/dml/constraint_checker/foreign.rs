@@ -8,7 +8,7 @@ use arrow::array::{ArrayRef, BooleanArray, RecordBatch, new_null_array};
 use arrow::compute::{cast, concat_batches, filter, filter_record_batch, take};
 use datafusion::execution::memory_pool::MemoryConsumer;
 use futures::TryStreamExt;
-use meridian_cluster::ChunkLockSet;
+use meridian_cluster::{ChunkLockSet, RowLockMode};
 use meridian_pgtypes::FormatSettings;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
@@ -20,7 +20,7 @@ use meridian_proto::rows::batch_bytes;
 use meridian_proto::sqlstate::{FOREIGN_KEY_VIOLATION, SERIALIZATION_FAILURE};
 use meridian_proto::{ChunkId, SqlType, Ts};
 
-use super::conversion::{assigned_values, equal_values};
+use super::conversion::{assigned_values, equal_values, may_differ_in_padding};
 use super::tombstones::splits_duplicates;
 use super::{ConstraintChecker, LatestSnapshot, concurrent_update};
 use crate::dml::routine_host::RoutineHost;
@@ -30,7 +30,7 @@ use crate::stream::cancellable;
 use crate::write::after_events::{AfterEvent, ChangedRows, DanglingKeys, event_of, precedes_foreign_keys};
 use crate::write::row_identity::hashes_of_rows;
 use crate::write::rows::RowMaker;
-use crate::write::table_keys::{MIXED_NULLS, keys_of, referring};
+use crate::write::table_keys::{MIXED_NULLS, referring};
 use crate::write::unique::{KeyHashSet, key_text};
 
 /// A foreign key, with its columns in the order of the key that it refers to.
@@ -208,24 +208,6 @@ pub(crate) fn has_references(table: &Table, catalog: &StatementCatalog) -> bool 
         || may_be_referenced && !referring(catalog, table.id).is_empty()
 }
 
-/// The locks that a transaction shares while its new rows refer to these rows.
-pub(super) fn reference_locks(table: &Table, rows: &RecordBatch) -> Result<Vec<u64>, SqlError> {
-    let mut locks = Vec::new();
-    // No foreign key can refer to a hypertable.
-    if table.hypertable().is_some() {
-        return Ok(locks);
-    }
-
-    for (constraint, _) in keys_of(table).filter(|(_, key)| key.is_plain()) {
-        let positions = constraint.columns.iter().filter_map(|id| table.schema.position_of(*id));
-        let columns: Vec<_> =
-            positions.map(|at| (Arc::clone(rows.column(at)), &table.schema.columns[at].sql_type)).collect();
-        let hashes = key_hashes(&columns, false, constraint.oid.into())?;
-        locks.extend(hashes.into_iter().flatten().map(|hash| as_referenced(hash) as u64));
-    }
-    Ok(locks)
-}
-
 impl ConstraintChecker {
     /// Checks that inserted rows refer to existing rows. `deleted` are the rows that they replace, whose references are
     /// valid already.
@@ -324,12 +306,14 @@ impl ConstraintChecker {
         if missing[0].is_empty() {
             return Ok(());
         }
-        let mut snapshot = self.new_snapshot().await?;
-        if !keys.was_deleted {
+        let pointing = if keys.was_deleted {
+            Box::pin(self.find_lasting_referrer(&table, &reference, &missing)).await?
+        } else {
             // Rows of later transactions may well refer to a key that this one cannot see.
-            snapshot = self.kept_snapshot(&snapshot).unwrap_or(snapshot);
-        }
-        let pointing = self.pointing(&self.at(snapshot), &table, &reference, &missing, true).await?;
+            let now = self.new_snapshot().await?;
+            let snapshot = self.kept_snapshot(&now).unwrap_or(now);
+            self.pointing(&self.at(snapshot), &table, &reference, &missing, true).await?
+        };
         if pointing.num_rows() == 0 {
             return Ok(());
         }
@@ -338,6 +322,29 @@ impl ConstraintChecker {
             reference.dangling(&table, reference.select(&missing, |hash| found.contains(&hash))?, keys.was_deleted);
         self.check_not_deleted_unseen(&other, &reference, &left).await?;
         Err(reference.violated(&table, &other, &left, &self.environment.format))
+    }
+
+    /// A row that refers to one of these lost keys, or none. As in PostgreSQL, it is locked FOR KEY SHARE, which waits
+    /// for a transaction that is deleting it.
+    async fn find_lasting_referrer(
+        &mut self,
+        table: &Arc<Table>,
+        reference: &Reference,
+        keys: &[ArrayRef],
+    ) -> Result<RecordBatch, SqlError> {
+        loop {
+            let now = self.now().await?;
+            let pointing = self.pointing(&now, table, reference, keys, true).await?;
+            let first = pointing.slice(0, pointing.num_rows().min(1));
+
+            let changed = self.lock_unchanged(RowLockMode::ForKeyShare, table, &first, &now.snapshot).await?;
+            if changed.is_none_or(|changed| changed.is_empty()) {
+                return Ok(first);
+            }
+            if self.transaction_snapshot.is_some() {
+                return Err(concurrent_update());
+            }
+        }
     }
 
     /// The table that has the foreign key now. `migrate_data` moves the rows and the constraints to a new table, and
@@ -562,7 +569,7 @@ impl ConstraintChecker {
         snapshot: &StatementSnapshot,
         is_all: bool,
     ) -> Result<(), SqlError> {
-        self.lock_rows(table, deleted, snapshot).await?;
+        self.lock_change(table, deleted, inserted, snapshot).await?;
         self.check_not_pending(table, deleted)?;
         self.replaced.iter_mut().try_for_each(|replaced| replaced.note(table, deleted, false))?;
         if let Some(watch) = self.watch(table)? {
@@ -633,7 +640,8 @@ impl ConstraintChecker {
                 let seen = self.pointing(&self.at(kept.clone()), other, reference, &keys, false).await?;
                 check_all_seen(other, &pointing, &seen)?;
                 // Equal values may still be another version.
-                self.lock_rows(other, &pointing, &kept).await?;
+                let mode = if deletes { RowLockMode::Delete } else { RowLockMode::Update };
+                self.lock_rows(mode, other, &pointing, &kept).await?;
             }
             let changed = if deletes {
                 pointing.slice(0, 0)
@@ -660,14 +668,18 @@ impl ConstraintChecker {
         reference: &Reference,
         keys: Vec<ArrayRef>,
     ) -> Result<(), SqlError> {
-        let now = self.now().await?;
-        let pointing = self.pointing(&now, other, reference, &keys, true).await?;
-        if pointing.num_rows() == 0 {
-            return Ok(());
-        }
         if action == ReferenceAction::Restrict {
+            let pointing = Box::pin(self.find_lasting_referrer(other, reference, &keys)).await?;
+            if pointing.num_rows() == 0 {
+                return Ok(());
+            }
             let left = reference.dangling(other, reference.values(&pointing)?, true);
             return Err(reference.violated(other, table, &left, &self.environment.format));
+        }
+
+        let now = self.now().await?;
+        if self.pointing(&now, other, reference, &keys, true).await?.num_rows() == 0 {
+            return Ok(());
         }
         let keys = reference.dangling(other, keys, true);
         if self.defer(&keys) { Ok(()) } else { self.check_dangling(&keys).await }
@@ -708,7 +720,8 @@ impl ConstraintChecker {
         let wanted: KeyHashSet = reference.hashes(keys)?.into_iter().flatten().collect();
         let mut values = Vec::new();
         for (keys, (from, to)) in keys.iter().zip(reference.types.iter().zip(&reference.own_types)) {
-            values.push(equal_values(keys, from, to)?);
+            // A column without values does not narrow the search.
+            values.push(if may_differ_in_padding(from, to) { keys.slice(0, 0) } else { equal_values(keys, from, to)? });
         }
         let (mut batches, mut found) = (self.search(now, table, &reference.positions, &values, false)?, Vec::new());
         while let Some(batch) = batches.try_next().await? {

@@ -5,14 +5,13 @@ use std::sync::Arc;
 
 use arrow::array::{BooleanArray, RecordBatch, UInt32Array};
 use arrow::compute::{concat_batches, filter_record_batch, interleave_record_batch, take_record_batch};
-use meridian_cluster::{ChunkLockSet, LockWait, rows_to_lock};
+use meridian_cluster::{LockWait, RowLockMode};
 use meridian_pgtypes::FormatSettings;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_logical::plan::StatementPlanner;
-use meridian_planner_syntax::lock_strength::LockStrength;
 use meridian_proto::Rejection;
 use meridian_proto::catalog::Table;
-use meridian_proto::key_hash::{PrehashedState, as_referenced};
+use meridian_proto::key_hash::PrehashedState;
 
 use super::conflicts::{KeyConflicts, KeyProbe, StoredMatches};
 use super::upsert::twice;
@@ -198,8 +197,10 @@ impl ConstraintChecker {
         rows: &RecordBatch,
         upsert: Option<&CompiledUpsert>,
     ) -> Result<AdmittedRows, SqlError> {
-        // Many transactions make sure of the same row of a plain table by DO NOTHING. Locks would queue them all.
-        let looks_first = table.hypertable().is_none() && self.transaction_snapshot.is_none();
+        // Many transactions make sure of the same row of a plain table by DO NOTHING. Data nodes of release 0.3.0 would
+        // keep the key's lock, and so queue them all.
+        let looks_first =
+            table.hypertable().is_none() && self.transaction_snapshot.is_none() && !self.writes.releases_locks_early();
         let Some(skipping) = upsert.filter(|upsert| looks_first && !upsert.changes_rows()) else {
             return self.admit_locked(watch, table, rows, upsert).await;
         };
@@ -251,7 +252,11 @@ impl ConstraintChecker {
     ) -> Result<AdmittedRows, SqlError> {
         let hashes = watch.hashes(rows)?;
         let needs_rows = upsert.is_some_and(|upsert| upsert.changes_rows() || self.transaction_snapshot.is_some());
-        let mut of_all = Box::pin(self.lock_and_find(&watch.probes(table, rows, &hashes, needs_rows))).await?;
+        let probes = watch.probes(table, rows, &hashes, needs_rows);
+        let mut of_all = match upsert {
+            Some(upsert) => Box::pin(self.lock_for_upsert(&probes, upsert)).await?,
+            None => Box::pin(self.lock_and_find(&probes)).await?,
+        };
         if of_all.is_none() {
             return watch.admit_free(table, rows, &hashes, upsert, &self.environment.format);
         }
@@ -311,10 +316,6 @@ impl ConstraintChecker {
                 &holders.iter().map(|holders| &holders.rows).collect::<Vec<_>>(),
                 &verdict.held,
             )?;
-            if upsert.has_condition() {
-                // An open transaction may be changing the values that the condition reads.
-                self.lock_rows(table, &held, snapshot).await?;
-            }
             let offered = take_record_batch(rows, &UInt32Array::from(verdict.offered.clone()))?;
             let lent = self.lend_to_calls(table, &held)?;
             let applied = upsert.apply(self, &held, &offered).await;
@@ -374,7 +375,7 @@ impl ConstraintChecker {
 
         // Equal values may still be another version. Only a lock waits for the outcome of an open transaction's change.
         if self.may_have_changed(probe.table, &there.rows, &kept).await? {
-            self.lock_rows_for(LockStrength::Share, probe.table, &there.rows, &kept).await?;
+            self.lock_rows(RowLockMode::ForShare, probe.table, &there.rows, &kept).await?;
         }
         Ok(())
     }
@@ -386,9 +387,10 @@ impl ConstraintChecker {
         rows: &RecordBatch,
         snapshot: &StatementSnapshot,
     ) -> Result<bool, SqlError> {
-        let mut checks = Vec::new();
-        for (chunk, part) in cancellable(&self.cancel, self.writes.by_chunk(table, rows, snapshot.version)).await? {
-            checks.push((chunk, ChunkLockSet { exclusive: Vec::new(), ..rows_to_lock(table, &part)? }));
+        let mut checks = self.row_locks(RowLockMode::ForShare, table, rows, snapshot).await?;
+        for (_, check) in &mut checks {
+            check.shared.clear();
+            check.priority = 0;
         }
 
         let checked = async {
@@ -400,8 +402,7 @@ impl ConstraintChecker {
         cancellable(&self.cancel, Box::pin(checked)).await
     }
 
-    /// Locks the keys that a change adds to the table or takes from it. Transactions that want to reuse a deleted key,
-    /// or to refer to it, then wait.
+    /// Locks the keys that a change adds to the table or takes from it. The old rows' locks include their plain keys.
     async fn lock_moving_keys(
         &mut self,
         watch: &KeyTracker,
@@ -415,11 +416,8 @@ impl ConstraintChecker {
         for hash in going.iter_mut().chain(&mut coming).flatten() {
             hash.take_if(|hash| kept.contains(hash));
         }
-        if table.hypertable().is_none() {
-            let referenced: Vec<RowKeys> =
-                going.iter().map(|hashes| hashes.iter().map(|hash| hash.map(as_referenced)).collect()).collect();
-            going.extend(referenced);
-        }
+        let going: Vec<RowKeys> =
+            going.into_iter().zip(&watch.keys).filter(|(_, key)| !key.is_plain).map(|(hashes, _)| hashes).collect();
         self.lock_keys(table, deleted, &going).await?;
         self.lock_keys(table, inserted, &coming).await
     }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use arrow::array::{DynComparator, RecordBatch, UInt32Array, make_comparator};
 use arrow::buffer::BooleanBuffer;
 use arrow::compute::{SortOptions, concat_batches, take_record_batch};
+use meridian_cluster::RowLockMode;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::catalog::Table;
 use meridian_proto::key_hash::PrehashedState;
@@ -32,6 +33,13 @@ struct Verdict {
     rejected: Vec<(usize, usize)>,
 }
 
+struct JudgedBatch {
+    /// The stored rows, and then the offered ones.
+    all: RecordBatch,
+    stored_count: usize,
+    verdict: Verdict,
+}
+
 /// Compares rows of one batch in some columns. NULL equals NULL, and floats are compared by their bits.
 struct RowComparator(Vec<DynComparator>);
 
@@ -48,15 +56,19 @@ impl ConstraintChecker {
         self.writes.wait_durable().await?;
         let offered_hashes = watch.hashes(rows)?;
         let probes = watch.probes(table, rows, &offered_hashes, true);
-        let conflicts = self.lock_and_find(&probes).await?;
-        // A stored row is there once for each of its keys that a new row has.
-        let stored = conflicts.iter().flat_map(|conflicts| &conflicts.by_key).map(|matches| &matches.rows);
-        let stored = concat_batches(rows.schema_ref(), stored)?;
-        let (stored_count, mut hashes) = (stored.num_rows(), watch.hashes(&stored)?);
-        hashes.iter_mut().zip(&offered_hashes).for_each(|(hashes, offered)| hashes.extend(offered));
-        let all = if stored_count == 0 { rows.clone() } else { concat_batches(rows.schema_ref(), [&stored, rows])? };
-        let is_visible = merging.visible.passing(&stored).await?;
-        let verdict = merging.judge(&all, &is_visible, &hashes)?;
+        let mut keys = self.begin_key_locks(&probes).await?;
+        let (conflicts, batch) = loop {
+            let conflicts = self.look_up_keys(&probes, &keys.parts, self.wait).await?.into_conflicts()?;
+            let batch = merging.judge_batch(watch, rows, &offered_hashes, conflicts.as_ref()).await?;
+            let Some(found) = &conflicts else { break (conflicts, batch) };
+
+            let changing = rows_at(&batch.all, batch.verdict.changed.iter().map(|(stored, _)| *stored).collect())?;
+            if Box::pin(self.lock_found_rows(&mut keys, RowLockMode::Update, &changing, found)).await? {
+                break (conflicts, batch);
+            }
+        };
+
+        let JudgedBatch { all, stored_count, verdict } = batch;
         let format = Arc::clone(&self.environment.format);
         let violation =
             |(row, key): &(usize, usize)| (row - stored_count, watch.keys[*key].violated(table, &all, *row, &format));
@@ -105,6 +117,27 @@ impl ConstraintChecker {
 }
 
 impl PointMerge {
+    async fn judge_batch(
+        &self,
+        watch: &KeyTracker,
+        rows: &RecordBatch,
+        offered_hashes: &[RowKeys],
+        conflicts: Option<&KeyConflicts>,
+    ) -> Result<JudgedBatch, SqlError> {
+        // A stored row is there once for each of its keys that a new row has.
+        let stored = conflicts.iter().flat_map(|conflicts| &conflicts.by_key).map(|matches| &matches.rows);
+        let stored = concat_batches(rows.schema_ref(), stored)?;
+        let stored_count = stored.num_rows();
+
+        let mut hashes = watch.hashes(&stored)?;
+        hashes.iter_mut().zip(offered_hashes).for_each(|(hashes, offered)| hashes.extend(offered));
+        let all = if stored_count == 0 { rows.clone() } else { concat_batches(rows.schema_ref(), [&stored, rows])? };
+
+        let is_visible = self.visible.passing(&stored).await?;
+        let verdict = self.judge(&all, &is_visible, &hashes)?;
+        Ok(JudgedBatch { all, stored_count, verdict })
+    }
+
     /// `hashes` has the hashes of all rows, for each key. `is_visible` has one flag for each stored row.
     fn judge(&self, all: &RecordBatch, is_visible: &BooleanBuffer, hashes: &[RowKeys]) -> Result<Verdict, SqlError> {
         let stored_count = is_visible.len();

@@ -76,7 +76,7 @@ impl ConstraintChecker {
                 return Ok(all_passed(deleted, inserted));
             }
             // A conflict repeats the statement, and should do so before a trigger has taken values of a sequence.
-            self.lock_rows(table, &deleted, snapshot).await?;
+            self.lock_change(table, &deleted, &inserted, snapshot).await?;
             let Some(mut executor) = self.lend_writes(table)? else { return Ok(all_passed(deleted, inserted)) };
             let passed = executor.fire_before(table, deleted, inserted).await;
             self.reclaim_writes().and(passed)

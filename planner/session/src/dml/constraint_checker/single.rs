@@ -5,10 +5,9 @@ use std::sync::Arc;
 
 use arrow::array::RecordBatch;
 use meridian_cluster::transaction::StatementStamp;
-use meridian_cluster::{ChunkLockSet, SingleChange, rows_to_lock};
+use meridian_cluster::{ChunkLockSet, RowLockMode, SingleChange, rows_to_lock};
 use meridian_planner_base::error::SqlError;
 use meridian_proto::catalog::Table;
-use meridian_proto::key_hash::as_referenced;
 
 use super::ConstraintChecker;
 use crate::statement_snapshot::{StatementSnapshot, meta_deadline};
@@ -64,13 +63,18 @@ impl ConstraintChecker {
         if inserted.num_rows() > 0 && watch.hashes(inserted)? != keys {
             return Ok(None);
         }
-        let mut keys = keys.into_iter().flatten().flatten().peekable();
-        let row_key = keys.peek().map_or(0, |hash| *hash as u64);
-        let mut lock = ChunkLockSet { priority: self.priority, row_key, ..rows_to_lock(table, deleted)? };
-        // R21: a transaction that wants to reuse a deleted key, or to refer to it, must wait.
-        for hash in keys.filter(|_| inserted.num_rows() == 0) {
-            lock.exclusive.push(hash as u64);
-            lock.exclusive.extend(table.hypertable().is_none().then_some(as_referenced(hash) as u64));
+
+        let is_delete = inserted.num_rows() == 0;
+        let mode = if is_delete { RowLockMode::Delete } else { RowLockMode::Update };
+        let mut lock = rows_to_lock(table, deleted, mode.in_cluster(self.writes.cluster_version()))?;
+        lock.priority = self.priority;
+        lock.row_key = keys.iter().flatten().flatten().next().map_or(0, |hash| *hash as u64);
+
+        if is_delete {
+            // R21: a transaction that wants to reuse any of the row's keys must wait.
+            let others = watch.keys.iter().zip(&keys).filter(|(key, _)| !key.is_plain);
+            lock.exclusive.extend(others.filter_map(|(_, hashes)| Some(hashes[0]? as u64)));
+            lock.per_row = lock.exclusive.len();
         }
         Ok(Some(lock))
     }

@@ -24,7 +24,6 @@ use meridian_planner_write::plan::{ChangeSite, Reason, WritePlan};
 use meridian_planner_write::properties::RowSource;
 use meridian_planner_write::state::TransactionState;
 use meridian_proto::catalog::Table;
-use meridian_proto::constraint::{Constraint, KeyConstraint};
 use meridian_proto::rows::batch_bytes;
 use meridian_proto::{ChunkId, wire};
 use tokio_util::sync::CancellationToken;
@@ -39,7 +38,6 @@ use crate::dml::table_writer::commit_own;
 use crate::dml::write_context::WriteContext;
 use crate::statement_snapshot::StatementSnapshot;
 use crate::stream::{cancellable, start};
-use crate::write::table_keys::keys_of;
 
 /// Limits of a statement's broadcast rows. Every shard gets a copy, and builds a hash table of some 80 bytes a row.
 const BROADCAST_ROWS_MAX: usize = 100_000;
@@ -112,11 +110,8 @@ impl WriteExecutor<'_> {
         };
         let returning = change.returning.as_ref();
         let mut change = wire::RowChange { spares_twins: found.spares_duplicates, ..wire::RowChange::default() };
-        match &found.maker {
-            Some(maker) => {
-                fragment = maker.ship(&fragment, &found.computed, &self.session.gateway.base, &mut change)?
-            }
-            None => change.keys = keys_of(table).map(|(constraint, key)| locked_key(table, constraint, key)).collect(),
+        if let Some(maker) = &found.maker {
+            fragment = maker.ship(&fragment, &found.computed, &self.session.gateway.base, &mut change)?;
         }
         if let Err(error) = check_allowed(&fragment) {
             debug!(%error, "could not push down UPDATE or DELETE");
@@ -233,10 +228,4 @@ async fn write_portions(
             .await?;
     }
     Ok(checker.writes.write_portions(table, portions, snapshot.stamp(), is_all).await?)
-}
-
-fn locked_key(table: &Table, constraint: &Constraint, key: &KeyConstraint) -> wire::LockedKey {
-    let columns =
-        constraint.columns.iter().filter_map(|id| table.schema.position_of(*id)).map(|at| at as u32).collect();
-    wire::LockedKey { columns, nulls_equal: key.nulls_equal, seed: constraint.oid.into() }
 }
