@@ -3,7 +3,8 @@
 //! Its `clients` run each `script` on the tables of the `schema` and on a `model`, and `checks` compare the two all the
 //! time. No history is kept, only a `summary`, with the runs of background `tasks` and samples to judge `growth`.
 //! Restored `backups` and a `standby` are compared with the model too, and `bursts` of inserts and `points` with their
-//! answers. In a rolling upgrade, `probes` write too, and `stalls` of writes have a limit.
+//! answers. A `tally` checks a job `queue`, and another the `counters` that a large UPDATE shares with small ones.
+//! In a rolling upgrade, `probes` write too, and `stalls` of writes have a limit.
 //!
 //! Modules in order; each uses only those before it.
 
@@ -15,10 +16,13 @@ mod tasks;
 mod summary;
 mod stalls;
 mod calls;
+mod tally;
 mod application;
 mod checks;
 mod clients;
 mod bursts;
+mod queue;
+mod counters;
 mod points;
 mod probes;
 mod backups;
@@ -122,6 +126,8 @@ impl LifeWorkload {
             join_all((0..writer_count).map(|number| application.write_on(number, random(number), pause))),
             join_all((0..READERS).map(|number| application.read_on(number, random(writer_count + number), pause))),
             application.burst_on(),
+            application.queue_on(),
+            application.count_on(),
             join_all(self.probes.iter().map(|probe| application.probe_on(*probe))),
             // The releases without backups do not merge points either.
             join_all(self.store.iter().map(|_| application.send_points_on())),

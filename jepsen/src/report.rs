@@ -217,7 +217,9 @@ mod tests {
         });
         let history = json!({"settings": settings, "start_unix_us": 0, "operations": [], "faults": [], "end_us": 1, "incidents": []});
         let mut life = json!(LifeSummary::default());
-        for kind in ["transaction", "check of rows", "check of aggregates", "ALTER TABLE"] {
+        let of_tenants = ["transaction", "check of rows", "check of aggregates", "ALTER TABLE"];
+        let of_shared_rows = ["consumption of a job", "check of the queue", "large UPDATE", "check of counters"];
+        for kind in of_tenants.into_iter().chain(of_shared_rows) {
             life["calls"][kind] = json!([1, 0, 0]);
         }
         life[field] = value;

@@ -32,7 +32,8 @@ pub struct LifeApplication {
     /// The start and the end of the last acknowledged transaction.
     pub progress_us: Cell<Option<(u64, u64)>>,
     pub stall_clock: StallClock,
-    limits_stalls: bool,
+    /// Whether the cluster is being upgraded, so that no write may wait for long.
+    pub limits_stalls: bool,
     started: Instant,
 }
 

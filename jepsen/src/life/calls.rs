@@ -77,6 +77,23 @@ async fn run(session: &LabSession, step: &ScriptStep) -> Result<(), CallFailure>
     }
 }
 
+/// Runs a statement that commits.
+pub async fn write_alone(session: &LabSession, statement: &str) -> Result<(), CallFailure> {
+    match query(session, statement).await {
+        Ok(_) => Ok(()),
+        Err(failure) => Err(CallFailure { is_unknown: !failure.is_surely_not_applied(), ..failure }),
+    }
+}
+
+/// The only value of a statement.
+pub async fn query_number(session: &LabSession, statement: &str) -> Result<u64, CallFailure> {
+    parse_number(&query(session, statement).await?.concat().concat())
+}
+
+pub fn parse_number(text: &str) -> Result<u64, CallFailure> {
+    text.parse().map_err(|_| CallFailure::new("misread", format!("\"{text}\" is no count")))
+}
+
 /// The rows of a statement. An unexpected error names the statement.
 pub async fn query(session: &LabSession, statement: &str) -> Result<Vec<Vec<String>>, CallFailure> {
     session.strings(statement).await.map_err(|error| {

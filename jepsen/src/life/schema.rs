@@ -16,6 +16,10 @@ pub const EVENT_TICKS: i64 = 16;
 pub const BUCKET_TICKS: i64 = 8;
 /// A tenant owns this many device numbers, from its own number times as much.
 pub const DEVICES_PER_TENANT: i64 = 100;
+/// Consumers of the job queue.
+pub const CONSUMERS: usize = 2;
+/// Rows of the large UPDATE, which lie in four chunks.
+pub const COUNTERS: usize = 1000;
 /// How long the nodes keep deleted rows. A purge follows a deletion after once to twice this time.
 pub const HISTORY: Duration = Duration::from_secs(2);
 
@@ -130,6 +134,16 @@ pub fn tables(tenant_count: i64, replicas: u8) -> Vec<String> {
             "SELECT create_hypertable('bursts', 'time', 'device', 2,
              chunk_time_interval => 1000000, replication_factor => {replicas})"
         ),
+        "CREATE TABLE queue (id int PRIMARY KEY, times int NOT NULL)".to_owned(),
+        "CREATE TABLE consumers (number int PRIMARY KEY, total bigint NOT NULL)".to_owned(),
+        format!("INSERT INTO consumers SELECT g - 1, 0 FROM generate_series(1, {CONSUMERS}) g"),
+        "CREATE TABLE counters (id int PRIMARY KEY, small bigint NOT NULL, large bigint NOT NULL)".to_owned(),
+        format!(
+            "SELECT create_hypertable('counters', 'id',
+             chunk_time_interval => {}, replication_factor => {replicas})",
+            COUNTERS / 4
+        ),
+        format!("INSERT INTO counters SELECT g - 1, 0, 0 FROM generate_series(1, {COUNTERS}) g"),
     ];
     for (table, slots) in [("readings", 4), ("events", 2), ("samples", 2)] {
         statements.extend([

@@ -16,7 +16,16 @@ const FINDINGS_MAX: usize = 10_000;
 /// Findings of one kind that are printed at once, since the report may be an hour away.
 const FINDINGS_PRINTED: usize = 10;
 /// Kinds of calls that must succeed at least once, or the run has not shown what it claims.
-const REQUIRED: [&str; 4] = ["transaction", "check of rows", "check of aggregates", "ALTER TABLE"];
+const REQUIRED: [&str; 8] = [
+    "transaction",
+    "check of rows",
+    "check of aggregates",
+    "ALTER TABLE",
+    "consumption of a job",
+    "check of the queue",
+    "large UPDATE",
+    "check of counters",
+];
 /// A kind of call that is required in a life with backups.
 pub const BACKUP_CHECK: &str = "check of a backup";
 /// The same in a life with a standby.
