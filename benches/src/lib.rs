@@ -3,6 +3,7 @@
 //! `tsbs` generates the rows, `ingest` loads them, `compress` compresses them, and `queries` reads them. `mixed` loads
 //! and reads at the same time. `planning` measures the phases of a small statement, and `process` an idle node.
 //! `drivers` has the messages of drivers, and `changes` measures single rows, DELETE and a long COPY.
+//! `contention` measures a large UPDATE beside small ones.
 //! `engine` measures the storage engine alone. `report` prints the results, and `digest` compares answers.
 //! `sdk` loads and reads over gRPC, and `points` loads over HTTP. `catalog` measures the catalog of a large cluster,
 //! and `large_cluster` the planner and placement on it.
@@ -22,6 +23,7 @@ pub mod drivers;
 pub mod ingest;
 pub mod compress;
 pub mod changes;
+pub mod contention;
 pub mod hypertables;
 pub mod keys;
 pub mod mixed;

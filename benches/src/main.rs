@@ -17,7 +17,8 @@ use benches::scale::{self, ScaleBench};
 use benches::tier::{self, TierBench};
 use benches::tsbs::{TsbsGenerator, TsbsWorkload};
 use benches::{
-    changes, compress, growth, hypertables, ingest, keys, mixed, planning, points, process, queries, report, sdk,
+    changes, compress, contention, growth, hypertables, ingest, keys, mixed, planning, points, process, queries,
+    report, sdk,
 };
 use clap::{Args, Parser, Subcommand};
 use meridian_client::WriterOptions;
@@ -61,6 +62,13 @@ enum Command {
         /// A process of the server, whose peak memory after the COPY is printed. May be repeated.
         #[arg(long)]
         pid: Vec<u32>,
+    },
+    /// Updates all rows of a table, alone and beside 20 and 500 updates of single rows a second.
+    Contention {
+        #[command(flatten)]
+        server: Server,
+        #[arg(long, default_value_t = 100_000)]
+        rows: u32,
     },
     /// Reads and changes single rows by a text key, in a table and in one with a hundredth of its rows.
     Keys {
@@ -446,6 +454,9 @@ async fn run(command: Command) -> Result<(), BenchError> {
         }
         Command::Changes { server, shape, pid } => {
             report::print(&changes::run(&server.url, shape.workload(), &pid).await?, server.json);
+        }
+        Command::Contention { server, rows } => {
+            report::print(&contention::run(&server.url, rows.max(1)).await?, server.json);
         }
         Command::Keys { server, rows } => report::print(&keys::look_ups(&server.url, rows).await?, server.json),
         Command::Pgbench { server, scale, seconds, peer } => {
