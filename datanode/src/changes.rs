@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use arrow::array::{AsArray, RecordBatch};
 use arrow::compute::{concat_batches, filter_record_batch};
+use arrow::datatypes::SchemaRef;
 use datafusion::execution::memory_pool::MemoryReservation;
 use futures::future::join_all;
 use futures::stream;
@@ -17,6 +18,7 @@ use meridian_cluster::split::{CellRows, split};
 use meridian_cluster::{CatalogView, RowLockMode, RowLocks, ScanPart, ScanParts};
 use meridian_engine::DeletedRows;
 use meridian_proto::catalog::Table;
+use meridian_proto::constraint::Constraint;
 use meridian_proto::row_hash::{numbers_of_times, row_hashes};
 use meridian_proto::rows::{batch_bytes, encode_rows};
 use meridian_proto::time_cover::TimeCover;
@@ -32,8 +34,8 @@ use crate::statement_error::rejection_of;
 
 /// Size of the found rows at which a round ends. Twice as much stays well below the 64 MiB of a write.
 const ROUND_BYTES: usize = 8 << 20;
-/// Memory of a deleted row: its hash, its lock, and the two locks of a key.
-const DELETED_ROW_BYTES: usize = 40;
+/// Memory of a deleted row beside its identity: its hash, sorted and in order, its lock, and the two locks of a key.
+const DELETED_ROW_BYTES: usize = 56;
 
 /// A running change. Dropping it ends the scan and discards the rows that are not written.
 struct Change {
@@ -74,7 +76,9 @@ struct CollectedRows {
     hashes: Vec<u128>,
     cover: TimeCover,
     locks: RowLocks,
+    identities: Vec<RecordBatch>,
     inserted: Vec<RecordBatch>,
+    replaced_count: usize,
 }
 
 impl DataServiceState {
@@ -148,8 +152,9 @@ impl Change {
     async fn read(&mut self) -> Result<Option<ScanPart>, Rejection> {
         match self.results.next().await? {
             Some(ScanPart::Rows(rows)) if self.phase == Phase::Picking => {
-                let bytes =
-                    batch_bytes(&project(&rows, &self.layout.new_columns)?) + rows.num_rows() * DELETED_ROW_BYTES;
+                let bytes = batch_bytes(&project(&rows, &self.layout.new_columns)?)
+                    + batch_bytes(&project(&rows, &identity_positions(&self.table))?)
+                    + rows.num_rows() * DELETED_ROW_BYTES;
                 self.queue(&rows, bytes);
             }
             Some(ScanPart::Rows(rows)) => {
@@ -266,27 +271,44 @@ impl CollectedRows {
             let times = numbers_of_times(rows.column(time)).map_err(malformed)?;
             self.cover.extend(TimeCover::of(&times).ranges());
         }
+        self.identities.push(project(rows, &identity_positions(table))?);
         if !layout.new_columns.is_empty() {
             self.inserted.push(project(rows, &layout.new_columns)?);
+            self.replaced_count += rows.num_rows();
         }
         Ok(())
     }
 
     fn finish(self, table: &Table, snapshot: Ts) -> Result<PendingRows, Rejection> {
-        let Self { mut hashes, cover, locks, inserted } = self;
-        let time = cover.hull();
-        hashes.sort_unstable();
-        hashes.dedup();
-        let deleted =
-            (!hashes.is_empty()).then(|| (Arc::new(DeletedRows { time, cover, hashes: Some(hashes) }), snapshot));
+        let Self { hashes, cover, locks, identities, inserted, replaced_count } = self;
+        let mut sorted = hashes.clone();
+        sorted.sort_unstable();
+        sorted.dedup();
+
+        let mut deleted = None;
+        if !sorted.is_empty() {
+            deleted = Some((Arc::new(DeletedRows { time: cover.hull(), cover, hashes: Some(sorted) }), snapshot));
+        }
+
         let schema = table.schema.arrow();
-        let inserted = inserted.iter().map(|rows| with_schema(rows, &schema)).collect::<Result<Vec<_>, _>>()?;
-        Ok(PendingRows {
-            deleted,
-            inserted: encode_rows(&concat_batches(&schema, &inserted).map_err(malformed)?)?,
-            locks,
-        })
+        let inserted = encode_rows(&concatenate(&inserted, &schema)?)?;
+        let positions: Vec<usize> = identity_positions(table).into_iter().map(|at| at as usize).collect();
+        let identities = concatenate(&identities, &Arc::new(schema.project(&positions).map_err(malformed)?))?;
+        Ok(PendingRows { deleted, inserted, locks, hashes, replaced_count, identities, schema })
     }
+}
+
+/// The columns of the primary key, or else of the first unique key of plain columns. The gateway expects these (R20).
+fn identity_positions(table: &Table) -> Vec<u32> {
+    let is_plain = |constraint: &&Constraint| constraint.key().is_some_and(|key| key.is_plain());
+    let key = table.primary_key().or_else(|| table.constraints.iter().find(is_plain));
+    let columns = key.into_iter().flat_map(|constraint| &constraint.columns);
+    columns.filter_map(|id| table.schema.position_of(*id)).map(|at| at as u32).collect()
+}
+
+fn concatenate(batches: &[RecordBatch], schema: &SchemaRef) -> Result<RecordBatch, Rejection> {
+    let batches = batches.iter().map(|rows| with_schema(rows, schema)).collect::<Result<Vec<_>, _>>()?;
+    concat_batches(schema, &batches).map_err(malformed)
 }
 
 /// The hashes of rows whose first columns are the table's.

@@ -106,6 +106,9 @@ impl DataServiceState {
 
         let changed = find_changed(local, &call).await?;
         let mut response = self.report_changed(&call, &changed)?;
+        if let Some(id) = call.portion {
+            response.shed_rows = self.pending.shed((transaction, chunk.chunk, id), &changed)?.into();
+        }
         if call.wants_time_max {
             response.time_max = Some(time_max(local, chunk).await?);
         }

@@ -1,15 +1,20 @@
 //! The deleted and new rows of one chunk, between the scan that found them and their write. Requests name them by a
 //! number, their `portion`, instead of carrying them. Lost rows are never computed again, so each is evaluated once
-//! (R19).
+//! (R19). Rows that have changed before they are locked go to the gateway instead (R20).
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use arrow::array::{BooleanArray, RecordBatch};
+use arrow::compute::filter_record_batch;
+use arrow::datatypes::SchemaRef;
+use arrow::error::ArrowError;
 use bytes::Bytes;
 use datafusion::execution::memory_pool::{GreedyMemoryPool, MemoryConsumer, MemoryPool, MemoryReservation};
 use meridian_cluster::RowLocks;
-use meridian_engine::ReplicaWrite;
+use meridian_engine::{DeletedRows, ReplicaWrite};
+use meridian_proto::rows::{decode_rows, encode_rows};
 use meridian_proto::{ChunkId, Incarnation, Rejection, TransactionId};
 use tokio::sync::oneshot;
 
@@ -28,10 +33,30 @@ pub struct PendingRows {
     pub inserted: Bytes,
     /// The locks of the deleted rows.
     pub locks: RowLocks,
+    /// The hash of each deleted row, in the order of `identities` and of the new versions.
+    pub hashes: Vec<u128>,
+    /// Number of the new versions, which are the first rows of `inserted`; 0 for a DELETE.
+    pub replaced_count: usize,
+    /// The columns by which the gateway follows a changed row. A table without a key has none.
+    pub identities: RecordBatch,
+    /// The schema of `inserted`.
+    pub schema: SchemaRef,
 }
 
-/// Pending rows, with a sender whose end wakes their scan.
-type Entry = (Arc<PendingRows>, oneshot::Sender<()>);
+/// The rows that the write of a portion deletes and adds.
+#[derive(Clone)]
+struct PortionWrite {
+    deleted: Option<Arc<DeletedRows>>,
+    inserted: Bytes,
+}
+
+struct Entry {
+    found: Arc<PendingRows>,
+    /// All found rows, or those that were unchanged at the last request for their locks.
+    write: PortionWrite,
+    /// The end of this sender wakes the rows' scan.
+    _removed: oneshot::Sender<()>,
+}
 
 pub struct PendingRowsStore {
     held: Mutex<HashMap<PendingKey, Entry>>,
@@ -59,23 +84,39 @@ impl PendingRowsStore {
     ) -> (PendingKey, oneshot::Receiver<()>) {
         let key = (transaction, chunk, self.next.fetch_add(1, Ordering::Relaxed));
         let (sender, removed) = oneshot::channel();
-        self.lock().insert(key, (Arc::new(pending), sender));
+        let deleted = pending.deleted.as_ref().map(|(rows, _)| Arc::clone(rows));
+        let write = PortionWrite { deleted, inserted: pending.inserted.clone() };
+        self.lock().insert(key, Entry { found: Arc::new(pending), write, _removed: sender });
         (key, removed)
     }
 
     /// The locks of pending rows, and the rows that must be unchanged. If they are lost, their statement runs again.
     pub fn locks(&self, key: PendingKey) -> Result<(RequestedLocks, Option<DeletedRowsAtSnapshot>), Rejection> {
-        let lost = || Rejection::Conflict(format!("the primary of chunk {} has lost the rows to change", key.1));
-        let pending = self.get(key).ok_or_else(lost)?;
+        let pending = self.get(key)?;
         let RowLocks { hashes, per_row } = pending.locks.clone();
         Ok((RequestedLocks { exclusive: hashes, per_row, ..RequestedLocks::default() }, pending.deleted.clone()))
     }
 
+    /// Leaves changed rows out of a portion's write, and returns their identities, encoded (R20). A repeated request
+    /// starts from all found rows again, so it reports every row that the write will lack.
+    pub fn shed(&self, key: PendingKey, changed: &[u128]) -> Result<Bytes, Rejection> {
+        let found = self.get(key)?;
+        let changed: HashSet<u128> = changed.iter().copied().collect();
+        let write = found.without(&changed)?;
+        self.lock().get_mut(&key).ok_or_else(|| lost(key))?.write = write;
+
+        if changed.is_empty() || found.identities.num_columns() == 0 {
+            return Ok(Bytes::new());
+        }
+        let is_changed: BooleanArray = found.hashes.iter().map(|hash| Some(changed.contains(hash))).collect();
+        Ok(encode_rows(&filter_record_batch(&found.identities, &is_changed).map_err(misfit)?)?)
+    }
+
     /// Gives a write its pending rows. Returns false if they are lost, or written already.
     pub fn fill(&self, key: PendingKey, write: &mut ReplicaWrite) -> bool {
-        let Some(pending) = self.get(key) else { return false };
-        write.rows = pending.inserted.clone();
-        write.deleted = pending.deleted.as_ref().map(|(rows, _)| Arc::clone(rows));
+        let Some(pending) = self.lock().get(&key).map(|entry| entry.write.clone()) else { return false };
+        write.rows = pending.inserted;
+        write.deleted = pending.deleted;
         true
     }
 
@@ -85,11 +126,42 @@ impl PendingRowsStore {
         }
     }
 
-    fn get(&self, key: PendingKey) -> Option<Arc<PendingRows>> {
-        self.lock().get(&key).map(|(pending, _)| Arc::clone(pending))
+    fn get(&self, key: PendingKey) -> Result<Arc<PendingRows>, Rejection> {
+        self.lock().get(&key).map(|entry| Arc::clone(&entry.found)).ok_or_else(|| lost(key))
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<PendingKey, Entry>> {
         self.held.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+impl PendingRows {
+    fn without(&self, changed: &HashSet<u128>) -> Result<PortionWrite, Rejection> {
+        let mut deleted = self.deleted.as_ref().map(|(rows, _)| Arc::clone(rows));
+        if changed.is_empty() {
+            return Ok(PortionWrite { deleted, inserted: self.inserted.clone() });
+        }
+
+        if let Some(all) = deleted.take() {
+            let hashes: Vec<_> = all.hashes.iter().flatten().copied().filter(|hash| !changed.contains(hash)).collect();
+            if !hashes.is_empty() {
+                deleted =
+                    Some(Arc::new(DeletedRows { time: all.time, cover: all.cover.clone(), hashes: Some(hashes) }));
+            }
+        }
+
+        let inserted = decode_rows(&self.inserted, &self.schema)?;
+        let is_outdated = |row: usize| row < self.replaced_count && changed.contains(&self.hashes[row]);
+        let is_kept: BooleanArray = (0..inserted.num_rows()).map(|row| Some(!is_outdated(row))).collect();
+        let inserted = encode_rows(&filter_record_batch(&inserted, &is_kept).map_err(misfit)?)?;
+        Ok(PortionWrite { deleted, inserted })
+    }
+}
+
+fn lost((_, chunk, _): PendingKey) -> Rejection {
+    Rejection::Conflict(format!("the primary of chunk {chunk} has lost the rows to change"))
+}
+
+fn misfit(error: ArrowError) -> Rejection {
+    Rejection::Protocol(format!("could not take changed rows out of a portion: {error}"))
 }

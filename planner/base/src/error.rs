@@ -5,7 +5,7 @@ use meridian_pgtypes::copy::CopyError;
 use meridian_proto::Rejection;
 use meridian_proto::catalog::Table;
 use meridian_proto::compression::CompressionError;
-use meridian_proto::sqlstate::{FEATURE_NOT_SUPPORTED, OUT_OF_MEMORY};
+use meridian_proto::sqlstate::{FEATURE_NOT_SUPPORTED, OUT_OF_MEMORY, SERIALIZATION_FAILURE};
 
 /// An error response. The fields are those of PostgreSQL's "Error and Notice Message Fields".
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -16,13 +16,24 @@ pub struct SqlError {
     pub detail: Option<String>,
     pub hint: Option<String>,
     /// Character position in the statement, from 1.
-    pub position: Option<usize>,
+    pub position: Option<u32>,
     /// The token at fault. It becomes the position where the statement's text is known.
     pub place: Option<Box<SourceLocation>>,
     /// PostgreSQL's CONTEXT, e.g. `COPY t, line 3, column v: "x"`.
     pub context: Option<String>,
     /// Table, column and constraint of a violated constraint.
     pub about: Option<Box<ErrorObjectNames>>,
+    /// The cause of a 40001 that the engine itself has raised. A routine can raise the code, but cannot set this.
+    pub conflict: Option<ConflictKind>,
+}
+
+/// A concurrent change that another attempt of the statement may not meet (R20).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ConflictKind {
+    /// Rows have changed since the snapshot. The next attempt keeps the locks on the other rows.
+    ChangedRows,
+    /// Any other cause, such as a schema change or a failover. A schema change may be waiting for the attempt's locks.
+    Other,
 }
 
 /// The start of a token, as the tokenizer counts it.
@@ -58,7 +69,26 @@ impl SqlError {
             place: None,
             context: None,
             about: None,
+            conflict: None,
         }
+    }
+
+    /// Error 40001 for a concurrent change. READ COMMITTED runs the statement again.
+    #[must_use]
+    pub fn conflict(message: impl Into<String>) -> Self {
+        Self { conflict: Some(ConflictKind::Other), ..Self::new(SERIALIZATION_FAILURE, message) }
+    }
+
+    /// The conflict for rows that have changed since the statement read them.
+    #[must_use]
+    pub fn changed_rows() -> Self {
+        let message = "could not serialize access due to concurrent update";
+        Self { conflict: Some(ConflictKind::ChangedRows), ..Self::new(SERIALIZATION_FAILURE, message) }
+    }
+
+    #[must_use]
+    pub fn is_conflict(&self) -> bool {
+        self.conflict.is_some()
     }
 
     /// Adds the table, and the constraint if it has a name.
@@ -106,7 +136,7 @@ impl SqlError {
 
     #[must_use]
     pub fn with_position(mut self, position: usize) -> Self {
-        self.position = Some(position);
+        self.position = u32::try_from(position).ok();
         self
     }
 
@@ -145,6 +175,10 @@ const DISK_FULL_HINT: &str =
 impl From<Rejection> for SqlError {
     fn from(rejection: Rejection) -> Self {
         let mut error = Self::new(rejection.sqlstate(), rejection.to_string());
+        // Nodes run no routines for one another, so this code is always the engine's own.
+        if rejection.sqlstate() == SERIALIZATION_FAILURE {
+            error.conflict = Some(ConflictKind::Other);
+        }
         error.hint = hint_of(rejection);
         error
     }

@@ -13,6 +13,7 @@ mod rewrite;
 mod repeatable;
 pub mod side_effects;
 pub mod output;
+mod substitution;
 pub mod late_values;
 pub mod streamed_calls;
 pub mod session_calls;

@@ -185,7 +185,7 @@ fn restricts_target(term: &BoundExpr) -> bool {
     term.volatility() < Volatility::Volatile && !term.any(&mut is_foreign)
 }
 
-fn row_number() -> BoundWindow {
+pub(crate) fn row_number() -> BoundWindow {
     let function = Arc::clone(&registry::find("row_number")[0]);
     let call = ResolvedCall { function, arguments: Vec::new(), places: Vec::new(), body: None };
     let function = BoundAggregate {

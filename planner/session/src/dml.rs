@@ -16,6 +16,7 @@ mod row_feed;
 mod row_results;
 pub(crate) mod constraint_checker;
 pub(crate) mod table_writer;
+mod recheck;
 pub(crate) mod update_delete;
 mod triggers;
 mod check_option;

@@ -34,6 +34,7 @@ use meridian_proto::{CatalogVersion, DatabaseId, SqlType, TableId};
 use tokio_util::sync::CancellationToken;
 
 use crate::context::GatewayContext;
+use crate::state::attempt::AttemptState;
 use crate::state::cursor_locks::CursorLocks;
 use crate::state::cursors::{SessionCursors, WeakCursors};
 use crate::state::nesting::{NestingLevel, RoutineCaches};
@@ -104,6 +105,7 @@ pub struct Session {
     pub(crate) privileged_reads: Arc<AtomicU64>,
     /// Start of the running statement in microseconds. It lasts over all its attempts.
     pub(crate) priority: u64,
+    pub(crate) attempt: AttemptState,
     pub(crate) evaluation: SharedEvaluation,
     /// Number of rows that a routine will read of its next query.
     pub(crate) rows_wanted: Option<usize>,
@@ -176,6 +178,7 @@ impl Session {
             needs_audit: false,
             privileged_reads: Arc::default(),
             priority: 0,
+            attempt: AttemptState::default(),
             evaluation: SharedEvaluation::default(),
             rows_wanted: None,
             has_free_upsert_keys: false,

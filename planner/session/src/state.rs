@@ -2,6 +2,7 @@
 //!
 //! Modules in order; each uses only those above it.
 
+pub(crate) mod attempt;
 pub(crate) mod saved;
 pub(crate) mod open_transaction;
 pub(crate) mod temporary;

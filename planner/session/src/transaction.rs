@@ -19,7 +19,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use meridian_cluster::LockWait;
 use meridian_planner_base::command_tag::CommandTag;
-use meridian_planner_base::error::SqlError;
+use meridian_planner_base::error::{ConflictKind, SqlError};
 use meridian_planner_base::outcome::StatementOutcome;
 use meridian_planner_catalog::statement_catalog::NamedTables;
 use meridian_planner_logical::functions::session::clock_us;
@@ -191,6 +191,18 @@ impl Session {
     /// Whether all statements of the open transaction read the same snapshot.
     pub(crate) fn keeps_snapshot(&self) -> bool {
         self.transaction.is_some() && self.isolation().keeps_snapshot()
+    }
+
+    /// Whether a statement goes on with the new version of a row that has changed since its snapshot (R20).
+    pub(crate) fn follows_changed_rows(&self) -> bool {
+        let name = if self.transaction.is_some() { "transaction_isolation" } else { "default_transaction_isolation" };
+        SqlIsolation::parse(self.settings().text(name)).is_none_or(|isolation| !isolation.keeps_snapshot())
+    }
+
+    /// Whether a statement that is its own transaction must leave that open, for the locks of its next attempt.
+    pub(crate) fn passes_locks_on<T>(&self, result: &Result<T, SqlError>) -> bool {
+        let is_repeated = self.priority > 0;
+        is_repeated && result.as_ref().is_err_and(|error| error.conflict == Some(ConflictKind::ChangedRows))
     }
 
     fn isolation(&self) -> SqlIsolation {

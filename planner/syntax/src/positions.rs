@@ -16,7 +16,7 @@ pub fn locate(mut error: SqlError, text: &str) -> SqlError {
         && error.context.is_none()
         && text.len() <= TEXT_BYTES_MAX
     {
-        error.position = position_at(*place, text);
+        error.position = position_at(*place, text).and_then(|position| u32::try_from(position).ok());
     }
     error
 }

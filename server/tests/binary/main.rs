@@ -14,6 +14,7 @@ mod beside_ddl;
 mod buckets;
 mod binary_results;
 mod certificates;
+mod changed_rows;
 mod changes;
 mod chunk_limit;
 mod cli;

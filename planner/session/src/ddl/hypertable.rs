@@ -17,8 +17,8 @@ use meridian_proto::command::{CommandReply, CreateHypertable, MetaCommand};
 use meridian_proto::pending_ddl::pending_ddl_of;
 use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::{
-    DATATYPE_MISMATCH, HYPERTABLE_EXISTS, INVALID_PARAMETER_VALUE, OBJECT_IN_USE, SERIALIZATION_FAILURE,
-    SUCCESSFUL_COMPLETION, UNDEFINED_COLUMN,
+    DATATYPE_MISMATCH, HYPERTABLE_EXISTS, INVALID_PARAMETER_VALUE, OBJECT_IN_USE, SUCCESSFUL_COMPLETION,
+    UNDEFINED_COLUMN,
 };
 use meridian_proto::time::US_PER_DAY;
 use meridian_proto::{CatalogVersion, Rejection, SqlType};
@@ -229,7 +229,7 @@ impl DdlExecutor<'_> {
             }
         }
         let message = format!("could not serialize access: table \"{}\" is being written to", table.name);
-        Err(SqlError::new(SERIALIZATION_FAILURE, message))
+        Err(SqlError::conflict(message))
     }
 
     /// Shows the transaction the dimensions that its new table has got in the pending DDL.

@@ -8,6 +8,7 @@ mod tombstones;
 mod rights;
 mod conflicts;
 mod row_locks;
+mod versions;
 mod row_triggers;
 mod change_sequence;
 mod related_locks;
@@ -20,6 +21,7 @@ mod single;
 
 use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 
 use arrow::array::{ArrayRef, RecordBatch};
 use meridian_cluster::{LockWait, Transaction};
@@ -32,7 +34,6 @@ use meridian_planner_physical::source::{ClusterSource, ReadStamp};
 use meridian_planner_physical::table::TableReader;
 use meridian_proto::catalog::Table;
 use meridian_proto::object::TriggerEvent;
-use meridian_proto::sqlstate::SERIALIZATION_FAILURE;
 use meridian_proto::{CommandId, TableId, Ts};
 use tokio_util::sync::CancellationToken;
 
@@ -43,8 +44,10 @@ use self::rights::OwnerRights;
 pub(crate) use self::row_locks::lock_mode;
 pub(crate) use self::row_triggers::{PassedRows, all_passed};
 pub(crate) use self::tombstones::{may_have_duplicates, splits_duplicates};
+pub(crate) use self::versions::{LockingPass, NewVersions, RowLocking};
 use super::executor::WriteExecutor;
 use super::routine_host::RoutineHost;
+use super::write_context::WriteContext;
 use crate::context::GatewayContext;
 use crate::session::Session;
 use crate::statement_snapshot::{StatementSnapshot, meta_deadline};
@@ -65,6 +68,8 @@ pub(crate) struct ConstraintChecker {
     /// Number with which the next rows are written. Lookups see all rows with lower ones.
     pub command: CommandId,
     pub wait: LockWait,
+    /// The wait for a row after which the statement gives up the locks of its earlier attempts; `None` without any.
+    kept_locks_wait: Option<Duration>,
     /// The statement's place among the writers of a row; 0 if it is not run again after a conflict.
     pub priority: u64,
     /// Whether a change may be answered before it is stored. A routine could not catch its error then.
@@ -81,6 +86,8 @@ pub(crate) struct ConstraintChecker {
     pub referenced: ReferencedKeys,
     /// Hashes of the rows that an upsert has locked for its UPDATE, which saves that UPDATE a request.
     upserted_rows: BTreeMap<TableId, HashSet<u128>>,
+    /// Whether the statement has locked the rows of its next change, which saves that change a request.
+    pub has_locked_rows: bool,
     /// Deferred foreign keys of the open transaction; `None` without one.
     pub deferral: Option<DeferredConstraints>,
     /// `None` unless the statement has several parts.
@@ -104,7 +111,7 @@ pub(crate) struct LatestSnapshot {
 
 /// The error for a row of the latest state that a REPEATABLE READ transaction cannot see.
 fn concurrent_update() -> SqlError {
-    SqlError::new(SERIALIZATION_FAILURE, "could not serialize access due to concurrent update")
+    SqlError::changed_rows()
 }
 
 impl WriteExecutor<'_> {
@@ -129,6 +136,7 @@ impl WriteExecutor<'_> {
             owner: None,
             command,
             wait,
+            kept_locks_wait: self.session.attempt.kept_locks_wait(),
             priority: if self.session.keeps_snapshot() { 0 } else { self.session.priority },
             may_write_late: self.session.transaction.is_some() && !self.session.code_context().is_nested,
             cancel: cancel.clone(),
@@ -136,6 +144,7 @@ impl WriteExecutor<'_> {
             transaction_snapshot: self.session.transaction.as_ref().and_then(|open| open.transaction_snapshot()),
             recent_snapshot: None,
             has_conflicts: false,
+            has_locked_rows: false,
             referenced: ReferencedKeys::default(),
             upserted_rows: BTreeMap::new(),
             replaced: self.session.transaction.as_mut().and_then(|open| open.replaced_mut().take()),
@@ -147,6 +156,18 @@ impl WriteExecutor<'_> {
             // Last, since it takes the rest of the transaction.
             host: self.host_for_checker(),
         }
+    }
+
+    /// Like [`Self::checker`], for a statement that keeps its own transaction in its state between the steps.
+    /// [`Self::keep_writes`] must follow.
+    pub(super) fn statement_checker(&mut self, command: CommandId, context: &WriteContext<'_>) -> ConstraintChecker {
+        let own = self.session.write_state_mut().own_writes.take();
+        self.checker(own.map(|own| *own), context.catalog, command, context.cancel)
+    }
+
+    pub(super) fn keep_writes(&mut self, checker: ConstraintChecker) {
+        let own = self.return_writes(checker);
+        self.session.write_state_mut().own_writes = own.map(Box::new);
     }
 
     fn host_for_checker(&mut self) -> Option<Box<Session>> {

@@ -1,5 +1,5 @@
-//! SELECT ... FOR UPDATE. Rows are read, and then locked as they were read. If another transaction has changed them
-//! meanwhile, the query starts again.
+//! SELECT ... FOR UPDATE. Rows are read, and then locked as they were read. A row that another transaction has changed
+//! meanwhile gives way to the result for its newest version (R20).
 
 use std::sync::Arc;
 
@@ -16,12 +16,12 @@ use meridian_planner_logical::plan::with_limit;
 use meridian_proto::catalog::Table;
 use meridian_proto::sqlstate::{
     INVALID_ROW_COUNT_IN_LIMIT_CLAUSE, INVALID_ROW_COUNT_IN_RESULT_OFFSET_CLAUSE, LOCK_NOT_AVAILABLE,
-    SERIALIZATION_FAILURE,
 };
 use tokio_util::sync::CancellationToken;
 
-use super::constraint_checker::{ConstraintChecker, lock_mode};
+use super::constraint_checker::{ConstraintChecker, RowLocking, lock_mode};
 use super::executor::WriteExecutor;
+use super::recheck::LockedColumns;
 use super::routine_host::RoutineHost;
 use super::row_feed::RowFeed;
 use super::table_writer::commit_own;
@@ -79,7 +79,11 @@ impl WriteExecutor<'_> {
             let plan = self.session.observed_plans.note(plan)?;
             let rows = self.session.run_plan(plan, None, cancel).await?;
             (candidates.rows, memory) = collect(rows, &schema, &self.session.gateway).await?;
-            kept = self.lock_candidates(&candidates, query.wait, window, context).await?;
+            kept = if query.skips_unmatched {
+                self.lock_candidates(&candidates, query.wait, window, context).await?
+            } else {
+                Box::pin(self.lock_and_follow(query, &candidates, window, context)).await?
+            };
         }
         if self.session.cursor_locks.are_wanted && !query.skips_unmatched {
             let held = memory.new_empty();
@@ -96,6 +100,72 @@ impl WriteExecutor<'_> {
             rows: ready_within(rows, memory),
             tag: RowCommand::Select,
         })
+    }
+
+    /// Like [`Self::lock_candidates`], with the newest versions of changed rows.
+    async fn lock_and_follow(
+        &mut self,
+        query: &BoundLock,
+        candidates: &Candidates,
+        (offset, limit): (usize, usize),
+        context: &WriteContext<'_>,
+    ) -> Result<RecordBatch, SqlError> {
+        let Candidates { rows, snapshot, .. } = candidates;
+        // This rejects the NULLs of an outer join.
+        candidates.stored_rows(rows)?;
+
+        let kept = if query.wait == RowWait::Skip {
+            let mut kept = Vec::new();
+            for row in 0..rows.num_rows() {
+                if kept.len() >= offset.saturating_add(limit) {
+                    break;
+                }
+                match self.lock_result_rows(query, &rows.slice(row, 1), snapshot, context).await {
+                    Ok(Ok(row)) if row.num_rows() > 0 => kept.push(row),
+                    Ok(_) => {}
+                    Err(error) if error.is_conflict() && !self.session.keeps_snapshot() => {}
+                    Err(error) => return Err(error),
+                }
+            }
+            concat_batches(rows.schema_ref(), kept.iter().skip(offset))?
+        } else {
+            let kept = self.lock_result_rows(query, rows, snapshot, context).await?.map_err(not_available)?;
+            // Later rows must take the places of those that have dropped out.
+            let is_limited = query.rows.query.limit.is_some() || query.rows.query.offset.is_some();
+            if is_limited && kept.num_rows() < rows.num_rows() {
+                return Err(SqlError::changed_rows());
+            }
+            kept
+        };
+
+        self.commit_statement().await?;
+        Ok(kept)
+    }
+
+    /// Returns the rows for the newest versions, or else the table in which another transaction's lock is in the way.
+    async fn lock_result_rows<'q>(
+        &mut self,
+        query: &'q BoundLock,
+        rows: &RecordBatch,
+        snapshot: &StatementSnapshot,
+        context: &WriteContext<'_>,
+    ) -> Result<Result<RecordBatch, &'q Table>, SqlError> {
+        let mut tables = Vec::with_capacity(query.locked.len());
+        let mut first = query.width;
+        for LockedTable { table, strength } in &query.locked {
+            let locked = LockedColumns { table, first, mode: lock_mode(*strength) };
+            match self.lock_newest(locked, rows, query.wait == RowWait::Wait, snapshot, context).await? {
+                RowLocking::Unchanged => tables.push((locked, None)),
+                RowLocking::Busy => return Ok(Err(table)),
+                RowLocking::Changed(versions) => tables.push((locked, Some(versions))),
+            }
+            first += table.schema.columns.len();
+        }
+
+        if tables.iter().all(|(_, versions)| versions.is_none()) {
+            return Ok(Ok(rows.clone()));
+        }
+        Box::pin(self.replace_outdated(&query.rows, &tables, rows, None, context)).await.map(Ok)
     }
 
     /// SKIP LOCKED with side effects, which must end with the last row that the limit keeps.
@@ -180,10 +250,7 @@ impl Candidates {
     async fn lock_all(&self, checker: &mut ConstraintChecker) -> Result<RecordBatch, SqlError> {
         match self.lock(checker, &self.rows).await? {
             None => Ok(self.rows.clone()),
-            Some(table) => Err(SqlError::new(
-                LOCK_NOT_AVAILABLE,
-                format!("could not obtain lock on row in relation \"{}\"", table.name),
-            )),
+            Some(table) => Err(not_available(table)),
         }
     }
 
@@ -203,7 +270,7 @@ impl Candidates {
             match self.lock(checker, &self.rows.slice(row, 1)).await {
                 Ok(None) => kept.push(row as u64),
                 Ok(Some(_)) => {}
-                Err(error) if error.sqlstate == SERIALIZATION_FAILURE && skips_changed => {}
+                Err(error) if error.is_conflict() && skips_changed => {}
                 Err(error) => return Err(error),
             }
         }
@@ -245,4 +312,8 @@ impl Candidates {
         }
         Ok(stored)
     }
+}
+
+fn not_available(table: &Table) -> SqlError {
+    SqlError::new(LOCK_NOT_AVAILABLE, format!("could not obtain lock on row in relation \"{}\"", table.name))
 }

@@ -1,8 +1,8 @@
 //! MERGE. Its join runs once, and is stored. Then rows are deleted, updated and inserted, in this order.
 
+mod matched;
 mod single_rows;
 
-use std::collections::HashSet;
 use std::sync::Arc;
 
 use arrow::array::Int32Array;
@@ -12,6 +12,7 @@ use futures::StreamExt;
 use meridian_planner_base::command_tag::RowCommand;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::StatementOutcome;
+use meridian_planner_binder::output::OutputQuery;
 use meridian_planner_binder::statement::{BoundInsert, BoundMerge, NO_ACTION};
 use meridian_planner_logical::spool::SpooledRows;
 use meridian_planner_physical::operators::StringLength;
@@ -41,7 +42,7 @@ impl WriteExecutor<'_> {
             let count = Box::pin(self.merge_singly(merge, steps, context, snapshot)).await?;
             return Ok(StatementOutcome::counted(RowCommand::Merge, count));
         }
-        let context = &context.with_input(Arc::new(self.spool_join(merge, context).await?));
+        let context = &context.with_input(Arc::new(self.spool_join(merge, &merge.join, context).await?));
         let mut count = self.merge_matched(merge, context, &mut snapshot).await?;
         for insert in &merge.unmatched {
             count += self.merge_unmatched(insert, context).await?;
@@ -56,8 +57,13 @@ impl WriteExecutor<'_> {
     }
 
     /// Stores the rows of the join that have an action. A filter in the plan could evaluate the conditions twice.
-    async fn spool_join(&mut self, merge: &BoundMerge, context: &WriteContext<'_>) -> Result<SpooledRows, SqlError> {
-        let plan = self.plan_output(&merge.join, context).await?.plan;
+    async fn spool_join(
+        &mut self,
+        merge: &BoundMerge,
+        join: &OutputQuery,
+        context: &WriteContext<'_>,
+    ) -> Result<SpooledRows, SqlError> {
+        let plan = self.plan_output(join, context).await?.plan;
         let plan = for_buffer(self.session.observed_plans.note(plan)?);
         let schema = plan.schema();
         let changed = (!merge.matched.is_empty()).then_some(merge.table.id);
@@ -78,19 +84,10 @@ impl WriteExecutor<'_> {
     ) -> Result<u64, SqlError> {
         let WriteContext { catalog, cancel, .. } = *context;
         let table = &merge.table;
-        let mut found = Vec::new();
+        let found = Box::pin(self.lock_matched(merge, snapshot, context)).await?;
         let mut affected = Vec::new();
-        let mut seen = Some(HashSet::new());
-        for change in &merge.matched {
-            let mut search = self.search(change, context).await?;
-            search.seen = seen;
-            let changed = search.next_portion(usize::MAX).await?;
-            if search.has_repeated {
-                return Err(matched_twice());
-            }
-            seen = search.seen;
+        for changed in &found {
             affected.extend(hashes_of_rows(table, &changed.deleted)?);
-            found.push(changed);
         }
         let (mut deleted, mut updated) = (Vec::new(), Vec::new());
         // A trigger that replaced a row of any clause would leave two new rows for one.

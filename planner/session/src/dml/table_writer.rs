@@ -247,6 +247,12 @@ impl WriteExecutor<'_> {
         Ok(Some(rows))
     }
 
+    /// Commits the transaction that a statement has kept in its state.
+    pub(super) async fn commit_statement(&mut self) -> Result<(), SqlError> {
+        let own = self.session.write_state_mut().own_writes.take();
+        commit_own(own.map(|own| *own)).await
+    }
+
     pub(crate) fn writes<'a>(&'a mut self, own: &'a mut Option<Transaction>) -> &'a mut Transaction {
         self.session
             .transaction

@@ -325,6 +325,9 @@ impl WriteExecutor<'_> {
         {
             result = Box::pin(self.run_event(event, catalog, cancel)).await.and(result);
         }
+        if self.session.write_state().own_writes.is_some() && self.session.passes_locks_on(&result) {
+            self.session.open_shared_transaction();
+        }
         *self.session.write_state_mut() = WriteState::default();
         result
     }

@@ -2,6 +2,8 @@
 //! inserted in the same transaction. The rows stay on their data nodes (`pushed`), unless the gateway needs them.
 
 mod broadcast;
+mod following;
+mod shed_rows;
 mod pushed;
 mod locking_read;
 mod single_rows;
@@ -35,8 +37,8 @@ use tokio_util::sync::CancellationToken;
 use self::pushed::PlannedChange;
 use super::constraint_checker::may_have_duplicates;
 use super::executor::WriteExecutor;
+use super::recheck::has_lost_rows;
 use super::routine_host::RoutineHost;
-use super::table_writer::commit_own;
 use super::write_context::{CacheLookup, WriteContext};
 use crate::state::observed_plans::ChangePlan;
 use crate::statement_snapshot::StatementSnapshot;
@@ -47,6 +49,8 @@ use crate::write::rows::RowMaker;
 
 /// Size at which found rows are written while the query runs. It keeps a write batch below a message's limit.
 const PORTION_BYTES: usize = 16 << 20;
+/// Rows whose defaults and checks are computed at once, as many as a batch of a query has.
+const COMPUTED_ROWS_MAX: usize = 8192;
 
 /// The query of an UPDATE or DELETE, and the meaning of its columns.
 struct SearchPlan {
@@ -147,7 +151,7 @@ impl WriteExecutor<'_> {
         mut found: SearchPlan,
         mut snapshot: StatementSnapshot,
     ) -> Result<(u64, Option<StatementOutcome>), SqlError> {
-        let WriteContext { catalog, cancel, .. } = *context;
+        let cancel = context.cancel;
         let table = &change.table;
         let is_single = matches!(plan.change_site, Some(ChangeSite::SingleRow { .. }));
         if plan.change_site == Some(ChangeSite::SingleRow { locks_in_read: true }) {
@@ -157,9 +161,28 @@ impl WriteExecutor<'_> {
         let mut duplicates = self.duplicates_to_count(&search, &mut snapshot);
         let duplicates_memory = search.memory.new_empty();
         let is_whole = matches!(plan.batching, Batching::Whole(_));
-        let (mut own, mut count, mut outcome) = (None, 0, None);
+        // A single row is locked by its write. Another attempt of its statement evaluates just that row again.
+        let is_pinned = self.session.transaction.as_ref().is_some_and(|open| open.pinned().is_some());
+        let locks_first = !is_single || is_pinned || self.session.attempt.is_contended();
+        let read_at = snapshot.ts;
+        let (mut count, mut outcome) = (0, None);
         while !search.is_done {
-            let changed = search.next_portion(if is_whole { usize::MAX } else { PORTION_BYTES }).await?;
+            let mut rows = search.read_portion(if is_whole { usize::MAX } else { PORTION_BYTES }).await?;
+            snapshot.ts = read_at;
+            if locks_first {
+                let is_counted = duplicates.is_some();
+                match Box::pin(self.lock_found(change, &mut search, rows, is_counted, &mut snapshot, context)).await {
+                    Ok(locked) => rows = locked,
+                    Err(error) if has_lost_rows(&error) => {
+                        Box::pin(self.lock_remaining(change, &mut search, &snapshot, context)).await?;
+                        return Err(error);
+                    }
+                    Err(error) => return Err(error),
+                }
+            }
+
+            let changed = search.changes_of(&rows)?;
+            drop(rows);
             let RowChanges { deleted, inserted, returning: written, splits_duplicates, .. } =
                 self.before_change(table, changed, &mut snapshot, context).await?;
             self.check_views(&change.checks, table, &inserted, context).await?;
@@ -179,13 +202,14 @@ impl WriteExecutor<'_> {
             // Duplicates are written before the last tombstones, so that the actions of foreign keys find them.
             if let Some(duplicates) = duplicates.take_if(|_| search.is_done) {
                 let picked = (count == deleted.num_rows() as u64).then_some(&deleted);
-                let mut checker = self.checker(own.take(), catalog, snapshot.command, cancel);
+                let mut checker = self.statement_checker(snapshot.command, context);
                 let spared = Box::pin(checker.spare_duplicates(table, duplicates, picked, &snapshot)).await;
-                own = self.return_writes(checker);
+                self.keep_writes(checker);
                 spared?;
             }
             let is_all = search.is_done && plan.commit.is_with_last_write() && self.session.transaction.is_none();
-            let mut checker = self.checker(own.take(), catalog, snapshot.command, cancel);
+            let mut checker = self.statement_checker(snapshot.command, context);
+            checker.has_locked_rows = locks_first;
             let applied = match plan.foreign_keys != ForeignKeyCheck::None {
                 true => Box::pin(checker.apply(table, deleted, inserted, &snapshot)).await,
                 false if is_single => {
@@ -193,10 +217,10 @@ impl WriteExecutor<'_> {
                 }
                 false => Box::pin(checker.replace(table, &deleted, &inserted, &snapshot, is_all)).await,
             };
-            own = self.return_writes(checker);
+            self.keep_writes(checker);
             applied?;
         }
-        commit_own(own).await?;
+        self.commit_statement().await?;
         Ok((count, outcome))
     }
 
@@ -351,11 +375,51 @@ impl WriteExecutor<'_> {
     }
 }
 
+impl SearchPlan {
+    /// The old and new versions of some rows of the query.
+    fn changes_of(&self, rows: &RecordBatch) -> Result<RowChanges, SqlError> {
+        let width = self.stored.fields().len();
+        let mut deleted = RecordBatch::new_empty(Arc::clone(&self.stored));
+        if rows.num_rows() > 0 {
+            let options = RecordBatchOptions::new().with_row_count(Some(rows.num_rows()));
+            let old = rows.columns()[..width].to_vec();
+            deleted = RecordBatch::try_new_with_options(Arc::clone(&self.stored), old, &options)?;
+        }
+
+        let mut written = Vec::new();
+        if self.maker.is_some() || self.has_returning {
+            for start in (0..rows.num_rows()).step_by(COMPUTED_ROWS_MAX) {
+                written.push(self.written_rows(&rows.slice(start, COMPUTED_ROWS_MAX.min(rows.num_rows() - start)))?);
+            }
+        }
+
+        let returning = concatenated(&self.written, written)?;
+        let inserted = match self.maker {
+            None => deleted.slice(0, 0),
+            Some(_) if self.carried.is_empty() => returning.clone(),
+            Some(_) => returning.project(&(0..width).collect::<Vec<_>>())?,
+        };
+        Ok(RowChanges { deleted, inserted, returning, splits_duplicates: false, policies: self.policies.clone() })
+    }
+
+    fn written_rows(&self, batch: &RecordBatch) -> Result<RecordBatch, SqlError> {
+        let mut columns = batch.columns()[..self.stored.fields().len()].to_vec();
+        if let Some(maker) = &self.maker {
+            for (position, values) in self.computed.iter().zip(&batch.columns()[self.carried.end..]) {
+                columns[*position] = Arc::clone(values);
+            }
+            let given: Vec<ArrayRef> = maker.given.iter().map(|position| Arc::clone(&columns[*position])).collect();
+            columns = maker.complete(&given, batch.num_rows())?.columns().to_vec();
+        }
+        columns.extend_from_slice(&batch.columns()[self.carried.clone()]);
+        Ok(RecordBatch::try_new(Arc::clone(&self.written), columns)?)
+    }
+}
+
 impl TargetRowQuery {
     /// Reads rows until they have this size, the memory is used up, or the query ends. `usize::MAX` asks for all.
-    pub(crate) async fn next_portion(&mut self, bytes_max: usize) -> Result<RowChanges, SqlError> {
-        let (mut deleted, mut returning) = (Vec::new(), Vec::new());
-        let width = self.table.schema.columns.len();
+    pub(crate) async fn read_portion(&mut self, bytes_max: usize) -> Result<RecordBatch, SqlError> {
+        let mut batches = Vec::new();
         self.memory.free();
         let mut has_room = true;
         while has_room && self.memory.size() < bytes_max {
@@ -363,10 +427,8 @@ impl TargetRowQuery {
                 self.is_done = true;
                 break;
             };
-            let mut batch = self.first_of_each(batch)?;
-            if let Some(replaced) = &mut self.replaced {
-                batch = replaced.skip(&self.table, &batch)?;
-            }
+            let batch = self.first_of_each(batch)?;
+            let batch = self.skip_replaced(batch)?;
             match self.memory.try_grow(batch_bytes(&batch)) {
                 // A join may hold most of the memory. The rows so far then make a smaller portion.
                 Err(_) if bytes_max < usize::MAX => {
@@ -375,33 +437,23 @@ impl TargetRowQuery {
                 }
                 grown => grown?,
             }
-            let options = RecordBatchOptions::new().with_row_count(Some(batch.num_rows()));
-            let old = batch.columns()[..width].to_vec();
-            deleted.push(RecordBatch::try_new_with_options(Arc::clone(&self.plan.stored), old, &options)?);
-            returning.push(self.written_rows(&batch)?);
+            batches.push(batch);
         }
-        returning.retain(|_| self.plan.maker.is_some() || self.plan.has_returning);
-        let (deleted, returning) =
-            (concatenated(&self.plan.stored, deleted)?, concatenated(&self.plan.written, returning)?);
-        let inserted = match self.plan.maker {
-            None => deleted.slice(0, 0),
-            Some(_) if self.plan.carried.is_empty() => returning.clone(),
-            Some(_) => returning.project(&(0..width).collect::<Vec<_>>())?,
-        };
-        Ok(RowChanges { deleted, inserted, returning, splits_duplicates: false, policies: self.plan.policies.clone() })
+
+        let schema = batches.first().map_or_else(|| self.plan.query.schema(), RecordBatch::schema);
+        concatenated(&schema, batches)
     }
 
-    fn written_rows(&self, batch: &RecordBatch) -> Result<RecordBatch, SqlError> {
-        let mut columns = batch.columns()[..self.table.schema.columns.len()].to_vec();
-        if let Some(maker) = &self.plan.maker {
-            for (position, values) in self.plan.computed.iter().zip(&batch.columns()[self.plan.carried.end..]) {
-                columns[*position] = Arc::clone(values);
-            }
-            let given: Vec<ArrayRef> = maker.given.iter().map(|position| Arc::clone(&columns[*position])).collect();
-            columns = maker.complete(&given, batch.num_rows())?.columns().to_vec();
+    /// The old and new versions of rows from [`Self::read_portion`].
+    pub(crate) fn changes_of(&self, rows: &RecordBatch) -> Result<RowChanges, SqlError> {
+        self.plan.changes_of(rows)
+    }
+
+    pub(super) fn skip_replaced(&mut self, batch: RecordBatch) -> Result<RecordBatch, SqlError> {
+        match &mut self.replaced {
+            Some(replaced) => replaced.skip(&self.table, &batch),
+            None => Ok(batch),
         }
-        columns.extend_from_slice(&batch.columns()[self.plan.carried.clone()]);
-        Ok(RecordBatch::try_new(Arc::clone(&self.plan.written), columns)?)
     }
 
     /// Keeps only the first match for each row of the target table.

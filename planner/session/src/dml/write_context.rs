@@ -15,6 +15,7 @@ use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_logical::plan::StatementPlanner;
 use meridian_planner_logical::spool::StoredRows;
 use meridian_planner_syntax::cacheable::CacheableStatement;
+use meridian_planner_syntax::statements::writes::WriteSyntax;
 use meridian_proto::catalog::Table;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
@@ -38,6 +39,8 @@ pub(crate) struct WriteContext<'a> {
     pub(super) environment: OnceLock<Arc<StatementEnvironment>>,
     /// The cached write from which the statement was bound.
     pub(super) generic: Option<&'a GenericWrite>,
+    /// The statement as it was written. A cached change has no query, and is bound from this if it needs one.
+    pub(super) syntax: Option<WriteSyntax<'a>>,
     /// The plan cache's answer for the cacheable query, if it was asked before the statement began.
     pub(super) early_lookup: Mutex<Option<CacheLookup>>,
 }
@@ -72,6 +75,7 @@ impl<'a> WriteContext<'a> {
             cacheable: None,
             environment: OnceLock::new(),
             generic: None,
+            syntax: None,
             early_lookup: Mutex::default(),
         }
     }

@@ -91,6 +91,7 @@ impl WriteExecutor<'_> {
         context.environment = environment.into();
         context.cacheable = CacheableStatement::of_write(syntax).zip(bound.cacheable_query());
         context.generic = generic.as_deref();
+        context.syntax = Some(syntax);
         context.early_lookup = early_lookup.into();
         let outcome = match syntax {
             _ if bound.has_steps() || matches!(bound.main, BoundOperation::Merge(_)) => {

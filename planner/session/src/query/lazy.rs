@@ -13,7 +13,6 @@ use meridian_planner_syntax::statement::Statement;
 use meridian_proto::rows::batch_bytes;
 use meridian_proto::sqlstate::{
     CARDINALITY_VIOLATION, DATETIME_FIELD_OVERFLOW, INTERVAL_FIELD_OVERFLOW, NUMERIC_VALUE_OUT_OF_RANGE,
-    SERIALIZATION_FAILURE,
 };
 
 use super::sent_rows::SentRows;
@@ -46,7 +45,7 @@ impl Session {
         // A loop may end early, and must then have made no calls for many later rows.
         let holds_rows = may_turn_lazy && !(hazards.has_effects && self.routine_state.is_nested());
         // A chunk was dropped or a table altered under the query, or an excluded row has failed.
-        let is_retried = |error: &SqlError| error.sqlstate == SERIALIZATION_FAILURE || self.may_avoid(error, true);
+        let is_retried = |error: &SqlError| error.is_conflict() || self.may_avoid(error, true);
         let runtime = &self.gateway.runtime;
         let bytes_max = match holds_rows {
             // A second run may lack the rows of the first, so none of them is sent early.

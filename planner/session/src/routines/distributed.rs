@@ -16,7 +16,7 @@ use meridian_proto::NodeId;
 use meridian_proto::catalog::NodeRole;
 use meridian_proto::sqlstate::{
     ACTIVE_SQL_TRANSACTION, DUPLICATE_FUNCTION, DUPLICATE_OBJECT, DUPLICATE_SCHEMA, DUPLICATE_TABLE,
-    INVALID_PARAMETER_VALUE, QUERY_CANCELED, SERIALIZATION_FAILURE, SUCCESSFUL_COMPLETION, UNDEFINED_OBJECT,
+    INVALID_PARAMETER_VALUE, QUERY_CANCELED, SUCCESSFUL_COMPLETION, UNDEFINED_OBJECT,
 };
 
 use super::executor::{RoutineExecutor, interpreter};
@@ -150,7 +150,7 @@ impl RoutineExecutor<'_> {
     ) -> Result<Vec<Vec<Datum>>, SqlError> {
         let rows = match result {
             Ok(rows) => rows,
-            Err(error) if [QUERY_CANCELED, SERIALIZATION_FAILURE].contains(&error.sqlstate.as_str()) => {
+            Err(error) if error.sqlstate == QUERY_CANCELED || error.is_conflict() => {
                 return Err(error);
             }
             Err(error) => {

@@ -85,7 +85,7 @@ impl Session {
         if self.routine_state.level.depth == 0 {
             self.routine_state.cache.end_statement();
         }
-        if std::mem::take(&mut self.routine_state.running).owns_transaction {
+        if std::mem::take(&mut self.routine_state.running).owns_transaction && !self.passes_locks_on(&result) {
             self.end_implicit(result.is_ok()).await?;
         }
         result
@@ -100,6 +100,9 @@ impl Session {
             self.open(TransactionExtent::Message);
             self.named = named;
             self.routine_state.running.owns_transaction = true;
+            if let Some(open) = &mut self.transaction {
+                *open.writes_mut() = self.routine_state.running.writes.own_writes.take().map(|own| *own);
+            }
         }
         self.transaction.iter_mut().for_each(OpenTransaction::share);
     }

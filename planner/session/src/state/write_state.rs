@@ -4,6 +4,7 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
 use arrow::array::RecordBatch;
+use meridian_cluster::Transaction;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_proto::TableId;
 use meridian_proto::catalog::Table;
@@ -35,6 +36,9 @@ pub(crate) struct WriteState {
     pub pending: Option<(TableId, Arc<PendingSet>)>,
     /// The results so far of a RETURNING that is evaluated after each row.
     pub row_results: Vec<RecordBatch>,
+    /// The locks and rows so far of a statement that is its own transaction. A transaction that is opened for its
+    /// routines, or for its next attempt, takes them over.
+    pub own_writes: Option<Box<Transaction>>,
 }
 
 pub(crate) struct ActiveTriggers {

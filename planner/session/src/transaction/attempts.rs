@@ -1,11 +1,12 @@
-//! Runs a statement until it meets no concurrent change (R20). A failed attempt is undone, and the next one reads a new
-//! snapshot. Only REPEATABLE READ shows the conflict to its client.
+//! Runs a statement again after a conflict that it could not resolve row by row (R20). A failed attempt is undone, and
+//! the next one reads a new snapshot. After changed rows it keeps the locks, so each attempt has fewer rows to lose.
+//! Only REPEATABLE READ shows the conflict to its client.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use datafusion::scalar::ScalarValue;
-use meridian_planner_base::error::SqlError;
+use meridian_planner_base::error::{ConflictKind, SqlError};
 use meridian_planner_base::evaluation::EvaluationState;
 use meridian_planner_base::outcome::StatementOutcome;
 use meridian_planner_catalog::statement_catalog::NamedTables;
@@ -13,19 +14,18 @@ use meridian_planner_logical::functions::session::clock_us;
 use meridian_planner_syntax::routines::statement::RoutineStatement;
 use meridian_planner_syntax::statement::Statement;
 use meridian_proto::CatalogVersion;
-use meridian_proto::sqlstate::{
-    DEADLOCK_DETECTED, DUPLICATE_SCHEMA, DUPLICATE_TABLE, LOCK_NOT_AVAILABLE, SERIALIZATION_FAILURE,
-};
+use meridian_proto::sqlstate::{DEADLOCK_DETECTED, DUPLICATE_SCHEMA, DUPLICATE_TABLE, LOCK_NOT_AVAILABLE};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::session::Session;
+use crate::state::attempt::AttemptState;
 use crate::state::open_transaction::{OpenTransaction, TransactionExtent};
 use crate::state::parameters::ParameterSource;
-use crate::state::saved::EffectMarker;
+use crate::state::saved::{EffectMarker, RollbackPoint};
 use crate::stream::cancellable;
 
-/// Most attempts of a statement. Each writer of a contended row may win before this one does.
+/// Most attempts of a statement. They end a conflict whose cause does not pass, such as a snapshot that is too old.
 const ATTEMPTS_MAX: u32 = 500;
 /// Attempts after which the commit record's chunk is asked for the transaction's status. Most conflicts end sooner.
 const ATTEMPTS_PER_STATUS_CHECK: u32 = 4;
@@ -75,10 +75,12 @@ impl Session {
         let outcome = match self.retry_policy(statement) {
             RetryPolicy::Once => Box::pin(self.attempt(statement, parameters, cancel)).await,
             policy => {
-                let outer = std::mem::replace(&mut self.priority, priority);
+                let outer_priority = std::mem::replace(&mut self.priority, priority);
+                let outer_attempt = std::mem::take(&mut self.attempt);
                 let outcome = Box::pin(self.repeat(policy, statement, parameters, &effects, cancel)).await;
                 self.gateway.transactions.leave_lock_queues(priority);
-                self.priority = outer;
+                self.priority = outer_priority;
+                self.attempt = outer_attempt;
                 outcome
             }
         };
@@ -176,27 +178,72 @@ impl Session {
         if self.keeps_snapshot() || self.transaction.as_ref().is_some_and(|open| open.pinned().is_some()) {
             return Box::pin(self.attempt_at_fixed_snapshot(statement, parameters, effects, cancel)).await;
         }
+
+        let start = self.transaction.as_mut().map(OpenTransaction::rollback_point);
+        let is_alone = start.is_none();
         let mut attempts = 0;
-        loop {
+        let error = loop {
             attempts += 1;
             self.named = NamedTables::default();
-            let mark = self.transaction.as_mut().map(OpenTransaction::rollback_point);
-            let result = match (policy, &mark) {
-                (RetryPolicy::InTransaction, None) => Box::pin(self.run_alone(statement, parameters, cancel)).await,
-                _ => Box::pin(self.attempt(statement, parameters, cancel)).await,
+
+            let result = if is_alone && (self.attempt.has_kept_locks || policy == RetryPolicy::InTransaction) {
+                Box::pin(self.run_alone(statement, parameters, cancel)).await
+            } else {
+                Box::pin(self.attempt(statement, parameters, cancel)).await
             };
-            match result {
-                Err(error) if error.sqlstate == SERIALIZATION_FAILURE && attempts < ATTEMPTS_MAX => {}
-                Err(error) if mark.is_none() && attempts == 1 && has_lost_race(statement, &error) => {}
-                Err(error) if self.turns_lazy(statement, &error, effects) => {}
-                result => return result,
+            let Err(error) = result else { return result };
+
+            let is_retried = error.is_conflict() && attempts < ATTEMPTS_MAX
+                || is_alone && attempts == 1 && has_lost_race(statement, &error)
+                || self.turns_lazy(statement, &error, effects);
+            if !is_retried {
+                break error;
             }
+
             self.cursors.end_since(effects.cursors);
-            if let Some(mark) = mark {
-                Box::pin(self.undo_to(mark)).await?;
+            let has_kept_locks = Box::pin(self.undo_attempt(start.as_ref(), &error)).await?;
+            self.attempt = AttemptState { failed_count: attempts, has_kept_locks };
+            if let Err(error) = cancellable(cancel, Box::pin(self.wait_for_fences(attempts))).await {
+                break error;
             }
-            cancellable(cancel, Box::pin(self.wait_for_fences(attempts))).await?;
+        };
+
+        if is_alone {
+            self.end_implicit(false).await?;
         }
+        Err(error)
+    }
+
+    /// Returns whether the attempt's locks are kept. `start` is `None` for a statement that is its own transaction,
+    /// which then stays open.
+    async fn undo_attempt(&mut self, start: Option<&RollbackPoint>, error: &SqlError) -> Result<bool, SqlError> {
+        if error.conflict == Some(ConflictKind::ChangedRows) && self.may_keep_locks(start.is_none()) {
+            let point = match start {
+                Some(start) => start.clone(),
+                None => RollbackPoint { number: 0, ..OpenTransaction::default().rollback_point() },
+            };
+            // If the locks are lost, a transaction without earlier writes can still begin anew.
+            if self.undo_keeping_locks(point).await.is_ok() {
+                return Ok(true);
+            }
+        }
+
+        match start {
+            Some(start) if self.attempt.has_kept_locks => self.roll_back_subtransaction(start.clone()).await?,
+            Some(start) => self.undo_to(start.clone()).await?,
+            None => self.end_implicit(false).await?,
+        }
+        Ok(false)
+    }
+
+    fn may_keep_locks(&self, is_alone: bool) -> bool {
+        let Some(open) = &self.transaction else { return false };
+        if is_alone && (!open.ddl().is_empty() || open.pending_ddl.is_some() || self.keeps_snapshot()) {
+            return false;
+        }
+
+        // The next attempt waits for the owner of a fence, who waits for these locks.
+        self.fenced_by_other(&self.gateway.cluster.catalog.current()).is_none()
     }
 
     /// Runs a statement again only if an excluded row may have caused its error.
@@ -233,12 +280,17 @@ impl Session {
         parameters: ParameterSource<'_>,
         cancel: &CancellationToken,
     ) -> Result<StatementOutcome, SqlError> {
-        self.open(TransactionExtent::Statement);
+        if self.transaction.is_none() {
+            self.open(TransactionExtent::Statement);
+        }
+
         let result = match self.attempt(statement, parameters, cancel).await {
             Ok(outcome) => self.check_deliverable(outcome).await,
             failed => failed,
         };
-        self.end_implicit(result.is_ok()).await?;
+        if !self.passes_locks_on(&result) {
+            self.end_implicit(result.is_ok()).await?;
+        }
         result
     }
 

@@ -69,6 +69,22 @@ impl Session {
 
     /// Undoes the rows and the DDL since a rollback point.
     pub(crate) async fn undo_to(&mut self, mark: RollbackPoint) -> Result<(), SqlError> {
+        if self.transaction.is_none() {
+            return Ok(());
+        }
+
+        let number = mark.number;
+        self.undo_changes(mark).await?;
+        self.roll_back_table_locks(number).await
+    }
+
+    /// Like [`Self::undo_to`], but all locks on rows and tables stay.
+    pub(super) async fn undo_keeping_locks(&mut self, mut mark: RollbackPoint) -> Result<(), SqlError> {
+        mark.had_writes |= self.transaction.as_ref().is_some_and(|open| open.writes.is_some());
+        self.undo_changes(mark).await
+    }
+
+    async fn undo_changes(&mut self, mark: RollbackPoint) -> Result<(), SqlError> {
         let Some(open) = &mut self.transaction else { return Ok(()) };
         // A COPY that is dropped while it checks keys takes the transaction's writes with it.
         if mark.had_writes && open.writes.is_none() {
@@ -88,8 +104,7 @@ impl Session {
             writes.undo(CommandId(mark.command)).await?;
         }
         open.hide_chunks_again();
-        Box::pin(self.restore_stored_columns()).await?;
-        self.roll_back_table_locks(mark.number).await
+        Box::pin(self.restore_stored_columns()).await
     }
 
     /// Releases the table locks since a rollback point, except for those that stand for remaining row locks.

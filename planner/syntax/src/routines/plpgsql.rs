@@ -43,7 +43,7 @@ pub fn parse_program(body: &str) -> Result<PlProgram, SqlError> {
     // A position in the body would point to a wrong place of the client's statement.
     parsed.map_err(|mut error| match error.position.take() {
         Some(position) => {
-            let line = body.chars().take(position).filter(|letter| *letter == '\n').count() + 1;
+            let line = body.chars().take(position as usize).filter(|letter| *letter == '\n').count() + 1;
             error.with_context(format!("compilation of PL/pgSQL near line {line}"))
         }
         None => error,

@@ -10,19 +10,19 @@ use datafusion::execution::memory_pool::MemoryConsumer;
 use futures::TryStreamExt;
 use meridian_cluster::{ChunkLockSet, RowLockMode};
 use meridian_pgtypes::FormatSettings;
-use meridian_planner_base::error::SqlError;
+use meridian_planner_base::error::{ConflictKind, SqlError};
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::{Constraint, ConstraintTiming, ForeignKey, ReferenceAction};
 use meridian_proto::key_hash::{as_referenced, key_hashes};
 use meridian_proto::object::{Trigger, TriggerEvent};
 use meridian_proto::rows::batch_bytes;
-use meridian_proto::sqlstate::{FOREIGN_KEY_VIOLATION, SERIALIZATION_FAILURE};
+use meridian_proto::sqlstate::FOREIGN_KEY_VIOLATION;
 use meridian_proto::{ChunkId, SqlType, Ts};
 
 use super::conversion::{assigned_values, equal_values, may_differ_in_padding};
 use super::tombstones::splits_duplicates;
-use super::{ConstraintChecker, LatestSnapshot, concurrent_update};
+use super::{ConstraintChecker, LatestSnapshot, RowLocking, concurrent_update};
 use crate::dml::routine_host::RoutineHost;
 use crate::state::write_state::TriggerTiming;
 use crate::statement_snapshot::StatementSnapshot;
@@ -32,6 +32,9 @@ use crate::write::row_identity::hashes_of_rows;
 use crate::write::rows::RowMaker;
 use crate::write::table_keys::{MIXED_NULLS, referring};
 use crate::write::unique::{KeyHashSet, key_text};
+
+/// Most reads of the rows of one action. Then the statement runs again, which pauses between its attempts.
+const ACTION_READS_MAX: usize = 16;
 
 /// A foreign key, with its columns in the order of the key that it refers to.
 struct Reference {
@@ -226,7 +229,7 @@ impl ConstraintChecker {
             let reference = other.as_ref().and_then(|other| Reference::new(table, constraint, foreign, other));
             let (Some(other), Some(reference)) = (other, reference) else {
                 let message = format!("the table that \"{}\" points to was changed", constraint.name);
-                return Err(SqlError::new(SERIALIZATION_FAILURE, message));
+                return Err(SqlError::conflict(message));
             };
             reference.check_match(table, inserted)?;
             let values = reference.values(inserted)?;
@@ -633,14 +636,13 @@ impl ConstraintChecker {
         let deletes = action == ReferenceAction::Cascade && rows.inserted.num_rows() == 0;
         let event = if deletes { TriggerEvent::Delete } else { TriggerEvent::Update };
         let after = self.begin_action(other, event, reference.set_positions(&rows.inserted)).await?;
-        let now = self.now().await?;
-        let pointing = self.pointing(&now, other, reference, &keys, false).await?;
+        let mode = if deletes { RowLockMode::Delete } else { RowLockMode::Update };
+        let (now, pointing) = Box::pin(self.lock_pointing(mode, other, reference, &keys)).await?;
         if pointing.num_rows() > 0 {
             if let Some(kept) = self.kept_snapshot(&now.snapshot) {
                 let seen = self.pointing(&self.at(kept.clone()), other, reference, &keys, false).await?;
                 check_all_seen(other, &pointing, &seen)?;
                 // Equal values may still be another version.
-                let mode = if deletes { RowLockMode::Delete } else { RowLockMode::Update };
                 self.lock_rows(mode, other, &pointing, &kept).await?;
             }
             let changed = if deletes {
@@ -658,6 +660,33 @@ impl ConstraintChecker {
         }
         self.end_action(after);
         Ok(())
+    }
+
+    /// The rows that refer to these lost keys, and the snapshot that has seen them. In READ COMMITTED they are locked,
+    /// and read again if one has changed meanwhile. The lost keys are locked, so no further row can come to refer to
+    /// them.
+    async fn lock_pointing(
+        &mut self,
+        mode: RowLockMode,
+        table: &Arc<Table>,
+        reference: &Reference,
+        keys: &[ArrayRef],
+    ) -> Result<(LatestSnapshot, RecordBatch), SqlError> {
+        for _ in 0..ACTION_READS_MAX {
+            let now = self.now().await?;
+            let pointing = self.pointing(&now, table, reference, keys, false).await?;
+            if self.transaction_snapshot.is_some() {
+                return Ok((now, pointing));
+            }
+
+            // The new versions are locked too, or a busy row would have changed again after each read.
+            match self.lock_newest(mode, table, &pointing, &now.snapshot).await {
+                Ok(RowLocking::Unchanged) => return Ok((now, pointing)),
+                Err(error) if error.conflict != Some(ConflictKind::ChangedRows) => return Err(error),
+                _ => {}
+            }
+        }
+        Err(SqlError::changed_rows())
     }
 
     /// NO ACTION and RESTRICT. Only the former can be deferred, or mended by another part of the statement.

@@ -2,15 +2,17 @@
 
 use std::collections::HashSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use arrow::array::{BooleanArray, RecordBatch};
 use arrow::compute::{filter_record_batch, not};
 use meridian_cluster::row_locks::{has_key, hash_plain_keys};
-use meridian_cluster::{ChunkLockSet, LockWait, RowLockMode, rows_to_lock};
+use meridian_cluster::{ChunkLockSet, LockWait, RowLockMode, WaitLimits, rows_to_lock};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_syntax::lock_strength::LockStrength;
 use meridian_proto::catalog::Table;
-use meridian_proto::{ChunkId, Rejection};
+use meridian_proto::sqlstate::LOCK_NOT_AVAILABLE;
+use meridian_proto::{ChunkId, wire};
 
 use super::ConstraintChecker;
 use super::conflicts::KeyProbe;
@@ -37,8 +39,8 @@ impl ConstraintChecker {
         rows: &RecordBatch,
         snapshot: &StatementSnapshot,
     ) -> Result<bool, SqlError> {
-        let Some(changed) = self.request_rows(mode, table, rows, snapshot, false).await? else { return Ok(false) };
-        if changed.is_empty() { Ok(true) } else { Err(row_changed()) }
+        let Some(changed) = self.lock_unchanged(mode, table, rows, snapshot).await? else { return Ok(false) };
+        if changed.is_empty() { Ok(true) } else { Err(SqlError::changed_rows()) }
     }
 
     /// Like [`Self::lock_rows`], but returns the hashes of the changed rows, which stay unlocked. `None` if this
@@ -50,7 +52,15 @@ impl ConstraintChecker {
         rows: &RecordBatch,
         snapshot: &StatementSnapshot,
     ) -> Result<Option<HashSet<u128>>, SqlError> {
-        self.request_rows(mode, table, rows, snapshot, true).await
+        if rows.num_rows() == 0 {
+            return Ok(Some(HashSet::new()));
+        }
+
+        let mode = mode.in_cluster(self.writes.cluster_version());
+        if mode == RowLockMode::ForKeyShare {
+            return Box::pin(self.share_keys(table, rows, snapshot)).await;
+        }
+        self.send_row_locks(mode, table, rows, snapshot).await
     }
 
     /// Locks rows that are to be replaced by those of `inserted`, or deleted if it has none.
@@ -61,13 +71,17 @@ impl ConstraintChecker {
         inserted: &RecordBatch,
         snapshot: &StatementSnapshot,
     ) -> Result<(), SqlError> {
+        let has_locked_rows = std::mem::take(&mut self.has_locked_rows);
+        if has_locked_rows && inserted.num_rows() == 0 {
+            return Ok(());
+        }
         let keeps_keys = find_kept_keys(table, deleted, inserted)?;
 
         let losing_keys = filter_record_batch(deleted, &not(&keeps_keys)?)?;
         self.lock_rows(RowLockMode::Delete, table, &losing_keys, snapshot).await?;
 
         let keeping_keys = filter_record_batch(deleted, &keeps_keys)?;
-        if !self.has_locked_for_update(table, &keeping_keys)? {
+        if !has_locked_rows && !self.has_locked_for_update(table, &keeping_keys)? {
             self.lock_rows(RowLockMode::Update, table, &keeping_keys, snapshot).await?;
         }
         Ok(())
@@ -78,42 +92,36 @@ impl ConstraintChecker {
         Ok(hashes_of_rows(table, rows)?.iter().all(|hash| locked.contains(hash)))
     }
 
-    async fn request_rows(
-        &mut self,
-        mode: RowLockMode,
-        table: &Arc<Table>,
-        rows: &RecordBatch,
-        snapshot: &StatementSnapshot,
-        reports_changed: bool,
-    ) -> Result<Option<HashSet<u128>>, SqlError> {
-        if rows.num_rows() == 0 {
-            return Ok(Some(HashSet::new()));
-        }
-
-        let mode = mode.in_cluster(self.writes.cluster_version());
-        if mode == RowLockMode::ForKeyShare {
-            return Box::pin(self.share_keys(table, rows, snapshot)).await;
-        }
-        self.send_row_locks(mode, table, rows, snapshot, reports_changed).await
-    }
-
     async fn send_row_locks(
         &mut self,
         mode: RowLockMode,
         table: &Arc<Table>,
         rows: &RecordBatch,
         snapshot: &StatementSnapshot,
-        reports_changed: bool,
     ) -> Result<Option<HashSet<u128>>, SqlError> {
         let mut locks = self.row_locks(mode, table, rows, snapshot).await?;
         for (_, lock) in &mut locks {
-            lock.reports_changed = reports_changed;
+            lock.reports_changed = true;
         }
 
-        let locking = Box::pin(self.writes.lock_many(locks, snapshot.ts, self.wait));
-        let Some(responses) = cancellable(&self.cancel, locking).await? else { return Ok(None) };
+        let Some(responses) = self.request_rows(locks, snapshot).await? else { return Ok(None) };
         let changed = responses.iter().flat_map(|response| response.changed.as_chunks::<16>().0);
         Ok(Some(changed.copied().map(u128::from_le_bytes).collect()))
+    }
+
+    /// Sends the requests for some rows. Locks that a statement has kept from an earlier attempt are out of order, so
+    /// it waits only briefly, and then runs again without them (R20).
+    pub(crate) async fn request_rows(
+        &mut self,
+        locks: Vec<(ChunkId, ChunkLockSet)>,
+        snapshot: &StatementSnapshot,
+    ) -> Result<Option<Vec<wire::LockResponse>>, SqlError> {
+        let brief = self.kept_locks_wait.and_then(|most| shorten(self.wait, most));
+        let locking = Box::pin(self.writes.lock_many(locks, snapshot.ts, brief.unwrap_or(self.wait)));
+        match cancellable(&self.cancel, locking).await {
+            Err(error) if brief.is_some() && error.sqlstate == LOCK_NOT_AVAILABLE => Err(row_busy()),
+            result => result,
+        }
     }
 
     /// The request for each chunk of the rows.
@@ -148,8 +156,7 @@ impl ConstraintChecker {
         let keyed = filter_record_batch(rows, &is_keyed)?;
         let keyless = filter_record_batch(rows, &not(&is_keyed)?)?;
 
-        let Some(mut changed) = self.send_row_locks(RowLockMode::ForShare, table, &keyless, snapshot, true).await?
-        else {
+        let Some(mut changed) = self.send_row_locks(RowLockMode::ForShare, table, &keyless, snapshot).await? else {
             return Ok(None);
         };
         if keyed.num_rows() == 0 {
@@ -158,11 +165,11 @@ impl ConstraintChecker {
 
         let mark = self.writes.mark_locks();
         let wait = std::mem::replace(&mut self.wait, LockWait::No);
-        let at_once = self.send_row_locks(RowLockMode::ForKeyShare, table, &keyed, snapshot, false).await;
+        let at_once = self.send_row_locks(RowLockMode::ForKeyShare, table, &keyed, snapshot).await;
         self.wait = wait;
 
         let must_wait = at_once?.is_none();
-        if must_wait && self.send_row_locks(RowLockMode::ForKeyShare, table, &keyed, snapshot, false).await?.is_none() {
+        if must_wait && self.send_row_locks(RowLockMode::ForKeyShare, table, &keyed, snapshot).await?.is_none() {
             return Ok(None);
         }
 
@@ -219,6 +226,16 @@ fn find_kept_keys(table: &Table, deleted: &RecordBatch, inserted: &RecordBatch) 
     Ok((0..deleted.num_rows()).map(|row| Some(keeps_keys(row))).collect())
 }
 
-pub(super) fn row_changed() -> SqlError {
-    Rejection::Conflict("a row was changed by a concurrent statement".to_owned()).into()
+/// `None` if the wait is no longer than that anyway.
+pub(super) fn shorten(wait: LockWait, most: Duration) -> Option<LockWait> {
+    let LockWait::Within(limits) = wait else { return None };
+    if limits.lock_timeout.is_some_and(|own| own <= most) {
+        return None;
+    }
+    Some(LockWait::Within(WaitLimits { lock_timeout: Some(most), ..limits }))
+}
+
+/// The conflict after a brief wait. The next attempt begins without locks, and waits in full.
+pub(super) fn row_busy() -> SqlError {
+    SqlError::conflict("could not serialize access: a row is locked by another transaction")
 }

@@ -18,7 +18,7 @@ use crate::write::row_identity::hashes_of_rows;
 
 impl ConstraintChecker {
     /// Writes the tombstones of rows that were read at `snapshot`, and the new rows.
-    pub(super) async fn write_change(
+    pub(crate) async fn write_change(
         &mut self,
         table: &Arc<Table>,
         deleted: &RecordBatch,
@@ -28,10 +28,13 @@ impl ConstraintChecker {
     ) -> Result<(), SqlError> {
         let stamp = StatementStamp { command: self.command, ..snapshot.stamp() };
         if snapshot.unseen == self.command || !may_have_duplicates(table) {
+            self.mark_moved_rows(table, deleted, inserted, stamp).await?;
             return Ok(self.writes.change(table, deleted, inserted, stamp, is_all).await?);
         }
         // The new rows keep the later command, or the tombstones of the statement's triggers would hide them.
-        self.writes.send_tombstones(table, deleted, StatementStamp { command: snapshot.unseen, ..stamp }).await?;
+        let of_read = StatementStamp { command: snapshot.unseen, ..stamp };
+        self.mark_moved_rows(table, deleted, inserted, of_read).await?;
+        self.writes.send_tombstones(table, deleted, of_read).await?;
         Ok(self.writes.change(table, &deleted.slice(0, 0), inserted, stamp, false).await?)
     }
 

@@ -13,7 +13,6 @@ use meridian_proto::catalog::Table;
 
 use super::ConstraintChecker;
 use super::conflicts::{KeyConflicts, KeyLookup, KeyProbe, key_locked};
-use super::row_locks::row_changed;
 use crate::write::row_identity::hashes_of_rows;
 use crate::write::table_keys::keys_of;
 use crate::write::unique::RowKeys;
@@ -157,7 +156,7 @@ impl ConstraintChecker {
         }
 
         keys.search_count += 1;
-        if keys.search_count < SEARCHES_MAX { Ok(false) } else { Err(row_changed()) }
+        if keys.search_count < SEARCHES_MAX { Ok(false) } else { Err(SqlError::changed_rows()) }
     }
 
     /// Releases all keys of the rows that DO NOTHING skips, unless another row of the batch has them too.

@@ -55,8 +55,9 @@ impl WriteExecutor<'_> {
                     let mut search = self.search(&merge.matched[action], context).await?;
                     // A later filter would have this operation's own rows, and so skip their duplicates.
                     (search.seen, search.replaced) = (seen, replaced.or(search.replaced.take()));
+                    let row = search.read_portion(usize::MAX).await?;
                     let loan = if steps.lends_transaction { self.session.lend_transaction() } else { None };
-                    let changed = search.next_portion(usize::MAX).await;
+                    let changed = search.changes_of(&row);
                     if let Some(loan) = loan {
                         self.session.reclaim_transaction(loan).await;
                     }

@@ -1,5 +1,6 @@
 //! An UPDATE or DELETE whose rows stay on their data nodes. Each primary finds the old rows and computes the new ones.
 //! The gateway has them locked and written by the same calls as its own rows, which name them instead of carrying them.
+//! Only rows that have changed since the snapshot come to the gateway.
 
 use std::sync::Arc;
 
@@ -9,7 +10,6 @@ use arrow::datatypes::SchemaRef;
 use datafusion::execution::memory_pool::MemoryConsumer;
 use datafusion::physical_plan::ExecutionPlan;
 use futures::TryStreamExt;
-use meridian_cluster::ChunkLockSet;
 use meridian_fragment::check_allowed;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::StatementOutcome;
@@ -25,19 +25,20 @@ use meridian_planner_write::properties::RowSource;
 use meridian_planner_write::state::TransactionState;
 use meridian_proto::catalog::Table;
 use meridian_proto::rows::batch_bytes;
-use meridian_proto::{ChunkId, wire};
+use meridian_proto::wire;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
-use super::SearchPlan;
 use super::broadcast::{BroadcastSplit, with_sides};
+use super::shed_rows::{FollowedRows, RoundLocking};
+use super::{RowChanges, SearchPlan};
 use crate::dml::constraint_checker::ConstraintChecker;
 use crate::dml::executor::WriteExecutor;
 use crate::dml::routine_host::RoutineHost;
-use crate::dml::table_writer::commit_own;
 use crate::dml::write_context::WriteContext;
 use crate::statement_snapshot::StatementSnapshot;
 use crate::stream::{cancellable, start};
+use crate::write::row_identity::identity_positions;
 
 /// Limits of a statement's broadcast rows. Every shard gets a copy, and builds a hash table of some 80 bytes a row.
 const BROADCAST_ROWS_MAX: usize = 100_000;
@@ -58,8 +59,10 @@ pub(super) struct PushedChangePlan {
     /// The queries whose rows are broadcast.
     pub sides: Vec<Arc<dyn ExecutionPlan>>,
     change: wire::RowChange,
-    /// Columns that come back for RETURNING.
+    /// Columns that come back for RETURNING. Those of the rows' identity follow them, to tell the outdated rows.
     returned: SchemaRef,
+    /// Positions of these columns among the written ones.
+    returned_positions: Vec<usize>,
 }
 
 impl WriteExecutor<'_> {
@@ -118,7 +121,11 @@ impl WriteExecutor<'_> {
             return Ok(Err("data nodes cannot evaluate an expression"));
         }
         let all = || (0..found.written.fields().len()).collect();
-        let returned = returning.map_or_else(Vec::new, |returning| returning.positions.clone().unwrap_or_else(all));
+        let mut returned = Vec::new();
+        if let Some(returning) = returning {
+            returned = returning.positions.clone().unwrap_or_else(all);
+            returned.extend(identity_positions(table));
+        }
         change.returned =
             returned.iter().map(|at| change.new_columns.get(*at).map_or(*at as u32, |new| *new)).collect();
         Ok(Ok(PushedChangePlan {
@@ -126,6 +133,7 @@ impl WriteExecutor<'_> {
             sides: cut.sides.into_iter().map(|side| stoppable(side, context.cancel)).collect::<Result<_, _>>()?,
             change,
             returned: Arc::new(found.written.project(&returned)?),
+            returned_positions: returned,
         }))
     }
 
@@ -167,35 +175,68 @@ impl WriteExecutor<'_> {
         pushed: &PushedChangePlan,
         snapshot: StatementSnapshot,
     ) -> Result<(u64, Option<StatementOutcome>), SqlError> {
-        let WriteContext { catalog, cancel, .. } = *context;
         let table = &change.table;
         // R19: the statement keeps its command, so that its tombstones miss the rows of its BEFORE STATEMENT triggers.
-        let (mut own, mut row_count, mut outcome) = (None, 0, None);
-        let transaction = self.writes(&mut own).id();
-        let stamp = ReadStamp { own: Some((transaction, snapshot.unseen)), ..self.session.read_stamp(&snapshot) };
+        let checker = self.statement_checker(snapshot.command, context);
+        let own = Some((checker.writes.id(), snapshot.unseen));
+        self.keep_writes(checker);
+
+        let stamp = ReadStamp { own, ..self.session.read_stamp(&snapshot) };
         let source = ClusterSource { cluster: self.session.gateway.cluster.clone(), stamp };
         let memory = MemoryConsumer::new(change.tag().name()).register(&self.session.gateway.runtime.memory_pool);
         let mut rounds =
             ChangeRounds::new(source, &pushed.scan, pushed.change.clone(), Arc::clone(&pushed.returned), memory);
+
+        let mut row_count = 0;
+        let mut returned = Vec::new();
+        let mut has_lost_rows = false;
         loop {
-            let round = cancellable(cancel, rounds.next()).await?;
+            let round = cancellable(context.cancel, rounds.next()).await?;
             if let Some((maker, row)) = found.maker.as_ref().zip(round.violation) {
                 maker.reject(row)?;
             }
+
+            let followed = match Box::pin(self.lock_round(change, found, &round.portions, &snapshot, context)).await? {
+                RoundLocking::Unchanged => None,
+                RoundLocking::Followed(followed) => Some(followed),
+                // The next attempt needs the locks of the later rounds too, which begin only after this one's writes.
+                RoundLocking::Lost => {
+                    has_lost_rows = true;
+                    None
+                }
+            };
+            if has_lost_rows && round.is_last {
+                return Err(SqlError::changed_rows());
+            }
+
             row_count += round.row_count;
+            let mut of_round = std::mem::take(&mut rounds.returned);
+            if let Some(followed) = &followed {
+                row_count -= followed.outdated.len() as u64;
+                row_count += followed.changes.deleted.num_rows() as u64;
+                if change.returning.is_some() {
+                    of_round = followed.correct_returned(table, &of_round, &pushed.returned_positions)?;
+                }
+            }
+            returned.extend(of_round);
+
             // The last write may be the commit, and an error of RETURNING must come before it.
+            let mut outcome = None;
             if round.is_last {
-                let rows = concat_batches(&pushed.returned, &std::mem::take(&mut rounds.returned))?;
+                let rows = concat_batches(&pushed.returned, &std::mem::take(&mut returned))?;
                 outcome = self.returned_by_nodes(change, context, rows).await?;
             }
+
             let is_all = round.is_last && self.session.transaction.is_none();
-            let mut checker = self.checker(own.take(), catalog, snapshot.command, cancel);
-            let written = write_portions(&mut checker, table, &round.portions, &snapshot, is_all).await;
-            own = self.return_writes(checker);
+            let mut checker = self.statement_checker(snapshot.command, context);
+            let written = write_round(&mut checker, table, &round.portions, followed, &snapshot, is_all).await;
+            self.keep_writes(checker);
             written?;
+
             rounds.written();
             if round.is_last {
-                return commit_own(own).await.map(|()| (row_count, outcome));
+                self.commit_statement().await?;
+                return Ok((row_count, outcome));
             }
         }
     }
@@ -207,6 +248,9 @@ impl WriteExecutor<'_> {
         rows: RecordBatch,
     ) -> Result<Option<StatementOutcome>, SqlError> {
         let Some(returning) = &change.returning else { return Ok(None) };
+
+        let width = rows.num_columns() - identity_positions(&change.table).len();
+        let rows = rows.project(&(0..width).collect::<Vec<_>>())?;
         if returning.positions.is_some() {
             return self.returned_columns(rows, change.tag()).await.map(Some);
         }
@@ -214,18 +258,20 @@ impl WriteExecutor<'_> {
     }
 }
 
-async fn write_portions(
+async fn write_round(
     checker: &mut ConstraintChecker,
     table: &Arc<Table>,
     portions: &[wire::Portion],
+    followed: Option<Box<FollowedRows>>,
     snapshot: &StatementSnapshot,
     is_all: bool,
 ) -> Result<(), SqlError> {
-    // All transactions lock chunks in the same order, which avoids most deadlocks.
-    for portion in portions {
-        let lock = ChunkLockSet { portion: Some(portion.id), priority: checker.priority, ..ChunkLockSet::default() };
-        cancellable(&checker.cancel, checker.writes.lock(ChunkId(portion.chunk), lock, snapshot.ts, checker.wait))
-            .await?;
-    }
-    Ok(checker.writes.write_portions(table, portions, snapshot.stamp(), is_all).await?)
+    let Some(followed) = followed.filter(|followed| followed.changes.deleted.num_rows() > 0) else {
+        return Ok(checker.writes.write_portions(table, portions, snapshot.stamp(), is_all).await?);
+    };
+
+    checker.writes.write_portions(table, portions, snapshot.stamp(), false).await?;
+    let RowChanges { deleted, inserted, .. } = &followed.changes;
+    let seen = StatementSnapshot { ts: followed.seen_at, ..snapshot.clone() };
+    Box::pin(checker.write_change(table, deleted, inserted, &seen, false)).await
 }

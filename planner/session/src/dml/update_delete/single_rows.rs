@@ -12,7 +12,7 @@ use meridian_planner_write::plan::RowByRow;
 use meridian_proto::object::TriggerEvent;
 
 use super::{RowChanges, SearchPlan};
-use crate::dml::constraint_checker::ChangeSequence;
+use crate::dml::constraint_checker::{ChangeSequence, may_have_duplicates};
 use crate::dml::executor::WriteExecutor;
 use crate::dml::routine_host::RoutineHost;
 use crate::dml::write_context::WriteContext;
@@ -37,9 +37,12 @@ impl WriteExecutor<'_> {
         let mut search = self.search_of(change, found, stream::empty().boxed());
         let mut sequence = match self.duplicates_to_count(&search, &mut snapshot) {
             Some(_) => ChangeSequence::for_any_rows(table),
+            // The new version of a changed row may take its place, so the rows are not known in advance.
+            None if !may_have_duplicates(table) => ChangeSequence::for_any_rows(table),
             None => ChangeSequence::for_rows(table, &feed.rows)?,
         };
         self.begin_sequence(&sequence);
+        let read_at = snapshot.ts;
         let (mut count, mut returned) = (0, Vec::new());
         while !feed.is_done() {
             let Some(row) = self.next_row(&mut feed, context).await? else { continue };
@@ -55,8 +58,15 @@ impl WriteExecutor<'_> {
                 *maker = self.for_triggers(renewed, TriggerEvent::Update);
             }
             search.rows = ready(row);
+            let row = search.read_portion(usize::MAX).await?;
+            // Equal rows are counted at the statement's snapshot. Without any, all writes can move to a later one.
+            let mut locked_at = StatementSnapshot { ts: read_at, ..snapshot.clone() };
+            let is_counted = may_have_duplicates(table);
+            let row = Box::pin(self.lock_found(change, &mut search, row, is_counted, &mut locked_at, context)).await?;
+            snapshot.ts = snapshot.ts.max(locked_at.ts);
+
             let loan = if steps.lends_transaction { self.session.lend_transaction() } else { None };
-            let changed = search.next_portion(usize::MAX).await;
+            let changed = search.changes_of(&row);
             if let Some(loan) = loan {
                 self.session.reclaim_transaction(loan).await;
             }
