@@ -1,6 +1,7 @@
 //! The client of the meta group. Only the leader answers most calls; any member names it, and it is looked up again
 //! after a change.
 
+use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -16,7 +17,7 @@ use meridian_proto::wire::meta_client::MetaClient as WireClient;
 use meridian_proto::wire::past_request::Question;
 use meridian_proto::{CatalogVersion, ChunkId, DatabaseId, NodeId, Rejection, TimeUs, Ts, wire};
 use prost::Message;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::Instant;
 use tonic::transport::Channel;
 use tonic::{Response, Status};
@@ -64,6 +65,16 @@ struct Members {
     leader: Option<String>,
     /// Index of the member that is asked next while no leader is known.
     next: usize,
+    probes: BTreeMap<String, Arc<LeadershipProbe>>,
+}
+
+/// The repeated question whether one member leads, which all waiting calls share. If each call asked for itself, many
+/// calls at a slow leader would keep the group so busy that it answers none of them.
+#[derive(Default)]
+struct LeadershipProbe {
+    /// Held by the call that asks.
+    turn: tokio::sync::Mutex<()>,
+    has_found_leader: Notify,
 }
 
 type TimestampAnswer = Result<(Ts, CatalogVersion), Rejection>;
@@ -90,7 +101,7 @@ impl MetaClient {
         let producer = (nanos ^ (u64::from(std::process::id()) << 40)).max(1);
         let inner = Arc::new(Inner {
             channels,
-            members: Mutex::new(Members { addresses, leader: None, next: 0 }),
+            members: Mutex::new(Members { addresses, leader: None, next: 0, probes: BTreeMap::new() }),
             confirmed: watch::Sender::default(),
             timestamps: Mutex::default(),
             proposals: Mutex::new((producer, 0)),
@@ -482,6 +493,21 @@ impl MetaClient {
     }
 
     async fn wait_until_leading(&self, address: String) {
+        let probe = Arc::clone(self.members().probes.entry(address.clone()).or_default());
+        let ask = async {
+            let _turn = probe.turn.lock().await;
+            self.ask_until_leading(address).await;
+            probe.has_found_leader.notify_waiters();
+        };
+
+        tokio::select! {
+            biased;
+            () = probe.has_found_leader.notified() => {}
+            () = ask => {}
+        }
+    }
+
+    async fn ask_until_leading(&self, address: String) {
         loop {
             // A timestamp needs a quorum, so a deposed leader gives none.
             let answer = timed(CALL_TIMEOUT, self.client(&address).timestamp(wire::TimestampRequest {})).await;

@@ -302,7 +302,14 @@ impl Shared {
         let (timestamps, oracle) = TimestampOracle::start(group.clone());
         let observed = Arc::default();
         let channels = self.options.channels.clone();
-        let running = RunningMember { group: group.clone(), timestamps, observed, channels, is_announced: false };
+        let running = RunningMember {
+            group: group.clone(),
+            timestamps,
+            observed,
+            channels,
+            is_announced: false,
+            removal_turn: Arc::default(),
+        };
         self.phase.send_replace(MemberPhase::Running(running.clone()));
         self.keep(oracle);
         self.start_tasks(&running, &identity);

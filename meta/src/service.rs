@@ -72,6 +72,9 @@ pub struct RunningMember {
     pub channels: ChannelPool,
     /// Whether the cluster knows of this start of the process.
     pub is_announced: bool,
+    /// Held by the call that begins a removal. Each entry costs a sync, so the entries of further calls for the same
+    /// node would hold up those of the removal itself.
+    pub removal_turn: Arc<tokio::sync::Mutex<()>>,
 }
 
 /// A request to create the cluster here. The answer names the cluster and this node.
@@ -478,22 +481,31 @@ impl RunningMember {
         if let Some(leader) = self.catch_up().await? {
             return Ok(Some(leader));
         }
+
+        let turn = self.removal_turn.lock().await;
         let (known, was_known, access_count) = self.group.read(|state| {
             let catalog = &state.catalog;
-            let known = catalog.node(node).map(|node| node.role);
+            let known = catalog.node(node).map(|node| (node.role, node.state));
             (known, catalog.gave_node_id(node), catalog.access_nodes().count())
         });
         let command = match known {
             // The node was removed by an earlier attempt of the same call.
             None if was_known => return Ok(None),
             None => return Err(Rejection::catalog(UNDEFINED_OBJECT, format!("node {node} does not exist"))),
-            Some(NodeRole::Data) => MetaCommand::RemoveNode { node },
-            Some(NodeRole::Access) if access_count == 1 => {
+            Some((NodeRole::Data, _)) => MetaCommand::RemoveNode { node },
+            Some((NodeRole::Access, NodeState::Draining)) => {
+                drop(turn);
+                return self.wait_removed(node).await;
+            }
+            Some((NodeRole::Access, _)) if access_count == 1 => {
                 return Err(Rejection::catalog(OBJECT_NOT_IN_PREREQUISITE_STATE, "the last access node cannot leave"));
             }
-            Some(NodeRole::Access) => MetaCommand::SetNodeState { node, state: NodeState::Draining },
+            Some((NodeRole::Access, _)) => MetaCommand::SetNodeState { node, state: NodeState::Draining },
         };
-        match self.command(command).await {
+        let outcome = self.command(command).await;
+        drop(turn);
+
+        match outcome {
             Ok(Ok(_)) => self.wait_removed(node).await,
             Ok(Err(leader)) => Ok(Some(leader)),
             // The removal that an earlier attempt began was committed just before this command.

@@ -13,7 +13,7 @@ use super::*;
 
 const ADDRESS: &str = "127.0.0.1:9";
 
-/// How a member treats its n-th proposal, from 0.
+/// How a member treats its n-th request, from 0.
 type Treat = fn(usize) -> Treatment;
 
 #[derive(Clone, Copy)]
@@ -29,7 +29,7 @@ enum Treatment {
     Reject,
 }
 
-/// A member of the meta group that serves proposals only.
+/// A member of the meta group that serves only proposals and timestamps.
 #[derive(Clone)]
 struct Member {
     treat: Treat,
@@ -73,7 +73,10 @@ impl Meta for Member {
     }
 
     async fn timestamp(&self, _: Request<wire::TimestampRequest>) -> Answered<wire::TimestampResponse> {
-        Err(elsewhere())
+        let number = self.request_count.fetch_add(1, Ordering::Relaxed);
+        let leads = matches!((self.treat)(number), Treatment::Answer);
+        let not_leader = if leads { None } else { Some(wire::NotLeader::default()) };
+        Ok(Response::new(wire::TimestampResponse { not_leader, ..Default::default() }))
     }
 
     async fn past(&self, _: Request<wire::PastRequest>) -> Answered<wire::PastResponse> {
@@ -197,4 +200,21 @@ async fn reelection_ends_the_watch_at_another_member() {
     assert!(found.as_mut().now_or_never().is_none(), "an old answer tells nothing");
     meta.confirm("first".to_owned());
     assert!(found.now_or_never().is_some());
+}
+
+#[tokio::test]
+async fn waiting_calls_share_their_search_for_a_successor() {
+    let treat = |number| if number < 2 { Treatment::NotLeader } else { Treatment::Answer };
+    let member = Member { treat, taken: Arc::default(), request_count: Arc::default() };
+    let channels = ChannelPool::new();
+    let served = channels.listen_local(ADDRESS);
+    let server = Server::builder().add_service(MetaServer::new(member.clone()));
+    let server = tokio::spawn(server.serve_with_incoming(served));
+    let client = MetaClient::new(channels, vec![ADDRESS.to_owned()]);
+
+    futures::future::join_all((0..100).map(|_| client.find_successor("silent"))).await;
+    server.abort();
+
+    assert_eq!(member.request_count.load(Ordering::Relaxed), 3);
+    assert_eq!(client.pick_member().as_deref(), Some(ADDRESS));
 }

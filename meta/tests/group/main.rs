@@ -728,15 +728,25 @@ async fn concurrent_removals_of_one_node_all_succeed() {
     let mut lab = Lab::new(3).await;
     let follower = (lab.wait_leader().await + 1) % 3;
     let (client, leaving) = (lab.client(), lab.nodes[follower].status().await.node);
-    // Calls keep arriving until the first has ended, so some come while the removal is being committed.
-    let mut calls: Vec<JoinHandle<_>> = Vec::new();
-    while !calls.first().is_some_and(JoinHandle::is_finished) && calls.len() < 2_000 {
+    let staying = &lab.nodes[(follower + 1) % 3];
+    let applied_before = staying.status().await.applied;
+    let remove = || {
         let client = client.clone();
-        calls.push(tokio::spawn(async move { client.leave(leaving, deadline()).await }));
+        tokio::spawn(async move { client.leave(leaving, deadline()).await })
+    };
+
+    // Calls keep arriving until the first has ended, so some come while the removal is being committed.
+    let mut calls: Vec<JoinHandle<_>> = (0..50).map(|_| remove()).collect();
+    while !calls[0].is_finished() && calls.len() < 2_000 {
+        calls.push(remove());
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
     for call in calls {
         call.await.unwrap().unwrap();
     }
+
+    // With an entry for each call, the removal would wait for thousands of syncs on a slow disk.
+    let entry_count = staying.status().await.applied - applied_before;
+    assert!(entry_count < 40, "{entry_count} entries");
     lab.stop_all().await;
 }
