@@ -6,7 +6,10 @@ use std::process::{Command, Stdio};
 use serde_json::Value;
 
 fn figures(arguments: &[&str]) -> Vec<Value> {
-    let output = Command::new(env!("CARGO_BIN_EXE_bench")).args(arguments).arg("--json").output().unwrap();
+    let mut bench = Command::new(env!("CARGO_BIN_EXE_bench"));
+    // The nodes that it starts would otherwise fill their logs with zeros first.
+    bench.env("MERIDIAN_DATA__WAL_FILE", "1MiB");
+    let output = bench.args(arguments).arg("--json").output().unwrap();
     assert!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
     serde_json::from_slice(&output.stdout).unwrap()
 }

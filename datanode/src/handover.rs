@@ -81,7 +81,8 @@ impl PrimaryHandover {
                 Ok(true) => break,
                 Ok(false) => return Ok(()),
                 // An election must not cost transactions their locks.
-                Err(_) if Instant::now() < deadline && !self.roles.locks.holders().is_empty() => {
+                Err(error) if Instant::now() < deadline && !self.roles.locks.holders().is_empty() => {
+                    debug!(%error, "the drain goes on without an answer of the meta group");
                     sleep(ROUND_PAUSE).await;
                 }
                 Err(error) => return Err(error),
@@ -126,6 +127,7 @@ impl PrimaryHandover {
             }
             // Only a meta group that still answers can end the wait for silent replicas.
             if !led.iter().flat_map(|chunk| chunk.nodes()).any(|node| peers.contains(&node)) {
+                debug!("the drain goes on without an answer of any replica");
                 self.begin_stop().await?;
                 continue;
             }

@@ -27,6 +27,10 @@ pub async fn follow(catalog: &CatalogWatch, shards: &[ShardHandle<Shard>]) {
             // The call fails only for a shard that has stopped.
             let _ = shard.call(ShardLane::Control, set).await;
         }
+        for (table, indexes) in changed.iter() {
+            tracing::debug!(%table, has_series = indexes.series.is_some(), "passed a table's indexes to the shards");
+        }
+
         older = view;
         if views.changed().await.is_err() {
             return;

@@ -148,6 +148,7 @@ impl CachedTier {
     pub async fn announce(&self) -> Result<TimelinePoint, Rejection> {
         self.check_mounted().await?;
         let ((cluster, runtime), id) = (self.attached()?, self.0.cluster);
+        tracing::debug!("advancing the timeline for an announcement");
         let advanced = runtime.spawn(advance_timeline(cluster, self.random())).await.map_err(lost)?;
         let timeline = advanced.map_err(|rejection| unavailable(&rejection))?;
         // The share may have gone during an election, and an upload would create the tier in its mount point.

@@ -99,11 +99,11 @@ async fn a_killed_leader_ends_a_copy_cleanly_and_the_next_statement_works_soon()
         .map(|row| format!("20{:02}-{:02}-01Z,d{},{row}\n", row / 10_000, 1 + row / 1000 % 12, row % 16))
         .collect();
     let copying = tokio::spawn(async move { (sql.copy("COPY t FROM STDIN WITH (FORMAT csv)", &data).await, sql) });
-    tokio::time::sleep(Duration::from_millis(300)).await;
+    let other = cluster.access[gateway].connect().await;
+    other.wait_for("SELECT count(*) > 0 FROM show_chunks('t')", &["t"]).await;
     cluster.access[leader].kill();
     let killed = Instant::now();
 
-    let other = cluster.access[gateway].connect().await;
     while let Err(error) = other.try_rows("SELECT count(*) FROM t").await {
         let state = sqlstate_of(&error);
         assert!(WHILE_A_NODE_IS_GONE.contains(&state.as_str()), "{state}: {error}");

@@ -6,7 +6,7 @@ use nix::sys::signal::Signal;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use crate::common::{ServerCluster, SqlClient, until};
+use crate::common::{LOG_DATA_STEPS, ServerCluster, SqlClient, until};
 use crate::replicas::{primary_of, until_whole};
 use crate::stops::{NEVER_DEAD, until_state, with_accounts};
 
@@ -20,6 +20,10 @@ async fn counter_elsewhere(cluster: &ServerCluster, sql: &SqlClient, node: usize
         }
     }
     panic!("all tables have the same primary");
+}
+
+fn count_unanswered_tries(cluster: &ServerCluster, node: usize) -> usize {
+    cluster.data[node].log().matches("the drain goes on without an answer").count()
 }
 
 #[tokio::test]
@@ -116,12 +120,13 @@ async fn idle_transaction_survives_the_restart_of_another_replica() {
 #[tokio::test]
 async fn drain_outlasts_pauses_of_the_meta_group_and_of_the_replica() {
     for is_meta_paused in [true, false] {
-        let (mut cluster, sql, primary) = with_accounts(&[NEVER_DEAD, "--set=node.drain_time=60s"]).await;
+        let flags = [NEVER_DEAD, LOG_DATA_STEPS, "--set=node.drain_time=60s"];
+        let (mut cluster, sql, primary) = with_accounts(&flags).await;
         sql.run("BEGIN; SELECT FROM accounts WHERE id = 1 FOR UPDATE").await;
         let paused = if is_meta_paused { &cluster.access[0] } else { &cluster.data[1 - primary] };
         paused.signal(Signal::SIGSTOP);
         cluster.data[primary].signal(Signal::SIGTERM);
-        sleep(Duration::from_millis(2500)).await;
+        until("the drain has tried twice", || count_unanswered_tries(&cluster, primary) >= 2).await;
         paused.signal(Signal::SIGCONT);
         sql.run("UPDATE accounts SET balance = 5 WHERE id = 1; COMMIT").await;
         assert_eq!(cluster.data[primary].wait_end().code(), Some(0));
@@ -131,11 +136,11 @@ async fn drain_outlasts_pauses_of_the_meta_group_and_of_the_replica() {
 
 #[tokio::test]
 async fn drain_without_locks_ends_when_replica_and_meta_group_are_dead() {
-    let (mut cluster, sql, primary) = with_accounts(&[NEVER_DEAD, "--set=node.drain_time=600s"]).await;
+    let (mut cluster, sql, primary) = with_accounts(&[NEVER_DEAD, LOG_DATA_STEPS, "--set=node.drain_time=600s"]).await;
     cluster.data[1 - primary].kill();
     cluster.data[primary].signal(Signal::SIGTERM);
     until_state(&sql, &cluster.data[primary], "stopping").await;
-    sleep(Duration::from_millis(300)).await;
+    until("the drain misses the replica", || count_unanswered_tries(&cluster, primary) > 0).await;
     cluster.access[0].kill();
     assert_eq!(cluster.data[primary].wait_end().code(), Some(0));
 }

@@ -1,6 +1,6 @@
 //! SELECT over chunks, shards and nodes, and statements about statements.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use crate::common::{ServerCluster, ServerNode, SqlClient, sqlstate_of};
 
@@ -146,8 +146,11 @@ async fn cancel_and_timeout_stop_running_statements() {
         sql.run("SET statement_timeout = 0").await;
 
         let token = sql.client.cancel_token();
+        let watcher = node.connect().await;
         let canceling = tokio::spawn(async move {
-            tokio::time::sleep(Duration::from_millis(300)).await;
+            let running = "SELECT count(*) FROM pg_stat_activity WHERE state = 'active' AND pid <> pg_backend_pid()
+                AND clock_timestamp() - query_start > interval '300 ms'";
+            watcher.wait_for(running, &["1"]).await;
             token.cancel_query(tokio_postgres::NoTls).await
         });
         let started = Instant::now();

@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::common::{ServerNode, SqlClient};
+use crate::common::{LOG_DATA_STEPS, ServerNode, SqlClient, until};
 
 const TICKS: &str = "timestamptz '2024-01-01' + i / 400 * interval '30 s'";
 const ALL_DIFFERENT: &str = "timestamptz '2024-01-01' + i * interval '1 s'";
@@ -72,12 +72,12 @@ async fn series_follow_from_keys_indexes_times_and_sizes() {
 
 #[tokio::test]
 async fn rows_that_queries_keep_reading_are_flushed_in_series_order() {
-    let node = ServerNode::start();
+    let node = ServerNode::start_with(&[LOG_DATA_STEPS]);
     let sql = node.connect().await;
     load(&sql, "t", "device int8, v int8", &format!("{TICKS}, i % 400, i * i % 1009")).await;
 
     wait_for_layout(&sql, "t", "{device}|repeated times").await;
-    assert_memtable_knows_series(&sql).await;
+    assert_memtable_knows_series(&node, &sql).await;
     sql.run("CREATE TABLE plain AS SELECT * FROM t").await;
     assert_newest_rows(&sql).await;
 
@@ -97,12 +97,12 @@ async fn rows_that_queries_keep_reading_are_flushed_in_series_order() {
 
 #[tokio::test]
 async fn a_key_does_not_hide_the_series_of_a_memtable() {
-    let node = ServerNode::start();
+    let node = ServerNode::start_with(&[LOG_DATA_STEPS]);
     let sql = node.connect().await;
     let columns = "device int8, v int8, PRIMARY KEY (device, time)";
     load(&sql, "t", columns, &format!("{TICKS}, i % 400, i * i % 1009")).await;
     wait_for_layout(&sql, "t", "{device}|unique key").await;
-    assert_memtable_knows_series(&sql).await;
+    assert_memtable_knows_series(&node, &sql).await;
     let newest = "SELECT sum(v) FROM t WHERE device IN (7, 300) AND time >= '2024-01-01 02:05'";
     assert_eq!(rows_scanned(&sql, "SELECT sum(v) FROM t WHERE device IN (7, 300)").await, 520);
 
@@ -118,14 +118,10 @@ async fn a_key_does_not_hide_the_series_of_a_memtable() {
     assert_newest_rows(&sql).await;
 }
 
-async fn assert_memtable_knows_series(sql: &SqlClient) {
-    // The shard learns of the layout after the gateway. A fourth whole read would flush the memtable.
+async fn assert_memtable_knows_series(node: &ServerNode, sql: &SqlClient) {
+    // The shard learns of the layout after the gateway. Repeated whole reads would flush the memtable.
+    until("the shards know the series", || node.log().contains("has_series=true")).await;
     let one_series = "SELECT sum(v) FROM t WHERE device = 7";
-    for _ in 0..2 {
-        if rows_scanned(sql, one_series).await > 260 {
-            tokio::time::sleep(Duration::from_secs(1)).await;
-        }
-    }
     assert_eq!(rows_scanned(sql, one_series).await, 260, "the memtable knows its series");
 }
 

@@ -3,6 +3,8 @@
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
+use futures::SinkExt;
 use nix::sys::signal::Signal;
 
 use crate::common::{PATIENCE, ReservedPort, ServerCluster, ServerNode, SqlClient, binary, run, signal_child};
@@ -79,11 +81,10 @@ async fn a_stop_waits_for_the_answer_of_a_running_statement() {
     let mut node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("CREATE TABLE t (v int)").await;
-    let rows = "1\n".repeat(50_000);
-    let copying = tokio::spawn(async move { sql.copy("COPY t FROM STDIN", &rows).await });
-    tokio::time::sleep(Duration::from_millis(50)).await;
+    let mut copying = Box::pin(sql.client.copy_in("COPY t FROM STDIN").await.unwrap());
+    copying.send(Bytes::from("1\n".repeat(50_000))).await.unwrap();
     node.signal(Signal::SIGTERM);
-    let copied = copying.await.unwrap();
+    let copied = copying.as_mut().finish().await;
     assert_eq!(node.wait_end().code(), Some(0));
     node.run();
     node.wait_ready();
@@ -102,7 +103,7 @@ async fn a_second_signal_ends_the_process_at_once() {
     sql.run("BEGIN").await;
     sql.run("INSERT INTO t VALUES (1)").await;
     node.signal(Signal::SIGTERM);
-    tokio::time::sleep(Duration::from_millis(100)).await;
+    crate::common::until("the drain begins", || node.log().contains("a second signal ends the process")).await;
     if node.is_running() {
         node.signal(Signal::SIGTERM);
     }

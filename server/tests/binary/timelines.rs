@@ -3,12 +3,13 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use meridian_store::{S3Options, StoreLocation};
 use nix::sys::signal::Signal;
 
-use crate::common::{NodeSpec, PATIENCE, ServerCluster, ServerNode, SqlClient, assert_rejected, meridian, until};
+use crate::common::{
+    LOG_DATA_STEPS, NodeSpec, PATIENCE, ServerCluster, ServerNode, SqlClient, assert_rejected, meridian, until,
+};
 use crate::tiering::{SUMS, TIER_ALL, fill, segments_in};
 
 const FORK_WARNING: &str = "another timeline of this cluster";
@@ -223,12 +224,15 @@ async fn no_backup_goes_into_the_mount_point_of_a_missing_share() {
 #[tokio::test]
 async fn share_unmounted_during_a_wait_is_not_written() {
     let site = Site::new("tier");
-    let cluster = ServerCluster::start_with(1, 1, &site.flags());
+    let cluster = ServerCluster::start_with(1, 1, &[&site.flags()[..], &[LOG_DATA_STEPS]].concat());
     let sql = cluster.connect().await;
     fill(&sql, 1).await;
+
     cluster.access[0].signal(Signal::SIGSTOP);
-    // An announcement is due twice a second, and nothing shows that it has begun to wait.
-    tokio::time::sleep(Duration::from_secs(3)).await;
+    let count_announcements = || cluster.data[0].log().matches("advancing the timeline").count();
+    let before = count_announcements();
+    until("an announcement waits for the meta group", || count_announcements() > before).await;
+
     fs::rename(site.path("store"), site.path("away")).unwrap();
     fs::create_dir(site.path("store")).unwrap();
     cluster.access[0].signal(Signal::SIGCONT);

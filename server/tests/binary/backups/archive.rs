@@ -388,13 +388,8 @@ async fn a_standby_that_is_stuck_within_a_step_shows_no_rows_and_can_be_promoted
     switch(&sql).await;
     crate::common::until("the step does not fit", || small.log().contains("could not replay")).await;
     std::fs::remove_file(files_of(&directory, "archive", "2").pop().unwrap()).unwrap();
-    let promote = async {
-        // Both statements wait for the step first. The reader's wait ends earlier.
-        tokio::time::sleep(std::time::Duration::from_secs(3)).await;
-        operator.one("SELECT pg_promote()").await
-    };
-    let ((sqlstate, _), is_promoted) = tokio::join!(reader.fail("SELECT count(*) FROM t"), promote);
-    assert_eq!((sqlstate.as_str(), is_promoted.as_str()), ("57P03", "t"));
+    assert_eq!(reader.fail("SELECT count(*) FROM t").await.0, "57P03");
+    assert_eq!(operator.one("SELECT pg_promote()").await, "t");
     assert_eq!(reader.one("SELECT count(*), (SELECT count(*) FROM u) FROM t").await, "70000|0");
     assert!(reader.one("SELECT replay_error FROM meridian_information.archive").await.contains("but not the rows"));
 }

@@ -22,7 +22,7 @@ pub use cluster::ServerCluster;
 pub use command::{ProgramOutput, binary, meridian, run, signal_at_end, signal_child};
 pub use documents::{assert_generated, documents, read_document, repository};
 pub use load::{BackgroundLoad, LoadOutcome, check_rows};
-pub use node::{NodeSpec, ServerNode, changes, snapshot};
+pub use node::{LOG_DATA_STEPS, NodeSpec, ServerNode, changes, snapshot};
 pub use ports::ReservedPort;
 pub use postgres::{PostgresServer, postgres_program, unprivileged};
 pub use proxy::TcpProxy;

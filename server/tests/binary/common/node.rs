@@ -15,6 +15,9 @@ use super::ports::ReservedPort;
 use super::sql::SqlClient;
 use super::{PATIENCE, ProgramOutput};
 
+/// A flag for tests that wait for a step which data nodes log only for debugging.
+pub const LOG_DATA_STEPS: &str = "--log-filter=info,meridian_datanode=debug";
+
 /// The start options of a node.
 #[derive(Clone, Debug)]
 pub struct NodeSpec {
