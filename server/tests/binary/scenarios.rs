@@ -6,13 +6,17 @@
 //!
 //! A file with the view `numbers` has a large form too, named like `many_calls_large`, with answers of its own.
 
+use std::cell::RefCell;
 use std::path::{Path, PathBuf};
+
+use futures::future::join_all;
 
 use crate::common::{
     AnswerOracle, PostgresServer, ServerCluster, ServerNode, SqlClient, WriteMode, record_script, run_script,
     run_writes_together,
 };
 
+const SERVERS_MAX: usize = 4;
 const SETUP: &str = "CREATE SCHEMA s; SET search_path = s";
 const TEARDOWN: &str = "DROP SCHEMA s CASCADE";
 /// The source of a file's view `numbers`, and what stands in its place in the large form.
@@ -25,24 +29,24 @@ const WRITES: &str = "after_events assignments bound_writes changes code_within_
 
 #[tokio::test]
 async fn one_node_with_fresh_chunks() {
-    run_all(ServerNode::start().sql_port(), false).await;
+    run_shared(scenarios(), ServerNode::start, ServerNode::sql_port, false).await;
 }
 
 #[tokio::test]
 #[ignore = "second suite: a long run"]
 async fn one_node_with_compressed_chunks() {
-    run_all(ServerNode::start().sql_port(), true).await;
+    run_shared(scenarios(), ServerNode::start, ServerNode::sql_port, true).await;
 }
 
 #[tokio::test]
 #[ignore = "second suite: a long run"]
 async fn three_nodes_with_fresh_chunks() {
-    run_all(ServerCluster::start(1, 3).access[0].sql_port(), false).await;
+    run_shared(scenarios(), || ServerCluster::start(1, 3), |cluster| cluster.access[0].sql_port(), false).await;
 }
 
 #[tokio::test]
 async fn three_nodes_with_compressed_chunks() {
-    run_all(ServerCluster::start(1, 3).access[0].sql_port(), true).await;
+    run_shared(scenarios(), || ServerCluster::start(1, 3), |cluster| cluster.access[0].sql_port(), true).await;
 }
 
 #[tokio::test]
@@ -75,18 +79,18 @@ async fn writes_leave_the_same_rows_without_their_fast_paths() {
 
     let mut writes = scenarios();
     writes.retain(|scenario| WRITES.split(' ').any(|listed| listed == scenario.name));
-    run_each(writes, node.sql_port(), false).await;
+    let differences = run_each(writes.into_iter(), node.sql_port(), false).await;
+    assert!(differences.is_empty(), "{}", differences.join("\n"));
     node.assert_no_panic();
 }
 
 #[tokio::test]
 #[ignore = "second suite: a long run"]
 async fn routines_triggers_and_defaults_take_100_000_rows() {
-    let node = ServerNode::start();
     let large = large_scenarios();
     assert!(!large.is_empty(), "no scenario has {FEW_NUMBERS}");
-    run_each(large, node.sql_port(), false).await;
-    node.assert_no_panic();
+    let nodes = run_shared(large, ServerNode::start, ServerNode::sql_port, false).await;
+    nodes.iter().for_each(ServerNode::assert_no_panic);
 }
 
 #[tokio::test]
@@ -107,11 +111,27 @@ async fn recorded_answers_are_those_of_postgres() {
     }
 }
 
-async fn run_all(port: u16, compresses: bool) {
-    run_each(scenarios(), port, compresses).await;
+/// Shares the scenarios among several servers, since one would use a single core long after all other tests have ended.
+async fn run_shared<Server>(
+    scenarios: Vec<Scenario>,
+    start: fn() -> Server,
+    port_of: fn(&Server) -> u16,
+    compresses: bool,
+) -> Vec<Server> {
+    let core_count = std::thread::available_parallelism().map_or(1, usize::from);
+    let servers: Vec<Server> = (0..core_count.min(SERVERS_MAX).min(scenarios.len())).map(|_| start()).collect();
+
+    let waiting = RefCell::new(scenarios.into_iter());
+    let take_next = || waiting.borrow_mut().next();
+    let runs = servers.iter().map(|server| run_each(std::iter::from_fn(take_next), port_of(server), compresses));
+
+    let differences = join_all(runs).await.concat();
+    assert!(differences.is_empty(), "{}", differences.join("\n"));
+    servers
 }
 
-async fn run_each(scenarios: Vec<Scenario>, port: u16, compresses: bool) {
+/// Returns the statements with a wrong answer.
+async fn run_each(scenarios: impl Iterator<Item = Scenario>, port: u16, compresses: bool) -> Vec<String> {
     let mut differences = Vec::new();
     for Scenario { name, text, answers_path } in scenarios {
         if !compresses || text.contains("timescaledb.compress") {
@@ -123,7 +143,7 @@ async fn run_each(scenarios: Vec<Scenario>, port: u16, compresses: bool) {
             differences.extend(run_script(AnswerOracle::Nobody(&ours), &format!("{TEARDOWN};")).await);
         }
     }
-    assert!(differences.is_empty(), "{}", differences.join("\n"));
+    differences
 }
 
 struct Scenario {
