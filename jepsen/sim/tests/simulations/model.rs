@@ -1,7 +1,7 @@
 //! The real engine agrees with a model of its rows under many seeds, and planted faults are caught.
 //!
-//! To run more seeds without a time limit: `MERIDIAN_SIM_SEEDS=1000000 cargo test -p jepsen-sim --test
-//! model agree -- --nocapture`.
+//! To run more seeds without a time limit: `MERIDIAN_SIM_SEEDS=1000000 cargo test --test simulations
+//! model::all_reads -- --nocapture`.
 
 use jepsen_sim::model::{ActivityCounts, ModelActivity, StatementBug, run, run_with_statement_bug};
 use jepsen_sim::seeds::{SeedRange, again};

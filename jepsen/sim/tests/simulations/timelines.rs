@@ -1,6 +1,6 @@
 //! Old copies and clones of a cluster share its store without harm, and the planted faults of R44 and R45 are caught.
 //!
-//! To run more seeds: `MERIDIAN_SIM_SEEDS=1000000 cargo test -p jepsen-sim --test timelines harm -- --nocapture`.
+//! To run more seeds: `MERIDIAN_SIM_SEEDS=1000000 cargo test --test simulations harm -- --nocapture`.
 
 use jepsen_sim::seeds::{SeedRange, again};
 use jepsen_sim::timelines::{TimelineBug, run};

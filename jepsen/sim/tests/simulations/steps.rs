@@ -1,7 +1,7 @@
 //! Flush, compaction, compression and removal survive a power cut at every disk operation, and planted bugs are caught.
 //!
 //! A failing seed is reported with the command that runs it again. To run more seeds, each with all actions:
-//! `MERIDIAN_SIM_SEEDS=1000 cargo test -p jepsen-sim --test steps every_operation -- --nocapture`.
+//! `MERIDIAN_SIM_SEEDS=1000 cargo test --test simulations every_operation -- --nocapture`.
 
 use jepsen_sim::engine::EnginePlant;
 use jepsen_sim::seeds::{SeedRange, again, planted};

@@ -1,7 +1,7 @@
 //! The real engine agrees with the model while its chunks are tiered, and the planted faults of tiering are caught.
 //!
-//! To run more seeds without a time limit: `MERIDIAN_SIM_SEEDS=1000000 cargo test -p jepsen-sim --test
-//! tier agree -- --nocapture`.
+//! To run more seeds without a time limit: `MERIDIAN_SIM_SEEDS=1000000 cargo test --test simulations
+//! tier::tiered -- --nocapture`.
 
 use jepsen_sim::model::{ActivityCounts, ModelActivity, run_with_tier};
 use jepsen_sim::seeds::{SeedRange, again};
@@ -48,15 +48,16 @@ fn the_same_seed_of_a_tier_runs_the_same() {
 #[cfg(debug_assertions)]
 fn each_planted_fault_of_tiering_is_caught() {
     use EngineBug::*;
-    for bug in [
-        CommitsMergedPastTombstones,
-        TieredDespiteWrites,
-        OwnTombstonesKeptAtTier,
-        UploadTrusted,
-        UploadsCollected,
-        PurgedObjectsCollected,
+    // The search begins at a seed that is known to catch the bug. After a change of the model it only takes longer.
+    for (bug, first) in [
+        (CommitsMergedPastTombstones, 0),
+        (TieredDespiteWrites, 1),
+        (OwnTombstonesKeptAtTier, 40),
+        (UploadTrusted, 0),
+        (UploadsCollected, 20),
+        (PurgedObjectsCollected, 10),
     ] {
-        let caught = (0..400).find_map(|seed| Some((seed, run_with_tier(seed, Some(bug)).err()?)));
+        let caught = (first..400).chain(0..first).find_map(|seed| Some((seed, run_with_tier(seed, Some(bug)).err()?)));
         println!("{bug:?}: {:?}", caught.unwrap_or_else(|| panic!("{bug:?} is not caught")));
     }
 }

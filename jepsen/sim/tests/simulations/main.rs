@@ -1,0 +1,11 @@
+//! The simulations. They are one executable, so that it is linked once and no core waits for the last test of a file.
+
+mod backups;
+mod engine;
+mod interleavings;
+mod model;
+mod row_locks;
+mod seeds;
+mod steps;
+mod tier;
+mod timelines;
