@@ -34,6 +34,7 @@ mod crash;
 mod damage;
 mod databases;
 mod dead_node;
+mod deadline;
 mod demo;
 mod dialect_functions;
 mod dialect_queries;
