@@ -10,7 +10,11 @@ async function main() {
   const pool = new Pool({ host: "127.0.0.1", port: process.argv[2], user: "meridian" });
   await pool.query("CREATE TABLE t (id int PRIMARY KEY, time timestamptz, tags text[], about jsonb, raw bytea)");
   const row = { id: 1, time: new Date(1e12), tags: ["a", "b c"], about: { n: [1] }, raw: Buffer.from([0, 255]) };
-  const insert = { name: "add", text: "INSERT INTO t VALUES ($1, $2, $3, $4, $5) RETURNING *", values: Object.values(row) };
+  const insert = {
+    name: "add",
+    text: "INSERT INTO t VALUES ($1, $2, $3, $4, $5) RETURNING *",
+    values: Object.values(row),
+  };
   assert.deepEqual((await pool.query(insert)).rows, [row]);
   await assert.rejects(pool.query(insert), { code: "23505", constraint: "t_pkey" });
   await assert.rejects(pool.query("SELECT nope FROM t"), { code: "42703", position: "8" });

@@ -30,25 +30,37 @@ module.exports = {
   ofSites: relations(sites, ({ many }) => ({ readings: many(readings) })),
   ofReadings: relations(readings, ({ one }) => ({ place: one(sites, { fields: [readings.site], references: [sites.id] }) })),
 };`;
-const CHANGED = SCHEMA.replace('"wild"', '"wild", "odd"').replace("startWith: 10", "startWith: 10, increment: 5, minValue: 3")
+const CHANGED = SCHEMA.replace('"wild"', '"wild", "odd"')
+  .replace("startWith: 10", "startWith: 10, increment: 5, minValue: 3")
   .replace("size: p.integer().default(1)", 'size: p.bigint({ mode: "number" }).notNull().default(2), net: p.inet()');
 const { PGDATABASE, PGUSER, PGHOST, PGPORT } = process.env;
 const url = `postgresql://${PGUSER}@${PGHOST}:${PGPORT}/${PGDATABASE}`;
 
 // drizzle-kit also exits with 0 after some errors, which it then prints on stderr.
 function kit(...line) {
-  const { status, stdout, stderr } = spawnSync("node", ["node_modules/drizzle-kit/bin.cjs", ...line], { encoding: "utf8" });
+  const { status, stdout, stderr } = spawnSync("node", ["node_modules/drizzle-kit/bin.cjs", ...line], {
+    encoding: "utf8",
+  });
   if (status !== 0 || stderr) throw new Error(stdout.slice(-300) + stderr.slice(0, 600));
   return stdout.match(/No changes detected|Changes applied|^(ALTER|CREATE|DROP) .*/gm);
 }
 
 fs.symlinkSync(process.env.NODE_PATH, "node_modules");
 fs.writeFileSync("schema.js", SCHEMA);
-fs.writeFileSync("drizzle.config.json", JSON.stringify({ dialect: "postgresql", schema: "schema.js", dbCredentials: { url } }));
+fs.writeFileSync(
+  "drizzle.config.json",
+  JSON.stringify({ dialect: "postgresql", schema: "schema.js", dbCredentials: { url } }),
+);
 const schema = require(`${process.cwd()}/schema.js`);
 const { sites, readings } = schema;
 const db = drizzle(url, { schema });
-const latest = db.select({ value: readings.value }).from(readings).where(eq(readings.site, sites.id)).orderBy(desc(readings.time)).limit(1).as("latest");
+const latest = db
+  .select({ value: readings.value })
+  .from(readings)
+  .where(eq(readings.site, sites.id))
+  .orderBy(desc(readings.time))
+  .limit(1)
+  .as("latest");
 const high = db.$with("high").as(db.select().from(readings).where(gt(readings.value, "2")));
 
 steps({
@@ -56,20 +68,56 @@ steps({
   migrate: () => kit("migrate"),
   again: () => kit("migrate"),
   unchanged: () => kit("push", "--verbose"),
-  insert: () => db.insert(sites).values([{ name: "roof", tags: ["x"], note: { a: 1 } }, {}]).returning({ id: sites.id }),
-  rows: async () => (await db.insert(readings).values([1, 2, 3].map((n) => ({ site: 10, time: new Date(n * 1e12), value: n * 1.5 })))).rowCount,
-  nested: () => db.query.sites.findMany({
-    columns: { token: false }, orderBy: asc(sites.id),
-    with: { readings: { limit: 2, orderBy: desc(readings.time), with: { place: { columns: { name: true, note: true } } } } },
-  }),
-  groups: () => db.select({ name: sites.name, n: count(readings.value), mean: avg(readings.value) }).from(sites)
-    .leftJoin(readings, eq(readings.site, sites.id)).groupBy(sites.id).orderBy(sites.id),
-  lateral: () => db.select({ value: latest.value }).from(sites).leftJoinLateral(latest, sql`true`).orderBy(sites.id),
+  insert: () =>
+    db
+      .insert(sites)
+      .values([{ name: "roof", tags: ["x"], note: { a: 1 } }, {}])
+      .returning({ id: sites.id }),
+  rows: async () =>
+    (await db.insert(readings).values([1, 2, 3].map((n) => ({ site: 10, time: new Date(n * 1e12), value: n * 1.5 }))))
+      .rowCount,
+  nested: () =>
+    db.query.sites.findMany({
+      columns: { token: false },
+      orderBy: asc(sites.id),
+      with: {
+        readings: { limit: 2, orderBy: desc(readings.time), with: { place: { columns: { name: true, note: true } } } },
+      },
+    }),
+  groups: () =>
+    db
+      .select({ name: sites.name, n: count(readings.value), mean: avg(readings.value) })
+      .from(sites)
+      .leftJoin(readings, eq(readings.site, sites.id))
+      .groupBy(sites.id)
+      .orderBy(sites.id),
+  lateral: () =>
+    db
+      .select({ value: latest.value })
+      .from(sites)
+      .leftJoinLateral(latest, sql`true`)
+      .orderBy(sites.id),
   with: () => db.with(high).select({ n: count() }).from(high),
-  prepared: () => db.select({ id: sites.id }).from(sites).where(arrayContains(sites.tags, ["x"])).limit(sql.placeholder("n")).prepare("tagged").execute({ n: 1 }),
-  upsert: () => db.insert(sites).values({ name: "roof" }).onConflictDoUpdate({ target: sites.name, set: { size: sql`${sites.size} + 1` } }).returning({ size: sites.size }),
-  savepoint: () => db.transaction(async (t) => (await raised(t.transaction((u) => u.insert(sites).values({})))).cause.code),
-  push: () => (fs.writeFileSync("schema.js", CHANGED), db.delete(sites).then(() => kit("push", "--verbose", "--force"))),
+  prepared: () =>
+    db
+      .select({ id: sites.id })
+      .from(sites)
+      .where(arrayContains(sites.tags, ["x"]))
+      .limit(sql.placeholder("n"))
+      .prepare("tagged")
+      .execute({ n: 1 }),
+  upsert: () =>
+    db
+      .insert(sites)
+      .values({ name: "roof" })
+      .onConflictDoUpdate({ target: sites.name, set: { size: sql`${sites.size} + 1` } })
+      .returning({ size: sites.size }),
+  savepoint: () =>
+    db.transaction(async (t) => (await raised(t.transaction((u) => u.insert(sites).values({})))).cause.code),
+  push: () => (
+    fs.writeFileSync("schema.js", CHANGED),
+    db.delete(sites).then(() => kit("push", "--verbose", "--force"))
+  ),
   "push again": () => kit("push", "--verbose"),
-  pull: () => (kit("pull"), fs.readFileSync("drizzle/schema.ts", "utf8").split("\n").sort()),
+  pull: () => (kit("pull"), fs.readFileSync("drizzle/schema.ts", "utf8").split("\n").toSorted()),
 }).finally(() => db.$client.end());

@@ -9,7 +9,9 @@ function open(more) {
   const entities = [
     { name: "Label", properties: { id, word: { type: "string", unique: true } } },
     {
-      name: "Site", comment: "places", indexes: [{ properties: ["name", "size"] }],
+      name: "Site",
+      comment: "places",
+      indexes: [{ properties: ["name", "size"] }],
       checks: [{ name: "positive", expression: "size >= 0" }],
       properties: {
         id,
@@ -37,17 +39,30 @@ function open(more) {
   ];
   const { PGDATABASE: dbName, PGUSER: user, PGHOST: host, PGPORT: port } = process.env;
   return MikroORM.initSync({
-    dbName, user, host, port: Number(port), entities: entities.map((entity) => new EntitySchema(entity)),
-    extensions: [Migrator, EntityGenerator], allowGlobalContext: true,
+    dbName,
+    user,
+    host,
+    port: Number(port),
+    entities: entities.map((entity) => new EntitySchema(entity)),
+    extensions: [Migrator, EntityGenerator],
+    allowGlobalContext: true,
     migrations: { emit: "cjs", snapshot: false, silent: true, fileName: (time, name) => name },
   });
 }
 
 const orm = open({});
-const later = open({ size: { type: "bigint", default: 2 }, state: { enum: true, items: ["open", "closed", "sold"], default: "open" }, note: { type: "text", nullable: true } });
+const later = open({
+  size: { type: "bigint", default: 2 },
+  state: { enum: true, items: ["open", "closed", "sold"], default: "open" },
+  note: { type: "text", nullable: true },
+});
 const { em } = orm;
-const migrate = async ({ migrator }, name) => [(await migrator.createMigration(undefined, false, false, name)).diff.up, (await migrator.up()).length];
-const names = async (where) => (await em.fork().find("Site", where, { orderBy: { name: "asc" } })).map((site) => site.name);
+const migrate = async ({ migrator }, name) => [
+  (await migrator.createMigration(undefined, false, false, name)).diff.up,
+  (await migrator.up()).length,
+];
+const names = async (where) =>
+  (await em.fork().find("Site", where, { orderBy: { name: "asc" } })).map((site) => site.name);
 const readings = [1, 2, 3].map((turn) => ({ turn, value: turn * 1.5 }));
 
 steps({
@@ -59,13 +74,31 @@ steps({
     return em.flush();
   },
   batch: async () => ((await em.findAll("Site")).forEach((site) => (site.size += site.name.length)), em.flush()),
-  page: () => em.fork().findAndCount("Site", { readings: { value: { $gt: 2 } } }, { populate: ["*"], limit: 1, orderBy: { name: "asc", readings: { turn: "desc" } } }),
+  page: () =>
+    em
+      .fork()
+      .findAndCount(
+        "Site",
+        { readings: { value: { $gt: 2 } } },
+        { populate: ["*"], limit: 1, orderBy: { name: "asc", readings: { turn: "desc" } } },
+      ),
   json: () => names({ about: { a: { b: { $gte: 1 } } } }),
   array: () => names({ tags: { $contains: ["x"] }, name: { $re: "^r" } }),
   none: () => names({ labels: { $none: { word: "wet" } } }),
-  upsert: async () => (await em.fork().upsertMany("Label", [{ word: "wet" }, { word: "dry" }])).map((label) => label.word),
-  groups: () => em.qb("Reading").select(["site", raw("sum(value) as total")]).groupBy("site").execute(),
-  lock: () => em.fork().transactional(async (t) => (await t.findOne("Site", { name: "roof" }, { lockMode: LockMode.PESSIMISTIC_WRITE })).version),
+  upsert: async () =>
+    (await em.fork().upsertMany("Label", [{ word: "wet" }, { word: "dry" }])).map((label) => label.word),
+  groups: () =>
+    em
+      .qb("Reading")
+      .select(["site", raw("sum(value) as total")])
+      .groupBy("site")
+      .execute(),
+  lock: () =>
+    em
+      .fork()
+      .transactional(
+        async (t) => (await t.findOne("Site", { name: "roof" }, { lockMode: LockMode.PESSIMISTIC_WRITE })).version,
+      ),
   unique: async () => (await raised(em.fork().insert("Label", { word: "wet" }))).name,
   change: () => migrate(later, "second"),
   "unchanged again": () => later.schema.getUpdateSchemaSQL({ wrap: false }),

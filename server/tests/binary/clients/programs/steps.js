@@ -3,7 +3,9 @@ const { inspect } = require("node:util");
 
 exports.step = async (name, work) => {
   try {
-    console.log(`${name}: ${inspect(JSON.parse(JSON.stringify((await work()) ?? null)), { depth: 9, breakLength: 200 })}`);
+    console.log(
+      `${name}: ${inspect(JSON.parse(JSON.stringify((await work()) ?? null)), { depth: 9, breakLength: 200 })}`,
+    );
   } catch (error) {
     console.log(`${name}: FAILED ${JSON.stringify([error.cause?.message, error.message, error.sql])}`);
   }
@@ -14,4 +16,8 @@ exports.steps = async (works) => {
 };
 
 // The error with which the work must fail.
-exports.raised = (work) => work.then(() => Promise.reject(new Error("no error")), (error) => error);
+exports.raised = (work) =>
+  work.then(
+    () => Promise.reject(new Error("no error")),
+    (error) => error,
+  );
