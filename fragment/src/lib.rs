@@ -36,7 +36,6 @@ mod key_filter;
 pub mod statistics;
 pub mod gap_fill;
 mod functions;
-mod account;
 mod windows;
 mod portable_windows;
 mod distinct_groups;
@@ -59,7 +58,6 @@ mod top_rows;
 
 use meridian_proto::release::{ClusterVersion, Release};
 
-pub use account::{AccountingAllocator, MemoryAccount, charged, inherit_account, thread_bytes};
 pub use allowed::{check_allowed, is_pushable};
 pub use bare::{BARE_VERSION, decode_bare, encode_bare};
 pub use barrier::BarrierExec;
@@ -79,6 +77,7 @@ pub use key_filter::KeyFilter;
 pub use largest::{EndableWork, end_largest};
 pub use leaf::{BucketStates, ChunkScanExec, ChunkSource, leaf_of, leaves_of, task_context};
 pub use memory_pool::OperatorPool;
+pub use meridian_account::{AccountingAllocator, MemoryAccount, charged, inherit_account, thread_bytes};
 pub use metadata::MetadataAggregateExec;
 pub use once::plan_of;
 pub use paced::{finishes_slots, is_one_step, paced};

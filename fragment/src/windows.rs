@@ -30,8 +30,8 @@ use futures::stream::{self, BoxStream};
 use futures::{Stream, StreamExt, TryStreamExt};
 use meridian_proto::rows::batch_bytes;
 
-use crate::account::{MemoryAccount, charged};
 use crate::operator_methods;
+use meridian_account::{MemoryAccount, charged};
 
 /// Memory that a window holds without a reservation, so that small partitions pass beside a sort that fills the pool.
 const UNRESERVED_BYTES: usize = 4 << 20;

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 
 /// Package directory, and the packages of ours that it may depend on.
 const ARROWS: &[(&str, &[&str])] = &[
@@ -9,7 +10,8 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("proto", &["types"]),
     ("builtins", &["types"]),
     ("hyperfunctions", &["proto", "builtins"]),
-    ("fragment", &["proto", "hyperfunctions"]),
+    ("fragment/account", &[]),
+    ("fragment", &["proto", "hyperfunctions", "account"]),
     ("client/derive", &[]),
     ("cluster", &["proto"]),
     ("client", &["types", "cluster", "derive"]),
@@ -134,10 +136,8 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("jepsen", &["proto", "client"]),
     ("jepsen/sim", &["proto", "cluster", "meta", "engine"]),
     ("benches", &["proto", "client", "cluster", "meta", "engine"]),
+    ("fuzz", &["engine", "meta", "pgtypes"]),
 ];
-
-/// A package that is no member of the workspace, so that nobody needs libFuzzer, and what it may depend on.
-const FUZZING: (&str, &[&str]) = ("fuzz", &["engine", "meta", "pgtypes"]);
 
 /// A crate from outside, and the only places that may name it.
 const IMPORTERS: &[(&str, &[&str])] = &[
@@ -210,7 +210,7 @@ const RULES: &str = "docs/internals/protocol.md";
 
 #[test]
 fn packages_have_only_allowed_dependencies() {
-    for (directory, allowed) in ARROWS.iter().chain([&FUZZING]) {
+    for (directory, allowed) in ARROWS {
         let text = std::fs::read_to_string(root().join(directory).join("Cargo.toml")).unwrap();
         let wrong = wrong_arrows(&text, allowed);
         assert!(wrong.is_empty(), "{directory} may not depend on {wrong:?}");
@@ -219,6 +219,26 @@ fn packages_have_only_allowed_dependencies() {
     let members: BTreeSet<_> =
         workspace["workspace"]["members"].as_array().unwrap().iter().map(|m| m.as_str().unwrap()).collect();
     assert_eq!(members, ARROWS.iter().map(|(directory, _)| *directory).collect(), "every package has its row");
+}
+
+#[test]
+fn no_manifest_turns_a_test_off() {
+    for (directory, _) in ARROWS {
+        let text = std::fs::read_to_string(root().join(directory).join("Cargo.toml")).unwrap();
+        let manifest: toml::Table = text.parse().unwrap();
+        let is_off = |key: &str| manifest.get("lib").and_then(|lib| lib.get(key)?.as_bool()) == Some(false);
+
+        let prefix = format!("{directory}/src/");
+        for (path, source) in SOURCES.iter().filter(|(path, _)| path.starts_with(&prefix)) {
+            let has_tests = source.code.iter().any(|line| line.contains("#[cfg(test)]") || line.contains("test]"));
+            assert!(!(has_tests && is_off("test")), "{path} has tests: remove `test = false`");
+
+            let mut openings =
+                source.text.lines().filter(|line| line.contains("// ```") || line.contains("//! ```")).step_by(2);
+            let has_example = openings.any(|line| !line.ends_with("```text"));
+            assert!(!(has_example && is_off("doctest")), "{path} has an example: remove `doctest = false`");
+        }
+    }
 }
 
 #[test]
@@ -491,15 +511,21 @@ fn cited_rules(text: &str) -> impl Iterator<Item = (usize, &str)> {
     })
 }
 
+/// Every source file of ours with its path, read once for all checks.
+static SOURCES: LazyLock<Vec<(String, Source)>> = LazyLock::new(|| {
+    let read = |path: PathBuf| {
+        let name = path.strip_prefix(root()).unwrap().to_str().unwrap().to_owned();
+        (name, Source::read(&std::fs::read_to_string(&path).unwrap()))
+    };
+    source_files().into_iter().map(read).collect()
+});
+
 /// Runs a check over every source file of ours and fails with all that it found.
 fn check_all(check: impl Fn(&str, &Source) -> Vec<String>) {
     let mut faults = Vec::new();
-    let files = source_files();
-    assert!(files.len() > 30, "the source files are not found");
-    for path in files {
-        let name = path.strip_prefix(root()).unwrap().to_str().unwrap().to_owned();
-        let source = Source::read(&std::fs::read_to_string(&path).unwrap());
-        faults.extend(check(&name, &source).into_iter().map(|fault| format!("{name}: {fault}")));
+    assert!(SOURCES.len() > 30, "the source files are not found");
+    for (name, source) in SOURCES.iter() {
+        faults.extend(check(name, source).into_iter().map(|fault| format!("{name}: {fault}")));
     }
     assert!(faults.is_empty(), "{} faults:\n{}", faults.len(), faults.join("\n"));
 }
@@ -510,8 +536,7 @@ fn root() -> PathBuf {
 
 fn source_files() -> Vec<PathBuf> {
     let mut files = Vec::new();
-    let mut directories: Vec<PathBuf> =
-        ARROWS.iter().chain([&FUZZING]).map(|(directory, _)| root().join(directory)).collect();
+    let mut directories: Vec<PathBuf> = ARROWS.iter().map(|(directory, _)| root().join(directory)).collect();
     while let Some(directory) = directories.pop() {
         for entry in std::fs::read_dir(directory).unwrap() {
             let path = entry.unwrap().path();

@@ -2,6 +2,8 @@
 //!
 //! A large allocation is charged to the account under which its thread works. It stays there until it is freed, by
 //! whichever thread. Small allocations are only summed per thread, which measures work that never changes its thread.
+//!
+//! Every allocation passes through here. This is a crate of its own, so that development builds can optimise it alone.
 
 use std::alloc::{GlobalAlloc, Layout};
 use std::cell::Cell;
