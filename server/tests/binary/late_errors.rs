@@ -8,12 +8,20 @@ const READINGS: &str = "
         FROM generate_series(0, 199999) i;
     CREATE TABLE d AS SELECT i AS id, 1 AS weight FROM generate_series(0, 19999) i";
 
+/// A condition that holds for all rows of `r`. It fails on the bad value within its subquery.
+const DIVIDES: &str = "EXISTS (SELECT FROM d WHERE id = device AND weight / v > 0)";
+/// Runs for a failing row: the first attempt, five growing batches, and 14 halvings of a batch's devices.
+const RUNS_MAX: u64 = 20;
+
+async fn scans_so_far(sql: &SqlClient) -> u64 {
+    sql.one("SELECT seq_scan FROM pg_stat_user_tables WHERE relname = 'd'").await.parse().unwrap()
+}
+
 /// The only value or the SQLSTATE of a query, and the number of its scans of `d`.
 async fn count_scans(sql: &SqlClient, query: &str) -> (String, u64) {
-    let counter = "SELECT seq_scan FROM pg_stat_user_tables WHERE relname = 'd'";
-    let before: u64 = sql.one(counter).await.parse().unwrap();
+    let before = scans_so_far(sql).await;
     let answer = sql.try_rows(query).await.map_or_else(|error| sqlstate_of(&error), |rows| rows.join("; "));
-    (answer, sql.one(counter).await.parse::<u64>().unwrap() - before)
+    (answer, scans_so_far(sql).await - before)
 }
 
 async fn load_readings(node: &ServerNode) -> SqlClient {
@@ -21,6 +29,18 @@ async fn load_readings(node: &ServerNode) -> SqlClient {
     sql.run(READINGS).await;
     // A join would otherwise scan its tables for their statistics.
     sql.run("ANALYZE r, d").await;
+    sql
+}
+
+/// Like [`load_readings`], but `r` returns its rows in order, which a table does not promise.
+async fn load_ordered_readings(node: &ServerNode) -> SqlClient {
+    let sql = node.connect().await;
+    sql.run(
+        "CREATE VIEW r AS SELECT i / 10 AS device, (i <> 199990)::int AS v FROM generate_series(0, 199999) i OFFSET 0;
+         CREATE TABLE d AS SELECT i AS id, 1 AS weight FROM generate_series(0, 19999) i;
+         ANALYZE d",
+    )
+    .await;
     sql
 }
 
@@ -69,6 +89,119 @@ async fn a_second_attempt_runs_its_subquery_for_many_batches_at_once() {
     assert_eq!(count_scans(&sql, failing).await.0, "22012");
     let excluded = "SELECT count(*) FROM r WHERE v = 0 OR big + 1 IN (SELECT id FROM d)";
     assert_eq!(count_scans(&sql, excluded).await.0, "200000");
+}
+
+#[tokio::test]
+async fn batches_grow_below_a_limit_and_only_its_rows_fail() {
+    let node = ServerNode::start();
+    let sql = load_ordered_readings(&node).await;
+    let (_, scans_of_one_run) = count_scans(&sql, "SELECT sum(weight) FROM d").await;
+
+    let exists = "EXISTS (SELECT FROM d WHERE id = device)";
+    for (query, expected, runs_max) in [
+        (format!("SELECT device FROM r WHERE {exists} AND 100 / v + device < 0 LIMIT 1"), "22012", 6),
+        (format!("SELECT 100 / v FROM r WHERE {exists} OFFSET 199990 LIMIT 5"), "22012", 6),
+        (format!("SELECT device FROM r WHERE {DIVIDES} OFFSET 199989 LIMIT 1"), "19998", RUNS_MAX),
+        (format!("SELECT device FROM r WHERE {DIVIDES} OFFSET 199989 LIMIT 2"), "22012", RUNS_MAX),
+        (format!("(SELECT device FROM r WHERE {DIVIDES}) UNION ALL SELECT 0 OFFSET 199989 LIMIT 1"), "19998", RUNS_MAX),
+    ] {
+        let (answer, scans) = count_scans(&sql, &query).await;
+        assert_eq!(answer, expected, "{query}");
+        assert!(scans <= runs_max * scans_of_one_run, "{scans} scans: {query}");
+    }
+}
+
+#[tokio::test]
+async fn batches_grow_in_a_cursor_which_returns_all_rows_before_the_failing_one() {
+    let node = ServerNode::start();
+    let sql = load_ordered_readings(&node).await;
+    let (_, scans_of_one_run) = count_scans(&sql, "SELECT sum(weight) FROM d").await;
+
+    for query in [
+        format!("SELECT device FROM r WHERE {DIVIDES}"),
+        "SELECT (SELECT id / v FROM d WHERE id = device) FROM r".to_owned(),
+        "SELECT device FROM r WHERE EXISTS (SELECT FROM d WHERE id = device) AND 100 / v + device > 0".to_owned(),
+    ] {
+        let before = scans_so_far(&sql).await;
+        sql.run(&format!("BEGIN; DECLARE c CURSOR FOR {query}; MOVE 199989 IN c")).await;
+        assert_eq!(sql.one("FETCH c").await, "19998", "{query}");
+        assert_eq!(sql.fail("FETCH c").await.0, "22012", "{query}");
+        sql.run("ROLLBACK").await;
+
+        // The cursor's own plan and its reserve each look for the row.
+        let scans = scans_so_far(&sql).await - before;
+        assert!(scans <= 2 * RUNS_MAX * scans_of_one_run, "{scans} scans: {query}");
+    }
+}
+
+#[tokio::test]
+async fn batches_grow_in_a_portal_with_a_row_limit() {
+    let node = ServerNode::start();
+    let sql = load_ordered_readings(&node).await;
+    let (_, scans_of_one_run) = count_scans(&sql, "SELECT sum(weight) FROM d").await;
+
+    let before = scans_so_far(&sql).await;
+    let mut reader = node.connect().await;
+    let transaction = reader.client.transaction().await.unwrap();
+    let query = format!("SELECT device FROM r WHERE {DIVIDES}");
+    let portal = transaction.bind(query.as_str(), &[]).await.unwrap();
+    let error = loop {
+        match transaction.query_portal(&portal, 10_000).await {
+            Ok(rows) => assert_eq!(rows.len(), 10_000),
+            Err(error) => break error,
+        }
+    };
+    assert_eq!(sqlstate_of(&error), "22012");
+
+    let scans = scans_so_far(&sql).await - before;
+    assert!(scans <= RUNS_MAX * scans_of_one_run, "{scans} scans");
+}
+
+#[tokio::test]
+async fn a_limit_or_a_cursor_reads_no_further_batches_for_volatile_calls_or_from_a_recursion() {
+    let node = ServerNode::start();
+    let sql = load_ordered_readings(&node).await;
+
+    // Row 10,000 lies in the second of the ordinary batches.
+    sql.run("CREATE SEQUENCE calls").await;
+    let counting = format!("SELECT nextval('calls'), (SELECT id / v FROM d WHERE id = device) FROM r WHERE {DIVIDES}");
+    sql.run(&format!("BEGIN; DECLARE c CURSOR FOR {counting}; MOVE 10000 IN c; COMMIT")).await;
+    let call_count: u64 = sql.one("SELECT currval('calls')").await.parse().unwrap();
+    assert!(call_count <= 2 * 8192, "{call_count} calls");
+
+    let endless = "WITH RECURSIVE t (device, v) AS (SELECT 1, 1 UNION ALL SELECT device + 1, 1 FROM t)";
+    let first_rows = format!("{endless} SELECT device FROM t WHERE device < 4 AND {DIVIDES} LIMIT 3");
+    sql.run(&format!("SET statement_timeout = '60s'; BEGIN; DECLARE c CURSOR FOR {first_rows}")).await;
+    assert_eq!(sql.rows("FETCH 3 FROM c").await, ["1", "2", "3"]);
+}
+
+#[tokio::test]
+async fn a_subquery_runs_once_for_arguments_that_recur_in_later_batches() {
+    let node = ServerNode::start();
+    let sql = node.connect().await;
+    sql.run(
+        "CREATE VIEW r AS SELECT i % 10000 AS device, 1 AS v FROM generate_series(0, 99999) i OFFSET 0;
+         CREATE TABLE d AS SELECT i AS id, 1 AS weight FROM generate_series(0, 9999) i;
+         ANALYZE d",
+    )
+    .await;
+    let (_, scans_of_one_run) = count_scans(&sql, "SELECT sum(weight) FROM d").await;
+
+    // The volatile call keeps the batches at their ordinary size. The first two have all devices.
+    let volatile = format!("SELECT device, random() < 2 FROM r WHERE {DIVIDES}");
+    let moves = format!("BEGIN; DECLARE c CURSOR FOR {volatile}; MOVE 99999 IN c; FETCH c; COMMIT");
+    let (answer, scans) = count_scans(&sql, &moves).await;
+    assert_eq!(answer, "9999|t");
+    assert!(scans <= 3 * scans_of_one_run, "{scans} scans");
+
+    // Arguments that are equal may still differ.
+    sql.run(
+        "CREATE TABLE z AS SELECT x::float8 AS x, ARRAY[x::float8] AS xs FROM unnest(ARRAY['0', '-0', NULL, '0']) x;
+         BEGIN;
+         DECLARE c CURSOR FOR SELECT (SELECT concat(x, xs, 1 / weight) FROM d WHERE id = 1) FROM z",
+    )
+    .await;
+    assert_eq!(sql.rows("FETCH ALL c").await, ["0{0}1", "-0{-0}1", "{NULL}1", "0{0}1"]);
 }
 
 #[tokio::test]
