@@ -209,7 +209,7 @@ const PCO: Codec = Codec {
     encode: |values, _| match values {
         SampleValues::Integers(values) => pco::standalone::simple_compress(values, &pco_config()).ok(),
         SampleValues::Doubles(values) => pco::standalone::simple_compress(values, &pco_config()).ok(),
-        SampleValues::Texts(_) => None,
+        SampleValues::Strings(_) => None,
     },
     decode: |bytes, _| {
         // The first byte of a chunk says whether it has doubles or integers. Decoding it as the other type is an error.
