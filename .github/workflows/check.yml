@@ -35,4 +35,5 @@ jobs:
             /var/cache/meridian/target
           key: check-${{ hashFiles('Cargo.lock', 'Cargo.toml') }}
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE/.git"
       - run: .ci/run

@@ -126,8 +126,12 @@ impl DataServiceState {
         let (period, mut has_failed) = (tier.grace() / 2, false);
         loop {
             let announced = self.announce(tier).await;
-            if !has_failed && let Err(error) = &announced {
-                warn!(%error, "could not announce the timeline in the tier");
+            match &announced {
+                Ok(()) => {}
+                Err(error) if has_failed => {
+                    tracing::debug!(%error, "could not announce the timeline in the tier again")
+                }
+                Err(error) => warn!(%error, "could not announce the timeline in the tier"),
             }
             has_failed = announced.is_err();
             // The collector or a round may find the share gone meanwhile.

@@ -495,6 +495,9 @@ impl RunningMember {
             Some((NodeRole::Data, _)) => MetaCommand::RemoveNode { node },
             Some((NodeRole::Access, NodeState::Draining)) => {
                 drop(turn);
+                if self.group.leadership().is_none() {
+                    return Ok(Some(self.group.leader_address()));
+                }
                 return self.wait_removed(node).await;
             }
             Some((NodeRole::Access, _)) if access_count == 1 => {

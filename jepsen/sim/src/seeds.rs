@@ -1,5 +1,5 @@
-//! The seeds that a test runs, on all cores. By default these are as many as fit its time limit; a larger number can be
-//! requested. If a seed fails, the smallest one is reported with a command that runs it again.
+//! The seeds that a test runs, on all cores. The environment can ask for others. If a seed fails, the smallest one is
+//! reported with a command that runs it again.
 
 use std::any::Any;
 use std::fmt::Debug;
@@ -7,40 +7,30 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::thread;
-use std::time::{Duration, Instant};
 
 /// Number of seeds after which a long run reports its progress.
 const PROGRESS_SEEDS: u64 = 10_000;
-
-/// Time limit for a test by default.
-const TIME_MAX: Duration = Duration::from_secs(30);
-/// Seeds that are run in any case, however long they take.
-const LEAST: u64 = 1000;
 
 /// The seeds to run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SeedRange {
     range: Range<u64>,
-    /// Time after which no further seed is started, except for the first [`LEAST`].
-    time_max: Option<Duration>,
 }
 
 impl SeedRange {
     /// The seeds that the environment asks for. `MERIDIAN_SIM_SEED=17`: only that seed. `MERIDIAN_SIM_SEEDS=1000000`:
-    /// that many, beginning with `MERIDIAN_SIM_FIRST`. Otherwise `most`, or fewer on a busy machine.
+    /// that many, beginning with `MERIDIAN_SIM_FIRST`. Otherwise `most`.
     ///
     /// # Panics
     /// When one of these variables is not a number.
     #[must_use]
     pub fn asked(most: u64) -> Self {
         if let Some(seed) = number("MERIDIAN_SIM_SEED") {
-            return Self { range: seed..seed + 1, time_max: None };
+            return Self { range: seed..seed + 1 };
         }
         let first = number("MERIDIAN_SIM_FIRST").unwrap_or(0);
-        match number("MERIDIAN_SIM_SEEDS") {
-            Some(count) => Self { range: first..first + count, time_max: None },
-            None => Self { range: first..first + most, time_max: Some(TIME_MAX) },
-        }
+        let count = number("MERIDIAN_SIM_SEEDS").unwrap_or(most);
+        Self { range: first..first + count }
     }
 
     #[must_use]
@@ -50,24 +40,19 @@ impl SeedRange {
 
     #[must_use]
     pub fn within(range: Range<u64>) -> Self {
-        Self { range, time_max: None }
-    }
-
-    fn is_over(&self, seed: u64, begun: Instant) -> bool {
-        let is_late = self.time_max.is_some_and(|time_max| begun.elapsed() > time_max);
-        seed >= self.range.end || (is_late && seed - self.range.start >= LEAST)
+        Self { range }
     }
 
     /// Runs all seeds. Returns their summaries in any order, or the smallest seed that failed. After a failure no
     /// further seed is started.
     pub fn run<S: Send, B: Send>(&self, run: impl Fn(u64) -> Result<S, B> + Sync) -> Result<Vec<S>, (u64, B)> {
-        let (begun, next) = (Instant::now(), AtomicU64::new(self.range.start));
+        let next = AtomicU64::new(self.range.start);
         let summaries = Mutex::new(Vec::new());
         let broken: Mutex<Option<(u64, B)>> = Mutex::new(None);
         let work = || {
             loop {
                 let seed = next.fetch_add(1, Ordering::Relaxed);
-                if self.is_over(seed, begun) || lock(&broken).is_some() {
+                if seed >= self.range.end || lock(&broken).is_some() {
                     return;
                 }
                 match run(seed) {
@@ -135,16 +120,10 @@ mod tests {
 
     #[test]
     fn every_seed_runs_once() {
-        let seeds = SeedRange { range: 3..103, time_max: None };
+        let seeds = SeedRange { range: 3..103 };
         let mut ran = seeds.run(Ok::<_, ()>).unwrap();
         ran.sort_unstable();
         assert_eq!(ran, (3..103).collect::<Vec<_>>());
-    }
-
-    #[test]
-    fn minimum_seeds_run_past_time_limit() {
-        let seeds = SeedRange { range: 0..3 * LEAST, time_max: Some(Duration::ZERO) };
-        assert_eq!(seeds.run(Ok::<_, ()>).unwrap().len() as u64, LEAST);
     }
 
     #[test]

@@ -21,6 +21,7 @@ fn a_test_that_hangs_fails_by_its_name() {
     let script = "echo 'test a::slow has been running for over 60 seconds'
         echo 'test a::stuck has been running for over 60 seconds'
         echo 'test a::slow ... ok'
+        echo 'some output of a::stuck'
         printf 'test a::alone ... '
         exec sleep 600";
     let output = run_with_deadline(5, script);

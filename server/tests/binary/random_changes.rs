@@ -5,24 +5,21 @@
 
 mod statements;
 
-use std::time::{Duration, Instant};
-
 use self::statements::{ChangeGenerator, HYPERTABLES, SCHEMA, TABLES};
 use crate::common::{PostgresServer, ServerCluster, SessionPair};
 use crate::random_queries::choices::RandomChoices;
 
 const ROUNDS: u64 = 12;
 const STEPS: usize = 80;
-/// A busy machine may run fewer than `ROUNDS`. A number from the environment is always reached.
-const TIME: Duration = Duration::from_secs(50);
 
 #[tokio::test]
 #[ignore = "second suite: needs PostgreSQL"]
 async fn random_changes_leave_postgresqls_rows() {
     let number = |name| std::env::var(name).ok().map(|value| value.parse::<u64>().expect("a number"));
-    let (first, rounds, started) = (number("RANDOM_SEED").unwrap_or(1), number("RANDOM_ROUNDS"), Instant::now());
+    let first = number("RANDOM_SEED").unwrap_or(1);
+    let rounds = number("RANDOM_ROUNDS").unwrap_or(ROUNDS);
     let (mut cluster, postgres) = (ServerCluster::start(1, 2), PostgresServer::start());
-    for seed in (first..first + rounds.unwrap_or(ROUNDS)).take_while(|_| rounds.is_some() || started.elapsed() < TIME) {
+    for seed in first..first + rounds {
         let sessions = SessionPair { ours: cluster.connect().await, theirs: postgres.connect().await };
         let mut round = Round {
             sessions,

@@ -41,8 +41,6 @@ use crate::common::{PostgresServer, binary};
 
 const TRIALS: u64 = 1000;
 const TRIALS_UNDER_POLICIES: u64 = 120;
-/// A busy machine may answer fewer than `TRIALS`. A number from the environment is always reached.
-const TIME: Duration = Duration::from_secs(30);
 /// Trials of the default run whose differences are known and not mended yet. Every other run asks them.
 const OPEN: &[u64] = &[];
 /// Time to make one difference smaller.
@@ -91,7 +89,7 @@ struct Run {
     /// The generators in the order in which a layout's trials use them.
     turns: Vec<(&'static str, Generate)>,
     skipped: &'static [u64],
-    time_max: Option<Duration>,
+    has_default_count: bool,
     counts: RefCell<BTreeMap<&'static str, Counts>>,
     /// The numbers of the trials that differ, by their symptom.
     symptoms: RefCell<BTreeMap<String, Vec<u64>>>,
@@ -112,7 +110,7 @@ async fn random_queries_have_postgresqls_rows() {
 #[ignore = "second suite: needs PostgreSQL"]
 async fn random_policies_leave_postgresqls_rows() {
     let mut run = Run::from_environment(FAMILIES_UNDER_POLICIES, TRIALS_UNDER_POLICIES);
-    if run.time_max.is_some() && run.layouts.len() > 1 {
+    if run.has_default_count && run.layouts.len() > 1 {
         run.layouts = &run.layouts[1..3];
     }
     compare(&run, [tables::setup(), sides::setup(), policies::setup(run.seed)].into_iter().flatten().collect()).await;
@@ -183,7 +181,7 @@ impl Run {
             layouts: layout.map_or(&LAYOUTS, |place| std::slice::from_ref(&LAYOUTS[place as usize])),
             turns,
             skipped: if is_default { OPEN } else { &[] },
-            time_max: count.is_none().then_some(TIME),
+            has_default_count: count.is_none(),
             counts: RefCell::default(),
             symptoms: RefCell::default(),
             unjudged: RefCell::default(),
@@ -211,9 +209,6 @@ impl Run {
             let started = Instant::now();
             let own = self.numbers.iter().copied().filter(|number| *number as usize % self.layouts.len() == place);
             for number in own.filter(|number| !self.skipped.contains(number)) {
-                if self.time_max.is_some_and(|time_max| started.elapsed() > time_max) {
-                    break;
-                }
                 if number % PROGRESS_TRIALS < self.layouts.len() as u64 && number >= PROGRESS_TRIALS {
                     println!("{} is at trial {number} after {:.0?}", both.layout.name, started.elapsed());
                 }

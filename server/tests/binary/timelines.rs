@@ -235,8 +235,10 @@ async fn share_unmounted_during_a_wait_is_not_written() {
 
     fs::rename(site.path("store"), site.path("away")).unwrap();
     fs::create_dir(site.path("store")).unwrap();
+    let count_failures = || cluster.data[0].log().matches("could not announce the timeline in").count();
+    let earlier_failures = count_failures();
     cluster.access[0].signal(Signal::SIGCONT);
-    until("an announcement fails", || cluster.data[0].log().contains("could not announce the timeline in")).await;
+    until("the announcement fails", || count_failures() > earlier_failures).await;
     assert_eq!(fs::read_dir(site.path("store")).unwrap().count(), 0);
 }
 

@@ -1,6 +1,6 @@
 //! Restored backups and replayed steps agree with the model under many seeds, and their planted bugs are caught.
 //!
-//! To run more seeds without a time limit: `MERIDIAN_SIM_SEEDS=1000000 cargo test --test simulations
+//! To run more seeds: `MERIDIAN_SIM_SEEDS=1000000 cargo test --test simulations
 //! every_backup -- --nocapture`, or the same with `every_step`.
 
 use std::fmt::Debug;

@@ -1,6 +1,6 @@
 //! A shard on a bad disk keeps its promises under many seeds, and planted bugs are caught.
 //!
-//! A failing seed is reported with the command that runs it again. To run more seeds without a time limit, from seed
+//! A failing seed is reported with the command that runs it again. To run more seeds, from seed
 //! 5000 on: `MERIDIAN_SIM_SEEDS=1000000 MERIDIAN_SIM_FIRST=5000 cargo test --test simulations
 //! loses_nothing -- --nocapture`.
 

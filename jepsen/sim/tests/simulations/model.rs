@@ -1,6 +1,6 @@
 //! The real engine agrees with a model of its rows under many seeds, and planted faults are caught.
 //!
-//! To run more seeds without a time limit: `MERIDIAN_SIM_SEEDS=1000000 cargo test --test simulations
+//! To run more seeds: `MERIDIAN_SIM_SEEDS=1000000 cargo test --test simulations
 //! model::all_reads -- --nocapture`.
 
 use jepsen_sim::model::{ActivityCounts, ModelActivity, StatementBug, run, run_with_statement_bug};

@@ -1,6 +1,6 @@
 //! Whole clusters keep the promises under many seeds, and every planted bug is caught.
 //!
-//! A failing seed is reported with the command that runs it again. To run more seeds without a time limit, from seed
+//! A failing seed is reported with the command that runs it again. To run more seeds, from seed
 //! 5000 on: `MERIDIAN_SIM_SEEDS=1000000 MERIDIAN_SIM_FIRST=5000 cargo test --test simulations
 //! keep_the_promises -- --nocapture`. `MERIDIAN_SIM_TRACE=1` prints faults, epochs and records.
 

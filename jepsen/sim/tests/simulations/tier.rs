@@ -1,6 +1,6 @@
 //! The real engine agrees with the model while its chunks are tiered, and the planted faults of tiering are caught.
 //!
-//! To run more seeds without a time limit: `MERIDIAN_SIM_SEEDS=1000000 cargo test --test simulations
+//! To run more seeds: `MERIDIAN_SIM_SEEDS=1000000 cargo test --test simulations
 //! tier::tiered -- --nocapture`.
 
 use jepsen_sim::model::{ActivityCounts, ModelActivity, run_with_tier};

@@ -389,7 +389,15 @@ async fn a_standby_that_is_stuck_within_a_step_shows_no_rows_and_can_be_promoted
     crate::common::until("the step does not fit", || small.log().contains("could not replay")).await;
     std::fs::remove_file(files_of(&directory, "archive", "2").pop().unwrap()).unwrap();
     assert_eq!(reader.fail("SELECT count(*) FROM t").await.0, "57P03");
-    assert_eq!(operator.one("SELECT pg_promote()").await, "t");
+
+    // Both statements wait for the step, and either wait may end first.
+    let (read, is_promoted) =
+        tokio::join!(reader.try_rows("SELECT count(*) FROM t"), operator.one("SELECT pg_promote()"));
+    assert_eq!(is_promoted, "t");
+    match read {
+        Ok(rows) => assert_eq!(rows, ["70000"]),
+        Err(error) => assert_eq!(crate::common::sqlstate_of(&error), "57P03"),
+    }
     assert_eq!(reader.one("SELECT count(*), (SELECT count(*) FROM u) FROM t").await, "70000|0");
     assert!(reader.one("SELECT replay_error FROM meridian_information.archive").await.contains("but not the rows"));
 }
