@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::deeper;
 use crate::output::{OutputQuery, TARGET, row_number};
 use crate::registry::{OpaqueHandle, Volatility};
-use crate::tree::{BoundQuery, BoundRelation, BoundTable, ExprKind, FromItem, RelationSource};
+use crate::tree::{BoundQuery, BoundRelation, BoundTable, ExprKind, FromItem, JoinKind, RelationSource};
 
 impl OutputQuery {
     /// The query over other rows of the table that `column` comes from, without its order and its limits. `None` if the
@@ -26,6 +26,16 @@ impl OutputQuery {
 
         scanned_table(query, column)?.handle = rows;
         Some(substituted)
+    }
+
+    /// The join of a MERGE without its unmatched rows. Beside only some rows of the target, matched rows of the source
+    /// would be among them, and meet the conditions of WHEN NOT MATCHED.
+    #[must_use]
+    pub fn into_inner_join(mut self) -> Self {
+        if let Some(FromItem::Join(join)) = &mut Arc::make_mut(&mut self.query).from {
+            join.kind = JoinKind::Inner;
+        }
+        self
     }
 
     /// Whether a subquery, a view or a CTE may return other rows in a second run at the same snapshot.

@@ -271,7 +271,7 @@ fn find_pushdown_blocker(
         (change.has_check_option, "a view has a check option"),
         (change.has_policy_subquery, "a policy has a subquery"),
         (change.sets_partitioning_column, "a partitioning column is set"),
-        (change.is_update && write.table.keys == TableKeys::Computed, COMPUTED_KEY),
+        (!change.is_update && write.table.keys == TableKeys::Computed, COMPUTED_KEY),
         (change.is_update && change.keys.touches_keys, SETS_KEY),
         (!change.is_update && change.keys.is_referenced, REFERENCED),
         (write.source == RowSource::Key, "the row is read by its key"),

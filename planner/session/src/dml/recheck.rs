@@ -103,6 +103,12 @@ impl WriteExecutor<'_> {
             fresh_by_origin.entry(fresh_origins.of_row(row)).or_default().push_back(row);
         }
 
+        // The second run has no order, so a locking query cannot tell which of several partners a row had.
+        let is_locking_query = changed.is_none();
+        if is_locking_query && fresh_by_origin.values().any(|partners| partners.len() > 1) {
+            return Err(SqlError::changed_rows());
+        }
+
         let mut picks = Vec::with_capacity(rows.num_rows());
         for row in 0..rows.num_rows() {
             if !is_outdated.value(row) {

@@ -224,6 +224,11 @@ impl Session {
             };
             // If the locks are lost, a transaction without earlier writes can still begin anew.
             if self.undo_keeping_locks(point).await.is_ok() {
+                if start.is_none() {
+                    // The transaction stays open only for its locks.
+                    self.settings().end(false);
+                    self.settings().begin();
+                }
                 return Ok(true);
             }
         }

@@ -95,7 +95,7 @@ impl WriteExecutor<'_> {
             return Ok(());
         }
 
-        let join = with_rows(&merge.join, 0, newest)?;
+        let join = with_rows(&merge.join, 0, newest)?.into_inner_join();
         let context = context.with_input(Arc::new(self.spool_join(merge, &join, context).await?));
         let again = self.read_matched(merge, &context).await?;
         check_repeatable(&merge.join, again.iter().map(|(_, rows)| rows.num_rows()).sum(), newest_count)?;
@@ -128,6 +128,11 @@ fn check_followable(
     }
     if merge.unmatched.is_empty() {
         return Ok(());
+    }
+
+    // A policy may hide the new version from the join, whichever columns have changed.
+    if table.row_security.is_enabled {
+        return Err(SqlError::changed_rows());
     }
 
     // A row of the source that has lost its partner needs the action for unmatched rows.
