@@ -44,10 +44,15 @@ const STACK_BYTES: usize = 128 << 20;
 /// Number of finished batches that may wait for the session.
 const BATCHES_MAX: usize = 2;
 
-const DEFERRAL: ErrorDeferral = ErrorDeferral {
-    is_row_error: |error| is_data_exception(&translate(error).sqlstate),
-    fragment_of: |plan| plan.downcast_ref().map(RemoteScanExec::fragment),
-};
+const DEFERRAL: ErrorDeferral =
+    ErrorDeferral { is_row_error, fragment_of: |plan| plan.downcast_ref().map(RemoteScanExec::fragment) };
+
+/// At the gateway, a value can also name an object that is missing, or ask for a result that is too long.
+fn is_row_error(error: &DataFusionError) -> bool {
+    let error = translate(error);
+    let is_about_name = matches!(error.sqlstate.get(..2), Some("3F" | "42"));
+    is_data_exception(&error.sqlstate) || is_about_name || error.sqlstate == PROGRAM_LIMIT_EXCEEDED
+}
 
 /// A gateway's threads for heavy plans.
 pub struct HeavyThreads(Option<Runtime>);

@@ -135,6 +135,22 @@ async fn batches_grow_in_a_cursor_which_returns_all_rows_before_the_failing_one(
 }
 
 #[tokio::test]
+async fn a_grown_batch_keeps_its_rows_before_other_errors_of_values() {
+    let node = ServerNode::start();
+    let sql = load_ordered_readings(&node).await;
+
+    for (failing, sqlstate) in [
+        ("current_setting(CASE v WHEN 0 THEN 'nosuch' ELSE 'timezone' END)", "42704"),
+        ("length(repeat('x', (1 - v) * 2000000000))", "54000"),
+    ] {
+        let query = format!("SELECT {failing}, (SELECT 100 / weight FROM d WHERE id = device) FROM r");
+        sql.run(&format!("BEGIN; DECLARE c CURSOR FOR {query}; MOVE 199989 IN c; FETCH c")).await;
+        assert_eq!(sql.fail("FETCH c").await.0, sqlstate, "{query}");
+        sql.run("ROLLBACK").await;
+    }
+}
+
+#[tokio::test]
 async fn batches_grow_in_a_portal_with_a_row_limit() {
     let node = ServerNode::start();
     let sql = load_ordered_readings(&node).await;

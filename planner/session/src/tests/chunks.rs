@@ -1,8 +1,9 @@
 //! Tests functions and views about chunks: their rows, effects and errors.
 
 use meridian_proto::ColumnId;
-use meridian_proto::catalog::{Hypertable, Table, TableKind};
+use meridian_proto::catalog::{CatalogDelta, CatalogObject, ClusterSetting, Hypertable, Table, TableKind};
 use meridian_proto::compression::{Compression, OrderBy};
+use meridian_proto::release::{CLUSTER_VERSION, ClusterVersion};
 
 use super::*;
 
@@ -17,6 +18,13 @@ pub(super) fn compressing() -> QueryHarness {
     let table = Table { kind: TableKind::Hypertable(hypertable), ..Table::clone(&table) };
     let altered = BTreeMap::from([(table.id, Arc::new(table))]);
     bench.catalog.overlay = Arc::new(CatalogOverlay { altered, ..CatalogOverlay::default() });
+
+    // Only a cluster of this version compresses with settings that are not committed yet.
+    let setting = ClusterSetting { name: CLUSTER_VERSION.to_owned(), value: ClusterVersion::THIRD.to_string() };
+    let version = bench.catalog.view.version();
+    let changed = vec![CatalogObject::Setting(setting)];
+    let delta = CatalogDelta { from: version, to: version, changed, removed: Vec::new() };
+    bench.catalog.view = Arc::new(bench.catalog.view.apply(&delta).unwrap());
     bench
 }
 
