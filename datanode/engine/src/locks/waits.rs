@@ -71,7 +71,7 @@ impl LockWaits {
         let is_overtaken = blockers.iter().any(|blocker| !wait.blockers.contains(blocker));
         if is_overtaken && let Some(claim) = &mut wait.claim {
             claim.end = Some(now + claim.next_length);
-            claim.next_length = CLAIM_MAX.min(2 * claim.next_length);
+            claim.next_length = CLAIM_MAX.min(claim.next_length.saturating_mul(2));
         }
         wait.remaining = blockers.clone();
         wait.blockers = blockers;
