@@ -2,6 +2,7 @@
 //! which rows remain. The first session then changes the row, so any lock that the waiting one holds is a deadlock.
 
 use std::pin::{Pin, pin};
+use std::time::Duration;
 
 use futures::future::join_all;
 
@@ -9,6 +10,8 @@ use crate::common::{PostgresServer, ServerCluster, ServerNode, SqlClient, sqlsta
 
 /// Cases that run at a time. Each has rows of its own.
 const LANES: usize = 4;
+/// Most statements answer within this time, so nobody asks whether they wait.
+const POLL_PAUSE: Duration = Duration::from_millis(10);
 
 const TABLES: &str = "CREATE TABLE t (id int PRIMARY KEY, n int);
     CREATE TABLE p (id int PRIMARY KEY, n int);
@@ -175,6 +178,11 @@ impl Lane {
         tokio::join!(one.run("BEGIN"), other.run("BEGIN"));
 
         let mut events = vec![answer(one, first).await];
+        if events[0].starts_with("error") {
+            // PostgreSQL sends an error before it releases the locks. Its next answer comes after that.
+            assert_eq!(one.fail("SELECT 1").await.0, "25P02");
+        }
+
         let mut second = pin!(answer(other, second));
         let mut third = pin!(answer(one, third));
         if let Some(answer) = self.answer_unless_waiting(1, second.as_mut()).await {
@@ -207,7 +215,14 @@ impl Lane {
     ) -> Option<String> {
         let (waiter, holder) = (&self.sessions[session].1, &self.sessions[1 - session].1);
         let is_waiting = format!("SELECT {holder} = ANY (pg_blocking_pids({waiter}))");
-        let waits = async { while self.observer.one(&is_waiting).await == "f" {} };
+        let waits = async {
+            loop {
+                tokio::time::sleep(POLL_PAUSE).await;
+                if self.observer.one(&is_waiting).await == "t" {
+                    return;
+                }
+            }
+        };
         tokio::select! {
             biased;
             answer = running => Some(answer),
