@@ -47,7 +47,7 @@ fn files_are_read_or_rejected() {
 
 #[test]
 fn shards_open_with_any_log_or_say_why_not() {
-    replay("log", log_arbitrary);
+    replay("shard_log", log_arbitrary);
 }
 
 #[test]

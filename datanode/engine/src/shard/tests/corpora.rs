@@ -40,11 +40,11 @@ fn seeds(disk: &SimulatedDisk) -> Seeds {
             records.push(record.kind | if is_first { 0x80 } else { 0 });
             records.extend_from_slice(&(record.payload.len() as u16).to_le_bytes());
             records.extend_from_slice(record.payload);
-            seeds.push(("log", format!("kind-{}", record.kind), records.clone()));
+            seeds.push(("shard_log", format!("kind-{}", record.kind), records.clone()));
         }
         start = batch::next_start(start, found[0].batch_bytes);
     }
-    seeds.push(("log", "file".to_owned(), [&[0], &log[BLOCK_BYTES..start]].concat()));
+    seeds.push(("shard_log", "file".to_owned(), [&[0], &log[BLOCK_BYTES..start]].concat()));
 
     let manifest = disk.bytes(&file(disk, "7/MANIFEST")).unwrap();
     let length = u64::from_le_bytes(manifest[48..56].try_into().unwrap()) as usize;
@@ -104,7 +104,7 @@ fn fuzz_seeds_are_valid() {
     let seeds: Seeds = seeds(&disk).into_iter().chain(programs()).collect();
     for (target, name, bytes) in &seeds {
         match *target {
-            "log" => log_arbitrary(bytes),
+            "shard_log" => log_arbitrary(bytes),
             "manifest" => manifest_arbitrary(bytes),
             "footer" => footer_arbitrary(bytes),
             "rows" => rows_arbitrary(bytes),
