@@ -99,6 +99,15 @@ struct Case {
     remaining_rows: String,
 }
 
+impl Case {
+    /// Whether the parent has two guarding children when it is deleted. PostgreSQL fails at the first that it finds,
+    /// so the order of its pages decides whether it waits for the other session's child.
+    fn may_fail_without_waiting(&self) -> bool {
+        let [first, _, third] = &self.statements;
+        first.starts_with("INSERT INTO guarded") && third.starts_with("DELETE FROM p")
+    }
+}
+
 /// Two sessions with their process ids, and one that watches them.
 struct Lane {
     sessions: [(SqlClient, String); 2],
@@ -191,6 +200,7 @@ impl Lane {
             other.run("COMMIT").await;
             events.push(match early {
                 Some(answer) => answer,
+                None if case.may_fail_without_waiting() => third.await,
                 None => format!("waits, then {}", third.await),
             });
             one.run("COMMIT").await;
