@@ -11,7 +11,7 @@ use arrow::datatypes::DataType;
 use arrow::error::ArrowError;
 use meridian_proto::row_hash::numbers_of_times;
 use meridian_proto::schema::TableSchema;
-use meridian_proto::{ColumnId, Lsn};
+use meridian_proto::{ColumnId, Lsn, Ts};
 
 use crate::index::IndexLookup;
 use crate::scan::ValueBound;
@@ -45,6 +45,9 @@ pub(super) struct BatchFacts {
     last_hit: Vec<u32>,
     /// The low bits of the rows' hashes, sorted. They rule out most tombstones without hashing the rows again.
     fingerprints: Vec<u32>,
+    /// The commit from which on no row is left. Each UPDATE of a whole table leaves such batches until the flush, and
+    /// matching them with all later tombstones would make every further one slower.
+    deleted_at: Option<Ts>,
 }
 
 impl BatchFacts {
@@ -59,6 +62,13 @@ impl BatchFacts {
         reading: &MemtableRead<'_>,
         origin: impl Fn(usize) -> RowOrigin,
     ) -> Result<Option<BooleanBuffer>, ArrowError> {
+        if self.deleted_at.is_none() {
+            self.deleted_at = self.find_last_deletion();
+        }
+        if self.deleted_at.is_some_and(|commit| reading.view.sees(commit)) {
+            return Ok(Some(BooleanBuffer::new_unset(batch.num_rows())));
+        }
+
         let fresh = LsnSpan { after: self.upto, upto: reading.tombstones.newest() };
         if fresh.after < fresh.upto {
             self.match_tombstones(batch, reading, fresh, origin)?;
@@ -72,6 +82,16 @@ impl BatchFacts {
         left.append_n(batch.num_rows(), true);
         seen.flat_map(|(_, rows)| rows).for_each(|row| left.set_bit(*row as usize, false));
         Ok(Some(left.finish()))
+    }
+
+    /// `None` unless committed tombstones are known to hit all rows.
+    fn find_last_deletion(&self) -> Option<Ts> {
+        let mut last = None;
+        for at in &self.last_hit {
+            let (tombstone, _) = self.hits.get(*at as usize)?;
+            last = last.max(Some(tombstone.commit()?));
+        }
+        last
     }
 
     fn match_tombstones(

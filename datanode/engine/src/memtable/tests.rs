@@ -1,16 +1,18 @@
 //! Order, visibility and accounting of rows in memory.
 
+use std::rc::Rc;
 use std::sync::Arc;
 
 use arrow::array::{ArrayRef, AsArray, Int64Array, StringArray, TimestampMicrosecondArray};
 use arrow::datatypes::{Int64Type, TimestampMicrosecondType};
 use meridian_proto::schema::Column;
-use meridian_proto::{ColumnId, ProducerId, SchemaVersion, Sequence, SqlType};
+use meridian_proto::{ColumnId, Lsn, ProducerId, SchemaVersion, Sequence, SqlType};
 
 use super::sort::{UnsortedBatches, sorted};
 use super::*;
 use crate::scan::SortKey;
 use crate::testing::run;
+use crate::tombstone::{DeletedRows, RowTombstone};
 use crate::tombstone_list::{TombstoneFilter, TombstoneList};
 
 const NOTHING: [i64; 0] = [];
@@ -103,15 +105,19 @@ fn many_rows_are_sorted_as_a_plain_sort_would() {
 }
 
 fn seen(memtable: &Memtable, view: &ReaderView) -> Vec<i64> {
+    seen_beside(memtable, view, &TombstoneList::default())
+}
+
+fn seen_beside(memtable: &Memtable, view: &ReaderView, tombstones: &TombstoneList) -> Vec<i64> {
     let reading = super::MemtableRead {
         view,
         columns: &[2],
         bounds: &[],
         sought: None,
         skipped: 0.into(),
-        tombstones: &TombstoneList::default(),
+        tombstones,
         schema: &schema(),
-        time: None,
+        time: Some(schema().columns[0].id),
     };
     let batches = memtable.contents().visible(&reading, |_| IntentOutcome::Undecided).unwrap();
     batches.iter().flat_map(|rows| values(&rows.batch, 0)).collect()
@@ -148,6 +154,27 @@ fn intents_are_visible_to_later_commands_and_once_committed() {
     assert_eq!(seen(&memtable, &at(29)), NOTHING);
     assert_eq!(seen(&memtable, &at(30)), [1, 2]);
     assert_eq!((memtable.intent_bytes(), memtable.bytes(), memtable.rows()), (0, 200, 2));
+}
+
+#[test]
+fn a_batch_whose_rows_are_all_deleted_stays_visible_to_earlier_snapshots() {
+    let mut memtable = Memtable::default();
+    memtable.insert(batch(&[(1, None, 1), (2, None, 2)]), Ts(10), 100).unwrap();
+    let mut tombstones = TombstoneList::default();
+    for (time, sequence) in [(1, 1), (2, 2)] {
+        let rows = Arc::new(DeletedRows { time: Some((time, time)), ..DeletedRows::default() });
+        tombstones.push((Lsn(sequence), Rc::new(RowTombstone::new(id(sequence), CommandId(0), Ts(10), rows, None))));
+    }
+
+    tombstones.commit(id(2), Ts(20));
+    for _ in 0..2 {
+        assert_eq!(seen_beside(&memtable, &at(99), &tombstones), [1]);
+    }
+
+    tombstones.commit(id(1), Ts(30));
+    for (snapshot, expected) in [(30, &[][..]), (99, &[]), (29, &[1]), (19, &[1, 2])] {
+        assert_eq!(seen_beside(&memtable, &at(snapshot), &tombstones), expected);
+    }
 }
 
 #[test]
