@@ -1,6 +1,7 @@
 //! The HTTP front end: InfluxDB's line protocol and Prometheus remote write, which decode to `points`, and remote read.
 //! Senders repeat a request after a status of 5xx, and discard it after most others.
 
+mod arrival_clock;
 mod points;
 mod series_cache;
 
@@ -43,6 +44,7 @@ use serde_json::json;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
+use self::arrival_clock::ArrivalClock;
 use self::buckets::InfluxBucket;
 use self::points::{DecodedPoints, IngestProtocol};
 use self::probes::json_response;
@@ -56,6 +58,8 @@ const SAMPLES_TABLE: &str = "prometheus";
 const INFLATE_STEP_BYTES: u64 = 1 << 20;
 /// Time for which the body of a rejected request is still read.
 const DISCARD_MAX: Duration = Duration::from_secs(5);
+
+static ARRIVALS: ArrivalClock = ArrivalClock::new();
 
 pub fn routes(series_cache_bytes: usize) -> Router {
     let lines = |usual: &'static str| {
@@ -90,7 +94,10 @@ async fn write_lines(
         bucket: InfluxBucket::new(IngestProtocol::Lines, &caller.permit.database.name, |name| parameter(&uri, name)),
         accepts_partial: given("accept_partial").is_none_or(|value| !value.eq_ignore_ascii_case("false")),
     };
-    let decode = move |body: Vec<u8>| line_protocol::decode(&body, &precision, clock_us(), &cache);
+    let decode = move |body: Vec<u8>| {
+        let now_us = ARRIVALS.assign_time(clock_us());
+        line_protocol::decode(&body, &precision, now_us, &cache)
+    };
     write(caller, request, options, decode).await.map_err(response_of)
 }
 
