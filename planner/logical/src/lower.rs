@@ -65,7 +65,7 @@ pub(crate) use self::select::calls_routine;
 pub(crate) use self::value::LoweredExpr;
 use crate::functions::session::SessionInput;
 use crate::generic_plan::GenericPlanBuilder;
-use crate::passes::{GrowthScope, SpecialCalls};
+use crate::passes::SpecialCalls;
 use crate::relations::RelationProvider;
 use crate::spool::StoredRows;
 use crate::wide_schemas::projection;
@@ -242,7 +242,7 @@ impl<'a> QueryLowering<'a> {
             are_awaited: self.has_awaited_calls,
             stream_rows: false,
             need_single_rows,
-            growth: if need_single_rows { GrowthScope::Nowhere } else { self.growth_scope() },
+            grow_batches: !need_single_rows && self.calls_subplans_for_batches(),
         }
     }
 

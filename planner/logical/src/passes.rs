@@ -33,16 +33,8 @@ pub(crate) struct SpecialCalls {
     /// Whether such rows also leave the plan one by one.
     pub stream_rows: bool,
     pub have_policies: bool,
-    pub growth: GrowthScope,
-}
-
-/// Where the calls of subplans get growing batches.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum GrowthScope {
-    Nowhere,
-    /// Only where all rows are read, since a volatile call or a routine must not run for more rows.
-    WholeInputs,
-    Everywhere,
+    /// Whether the calls of subplans get growing batches.
+    pub grow_batches: bool,
 }
 
 pub(crate) fn join_subqueries(

@@ -249,10 +249,12 @@ impl<'a> StatementPlanner<'a> {
     }
 
     pub fn optimize(&self, planned: UnoptimizedPlan) -> Result<LogicalPlan, SqlError> {
-        let plan = optimize(planned.plan, self.base, planned.calls)?;
+        let mut plan = optimize(planned.plan, self.base, planned.calls)?;
         let evaluation = self.environment.evaluation.get();
-        let plan =
-            with_growing_batches(plan, planned.calls.growth, evaluation.stops_early || evaluation.rows_max.is_some())?;
+        if planned.calls.grow_batches {
+            plan = with_growing_batches(plan, evaluation.stops_early || evaluation.rows_max.is_some())?;
+        }
+
         let defers_errors = planned.hazards.fails_in_batches && evaluation.stops_early;
         Ok(if defers_errors { with_deferred_errors(plan)? } else { plan })
     }

@@ -64,7 +64,10 @@ impl SubplanContext {
     async fn start(&self, plan: LogicalPlan) -> Result<RowStream, SqlError> {
         let base = self.runner.base_state();
         let plan = interruptible(|| join_subqueries(plan, base, &self.environment))?;
-        let plan = with_growing_batches(optimize(plan, base, self.calls)?, self.calls.growth, false)?;
+        let mut plan = optimize(plan, base, self.calls)?;
+        if self.calls.grow_batches {
+            plan = with_growing_batches(plan, false)?;
+        }
         let plan = with_serial_calls(plan)?;
         self.runner.start(&plan, &self.environment).await
     }

@@ -97,9 +97,16 @@ async fn batches_grow_below_a_limit_and_only_its_rows_fail() {
     let sql = load_ordered_readings(&node).await;
     let (_, scans_of_one_run) = count_scans(&sql, "SELECT sum(weight) FROM d").await;
 
+    sql.run("CREATE FUNCTION same(n int) RETURNS int LANGUAGE sql AS 'SELECT n'").await;
     let exists = "EXISTS (SELECT FROM d WHERE id = device)";
     for (query, expected, runs_max) in [
         (format!("SELECT device FROM r WHERE {exists} AND 100 / v + device < 0 LIMIT 1"), "22012", 6),
+        (format!("SELECT random() FROM r WHERE {DIVIDES} OFFSET 199990 LIMIT 1"), "22012", RUNS_MAX),
+        (
+            format!("SELECT device FROM r WHERE same(device) >= 0 AND {DIVIDES} OFFSET 199989 LIMIT 1"),
+            "19998",
+            RUNS_MAX,
+        ),
         (format!("SELECT 100 / v FROM r WHERE {exists} OFFSET 199990 LIMIT 5"), "22012", 6),
         (format!("SELECT device FROM r WHERE {DIVIDES} OFFSET 199989 LIMIT 1"), "19998", RUNS_MAX),
         (format!("SELECT device FROM r WHERE {DIVIDES} OFFSET 199989 LIMIT 2"), "22012", RUNS_MAX),
@@ -119,6 +126,7 @@ async fn batches_grow_in_a_cursor_which_returns_all_rows_before_the_failing_one(
 
     for query in [
         format!("SELECT device FROM r WHERE {DIVIDES}"),
+        format!("SELECT device + (random() > 2)::int FROM r WHERE {DIVIDES}"),
         "SELECT (SELECT id / v FROM d WHERE id = device) FROM r".to_owned(),
         "SELECT device FROM r WHERE EXISTS (SELECT FROM d WHERE id = device) AND 100 / v + device > 0".to_owned(),
     ] {
@@ -174,16 +182,16 @@ async fn batches_grow_in_a_portal_with_a_row_limit() {
 }
 
 #[tokio::test]
-async fn a_limit_or_a_cursor_reads_no_further_batches_for_volatile_calls_or_from_a_recursion() {
+async fn a_cursor_reads_ahead_by_a_few_times_its_rows_and_not_at_all_from_a_recursion() {
     let node = ServerNode::start();
     let sql = load_ordered_readings(&node).await;
 
-    // Row 10,000 lies in the second of the ordinary batches.
+    // Row 10,000 lies in the second batch, which is four times the first.
     sql.run("CREATE SEQUENCE calls").await;
     let counting = format!("SELECT nextval('calls'), (SELECT id / v FROM d WHERE id = device) FROM r WHERE {DIVIDES}");
     sql.run(&format!("BEGIN; DECLARE c CURSOR FOR {counting}; MOVE 10000 IN c; COMMIT")).await;
     let call_count: u64 = sql.one("SELECT currval('calls')").await.parse().unwrap();
-    assert!(call_count <= 2 * 8192, "{call_count} calls");
+    assert!(call_count <= 5 * 8192, "{call_count} calls");
 
     let endless = "WITH RECURSIVE t (device, v) AS (SELECT 1, 1 UNION ALL SELECT device + 1, 1 FROM t)";
     let first_rows = format!("{endless} SELECT device FROM t WHERE device < 4 AND {DIVIDES} LIMIT 3");
@@ -203,7 +211,7 @@ async fn a_subquery_runs_once_for_arguments_that_recur_in_later_batches() {
     .await;
     let (_, scans_of_one_run) = count_scans(&sql, "SELECT sum(weight) FROM d").await;
 
-    // The volatile call keeps the batches at their ordinary size. The first two have all devices.
+    // The first two batches have all devices, and the third needs no run.
     let volatile = format!("SELECT device, random() < 2 FROM r WHERE {DIVIDES}");
     let moves = format!("BEGIN; DECLARE c CURSOR FOR {volatile}; MOVE 99999 IN c; FETCH c; COMMIT");
     let (answer, scans) = count_scans(&sql, &moves).await;

@@ -17,7 +17,6 @@ use meridian_planner_binder::tree::{BoundQuery, ExprKind, RelationSource};
 use super::subqueries::{is_correlated, scalar};
 use super::value::joined;
 use super::{LoweredQuery, QueryLowering, Result, filtered, one_row};
-use crate::passes::GrowthScope;
 use crate::rules::barrier::SecurityBarrier;
 use crate::rules::decorrelate::has_subquery;
 use crate::rules::excluded_rows::AvoidableErrors;
@@ -60,17 +59,9 @@ impl QueryLowering<'_> {
     }
 
     /// A cursor's first plan is cautious, so it calls subplans as a lazy one does.
-    pub(super) fn growth_scope(&self) -> GrowthScope {
-        let evaluation = self.statement.environment.evaluation.get();
-        if self.streams_rows || !(self.is_lazy || evaluation.stops_early) {
-            GrowthScope::Nowhere
-        } else if !self.has_effects && !self.is_volatile {
-            GrowthScope::Everywhere
-        } else if evaluation.stops_early || evaluation.rows_max.is_some() {
-            GrowthScope::Nowhere
-        } else {
-            GrowthScope::WholeInputs
-        }
+    pub(super) fn calls_subplans_for_batches(&self) -> bool {
+        let is_cursor = self.statement.environment.evaluation.get().stops_early;
+        !self.streams_rows && (self.is_lazy || is_cursor)
     }
 
     /// Whether there may be no later plan to make up for an error that this one raises on an excluded row.

@@ -1,5 +1,8 @@
 //! Gives growing batches to the operators of a lazy plan or a cursor that call a subplan. A call plans and runs its
 //! subquery once for each batch, so ordinary batches would read the subquery's tables hundreds of times.
+//!
+//! Below a LIMIT, volatile calls then run ahead by a few times the rows so far, where they otherwise do by one batch.
+//! Calls that could tell are made for single rows, and their statements do not come here.
 
 use std::sync::Arc;
 
@@ -12,7 +15,6 @@ use meridian_fragment::TreeWalk;
 use meridian_planner_binder::deeper;
 
 use super::call::SubplanCall;
-use crate::passes::GrowthScope;
 use crate::rules::partial_functions::is_fallible;
 use crate::rules::sorted_inputs::with_deferred_errors;
 use crate::serial::{SerialBatching, SerialNode};
@@ -23,22 +25,18 @@ const FACTOR_MAX: usize = 128;
 const UNSIZED_FACTOR_MAX: usize = 16;
 
 /// `is_limited`: whether a cursor or a LIMIT above the plan may leave rows unread, which then must not fail.
-pub(crate) fn with_growing_batches(plan: LogicalPlan, scope: GrowthScope, is_limited: bool) -> Result<LogicalPlan> {
-    if scope == GrowthScope::Nowhere {
-        return Ok(plan);
-    }
-
+pub(crate) fn with_growing_batches(plan: LogicalPlan, is_limited: bool) -> Result<LogicalPlan> {
     let is_input_limited = match plan {
         LogicalPlan::Limit(_) => true,
         LogicalPlan::Aggregate(_) | LogicalPlan::Sort(_) => false,
         _ => is_limited,
     };
-    let grow = |input| deeper(|| with_growing_batches(input, scope, is_input_limited)).map(Transformed::yes);
+    let grow = |input| deeper(|| with_growing_batches(input, is_input_limited)).map(Transformed::yes);
     let plan = plan.map_children(grow).data()?;
     if !plan.expressions().iter().any(SubplanCall::reads_rows_within) {
         return Ok(plan);
     }
-    if is_input_limited && (scope == GrowthScope::WholeInputs || may_be_endless(&plan)?) {
+    if is_input_limited && may_be_endless(&plan)? {
         return Ok(plan);
     }
 
