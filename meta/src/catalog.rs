@@ -34,6 +34,7 @@ mod series;
 mod settings;
 mod slots;
 mod standby;
+pub mod next_periods;
 
 #[cfg(test)]
 mod tests;

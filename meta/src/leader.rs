@@ -2,6 +2,7 @@
 //! and out of it. When another member should lead instead, it stops sending, so that the others elect one
 //! ([`step_down`]). It also repairs and balances the replicas of chunks ([`steering`]), and starts due jobs ([`jobs`]).
 
+pub mod chunks_ahead;
 mod jobs;
 mod step_down;
 mod steering;
