@@ -1,5 +1,5 @@
-//! Values of sequences. A gateway reserves them in ranges, so that not every row waits for the catalog. Values that are
-//! left when it stops are lost, and so are those that it holds when another gateway runs `setval`.
+//! Values of sequences. A gateway reserves them in ranges that grow with their use, so that few rows wait for the
+//! catalog. Values that are left when it stops are lost, and so are those that it holds when another gateway runs `setval`.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -9,7 +9,7 @@ use std::time::Duration;
 use meridian_cluster::Cluster;
 use meridian_proto::catalog::NodeRole;
 use meridian_proto::command::{CommandReply, MetaCommand};
-use meridian_proto::object::{SchemaObject, Sequence, SequenceRange};
+use meridian_proto::object::{ObjectKind, SchemaObject, Sequence, SequenceRange};
 use meridian_proto::pending_ddl::pending_ddl_of;
 use meridian_proto::sqlstate::{INTERNAL_ERROR, SEQUENCE_GENERATOR_LIMIT_EXCEEDED};
 use meridian_proto::transfer::LAST_RESTORE;
@@ -23,7 +23,15 @@ use crate::supervision::block_on;
 /// Maximum wait for the meta group.
 const META_TIMEOUT: Duration = Duration::from_secs(15);
 /// Minimum number of values that are reserved at once.
-const RANGE: u64 = 32;
+const RANGE_MIN: u64 = 32;
+/// Largest range that is reserved ahead: at a million rows a second, one entry of the catalog a second.
+const RANGE_MAX: u64 = 1 << 20;
+/// A range is at most this part of the values that were used before it. So a restart loses only that share.
+const USE_DIVISOR: u64 = 8;
+/// A range is at most this part of all values of its sequence, since other gateways must find some too.
+const CAPACITY_DIVISOR: u64 = 1024;
+/// A sequence whose range has lasted this long starts again with small ones.
+const IDLE_AFTER: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
 pub struct SequenceCache {
@@ -39,6 +47,8 @@ pub struct SequenceCache {
 #[derive(Default)]
 struct Inner {
     ranges: HashMap<u32, SequenceRange>,
+    /// The recent use of each sequence. Its lock is held during a reservation, so that no range replaces another.
+    uses: HashMap<u32, Arc<tokio::sync::Mutex<SequenceUse>>>,
     /// Sequences of open transactions, which the catalog does not know yet.
     pending: HashMap<u32, Sequence>,
 
@@ -52,6 +62,16 @@ struct Inner {
     /// The catalog version that `recalls` was read from.
     version: CatalogVersion,
     /// The number of times that ranges were discarded because their sequences may have moved.
+    discard_count: u64,
+}
+
+/// The use of a sequence by this gateway, from which the size of its next range follows.
+#[derive(Default)]
+struct SequenceUse {
+    /// Values that were reserved since the sequence was last idle or discarded.
+    count: u64,
+    last_reserved: Option<Instant>,
+    /// [`Inner::discard_count`] at the last reservation.
     discard_count: u64,
 }
 
@@ -102,15 +122,16 @@ impl SequenceCache {
 
     /// Stores a sequence with its new position. The same entry makes the other access nodes discard their ranges.
     pub fn store(&self, sequence: SchemaObject) -> Result<(), SqlError> {
+        let deadline = Instant::now() + META_TIMEOUT;
         let shared_by = self.node.filter(|_| pending_ddl_of(&sequence.namespace).is_none());
         let (Some((cluster, _)), Some(node)) = (&self.catalog, shared_by) else {
-            return self.propose(MetaCommand::AlterObject(sequence)).map(drop);
+            return self.propose(MetaCommand::AlterObject(sequence), deadline).map(drop);
         };
         // The count tells calls at one version apart. A restart begins it again, and raises the version.
         let count = self.stored_count.fetch_add(1, Ordering::Relaxed);
         let value = Some(format!("{} {count}", cluster.catalog.current().version()));
         let recall = MetaCommand::SetSetting { name: last_setval(node), value };
-        self.propose(MetaCommand::Batch(vec![MetaCommand::AlterObject(sequence), recall])).map(drop)
+        self.propose(MetaCommand::Batch(vec![MetaCommand::AlterObject(sequence), recall]), deadline).map(drop)
     }
 
     /// Restarts a sequence at `next`. Reserved values are discarded.
@@ -189,8 +210,19 @@ impl SequenceCache {
     /// Gets up to `count` values from the catalog, and reserves further ones. A range that a `setval` may have
     /// overtaken serves only this call.
     fn reserve(&self, oid: u32, count: u64) -> Result<SequenceRange, SqlError> {
+        let deadline = Instant::now() + META_TIMEOUT;
+        let shared_use = Arc::clone(self.lock().uses.entry(oid).or_default());
+        let mut recent_use = shared_use.try_lock().or_else(|_| block_on(shared_use.lock()))?;
+        // Another session may have reserved a range meanwhile.
+        if let Some(taken) = self.lock().take(oid, count) {
+            return taken;
+        }
+
         let discard_count = self.lock().discard_count;
-        let mut range = self.allocate(oid, count.max(RANGE))?;
+        let size = recent_use.pick_size(discard_count, Instant::now(), || self.capacity_of(oid));
+        let mut range = self.allocate(oid, count.max(size), deadline)?;
+        recent_use.count = recent_use.count.saturating_add(range.count);
+
         let (taken, mut inner) = (split_off(&mut range, count), self.lock());
         if range.count > 0 && inner.discard_count == discard_count {
             inner.ranges.insert(oid, range);
@@ -198,22 +230,34 @@ impl SequenceCache {
         Ok(taken)
     }
 
-    fn allocate(&self, oid: u32, count: u64) -> Result<SequenceRange, SqlError> {
-        match self.propose(MetaCommand::AdvanceSequence { oid, count })? {
+    /// The number of values that a sequence can have; 0 if this node does not know it yet.
+    fn capacity_of(&self, oid: u32) -> u64 {
+        let Some((cluster, _)) = &self.catalog else { return 0 };
+        let view = cluster.catalog.current();
+        match view.objects().find(|object| object.oid == oid).map(|object| &object.kind) {
+            Some(ObjectKind::Sequence(sequence)) => {
+                sequence.max.abs_diff(sequence.min) / sequence.increment.unsigned_abs().max(1)
+            }
+            _ => 0,
+        }
+    }
+
+    fn allocate(&self, oid: u32, count: u64, deadline: Instant) -> Result<SequenceRange, SqlError> {
+        match self.propose(MetaCommand::AdvanceSequence { oid, count }, deadline)? {
             CommandReply::Sequence(range) => Ok(range),
             _ => Err(SqlError::new(INTERNAL_ERROR, "the catalog returned no sequence values")),
         }
     }
 
     /// Proposes a command and blocks until the catalog answers, since expressions are evaluated synchronously.
-    fn propose(&self, command: MetaCommand) -> Result<CommandReply, SqlError> {
+    fn propose(&self, command: MetaCommand, deadline: Instant) -> Result<CommandReply, SqlError> {
         let Some((cluster, runtime)) = self.catalog.clone() else {
             return Err(SqlError::new(INTERNAL_ERROR, "there is no catalog to ask for values"));
         };
         let (sender, receiver) = mpsc::channel();
         runtime.spawn(async move {
             // Fails if the caller was cancelled, when nobody needs the reply.
-            let _ = sender.send(cluster.meta.propose(command, Instant::now() + META_TIMEOUT).await);
+            let _ = sender.send(cluster.meta.propose(command, deadline).await);
         });
         let wait = || receiver.recv();
         let runs_tasks =
@@ -245,6 +289,24 @@ impl Inner {
     }
 }
 
+impl SequenceUse {
+    /// The size of the range that is reserved at `now`. Discarded values were not used, so they start the count anew.
+    fn pick_size(&mut self, discard_count: u64, now: Instant, capacity: impl FnOnce() -> u64) -> u64 {
+        let was_idle = self.last_reserved.is_none_or(|last| now.duration_since(last) > IDLE_AFTER);
+        if was_idle || discard_count != self.discard_count {
+            self.count = 0;
+        }
+        self.last_reserved = Some(now);
+        self.discard_count = discard_count;
+
+        let size = self.count / USE_DIVISOR;
+        if size <= RANGE_MIN {
+            return RANGE_MIN;
+        }
+        size.min(capacity() / CAPACITY_DIVISOR).clamp(RANGE_MIN, RANGE_MAX)
+    }
+}
+
 /// Takes up to `count` values from the start of a range.
 fn split_off(range: &mut SequenceRange, count: u64) -> SequenceRange {
     let taken = SequenceRange { count: count.min(range.count), ..*range };
@@ -256,4 +318,41 @@ fn split_off(range: &mut SequenceRange, count: u64) -> SequenceRange {
 /// The setting that changes with each `setval` of an access node. One for each sequence would outlive the sequence.
 fn last_setval(node: NodeId) -> String {
     format!("setval.last.{}", node.0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Reserves ranges until `total` values are used, and returns their sizes.
+    fn sizes_for(recent_use: &mut SequenceUse, now: Instant, capacity: u64, total: u64) -> Vec<u64> {
+        let mut sizes = Vec::new();
+        while recent_use.count < total {
+            let size = recent_use.pick_size(0, now, || capacity);
+            recent_use.count += size;
+            sizes.push(size);
+        }
+        sizes
+    }
+
+    #[test]
+    fn ranges_grow_with_use_unless_the_sequence_is_small() {
+        let sizes = sizes_for(&mut SequenceUse::default(), Instant::now(), u64::MAX, 20_000_000);
+        assert_eq!(sizes[..9], [RANGE_MIN; 9]);
+        assert_eq!(sizes.last(), Some(&RANGE_MAX));
+        assert!(sizes.len() < 120, "{} reservations", sizes.len());
+
+        let small = sizes_for(&mut SequenceUse::default(), Instant::now(), 32_767, 30_000);
+        assert!(small.iter().all(|size| *size == RANGE_MIN));
+    }
+
+    #[test]
+    fn ranges_shrink_after_a_pause_and_after_a_discard() {
+        let start = Instant::now();
+        for (discard_count, now) in [(0, start + 2 * IDLE_AFTER), (1, start)] {
+            let mut recent_use = SequenceUse::default();
+            sizes_for(&mut recent_use, start, u64::MAX, 100_000);
+            assert_eq!(recent_use.pick_size(discard_count, now, || u64::MAX), RANGE_MIN);
+        }
+    }
 }
