@@ -203,6 +203,13 @@ impl ChannelPool {
         self.pool().members.get(address).and_then(WeakMember::upgrade)
     }
 
+    /// The access node of this process, if it has exactly one.
+    #[must_use]
+    pub fn only_member(&self) -> Option<Arc<dyn LocalMember>> {
+        let members = &self.pool().members;
+        if members.len() == 1 { members.values().find_map(WeakMember::upgrade) } else { None }
+    }
+
     /// Serves `address` in this process. The server takes the listener beside its TCP listener.
     #[must_use]
     pub fn listen_local(&self, address: &str) -> LocalListener {

@@ -19,6 +19,7 @@ pub mod data;
 pub mod failover;
 mod buffered_changes;
 pub mod cleanup;
+pub mod call_pacer;
 pub mod meta;
 mod open;
 pub mod scan;
@@ -50,7 +51,8 @@ pub use row_locks::{RowLockMode, RowLocks};
 pub use scan::ScanStream;
 pub use seal::SealOutcome;
 pub use transaction::{
-    ChunkLockSet, CommitError, LockMark, PendingDdlGuard, SingleChange, Transaction, TransactionClient, rows_to_lock,
+    BlindBasis, ChunkLockSet, CommitError, LockMark, PendingDdlGuard, SingleChange, Transaction, TransactionClient,
+    rows_to_lock,
 };
 pub use view::{CatalogView, sequence_reached};
 pub use wait_for_graph::WaitForGraph;

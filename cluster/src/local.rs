@@ -68,6 +68,9 @@ pub trait LocalMember: Send + Sync {
 
     /// A timestamp that needs no wait, since this member is the whole group.
     fn timestamp_at_once(&self) -> Option<(Ts, CatalogVersion)>;
+
+    /// A timestamp from the leader that this member follows and confirms (R62), with that leader's address.
+    async fn timestamp_from_leader(&self) -> Option<((Ts, CatalogVersion), String)>;
 }
 
 pub type WeakMember = Weak<dyn LocalMember>;

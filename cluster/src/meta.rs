@@ -1,6 +1,8 @@
 //! The client of the meta group. Only the leader answers most calls; any member names it, and it is looked up again
 //! after a change.
 
+mod timestamps;
+
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -17,18 +19,17 @@ use meridian_proto::wire::meta_client::MetaClient as WireClient;
 use meridian_proto::wire::past_request::Question;
 use meridian_proto::{CatalogVersion, ChunkId, DatabaseId, NodeId, Rejection, TimeUs, Ts, wire};
 use prost::Message;
-use tokio::sync::{Notify, oneshot, watch};
+use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tonic::transport::Channel;
 use tonic::{Response, Status};
 
+use self::timestamps::TimestampCalls;
 use super::channel::{CATALOG_BYTES_MAX, ChannelPool, MESSAGE_BYTES_MAX};
 use super::data::SendError;
 
 /// Longest wait for one member's answer before the next is asked.
 const CALL_TIMEOUT: Duration = Duration::from_millis(1500);
-/// Longest timestamp call. Waiting statements share one call.
-const TIMESTAMP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Pause before each question to the other members while the leader is silent. An election takes over a second.
 const SUCCESSOR_PAUSE: Duration = Duration::from_millis(250);
 const BACKOFF_MIN: Duration = Duration::from_millis(10);
@@ -56,7 +57,7 @@ struct Inner {
     members: Mutex<Members>,
     /// Address of the member whose catalog is followed, until another one answers as the leader.
     confirmed: watch::Sender<String>,
-    timestamps: Mutex<TimestampQueue>,
+    timestamps: TimestampCalls,
     proposals: Mutex<(u64, u64)>,
 }
 
@@ -77,14 +78,6 @@ struct LeadershipProbe {
     has_found_leader: Notify,
 }
 
-type TimestampAnswer = Result<(Ts, CatalogVersion), Rejection>;
-
-#[derive(Default)]
-struct TimestampQueue {
-    waiting: Vec<oneshot::Sender<TimestampAnswer>>,
-    in_flight: bool,
-}
-
 /// A member's answer to a call that only the leader serves.
 enum Answer<T> {
     Done(T),
@@ -103,7 +96,7 @@ impl MetaClient {
             channels,
             members: Mutex::new(Members { addresses, leader: None, next: 0, probes: BTreeMap::new() }),
             confirmed: watch::Sender::default(),
-            timestamps: Mutex::default(),
+            timestamps: TimestampCalls::default(),
             proposals: Mutex::new((producer, 0)),
         });
         Self { inner, database: DatabaseId::MAIN }
@@ -182,6 +175,7 @@ impl MetaClient {
                     }
                     rejection => rejection,
                 })?;
+            self.inner.timestamps.note_version(CatalogVersion(version));
             match outcome {
                 Some(wire::propose_response::Outcome::Reply(reply)) => {
                     let reply =
@@ -219,77 +213,6 @@ impl MetaClient {
         deadline: Instant,
     ) -> Result<CatalogVersion, Rejection> {
         self.place(PlacementCommand::DiscardReplica { chunk, node }, deadline).await
-    }
-
-    /// A timestamp with the catalog version that a statement at it needs (R1).
-    ///
-    /// Waiting callers share one call. No caller joins a call that was sent before the caller came.
-    pub async fn timestamp(&self, deadline: Instant) -> Result<(Ts, CatalogVersion), Rejection> {
-        let leader = self.members().leader.clone();
-        if let Some(stamp) = leader.and_then(|leader| self.inner.channels.member(&leader)?.timestamp_at_once()) {
-            // A loop of statements that never wait must still let other tasks run.
-            tokio::task::coop::consume_budget().await;
-            return Ok(stamp);
-        }
-        let (sender, receiver) = oneshot::channel();
-        {
-            let mut queue = self.inner.timestamps.lock().unwrap_or_else(PoisonError::into_inner);
-            queue.waiting.push(sender);
-            if !queue.in_flight {
-                queue.in_flight = true;
-                tokio::spawn(self.clone().serve_timestamps());
-            }
-        }
-        match tokio::time::timeout_at(deadline, receiver).await {
-            Ok(Ok(answer)) => answer,
-            Ok(Err(_)) => Err(Rejection::Unavailable("the timestamp request was canceled".to_owned())),
-            Err(_) => Err(Rejection::Unavailable("no timestamp from the meta group in time".to_owned())),
-        }
-    }
-
-    async fn serve_timestamps(self) {
-        loop {
-            let waiting = {
-                let mut queue = self.inner.timestamps.lock().unwrap_or_else(PoisonError::into_inner);
-                // R1: a call serves the callers that waited when it was sent. Later callers wait for the next call.
-                let waiting: Vec<_> = queue.waiting.drain(..).filter(|sender| !sender.is_closed()).collect();
-                if waiting.is_empty() {
-                    queue.in_flight = false;
-                    return;
-                }
-                waiting
-            };
-            let answer = self.ask_timestamp(Instant::now() + TIMESTAMP_TIMEOUT).await;
-            for sender in waiting {
-                // The receiver is gone if its caller's deadline has passed.
-                let _ = sender.send(answer.clone());
-            }
-        }
-    }
-
-    async fn ask_timestamp(&self, deadline: Instant) -> TimestampAnswer {
-        if let Some(stamp) = self.timestamp_here(deadline).await {
-            return Ok(stamp);
-        }
-        let call = self.at_leader(deadline, CALL_TIMEOUT, |mut client| async move {
-            let response = client.timestamp(wire::TimestampRequest {}).await?.into_inner();
-            Ok(match response.not_leader {
-                Some(other) => Answer::NotLeader(other.leader),
-                None => Answer::Done((Ts(response.timestamp), CatalogVersion(response.version))),
-            })
-        });
-        call.await.map_err(|error| error.rejection)
-    }
-
-    /// A timestamp from the leader, if the leader is known and runs in this process.
-    async fn timestamp_here(&self, deadline: Instant) -> Option<(Ts, CatalogVersion)> {
-        let leader = self.members().leader.clone()?;
-        let member = self.inner.channels.member(&leader)?;
-        tokio::select! {
-            biased;
-            stamp = tokio::time::timeout_at(deadline, member.timestamp()) => stamp.ok().flatten(),
-            () = self.find_successor(&leader) => None,
-        }
     }
 
     /// The time index entry of the state at `time` (R33).
@@ -510,7 +433,7 @@ impl MetaClient {
     async fn ask_until_leading(&self, address: String) {
         loop {
             // A timestamp needs a quorum, so a deposed leader gives none.
-            let answer = timed(CALL_TIMEOUT, self.client(&address).timestamp(wire::TimestampRequest {})).await;
+            let answer = timed(CALL_TIMEOUT, self.client(&address).timestamp(wire::TimestampRequest::default())).await;
             if answer.is_ok_and(|response| response.get_ref().not_leader.is_none()) {
                 return self.confirm(address);
             }

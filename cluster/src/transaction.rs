@@ -1,6 +1,7 @@
 //! Runs transactions over the data nodes. Write batches are sent with bounded concurrency and retried under the same
 //! identity, so that each is applied once (R10). Then the commit record is written (R11), and the intents are resolved.
 
+mod blind;
 mod allocation;
 
 mod change;
@@ -29,6 +30,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use arrow::array::RecordBatch;
+pub use blind::BlindBasis;
 use futures::future::join_all;
 pub use lock_marks::LockMark;
 pub use locks::{ChunkLockSet, rows_to_lock};
@@ -87,6 +89,7 @@ pub struct TransactionClient {
 struct Inner {
     cluster: Cluster,
     producer: ProducerId,
+    cautious_writes: blind::CautiousWrites,
     open: OpenTransactions,
     queue_places: lock_queue::LockQueuePlaces,
     groups: group_commit::CommitGroups,
@@ -146,6 +149,7 @@ pub struct Transaction {
     new_cells: BTreeMap<TableId, NewCells>,
     /// Whether a request for the commit may have reached the commit record's chunk.
     may_be_committed: bool,
+    blind: blind::BlindWrites,
     /// Whether every write is rejected.
     is_on_standby: bool,
     ended: bool,
@@ -160,6 +164,7 @@ impl TransactionClient {
         let inner = Arc::new(Inner {
             cluster,
             producer,
+            cautious_writes: blind::CautiousWrites::default(),
             open: OpenTransactions::default(),
             queue_places: lock_queue::LockQueuePlaces::default(),
             groups: group_commit::CommitGroups::default(),
@@ -204,6 +209,7 @@ impl TransactionClient {
             new_cells: BTreeMap::new(),
             last_command: None,
             may_be_committed: false,
+            blind: blind::BlindWrites::default(),
             is_on_standby: false,
             ended: false,
             _running: self.inner.cluster.cleanup.guard(),

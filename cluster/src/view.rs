@@ -368,6 +368,12 @@ impl CatalogView {
             && Arc::ptr_eq(&self.pending_ddls, &other.pending_ddls)
     }
 
+    /// Whether the two views surely have the same settings and databases.
+    #[must_use]
+    pub fn has_settings_of(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.settings, &other.settings) && Arc::ptr_eq(&self.databases, &other.databases)
+    }
+
     /// The primary of a chunk and the shard on which the chunk lies there.
     #[must_use]
     pub fn shard_of(&self, chunk: &Chunk) -> Option<(NodeId, ShardId)> {

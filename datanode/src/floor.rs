@@ -1,4 +1,4 @@
-//! Keeps a commit in one phase above its floor: a timestamp from after everything that its statement waited for (R4).
+//! Keeps a commit above its floor: a timestamp from after everything that its transaction waited for (R4).
 
 use std::pin::pin;
 
@@ -9,6 +9,7 @@ use meridian_proto::{Rejection, Ts};
 use crate::replica_roles::ReplicaRoles;
 
 /// Awaits `wait`, and returns the floor that holds afterwards. Whoever ends a wait may have taken a snapshot meanwhile.
+/// A write intent gets a floor only after a wait, and tells it to its gateway as `max_read`.
 pub async fn after_wait(
     roles: &ReplicaRoles,
     floor: Option<Ts>,
@@ -19,7 +20,7 @@ pub async fn after_wait(
         return done.map(|()| floor);
     }
     wait.await?;
-    if floor.is_none() { Ok(None) } else { roles.timestamp().await.map(Some) }
+    roles.timestamp().await.map(Some)
 }
 
 /// Has the chunk promise that the write commits above `floor` (R12). The write's snapshot cannot carry the floor, since

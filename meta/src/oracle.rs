@@ -3,21 +3,29 @@
 //! R1 in steps. A window of timestamps is an entry of the log, so no two leaders ever have the same one. The leader
 //! first takes a timestamp from its window. Then it reads the commit index, and a quorum confirms its leadership *for
 //! the term that owns the window*. It waits until that index is applied, and answers with the timestamp and the catalog
-//! version. Each round also makes a time index entry ([`time_index`]).
+//! version. Each round also makes a time index entry ([`time_index`]). Another member may take over the confirmation
+//! ([`confirmation`]).
 
+pub mod confirmation;
 pub(crate) mod time_index;
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use meridian_cluster::call_pacer::CallPacer;
 use meridian_proto::command::MetaCommand;
 use meridian_proto::time_index::TimeIndexEntry;
 use meridian_proto::{CatalogVersion, Ts};
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::task::JoinHandle;
+use tokio::time::Instant;
 use tracing::{debug, warn};
 
+use self::confirmation::ConfirmingCaller;
 use self::time_index::TimeIndexBuffer;
 use crate::catalog::CommandProposal;
 use crate::raft::{Leadership, RaftFailure, RaftGroup};
@@ -88,6 +96,14 @@ pub struct IssuedTimestamp {
     pub version: CatalogVersion,
 }
 
+/// A timestamp that is valid once a majority of the voters has confirmed the leadership (R62).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct UnconfirmedTimestamp {
+    pub stamp: IssuedTimestamp,
+    pub leadership: Leadership,
+    pub voters: BTreeSet<u64>,
+}
+
 type Waiter = oneshot::Sender<Result<IssuedTimestamp, RaftFailure>>;
 
 /// The oracle of this member. It answers only while the member leads.
@@ -98,8 +114,10 @@ pub struct TimestampOracle {
     /// Notified of each new time index entry.
     entry_added: Arc<Notify>,
     oracle: Arc<Mutex<OracleCore>>,
-    /// Locked during a round, so that time index entries arrive in the order of their timestamps.
-    round: Arc<tokio::sync::Mutex<()>>,
+    /// Whether an entry that reserves the next window is in flight.
+    extending: Arc<AtomicBool>,
+    /// Asks the oracle of another member.
+    pub caller: Arc<ConfirmingCaller>,
 }
 
 impl TimestampOracle {
@@ -107,10 +125,16 @@ impl TimestampOracle {
     #[must_use]
     pub fn start(group: RaftGroup) -> (Self, JoinHandle<()>) {
         let (sender, receiver) = mpsc::channel(WAITING_MAX);
-        let (unlogged, entry_added, oracle, round) = Default::default();
-        let timestamps = Self { waiting: sender, unlogged, entry_added, oracle, round };
+        let timestamps = Self {
+            waiting: sender,
+            unlogged: Arc::default(),
+            entry_added: Arc::default(),
+            oracle: Arc::default(),
+            extending: Arc::default(),
+            caller: Arc::default(),
+        };
         let own = timestamps.clone();
-        let runner = Runner { group: group.clone(), extending: Arc::default(), own: own.clone() };
+        let runner = Runner { group: group.clone(), own: own.clone() };
         let task = async move {
             tokio::join!(runner.run(receiver), own.index_changes(&group), own.log_time_entries(&group));
         };
@@ -128,10 +152,28 @@ impl TimestampOracle {
         receiver.await.unwrap_or_else(|_| Err(RaftFailure::Unavailable("the meta group is stopping".to_owned())))
     }
 
+    /// Like [`Self::next`], for a caller that confirms the leader itself. `None` if it cannot, as while the voters
+    /// change.
+    pub async fn next_unconfirmed(&self, group: &RaftGroup) -> Result<Option<UnconfirmedTimestamp>, RaftFailure> {
+        let Some(leadership) = group.leadership() else { return Ok(None) };
+
+        // R1: first the timestamp, then the commit index. Its window was applied, so the index is of this term.
+        let runner = Runner { group: group.clone(), own: self.clone() };
+        let timestamp = runner.allocate(leadership, 2).await?;
+        let claim = group.claim_leadership().await?;
+        let Some(voters) = claim.voters else { return Ok(None) };
+        if claim.leadership != leadership {
+            return Ok(None);
+        }
+
+        group.wait_applied(claim.commit_index).await?;
+        let stamp = self.finish_round(group, leadership, timestamp, 1);
+        Ok(Some(UnconfirmedTimestamp { stamp, leadership, voters }))
+    }
+
     /// Like [`Self::next`], in the caller's task. `None` unless this member is the whole group and need not wait.
     #[must_use]
     pub fn next_at_once(&self, group: &RaftGroup) -> Option<IssuedTimestamp> {
-        let _round = self.round.try_lock().ok()?;
         let (leadership, floor) = (group.sole_leadership()?, group.read(|state| state.catalog.oracle_floor()));
         let timestamp = {
             let mut oracle = self.oracle.lock().unwrap_or_else(PoisonError::into_inner);
@@ -142,11 +184,15 @@ impl TimestampOracle {
         (group.sole_leadership() == Some(leadership)).then(|| self.finish_round(group, leadership, timestamp, 1))
     }
 
-    /// Notes the time index entry of a confirmed round, whose `count` callers get the timestamps from `timestamp` on.
+    /// Notes the time index entry of a round, whose `count` callers get the timestamps from `timestamp` on.
     fn finish_round(&self, group: &RaftGroup, leadership: Leadership, timestamp: Ts, count: u64) -> IssuedTimestamp {
+        // Rounds overlap. The version is read under the lock, so that it never falls from one entry to the next.
+        let mut unlogged = self.unlogged.lock().unwrap_or_else(PoisonError::into_inner);
         let version = group.read(|state| state.catalog.version());
-        let entry = TimeIndexEntry { time: time_index::now(), snapshot: Ts(timestamp.0 + count), version };
-        self.unlogged.lock().unwrap_or_else(PoisonError::into_inner).push(leadership, entry);
+        unlogged
+            .push(leadership, TimeIndexEntry { time: time_index::now(), snapshot: Ts(timestamp.0 + count), version });
+        drop(unlogged);
+
         self.entry_added.notify_one();
         IssuedTimestamp { timestamp, version }
     }
@@ -155,8 +201,6 @@ impl TimestampOracle {
 #[derive(Clone)]
 struct Runner {
     group: RaftGroup,
-    /// Whether an entry that reserves the next window is in flight.
-    extending: Arc<AtomicBool>,
     own: TimestampOracle,
 }
 
@@ -164,13 +208,20 @@ impl Runner {
     async fn run(self, mut waiting: mpsc::Receiver<Waiter>) {
         let mut known = None;
         let mut batch = Vec::new();
+        let mut pacer = CallPacer::default();
+        let mut rounds = FuturesUnordered::new();
         loop {
+            let next_batch = async {
+                pacer.wait_for_turn().await;
+                waiting.recv_many(&mut batch, WAITING_MAX).await
+            };
             tokio::select! {
-                count = waiting.recv_many(&mut batch, WAITING_MAX) => {
+                Some(duration) = rounds.next() => pacer.note_answer(duration),
+                count = next_batch => {
                     if count == 0 {
                         return;
                     }
-                    self.serve(&mut batch).await;
+                    rounds.push(self.serve(std::mem::take(&mut batch), pacer.note_sent()));
                 }
                 () = self.group.leadership_changed(known) => {
                     known = self.group.leadership();
@@ -181,18 +232,16 @@ impl Runner {
         }
     }
 
-    /// Serves all waiting callers in one round. Later callers wait for the next round.
-    async fn serve(&self, batch: &mut Vec<Waiter>) {
-        let round = {
-            let _round = self.own.round.lock().await;
-            self.round(batch.len() as u64).await
-        };
-        for (offset, waiter) in (0..).zip(batch.drain(..)) {
+    /// Serves callers in one round, and returns its duration. Later callers get a later round.
+    async fn serve(&self, batch: Vec<Waiter>, started: Instant) -> Duration {
+        let round = self.round(batch.len() as u64).await;
+        for (offset, waiter) in (0..).zip(batch) {
             let stamp =
                 round.clone().map(|first| IssuedTimestamp { timestamp: Ts(first.timestamp.0 + offset), ..first });
             // Sending fails if the caller no longer waits.
             let _ = waiter.send(stamp);
         }
+        started.elapsed()
     }
 
     async fn round(&self, count: u64) -> Result<IssuedTimestamp, RaftFailure> {
@@ -242,7 +291,7 @@ impl Runner {
 
     /// Reserves the next window in the background, unless that is already in flight.
     fn extend_ahead(&self, leadership: Leadership) {
-        if self.extending.swap(true, Ordering::AcqRel) {
+        if self.own.extending.swap(true, Ordering::AcqRel) {
             return;
         }
         let runner = self.clone();
@@ -250,7 +299,7 @@ impl Runner {
             if let Err(failure) = runner.extend().await {
                 warn!(?leadership, ?failure, "could not reserve the next window of timestamps");
             }
-            runner.extending.store(false, Ordering::Release);
+            runner.own.extending.store(false, Ordering::Release);
         });
     }
 

@@ -9,6 +9,7 @@ mod network;
 mod replication;
 mod pre_vote;
 mod transfer;
+mod votes;
 #[cfg(test)]
 mod tests;
 
@@ -33,6 +34,7 @@ use slices::IncomingSlices;
 use storage::RaftStorage;
 use tokio::sync::{RwLock, watch};
 use tokio::time::Instant;
+pub use votes::LeaderClaim;
 
 use crate::catalog::{CommandProposal, LeaderNonce, ProposalResult};
 use crate::error::MetaError;
@@ -528,6 +530,9 @@ impl RaftGroup {
         if request.kind == messages::ADDRESS {
             self.0.book.set(envelope.sender, &envelope.address);
             return Ok(wire::RaftResponse::default());
+        }
+        if request.kind == messages::VOTE_QUESTION {
+            return Ok(wire::RaftResponse { body: messages::encode_stored_vote(self.0.store.vote()) });
         }
         if request.kind == messages::INVITATION {
             self.take_over(messages::decode_invitation(&request.body)?).await?;

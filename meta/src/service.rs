@@ -40,7 +40,7 @@ use tonic::{Request, Response, Status, Streaming};
 use crate::catalog::CommandProposal;
 use crate::leader::{Heartbeat, ObservedNodes};
 use crate::log::COMMAND_BYTES_MAX;
-use crate::oracle::TimestampOracle;
+use crate::oracle::{IssuedTimestamp, TimestampOracle};
 use crate::raft::{RaftFailure, RaftGroup};
 
 /// Longest wait for a quorum to accept a proposal. The proposer then repeats it under the same identity.
@@ -118,6 +118,12 @@ impl LocalMember for MetaService {
         let MemberPhase::Running(running) = &*self.phase.borrow() else { return None };
         running.timestamps.next_at_once(&running.group).map(|stamp| (stamp.timestamp, stamp.version))
     }
+
+    async fn timestamp_from_leader(&self) -> Option<((Ts, CatalogVersion), String)> {
+        let running = self.running()?;
+        let (stamp, leader) = running.timestamps.caller.ask(&running.group, &running.channels).await?;
+        Some(((stamp.timestamp, stamp.version), leader))
+    }
 }
 
 #[tonic::async_trait]
@@ -141,18 +147,14 @@ impl Meta for MetaService {
         Ok(Response::new(running.propose(&proposal, bytes).await?))
     }
 
-    async fn timestamp(&self, _: Request<wire::TimestampRequest>) -> HandlerResult<wire::TimestampResponse> {
+    async fn timestamp(&self, request: Request<wire::TimestampRequest>) -> HandlerResult<wire::TimestampResponse> {
         let elsewhere = |leader| wire::TimestampResponse {
             not_leader: Some(wire::NotLeader { leader }),
             ..wire::TimestampResponse::default()
         };
         let Some(running) = self.running() else { return Ok(Response::new(elsewhere(String::new()))) };
-        match running.timestamps.next().await {
-            Ok(stamp) => Ok(Response::new(wire::TimestampResponse {
-                timestamp: stamp.timestamp.0,
-                version: stamp.version.0,
-                not_leader: None,
-            })),
+        match running.timestamp(request.into_inner()).await {
+            Ok(response) => Ok(Response::new(response)),
             Err(RaftFailure::NotLeader(leader)) => Ok(Response::new(elsewhere(leader))),
             Err(RaftFailure::Unavailable(reason)) => Err(Rejection::Unavailable(reason).into()),
         }
@@ -308,6 +310,23 @@ impl RunningMember {
             Ok(Err(RaftFailure::Unavailable(reason))) => Err(Rejection::OutcomeUnknown(reason)),
             Err(_) => Err(Rejection::OutcomeUnknown("no quorum accepted the proposal in time".to_owned())),
         }
+    }
+
+    async fn timestamp(&self, request: wire::TimestampRequest) -> Result<wire::TimestampResponse, RaftFailure> {
+        let response = |stamp: IssuedTimestamp, unconfirmed| wire::TimestampResponse {
+            timestamp: stamp.timestamp.0,
+            version: stamp.version.0,
+            not_leader: None,
+            unconfirmed,
+        };
+
+        // R3: the vote in an old copy of a member's directory confirms nothing.
+        let may_confirm = request.confirming_caller.is_some_and(|start| self.group.objection(&start.into()).is_none());
+        if may_confirm && let Some(issued) = self.timestamps.next_unconfirmed(&self.group).await? {
+            let voters = issued.voters.into_iter().collect();
+            return Ok(response(issued.stamp, Some(wire::UnconfirmedLeader { term: issued.leadership.term, voters })));
+        }
+        Ok(response(self.timestamps.next().await?, None))
     }
 
     fn check_proposer(&self, caller: &CertificateSubject, command: &MetaCommand) -> Result<(), Rejection> {

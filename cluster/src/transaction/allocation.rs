@@ -47,6 +47,13 @@ impl Transaction {
                 break;
             }
 
+            // R63: no abort would remove the chunks of a writer that has lost its privileges.
+            if self.has_assumed_views() {
+                self.confirm_assumed_views().await?;
+                view = self.inner.cluster.catalog.current();
+                continue;
+            }
+
             self.new_cells.entry(table.id).or_default().admit(&table, &view, &missing)?;
             view = self.inner.allocate(&table, missing, deadline).await?;
             if with_intervals_in(&view, &table).is_none() {

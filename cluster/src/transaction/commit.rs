@@ -110,13 +110,8 @@ impl Transaction {
         let (last, earlier) =
             unsent.into_iter().partition(|(header, _)| shares_sync(&view, header.chunk, record_chunk));
         self.start_encoded(earlier);
-        self.start_traces().await?;
-        self.wait_durable().await?;
-        if let Some(DecisionRequest { participants, .. }) = self.core.abort() {
-            self.inner.wait_for_replicas(&participants).await?;
-        }
-        self.confirm_old_locks().await?;
-        self.raise_floor().await?;
+        let floor = self.store_intents_beside_floor().await?;
+        self.raise_floor(floor).await?;
         Ok(last)
     }
 

@@ -1,20 +1,65 @@
-//! The floor of a commit: a timestamp that is asked for when the transaction has nothing left to wait for (R4).
+//! The floor of a commit: a timestamp that is asked for when the transaction has read everything and has its locks (R4).
 //!
 //! The floor lies above every snapshot that the transaction has read at, and above every snapshot that others took
 //! before. So no reader finds the commit in a table that it reads later, and none finds a child without its parent.
 
-use meridian_proto::{ChunkId, Rejection, Ts, wire};
+use std::pin::pin;
+use std::sync::Arc;
+
+use futures::FutureExt;
+use futures::future::try_join;
+use meridian_proto::release::ClusterVersion;
+use meridian_proto::{CatalogVersion, ChunkId, Rejection, Ts, wire};
 use tokio::time::Instant;
 
-use super::{Transaction, WRITE_TIMEOUT};
+use super::{Inner, Transaction, WRITE_TIMEOUT};
+
+/// A floor, with the catalog version of the oracle's answer.
+pub(super) type Floor = (Ts, CatalogVersion);
 
 impl Transaction {
-    /// Raises the floor before the decision, if there is one to ask for.
-    pub(super) async fn raise_floor(&mut self) -> Result<(), Rejection> {
-        if self.core.participants().next().is_some() {
-            let (floor, _) = self.inner.cluster.meta.timestamp(Instant::now() + WRITE_TIMEOUT).await?;
-            self.core.note_snapshot(floor);
+    /// Waits until the sent write intents and the traces are durable. Returns the floor, if it was found meanwhile.
+    pub(super) async fn store_intents_beside_floor(&mut self) -> Result<Option<Floor>, Rejection> {
+        let own = self.own_floor();
+        // R43: an older data node that makes a write intent wait does not raise its `max_read` afterwards.
+        let asks_now = self.inner.cluster.catalog.current().cluster_version() >= ClusterVersion::THIRD;
+
+        let inner = Arc::clone(&self.inner);
+        let floor = async { if own.is_none() && asks_now { inner.ask_floor().await.map(Some) } else { Ok(own) } };
+        let stored = async {
+            self.start_traces().await?;
+            self.wait_durable().await
+        };
+        Ok(try_join(stored, floor).await?.1)
+    }
+
+    /// The last steps before the decision. `early` is the floor of [`Self::store_intents_beside_floor`].
+    pub(super) async fn raise_floor(&mut self, early: Option<Floor>) -> Result<(), Rejection> {
+        let participants: Vec<ChunkId> = self.core.participants().collect();
+        if let Some(floor) = early {
+            self.accept_floor(floor, &participants).await?;
         }
+
+        let has_waited = {
+            let mut replicas = pin!(self.inner.wait_for_replicas(&participants));
+            match replicas.as_mut().now_or_never() {
+                Some(checked) => checked.map(|()| false)?,
+                None => replicas.await.map(|()| true)?,
+            }
+        };
+        self.confirm_old_locks().await?;
+
+        if early.is_none() || has_waited {
+            let floor = self.inner.ask_floor().await?;
+            self.accept_floor(floor, &participants).await?;
+        }
+        Ok(())
+    }
+
+    /// Makes the commit lie above a floor. Fails with `Conflict` if its version outdates a blind write (R63).
+    pub(super) async fn accept_floor(&mut self, (floor, version): Floor, written: &[ChunkId]) -> Result<(), Rejection> {
+        self.check_assumed_views(version, written).await?;
+        self.core.note_snapshot(floor);
         Ok(())
     }
 
@@ -24,11 +69,27 @@ impl Transaction {
         chunk: ChunkId,
         mut request: wire::WriteRequest,
     ) -> Result<(), Rejection> {
-        let (floor, _) = self.inner.cluster.meta.timestamp(Instant::now() + WRITE_TIMEOUT).await?;
+        let (floor, version) = match self.own_floor() {
+            Some(floor) => floor,
+            None => self.inner.ask_floor().await?,
+        };
+        if self.has_assumed_views() {
+            self.check_assumed_views(version, &[chunk]).await?;
+            // The write has read nothing, and at an older snapshot more of its keys would count as taken (R46).
+            request.snapshot = floor.0;
+            request.catalog_version = request.catalog_version.max(version.0);
+        }
+
         request.mode = Some(wire::write_request::Mode::OnePhase(wire::OnePhase { floor: floor.0 }));
         let sent = self.inner.send_batch(self.core.only_batch(chunk), request).await;
         let response = sent.inspect_err(|rejection| self.failed = Some(rejection.clone()))?;
         self.core.committed_at_once(Ts(response.commit));
         Ok(())
+    }
+}
+
+impl Inner {
+    pub(super) async fn ask_floor(&self) -> Result<Floor, Rejection> {
+        self.cluster.meta.timestamp(Instant::now() + WRITE_TIMEOUT).await
     }
 }

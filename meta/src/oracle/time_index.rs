@@ -40,8 +40,12 @@ pub(super) struct TimeIndexBuffer {
 }
 
 impl TimeIndexBuffer {
-    /// Adds the entry of a round. It replaces a waiting entry of the same period.
+    /// Adds the entry of a round. It replaces a waiting entry of the same period. A round that a later one has overtaken
+    /// needs no entry.
     pub(super) fn push(&mut self, leadership: Leadership, entry: TimeIndexEntry) {
+        if self.last.is_some_and(|(last_term, last)| (last_term, last.snapshot) > (leadership, entry.snapshot)) {
+            return;
+        }
         if self.last_of(leadership).is_none() {
             self.entries.clear();
             self.gap_before = Some(entry.snapshot);
@@ -67,6 +71,12 @@ impl TimeIndexBuffer {
         (self.entries.iter().take(count).copied().collect(), self.gap_before.is_some())
     }
 
+    /// Like [`Self::oldest`]; `None` for the entries of another term. Its leader may have been deposed before it made
+    /// them (R62).
+    fn oldest_of(&self, leadership: Leadership, count: usize) -> Option<(Vec<TimeIndexEntry>, bool)> {
+        self.last_of(leadership).map(|_| self.oldest(count))
+    }
+
     fn forget_upto(&mut self, logged: Ts) {
         self.entries.retain(|entry| entry.snapshot > logged);
         self.gap_before = self.gap_before.filter(|gap| *gap > logged);
@@ -86,12 +96,14 @@ impl TimestampOracle {
         Ok(self.time_index(group).at(time, now()))
     }
 
-    /// The time index, with the entries that are not logged yet.
+    /// The time index, with the entries that are not logged yet. The caller has had this member's leadership confirmed.
     pub(crate) fn time_index(&self, group: &RaftGroup) -> TimeIndex {
         // The waiting entries are read first, since they leave only after the catalog has them.
-        let (unlogged, follows_gap) = self.unlogged().oldest(UNLOGGED_MAX);
+        let waiting = group.leadership().and_then(|leadership| self.unlogged().oldest_of(leadership, UNLOGGED_MAX));
         let mut index = group.read(|state| state.catalog.time_index());
-        index.append(&unlogged, follows_gap);
+        if let Some((unlogged, follows_gap)) = waiting {
+            index.append(&unlogged, follows_gap);
+        }
         index
     }
 
@@ -147,14 +159,22 @@ impl TimestampOracle {
     }
 
     async fn log_oldest(&self, group: &RaftGroup) {
+        let leadership = group.leadership();
         let (entries, follows_gap) = {
             let mut unlogged = self.unlogged();
-            if group.leadership().and_then(|leadership| unlogged.last_of(leadership)).is_none() {
-                return unlogged.entries.clear();
+            match leadership.and_then(|leadership| unlogged.oldest_of(leadership, BATCH_ENTRIES_MAX)) {
+                Some(oldest) => oldest,
+                None => return unlogged.entries.clear(),
             }
-            unlogged.oldest(BATCH_ENTRIES_MAX)
         };
         let Some(upto) = entries.last().map(|entry| entry.snapshot) else { return };
+
+        // R62: this member may have been deposed before it made the entries, and may lead again when it proposes them.
+        let confirmed = tokio::time::timeout(STEP_TIMEOUT, group.confirm()).await;
+        if !matches!(confirmed, Ok(Ok(read)) if Some(read.leadership) == leadership) {
+            return;
+        }
+
         let command = MetaCommand::AppendTimeIndex { entries, follows_gap };
         let proposal = CommandProposal::once(command);
         match tokio::time::timeout(STEP_TIMEOUT, group.propose(&proposal)).await {
@@ -196,6 +216,16 @@ mod tests {
         assert_eq!(unlogged.oldest(9), (vec![entry(410)], false));
         unlogged.push(term(3), entry(900));
         assert_eq!(unlogged.oldest(9), (vec![entry(900)], true));
+    }
+
+    #[test]
+    fn an_overtaken_round_adds_no_entry() {
+        let mut unlogged = TimeIndexBuffer::default();
+        unlogged.push(term(2), entry(500));
+        unlogged.push(term(2), entry(300));
+        unlogged.push(term(1), entry(700));
+        assert_eq!(unlogged.oldest_of(term(2), 9), Some((vec![entry(500)], true)));
+        assert_eq!(unlogged.oldest_of(term(3), 9), None);
     }
 
     #[test]

@@ -22,6 +22,8 @@ pub(super) const INVITATION: u32 = 4;
 pub(super) const ADDRESS: u32 = 5;
 /// A slice of a long message of another kind. Releases before 0.4.0 reject it.
 pub(super) const SLICE: u32 = 6;
+/// Only an envelope, which asks for the target's stored vote (R62). It is sent from cluster version 3 on.
+pub(super) const VOTE_QUESTION: u32 = 7;
 
 #[derive(Clone, PartialEq, Message)]
 struct IdMessage {
@@ -263,6 +265,17 @@ pub(super) fn encode_invitation(envelope: EnvelopeMessage, term: u64) -> Vec<u8>
 
 pub(super) fn decode_invitation(body: &[u8]) -> Result<u64, Rejection> {
     InvitationMessage::decode(body).map(|message| message.term).or_else(|_| malformed())
+}
+
+/// A member without a vote answers with the term 0, which no leader has.
+pub(super) fn encode_stored_vote(vote: Option<StoredVote>) -> Vec<u8> {
+    let StoredVote { term, node, committed } = vote.unwrap_or_default();
+    BallotMessage { term, node, committed }.encode_to_vec()
+}
+
+pub(super) fn decode_stored_vote(body: &[u8]) -> Option<StoredVote> {
+    let BallotMessage { term, node, committed } = BallotMessage::decode(body).ok()?;
+    Some(StoredVote { term, node, committed })
 }
 
 pub(super) fn decode_slice(body: &[u8]) -> Result<SliceMessage, Rejection> {
