@@ -75,7 +75,23 @@ const ARROWS: &[(&str, &[&str])] = &[
         &["pgtypes", "planner-base", "planner-binder", "planner-catalog", "planner-logical", "planner-syntax", "proto"],
     ),
     // Its tests parse the statements that they plan.
-    ("planner/write", &["pgtypes", "planner-base", "planner-binder", "planner-syntax", "proto"]),
+    (
+        "planner/write",
+        &[
+            "cluster",
+            "fragment",
+            "hyperfunctions",
+            "pgtypes",
+            "planner-base",
+            "planner-binder",
+            "planner-catalog",
+            "planner-generic",
+            "planner-logical",
+            "planner-physical",
+            "planner-syntax",
+            "proto",
+        ],
+    ),
     (
         "planner/session",
         &[
@@ -187,10 +203,9 @@ const LINES_MAX: usize = 1000;
 
 /// Directories that run bound statements, and the names that their code must not contain.
 const BOUND_CODE: &[(&str, &[&str])] = &[
-    ("planner/write/src", &["meridian_planner_syntax", "async"]),
+    ("planner/write/src", &["Session", "meridian_planner_session", "meridian_planner_syntax", "WriteSyntax"]),
+    ("planner/write/src", FORBIDDEN_IN_WRITES),
     ("planner/session/src/dml", FORBIDDEN_IN_WRITES),
-    ("planner/session/src/write/", FORBIDDEN_IN_WRITES),
-    ("planner/session/src/state/write_state.rs", FORBIDDEN_IN_WRITES),
     ("planner/session/src/routines", &["sqlparser", "ast"]),
     ("planner/plpgsql", &["sqlparser", "ast"]),
 ];
@@ -432,6 +447,23 @@ fn bound_statements_run_without_their_syntax() {
         let rules = BOUND_CODE.iter().filter(|(directory, _)| path.starts_with(directory));
         let forbidden: Vec<&str> = rules.flat_map(|(_, names)| names.iter().copied()).collect();
         let found = source.identifiers().filter(|(_, name)| forbidden.contains(name));
+        found.map(|(number, name)| format!("line {number}: names `{name}`")).collect()
+    });
+}
+
+/// The modules up to `rules` decide how a write runs, and so must be testable without a cluster.
+#[test]
+fn writes_are_planned_by_pure_functions() {
+    let map = std::fs::read_to_string(root().join("planner/write/src/lib.rs")).unwrap();
+    let (planning, _) = map.split_once("pub mod rules;").unwrap();
+    let modules = planning.lines().filter_map(|line| line.strip_prefix("pub mod ")?.strip_suffix(';')).chain(["rules"]);
+    let files: Vec<String> = modules.map(|module| format!("planner/write/src/{module}.rs")).collect();
+
+    check_all(|path, source| {
+        if !files.iter().any(|file| file == path) {
+            return vec![];
+        }
+        let found = source.identifiers().filter(|(_, name)| ["async", "meridian_cluster", "datafusion"].contains(name));
         found.map(|(number, name)| format!("line {number}: names `{name}`")).collect()
     });
 }

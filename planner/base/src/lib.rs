@@ -29,6 +29,7 @@ pub mod schedule;
 pub mod sequences;
 pub mod missing;
 pub mod errors;
+pub mod row_streams;
 pub mod evaluation;
 pub mod environment;
 pub mod role_memory;

@@ -46,6 +46,24 @@ pub struct OutputColumn {
 }
 
 impl OutputColumn {
+    /// A column of a built-in type that belongs to no table.
+    #[must_use]
+    pub fn new(name: &str, sql_type: SqlType) -> Self {
+        let typmod = sql_type.typmod();
+        Self {
+            name: name.to_owned(),
+            sql_type,
+            catalog_type: None,
+            enum_oid: None,
+            summary_type: None,
+            record_type: None,
+            wire_type: None,
+            typmod,
+            table_oid: 0,
+            attnum: 0,
+        }
+    }
+
     /// The type's `pg_type.oid`.
     #[must_use]
     pub fn type_oid(&self) -> u32 {

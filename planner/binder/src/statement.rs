@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use meridian_planner_base::command_tag::RowCommand;
-use meridian_planner_syntax::lock_strength::LockStrength;
+pub use meridian_planner_syntax::lock_strength::LockStrength;
 use meridian_planner_syntax::name::QualifiedName;
-use meridian_planner_syntax::statements::insert_values::ValuesList;
+pub use meridian_planner_syntax::statements::insert_values::{ValuesCell, ValuesList};
 use meridian_proto::SqlType;
 use meridian_proto::catalog::Table;
 use meridian_proto::role::Privileges;

@@ -58,8 +58,8 @@ use tokio_util::sync::CancellationToken;
 use crate::session::Session;
 use crate::statement_snapshot::meta_deadline;
 use crate::stream::check;
-use crate::write::rows::RowMaker;
-use crate::write::writer::KeyTracker;
+use meridian_planner_write::parts::rows::RowMaker;
+use meridian_planner_write::parts::writer::KeyTracker;
 
 /// Changes definitions within the transaction of a session, and brings existing rows in line with them.
 pub(crate) struct DdlExecutor<'s> {

@@ -1,33 +1,19 @@
-//! Statements that write or lock rows: INSERT, COPY, UPDATE, DELETE, MERGE and SELECT ... FOR UPDATE. A
-//! [`executor::WriteExecutor`] runs them from their bound form, within the transaction of a session. It knows no DDL,
-//! and reaches triggers and functions only through [`routine_host::RoutineHost`].
+//! The session's side of the statements that write or lock rows. It binds them, takes their table locks, checks their
+//! privileges, and speaks for COPY and for a driver's batches. The crate `meridian_planner_write` then runs them, with
+//! the session as its host. This module knows no DDL.
 
-pub(crate) mod routine_host;
+mod host;
 pub(crate) mod executor;
-mod write_catalog;
-mod checker_calls;
-mod policy_checker;
-mod generic_write;
+mod generic_binding;
 mod cached_binding;
-pub(crate) mod write_context;
-mod write_planning;
-mod returning;
-mod row_feed;
-mod row_results;
-pub(crate) mod constraint_checker;
-pub(crate) mod table_writer;
-mod recheck;
-pub(crate) mod update_delete;
-mod triggers;
-mod check_option;
-pub(crate) mod insert;
-mod locking;
-mod current_of;
-mod merge;
-mod writable_ctes;
+pub(crate) mod cached_statement;
 pub(crate) mod write_statement;
-pub(crate) mod copy;
-pub(crate) mod copy_points;
+mod fill_table;
+mod set_constraints;
+mod buffered_inserts;
+pub(crate) mod executions;
+mod copy;
+mod copy_points;
 mod copy_keys;
 pub(crate) mod copy_parquet;
 mod copy_url;

@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 use crate::session::Session;
 use crate::state::parameters::{ExecuteArguments, ParameterSource};
 use crate::statement_snapshot::StatementSnapshot;
-use crate::write::rows::evaluate;
+use meridian_planner_write::parts::rows::evaluate;
 
 impl Session {
     /// Runs a prepared statement, under EXPLAIN if there are options for that.

@@ -19,22 +19,24 @@ use meridian_planner_physical::explain::{
 };
 use meridian_planner_physical::joins::{StagedExec, measured};
 use meridian_planner_physical::operators::StringLength;
-use meridian_planner_syntax::cacheable::CacheableStatement;
 use meridian_planner_syntax::statement::{QueryStatement, Statement};
 use meridian_planner_syntax::statements::explain::{ExplainFormat, ExplainOptions};
-use meridian_planner_syntax::statements::insert::InsertStatement;
 use meridian_planner_syntax::statements::writes::{WriteStatement, WriteSyntax};
+use meridian_planner_write::executors::WriteContext;
+use meridian_planner_write::host::{ChangePlan, WriteObserver};
+use meridian_planner_write::parts::insert_buffer::InsertOrigin;
 use meridian_planner_write::plan::WritePlan;
 use meridian_proto::SqlType;
 use meridian_proto::role::Privileges;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::dml::write_context::WriteContext;
+use crate::dml::cached_statement::CachedWrite;
+use crate::dml::write_statement::origin_of;
 use crate::query::PlannedQuery;
 use crate::results::{column, text_result};
 use crate::session::Session;
-use crate::state::observed_plans::{ChangePlan, ExplainedPart, ExplainedWrite, ObservedPlans, SharedPlan};
+use crate::state::observed_plans::{ExplainedPart, ExplainedWrite, ObservedPlans, SharedPlan};
 use crate::stream::{collect, ready_within};
 
 /// The plans of a statement, and its metrics if it has run.
@@ -150,20 +152,18 @@ impl Session {
         let mut catalog = self.catalog_now(cancel).await?;
         let bound = self.planning(&catalog).with_parameters(parameters).bind_write(syntax);
         let bound = self.dml().authorized(bound, &mut catalog)?;
+        let cache = CachedWrite::new(self, syntax, bound.cacheable_query(), &catalog);
         let mut context = WriteContext::new(&catalog, parameters, cancel);
-        context.cacheable = CacheableStatement::of_write(syntax).zip(bound.cacheable_query());
+        context.cache = Some(&cache);
         context.stored.is_explained = bound.has_steps();
         // The plan of a CTE that only reads is shown within those of its readers.
         let is_shown = |operation: &&BoundOperation| {
             std::ptr::eq(*operation, &bound.main) || !matches!(operation, BoundOperation::Query(_))
         };
         let shown: Vec<_> = bound.operations().filter(is_shown).collect();
-        let statement = match syntax {
-            WriteSyntax::Insert(insert) if !bound.has_steps() => Some(insert),
-            _ => None,
-        };
+        let origin = if bound.has_steps() { None } else { origin_of(syntax) };
         for operation in shown {
-            let planned = self.plan_operation(operation, statement, &context).await?;
+            let planned = self.plan_operation(operation, origin.as_ref(), &context).await?;
             self.observed_plans.operations.push(planned);
         }
         self.observed_plans.note_main();
@@ -208,14 +208,14 @@ impl Session {
     async fn plan_operation(
         &mut self,
         operation: &BoundOperation,
-        statement: Option<&Arc<InsertStatement>>,
+        origin: Option<&InsertOrigin>,
         context: &WriteContext<'_>,
     ) -> Result<(ExplainedPart, bool), SqlError> {
-        let state = self.dml().expect_state(operation, context);
+        let state = self.write_executor().expect_state(operation, context);
         let mut write = None;
         let rows = match operation {
             BoundOperation::Change(change) => {
-                let plan = self.dml().plan_of_change(change, context, &state).await?;
+                let plan = self.write_executor().explain_change(change, context, &state).await?;
                 let was_kept = plan.was_cached;
                 return Ok((ExplainedPart::Write(ExplainedWrite::of_change(change, plan)), was_kept));
             }
@@ -225,16 +225,16 @@ impl Session {
                 if let Some(conflict) = &insert.conflict {
                     self.planning(context.catalog).arbiters(&insert.table, &conflict.key)?;
                 }
-                write = Some(self.dml().explain_insert(insert, statement, context, &state)?);
+                write = Some(self.write_executor().explain_insert(insert, origin, context, &state)?);
                 insert.source.query()
             }
             BoundOperation::Merge(merge) => {
-                write = Some(self.dml().plan_merge(merge, context.catalog, &state));
+                write = Some(self.write_executor().plan_merge(merge, context.catalog, &state));
                 Some(&merge.join)
             }
         };
         let plan = match rows {
-            Some(rows) => Some(self.dml().plan_output(rows, context).await?.plan),
+            Some(rows) => Some(self.write_executor().explain_query(rows, context).await?),
             None => None,
         };
         Ok((ExplainedPart::of_operation(operation, plan, write)?, false))

@@ -2,8 +2,8 @@
 //! statement to `query`, `dml`, `ddl` or `routines`, within a `transaction`. DDL and routines use `dml`, and
 //! routines use `ddl`. Each borrows the session for its transaction. This crate knows no wire protocol.
 //!
-//! `write` and `state` define the data that a session owns, and the modules after `session` add its methods. Those
-//! methods can call one another in both directions, since statements run routines and routines run statements.
+//! `state` defines the data that a session owns, and the modules after `session` add its methods. Those methods
+//! can call one another in both directions, since statements run routines and routines run statements.
 //!
 //! Modules in order; each imports only those above it.
 
@@ -11,9 +11,7 @@ pub mod plan_cache;
 mod write_cache;
 pub mod context;
 pub mod stream;
-mod statement_snapshot;
 mod results;
-mod write;
 mod state;
 pub mod session;
 mod restricted_scope;
@@ -33,6 +31,7 @@ mod requests;
 pub(crate) mod tests;
 
 pub use dml::copy_parquet::{ParquetEncoder, SpoolFile};
-pub use dml::executor::WriteExecutor;
-pub use dml::insert::executions::RawExecution;
+pub use dml::executions::RawExecution;
+pub use dml::executor::DmlExecutor;
+use meridian_planner_write::statement_snapshot;
 pub use session::{AnalyzedStatement, Session, TransactionStatus};

@@ -18,8 +18,9 @@ use meridian_cluster::CatalogView;
 use meridian_planner_base::command_tag::RowCommand;
 use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_base::evaluation::EvaluationState;
+use meridian_planner_base::evaluation::{EvaluationState, SharedEvaluation};
 use meridian_planner_base::outcome::{OutputColumn, StatementOutcome};
+use meridian_planner_base::settings::SessionSettings;
 use meridian_planner_binder::types::{ExprType, OID, Typmod};
 use meridian_planner_catalog::backups::BackupAccess;
 use meridian_planner_catalog::origins::traced_columns;
@@ -50,6 +51,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
 use self::lazy::LazyStart;
+use crate::context::GatewayContext;
 use crate::plan_cache::{CachedDescription, PlanLookup, PlanRequest, PlanTables, PlanTemplate, has_join};
 use crate::results::{StatementDescription, default_to_text, done};
 use crate::session::Session;
@@ -461,7 +463,7 @@ impl Session {
             base: &gateway.base,
             takes_fast_path: self.takes_fast_path(catalog),
         };
-        let has_failed = match self.plan_cached(&request, cancel).await {
+        let has_failed = match plan_cached(&gateway, &request, cancel).await {
             Ok(Some(planned)) => return Ok(planned),
             Ok(None) => false,
             Err(error) => {
@@ -484,34 +486,7 @@ impl Session {
     }
 
     pub(crate) fn caches_plans(&self) -> bool {
-        self.settings().is_on("meridian.enable_plan_cache") && self.evaluation.is_eager()
-    }
-
-    /// Plans a query from the cache; `None` if the cache has no plan for it. After an error the query may still be
-    /// planned without the cache.
-    pub(crate) async fn plan_cached(
-        &self,
-        request: &PlanRequest<'_>,
-        cancel: &CancellationToken,
-    ) -> Result<Option<PlannedQuery>, SqlError> {
-        let (template, new) = match self.gateway.plans.find(request) {
-            PlanLookup::New => return Ok(None),
-            PlanLookup::Hit(template) => (template, None),
-            PlanLookup::Recurring => {
-                let (shape, template) = PlanTemplate::make(request)?;
-                (Arc::new(template), Some(shape))
-            }
-        };
-        let plan = match cancellable(cancel, template.plan(request)).await {
-            Err(_) if template.lacks_session_value(request.environment) => return Ok(None),
-            plan => plan?,
-        };
-        let plan = if has_joins(&plan) { prepare(plan, self.join_options(cancel))? } else { stoppable(plan, cancel)? };
-        let was_cached = new.is_none();
-        if let Some(shape) = new {
-            self.gateway.plans.insert_plan(request, shape, &template);
-        }
-        Ok(Some(PlannedQuery { columns: template.columns().to_vec(), plan, was_cached, locks_rows: false }))
+        caches_plans(&self.settings(), &self.evaluation)
     }
 
     pub(crate) async fn plan_by(
@@ -542,43 +517,12 @@ impl Session {
         plan: &LogicalPlan,
         cancel: &CancellationToken,
     ) -> Result<Arc<dyn ExecutionPlan>, SqlError> {
-        self.runnable(self.uncut_plan(plan, cancel).await?, cancel)
-    }
-
-    /// Like [`Self::physical`]. An exchange would compute rows before they are asked for.
-    pub(crate) async fn physical_without_exchanges(
-        &self,
-        plan: &LogicalPlan,
-        cancel: &CancellationToken,
-    ) -> Result<Arc<dyn ExecutionPlan>, SqlError> {
-        let mut state = SessionState::clone(&self.gateway.base);
-        state.config_mut().options_mut().execution.target_partitions = 1;
-        self.runnable(uncut_plan_in(&state, plan, cancel).await?, cancel)
-    }
-
-    /// Makes a plan of [`Self::uncut_plan`] ready to run.
-    pub(crate) fn runnable(
-        &self,
-        plan: Arc<dyn ExecutionPlan>,
-        cancel: &CancellationToken,
-    ) -> Result<Arc<dyn ExecutionPlan>, SqlError> {
+        let plan = uncut_plan_in(&self.gateway.base, plan, cancel).await?;
         Ok(prepare(plan, self.join_options(cancel))?)
     }
 
     pub(crate) fn join_options(&self, cancel: &CancellationToken) -> JoinStageOptions {
-        let settings = self.settings();
-        let (uses_scan_strategies, pushes_joins) =
-            (settings.is_on("meridian.enable_leaves"), settings.is_on("meridian.enable_join_pushdown"));
-        JoinStageOptions { uses_scan_strategies, pushes_joins, cancel: cancel.clone() }
-    }
-
-    /// DataFusion's physical plan, with nothing pushed down.
-    pub(crate) async fn uncut_plan(
-        &self,
-        plan: &LogicalPlan,
-        cancel: &CancellationToken,
-    ) -> Result<Arc<dyn ExecutionPlan>, SqlError> {
-        uncut_plan_in(&self.gateway.base, plan, cancel).await
+        JoinStageOptions::new(&self.settings(), cancel)
     }
 
     /// All rows of a query that the gateway asks for itself. No policy hides any.
@@ -604,7 +548,44 @@ impl Session {
     }
 }
 
-async fn uncut_plan_in(
+/// Plans a query from the cache; `None` if the cache has no plan for it. After an error the query may still be
+/// planned without the cache.
+pub(crate) async fn plan_cached(
+    gateway: &GatewayContext,
+    request: &PlanRequest<'_>,
+    cancel: &CancellationToken,
+) -> Result<Option<PlannedQuery>, SqlError> {
+    let (template, new) = match gateway.plans.find(request) {
+        PlanLookup::New => return Ok(None),
+        PlanLookup::Hit(template) => (template, None),
+        PlanLookup::Recurring => {
+            let (shape, template) = PlanTemplate::make(request)?;
+            (Arc::new(template), Some(shape))
+        }
+    };
+    let plan = match cancellable(cancel, template.plan(request)).await {
+        Err(_) if template.lacks_session_value(request.environment) => return Ok(None),
+        plan => plan?,
+    };
+    let plan = if has_joins(&plan) {
+        let options = JoinStageOptions::new(&request.environment.settings(), cancel);
+        prepare(plan, options)?
+    } else {
+        stoppable(plan, cancel)?
+    };
+    let was_cached = new.is_none();
+    if let Some(shape) = new {
+        gateway.plans.insert_plan(request, shape, &template);
+    }
+    Ok(Some(PlannedQuery { columns: template.columns().to_vec(), plan, was_cached, locks_rows: false }))
+}
+
+pub(crate) fn caches_plans(settings: &SessionSettings, evaluation: &SharedEvaluation) -> bool {
+    settings.is_on("meridian.enable_plan_cache") && evaluation.is_eager()
+}
+
+/// DataFusion's physical plan, with nothing pushed down.
+pub(crate) async fn uncut_plan_in(
     state: &SessionState,
     plan: &LogicalPlan,
     cancel: &CancellationToken,

@@ -11,39 +11,15 @@ use meridian_planner_base::summary_types::SummaryType;
 use meridian_planner_catalog::routines::datum::Datum;
 use meridian_proto::SqlType;
 use meridian_proto::modifier::TypeModifier;
-use meridian_proto::sqlstate::INTERNAL_ERROR;
 
 use crate::stream::ready;
 
 pub(crate) fn column(name: &str, sql_type: SqlType) -> OutputColumn {
-    let typmod = sql_type.typmod();
-    OutputColumn {
-        name: name.to_owned(),
-        sql_type,
-        catalog_type: None,
-        enum_oid: None,
-        summary_type: None,
-        record_type: None,
-        wire_type: None,
-        typmod,
-        table_oid: 0,
-        attnum: 0,
-    }
+    OutputColumn::new(name, sql_type)
 }
 
 pub(crate) fn text_column(name: &str) -> OutputColumn {
     column(name, SqlType::Text)
-}
-
-/// The result's column for a table's.
-pub(crate) fn stored_column(field: &Field) -> Result<OutputColumn, SqlError> {
-    let untyped = || SqlError::new(INTERNAL_ERROR, format!("column \"{}\" has no type", field.name()));
-    let plain = column(field.name(), SqlType::of_field(field).ok_or_else(untyped)?);
-    Ok(match TypeModifier::of_field(field) {
-        Some(TypeModifier::UserType(oid)) => OutputColumn { enum_oid: Some(oid), ..plain },
-        Some(modifier) => OutputColumn { typmod: modifier.typmod(), ..plain },
-        None => OutputColumn { summary_type: SummaryType::of_field(field), ..plain },
-    })
 }
 
 pub(crate) fn modifier_of(column: &OutputColumn) -> Option<TypeModifier> {

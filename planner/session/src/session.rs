@@ -34,20 +34,20 @@ use meridian_proto::{CatalogVersion, DatabaseId, SqlType, TableId};
 use tokio_util::sync::CancellationToken;
 
 use crate::context::GatewayContext;
-use crate::state::attempt::AttemptState;
+use crate::state::copy::CopyState;
 use crate::state::cursor_locks::CursorLocks;
 use crate::state::cursors::{SessionCursors, WeakCursors};
-use crate::state::nesting::{NestingLevel, RoutineCaches};
+use crate::state::nesting::{ActionCaller, NestingLevel, RoutineCaches};
 use crate::state::observed_plans::ObservedPlans;
 use crate::state::open_transaction::OpenTransaction;
 use crate::state::result_format::ResultFormat;
 use crate::state::temporary::TemporaryTables;
-use crate::state::write_state::WriteState;
 pub use crate::statement_snapshot::meta_deadline;
-pub use crate::write::bound_rows::{BatchValues, RawParameters};
-pub use crate::write::insert_buffer::ByteIntake;
-pub use crate::write::rejections::{RejectedPoint, is_about_row};
-use crate::write::writer::CopyState;
+use meridian_planner_write::attempt::AttemptState;
+pub use meridian_planner_write::parts::bound_rows::{BatchValues, RawParameters};
+pub use meridian_planner_write::parts::insert_buffer::ByteIntake;
+pub use meridian_planner_write::parts::rejections::{RejectedPoint, is_about_row};
+use meridian_planner_write::parts::write_state::WriteState;
 
 /// Transaction status, as PostgreSQL's message ReadyForQuery reports it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -399,6 +399,7 @@ pub(crate) struct RoutineState {
     pub(crate) level: NestingLevel,
     pub(crate) running: InnermostStatement,
     pub(crate) cache: RoutineCaches,
+    pub(crate) action_caller: Option<ActionCaller>,
     /// Source of the calling statement, in a session that only reads for a function.
     pub(crate) source: Option<Arc<dyn FragmentSource>>,
 }
@@ -459,6 +460,7 @@ impl RoutineState {
             level: NestingLevel::default(),
             running: InnermostStatement::default(),
             cache: RoutineCaches::default(),
+            action_caller: None,
             source: None,
         }
     }

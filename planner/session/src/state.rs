@@ -2,11 +2,10 @@
 //!
 //! Modules in order; each uses only those above it.
 
-pub(crate) mod attempt;
 pub(crate) mod saved;
 pub(crate) mod open_transaction;
 pub(crate) mod temporary;
-pub(crate) mod write_state;
+pub(crate) mod copy;
 pub(crate) mod cursor_locks;
 pub(crate) mod cursor_rows;
 pub(crate) mod cursors;

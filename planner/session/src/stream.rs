@@ -1,56 +1,34 @@
 //! Streams that end when their statement is cancelled.
 
-use std::future::{Future, poll_fn};
+use std::future::Future;
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
-use std::task::Poll;
 use std::time::Duration;
 
 use arrow::array::RecordBatch;
-use arrow::compute::concat_batches;
 use arrow::datatypes::SchemaRef;
-use datafusion::execution::memory_pool::{MemoryConsumer, MemoryReservation};
+use datafusion::execution::memory_pool::MemoryReservation;
 use datafusion::physical_plan::{ExecutionPlan, execute_stream};
 use futures::{StreamExt, TryStreamExt, stream};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::errors::canceled;
 use meridian_planner_base::outcome::RowStream;
 use meridian_planner_base::panics::caught;
+use meridian_planner_base::row_streams::collect_rows;
 use meridian_planner_physical::heavy;
 use meridian_planner_physical::operators::StringLength;
 use meridian_planner_physical::strings::stored_strings;
-use meridian_proto::rows::batch_bytes;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::sync::CancellationToken;
 
 use crate::context::GatewayContext;
 
+pub use meridian_planner_base::row_streams::{cancellable, check};
+pub(crate) use meridian_planner_base::row_streams::{ready, ready_within};
+
 /// How long a client may leave received rows without asking for more. After that, another statement gets the permit.
 const UNPOLLED_MAX: Duration = Duration::from_millis(200);
-/// Bytes of collected rows that need no reservation, so that short results pass beside a full pool.
-const UNRESERVED_BYTES: usize = 1 << 20;
-
-/// Awaits `work`, but drops it when the statement is cancelled.
-pub async fn cancellable<T, E: Into<SqlError>>(
-    cancel: &CancellationToken,
-    work: impl Future<Output = Result<T, E>>,
-) -> Result<T, SqlError> {
-    let (mut work, mut cancelled) = (pin!(work), pin!(cancel.cancelled()));
-    // Most work is done at its first poll, and so need not register with the token.
-    poll_fn(|context| {
-        check(cancel)?;
-        match work.as_mut().poll(context) {
-            Poll::Ready(result) => Poll::Ready(result.map_err(Into::into)),
-            Poll::Pending => cancelled.as_mut().poll(context).map(|()| Err(canceled())),
-        }
-    })
-    .await
-}
-
-pub fn check(cancel: &CancellationToken) -> Result<(), SqlError> {
-    if cancel.is_cancelled() { Err(canceled()) } else { Ok(()) }
-}
 
 /// Starts a plan. Dropping the stream ends the plan on all nodes. Cancelling ends the stream with 57014.
 pub(crate) fn start(
@@ -141,40 +119,13 @@ pub(crate) fn with_cancel(rows: RowStream, cancel: CancellationToken) -> RowStre
     }))
 }
 
-/// A stream of rows that are in memory already.
-pub(crate) fn ready(batch: RecordBatch) -> RowStream {
-    Box::pin(stream::once(async move { Ok(batch) }))
-}
-
-/// Like [`ready`], for rows that stay counted until the stream is dropped.
-pub(crate) fn ready_within(batch: RecordBatch, memory: MemoryReservation) -> RowStream {
-    ready(batch)
-        .inspect(move |_| {
-            let _counted = &memory;
-        })
-        .boxed()
-}
-
 /// All rows of a stream as one batch, and the reservation that counts them.
-pub(crate) async fn collect(
-    mut rows: RowStream,
+pub(crate) fn collect(
+    rows: RowStream,
     schema: &SchemaRef,
     gateway: &GatewayContext,
-) -> Result<(RecordBatch, MemoryReservation), SqlError> {
-    let memory = MemoryConsumer::new("collected rows").register(&gateway.runtime.memory_pool);
-    let reserve = |bytes: usize| memory.try_resize(bytes.saturating_sub(UNRESERVED_BYTES));
-    let (mut batches, mut bytes) = (Vec::new(), 0);
-    while let Some(batch) = rows.try_next().await? {
-        bytes += batch_bytes(&batch);
-        reserve(bytes)?;
-        batches.push(batch);
-    }
-    drop(rows);
-    // Several batches are copied into one.
-    reserve(bytes * batches.len().min(2))?;
-    let all = concat_batches(schema, &batches)?;
-    reserve(bytes)?;
-    Ok((all, memory))
+) -> impl Future<Output = Result<(RecordBatch, MemoryReservation), SqlError>> {
+    collect_rows(rows, schema, &gateway.runtime.memory_pool)
 }
 
 /// Cancels `stop` if `cancel` is canceled before the work ends.

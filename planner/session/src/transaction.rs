@@ -201,8 +201,12 @@ impl Session {
 
     /// Whether a statement that is its own transaction must leave that open, for the locks of its next attempt.
     pub(crate) fn passes_locks_on<T>(&self, result: &Result<T, SqlError>) -> bool {
+        result.as_ref().is_err_and(|error| self.keeps_locks_after(error))
+    }
+
+    pub(crate) fn keeps_locks_after(&self, error: &SqlError) -> bool {
         let is_repeated = self.priority > 0;
-        is_repeated && result.as_ref().is_err_and(|error| error.conflict == Some(ConflictKind::ChangedRows))
+        is_repeated && error.conflict == Some(ConflictKind::ChangedRows)
     }
 
     fn isolation(&self) -> SqlIsolation {
@@ -294,7 +298,7 @@ impl Session {
         // A deferred key may wait for a lock.
         let cancel = self.routine_state.cancel();
         self.dml().flush_inserts().await?;
-        Box::pin(self.dml().check_deferred(true, &cancel)).await?;
+        self.write_executor().check_deferred(true, &cancel).await?;
         // ON COMMIT belongs to the definition of a temporary table, not to the statement that commits.
         let needs_audit = self.needs_audit;
         Box::pin(self.act_on_commit()).await?;
@@ -308,7 +312,8 @@ impl Session {
     }
 
     async fn commit_open(&mut self, open: OpenTransaction) -> Result<(), SqlError> {
-        let OpenTransaction { writes, pending_ddl, mut ddl, .. } = open;
+        let OpenTransaction { rows, pending_ddl, mut ddl, .. } = open;
+        let writes = rows.writes;
         let cluster = &self.gateway.cluster;
         end_pending(&self.gateway, &mut ddl);
         let sealed = self.seal_for(&mut ddl).await?;

@@ -1,12 +1,23 @@
 //! The questions about a write that its table's definition cannot answer: triggers, routines and other tables.
 
+use std::sync::Arc;
+
+use meridian_proto::TableId;
 use meridian_proto::catalog::Table;
-use meridian_proto::object::TriggerEvent;
+use meridian_proto::constraint::Constraint;
+use meridian_proto::object::{Trigger, TriggerEvent};
 
 /// The catalog of one statement. An answer about a routine parses its body, so ask only where the answer counts.
 pub trait WriteCatalog {
     /// Whether a foreign key refers to the table.
     fn is_referenced(&self, table: &Table) -> bool;
+
+    /// The foreign keys that refer to a table, each with the table that has it.
+    fn find_references_to(&self, table: TableId) -> Vec<(Arc<Table>, Constraint)>;
+
+    fn has_any_routine(&self) -> bool;
+
+    fn has_any_trigger(&self) -> bool;
 
     /// Whether the table's policies hold for the statement's role.
     fn has_policies(&self, table: &Table) -> bool;
@@ -23,6 +34,12 @@ pub trait WriteCatalog {
 
     /// Like [`Self::triggers_read`], whatever columns are set, and also by way of foreign keys.
     fn triggers_may_reach(&self, table: &Table, event: TriggerEvent) -> bool;
+
+    /// Whether any BEFORE ROW trigger of `table` may read or write `other`.
+    fn before_triggers_may_reach(&self, table: &Table, other: &Table) -> bool;
+
+    /// Whether a trigger or its condition may read or write a table.
+    fn trigger_may_reach(&self, trigger: &Trigger, table: &Table) -> bool;
 
     /// Whether a volatile routine names a table, also through other routines, views and triggers, or has dynamic SQL.
     fn reads_table(&self, code: RowRoutine<'_>, table: &Table) -> bool;

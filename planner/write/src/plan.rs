@@ -9,11 +9,14 @@ pub type Reason = &'static str;
 pub struct WritePlan {
     /// `None` for any other write than UPDATE and DELETE.
     pub change_site: Option<ChangeSite>,
-    pub batching: Batching,
+    pub grouping: RowGrouping,
     /// Whether executions of a prepared INSERT that arrive together may run as one statement, with one key check.
     pub joins_executions: bool,
     pub row_order: RowOrder,
     pub key_check: KeyCheck,
+    pub key_search: KeySearch,
+    /// Whether a routine may delete an earlier row of the write, so that a repeated key must be looked up.
+    pub may_free_own_keys: bool,
     pub foreign_keys: ForeignKeyCheck,
     pub commit: CommitMode,
 }
@@ -33,7 +36,7 @@ pub enum ChangeSite {
 
 /// Which rows are checked and sent together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Batching {
+pub enum RowGrouping {
     /// The rows wait in the transaction's insert buffer, with those of the INSERTs that follow.
     Buffered(BufferIntake),
     /// The statement sends each batch when it is complete.
@@ -84,6 +87,15 @@ pub enum KeyCheck {
     InWrite,
     /// The keys are locked and searched before the rows are sent (R21).
     WithLocks(Reason),
+}
+
+/// How the stored rows with the keys of new rows are found.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum KeySearch {
+    /// The shards search in the call that locks the keys (R46), unless a data node of release 0.2.0 is left.
+    ByShards,
+    /// A key has an expression, so the gateway scans the table for that key after it has the locks.
+    Scan,
 }
 
 /// When foreign keys are checked, and when their actions run.
@@ -142,7 +154,7 @@ impl WritePlan {
         if self.change_site == Some(ChangeSite::DataNodes) {
             lines.push(("Changed On", "data nodes".to_owned()));
         } else {
-            lines.push(("Batching", self.batching.to_string()));
+            lines.push(("Batching", self.grouping.to_string()));
             lines.push(("Row Order", self.row_order.to_string()));
         }
         if self.joins_executions {
@@ -153,6 +165,9 @@ impl WritePlan {
             KeyCheck::None => {}
             KeyCheck::InWrite => lines.push(("Key Check", "in the write".to_owned())),
             KeyCheck::WithLocks(reason) => lines.push(("Key Check", format!("with locks ({reason})"))),
+        }
+        if self.key_check != KeyCheck::None && self.key_search == KeySearch::Scan {
+            lines.push(("Key Search", "by a scan (a key has an expression)".to_owned()));
         }
         match self.foreign_keys {
             ForeignKeyCheck::None => {}
@@ -173,7 +188,7 @@ impl CommitMode {
     }
 }
 
-impl fmt::Display for Batching {
+impl fmt::Display for RowGrouping {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Buffered(intake) if intake.takes_bytes => write!(formatter, "buffered, straight from parameters"),

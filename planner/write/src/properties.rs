@@ -12,7 +12,7 @@ use meridian_proto::constraint::{Constraint, GeneratedKind};
 
 use crate::calls::{CallProperties, RowCompletion, event_of};
 use crate::catalog::WriteCatalog;
-use crate::keys::{has_foreign_keys, is_in_key, keys_of, refers_to_itself};
+use crate::keys::{has_foreign_keys, is_in_key, is_searchable, keys_of, refers_to_itself};
 
 #[derive(Clone, Copy, Debug)]
 pub struct WriteProperties {
@@ -94,6 +94,8 @@ pub struct KeyChanges {
 #[derive(Clone, Copy, Debug)]
 pub struct TableProperties {
     pub keys: TableKeys,
+    /// Whether a shard can search by each of the keys.
+    pub has_searchable_keys: bool,
     pub has_foreign_keys: bool,
     pub refers_to_itself: bool,
     pub has_generated_columns: bool,
@@ -133,6 +135,7 @@ impl WriteProperties {
             lends_transaction: lends_transaction(&insert.source),
             rejects_only_nulls: completion.rejects_only_nulls,
         };
+
         Self {
             source,
             command: WriteCommand::Insert(command),
@@ -253,8 +256,10 @@ impl TableProperties {
         } else {
             TableKeys::Computed
         };
+
         Self {
             keys,
+            has_searchable_keys: keys_of(table).all(|(constraint, key)| is_searchable(table, constraint, key)),
             has_foreign_keys: has_foreign_keys(table),
             refers_to_itself: refers_to_itself(table),
             has_generated_columns: !table.generated.is_empty(),

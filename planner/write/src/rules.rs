@@ -2,7 +2,8 @@
 //! becomes the reason. They allocate nothing and look nothing up, so each execution of a statement can afford them.
 
 use crate::plan::{
-    Batching, BufferIntake, ChangeSite, CommitMode, ForeignKeyCheck, KeyCheck, Reason, RowByRow, RowOrder, WritePlan,
+    BufferIntake, ChangeSite, CommitMode, ForeignKeyCheck, KeyCheck, KeySearch, Reason, RowByRow, RowGrouping,
+    RowOrder, WritePlan,
 };
 use crate::properties::{
     ChangeProperties, ConflictAction, InsertProperties, KeyChanges, ResultUse, RowSource, TableKeys, WriteCommand,
@@ -37,7 +38,7 @@ pub fn plan_write(write: &WriteProperties, state: &TransactionState) -> WritePla
     // R46: a wrong guess aborts the transaction, which therefore must have done nothing else.
     assert!(plan.key_check != KeyCheck::InWrite || plan.commit.is_with_last_write(), "{plan:?}");
     // R11: no statement waits for buffered rows, so only a later commit can.
-    let is_buffered = matches!(plan.batching, Batching::Buffered(_));
+    let is_buffered = matches!(plan.grouping, RowGrouping::Buffered(_));
     assert!(!is_buffered || plan.commit == CommitMode::WithTransaction, "{plan:?}");
     plan
 }
@@ -52,13 +53,23 @@ fn plan_insert(write: &WriteProperties, insert: &InsertProperties, state: &Trans
     let commit = pick_commit(state, late_commit, find_read(write, insert, key_check));
 
     let sharing_blocker = find_sharing_blocker(write, insert, state, row_order);
-    let batching = match sharing_blocker.or(find_buffer_blocker(write, insert, state)) {
-        Some(reason) => Batching::Streamed(reason),
-        None => Batching::Buffered(pick_intake(write, insert)),
+    let grouping = match sharing_blocker.or(find_buffer_blocker(write, insert, state)) {
+        Some(reason) => RowGrouping::Streamed(reason),
+        None => RowGrouping::Buffered(pick_intake(write, insert)),
     };
     let joins_executions = sharing_blocker.is_none() && gains_by_joining(write);
 
-    WritePlan { change_site: None, batching, joins_executions, row_order, key_check, foreign_keys, commit }
+    WritePlan {
+        change_site: None,
+        grouping,
+        joins_executions,
+        row_order,
+        key_check,
+        key_search: pick_key_search(write),
+        may_free_own_keys: may_free_own_keys(state, row_order),
+        foreign_keys,
+        commit,
+    }
 }
 
 fn pick_insert_order(write: &WriteProperties, insert: &InsertProperties, state: &TransactionState) -> RowOrder {
@@ -150,6 +161,7 @@ fn find_sharing_blocker(
         RowSource::Query | RowSource::Key => return Some("the rows come from a query"),
         RowSource::Copy | RowSource::Load | RowSource::Points => return Some("COPY has its own batches"),
     };
+
     first_reason([
         (state.forces_general_path, GENERAL_PATH),
         (state.is_pinned, SEVERAL_PARTS),
@@ -221,7 +233,7 @@ fn plan_change(write: &WriteProperties, change: &ChangeProperties, state: &Trans
         (sets_keys, SETS_KEY),
         (change.keys.is_referenced, REFERENCED),
     ]);
-    let batching = needs_all_rows.map_or(Batching::Streamed("no row depends on another"), Batching::Whole);
+    let grouping = needs_all_rows.map_or(RowGrouping::Streamed("no row depends on another"), RowGrouping::Whole);
 
     let follows_foreign_keys = change.keys.is_referenced || touches_keys && table.has_foreign_keys;
     let foreign_keys = if follows_foreign_keys && needs_all_rows.is_some() {
@@ -241,10 +253,12 @@ fn plan_change(write: &WriteProperties, change: &ChangeProperties, state: &Trans
     let commit = pick_commit(state, late_commit, Some("the statement reads its rows"));
     WritePlan {
         change_site: Some(change_site),
-        batching,
+        grouping,
         joins_executions: false,
         row_order,
         key_check,
+        key_search: pick_key_search(write),
+        may_free_own_keys: may_free_own_keys(state, row_order),
         foreign_keys,
         commit,
     }
@@ -290,13 +304,23 @@ fn plan_merge(write: &WriteProperties, keys: KeyChanges, state: &TransactionStat
 
     WritePlan {
         change_site: None,
-        batching: Batching::Whole("a row may be matched only once"),
+        grouping: RowGrouping::Whole("a row may be matched only once"),
         joins_executions: false,
         row_order,
         key_check: if has_keys { KeyCheck::WithLocks(MERGE) } else { KeyCheck::None },
+        key_search: pick_key_search(write),
+        may_free_own_keys: may_free_own_keys(state, row_order),
         foreign_keys: if has_references { ForeignKeyCheck::AtEnd(MERGE) } else { ForeignKeyCheck::None },
         commit: pick_commit(state, Some(MERGE), None),
     }
+}
+
+fn pick_key_search(write: &WriteProperties) -> KeySearch {
+    if write.table.has_searchable_keys { KeySearch::ByShards } else { KeySearch::Scan }
+}
+
+fn may_free_own_keys(state: &TransactionState, row_order: RowOrder) -> bool {
+    state.fires_triggers || state.checker_calls_write || matches!(row_order, RowOrder::Singly(_))
 }
 
 /// Why each row must be stored before the next one is computed.

@@ -28,6 +28,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use meridian_fragment::join::{ExecPlanRef, InMemoryJoin, JoinExprRef, column, is_volatile};
 use meridian_fragment::{BroadcastHashJoinExec, BroadcastInput};
+use meridian_planner_base::settings::SessionSettings;
 use meridian_proto::rows::batch_bytes;
 use tokio_util::sync::CancellationToken;
 
@@ -66,6 +67,17 @@ pub struct JoinStageOptions {
     /// `meridian.enable_join_pushdown`.
     pub pushes_joins: bool,
     pub cancel: CancellationToken,
+}
+
+impl JoinStageOptions {
+    #[must_use]
+    pub fn new(settings: &SessionSettings, cancel: &CancellationToken) -> Self {
+        Self {
+            uses_scan_strategies: settings.is_on("meridian.enable_leaves"),
+            pushes_joins: settings.is_on("meridian.enable_join_pushdown"),
+            cancel: cancel.clone(),
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -33,8 +33,8 @@ use super::create_table::{relation_name, sequence_for};
 use super::missing_value::InitialValue;
 use super::{DdlExecutor, column_mut, named_column};
 use crate::transaction::pending_ddl::sequence_owner;
-use crate::write::table_keys::referring;
-use crate::write::table_rewrite::TableRewrite;
+use meridian_planner_write::parts::table_keys::referring;
+use meridian_planner_write::parts::table_rewrite::TableRewrite;
 
 impl DdlExecutor<'_> {
     pub(super) async fn add_column(

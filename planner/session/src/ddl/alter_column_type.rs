@@ -22,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 use super::alter_column::{check_no_dimension, computed_from, depends_on, referring_to_column};
 use super::constraints::{check_sortable, check_spelling};
 use super::{DdlExecutor, column_mut, named_column};
-use crate::write::table_keys::keys_of;
+use meridian_planner_write::parts::table_keys::keys_of;
 
 /// Start of the name of a column that holds a column's values in the new type until it takes that column's place.
 const RETYPED: &str = "meridian.retyped";

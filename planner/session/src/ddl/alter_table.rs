@@ -32,7 +32,7 @@ use super::{DdlExecutor, named_column, no_constraint};
 use crate::results::done;
 use crate::session::Session;
 use crate::transaction::pending_ddl::path;
-use crate::write::table_keys::referring;
+use meridian_planner_write::parts::table_keys::referring;
 
 impl DdlExecutor<'_> {
     pub(super) async fn alter_table(

@@ -19,7 +19,7 @@ use meridian_proto::sqlstate::{
 };
 use meridian_proto::{ColumnId, SqlType, TableId};
 
-use crate::write::table_keys::check_one_spelling;
+use meridian_planner_write::parts::table_keys::check_one_spelling;
 
 /// Maximum length of a name in bytes, as in PostgreSQL.
 const NAME_BYTES_MAX: usize = 63;

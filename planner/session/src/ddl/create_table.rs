@@ -32,8 +32,8 @@ use tokio_util::sync::CancellationToken;
 use super::DdlExecutor;
 use super::column_names::check_column_name;
 use super::constraints::add_constraints;
-use crate::dml::write_context::WriteContext;
 use crate::results::{done, modifier_of};
+use meridian_planner_write::executors::WriteContext;
 
 impl DdlExecutor<'_> {
     pub(super) async fn create_table(

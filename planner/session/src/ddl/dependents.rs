@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 use super::DdlExecutor;
 use super::object_kinds::kind_of;
 use crate::transaction::pending_ddl::{path, sequence_owner};
-use crate::write::table_keys::referring;
+use meridian_planner_write::parts::table_keys::referring;
 
 impl DdlExecutor<'_> {
     pub(crate) async fn remove_tables(

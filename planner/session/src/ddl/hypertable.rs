@@ -30,7 +30,7 @@ use crate::results::creation_row;
 use crate::statement_snapshot::meta_deadline;
 use crate::stream::check;
 use crate::transaction::seals::SealedChunks;
-use crate::write::table_keys::referring;
+use meridian_planner_write::parts::table_keys::referring;
 
 /// Maximum number of attempts to seal the chunks of a table that is being written to.
 const SEAL_TRIES_MAX: u32 = 5;

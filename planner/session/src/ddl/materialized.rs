@@ -19,9 +19,9 @@ use meridian_proto::table_lock::LockMode;
 use tokio_util::sync::CancellationToken;
 
 use super::DdlExecutor;
-use crate::dml::write_context::WriteContext;
 use crate::results::done;
 use crate::transaction::pending_ddl::path;
+use meridian_planner_write::executors::WriteContext;
 
 const CREATE: &str = "CREATE MATERIALIZED VIEW";
 const REFRESH: &str = "REFRESH MATERIALIZED VIEW";

@@ -23,7 +23,7 @@ use tokio_util::sync::CancellationToken;
 use super::DdlExecutor;
 use super::create_table::{defined, relation_name};
 use crate::transaction::pending_ddl::path;
-use crate::write::table_rewrite::TableRewrite;
+use meridian_planner_write::parts::table_rewrite::TableRewrite;
 
 impl DdlExecutor<'_> {
     /// Returns the id of the hypertable.

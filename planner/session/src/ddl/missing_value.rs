@@ -18,7 +18,7 @@ use meridian_proto::schema::Column;
 use tokio_util::sync::CancellationToken;
 
 use super::DdlExecutor;
-use crate::write::rows::RowMaker;
+use meridian_planner_write::parts::rows::RowMaker;
 
 /// The value of a new column in existing rows.
 #[derive(PartialEq, Eq)]

@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 use super::DdlExecutor;
 use crate::results::done;
 use crate::transaction::pending_ddl::path;
-use crate::write::table_keys::referring;
+use meridian_planner_write::parts::table_keys::referring;
 
 impl DdlExecutor<'_> {
     pub(super) async fn truncate(
@@ -34,7 +34,7 @@ impl DdlExecutor<'_> {
             catalog.check_table(table, Privileges::TRUNCATE)?;
             self.session.lock_definition(table, LockMode::AccessExclusive, &catalog, cancel).await?;
             catalog.check_not_materialized(table)?;
-            self.session.dml().begin_truncate(&catalog, table).await?;
+            self.session.write_executor().begin_truncate(&catalog, table).await?;
             self.session.lock_table(table.id, None, cancel).await?;
             if self.session.keeps_snapshot() {
                 self.session.check_no_newer_rows(&path(table), cancel).await?;
@@ -59,7 +59,8 @@ impl DdlExecutor<'_> {
                     .await?;
             }
         }
-        self.session.dml().end_writes(Ok(done("TRUNCATE TABLE")), &catalog, cancel).await
+        self.session.write_executor().end_truncate(&catalog, cancel).await?;
+        Ok(done("TRUNCATE TABLE"))
     }
 
     pub(crate) async fn empty_tables(

@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::DdlExecutor;
 use crate::transaction::pending_ddl::path;
-use crate::write::table_keys::MIXED_NULLS;
+use meridian_planner_write::parts::table_keys::MIXED_NULLS;
 
 impl DdlExecutor<'_> {
     pub(super) async fn validate_not_null(

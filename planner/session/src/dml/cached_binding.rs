@@ -14,9 +14,10 @@ use meridian_planner_logical::generic_plan::GenericPlanBuilder;
 use meridian_planner_logical::plan::StatementPlanner;
 use meridian_planner_syntax::statement::Statement;
 use meridian_planner_syntax::statements::writes::WriteSyntax;
+use meridian_planner_write::executors::GenericWrite;
 use meridian_proto::SqlType;
 
-use super::generic_write::GenericWrite;
+use super::generic_binding::{bind_generic, generalize_insert};
 use crate::session::Session;
 
 /// Estimated size of a syntax tree for each byte of its text.
@@ -62,7 +63,7 @@ impl Session {
         let key = self.write_key(EntryKind::Binding, syntax, catalog, environment);
         let cached = key.as_ref().and_then(|key| cache.find::<CachedShape>(&catalog.view, key));
         if let Some(CachedShape::Generic(generic)) = cached.as_deref()
-            && let Some(bound) = generic.bind(syntax)
+            && let Some(bound) = bind_generic(generic, syntax)
             // The lookup notes the table as used, as the binder's does.
             && catalog.table(generic.table.id).is_some()
         {
@@ -103,9 +104,7 @@ impl Session {
             StatementPlanner::new(&self.gateway.base, Arc::clone(environment), catalog).with_plan_parameters(&generic);
         let write = match (syntax, &bound.main) {
             _ if !is_direct || !bound.parts.is_empty() => None,
-            (WriteSyntax::Insert(insert), _) => {
-                GenericWrite::for_insert(&insert.without_constants()?, &planning, &generic)
-            }
+            (WriteSyntax::Insert(insert), _) => generalize_insert(&insert.without_constants()?, &planning, &generic),
             (_, BoundOperation::Change(change)) if bound.cacheable_query().is_some() => {
                 GenericWrite::for_change(change, &planning, &generic)
             }

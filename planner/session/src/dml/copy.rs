@@ -1,36 +1,34 @@
-//! COPY: copies rows from the client into a table, and rows of a query to the client.
+//! COPY as the client sees it: its options and columns, its batches, and its end. `CopyWriter` takes the rows.
 
 use std::sync::Arc;
 
 use arrow::array::RecordBatch;
 use datafusion::scalar::ScalarValue;
 use futures::future::BoxFuture;
-use meridian_cluster::chunk_limit::SparseRowBuffer;
 use meridian_pgtypes::copy::{CopyColumns, CopyFormat, CopyOptions};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::{CopyIn, StatementOutcome};
+use meridian_planner_binder::binder::ClauseKind;
+use meridian_planner_binder::late_values::add_volatile_routines;
 use meridian_planner_binder::table_columns::{positions, why_generated};
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
-use meridian_planner_logical::plan::StatementPlanner;
+use meridian_planner_logical::plan::{AssignmentContext, StatementPlanner};
+use meridian_planner_logical::row_expressions::loose_columns;
 use meridian_planner_syntax::statement::{CopyFrom, CopySource, CopyTo, QueryStatement};
-use meridian_planner_write::plan::{ForeignKeyCheck, RowOrder};
+use meridian_planner_write::parts::copy_condition::CopyCondition;
+use meridian_planner_write::parts::rows::RowMaker;
+use meridian_planner_write::parts::write_state::WriteState;
 use meridian_planner_write::properties::RowSource;
 use meridian_proto::catalog::Table;
-use meridian_proto::object::TriggerEvent;
 use meridian_proto::role::Privileges;
-use meridian_proto::row_security::PolicyCommand;
 use meridian_proto::sqlstate::{INVALID_COLUMN_REFERENCE, PROTOCOL_VIOLATION, QUERY_CANCELED};
 use tokio_util::sync::CancellationToken;
 
-use super::executor::WriteExecutor;
-use super::routine_host::RoutineHost;
-use crate::stream::check;
-use crate::write::copy_condition::CopyCondition;
-use crate::write::policies::PolicyChecker;
-use crate::write::rows::RowMaker;
-use crate::write::writer::{CopyState, TableWriter};
+use super::executor::DmlExecutor;
+use crate::state::copy::CopyState;
+use crate::state::saved::RollbackPoint;
 
-impl WriteExecutor<'_> {
+impl DmlExecutor<'_> {
     pub(super) async fn start_copy(&mut self, copy: &CopyFrom, cancel: &CancellationToken) -> Result<CopyIn, SqlError> {
         self.session.check_may_write("COPY FROM")?;
         let options = self.copy_options(&copy.options)?;
@@ -53,37 +51,17 @@ impl WriteExecutor<'_> {
         }
         let modifiers = given.iter().map(|position| table.schema.columns[*position].modifier).collect();
         let maker = self.copy_row_maker(copy, &table, given, &catalog)?;
-        self.begin_events(&catalog, &table, &[TriggerEvent::Insert], &[]).await?;
-        let maker = self.for_triggers(maker, TriggerEvent::Insert);
         let name = table.name.clone();
 
-        let source = RowSource::Load;
-        let plan = self.plan_copy(&table, source, maker.completion(), &catalog, &self.transaction_state(&catalog));
-        let mut writer = TableWriter::new(table, plan, snapshot, &catalog, cancel);
-        writer.checks.policies = self.copy_policies(&writer, &[], &[PolicyCommand::Insert])?.new_rows;
-        self.session.copy = Some(CopyState {
-            writer,
-            maker,
-            statement: Box::new(copy.clone()),
-            source,
-            sparse: SparseRowBuffer::default(),
-        });
-        Ok(CopyIn { table: name, options, is_parquet: copy.file.parquet.is_some(), columns, modifiers })
-    }
-
-    /// The policies of these commands, for the stored and the new rows of a COPY.
-    pub(super) fn copy_policies(
-        &self,
-        writer: &TableWriter,
-        old: &[PolicyCommand],
-        new: &[PolicyCommand],
-    ) -> Result<PolicyChecker, SqlError> {
-        let TableWriter { table, catalog, cancel, .. } = writer;
-        if !catalog.hides_rows(table) {
-            return Ok(PolicyChecker::default());
+        let mut before_triggers = None;
+        if self.session.write_executor().copy_fires_triggers(&table, &catalog) {
+            self.session.share_transaction();
+            before_triggers = Some(Box::new(self.session.open_mut()?.rollback_point()));
         }
-        let planning = self.session.planning(catalog);
-        self.policy_checker(&planning.bind_policies(table, old, new)?, table, &planning, catalog, cancel)
+
+        let rows = self.session.write_executor().begin_copy(maker, snapshot, &catalog, cancel).await?;
+        self.session.copy = Some(CopyState { rows, statement: Box::new(copy.clone()), before_triggers });
+        Ok(CopyIn { table: name, options, is_parquet: copy.file.parquet.is_some(), columns, modifiers })
     }
 
     /// The options, completed by the encoding of the data.
@@ -112,64 +90,49 @@ impl WriteExecutor<'_> {
         catalog: &StatementCatalog,
     ) -> Result<RowMaker, SqlError> {
         let planning = StatementPlanner::new(&self.session.gateway.base, self.session.environment(), catalog);
-        let condition = CopyCondition::try_new(copy, table, &planning)?;
+        let condition = compile_condition(copy, table, &planning)?;
         Ok(RowMaker::new(Arc::clone(table), given, &planning)?.with_condition(condition))
     }
 
     /// Lets a row of the COPY refer to one of a later batch. A loader that skips bad rows needs their errors at once.
     pub fn check_copy_as_whole(&mut self) {
         let Some(mut copy) = self.session.copy.take() else { return };
-        copy.source = RowSource::Copy;
-        self.replan_copy(&mut copy);
+        copy.rows.source = RowSource::Copy;
+        self.session.write_executor().replan_copy(&mut copy.rows);
         self.session.copy = Some(copy);
-    }
-
-    /// Plans a COPY anew, after its source or its columns have changed.
-    pub(super) fn replan_copy(&mut self, copy: &mut CopyState) {
-        let TableWriter { table, catalog, plan, .. } = &mut copy.writer;
-        *plan = self.plan_copy(table, copy.source, copy.maker.completion(), catalog, &self.transaction_state(catalog));
-        if matches!(plan.foreign_keys, ForeignKeyCheck::AtEnd(_)) {
-            self.queue_foreign_keys();
-        }
     }
 
     /// Writes a batch of rows, which have the columns that the client announced.
     pub fn copy_batch(&mut self, batch: RecordBatch) -> BoxFuture<'_, Result<(), SqlError>> {
         Box::pin(async move {
             let mut copy = self.session.copy.take().ok_or_else(no_copy)?;
-            if let Err(error) = self.copy_rows(&mut copy, &batch).await {
-                return self.undo_firing().await.and(Err(error));
+            let condition =
+                |table: &Table, planning: &StatementPlanner| compile_condition(&copy.statement, table, planning);
+            let written = self.session.write_executor().copy_rows(&mut copy.rows, &batch, &condition).await;
+            if let Err(error) = written {
+                self.undo_triggers(copy.before_triggers).await?;
+                return Err(error);
             }
+
             self.session.copy = Some(copy);
             Ok(())
         })
     }
 
-    async fn copy_rows(&mut self, copy: &mut CopyState, batch: &RecordBatch) -> Result<(), SqlError> {
-        let CopyState { writer, maker, statement, sparse, .. } = copy;
-        if !matches!(writer.plan.row_order, RowOrder::Singly(_)) {
-            return self.write_unless_sparse(writer, sparse, maker.complete(batch.columns(), batch.num_rows())?).await;
+    /// Undoes the work of the triggers of a COPY that has failed. A loader may go on without the bad rows.
+    pub(super) async fn undo_triggers(&mut self, start: Option<Box<RollbackPoint>>) -> Result<(), SqlError> {
+        self.session.routine_state.running.writes = WriteState::default();
+        match start {
+            Some(start) => Box::pin(self.session.undo_to(*start)).await,
+            None => Ok(()),
         }
-        self.begin_single_rows();
-        for index in 0..batch.num_rows() {
-            check(&writer.cancel)?;
-            let catalog = self.catalog_with_own_rows(&mut writer.snapshot, &writer.catalog);
-            let planning = self.session.planning(&catalog);
-            let condition = CopyCondition::try_new(statement, &writer.table, &planning)?;
-            let maker =
-                RowMaker::new(Arc::clone(&writer.table), maker.given.clone(), &planning)?.with_condition(condition);
-            let maker = self.for_triggers(maker, TriggerEvent::Insert);
-            let row = self.with_writes(|_| maker.complete(batch.slice(index, 1).columns(), 1)).await?;
-            Box::pin(self.store_row(writer, row)).await?;
-        }
-        Ok(())
     }
 
     /// Checks and writes the rows that [`Self::copy_batch`] has only buffered.
     pub fn copy_flush(&mut self) -> BoxFuture<'_, Result<(), SqlError>> {
         Box::pin(async move {
             let mut copy = self.session.copy.take().ok_or_else(no_copy)?;
-            self.flush_sparse(&mut copy.writer, &mut copy.sparse).await?;
+            self.session.write_executor().flush_copy(&mut copy.rows).await?;
             self.session.copy = Some(copy);
             Ok(())
         })
@@ -180,16 +143,13 @@ impl WriteExecutor<'_> {
         Box::pin(async move {
             self.copy_flush().await?;
             let finished = self.finish_copy_writes().await;
-            self.session.end_copy(finished).await
+            Box::pin(self.session.end_statement(finished)).await
         })
     }
 
     pub(super) async fn finish_copy_writes(&mut self) -> Result<u64, SqlError> {
         let mut copy = self.session.copy.take().ok_or_else(no_copy)?;
-        let catalog = copy.writer.catalog.clone();
-        let cancel = copy.writer.cancel.clone();
-        let finished = self.finish_writer(&mut copy.writer).await;
-        self.end_writes(finished, &catalog, &cancel).await
+        self.session.write_executor().finish_copy(&mut copy.rows).await
     }
 
     /// Aborts a COPY FROM STDIN without writing anything. Returns the error for a client that gave up itself.
@@ -214,11 +174,32 @@ impl WriteExecutor<'_> {
                 Box::pin(self.session.select_for_copy(&QueryStatement::of_tree(Arc::clone(query)), cancel)).await?
             }
         };
+
         let StatementOutcome::Rows { columns, rows, .. } = outcome else { return Ok(outcome) };
         let is_copied = |name: &str| columns.iter().any(|column| column.name == name);
         self.note_uncopied_columns("FORCE_QUOTE", &options.force_quote, is_copied);
         Ok(StatementOutcome::CopyOut { options, parquet: copy.file.parquet, columns, rows })
     }
+}
+
+/// The condition of COPY FROM ... WHERE; `None` without one.
+fn compile_condition(
+    copy: &CopyFrom,
+    table: &Table,
+    planning: &StatementPlanner,
+) -> Result<Option<CopyCondition>, SqlError> {
+    let Some(condition) = &copy.condition else { return Ok(None) };
+    let (columns, schema) = loose_columns(table)?;
+    let clause = AssignmentContext::to(ClauseKind::CopyCondition, &[]);
+
+    let mut called = Vec::new();
+    for bound in &planning.bind_value(condition, table, clause)?.targets {
+        add_volatile_routines(bound, &mut called);
+    }
+
+    let condition = planning.value(condition, &columns, clause)?;
+    let predicate = planning.compile(condition.expr, &columns)?;
+    Ok(Some(CopyCondition { predicate, schema, called }))
 }
 
 pub(super) fn no_copy() -> SqlError {

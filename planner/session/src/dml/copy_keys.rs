@@ -9,12 +9,11 @@ use meridian_planner_binder::table_columns::why_generated;
 use meridian_planner_files::import::from_strings;
 use meridian_planner_files::path_keys::PathKey;
 use meridian_proto::catalog::Table;
-use meridian_proto::object::TriggerEvent;
 use meridian_proto::sqlstate::UNDEFINED_COLUMN;
 use meridian_store::FileReader;
 
 use super::copy::no_copy;
-use super::executor::WriteExecutor;
+use super::executor::DmlExecutor;
 
 /// The keys in the URL of one file.
 #[derive(Default)]
@@ -49,12 +48,12 @@ impl KeyValues {
     }
 }
 
-impl WriteExecutor<'_> {
+impl DmlExecutor<'_> {
     /// Prepares the COPY for a file that has the table's columns `given`. Its keys fill other columns.
     pub(super) fn expect_file(&mut self, mut given: Vec<usize>, keys: &UrlKeys) -> Result<KeyValues, SqlError> {
         let mut copy = self.session.copy.take().ok_or_else(no_copy)?;
-        let table = &copy.writer.table;
-        let catalog = &copy.writer.catalog;
+        let table = &copy.rows.writer.table;
+        let catalog = &copy.rows.writer.catalog;
         let listed = &copy.statement.columns;
 
         let mut values = KeyValues::default();
@@ -79,8 +78,7 @@ impl WriteExecutor<'_> {
         }
 
         let maker = self.copy_row_maker(&copy.statement, table, given, catalog)?;
-        copy.maker = self.for_triggers(maker, TriggerEvent::Insert);
-        self.replan_copy(&mut copy);
+        self.session.write_executor().replace_copy_maker(&mut copy.rows, maker);
         self.session.copy = Some(copy);
         Ok(values)
     }

@@ -21,7 +21,7 @@ use meridian_proto::sqlstate::{AMBIGUOUS_COLUMN, INTERNAL_ERROR, UNDEFINED_COLUM
 
 use super::copy::no_copy;
 use super::copy_keys::{KeyValues, UrlKeys};
-use super::executor::WriteExecutor;
+use super::executor::DmlExecutor;
 use crate::stream::cancellable;
 
 /// A temporary file within `sql.temporary_files`.
@@ -55,7 +55,7 @@ impl ParquetEncoder {
     }
 }
 
-impl WriteExecutor<'_> {
+impl DmlExecutor<'_> {
     pub fn create_spool(&self) -> Result<SpoolFile, SqlError> {
         let file = self.session.gateway.runtime.disk_manager.create_tmp_file("COPY")?;
         Ok(SpoolFile { writer: file.open_writer()?, file })
@@ -81,12 +81,13 @@ impl WriteExecutor<'_> {
         keys: UrlKeys,
     ) -> BoxFuture<'_, Result<(), SqlError>> {
         Box::pin(async move {
-            let (budget, shown) = (self.parquet_budget(), name.clone());
+            let budget = self.parquet_budget();
+            let shown = name.clone();
             let open = move || Ok((ParquetFile::open(spool.open()?, &shown, budget)?, spool));
             let (file, _spool) = start_blocking(open).await?;
             let (targets, values) =
                 self.expect_columns(&file.columns, &keys).map_err(|error| error.with_context(name))?;
-            let cancel = self.session.copy.as_ref().ok_or_else(no_copy)?.writer.cancel.clone();
+            let cancel = self.session.copy.as_ref().ok_or_else(no_copy)?.rows.writer.cancel.clone();
             let decode = |mut rows: Box<ParquetRows>| start_blocking(move || Ok((rows.next_batch()?, rows)));
             let mut next = decode(Box::new(file.rows(targets, self.session.format())));
             while let (Some(batch), rows) = cancellable(&cancel, next).await? {
@@ -104,7 +105,8 @@ impl WriteExecutor<'_> {
         keys: &UrlKeys,
     ) -> Result<(Vec<(usize, SqlType)>, KeyValues), SqlError> {
         let copy = self.session.copy.as_ref().ok_or_else(no_copy)?;
-        let (table, catalog) = (&copy.writer.table, &copy.writer.catalog);
+        let table = &copy.rows.writer.table;
+        let catalog = &copy.rows.writer.catalog;
         let matched = match_columns(table, &copy.statement.columns, columns)?;
         let targets = matched.iter().map(|(source, target)| (*source, catalog.type_of(&table.schema.columns[*target])));
         let targets = targets.collect();
@@ -130,6 +132,7 @@ fn match_columns(table: &Table, listed: &[String], sources: &[ParquetColumn]) ->
             Some(target) => vec![target],
             None => (0..columns.len()).filter(|at| lower[*at] == folded && is_free(*at)).collect(),
         };
+
         targets.retain(|at| listed.is_empty() || listed.contains(&columns[*at].name));
         match targets[..] {
             [] if listed.is_empty() => {
@@ -144,6 +147,7 @@ fn match_columns(table: &Table, listed: &[String], sources: &[ParquetColumn]) ->
             _ => return Err(SqlError::new(AMBIGUOUS_COLUMN, format!("column \"{name}\" of the file is ambiguous"))),
         }
     }
+
     if matched.is_empty() {
         return Err(SqlError::new(UNDEFINED_COLUMN, "the file has none of the columns of the COPY"));
     }

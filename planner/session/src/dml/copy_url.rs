@@ -18,10 +18,10 @@ use tokio_util::sync::CancellationToken;
 use super::copy::no_copy;
 use super::copy_keys::UrlKeys;
 use super::copy_parquet::start_blocking;
-use super::executor::WriteExecutor;
+use super::executor::DmlExecutor;
 use crate::stream::cancellable;
 
-impl WriteExecutor<'_> {
+impl DmlExecutor<'_> {
     pub(crate) async fn copy_from(
         &mut self,
         copy: &CopyFrom,
@@ -30,18 +30,21 @@ impl WriteExecutor<'_> {
         let Some(url) = &copy.file.url else {
             return self.start_copy(copy, cancel).await.map(StatementOutcome::CopyIn);
         };
+
         self.admit_url(url, READ_SERVER_FILES, "COPY FROM")?;
         let files = cancellable(cancel, Box::pin(self.session.gateway.backups.locations.read_files(url))).await?;
         let input = Box::pin(self.start_copy(copy, cancel)).await?;
         self.check_copy_as_whole();
-        let given = self.session.copy.as_ref().ok_or_else(no_copy)?.maker.given.clone();
+        let given = self.session.copy.as_ref().ok_or_else(no_copy)?.rows.maker.given.clone();
         for file in files {
-            let copied = match input.is_parquet {
-                true => Box::pin(self.copy_parquet_url(file, cancel)).await,
-                false => Box::pin(self.copy_rows_url(file, &input, &given, cancel)).await,
+            let copied = if input.is_parquet {
+                Box::pin(self.copy_parquet_url(file, cancel)).await
+            } else {
+                Box::pin(self.copy_rows_url(file, &input, &given, cancel)).await
             };
             copied.inspect_err(|_| self.session.copy = None)?;
         }
+
         self.copy_flush().await?;
         Ok(StatementOutcome::counted(RowCommand::Copy, Box::pin(self.finish_copy_writes()).await?))
     }
@@ -57,6 +60,7 @@ impl WriteExecutor<'_> {
             let error = SqlError::unsupported("COPY cannot write a file that is compressed as a whole");
             return Err(error.with_hint("Write Parquet, which compresses its pages, or choose another name."));
         }
+
         let file = cancellable(cancel, Box::pin(self.session.gateway.backups.locations.write_file(url))).await?;
         let outcome = Box::pin(self.start_copy_out(copy, cancel)).await?;
         cancellable(cancel, Box::pin(self.write_rows(outcome, file))).await
@@ -135,16 +139,19 @@ impl WriteExecutor<'_> {
             let binary = vec![options.format == CopyFormat::Binary; columns.len()];
             let mut rows = self.session.in_binary_form(&mut columns, &binary, rows);
             let columns: Vec<_> = columns.into_iter().map(|column| (column.name, column.sql_type)).collect();
-            let (encoding, mut lines) = (options.encoding.unwrap_or_default(), Vec::new());
+            let encoding = options.encoding.unwrap_or_default();
+            let mut lines = Vec::new();
             let mut encoder = CopyEncoder::new(options, &columns, self.session.format());
             while let Some(batch) = rows.try_next().await? {
                 row_count += batch.num_rows() as u64;
                 encoder.encode(&batch, &mut lines);
                 write_lines(&mut file, &mut lines, encoding).await?;
             }
+
             encoder.finish(&mut lines);
             write_lines(&mut file, &mut lines, encoding).await?;
         }
+
         file.finish().await?;
         Ok(StatementOutcome::counted(RowCommand::Copy, row_count))
     }
@@ -152,9 +159,10 @@ impl WriteExecutor<'_> {
 
 async fn write_lines(file: &mut FileWriter, lines: &mut Vec<Bytes>, encoding: TextEncoding) -> Result<(), SqlError> {
     for line in lines.drain(..) {
-        match encoding.is_utf8() {
-            true => file.write(&line).await?,
-            false => file.write(&encoding.encode(&String::from_utf8_lossy(&line))?).await?,
+        if encoding.is_utf8() {
+            file.write(&line).await?
+        } else {
+            file.write(&encoding.encode(&String::from_utf8_lossy(&line))?).await?
         }
     }
     Ok(())

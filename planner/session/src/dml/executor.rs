@@ -1,40 +1,21 @@
-//! The type that runs writes.
+//! The type that prepares writes, and hands them to their executor.
 
-use super::routine_host::RoutineHost;
+use meridian_planner_write::executors::WriteExecutor;
+
 use crate::session::Session;
-use crate::statement_snapshot::StatementSnapshot;
 
-/// Writes and locks rows within the transaction of a session.
-pub struct WriteExecutor<'s> {
+/// Takes a session's writes in the forms in which clients send them: as syntax, as bytes, or as a COPY.
+pub struct DmlExecutor<'s> {
     pub(super) session: &'s mut Session,
 }
 
 impl Session {
-    pub fn dml(&mut self) -> WriteExecutor<'_> {
-        WriteExecutor { session: self }
-    }
-}
-
-impl WriteExecutor<'_> {
-    pub(super) fn is_firing(&self) -> bool {
-        self.session.write_state().triggers.is_some()
+    pub fn dml(&mut self) -> DmlExecutor<'_> {
+        DmlExecutor { session: self }
     }
 
-    /// Lets foreign keys act and be checked at the statement's end, until which it needs a transaction.
-    pub(super) fn queue_foreign_keys(&mut self) {
-        if self.session.transaction.is_none() {
-            self.session.open_shared_transaction();
-        }
-        self.session.write_state_mut().queues_foreign_keys = true;
-    }
-
-    /// Gives a statement a new number after its routines have run, so that its checks see their rows.
-    pub(super) fn renew(&mut self, snapshot: &mut StatementSnapshot) {
-        if self.session.code_context().has_run_routine
-            && let Some(open) = &mut self.session.transaction
-        {
-            open.continue_after(snapshot.command);
-            snapshot.command = open.next_command();
-        }
+    /// The executor of bound writes, with this session as its host.
+    pub(crate) fn write_executor(&mut self) -> WriteExecutor<'_> {
+        WriteExecutor::new(self)
     }
 }

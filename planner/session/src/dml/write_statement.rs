@@ -1,43 +1,46 @@
-//! The steps of every statement that writes or locks rows: a snapshot, the binder, table locks, privileges, its
-//! operations, and then their AFTER events.
+//! The steps before a statement writes or locks rows: a snapshot, the binder, table locks and privileges.
 
 use std::sync::Arc;
 
 use datafusion::scalar::ScalarValue;
-use meridian_planner_base::command_tag::RowCommand;
 use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_base::outcome::{OutputColumn, StatementOutcome};
+use meridian_planner_base::outcome::StatementOutcome;
 use meridian_planner_binder::statement::{BoundOperation, BoundStatement, TableUse};
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
-use meridian_planner_logical::spool::StoredRows;
-use meridian_planner_syntax::cacheable::CacheableStatement;
+use meridian_planner_logical::plan::StatementPlanner;
 use meridian_planner_syntax::name::QualifiedName;
 use meridian_planner_syntax::statement::{QueryStatement, Statement};
-use meridian_planner_syntax::statements::insert::InsertStatement;
-use meridian_planner_syntax::statements::update_delete::foreign_form;
-use meridian_planner_syntax::statements::writes::{WriteStatement, WriteSyntax, has_write};
-use meridian_proto::catalog::Table;
+use meridian_planner_syntax::statements::writes::{WriteStatement, WriteSyntax};
+use meridian_planner_write::executors::{CacheLookup, CachedStatement, GenericWrite, WriteContext, limit_rows};
+use meridian_planner_write::parts::insert_buffer::InsertOrigin;
+use meridian_planner_write::parts::table_rewrite::TableRewrite;
 use meridian_proto::role::Privileges;
 use meridian_proto::sqlstate::WITH_CHECK_OPTION_VIOLATION;
 use meridian_proto::table_lock::LockMode;
 use tokio_util::sync::CancellationToken;
 
 use super::cached_binding::WriteBinding;
-use super::executor::WriteExecutor;
-use super::locking::limit_rows;
-use super::routine_host::RoutineHost;
-use super::write_context::{CacheLookup, LockedWrite, WriteContext};
+use super::cached_statement::CachedWrite;
+use super::executor::DmlExecutor;
 use crate::query::syntax_of;
 use crate::session::Session;
 use crate::statement_snapshot::StatementSnapshot;
-use crate::write::table_rewrite::TableRewrite;
+
+/// A statement that has its table locks and privileges, with the snapshot at which it was bound.
+pub(super) struct LockedWrite {
+    pub bound: BoundStatement,
+    pub generic: Option<Arc<GenericWrite>>,
+    pub snapshot: StatementSnapshot,
+    pub catalog: StatementCatalog,
+    pub environment: Arc<StatementEnvironment>,
+}
 
 /// Binds a statement against a catalog. The statement's plans get the same environment.
-type Binding<'a> =
+pub(super) type Binding<'a> =
     &'a (dyn Fn(&Session, &StatementCatalog) -> (Result<WriteBinding, SqlError>, Arc<StatementEnvironment>) + Sync);
 
-impl WriteExecutor<'_> {
+impl DmlExecutor<'_> {
     pub(crate) async fn write(
         &mut self,
         statement: &Statement,
@@ -54,9 +57,9 @@ impl WriteExecutor<'_> {
         statement: &Statement,
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
-        self.session.write_state_mut().rewrite = Some(rewrite);
+        self.session.routine_state.running.writes.rewrite = Some(rewrite);
         let outcome = self.write(statement, &[], cancel).await;
-        self.session.write_state_mut().rewrite = None;
+        self.session.routine_state.running.writes.rewrite = None;
         outcome.map(drop)
     }
 
@@ -87,20 +90,17 @@ impl WriteExecutor<'_> {
         if let Some(count) = self.session.evaluation.get().rows_max {
             limit_rows(&mut bound.main, count);
         }
+
+        let cache =
+            CachedWrite::new(self.session, syntax, bound.cacheable_query(), &catalog).with_early_lookup(early_lookup);
         let mut context = WriteContext::new(&catalog, parameters, cancel);
         context.environment = environment.into();
-        context.cacheable = CacheableStatement::of_write(syntax).zip(bound.cacheable_query());
         context.generic = generic.as_deref();
-        context.syntax = Some(syntax);
-        context.early_lookup = early_lookup.into();
-        let outcome = match syntax {
-            _ if bound.has_steps() || matches!(bound.main, BoundOperation::Merge(_)) => {
-                Box::pin(self.run_steps(&bound, &mut context, snapshot)).await
-            }
-            WriteSyntax::Insert(insert) => self.run_single(&bound, Some(insert), &mut context, snapshot).await,
-            WriteSyntax::Other(_) => self.run_single(&bound, None, &mut context, snapshot).await,
-        };
-        self.end_writes(outcome, &catalog, cancel).await.map_err(|error| without_hidden_values(error, &bound, &catalog))
+        context.cache = Some(&cache);
+
+        let origin = origin_of(syntax);
+        let outcome = self.session.write_executor().run_statement(&bound, origin.as_ref(), context, snapshot).await;
+        outcome.map_err(|error| without_hidden_values(error, &bound, &catalog))
     }
 
     /// A cached UPDATE or DELETE has no query. It needs a cached plan, or else the binder after all.
@@ -112,61 +112,20 @@ impl WriteExecutor<'_> {
         cancel: &CancellationToken,
     ) -> Result<Option<CacheLookup>, SqlError> {
         let (BoundOperation::Change(change), Some(_)) = (&locked.bound.main, &locked.generic) else { return Ok(None) };
-        let mut context = WriteContext::new(&locked.catalog, parameters, cancel);
-        context.environment = Arc::clone(&locked.environment).into();
-        context.cacheable = CacheableStatement::of_write(syntax).zip(Some(&change.rows));
-        let lookup = Box::pin(self.cached_plan(&change.rows, &context)).await?;
-        if !matches!(lookup, CacheLookup::Found(_)) {
-            let bound = self.planning_in(&context).with_parameters(parameters).bind_write(syntax);
-            (locked.bound, locked.generic) = (self.authorized(bound, &mut locked.catalog)?, None);
+
+        let lookup = {
+            let cache = CachedWrite::new(self.session, syntax, Some(&change.rows), &locked.catalog);
+            let context = WriteContext::new(&locked.catalog, parameters, cancel);
+            cache.find_plan(&context, Arc::clone(&locked.environment)).await?
+        };
+        if !matches!(lookup, CacheLookup::Found { .. }) {
+            let planning =
+                StatementPlanner::new(&self.session.gateway.base, Arc::clone(&locked.environment), &locked.catalog);
+            let bound = planning.with_parameters(parameters).bind_write(syntax);
+            locked.bound = self.authorized(bound, &mut locked.catalog)?;
+            locked.generic = None;
         }
         Ok(Some(lookup))
-    }
-
-    /// The columns of the query of a CREATE TABLE AS.
-    pub(crate) fn columns_to_fill(
-        &self,
-        query: &QueryStatement,
-        parameters: &[ScalarValue],
-        catalog: &StatementCatalog,
-    ) -> Result<Vec<OutputColumn>, SqlError> {
-        let planning = self.session.planning(catalog).with_parameters(parameters);
-        let query = query.tree()?;
-        if !has_write(&query) {
-            return Ok(planning.query(&query)?.columns);
-        }
-        let bound = planning.bind_write(WriteSyntax::Other(&WriteStatement::of_query(&query)))?;
-        let (rows, width) = bound.main.result().filter(|_| !bound.main.writes()).ok_or_else(foreign_form)?;
-        let mut columns = planning.output(rows, &StoredRows { is_explained: true, ..StoredRows::default() })?.columns;
-        columns.truncate(width);
-        Ok(columns)
-    }
-
-    /// Like [`Self::fill_table`], for a query that has writes in WITH.
-    pub(crate) async fn fill_table_with_writes(
-        &mut self,
-        table: &Arc<Table>,
-        query: &QueryStatement,
-        parameters: &[ScalarValue],
-        cancel: &CancellationToken,
-    ) -> Result<StatementOutcome, SqlError> {
-        let query = query.tree()?;
-        let bind = |session: &Session, catalog: &StatementCatalog| {
-            // The new table shadows no name.
-            let mut catalog = catalog.clone();
-            Arc::make_mut(&mut catalog.overlay).dropped.push(table.id);
-            let planning = session.planning(&catalog).with_parameters(parameters);
-            (planning.bind_table_rows(table, &query).map(WriteBinding::from), Arc::clone(planning.environment()))
-        };
-        let LockedWrite { bound, snapshot, mut catalog, environment, .. } = self.lock_bound(&bind, cancel).await?;
-        Arc::make_mut(&mut catalog.overlay).dropped.push(table.id);
-        let mut context = WriteContext::new(&catalog, parameters, cancel);
-        context.environment = environment.into();
-        let outcome = Box::pin(self.run_steps(&bound, &mut context, snapshot)).await;
-        match self.end_writes(outcome, &catalog, cancel).await {
-            Ok(StatementOutcome::Done { tag }) => Ok(StatementOutcome::counted(RowCommand::Select, tag.row_count())),
-            other => other.map_err(|error| without_hidden_values(error, &bound, &catalog)),
-        }
     }
 
     /// Binds a statement, and locks the tables that it turns out to write. It is bound again if it has waited for DDL.
@@ -183,7 +142,11 @@ impl WriteExecutor<'_> {
         self.lock_bound(&bind, cancel).await
     }
 
-    async fn lock_bound(&mut self, bind: Binding<'_>, cancel: &CancellationToken) -> Result<LockedWrite, SqlError> {
+    pub(super) async fn lock_bound(
+        &mut self,
+        bind: Binding<'_>,
+        cancel: &CancellationToken,
+    ) -> Result<LockedWrite, SqlError> {
         let bind = |session: &Session, catalog: &StatementCatalog| {
             let (bound, environment) = bind(session, catalog);
             let locks = match &bound {
@@ -194,12 +157,14 @@ impl WriteExecutor<'_> {
             };
             ((bound, environment), locks)
         };
+
         let (snapshot, mut catalog, (bound, environment)) = self.session.snapshot_with_locks(bind, cancel).await?;
         let generic = bound.as_ref().ok().and_then(|binding| binding.generic.clone());
         let bound = bound.map(|binding| binding.bound);
         if let Some(command) = bound.iter().flat_map(BoundStatement::operations).find_map(BoundOperation::command) {
             self.session.check_may_write(command)?;
         }
+
         let bound = self.authorized(bound, &mut catalog)?;
         Ok(LockedWrite { bound, generic, snapshot, catalog, environment })
     }
@@ -214,6 +179,7 @@ impl WriteExecutor<'_> {
         if !bound.as_ref().is_ok_and(|bound| matches!(bound.main, BoundOperation::Lock(_)) && bound.parts.is_empty()) {
             self.session.check_unfenced(&catalog.view)?;
         }
+
         let bound = bound?;
         for used in bound.table_uses() {
             catalog.check_use(&used)?;
@@ -226,62 +192,26 @@ impl WriteExecutor<'_> {
         }
         Ok(bound)
     }
+}
 
-    /// Runs a statement whose parts only read. With its `syntax`, an INSERT may be buffered.
-    pub(super) async fn run_single(
-        &mut self,
-        statement: &BoundStatement,
-        syntax: Option<&Arc<InsertStatement>>,
-        context: &mut WriteContext<'_>,
-        snapshot: StatementSnapshot,
-    ) -> Result<StatementOutcome, SqlError> {
-        for index in statement.first_parts() {
-            Box::pin(self.run_part(statement, index, context)).await?;
-        }
-        self.run_operation(&statement.main, syntax, context, snapshot).await
-    }
-
-    pub(super) async fn run_operation(
-        &mut self,
-        operation: &BoundOperation,
-        syntax: Option<&Arc<InsertStatement>>,
-        context: &WriteContext<'_>,
-        snapshot: StatementSnapshot,
-    ) -> Result<StatementOutcome, SqlError> {
-        let started = self.session.observed_plans.start_operation();
-        self.begin_operation(operation, context.catalog).await?;
-        let outcome = match operation {
-            BoundOperation::Query(rows) => {
-                let planned = Box::pin(self.plan_output(rows, context)).await?;
-                let schema = planned.plan.schema();
-                let plan = self.session.observed_plans.note(planned.plan)?;
-                let rows = self.session.run_plan(plan, None, context.cancel).await?;
-                StatementOutcome::Rows { columns: planned.columns, schema, rows, tag: RowCommand::Select }
-            }
-            BoundOperation::Lock(lock) => Box::pin(self.select_locked(lock, context, snapshot)).await?,
-            BoundOperation::Insert(insert) => Box::pin(self.insert(insert, syntax, context, snapshot)).await?,
-            BoundOperation::Change(change) if let Some(cursor) = &change.cursor => {
-                let change = Box::pin(self.at_cursor(change, cursor, context)).await?;
-                Box::pin(self.run_change(&change, context, snapshot)).await?
-            }
-            BoundOperation::Change(change) => Box::pin(self.run_change(change, context, snapshot)).await?,
-            BoundOperation::Merge(merge) => Box::pin(self.merge(merge, context, snapshot)).await?,
-        };
-        self.end_operation();
-        match started {
-            Some(started) => Box::pin(self.session.note_operation(operation, outcome, started)).await,
-            None => Ok(outcome),
-        }
-    }
+/// `None` for any other statement than an INSERT.
+pub(crate) fn origin_of(syntax: WriteSyntax<'_>) -> Option<InsertOrigin> {
+    let WriteSyntax::Insert(statement) = syntax else { return None };
+    Some(InsertOrigin { statement: Arc::clone(statement) as _, has_plain_values: statement.simple_values().is_some() })
 }
 
 /// The detail of a violation quotes stored values, which the role may have no other way to read.
-fn without_hidden_values(mut error: SqlError, statement: &BoundStatement, catalog: &StatementCatalog) -> SqlError {
+pub(super) fn without_hidden_values(
+    mut error: SqlError,
+    statement: &BoundStatement,
+    catalog: &StatementCatalog,
+) -> SqlError {
     let is_hidden = |used: TableUse<'_>| {
         let has_only_given_values = used.privileges == Privileges::INSERT && used.access.views.is_empty();
         catalog.hides_rows(used.table)
             || !has_only_given_values && catalog.check_table(used.table, Privileges::SELECT).is_err()
     };
+
     // The action of a foreign key may fail on a row of another table.
     let about = error
         .about
@@ -289,6 +219,8 @@ fn without_hidden_values(mut error: SqlError, statement: &BoundStatement, catalo
         .map(|about| QualifiedName { schema: Some(about.schema.clone()), name: about.table.clone() });
     let is_protected = about.and_then(|name| catalog.resolve(&name)).is_some_and(|table| catalog.hides_rows(&table));
     let is_violation = error.about.is_some() || error.sqlstate == WITH_CHECK_OPTION_VIOLATION;
-    error.detail.take_if(|_| is_protected || is_violation && statement.table_uses().any(is_hidden));
+    if is_protected || is_violation && statement.table_uses().any(is_hidden) {
+        error.detail = None;
+    }
     error
 }

@@ -25,8 +25,8 @@ use meridian_proto::table_lock::LockMode;
 
 use super::executor::interpreter;
 use crate::ddl::named_column;
-use crate::dml::constraint_checker::has_references;
 use crate::session::Session;
+use meridian_planner_write::executors::has_references;
 
 impl Session {
     pub(super) async fn create_trigger(

@@ -1,5 +1,6 @@
 //! Serves the triggers and functions of statements that write.
 
+use std::any::Any;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -10,6 +11,7 @@ use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::RowStream;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_write::catalog::{RoutineEffects, RowRoutine};
+use meridian_planner_write::host::{RoutineContext, RoutineHost, RoutineLoan, TriggerCall, TriggerRows, WriteHost};
 use meridian_proto::TableId;
 use meridian_proto::catalog::Table;
 use meridian_proto::object::Trigger;
@@ -17,48 +19,34 @@ use tokio_util::sync::CancellationToken;
 
 use super::host::TransactionLoan;
 use super::reach::{effects_of, may_reach, reads_table};
-use crate::dml::routine_host::{RoutineContext, RoutineHost, TriggerCall, TriggerRows};
 use crate::session::Session;
-use crate::state::nesting::NestingLevel;
-use crate::state::write_state::WriteState;
+use crate::state::nesting::ActionCaller;
 
-/// The role and the rules of a statement, while an action of a foreign key runs as another role.
-pub(crate) struct ActionCaller {
-    role: String,
-    level: NestingLevel,
+impl WriteHost for Session {
+    fn fork(&mut self) -> Box<dyn WriteHost> {
+        let mut forked = Box::new(self.split());
+        forked.routine_state.running.may_fire = self.routine_state.running.may_fire;
+        forked.routine_state.running.forked_from = Some(Arc::clone(&self.routine_state.host));
+        forked
+    }
+
+    fn rejoin(&mut self, forked: Box<dyn WriteHost>) {
+        let forked: Box<dyn Any> = forked;
+        self.join(*forked.downcast().expect("a session forks only sessions"));
+    }
 }
 
 impl RoutineHost for Session {
-    type Loan = TransactionLoan;
-    type Caller = ActionCaller;
-
-    fn write_state(&self) -> &WriteState {
-        &self.routine_state.running.writes
-    }
-
-    fn write_state_mut(&mut self) -> &mut WriteState {
-        &mut self.routine_state.running.writes
-    }
-
-    fn code_context(&self) -> RoutineContext<'_> {
+    fn routine_context(&self) -> RoutineContext<'_> {
         let code = &self.routine_state;
         RoutineContext {
             may_fire: code.running.may_fire,
             has_run_routine: code.running.has_run_routine,
-            owns_transaction: code.running.owns_transaction,
             expects_writes: code.host.expects_writes.load(Ordering::Relaxed),
             is_nested: code.is_nested(),
             is_by_node: code.level.node.is_some(),
             pending: &code.level.pending,
         }
-    }
-
-    fn open_shared_transaction(&mut self) {
-        self.share_transaction();
-    }
-
-    fn end_copy(&mut self, result: Result<u64, SqlError>) -> BoxFuture<'_, Result<u64, SqlError>> {
-        Box::pin(self.end_statement(result))
     }
 
     fn run_plan<'a>(
@@ -74,32 +62,26 @@ impl RoutineHost for Session {
         Box::pin(self.next_lent(rows))
     }
 
-    fn lend_transaction(&mut self) -> Option<TransactionLoan> {
-        self.lend(None)
+    fn lend_transaction(&mut self) -> Option<RoutineLoan> {
+        self.lend(None).map(|TransactionLoan(borrower)| RoutineLoan(borrower))
     }
 
-    fn reclaim_transaction(&mut self, loan: TransactionLoan) -> BoxFuture<'_, ()> {
-        Box::pin(self.take_back(Some(loan)))
+    fn reclaim_transaction(&mut self, loan: RoutineLoan) -> BoxFuture<'_, ()> {
+        let borrower = loan.0.downcast().expect("a loan returns to the session that gave it");
+        Box::pin(self.take_back(Some(TransactionLoan(borrower))))
     }
 
-    fn fork(&mut self) -> Self {
-        let mut forked = self.split();
-        forked.routine_state.running.may_fire = self.routine_state.running.may_fire;
-        forked.routine_state.running.forked_from = Some(Arc::clone(&self.routine_state.host));
-        forked
-    }
+    fn enter_owner(&mut self, table: TableId, owner: String) {
+        assert!(self.routine_state.action_caller.is_none(), "a nested action runs on a host of its own");
 
-    fn rejoin(&mut self, forked: Self) {
-        self.join(forked);
-    }
-
-    fn enter_owner(&mut self, table: TableId, owner: String) -> ActionCaller {
         let level = self.routine_state.level.clone();
         self.routine_state.level.enter_scope(table.0, true);
-        ActionCaller { role: self.switch_role(owner), level }
+        let role = self.switch_role(owner);
+        self.routine_state.action_caller = Some(ActionCaller { role, level });
     }
 
-    fn leave_owner(&mut self, caller: ActionCaller) {
+    fn leave_owner(&mut self) {
+        let Some(caller) = self.routine_state.action_caller.take() else { return };
         self.switch_role(caller.role);
         self.routine_state.level = caller.level;
         self.routine_state.publish();
@@ -119,7 +101,7 @@ impl RoutineHost for Session {
     }
 
     fn effects_of(&self, code: RowRoutine<'_>, catalog: &StatementCatalog) -> RoutineEffects {
-        let is_rewrite = self.write_state().rewrite.is_some() && self.routine_state.level.node.is_none();
+        let is_rewrite = self.routine_state.running.writes.rewrite.is_some() && self.routine_state.level.node.is_none();
         if is_rewrite || self.lends_to_routines() { effects_of(code, catalog) } else { RoutineEffects::None }
     }
 }

@@ -37,13 +37,13 @@ use crate::state::cursors::{SessionCursors, WeakCursors};
 use crate::state::open_transaction::OpenTransaction;
 use crate::statement_snapshot::StatementSnapshot;
 use crate::stream::start;
-use crate::write::table_rewrite::TableRewrite;
+use meridian_planner_write::parts::table_rewrite::TableRewrite;
 
 /// Limits the calls that block a thread at once. Tokio has 512 spare threads, and stalls without one.
 pub(super) static BLOCKING_CALLS: Semaphore = Semaphore::const_new(400);
 
 /// A transaction that is lent to the functions of a plan. Dropping the loan aborts the transaction.
-pub(crate) struct TransactionLoan(Arc<BorrowingSession>);
+pub(crate) struct TransactionLoan(pub(super) Arc<BorrowingSession>);
 
 impl fmt::Debug for SessionHost {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -14,7 +14,7 @@ use meridian_proto::catalog::Table;
 use meridian_proto::constraint::{ConstraintKind, GeneratedKind};
 use meridian_proto::object::{ObjectKind, Trigger};
 
-use crate::write::table_keys::referring;
+use meridian_planner_write::parts::table_keys::referring;
 
 /// Whether a trigger or its condition may read or write a table.
 pub(super) fn may_reach(trigger: &Trigger, table: &Table, catalog: &StatementCatalog) -> bool {

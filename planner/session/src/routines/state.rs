@@ -92,7 +92,7 @@ impl Session {
     }
 
     /// Gives the running statement a transaction, which its routines share.
-    pub(super) fn share_transaction(&mut self) {
+    pub(crate) fn share_transaction(&mut self) {
         self.routine_state.running.has_run_routine = true;
         self.evaluation.make_cautious();
         if self.transaction.is_none() {

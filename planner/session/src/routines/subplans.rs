@@ -84,7 +84,8 @@ impl SubplanRunner for SessionHost {
         let mut is_locked = false;
         self.block_on(Box::pin(async {
             let mut session = borrower.lock().await;
-            is_locked = session.as_mut().ok_or_else(canceled)?.dml().lock_inline(lock, row, &caller.cancel).await?;
+            is_locked =
+                session.as_mut().ok_or_else(canceled)?.write_executor().lock_inline(lock, row, &caller.cancel).await?;
             Ok::<_, SqlError>(())
         }))?;
         Ok(is_locked)

@@ -17,8 +17,8 @@ use meridian_proto::object::{Trigger, TriggerEvent};
 use meridian_proto::slices::single_row;
 
 use super::executor::interpreter;
-use crate::dml::routine_host::{TriggerCall, TriggerRows};
 use crate::session::Session;
+use meridian_planner_write::host::{TriggerCall, TriggerRows};
 
 /// A trigger that is ready to be called.
 struct PreparedTrigger {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use meridian_planner_plpgsql::cache::RoutineCache;
 use meridian_proto::{NodeId, TableId};
 
-use crate::write::pending_rows::PendingRows;
+use meridian_planner_write::parts::pending_rows::PendingRows;
 
 /// The rules for the running routine, which nested routines inherit.
 #[derive(Clone, Default)]
@@ -28,6 +28,12 @@ pub(crate) struct NestingLevel {
     pub node: Option<NodeId>,
     /// The scope of the running statement, as its environment holds it.
     pub variables: Option<Arc<dyn Any + Send + Sync>>,
+}
+
+/// The role and the rules of a statement, while an action of a foreign key runs as another role.
+pub(crate) struct ActionCaller {
+    pub role: String,
+    pub level: NestingLevel,
 }
 
 #[derive(Default)]

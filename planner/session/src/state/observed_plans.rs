@@ -6,6 +6,7 @@ use datafusion::physical_plan::ExecutionPlan;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_physical::explain::OperatorActuals;
 use meridian_planner_physical::joins::measured;
+use meridian_planner_write::host::{ChangePlan, WriteObserver};
 use meridian_planner_write::plan::WritePlan;
 use tokio::time::Instant;
 
@@ -33,17 +34,6 @@ pub(crate) struct ExplainedWrite {
     pub actual: Option<OperatorActuals>,
 }
 
-/// The plan of an UPDATE or DELETE.
-pub(crate) struct ChangePlan {
-    /// The query for the rows to change.
-    pub rows: SharedPlan,
-    /// The queries whose rows are broadcast.
-    pub sides: Vec<SharedPlan>,
-    pub write: WritePlan,
-    /// Whether the plan came from the plan cache.
-    pub was_cached: bool,
-}
-
 /// The queries that a statement under EXPLAIN ANALYZE has started, in their order.
 #[derive(Default)]
 pub(crate) struct ObservedPlans {
@@ -60,40 +50,43 @@ pub(crate) struct ObservedPlans {
     pub is_explained: bool,
 }
 
-impl ObservedPlans {
-    /// `None` unless the operation is measured.
-    pub(crate) fn start_operation(&self) -> Option<Instant> {
-        self.plans.as_ref().map(|_| Instant::now())
+impl WriteObserver for ObservedPlans {
+    fn is_measured(&self) -> bool {
+        self.plans.is_some()
     }
 
-    pub(crate) fn note_planned(&mut self) {
-        self.first_started = self.first_started.or_else(|| self.start_operation());
+    fn is_explained(&self) -> bool {
+        self.is_explained
     }
 
-    pub(crate) fn note_change(&mut self, plan: ChangePlan) {
-        self.change = self.plans.as_ref().map(|_| plan);
-    }
-
-    /// Only an operation's first plan counts, since each INSERT of a MERGE has one of its own.
-    pub(crate) fn note_write(&mut self, plan: WritePlan) {
-        if self.plans.is_some() {
-            self.write.get_or_insert(plan);
+    fn note_planned(&mut self) {
+        if self.is_measured() {
+            self.first_started.get_or_insert_with(Instant::now);
         }
     }
 
-    /// Notes that the last operation was the main one.
-    pub(crate) fn note_main(&mut self) {
-        if !self.operations.is_empty() {
-            self.operations.rotate_right(1);
-        }
-    }
-
-    /// The plan to run in place of this one.
-    pub(crate) fn note(&mut self, plan: SharedPlan) -> Result<SharedPlan, SqlError> {
+    fn note_query(&mut self, plan: SharedPlan) -> Result<SharedPlan, SqlError> {
         let Some(plans) = &mut self.plans else { return Ok(plan) };
         self.first_started.get_or_insert_with(Instant::now);
         let plan = measured(&plan)?;
         plans.push(Arc::clone(&plan));
         Ok(plan)
+    }
+
+    /// Only an operation's first plan counts, since each INSERT of a MERGE has one of its own.
+    fn note_write(&mut self, plan: WritePlan) {
+        if self.is_measured() {
+            self.write.get_or_insert(plan);
+        }
+    }
+
+    fn note_change(&mut self, plan: ChangePlan) {
+        self.change = self.is_measured().then_some(plan);
+    }
+
+    fn note_main(&mut self) {
+        if !self.operations.is_empty() {
+            self.operations.rotate_right(1);
+        }
     }
 }

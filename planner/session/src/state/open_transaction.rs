@@ -1,34 +1,29 @@
 //! The state of an open transaction. Modules other than `transaction` use its methods, not its fields.
 
 use std::collections::BTreeMap;
+use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
-use meridian_cluster::{CatalogView, PendingDdlGuard, Transaction};
+use meridian_cluster::{CatalogView, PendingDdlGuard};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_catalog::statement_catalog::{AsOfState, CatalogOverlay, DeferredCommands, DroppedChunk};
+use meridian_planner_write::transaction::WriteTransaction;
 use meridian_proto::catalog::Table;
 use meridian_proto::command::MetaCommand;
 use meridian_proto::object::ObjectKind;
-use meridian_proto::{CatalogVersion, ChunkId, CommandId, SchemaVersion, TableId, Ts};
+use meridian_proto::{ChunkId, CommandId, SchemaVersion, TableId};
 
 use super::saved::SavepointState;
 use crate::context::GatewayContext;
 use crate::statement_snapshot::StatementSnapshot;
-use crate::write::deferred::DeferredConstraints;
-use crate::write::insert_buffer::RecentInserts;
-use crate::write::replaced::ReplacedRows;
 
 #[derive(Default)]
 pub(crate) struct OpenTransaction {
     pub extent: TransactionExtent,
     pub health: TransactionHealth,
     started_us: i64,
-    /// Transaction on the data nodes; started by the first write.
-    pub writes: Option<Transaction>,
-    /// Number of the next statement.
-    pub command: u32,
-    /// Snapshot of the first statement, which REPEATABLE READ keeps.
-    pub snapshot: Option<(Ts, CatalogVersion)>,
+    /// The part that writes work on. The transaction dereferences to it.
+    pub rows: WriteTransaction,
     /// Catalog of the previous statement in REPEATABLE READ.
     pub last_view: Option<Arc<CatalogView>>,
     /// The catalog at that snapshot.
@@ -44,12 +39,20 @@ pub(crate) struct OpenTransaction {
     /// Existing tables that the pending DDL has fenced.
     pub fenced: Vec<TableId>,
     pub savepoints: Vec<SavepointState>,
-    inserts: RecentInserts,
-    pub deferral: DeferredConstraints,
-    /// The snapshot at which all steps of the running statement read.
-    pub pinned: Option<StatementSnapshot>,
-    /// Rows that the steps or WHEN clauses of the running statement have replaced.
-    replaced: Option<ReplacedRows>,
+}
+
+impl Deref for OpenTransaction {
+    type Target = WriteTransaction;
+
+    fn deref(&self) -> &WriteTransaction {
+        &self.rows
+    }
+}
+
+impl DerefMut for OpenTransaction {
+    fn deref_mut(&mut self) -> &mut WriteTransaction {
+        &mut self.rows
+    }
 }
 
 /// The extent of a transaction, named by the event that ends it.
@@ -79,7 +82,9 @@ impl OpenTransaction {
 
     /// The transaction of a session that only reads for a function, as the calling statement does.
     pub(crate) fn of_reader(started_us: i64, overlay: CatalogOverlay, snapshot: StatementSnapshot) -> Self {
-        Self { started_us, past: overlay.past.clone(), overlay, pinned: Some(snapshot), ..Self::default() }
+        let mut reader = Self { started_us, past: overlay.past.clone(), overlay, ..Self::default() };
+        reader.pin(Some(snapshot));
+        reader
     }
 
     /// A failed transaction that takes this one's place while it is lent, so that no part of the rows is committed.
@@ -117,39 +122,12 @@ impl OpenTransaction {
         self.continue_after(CommandId(0));
     }
 
-    /// Makes all later commands follow one that was numbered elsewhere.
-    pub(crate) fn continue_after(&mut self, command: CommandId) {
-        self.command = self.command.max(command.0 + 1);
-    }
-
-    pub(crate) fn transaction_snapshot(&self) -> Option<Ts> {
-        self.snapshot.map(|(snapshot, _)| snapshot)
-    }
-
     pub(crate) fn first_view(&self) -> Option<Arc<CatalogView>> {
         self.first_view.clone()
     }
 
     pub(crate) fn past(&self) -> Option<&AsOfState> {
         self.past.as_ref()
-    }
-
-    pub(crate) fn pinned(&self) -> Option<&StatementSnapshot> {
-        self.pinned.as_ref()
-    }
-
-    /// Sets the snapshot at which all steps read, and returns the one before.
-    pub(crate) fn pin(&mut self, snapshot: Option<StatementSnapshot>) -> Option<StatementSnapshot> {
-        std::mem::replace(&mut self.pinned, snapshot)
-    }
-
-    pub(crate) fn writes_mut(&mut self) -> &mut Option<Transaction> {
-        &mut self.writes
-    }
-
-    /// Whether a change of a single row has waited at the gateway (R49).
-    pub(crate) fn has_buffered_changes(&self) -> bool {
-        self.writes.as_ref().is_some_and(Transaction::has_buffered_changes)
     }
 
     pub(crate) fn ddl(&self) -> &[MetaCommand] {
@@ -172,40 +150,6 @@ impl OpenTransaction {
 
     pub(crate) fn overlay_mut(&mut self) -> &mut CatalogOverlay {
         &mut self.overlay
-    }
-
-    pub(crate) fn inserts(&self) -> &RecentInserts {
-        &self.inserts
-    }
-
-    pub(crate) fn inserts_mut(&mut self) -> &mut RecentInserts {
-        &mut self.inserts
-    }
-
-    pub(crate) fn deferral(&self) -> &DeferredConstraints {
-        &self.deferral
-    }
-
-    pub(crate) fn deferral_mut(&mut self) -> &mut DeferredConstraints {
-        &mut self.deferral
-    }
-
-    pub(crate) fn replaced(&self) -> Option<&ReplacedRows> {
-        self.replaced.as_ref()
-    }
-
-    pub(crate) fn replaced_mut(&mut self) -> &mut Option<ReplacedRows> {
-        &mut self.replaced
-    }
-
-    /// Forgets the state of a statement that has failed.
-    pub(crate) fn drop_statement(&mut self) {
-        (self.inserts.buffer, self.pinned, self.replaced) = (None, None, None);
-    }
-
-    pub(crate) fn next_command(&mut self) -> CommandId {
-        self.command += 1;
-        CommandId(self.command - 1)
     }
 
     /// Aborts the rows and the DDL.

@@ -4,7 +4,7 @@ use meridian_cluster::LockMark;
 use meridian_planner_base::settings::SessionSettings;
 use meridian_planner_catalog::statement_catalog::CatalogOverlay;
 
-use crate::write::deferred::ConstraintModes;
+use meridian_planner_write::parts::deferred::ConstraintModes;
 
 pub(crate) struct SavepointState {
     pub name: String,

@@ -19,11 +19,11 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::session::Session;
-use crate::state::attempt::AttemptState;
 use crate::state::open_transaction::{OpenTransaction, TransactionExtent};
 use crate::state::parameters::ParameterSource;
 use crate::state::saved::{EffectMarker, RollbackPoint};
 use crate::stream::cancellable;
+use meridian_planner_write::attempt::AttemptState;
 
 /// Most attempts of a statement. They end a conflict whose cause does not pass, such as a snapshot that is too old.
 const ATTEMPTS_MAX: u32 = 500;

@@ -56,7 +56,8 @@ impl Session {
             cancellable(cancel, writes.lock_all(*chunk, None, wait)).await?;
         }
         let stamp = self.statement_snapshot(cancel).await?.stamp();
-        let OpenTransaction { writes, overlay, .. } = self.open_mut()?;
+        let OpenTransaction { rows, overlay, .. } = self.open_mut()?;
+        let writes = &mut rows.writes;
         let writes = writes.get_or_insert_with(|| gateway.begin(pid));
         writes.empty_chunks(&table, &chunks, stamp).await?;
         let emptied = |chunk| {

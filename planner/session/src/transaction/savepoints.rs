@@ -13,7 +13,7 @@ use crate::results::done;
 use crate::session::Session;
 use crate::state::open_transaction::{OpenTransaction, TransactionHealth, end_pending};
 use crate::state::saved::{RollbackPoint, SavepointState};
-use crate::write::replaced::ReplacedRows;
+use meridian_planner_write::parts::replaced::ReplacedRows;
 
 fn outside(what: &str) -> SqlError {
     SqlError::new(NO_ACTIVE_SQL_TRANSACTION, format!("{what} can only be used in transaction blocks"))
@@ -97,7 +97,7 @@ impl Session {
         open.overlay = mark.overlay;
         open.deferral.modes = mark.constraints;
         open.replaced_mut().iter_mut().for_each(|replaced| replaced.roll_back_to(mark.replaced_count));
-        if let Some(writes) = open.writes.take_if(|_| !mark.had_writes && open.fenced.is_empty()) {
+        if let Some(writes) = open.rows.writes.take_if(|_| !mark.had_writes && open.fenced.is_empty()) {
             writes.abort().await;
         }
         if let Some(writes) = &mut open.writes {

@@ -13,6 +13,7 @@ use meridian_planner_physical::query_source::check_not_filled;
 use meridian_planner_syntax::name::{QualifiedName, TEMPORARY};
 use meridian_planner_syntax::relation_names::map_relations;
 use meridian_planner_syntax::statement::LockTables;
+use meridian_planner_write::parts::table_definitions::{changed, is_defined_alike, is_shared};
 use meridian_proto::catalog::Table;
 use meridian_proto::command::MetaCommand;
 use meridian_proto::continuous::INTERNAL;
@@ -368,21 +369,6 @@ fn check_not_rewritten(table: TableId, catalog: &StatementCatalog) -> Result<(),
     check_not_filled(table, &table.schema.columns, first_view, &catalog.view)
 }
 
-/// Whether other sessions can see a table. Temporary tables and those of open transactions need no locks.
-pub(crate) fn is_shared(view: &CatalogView, table: TableId) -> bool {
-    view.table(table).is_some_and(|stored| pending_ddl_of(&stored.namespace).is_none())
-}
-
-/// Whether two views have a table with the same definition and triggers.
-pub(crate) fn is_defined_alike(one: &CatalogView, other: &CatalogView, table: TableId) -> bool {
-    let is_trigger =
-        |object: &&Arc<SchemaObject>| matches!(&object.kind, ObjectKind::Trigger(trigger) if trigger.table == table);
-    let definition = |view: &CatalogView| view.table(table).map(|table| table.definition());
-    one.has_definitions_of(other)
-        || definition(one) == definition(other)
-            && one.objects().filter(is_trigger).eq(other.objects().filter(is_trigger))
-}
-
 /// A sequence without its position, which moves without DDL.
 fn without_position(object: &SchemaObject) -> SchemaObject {
     let mut object = object.clone();
@@ -390,10 +376,6 @@ fn without_position(object: &SchemaObject) -> SchemaObject {
         sequence.next = None;
     }
     object
-}
-
-pub(crate) fn changed(table: &Table) -> SqlError {
-    Rejection::Conflict(format!("table \"{}\" was changed", table.name)).into()
 }
 
 /// Adds the tables that LOCK TABLE locks for a name: the table itself, a chunk's hypertable, or all tables of a view.

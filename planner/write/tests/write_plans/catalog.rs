@@ -17,7 +17,7 @@ use meridian_proto::catalog::{Hypertable, Table, TableKind};
 use meridian_proto::constraint::{
     Constraint, ConstraintKind, ConstraintTiming, ForeignKey, KeyConstraint, ReferenceAction,
 };
-use meridian_proto::object::TriggerEvent;
+use meridian_proto::object::{Trigger, TriggerEvent};
 use meridian_proto::schema::{Column, TableSchema};
 use meridian_proto::{CatalogVersion, ColumnId, DatabaseId, GroupId, SchemaVersion, SqlType, TableId};
 
@@ -79,6 +79,23 @@ impl WriteCatalog for MemoryCatalog {
         [PARENT, TREE].contains(&table.id)
     }
 
+    fn find_references_to(&self, referenced: TableId) -> Vec<(Arc<Table>, Constraint)> {
+        let mut found = Vec::new();
+        for table in &self.0 {
+            let refers = |constraint: &&Constraint| constraint.foreign().is_some_and(|key| key.table == referenced);
+            found.extend(table.constraints.iter().filter(refers).map(|key| (Arc::clone(table), key.clone())));
+        }
+        found
+    }
+
+    fn has_any_routine(&self) -> bool {
+        true
+    }
+
+    fn has_any_trigger(&self) -> bool {
+        true
+    }
+
     fn has_policies(&self, _table: &Table) -> bool {
         false
     }
@@ -102,6 +119,14 @@ impl WriteCatalog for MemoryCatalog {
 
     fn triggers_may_reach(&self, table: &Table, _event: TriggerEvent) -> bool {
         table.name == "reading_trigger"
+    }
+
+    fn before_triggers_may_reach(&self, table: &Table, _other: &Table) -> bool {
+        table.name == "reading_trigger"
+    }
+
+    fn trigger_may_reach(&self, _trigger: &Trigger, _table: &Table) -> bool {
+        false
     }
 
     fn reads_table(&self, code: RowRoutine<'_>, _table: &Table) -> bool {

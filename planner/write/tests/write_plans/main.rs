@@ -11,7 +11,7 @@ use meridian_planner_binder::binder::{Binder, QueryParameters};
 use meridian_planner_binder::statement::BoundOperation;
 use meridian_planner_syntax::trees::parse_client_statement;
 use meridian_planner_write::calls::RowCompletion;
-use meridian_planner_write::plan::{Batching, ChangeSite, CommitMode, KeyCheck, WritePlan};
+use meridian_planner_write::plan::{ChangeSite, CommitMode, KeyCheck, RowGrouping, WritePlan};
 use meridian_planner_write::properties::{RowSource, WriteProperties};
 use meridian_planner_write::rules::{BUFFERED_ROWS_MAX, VALUES_BATCH_ROWS, plan_write};
 use meridian_planner_write::state::{TransactionScope, TransactionState};
@@ -73,7 +73,7 @@ fn no_write_commits_within_an_open_transaction() {
 
 fn takes_fast_path(plan: &WritePlan) -> bool {
     matches!(plan.change_site, Some(ChangeSite::DataNodes | ChangeSite::SingleRow { .. }))
-        || matches!(plan.batching, Batching::Buffered(_))
+        || matches!(plan.grouping, RowGrouping::Buffered(_))
         || plan.joins_executions
         || plan.key_check == KeyCheck::InWrite
         || plan.commit.is_with_last_write()

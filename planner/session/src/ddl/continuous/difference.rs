@@ -23,7 +23,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::ddl::DdlExecutor;
 use crate::stream::start;
-use crate::write::row_identity::{hashes_of_rows, whole_rows};
+use meridian_planner_write::parts::row_identity::{hashes_of_rows, whole_rows};
 
 /// Numbers of rows.
 #[derive(Default)]

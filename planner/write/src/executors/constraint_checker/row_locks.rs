@@ -1,0 +1,241 @@
+//! Locks stored rows, for a locking clause or for a change. All locks of a row are taken by one request (R57).
+
+use std::collections::HashSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use arrow::array::{BooleanArray, RecordBatch};
+use arrow::compute::{filter_record_batch, not};
+use meridian_cluster::row_locks::{has_key, hash_plain_keys};
+use meridian_cluster::{ChunkLockSet, LockWait, RowLockMode, WaitLimits, rows_to_lock};
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::row_streams::cancellable;
+use meridian_planner_binder::statement::LockStrength;
+use meridian_proto::catalog::Table;
+use meridian_proto::sqlstate::LOCK_NOT_AVAILABLE;
+use meridian_proto::{ChunkId, wire};
+
+use super::ConstraintChecker;
+use super::conflicts::KeyProbe;
+use crate::parts::row_identity::hashes_of_rows;
+use crate::statement_snapshot::StatementSnapshot;
+
+pub(crate) fn lock_mode(strength: LockStrength) -> RowLockMode {
+    match strength {
+        LockStrength::KeyShare => RowLockMode::ForKeyShare,
+        LockStrength::Share => RowLockMode::ForShare,
+        LockStrength::NoKeyUpdate => RowLockMode::ForNoKeyUpdate,
+        LockStrength::Update => RowLockMode::ForUpdate,
+    }
+}
+
+impl ConstraintChecker {
+    /// Locks rows as `snapshot` saw them. Fails with `Conflict` if one was changed since. Returns false if another
+    /// transaction has locked one and this one does not wait.
+    pub(crate) async fn lock_rows(
+        &mut self,
+        mode: RowLockMode,
+        table: &Arc<Table>,
+        rows: &RecordBatch,
+        snapshot: &StatementSnapshot,
+    ) -> Result<bool, SqlError> {
+        let Some(changed) = self.lock_unchanged(mode, table, rows, snapshot).await? else { return Ok(false) };
+        if changed.is_empty() { Ok(true) } else { Err(SqlError::changed_rows()) }
+    }
+
+    /// Like [`Self::lock_rows`], but returns the hashes of the changed rows, which stay unlocked. `None` if this
+    /// transaction does not wait. Below cluster version 3, a changed row is still a `Conflict`.
+    pub(crate) async fn lock_unchanged(
+        &mut self,
+        mode: RowLockMode,
+        table: &Arc<Table>,
+        rows: &RecordBatch,
+        snapshot: &StatementSnapshot,
+    ) -> Result<Option<HashSet<u128>>, SqlError> {
+        if rows.num_rows() == 0 {
+            return Ok(Some(HashSet::new()));
+        }
+
+        let mode = mode.in_cluster(self.writes.cluster_version());
+        if mode == RowLockMode::ForKeyShare {
+            return Box::pin(self.share_keys(table, rows, snapshot)).await;
+        }
+        self.send_row_locks(mode, table, rows, snapshot).await
+    }
+
+    /// Locks rows that are to be replaced by those of `inserted`, or deleted if it has none.
+    pub(crate) async fn lock_change(
+        &mut self,
+        table: &Arc<Table>,
+        deleted: &RecordBatch,
+        inserted: &RecordBatch,
+        snapshot: &StatementSnapshot,
+    ) -> Result<(), SqlError> {
+        let has_locked_rows = std::mem::take(&mut self.has_locked_rows);
+        if has_locked_rows && inserted.num_rows() == 0 {
+            return Ok(());
+        }
+        let keeps_keys = find_kept_keys(table, deleted, inserted)?;
+
+        let losing_keys = filter_record_batch(deleted, &not(&keeps_keys)?)?;
+        self.lock_rows(RowLockMode::Delete, table, &losing_keys, snapshot).await?;
+
+        let keeping_keys = filter_record_batch(deleted, &keeps_keys)?;
+        if !has_locked_rows && !self.has_locked_for_update(table, &keeping_keys)? {
+            self.lock_rows(RowLockMode::Update, table, &keeping_keys, snapshot).await?;
+        }
+        Ok(())
+    }
+
+    fn has_locked_for_update(&self, table: &Table, rows: &RecordBatch) -> Result<bool, SqlError> {
+        let Some(locked) = self.upserted_rows.get(&table.id) else { return Ok(false) };
+        Ok(hashes_of_rows(table, rows)?.iter().all(|hash| locked.contains(hash)))
+    }
+
+    async fn send_row_locks(
+        &mut self,
+        mode: RowLockMode,
+        table: &Arc<Table>,
+        rows: &RecordBatch,
+        snapshot: &StatementSnapshot,
+    ) -> Result<Option<HashSet<u128>>, SqlError> {
+        let mut locks = self.row_locks(mode, table, rows, snapshot).await?;
+        for (_, lock) in &mut locks {
+            lock.reports_changed = true;
+        }
+
+        let Some(responses) = self.request_rows(locks, snapshot).await? else { return Ok(None) };
+        let changed = responses.iter().flat_map(|response| response.changed.as_chunks::<16>().0);
+        Ok(Some(changed.copied().map(u128::from_le_bytes).collect()))
+    }
+
+    /// Sends the requests for some rows. Locks that a statement has kept from an earlier attempt are out of order, so
+    /// it waits only briefly, and then runs again without them (R20).
+    pub(crate) async fn request_rows(
+        &mut self,
+        locks: Vec<(ChunkId, ChunkLockSet)>,
+        snapshot: &StatementSnapshot,
+    ) -> Result<Option<Vec<wire::LockResponse>>, SqlError> {
+        let brief = self.kept_locks_wait.and_then(|most| shorten(self.wait, most));
+        let locking = Box::pin(self.writes.lock_many(locks, snapshot.ts, brief.unwrap_or(self.wait)));
+        match cancellable(&self.cancel, locking).await {
+            Err(error) if brief.is_some() && error.sqlstate == LOCK_NOT_AVAILABLE => Err(row_busy()),
+            result => result,
+        }
+    }
+
+    /// The request for each chunk of the rows.
+    pub(crate) async fn row_locks(
+        &mut self,
+        mode: RowLockMode,
+        table: &Arc<Table>,
+        rows: &RecordBatch,
+        snapshot: &StatementSnapshot,
+    ) -> Result<Vec<(ChunkId, ChunkLockSet)>, SqlError> {
+        if rows.num_rows() == 0 {
+            return Ok(Vec::new());
+        }
+
+        let priority = if self.wait == LockWait::No { 0 } else { self.priority };
+        let mut locks = Vec::new();
+        for (chunk, part) in cancellable(&self.cancel, self.writes.by_chunk(table, rows, snapshot.version)).await? {
+            locks.push((chunk, ChunkLockSet { priority, ..rows_to_lock(table, &part, mode)? }));
+        }
+        Ok(locks)
+    }
+
+    /// FOR KEY SHARE. A row counts as changed if it has lost a key. As in PostgreSQL, other changes count after a wait.
+    async fn share_keys(
+        &mut self,
+        table: &Arc<Table>,
+        rows: &RecordBatch,
+        snapshot: &StatementSnapshot,
+    ) -> Result<Option<HashSet<u128>>, SqlError> {
+        let keys = hash_plain_keys(table, rows)?;
+        let is_keyed: BooleanArray = (0..rows.num_rows()).map(|row| Some(has_key(&keys, row))).collect();
+        let keyed = filter_record_batch(rows, &is_keyed)?;
+        let keyless = filter_record_batch(rows, &not(&is_keyed)?)?;
+
+        let Some(mut changed) = self.send_row_locks(RowLockMode::ForShare, table, &keyless, snapshot).await? else {
+            return Ok(None);
+        };
+        if keyed.num_rows() == 0 {
+            return Ok(Some(changed));
+        }
+
+        let mark = self.writes.mark_locks();
+        let wait = std::mem::replace(&mut self.wait, LockWait::No);
+        let at_once = self.send_row_locks(RowLockMode::ForKeyShare, table, &keyed, snapshot).await;
+        self.wait = wait;
+
+        let must_wait = at_once?.is_none();
+        if must_wait && self.send_row_locks(RowLockMode::ForKeyShare, table, &keyed, snapshot).await?.is_none() {
+            return Ok(None);
+        }
+
+        let lost = filter_record_batch(&keyed, &self.find_lost_rows(table, &keyed, snapshot, must_wait).await?)?;
+        let locks_of_lost = self.row_locks(RowLockMode::ForKeyShare, table, &lost, snapshot).await?;
+        let released = locks_of_lost.into_iter().map(|(chunk, lock)| (chunk, Some(lock.shared))).collect();
+        self.writes.release_in_chunks(mark, released).await;
+
+        changed.extend(hashes_of_rows(table, &lost)?);
+        Ok(Some(changed))
+    }
+
+    /// Which of the rows have a plain key that another transaction has taken from the table since `snapshot`.
+    /// With `compares_values`, a row is also lost if its key now belongs to other values.
+    async fn find_lost_rows(
+        &mut self,
+        table: &Arc<Table>,
+        rows: &RecordBatch,
+        snapshot: &StatementSnapshot,
+        compares_values: bool,
+    ) -> Result<BooleanArray, SqlError> {
+        // The statement's own changes are no conflict, so they stay unseen.
+        let now = StatementSnapshot { unseen: snapshot.unseen, ..self.new_snapshot().await? };
+        let keys = self.compile_keys(table)?.map(|tracker| tracker.keys).unwrap_or_default();
+
+        let mut is_lost = vec![false; rows.num_rows()];
+        for key in keys.iter().filter(|key| key.is_plain) {
+            let hashes = key.hashes(rows)?;
+            let probe = KeyProbe { table, key, rows, hashes: &hashes, needs_rows: compares_values };
+            let stored = self.find_at(&now, probe).await?;
+            for (row, hash) in hashes.iter().enumerate() {
+                let Some(hash) = hash else { continue };
+                is_lost[row] |= match stored.by_hash.get(hash) {
+                    Some(latest) => {
+                        compares_values && stored.rows.slice(*latest, 1).columns() != rows.slice(row, 1).columns()
+                    }
+                    None => true,
+                };
+            }
+        }
+        Ok(is_lost.into())
+    }
+}
+
+/// For each row of `deleted`, whether the row at its position in `inserted` has the same plain keys.
+fn find_kept_keys(table: &Table, deleted: &RecordBatch, inserted: &RecordBatch) -> Result<BooleanArray, SqlError> {
+    if inserted.num_rows() != deleted.num_rows() {
+        return Ok(vec![false; deleted.num_rows()].into());
+    }
+
+    let old = hash_plain_keys(table, deleted)?;
+    let new = hash_plain_keys(table, inserted)?;
+    let keeps_keys = |row: usize| old.iter().zip(&new).all(|(old, new)| old[row] == new[row]);
+    Ok((0..deleted.num_rows()).map(|row| Some(keeps_keys(row))).collect())
+}
+
+/// `None` if the wait is no longer than that anyway.
+pub(super) fn shorten(wait: LockWait, most: Duration) -> Option<LockWait> {
+    let LockWait::Within(limits) = wait else { return None };
+    if limits.lock_timeout.is_some_and(|own| own <= most) {
+        return None;
+    }
+    Some(LockWait::Within(WaitLimits { lock_timeout: Some(most), ..limits }))
+}
+
+/// The conflict after a brief wait. The next attempt begins without locks, and waits in full.
+pub(super) fn row_busy() -> SqlError {
+    SqlError::conflict("could not serialize access: a row is locked by another transaction")
+}

@@ -1,0 +1,190 @@
+//! A COPY of points, as senders of line protocol and remote write mean them. A bad row is left out, and a row with a
+//! known key is merged into the known one. Without a key, every row is new.
+
+use std::sync::Arc;
+
+use arrow::array::{ArrayRef, RecordBatch, new_null_array};
+use arrow::compute::concat_batches;
+use futures::future::BoxFuture;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_catalog::statement_catalog::StatementCatalog;
+use meridian_proto::catalog::Table;
+use meridian_proto::object::TriggerEvent;
+use meridian_proto::role::Privileges;
+use meridian_proto::row_security::PolicyCommand::{Select, Update};
+
+use super::executor::WriteExecutor;
+use crate::calls::RowCompletion;
+use crate::keys::is_in_key;
+use crate::parts::rejections::{RejectedPoint, is_about_row};
+use crate::parts::table_keys::keys_of;
+use crate::parts::upsert::PointMerge;
+use crate::parts::writer::CopyWriter;
+use crate::plan::KeyCheck;
+use crate::properties::RowSource;
+use crate::state::TransactionState;
+
+/// Gives a client's rows the types of the COPY's columns.
+pub type PointConversion<'a> = &'a (dyn Fn(&RecordBatch) -> Result<Vec<ArrayRef>, SqlError> + Sync);
+
+/// The whole rows that could be made of a batch.
+#[derive(Default)]
+struct CompletedPoints {
+    parts: Vec<RecordBatch>,
+    /// The position of each in the batch.
+    positions: Vec<usize>,
+    rejected: Vec<RejectedPoint>,
+}
+
+impl WriteExecutor<'_> {
+    /// Writes the only batch of a COPY in the open transaction, and returns the skipped rows. The first
+    /// `identity_count` columns tell points apart. The caller must undo a failure.
+    pub fn write_points<'a>(
+        &'a mut self,
+        copy: &'a mut CopyWriter,
+        rows: &'a RecordBatch,
+        identity_count: usize,
+        convert: PointConversion<'a>,
+    ) -> BoxFuture<'a, Result<Vec<RejectedPoint>, SqlError>> {
+        Box::pin(async move {
+            copy.writer.snapshot.command = self.host.require_transaction()?.next_command();
+            copy.source = RowSource::Points;
+            self.replan_copy(copy);
+
+            let CompletedPoints { parts, positions, mut rejected } =
+                sift(rows, |part| copy.maker.complete(&convert(part)?, part.num_rows()))?;
+            let whole = match parts.as_slice() {
+                [] => return Ok(rejected),
+                [whole] => whole.clone(),
+                parts => concat_batches(parts[0].schema_ref(), parts)?,
+            };
+
+            copy.writer.checks.merging = self.begin_merge(copy, identity_count).await?;
+            self.write_batch(&mut copy.writer, whole).await?;
+
+            if let Some(merging) = copy.writer.checks.merging.take() {
+                rejected.extend(merging.rejected.into_iter().map(|(row, error)| (positions[row], error)));
+            }
+            Ok(rejected)
+        })
+    }
+
+    /// Compiles the rules for known points, and fires the statement triggers of their UPDATE. `None` without a key.
+    async fn begin_merge(&mut self, copy: &CopyWriter, identity_count: usize) -> Result<Option<PointMerge>, SqlError> {
+        let Some(mut merging) = split_columns(copy, identity_count) else { return Ok(None) };
+        let writer = &copy.writer;
+
+        merging.visible = self.copy_policies(writer, &[Select], &[])?.old_rows;
+        if merging.may_update {
+            merging.update_policies = self.copy_policies(writer, &[Update], &[Update, Select])?;
+        }
+
+        if merging.may_update && self.is_firing() {
+            self.begin_events(&writer.catalog, &writer.table, &[TriggerEvent::Update], &merging.fields).await?;
+        }
+        Ok(Some(merging))
+    }
+
+    /// Whether a COPY into the table would be planned for [`Self::commit_new_points`].
+    pub fn may_commit_new_points(&self, table: &Table, catalog: &StatementCatalog) -> bool {
+        let state =
+            TransactionState { fires_triggers: catalog.has_triggers(table.id), ..self.transaction_state(catalog) };
+        let plan = self.plan_copy(table, RowSource::Load, RowCompletion::default(), catalog, &state);
+        plan.key_check == KeyCheck::InWrite
+    }
+
+    /// The fast path: commits the only batch of a COPY in one round, if all rows are good and all keys free (R46).
+    /// Otherwise it writes nothing, and returns false. `table` is the definition that the rows were made for.
+    pub fn commit_new_points<'a>(
+        &'a mut self,
+        copy: &'a mut CopyWriter,
+        table: &'a Table,
+        rows: &'a RecordBatch,
+        convert: PointConversion<'a>,
+    ) -> BoxFuture<'a, Result<bool, SqlError>> {
+        Box::pin(async move {
+            let writer = &mut copy.writer;
+            let is_current = writer.table.id == table.id && writer.table.schema.version == table.schema.version;
+            if !is_current || writer.plan.key_check != KeyCheck::InWrite {
+                return Ok(false);
+            }
+
+            let Ok(whole) = convert(rows).and_then(|columns| copy.maker.complete(&columns, rows.num_rows())) else {
+                return Ok(false);
+            };
+            if writer.checks.policies.check(&whole).await.is_err() {
+                return Ok(false);
+            }
+            self.commit_if_keys_are_free(writer, &whole).await
+        })
+    }
+
+    /// Locks the keys of points that later COPYs of the transaction will write. `keys` are this COPY's columns.
+    pub fn lock_points<'a>(
+        &'a mut self,
+        copy: &'a CopyWriter,
+        keys: &'a [ArrayRef],
+    ) -> BoxFuture<'a, Result<(), SqlError>> {
+        Box::pin(async move {
+            let writer = &copy.writer;
+            let rows = pad_with_nulls(&writer.table, &copy.maker.given, keys)?;
+
+            let mut checker = self.start_checker(None, &writer.catalog, writer.snapshot.command, &writer.cancel);
+            let locked = checker.lock_ahead(&writer.table, &rows).await;
+            self.return_writes(checker);
+
+            match locked {
+                // The write reports a bad row, and skips it.
+                Err(error) if is_about_row(&error) => Ok(()),
+                locked => locked,
+            }
+        })
+    }
+}
+
+/// Rows with all columns of a table, of which only those at the positions `given` have values.
+fn pad_with_nulls(table: &Table, given: &[usize], values: &[ArrayRef]) -> Result<RecordBatch, SqlError> {
+    let row_count = values.first().map_or(0, |values| values.len());
+
+    let mut columns = Vec::with_capacity(table.schema.columns.len());
+    for (position, column) in table.schema.columns.iter().enumerate() {
+        let values = match given.iter().position(|given| *given == position) {
+            Some(index) => Arc::clone(&values[index]),
+            None => new_null_array(&column.sql_type.arrow(), row_count),
+        };
+        columns.push((&column.name, values));
+    }
+    Ok(RecordBatch::try_from_iter(columns)?)
+}
+
+/// `None` for a table without a key. A field that is part of a key tells points apart, like a tag.
+fn split_columns(copy: &CopyWriter, identity_count: usize) -> Option<PointMerge> {
+    let table = &copy.writer.table;
+    let given = &copy.maker.given;
+    keys_of(table).next()?;
+    let (identity, fields) =
+        given.iter().partition(|position| given[..identity_count].contains(position) || is_in_key(table, **position));
+    let may_update = copy.writer.catalog.check_table(table, Privileges::UPDATE).is_ok();
+    Some(PointMerge { identity, fields, may_update, ..PointMerge::default() })
+}
+
+/// Applies `complete` to the rows. A part that fails is halved until the bad row stands alone.
+fn sift(
+    rows: &RecordBatch,
+    complete: impl Fn(&RecordBatch) -> Result<RecordBatch, SqlError>,
+) -> Result<CompletedPoints, SqlError> {
+    let mut sifted = CompletedPoints::default();
+    let mut parts = vec![(0, rows.num_rows())];
+    while let Some((start, length)) = parts.pop() {
+        match complete(&rows.slice(start, length)) {
+            Ok(whole) => {
+                sifted.parts.push(whole);
+                sifted.positions.extend(start..start + length);
+            }
+            Err(error) if !is_about_row(&error) || length == 0 => return Err(error),
+            Err(error) if length == 1 => sifted.rejected.push((start, error)),
+            Err(_) => parts.extend([(start + length / 2, length.div_ceil(2)), (start, length / 2)]),
+        }
+    }
+    Ok(sifted)
+}

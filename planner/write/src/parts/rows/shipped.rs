@@ -1,0 +1,163 @@
+//! The work of a [`RowMaker`] as projections of a fragment. A data node only learns whether a new row is valid. It
+//! sends an invalid one to the gateway, which words the error.
+
+use std::sync::Arc;
+
+use datafusion::common::{DFSchema, ScalarValue};
+use datafusion::execution::{FunctionRegistry, SessionState};
+use datafusion::logical_expr::{Expr, ident, lit, when};
+use datafusion::physical_expr::expressions::{self, is_not_null};
+use datafusion::physical_expr::{PhysicalExpr, conjunction};
+use datafusion::physical_plan::ExecutionPlan;
+use meridian_hyperfunctions::modifiers::round_time;
+use meridian_hyperfunctions::texts::cast_text;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_logical::row_expressions::loose_columns;
+use meridian_proto::modifier::TypeModifier;
+use meridian_proto::rows::decode_rows;
+use meridian_proto::schema::Column;
+use meridian_proto::sqlstate::CHECK_VIOLATION;
+use meridian_proto::{Rejection, SqlType, wire};
+
+use super::{RowMaker, Source, fit};
+use crate::parts::shippable::{column, project};
+
+type Plan = Arc<dyn ExecutionPlan>;
+type Expression = Arc<dyn PhysicalExpr>;
+
+/// A fragment whose first columns are the new row, where the maker's expressions expect it.
+struct Draft<'a> {
+    maker: &'a RowMaker,
+    state: &'a SessionState,
+    plan: Plan,
+    names: Vec<String>,
+    columns: Arc<DFSchema>,
+    /// Positions of the columns with new values.
+    changed: Vec<usize>,
+}
+
+impl RowMaker {
+    /// Completes the fragment of an UPDATE, whose last columns are the values for the table's columns `computed`. The
+    /// columns before those stay. `change` learns where the new row is.
+    pub(crate) fn ship(
+        &self,
+        rows: &Plan,
+        computed: &[usize],
+        state: &SessionState,
+        change: &mut wire::RowChange,
+    ) -> Result<Plan, SqlError> {
+        let width = self.sources.len();
+        let kept = rows.schema().fields().len() - computed.len();
+        let (mut values, mut stored): (Vec<_>, Vec<_>) =
+            ((0..width).chain(0..kept).map(|at| column(rows, at)).collect(), Vec::new());
+        computed.iter().zip(kept..).for_each(|(position, at)| values[*position] = column(rows, at));
+        let mut assigned = computed.to_vec();
+        for (position, source) in self.sources.iter().enumerate() {
+            values[position] = match source {
+                Source::Default(value) => Arc::clone(value),
+                Source::Null => expressions::lit(ScalarValue::try_from(self.schema.field(position).data_type())?),
+                Source::Given(_) => continue,
+                Source::Stored(value) => {
+                    stored.push((position, Arc::clone(value)));
+                    continue;
+                }
+            };
+            assigned.push(position);
+        }
+        let names: Vec<String> = self.table.schema.columns.iter().map(|column| column.name.clone()).collect();
+        let plan = project(rows, values, &names)?;
+        let (columns, _) = loose_columns(&self.table)?;
+        let mut draft = Draft { maker: self, state, plan, names, columns, changed: Vec::new() };
+        draft.fit(assigned)?;
+        draft.set(&stored)?;
+        draft.fit(stored.into_iter().map(|(position, _)| position).collect())?;
+
+        let place =
+            |position| draft.changed.iter().position(|changed| *changed == position).map_or(position, |at| kept + at);
+        change.new_columns = (0..width).map(|position| place(position) as u32).collect();
+        change.is_valid = Some((kept + draft.changed.len()) as u32);
+        let values = (width..width + kept).chain(draft.changed.iter().copied()).map(|at| column(&draft.plan, at));
+        Ok(project(&draft.plan, values.chain([draft.is_valid()?]).collect(), &[])?)
+    }
+
+    /// Fails with the error for an encoded row that a data node has found invalid.
+    pub fn reject(&self, row: Vec<u8>) -> Result<(), SqlError> {
+        let row = decode_rows(&row.into(), &loose_columns(&self.table)?.1).map_err(Rejection::from)?;
+        let fitted = row
+            .columns()
+            .iter()
+            .zip(&self.table.schema.columns)
+            .map(|(value, sql_type)| fit(Arc::clone(value), sql_type));
+        self.policies.check_scalars(&self.checked(fitted.collect::<Result<_, _>>()?, row.num_rows())?)?;
+
+        // A volatile CHECK may hold the second time.
+        Err(SqlError::new(
+            CHECK_VIOLATION,
+            format!("new row for relation \"{}\" violates a check constraint", self.table.name),
+        ))
+    }
+}
+
+impl Draft<'_> {
+    fn set(&mut self, values: &[(usize, Expression)]) -> Result<(), SqlError> {
+        if !values.is_empty() {
+            let mut all: Vec<_> = (0..self.plan.schema().fields().len()).map(|at| column(&self.plan, at)).collect();
+            values.iter().for_each(|(position, value)| all[*position] = Arc::clone(value));
+            self.plan = project(&self.plan, all, &self.names)?;
+        }
+        Ok(())
+    }
+
+    /// Rounds and trims new values as [`fit`] does. A text that is too long stays as it is.
+    fn fit(&mut self, positions: Vec<usize>) -> Result<(), SqlError> {
+        let mut fitted = Vec::new();
+        for position in &positions {
+            let column = &self.maker.table.schema.columns[*position];
+            let value = ident(&column.name);
+            let value = match (column.base_modifier(), self.is_short(column)?) {
+                (Some(TypeModifier::UserType(_)), _) | (None, None) => continue,
+                (Some(modifier), _) => round_time(value, modifier),
+                (None, Some(is_short)) => {
+                    when(is_short, cast_text(value.clone(), &column.sql_type)).otherwise(value)?
+                }
+            };
+            fitted.push((*position, self.state.create_physical_expr(value, &self.columns)?));
+        }
+
+        self.changed.extend(positions);
+        self.set(&fitted)
+    }
+
+    /// Whether a text fits its column; `None` for a column without a length.
+    fn is_short(&self, column: &Column) -> Result<Option<Expr>, SqlError> {
+        let (SqlType::Varchar(Some(length)) | SqlType::Char(length)) = column.sql_type else { return Ok(None) };
+        let trimmed = self.state.udf("rtrim")?.call(vec![ident(&column.name)]);
+        Ok(Some(cast_text(ident(&column.name), &SqlType::Char(length)).eq(trimmed)))
+    }
+
+    /// A condition that is false for an invalid row, and true or NULL for any other.
+    fn is_valid(&self) -> Result<Expression, SqlError> {
+        let mut conditions = Vec::new();
+        for position in &self.changed {
+            let definition = &self.maker.table.schema.columns[*position];
+            let labels =
+                self.maker.enums.iter().find(|(at, _)| at == position).map(|(_, column_enum)| &column_enum.labels);
+            // The labels of an array were checked by its cast.
+            let is_label = labels
+                .filter(|_| definition.sql_type == SqlType::Text)
+                .map(|labels| ident(&definition.name).in_list(labels.iter().map(lit).collect(), false));
+            for condition in self.is_short(definition)?.into_iter().chain(is_label) {
+                conditions.push(self.state.create_physical_expr(condition, &self.columns)?);
+            }
+
+            if definition.not_null {
+                conditions.push(is_not_null(column(&self.plan, *position))?);
+            }
+        }
+
+        conditions.extend(self.maker.policies.scalars());
+        Ok(conjunction(
+            conditions.into_iter().chain(self.maker.checks.iter().map(|check| Arc::clone(&check.condition))),
+        ))
+    }
+}
