@@ -34,11 +34,12 @@ pub const STREAM_WINDOW_BYTES: u32 = 8 << 20;
 pub const CONNECTION_WINDOW_BYTES: u32 = (1 << 31) - 1;
 /// Requests in flight on a connection. Scans whose clients do not read are among them.
 pub const STREAMS_MAX: u32 = 1 << 16;
-/// Window of a scan while few scans run: 2 MiB bring 2 GB/s at 1 ms round trip.
+/// Window of a call for rows while few run at its node: 2 MiB bring 2 GB/s at 1 ms round trip.
 const WIDE_WINDOW_BYTES: u32 = 2 << 20;
-/// Scans with a wide window at a time. 64 x 2 MiB = 128 MiB of unread rows.
-const WIDE_WINDOWS_MAX: usize = 64;
-/// Window of every further scan. 1,000 clients that do not read, on 8 shards each, hold 500 MiB.
+/// Calls to one node with a wide window at a time. 32 x 2 MiB = 64 MiB of unread rows for each node. With fewer than
+/// four data nodes, windows are wider, and the nodes together have at most 32 x 8 MiB = 256 MiB.
+const WIDE_WINDOWS_MAX: usize = 32;
+/// Window of each shard in every further call. 1,000 clients that do not read, on 8 shards each, hold 500 MiB.
 const NARROW_WINDOW_BYTES: u32 = 64 << 10;
 /// Bytes buffered between the two halves of an in-process connection.
 const DUPLEX_BYTES: usize = 1 << 20;
@@ -50,10 +51,9 @@ const RECONNECT_AFTER: Duration = Duration::from_secs(1);
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
 
 /// A pool of channels, shared by all clones. Channels connect when first used and reconnect by themselves.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub struct ChannelPool {
     pool: Arc<Mutex<Pool>>,
-    wide_windows: Arc<Semaphore>,
     own_nodes: Arc<OwnNodes>,
     /// `None`: connections are not encrypted.
     credentials: Option<Arc<TlsCredentials>>,
@@ -67,6 +67,8 @@ pub enum TrafficClass {
     Copies,
     WideScans,
     NarrowScans,
+    /// Calls that run scans on several shards. They limit the unread rows of each shard themselves.
+    SharedScans,
 }
 
 /// A channel for one scan. Dropping it frees its window.
@@ -75,10 +77,19 @@ pub struct ScanChannel {
     pub window: Option<OwnedSemaphorePermit>,
 }
 
+/// A channel for one call that runs scans on several shards. Dropping it frees its window.
+pub struct SharedScanChannel {
+    pub channel: NodeChannel,
+    pub window: Option<OwnedSemaphorePermit>,
+    /// Most unread bytes of each shard.
+    pub shard_window_bytes: u64,
+}
+
 #[derive(Default)]
 struct Pool {
     by_address: HashMap<String, Connection>,
     by_node: HashMap<(NodeId, String, TrafficClass), (Connection, Arc<ExpectedNode>)>,
+    wide_windows: HashMap<NodeId, Arc<Semaphore>>,
     local: HashMap<String, mpsc::Sender<DuplexStream>>,
     data_nodes: HashMap<String, WeakDataNode>,
     members: HashMap<String, WeakMember>,
@@ -87,17 +98,6 @@ struct Pool {
 struct Connection {
     channel: Channel,
     opened_at: Instant,
-}
-
-impl Default for ChannelPool {
-    fn default() -> Self {
-        Self {
-            pool: Arc::default(),
-            wide_windows: Arc::new(Semaphore::new(WIDE_WINDOWS_MAX)),
-            own_nodes: Arc::default(),
-            credentials: None,
-        }
-    }
 }
 
 impl ChannelPool {
@@ -150,9 +150,32 @@ impl ChannelPool {
     /// The channel for a scan at a node, with a wide window if one is free.
     #[must_use]
     pub fn scan_channel(&self, node: NodeId, address: &str) -> ScanChannel {
-        let window = Arc::clone(&self.wide_windows).try_acquire_owned().ok();
+        let window = self.take_wide_window(node);
         let traffic = if window.is_some() { TrafficClass::WideScans } else { TrafficClass::NarrowScans };
         ScanChannel { channel: self.open(node, address, traffic), window }
+    }
+
+    /// The channel for scans on `shard_count` shards of one of `node_count` data nodes. The shards share a window.
+    #[must_use]
+    pub fn shared_scan_channel(
+        &self,
+        node: NodeId,
+        address: &str,
+        shard_count: usize,
+        node_count: usize,
+    ) -> SharedScanChannel {
+        let window = self.take_wide_window(node);
+        let [narrow, wide, widest] = [NARROW_WINDOW_BYTES, WIDE_WINDOW_BYTES, STREAM_WINDOW_BYTES].map(u64::from);
+        // A gateway's link carries no more because its rows come from fewer nodes.
+        let call_bytes = if window.is_some() { wide.max(widest / node_count.max(1) as u64) } else { 0 };
+        let shard_window_bytes = (call_bytes / shard_count as u64).clamp(narrow, wide);
+        SharedScanChannel { channel: self.open(node, address, TrafficClass::SharedScans), window, shard_window_bytes }
+    }
+
+    fn take_wide_window(&self, node: NodeId) -> Option<OwnedSemaphorePermit> {
+        let mut pool = self.pool();
+        let windows = pool.wide_windows.entry(node).or_insert_with(|| Arc::new(Semaphore::new(WIDE_WINDOWS_MAX)));
+        Arc::clone(windows).try_acquire_owned().ok()
     }
 
     /// The channel for one kind of traffic to a node. A connection that has led to another node is replaced (R52).
@@ -231,7 +254,7 @@ impl Connection {
 impl TrafficClass {
     fn window_bytes(self) -> u32 {
         match self {
-            Self::Calls | Self::Replication | Self::Copies => STREAM_WINDOW_BYTES,
+            Self::Calls | Self::Replication | Self::Copies | Self::SharedScans => STREAM_WINDOW_BYTES,
             Self::WideScans => WIDE_WINDOW_BYTES,
             Self::NarrowScans => NARROW_WINDOW_BYTES,
         }
@@ -304,5 +327,15 @@ mod tests {
             "a scan that ended gives its window back"
         );
         assert_eq!(channels.pool().by_node.len(), 2, "one connection for each width");
+    }
+
+    #[tokio::test]
+    async fn wide_windows_are_counted_for_each_node_whatever_its_shards() {
+        let channels = ChannelPool::new();
+        let call = |node, shard_count| channels.shared_scan_channel(NodeId(node), "127.0.0.1:1", shard_count, 2);
+        let calls: Vec<_> = (0..WIDE_WINDOWS_MAX).map(|_| call(1, 16)).collect();
+        assert!(calls.iter().all(|call| call.shard_window_bytes == 256 << 10));
+        assert_eq!(call(1, 16).shard_window_bytes, u64::from(NARROW_WINDOW_BYTES));
+        assert_eq!(call(2, 2).shard_window_bytes, u64::from(WIDE_WINDOW_BYTES));
     }
 }

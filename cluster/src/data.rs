@@ -8,6 +8,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use meridian_proto::catalog::{Chunk, NodeState};
@@ -22,6 +23,7 @@ use super::Cluster;
 use super::addressee::NodeChannel;
 use super::channel::{MESSAGE_BYTES_MAX, ScanChannel};
 use super::local::LocalDataNode;
+use super::shared_scans::{NodeScans, ShardRows};
 use super::view::CatalogView;
 
 /// Longest wait for a node that the catalog marks as dead while its connections still stand.
@@ -35,10 +37,13 @@ pub struct SendError {
 }
 
 /// Rows of a fragment that runs at another node.
-pub(super) struct WireRows {
-    messages: Streaming<wire::ScanResponse>,
-    /// The scan's share of the memory for unread rows.
-    _window: Option<OwnedSemaphorePermit>,
+pub(super) enum WireRows {
+    OwnCall {
+        messages: Box<Streaming<wire::ScanResponse>>,
+        /// The scan's share of the memory for unread rows.
+        _window: Option<OwnedSemaphorePermit>,
+    },
+    SharedCall(ShardRows),
 }
 
 impl SendError {
@@ -286,8 +291,24 @@ impl Cluster {
             let ScanChannel { channel, window } = self.channels.scan_channel(node, &self.address_of(node)?);
             let mut client = client_over(channel);
             let messages = self.unless_down(node, client.scan(request)).await?.into_inner();
-            Ok(WireRows { messages, _window: window })
+            Ok(WireRows::OwnCall { messages: Box::new(messages), _window: window })
         })
+    }
+
+    /// Starts a scan in the call that it shares with those on the node's other shards.
+    pub(super) fn start_shared_scan(
+        &self,
+        node: NodeId,
+        request: wire::ScanRequest,
+        plan: &Bytes,
+        scans: &NodeScans,
+    ) -> Result<WireRows, Rejection> {
+        let address = self.address_of(node)?;
+        let connect = || {
+            let node_count = self.catalog.current().data_nodes().count();
+            self.channels.shared_scan_channel(node, &address, scans.shard_count, node_count)
+        };
+        Ok(WireRows::SharedCall(scans.start(request, plan, connect)))
     }
 
     /// The next message of a fragment that runs at `node`.
@@ -296,7 +317,13 @@ impl Cluster {
         node: NodeId,
         rows: &mut WireRows,
     ) -> Result<Option<wire::ScanResponse>, Rejection> {
-        self.unless_down(node, rows.messages.message()).await
+        let message = async {
+            match rows {
+                WireRows::OwnCall { messages, .. } => messages.message().await,
+                WireRows::SharedCall(rows) => rows.message().await,
+            }
+        };
+        self.unless_down(node, message).await
     }
 
     pub fn data_node_status(

@@ -13,6 +13,7 @@ pub mod credentials;
 pub mod local;
 pub mod addressee;
 pub mod channel;
+mod shared_scans;
 pub mod coordinator;
 pub mod view;
 pub mod data;
@@ -50,6 +51,7 @@ pub use meta::MetaClient;
 pub use row_locks::{RowLockMode, RowLocks};
 pub use scan::ScanStream;
 pub use seal::SealOutcome;
+pub use shared_scans::SharedScans;
 pub use transaction::{
     BlindBasis, ChunkLockSet, CommitError, LockMark, PendingDdlGuard, SingleChange, Transaction, TransactionClient,
     rows_to_lock,

@@ -3,12 +3,14 @@
 use arrow::array::{RecordBatch, RecordBatchOptions};
 use arrow::datatypes::SchemaRef;
 use futures::{TryStreamExt, stream};
+use meridian_proto::release::ClusterVersion;
 use meridian_proto::rows::decode_rows;
 use meridian_proto::{NodeId, Rejection, wire};
 
 use super::Cluster;
 use super::data::WireRows;
 use super::local::{ScanPart, ScanParts, SendableFragment};
+use super::shared_scans::SharedScans;
 
 /// The incoming rows of a fragment. Dropping the stream ends the fragment at its node.
 pub struct ScanStream {
@@ -20,7 +22,7 @@ pub struct ScanStream {
 }
 
 enum Source {
-    Wire(Box<WireRows>),
+    Wire(WireRows),
     Local(ScanParts),
 }
 
@@ -28,6 +30,19 @@ impl Cluster {
     /// Runs a fragment whose rows have this schema. `request` comes without a plan.
     pub async fn scan(
         &self,
+        node: NodeId,
+        request: wire::ScanRequest,
+        fragment: &dyn SendableFragment,
+        schema: &SchemaRef,
+    ) -> Result<ScanStream, Rejection> {
+        self.scan_among(None, node, request, fragment, schema).await
+    }
+
+    /// Like [`Self::scan`], for a fragment that may run on further shards of the node. All scans that name the same
+    /// `shared` must have the same fragment.
+    pub async fn scan_among(
+        &self,
+        shared: Option<&SharedScans>,
         node: NodeId,
         request: wire::ScanRequest,
         fragment: &dyn SendableFragment,
@@ -43,7 +58,12 @@ impl Cluster {
                 Some(plan) => local.scan(request, Some(plan)).await?,
                 None => local.scan(encoded(request)?, None).await?,
             }),
-            None => Source::Wire(Box::new(self.start_scan(node, encoded(request)?).await?)),
+            None => Source::Wire(match shared.and_then(|shared| shared.at(node)) {
+                Some(scans) if self.catalog.current().cluster_version() >= ClusterVersion::THIRD => {
+                    self.start_shared_scan(node, request, &fragment.encoded()?, scans)?
+                }
+                _ => self.start_scan(node, encoded(request)?).await?,
+            }),
         };
         let schema = SchemaRef::clone(schema);
         Ok(ScanStream { cluster: self.clone(), node, schema, source, bytes: 0 })

@@ -2,30 +2,27 @@
 //! it on.
 
 use std::collections::VecDeque;
-use std::pin::Pin;
 
 use arrow::array::RecordBatch;
 use bytes::Bytes;
-use futures::TryStreamExt;
-use futures::stream::{self, Stream};
+use futures::{FutureExt, TryStreamExt, stream};
 use meridian_cluster::{LocalDataNode, PlanObject, ScanPart, ScanParts};
 use meridian_engine::TransactionOutcome as Outcome;
 use meridian_proto::rows::encode_rows;
 use meridian_proto::wire::data_node_server::DataNode as DataNodeService;
 use meridian_proto::{Rejection, wire};
 use tokio::time::Instant;
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response, Status, Streaming};
 
 use crate::request::{
     ChunkSizesCall, DecideCall, LockCall, MaintainCall, OutcomeCall, ResolveCall, ScanCall, SealCall, UndoCall,
     WriteCall, check_wire_version, transaction,
 };
 use crate::service::{DataService, outcome_of_decision};
+use crate::shared_scans::{self, ScanResponses, ShardMessages};
 
 /// Longest message with result rows; a longer batch is split.
 const RESPONSE_BYTES_MAX: usize = 16 << 20;
-
-type ScanResponses = Pin<Box<dyn Stream<Item = Result<wire::ScanResponse, Status>> + Send>>;
 
 #[tonic::async_trait]
 impl DataNodeService for DataService {
@@ -126,9 +123,21 @@ impl DataNodeService for DataService {
     type ScanStream = ScanResponses;
 
     async fn scan(&self, request: Request<wire::ScanRequest>) -> Result<Response<ScanResponses>, Status> {
-        let call = ScanCall::try_from(request.into_inner())?;
-        let messages = Messages { results: self.scan_parts(call).await?, ready: VecDeque::new() };
-        Ok(Response::new(Box::pin(stream::try_unfold(messages, Messages::next))))
+        Ok(Response::new(self.scan_responses(request.into_inner()).await?))
+    }
+
+    type ScanManyStream = ShardMessages;
+
+    async fn scan_many(
+        &self,
+        request: Request<Streaming<wire::ShardScanOrder>>,
+    ) -> Result<Response<ShardMessages>, Status> {
+        let service = self.clone();
+        let start = move |request| {
+            let service = service.clone();
+            async move { service.scan_responses(request).await }.boxed()
+        };
+        Ok(Response::new(shared_scans::serve(request.into_inner(), start)))
     }
 
     async fn maintain(
@@ -208,6 +217,12 @@ impl LocalDataNode for DataService {
 }
 
 impl DataService {
+    async fn scan_responses(&self, request: wire::ScanRequest) -> Result<ScanResponses, Status> {
+        let call = ScanCall::try_from(request)?;
+        let messages = Messages { results: self.scan_parts(call).await?, ready: VecDeque::new() };
+        Ok(Box::pin(stream::try_unfold(messages, Messages::next)))
+    }
+
     async fn scan_parts(&self, mut call: ScanCall) -> Result<ScanParts, Rejection> {
         if let Some(change) = call.change.take() {
             return Box::pin(self.0.change(call, change)).await;

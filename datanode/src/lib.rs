@@ -66,6 +66,7 @@ mod invalidations;
 mod tiering;
 
 mod chunk_backups;
+mod shared_scans;
 mod grpc;
 mod retire;
 mod orders;

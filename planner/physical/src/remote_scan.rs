@@ -75,11 +75,12 @@ impl RemoteScanExec {
         // The scan yields by itself, so DataFusion need not add an operator that yields.
         .with_scheduling_type(SchedulingType::Cooperative);
         let traffic = targets.targets.iter().map(|_| Arc::default()).collect();
+        let fragment = Arc::new(PlannedFragment::of_targets(fragment, &targets.targets));
         Ok(Self {
             table,
             joined: Vec::new(),
             targets,
-            fragment: Arc::new(PlannedFragment::new(fragment)),
+            fragment,
             source,
             properties: Arc::new(properties),
             uses_scan_strategies: false,

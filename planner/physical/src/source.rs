@@ -19,7 +19,7 @@ use futures::StreamExt;
 use futures::stream::{self, BoxStream};
 use meridian_cluster::local::PointRead;
 use meridian_cluster::scan::with_schema;
-use meridian_cluster::{CatalogView, Cluster, PlanObject, ScanPart, ScanStream, SendableFragment};
+use meridian_cluster::{CatalogView, Cluster, PlanObject, ScanPart, ScanStream, SendableFragment, SharedScans};
 use meridian_fragment::{
     BARE_VERSION, ChunkScanExec, EachSlotExec, SharedFragment, encode, encode_bare, finishes_slots, fragment_version,
     leaves_of,
@@ -54,11 +54,18 @@ pub struct PlannedFragment {
     plan: Arc<dyn ExecutionPlan>,
     /// The encoded plan, created when it is first sent to another process.
     encoded: OnceLock<Bytes>,
+    calls: SharedScans,
 }
 
 impl PlannedFragment {
     pub(crate) fn new(plan: Arc<dyn ExecutionPlan>) -> Self {
-        Self { plan, encoded: OnceLock::new() }
+        Self { plan, encoded: OnceLock::new(), calls: SharedScans::default() }
+    }
+
+    /// A fragment whose targets on one node share a call. The targets are sorted by node.
+    pub(crate) fn of_targets(plan: Arc<dyn ExecutionPlan>, targets: &[ScanTarget]) -> Self {
+        let nodes: Vec<_> = targets.iter().map(|target| target.node).collect();
+        Self { calls: SharedScans::new(&nodes), ..Self::new(plan) }
     }
 
     pub(crate) fn plan(&self) -> &Arc<dyn ExecutionPlan> {
@@ -493,7 +500,8 @@ impl PartitionRun {
             (request.fragment_version, bare) = (BARE_VERSION, Some(BareScan(bytes.into())));
         }
         let fragment = bare.as_ref().map_or(self.sent.as_ref() as &dyn SendableFragment, |bare| bare);
-        let scan = Box::pin(self.source.cluster.scan(target.node, request, fragment, &self.schema));
+        let shared = bare.is_none().then_some(&self.sent.calls);
+        let scan = Box::pin(self.source.cluster.scan_among(shared, target.node, request, fragment, &self.schema));
         match self.source.cluster.read_at_primary(target.node, first_chunk(&target), scan).await {
             Ok(stream) => {
                 self.current = Some(TargetStream {

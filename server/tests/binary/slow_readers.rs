@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::common::{PATIENCE, ServerCluster, ServerNode, SqlClient, StalledReader, TcpProxy, sqlstate_of};
+use crate::common::{PATIENCE, ServerCluster, ServerNode, SqlClient, StalledReader, TcpProxy, sqlstate_of, until};
 
 /// Rows of 10 KB: what two of them keep in buffers on the way is less than the table.
 const HOURS: usize = 8;
@@ -61,6 +61,43 @@ async fn large_sort_over_many_shards_completes() {
     assert_eq!(rows.len(), HOURS * ROWS_PER_HOUR);
     let numbers = rows.iter().map(|row| row.split('|').next().unwrap().parse::<usize>().unwrap());
     assert!(numbers.eq(0..HOURS * ROWS_PER_HOUR));
+    cluster.assert_no_panic();
+}
+
+#[tokio::test]
+async fn the_shards_of_a_node_share_the_call_of_a_scan() {
+    const CONSTANT_BYTES: usize = 200_000;
+    let proxy = TcpProxy::start();
+    let mut cluster = ServerCluster::start(1, 0);
+    cluster.add_data_with_shards("dn1", 4, &["--set", &format!("cluster.advertise={}", proxy.address())]);
+    proxy.lead_to(&cluster.data[0].cluster_address());
+    cluster.wait_ready();
+    let sql = cluster.connect().await;
+    sql.run("CREATE TABLE t (time int NOT NULL, device int, x text)").await;
+    sql.run("SELECT create_hypertable('t', 'time', 'device', 4)").await;
+    sql.run("INSERT INTO t SELECT n, n % 100, 'x' || n FROM generate_series(1, 100000) n").await;
+
+    let before = proxy.bytes();
+    let constant = "y".repeat(CONSTANT_BYTES);
+    assert_eq!(sql.one(&format!("SELECT count(*) FROM t WHERE x || 'z' <> '{constant}'")).await, "100000");
+    let bytes = proxy.bytes() - before;
+    assert!((CONSTANT_BYTES..2 * CONSTANT_BYTES).contains(&bytes), "the plan took {bytes} bytes");
+
+    // One shard fails, or all end early, and the next call is whole again.
+    assert_eq!(sql.fail("SELECT sum(1 / (time - 5000)) FROM t").await.0, "22012");
+    assert_eq!(sql.rows("SELECT x FROM t LIMIT 3").await.len(), 3);
+
+    // The calls beyond the wide windows get each batch by itself.
+    sql.run("BEGIN").await;
+    for cursor in 0..34 {
+        sql.run(&format!("DECLARE c{cursor} CURSOR FOR SELECT time, x FROM t; FETCH 1 FROM c{cursor}")).await;
+    }
+    for cursor in [33, 0] {
+        let moved = sql.client.execute(&format!("MOVE ALL IN c{cursor}"), &[]).await.unwrap();
+        assert_eq!(moved, 99_999);
+    }
+    sql.run("COMMIT").await;
+    until("the scans have ended", || scan_bytes(&cluster.data[0]) == 0).await;
     cluster.assert_no_panic();
 }
 
