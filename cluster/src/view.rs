@@ -20,6 +20,7 @@ use meridian_proto::job::Job;
 use meridian_proto::object::{ObjectComment, SchemaObject};
 use meridian_proto::pending_ddl::PendingDdlEntry;
 use meridian_proto::release::{CLUSTER_VERSION, ClusterVersion};
+use meridian_proto::replicas::ReplicaSet;
 use meridian_proto::role::{BOOTSTRAP, ObjectAcl, PUBLIC_SCHEMA_OID, Role};
 use meridian_proto::slot::shard_of;
 use meridian_proto::timeline::CatalogTimeline;
@@ -221,6 +222,16 @@ impl CatalogView {
 
     pub fn data_nodes(&self) -> impl Iterator<Item = &Arc<Node>> {
         self.nodes().filter(|node| node.role == NodeRole::Data)
+    }
+
+    pub fn slow_node(&self) -> Option<NodeId> {
+        self.nodes().find(|node| node.flags.is_slow).map(|node| node.id)
+    }
+
+    /// The replica of this set that writes need not wait for (R70).
+    pub fn spared_replica(&self, set: &ReplicaSet) -> Option<NodeId> {
+        let zone_of = |id| self.node(id).map_or("", |node| node.flags.zone.as_str());
+        self.slow_node().filter(|slow| set.can_spare(*slow, zone_of))
     }
 
     pub fn live_data_nodes(&self) -> impl Iterator<Item = &Arc<Node>> {

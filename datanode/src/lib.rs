@@ -14,7 +14,8 @@
 //! from `indexes`. They check keys in a write (`key_checks`) or after a request for locks (`key_searches`). Tables
 //! without series columns get some by `series_proposals`. All of them see the catalog through `lineage`, which rejects
 //! one that is older than the directory has `seen`. It also keeps the `stored_view`, from which a `recovery` makes the
-//! catalog again when the meta group is lost.
+//! catalog again when the meta group is lost. Heartbeats carry the times of the `pace_meter`, and the chunks that are
+//! `held_up` by a slow node. A fragment's scans on several shards share a call (`shared_scans`).
 //!
 //! Modules in order; each uses only those above it.
 
@@ -69,6 +70,8 @@ mod chunk_backups;
 mod shared_scans;
 mod grpc;
 mod retire;
+mod pace_meter;
+mod held_up;
 mod orders;
 mod handover;
 mod node;

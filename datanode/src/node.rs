@@ -36,6 +36,7 @@ use crate::handover::PrimaryHandover;
 use crate::identity::{DataDirectory, DataNodeIdentity, IdentityError, REMEDY};
 use crate::lineage::{CatalogLineage, FailureSender, check_chunks, check_leader};
 use crate::orders::{HeartbeatLoop, ReplicaSweeper};
+use crate::pace_meter::PaceMeter;
 use crate::replica_roles::ReplicaRoles;
 use crate::replication::{NodeReplication, ReplicationOptions, ReplicationService};
 use crate::scan::shard_runtime;
@@ -220,6 +221,8 @@ impl DataNode {
         let (give_back, orders) = mpsc::channel(1);
         let sweep = Arc::new(Notify::new());
         let report_sweep = Arc::clone(&sweep);
+        let meter = PaceMeter::new(node, cluster.clone(), Arc::clone(&watchdog));
+        let (newest_pace, pace) = watch::channel(None);
         let reporter = HeartbeatLoop {
             node,
             incarnation,
@@ -233,6 +236,8 @@ impl DataNode {
             replication: Arc::clone(&replication),
             watchdog: Arc::clone(&watchdog),
             observed: watch::Sender::default(),
+            pace,
+            held_up: watch::Sender::default(),
             failures: Arc::clone(&failures),
         };
         // The only data node cannot be replaced, so its disk may rest while it is idle.
@@ -245,6 +250,7 @@ impl DataNode {
             keep(&failures, "watchdog", Arc::clone(&watchdog).run(has_peers)),
             keep(&failures, "repairs", Arc::clone(&replication).repair()),
             keep(&failures, "heartbeats", reporter.run()),
+            keep(&failures, "measurements", meter.run(newest_pace)),
             keep(&failures, "handovers", Arc::clone(&handover).follow_orders(orders)),
             keep(&failures, "intent resolution", service.clone().resolve_for_ever()),
             keep(&failures, "removal of chunks", ReplicaSweeper { node, cluster: cluster.clone(), roles, sweep }.run()),

@@ -12,6 +12,7 @@ use meridian_cluster::data::is_dead;
 use meridian_cluster::{CatalogView, Cluster};
 use meridian_engine::Shard;
 use meridian_proto::catalog::{ChunkState, NodeRole};
+use meridian_proto::pace::NodePace;
 use meridian_proto::series::UNKEYED_CHUNK_ROWS_MAX;
 use meridian_proto::timeline_segment::OlderCatalog;
 use meridian_proto::{ChunkId, ClusterId, Epoch, Incarnation, NodeId, Rejection, StartNonce, wire};
@@ -24,6 +25,7 @@ use tracing::{debug, info, warn};
 
 use crate::bridge::{ShardHandle, ShardLane};
 use crate::disk_figures::{DiskFigures, disk_figures};
+use crate::held_up::HeldUpChunks;
 use crate::lineage::{FailureSender, check_member, check_member_later};
 use crate::readers::EarlierReaders;
 use crate::replica_roles::ReplicaRoles;
@@ -64,6 +66,8 @@ pub struct HeartbeatLoop {
     pub replication: Arc<NodeReplication>,
     pub watchdog: Arc<Watchdog>,
     pub observed: watch::Sender<ShardObservations>,
+    pub pace: watch::Receiver<Option<NodePace>>,
+    pub held_up: watch::Sender<Vec<u64>>,
     pub failures: FailureSender,
 }
 
@@ -81,9 +85,13 @@ impl HeartbeatLoop {
     }
 
     async fn observe_for_ever(&self) {
+        let mut held_up = HeldUpChunks::default();
         loop {
             if let Ok(observed) = self.observe().await {
                 self.observed.send_replace(observed);
+            }
+            if let Ok(chunks) = held_up.look(self.node, &self.cluster.catalog.current(), &self.roles).await {
+                self.held_up.send_replace(chunks);
             }
             tokio::time::sleep(self.heartbeat).await;
         }
@@ -261,6 +269,8 @@ impl HeartbeatLoop {
             large_chunks,
             is_full,
             time_zone_rules: meridian_proto::zone::ZoneDatabase::get().version.clone(),
+            pace: self.pace.borrow().clone().map(Into::into),
+            held_up_chunks: self.held_up.borrow().clone(),
         }
     }
 }

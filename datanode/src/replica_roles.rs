@@ -324,7 +324,9 @@ async fn open(
         Some(oracle) => oracle.timestamp(ORACLE_WAIT).await?.0,
         None => Ts(0),
     };
-    let (id, spec) = (local.chunk.id, local.spec(max_read));
+    let (id, mut spec) = (local.chunk.id, local.spec(max_read));
+    // R70: this view may be newer than the chunk's. If it has another slow node, it also has a later epoch.
+    spec.replicas.spared = catalog.current().spared_replica(&spec.replicas);
     let open = move |shard: Shard| async move {
         // A lagging replica begins with a copy.
         if shard.role(id).is_none() && !spec.replicas.in_sync.contains(&node) {

@@ -1,4 +1,5 @@
 //! Notices a shard or a disk that hangs. Such a node keeps its connections and its heartbeats, so nobody else can tell.
+//! The times of its syncs also show a slow disk (R69).
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,6 +14,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use meridian_engine::Shard;
 use meridian_engine::disk::BLOCK_BYTES;
+use meridian_proto::pace::RecentSamples;
 use meridian_proto::{Rejection, ShardId};
 use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, sleep, timeout};
@@ -35,6 +37,7 @@ pub struct Watchdog<S = Shard> {
     hung_after: Duration,
     /// The parts that have not answered for `hung_after`.
     silent: watch::Sender<BTreeMap<WatchedPart, Silence>>,
+    sync_times: watch::Sender<RecentSamples<Duration>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,7 +55,14 @@ enum WatchedPart {
 
 impl<S: Clone + 'static> Watchdog<S> {
     pub fn new(shards: Vec<ShardHandle<S>>, directory: PathBuf, hung_after: Duration) -> Self {
-        Self { shards, directory, probe: Arc::default(), hung_after, silent: watch::Sender::default() }
+        Self {
+            shards,
+            directory,
+            probe: Arc::default(),
+            hung_after,
+            silent: watch::Sender::default(),
+            sync_times: watch::Sender::default(),
+        }
     }
 
     /// Asks all parts for as long as the node runs. The disk is left alone while `asks_disk` is false.
@@ -71,6 +81,11 @@ impl<S: Clone + 'static> Watchdog<S> {
         let silent: Vec<String> = self.silent.borrow().keys().map(WatchedPart::to_string).collect();
         let verb = if silent.len() == 1 { "does" } else { "do" };
         (!silent.is_empty()).then(|| format!("{} {verb} not answer", silent.join(", ")))
+    }
+
+    /// The median time of the last syncs of one block.
+    pub fn sync_time(&self) -> Option<Duration> {
+        self.sync_times.borrow().median()
     }
 
     pub fn is_hung(&self) -> bool {
@@ -128,8 +143,10 @@ impl<S: Clone + 'static> Watchdog<S> {
         match part {
             WatchedPart::Disk => {
                 let (mut probe, directory) = (Arc::clone(&self.probe).lock_owned().await, self.directory.clone());
-                if let Ok(Err(error)) = tokio::task::spawn_blocking(move || sync_block(&mut probe, &directory)).await {
-                    debug!(%error, "the watchdog's test write failed");
+                match tokio::task::spawn_blocking(move || sync_block(&mut probe, &directory)).await {
+                    Ok(Ok(time)) => self.sync_times.send_modify(|times| times.note(time)),
+                    Ok(Err(error)) => debug!(%error, "the watchdog's test write failed"),
+                    Err(_) => {}
                 }
             }
             WatchedPart::Shard(id) => {
@@ -151,14 +168,16 @@ impl fmt::Display for WatchedPart {
     }
 }
 
-/// Overwrites one block and syncs it, as a commit of the WAL does.
-fn sync_block(probe: &mut Option<File>, directory: &Path) -> io::Result<()> {
+/// Overwrites one block and syncs it, as a commit of the WAL does. Returns the time that this took.
+fn sync_block(probe: &mut Option<File>, directory: &Path) -> io::Result<Duration> {
     let file = match probe {
         Some(file) => file,
         None => probe.insert(tempfile::tempfile_in(directory)?),
     };
+    let started = Instant::now();
     file.write_all_at(&[0; BLOCK_BYTES], 0)?;
-    file.sync_data()
+    file.sync_data()?;
+    Ok(started.elapsed())
 }
 
 #[cfg(test)]

@@ -48,6 +48,8 @@ const CLUSTER_PORT: u16 = 24435;
 const ADMIN_PORT: u16 = 24436;
 /// Small limits, so that flushes and the recycling of logs happen within a short run.
 const NODE_FLAGS: &str = "--set data.wal_file=1MiB --set data.memtable=2MiB";
+/// The key of a run with `slow-node`. A node then returns after 12 s.
+const SLOW_AFTER_KEY: &str = "cluster.slow_after=2s";
 /// Longest wait for anything that the cluster does by itself.
 pub const PATIENCE: Duration = Duration::from_secs(90);
 const POLL_PAUSE: Duration = Duration::from_millis(200);
@@ -119,7 +121,7 @@ impl LabCluster {
     /// Starts the cluster and waits until every node is ready. The settings' keys win over the workload's.
     pub async fn start(
         settings: &RunSettings,
-        workload_keys: Vec<String>,
+        mut workload_keys: Vec<String>,
         isolation: Option<PrivateNamespace>,
         bridge: Option<NetworkBridge>,
         binary: &Path,
@@ -131,6 +133,9 @@ impl LabCluster {
         let store = create_store(settings, first, directory.path())?;
         let tier_keys = store.iter().filter(|_| settings.is_life()).map(|store| store_key("tier", store)).collect();
         let has_tier = !known_keys(first, tier_keys)?.is_empty();
+        if settings.nemeses.contains(&Nemesis::SlowNode) {
+            workload_keys.push(SLOW_AFTER_KEY.to_owned());
+        }
         let mut lab = Self {
             stopped: Vec::new(),
             nodes: Vec::new(),
@@ -190,6 +195,11 @@ impl LabCluster {
 
     pub fn has_tier(&self) -> bool {
         self.has_tier
+    }
+
+    /// False for a release that knows no slow nodes.
+    pub fn judges_slow_nodes(&self) -> bool {
+        self.keys.iter().any(|key| key == SLOW_AFTER_KEY)
     }
 
     /// The leader of the meta group.

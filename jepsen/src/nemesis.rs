@@ -11,7 +11,9 @@ use tempfile::TempDir;
 use tokio::time::sleep;
 
 use crate::history::{FaultRecord, seconds};
-use crate::lab::{ACCESS_NODES, LabCluster, LinkCondition, SHARDS, SlowLinkSpec, commit_large_change, eventually};
+use crate::lab::{
+    ACCESS_NODES, LabCluster, LabSession, LinkCondition, SHARDS, SlowLinkSpec, commit_large_change, eventually,
+};
 use crate::settings::{Nemesis, RunSettings, names};
 use crate::workload::WorkloadClients;
 use crate::{Error, describe};
@@ -36,6 +38,11 @@ const BYTES_PER_SECOND: Range<u32> = 50_000..500_000;
 /// The rate of the links between access nodes: 1 to 10 Mbit/s. Their delay is short, so that heartbeats are answered.
 const QUORUM_BYTES_PER_SECOND: Range<u32> = 125_000..1_250_000;
 const QUORUM_DELAY: Duration = Duration::from_millis(5);
+/// The delay in each direction of a slow node's links, and of all others meanwhile. Neither kind is full.
+const SLOW_NODE_LINK: SlowLinkSpec =
+    SlowLinkSpec { delay: Duration::from_millis(200), jitter: Duration::from_millis(20), bytes_per_second: 50_000_000 };
+const SOUND_LINK: SlowLinkSpec =
+    SlowLinkSpec { delay: Duration::from_millis(2), jitter: Duration::from_millis(2), ..SLOW_NODE_LINK };
 
 /// Runs rounds in which each nemesis has one turn. The first round is always completed.
 pub async fn run(
@@ -45,7 +52,14 @@ pub async fn run(
     faults: &mut Vec<FaultRecord>,
 ) -> Result<(), Error> {
     let random = ChaCha8Rng::seed_from_u64(settings.seed);
-    let mut striker = FaultInjector { lab, clients, random, has_replicas: settings.copies > 1, is_first_round: true };
+    let mut striker = FaultInjector {
+        lab,
+        clients,
+        random,
+        has_replicas: settings.copies > 1,
+        is_first_round: true,
+        slow_node_count: 0,
+    };
     let mut nemeses = settings.active_nemeses();
     clients.wait_for_writes(0).await?;
     loop {
@@ -67,6 +81,8 @@ struct FaultInjector<'a> {
     random: ChaCha8Rng,
     has_replicas: bool,
     is_first_round: bool,
+    /// Turns that `slow-node` has had.
+    slow_node_count: usize,
 }
 
 impl FaultInjector<'_> {
@@ -95,6 +111,8 @@ impl FaultInjector<'_> {
                 vec![data[0]]
             }
             Nemesis::KillLeader => vec![leader],
+            // The nodes take turns, since each relapse doubles the wait for a node's return.
+            Nemesis::SlowNode => vec![self.lab.data_nodes()[self.slow_node_count % data.len()]],
             Nemesis::SlowQuorum => (0..ACCESS_NODES).collect(),
             Nemesis::Peers => vec![if self.random.random() { leader } else { data[0] }],
             Nemesis::Upgrade => vec![leader, data[0]],
@@ -145,6 +163,7 @@ impl FaultInjector<'_> {
             Nemesis::KillAll => return self.kill_in_turn([victims]).await,
             Nemesis::OldCopy => return self.run_old_copy(victims).await,
             Nemesis::Clone => return self.run_clone(victims).await,
+            Nemesis::SlowNode => return self.slow_down_node(victims[0], &others).await,
             Nemesis::Flap => return self.flap(victims, &others).await,
             Nemesis::AddDrain => return self.replace(victims[0]).await,
         }
@@ -263,6 +282,38 @@ impl FaultInjector<'_> {
         let figures = format!("by {delay:?} and up to {jitter:?} more, to {bytes_per_second} bytes a second");
         println!("{:6.1} s    {figures}", seconds(self.clients.now_us()));
         self.separate(victims, others, LinkCondition::Slow(SlowLinkSpec { delay, jitter, bytes_per_second }))
+    }
+
+    /// Chunks leave the node and come back while all clients go on.
+    async fn slow_down_node(&mut self, victim: usize, others: &[usize]) -> Result<(), Error> {
+        self.slow_node_count += 1;
+        for (index, node) in others.iter().enumerate() {
+            self.separate(&[*node], &others[..index], LinkCondition::Slow(SOUND_LINK))?;
+        }
+        self.separate(&[victim], others, LinkCondition::Slow(SLOW_NODE_LINK))?;
+        if !self.lab.judges_slow_nodes() {
+            return self.hold().await;
+        }
+
+        let name = self.lab.name(victim).to_owned();
+        let state = format!("SELECT state FROM meridian_information.nodes WHERE node_name = '{name}'");
+        self.wait_for("the node to count as slow", &state, "slow").await?;
+        let led = format!(
+            "SELECT count(*) FROM meridian_information.placement WHERE primary_node = '{name}' AND live_copies > 1"
+        );
+        self.wait_for("the slow node's handovers", &led, "0").await?;
+        self.hold().await?;
+
+        self.lab.heal()?;
+        self.wait_for("the slow node's return", &format!("SELECT ({state}) = 'slow'"), "f").await
+    }
+
+    async fn wait_for(&self, what: &str, query: &str, expected: &str) -> Result<(), Error> {
+        let ask = async || {
+            let answer = LabSession::open(self.lab.gateways()[0]).await?.strings(query).await?.concat().concat();
+            if answer == expected { Ok(()) } else { Err(format!("`{query}` gives {answer}").into()) }
+        };
+        eventually(what, ask).await
     }
 
     /// The change takes longer than a heartbeat interval on every link, and must commit all the same.

@@ -101,6 +101,8 @@ pub enum Nemesis {
     SlowLink,
     /// Give the links between all access nodes a low rate, and commit a large change of the catalog
     SlowQuorum,
+    /// Let a data node answer 400 ms late until it has lost its primaries, and wait for its return
+    SlowNode,
     /// Gracefully restart the leader and a data node with the other of two releases; later finalize
     Upgrade,
     /// Kill all processes, and run an earlier copy of their directories on the same store; only in `life`

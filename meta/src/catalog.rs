@@ -33,6 +33,7 @@ mod schemas;
 mod series;
 mod settings;
 mod slots;
+mod slow_nodes;
 mod standby;
 pub mod next_periods;
 

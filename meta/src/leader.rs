@@ -1,9 +1,11 @@
 //! The leader's background work. It judges by heartbeats which nodes are alive, and brings access nodes into the group
 //! and out of it. When another member should lead instead, it stops sending, so that the others elect one
 //! ([`step_down`]). It also repairs and balances the replicas of chunks ([`steering`]), and starts due jobs ([`jobs`]).
+//! [`slow_nodes`] marks a data node that answers far later than the others.
 
 pub mod chunks_ahead;
 mod jobs;
+mod slow_nodes;
 mod step_down;
 mod steering;
 mod zones;
@@ -14,6 +16,7 @@ use std::time::Duration;
 
 use meridian_proto::catalog::{Node, NodeRole, NodeState};
 use meridian_proto::command::MetaCommand;
+use meridian_proto::pace::AnswerTimes;
 use meridian_proto::placement::PlacementCommand;
 use meridian_proto::{CatalogVersion, Incarnation, NodeId, wire};
 use tokio::time::{Instant, MissedTickBehavior};
@@ -21,6 +24,7 @@ use tracing::{info, warn};
 
 use crate::catalog::CommandProposal;
 use crate::raft::{Leadership, RaftFailure, RaftGroup, RaftMembership};
+use crate::slowness::SlowLimits;
 
 /// Default pause between a node's heartbeats to the leader.
 pub const HEARTBEAT: Duration = Duration::from_millis(500);
@@ -63,6 +67,8 @@ pub struct ObservedNodes {
     reports: Mutex<BTreeMap<NodeId, wire::NodeReport>>,
     /// When each data node last answered a call to its address.
     answers: Mutex<BTreeMap<NodeId, Instant>>,
+    /// How long those calls took.
+    answer_times: Mutex<AnswerTimes>,
     /// The process of each data node that takes connections at the node's address.
     reached: Mutex<BTreeMap<NodeId, Incarnation>>,
     /// The answers to the next heartbeats of data nodes.
@@ -94,6 +100,10 @@ impl ObservedNodes {
 
     pub fn note_answer(&self, node: NodeId) {
         self.answers.lock().unwrap_or_else(PoisonError::into_inner).insert(node, Instant::now());
+    }
+
+    pub fn answer_times(&self) -> MutexGuard<'_, AnswerTimes> {
+        self.answer_times.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub fn note_reached(&self, node: NodeId, incarnation: Incarnation, is_reached: bool) {
@@ -234,6 +244,7 @@ pub async fn run(
     voters_max: usize,
     dead_after: Duration,
     repair_after: Duration,
+    slow_limits: SlowLimits,
 ) {
     // All run concurrently. A proposal without an answer must not keep the leader from noticing that it has lost its
     // quorum.
@@ -242,6 +253,7 @@ pub async fn run(
         holding,
         jobs::run(&group, &observed, dead_after),
         reconcile_nodes(&group, &observed, voters_max, dead_after),
+        slow_nodes::run(&group, &observed, slow_limits),
         steering::run(&group, &observed, repair_after)
     );
 }

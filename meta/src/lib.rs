@@ -3,12 +3,14 @@
 //! A command becomes an entry of the log ([`log`], on disk). The members agree on the entry ([`raft`], the only module
 //! that knows openraft). Then it changes the [`catalog`] in the same way on every member. The leader also gives out
 //! timestamps ([`oracle`]), judges which nodes are alive, and adds members to the group ([`leader`]). [`service`]
-//! offers all this over gRPC; [`member`] starts and stops it over one directory.
+//! offers all this over gRPC; [`member`] starts and stops it over one directory. [`slowness`] judges whether a data
+//! node is slow.
 //!
 //! Modules in order; each uses only those above it.
 
 pub mod failover;
 pub mod placement;
+pub mod slowness;
 
 pub mod catalog;
 pub mod log;

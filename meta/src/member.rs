@@ -32,6 +32,7 @@ use crate::log::{LogStore, OpenedLog};
 use crate::oracle::TimestampOracle;
 use crate::raft::{GroupOptions, RaftGroup, RaftIntervals};
 use crate::service::{InitRequest, MemberPhase, MetaService, RunningMember};
+use crate::slowness::SlowLimits;
 
 /// Default number of voters in the group. Further access nodes are learners.
 pub const VOTERS_MAX: usize = 3;
@@ -73,6 +74,7 @@ pub struct MemberOptions {
     pub dead_after: Duration,
     /// Time for which a dead data node keeps its replicas before they are repaired on other nodes.
     pub repair_after: Duration,
+    pub slow_limits: SlowLimits,
     pub snapshot_every_entries: u64,
 }
 
@@ -93,6 +95,7 @@ impl MemberOptions {
             heartbeat: HEARTBEAT,
             dead_after: DEAD_AFTER,
             repair_after: REPAIR_AFTER,
+            slow_limits: SlowLimits::default(),
             snapshot_every_entries: SNAPSHOT_EVERY_ENTRIES,
         }
     }

@@ -14,6 +14,12 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The {{ $labels.role }} node {{ $labels.node }} counts as down."
+      - alert: MeridianNodeSlow
+        expr: max by (job, node) (meridian_node_slow and on (job, instance) meridian_has_quorum == 1) == 1
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "The data node {{ $labels.node }} is slow; the log of the meta leader names its link or its disk."
       - alert: MeridianNoQuorum
         expr: max by (job) (meridian_has_quorum) == 0
         for: 1m

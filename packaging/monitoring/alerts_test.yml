@@ -28,6 +28,27 @@ tests:
             exp_annotations: { summary: "The data node dn1 counts as down." }
   - interval: 1m
     input_series:
+      - series: 'meridian_node_slow{job="meridian",instance="n:5436",node="dn1",role="data"}'
+        values: 0+0x30 1+0x30
+      - series: 'meridian_node_slow{job="meridian",instance="n:5436",node="dn2",role="data"}'
+        values: 0+0x30 0+0x30
+      - series: 'meridian_has_quorum{job="meridian",instance="n:5436"}'
+        values: 1+0x30 1+0x30
+      # An access node that is cut off has an old catalog.
+      - series: 'meridian_node_slow{job="meridian",instance="m:5436",node="dn2",role="data"}'
+        values: 1+0x30 1+0x30
+      - series: 'meridian_has_quorum{job="meridian",instance="m:5436"}'
+        values: 0+0x30 0+0x30
+    alert_rule_test:
+      - { eval_time: 31m, alertname: MeridianNodeSlow }
+      - eval_time: 55m
+        alertname: MeridianNodeSlow
+        exp_alerts:
+          - exp_labels: { job: meridian, severity: warning, node: "dn1" }
+            exp_annotations:
+              summary: "The data node dn1 is slow; the log of the meta leader names its link or its disk."
+  - interval: 1m
+    input_series:
       - series: 'meridian_has_quorum{job="meridian",instance="n:5436"}'
         values: 1+0x30 0+0x30
     alert_rule_test:

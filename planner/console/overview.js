@@ -40,6 +40,9 @@ export function overview(signal) {
 const tile = (title, tone, answer, reason) =>
   h("section", `card tile ${tone}`, h("h2", "", title), h("strong", "", answer), h("p", "", reason));
 
+/** @type {(one: string, survives: boolean) => string} */
+const survival = (one, survives) => `Survives the loss of ${one}: ${survives ? "yes" : "no"}`;
+
 /**
  * @param {string} one
  * @param {string} title
@@ -52,7 +55,7 @@ const nodeTile = (one, title, down, all, survives) =>
     title,
     down > 0 ? "bad" : survives ? "good" : "warn",
     down > 0 ? `${down} of ${all} down` : `${all} up`,
-    `Survives the loss of ${one}: ${survives ? "yes" : "no"}`,
+    survival(one, survives),
   );
 
 /** @param {Row} safety */
@@ -75,7 +78,9 @@ function verdicts(safety) {
   return h(
     "div",
     "tiles",
-    nodeTile("a data node", "Data nodes", Number(safety.data_down), Number(safety.data_nodes), data),
+    safety.slow_node && safety.data_down === "0"
+      ? tile("Data nodes", "warn", `${safety.slow_node} is slow`, survival("a data node", data))
+      : nodeTile("a data node", "Data nodes", Number(safety.data_down), Number(safety.data_nodes), data),
     nodeTile("an access node", "Access nodes", Number(safety.access_down), Number(safety.access_nodes), access),
     tile(
       "Replicas",

@@ -11,6 +11,7 @@ SELECT *, now() AS now
 FROM meridian_information.safety,
      (SELECT count(*) FILTER (WHERE role = 'data') AS data_nodes,
              count(*) FILTER (WHERE role = 'data' AND state IN ('down', 'unavailable')) AS data_down,
+             max(node_name) FILTER (WHERE state = 'slow') AS slow_node,
              count(*) FILTER (WHERE role = 'access') AS access_nodes,
              count(*) FILTER (WHERE role = 'access' AND state IN ('down', 'unavailable')) AS access_down
       FROM meridian_information.nodes) n,

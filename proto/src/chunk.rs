@@ -66,7 +66,7 @@ pub struct Chunk {
 }
 
 impl Chunk {
-    /// The replicas without the table's minimum, which only the primary of an active chunk needs.
+    /// The replicas without the table's minimum and the spared one. Only the primary of an active chunk needs those.
     #[must_use]
     pub fn replicas(&self) -> ReplicaSet {
         ReplicaSet {
@@ -77,6 +77,7 @@ impl Chunk {
             suspects: self.suspects.clone(),
             wanted: self.wanted.clone(),
             in_sync_min: 1,
+            spared: None,
         }
     }
 

@@ -18,7 +18,7 @@ use crate::node::{Node, NodeRole, NodeState};
 use crate::object::{ObjectComment, ObjectKind, SchemaObject, SequenceRange};
 use crate::object_key::CatalogObjectKey;
 use crate::packed::PackedType;
-use crate::placement::PlacementCommand;
+use crate::placement::{NodeChange, PlacementCommand};
 use crate::release::{ClusterVersion, Release};
 use crate::replicas::LogEnd;
 use crate::role::{AccessChange, ObjectAcl, ObjectName, READ_SERVER_FILES, Role, WRITE_SERVER_FILES};
@@ -237,6 +237,7 @@ impl MetaCommand {
             Self::ExpectSetting { .. } | Self::Replay(_) => ClusterVersion::SECOND,
             _ if self.names_file_role() => ClusterVersion::SECOND,
             Self::Rehearsal => ClusterVersion::NEXT,
+            Self::Placement(PlacementCommand::AlterNode { change: NodeChange::Slow(_), .. }) => ClusterVersion::THIRD,
             Self::AlterTable { table, .. } if table.in_sync_min > 1 => ClusterVersion::SECOND,
             Self::PendingDdl { step: PendingDdlStep::Transfer(TransferStep::AddTables(tables)), .. }
                 if tables.iter().any(|table| table.in_sync_min > 1) =>

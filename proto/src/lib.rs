@@ -9,7 +9,8 @@
 //! what nodes count, and `safety` tells whether a node may be lost. `release` has the cluster version. `uuidv7` reads
 //! the times of uuids. `timeline` tells a cluster from the copies of its directories. `missing` has the value of an
 //! added column in older rows. `time_cover` sums up the times of changed rows. `series` has the columns by which
-//! segments are sorted. `role_rules` checks roles, and `edit` merges concurrent changes of them.
+//! segments are sorted. `role_rules` checks roles, and `edit` merges concurrent changes of them. `pace` has the
+//! measurements by which a slow node is found.
 //!
 //! Modules in order; each uses only those above it. `catalog`, `transfer` and `pending_ddl` also export the types of
 //! their subjects that `command` needs, which are defined in it or above it.
@@ -62,6 +63,7 @@ pub mod slot;
 pub mod durations;
 pub mod usage;
 pub mod safety;
+pub mod pace;
 
 /// Messages between nodes, generated from `proto/`. The service that receives a message converts it at once; all other
 /// code uses the types of the other modules.

@@ -53,6 +53,8 @@ pub struct PlacementFlags {
     pub is_lost: bool,
     /// Its process is in an orderly stop, or has ended by one (R42).
     pub is_stopping: bool,
+    /// It answers far later than the others, so writes avoid it (R69). At most one node is slow.
+    pub is_slow: bool,
 }
 
 impl Node {
@@ -67,6 +69,7 @@ impl Node {
             NodeState::Live if self.flags.is_draining => "draining",
             NodeState::Live if self.flags.is_full => "read-only",
             NodeState::Live if self.flags.is_unavailable => "unavailable",
+            NodeState::Live if self.flags.is_slow => "slow",
             NodeState::Live => "active",
         }
     }

@@ -96,6 +96,8 @@ pub enum NodeChange {
     Unavailable(bool),
     Full(bool),
     Lost(bool),
+    /// A node that becomes slow takes the place of any other slow node.
+    Slow(bool),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,6 +1,11 @@
 //! The replicas of a chunk in one epoch, and the messages between primaries and the meta group about them.
 
+use std::collections::BTreeSet;
+
 use crate::ids::{Epoch, Lsn, NodeId};
+
+/// Least number of in-sync replicas, and of their zones, that remain beside a spared one. Any one may then be lost.
+const REMAINING_MIN: usize = 2;
 
 /// The replicas of a chunk. Only the meta group changes them, and every change raises the epoch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -17,6 +22,8 @@ pub struct ReplicaSet {
     pub wanted: Vec<NodeId>,
     /// Least size of the in-sync set with which writes are accepted (R26).
     pub in_sync_min: usize,
+    /// The replica of the slow node, if writes need not wait for it in this epoch (R70).
+    pub spared: Option<NodeId>,
 }
 
 /// A primary's request for the next epoch (R7). The meta group grants it only while `epoch` is the current one.
@@ -73,4 +80,28 @@ impl ReplicaSet {
     pub fn is_led_by(&self, node: NodeId) -> bool {
         self.primary == node && self.in_sync.contains(&node) && !self.suspects.contains(&node)
     }
+
+    /// Whether the in-sync set is enough without the replica on the slow node (R70).
+    pub fn can_spare<'a>(&self, slow: NodeId, zone_of: impl Fn(NodeId) -> &'a str) -> bool {
+        if slow == self.primary || !self.wanted.contains(&slow) {
+            return false;
+        }
+
+        // A move ends only in an epoch with all wanted replicas in sync.
+        let has_arrived = self.wanted.iter().all(|node| *node == slow || self.in_sync.contains(node));
+        if has_arrived && self.in_sync.iter().any(|node| !self.wanted.contains(node)) {
+            return false;
+        }
+
+        let remaining = || self.in_sync.iter().copied().filter(|node| *node != slow && !self.suspects.contains(node));
+        let zones_with = zone_count(remaining().chain([slow]).map(&zone_of));
+        let zones_without = zone_count(remaining().map(&zone_of));
+        remaining().count() >= self.in_sync_min.max(REMAINING_MIN) && zones_without >= zones_with.min(REMAINING_MIN)
+    }
+}
+
+/// Number of different zones among those of some nodes. A node without a zone shares none with another node.
+pub fn zone_count<'a>(zones: impl Iterator<Item = &'a str>) -> usize {
+    let mut seen = BTreeSet::new();
+    zones.filter(|zone| zone.is_empty() || seen.insert(*zone)).count()
 }

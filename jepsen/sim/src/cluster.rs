@@ -19,6 +19,7 @@ mod transaction;
 
 mod faults;
 mod workload;
+mod slow_nodes;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -41,7 +42,8 @@ pub use self::gateway::{SimGateway, SimSnapshot};
 pub use self::history::EventCounts;
 pub use self::meta::replicas;
 pub use self::network::{LinkFault, META, pass};
-pub use self::plant::{CLUSTER_BUGS, ClusterBug};
+pub use self::plant::{CLUSTER_BUGS, ClusterBug, SparingBug};
+pub use self::slow_nodes::run_beside_slow_nodes;
 pub use self::transaction::{SimStatement, SimTransaction};
 pub use self::workload::run;
 

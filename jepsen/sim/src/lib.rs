@@ -9,7 +9,8 @@
 //! also takes backups of them, and restores each one.
 //!
 //! `timelines` starts old copies and clones of a cluster on its store. `row_locks` sets the lock table against
-//! PostgreSQL's conflicts, during an upgrade.
+//! PostgreSQL's conflicts, during an upgrade. `slowness` lets the judge of slow nodes watch clusters with and without
+//! one.
 
 pub mod cluster;
 pub mod ledger;
@@ -18,5 +19,6 @@ pub mod seeds;
 pub mod engine;
 pub mod model;
 pub mod row_locks;
+pub mod slowness;
 pub mod steps;
 pub mod timelines;

@@ -61,7 +61,7 @@ impl Catalog {
             slot: cell.slot,
             range,
             epoch: Epoch(1),
-            primary: nodes[0],
+            primary: self.pick_first_primary(&nodes),
             in_sync: nodes.clone(),
             wanted: nodes,
             suspects: Vec::new(),
@@ -167,8 +167,8 @@ impl Catalog {
         Ok((table, range))
     }
 
-    /// The nodes of a new chunk, the primary first. Other nodes stand in for those of its slot that cannot take it;
-    /// balancing brings the slot's chunks together later.
+    /// The nodes of a new chunk, the preferred primary first. Other nodes stand in for those of its slot that cannot
+    /// take it; balancing brings the slot's chunks together later.
     fn pick_nodes(&self, table: &Table, cell: ChunkCell, is_old_entry: bool) -> Result<Vec<NodeId>, Rejection> {
         let group = &self.groups[&table.group_at(cell.start)];
         let replicas = usize::from(group.replication_factor);
@@ -185,6 +185,7 @@ impl Catalog {
             nodes.push(emptiest.ok_or_else(|| Rejection::Unavailable("no data node is alive".to_owned()))?.id);
         }
         self.add_spare_replicas(group, &mut nodes, replicas, cell.slot);
+        self.avoid_slow(group, cell.slot, &mut nodes, table.in_sync_min.into());
         Ok(nodes)
     }
 }

@@ -52,6 +52,10 @@ impl Catalog {
             NodeChange::Unavailable(is) => node.flags.is_unavailable = is,
             NodeChange::Full(is) => node.flags.is_full = is,
             NodeChange::Lost(is) => node.flags.is_lost = is && node.state == NodeState::Dead,
+            NodeChange::Slow(is) => {
+                self.set_slow(id, is);
+                return Ok(());
+            }
         }
         if node != *self.nodes[&id] {
             self.put_node(node);
@@ -103,7 +107,7 @@ impl Catalog {
         }
         self.counters.node += 1;
         let id = NodeId(self.counters.node);
-        let flags = PlacementFlags { is_full: false, is_lost: false, ..node.flags.clone() };
+        let flags = PlacementFlags { is_full: false, is_lost: false, is_slow: false, ..node.flags.clone() };
         self.put_node(Node { id, incarnation: Incarnation(0), flags, ..node });
         let changed = self
             .groups

@@ -197,11 +197,16 @@ impl Catalog {
         slot: Slot,
     ) {
         if nodes.len() < replicas {
-            let mut all: Vec<NodeId> = self.live_data_nodes().map(|node| node.id).collect();
-            let rotation = (group.id.0 as usize + slot.0 as usize) % all.len().max(1);
-            all.rotate_left(rotation);
-            self.add_replicas(group, nodes, replicas, &all);
+            self.add_replicas(group, nodes, replicas, &self.spare_nodes(group, slot));
         }
+    }
+
+    /// All live data nodes, in the order in which they stand in for the nodes of a slot.
+    pub(super) fn spare_nodes(&self, group: &PlacementGroup, slot: Slot) -> Vec<NodeId> {
+        let mut all: Vec<NodeId> = self.live_data_nodes().map(|node| node.id).collect();
+        let rotation = (group.id.0 as usize + slot.0 as usize) % all.len().max(1);
+        all.rotate_left(rotation);
+        all
     }
 
     pub(super) fn data_nodes(&self) -> impl Iterator<Item = &Node> {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use meridian_proto::catalog::{Chunk, Node, NodeState, PlacementGroup};
 use meridian_proto::placement::{ChunkStep, PlacementCommand};
-use meridian_proto::replicas::LogPosition;
+use meridian_proto::replicas::{LogPosition, ReplicaSet};
 use meridian_proto::wire::MoveState;
 use meridian_proto::{ChunkId, Epoch, GroupId, NodeId};
 
@@ -36,6 +36,8 @@ pub struct HeartbeatFacts {
     pub unsteady: BTreeSet<NodeId>,
     /// Damaged replicas. No copy can be made of them.
     pub damaged: BTreeSet<(ChunkId, NodeId)>,
+    /// Chunks whose writes keep waiting for the slow node (R70).
+    pub held_up: BTreeSet<ChunkId>,
 }
 
 #[derive(Debug, Default)]
@@ -72,6 +74,7 @@ pub struct PlannedMove {
 pub enum MoveCause {
     Repair,
     Drain,
+    Slow,
     Manual,
     Balance,
 }
@@ -82,6 +85,7 @@ impl MoveCause {
         match self {
             Self::Repair => "repair",
             Self::Drain => "drain",
+            Self::Slow => "slow",
             Self::Manual => "manual",
             Self::Balance => "balance",
         }
@@ -103,15 +107,21 @@ impl Catalog {
         self.setting(BALANCING).is_some()
     }
 
-    /// Makes a plan in one pass over all chunks. Without `may_balance` it only repairs and drains.
+    /// Makes a plan in one pass over all chunks. Without `may_balance` it only repairs, drains, and avoids a slow node.
     #[must_use]
     pub fn plan(&self, heard: &HeartbeatFacts, may_balance: bool) -> PlacementPlan {
         let mut chunks: BTreeMap<GroupId, Vec<&Arc<Chunk>>> = BTreeMap::new();
         for chunk in self.chunks.values().filter(|chunk| !self.is_being_restored(&self.tables[&chunk.table])) {
             chunks.entry(self.tables[&chunk.table].group_at(chunk.range.start)).or_default().push(chunk);
         }
-        let mut planner =
-            Planner { catalog: self, heard, may_balance, loads: self.loads(None), plan: PlacementPlan::default() };
+        let mut planner = Planner {
+            catalog: self,
+            heard,
+            may_balance,
+            slow: self.slow_node(),
+            loads: self.loads(None),
+            plan: PlacementPlan::default(),
+        };
         for group in self.groups.values() {
             planner.plan_group(group, &chunks.remove(&group.id).unwrap_or_default());
         }
@@ -127,6 +137,7 @@ struct Planner<'a> {
     catalog: &'a Catalog,
     heard: &'a HeartbeatFacts,
     may_balance: bool,
+    slow: Option<NodeId>,
     loads: ShardLoads,
     plan: PlacementPlan,
 }
@@ -143,8 +154,8 @@ impl Planner<'_> {
             let slots = place(&self.problem(group, &group.slots), &group.slots);
             (slots.clone(), slots)
         };
-        let is_whole =
-            |home: &Vec<NodeId>| home.len() == replicas && home.iter().all(|node| accepts(group, self.node(*node)));
+        let is_well = |node: &NodeId| accepts(group, self.node(*node)) && self.slow != Some(*node);
+        let is_whole = |home: &Vec<NodeId>| home.len() == replicas && home.iter().all(is_well);
         let whole: Vec<bool> = homes.iter().map(is_whole).collect();
         for (number, chunk) in chunks.iter().enumerate() {
             let at = if is_rotating(group) { number } else { chunk.slot.0 as usize };
@@ -211,14 +222,20 @@ impl Planner<'_> {
         if !sound.contains(&chunk.primary) {
             return;
         }
-        let target = self.pick_target(group, chunk, home, replicas);
-        if target == chunk.wanted && chunk.is_placed() {
+        let mut target = self.pick_target(group, chunk, home, replicas);
+        if self.avoids_slow(chunk) {
+            self.catalog.replace_slow(group, chunk.slot, &mut target, &chunk.wanted);
+        }
+        // A spared replica is no move. It would take the places of repairs for as long as its node is slow.
+        if target == chunk.wanted && (chunk.is_placed() || self.lacks_only_spared(chunk)) {
             return;
         }
         let reason = if sound.len() < replicas {
             MoveCause::Repair
         } else if chunk.nodes().any(|node| !stays(group, self.node(node))) {
             MoveCause::Drain
+        } else if self.slow.is_some_and(|slow| chunk.lists(slow) && !target.contains(&slow)) {
+            MoveCause::Slow
         } else if chunk.operation.is_some() {
             MoveCause::Manual
         } else {
@@ -226,6 +243,23 @@ impl Planner<'_> {
         };
         let state = self.state_of_move(chunk, &target);
         self.plan.moves.push(PlannedMove { chunk: Arc::clone(chunk), target, reason, state, sound_count: sound.len() });
+    }
+
+    /// Whether another node should have the chunk in place of the slow one. A chunk without writes stays there.
+    fn avoids_slow(&self, chunk: &Chunk) -> bool {
+        let Some(slow) = self.slow else { return false };
+        let is_held_up = self.heard.held_up.contains(&chunk.id) && chunk.operation.is_none();
+        !chunk.wanted.contains(&slow) || (is_held_up && !self.can_spare(chunk, slow))
+    }
+
+    fn lacks_only_spared(&self, chunk: &Chunk) -> bool {
+        let Some(slow) = self.slow else { return false };
+        chunk.wanted.iter().all(|node| *node == slow || chunk.in_sync.contains(node)) && self.can_spare(chunk, slow)
+    }
+
+    fn can_spare(&self, chunk: &Chunk, slow: NodeId) -> bool {
+        let in_sync_min = self.catalog.tables[&chunk.table].in_sync_min.into();
+        self.catalog.can_spare(&ReplicaSet { in_sync_min, ..chunk.replicas() }, slow)
     }
 
     fn state_of_move(&self, chunk: &Chunk, target: &[NodeId]) -> MoveState {
@@ -291,9 +325,15 @@ impl Planner<'_> {
         };
         // R42: a stopping primary picks the moment itself, when no transaction has locks in the chunk.
         let may_lead = |id: &NodeId| is_fit(*id) && (*id == chunk.primary || !self.catalog.is_stopping(*id));
-        let best = chunk.wanted.iter().copied().find(may_lead).filter(|node| *node != chunk.primary)?;
-        let is_calm = self.may_balance && chunk.lagging.is_empty() && !self.heard.unsteady.contains(&best);
-        (is_calm || !is_fit(chunk.primary)).then_some(best)
+        let is_slow = |id: &NodeId| self.slow == Some(*id);
+        // R70: a slow node leads only if no other one can.
+        let best = chunk.wanted.iter().copied().filter(may_lead).min_by_key(is_slow)?;
+        if best == chunk.primary {
+            return None;
+        }
+
+        let is_calm = self.may_balance && chunk.lagging.iter().all(is_slow) && !self.heard.unsteady.contains(&best);
+        (is_calm || !is_fit(chunk.primary) || is_slow(&chunk.primary)).then_some(best)
     }
 
     /// Starts waiting moves, the most endangered chunks first, as far as their nodes have room.

@@ -109,6 +109,7 @@ impl PlacementDriver {
             heard.damaged.extend(
                 report.damaged.iter().filter(|copy| !copy.is_in_tier).map(|copy| (ChunkId(copy.chunk), node.id)),
             );
+            heard.held_up.extend(report.held_up_chunks.iter().copied().map(ChunkId));
             for log in &report.log_ends {
                 let end = LogPosition { epoch: Epoch(log.end_epoch), lsn: Lsn(log.end_lsn) };
                 heard.log_ends.insert((ChunkId(log.chunk), node.id), (Epoch(log.epoch), end));

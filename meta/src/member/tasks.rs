@@ -38,8 +38,8 @@ impl Shared {
     pub(super) fn start_tasks(&self, running: &RunningMember, identity: &MemberIdentity) {
         let group = running.group.clone();
         let observed = std::sync::Arc::clone(&running.observed);
-        let (voters_max, dead_after) = (self.options.voters_max, self.options.dead_after);
-        self.keep(tokio::spawn(leader::run(group, observed, voters_max, dead_after, self.options.repair_after)));
+        let MemberOptions { voters_max, dead_after, repair_after, slow_limits, .. } = self.options;
+        self.keep(tokio::spawn(leader::run(group, observed, voters_max, dead_after, repair_after, slow_limits)));
         self.keep(tokio::spawn(leader::chunks_ahead::run(running.group.clone(), running.channels.clone())));
         self.keep(tokio::spawn(running.group.clone().log_leaders()));
         self.keep(tokio::spawn(running.group.clone().hold_back_elections()));

@@ -1,5 +1,5 @@
 //! Calls data nodes back. A node sends its heartbeats over a connection of its own, so they say nothing about the
-//! address at which gateways and other replicas must reach it.
+//! address at which gateways and other replicas must reach it. The times of these calls also show a slow node (R69).
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -8,7 +8,7 @@ use meridian_cluster::data::never_connected;
 use meridian_proto::catalog::NodeRole;
 use meridian_proto::wire::data_node_client::DataNodeClient;
 use meridian_proto::{Incarnation, NodeId, Rejection, WIRE_VERSION, wire};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
 use super::RunningMember;
@@ -69,7 +69,10 @@ impl RunningMember {
         // A renewal of no transactions needs no shard, and changes nothing.
         let request = wire::RenewRequest { wire_version: WIRE_VERSION, transactions: Vec::new() };
         let mut client = DataNodeClient::new(self.channels.node_channel(node, &address));
-        match timeout(ANSWER_WAIT, client.renew(request)).await {
+        let started = Instant::now();
+        let answer = timeout(ANSWER_WAIT, client.renew(request)).await;
+        self.note_answer_time(node, matches!(answer, Ok(Ok(_))).then(|| started.elapsed()));
+        match answer {
             // A call within this process shows nothing about its network.
             Ok(Ok(_)) if self.channels.data_node(&address).is_some() => Reachability::Fine,
             Ok(Ok(_)) => {
@@ -80,6 +83,14 @@ impl RunningMember {
             // A proxy without a target accepts connections, and closes them.
             Ok(Err(status)) if !was_reached && status.details().is_empty() => Reachability::Refused(address),
             Ok(Err(_)) | Err(_) => Reachability::Late,
+        }
+    }
+
+    fn note_answer_time(&self, id: NodeId, time: Option<Duration>) {
+        let node = self.group.read(|state| state.catalog.node(id).cloned());
+        match node.zip(time) {
+            Some((node, time)) => self.observed.answer_times().note_answer(id, &node.flags.zone, time),
+            None => self.observed.answer_times().note_silence(id),
         }
     }
 

@@ -455,6 +455,7 @@ impl From<Node> for wire::Node {
             is_full: node.flags.is_full,
             is_lost: node.flags.is_lost,
             is_stopping: node.flags.is_stopping,
+            is_slow: node.flags.is_slow,
             release: Some(node.release.into()),
         }
     }
@@ -480,6 +481,7 @@ impl TryFrom<wire::Node> for Node {
                 is_full: wire.is_full,
                 is_lost: wire.is_lost,
                 is_stopping: wire.is_stopping,
+                is_slow: wire.is_slow,
             },
             release: wire.release.unwrap_or_default().into(),
         })

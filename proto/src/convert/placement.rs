@@ -143,6 +143,7 @@ impl From<NodeChange> for message::alter_node::Change {
             NodeChange::Unavailable(is) => Self::Unavailable(is),
             NodeChange::Full(is) => Self::Full(is),
             NodeChange::Lost(is) => Self::Lost(is),
+            NodeChange::Slow(is) => Self::Slow(is),
         }
     }
 }
@@ -157,6 +158,7 @@ impl From<message::alter_node::Change> for NodeChange {
             Change::Unavailable(is) => Self::Unavailable(is),
             Change::Full(is) => Self::Full(is),
             Change::Lost(is) => Self::Lost(is),
+            Change::Slow(is) => Self::Slow(is),
         }
     }
 }

@@ -4,7 +4,7 @@ use meridian_cluster::CatalogView;
 use meridian_planner::archive_period;
 use meridian_proto::TimeUs;
 use meridian_proto::archive::last_replayed;
-use meridian_proto::catalog::NodeState;
+use meridian_proto::catalog::{Node, NodeState};
 use meridian_proto::durations::{BOUNDS_US, DurationHistogram};
 use meridian_proto::transfer::LAST_BACKUP;
 use meridian_proto::wire::{self, TableUsage};
@@ -182,15 +182,11 @@ impl Families {
     }
 
     fn add_catalog(&mut self, catalog: &CatalogView) {
-        let nodes = catalog.nodes().map(|node| {
-            let labels = vec![
-                ("node", node.name.clone()),
-                ("node_id", node.id.to_string()),
-                ("role", node.role.name().to_owned()),
-            ];
-            (labels, u64::from(node.state != NodeState::Dead))
-        });
+        let nodes = catalog.nodes().map(|node| (labels_of(node), u64::from(node.state != NodeState::Dead)));
         self.labelled(GAUGE, "meridian_node_up", "1 unless the catalog counts the node as down.", nodes);
+        let is_slow = |node: &Node| node.flags.is_slow && node.state == NodeState::Live;
+        let nodes = catalog.data_nodes().map(|node| (labels_of(node), u64::from(is_slow(node))));
+        self.labelled(GAUGE, "meridian_node_slow", "1 while the data node counts as slow.", nodes);
         let runs = by("job_id", catalog.jobs().map(|job| (job.id, job.history.runs)));
         self.labelled(COUNTER, "meridian_job_runs_total", "Runs of a job that have begun.", runs);
         let failures = by("job_id", catalog.jobs().map(|job| (job.id, job.history.failures_in_a_row.into())));
@@ -297,6 +293,10 @@ impl Families {
         family.set_metric(metrics);
         self.0.push(family);
     }
+}
+
+fn labels_of(node: &Node) -> Labels {
+    vec![("node", node.name.clone()), ("node_id", node.id.to_string()), ("role", node.role.name().to_owned())]
 }
 
 fn by(label: &'static str, values: impl IntoIterator<Item = (impl ToString, u64)>) -> Vec<(Labels, u64)> {

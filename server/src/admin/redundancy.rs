@@ -44,6 +44,7 @@ fn check_node(id: NodeId, status: &wire::StatusResponse, view: &CatalogView) -> 
     }
     match view.chunks().filter(|chunk| awaits(chunk, node, view)).count() {
         0 => Ok(()),
+        count if node.flags.is_slow => Err(format!("this node is slow: {count} of the chunks do not wait for it")),
         count => Err(format!("catching up: {count} of the chunks need an in-sync replica on this node")),
     }
 }

@@ -357,16 +357,26 @@ fn status_text(status: &wire::StatusResponse, ends: &CertificateEnds) -> String 
     }
     format!(
         "cluster  {}\nstate    {}\nversion  {}\nleader   {leader}\nterm     {}\n\
-         catalog  version {}, entry {} applied\n{}\n{members}\n{}",
+         catalog  version {}, entry {} applied\n{}{}\n{members}\n{}",
         status.cluster_id,
         status.state,
         upgrade::summary(status),
         status.term,
         status.catalog_version,
         status.applied,
+        slow_line(status),
         safety::text(status),
         nodes_table(status, ends).to_string().trim_end()
     )
+}
+
+/// A whole line, or nothing. The table's state may be another one, such as `draining`.
+fn slow_line(status: &wire::StatusResponse) -> String {
+    let mut nodes = status.nodes.iter().filter_map(|status| status.node.as_ref());
+    match nodes.find(|node| node.is_slow && node.state() == wire::NodeState::Live) {
+        Some(node) => format!("slow     {} is far behind the other data nodes; the leader's log says how\n", node.name),
+        None => String::new(),
+    }
 }
 
 fn nodes_table(status: &wire::StatusResponse, ends: &CertificateEnds) -> TextTable {
@@ -477,6 +487,7 @@ fn state_name(node: &wire::Node) -> &'static str {
         Ok(wire::NodeState::Live) if node.is_draining => "draining",
         Ok(wire::NodeState::Live) if node.is_full => "read-only",
         Ok(wire::NodeState::Live) if node.is_unavailable => "unavailable",
+        Ok(wire::NodeState::Live) if node.is_slow => "slow",
         Ok(wire::NodeState::Live) => "live",
         // The node has joined, and its first process is still starting.
         Ok(wire::NodeState::Dead) if node.incarnation == 0 => "starting",

@@ -223,6 +223,18 @@ pub const KEYS: &[ConfigKey] = &[
         meaning: "time after which the replicas of a dead data node are replaced; the same on every access node",
     },
     ConfigKey {
+        name: "cluster.slow_above",
+        form: ConfigValueForm::Duration,
+        default: "100ms",
+        meaning: "time of an answer or a sync up to which no data node counts as slow; the same on every access node",
+    },
+    ConfigKey {
+        name: "cluster.slow_after",
+        form: ConfigValueForm::Duration,
+        default: "10s",
+        meaning: "time after which a late data node counts as slow; its return takes six times as long",
+    },
+    ConfigKey {
         name: "cluster.image_every",
         form: ConfigValueForm::Count,
         default: "10000",

@@ -46,6 +46,8 @@ pub struct NodeConfig {
     pub dead_after: Duration,
     pub drain_time: Duration,
     pub repair_after: Duration,
+    pub slow_above: Duration,
+    pub slow_after: Duration,
     pub snapshot_every_entries: u64,
     /// Address for gRPC and HTTP clients; `None` for a port that the node chooses.
     pub grpc_listen: Option<String>,
@@ -133,6 +135,8 @@ impl NodeConfig {
             drain_time: Duration::from_millis(settings.count("node.drain_time")),
             dead_after: Duration::from_millis(settings.count("cluster.dead_after")),
             repair_after: Duration::from_millis(settings.count("cluster.repair_after")),
+            slow_above: Duration::from_millis(settings.count("cluster.slow_above")),
+            slow_after: Duration::from_millis(settings.count("cluster.slow_after")),
             snapshot_every_entries: settings.count("cluster.image_every"),
             grpc_listen: Some(settings.text("grpc.listen")).filter(|address| !address.is_empty()),
             admin_listen: settings.text("admin.listen"),

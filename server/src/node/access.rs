@@ -56,6 +56,8 @@ impl AccessRole {
         options.heartbeat = config.heartbeat;
         options.dead_after = config.dead_after;
         options.repair_after = config.repair_after;
+        options.slow_limits.late_above = config.slow_above;
+        options.slow_limits.slow_after = config.slow_after;
         options.snapshot_every_entries = config.snapshot_every_entries;
         let awaited = awaited(node)?;
         let member = MetaMember::start(options).await.map_err(CommandFailure::failed)?;

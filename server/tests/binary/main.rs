@@ -111,6 +111,7 @@ mod short_series;
 mod short_statements;
 mod silence;
 mod slots;
+mod slow_nodes;
 mod slow_readers;
 mod snapshots;
 mod stale_names;

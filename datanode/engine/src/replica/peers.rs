@@ -48,6 +48,8 @@ pub struct PeerTracker {
     pub age_ticks: u32,
     /// Last LSN that the in-sync set held at the previous tick.
     pub held_at_tick: Lsn,
+    /// The same at the last two multiples of half of `lost_ticks`, the earlier one first.
+    pub held_earlier: [Lsn; 2],
     /// Lagging replicas that are waited for until the next tick, so that they can catch up.
     pub closing_in: Vec<NodeId>,
 }
@@ -62,6 +64,8 @@ pub struct PeerProgress {
     pub silent_ticks: u32,
     /// Ticks for which the peer has been behind without progress.
     pub stalled_ticks: u32,
+    /// Ticks for which the peer has held what the in-sync set held a second or two before.
+    pub following_ticks: u32,
     /// Ticks until another copy may be requested.
     pub copy_ticks: u32,
 }
@@ -80,13 +84,37 @@ impl PeerTracker {
         Some(awaited.map(|peer| peer.durable).fold(own, Lsn::min)).filter(|held| *held >= self.first)
     }
 
-    /// Picks the wanted lagging replicas that are less than a tick behind. Under steady writes a lagging replica that
-    /// is not waited for never holds everything acknowledged, and could never join (R7).
+    /// Picks the lagging replicas that may join and are close enough to be waited for. Under steady writes a lagging
+    /// replica that is not waited for never holds everything acknowledged, and could never join (R7).
     pub fn pick_closing_in(&mut self, set: &ReplicaSet, confirmed: Lsn, limits: &ReplicaLimits) {
-        let mark = std::mem::replace(&mut self.held_at_tick, confirmed).max(self.first);
-        let is_close = |node: &NodeId| self.all.get(node).is_some_and(|peer| peer.durable >= mark);
-        let may_join = |node: &NodeId| set.wanted.contains(node) && self.age_ticks >= limits.join_ticks;
-        self.closing_in = set.lagging.iter().copied().filter(may_join).filter(is_close).collect();
+        let held_tick_ago = std::mem::replace(&mut self.held_at_tick, confirmed).max(self.first);
+        self.count_following(confirmed, limits);
+
+        // A distant or slow replica keeps up with the log, but never comes within a tick of its end.
+        let keeps_distance = |peer: &PeerProgress| {
+            peer.following_ticks >= limits.lost_ticks && !is_planted(EngineBug::DistantReplicaNotAwaited)
+        };
+        let is_close = |peer: &PeerProgress| peer.durable >= held_tick_ago || keeps_distance(peer);
+        let joiners = self.joiners(set, limits);
+        self.closing_in = joiners.filter(|node| self.all.get(node).is_some_and(is_close)).collect();
+    }
+
+    fn count_following(&mut self, confirmed: Lsn, limits: &ReplicaLimits) {
+        if self.age_ticks.is_multiple_of(limits.lost_ticks / 2) {
+            self.held_earlier = [self.held_earlier[1], confirmed];
+        }
+
+        let held = self.held_earlier[0].max(self.first);
+        for peer in self.all.values_mut() {
+            peer.following_ticks = if peer.durable >= held { peer.following_ticks.saturating_add(1) } else { 0 };
+        }
+    }
+
+    /// The lagging replicas that join the in-sync set once they have caught up.
+    fn joiners(&self, set: &ReplicaSet, limits: &ReplicaLimits) -> impl Iterator<Item = NodeId> {
+        let is_due = self.age_ticks >= limits.join_ticks;
+        let is_spared = move |node: NodeId| set.spared == Some(node) && !is_planted(EngineBug::SparedReplicaJoins);
+        set.lagging.iter().copied().filter(move |node| is_due && set.wanted.contains(node) && !is_spared(*node))
     }
 
     /// The last LSN that no peer needs any more.
@@ -101,15 +129,15 @@ impl PeerTracker {
         if is_aligned && set.wanted.iter().all(|node| in_sync.contains(node)) {
             // A move removes the old replica only when all new ones are in sync.
             in_sync.retain(|node| *node == set.primary || set.wanted.contains(node));
-        } else if is_aligned && self.age_ticks >= limits.join_ticks {
-            let is_ready = |node: &&NodeId| self.all.get(node).is_some_and(|peer| peer.durable >= confirmed);
-            in_sync.extend(set.lagging.iter().filter(|node| set.wanted.contains(node)).filter(is_ready));
+        } else if is_aligned {
+            let is_ready = |node: &NodeId| self.all.get(node).is_some_and(|peer| peer.durable >= confirmed);
+            in_sync.extend(self.joiners(set, limits).filter(is_ready));
         }
         let is_due = in_sync != set.in_sync || (is_aligned && !set.suspects.is_empty());
         is_due.then_some(InSyncProposal { epoch: set.epoch, in_sync, is_aligned })
     }
 
-    /// The in-sync set without lost replicas (R26), and without the slow ones that it can spare (R7).
+    /// The in-sync set without lost replicas (R26), and without the stalled (R7) or slow ones (R70) that it can spare.
     fn responsive(&self, set: &ReplicaSet, limits: &ReplicaLimits) -> Vec<NodeId> {
         let mut in_sync = set.in_sync.clone();
         in_sync.retain(|node| self.all.get(node).is_none_or(|peer| peer.silent_ticks < limits.lost_ticks));
@@ -118,6 +146,19 @@ impl PeerTracker {
                 in_sync.retain(|node| node != slow);
             }
         }
+        if let Some(spared) = set.spared
+            && in_sync == set.in_sync
+            && self.is_written_without(spared, set)
+        {
+            in_sync.retain(|node| *node != spared);
+        }
         in_sync
+    }
+
+    /// Whether the other in-sync replicas hold a write of this epoch. So they are alive, and a chunk without writes
+    /// keeps all its replicas.
+    fn is_written_without(&self, spared: NodeId, set: &ReplicaSet) -> bool {
+        let mut others = set.in_sync.iter().filter(|node| **node != spared).filter_map(|node| self.all.get(node));
+        others.all(|peer| peer.durable > self.first) || is_planted(EngineBug::SparedWithoutWrite)
     }
 }

@@ -61,6 +61,12 @@ pub enum EngineBug {
     IdleChunkNotFenced,
     /// R53: a step trusts the list of tombstones although a purge has passed its start.
     PurgedTombstonesNotArchived,
+    /// R7: a lagging replica is waited for only if it is less than a tick behind.
+    DistantReplicaNotAwaited,
+    /// R70: a spared replica joins the in-sync set when it has caught up.
+    SparedReplicaJoins,
+    /// R70: a spared replica leaves the in-sync set before the others hold a write of the epoch.
+    SparedWithoutWrite,
 }
 
 /// Plants a bug in all replicas of this thread.

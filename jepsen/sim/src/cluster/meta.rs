@@ -12,7 +12,7 @@ use meridian_proto::{CatalogVersion, ChunkId, Epoch, NodeId, Rejection, SchemaVe
 
 use super::SimCluster;
 use super::network::{META, SimProcess, pass, spawn};
-use super::plant::ClusterBug;
+use super::plant::{ClusterBug, SparingBug};
 use super::store::SimRow;
 
 /// The catalog's id as a commit record's chunk (R16). Its rows are the DDL of transactions.
@@ -30,6 +30,9 @@ pub struct SimCatalog {
     pub dropped: BTreeSet<ChunkId>,
     pub chunk_count: u64,
     pub definitions: Vec<(SimRow, Ts)>,
+    pub slow_node: Option<NodeId>,
+    pub zones: BTreeMap<NodeId, &'static str>,
+    pub sparing_bug: Option<SparingBug>,
 }
 
 /// A node's heartbeat: the epoch and the end of the log of each of its replicas.
@@ -63,6 +66,21 @@ pub fn replicas(nodes: &[NodeId]) -> ReplicaSet {
 impl SimCatalog {
     pub fn active(&self) -> Vec<ChunkId> {
         self.chunks.keys().copied().filter(|chunk| !self.dropped.contains(chunk)).collect()
+    }
+
+    /// The replica of this set that writes need not wait for (R70).
+    pub fn spared_replica(&self, set: &ReplicaSet) -> Option<NodeId> {
+        let slow = self.slow_node?;
+        let zone_of = |node| self.zones.get(&node).copied().unwrap_or_default();
+        let can_spare = match self.sparing_bug {
+            Some(SparingBug::OthersNotCounted) => slow != set.primary,
+            Some(SparingBug::ZonesIgnored) => set.can_spare(slow, |_| ""),
+            Some(SparingBug::MoveIgnored) => {
+                ReplicaSet { wanted: [&set.wanted[..], &set.in_sync].concat(), ..set.clone() }.can_spare(slow, zone_of)
+            }
+            Some(SparingBug::EpochsKept) | None => set.can_spare(slow, zone_of),
+        };
+        can_spare.then_some(slow)
     }
 
     pub fn is_enforcing(&self) -> bool {
@@ -196,6 +214,12 @@ impl SimCluster {
             let next = failover::grant(set, from, proposal)?;
             (next.in_sync.len() > set.in_sync.len()).then(|| self.count("joins"));
             (next.in_sync.len() < set.in_sync.len()).then(|| self.count("shrinks"));
+            if let Some(slow) = self.catalog().spared_replica(set)
+                && set.in_sync.contains(&slow)
+                && !next.in_sync.contains(&slow)
+            {
+                self.count("spared replicas");
+            }
             Some(next)
         });
     }

@@ -256,7 +256,7 @@ impl SimNode {
             if before.is_none_or(|before| before == (set.epoch, schema)) {
                 continue;
             }
-            let set = set.clone();
+            let set = ReplicaSet { spared: view.spared_replica(set), ..set.clone() };
             if set.is_led_by(self.id) && !self.cluster().has(ClusterBug::MaxReadZeroAfterPromotion) {
                 self.spawn(async move |node| node.promote(id, &set, schema).await);
             } else {

@@ -105,3 +105,16 @@ impl ClusterBug {
         })
     }
 }
+
+/// Bugs of R70 outside of the replica core. They cost speed or redundancy but no row, so scripts catch them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SparingBug {
+    /// A slow replica is spared however few others remain.
+    OthersNotCounted,
+    /// A slow replica is spared although it is the only one of its zone.
+    ZonesIgnored,
+    /// A slow replica is spared although a move waits for it.
+    MoveIgnored,
+    /// Chunks keep their epochs when a node becomes slow or returns.
+    EpochsKept,
+}

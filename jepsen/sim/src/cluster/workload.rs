@@ -3,7 +3,7 @@
 
 use std::rc::Rc;
 
-use futures::future::join_all;
+use futures::future::{join, join_all};
 use meridian_meta::failover::{self, LogEnd};
 use meridian_proto::replicas::ReplicaSet;
 use meridian_proto::{ChunkId, NodeId, Rejection};
@@ -69,6 +69,15 @@ const KINDS: [Fault; 18] = [
 
 /// Runs one seed.
 pub fn run(seed: u64, plant: Option<ClusterBug>) -> Result<EventCounts, String> {
+    run_beside(seed, plant, async |_| {})
+}
+
+/// Runs one seed, and a script beside its faults.
+pub(super) fn run_beside(
+    seed: u64,
+    plant: Option<ClusterBug>,
+    script: impl AsyncFnOnce(&Rc<SimCluster>),
+) -> Result<EventCounts, String> {
     play(seed, plant, async |cluster| {
         let network = &cluster.network;
         network.noise.set(network.pick(&[0, 3, 10, 30]));
@@ -82,7 +91,7 @@ pub fn run(seed: u64, plant: Option<ClusterBug>) -> Result<EventCounts, String> 
             pass(network.below(RUN_MS)).await;
             cluster.strike(network.pick(&kinds)).await;
         };
-        join_all((0..FAULTS).map(strike)).await;
+        join(join_all((0..FAULTS).map(strike)), script(cluster)).await;
     })
 }
 

@@ -6,6 +6,7 @@ mod interleavings;
 mod model;
 mod row_locks;
 mod seeds;
+mod slow_nodes;
 mod steps;
 mod tier;
 mod timelines;

@@ -2,6 +2,7 @@
 
 use meridian_proto::command::{CommandReply, CreateHypertable, MetaCommand};
 use meridian_proto::placement::{MoveChunk, NodeChange, TableChange};
+use meridian_proto::release::ClusterVersion;
 use meridian_proto::replicas::{InSyncProposal, LogEnd};
 use meridian_proto::slot::shard_of;
 use meridian_proto::{Lsn, TimeUs, wire};
@@ -54,6 +55,22 @@ impl TestCatalog {
             *log_end = end;
         }
         self.ok(command);
+    }
+
+    fn mark_slow(&mut self, node: NodeId, is_slow: bool) {
+        self.ok(MetaCommand::RaiseVersion(ClusterVersion::THIRD));
+        self.alter(node, NodeChange::Slow(is_slow)).unwrap();
+    }
+
+    /// Starts the moves of these chunks off the slow node, and carries them out.
+    fn hold_up(&mut self, chunks: &[ChunkId]) {
+        let heard = HeartbeatFacts { held_up: chunks.iter().copied().collect(), ..HeartbeatFacts::default() };
+        self.catalog.plan(&heard, true).into_commands().into_iter().for_each(|step| drop(self.place(step).unwrap()));
+        self.converge();
+    }
+
+    fn chunk_ids_on(&self, node: NodeId) -> Vec<ChunkId> {
+        self.catalog.chunks_on(node).map(|chunk| chunk.id).collect()
     }
 
     fn plan(&self) -> PlacementPlan {
@@ -246,6 +263,72 @@ fn replay_rejects_factors_that_an_earlier_release_rejected() {
     assert!(lab.apply(MetaCommand::CreateHypertable(logged.try_into().unwrap())).is_err());
 }
 
+#[test]
+fn one_node_is_slow_at_a_time_and_none_before_the_third_version() {
+    let mut lab = TestCatalog::new(2);
+    assert_eq!(lab.alter(A, NodeChange::Slow(true)).unwrap_err().sqlstate(), "55000");
+    lab.mark_slow(B, true);
+    lab.mark_slow(A, true);
+    assert_eq!(lab.catalog.nodes().map(|node| node.condition()).collect::<Vec<_>>(), ["slow", "active"]);
+    assert_eq!(Catalog::decode(&lab.catalog.encode()).unwrap(), lab.catalog);
+}
+
+#[test]
+fn a_slow_node_loses_its_primaries_and_its_written_chunks_until_it_returns() {
+    let mut lab = TestCatalog::new(4).with("cpu", 2, 8, 2);
+    let (homes, led, own) = (lab.homes(), lab.led_by_shards(), lab.chunk_ids_on(A));
+    lab.mark_slow(A, true);
+    lab.converge();
+    assert!(lab.catalog.chunks().all(|chunk| chunk.primary != A));
+
+    lab.hold_up(&own[..3]);
+    assert_eq!(lab.chunk_ids_on(A), own[3..]);
+    assert_eq!(lab.plan().health.under_replicated, 0);
+
+    lab.mark_slow(A, false);
+    lab.converge();
+    assert_eq!((lab.homes(), lab.led_by_shards()), (homes, led));
+}
+
+#[test]
+fn new_chunks_avoid_a_slow_node_but_have_all_their_replicas() {
+    for (node_count, factor, has_replicas) in [(3, 1, false), (3, 2, false), (2, 2, true), (3, 3, true), (4, 3, true)] {
+        let mut lab = TestCatalog::new(node_count);
+        lab.mark_slow(A, true);
+        let mut lab = lab.with("cpu", factor, 8, 1);
+        assert!(lab.catalog.chunks().all(|chunk| chunk.primary != A && chunk.in_sync.len() == usize::from(factor)));
+        lab.converge();
+        assert_eq!(lab.replicas_on(A) > 0, has_replicas, "{factor} replicas on {node_count} nodes");
+    }
+}
+
+#[test]
+fn no_chunk_leaves_a_zone_for_the_sake_of_a_slow_node() {
+    let mut lab = TestCatalog::new(3);
+    for (node, zone) in [(A, "a"), (B, "b"), (NodeId(3), "b")] {
+        lab.alter(node, NodeChange::Zone(zone.to_owned())).unwrap();
+    }
+    let mut lab = lab.with("cpu", 2, 4, 1);
+    lab.mark_slow(A, true);
+    lab.converge();
+    lab.hold_up(&lab.chunk_ids_on(A));
+    assert_eq!(lab.replicas_on(A), 4);
+}
+
+#[test]
+fn a_spared_replica_is_no_move() {
+    let mut lab = TestCatalog::new(4).with("cpu", 3, 4, 1);
+    lab.mark_slow(A, true);
+    lab.converge();
+    for chunk in lab.catalog.chunks_on(A).cloned().collect::<Vec<_>>() {
+        let in_sync = chunk.in_sync.iter().copied().filter(|node| *node != A).collect();
+        let proposals = vec![(chunk.id, InSyncProposal { epoch: chunk.epoch, in_sync, is_aligned: true })];
+        lab.place(PlacementCommand::Propose { node: chunk.primary, proposals }).unwrap();
+    }
+    let plan = lab.plan();
+    assert_eq!((plan.health.under_replicated, plan.moves.len()), (3, 0));
+}
+
 fn disturb(lab: &mut TestCatalog, random: &mut ChaCha8Rng) -> CommandOutcome {
     let nodes: Vec<NodeId> = lab.catalog.nodes.keys().copied().collect();
     let (node, table) = (*nodes.choose(random).unwrap(), *["cpu", "log"].choose(random).unwrap());
@@ -280,6 +363,11 @@ fn every_seed_converges_with_all_replicas() {
         let mut random = ChaCha8Rng::seed_from_u64(seed);
         let mut lab = TestCatalog::new(4).with("cpu", 2, 4, 2).with("log", 2, 1, 6);
         for _ in 0..30 {
+            if seed % 2 == 1 && random.random_bool(0.2) {
+                let node = *lab.catalog.nodes.keys().copied().collect::<Vec<_>>().choose(&mut random).unwrap();
+                lab.mark_slow(node, random.random_bool(0.8));
+                lab.hold_up(&lab.chunk_ids_on(node));
+            }
             if disturb(&mut lab, &mut random).is_ok() && random.random() {
                 lab.step();
             }

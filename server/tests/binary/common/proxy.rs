@@ -1,5 +1,5 @@
 //! A TCP proxy before a node, whose connections can fall silent without being closed: what a node sees of a machine
-//! that lost power, or of a network that lost a direction. It can also limit their rate.
+//! that lost power, or of a network that lost a direction. It can also delay them, and limit their rate.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -31,6 +31,8 @@ struct TcpProxyState {
     bytes: AtomicUsize,
     /// Rate of each direction of each connection; 0: no limit.
     bytes_per_second: AtomicU32,
+    /// Least time that bytes take in each direction.
+    delay: Mutex<Duration>,
 }
 
 impl TcpProxy {
@@ -77,6 +79,10 @@ impl TcpProxy {
         self.shared.bytes_per_second.store(bytes_per_second, Ordering::Release);
     }
 
+    pub fn delay_each_direction(&self, delay: Duration) {
+        *self.shared.delay.lock().unwrap() = delay;
+    }
+
     /// Bytes that have passed, in both directions.
     pub fn bytes(&self) -> usize {
         self.shared.bytes.load(Ordering::Acquire)
@@ -118,7 +124,8 @@ fn pump(mut from: TcpStream, mut to: TcpStream, state: &TcpProxyState, is_held: 
         let count = from.read(&mut buffer).unwrap_or(0);
         state.bytes.fetch_add(count, Ordering::Release);
         let rate = state.bytes_per_second.load(Ordering::Acquire);
-        std::thread::sleep(Duration::from_secs(count as u64).checked_div(rate).unwrap_or_default());
+        let delay = *state.delay.lock().unwrap();
+        std::thread::sleep(delay + Duration::from_secs(count as u64).checked_div(rate).unwrap_or_default());
         while is_held() {
             std::thread::sleep(POLL_INTERVAL);
         }
