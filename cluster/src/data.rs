@@ -109,6 +109,21 @@ impl Cluster {
         })
     }
 
+    pub(super) fn find_taken_keys(
+        &self,
+        node: NodeId,
+        request: wire::FindTakenKeysRequest,
+        deadline: Instant,
+    ) -> BoxFuture<'_, Result<wire::FindTakenKeysResponse, SendError>> {
+        Box::pin(async move {
+            if let Some(local) = self.local(node) {
+                return self.in_time_here(node, deadline, local.find_taken_keys(request).map(Ok)).await;
+            }
+            let mut client = self.data_node(node).map_err(SendError::unsent)?;
+            self.in_time(node, deadline, client.find_taken_keys(request)).await
+        })
+    }
+
     /// Rejected unless the node finds the objects in its tier (R39).
     pub fn find_objects(
         &self,

@@ -15,6 +15,7 @@ pub mod addressee;
 pub mod channel;
 mod shared_scans;
 pub mod coordinator;
+pub mod rounds;
 pub mod view;
 pub mod data;
 pub mod failover;
@@ -53,8 +54,8 @@ pub use scan::ScanStream;
 pub use seal::SealOutcome;
 pub use shared_scans::SharedScans;
 pub use transaction::{
-    BlindBasis, ChunkLockSet, CommitError, LockMark, PendingDdlGuard, SingleChange, Transaction, TransactionClient,
-    rows_to_lock,
+    BlindBasis, ChunkLockSet, CommitError, LockMark, PendingDdlGuard, SingleChange, TableRows, Transaction,
+    TransactionClient, rows_to_lock,
 };
 pub use view::{CatalogView, sequence_reached};
 pub use wait_for_graph::WaitForGraph;

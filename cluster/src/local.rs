@@ -18,6 +18,8 @@ pub trait LocalDataNode: Send + Sync {
 
     async fn resolve_many(&self, request: wire::ResolveManyRequest) -> wire::ResolveManyResponse;
 
+    async fn find_taken_keys(&self, request: wire::FindTakenKeysRequest) -> wire::FindTakenKeysResponse;
+
     async fn decide(&self, request: wire::DecideRequest) -> Result<wire::DecideResponse, Rejection>;
 
     async fn resolve(&self, request: wire::ResolveRequest) -> Result<wire::ResolveResponse, Rejection>;

@@ -6,6 +6,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use meridian_proto::{ChunkId, Epoch};
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 /// Age from which an open transaction is named in each write. Without that, its sequence would hold back the low-water
@@ -23,7 +24,7 @@ struct Inner {
     by_sequence: BTreeMap<u64, Entry>,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 struct Entry {
     since: Instant,
     /// The commit record's chunk, until it has decided.
@@ -34,6 +35,8 @@ struct Entry {
     /// epoch of their grant or last check.
     locks: BTreeMap<ChunkId, Option<Epoch>>,
     has_lost_locks: bool,
+    /// A channel that closes when the transaction is resolved.
+    resolution: Option<oneshot::Sender<()>>,
 }
 
 /// The chunks that a transaction with lost locks must free.
@@ -69,6 +72,7 @@ impl OpenTransactions {
             participants: Vec::new(),
             locks: BTreeMap::new(),
             has_lost_locks: false,
+            resolution: None,
         };
         inner.by_sequence.insert(sequence, entry);
         sequence
@@ -166,6 +170,15 @@ impl OpenTransactions {
             entry.record_chunk = None;
             entry.locks.clear();
         }
+    }
+
+    /// A channel that closes once every participant has logged the outcome.
+    pub fn watch_resolution(&self, sequence: u64) -> oneshot::Receiver<()> {
+        let (sender, receiver) = oneshot::channel();
+        if let Some(entry) = self.lock().by_sequence.get_mut(&sequence) {
+            entry.resolution = Some(sender);
+        }
+        receiver
     }
 
     /// Notes that every participant has logged the outcome.

@@ -74,6 +74,15 @@ impl RowsByCell {
         self.cells.iter().map(|(slot, range, _)| ChunkCell { table: table.id, slot: *slot, start: range.start })
     }
 
+    /// Each cell with the numbers of its rows, of which the batch has `row_count`.
+    pub(super) fn into_numbers(mut self, table: &Table, row_count: usize) -> Vec<(ChunkCell, Vec<u32>)> {
+        if table.hypertable().is_none() {
+            self.cells[0].2.extend(0..row_count as u32);
+        }
+        let cells: Vec<ChunkCell> = self.cells(table).collect();
+        cells.into_iter().zip(self.cells).map(|(cell, (.., numbers))| (cell, numbers)).collect()
+    }
+
     fn add(&mut self, row: u32, hashes: impl Iterator<Item = u64>, time: TimeUs, table: &Table) {
         if !self.intervals.get(self.last).is_some_and(|last| last.range.contains(time)) {
             let range = table.chunk_range(time);

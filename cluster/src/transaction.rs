@@ -7,11 +7,13 @@ mod allocation;
 mod change;
 mod locks;
 
+mod outcomes;
 mod bundles;
+mod placed_rows;
+mod group_progress;
 
 mod lock_rounds;
 mod lock_marks;
-mod unique;
 
 mod ending;
 mod floor;
@@ -23,7 +25,11 @@ mod replay;
 mod pending_ddl;
 
 mod commit;
+mod last_rows;
+mod taken_keys;
+mod commit_queues;
 mod group_commit;
+mod inserts;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -42,6 +48,7 @@ use meridian_proto::{
     TransactionId, Ts, WIRE_VERSION, wire,
 };
 pub use pending_ddl::PendingDdlGuard;
+pub use placed_rows::TableRows;
 pub use single::SingleChange;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
@@ -54,7 +61,6 @@ use super::cleanup::CleanupGuard;
 use super::coordinator::{BatchHeader, CommitCoordinator, DecisionRequest};
 use super::data::SendError;
 use super::open::OpenTransactions;
-use super::split::RowsByCell;
 use super::view::CatalogView;
 use super::{Cluster, buffered_changes};
 
@@ -92,7 +98,8 @@ struct Inner {
     cautious_writes: blind::CautiousWrites,
     open: OpenTransactions,
     queue_places: lock_queue::LockQueuePlaces,
-    groups: group_commit::CommitGroups,
+    queues: commit_queues::CommitQueues<group_commit::Member>,
+    outcomes: outcomes::WaitingOutcomes,
 }
 
 /// Why a transaction is not known to be committed.
@@ -136,8 +143,10 @@ pub struct Transaction {
     unsent: Vec<bundles::EncodedWrite>,
     /// The row that the last read has locked, and the snapshot since which that row is unchanged.
     locked_by_read: Option<(ChunkId, u64, Ts)>,
-    /// The transaction's place among the running commits of its table, behind which others form a group.
-    commit_slot: Option<OwnedSemaphorePermit>,
+    /// The round of an insert that commits alone. Others form a group behind it.
+    round: Option<commit_queues::RoundGuard<group_commit::Member>>,
+    /// Set if the transaction commits a group.
+    progress: Option<Arc<group_progress::GroupProgress>>,
     /// The first rejection of a write batch. After it the transaction can only be aborted.
     failed: Option<Rejection>,
     /// The commit record's chunk, which gets renewals until it has decided.
@@ -167,7 +176,8 @@ impl TransactionClient {
             cautious_writes: blind::CautiousWrites::default(),
             open: OpenTransactions::default(),
             queue_places: lock_queue::LockQueuePlaces::default(),
-            groups: group_commit::CommitGroups::default(),
+            queues: commit_queues::CommitQueues::default(),
+            outcomes: outcomes::WaitingOutcomes::default(),
         });
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             runtime.spawn(renew(Arc::downgrade(&inner)));
@@ -202,7 +212,8 @@ impl TransactionClient {
             has_buffered: false,
             unsent: Vec::new(),
             locked_by_read: None,
-            commit_slot: None,
+            round: None,
+            progress: None,
             failed: None,
             record_chunk: None,
             held: locks::AcquiredLocks::default(),
@@ -224,7 +235,7 @@ async fn renew(inner: Weak<Inner>) {
         // The wait for a node that does not answer is part of the pause, so the other nodes' renewals stay on time.
         tokio::time::sleep_until(deadline).await;
         let Some(inner) = inner.upgrade() else { return };
-        inner.groups.forget_idle();
+        inner.queues.forget_idle();
         let view = inner.cluster.catalog.current();
         let mut by_node: BTreeMap<NodeId, Vec<wire::Transaction>> = BTreeMap::new();
         for (sequence, record_chunk) in inner.open.undecided() {
@@ -302,26 +313,6 @@ impl Transaction {
         Ok(rows)
     }
 
-    /// Takes the transaction's last rows, and may commit them already. [`Self::commit`] must follow.
-    pub async fn finish_insert(
-        &mut self,
-        table: &Arc<Table>,
-        batch: RecordBatch,
-        stamp: StatementStamp,
-    ) -> Result<u64, Rejection> {
-        self.check_failed()?;
-        if batch.num_rows() == 0 {
-            return Ok(0);
-        }
-        let parts = RowsByCell::try_new(table, &batch)?;
-        let grouped = self.commit_in_group(table, &batch, &parts, stamp).await;
-        match grouped.inspect_err(|rejection| self.failed = Some(rejection.clone()))? {
-            Some(commit) => self.core.committed_at_once(commit),
-            None => Box::pin(self.write_last(table, &batch, parts, stamp)).await?,
-        }
-        Ok(batch.num_rows() as u64)
-    }
-
     /// Waits until everything sent is durable.
     pub async fn wait_durable(&mut self) -> Result<(), Rejection> {
         self.join_batches().await;
@@ -362,7 +353,8 @@ impl Transaction {
         let has_other_rows =
             decide.participants.iter().any(|chunk| *chunk != decide.record_chunk && !self.held.traced.contains(chunk));
         let held = if has_other_rows { std::mem::take(&mut self.held) } else { locks::AcquiredLocks::default() };
-        self.inner.cluster.cleanup.spawn(resolve_all(Arc::clone(&self.inner), self.id, decide, commit, held));
+        let linger = self.progress.as_ref().and_then(|progress| progress.linger());
+        self.inner.cluster.cleanup.spawn(resolve_all(Arc::clone(&self.inner), self.id, decide, commit, held, linger));
         self.release_locks().await;
     }
 
@@ -424,6 +416,9 @@ impl Transaction {
             self.failed.get_or_insert(Rejection::Unavailable(error.to_string()));
             Vec::new()
         });
+        if let Some(progress) = &self.progress {
+            progress.note(&ends);
+        }
         for (chunk, end) in ends {
             match end {
                 Ok(max_read) => self.core.note_acknowledged(max_read),
@@ -753,6 +748,7 @@ fn decide_request(id: TransactionId, route: Route, decide: &DecisionRequest, com
         max_read: decide.floor.0,
         participants: decide.participants.iter().map(|chunk| chunk.0).collect(),
         pieces: decide.batches,
+        releases_locks: false,
     }
 }
 

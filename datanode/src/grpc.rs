@@ -45,6 +45,13 @@ impl DataNodeService for DataService {
         Ok(Response::new(LocalDataNode::resolve_many(self, request.into_inner()).await))
     }
 
+    async fn find_taken_keys(
+        &self,
+        request: Request<wire::FindTakenKeysRequest>,
+    ) -> Result<Response<wire::FindTakenKeysResponse>, Status> {
+        Ok(Response::new(self.0.find_taken_keys(request.into_inner()).await))
+    }
+
     async fn find_objects(
         &self,
         request: Request<wire::FindObjectsRequest>,
@@ -200,7 +207,11 @@ impl LocalDataNode for DataService {
     }
 
     async fn write_many(&self, request: wire::WriteManyRequest) -> wire::WriteManyResponse {
-        self.0.write_many(request).await
+        self.0.write_with_outcomes(request).await
+    }
+
+    async fn find_taken_keys(&self, request: wire::FindTakenKeysRequest) -> wire::FindTakenKeysResponse {
+        self.0.find_taken_keys(request).await
     }
 
     async fn resolve_many(&self, request: wire::ResolveManyRequest) -> wire::ResolveManyResponse {

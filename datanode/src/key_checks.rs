@@ -1,10 +1,11 @@
 //! A write that checks its own keys: its shard locks them, searches them and appends the rows in one job (R46).
 //! Anything but free keys rejects the write. Its gateway then starts over, with requests that can wait and explain.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use arrow::array::ArrayRef;
+use arrow::array::{ArrayRef, RecordBatch};
 use arrow::compute::filter;
 use meridian_engine::keys::distinct_locks;
 use meridian_engine::visibility::ReaderView;
@@ -58,7 +59,7 @@ impl KeyCheck {
             return Ok(KeyLocks::None);
         }
         let ReplicaWrite { chunk, transaction, .. } = *write;
-        let (wanted, searches) = self.prepare(shard, write)?;
+        let (wanted, searches) = self.prepare(write, &self.decode(shard, write)?)?;
         if !self.locks.try_acquire(chunk, transaction, &wanted, None) {
             return Err(not_free());
         }
@@ -73,12 +74,50 @@ impl KeyCheck {
         if is_free || shard.has_write(write)? { Ok(held) } else { Err(not_free()) }
     }
 
-    fn prepare(&self, shard: &Shard, write: &ReplicaWrite) -> Result<(RequestedLocks, Vec<KeySearch>), Rejection> {
+    /// The members of a group for whose rows [`Self::run`] would reject the write (R66). Nothing is locked.
+    pub async fn find_taken(
+        &self,
+        shard: &Shard,
+        write: &ReplicaWrite,
+        members: &[wire::MemberRows],
+    ) -> Result<Vec<u32>, Rejection> {
+        let mut rest = self.decode(shard, write)?;
+        let mut earlier_keys = HashSet::new();
+        let mut taken = Vec::new();
+        for wire::MemberRows { member, row_count } in members {
+            let row_count = *row_count as usize;
+            let left = rest.num_rows().checked_sub(row_count).ok_or_else(|| malformed("a member lacks its rows"))?;
+            let rows = rest.slice(0, row_count);
+            rest = rest.slice(row_count, left);
+
+            let (wanted, searches) = match self.prepare(write, &rows) {
+                Err(Rejection::Aborted(_)) => {
+                    taken.push(*member);
+                    continue;
+                }
+                prepared => prepared?,
+            };
+            let is_free = wanted.exclusive.iter().all(|key| !earlier_keys.contains(key))
+                && self.locks.is_free(write.chunk, write.transaction, &wanted)
+                && self.are_free(shard, &searches).await;
+            if is_free {
+                earlier_keys.extend(wanted.exclusive);
+            } else {
+                taken.push(*member);
+            }
+        }
+        Ok(taken)
+    }
+
+    fn decode(&self, shard: &Shard, write: &ReplicaWrite) -> Result<RecordBatch, Rejection> {
         let (requested, current) = (write.schema_version, self.table.schema.version);
         if requested != current {
             return Err(Rejection::SchemaVersion { asked: requested, current });
         }
-        let rows = decode_rows(&write.rows, &shard.arrow_schema(write.chunk, requested)?)?;
+        Ok(decode_rows(&write.rows, &shard.arrow_schema(write.chunk, requested)?)?)
+    }
+
+    fn prepare(&self, write: &ReplicaWrite, rows: &RecordBatch) -> Result<(RequestedLocks, Vec<KeySearch>), Rejection> {
         let (mut wanted, mut searches) = (RequestedLocks::default(), Vec::new());
         for key in &self.keys {
             let (positions, columns) = key_columns(&self.table, &key.columns)?;
@@ -98,7 +137,7 @@ impl KeyCheck {
             searches.push(KeySearch {
                 chunk: write.chunk,
                 epoch: write.epoch,
-                schema_version: requested,
+                schema_version: write.schema_version,
                 // R4: the commit lies above this snapshot, but maybe not above a later deletion of the key.
                 view: ReaderView { snapshot: write.snapshot, ..ReaderView::default() },
                 is_fenced: false,

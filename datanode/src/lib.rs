@@ -63,6 +63,7 @@ mod lock_calls;
 mod replay_purges;
 mod writes;
 mod resolves;
+mod taken_keys;
 mod invalidations;
 mod tiering;
 

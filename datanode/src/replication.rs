@@ -23,6 +23,7 @@ mod tier_scrub;
 
 mod service;
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -34,7 +35,7 @@ use meridian_cluster::channel::MESSAGE_BYTES_MAX;
 use meridian_engine::Shard;
 use meridian_engine::replica::{OutboxEntry, PeerMessage, ReplicaRole};
 use meridian_proto::wire::replication_server::ReplicationServer;
-use meridian_proto::{ChunkId, Rejection, wire};
+use meridian_proto::{ChunkId, NodeId, Rejection, wire};
 
 use self::copies::CopyScheduler;
 use self::links::PeerLinks;
@@ -176,12 +177,13 @@ impl NodeReplication {
 
     async fn empty_outbox(&self, shard: &Shard) {
         loop {
+            let mut by_node = BTreeMap::<NodeId, Vec<_>>::new();
             for (chunk, outgoing) in shard.outgoing().await {
                 match outgoing {
                     OutboxEntry::Message { .. } if self.has_left(chunk) => {}
                     OutboxEntry::Message { message: PeerMessage::Progress(_), .. } if self.lacks_tier(shard, chunk) => {
                     }
-                    OutboxEntry::Message { to, message } => self.links.send(to, chunk, message),
+                    OutboxEntry::Message { to, message } => by_node.entry(to).or_default().push((chunk, message)),
                     OutboxEntry::Proposal(proposal) => self.proposals.note(chunk, proposal),
                     OutboxEntry::Copy { to, epoch } => self.copies.note(chunk, to, epoch),
                     OutboxEntry::Outdated => {
@@ -189,6 +191,9 @@ impl NodeReplication {
                         self.healer.note_outdated(chunk);
                     }
                 }
+            }
+            for (to, messages) in by_node {
+                self.links.send(to, messages);
             }
         }
     }

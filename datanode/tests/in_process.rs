@@ -157,6 +157,7 @@ async fn intents_are_visible_after_their_commit_record() {
         max_read,
         participants: vec![record_chunk.0, other.0],
         pieces: 1,
+        releases_locks: false,
     };
     let decided = lab.cluster.decide(lab.node, decide, soon()).await.unwrap();
     assert!(decided.commit > before.0, "{decided:?} is above {before}");
@@ -360,6 +361,7 @@ async fn seals_block_writes_and_need_an_empty_chunk() {
         max_read: intent.snapshot,
         participants: vec![id.0],
         pieces: 1,
+        releases_locks: false,
     };
     assert_eq!(lab.cluster.decide(lab.node, decide, soon()).await.unwrap().commit, 0);
     assert_eq!(seal().await, SealState::Sealed);
@@ -454,7 +456,7 @@ async fn write_is_rejected_after_losing_its_key_locks() {
     // a silent gateway or a failed duplicate does during a wait for memory.
     let writes = vec![insert(2, 1).await, insert(2, 0).await, insert(3, 1).await];
     let node = lab.data_node().local().upgrade().unwrap();
-    let answer = node.write_many(wire::WriteManyRequest { writes, decide: None }).await;
+    let answer = node.write_many(wire::WriteManyRequest { writes, ..Default::default() }).await;
     assert_eq!(lab.rows(&table, &[chunk]).await, expected(0..2, "a"), "{answer:?}");
     drop(node);
     lab.stop().await;

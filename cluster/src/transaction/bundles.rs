@@ -24,47 +24,62 @@ pub(super) const BUNDLE_CHUNKS_MAX: usize = 512;
 
 pub(super) type EncodedWrite = (BatchHeader, wire::WriteRequest);
 
+/// A write batch, with the parts of its request that depend on its table.
+pub(super) struct TableBatch {
+    pub write: ChunkWrite,
+    pub schema_version: SchemaVersion,
+    /// The keys that the shard locks and checks itself (R46).
+    pub unique_keys: Vec<wire::LockedKey>,
+}
+
 /// Write batches for one node that were not sent yet.
 #[derive(Default)]
 struct Bundle {
-    writes: Vec<ChunkWrite>,
+    batches: Vec<TableBatch>,
     bytes: usize,
 }
 
 impl Transaction {
-    /// Sends one write batch to each of the chunks.
+    /// Sends one write batch to each of the chunks, which belong to one table.
     pub(super) async fn start_batches(
         &mut self,
         writes: Vec<ChunkWrite>,
         schema_version: SchemaVersion,
         stamp: StatementStamp,
     ) -> Result<(), Rejection> {
+        let as_batch = |write| TableBatch { write, schema_version, unique_keys: Vec::new() };
+        self.start_table_batches(writes.into_iter().map(as_batch).collect(), stamp).await
+    }
+
+    /// Sends write batches of any tables.
+    pub(super) async fn start_table_batches(
+        &mut self,
+        batches: Vec<TableBatch>,
+        stamp: StatementStamp,
+    ) -> Result<(), Rejection> {
         if self.has_buffered {
             // A write batch may delete the rows of an earlier one without reading them.
-            self.inner
-                .cluster
-                .buffered_changes
-                .wait(self.id, |chunk| writes.iter().any(|write| write.chunk == chunk))
-                .await?;
+            let is_written = |chunk| batches.iter().any(|batch| batch.write.chunk == chunk);
+            self.inner.cluster.buffered_changes.wait(self.id, is_written).await?;
         }
-        for bundle in self.bundle(writes) {
-            self.start_bundle(bundle, schema_version, stamp).await?;
+        for bundle in self.bundle(batches) {
+            self.start_bundle(bundle, stamp).await?;
         }
         Ok(())
     }
 
     /// The first write stays first, since its chunk may get the commit record.
-    fn bundle(&self, writes: Vec<ChunkWrite>) -> Vec<Bundle> {
+    fn bundle(&self, batches: Vec<TableBatch>) -> Vec<Bundle> {
         let (view, mut bundles) = (self.inner.cluster.catalog.current(), Vec::<Bundle>::new());
         let mut open = BTreeMap::<NodeId, usize>::new();
-        for write in writes {
-            let bytes = write.rows.get_array_memory_size()
-                + match &write.deleted {
+        for batch in batches {
+            let bytes = batch.write.rows.get_array_memory_size()
+                + match &batch.write.deleted {
                     Some(RowsToDelete::Named(rows)) => rows.hashes.len(),
                     _ => 0,
                 };
-            let Some(to) = route(&view, write.chunk).ok().filter(|_| bytes < ALONE_BYTES) else {
-                bundles.push(Bundle { writes: vec![write], bytes });
+            let Some(to) = route(&view, batch.write.chunk).ok().filter(|_| bytes < ALONE_BYTES) else {
+                bundles.push(Bundle { batches: vec![batch], bytes });
                 continue;
             };
             let position = *open.entry(to.node).or_insert_with(|| {
@@ -72,24 +87,19 @@ impl Transaction {
                 bundles.len() - 1
             });
             let bundle = &mut bundles[position];
-            bundle.writes.push(write);
+            bundle.batches.push(batch);
             bundle.bytes += bytes;
-            if bundle.bytes >= BUNDLE_BYTES_MAX || bundle.writes.len() == BUNDLE_CHUNKS_MAX {
+            if bundle.bytes >= BUNDLE_BYTES_MAX || bundle.batches.len() == BUNDLE_CHUNKS_MAX {
                 open.remove(&to.node);
             }
         }
         bundles
     }
 
-    async fn start_bundle(
-        &mut self,
-        bundle: Bundle,
-        schema_version: SchemaVersion,
-        stamp: StatementStamp,
-    ) -> Result<(), Rejection> {
+    async fn start_bundle(&mut self, bundle: Bundle, stamp: StatementStamp) -> Result<(), Rejection> {
         let permit = self.room_for(bundle.bytes).await?;
-        let (inner, first) = (Arc::clone(&self.inner), bundle.writes[0].chunk);
-        let intents = self.register_intents(bundle.writes, schema_version, stamp);
+        let (inner, first) = (Arc::clone(&self.inner), bundle.batches[0].write.chunk);
+        let intents = self.register_intents(bundle.batches, stamp);
         self.batches.spawn(async move {
             let _permit = permit;
             match encode_writes(intents) {
@@ -100,22 +110,27 @@ impl Transaction {
         Ok(())
     }
 
-    /// Registers the writes as intents of the transaction. Their requests lack only the rows.
+    /// Registers the batches as intents of the transaction. Their requests lack only the rows.
     pub(super) fn register_intents(
         &mut self,
-        writes: Vec<ChunkWrite>,
-        schema_version: SchemaVersion,
+        batches: Vec<TableBatch>,
         stamp: StatementStamp,
     ) -> Vec<(EncodedWrite, RecordBatch)> {
-        let intent = |ChunkWrite { chunk, rows, deleted }| {
-            let header = self.core.next_intent(chunk);
+        let mut intents = Vec::with_capacity(batches.len());
+        for TableBatch { write, schema_version, unique_keys } in batches {
+            let header = self.core.next_intent(write.chunk);
             self.note_batch(header, stamp);
+            if !unique_keys.is_empty() {
+                self.note_lock_request(write.chunk);
+            }
+
             let mut request = self.inner.request_without_rows(self.id, header, schema_version, stamp);
-            (request.has_locks, request.unique_keys) = (self.has_locks_in(chunk), self.keys_to_check(chunk, true));
-            add_tombstones(&mut request, deleted);
-            ((header, request), rows)
-        };
-        writes.into_iter().map(intent).collect()
+            request.has_locks = self.has_locks_in(write.chunk);
+            request.unique_keys = unique_keys;
+            add_tombstones(&mut request, write.deleted);
+            intents.push(((header, request), write.rows));
+        }
+        intents
     }
 
     /// Sends small write batches, with one call to each node.
@@ -143,11 +158,13 @@ pub(super) fn encode_writes(intents: Vec<(EncodedWrite, RecordBatch)>) -> Result
 impl Inner {
     async fn send_bundle(&self, writes: Vec<EncodedWrite>) -> Vec<IntentResult> {
         let patience = RetryBudget::statement();
-        let answer = if writes.len() > 1 { self.try_bundle(&writes, None, patience).await.ok() } else { None };
+        let to = route(&self.cluster.catalog.current(), writes[0].0.chunk);
+        let is_bundle = writes.len() > 1 || to.is_ok_and(|to| self.outcomes.has_any_for(to.node));
+        let answer = if is_bundle { self.try_bundle(&writes, None, patience).await.ok() } else { None };
         self.finish_bundle(writes, answer, patience).await
     }
 
-    /// Sends write batches of one node once.
+    /// Sends write batches of one node once, with the outcomes that wait for that node.
     pub(super) async fn try_bundle(
         &self,
         writes: &[EncodedWrite],
@@ -156,14 +173,20 @@ impl Inner {
     ) -> Result<wire::WriteManyResponse, SendError> {
         let (view, first) = (self.cluster.catalog.current(), writes[0].0.chunk);
         let route_to = |chunk| route(&view, chunk).map_err(|rejection| SendError { rejection, sent: false });
-        let mut request = wire::WriteManyRequest { writes: Vec::with_capacity(writes.len()), decide };
+        let mut request = wire::WriteManyRequest { writes: Vec::with_capacity(writes.len()), decide, outcomes: Vec::new() };
         for (header, write) in writes {
             let to = route_to(header.chunk)?;
             let catalog_version = write.catalog_version.max(to.version.0);
             request.writes.push(wire::WriteRequest { chunk: Some(to.chunk), catalog_version, ..write.clone() });
         }
         let node = route_to(first)?.node;
-        self.cluster.at_primary(node, first, self.cluster.write_many(node, request, patience.deadline)).await
+        let carried;
+        (carried, request.outcomes) = self.outcomes.take(node, &view);
+
+        let call = self.cluster.write_many(node, request, patience.deadline);
+        let answer = self.cluster.at_primary(node, first, call).await?;
+        carried.finish(&answer.logged_outcomes);
+        Ok(answer)
     }
 
     /// Repeats the write batches that the answer to their bundle leaves open.

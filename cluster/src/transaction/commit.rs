@@ -1,24 +1,15 @@
 //! The commit of a transaction without DDL. Its unsent write batches go out first, to all nodes at once. Batches for
 //! the commit record's shard are kept back, and share one call and one sync with that record (R47).
 
-use std::sync::Arc;
-
-use arrow::array::RecordBatch;
-use meridian_proto::catalog::{Chunk, Table};
-use meridian_proto::rows::batch_bytes;
+use meridian_proto::catalog::Chunk;
 use meridian_proto::{ChunkId, Rejection, Ts};
 
-use super::bundles::{BUNDLE_CHUNKS_MAX, EncodedWrite, encode_writes};
-use super::change::ChunkWrite;
+use super::bundles::EncodedWrite;
 use super::ending::safer_than_record_chunk;
-use super::{CommitError, RetryBudget, StatementStamp, Transaction, decide_request, route};
+use super::{CommitError, RetryBudget, Transaction, decide_request, route};
 use crate::coordinator::{CommitAction, CommitCoordinator, DecisionRequest};
 use crate::data::is_dead;
-use crate::split::RowsByCell;
 use crate::view::CatalogView;
-
-/// Size of the last rows up to which the commit record's shard waits for the other shards, to save a sync.
-const KEPT_BYTES_MAX: usize = 128 << 10;
 
 impl Transaction {
     /// Commits. `None`: there was nothing to commit.
@@ -57,36 +48,6 @@ impl Transaction {
         };
         self.finish().await;
         Ok(commit)
-    }
-
-    /// Writes the transaction's last rows. Small batches are left to the commit, unless one phase is enough.
-    pub(super) async fn write_last(
-        &mut self,
-        table: &Arc<Table>,
-        batch: &RecordBatch,
-        parts: RowsByCell,
-        stamp: StatementStamp,
-    ) -> Result<(), Rejection> {
-        self.core.note_snapshot(stamp.snapshot);
-        self.new_cells.entry(table.id).and_modify(|cells| cells.row_count += batch.num_rows());
-        let writes = ChunkWrite::inserts(self.locate_parts(table, batch, parts, stamp.version).await?);
-        if let [ChunkWrite { chunk, ref rows, .. }] = writes[..]
-            && !self.core.has_writes()
-            && self.relies_only_on(chunk)
-        {
-            self.confirm_old_locks().await?;
-            let mut request =
-                self.inner.batch_request(self.id, self.core.only_batch(chunk), rows, table.schema.version, stamp)?;
-            (request.has_locks, request.unique_keys) = (self.has_locks_in(chunk), self.keys_to_check(chunk, false));
-            return self.send_in_one_phase(chunk, request).await;
-        }
-        // All shards work on a large batch at the same time.
-        if writes.len() > BUNDLE_CHUNKS_MAX || batch_bytes(batch) > KEPT_BYTES_MAX {
-            return self.start_batches(writes, table.schema.version, stamp).await;
-        }
-        let encoded = encode_writes(self.register_intents(writes, table.schema.version, stamp));
-        self.unsent.extend(encoded.inspect_err(|rejection| self.failed = Some(rejection.clone()))?);
-        Ok(())
     }
 
     /// Does everything that must precede the decision. Returns the write batches that are to travel with it.

@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tracing::warn;
 
-use super::{CommitError, Inner, RetryBudget, UNLOCK_AFTER, WRITE_TIMEOUT, locks};
+use super::{CommitError, Inner, RetryBudget, UNLOCK_AFTER, WRITE_TIMEOUT, locks, route};
 use crate::coordinator::DecisionRequest;
 use crate::view::CatalogView;
 
@@ -25,16 +25,18 @@ pub(super) fn safer_than_record_chunk(view: &CatalogView, decide: &DecisionReque
     decide.participants.iter().copied().filter(|id| replica_count(*id) > record_replicas).collect()
 }
 
-/// Sends the outcome to the participants. The transaction is resolved when all of them have logged it.
+/// Sends the outcome to the participants. The transaction is resolved when all of them have logged it. A commit waits
+/// for `linger` for a bundle to travel with.
 pub(super) async fn resolve_all(
     inner: Arc<Inner>,
     id: TransactionId,
     decide: DecisionRequest,
     commit: Ts,
     held: locks::AcquiredLocks,
+    linger: Option<Duration>,
 ) {
     // R10: the low-water mark stays below this transaction while a participant may still ask for its outcome.
-    if resolve_deferred(&inner, id, &decide, commit, &held).await
+    if resolve_deferred(&inner, id, &decide, commit, &held, linger).await
         || resolve_participants(&inner, id, &decide, commit, held).await
     {
         inner.note_resolved(id);
@@ -49,6 +51,7 @@ async fn resolve_deferred(
     decide: &DecisionRequest,
     commit: Ts,
     held: &locks::AcquiredLocks,
+    linger: Option<Duration>,
 ) -> bool {
     let view = inner.cluster.catalog.current();
     if commit == Ts(0) || view.cluster_version() < ClusterVersion::SECOND {
@@ -56,7 +59,8 @@ async fn resolve_deferred(
     }
     let bundles = inner.by_node(decide.participants.iter().copied().filter(|chunk| *chunk != decide.record_chunk));
     let nodes = bundles.iter().filter_map(|chunks| Some(view.chunk(chunks[0])?.primary)).collect();
-    let told = join_all(bundles.into_iter().map(|chunks| inner.try_resolve_bundle(id, chunks, commit, true)));
+    let linger = linger.filter(|_| view.cluster_version() >= ClusterVersion::THIRD);
+    let told = join_all(bundles.into_iter().map(|chunks| inner.tell_commit(id, chunks, commit, linger)));
     let (failures, ()) =
         join(tokio::time::timeout(UNLOCK_AFTER, told), locks::unlock_now(inner, id, &held.outside_of(&nodes, &view)))
             .await;
@@ -102,7 +106,9 @@ pub(super) async fn resolve_participants(
             }
         }
     }
-    locks::unlock(inner, id, held);
+    if let Some(held) = held {
+        locks::unlock_now(inner, id, &held).await;
+    }
     is_resolved
 }
 
@@ -126,15 +132,33 @@ pub(super) async fn abort_all(
     // The renewals stop here. If the abort did not reach the commit record's chunk, that chunk aborts by itself.
     inner.open.forget_record_chunk(id.sequence.0);
     match told {
-        Ok(outcome) => resolve_all(inner, id, decide, outcome, held).await,
+        Ok(outcome) => resolve_all(inner, id, decide, outcome, held, None).await,
         // The commit record's chunk was dropped. It told all participants its decisions before, so an intent that is
         // still undecided is aborted (R14).
-        Err(CommitError::Aborted(Rejection::Conflict(_))) => resolve_all(inner, id, decide, Ts(0), held).await,
+        Err(CommitError::Aborted(Rejection::Conflict(_))) => resolve_all(inner, id, decide, Ts(0), held, None).await,
         Err(error) => warn!(transaction = %id, %error, "abort not acknowledged; the transaction will expire"),
     }
 }
 
 impl Inner {
+    /// Tells the chunks of one node a commit, if possible with the next round (R65). Returns those that lack it.
+    async fn tell_commit(
+        &self,
+        id: TransactionId,
+        mut chunks: Vec<ChunkId>,
+        commit: Ts,
+        linger: Option<Duration>,
+    ) -> Vec<ChunkId> {
+        // A call within this process is no message.
+        if let Some(linger) = linger
+            && let Ok(to) = route(&self.cluster.catalog.current(), chunks[0])
+            && self.cluster.local(to.node).is_none()
+        {
+            chunks = self.outcomes.offer(to.node, id, commit, chunks, linger).await;
+        }
+        self.try_resolve_bundle(id, chunks, commit, true).await
+    }
+
     /// Returns once each of the participants has logged the commit, or was dropped.
     pub(super) async fn resolve_now(&self, id: TransactionId, chunks: &[ChunkId], commit: Ts) -> Result<(), Rejection> {
         let bundles =

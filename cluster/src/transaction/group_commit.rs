@@ -1,217 +1,295 @@
-//! Group commit at the gateway: concurrent inserts into a table share one transaction, and so its calls, write
-//! intents and commit record (R50). An insert that finds a free slot waits for no other.
+//! Group commit at the gateway: concurrent inserts share one transaction, and so its calls, write intents and commit
+//! record (R50). A group begins after its last member has joined, and answers its members after its commit.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
-use arrow::array::RecordBatch;
-use arrow::compute::concat_batches;
-use futures::StreamExt;
-use futures::stream::FuturesUnordered;
-use meridian_proto::catalog::Table;
-use meridian_proto::rows::batch_bytes;
-use meridian_proto::{CatalogVersion, ChunkId, NodeId, Rejection, SchemaVersion, ShardId, TableId, Ts, wire};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
-use tokio::time::{Instant, timeout_at};
+use futures::future::join_all;
+use meridian_proto::catalog::Chunk;
+use meridian_proto::{ChunkId, Rejection, Ts};
+use tokio::sync::oneshot;
 
-use super::{StatementStamp, Transaction, TransactionClient};
-use crate::split::RowsByCell;
+use super::blind::BlindBasis;
+use super::bundles::TableBatch;
+use super::commit_queues::{CommitQueue, QueueKey, QueuePlace, RoundGuard};
+use super::group_progress::GroupProgress;
+use super::placed_rows::{PlacedRows, UnitedBatch, unite};
+use super::{Inner, StatementStamp, Transaction, TransactionClient};
+use crate::data::is_dead;
+use crate::rounds::{GroupFailure, Verdict};
+use crate::view::CatalogView;
 
-/// Rounds of one queue that run at a time: one is being synced while the next one travels.
-const SLOTS: usize = 2;
-/// Longest wait of a round for a slot and for further members, so that commits that hang hold back no others.
-/// With a shorter one, groups would shrink just when an overloaded cluster needs them most.
-const SLOT_WAIT: Duration = Duration::from_secs(2);
 /// Size of an insert that may join a group, for each chunk that it writes. More rows cost more than their commit. So
 /// the more nodes a batch is spread over, the larger it may be.
 const MEMBER_BYTES_PER_CHUNK: usize = 256 << 10;
-/// Size of a round: a quarter of the longest write.
-const GROUP_BYTES_MAX: usize = 16 << 20;
+/// Size of any insert that may join a group: a quarter of a round.
+const MEMBER_BYTES_MAX: usize = 4 << 20;
+/// Transactions of one group. The members that are left after the last one run alone.
+const ATTEMPTS_MAX: usize = 3;
+/// Longest wait for the participants of an aborted group to release its keys, which its members need again.
+const RELEASE_WAIT: Duration = Duration::from_secs(1);
 
-#[derive(Default)]
-pub(super) struct CommitGroups(Mutex<HashMap<QueueKey, CommitQueue>>);
-
-struct CommitQueue {
-    slots: Arc<Semaphore>,
-    waiting: Vec<Member>,
-    waiting_bytes: usize,
-}
-
-#[derive(Clone, PartialEq, Eq, Hash)]
-struct QueueKey {
-    table: TableId,
-    versions: (CatalogVersion, SchemaVersion),
-    checks_keys: bool,
-    destination: Destination,
-}
-
-/// A group needs no node and no second phase that any of its members could do without.
-#[derive(Clone, PartialEq, Eq, Hash)]
-enum Destination {
-    /// Inserts into single chunks of a shard. Each chunk has its own group, and all share the sync of their round.
-    Shard(NodeId, ShardId),
-    Primaries(BTreeSet<NodeId>),
-}
-
-struct Member {
-    /// The only chunk of the rows; `None` if they have several.
-    chunk: Option<ChunkId>,
-    rows: RecordBatch,
-    snapshot: Ts,
+/// An insert that waits for its group.
+pub(super) struct Member {
+    parts: Arc<[PlacedRows]>,
+    bytes: usize,
+    stamp: StatementStamp,
+    basis: Option<BlindBasis>,
     answer: oneshot::Sender<GroupAnswer>,
 }
 
-/// The group's commit timestamp; `None` if it was surely not applied, so that each member tries alone.
+/// The group's commit timestamp; `None` if the insert was surely not applied, and is to try alone.
 type GroupAnswer = Result<Option<Ts>, Rejection>;
 
-enum Place {
-    Alone(Option<OwnedSemaphorePermit>),
-    /// The round's first member gets the slots, and starts the round.
-    InGroup(oneshot::Receiver<GroupAnswer>, Option<Arc<Semaphore>>),
+/// The members of a round that share a transaction.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum GroupKind {
+    /// Inserts into one chunk, which commits them in one phase.
+    OfChunk(ChunkId),
+    Prompt,
+    /// Inserts that need a late chunk (R66).
+    Late,
 }
 
 impl Transaction {
-    /// Commits the rows together with others, if the transaction has done nothing else and would have to queue.
+    /// Commits the rows together with others, if they would have to queue. The transaction must have done nothing else.
     pub(super) async fn commit_in_group(
         &mut self,
-        table: &Arc<Table>,
-        rows: &RecordBatch,
-        parts: &RowsByCell,
-        stamp: StatementStamp,
-    ) -> GroupAnswer {
-        let bytes = batch_bytes(rows);
-        let Some((key, chunk)) = self.queue_key(table, parts, bytes, stamp) else { return Ok(None) };
-        let (answer, slots) = match self.inner.groups.enter(key.clone(), chunk, rows, bytes, stamp.snapshot) {
-            Place::InGroup(answer, slots) => (answer, slots),
-            Place::Alone(slot) => {
-                self.commit_slot = slot;
-                return Ok(None);
-            }
-        };
-        if let Some(slots) = slots {
-            let (all, keys) =
-                (TransactionClient { inner: Arc::clone(&self.inner), scope: None }, self.held.unique_keys.clone());
-            // The round goes on if this session ends.
-            self.inner.cluster.cleanup.spawn(all.run_round(key, slots, Arc::clone(table), keys, stamp));
-        }
-        answer.await.unwrap_or_else(|_| Err(Rejection::OutcomeUnknown("the node is stopping".to_owned())))
-    }
-
-    fn queue_key(
-        &self,
-        table: &Table,
-        parts: &RowsByCell,
+        parts: &Arc<[PlacedRows]>,
         bytes: usize,
         stamp: StatementStamp,
-    ) -> Option<(QueueKey, Option<ChunkId>)> {
-        let bytes_max = (parts.cells(table).count() * MEMBER_BYTES_PER_CHUNK).min(GROUP_BYTES_MAX / 4);
-        if self.core.has_writes() || !self.held.is_empty() || bytes > bytes_max {
+    ) -> GroupAnswer {
+        assert!(!self.core.has_writes() && self.held.is_empty(), "a group commits only the rows of its members");
+        let Some(key) = self.inner.pick_queue(parts, bytes) else { return Ok(None) };
+
+        let (answer, answered) = oneshot::channel();
+        let member = || Member { parts: Arc::clone(parts), bytes, stamp, basis: self.blind_basis().cloned(), answer };
+        match self.inner.queues.enter(key, bytes, member) {
+            QueuePlace::Alone(round) => {
+                self.round = round;
+                return Ok(None);
+            }
+            QueuePlace::Waiting(Some(queue)) => {
+                let client = TransactionClient { inner: Arc::clone(&self.inner), scope: None };
+                // The round goes on if this session ends.
+                self.inner.cluster.cleanup.spawn(client.run_round(queue));
+            }
+            QueuePlace::Waiting(None) => {}
+        }
+        answered.await.unwrap_or_else(|_| Err(Rejection::OutcomeUnknown("the node is stopping".to_owned())))
+    }
+
+    async fn commit_batches(
+        mut self,
+        batches: Vec<TableBatch>,
+        bytes: usize,
+        stamp: StatementStamp,
+    ) -> Result<Ts, Rejection> {
+        self.check_failed()?;
+        self.write_last(batches, bytes, stamp).await?;
+        Ok(self.commit().await?.expect("a group has rows"))
+    }
+}
+
+impl Inner {
+    /// `None` if the insert is too large, or would hold up its group.
+    fn pick_queue(&self, parts: &[PlacedRows], bytes: usize) -> Option<QueueKey> {
+        let chunk_count: usize = parts.iter().map(|part| part.chunks.len()).sum();
+        if bytes > (chunk_count * MEMBER_BYTES_PER_CHUNK).min(MEMBER_BYTES_MAX) {
             return None;
         }
-        let view = self.inner.cluster.catalog.current();
-        // New chunks count against the limit of their own statement.
-        let chunks: Vec<_> = parts.cells(table).map(|cell| view.chunk_at(cell)).collect::<Option<_>>()?;
-        let (destination, chunk) = match &chunks[..] {
-            [chunk] => (view.shard_of(chunk).map(|(node, shard)| Destination::Shard(node, shard))?, Some(chunk.id)),
-            chunks => (Destination::Primaries(chunks.iter().map(|chunk| chunk.primary).collect()), None),
-        };
-        let checks_keys = !self.held.unique_keys.is_empty();
-        let versions = (stamp.version, table.schema.version);
-        Some((QueueKey { table: table.id, versions, checks_keys, destination }, chunk))
+
+        let view = self.cluster.catalog.current();
+        let table = &parts[0].table;
+        if chunk_count == 1 {
+            let (node, shard) = view.shard_of(&parts[0].chunks[0].0)?;
+            return Some(QueueKey::Shard { table: table.id, node, shard });
+        }
+
+        let primaries: BTreeSet<_> = chunks_of(parts).map(|chunk| chunk.primary).collect();
+        if primaries.iter().any(|node| is_dead(&view, *node)) || parts.iter().any(lacks_replicas) {
+            return None;
+        }
+        let node = if primaries.len() == 1 { primaries.first().copied() } else { None };
+        Some(QueueKey::Chunks { database: table.database, node, is_late: self.needs_late_chunk(parts) })
     }
 
-    async fn run_group(self, members: Vec<Member>, table: &Arc<Table>, stamp: StatementStamp) {
-        let answer = match self.commit_members(&members, table, stamp).await {
-            // A member would meet the same nodes again, after the same wait.
-            Err(rejection @ (Rejection::OutcomeUnknown(_) | Rejection::NodeDown(_))) => Err(rejection),
-            Err(rejection) if members.len() == 1 => Err(rejection),
-            committed => Ok(committed.ok().flatten()),
-        };
-        for member in members {
-            // The send fails when the session is gone.
-            let _ = member.answer.send(answer.clone());
+    /// A chunk may have become late while the member waited.
+    fn pick_group(&self, key: QueueKey, member: &Member) -> GroupKind {
+        match key {
+            QueueKey::Shard { .. } => GroupKind::OfChunk(member.parts[0].chunks[0].0.id),
+            QueueKey::Chunks { is_late, .. } if is_late || self.needs_late_chunk(&member.parts) => GroupKind::Late,
+            QueueKey::Chunks { .. } => GroupKind::Prompt,
         }
     }
 
-    async fn commit_members(mut self, members: &[Member], table: &Arc<Table>, stamp: StatementStamp) -> GroupAnswer {
-        let Some(snapshot) = members.iter().map(|member| member.snapshot).max() else { return Ok(None) };
-        let Ok(rows) = concat_batches(members[0].rows.schema_ref(), members.iter().map(|member| &member.rows)) else {
-            return Ok(None);
+    fn needs_late_chunk(&self, parts: &[PlacedRows]) -> bool {
+        self.queues.late_chunks().has_any(chunks_of(parts).map(|chunk| chunk.id), Instant::now())
+    }
+
+    /// Awaits a group's commit, and notes the chunks whose answers are overdue.
+    async fn watch_answers<T>(
+        &self,
+        commit: impl Future<Output = T>,
+        kind: GroupKind,
+        chunks: &[ChunkId],
+        progress: &GroupProgress,
+    ) -> T {
+        let mut commit = pin!(commit);
+        if matches!(kind, GroupKind::OfChunk(_)) {
+            return commit.await;
+        }
+
+        let overdue_after = self.queues.late_chunks().overdue_after();
+        let ended = loop {
+            match tokio::time::timeout(overdue_after, &mut commit).await {
+                Ok(ended) => break ended,
+                Err(_) => self.queues.late_chunks().note_overdue(progress.awaited(chunks), Instant::now()),
+            }
         };
-        self.write_last(table, &rows, RowsByCell::try_new(table, &rows)?, StatementStamp { snapshot, ..stamp }).await?;
-        Ok(self.commit().await?)
+        if kind == GroupKind::Prompt {
+            self.queues.late_chunks().note_duration(progress.age());
+        }
+        ended
     }
 }
 
 impl TransactionClient {
     /// Commits all inserts that wait in a queue.
-    async fn run_round(
-        self,
-        key: QueueKey,
-        slots: Arc<Semaphore>,
-        table: Arc<Table>,
-        unique_keys: Vec<wire::LockedKey>,
-        stamp: StatementStamp,
-    ) {
-        let deadline = Instant::now() + SLOT_WAIT;
-        let _slot = timeout_at(deadline, slots.acquire_owned()).await;
-        self.inner.groups.gather(&key, deadline).await;
-        let mut groups = BTreeMap::<_, Vec<_>>::new();
-        for member in self.inner.groups.take(&key).into_iter().filter(|member| !member.answer.is_closed()) {
-            groups.entry(member.chunk).or_default().push(member);
+    async fn run_round(self, queue: Arc<CommitQueue<Member>>) {
+        let key = queue.key;
+        let (round, members) = self.inner.queues.start_round(queue).await;
+
+        let mut groups = BTreeMap::<GroupKind, Vec<Member>>::new();
+        for member in members.into_iter().filter(|member| !member.answer.is_closed()) {
+            groups.entry(self.inner.pick_group(key, &member)).or_default().push(member);
         }
-        let commit = |members| {
-            let mut group = self.begin();
-            group.held.unique_keys.clone_from(&unique_keys);
-            group.run_group(members, &table, stamp)
+
+        let round = Arc::new(round);
+        let mut running = Vec::with_capacity(groups.len());
+        for (kind, members) in groups {
+            // The round's next members do not wait for chunks that they do not need.
+            let is_awaited = kind != GroupKind::Late || matches!(key, QueueKey::Chunks { is_late: true, .. });
+            running.push(self.run_group(kind, members, is_awaited.then(|| Arc::clone(&round))));
+        }
+        drop(round);
+        join_all(running).await;
+    }
+
+    async fn run_group(&self, kind: GroupKind, mut members: Vec<Member>, round: Option<Arc<RoundGuard<Member>>>) {
+        for _ in 0..ATTEMPTS_MAX {
+            let failure = match self.commit_members(kind, &members).await {
+                Ok(commit) => {
+                    drop(round);
+                    return tell_all(members, Some(commit));
+                }
+                Err(failure) => failure,
+            };
+
+            for (position, member) in std::mem::take(&mut members).into_iter().enumerate() {
+                let verdict = failure.judge(position, chunks_of(&member.parts).map(|chunk| chunk.id));
+                match verdict {
+                    Verdict::Fails(rejection) => member.tell(Err(rejection)),
+                    Verdict::RunsAlone => member.tell(Ok(None)),
+                    Verdict::Stays if member.answer.is_closed() => {}
+                    Verdict::Stays => members.push(member),
+                }
+            }
+            if members.is_empty() {
+                return;
+            }
+        }
+        tell_all(members, None);
+    }
+
+    async fn commit_members(&self, kind: GroupKind, members: &[Member]) -> Result<Ts, Box<GroupFailure>> {
+        let fail = |rejection, rejected_chunks| {
+            let with_taken_keys = BTreeSet::new();
+            Box::new(GroupFailure { rejection, member_count: members.len(), rejected_chunks, with_taken_keys })
         };
-        groups.into_values().map(commit).collect::<FuturesUnordered<_>>().collect::<()>().await;
+        let united = unite_members(members).map_err(|rejection| fail(rejection, BTreeMap::new()))?;
+        let mut batches: Vec<TableBatch> = united.into_iter().map(|united| united.batch).collect();
+        put_safest_first(&mut batches, &self.inner.cluster.catalog.current());
+        let chunks: Vec<ChunkId> = batches.iter().map(|batch| batch.write.chunk).collect();
+        let has_keys = batches.iter().any(|batch| !batch.unique_keys.is_empty());
+
+        let progress = Arc::new(GroupProgress::start(members.len()));
+        let mut group = self.begin();
+        group.progress = Some(Arc::clone(&progress));
+        for basis in members.iter().filter_map(|member| member.basis.clone()) {
+            group.add_member_basis(basis);
+        }
+
+        let id = group.id;
+        let resolved = self.inner.open.watch_resolution(id.sequence.0);
+        let stamp = newest_stamp(members);
+        let commit = group.commit_batches(batches, members.iter().map(|member| member.bytes).sum(), stamp);
+        let rejection = match self.inner.watch_answers(commit, kind, &chunks, &progress).await {
+            Ok(commit) => return Ok(commit),
+            Err(rejection) => rejection,
+        };
+
+        let rejected_chunks = match kind {
+            GroupKind::OfChunk(chunk) => BTreeMap::from([(chunk, rejection.clone())]),
+            GroupKind::Prompt | GroupKind::Late => progress.rejections(),
+        };
+        let mut failure = fail(rejection, rejected_chunks);
+        if has_keys && members.len() > 1 {
+            // After a timeout a member may meet the group's locks, and then takes the path that waits for them.
+            let _ = tokio::time::timeout(RELEASE_WAIT, resolved).await;
+        }
+        if has_keys && failure.may_be_of_keys() {
+            let mut rejected = unite_members(members).unwrap_or_default();
+            rejected.retain(|united| failure.rejected_chunks.contains_key(&united.batch.write.chunk));
+            failure.with_taken_keys = self.inner.find_taken_keys(id, rejected, stamp).await;
+        }
+        Err(failure)
     }
 }
 
-impl CommitGroups {
-    /// Lets the sessions that are ready to run join first. On a busy gateway most writers wait for a thread, not for a
-    /// slot, and groups would stay small. An idle gateway returns from the yield at once.
-    async fn gather(&self, key: &QueueKey, deadline: Instant) {
-        let waiting_bytes = || self.lock().get(key).map_or(0, |queue| queue.waiting_bytes);
-        let mut counted = 0;
-        while Instant::now() < deadline {
-            let bytes = waiting_bytes();
-            // Inserts that find the round full commit alone, so it starts well before that.
-            if bytes == counted || bytes >= GROUP_BYTES_MAX / 2 {
-                return;
-            }
-            counted = bytes;
-            tokio::task::yield_now().await;
-        }
+impl Member {
+    fn tell(self, answer: GroupAnswer) {
+        // The send fails when the session is gone.
+        let _ = self.answer.send(answer);
     }
+}
 
-    fn enter(&self, key: QueueKey, chunk: Option<ChunkId>, rows: &RecordBatch, bytes: usize, snapshot: Ts) -> Place {
-        let mut queues = self.lock();
-        let new = || CommitQueue { slots: Arc::new(Semaphore::new(SLOTS)), waiting: Vec::new(), waiting_bytes: 0 };
-        let queue = queues.entry(key).or_insert_with(new);
-        let is_first = queue.waiting.is_empty();
-        let slot = is_first.then(|| Arc::clone(&queue.slots).try_acquire_owned().ok()).flatten();
-        let waiting_bytes = if is_first { bytes } else { queue.waiting_bytes + bytes };
-        if slot.is_some() || waiting_bytes > GROUP_BYTES_MAX {
-            return Place::Alone(slot);
-        }
-        let (answer, receiver) = oneshot::channel();
-        queue.waiting_bytes = waiting_bytes;
-        queue.waiting.push(Member { chunk, rows: rows.clone(), snapshot, answer });
-        Place::InGroup(receiver, is_first.then(|| Arc::clone(&queue.slots)))
+fn tell_all(members: Vec<Member>, commit: Option<Ts>) {
+    for member in members {
+        member.tell(Ok(commit));
     }
+}
 
-    fn take(&self, key: &QueueKey) -> Vec<Member> {
-        self.lock().get_mut(key).map(|queue| std::mem::take(&mut queue.waiting)).unwrap_or_default()
-    }
+fn unite_members(members: &[Member]) -> Result<Vec<UnitedBatch>, Rejection> {
+    unite(members.iter().map(|member| &*member.parts), true)
+}
 
-    pub fn forget_idle(&self) {
-        self.lock().retain(|_, queue| !queue.waiting.is_empty() || Arc::strong_count(&queue.slots) > 1);
+/// The first chunk gets the commit record. No member's outcome may depend on fewer replicas than its own rows have.
+fn put_safest_first(batches: &mut [TableBatch], view: &CatalogView) {
+    let replica_count = |batch: &TableBatch| view.chunk(batch.write.chunk).map_or(0, |chunk| chunk.in_sync.len());
+    if let Some(safest) = (0..batches.len()).min_by_key(|position| Reverse(replica_count(&batches[*position]))) {
+        batches.swap(0, safest);
     }
+}
 
-    fn lock(&self) -> MutexGuard<'_, HashMap<QueueKey, CommitQueue>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+/// The commit lies above the snapshots of all members (R4), and their keys are searched at the newest (R46).
+fn newest_stamp(members: &[Member]) -> StatementStamp {
+    let mut newest = members[0].stamp;
+    for member in members {
+        newest.snapshot = newest.snapshot.max(member.stamp.snapshot);
+        newest.version = newest.version.max(member.stamp.version);
     }
+    newest
+}
+
+fn chunks_of(parts: &[PlacedRows]) -> impl Iterator<Item = &Chunk> {
+    parts.iter().flat_map(|part| &part.chunks).map(|(chunk, _)| &**chunk)
+}
+
+/// Whether the rows must wait until one of their chunks has enough replicas again (R26).
+fn lacks_replicas(part: &PlacedRows) -> bool {
+    part.chunks.iter().any(|(chunk, _)| chunk.in_sync.len() < usize::from(part.table.in_sync_min))
 }

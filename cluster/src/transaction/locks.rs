@@ -81,8 +81,6 @@ pub(super) struct AcquiredLocks {
     pub last_marks: BTreeMap<ChunkId, u64>,
     /// For each of `chunks`, the value of `mark_count` at the first grant. A chunk that is locked whole has none.
     first_marks: BTreeMap<ChunkId, u64>,
-    /// Keys that the transaction's writes lock and check themselves.
-    pub unique_keys: Vec<wire::LockedKey>,
 }
 
 impl AcquiredLocks {

@@ -139,7 +139,7 @@ impl Transaction {
                     let _ = sender.send(Ok(()));
                     match decided {
                         Some((decide, commit)) => {
-                            resolve_all(Arc::clone(&self.inner), self.id, decide, commit, held).await
+                            resolve_all(Arc::clone(&self.inner), self.id, decide, commit, held, None).await
                         }
                         None => self.inner.close(self.id, held),
                     }

@@ -66,7 +66,7 @@ pub use scan::{
 pub use shard::{
     AppendedWrite, CaptureFacts, ChunkCapture, ChunkCopy, ChunkForm, ChunkSizes, ChunkSpec, CompactionLimits,
     CompressOutcome, CompressionOrder, CopyPart, DecompressOutcome, DifferenceSpec, DifferenceStream, KeyMatches,
-    KeySearch, OpenIntent, OrderBy, RecoveryReport, RestoreInput, RestorePart, ScanMemory, ScanStream, SegmentBytes,
+    KeySearch, OpenIntent, OrderBy, PendingAnswer, RecoveryReport, RestoreInput, RestorePart, ScanMemory, ScanStream, SegmentBytes,
     Shard, ShardOptions, ShardStatus, SortedScan, SortedStream, TierOutcome, UnreadScan, WriteAck,
 };
 pub use statistics::{FactAnswer, FactAnswers, SummaryAggregate};

@@ -35,13 +35,13 @@ pub struct PeerLinks {
 }
 
 struct Link {
-    queue: flume::Sender<QueuedMessage>,
+    queue: flume::Sender<QueuedMessages>,
     room: Arc<Semaphore>,
 }
 
-struct QueuedMessage {
-    chunk: ChunkId,
-    message: PeerMessage,
+/// Messages that leave in one batch.
+struct QueuedMessages {
+    messages: Vec<(ChunkId, PeerMessage)>,
     bytes: OwnedSemaphorePermit,
 }
 
@@ -50,15 +50,24 @@ impl PeerLinks {
         Self { peers, runtime: Handle::current(), open: Mutex::default() }
     }
 
-    /// Queues a message. Shards call this on their own threads.
-    pub fn send(&self, to: NodeId, chunk: ChunkId, message: PeerMessage) {
-        let records = if let PeerMessage::Append(append) = &message { append.records.as_slice() } else { &[] };
-        let bytes = size_of::<QueuedMessage>() + records.iter().map(LogRecord::bytes).sum::<usize>();
+    /// Queues messages for a node. Shards call this on their own threads. Single messages would each wake the link,
+    /// and leave as many small batches.
+    pub fn send(&self, to: NodeId, messages: Vec<(ChunkId, PeerMessage)>) {
         let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
         let link = open.entry(to).or_insert_with(|| self.start_link(to));
-        if let Ok(bytes) = Arc::clone(&link.room).try_acquire_many_owned(bytes.min(QUEUE_BYTES_MAX) as u32) {
-            // The send fails when this node has stopped.
-            let _ = link.queue.send(QueuedMessage { chunk, message, bytes });
+
+        let mut batch = Vec::with_capacity(messages.len());
+        let mut bytes = 0;
+        for (chunk, message) in messages {
+            let records = if let PeerMessage::Append(append) = &message { append.records.as_slice() } else { &[] };
+            bytes += size_of::<(ChunkId, PeerMessage)>() + records.iter().map(LogRecord::bytes).sum::<usize>();
+            batch.push((chunk, message));
+            if bytes >= BATCH_BYTES {
+                link.push(std::mem::take(&mut batch), std::mem::take(&mut bytes));
+            }
+        }
+        if !batch.is_empty() {
+            link.push(batch, bytes);
         }
     }
 
@@ -69,7 +78,16 @@ impl PeerLinks {
     }
 }
 
-async fn keep_link(peers: &Arc<ReplicationPeers>, to: NodeId, queued: flume::Receiver<QueuedMessage>) {
+impl Link {
+    fn push(&self, messages: Vec<(ChunkId, PeerMessage)>, bytes: usize) {
+        if let Ok(bytes) = Arc::clone(&self.room).try_acquire_many_owned(bytes.min(QUEUE_BYTES_MAX) as u32) {
+            // The send fails when this node has stopped.
+            let _ = self.queue.send(QueuedMessages { messages, bytes });
+        }
+    }
+}
+
+async fn keep_link(peers: &Arc<ReplicationPeers>, to: NodeId, queued: flume::Receiver<QueuedMessages>) {
     while let Ok(first) = queued.recv_async().await {
         if let Err(error) = stream_to(peers, to, first, queued.clone()).await {
             debug!(%to, %error, "replication stream ended");
@@ -83,8 +101,8 @@ async fn keep_link(peers: &Arc<ReplicationPeers>, to: NodeId, queued: flume::Rec
 async fn stream_to(
     peers: &Arc<ReplicationPeers>,
     to: NodeId,
-    first: QueuedMessage,
-    queued: flume::Receiver<QueuedMessage>,
+    first: QueuedMessages,
+    queued: flume::Receiver<QueuedMessages>,
 ) -> Result<(), Rejection> {
     let known = incarnation(&peers.view(), to);
     let mut client = peers.client(to, TrafficClass::Replication)?;
@@ -103,9 +121,9 @@ fn incarnation(view: &CatalogView, node: NodeId) -> Option<Incarnation> {
 struct Batches {
     peers: Arc<ReplicationPeers>,
     to: NodeId,
-    first: Option<QueuedMessage>,
-    next: RecvStream<'static, QueuedMessage>,
-    queued: flume::Receiver<QueuedMessage>,
+    first: Option<QueuedMessages>,
+    next: RecvStream<'static, QueuedMessages>,
+    queued: flume::Receiver<QueuedMessages>,
     /// Closed when the call is given up. The connection owns the body, which must not take the next call's messages.
     ended: oneshot::Receiver<()>,
 }
@@ -128,10 +146,10 @@ impl Stream for Batches {
     }
 }
 
-fn fill_batch(first: QueuedMessage, queued: &flume::Receiver<QueuedMessage>) -> Vec<wire::ReplicaMessage> {
+fn fill_batch(first: QueuedMessages, queued: &flume::Receiver<QueuedMessages>) -> Vec<wire::ReplicaMessage> {
     let (mut batch, mut bytes) = (Vec::new(), 0);
     for next in std::iter::once(first).chain(queued.try_iter()) {
-        batch.push(messages::encode(next.chunk, &next.message));
+        batch.extend(next.messages.iter().map(|(chunk, message)| messages::encode(*chunk, message)));
         bytes += next.bytes.num_permits();
         if bytes >= BATCH_BYTES {
             break;

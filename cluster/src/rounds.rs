@@ -1,0 +1,10 @@
+//! The core of group commit (R50, R65, R66): when a round starts, who is kept apart, and what follows a failure. No
+//! I/O, clock or randomness: `transaction` runs the rounds.
+
+mod queue;
+mod suspects;
+mod verdict;
+
+pub use queue::{QueueEntry, RoundNumber, RoundQueue};
+pub use suspects::{LateChunks, Suspects};
+pub use verdict::{GroupFailure, Verdict};

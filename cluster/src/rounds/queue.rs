@@ -1,0 +1,157 @@
+//! Inserts that wait for their round. A paced queue runs one round at a time, and lets the members of the last one
+//! return before the next starts (R65). Its messages thus follow the duration of rounds, and not the number of inserts.
+
+use std::time::{Duration, Instant};
+
+/// Rounds that run at a time, unless the queue is paced: one is being synced while the next one travels.
+const RUNNING_MAX: usize = 2;
+/// Size of a round: a quarter of the longest write.
+const ROUND_BYTES_MAX: usize = 16 << 20;
+/// Size from which a round is not paced. Inserts that find it full commit alone, so it starts well before that.
+const FULL_BYTES: usize = ROUND_BYTES_MAX / 2;
+/// Duration of rounds from which they are paced. Timers cannot wait for less than half of it.
+const PACED_DURATION_MIN: Duration = Duration::from_millis(2);
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RoundNumber(u64);
+
+pub struct RoundQueue<M> {
+    may_pace: bool,
+    waiting: Vec<M>,
+    waiting_bytes: usize,
+    /// The rounds that hold back the next one, oldest first.
+    running: Vec<RunningRound>,
+    last_number: RoundNumber,
+    last_duration: Duration,
+    expected: Option<ExpectedMembers>,
+}
+
+struct RunningRound {
+    number: RoundNumber,
+    member_count: usize,
+    /// The time from which no other round waits for this one.
+    stalled_at: Instant,
+    started_at: Instant,
+}
+
+/// The writers that were in flight when a round ended, and the end of the wait for them.
+#[derive(Clone, Copy)]
+struct ExpectedMembers {
+    count: usize,
+    until: Instant,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub enum QueueEntry {
+    /// The insert commits by itself at once. With a number it counts as a round, whose end must be noted.
+    Alone(Option<RoundNumber>),
+    /// The insert waits, and its caller must start the round.
+    First,
+    Joined,
+}
+
+impl<M> RoundQueue<M> {
+    #[must_use]
+    pub fn new(may_pace: bool) -> Self {
+        Self {
+            may_pace,
+            waiting: Vec::new(),
+            waiting_bytes: 0,
+            running: Vec::new(),
+            last_number: RoundNumber::default(),
+            last_duration: Duration::ZERO,
+            expected: None,
+        }
+    }
+
+    /// Takes an insert of this size. If it runs alone, it holds back others for at most `patience`.
+    pub fn enter(&mut self, member: impl FnOnce() -> M, bytes: usize, patience: Duration, now: Instant) -> QueueEntry {
+        self.forget_past(now);
+        if self.waiting.is_empty() && self.has_room_for_one() {
+            return QueueEntry::Alone(Some(self.begin(1, patience, now)));
+        }
+        if self.waiting_bytes + bytes > ROUND_BYTES_MAX {
+            return QueueEntry::Alone(None);
+        }
+
+        self.waiting.push(member());
+        self.waiting_bytes += bytes;
+        if self.waiting.len() == 1 { QueueEntry::First } else { QueueEntry::Joined }
+    }
+
+    /// The time until which the waiting members stay, unless others come or a round ends. `None`: they may start.
+    pub fn wait_until(&mut self, now: Instant) -> Option<Instant> {
+        self.forget_past(now);
+        let is_paced = self.is_paced() && !self.is_full();
+        let running_max = if is_paced { 1 } else { RUNNING_MAX };
+        if self.running.len() >= running_max {
+            return self.running.iter().map(|round| round.stalled_at).min();
+        }
+
+        let expected = self.expected?;
+        (is_paced && self.waiting.len() < expected.count).then_some(expected.until)
+    }
+
+    /// Starts a round with all waiting members. It holds back others for at most `patience`.
+    pub fn start(&mut self, patience: Duration, now: Instant) -> (RoundNumber, Vec<M>) {
+        let members = std::mem::take(&mut self.waiting);
+        self.waiting_bytes = 0;
+        (self.begin(members.len(), patience, now), members)
+    }
+
+    /// Notes the end of a round. Its members must hear of it afterwards, or those that return would count twice.
+    pub fn end(&mut self, number: RoundNumber, now: Instant) {
+        self.forget_past(now);
+        let Some(position) = self.running.iter().position(|round| round.number == number) else { return };
+
+        let in_flight = self.running_members() + self.waiting.len();
+        let count = self.expected.map_or(in_flight, |expected| expected.count.max(in_flight));
+        self.last_duration = now - self.running.remove(position).started_at;
+        self.expected = Some(ExpectedMembers { count, until: now + self.last_duration / 2 });
+    }
+
+    #[must_use]
+    pub fn waiting_count(&self) -> usize {
+        self.waiting.len()
+    }
+
+    #[must_use]
+    pub fn is_full(&self) -> bool {
+        self.waiting_bytes >= FULL_BYTES
+    }
+
+    /// Whether the queue has no members and expects none.
+    pub fn is_idle(&mut self, now: Instant) -> bool {
+        self.forget_past(now);
+        self.waiting.is_empty() && self.running.is_empty() && self.expected.is_none()
+    }
+
+    /// Two writers gain nothing by waiting for one another.
+    fn has_room_for_one(&self) -> bool {
+        if !self.is_paced() {
+            return self.running.len() < RUNNING_MAX;
+        }
+        self.running_members() < RUNNING_MAX && self.expected.is_none_or(|expected| expected.count <= RUNNING_MAX)
+    }
+
+    fn is_paced(&self) -> bool {
+        self.may_pace && self.last_duration >= PACED_DURATION_MIN
+    }
+
+    fn running_members(&self) -> usize {
+        self.running.iter().map(|round| round.member_count).sum()
+    }
+
+    fn begin(&mut self, member_count: usize, patience: Duration, now: Instant) -> RoundNumber {
+        self.last_number.0 += 1;
+        self.expected = None;
+        let number = self.last_number;
+        self.running.push(RunningRound { number, member_count, stalled_at: now + patience, started_at: now });
+        number
+    }
+
+    fn forget_past(&mut self, now: Instant) {
+        self.running.retain(|round| now < round.stalled_at);
+        self.expected.take_if(|expected| expected.until <= now);
+    }
+}

@@ -1,0 +1,160 @@
+//! A gateway's queues of inserts, around the cores that pace them and that keep suspects apart (R50, R65, R66).
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use meridian_proto::{DatabaseId, NodeId, ShardId, TableId};
+use tokio::sync::Notify;
+
+use crate::rounds::{LateChunks, QueueEntry, RoundNumber, RoundQueue, Suspects};
+
+/// Time for which a round holds back the next one where its chunks may be slow, so that a commit that hangs stops no
+/// others. With a shorter one, groups would shrink just when an overloaded cluster needs them most.
+const PATIENCE_MAX: Duration = Duration::from_secs(2);
+/// Time for which a sender writes alone after one of its keys was taken.
+const ALONE_FOR: Duration = Duration::from_secs(5);
+
+pub(super) struct CommitQueues<M> {
+    queues: Mutex<HashMap<QueueKey, Arc<CommitQueue<M>>>>,
+    late_chunks: Mutex<LateChunks>,
+    /// Hashes of the first series of inserts whose keys were taken. A sender mostly begins with the same series.
+    repeating_senders: Mutex<Suspects<u128>>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) enum QueueKey {
+    /// Inserts into single chunks of a shard. Each chunk has its own group, and all share the sync of their round.
+    Shard { table: TableId, node: NodeId, shard: ShardId },
+    /// Inserts into several chunks. `node` is their only primary, if they have one; otherwise the queue is paced.
+    Chunks { database: DatabaseId, node: Option<NodeId>, is_late: bool },
+}
+
+pub(super) struct CommitQueue<M> {
+    pub key: QueueKey,
+    core: Mutex<RoundQueue<M>>,
+    /// Wakes the task that starts the next round.
+    changed: Notify,
+}
+
+/// A running round, which ends when this is dropped.
+pub(super) struct RoundGuard<M> {
+    queue: Arc<CommitQueue<M>>,
+    number: RoundNumber,
+}
+
+pub(super) enum QueuePlace<M> {
+    Alone(Option<RoundGuard<M>>),
+    /// The round's first member gets the queue, and starts the round.
+    Waiting(Option<Arc<CommitQueue<M>>>),
+}
+
+impl<M> Default for CommitQueues<M> {
+    fn default() -> Self {
+        Self {
+            queues: Mutex::default(),
+            late_chunks: Mutex::default(),
+            repeating_senders: Mutex::new(Suspects::new(ALONE_FOR)),
+        }
+    }
+}
+
+impl<M> CommitQueues<M> {
+    pub fn enter(&self, key: QueueKey, bytes: usize, member: impl FnOnce() -> M) -> QueuePlace<M> {
+        let queue = Arc::clone(lock(&self.queues).entry(key).or_insert_with(|| Arc::new(CommitQueue::new(key))));
+        let patience = self.patience_of(key);
+
+        let mut core = lock(&queue.core);
+        let now = Instant::now();
+        let entry = core.enter(member, bytes, patience, now);
+        let is_due = entry == QueueEntry::Joined && core.wait_until(now).is_none();
+        drop(core);
+
+        if is_due {
+            queue.changed.notify_waiters();
+        }
+        match entry {
+            QueueEntry::Alone(number) => QueuePlace::Alone(number.map(|number| RoundGuard { queue, number })),
+            QueueEntry::First => QueuePlace::Waiting(Some(queue)),
+            QueueEntry::Joined => QueuePlace::Waiting(None),
+        }
+    }
+
+    /// Waits until the queue's next round is due, and takes its members.
+    pub async fn start_round(&self, queue: Arc<CommitQueue<M>>) -> (RoundGuard<M>, Vec<M>) {
+        queue.wait_until_due().await;
+        queue.let_ready_sessions_join().await;
+
+        let patience = self.patience_of(queue.key);
+        let (number, members) = lock(&queue.core).start(patience, Instant::now());
+        (RoundGuard { queue, number }, members)
+    }
+
+    pub fn late_chunks(&self) -> MutexGuard<'_, LateChunks> {
+        lock(&self.late_chunks)
+    }
+
+    pub fn repeating_senders(&self) -> MutexGuard<'_, Suspects<u128>> {
+        lock(&self.repeating_senders)
+    }
+
+    pub fn forget_idle(&self) {
+        let now = Instant::now();
+        lock(&self.queues).retain(|_, queue| Arc::strong_count(queue) > 1 || !lock(&queue.core).is_idle(now));
+        self.late_chunks().forget_expired(now);
+        self.repeating_senders().forget_expired(now);
+    }
+
+    fn patience_of(&self, key: QueueKey) -> Duration {
+        match key {
+            QueueKey::Chunks { is_late: false, .. } => self.late_chunks().patience().min(PATIENCE_MAX),
+            QueueKey::Chunks { is_late: true, .. } | QueueKey::Shard { .. } => PATIENCE_MAX,
+        }
+    }
+}
+
+impl<M> CommitQueue<M> {
+    fn new(key: QueueKey) -> Self {
+        // A wait saves messages only where an insert needs several nodes.
+        let may_pace = matches!(key, QueueKey::Chunks { node: None, .. });
+        Self { key, core: Mutex::new(RoundQueue::new(may_pace)), changed: Notify::new() }
+    }
+
+    async fn wait_until_due(&self) {
+        loop {
+            let changed = self.changed.notified();
+            let until = lock(&self.core).wait_until(Instant::now());
+            let Some(until) = until else { return };
+            // The core tells whether the wait is over.
+            let _ = tokio::time::timeout_at(until.into(), changed).await;
+        }
+    }
+
+    /// On a busy gateway most writers wait for a thread, not for a round, and groups that are not paced would stay
+    /// small. An idle gateway returns from the yield at once.
+    async fn let_ready_sessions_join(&self) {
+        let deadline = Instant::now() + PATIENCE_MAX;
+        let mut counted = 0;
+        while Instant::now() < deadline {
+            {
+                let core = lock(&self.core);
+                if core.waiting_count() == counted || core.is_full() {
+                    return;
+                }
+                counted = core.waiting_count();
+            }
+            tokio::task::yield_now().await;
+        }
+    }
+}
+
+impl<M> Drop for RoundGuard<M> {
+    fn drop(&mut self) {
+        lock(&self.queue.core).end(self.number, Instant::now());
+        self.queue.changed.notify_waiters();
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
