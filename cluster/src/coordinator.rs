@@ -39,6 +39,8 @@ pub struct DecisionRequest {
     pub participants: Vec<ChunkId>,
     /// Write batches that the commit record's chunk must have before it may commit.
     pub batches: u32,
+    /// Whether the decision releases the transaction's locks on that chunk's node.
+    pub releases_locks: bool,
 }
 
 /// How a transaction ends.
@@ -161,6 +163,7 @@ impl CommitCoordinator {
             participants: self.batches.keys().copied().collect(),
             batches: self.batches.get(&record_chunk).copied().unwrap_or(0)
                 - self.rejected.get(&record_chunk).copied().unwrap_or(0),
+            releases_locks: false,
         }
     }
 }
@@ -193,7 +196,13 @@ mod tests {
             coordinator.note_acknowledged(Ts(max_read));
         }
         let participants = vec![ChunkId(3), ChunkId(7), ChunkId(9)];
-        let decide = DecisionRequest { record_chunk: ChunkId(7), floor: Ts(60), participants, batches: 2 };
+        let decide = DecisionRequest {
+            record_chunk: ChunkId(7),
+            floor: Ts(60),
+            participants,
+            batches: 2,
+            releases_locks: false,
+        };
         assert_eq!(coordinator.end(), CommitAction::Decide(decide.clone()));
         assert_eq!(coordinator.abort(), Some(decide));
     }

@@ -16,6 +16,7 @@ mod lock_rounds;
 mod lock_marks;
 
 mod ending;
+mod last_call;
 mod floor;
 mod in_sync_min;
 mod single;
@@ -748,7 +749,7 @@ fn decide_request(id: TransactionId, route: Route, decide: &DecisionRequest, com
         max_read: decide.floor.0,
         participants: decide.participants.iter().map(|chunk| chunk.0).collect(),
         pieces: decide.batches,
-        releases_locks: false,
+        releases_locks: decide.releases_locks,
     }
 }
 

@@ -132,6 +132,7 @@ impl DataServiceState {
             max_read: Ts(0),
             participants: vec![],
             batch_count: 0,
+            releases_locks: false,
         };
         if self.decide(abort).await?.commit == 0 {
             info!(%transaction, record_chunk = %record_chunk.chunk, "aborted a transaction whose gateway is silent");

@@ -39,6 +39,8 @@ pub struct WriteCall {
     pub kept_columns: Vec<u32>,
     /// Keys that the shard locks and checks before it appends the rows.
     pub unique_keys: Vec<wire::LockedKey>,
+    /// Whether the commit of a write in one phase releases all locks of its transaction.
+    pub releases_locks: bool,
 }
 
 pub struct LockCall {
@@ -87,6 +89,8 @@ pub struct DecideCall {
     pub max_read: Ts,
     pub participants: Vec<ChunkId>,
     pub batch_count: u32,
+    /// Whether the decision releases all locks of the transaction.
+    pub releases_locks: bool,
 }
 
 pub struct ResolveCall {
@@ -176,6 +180,7 @@ impl TryFrom<wire::WriteRequest> for WriteCall {
             has_locks: wire.has_locks,
             portion: wire.portion,
             unique_keys: wire.unique_keys,
+            releases_locks: wire.releases_locks && mode == WriteMode::OnePhase,
             lock: wire.lock.filter(|_| floor.is_some()).map(|lock| locks_of(&lock, chunk)).transpose()?,
         })
     }
@@ -258,6 +263,7 @@ impl TryFrom<wire::DecideRequest> for DecideCall {
             max_read: Ts(wire.max_read),
             participants: wire.participants.into_iter().map(ChunkId).collect(),
             batch_count: wire.pieces,
+            releases_locks: wire.releases_locks,
         })
     }
 }

@@ -139,6 +139,16 @@ impl DataService {
 
 impl DataServiceState {
     pub(crate) async fn decide(&self, call: DecideCall) -> Result<wire::DecideResponse, Rejection> {
+        let releasing = call.releases_locks.then_some(call.transaction);
+        let response = self.log_decision(call).await?;
+        if let Some(transaction) = releasing {
+            // R65: only now. The next holder of a key would take an undecided row for absent.
+            self.locks.release(transaction);
+        }
+        Ok(response)
+    }
+
+    async fn log_decision(&self, call: DecideCall) -> Result<wire::DecideResponse, Rejection> {
         let local = match self.local_chunk(call.version, call.record_chunk).await {
             Err(Rejection::Dropping(chunk)) => {
                 return Ok(wire::DecideResponse { commit: commit_of(self.abandon(chunk, call.transaction).await?) });

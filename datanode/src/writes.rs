@@ -65,12 +65,15 @@ type JobAnswer<T> = (Vec<Result<T, Rejection>>, Option<Result<CommitDecision, Re
 
 impl DataServiceState {
     pub(crate) async fn write(&self, call: WriteCall) -> Result<wire::WriteResponse, Rejection> {
+        let releasing = call.releases_locks.then_some(call.write.transaction);
         let (admission, write) = self.admit_write(call).await?;
         let WriteAck { commit, max_read, row_count } = self.write_alone(admission, write).await?;
+        self.unlock(releasing);
         Ok(wire::WriteResponse { commit: commit.unwrap_or_default().0, max_read: max_read.0, row_count })
     }
 
     pub(crate) async fn write_many(&self, request: wire::WriteManyRequest) -> wire::WriteManyResponse {
+        let releases_locks = request.decide.as_ref().is_some_and(|decide| decide.releases_locks);
         let decide = self.admit_decision(request.decide).await;
         let (count, mut results, mut waiting) = (request.writes.len(), Vec::new(), Vec::new());
         let mut by_shard: BTreeMap<ShardId, (Vec<u32>, Vec<_>)> = BTreeMap::new();
@@ -109,6 +112,9 @@ impl DataServiceState {
                 Ok(written) => response.max_read = response.max_read.max(written.max_read.0),
                 Err(rejection) => drop(response.refusals.insert(position, rejection.into())),
             }
+        }
+        if releases_locks && response.decided.is_some() {
+            self.unlock(decide.map(|(_, decide)| decide.transaction));
         }
         response
     }

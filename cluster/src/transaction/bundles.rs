@@ -173,7 +173,8 @@ impl Inner {
     ) -> Result<wire::WriteManyResponse, SendError> {
         let (view, first) = (self.cluster.catalog.current(), writes[0].0.chunk);
         let route_to = |chunk| route(&view, chunk).map_err(|rejection| SendError { rejection, sent: false });
-        let mut request = wire::WriteManyRequest { writes: Vec::with_capacity(writes.len()), decide, outcomes: Vec::new() };
+        let mut request =
+            wire::WriteManyRequest { writes: Vec::with_capacity(writes.len()), decide, outcomes: Vec::new() };
         for (header, write) in writes {
             let to = route_to(header.chunk)?;
             let catalog_version = write.catalog_version.max(to.version.0);

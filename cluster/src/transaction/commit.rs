@@ -1,6 +1,8 @@
 //! The commit of a transaction without DDL. Its unsent write batches go out first, to all nodes at once. Batches for
 //! the commit record's shard are kept back, and share one call and one sync with that record (R47).
 
+use std::collections::BTreeSet;
+
 use meridian_proto::catalog::Chunk;
 use meridian_proto::{ChunkId, Rejection, Ts};
 
@@ -41,8 +43,10 @@ impl Transaction {
         let commit = match self.core.end() {
             CommitAction::Nothing => None,
             CommitAction::Committed(commit) => Some(commit),
-            CommitAction::Decide(decide) => {
+            CommitAction::Decide(mut decide) => {
+                let release = self.release_with(&mut decide, &BTreeSet::new());
                 let commit = self.ask_for_commit(&decide).await?;
+                self.note_released(release);
                 return self.finish_commit(decide, commit).await;
             }
         };
@@ -82,14 +86,15 @@ impl Transaction {
             return None;
         }
         let CommitAction::Decide(mut decide) = self.core.end_with(writes.len()) else { return None };
+        let along: BTreeSet<ChunkId> = writes.iter().map(|(header, _)| header.chunk).collect();
+        let release = self.release_with(&mut decide, &along);
         let to = route(&self.inner.cluster.catalog.current(), decide.record_chunk).ok();
         let (request, patience) = (to.map(|to| decide_request(self.id, to, &decide, true)), RetryBudget::statement());
         self.may_be_committed = true;
         let answer = self.inner.try_bundle(&writes, request, patience).await;
         if let Some(decided) = answer.as_ref().ok().and_then(|answer| answer.decided) {
-            decide.participants.retain(|chunk| {
-                *chunk == decide.record_chunk || writes.iter().all(|(header, _)| header.chunk != *chunk)
-            });
+            self.note_released(release);
+            decide.participants.retain(|chunk| *chunk == decide.record_chunk || !along.contains(chunk));
             return Some((decide, Ts(decided.commit)));
         }
         self.may_be_committed = answer.as_ref().map_or_else(|error| error.sent, |answer| answer.is_in_doubt);

@@ -81,9 +81,13 @@ impl Transaction {
         }
 
         request.mode = Some(wire::write_request::Mode::OnePhase(wire::OnePhase { floor: floor.0 }));
+        let release = self.pick_release(chunk);
+        request.releases_locks = release.is_some();
+
         let sent = self.inner.send_batch(self.core.only_batch(chunk), request).await;
         let response = sent.inspect_err(|rejection| self.failed = Some(rejection.clone()))?;
         self.core.committed_at_once(Ts(response.commit));
+        self.note_released(release);
         Ok(())
     }
 }

@@ -107,6 +107,11 @@ impl AcquiredLocks {
         true
     }
 
+    /// Notes that a node has released its locks. Only the release of the others may follow.
+    pub fn forget_node(&mut self, node: NodeId, view: &CatalogView) {
+        *self = Self { traced: std::mem::take(&mut self.traced), ..self.outside_of(&BTreeSet::from([node]), view) };
+    }
+
     /// The locks on all other nodes than these, for their release.
     pub fn outside_of(&self, nodes: &BTreeSet<NodeId>, view: &CatalogView) -> Self {
         let primaries = self.requested.iter().filter_map(|chunk| view.chunk(*chunk)).map(|chunk| chunk.primary);

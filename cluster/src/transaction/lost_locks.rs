@@ -42,7 +42,7 @@ async fn abort_if_lost(inner: Arc<Inner>, id: TransactionId, chunk: ChunkId) {
         return;
     };
     info!(transaction = %id, %chunk, "aborting a transaction that has lost its locks");
-    let abort = DecisionRequest { record_chunk, floor: Ts(0), participants, batches: 0 };
+    let abort = DecisionRequest { record_chunk, floor: Ts(0), participants, batches: 0, releases_locks: false };
     let held = || AcquiredLocks::in_chunks(locked.clone());
     let recorded = async {
         match inner.decide(id, &abort, false, RetryBudget::statement()).await {

@@ -71,7 +71,8 @@ impl TransactionClient {
         let view = inner.cluster.catalog.wait_for(version, deadline()).await?;
         let Some(pending_ddl) = view.pending_ddl(oid) else { return Ok(()) };
         if let Some(IntentChunks { transaction, record_chunk, participants }) = pending_ddl.intents.clone() {
-            let decide = DecisionRequest { record_chunk, floor: Ts(0), participants, batches: 0 };
+            let decide =
+                DecisionRequest { record_chunk, floor: Ts(0), participants, batches: 0, releases_locks: false };
             let commit = match pending_ddl.commit {
                 Some(commit) => commit,
                 None => inner.decide(transaction, &decide, false, RetryBudget::statement()).await?,
