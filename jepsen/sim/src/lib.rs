@@ -10,7 +10,7 @@
 //!
 //! `timelines` starts old copies and clones of a cluster on its store. `row_locks` sets the lock table against
 //! PostgreSQL's conflicts, during an upgrade. `slowness` lets the judge of slow nodes watch clusters with and without
-//! one.
+//! one. `rounds` lets writers share commits beside slow chunks and bad rows.
 
 pub mod cluster;
 pub mod ledger;
@@ -18,6 +18,7 @@ pub mod seeds;
 
 pub mod engine;
 pub mod model;
+pub mod rounds;
 pub mod row_locks;
 pub mod slowness;
 pub mod steps;

@@ -76,6 +76,10 @@ plants! {
     IntentFloorRises,
     /// R48: a read by key passes a transaction that only deletes its key.
     PointReadPassesTombstones,
+    /// R65: an outcome counts as logged once the bundle that has carried it is answered.
+    CarriedOutcomeTakenForLogged,
+    /// R65: a request to commit releases its locks when it arrives.
+    LocksEndBeforeDecision,
 }
 
 impl ClusterBug {
@@ -88,6 +92,12 @@ impl ClusterBug {
     #[must_use]
     pub fn is_built_in(self) -> bool {
         cfg!(debug_assertions) || self.in_core().is_none()
+    }
+
+    /// Whether random runs can meet the bug. The others lie in calls that only scripts make.
+    #[must_use]
+    pub fn is_in_random_runs(self) -> bool {
+        !matches!(self, Self::CarriedOutcomeTakenForLogged | Self::LocksEndBeforeDecision)
     }
 
     pub(super) fn in_core(self) -> Option<EngineBug> {

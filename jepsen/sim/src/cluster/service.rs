@@ -18,6 +18,8 @@ use super::store::SimRow;
 
 /// Ticks without a renewal after which a transaction is aborted (R13).
 const SILENCE_TICKS: u64 = 15;
+/// Time for which a busy shard lets a request wait.
+const SHARD_WAIT_MS: u64 = 40;
 
 /// A chunk as a request's sender knows it (R2).
 #[derive(Clone, Copy)]
@@ -178,6 +180,40 @@ impl SimNode {
             replica.resolve(&resolve).inspect(|_| _ = locks.table.release(transaction))
         })
         .await
+    }
+
+    /// Appends a commit that a bundle has carried, and tells without a wait whether it is logged (R65).
+    pub async fn take_carried(
+        self: Rc<Self>,
+        route: SimRoute,
+        id: TransactionId,
+        commit: Ts,
+    ) -> Result<bool, Rejection> {
+        let resolve = ResolveIntent { chunk: route.chunk, epoch: route.epoch, transaction: id, commit: Some(commit) };
+        self.serve(route, |SimChunk { replica, locks, .. }| {
+            let is_logged = replica.resolve(&resolve)? == ReplicaReply::Done(());
+            locks.table.release(id);
+            Ok(ReplicaReply::Done(is_logged))
+        })
+        .await
+    }
+
+    /// Like [`Self::decide`], and releases the transaction's locks (R65). The request first waits for its shard.
+    pub async fn decide_and_release(
+        self: Rc<Self>,
+        route: SimRoute,
+        decide: DecideTransaction,
+    ) -> Result<Option<Ts>, Rejection> {
+        let transaction = decide.transaction;
+        let release = || self.drive(route.chunk, |chunk| chunk.locks.table.release(transaction));
+        if self.cluster().has(ClusterBug::LocksEndBeforeDecision) {
+            release();
+        }
+
+        self.member.process.sleep(SHARD_WAIT_MS).await;
+        let outcome = Rc::clone(&self).decide(route, decide).await?;
+        release();
+        Ok(outcome)
     }
 
     /// Returns a reader's view, and the LSN up to which the scan needs the log. With a `key`, the view is right

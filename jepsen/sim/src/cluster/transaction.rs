@@ -264,6 +264,42 @@ impl SimTransaction {
         outcome.is_some()
     }
 
+    /// Commits as a round does: the decision releases locks, and the next bundles carry the outcome (R65).
+    pub async fn commit_as_round(self) -> Result<Option<Ts>, Rejection> {
+        let (gateway, transaction) = (&self.gateway, self.id);
+        let CommitAction::Decide(at) = self.core.end() else { return Ok(None) };
+        let decide = DecideTransaction {
+            chunk: at.record_chunk,
+            epoch: Epoch(0),
+            transaction,
+            commit: true,
+            max_read: at.floor,
+            participants: at.participants,
+            batch_count: at.batches,
+        };
+        let ask = async move |node: Rc<SimNode>, route| node.decide_and_release(route, decide).await;
+        let outcome = gateway.call_with_retries(at.record_chunk, ask).await?;
+        gateway.cluster().history.borrow_mut().tell(transaction, outcome);
+
+        let mut unlogged = Vec::new();
+        for chunk in self.core.participants().filter(|chunk| *chunk != at.record_chunk) {
+            let is_logged = match outcome {
+                Some(commit) => {
+                    let carry =
+                        async move |node: Rc<SimNode>, route| node.take_carried(route, transaction, commit).await;
+                    let is_assumed = gateway.cluster().has(ClusterBug::CarriedOutcomeTakenForLogged);
+                    gateway.member.ask(chunk, carry).await.is_ok_and(|is_logged| is_logged || is_assumed)
+                }
+                None => false,
+            };
+            if !is_logged {
+                unlogged.push(chunk);
+            }
+        }
+        self.resolve(unlogged.into_iter(), outcome).await;
+        Ok(outcome)
+    }
+
     async fn resolve(&self, chunks: impl Iterator<Item = ChunkId>, outcome: Option<Ts>) {
         let id = self.id;
         let tell = |chunk| {

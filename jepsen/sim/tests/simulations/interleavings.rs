@@ -593,3 +593,34 @@ mod progress {
         });
     }
 }
+
+mod rounds {
+    use super::*;
+
+    #[test]
+    fn primary_is_lost_with_a_carried_outcome() {
+        check(&[P, B], &[CarriedOutcomeTakenForLogged], async |cluster, g, h| {
+            let transaction = with_intents(g, &[Y, X]).await;
+            cluster.network.set(P, B, Cut);
+            let later = async {
+                pass(100).await;
+                // This write lets Y forget the commit records that no participant needs any more.
+                assert!(g.execute(Y, Insert).await);
+                fail_over(cluster).await;
+            };
+            assert!(join!(transaction.commit_as_round(), later).0.unwrap().is_some());
+            assert_eq!(h.count().await, Ok(3));
+        });
+    }
+
+    #[test]
+    fn key_is_wanted_while_its_commit_waits_for_the_shard() {
+        check(&[P, B], &[LocksEndBeforeDecision], async |_, g, h| {
+            let mut transaction = g.begin();
+            transaction.run(X, Upsert(1)).await.unwrap();
+            let (committed, is_replaced) = join!(transaction.commit_as_round(), h.execute(X, Upsert(1)));
+            assert!(committed.unwrap().is_some() && is_replaced);
+            assert_eq!(h.count().await, Ok(1));
+        });
+    }
+}

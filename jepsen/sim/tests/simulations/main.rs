@@ -4,6 +4,7 @@ mod backups;
 mod engine;
 mod interleavings;
 mod model;
+mod rounds;
 mod row_locks;
 mod seeds;
 mod slow_nodes;

@@ -63,6 +63,7 @@ fn planted_bugs_are_caught_by_random_runs() {
         println!("{plant:?} at seed {seed}: {broken}");
         run(seed, None).is_err()
     };
-    let missed: Vec<_> = CLUSTER_BUGS.iter().filter(|plant| plant.is_built_in()).filter(is_missed).collect();
+    let plants = CLUSTER_BUGS.iter().filter(|plant| plant.is_built_in() && plant.is_in_random_runs());
+    let missed: Vec<_> = plants.filter(is_missed).collect();
     assert!(missed.is_empty(), "{PLANT_SEEDS} seeds do not catch {missed:?}");
 }
