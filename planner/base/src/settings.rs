@@ -2,19 +2,32 @@
 //! values that differ from the defaults. A rollback restores the values from before the transaction. SET LOCAL ends
 //! with the transaction in any case.
 
+#[macro_use]
+mod definition;
+mod facts;
+mod inert;
+mod registry;
+mod values;
+mod options;
+pub mod listing;
+pub mod restricted;
+
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{LazyLock, OnceLock};
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use datafusion::common::HashMap;
 use meridian_cluster::{CatalogView, LockWait, WaitLimits};
 use meridian_pgtypes::{ByteaOutput, DateStyle, FormatSettings, IntervalStyle, TextEncoding, TimeZone};
 use meridian_proto::catalog::REPLICATION_FACTOR_DEFAULT;
-use meridian_proto::sqlstate::{
-    CANT_CHANGE_RUNTIME_PARAM, INSUFFICIENT_PRIVILEGE, INVALID_PARAMETER_VALUE, SYNTAX_ERROR, UNDEFINED_OBJECT,
-};
+use meridian_proto::sqlstate::INSUFFICIENT_PRIVILEGE;
 
+use self::definition::SettingType;
+use self::options::parse_options;
+use self::registry::{BY_NAME, DEFINITIONS, IDENTITY, all_definitions};
 use self::restricted::Restriction;
+pub use self::values::parse_bool;
+use self::values::{cannot_change, check, check_supported, date_style, show_integer, unrecognized};
 use crate::error::SqlError;
 use crate::random::SessionRandom;
 
@@ -22,183 +35,6 @@ pub const SERVER_VERSION: &str = "15.13";
 /// A parameter that only a superuser sets, by ALTER ROLE.
 pub const ROLE_MEMORY: &str = "meridian.role_memory";
 pub const DATA_DIRECTORY: &str = "data_directory";
-
-/// The type of a parameter, which determines how values are checked.
-#[derive(Clone, Copy, Debug, PartialEq)]
-enum SettingType {
-    Bool,
-    Integer {
-        min: i64,
-        max: i64,
-        unit: Unit,
-    },
-    Real {
-        min: f64,
-        max: f64,
-    },
-    Enum(&'static [&'static str]),
-    Text,
-    TimeZone,
-    DateStyle,
-    Encoding,
-    /// A parameter that can be read but not set.
-    Fixed,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq)]
-enum Unit {
-    None,
-    S,
-    Ms,
-    KiB,
-}
-
-struct Definition {
-    name: &'static str,
-    default: &'static str,
-    kind: SettingType,
-    /// Whether changes are reported to clients (ParameterStatus).
-    reported: bool,
-    /// Description in SHOW ALL.
-    about: &'static str,
-}
-
-impl Definition {
-    fn default(&self) -> &'static str {
-        match self.name {
-            "meridian.time_zone_rules" => &meridian_proto::zone::ZoneDatabase::get().version,
-            _ => self.default,
-        }
-    }
-}
-
-const INTEGER_MAX: i64 = i32::MAX as i64;
-
-macro_rules! definitions {
-    ($($name:literal = $default:literal, $kind:expr, $reported:literal, $about:literal;)*) => {
-        &[$(Definition { name: $name, default: $default, kind: $kind, reported: $reported, about: $about },)*]
-    };
-}
-
-mod facts;
-mod inert;
-pub mod listing;
-pub mod restricted;
-
-const fn integer(min: i64, max: i64, unit: Unit) -> SettingType {
-    SettingType::Integer { min, max, unit }
-}
-
-const LEVELS: SettingType =
-    SettingType::Enum(&["debug5", "debug4", "debug3", "debug2", "debug1", "log", "notice", "warning", "error", "info"]);
-const ISOLATIONS: SettingType = SettingType::Enum(&["read uncommitted", "read committed", "repeatable read"]);
-
-/// The parameters that have an effect, or tell a fact.
-static DEFINITIONS: &[Definition] = definitions! {
-    "application_name" = "", SettingType::Text, true, "Name of the client program, for pg_stat_activity.";
-    "array_nulls" = "on", SettingType::Bool, false, "Always on: an unquoted NULL in an array literal is a null element.";
-    "backslash_quote" = "safe_encoding", SettingType::Enum(&["safe_encoding", "on", "off"]), false,
-        "Accepts \\' in an escape string; it cannot be turned off.";
-    "block_size" = "8192", SettingType::Fixed, false, "Page size that tools expect; Meridian's files have no such pages.";
-    "bytea_output" = "hex", SettingType::Enum(&["hex", "escape"]), false, "How bytea values are written as text.";
-    "check_function_bodies" = "on", SettingType::Bool, false,
-        "If on, a routine's body is validated when the routine is created.";
-    "client_encoding" = "UTF8", SettingType::Encoding, true, "Encoding of the text that this connection sends and receives.";
-    "client_min_messages" = "notice", LEVELS, false, "Least severity of the notices that the client gets.";
-    "data_directory_mode" = "0700", SettingType::Fixed, false, "Permission bits that tools expect of a data directory.";
-    "DateStyle" = "ISO, MDY", SettingType::DateStyle, true, "How dates are written, and the order of day and month in input.";
-    "deadlock_timeout" = "1000", integer(1, INTEGER_MAX, Unit::Ms), false,
-        "Wait for a lock after which the session searches for a deadlock.";
-    "default_table_access_method" = "heap", SettingType::Text, false,
-        "Always heap, which stands for Meridian's only storage engine.";
-    "default_transaction_isolation" = "read committed", ISOLATIONS, false, "Isolation of transactions that name none.";
-    "default_transaction_read_only" = "off", SettingType::Bool, true,
-        "If on, transactions cannot write unless they say READ WRITE.";
-    "extra_float_digits" = "1", integer(-15, 3, Unit::None), false,
-        "Above 0, floats are written in their shortest exact form; otherwise they are rounded.";
-    "hot_standby" = "on", SettingType::Fixed, false, "Constant for tools that look for PostgreSQL's standbys.";
-    "idle_in_transaction_session_timeout" = "0", integer(0, INTEGER_MAX, Unit::Ms), false,
-        "Ends a connection whose open transaction gets no statement for this long; 0 for no limit.";
-    "idle_session_timeout" = "0", integer(0, INTEGER_MAX, Unit::Ms), false,
-        "Ends a connection that is idle outside of a transaction for this long; 0 for no limit.";
-    "in_hot_standby" = "off", SettingType::Fixed, true, "Whether the cluster is a standby, which takes no writes.";
-    "integer_datetimes" = "on", SettingType::Fixed, true, "Always on: times are counted in whole microseconds.";
-    "IntervalStyle" = "postgres", SettingType::Enum(IntervalStyle::NAMES), true, "How intervals are written as text.";
-    "lc_collate" = "C", SettingType::Fixed, false, "Always C: strings sort by their bytes.";
-    "lc_ctype" = "C.UTF-8", SettingType::Fixed, false, "Always C.UTF-8: letters and their cases are those of Unicode.";
-    "lc_monetary" = "C", SettingType::Text, false, "Locale of currency signs; only C and POSIX.";
-    "lc_numeric" = "C", SettingType::Text, false, "Locale of decimal points and group separators; only C and POSIX.";
-    "lc_time" = "C", SettingType::Text, false, "Locale of the names of days and months; only C, POSIX and English ones.";
-    "listen_addresses" = "localhost", SettingType::Fixed, false, "IP address at which this connection reached the node.";
-    "lock_timeout" = "0", integer(0, INTEGER_MAX, Unit::Ms), false,
-        "Fails a statement that waits this long for one lock; 0 for no limit.";
-    "log_min_duration_statement" = "-1", integer(-1, INTEGER_MAX, Unit::Ms), false,
-        "Logs each statement that takes at least this long; -1 logs none.";
-    "log_statement" = "none", SettingType::Enum(&["none", "ddl", "mod", "all"]), false,
-        "Which statements the node writes to its log.";
-    "max_connections" = "1000", SettingType::Fixed, false, "Number of SQL connections that this access node takes.";
-    "max_identifier_length" = "63", SettingType::Fixed, false, "Bytes after which a name is cut.";
-    "max_index_keys" = "32", SettingType::Fixed, false, "Number of columns that drivers expect an index to hold at most.";
-    "meridian.enable_change_pushdown" = "on", SettingType::Bool, false, "Enables UPDATE and DELETE on data nodes, whose rows do not pass through the access node.";
-    "meridian.enable_join_pushdown" = "on", SettingType::Bool, false, "Enables joins on data nodes, and scans that are pruned by the other side of a join.";
-    "meridian.enable_leaves" = "on", SettingType::Bool, false,
-        "Enables the scan strategies that answer from metadata, series directories and the ends of series.";
-    "meridian.enable_plan_cache" = "on", SettingType::Bool, false, "Enables cached plans, which later statements reuse.";
-    "meridian.enable_write_fast_paths" = "on", SettingType::Bool, false,
-        "Enables the fast paths of writes. Without them, each write takes the general path, and leaves the same rows.";
-    "meridian.time_zone_rules" = "", SettingType::Fixed, false, "Shows the release of the time zone rules of this access node.";
-    "meridian.role_memory" = "0", integer(0, INTEGER_MAX, Unit::KiB), false, "Limits the memory of a role's statements on each access node; 0 for no limit of its own.";
-    "meridian.show_table_options" = "on", SettingType::Bool, false, "Shows the definition of a hypertable in pg_class.reloptions, from which pg_dump writes it.";
-    "password_encryption" = "scram-sha-256", SettingType::Enum(&["scram-sha-256", "md5"]), false,
-        "How new passwords are hashed; md5 is rejected.";
-    "port" = "5433", SettingType::Fixed, false, "Port of this access node for PostgreSQL's protocol.";
-    "role" = "none", SettingType::Fixed, false, "Role whose privileges hold, as chosen by SET ROLE.";
-    "row_security" = "on", SettingType::Bool, false, "Applies row-level security. If off, a statement that policies would restrict fails.";
-    "scram_iterations" = "4096", integer(4096, 1_000_000, Unit::None), false, "Sets the number of hash rounds for new passwords.";
-    "search_path" = "\"$user\", public", SettingType::Text, false,
-        "Schemas in which an unqualified name is looked up, in order.";
-    "server_encoding" = "UTF8", SettingType::Fixed, true, "Always UTF8: the encoding of all stored text.";
-    "server_version" = "15.13", SettingType::Fixed, true, "PostgreSQL release whose SQL and catalogs clients may assume.";
-    "server_version_num" = "150013", SettingType::Fixed, false, "The same release as a number.";
-    "session_authorization" = "", SettingType::Fixed, true, "Role that the session runs as before any SET ROLE.";
-    "is_superuser" = "on", SettingType::Fixed, true, "On if the current role passes all privilege checks.";
-    "session_replication_role" = "origin", SettingType::Enum(&["origin", "replica", "local"]), false,
-        "With replica, a superuser's writes fire no triggers.";
-    "shared_preload_libraries" = "timescaledb", SettingType::Fixed, false, "Always timescaledb, which programs look for here.";
-    "ssl" = "off", SettingType::Fixed, false, "On if this access node offers TLS.";
-    "standard_conforming_strings" = "on", SettingType::Enum(&["on"]), true,
-        "Always on: a backslash is special only in an escape string.";
-    "statement_timeout" = "0", integer(0, INTEGER_MAX, Unit::Ms), false,
-        "Cancels a statement that runs this long; 0 for no limit.";
-    "tcp_keepalives_count" = "0", integer(0, INTEGER_MAX, Unit::None), false,
-        "Unanswered keepalive probes after which the connection is closed.";
-    "tcp_keepalives_idle" = "0", integer(0, INTEGER_MAX, Unit::S), false,
-        "Silence after which the node probes the client.";
-    "tcp_keepalives_interval" = "0", integer(0, INTEGER_MAX, Unit::S), false,
-        "Pause between two probes of a silent client.";
-    "tcp_user_timeout" = "0", integer(0, INTEGER_MAX, Unit::Ms), false,
-        "Closes the connection if sent data stays unacknowledged for this long.";
-    "timescaledb.hypertable_replication_factor_default" = "1", integer(1, 65_536, Unit::None), false,
-        "Number of replicas of each chunk of a new hypertable.";
-    "TimeZone" = "UTC", SettingType::TimeZone, true,
-        "Zone in which timestamptz values are written, and read if they name none.";
-    "transaction_isolation" = "read committed", ISOLATIONS, false, "Isolation of the open transaction.";
-    "transaction_timeout" = "0", integer(0, INTEGER_MAX, Unit::Ms), false, "Limits the duration of a transaction in PostgreSQL 17; here only 0.";
-    "transaction_read_only" = "off", SettingType::Bool, false, "If on, the open transaction cannot write.";
-    "autovacuum" = "off", SettingType::Fixed, false, "Always off: data nodes compact segments by themselves.";
-    "shared_buffers" = "16384", SettingType::Fixed, false, "Constant for tools; the caches are those of the data nodes.";
-    "track_activities" = "on", SettingType::Fixed, false, "Always on: pg_stat_activity has each session's statement.";
-    "wal_level" = "replica", SettingType::Fixed, false, "Constant for tools; there is no logical decoding.";
-    "timescaledb.license" = "timescale", SettingType::Fixed, false,
-        "Tells programs that compression and continuous aggregates exist.";
-};
-
-fn all_definitions() -> impl Iterator<Item = &'static Definition> {
-    DEFINITIONS.iter().chain(facts::FACTS).chain(inert::INERT)
-}
-
-static BY_NAME: LazyLock<HashMap<String, &'static Definition>> =
-    LazyLock::new(|| all_definitions().map(|d| (d.name.to_ascii_lowercase(), d)).collect());
 
 /// A row of SHOW ALL.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -614,18 +450,11 @@ impl SessionSettings {
     }
 }
 
-/// Parameters that say who the session is.
-const IDENTITY: [&str; 3] = ["role", "session_authorization", "is_superuser"];
 /// Parameters that turn checks off, decide what is logged, or decide who loses a deadlock.
 pub const OF_SUPERUSERS: [&str; 4] =
     ["session_replication_role", "log_statement", "log_min_duration_statement", "deadlock_timeout"];
 
 const DATE_STYLE: &str = "datestyle";
-
-/// Parses a DateStyle that was already checked.
-fn date_style(value: &str) -> DateStyle {
-    DateStyle::parse(value, DateStyle::default(), DateStyle::default()).unwrap_or_default()
-}
 
 fn write_value(values: &mut Values, key: &str, value: Option<&str>) {
     match value {
@@ -639,186 +468,8 @@ fn canonical_key(name: &str) -> String {
     if key == "time zone" { "timezone".to_owned() } else { key }
 }
 
-fn unrecognized(name: &str) -> SqlError {
-    SqlError::new(UNDEFINED_OBJECT, format!("unrecognized configuration parameter \"{name}\""))
-}
-
 fn not_superuser(name: &str) -> SqlError {
     SqlError::new(INSUFFICIENT_PRIVILEGE, format!("permission denied to set parameter \"{name}\""))
-}
-
-fn cannot_change(name: &str) -> SqlError {
-    SqlError::new(CANT_CHANGE_RUNTIME_PARAM, format!("parameter \"{name}\" cannot be changed"))
-}
-
-fn invalid(name: &str, value: &str) -> SqlError {
-    SqlError::new(INVALID_PARAMETER_VALUE, format!("invalid value for parameter \"{name}\": \"{value}\""))
-}
-
-/// Checks a value, and returns it in the form in which it is stored.
-fn check(key: &str, value: &str) -> Result<String, SqlError> {
-    let Some(definition) = BY_NAME.get(key) else {
-        // Names with a dot are free for clients.
-        return if key.contains('.') { Ok(value.to_owned()) } else { Err(unrecognized(key)) };
-    };
-    let name = definition.name;
-    match definition.kind {
-        SettingType::Fixed if value == definition.default() && !IDENTITY.contains(&key) => Ok(value.to_owned()),
-        SettingType::Fixed => Err(cannot_change(name)),
-        SettingType::Bool => parse_bool(value).map(|on| if on { "on" } else { "off" }.to_owned()).ok_or_else(|| {
-            SqlError::new(INVALID_PARAMETER_VALUE, format!("parameter \"{name}\" requires a Boolean value"))
-        }),
-        SettingType::Integer { min, max, unit } => {
-            let number = parse_integer(value, unit).ok_or_else(|| invalid(name, value))?;
-            if (min..=max).contains(&number) {
-                return Ok(number.to_string());
-            }
-            let message = format!("{number} is outside the valid range for parameter \"{name}\" ({min} .. {max})");
-            Err(SqlError::new(INVALID_PARAMETER_VALUE, message))
-        }
-        SettingType::Real { min, max } => match value.trim().parse::<f64>() {
-            Ok(number) if (min..=max).contains(&number) => Ok(number.to_string()),
-            _ => Err(invalid(name, value)),
-        },
-        SettingType::Enum(values) => check_enum(name, value, values),
-        SettingType::Text => Ok(value.to_owned()),
-        SettingType::TimeZone => {
-            TimeZone::parse(value).map(|zone| zone.name().to_owned()).ok_or_else(|| invalid(name, value))
-        }
-        SettingType::DateStyle => Ok(date_style(value).to_string()),
-        SettingType::Encoding => {
-            let invalid = || format!("invalid value for parameter \"{name}\": \"{value}\"");
-            Ok(TextEncoding::parse(value, invalid)?.name().to_owned())
-        }
-    }
-}
-
-/// Rejects a valid value whose guarantee Meridian does not give.
-fn check_supported(key: &str, value: String) -> Result<String, SqlError> {
-    let locale = value.split('.').next().unwrap_or_default();
-    let is_kept = match key {
-        "array_nulls" => value == "on",
-        "transaction_timeout" => value == "0",
-        "backslash_quote" => value != "off",
-        "default_table_access_method" => value == "heap",
-        "password_encryption" => value != "md5",
-        "lc_monetary" | "lc_numeric" => ["", "C", "POSIX"].contains(&locale),
-        // The names of days and months are English.
-        "lc_time" => ["", "C", "POSIX"].contains(&locale) || locale.starts_with("en_"),
-        _ => true,
-    };
-    if is_kept { Ok(value) } else { Err(SqlError::unsupported(format!("{key} = \"{value}\" is not supported"))) }
-}
-
-fn check_enum(name: &str, value: &str, values: &[&str]) -> Result<String, SqlError> {
-    if let Some(known) = values.iter().find(|known| known.eq_ignore_ascii_case(value)) {
-        return Ok((*known).to_owned());
-    }
-    if name.ends_with("transaction_isolation") && value.eq_ignore_ascii_case("serializable") {
-        return Err(SqlError::unsupported("isolation level SERIALIZABLE is not supported")
-            .with_hint("REPEATABLE READ is snapshot isolation."));
-    }
-    // PostgreSQL accepts booleans for enums with the values on and off.
-    if let Some(on) = parse_bool(value) {
-        let word = if on { "on" } else { "off" };
-        if values.contains(&word) {
-            return Ok(word.to_owned());
-        }
-    }
-    if name == "standard_conforming_strings" {
-        return Err(SqlError::unsupported(format!("{name} can only be {}", values.join(" or "))));
-    }
-    Err(invalid(name, value).with_hint(format!("Available values: {}.", values.join(", "))))
-}
-
-/// Parses a boolean as PostgreSQL does: `on`, `off`, `true`, `false`, `yes`, `no`, `1`, `0`, and their unambiguous
-/// prefixes.
-#[must_use]
-pub fn parse_bool(text: &str) -> Option<bool> {
-    let text = text.trim().to_ascii_lowercase();
-    let begins = |word: &str, least: usize| text.len() >= least && word.starts_with(&text);
-    if text == "1" || begins("true", 1) || begins("yes", 1) || begins("on", 2) {
-        Some(true)
-    } else if text == "0" || begins("false", 1) || begins("no", 1) || begins("off", 2) {
-        Some(false)
-    } else {
-        None
-    }
-}
-
-/// Parses an integer with an optional unit. The result is in the parameter's own unit.
-fn parse_integer(text: &str, unit: Unit) -> Option<i64> {
-    let text = text.trim();
-    let digits = text.find(|c: char| !(c.is_ascii_digit() || c == '-' || c == '+' || c == '.')).unwrap_or(text.len());
-    let number: f64 = text[..digits].parse().ok()?;
-    let factor = match (unit, text[digits..].trim()) {
-        (_, "") => 1.0,
-        (Unit::S, "us") => 0.000_001,
-        (Unit::S, "ms") => 0.001,
-        (Unit::S, "s") => 1.0,
-        (Unit::S, "min") => 60.0,
-        (Unit::S, "h") => 3600.0,
-        (Unit::S, "d") => 86_400.0,
-        (Unit::Ms, "us") => 0.001,
-        (Unit::Ms, "ms") => 1.0,
-        (Unit::Ms, "s") => 1000.0,
-        (Unit::Ms, "min") => 60_000.0,
-        (Unit::Ms, "h") => 3_600_000.0,
-        (Unit::Ms, "d") => 86_400_000.0,
-        (Unit::KiB, "B") => 1.0 / 1024.0,
-        (Unit::KiB, "kB") => 1.0,
-        (Unit::KiB, "MB") => 1024.0,
-        (Unit::KiB, "GB") => 1_048_576.0,
-        (Unit::KiB, "TB") => 1_073_741_824.0,
-        _ => return None,
-    };
-    let value = (number * factor).round();
-    (value.abs() < 9e15).then_some(value as i64)
-}
-
-/// The value in the largest unit that divides it, as PostgreSQL prints it.
-fn show_integer(raw: &str, unit: Unit) -> String {
-    let units: &[(i64, &str)] = match unit {
-        Unit::None => return raw.to_owned(),
-        Unit::S => &[(86_400, "d"), (3600, "h"), (60, "min"), (1, "s")],
-        Unit::Ms => &[(86_400_000, "d"), (3_600_000, "h"), (60_000, "min"), (1000, "s"), (1, "ms")],
-        Unit::KiB => &[(1_073_741_824, "TB"), (1_048_576, "GB"), (1024, "MB"), (1, "kB")],
-    };
-    match raw.parse::<i64>() {
-        Ok(number) if number > 0 => {
-            let fitting = units.iter().find(|(size, _)| number % size == 0);
-            fitting.map_or_else(|| raw.to_owned(), |(size, name)| format!("{}{name}", number / size))
-        }
-        _ => raw.to_owned(),
-    }
-}
-
-/// Parses `-c name=value` and `--name=value`. A backslash escapes a space.
-fn parse_options(text: &str) -> Result<Vec<(String, String)>, SqlError> {
-    let mut words = vec![String::new()];
-    let mut characters = text.chars();
-    while let Some(character) = characters.next() {
-        match (character, words.last_mut()) {
-            ('\\', Some(word)) => word.extend(characters.next()),
-            (c, _) if c.is_whitespace() => words.push(String::new()),
-            (c, Some(word)) => word.push(c),
-            (_, None) => {}
-        }
-    }
-    let mut words = words.into_iter().filter(|word| !word.is_empty());
-    let mut options = Vec::new();
-    let malformed =
-        |word: &str| SqlError::new(SYNTAX_ERROR, format!("invalid command-line argument for server process: {word}"));
-    while let Some(word) = words.next() {
-        let setting = match word.strip_prefix("--").or_else(|| word.strip_prefix("-c")) {
-            Some("") => words.next().ok_or_else(|| malformed(&word))?,
-            Some(setting) => setting.to_owned(),
-            None => return Err(malformed(&word)),
-        };
-        let (name, value) = setting.split_once('=').ok_or_else(|| malformed(&word))?;
-        options.push((name.replace('-', "_"), value.to_owned()));
-    }
-    Ok(options)
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! Parameters that monitoring tools read. Each tells a fact about the server, and cannot be changed.
 
-use super::{Definition, SettingType, Unit, integer};
+use super::definition::{Definition, SettingType, Unit, integer};
 
 pub(super) static FACTS: &[Definition] = definitions! {
     "archive_mode" = "off", SettingType::Fixed, false, "Shows that no command archives the WAL.";

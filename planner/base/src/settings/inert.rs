@@ -1,6 +1,6 @@
 //! Parameters that exist only because clients set them. None changes a result, and `pg_settings` says so of each.
 
-use super::{Definition, INTEGER_MAX, SettingType, Unit, integer};
+use super::definition::{Definition, INTEGER_MAX, SettingType, Unit, integer};
 
 pub(super) static INERT: &[Definition] = definitions! {
     "backtrace_functions" = "", SettingType::Text, false, "PostgreSQL's C functions whose errors get a stack trace.";

@@ -1,7 +1,9 @@
 //! The rows of `pg_settings`.
 
+use super::definition::{Definition, SettingType, Unit};
 use super::inert::INERT;
-use super::{BY_NAME, Definition, OF_SUPERUSERS, SessionSettings, SettingType, Unit, all_definitions};
+use super::registry::{BY_NAME, all_definitions};
+use super::{OF_SUPERUSERS, SessionSettings};
 
 /// A row of `pg_settings`. Values are in the parameter's own unit.
 #[derive(Clone, Debug, PartialEq, Eq)]
