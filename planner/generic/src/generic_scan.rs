@@ -28,6 +28,7 @@ use meridian_planner_physical::estimate::CardinalityEstimate;
 use meridian_planner_physical::joins::OrderJoins;
 use meridian_planner_physical::table::{TableReader, leaf_of, predicates};
 use meridian_planner_syntax::name::QualifiedName;
+use meridian_proto::TableId;
 use meridian_proto::catalog::Table;
 use meridian_proto::modifier::TypeModifier;
 use meridian_proto::object::View;
@@ -76,8 +77,12 @@ pub(crate) enum TableUsage {
 }
 
 impl FoundTable {
+    pub fn table_id(&self) -> TableId {
+        self.table.id
+    }
+
     /// Whether the name still means the same table, of which the statement's role may read the same rows.
-    pub(crate) fn is_current(&self, catalog: &StatementCatalog) -> bool {
+    pub fn is_current(&self, catalog: &StatementCatalog) -> bool {
         let is_same = |now: &Arc<Table>| Arc::ptr_eq(now, &self.table) || *now == self.table;
         if self.usage == TableUsage::Target {
             return catalog.target(&self.name).is_ok_and(|now| is_same(&now));

@@ -76,19 +76,8 @@ impl QueryShape {
     }
 }
 
-/// The tables that a plan reads or writes, as they were when it was made, with their names in the statement.
-#[derive(Clone, Debug, Default)]
-pub struct PlanTables(pub Vec<FoundTable>);
-
-impl PlanTables {
-    /// Whether the names still refer to the same, unchanged tables.
-    pub fn are_current(&self, catalog: &StatementCatalog) -> bool {
-        self.0.iter().all(|found| found.is_current(catalog))
-    }
-}
-
 pub struct PlanTemplate {
-    tables: PlanTables,
+    tables: Vec<FoundTable>,
     columns: Vec<OutputColumn>,
     hazards: PlanHazards,
     plan_parameters: Vec<PlanParameter>,
@@ -117,15 +106,9 @@ impl PlanTemplate {
         Err(not_cacheable("constants without a type"))
     }
 
-    /// Whether the template is still valid for a statement.
-    pub fn holds(&self, catalog: &StatementCatalog) -> bool {
-        self.tables.are_current(catalog)
-    }
-
-    /// Whether none of its tables was dropped, after which the template can never be valid again.
-    pub fn has_its_tables(&self, catalog: &StatementCatalog) -> bool {
-        let whole = catalog.view.whole();
-        self.tables.0.iter().all(|found| whole.table(found.table.id).is_some())
+    /// The tables that the plan reads or writes, as they were when it was made, with their names in the statement.
+    pub fn tables(&self) -> &[FoundTable] {
+        &self.tables
     }
 
     /// Whether a setting that a policy reads is missing or invalid. That says nothing against the plan.
@@ -150,7 +133,7 @@ impl PlanTemplate {
         };
         let values = self.plan_parameters.iter().map(value).collect::<Result<_, _>>()?;
         let mut reader = request.catalog.reader();
-        reader.hides_rows = self.tables.0.iter().any(|found| found.policies.is_some());
+        reader.hides_rows = self.tables.iter().any(|found| found.policies.is_some());
         let bindings = PlanBindings { values, reader, takes_fast_path: request.takes_fast_path };
         if !self.joined.is_empty() {
             request.catalog.statistics_collector.refresh(&self.joined).await;
@@ -289,10 +272,10 @@ fn attempt(request: &PlanRequest, held: &BTreeSet<usize>) -> Result<Attempt, Sql
     let logical = plan_parameters_as_functions(planning.optimize(planned)?)?;
     drop(planning);
     let size_bytes = size_of_plan(request, &logical)?;
-    let tables = PlanTables(catalog.into_found());
-    let named = tables.0.iter().filter(|found| matches!(found.usage, TableUsage::Read | TableUsage::ScannedTarget));
+    let tables = catalog.into_found();
+    let named = tables.iter().filter(|found| matches!(found.usage, TableUsage::Read | TableUsage::ScannedTarget));
     shape.tables = named.map(|found| found.name.clone()).collect();
-    let scanned = tables.0.iter().filter(|found| found.usage != TableUsage::Target);
+    let scanned = tables.iter().filter(|found| found.usage != TableUsage::Target);
     let joined = if has_join(&logical)? { scanned.map(|found| Arc::clone(&found.table)).collect() } else { Vec::new() };
     let template = PlanTemplate {
         tables,

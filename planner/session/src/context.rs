@@ -39,7 +39,6 @@ use meridian_store::StoreLocations;
 use tokio::sync::Semaphore;
 
 use crate::plan_cache::PlanCache;
-use crate::write_cache::WriteCache;
 use meridian_planner_generic::generic_scan::ORDER_JOINS;
 
 /// Maximum size of strings that functions create. They may use a quarter of the statements' memory, but never more than
@@ -83,7 +82,6 @@ pub struct GatewayContext {
     pub(crate) long_string_permits: Arc<Semaphore>,
     pub(crate) heavy: Arc<HeavyThreads>,
     pub plans: Arc<PlanCache>,
-    pub(crate) writes: Arc<WriteCache>,
     pub(crate) statistics: Arc<StatisticsCache>,
     pub locks: Arc<AdvisoryLocks>,
     pub table_locks: Arc<TableLocks>,
@@ -151,7 +149,6 @@ impl GatewayContext {
             long_string_permits: Arc::new(Semaphore::new((memory_bytes / TURN_BYTES).clamp(2, Semaphore::MAX_PERMITS))),
             heavy: Arc::new(heavy),
             plans: Arc::default(),
-            writes: Arc::default(),
             statistics: Arc::default(),
             locks: Arc::new(AdvisoryLocks::new(peers.clone())),
             table_locks: Arc::new(TableLocks::new(peers.clone())),

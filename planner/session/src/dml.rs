@@ -5,7 +5,6 @@
 mod host;
 pub(crate) mod executor;
 mod generic_binding;
-mod cached_binding;
 pub(crate) mod cached_statement;
 pub(crate) mod write_statement;
 mod fill_table;

@@ -8,7 +8,6 @@
 //! Modules in order; each imports only those above it.
 
 pub mod plan_cache;
-mod write_cache;
 pub mod context;
 pub mod stream;
 mod results;

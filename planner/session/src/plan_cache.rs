@@ -1,70 +1,80 @@
-//! Caches plans between statements. A dashboard repeats the same queries with other times and hosts. A gateway caches
-//! their generic plans ([`PlanTemplate`]), and binds those for each statement.
+//! Caches the work on a statement for later ones: its syntax, its description, its binding and its generic plan. A
+//! dashboard repeats the same queries with other times and hosts, and an application the same writes with other values.
 //!
-//! A plan is found by the shape of the text, by the constants that are not plan parameters, and by the session's
-//! settings that affect planning. It is valid as long as the tables that it reads are unchanged in the statement's own
-//! catalog view. A failure within the cache is not an error: the statement is then planned without it.
+//! An entry is found by the shape of the text and by a key, which has the other constants and the session's settings
+//! that the entry depends on. Its `Dependencies` decide whether it is still valid. A statement gets its entries when it
+//! recurs. A failure within the cache is not an error: the statement then runs without it.
+
+mod dependencies;
+mod slot;
+mod store;
 
 #[cfg(test)]
 pub(crate) mod tests;
 
-use std::collections::{HashMap, HashSet, VecDeque};
+use std::collections::{HashSet, VecDeque};
 use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use meridian_planner_base::environment::StatementEnvironment;
-use meridian_planner_base::outcome::OutputColumn;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
+use meridian_planner_generic::generic_scan::FoundTable;
 use meridian_planner_generic::key::{key_of_types, key_of_values};
+pub(crate) use meridian_planner_generic::template::{PlanRequest, PlanTemplate, QueryShape, has_join};
 use meridian_planner_syntax::fingerprint::Fingerprint;
+use meridian_planner_syntax::statement::Statement;
+use meridian_planner_syntax::statements::writes::WriteSyntax;
+use meridian_planner_write::executors::GenericWrite;
 use meridian_proto::SqlType;
 
-pub(crate) use meridian_planner_generic::template::{PlanRequest, PlanTables, PlanTemplate, QueryShape, has_join};
+use self::dependencies::Dependencies;
+pub(crate) use self::slot::CacheAnswer;
+use self::slot::{EntryHead, Slot};
+pub(crate) use self::store::StatementDescription;
+use self::store::{ShapeEntry, ShapeStore};
 
-/// Maximum number of cached shapes.
-const SHAPES_MAX: usize = 500;
 /// Maximum number of plans for one shape. They differ by settings, or by constants that are not plan parameters.
-const TEMPLATES_PER_SHAPE_MAX: usize = 20;
-/// Maximum size of all plans and their keys. [`PlanTemplate::size_bytes`] estimates the size of a plan.
-const BYTES_MAX: usize = 64 << 20;
-/// Maximum number of remembered texts that occurred once. Each takes 8 bytes in two collections.
+const PLANS_PER_SHAPE_MAX: usize = 20;
+/// Maximum number of remembered statements that occurred once. Each takes 8 bytes in two collections.
 const SEEN_MAX: usize = 4096;
 /// Number of failures after which no more plans of a shape are cached.
 const FAILURES_MAX: u8 = 3;
+/// Estimated size of a syntax tree for each byte of its text.
+const TREE_BYTES_PER_BYTE: usize = 64;
 
-/// The plan cache of a gateway.
+/// The cache of a gateway's statements.
 #[derive(Default)]
 pub struct PlanCache {
-    state: RwLock<State>,
+    store: RwLock<ShapeStore>,
+    seen: Mutex<RecentHashes>,
     hasher: RandomState,
-    clock: AtomicU64,
     hits: AtomicU64,
     misses: AtomicU64,
 }
 
-#[derive(Default)]
-struct State {
-    shapes: HashMap<Box<str>, ShapeEntry>,
-    bytes: usize,
-    seen: RecentHashes,
+/// The place of an entry.
+pub(crate) struct EntryKey<'a> {
+    pub shape: &'a str,
+    /// The rest of what the entry was made from, apart from the catalog.
+    pub variant: Vec<u8>,
 }
 
-/// A shape that has occurred more than once.
-#[derive(Default)]
-struct ShapeEntry {
-    /// Plan parameters of the shape; `None` if it was never planned with plan parameters.
-    shape: Option<Arc<QueryShape>>,
-    templates: HashMap<Box<[u8]>, CachedTemplate>,
-    /// Descriptions of prepared statements. They are evicted with the shape.
-    descriptions: HashMap<Box<[u8]>, Arc<CachedDescription>>,
-    failures: u8,
-    used: AtomicU64,
+/// A prepared query that looks for the types of its parameters and columns.
+pub(crate) struct DescribedQuery<'a> {
+    pub fingerprint: &'a Fingerprint,
+    /// The types that the client has declared for the parameters.
+    pub declared: &'a [Option<SqlType>],
+    pub environment: &'a StatementEnvironment,
+    pub catalog: &'a StatementCatalog,
 }
 
-struct CachedTemplate {
-    template: Arc<PlanTemplate>,
-    used: AtomicU64,
+/// A statement that recurs by one lookup does not yet recur by another.
+#[derive(Clone, Copy, Hash)]
+enum EntryKind {
+    Description,
+    Binding,
+    Plan,
 }
 
 /// The most recent hashes of statements.
@@ -72,22 +82,6 @@ struct CachedTemplate {
 struct RecentHashes {
     set: HashSet<u64>,
     order: VecDeque<u64>,
-}
-
-/// The types reported to a client for a prepared statement.
-#[derive(Clone, Debug)]
-pub(crate) struct CachedDescription {
-    pub tables: PlanTables,
-    pub parameters: Vec<SqlType>,
-    pub columns: Vec<OutputColumn>,
-}
-
-/// The result of a lookup.
-pub(crate) enum PlanLookup {
-    Hit(Arc<PlanTemplate>),
-    /// The statement recurs, but has no valid plan yet. It should get one.
-    Recurring,
-    New,
 }
 
 /// Statistics since the gateway started, and the current size.
@@ -98,180 +92,190 @@ pub struct PlanCacheFigures {
     /// Number of cacheable statements without a cached plan.
     pub misses: u64,
     pub templates: u64,
+    /// Estimated size of the entries of all kinds.
     pub bytes: u64,
 }
 
 impl PlanCache {
     /// Whether there are plans of this shape. If so, the text need not be parsed.
     pub(crate) fn has_plans_of(&self, fingerprint: &Fingerprint) -> bool {
-        self.read().shapes.get(fingerprint.shape()).is_some_and(|known| !known.templates.is_empty())
+        self.read().get(fingerprint.shape()).is_some_and(|known| !known.plans.is_empty())
     }
 
-    pub(crate) fn find(&self, request: &PlanRequest) -> PlanLookup {
-        let found = self.lookup(request);
-        let counter = if matches!(found, PlanLookup::Hit(_)) { &self.hits } else { &self.misses };
+    pub(crate) fn find_plan(&self, request: &PlanRequest) -> CacheAnswer<Arc<PlanTemplate>> {
+        let answer = self.look_up_plan(request);
+        let counter = if matches!(answer, CacheAnswer::Hit(_)) { &self.hits } else { &self.misses };
         counter.fetch_add(1, Ordering::Relaxed);
-        found
+        answer
     }
 
-    fn lookup(&self, request: &PlanRequest) -> PlanLookup {
-        let now = self.clock.fetch_add(1, Ordering::Relaxed);
-        let key = {
-            let state = self.read();
-            let Some(known) = state.shapes.get(request.fingerprint().shape()) else {
-                drop(state);
-                return self.note_occurrence(request.fingerprint().shape().as_bytes(), &[]);
-            };
-            known.used.store(now, Ordering::Relaxed);
-            if known.failures >= FAILURES_MAX {
-                return PlanLookup::New;
-            }
-            let Some(shape) = &known.shape else { return PlanLookup::Recurring };
-            let Some(key) = key_of_values(shape, request) else { return PlanLookup::New };
-            if let Some(cached) = known.templates.get(key.as_slice()) {
-                cached.used.store(now, Ordering::Relaxed);
-                return if cached.template.holds(request.catalog) {
-                    PlanLookup::Hit(Arc::clone(&cached.template))
-                } else {
-                    PlanLookup::Recurring
-                };
-            }
-            key
-        };
-        self.note_occurrence(request.fingerprint().shape().as_bytes(), &key)
-    }
+    fn look_up_plan(&self, request: &PlanRequest) -> CacheAnswer<Arc<PlanTemplate>> {
+        let shape = request.fingerprint().shape();
+        let store = self.read();
+        let Some(known) = store.get(shape) else { return self.note_occurrence(EntryKind::Plan, shape, &[]) };
 
-    /// Remembers a statement's first occurrence. From the second one on, its plan is worth caching.
-    fn note_occurrence(&self, shape: &[u8], key: &[u8]) -> PlanLookup {
-        let hash = self.hasher.hash_one((shape, key));
-        if self.write().seen.insert(hash) { PlanLookup::New } else { PlanLookup::Recurring }
+        known.head.note_use();
+        if known.failures >= FAILURES_MAX {
+            return CacheAnswer::New;
+        }
+        let Some(parameters) = &known.parameters else { return self.note_occurrence(EntryKind::Plan, shape, &[]) };
+        let Some(variant) = key_of_values(parameters, request) else { return CacheAnswer::New };
+
+        let answer = known.plans.find(&variant, request.catalog);
+        answer.unwrap_or_else(|| self.note_occurrence(EntryKind::Plan, shape, &variant))
     }
 
     /// Caches a plan, and replaces an older one with the same key.
-    pub(crate) fn insert_plan(&self, request: &PlanRequest, shape: QueryShape, template: &Arc<PlanTemplate>) {
-        let Some(key) = key_of_values(&shape, request) else { return };
-        let now = self.clock.fetch_add(1, Ordering::Relaxed);
-        self.write().change(request.fingerprint().shape(), now, |known| {
-            if known.shape.as_deref() != Some(&shape) {
-                *known = ShapeEntry { shape: Some(Arc::new(shape)), ..ShapeEntry::default() };
+    pub(crate) fn insert_plan(&self, request: &PlanRequest, parameters: QueryShape, template: &Arc<PlanTemplate>) {
+        let shape = request.fingerprint().shape();
+        let Some(variant) = key_of_values(&parameters, request) else { return };
+
+        let head = EntryHead::new(Dependencies::on_tables(template.tables()), variant.len() + template.size_bytes());
+        self.write().add(shape, head, &request.catalog.view, |known, head| {
+            if known.parameters.as_ref() != Some(&parameters) {
+                known.forget_plans();
+                known.parameters = Some(parameters);
             }
             known.failures = 0;
-            known.templates.retain(|_, cached| cached.template.has_its_tables(request.catalog));
-            let cached = CachedTemplate { template: Arc::clone(template), used: AtomicU64::new(now) };
-            known.templates.insert(key.into(), cached);
-            if known.templates.len() > TEMPLATES_PER_SHAPE_MAX {
-                known.drop_oldest();
-            }
-        });
-    }
-
-    /// The cached description of a prepared statement with these declared types of parameters.
-    pub(crate) fn find_description(
-        &self,
-        fingerprint: &Fingerprint,
-        declared: &[Option<SqlType>],
-        environment: &StatementEnvironment,
-        catalog: &StatementCatalog,
-    ) -> Option<Arc<CachedDescription>> {
-        let state = self.read();
-        let known = state.shapes.get(fingerprint.shape())?;
-        let key = key_of_types(known.shape.as_ref()?, fingerprint, declared, environment, catalog)?;
-        let found = known.descriptions.get(key.as_slice())?;
-        found.tables.are_current(catalog).then(|| Arc::clone(found))
-    }
-
-    /// Caches a description if its shape is cached.
-    pub(crate) fn insert_description(
-        &self,
-        fingerprint: &Fingerprint,
-        declared: &[Option<SqlType>],
-        environment: &StatementEnvironment,
-        catalog: &StatementCatalog,
-        description: CachedDescription,
-    ) {
-        let now = self.clock.fetch_add(1, Ordering::Relaxed);
-        let mut state = self.write();
-        let shape = state.shapes.get(fingerprint.shape()).and_then(|known| known.shape.clone());
-        let key = shape.and_then(|shape| key_of_types(&shape, fingerprint, declared, environment, catalog));
-        let Some(key) = key else { return };
-        state.change(fingerprint.shape(), now, |known| {
-            if known.descriptions.len() >= TEMPLATES_PER_SHAPE_MAX {
-                known.descriptions.clear();
-            }
-            known.descriptions.insert(key.into(), Arc::new(description));
+            known.plans.limit_to(PLANS_PER_SHAPE_MAX - 1);
+            known.plans.insert(variant, head, Arc::clone(template));
         });
     }
 
     /// Notes that a plan could not be created or bound, although the statement itself could be planned.
     pub(crate) fn note_failure(&self, fingerprint: &Fingerprint) {
-        let now = self.clock.fetch_add(1, Ordering::Relaxed);
-        self.write().change(fingerprint.shape(), now, |known| {
+        self.write().change(fingerprint.shape(), 0, |known| {
             known.failures = known.failures.saturating_add(1);
             if known.failures >= FAILURES_MAX {
-                *known = ShapeEntry { failures: known.failures, ..ShapeEntry::default() };
+                known.forget_plans();
             }
         });
     }
 
+    /// An earlier write of a shape, in place of the parser.
+    pub(crate) fn find_syntax(&self, shape: &str, database: &str) -> Option<Arc<Statement>> {
+        self.read().get(shape)?.syntax.find_independent(database.as_bytes())
+    }
+
+    /// Keeps a write's syntax for its shape, unless that has one.
+    pub(crate) fn insert_syntax(&self, syntax: WriteSyntax<'_>, database: &str) {
+        let Some(shape) = syntax.shape() else { return };
+        if self.find_syntax(shape, database).is_some() {
+            return;
+        }
+        let Some(model) = syntax.model() else { return };
+
+        let text_bytes = syntax.fingerprint().map_or(0, |whole| whole.text().len());
+        let head = EntryHead::new(Dependencies::default(), shape.len() * TREE_BYTES_PER_BYTE + text_bytes);
+        self.write().change(shape, head.bytes, |known| known.syntax.insert(database.into(), head, Arc::new(model)));
+    }
+
+    /// A hit without a value says that the write must be bound each time.
+    pub(crate) fn find_binding(
+        &self,
+        key: &EntryKey<'_>,
+        catalog: &StatementCatalog,
+    ) -> CacheAnswer<Option<Arc<GenericWrite>>> {
+        self.find(EntryKind::Binding, key, catalog, |known| &known.bindings)
+    }
+
+    /// `catalog` has bound the write, whose estimated size is `bytes`.
+    pub(crate) fn insert_binding(
+        &self,
+        key: EntryKey<'_>,
+        catalog: &StatementCatalog,
+        write: Option<Arc<GenericWrite>>,
+        bytes: usize,
+    ) {
+        let head = EntryHead::new(Dependencies::on_all_definitions(catalog), key.variant.len() + bytes);
+        self.write().add(key.shape, head, &catalog.view, |known, head| known.bindings.insert(key.variant, head, write));
+    }
+
+    pub(crate) fn find_write_description(
+        &self,
+        key: &EntryKey<'_>,
+        catalog: &StatementCatalog,
+    ) -> CacheAnswer<Arc<StatementDescription>> {
+        self.find(EntryKind::Description, key, catalog, |known| &known.descriptions)
+    }
+
+    /// `catalog` has described the write.
+    pub(crate) fn insert_write_description(
+        &self,
+        key: EntryKey<'_>,
+        catalog: &StatementCatalog,
+        description: StatementDescription,
+    ) {
+        let bytes = key.variant.len() + estimate_bytes(&description);
+        let head = EntryHead::new(Dependencies::on_all_definitions(catalog), bytes);
+        self.write().add(key.shape, head, &catalog.view, |known, head| {
+            known.descriptions.insert(key.variant, head, Arc::new(description));
+        });
+    }
+
+    /// A query gets a description once it has plans, since those tell which of its constants belong to the key.
+    pub(crate) fn find_query_description(&self, query: &DescribedQuery<'_>) -> CacheAnswer<Arc<StatementDescription>> {
+        let store = self.read();
+        let Some(known) = store.get(query.fingerprint.shape()) else { return CacheAnswer::New };
+        let Some(variant) = query.make_variant(known) else { return CacheAnswer::New };
+        known.descriptions.find(&variant, query.catalog).unwrap_or(CacheAnswer::Recurring)
+    }
+
+    pub(crate) fn insert_query_description(
+        &self,
+        query: &DescribedQuery<'_>,
+        tables: &[FoundTable],
+        description: StatementDescription,
+    ) {
+        let head = EntryHead::new(Dependencies::on_tables(tables), estimate_bytes(&description));
+        self.write().add(query.fingerprint.shape(), head, &query.catalog.view, |known, mut head| {
+            let Some(variant) = query.make_variant(known) else { return };
+            head.bytes += variant.len();
+            known.descriptions.limit_to(PLANS_PER_SHAPE_MAX - 1);
+            known.descriptions.insert(variant, head, Arc::new(description));
+        });
+    }
+
+    fn find<T: Clone>(
+        &self,
+        kind: EntryKind,
+        key: &EntryKey<'_>,
+        catalog: &StatementCatalog,
+        slot: impl FnOnce(&ShapeEntry) -> &Slot<T>,
+    ) -> CacheAnswer<T> {
+        let answer = self.read().get(key.shape).and_then(|known| slot(known).find(&key.variant, catalog));
+        answer.unwrap_or_else(|| self.note_occurrence(kind, key.shape, &key.variant))
+    }
+
+    /// Remembers a statement's first occurrence. From the second one on, it is worth an entry.
+    fn note_occurrence<T>(&self, kind: EntryKind, shape: &str, variant: &[u8]) -> CacheAnswer<T> {
+        let hash = self.hasher.hash_one((kind, shape, variant));
+        let is_new = self.seen.lock().unwrap_or_else(PoisonError::into_inner).insert(hash);
+        if is_new { CacheAnswer::New } else { CacheAnswer::Recurring }
+    }
+
     pub fn figures(&self) -> PlanCacheFigures {
-        let state = self.read();
-        let templates = state.shapes.values().map(|known| known.templates.len() as u64).sum();
-        let bytes = state.bytes as u64;
-        let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-        PlanCacheFigures { hits: load(&self.hits), misses: load(&self.misses), templates, bytes }
-    }
-
-    fn read(&self) -> RwLockReadGuard<'_, State> {
-        self.state.read().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn write(&self) -> RwLockWriteGuard<'_, State> {
-        self.state.write().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl State {
-    /// Changes the entry of a shape. Then evicts the least recently used shapes until all limits hold.
-    fn change(&mut self, shape: &str, now: u64, change: impl FnOnce(&mut ShapeEntry)) {
-        let mut known = self.remove(shape).unwrap_or_default();
-        change(&mut known);
-        known.used = AtomicU64::new(now);
-        self.bytes += known.size_bytes(shape);
-        self.shapes.insert(shape.into(), known);
-        while self.shapes.len() > SHAPES_MAX || self.bytes > BYTES_MAX {
-            let oldest = self.shapes.iter().min_by_key(|(_, known)| known.used.load(Ordering::Relaxed));
-            let Some(shape) = oldest.map(|(shape, _)| shape.clone()) else { return };
-            self.remove(&shape);
+        let store = self.read();
+        PlanCacheFigures {
+            hits: self.hits.load(Ordering::Relaxed),
+            misses: self.misses.load(Ordering::Relaxed),
+            templates: store.entries().map(|known| known.plans.len() as u64).sum(),
+            bytes: store.bytes() as u64,
         }
     }
 
-    fn remove(&mut self, shape: &str) -> Option<ShapeEntry> {
-        let known = self.shapes.remove(shape)?;
-        self.bytes -= known.size_bytes(shape);
-        Some(known)
+    fn read(&self) -> RwLockReadGuard<'_, ShapeStore> {
+        self.store.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn write(&self) -> RwLockWriteGuard<'_, ShapeStore> {
+        self.store.write().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl ShapeEntry {
-    fn drop_oldest(&mut self) {
-        let oldest = self.templates.iter().min_by_key(|(_, cached)| cached.used.load(Ordering::Relaxed));
-        if let Some(key) = oldest.map(|(key, _)| key.clone()) {
-            self.templates.remove(&key);
-        }
-    }
-
-    fn size_bytes(&self, shape: &str) -> usize {
-        let templates = self.templates.iter().map(|(key, cached)| key.len() + cached.template.size_bytes());
-        let descriptions = self.descriptions.iter().map(|(key, description)| key.len() + description.size_bytes());
-        shape.len() + size_of::<Self>() + templates.chain(descriptions).sum::<usize>()
-    }
-}
-
-impl CachedDescription {
-    /// Estimated size.
-    fn size_bytes(&self) -> usize {
-        let names: usize = self.columns.iter().map(|column| column.name.len()).sum();
-        size_of::<Self>() + names + size_of_val(&self.columns[..]) + size_of_val(&self.parameters[..])
+impl DescribedQuery<'_> {
+    fn make_variant(&self, known: &ShapeEntry) -> Option<Vec<u8>> {
+        key_of_types(known.parameters.as_ref()?, self.fingerprint, self.declared, self.environment, self.catalog)
     }
 }
 
@@ -289,4 +293,9 @@ impl RecentHashes {
         }
         true
     }
+}
+
+fn estimate_bytes((parameters, columns): &StatementDescription) -> usize {
+    let columns = columns.iter().flatten().map(|column| size_of_val(column) + column.name.len());
+    size_of_val(&parameters[..]) + columns.sum::<usize>()
 }

@@ -1,5 +1,6 @@
 //! SELECT. A query is planned for one snapshot of the cluster, and its rows are returned as a stream.
 
+pub(crate) mod cache_keys;
 mod spool;
 mod sent_rows;
 pub(crate) mod lazy;
@@ -18,9 +19,8 @@ use meridian_cluster::CatalogView;
 use meridian_planner_base::command_tag::RowCommand;
 use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_base::evaluation::{EvaluationState, SharedEvaluation};
+use meridian_planner_base::evaluation::EvaluationState;
 use meridian_planner_base::outcome::{OutputColumn, StatementOutcome};
-use meridian_planner_base::settings::SessionSettings;
 use meridian_planner_binder::types::{ExprType, OID, Typmod};
 use meridian_planner_catalog::backups::BackupAccess;
 use meridian_planner_catalog::origins::traced_columns;
@@ -52,7 +52,7 @@ use tracing::debug;
 
 use self::lazy::LazyStart;
 use crate::context::GatewayContext;
-use crate::plan_cache::{CachedDescription, PlanLookup, PlanRequest, PlanTables, PlanTemplate, has_join};
+use crate::plan_cache::{CacheAnswer, DescribedQuery, PlanRequest, PlanTemplate, has_join};
 use crate::results::{StatementDescription, default_to_text, done};
 use crate::session::Session;
 use crate::state::temporary::TemporaryTables;
@@ -170,7 +170,7 @@ impl Session {
     }
 
     /// A function that reads a table through this catalog fails, instead of finding the table empty.
-    fn catalog_without_snapshot(&self, view: Arc<CatalogView>) -> StatementCatalog {
+    pub(crate) fn catalog_without_snapshot(&self, view: Arc<CatalogView>) -> StatementCatalog {
         let stamp = ReadStamp { snapshot: 0.into(), version: view.version(), own: None, query: 0 };
         let mut catalog = self.catalog_of(view, stamp);
         // A reader has the snapshot of the statement that called its function.
@@ -200,25 +200,27 @@ impl Session {
         known: &[Option<SqlType>],
     ) -> Result<(Vec<SqlType>, Vec<OutputColumn>), SqlError> {
         let catalog = self.describing_catalog(false).await?;
-        let fingerprint = query.fingerprint().filter(|_| self.caches_plans() && catalog.overlay.is_empty());
-        let Some(fingerprint) = fingerprint else { return self.describe_query(query.tree()?.as_ref(), known).await };
-        let (environment, plans) = (self.environment(), &self.gateway.plans);
-        if let Some(kept) = plans.find_description(fingerprint, known, &environment, &catalog) {
-            return Ok((kept.parameters.clone(), kept.columns.clone()));
-        }
-        let tree = query.tree()?;
-        if plans.has_plans_of(fingerprint) {
-            let generic = GenericCatalog::new(&catalog);
-            let planning = StatementPlanner::new(&self.gateway.base, Arc::clone(&environment), &generic);
-            if let Ok((parameters, columns)) = analyse(planning, &tree, known) {
-                let tables = PlanTables(generic.into_found());
-                let description =
-                    CachedDescription { tables, parameters: parameters.clone(), columns: columns.clone() };
-                plans.insert_description(fingerprint, known, &environment, &catalog, description);
-                return Ok((parameters, columns));
+        if self.may_use_cache(&catalog)
+            && let Some(fingerprint) = query.fingerprint()
+        {
+            let environment = self.environment();
+            let described =
+                DescribedQuery { fingerprint, declared: known, environment: &environment, catalog: &catalog };
+            match self.gateway.plans.find_query_description(&described) {
+                CacheAnswer::Hit(cached) => return Ok((cached.0.clone(), cached.1.clone().unwrap_or_default())),
+                CacheAnswer::Recurring => {
+                    let generic = GenericCatalog::new(&catalog);
+                    let planning = StatementPlanner::new(&self.gateway.base, Arc::clone(&environment), &generic);
+                    if let Ok((parameters, columns)) = analyse(planning, query.tree()?.as_ref(), known) {
+                        let description = (parameters.clone(), Some(columns.clone()));
+                        self.gateway.plans.insert_query_description(&described, &generic.into_found(), description);
+                        return Ok((parameters, columns));
+                    }
+                }
+                CacheAnswer::New => {}
             }
         }
-        self.describe_query(&tree, known).await
+        self.describe_query(query.tree()?.as_ref(), known).await
     }
 
     pub(crate) async fn describe_query(
@@ -235,20 +237,21 @@ impl Session {
         statement: &Statement,
         known: &[Option<SqlType>],
     ) -> Result<StatementDescription, SqlError> {
-        let (planning, syntax) = (self.planning(catalog), syntax_of(statement)?);
-        let key = self.description_key(syntax, known, catalog, planning.environment());
-        if let Some(cached) =
-            key.as_ref().and_then(|key| self.gateway.writes.find::<StatementDescription>(&catalog.view, key))
-        {
-            return Ok(StatementDescription::clone(&cached));
+        let planning = self.planning(catalog);
+        let syntax = syntax_of(statement)?;
+        let Some(key) = self.make_description_key(syntax, known, catalog, planning.environment()) else {
+            return analyse_write(planning, syntax, known);
+        };
+
+        match self.gateway.plans.find_write_description(&key, catalog) {
+            CacheAnswer::Hit(cached) => Ok(StatementDescription::clone(&cached)),
+            CacheAnswer::New => analyse_write(planning, syntax, known),
+            CacheAnswer::Recurring => {
+                let described = analyse_write(planning, syntax, known)?;
+                self.gateway.plans.insert_write_description(key, catalog, described.clone());
+                Ok(described)
+            }
         }
-        let described = analyse_write(planning, syntax, known)?;
-        if let Some(key) = key {
-            let columns = described.1.iter().flatten().map(|column| size_of_val(column) + column.name.len());
-            let bytes = size_of_val(&described.0[..]) + columns.sum::<usize>();
-            self.gateway.writes.insert(&catalog.view, key, Arc::new(described.clone()), bytes);
-        }
-        Ok(described)
     }
 
     /// The parameters, counted from 0, that a query compares with OIDs. Drivers look up an unknown type by
@@ -448,9 +451,7 @@ impl Session {
         environment: Arc<StatementEnvironment>,
         cancel: &CancellationToken,
     ) -> Result<PlannedQuery, SqlError> {
-        // A cached plan must not depend on tables that only this transaction has created or changed.
-        let may_be_cached = self.caches_plans() && catalog.overlay.is_empty();
-        let statement = if may_be_cached { CacheableStatement::of_query(query) } else { None };
+        let statement = if self.may_use_cache(catalog) { CacheableStatement::of_query(query) } else { None };
         let Some(statement) = statement else {
             return self.plan_by(catalog, environment, query.tree()?.as_ref(), parameters, cancel).await;
         };
@@ -483,10 +484,6 @@ impl Session {
     /// Whether a cached plan may read a row by its key without DataFusion's operators.
     pub(crate) fn takes_fast_path(&self, catalog: &StatementCatalog) -> bool {
         catalog.uses_scan_strategies && !self.observed_plans.is_explained
-    }
-
-    pub(crate) fn caches_plans(&self) -> bool {
-        caches_plans(&self.settings(), &self.evaluation)
     }
 
     pub(crate) async fn plan_by(
@@ -555,10 +552,10 @@ pub(crate) async fn plan_cached(
     request: &PlanRequest<'_>,
     cancel: &CancellationToken,
 ) -> Result<Option<PlannedQuery>, SqlError> {
-    let (template, new) = match gateway.plans.find(request) {
-        PlanLookup::New => return Ok(None),
-        PlanLookup::Hit(template) => (template, None),
-        PlanLookup::Recurring => {
+    let (template, new) = match gateway.plans.find_plan(request) {
+        CacheAnswer::New => return Ok(None),
+        CacheAnswer::Hit(template) => (template, None),
+        CacheAnswer::Recurring => {
             let (shape, template) = PlanTemplate::make(request)?;
             (Arc::new(template), Some(shape))
         }
@@ -578,10 +575,6 @@ pub(crate) async fn plan_cached(
         gateway.plans.insert_plan(request, shape, &template);
     }
     Ok(Some(PlannedQuery { columns: template.columns().to_vec(), plan, was_cached, locks_rows: false }))
-}
-
-pub(crate) fn caches_plans(settings: &SessionSettings, evaluation: &SharedEvaluation) -> bool {
-    settings.is_on("meridian.enable_plan_cache") && evaluation.is_eager()
 }
 
 /// DataFusion's physical plan, with nothing pushed down.

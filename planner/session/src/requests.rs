@@ -30,7 +30,8 @@ impl Session {
         {
             return Ok(vec![Statement::Query(QueryStatement::unread(fingerprint))]);
         }
-        let earlier = |shape: &str| if uses_caches { self.cached_syntax(shape) } else { None };
+        let earlier =
+            |shape: &str| if uses_caches { self.gateway.plans.find_syntax(shape, &self.database) } else { None };
         let (statements, ignored) =
             with_ignored_clauses(|| within_database(&self.database, || parse_repeated(sql, &earlier)));
         for clause in ignored.iter().filter(|_| statements.is_ok()) {
@@ -97,7 +98,7 @@ impl Session {
     }
 
     /// Names the running statement in each line that it logs. The fields are computed only if the span is enabled.
-    fn statement_span(&self) -> Span {
+    pub(crate) fn statement_span(&self) -> Span {
         let text = || self.registration.as_ref().map(ClientRegistration::statement);
         debug_span!(target: "statement", "statement", pid = self.pid, user = self.user, database = self.database, text = text())
     }

@@ -12,6 +12,7 @@ use meridian_planner_catalog::routines::datum::Datum;
 use meridian_proto::SqlType;
 use meridian_proto::modifier::TypeModifier;
 
+pub(crate) use crate::plan_cache::StatementDescription;
 use crate::stream::ready;
 
 pub(crate) fn column(name: &str, sql_type: SqlType) -> OutputColumn {
@@ -81,9 +82,6 @@ pub(crate) fn text_result(
 pub(crate) fn done(tag: &str) -> StatementOutcome {
     StatementOutcome::Done { tag: CommandTag::Named(tag.to_owned().into()) }
 }
-
-/// The types of a statement's parameters, and the columns of its result if it has one.
-pub(crate) type StatementDescription = (Vec<SqlType>, Option<Vec<OutputColumn>>);
 
 pub(crate) fn default_to_text(known: Vec<Option<SqlType>>) -> Vec<SqlType> {
     known.into_iter().map(|known| known.unwrap_or(SqlType::Text)).collect()

@@ -16,7 +16,8 @@ use tracing::debug;
 
 use crate::context::GatewayContext;
 use crate::plan_cache::PlanRequest;
-use crate::query::{caches_plans, plan_cached};
+use crate::query::cache_keys::caches_plans;
+use crate::query::plan_cached;
 use crate::session::Session;
 use crate::stream::check;
 

@@ -15,8 +15,8 @@ use meridian_planner_write::executors::WriteContext;
 use meridian_proto::catalog::Table;
 use tokio_util::sync::CancellationToken;
 
-use super::cached_binding::WriteBinding;
 use super::executor::DmlExecutor;
+use super::generic_binding::WriteBinding;
 use super::write_statement::{LockedWrite, without_hidden_values};
 use crate::session::Session;
 use crate::statement_snapshot::StatementSnapshot;

@@ -1,25 +1,106 @@
-//! Makes a generic write from the syntax of a statement, and binds later statements of its shape by it.
+//! Binds a write by the generic write of its shape, which the plan cache keeps. Each statement still checks its
+//! privileges and takes its locks.
 
+use std::sync::Arc;
+
+use datafusion::scalar::ScalarValue;
+use meridian_fragment::thread_bytes;
+use meridian_planner_base::environment::StatementEnvironment;
+use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::statement::{BoundOperation, BoundStatement};
+use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_logical::generic_plan::GenericPlanBuilder;
 use meridian_planner_logical::plan::StatementPlanner;
-use meridian_planner_syntax::statements::insert::{InsertSource, InsertStatement};
+use meridian_planner_syntax::statements::insert::InsertSource;
 use meridian_planner_syntax::statements::writes::WriteSyntax;
 use meridian_planner_write::executors::GenericWrite;
 
-/// `model` is the statement without its constants. `planning` must put its plan parameters into `generic`.
-pub(super) fn generalize_insert(
-    model: &InsertStatement,
+use crate::plan_cache::CacheAnswer;
+use crate::session::Session;
+
+pub(super) struct WriteBinding {
+    pub bound: BoundStatement,
+    /// The origin of `bound`, if that is the cache.
+    pub generic: Option<Arc<GenericWrite>>,
+}
+
+impl From<BoundStatement> for WriteBinding {
+    fn from(bound: BoundStatement) -> Self {
+        Self { bound, generic: None }
+    }
+}
+
+impl Session {
+    pub(super) fn bind_cached(
+        &self,
+        syntax: WriteSyntax<'_>,
+        parameters: &[ScalarValue],
+        catalog: &StatementCatalog,
+        environment: &Arc<StatementEnvironment>,
+    ) -> Result<WriteBinding, SqlError> {
+        let cache = &self.gateway.plans;
+        let key = self.make_write_key(syntax, catalog, environment);
+        let answer = key.as_ref().map_or(CacheAnswer::New, |key| cache.find_binding(key, catalog));
+        let recurs = matches!(answer, CacheAnswer::Recurring);
+
+        if let CacheAnswer::Hit(Some(generic)) = answer
+            && let Some(bound) = bind_generic(&generic, syntax)
+            // The lookup notes the table as used, as the binder's does.
+            && catalog.table(generic.table.id).is_some()
+        {
+            if syntax.was_parsed() {
+                cache.insert_syntax(syntax, &self.database);
+            }
+            return Ok(WriteBinding { bound, generic: Some(generic) });
+        }
+
+        let planning = || StatementPlanner::new(&self.gateway.base, Arc::clone(environment), catalog);
+        let bound = planning().with_parameters(parameters).bind_write(syntax)?;
+
+        if recurs && let Some(key) = key {
+            let start_bytes = thread_bytes();
+            let builder = GenericPlanBuilder::for_write();
+            let generic = generalize(syntax, &bound, catalog, &planning().with_plan_parameters(&builder), &builder);
+            let generic = generic.map(Arc::new);
+            let bytes = usize::try_from(thread_bytes().wrapping_sub(start_bytes)).unwrap_or(0);
+
+            cache.insert_binding(key, catalog, generic, bytes);
+            cache.insert_syntax(syntax, &self.database);
+        }
+        Ok(bound.into())
+    }
+}
+
+/// `None` if the statement must be bound each time. `planning` must put its plan parameters into `builder`.
+fn generalize(
+    syntax: WriteSyntax<'_>,
+    bound: &BoundStatement,
+    catalog: &StatementCatalog,
     planning: &StatementPlanner,
-    generic: &GenericPlanBuilder<'_>,
+    builder: &GenericPlanBuilder<'_>,
 ) -> Option<GenericWrite> {
-    let values = model.simple_values()?;
-    let BoundOperation::Insert(insert) = planning.bind_insert(model).ok()?.main else { return None };
-    GenericWrite::for_insert(insert, values, planning, generic)
+    // A trigger may change the settings in the middle of its statement.
+    let is_direct = bound.table_uses().all(|used| used.access.views.is_empty() && !catalog.has_triggers(used.table.id));
+    if !is_direct || !bound.parts.is_empty() {
+        return None;
+    }
+
+    match (syntax, &bound.main) {
+        (WriteSyntax::Insert(insert), _) => {
+            let model = insert.without_constants()?;
+            let values = model.simple_values()?;
+            let BoundOperation::Insert(insert) = planning.bind_insert(&model).ok()?.main else { return None };
+            GenericWrite::for_insert(insert, values, planning, builder)
+        }
+        (_, BoundOperation::Change(change)) if bound.cacheable_query().is_some() => {
+            GenericWrite::for_change(change, planning, builder)
+        }
+        _ => None,
+    }
 }
 
 /// The bound form of a statement with the write's shape; `None` if a constant needs a cast.
-pub(super) fn bind_generic(generic: &GenericWrite, syntax: WriteSyntax<'_>) -> Option<BoundStatement> {
+fn bind_generic(generic: &GenericWrite, syntax: WriteSyntax<'_>) -> Option<BoundStatement> {
     let WriteSyntax::Insert(insert) = syntax else { return generic.bind_change() };
     let InsertSource::Values(values, None) = &insert.source else { return None };
     generic.bind_insert(values)

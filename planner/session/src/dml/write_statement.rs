@@ -20,9 +20,9 @@ use meridian_proto::sqlstate::WITH_CHECK_OPTION_VIOLATION;
 use meridian_proto::table_lock::LockMode;
 use tokio_util::sync::CancellationToken;
 
-use super::cached_binding::WriteBinding;
 use super::cached_statement::CachedWrite;
 use super::executor::DmlExecutor;
+use super::generic_binding::WriteBinding;
 use crate::query::syntax_of;
 use crate::session::Session;
 use crate::statement_snapshot::StatementSnapshot;

@@ -18,6 +18,7 @@ use meridian_proto::schema::Column;
 use meridian_proto::{CatalogVersion, ColumnId, SqlType};
 use tokio_util::sync::CancellationToken;
 
+use super::store::BYTES_MAX;
 use super::*;
 use crate::tests::{QueryHarness, TextResult};
 
@@ -53,10 +54,10 @@ fn plan_request<'a>(
 fn try_kept(bench: &QueryHarness, plans: &PlanCache, sql: &str) -> (PlanOrigin, Option<Result<TextResult, SqlError>>) {
     let Some(statement) = statement_of(sql) else { return (PlanOrigin::New, None) };
     let request = plan_request(bench, &statement, &[]);
-    let (way, template, shape) = match plans.find(&request) {
-        PlanLookup::New => return (PlanOrigin::New, None),
-        PlanLookup::Hit(template) => (PlanOrigin::Cached, template, None),
-        PlanLookup::Recurring => match PlanTemplate::make(&request) {
+    let (way, template, shape) = match plans.find_plan(&request) {
+        CacheAnswer::New => return (PlanOrigin::New, None),
+        CacheAnswer::Hit(template) => (PlanOrigin::Cached, template, None),
+        CacheAnswer::Recurring => match PlanTemplate::make(&request) {
             Ok((shape, template)) => (PlanOrigin::Made, Arc::new(template), Some(shape)),
             Err(error) => {
                 println!("not kept: {sql}: {}", error.message);
@@ -414,7 +415,7 @@ fn table_changes_invalidate_plans() {
     });
     bench.catalog.view = after(&bench.catalog.view, vec![CatalogObject::Table(changed)], vec![]);
     let statement = statement_of(sql).unwrap();
-    assert!(matches!(plans.find(&plan_request(&bench, &statement, &[])), PlanLookup::Recurring));
+    assert!(matches!(plans.find_plan(&plan_request(&bench, &statement, &[])), CacheAnswer::Recurring));
 
     // So does another table of the same name. Its column has another type, for which the constant has another meaning.
     let mut changed = table(&view, "hosts");
@@ -422,12 +423,12 @@ fn table_changes_invalidate_plans() {
     changed.schema.columns[1].sql_type = SqlType::Text;
     let dropped = CatalogObjectKey::Table(table(&view, "hosts").id);
     bench.catalog.view = after(&bench.catalog.view, vec![CatalogObject::Table(changed)], vec![dropped]);
-    assert!(matches!(plans.find(&plan_request(&bench, &statement, &[])), PlanLookup::Recurring));
+    assert!(matches!(plans.find_plan(&plan_request(&bench, &statement, &[])), CacheAnswer::Recurring));
     assert_eq!(bench.rows(sql).unwrap_err().sqlstate, "42883");
 
     let dropped = CatalogObjectKey::Table(table(&bench.catalog.view, "hosts").id);
     bench.catalog.view = after(&bench.catalog.view, vec![], vec![dropped]);
-    assert!(matches!(plans.find(&plan_request(&bench, &statement, &[])), PlanLookup::Recurring));
+    assert!(matches!(plans.find_plan(&plan_request(&bench, &statement, &[])), CacheAnswer::Recurring));
     bench.catalog.view = view;
     assert_eq!(compare(&bench, &plans, sql), PlanOrigin::Cached);
 }
@@ -445,10 +446,10 @@ fn parameters_of_prepared_statements_are_plan_parameters() {
         ];
         let statement = statement_of(sql).unwrap();
         let request = plan_request(&bench, &statement, &parameters);
-        let kept = match plans.find(&request) {
-            PlanLookup::New => return None,
-            PlanLookup::Hit(template) => template,
-            PlanLookup::Recurring => {
+        let kept = match plans.find_plan(&request) {
+            CacheAnswer::New => return None,
+            CacheAnswer::Hit(template) => template,
+            CacheAnswer::Recurring => {
                 let (shape, template) = PlanTemplate::make(&request).unwrap();
                 let template = Arc::new(template);
                 plans.insert_plan(&request, shape, &template);
@@ -467,50 +468,82 @@ fn parameters_of_prepared_statements_are_plan_parameters() {
 }
 
 #[test]
-fn cache_entries_are_bounded() {
+fn first_occurrences_and_the_plans_of_a_shape_are_bounded() {
     let (bench, plans) = (QueryHarness::new(), PlanCache::default());
-    for shape in 0..SHAPES_MAX + 10 {
-        let sql = format!("SELECT v AS c{shape} FROM metrics WHERE host = 'a'");
-        let statement = statement_of(&sql).unwrap();
-        let request = plan_request(&bench, &statement, &[]);
-        if shape < 3 {
-            let (shape, template) = PlanTemplate::make(&request).unwrap();
-            plans.insert_plan(&request, shape, &Arc::new(template));
-        } else {
-            plans.note_failure(request.fingerprint());
-        }
-    }
-    assert_eq!(plans.read().shapes.len(), SHAPES_MAX);
-    let figures = plans.figures();
-    assert_eq!(figures.templates, 0, "the oldest were let go");
-    assert!(figures.bytes < 1 << 20, "{figures:?}");
     for number in 0..SEEN_MAX + 10 {
-        let sql = format!("SELECT {number} AS once{number}");
-        assert!(matches!(plans.find(&plan_request(&bench, &statement_of(&sql).unwrap(), &[])), PlanLookup::New));
+        let statement = statement_of(&format!("SELECT {number} AS once{number}")).unwrap();
+        assert!(matches!(plans.find_plan(&plan_request(&bench, &statement, &[])), CacheAnswer::New));
     }
-    let state = plans.read();
-    assert_eq!((state.seen.set.len(), state.seen.order.len()), (SEEN_MAX, SEEN_MAX));
+    assert_eq!(plans.seen.lock().unwrap().set.len(), SEEN_MAX);
+    assert_eq!(plans.figures().bytes, 0);
+
+    let limited = |count: usize| statement_of(&format!("SELECT v FROM metrics LIMIT {count}")).unwrap();
+    let first = limited(1);
+    let (shape, template) = PlanTemplate::make(&plan_request(&bench, &first, &[])).unwrap();
+    let template = Arc::new(template);
+    for count in 1..3 * PLANS_PER_SHAPE_MAX {
+        plans.insert_plan(&plan_request(&bench, &limited(count), &[]), shape.clone(), &template);
+        assert!(matches!(plans.find_plan(&plan_request(&bench, &first, &[])), CacheAnswer::Hit(_)));
+    }
+    assert_eq!(plans.figures().templates, PLANS_PER_SHAPE_MAX as u64);
+}
+
+fn binding_key(shape: &str) -> EntryKey<'_> {
+    EntryKey { shape, variant: Vec::new() }
+}
+
+fn has_binding(bench: &QueryHarness, plans: &PlanCache, shape: &str) -> bool {
+    matches!(plans.find_binding(&binding_key(shape), &bench.catalog), CacheAnswer::Hit(_))
 }
 
 #[test]
-fn the_memory_of_plans_is_bounded() {
+fn a_flood_of_bindings_stays_within_the_limit_and_spares_a_used_plan() {
     let (bench, plans) = (QueryHarness::new(), PlanCache::default());
-    let part = "SELECT v FROM metrics WHERE host = 'a'";
-    let sql = |number: usize| format!("{} LIMIT {number}", [part; 40].join(" UNION ALL "));
-    let cuts: Vec<_> = (0..90)
-        .map(|number| statement_of(&sql(1 + number % 10).replacen('v', &format!("v AS v{number}"), 1)).unwrap())
-        .collect();
-    let (shape, template) = PlanTemplate::make(&plan_request(&bench, &cuts[0], &[])).unwrap();
-    let template = Arc::new(template);
-    for statement in &cuts {
-        plans.insert_plan(&plan_request(&bench, statement, &[]), shape.clone(), &template);
-        let figures = plans.figures();
-        assert!(figures.bytes <= BYTES_MAX as u64, "{figures:?}");
+    let statement = statement_of("SELECT count(*) FROM hosts WHERE rack = 1").unwrap();
+    let request = plan_request(&bench, &statement, &[]);
+    let (shape, template) = PlanTemplate::make(&request).unwrap();
+    plans.insert_plan(&request, shape, &Arc::new(template));
+
+    let shapes: Vec<_> = (0..256).map(|number| format!("insert {number}")).collect();
+    for shape in &shapes {
+        plans.insert_binding(binding_key(shape), &bench.catalog, None, BYTES_MAX / 32);
+        assert!(matches!(plans.find_plan(&request), CacheAnswer::Hit(_)));
+        assert!(plans.figures().bytes <= BYTES_MAX as u64, "{:?}", plans.figures());
     }
-    let figures = plans.figures();
-    assert!(figures.templates > 1 && figures.templates < 90, "{figures:?} of {} each", template.size_bytes());
-    assert!(matches!(plans.find(&plan_request(&bench, &cuts[89], &[])), PlanLookup::Hit(_)));
-    assert!(matches!(plans.find(&plan_request(&bench, &cuts[0], &[])), PlanLookup::New));
+
+    assert!(has_binding(&bench, &plans, &shapes[255]));
+    let kept = shapes.iter().filter(|shape| has_binding(&bench, &plans, shape)).count();
+    assert!((24..32).contains(&kept), "{kept}");
+}
+
+#[test]
+fn ddl_frees_the_entries_that_it_makes_obsolete_and_no_others() {
+    let (mut bench, plans) = (QueryHarness::new(), PlanCache::default());
+    let queries = ["SELECT count(*) FROM hosts WHERE rack = 1", "SELECT count(*) FROM metrics WHERE v > 5"];
+    for sql in queries.repeat(2) {
+        compare(&bench, &plans, sql);
+    }
+    plans.insert_binding(binding_key("old"), &bench.catalog, None, BYTES_MAX / 4);
+
+    let view = Arc::clone(&bench.catalog.view);
+    let chunk = (**view.chunks().last().unwrap()).clone();
+    bench.catalog.view = after(&view, vec![CatalogObject::Chunk(chunk)], vec![]);
+    assert!(has_binding(&bench, &plans, "old"));
+
+    let dropped = CatalogObjectKey::Table(table(&view, "hosts").id);
+    bench.catalog.view = after(&bench.catalog.view, vec![], vec![dropped]);
+    assert!(!has_binding(&bench, &plans, "old"));
+    plans.insert_binding(binding_key("new"), &bench.catalog, None, 0);
+    assert_eq!(plans.figures().templates, 1);
+    assert!(plans.figures().bytes < BYTES_MAX as u64 / 4);
+    assert_eq!(compare(&bench, &plans, queries[1]), PlanOrigin::Cached);
+
+    // A statement that still has the older view neither gets nor replaces the newer entry.
+    let newer = std::mem::replace(&mut bench.catalog.view, view);
+    plans.insert_binding(binding_key("new"), &bench.catalog, None, 0);
+    assert!(!has_binding(&bench, &plans, "new"));
+    bench.catalog.view = newer;
+    assert!(has_binding(&bench, &plans, "new"));
 }
 
 #[test]
@@ -649,10 +682,10 @@ fn parameters_of_other_types_have_other_plans() {
                 let expected = bench.plan_with(sql, &parameters).and_then(|(columns, plan)| bench.run(columns, plan));
                 let statement = statement_of(sql).unwrap();
                 let request = plan_request(&bench, &statement, &parameters);
-                let template = match plans.find(&request) {
-                    PlanLookup::New => continue,
-                    PlanLookup::Hit(template) => template,
-                    PlanLookup::Recurring => {
+                let template = match plans.find_plan(&request) {
+                    CacheAnswer::New => continue,
+                    CacheAnswer::Hit(template) => template,
+                    CacheAnswer::Recurring => {
                         let Ok((shape, template)) = PlanTemplate::make(&request) else { continue };
                         let template = Arc::new(template);
                         plans.insert_plan(&request, shape, &template);

@@ -1,0 +1,66 @@
+//! Whether a statement may use the plan cache, and the keys of a write's entries there.
+
+use meridian_planner_base::environment::StatementEnvironment;
+use meridian_planner_base::evaluation::SharedEvaluation;
+use meridian_planner_base::settings::SessionSettings;
+use meridian_planner_catalog::statement_catalog::StatementCatalog;
+use meridian_planner_generic::key::{push_settings, push_text};
+use meridian_planner_syntax::statements::writes::WriteSyntax;
+use meridian_proto::SqlType;
+
+use crate::plan_cache::EntryKey;
+use crate::session::Session;
+
+/// Room for a usual key, so that it is allocated once.
+const KEY_BYTES: usize = 128;
+
+impl Session {
+    pub(crate) fn caches_plans(&self) -> bool {
+        caches_plans(&self.settings(), &self.evaluation)
+    }
+
+    /// An entry must not depend on anything that only one transaction has created or changed.
+    pub(crate) fn may_use_cache(&self, catalog: &StatementCatalog) -> bool {
+        self.caches_plans() && catalog.overlay.is_empty()
+    }
+
+    /// The key has the state of the session that the binder reads. `None` if that includes a routine's variables.
+    pub(crate) fn make_write_key<'a>(
+        &self,
+        syntax: WriteSyntax<'a>,
+        catalog: &StatementCatalog,
+        environment: &StatementEnvironment,
+    ) -> Option<EntryKey<'a>> {
+        let shape = syntax.shape()?;
+        if environment.variables.is_some() || self.observed_plans.is_explained || !self.may_use_cache(catalog) {
+            return None;
+        }
+
+        let mut variant = Vec::with_capacity(KEY_BYTES);
+        push_text(&mut variant, &environment.user);
+        push_text(&mut variant, catalog.overlay.temporary.as_deref().unwrap_or_default());
+        push_settings(&mut variant, environment, catalog);
+        Some(EntryKey { shape, variant })
+    }
+
+    /// The key of the types of a write's parameters and columns. Many drivers ask for those before each execution.
+    pub(super) fn make_description_key<'a>(
+        &self,
+        syntax: WriteSyntax<'a>,
+        declared: &[Option<SqlType>],
+        catalog: &StatementCatalog,
+        environment: &StatementEnvironment,
+    ) -> Option<EntryKey<'a>> {
+        let mut key = self.make_write_key(syntax, catalog, environment)?;
+        match syntax {
+            WriteSyntax::Insert(insert) => insert.simple_values()?.push_layout(&mut key.variant)?,
+            WriteSyntax::Other(_) => push_text(&mut key.variant, syntax.fingerprint()?.text()),
+        }
+        key.variant.extend(declared.iter().flat_map(|declared| format!("{declared:?}").into_bytes()));
+        Some(key)
+    }
+}
+
+pub(crate) fn caches_plans(settings: &SessionSettings, evaluation: &SharedEvaluation) -> bool {
+    settings.is_on("meridian.enable_plan_cache") && evaluation.is_eager()
+}
