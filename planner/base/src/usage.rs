@@ -240,6 +240,20 @@ impl UsageRecorder {
         self.note_statement(&mut stripe, execution, elapsed);
     }
 
+    /// Counts statements that have run as one since the last start, each with its changed rows. They share the time.
+    pub fn finish_together(&mut self, executions: &[(StatementExecution, u64)]) {
+        let Some(elapsed) = self.started.take().map(|started| started.elapsed()) else { return };
+        let share = elapsed / u32::try_from(executions.len()).unwrap_or(u32::MAX).max(1);
+
+        let mut stripe = self.usage.own_stripe();
+        for (execution, rows) in executions {
+            self.is_in_transaction = execution.is_in_transaction;
+            self.rows_changed = *rows;
+            self.note_time(&mut stripe, share, execution.calls);
+            self.note_statement(&mut stripe, execution, share);
+        }
+    }
+
     /// Counts an error, after the session has undone what it must.
     pub fn fail(&mut self, error: &SqlError, is_in_transaction: bool) {
         let started = self.started.take();

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use arrow::array::{Array, ArrayRef, AsArray, Int64Array, ListArray, StringBuilder, new_null_array};
+use arrow::array::{Array, ArrayRef, AsArray, Int64Array, ListArray, RecordBatch, StringBuilder, new_null_array};
 use arrow::buffer::OffsetBuffer;
 use arrow::compute::{CastOptions, cast, cast_with_options, max, min};
 use arrow::datatypes::{
@@ -85,6 +85,27 @@ pub fn import(name: &str, array: &ArrayRef, wanted: &SqlType, format: &FormatSet
             format!("column \"{name}\" is of type {wanted} but its values are {given}"),
         )),
     }
+}
+
+/// Converts rows to the types of these columns. Their jsonb has its normal form already, and is not parsed.
+pub fn import_points(
+    columns: &[(String, SqlType)],
+    rows: &RecordBatch,
+    format: &FormatSettings,
+) -> Result<Vec<ArrayRef>, SqlError> {
+    let columns = columns.iter().zip(rows.schema_ref().fields()).zip(rows.columns());
+    let imported = columns.map(|(((name, wanted), field), array)| {
+        let is_normal = *wanted == SqlType::Jsonb && SqlType::of_field(field) == Some(SqlType::Jsonb);
+        if is_normal && !may_have_zero(array) { Ok(array.clone()) } else { import(name, array, wanted, format) }
+    });
+    imported.collect()
+}
+
+/// Whether JSON values may have an escaped zero byte, which jsonb rejects.
+fn may_have_zero(array: &ArrayRef) -> bool {
+    let json = array.as_string::<i32>();
+    let bytes = &json.values()[json.offsets()[0].as_usize()..json.offsets()[array.len()].as_usize()];
+    memchr::memmem::find(bytes, br"\u0000").is_some()
 }
 
 /// Reads each value's text as a value of `wanted`.

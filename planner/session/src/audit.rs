@@ -16,6 +16,8 @@ use tracing::info;
 
 use crate::session::Session;
 
+const DENIED: &str = "permission denied";
+
 impl Session {
     /// `nested` is the text of a statement that a routine runs. Its constants may be secrets, and are hidden.
     pub(crate) fn audit(
@@ -27,10 +29,19 @@ impl Session {
         let has_changed = std::mem::take(&mut self.needs_audit);
         let event = match outcome {
             Ok(outcome) if has_changed => event_of(statement, outcome),
-            Err(error) if error.sqlstate == INSUFFICIENT_PRIVILEGE => "permission denied",
+            Err(error) if error.sqlstate == INSUFFICIENT_PRIVILEGE => DENIED,
             Err(error) if has_changed && error.sqlstate == TRANSACTION_RESOLUTION_UNKNOWN => "outcome unknown",
             _ => return,
         };
+        self.write_audit_line(event, nested);
+    }
+
+    /// Audits the running statement as denied, if it never came to run.
+    pub(crate) fn audit_denial(&self) {
+        self.write_audit_line(DENIED, None);
+    }
+
+    fn write_audit_line(&self, event: &str, nested: Option<&str>) {
         let text = match nested {
             Some(text) => Some(logged(text, true).into_owned()),
             None => self.registration.as_ref().map(ClientRegistration::statement),
@@ -47,7 +58,21 @@ impl Session {
             "ddl" => self.contains(statement, &changes_definitions),
             _ => false,
         };
-        if let Some(present) = self.registration.as_ref().filter(|_| is_wanted) {
+        if is_wanted {
+            self.write_statement_line();
+        }
+    }
+
+    /// Like [`Self::log_statement`], for rows that a front end has loaded without a statement.
+    pub(crate) fn log_load(&self) {
+        let is_wanted = matches!(self.settings().text("log_statement"), "all" | "mod");
+        if is_wanted {
+            self.write_statement_line();
+        }
+    }
+
+    fn write_statement_line(&self) {
+        if let Some(present) = &self.registration {
             let statement = present.statement();
             info!(user = self.user, pid = self.pid, database = self.database, statement, "statement");
         }

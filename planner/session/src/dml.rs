@@ -11,7 +11,7 @@ mod fill_table;
 mod set_constraints;
 mod buffered_inserts;
 pub(crate) mod executions;
-mod copy;
+pub(crate) mod copy;
 mod copy_points;
 mod copy_keys;
 pub(crate) mod copy_parquet;

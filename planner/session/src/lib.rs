@@ -25,6 +25,7 @@ mod execute;
 mod dispatch;
 mod audit;
 mod requests;
+pub mod points;
 
 #[cfg(test)]
 pub(crate) mod tests;

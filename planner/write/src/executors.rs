@@ -29,6 +29,7 @@ mod writable_ctes;
 mod write_statement;
 mod copy;
 mod copy_points;
+mod point_request;
 
 pub use self::constraint_checker::has_references;
 pub use self::copy::ConditionCompiler;
@@ -37,4 +38,5 @@ pub use self::executor::WriteExecutor;
 pub use self::generic_write::GenericWrite;
 pub use self::insert::{JoinedValues, ends_wait};
 pub use self::locking::limit_rows;
+pub use self::point_request::{CompletedRequest, PointGrouping, PointLoad, WrittenPoints};
 pub use self::write_context::{CacheLookup, CachedStatement, WriteContext};

@@ -142,6 +142,14 @@ impl WritePlan {
         self.key_check != KeyCheck::None || self.foreign_keys != ForeignKeyCheck::None
     }
 
+    /// Whether new rows need only the round that writes and commits them, as long as their keys are free.
+    #[must_use]
+    pub fn is_one_round(&self) -> bool {
+        let needs_locks =
+            matches!(self.key_check, KeyCheck::WithLocks(_)) || self.foreign_keys != ForeignKeyCheck::None;
+        self.commit.is_with_last_write() && !needs_locks
+    }
+
     /// The lines of EXPLAIN, each with its name. A step that the write does not have gets none.
     #[must_use]
     pub fn describe(&self) -> Vec<(&'static str, String)> {

@@ -19,6 +19,7 @@ use meridian_planner_write::parts::copy_condition::CopyCondition;
 use meridian_planner_write::parts::rows::RowMaker;
 use meridian_planner_write::parts::write_state::WriteState;
 use meridian_planner_write::properties::RowSource;
+use meridian_proto::SqlType;
 use meridian_proto::catalog::Table;
 use meridian_proto::role::Privileges;
 use meridian_proto::sqlstate::{INVALID_COLUMN_REFERENCE, PROTOCOL_VIOLATION, QUERY_CANCELED};
@@ -28,6 +29,31 @@ use super::executor::DmlExecutor;
 use crate::state::copy::CopyState;
 use crate::state::saved::RollbackPoint;
 
+/// The table and the columns into which a role may copy rows.
+pub(crate) struct CopyTarget {
+    pub table: Arc<Table>,
+    /// Positions of the columns in the table.
+    pub given: Vec<usize>,
+    pub columns: Vec<(String, SqlType)>,
+}
+
+impl CopyTarget {
+    /// Without `names`, the columns are all that are not generated.
+    pub(crate) fn try_new(catalog: &StatementCatalog, table: Arc<Table>, names: &[String]) -> Result<Self, SqlError> {
+        catalog.check_table(&table, Privileges::INSERT)?;
+
+        let mut given = positions(&table, names)?;
+        given.retain(|position| why_generated(&table, &table.schema.columns[*position], true).is_none());
+        if given.len() < names.len() {
+            return Err(SqlError::new(INVALID_COLUMN_REFERENCE, "generated columns cannot be used in COPY"));
+        }
+
+        let columns = given.iter().map(|position| &table.schema.columns[*position]);
+        let columns = columns.map(|column| (column.name.clone(), catalog.type_of(column))).collect();
+        Ok(Self { table, given, columns })
+    }
+}
+
 impl DmlExecutor<'_> {
     pub(super) async fn start_copy(&mut self, copy: &CopyFrom, cancel: &CancellationToken) -> Result<CopyIn, SqlError> {
         self.session.check_may_write("COPY FROM")?;
@@ -35,17 +61,8 @@ impl DmlExecutor<'_> {
         let (snapshot, catalog) = self.session.snapshot_to_write(&copy.table, cancel).await?;
         let table = catalog.target_of_rows(&copy.table)?;
         self.session.check_unfenced(&snapshot.view)?;
-        catalog.check_table(&table, Privileges::INSERT)?;
-        let mut given = positions(&table, &copy.columns)?;
-        given.retain(|position| why_generated(&table, &table.schema.columns[*position], true).is_none());
-        if given.len() < copy.columns.len() {
-            return Err(SqlError::new(INVALID_COLUMN_REFERENCE, "generated columns cannot be used in COPY"));
-        }
-        let column = |position: &usize| {
-            let column = &table.schema.columns[*position];
-            (column.name.clone(), catalog.type_of(column))
-        };
-        let columns: Vec<_> = given.iter().map(column).collect();
+        let CopyTarget { table, given, columns } = CopyTarget::try_new(&catalog, table, &copy.columns)?;
+
         for (option, forced) in [("FORCE_NOT_NULL", &options.force_not_null), ("FORCE_NULL", &options.force_null)] {
             self.note_uncopied_columns(option, forced, |name| columns.iter().any(|(copied, _)| copied == name));
         }

@@ -5,7 +5,6 @@ use futures::future::BoxFuture;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_write::executors::PointConversion;
 use meridian_planner_write::parts::rejections::{RejectedPoint, is_about_row};
-use meridian_proto::catalog::Table;
 
 use super::copy::no_copy;
 use super::executor::DmlExecutor;
@@ -33,31 +32,6 @@ impl DmlExecutor<'_> {
                 Err(_) => {}
             }
             written
-        })
-    }
-
-    /// Whether [`Self::commit_new_points`] is worth a COPY, whose start already fires statement triggers.
-    pub fn may_commit_new_points(&mut self, table: &Table) -> bool {
-        let catalog = self.session.current_catalog();
-        self.session.write_executor().may_commit_new_points(table, &catalog)
-    }
-
-    /// The fast path: commits the only batch of a COPY in one round, if all rows are good and all keys free (R46).
-    /// Otherwise it writes nothing, and returns false. `table` is the definition that the rows were made for.
-    pub fn commit_new_points<'a>(
-        &'a mut self,
-        table: &'a Table,
-        rows: &'a RecordBatch,
-        convert: PointConversion<'a>,
-    ) -> BoxFuture<'a, Result<bool, SqlError>> {
-        Box::pin(async move {
-            let mut copy = self.session.copy.take().ok_or_else(no_copy)?;
-            let is_committed =
-                self.session.write_executor().commit_new_points(&mut copy.rows, table, rows, convert).await?;
-            if is_committed {
-                self.session.copy = Some(copy);
-            }
-            Ok(is_committed)
         })
     }
 

@@ -43,10 +43,7 @@ impl Session {
         let may_fire = changes_rows(statement)
             || matches!(statement, Statement::CopyFrom(_) | Statement::Truncate { .. })
             || matches!(statement, Statement::CreateTableAs(create) if has_write(&create.query));
-        self.routine_state.running = InnermostStatement { may_fire, ..InnermostStatement::default() };
-        self.routine_state.host.expects_writes.store(false, Ordering::Relaxed);
-        self.routine_state.host.caller().cancel = cancel.clone();
-        self.routine_state.publish();
+        self.begin_attempt(may_fire, cancel);
         let dispatched = match parameters {
             ParameterSource::Values(values) => self.dispatch(statement, values, cancel).await,
             ParameterSource::Arguments(arguments) => {
@@ -68,6 +65,14 @@ impl Session {
         let writes = may_fire || matches!(statement, Statement::CreateHypertable(_));
         self.has_committed |= writes && result.is_ok() && self.transaction.is_none();
         self.end_statement(result).await
+    }
+
+    /// Gives a new statement its state, which [`Self::end_statement`] ends.
+    pub(crate) fn begin_attempt(&mut self, may_fire: bool, cancel: &CancellationToken) {
+        self.routine_state.running = InnermostStatement { may_fire, ..InnermostStatement::default() };
+        self.routine_state.host.expects_writes.store(false, Ordering::Relaxed);
+        self.routine_state.host.caller().cancel = cancel.clone();
+        self.routine_state.publish();
     }
 
     /// Ends the transaction that was opened for the statement's routines.

@@ -1,27 +1,32 @@
 //! Inserts Arrow rows by way of COPY, so that privileges, defaults and constraints are those of SQL.
 
-use arrow::array::{ArrayRef, AsArray, RecordBatch};
-use arrow::datatypes::{ArrowNativeType, Field, Schema};
+use std::sync::Arc;
+
+use arrow::array::{ArrayRef, RecordBatch};
+use arrow::datatypes::{Field, Schema};
+use meridian_cluster::CatalogView;
 use meridian_hyperfunctions::quote_identifier;
 use meridian_pgtypes::FormatSettings;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::StatementOutcome;
+use meridian_planner_base::statement_text::id_of;
+use meridian_planner_base::usage::StatementExecution;
+use meridian_planner_session::points::{PointBatch, PointsOutcome, WrittenPoints};
 use meridian_planner_session::session::{RejectedPoint, is_about_row};
 use meridian_planner_session::stream::cancellable;
 use meridian_planner_syntax::name::QualifiedName;
 use meridian_proto::SqlType;
-use meridian_proto::catalog::Table;
 use meridian_proto::sqlstate::{INTERNAL_ERROR, INVALID_NAME, INVALID_PARAMETER_VALUE};
 
 use super::CallSession;
 use super::statements::only;
 use crate::gateway::recording::finish_text;
-use meridian_planner_files::import::{column_type, import};
+use meridian_planner_files::import::{column_type, import, import_points};
 
 /// Bad rows that one batch may have. Finding each takes several statements, and more of them mean a wrong program.
 const REJECTED_MAX: usize = 1000;
 /// Rows that are completed and sent at once. Omitted columns can make them far larger than their message.
-const WRITE_BATCH_ROWS: usize = 65_536;
+pub const WRITE_BATCH_ROWS: usize = 65_536;
 /// PostgreSQL's limit. SQL would cut a longer name, and two names could become one.
 pub const NAME_BYTES_MAX: usize = 63;
 
@@ -56,30 +61,46 @@ impl CallSession {
         self.load_halving(table, rows, Some(identity_count)).await
     }
 
-    /// Commits points as a transaction of their own. Returns false, with nothing written, if they need
-    /// [`Self::load_points`]: to merge a known point, or to report an error.
-    pub async fn load_new_points(
+    /// Fails as a load of such rows would at its start, if `view` is the newest. It asks no other node.
+    pub fn check_load(
         &mut self,
-        name: &QualifiedName,
-        table: &Table,
+        view: &Arc<CatalogView>,
+        table: &QualifiedName,
         rows: &RecordBatch,
-    ) -> Result<bool, SqlError> {
-        if rows.num_rows() > WRITE_BATCH_ROWS || !self.session.dml().may_commit_new_points(table) {
-            return Ok(false);
+    ) -> Result<(), SqlError> {
+        let sql = copy_statement(table, rows.schema_ref())?;
+        self.session.check_points(view, table, rows, &sql)
+    }
+
+    /// Commits the points of several tables together, or writes nothing. Each batch counts as a COPY.
+    /// `unconfirmed` is the view by which the tables were chosen, unless the meta group has confirmed it.
+    pub async fn commit_points(
+        &mut self,
+        batches: &[PointBatch<'_>],
+        unconfirmed: Option<&CatalogView>,
+    ) -> Result<PointsOutcome, SqlError> {
+        let texts = batches.iter().map(|batch| copy_statement(batch.name, batch.rows.schema_ref()));
+        let Ok(texts) = texts.collect::<Result<Vec<_>, _>>() else { return Ok(PointsOutcome::Outdated) };
+        self.session.begin_statement(Some(&texts.join("; ")));
+        self.recorder.start();
+
+        let outcome = self.session.commit_points(batches, unconfirmed, &self.cancel).await?;
+        if let PointsOutcome::Committed(written) = &outcome {
+            self.count_points(&texts, written);
         }
-        let committed = async {
-            let (target, format) = (self.start_load(name, rows.schema_ref()).await?, self.session.format());
-            let convert = |rows: &RecordBatch| target.import_points(rows, &format);
-            self.session.dml().commit_new_points(table, rows, &convert).await
-        };
-        match committed.await {
-            Ok(true) => self.finish_load().await.map(|_| true),
-            Err(error) if !is_about_row(&error) && !error.sqlstate.starts_with("42") => Err(error),
-            Ok(false) | Err(_) => {
-                self.session.on_error().await;
-                Ok(false)
-            }
+        Ok(outcome)
+    }
+
+    fn count_points(&mut self, texts: &[String], written: &[WrittenPoints]) {
+        let mut executions = Vec::with_capacity(texts.len());
+        for (sql, written) in texts.iter().zip(written) {
+            self.front_end.counters.rows_copied.add(written.new_count);
+            let execution =
+                StatementExecution { id: id_of(sql), sql, calls: 1, literals: &Vec::new, is_in_transaction: true };
+            executions.push((execution, written.new_count));
         }
+        self.recorder.finish_together(&executions);
+        self.recorder.count_implicit_commit(false);
     }
 
     /// Locks the keys of points before they are loaded in several parts. `keys` has the columns of a key.
@@ -141,16 +162,12 @@ impl CallSession {
         identity_count: usize,
     ) -> Result<Vec<RejectedPoint>, SqlError> {
         let format = self.session.format();
-        let convert = |rows: &RecordBatch| target.import_points(rows, &format);
+        let convert = |rows: &RecordBatch| import_points(&target.0, rows, &format);
         cancellable(&self.cancel, self.session.dml().copy_points(rows, identity_count, &convert)).await
     }
 
     pub async fn start_load(&mut self, table: &QualifiedName, schema: &Schema) -> Result<LoadColumns, SqlError> {
-        let columns = schema.fields().iter().map(|field| identifier(field.name())).collect::<Result<Vec<_>, _>>()?;
-        if columns.is_empty() {
-            return Err(SqlError::new(INVALID_PARAMETER_VALUE, "rows need at least one column"));
-        }
-        let sql = format!("COPY {} ({}) FROM STDIN", qualified(table)?, columns.join(", "));
+        let sql = copy_statement(table, schema)?;
         self.session.begin_statement(Some(&sql));
         self.recorder.start();
         self.copy = sql;
@@ -184,23 +201,14 @@ impl LoadColumns {
     fn import(&self, rows: &RecordBatch, format: &FormatSettings) -> Result<Vec<ArrayRef>, SqlError> {
         self.0.iter().zip(rows.columns()).map(|((name, wanted), array)| import(name, array, wanted, format)).collect()
     }
-
-    /// Like [`Self::import`], without parsing the jsonb that a protocol front end has written.
-    fn import_points(&self, rows: &RecordBatch, format: &FormatSettings) -> Result<Vec<ArrayRef>, SqlError> {
-        let columns = self.0.iter().zip(rows.schema_ref().fields()).zip(rows.columns());
-        let imported = columns.map(|(((name, wanted), field), array)| {
-            let is_normal = *wanted == SqlType::Jsonb && SqlType::of_field(field) == Some(SqlType::Jsonb);
-            if is_normal && !may_have_zero(array) { Ok(array.clone()) } else { import(name, array, wanted, format) }
-        });
-        imported.collect()
-    }
 }
 
-/// Whether JSON values may have an escaped zero byte, which jsonb rejects.
-fn may_have_zero(array: &ArrayRef) -> bool {
-    let json = array.as_string::<i32>();
-    let bytes = &json.values()[json.offsets()[0].as_usize()..json.offsets()[array.len()].as_usize()];
-    memchr::memmem::find(bytes, br"\u0000").is_some()
+fn copy_statement(table: &QualifiedName, schema: &Schema) -> Result<String, SqlError> {
+    let columns = schema.fields().iter().map(|field| identifier(field.name())).collect::<Result<Vec<_>, _>>()?;
+    if columns.is_empty() {
+        return Err(SqlError::new(INVALID_PARAMETER_VALUE, "rows need at least one column"));
+    }
+    Ok(format!("COPY {} ({}) FROM STDIN", qualified(table)?, columns.join(", ")))
 }
 
 /// The columns of a CREATE TABLE for such rows.

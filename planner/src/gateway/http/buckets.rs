@@ -67,11 +67,6 @@ impl InfluxBucket {
         }
     }
 
-    /// Whether a CREATE SCHEMA can change the bucket's home.
-    pub fn follows_schemas(&self) -> bool {
-        self.schema_hint.is_some()
-    }
-
     /// The destination of each measurement.
     pub fn route<'a>(
         &self,

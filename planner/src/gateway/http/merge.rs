@@ -24,11 +24,8 @@ pub struct MergedPoints {
 }
 
 /// Divides the fitted groups of a table into the lines that stay alone and the united ones.
-pub fn merge_lines(
-    groups: &[PointGroup],
-    table: Option<&Table>,
-) -> Result<(Vec<PointGroup>, Vec<MergedPoints>), SqlError> {
-    let points = table.filter(|_| groups.len() > 1).map(|table| split_points(groups, table)).unwrap_or_default();
+pub fn merge_lines(groups: &[PointGroup], table: &Table) -> Result<(Vec<PointGroup>, Vec<MergedPoints>), SqlError> {
+    let points = if groups.len() > 1 { split_points(groups, table) } else { Vec::new() };
     if points.is_empty() {
         return Ok((groups.to_vec(), Vec::new()));
     }

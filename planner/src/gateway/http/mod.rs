@@ -15,6 +15,7 @@ mod layout;
 mod buckets;
 mod table_copy;
 mod assignments;
+mod tables;
 mod merge;
 mod write;
 mod remote_read;

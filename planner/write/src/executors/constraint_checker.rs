@@ -17,6 +17,7 @@ mod upsert;
 mod upsert_locks;
 mod keys;
 mod points;
+mod point_rounds;
 mod single;
 
 use std::collections::{BTreeMap, HashSet, VecDeque};
@@ -55,6 +56,7 @@ use crate::statement_snapshot::{StatementSnapshot, meta_deadline};
 pub(crate) use self::change_sequence::ChangeSequence;
 pub use self::foreign::has_references;
 pub(crate) use self::keys::AdmittedRows;
+pub(crate) use self::point_rounds::{MergingBatch, TablePoints};
 pub(crate) use self::row_locks::lock_mode;
 pub(crate) use self::row_triggers::{PassedRows, all_passed};
 pub(crate) use self::tombstones::{may_have_duplicates, splits_duplicates};

@@ -49,7 +49,8 @@ impl WriteExecutor<'_> {
             let source = RowSource::Load;
             let plan = self.plan_copy(&table, source, maker.completion(), catalog, &self.transaction_state(catalog));
             let mut writer = TableWriter::new(table, plan, snapshot, catalog, cancel);
-            writer.checks.policies = self.copy_policies(&writer, &[], &[PolicyCommand::Insert])?.new_rows;
+            writer.checks.policies =
+                self.copy_policies(&writer.table, catalog, cancel, &[], &[PolicyCommand::Insert])?.new_rows;
             Ok(CopyWriter { writer, maker, source, sparse: SparseRowBuffer::default() })
         })
     }
@@ -128,11 +129,12 @@ impl WriteExecutor<'_> {
     /// The policies of these commands, for the stored and the new rows of a COPY.
     pub(super) fn copy_policies(
         &self,
-        writer: &TableWriter,
+        table: &Arc<Table>,
+        catalog: &StatementCatalog,
+        cancel: &CancellationToken,
         old: &[PolicyCommand],
         new: &[PolicyCommand],
     ) -> Result<PolicyChecker, SqlError> {
-        let TableWriter { table, catalog, cancel, .. } = writer;
         if !catalog.hides_rows(table) {
             return Ok(PolicyChecker::default());
         }

@@ -12,28 +12,27 @@ use meridian_proto::catalog::Table;
 use meridian_proto::object::TriggerEvent;
 use meridian_proto::role::Privileges;
 use meridian_proto::row_security::PolicyCommand::{Select, Update};
+use tokio_util::sync::CancellationToken;
 
 use super::executor::WriteExecutor;
-use crate::calls::RowCompletion;
 use crate::keys::is_in_key;
 use crate::parts::rejections::{RejectedPoint, is_about_row};
+use crate::parts::rows::RowMaker;
 use crate::parts::table_keys::keys_of;
 use crate::parts::upsert::PointMerge;
 use crate::parts::writer::CopyWriter;
-use crate::plan::KeyCheck;
 use crate::properties::RowSource;
-use crate::state::TransactionState;
 
 /// Gives a client's rows the types of the COPY's columns.
 pub type PointConversion<'a> = &'a (dyn Fn(&RecordBatch) -> Result<Vec<ArrayRef>, SqlError> + Sync);
 
 /// The whole rows that could be made of a batch.
 #[derive(Default)]
-struct CompletedPoints {
-    parts: Vec<RecordBatch>,
+pub(super) struct CompletedPoints {
+    pub parts: Vec<RecordBatch>,
     /// The position of each in the batch.
-    positions: Vec<usize>,
-    rejected: Vec<RejectedPoint>,
+    pub positions: Vec<usize>,
+    pub rejected: Vec<RejectedPoint>,
 }
 
 impl WriteExecutor<'_> {
@@ -71,52 +70,42 @@ impl WriteExecutor<'_> {
 
     /// Compiles the rules for known points, and fires the statement triggers of their UPDATE. `None` without a key.
     async fn begin_merge(&mut self, copy: &CopyWriter, identity_count: usize) -> Result<Option<PointMerge>, SqlError> {
-        let Some(mut merging) = split_columns(copy, identity_count) else { return Ok(None) };
         let writer = &copy.writer;
+        let merging = self.compile_merge(&copy.maker, identity_count, &writer.catalog, &writer.cancel)?;
 
-        merging.visible = self.copy_policies(writer, &[Select], &[])?.old_rows;
-        if merging.may_update {
-            merging.update_policies = self.copy_policies(writer, &[Update], &[Update, Select])?;
-        }
-
-        if merging.may_update && self.is_firing() {
+        if let Some(merging) = &merging
+            && merging.may_update
+            && self.is_firing()
+        {
             self.begin_events(&writer.catalog, &writer.table, &[TriggerEvent::Update], &merging.fields).await?;
         }
+        Ok(merging)
+    }
+
+    /// `None` for a table without a key. A field that is part of a key tells points apart, like a tag.
+    pub(super) fn compile_merge(
+        &self,
+        maker: &RowMaker,
+        identity_count: usize,
+        catalog: &StatementCatalog,
+        cancel: &CancellationToken,
+    ) -> Result<Option<PointMerge>, SqlError> {
+        let RowMaker { table, given, .. } = maker;
+        if keys_of(table).next().is_none() {
+            return Ok(None);
+        }
+
+        let is_identity =
+            |position: &&usize| given[..identity_count].contains(position) || is_in_key(table, **position);
+        let (identity, fields) = given.iter().partition(is_identity);
+        let may_update = catalog.check_table(table, Privileges::UPDATE).is_ok();
+        let mut merging = PointMerge { identity, fields, may_update, ..PointMerge::default() };
+
+        merging.visible = self.copy_policies(table, catalog, cancel, &[Select], &[])?.old_rows;
+        if may_update {
+            merging.update_policies = self.copy_policies(table, catalog, cancel, &[Update], &[Update, Select])?;
+        }
         Ok(Some(merging))
-    }
-
-    /// Whether a COPY into the table would be planned for [`Self::commit_new_points`].
-    pub fn may_commit_new_points(&self, table: &Table, catalog: &StatementCatalog) -> bool {
-        let state =
-            TransactionState { fires_triggers: catalog.has_triggers(table.id), ..self.transaction_state(catalog) };
-        let plan = self.plan_copy(table, RowSource::Load, RowCompletion::default(), catalog, &state);
-        plan.key_check == KeyCheck::InWrite
-    }
-
-    /// The fast path: commits the only batch of a COPY in one round, if all rows are good and all keys free (R46).
-    /// Otherwise it writes nothing, and returns false. `table` is the definition that the rows were made for.
-    pub fn commit_new_points<'a>(
-        &'a mut self,
-        copy: &'a mut CopyWriter,
-        table: &'a Table,
-        rows: &'a RecordBatch,
-        convert: PointConversion<'a>,
-    ) -> BoxFuture<'a, Result<bool, SqlError>> {
-        Box::pin(async move {
-            let writer = &mut copy.writer;
-            let is_current = writer.table.id == table.id && writer.table.schema.version == table.schema.version;
-            if !is_current || writer.plan.key_check != KeyCheck::InWrite {
-                return Ok(false);
-            }
-
-            let Ok(whole) = convert(rows).and_then(|columns| copy.maker.complete(&columns, rows.num_rows())) else {
-                return Ok(false);
-            };
-            if writer.checks.policies.check(&whole).await.is_err() {
-                return Ok(false);
-            }
-            self.commit_if_keys_are_free(writer, &whole).await
-        })
     }
 
     /// Locks the keys of points that later COPYs of the transaction will write. `keys` are this COPY's columns.
@@ -157,19 +146,8 @@ fn pad_with_nulls(table: &Table, given: &[usize], values: &[ArrayRef]) -> Result
     Ok(RecordBatch::try_from_iter(columns)?)
 }
 
-/// `None` for a table without a key. A field that is part of a key tells points apart, like a tag.
-fn split_columns(copy: &CopyWriter, identity_count: usize) -> Option<PointMerge> {
-    let table = &copy.writer.table;
-    let given = &copy.maker.given;
-    keys_of(table).next()?;
-    let (identity, fields) =
-        given.iter().partition(|position| given[..identity_count].contains(position) || is_in_key(table, **position));
-    let may_update = copy.writer.catalog.check_table(table, Privileges::UPDATE).is_ok();
-    Some(PointMerge { identity, fields, may_update, ..PointMerge::default() })
-}
-
 /// Applies `complete` to the rows. A part that fails is halved until the bad row stands alone.
-fn sift(
+pub(super) fn sift(
     rows: &RecordBatch,
     complete: impl Fn(&RecordBatch) -> Result<RecordBatch, SqlError>,
 ) -> Result<CompletedPoints, SqlError> {

@@ -5,6 +5,7 @@ mod failover;
 mod other_clients;
 mod queries;
 mod senders;
+mod several_tables;
 mod writer;
 
 #[path = "../../../../client/examples/blocking_batches.rs"]

@@ -1,7 +1,7 @@
 //! Finds the stored rows that have the keys of new rows. The shards search in the call that locks the keys, and return
 //! only the conflicts (R46). A scan remains for keys of expressions, and for data nodes of release 0.2.0.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use arrow::array::{ArrayRef, AsArray, BooleanArray, NullArray, RecordBatch, UInt32Array};
@@ -84,6 +84,44 @@ impl ConstraintChecker {
     pub(super) async fn lock_and_find(&mut self, probes: &[KeyProbe<'_>]) -> Result<Option<KeyConflicts>, SqlError> {
         let parts = self.split_keys_by_chunk(probes).await?;
         self.look_up_keys(probes, &parts, self.wait).await?.into_conflicts()
+    }
+
+    /// Like [`Self::lock_and_find`], with the probes of several tables in one round. The shards must be able to search
+    /// for all keys, and the probes must need whole rows.
+    pub(super) async fn lock_and_find_in_tables(
+        &mut self,
+        tables: &[Vec<KeyProbe<'_>>],
+    ) -> Result<Vec<KeyConflicts>, SqlError> {
+        let snapshot = self.snapshot_for_search().await?;
+        let mut locks = Vec::new();
+        let mut table_by_chunk = BTreeMap::new();
+        for (table, probes) in tables.iter().enumerate() {
+            assert!(probes.iter().all(|probe| probe.key.is_searchable && probe.needs_rows));
+            let hashes: Vec<_> = probes.iter().map(|probe| probe.hashes).collect();
+            for (chunk, numbers) in self.split_keys_by_chunk(probes).await? {
+                let search = Some(self.encode_search(probes, &numbers, Some(&snapshot))?);
+                locks.push((chunk, ChunkLockSet { search, ..key_locks(&hashes, &numbers) }));
+                table_by_chunk.insert(chunk, table);
+            }
+        }
+
+        // The responses are in the order of their chunks.
+        let responses = self.lock_chunks(locks, self.wait).await?.ok_or_else(key_locked)?;
+        let mut by_table = vec![Vec::new(); tables.len()];
+        for (table, response) in table_by_chunk.into_values().zip(responses) {
+            by_table[table].push(response);
+        }
+
+        let mut found = Vec::with_capacity(tables.len());
+        for (probes, responses) in tables.iter().zip(by_table) {
+            found.push(match take_conclusive(responses, probes.len()) {
+                Some(answers) => {
+                    KeyConflicts { by_key: collect_matches(probes, &answers)?, snapshot: Some(snapshot.clone()) }
+                }
+                None => Box::pin(self.find_now(probes)).await?,
+            });
+        }
+        Ok(found)
     }
 
     pub(super) async fn split_keys_by_chunk(

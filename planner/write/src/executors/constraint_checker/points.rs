@@ -8,6 +8,7 @@ use arrow::array::{DynComparator, RecordBatch, UInt32Array, make_comparator};
 use arrow::buffer::BooleanBuffer;
 use arrow::compute::{SortOptions, concat_batches, take_record_batch};
 use meridian_cluster::RowLockMode;
+use meridian_pgtypes::FormatSettings;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::catalog::Table;
 use meridian_proto::key_hash::PrehashedState;
@@ -16,6 +17,7 @@ use meridian_proto::sqlstate::UNIQUE_VIOLATION;
 use super::ConstraintChecker;
 use super::conflicts::KeyConflicts;
 use super::keys::AdmittedRows;
+use crate::parts::rejections::RejectedPoint;
 use crate::parts::rows::RowMaker;
 use crate::parts::unique::RowKeys;
 use crate::parts::upsert::PointMerge;
@@ -33,7 +35,7 @@ struct Verdict {
     rejected: Vec<(usize, usize)>,
 }
 
-struct JudgedBatch {
+pub(super) struct JudgedBatch {
     /// The stored rows, and then the offered ones.
     all: RecordBatch,
     stored_count: usize,
@@ -57,79 +59,105 @@ impl ConstraintChecker {
         let offered_hashes = tracker.hashes(rows)?;
         let probes = tracker.probes(table, rows, &offered_hashes, true);
         let mut keys = self.begin_key_locks(&probes).await?;
-        let (conflicts, batch) = loop {
+        let (conflicts, judged) = loop {
             let conflicts = self.look_up_keys(&probes, &keys.parts, self.wait).await?.into_conflicts()?;
-            let batch = merging.judge_batch(tracker, rows, &offered_hashes, conflicts.as_ref()).await?;
-            let Some(found) = &conflicts else { break (conflicts, batch) };
+            let stored = conflicts.iter().flat_map(|conflicts| &conflicts.by_key).map(|matches| matches.rows.clone());
+            let stored: Vec<_> = stored.collect();
+            let judged = merging.judge_batch(tracker, rows, &offered_hashes, &stored).await?;
+            let Some(found) = &conflicts else { break (conflicts, judged) };
 
-            let changing = rows_at(&batch.all, batch.verdict.changed.iter().map(|(stored, _)| *stored).collect())?;
+            let (changing, _) = judged.select_changed()?;
             if Box::pin(self.lock_found_rows(&mut keys, RowLockMode::Update, &changing, found)).await? {
-                break (conflicts, batch);
+                break (conflicts, judged);
             }
         };
 
-        let JudgedBatch { all, stored_count, verdict } = batch;
-        let format = Arc::clone(&self.environment.format);
-        let violation = |(row, key): &(usize, usize)| {
-            (row - stored_count, tracker.keys[*key].describe_violation(table, &all, *row, &format))
-        };
-        merging.rejected = verdict.rejected.iter().map(violation).collect();
+        merging.rejected = judged.describe_rejected(tracker, table, &self.environment.format);
         if let Some(KeyConflicts { by_key, snapshot: Some(snapshot) }) = conflicts
-            && !verdict.changed.is_empty()
+            && !judged.verdict.changed.is_empty()
         {
             for (probe, there) in probes.into_iter().zip(&by_key) {
                 Box::pin(self.check_visible(&snapshot, probe, there)).await?;
             }
-            let (deleted, offered): (Vec<_>, Vec<_>) = verdict.changed.into_iter().unzip();
-            let deleted = rows_at(&all, deleted)?;
-            let offered = rows_at(&all, offered)?;
-            self.set_fields(&snapshot, tracker, table, deleted, &offered, merging).await?;
+            self.change_known_points(&judged, tracker, table, merging, &snapshot).await?;
         }
+
         let mut is_written = vec![false; rows.num_rows()];
-        verdict.new.iter().for_each(|row| is_written[*row as usize - stored_count] = true);
-        let new = if verdict.new.len() == rows.num_rows() { rows.clone() } else { rows_at(&all, verdict.new)? };
-        Ok(AdmittedRows::without_updates(new, is_written))
+        judged.verdict.new.iter().for_each(|row| is_written[*row as usize - judged.stored_count] = true);
+        Ok(AdmittedRows::without_updates(judged.select_new(rows)?, is_written))
     }
 
-    async fn set_fields(
+    async fn change_known_points(
         &mut self,
-        snapshot: &StatementSnapshot,
+        judged: &JudgedBatch,
         tracker: &KeyTracker,
         table: &Arc<Table>,
-        deleted: RecordBatch,
-        offered: &RecordBatch,
         merging: &PointMerge,
+        snapshot: &StatementSnapshot,
     ) -> Result<(), SqlError> {
-        merging.update_policies.old_rows.check(&deleted).await?;
-        let mut columns = deleted.columns().to_vec();
-        merging.fields.iter().for_each(|position| columns[*position] = Arc::clone(offered.column(*position)));
-        let inserted = {
-            let maker = RowMaker::new(Arc::clone(table), (0..columns.len()).collect(), &self.planning())?;
-            maker.complete(&columns, deleted.num_rows())?
-        };
+        let (deleted, offered) = judged.select_changed()?;
+        let inserted = self.set_fields(table, &deleted, &offered, merging).await?;
 
         let (_, deleted, inserted) = self.fire_before(table, deleted, inserted, snapshot).await?;
         merging.update_policies.new_rows.check(&inserted).await?;
-
-        // The batch's new rows are not sent yet, so a changed key could not be checked against them.
-        if tracker.hashes(&deleted)? != tracker.hashes(&inserted)? {
-            let message = format!("a repeated point would change a unique key of table \"{}\"", table.name);
-            return Err(SqlError::new(UNIQUE_VIOLATION, message));
-        }
+        check_same_keys(tracker, table, &deleted, &inserted)?;
         Box::pin(self.apply(table, deleted, inserted, snapshot)).await
+    }
+
+    /// The new versions of stored rows, with the fields of their offered rows.
+    pub(super) async fn set_fields(
+        &self,
+        table: &Arc<Table>,
+        stored: &RecordBatch,
+        offered: &RecordBatch,
+        merging: &PointMerge,
+    ) -> Result<RecordBatch, SqlError> {
+        merging.update_policies.old_rows.check(stored).await?;
+
+        let mut columns = stored.columns().to_vec();
+        merging.fields.iter().for_each(|position| columns[*position] = Arc::clone(offered.column(*position)));
+        let maker = RowMaker::new(Arc::clone(table), (0..columns.len()).collect(), &self.planning())?;
+        maker.complete(&columns, stored.num_rows())
+    }
+}
+
+impl JudgedBatch {
+    /// The rows of new points. `offered` is the batch that was judged.
+    pub(super) fn select_new(&self, offered: &RecordBatch) -> Result<RecordBatch, SqlError> {
+        if self.verdict.new.len() == offered.num_rows() {
+            return Ok(offered.clone());
+        }
+        rows_at(&self.all, self.verdict.new.clone())
+    }
+
+    /// The stored rows that change, and the offered row for each.
+    pub(super) fn select_changed(&self) -> Result<(RecordBatch, RecordBatch), SqlError> {
+        let (stored, offered) = self.verdict.changed.iter().copied().unzip();
+        Ok((rows_at(&self.all, stored)?, rows_at(&self.all, offered)?))
+    }
+
+    pub(super) fn describe_rejected(
+        &self,
+        tracker: &KeyTracker,
+        table: &Table,
+        format: &FormatSettings,
+    ) -> Vec<RejectedPoint> {
+        let describe = |(row, key): &(usize, usize)| {
+            (row - self.stored_count, tracker.keys[*key].describe_violation(table, &self.all, *row, format))
+        };
+        self.verdict.rejected.iter().map(describe).collect()
     }
 }
 
 impl PointMerge {
-    async fn judge_batch(
+    /// `stored` has the rows that each key has found. So a stored row may be there several times.
+    pub(super) async fn judge_batch(
         &self,
         tracker: &KeyTracker,
         rows: &RecordBatch,
         offered_hashes: &[RowKeys],
-        conflicts: Option<&KeyConflicts>,
+        stored: &[RecordBatch],
     ) -> Result<JudgedBatch, SqlError> {
-        // A stored row is there once for each of its keys that a new row has.
-        let stored = conflicts.iter().flat_map(|conflicts| &conflicts.by_key).map(|matches| &matches.rows);
         let stored = concat_batches(rows.schema_ref(), stored)?;
         let stored_count = stored.num_rows();
 
@@ -200,6 +228,20 @@ impl RowComparator {
     }
 }
 
-fn rows_at(rows: &RecordBatch, numbers: Vec<u32>) -> Result<RecordBatch, SqlError> {
+/// A batch's new rows are not sent yet, so a changed key could not be checked against them.
+pub(super) fn check_same_keys(
+    tracker: &KeyTracker,
+    table: &Table,
+    deleted: &RecordBatch,
+    inserted: &RecordBatch,
+) -> Result<(), SqlError> {
+    if tracker.hashes(deleted)? == tracker.hashes(inserted)? {
+        return Ok(());
+    }
+    let message = format!("a repeated point would change a unique key of table \"{}\"", table.name);
+    Err(SqlError::new(UNIQUE_VIOLATION, message))
+}
+
+pub(super) fn rows_at(rows: &RecordBatch, numbers: Vec<u32>) -> Result<RecordBatch, SqlError> {
     Ok(take_record_batch(rows, &UInt32Array::from(numbers))?)
 }
