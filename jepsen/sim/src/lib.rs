@@ -8,6 +8,8 @@
 //! `model` runs two whole shards as replicas, with updates, deletes and purges, beside a model that counts rows. It
 //! also takes backups of them, and restores each one.
 //!
+//! `oracle` lets callers confirm changing leaders, and `blind_writes` binds inserts with views that lag.
+//!
 //! `timelines` starts old copies and clones of a cluster on its store. `row_locks` sets the lock table against
 //! PostgreSQL's conflicts, during an upgrade. `slowness` lets the judge of slow nodes watch clusters with and without
 //! one. `rounds` lets writers share commits beside slow chunks and bad rows.
@@ -16,9 +18,11 @@ pub mod cluster;
 pub mod ledger;
 pub mod seeds;
 
+pub mod blind_writes;
 pub mod engine;
 pub mod model;
 pub mod rounds;
+pub mod oracle;
 pub mod row_locks;
 pub mod slowness;
 pub mod steps;

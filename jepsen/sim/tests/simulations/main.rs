@@ -1,10 +1,12 @@
 //! The simulations. They are one executable, so that it is linked once and no core waits for the last test of a file.
 
 mod backups;
+mod blind_writes;
 mod engine;
 mod interleavings;
 mod model;
 mod rounds;
+mod oracle;
 mod row_locks;
 mod seeds;
 mod slow_nodes;
