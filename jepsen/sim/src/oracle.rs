@@ -354,7 +354,8 @@ impl World {
             voters.remove(&replaced);
             voters.insert(call.caller);
         }
-        let own_vote = if self.has(OracleBug::OwnVoteUnread) { leadership } else { self.member(call.caller).stored_vote };
+        let own_vote =
+            if self.has(OracleBug::OwnVoteUnread) { leadership } else { self.member(call.caller).stored_vote };
         call.votes.push((NodeId(call.caller), own_vote));
 
         let mut confirmation = LeaderConfirmation::new(leadership, voters);

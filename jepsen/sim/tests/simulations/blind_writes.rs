@@ -11,7 +11,8 @@ fn a_blind_write_honours_earlier_ddl_keys_and_snapshots() {
     let runs = ran
         .unwrap_or_else(|(seed, what)| panic!("{what}\nagain: {}", again("blind_writes", seed, None::<BlindWriteBug>)));
 
-    let mut products = runs.iter().map(|run| run.commits_by_assumed_view * run.outdated_views * run.taken_keys * run.waits);
+    let mut products =
+        runs.iter().map(|run| run.commits_by_assumed_view * run.outdated_views * run.taken_keys * run.waits);
     assert!(runs.len() < 100 || products.any(|product| product > 0), "no seed has all events");
 }
 

@@ -10,7 +10,8 @@ fn a_confirmed_timestamp_follows_all_earlier_ones() {
     let ran = SeedRange::asked(SEEDS_MOST).run(|seed| run(seed, None));
     let runs = ran.unwrap_or_else(|(seed, what)| panic!("{what}\nagain: {}", again("oracle", seed, None::<OracleBug>)));
 
-    let mut products = runs.iter().map(|run| run.confirmed * run.deposed_answers * run.voter_changes * run.logged_entries);
+    let mut products =
+        runs.iter().map(|run| run.confirmed * run.deposed_answers * run.voter_changes * run.logged_entries);
     assert!(runs.len() < 100 || products.any(|product| product > 0), "no seed has all events");
 }
 
