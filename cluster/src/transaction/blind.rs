@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
 
 use meridian_proto::catalog::NodeRole;
 use meridian_proto::{CatalogVersion, ChunkId, Rejection, Ts};
@@ -15,6 +16,8 @@ use crate::view::CatalogView;
 const CAUTIOUS_WRITES: u32 = 16;
 /// Limit for the sum of these, since one change can abort all writes in flight.
 const CAUTIOUS_WRITES_MAX: u32 = 256;
+/// Longest wait for the oracle or for its view. A commit cannot be canceled, so a longer one is left to the ordinary way.
+const CONFIRM_WAIT: Duration = Duration::from_secs(1);
 
 /// The view and the timestamp that a blind write is bound with.
 #[derive(Clone)]
@@ -118,6 +121,19 @@ impl Transaction {
         is_floor.then_some((basis.snapshot, basis.version))
     }
 
+    /// A new timestamp with its catalog version. The call may run beside others of the transaction.
+    pub(super) fn ask_floor(&self) -> impl Future<Output = Result<(Ts, CatalogVersion), Rejection>> + use<> {
+        let inner = Arc::clone(&self.inner);
+        let has_assumed_views = self.has_assumed_views();
+        async move {
+            if !has_assumed_views {
+                return inner.cluster.meta.timestamp(Instant::now() + WRITE_TIMEOUT).await;
+            }
+            let answer = inner.cluster.meta.timestamp(Instant::now() + CONFIRM_WAIT).await;
+            answer.map_err(|_| inner.cautious_writes.give_up("the oracle is late"))
+        }
+    }
+
     pub(super) fn has_assumed_views(&self) -> bool {
         !self.blind.assumed.is_empty()
     }
@@ -127,7 +143,7 @@ impl Transaction {
         if !self.has_assumed_views() {
             return Ok(());
         }
-        let (timestamp, version) = self.inner.ask_floor().await?;
+        let (timestamp, version) = self.ask_floor().await?;
         let written: Vec<ChunkId> = self.core.participants().collect();
         self.check_assumed_views(version, &written).await?;
 
@@ -146,14 +162,14 @@ impl Transaction {
         written: &[ChunkId],
     ) -> Result<(), Rejection> {
         if self.blind.assumed.iter().any(|basis| basis.version < version) {
-            let view = self.inner.cluster.catalog.wait_for(version, Instant::now() + WRITE_TIMEOUT).await?;
+            let view = self.inner.cluster.catalog.wait_for(version, Instant::now() + CONFIRM_WAIT).await;
+            let view = view.map_err(|_| self.inner.cautious_writes.give_up("the catalog is late"))?;
             let holds = |basis: &BlindBasis| basis.version >= version || basis.holds_in(&view);
 
             // A primary that lags as well takes rows for a chunk whose drop was acknowledged.
             let has_chunks = written.iter().all(|chunk| view.chunk(*chunk).is_some());
             if !has_chunks || !self.blind.assumed.iter().all(holds) {
-                self.inner.cautious_writes.add();
-                return Err(Rejection::Conflict("the catalog has changed".to_owned()));
+                return Err(self.inner.cautious_writes.give_up("the catalog has changed"));
             }
         }
 
@@ -163,10 +179,12 @@ impl Transaction {
 }
 
 impl CautiousWrites {
-    fn add(&self) {
+    /// Returns the rejection that sends a blind write the ordinary way.
+    fn give_up(&self, reason: &str) -> Rejection {
         let raised = |count: u32| Some(CAUTIOUS_WRITES_MAX.min(count + CAUTIOUS_WRITES));
         // The closure never declines.
         let _ = self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, raised);
+        Rejection::Conflict(reason.to_owned())
     }
 
     fn take(&self) -> bool {

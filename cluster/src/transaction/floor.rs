@@ -4,15 +4,13 @@
 //! before. So no reader finds the commit in a table that it reads later, and none finds a child without its parent.
 
 use std::pin::pin;
-use std::sync::Arc;
 
 use futures::FutureExt;
 use futures::future::try_join;
 use meridian_proto::release::ClusterVersion;
 use meridian_proto::{CatalogVersion, ChunkId, Rejection, Ts, wire};
-use tokio::time::Instant;
 
-use super::{Inner, Transaction, WRITE_TIMEOUT};
+use super::Transaction;
 
 /// A floor, with the catalog version of the oracle's answer.
 pub(super) type Floor = (Ts, CatalogVersion);
@@ -24,8 +22,8 @@ impl Transaction {
         // R43: an older data node that makes a write intent wait does not raise its `max_read` afterwards.
         let asks_now = self.inner.cluster.catalog.current().cluster_version() >= ClusterVersion::THIRD;
 
-        let inner = Arc::clone(&self.inner);
-        let floor = async { if own.is_none() && asks_now { inner.ask_floor().await.map(Some) } else { Ok(own) } };
+        let call = self.ask_floor();
+        let floor = async { if own.is_none() && asks_now { call.await.map(Some) } else { Ok(own) } };
         let stored = async {
             self.start_traces().await?;
             self.wait_durable().await
@@ -50,7 +48,7 @@ impl Transaction {
         self.confirm_old_locks().await?;
 
         if early.is_none() || has_waited {
-            let floor = self.inner.ask_floor().await?;
+            let floor = self.ask_floor().await?;
             self.accept_floor(floor, &participants).await?;
         }
         Ok(())
@@ -71,7 +69,7 @@ impl Transaction {
     ) -> Result<(), Rejection> {
         let (floor, version) = match self.own_floor() {
             Some(floor) => floor,
-            None => self.inner.ask_floor().await?,
+            None => self.ask_floor().await?,
         };
         if self.has_assumed_views() {
             self.check_assumed_views(version, &[chunk]).await?;
@@ -89,11 +87,5 @@ impl Transaction {
         self.core.committed_at_once(Ts(response.commit));
         self.note_released(release);
         Ok(())
-    }
-}
-
-impl Inner {
-    pub(super) async fn ask_floor(&self) -> Result<Floor, Rejection> {
-        self.cluster.meta.timestamp(Instant::now() + WRITE_TIMEOUT).await
     }
 }

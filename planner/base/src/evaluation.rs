@@ -36,6 +36,10 @@ pub struct EvaluationState {
     /// [`SharedEvaluation::irreversible_count`] at the start of the statement.
     pub earlier_irreversible_count: u64,
     pub hazards: PlanHazards,
+    /// Whether the statement is a blind write whose view may be outdated (R63). Its calls must only compute.
+    pub has_assumed_view: bool,
+    /// Whether the statement calls a function that may wait for another session or for a time.
+    pub may_wait: bool,
 }
 
 /// The state of a session's current statement.
@@ -79,6 +83,10 @@ impl SharedEvaluation {
 
     pub fn make_cautious(&self) {
         self.lock().is_cautious = true;
+    }
+
+    pub fn note_possible_wait(&self) {
+        self.lock().may_wait = true;
     }
 
     pub fn note(&self, more: PlanHazards) {

@@ -34,6 +34,7 @@ use meridian_proto::{CatalogVersion, DatabaseId, SqlType, TableId};
 use tokio_util::sync::CancellationToken;
 
 use crate::context::GatewayContext;
+use crate::state::blind_writes::{BlindStage, RepeatedInserts};
 use crate::state::copy::CopyState;
 use crate::state::cursor_locks::CursorLocks;
 use crate::state::cursors::{SessionCursors, WeakCursors};
@@ -111,6 +112,7 @@ pub struct Session {
     pub(crate) rows_wanted: Option<usize>,
     /// Whether the last ON CONFLICT has met no stored row. The next one is then tried as a plain insert.
     pub(crate) has_free_upsert_keys: bool,
+    pub(crate) repeated_inserts: RepeatedInserts,
     /// Whether the statement adds the columns for new fields of points. They are empty, so no reader is waited for.
     pub is_adding_fields: bool,
     pub(crate) routine_state: RoutineState,
@@ -182,6 +184,7 @@ impl Session {
             evaluation: SharedEvaluation::default(),
             rows_wanted: None,
             has_free_upsert_keys: false,
+            repeated_inserts: RepeatedInserts::default(),
             is_adding_fields: false,
             actor: Mutex::default(),
         }
@@ -413,6 +416,7 @@ pub(crate) struct InnermostStatement {
     pub owns_transaction: bool,
     pub has_run_routine: bool,
     pub writes: WriteState,
+    pub blind: BlindStage,
     /// For the host of a constraint checker: the host of the functions that its statement has compiled.
     pub forked_from: Option<Arc<SessionHost>>,
 }

@@ -5,6 +5,7 @@
 pub(crate) mod saved;
 pub(crate) mod open_transaction;
 pub(crate) mod temporary;
+pub(crate) mod blind_writes;
 pub(crate) mod copy;
 pub(crate) mod cursor_locks;
 pub(crate) mod cursor_rows;

@@ -7,6 +7,7 @@ mod as_of;
 mod shared_snapshots;
 mod dropped_chunks;
 mod empty_tables;
+mod blind_writes;
 pub(crate) mod table_locks;
 mod notifications;
 pub(crate) mod temporary;
@@ -89,6 +90,7 @@ impl Session {
             self.copy = None;
             // A query that fails while its rows are sent has committed nothing, so its notifications are not in doubt.
             let is_uncommitted = !self.routine_state.is_in_write();
+            self.forget_blind();
             self.routine_state.reset();
             if let Some(open) = &mut self.transaction {
                 open.drop_statement();

@@ -108,7 +108,7 @@ pub enum ForeignKeyCheck {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CommitMode {
-    /// Like [`Self::WithLastWrite`], for an insert that reads nothing. No part of it depends on its snapshot.
+    /// Like [`Self::WithLastWrite`], for an insert that reads nothing. It needs only one timestamp (R63).
     Blind,
     /// The write is its whole transaction, and its last batch carries the commit.
     WithLastWrite(Reason),

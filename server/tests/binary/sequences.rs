@@ -1,6 +1,8 @@
 //! Sequences on several access nodes, each of which reserves values ahead.
 
-use crate::common::ServerCluster;
+use futures::future::join_all;
+
+use crate::common::{ServerCluster, ServerNode};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn setval_holds_on_all_access_nodes() {
@@ -18,4 +20,24 @@ async fn setval_holds_on_all_access_nodes() {
     }
     assert_eq!(first.one("SELECT nextval('other')").await, "2");
     cluster.assert_no_panic();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn ranges_grow_with_use_and_concurrent_sessions_skip_no_value() {
+    let node = ServerNode::start();
+    let sql = node.connect().await;
+    sql.run("CREATE TABLE t (id bigserial); CREATE TABLE small (id smallserial)").await;
+
+    let insert = async |table: &str| {
+        let session = node.connect().await;
+        let rows = ["(DEFAULT)"; 20].join(", ");
+        for _ in 0..50 {
+            session.run(&format!("INSERT INTO {table} VALUES {rows}")).await;
+        }
+    };
+    join_all(["t", "t", "t", "t", "small"].map(insert)).await;
+
+    assert_eq!(sql.rows("SELECT count(DISTINCT id), max(id) FROM t").await, ["4000|4000"]);
+    assert_eq!(sql.one("SELECT last_value BETWEEN 4033 AND 4500 FROM t_id_seq").await, "t");
+    assert_eq!(sql.one("SELECT last_value <= 1032 FROM small_id_seq").await, "t");
 }

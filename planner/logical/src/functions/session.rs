@@ -76,6 +76,12 @@ pub(crate) fn suits_cached_write(name: &str) -> bool {
     MachineClock::find(name).is_some() || SessionFunctionKind::find(name) == Some(SessionFunctionKind::User)
 }
 
+/// Whether a session function waits, or changes the session.
+pub(crate) fn has_effect(name: &str) -> bool {
+    use SessionFunctionKind::{SeededRandom, SetConfig, SetSeed, Sleep};
+    matches!(SessionFunctionKind::find(name), Some(SeededRandom | SetConfig | SetSeed | Sleep))
+}
+
 /// Whether a compiled call of a built-in function is wrong for the next statement of its transaction.
 pub(crate) fn is_tied_to_statement(name: &str) -> bool {
     matches!(SessionFunctionKind::find(name), Some(SessionFunctionKind::StatementTime | SessionFunctionKind::SetConfig))

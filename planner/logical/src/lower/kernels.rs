@@ -26,8 +26,31 @@ impl QueryLowering<'_> {
                 shared.filter(|kernel| kernel.signature().volatility != Volatility::Stable && !session::is_known(name));
             return lasting.ok_or_else(|| SqlError::unsupported(format!("a plan with {name} is not cached")));
         }
-        let own = session::find(name, environment).or(shared).or_else(|| advisory::find(name, environment));
-        own.or_else(|| self.catalog().function(name, environment)).ok_or_else(|| lost(name))
+
+        if let Some(kernel) = session::find(name, environment).or(shared) {
+            if session::has_effect(name) {
+                self.note_outside_call(name)?;
+            }
+            return Ok(kernel);
+        }
+        self.note_outside_call(name)?;
+        advisory::find(name, environment)
+            .or_else(|| self.catalog().function(name, environment))
+            .ok_or_else(|| lost(name))
+    }
+
+    /// Notes a call that reads the catalog or has an effect. A blind write must ask the oracle before it (R63).
+    fn note_outside_call(&self, name: &str) -> Result<()> {
+        let evaluation = &self.statement.environment.evaluation;
+        if evaluation.get().has_assumed_view {
+            return Err(SqlError::conflict(format!("{name} needs a snapshot")));
+        }
+
+        // `nextval` waits only for a lock in the catalog, and the commit notices that by itself.
+        if name != "nextval" {
+            evaluation.note_possible_wait();
+        }
+        Ok(())
     }
 
     pub(super) fn find_aggregate(&self, name: &str) -> Result<Arc<AggregateUDF>> {

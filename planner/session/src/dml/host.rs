@@ -60,7 +60,11 @@ impl TransactionHost for Session {
     }
 
     fn begin_writes(&self) -> Transaction {
-        self.gateway.begin(self.pid)
+        self.begin_statement_writes()
+    }
+
+    fn stop_blind_write(&mut self) -> Result<(), SqlError> {
+        self.stop_blind()
     }
 
     fn take_snapshot<'a>(

@@ -47,7 +47,16 @@ impl DmlExecutor<'_> {
         parameters: &[ScalarValue],
         cancel: &CancellationToken,
     ) -> Result<StatementOutcome, SqlError> {
-        self.run(syntax_of(statement)?, parameters, cancel).await
+        let syntax = syntax_of(statement)?;
+        if let WriteSyntax::Insert(insert) = syntax
+            && self.session.begin_blind_insert(insert)
+        {
+            let result = self.run(syntax, parameters, cancel).await;
+            if let Some(outcome) = self.session.end_blind_insert(insert, result, cancel).await? {
+                return Ok(outcome);
+            }
+        }
+        self.run(syntax, parameters, cancel).await
     }
 
     /// Runs the write by which DDL changes or copies all rows of a table.
@@ -85,6 +94,10 @@ impl DmlExecutor<'_> {
             (session.bind_cached(syntax, parameters, catalog, &environment), environment)
         };
         let mut locked = self.lock_bound(&bind, cancel).await?;
+        if acts_before_its_plan(&locked.bound, &locked.catalog) {
+            self.session.stop_blind()?;
+        }
+
         let early_lookup = self.find_query(&mut locked, syntax, parameters, cancel).await?;
         let LockedWrite { mut bound, generic, snapshot, catalog, environment } = locked;
         if let Some(count) = self.session.evaluation.get().rows_max {
@@ -192,6 +205,15 @@ impl DmlExecutor<'_> {
         }
         Ok(bound)
     }
+}
+
+/// Whether a statement may read or fire a trigger before its plan tells whether it is blind (R63).
+fn acts_before_its_plan(statement: &BoundStatement, catalog: &StatementCatalog) -> bool {
+    let BoundOperation::Insert(insert) = &statement.main else { return true };
+    !statement.parts.is_empty()
+        || statement.has_steps()
+        || !insert.access.views.is_empty()
+        || catalog.has_triggers(insert.table.id)
 }
 
 /// `None` for any other statement than an INSERT.

@@ -56,7 +56,7 @@ impl Session {
         let used_before = self.named.ids();
         let (mark, mut taken) = (next_number(), Vec::new());
         loop {
-            let snapshot = self.statement_snapshot(cancel).await?;
+            let snapshot = self.snapshot_to_bind(cancel).await?;
             let catalog = self.statement_catalog(&snapshot);
             let (resolved, mut wanted) = resolve(self, &catalog);
             wanted.retain(|(table, _)| is_shared(&catalog.view, *table));

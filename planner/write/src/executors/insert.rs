@@ -28,7 +28,7 @@ use crate::parts::policies::PolicyChecks;
 use crate::parts::rows::RowMaker;
 use crate::parts::upsert::CompiledUpsert;
 use crate::parts::writer::{TableWriter, WrittenRows};
-use crate::plan::{ForeignKeyCheck, RowGrouping, RowOrder, WritePlan};
+use crate::plan::{CommitMode, ForeignKeyCheck, RowGrouping, RowOrder, WritePlan};
 use crate::properties::RowSource;
 use crate::rules::VALUES_BATCH_ROWS;
 use crate::state::TransactionState;
@@ -46,6 +46,9 @@ impl WriteExecutor<'_> {
         snapshot: StatementSnapshot,
     ) -> Result<StatementOutcome, SqlError> {
         let (mut writer, mut maker) = self.prepare_insert(insert, origin, context, snapshot)?;
+        if writer.plan.commit != CommitMode::Blind {
+            self.host.stop_blind_write()?;
+        }
         self.note_insert(&writer.plan, origin);
 
         if matches!(writer.plan.foreign_keys, ForeignKeyCheck::AtEnd(_)) && !self.host.write_state().queues_foreign_keys

@@ -173,6 +173,7 @@ impl WriteExecutor<'_> {
         writer: &mut TableWriter,
         rows: RecordBatch,
     ) -> Result<AdmittedRows, SqlError> {
+        self.host.stop_blind_write()?;
         if writer.needs_own_rows() {
             self.store_earlier_rows(writer).await?;
         }

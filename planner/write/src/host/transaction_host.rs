@@ -32,6 +32,9 @@ pub trait TransactionHost {
     /// Begins a transaction on the data nodes, in the name of this host.
     fn begin_writes(&self) -> Transaction;
 
+    /// Notes that the statement is about to read. Fails with a conflict if it has no snapshot to read at (R63).
+    fn stop_blind_write(&mut self) -> Result<(), SqlError>;
+
     /// The snapshot of the next statement, or the pinned one with a new command.
     fn take_snapshot<'a>(
         &'a mut self,
