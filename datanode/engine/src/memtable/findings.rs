@@ -19,6 +19,9 @@ use crate::tombstone::{CandidateRows, RowOrigin, RowTombstone};
 use crate::tombstone_list::{LsnSpan, RowsHit, TombstoneList};
 use crate::visibility::ReaderView;
 
+/// Most rows that are hashed one by one for a tombstone. Each costs about as much as 30 rows of a whole batch.
+const SUSPECTS_MAX: usize = 8;
+
 /// One read of a chunk's rows in memory.
 pub struct MemtableRead<'a> {
     pub view: &'a ReaderView,
@@ -43,11 +46,22 @@ pub(super) struct BatchFacts {
     hits: Vec<(Rc<RowTombstone>, Vec<u32>)>,
     /// For each row, the index of its last entry in `hits`. Empty without hits.
     last_hit: Vec<u32>,
-    /// The low bits of the rows' hashes, sorted. They rule out most tombstones without hashing the rows again.
-    fingerprints: Vec<u32>,
-    /// The commit from which on no row is left. Each UPDATE of a whole table leaves such batches until the flush, and
-    /// matching them with all later tombstones would make every further one slower.
-    deleted_at: Option<Ts>,
+    /// The low bits of each row's hash with the row, sorted. They find the few rows that a tombstone may name.
+    fingerprints: Vec<(u32, u32)>,
+    settled: SettledHits,
+}
+
+/// The first entries of [`BatchFacts::hits`], whose tombstones have an outcome, as one mask. Rows that are updated all
+/// the time leave thousands of hits until the flush.
+#[derive(Clone, Debug, Default)]
+struct SettledHits {
+    hit_count: usize,
+    /// The last commit among their tombstones. Only a reader that sees it may use the mask.
+    since: Ts,
+    /// The rows that they leave; `None` for all.
+    left: Option<BooleanBuffer>,
+    /// Whether they leave no row, so that no later tombstone matters.
+    is_total: bool,
 }
 
 impl BatchFacts {
@@ -62,11 +76,10 @@ impl BatchFacts {
         reading: &MemtableRead<'_>,
         origin: impl Fn(usize) -> RowOrigin,
     ) -> Result<Option<BooleanBuffer>, ArrowError> {
-        if self.deleted_at.is_none() {
-            self.deleted_at = self.find_last_deletion();
-        }
-        if self.deleted_at.is_some_and(|commit| reading.view.sees(commit)) {
-            return Ok(Some(BooleanBuffer::new_unset(batch.num_rows())));
+        self.settle_hits(reading.view, batch.num_rows());
+        let sees_settled = reading.view.sees(self.settled.since);
+        if sees_settled && self.settled.is_total {
+            return Ok(self.settled.left.clone());
         }
 
         let fresh = LsnSpan { after: self.upto, upto: reading.tombstones.newest() };
@@ -74,24 +87,31 @@ impl BatchFacts {
             self.match_tombstones(batch, reading, fresh, origin)?;
             self.upto = fresh.upto;
         }
-        let mut seen = self.hits.iter().filter(|(tombstone, _)| tombstone.is_seen(reading.view)).peekable();
-        if seen.peek().is_none() {
-            return Ok(None);
-        }
-        let mut left = BooleanBufferBuilder::new(batch.num_rows());
-        left.append_n(batch.num_rows(), true);
-        seen.flat_map(|(_, rows)| rows).for_each(|row| left.set_bit(*row as usize, false));
-        Ok(Some(left.finish()))
+
+        let known = if sees_settled { self.settled.clone() } else { SettledHits::default() };
+        let seen = self.hits[known.hit_count..].iter().filter(|(tombstone, _)| tombstone.is_seen(reading.view));
+        Ok(without_rows(known.left, seen.flat_map(|(_, rows)| rows), batch.num_rows()))
     }
 
-    /// `None` unless committed tombstones are known to hit all rows.
-    fn find_last_deletion(&self) -> Option<Ts> {
-        let mut last = None;
-        for at in &self.last_hit {
-            let (tombstone, _) = self.hits.get(*at as usize)?;
-            last = last.max(Some(tombstone.commit()?));
+    /// Adds the next hits to the mask, up to one that this reader could not use.
+    fn settle_hits(&mut self, view: &ReaderView, row_count: usize) {
+        let is_settled = |tombstone: &RowTombstone| {
+            tombstone.is_undone() || tombstone.commit().is_some_and(|commit| view.sees(commit))
+        };
+        let open = &self.hits[self.settled.hit_count..];
+        let next = &open[..open.iter().take_while(|(tombstone, _)| is_settled(tombstone)).count()];
+        if next.is_empty() {
+            return;
         }
-        last
+
+        let committed = || next.iter().filter(|(tombstone, _)| !tombstone.is_undone());
+        let left = without_rows(self.settled.left.take(), committed().flat_map(|(_, rows)| rows), row_count);
+        self.settled = SettledHits {
+            hit_count: self.settled.hit_count + next.len(),
+            since: committed().filter_map(|(tombstone, _)| tombstone.commit()).fold(self.settled.since, Ts::max),
+            is_total: left.as_ref().is_some_and(|left| left.count_set_bits() == 0),
+            left,
+        };
     }
 
     fn match_tombstones(
@@ -105,16 +125,11 @@ impl BatchFacts {
         let times = reading.time.and_then(|time| self.range(batch, reading.schema.position_of(time)?));
         let mut candidates = CandidateRows::try_new(batch, reading.schema, reading.time)?;
         for (_, tombstone) in matching.singly.iter().filter(|(_, tombstone)| tombstone.rows.overlaps(times)) {
-            if let Some(wanted) = tombstone.rows.hashes.as_ref().filter(|wanted| wanted.len() <= batch.num_rows()) {
-                if self.fingerprints.is_empty() {
-                    self.fingerprints = candidates.hashes()?.iter().map(|hash| *hash as u32).collect();
-                    self.fingerprints.sort_unstable();
-                }
-                if wanted.iter().all(|hash| self.fingerprints.binary_search(&(*hash as u32)).is_err()) {
-                    continue;
-                }
-            }
-            self.add(tombstone, candidates.hits(tombstone, &origin)?, batch);
+            let hits = match self.find_suspects(tombstone, &mut candidates, batch.num_rows())? {
+                Some(suspects) => hits_among(suspects, tombstone, batch, reading, &origin)?,
+                None => candidates.hits(tombstone, &origin)?,
+            };
+            self.add(tombstone, hits, batch);
         }
         let is_in_time = |tombstone: &RowTombstone| tombstone.rows.overlaps(times);
         if matching.is_by_row && reading.tombstones.has_any(fresh, is_in_time) {
@@ -123,6 +138,37 @@ impl BatchFacts {
             hits.into_values().for_each(|(tombstone, rows)| self.add(&tombstone, rows, batch));
         }
         Ok(())
+    }
+
+    /// The rows that a tombstone may newly hit; `None` if they are too many to be hashed one by one.
+    fn find_suspects(
+        &mut self,
+        tombstone: &RowTombstone,
+        candidates: &mut CandidateRows<'_>,
+        row_count: usize,
+    ) -> Result<Option<Vec<u32>>, ArrowError> {
+        let Some(wanted) = tombstone.rows.hashes.as_ref().filter(|wanted| wanted.len() <= row_count) else {
+            return Ok(None);
+        };
+        if self.fingerprints.is_empty() {
+            self.fingerprints = candidates.hashes()?.iter().map(|hash| *hash as u32).zip(0..).collect();
+            self.fingerprints.sort_unstable();
+        }
+
+        let rows_of = |hash: &u128| {
+            let sought = *hash as u32;
+            let from = &self.fingerprints[self.fingerprints.partition_point(|(own, _)| *own < sought)..];
+            from.iter().take_while(move |(own, _)| *own == sought).map(|(_, row)| *row)
+        };
+        let standing = wanted.iter().flat_map(rows_of).filter(|row| !self.was_deleted(*row, tombstone));
+        let mut suspects: Vec<u32> = standing.take(SUSPECTS_MAX + 1).collect();
+        if suspects.len() > SUSPECTS_MAX {
+            return Ok(None);
+        }
+
+        suspects.sort_unstable();
+        suspects.dedup();
+        Ok(Some(suspects))
     }
 
     fn add(&mut self, tombstone: &Rc<RowTombstone>, mut rows: Vec<u32>, batch: &RecordBatch) {
@@ -151,6 +197,45 @@ impl BatchFacts {
         self.ranges.push((column, range));
         range
     }
+}
+
+/// Those of some rows that a tombstone names, and that its statement saw.
+fn hits_among(
+    rows: Vec<u32>,
+    tombstone: &RowTombstone,
+    batch: &RecordBatch,
+    reading: &MemtableRead<'_>,
+    origin: impl Fn(usize) -> RowOrigin,
+) -> Result<Vec<u32>, ArrowError> {
+    let mut hits = Vec::new();
+    for row in rows {
+        let single = batch.slice(row as usize, 1);
+        let candidate = CandidateRows::try_new(&single, reading.schema, reading.time)?.row(0, origin(row as usize))?;
+        if tombstone.saw(candidate.origin) && tombstone.rows.names(&candidate) {
+            hits.push(row);
+        }
+    }
+    Ok(hits)
+}
+
+/// Takes rows out of a mask. `None` stands for all rows of the batch.
+fn without_rows<'a>(
+    mask: Option<BooleanBuffer>,
+    rows: impl Iterator<Item = &'a u32>,
+    row_count: usize,
+) -> Option<BooleanBuffer> {
+    let mut rows = rows.peekable();
+    if rows.peek().is_none() {
+        return mask;
+    }
+
+    let mut left = BooleanBufferBuilder::new(row_count);
+    match &mask {
+        Some(mask) => left.append_buffer(mask),
+        None => left.append_n(row_count, true),
+    }
+    rows.for_each(|row| left.set_bit(*row as usize, false));
+    Some(left.finish())
 }
 
 fn range_of(column: &ArrayRef) -> Option<(i64, i64)> {
