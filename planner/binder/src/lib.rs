@@ -18,6 +18,8 @@ pub mod late_values;
 pub mod streamed_calls;
 pub mod session_calls;
 pub mod statement;
+mod locked_change;
+pub mod query_places;
 mod early_settings;
 pub mod table_columns;
 pub mod catalog;

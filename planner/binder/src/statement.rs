@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use datafusion::common::ScalarValue;
 use meridian_planner_base::command_tag::RowCommand;
 pub use meridian_planner_syntax::lock_strength::LockStrength;
 use meridian_planner_syntax::name::QualifiedName;
@@ -13,7 +14,9 @@ use meridian_proto::row_security::PolicyCommand;
 use meridian_proto::table_lock::LockMode;
 
 use crate::output::{ColumnUse, OutputQuery, visit_sources};
+use crate::registry::Volatility;
 use crate::tree::{BoundExpr, BoundQuery, ExprKind, LockedTable, RelationSource, RowWait};
+use crate::types::ExprType;
 
 /// The number of a row that a MERGE leaves alone. DataFusion evaluates the condition of a NULL branch while planning.
 pub const NO_ACTION: i32 = -1;
@@ -27,6 +30,21 @@ pub struct BoundStatement {
     pub after_main: Vec<usize>,
     /// While the statement is described: the parameters that are whole cells of VALUES, with their columns' types.
     pub cell_parameters: Vec<(usize, SqlType)>,
+    /// A shorter way to the result of all parts and `main`.
+    pub locked_change: Option<Box<LockedChange>>,
+}
+
+/// An UPDATE or DELETE of exactly the rows that a part locks. It needs no search of its own.
+#[derive(Debug)]
+pub struct LockedChange {
+    /// Index of the lock among the parts. No other part needs to run.
+    pub part: usize,
+    /// Positions in the lock's rows of the change's input.
+    pub columns: Vec<usize>,
+    /// Whether the lock is a scalar subquery.
+    pub needs_single_row: bool,
+    /// The change, whose query reads that input in place of FROM.
+    pub operation: BoundOperation,
 }
 
 #[derive(Debug)]
@@ -210,6 +228,8 @@ pub struct BoundLock {
     /// The strongest of its locks.
     pub strength: LockStrength,
     pub wait: RowWait,
+    /// Whether the query has got conditions of its reader, or has moved into the reader's plan.
+    pub has_moved: bool,
 }
 
 impl BoundStatement {
@@ -233,22 +253,41 @@ impl BoundStatement {
     pub fn has_steps(&self) -> bool {
         self.parts.iter().any(|part| part.is_stored && !matches!(part.operation, BoundOperation::Query(_)))
     }
+}
 
-    /// The query whose plan the statement's text finds in the cache. Later operations may read stored rows.
+impl BoundLock {
+    /// OFFSET and LIMIT of SKIP LOCKED, if they need no plan.
     #[must_use]
-    pub fn cacheable_query(&self) -> Option<&OutputQuery> {
-        if self.table_uses().any(|used| !used.access.views.is_empty()) {
-            return None;
-        }
-        match self.operations().next()? {
-            BoundOperation::Insert(insert) => insert.source.query(),
-            BoundOperation::Change(change)
-                if !change.is_joined
-                    && change.cursor.is_none()
-                    && change.rows.is_scalar()
-                    && !change.has_policy_subquery() =>
-            {
-                Some(&change.rows)
+    pub fn constant_window(&self) -> Option<[Option<i64>; 2]> {
+        let Some(window) = &self.window else { return Some([None, None]) };
+        let [offset, limit] = &window.query.targets[..] else { return None };
+        let (KnownCount(offset), KnownCount(limit)) = (KnownCount::of(offset)?, KnownCount::of(limit)?);
+        Some([offset, limit])
+    }
+
+    /// Whether the query may run again with a higher limit, to find the rows behind those that it has returned.
+    #[must_use]
+    pub fn may_run_again(&self) -> bool {
+        let rows = &self.rows;
+        rows.query.volatility < Volatility::Effects
+            && !rows.query.with_ties
+            && !rows.calls_routine()
+            && !rows.has_varying_input()
+            && !rows.has_volatile_input()
+    }
+}
+
+/// The value of an OFFSET or a LIMIT, which may be NULL.
+struct KnownCount(Option<i64>);
+
+impl KnownCount {
+    fn of(count: &BoundExpr) -> Option<Self> {
+        match &count.node {
+            ExprKind::Constant(ScalarValue::Int16(count)) => Some(Self(count.map(i64::from))),
+            ExprKind::Constant(ScalarValue::Int32(count)) => Some(Self(count.map(i64::from))),
+            ExprKind::Constant(ScalarValue::Int64(count)) => Some(Self(*count)),
+            ExprKind::Cast(from, _) if count.value_type == ExprType::Int8 && from.value_type.is_integer() => {
+                Self::of(from)
             }
             _ => None,
         }
@@ -466,15 +505,6 @@ impl BoundChange {
 
     pub(crate) fn command(&self) -> PolicyCommand {
         if self.assigned.is_some() { PolicyCommand::Update } else { PolicyCommand::Delete }
-    }
-
-    fn has_policy_subquery(&self) -> bool {
-        let has_subquery =
-            |policy: &BoundExpr| policy.own_parts().any(|part| matches!(part.node, ExprKind::Subquery(..)));
-        let mut sources = self.rows.query.relations.iter().map(|relation| &relation.source);
-        sources.any(
-            |source| matches!(source, RelationSource::Table { table, .. } if table.policy.as_deref().is_some_and(has_subquery)),
-        )
     }
 
     /// Whether the rows need numbers: a join may repeat a row, and without a key two rows may be equal.

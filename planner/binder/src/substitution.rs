@@ -44,7 +44,7 @@ impl OutputQuery {
         has_input(&self.query, &|input| input.may_vary)
     }
 
-    fn has_volatile_input(&self) -> bool {
+    pub(crate) fn has_volatile_input(&self) -> bool {
         let mut arguments = self.query.relations.iter().flat_map(|relation| relation.source.expressions());
         arguments.any(|argument| argument.volatility() >= Volatility::Volatile)
             || has_input(&self.query, &|input| input.volatility >= Volatility::Volatile)

@@ -39,6 +39,7 @@ use meridian_planner_physical::rules::push_down::absorbed;
 use meridian_planner_physical::rules::series_joins::place_as_of_joins;
 
 use crate::bound_expressions::{bound, has_plan_parameter};
+use crate::generic_rows::GenericRowsExec;
 use crate::generic_scan::{GenericScanExec, PlanBindings};
 
 /// The plan for one statement. `None` if its scans have other numbers of partitions than `plan` was made for.
@@ -60,6 +61,9 @@ fn bound_plan(
 ) -> Result<Option<Arc<dyn ExecutionPlan>>> {
     if let Some(scan) = plan.downcast_ref::<GenericScanExec>() {
         return scan.bind(bindings);
+    }
+    if let Some(rows) = plan.downcast_ref::<GenericRowsExec>() {
+        return rows.bind(&bindings.rows).map(Some);
     }
     let mut children = Vec::with_capacity(plan.children().len());
     for child in plan.children() {
@@ -167,7 +171,7 @@ fn has_plan_parameters(plan: &Arc<dyn ExecutionPlan>) -> Result<bool> {
 /// Rejects a plan that cannot be cached. There are three reasons: operators that would share state between runs, plan
 /// parameters that cannot be bound, and functions that are valid for one statement only.
 pub(crate) fn check_cacheable(plan: &Arc<dyn ExecutionPlan>) -> Result<()> {
-    if plan.is::<GenericScanExec>() {
+    if plan.is::<GenericScanExec>() || plan.is::<GenericRowsExec>() {
         return Ok(());
     }
     if !is_known(plan) {

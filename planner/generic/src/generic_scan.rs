@@ -37,6 +37,7 @@ use meridian_proto::sqlstate::INTERNAL_ERROR;
 use sqlparser::ast;
 
 use crate::bound_expressions::{bound, has_unfolded_constant};
+use crate::generic_rows::{GenericRowsExec, GivenRows};
 
 /// Values and table reader with which a statement binds a cached plan.
 #[derive(Debug)]
@@ -44,6 +45,7 @@ pub(crate) struct PlanBindings {
     /// Values of the plan parameters, by number.
     pub values: Vec<ScalarValue>,
     pub reader: TableReader,
+    pub rows: GivenRows,
     /// Whether a row whose key is named may be read by the fast path.
     pub takes_fast_path: bool,
 }
@@ -288,7 +290,10 @@ pub(crate) struct GenericScanExec {
 }
 
 /// The rule that orders joins, also those of cached plans.
-pub const ORDER_JOINS: OrderJoins = OrderJoins(|plan| plan.downcast_ref::<GenericScanExec>()?.estimate.clone());
+pub const ORDER_JOINS: OrderJoins = OrderJoins(|plan| match plan.downcast_ref::<GenericRowsExec>() {
+    Some(rows) => Some(rows.estimate()),
+    None => plan.downcast_ref::<GenericScanExec>()?.estimate.clone(),
+});
 
 impl GenericScanExec {
     fn new(

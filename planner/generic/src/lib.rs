@@ -5,6 +5,7 @@
 
 mod bound_expressions;
 pub mod clocks;
+pub mod generic_rows;
 pub mod generic_scan;
 mod bind;
 pub mod template;

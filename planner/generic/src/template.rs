@@ -1,6 +1,7 @@
 //! A generic plan. It contains nothing of the statement for which it was made: no snapshot, no catalog view, no
 //! locations of chunks, no cancellation token.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -15,12 +16,13 @@ use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::evaluation::PlanHazards;
 use meridian_planner_base::outcome::OutputColumn;
+use meridian_planner_binder::query_places::QueryPlace;
 use meridian_planner_catalog::origins::traced_columns;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_logical::functions::convert::reads_times;
 use meridian_planner_logical::generic_plan::{GenericPlanBuilder, PlanParameter, plan_parameters_as_functions};
-use meridian_planner_logical::plan::{StatementPlanner, variables_of};
-use meridian_planner_logical::spool::StoredRows;
+use meridian_planner_logical::plan::{StatementPlanner, UnoptimizedPlan, variables_of};
+use meridian_planner_logical::variants::make_variant;
 use meridian_planner_physical::rules::first_rows::first_rows;
 use meridian_planner_physical::rules::push_down::for_shards;
 use meridian_planner_physical::statistics::StatisticsCache;
@@ -32,6 +34,7 @@ use meridian_proto::sqlstate::INTERNAL_ERROR;
 use sqlparser::ast;
 
 use crate::bind::{bind, check_cacheable};
+use crate::generic_rows::GivenRows;
 use crate::generic_scan::{FoundTable, GenericCatalog, GenericScanExec, PlanBindings, TableUsage};
 
 /// Maximum number of physical plans of one template. They differ by the numbers of partitions of their scans.
@@ -43,6 +46,8 @@ const EXPRESSION_BYTES: usize = 256;
 /// A statement that looks for its plan.
 pub struct PlanRequest<'a> {
     pub statement: CacheableStatement<'a>,
+    /// `None` for a plain query, which has only one plan.
+    pub query: Option<StatementQuery>,
     pub parameters: &'a [ScalarValue],
     pub environment: &'a Arc<StatementEnvironment>,
     pub catalog: &'a StatementCatalog,
@@ -51,10 +56,31 @@ pub struct PlanRequest<'a> {
     pub takes_fast_path: bool,
 }
 
+/// One query of a statement that writes or locks rows.
+pub struct StatementQuery {
+    pub place: QueryPlace,
+    /// The rows that the statement has stored so far.
+    pub rows: GivenRows,
+}
+
 impl<'a> PlanRequest<'a> {
     pub fn fingerprint(&self) -> &'a Fingerprint {
         self.statement.fingerprint()
     }
+
+    /// The name under which the plans of this query are cached.
+    pub fn shape(&self) -> Cow<'a, str> {
+        match &self.query {
+            Some(query) => shape_of(self.statement, query.place),
+            None => Cow::Borrowed(self.fingerprint().shape()),
+        }
+    }
+}
+
+/// The shape of a statement, with the place of one of its queries in front. No text has a shape that begins with NUL.
+pub fn shape_of(statement: CacheableStatement<'_>, place: QueryPlace) -> Cow<'_, str> {
+    let shape = statement.fingerprint().shape();
+    if place.is_main_query() { Cow::Borrowed(shape) } else { Cow::Owned(format!("\0{place}\0{shape}")) }
 }
 
 /// The constants and parameters of a text that become plan parameters.
@@ -134,7 +160,8 @@ impl PlanTemplate {
         let values = self.plan_parameters.iter().map(value).collect::<Result<_, _>>()?;
         let mut reader = request.catalog.reader();
         reader.hides_rows = self.tables.iter().any(|found| found.policies.is_some());
-        let bindings = PlanBindings { values, reader, takes_fast_path: request.takes_fast_path };
+        let rows = request.query.as_ref().map(|query| query.rows.clone()).unwrap_or_default();
+        let bindings = PlanBindings { values, reader, rows, takes_fast_path: request.takes_fast_path };
         if !self.joined.is_empty() {
             request.catalog.statistics_collector.refresh(&self.joined).await;
             self.drop_outdated(&bindings.reader.statistics_collector.statistics);
@@ -186,7 +213,8 @@ impl PlanTemplate {
         state.config_mut().set_extension(Arc::clone(bindings));
         let mut plan = base.query_planner().create_physical_plan(&self.logical, &state).await?;
         // If all rows come from one shard, distributing them over partitions only to merge them again is useless.
-        if let [1] = partitions_of_scans(&plan)?[..] {
+        let partitions = partitions_of_scans(&plan)?;
+        if partitions == [1] || partitions.is_empty() && !bindings.rows.is_empty() {
             state.config_mut().options_mut().execution.target_partitions = 1;
             plan = base.query_planner().create_physical_plan(&self.logical, &state).await?;
         }
@@ -242,12 +270,10 @@ fn attempt(request: &PlanRequest, held: &BTreeSet<usize>) -> Result<Attempt, Sql
     let catalog = GenericCatalog::new(request.catalog);
     let planning =
         StatementPlanner::new(request.base, Arc::clone(request.environment), &catalog).with_plan_parameters(&generic);
-    let planned = match &tree {
-        ast::Statement::Query(query) if !request.statement.is_write() => planning.query(query),
-        write => planning.bind_statement(write).and_then(|bound| {
-            planning
-                .output(bound.cacheable_query().ok_or_else(|| not_cacheable("stored rows"))?, &StoredRows::default())
-        }),
+    let planned = match (&tree, &request.query) {
+        (write, Some(query)) => plan_query_of_write(&planning, write, query),
+        (ast::Statement::Query(query), None) if !request.statement.is_write() => planning.query(query),
+        _ => Err(not_cacheable("several queries")),
     };
     let generic_plan = generic.finish();
     if !generic_plan.unfit.is_empty() {
@@ -261,12 +287,6 @@ fn attempt(request: &PlanRequest, held: &BTreeSet<usize>) -> Result<Attempt, Sql
     }
     check_clock_words(request, &shape)?;
     check_times(&planned.plan)?;
-    // Such a change must spare the rows that equal those which it has picked.
-    if request.statement.is_write()
-        && planned.plan.exists(|node| Ok(node.expressions().iter().any(Expr::is_volatile)))?
-    {
-        return Err(not_cacheable("a volatile function"));
-    }
     let columns = traced_columns(&planned.plan, planned.columns.clone());
     let hazards = planned.hazards;
     let logical = plan_parameters_as_functions(planning.optimize(planned)?)?;
@@ -289,6 +309,27 @@ fn attempt(request: &PlanRequest, held: &BTreeSet<usize>) -> Result<Attempt, Sql
         size_bytes,
     };
     Ok(Attempt::Made(Box::new((shape, template))))
+}
+
+/// Binds the whole statement, and plans one of its queries.
+fn plan_query_of_write(
+    planning: &StatementPlanner,
+    tree: &ast::Statement,
+    query: &StatementQuery,
+) -> Result<UnoptimizedPlan, SqlError> {
+    let bound = planning.bind_statement(tree)?;
+    let stored = query.rows.without_rows();
+    let rows = bound.query_at(query.place).and_then(|rows| make_variant(rows, query.place.variant, &stored));
+    let rows = rows.ok_or_else(|| not_cacheable("a query that depends on its constants"))?;
+    let planned = planning.output(&rows, &stored)?;
+
+    // Such a change must spare the rows that equal those which it has picked.
+    if !bound.leaves_choice_to_lock(query.place)
+        && planned.plan.exists(|node| Ok(node.expressions().iter().any(Expr::is_volatile)))?
+    {
+        return Err(not_cacheable("a volatile function"));
+    }
+    Ok(planned)
 }
 
 pub fn has_join(plan: &LogicalPlan) -> Result<bool> {

@@ -23,6 +23,7 @@ pub mod relations;
 mod lower;
 pub mod names;
 pub mod plan;
+pub mod variants;
 mod single_values;
 mod writes;
 mod routines;

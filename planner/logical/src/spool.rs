@@ -7,9 +7,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use arrow::array::{RecordBatch, RecordBatchOptions};
 use arrow::datatypes::{FieldRef, Schema, SchemaRef};
-use datafusion::catalog::{MemTable, Session, TableProvider};
+use datafusion::catalog::{Session, TableProvider};
 use datafusion::common::stats::Precision;
 use datafusion::common::{Result, Statistics};
+use datafusion::datasource::memory::MemorySourceConfig;
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::logical_expr::{Expr, TableType};
 use datafusion::physical_expr::expressions::Column;
@@ -52,8 +53,37 @@ impl StoredRows {
 pub fn in_memory(rows: &RecordBatch) -> Result<Arc<dyn TableProvider>> {
     let schema = numbered_fields(rows.schema_ref().fields());
     let options = RecordBatchOptions::new().with_row_count(Some(rows.num_rows()));
-    let rows = RecordBatch::try_new_with_options(Arc::clone(&schema), rows.columns().to_vec(), &options)?;
-    Ok(Arc::new(MemTable::try_new(schema, vec![vec![rows]])?))
+    let rows = RecordBatch::try_new_with_options(schema, rows.columns().to_vec(), &options)?;
+    Ok(Arc::new(MemoryRows(rows)))
+}
+
+/// A relation for one batch, with the names of its columns.
+#[derive(Debug)]
+pub struct MemoryRows(pub RecordBatch);
+
+impl MemoryRows {
+    fn plan_scan(
+        &self,
+        _state: &dyn Session,
+        projection: Option<&[usize]>,
+        _filters: &[Expr],
+        _limit: Option<usize>,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
+        let projection = projection.map(<[usize]>::to_vec);
+        Ok(MemorySourceConfig::try_new_exec(&[vec![self.0.clone()]], self.0.schema(), projection)?)
+    }
+}
+
+impl TableProvider for MemoryRows {
+    fn schema(&self) -> SchemaRef {
+        self.0.schema()
+    }
+
+    fn table_type(&self) -> TableType {
+        TableType::Base
+    }
+
+    scan_at_once!(plan_scan);
 }
 
 /// Gives fields distinct names. Names that one plan generated could recur in the next.

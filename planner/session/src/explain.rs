@@ -152,7 +152,7 @@ impl Session {
         let mut catalog = self.catalog_now(cancel).await?;
         let bound = self.planning(&catalog).with_parameters(parameters).bind_write(syntax);
         let bound = self.dml().authorized(bound, &mut catalog)?;
-        let cache = CachedWrite::new(self, syntax, bound.cacheable_query(), &catalog);
+        let cache = CachedWrite::new(self, syntax, &bound, &catalog);
         let mut context = WriteContext::new(&catalog, parameters, cancel);
         context.cache = Some(&cache);
         context.stored.is_explained = bound.has_steps();
@@ -220,7 +220,10 @@ impl Session {
                 return Ok((ExplainedPart::Write(ExplainedWrite::of_change(change, plan)), was_kept));
             }
             BoundOperation::Query(rows) => Some(rows),
-            BoundOperation::Lock(lock) => Some(&lock.rows),
+            BoundOperation::Lock(lock) => {
+                let plan = self.write_executor().explain_lock(lock, context).await?;
+                return Ok((ExplainedPart::of_operation(operation, Some(plan), None)?, false));
+            }
             BoundOperation::Insert(insert) => {
                 if let Some(conflict) = &insert.conflict {
                     self.planning(context.catalog).arbiters(&insert.table, &conflict.key)?;

@@ -110,7 +110,7 @@ impl PlanCache {
     }
 
     fn look_up_plan(&self, request: &PlanRequest) -> CacheAnswer<Arc<PlanTemplate>> {
-        let shape = request.fingerprint().shape();
+        let shape = &*request.shape();
         let store = self.read();
         let Some(known) = store.get(shape) else { return self.note_occurrence(EntryKind::Plan, shape, &[]) };
 
@@ -127,7 +127,7 @@ impl PlanCache {
 
     /// Caches a plan, and replaces an older one with the same key.
     pub(crate) fn insert_plan(&self, request: &PlanRequest, parameters: QueryShape, template: &Arc<PlanTemplate>) {
-        let shape = request.fingerprint().shape();
+        let shape = &*request.shape();
         let Some(variant) = key_of_values(&parameters, request) else { return };
 
         let head = EntryHead::new(Dependencies::on_tables(template.tables()), variant.len() + template.size_bytes());
@@ -143,8 +143,8 @@ impl PlanCache {
     }
 
     /// Notes that a plan could not be created or bound, although the statement itself could be planned.
-    pub(crate) fn note_failure(&self, fingerprint: &Fingerprint) {
-        self.write().change(fingerprint.shape(), 0, |known| {
+    pub(crate) fn note_failure(&self, shape: &str) {
+        self.write().change(shape, 0, |known| {
             known.failures = known.failures.saturating_add(1);
             if known.failures >= FAILURES_MAX {
                 known.forget_plans();

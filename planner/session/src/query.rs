@@ -458,6 +458,7 @@ impl Session {
         let gateway = Arc::clone(&self.gateway);
         let request = PlanRequest {
             statement,
+            query: None,
             parameters,
             environment: &environment,
             catalog,
@@ -476,7 +477,7 @@ impl Session {
         let tree = query.tree()?;
         let planned = self.plan_by(catalog, Arc::clone(&environment), &tree, parameters, cancel).await?;
         if has_failed {
-            gateway.plans.note_failure(statement.fingerprint());
+            gateway.plans.note_failure(&request.shape());
         }
         Ok(planned)
     }

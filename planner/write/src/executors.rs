@@ -26,6 +26,7 @@ mod locking;
 mod current_of;
 mod merge;
 mod writable_ctes;
+mod locked_change;
 mod write_statement;
 mod copy;
 mod copy_points;

@@ -32,7 +32,7 @@ pub enum RowSource {
         is_plain: bool,
     },
     Query,
-    /// At most one stored row, which is read by its key.
+    /// At most one stored row, which is read by its key or comes from a lock.
     Key,
     /// A COPY that fails as a whole.
     Copy,

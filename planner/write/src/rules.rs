@@ -43,6 +43,13 @@ pub fn plan_write(write: &WriteProperties, state: &TransactionState) -> WritePla
     plan
 }
 
+/// Whether a change of exactly the rows that its subquery locks may take them from that lock. A trigger or a function
+/// could come between the two, and EXPLAIN shows the statement as it is written.
+#[must_use]
+pub fn skips_search(state: &TransactionState) -> bool {
+    !state.forces_general_path && !state.is_measured && !state.fires_triggers && !state.checker_calls_write
+}
+
 fn plan_insert(write: &WriteProperties, insert: &InsertProperties, state: &TransactionState) -> WritePlan {
     let row_order = pick_insert_order(write, insert, state);
     let foreign_keys = pick_insert_foreign_keys(write, insert, state, row_order);

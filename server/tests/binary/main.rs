@@ -59,6 +59,7 @@ mod hypertables;
 mod ignored_clauses;
 mod in_sync_min;
 mod indexes;
+mod job_queues;
 mod jobs;
 mod joins;
 mod key_checks;

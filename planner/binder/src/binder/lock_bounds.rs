@@ -219,7 +219,9 @@ impl<'a> LockPlacement<'a> {
         let BoundOperation::Lock(lock) = &mut self.parts[index].operation else { return None };
         demand.may_inline &= can_inline(lock);
         let movable = if lock.window.is_some() { MovableTerms::None } else { MovableTerms::All };
+        let own_condition = lock.rows.query.condition.clone();
         let demand = demand.passed_down(reader, relation, Arc::make_mut(&mut lock.rows.query), movable);
+        lock.has_moved |= lock.rows.query.condition != own_condition;
         if !demand.needs_inlining() {
             self.extents.extend((!lock.rows.query.with_ties).then_some((index, demand.extent)));
             return None;

@@ -79,6 +79,7 @@ impl Binder<'_> {
             skips_unmatched,
             strength: strongest(&locks),
             wait,
+            has_moved: false,
         };
         for RowLock { relation, strength, .. } in locks {
             let stored = self.stored_columns(relation, &mut relations[relation], &[], strength, &mut lock)?;
@@ -167,6 +168,7 @@ pub(super) fn take_inline_query(lock: &mut BoundLock, part: usize, pace: LockPac
     let rows = std::mem::replace(&mut lock.rows, OutputQuery::new(constant, ColumnUse::Internal));
     let tables = std::mem::take(&mut lock.locked);
     lock.width = 1;
+    lock.has_moved = true;
     BoundQuery {
         inline_lock: Some(Arc::new(InlineLock { part, tables, wait: lock.wait, pace })),
         volatility: rows.query.volatility.max(Volatility::Volatile),

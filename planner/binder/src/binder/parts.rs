@@ -11,6 +11,7 @@ use super::Binder;
 use super::updatable_views::UpdatableView;
 use crate::catalog::TargetCatalog;
 use crate::early_settings::check_statement;
+use crate::locked_change::find_locked_change;
 use crate::output::{ColumnUse, OutputQuery, is_uncorrelated, reader_of};
 use crate::registry::Volatility;
 use crate::statement::{BoundOperation, BoundStatement, StatementPart};
@@ -79,14 +80,16 @@ impl<'a> Binder<'a> {
     pub(super) fn finish_statement(mut self, mut main: BoundOperation) -> Result<BoundStatement> {
         let mut parts = std::mem::take(&mut self.state().parts);
         let mut after_main = Vec::new();
+        let mut locked_change = None;
         if !parts.is_empty() {
             let reader_counts = count_readers(&parts, &main);
             self.bound_locks(&mut parts, &mut main, &reader_counts)?;
             choose_stored(&mut parts, &reader_counts);
             after_main = schedule(&mut parts, &main);
+            locked_change = find_locked_change(&parts, &main).map(Box::new);
         }
         let cell_parameters = std::mem::take(&mut self.state().cell_parameters);
-        let statement = BoundStatement { parts, main, after_main, cell_parameters };
+        let statement = BoundStatement { parts, main, after_main, cell_parameters, locked_change };
         check_statement(&statement).map(|()| statement)
     }
 

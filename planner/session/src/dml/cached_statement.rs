@@ -6,8 +6,11 @@ use futures::future::BoxFuture;
 use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::output::OutputQuery;
+use meridian_planner_binder::query_places::{QueryPlace, QueryVariant};
 use meridian_planner_binder::statement::BoundStatement;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
+use meridian_planner_generic::generic_rows::GivenRows;
+use meridian_planner_generic::template::{StatementQuery, shape_of};
 use meridian_planner_logical::plan::StatementPlanner;
 use meridian_planner_syntax::cacheable::CacheableStatement;
 use meridian_planner_syntax::statements::writes::WriteSyntax;
@@ -17,15 +20,17 @@ use tracing::debug;
 use crate::context::GatewayContext;
 use crate::plan_cache::PlanRequest;
 use crate::query::cache_keys::caches_plans;
-use crate::query::plan_cached;
+use crate::query::{PlannedQuery, plan_cached};
 use crate::session::Session;
 use crate::stream::check;
 
 pub(crate) struct CachedWrite<'a> {
     gateway: Arc<GatewayContext>,
     syntax: WriteSyntax<'a>,
-    /// The whole statement, and the query whose plan it finds in the cache.
-    cacheable: Option<(CacheableStatement<'a>, &'a OutputQuery)>,
+    /// The binding of `syntax`, whose queries find their plans in the cache.
+    bound: &'a BoundStatement,
+    /// The form that the caller has given to the main query.
+    main_variant: QueryVariant,
     takes_fast_path: bool,
     /// The cache's answer, if it was asked before the statement began.
     early_lookup: Mutex<Option<CacheLookup>>,
@@ -35,13 +40,14 @@ impl<'a> CachedWrite<'a> {
     pub(crate) fn new(
         session: &Session,
         syntax: WriteSyntax<'a>,
-        query: Option<&'a OutputQuery>,
+        bound: &'a BoundStatement,
         catalog: &StatementCatalog,
     ) -> Self {
         Self {
             gateway: Arc::clone(&session.gateway),
             syntax,
-            cacheable: CacheableStatement::of_write(syntax).zip(query),
+            bound,
+            main_variant: QueryVariant::Whole,
             takes_fast_path: session.takes_fast_path(catalog),
             early_lookup: Mutex::default(),
         }
@@ -51,13 +57,18 @@ impl<'a> CachedWrite<'a> {
         Self { early_lookup: Mutex::new(lookup), ..self }
     }
 
+    pub(super) fn with_main_variant(self, main_variant: QueryVariant) -> Self {
+        Self { main_variant, ..self }
+    }
+
     async fn look_up(
         &self,
+        place: QueryPlace,
         context: &WriteContext<'_>,
         environment: Arc<StatementEnvironment>,
     ) -> Result<CacheLookup, SqlError> {
         let WriteContext { catalog, parameters, cancel, .. } = *context;
-        let Some((statement, _)) = self.cacheable else { return Ok(CacheLookup::Missing) };
+        let Some(statement) = CacheableStatement::of_write(self.syntax) else { return Ok(CacheLookup::Missing) };
 
         // A cached plan must not depend on tables that only this transaction has changed.
         if !caches_plans(&environment.settings(), &environment.evaluation) || !catalog.overlay.is_empty() {
@@ -67,8 +78,10 @@ impl<'a> CachedWrite<'a> {
             return Ok(lookup);
         }
 
+        let Some(rows) = GivenRows::of(&context.stored) else { return Ok(CacheLookup::Missing) };
         let request = PlanRequest {
             statement,
+            query: Some(StatementQuery { place, rows }),
             parameters,
             environment: &environment,
             catalog,
@@ -76,33 +89,39 @@ impl<'a> CachedWrite<'a> {
             takes_fast_path: self.takes_fast_path,
         };
         match plan_cached(&self.gateway, &request, cancel).await {
-            Ok(Some(planned)) => Ok(CacheLookup::Found { plan: planned.plan, was_cached: planned.was_cached }),
+            Ok(Some(PlannedQuery { columns, plan, was_cached, .. })) => {
+                Ok(CacheLookup::Found { columns, plan, was_cached })
+            }
             Ok(None) => Ok(CacheLookup::Missing),
             Err(error) => {
                 debug!(%error, "the cached plan of a write was not used");
                 check(cancel)?;
-                Ok(CacheLookup::Failed)
+                Ok(CacheLookup::Failed(place))
             }
         }
     }
 }
 
 impl CachedStatement for CachedWrite<'_> {
-    fn caches(&self, rows: &OutputQuery) -> bool {
-        self.cacheable.is_some_and(|(_, query)| std::ptr::eq(query, rows))
+    fn place_of(&self, rows: &OutputQuery, variant: QueryVariant) -> Option<QueryPlace> {
+        let mut place = self.bound.place_of(rows)?;
+        place.variant =
+            if place.is_main_query() && variant == QueryVariant::Whole { self.main_variant } else { variant };
+        Some(place)
     }
 
     fn find_plan<'a>(
         &'a self,
+        place: QueryPlace,
         context: &'a WriteContext<'a>,
         environment: Arc<StatementEnvironment>,
     ) -> BoxFuture<'a, Result<CacheLookup, SqlError>> {
-        Box::pin(self.look_up(context, environment))
+        Box::pin(self.look_up(place, context, environment))
     }
 
-    fn note_failure(&self) {
-        if let Some((statement, _)) = self.cacheable {
-            self.gateway.plans.note_failure(statement.fingerprint());
+    fn note_failure(&self, place: QueryPlace) {
+        if let Some(statement) = CacheableStatement::of_write(self.syntax) {
+            self.gateway.plans.note_failure(&shape_of(statement, place));
         }
     }
 

@@ -92,7 +92,7 @@ fn generalize(
             let BoundOperation::Insert(insert) = planning.bind_insert(&model).ok()?.main else { return None };
             GenericWrite::for_insert(insert, values, planning, builder)
         }
-        (_, BoundOperation::Change(change)) if bound.cacheable_query().is_some() => {
+        (_, BoundOperation::Change(change)) if bound.place_of(&change.rows).is_some() => {
             GenericWrite::for_change(change, planning, builder)
         }
         _ => None,

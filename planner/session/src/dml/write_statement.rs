@@ -6,6 +6,7 @@ use datafusion::scalar::ScalarValue;
 use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::StatementOutcome;
+use meridian_planner_binder::query_places::QueryVariant;
 use meridian_planner_binder::statement::{BoundOperation, BoundStatement, TableUse};
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_logical::plan::StatementPlanner;
@@ -100,12 +101,12 @@ impl DmlExecutor<'_> {
 
         let early_lookup = self.find_query(&mut locked, syntax, parameters, cancel).await?;
         let LockedWrite { mut bound, generic, snapshot, catalog, environment } = locked;
-        if let Some(count) = self.session.evaluation.get().rows_max {
-            limit_rows(&mut bound.main, count);
-        }
+        let rows_max = self.session.evaluation.get().rows_max;
+        let main_variant = rows_max.map_or(QueryVariant::Whole, |count| limit_rows(&mut bound.main, count));
 
-        let cache =
-            CachedWrite::new(self.session, syntax, bound.cacheable_query(), &catalog).with_early_lookup(early_lookup);
+        let cache = CachedWrite::new(self.session, syntax, &bound, &catalog)
+            .with_early_lookup(early_lookup)
+            .with_main_variant(main_variant);
         let mut context = WriteContext::new(&catalog, parameters, cancel);
         context.environment = environment.into();
         context.generic = generic.as_deref();
@@ -127,9 +128,12 @@ impl DmlExecutor<'_> {
         let (BoundOperation::Change(change), Some(_)) = (&locked.bound.main, &locked.generic) else { return Ok(None) };
 
         let lookup = {
-            let cache = CachedWrite::new(self.session, syntax, Some(&change.rows), &locked.catalog);
+            let cache = CachedWrite::new(self.session, syntax, &locked.bound, &locked.catalog);
             let context = WriteContext::new(&locked.catalog, parameters, cancel);
-            cache.find_plan(&context, Arc::clone(&locked.environment)).await?
+            match cache.place_of(&change.rows, QueryVariant::Whole) {
+                Some(place) => cache.find_plan(place, &context, Arc::clone(&locked.environment)).await?,
+                None => CacheLookup::Missing,
+            }
         };
         if !matches!(lookup, CacheLookup::Found { .. }) {
             let planning =

@@ -42,6 +42,7 @@ fn plan_request<'a>(
 ) -> PlanRequest<'a> {
     PlanRequest {
         statement: CacheableStatement::of_query(statement).unwrap(),
+        query: None,
         parameters,
         environment: &bench.environment,
         catalog: &bench.catalog,
@@ -178,7 +179,7 @@ fn compare(bench: &QueryHarness, plans: &PlanCache, sql: &str) -> PlanOrigin {
     if let Some(kept) = kept {
         assert_eq!(kept, expected, "{way:?}: {sql}");
     } else if way == PlanOrigin::Failed && expected.is_ok() {
-        plans.note_failure(&Fingerprint::of(sql).unwrap());
+        plans.note_failure(Fingerprint::of(sql).unwrap().shape());
     }
     way
 }

@@ -156,7 +156,7 @@ impl GenericWrite {
 }
 
 fn statement_of(main: BoundOperation) -> BoundStatement {
-    BoundStatement { parts: Vec::new(), main, after_main: Vec::new(), cell_parameters: Vec::new() }
+    BoundStatement { parts: Vec::new(), main, after_main: Vec::new(), cell_parameters: Vec::new(), locked_change: None }
 }
 
 fn compile_columns(

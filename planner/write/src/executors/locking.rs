@@ -1,30 +1,37 @@
 //! SELECT ... FOR UPDATE. Rows are read, and then locked as they were read. A row that another transaction has changed
 //! meanwhile gives way to the result for its newest version (R20).
 
+mod free_rows;
+
 use std::sync::Arc;
 
 use arrow::array::{Array, AsArray, RecordBatch, UInt64Array};
-use arrow::compute::{concat_batches, take_arrays, take_record_batch};
+use arrow::compute::{concat_batches, take_arrays};
 use arrow::datatypes::Int64Type;
+use datafusion::execution::memory_pool::MemoryReservation;
+use datafusion::physical_plan::ExecutionPlan;
 use futures::future::BoxFuture;
 use meridian_cluster::LockWait;
 use meridian_planner_base::command_tag::RowCommand;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_base::outcome::StatementOutcome;
+use meridian_planner_base::outcome::{OutputColumn, StatementOutcome};
 use meridian_planner_base::row_streams::{collect_rows, ready, ready_within};
+use meridian_planner_binder::late_values::LateValues;
+use meridian_planner_binder::query_places::QueryVariant;
 use meridian_planner_binder::statement::{BoundLock, BoundOperation};
 use meridian_planner_binder::tree::{InlineLock, LockedTable, RowWait};
 use meridian_planner_logical::plan::with_limit;
+use meridian_proto::Ts;
 use meridian_proto::catalog::Table;
 use meridian_proto::sqlstate::{
     INVALID_ROW_COUNT_IN_LIMIT_CLAUSE, INVALID_ROW_COUNT_IN_RESULT_OFFSET_CLAUSE, LOCK_NOT_AVAILABLE,
 };
 use tokio_util::sync::CancellationToken;
 
+use self::free_rows::pick_first_read;
 use super::constraint_checker::{ConstraintChecker, RowLocking, lock_mode};
 use super::executor::WriteExecutor;
 use super::recheck::LockedColumns;
-use super::row_feed::RowFeed;
 use super::table_writer::commit_own;
 use super::write_context::{PlannedRows, WriteContext};
 use crate::parts::row_identity::whole_rows;
@@ -40,17 +47,38 @@ struct Candidates {
     snapshot: StatementSnapshot,
 }
 
+/// The rows of a locking query, with all its columns.
+pub(super) struct LockedResult {
+    columns: Vec<OutputColumn>,
+    pub rows: RecordBatch,
+    /// A snapshot that sees the versions of these rows.
+    pub seen_at: Ts,
+    memory: MemoryReservation,
+}
+
+/// OFFSET and LIMIT of SKIP LOCKED.
+#[derive(Clone, Copy)]
+struct RowWindow {
+    offset: usize,
+    limit: usize,
+}
+
 /// Makes a query lock, or make calls for, only its first rows. SELECT INTO and a scalar function read no others.
-pub fn limit_rows(main: &mut BoundOperation, count: usize) {
+/// Returns the variant that the query of the operation then is.
+pub fn limit_rows(main: &mut BoundOperation, count: usize) -> QueryVariant {
     let rows = match main {
-        BoundOperation::Lock(lock) if lock.wait == RowWait::Skip => return lock.rows_max = count,
+        BoundOperation::Lock(lock) if lock.wait == RowWait::Skip => {
+            lock.rows_max = count;
+            return QueryVariant::Whole;
+        }
         BoundOperation::Lock(lock) => &mut lock.rows,
         BoundOperation::Query(rows) => rows,
-        _ => return,
+        _ => return QueryVariant::Whole,
     };
-    if let Some(limited) = with_limit(&rows.query, count) {
-        rows.query = limited.into();
-    }
+
+    let Some(limited) = with_limit(&rows.query, count) else { return QueryVariant::Whole };
+    rows.query = limited.into();
+    QueryVariant::FirstRows(count)
 }
 
 impl WriteExecutor<'_> {
@@ -60,42 +88,19 @@ impl WriteExecutor<'_> {
         context: &WriteContext<'_>,
         snapshot: StatementSnapshot,
     ) -> Result<StatementOutcome, SqlError> {
-        let cancel = context.cancel;
-        let width = query.width;
-        let PlannedRows { mut columns, plan } = self.plan_output(&query.rows, context).await?;
-        let (offset, limit) = self.evaluate_window(query, context).await?;
-        let window = (offset, limit.min(query.rows_max));
-        let schema = plan.schema();
-        let rows = RecordBatch::new_empty(Arc::clone(&schema));
-        let tables = query.locked.clone();
-        let mut candidates = Candidates { rows, width, tables, skips_unmatched: query.skips_unmatched, snapshot };
+        let LockedResult { mut columns, rows, memory, .. } = self.lock_query(query, &snapshot, context).await?;
 
-        let kept;
-        let memory;
-        let stops_early = query.wait == RowWait::Skip && window.1 < usize::MAX;
-        if stops_early && let Some(late) = query.rows.split_for_first_rows() {
-            let feed = Box::pin(self.start_split_feed(&query.rows, Some(late), None, context)).await?;
-            let rows = Box::pin(self.lock_singly(query, feed, &mut candidates, window, context)).await?;
-            (kept, memory) = collect_rows(ready(concat_batches(&schema, &rows)?), &schema, self.memory_pool()).await?;
-        } else {
-            let plan = self.host.observer_mut().note_query(plan)?;
-            let rows = self.host.run_plan(plan, None, cancel).await?;
-            (candidates.rows, memory) = collect_rows(rows, &schema, self.memory_pool()).await?;
-            kept = if query.skips_unmatched {
-                self.lock_candidates(&candidates, query.wait, window, context).await?
-            } else {
-                Box::pin(self.lock_and_follow(query, &candidates, window, context)).await?
-            };
-        }
         if self.host.wants_locked_rows() && !query.skips_unmatched {
             let held = memory.new_empty();
             held.try_grow(memory.size())?;
-            let tables =
-                candidates.stored_rows(&kept)?.into_iter().map(|(locked, rows)| (Arc::clone(&locked.table), rows));
+            let candidates = Candidates::of(query, rows.clone(), &snapshot);
+            let stored = candidates.stored_rows(&rows)?;
+            let tables = stored.into_iter().map(|(locked, rows)| (Arc::clone(&locked.table), rows));
             self.host.keep_locked_rows(tables.collect(), held);
         }
-        let rows = kept.project(&(0..width).collect::<Vec<_>>())?;
-        columns.truncate(width);
+
+        let rows = rows.project(&(0..query.width).collect::<Vec<_>>())?;
+        columns.truncate(query.width);
         Ok(StatementOutcome::Rows {
             columns,
             schema: rows.schema(),
@@ -104,51 +109,95 @@ impl WriteExecutor<'_> {
         })
     }
 
-    /// Like [`Self::lock_candidates`], with the newest versions of changed rows.
-    async fn lock_and_follow(
+    /// Plans the first read of a locking query for EXPLAIN.
+    pub fn explain_lock<'a>(
+        &'a self,
+        query: &'a BoundLock,
+        context: &'a WriteContext<'a>,
+    ) -> BoxFuture<'a, Result<Arc<dyn ExecutionPlan>, SqlError>> {
+        Box::pin(async move {
+            let variant = match query.constant_window() {
+                Some(counts) => pick_first_read(query, RowWindow::try_new(query, counts)?),
+                None => QueryVariant::Whole,
+            };
+            Ok(self.plan_variant(&query.rows, variant, context).await?.plan)
+        })
+    }
+
+    /// Runs a query, and locks its rows or their newest versions.
+    pub(super) async fn lock_query(
         &mut self,
         query: &BoundLock,
-        candidates: &Candidates,
-        (offset, limit): (usize, usize),
+        snapshot: &StatementSnapshot,
         context: &WriteContext<'_>,
-    ) -> Result<RecordBatch, SqlError> {
-        let Candidates { rows, snapshot, .. } = candidates;
-        // This rejects the NULLs of an outer join.
-        candidates.stored_rows(rows)?;
-
-        let kept = if query.wait == RowWait::Skip {
-            let mut kept = Vec::new();
-            for row in 0..rows.num_rows() {
-                if kept.len() >= offset.saturating_add(limit) {
-                    break;
-                }
-                match self.lock_result_rows(query, &rows.slice(row, 1), snapshot, context).await {
-                    Ok(Ok(row)) if row.num_rows() > 0 => kept.push(row),
-                    Ok(_) => {}
-                    Err(error) if error.is_conflict() && !self.host.keeps_snapshot() => {}
-                    Err(error) => return Err(error),
-                }
+    ) -> Result<LockedResult, SqlError> {
+        let locked = if query.wait == RowWait::Skip {
+            let window = self.evaluate_window(query, context).await?;
+            if window.limit < usize::MAX
+                && let Some(late) = query.rows.split_for_first_rows()
+            {
+                return Box::pin(self.lock_singly(query, late, window, snapshot, context)).await;
             }
-            concat_batches(rows.schema_ref(), kept.iter().skip(offset))?
+            Box::pin(self.lock_free_rows(query, window, snapshot, context)).await?
         } else {
-            let kept = self.lock_result_rows(query, rows, snapshot, context).await?.map_err(not_available)?;
-            // Later rows must take the places of those that have dropped out.
-            let is_limited = query.rows.query.limit.is_some() || query.rows.query.offset.is_some();
-            if is_limited && kept.num_rows() < rows.num_rows() {
-                return Err(SqlError::changed_rows());
-            }
-            kept
+            Box::pin(self.lock_all_rows(query, snapshot, context)).await?
         };
 
         self.commit_statement().await?;
-        Ok(kept)
+        Ok(locked)
+    }
+
+    async fn lock_all_rows(
+        &mut self,
+        query: &BoundLock,
+        snapshot: &StatementSnapshot,
+        context: &WriteContext<'_>,
+    ) -> Result<LockedResult, SqlError> {
+        let mut read = self.read_candidates(query, QueryVariant::Whole, snapshot, context).await?;
+        if query.skips_unmatched {
+            let candidates = Candidates::of(query, read.rows.clone(), snapshot);
+            self.lock_candidates(&candidates, query.wait, context).await?;
+            return Ok(read);
+        }
+
+        let locked = self.lock_result_rows(query, &read.rows, &mut read.seen_at, snapshot, context).await?;
+        let rows = locked.map_err(not_available)?;
+
+        // Later rows must take the places of those that have dropped out.
+        let is_limited = query.rows.query.limit.is_some() || query.rows.query.offset.is_some();
+        if is_limited && rows.num_rows() < read.rows.num_rows() {
+            return Err(SqlError::changed_rows());
+        }
+        Ok(LockedResult { rows, ..read })
+    }
+
+    /// The rows of a query, none of which is locked yet.
+    async fn read_candidates(
+        &mut self,
+        query: &BoundLock,
+        variant: QueryVariant,
+        snapshot: &StatementSnapshot,
+        context: &WriteContext<'_>,
+    ) -> Result<LockedResult, SqlError> {
+        let PlannedRows { columns, plan } = self.plan_variant(&query.rows, variant, context).await?;
+        let schema = plan.schema();
+
+        let plan = self.host.observer_mut().note_query(plan)?;
+        let rows = self.host.run_plan(plan, None, context.cancel).await?;
+        let (rows, memory) = collect_rows(rows, &schema, self.memory_pool()).await?;
+
+        // This rejects the NULLs of an outer join.
+        Candidates::of(query, rows.clone(), snapshot).stored_rows(&rows)?;
+        Ok(LockedResult { columns, rows, seen_at: snapshot.ts, memory })
     }
 
     /// Returns the rows for the newest versions, or else the table in which another transaction's lock is in the way.
+    /// Raises `seen_at` to a snapshot that sees those versions.
     async fn lock_result_rows<'q>(
         &mut self,
         query: &'q BoundLock,
         rows: &RecordBatch,
+        seen_at: &mut Ts,
         snapshot: &StatementSnapshot,
         context: &WriteContext<'_>,
     ) -> Result<Result<RecordBatch, &'q Table>, SqlError> {
@@ -159,7 +208,10 @@ impl WriteExecutor<'_> {
             match self.lock_newest(locked, rows, query.wait == RowWait::Wait, snapshot, context).await? {
                 RowLocking::Unchanged => tables.push((locked, None)),
                 RowLocking::Busy => return Ok(Err(table)),
-                RowLocking::Changed(versions) => tables.push((locked, Some(versions))),
+                RowLocking::Changed(versions) => {
+                    *seen_at = versions.seen_at.max(*seen_at);
+                    tables.push((locked, Some(versions)));
+                }
             }
             first += table.schema.columns.len();
         }
@@ -174,21 +226,27 @@ impl WriteExecutor<'_> {
     async fn lock_singly(
         &mut self,
         query: &BoundLock,
-        mut feed: RowFeed,
-        candidates: &mut Candidates,
-        (offset, limit): (usize, usize),
+        late: LateValues,
+        window: RowWindow,
+        snapshot: &StatementSnapshot,
         context: &WriteContext<'_>,
-    ) -> Result<Vec<RecordBatch>, SqlError> {
+    ) -> Result<LockedResult, SqlError> {
+        let PlannedRows { columns, plan } = self.plan_output(&query.rows, context).await?;
+        let mut feed = Box::pin(self.start_split_feed(&query.rows, Some(late), None, context)).await?;
+
         let mut kept = Vec::new();
-        while !feed.is_done() && limit > 0 && kept.len() < offset.saturating_add(limit) {
+        while !feed.is_done() && window.limit > 0 && kept.len() < window.end() {
             let Some(row) = self.next_row(&mut feed, context).await? else { continue };
-            candidates.rows = row;
-            let locked = self.lock_candidates(candidates, query.wait, (0, 1), context).await?;
-            if locked.num_rows() > 0 {
-                kept.push(locked);
+            let candidates = Candidates::of(query, row, snapshot);
+            if self.lock_candidates(&candidates, query.wait, context).await? {
+                kept.push(candidates.rows);
             }
         }
-        Ok(kept.split_off(offset.min(kept.len())))
+
+        let schema = plan.schema();
+        let rows = concat_batches(&schema, kept.iter().skip(window.offset))?;
+        let (rows, memory) = collect_rows(ready(rows), &schema, self.memory_pool()).await?;
+        Ok(LockedResult { columns, rows, seen_at: snapshot.ts, memory })
     }
 
     /// Locks rows for a running plan, at the pinned snapshot. Returns false if SKIP LOCKED skips its single row.
@@ -205,90 +263,94 @@ impl WriteExecutor<'_> {
 
             let candidates =
                 Candidates { rows: row, width: 0, tables: lock.tables.clone(), skips_unmatched: false, snapshot };
-            let locked = self.lock_candidates(&candidates, lock.wait, (0, 1), &context).await?;
-            Ok(locked.num_rows() > 0)
+            self.lock_candidates(&candidates, lock.wait, &context).await
         })
     }
 
-    /// Returns the rows that SKIP LOCKED keeps within its offset and limit, or else all.
+    /// Locks rows as they were read. Returns false if SKIP LOCKED skips all of them.
     async fn lock_candidates(
         &mut self,
         candidates: &Candidates,
         wait: RowWait,
-        (offset, limit): (usize, usize),
         context: &WriteContext<'_>,
-    ) -> Result<RecordBatch, SqlError> {
+    ) -> Result<bool, SqlError> {
         let skips_changed = !self.host.keeps_snapshot();
         let mut checker = self.start_checker(None, context.catalog, candidates.snapshot.command, context.cancel);
         if wait != RowWait::Wait {
             checker.wait = LockWait::No;
         }
 
-        let kept = match wait {
-            RowWait::Skip => candidates.lock_free(&mut checker, offset, limit, skips_changed).await,
+        let is_locked = match wait {
+            RowWait::Skip => candidates.lock_first_free(&mut checker, skips_changed).await,
             RowWait::Wait | RowWait::Fail => candidates.lock_all(&mut checker).await,
         };
 
         commit_own(self.return_writes(checker)).await?;
-        kept
+        is_locked
     }
 
-    /// OFFSET and LIMIT of SKIP LOCKED.
-    async fn evaluate_window(
-        &mut self,
-        query: &BoundLock,
-        context: &WriteContext<'_>,
-    ) -> Result<(usize, usize), SqlError> {
-        let Some(window) = &query.window else { return Ok((0, usize::MAX)) };
+    async fn evaluate_window(&mut self, query: &BoundLock, context: &WriteContext<'_>) -> Result<RowWindow, SqlError> {
+        if let Some(counts) = query.constant_window() {
+            return RowWindow::try_new(query, counts);
+        }
+
+        let window = query.window.as_ref().expect("a query without a window has constant counts");
         let PlannedRows { plan, .. } = self.plan_output(window, context).await?;
         let loan = self.lend_transaction_if(window.may_lock_in_subquery());
         let row = self.read_all_rows(plan, context.cancel).await;
         self.reclaim_transaction(loan).await;
-        let row = row?;
-        let number = |index: usize, default: usize, sqlstate: &str, what: &str| {
-            let value = row.column(index).as_primitive::<Int64Type>().iter().flatten().next();
-            value
-                .map_or(Ok(default), usize::try_from)
-                .map_err(|_| SqlError::new(sqlstate, format!("{what} must not be negative")))
-        };
 
-        Ok((
-            number(0, 0, INVALID_ROW_COUNT_IN_RESULT_OFFSET_CLAUSE, "OFFSET")?,
-            number(1, usize::MAX, INVALID_ROW_COUNT_IN_LIMIT_CLAUSE, "LIMIT")?,
-        ))
+        let row = row?;
+        let count = |index: usize| row.column(index).as_primitive::<Int64Type>().iter().flatten().next();
+        RowWindow::try_new(query, [count(0), count(1)])
+    }
+}
+
+impl RowWindow {
+    fn try_new(query: &BoundLock, [offset, limit]: [Option<i64>; 2]) -> Result<Self, SqlError> {
+        let negative = |sqlstate: &str, clause: &str| SqlError::new(sqlstate, format!("{clause} must not be negative"));
+        let offset = offset.map_or(Ok(0), usize::try_from);
+        let offset = offset.map_err(|_| negative(INVALID_ROW_COUNT_IN_RESULT_OFFSET_CLAUSE, "OFFSET"))?;
+        let limit = limit.map_or(Ok(usize::MAX), usize::try_from);
+        let limit = limit.map_err(|_| negative(INVALID_ROW_COUNT_IN_LIMIT_CLAUSE, "LIMIT"))?;
+        Ok(Self { offset, limit: limit.min(query.rows_max) })
+    }
+
+    /// Number of rows to lock. As in PostgreSQL, those before the offset are among them.
+    fn end(self) -> usize {
+        self.offset.saturating_add(self.limit)
     }
 }
 
 impl Candidates {
-    async fn lock_all(&self, checker: &mut ConstraintChecker) -> Result<RecordBatch, SqlError> {
+    fn of(query: &BoundLock, rows: RecordBatch, snapshot: &StatementSnapshot) -> Self {
+        Self {
+            rows,
+            width: query.width,
+            tables: query.locked.clone(),
+            skips_unmatched: query.skips_unmatched,
+            snapshot: snapshot.clone(),
+        }
+    }
+
+    async fn lock_all(&self, checker: &mut ConstraintChecker) -> Result<bool, SqlError> {
         match self.lock(checker, &self.rows).await? {
-            None => Ok(self.rows.clone()),
+            None => Ok(self.rows.num_rows() > 0),
             Some(table) => Err(not_available(table)),
         }
     }
 
-    /// Locks the first rows that no other transaction has locked.
-    async fn lock_free(
-        &self,
-        checker: &mut ConstraintChecker,
-        offset: usize,
-        limit: usize,
-        skips_changed: bool,
-    ) -> Result<RecordBatch, SqlError> {
-        let mut kept = Vec::new();
+    /// Locks the first row that no other transaction has locked. Returns false if there is none.
+    async fn lock_first_free(&self, checker: &mut ConstraintChecker, skips_changed: bool) -> Result<bool, SqlError> {
         for row in 0..self.rows.num_rows() {
-            if kept.len() >= offset.saturating_add(limit) {
-                break;
-            }
-
             match self.lock(checker, &self.rows.slice(row, 1)).await {
-                Ok(None) => kept.push(row as u64),
+                Ok(None) => return Ok(true),
                 Ok(Some(_)) => {}
                 Err(error) if error.is_conflict() && skips_changed => {}
                 Err(error) => return Err(error),
             }
         }
-        Ok(take_record_batch(&self.rows, &UInt64Array::from_iter_values(kept.into_iter().skip(offset)))?)
+        Ok(false)
     }
 
     /// Locks rows in all tables. Returns the table in which another transaction's lock is in the way.

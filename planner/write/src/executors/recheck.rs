@@ -1,16 +1,20 @@
 //! Lets a statement in READ COMMITTED go on when rows have changed since it read them (R20). It locks their newest
 //! versions, and runs its query over just those. All other tables are still read at the statement's snapshot.
 
+use std::borrow::Cow;
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
 use arrow::array::{ArrayRef, BooleanArray, RecordBatch, RecordBatchOptions};
 use arrow::compute::{cast, concat_batches, filter_record_batch, interleave};
-use datafusion::catalog::{MemTable, TableProvider};
+use datafusion::catalog::TableProvider;
+use datafusion::physical_plan::ExecutionPlan;
 use meridian_cluster::{LockWait, RowLockMode};
 use meridian_planner_base::error::{ConflictKind, SqlError};
 use meridian_planner_base::row_streams::collect_rows;
 use meridian_planner_binder::output::OutputQuery;
+use meridian_planner_binder::query_places::QueryVariant;
+use meridian_planner_logical::spool::MemoryRows;
 use meridian_proto::TableId;
 use meridian_proto::catalog::Table;
 
@@ -80,20 +84,17 @@ impl WriteExecutor<'_> {
             (0..rows.num_rows()).map(|row| Some(origins.is_outdated(tables, row))).collect();
         let outdated = filter_record_batch(rows, &is_outdated)?;
 
-        let mut substituted = query.clone();
-        let mut has_versions = true;
+        let mut substitutes = Vec::new();
         for (locked, versions) in tables {
-            let Some(versions) = versions else { continue };
-            let newest = newest_rows(*locked, versions, &outdated)?;
-            has_versions &= newest.num_rows() > 0;
-            if has_versions {
-                substituted = with_rows(&substituted, locked.first, newest)?;
+            if let Some(versions) = versions {
+                substitutes.push((locked.first, newest_rows(*locked, versions, &outdated)?));
             }
         }
 
+        let has_versions = substitutes.iter().all(|(_, newest)| newest.num_rows() > 0);
         let mut fresh = rows.slice(0, 0);
         if has_versions {
-            fresh = self.run_again(&substituted, changed, context).await?;
+            fresh = Box::pin(self.run_over_versions(query, substitutes, changed, context)).await?;
         }
 
         let fresh_origins = Origins::of(tables, &fresh)?;
@@ -123,6 +124,26 @@ impl WriteExecutor<'_> {
         pick_rows(rows, &fresh, &picks)
     }
 
+    /// Runs a query with other rows in place of some tables, each of which is named by its first column. The plan for
+    /// a single such table may be cached.
+    async fn run_over_versions(
+        &mut self,
+        query: &OutputQuery,
+        mut substitutes: Vec<(usize, RecordBatch)>,
+        changed: Option<TableId>,
+        context: &WriteContext<'_>,
+    ) -> Result<RecordBatch, SqlError> {
+        let (last, versions) = substitutes.pop().expect("a query runs again only for new versions");
+        let mut query = Cow::Borrowed(query);
+        for (first, versions) in substitutes {
+            query = Cow::Owned(with_rows(&query, first, versions)?);
+        }
+
+        let over_versions = context.with_input(Arc::new(MemoryRows(versions)));
+        let plan = self.plan_variant(&query, QueryVariant::OverVersions(last), &over_versions).await?.plan;
+        self.read_again(plan, changed, context).await
+    }
+
     /// Runs a query from [`with_rows`].
     pub(super) async fn run_again(
         &mut self,
@@ -131,6 +152,15 @@ impl WriteExecutor<'_> {
         context: &WriteContext<'_>,
     ) -> Result<RecordBatch, SqlError> {
         let plan = Box::pin(self.plan_output(query, context)).await?.plan;
+        self.read_again(plan, changed, context).await
+    }
+
+    async fn read_again(
+        &mut self,
+        plan: Arc<dyn ExecutionPlan>,
+        changed: Option<TableId>,
+        context: &WriteContext<'_>,
+    ) -> Result<RecordBatch, SqlError> {
         let schema = plan.schema();
         let rows = self.host.run_plan(plan, changed, context.cancel).await?;
         Ok(collect_rows(rows, &schema, self.memory_pool()).await?.0)
@@ -174,7 +204,7 @@ impl Origins {
 
 /// The query with these rows in place of the table whose columns begin at `first`.
 pub(super) fn with_rows(query: &OutputQuery, first: usize, rows: RecordBatch) -> Result<OutputQuery, SqlError> {
-    let provider: Arc<dyn TableProvider> = Arc::new(MemTable::try_new(rows.schema(), vec![vec![rows]])?);
+    let provider: Arc<dyn TableProvider> = Arc::new(MemoryRows(rows));
     query.with_rows_of(first, Arc::new(provider)).ok_or_else(SqlError::changed_rows)
 }
 

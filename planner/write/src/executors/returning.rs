@@ -10,6 +10,7 @@ use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::{OutputColumn, StatementOutcome};
 use meridian_planner_base::row_streams::ready;
 use meridian_planner_base::summary_types::SummaryType;
+use meridian_planner_binder::query_places::QueryVariant;
 use meridian_planner_binder::statement::BoundReturning;
 use meridian_planner_logical::spool::in_memory;
 use meridian_proto::SqlType;
@@ -32,7 +33,8 @@ impl WriteExecutor<'_> {
             return self.return_columns(written.project(positions)?, tag).await;
         }
 
-        let planned = self.plan_output(&returning.rows, &context.with_input(in_memory(written)?)).await?;
+        let over_written = context.with_input(in_memory(written)?);
+        let planned = self.plan_variant(&returning.rows, QueryVariant::Whole, &over_written).await?;
         let rows = self.read_all_rows(planned.plan, context.cancel).await?;
         self.returning_outcome(planned.columns, rows, tag).await
     }

@@ -24,6 +24,7 @@ use meridian_cluster::duplicates::DuplicateRows;
 use meridian_fragment::TreeWalk;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::{RowStream, StatementOutcome};
+use meridian_planner_binder::query_places::QueryVariant;
 use meridian_planner_binder::statement::BoundChange;
 use meridian_planner_logical::row_expressions::loose_columns;
 use meridian_planner_logical::spool::numbered_fields;
@@ -265,9 +266,9 @@ impl WriteExecutor<'_> {
     ) -> Result<SearchPlan, SqlError> {
         let table = &change.table;
         let planning = self.planning_in(context);
-        let lookup = self.find_cached_plan(&change.rows, context).await?;
+        let lookup = self.find_cached_plan(&change.rows, QueryVariant::Whole, context).await?;
         let is_ready = matches!(lookup, CacheLookup::Found { .. });
-        let (query, spares_duplicates, was_cached) = if let CacheLookup::Found { plan, was_cached } = lookup {
+        let (query, spares_duplicates, was_cached) = if let CacheLookup::Found { plan, was_cached, .. } = lookup {
             (plan, false, was_cached)
         } else {
             let numbered = is_numbered.then(|| change.numbered_rows());

@@ -11,11 +11,13 @@ use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::OutputColumn;
 use meridian_planner_binder::output::OutputQuery;
+use meridian_planner_binder::query_places::{QueryPlace, QueryVariant};
 use meridian_planner_binder::statement::{BoundStatement, WritePolicies};
 use meridian_planner_catalog::origins::traced_columns;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_logical::plan::StatementPlanner;
-use meridian_planner_logical::spool::StoredRows;
+use meridian_planner_logical::spool::{MemoryRows, StoredRows};
+use meridian_planner_logical::variants::make_variant;
 use meridian_proto::catalog::Table;
 use tokio_util::sync::CancellationToken;
 
@@ -38,18 +40,19 @@ pub struct WriteContext<'a> {
 
 /// A statement as the host's caches know it.
 pub trait CachedStatement: Sync {
-    /// Whether this is the query whose plan the statement finds in the cache.
-    fn caches(&self, rows: &OutputQuery) -> bool;
+    /// `None` unless this is a query of the statement whose plan may be cached.
+    fn place_of(&self, rows: &OutputQuery, variant: QueryVariant) -> Option<QueryPlace>;
 
-    /// Looks for the plan of that query. Each call gives a plan of its own, since no plan can run twice.
+    /// Looks for the plan of a query. Each call gives a plan of its own, since no plan can run twice.
     fn find_plan<'a>(
         &'a self,
+        place: QueryPlace,
         context: &'a WriteContext<'a>,
         environment: Arc<StatementEnvironment>,
     ) -> BoxFuture<'a, Result<CacheLookup, SqlError>>;
 
     /// Notes that the query could be planned without the cache, after [`CacheLookup::Failed`].
-    fn note_failure(&self);
+    fn note_failure(&self, place: QueryPlace);
 
     /// Binds the statement as it was written. A generic change has no query of its own.
     fn bind_again(&self, planning: &StatementPlanner) -> Result<BoundStatement, SqlError>;
@@ -63,13 +66,14 @@ pub(super) struct PlannedRows {
 
 pub enum CacheLookup {
     Found {
+        columns: Vec<OutputColumn>,
         plan: Arc<dyn ExecutionPlan>,
         /// Whether an earlier statement has made the generic plan.
         was_cached: bool,
     },
     Missing,
     /// The cache has failed. That counts against this shape only if the statement itself can be planned.
-    Failed,
+    Failed(QueryPlace),
 }
 
 impl<'a> WriteContext<'a> {
@@ -95,10 +99,16 @@ impl<'a> WriteContext<'a> {
         Self { stored: self.stored.with_input(input), environment: self.environment.clone(), ..*self }
     }
 
+    /// Whether the queries read at most one row in place of FROM.
+    pub(super) fn has_single_input(&self) -> bool {
+        let input = self.stored.input.as_ref().and_then(|input| input.downcast_ref::<MemoryRows>());
+        input.is_some_and(|input| input.0.num_rows() <= 1)
+    }
+
     /// Tells the cache of its failure, once the query has been planned without it.
     pub(super) fn note_planned_without(&self, lookup: &CacheLookup) {
-        if let (CacheLookup::Failed, Some(cache)) = (lookup, self.cache) {
-            cache.note_failure();
+        if let (CacheLookup::Failed(place), Some(cache)) = (lookup, self.cache) {
+            cache.note_failure(*place);
         }
     }
 }
@@ -156,29 +166,40 @@ impl WriteExecutor<'_> {
     }
 
     /// Like [`Self::plan_output`], with a cached plan if there is one.
+    pub(super) async fn plan_variant(
+        &self,
+        rows: &OutputQuery,
+        variant: QueryVariant,
+        context: &WriteContext<'_>,
+    ) -> Result<PlannedRows, SqlError> {
+        let lookup = self.find_cached_plan(rows, variant, context).await?;
+        if let CacheLookup::Found { columns, plan, .. } = lookup {
+            return Ok(PlannedRows { columns, plan });
+        }
+
+        let query = make_variant(rows, variant, &context.stored).ok_or_else(SqlError::changed_rows)?;
+        let planned = Box::pin(self.plan_output(&query, context)).await?;
+        context.note_planned_without(&lookup);
+        Ok(planned)
+    }
+
+    /// The plan of a query whose rows are written.
     pub(super) async fn plan_source(
         &self,
         rows: &OutputQuery,
         context: &WriteContext<'_>,
     ) -> Result<Arc<dyn ExecutionPlan>, SqlError> {
-        let lookup = self.find_cached_plan(rows, context).await?;
-        if let CacheLookup::Found { plan, .. } = lookup {
-            return Ok(plan);
-        }
-
-        let planned = self.plan_output(rows, context).await?;
-        context.note_planned_without(&lookup);
-        Ok(planned.plan)
+        Ok(self.plan_variant(rows, QueryVariant::Whole, context).await?.plan)
     }
 
     pub(super) async fn find_cached_plan(
         &self,
         rows: &OutputQuery,
+        variant: QueryVariant,
         context: &WriteContext<'_>,
     ) -> Result<CacheLookup, SqlError> {
-        match context.cache {
-            Some(cache) if cache.caches(rows) => cache.find_plan(context, self.environment_in(context)).await,
-            _ => Ok(CacheLookup::Missing),
-        }
+        let Some(cache) = context.cache else { return Ok(CacheLookup::Missing) };
+        let Some(place) = cache.place_of(rows, variant) else { return Ok(CacheLookup::Missing) };
+        cache.find_plan(place, context, self.environment_in(context)).await
     }
 }

@@ -113,7 +113,7 @@ impl WriteExecutor<'_> {
 
         PushdownState {
             is_disabled: !self.host.settings().is_on("meridian.enable_change_pushdown"),
-            has_several_parts: context.stored.is_explained || tracks_replaced_rows,
+            has_several_parts: context.stored.is_explained || context.stored.input.is_some() || tracks_replaced_rows,
             has_pending_partitioning: view
                 .table(table.id)
                 .is_none_or(|committed| committed.kind.definition() != table.kind.definition()),

@@ -5,12 +5,14 @@ use meridian_planner_base::command_tag::RowCommand;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::StatementOutcome;
 use meridian_planner_binder::output::OutputQuery;
+use meridian_planner_binder::query_places::QueryVariant;
 use meridian_planner_binder::statement::{BoundOperation, BoundStatement};
 use tokio::time::Instant;
 
 use super::executor::WriteExecutor;
 use super::write_context::{PlannedRows, WriteContext};
 use crate::parts::insert_buffer::InsertOrigin;
+use crate::rules::skips_search;
 use crate::statement_snapshot::StatementSnapshot;
 
 impl WriteExecutor<'_> {
@@ -22,6 +24,14 @@ impl WriteExecutor<'_> {
         mut context: WriteContext<'a>,
         snapshot: StatementSnapshot,
     ) -> BoxFuture<'a, Result<StatementOutcome, SqlError>> {
+        if let Some(change) = &statement.locked_change
+            && skips_search(&self.expect_state(&change.operation, &context))
+        {
+            return Box::pin(async move {
+                let outcome = self.change_locked_rows(statement, change, &context, snapshot).await;
+                self.run_after_events(outcome, context.catalog, context.cancel).await
+            });
+        }
         if statement.has_steps() || matches!(statement.main, BoundOperation::Merge(_)) {
             return self.run_in_steps(statement, context, snapshot);
         }
@@ -89,7 +99,7 @@ impl WriteExecutor<'_> {
     }
 
     async fn select(&mut self, query: &OutputQuery, context: &WriteContext<'_>) -> Result<StatementOutcome, SqlError> {
-        let PlannedRows { columns, plan } = self.plan_output(query, context).await?;
+        let PlannedRows { columns, plan } = self.plan_variant(query, QueryVariant::Whole, context).await?;
         let schema = plan.schema();
 
         let plan = self.host.observer_mut().note_query(plan)?;

@@ -76,7 +76,8 @@ impl WriteExecutor<'_> {
             && self.plan_update_or_delete(change, RowSource::Query, None, context, state).pushdown_blocker().is_some();
         let mut search = self.plan_search(change, context, is_numbered).await?;
 
-        let source = if search.query.is::<KeyedExec>() { RowSource::Key } else { RowSource::Query };
+        let has_one_row = search.query.is::<KeyedExec>() || context.has_single_input();
+        let source = if has_one_row { RowSource::Key } else { RowSource::Query };
         let mut plan = self.plan_update_or_delete(change, source, search.maker.as_ref(), context, state);
         if plan.change_site == Some(ChangeSite::DataNodes) {
             assert!(!is_numbered, "a query can only add obstacles to a pushdown");
