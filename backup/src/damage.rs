@@ -72,7 +72,7 @@ fn bounds(table: &Table, chunk: &Chunk) -> Option<String> {
         _ if at.is_finite() => format!("'{}'", format_time(at)),
         _ => format!("'{}infinity'", if at.0 < 0 { "-" } else { "" }),
     };
-    let slot = match table.space_cells_at(chunk.range.start).iter().product::<u32>() {
+    let slot = match table.slot_count_at(chunk.range.start) {
         0 | 1 => String::new(),
         slots => format!(", in slot {} of {slots}", chunk.slot.0),
     };

@@ -27,6 +27,8 @@ const SHARD_CHUNKS_MAX: usize = 2048;
 const FILLED_CHUNK_ROWS: usize = 10_000;
 /// Intervals that a batch must span to be buffered. Ordinary loads span a few, and are never delayed.
 const SPARSE_INTERVALS_MIN: u64 = 16;
+/// New chunks beyond the filled ones up to which a hidden key divides periods. The limit has room for as many.
+const SPARSE_HIDDEN_CHUNKS_MAX: usize = 2048;
 /// Memory of buffered rows: half of a transaction's rows in flight.
 const BUFFER_BYTES_MAX: usize = 16 << 20;
 
@@ -71,6 +73,12 @@ impl NewCells {
         self.cells.iter().copied()
     }
 
+    /// Whether further periods would get too few rows for the slots of a hidden key (R67).
+    pub fn is_sparse(&self, period_count: usize, cell_count: usize) -> bool {
+        period_count as u64 >= SPARSE_INTERVALS_MIN
+            || self.cells.len() + cell_count > SPARSE_HIDDEN_CHUNKS_MAX + self.row_count / FILLED_CHUNK_ROWS
+    }
+
     /// The most intervals, and the most chunks.
     fn limits(&self, table: &Table, view: &CatalogView) -> (usize, usize) {
         let shards: usize = view.data_nodes().map(|node| usize::from(node.shards)).sum();
@@ -95,7 +103,11 @@ impl SparseRowBuffer {
         if self.batches.is_empty() && !is_sparse(table, view, &batch) {
             return Ok(vec![batch]);
         }
-        self.needed.admit(table, view, &RowsByCell::try_new(table, &batch)?.missing_cells(table, view))?;
+        let mut missing = RowsByCell::try_new(table, &batch)?.missing_cells(table, view);
+        // Sparse periods are kept from the hidden key, and so need one chunk each.
+        let mut starts = HashSet::new();
+        missing.retain(|cell| table.hidden_key_at(cell.start).is_none() || starts.insert(cell.start));
+        self.needed.admit(table, view, &missing)?;
         self.bytes += batch_bytes(&batch);
         self.batches.push(batch);
         Ok(if self.bytes < BUFFER_BYTES_MAX { Vec::new() } else { self.take() })

@@ -28,6 +28,8 @@ pub mod scan;
 pub mod seal;
 pub mod split;
 pub mod chunk_limit;
+mod key_choice;
+pub mod period_loads;
 mod wait_for_graph;
 mod lock_wait;
 pub mod row_locks;

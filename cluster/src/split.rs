@@ -5,13 +5,14 @@ use std::collections::HashMap;
 use arrow::array::{Array, AsArray, RecordBatch, UInt32Array};
 use arrow::compute::take_record_batch;
 use arrow::datatypes::{DataType, Date32Type, Int16Type, Int32Type, Int64Type, TimeUnit, TimestampMicrosecondType};
-use meridian_proto::catalog::{ChunkCell, SpaceDimension, Table};
+use meridian_proto::catalog::{ChunkCell, Table};
+use meridian_proto::chosen_slots::HiddenKey;
 use meridian_proto::key_hash::PrehashedState;
 use meridian_proto::slot::{hash_array, slot_of};
 use meridian_proto::sqlstate::NOT_NULL_VIOLATION;
 use meridian_proto::time::US_PER_DAY;
 use meridian_proto::uuidv7::Uuid;
-use meridian_proto::{Rejection, Slot, TimeRange, TimeUs};
+use meridian_proto::{ColumnId, Rejection, Slot, TimeRange, TimeUs};
 
 use super::view::CatalogView;
 
@@ -40,27 +41,41 @@ pub(super) struct RowsByCell {
     intervals: Vec<Interval>,
     by_start: HashMap<TimeUs, usize>,
     last: usize,
+    /// The hidden keys that the rows have met, each with the slot of every row.
+    hidden_slots: Vec<(HiddenKey, Vec<Slot>)>,
 }
 
 /// A chunk interval that has rows. Its time decides its slots (R41).
 struct Interval {
     range: TimeRange,
-    space_cells: Vec<u32>,
+    division: Division,
     /// Positions in [`RowsByCell::cells`], by the slot's product with [`SPREAD`].
     by_slot: HashMap<u64, usize, PrehashedState>,
 }
 
+/// The way in which the rows of an interval find their slots.
+enum Division {
+    /// By the space keys, with these numbers of cells.
+    Space(Vec<u32>),
+    /// By the key at this position of [`RowsByCell::hidden_slots`].
+    Hidden(usize),
+    Whole(Slot),
+}
+
 impl RowsByCell {
     pub(super) fn try_new(table: &Table, batch: &RecordBatch) -> Result<Self, Rejection> {
-        let Some(hypertable) = table.hypertable() else {
+        if table.hypertable().is_none() {
             return Ok(Self { cells: vec![(Slot(0), TimeRange::ALL, Vec::new())], ..Self::default() });
-        };
-        let time_position = position(table, hypertable.time_column)?;
-        let times = times(batch.column(time_position).as_ref(), &table.schema.columns[time_position].name)?;
+        }
+
+        let times = times_of(table, batch)?;
         let hashes = hashes(table, batch)?;
         let mut parts = Self::default();
         for (row, time) in times.into_iter().enumerate() {
-            parts.add(row as u32, hashes.iter().map(|column| column[row]), time, table);
+            if !parts.intervals.get(parts.last).is_some_and(|last| last.range.contains(time)) {
+                parts.enter_interval(table, batch, time)?;
+            }
+            parts.add(row, hashes.iter().map(|column| column[row]));
         }
         Ok(parts)
     }
@@ -83,25 +98,54 @@ impl RowsByCell {
         cells.into_iter().zip(self.cells).map(|(cell, (.., numbers))| (cell, numbers)).collect()
     }
 
-    fn add(&mut self, row: u32, hashes: impl Iterator<Item = u64>, time: TimeUs, table: &Table) {
-        if !self.intervals.get(self.last).is_some_and(|last| last.range.contains(time)) {
-            let range = table.chunk_range(time);
-            self.last = *self.by_start.entry(range.start).or_insert_with(|| {
-                self.intervals.push(Interval {
-                    range,
-                    space_cells: table.space_cells_at(range.start),
-                    by_slot: HashMap::default(),
-                });
-                self.intervals.len() - 1
-            });
+    fn enter_interval(&mut self, table: &Table, batch: &RecordBatch, time: TimeUs) -> Result<(), Rejection> {
+        let range = table.chunk_range(time);
+        if let Some(known) = self.by_start.get(&range.start) {
+            self.last = *known;
+            return Ok(());
         }
+
+        let division = match table.hidden_key_at(range.start) {
+            None => Division::Space(table.space_cells_at(range.start)),
+            Some(key) if key.divides() => Division::Hidden(self.hash_hidden_key(table, batch, key)?),
+            Some(key) => Division::Whole(key.whole_slot(range.start)),
+        };
+        self.last = self.intervals.len();
+        self.by_start.insert(range.start, self.last);
+        self.intervals.push(Interval { range, division, by_slot: HashMap::default() });
+        Ok(())
+    }
+
+    /// Returns the key's position in [`Self::hidden_slots`].
+    fn hash_hidden_key(&mut self, table: &Table, batch: &RecordBatch, key: &HiddenKey) -> Result<usize, Rejection> {
+        if let Some(known) = self.hidden_slots.iter().position(|(known, _)| known == key) {
+            return Ok(known);
+        }
+
+        let mut hashes = hashes_of(table, batch, key.columns[0])?;
+        for column in &key.columns[1..] {
+            for (hash, next) in hashes.iter_mut().zip(hashes_of(table, batch, *column)?) {
+                *hash = HiddenKey::combine(*hash, next);
+            }
+        }
+        self.hidden_slots.push((key.clone(), hashes.into_iter().map(|hash| key.slot_of(hash)).collect()));
+        Ok(self.hidden_slots.len() - 1)
+    }
+
+    /// Adds a row of the interval that was entered last.
+    #[inline]
+    fn add(&mut self, row: usize, hashes: impl Iterator<Item = u64>) {
         let interval = &mut self.intervals[self.last];
-        let slot = slot_of(hashes, &interval.space_cells);
+        let slot = match &interval.division {
+            Division::Space(cells) => slot_of(hashes, cells),
+            Division::Hidden(key) => self.hidden_slots[*key].1[row],
+            Division::Whole(slot) => *slot,
+        };
         let index = *interval.by_slot.entry(u64::from(slot.0).wrapping_mul(SPREAD)).or_insert_with(|| {
             self.cells.push((slot, interval.range, Vec::new()));
             self.cells.len() - 1
         });
-        self.cells[index].2.push(row);
+        self.cells[index].2.push(row as u32);
     }
 
     pub(super) fn take(self, table: &Table, batch: &RecordBatch) -> Result<Vec<CellRows>, Rejection> {
@@ -115,7 +159,7 @@ impl RowsByCell {
     }
 }
 
-fn position(table: &Table, column: meridian_proto::ColumnId) -> Result<usize, Rejection> {
+fn position(table: &Table, column: ColumnId) -> Result<usize, Rejection> {
     table
         .schema
         .position_of(column)
@@ -124,12 +168,21 @@ fn position(table: &Table, column: meridian_proto::ColumnId) -> Result<usize, Re
 
 /// The hashes of each space dimension.
 fn hashes(table: &Table, batch: &RecordBatch) -> Result<Vec<Vec<u64>>, Rejection> {
-    let hashes_of = |dimension: &SpaceDimension| {
-        let position = position(table, dimension.column)?;
-        let column = hash_array(batch.column(position).as_ref(), &table.schema.columns[position].sql_type);
-        column.ok_or_else(|| Rejection::Protocol("a space key of a type without hash".to_owned()))
-    };
-    table.hypertable().into_iter().flat_map(|hypertable| &hypertable.space).map(hashes_of).collect()
+    let space = table.hypertable().into_iter().flat_map(|hypertable| &hypertable.space);
+    space.map(|dimension| hashes_of(table, batch, dimension.column)).collect()
+}
+
+fn hashes_of(table: &Table, batch: &RecordBatch, column: ColumnId) -> Result<Vec<u64>, Rejection> {
+    let position = position(table, column)?;
+    let hashes = hash_array(batch.column(position).as_ref(), &table.schema.columns[position].sql_type);
+    hashes.ok_or_else(|| Rejection::Protocol("a space key of a type without hash".to_owned()))
+}
+
+/// The times of a hypertable's rows.
+pub(super) fn times_of(table: &Table, batch: &RecordBatch) -> Result<Vec<TimeUs>, Rejection> {
+    let no_time = || Rejection::Protocol(format!("table {} has no time column", table.name));
+    let position = position(table, table.hypertable().ok_or_else(no_time)?.time_column)?;
+    times(batch.column(position).as_ref(), &table.schema.columns[position].name)
 }
 
 /// Values of a time column as [`TimeUs`].
@@ -172,7 +225,7 @@ mod tests {
     use arrow::array::{Int64Array, StringArray};
     use meridian_proto::catalog::{Hypertable, SpaceDimension, TableKind};
     use meridian_proto::schema::{Column, TableSchema};
-    use meridian_proto::{CatalogVersion, ColumnId, GroupId, SchemaVersion, SqlType, TableId};
+    use meridian_proto::{CatalogVersion, GroupId, SchemaVersion, SqlType, TableId};
 
     use super::*;
 
@@ -203,6 +256,7 @@ mod tests {
                 chunk_interval_us: 10,
                 past_intervals: vec![],
                 past_slots: vec![],
+                chosen: meridian_proto::chosen_slots::ChosenSlots::default(),
                 series: None,
                 integer_now: None,
                 space,

@@ -14,6 +14,7 @@ mod group_progress;
 
 mod lock_rounds;
 mod lock_marks;
+mod spreading;
 
 mod ending;
 mod last_call;
@@ -62,6 +63,7 @@ use super::cleanup::CleanupGuard;
 use super::coordinator::{BatchHeader, CommitCoordinator, DecisionRequest};
 use super::data::SendError;
 use super::open::OpenTransactions;
+use super::period_loads::PeriodLoads;
 use super::view::CatalogView;
 use super::{Cluster, buffered_changes};
 
@@ -101,6 +103,7 @@ struct Inner {
     queue_places: lock_queue::LockQueuePlaces,
     queues: commit_queues::CommitQueues<group_commit::Member>,
     outcomes: outcomes::WaitingOutcomes,
+    loads: PeriodLoads,
 }
 
 /// Why a transaction is not known to be committed.
@@ -179,6 +182,7 @@ impl TransactionClient {
             queue_places: lock_queue::LockQueuePlaces::default(),
             queues: commit_queues::CommitQueues::default(),
             outcomes: outcomes::WaitingOutcomes::default(),
+            loads: PeriodLoads::default(),
         });
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             runtime.spawn(renew(Arc::downgrade(&inner)));
@@ -307,7 +311,7 @@ impl Transaction {
         if rows > 0 {
             self.core.note_snapshot(stamp.snapshot);
             self.new_cells.entry(table.id).and_modify(|cells| cells.row_count += batch.num_rows());
-            let parts = self.locate(table, &batch, stamp.version).await?;
+            let parts = self.locate_new(table, &batch, stamp.version).await?;
             self.start_batches(change::ChunkWrite::inserts(parts), table.schema.version, stamp).await?;
             self.collect_finished()?;
         }

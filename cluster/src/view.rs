@@ -190,10 +190,16 @@ impl CatalogView {
         table: TableId,
         slot: Slot,
         starts: RangeInclusive<TimeUs>,
-    ) -> impl Iterator<Item = &Arc<Chunk>> {
+    ) -> impl DoubleEndedIterator<Item = &Arc<Chunk>> {
         let is_shown = self.shows_table(table) && !starts.is_empty();
         let cells = ChunkCell { table, slot, start: *starts.start() }..=ChunkCell { table, slot, start: *starts.end() };
         is_shown.then(|| self.chunks.range(cells)).into_iter().flatten().map(|(_, chunk)| chunk)
+    }
+
+    /// The chunks of all slots that start at this time.
+    pub fn chunks_of_period(&self, table: &Table, start: TimeUs) -> impl Iterator<Item = &Arc<Chunk>> {
+        let slots = (0..table.slot_count_at(start)).map(Slot);
+        slots.filter_map(move |slot| self.chunk_at(ChunkCell { table: table.id, slot, start }))
     }
 
     #[must_use]

@@ -137,6 +137,7 @@ mod tests {
                 chunk_interval_us: 1,
                 past_intervals: vec![],
                 past_slots: vec![],
+                chosen: meridian_proto::chosen_slots::ChosenSlots::default(),
                 series: None,
                 integer_now: None,
                 space: vec![SpaceDimension { column: ColumnId(2), cells: 4 }],

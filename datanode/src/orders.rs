@@ -12,10 +12,10 @@ use meridian_cluster::data::is_dead;
 use meridian_cluster::{CatalogView, Cluster};
 use meridian_engine::Shard;
 use meridian_proto::catalog::{ChunkState, NodeRole};
+use meridian_proto::chosen_slots::LARGE_CHUNK_ROWS;
 use meridian_proto::pace::NodePace;
-use meridian_proto::series::UNKEYED_CHUNK_ROWS_MAX;
 use meridian_proto::timeline_segment::OlderCatalog;
-use meridian_proto::{ChunkId, ClusterId, Epoch, Incarnation, NodeId, Rejection, StartNonce, wire};
+use meridian_proto::{ChunkId, ClusterId, Epoch, Incarnation, NodeId, Rejection, Slot, StartNonce, TimeUs, wire};
 
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior};
@@ -32,6 +32,9 @@ use crate::replica_roles::ReplicaRoles;
 use crate::replication::NodeReplication;
 use crate::retire::retire_dropped;
 use crate::watchdog::Watchdog;
+
+/// Slots of a table whose sizes are looked at with each heartbeat. More slots help only if all are about as full.
+const WATCHED_SLOTS: u32 = 4;
 
 /// Default pause between heartbeats. Meta counts a node as dead after 2 s without one.
 pub const HEARTBEAT: Duration = Duration::from_millis(500);
@@ -113,21 +116,25 @@ impl HeartbeatLoop {
         Ok(ShardObservations { is_full, log_ends, large_chunks: self.large_chunks().await? })
     }
 
-    /// The chunks whose tables should get a space key. A table's two newest chunks show its present rate.
+    /// The chunks whose tables should get more slots. A table's two newest periods show its present rate.
     async fn large_chunks(&self) -> Result<Vec<u64>, Rejection> {
-        let (view, mut recent) = (self.cluster.catalog.current(), Vec::new());
-        for table in
-            view.tables().filter(|table| table.hypertable().is_some_and(|hypertable| hypertable.space.is_empty()))
-        {
-            let newest = view.chunks_of(table.id).skip(view.chunk_count(table.id).saturating_sub(2));
-            recent.extend(newest.filter(|chunk| chunk.primary == self.node).map(|chunk| chunk.id));
+        let view = self.cluster.catalog.current();
+        let mut recent = Vec::new();
+        for table in view.tables() {
+            let Some(hypertable) = table.hypertable() else { continue };
+            if !hypertable.space.is_empty() && !hypertable.chosen.follows_cluster {
+                continue;
+            }
+            for slot in (0..hypertable.slot_count().min(WATCHED_SLOTS)).map(Slot) {
+                let newest = view.chunks_within(table.id, slot, TimeUs::NEG_INFINITY..=TimeUs::INFINITY).rev().take(2);
+                recent.extend(newest.filter(|chunk| chunk.primary == self.node).map(|chunk| chunk.id));
+            }
         }
         let mut large = Vec::new();
         for shard in self.roles.shards() {
             let mut chunks = recent.clone();
             let look = move |shard: Shard| async move {
-                chunks
-                    .retain(|chunk| shard.chunk_sizes(*chunk).is_some_and(|sizes| sizes.rows > UNKEYED_CHUNK_ROWS_MAX));
+                chunks.retain(|chunk| shard.chunk_sizes(*chunk).is_some_and(|sizes| sizes.rows > LARGE_CHUNK_ROWS));
                 Ok(chunks)
             };
             large.extend(shard.call(ShardLane::Control, look).await?);

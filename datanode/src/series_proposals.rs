@@ -20,8 +20,10 @@ use crate::bridge::{ShardHandle, ShardLane};
 use crate::replica_roles::ReplicaRoles;
 use crate::request::ChunkRef;
 
-/// Rows of a chunk at the first attempt. Fewer are scanned in milliseconds in any order.
+/// Rows of a period at the first attempt. Fewer are scanned in milliseconds in any order.
 const FIRST_ATTEMPT_ROWS: u64 = 100_000;
+/// Slots among which these rows are shared at most. A chunk with fewer rows would be a poor sample.
+const SLOTS_COUNTED_MAX: u32 = 32;
 
 /// Interval of the looks at the chunks while rows are written. A bulk load needs longer to fill a memtable.
 const TICK: Duration = Duration::from_millis(500);
@@ -41,9 +43,10 @@ struct Attempts {
 
 impl Attempts {
     /// A growing chunk must double, so that all attempts read its rows twice. One that rests may never do so.
-    fn is_due(&self, rows: u64) -> bool {
+    /// A period that a hidden key divides has its rows in many chunks.
+    fn is_due(&self, rows: u64, slots: u32) -> bool {
         let growth = if rows == self.at_last_look { self.at_last_attempt / 4 } else { self.at_last_attempt };
-        rows >= FIRST_ATTEMPT_ROWS.max(self.at_last_attempt + growth)
+        rows >= (FIRST_ATTEMPT_ROWS / u64::from(slots.min(SLOTS_COUNTED_MAX))).max(self.at_last_attempt + growth)
     }
 }
 
@@ -86,7 +89,9 @@ async fn attempt_on(
         move |shard: Shard| async move { Ok(shard.largest_chunks(|table| tables.binary_search(&table).is_ok())) };
     for (id, (rows, chunk)) in shard.call(ShardLane::Control, list).await.unwrap_or_default() {
         let Some((table, attempts)) = undecided.get_mut(&id) else { continue };
-        if attempts.is_due(rows) {
+        let start = cluster.catalog.current().chunk(chunk).map(|chunk| chunk.range.start);
+        let key = start.and_then(|start| table.hidden_key_at(start)).filter(|key| key.divides());
+        if attempts.is_due(rows, key.map_or(1, |key| key.slots)) {
             let failure = attempt(cluster, roles, table, chunk)
                 .await
                 .err()

@@ -4,6 +4,8 @@
 
 mod hypertables;
 mod groups;
+mod slot_counts;
+mod chosen_slots;
 mod data_nodes;
 mod attachments;
 mod chunks;
@@ -61,6 +63,7 @@ use meridian_proto::job::{FIRST_JOB, Job};
 use meridian_proto::object::{ObjectComment, SchemaObject};
 use meridian_proto::pending_ddl::PendingDdlEntry;
 use meridian_proto::placement::PlacementCommand;
+use meridian_proto::release::ClusterVersion;
 use meridian_proto::role::{ObjectAcl, Role};
 use meridian_proto::sqlstate::PROGRAM_LIMIT_EXCEEDED;
 use meridian_proto::{
@@ -157,6 +160,7 @@ impl Catalog {
         self.cluster_version().require(command.version(), "this change of the catalog")?;
         let changed_before = std::mem::take(&mut self.changed);
         let (definitions, lacked_rows) = (self.definitions(), self.lacks_replayed_rows());
+        let version_before = self.cluster_version();
         let outcome = match command {
             // Time index entries cannot conflict with pending DDL.
             command @ MetaCommand::AppendTimeIndex { .. } => self.apply_one(version, command),
@@ -165,6 +169,9 @@ impl Catalog {
             command => self.apply_one(version, command),
         };
         self.drop_stray_comments();
+        if version_before < ClusterVersion::THIRD && self.cluster_version() >= ClusterVersion::THIRD {
+            self.adopt_ingest_tables();
+        }
         self.update_series(&definitions.tables);
         self.publish_in_sync_mins(&definitions.tables);
         // A batch that was rolled back and a command without effect do not change the version.
@@ -231,6 +238,7 @@ impl Catalog {
             MetaCommand::ChooseSeries { table, schema_version, columns, reason } => {
                 self.choose_series(table, schema_version, columns, reason)
             }
+            MetaCommand::ChooseSlots { table, choice } => self.choose_slots(table, choice),
             MetaCommand::ChangeDimensions(change) => self.change_dimensions(change),
             MetaCommand::AllocateChunks { cells, takes_turns, at } => self.allocate_chunks(&cells, takes_turns, at),
             MetaCommand::JoinNode(join) => self.join_node(join),

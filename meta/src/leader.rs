@@ -7,6 +7,7 @@ pub mod chunks_ahead;
 mod jobs;
 mod slow_nodes;
 mod step_down;
+mod slots;
 mod steering;
 mod zones;
 

@@ -712,6 +712,7 @@ fn takes_space(command: &MetaCommand) -> bool {
         | MetaCommand::CreateHypertable(_)
         | MetaCommand::SetCompression(_)
         | MetaCommand::ChooseSeries { .. }
+        | MetaCommand::ChooseSlots { .. }
         | MetaCommand::ChangeDimensions(_)
         | MetaCommand::AllocateChunks { .. }
         | MetaCommand::SetRefreshState { .. }

@@ -57,11 +57,7 @@ export function hypertables(signal) {
     /** @param {Row} row */
     const ratio = (row) =>
       size(row, "after") > 0 ? `${(size(row, "before") / size(row, "after")).toFixed(1)} ×` : "–";
-    const advice = (await view("space_keys").catch(() => [])).map(({ schema, name, statement }) =>
-      h("p", "note", `${schema}.${name} has large chunks and no space key. Run: `, h("code", "", `${statement};`)),
-    );
     return [
-      ...advice,
       table(rows, [
         [
           "Hypertable",

@@ -53,16 +53,6 @@ WHERE (h.hypertable_schema, h.hypertable_name) IN (
     WHERE has_schema_privilege(n.oid, 'usage') AND has_table_privilege(c.oid, 'select, insert, update, delete'))
 ORDER BY 1, 2
 
--- view: space_keys
-SELECT hypertable_schema AS schema, hypertable_name AS name,
-       format('SELECT add_dimension(%L, by_hash(%L, %s))', format('%I.%I', hypertable_schema, hypertable_name),
-              column_name, number_partitions) AS statement
-FROM meridian_information.space_key_advice
-WHERE (hypertable_schema, hypertable_name) IN (
-    SELECT n.nspname, c.relname FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
-    WHERE has_schema_privilege(n.oid, 'usage') AND has_table_privilege(c.oid, 'select, insert, update, delete'))
-ORDER BY 1, 2
-
 -- view: size
 SELECT hypertable_size(format('%I.%I', $1, $2)) AS bytes, approximate_row_count(format('%I.%I', $1, $2)) AS rows,
        sum(number_compressed_chunks) AS compressed, sum(before_compression_total_bytes) AS before,

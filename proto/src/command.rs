@@ -3,6 +3,7 @@
 //! Commands and objects are mutually recursive: pending DDL is a [`CatalogObject`] that holds commands, and the
 //! commands of a restore or a standby hold objects.
 
+use crate::chosen_slots::SlotChoice;
 use crate::chunk::{Chunk, ChunkCell, IntentChunks, PlacementGroup};
 use crate::compression::CompressionChange;
 use crate::constraint::{Constraint, GeneratedColumn};
@@ -58,6 +59,11 @@ pub enum MetaCommand {
         schema_version: SchemaVersion,
         columns: Vec<ColumnId>,
         reason: SeriesReason,
+    },
+    /// Changes the slots that Meridian chooses for a hypertable (R67, R68).
+    ChooseSlots {
+        table: TableId,
+        choice: SlotChoice,
     },
     /// Creates chunks for cells. Idempotent: a cell keeps the chunk that it has.
     AllocateChunks {
@@ -227,7 +233,8 @@ impl MetaCommand {
     #[must_use]
     pub fn version(&self) -> ClusterVersion {
         match self {
-            Self::EditRole(_) | Self::EditDatabase(_) => ClusterVersion::THIRD,
+            Self::EditRole(_) | Self::EditDatabase(_) | Self::ChooseSlots { .. } => ClusterVersion::THIRD,
+            _ if self.restores_chosen_slots() => ClusterVersion::THIRD,
             Self::CreateRole(role) if role.id != RoleId(0) => ClusterVersion::THIRD,
             Self::DropSealedChunks(_)
             | Self::ChooseSeries { .. }
@@ -279,6 +286,19 @@ impl MetaCommand {
             _ => Vec::new(),
         };
         columns.into_iter().flatten().map(|column| &column.sql_type).collect()
+    }
+
+    fn restores_chosen_slots(&self) -> bool {
+        match self {
+            Self::PendingDdl { step: PendingDdlStep::Transfer(TransferStep::AddTables(tables)), .. } => {
+                tables.iter().any(Table::has_chosen_slots)
+            }
+            Self::Replay(replay) => replay
+                .changed
+                .iter()
+                .any(|object| matches!(object, CatalogObject::Table(table) if table.has_chosen_slots())),
+            _ => false,
+        }
     }
 
     fn names_file_role(&self) -> bool {

@@ -3,6 +3,7 @@
 
 #![cfg_attr(not(test), deny(clippy::cast_possible_truncation, clippy::cast_sign_loss))]
 
+mod chosen_slots;
 mod database;
 mod catalog;
 mod role;

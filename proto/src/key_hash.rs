@@ -108,7 +108,7 @@ pub fn canonical(values: &ArrayRef, sql_type: &SqlType) -> ArrayRef {
 }
 
 /// Whether a number in these jsonb values may end with a zero. Labels have only strings, and so need no parsing.
-fn may_have_trailing_zeros(documents: &StringArray) -> bool {
+pub(crate) fn may_have_trailing_zeros(documents: &StringArray) -> bool {
     let offsets = documents.value_offsets();
     let bytes = &documents.value_data()[offsets[0] as usize..offsets[documents.len()] as usize];
     // Without branches, this loop is vectorised.
@@ -119,7 +119,7 @@ fn may_have_trailing_zeros(documents: &StringArray) -> bool {
 }
 
 /// A jsonb without the zeros that end its fractions; `None` if it has no number, and so only one spelling. The normal
-/// form of jsonb has no exponents.
+/// form of jsonb has no exponents. The slot hash depends on the result, which therefore may never change.
 #[must_use]
 pub fn with_short_numbers(jsonb: &str) -> Option<String> {
     let (mut short, mut copied, mut at, mut is_in_string) = (String::new(), 0, 0, false);

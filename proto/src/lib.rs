@@ -9,8 +9,8 @@
 //! what nodes count, and `safety` tells whether a node may be lost. `release` has the cluster version. `uuidv7` reads
 //! the times of uuids. `timeline` tells a cluster from the copies of its directories. `missing` has the value of an
 //! added column in older rows. `time_cover` sums up the times of changed rows. `series` has the columns by which
-//! segments are sorted. `role_rules` checks roles, and `edit` merges concurrent changes of them. `pace` has the
-//! measurements by which a slow node is found.
+//! segments are sorted, and `chosen_slots` the hidden keys. `role_rules` checks roles, and `edit` merges concurrent
+//! changes of them. `pace` has the measurements by which a slow node is found.
 //!
 //! Modules in order; each uses only those above it. `catalog`, `transfer` and `pending_ddl` also export the types of
 //! their subjects that `command` needs, which are defined in it or above it.
@@ -40,6 +40,9 @@ pub mod table_lock;
 pub mod time_index;
 mod node;
 pub mod job;
+pub mod key_hash;
+pub mod slot;
+pub mod chosen_slots;
 mod chunk;
 mod table;
 mod setting;
@@ -55,11 +58,9 @@ pub mod timeline;
 pub mod archive;
 pub mod timeline_segment;
 pub mod frame;
-pub mod key_hash;
 pub mod scan_requests;
 pub mod labels;
 pub mod row_hash;
-pub mod slot;
 pub mod durations;
 pub mod usage;
 pub mod safety;

@@ -3,9 +3,6 @@
 use crate::ids::ColumnId;
 use crate::time::TimeUs;
 
-/// Rows of a chunk above which a hypertable should have a space key. Without one, a single core writes them all.
-pub const UNKEYED_CHUNK_ROWS_MAX: u64 = 50_000_000;
-
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SeriesLayout {
     /// Empty for rows that are sorted by time alone.

@@ -8,6 +8,7 @@
 //! | numeric | digits without trailing zeros as i128, then the scale left as i8; zero is (0, 0) |
 //! | text, varchar | the bytes |
 //! | char(n) | the bytes without trailing spaces |
+//! | jsonb | its normal text, without the zeros that end a fraction |
 //! | boolean | one byte, 0 or 1 |
 //! | uuid, bytea, packed types | the bytes |
 //! | NULL | no bytes |
@@ -20,6 +21,7 @@ use arrow::datatypes::{
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::ids::Slot;
+use crate::key_hash::{may_have_trailing_zeros, with_short_numbers};
 use crate::numeric;
 use crate::types::SqlType;
 
@@ -90,6 +92,10 @@ pub fn hash_array(array: &dyn Array, sql_type: &SqlType) -> Option<Vec<u64>> {
         DataType::Time64(TimeUnit::Microsecond) => primitive!(Time64MicrosecondType, hash_i64),
         DataType::Timestamp(TimeUnit::Microsecond, _) => primitive!(TimestampMicrosecondType, hash_i64),
         DataType::Decimal128(_, scale) => primitive!(Decimal128Type, |v| hash_decimal(v, *scale)),
+        DataType::Utf8 if *sql_type == SqlType::Jsonb && may_have_trailing_zeros(array.as_string()) => {
+            let hash = |v: &str| hash_bytes(with_short_numbers(v).as_deref().unwrap_or(v).as_bytes());
+            array.as_string::<i32>().iter().map(|v| v.map_or_else(hash_null, hash)).collect()
+        }
         DataType::Utf8 => {
             let padded = matches!(sql_type, SqlType::Char(_));
             let hash = |v: &str| hash_bytes(if padded { v.trim_end_matches(' ') } else { v }.as_bytes());
@@ -158,6 +164,14 @@ mod tests {
         assert_eq!(hash_decimal(10, 1), hash_decimal(100, 2));
         assert_eq!(hash_decimal(0, 5), hash_decimal(0, 0));
         assert_ne!(hash_decimal(10, 1), hash_decimal(10, 2));
+    }
+
+    #[test]
+    fn equal_jsonb_values_have_one_hash_in_any_batch() {
+        let hashes = |texts: Vec<&str>| hash_array(&arrow::array::StringArray::from(texts), &SqlType::Jsonb).unwrap();
+        let plain = hash_bytes(br#"{"a": 1.5, "b": "1.0"}"#);
+        assert_eq!(hashes(vec![r#"{"a": 1.5, "b": "1.0"}"#]), [plain]);
+        assert_eq!(hashes(vec![r#"{"a": 1.50, "b": "1.0"}"#, "10.0"]), [plain, hash_bytes(b"10")]);
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! Tables and hypertables as the catalog describes them, with their dimensions.
 
+use crate::chosen_slots::{ChosenSlots, HiddenKey};
 use crate::compression::Compression;
 use crate::constraint::{Constraint, GeneratedColumn, GeneratedKind};
 use crate::ids::{CatalogVersion, ColumnId, DatabaseId, GroupId, TableId};
@@ -9,6 +10,7 @@ use crate::schema::TableSchema;
 use crate::series::{SeriesLayout, SeriesReason};
 use crate::sqlstate::{BAD_HYPERTABLE_INDEX_DEFINITION, INVALID_PARAMETER_VALUE};
 use crate::time::{TimeRange, TimeUs};
+use crate::types::SqlType;
 
 /// The setting with the number of replicas of a new hypertable's chunks.
 pub const REPLICATION_FACTOR_DEFAULT: &str = "timescaledb.hypertable_replication_factor_default";
@@ -71,12 +73,13 @@ pub struct Hypertable {
     /// The slots of times that had chunks when their number was changed, in the order of time (R41).
     pub past_slots: Vec<PastSlots>,
     /// Dimensions as `add_dimension` and `set_number_partitions` declared them. Views and dumps show these, but only
-    /// `time_column` and `space` decide a row's chunk.
+    /// `time_column`, `space` and `chosen` decide a row's chunk.
     pub declared: Vec<Dimension>,
     /// Compression settings; `None` when compression is not enabled.
     pub compression: Option<Compression>,
     /// The order of new segments; `None` while undecided, and before cluster version 2.
     pub series: Option<SeriesLayout>,
+    pub chosen: ChosenSlots,
 }
 
 /// The width that chunks had before it was changed.
@@ -94,6 +97,8 @@ pub struct PastSlots {
     pub group: GroupId,
     /// Number of cells of each space dimension.
     pub cells: Vec<u32>,
+    /// The key that takes the place of the space dimensions.
+    pub hidden_key: Option<HiddenKey>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -161,10 +166,7 @@ impl Table {
     pub fn check_keys(&self) -> Result<(), Rejection> {
         let Some(hypertable) = self.hypertable() else { return Ok(()) };
         let space = hypertable.space.iter().map(|dimension| dimension.column);
-        let is_missing = |id: &ColumnId| {
-            self.constraints.iter().any(|constraint| constraint.key().is_some() && !constraint.columns.contains(id))
-        };
-        let missing = std::iter::once(hypertable.time_column).chain(space).find(is_missing);
+        let missing = std::iter::once(hypertable.time_column).chain(space).find(|id| !self.is_in_all_keys(*id));
         let Some(column) = missing.and_then(|id| self.schema.column(id)) else { return Ok(()) };
         let message =
             format!("cannot create a unique index without the column \"{}\" (used in partitioning)", column.name);
@@ -189,6 +191,48 @@ impl Table {
     #[must_use]
     pub fn space_cells_at(&self, start: TimeUs) -> Vec<u32> {
         self.past_slots_at(start).map_or_else(|| self.space_cells(), |past| past.cells.clone())
+    }
+
+    /// The hidden key of the chunks that start at this time.
+    #[must_use]
+    pub fn hidden_key_at(&self, start: TimeUs) -> Option<&HiddenKey> {
+        match self.past_slots_at(start) {
+            Some(past) => past.hidden_key.as_ref(),
+            None => self.hypertable()?.chosen.hidden_key.as_ref(),
+        }
+    }
+
+    /// Number of slots of the chunks that start at this time.
+    #[must_use]
+    pub fn slot_count_at(&self, start: TimeUs) -> u32 {
+        match self.past_slots_at(start) {
+            Some(past) => past.slot_count(),
+            None => self.hypertable().map_or(1, Hypertable::slot_count),
+        }
+    }
+
+    /// The columns of the hidden keys of all times. A column may be repeated.
+    #[must_use]
+    pub fn hidden_columns(&self) -> Vec<ColumnId> {
+        let keys = self.hypertable().into_iter().flat_map(Hypertable::hidden_keys);
+        keys.flat_map(|key| key.columns.iter().copied()).collect()
+    }
+
+    /// Whether the table has a part that only cluster version 3 knows.
+    #[must_use]
+    pub fn has_chosen_slots(&self) -> bool {
+        self.hypertable().is_some_and(|hypertable| {
+            let is_jsonb = |id| self.schema.column(id).is_some_and(|column| column.sql_type == SqlType::Jsonb);
+            hypertable.chosen != ChosenSlots::default()
+                || hypertable.hidden_keys().next().is_some()
+                || hypertable.space_columns().into_iter().any(is_jsonb)
+        })
+    }
+
+    /// Whether no unique key lacks this column.
+    #[must_use]
+    pub fn is_in_all_keys(&self, column: ColumnId) -> bool {
+        self.constraints.iter().all(|constraint| constraint.key().is_none() || constraint.columns.contains(&column))
     }
 
     /// The group of the chunks that start at this time.
@@ -222,18 +266,38 @@ impl Table {
         }
     }
 
-    /// This definition with the chunk intervals of a later one; `None` if they are the same.
+    /// This definition with the chunk intervals and slots of a later one, which change beside writers (R18, R67).
+    /// `None` if they are the same.
     #[must_use]
     pub fn with_intervals_of(&self, later: &Self) -> Option<Self> {
         let own = self.hypertable()?;
-        let Hypertable { chunk_interval_us, past_intervals, .. } = later.hypertable()?;
-        if own.chunk_interval_us == *chunk_interval_us && own.past_intervals == *past_intervals {
+        let newest = later.hypertable()?;
+        let has_intervals =
+            own.chunk_interval_us == newest.chunk_interval_us && own.past_intervals == newest.past_intervals;
+        if has_intervals
+            && own.space == newest.space
+            && own.past_slots == newest.past_slots
+            && own.chosen == newest.chosen
+        {
             return None;
         }
 
-        let followed =
-            Hypertable { chunk_interval_us: *chunk_interval_us, past_intervals: past_intervals.clone(), ..own.clone() };
-        Some(Self { kind: TableKind::Hypertable(followed), ..self.clone() })
+        let mut followed = own.clone();
+        followed.chunk_interval_us = newest.chunk_interval_us;
+        followed.past_intervals.clone_from(&newest.past_intervals);
+
+        // Other keys come with another schema version, which rejects the writer in any case.
+        let has_columns = later
+            .hidden_columns()
+            .into_iter()
+            .all(|id| self.schema.column(id).is_some() || own.chosen.released.contains(&id));
+        if has_columns && own.space_columns() == newest.space_columns() {
+            followed.space.clone_from(&newest.space);
+            followed.past_slots.clone_from(&newest.past_slots);
+            followed.chosen = ChosenSlots { released: own.chosen.released.clone(), ..newest.chosen.clone() };
+            followed.release_columns(&own.chosen.released);
+        }
+        (followed != *own).then(|| Self { kind: TableKind::Hypertable(followed), ..self.clone() })
     }
 
     /// The time range of the chunk that contains `time`.
@@ -254,7 +318,55 @@ impl TableKind {
     }
 }
 
+impl PastSlots {
+    #[must_use]
+    pub fn slot_count(&self) -> u32 {
+        let product = || self.cells.iter().fold(1, |slots: u32, cells| slots.saturating_mul(*cells));
+        self.hidden_key.as_ref().map_or_else(product, |key| key.slots)
+    }
+
+    /// Extends the range by that of `next`, if that follows at once with the same slots. Returns whether it does.
+    pub fn absorb(&mut self, next: &Self) -> bool {
+        let continues =
+            self.range.end == next.range.start && self.group == next.group && self.hidden_key == next.hidden_key;
+        if continues {
+            self.range.end = next.range.end;
+        }
+        continues
+    }
+}
+
 impl Hypertable {
+    /// Number of slots of the periods that have no chunk yet.
+    #[must_use]
+    pub fn slot_count(&self) -> u32 {
+        let product = || self.space.iter().fold(1, |slots: u32, dimension| slots.saturating_mul(dimension.cells));
+        self.chosen.hidden_key.as_ref().map_or_else(product, |key| key.slots)
+    }
+
+    /// The hidden keys of all times.
+    pub fn hidden_keys(&self) -> impl Iterator<Item = &HiddenKey> {
+        self.chosen.hidden_key.iter().chain(self.past_slots.iter().filter_map(|past| past.hidden_key.as_ref()))
+    }
+
+    /// Empties the hidden keys that contain one of these columns (R68).
+    pub fn release_columns(&mut self, columns: &[ColumnId]) {
+        let past = self.past_slots.iter_mut().filter_map(|past| past.hidden_key.as_mut());
+        for key in self.chosen.hidden_key.iter_mut().chain(past).filter(|key| key.has_any(columns)) {
+            key.columns.clear();
+        }
+    }
+
+    /// Sets the number of cells of each space dimension, also in its declaration.
+    pub fn set_cells(&mut self, cells: &[u32]) {
+        for (dimension, cells) in self.space.iter_mut().zip(cells) {
+            dimension.cells = *cells;
+            for declared in self.declared.iter_mut().filter(|declared| declared.column == dimension.column) {
+                declared.division = DimensionDivision::Partitions(*cells);
+            }
+        }
+    }
+
     /// The columns by which data nodes sort flushed rows, before the time.
     #[must_use]
     pub fn series_columns(&self) -> Vec<ColumnId> {
@@ -301,10 +413,20 @@ impl Hypertable {
         }
     }
 
-    /// The time range of the chunk that contains `time`. Where the width of chunks was changed, the ranges of both
-    /// widths end.
+    /// The time range of the chunk that contains `time`: its interval, or the part of that beside a cut (R68).
     #[must_use]
     pub fn chunk_range(&self, time: TimeUs) -> TimeRange {
+        let TimeRange { start, end } = self.interval_range(time);
+        let (earlier, later) = self.chosen.cuts.split_at(self.chosen.cuts.partition_point(|cut| *cut <= time));
+        TimeRange {
+            start: earlier.last().map_or(start, |cut| start.max(*cut)),
+            end: later.first().map_or(end, |cut| end.min(*cut)),
+        }
+    }
+
+    /// The chunk interval that contains `time`. Where the width of chunks was changed, the ranges of both widths end.
+    #[must_use]
+    pub fn interval_range(&self, time: TimeUs) -> TimeRange {
         let place = self.past_intervals.partition_point(|past| past.before <= time);
         let (earlier, later) = self.past_intervals.split_at(place);
         let width = later.first().map_or(self.chunk_interval_us, |past| past.chunk_interval_us);
@@ -347,6 +469,7 @@ mod tests {
             chunk_interval_us: 7,
             past_intervals,
             past_slots: vec![],
+            chosen: ChosenSlots::default(),
             series: None,
             integer_now: None,
             space: vec![],

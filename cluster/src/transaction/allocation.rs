@@ -23,26 +23,47 @@ impl Transaction {
         batch: &RecordBatch,
         version: CatalogVersion,
     ) -> Result<Vec<(ChunkId, CellRows)>, Rejection> {
-        self.locate_parts(table, batch, RowsByCell::try_new(table, batch)?, version).await
+        self.find_chunks(table, batch, version, false).await
     }
 
-    /// The chunk intervals are those of the view in which the chunks are found, since they change beside writers (R18).
-    pub(super) async fn locate_parts(
+    /// Like [`Self::locate`], for inserted rows. They count as the table's load (R67).
+    pub(super) async fn locate_new(
         &mut self,
         table: &Arc<Table>,
         batch: &RecordBatch,
-        mut parts: RowsByCell,
         version: CatalogVersion,
+    ) -> Result<Vec<(ChunkId, CellRows)>, Rejection> {
+        self.find_chunks(table, batch, version, true).await
+    }
+
+    /// Intervals and slots are those of the view in which the chunks are found, since they change beside writers (R18).
+    async fn find_chunks(
+        &mut self,
+        table: &Arc<Table>,
+        batch: &RecordBatch,
+        version: CatalogVersion,
+        is_insert: bool,
     ) -> Result<Vec<(ChunkId, CellRows)>, Rejection> {
         let deadline = Instant::now() + WRITE_TIMEOUT;
         let mut view = self.inner.cluster.catalog.wait_for(version, deadline).await?;
         let mut table = Arc::clone(table);
+        let mut parts = RowsByCell::try_new(&table, batch)?;
+        let mut may_choose = true;
         loop {
             if let Some(followed) = with_intervals_in(&view, &table) {
                 table = Arc::new(followed);
                 parts = RowsByCell::try_new(&table, batch)?;
             }
             let missing = parts.missing_cells(&table, &view);
+
+            // Rows without a chunk are new, also if they only lock their keys so far.
+            if std::mem::take(&mut may_choose)
+                && (is_insert || !missing.is_empty())
+                && let Some(chosen) = self.choose_slots(&table, batch, &missing, &view).await
+            {
+                view = chosen;
+                continue;
+            }
             if missing.is_empty() {
                 break;
             }
@@ -94,7 +115,7 @@ impl Transaction {
 }
 
 impl Inner {
-    /// Returns a view that has the new chunks, or else other chunk intervals than `table`.
+    /// Returns a view that has the new chunks, or else other intervals or slots than `table`.
     async fn allocate(
         &self,
         table: &Table,
@@ -116,7 +137,7 @@ impl Inner {
     }
 }
 
-/// The table with the view's chunk intervals; `None` if it has them already.
+/// The table with the view's intervals and slots; `None` if it has them already.
 fn with_intervals_in(view: &CatalogView, table: &Table) -> Option<Table> {
     table.with_intervals_of(view.table(table.id)?)
 }

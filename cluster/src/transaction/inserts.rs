@@ -84,6 +84,11 @@ impl Transaction {
             return Box::pin(self.write_last(batches, bytes, stamp)).await;
         };
 
+        let view = self.inner.cluster.catalog.current();
+        for TableRows { table, rows } in &inserts {
+            self.inner.count_load(table, rows, &view).await;
+        }
+
         if self.may_join_group(&inserts, checks_keys) {
             let grouped = self.commit_in_group(&parts, bytes, stamp).await;
             if let Some(commit) = grouped.inspect_err(|rejection| self.failed = Some(rejection.clone()))? {
@@ -115,7 +120,7 @@ impl Transaction {
         let mut batches = Vec::new();
         for TableRows { table, rows } in inserts {
             let unique_keys = if checks_keys { keys_to_check(table) } else { Vec::new() };
-            for write in ChunkWrite::inserts(self.locate(table, rows, stamp.version).await?) {
+            for write in ChunkWrite::inserts(self.locate_new(table, rows, stamp.version).await?) {
                 let schema_version = table.schema.version;
                 batches.push(TableBatch { write, schema_version, unique_keys: unique_keys.clone() });
             }

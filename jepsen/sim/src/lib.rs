@@ -12,7 +12,8 @@
 //!
 //! `timelines` starts old copies and clones of a cluster on its store. `row_locks` sets the lock table against
 //! PostgreSQL's conflicts, during an upgrade. `slowness` lets the judge of slow nodes watch clusters with and without
-//! one. `rounds` lets writers share commits beside slow chunks and bad rows.
+//! one. `rounds` lets writers share commits beside slow chunks and bad rows. `slots` changes a table's slots in the real
+//! catalog, beside writers.
 
 pub mod cluster;
 pub mod ledger;
@@ -24,6 +25,7 @@ pub mod model;
 pub mod rounds;
 pub mod oracle;
 pub mod row_locks;
+pub mod slots;
 pub mod slowness;
 pub mod steps;
 pub mod timelines;

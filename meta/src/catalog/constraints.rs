@@ -13,6 +13,7 @@ use meridian_proto::sqlstate::{
 };
 use meridian_proto::{ColumnId, Rejection, SchemaVersion, TableId};
 
+use super::chosen_slots::check_hidden_keys;
 use super::tables::check_columns;
 use super::{Catalog, CommandOutcome, name_of};
 
@@ -153,6 +154,7 @@ impl Catalog {
         }
         // Nor does it change dimensions or compression, which have commands of their own.
         table.kind = was.kind.clone();
+        check_hidden_keys(&table)?;
         let time = was.hypertable().map(|hypertable| hypertable.time_column);
         table.schema.columns.iter_mut().for_each(|column| column.not_null |= Some(column.id) == time);
         self.admit_constraints(&mut table)?;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use meridian_proto::catalog::{Dimension, DimensionDivision, Hypertable, PastInterval, Table, TableKind};
+use meridian_proto::chosen_slots::ChosenSlots;
 use meridian_proto::command::{ChangeDimensions, CommandReply, DimensionChange};
 use meridian_proto::release::ClusterVersion;
 use meridian_proto::sqlstate::{FEATURE_NOT_SUPPORTED, HYPERTABLE_NOT_EXIST, UNDEFINED_TABLE};
@@ -38,7 +39,9 @@ impl Catalog {
                 self.invalidate(id, &[TimeRange::ALL]);
                 let group = Arc::clone(&self.groups[&table.group]);
                 let pinned = group.pinned().unwrap_or_default();
-                let hypertable = Hypertable { space, past_intervals: vec![], past_slots: vec![], ..hypertable.clone() };
+                let chosen = ChosenSlots::default();
+                let hypertable =
+                    Hypertable { space, past_intervals: vec![], past_slots: vec![], chosen, ..hypertable.clone() };
                 self.turn_into_hypertable(&table, hypertable, table.replication_factor, &pinned);
                 self.keep_attachments(id, &group);
             }
@@ -76,7 +79,7 @@ impl Catalog {
         let time = table.schema.column(hypertable.time_column);
         let time = time.ok_or_else(|| Rejection::Protocol(format!("table {} has no time column", table.id)))?;
         let chunk_interval_us = chunk_interval(time, Some(interval))?;
-        let end = self.chunks_of(table.id).map(|chunk| chunk.range.end).max();
+        let end = self.chunks_of(table.id).map(|chunk| hypertable.interval_range(chunk.range.start).end).max();
         if end == Some(TimeUs(i64::MAX)) {
             let message = format!("cannot change the chunk interval of \"{}\" after rows at infinity", table.name);
             return Err(Rejection::catalog(FEATURE_NOT_SUPPORTED, message));

@@ -79,8 +79,7 @@ impl Catalog {
         if let Some(group) = existing {
             return group.id;
         }
-        let slots = hypertable.space.iter().map(|dimension| dimension.cells as usize).product();
-        self.create_group(key, replication_factor, slots)
+        self.create_group(key, replication_factor, hypertable.slot_count() as usize)
     }
 
     fn create_group(&mut self, key: String, replication_factor: u16, slot_count: usize) -> GroupId {
@@ -291,7 +290,9 @@ fn group_key(table: &Table, hypertable: &Hypertable, pinned: &[NodeId]) -> Strin
         format!("{class}:{cells}")
     };
     let dimensions: Vec<String> = hypertable.space.iter().map(|d| dimension(d.column, d.cells)).collect();
-    let key = if dimensions.is_empty() {
+    let key = if let Some(hidden) = &hypertable.chosen.hidden_key {
+        format!("hash(hidden:{})", hidden.slots)
+    } else if dimensions.is_empty() {
         format!("{ROTATING}({})", table.id)
     } else {
         format!("hash({})", dimensions.join(", "))

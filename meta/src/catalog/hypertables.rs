@@ -3,8 +3,10 @@
 use std::sync::Arc;
 
 use meridian_proto::catalog::{CHUNK_INTERVAL_US_DEFAULT, Hypertable, SpaceDimension, Table, TableKind};
+use meridian_proto::chosen_slots::ChosenSlots;
 use meridian_proto::command::{CommandReply, CreateHypertable};
 use meridian_proto::packed::PackedType;
+use meridian_proto::release::ClusterVersion;
 use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::{
     DUPLICATE_DIMENSION, HYPERTABLE_EXISTS, INSUFFICIENT_NUM_DATA_NODES, INVALID_PARAMETER_VALUE, UNDEFINED_COLUMN,
@@ -14,10 +16,6 @@ use meridian_proto::{ColumnId, NodeId, Rejection, SchemaVersion, SqlType};
 
 use super::{Catalog, CommandOutcome};
 
-/// Fewest slots of a hypertable with a hash dimension, unless the user chooses a number.
-const SLOTS_MIN: u32 = 16;
-/// Slots per shard of the cluster when the table is created. With several, some can move when the cluster grows.
-pub(super) const SLOTS_PER_SHARD: u32 = 4;
 /// TimescaleDB's limit of partitions of a dimension, and of a replication factor (`PG_INT16_MAX`).
 pub(super) const INT16_MAX: u32 = 32_767;
 /// Most cells of all dimensions together. It keeps a group's list of slots small.
@@ -50,6 +48,8 @@ impl Catalog {
         self.admit_constraints(&mut table)?;
 
         // The command cannot be rejected from here on.
+        let has_no_number = matches!(create.space[..], [(_, None)]);
+        let follows_cluster = has_no_number && self.cluster_version() >= ClusterVersion::THIRD;
         self.counters.hypertable += 1;
         let id_given = self.counters.hypertable;
         let hypertable = Hypertable {
@@ -58,6 +58,7 @@ impl Catalog {
             chunk_interval_us,
             past_intervals: vec![],
             past_slots: vec![],
+            chosen: ChosenSlots { follows_cluster, ..ChosenSlots::default() },
             series: None,
             integer_now: None,
             space,
@@ -108,11 +109,12 @@ impl Catalog {
                     format!("column \"{name}\" is already a dimension"),
                 ));
             }
-            if hash_class(&column.sql_type).is_none() {
+            let is_too_new = column.sql_type == SqlType::Jsonb && self.cluster_version() < ClusterVersion::THIRD;
+            if is_too_new || hash_class(&column.sql_type).is_none() {
                 let message = format!("column \"{name}\" of type {} cannot be a space dimension", column.sql_type);
                 return Err(Rejection::catalog(WRONG_OBJECT_TYPE, message));
             }
-            let cells = cells.unwrap_or_else(|| self.default_cells());
+            let cells = cells.unwrap_or_else(|| self.default_cells(table, column));
             if !(1..=INT16_MAX).contains(&cells) {
                 return Err(invalid_with_hint(
                     format!("invalid number of partitions for dimension \"{name}\""),
@@ -127,12 +129,6 @@ impl Catalog {
             return Err(Rejection::catalog(INVALID_PARAMETER_VALUE, message));
         }
         Ok(dimensions)
-    }
-
-    /// Default number of slots. A power of two divides the hash evenly for any later number of nodes.
-    pub(super) fn default_cells(&self) -> u32 {
-        let shards: u32 = self.live_data_nodes().map(|node| u32::from(node.shards)).sum();
-        SLOTS_MIN.max(shards.saturating_mul(SLOTS_PER_SHARD)).min(INT16_MAX / 2).next_power_of_two()
     }
 
     /// Ids of the named data nodes, sorted; empty when no node is named.
@@ -196,6 +192,7 @@ pub(super) fn check_keys(table: &Table, time: ColumnId, space: &[SpaceDimension]
         chunk_interval_us: 1,
         past_intervals: vec![],
         past_slots: vec![],
+        chosen: ChosenSlots::default(),
         series: None,
         integer_now: None,
         space: space.to_vec(),
@@ -249,9 +246,9 @@ pub(super) fn hash_class(sql_type: &SqlType) -> Option<&'static str> {
         SqlType::Time => "time",
         SqlType::Uuid => "uuid",
         SqlType::Bytea => "bytea",
+        SqlType::Jsonb => "jsonb",
         SqlType::Packed(PackedType::NumRange | PackedType::NumMultirange)
         | SqlType::Interval
-        | SqlType::Jsonb
         | SqlType::Json
         | SqlType::Array(_)
         | SqlType::Record(_) => {

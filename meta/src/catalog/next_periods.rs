@@ -51,6 +51,9 @@ impl Catalog {
         }
 
         // A single chunk takes one entry, whoever asks for it.
+        if table.hidden_key_at(current.end).is_some_and(|key| !key.divides()) {
+            return None;
+        }
         let mut cells = self.cells_at(table, current.end);
         cells.retain(|cell| !self.cells.contains_key(cell));
         if cells.len() < 2 {

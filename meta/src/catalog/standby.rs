@@ -44,6 +44,7 @@ impl Catalog {
                 | MetaCommand::CreateJob(_)
                 | MetaCommand::DropJob { .. }
                 | MetaCommand::AlterTable { .. }
+                | MetaCommand::ChooseSlots { .. }
                 | MetaCommand::DropTable { .. }
                 | MetaCommand::AlterObject(_)
                 | MetaCommand::DropObject { .. }
@@ -161,6 +162,7 @@ impl Catalog {
             }
         }
         self.place_replayed(&mut table, own.as_deref());
+        self.fit_ranges(&table);
         let placed = table.clone();
         own.iter().for_each(|own| self.keep_groups_of_chunks(&mut table, own));
         self.put_table(table);
@@ -174,7 +176,10 @@ impl Catalog {
         let nodes = u16::try_from(self.data_nodes().count()).unwrap_or(u16::MAX).max(1);
         table.replication_factor = own.map_or(table.replication_factor.min(nodes), |own| own.replication_factor);
         table.in_sync_min = table.in_sync_min.min(table.hypertable().map_or(nodes, |_| table.replication_factor));
-        let space = |table: &Table| table.hypertable().map(|hypertable| hypertable.space.clone());
+        let space = |table: &Table| {
+            let hypertable = table.hypertable()?;
+            Some((hypertable.space.clone(), hypertable.chosen.hidden_key.as_ref().map(|key| key.slots)))
+        };
         table.group = match (own.filter(|own| space(own) == space(table)), table.hypertable()) {
             (Some(own), _) => own.group,
             (None, Some(hypertable)) => self.hypertable_group(table, hypertable, table.replication_factor, &[]),
@@ -190,7 +195,8 @@ impl Catalog {
             if table.group_at(start) == group {
                 continue;
             }
-            let kept = PastSlots { range: chunk.range, group, cells: table.space_cells_at(start) };
+            let hidden_key = table.hidden_key_at(start).cloned();
+            let kept = PastSlots { range: chunk.range, group, cells: table.space_cells_at(start), hidden_key };
             let TableKind::Hypertable(hypertable) = &mut table.kind else { return };
             let sides =
                 [TimeRange { end: start, ..TimeRange::ALL }, TimeRange { start: chunk.range.end, ..TimeRange::ALL }];

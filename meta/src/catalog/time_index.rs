@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 use meridian_proto::Ts;
-use meridian_proto::catalog::{CatalogObjectKey, Chunk, Table};
+use meridian_proto::catalog::{CatalogObjectKey, Chunk, Table, TableKind};
 use meridian_proto::command::CommandReply;
 use meridian_proto::job::Job;
 use meridian_proto::object::{ObjectKind, SchemaObject};
@@ -235,7 +235,7 @@ impl Catalog {
         match key {
             CatalogObjectKey::Table(id) => match before.tables.get(id).zip(self.tables.get(id)) {
                 _ if !counts(id.0) => None,
-                Some(both) if is_same_table(both) => None,
+                Some(both) if is_same_table(both) && !has_moved_rows(both) => None,
                 Some((was, now)) if is_compatible(was, now) => Some(Alteration::Compatible(id.0)),
                 _ => Some(Alteration::Of(id.0)),
             },
@@ -280,11 +280,26 @@ fn is_lasting(
     Some(pending_ddl_of(namespace).is_none())
 }
 
-/// Compares without the placement, the series layout, and the counters that an aborted ALTER TABLE raises.
+/// Whether a hidden key has released its columns. An earlier state has its rows in other slots (R68).
+fn has_moved_rows((was, now): (&Arc<Table>, &Arc<Table>)) -> bool {
+    let kept = now.hidden_columns();
+    was.schema.version != now.schema.version && was.hidden_columns().iter().any(|column| !kept.contains(column))
+}
+
+/// Compares without the placement, Meridian's own choices, and the counters that an aborted ALTER TABLE raises.
 fn is_same_table((was, now): (&Arc<Table>, &Arc<Table>)) -> bool {
     let Table { replication_factor, last_column, .. } = **was;
     let (mut was, mut now) = (was.definition(), Table { replication_factor, last_column, ..now.definition() });
+    // Only the leader changes the number of slots without a new schema version.
+    let may_be_raised = now.schema.version == was.schema.version;
     now.schema.version = was.schema.version;
+    if let (TableKind::Hypertable(was), TableKind::Hypertable(now)) = (&was.kind, &mut now.kind) {
+        if may_be_raised && now.slot_count() > was.slot_count() {
+            now.set_cells(&was.space.iter().map(|dimension| dimension.cells).collect::<Vec<_>>());
+        }
+        now.chosen.clone_from(&was.chosen);
+        now.past_slots.clone_from(&was.past_slots);
+    }
     was.map_groups(|_| GroupId(0));
     now.map_groups(|_| GroupId(0));
     now == was

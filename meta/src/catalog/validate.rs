@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use meridian_proto::FIRST_OID;
-use meridian_proto::catalog::{Chunk, NodeRole, PastSlots, Table};
+use meridian_proto::catalog::{Chunk, Hypertable, NodeRole, PastSlots, Table};
 use meridian_proto::pending_ddl::pending_ddl_of;
 
 use super::{Catalog, chunk_cell, name_of};
@@ -44,7 +44,7 @@ impl Catalog {
         let Some(group) = self.groups.get(&table.group) else {
             return Err(format!("table {id} is in group {}, which is not there", table.group));
         };
-        let slots = table.space_cells().iter().fold(1_usize, |slots, cells| slots.saturating_mul(*cells as usize));
+        let slots = table.hypertable().map_or(1, Hypertable::slot_count) as usize;
         check(group.slots.len() == slots, || format!("table {id} has {slots} slots, its group {}", group.slots.len()))?;
         let ids: BTreeSet<_> = table.schema.columns.iter().map(|column| column.id).collect();
         let names: BTreeSet<_> = table.schema.columns.iter().map(|column| &column.name).collect();
@@ -56,8 +56,10 @@ impl Catalog {
         check(hypertable.chunk_interval_us > 0, || format!("table {id} has no chunk interval"))?;
         let known = hypertable.space.iter().all(|dimension| ids.contains(&dimension.column));
         check(known, || format!("table {id} has a dimension without column"))?;
+        let is_placeable = |column| ids.contains(&column) && table.is_in_all_keys(column);
+        check(table.hidden_columns().into_iter().all(is_placeable), || format!("table {id} has a wrong hidden key"))?;
         let fits = |past: &PastSlots| {
-            let slots = past.cells.iter().fold(1_usize, |slots, cells| slots.saturating_mul(*cells as usize));
+            let slots = past.slot_count() as usize;
             past.cells.len() == hypertable.space.len()
                 && self.groups.get(&past.group).is_some_and(|group| group.slots.len() == slots)
         };

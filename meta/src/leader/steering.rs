@@ -13,6 +13,7 @@ use meridian_proto::{CatalogVersion, ChunkId, Epoch, Incarnation, Lsn, NodeId, w
 use tokio::time::Instant;
 use tracing::{debug, error, info};
 
+use super::slots::SlotDriver;
 use super::{ObservedNodes, TICK, attempt};
 use crate::catalog::Catalog;
 use crate::catalog::plan::HeartbeatFacts;
@@ -58,6 +59,7 @@ pub async fn run(group: &RaftGroup, observed: &ObservedNodes, repair_after: Dura
             info!(%node, "data node {name} {event}");
             attempt(group, MetaCommand::Placement(PlacementCommand::AlterNode { node, change })).await;
         }
+        steering.slots.follow_load(group, observed).await;
         let mut commands = steering.plan(group, heard).await;
         let orders = group.read(|state| steering.pick_orders(&state.catalog, &mut commands));
         *observed.orders() = orders;
@@ -75,6 +77,7 @@ struct PlacementDriver {
     /// The input of the last plan, if that had nothing to do.
     idle_at: Option<(CatalogVersion, HeartbeatFacts)>,
     planning_time: Duration,
+    slots: SlotDriver,
     /// Chunks that their primaries were asked to give back, with the time of the first order.
     requested_at: BTreeMap<ChunkId, Instant>,
 }

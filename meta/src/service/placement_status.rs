@@ -65,7 +65,6 @@ fn status(
         moves: moves.iter().take(MOVES_MAX).map(|planned| move_status(catalog, planned, replicas)).collect(),
         move_count: moves.len() as u64,
         is_balancing_paused: catalog.is_balancing_paused(),
-        narrow_tables: catalog.narrow_tables(),
         unkeyed_tables: catalog.unkeyed_tables(large_chunks),
         damaged,
         read_only,

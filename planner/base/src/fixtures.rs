@@ -120,6 +120,7 @@ pub fn metrics() -> Table {
         chunk_interval_us: US_PER_DAY,
         past_intervals: vec![],
         past_slots: vec![],
+        chosen: meridian_proto::chosen_slots::ChosenSlots::default(),
         series: None,
         integer_now: None,
         space: vec![SpaceDimension { column: ColumnId(2), cells: 4 }],

@@ -22,6 +22,7 @@ pub mod copied_sequences;
 mod virtual_table;
 mod usage;
 pub mod routines;
+mod chunk_ages;
 pub mod relation;
 mod row_security;
 pub mod timescale;

@@ -27,7 +27,7 @@ pub(crate) fn chunk_name(hypertable: &Hypertable, chunk: ChunkId) -> String {
 }
 
 /// The chunk's name with its schema. A `regclass` is shown like this unless `search_path` includes the schema.
-pub(crate) fn qualified_chunk_name(hypertable: &Hypertable, chunk: ChunkId) -> String {
+pub fn qualified_chunk_name(hypertable: &Hypertable, chunk: ChunkId) -> String {
     format!("{INTERNAL}.{}", chunk_name(hypertable, chunk))
 }
 
@@ -120,7 +120,7 @@ impl StatementCatalog {
     }
 
     /// The chunks of a table in the order of their creation. Within `distributed_exec`, those of one node.
-    pub(crate) fn chunks_of(&self, table: &Table) -> Vec<Arc<Chunk>> {
+    pub fn chunks_of(&self, table: &Table) -> Vec<Arc<Chunk>> {
         let active = self.view.chunks_of(table.id).filter(|chunk| chunk.state == ChunkState::Active);
         let mut chunks: Vec<_> =
             active.filter(|chunk| self.overlay.node.is_none_or(|node| chunk.primary == node)).cloned().collect();

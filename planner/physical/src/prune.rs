@@ -12,9 +12,13 @@ use meridian_cluster::CatalogView;
 use meridian_cluster::split::date_time;
 use meridian_fragment::{ScanBound, bounds_of, neighbour};
 use meridian_proto::catalog::{Chunk, Table};
+use meridian_proto::chosen_slots::HiddenKey;
 use meridian_proto::slot::{cell_of, hash_array};
 use meridian_proto::uuidv7::Uuid;
 use meridian_proto::{ChunkId, ColumnId, Epoch, NodeId, Rejection, ShardId, Slot, TableId, TimeUs};
+
+/// Most combinations of values for which the slots of a hidden key are computed. More would hit all slots anyway.
+const HIDDEN_KEY_VALUES_MAX: usize = 4096;
 
 /// Chunks on one shard of a data node, which are one partition of a remote scan.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,7 +57,7 @@ pub struct ScanTargets {
     pub has_whole_keys: bool,
     /// Whether the query names a chunk. Other chunks then have rows that pass its filters, and must not be read.
     pub(crate) is_of_chunk: bool,
-    /// Number of cells of each space dimension; `None` if the chunks differ in it, so that slots mean nothing (R41).
+    /// Number of cells of each space dimension; `None` if the chunks differ in it, or have a hidden key (R41).
     pub(crate) space_cells: Option<Vec<u32>>,
     /// Whether a chunk is too old to be rewritten into the order of its table's series layout.
     pub(crate) has_older_order: bool,
@@ -194,15 +198,29 @@ pub(crate) fn prune(
     }
     let (time, hashes) = (time_bound(table, bounds), allowed_hashes(stored, table, predicates));
     let present = stored.space_cells();
-    let divisions: BTreeSet<&Vec<u32>> = stored.past_slots().iter().map(|past| &past.cells).chain([&present]).collect();
-    let slots: BTreeMap<_, _> = divisions.into_iter().map(|cells| (cells, allowed_slots(cells, &hashes))).collect();
-    let cells_of = |chunk: &Chunk| stored.past_slots_at(chunk.range.start).map_or(&present, |past| &past.cells);
+    let present_key = stored.hypertable().and_then(|hypertable| hypertable.chosen.hidden_key.as_ref());
+    let past = stored.past_slots().iter().map(|past| (&past.cells, past.hidden_key.as_ref()));
+    let divisions: BTreeSet<(&Vec<u32>, Option<&HiddenKey>)> = past.chain([(&present, present_key)]).collect();
+    let mut slots = BTreeMap::new();
+    for (cells, key) in divisions {
+        let allowed = match key {
+            Some(key) => allowed_hidden_slots(key, table, predicates),
+            None => allowed_slots(cells, &hashes),
+        };
+        slots.insert((cells, key), allowed);
+    }
+
+    let division_of = |chunk: &Chunk| match stored.past_slots_at(chunk.range.start) {
+        Some(past) => (&past.cells, past.hidden_key.as_ref()),
+        None => (&present, present_key),
+    };
     let mut kept = candidates(view, stored, time, slots.values().flatten().copied().collect());
-    kept.retain(|chunk| overlaps(chunk, time) && slots[cells_of(chunk)].binary_search(&chunk.slot).is_ok());
-    let first = kept.first().map_or(&present, |chunk| cells_of(chunk));
+    kept.retain(|chunk| overlaps(chunk, time) && slots[&division_of(chunk)].binary_search(&chunk.slot).is_ok());
+    let first = kept.first().map_or(&present, |chunk| division_of(chunk).0);
     // A space key that the plan's table lacks spreads the rows of the other keys over slots.
     let knows_keys = table.hypertable().map_or(0, |hypertable| hypertable.space.len()) == present.len();
-    let space_cells = (knows_keys && kept.iter().all(|chunk| cells_of(chunk) == first)).then(|| first.clone());
+    let space_cells =
+        (knows_keys && kept.iter().all(|chunk| division_of(chunk) == (first, None))).then(|| first.clone());
     let series = stored.hypertable().and_then(|hypertable| hypertable.series.as_ref());
     let targets = route(view, kept.iter().copied())?;
     let has_whole_keys = space_cells.is_some() && has_whole_keys(&targets);
@@ -285,19 +303,44 @@ type AllowedHashes = [Option<Vec<u64>>];
 
 fn allowed_hashes(stored: &Table, table: &Table, predicates: &[Arc<dyn PhysicalExpr>]) -> Box<AllowedHashes> {
     let space = stored.hypertable().map_or(&[][..], |hypertable| &hypertable.space);
-    let allowed = |column: ColumnId| {
-        let position = table.schema.position_of(column)?;
-        let column = table.schema.column(column)?;
-        let values = predicates.iter().find_map(|predicate| allowed_values(predicate, position))?;
-        let hash = |value: ScalarValue| {
-            // A literal of another type is compared in that type. Its hash is known only if it can be cast exactly.
-            let value = value.cast_to(&column.sql_type.arrow()).ok()?;
-            let array = value.to_array_of_size(1).ok()?;
-            hash_array(array.as_ref(), &column.sql_type)?.first().copied()
-        };
-        values.into_iter().map(hash).collect::<Option<Vec<u64>>>()
+    space.iter().map(|dimension| allowed_hashes_of(table, dimension.column, predicates)).collect()
+}
+
+fn allowed_hashes_of(table: &Table, column: ColumnId, predicates: &[Arc<dyn PhysicalExpr>]) -> Option<Vec<u64>> {
+    let position = table.schema.position_of(column)?;
+    let column = table.schema.column(column)?;
+    let values = predicates.iter().find_map(|predicate| allowed_values(predicate, position))?;
+    let hash = |value: ScalarValue| {
+        // A literal of another type is compared in that type. Its hash is known only if it can be cast exactly.
+        let value = value.cast_to(&column.sql_type.arrow()).ok()?;
+        let array = value.to_array_of_size(1).ok()?;
+        hash_array(array.as_ref(), &column.sql_type)?.first().copied()
     };
-    space.iter().map(|dimension| allowed(dimension.column)).collect()
+    values.into_iter().map(hash).collect()
+}
+
+/// The sorted slots that may have rows under a hidden key. After a release of its columns that is all slots, since
+/// older snapshots see the rows where they were (R68).
+fn allowed_hidden_slots(key: &HiddenKey, table: &Table, predicates: &[Arc<dyn PhysicalExpr>]) -> Vec<Slot> {
+    let all = || (0..key.slots).map(Slot).collect();
+    if table.hypertable().is_some_and(|hypertable| key.has_any(&hypertable.chosen.released)) {
+        return all();
+    }
+
+    let mut combined: Option<Vec<u64>> = None;
+    for column in &key.columns {
+        let Some(next) = allowed_hashes_of(table, *column, predicates) else { return all() };
+        combined = Some(match combined {
+            None => next,
+            Some(earlier) if earlier.len() * next.len() > HIDDEN_KEY_VALUES_MAX => return all(),
+            Some(earlier) => {
+                earlier.iter().flat_map(|hash| next.iter().map(|next| HiddenKey::combine(*hash, *next))).collect()
+            }
+        });
+    }
+
+    let Some(hashes) = combined else { return all() };
+    Vec::from_iter(hashes.into_iter().map(|hash| key.slot_of(hash)).collect::<BTreeSet<_>>())
 }
 
 /// The only values of the column for which the predicate can be true; `None` if they are unknown.

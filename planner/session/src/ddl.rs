@@ -10,6 +10,7 @@ mod alter_column;
 mod object_kinds;
 mod dependents;
 mod definitions;
+mod hidden_keys;
 mod routine_expressions;
 mod table_expressions;
 mod domains;

@@ -26,6 +26,8 @@ use tokio::time::sleep;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::{debug, info, warn};
 
+use super::period_cuts::cut_for_ever;
+
 /// Wait before a call to the meta group is repeated.
 const PAUSE: Duration = Duration::from_millis(500);
 
@@ -37,6 +39,7 @@ pub(super) async fn run(context: Arc<GatewayContext>, closing: CancellationToken
         () = context.backups.expire_restores_for_ever() => {}
         () = context.backups.archive_for_ever().boxed() => {}
         () = context.backups.follow_for_ever().boxed() => {}
+        () = cut_for_ever(&context).boxed() => {}
         () = follow_leases(&context, &mut tasks, &closing) => {}
         () = async { closing.cancelled().await; sleep(drain).await } => {}
     }

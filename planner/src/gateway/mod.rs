@@ -6,6 +6,7 @@
 
 pub mod counters;
 mod recording;
+mod period_cuts;
 mod jobs;
 pub mod pg;
 pub mod sessions;

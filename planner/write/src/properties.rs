@@ -314,7 +314,8 @@ fn touches_keys(change: &BoundChange, catalog: &dyn WriteCatalog) -> bool {
 
 fn sets_partitioning_column(change: &BoundChange) -> bool {
     let (Some(hypertable), Some(_)) = (change.table.hypertable(), &change.assigned) else { return false };
-    may_change(change, hypertable.time_column) || hypertable.space.iter().any(|space| may_change(change, space.column))
+    let keys = hypertable.space_columns().into_iter().chain(change.table.hidden_columns());
+    keys.chain([hypertable.time_column]).any(|column| may_change(change, column))
 }
 
 /// A DELETE changes all columns, and any UPDATE may change a generated one.

@@ -6,6 +6,7 @@ use crate::catalog::{
     DimensionDivision, Hypertable, Node, NodeRole, NodeState, PastInterval, PastSlots, PlacementFlags, PlacementGroup,
     SpaceDimension, Table, TableKind,
 };
+use crate::chosen_slots::ChosenSlots;
 use crate::compression::{Compression, OrderBy};
 use crate::ids::{
     CatalogVersion, ChunkId, ColumnId, DatabaseId, Epoch, GroupId, Incarnation, JobId, NodeId, RoleId, SchemaVersion,
@@ -129,6 +130,7 @@ impl From<Hypertable> for wire::Hypertable {
             declared: into_all(hypertable.declared),
             compression: hypertable.compression.map(Into::into),
             series: hypertable.series.map(Into::into),
+            chosen: (hypertable.chosen != ChosenSlots::default()).then(|| hypertable.chosen.into()),
         }
     }
 }
@@ -151,24 +153,30 @@ impl TryFrom<wire::Hypertable> for Hypertable {
             declared: convert_all(wire.declared)?,
             compression: wire.compression.map(TryInto::try_into).transpose()?,
             series: wire.series.map(TryInto::try_into).transpose()?,
+            chosen: wire.chosen.unwrap_or_default().try_into()?,
         })
     }
 }
 
 impl From<PastSlots> for wire::PastSlots {
-    fn from(PastSlots { range, group, cells }: PastSlots) -> Self {
-        Self { start: range.start.0, end: range.end.0, group: group.0, cells }
+    fn from(PastSlots { range, group, cells, hidden_key }: PastSlots) -> Self {
+        Self { start: range.start.0, end: range.end.0, group: group.0, cells, hidden_key: hidden_key.map(Into::into) }
     }
 }
 
 impl TryFrom<wire::PastSlots> for PastSlots {
     type Error = ConvertError;
 
-    fn try_from(wire::PastSlots { start, end, group, cells }: wire::PastSlots) -> Result<Self, ConvertError> {
-        if cells.contains(&0) {
+    fn try_from(wire: wire::PastSlots) -> Result<Self, ConvertError> {
+        if wire.cells.contains(&0) {
             return error("a past dimension has no cells");
         }
-        Ok(Self { range: TimeRange { start: TimeUs(start), end: TimeUs(end) }, group: GroupId(group), cells })
+        Ok(Self {
+            range: TimeRange { start: TimeUs(wire.start), end: TimeUs(wire.end) },
+            group: GroupId(wire.group),
+            cells: wire.cells,
+            hidden_key: wire.hidden_key.map(TryInto::try_into).transpose()?,
+        })
     }
 }
 
@@ -727,7 +735,13 @@ mod tests {
             time_column: ColumnId(1),
             chunk_interval_us: 5,
             past_intervals: vec![PastInterval { before: TimeUs(-3), chunk_interval_us: 4 }],
-            past_slots: vec![PastSlots { range: TimeRange::ALL, group: GroupId(2), cells: vec![3] }],
+            past_slots: vec![PastSlots {
+                range: TimeRange::ALL,
+                group: GroupId(2),
+                cells: vec![3],
+                hidden_key: Some(crate::chosen_slots::HiddenKey { columns: vec![ColumnId(2)], slots: 8 }),
+            }],
+            chosen: ChosenSlots { cuts: vec![TimeUs(5)], follows_cluster: true, ..ChosenSlots::default() },
             integer_now: Some("public.tick".into()),
             series: Some(crate::series::SeriesLayout {
                 columns: vec![ColumnId(2)],

@@ -228,6 +228,9 @@ impl From<MetaCommand> for wire::Command {
             }
             MetaCommand::CreateHypertable(create) => Wire::CreateHypertable(create.into()),
             MetaCommand::SetCompression(set) => Wire::SetCompression(set.into()),
+            MetaCommand::ChooseSlots { table, choice } => {
+                Wire::ChooseSlots(wire::ChooseSlots { table: table.0, choice: Some(choice.into()) })
+            }
             MetaCommand::ChooseSeries { table, schema_version, columns, reason } => {
                 Wire::ChooseSeries(wire::ChooseSeries {
                     table: table.0,
@@ -363,6 +366,7 @@ impl TryFrom<wire::Command> for MetaCommand {
             },
             Wire::CreateHypertable(create) => Self::CreateHypertable(create.try_into()?),
             Wire::SetCompression(set) => Self::SetCompression(set.try_into()?),
+            Wire::ChooseSlots(choice) => Self::ChooseSlots { table: TableId(choice.table), choice: choice.try_into()? },
             Wire::ChooseSeries(choice) => choice.try_into()?,
             Wire::ChangeDimensions(change) => Self::ChangeDimensions(change.try_into()?),
             Wire::AllocateChunks(allocate) => Self::AllocateChunks {
@@ -590,6 +594,7 @@ mod tests {
             }),
             MetaCommand::CreateHypertable(hypertable),
             compression(None),
+            MetaCommand::ChooseSlots { table: TableId(1), choice: crate::chosen_slots::SlotChoice::Cut(TimeUs(-3)) },
             MetaCommand::ChooseSeries {
                 table: TableId(1),
                 schema_version: SchemaVersion(2),

@@ -1,8 +1,9 @@
 //! The series columns of hypertables.
 
-use super::{ConvertError, error, narrow};
+use super::chosen_slots::column_ids;
+use super::{ConvertError, error};
 use crate::command::MetaCommand;
-use crate::ids::{ColumnId, SchemaVersion, TableId};
+use crate::ids::{SchemaVersion, TableId};
 use crate::series::{SeriesLayout, SeriesReason};
 use crate::time::TimeUs;
 use crate::wire;
@@ -62,8 +63,4 @@ impl TryFrom<wire::SeriesReason> for SeriesReason {
             wire::SeriesReason::Size => Self::Size,
         })
     }
-}
-
-fn column_ids(columns: Vec<u32>) -> Result<Vec<ColumnId>, ConvertError> {
-    columns.into_iter().map(|column| narrow(column, "column id").map(ColumnId)).collect()
 }

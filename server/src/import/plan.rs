@@ -2,7 +2,7 @@
 //! formats the statements, since it knows how to quote and qualify its own names.
 
 use clap::Args;
-use meridian_proto::series::UNKEYED_CHUNK_ROWS_MAX;
+use meridian_proto::chosen_slots::LARGE_CHUNK_ROWS;
 use serde_json::json;
 use tokio_postgres::{Client, Error, Row};
 
@@ -257,7 +257,7 @@ impl<'a> Catalog<'a> {
             "aggregate": aggregate,
             "keeps_owners": !no_owner,
             "target_database": target_database,
-            "chunk_rows_max": UNKEYED_CHUNK_ROWS_MAX,
+            "chunk_rows_max": LARGE_CHUNK_ROWS,
         });
         let mut query = format!("SELECT {}::jsonb", literal(&choice.to_string()));
         let mut add = |relation: &str, key: &str| {

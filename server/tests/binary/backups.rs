@@ -1,6 +1,6 @@
 //! Backups and restores: a restore gives the state of one moment.
 
-mod archive;
+pub(crate) mod archive;
 mod archive_judge;
 mod clones;
 mod definitions;

@@ -54,6 +54,7 @@ mod gapfill;
 mod import;
 mod handover_locks;
 mod hangs;
+mod hidden_keys;
 mod hidden_order;
 mod hypertables;
 mod ignored_clauses;

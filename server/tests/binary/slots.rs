@@ -6,7 +6,7 @@ use std::pin::pin;
 use bytes::Bytes;
 use futures::SinkExt;
 
-use crate::common::{ServerCluster, ServerNode, SqlClient, meridian};
+use crate::common::{ServerCluster, ServerNode, SqlClient};
 
 const CREATE: &str = "
     CREATE TABLE m (time int NOT NULL, device int, v int, UNIQUE (time, device));
@@ -20,21 +20,13 @@ async fn slots(sql: &SqlClient, table: &str) -> String {
     sql.rows(&format!("SELECT range_start_integer, count(*) FROM {chunks} GROUP BY 1 ORDER BY 1")).await.join(" ")
 }
 
-fn status(cluster: &ServerCluster) -> String {
-    meridian(&["cluster", "status", "--cluster", &cluster.access[0].cluster_address()]).stdout
-}
-
 #[tokio::test]
-async fn status_suggests_a_statement_for_more_slots() {
+async fn later_periods_get_more_slots_and_earlier_ones_keep_theirs() {
     let mut cluster = ServerCluster::start(1, 3);
     let sql = cluster.connect().await;
     sql.run(CREATE).await;
     sql.run("INSERT INTO m VALUES (9900, 1, 1)").await;
-    let before = status(&cluster);
-    let statement = before.lines().map(str::trim).find(|line| line.starts_with("SELECT")).expect(&before);
-    assert_eq!(statement, "SELECT set_number_partitions('public.m', 16, 'device');");
-    sql.run(statement).await;
-    assert!(!status(&cluster).contains("SELECT"));
+    sql.run("SELECT set_number_partitions('public.m', 16, 'device')").await;
     sql.run(&LATER.replace("(1, 100)", "(1, 300)")).await;
 
     // Old times keep their slots, so a key finds its row on both sides of the change.
@@ -147,4 +139,55 @@ async fn an_open_change_holds_back_other_ddl_and_follows_a_new_interval() {
     sql.run("INSERT INTO m SELECT 500, abs(1) ON CONFLICT DO NOTHING").await;
     sql.run("COMMIT").await;
     assert_eq!(slots(&sql, "m").await, "0|2 100|2 497|1");
+}
+
+#[tokio::test]
+async fn slots_without_a_given_number_follow_the_nodes() {
+    let mut cluster = ServerCluster::start(1, 1);
+    let sql = cluster.connect().await;
+    for (table, number) in [("a", ""), ("b", ""), ("given", ", 16")] {
+        sql.run(&format!("CREATE TABLE {table} (time int NOT NULL, device int, v int)")).await;
+        sql.run(&format!("SELECT create_hypertable('{table}', 'time', 'device'{number}, chunk_time_interval => 100)"))
+            .await;
+        sql.run(&format!("INSERT INTO {table} SELECT 0, d, 1 FROM generate_series(1, 500) d")).await;
+    }
+    crate::buckets::write(&cluster.access[0], "", "cpu,host=a v=1 1").await;
+    let numbers = "SELECT hypertable_name, num_partitions FROM timescaledb_information.dimensions \
+                   WHERE num_partitions > 0 ORDER BY 1";
+    assert_eq!(sql.rows(numbers).await, ["a|16", "b|16", "cpu|4", "given|16"]);
+
+    // This writer has begun with the old slots, and is neither waited for nor rejected.
+    let writer = cluster.connect().await;
+    writer.run("BEGIN ISOLATION LEVEL REPEATABLE READ; INSERT INTO a VALUES (1, 1, 1)").await;
+    for node in 2..=5 {
+        cluster.add_data(&format!("dn{node}"), &[]);
+    }
+    sql.wait_for(numbers, &["a|32", "b|32", "cpu|32", "given|16"]).await;
+    writer.run("INSERT INTO a SELECT 100, d, 1 FROM generate_series(1, 500) d; COMMIT").await;
+
+    sql.run("INSERT INTO b SELECT 100, d, 2 FROM generate_series(1, 500) d").await;
+    assert_eq!(slots(&sql, "a").await, "0|16 100|32");
+    assert_eq!(sql.one("SELECT count(*), sum(b.v) FROM a JOIN b USING (device, time)").await, "1000|1500");
+    assert_eq!(sql.one("SELECT count(*) FROM a WHERE device = 1").await, "3");
+    let dumped = "SELECT option FROM pg_class, unnest(reloptions) option \
+                  WHERE relname IN ('a', 'given') AND option LIKE '%hash%' ORDER BY 1";
+    assert_eq!(sql.rows(dumped).await, ["timescaledb.hash_partitions=device", "timescaledb.hash_partitions=device 16"]);
+}
+
+#[tokio::test]
+async fn equal_jsonb_keys_meet_in_one_slot() {
+    let node = ServerNode::start();
+    let sql = node.connect().await;
+    sql.run("CREATE TABLE m (time int NOT NULL, labels jsonb, v int, UNIQUE (labels, time))").await;
+    sql.run("SELECT create_hypertable('m', 'time', 'labels', 8)").await;
+    for zeros in ["", "00"] {
+        sql.run(&format!(
+            "INSERT INTO m SELECT 1, ('{{\"n\": ' || n || '.5{zeros}}}')::jsonb, 1 FROM generate_series(1, 200) n \
+             ON CONFLICT (labels, time) DO UPDATE SET v = 2"
+        ))
+        .await;
+    }
+    assert_eq!(slots(&sql, "m").await, "0|8");
+    assert_eq!(sql.one("SELECT count(*), sum(v) FROM m").await, "200|400");
+    assert_eq!(sql.one(r#"SELECT count(*) FROM m WHERE labels = '{"n": 7.50}'"#).await, "1");
 }

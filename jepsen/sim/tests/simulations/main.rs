@@ -9,6 +9,7 @@ mod rounds;
 mod oracle;
 mod row_locks;
 mod seeds;
+mod slots;
 mod slow_nodes;
 mod steps;
 mod tier;

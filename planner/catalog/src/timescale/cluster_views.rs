@@ -43,7 +43,7 @@ pub(crate) struct ClusterView {
     rows: fn(StatementCatalog) -> ReadRows,
 }
 
-pub(crate) const CLUSTER_VIEWS: [ClusterView; 18] = [
+pub(crate) const CLUSTER_VIEWS: [ClusterView; 19] = [
     ClusterView {
         oid: 15_969,
         schema: TIMESCALEDB_EXPERIMENTAL,
@@ -156,6 +156,15 @@ pub(crate) const CLUSTER_VIEWS: [ClusterView; 18] = [
         columns: layout_columns,
         rows: |catalog| {
             async move { Ok(catalog.tables().iter().filter_map(|table| layout_row(table)).collect()) }.boxed()
+        },
+    },
+    ClusterView {
+        oid: 15_968,
+        schema: MERIDIAN_INFORMATION,
+        name: "hidden_keys",
+        columns: hidden_key_columns,
+        rows: |catalog| {
+            async move { Ok(catalog.tables().iter().filter_map(|table| hidden_key_row(table)).collect()) }.boxed()
         },
     },
     ClusterView {
@@ -300,6 +309,21 @@ fn layout_row(table: &Table) -> Option<VirtualRow> {
         text(&table.name),
         string_list(columns.map(|column| column.name.clone())),
         ScalarValue::Utf8(reason.map(|reason| reason.name().to_owned())),
+    ])
+}
+
+fn hidden_key_columns() -> Columns {
+    vec![("hypertable_schema", Text), ("hypertable_name", Text), ("key_columns", list()), ("number_partitions", Int8)]
+}
+
+fn hidden_key_row(table: &Table) -> Option<VirtualRow> {
+    let key = table.hypertable()?.chosen.hidden_key.as_ref().filter(|key| key.divides())?;
+    let columns = key.columns.iter().filter_map(|id| table.schema.column(*id));
+    Some(vec![
+        text(&table.namespace),
+        text(&table.name),
+        string_list(columns.map(|column| column.name.clone())),
+        count(key.slots.into()),
     ])
 }
 

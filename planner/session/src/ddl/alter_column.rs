@@ -122,6 +122,7 @@ impl DdlExecutor<'_> {
             .await?;
             self.session.queue_ddl(MetaCommand::DropObject { oid: object.oid })?;
         }
+        Box::pin(self.release_columns(id, &[column], cancel)).await?;
         let (mut table, catalog) = self.session.definition(id).await?;
         table.schema.columns.retain(|other| other.id != column);
         table.constraints.retain(|constraint| !depends_on(constraint, column, name));

@@ -66,11 +66,19 @@ impl DdlExecutor<'_> {
         if types.is_empty() {
             return Ok(Vec::new());
         }
-        let (mut table, catalog) = self.session.definition(id).await?;
-        let (mut retyped, mut values) = (columns_to_change(&table, types, &catalog)?, Vec::new());
-        for RetypedColumn { old, new, value } in &mut retyped {
-            let Some(value) = value else { continue };
+        let (table, catalog) = self.session.definition(id).await?;
+        let mut retyped = columns_to_change(&table, types, &catalog)?;
+        let mut replaced = Vec::new();
+        for RetypedColumn { old, .. } in retyped.iter().filter(|change| change.value.is_some()) {
             check_no_dimension(&table, old.id, &old.name, "alter the type of")?;
+            replaced.push(old.id);
+        }
+        Box::pin(self.release_columns(id, &replaced, cancel)).await?;
+
+        let (mut table, catalog) = self.session.definition(id).await?;
+        let mut values = Vec::new();
+        for RetypedColumn { new, value, .. } in &mut retyped {
+            let Some(value) = value else { continue };
             self.check_assignable(&table, new, value, &catalog)?;
             table.last_column.0 += 1;
             (new.id, new.not_null, new.missing) = (table.last_column, false, None);

@@ -264,6 +264,13 @@ impl DdlExecutor<'_> {
         constraint: Constraint,
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
+        if constraint.key().is_some() {
+            let (table, _) = self.session.definition(id).await?;
+            let columns = table.schema.columns.iter().map(|column| column.id);
+            let lacking: Vec<_> = columns.filter(|column| !constraint.columns.contains(column)).collect();
+            Box::pin(self.release_columns(id, &lacking, cancel)).await?;
+        }
+
         let (mut table, _) = self.session.definition(id).await?;
         table.constraints.push(constraint.clone());
         self.session.queue_table(table.clone())?;

@@ -6,6 +6,7 @@ use meridian_planner_base::error::SqlError;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_syntax::statement::HypertableCall;
 use meridian_planner_syntax::statements::constraints::{ConstraintSpec, SpecKind};
+use meridian_proto::SqlType;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::Constraint;
 
@@ -24,7 +25,13 @@ impl DdlExecutor<'_> {
             return Ok(Vec::new());
         }
         let mut indexed = table.clone();
-        let by_space = call.space.first().map(|(key, _)| vec![key.clone(), call.time_column.clone()]);
+        // An index on whole documents would serve no query.
+        let is_jsonb = |key: &str| table.schema.columns.iter().any(|c| c.name == key && c.sql_type == SqlType::Jsonb);
+        let by_space = call
+            .space
+            .first()
+            .filter(|(key, _)| !is_jsonb(key))
+            .map(|(key, _)| vec![key.clone(), call.time_column.clone()]);
         for columns in [vec![call.time_column.clone()]].into_iter().chain(by_space) {
             let wanted = ids(table, &columns)?;
             if !table.constraints.iter().any(|other| has_index(other) && other.columns == wanted) {

@@ -271,6 +271,7 @@ fn partitioned(table: &Table, command: &CreateHypertable, catalog: &StatementCat
         chunk_interval_us: command.chunk_interval_us.unwrap_or(meridian_proto::catalog::CHUNK_INTERVAL_US_DEFAULT),
         past_intervals: vec![],
         past_slots: vec![],
+        chosen: meridian_proto::chosen_slots::ChosenSlots::default(),
         series: None,
         integer_now: None,
         space,

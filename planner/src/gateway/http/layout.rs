@@ -13,7 +13,9 @@ use meridian_planner_base::error::SqlError;
 use meridian_planner_syntax::name::QualifiedName;
 use meridian_proto::SqlType;
 use meridian_proto::catalog::Table;
+use meridian_proto::chosen_slots::SERIES_COLUMN as SERIES;
 use meridian_proto::constraint::ConstraintKind;
+use meridian_proto::release::ClusterVersion;
 use meridian_proto::schema::Column;
 use ring::digest::{SHA256, digest};
 
@@ -22,12 +24,8 @@ use super::remote_write::{LABELS, with_labels_as_sent};
 use crate::gateway::call::load::{NAME_BYTES_MAX, column_definition, identifier, qualified};
 use meridian_planner_files::import::column_type;
 
-/// The column with the hash of a point's tags.
-const SERIES: &str = "_series";
 /// The column with the nanoseconds that `time` lacks. Senders add one to keep two events of the same moment apart.
 const NANOS: &str = "_nanos";
-/// Slots of a new table on a small node. Each request visits every slot, so more would only slow it there.
-const SLOTS_MIN: u32 = 4;
 /// The age at which chunks are compressed: one chunk interval, after which few points still arrive.
 const COMPRESS_AFTER: &str = "7 days";
 /// Bytes of the hash that ends a shortened name.
@@ -131,18 +129,19 @@ pub fn create_table(
         // Rows that SQL inserts have no hash, and the key lets them pass.
         IngestProtocol::Lines => (format!("({SERIES}, {TIME}, {NANOS})"), SERIES, &identity[1..identity.len() - 1]),
         IngestProtocol::RemoteWrite => {
-            (format!("NULLS NOT DISTINCT ({}, {TIME})", identity[1..].join(", ")), identity[1], &identity[1..])
+            // Release 0.3.0 cannot hash jsonb. Such a table gets `labels` as a hidden key after the upgrade.
+            let space = if view.cluster_version() < ClusterVersion::THIRD { identity[1] } else { LABELS };
+            (format!("NULLS NOT DISTINCT ({}, {TIME})", identity[1..].join(", ")), space, &identity[1..])
         }
     };
     let mut fields = fitted.rows.schema_ref().fields().to_vec();
     fields.sort_by_key(|field| [SERIES, NANOS].contains(&field.name().as_str()));
     let columns = fields.iter().map(|field| column_definition(field)).collect::<Result<Vec<_>, _>>()?.join(", ");
     let segment_by = literal(&series.iter().map(|name| identifier(name)).collect::<Result<Vec<_>, _>>()?.join(", "));
-    let shards: u32 = view.data_nodes().map(|node| u32::from(node.shards)).sum();
-    let (name, slots) = (qualified(table)?, shards.max(SLOTS_MIN).next_power_of_two());
+    let name = qualified(table)?;
     Ok(format!(
         "CREATE TABLE {name} ({columns}, UNIQUE {key}) WITH (tsdb.hypertable, tsdb.partition_column = '{TIME}', \
-         tsdb.hash_partitions = '{space} {slots}', tsdb.segmentby = {segment_by}); \
+         tsdb.hash_partitions = '{space}', tsdb.segmentby = {segment_by}); \
          SELECT add_compression_policy({}, INTERVAL '{COMPRESS_AFTER}', if_not_exists => true)",
         literal(&name)
     ))

@@ -22,7 +22,7 @@ use super::protobuf::{FieldReader, MalformedMessage, WireValue};
 use super::series_cache::SeriesCache;
 
 /// The column with the labels of a series.
-pub const LABELS: &str = "labels";
+pub const LABELS: &str = meridian_proto::chosen_slots::LABELS_COLUMN;
 /// The NaN by which Prometheus marks the end of a series. It is stored as NULL, so that aggregates ignore it.
 pub const STALE_BITS: u64 = 0x7ff0_0000_0000_0002;
 pub const NAME_LABEL: &str = "__name__";

@@ -62,7 +62,11 @@ fn create_hypertable(view: &CatalogView, table: &Table) -> Option<MetaCommand> {
         namespace: table.namespace.clone(),
         table: table.name.clone(),
         time_column: name_of(table, hypertable.time_column),
-        space: hypertable.space.iter().map(|space| (name_of(table, space.column), Some(space.cells))).collect(),
+        space: hypertable
+            .space
+            .iter()
+            .map(|space| (name_of(table, space.column), (!hypertable.chosen.follows_cluster).then_some(space.cells)))
+            .collect(),
         chunk_interval_us: Some(hypertable.chunk_interval_us),
         replication_factor: Some(table.replication_factor.min(nodes)),
         data_nodes: Vec::new(),

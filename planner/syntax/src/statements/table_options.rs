@@ -108,16 +108,23 @@ pub fn takes_defaults(options: &TableOptionMap) -> bool {
 pub fn hypertable_statements(options: &TableOptionMap, table: &Table) -> Result<Vec<Statement>, SqlError> {
     let name = QualifiedName { schema: Some(table.namespace.clone()), name: table.name.clone() };
     let time_column = partition_column(options, table)?.to_owned();
-    let hashed = partitions(options, "hash_partitions")?.into_iter();
-    let hashed = hashed.map(|(column, count)| partition_count(count).map(|count| (column, count)));
-    let mut hashed = hashed.collect::<Result<Vec<_>, _>>()?.into_iter();
+    let mut hashed = Vec::new();
+    let first_key = match lone_column(options) {
+        Some(column) => Some((column, None)),
+        None => {
+            for (column, count) in partitions(options, "hash_partitions")? {
+                hashed.push((column, partition_count(count)?));
+            }
+            (!hashed.is_empty()).then(|| hashed.remove(0)).map(|(column, count)| (column, Some(count)))
+        }
+    };
     let factor = options.get("replication_factor").map(|text| text.parse::<u16>().map(i64::from));
     let create = HypertableCall {
         function: "create_hypertable",
         generalized: false,
         table: name.clone(),
         time_column,
-        space: hashed.next().map(|(column, count)| (column, Some(count))).into_iter().collect(),
+        space: first_key.into_iter().collect(),
         interval: options.get("chunk_interval").map(|text| chunk_interval(text)).transpose()?,
         replication_factor: factor.transpose().map_err(|_| invalid("invalid replication factor"))?,
         data_nodes: Vec::new(),
@@ -126,7 +133,8 @@ pub fn hypertable_statements(options: &TableOptionMap, table: &Table) -> Result<
         create_default_indexes: flag(options, "create_default_indexes")?.unwrap_or(true),
     };
     let mut statements = vec![Statement::CreateHypertable(create.into())];
-    statements.extend(hashed.map(|(column, count)| new_dimension(&name, column, DimensionMethod::Hash(count))));
+    statements
+        .extend(hashed.into_iter().map(|(column, count)| new_dimension(&name, column, DimensionMethod::Hash(count))));
     for (column, width) in partitions(options, "range_partitions")? {
         statements.push(new_dimension(&name, column, DimensionMethod::Range(ChunkInterval::Integer(width))));
     }
@@ -164,6 +172,7 @@ fn shown_of_hypertable(table: &Table) -> Option<Vec<String>> {
     let (mut hashed, mut ranges) = (Vec::new(), Vec::new());
     for Dimension { column, division } in hypertable.further_dimensions() {
         match division {
+            DimensionDivision::Partitions(_) if hypertable.chosen.follows_cluster => hashed.push(name(column)),
             DimensionDivision::Partitions(count) => hashed.push(format!("{} {count}", name(column))),
             DimensionDivision::Interval(width) => ranges.push(format!("{} {width}", name(column))),
         }
@@ -187,6 +196,12 @@ fn shown_of_hypertable(table: &Table) -> Option<Vec<String>> {
     }
     options.retain(|(name, value)| !value.is_empty() || *name == "segmentby" && hypertable.is_by_time_alone());
     Some(options.iter().map(|(name, value)| format!("timescaledb.{name}={value}")).collect())
+}
+
+/// Reads a single space key without a number, whose slots Meridian chooses.
+fn lone_column(options: &TableOptionMap) -> Option<String> {
+    let mut columns = column_list(options.get("hash_partitions")?, |cursor: &mut TokenCursor| cursor.identifier())?;
+    if columns.len() == 1 { columns.pop() } else { None }
 }
 
 /// Reads `device 4, site 2`.

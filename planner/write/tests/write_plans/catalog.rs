@@ -250,6 +250,7 @@ fn hypertable() -> Hypertable {
         integer_now: None,
         space: Vec::new(),
         past_slots: Vec::new(),
+        chosen: meridian_proto::chosen_slots::ChosenSlots::default(),
         declared: Vec::new(),
         compression: None,
         series: None,

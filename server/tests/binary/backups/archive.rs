@@ -9,7 +9,7 @@ use super::{BackupDirectory, call, fill, flip_bit, metric};
 use crate::common::{ServerCluster, ServerNode, SqlClient, meridian, repository};
 
 /// Steps are written by `pg_switch_wal()` alone.
-pub(super) const POLICY: &str = "SELECT add_backup_policy('1 day', archive_every => '1 day')";
+pub(crate) const POLICY: &str = "SELECT add_backup_policy('1 day', archive_every => '1 day')";
 const BACKUPS: &str = "SELECT count(*) FROM meridian_information.backups";
 
 /// The statements of each step.
@@ -60,19 +60,19 @@ async fn state(sql: &SqlClient) -> Vec<Vec<String>> {
     state
 }
 
-pub(super) async fn start_archive(sql: &SqlClient, policy: &str) {
+pub(crate) async fn start_archive(sql: &SqlClient, policy: &str) {
     sql.run(policy).await;
     sql.wait_for("SELECT total_successes FROM timescaledb_information.job_stats WHERE hypertable_name IS NULL", &["1"])
         .await;
 }
 
 /// Writes a step, and returns its time.
-pub(super) async fn switch(sql: &SqlClient) -> String {
+pub(crate) async fn switch(sql: &SqlClient) -> String {
     sql.run("SELECT pg_switch_wal()").await;
     sql.one("SELECT last_archived_time FROM pg_stat_archiver").await
 }
 
-pub(super) async fn wait_for_replay(standby: &SqlClient, time: &str) {
+pub(crate) async fn wait_for_replay(standby: &SqlClient, time: &str) {
     standby.wait_for(&format!("SELECT pg_last_xact_replay_timestamp() >= '{time}'"), &["t"]).await;
 }
 

@@ -13,6 +13,7 @@ use meridian_proto::{ChunkId, SqlType, TimeRange, TimeUs};
 
 use super::ages::PolicyAge;
 use super::{Answer, CatalogCall, record_text};
+use crate::chunk_ages::chunks_by_age;
 use crate::continuous::time_column;
 use crate::relation::qualified_chunk_name;
 use crate::statement_catalog::StatementCatalog;
@@ -112,14 +113,10 @@ fn chosen(
         return Err(SqlError::new(INVALID_PARAMETER_VALUE, "invalid time range")
             .with_hint("The start of the time range must be before the end."));
     }
-    let fits = |chunk: &Arc<Chunk>| {
-        let range =
-            if is_by_creation { chunk.created.map(|at| TimeRange { start: at, end: at }) } else { Some(chunk.range) };
-        range.is_some_and(|range| {
-            older.is_none_or(|older| range.end <= older) && newer.is_none_or(|newer| range.start >= newer)
-        })
+    let fits = |range: TimeRange| {
+        older.is_none_or(|older| range.end <= older) && newer.is_none_or(|newer| range.start >= newer)
     };
-    Ok(catalog.chunks_of(table).into_iter().filter(fits).collect())
+    Ok(chunks_by_age(table, catalog.chunks_of(table), is_by_creation, fits))
 }
 
 fn names_of(table: &Table, chunks: impl Iterator<Item = ChunkId>) -> Vec<String> {

@@ -27,6 +27,7 @@ use serde_json::{Map, Value, json};
 use super::ages::{PolicyAge, configured};
 
 use super::{Answer, CatalogCall, nothing};
+use crate::chunk_ages::chunks_by_age;
 use crate::continuous::time_column;
 use crate::statement_catalog::StatementCatalog;
 
@@ -529,9 +530,9 @@ impl PolicyTask {
             Work::Window { .. } => return Err(SqlError::unsupported("a refresh cannot run within a query")),
             Work::Nothing => return Ok(()),
         };
-        let (before, mut chunks) = (age.time(catalog, environment)?, catalog.chunks_of(&self.table));
-        let end = |chunk: &Chunk| if is_by_creation { chunk.created } else { Some(chunk.range.end) };
-        chunks.retain(|chunk| end(chunk).is_some_and(|end| end <= before));
+        let before = age.time(catalog, environment)?;
+        let chunks = catalog.chunks_of(&self.table);
+        let chunks = chunks_by_age(&self.table, chunks, is_by_creation, |range| range.end <= before);
         match self.policy {
             JobPolicy::Retention => catalog.drop_chunks(&self.table, &chunks, environment).await.map(drop),
             JobPolicy::Tiering => tier(&chunks, catalog).await,

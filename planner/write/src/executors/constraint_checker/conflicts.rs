@@ -441,11 +441,8 @@ fn key_locks(hashes: &[&[Option<u128>]], numbers: &UInt32Array) -> ChunkLockSet 
 
 /// Rows that are cheap to split by chunk: only the columns of the dimensions, and then the rows' numbers.
 fn number_dimensions(table: &Table, rows: &RecordBatch) -> Result<RecordBatch, SqlError> {
-    let is_dimension = |id| {
-        table.hypertable().is_some_and(|hypertable| {
-            hypertable.time_column == id || hypertable.space.iter().any(|space| space.column == id)
-        })
-    };
+    // Every key contains the dimensions, and any hidden key that the table has or gets meanwhile (R67).
+    let is_dimension = |id| table.hypertable().is_some() && table.is_in_all_keys(id);
 
     let nothing: ArrayRef = Arc::new(NullArray::new(rows.num_rows()));
     let numbers: ArrayRef = Arc::new(UInt32Array::from_iter_values(0..rows.num_rows() as u32));
