@@ -21,6 +21,8 @@ use super::view::CatalogView;
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 /// Longest attempt to end a seal from here. After that the chunk's node ends it.
 const REOPEN_TIMEOUT: Duration = Duration::from_secs(5);
+/// Chunks of a table that are asked at once: half of the requests that a shard has at a time.
+const SEALED_AT_ONCE: usize = 512;
 /// Chunks that are sealed at once and dropped in one entry, well before their nodes end the seals.
 const DROPPED_AT_ONCE: usize = 128;
 /// Longest wait for these chunks. Their write intents must be aborted first.
@@ -51,19 +53,22 @@ impl Cluster {
         let view = self.catalog.wait_for(version, deadline).await?;
         let chunks: Vec<Arc<Chunk>> = view.chunks_of(table).cloned().collect();
         let mut sealed = Vec::with_capacity(chunks.len());
-        for chunk in chunks {
-            let state = self.seal_chunk(view.clone(), chunk.id, deadline).await;
-            match state {
-                Ok((SealState::Sealed, epoch)) => sealed.push((chunk.id, epoch)),
-                Ok((state, _)) => {
-                    self.reopen(sealed);
-                    let has_rows = state == SealState::Rows;
-                    return Ok(if has_rows { SealOutcome::Rows } else { SealOutcome::Undecided });
+
+        for group in chunks.chunks(SEALED_AT_ONCE) {
+            let states = join_all(group.iter().map(|chunk| self.seal_chunk(view.clone(), chunk.id, deadline))).await;
+            let mut obstacle = None;
+            for (chunk, state) in group.iter().zip(states) {
+                match state {
+                    Ok((SealState::Sealed, epoch)) => sealed.push((chunk.id, epoch)),
+                    Ok((SealState::Rows, _)) => obstacle = obstacle.or(Some(Ok(SealOutcome::Rows))),
+                    Ok(_) => obstacle = obstacle.or(Some(Ok(SealOutcome::Undecided))),
+                    Err(rejection) => obstacle = obstacle.or(Some(Err(rejection))),
                 }
-                Err(rejection) => {
-                    self.reopen(sealed);
-                    return Err(rejection);
-                }
+            }
+
+            if let Some(outcome) = obstacle {
+                self.reopen(sealed);
+                return outcome;
             }
         }
         Ok(SealOutcome::Empty(sealed))

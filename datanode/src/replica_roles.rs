@@ -81,13 +81,43 @@ impl ReopenQueue {
 struct Oracle {
     meta: MetaClient,
     seen: AtomicU64,
+    /// The last request of a promotion, with the version of the node's view before it was sent.
+    promotion: Mutex<Option<(CatalogVersion, PromotionTimestamp)>>,
 }
+
+type PromotionTimestamp = Shared<BoxFuture<'static, Result<Ts, Rejection>>>;
 
 impl Oracle {
     async fn timestamp(&self, wait: Duration) -> Result<(Ts, CatalogVersion), Rejection> {
         let (timestamp, version) = self.meta.timestamp(Instant::now() + wait).await?;
         self.seen.fetch_max(timestamp.0, Ordering::Relaxed);
         Ok((timestamp, version))
+    }
+
+    /// The timestamp for the promotion of a chunk whose epoch the view of this version has. R3 needs only that it is
+    /// requested after the epoch is known, so all promotions under one view share a request.
+    fn share_timestamp(self: &Arc<Self>, version: CatalogVersion) -> PromotionTimestamp {
+        let mut promotion = self.promotion();
+        if let Some((known, timestamp)) = &*promotion
+            && *known == version
+            && timestamp.peek().is_none_or(Result::is_ok)
+        {
+            return timestamp.clone();
+        }
+
+        let oracle = Arc::clone(self);
+        let timestamp = async move { Ok(oracle.timestamp(ORACLE_WAIT).await?.0) }.boxed().shared();
+        *promotion = Some((version, timestamp.clone()));
+        timestamp
+    }
+
+    /// Gives the next promotion a new timestamp. A replica that is opened again may have served reads since the last.
+    fn forget_shared(&self) {
+        *self.promotion() = None;
+    }
+
+    fn promotion(&self) -> MutexGuard<'_, Option<(CatalogVersion, PromotionTimestamp)>> {
+        self.promotion.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -105,7 +135,8 @@ pub type OpenOutcome = Shared<BoxFuture<'static, Result<(), Rejection>>>;
 impl ReplicaRoles {
     #[must_use]
     pub fn new(node: NodeId, cluster: Cluster, shards: Vec<ShardHandle<Shard>>) -> Self {
-        let oracle = Arc::new(Oracle { meta: cluster.meta.clone(), seen: AtomicU64::new(0) });
+        let oracle =
+            Arc::new(Oracle { meta: cluster.meta.clone(), seen: AtomicU64::new(0), promotion: Mutex::default() });
         Self {
             node,
             cluster,
@@ -205,8 +236,9 @@ impl ReplicaRoles {
     pub fn take(&self, local: &LocalChunk) -> OpenOutcome {
         let leads = self.leads(&local.chunk);
         self.opening(&local.chunk, leads.then_some(local.table.schema.version), || {
-            let oracle = leads.then(|| Arc::clone(&self.oracle));
-            open(self.node, self.cluster.catalog.clone(), oracle, Arc::clone(&self.locks), local.clone()).boxed()
+            // The chunk is from a view that is no newer than the current one.
+            let max_read = leads.then(|| self.oracle.share_timestamp(self.cluster.catalog.current().version()));
+            open(self.node, self.cluster.catalog.clone(), max_read, Arc::clone(&self.locks), local.clone()).boxed()
         })
     }
 
@@ -255,12 +287,14 @@ impl ReplicaRoles {
 
     /// Has a replica opened again. An epoch that began while its copy was arriving has found nothing to open.
     pub fn reopen(&self, chunk: ChunkId) {
+        self.oracle.forget_shared();
         self.openings().remove(&chunk);
         self.due.note(chunk);
     }
 
     /// Forgets a chunk whose files were deleted.
     pub fn forget(&self, chunk: ChunkId) {
+        self.oracle.forget_shared();
         self.openings().remove(&chunk);
         self.gates.forget(chunk);
         self.locks.resign(chunk);
@@ -310,18 +344,18 @@ impl LocalChunk {
     }
 }
 
-/// Opens an active chunk. Only its primary has an `oracle`.
+/// Opens an active chunk. Only its primary has a `max_read`.
 async fn open(
     node: NodeId,
     catalog: CatalogWatch,
-    oracle: Option<Arc<Oracle>>,
+    max_read: Option<PromotionTimestamp>,
     locks: Arc<NodeLocks>,
     local: LocalChunk,
 ) -> Result<(), Rejection> {
     // R3: the timestamp is asked for only after the epoch is known. Any read at a lower timestamp went through the
     // former primary and is in order with its writes.
-    let max_read = match oracle {
-        Some(oracle) => oracle.timestamp(ORACLE_WAIT).await?.0,
+    let max_read = match max_read {
+        Some(timestamp) => timestamp.await?,
         None => Ts(0),
     };
     let (id, mut spec) = (local.chunk.id, local.spec(max_read));

@@ -1,7 +1,7 @@
 //! Locks and key searches in many chunks, with one call to each node and all calls in parallel (R46).
 //!
-//! A round waits for no lock. If a chunk is busy, the locks of the later chunks are revoked, and requested again one
-//! chunk at a time. So transactions still wait in the order of chunks, and equal batches cannot deadlock.
+//! A round waits for no lock. If a chunk is busy, the locks of the later chunks are revoked, and requested again after
+//! the wait for that chunk. So transactions still wait in the order of chunks, and equal batches cannot deadlock.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,13 @@ const CALL_BYTES_MAX: usize = 8 << 20;
 /// Chunks of one call: half of the requests that a shard has at a time.
 const CALL_CHUNKS_MAX: usize = 512;
 
-type ChunkRequest = (ChunkId, wire::LockRequest);
+/// Rounds that may lose most of their locks before the other chunks are asked one by one. Each such round takes and
+/// revokes those locks in vain.
+const FUTILE_ROUNDS_MAX: usize = 3;
+/// Chunks from which a further round is worth its revocation, which is a round trip too.
+const FURTHER_ROUND_CHUNKS_MIN: usize = 8;
+
+pub(super) type ChunkRequest = (ChunkId, wire::LockRequest);
 type Grant = (wire::LockResponse, Route);
 
 impl Transaction {
@@ -40,16 +46,56 @@ impl Transaction {
     ) -> Result<Option<Vec<wire::LockResponse>>, Rejection> {
         locks.sort_by_key(|(chunk, _)| *chunk);
         let requests = self.prepare_round(locks, snapshot).await?;
-        let is_parallel = requests.len() > 1 && self.shards_search_keys();
-        let mut responses = if is_parallel { self.lock_in_round(&requests).await } else { Vec::new() };
-        for (chunk, request) in requests.into_iter().skip(responses.len()) {
+        self.lock_in_order(requests, wait).await
+    }
+
+    /// Locks whole chunks, and waits for the transactions that have write intents in them.
+    ///
+    /// # Errors
+    /// `Conflict` if a row was deleted or changed after `unchanged_since`.
+    pub async fn lock_whole_chunks(
+        &mut self,
+        chunks: &[ChunkId],
+        unchanged_since: Option<Ts>,
+        wait: LockWait,
+    ) -> Result<(), Rejection> {
+        let whole = |chunk: &ChunkId| {
+            let rows = wire::DeletedRows { all: true, ..wire::DeletedRows::default() };
+            (*chunk, ChunkLockSet { unchanged: Some(rows), ..ChunkLockSet::default() })
+        };
+        self.lock_many(chunks.iter().map(whole).collect(), unchanged_since.unwrap_or(Ts(u64::MAX)), wait).await?;
+        self.check_locks_kept()
+    }
+
+    /// Sends requests that are sorted by chunk: in rounds while their chunks are free, and alone to a busy chunk.
+    pub(super) async fn lock_in_order(
+        &mut self,
+        requests: Vec<ChunkRequest>,
+        wait: LockWait,
+    ) -> Result<Option<Vec<wire::LockResponse>>, Rejection> {
+        debug_assert!(requests.is_sorted_by_key(|(chunk, _)| *chunk), "R46: waits follow the order of chunks");
+        let mut responses = Vec::with_capacity(requests.len());
+        let mut remaining = requests.into_iter();
+        let mut futile_count = 0;
+
+        loop {
+            let chunks_min = if responses.is_empty() { 2 } else { FURTHER_ROUND_CHUNKS_MIN };
+            if remaining.len() >= chunks_min && futile_count < FUTILE_ROUNDS_MAX && self.shards_search_keys() {
+                let granted = self.lock_in_round(remaining.as_slice()).await;
+                if granted.len() < remaining.len() / 2 {
+                    futile_count += 1;
+                }
+                remaining.by_ref().take(granted.len()).for_each(drop);
+                responses.extend(granted);
+            }
+
+            let Some((chunk, request)) = remaining.next() else { return Ok(Some(responses)) };
             let response = self.wait_for_lock(chunk, request, wait).await?;
             if !response.is_locked {
                 return Ok(None);
             }
             responses.push(response);
         }
-        Ok(Some(responses))
     }
 
     /// Runs searches as reads at their snapshots, without locks.
@@ -65,14 +111,15 @@ impl Transaction {
             .prepare_round(searches.into_iter().map(|(chunk, search)| (chunk, as_read(search))).collect(), Ts(0))
             .await?;
         let answers = if requests.len() > 1 { self.inner.ask_in_round(&requests, 0).await } else { vec![None] };
-        let mut responses = Vec::with_capacity(requests.len());
-        for ((chunk, request), answer) in requests.into_iter().zip(answers) {
-            responses.push(match answer {
-                Some((response, _)) => response,
-                None => self.inner.ask_for_lock(chunk, request).await?.0,
-            });
-        }
-        Ok(responses)
+
+        let inner = &self.inner;
+        let completed = requests.into_iter().zip(answers).map(|((chunk, request), answer)| async move {
+            match answer {
+                Some((response, _)) => Ok(response),
+                None => Ok(inner.ask_for_lock(chunk, request).await?.0),
+            }
+        });
+        join_all(completed).await.into_iter().collect()
     }
 
     async fn prepare_round(

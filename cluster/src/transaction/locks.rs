@@ -294,19 +294,14 @@ impl Transaction {
         self.lock(chunk, ChunkLockSet::default(), Ts(0), wait).await.map(drop)
     }
 
-    /// Locks a whole chunk, and waits for the transactions that have write intents in it.
-    ///
-    /// # Errors
-    /// `Conflict` if a row was deleted or changed after `unchanged_since`.
+    /// Like [`Self::lock_whole_chunks`], for one chunk.
     pub async fn lock_all(
         &mut self,
         chunk: ChunkId,
         unchanged_since: Option<Ts>,
         wait: LockWait,
     ) -> Result<(), Rejection> {
-        let rows = wire::DeletedRows { all: true, ..wire::DeletedRows::default() };
-        let lock = ChunkLockSet { unchanged: Some(rows), ..ChunkLockSet::default() };
-        self.lock(chunk, lock, unchanged_since.unwrap_or(Ts(u64::MAX)), wait).await.map(drop)
+        self.lock_whole_chunks(&[chunk], unchanged_since, wait).await
     }
 
     /// Whether the transaction has locked keys or rows.
@@ -337,14 +332,22 @@ impl Transaction {
     pub(super) async fn start_traces(&mut self) -> Result<(), Rejection> {
         self.inner.open.unwatch_locks(self.id.sequence.0);
         let view = self.inner.cluster.catalog.current();
-        let due: Vec<ChunkId> = self.held.relied_on.iter().copied().filter(|id| !self.core.has_intent(*id)).collect();
-        for chunk in due {
-            let Some(table) = view.chunk(chunk).and_then(|chunk| view.stored_table(chunk.table)) else { continue };
-            let command = self.last_command.unwrap_or(CommandId(0));
-            let stamp = StatementStamp { snapshot: Ts(0), version: view.version(), command };
-            let trace = change::ChunkWrite { chunk, rows: RecordBatch::new_empty(table.schema.arrow()), deleted: None };
-            self.held.traced.insert(chunk);
-            self.start_batches(vec![trace], table.schema.version, stamp).await?;
+        let mut by_table = BTreeMap::<TableId, Vec<ChunkId>>::new();
+        for chunk in
+            self.held.relied_on.iter().filter(|id| !self.core.has_intent(**id)).filter_map(|id| view.chunk(*id))
+        {
+            by_table.entry(chunk.table).or_default().push(chunk.id);
+        }
+
+        let command = self.last_command.unwrap_or(CommandId(0));
+        let stamp = StatementStamp { snapshot: Ts(0), version: view.version(), command };
+        for (table, chunks) in by_table {
+            let Some(table) = view.stored_table(table) else { continue };
+            let no_rows = RecordBatch::new_empty(table.schema.arrow());
+            self.held.traced.extend(&chunks);
+
+            let trace = |chunk| change::ChunkWrite { chunk, rows: no_rows.clone(), deleted: None };
+            self.start_batches(chunks.into_iter().map(trace).collect(), table.schema.version, stamp).await?;
         }
         Ok(())
     }

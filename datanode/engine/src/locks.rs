@@ -48,6 +48,15 @@ struct ChunkLocks {
     grants: BTreeMap<TransactionId, Grants>,
     /// The other locks, which a request tests for each of their holders.
     own_sets: BTreeMap<TransactionId, LockSets>,
+    /// The lock on the whole chunk, for as long as its round can revoke it.
+    revocable_whole: Option<RevocableWhole>,
+}
+
+struct RevocableWhole {
+    transaction: TransactionId,
+    round: u64,
+    /// Whether the transaction had no other lock in the chunk.
+    is_first: bool,
 }
 
 impl ChunkLocks {
@@ -116,7 +125,7 @@ impl LockTable {
         self.acquire_in_round(chunk, transaction, wanted, None, now)
     }
 
-    /// Like [`Self::acquire`]. With a round, the new locks can be revoked, and so never become one of the whole chunk.
+    /// Like [`Self::acquire`]. With a round, the new locks can be revoked, so hashes never become a lock on the chunk.
     pub fn acquire_in_round(
         &mut self,
         chunk: ChunkId,
@@ -127,10 +136,14 @@ impl LockTable {
     ) -> Result<(), Vec<TransactionId>> {
         let had_all = self.chunks.get(&chunk).is_some_and(|locks| locks.has_all(transaction));
         let takes_all = !had_all && (wanted.all || self.is_too_much(chunk, transaction, wanted));
-        if takes_all && round.is_some() {
+        if takes_all && !wanted.all && round.is_some() {
             return Err(Vec::new());
         }
         self.check_all(chunk, transaction, wanted, takes_all)?;
+        if had_all && let Some(locks) = self.chunks.get_mut(&chunk) {
+            // This request relies on the lock, so no revocation may take it any more.
+            locks.revocable_whole = None;
+        }
         if had_all || (wanted.count() == 0 && !wanted.all) {
             return Ok(());
         }
@@ -139,6 +152,13 @@ impl LockTable {
         let locks = self.chunks.entry(chunk).or_default();
         let is_first = !locks.grants.contains_key(&transaction);
         holder.chunks.extend(is_first.then_some(chunk));
+        if takes_all && let Some(round) = round {
+            // The earlier locks stay listed, since they must outlast a revocation. They are final now.
+            locks.grants.entry(transaction).or_default().last = None;
+            locks.own_sets.entry(transaction).or_default().all = true;
+            locks.revocable_whole = Some(RevocableWhole { transaction, round, is_first });
+            return Ok(());
+        }
         if takes_all {
             *locks = ChunkLocks::default();
             locks.grants.insert(transaction, Grants::default());
@@ -155,6 +175,8 @@ impl LockTable {
 
     /// Releases the locks that a round has added. A later request may rely on them, and so makes them final.
     pub fn revoke(&mut self, chunk: ChunkId, transaction: TransactionId, round: u64) {
+        self.revoke_whole(chunk, transaction, round);
+
         let Some(last) = self.grants(chunk, transaction).and_then(|grants| grants.last) else { return };
         if last.round != Some(round) {
             return;
@@ -164,6 +186,18 @@ impl LockTable {
         if last.is_first {
             self.release_in(chunk, transaction);
         }
+    }
+
+    fn revoke_whole(&mut self, chunk: ChunkId, transaction: TransactionId, round: u64) {
+        let Some(locks) = self.chunks.get_mut(&chunk) else { return };
+        let is_revoked = |whole: &mut RevocableWhole| whole.transaction == transaction && whole.round == round;
+        let Some(whole) = locks.revocable_whole.take_if(is_revoked) else { return };
+
+        locks.own_sets.entry(transaction).or_default().all = false;
+        if whole.is_first {
+            self.release_in(chunk, transaction);
+        }
+        self.waits.note_release(transaction);
     }
 
     /// Releases those of these locks that the transaction's last request in the chunk has added, unless that request
@@ -481,5 +515,36 @@ mod tests {
         assert!(table.release_presumed(CHUNK, id(1)));
         table.release(id(1));
         assert_eq!(table.acquire(CHUNK, id(2), &exclusive(&[1]), now()), Ok(()));
+    }
+
+    #[test]
+    fn a_round_revokes_its_lock_on_a_whole_chunk_and_leaves_earlier_locks() {
+        let whole = RequestedLocks { all: true, ..RequestedLocks::default() };
+        let mut table = LockTable::default();
+        table.acquire_in_round(CHUNK, id(1), &whole, Some(1), now()).unwrap();
+        assert_eq!(table.check(CHUNK, id(2), &exclusive(&[1])), Err(vec![id(1)]));
+        table.revoke(CHUNK, id(1), 1);
+        assert!(!table.is_locked(CHUNK));
+
+        table.acquire_in_round(CHUNK, id(1), &exclusive(&[1]), Some(2), now()).unwrap();
+        table.acquire_in_round(CHUNK, id(1), &whole, Some(3), now()).unwrap();
+        table.revoke(CHUNK, id(1), 2);
+        assert_eq!(table.check(CHUNK, id(2), &exclusive(&[2])), Err(vec![id(1)]));
+
+        table.revoke(CHUNK, id(1), 3);
+        assert_eq!(table.check(CHUNK, id(2), &exclusive(&[2])), Ok(()));
+        assert_eq!(table.check(CHUNK, id(2), &exclusive(&[1])), Err(vec![id(1)]));
+    }
+
+    #[test]
+    fn a_later_request_makes_the_lock_on_a_whole_chunk_final() {
+        let whole = RequestedLocks { all: true, ..RequestedLocks::default() };
+        let mut table = LockTable::default();
+        table.acquire_in_round(CHUNK, id(1), &whole, Some(1), now()).unwrap();
+        table.acquire_in_round(CHUNK, id(1), &whole, Some(2), now()).unwrap();
+
+        table.revoke(CHUNK, id(1), 1);
+        table.revoke(CHUNK, id(1), 2);
+        assert_eq!(table.check(CHUNK, id(2), &exclusive(&[1])), Err(vec![id(1)]));
     }
 }

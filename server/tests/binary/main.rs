@@ -70,6 +70,7 @@ mod limits;
 mod links;
 mod load;
 mod lock_pairs;
+mod lock_rounds;
 mod late_errors;
 mod long_strings;
 mod lost_locks;

@@ -180,7 +180,8 @@ impl DdlExecutor<'_> {
     ) -> Result<StatementOutcome, SqlError> {
         self.session.check_may_write("DROP TABLE")?;
         let catalog = self.session.catalog_now(cancel).await?;
-        let (mut tables, mut chunks) = (Vec::new(), Vec::new());
+        let mut tables = Vec::new();
+        let mut chunks = Vec::new();
         for name in names {
             if let Some(TableOrChunk::Chunk(table, chunk)) = catalog.named_chunk(name) {
                 catalog.check_table_owner(&table)?;
@@ -197,10 +198,15 @@ impl DdlExecutor<'_> {
         }
         tables.iter().try_for_each(|table| catalog.check_table_owner(table))?;
         self.remove_tables(&tables, cascade, cancel).await?;
-        for (table, chunk) in chunks {
+
+        // The chunks of a table leave the catalog together.
+        chunks.sort_by_key(|(table, chunk)| (table.id, chunk.id));
+        chunks.dedup_by_key(|(_, chunk)| chunk.id);
+        for of_table in chunks.chunk_by(|(one, _), (other, _)| one.id == other.id) {
             self.session.needs_audit = true;
+            let dropped: Vec<_> = of_table.iter().map(|(_, chunk)| Arc::clone(chunk)).collect();
             let environment = self.session.environment();
-            cancellable(cancel, catalog.drop_chunks(&table, &[chunk], &environment)).await?;
+            cancellable(cancel, catalog.drop_chunks(&of_table[0].0, &dropped, &environment)).await?;
         }
         Ok(done("DROP TABLE"))
     }

@@ -52,13 +52,11 @@ impl Session {
         let view = gateway.cluster.catalog.current();
         chunks.retain(|chunk| view.chunk(*chunk).is_some());
         let writes = self.open_mut()?.writes.get_or_insert_with(|| gateway.begin(pid));
-        for chunk in &chunks {
-            cancellable(cancel, writes.lock_all(*chunk, None, wait)).await?;
-        }
+        cancellable(cancel, Box::pin(writes.lock_whole_chunks(&chunks, None, wait))).await?;
+
         let stamp = self.statement_snapshot(cancel).await?.stamp();
         let OpenTransaction { rows, overlay, .. } = self.open_mut()?;
-        let writes = &mut rows.writes;
-        let writes = writes.get_or_insert_with(|| gateway.begin(pid));
+        let writes = rows.writes.get_or_insert_with(|| gateway.begin(pid));
         writes.empty_chunks(&table, &chunks, stamp).await?;
         let emptied = |chunk| {
             (chunk, DroppedChunk { table: table.id, is_hidden: false, write_batch_count: writes.batches_of(chunk) })

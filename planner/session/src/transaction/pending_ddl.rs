@@ -77,14 +77,11 @@ impl Session {
         let (gateway, wait) = (Arc::clone(&self.gateway), self.lock_wait());
         let view = gateway.cluster.catalog.current();
         self.check_unfenced(&view)?;
-        let mut chunks: Vec<ChunkId> = view.chunks_of(table).map(|chunk| chunk.id).collect();
-        chunks.sort_unstable();
+
+        let chunks: Vec<ChunkId> = view.chunks_of(table).map(|chunk| chunk.id).collect();
         let pid = self.pid;
         let writes = self.open_mut()?.writes.get_or_insert_with(|| gateway.begin(pid));
-        for chunk in chunks {
-            cancellable(cancel, writes.lock_all(chunk, unchanged_since, wait)).await?;
-        }
-        Ok(())
+        cancellable(cancel, Box::pin(writes.lock_whole_chunks(&chunks, unchanged_since, wait))).await
     }
 
     /// Makes data nodes store a table in the transaction's definition. An existing table is fenced for that: others
