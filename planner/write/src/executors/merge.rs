@@ -66,7 +66,7 @@ impl WriteExecutor<'_> {
         let plan = self.plan_output(join, context).await?.plan;
         let plan = for_buffer(self.host.observer_mut().note_query(plan)?);
         let schema = plan.schema();
-        let changed = (!merge.matched.is_empty()).then_some(merge.table.id);
+        let changed = if merge.matched.is_empty() { None } else { Some(merge.table.id) };
         let rows = self.host.run_plan(plan, changed, context.cancel).await?.map(|batch| {
             let batch = batch?;
             let has_action = neq(batch.column(batch.num_columns() - 1), &Int32Array::new_scalar(NO_ACTION))?;

@@ -68,7 +68,9 @@ impl WriteExecutor<'_> {
         let catalog = StatementCatalog { view, source, ..catalog.clone() };
 
         // The checks that follow BEFORE triggers are compiled with the triggers' catalog.
-        self.host.write_state_mut().triggers.iter_mut().for_each(|triggers| triggers.catalog = catalog.clone());
+        if let Some(triggers) = &mut self.host.write_state_mut().triggers {
+            triggers.catalog = catalog.clone();
+        }
         catalog
     }
 
@@ -104,6 +106,7 @@ impl WriteExecutor<'_> {
         context: &WriteContext<'_>,
     ) -> Result<Option<RecordBatch>, SqlError> {
         check(context.cancel)?;
+        assert!(!feed.is_done(), "the feed has no further row");
         let row = feed.rows.slice(feed.next, 1);
         feed.next += 1;
         let Some(late) = &feed.late else { return Ok(Some(row)) };

@@ -139,7 +139,8 @@ impl WriteExecutor<'_> {
             // The statement has its snapshot already, and would replace versions of rows that a trigger has deleted.
             // An action reads its rows afterwards.
             let is_exposed = replaces_rows(event) && !self.triggers()?.is_within_action;
-            self.fire(table, event, &triggers, None, is_exposed.then_some((table.id, None))).await?;
+            let pending = if is_exposed { Some((table.id, None)) } else { None };
+            self.fire(table, event, &triggers, None, pending).await?;
         }
         Ok(self.triggers()?.after_statement(table, event))
     }
@@ -180,38 +181,22 @@ impl WriteExecutor<'_> {
         batch: RecordBatch,
     ) -> Result<(), SqlError> {
         let table = Arc::clone(&writer.table);
-        let none = batch.slice(0, 0);
+        let no_rows = batch.slice(0, 0);
         let after = self.triggers()?.select(&table, TriggerEvent::Insert, TriggerTiming::AfterRow);
         let length = if writer.plan.row_order == RowOrder::Together { batch.num_rows().max(1) } else { 1 };
+
         for start in (0..batch.num_rows()).step_by(length) {
-            let (.., rows) = self.fire_before(&table, none.clone(), batch.slice(start, length)).await?;
+            let (.., rows) = self.fire_before(&table, no_rows.clone(), batch.slice(start, length)).await?;
             if rows.num_rows() == 0 {
                 continue;
             }
 
             writer.checks.policies.check(&rows).await?;
             self.renew_command(&mut writer.snapshot);
-            let before_checks = self.host.write_state().queue.len();
+            let first_event = self.host.write_state().queue.len();
             self.check_and_buffer(writer, rows).await?;
-            let state = self.host.write_state_mut();
-            let has_checks = state.queue.range(before_checks..).any(|event| matches!(event, AfterEvent::References(_)));
-            let (early, late) =
-                after.split_at(if has_checks { after.partition_point(precedes_foreign_keys) } else { 0 });
-            for new in writer.checked() {
-                for (triggers, place) in [(late, state.queue.len()), (early, before_checks)] {
-                    if !triggers.is_empty() {
-                        let rows =
-                            ChangedRows { table: Arc::clone(&table), deleted: none.clone(), inserted: new.clone() };
-                        state.queue.insert(place, AfterEvent::RowTriggers(rows, triggers.into()));
-                    }
-                }
-            }
 
-            for event in state.queue.range(before_checks..) {
-                if let AfterEvent::RowTriggers(rows, _) = event {
-                    state.queued_bytes += batch_bytes(&rows.deleted) + batch_bytes(&rows.inserted);
-                }
-            }
+            queue_after_insert(self.host.write_state_mut(), first_event, &after, writer, &no_rows);
             self.send_checked(writer).await?;
         }
 
@@ -378,6 +363,40 @@ impl WriteExecutor<'_> {
         let catalog = &self.triggers()?.catalog.clone();
         let is_within_action = self.triggers()?.is_within_action;
         self.host.call_triggers(TriggerCall { catalog, table, event, triggers, rows, pending, is_within_action }).await
+    }
+}
+
+/// Queues the AFTER ROW triggers of a writer's checked rows. The events of their checks begin at `first_event`, and
+/// the triggers whose names sort before those of foreign keys go in front of them.
+fn queue_after_insert(
+    state: &mut WriteState,
+    first_event: usize,
+    triggers: &[Trigger],
+    writer: &TableWriter,
+    no_rows: &RecordBatch,
+) {
+    let has_checks = state.queue.range(first_event..).any(|event| matches!(event, AfterEvent::References(_)));
+    let early_count = if has_checks { triggers.partition_point(precedes_foreign_keys) } else { 0 };
+    let (early, late) = triggers.split_at(early_count);
+
+    for new in writer.checked() {
+        let make_event = |triggers: &[Trigger]| {
+            let rows =
+                ChangedRows { table: Arc::clone(&writer.table), deleted: no_rows.clone(), inserted: new.clone() };
+            AfterEvent::RowTriggers(rows, triggers.into())
+        };
+        if !late.is_empty() {
+            state.queue.push_back(make_event(late));
+        }
+        if !early.is_empty() {
+            state.queue.insert(first_event, make_event(early));
+        }
+    }
+
+    for event in state.queue.range(first_event..) {
+        if let AfterEvent::RowTriggers(rows, _) = event {
+            state.queued_bytes += batch_bytes(&rows.deleted) + batch_bytes(&rows.inserted);
+        }
     }
 }
 

@@ -51,7 +51,10 @@ impl ChangedRows {
 pub(crate) fn enqueue(queue: &mut VecDeque<AfterEvent>, events: impl IntoIterator<Item = AfterEvent>) {
     for event in events {
         if let AfterEvent::StatementTriggers(table, kind, _) = &event {
-            queue.retain(|earlier| !matches!(earlier, AfterEvent::StatementTriggers(other, same, _) if other.id == table.id && same == kind));
+            queue.retain(|earlier| match earlier {
+                AfterEvent::StatementTriggers(other, other_kind, _) => other.id != table.id || other_kind != kind,
+                _ => true,
+            });
         }
         queue.push_back(event);
     }

@@ -41,7 +41,7 @@ impl CompiledConflict {
         let arbiters = planning.arbiters(table, &conflict.key)?;
         let Some(update) = &conflict.update else { return Ok(Self { arbiters, values: None, maker: None }) };
         let values =
-            update.rows.is_scalar().then(|| ConflictValues::try_new(&update.rows, table, planning)).transpose()?;
+            if update.rows.is_scalar() { Some(ConflictValues::try_new(&update.rows, table, planning)?) } else { None };
         let maker = RowMaker::new(Arc::clone(table), (0..table.schema.columns.len()).collect(), planning)?;
         Ok(Self { arbiters, values, maker: Some(maker) })
     }
@@ -65,7 +65,7 @@ impl ConflictValues {
         let columns = Arc::new(DFSchema::try_from(Arc::clone(&schema))?);
         let values = planning.output_expressions(rows, &columns)?.into_iter();
         let mut values = values.map(|value| planning.compile(value, &columns)).collect::<Result<Vec<_>, _>>()?;
-        let condition = values.pop_if(|_| rows.query.condition.is_some());
+        let condition = if rows.query.condition.is_some() { values.pop() } else { None };
         Ok(Self { values, condition, schema })
     }
 

@@ -39,7 +39,9 @@ impl DeferredConstraints {
     /// Notes keys for a later check. Returns false if their constraint is immediate.
     pub(crate) fn defer(&mut self, keys: &DanglingKeys) -> bool {
         let defers = self.defers(keys.constraint, keys.timing);
-        self.dangling.extend(defers.then(|| keys.clone()));
+        if defers {
+            self.dangling.push(keys.clone());
+        }
         defers
     }
 

@@ -234,8 +234,10 @@ impl RowMaker {
     /// Builds whole rows. `columns` are the provided columns, in the Arrow types of the table.
     pub fn complete(&self, columns: &[ArrayRef], rows: usize) -> Result<RecordBatch, SqlError> {
         let mut arrays = Vec::with_capacity(self.sources.len());
-        let mut evaluated =
-            if self.defaults_interfere && rows > 1 { self.defaults_by_row(rows)? } else { Vec::new() }.into_iter();
+        let by_row =
+            if self.defaults_interfere && rows > 1 { self.evaluate_defaults_by_row(rows)? } else { Vec::new() };
+        let mut evaluated = by_row.into_iter();
+
         for (source, column) in self.sources.iter().zip(&self.table.schema.columns) {
             let array = match source {
                 Source::Given(index) => Arc::clone(&columns[*index]),
@@ -244,11 +246,11 @@ impl RowMaker {
             };
             arrays.push(fit(array, column)?);
         }
-        self.checked(arrays, rows)
+        self.check_rows(arrays, rows)
     }
 
     /// The columns that have defaults, with all calls for one row before those for the next.
-    fn defaults_by_row(&self, rows: usize) -> Result<Vec<ArrayRef>, SqlError> {
+    fn evaluate_defaults_by_row(&self, rows: usize) -> Result<Vec<ArrayRef>, SqlError> {
         let defaults = self
             .sources
             .iter()
@@ -263,9 +265,9 @@ impl RowMaker {
     }
 
     /// Computes the generated columns of whole rows, and checks the rows.
-    fn checked(&self, mut arrays: Vec<ArrayRef>, rows: usize) -> Result<RecordBatch, SqlError> {
+    fn check_rows(&self, mut arrays: Vec<ArrayRef>, rows: usize) -> Result<RecordBatch, SqlError> {
         if !self.is_draft {
-            self.work_out_stored(&mut arrays, rows)?;
+            self.compute_generated(&mut arrays, rows)?;
         }
 
         for (array, sql_type) in arrays.iter_mut().zip(&self.types).filter(|(_, sql_type)| sql_type.record().is_some())
@@ -346,7 +348,7 @@ impl RowMaker {
         )?))
     }
 
-    fn work_out_stored(&self, arrays: &mut [ArrayRef], rows: usize) -> Result<(), SqlError> {
+    fn compute_generated(&self, arrays: &mut [ArrayRef], rows: usize) -> Result<(), SqlError> {
         if !self.sources.iter().any(|source| matches!(source, Source::Stored(_))) {
             return Ok(());
         }

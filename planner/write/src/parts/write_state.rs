@@ -81,7 +81,10 @@ impl ActiveTriggers {
 
     pub fn after_statement(&self, table: &Arc<Table>, event: TriggerEvent) -> Option<AfterEvent> {
         let triggers = self.select(table, event, TriggerTiming::AfterStatement);
-        (!triggers.is_empty()).then(|| AfterEvent::StatementTriggers(Arc::clone(table), event, triggers))
+        if triggers.is_empty() {
+            return None;
+        }
+        Some(AfterEvent::StatementTriggers(Arc::clone(table), event, triggers))
     }
 }
 

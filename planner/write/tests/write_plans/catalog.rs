@@ -25,15 +25,20 @@ const ID: ColumnId = ColumnId(1);
 const V: ColumnId = ColumnId(2);
 const PARENT: TableId = TableId(1);
 const TREE: TableId = TableId(2);
+const CASCADING: TableId = TableId(3);
 
 pub struct MemoryCatalog(Vec<Arc<Table>>);
 
 impl MemoryCatalog {
     pub fn new() -> Self {
         let partial = KeyConstraint { condition: Some("v > 0".to_owned()), ..KeyConstraint::default() };
+        let computed = KeyConstraint { parts: vec!["abs(id)".to_owned()], ..KeyConstraint::default() };
         let tables = [
             ("parent", None, vec![primary_key()]),
             ("tree", None, vec![primary_key(), foreign_key(TREE)]),
+            ("cascading", None, vec![primary_key()]),
+            ("writing_child", Some("writes(0)"), vec![foreign_key(CASCADING)]),
+            ("expression_key", None, vec![constraint(ID, ConstraintKind::Key(computed))]),
             ("child", None, vec![primary_key(), foreign_key(PARENT)]),
             ("plain", None, vec![]),
             ("keyed", None, vec![primary_key()]),
@@ -76,7 +81,7 @@ impl MemoryCatalog {
 
 impl WriteCatalog for MemoryCatalog {
     fn is_referenced(&self, table: &Table) -> bool {
-        [PARENT, TREE].contains(&table.id)
+        [PARENT, TREE, CASCADING].contains(&table.id)
     }
 
     fn find_references_to(&self, referenced: TableId) -> Vec<(Arc<Table>, Constraint)> {
@@ -232,7 +237,7 @@ fn foreign_key(table: TableId) -> Constraint {
     let key = ForeignKey {
         table,
         columns: vec![ID],
-        on_delete: ReferenceAction::NoAction,
+        on_delete: if table == CASCADING { ReferenceAction::SetDefault } else { ReferenceAction::NoAction },
         on_update: ReferenceAction::NoAction,
         timing: ConstraintTiming::default(),
         is_full: false,

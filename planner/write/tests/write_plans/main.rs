@@ -10,12 +10,15 @@ use meridian_pgtypes::FormatSettings;
 use meridian_planner_binder::binder::{Binder, QueryParameters};
 use meridian_planner_binder::statement::BoundOperation;
 use meridian_planner_syntax::trees::parse_client_statement;
+use meridian_planner_write::actions::{ActionOrder, ActionProperties, pick_action_order};
 use meridian_planner_write::calls::RowCompletion;
+use meridian_planner_write::operation::{OperationPlan, plan_operation};
 use meridian_planner_write::plan::{ChangeSite, CommitMode, KeyCheck, RowGrouping, WritePlan};
 use meridian_planner_write::properties::{RowSource, WriteProperties};
 use meridian_planner_write::rules::{BUFFERED_ROWS_MAX, VALUES_BATCH_ROWS, plan_write};
 use meridian_planner_write::state::{TransactionScope, TransactionState};
 use meridian_proto::catalog::Table;
+use meridian_proto::object::TriggerEvent;
 
 use self::catalog::MemoryCatalog;
 
@@ -71,6 +74,41 @@ fn no_write_commits_within_an_open_transaction() {
     }
 }
 
+#[test]
+fn statement_triggers_fire_for_each_kind_of_change() {
+    use TriggerEvent::{Delete, Insert, Update};
+    let merge = "MERGE INTO keyed k USING plain p ON k.id = p.id \
+        WHEN MATCHED AND p.v > 0 THEN DELETE WHEN MATCHED THEN UPDATE SET v = 1 WHEN NOT MATCHED THEN INSERT VALUES (1)";
+    let cases: [(&str, &[TriggerEvent], &[usize]); 4] = [
+        ("INSERT INTO keyed VALUES (1, 2)", &[Insert], &[]),
+        ("INSERT INTO keyed VALUES (1, 2) ON CONFLICT (id) DO UPDATE SET v = 3", &[Insert, Update], &[1]),
+        ("DELETE FROM keyed", &[Delete], &[]),
+        (merge, &[Insert, Update, Delete], &[1]),
+    ];
+
+    for (sql, events, assigned) in cases {
+        let (_, plan) = find_properties(sql, false);
+        assert_eq!((&plan.events[..], &plan.assigned[..]), (events, assigned), "{sql}");
+    }
+}
+
+#[test]
+fn an_action_stores_its_rows_singly_only_if_a_trigger_could_tell() {
+    let catalog = MemoryCatalog::new();
+    let table = catalog.table("reading_trigger");
+    let read =
+        ActionProperties { table, event: TriggerEvent::Delete, assigned: &[], row_count: 2, fires_triggers: true };
+    assert_eq!(pick_action_order(read, &catalog), ActionOrder::Singly);
+
+    for unobserved in [
+        ActionProperties { row_count: 1, ..read },
+        ActionProperties { fires_triggers: false, ..read },
+        ActionProperties { table: catalog.table("triggered"), ..read },
+    ] {
+        assert_eq!(pick_action_order(unobserved, &catalog), ActionOrder::Together);
+    }
+}
+
 fn takes_fast_path(plan: &WritePlan) -> bool {
     matches!(plan.change_site, Some(ChangeSite::DataNodes | ChangeSite::SingleRow { .. }))
         || matches!(plan.grouping, RowGrouping::Buffered(_))
@@ -86,9 +124,13 @@ fn is_statement(line: &str) -> bool {
 fn read_statement(line: &str) -> (WriteProperties, TransactionState) {
     let (words, sql) = line.strip_prefix('[').and_then(|rest| rest.split_once("] ")).unwrap_or(("", line));
     let words: Vec<&str> = words.split_whitespace().collect();
-    let mut write = find_properties(sql, words.contains(&"by_key"));
+    let (mut write, operation) = find_properties(sql, words.contains(&"by_key"));
 
-    let mut state = TransactionState { fires_triggers: write.table.has_triggers, ..TransactionState::default() };
+    let mut state = TransactionState {
+        fires_triggers: write.table.has_triggers,
+        checker_calls_write: operation.checker_calls_write,
+        ..TransactionState::default()
+    };
     for word in words {
         match word {
             "open" => state.scope = TransactionScope::Open,
@@ -109,12 +151,15 @@ fn read_statement(line: &str) -> (WriteProperties, TransactionState) {
     (write, state)
 }
 
-fn find_properties(sql: &str, is_by_key: bool) -> WriteProperties {
+fn find_properties(sql: &str, is_by_key: bool) -> (WriteProperties, OperationPlan) {
     let catalog = MemoryCatalog::new();
     for (word, source) in [("COPY ", RowSource::Copy), ("LOAD ", RowSource::Load), ("POINTS ", RowSource::Points)] {
         if let Some(name) = sql.strip_prefix(word) {
             let table = catalog.table(name);
-            return WriteProperties::for_copy(table, source, complete(table, &[0]), &catalog);
+            return (
+                WriteProperties::for_copy(table, source, complete(table, &[0]), &catalog),
+                OperationPlan::default(),
+            );
         }
     }
 
@@ -123,7 +168,8 @@ fn find_properties(sql: &str, is_by_key: bool) -> WriteProperties {
     let syntax = parse_client_statement(sql).unwrap();
     let bound = Binder::new(&catalog, &format, &mut parameters).bind_statement(&catalog, &syntax);
 
-    match &bound.unwrap_or_else(|error| panic!("{sql}: {}", error.message)).main {
+    let operation = bound.unwrap_or_else(|error| panic!("{sql}: {}", error.message)).main;
+    let write = match &operation {
         BoundOperation::Insert(insert) => {
             let source = RowSource::for_insert(insert, true);
             WriteProperties::for_insert(insert, source, complete(&insert.table, &insert.given), &catalog)
@@ -135,7 +181,8 @@ fn find_properties(sql: &str, is_by_key: bool) -> WriteProperties {
         }
         BoundOperation::Merge(merge) => WriteProperties::for_merge(merge, &catalog),
         BoundOperation::Query(_) | BoundOperation::Lock(_) => panic!("{sql} is no write"),
-    }
+    };
+    (write, plan_operation(&operation, &catalog))
 }
 
 /// Stands in for the compiler of defaults. Only the second column of a table can have one.

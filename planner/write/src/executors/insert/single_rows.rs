@@ -19,7 +19,7 @@ use crate::parts::writer::TableWriter;
 use crate::plan::{RowByRow, RowOrder};
 use crate::results::ResultClauses;
 
-enum RowSource {
+enum SourceRows {
     /// A plan that makes the calls for a row when that is asked for; `None` after the last row.
     Streamed(Option<RowStream>),
     Collected(RowFeed),
@@ -36,7 +36,7 @@ impl WriteExecutor<'_> {
         context: &WriteContext<'_>,
     ) -> Result<(), SqlError> {
         self.begin_single_rows();
-        let results = steps.evaluates_results.then(|| insert.into());
+        let results = if steps.evaluates_results { Some(ResultClauses::from(insert)) } else { None };
         for row in 0..values.rows {
             check(context.cancel)?;
             let cells: Vec<_> = insert.source.cells().iter().filter_map(|group| cells_of_row(group, row)).collect();
@@ -61,7 +61,7 @@ impl WriteExecutor<'_> {
         insert: &BoundInsert,
         context: &WriteContext<'_>,
     ) -> Result<(), SqlError> {
-        let results = steps.evaluates_results.then(|| insert.into());
+        let results = if steps.evaluates_results { Some(ResultClauses::from(insert)) } else { None };
         let mut source = self.start_source(query, context).await?;
         while let Some(rows) = self.next_rows(&mut source, context).await? {
             for index in 0..rows.num_rows() {
@@ -76,10 +76,10 @@ impl WriteExecutor<'_> {
         Ok(())
     }
 
-    async fn start_source(&mut self, query: &OutputQuery, context: &WriteContext<'_>) -> Result<RowSource, SqlError> {
+    async fn start_source(&mut self, query: &OutputQuery, context: &WriteContext<'_>) -> Result<SourceRows, SqlError> {
         // The partitions of a join run ahead on other tasks, and would call its condition without the transaction.
         if query.query.volatility != Volatility::Effects || query.query.joins_by_effects() {
-            return self.start_feed(query, None, context).await.map(RowSource::Collected);
+            return self.start_feed(query, None, context).await.map(SourceRows::Collected);
         }
         self.begin_single_rows();
         let plan = self.planning_in(context).streamed_output(query, &context.stored)?;
@@ -91,22 +91,22 @@ impl WriteExecutor<'_> {
         let plan = self.cut_into_fragments(plan, context.cancel)?;
 
         let plan = self.host.observer_mut().note_query(plan)?;
-        Ok(RowSource::Streamed(Some(self.host.node().start_on_demand(plan, context.cancel)?)))
+        Ok(SourceRows::Streamed(Some(self.host.node().start_on_demand(plan, context.cancel)?)))
     }
 
     async fn next_rows(
         &mut self,
-        source: &mut RowSource,
+        source: &mut SourceRows,
         context: &WriteContext<'_>,
     ) -> Result<Option<RecordBatch>, SqlError> {
         match source {
-            RowSource::Streamed(stream) => {
+            SourceRows::Streamed(stream) => {
                 let Some(rows) = stream.take() else { return Ok(None) };
-                let batch;
-                (batch, *stream) = self.host.next_batch(rows).await?.unzip();
-                Ok(batch)
+                let Some((batch, rest)) = self.host.next_batch(rows).await? else { return Ok(None) };
+                *stream = Some(rest);
+                Ok(Some(batch))
             }
-            RowSource::Collected(feed) => {
+            SourceRows::Collected(feed) => {
                 while !feed.is_done() {
                     if let Some(row) = self.next_row(feed, context).await? {
                         return Ok(Some(row));
@@ -174,5 +174,8 @@ impl WriteExecutor<'_> {
 fn cells_of_row(group: &CellGroup, row: usize) -> Option<CellGroup> {
     let own = group.places.iter().copied().enumerate().filter(|(_, place)| place.0 == row);
     let (positions, places): (Vec<_>, Vec<_>) = own.unzip();
-    (!places.is_empty()).then(|| CellGroup { places, row: group.row.values_at(&positions) })
+    if places.is_empty() {
+        return None;
+    }
+    Some(CellGroup { places, row: group.row.values_at(&positions) })
 }

@@ -118,6 +118,14 @@ struct Cells<'a> {
     format: FormatSettings,
 }
 
+/// Some values of a column that are not read from a text.
+#[derive(Default)]
+struct CellValues {
+    values: Vec<ScalarValue>,
+    /// The row of each value.
+    places: Vec<usize>,
+}
+
 impl Cells<'_> {
     fn column<'p>(
         &self,
@@ -132,18 +140,18 @@ impl Cells<'_> {
         };
 
         // A cast reads its text without the fields of the column: '1'::interval is a second.
-        let modifier = column.base_modifier().filter(|_| !self.values.has_cast(index));
+        let modifier = if self.values.has_cast(index) { None } else { column.base_modifier() };
         let mut builder = ColumnBuilder::new(read_as, self.rows.len());
 
-        // Values that are not read from a text, with their rows: finished ones, then the parameters of each other type.
-        let mut parts: Vec<(Vec<ScalarValue>, Vec<usize>)> = Vec::new();
+        // First the finished values, then the parameters of each other type.
+        let mut parts: Vec<CellValues> = Vec::new();
         for (place, row) in self.rows.clone().enumerate() {
             let (part, scalar) = match self.computed.get(&(row, index)).ok_or_else(|| self.values.cell(row, index)) {
                 Ok(value) => (0, value.clone()),
                 Err(ValuesCell::Parameter(number)) => {
                     let missing = || SqlError::new(UNDEFINED_PARAMETER, format!("there is no parameter ${number}"));
                     let value = self.parameters.get(number - 1).ok_or_else(missing)?;
-                    let is_alike = |part: &usize| parts[*part].0[0].data_type() == value.data_type();
+                    let is_alike = |part: &usize| parts[*part].values[0].data_type() == value.data_type();
                     match without_cast(value, sql_type, &self.format)? {
                         Some(finished) => (0, finished),
                         None => ((1..parts.len()).find(is_alike).unwrap_or(parts.len().max(1)), value.clone()),
@@ -157,8 +165,8 @@ impl Cells<'_> {
 
             builder.push_null();
             parts.resize_with(parts.len().max(part + 1), Default::default);
-            parts[part].0.push(scalar);
-            parts[part].1.push(place);
+            parts[part].values.push(scalar);
+            parts[part].places.push(place);
         }
 
         if parts.is_empty() {
@@ -167,7 +175,11 @@ impl Cells<'_> {
 
         let mut arrays = vec![builder.finish()];
         let mut order: Vec<_> = (0..self.rows.len()).map(|place| (0, place)).collect();
-        for (part, (scalars, places)) in parts.into_iter().enumerate().filter(|(_, (_, places))| !places.is_empty()) {
+        for (part, CellValues { values: scalars, places }) in parts.into_iter().enumerate() {
+            if places.is_empty() {
+                continue;
+            }
+
             let array = match part {
                 0 => ScalarValue::iter_to_array(scalars)?,
                 _ => planning().assign_parameters(
@@ -181,7 +193,9 @@ impl Cells<'_> {
                 return Ok(array);
             }
 
-            places.into_iter().enumerate().for_each(|(at, place)| order[place] = (arrays.len(), at));
+            for (at, place) in places.into_iter().enumerate() {
+                order[place] = (arrays.len(), at);
+            }
             arrays.push(array);
         }
 

@@ -25,9 +25,8 @@ impl WriteExecutor<'_> {
         context: &WriteContext<'_>,
         mut snapshot: StatementSnapshot,
     ) -> Result<u64, SqlError> {
-        let mut feed = self
-            .start_feed(&merge.join_with_matches(), (!merge.matched.is_empty()).then_some(merge.table.id), context)
-            .await?;
+        let changed_table = if merge.matched.is_empty() { None } else { Some(merge.table.id) };
+        let mut feed = self.start_feed(&merge.join_with_matches(), changed_table, context).await?;
         let mut sequence = ChangeSequence::for_any_rows(&merge.table);
         self.begin_sequence(&sequence);
         let width = merge.join.uses.len();
@@ -45,6 +44,7 @@ impl WriteExecutor<'_> {
             row.remove_column(width);
             let number = row.column(width - 1).as_primitive::<Int32Type>().value(0);
             let Some(action) = merge.numbers.iter().position(|known| *known == number) else { continue };
+
             let context = &context.with_input(in_memory(&row)?);
             match action.checked_sub(merge.matched.len()).map(|index| &merge.unmatched[index]) {
                 Some(insert) => {
@@ -56,7 +56,8 @@ impl WriteExecutor<'_> {
                 None => {
                     let mut search = self.search(&merge.matched[action], context).await?;
                     // A later filter would have this operation's own rows, and so skip their duplicates.
-                    (search.seen, search.replaced) = (seen, replaced.or(search.replaced.take()));
+                    search.seen = seen;
+                    search.replaced = replaced.or(search.replaced.take());
                     let row = search.read_portion(usize::MAX).await?;
                     let loan = self.lend_transaction_if(steps.lends_transaction);
                     let changed = search.changes_of(&row);
@@ -65,9 +66,12 @@ impl WriteExecutor<'_> {
                     if search.has_repeated {
                         return Err(matched_twice());
                     }
-                    (seen, replaced) = (search.seen, search.replaced);
-                    count +=
-                        u64::from(self.store_change(&mut sequence, changed, &mut snapshot, context).await?.is_some());
+
+                    seen = search.seen;
+                    replaced = search.replaced;
+                    if self.store_change(&mut sequence, changed, &mut snapshot, context).await?.is_some() {
+                        count += 1;
+                    }
                 }
             }
         }

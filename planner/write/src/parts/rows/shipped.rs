@@ -48,10 +48,14 @@ impl RowMaker {
     ) -> Result<Plan, SqlError> {
         let width = self.sources.len();
         let kept = rows.schema().fields().len() - computed.len();
-        let (mut values, mut stored): (Vec<_>, Vec<_>) =
-            ((0..width).chain(0..kept).map(|at| column(rows, at)).collect(), Vec::new());
-        computed.iter().zip(kept..).for_each(|(position, at)| values[*position] = column(rows, at));
+
+        let mut values: Vec<_> = (0..width).chain(0..kept).map(|at| column(rows, at)).collect();
+        for (position, at) in computed.iter().zip(kept..) {
+            values[*position] = column(rows, at);
+        }
+
         let mut assigned = computed.to_vec();
+        let mut stored = Vec::new();
         for (position, source) in self.sources.iter().enumerate() {
             values[position] = match source {
                 Source::Default(value) => Arc::clone(value),
@@ -88,7 +92,7 @@ impl RowMaker {
             .iter()
             .zip(&self.table.schema.columns)
             .map(|(value, sql_type)| fit(Arc::clone(value), sql_type));
-        self.policies.check_scalars(&self.checked(fitted.collect::<Result<_, _>>()?, row.num_rows())?)?;
+        self.policies.check_scalars(&self.check_rows(fitted.collect::<Result<_, _>>()?, row.num_rows())?)?;
 
         // A volatile CHECK may hold the second time.
         Err(SqlError::new(
@@ -102,7 +106,9 @@ impl Draft<'_> {
     fn set(&mut self, values: &[(usize, Expression)]) -> Result<(), SqlError> {
         if !values.is_empty() {
             let mut all: Vec<_> = (0..self.plan.schema().fields().len()).map(|at| column(&self.plan, at)).collect();
-            values.iter().for_each(|(position, value)| all[*position] = Arc::clone(value));
+            for (position, value) in values {
+                all[*position] = Arc::clone(value);
+            }
             self.plan = project(&self.plan, all, &self.names)?;
         }
         Ok(())
@@ -143,9 +149,12 @@ impl Draft<'_> {
             let labels =
                 self.maker.enums.iter().find(|(at, _)| at == position).map(|(_, column_enum)| &column_enum.labels);
             // The labels of an array were checked by its cast.
-            let is_label = labels
-                .filter(|_| definition.sql_type == SqlType::Text)
-                .map(|labels| ident(&definition.name).in_list(labels.iter().map(lit).collect(), false));
+            let is_label = match labels {
+                Some(labels) if definition.sql_type == SqlType::Text => {
+                    Some(ident(&definition.name).in_list(labels.iter().map(lit).collect(), false))
+                }
+                _ => None,
+            };
             for condition in self.is_short(definition)?.into_iter().chain(is_label) {
                 conditions.push(self.state.create_physical_expr(condition, &self.columns)?);
             }
