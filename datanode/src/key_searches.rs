@@ -6,6 +6,7 @@ use std::time::Duration;
 use arrow::compute::concat_batches;
 use bytes::Bytes;
 use futures::future::try_join_all;
+use meridian_cluster::RowLockMode;
 use meridian_engine::visibility::ReaderView;
 use meridian_engine::{KeyMatches, KeySearch, Shard, TransactionOutcome};
 use meridian_proto::rows::{decode_rows, encode_rows};
@@ -14,6 +15,7 @@ use meridian_proto::{CommandId, Rejection, SchemaVersion, TransactionId, Ts, wir
 
 use crate::bridge::ShardLane;
 use crate::key_checks::{key_columns, malformed};
+use crate::read_locks::ReadLock;
 use crate::replica_roles::LocalChunk;
 use crate::request::ChunkRef;
 use crate::service::{DataServiceState, RecordChunkAnswer};
@@ -38,7 +40,8 @@ impl DataServiceState {
         self.roles.check_snapshot(Ts(search.snapshot.unwrap_or(0))).await?;
         if search.time_min.is_some_and(|time| self.locks.is_above_time_ceiling(local.chunk.id, local.chunk.epoch, time))
         {
-            return Ok(wire::KeyMatches { is_conclusive: true, rows: vec![Bytes::new(); search.keys.len()] });
+            let rows = vec![Bytes::new(); search.keys.len()];
+            return Ok(wire::KeyMatches { is_conclusive: true, rows, has_locked_rows: false });
         }
         let own = Some((transaction, CommandId(search.command)));
         let view = ReaderView { snapshot: Ts(search.snapshot.unwrap_or(u64::MAX)), own, ..ReaderView::default() };
@@ -56,7 +59,35 @@ impl DataServiceState {
             }
             found => found?.into_iter().collect(),
         };
-        Ok(wire::KeyMatches { is_conclusive: rows.is_some(), rows: rows.unwrap_or_default() })
+        Ok(wire::KeyMatches { is_conclusive: rows.is_some(), rows: rows.unwrap_or_default(), has_locked_rows: false })
+    }
+
+    /// Tries to lock the rows that a search has found, as for an UPDATE that keeps their keys (R57).
+    pub(crate) async fn lock_found_rows(
+        &self,
+        local: &LocalChunk,
+        transaction: TransactionId,
+        mark: u64,
+        search: &wire::KeySearch,
+        found: &wire::KeyMatches,
+    ) -> Result<bool, Rejection> {
+        let ([rows], Some(snapshot)) = (&found.rows[..], search.snapshot) else { return Ok(false) };
+        if rows.is_empty() {
+            return Ok(false);
+        }
+
+        let rows = decode_rows(rows, &nullable_schema(&local.table.schema.columns))?;
+        let lock = ReadLock {
+            locks: Arc::clone(&self.locks),
+            table: Arc::clone(&local.table),
+            chunk: reference(local),
+            transaction,
+            has_locks: true,
+            mode: RowLockMode::Update,
+            mark,
+        };
+        let acquire = move |shard: Shard| async move { Ok(lock.try_acquire(&shard, &rows, Ts(snapshot)).is_some()) };
+        local.shard.call(ShardLane::Write, acquire).await
     }
 
     /// The encoded matches of one key; `None` if the search is inconclusive.

@@ -49,6 +49,7 @@ impl DataServiceState {
             return Ok(wire::LockResponse::default());
         }
 
+        let mark = call.wanted.mark;
         let is_read = search.as_ref().is_some_and(|search| search.is_snapshot_read);
         if !is_read && call.round.is_none() {
             self.locks.wait_open(call.chunk.chunk, transaction).await;
@@ -60,7 +61,11 @@ impl DataServiceState {
             self.lock_keeping_priority(&local, call).await?
         };
         if let Some(search) = search.filter(|_| response.is_locked) {
-            response.found = Some(Box::pin(self.search_keys(&local, transaction, &search, bytes_max)).await?);
+            let mut found = Box::pin(self.search_keys(&local, transaction, &search, bytes_max)).await?;
+            if search.locks_rows && !is_read {
+                found.has_locked_rows = Box::pin(self.lock_found_rows(&local, transaction, mark, &search, &found)).await?;
+            }
+            response.found = Some(found);
         }
         Ok(response)
     }

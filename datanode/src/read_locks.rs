@@ -1,5 +1,5 @@
-//! Locks the row that a read by key has found, in the job that read it (R49). The read never waits or fails for the
-//! lock: without it, the gateway asks in a call of its own.
+//! Locks the rows that a read by key has found, in the call that read them (R49, R57). The read never waits or fails
+//! for the locks: without them, the gateway asks in a call of its own.
 
 use std::sync::Arc;
 
@@ -25,7 +25,7 @@ pub struct ReadLock {
 }
 
 impl ReadLock {
-    /// Runs on the shard, so no tombstone is appended between the check and the lock. Returns the row's own lock.
+    /// Runs on the shard, so no tombstone is appended between the check and the lock. Returns the first row's own lock.
     pub fn try_acquire(&self, shard: &Shard, row: &RecordBatch, snapshot: Ts) -> Option<u64> {
         let (ChunkRef { chunk, epoch }, transaction) = (self.chunk, self.transaction);
         if row.num_columns() != self.table.schema.columns.len()

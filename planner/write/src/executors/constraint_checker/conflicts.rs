@@ -46,6 +46,8 @@ pub(super) struct KeyConflicts {
     pub by_key: Vec<StoredMatches>,
     /// The snapshot that has seen the rows; `None` only if they were not asked for.
     pub snapshot: Option<StatementSnapshot>,
+    /// Whether the search has locked all its rows for an UPDATE.
+    pub has_locked_rows: bool,
 }
 
 /// The result of a request for keys.
@@ -83,7 +85,7 @@ impl ConstraintChecker {
     /// Locks the keys of a batch, and finds their stored rows. `None` if all keys are free.
     pub(super) async fn lock_and_find(&mut self, probes: &[KeyProbe<'_>]) -> Result<Option<KeyConflicts>, SqlError> {
         let parts = self.split_keys_by_chunk(probes).await?;
-        self.look_up_keys(probes, &parts, self.wait).await?.into_conflicts()
+        self.look_up_keys(probes, &parts, self.wait, false).await?.into_conflicts()
     }
 
     /// Like [`Self::lock_and_find`], with the probes of several tables in one round. The shards must be able to search
@@ -132,12 +134,14 @@ impl ConstraintChecker {
         self.keyed_rows_by_chunk(probes[0].table, probes[0].rows, &hashes).await
     }
 
-    /// Like [`Self::lock_and_find`], for keys that are split by chunk.
+    /// Like [`Self::lock_and_find`], for keys that are split by chunk. With `locks_rows`, each shard also tries to lock
+    /// the rows that it finds for an UPDATE.
     pub(super) async fn look_up_keys(
         &mut self,
         probes: &[KeyProbe<'_>],
         parts: &[(ChunkId, UInt32Array)],
         wait: LockWait,
+        locks_rows: bool,
     ) -> Result<KeyLookup, SqlError> {
         if parts.is_empty() {
             return Ok(KeyLookup::Free);
@@ -152,7 +156,8 @@ impl ConstraintChecker {
         for (chunk, numbers) in parts {
             let mut lock = key_locks(&hashes, numbers);
             if is_searched {
-                lock.search = Some(self.encode_search(probes, numbers, snapshot.as_ref())?);
+                let search = self.encode_search(probes, numbers, snapshot.as_ref())?;
+                lock.search = Some(wire::KeySearch { locks_rows, ..search });
             } else {
                 lock.wants_time_max = table.hypertable().is_some();
             }
@@ -165,7 +170,11 @@ impl ConstraintChecker {
         }
 
         let found = match take_conclusive(responses, probes.len()) {
-            Some(answers) => KeyConflicts { by_key: collect_matches(probes, &answers)?, snapshot },
+            Some(answers) => {
+                let is_locked = |answer: &wire::KeyMatches| answer.has_locked_rows || answer.rows[0].is_empty();
+                let has_locked_rows = locks_rows && answers.iter().all(is_locked);
+                KeyConflicts { by_key: collect_matches(probes, &answers)?, snapshot, has_locked_rows }
+            }
             None => Box::pin(self.find_now(probes)).await?,
         };
         if found.by_key.iter().all(|matches| matches.by_hash.is_empty()) {
@@ -182,7 +191,7 @@ impl ConstraintChecker {
         for probe in probes {
             by_key.push(self.find_at(&snapshot, *probe).await?);
         }
-        Ok(KeyConflicts { by_key, snapshot: Some(snapshot) })
+        Ok(KeyConflicts { by_key, snapshot: Some(snapshot), has_locked_rows: false })
     }
 
     /// The rows with these keys that a snapshot sees. Keys whose rows do not fit one answer are searched in halves.
@@ -277,6 +286,7 @@ impl ConstraintChecker {
             snapshot: snapshot.map(|snapshot| snapshot.ts.0),
             command: snapshot.map_or(self.command, |snapshot| snapshot.unseen).0,
             is_snapshot_read: false,
+            locks_rows: false,
             time_min: keys_time_min(probes, numbers),
         })
     }

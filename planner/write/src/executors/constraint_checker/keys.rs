@@ -313,7 +313,7 @@ impl ConstraintChecker {
         conflicts: KeyConflicts,
         upsert: Option<&CompiledUpsert>,
     ) -> Result<Option<AdmittedRows>, SqlError> {
-        let KeyConflicts { by_key: holders, snapshot } = conflicts;
+        let KeyConflicts { by_key: holders, snapshot, .. } = conflicts;
         let format = Arc::clone(&self.environment.format);
         let upsert_at = upsert.zip(snapshot.as_ref());
         if let Some((upsert, snapshot)) = upsert_at {

@@ -60,7 +60,7 @@ impl ConstraintChecker {
         let probes = tracker.probes(table, rows, &offered_hashes, true);
         let mut keys = self.begin_key_locks(&probes).await?;
         let (conflicts, judged) = loop {
-            let conflicts = self.look_up_keys(&probes, &keys.parts, self.wait).await?.into_conflicts()?;
+            let conflicts = self.look_up_keys(&probes, &keys.parts, self.wait, false).await?.into_conflicts()?;
             let stored = conflicts.iter().flat_map(|conflicts| &conflicts.by_key).map(|matches| matches.rows.clone());
             let stored: Vec<_> = stored.collect();
             let judged = merging.judge_batch(tracker, rows, &offered_hashes, &stored).await?;
@@ -73,7 +73,7 @@ impl ConstraintChecker {
         };
 
         merging.rejected = judged.describe_rejected(tracker, table, &self.environment.format);
-        if let Some(KeyConflicts { by_key, snapshot: Some(snapshot) }) = conflicts
+        if let Some(KeyConflicts { by_key, snapshot: Some(snapshot), .. }) = conflicts
             && !judged.verdict.changed.is_empty()
         {
             for (probe, there) in probes.into_iter().zip(&by_key) {

@@ -20,6 +20,9 @@ use crate::parts::upsert::{CompiledUpsert, UpsertUpdate};
 
 /// Most searches for one batch. Each further one follows another transaction's change of a found row.
 const SEARCHES_MAX: usize = 100;
+/// Most rows of a batch whose search also locks rows. A shard hashes them without a pause, and a larger batch hardly
+/// notices a further round trip.
+const ROWS_LOCKED_IN_SEARCH_MAX: usize = 1024;
 
 /// The keys of a batch, from the first request for their locks on.
 pub(super) struct LockedKeys<'a> {
@@ -28,6 +31,8 @@ pub(super) struct LockedKeys<'a> {
     pub parts: Vec<(ChunkId, UInt32Array)>,
     mark: LockMark,
     search_count: usize,
+    /// Whether a search may have locked rows, which no order of chunks has governed.
+    may_have_rows: bool,
 }
 
 impl ConstraintChecker {
@@ -51,7 +56,7 @@ impl ConstraintChecker {
 
     pub(super) async fn begin_key_locks<'a>(&mut self, probes: &'a [KeyProbe<'a>]) -> Result<LockedKeys<'a>, SqlError> {
         let parts = self.split_keys_by_chunk(probes).await?;
-        Ok(LockedKeys { probes, parts, mark: self.writes.mark_locks(), search_count: 0 })
+        Ok(LockedKeys { probes, parts, mark: self.writes.mark_locks(), search_count: 0, may_have_rows: false })
     }
 
     async fn lock_chunk_by_chunk(
@@ -92,7 +97,9 @@ impl ConstraintChecker {
     ) -> Result<KeyLookup, SqlError> {
         let table = keys.probes[0].table;
         loop {
-            let conflicts = match self.look_up_keys(keys.probes, &keys.parts, wait).await? {
+            let locks_rows = self.may_lock_rows_in_search(keys, upsert);
+            keys.may_have_rows |= locks_rows;
+            let conflicts = match self.look_up_keys(keys.probes, &keys.parts, wait, locks_rows).await? {
                 KeyLookup::Found(conflicts) => conflicts,
                 KeyLookup::Free => return Ok(KeyLookup::Free),
                 KeyLookup::Busy => {
@@ -122,6 +129,17 @@ impl ConstraintChecker {
         }
     }
 
+    /// Whether the search can take the locks of DO UPDATE, as it does for most upserts (R57).
+    fn may_lock_rows_in_search(&self, keys: &LockedKeys<'_>, upsert: &CompiledUpsert) -> bool {
+        let ([probe], Some(update)) = (keys.probes, &upsert.update) else { return false };
+        keys.search_count == 0
+            && self.writes.releases_locks_early()
+            && probe.key.is_plain
+            && is_arbiter(probe, upsert)
+            && probe.rows.num_rows() <= ROWS_LOCKED_IN_SEARCH_MAX
+            && pick_mode(probe.table, update) == RowLockMode::Update
+    }
+
     /// Locks stored rows that a search has found. Returns false if the keys must be locked and searched again.
     pub(super) async fn lock_found_rows(
         &mut self,
@@ -133,11 +151,16 @@ impl ConstraintChecker {
         let table = keys.probes[0].table;
         let snapshot = conflicts.snapshot.as_ref().expect("a search for whole rows has a snapshot");
 
-        let wait = std::mem::replace(&mut self.wait, LockWait::No);
-        let changed = self.lock_unchanged(mode, table, rows, snapshot).await;
-        self.wait = wait;
+        let changed = if conflicts.has_locked_rows {
+            Some(HashSet::new())
+        } else {
+            let wait = std::mem::replace(&mut self.wait, LockWait::No);
+            let changed = self.lock_unchanged(mode, table, rows, snapshot).await;
+            self.wait = wait;
+            changed?
+        };
 
-        match changed? {
+        match changed {
             Some(changed) if changed.is_empty() => {
                 if matches!(mode, RowLockMode::Update | RowLockMode::Delete) {
                     self.upserted_rows.entry(table.id).or_default().extend(hashes_of_rows(table, rows)?);
@@ -183,8 +206,14 @@ impl ConstraintChecker {
         self.writes.release_in_chunks(keys.mark, chunks).await;
     }
 
-    async fn release_all_keys(&mut self, keys: &LockedKeys<'_>) {
-        self.release_keys(keys, |_, _| true).await;
+    /// A wait follows, so the rows that a search has locked go too. They may lie in later chunks than the awaited one.
+    async fn release_all_keys(&mut self, keys: &mut LockedKeys<'_>) {
+        if std::mem::take(&mut keys.may_have_rows) {
+            let whole_chunks = keys.parts.iter().map(|(chunk, _)| (*chunk, None)).collect();
+            self.writes.release_in_chunks(keys.mark, whole_chunks).await;
+        } else {
+            self.release_keys(keys, |_, _| true).await;
+        }
     }
 
     /// Releases the keys that are chosen by their probe's index and their hash. No routine has run since the mark, so
