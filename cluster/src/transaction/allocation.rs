@@ -16,6 +16,20 @@ use crate::split::{CellRows, RowsByCell};
 use crate::view::CatalogView;
 
 impl Transaction {
+    /// Allocates the chunks that the rows lack.
+    pub async fn create_chunks(
+        &mut self,
+        table: &Arc<Table>,
+        batch: &RecordBatch,
+        version: CatalogVersion,
+    ) -> Result<(), Rejection> {
+        let parts = RowsByCell::try_new(table, batch)?;
+        if !parts.missing_cells(table, &self.inner.cluster.catalog.current()).is_empty() {
+            Box::pin(self.locate(table, batch, version)).await?;
+        }
+        Ok(())
+    }
+
     /// Splits the rows by chunk. Missing chunks are allocated.
     pub(super) async fn locate(
         &mut self,

@@ -113,6 +113,8 @@ pub struct Session {
     /// Whether the last ON CONFLICT has met no stored row. The next one is then tried as a plain insert.
     pub(crate) has_free_upsert_keys: bool,
     pub(crate) repeated_inserts: RepeatedInserts,
+    /// Whether the last COMMIT followed an INSERT. The rows of the next INSERT then wait for a COMMIT too.
+    pub(crate) commits_after_insert: bool,
     /// Whether the statement adds the columns for new fields of points. They are empty, so no reader is waited for.
     pub is_adding_fields: bool,
     pub(crate) routine_state: RoutineState,
@@ -185,6 +187,7 @@ impl Session {
             rows_wanted: None,
             has_free_upsert_keys: false,
             repeated_inserts: RepeatedInserts::default(),
+            commits_after_insert: false,
             is_adding_fields: false,
             actor: Mutex::default(),
         }

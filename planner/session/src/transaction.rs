@@ -293,6 +293,9 @@ impl Session {
         let Some(open) = &mut self.transaction else { return Ok(()) };
         open.absorb_deferred();
         let has_ddl = !open.ddl.is_empty() || open.pending_ddl.is_some() || !open.overlay.dropped_chunks.is_empty();
+        if open.is_block() {
+            self.commits_after_insert = !has_ddl && open.inserts().has_inserted;
+        }
         if !has_ddl && open.deferral.is_empty() && !self.acts_on_commit() {
             self.notifications.prepare(meta_deadline()).await?;
             return self.dml().flush_inserts_to_commit().await;

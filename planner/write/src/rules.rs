@@ -186,12 +186,13 @@ fn find_sharing_blocker(
 fn find_buffer_blocker(write: &WriteProperties, insert: &InsertProperties, state: &TransactionState) -> Option<Reason> {
     let is_long = matches!(write.source, RowSource::Values { row_count, .. } if row_count > BUFFERED_ROWS_MAX);
 
-    // A buffer costs a round trip at its start. After buffered changes, the commit can carry both (R49).
-    let looks_like_batch = state.has_parameters || state.follows_insert || state.has_buffered_changes;
+    // Only rows that travel with others or with the commit gain by waiting (R49). Others meet their nodes' errors now.
+    let may_gain =
+        state.has_parameters || state.follows_insert || state.has_buffered_changes || state.commits_after_insert;
     first_reason([
         (matches!(insert.conflict, ConflictAction::Update { .. }), "DO UPDATE would miss buffered rows"),
         (is_long, "the statement has enough rows"),
-        (!looks_like_batch, "the INSERT has no parameters, and follows no other"),
+        (!may_gain, "the INSERT has no parameters, and follows no other"),
     ])
 }
 

@@ -22,6 +22,8 @@ pub struct TransactionState {
     pub has_parameters: bool,
     /// Whether the transaction's last statement was an INSERT.
     pub follows_insert: bool,
+    /// Whether the session's last COMMIT followed an INSERT.
+    pub commits_after_insert: bool,
     /// Whether the transaction has buffered a change of a single row (R49).
     pub has_buffered_changes: bool,
     /// Whether the session's last ON CONFLICT has met no stored row.

@@ -132,6 +132,10 @@ impl StatementHost for Session {
         Session::format(self)
     }
 
+    fn commits_after_insert(&self) -> bool {
+        self.commits_after_insert
+    }
+
     fn had_free_keys(&self) -> bool {
         self.has_free_upsert_keys
     }

@@ -266,6 +266,11 @@ impl ConstraintChecker {
         }
     }
 
+    /// Creates the chunks of rows that are sent later. So their own statement gets the error of a row without a place.
+    pub(crate) async fn create_chunks(&mut self, table: &Arc<Table>, rows: &RecordBatch) -> Result<(), SqlError> {
+        cancellable(&self.cancel, self.writes.create_chunks(table, rows, self.catalog.view.version())).await
+    }
+
     /// Makes schema changes wait for this transaction, as if it had write intents for these rows already.
     pub(crate) async fn announce(&mut self, table: &Arc<Table>, rows: &RecordBatch) -> Result<(), SqlError> {
         let first = rows.slice(0, 1);

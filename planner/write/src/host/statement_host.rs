@@ -41,6 +41,9 @@ pub trait StatementHost {
 
     fn note_free_keys(&mut self, are_free: bool);
 
+    /// Whether the client's last COMMIT followed an INSERT.
+    fn commits_after_insert(&self) -> bool;
+
     /// Fails if the client could not receive a result. After the commit that would be too late.
     fn check_deliverable(&self, outcome: StatementOutcome) -> BoxFuture<'_, Result<StatementOutcome, SqlError>>;
 

@@ -137,6 +137,7 @@ fn read_statement(line: &str) -> (WriteProperties, TransactionState) {
             "general" => state.forces_general_path = true,
             "parameters" => state.has_parameters = true,
             "after_insert" => state.follows_insert = true,
+            "last_in_block" => state.commits_after_insert = true,
             "after_change" => state.has_buffered_changes = true,
             "free_keys" => state.had_free_keys = true,
             "old_cluster" => state.lacks_checking_writes = true,

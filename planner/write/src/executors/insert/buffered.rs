@@ -7,10 +7,12 @@ use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::StatementOutcome;
 use meridian_planner_binder::statement::{BoundInsert, ValuesList};
 use meridian_proto::Rejection;
+use meridian_proto::release::ClusterVersion;
 
 use crate::executors::executor::WriteExecutor;
 use crate::executors::write_context::WriteContext;
 use crate::parts::insert_buffer::InsertBuffer;
+use crate::parts::writer::TableWriter;
 use crate::plan::RowGrouping;
 use crate::properties::RowSource;
 use crate::statement_snapshot::meta_deadline;
@@ -24,11 +26,27 @@ impl WriteExecutor<'_> {
         context: &WriteContext<'_>,
     ) -> Result<StatementOutcome, SqlError> {
         let writer = &buffer.writer;
-        let table = &writer.table;
+        if writer.catalog.view.cluster_version() >= ClusterVersion::THIRD {
+            // R18: a schema change waits for the statement's table lock.
+            let mut checker = self.start_checker(None, &writer.catalog, writer.snapshot.command, &writer.cancel);
+            let created = checker.create_chunks(&writer.table, &rows).await;
+            self.return_writes(checker);
+            created?;
+        } else {
+            Box::pin(self.announce_rows(writer, &rows)).await?;
+        }
 
-        // A schema change must wait for these rows, although no data node has them yet.
+        self.add_rows(&mut buffer, rows).await?;
+        let outcome = self.take_outcome(&mut buffer.writer, &buffer.insert, context).await?;
+        self.put_buffer(buffer)?;
+        Ok(outcome)
+    }
+
+    /// Makes a schema change wait for rows that no data node has yet. Release 0.3.0 locks the table for only some.
+    async fn announce_rows(&mut self, writer: &TableWriter, rows: &RecordBatch) -> Result<(), SqlError> {
+        let table = &writer.table;
         let mut checker = self.start_checker(None, &writer.catalog, writer.snapshot.command, &writer.cancel);
-        let announced = checker.announce(table, &rows).await;
+        let announced = checker.announce(table, rows).await;
         self.return_writes(checker);
         announced?;
 
@@ -37,11 +55,7 @@ impl WriteExecutor<'_> {
         if view.stored_table(table.id).is_none_or(|now| now.schema.version != table.schema.version) {
             return Err(Rejection::Conflict(format!("table \"{}\" was changed", table.name)).into());
         }
-
-        self.add_rows(&mut buffer, rows).await?;
-        let outcome = self.take_outcome(&mut buffer.writer, &buffer.insert, context).await?;
-        self.put_buffer(buffer)?;
-        Ok(outcome)
+        Ok(())
     }
 
     /// Sends the buffered rows, and waits until they are stored.
