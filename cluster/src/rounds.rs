@@ -2,9 +2,11 @@
 //! I/O, clock or randomness: `transaction` runs the rounds.
 
 mod queue;
+mod record_nodes;
 mod suspects;
 mod verdict;
 
 pub use queue::{QueueEntry, RoundNumber, RoundQueue};
+pub use record_nodes::RecordNodes;
 pub use suspects::{LateChunks, Suspects};
 pub use verdict::{GroupFailure, Verdict};

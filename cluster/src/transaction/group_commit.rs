@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use meridian_proto::catalog::Chunk;
-use meridian_proto::{ChunkId, Rejection, Ts};
+use meridian_proto::{ChunkId, NodeId, Rejection, Ts};
 use tokio::sync::oneshot;
 
 use super::blind::BlindBasis;
@@ -19,7 +19,7 @@ use super::group_progress::GroupProgress;
 use super::placed_rows::{PlacedRows, UnitedBatch, unite};
 use super::{Inner, StatementStamp, Transaction, TransactionClient};
 use crate::data::is_dead;
-use crate::rounds::{GroupFailure, Verdict};
+use crate::rounds::{GroupFailure, RecordNodes, Verdict};
 use crate::view::CatalogView;
 
 /// Size of an insert that may join a group, for each chunk that it writes. More rows cost more than their commit. So
@@ -49,9 +49,12 @@ type GroupAnswer = Result<Option<Ts>, Rejection>;
 enum GroupKind {
     /// Inserts into one chunk, which commits them in one phase.
     OfChunk(ChunkId),
-    Prompt,
-    /// Inserts that need a late chunk (R66).
-    Late,
+    OfChunks {
+        /// Whether the inserts need a late chunk (R66).
+        is_late: bool,
+        /// The node of the commit record, if the inserts have no chunk with several replicas.
+        record_node: Option<NodeId>,
+    },
 }
 
 impl Transaction {
@@ -117,13 +120,17 @@ impl Inner {
         Some(QueueKey::Chunks { database: table.database, node, is_late: self.needs_late_chunk(parts) })
     }
 
-    /// A chunk may have become late while the member waited.
-    fn pick_group(&self, key: QueueKey, member: &Member) -> GroupKind {
-        match key {
-            QueueKey::Shard { .. } => GroupKind::OfChunk(member.parts[0].chunks[0].0.id),
-            QueueKey::Chunks { is_late, .. } if is_late || self.needs_late_chunk(&member.parts) => GroupKind::Late,
-            QueueKey::Chunks { .. } => GroupKind::Prompt,
+    fn pick_group(&self, key: QueueKey, member: &Member, record_nodes: &mut RecordNodes) -> GroupKind {
+        let QueueKey::Chunks { is_late, .. } = key else { return GroupKind::OfChunk(member.parts[0].chunks[0].0.id) };
+
+        let mut record_node = None;
+        if chunks_of(&member.parts).all(|chunk| chunk.in_sync.len() < 2) {
+            let primaries: Vec<NodeId> = chunks_of(&member.parts).map(|chunk| chunk.primary).collect();
+            record_node = Some(record_nodes.pick(&primaries));
         }
+
+        // A chunk may have become late while the member waited.
+        GroupKind::OfChunks { is_late: is_late || self.needs_late_chunk(&member.parts), record_node }
     }
 
     fn needs_late_chunk(&self, parts: &[PlacedRows]) -> bool {
@@ -150,7 +157,7 @@ impl Inner {
                 Err(_) => self.queues.late_chunks().note_overdue(progress.awaited(chunks), Instant::now()),
             }
         };
-        if kind == GroupKind::Prompt {
+        if matches!(kind, GroupKind::OfChunks { is_late: false, .. }) {
             self.queues.late_chunks().note_duration(progress.age());
         }
         ended
@@ -164,15 +171,19 @@ impl TransactionClient {
         let (round, members) = self.inner.queues.start_round(queue).await;
 
         let mut groups = BTreeMap::<GroupKind, Vec<Member>>::new();
+        let mut record_nodes = RecordNodes::default();
         for member in members.into_iter().filter(|member| !member.answer.is_closed()) {
-            groups.entry(self.inner.pick_group(key, &member)).or_default().push(member);
+            groups.entry(self.inner.pick_group(key, &member, &mut record_nodes)).or_default().push(member);
         }
 
         let round = Arc::new(round);
         let mut running = Vec::with_capacity(groups.len());
         for (kind, members) in groups {
             // The round's next members do not wait for chunks that they do not need.
-            let is_awaited = kind != GroupKind::Late || matches!(key, QueueKey::Chunks { is_late: true, .. });
+            let is_awaited = !matches!(
+                (key, kind),
+                (QueueKey::Chunks { is_late: false, .. }, GroupKind::OfChunks { is_late: true, .. })
+            );
             running.push(self.run_group(kind, members, is_awaited.then(|| Arc::clone(&round))));
         }
         drop(round);
@@ -212,7 +223,7 @@ impl TransactionClient {
         };
         let united = unite_members(members).map_err(|rejection| fail(rejection, BTreeMap::new()))?;
         let mut batches: Vec<TableBatch> = united.into_iter().map(|united| united.batch).collect();
-        put_safest_first(&mut batches, &self.inner.cluster.catalog.current());
+        put_record_chunk_first(&mut batches, kind, &self.inner.cluster.catalog.current());
         let chunks: Vec<ChunkId> = batches.iter().map(|batch| batch.write.chunk).collect();
         let has_keys = batches.iter().any(|batch| !batch.unique_keys.is_empty());
 
@@ -234,7 +245,7 @@ impl TransactionClient {
 
         let rejected_chunks = match kind {
             GroupKind::OfChunk(chunk) => BTreeMap::from([(chunk, rejection.clone())]),
-            GroupKind::Prompt | GroupKind::Late => progress.rejections(),
+            GroupKind::OfChunks { .. } => progress.rejections(),
         };
         let mut failure = fail(rejection, rejected_chunks);
         if has_keys && members.len() > 1 {
@@ -268,9 +279,12 @@ fn unite_members(members: &[Member]) -> Result<Vec<UnitedBatch>, Rejection> {
 }
 
 /// The first chunk gets the commit record. No member's outcome may depend on fewer replicas than its own rows have.
-fn put_safest_first(batches: &mut [TableBatch], view: &CatalogView) {
-    let replica_count = |batch: &TableBatch| view.chunk(batch.write.chunk).map_or(0, |chunk| chunk.in_sync.len());
-    if let Some(safest) = (0..batches.len()).min_by_key(|position| Reverse(replica_count(&batches[*position]))) {
+fn put_record_chunk_first(batches: &mut [TableBatch], kind: GroupKind, view: &CatalogView) {
+    let GroupKind::OfChunks { record_node, .. } = kind else { return };
+    let safety = |batch: &TableBatch| {
+        view.chunk(batch.write.chunk).map(|chunk| (chunk.in_sync.len(), Some(chunk.primary) == record_node))
+    };
+    if let Some(safest) = (0..batches.len()).min_by_key(|position| Reverse(safety(&batches[*position]))) {
         batches.swap(0, safest);
     }
 }

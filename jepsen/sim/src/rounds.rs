@@ -7,11 +7,11 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures::channel::oneshot;
-use futures::future::{join, join_all};
-use meridian_cluster::rounds::{GroupFailure, LateChunks, QueueEntry, RoundNumber, RoundQueue, Verdict};
+use futures::future::join_all;
+use meridian_cluster::rounds::{GroupFailure, LateChunks, QueueEntry, RecordNodes, RoundNumber, RoundQueue, Verdict};
 use meridian_engine::pace::executor::{TaskQueue, now, simulate, sleep};
 use meridian_engine::pace::{ShardSignal, wait_at_most};
-use meridian_proto::{ChunkId, Rejection};
+use meridian_proto::{ChunkId, NodeId, Rejection};
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
@@ -42,6 +42,8 @@ pub enum RoundBug {
     TakenKeysNotNamed,
     /// R66: inserts that need a late chunk share the rounds of the others.
     LateChunksIgnored,
+    /// R66: a commit record with one replica lies on a node that a member does not need.
+    RecordOnForeignNode,
 }
 
 /// The circumstances of a run, which its seed picks.
@@ -56,15 +58,18 @@ pub enum RoundLoad {
     RepeatingWriter,
     /// Any insert may have a taken key, a chunk may reject a write, and any answer may be lost.
     Faults,
+    /// Each chunk is alone on its node, and one node never answers a request to commit.
+    Unreplicated,
 }
 
-const LOADS: [RoundLoad; 6] = [
+const LOADS: [RoundLoad; 7] = [
     RoundLoad::LoneWriter,
     RoundLoad::Healthy,
     RoundLoad::Overloaded,
     RoundLoad::SlowChunk,
     RoundLoad::RepeatingWriter,
     RoundLoad::Faults,
+    RoundLoad::Unreplicated,
 ];
 
 struct SimInsert {
@@ -87,6 +92,15 @@ struct SimQueue {
     core: RefCell<RoundQueue<SimMember>>,
     changed: ShardSignal,
 }
+
+/// A running round, which ends when this is dropped.
+struct SimRound<'a> {
+    queue: &'a SimQueue,
+    number: RoundNumber,
+}
+
+/// Whether the members of a group need a late chunk, and the node of their commit record if that matters.
+type GroupKind = (bool, Option<NodeId>);
 
 struct SimWorld {
     load: RoundLoad,
@@ -121,7 +135,7 @@ pub fn run(seed: u64, bug: Option<RoundBug>) -> Result<RoundLoad, String> {
     let transactions_max = match load {
         RoundLoad::Healthy => INSERTS_EACH * 3 / 2,
         RoundLoad::Overloaded | RoundLoad::RepeatingWriter => INSERTS_EACH * 3,
-        RoundLoad::LoneWriter | RoundLoad::SlowChunk | RoundLoad::Faults => usize::MAX,
+        RoundLoad::LoneWriter | RoundLoad::SlowChunk | RoundLoad::Faults | RoundLoad::Unreplicated => usize::MAX,
     };
     let count = world.transaction_count.get();
     if count > transactions_max {
@@ -139,6 +153,9 @@ impl SimWorld {
             let started = now();
             let answer = self.insert(&insert).await;
             check_answer(&insert, &answer)?;
+            if self.load == RoundLoad::Unreplicated && writer.is_multiple_of(2) && answer.is_err() {
+                return Err(format!("writer {writer} has failed with a node that it does not need: {answer:?}"));
+            }
 
             let duration = now() - started;
             if self.load == RoundLoad::LoneWriter && duration > 2 * self.answer_time_max() {
@@ -157,7 +174,7 @@ impl SimWorld {
     fn make_insert(&self, writer: usize) -> SimInsert {
         let mut chunks: Vec<ChunkId> = (0..4).map(|_| ChunkId(1 + self.below(CHUNKS - 1))).collect();
         if !writer.is_multiple_of(2) {
-            chunks.push(FAULTY_CHUNK);
+            chunks.insert(0, FAULTY_CHUNK);
         }
         let has_taken_key = match self.load {
             RoundLoad::RepeatingWriter => writer == 0,
@@ -179,9 +196,9 @@ impl SimWorld {
         let entry = queue.core.borrow_mut().enter(member, INSERT_BYTES, self.patience(is_late), now());
         queue.changed.raise();
 
-        let mut round = None;
+        let mut _round = None;
         if let QueueEntry::Alone(number) = entry {
-            round = number;
+            _round = number.map(|number| SimRound { queue, number });
         } else {
             if entry == QueueEntry::First {
                 TaskQueue::Simulated.spawn(Rc::clone(self).run_round(is_late)).detach();
@@ -191,8 +208,7 @@ impl SimWorld {
             }
         }
 
-        let committed = self.commit(std::slice::from_ref(insert), None, false).await;
-        self.end_round(is_late, round);
+        let committed = self.commit(std::slice::from_ref(insert), insert.chunks[0], None, false).await;
         committed.map_err(|failure| failure.rejection)
     }
 
@@ -209,21 +225,30 @@ impl SimWorld {
             wait_at_most(changed, until - now()).await;
         }
 
-        let (round, members) = queue.core.borrow_mut().start(self.patience(is_late), now());
-        let (late, prompt) = members.into_iter().partition(|member| is_late || self.needs_late_chunk(&member.insert));
-        let (late_round, prompt_round) = if is_late { (Some(round), None) } else { (None, Some(round)) };
-        join(
-            self.run_group(late, true, late_round, early_floor),
-            self.run_group(prompt, false, prompt_round, early_floor),
-        )
-        .await;
+        let (number, members) = queue.core.borrow_mut().start(self.patience(is_late), now());
+        let mut groups = BTreeMap::<GroupKind, Vec<SimMember>>::new();
+        let mut record_nodes = RecordNodes::default();
+        for member in members {
+            let nodes: Vec<NodeId> = member.insert.chunks.iter().map(|chunk| NodeId(chunk.0)).collect();
+            let needs_own_node = self.load == RoundLoad::Unreplicated && self.bug != Some(RoundBug::RecordOnForeignNode);
+            let record_node = needs_own_node.then(|| record_nodes.pick(&nodes));
+            groups.entry((is_late || self.needs_late_chunk(&member.insert), record_node)).or_default().push(member);
+        }
+
+        let round = Rc::new(SimRound { queue, number });
+        let run_group = |(kind, members): (GroupKind, _)| {
+            self.run_group(kind, members, (kind.0 == is_late).then(|| Rc::clone(&round)), early_floor)
+        };
+        let running = join_all(groups.into_iter().map(run_group));
+        drop(round);
+        running.await;
     }
 
     async fn run_group(
         &self,
+        (is_late, record_node): GroupKind,
         mut members: Vec<SimMember>,
-        is_late: bool,
-        round: Option<RoundNumber>,
+        round: Option<Rc<SimRound<'_>>>,
         early_floor: Option<u64>,
     ) {
         let mut answer = None;
@@ -239,7 +264,8 @@ impl SimWorld {
             }
 
             let started = now();
-            let committed = self.commit(&inserts, early_floor, true).await;
+            let record_chunk = record_node.map_or(inserts[0].chunks[0], |node| ChunkId(node.0));
+            let committed = self.commit(&inserts, record_chunk, early_floor, true).await;
             if !is_late {
                 self.late_chunks.borrow_mut().note_duration(now() - started);
             }
@@ -252,7 +278,7 @@ impl SimWorld {
             }
         }
 
-        self.end_round(is_late, round);
+        drop(round);
         members.into_iter().for_each(|member| member.tell(Ok(answer)));
     }
 
@@ -284,6 +310,7 @@ impl SimWorld {
     async fn commit(
         &self,
         inserts: &[Rc<SimInsert>],
+        record_chunk: ChunkId,
         early_floor: Option<u64>,
         is_group: bool,
     ) -> Result<u64, Box<GroupFailure>> {
@@ -305,7 +332,11 @@ impl SimWorld {
         }
 
         sleep(self.answer_time()).await;
-        let is_lost = self.load == RoundLoad::Faults && self.below(10) == 0;
+        let is_lost = match self.load {
+            RoundLoad::Faults => self.below(10) == 0,
+            RoundLoad::Unreplicated => record_chunk == FAULTY_CHUNK,
+            _ => false,
+        };
         if !is_lost || self.below(2) == 0 {
             inserts.iter().for_each(|insert| insert.applied_count.update(|count| count + 1));
         }
@@ -339,14 +370,6 @@ impl SimWorld {
         Ok(())
     }
 
-    fn end_round(&self, is_late: bool, round: Option<RoundNumber>) {
-        let queue = &self.queues[usize::from(is_late)];
-        if let Some(round) = round {
-            queue.core.borrow_mut().end(round, now());
-            queue.changed.raise();
-        }
-    }
-
     fn needs_late_chunk(&self, insert: &SimInsert) -> bool {
         self.bug != Some(RoundBug::LateChunksIgnored)
             && self.late_chunks.borrow().has_any(insert.chunks.iter().copied(), now())
@@ -371,6 +394,13 @@ impl SimWorld {
 
     fn below(&self, end: u64) -> u64 {
         self.random.borrow_mut().random_range(0..end)
+    }
+}
+
+impl Drop for SimRound<'_> {
+    fn drop(&mut self) {
+        self.queue.core.borrow_mut().end(self.number, now());
+        self.queue.changed.raise();
     }
 }
 

@@ -24,6 +24,7 @@ mod clients;
 mod routines;
 mod common;
 mod commits;
+mod rounds;
 mod compatibility;
 mod complexity;
 mod compression;

@@ -25,6 +25,7 @@ fn each_planted_fault_of_rounds_is_caught() {
         (ErrorShared, "the error of another"),
         (TakenKeysNotNamed, "too many transactions"),
         (LateChunksIgnored, "a chunk that it does not need"),
+        (RecordOnForeignNode, "a node that it does not need"),
     ] {
         let is_caught = (0..SEEDS_MOST).any(|seed| run(seed, Some(bug)).is_err_and(|what| what.contains(harm)));
         assert!(is_caught, "{bug:?} is not caught");
