@@ -145,6 +145,8 @@ pub struct Transaction {
     has_buffered: bool,
     /// The last write batches, which the commit sends.
     unsent: Vec<bundles::EncodedWrite>,
+    /// Whether the next change is among the last write batches.
+    expects_commit: bool,
     /// The row that the last read has locked, and the snapshot since which that row is unchanged.
     locked_by_read: Option<(ChunkId, u64, Ts)>,
     /// The round of an insert that commits alone. Others form a group behind it.
@@ -216,6 +218,7 @@ impl TransactionClient {
             in_flight: Arc::new(Semaphore::new(IN_FLIGHT_KIB)),
             has_buffered: false,
             unsent: Vec::new(),
+            expects_commit: false,
             locked_by_read: None,
             round: None,
             progress: None,

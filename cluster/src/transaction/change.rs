@@ -200,6 +200,9 @@ impl Transaction {
             }
             writes.push(ChunkWrite { chunk, rows, deleted: part.deleted });
         }
+        if std::mem::take(&mut self.expects_commit) {
+            return self.leave_change_to_commit(writes, table.schema.version, stamp).await;
+        }
         self.start_batches(writes, table.schema.version, stamp).await?;
         self.wait_durable().await
     }

@@ -1,9 +1,11 @@
 //! Sends the last rows of a transaction in the way that costs its commit least: in one phase, at once, or together
 //! with the request to commit (R47).
 
-use meridian_proto::Rejection;
+use meridian_proto::rows::batch_bytes;
+use meridian_proto::{Rejection, SchemaVersion};
 
 use super::bundles::{BUNDLE_CHUNKS_MAX, TableBatch, encode_writes};
+use super::change::ChunkWrite;
 use super::{StatementStamp, Transaction};
 
 /// Size of the last rows up to which the commit record's shard waits for the other shards, to save a sync.
@@ -24,7 +26,32 @@ impl Transaction {
         {
             return self.write_in_one_phase(only, stamp).await;
         }
+        self.leave_to_commit(batches, bytes, stamp).await
+    }
 
+    /// Tells that only new rows and the commit follow the next change, which therefore need not be awaited.
+    pub fn expect_commit(&mut self) {
+        self.expects_commit = true;
+    }
+
+    pub(super) async fn leave_change_to_commit(
+        &mut self,
+        writes: Vec<ChunkWrite>,
+        schema_version: SchemaVersion,
+        stamp: StatementStamp,
+    ) -> Result<(), Rejection> {
+        let bytes = writes.iter().map(|write| batch_bytes(&write.rows)).sum();
+        let as_batch = |write| TableBatch { write, schema_version, unique_keys: Vec::new() };
+        self.leave_to_commit(writes.into_iter().map(as_batch).collect(), bytes, stamp).await
+    }
+
+    /// Registers write intents that nothing reads before the commit, and that the commit waits for.
+    async fn leave_to_commit(
+        &mut self,
+        batches: Vec<TableBatch>,
+        bytes: usize,
+        stamp: StatementStamp,
+    ) -> Result<(), Rejection> {
         // All shards work on a large batch at the same time.
         if batches.len() > BUNDLE_CHUNKS_MAX || bytes > KEPT_BYTES_MAX {
             return self.start_table_batches(batches, stamp).await;

@@ -94,6 +94,8 @@ pub(crate) struct ConstraintChecker {
     upserted_rows: BTreeMap<TableId, HashSet<u128>>,
     /// Whether the statement has locked the rows of its next change, which saves that change a request.
     pub has_locked_rows: bool,
+    /// Whether only the checked rows and the commit follow this check.
+    pub precedes_commit: bool,
     /// Deferred foreign keys of the open transaction; `None` without one.
     pub deferral: Option<DeferredConstraints>,
     /// `None` unless the statement has several parts.
@@ -153,6 +155,7 @@ impl WriteExecutor<'_> {
             key_search: KeySearch::Scan,
             has_conflicts: false,
             has_locked_rows: false,
+            precedes_commit: false,
             referenced: ReferencedKeys::default(),
             upserted_rows: BTreeMap::new(),
             replaced: self.host.transaction_mut().and_then(|open| open.replaced_mut().take()),

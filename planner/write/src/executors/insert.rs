@@ -74,6 +74,7 @@ impl WriteExecutor<'_> {
             return Box::pin(self.start_buffer(buffer, batch, context)).await;
         }
 
+        writer.has_one_batch = values.rows <= VALUES_BATCH_ROWS;
         for start in (0..values.rows).step_by(VALUES_BATCH_ROWS) {
             check(context.cancel)?;
             let rows = start..values.rows.min(start + VALUES_BATCH_ROWS);

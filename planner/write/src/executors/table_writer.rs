@@ -22,7 +22,7 @@ use super::executor::WriteExecutor;
 use super::returning::with_update_flags;
 use crate::keys::has_foreign_keys;
 use crate::parts::writer::{RowChecks, TableWriter, WrittenRows};
-use crate::plan::KeyCheck;
+use crate::plan::{ForeignKeyCheck, KeyCheck};
 
 /// Most referenced keys that are remembered as existing, 16 bytes each.
 const REFERENCED_MAX: usize = 1 << 20;
@@ -179,9 +179,14 @@ impl WriteExecutor<'_> {
         }
 
         let is_firing = self.is_firing();
+        let is_own_transaction = self.host.transaction().is_none();
 
         let mut checker =
             self.start_checker(writer.own.take(), &writer.catalog, writer.snapshot.command, &writer.cancel);
+        checker.precedes_commit = writer.has_one_batch
+            && writer.plan.commit.is_with_last_write()
+            && writer.plan.foreign_keys == ForeignKeyCheck::None
+            && is_own_transaction;
         let admitted = run_checks(&mut checker, writer, rows).await;
         if writer.checks.upsert.is_some() {
             self.host.note_free_keys(!checker.has_conflicts);

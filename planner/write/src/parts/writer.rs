@@ -29,6 +29,8 @@ pub struct TableWriter {
     pub checks: RowChecks,
     /// Number of rows that were inserted or updated.
     pub row_count: u64,
+    /// Whether no rows follow the first batch.
+    pub has_one_batch: bool,
     /// `None` without RETURNING and CHECK OPTION.
     pub results: Option<WrittenRows>,
     /// Transaction of this statement; `None` inside an open transaction, and before the first rows are checked or sent.
@@ -100,6 +102,7 @@ impl TableWriter {
             cancel: cancel.clone(),
             checks: RowChecks::default(),
             row_count: 0,
+            has_one_batch: false,
             results: None,
             own: None,
             state: WriterState::Fresh,

@@ -313,7 +313,7 @@ impl ConstraintChecker {
         conflicts: KeyConflicts,
         upsert: Option<&CompiledUpsert>,
     ) -> Result<Option<AdmittedRows>, SqlError> {
-        let KeyConflicts { by_key: holders, snapshot, .. } = conflicts;
+        let KeyConflicts { by_key: holders, snapshot, has_locked_rows } = conflicts;
         let format = Arc::clone(&self.environment.format);
         let upsert_at = upsert.zip(snapshot.as_ref());
         if let Some((upsert, snapshot)) = upsert_at {
@@ -365,6 +365,10 @@ impl ConstraintChecker {
             .filter_map(|(row, passes)| passes.then_some(row))
             .collect();
         tracker.remember(table, &changed, &format)?;
+        // Such an update keeps its keys and covers the whole batch, so no later search needs its rows.
+        if self.precedes_commit && has_locked_rows {
+            self.writes.expect_commit();
+        }
         Box::pin(self.apply(table, deleted, changed.clone(), snapshot)).await?;
         let mut order: BTreeMap<usize, _> = is_new.values().set_indices().map(|row| (row, (0, row))).collect();
         order.extend(chosen.into_iter().enumerate().map(|(at, row)| (verdict.offered[row] as usize, (1, at))));
