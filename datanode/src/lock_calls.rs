@@ -63,7 +63,8 @@ impl DataServiceState {
         if let Some(search) = search.filter(|_| response.is_locked) {
             let mut found = Box::pin(self.search_keys(&local, transaction, &search, bytes_max)).await?;
             if search.locks_rows && !is_read {
-                found.has_locked_rows = Box::pin(self.lock_found_rows(&local, transaction, mark, &search, &found)).await?;
+                found.has_locked_rows =
+                    Box::pin(self.lock_found_rows(&local, transaction, mark, &search, &found)).await?;
             }
             response.found = Some(found);
         }

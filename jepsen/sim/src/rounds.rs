@@ -230,7 +230,8 @@ impl SimWorld {
         let mut record_nodes = RecordNodes::default();
         for member in members {
             let nodes: Vec<NodeId> = member.insert.chunks.iter().map(|chunk| NodeId(chunk.0)).collect();
-            let needs_own_node = self.load == RoundLoad::Unreplicated && self.bug != Some(RoundBug::RecordOnForeignNode);
+            let needs_own_node =
+                self.load == RoundLoad::Unreplicated && self.bug != Some(RoundBug::RecordOnForeignNode);
             let record_node = needs_own_node.then(|| record_nodes.pick(&nodes));
             groups.entry((is_late || self.needs_late_chunk(&member.insert), record_node)).or_default().push(member);
         }

@@ -117,9 +117,11 @@ impl ConstraintChecker {
         let mut found = Vec::with_capacity(tables.len());
         for (probes, responses) in tables.iter().zip(by_table) {
             found.push(match take_conclusive(responses, probes.len()) {
-                Some(answers) => {
-                    KeyConflicts { by_key: collect_matches(probes, &answers)?, snapshot: Some(snapshot.clone()) }
-                }
+                Some(answers) => KeyConflicts {
+                    by_key: collect_matches(probes, &answers)?,
+                    snapshot: Some(snapshot.clone()),
+                    has_locked_rows: false,
+                },
                 None => Box::pin(self.find_now(probes)).await?,
             });
         }
