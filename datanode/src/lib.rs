@@ -53,6 +53,7 @@ mod maintenance;
 mod pending_rows;
 mod usage;
 mod key_checks;
+mod append_pacer;
 mod service;
 mod outcomes;
 mod endable;

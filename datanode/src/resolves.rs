@@ -40,6 +40,8 @@ impl DataServiceState {
     pub(crate) async fn write_with_outcomes(&self, mut request: wire::WriteManyRequest) -> wire::WriteManyResponse {
         let outcomes = std::mem::take(&mut request.outcomes);
         let mut are_logged = vec![false; outcomes.len()];
+        // Only a gateway that runs one round after the other has outcomes to carry.
+        let may_wait = !outcomes.is_empty() && request.decide.is_none();
         let mut appended = Vec::new();
         let appending = async {
             appended = self.append_outcomes(outcomes, true).await;
@@ -48,7 +50,7 @@ impl DataServiceState {
         let response = tokio::select! {
             biased;
             never = appending => never,
-            response = self.write_many(request) => response,
+            response = self.write_many(request, may_wait) => response,
         };
 
         for AppendedOutcome { position, resolve, logged } in appended {

@@ -23,6 +23,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 use tracing::debug;
 
+use crate::append_pacer::AppendPacer;
 use crate::bridge::{ShardHandle, ShardLane};
 use crate::identity::DataNodeIdentity;
 use crate::lock_queue::LockQueue;
@@ -64,6 +65,8 @@ pub(crate) struct DataServiceState {
     pub(crate) runtimes: Vec<Arc<RuntimeEnv>>,
     /// Room for writes of each shard, in units of [`WRITE_BYTES_UNIT`].
     write_bytes: Vec<Semaphore>,
+    /// One for each shard.
+    pub(crate) append_pacers: Vec<Arc<AppendPacer>>,
     /// One permit per shard, since a shard rewrites one chunk at a time. Further rewrites wait here, where they take no
     /// place of a scan.
     rewrites: Vec<Semaphore>,
@@ -96,6 +99,7 @@ impl DataService {
         let DataNodeIdentity { cluster: cluster_id, node, incarnation, .. } = *identity;
         let room = || Semaphore::new(WRITE_BYTES_MAX / WRITE_BYTES_UNIT);
         let write_bytes = roles.shards().iter().map(|_| room()).collect();
+        let append_pacers = roles.shards().iter().map(|_| Arc::default()).collect();
         let [rewrites, rounds] = [(); 2].map(|()| roles.shards().iter().map(|_| Semaphore::new(1)).collect());
         let draining = AtomicBool::new(false);
         let (renewals, locks) = (RenewalTracker::default(), Arc::clone(&roles.locks));
@@ -109,6 +113,7 @@ impl DataService {
             roles,
             runtimes,
             write_bytes,
+            append_pacers,
             rewrites,
             rounds,
             tier,

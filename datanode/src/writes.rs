@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures::FutureExt;
-use futures::future::{join, join_all};
+use futures::future::{OptionFuture, join, join_all};
 use meridian_engine::{
     AppendedWrite, CommitDecision, DecideTransaction, LocalDisk, ReplicaWrite, Shard, WriteAck, WriteMode,
 };
@@ -14,6 +14,7 @@ use tokio::sync::SemaphorePermit;
 use tokio::task::coop::unconstrained;
 use tokio::time::Instant;
 
+use crate::append_pacer::AppendPacer;
 use crate::bridge::ShardLane;
 use crate::floor;
 use crate::gates::GatePass;
@@ -24,6 +25,9 @@ use crate::replay_purges::purge_replayed;
 use crate::replica_roles::LocalChunk;
 use crate::request::{ChunkRef, DecideCall, WriteCall};
 use crate::service::{DataServiceState, commit_of};
+
+/// Size of a shard's share of a bundle up to which it may wait for others. More rows cost more than their sync.
+const PACED_BYTES_MAX: usize = 256 << 10;
 
 /// The part of an admitted write that stays with its caller.
 struct Admission<'a> {
@@ -72,7 +76,8 @@ impl DataServiceState {
         Ok(wire::WriteResponse { commit: commit.unwrap_or_default().0, max_read: max_read.0, row_count })
     }
 
-    pub(crate) async fn write_many(&self, request: wire::WriteManyRequest) -> wire::WriteManyResponse {
+    /// With `may_wait`, a shard holds small writes back until those of other gateways are acknowledged (R65).
+    pub(crate) async fn write_many(&self, request: wire::WriteManyRequest, may_wait: bool) -> wire::WriteManyResponse {
         let releases_locks = request.decide.as_ref().is_some_and(|decide| decide.releases_locks);
         let decide = self.admit_decision(request.decide).await;
         let (count, mut results, mut waiting) = (request.writes.len(), Vec::new(), Vec::new());
@@ -97,7 +102,8 @@ impl DataServiceState {
         }
         let jobs = by_shard.into_iter().map(|(shard, (positions, writes))| {
             let decide = decide.as_ref().filter(|(record_shard, _)| *record_shard == shard && writes.len() == count);
-            self.write_together(writes, decide.map(|(_, decide)| decide.clone())).map(|answer| (positions, answer))
+            let decide = decide.map(|(_, decide)| decide.clone());
+            self.write_together(writes, decide, may_wait).map(|answer| (positions, answer))
         });
         let (together, alone) = join(join_all(jobs), join_all(waiting)).await;
         let mut response = wire::WriteManyResponse::default();
@@ -181,12 +187,21 @@ impl DataServiceState {
         &self,
         writes: Vec<(Admission<'_>, ShardWrite)>,
         decide: Option<DecideTransaction>,
+        may_wait: bool,
     ) -> JobAnswer<WriteAck> {
         let (admissions, writes): (Vec<_>, Vec<_>) = writes.into_iter().unzip();
         let (shard, started) = (&admissions[0].local.shard, Instant::now());
         let deciding: Option<(ChunkId, TransactionId)> =
             decide.as_ref().map(|decide| (decide.chunk, decide.transaction));
-        let (attempts, decision) = match shard.call(ShardLane::Write, |shard| run_job(shard, writes, decide)).await {
+        let bytes: usize = writes.iter().map(|write| write.write.rows.len()).sum();
+        let is_paced = may_wait && bytes <= PACED_BYTES_MAX;
+        let pacer = is_paced.then(|| Arc::clone(&self.append_pacers[usize::from(shard.shard().0)]));
+
+        let job = |shard| async move {
+            let _wave = OptionFuture::from(pacer.as_deref().map(AppendPacer::join_wave)).await;
+            run_job(shard, writes, decide).await
+        };
+        let (attempts, decision) = match shard.call(ShardLane::Write, job).await {
             Ok(answer) => answer,
             Err(rejection) => {
                 return (vec![Err(rejection.clone()); admissions.len()], deciding.map(|_| Err(rejection)));
@@ -259,7 +274,7 @@ async fn run_job(
             shard.decide_behind(decide, &writes.iter().map(|write| write.write.chunk).collect::<Vec<_>>())
         });
     let attempts = join_all(writes.into_iter().zip(appended).map(|(write, appended)| write.finish(appended))).await;
-    Ok((attempts, futures::future::OptionFuture::from(decided).await))
+    Ok((attempts, OptionFuture::from(decided).await))
 }
 
 impl ShardWrite {
