@@ -12,7 +12,7 @@ use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_files::import::import_points;
 use meridian_planner_syntax::name::QualifiedName;
 pub use meridian_planner_write::executors::WrittenPoints;
-use meridian_planner_write::executors::{PointGrouping, PointLoad};
+use meridian_planner_write::executors::{CompletedRequest, PointGrouping, PointLoad};
 use meridian_planner_write::parts::rejections::is_about_row;
 use meridian_planner_write::parts::rows::RowMaker;
 use meridian_proto::catalog::Table;
@@ -23,6 +23,7 @@ use tracing::Instrument;
 
 use crate::dml::copy::CopyTarget;
 use crate::session::Session;
+use crate::statement_snapshot::StatementSnapshot;
 
 /// Points of one table that have the same columns. The batches of a table must be adjacent.
 pub struct PointBatch<'a> {
@@ -51,6 +52,8 @@ struct PointRequest<'a> {
     batches: &'a [PointBatch<'a>],
     unconfirmed: Option<&'a CatalogView>,
     cancel: &'a CancellationToken,
+    /// Whether an attempt has found a key taken or locked.
+    has_taken_keys: bool,
 }
 
 impl Session {
@@ -90,10 +93,9 @@ impl Session {
             self.begin_attempt(true, cancel);
 
             let span = self.statement_span();
-            let request = PointRequest { batches, unconfirmed, cancel };
-            let outcome = match caught(self.write_points(&request)).instrument(span).await {
-                Err(error) if error.is_conflict() || error.sqlstate.starts_with("42") => Ok(PointsOutcome::Outdated),
-                Err(error) if is_about_row(&error) => Ok(PointsOutcome::NeedsLoads),
+            let mut request = PointRequest { batches, unconfirmed, cancel, has_taken_keys: false };
+            let outcome = match caught(self.write_points(&mut request)).instrument(span).await {
+                Err(error) if error.is_conflict() => Ok(PointsOutcome::Outdated),
                 outcome => outcome,
             };
 
@@ -106,8 +108,18 @@ impl Session {
         })
     }
 
-    async fn write_points(&mut self, request: &PointRequest<'_>) -> Result<PointsOutcome, SqlError> {
-        let PointRequest { batches, unconfirmed, cancel } = *request;
+    /// The first attempt is blind (R63). A second one takes a snapshot, if the points or their tables need one.
+    async fn write_points(&mut self, request: &mut PointRequest<'_>) -> Result<PointsOutcome, SqlError> {
+        self.begin_blind(true);
+        let outcome = self.attempt_points(request).await.or_else(leave_to_caller);
+        if let Some(outcome) = self.end_blind(outcome, request.cancel).await? {
+            return Ok(outcome);
+        }
+        self.attempt_points(request).await.or_else(leave_to_caller)
+    }
+
+    async fn attempt_points(&mut self, request: &mut PointRequest<'_>) -> Result<PointsOutcome, SqlError> {
+        let PointRequest { batches, unconfirmed, cancel, .. } = *request;
         let locks = || batches.iter().map(|batch| (batch.table.id, LockMode::RowExclusive)).collect();
         let (snapshot, catalog, ()) = self.snapshot_with_locks(|_, _| ((), locks()), cancel).await?;
         if unconfirmed.is_some_and(|view| !view.has_definitions_of(&snapshot.view)) {
@@ -131,25 +143,52 @@ impl Session {
             loads.push(PointLoad { maker, rows, convert, identity_count, may_skip_rows });
         }
 
-        let grouping = self.write_executor().plan_points(&loads, &catalog)?;
-        if grouping == PointGrouping::Apart {
-            return Ok(PointsOutcome::NeedsLoads);
+        match self.write_executor().plan_points(&loads, &catalog)? {
+            PointGrouping::Blind => {}
+            PointGrouping::Together => self.stop_blind()?,
+            PointGrouping::Apart => return Ok(PointsOutcome::NeedsLoads),
         }
 
         let mut completed = self.write_executor().complete_points(&loads, &catalog, cancel)?;
-        let mut is_committed = !completed.has_rows();
-        if !is_committed {
-            let own = self.gateway.begin(self.pid);
-            is_committed = self.write_executor().commit_new_points(own, &completed, &snapshot).await?;
+        if !self.commit_completed(&mut completed, &snapshot, request).await? {
+            return Ok(PointsOutcome::NeedsLoads);
         }
-        if !is_committed {
-            is_committed = self.write_executor().commit_merged_points(&mut completed, &snapshot, false).await?;
+        Ok(PointsOutcome::Committed(completed.into_written()))
+    }
+
+    /// Returns false, with nothing written, if the batches must be written one after the other.
+    async fn commit_completed(
+        &mut self,
+        completed: &mut CompletedRequest<'_>,
+        snapshot: &StatementSnapshot,
+        request: &mut PointRequest<'_>,
+    ) -> Result<bool, SqlError> {
+        if !completed.has_rows() {
+            // No commit would confirm the view by which all rows are bad.
+            self.stop_blind()?;
+            return Ok(true);
         }
 
-        let outcome =
-            if is_committed { PointsOutcome::Committed(completed.into_written()) } else { PointsOutcome::NeedsLoads };
-        Ok(outcome)
+        // A snapshot from before a key was found taken may lack its row.
+        let is_recent = request.has_taken_keys;
+        if !request.has_taken_keys {
+            if self.write_executor().commit_new_points(completed, snapshot).await? {
+                return Ok(true);
+            }
+            request.has_taken_keys = true;
+        }
+
+        self.stop_blind()?;
+        self.write_executor().commit_merged_points(completed, snapshot, is_recent).await
     }
+}
+
+/// The caller's checks and loads find the batch or the row that an error is about, and skip it if they may.
+fn leave_to_caller(error: SqlError) -> Result<PointsOutcome, SqlError> {
+    if error.sqlstate.starts_with("42") {
+        return Ok(PointsOutcome::Outdated);
+    }
+    if is_about_row(&error) { Ok(PointsOutcome::NeedsLoads) } else { Err(error) }
 }
 
 /// `None` if a name means another definition than the one that its rows were made for.

@@ -180,8 +180,10 @@ impl RelayedCluster {
         let address = self.nodes[node].grpc_address();
 
         match way {
-            "lines" => {
-                let body = self.lines(request.parse().expect("a number of tables"), second);
+            "lines" | "repeated" | "changed" => {
+                let second = if way == "lines" { second } else { 0 };
+                let value = if way == "changed" { self.step } else { 0 };
+                let body = self.lines(request.parse().expect("a number of tables"), second, value);
                 post(address, "/write?precision=s".to_owned(), "", body.into_bytes()).boxed()
             }
             "remote" => post(
@@ -220,11 +222,11 @@ impl RelayedCluster {
     }
 
     /// The tables share the periods, so that any request has about the same number of chunks.
-    fn lines(&self, table_count: usize, second: usize) -> String {
+    fn lines(&self, table_count: usize, second: usize, value: usize) -> String {
         let mut lines = String::new();
         for table in 0..table_count {
             for (time, series) in points(self.periods.div_ceil(table_count), second) {
-                writeln!(lines, "m{table_count}_{table},host=h{series} used=1.5 {time}").unwrap();
+                writeln!(lines, "m{table_count}_{table},host=h{series} used={value} {time}").unwrap();
             }
         }
         lines

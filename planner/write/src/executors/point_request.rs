@@ -6,7 +6,7 @@ use std::sync::Arc;
 use arrow::array::RecordBatch;
 use arrow::compute::concat_batches;
 use futures::future::BoxFuture;
-use meridian_cluster::{TableRows, Transaction};
+use meridian_cluster::TableRows;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_proto::catalog::Table;
@@ -36,11 +36,12 @@ pub struct PointLoad<'a> {
     pub may_skip_rows: bool,
 }
 
-/// How the loads of a request can be written. A later variant is slower.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+/// How the loads of a request can be written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PointGrouping {
     /// Together, and nothing depends on the snapshot as long as all points are new.
     Blind,
+    /// Together, at a snapshot.
     Together,
     /// One after the other, since a trigger, a routine or a foreign key could tell the difference.
     Apart,
@@ -124,10 +125,9 @@ impl WriteExecutor<'_> {
         Ok(CompletedRequest { loads: completed, catalog, cancel })
     }
 
-    /// Commits all rows as new ones in `own`. Returns false, with nothing written, if a key is taken or locked.
+    /// Commits all rows as new ones. Returns false, with nothing written, if a key is taken or locked.
     pub fn commit_new_points<'a>(
         &'a mut self,
-        own: Transaction,
         request: &'a CompletedRequest<'_>,
         snapshot: &'a StatementSnapshot,
     ) -> BoxFuture<'a, Result<bool, SqlError>> {
@@ -136,7 +136,7 @@ impl WriteExecutor<'_> {
                 |load: &CompletedLoad| TableRows { table: Arc::clone(load.table()), rows: load.rows.clone() };
             let inserts: Vec<_> = request.loads.iter().map(as_insert).collect();
 
-            let is_committed = own.commit_inserts(&inserts, snapshot.stamp()).await?;
+            let is_committed = self.host.begin_writes().commit_inserts(&inserts, snapshot.stamp()).await?;
             if is_committed {
                 self.count_new_points(request);
             }
