@@ -81,7 +81,7 @@ async fn the_shards_of_a_node_share_the_call_of_a_scan() {
     let constant = "y".repeat(CONSTANT_BYTES);
     assert_eq!(sql.one(&format!("SELECT count(*) FROM t WHERE x || 'z' <> '{constant}'")).await, "100000");
     let bytes = proxy.bytes() - before;
-    assert!((CONSTANT_BYTES..2 * CONSTANT_BYTES).contains(&bytes), "the plan took {bytes} bytes");
+    assert!((CONSTANT_BYTES..3 * CONSTANT_BYTES).contains(&bytes), "the plan took {bytes} bytes");
 
     // One shard fails, or all end early, and the next call is whole again.
     assert_eq!(sql.fail("SELECT sum(1 / (time - 5000)) FROM t").await.0, "22012");

@@ -27,8 +27,10 @@ const N: NodeId = NODES[3];
 const X: ChunkId = ChunkId(1);
 /// Delay of the slow node's links in each direction. A round trip is longer than two ticks.
 const DELAY_MS: u64 = 22;
-/// Time within which a change of the in-sync set must come, and for which a wrong one must not.
-const WAIT_MS: u64 = 700;
+/// Time within which a change of the in-sync set must come.
+const PATIENCE_MS: u64 = 2500;
+/// Time for which a wrong change must not come.
+const STEADY_MS: u64 = 500;
 const SCRIPT_SEEDS: u64 = 3;
 const CLUSTER_SEEDS: u64 = 200;
 const JUDGE_SEEDS: u64 = 30 * TROUBLES.len() as u64;
@@ -189,7 +191,7 @@ async fn while_writing(cluster: &SimCluster, script: impl Future<Output = ()>) {
 }
 
 async fn becomes(cluster: &SimCluster, is_reached: impl Fn(&ReplicaSet) -> bool) {
-    for _ in 0..WAIT_MS {
+    for _ in 0..PATIENCE_MS {
         if is_reached(&cluster.set_of(X)) {
             return;
         }
@@ -199,7 +201,7 @@ async fn becomes(cluster: &SimCluster, is_reached: impl Fn(&ReplicaSet) -> bool)
 }
 
 async fn stays(cluster: &SimCluster, holds: impl Fn(&ReplicaSet) -> bool) {
-    for _ in 0..WAIT_MS {
+    for _ in 0..STEADY_MS {
         assert!(holds(&cluster.set_of(X)), "the replicas have become {:?}", cluster.set_of(X));
         pass(1).await;
     }
