@@ -16,6 +16,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let descriptors = protox::compile(files, ["proto"])?;
     tonic_prost_build::configure()
         .bytes(".meridian.v1.WriteRequest.rows")
+        .bytes(".meridian.v1.DeletedRows.successors")
+        .bytes(".meridian.v1.FoundSuccessors.rows")
         .bytes(".meridian.v1.ScanResponse.batch")
         .bytes(".meridian.v1.SoughtKeys.values")
         .bytes(".meridian.v1.KeyMatches.rows")

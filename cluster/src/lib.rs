@@ -57,7 +57,7 @@ pub use seal::SealOutcome;
 pub use shared_scans::SharedScans;
 pub use transaction::{
     BlindBasis, ChunkLockSet, CommitError, LockMark, PendingDdlGuard, SingleChange, TableRows, Transaction,
-    TransactionClient, rows_to_lock,
+    TransactionClient, names_successors, rows_to_lock,
 };
 pub use view::{CatalogView, sequence_reached};
 pub use wait_for_graph::WaitForGraph;

@@ -1,5 +1,6 @@
 //! The locks of a row in each mode (R57). They are hashes: of the row's values, of each plain key, and of each such
-//! key as referenced. One request takes all of them or none.
+//! key as referenced. In a table without a plain key, the values are what is referenced (R60). One request takes all of
+//! them or none.
 
 use std::sync::Arc;
 
@@ -72,9 +73,12 @@ impl RowLockMode {
     /// The locks of rows with these hashes and keys.
     ///
     /// # Panics
-    /// For FOR KEY SHARE of a row without any key. Nothing ties its versions together, so it needs FOR SHARE.
+    /// For FOR KEY SHARE of a row with a NULL in each key. Nothing ties its versions together, so it needs FOR SHARE.
     #[must_use]
     pub fn locks(self, rows: &[u128], keys: &[KeyColumn]) -> RowLocks {
+        if keys.is_empty() {
+            return self.locks_without_keys(rows);
+        }
         if self == Self::ForKeyShare {
             assert!((0..rows.len()).all(|row| has_key(keys, row)), "FOR KEY SHARE would leave a row unlocked");
             let hashes = keys.iter().flatten().flatten().map(|key| as_referenced(*key) as u64).collect();
@@ -97,6 +101,16 @@ impl RowLockMode {
             }
         }
         RowLocks { hashes, per_row }
+    }
+
+    fn locks_without_keys(self, rows: &[u128]) -> RowLocks {
+        if self == Self::ForKeyShare {
+            return RowLocks { hashes: rows.iter().copied().map(key_share_lock).collect(), per_row: 0 };
+        }
+        if !self.locks_references() {
+            return RowLocks { hashes: rows.iter().map(|row| *row as u64).collect(), per_row: 1 };
+        }
+        RowLocks { hashes: rows.iter().flat_map(|row| [*row as u64, key_share_lock(*row)]).collect(), per_row: 2 }
     }
 }
 
@@ -122,6 +136,17 @@ pub fn hash_plain_keys(table: &Table, rows: &RecordBatch) -> Result<Vec<KeyColum
         keys.push(hashes.map_err(|error| Rejection::Protocol(format!("could not hash a key: {error}")))?);
     }
     Ok(keys)
+}
+
+/// The lock of FOR KEY SHARE on one version of a row, in a table without a plain key.
+#[must_use]
+pub fn key_share_lock(row: u128) -> u64 {
+    as_referenced(row) as u64
+}
+
+#[must_use]
+pub fn has_plain_key(table: &Table) -> bool {
+    table.constraints.iter().any(|constraint| constraint.key().is_some_and(|key| key.is_plain()))
 }
 
 #[must_use]

@@ -39,6 +39,7 @@ use std::time::Duration;
 
 use arrow::array::RecordBatch;
 pub use blind::BlindBasis;
+pub use change::names_successors;
 use futures::future::join_all;
 pub use lock_marks::LockMark;
 pub use locks::{ChunkLockSet, rows_to_lock};

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use arrow::array::{AsArray, RecordBatch};
 use arrow::compute::{concat_batches, filter_record_batch};
-use arrow::datatypes::SchemaRef;
+use arrow::datatypes::{Schema, SchemaRef};
 use datafusion::execution::memory_pool::MemoryReservation;
 use futures::future::join_all;
 use futures::stream;
@@ -153,7 +153,7 @@ impl Change {
         match self.results.next().await? {
             Some(ScanPart::Rows(rows)) if self.phase == Phase::Picking => {
                 let bytes = batch_bytes(&project(&rows, &self.layout.new_columns)?)
-                    + batch_bytes(&project(&rows, &identity_positions(&self.table))?)
+                    + batch_bytes(&project(&rows, &shed_positions(&self.table, &self.layout))?)
                     + rows.num_rows() * DELETED_ROW_BYTES;
                 self.queue(&rows, bytes);
             }
@@ -271,7 +271,7 @@ impl CollectedRows {
             let times = numbers_of_times(rows.column(time)).map_err(malformed)?;
             self.cover.extend(TimeCover::of(&times).ranges());
         }
-        self.identities.push(project(rows, &identity_positions(table))?);
+        self.identities.push(project(rows, &shed_positions(table, layout))?);
         if !layout.new_columns.is_empty() {
             self.inserted.push(project(rows, &layout.new_columns)?);
             self.replaced_count += rows.num_rows();
@@ -292,10 +292,17 @@ impl CollectedRows {
 
         let schema = table.schema.arrow();
         let inserted = encode_rows(&concatenate(&inserted, &schema)?)?;
-        let positions: Vec<usize> = identity_positions(table).into_iter().map(|at| at as usize).collect();
-        let identities = concatenate(&identities, &Arc::new(schema.project(&positions).map_err(malformed)?))?;
+        let of_identities = identities.first().map_or_else(|| Arc::new(Schema::empty()), RecordBatch::schema);
+        let identities = concatenate(&identities, &of_identities)?;
         Ok(PendingRows { deleted, inserted, locks, hashes, replaced_count, identities, schema })
     }
+}
+
+/// The columns that the gateway gets of a changed row. Without a key it needs those that it was sent for RETURNING, to
+/// take them back.
+fn shed_positions(table: &Table, layout: &wire::RowChange) -> Vec<u32> {
+    let identity = identity_positions(table);
+    if identity.is_empty() { layout.returned.clone() } else { identity }
 }
 
 /// The columns of the primary key, or else of the first unique key of plain columns. The gateway expects these (R20).

@@ -28,12 +28,13 @@ const RECALL_WAIT: Duration = Duration::from_secs(5);
 type FirstSeen = HashMap<(ChunkId, TransactionId), Instant>;
 
 impl DataService {
-    /// Ends abandoned transactions for as long as the node runs.
-    pub async fn resolve_for_ever(self) {
+    /// Ends abandoned transactions for as long as the node runs, and forgets the changes older than `history`.
+    pub async fn resolve_for_ever(self, history: Duration) {
         let mut first_seen = FirstSeen::new();
         loop {
             tokio::time::sleep(LOOK_EVERY).await;
             self.0.resolve_once(&mut first_seen).await;
+            self.0.successions.forget_older_than(history);
         }
     }
 }

@@ -8,6 +8,7 @@
 //! deleted (`retire`). Transactions that gateways leave open are ended (`renewals`, `intent_resolver`); until then they
 //! may hold `locks`. `orders` sends heartbeats to meta's leader and deletes chunks that the catalog no longer lists. An
 //! UPDATE or DELETE is a scan whose rows stay here (`changes`), as `pending_rows` that the gateway locks and writes.
+//! Recent `successions` of rows let `successor_searches` find the new versions of rows that have no key.
 //! `replication` connects the replicas of a chunk on different nodes. The `watchdog` notices a hung shard or disk.
 //! Shards read old chunks from the `tier`; `tiering` moves them there, and deletes the objects that nobody needs.
 //! Before an orderly stop, the `handover` gives the chunks to their in-sync replicas. Shards learn of the tables' keys
@@ -24,6 +25,7 @@ mod watchdog;
 mod locks;
 mod lock_queue;
 mod lock_drain;
+mod successions;
 mod request;
 mod gates;
 mod readers;
@@ -60,6 +62,7 @@ mod endable;
 mod reads;
 mod changes;
 mod key_searches;
+mod successor_searches;
 mod lock_calls;
 mod replay_purges;
 mod writes;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use meridian_engine::{ReplicaWrite, Shard};
+use meridian_proto::row_hash::pack_hashes;
 use meridian_proto::{Rejection, TransactionId, wire};
 use tokio::time::Instant;
 
@@ -55,6 +56,8 @@ impl DataServiceState {
             self.locks.wait_open(call.chunk.chunk, transaction).await;
         }
         let local = self.local_chunk(call.version, call.chunk).await?;
+        let chunk = call.chunk;
+        let successor_search = call.successor_search.take();
         let mut response = if is_read {
             wire::LockResponse { is_locked: true, ..Default::default() }
         } else {
@@ -67,6 +70,12 @@ impl DataServiceState {
                     Box::pin(self.lock_found_rows(&local, transaction, mark, &search, &found)).await?;
             }
             response.found = Some(found);
+        }
+        if response.is_locked
+            && let Some((search, snapshot)) = successor_search
+        {
+            let searching = self.search_successors(&local, chunk, transaction, snapshot, &search, bytes_max);
+            response.successors = Some(Box::pin(searching).await?);
         }
         Ok(response)
     }
@@ -95,8 +104,11 @@ impl DataServiceState {
         }
         let deadline = Instant::now() + call.wait;
         // The write intents are awaited first: their transactions may need further locks to finish.
-        let mut locked =
-            if call.wanted.all { self.wait_for_intents(local, transaction, deadline).await? } else { LockAttempt::Yes };
+        let mut locked = if call.awaits_intents {
+            self.wait_for_intents(local, transaction, deadline).await?
+        } else {
+            LockAttempt::Yes
+        };
         if locked == LockAttempt::Yes {
             locked = self.acquire(local, &call, deadline).await?;
         }
@@ -113,7 +125,9 @@ impl DataServiceState {
         let changed = find_changed(local, &call).await?;
         let mut response = self.report_changed(&call, &changed)?;
         if let Some(id) = call.portion {
-            response.shed_rows = self.pending.shed((transaction, chunk.chunk, id), &changed)?.into();
+            let shed = self.pending.shed((transaction, chunk.chunk, id), &changed)?;
+            response.changed = pack_hashes(shed.hashes);
+            response.shed_rows = shed.rows.into();
         }
         if call.wants_time_max {
             response.time_max = Some(time_max(local, chunk).await?);
@@ -136,7 +150,7 @@ impl DataServiceState {
             return Err(row_changed());
         }
 
-        response.changed = changed.iter().flat_map(|hash| hash.to_le_bytes()).collect();
+        response.changed = pack_hashes(changed.iter().copied());
         Ok(response)
     }
 

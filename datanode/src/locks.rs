@@ -5,8 +5,10 @@ use std::collections::{HashMap, HashSet};
 use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use meridian_cluster::row_locks::key_share_lock;
 pub use meridian_engine::locks::{LockHashes, RequestedLocks};
 use meridian_engine::locks::{LockTable, WaitId};
+use meridian_engine::successors::RowHashes;
 use meridian_proto::{ChunkId, Epoch, Rejection, TransactionId};
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -238,6 +240,26 @@ impl NodeLocks {
         self.released.notify_waiters();
     }
 
+    /// See [`LockTable::pass_on_shares`].
+    pub fn pass_on_shares(&self, chunk: ChunkId, replaced: &[(u64, u64)]) {
+        self.lock().pass_on_shares(chunk, replaced);
+    }
+
+    pub fn has_other_sharers(&self, chunk: ChunkId, transaction: TransactionId) -> bool {
+        self.lock().has_other_sharers(chunk, transaction)
+    }
+
+    /// Those of some rows without a key on which the transaction has no lock of FOR KEY SHARE.
+    pub fn find_unshared(&self, chunk: ChunkId, transaction: TransactionId, mut rows: RowHashes) -> RowHashes {
+        let table = self.lock();
+        rows.retain(|row| !table.shares(chunk, transaction, key_share_lock(*row)));
+        rows
+    }
+
+    pub fn holders_in(&self, chunk: ChunkId) -> Vec<TransactionId> {
+        self.lock().holders_in(chunk).collect()
+    }
+
     fn is_closed(&self, table: &LockTable, chunk: ChunkId, transaction: TransactionId) -> bool {
         self.closed().get(&chunk).is_some_and(|to| match to {
             LockClosure::ToNewcomers(closed_at) => {
@@ -426,4 +448,45 @@ impl NodeLocks {
 
 pub fn lost_locks() -> Rejection {
     Rejection::Aborted("its locks were lost when a data node restarted or a chunk got another primary".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+    use std::time::Duration;
+
+    use futures::FutureExt;
+    use meridian_proto::{ProducerId, Sequence};
+
+    use super::*;
+
+    const CHUNK: ChunkId = ChunkId(1);
+
+    fn id(sequence: u64) -> TransactionId {
+        TransactionId { producer: ProducerId(1), sequence: Sequence(sequence) }
+    }
+
+    #[tokio::test]
+    async fn a_request_that_yields_to_a_claim_goes_on_when_the_claim_expires() {
+        let locks = NodeLocks::default();
+        let deadline = Instant::now() + Duration::from_secs(3600);
+        let shared = RequestedLocks { shared: vec![1], ..RequestedLocks::default() };
+        let exclusive = RequestedLocks { exclusive: vec![1], ..RequestedLocks::default() };
+
+        assert!(locks.try_acquire(CHUNK, id(1), &shared, None));
+        let mut claimant = locks.waiter(id(2));
+        let mut claiming = pin!(claimant.acquire(CHUNK, &exclusive, false, deadline));
+        assert!(claiming.as_mut().now_or_never().is_none());
+
+        assert!(locks.try_acquire(CHUNK, id(3), &shared, None));
+        locks.release(id(1));
+        let overtaken_at = Instant::now();
+        assert!(claiming.as_mut().now_or_never().is_none());
+
+        // Nothing is released, so only the claim's timer can wake this request.
+        let mut latecomer = locks.waiter(id(4));
+        let granted = tokio::time::timeout(Duration::from_secs(60), latecomer.acquire(CHUNK, &shared, false, deadline));
+        assert_eq!(granted.await.unwrap().unwrap(), LockAttempt::Yes);
+        assert!(overtaken_at.elapsed() >= Duration::from_millis(250));
+    }
 }

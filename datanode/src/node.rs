@@ -252,7 +252,7 @@ impl DataNode {
             keep(&failures, "heartbeats", reporter.run()),
             keep(&failures, "measurements", meter.run(newest_pace)),
             keep(&failures, "handovers", Arc::clone(&handover).follow_orders(orders)),
-            keep(&failures, "intent resolution", service.clone().resolve_for_ever()),
+            keep(&failures, "intent resolution", service.clone().resolve_for_ever(history)),
             keep(&failures, "removal of chunks", ReplicaSweeper { node, cluster: cluster.clone(), roles, sweep }.run()),
             tokio::spawn(watch_catalog(cluster, node, incarnation, failures)),
         ];

@@ -20,6 +20,7 @@ use tokio::sync::oneshot;
 
 use crate::locks::RequestedLocks;
 use crate::request::DeletedRowsAtSnapshot;
+use crate::successions::ReplacedRows;
 
 /// Memory of running changes for each shard. It suffices for full rounds of some thirty statements.
 const SHARD_BYTES_MAX: usize = 256 << 20;
@@ -37,10 +38,19 @@ pub struct PendingRows {
     pub hashes: Vec<u128>,
     /// Number of the new versions, which are the first rows of `inserted`; 0 for a DELETE.
     pub replaced_count: usize,
-    /// The columns by which the gateway follows a changed row. A table without a key has none.
+    /// The columns by which the gateway follows a changed row. In a table without a key, those for RETURNING.
     pub identities: RecordBatch,
     /// The schema of `inserted`.
     pub schema: SchemaRef,
+}
+
+/// The changed rows that a portion's write leaves out.
+#[derive(Default)]
+pub struct ShedRows {
+    /// Equal rows are listed once each.
+    pub hashes: Vec<u128>,
+    /// Their part of [`PendingRows::identities`], encoded. Empty if that has no columns.
+    pub rows: Bytes,
 }
 
 /// The rows that the write of a portion deletes and adds.
@@ -48,6 +58,8 @@ pub struct PendingRows {
 struct PortionWrite {
     deleted: Option<Arc<DeletedRows>>,
     inserted: Bytes,
+    /// The hashes of the found rows that the write lacks.
+    shed: HashSet<u128>,
 }
 
 struct Entry {
@@ -85,7 +97,7 @@ impl PendingRowsStore {
         let key = (transaction, chunk, self.next.fetch_add(1, Ordering::Relaxed));
         let (sender, removed) = oneshot::channel();
         let deleted = pending.deleted.as_ref().map(|(rows, _)| Arc::clone(rows));
-        let write = PortionWrite { deleted, inserted: pending.inserted.clone() };
+        let write = PortionWrite { deleted, inserted: pending.inserted.clone(), shed: HashSet::new() };
         self.lock().insert(key, Entry { found: Arc::new(pending), write, _removed: sender });
         (key, removed)
     }
@@ -97,19 +109,34 @@ impl PendingRowsStore {
         Ok((RequestedLocks { exclusive: hashes, per_row, ..RequestedLocks::default() }, pending.deleted.clone()))
     }
 
-    /// Leaves changed rows out of a portion's write, and returns their identities, encoded (R20). A repeated request
+    /// Leaves changed rows out of a portion's write, and returns them (R20). A repeated request
     /// starts from all found rows again, so it reports every row that the write will lack.
-    pub fn shed(&self, key: PendingKey, changed: &[u128]) -> Result<Bytes, Rejection> {
+    pub fn shed(&self, key: PendingKey, changed: &[u128]) -> Result<ShedRows, Rejection> {
         let found = self.get(key)?;
         let changed: HashSet<u128> = changed.iter().copied().collect();
         let write = found.without(&changed)?;
         self.lock().get_mut(&key).ok_or_else(|| lost(key))?.write = write;
 
-        if changed.is_empty() || found.identities.num_columns() == 0 {
-            return Ok(Bytes::new());
+        if changed.is_empty() {
+            return Ok(ShedRows::default());
+        }
+
+        let hashes = found.hashes.iter().copied().filter(|hash| changed.contains(hash)).collect();
+        if found.identities.num_columns() == 0 {
+            return Ok(ShedRows { hashes, rows: Bytes::new() });
         }
         let is_changed: BooleanArray = found.hashes.iter().map(|hash| Some(changed.contains(hash))).collect();
-        Ok(encode_rows(&filter_record_batch(&found.identities, &is_changed).map_err(misfit)?)?)
+        let rows = encode_rows(&filter_record_batch(&found.identities, &is_changed).map_err(misfit)?)?;
+        Ok(ShedRows { hashes, rows })
+    }
+
+    /// The rows that a portion's write replaces (R60); `None` if it is lost, or deletes nothing.
+    pub fn replaced(&self, key: PendingKey) -> Option<ReplacedRows> {
+        let (found, write) = self.lock().get(&key).map(|entry| (Arc::clone(&entry.found), entry.write.clone()))?;
+        write.deleted.as_ref()?;
+
+        let old = found.hashes.iter().copied().filter(|hash| !write.shed.contains(hash)).collect();
+        Some(ReplacedRows { old, new: (found.replaced_count > 0).then_some(write.inserted) })
     }
 
     /// Gives a write its pending rows. Returns false if they are lost, or written already.
@@ -139,7 +166,7 @@ impl PendingRows {
     fn without(&self, changed: &HashSet<u128>) -> Result<PortionWrite, Rejection> {
         let mut deleted = self.deleted.as_ref().map(|(rows, _)| Arc::clone(rows));
         if changed.is_empty() {
-            return Ok(PortionWrite { deleted, inserted: self.inserted.clone() });
+            return Ok(PortionWrite { deleted, inserted: self.inserted.clone(), shed: HashSet::new() });
         }
 
         if let Some(all) = deleted.take() {
@@ -154,7 +181,7 @@ impl PendingRows {
         let is_outdated = |row: usize| row < self.replaced_count && changed.contains(&self.hashes[row]);
         let is_kept: BooleanArray = (0..inserted.num_rows()).map(|row| Some(!is_outdated(row))).collect();
         let inserted = encode_rows(&filter_record_batch(&inserted, &is_kept).map_err(misfit)?)?;
-        Ok(PortionWrite { deleted, inserted })
+        Ok(PortionWrite { deleted, inserted, shed: changed.clone() })
     }
 }
 

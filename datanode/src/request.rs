@@ -3,12 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use datafusion::physical_plan::ExecutionPlan;
 use meridian_cluster::{MaintenanceKind, PlanObject};
 use meridian_engine::{DecideTransaction, DeletedRows, ReplicaWrite, ResolvedSequences, WriteMode};
 use meridian_fragment::{BARE_VERSION, SharedFragment, decode, decode_bare, fragment_version, leaf_of, leaves_of};
 use meridian_proto::compression::Compression;
 use meridian_proto::convert::ConvertError;
+use meridian_proto::row_hash::unpack_hashes;
 use meridian_proto::{
     CatalogVersion, ChunkId, CommandId, Epoch, Rejection, SchemaVersion, Sequence, ShardId, TransactionId, Ts,
     WIRE_VERSION, wire,
@@ -16,6 +18,7 @@ use meridian_proto::{
 
 use crate::lock_queue::LockQueueEntry;
 use crate::locks::{LockHashes, RequestedLocks};
+use crate::successions::ReplacedRows;
 
 /// A chunk with its epoch, as the sender knows them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,6 +44,8 @@ pub struct WriteCall {
     pub unique_keys: Vec<wire::LockedKey>,
     /// Whether the commit of a write in one phase releases all locks of its transaction.
     pub releases_locks: bool,
+    /// What becomes of the deleted rows; `None` if the gateway does not tell (R60).
+    pub replaced: Option<ReplacedRows>,
 }
 
 pub struct LockCall {
@@ -64,6 +69,10 @@ pub struct LockCall {
     pub reports_changed: bool,
     /// Set if locks are to be released instead.
     pub release: Option<LockRelease>,
+    /// Rows to follow from this snapshot on (R60).
+    pub successor_search: Option<(wire::SuccessorSearch, Ts)>,
+    /// Whether the call waits for the write intents of other transactions.
+    pub awaits_intents: bool,
 }
 
 /// The locks that were added from a lock mark on, up to that of the call (R58).
@@ -156,6 +165,7 @@ impl TryFrom<wire::WriteRequest> for WriteCall {
             }
         };
         let ChunkRef { chunk, epoch } = chunk_ref(wire.chunk)?;
+        let replaced = wire.deleted.as_ref().and_then(|deleted| replaced_rows(deleted, &wire.rows));
         let write = ReplicaWrite {
             chunk,
             epoch,
@@ -181,6 +191,7 @@ impl TryFrom<wire::WriteRequest> for WriteCall {
             portion: wire.portion,
             unique_keys: wire.unique_keys,
             releases_locks: wire.releases_locks && mode == WriteMode::OnePhase,
+            replaced,
             lock: wire.lock.filter(|_| floor.is_some()).map(|lock| locks_of(&lock, chunk)).transpose()?,
         })
     }
@@ -211,6 +222,8 @@ impl TryFrom<wire::LockRequest> for LockCall {
             revokes: wire.revokes,
             reports_changed: wire.reports_changed,
             release: wire.release.map(LockRelease::try_from).transpose()?,
+            successor_search: wire.successor_search.map(|search| (search, snapshot)),
+            awaits_intents: wire.all || wire.awaits_intents,
         })
     }
 }
@@ -423,6 +436,17 @@ pub fn deleted_rows(wire: wire::DeletedRows) -> Result<Arc<DeletedRows>, Rejecti
     let time = wire.time_min.zip(wire.time_max);
     let cover = wire.time_cover.as_chunks::<2>().0.iter().map(|[min, max]| (*min, *max)).collect();
     Ok(Arc::new(DeletedRows { time, cover, hashes: (!wire.all).then_some(hashes) }))
+}
+
+/// `written` are the new rows of the same write batch.
+fn replaced_rows(deleted: &wire::DeletedRows, written: &Bytes) -> Option<ReplacedRows> {
+    let new = match deleted.fate() {
+        wire::RowFate::Unspecified => return None,
+        wire::RowFate::Deleted => None,
+        wire::RowFate::Replaced if deleted.successors.is_empty() => Some(written),
+        wire::RowFate::Replaced => Some(&deleted.successors),
+    };
+    Some(ReplacedRows::of_request(unpack_hashes(&deleted.hashes).collect(), new))
 }
 
 fn hashes(bytes: &[u8]) -> Result<Vec<u64>, Rejection> {

@@ -37,6 +37,7 @@ use crate::request::{
     ChunkRef, ChunkSizesCall, DecideCall, MaintainCall, OutcomeCall, ResolveCall, SealCall, UndoCall,
 };
 use crate::seal::seal;
+use crate::successions::SuccessionLog;
 use crate::tier::CachedTier;
 use crate::usage::UsageCounters;
 
@@ -81,6 +82,7 @@ pub(crate) struct DataServiceState {
     pub(crate) locks: Arc<NodeLocks>,
     pub(crate) lock_queue: LockQueue,
     pub(crate) pending: PendingRowsStore,
+    pub(crate) successions: SuccessionLog,
     pub(crate) healer: Arc<ReplicaHealer>,
     pub(crate) usage: Arc<UsageCounters>,
 }
@@ -123,6 +125,7 @@ impl DataService {
             locks,
             lock_queue: LockQueue::default(),
             pending,
+            successions: SuccessionLog::default(),
             healer,
             usage,
         }))

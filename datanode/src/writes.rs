@@ -135,7 +135,7 @@ impl DataServiceState {
 
     async fn admit_write(&self, call: WriteCall) -> Result<(Admission<'_>, ShardWrite), Rejection> {
         self.roles.writes.note_write();
-        let WriteCall { mut write, mut floor, kept_columns, .. } = call;
+        let WriteCall { mut write, mut floor, kept_columns, replaced, .. } = call;
         let chunk = ChunkRef { chunk: write.chunk, epoch: write.epoch };
         if call.lock.is_some() {
             let open = self.locks.wait_open(write.chunk, write.transaction).map(Ok);
@@ -158,6 +158,9 @@ impl DataServiceState {
         // Two duplicates without their locks would wait for each other's write intents.
         if write.deleted.is_some() && !is_orphan {
             floor = floor::after_wait(&self.roles, floor, self.wait_for_rows(&write)).await?;
+            if let Some(replaced) = replaced.or_else(|| self.pending.replaced(portion?)) {
+                self.note_replaced(&local, &write, replaced)?;
+            }
         }
         let _room = self.write_room(&local, write.rows.len()).await?;
         let _held = (self.roles.gates.enter(chunk).await?, own_locks);

@@ -42,6 +42,16 @@ pub fn row_hashes(columns: &[Column], arrays: &[ArrayRef], rows: usize) -> Resul
     Ok(hashes)
 }
 
+/// Hashes as messages hold them: 16 bytes each, little endian.
+pub fn pack_hashes(hashes: impl IntoIterator<Item = u128>) -> Vec<u8> {
+    hashes.into_iter().flat_map(u128::to_le_bytes).collect()
+}
+
+/// The inverse of [`pack_hashes`]. A truncated last hash is left out.
+pub fn unpack_hashes(bytes: &[u8]) -> impl Iterator<Item = u128> {
+    bytes.as_chunks::<16>().0.iter().copied().map(u128::from_le_bytes)
+}
+
 /// The hash of each value. That of a NULL means nothing.
 pub fn value_hashes(values: &ArrayRef, seed: u64) -> Result<Vec<u128>, UnhashableType> {
     let mut hashes = vec![0; values.len()];

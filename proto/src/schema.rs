@@ -109,6 +109,19 @@ impl TableSchema {
         !self.columns.iter().all(fits)
     }
 
+    /// This schema, with NULL still accepted in the columns that accept it in an earlier one. The time column is exempt.
+    #[must_use]
+    pub fn with_nulls_of(&self, earlier: &Self, time: Option<ColumnId>) -> Self {
+        let mut relaxed = self.clone();
+        for column in &mut relaxed.columns {
+            let accepted_null = earlier.column(column.id).is_some_and(|earlier| !earlier.not_null);
+            if accepted_null && Some(column.id) != time {
+                column.not_null = false;
+            }
+        }
+        relaxed
+    }
+
     /// Whether each row of this schema is a row of a later one, with the missing values of its added columns.
     #[must_use]
     pub fn fits_into(&self, later: &Self) -> bool {

@@ -1,20 +1,24 @@
 //! Changes and deletes rows. A deleted row is named by a hash of its values (R19); the new rows of a change travel in
-//! the same write batch.
+//! the same write batch. A change also tells the primary which new row succeeds which old one (R60).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use arrow::array::{RecordBatch, RecordBatchOptions};
 use meridian_proto::catalog::Table;
-use meridian_proto::row_hash::{numbers_of_times, row_hashes};
+use meridian_proto::row_hash::{numbers_of_times, pack_hashes, row_hashes};
+use meridian_proto::rows::{batch_bytes, encode_rows};
 use meridian_proto::time_cover::TimeCover;
-use meridian_proto::{ChunkId, Rejection, wire};
+use meridian_proto::{ChunkId, CommandId, Rejection, wire};
 
 use super::{StatementStamp, Transaction};
+use crate::row_locks::has_plain_key;
 use crate::split::CellRows;
 
 /// Size at which new rows are cut into several batches. A shard takes 64 MiB at once, and rows differ in length.
 const BATCH_BYTES: usize = 16 << 20;
+/// Size of the new rows up to which a change names them as successors. They travel in one message with their tombstone.
+const SUCCESSORS_BYTES_MAX: usize = BATCH_BYTES / 2;
 
 /// The deleted and the new rows of one chunk.
 #[derive(Default)]
@@ -68,10 +72,77 @@ impl Transaction {
         stamp: StatementStamp,
         is_all: bool,
     ) -> Result<(), Rejection> {
+        let parts = self.split_change(table, deleted, inserted, wire::RowFate::Unspecified, stamp).await?;
+        self.send_parts(table, parts, stamp, is_all).await
+    }
+
+    /// Like [`Self::change`], where each new row is the new version of the deleted row at its position. A DELETE has
+    /// no new rows.
+    pub async fn replace(
+        &mut self,
+        table: &Arc<Table>,
+        deleted: &RecordBatch,
+        inserted: &RecordBatch,
+        stamp: StatementStamp,
+        is_all: bool,
+    ) -> Result<(), Rejection> {
+        let fate = self.pick_fate(table, deleted, inserted);
+        let parts = self.split_change(table, deleted, inserted, fate, stamp).await?;
+        self.send_parts(table, parts, stamp, is_all).await
+    }
+
+    /// Like [`Self::replace`], but the tombstones carry an earlier command than the new rows (R19).
+    pub async fn replace_after(
+        &mut self,
+        table: &Arc<Table>,
+        deleted: &RecordBatch,
+        inserted: &RecordBatch,
+        read_by: CommandId,
+        stamp: StatementStamp,
+    ) -> Result<(), Rejection> {
+        let fate = self.pick_fate(table, deleted, inserted);
+        let mut parts = self.split_change(table, deleted, inserted, fate, stamp).await?;
+
+        let mut tombstones = Vec::with_capacity(parts.len());
+        for (chunk, part) in &mut parts {
+            let Some(RowsToDelete::Named(mut named)) = part.deleted.take() else { continue };
+            if let Some(successors) = &part.inserted {
+                attach_successors(&mut named, table, successors)?;
+            }
+            tombstones.push((*chunk, named));
+        }
+        parts.retain(|_, part| part.inserted.is_some());
+
+        self.send_named_tombstones(table, tombstones, StatementStamp { command: read_by, ..stamp }).await?;
+        self.send_parts(table, parts, stamp, false).await
+    }
+
+    /// What the primaries are told about the deleted rows. Those of release 0.3.0 are told nothing (R43).
+    pub(super) fn pick_fate(&self, table: &Table, deleted: &RecordBatch, inserted: &RecordBatch) -> wire::RowFate {
+        if !self.releases_locks_early() {
+            wire::RowFate::Unspecified
+        } else if inserted.num_rows() == 0 {
+            wire::RowFate::Deleted
+        } else if names_successors(table, deleted, inserted) {
+            wire::RowFate::Replaced
+        } else {
+            wire::RowFate::Unspecified
+        }
+    }
+
+    async fn split_change(
+        &mut self,
+        table: &Arc<Table>,
+        deleted: &RecordBatch,
+        inserted: &RecordBatch,
+        fate: wire::RowFate,
+        stamp: StatementStamp,
+    ) -> Result<BTreeMap<ChunkId, ChunkRowChanges>, Rejection> {
         let mut parts: BTreeMap<ChunkId, ChunkRowChanges> = BTreeMap::new();
         if deleted.num_rows() > 0 {
             for (chunk, cell) in self.locate(table, deleted, stamp.version).await? {
-                parts.entry(chunk).or_default().deleted = Some(RowsToDelete::Named(deleted_rows(table, &cell.rows)?));
+                let named = wire::DeletedRows { fate: fate.into(), ..deleted_rows(table, &cell.rows)? };
+                parts.entry(chunk).or_default().deleted = Some(RowsToDelete::Named(named));
             }
         }
         if inserted.num_rows() > 0 {
@@ -79,7 +150,7 @@ impl Transaction {
                 parts.entry(chunk).or_default().inserted = Some(cell.rows);
             }
         }
-        self.send_parts(table, parts, stamp, is_all).await
+        Ok(parts)
     }
 
     /// Sends the tombstones of rows as write intents; [`Self::wait_durable`] waits until they are durable.
@@ -89,17 +160,15 @@ impl Transaction {
         deleted: &RecordBatch,
         stamp: StatementStamp,
     ) -> Result<(), Rejection> {
-        self.check_failed()?;
         if deleted.num_rows() == 0 {
-            return Ok(());
+            return self.check_failed();
         }
-        self.core.note_snapshot(stamp.snapshot);
-        let mut writes = Vec::new();
+
+        let mut tombstones = Vec::new();
         for (chunk, cell) in self.locate(table, deleted, stamp.version).await? {
-            let deleted = Some(RowsToDelete::Named(deleted_rows(table, &cell.rows)?));
-            writes.push(ChunkWrite { chunk, rows: RecordBatch::new_empty(table.schema.arrow()), deleted });
+            tombstones.push((chunk, deleted_rows(table, &cell.rows)?));
         }
-        self.start_batches(writes, table.schema.version, stamp).await
+        self.send_named_tombstones(table, tombstones, stamp).await
     }
 
     /// Like [`Self::send_tombstones`], for hashes that the caller has computed.
@@ -183,9 +252,14 @@ impl Transaction {
         let nothing = RecordBatch::try_new_with_options(schema, columns, &options);
         let nothing = nothing.map_err(|error| Rejection::Protocol(error.to_string()))?;
         let mut writes = Vec::with_capacity(parts.len());
-        for (chunk, part) in parts {
+        for (chunk, mut part) in parts {
             let mut rows = part.inserted.unwrap_or_else(|| nothing.clone());
             let batch_rows = rows.num_rows().div_ceil(rows.get_array_memory_size() / BATCH_BYTES + 1);
+            if rows.num_rows() > batch_rows
+                && let Some(RowsToDelete::Named(named)) = &mut part.deleted
+            {
+                attach_successors(named, table, &rows)?;
+            }
             while rows.num_rows() > batch_rows {
                 writes.push(ChunkWrite { chunk, rows: rows.slice(0, batch_rows), deleted: None });
                 rows = rows.slice(batch_rows, rows.num_rows() - batch_rows);
@@ -206,6 +280,33 @@ impl Transaction {
         self.start_batches(writes, table.schema.version, stamp).await?;
         self.wait_durable().await
     }
+}
+
+/// Whether the primaries of some rows learn of their new versions: each stays in its chunk and at its time (R60).
+#[must_use]
+pub fn names_successors(table: &Table, deleted: &RecordBatch, inserted: &RecordBatch) -> bool {
+    if inserted.num_rows() != deleted.num_rows() || batch_bytes(inserted) > SUCCESSORS_BYTES_MAX {
+        return false;
+    }
+    let Some(hypertable) = table.hypertable() else { return true };
+
+    let dimensions = hypertable.space.iter().map(|space| space.column).chain([hypertable.time_column]);
+    let mut positions = dimensions.filter_map(|id| table.schema.position_of(id));
+    positions.all(|position| deleted.column(position) == inserted.column(position))
+}
+
+/// Gives a tombstone the successors that its own write batch will lack. A key finds them without that second copy.
+fn attach_successors(named: &mut wire::DeletedRows, table: &Table, successors: &RecordBatch) -> Result<(), Rejection> {
+    if named.fate() != wire::RowFate::Replaced {
+        return Ok(());
+    }
+
+    if has_plain_key(table) {
+        named.set_fate(wire::RowFate::Unspecified);
+    } else {
+        named.successors = encode_rows(successors)?;
+    }
+    Ok(())
 }
 
 pub(super) fn add_tombstones(request: &mut wire::WriteRequest, deleted: Option<RowsToDelete>) {
@@ -229,7 +330,7 @@ pub(super) fn deleted_rows(table: &Table, rows: &RecordBatch) -> Result<wire::De
         time_min,
         time_max,
         time_cover: cover.ranges().flat_map(<[i64; 2]>::from).collect(),
-        all: false,
-        hashes: hashes.iter().flat_map(|hash| hash.to_le_bytes()).collect(),
+        hashes: pack_hashes(hashes),
+        ..wire::DeletedRows::default()
     })
 }

@@ -9,6 +9,7 @@ use arrow::array::RecordBatch;
 use futures::future::join_all;
 use meridian_proto::catalog::Table;
 use meridian_proto::release::ClusterVersion;
+use meridian_proto::row_hash::unpack_hashes;
 use meridian_proto::sqlstate::{DEADLOCK_DETECTED, LOCK_NOT_AVAILABLE};
 use meridian_proto::{
     CatalogVersion, ChunkId, CommandId, Epoch, NodeId, Rejection, TableId, TransactionId, Ts, WIRE_VERSION, wire,
@@ -57,6 +58,8 @@ pub struct ChunkLockSet {
     pub row_key: u64,
     /// Keys whose rows the answer is to have. Only for [`Transaction::lock_many`].
     pub search: Option<wire::KeySearch>,
+    /// Rows whose later versions the answer is to have (R60). Only from cluster version 3 on.
+    pub successor_search: Option<wire::SuccessorSearch>,
 }
 
 /// Chunks and nodes at which the transaction holds locks.
@@ -239,6 +242,7 @@ impl Transaction {
             request.mark = self.held.mark_count + 1;
             request.locks_per_row = lock.per_row as u32;
             request.reports_changed = lock.reports_changed;
+            request.successor_search = lock.successor_search;
         }
         request
     }
@@ -302,6 +306,25 @@ impl Transaction {
         wait: LockWait,
     ) -> Result<(), Rejection> {
         self.lock_whole_chunks(&[chunk], unchanged_since, wait).await
+    }
+
+    /// Like [`Self::lock_all`], but locks nothing, and so does not wait for row locks either. Nodes of release 0.3.0 can
+    /// only lock (R43).
+    pub async fn wait_for_intents(
+        &mut self,
+        chunk: ChunkId,
+        unchanged_since: Option<Ts>,
+        wait: LockWait,
+    ) -> Result<(), Rejection> {
+        if !self.releases_locks_early() {
+            return self.lock_all(chunk, unchanged_since, wait).await;
+        }
+
+        self.check_failed()?;
+        let mut request = self.lock_request(chunk, ChunkLockSet::default(), unchanged_since.unwrap_or(Ts(u64::MAX)));
+        request.rows = Some(wire::DeletedRows { all: true, ..wire::DeletedRows::default() });
+        request.awaits_intents = true;
+        self.wait_for_lock(chunk, request, wait).await.map(drop)
     }
 
     /// Whether the transaction has locked keys or rows.
@@ -436,7 +459,7 @@ pub(super) async fn unlock_now(inner: &Inner, id: TransactionId, held: &Acquired
 /// its caller must look for the keys instead.
 pub fn rows_to_lock(table: &Table, rows: &RecordBatch, mode: RowLockMode) -> Result<ChunkLockSet, Rejection> {
     let unchanged = change::deleted_rows(table, rows)?;
-    let row_hashes: Vec<u128> = unchanged.hashes.as_chunks::<16>().0.iter().copied().map(u128::from_le_bytes).collect();
+    let row_hashes: Vec<u128> = unpack_hashes(&unchanged.hashes).collect();
     let RowLocks { hashes, per_row } = mode.locks_of_rows(table, rows, &row_hashes)?;
 
     let mut locks = ChunkLockSet { per_row, ..ChunkLockSet::default() };

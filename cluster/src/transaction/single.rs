@@ -37,7 +37,9 @@ impl Transaction {
             self.inner.batch_request(self.id, self.core.only_batch(chunk), inserted, table.schema.version, stamp)?;
         request.kept_columns = ChangedRow::new(table, lock.row_key, deleted, inserted).kept_columns();
         let mut lock = self.lock_request(chunk, lock.clone(), stamp.snapshot);
-        (request.deleted, request.lock) = (lock.rows.take(), Some(lock));
+        let fate = self.pick_fate(table, deleted, inserted).into();
+        request.deleted = lock.rows.take().map(|rows| wire::DeletedRows { fate, ..rows });
+        request.lock = Some(lock);
         match self.send_in_one_phase(chunk, request).await {
             Err(Rejection::Aborted(_)) => {
                 self.failed = None;
@@ -107,8 +109,9 @@ impl Transaction {
         let (header, row) = (self.core.next_intent(chunk), ChangedRow::new(table, lock.row_key, deleted, inserted));
         self.note_batch(header, stamp);
         let request = self.inner.batch_request(self.id, header, inserted, table.schema.version, stamp)?;
+        let fate = self.pick_fate(table, deleted, inserted).into();
         let request = wire::WriteRequest {
-            deleted: lock.unchanged,
+            deleted: lock.unchanged.map(|rows| wire::DeletedRows { fate, ..rows }),
             has_locks: true,
             kept_columns: row.kept_columns(),
             ..request

@@ -25,6 +25,7 @@ pub mod visibility;
 
 pub mod tombstone;
 pub mod tombstone_list;
+pub mod successors;
 
 pub mod locks;
 pub mod resolved;

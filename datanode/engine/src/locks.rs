@@ -11,7 +11,7 @@ use std::time::Instant;
 use meridian_proto::key_hash::PrehashedState;
 use meridian_proto::{ChunkId, TransactionId};
 
-use self::grants::{GrantPosition, Grants, LockLists};
+use self::grants::{GrantPosition, GrantedLocks, LockLists};
 use self::request::LockSets;
 pub use self::request::{LockHashes, RequestedLocks};
 pub use self::waits::{LockWaits, WaitId};
@@ -45,7 +45,7 @@ struct LockOwner {
 struct ChunkLocks {
     /// The common table of exclusive locks. A request probes it once for each hash, however many writers there are.
     owners: HashMap<u64, TransactionId, PrehashedState>,
-    grants: BTreeMap<TransactionId, Grants>,
+    grants: BTreeMap<TransactionId, GrantedLocks>,
     /// The other locks, which a request tests for each of their holders.
     own_sets: BTreeMap<TransactionId, LockSets>,
     /// The lock on the whole chunk, for as long as its round can revoke it.
@@ -161,7 +161,7 @@ impl LockTable {
         }
         if takes_all {
             *locks = ChunkLocks::default();
-            locks.grants.insert(transaction, Grants::default());
+            locks.grants.insert(transaction, GrantedLocks::default());
             locks.own_sets.insert(transaction, LockSets { all: true, ..LockSets::default() });
             return Ok(());
         }
@@ -236,7 +236,7 @@ impl LockTable {
         transaction: TransactionId,
         start: GrantPosition,
         only: Option<&LockHashes>,
-    ) -> Option<&mut Grants> {
+    ) -> Option<&mut GrantedLocks> {
         let locks = self.chunks.get_mut(&chunk)?;
         let released = locks.grants.get_mut(&transaction)?.take_from(start, only);
         locks.remove(transaction, &released);
@@ -246,8 +246,36 @@ impl LockTable {
         locks.grants.get_mut(&transaction)
     }
 
-    fn grants(&self, chunk: ChunkId, transaction: TransactionId) -> Option<&Grants> {
+    fn grants(&self, chunk: ChunkId, transaction: TransactionId) -> Option<&GrantedLocks> {
         self.chunks.get(&chunk)?.grants.get(&transaction)
+    }
+
+    /// Gives the holders of shared locks on replaced rows the same locks on their new versions (R60). Each pair has the
+    /// lock of an old version and that of its successor.
+    pub fn pass_on_shares(&mut self, chunk: ChunkId, replaced: &[(u64, u64)]) {
+        let Some(locks) = self.chunks.get_mut(&chunk) else { return };
+        for sets in locks.own_sets.values_mut() {
+            // One write may give a row the old values of the next, which must not pass the lock further.
+            let inherited: Vec<(u64, u64)> =
+                replaced.iter().filter_map(|(old, new)| Some((*new, sets.source_of_share(*old)?))).collect();
+            for (new, source) in inherited {
+                if sets.source_of_share(new).is_none() {
+                    sets.inherited.insert(new, source);
+                }
+            }
+        }
+    }
+
+    /// Whether another transaction than this one has a shared lock in the chunk.
+    pub fn has_other_sharers(&self, chunk: ChunkId, transaction: TransactionId) -> bool {
+        let Some(locks) = self.chunks.get(&chunk) else { return false };
+        locks.own_sets.iter().any(|(holder, sets)| *holder != transaction && !sets.shared.is_empty())
+    }
+
+    /// Whether the transaction shares a hash, by a grant or by inheritance.
+    pub fn shares(&self, chunk: ChunkId, transaction: TransactionId, hash: u64) -> bool {
+        let sets = self.chunks.get(&chunk).and_then(|locks| locks.own_sets.get(&transaction));
+        sets.is_some_and(|sets| sets.all || sets.source_of_share(hash).is_some())
     }
 
     /// Checks that no other transaction holds a conflicting lock.

@@ -97,6 +97,7 @@ use crate::replica::{
 };
 use crate::scan::ScanSpec;
 use crate::strategies::{ReadStrategy, SCAN_CACHE_BYTES_MAX, ScanCache};
+use crate::successors::LaterTombstone;
 use crate::tombstone::DeletedRows;
 use crate::wal::Wal;
 
@@ -277,6 +278,20 @@ impl<D: Disk> Shard<D> {
         let state = chunk.state.borrow();
         state.replica.check(epoch)?;
         state.replica.find_changed(transaction, snapshot, rows)
+    }
+
+    /// The tombstones of other transactions that a snapshot does not see, in the order of the log (R60).
+    pub fn later_tombstones(
+        &self,
+        chunk: ChunkId,
+        epoch: Epoch,
+        transaction: TransactionId,
+        snapshot: Ts,
+    ) -> Result<Vec<LaterTombstone>, Rejection> {
+        let chunk = self.inner().chunk(chunk)?;
+        let state = chunk.state.borrow();
+        state.replica.check(epoch)?;
+        state.replica.later_tombstones(transaction, snapshot)
     }
 
     /// Outcome of a transaction, asked at its commit record's chunk (R12, R25).

@@ -127,6 +127,19 @@ impl TombstoneList {
         conflicting.map(|tombstone| Arc::clone(&tombstone.rows)).collect()
     }
 
+    /// The tombstones that are undecided or committed after a snapshot, in the order of the log.
+    #[must_use]
+    pub fn later_than(&self, snapshot: Ts) -> Vec<Rc<RowTombstone>> {
+        let entries = self.0.borrow();
+        let mut later: Vec<ListedTombstone> = entries.undecided.values().flatten().cloned().collect();
+        for ((_, lsn), tombstone) in entries.by_commit.range((snapshot, Lsn(u64::MAX))..) {
+            later.push((*lsn, Rc::clone(tombstone)));
+        }
+
+        later.sort_by_key(|(lsn, _)| *lsn);
+        later.into_iter().map(|(_, tombstone)| tombstone).collect()
+    }
+
     /// Adds a tombstone behind all others.
     pub fn push(&mut self, (lsn, tombstone): ListedTombstone) {
         let mut entries = self.0.borrow_mut();

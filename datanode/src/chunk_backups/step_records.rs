@@ -50,7 +50,7 @@ impl RecordWriter {
         let (time_min, time_max) = tombstone.time.unzip();
         let record = |all, hashes: &[u128]| {
             let hashes = hashes.iter().flat_map(|hash| hash.to_le_bytes()).collect();
-            let tombstone = Some(wire::DeletedRows { time_min, time_max, all, hashes, time_cover: Vec::new() });
+            let tombstone = Some(wire::DeletedRows { time_min, time_max, all, hashes, ..wire::DeletedRows::default() });
             StepRecord { chunk: chunk.0, tombstone, ..StepRecord::default() }
         };
         let Some(hashes) = &tombstone.hashes else { return self.add_record(record(true, &[])).await };

@@ -18,7 +18,7 @@ pub(super) struct LockLists {
 pub(super) struct GrantPosition([usize; 3]);
 
 #[derive(Default)]
-pub(super) struct Grants {
+pub(super) struct GrantedLocks {
     pub locks: LockLists,
     /// The lock marks of the granted requests in ascending order, each with the position of its first lock.
     marks: Vec<(u64, GrantPosition)>,
@@ -40,7 +40,7 @@ impl LockLists {
     }
 }
 
-impl Grants {
+impl GrantedLocks {
     /// Notes a request whose new locks follow.
     pub fn begin_request(&mut self, mark: u64, round: Option<u64>, is_first: bool) {
         let LockLists { common, exclusive, shared } = &self.locks;

@@ -1,6 +1,6 @@
 //! The locks of one request, and sets of locks that a request can be tested against.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 
 use meridian_proto::key_hash::PrehashedState;
 
@@ -24,6 +24,8 @@ pub struct RequestedLocks {
 pub(super) struct LockSets {
     pub exclusive: LockHashes,
     pub shared: LockHashes,
+    /// Shared locks on later versions of rows, each with the one in `shared` that it stems from and ends with (R60).
+    pub inherited: HashMap<u64, u64, PrehashedState>,
     pub all: bool,
 }
 
@@ -59,13 +61,25 @@ impl LockSets {
         Self {
             exclusive: locks.exclusive.iter().copied().collect(),
             shared: locks.shared.iter().copied().collect(),
+            inherited: HashMap::default(),
             all: locks.all,
         }
     }
 
+    /// The granted lock by which a hash is shared: the hash itself, or the one that it was inherited from.
+    pub fn source_of_share(&self, hash: u64) -> Option<u64> {
+        if self.shared.contains(&hash) {
+            return Some(hash);
+        }
+        self.inherited.get(&hash).copied().filter(|source| self.shared.contains(source))
+    }
+
     pub fn blocks(&self, wanted: &RequestedLocks) -> bool {
         self.all
-            || wanted.exclusive.iter().any(|hash| self.exclusive.contains(hash) || self.shared.contains(hash))
+            || wanted
+                .exclusive
+                .iter()
+                .any(|hash| self.exclusive.contains(hash) || self.source_of_share(*hash).is_some())
             || wanted.shared.iter().any(|hash| self.exclusive.contains(hash))
     }
 }

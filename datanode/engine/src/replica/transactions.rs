@@ -15,7 +15,8 @@ use super::requests::{
 use super::state::{ANY_TIME, tombstone_of};
 use crate::order::RowOrder;
 use crate::record::{AddedRows, CommitState, DecisionBody, LogRecord, RecordBody, RowsBody};
-use crate::tombstone::DeletedRows;
+use crate::successors::LaterTombstone;
+use crate::tombstone::{DeletedRows, RowTombstone};
 
 /// A transaction as of the last appended record.
 #[derive(Clone, Copy)]
@@ -131,15 +132,44 @@ impl Replica {
         Ok(changed)
     }
 
+    /// R60: the tombstones of other transactions that a snapshot does not see, in the order of the log. Pending ones
+    /// count as undecided.
+    pub fn later_tombstones(&self, transaction: TransactionId, snapshot: Ts) -> Result<Vec<LaterTombstone>, Rejection> {
+        self.check_conflicts_known(snapshot)?;
+        let describe = |tombstone: &RowTombstone, commit| LaterTombstone {
+            transaction: tombstone.transaction,
+            command: tombstone.command,
+            snapshot: tombstone.snapshot,
+            commit,
+            rows: Arc::clone(&tombstone.rows),
+        };
+
+        let mut later = Vec::new();
+        for tombstone in self.state.tombstones.later_than(snapshot) {
+            later.push(describe(&tombstone, tombstone.commit().or(self.bounds(tombstone.transaction).commit)));
+        }
+        for tombstone in self.log.pending().filter_map(rows_of).filter_map(|(_, rows)| tombstone_of(rows)) {
+            later.push(describe(&tombstone, None));
+        }
+
+        later.retain(|later| later.transaction != transaction && later.commit.is_none_or(|commit| commit > snapshot));
+        Ok(later)
+    }
+
+    fn check_conflicts_known(&self, snapshot: Ts) -> Result<(), Rejection> {
+        if snapshot < self.state.gc_horizon {
+            return Err(Rejection::Conflict(format!("snapshot {snapshot} is too old to check for write conflicts")));
+        }
+        Ok(())
+    }
+
     fn conflicts(
         &self,
         transaction: TransactionId,
         snapshot: Ts,
         rows: &DeletedRows,
     ) -> Result<Vec<Arc<DeletedRows>>, Rejection> {
-        if snapshot < self.state.gc_horizon {
-            return Err(Rejection::Conflict(format!("snapshot {snapshot} is too old to check for write conflicts")));
-        }
+        self.check_conflicts_known(snapshot)?;
 
         let is_seen = |id| self.bounds(id).commit.is_some_and(|commit| commit <= snapshot);
         let mut conflicts = self.state.tombstones.conflicts(transaction, snapshot, rows, is_seen);

@@ -1,5 +1,5 @@
 //! Frees the space of deleted rows (R24). Snapshots from before the deletion cannot be read afterwards, so deleted rows
-//! are first kept for [`super::ShardOptions::history`]. A change of the table's columns purges at once, because
+//! are first kept for [`super::ShardOptions::history`]. The drop of a column purges at once, because
 //! tombstones name rows by the values of all columns.
 
 use std::rc::Rc;
@@ -12,6 +12,7 @@ use tracing::info;
 
 use super::chunk::{ChunkState, ShardChunk};
 use super::live_segment::LiveSegment;
+use super::options::ChunkSpec;
 use super::rewrite::{CompressionChange, RowEdit, SegmentRewrite};
 use super::{Inner, Shard};
 use crate::disk::Disk;
@@ -161,6 +162,19 @@ impl<D: Disk> ChunkState<D> {
         !self.replica.state().tombstones.has_committed()
             || !self.schema.is_narrowed_by(schema)
             || self.schema_of_tombstones().is_some_and(|earlier| earlier.fits_into(schema))
+    }
+
+    /// Lets a new schema go on accepting NULL where that saves a purge, which would end the older snapshots (R18).
+    /// Gateways reject new NULLs in any case.
+    pub fn spare_deleted_nulls(&self, spec: &mut ChunkSpec) {
+        if self.is_prepared_for(&spec.schema) {
+            return;
+        }
+
+        let relaxed = spec.schema.with_nulls_of(&self.schema, spec.sort.time);
+        if self.is_prepared_for(&relaxed) {
+            spec.schema = relaxed;
+        }
     }
 
     /// Remembers the schema that is about to be replaced, unless an earlier one still fits all committed tombstones.

@@ -46,7 +46,7 @@ impl<D: Disk> Shard<D> {
 
     /// Gives a replica its role in an epoch. A primary is promoted and logs the table's newest schema before this
     /// returns (R3). An in-sync replica that is not here is damage.
-    pub async fn open_chunk(&self, spec: ChunkSpec) -> Result<(), Rejection> {
+    pub async fn open_chunk(&self, mut spec: ChunkSpec) -> Result<(), Rejection> {
         let inner = self.inner();
         inner.check_alive()?;
         let chunk = inner.chunk(spec.chunk).map_err(|_| inner.explain_absence(&spec))?;
@@ -58,6 +58,7 @@ impl<D: Disk> Shard<D> {
         {
             return self.remove_chunk(spec.chunk).await;
         }
+        chunk.state.borrow().spare_deleted_nulls(&mut spec);
         let is_prepared = chunk.state.borrow().is_prepared_for(&spec.schema);
         // Behind a pending tier record the purge may find its objects gone. The new schema then waits in the log.
         let may_purge = !chunk.state.borrow().replica.has_pending_tier();
