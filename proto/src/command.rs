@@ -9,7 +9,7 @@ use crate::compression::CompressionChange;
 use crate::constraint::{Constraint, GeneratedColumn};
 use crate::continuous::RefreshState;
 use crate::database::{Database, DatabaseChange, SchemaRename};
-use crate::edit::Edit;
+use crate::edit::CatalogEdit;
 use crate::ids::{
     ChunkId, ColumnId, DatabaseId, Epoch, GroupId, Incarnation, JobId, NodeId, ProducerId, RoleId, SchemaVersion,
     TableId, Ts,
@@ -159,7 +159,7 @@ pub enum MetaCommand {
     /// Replaces a role, unless it was changed since it had this revision.
     AlterRole(Box<Role>),
     /// Changes parts of a role. Rejected with `Conflict` if another transaction has changed the same ones.
-    EditRole(Box<Edit<Role>>),
+    EditRole(Box<CatalogEdit<Role>>),
     DropRole {
         role: RoleId,
     },
@@ -214,7 +214,7 @@ pub enum MetaCommand {
     /// Replaces a database's properties, unless they were changed since they had this revision.
     AlterDatabase(Box<Database>),
     /// Like [`Self::EditRole`], for the settings of a database.
-    EditDatabase(Box<Edit<Database>>),
+    EditDatabase(Box<CatalogEdit<Database>>),
     /// Drops a database with all that it contains.
     DropDatabase(DatabaseId),
     ChangeDatabase(DatabaseChange),

@@ -6,7 +6,7 @@ use crate::role::Role;
 
 /// An object as a statement found it, and as the statement left it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Edit<T> {
+pub struct CatalogEdit<T> {
     pub before: T,
     pub after: T,
 }
@@ -18,7 +18,7 @@ pub enum MergeOutcome {
     Conflict,
 }
 
-impl Edit<Role> {
+impl CatalogEdit<Role> {
     pub fn merge_into(&self, role: &mut Role) -> MergeOutcome {
         // All fields are named, so that a new one cannot be left out unawares.
         let Role {
@@ -66,7 +66,7 @@ impl Edit<Role> {
     }
 }
 
-impl Edit<Database> {
+impl CatalogEdit<Database> {
     /// Only the settings of a database change within a transaction.
     pub fn merge_into(&self, database: &mut Database) -> MergeOutcome {
         let Self { before, after } = self;
@@ -126,7 +126,8 @@ mod tests {
 
     #[test]
     fn concurrent_changes_of_other_parts_stay() {
-        let edit = Edit { before: member_of(&[(1, false), (2, false)]), after: member_of(&[(2, false), (3, false)]) };
+        let edit =
+            CatalogEdit { before: member_of(&[(1, false), (2, false)]), after: member_of(&[(2, false), (3, false)]) };
         let mut role = Role { can_login: true, ..member_of(&[(1, false), (4, false)]) };
 
         assert_eq!(edit.merge_into(&mut role), MergeOutcome::Merged);
@@ -135,7 +136,7 @@ mod tests {
 
     #[test]
     fn a_revoked_membership_does_not_come_back() {
-        let edit = Edit { before: member_of(&[(1, true)]), after: member_of(&[(1, false)]) };
+        let edit = CatalogEdit { before: member_of(&[(1, true)]), after: member_of(&[(1, false)]) };
         let mut role = member_of(&[]);
 
         assert_eq!(edit.merge_into(&mut role), MergeOutcome::Conflict);
@@ -144,7 +145,7 @@ mod tests {
 
     #[test]
     fn an_edit_does_not_reach_a_role_that_has_become_a_superuser() {
-        let edit = Edit { before: Role::default(), after: Role { can_login: true, ..Role::default() } };
+        let edit = CatalogEdit { before: Role::default(), after: Role { can_login: true, ..Role::default() } };
         let mut role = Role { is_superuser: true, ..Role::default() };
 
         assert_eq!(edit.merge_into(&mut role), MergeOutcome::Conflict);

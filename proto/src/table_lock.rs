@@ -27,6 +27,9 @@ pub struct TableLock {
     pub place: CatalogVersion,
 }
 
+/// The least number that stands for an entry of the catalog in the place of a table, as for a part of a role.
+pub const ENTRY_LOCK_MIN: u32 = 1 << 31;
+
 impl LockMode {
     pub const ALL: [Self; 8] = [
         Self::AccessShare,

@@ -67,6 +67,28 @@ impl Transaction {
         self.check_locks_kept()
     }
 
+    /// Like [`Self::lock_whole_chunks`], but locks nothing, and so does not wait for row locks either. Nodes of release
+    /// 0.3.0 can only lock (R43).
+    pub async fn wait_for_intents(
+        &mut self,
+        chunks: &[ChunkId],
+        unchanged_since: Option<Ts>,
+        wait: LockWait,
+    ) -> Result<(), Rejection> {
+        if !self.releases_locks_early() {
+            return self.lock_whole_chunks(chunks, unchanged_since, wait).await;
+        }
+
+        let nothing = chunks.iter().map(|chunk| (*chunk, ChunkLockSet::default())).collect();
+        let mut requests = self.prepare_round(nothing, unchanged_since.unwrap_or(Ts(u64::MAX))).await?;
+        requests.sort_by_key(|(chunk, _)| *chunk);
+        for (_, request) in &mut requests {
+            request.rows = Some(wire::DeletedRows { all: true, ..wire::DeletedRows::default() });
+            request.awaits_intents = true;
+        }
+        self.lock_in_order(requests, wait).await.map(drop)
+    }
+
     /// Sends requests that are sorted by chunk: in rounds while their chunks are free, and alone to a busy chunk.
     pub(super) async fn lock_in_order(
         &mut self,

@@ -308,25 +308,6 @@ impl Transaction {
         self.lock_whole_chunks(&[chunk], unchanged_since, wait).await
     }
 
-    /// Like [`Self::lock_all`], but locks nothing, and so does not wait for row locks either. Nodes of release 0.3.0 can
-    /// only lock (R43).
-    pub async fn wait_for_intents(
-        &mut self,
-        chunk: ChunkId,
-        unchanged_since: Option<Ts>,
-        wait: LockWait,
-    ) -> Result<(), Rejection> {
-        if !self.releases_locks_early() {
-            return self.lock_all(chunk, unchanged_since, wait).await;
-        }
-
-        self.check_failed()?;
-        let mut request = self.lock_request(chunk, ChunkLockSet::default(), unchanged_since.unwrap_or(Ts(u64::MAX)));
-        request.rows = Some(wire::DeletedRows { all: true, ..wire::DeletedRows::default() });
-        request.awaits_intents = true;
-        self.wait_for_lock(chunk, request, wait).await.map(drop)
-    }
-
     /// Whether the transaction has locked keys or rows.
     #[must_use]
     pub fn relies_on_locks(&self) -> bool {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use meridian_proto::catalog::CatalogObjectKey;
 use meridian_proto::command::CommandReply;
 use meridian_proto::database::{Database, restoring_setting, stored_or_initial};
-use meridian_proto::edit::{Edit, MergeOutcome};
+use meridian_proto::edit::{CatalogEdit, MergeOutcome};
 use meridian_proto::role::{EVERYBODY, ObjectAcl, Role};
 use meridian_proto::sqlstate::{DUPLICATE_DATABASE, INVALID_CATALOG_NAME, OBJECT_IN_USE, SYNTAX_ERROR};
 use meridian_proto::{CatalogVersion, DatabaseId, Rejection, RoleId};
@@ -73,7 +73,7 @@ impl Catalog {
         Ok(CommandReply::Done)
     }
 
-    pub(super) fn edit_database(&mut self, edit: &Edit<Database>) -> CommandOutcome {
+    pub(super) fn edit_database(&mut self, edit: &CatalogEdit<Database>) -> CommandOutcome {
         let mut database = Database::clone(self.database(edit.before.id).ok_or_else(dropped_database)?);
         match edit.merge_into(&mut database) {
             MergeOutcome::Merged => self.alter_database(database),

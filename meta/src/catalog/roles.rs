@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use meridian_proto::catalog::CatalogObjectKey;
 use meridian_proto::command::CommandReply;
-use meridian_proto::edit::{Edit, MergeOutcome};
+use meridian_proto::edit::{CatalogEdit, MergeOutcome};
 use meridian_proto::role::{AccessChange, BOOTSTRAP, EVERYBODY, ObjectAcl, ObjectName, PREDEFINED, Role};
 use meridian_proto::role_rules::{check_role, has_dependents, is_required, without_dropped};
 use meridian_proto::sqlstate::{INVALID_SCHEMA_NAME, UNDEFINED_OBJECT, UNDEFINED_TABLE};
@@ -41,7 +41,7 @@ impl Catalog {
         Ok(CommandReply::Done)
     }
 
-    pub(super) fn edit_role(&mut self, edit: &Edit<Role>) -> CommandOutcome {
+    pub(super) fn edit_role(&mut self, edit: &CatalogEdit<Role>) -> CommandOutcome {
         let mut role = self.present_role(&edit.before)?;
         match edit.merge_into(&mut role) {
             MergeOutcome::Merged => self.alter_role(role),

@@ -75,7 +75,7 @@ impl RelationProvider for StatementCatalog {
         let name = QualifiedName { schema: schema.map(str::to_owned), name: name.to_owned() };
         if let Some(TableOrChunk::Chunk(table, chunk)) = self.named_chunk(&name) {
             let reader = self.reader_of(&table);
-            return Some(Arc::new(MeridianTable::new(table, reader).of_chunk(chunk.id)));
+            return Some(Arc::new(MeridianTable::new(self.with_former_nulls(&table), reader).of_chunk(chunk.id)));
         }
         match self.resolve(&name) {
             Some(table) if self.is_populated(table.id) => self.provider(&table),

@@ -58,6 +58,8 @@ pub struct CatalogOverlay {
     pub refreshed: BTreeMap<u32, RefreshState>,
     /// The catalog at the snapshot that the transaction keeps.
     pub first_view: Option<Arc<CatalogView>>,
+    /// Whether a column has become NOT NULL since that snapshot, whose rows may still have NULL in it.
+    pub has_former_nulls: bool,
     /// Changes of jobs and of dimensions, made by functions.
     pub jobs: Vec<MetaCommand>,
     /// SQL schema of the session's temporary tables.
@@ -102,6 +104,12 @@ pub struct DroppedChunk {
     pub is_hidden: bool,
     /// Number of the transaction's write batches in the chunk when it was hidden or emptied.
     pub write_batch_count: u32,
+}
+
+fn has_new_not_null(earlier: &Table, later: &Table) -> bool {
+    let accepted_null = |id: ColumnId| earlier.schema.column(id).is_some_and(|column| !column.not_null);
+    earlier.schema.version != later.schema.version
+        && later.schema.columns.iter().any(|column| column.not_null && accepted_null(column.id))
 }
 
 impl CatalogOverlay {
@@ -175,8 +183,19 @@ impl CatalogOverlay {
         }
     }
 
+    /// Notes the catalog at the snapshot that the transaction keeps. `view` is the newest one.
+    pub fn keep_snapshot(&mut self, first_view: Arc<CatalogView>, view: &CatalogView) {
+        let is_narrowed = |first: &Arc<Table>| view.table(first.id).is_some_and(|now| has_new_not_null(first, now));
+        self.has_former_nulls = !first_view.has_definitions_of(view) && first_view.tables().any(is_narrowed);
+        self.first_view = Some(first_view);
+    }
+
     /// Whether the transaction sees today's tables and objects, and has changed none.
     pub fn is_empty(&self) -> bool {
+        self.has_no_changes() && !self.has_former_nulls
+    }
+
+    fn has_no_changes(&self) -> bool {
         self.dropped.is_empty()
             && self.altered.is_empty()
             && self.objects.is_empty()
@@ -396,7 +415,8 @@ impl StatementCatalog {
     /// every statement: pg_dump joins the results of many queries, and fails on a rule of a table that it has not seen.
     pub(crate) fn at_snapshot(&self) -> Self {
         // A transaction may have become read-only after its own DDL.
-        let has_no_ddl = self.overlay.is_empty() && self.overlay.created.is_empty() && self.overlay.comments.is_empty();
+        let has_no_ddl =
+            self.overlay.has_no_changes() && self.overlay.created.is_empty() && self.overlay.comments.is_empty();
         let is_read_only = self.settings().is_on("transaction_read_only");
         match &self.overlay.first_view {
             Some(first) if has_no_ddl && is_read_only => Self { view: Arc::clone(first), ..self.clone() },
@@ -439,7 +459,18 @@ impl StatementCatalog {
             let elsewhere = self.view.chunks_of(table.id).filter(|chunk| chunk.primary != node);
             reader.view = without_chunks(&self.view, elsewhere.map(|chunk| chunk.id));
         }
-        Arc::new(MeridianTable::new(Arc::clone(table), reader))
+        Arc::new(MeridianTable::new(self.with_former_nulls(table), reader))
+    }
+
+    /// The definition by which a table is read. It accepts the NULLs that the transaction's snapshot may have (R18).
+    pub fn with_former_nulls(&self, table: &Arc<Table>) -> Arc<Table> {
+        let first = self.overlay.first_view.as_ref().and_then(|first_view| first_view.table(table.id));
+        let Some(first) = first.filter(|first| self.overlay.has_former_nulls && has_new_not_null(first, table)) else {
+            return Arc::clone(table);
+        };
+
+        let time = table.hypertable().map(|hypertable| hypertable.time_column);
+        Arc::new(Table { schema: table.schema.with_nulls_of(&first.schema, time), ..Table::clone(table) })
     }
 
     pub(crate) fn provider(&self, table: &Arc<Table>) -> Option<Arc<dyn TableProvider>> {

@@ -22,6 +22,7 @@ pub(crate) mod routine_dependents;
 mod objects;
 mod materialized;
 mod continuous;
+mod role_locks;
 mod role_commands;
 mod roles;
 mod policies;

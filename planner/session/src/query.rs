@@ -106,7 +106,9 @@ impl Session {
         let mut overlay = self.transaction.as_ref().map_or_else(CatalogOverlay::default, |open| open.overlay().clone());
         overlay.follow_intervals(&view);
         overlay.temporary = self.temporary.as_ref().map(TemporaryTables::namespace);
-        overlay.first_view = self.transaction.as_ref().and_then(|open| open.first_view());
+        if let Some(first_view) = self.transaction.as_ref().and_then(|open| open.first_view()) {
+            overlay.keep_snapshot(first_view, &view);
+        }
         overlay.past = self.past().map(|past| AsOfState { runs_as: self.role_name(), ..past.clone() });
         let path = self.settings().text("search_path").to_owned();
         let schemas = path.split(',').map(|schema| schema.trim().trim_matches('"'));
@@ -411,7 +413,7 @@ impl Session {
         let snapshot = self.statement_snapshot(cancel).await?;
         let catalog = self.statement_catalog(&snapshot);
         let planned = self.plan_by(&catalog, self.environment(), query, parameters, cancel).await?;
-        self.check_unfenced(&snapshot.view)?;
+        self.check_readable(&snapshot.view)?;
         Ok(planned)
     }
 

@@ -96,8 +96,7 @@ impl Session {
                 open.drop_statement();
             }
             match &mut self.transaction {
-                // ROLLBACK TO may need the transaction's whole state.
-                Some(open) if !open.savepoints.is_empty() => open.health = TransactionHealth::Failed,
+                Some(open) if !open.savepoints.is_empty() => self.fail_subtransaction().await,
                 Some(open) if open.is_block() => {
                     open.health = TransactionHealth::Failed;
                     self.cursors.end(false);

@@ -6,7 +6,7 @@ use super::{ConvertError, convert_all, into_all, narrow, required};
 use crate::command::{CommandReply, CreateHypertable, CreateTable, JoinNode, MetaCommand, SetCompression};
 use crate::compression::{CompressionChange, OrderByName};
 use crate::database::{DatabaseChange, SchemaRename};
-use crate::edit::Edit;
+use crate::edit::CatalogEdit;
 use crate::ids::{
     ChunkId, DatabaseId, Epoch, GroupId, Incarnation, JobId, NodeId, ProducerId, RoleId, SchemaVersion, StartNonce,
     TableId, Ts,
@@ -291,11 +291,11 @@ impl From<MetaCommand> for wire::Command {
             MetaCommand::CreateRole(role) => Wire::CreateRole((*role).into()),
             MetaCommand::AlterRole(role) => Wire::AlterRole((*role).into()),
             MetaCommand::EditRole(edit) => {
-                let Edit { before, after } = *edit;
+                let CatalogEdit { before, after } = *edit;
                 Wire::EditRole(wire::RoleEdit { before: Some(before.into()), after: Some(after.into()) })
             }
             MetaCommand::EditDatabase(edit) => {
-                let Edit { before, after } = *edit;
+                let CatalogEdit { before, after } = *edit;
                 Wire::EditDatabase(wire::DatabaseEdit { before: Some(before.into()), after: Some(after.into()) })
             }
             MetaCommand::DropRole { role } => Wire::DropRole(role.0),
@@ -417,11 +417,11 @@ impl TryFrom<wire::Command> for MetaCommand {
             Wire::AdvanceSequence(advance) => Self::AdvanceSequence { oid: advance.oid, count: advance.count },
             Wire::CreateRole(role) => Self::CreateRole(Box::new(role.try_into()?)),
             Wire::AlterRole(role) => Self::AlterRole(Box::new(role.try_into()?)),
-            Wire::EditRole(edit) => Self::EditRole(Box::new(Edit {
+            Wire::EditRole(edit) => Self::EditRole(Box::new(CatalogEdit {
                 before: required(edit.before, "role")?.try_into()?,
                 after: required(edit.after, "role")?.try_into()?,
             })),
-            Wire::EditDatabase(edit) => Self::EditDatabase(Box::new(Edit {
+            Wire::EditDatabase(edit) => Self::EditDatabase(Box::new(CatalogEdit {
                 before: required(edit.before, "database")?.into(),
                 after: required(edit.after, "database")?.into(),
             })),

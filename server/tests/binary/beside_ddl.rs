@@ -71,6 +71,62 @@ async fn a_snapshot_and_a_cursor_outlast_changes_that_leave_their_rows() {
 }
 
 #[tokio::test]
+async fn a_snapshot_and_a_cursor_read_the_nulls_that_were_replaced_for_not_null() {
+    let node = ServerNode::start();
+    let sql = node.connect().await;
+    let other = node.connect().await;
+    let counts = "SELECT count(v), count(*) FILTER (WHERE v IS NULL), max(v) FROM m";
+    other.run(HYPERTABLE).await;
+    other.run("INSERT INTO m VALUES (1, 0, NULL), (15, 1, NULL); ALTER TABLE m SET (timescaledb.compress)").await;
+    other.run("SELECT compress_chunk(chunk) FROM show_chunks('m', older_than => 10) chunk").await;
+
+    sql.run(&format!("{REPEATABLE_READ}; DECLARE c CURSOR FOR {counts}")).await;
+    other.run("UPDATE m SET v = 100 WHERE v IS NULL").await;
+    other.run("ALTER TABLE m ALTER v SET NOT NULL").await;
+
+    for _ in 0..2 {
+        assert_eq!(other.one(counts).await, "22|0|100");
+        assert_eq!(other.rows("SELECT v FROM m ORDER BY v DESC LIMIT 3").await, ["100", "100", "20"]);
+        assert_eq!(other.rows("SELECT sum(v) FROM m GROUP BY host ORDER BY host").await, ["210", "200"]);
+        assert_eq!(other.fail("UPDATE m SET v = NULL").await.0, "23502");
+        assert_eq!(sql.one(counts).await, "20|2|20");
+        other.run("SELECT compress_chunk(chunk, if_not_compressed => true) FROM show_chunks('m') chunk").await;
+    }
+    assert_eq!(sql.one("FETCH c").await, "20|2|20");
+}
+
+#[tokio::test]
+async fn a_change_of_a_role_goes_on_from_the_one_that_it_has_waited_for() {
+    let node = ServerNode::start();
+    let clients = [node.connect().await, node.connect().await, node.connect().await];
+    let sessions: HashMap<&str, _> = ["a", "b", "c"].into_iter().zip(clients.map(Arc::new)).collect();
+
+    // PostgreSQL waits too, and then fails with XX000 or 23505.
+    let script = [
+        "c: CREATE ROLE app; CREATE ROLE admin CREATEROLE",
+        "a: BEGIN; ALTER ROLE app LOGIN CONNECTION LIMIT 1",
+        "b: BEGIN; ALTER ROLE app CONNECTION LIMIT 2 --> waits",
+        "a: COMMIT",
+        "b: end",
+        "b: COMMIT; SELECT rolcanlogin, rolconnlimit FROM pg_roles WHERE rolname = 'app' --> t|2",
+        "a: BEGIN; CREATE ROLE twin",
+        "b: CREATE ROLE twin --> waits",
+        "a: COMMIT",
+        "b: end --> error 42710",
+        "a: BEGIN; DROP ROLE twin",
+        "b: ALTER ROLE twin LOGIN --> waits",
+        "a: COMMIT",
+        "b: end --> error 42704",
+        "a: BEGIN; ALTER ROLE app SUPERUSER",
+        "b: SET ROLE admin",
+        "b: ALTER ROLE app PASSWORD 'taken' --> waits",
+        "a: COMMIT",
+        "b: end --> error 42501",
+    ];
+    assert_eq!(first_difference(&sessions, &script.join("\n")).await, None);
+}
+
+#[tokio::test]
 async fn writers_outlast_a_new_chunk_interval() {
     let node = ServerNode::start();
     check_writers(&node.connect().await, &node.connect().await).await;

@@ -10,7 +10,7 @@ use meridian_planner_base::errors::external;
 use meridian_planner_base::waits::{transaction_waits, wait_events};
 use meridian_proto::DatabaseId;
 use meridian_proto::role::MONITOR;
-use meridian_proto::table_lock::TableLock;
+use meridian_proto::table_lock::{ENTRY_LOCK_MIN, TableLock};
 use meridian_proto::wire::{AdvisoryLock, AdvisoryState, ListedTableLock, SessionActivity};
 
 use super::definitions::SystemRelation;
@@ -137,10 +137,11 @@ fn transaction_lock_rows(waits: &[(i32, i32)]) -> Vec<NamedRow> {
 fn table_lock_row(whole: &CatalogView, listed: &ListedTableLock) -> Option<NamedRow> {
     let lock = TableLock::try_from(listed.lock?).ok()?;
     let mode: String = lock.mode.words().iter().map(|word| word[..1].to_uppercase() + &word[1..]).collect();
+    let is_relation = lock.table.0 < ENTRY_LOCK_MIN;
     Some(vec![
-        ("locktype", "relation".into()),
+        ("locktype", if is_relation { "relation" } else { "object" }.into()),
         ("database", whole.table(lock.table).map(|table| table.database.0).into()),
-        ("relation", lock.table.0.into()),
+        ("relation", is_relation.then_some(lock.table.0).into()),
         ("pid", lock.pid.into()),
         ("mode", (mode + "Lock").into()),
         ("granted", listed.is_granted.into()),

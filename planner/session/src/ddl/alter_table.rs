@@ -60,7 +60,9 @@ impl DdlExecutor<'_> {
         self.session.lock_definition(&before, mode, &catalog, cancel).await?;
         // A row lock needs a write at the commit, which a table below its minimum would reject.
         let needs_no_rows = matches!(change.actions[..], [TableAction::SetInSyncMin(_)]);
-        if !needs_no_rows && mode > LockMode::ShareUpdateExclusive {
+        if mode == LockMode::ShareRowExclusive && !change.actions.iter().any(adds_unique_index) {
+            self.session.wait_for_writers(before.id, cancel).await?;
+        } else if !needs_no_rows && mode > LockMode::ShareUpdateExclusive {
             self.session.lock_table(before.id, None, cancel).await?;
         }
         let mut actions: Vec<&TableAction> = change.actions.iter().collect();
@@ -315,6 +317,12 @@ fn lock_mode(action: &TableAction, session: &Session) -> LockMode {
         TableAction::ValidateConstraint { .. } => LockMode::ShareUpdateExclusive,
         _ => LockMode::AccessExclusive,
     }
+}
+
+/// A new key gives the rows other locks (R57), so none of the old ones may be held beside it.
+fn adds_unique_index(action: &TableAction) -> bool {
+    let TableAction::AddIndex { index, .. } = action else { return false };
+    !matches!(index, WrittenConstraint::Index { is_unique: false, .. })
 }
 
 /// The order in which PostgreSQL runs the actions of one statement.

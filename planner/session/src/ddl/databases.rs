@@ -12,7 +12,7 @@ use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_syntax::statements::databases::{DatabaseAction, DatabaseOptions, DatabaseStatement};
 use meridian_proto::command::{CommandReply, MetaCommand};
 use meridian_proto::database::Database;
-use meridian_proto::edit::Edit;
+use meridian_proto::edit::CatalogEdit;
 use meridian_proto::sqlstate::{
     ACTIVE_SQL_TRANSACTION, DUPLICATE_DATABASE, INSUFFICIENT_PRIVILEGE, INTERNAL_ERROR, INVALID_CATALOG_NAME,
     INVALID_PARAMETER_VALUE, OBJECT_IN_USE, SERIALIZATION_FAILURE, UNDEFINED_OBJECT, WARNING, WRONG_OBJECT_TYPE,
@@ -24,6 +24,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::DdlExecutor;
 use super::role_commands::{TRIES_MAX, queues_roles};
+use super::role_locks::locks_of_database;
 use super::roles::permission_denied;
 use crate::results::done;
 use crate::statement_snapshot::{StatementSnapshot, meta_deadline};
@@ -90,15 +91,21 @@ impl DdlExecutor<'_> {
         cancel: &CancellationToken,
         change: impl Fn(&mut Database),
     ) -> Result<(), SqlError> {
-        let view = self.session.describing_catalog(true).await?.view;
-        if !queues_roles(&view) {
-            return self.alter_database(id, cancel, change).await;
-        }
+        loop {
+            let view = self.session.describing_catalog(true).await?.view;
+            if !queues_roles(&view) {
+                return self.alter_database(id, cancel, change).await;
+            }
 
-        let before = Database::clone(view.database(id).ok_or_else(dropped_database)?);
-        let mut after = before.clone();
-        change(&mut after);
-        self.session.queue_ddl(MetaCommand::EditDatabase(Box::new(Edit { before, after })))
+            let before = Database::clone(view.database(id).ok_or_else(dropped_database)?);
+            let mut after = before.clone();
+            change(&mut after);
+
+            let edit = CatalogEdit { before, after };
+            if !self.session.lock_entries(locks_of_database(&edit), cancel).await? {
+                return self.session.queue_ddl(MetaCommand::EditDatabase(Box::new(edit)));
+            }
+        }
     }
 
     async fn create_database(

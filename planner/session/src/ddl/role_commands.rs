@@ -11,7 +11,7 @@ use meridian_proto::RoleId;
 use meridian_proto::catalog::Table;
 use meridian_proto::command::MetaCommand;
 use meridian_proto::database::Database;
-use meridian_proto::edit::Edit;
+use meridian_proto::edit::CatalogEdit;
 use meridian_proto::job::Job;
 use meridian_proto::object::SchemaObject;
 use meridian_proto::release::ClusterVersion;
@@ -21,6 +21,7 @@ use meridian_proto::sqlstate::SERIALIZATION_FAILURE;
 use tokio_util::sync::CancellationToken;
 
 use super::DdlExecutor;
+use super::role_locks::{RolePart, locks_of_role};
 
 /// Attempts to change a role or a database at once, while others change it too.
 pub(super) const TRIES_MAX: u32 = 5;
@@ -47,34 +48,45 @@ impl DdlExecutor<'_> {
         }
 
         check_role(&role, &view.roles().collect::<Vec<_>>())?;
+        if self.session.lock_entries([RolePart::Name(&role.name).lock()], cancel).await? {
+            let view = self.session.describing_catalog(true).await?.view;
+            check_role(&role, &view.roles().collect::<Vec<_>>())?;
+        }
+
         role.id = RoleId(self.session.allocate_oids(1).await?);
         self.session.queue_ddl(MetaCommand::CreateRole(Box::new(role)))
     }
 
-    /// Changes the transaction's newest definition of a role.
+    /// Changes the transaction's newest definition of a role, after any open change of the same parts has ended.
     pub(super) async fn alter_role(
         &mut self,
         id: RoleId,
         cancel: &CancellationToken,
         change: impl Fn(&mut Role),
     ) -> Result<(), SqlError> {
+        let mut view = self.session.describing_catalog(true).await?.view;
         let mut tries = 0;
         loop {
-            let view = self.session.describing_catalog(true).await?.view;
-            let roles: Vec<_> = view.roles().collect();
-            let found = roles.iter().find(|role| role.id == id);
-            let before = Role::clone(found.ok_or_else(|| SqlError::unsupported("predefined roles cannot be changed"))?);
+            let before =
+                find_role(&view, id).ok_or_else(|| SqlError::unsupported("predefined roles cannot be changed"))?;
             let mut after = before.clone();
             change(&mut after);
+            let edit = CatalogEdit { before, after };
 
             if queues_roles(&view) {
-                check_role(&after, &roles)?;
-                return self.session.queue_ddl(MetaCommand::EditRole(Box::new(Edit { before, after })));
+                check_role(&edit.after, &view.roles().collect::<Vec<_>>())?;
+                if !self.session.lock_entries(locks_of_role(&edit), cancel).await? {
+                    return self.session.queue_ddl(MetaCommand::EditRole(Box::new(edit)));
+                }
+            } else {
+                match self.propose(MetaCommand::AlterRole(Box::new(edit.after)), cancel).await {
+                    Err(error) if error.sqlstate == SERIALIZATION_FAILURE && tries < TRIES_MAX => tries += 1,
+                    result => return result.map(drop),
+                }
             }
-            match self.propose(MetaCommand::AlterRole(Box::new(after)), cancel).await {
-                Err(error) if error.sqlstate == SERIALIZATION_FAILURE && tries < TRIES_MAX => tries += 1,
-                result => return result.map(drop),
-            }
+
+            view = self.session.describing_catalog(true).await?.view;
+            check_still_managed(&edit.before, &view)?;
         }
     }
 
@@ -90,11 +102,34 @@ impl DdlExecutor<'_> {
             commands.push(MetaCommand::DropRole { role: *role });
         }
 
-        if commands.is_empty() || queues_roles(&catalog.view) {
-            return commands.into_iter().try_for_each(|command| self.session.queue_ddl(command));
+        if commands.is_empty() {
+            return Ok(());
         }
-        self.propose(MetaCommand::Batch(commands), cancel).await.map(drop)
+        if !queues_roles(&catalog.view) {
+            return self.propose(MetaCommand::Batch(commands), cancel).await.map(drop);
+        }
+
+        if self.session.lock_entries(roles.iter().map(|role| RolePart::Attributes(*role).lock()), cancel).await? {
+            let view = self.session.describing_catalog(true).await?.view;
+            for role in roles.iter().filter_map(|role| find_role(&catalog.view, *role)) {
+                check_still_managed(&role, &view)?;
+            }
+        }
+        commands.into_iter().try_for_each(|command| self.session.queue_ddl(command))
     }
+}
+
+fn find_role(view: &CatalogView, id: RoleId) -> Option<Role> {
+    view.roles().find(|role| role.id == id).map(Arc::unwrap_or_clone)
+}
+
+/// Makes a statement run again if the role that it has checked was since dropped, renamed or made a superuser.
+fn check_still_managed(checked: &Role, view: &CatalogView) -> Result<(), SqlError> {
+    let is_alike = |now: Role| now.name == checked.name && now.is_superuser == checked.is_superuser;
+    if find_role(view, checked.id).is_some_and(is_alike) {
+        return Ok(());
+    }
+    Err(SqlError::conflict(format!("role \"{}\" was changed by a concurrent transaction", checked.name)))
 }
 
 /// Rejects the drop of a role that owns something or has a privilege, and names the databases concerned.

@@ -82,6 +82,7 @@ impl DdlExecutor<'_> {
             }
             ConstraintKind::Foreign(foreign) => {
                 self.fence_referenced(foreign.table, cancel).await?;
+                self.session.fence_writers(table.id, cancel).await?;
                 let (other, _) = self.session.definition(foreign.table).await?;
                 let pairs = columns
                     .iter()
@@ -118,8 +119,8 @@ impl DdlExecutor<'_> {
         table: TableId,
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
-        self.session.lock_table(table, None, cancel).await?;
-        self.session.store_columns(table, cancel).await
+        self.session.wait_for_writers(table, cancel).await?;
+        self.session.fence_writers(table, cancel).await
     }
 
     /// The values of the first row of a query over a table, as a list.

@@ -15,9 +15,11 @@ use meridian_planner_syntax::routines::statement::RoutineStatement;
 use meridian_planner_syntax::statement::Statement;
 use meridian_proto::CatalogVersion;
 use meridian_proto::sqlstate::{DEADLOCK_DETECTED, DUPLICATE_SCHEMA, DUPLICATE_TABLE, LOCK_NOT_AVAILABLE};
+use meridian_proto::table_lock::LockMode;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use super::pending_ddl::fence_excludes;
 use crate::session::Session;
 use crate::state::open_transaction::{OpenTransaction, TransactionExtent};
 use crate::state::parameters::ParameterSource;
@@ -314,14 +316,18 @@ impl Session {
         let (gateway, wait, started) = (Arc::clone(&self.gateway), self.lock_wait(), Instant::now());
         let mut view = gateway.cluster.catalog.current();
         while let Some(table) = self.fenced_by_other(&view) {
+            // The owner of a weaker lock, as for a new foreign key, waits for no holder of row locks.
+            let may_be_awaited = fence_excludes(&view, table, LockMode::RowShare)
+                || gateway.table_locks.holds(self.pid, table, LockMode::RowExclusive);
             if let Some(writes) = self.transaction.as_mut().and_then(|open| open.writes_mut().as_mut()) {
-                if view.chunks_of(table).any(|chunk| writes.has_used(chunk.id))
+                if may_be_awaited
+                    && view.chunks_of(table).any(|chunk| writes.has_used(chunk.id))
                     && view.fence_owner(table).is_some_and(|owner| owner.intents.is_none())
                 {
                     // The transaction came just before the fence, so the fence's owner waits for it (R17).
                     return self.check_unfenced(&view);
                 }
-                // The fence's owner has locked every chunk. Waiting for one of them lets a deadlock be found.
+                // The fence's owner may have locked every chunk. Waiting for one of them lets a deadlock be found.
                 let chunk = view.chunks_of(table).map(|chunk| chunk.id).min();
                 if let Some(chunk) = chunk {
                     writes.wait_for_chunk(chunk, wait).await?;

@@ -13,6 +13,7 @@ use meridian_proto::object::{ObjectKind, SchemaObject};
 use meridian_proto::pending_ddl::{PendingDdlStep, TableFence};
 use meridian_proto::schema::{Column, HIDDEN_PREFIX, TableSchema};
 use meridian_proto::sqlstate::INTERNAL_ERROR;
+use meridian_proto::table_lock::LockMode;
 use meridian_proto::{ChunkId, ColumnId, Rejection, TableId, Ts};
 use tokio_util::sync::CancellationToken;
 
@@ -21,6 +22,15 @@ use crate::session::Session;
 use crate::state::open_transaction::OpenTransaction;
 use crate::statement_snapshot::meta_deadline;
 use crate::stream::cancellable;
+
+/// What a schema change does about the rows of its table, once the writers are out.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum RowAccess {
+    /// It locks all rows, and so also waits for the holders of row locks.
+    Locked,
+    /// Others may still lock rows. That suits a change which leaves the rows and their keys alone.
+    Free,
+}
 
 impl Session {
     /// Keeps a command for the commit.
@@ -72,6 +82,25 @@ impl Session {
         unchanged_since: Option<Ts>,
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
+        self.wait_in_chunks(table, RowAccess::Locked, unchanged_since, cancel).await
+    }
+
+    /// Like [`Self::lock_table`], but locks no rows.
+    pub(crate) async fn wait_for_writers(
+        &mut self,
+        table: TableId,
+        cancel: &CancellationToken,
+    ) -> Result<(), SqlError> {
+        self.wait_in_chunks(table, RowAccess::Free, None, cancel).await
+    }
+
+    async fn wait_in_chunks(
+        &mut self,
+        table: TableId,
+        rows: RowAccess,
+        unchanged_since: Option<Ts>,
+        cancel: &CancellationToken,
+    ) -> Result<(), SqlError> {
         self.gateway.cluster.catalog.current().table(table).map_or(Ok(()), |table| self.check_not_written(table))?;
         self.keep_writers_out(table, cancel).await?;
         let (gateway, wait) = (Arc::clone(&self.gateway), self.lock_wait());
@@ -81,12 +110,28 @@ impl Session {
         let chunks: Vec<ChunkId> = view.chunks_of(table).map(|chunk| chunk.id).collect();
         let pid = self.pid;
         let writes = self.open_mut()?.writes.get_or_insert_with(|| gateway.begin(pid));
-        cancellable(cancel, Box::pin(writes.lock_whole_chunks(&chunks, unchanged_since, wait))).await
+        match rows {
+            RowAccess::Locked => {
+                cancellable(cancel, Box::pin(writes.lock_whole_chunks(&chunks, unchanged_since, wait))).await
+            }
+            RowAccess::Free => {
+                cancellable(cancel, Box::pin(writes.wait_for_intents(&chunks, unchanged_since, wait))).await
+            }
+        }
     }
 
     /// Makes data nodes store a table in the transaction's definition. An existing table is fenced for that: others
     /// wait for the end of the transaction, and its statements see every row that will ever be committed before (R17).
     pub(crate) async fn store_columns(&mut self, id: TableId, cancel: &CancellationToken) -> Result<(), SqlError> {
+        self.raise_fence(id, RowAccess::Locked, cancel).await
+    }
+
+    /// Like [`Self::store_columns`], but locks no rows.
+    pub(crate) async fn fence_writers(&mut self, id: TableId, cancel: &CancellationToken) -> Result<(), SqlError> {
+        self.raise_fence(id, RowAccess::Free, cancel).await
+    }
+
+    async fn raise_fence(&mut self, id: TableId, rows: RowAccess, cancel: &CancellationToken) -> Result<(), SqlError> {
         self.keep_writers_out(id, cancel).await?;
         let mut view = self.gateway.cluster.catalog.current();
         let dropped = || Rejection::Conflict(format!("table {id} was dropped"));
@@ -110,7 +155,7 @@ impl Session {
         }
         open.fenced.push(id);
         let kept = open.snapshot.map(|(snapshot, _)| snapshot);
-        self.lock_table(id, kept, cancel).await?;
+        self.wait_in_chunks(id, rows, kept, cancel).await?;
         if kept.is_some() {
             self.check_no_newer_rows(&name, cancel).await?;
         }
@@ -189,8 +234,16 @@ impl Session {
     }
 
     /// Like [`Self::check_unfenced`], for a query. One at the transaction's snapshot would gain nothing by waiting.
+    /// Any other waits only for a change that PostgreSQL keeps queries out of.
     pub(crate) fn check_readable(&self, view: &CatalogView) -> Result<(), SqlError> {
-        if self.keeps_snapshot() { self.check_replayed(view) } else { self.check_unfenced(view) }
+        let excludes_queries = |table: TableId| fence_excludes(view, table, LockMode::AccessShare);
+        if self.fenced_by_other(view).is_some()
+            && !self.keeps_snapshot()
+            && self.named.ids().into_iter().any(excludes_queries)
+        {
+            return self.check_unfenced(view);
+        }
+        self.check_replayed(view)
     }
 
     /// The transaction's newest definition of a table, to be changed.
@@ -199,6 +252,12 @@ impl Session {
         let table = catalog.table(id).ok_or_else(|| Rejection::Conflict(format!("table {id} was dropped")))?;
         Ok((Arc::unwrap_or_clone(without_hidden(table)), catalog))
     }
+}
+
+/// Whether a table is fenced by a transaction whose locks on it conflict with a mode.
+pub(super) fn fence_excludes(view: &CatalogView, table: TableId, mode: LockMode) -> bool {
+    let mut locks = view.fence_owner(table).into_iter().flat_map(|owner| &owner.locks);
+    locks.any(|lock| lock.table == table && lock.mode.conflicts(mode))
 }
 
 /// A definition with the stored columns that it lacks as hidden ones, and the columns to store for it. Nothing is

@@ -56,6 +56,16 @@ impl Session {
         Ok(StatementOutcome::Done { tag: CommandTag::Rollback })
     }
 
+    /// Fails a transaction that has a savepoint. All since the last one is lost, so others need not wait for ROLLBACK TO.
+    pub(super) async fn fail_subtransaction(&mut self) {
+        let Some(open) = self.transaction.as_mut().filter(|open| !open.has_failed()) else { return };
+        open.health = TransactionHealth::Failed;
+
+        let point = open.savepoints.last().expect("the transaction has a savepoint").rollback_point.clone();
+        // ROLLBACK TO tries again, and reports a failure.
+        drop(Box::pin(self.roll_back_subtransaction(point)).await);
+    }
+
     /// Like [`Self::undo_to`], and releases the later locks on rows and keys (R58).
     pub(crate) async fn roll_back_subtransaction(&mut self, point: RollbackPoint) -> Result<(), SqlError> {
         let mark = point.locks;

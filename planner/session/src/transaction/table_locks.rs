@@ -301,6 +301,31 @@ impl Session {
         Ok(())
     }
 
+    /// Waits for the transactions that change these entries of the catalog, and keeps further ones out. Returns whether
+    /// a lock is new, so that the entries must be read again.
+    ///
+    /// A statement by itself takes weak locks, which cost no message. Its commit notices another such statement (R16).
+    pub(crate) async fn lock_entries(
+        &mut self,
+        entries: impl IntoIterator<Item = TableId>,
+        cancel: &CancellationToken,
+    ) -> Result<bool, SqlError> {
+        let mode = if self.is_alone() { LockMode::RowExclusive } else { LockMode::ShareRowExclusive };
+        let mut due: Vec<TableId> = entries.into_iter().collect();
+        due.retain(|entry| !self.gateway.table_locks.holds(self.pid, *entry, mode));
+        due.sort_unstable();
+        due.dedup();
+
+        if mode.is_strong() {
+            Box::pin(self.acquire(&due, mode, self.lock_wait(), cancel)).await?;
+        } else {
+            for entry in &due {
+                cancellable(cancel, self.gateway.table_locks.take(self.pid, *entry, mode, self.lock_wait())).await?;
+            }
+        }
+        Ok(!due.is_empty())
+    }
+
     /// LOCK TABLE. It takes no snapshot, so the first query of a REPEATABLE READ transaction sees what it waited for.
     pub(crate) async fn lock_tables(
         &mut self,
