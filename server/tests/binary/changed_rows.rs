@@ -1,5 +1,6 @@
 //! Statements in READ COMMITTED that meet changed rows. PostgreSQL gives the answers of `changed_rows.txt` too, whose
-//! form is that of `referenced_rows.txt`. Sequences count attempts and evaluations, since no rollback resets them.
+//! form is that of `referenced_rows.txt`. A paragraph's comment may limit it to tables with a key or without one.
+//! Sequences count attempts and evaluations, since no rollback resets them.
 
 use std::cell::Cell;
 use std::collections::HashMap;
@@ -18,37 +19,70 @@ const TABLES: &str = "DROP SCHEMA IF EXISTS s CASCADE; CREATE SCHEMA s; SET sear
         IF current_setting('application_name') = 'counted' THEN PERFORM nextval('attempts'); END IF;
         RETURN NULL;
     END $$;
-    CREATE TABLE t (id int PRIMARY KEY, v int); CREATE TABLE other (id int, w int)";
+    CREATE TABLE t (id int NOT NULL, v int); CREATE TABLE other (id int, w int)";
+const KEY: &str = "ALTER TABLE t ADD PRIMARY KEY (id)";
 const HYPERTABLE: &str = "SELECT create_hypertable('t', 'id', chunk_time_interval => 3)";
 const ROWS: &str = "INSERT INTO t SELECT g, g * 10 FROM generate_series(1, 5) g;
     INSERT INTO other SELECT g, g FROM generate_series(1, 5) g;
     CREATE VIEW state AS SELECT string_agg(id || '=' || v, ' ' ORDER BY id) FROM t";
 
+#[derive(Clone, Copy, PartialEq)]
+enum Identity {
+    Key,
+    Values,
+}
+
 #[tokio::test]
 async fn a_plain_table_on_one_node() {
     let node = ServerNode::start();
-    run_script([node.connect().await, node.connect().await, node.connect().await], false).await;
+    run_script(async || node.connect().await, Identity::Key, false).await;
+}
+
+#[tokio::test]
+async fn a_plain_table_without_a_key_on_one_node() {
+    let node = ServerNode::start();
+    run_script(async || node.connect().await, Identity::Values, false).await;
 }
 
 #[tokio::test]
 async fn a_hypertable_on_three_nodes() {
     let cluster = ServerCluster::start(1, 3);
-    run_script([cluster.connect().await, cluster.connect().await, cluster.connect().await], true).await;
+    run_script(async || cluster.connect().await, Identity::Key, true).await;
+}
+
+#[tokio::test]
+async fn a_hypertable_without_a_key_on_three_nodes() {
+    let cluster = ServerCluster::start(1, 3);
+    run_script(async || cluster.connect().await, Identity::Values, true).await;
 }
 
 #[tokio::test]
 #[ignore = "second suite: needs PostgreSQL"]
 async fn the_answers_are_those_of_postgres() {
-    let postgres = PostgresServer::start();
-    run_script([postgres.connect().await, postgres.connect().await, postgres.connect().await], false).await;
+    for identity in [Identity::Key, Identity::Values] {
+        let postgres = PostgresServer::start();
+        run_script(async || postgres.connect().await, identity, false).await;
+    }
 }
 
 #[tokio::test]
 async fn large_statements_end_beside_steady_writers_in_their_first_attempt() {
+    update_beside_steady_writers(KEY, "UPDATE t SET v = v + 1 WHERE nextval('calls') > 0").await;
+}
+
+#[tokio::test]
+async fn large_statements_on_a_hypertable_without_a_key_end_in_their_first_attempt() {
+    let hypertable = "SELECT create_hypertable('t', 'id', chunk_time_interval => 700)";
+    update_beside_steady_writers(hypertable, "UPDATE t SET v = v + 1 + 0 * nextval('calls')").await;
+}
+
+/// `form` completes the table, and `at_gateway` is an UPDATE that is not pushed down.
+async fn update_beside_steady_writers(form: &str, at_gateway: &str) {
     let node = ServerNode::start();
     let large = node.connect().await;
     let writers = [node.connect().await, node.connect().await, node.connect().await];
     large.run(TABLES).await;
+    large.run(form).await;
     large
         .run(
             "INSERT INTO t SELECT g, 0 FROM generate_series(0, 1999) g; INSERT INTO other SELECT id, 1 FROM t;
@@ -59,7 +93,7 @@ async fn large_statements_end_beside_steady_writers_in_their_first_attempt() {
     let updates = [
         "UPDATE t SET v = v + 1",
         "UPDATE t SET v = v + w FROM other WHERE other.id = t.id RETURNING t.v",
-        "UPDATE t SET v = v + 1 WHERE nextval('calls') > 0",
+        at_gateway,
         "BEGIN; SELECT FROM t FOR UPDATE; UPDATE t SET v = v + 1; COMMIT",
         "MERGE INTO t USING other ON other.id = t.id WHEN MATCHED THEN UPDATE SET v = v + w",
         "DO $$ BEGIN UPDATE t SET v = v + 1; END $$",
@@ -88,13 +122,14 @@ async fn large_statements_end_beside_steady_writers_in_their_first_attempt() {
     assert_eq!(large.one("SELECT nextval('attempts') - 1").await, updates.len().to_string());
 }
 
-/// Without a key, nothing tells which row is the new version of a changed one.
+/// With a NULL in the key, nothing tells which row is the new version of a changed one.
 #[tokio::test]
 async fn a_statement_that_runs_again_keeps_its_locks() {
     let node = ServerNode::start();
     let sessions = sessions_of([node.connect().await, node.connect().await, node.connect().await]);
     let holder = node.connect().await;
     holder.run(TABLES).await;
+    holder.run("ALTER TABLE other ADD code int UNIQUE").await;
     holder
         .run(
             "CREATE FUNCTION pause() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
@@ -132,19 +167,51 @@ async fn a_statement_that_runs_again_keeps_its_locks() {
     }
 }
 
+/// Equal rows cannot be told apart, so some of these statements run again. None may lose or double a row.
+#[tokio::test]
+async fn equal_rows_keep_their_number_beside_steady_writers() {
+    let node = ServerNode::start();
+    let sql = node.connect().await;
+    let writers = [node.connect().await, node.connect().await, node.connect().await, node.connect().await];
+    sql.run("CREATE TABLE t (id int, v int); INSERT INTO t SELECT g % 6, g % 4 FROM generate_series(1, 24) g").await;
+    let statements = [
+        "UPDATE t SET v = (v + 1) % 3 RETURNING 0",
+        "UPDATE t SET v = 0 WHERE id < 2 RETURNING 0",
+        "UPDATE t SET v = (v + 1) % 3 WHERE random() < 0.2 RETURNING 0",
+        "INSERT INTO t VALUES (1, 0), (4, 1) RETURNING 1",
+        "DELETE FROM t WHERE id = 4 AND v = 2 RETURNING -1",
+        "WITH changed AS (UPDATE t SET v = 1 WHERE id > 3 RETURNING 0) TABLE changed",
+    ];
+
+    let run_writer = writers.iter().zip(1..).map(|(writer, stride)| async move {
+        let mut added_count = 0;
+        for turn in 0..40 {
+            let statement = statements[(turn * stride + turn / 6) % statements.len()];
+            added_count += writer.rows(statement).await.iter().map(|added| added.parse::<i64>().unwrap()).sum::<i64>();
+        }
+        added_count
+    });
+    let added_count: i64 = join_all(run_writer).await.into_iter().sum();
+    assert_eq!(sql.one("SELECT count(*) FROM t").await, (24 + added_count).to_string());
+}
+
 /// Each paragraph of the script starts with new tables.
-async fn run_script(clients: [SqlClient; 3], is_hypertable: bool) {
-    let sessions = sessions_of(clients);
+async fn run_script(connect: impl AsyncFn() -> SqlClient, identity: Identity, is_hypertable: bool) {
+    let sessions = sessions_of([connect().await, connect().await, connect().await]);
     sessions["b"].run("SET application_name = counted").await;
     let mut differences = Vec::new();
 
-    for paragraph in read_document(SCRIPT).split("\n\n") {
+    let skipped = if identity == Identity::Key { "-- Without a key:" } else { "-- With a key:" };
+    for paragraph in read_document(SCRIPT).split("\n\n").filter(|paragraph| !paragraph.starts_with(skipped)) {
         for session in sessions.values() {
             // The limit ends a wait that the script does not expect.
             session.run("ROLLBACK").await;
             session.run("SET search_path = s; SET lock_timeout = '20s'").await;
         }
         sessions["c"].run(TABLES).await;
+        if identity == Identity::Key {
+            sessions["c"].run(KEY).await;
+        }
         if is_hypertable {
             sessions["c"].run(HYPERTABLE).await;
         }

@@ -8,6 +8,10 @@ mod tombstones;
 mod rights;
 mod conflicts;
 mod row_locks;
+mod successor_searches;
+mod key_shares;
+mod new_versions;
+mod successors;
 mod versions;
 mod row_triggers;
 mod change_sequence;
@@ -32,6 +36,7 @@ use meridian_planner_base::outcome::RowStream;
 use meridian_planner_base::row_streams::cancellable;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_physical::look_up::rows_like;
+use meridian_planner_physical::query_source::QuerySource;
 use meridian_planner_physical::source::{ClusterSource, ReadStamp};
 use meridian_planner_physical::table::TableReader;
 use meridian_proto::catalog::Table;
@@ -56,11 +61,12 @@ use crate::statement_snapshot::{StatementSnapshot, meta_deadline};
 pub(crate) use self::change_sequence::ChangeSequence;
 pub use self::foreign::has_references;
 pub(crate) use self::keys::AdmittedRows;
+pub(crate) use self::new_versions::{LockingPass, NewVersions, RowLocking};
 pub(crate) use self::point_rounds::{MergingBatch, TablePoints};
 pub(crate) use self::row_locks::lock_mode;
 pub(crate) use self::row_triggers::{PassedRows, all_passed};
+pub(crate) use self::successor_searches::HashesByChunk;
 pub(crate) use self::tombstones::{may_have_duplicates, splits_duplicates};
-pub(crate) use self::versions::{LockingPass, NewVersions, RowLocking};
 
 pub(crate) struct ConstraintChecker {
     node: Arc<dyn AccessNode>,
@@ -248,7 +254,9 @@ impl ConstraintChecker {
         let version = snapshot.version;
         let own = Some((self.writes.id(), snapshot.unseen));
         let stamp = ReadStamp { snapshot: ts, version, own, query: self.node.next_query() };
-        let source = Arc::new(ClusterSource { cluster: cluster.clone(), stamp });
+        let source = ClusterSource { cluster: cluster.clone(), stamp };
+        // R18: a referenced table may be fenced for another table's new foreign key, which changes none of its rows.
+        let source = Arc::new(QuerySource { source, view: Arc::clone(&snapshot.view), first_view: None });
         let view = self.catalog.overlay.apply_access(Arc::clone(&snapshot.view));
         LatestSnapshot { snapshot, reader: TableReader { view, source, ..self.catalog.reader() } }
     }
@@ -263,7 +271,7 @@ impl ConstraintChecker {
         values: &[ArrayRef],
         is_narrow: bool,
     ) -> Result<RowStream, SqlError> {
-        match rows_like(&now.reader, table, positions, values, is_narrow)? {
+        match rows_like(&now.reader, &self.catalog.with_former_nulls(table), positions, values, is_narrow)? {
             Some(plan) => Arc::clone(&self.node).start(plan, &self.cancel),
             None => Ok(Box::pin(futures::stream::empty())),
         }

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
-use arrow::array::{ArrayRef, BooleanArray, RecordBatch, RecordBatchOptions};
+use arrow::array::{Array, ArrayRef, BooleanArray, RecordBatch, RecordBatchOptions};
 use arrow::compute::{cast, concat_batches, filter_record_batch, interleave};
 use datafusion::catalog::TableProvider;
 use datafusion::physical_plan::ExecutionPlan;
@@ -79,7 +79,7 @@ impl WriteExecutor<'_> {
         changed: Option<TableId>,
         context: &WriteContext<'_>,
     ) -> Result<RecordBatch, SqlError> {
-        let origins = Origins::of(tables, rows)?;
+        let origins = Origins::of(tables, rows, |_, table, rows| identities_of_rows(table, rows))?;
         let is_outdated: BooleanArray =
             (0..rows.num_rows()).map(|row| Some(origins.is_outdated(tables, row))).collect();
         let outdated = filter_record_batch(rows, &is_outdated)?;
@@ -97,7 +97,7 @@ impl WriteExecutor<'_> {
             fresh = Box::pin(self.run_over_versions(query, substitutes, changed, context)).await?;
         }
 
-        let fresh_origins = Origins::of(tables, &fresh)?;
+        let fresh_origins = Origins::of(tables, &fresh, NewVersions::identify)?;
         let mut fresh_by_origin: HashMap<_, VecDeque<usize>> = HashMap::new();
         for row in 0..fresh.num_rows() {
             fresh_by_origin.entry(fresh_origins.of_row(row)).or_default().push_back(row);
@@ -144,6 +144,20 @@ impl WriteExecutor<'_> {
         self.read_again(plan, changed, context).await
     }
 
+    /// Fails the attempt if the tombstones of some rows would hide others too, at the snapshot of their new versions.
+    pub(super) async fn check_followed_rows(
+        &mut self,
+        table: &Arc<Table>,
+        picked: &RecordBatch,
+        snapshot: &StatementSnapshot,
+        context: &WriteContext<'_>,
+    ) -> Result<(), SqlError> {
+        let checker = self.start_statement_checker(snapshot.command, context);
+        let checked = Box::pin(checker.check_no_further_duplicates(table, picked, snapshot)).await;
+        self.keep_writes(checker);
+        checked
+    }
+
     /// Runs a query from [`with_rows`].
     pub(super) async fn run_again(
         &mut self,
@@ -170,6 +184,14 @@ impl WriteExecutor<'_> {
 impl LockedColumns<'_> {
     pub(super) fn stored_rows(&self, rows: &RecordBatch) -> Result<RecordBatch, SqlError> {
         let columns = &rows.columns()[self.first..][..self.table.schema.columns.len()];
+        // A row with NULL in a column that has since become NOT NULL cannot be the newest version any more.
+        if columns
+            .iter()
+            .zip(&self.table.schema.columns)
+            .any(|(values, column)| column.not_null && values.null_count() > 0)
+        {
+            return Err(SqlError::changed_rows());
+        }
         whole_rows(self.table, columns.to_vec(), rows.num_rows())
     }
 }
@@ -179,12 +201,16 @@ impl LockedColumns<'_> {
 struct Origins(Vec<Vec<Option<u128>>>);
 
 impl Origins {
-    fn of(tables: &[TableVersions<'_>], rows: &RecordBatch) -> Result<Self, SqlError> {
+    fn of(
+        tables: &[TableVersions<'_>],
+        rows: &RecordBatch,
+        identify: impl Fn(&NewVersions, &Table, &RecordBatch) -> Result<Vec<Option<u128>>, SqlError>,
+    ) -> Result<Self, SqlError> {
         let mut origins = Vec::with_capacity(tables.len());
         for (locked, versions) in tables {
             let stored = locked.stored_rows(rows)?;
             origins.push(match versions {
-                Some(_) => identities_of_rows(locked.table, &stored)?,
+                Some(versions) => identify(versions, locked.table, &stored)?,
                 None => hashes_of_rows(locked.table, &stored)?.into_iter().map(Some).collect(),
             });
         }
@@ -249,7 +275,7 @@ fn count_surviving(
     let mut survives: Vec<bool> = is_outdated.values().iter().collect();
     for ((locked, versions), of_table) in tables.iter().zip(&origins.0) {
         let Some(versions) = versions else { continue };
-        let remaining: KeyHashSet = identities_of_rows(locked.table, &versions.rows)?.into_iter().flatten().collect();
+        let remaining: KeyHashSet = versions.identify(locked.table, &versions.rows)?.into_iter().flatten().collect();
         for (survives, identity) in survives.iter_mut().zip(of_table) {
             *survives &= !is_among(*identity, &versions.outdated) || is_among(*identity, &remaining);
         }

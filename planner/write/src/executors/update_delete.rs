@@ -44,6 +44,7 @@ use crate::parts::policies::PolicyChecker;
 use crate::parts::replaced::ReplacedFilter;
 use crate::parts::row_identity::hashes_of_rows;
 use crate::parts::rows::RowMaker;
+use crate::parts::unique::KeyHashSet;
 use crate::plan::{ChangeSite, ForeignKeyCheck, RowGrouping, RowOrder, WritePlan};
 use crate::state::TransactionState;
 use crate::statement_snapshot::StatementSnapshot;
@@ -88,6 +89,8 @@ pub(crate) struct TargetRowQuery {
     pub replaced: Option<ReplacedFilter>,
     /// Whether the join has found a row twice.
     pub has_repeated: bool,
+    /// The identities of the rows that were followed to their new versions.
+    followed: KeyHashSet,
     is_done: bool,
     memory: MemoryReservation,
 }
@@ -370,6 +373,7 @@ impl WriteExecutor<'_> {
                 .and_then(|open| open.replaced())
                 .map(|replaced| replaced.filter_for(&change.table)),
             has_repeated: false,
+            followed: KeyHashSet::default(),
             is_done: false,
             memory,
         }

@@ -11,7 +11,8 @@ use meridian_proto::catalog::Table;
 use meridian_proto::key_hash::PrehashedState;
 use meridian_proto::sqlstate::TRIGGERED_DATA_CHANGE_VIOLATION;
 
-use super::row_identity::hashes_of_rows;
+use super::row_identity::{hashes_of_rows, identities_of_rows, identity_key};
+use super::unique::KeyHashSet;
 
 #[derive(Default)]
 pub struct ReplacedRows {
@@ -24,6 +25,8 @@ pub struct ReplacedRows {
 struct ReplacedBatch {
     table: TableId,
     hashes: Vec<u128>,
+    /// The identities of the same rows; empty in a table without a key.
+    identities: Vec<Option<u128>>,
     is_repointed: bool,
 }
 
@@ -42,7 +45,24 @@ struct ReplacedDuplicates {
 
 impl ReplacedRows {
     pub fn note(&mut self, table: &Table, rows: &RecordBatch, is_repointed: bool) -> Result<(), SqlError> {
-        self.batches.push(ReplacedBatch { table: table.id, hashes: hashes_of_rows(table, rows)?, is_repointed });
+        let hashes = hashes_of_rows(table, rows)?;
+        let identities = if identity_key(table).is_some() { identities_of_rows(table, rows)? } else { Vec::new() };
+        self.batches.push(ReplacedBatch { table: table.id, hashes, identities, is_repointed });
+        Ok(())
+    }
+
+    /// Fails if the statement has replaced two versions of a row that a later part follows. A function or a trigger has
+    /// then made its newest version, which that part can neither see nor take for its statement's own change.
+    pub(crate) fn check_replaced_once(&self, table: &Table, followed: &KeyHashSet) -> Result<(), SqlError> {
+        let mut first_versions = HashMap::new();
+        for batch in self.batches.iter().filter(|batch| batch.table == table.id) {
+            for (identity, hash) in batch.identities.iter().zip(&batch.hashes) {
+                let Some(identity) = identity.filter(|identity| followed.contains(identity)) else { continue };
+                if *first_versions.entry(identity).or_insert(hash) != hash {
+                    return Err(already_modified());
+                }
+            }
+        }
         Ok(())
     }
 
@@ -87,11 +107,7 @@ impl ReplacedFilter {
     /// Each replaced copy answers for one row, and is used up by it.
     fn find_untouched(&mut self, table: &Table, rows: &RecordBatch) -> Result<BooleanArray, SqlError> {
         let is_untouched = |hash: u128| match self.rows.get_mut(&hash).filter(|copies| copies.count > 0) {
-            Some(copies) if copies.is_repointed => Err(SqlError::new(
-                TRIGGERED_DATA_CHANGE_VIOLATION,
-                "a row was already modified by an operation triggered by the current command",
-            )
-            .with_hint("Use separate statements.")),
+            Some(copies) if copies.is_repointed => Err(already_modified()),
             Some(copies) => {
                 copies.count -= 1;
                 Ok(Some(false))
@@ -105,4 +121,9 @@ impl ReplacedFilter {
     pub fn skip(&mut self, table: &Table, rows: &RecordBatch) -> Result<RecordBatch, SqlError> {
         Ok(filter_record_batch(rows, &self.find_untouched(table, rows)?)?)
     }
+}
+
+fn already_modified() -> SqlError {
+    let message = "a row was already modified by an operation triggered by the current command";
+    SqlError::new(TRIGGERED_DATA_CHANGE_VIOLATION, message).with_hint("Use separate statements.")
 }

@@ -1,9 +1,11 @@
 //! Whole rows of a table, the hashes by which tombstones and locks identify them, and the key that ties the versions of
 //! one row together.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use arrow::array::{ArrayRef, RecordBatch, RecordBatchOptions};
+use arrow::compute::filter_record_batch;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::Constraint;
@@ -45,8 +47,13 @@ pub(crate) fn identity_positions(table: &Table) -> Vec<usize> {
     columns.filter_map(|id| table.schema.position_of(*id)).collect()
 }
 
-/// The hash of that key for each row, whose first columns are the table's. `None` for a row without one.
+/// The hash of that key for each row, whose first columns are the table's. `None` for a row with a NULL in it. In a
+/// table without such a key, a row is known by its values (R60).
 pub(crate) fn identities_of_rows(table: &Table, rows: &RecordBatch) -> Result<Vec<Option<u128>>, SqlError> {
+    if identity_key(table).is_none() {
+        return Ok(hashes_of_rows(table, rows)?.into_iter().map(Some).collect());
+    }
+
     let columns: Vec<_> = identity_positions(table).into_iter().map(|at| Arc::clone(rows.column(at))).collect();
     identities_of_keys(table, &columns, rows.num_rows())
 }
@@ -63,4 +70,15 @@ pub(crate) fn identities_of_keys(
     let parts: Vec<_> = columns.iter().cloned().zip(types).collect();
     let nulls_equal = constraint.key().is_some_and(|key| key.nulls_equal);
     Ok(key_hashes(&parts, nulls_equal, constraint.oid.into())?)
+}
+
+/// The rows whose hashes are in a set, or those whose hashes are not.
+pub(crate) fn select_rows(
+    table: &Table,
+    rows: &RecordBatch,
+    hashes: &HashSet<u128>,
+    is_in: bool,
+) -> Result<RecordBatch, SqlError> {
+    let is_selected = hashes_of_rows(table, rows)?.into_iter().map(|hash| Some(hashes.contains(&hash) == is_in));
+    Ok(filter_record_batch(rows, &is_selected.collect())?)
 }

@@ -6,17 +6,17 @@ use std::time::Duration;
 
 use arrow::array::{BooleanArray, RecordBatch};
 use arrow::compute::{filter_record_batch, not};
-use meridian_cluster::row_locks::{has_key, hash_plain_keys};
-use meridian_cluster::{ChunkLockSet, LockWait, RowLockMode, WaitLimits, rows_to_lock};
+use meridian_cluster::row_locks::{has_plain_key, hash_plain_keys};
+use meridian_cluster::{ChunkLockSet, LockWait, RowLockMode, WaitLimits, names_successors, rows_to_lock};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::row_streams::cancellable;
 use meridian_planner_binder::statement::LockStrength;
 use meridian_proto::catalog::Table;
+use meridian_proto::row_hash::unpack_hashes;
 use meridian_proto::sqlstate::LOCK_NOT_AVAILABLE;
 use meridian_proto::{ChunkId, wire};
 
 use super::ConstraintChecker;
-use super::conflicts::KeyProbe;
 use crate::parts::row_identity::hashes_of_rows;
 use crate::statement_snapshot::StatementSnapshot;
 
@@ -58,7 +58,7 @@ impl ConstraintChecker {
 
         let mode = mode.in_cluster(self.writes.cluster_version());
         if mode == RowLockMode::ForKeyShare {
-            return Box::pin(self.share_keys(table, rows, snapshot)).await;
+            return Box::pin(self.lock_for_key_share(table, rows, snapshot)).await;
         }
         self.send_row_locks(mode, table, rows, snapshot).await
     }
@@ -92,7 +92,7 @@ impl ConstraintChecker {
         Ok(hashes_of_rows(table, rows)?.iter().all(|hash| locked.contains(hash)))
     }
 
-    async fn send_row_locks(
+    pub(super) async fn send_row_locks(
         &mut self,
         mode: RowLockMode,
         table: &Arc<Table>,
@@ -105,8 +105,7 @@ impl ConstraintChecker {
         }
 
         let Some(responses) = self.request_rows(locks, snapshot).await? else { return Ok(None) };
-        let changed = responses.iter().flat_map(|response| response.changed.as_chunks::<16>().0);
-        Ok(Some(changed.copied().map(u128::from_le_bytes).collect()))
+        Ok(Some(responses.iter().flat_map(|response| unpack_hashes(&response.changed)).collect()))
     }
 
     /// Sends the requests for some rows. Locks that a statement has kept from an earlier attempt are out of order, so
@@ -143,81 +142,17 @@ impl ConstraintChecker {
         }
         Ok(locks)
     }
-
-    /// FOR KEY SHARE. A row counts as changed if it has lost a key. As in PostgreSQL, other changes count after a wait.
-    async fn share_keys(
-        &mut self,
-        table: &Arc<Table>,
-        rows: &RecordBatch,
-        snapshot: &StatementSnapshot,
-    ) -> Result<Option<HashSet<u128>>, SqlError> {
-        let keys = hash_plain_keys(table, rows)?;
-        let is_keyed: BooleanArray = (0..rows.num_rows()).map(|row| Some(has_key(&keys, row))).collect();
-        let keyed = filter_record_batch(rows, &is_keyed)?;
-        let keyless = filter_record_batch(rows, &not(&is_keyed)?)?;
-
-        let Some(mut changed) = self.send_row_locks(RowLockMode::ForShare, table, &keyless, snapshot).await? else {
-            return Ok(None);
-        };
-        if keyed.num_rows() == 0 {
-            return Ok(Some(changed));
-        }
-
-        let mark = self.writes.mark_locks();
-        let wait = std::mem::replace(&mut self.wait, LockWait::No);
-        let at_once = self.send_row_locks(RowLockMode::ForKeyShare, table, &keyed, snapshot).await;
-        self.wait = wait;
-
-        let must_wait = at_once?.is_none();
-        if must_wait && self.send_row_locks(RowLockMode::ForKeyShare, table, &keyed, snapshot).await?.is_none() {
-            return Ok(None);
-        }
-
-        let lost = filter_record_batch(&keyed, &self.find_lost_rows(table, &keyed, snapshot, must_wait).await?)?;
-        let locks_of_lost = self.row_locks(RowLockMode::ForKeyShare, table, &lost, snapshot).await?;
-        let released = locks_of_lost.into_iter().map(|(chunk, lock)| (chunk, Some(lock.shared))).collect();
-        self.writes.release_in_chunks(mark, released).await;
-
-        changed.extend(hashes_of_rows(table, &lost)?);
-        Ok(Some(changed))
-    }
-
-    /// Which of the rows have a plain key that another transaction has taken from the table since `snapshot`.
-    /// With `compares_values`, a row is also lost if its key now belongs to other values.
-    async fn find_lost_rows(
-        &mut self,
-        table: &Arc<Table>,
-        rows: &RecordBatch,
-        snapshot: &StatementSnapshot,
-        compares_values: bool,
-    ) -> Result<BooleanArray, SqlError> {
-        // The statement's own changes are no conflict, so they stay unseen.
-        let now = StatementSnapshot { unseen: snapshot.unseen, ..self.new_snapshot().await? };
-        let keys = self.compile_keys(table)?.map(|tracker| tracker.keys).unwrap_or_default();
-
-        let mut is_lost = vec![false; rows.num_rows()];
-        for key in keys.iter().filter(|key| key.is_plain) {
-            let hashes = key.hashes(rows)?;
-            let probe = KeyProbe { table, key, rows, hashes: &hashes, needs_rows: compares_values };
-            let stored = self.find_at(&now, probe).await?;
-            for (row, hash) in hashes.iter().enumerate() {
-                let Some(hash) = hash else { continue };
-                is_lost[row] |= match stored.by_hash.get(hash) {
-                    Some(latest) => {
-                        compares_values && stored.rows.slice(*latest, 1).columns() != rows.slice(row, 1).columns()
-                    }
-                    None => true,
-                };
-            }
-        }
-        Ok(is_lost.into())
-    }
 }
 
-/// For each row of `deleted`, whether the row at its position in `inserted` has the same plain keys.
+/// For each row of `deleted`, whether the row at its position in `inserted` has the same plain keys. Without
+/// any, FOR KEY SHARE can pass only to a new version that the primary knows as such (R60).
 fn find_kept_keys(table: &Table, deleted: &RecordBatch, inserted: &RecordBatch) -> Result<BooleanArray, SqlError> {
     if inserted.num_rows() != deleted.num_rows() {
         return Ok(vec![false; deleted.num_rows()].into());
+    }
+
+    if !has_plain_key(table) {
+        return Ok(vec![names_successors(table, deleted, inserted); deleted.num_rows()].into());
     }
 
     let old = hash_plain_keys(table, deleted)?;

@@ -39,7 +39,7 @@ impl ConstraintChecker {
             if !is_all && self.may_write_late && self.definitions_are_current(snapshot).await? {
                 self.writes.buffer_change(change).await?
             } else {
-                Box::pin(self.writes.change(table, deleted, inserted, stamp, is_all)).await?
+                Box::pin(self.writes.replace(table, deleted, inserted, stamp, is_all)).await?
             }
         }
 

@@ -1,61 +1,31 @@
-//! Follows changed rows to their newest versions, and locks those (R20). Rows have no address, so only a key ties the
-//! versions of a row together. An UPDATE that changes that key leaves a marker, which tells its row from a deleted one.
+//! Follows changed rows to their newest versions, and locks those (R20). Rows have no address, so a key ties the versions
+//! of a row together. An UPDATE that changes that key leaves a marker, which tells its row from a deleted one.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use arrow::array::{BooleanArray, RecordBatch};
 use arrow::compute::{concat_batches, filter_record_batch};
 use meridian_cluster::transaction::StatementStamp;
-use meridian_cluster::{ChunkLockSet, LockMark, LockWait, RowLockMode, Transaction, rows_to_lock};
+use meridian_cluster::{ChunkLockSet, LockWait, RowLockMode, rows_to_lock};
 use meridian_planner_base::error::SqlError;
+use meridian_planner_base::row_streams::cancellable;
 use meridian_proto::catalog::Table;
+use meridian_proto::row_hash::pack_hashes;
 use meridian_proto::sqlstate::LOCK_NOT_AVAILABLE;
-use meridian_proto::{CatalogVersion, ChunkId, Rejection, Ts, wire};
+use meridian_proto::{CatalogVersion, ChunkId, Rejection, wire};
 
 use super::ConstraintChecker;
 use super::conflicts::KeyProbe;
+use super::new_versions::{IDLE_READS_MAX, LockingPass, NewVersions, RowLocking, VersionLocking};
 use super::row_locks::{row_busy, shorten};
 use crate::attempt::brief_wait;
-use crate::parts::row_identity::{hashes_of_rows, identities_of_rows, identity_key, identity_positions, whole_rows};
+use crate::parts::row_identity::{identities_of_rows, identity_key, identity_positions, select_rows, whole_rows};
 use crate::parts::unique::KeyHashSet;
 use crate::statement_snapshot::StatementSnapshot;
-use meridian_planner_base::row_streams::cancellable;
 
 /// Turns the hash of a key into that of its marker. Stored tombstones hold markers, so this must never change.
 const MOVED_KEY_MASK: u128 = 0x6d6f_7665_645f_6b65_795f_6d61_726b_6572;
-/// Most reads in a row that find no other values, although the rows count as changed. The write intent of an ended
-/// transaction does that until it is resolved.
-const IDLE_READS_MAX: usize = 16;
-
-/// The result of locking rows that a statement has read.
-pub(crate) enum RowLocking {
-    Unchanged,
-    /// Another transaction holds a lock, and this one does not wait.
-    Busy,
-    Changed(NewVersions),
-}
-
-pub(crate) struct NewVersions {
-    /// The identities of the rows that were changed or deleted.
-    pub outdated: KeyHashSet,
-    /// The newest versions of those that were not deleted. They are locked.
-    pub rows: RecordBatch,
-    /// A snapshot that sees these versions, and all rows that were locked before them.
-    pub seen_at: Ts,
-}
-
-/// One try to lock some rows and the new versions of the changed ones among them.
-pub(crate) struct LockingPass {
-    start: LockMark,
-    failed_count: u32,
-}
-
-impl LockingPass {
-    pub(crate) fn first(writes: &mut Transaction) -> Self {
-        Self { start: writes.mark_locks(), failed_count: 0 }
-    }
-}
 
 impl ConstraintChecker {
     /// Locks whole rows as `snapshot` saw them, or their newest versions.
@@ -82,21 +52,25 @@ impl ConstraintChecker {
                 return Ok(RowLocking::Unchanged);
             }
 
-            // A tombstone at a later snapshot would also hide the new duplicates of a row without an identity (R19).
+            // A tombstone at a later snapshot would also hide the new duplicates of a row with a NULL in its key (R19).
             if identities_of_rows(table, rows)?.contains(&None) {
                 return Err(SqlError::changed_rows());
             }
             let changed = select_rows(table, rows, &changed, true)?;
-            if let Some(locking) = Box::pin(self.lock_new_versions(mode, table, &changed, snapshot, &mut pass)).await? {
+            let locking = if identity_key(table).is_some() {
+                Box::pin(self.lock_new_versions(mode, table, &changed, snapshot, &mut pass)).await?
+            } else {
+                let changed = self.hash_by_chunk(table, &changed, snapshot).await?;
+                Box::pin(self.lock_successors(mode, table, &changed, snapshot, &mut pass)).await?
+            };
+            if let Some(locking) = locking {
                 return Ok(locking);
             }
         }
     }
 
     /// Locks the newest versions of rows that have changed since `snapshot`. Only the columns of their identity count.
-    ///
-    /// The holder of a new version may be waiting for one of the unchanged rows. So after a brief wait all locks of the
-    /// pass are released, and that holder is awaited without them. `None` then asks for another pass.
+    /// `None` asks for another pass.
     pub(crate) async fn lock_new_versions(
         &mut self,
         mode: RowLockMode,
@@ -113,27 +87,12 @@ impl ConstraintChecker {
         let mut locked = Vec::new();
         let mut idle_reads = 0;
         let seen_at = loop {
-            // The statement's own changes stay unseen, as they were for its first read.
-            let now = StatementSnapshot { unseen: snapshot.unseen, ..self.new_snapshot().await? };
+            let now = self.renew_snapshot(snapshot).await?;
             let newest = self.find_versions(table, &sought, &now).await?;
-
-            let wait = self.wait;
-            let brief = shorten(wait, brief_wait(pass.failed_count));
-            self.wait = brief.unwrap_or(wait);
-            let locking = self.lock_unchanged(mode, table, &newest, &now).await;
-            self.wait = wait;
-
-            let changed_again = match locking {
-                Ok(Some(changed_again)) => changed_again,
-                Ok(None) => return Ok(Some(RowLocking::Busy)),
-                Err(error) if brief.is_some() && error.sqlstate == LOCK_NOT_AVAILABLE => {
-                    self.writes.release_since(pass.start).await;
-                    self.lock_unchanged(mode, table, &newest, &now).await?;
-                    self.writes.release_since(pass.start).await;
-                    pass.failed_count += 1;
-                    return Ok(None);
-                }
-                Err(error) => return Err(error),
+            let changed_again = match self.lock_versions(mode, table, &newest, &now, pass).await? {
+                VersionLocking::Granted(changed_again) => changed_again,
+                VersionLocking::Busy => return Ok(Some(RowLocking::Busy)),
+                VersionLocking::Released => return Ok(None),
             };
 
             locked.push(select_rows(table, &newest, &changed_again, false)?);
@@ -153,7 +112,7 @@ impl ConstraintChecker {
             return Err(SqlError::changed_rows());
         }
         let rows = concat_batches(&table.schema.arrow(), &locked)?;
-        Ok(Some(RowLocking::Changed(NewVersions { outdated, rows, seen_at })))
+        Ok(Some(RowLocking::Changed(NewVersions { outdated, rows, origins: HashMap::new(), seen_at })))
     }
 
     /// Below cluster version 3, a changed row ends a request, and no marker tells where it went (R43). The other chunks
@@ -249,7 +208,7 @@ impl ConstraintChecker {
     }
 
     /// Whether another transaction may have given one of the rows another identity since `snapshot`.
-    async fn has_moved(
+    pub(super) async fn has_moved(
         &mut self,
         table: &Arc<Table>,
         rows: &RecordBatch,
@@ -280,20 +239,9 @@ impl ConstraintChecker {
         for (chunk, part) in cancellable(&self.cancel, self.writes.by_chunk(table, rows, version)).await? {
             let times = rows_to_lock(table, &part, RowLockMode::ForShare)?.unchanged.unwrap_or_default();
             let identities = identities_of_rows(table, &part)?.into_iter().flatten();
-            let hashes = identities.flat_map(|identity| (identity ^ MOVED_KEY_MASK).to_le_bytes()).collect();
+            let hashes = pack_hashes(identities.map(|identity| identity ^ MOVED_KEY_MASK));
             markers.push((chunk, wire::DeletedRows { hashes, ..times }));
         }
         Ok(markers)
     }
-}
-
-/// The rows whose hashes are in a set, or those whose hashes are not.
-fn select_rows(
-    table: &Table,
-    rows: &RecordBatch,
-    hashes: &HashSet<u128>,
-    is_in: bool,
-) -> Result<RecordBatch, SqlError> {
-    let is_selected = hashes_of_rows(table, rows)?.into_iter().map(|hash| Some(hashes.contains(&hash) == is_in));
-    Ok(filter_record_batch(rows, &is_selected.collect())?)
 }

@@ -8,16 +8,14 @@ use arrow::array::{BooleanArray, RecordBatch};
 use arrow::compute::{concat_batches, filter_record_batch};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::statement::BoundMerge;
-use meridian_proto::catalog::Table;
 
 use super::matched_twice;
-use crate::executors::constraint_checker::{RowLocking, may_have_duplicates};
+use crate::executors::constraint_checker::{NewVersions, RowLocking, may_have_duplicates};
 use crate::executors::executor::WriteExecutor;
 use crate::executors::recheck::{check_repeatable, is_among, with_rows};
 use crate::executors::update_delete::{RowChanges, TargetRowQuery};
 use crate::executors::write_context::WriteContext;
 use crate::parts::row_identity::{hashes_of_columns, identities_of_rows};
-use crate::parts::unique::KeyHashSet;
 use crate::statement_snapshot::StatementSnapshot;
 
 /// The finished query of one action, and its rows.
@@ -34,27 +32,30 @@ impl WriteExecutor<'_> {
         let table = &merge.table;
         let mut actions = self.read_matched(merge, context).await?;
 
-        let mut outdated = KeyHashSet::default();
-        let mut newest = Vec::new();
-        let mut seen_at = snapshot.ts;
+        let mut changed: Option<NewVersions> = None;
         for (change, (search, rows)) in merge.matched.iter().zip(&mut actions) {
             let locked = search.locked_columns(change, rows);
             if let RowLocking::Changed(versions) = self.lock_newest(locked, rows, true, snapshot, context).await? {
-                outdated.extend(versions.outdated);
-                newest.push(versions.rows);
-                seen_at = seen_at.max(versions.seen_at);
+                match &mut changed {
+                    Some(changed) => changed.absorb(versions)?,
+                    None => changed = Some(versions),
+                }
             }
         }
 
-        if !outdated.is_empty() {
-            let newest = concat_batches(&table.schema.arrow(), &newest)?;
-            check_followable(merge, &actions, &outdated, &newest)?;
+        if let Some(versions) = changed {
+            check_followable(merge, &actions, &versions)?;
             for (_, rows) in &mut actions {
-                let is_current = identities_of_rows(table, rows)?.into_iter().map(|id| Some(!is_among(id, &outdated)));
+                let identities = identities_of_rows(table, rows)?.into_iter();
+                let is_current = identities.map(|identity| Some(!is_among(identity, &versions.outdated)));
                 *rows = filter_record_batch(rows, &is_current.collect())?;
             }
-            Box::pin(self.match_again(merge, newest, &mut actions, context)).await?;
-            snapshot.ts = seen_at;
+            Box::pin(self.match_again(merge, versions.rows, &mut actions, context)).await?;
+
+            snapshot.ts = versions.seen_at;
+            for (_, rows) in &mut actions {
+                self.check_followed_rows(table, rows, snapshot, context).await?;
+            }
         }
 
         actions.iter().map(|(search, rows)| search.changes_of(rows)).collect()
@@ -108,12 +109,7 @@ impl WriteExecutor<'_> {
 }
 
 /// Fails the attempt unless the changed rows can get their new actions by themselves.
-fn check_followable(
-    merge: &BoundMerge,
-    actions: &[ActionRows],
-    outdated: &KeyHashSet,
-    newest: &RecordBatch,
-) -> Result<(), SqlError> {
+fn check_followable(merge: &BoundMerge, actions: &[ActionRows], versions: &NewVersions) -> Result<(), SqlError> {
     let table = &merge.table;
     let mut old = Vec::with_capacity(actions.len());
     for (_, rows) in actions {
@@ -123,7 +119,8 @@ fn check_followable(
             return Err(SqlError::changed_rows());
         }
 
-        let is_outdated: BooleanArray = identities.into_iter().map(|id| Some(is_among(id, outdated))).collect();
+        let is_outdated: BooleanArray =
+            identities.into_iter().map(|id| Some(is_among(id, &versions.outdated))).collect();
         old.push(filter_record_batch(rows, &is_outdated)?);
     }
     if merge.unmatched.is_empty() {
@@ -137,16 +134,19 @@ fn check_followable(
 
     // A row of the source that has lost its partner needs the action for unmatched rows.
     let joined = merge.join.joined_columns();
-    let partners: HashSet<_> = partner_values(table, newest, &joined)?.into_iter().collect();
+    let newest = &versions.rows;
+    let partners: HashSet<_> =
+        versions.identify(table, newest)?.into_iter().zip(hashes_of_columns(table, newest, &joined)?).collect();
     for rows in &old {
-        if partner_values(table, rows, &joined)?.iter().any(|values| !partners.contains(values)) {
+        let mut former = identities_of_rows(table, rows)?.into_iter().zip(hashes_of_columns(table, rows, &joined)?);
+        if former.any(|partner| !partners.contains(&partner)) {
             return Err(SqlError::changed_rows());
         }
     }
-    Ok(())
-}
 
-/// For each row, its identity and the hash of the columns that decide its partners.
-fn partner_values(table: &Table, rows: &RecordBatch, joined: &[usize]) -> Result<Vec<(Option<u128>, u128)>, SqlError> {
-    Ok(identities_of_rows(table, rows)?.into_iter().zip(hashes_of_columns(table, rows, joined)?).collect())
+    // Of several equal rows, only some may be left.
+    if old.iter().map(RecordBatch::num_rows).sum::<usize>() != newest.num_rows() {
+        return Err(SqlError::changed_rows());
+    }
+    Ok(())
 }

@@ -42,6 +42,11 @@ impl WriteExecutor<'_> {
             return Err(SqlError::changed_rows());
         }
 
+        versions.note_followed(&mut search.followed)?;
+        if let Some(replaced) = self.host.transaction().and_then(|open| open.replaced()) {
+            replaced.check_replaced_once(&change.table, &versions.outdated)?;
+        }
+
         let mut query = self.query_of(change, context)?;
         if search.is_numbered {
             query = Cow::Owned(change.numbered_rows());
@@ -51,6 +56,7 @@ impl WriteExecutor<'_> {
         let rows = self.replace_outdated(&query, &tables, &rows, Some(change.table.id), context).await?;
 
         snapshot.ts = seen_at;
+        self.check_followed_rows(&change.table, &rows, snapshot, context).await?;
         // An earlier part of the statement has followed the same rows, and may have replaced their new versions.
         search.skip_replaced(rows)
     }

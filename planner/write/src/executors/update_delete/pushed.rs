@@ -34,6 +34,7 @@ use crate::executors::constraint_checker::ConstraintChecker;
 use crate::executors::executor::WriteExecutor;
 use crate::executors::write_context::WriteContext;
 use crate::parts::row_identity::identity_positions;
+use crate::parts::unique::KeyHashSet;
 use crate::plan::{ChangeSite, Reason, WritePlan};
 use crate::properties::RowSource;
 use crate::state::TransactionState;
@@ -201,6 +202,7 @@ impl WriteExecutor<'_> {
 
         let mut row_count = 0;
         let mut returned = Vec::new();
+        let mut followed_before = KeyHashSet::default();
         let mut has_lost_rows = false;
         loop {
             let round = cancellable(context.cancel, rounds.next()).await?;
@@ -208,16 +210,17 @@ impl WriteExecutor<'_> {
                 maker.reject(row)?;
             }
 
-            let followed =
-                match Box::pin(self.lock_round(change, search_plan, &round.portions, &snapshot, context)).await? {
-                    RoundLocking::Unchanged => None,
-                    RoundLocking::Followed(followed) => Some(followed),
-                    // The next attempt needs the locks of the later rounds too, which begin only after this one's writes.
-                    RoundLocking::Lost => {
-                        has_lost_rows = true;
-                        None
-                    }
-                };
+            let locking =
+                self.lock_round(change, search_plan, &round.portions, &mut followed_before, &snapshot, context);
+            let followed = match Box::pin(locking).await? {
+                RoundLocking::Unchanged => None,
+                RoundLocking::Followed(followed) => Some(followed),
+                // The next attempt needs the locks of the later rounds too, which begin only after this one's writes.
+                RoundLocking::Lost => {
+                    has_lost_rows = true;
+                    None
+                }
+            };
             if has_lost_rows && round.is_last {
                 return Err(SqlError::changed_rows());
             }
@@ -225,7 +228,7 @@ impl WriteExecutor<'_> {
             row_count += round.row_count;
             let mut of_round = std::mem::take(&mut rounds.returned);
             if let Some(followed) = &followed {
-                row_count -= followed.outdated.len() as u64;
+                row_count -= followed.shed.count as u64;
                 row_count += followed.changes.deleted.num_rows() as u64;
                 if change.returning.is_some() {
                     of_round = followed.correct_returned(table, &of_round, &pushed.returned_positions)?;
