@@ -14,13 +14,17 @@
 //! PostgreSQL's conflicts, during an upgrade. `slowness` lets the judge of slow nodes watch clusters with and without
 //! one. `rounds` lets writers share commits beside slow chunks and bad rows. `slots` changes a table's slots in the real
 //! catalog, beside writers.
+//!
+//! `following` has statements meet changed rows, and `claims` has a large request for locks wait among small ones.
 
 pub mod cluster;
 pub mod ledger;
 pub mod seeds;
 
 pub mod blind_writes;
+pub mod claims;
 pub mod engine;
+pub mod following;
 pub mod model;
 pub mod rounds;
 pub mod oracle;

@@ -2,7 +2,9 @@
 
 mod backups;
 mod blind_writes;
+mod claims;
 mod engine;
+mod following;
 mod interleavings;
 mod model;
 mod rounds;
