@@ -92,8 +92,8 @@ pub(crate) fn reads_table(rows: &OutputQuery, table: &Table, catalog: &dyn Write
 }
 
 fn find_effects(rows: &OutputQuery, catalog: &dyn WriteCatalog) -> Vec<RoutineEffects> {
-    let routines = rows.query.all_volatile_routines();
-    routines.iter().map(|name| catalog.effects_of(RowRoutine::Routine(name))).collect()
+    let called = rows.query.all_volatile_routines();
+    called.iter().map(|name| catalog.effects_of(RowRoutine::Routine(name))).collect()
 }
 
 fn find_accesses(rows: &OutputQuery, catalog: &dyn WriteCatalog) -> Vec<StateAccess> {
