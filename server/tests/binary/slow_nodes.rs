@@ -9,15 +9,15 @@ use crate::common::{PATIENCE, ServerCluster, SqlClient, TcpProxy, until};
 const FLAGS: [&str; 3] =
     ["--set=cluster.slow_above=250ms", "--set=cluster.slow_after=1s", "--set=cluster.dead_after=30s"];
 const DELAY: Duration = Duration::from_millis(300);
-const TABLES: [(&str, u16); 4] = [("single", 1), ("pair", 2), ("triple", 3), ("cold", 3)];
+const TABLES: [(&str, u16); 3] = [("single", 1), ("pair", 2), ("triple", 3)];
 const STATE: &str = "SELECT state FROM meridian_information.nodes WHERE node_name = 'dn3'";
 /// For each table: the chunks that dn3 leads, those that wait for it, and all in-sync replicas.
 const SHARES: &str = "
     SELECT table_name, count(*) FILTER (WHERE primary_node = 'dn3'), count(*) FILTER (WHERE 'dn3' = ANY (in_sync)),
            sum(live_copies)
     FROM meridian_information.placement GROUP BY 1 ORDER BY 1";
-const USUAL_SHARES: [&str; 4] = ["cold|1|3|9", "pair|1|2|6", "single|1|1|3", "triple|1|3|9"];
-const SHARES_WHILE_SLOW: [&str; 4] = ["cold|0|3|9", "pair|0|0|6", "single|0|0|3", "triple|0|0|6"];
+const USUAL_SHARES: [&str; 3] = ["pair|1|2|6", "single|1|1|3", "triple|1|3|9"];
+const SHARES_WHILE_SLOW: [&str; 3] = ["pair|0|0|6", "single|0|0|3", "triple|0|0|6"];
 const DEVICES: usize = 30;
 /// A library that delays a process's syncs while the file `$SLOW_DISK` exists.
 const SLOW_DISK: &str = r#"

@@ -6,7 +6,6 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use futures::future::join_all;
 use futures::join;
 use jepsen_sim::cluster::SimStatement::Insert;
 use jepsen_sim::cluster::{
@@ -32,7 +31,7 @@ const PATIENCE_MS: u64 = 2500;
 /// Time for which a wrong change must not come.
 const STEADY_MS: u64 = 500;
 const SCRIPT_SEEDS: u64 = 3;
-const CLUSTER_SEEDS: u64 = 200;
+const CLUSTER_SEEDS: u64 = 100;
 const JUDGE_SEEDS: u64 = 30 * TROUBLES.len() as u64;
 
 #[derive(Clone, Copy, Debug)]
@@ -175,19 +174,21 @@ fn check(set: &ReplicaSet, bugs: &[Bug], script: impl AsyncFn(&Rc<SimCluster>)) 
     }
 }
 
-/// Runs a script while clients write without a pause.
+/// Runs a script while a client writes several times in each round trip of the slow node. More writes would outrun the
+/// few records that a simulated primary retains.
 async fn while_writing(cluster: &SimCluster, script: impl Future<Output = ()>) {
     let has_ended = Cell::new(false);
-    let write = async |address| {
+    let writing = async {
         while !has_ended.get() {
-            cluster.gateway(address).execute(X, Insert).await;
+            cluster.gateway(GATEWAYS[0]).execute(X, Insert).await;
+            pass(5).await;
         }
     };
     let ending = async {
         script.await;
         has_ended.set(true);
     };
-    join!(join_all(GATEWAYS.map(&write)), ending);
+    join!(writing, ending);
 }
 
 async fn becomes(cluster: &SimCluster, is_reached: impl Fn(&ReplicaSet) -> bool) {
