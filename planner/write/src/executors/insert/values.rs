@@ -140,7 +140,9 @@ impl Cells<'_> {
         };
 
         // A cast reads its text without the fields of the column: '1'::interval is a second.
-        let modifier = if self.values.has_cast(index) { None } else { column.base_modifier() };
+        // The binder may have added columns for defaults, which VALUES does not have.
+        let has_cast = index < self.values.width && self.values.has_cast(index);
+        let modifier = if has_cast { None } else { column.base_modifier() };
         let mut builder = ColumnBuilder::new(read_as, self.rows.len());
 
         // First the finished values, then the parameters of each other type.
