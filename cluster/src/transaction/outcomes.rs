@@ -28,7 +28,7 @@ struct WaitingOutcome {
 pub(super) struct CarriedOutcomes(Vec<WaitingOutcome>);
 
 impl WaitingOutcomes {
-    /// Offers a commit to the bundles for a node, for at most `linger` each. Returns the chunks that have not logged it.
+    /// Offers a commit to the next bundles for a node, for at most `linger` each. Returns the chunks that lack it.
     pub async fn offer(
         &self,
         node: NodeId,

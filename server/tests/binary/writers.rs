@@ -1,6 +1,6 @@
 //! Writers as drivers and job queues have them: batches of prepared INSERTs, and rows that several sessions want.
 
-use futures::future::{join_all, try_join_all};
+use futures::future::{join, join_all, try_join_all};
 
 use crate::common::{ServerCluster, ServerNode, sqlstate_of};
 
@@ -132,6 +132,30 @@ async fn upserts_wait_for_changed_rows_but_not_for_references() {
         other.fail("INSERT INTO d VALUES (1) ON CONFLICT (k) DO UPDATE SET n = 3 WHERE d.n = 2").await.0,
         "55P03"
     );
+}
+
+/// The search of each later chunk has locked its row. The holder of the first row would wait for these in a deadlock.
+#[tokio::test]
+async fn an_upsert_holds_no_row_of_a_later_chunk_while_it_waits() {
+    let node = ServerNode::start();
+    let (sql, other, watcher) = (node.connect().await, node.connect().await, node.connect().await);
+    sql.run("CREATE TABLE t (time int PRIMARY KEY, n int)").await;
+    sql.run("SELECT create_hypertable('t', 'time', chunk_time_interval => 10)").await;
+    for time in [0, 10, 20] {
+        sql.run(&format!("INSERT INTO t VALUES ({time}, 1)")).await;
+    }
+
+    let upsert = "INSERT INTO t VALUES (0, 0), (10, 0), (20, 0) ON CONFLICT (time) DO UPDATE SET n = t.n * 2";
+    let is_running = "SELECT count(*) FROM pg_stat_activity WHERE state = 'active' AND query LIKE 'INSERT%'";
+    for hold in ["SELECT n FROM t WHERE time = 0 FOR UPDATE", "UPDATE t SET n = n WHERE time = 0"] {
+        sql.run(&format!("BEGIN; {hold}")).await;
+        let go_on = async {
+            watcher.wait_for(is_running, &["1"]).await;
+            sql.run("UPDATE t SET n = n + 1; COMMIT").await;
+        };
+        join(other.run(upsert), go_on).await;
+    }
+    assert_eq!(sql.rows("SELECT n FROM t ORDER BY time").await, ["10", "10", "10"]);
 }
 
 #[tokio::test]
