@@ -277,8 +277,13 @@ impl Transaction {
         if std::mem::take(&mut self.expects_commit) {
             return self.leave_change_to_commit(writes, table.schema.version, stamp).await;
         }
+
+        let locked = writes.iter().map(|write| write.chunk).filter(|chunk| self.has_locks_in(*chunk));
+        let changed_last: Vec<ChunkId> = if is_all { locked.collect() } else { Vec::new() };
         self.start_batches(writes, table.schema.version, stamp).await?;
-        self.wait_durable().await
+        self.wait_durable().await?;
+        self.held.changed_last.extend(changed_last);
+        Ok(())
     }
 }
 

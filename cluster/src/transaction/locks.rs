@@ -73,6 +73,8 @@ pub(super) struct AcquiredLocks {
     relied_on: BTreeSet<ChunkId>,
     /// Chunks whose only write intent is a trace.
     pub traced: BTreeSet<ChunkId>,
+    /// Chunks that have stored the transaction's last change. Their primaries have checked its locks as for a trace.
+    pub changed_last: BTreeSet<ChunkId>,
     /// Chunks in which locks were asked for, with whatever answer.
     requested: BTreeSet<ChunkId>,
     nodes: BTreeSet<NodeId>,
@@ -363,8 +365,9 @@ impl Transaction {
         let view = self.inner.cluster.catalog.current();
         // Every new primary changes the catalog.
         let is_old = |(since, version): &(Instant, _)| since.elapsed() >= CONFIRM_AFTER || *version != view.version();
-        let untraced = self.held.chunks.iter().filter(|(chunk, _)| !self.held.traced.contains(*chunk));
-        let due = untraced.filter(|(chunk, granted)| is_old(granted) && view.chunk(**chunk).is_some());
+        let is_checked = |chunk: &ChunkId| self.held.traced.contains(chunk) || self.held.changed_last.contains(chunk);
+        let unchecked = self.held.chunks.iter().filter(|(chunk, _)| !is_checked(chunk));
+        let due = unchecked.filter(|(chunk, granted)| is_old(granted) && view.chunk(**chunk).is_some());
         join_all(due.map(|(chunk, _)| self.inner.confirm_locks_in(self.id, *chunk))).await.into_iter().collect()
     }
 }
