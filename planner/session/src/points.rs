@@ -1,5 +1,5 @@
 //! The points of a request of line protocol or remote write, for any number of tables. They have the privileges,
-//! policies, defaults and constraints of one COPY for each batch, but share their snapshot, their locks and their commit.
+//! policies, defaults and constraints of one COPY for each batch, but share their snapshot, locks and commit.
 
 use std::sync::Arc;
 
