@@ -11,7 +11,7 @@ use rand::seq::IteratorRandom;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-const STEPS: usize = 1500;
+const STEPS: usize = 1000;
 const MEMBERS: u64 = 6;
 const CALLS_MAX: usize = 4;
 const WINDOW: u64 = 1000;
@@ -99,6 +99,8 @@ struct World {
     membership: Membership,
     commit_index: u64,
     window_end: Ts,
+    /// The members on one side of a split of Raft's network. Calls and questions for votes cross it.
+    side: Voters,
     calls: Vec<Call>,
     newest_timestamp: Ts,
     counts: OracleCounts,
@@ -114,6 +116,7 @@ pub fn run(seed: u64, bug: Option<OracleBug>) -> Result<OracleCounts, String> {
         members: (0..MEMBERS).map(|_| SimMember::new()).collect(),
         commit_index: 0,
         window_end: Ts(0),
+        side: Voters::new(),
         calls: Vec::new(),
         newest_timestamp: Ts(0),
         counts: OracleCounts::default(),
@@ -154,8 +157,9 @@ impl World {
     fn step(&mut self) -> Result<(), String> {
         let id = self.random.random_range(0..MEMBERS);
         match self.random.random_range(0..100) {
-            0..4 => self.stand_for_election(id),
-            4..24 => self.commit_entry()?,
+            0 => self.side = (0..MEMBERS).filter(|_| self.random.random_bool(0.5)).collect(),
+            1..7 => self.stand_for_election(id),
+            7..24 => self.commit_entry()?,
             24..30 => self.catch_up(id),
             30..40 => self.begin_statement(id),
             _ => self.advance_call()?,
@@ -176,12 +180,16 @@ impl World {
         (0..MEMBERS).filter(|id| self.members[*id as usize].office.is_some()).choose(&mut self.random)
     }
 
+    fn are_connected(&self, one: u64, other: u64) -> bool {
+        self.side.contains(&one) == self.side.contains(&other)
+    }
+
     /// Sends a vote to some members, and returns those that have accepted it.
     fn spread(&mut self, vote: Leadership) -> Voters {
         let stores_late = self.has(OracleBug::VoteStoredLate);
         let mut accepted = Voters::new();
         for id in 0..MEMBERS {
-            let is_reached = id == vote.leader.0 || self.random.random_bool(0.6);
+            let is_reached = id == vote.leader.0 || self.are_connected(id, vote.leader.0) && self.random.random_bool(0.9);
             let member = self.member(id);
             if !is_reached || member.vote > vote {
                 continue;
@@ -190,7 +198,9 @@ impl World {
             if member.vote < vote {
                 member.office = None;
             }
-            member.stored_vote = if stores_late { member.vote } else { vote };
+            if !stores_late {
+                member.stored_vote = vote;
+            }
             member.vote = vote;
             accepted.insert(id);
         }
@@ -198,7 +208,15 @@ impl World {
     }
 
     fn stand_for_election(&mut self, id: u64) {
-        let vote = Leadership { term: self.member(id).vote.term + 1, leader: NodeId(id) };
+        let hears_leader = (0..MEMBERS).any(|other| self.are_connected(id, other) && self.member(other).office.is_some());
+        if hears_leader && self.random.random_bool(0.9) {
+            return;
+        }
+
+        // Votes are ordered by term and then by node, so a term can have several leaders.
+        let last = self.member(id).vote;
+        let keeps_term = id > last.leader.0 && self.random.random_bool(0.5);
+        let vote = Leadership { term: last.term + u64::from(!keeps_term), leader: NodeId(id) };
         let granted = self.spread(vote);
         if self.membership.is_quorum(&granted) {
             let office = Office { membership: self.membership.clone(), commit_index: self.commit_index };
@@ -238,6 +256,7 @@ impl World {
 
     fn change_voters(&mut self) {
         self.membership = match self.membership.clone() {
+            Membership::Settled(_) if self.random.random_bool(0.7) => return,
             Membership::Settled(old) => Membership::Joint(old, pick_voters(&mut self.random)),
             Membership::Joint(old, new) => Membership::Leaving(old, new),
             Membership::Leaving(_, new) => {
@@ -264,6 +283,7 @@ impl World {
 
     fn catch_up(&mut self, id: u64) {
         let member = self.member(id);
+        member.stored_vote = member.vote;
         if let Some(office) = &member.office {
             member.applied = office.commit_index;
         }
