@@ -10,7 +10,7 @@ const CALLS_MAX: u32 = 4;
 /// Answers after which a slower network has mostly replaced the estimate of its round trip.
 const ADAPTING_ANSWERS: u32 = 8;
 
-/// Overlaps only the time that calls spend in the network. If they wait for busy processors, more would add to the load.
+/// Overlaps only the time that calls spend in the network. On busy processors, more calls would add to the load.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct CallPacer {
     in_flight: u32,

@@ -12,11 +12,9 @@ use tokio::time::Instant;
 use super::{Transaction, TransactionClient, WRITE_TIMEOUT};
 use crate::view::CatalogView;
 
-/// Blind writes that ask the oracle first after each one with an outdated view. Steady DDL then aborts one in 17.
-const CAUTIOUS_WRITES: u32 = 16;
-/// Limit for the sum of these, since one change can abort all writes in flight.
+/// Most blind writes that ask the oracle first after an aborted one. Steady DDL then aborts one in 257.
 const CAUTIOUS_WRITES_MAX: u32 = 256;
-/// Longest wait for the oracle or for its view. A commit cannot be canceled, so a longer one is left to the ordinary way.
+/// Longest wait for the oracle or its view. A commit cannot be canceled, so a longer one is left to the ordinary way.
 const CONFIRM_WAIT: Duration = Duration::from_secs(1);
 
 /// The view and the timestamp that a blind write is bound with.
@@ -38,9 +36,14 @@ pub(super) struct BlindWrites {
     assumed: Vec<BlindBasis>,
 }
 
-/// The number of a gateway's next blind writes that ask the oracle first.
+/// Lets a gateway's blind writes ask the oracle first while their views are often outdated. The counts are hints, so
+/// concurrent updates may be lost.
 #[derive(Default)]
-pub(super) struct CautiousWrites(AtomicU32);
+pub(super) struct CautiousWrites {
+    /// The length of the last such pause, in writes. It doubles with each abort, and halves with each commit.
+    length: AtomicU32,
+    remaining: AtomicU32,
+}
 
 impl BlindBasis {
     #[must_use]
@@ -173,7 +176,10 @@ impl Transaction {
             }
         }
 
-        self.blind.assumed.clear();
+        if !self.blind.assumed.is_empty() {
+            self.blind.assumed.clear();
+            self.inner.cautious_writes.note_confirmed();
+        }
         Ok(())
     }
 }
@@ -181,13 +187,21 @@ impl Transaction {
 impl CautiousWrites {
     /// Returns the rejection that sends a blind write the ordinary way.
     fn give_up(&self, reason: &str) -> Rejection {
-        let raised = |count: u32| Some(CAUTIOUS_WRITES_MAX.min(count + CAUTIOUS_WRITES));
-        // The closure never declines.
-        let _ = self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, raised);
+        // One change aborts all writes in flight, and counts once.
+        if self.remaining.load(Ordering::Relaxed) == 0 {
+            let length = (self.length.load(Ordering::Relaxed) * 2).clamp(1, CAUTIOUS_WRITES_MAX);
+            self.length.store(length, Ordering::Relaxed);
+            self.remaining.store(length, Ordering::Relaxed);
+        }
         Rejection::Conflict(reason.to_owned())
     }
 
+    fn note_confirmed(&self) {
+        self.length.store(self.length.load(Ordering::Relaxed) / 2, Ordering::Relaxed);
+    }
+
+    /// Whether the next write is to ask first.
     fn take(&self) -> bool {
-        self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |count| count.checked_sub(1)).is_ok()
+        self.remaining.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |count| count.checked_sub(1)).is_ok()
     }
 }

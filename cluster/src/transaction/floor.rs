@@ -1,4 +1,4 @@
-//! The floor of a commit: a timestamp that is asked for when the transaction has read everything and has its locks (R4).
+//! The floor of a commit: a timestamp from after the transaction has read everything and got all its locks (R4).
 //!
 //! The floor lies above every snapshot that the transaction has read at, and above every snapshot that others took
 //! before. So no reader finds the commit in a table that it reads later, and none finds a child without its parent.

@@ -40,8 +40,8 @@ pub(super) struct TimeIndexBuffer {
 }
 
 impl TimeIndexBuffer {
-    /// Adds the entry of a round. It replaces a waiting entry of the same period. A round that a later one has overtaken
-    /// needs no entry.
+    /// Adds the entry of a round. It replaces a waiting entry of the same period. A round that a later one has
+    /// overtaken needs no entry.
     pub(super) fn push(&mut self, leadership: Leadership, entry: TimeIndexEntry) {
         if self.last.is_some_and(|(last_term, last)| (last_term, last.snapshot) > (leadership, entry.snapshot)) {
             return;

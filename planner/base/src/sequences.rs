@@ -1,5 +1,6 @@
 //! Values of sequences. A gateway reserves them in ranges that grow with their use, so that few rows wait for the
-//! catalog. Values that are left when it stops are lost, and so are those that it holds when another gateway runs `setval`.
+//! catalog. Values that are left when it stops are lost, and so are those that it holds when another gateway runs
+//! `setval`.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};

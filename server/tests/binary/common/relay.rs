@@ -1,5 +1,5 @@
-//! Relays all traffic between nodes, and counts the serial hops of an action without timing it. The relay holds what the
-//! nodes send, and passes it all on when none of their threads has work left. A chain of n messages needs n such steps.
+//! Relays all traffic between nodes, and counts the serial hops of an action without timing it. The relay holds what
+//! the nodes send, and passes it all on when none of their threads has work left. A chain of n messages needs n steps.
 //!
 //! A step may come too early or carry only heartbeats. So a count can be too high, but never too low.
 
