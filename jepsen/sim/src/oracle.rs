@@ -189,7 +189,8 @@ impl World {
         let stores_late = self.has(OracleBug::VoteStoredLate);
         let mut accepted = Voters::new();
         for id in 0..MEMBERS {
-            let is_reached = id == vote.leader.0 || self.are_connected(id, vote.leader.0) && self.random.random_bool(0.9);
+            let is_reached =
+                id == vote.leader.0 || self.are_connected(id, vote.leader.0) && self.random.random_bool(0.9);
             let member = self.member(id);
             if !is_reached || member.vote > vote {
                 continue;
@@ -208,7 +209,8 @@ impl World {
     }
 
     fn stand_for_election(&mut self, id: u64) {
-        let hears_leader = (0..MEMBERS).any(|other| self.are_connected(id, other) && self.member(other).office.is_some());
+        let hears_leader =
+            (0..MEMBERS).any(|other| self.are_connected(id, other) && self.member(other).office.is_some());
         if hears_leader && self.random.random_bool(0.9) {
             return;
         }
