@@ -187,3 +187,67 @@ fn labels_of_table_by_name(table: &Table) -> Option<ColumnId> {
     let is_by_name = name.name == "name" && hypertable.chosen.hidden_key.is_none();
     (is_by_name && has_key && is_series_key(labels) && table.is_in_all_keys(labels.id)).then_some(labels.id)
 }
+
+#[cfg(test)]
+mod tests {
+    use meridian_proto::TimeUs;
+    use meridian_proto::constraint::{Constraint, ConstraintKind, KeyConstraint};
+
+    use super::super::tests::{TestCatalog, WEEK, create_hypertable, create_table};
+    use super::*;
+
+    fn follow_plan(lab: &mut TestCatalog, large_chunks: &[ChunkId]) {
+        for command in lab.catalog.plan_slots(large_chunks) {
+            lab.ok(command);
+        }
+    }
+
+    fn create(lab: &mut TestCatalog, name: &str, number: Option<u32>) {
+        lab.ok(create_table(name));
+        lab.ok(create_hypertable(name, &[("host", number)]));
+    }
+
+    #[test]
+    fn a_large_chunk_raises_the_tables_of_its_group_once_and_is_no_ddl() {
+        let mut lab = TestCatalog::new(8);
+        lab.ok(MetaCommand::RaiseVersion(ClusterVersion::THIRD));
+        create(&mut lab, "cpu", None);
+        create(&mut lab, "mem", None);
+        create(&mut lab, "given", Some(32));
+        let large = lab.allocate(&[("cpu", 0, 0)]);
+        let before = (lab.table("cpu").schema.version, lab.catalog.last_altered());
+
+        follow_plan(&mut lab, &large);
+        assert!(lab.catalog.plan_slots(&large).is_empty());
+        assert_eq!((lab.table("cpu").schema.version, lab.catalog.last_altered()), before);
+
+        create(&mut lab, "later", None);
+        assert_eq!(["cpu", "mem", "given", "later"].map(|name| lab.group(name).slots.len()), [64, 64, 32, 64]);
+        assert_eq!([0, WEEK].map(|start| lab.table("cpu").slot_count_at(TimeUs(start))), [32, 64]);
+    }
+
+    #[test]
+    fn an_upgrade_divides_the_later_periods_of_remote_write_by_labels() {
+        let mut lab = TestCatalog::new(2);
+        lab.ok(MetaCommand::RaiseVersion(ClusterVersion::SECOND));
+        create(&mut lab, "samples", Some(4));
+        create(&mut lab, "other", None);
+        lab.allocate(&[("samples", 0, 0)]);
+
+        let mut table = lab.table("samples").clone();
+        table.schema.columns[1].name = "name".to_owned();
+        table.schema.columns[4].name = LABELS_COLUMN.to_owned();
+        let kind = ConstraintKind::Key(KeyConstraint { nulls_equal: true, ..KeyConstraint::default() });
+        let columns = [2, 5, 1].map(ColumnId).to_vec();
+        table.constraints.push(Constraint { oid: 0, name: "key".to_owned(), columns, kind });
+        lab.ok(MetaCommand::AlterTable { from: table.schema.version, table: Box::new(table) });
+        assert!(lab.catalog.plan_slots(&[]).is_empty());
+
+        lab.ok(MetaCommand::RaiseVersion(ClusterVersion::THIRD));
+        follow_plan(&mut lab, &[]);
+        let samples = lab.table("samples");
+        assert_eq!(samples.hidden_columns(), [ColumnId(5)]);
+        assert_eq!([0, WEEK].map(|start| samples.slot_count_at(TimeUs(start))), [4, 16]);
+        assert!(!lab.table("other").has_chosen_slots());
+    }
+}

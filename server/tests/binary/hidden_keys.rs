@@ -1,5 +1,7 @@
 //! A crowded hypertable without a space key spreads over the cluster by itself, and no statement can tell (R67, R68).
 
+// covers view: meridian_information.hidden_keys
+
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -145,7 +147,7 @@ async fn a_key_without_the_hidden_column_gathers_the_rows() {
     let (sql, old) = (cluster.connect().await, cluster.connect().await);
     create_twins(&sql).await;
     let before = digest(&sql, "t").await;
-    sql.run("CREATE TABLE fired (n int)").await;
+    sql.run("CREATE TABLE fired (n int); GRANT INSERT ON fired TO PUBLIC").await;
     sql.run("CREATE FUNCTION fire() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO fired VALUES (1); RETURN NULL; END'").await;
     sql.run("CREATE ROLE owner; ALTER TABLE t OWNER TO owner; ALTER TABLE twin OWNER TO owner; GRANT CREATE ON SCHEMA public TO owner").await;
     sql.run("CREATE TRIGGER fires AFTER INSERT OR DELETE ON t EXECUTE FUNCTION fire(); SET ROLE owner").await;

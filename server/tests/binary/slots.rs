@@ -190,4 +190,14 @@ async fn equal_jsonb_keys_meet_in_one_slot() {
     assert_eq!(slots(&sql, "m").await, "0|8");
     assert_eq!(sql.one("SELECT count(*), sum(v) FROM m").await, "200|400");
     assert_eq!(sql.one(r#"SELECT count(*) FROM m WHERE labels = '{"n": 7.50}'"#).await, "1");
+
+    sql.run(r#"INSERT INTO m VALUES (2, '{"n": 7.500}', 5)"#).await;
+    for query in [
+        "SELECT sum(v) FROM m GROUP BY labels HAVING count(*) > 1",
+        "SELECT s FROM (SELECT v + lag(v) OVER (PARTITION BY labels ORDER BY time) s FROM m) w WHERE s > 0",
+    ] {
+        assert_eq!(sql.one(query).await, "7");
+        let plan = sql.rows(&format!("EXPLAIN {query}")).await.join("\n");
+        assert!(plan.contains("whole slots"), "{plan}");
+    }
 }

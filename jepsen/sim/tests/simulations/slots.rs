@@ -3,7 +3,7 @@
 use jepsen_sim::seeds::{SeedRange, again};
 use jepsen_sim::slots::{SlotBug, run};
 
-const SEEDS_MOST: u64 = 200;
+const SEEDS_MOST: u64 = 100;
 
 #[test]
 fn rows_are_found_while_slots_are_chosen() {

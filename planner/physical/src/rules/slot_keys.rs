@@ -5,7 +5,7 @@ use std::sync::Arc;
 use datafusion::common::JoinSide;
 use datafusion::common::{JoinType, Result};
 use datafusion::physical_expr::expressions::Column;
-use datafusion::physical_expr::{LexOrdering, PhysicalExpr};
+use datafusion::physical_expr::{LexOrdering, PhysicalExpr, ScalarFunctionExpr};
 use datafusion::physical_plan::aggregates::AggregateExec;
 use datafusion::physical_plan::filter::FilterExec;
 use datafusion::physical_plan::projection::ProjectionExec;
@@ -23,6 +23,8 @@ use crate::remote_scan::RemoteScanExec;
 
 type Plan = Arc<dyn ExecutionPlan>;
 type Expression = Arc<dyn PhysicalExpr>;
+/// Finds the input column that an expression stands for.
+type ColumnFinder = fn(&Expression) -> Option<usize>;
 
 pub(super) fn space_of(table: &Table) -> &[SpaceDimension] {
     table.hypertable().map_or(&[], |hypertable| &hypertable.space)
@@ -30,13 +32,17 @@ pub(super) fn space_of(table: &Table) -> &[SpaceDimension] {
 
 /// Whether rows of a fragment of `scan` that agree in these expressions are in one slot.
 pub(super) fn has_space_keys(scan: &RemoteScanExec, fragment: &Plan, keys: &[Expression]) -> bool {
-    let found: Vec<_> = keys.iter().filter_map(|key| dimension_of(scan, fragment, key)).collect();
+    let found: Vec<_> = keys.iter().filter_map(|key| find_dimension(scan, fragment, key, place_of_key)).collect();
     (0..space_of(scan.table()).len()).all(|dimension| found.contains(&dimension))
 }
 
 /// The number of the space dimension whose key an expression is.
 pub(super) fn dimension_of(scan: &RemoteScanExec, fragment: &Plan, key: &Expression) -> Option<usize> {
-    let (leaf, column) = source_of(fragment, place(key)?)?;
+    find_dimension(scan, fragment, key, place)
+}
+
+fn find_dimension(scan: &RemoteScanExec, fragment: &Plan, key: &Expression, place: ColumnFinder) -> Option<usize> {
+    let (leaf, column) = trace(fragment, place(key)?, place)?;
     let table = scan.table_of(leaf)?;
     space_of(table).iter().position(|dimension| table.schema.position_of(dimension.column) == Some(column))
 }
@@ -45,8 +51,20 @@ pub(super) fn place(expr: &Expression) -> Option<usize> {
     expr.downcast_ref::<Column>().map(Column::index)
 }
 
+/// Like [`place`], also for the form in which jsonb is grouped. Values that agree in it have one slot hash (R22).
+fn place_of_key(expr: &Expression) -> Option<usize> {
+    match expr.downcast_ref::<ScalarFunctionExpr>() {
+        Some(call) if call.name() == "jsonb_order" => place(call.args().first()?),
+        _ => place(expr),
+    }
+}
+
 /// The leaf and the table's column behind a column of a fragment. Every aggregate on the way must group by it.
 pub(super) fn source_of(plan: &Plan, column: usize) -> Option<(&ChunkScanExec, usize)> {
+    trace(plan, column, place)
+}
+
+fn trace(plan: &Plan, column: usize, place: ColumnFinder) -> Option<(&ChunkScanExec, usize)> {
     if let Some(leaf) = plan.downcast_ref::<ChunkScanExec>() {
         return Some((leaf, *leaf.projection().get(column)?));
     }
@@ -63,7 +81,7 @@ pub(super) fn source_of(plan: &Plan, column: usize) -> Option<(&ChunkScanExec, u
         let column = *join.condition().output.get(column)?;
         // Outer rows without a partner have NULL for the inner keys, in every slot.
         if column >= width && join.condition().kind == JoinType::Inner {
-            return source_of(join.inner(), column - width);
+            return trace(join.inner(), column - width, place);
         }
         (column < width).then_some(column)?
     } else if let Some(join) = plan.downcast_ref::<BroadcastHashJoinExec>() {
@@ -74,7 +92,7 @@ pub(super) fn source_of(plan: &Plan, column: usize) -> Option<(&ChunkScanExec, u
         let keeps_columns = plan.is::<BucketAggregateExec>() || plan.is::<SortExec>() || is_window(plan.as_ref());
         (keeps_columns && column < width).then_some(column)?
     };
-    source_of(input, below)
+    trace(input, below, place)
 }
 
 /// The input's column that a column of a join equals in every row. That may be the key of the other side.
