@@ -85,8 +85,13 @@ impl TableLocks {
 
     /// A process number for a session without a client, such as a job's. No client has a negative one.
     pub fn unlisted_pid(&self) -> i32 {
-        let number = self.unlisted_count.fetch_add(1, Ordering::Relaxed) % (1 << CONNECTION_BITS);
-        !((pid_bits(self.peers.node) << CONNECTION_BITS) | number).cast_signed()
+        let number = 1 + self.unlisted_count.fetch_add(1, Ordering::Relaxed) % ((1 << CONNECTION_BITS) - 1);
+        self.cut_pid() & !number.cast_signed()
+    }
+
+    /// The process number of this node's session that cuts periods. It is the unlisted one with the number 0.
+    pub fn cut_pid(&self) -> i32 {
+        !(pid_bits(self.peers.node) << CONNECTION_BITS).cast_signed()
     }
 
     pub fn holds(&self, pid: i32, table: TableId, mode: LockMode) -> bool {
@@ -161,7 +166,8 @@ impl TableLocks {
         locks: &[TableLock],
         wait: LockWait,
     ) -> Result<LockWaitOutcome, SqlError> {
-        let (catalog, started) = (&self.peers.cluster.catalog, Instant::now());
+        let catalog = &self.peers.cluster.catalog;
+        let mut started = Instant::now();
         let mut pause = PAUSE_MIN;
         let mut search_at = None;
         let mut is_suspected = false;
@@ -174,6 +180,9 @@ impl TableLocks {
             let LockWait::Within(limits) = wait else { return Ok(outcome) };
             if outcome != LockWaitOutcome::Busy {
                 return Ok(outcome);
+            }
+            if !is_cut_pid(locks[0].pid) && is_being_cut(&view, locks[0].table) {
+                started = Instant::now();
             }
             if wait.has_timed_out(started.elapsed()) {
                 return Err(SqlError::new(LOCK_NOT_AVAILABLE, "canceling statement due to lock timeout"));
@@ -378,6 +387,16 @@ fn blocks_request<'a>(other: &TableLock, wanted: &TableLock, mut held: impl Iter
     order(other) < order(wanted)
         && other.mode.conflicts(wanted.mode)
         && !held.any(|own| own == other || own.mode.conflicts(other.mode))
+}
+
+/// Whether a cut has locked a table, or waits to. No user has asked for it, so it counts against no `lock_timeout`.
+pub fn is_being_cut(view: &CatalogView, table: TableId) -> bool {
+    let mut locks = view.pending_ddls().flat_map(|pending_ddl| &pending_ddl.locks);
+    locks.any(|lock| lock.table == table && is_cut_pid(lock.pid))
+}
+
+fn is_cut_pid(pid: i32) -> bool {
+    pid < 0 && pid.trailing_ones() >= CONNECTION_BITS
 }
 
 #[cfg(test)]

@@ -118,7 +118,17 @@ async fn small_batches_get_their_period_cut_beside_old_snapshots() {
     reader.run("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM t").await;
     sql.run("DELETE FROM t").await;
 
-    let seconds = crowd(&sql, 0).await;
+    // The first cut waits in vain for this transaction. Writers queue behind it, and none times out.
+    let holder = cluster.connect().await;
+    holder.run("BEGIN; LOCK t IN ROW EXCLUSIVE MODE").await;
+    sql.run("SET lock_timeout = '10ms'").await;
+    for second in 0..12 {
+        sql.run(&format!("INSERT INTO t {}", rows(second, second))).await;
+    }
+    holder.run("COMMIT").await;
+
+    let seconds = crowd(&sql, 12).await;
+    sql.run("RESET lock_timeout").await;
     assert_eq!(sql.rows(WEEKS).await, ["1", "16"]);
     assert_eq!(reader.one("SELECT site FROM t WHERE time = '2024-03-04 00:00:20+00' AND device = 1").await, "early");
     reader.run("COMMIT").await;

@@ -147,8 +147,10 @@ async fn slots_without_a_given_number_follow_the_nodes() {
     let sql = cluster.connect().await;
     for (table, number) in [("a", ""), ("b", ""), ("given", ", 16")] {
         sql.run(&format!("CREATE TABLE {table} (time int NOT NULL, device int, v int)")).await;
-        sql.run(&format!("SELECT create_hypertable('{table}', 'time', 'device'{number}, chunk_time_interval => 100)"))
-            .await;
+        sql.run(&format!(
+            "SELECT create_distributed_hypertable('{table}', 'time', 'device'{number}, chunk_time_interval => 100)"
+        ))
+        .await;
         sql.run(&format!("INSERT INTO {table} SELECT 0, d, 1 FROM generate_series(1, 500) d")).await;
     }
     crate::buckets::write(&cluster.access[0], "", "cpu,host=a v=1 1").await;

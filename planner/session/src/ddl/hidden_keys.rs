@@ -30,6 +30,7 @@ impl Session {
         period: TablePeriod,
         cancel: &CancellationToken,
     ) -> Result<Option<TimeUs>, SqlError> {
+        self.pid = self.gateway.table_locks.cut_pid();
         self.begin_implicit().await;
         let cut = Box::pin(self.ddl().queue_cut(period, cancel)).await;
         self.end_implicit(matches!(cut, Ok(Some(_)))).await?;
@@ -123,7 +124,7 @@ impl DdlExecutor<'_> {
             Box::pin(self.session.dml().rewrite(rewrite, &copy, cancel)).await?;
         }
 
-        // A new target gets a tombstone too. A writer with an older snapshot looks for its row there, and must conflict.
+        // A new target gets a tombstone too, since a writer with an older snapshot must conflict there.
         let starts: BTreeSet<TimeUs> = chunks.iter().map(|chunk| chunk.range.start).collect();
         let present = self.session.current_catalog().chunks_of(&table);
         let emptied = present.iter().filter(|chunk| starts.contains(&chunk.range.start));

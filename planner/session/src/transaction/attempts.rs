@@ -6,9 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use datafusion::scalar::ScalarValue;
+use meridian_cluster::LockWait;
 use meridian_planner_base::error::{ConflictKind, SqlError};
 use meridian_planner_base::evaluation::EvaluationState;
 use meridian_planner_base::outcome::StatementOutcome;
+use meridian_planner_base::table_locks::is_being_cut;
 use meridian_planner_catalog::statement_catalog::NamedTables;
 use meridian_planner_logical::functions::session::clock_us;
 use meridian_planner_syntax::routines::statement::RoutineStatement;
@@ -316,6 +318,12 @@ impl Session {
         let (gateway, wait, started) = (Arc::clone(&self.gateway), self.lock_wait(), Instant::now());
         let mut view = gateway.cluster.catalog.current();
         while let Some(table) = self.fenced_by_other(&view) {
+            let mut wait = wait;
+            if let LockWait::Within(limits) = &mut wait
+                && is_being_cut(&view, table)
+            {
+                limits.lock_timeout = None;
+            }
             // The owner of a weaker lock, as for a new foreign key, waits for no holder of row locks.
             let may_be_awaited = fence_excludes(&view, table, LockMode::RowShare)
                 || gateway.table_locks.holds(self.pid, table, LockMode::RowExclusive);
