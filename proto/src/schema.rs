@@ -109,7 +109,7 @@ impl TableSchema {
         !self.columns.iter().all(fits)
     }
 
-    /// This schema, with NULL still accepted in the columns that accept it in an earlier one. The time column is exempt.
+    /// This schema, with NULL still accepted wherever an earlier one accepts it. The time column is exempt.
     #[must_use]
     pub fn with_nulls_of(&self, earlier: &Self, time: Option<ColumnId>) -> Self {
         let mut relaxed = self.clone();

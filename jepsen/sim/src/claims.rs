@@ -1,5 +1,5 @@
 //! A request for an exclusive lock waits among shared holders that overlap, on a simulated clock (R59). The lock table
-//! and its claims are the product's code. The request must get its turn, and its claim must not hold the others for long.
+//! and its claims are the product's code. The request must get its turn, and must not hold the others for long.
 
 use std::time::{Duration, Instant};
 

@@ -1,5 +1,5 @@
-//! The locks by which concurrent changes of a role wait for each other (R16). As in PostgreSQL, they cover one *part* of
-//! a role: its attributes, one membership, its settings in one database, or its default privileges for one schema.
+//! The locks by which concurrent changes of a role wait for each other (R16). As in PostgreSQL, each covers one *part*
+//! of a role: its attributes, one membership, its settings in one database, or its default privileges for one schema.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 

@@ -56,7 +56,7 @@ impl Session {
         Ok(StatementOutcome::Done { tag: CommandTag::Rollback })
     }
 
-    /// Fails a transaction that has a savepoint. All since the last one is lost, so others need not wait for ROLLBACK TO.
+    /// Fails a transaction, and undoes the work since its last savepoint. Others then need not wait for ROLLBACK TO.
     pub(super) async fn fail_subtransaction(&mut self) {
         let Some(open) = self.transaction.as_mut().filter(|open| !open.has_failed()) else { return };
         open.health = TransactionHealth::Failed;

@@ -1,5 +1,5 @@
-//! FOR KEY SHARE. Its lock lets a row change, and holds for the row's later versions. It lies on the row's keys (R57), or
-//! in a table without any on each version (R60).
+//! FOR KEY SHARE. Its lock lets a row change, and holds for the row's later versions. It lies on the row's keys
+//! (R57), or in a table without any on each version (R60).
 
 use std::collections::HashSet;
 use std::sync::Arc;

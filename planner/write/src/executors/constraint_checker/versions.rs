@@ -1,5 +1,5 @@
-//! Follows changed rows to their newest versions, and locks those (R20). Rows have no address, so a key ties the versions
-//! of a row together. An UPDATE that changes that key leaves a marker, which tells its row from a deleted one.
+//! Follows changed rows to their newest versions, and locks those (R20). Rows have no address, so a key ties the
+//! versions of a row together. An UPDATE that changes that key leaves a marker, which tells its row from a deleted one.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
