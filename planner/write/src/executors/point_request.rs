@@ -166,7 +166,7 @@ impl WriteExecutor<'_> {
             let merged = checker.merge_points(&mut group_by_table(&mut request.loads)).await;
             let mut own = self.return_writes(checker).expect("the request is its own transaction");
 
-            let merged = merged.and_then(|is_merged| Ok(is_merged && request.take_conflicts()));
+            let merged = merged.map(|is_merged| is_merged && request.take_conflicts());
             if !matches!(merged, Ok(true)) {
                 // The next attempt would wait for these locks.
                 own.abort().await;
