@@ -234,6 +234,7 @@ impl DataNodeLab {
             portion: None,
             lock: None,
             kept_columns: Vec::new(),
+            releases_locks: false,
         }
     }
 
