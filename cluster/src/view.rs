@@ -234,7 +234,7 @@ impl CatalogView {
         self.nodes().find(|node| node.flags.is_slow).map(|node| node.id)
     }
 
-    /// The replica of this set that writes need not wait for (R70).
+    /// The replica of this set that writes need not wait for (R61).
     pub fn spared_replica(&self, set: &ReplicaSet) -> Option<NodeId> {
         let zone_of = |id| self.node(id).map_or("", |node| node.flags.zone.as_str());
         self.slow_node().filter(|slow| set.can_spare(*slow, zone_of))

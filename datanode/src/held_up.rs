@@ -1,5 +1,5 @@
 //! Finds the chunks whose writes keep waiting for the slow node, since they cannot spare its replica. The meta leader
-//! moves them (R70). It cannot tell by itself which chunks are written: rows may have any times.
+//! moves them (R61). It cannot tell by itself which chunks are written: rows may have any times.
 
 use std::collections::{BTreeMap, HashMap};
 

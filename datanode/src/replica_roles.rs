@@ -359,7 +359,7 @@ async fn open(
         None => Ts(0),
     };
     let (id, mut spec) = (local.chunk.id, local.spec(max_read));
-    // R70: this view may be newer than the chunk's. If it has another slow node, it also has a later epoch.
+    // R61: this view may be newer than the chunk's. If it has another slow node, it also has a later epoch.
     spec.replicas.spared = catalog.current().spared_replica(&spec.replicas);
     let open = move |shard: Shard| async move {
         // A lagging replica begins with a copy.

@@ -22,7 +22,7 @@ pub struct ReplicaSet {
     pub wanted: Vec<NodeId>,
     /// Least size of the in-sync set with which writes are accepted (R26).
     pub in_sync_min: usize,
-    /// The replica of the slow node, if writes need not wait for it in this epoch (R70).
+    /// The replica of the slow node, if writes need not wait for it in this epoch (R61).
     pub spared: Option<NodeId>,
 }
 
@@ -81,7 +81,7 @@ impl ReplicaSet {
         self.primary == node && self.in_sync.contains(&node) && !self.suspects.contains(&node)
     }
 
-    /// Whether the in-sync set is enough without the replica on the slow node (R70).
+    /// Whether the in-sync set is enough without the replica on the slow node (R61).
     pub fn can_spare<'a>(&self, slow: NodeId, zone_of: impl Fn(NodeId) -> &'a str) -> bool {
         if slow == self.primary || !self.wanted.contains(&slow) {
             return false;

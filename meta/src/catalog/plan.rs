@@ -36,7 +36,7 @@ pub struct HeartbeatFacts {
     pub unsteady: BTreeSet<NodeId>,
     /// Damaged replicas. No copy can be made of them.
     pub damaged: BTreeSet<(ChunkId, NodeId)>,
-    /// Chunks whose writes keep waiting for the slow node (R70).
+    /// Chunks whose writes keep waiting for the slow node (R61).
     pub held_up: BTreeSet<ChunkId>,
 }
 
@@ -326,7 +326,7 @@ impl Planner<'_> {
         // R42: a stopping primary picks the moment itself, when no transaction has locks in the chunk.
         let may_lead = |id: &NodeId| is_fit(*id) && (*id == chunk.primary || !self.catalog.is_stopping(*id));
         let is_slow = |id: &NodeId| self.slow == Some(*id);
-        // R70: a slow node leads only if no other one can.
+        // R61: a slow node leads only if no other one can.
         let best = chunk.wanted.iter().copied().filter(may_lead).min_by_key(is_slow)?;
         if best == chunk.primary {
             return None;

@@ -1,4 +1,4 @@
-//! The slow node, and how chunks avoid it (R70). No chunk has fewer replicas or zones for its sake.
+//! The slow node, and how chunks avoid it (R61). No chunk has fewer replicas or zones for its sake.
 
 use meridian_proto::catalog::{Node, PlacementFlags, PlacementGroup};
 use meridian_proto::replicas::{ReplicaSet, zone_count};

@@ -137,7 +137,7 @@ impl PeerTracker {
         is_due.then_some(InSyncProposal { epoch: set.epoch, in_sync, is_aligned })
     }
 
-    /// The in-sync set without lost replicas (R26), and without the stalled (R7) or slow ones (R70) that it can spare.
+    /// The in-sync set without lost replicas (R26), and without the stalled (R7) or slow ones (R61) that it can spare.
     fn responsive(&self, set: &ReplicaSet, limits: &ReplicaLimits) -> Vec<NodeId> {
         let mut in_sync = set.in_sync.clone();
         in_sync.retain(|node| self.all.get(node).is_none_or(|peer| peer.silent_ticks < limits.lost_ticks));

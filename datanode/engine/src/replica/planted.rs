@@ -63,9 +63,9 @@ pub enum EngineBug {
     PurgedTombstonesNotArchived,
     /// R7: a lagging replica is waited for only if it is less than a tick behind.
     DistantReplicaNotAwaited,
-    /// R70: a spared replica joins the in-sync set when it has caught up.
+    /// R61: a spared replica joins the in-sync set when it has caught up.
     SparedReplicaJoins,
-    /// R70: a spared replica leaves the in-sync set before the others hold a write of the epoch.
+    /// R61: a spared replica leaves the in-sync set before the others hold a write of the epoch.
     SparedWithoutWrite,
 }
 

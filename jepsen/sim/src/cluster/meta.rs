@@ -68,7 +68,7 @@ impl SimCatalog {
         self.chunks.keys().copied().filter(|chunk| !self.dropped.contains(chunk)).collect()
     }
 
-    /// The replica of this set that writes need not wait for (R70).
+    /// The replica of this set that writes need not wait for (R61).
     pub fn spared_replica(&self, set: &ReplicaSet) -> Option<NodeId> {
         let slow = self.slow_node?;
         let zone_of = |node| self.zones.get(&node).copied().unwrap_or_default();

@@ -116,7 +116,7 @@ impl ClusterBug {
     }
 }
 
-/// Bugs of R70 outside of the replica core. They cost speed or redundancy but no row, so scripts catch them.
+/// Bugs of R61 outside of the replica core. They cost speed or redundancy but no row, so scripts catch them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SparingBug {
     /// A slow replica is spared however few others remain.

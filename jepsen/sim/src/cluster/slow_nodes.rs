@@ -1,4 +1,4 @@
-//! Nodes that answer late, and the catalog's mark of the slow one (R70). No promise may depend on that mark being
+//! Nodes that answer late, and the catalog's mark of the slow one (R61). No promise may depend on that mark being
 //! right, so random runs set it at any time.
 
 use meridian_proto::NodeId;

@@ -1,4 +1,4 @@
-//! A slow node is judged rightly (R69), and writes stop waiting for it without a loss of safety (R70). Each planted
+//! A slow node is judged rightly (R69), and writes stop waiting for it without a loss of safety (R61). Each planted
 //! bug is caught.
 //!
 //! To run more seeds: `MERIDIAN_SIM_SEEDS=100000 cargo test --test simulations slow_nodes:: -- --nocapture`.
