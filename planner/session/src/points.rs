@@ -122,7 +122,9 @@ impl Session {
         let PointRequest { batches, unconfirmed, cancel, .. } = *request;
         let locks = || batches.iter().map(|batch| (batch.table.id, LockMode::RowExclusive)).collect();
         let (snapshot, catalog, ()) = self.snapshot_with_locks(|_, _| ((), locks()), cancel).await?;
-        if unconfirmed.is_some_and(|view| !view.has_definitions_of(&snapshot.view)) {
+        let is_current =
+            |view: &CatalogView| view.has_definitions_of(&snapshot.view) && view.has_settings_of(&snapshot.view);
+        if !unconfirmed.is_none_or(is_current) {
             return Ok(PointsOutcome::Outdated);
         }
 

@@ -2,7 +2,7 @@
 
 use futures::future::{join, join_all};
 
-use crate::common::{ServerCluster, ServerNode, SqlClient, TcpProxy, sqlstate_of, until};
+use crate::common::{HttpSender, ServerCluster, ServerNode, SqlClient, TcpProxy, sqlstate_of, until};
 
 /// Rows for one chunk, and for two.
 const SHAPES: [&str; 2] = ["(1, 1), (2, 1)", "(1, 1), (101, 1)"];
@@ -187,4 +187,49 @@ async fn a_snapshot_does_not_see_an_insert_that_was_waiting_when_it_was_taken() 
         assert_eq!(reader.one("SELECT count(*) FROM t").await, "0", "{hold}");
         reader.run("COMMIT; DELETE FROM t").await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn points_need_the_login_that_another_access_node_has_just_changed() {
+    let (mut cluster, proxy) = start_cluster();
+    let sql = cluster.connect().await;
+    let node = &cluster.access[1];
+    let bound_count = || node.log().matches("binding a blind write").count();
+
+    let changes = [
+        ("ALTER ROLE @ NOLOGIN", 401),
+        ("ALTER ROLE @ SET default_transaction_read_only = on", 503),
+        ("ALTER ROLE @ SET work_mem = '8MB'", 204),
+        ("ALTER DATABASE @ ALLOW_CONNECTIONS false", 503),
+    ];
+    for (number, (change, expected)) in changes.into_iter().enumerate() {
+        let name = format!("app{number}");
+        sql.run(&format!("CREATE ROLE {name} LOGIN SUPERUSER")).await;
+        sql.run(&format!("CREATE DATABASE {name}")).await;
+        let path = format!("/write?u={name}&db={name}");
+        let mut sender = HttpSender::connect(&node.grpc_address()).await;
+        for time in 0..3 {
+            assert_eq!(sender.post(&path, "", format!("m v=1 {time}").as_bytes()).await.0, 204);
+        }
+
+        proxy.make_deaf(node.process_id());
+        sql.run(&change.replace('@', &name)).await;
+        let count_before = bound_count();
+        let hear = async {
+            until("the write has begun", || bound_count() > count_before).await;
+            proxy.hear();
+        };
+        let ((status, answer), ()) = join(sender.post(&path, "", b"m v=1 3"), hear).await;
+        assert_eq!(status, expected, "{change}: {answer}");
+
+        // A body that cannot be read does not hide the refusal.
+        if expected == 401 {
+            assert_eq!(sender.post(&path, "Content-Encoding: gzip\r\n", b"m").await.0, 401);
+        }
+        sql.run(&format!("ALTER DATABASE {name} ALLOW_CONNECTIONS true")).await;
+        let reader = SqlClient::connect_to(cluster.access[0].sql_port(), &name).await;
+        let written = reader.one("SELECT count(*) FROM m").await;
+        assert_eq!(written, if expected == 204 { "4" } else { "3" }, "{change}");
+    }
+    cluster.assert_no_panic();
 }

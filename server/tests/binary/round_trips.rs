@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 
-use crate::common::{HopCount, LockstepRelay, NodeSpec, PATIENCE, ServerNode, SqlClient, meridian, read_document};
+use crate::common::{
+    HopCount, HttpSender, LockstepRelay, NodeSpec, PATIENCE, ServerNode, SqlClient, meridian, read_document,
+};
 
 const SLOTS: usize = 4;
 /// Devices that have a row in each slot.
@@ -177,22 +177,18 @@ impl RelayedCluster {
         // Rows of the first hour are those that all runs share.
         let second = 3600 + self.step;
         let sql = Arc::clone(&self.sessions[node]);
-        let address = self.nodes[node].grpc_address();
 
         match way {
             "lines" | "repeated" | "changed" => {
                 let second = if way == "lines" { second } else { 0 };
                 let value = if way == "changed" { self.step } else { 0 };
                 let body = self.lines(request.parse().expect("a number of tables"), second, value);
-                post(address, "/write?precision=s".to_owned(), "", body.into_bytes()).boxed()
+                self.prepare_post(node, "/write?precision=s".to_owned(), "", body.into_bytes())
             }
-            "remote" => post(
-                address,
-                format!("/api/v1/write?table={request}"),
-                "Content-Encoding: snappy\r\n",
-                self.samples(second),
-            )
-            .boxed(),
+            "remote" => {
+                let path = format!("/api/v1/write?table={request}");
+                self.prepare_post(node, path, "Content-Encoding: snappy\r\n", self.samples(second))
+            }
             "prepared" => {
                 let statement = self.relay.run(sql.client.prepare(request)).unwrap();
                 async move { _ = sql.client.execute(&statement, &[&time_of(0, second)]).await.unwrap() }.boxed()
@@ -211,6 +207,18 @@ impl RelayedCluster {
                 .boxed()
             }
         }
+    }
+
+    /// A request on a connection that has logged in.
+    fn prepare_post(&self, node: usize, path: String, headers: &'static str, body: Vec<u8>) -> BoxFuture<'static, ()> {
+        let mut sender = self.relay.run(HttpSender::connect(&self.nodes[node].grpc_address()));
+        assert_eq!(self.relay.run(sender.post("/write", "", b"")).0, 204);
+
+        async move {
+            let (status, answer) = sender.post(&path, headers, &body).await;
+            assert_eq!(status, 204, "{answer}");
+        }
+        .boxed()
     }
 
     fn rows_at(&self, second: usize) -> String {
@@ -260,18 +268,6 @@ fn time_of(period: usize, second: usize) -> String {
 fn points(periods: usize, second: usize) -> impl Iterator<Item = (usize, usize)> {
     let times = (0..periods).map(move |period| FIRST_SECOND + period * PERIOD_SECONDS + second);
     times.flat_map(|time| (0..SLOTS).map(move |series| (time, series)))
-}
-
-async fn post(address: String, path: String, headers: &'static str, body: Vec<u8>) {
-    let mut stream = TcpStream::connect(address).await.unwrap();
-    let length = body.len();
-    let head =
-        format!("POST {path} HTTP/1.1\r\nHost: node\r\nConnection: close\r\n{headers}Content-Length: {length}\r\n\r\n");
-    stream.write_all(&[head.as_bytes(), &body].concat()).await.unwrap();
-
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await.unwrap();
-    assert!(answer.starts_with("HTTP/1.1 204"), "{answer}");
 }
 
 /// A field of a protobuf message that has a length.

@@ -26,7 +26,8 @@ use tokio::sync::{Mutex, OwnedSemaphorePermit, oneshot};
 use tokio_util::sync::CancellationToken;
 
 use super::pg::{
-    ClientPeer, ConnectionEnd, FrontEndState, MessageReservation, RequestFailure, SessionPermit, StatementGuard,
+    CallLogin, ClientPeer, ConnectionEnd, FrontEndState, MessageReservation, RequestFailure, SessionPermit,
+    StatementGuard,
 };
 use super::recording;
 
@@ -37,12 +38,21 @@ const SECRET_BYTES: usize = 32;
 pub struct AuthenticatedCaller {
     pub front_end: Arc<FrontEndState>,
     pub permit: SessionPermit,
+    /// Only a write of points can have one.
+    pub assumed_login: Option<AssumedLogin>,
     pub peer: Arc<ClientPeer>,
     pub cancel: Arc<CancellationToken>,
     /// The request's share of the memory for messages.
     pub memory: Mutex<MessageReservation>,
     /// The request's place among the running calls.
     pub _call_slot: OwnedSemaphorePermit,
+}
+
+/// A login that was checked by a view that may be behind. Nothing of its request may show until the oracle has confirmed
+/// that view (R63), or until [`AuthenticatedCaller::confirm_login`] has given a new permit.
+pub struct AssumedLogin {
+    pub login: CallLogin,
+    pub view: Arc<CatalogView>,
 }
 
 /// The session of a running call.
@@ -59,6 +69,13 @@ pub struct CallSession {
 type Work = Box<dyn FnOnce(&mut CallSession) -> BoxFuture<'_, Result<(), SqlError>> + Send>;
 
 impl AuthenticatedCaller {
+    /// The request's permit by the newest roles and databases.
+    pub async fn confirm_login(&self) -> Result<SessionPermit, SqlError> {
+        let Some(assumed) = &self.assumed_login else { return Ok(self.permit.clone()) };
+        let permit = self.front_end.authorize_call(&self.peer, &assumed.login).await;
+        permit.inspect_err(|error| self.front_end.counters.note_error(error))
+    }
+
     /// Starts `work` in a new session. Dropping the future cancels the work. The work has a task of its own, so that a
     /// client's departure interrupts no commit, and the session is always closed.
     pub fn run<T, W>(self: Arc<Self>, work: W) -> BoxFuture<'static, Result<T, SqlError>>
@@ -66,17 +83,28 @@ impl AuthenticatedCaller {
         T: Send + 'static,
         W: for<'a> FnOnce(&'a mut CallSession) -> BoxFuture<'a, Result<T, SqlError>> + Send + 'static,
     {
+        assert!(self.assumed_login.is_none(), "R63: only a blind write may run before its login is confirmed");
+        let permit = self.permit.clone();
+        self.run_as(permit, work)
+    }
+
+    /// Like [`Self::run`], for a caller that sees to an assumed login itself.
+    pub fn run_as<T, W>(self: Arc<Self>, permit: SessionPermit, work: W) -> BoxFuture<'static, Result<T, SqlError>>
+    where
+        T: Send + 'static,
+        W: for<'a> FnOnce(&'a mut CallSession) -> BoxFuture<'a, Result<T, SqlError>> + Send + 'static,
+    {
         let (sender, result) = oneshot::channel();
-        let done = self.spawn(Box::new(|call| work(call).map_ok(|value| drop(sender.send(value))).boxed()));
+        let done = self.spawn(permit, Box::new(|call| work(call).map_ok(|value| drop(sender.send(value))).boxed()));
         done.and_then(|()| result.map_err(|_| canceled())).boxed()
     }
 
-    fn spawn(self: Arc<Self>, work: Work) -> BoxFuture<'static, Result<(), SqlError>> {
+    fn spawn(self: Arc<Self>, permit: SessionPermit, work: Work) -> BoxFuture<'static, Result<(), SqlError>> {
         let cancel = self.cancel.child_token();
         let guard = cancel.clone().drop_guard();
         let task = tokio::spawn(async move {
             let registered = self.front_end.registry.register(SECRET_BYTES);
-            let mut call = CallSession::open(&self.front_end, self.permit.clone(), cancel.clone())?;
+            let mut call = CallSession::open(&self.front_end, permit, cancel.clone())?;
             call.session.identify(registered.pid, self.peer.address);
             call.session.attach_link(registered.link(self.peer.encryption.clone()));
             let running = StatementGuard::start(

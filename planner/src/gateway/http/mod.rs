@@ -50,8 +50,9 @@ use self::buckets::InfluxBucket;
 use self::points::{DecodedPoints, IngestProtocol};
 use self::probes::json_response;
 use self::series_cache::SeriesCache;
-use self::write::PointWriteOptions;
+use self::write::{PointWriteOptions, write_assuming};
 use super::call::AuthenticatedCaller;
+use super::pg::SessionPermit;
 
 /// The table for Prometheus's samples, unless the URL names another.
 const SAMPLES_TABLE: &str = "prometheus";
@@ -91,8 +92,8 @@ async fn write_lines(
     let uri = request.uri().clone();
     let given = |name| parameter(&uri, name).filter(|value| !value.is_empty());
     let precision = given("precision").unwrap_or_else(|| usual.to_owned());
-    let options = PointWriteOptions {
-        bucket: InfluxBucket::new(IngestProtocol::Lines, &caller.permit.database.name, |name| parameter(&uri, name)),
+    let options = |permit: &SessionPermit| PointWriteOptions {
+        bucket: InfluxBucket::new(IngestProtocol::Lines, &permit.database.name, |name| parameter(&uri, name)),
         accepts_partial: given("accept_partial").is_none_or(|value| !value.eq_ignore_ascii_case("false")),
     };
     let decode = move |body: Vec<u8>| {
@@ -112,11 +113,13 @@ async fn write_samples(
     if content_type.contains("proto=") && !content_type.contains("proto=prometheus.WriteRequest") {
         return Err(response_of(SqlError::unsupported("only version 1.0 of remote write is supported")));
     }
-    let table = parameter(request.uri(), "table").unwrap_or_else(|| SAMPLES_TABLE.to_owned());
-    let bucket = InfluxBucket::new(IngestProtocol::RemoteWrite, &caller.permit.database.name, |name| {
-        parameter(request.uri(), name)
-    });
-    let options = PointWriteOptions { bucket, accepts_partial: true };
+
+    let uri = request.uri().clone();
+    let table = parameter(&uri, "table").unwrap_or_else(|| SAMPLES_TABLE.to_owned());
+    let options = |permit: &SessionPermit| PointWriteOptions {
+        bucket: InfluxBucket::new(IngestProtocol::RemoteWrite, &permit.database.name, |name| parameter(&uri, name)),
+        accepts_partial: true,
+    };
     write(caller, request, options, move |body| remote_write::decode(body.into(), table, &cache))
         .await
         .map_err(response_of)
@@ -146,13 +149,37 @@ async fn query(Extension(caller): Extension<Arc<AuthenticatedCaller>>, request: 
 async fn write(
     caller: Arc<AuthenticatedCaller>,
     request: Request,
-    options: PointWriteOptions,
+    options_of: impl Fn(&SessionPermit) -> PointWriteOptions + Send,
     decode: impl FnOnce(Vec<u8>) -> Result<DecodedPoints, SqlError> + Send + 'static,
 ) -> Result<StatusCode, SqlError> {
-    let body = read_body(&caller, request).await?;
-    let points = spawn_blocking(|| decode(body)).await.map_err(invalid_body)??;
-    caller.run(|call| Box::pin(write::write(call, options, points))).await?;
+    let decoded = read_points(&caller, request, decode).await.map(Arc::new);
+
+    if let (Some(assumed), Ok(points)) = (&caller.assumed_login, &decoded) {
+        let permit = caller.permit.clone();
+        let options = options_of(&permit);
+        let view = assumed.view.of_database(permit.database.id);
+        let points = Arc::clone(points);
+        let written = Arc::clone(&caller).run_as(permit, |call| Box::pin(write_assuming(call, options, points, view)));
+        if written.await? {
+            return Ok(StatusCode::NO_CONTENT);
+        }
+    }
+
+    // A refused login goes before any complaint about the body.
+    let permit = caller.confirm_login().await?;
+    let options = options_of(&permit);
+    let points = decoded?;
+    caller.run_as(permit, |call| Box::pin(write::write(call, options, points))).await?;
     Ok(StatusCode::NO_CONTENT)
+}
+
+async fn read_points(
+    caller: &AuthenticatedCaller,
+    request: Request,
+    decode: impl FnOnce(Vec<u8>) -> Result<DecodedPoints, SqlError> + Send + 'static,
+) -> Result<DecodedPoints, SqlError> {
+    let body = read_body(caller, request).await?;
+    spawn_blocking(|| decode(body)).await.map_err(invalid_body)?
 }
 
 pub async fn read_body(caller: &AuthenticatedCaller, request: Request) -> Result<Vec<u8>, SqlError> {

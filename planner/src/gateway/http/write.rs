@@ -4,13 +4,15 @@
 //! The points of all tables are written together, in rounds whose number does not grow with the tables. Where a trigger
 //! or a foreign key needs an order, or a bad row must be searched, each group of points is a load of its own.
 
+use std::sync::Arc;
+
 use arrow::array::RecordBatch;
 use arrow::compute::concat_batches;
 use meridian_cluster::CatalogView;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_session::points::{PointBatch, PointsOutcome};
 use meridian_proto::ColumnId;
-use meridian_proto::sqlstate::{DATA_EXCEPTION, UNDEFINED_COLUMN};
+use meridian_proto::sqlstate::{DATA_EXCEPTION, READ_ONLY_SQL_TRANSACTION, UNDEFINED_COLUMN};
 
 use super::buckets::InfluxBucket;
 use super::merge::{MergedPoints, merge_lines, select};
@@ -26,7 +28,31 @@ pub struct PointWriteOptions {
     pub accepts_partial: bool,
 }
 
-pub async fn write(call: &mut CallSession, options: PointWriteOptions, points: DecodedPoints) -> Result<(), SqlError> {
+/// Writes the points of a request whose login was checked by `view`. Their commit confirms that view (R63). Returns
+/// false if nothing was written, and the request must go on with a confirmed login.
+pub async fn write_assuming(
+    call: &mut CallSession,
+    options: PointWriteOptions,
+    points: Arc<DecodedPoints>,
+    view: Arc<CatalogView>,
+) -> Result<bool, SqlError> {
+    let Some(tables) = find_tables(&view, &call.permit.role, &options.bucket, &points) else { return Ok(false) };
+
+    let mut skipped = points.skipped.clone();
+    match write_together(call, &tables, Some(&view), &options, &mut skipped).await {
+        Ok(PointsOutcome::Committed(_)) => report_skipped(skipped, &options, &points).map(|()| true),
+        Ok(PointsOutcome::NeedsLoads | PointsOutcome::Outdated) => Ok(false),
+        // A setting of the role that makes the session read-only may be gone.
+        Err(error) if error.sqlstate.starts_with("40") || error.sqlstate == READ_ONLY_SQL_TRANSACTION => Ok(false),
+        Err(error) => Err(error),
+    }
+}
+
+pub async fn write(
+    call: &mut CallSession,
+    options: PointWriteOptions,
+    points: Arc<DecodedPoints>,
+) -> Result<(), SqlError> {
     let mut attempts = 1;
     let skipped = loop {
         match attempt(call, &options, &points).await {
@@ -35,7 +61,10 @@ pub async fn write(call: &mut CallSession, options: PointWriteOptions, points: D
         }
         attempts += 1;
     };
+    report_skipped(skipped, &options, &points)
+}
 
+fn report_skipped(skipped: SkippedPoints, options: &PointWriteOptions, points: &DecodedPoints) -> Result<(), SqlError> {
     let SkippedPoints { count, first: Some((origin, error)) } = skipped else { return Ok(()) };
     let start = if options.accepts_partial { "partial write" } else { "nothing was written" };
     let unit = points.protocol.unit();

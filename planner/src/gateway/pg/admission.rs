@@ -198,6 +198,15 @@ impl<'a> LoginAttempt<'a> {
         decided.inspect_err(|error| info!(target: "audit", %address, user, reason = error.message, "login refused"))
     }
 
+    /// Decides without a trace, for a caller that tries again with the newest view after a rejection.
+    pub(crate) fn assume(self, is_proven: bool) -> Option<SessionPermit> {
+        let is_trusted = self.method == Some(AuthMethod::Trust);
+        if !is_trusted && !is_proven {
+            return None;
+        }
+        self.check_proof(is_proven).and_then(|()| self.check_role(is_proven)).ok()
+    }
+
     fn check_proof(&self, is_proven: bool) -> Result<(), SqlError> {
         let ConnectionAttempt { address, is_encrypted, database, user, .. } = self.connection;
         let why = match self.method {

@@ -31,6 +31,13 @@ pub struct ClientPeer {
     audited: OnceLock<String>,
 }
 
+/// What a request says about its sender.
+pub struct CallLogin {
+    pub user: String,
+    pub password: String,
+    pub destination: RequestedDatabase,
+}
+
 /// The database that a request asks for.
 pub enum RequestedDatabase {
     Named(String),
@@ -63,45 +70,73 @@ impl ClientPeer {
             audited: OnceLock::new(),
         }
     }
+
+    fn has_logged_in_as(&self, user: &str) -> bool {
+        self.audited.get().is_some_and(|audited| audited == user)
+    }
+}
+
+fn is_same_proof(proven: Option<&(ScramVerifier, String)>, verifier: &ScramVerifier, password: &str) -> bool {
+    proven.is_some_and(|known| known.0 == *verifier && known.1.as_bytes().ct_eq(password.as_bytes()).into())
 }
 
 impl FrontEndState {
     /// Checks one request, so that a changed password or rule also holds for open connections.
-    pub async fn authorize_call(
-        &self,
-        peer: &ClientPeer,
-        user: &str,
-        password: String,
-        destination: &RequestedDatabase,
-    ) -> Result<SessionPermit, SqlError> {
+    pub async fn authorize_call(&self, peer: &ClientPeer, login: &CallLogin) -> Result<SessionPermit, SqlError> {
         let view = newest(&self.context.cluster).await?;
+        let attempt = self.begin_login(peer, login, &view).await;
+        let is_proven = match attempt.verifier() {
+            Some(verifier) => self.prove(peer, verifier, login.password.clone()).await?,
+            None => false,
+        };
+
+        if peer.has_logged_in_as(&login.user) {
+            return attempt.repeat(is_proven);
+        }
+        attempt.finish(is_proven).inspect(|permit| drop(peer.audited.set(permit.role.name.clone())))
+    }
+
+    /// Checks a request by this node's view, if it repeats the login of its connection. The permit holds only once the
+    /// oracle has confirmed the returned view (R63). `None` is no rejection: [`Self::authorize_call`] decides then.
+    pub async fn assume_call(&self, peer: &ClientPeer, login: &CallLogin) -> Option<(SessionPermit, Arc<CatalogView>)> {
+        if !peer.has_logged_in_as(&login.user) {
+            return None;
+        }
+
+        let view = self.context.cluster.catalog.current();
+        let attempt = self.begin_login(peer, login, &view).await;
+        let is_proven = match attempt.verifier() {
+            Some(verifier) => is_same_proof(peer.proven.lock().await.as_ref(), &verifier, &login.password),
+            None => false,
+        };
+
+        let permit = attempt.assume(is_proven)?;
+        Some((permit, view))
+    }
+
+    async fn begin_login<'a>(
+        &'a self,
+        peer: &'a ClientPeer,
+        login: &'a CallLogin,
+        view: &Arc<CatalogView>,
+    ) -> LoginAttempt<'a> {
         let visitor = ConnectionAttempt {
             address: peer.address.ip().to_canonical(),
             host_name: &peer.host_name,
             is_encrypted: peer.encryption.is_some(),
             certified: peer.encryption.as_ref().and_then(|encryption| encryption.client_name.as_deref()),
-            database: destination.name(&view),
-            user,
+            database: login.destination.name(view),
+            user: &login.user,
         };
-        let login = LoginAttempt::begin(&self.admission, &self.context, view, visitor).await;
-        let is_proven = match login.verifier() {
-            Some(verifier) => self.prove(peer, verifier, password).await?,
-            None => false,
-        };
-        if peer.audited.get().is_some_and(|audited| audited == user) {
-            return login.repeat(is_proven);
-        }
-        login.finish(is_proven).inspect(|permit| drop(peer.audited.set(permit.role.name.clone())))
+        LoginAttempt::begin(&self.admission, &self.context, Arc::clone(view), visitor).await
     }
 
     async fn prove(&self, peer: &ClientPeer, verifier: ScramVerifier, password: String) -> Result<bool, SqlError> {
         let mut proven = peer.proven.lock().await;
-        let is_same = |known: &(ScramVerifier, String)| {
-            known.0 == verifier && known.1.as_bytes().ct_eq(password.as_bytes()).into()
-        };
-        if proven.as_ref().is_some_and(is_same) {
+        if is_same_proof(proven.as_ref(), &verifier, &password) {
             return Ok(true);
         }
+
         let (throttle, address) = (&self.admission.throttle, peer.address.ip().to_canonical());
         let _pending = throttle.enter(address)?;
         throttle.pace(address).await?;

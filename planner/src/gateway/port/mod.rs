@@ -33,8 +33,8 @@ use tracing::debug;
 
 use self::credentials::{check_not_from_page, credentials, destination};
 use self::idle::{ConnectionUsage, PortConnections};
-use super::call::{AuthenticatedCaller, producers};
-use super::pg::{ClientPeer, FrontEndState, HANDSHAKE};
+use super::call::{AssumedLogin, AuthenticatedCaller, producers};
+use super::pg::{CallLogin, ClientPeer, FrontEndState, HANDSHAKE};
 use super::{console, grpc, http, pg};
 
 /// Idle time of an HTTP/1 connection. It exceeds the intervals of senders, whose requests would race with the close.
@@ -173,8 +173,9 @@ impl Port {
     }
 
     async fn answer_call(&self, peer: &Arc<ClientPeer>, mut head: Parts, body: Body, is_grpc: bool) -> Response {
+        let writes_points = !is_grpc && http::is_write(head.uri.path());
         let admitted = match check_not_from_page(&head) {
-            Ok(()) => self.admit(peer, &head).await,
+            Ok(()) => self.admit(peer, &head, writes_points).await,
             Err(error) => Err(error),
         };
         let caller = match admitted.inspect_err(|error| self.front_end.counters.note_error(error)) {
@@ -206,22 +207,36 @@ impl Port {
 
     async fn admit_console(&self, peer: &Arc<ClientPeer>, head: &Parts) -> Result<AuthenticatedCaller, SqlError> {
         let target = console::check_origin(head, peer.encryption.is_some())?;
-        let caller = self.admit(peer, head).await?;
+        let caller = self.admit(peer, head, false).await?;
         console::check_host(&target, &caller).map(|()| caller)
     }
 
-    async fn admit(&self, peer: &Arc<ClientPeer>, head: &Parts) -> Result<AuthenticatedCaller, SqlError> {
-        let permit = Arc::clone(&self.call_slots)
+    async fn admit(
+        &self,
+        peer: &Arc<ClientPeer>,
+        head: &Parts,
+        may_assume: bool,
+    ) -> Result<AuthenticatedCaller, SqlError> {
+        let call_slot = Arc::clone(&self.call_slots)
             .try_acquire_owned()
             .map_err(|_| SqlError::new(TOO_MANY_CONNECTIONS, "too many calls at once"))?;
         let (user, password) = credentials(head)?;
+        let login = CallLogin { user, password, destination: destination(head)? };
+
+        let assumed = if may_assume { self.front_end.assume_call(peer, &login).await } else { None };
+        let (permit, assumed_login) = match assumed {
+            Some((permit, view)) => (permit, Some(AssumedLogin { login, view })),
+            None => (self.front_end.authorize_call(peer, &login).await?, None),
+        };
+
         Ok(AuthenticatedCaller {
             front_end: Arc::clone(&self.front_end),
-            permit: self.front_end.authorize_call(peer, &user, password, &destination(head)?).await?,
+            permit,
+            assumed_login,
             peer: Arc::clone(peer),
             cancel: Arc::default(),
             memory: Mutex::default(),
-            _call_slot: permit,
+            _call_slot: call_slot,
         })
     }
 }
