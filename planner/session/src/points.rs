@@ -25,7 +25,7 @@ use crate::dml::copy::CopyTarget;
 use crate::session::Session;
 use crate::statement_snapshot::StatementSnapshot;
 
-/// Points of one table that have the same columns. The batches of a table must be adjacent.
+/// Points of one table that have the same columns.
 pub struct PointBatch<'a> {
     pub name: &'a QualifiedName,
     /// The definition that the rows were made for.

@@ -47,7 +47,7 @@ pub enum PointGrouping {
     Apart,
 }
 
-/// The loads of a request with their whole rows. Those of one table are adjacent.
+/// The loads of a request with their whole rows.
 pub struct CompletedRequest<'a> {
     loads: Vec<CompletedLoad<'a>>,
     catalog: &'a StatementCatalog,
@@ -226,7 +226,8 @@ fn check_skippable(load: &PointLoad<'_>, rejected: &[RejectedPoint]) -> Result<(
     }
 }
 
-/// The loads that have rows for a table with a key.
+/// The loads that have rows for a table with a key. A table occurs once: the request's locks would not keep its own
+/// equal keys apart.
 fn group_by_table<'a>(loads: &'a mut [CompletedLoad<'_>]) -> Vec<TablePoints<'a>> {
     let mut tables = Vec::<TablePoints>::new();
     for load in loads {
@@ -237,9 +238,9 @@ fn group_by_table<'a>(loads: &'a mut [CompletedLoad<'_>]) -> Vec<TablePoints<'a>
         }
 
         let batch = MergingBatch { rows: &mut load.rows, merging };
-        match tables.last_mut() {
-            Some(last) if last.table.id == table.id => last.batches.push(batch),
-            _ => tables.push(TablePoints { table, batches: vec![batch] }),
+        match tables.iter_mut().rfind(|known| known.table.id == table.id) {
+            Some(known) => known.batches.push(batch),
+            None => tables.push(TablePoints { table, batches: vec![batch] }),
         }
     }
     tables

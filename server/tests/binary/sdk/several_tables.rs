@@ -104,6 +104,22 @@ async fn each_group_is_one_statement_and_fires_its_trigger_once() {
 }
 
 #[tokio::test]
+async fn two_names_of_one_table_leave_one_row_for_a_point() {
+    let node = ServerNode::start();
+    let sql = node.connect().await;
+    let long = "m".repeat(80);
+    write(&node, "", &format!("{long} v=1,w=1 1")).await;
+    let short = sql.one("SELECT tablename FROM pg_tables WHERE tablename LIKE 'mmm%'").await;
+
+    // This name lies between the other two.
+    let other = format!("{}a", short.trim_end_matches(|character| character != 'm'));
+    for time in 2..=3 {
+        write(&node, "", &format!("{long} v=2 {time}\n{other} v=1 {time}\n{short} w=3 {time}")).await;
+    }
+    assert_eq!(sql.rows(&format!("SELECT v, w FROM {short} ORDER BY time")).await, ["1|1", "2|3", "2|3"]);
+}
+
+#[tokio::test]
 async fn a_request_follows_what_another_access_node_has_just_changed() {
     let cluster = ServerCluster::start(2, 2);
     let (sql, node) = (cluster.connect().await, &cluster.access[1]);
