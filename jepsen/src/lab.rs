@@ -222,6 +222,12 @@ impl LabCluster {
         fs::create_dir(&directory)?;
         let disk = data_number.and(self.mounts).map(|isolation| TmpfsDisk::mount(isolation, directory)).transpose()?;
         self.nodes.push(Node { name, advertised, child: None, disk, is_removed: false, is_next: self.is_finalized });
+        if self.settings.link_delay > 0 {
+            for other in self.members().into_iter().filter(|other| *other != node) {
+                self.mend_link((node, other))?;
+                self.mend_link((other, node))?;
+            }
+        }
         self.spawn(node)?;
         Ok(node)
     }
@@ -335,7 +341,7 @@ impl LabCluster {
     /// Ends every fault: mends all links and clocks, frees the disks, and resumes or restarts the processes.
     pub fn heal(&mut self) -> Result<(), Error> {
         self.stopped.clear();
-        std::mem::take(&mut self.broken).into_iter().try_for_each(|pair| self.set_link(pair, LinkCondition::Whole))?;
+        std::mem::take(&mut self.broken).into_iter().try_for_each(|pair| self.mend_link(pair))?;
         self.clocks.iter().try_for_each(FakeClocks::reset)?;
         for node in self.members() {
             self.nodes[node].disk.iter().try_for_each(TmpfsDisk::free)?;
@@ -477,6 +483,11 @@ impl LabCluster {
         for node in nodes {
             self.nodes[*node].child.iter_mut().for_each(|child| child.signal(signal));
         }
+    }
+
+    fn mend_link(&mut self, pair: (usize, usize)) -> Result<(), Error> {
+        let delay = Duration::from_millis(self.settings.link_delay.into());
+        self.set_link(pair, LinkCondition::with_delay(delay))
     }
 
     fn set_link(&mut self, (sender, receiver): (usize, usize), link: LinkCondition) -> Result<(), Error> {

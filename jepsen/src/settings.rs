@@ -31,6 +31,10 @@ pub struct RunSettings {
     #[arg(long, default_value_t = DATA_NODES, value_parser = value_parser!(u8).range(3..=9))]
     #[serde(default = "data_nodes")]
     pub data_nodes: u8,
+    /// Delay of all links between nodes in each direction, with up to half as much jitter on top
+    #[arg(long, value_name = "MILLISECONDS", default_value_t = 0, value_parser = value_parser!(u8).range(0..=50))]
+    #[serde(default)]
+    pub link_delay: u8,
     /// Take backups all through the run, then restore each and compare it with the history; `life` always has backups
     #[arg(long)]
     #[serde(default)]
@@ -156,6 +160,7 @@ impl RunSettings {
             rate,
             copies,
             data_nodes,
+            link_delay,
             backups,
             standby,
             proxy,
@@ -171,6 +176,7 @@ impl RunSettings {
         }
         words.push(format!("--minutes {minutes} --seed {seed} --rate {rate} --copies {copies}"));
         words.extend((*data_nodes != DATA_NODES).then(|| format!("--data-nodes {data_nodes}")));
+        words.extend((*link_delay > 0).then(|| format!("--link-delay {link_delay}")));
         words.extend(backups.then(|| "--backups".to_owned()));
         words.extend(standby.then(|| "--standby".to_owned()));
         words.extend(proxy.then(|| "--proxy".to_owned()));

@@ -6,6 +6,9 @@ use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use tokio::time::Instant;
 
+/// The rate of a link that has only a delay. No run fills it.
+const AMPLE_BYTES_PER_SECOND: u32 = 1_000_000_000;
+
 #[derive(Clone, Copy)]
 pub enum LinkCondition {
     Whole,
@@ -28,6 +31,16 @@ pub struct LinkPacer {
     /// The time at which the last piece has been sent.
     idle_at: Instant,
     last_arrival: Instant,
+}
+
+impl LinkCondition {
+    /// A sound link between machines that are this far apart.
+    pub fn with_delay(delay: Duration) -> Self {
+        if delay.is_zero() {
+            return Self::Whole;
+        }
+        Self::Slow(SlowLinkSpec { delay, jitter: delay / 2, bytes_per_second: AMPLE_BYTES_PER_SECOND })
+    }
 }
 
 impl LinkPacer {

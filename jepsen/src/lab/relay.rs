@@ -11,7 +11,8 @@ use std::time::Duration;
 
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
-use tokio::task::JoinSet;
+use tokio::runtime::Builder;
+use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until};
 
 use super::link::{LinkPacer, SlowLinkSpec};
@@ -30,15 +31,30 @@ type Paces = Mutex<BTreeMap<(HardwareAddress, HardwareAddress), LinkPacer>>;
 
 pub struct FrameRelay {
     paces: Arc<Paces>,
-    _task: JoinSet<()>,
+    /// The relay's thread ends when this is dropped.
+    _running: oneshot::Sender<()>,
 }
 
 impl FrameRelay {
+    /// The relay gets a thread of its own. The lab's thread blocks on programs and files, and would stall all links.
     pub fn start(interface: &str) -> io::Result<Self> {
-        let (file, paces) = (packet_socket(interface)?, Arc::default());
-        // SAFETY: the file owns its descriptor, and is never replaced.
-        let socket = unsafe { AsyncFd::register(file) }?;
-        Ok(Self { paces: Arc::clone(&paces), _task: JoinSet::from_iter([run(socket, paces)]) })
+        let file = packet_socket(interface)?;
+        let paces = Arc::<Paces>::default();
+        let (_running, dropped) = oneshot::channel();
+        let relay = Self { paces: Arc::clone(&paces), _running };
+
+        std::thread::Builder::new().name("relay".to_owned()).spawn(move || {
+            let runtime = Builder::new_current_thread().enable_all().build().expect("the relay gets a runtime");
+            runtime.block_on(async {
+                // SAFETY: the file owns its descriptor, and is never replaced.
+                let socket = unsafe { AsyncFd::register(file) }.expect("a packet socket can be polled");
+                tokio::select! {
+                    () = run(socket, paces) => {}
+                    _ = dropped => {}
+                }
+            });
+        })?;
+        Ok(relay)
     }
 
     /// Returns the address to which the sender must send.
