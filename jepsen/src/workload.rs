@@ -2,6 +2,7 @@
 
 mod lists;
 mod statements;
+mod bursts;
 mod backups;
 
 use std::cell::{Cell, RefCell};
@@ -96,7 +97,9 @@ impl WorkloadClients {
                 self.back_up_on().await;
             }
         };
-        tokio::join!(join_all(clients), backups);
+        let has_appends = self.settings.writing().contains(&Workload::Append);
+        let bursts = (0..self.gateways.len()).filter(|_| has_appends).map(|gateway| self.burst_on(gateway));
+        tokio::join!(join_all(clients), join_all(bursts), backups);
     }
 
     pub fn stop(&self) {
@@ -147,6 +150,8 @@ impl WorkloadClients {
         let gateway = number % self.gateways.len();
         let pause = match workload {
             Workload::Moves => MOVE_PAUSE,
+            // Bursts make the other half of the appends.
+            Workload::Append if number < WRITERS => Duration::from_secs(2 * WRITERS as u64) / self.settings.rate,
             _ => Duration::from_secs(WRITERS as u64) / self.settings.rate,
         };
         let mut session: Option<LabSession> = None;

@@ -1,5 +1,6 @@
-//! Line protocol. Each request goes to two access nodes at once, and is repeated until one acknowledges it. It has new
-//! points, and a further field for older ones. In whatever order the copies arrive, they must merge into the same rows.
+//! Line protocol for two tables. Each request goes to two access nodes at once, and is repeated until one acknowledges
+//! it. A round has new points, and a further field for older ones. In whatever order the copies arrive, they must merge
+//! into the same rows.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -12,6 +13,7 @@ use tokio::time::{sleep, timeout};
 use super::application::{FailoverConnection, LifeApplication};
 use super::calls::{CallFailure, query};
 use super::model::{LifeAnomaly, LifeFinding};
+use super::schema::POINT_TABLES;
 use crate::lab::{HTTP_PORT, LabSession, PATIENCE};
 
 const SERIES: usize = 6;
@@ -25,25 +27,41 @@ impl LifeApplication {
     pub async fn send_points_on(&self) {
         let (mut connection, mut round) = (FailoverConnection::new(0), 0);
         for attempt in (0..).take_while(|_| !self.is_stopped.get()) {
-            let lines = lines_of(round);
-            let gateways = [attempt, attempt + 1].map(|number| self.gateways[self.usable_gateway(number)]);
-            let answers = join_all(gateways.map(|gateway| post(gateway, &lines))).await;
-            answers.iter().for_each(|answer| self.count("line protocol", answer.as_ref().err()));
-            if answers.iter().any(Result::is_ok) {
-                let check = async |session: &LabSession| check(session, round).await;
-                self.report(self.call(&mut connection, "check of points", check).await.ok().flatten());
+            if self.send_round(round, attempt).await {
+                for table in POINT_TABLES {
+                    let check = async |session: &LabSession| check(session, table, round).await;
+                    self.report(self.call(&mut connection, "check of points", check).await.ok().flatten());
+                }
                 round += 1;
             }
             sleep(ROUND_PAUSE).await;
         }
     }
+
+    /// Returns whether each request of the round was acknowledged.
+    async fn send_round(&self, round: usize, attempt: usize) -> bool {
+        for lines in requests_of(round) {
+            let gateways = [attempt, attempt + 1].map(|number| self.gateways[self.usable_gateway(number)]);
+            let answers = join_all(gateways.map(|gateway| post(gateway, &lines))).await;
+            answers.iter().for_each(|answer| self.count("line protocol", answer.as_ref().err()));
+            if answers.iter().all(Result::is_err) {
+                return false;
+            }
+        }
+        true
+    }
 }
 
-fn lines_of(round: usize) -> String {
-    let fields = [("early", round)].into_iter().chain(round.checked_sub(LATE_ROUNDS).map(|time| ("late", time)));
-    let lines =
-        |(field, time)| (0..SERIES).map(move |device| format!("points,device={device} {field}={time}i {time}\n"));
-    fields.flat_map(lines).collect()
+/// Every other round has a request with only new points, since only that can be written blind (R63).
+fn requests_of(round: usize) -> Vec<String> {
+    let early = lines_of("early", round);
+    let Some(late) = round.checked_sub(LATE_ROUNDS).map(|time| lines_of("late", time)) else { return vec![early] };
+    if round.is_multiple_of(2) { vec![early, late] } else { vec![early + &late] }
+}
+
+fn lines_of(field: &str, time: usize) -> String {
+    let lines = |table| (0..SERIES).map(move |device| format!("{table},device={device} {field}={time}i {time}\n"));
+    POINT_TABLES.into_iter().flat_map(lines).collect()
 }
 
 async fn post(gateway: SocketAddr, lines: &str) -> Result<(), CallFailure> {
@@ -63,11 +81,12 @@ async fn post(gateway: SocketAddr, lines: &str) -> Result<(), CallFailure> {
     }
 }
 
-async fn check(session: &LabSession, round: usize) -> Result<Option<LifeFinding>, CallFailure> {
+async fn check(session: &LabSession, table: &str, round: usize) -> Result<Option<LifeFinding>, CallFailure> {
     let first = round.saturating_sub(ROUNDS_KEPT);
-    query(session, &format!("DELETE FROM points WHERE time < to_timestamp({first})")).await?;
+    query(session, &format!("DELETE FROM {table} WHERE time < to_timestamp({first})")).await?;
     let select = format!(
-        "SELECT concat(device, ':', early, ':', late) FROM points WHERE time >= to_timestamp({first}) ORDER BY time, device"
+        "SELECT concat(device, ':', early, ':', late) FROM {table}
+         WHERE time >= to_timestamp({first}) ORDER BY time, device"
     );
     let stored = query(session, &select).await?.concat();
     let rows_at = |time: usize| {
@@ -80,5 +99,5 @@ async fn check(session: &LabSession, round: usize) -> Result<Option<LifeFinding>
         std::cmp::Ordering::Equal => LifeAnomaly::Changed,
         std::cmp::Ordering::Greater => LifeAnomaly::Doubled,
     };
-    Ok((stored != expected).then(|| (anomaly, format!("the points after round {round} are {stored:?}"))))
+    Ok((stored != expected).then(|| (anomaly, format!("{table} has {stored:?} after round {round}"))))
 }

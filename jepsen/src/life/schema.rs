@@ -20,6 +20,8 @@ pub const DEVICES_PER_TENANT: i64 = 100;
 pub const CONSUMERS: usize = 2;
 /// Rows of the large UPDATE, which lie in four chunks.
 pub const COUNTERS: usize = 1000;
+/// The tables of each request of line protocol.
+pub const POINT_TABLES: [&str; 2] = ["points", "more_points"];
 /// How long the nodes keep deleted rows. A purge follows a deletion after once to twice this time.
 pub const HISTORY: Duration = Duration::from_secs(2);
 
@@ -126,14 +128,8 @@ pub fn tables(tenant_count: i64, replicas: u8) -> Vec<String> {
         ),
         format!("CREATE TABLE samples (device int NOT NULL, {columns}, UNIQUE (device, time))"),
         format!("CREATE TABLE events (device int NOT NULL, {columns})"),
-        "CREATE TABLE points (time timestamptz, device text, early bigint, late bigint, PRIMARY KEY (device, time))"
-            .to_owned(),
-        format!("SELECT create_hypertable('points', 'time', 'device', 2, replication_factor => {replicas})"),
         "CREATE TABLE bursts (device int, time int, number int, PRIMARY KEY (device, time))".to_owned(),
-        format!(
-            "SELECT create_hypertable('bursts', 'time', 'device', 2,
-             chunk_time_interval => 1000000, replication_factor => {replicas})"
-        ),
+        "CREATE TABLE keyless_bursts (device int, time int, number int)".to_owned(),
         "CREATE TABLE queue (id int PRIMARY KEY, times int NOT NULL)".to_owned(),
         "CREATE TABLE consumers (number int PRIMARY KEY, total bigint NOT NULL)".to_owned(),
         format!("INSERT INTO consumers SELECT g - 1, 0 FROM generate_series(1, {CONSUMERS}) g"),
@@ -145,6 +141,22 @@ pub fn tables(tenant_count: i64, replicas: u8) -> Vec<String> {
         ),
         format!("INSERT INTO counters SELECT g - 1, 0, 0 FROM generate_series(1, {COUNTERS}) g"),
     ];
+    // With six slots on up to five nodes, some node leads several of them.
+    for (table, slots) in [("bursts", 2), ("keyless_bursts", 6)] {
+        statements.push(format!(
+            "SELECT create_hypertable('{table}', 'time', 'device', {slots},
+             chunk_time_interval => 1000000, replication_factor => {replicas})"
+        ));
+    }
+    for table in POINT_TABLES {
+        statements.extend([
+            format!(
+                "CREATE TABLE {table} (time timestamptz, device text, early bigint, late bigint,
+                 PRIMARY KEY (device, time))"
+            ),
+            format!("SELECT create_hypertable('{table}', 'time', 'device', 2, replication_factor => {replicas})"),
+        ]);
+    }
     for (table, slots) in [("readings", 4), ("events", 2), ("samples", 2)] {
         statements.extend([
             format!(
