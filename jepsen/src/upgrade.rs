@@ -1,5 +1,6 @@
 //! A rolling upgrade from an earlier release's real binary: all nodes go forward, back and forward again, one at a
-//! time. Then the upgrade is finalized. The workload's probes measure how long writes stall meanwhile.
+//! time. Then the upgrade is finalized, and each node restarts once more, now with all paths of the new release.
+//! The workload's probes measure how long writes stall meanwhile.
 
 use std::time::Duration;
 
@@ -24,8 +25,9 @@ pub async fn run(
     faults: &mut Vec<FaultRecord>,
 ) -> Result<(), Error> {
     let mut nodes = lab.members();
-    // One share each goes to the earlier release alone, and to the finalized cluster.
-    let share = Duration::from_secs_f64(settings.minutes * 60.0 / (PASSES.len() * nodes.len() + 2) as f64);
+    // One share precedes each restart, and one follows the last.
+    let restart_count = (PASSES.len() + 1) * nodes.len();
+    let share = Duration::from_secs_f64(settings.minutes * 60.0 / (restart_count + 1) as f64);
     clients.wait_for_writes(0).await?;
     for is_next in PASSES {
         // The passes differ in which role goes first, and each way back meets other mixes than the way forth.
@@ -48,6 +50,11 @@ pub async fn run(
         }
     }
     step("finalize".to_owned(), clients, faults, lab.finalize_upgrade()).await?;
+
+    for node in nodes {
+        sleep(share).await;
+        step(format!("{} finalized", lab.name(node)), clients, faults, lab.restart(node, true)).await?;
+    }
     sleep(share).await;
     Ok(())
 }
