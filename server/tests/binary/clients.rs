@@ -2,6 +2,7 @@
 
 mod tools;
 mod programs;
+mod retry;
 
 use std::io::Write;
 use std::path::PathBuf;
