@@ -10,7 +10,7 @@ use meridian_proto::row_hash::numbers_of_times;
 use meridian_proto::rows::batch_bytes;
 use meridian_proto::sqlstate::PROGRAM_LIMIT_EXCEEDED;
 use meridian_proto::time::{US_PER_DAY, US_PER_SECOND};
-use meridian_proto::{Rejection, SqlType, TimeUs};
+use meridian_proto::{Rejection, Slot, SqlType, TimeUs};
 
 use super::split::RowsByCell;
 use super::view::CatalogView;
@@ -104,9 +104,13 @@ impl SparseRowBuffer {
             return Ok(vec![batch]);
         }
         let mut missing = RowsByCell::try_new(table, &batch)?.missing_cells(table, view);
-        // Sparse periods are kept from the hidden key, and so need one chunk each.
-        let mut starts = HashSet::new();
-        missing.retain(|cell| table.hidden_key_at(cell.start).is_none() || starts.insert(cell.start));
+        // Sparse periods are kept from the hidden key, and so need one chunk each for all batches together.
+        for cell in missing.iter_mut().filter(|cell| table.hidden_key_at(cell.start).is_some()) {
+            cell.slot = Slot(0);
+        }
+        missing.sort_unstable();
+        missing.dedup();
+
         self.needed.admit(table, view, &missing)?;
         self.bytes += batch_bytes(&batch);
         self.batches.push(batch);
@@ -166,5 +170,24 @@ fn too_many_chunks(table: &Table, count: usize) -> Rejection {
                  or write shorter ranges of time in separate transactions."
             )
         }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::split::tests::{batch, table_with_hidden_key};
+
+    #[test]
+    fn a_hidden_key_does_not_multiply_the_chunks_of_sparse_batches() {
+        let (table, view) = (table_with_hidden_key(), CatalogView::default());
+        let times: Vec<_> = (0..4000).map(|period| Some(period * 10)).collect();
+
+        let mut buffer = SparseRowBuffer::default();
+        for host in 0..40 {
+            let host = host.to_string();
+            buffer.push(&table, &view, batch(times.clone(), vec![&host; times.len()], &table)).unwrap();
+        }
+        assert_eq!(buffer.needed.cells().count(), times.len());
     }
 }

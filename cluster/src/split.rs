@@ -219,7 +219,7 @@ pub fn date_time(days: i32) -> TimeUs {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use std::sync::Arc;
 
     use arrow::array::{Int64Array, StringArray};
@@ -229,7 +229,7 @@ mod tests {
 
     use super::*;
 
-    fn table(space: Vec<SpaceDimension>) -> Table {
+    pub(crate) fn table(space: Vec<SpaceDimension>) -> Table {
         let column = |id: u16, name: &str, sql_type| Column {
             id: ColumnId(id),
             name: name.to_owned(),
@@ -273,7 +273,15 @@ mod tests {
         }
     }
 
-    fn batch(times: Vec<Option<i64>>, hosts: Vec<&str>, table: &Table) -> RecordBatch {
+    pub(crate) fn table_with_hidden_key() -> Table {
+        let mut table = table(vec![]);
+        if let TableKind::Hypertable(hypertable) = &mut table.kind {
+            hypertable.chosen.hidden_key = Some(HiddenKey { columns: vec![ColumnId(2)], slots: 16 });
+        }
+        table
+    }
+
+    pub(crate) fn batch(times: Vec<Option<i64>>, hosts: Vec<&str>, table: &Table) -> RecordBatch {
         let columns: Vec<arrow::array::ArrayRef> =
             vec![Arc::new(Int64Array::from(times)), Arc::new(StringArray::from(hosts))];
         RecordBatch::try_new(table.schema.arrow(), columns).unwrap()
