@@ -73,7 +73,7 @@ impl Transaction {
             // Rows without a chunk are new, also if they only lock their keys so far.
             if std::mem::take(&mut may_choose)
                 && (is_insert || !missing.is_empty())
-                && let Some(chosen) = self.choose_slots(&table, batch, &missing, &view).await
+                && let Some(chosen) = self.choose_slots(&table, batch, &missing, &view, deadline).await
             {
                 view = chosen;
                 continue;
@@ -152,6 +152,6 @@ impl Inner {
 }
 
 /// The table with the view's intervals and slots; `None` if it has them already.
-fn with_intervals_in(view: &CatalogView, table: &Table) -> Option<Table> {
+pub(super) fn with_intervals_in(view: &CatalogView, table: &Table) -> Option<Table> {
     table.with_intervals_of(view.table(table.id)?)
 }

@@ -11,6 +11,7 @@ use meridian_proto::rows::{batch_bytes, encode_rows};
 use meridian_proto::time_cover::TimeCover;
 use meridian_proto::{ChunkId, CommandId, Rejection, wire};
 
+use super::allocation::with_intervals_in;
 use super::{StatementStamp, Transaction};
 use crate::row_locks::has_plain_key;
 use crate::split::CellRows;
@@ -120,10 +121,15 @@ impl Transaction {
     /// What the primaries are told about the deleted rows. Those of release 0.3.0 are told nothing (R43).
     pub(super) fn pick_fate(&self, table: &Table, deleted: &RecordBatch, inserted: &RecordBatch) -> wire::RowFate {
         if !self.releases_locks_early() {
-            wire::RowFate::Unspecified
-        } else if inserted.num_rows() == 0 {
-            wire::RowFate::Deleted
-        } else if names_successors(table, deleted, inserted) {
+            return wire::RowFate::Unspecified;
+        }
+        if inserted.num_rows() == 0 {
+            return wire::RowFate::Deleted;
+        }
+
+        // The rows are placed by a hidden key even if the statement's definition lacks it (R67).
+        let followed = with_intervals_in(&self.inner.cluster.catalog.current(), table);
+        if names_successors(followed.as_ref().unwrap_or(table), deleted, inserted) {
             wire::RowFate::Replaced
         } else {
             wire::RowFate::Unspecified
@@ -295,7 +301,8 @@ pub fn names_successors(table: &Table, deleted: &RecordBatch, inserted: &RecordB
     }
     let Some(hypertable) = table.hypertable() else { return true };
 
-    let dimensions = hypertable.space.iter().map(|space| space.column).chain([hypertable.time_column]);
+    let space = hypertable.space.iter().map(|space| space.column);
+    let dimensions = space.chain(table.hidden_columns()).chain([hypertable.time_column]);
     let mut positions = dimensions.filter_map(|id| table.schema.position_of(id));
     positions.all(|position| deleted.column(position) == inserted.column(position))
 }
@@ -338,4 +345,18 @@ pub(super) fn deleted_rows(table: &Table, rows: &RecordBatch) -> Result<wire::De
         hashes: pack_hashes(hashes),
         ..wire::DeletedRows::default()
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::split::tests::{batch, table, table_with_hidden_key};
+
+    #[test]
+    fn a_row_that_leaves_its_hidden_slot_has_no_successor() {
+        let row = |host| batch(vec![Some(1)], vec![host], &table(vec![]));
+        assert!(names_successors(&table(vec![]), &row("a"), &row("b")));
+        assert!(names_successors(&table_with_hidden_key(), &row("a"), &row("a")));
+        assert!(!names_successors(&table_with_hidden_key(), &row("a"), &row("b")));
+    }
 }

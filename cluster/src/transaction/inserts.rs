@@ -14,6 +14,7 @@ use meridian_proto::rows::batch_bytes;
 use super::bundles::TableBatch;
 use super::change::ChunkWrite;
 use super::placed_rows::{PlacedRows, TableRows, keys_to_check, unite};
+use super::spreading::choice_deadline;
 use super::{CommitError, StatementStamp, Transaction};
 
 impl Transaction {
@@ -86,7 +87,7 @@ impl Transaction {
 
         let view = self.inner.cluster.catalog.current();
         for TableRows { table, rows } in &inserts {
-            self.inner.count_load(table, rows, &view).await;
+            self.inner.count_load(table, rows, &view, choice_deadline()).await;
         }
 
         if self.may_join_group(&inserts, checks_keys) {

@@ -21,7 +21,7 @@ use crate::period_loads::TablePeriod;
 use crate::split::{date_time, times_of};
 use crate::view::CatalogView;
 
-/// Longest time for which a choice delays its writer. The write succeeds without it too.
+/// Longest time for which a choice delays a writer that has all its chunks. The write succeeds without it too.
 const CHOICE_WAIT: Duration = Duration::from_secs(2);
 
 impl TransactionClient {
@@ -39,8 +39,11 @@ impl Transaction {
         batch: &RecordBatch,
         missing: &[ChunkCell],
         view: &Arc<CatalogView>,
+        write_deadline: Instant,
     ) -> Option<Arc<CatalogView>> {
-        let chosen = self.inner.count_load(table, batch, view).await;
+        // New chunks need the meta group anyway, and would keep the slots that a missed choice has left them.
+        let deadline = if missing.is_empty() { choice_deadline() } else { write_deadline };
+        let chosen = self.inner.count_load(table, batch, view, deadline).await;
         let view = chosen.as_ref().unwrap_or(view);
         let newest = view.table(table.id)?;
         if missing.is_empty() || !has_dividing_key(newest) {
@@ -54,7 +57,7 @@ impl Transaction {
             return chosen;
         }
         let choice = SlotChoice::KeepWhole(starts.into_iter().collect());
-        Box::pin(self.inner.choose(table, choice)).await.or(chosen)
+        Box::pin(self.inner.choose(table, choice, deadline)).await.or(chosen)
     }
 
     /// The earliest time within a period that lies above all its rows, deleted ones included: older snapshots still
@@ -92,17 +95,27 @@ impl Inner {
         table: &Table,
         batch: &RecordBatch,
         view: &CatalogView,
+        deadline: Instant,
     ) -> Option<Arc<CatalogView>> {
         let range = undivided_period(table, batch, view)?;
         let columns = self.loads.observe(table, range, batch)?;
-        Box::pin(self.spread(table, range.start, columns)).await
+        Box::pin(self.spread(table, range.start, columns, deadline)).await
     }
 
     /// Gives the table of a crowded period a hidden key, and asks for a cut if the period has a chunk already.
-    async fn spread(&self, table: &Table, start: TimeUs, columns: Vec<ColumnId>) -> Option<Arc<CatalogView>> {
+    async fn spread(
+        &self,
+        table: &Table,
+        start: TimeUs,
+        columns: Vec<ColumnId>,
+        deadline: Instant,
+    ) -> Option<Arc<CatalogView>> {
         let period = TablePeriod { table: table.id, start };
-        let chosen =
-            if has_dividing_key(table) { None } else { self.choose(table, SlotChoice::HideKey(columns)).await };
+        let chosen = if has_dividing_key(table) {
+            None
+        } else {
+            self.choose(table, SlotChoice::HideKey(columns), deadline).await
+        };
         self.loads.postpone(period);
 
         let newest = chosen.as_ref().and_then(|view| view.table(table.id)).map_or(table, AsRef::as_ref);
@@ -115,15 +128,18 @@ impl Inner {
         chosen
     }
 
-    async fn choose(&self, table: &Table, choice: SlotChoice) -> Option<Arc<CatalogView>> {
+    async fn choose(&self, table: &Table, choice: SlotChoice, deadline: Instant) -> Option<Arc<CatalogView>> {
         let cluster = &self.cluster;
-        let deadline = Instant::now() + CHOICE_WAIT;
         let chosen = match cluster.meta.propose(MetaCommand::ChooseSlots { table: table.id, choice }, deadline).await {
             Ok((_, version)) => cluster.catalog.wait_for(version, deadline).await,
             Err(rejection) => Err(rejection),
         };
         chosen.inspect_err(|error| debug!(table = table.name, %error, "could not choose slots")).ok()
     }
+}
+
+pub(super) fn choice_deadline() -> Instant {
+    Instant::now() + CHOICE_WAIT
 }
 
 fn has_dividing_key(table: &Table) -> bool {
