@@ -183,8 +183,7 @@ impl TableLocks {
             }
             if !is_cut_pid(locks[0].pid) && is_being_cut(&view, locks[0].table) {
                 started = Instant::now();
-            }
-            if wait.has_timed_out(started.elapsed()) {
+            } else if wait.has_timed_out(started.elapsed()) {
                 return Err(SqlError::new(LOCK_NOT_AVAILABLE, "canceling statement due to lock timeout"));
             }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use meridian_cluster::LockWait;
+use meridian_cluster::data::is_dead;
 use meridian_cluster::period_loads::TablePeriod;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_catalog::relation::qualified_chunk_name;
@@ -45,6 +46,11 @@ impl DdlExecutor<'_> {
             return Ok(None);
         };
 
+        // The fence waits for every chunk of the table, and its writers would queue behind it meanwhile.
+        if catalog.view.chunks_of(table.id).any(|chunk| is_dead(&catalog.view, chunk.primary)) {
+            return Ok(None);
+        }
+
         // A first look stops no writer. It finds the periods whose rows come in no order of time.
         let gateway = Arc::clone(&self.session.gateway);
         let pid = self.session.pid;
@@ -53,7 +59,8 @@ impl DdlExecutor<'_> {
         }
 
         self.session.lock_definition(&table, LockMode::Exclusive, &catalog, cancel).await?;
-        self.session.store_columns(table.id, cancel).await?;
+        // Locks on the chunks would outlast that on the table, and fail NOWAIT or hide rows from SKIP LOCKED.
+        self.session.fence_writers(table.id, cancel).await?;
 
         let wait = self.session.lock_wait();
         let writes = self.session.open_mut()?.writes_mut().get_or_insert_with(|| gateway.begin(pid));
