@@ -5,6 +5,7 @@ mod blind;
 mod allocation;
 
 mod change;
+mod late_releases;
 mod locks;
 
 mod outcomes;
@@ -101,6 +102,7 @@ struct Inner {
     producer: ProducerId,
     cautious_writes: blind::CautiousWrites,
     open: OpenTransactions,
+    late_releases: late_releases::LateReleases,
     queue_places: lock_queue::LockQueuePlaces,
     queues: commit_queues::CommitQueues<group_commit::Member>,
     outcomes: outcomes::WaitingOutcomes,
@@ -182,6 +184,7 @@ impl TransactionClient {
             producer,
             cautious_writes: blind::CautiousWrites::default(),
             open: OpenTransactions::default(),
+            late_releases: late_releases::LateReleases::default(),
             queue_places: lock_queue::LockQueuePlaces::default(),
             queues: commit_queues::CommitQueues::default(),
             outcomes: outcomes::WaitingOutcomes::default(),
@@ -363,6 +366,10 @@ impl Transaction {
             decide.participants.iter().any(|chunk| *chunk != decide.record_chunk && !self.held.traced.contains(chunk));
         let held = if has_other_rows { std::mem::take(&mut self.held) } else { locks::AcquiredLocks::default() };
         let linger = self.progress.as_ref().and_then(|progress| progress.linger());
+        // A group has only the keys of new rows, and may keep them for a whole round.
+        if !held.is_empty() && linger.is_none() {
+            self.inner.late_releases.note_end(self.id.sequence, Instant::now());
+        }
         self.inner.cluster.cleanup.spawn(resolve_all(Arc::clone(&self.inner), self.id, decide, commit, held, linger));
         self.release_locks().await;
     }
@@ -500,6 +507,9 @@ impl Drop for Transaction {
             self.inner.cluster.buffered_changes.forget(self.id);
         }
         let held = std::mem::take(&mut self.held);
+        if !held.is_empty() {
+            self.inner.late_releases.note_end(self.id.sequence, Instant::now());
+        }
         if self.ended {
             return locks::unlock(&self.inner, self.id, Some(held));
         }

@@ -212,9 +212,9 @@ impl Transaction {
                 return self.check_locks_kept().map(|()| response);
             }
             if wait == LockWait::No {
-                return Ok(response);
-            }
-            if wait.has_timed_out(started.elapsed()) {
+                let Some(pause) = inner.pick_release_pause(&response.holders, started) else { return Ok(response) };
+                tokio::time::sleep(pause).await;
+            } else if wait.has_timed_out(started.elapsed()) {
                 return Err(rejection(LOCK_NOT_AVAILABLE, "canceling statement due to lock timeout"));
             }
         }

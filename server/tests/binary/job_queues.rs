@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::common::{ServerNode, SqlClient};
+use crate::common::{ServerCluster, ServerNode, SqlClient};
 
 const JOBS: &str = "CREATE TABLE jobs (id int PRIMARY KEY, state text DEFAULT 'new', run_at timestamptz DEFAULT now());
     INSERT INTO jobs SELECT generate_series(1, 2000); CREATE TABLE archive (id int)";
@@ -96,6 +96,22 @@ async fn equal_rows_behind_locked_ones_are_each_returned_once() {
 
     holder.run("BEGIN; SELECT FROM t WHERE n <= 43 FOR UPDATE").await;
     assert_eq!(sql.rows("SELECT n FROM t ORDER BY n LIMIT 4 FOR UPDATE SKIP LOCKED").await, ["44", "44", "44", "45"]);
+}
+
+#[tokio::test]
+async fn the_locks_of_an_ended_transaction_are_not_in_the_way() {
+    let cluster = ServerCluster::start(1, 2);
+    let sql = cluster.connect().await;
+    sql.run("CREATE TABLE m (time int PRIMARY KEY, v int)").await;
+    sql.run("SELECT create_hypertable('m', 'time', chunk_time_interval => 1)").await;
+    sql.run("INSERT INTO m SELECT generate_series(1, 8), 0").await;
+
+    for end in ["COMMIT", "ROLLBACK"].repeat(5) {
+        for wait in ["NOWAIT", "SKIP LOCKED"] {
+            let statements = format!("BEGIN; UPDATE m SET v = v + 1; {end}; SELECT time FROM m FOR UPDATE {wait}");
+            assert_eq!(sql.rows(&statements).await.len(), 8, "{statements}");
+        }
+    }
 }
 
 fn count(node: &ServerNode, metric: &str) -> u64 {

@@ -31,8 +31,7 @@ UPDATE jobs SET tries = tries + 100 WHERE id = (SELECT id FROM jobs order by id 
 UPDATE jobs SET id = id + 1 WHERE id = (SELECT id FROM jobs WHERE id < 60 order by id DESC LIMIT 1 FOR UPDATE);
 --> error 23505
 
--- Locking queries, with other constants in the same shape. They share a transaction, since SKIP LOCKED could still meet
--- the locks of an ended one that has written to several chunks.
+-- Locking queries, with other constants in the same shape.
 BEGIN;
 SELECT id FROM jobs WHERE state = 'new' AND run_at <= now() ORDER BY id LIMIT 2 FOR UPDATE SKIP LOCKED;
 SELECT id FROM jobs WHERE state = 'old' AND run_at <= now() ORDER BY id LIMIT 2 FOR UPDATE SKIP LOCKED;
