@@ -49,11 +49,13 @@ pub async fn run(cluster: &LargeCluster) -> Result<Vec<BenchFigure>, BenchError>
     let node = BenchNode::start(&binary, directory.path(), &["cluster.dead_after=1h".to_owned()])?;
     node.wait_for_sql().await?;
     let lab = Lab::join(&node, cluster).await?;
-    lab.create("small", Some(PLANNED_SLOTS), cluster.chunks / 1000).await?;
-    lab.create("large", Some(PLANNED_SLOTS), cluster.chunks / 10).await?;
+    lab.create("small", PLANNED_SLOTS, cluster.chunks / 1000).await?;
+    lab.create("large", PLANNED_SLOTS, cluster.chunks / 10).await?;
     let [small, large] = lab.plan_ms([("small", ""), ("large", "")]).await?;
     let (memory, started) = (node.reset_peak()?, Instant::now());
-    let (wide, slots) = lab.create("wide", None, cluster.chunks).await?;
+    // A table that keeps the whole cluster busy grows to four slots for each shard.
+    let slots = (4 * cluster.nodes * u32::from(cluster.shards)).next_power_of_two();
+    let wide = lab.create("wide", slots, cluster.chunks).await?;
     let (allocation, growth) = (started.elapsed(), node.reset_peak()? as f64 - memory as f64);
     let [one_series, all_series] = lab.plan_ms([("wide", "AND host = 7"), ("wide", "")]).await?;
     let mut figures = vec![
@@ -107,9 +109,9 @@ impl Lab {
         Ok(Self { client, meta, catalog, names })
     }
 
-    /// A table with hourly chunks from 1970 on. Returns it with its number of slots.
-    async fn create(&self, name: &str, slots: Option<u32>, chunks: u32) -> Result<(TableId, u32), BenchError> {
-        let (slots, names) = (slots.map_or_else(|| "NULL".to_owned(), |slots| slots.to_string()), &self.names);
+    /// A table with hourly chunks from 1970 on.
+    async fn create(&self, name: &str, slots: u32, chunks: u32) -> Result<TableId, BenchError> {
+        let names = &self.names;
         self.client
             .batch_execute(&format!("CREATE TABLE {name} (time timestamptz NOT NULL, host int, v float8)"))
             .await?;
@@ -121,15 +123,14 @@ impl Lab {
             ))
             .await?;
         let view = self.catalog.wait_for(self.meta.timestamp(deadline()).await?.1, deadline()).await?;
-        let table = view.table_by_name("public", name).ok_or("the table is not there")?;
-        let (table, slots) = (table.id, table.space_cells().iter().product::<u32>());
+        let table = view.table_by_name("public", name).ok_or("the table is not there")?.id;
         let cell = |n: u32| ChunkCell { table, slot: Slot(n % slots), start: TimeUs(i64::from(n / slots) * HOUR_US) };
         let cells: Vec<ChunkCell> = (0..chunks.next_multiple_of(slots)).map(cell).collect();
         for cells in cells.chunks(CELLS_AT_ONCE) {
             let command = MetaCommand::AllocateChunks { cells: cells.to_vec(), takes_turns: true, at: Some(TimeUs(0)) };
             self.catalog.wait_for(self.meta.propose(command, deadline()).await?.1, deadline()).await?;
         }
-        Ok((table, slots))
+        Ok(table)
     }
 
     /// The median time of an EXPLAIN of the first hour, for each table and condition. They take turns.

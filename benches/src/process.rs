@@ -59,10 +59,10 @@ pub struct TestNode {
 }
 
 impl TestNode {
-    /// Starts the binary in the caller's directory. Returns when it answers SQL.
-    pub fn start() -> Result<Self, BenchError> {
+    /// Returns when the node answers SQL.
+    pub fn start(binary: &Path) -> Result<Self, BenchError> {
         let directory = tempfile::tempdir()?;
-        let node = BenchNode::start(&sibling()?, directory.path(), &["data.wal_file=1MiB".to_owned()])?;
+        let node = BenchNode::start(binary, directory.path(), &["data.wal_file=1MiB".to_owned()])?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         runtime.block_on(node.wait_for_sql())?;
         Ok(Self { node, _directory: directory })

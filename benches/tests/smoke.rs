@@ -1,9 +1,16 @@
 //! The measurements run against a real node, with small values.
 
 use std::io::Write;
+use std::path::Path;
 use std::process::{Command, Stdio};
 
+use benches::process::TestNode;
 use serde_json::Value;
+
+/// The server lies beside `bench`. This test's own program may lie in another tree, beside an older server.
+fn start_node() -> TestNode {
+    TestNode::start(&Path::new(env!("CARGO_BIN_EXE_bench")).with_file_name("meridian")).unwrap()
+}
 
 fn figures(arguments: &[&str]) -> Vec<Value> {
     let mut bench = Command::new(env!("CARGO_BIN_EXE_bench"));
@@ -21,7 +28,7 @@ fn value(figures: &[Value], name: &str) -> f64 {
 
 #[test]
 fn ingest_and_queries_measure_a_node() {
-    let node = benches::process::TestNode::start().unwrap();
+    let node = start_node();
     let url = node.url();
     let shape = ["--url", &url, "--hosts", "20", "--hours", "1"];
     for method in [["--method", "copy"], ["--method", "insert"]] {
@@ -40,7 +47,7 @@ fn ingest_and_queries_measure_a_node() {
 
 #[test]
 fn the_ways_of_drivers_and_changes_are_measured() {
-    let node = benches::process::TestNode::start().unwrap();
+    let node = start_node();
     let shape = ["--url", &node.url(), "--hosts", "3", "--hours", "1"];
     for method in [&["prepared"][..], &["pipeline"], &["telegraf", "--key"]] {
         assert_eq!(value(&figures(&[&["ingest", "--method"], method, &shape].concat()), "rows"), 1080.0);
@@ -51,7 +58,7 @@ fn the_ways_of_drivers_and_changes_are_measured() {
 #[test]
 #[ignore = "second suite: needs pgbench"]
 fn rows_by_key_and_pgbench_are_measured() {
-    let node = benches::process::TestNode::start().unwrap();
+    let node = start_node();
     let url = node.url();
     assert!(value(&figures(&["keys", "--url", &url, "--rows", "100"]), "SELECT, large over small") > 0.0);
     let rates = figures(&["pgbench", "--url", &url, "--scale", "1", "--seconds", "1"]);
@@ -60,7 +67,7 @@ fn rows_by_key_and_pgbench_are_measured() {
 
 #[test]
 fn a_refresh_writes_only_the_changed_buckets() {
-    let node = benches::process::TestNode::start().unwrap();
+    let node = start_node();
     let found = figures(&["hypertables", "--url", &node.url(), "--chunks=5", "--hosts=20", "--groups=2"]);
     let late =
         ["computed", "deleted", "inserted"].map(|verb| value(&found, &format!("refresh after late rows: {verb}")));
@@ -70,7 +77,7 @@ fn a_refresh_writes_only_the_changed_buckets() {
 
 #[test]
 fn the_sdk_is_measured_in_both_directions() {
-    let node = benches::process::TestNode::start().unwrap();
+    let node = start_node();
     let url = node.grpc_url().unwrap();
     for way in ["--typed", "--batch-rows=1000"] {
         assert_eq!(value(&figures(&["sdk-write", "--url", &url, "--hosts=20", "--hours=1", way]), "rows"), 7200.0);
@@ -80,7 +87,7 @@ fn the_sdk_is_measured_in_both_directions() {
 
 #[test]
 fn repeated_points_are_measured_beside_new_ones() {
-    let node = benches::process::TestNode::start().unwrap();
+    let node = start_node();
     let found = figures(&["points", "--url", &node.grpc_url().unwrap(), "--hosts=10", "--hours=1"]);
     assert_eq!(value(&found, "rows"), 3600.0);
     assert!(value(&found, "known over new") > 0.0);
@@ -88,7 +95,7 @@ fn repeated_points_are_measured_beside_new_ones() {
 
 #[test]
 fn statements_of_others_are_timed_one_by_one() {
-    let node = benches::process::TestNode::start().unwrap();
+    let node = start_node();
     let timed = |statements: &str| {
         let mut bench = Command::new(env!("CARGO_BIN_EXE_bench"))
             .args(["time", "--url", &node.url()])
@@ -109,7 +116,7 @@ fn statements_of_others_are_timed_one_by_one() {
 
 #[test]
 fn an_ingest_is_measured_beside_scans() {
-    let node = benches::process::TestNode::start().unwrap();
+    let node = start_node();
     let url = node.url();
     let shape = ["--url", &url, "--hosts", "10", "--hours", "2", "--compress"];
     let mixed = figures(&[&["mixed"], &shape[..], &["--rate", "50", "--connections", "2", "--seconds", "1"]].concat());
@@ -121,7 +128,7 @@ fn an_ingest_is_measured_beside_scans() {
 
 #[test]
 fn a_small_statement_is_taken_apart() {
-    let node = benches::process::TestNode::start().unwrap();
+    let node = start_node();
     let url = node.url();
     let shape = ["--url", &url, "--hosts", "10", "--hours", "2"];
     figures(&[&["ingest"], &shape[..]].concat());
