@@ -310,6 +310,6 @@ pub(crate) mod tests {
     fn a_null_time_is_rejected() {
         let table = table(vec![]);
         let rejection = split(&table, &batch(vec![None], vec!["a"], &table)).unwrap_err();
-        assert_eq!(rejection.sqlstate(), "23502");
+        assert_eq!(rejection.sqlstate(), NOT_NULL_VIOLATION);
     }
 }

@@ -48,8 +48,8 @@ pub struct AuthenticatedCaller {
     pub _call_slot: OwnedSemaphorePermit,
 }
 
-/// A login that was checked by a view that may be behind. Nothing of its request may show until the oracle has confirmed
-/// that view (R63), or until [`AuthenticatedCaller::confirm_login`] has given a new permit.
+/// A login that was checked by a view that may be behind. Nothing of its request may show until the oracle has
+/// confirmed that view (R63), or until [`AuthenticatedCaller::confirm_login`] has given a new permit.
 pub struct AssumedLogin {
     pub login: CallLogin,
     pub view: Arc<CatalogView>,
