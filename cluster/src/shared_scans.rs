@@ -31,19 +31,23 @@ pub(super) struct NodeScans {
 
 #[derive(Debug)]
 struct SharedCall {
-    orders: mpsc::UnboundedSender<wire::ShardScanOrder>,
     inboxes: Arc<Mutex<Inboxes>>,
     shard_window_bytes: u64,
     _window: Option<OwnedSemaphorePermit>,
 }
 
 /// The queues of a call's scans, by their numbers. The windows bound them.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Inboxes {
+    /// The scans that still run at the node.
     open: HashMap<u32, mpsc::UnboundedSender<Result<Body, Status>>>,
     next_number: u32,
-    has_ended: bool,
+    /// `None` once no scan runs. The call then ends before its rows are read, since a stopping node would wait for it.
+    orders: Option<mpsc::UnboundedSender<wire::ShardScanOrder>>,
 }
+
+/// The queue of one scan, with the scan's number.
+type NumberedInbox = (u32, mpsc::UnboundedReceiver<Result<Body, Status>>);
 
 /// The messages of one scan. Dropping them ends the scan.
 pub(super) struct ShardRows {
@@ -79,12 +83,11 @@ impl NodeScans {
         connect: impl FnOnce() -> SharedScanChannel,
     ) -> ShardRows {
         let mut running = lock(&self.call);
-        let call = running.upgrade().filter(|call| !lock(&call.inboxes).has_ended);
-        let call = call.unwrap_or_else(|| SharedCall::open(connect()));
+        let joined = running.upgrade().and_then(SharedCall::join);
+        let (call, (number, inbox)) = joined.unwrap_or_else(|| SharedCall::open(connect()));
         *running = Arc::downgrade(&call);
 
         // The lock lasts until the order is queued, so the order with the plan is the call's first.
-        let (number, inbox) = lock(&call.inboxes).add();
         let plan = if number == 0 { plan.to_vec() } else { Vec::new() };
         let allowed_bytes = call.shard_window_bytes;
         let start = Some(wire::ScanRequest { plan, ..request });
@@ -94,46 +97,71 @@ impl NodeScans {
 }
 
 impl SharedCall {
-    fn open(channel: SharedScanChannel) -> Arc<Self> {
+    /// A new call, with the inbox of its first scan.
+    fn open(channel: SharedScanChannel) -> (Arc<Self>, NumberedInbox) {
         let SharedScanChannel { channel, window, shard_window_bytes } = channel;
         let (orders, queued) = mpsc::unbounded_channel();
-        let inboxes = Arc::<Mutex<Inboxes>>::default();
+        let mut inboxes = Inboxes::new(orders);
+        let first = inboxes.add();
+        let inboxes = Arc::new(Mutex::new(inboxes));
 
         let receiving = Arc::clone(&inboxes);
         tokio::spawn(async move {
             let failure = receive(channel, queued, &receiving).await.err();
             lock(&receiving).end(failure.as_ref());
         });
-        Arc::new(Self { orders, inboxes, shard_window_bytes, _window: window })
+        (Arc::new(Self { inboxes, shard_window_bytes, _window: window }), first)
+    }
+
+    /// `None` if the call has ended.
+    fn join(self: Arc<Self>) -> Option<(Arc<Self>, NumberedInbox)> {
+        let mut inboxes = lock(&self.inboxes);
+        let inbox = inboxes.orders.is_some().then(|| inboxes.add())?;
+        drop(inboxes);
+        Some((self, inbox))
     }
 
     fn send(&self, order: wire::ShardScanOrder) {
-        // The send fails when the call has ended, of which the inboxes tell.
-        let _ = self.orders.send(order);
+        if let Some(orders) = &lock(&self.inboxes).orders {
+            // The send fails when the call has broken, of which the inboxes tell.
+            let _ = orders.send(order);
+        }
     }
 }
 
 impl Inboxes {
-    /// The number and the inbox of a further scan. In a call that has just ended, the inbox is closed.
-    fn add(&mut self) -> (u32, mpsc::UnboundedReceiver<Result<Body, Status>>) {
+    fn new(orders: mpsc::UnboundedSender<wire::ShardScanOrder>) -> Self {
+        Self { open: HashMap::new(), next_number: 0, orders: Some(orders) }
+    }
+
+    fn add(&mut self) -> NumberedInbox {
         let (sender, inbox) = mpsc::unbounded_channel();
         let number = self.next_number;
         self.next_number += 1;
-        if !self.has_ended {
-            self.open.insert(number, sender);
-        }
+        self.open.insert(number, sender);
         (number, inbox)
     }
 
-    fn deliver(&self, message: wire::ShardScanMessage) {
-        if let (Some(inbox), Some(body)) = (self.open.get(&message.scan), message.body) {
-            // The send fails when the scan was just dropped.
-            let _ = inbox.send(Ok(body));
+    fn deliver(&mut self, message: wire::ShardScanMessage) {
+        let (Some(inbox), Some(body)) = (self.open.get(&message.scan), message.body) else { return };
+        let is_last = matches!(body, Body::End(_) | Body::Failure(_));
+
+        // The send fails when the scan was just dropped.
+        let _ = inbox.send(Ok(body));
+        if is_last {
+            self.remove(message.scan);
+        }
+    }
+
+    fn remove(&mut self, number: u32) {
+        self.open.remove(&number);
+        if self.open.is_empty() {
+            self.orders = None;
         }
     }
 
     fn end(&mut self, failure: Option<&Status>) {
-        self.has_ended = true;
+        self.orders = None;
         for (_, inbox) in self.open.drain() {
             if let Some(failure) = failure {
                 let _ = inbox.send(Err(failure.clone()));
@@ -177,10 +205,10 @@ impl ShardRows {
 
 impl Drop for ShardRows {
     fn drop(&mut self) {
-        lock(&self.call.inboxes).open.remove(&self.number);
         if !self.has_ended {
             self.call.send(wire::ShardScanOrder { scan: self.number, start: None, allowed_bytes: 0, cancels: true });
         }
+        lock(&self.call.inboxes).remove(self.number);
     }
 }
 
@@ -202,4 +230,27 @@ async fn receive(
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_call_ends_with_its_last_scan_although_nothing_was_read() {
+        let (orders, queued) = mpsc::unbounded_channel();
+        let mut inboxes = Inboxes::new(orders);
+        let mut scans = [inboxes.add(), inboxes.add()];
+
+        for (number, _) in &scans {
+            assert!(!queued.is_closed());
+            inboxes.deliver(wire::ShardScanMessage { scan: *number, body: Some(Body::End(wire::Done {})) });
+        }
+        assert!(queued.is_closed());
+
+        inboxes.end(Some(&Status::unavailable("the node has stopped")));
+        for (_, inbox) in &mut scans {
+            assert!(matches!(inbox.try_recv(), Ok(Ok(Body::End(_)))));
+        }
+    }
 }
