@@ -93,6 +93,7 @@ async fn a_snapshot_and_a_cursor_read_the_nulls_that_were_replaced_for_not_null(
         other.run("SELECT compress_chunk(chunk, if_not_compressed => true) FROM show_chunks('m') chunk").await;
     }
     assert_eq!(sql.one("FETCH c").await, "20|2|20");
+    assert_eq!(sql.fail("SELECT FROM m WHERE v IS NULL FOR UPDATE").await.0, "40001");
 }
 
 #[tokio::test]

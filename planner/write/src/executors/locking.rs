@@ -371,8 +371,8 @@ impl Candidates {
             let table = &locked.table;
             let (own, behind) = rest.split_at(table.schema.columns.len());
             rest = behind;
+            let is_matched = |row: &usize| own.iter().any(|values| values.is_valid(*row));
             if self.skips_unmatched {
-                let is_matched = |row: &usize| own.iter().any(|values| values.is_valid(*row));
                 let matched =
                     UInt64Array::from_iter_values((0..rows.num_rows()).filter(is_matched).map(|row| row as u64));
                 stored.push((locked, whole_rows(table, take_arrays(own, &matched, None)?, matched.len())?));
@@ -381,6 +381,10 @@ impl Candidates {
 
             if own.iter().zip(&table.schema.columns).any(|(values, column)| column.not_null && values.null_count() > 0)
             {
+                // A stored row has had its NULL replaced since the snapshot, before the column became NOT NULL (R18).
+                if (0..rows.num_rows()).all(|row| is_matched(&row)) {
+                    return Err(SqlError::changed_rows());
+                }
                 return Err(SqlError::unsupported(
                     "FOR UPDATE cannot be applied to the nullable side of an outer join",
                 ));
