@@ -26,7 +26,7 @@ use sqlparser::ast;
 use crate::maintenance;
 use crate::relation::TableOrChunk;
 use crate::routines::function::{FunctionHost, described, kernel_of};
-use crate::statement_catalog::StatementCatalog;
+use crate::statement_catalog::{StatementCatalog, select_shown_columns};
 use crate::system::{PG_CATALOG, StatementObjects, is_system_name, system_table};
 use crate::timescale::catalog_functions;
 use crate::timescale::catalog_tables::{TIMESCALEDB_CATALOG, catalog_view, has_catalog_views};
@@ -74,8 +74,8 @@ impl RelationProvider for StatementCatalog {
         }
         let name = QualifiedName { schema: schema.map(str::to_owned), name: name.to_owned() };
         if let Some(TableOrChunk::Chunk(table, chunk)) = self.named_chunk(&name) {
-            let reader = self.reader_of(&table);
-            return Some(Arc::new(MeridianTable::new(self.with_former_nulls(&table), reader).of_chunk(chunk.id)));
+            let rows = MeridianTable::new(self.with_former_nulls(&table), self.reader_of(&table)).of_chunk(chunk.id);
+            return select_shown_columns(&table, Arc::new(rows));
         }
         match self.resolve(&name) {
             Some(table) if self.is_populated(table.id) => self.provider(&table),

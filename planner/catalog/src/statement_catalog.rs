@@ -258,6 +258,17 @@ pub fn without_hidden(mut table: Arc<Table>) -> Arc<Table> {
     table
 }
 
+/// The stored rows of a table or of its chunk, without the columns that the open transaction has dropped.
+pub(crate) fn select_shown_columns(table: &Table, rows: Arc<dyn TableProvider>) -> Option<Arc<dyn TableProvider>> {
+    if !has_hidden(table) {
+        return Some(rows);
+    }
+
+    let shown = 0..table.schema.columns.iter().filter(|column| !column.is_hidden()).count();
+    let scan = LogicalPlanBuilder::scan("stored", provider_as_source(rows), None).and_then(|scan| scan.select(shown));
+    Some(Arc::new(ViewTable::new(scan.and_then(LogicalPlanBuilder::build).ok()?, None)))
+}
+
 pub fn has_hidden(table: &Table) -> bool {
     table.schema.columns.last().is_some_and(Column::is_hidden)
 }
@@ -474,14 +485,7 @@ impl StatementCatalog {
     }
 
     pub(crate) fn provider(&self, table: &Arc<Table>) -> Option<Arc<dyn TableProvider>> {
-        let rows = self.stored_rows(table);
-        if !has_hidden(table) {
-            return Some(rows);
-        }
-        let shown = 0..table.schema.columns.iter().filter(|column| !column.is_hidden()).count();
-        let scan =
-            LogicalPlanBuilder::scan("stored", provider_as_source(rows), None).and_then(|scan| scan.select(shown));
-        Some(Arc::new(ViewTable::new(scan.and_then(LogicalPlanBuilder::build).ok()?, None)))
+        select_shown_columns(table, self.stored_rows(table))
     }
 
     /// All comments by object and column, with the transaction's changes.

@@ -223,6 +223,22 @@ async fn the_hidden_column_can_be_retyped_dropped_and_replaced_by_a_space_key() 
 }
 
 #[tokio::test]
+async fn a_hidden_column_is_released_after_other_ddl_of_the_transaction() {
+    let cluster = ServerCluster::start(1, 2);
+    let sql = cluster.connect().await;
+    create_twins(&sql).await;
+    run_on_twins(&sql, "BEGIN; ALTER TABLE @ DROP site; ALTER TABLE @ DROP device; COMMIT").await;
+    run_on_twins(&sql, "DELETE FROM @ WHERE job IN (SELECT generate_series(1, 100))").await;
+    sql.run("DROP TABLE t, twin").await;
+
+    create_twins(&sql).await;
+    sql.run("DELETE FROM t").await;
+    sql.run("BEGIN; SELECT add_dimension('t', by_hash('site', 2)); ALTER TABLE t DROP device; COMMIT").await;
+    sql.run("INSERT INTO t SELECT time, site, job, v FROM twin").await;
+    assert_eq!(sql.one("SELECT count(*) FROM t WHERE site = 's1'").await, "1670");
+}
+
+#[tokio::test]
 async fn a_standby_and_a_restore_follow_a_cut_and_a_release() {
     let directory = tempfile::tempdir().unwrap();
     let flags = ["--set", &format!("backup.url=file://{}", directory.path().display())];

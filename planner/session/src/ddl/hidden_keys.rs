@@ -92,6 +92,11 @@ impl DdlExecutor<'_> {
         self.session
             .queue_ddl(MetaCommand::ChooseSlots { table: id, choice: SlotChoice::Release(columns.to_vec()) })?;
 
+        // Such a table is empty, takes no rows, and loses its chunks with the commit.
+        if self.session.open_mut()?.overlay().repartitioned.contains(&id) {
+            return Ok(());
+        }
+
         let is_released =
             |chunk: &Arc<Chunk>| divided.hidden_key_at(chunk.range.start).is_some_and(|key| key.has_any(columns));
         let chunks = self.session.catalog_now(cancel).await?.chunks_of(&divided);
