@@ -8,6 +8,8 @@ use serde::{Deserialize, Serialize};
 
 /// The start of a series that is not judged, since caches and chunks still fill: a third, but at least this time.
 const WARM_UP_SECONDS: f64 = 30.0;
+/// The same for a restarted process, which fills only as its replicas are repaired and its primaries come back.
+const RESTART_WARM_UP_SECONDS: f64 = 90.0;
 /// The rest is cut into parts, whose medians are compared.
 const PARTS: usize = 4;
 const PART_SAMPLES_MIN: usize = 3;
@@ -75,7 +77,8 @@ pub fn trend(samples: &[ResourceSample], resource: usize) -> GrowthTrend {
 
 fn trend_of_span(samples: &[ResourceSample], resource: usize) -> GrowthTrend {
     let (Some(first), Some(last)) = (samples.first(), samples.last()) else { return GrowthTrend::TooShort };
-    let warm = first.seconds + WARM_UP_SECONDS.max((last.seconds - first.seconds) / 3.0);
+    let warm_up_min = if first.seconds > WARM_UP_SECONDS { RESTART_WARM_UP_SECONDS } else { WARM_UP_SECONDS };
+    let warm = first.seconds + warm_up_min.max((last.seconds - first.seconds) / 3.0);
     let values: Vec<f64> = samples.iter().filter(|one| one.seconds >= warm).map(|one| one.used[resource]).collect();
     if values.len() < PARTS * PART_SAMPLES_MIN {
         return GrowthTrend::TooShort;
@@ -141,6 +144,15 @@ mod tests {
         assert_eq!(grows(NEVER, |run, _| 100.0 + run % 100.0), [false; 3], "a sawtooth");
         assert_eq!(grows(NEVER, |run, _| if run < 1200.0 { 100.0 } else { 200.0 }), [false; 3], "one step");
         assert_eq!(grows(200, |_, age| warming(age, 20.0)), [false; 3]);
+    }
+
+    #[test]
+    fn a_node_that_fills_again_after_its_restart_has_no_leak() {
+        let sample = |second: u32| {
+            let used = f64::from(second - 40) * 2.0;
+            ResourceSample { seconds: second.into(), process: 2, used: [used; 3] }
+        };
+        assert_eq!(trend(&(40..130).map(sample).collect::<Vec<_>>(), 2), GrowthTrend::TooShort);
     }
 
     #[test]
