@@ -80,7 +80,9 @@ impl WriteExecutor<'_> {
             checker_calls_write: statement.checker_calls_write,
             has_parameters: false,
             follows_insert: open.is_some_and(|open| open.inserts().has_inserted),
-            commits_after_insert: self.host.commits_after_insert(),
+            // In an older cluster a buffer costs two round trips, and a new chunk interval would fail its COMMIT (R18).
+            commits_after_insert: self.host.commits_after_insert()
+                && catalog.view.cluster_version() >= ClusterVersion::THIRD,
             has_buffered_changes: open.is_some_and(WriteTransaction::has_buffered_changes),
             had_free_keys: self.host.had_free_keys(),
             lacks_checking_writes: catalog.view.cluster_version() < ClusterVersion::SECOND,
