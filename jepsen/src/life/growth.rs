@@ -10,6 +10,8 @@ use serde::{Deserialize, Serialize};
 const WARM_UP_SECONDS: f64 = 30.0;
 /// The same for a restarted process, which fills only as its replicas are repaired and its primaries come back.
 const RESTART_WARM_UP_SECONDS: f64 = 90.0;
+/// The same for a series that spans a restart. In a shorter one, a node that fills again looks like one that leaks.
+const SPANNING_WARM_UP_SECONDS: f64 = 240.0;
 /// The rest is cut into parts, whose medians are compared.
 const PARTS: usize = 4;
 const PART_SAMPLES_MIN: usize = 3;
@@ -77,7 +79,13 @@ pub fn trend(samples: &[ResourceSample], resource: usize) -> GrowthTrend {
 
 fn trend_of_span(samples: &[ResourceSample], resource: usize) -> GrowthTrend {
     let (Some(first), Some(last)) = (samples.first(), samples.last()) else { return GrowthTrend::TooShort };
-    let warm_up_min = if first.seconds > WARM_UP_SECONDS { RESTART_WARM_UP_SECONDS } else { WARM_UP_SECONDS };
+    let warm_up_min = if first.process != last.process {
+        SPANNING_WARM_UP_SECONDS
+    } else if first.seconds > WARM_UP_SECONDS {
+        RESTART_WARM_UP_SECONDS
+    } else {
+        WARM_UP_SECONDS
+    };
     let warm = first.seconds + warm_up_min.max((last.seconds - first.seconds) / 3.0);
     let values: Vec<f64> = samples.iter().filter(|one| one.seconds >= warm).map(|one| one.used[resource]).collect();
     if values.len() < PARTS * PART_SAMPLES_MIN {
@@ -149,10 +157,10 @@ mod tests {
     #[test]
     fn a_node_that_fills_again_after_its_restart_has_no_leak() {
         let sample = |second: u32| {
-            let used = f64::from(second - 40) * 2.0;
-            ResourceSample { seconds: second.into(), process: 2, used: [used; 3] }
+            let used = f64::from(second.saturating_sub(40)) * 2.0;
+            ResourceSample { seconds: second.into(), process: u32::from(second >= 40), used: [used; 3] }
         };
-        assert_eq!(trend(&(40..130).map(sample).collect::<Vec<_>>(), 2), GrowthTrend::TooShort);
+        assert_eq!(trend(&(0..130).map(sample).collect::<Vec<_>>(), 2), GrowthTrend::TooShort);
     }
 
     #[test]
