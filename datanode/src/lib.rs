@@ -26,6 +26,7 @@ mod locks;
 mod lock_queue;
 mod lock_drain;
 mod successions;
+mod own_rows;
 mod request;
 mod gates;
 mod readers;

@@ -41,6 +41,7 @@ pub struct ReplacedRows {
 /// A remembered write batch.
 pub struct Succession {
     pub transaction: TransactionId,
+    pub batch_number: u32,
     /// The definition that the new versions have.
     pub table: Arc<Table>,
     pub rows: ReplacedRows,
@@ -171,6 +172,13 @@ impl Succession {
         };
         let hashes = row_hashes(&self.table.schema.columns, rows.columns(), rows.num_rows()).map_err(unfit)?;
         Ok(Some(NewRows { rows, hashes }))
+    }
+
+    /// The hashes of the new versions, and of the other rows that the write batch adds.
+    pub fn hash_all_new_rows(&self) -> Result<Vec<u128>, Rejection> {
+        let Some(encoded) = &self.rows.new else { return Ok(Vec::new()) };
+        let rows = decode_rows(encoded, &self.table.schema.arrow())?;
+        row_hashes(&self.table.schema.columns, rows.columns(), rows.num_rows()).map_err(unfit)
     }
 }
 

@@ -14,6 +14,7 @@ use meridian_proto::rows::{batch_bytes, encode_rows};
 use meridian_proto::{ChunkId, Rejection, SchemaVersion, TransactionId, Ts, wire};
 
 use crate::bridge::ShardLane;
+use crate::own_rows::OwnRowCheck;
 use crate::replica_roles::LocalChunk;
 use crate::request::ChunkRef;
 use crate::service::DataServiceState;
@@ -44,7 +45,12 @@ impl DataServiceState {
         }
 
         // Remembered first: a sharer that comes too late to inherit then finds the change in its search.
-        let succession = Arc::new(Succession { transaction: write.transaction, table: Arc::clone(&local.table), rows });
+        let succession = Arc::new(Succession {
+            transaction: write.transaction,
+            batch_number: write.batch_number,
+            table: Arc::clone(&local.table),
+            rows,
+        });
         self.successions.remember(write, &succession);
         if has_plain_key(&local.table) || !self.locks.has_other_sharers(write.chunk, write.transaction) {
             return Ok(());
@@ -74,8 +80,13 @@ impl DataServiceState {
 
         let sought: Vec<u128> = unpack_hashes(&search.rows).collect();
         let mut recalled = RecalledRows::default();
+        let mut own_rows = OwnRowCheck::new(&self.successions, chunk, snapshot, &sought);
+        let needs_check = !search.is_for_key_share && !has_plain_key(&local.table);
+        let mut may_mean_own_rows = false;
         let successors = find_successors(&sought, &tombstones, |tombstone, hit| {
-            recalled.recall(&self.successions.of_tombstone(chunk, tombstone), hit)
+            let successions = self.successions.of_tombstone(chunk, tombstone);
+            may_mean_own_rows |= needs_check && own_rows.may_mean_own_rows(tombstone, &successions, hit);
+            recalled.recall(&successions, hit)
         });
         if let Some(rejection) = recalled.rejection {
             return Err(rejection);
@@ -85,7 +96,7 @@ impl DataServiceState {
             origins: pack_hashes(successors.newest.iter().map(|successor| successor.origin)),
             deleted: pack_hashes(successors.deleted.iter().copied()),
             has_gaps: successors.has_gaps,
-            is_ambiguous: successors.is_ambiguous,
+            is_ambiguous: successors.is_ambiguous || may_mean_own_rows,
             ..wire::FoundSuccessors::default()
         };
         if let Some(version) = search.schema_version

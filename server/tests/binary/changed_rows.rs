@@ -66,6 +66,32 @@ async fn the_answers_are_those_of_postgres() {
 }
 
 #[tokio::test]
+async fn the_change_of_a_writers_own_row_is_not_taken_for_that_of_an_equal_one() {
+    let node = ServerNode::start();
+    let (a, b, watcher) = (node.connect().await, node.connect().await, node.connect().await);
+    a.run("CREATE TABLE t (id int, v int)").await;
+
+    for (changes, expected) in [
+        ("INSERT INTO t VALUES (1, 0); UPDATE t SET v = 7 WHERE id = 1", "1=1 1=7 2=0"),
+        ("UPDATE t SET id = 1; DELETE FROM t WHERE id = 1", "1=1"),
+    ] {
+        a.run("DELETE FROM t; INSERT INTO t VALUES (2, 0)").await;
+        a.run("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT FROM t").await;
+        b.run("INSERT INTO t VALUES (1, 0)").await;
+        a.run(changes).await;
+
+        // Equal rows share their lock, so this waits for a row that it does not need.
+        let commit = async {
+            let blocked = "SELECT count(*) FROM pg_stat_activity WHERE cardinality(pg_blocking_pids(pid)) > 0";
+            watcher.wait_for(blocked, &["1"]).await;
+            a.run("COMMIT").await;
+        };
+        tokio::join!(b.run("UPDATE t SET v = v + 1 WHERE id = 1 AND v = 0"), commit);
+        assert_eq!(b.one("SELECT string_agg(id || '=' || v, ' ' ORDER BY id, v) FROM t").await, expected, "{changes}");
+    }
+}
+
+#[tokio::test]
 async fn large_statements_end_beside_steady_writers_in_their_first_attempt() {
     update_beside_steady_writers(KEY, "UPDATE t SET v = v + 1 WHERE nextval('calls') > 0").await;
 }
