@@ -223,8 +223,13 @@ impl Planner<'_> {
             return;
         }
         let mut target = self.pick_target(group, chunk, home, replicas);
-        if self.avoids_slow(chunk) {
+        if self.avoids_slow(chunk) && self.slow.is_some_and(|slow| target.contains(&slow)) {
             self.catalog.replace_slow(group, chunk.slot, &mut target, &chunk.wanted);
+
+            // Two stand-ins would otherwise change places with each plan.
+            if target.len() == chunk.wanted.len() && target.iter().all(|node| chunk.wanted.contains(node)) {
+                target.clone_from(&chunk.wanted);
+            }
         }
         // A spared replica is no move. It would take the places of repairs for as long as its node is slow.
         if target == chunk.wanted && (chunk.is_placed() || self.lacks_only_spared(chunk)) {

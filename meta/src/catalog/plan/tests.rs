@@ -270,6 +270,7 @@ fn one_node_is_slow_at_a_time_and_none_before_the_third_version() {
     lab.mark_slow(B, true);
     lab.mark_slow(A, true);
     assert_eq!(lab.catalog.nodes().map(|node| node.condition()).collect::<Vec<_>>(), ["slow", "active"]);
+    lab.catalog.take_changed();
     assert_eq!(Catalog::decode(&lab.catalog.encode()).unwrap(), lab.catalog);
 }
 
