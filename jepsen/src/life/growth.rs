@@ -1,5 +1,6 @@
 //! Samples what the nodes use, and tells whether it grows without bound. With bounded data, growth is a leak.
 
+use std::collections::HashSet;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -55,7 +56,7 @@ impl ResourceSample {
     pub fn take(seconds: f64, process: u32, directory: &Path) -> Option<Self> {
         let status = fs::read_to_string(format!("/proc/{process}/status")).ok()?;
         let kibibytes: f64 = status.split_once("RssAnon:")?.1.split_whitespace().next()?.parse().ok()?;
-        let descriptors = fs::read_dir(format!("/proc/{process}/fd")).ok()?.count();
+        let descriptors = count_descriptors(process, directory)?;
         Some(Self {
             seconds,
             process,
@@ -103,6 +104,22 @@ fn median(values: &[f64]) -> f64 {
     let mut sorted = values.to_vec();
     sorted.sort_by(f64::total_cmp);
     sorted[sorted.len() / 2]
+}
+
+/// Leaves out one descriptor for each file of the directory. A node keeps its segments open up to a limit, so those
+/// come and go with the chunks.
+fn count_descriptors(process: u32, directory: &Path) -> Option<usize> {
+    let directory = directory.canonicalize().ok()?;
+    let mut own_files = HashSet::new();
+    let mut count = 0;
+    for entry in fs::read_dir(format!("/proc/{process}/fd")).ok()?.flatten() {
+        let target = fs::read_link(entry.path()).unwrap_or_default();
+        let is_own_file = target.starts_with(&directory) && target.exists();
+        if !is_own_file || !own_files.insert(target) {
+            count += 1;
+        }
+    }
+    Some(count)
 }
 
 /// Files that vanish meanwhile count as empty.
