@@ -80,7 +80,7 @@ async fn drops_of_chunks_wait_for_a_reader_on_another_node() {
     let reading = async {
         reader.wait_for(WAITING, &["1"]).await;
         // Neither a writer nor a further connection of the dump queues behind the drop.
-        write(node, "db=meridian", "cpu,host=b v=1,added=1 1").await;
+        write(node, "db=meridian", "cpu,host=a v=1,added=1 1").await;
         node.connect().await.run("BEGIN; LOCK cpu IN ACCESS SHARE MODE NOWAIT; COMMIT").await;
         assert_eq!(reader.rows("SELECT v FROM cpu ORDER BY v").await, ["0", "1", "2"]);
         reader.run("COMMIT").await;
@@ -148,7 +148,7 @@ async fn check_dump(dumped: &ServerNode, written: &ServerNode) {
 
     sql.run(&format!("SELECT alter_job({job}, next_start => now())")).await;
     sql.wait_for(WAITING, &["1"]).await;
-    write(written, "db=meridian", "cpu,host=b v=1,added=1 1").await;
+    write(written, "db=meridian", "cpu,host=a v=1,added=1 1").await;
 
     let mut text = String::new();
     dump.stdout.take().unwrap().read_to_string(&mut text).unwrap();
