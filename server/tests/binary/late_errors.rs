@@ -97,7 +97,7 @@ async fn batches_grow_below_a_limit_and_only_its_rows_fail() {
     let sql = load_ordered_readings(&node).await;
     let (_, scans_of_one_run) = count_scans(&sql, "SELECT sum(weight) FROM d").await;
 
-    sql.run("CREATE FUNCTION same(n int) RETURNS int LANGUAGE sql AS 'SELECT n'").await;
+    sql.run("CREATE FUNCTION same(n int) RETURNS int LANGUAGE sql STABLE AS 'SELECT n'").await;
     let exists = "EXISTS (SELECT FROM d WHERE id = device)";
     for (query, expected, runs_max) in [
         (format!("SELECT device FROM r WHERE {exists} AND 100 / v + device < 0 LIMIT 1"), "22012", 6),
