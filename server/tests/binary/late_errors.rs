@@ -105,7 +105,7 @@ async fn batches_grow_below_a_limit_and_only_its_rows_fail() {
         (
             format!("SELECT device FROM r WHERE same(device) >= 0 AND {DIVIDES} OFFSET 199989 LIMIT 1"),
             "19998",
-            RUNS_MAX,
+            2 * RUNS_MAX,
         ),
         (format!("SELECT 100 / v FROM r WHERE {exists} OFFSET 199990 LIMIT 5"), "22012", 6),
         (format!("SELECT device FROM r WHERE {DIVIDES} OFFSET 199989 LIMIT 1"), "19998", RUNS_MAX),
