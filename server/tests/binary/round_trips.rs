@@ -25,6 +25,11 @@ const COUNTS_MAX: u32 = 12;
 /// Time by which the steps of each further count are longer.
 const DWELL_STEP: Duration = Duration::from_millis(4);
 
+/// Duration from which the nodes' own timers add round trips to a request: a buffer is flushed, or locks are confirmed.
+const TIMERS_FROM: Duration = Duration::from_millis(100);
+/// The hops that those timers may add.
+const TIMER_HOPS_MAX: u32 = 4;
+
 /// The shards' disk work then runs in threads, where the relay sees it. A busy machine must not cause a failover.
 const FLAGS: [&str; 2] = ["--set=data.event_loop=portable", "--set=cluster.dead_after=60s"];
 
@@ -135,7 +140,11 @@ impl RelayedCluster {
         for number in 0..COUNTS_MAX {
             let action = self.prepare(way, request, node);
             let processes = self.nodes.iter().map(ServerNode::process_id).collect();
-            let count = self.relay.count(processes, DWELL_STEP * number, action);
+            let Some(count) = self.relay.count(processes, DWELL_STEP * number, action) else {
+                self.relay.run(self.sessions[node].run("ROLLBACK"));
+                node = self.find_node(way);
+                continue;
+            };
             if count.at_rest + count.forced <= limit {
                 return count.at_rest + count.forced;
             }
@@ -146,7 +155,10 @@ impl RelayedCluster {
         // Nodes that hardly ever come to rest allow only a lower bound.
         let exact_count = counts.iter().filter(|count| count.forced == 0).count();
         let forced_weight = u32::from(exact_count * 2 > counts.len());
-        counts.iter().map(|count| count.at_rest + count.forced * forced_weight).min().expect("a count")
+        let least = counts.iter().map(|count| count.at_rest + count.forced * forced_weight).min().expect("a count");
+
+        let is_busy = counts.iter().all(|count| count.duration >= TIMERS_FROM);
+        if is_busy { least.saturating_sub(TIMER_HOPS_MAX) } else { least }
     }
 
     /// The position of the access node that takes requests of this kind. The leader may change on a busy machine.

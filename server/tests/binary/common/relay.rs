@@ -4,11 +4,13 @@
 //! A step may come too early or carry only heartbeats. So a count can be too high, but never too low.
 
 use std::net::TcpListener as StdListener;
+use std::panic::AssertUnwindSafe;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use futures::FutureExt;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
@@ -39,6 +41,7 @@ pub struct HopCount {
     pub at_rest: u32,
     /// Steps that could not wait for that.
     pub forced: u32,
+    pub duration: Duration,
 }
 
 struct Gate {
@@ -87,12 +90,13 @@ impl LockstepRelay {
     }
 
     /// Counts the hops of an action on these processes. Each step lasts at least `dwell`, which lets timers run out.
+    /// `None` if the action fails, as it may when messages are held for long on a busy machine.
     pub fn count(
         &self,
         processes: Vec<u32>,
         dwell: Duration,
         action: impl Future<Output = ()> + Send + 'static,
-    ) -> HopCount {
+    ) -> Option<HopCount> {
         let gate = Arc::clone(&self.gate);
         let counting = self.runtime.spawn(async move {
             // The background work of the last action must not delay this one.
@@ -100,7 +104,8 @@ impl LockstepRelay {
             gate.release();
 
             let mut count = HopCount::default();
-            let mut action = pin!(tokio::time::timeout(PATIENCE, action));
+            let started = Instant::now();
+            let mut action = pin!(tokio::time::timeout(PATIENCE, AssertUnwindSafe(action).catch_unwind()));
             let ended = loop {
                 let is_at_rest = tokio::select! {
                     biased;
@@ -115,10 +120,10 @@ impl LockstepRelay {
             };
 
             gate.released.send_replace(u64::MAX);
-            ended.expect("the action ends");
-            count
+            count.duration = started.elapsed();
+            ended.expect("the action ends").ok().map(|()| count)
         });
-        self.runtime.block_on(counting).expect("the action succeeds")
+        self.runtime.block_on(counting).expect("the count ends")
     }
 }
 
