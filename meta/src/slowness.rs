@@ -201,7 +201,10 @@ impl<'a> Comparison<'a> {
         // Nobody calls the only data node.
         let Some(callers) = self.callers.get(&node.id) else { return self.others(node).next().is_none() };
         let accusers = callers.iter().filter(|(caller, answers)| {
-            self.exceeds(with_margin(answers.median), || Some(self.usual_answer(caller, node, *answers)))
+            // A caller without another peer can compare the node only with the node's own past.
+            let has_other_peer = peers_of(caller).len() > 1;
+            let usual = if has_other_peer { self.usual_answer(caller, node, *answers) } else { answers.least };
+            self.exceeds(with_margin(answers.median), || Some(usual))
         });
         2 * accusers.count() < callers.len()
     }
@@ -257,4 +260,31 @@ fn upper_median(times: impl Iterator<Item = Duration>) -> Option<Duration> {
     let mut times: Vec<Duration> = times.collect();
     times.sort_unstable();
     times.get(times.len() / 2).copied()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SLOW: NodeId = NodeId(1);
+    const SOUND: NodeId = NodeId(2);
+
+    /// The verdict after a minute on two data nodes of one zone, whose best round trip took 80 ms.
+    fn judge_pair(round_trip_ms: u64) -> Option<SlowVerdict> {
+        let median = Duration::from_millis(round_trip_ms);
+        let least = Duration::from_millis(80);
+        let facts = |id: NodeId, peer: NodeId| {
+            let pace = NodePace { peers: vec![PeerAnswers { node: peer, median, least }], ..NodePace::default() };
+            NodeFacts { id, is_data: true, is_slow: id == SLOW, pace: Some(pace), ..NodeFacts::default() }
+        };
+
+        let nodes = [facts(SLOW, SOUND), facts(SOUND, SLOW)];
+        SlowNodeJudge::new(SlowLimits::default()).judge(&nodes, Duration::from_secs(61))
+    }
+
+    #[test]
+    fn one_of_two_distant_nodes_returns_once_it_answers_as_it_used_to() {
+        assert_eq!(judge_pair(85), Some(SlowVerdict::Returns(SLOW)));
+        assert_eq!(judge_pair(400), None);
+    }
 }
