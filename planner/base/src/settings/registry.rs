@@ -61,7 +61,7 @@ pub(super) static DEFINITIONS: &[Definition] = definitions! {
     "meridian.enable_change_pushdown" = "on", SettingType::Bool, false, "Enables UPDATE and DELETE on data nodes, whose rows do not pass through the access node.";
     "meridian.enable_join_pushdown" = "on", SettingType::Bool, false, "Enables joins on data nodes, and scans that are pruned by the other side of a join.";
     "meridian.enable_leaves" = "on", SettingType::Bool, false,
-        "Enables the scan strategies that answer from metadata, series directories and the ends of series.";
+        "Enables the scan strategies, scans of whole slots, as-of joins and the fast path by key.";
     "meridian.enable_plan_cache" = "on", SettingType::Bool, false, "Enables cached plans, which later statements reuse.";
     "meridian.enable_write_fast_paths" = "on", SettingType::Bool, false,
         "Enables the fast paths of writes. Without them, each write takes the general path, and leaves the same rows.";
