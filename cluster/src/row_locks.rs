@@ -1,6 +1,6 @@
-//! The locks of a row in each mode (R57). They are hashes: of the row's values, of each plain key, and of each such
-//! key as referenced. In a table without a plain key, the values are what is referenced (R60). One request takes all of
-//! them or none.
+//! The locks of a row in each mode (R57). They are hashes: of the row's values, of each plain key, and of each such key
+//! as referenced. In a table without a plain key, the values take the place of the referenced key (R60). One request
+//! takes all of them or none.
 
 use std::sync::Arc;
 
@@ -123,7 +123,7 @@ impl RowLocks {
     }
 }
 
-/// The hashes of the keys that consist of columns and cover all rows. Only those count as keys for a row's lock.
+/// The hashes of the keys that consist of columns and cover all rows. No other key counts for a row's lock.
 pub fn hash_plain_keys(table: &Table, rows: &RecordBatch) -> Result<Vec<KeyColumn>, Rejection> {
     let mut keys = Vec::new();
     for constraint in &table.constraints {

@@ -117,6 +117,7 @@ impl Change {
         if self.phase == Phase::Done {
             return Ok(None);
         }
+
         while self.phase != Phase::Done && self.round.bytes < ROUND_BYTES {
             let part = match self.slices.pop_front() {
                 Some((rows, bytes)) => self.collect(&rows, bytes)?,
@@ -133,12 +134,15 @@ impl Change {
         if self.offered.is_empty() {
             return Ok(());
         }
+
         let chunks: Vec<ChunkId> = self.offered.iter().map(|((_, chunk, _), _)| *chunk).collect();
-        let (node, mut views) = (self.service.node, self.service.cluster.catalog.subscribe());
+        let node = self.service.node;
+        let mut views = self.service.cluster.catalog.subscribe();
         let leads_all =
             |view: &CatalogView| chunks.iter().all(|id| view.chunk(*id).is_some_and(|chunk| chunk.primary == node));
-        // A successor may answer the write. The rows would then stay here for ever.
+        // A new primary may answer the write. The rows would then stay here for ever.
         let deposed = async { views.wait_for(|view| !leads_all(view)).await.is_ok() };
+
         tokio::select! {
             biased;
             _ = join_all(self.offered.iter_mut().map(|(_, removed)| removed)) => {}
@@ -168,7 +172,8 @@ impl Change {
                 while let Some(input) = call.plan.children().pop().map(Arc::clone) {
                     call.plan = input;
                 }
-                (self.results, self.phase) = (self.service.scan(call).await?, Phase::Sparing);
+                self.results = self.service.scan(call).await?;
+                self.phase = Phase::Sparing;
             }
             None => self.phase = Phase::Done,
         }
@@ -177,7 +182,8 @@ impl Change {
 
     /// Cuts rows into slices that fit into a round.
     fn queue(&mut self, rows: &RecordBatch, bytes: usize) {
-        let (count, total) = (bytes / ROUND_BYTES + 1, rows.num_rows());
+        let count = bytes / ROUND_BYTES + 1;
+        let total = rows.num_rows();
         let length = total.div_ceil(count).max(1);
         let slice = |start: usize| (rows.slice(start, length.min(total - start)), bytes / count.min(total));
         self.slices.extend((0..total).step_by(length).map(slice));
@@ -189,16 +195,19 @@ impl Change {
         self.memory
             .try_resize(self.round.bytes + self.duplicates.memory_bytes())
             .map_err(|error| rejection_of(&error))?;
+
         if self.phase == Phase::Sparing {
             for (chunk, rows) in self.by_chunk(rows)? {
                 self.round.chunks.entry(chunk).or_default().inserted.push(rows);
             }
             return Ok(None);
         }
+
         if let violation @ Some(_) = self.violation(rows)? {
             self.phase = Phase::Done;
             return Ok(Some(ScanPart::Round(wire::Round { violation, is_last: true, ..wire::Round::default() })));
         }
+
         // The gateway keeps an UPDATE that sets a key.
         let mode = if self.layout.new_columns.is_empty() { RowLockMode::Delete } else { RowLockMode::Update };
         let mode = mode.in_cluster(self.view.cluster_version());
@@ -209,9 +218,13 @@ impl Change {
             }
             self.round.chunks.entry(chunk).or_default().add(&self.table, &self.layout, mode, &rows, hashes)?;
         }
+
         self.round.row_count += rows.num_rows() as u64;
         let returned = &self.layout.returned;
-        (!returned.is_empty()).then(|| project(rows, returned).map(ScanPart::Rows)).transpose()
+        if returned.is_empty() {
+            return Ok(None);
+        }
+        Ok(Some(ScanPart::Rows(project(rows, returned)?)))
     }
 
     /// The first new row that violates a constraint, encoded.
@@ -230,6 +243,7 @@ impl Change {
         if let [only] = self.call.chunks[..] {
             return Ok(vec![(only.chunk, rows.clone())]);
         }
+
         let locate = |part: CellRows| match self.view.chunk_at(part.cell) {
             Some(chunk) => Ok((chunk.id, part.rows)),
             None => Err(Rejection::Conflict(format!("table {} was changed", self.table.name))),
@@ -244,6 +258,7 @@ impl Change {
             let pending = found.finish(&self.table, self.call.snapshot)?;
             self.offered.push(self.service.pending.insert(self.transaction, chunk, pending));
         }
+
         let portions =
             self.offered.iter().map(|((_, chunk, id), _)| wire::Portion { chunk: chunk.0, id: *id }).collect();
         Ok(wire::Round { portions, row_count, is_last: self.phase == Phase::Done, violation: None })
@@ -271,6 +286,7 @@ impl CollectedRows {
             let times = numbers_of_times(rows.column(time)).map_err(malformed)?;
             self.cover.extend(TimeCover::of(&times).ranges());
         }
+
         self.identities.push(project(rows, &shed_positions(table, layout))?);
         if !layout.new_columns.is_empty() {
             self.inserted.push(project(rows, &layout.new_columns)?);
@@ -298,8 +314,8 @@ impl CollectedRows {
     }
 }
 
-/// The columns that the gateway gets of a changed row. Without a key it needs those that it was sent for RETURNING, to
-/// take them back.
+/// The columns that the gateway gets of a changed row. Without a key, these are the columns of RETURNING: the gateway
+/// must take the outdated row out of its result.
 fn shed_positions(table: &Table, layout: &wire::RowChange) -> Vec<u32> {
     let identity = identity_positions(table);
     if identity.is_empty() { layout.returned.clone() } else { identity }

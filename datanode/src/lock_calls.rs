@@ -39,8 +39,12 @@ impl DataServiceState {
     }
 
     async fn lock_and_search(&self, mut call: LockCall, bytes_max: usize) -> Result<wire::LockResponse, Rejection> {
-        let (transaction, search) = (call.transaction, call.search.take());
-        if let Some(round) = call.round.filter(|_| call.revokes) {
+        let transaction = call.transaction;
+        let search = call.search.take();
+
+        if call.revokes
+            && let Some(round) = call.round
+        {
             self.locks.revoke(call.chunk.chunk, transaction, round);
             self.lock_queue.give_up(call.queue_entry);
             return Ok(wire::LockResponse::default());
@@ -55,6 +59,7 @@ impl DataServiceState {
         if !is_read && call.round.is_none() {
             self.locks.wait_open(call.chunk.chunk, transaction).await;
         }
+
         let local = self.local_chunk(call.version, call.chunk).await?;
         let chunk = call.chunk;
         let successor_search = call.successor_search.take();
@@ -63,7 +68,10 @@ impl DataServiceState {
         } else {
             self.lock_keeping_priority(&local, call).await?
         };
-        if let Some(search) = search.filter(|_| response.is_locked) {
+
+        if response.is_locked
+            && let Some(search) = search
+        {
             let mut found = Box::pin(self.search_keys(&local, transaction, &search, bytes_max)).await?;
             if search.locks_rows && !is_read {
                 found.has_locked_rows =
@@ -96,12 +104,14 @@ impl DataServiceState {
         local: &LocalChunk,
         mut call: LockCall,
     ) -> Result<wire::LockResponse, Rejection> {
-        let (chunk, transaction) = (call.chunk, call.transaction);
+        let chunk = call.chunk;
+        let transaction = call.transaction;
         if let Some(id) = call.portion {
             let (wanted, rows) = self.pending.locks((transaction, chunk.chunk, id))?;
             call.wanted = RequestedLocks { mark: call.wanted.mark, ..wanted };
             call.rows = rows;
         }
+
         let deadline = Instant::now() + call.wait;
         // The write intents are awaited first: their transactions may need further locks to finish.
         let mut locked = if call.awaits_intents {
@@ -116,6 +126,7 @@ impl DataServiceState {
             let holders = holders.into_iter().map(Into::into).collect();
             return Ok(wire::LockResponse { is_locked: false, holders, ..Default::default() });
         }
+
         // The wait may have ended because this node has lost the chunk, and its locks with it.
         let view = self.cluster.catalog.current();
         if view.chunk(chunk.chunk).is_some_and(|known| known.primary != self.node) {
@@ -231,6 +242,7 @@ impl DataServiceState {
                 intents.into_iter().filter(|intent| intent.chunk == local.chunk.id && intent.transaction != own);
             Ok::<Vec<_>, Rejection>(others.map(|intent| intent.transaction).collect())
         };
+
         let mut awaited = with_intents().await?;
         while !awaited.is_empty() {
             if Instant::now() >= deadline {
@@ -280,7 +292,9 @@ impl DataServiceState {
 /// The hashes of the call's rows that another transaction has changed since their snapshot.
 async fn find_changed(local: &LocalChunk, call: &LockCall) -> Result<Vec<u128>, Rejection> {
     let Some((rows, snapshot)) = call.rows.clone() else { return Ok(Vec::new()) };
-    let (ChunkRef { chunk, epoch }, transaction) = (call.chunk, call.transaction);
+    let ChunkRef { chunk, epoch } = call.chunk;
+    let transaction = call.transaction;
+
     let find = move |shard: Shard| async move { shard.find_changed(chunk, epoch, transaction, snapshot, &rows) };
     local.shard.call(ShardLane::Write, find).await
 }

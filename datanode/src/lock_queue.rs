@@ -43,9 +43,12 @@ impl LockQueueEntry {
 
 impl LockQueue {
     pub fn keep(&self, entry: LockQueueEntry) {
-        let (now, mut kept) = (Instant::now(), self.lock());
+        let now = Instant::now();
+        let mut kept = self.lock();
         kept.retain(|(other, end)| *end > now && !other.is_of(entry));
-        kept.extend((entry.priority > 0).then_some((entry, now + RESERVATION_MAX)));
+        if entry.priority > 0 {
+            kept.push((entry, now + RESERVATION_MAX));
+        }
     }
 
     pub fn give_up(&self, entry: LockQueueEntry) {

@@ -129,7 +129,8 @@ impl LockWaiter<'_> {
         has_locks: bool,
         deadline: Instant,
     ) -> Result<Option<Obstacle>, Rejection> {
-        let (locks, transaction) = (self.locks, self.transaction);
+        let locks = self.locks;
+        let transaction = self.transaction;
         let mut table = locks.lock();
         if has_locks && !table.holds(chunk, transaction) {
             return Err(lost_locks());
@@ -249,7 +250,7 @@ impl NodeLocks {
         self.lock().has_other_sharers(chunk, transaction)
     }
 
-    /// Those of some rows without a key on which the transaction has no lock of FOR KEY SHARE.
+    /// Returns the rows that the transaction has not locked FOR KEY SHARE. Their table has no key.
     pub fn find_unshared(&self, chunk: ChunkId, transaction: TransactionId, mut rows: RowHashes) -> RowHashes {
         let table = self.lock();
         rows.retain(|row| !table.shares(chunk, transaction, key_share_lock(*row)));
@@ -293,9 +294,11 @@ impl NodeLocks {
         ClosedChunksGuard(self)
     }
 
-    /// Closes those of them to all transactions whose locks have ended since the last call, and returns them.
+    /// Closes each draining chunk to all transactions once its locks have ended. Returns the newly closed chunks.
     pub fn close_unlocked(&self) -> Vec<ChunkId> {
-        let (table, mut closed) = (self.lock(), self.closed());
+        let table = self.lock();
+        let mut closed = self.closed();
+
         let draining =
             closed.iter().filter(|(_, to)| matches!(to, LockClosure::ToNewcomers(_))).map(|(chunk, _)| *chunk);
         let unlocked: Vec<ChunkId> = draining.filter(|chunk| !table.is_locked(*chunk)).collect();
@@ -436,7 +439,7 @@ impl NodeLocks {
         }
     }
 
-    /// The waiting transactions, each with those that it waits for.
+    /// The waiting transactions, each with the holders that it waits for.
     pub fn waits(&self) -> Vec<(TransactionId, Vec<TransactionId>)> {
         self.lock().waits.edges()
     }

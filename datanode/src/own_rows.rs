@@ -7,7 +7,7 @@ use std::sync::Arc;
 use meridian_engine::successors::{LaterTombstone, RowHashes};
 use meridian_proto::{ChunkId, TransactionId, Ts};
 
-use crate::successions::{Succession, SuccessionLog};
+use crate::successions::{BatchSuccession, SuccessionLog};
 
 /// Judges the tombstones of one search, in the order of the log.
 pub struct OwnRowCheck<'a> {
@@ -36,7 +36,7 @@ impl<'a> OwnRowCheck<'a> {
     pub fn may_mean_own_rows(
         &mut self,
         tombstone: &LaterTombstone,
-        successions: &[Arc<Succession>],
+        successions: &[Arc<BatchSuccession>],
         hit: &RowHashes,
     ) -> bool {
         let doubtful: Vec<u128> = hit.iter().copied().filter(|row| self.unchanged.remove(row)).collect();
@@ -53,7 +53,7 @@ impl<'a> OwnRowCheck<'a> {
 }
 
 impl WrittenRows {
-    fn list(mut successions: Vec<Arc<Succession>>) -> Self {
+    fn list(mut successions: Vec<Arc<BatchSuccession>>) -> Self {
         successions.sort_by_key(|succession| succession.batch_number);
 
         let mut written = Self { first_batches: HashMap::new(), first_unknown_batch: 0 };

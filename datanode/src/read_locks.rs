@@ -27,16 +27,20 @@ pub struct ReadLock {
 impl ReadLock {
     /// Runs on the shard, so no tombstone is appended between the check and the lock. Returns the first row's own lock.
     pub fn try_acquire(&self, shard: &Shard, row: &RecordBatch, snapshot: Ts) -> Option<u64> {
-        let (ChunkRef { chunk, epoch }, transaction) = (self.chunk, self.transaction);
+        let ChunkRef { chunk, epoch } = self.chunk;
+        let transaction = self.transaction;
         if row.num_columns() != self.table.schema.columns.len()
             || (self.has_locks && !self.locks.holds(chunk, transaction))
         {
             return None;
         }
+
         let lock = rows_to_lock(&self.table, row, self.mode).ok()?;
-        let (hash, unchanged) = (*lock.exclusive.first()?, deleted_rows(lock.unchanged?).ok()?);
+        let hash = *lock.exclusive.first()?;
+        let unchanged = deleted_rows(lock.unchanged?).ok()?;
         shard.check_unchanged(chunk, epoch, transaction, snapshot, &unchanged).ok()?;
+
         let wanted = RequestedLocks { exclusive: lock.exclusive, mark: self.mark, ..RequestedLocks::default() };
-        self.locks.try_acquire(chunk, transaction, &wanted, None).then_some(hash)
+        if self.locks.try_acquire(chunk, transaction, &wanted, None) { Some(hash) } else { None }
     }
 }

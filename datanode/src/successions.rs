@@ -17,8 +17,8 @@ use meridian_proto::rows::decode_rows;
 use meridian_proto::{ChunkId, CommandId, Rejection, TransactionId, Ts};
 use tokio::time::Instant;
 
-/// Size up to which a change is small. Small ones have their own memory, so a large UPDATE does not evict those that
-/// it must follow.
+/// Size up to which a change is small. Small changes have their own memory, so a large UPDATE does not evict the
+/// changes that it must follow.
 const SMALL_BYTES_MAX: usize = 64 << 10;
 /// Memory of the small changes in tables without a key: some 40,000 of single rows.
 const SMALL_MEMORY_BYTES: usize = 32 << 20;
@@ -39,7 +39,7 @@ pub struct ReplacedRows {
 }
 
 /// A remembered write batch.
-pub struct Succession {
+pub struct BatchSuccession {
     pub transaction: TransactionId,
     pub batch_number: u32,
     /// The definition that the new versions have.
@@ -61,7 +61,7 @@ pub struct SuccessionLog(Mutex<Entries>);
 
 #[derive(Default)]
 struct Entries {
-    by_key: BTreeMap<SuccessionKey, Arc<Succession>>,
+    by_key: BTreeMap<SuccessionKey, Arc<BatchSuccession>>,
     small: EvictionQueue,
     large: EvictionQueue,
     keyed: EvictionQueue,
@@ -76,7 +76,7 @@ struct EvictionQueue {
 
 impl SuccessionLog {
     /// Remembers a write batch, and evicts the oldest ones of its kind. A repeated batch is remembered once.
-    pub fn remember(&self, write: &ReplicaWrite, succession: &Arc<Succession>) {
+    pub fn remember(&self, write: &ReplicaWrite, succession: &Arc<BatchSuccession>) {
         let bytes = ENTRY_BYTES + succession.rows.bytes();
         let is_small = succession.rows.bytes() <= SMALL_BYTES_MAX;
         let has_key = has_plain_key(&succession.table);
@@ -102,7 +102,7 @@ impl SuccessionLog {
         }
     }
 
-    /// Forgets the changes whose tombstones may be purged, since no snapshot lies before those.
+    /// Forgets the changes whose tombstones may be purged, since no snapshot precedes them.
     pub fn forget_older_than(&self, history: Duration) {
         let Entries { by_key, small, large, keyed } = &mut *self.lock();
         for queue in [small, large, keyed] {
@@ -113,13 +113,13 @@ impl SuccessionLog {
     }
 
     /// The write batches of a tombstone's command.
-    pub fn of_tombstone(&self, chunk: ChunkId, tombstone: &LaterTombstone) -> Vec<Arc<Succession>> {
+    pub fn of_tombstone(&self, chunk: ChunkId, tombstone: &LaterTombstone) -> Vec<Arc<BatchSuccession>> {
         let key = |batch_number| (chunk, tombstone.transaction, tombstone.command, tombstone.snapshot, batch_number);
         self.lock().by_key.range(key(0)..=key(u32::MAX)).map(|(_, succession)| Arc::clone(succession)).collect()
     }
 
     /// The write batches of a transaction, in the order of their commands. Undone ones are among them.
-    pub fn of_transaction(&self, chunk: ChunkId, transaction: TransactionId) -> Vec<Arc<Succession>> {
+    pub fn of_transaction(&self, chunk: ChunkId, transaction: TransactionId) -> Vec<Arc<BatchSuccession>> {
         let first = (chunk, transaction, CommandId(0), Ts(0), 0);
         let last = (chunk, transaction, CommandId(u32::MAX), Ts(u64::MAX), u32::MAX);
         self.lock().by_key.range(first..=last).map(|(_, succession)| Arc::clone(succession)).collect()
@@ -131,7 +131,7 @@ impl SuccessionLog {
 }
 
 impl EvictionQueue {
-    fn evict_oldest(&mut self, by_key: &mut BTreeMap<SuccessionKey, Arc<Succession>>) {
+    fn evict_oldest(&mut self, by_key: &mut BTreeMap<SuccessionKey, Arc<BatchSuccession>>) {
         let (key, _, bytes) = self.entries.pop_front().expect("the queue is not empty");
         self.bytes -= bytes;
         by_key.remove(&key);
@@ -150,7 +150,7 @@ impl ReplacedRows {
     }
 }
 
-impl Succession {
+impl BatchSuccession {
     /// The positions of the old rows that pass a test.
     pub fn positions_of(&self, is_sought: impl Fn(u128) -> bool) -> Vec<u32> {
         let numbered = (0..).zip(&self.rows.old);

@@ -7,7 +7,7 @@ use arrow::array::RecordBatch;
 use arrow::compute::interleave_record_batch;
 use bytes::Bytes;
 use meridian_cluster::row_locks::{has_plain_key, key_share_lock};
-use meridian_engine::successors::{LaterTombstone, RecalledChange, RowHashes, Successor, find_successors};
+use meridian_engine::successors::{LaterTombstone, RecalledChange, RowHashes, RowSuccessor, find_successors};
 use meridian_engine::{ReplicaWrite, Shard};
 use meridian_proto::row_hash::{pack_hashes, unpack_hashes};
 use meridian_proto::rows::{batch_bytes, encode_rows};
@@ -18,7 +18,7 @@ use crate::own_rows::OwnRowCheck;
 use crate::replica_roles::LocalChunk;
 use crate::request::ChunkRef;
 use crate::service::DataServiceState;
-use crate::successions::{NewRows, ReplacedRows, Succession, unfit};
+use crate::successions::{BatchSuccession, NewRows, ReplacedRows, unfit};
 
 /// The new versions that a search has passed.
 #[derive(Default)]
@@ -45,7 +45,7 @@ impl DataServiceState {
         }
 
         // Remembered first: a sharer that comes too late to inherit then finds the change in its search.
-        let succession = Arc::new(Succession {
+        let succession = Arc::new(BatchSuccession {
             transaction: write.transaction,
             batch_number: write.batch_number,
             table: Arc::clone(&local.table),
@@ -107,6 +107,7 @@ impl DataServiceState {
                 None => return Ok(wire::FoundSuccessors { has_gaps: true, ..wire::FoundSuccessors::default() }),
             }
         }
+
         if search.is_for_key_share {
             let newest = successors.newest.iter().map(|successor| successor.hash);
             let mut versions: RowHashes = sought.into_iter().chain(newest).collect();
@@ -117,16 +118,16 @@ impl DataServiceState {
     }
 
     /// The changes of the other transactions that hold locks in the chunk. Some may not have reached the shard yet.
-    fn list_open_successions(&self, chunk: ChunkId, own: TransactionId) -> Vec<Arc<Succession>> {
+    fn list_open_successions(&self, chunk: ChunkId, own: TransactionId) -> Vec<Arc<BatchSuccession>> {
         let others = self.locks.holders_in(chunk).into_iter().filter(|holder| *holder != own);
         others.flat_map(|holder| self.successions.of_transaction(chunk, holder)).collect()
     }
 }
 
-/// Adds the versions that open transactions have made of these. Returns false if one of their changes is forgotten.
+/// Adds the uncommitted successors of `versions`. Returns false if an open transaction's change is forgotten.
 fn add_uncommitted(
     versions: &mut RowHashes,
-    open: &[Arc<Succession>],
+    open: &[Arc<BatchSuccession>],
     tombstones: &[LaterTombstone],
 ) -> Result<bool, Rejection> {
     let mut recalled = HashSet::new();
@@ -150,8 +151,8 @@ fn add_uncommitted(
 }
 
 impl RecalledRows {
-    /// What some write batches have made of the rows with these hashes.
-    fn recall(&mut self, successions: &[Arc<Succession>], hit: &RowHashes) -> Vec<RecalledChange<RowPosition>> {
+    /// Returns the changes that some write batches have made to the rows with these hashes.
+    fn recall(&mut self, successions: &[Arc<BatchSuccession>], hit: &RowHashes) -> Vec<RecalledChange<RowPosition>> {
         let mut changes = Vec::new();
         for succession in successions {
             let positions = succession.positions_of(|old| hit.contains(&old));
@@ -177,7 +178,7 @@ impl RecalledRows {
     /// The rows of some successors; `None` if they are too large, or if the table's schema has changed.
     fn encode(
         &self,
-        successors: &[Successor<RowPosition>],
+        successors: &[RowSuccessor<RowPosition>],
         version: SchemaVersion,
         bytes_max: usize,
     ) -> Result<Option<Bytes>, Rejection> {

@@ -46,12 +46,12 @@ pub struct NodeFacts {
 /// A change that is due. The judge repeats it until the facts show it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SlowVerdict {
-    Slow(NodeId, Lateness),
+    Slow(NodeId, NodeLateness),
     Returns(NodeId),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Lateness {
+pub enum NodeLateness {
     Answers(Duration),
     Syncs(Duration),
 }
@@ -109,7 +109,7 @@ impl SlowNodeJudge {
             let record = self.records.entry(node.id).or_default();
             record.follow(node.is_slow, elapsed, &self.limits);
             let due = if node.is_slow {
-                comparison.is_well(node).then_some(SlowVerdict::Returns(node.id))
+                if comparison.is_well(node) { Some(SlowVerdict::Returns(node.id)) } else { None }
             } else {
                 comparison.lateness(node).map(|lateness| SlowVerdict::Slow(node.id, lateness))
             };
@@ -160,8 +160,8 @@ impl<'a> Comparison<'a> {
         Self { limits, nodes: nodes.iter().map(|node| (node.id, node)).collect(), callers }
     }
 
-    /// How a node is late, unless its own load explains that.
-    fn lateness(&self, node: &NodeFacts) -> Option<Lateness> {
+    /// The node's lateness; `None` if the node is on time, or if its own load explains the delay.
+    fn lateness(&self, node: &NodeFacts) -> Option<NodeLateness> {
         let pace = node.pace.as_ref()?;
         let traffic = pace.disk_bytes_per_second;
         let is_as_loaded =
@@ -173,7 +173,7 @@ impl<'a> Comparison<'a> {
         if let Some(sync) = pace.sync
             && self.exceeds(sync, || upper_median(equals().filter_map(|other| other.sync)))
         {
-            return Some(Lateness::Syncs(sync));
+            return Some(NodeLateness::Syncs(sync));
         }
 
         let is_late = |caller: &NodeFacts, answers: PeerAnswers| {
@@ -186,7 +186,7 @@ impl<'a> Comparison<'a> {
         if times.len() < self.limits.accusers_min || 2 * times.len() <= callers.len() {
             return None;
         }
-        upper_median(times.into_iter()).map(Lateness::Answers)
+        upper_median(times.into_iter()).map(NodeLateness::Answers)
     }
 
     /// Whether a slow node is clearly below the limits. Its load excuses nothing here.
@@ -242,7 +242,7 @@ impl<'a> Comparison<'a> {
     }
 }
 
-impl fmt::Display for Lateness {
+impl fmt::Display for NodeLateness {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Answers(time) => write!(f, "it takes {} ms to answer a call", time.as_millis()),
@@ -255,7 +255,7 @@ fn peers_of(caller: &NodeFacts) -> &[PeerAnswers] {
     caller.pace.as_ref().map_or(&[], |pace| &pace.peers)
 }
 
-/// Of two middle values the greater one, which speaks for the accused node.
+/// The median. Of two middle values it takes the greater one, which speaks for the accused node.
 fn upper_median(times: impl Iterator<Item = Duration>) -> Option<Duration> {
     let mut times: Vec<Duration> = times.collect();
     times.sort_unstable();

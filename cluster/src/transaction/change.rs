@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use arrow::array::{RecordBatch, RecordBatchOptions};
+use arrow::array::RecordBatch;
 use meridian_proto::catalog::Table;
 use meridian_proto::row_hash::{numbers_of_times, pack_hashes, row_hashes};
 use meridian_proto::rows::{batch_bytes, encode_rows};
@@ -118,7 +118,7 @@ impl Transaction {
         self.send_parts(table, parts, stamp, false).await
     }
 
-    /// What the primaries are told about the deleted rows. Those of release 0.3.0 are told nothing (R43).
+    /// Picks the fate that the primaries learn for the deleted rows. A primary of release 0.3.0 learns none (R43).
     pub(super) fn pick_fate(&self, table: &Table, deleted: &RecordBatch, inserted: &RecordBatch) -> wire::RowFate {
         if !self.releases_locks_early() {
             return wire::RowFate::Unspecified;
@@ -251,12 +251,9 @@ impl Transaction {
     ) -> Result<(), Rejection> {
         self.check_failed()?;
         self.core.note_snapshot(stamp.snapshot);
+
         let is_only_chunk = is_all && parts.len() == 1;
-        let options = RecordBatchOptions::new().with_row_count(Some(0));
-        let schema = table.schema.arrow();
-        let columns = schema.fields().iter().map(|field| arrow::array::new_empty_array(field.data_type())).collect();
-        let nothing = RecordBatch::try_new_with_options(schema, columns, &options);
-        let nothing = nothing.map_err(|error| Rejection::Protocol(error.to_string()))?;
+        let nothing = RecordBatch::new_empty(table.schema.arrow());
         let mut writes = Vec::with_capacity(parts.len());
         for (chunk, mut part) in parts {
             let mut rows = part.inserted.unwrap_or_else(|| nothing.clone());
@@ -270,6 +267,7 @@ impl Transaction {
                 writes.push(ChunkWrite { chunk, rows: rows.slice(0, batch_rows), deleted: None });
                 rows = rows.slice(batch_rows, rows.num_rows() - batch_rows);
             }
+
             if is_only_chunk && writes.is_empty() && !self.core.has_writes() && self.relies_only_on(chunk) {
                 self.confirm_old_locks().await?;
                 let header = self.core.only_batch(chunk);
@@ -280,6 +278,7 @@ impl Transaction {
             }
             writes.push(ChunkWrite { chunk, rows, deleted: part.deleted });
         }
+
         if std::mem::take(&mut self.expects_commit) {
             return self.leave_change_to_commit(writes, table.schema.version, stamp).await;
         }
@@ -333,11 +332,13 @@ pub(super) fn add_tombstones(request: &mut wire::WriteRequest, deleted: Option<R
 pub(super) fn deleted_rows(table: &Table, rows: &RecordBatch) -> Result<wire::DeletedRows, Rejection> {
     let hashes = row_hashes(&table.schema.columns, rows.columns(), rows.num_rows())
         .map_err(|error| Rejection::Protocol(error.to_string()))?;
+
     let time = table.hypertable().and_then(|hypertable| table.schema.position_of(hypertable.time_column));
     let times = time.map(|time| numbers_of_times(rows.column(time))).transpose();
     let times = times.map_err(|error| Rejection::Protocol(error.to_string()))?;
     let cover = times.as_ref().map(TimeCover::of).unwrap_or_default();
     let (time_min, time_max) = cover.hull().unzip();
+
     Ok(wire::DeletedRows {
         time_min,
         time_max,

@@ -1,4 +1,5 @@
-//! Releases locks before their transaction ends: those since a savepoint, and those of keys that were left alone (R58).
+//! Releases locks before their transaction ends: after a rollback to a savepoint, and for keys that were left alone
+//! (R58).
 
 use meridian_proto::{ChunkId, Ts, wire};
 

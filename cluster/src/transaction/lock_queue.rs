@@ -12,7 +12,7 @@ use super::{TransactionClient, wire_transaction};
 /// Time after which every node has expired a place in a lock queue by itself.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(1);
 
-/// Each place by its statement's priority and its chunk, with its start.
+/// The kept places. Each has its statement's priority, its chunk and its start.
 #[derive(Default)]
 pub(super) struct LockQueuePlaces(Mutex<Vec<(u64, ChunkId, Instant)>>);
 
@@ -22,7 +22,10 @@ impl LockQueuePlaces {
         kept.retain(|(queued_priority, at, since)| {
             (*queued_priority, *at) != (priority, chunk) && since.elapsed() < FORGOTTEN_AFTER
         });
-        kept.extend((is_kept && priority > 0).then(|| (priority, chunk, Instant::now())));
+
+        if is_kept && priority > 0 {
+            kept.push((priority, chunk, Instant::now()));
+        }
     }
 }
 
@@ -31,7 +34,8 @@ impl TransactionClient {
     pub fn leave_lock_queues(&self, priority: u64) {
         let mut kept = self.inner.queue_places.0.lock().unwrap_or_else(PoisonError::into_inner);
         for (_, chunk, _) in kept.extract_if(.., |(queued_priority, ..)| *queued_priority == priority) {
-            let (inner, asker) = (Arc::clone(&self.inner), self.begin());
+            let inner = Arc::clone(&self.inner);
+            let asker = self.begin();
             let transaction = Some(wire_transaction(asker.id));
             // A request for no locks. If it fails, the place expires by itself.
             let request =

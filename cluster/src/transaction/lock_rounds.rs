@@ -21,7 +21,7 @@ const CALL_CHUNKS_MAX: usize = 512;
 /// Rounds that may lose most of their locks before the other chunks are asked one by one. Each such round takes and
 /// revokes those locks in vain.
 const FUTILE_ROUNDS_MAX: usize = 3;
-/// Chunks from which a further round is worth its revocation, which is a round trip too.
+/// Least number of chunks for a further round. Fewer are not worth the round trip that may revoke their locks.
 const FURTHER_ROUND_CHUNKS_MIN: usize = 8;
 
 pub(super) type ChunkRequest = (ChunkId, wire::LockRequest);
@@ -169,6 +169,7 @@ impl Transaction {
             self.note_granted(*chunk, request, route);
             responses.push(response);
         }
+
         let revocation = |(chunk, request): &ChunkRequest| {
             let nothing = ChunkLockSet { priority: request.ticket, ..ChunkLockSet::default() };
             (*chunk, wire::LockRequest { revokes: true, ..self.lock_request(*chunk, nothing, Ts(0)) })
@@ -181,14 +182,16 @@ impl Transaction {
 }
 
 impl Inner {
-    /// Sends each request once. Returns the answers of those that were granted.
+    /// Sends each request once. Returns the answers to the granted requests.
     pub(super) async fn ask_in_round(&self, requests: &[ChunkRequest], round: u64) -> Vec<Option<Grant>> {
-        let (view, mut by_node) = (self.cluster.catalog.current(), BTreeMap::<NodeId, Vec<_>>::new());
+        let view = self.cluster.catalog.current();
+        let mut by_node = BTreeMap::<NodeId, Vec<_>>::new();
         for (index, (chunk, _)) in requests.iter().enumerate() {
             if let Ok(to) = route(&view, *chunk) {
                 by_node.entry(to.node).or_default().push((index, to));
             }
         }
+
         let calls: Vec<_> = by_node.values().map(|routed| self.ask_node(requests, routed, round)).collect();
         let mut grants = vec![None; requests.len()];
         join_all(calls).await.into_iter().flatten().for_each(|(index, grant)| grants[index] = Some(grant));
@@ -204,7 +207,8 @@ impl Inner {
     ) -> Vec<(usize, Grant)> {
         let mut grants = Vec::with_capacity(routed.len());
         while let Some(&(first, Route { node, .. })) = routed.first() {
-            let (mut locks, mut bytes) = (Vec::new(), 0);
+            let mut locks = Vec::new();
+            let mut bytes = 0;
             for (index, to) in routed.iter().take(CALL_CHUNKS_MAX) {
                 let request = &requests[*index].1;
                 bytes += prost::Message::encoded_len(request);
@@ -218,9 +222,11 @@ impl Inner {
                     ..request.clone()
                 });
             }
+
             let (sent, rest) = routed.split_at(locks.len());
             let call = self.cluster.lock_many(node, wire::LockManyRequest { locks }, RetryBudget::statement().deadline);
             let Ok(answer) = self.cluster.at_primary(node, requests[first].0, call).await else { break };
+
             let granted = sent.iter().zip(answer.responses).filter(|(_, response)| response.is_locked);
             grants.extend(granted.map(|((index, to), response)| (*index, (response, *to))));
             routed = rest;

@@ -171,7 +171,9 @@ impl Transaction {
                 self.held.first_marks.insert(chunk, self.held.mark_count);
             }
             self.inner.open.watch_locks(self.id.sequence.0, chunk, Some(Epoch(route.chunk.epoch)));
-            self.held.relied_on.extend((!request.all).then_some(chunk));
+            if !request.all {
+                self.held.relied_on.insert(chunk);
+            }
         }
         // The request was in flight when the transaction was aborted, so the abort has not released these locks.
         if self.check_locks_kept().is_err() {
@@ -262,7 +264,9 @@ impl Transaction {
 
     /// Makes schema changes wait for this transaction, as if it had write intents in the chunk.
     pub async fn announce(&mut self, chunk: ChunkId, wait: LockWait) -> Result<(), Rejection> {
-        let (had_locks, relied) = (self.has_locks_in(chunk), self.held.relied_on.contains(&chunk));
+        let had_locks = self.has_locks_in(chunk);
+        let relied = self.held.relied_on.contains(&chunk);
+
         // No key has this hash in practice, so only a lock on the whole chunk conflicts.
         self.lock(chunk, ChunkLockSet { shared: vec![0], ..ChunkLockSet::default() }, Ts(0), wait).await?;
         if !had_locks && self.held.chunks.remove(&chunk).is_some() {
@@ -429,7 +433,9 @@ pub(super) fn unlock(inner: &Arc<Inner>, id: TransactionId, held: Option<Acquire
 /// Releases the locks. A node that does not get the message releases them when the gateway's renewals stop.
 pub(super) async fn unlock_now(inner: &Inner, id: TransactionId, held: &AcquiredLocks) {
     let deadline = Instant::now() + super::UNLOCK_AFTER;
-    let (view, mut nodes) = (inner.cluster.catalog.current(), held.nodes.clone());
+    let view = inner.cluster.catalog.current();
+
+    let mut nodes = held.nodes.clone();
     // A request may have followed a failover, taken its locks there, and then failed.
     nodes.extend(held.requested.iter().filter_map(|chunk| view.chunk(*chunk)).map(|chunk| chunk.primary));
     nodes.retain(|node| !is_dead(&view, *node));

@@ -25,7 +25,7 @@ pub struct LaterTombstone {
     pub rows: Arc<DeletedRows>,
 }
 
-/// What a write has made of one row. `R` is the caller's handle for a new version's values.
+/// The change that a write has made to one row. `R` is the caller's handle for a new version's values.
 pub struct RecalledChange<R> {
     pub old: u128,
     /// The hash and the values of the new version; `None` if the row was deleted.
@@ -33,16 +33,16 @@ pub struct RecalledChange<R> {
 }
 
 /// The newest committed version of a replaced row.
-pub struct Successor<R> {
+pub struct RowSuccessor<R> {
     /// Hash of the row as the snapshot saw it.
     pub origin: u128,
     pub hash: u128,
     pub row: R,
 }
 
-/// What has become of some rows. A row that is in no list is unchanged, or lost in a gap.
-pub struct Successors<R> {
-    pub newest: Vec<Successor<R>>,
+/// The fates of some followed rows. A row that is in no list is unchanged, or lost in a gap.
+pub struct RowSuccessors<R> {
+    pub newest: Vec<RowSuccessor<R>>,
     /// The hashes of the deleted rows, as the snapshot saw them.
     pub deleted: Vec<u128>,
     /// Whether the caller could not recall the change of some row.
@@ -64,7 +64,7 @@ pub fn find_successors<R>(
     rows: &[u128],
     tombstones: &[LaterTombstone],
     mut recall: impl FnMut(&LaterTombstone, &RowHashes) -> Vec<RecalledChange<R>>,
-) -> Successors<R> {
+) -> RowSuccessors<R> {
     let mut search = Search::new(rows);
     for tombstone in tombstones.iter().filter(|tombstone| tombstone.commit.is_some()) {
         let hit = search.take_hit_by(tombstone);
@@ -86,7 +86,7 @@ pub fn find_successors<R>(
 struct Search<'a, R> {
     /// The followed rows, by the hashes of their present versions.
     versions: HashMap<u128, Vec<Version<'a, R>>, PrehashedState>,
-    found: Successors<R>,
+    found: RowSuccessors<R>,
 }
 
 impl<'a, R> Search<'a, R> {
@@ -96,7 +96,7 @@ impl<'a, R> Search<'a, R> {
             versions.entry(*row).or_default().push(Version { origin: *row, written: None });
         }
 
-        let found = Successors { newest: Vec::new(), deleted: Vec::new(), has_gaps: false, is_ambiguous: false };
+        let found = RowSuccessors { newest: Vec::new(), deleted: Vec::new(), has_gaps: false, is_ambiguous: false };
         Self { versions, found }
     }
 
@@ -124,7 +124,7 @@ impl<'a, R> Search<'a, R> {
         hit
     }
 
-    /// Goes on with what a tombstone's write has made of some equal rows.
+    /// Follows some equal rows to the versions that a tombstone's write has put in their places.
     fn replace(&mut self, origins: &[u128], changes: Vec<Option<(u128, R)>>, tombstone: &'a LaterTombstone) {
         if changes.is_empty() {
             self.found.has_gaps = true;
@@ -145,11 +145,11 @@ impl<'a, R> Search<'a, R> {
         }
     }
 
-    fn finish(mut self) -> Successors<R> {
+    fn finish(mut self) -> RowSuccessors<R> {
         for (hash, equal) in self.versions {
             for Version { origin, written } in equal {
                 if let Some((_, row)) = written {
-                    self.found.newest.push(Successor { origin, hash, row });
+                    self.found.newest.push(RowSuccessor { origin, hash, row });
                 }
             }
         }

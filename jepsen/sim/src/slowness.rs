@@ -22,7 +22,7 @@ const RETURNS_MAX: usize = 4;
 const NOTICE_S: u64 = 5;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Trouble {
+pub enum ClusterTrouble {
     Nothing,
     SlowLeader,
     /// Only the link between the victim and one other node is slow.
@@ -42,20 +42,20 @@ pub enum Trouble {
     TwoSlowDisks,
 }
 
-pub const TROUBLES: [Trouble; 13] = [
-    Trouble::Nothing,
-    Trouble::SlowLeader,
-    Trouble::OneSlowPair,
-    Trouble::AllSlow,
-    Trouble::BusyProcessor,
-    Trouble::BusyDisk,
-    Trouble::ShortStalls,
-    Trouble::SlowLink,
-    Trouble::SlowDisk,
-    Trouble::Starved,
-    Trouble::NearLimit,
-    Trouble::SlowUnderLoad,
-    Trouble::TwoSlowDisks,
+pub const TROUBLES: [ClusterTrouble; 13] = [
+    ClusterTrouble::Nothing,
+    ClusterTrouble::SlowLeader,
+    ClusterTrouble::OneSlowPair,
+    ClusterTrouble::AllSlow,
+    ClusterTrouble::BusyProcessor,
+    ClusterTrouble::BusyDisk,
+    ClusterTrouble::ShortStalls,
+    ClusterTrouble::SlowLink,
+    ClusterTrouble::SlowDisk,
+    ClusterTrouble::Starved,
+    ClusterTrouble::NearLimit,
+    ClusterTrouble::SlowUnderLoad,
+    ClusterTrouble::TwoSlowDisks,
 ];
 
 /// Parts of R69 that a run can leave out.
@@ -76,7 +76,7 @@ pub enum JudgeBug {
 struct World {
     random: ChaCha8Rng,
     bug: Option<JudgeBug>,
-    trouble: Trouble,
+    trouble: ClusterTrouble,
     /// The leader, then the data nodes. A node's id is its position.
     nodes: Vec<ModelNode>,
     /// Whether the leader has a process of its own, and so counts as a caller.
@@ -97,11 +97,11 @@ struct ModelNode {
 }
 
 /// Runs one seed, and returns its trouble.
-pub fn run(seed: u64, bug: Option<JudgeBug>) -> Result<Trouble, String> {
+pub fn run(seed: u64, bug: Option<JudgeBug>) -> Result<ClusterTrouble, String> {
     let mut world = World::new(seed, bug);
     let mut judge = SlowNodeJudge::new(limits(bug));
     let mut changes = Vec::new();
-    for second in 0..if world.trouble == Trouble::SlowUnderLoad { LONG_RUN_S } else { RUN_S } {
+    for second in 0..if world.trouble == ClusterTrouble::SlowUnderLoad { LONG_RUN_S } else { RUN_S } {
         world.second = second;
         world.slow = match judge.judge(&world.measure(), Duration::from_secs(1)) {
             Some(SlowVerdict::Slow(..)) if world.slow.is_some() => return Err("two nodes are slow".to_owned()),
@@ -135,7 +135,7 @@ impl World {
     fn new(seed: u64, bug: Option<JudgeBug>) -> Self {
         let mut random = ChaCha8Rng::seed_from_u64(seed);
         let trouble = TROUBLES[seed as usize % TROUBLES.len()];
-        let least_count = if trouble == Trouble::TwoSlowDisks { 5 } else { 2 };
+        let least_count = if trouble == ClusterTrouble::TwoSlowDisks { 5 } else { 2 };
         let count = least_count + *[0, 0, 1, 1, 2, 4, 7].choose(&mut random).expect("a number");
         let layouts: [&[&str]; 4] = [&[""], &["a", "b", "c"], &["a", "b", "far"], &["a", "far"]];
         let zones = layouts.choose(&mut random).expect("a layout").iter().copied().cycle();
@@ -157,7 +157,11 @@ impl World {
     /// Lets every node measure once, and returns what the leader then knows.
     fn measure(&mut self) -> Vec<NodeFacts> {
         let data_nodes: Vec<_> = (1..self.nodes.len() as u64).map(NodeId).map(|id| (self.told_zone(id), id)).collect();
-        let callers = data_nodes.iter().map(|(_, id)| *id).chain(self.has_calling_leader.then_some(LEADER));
+        let mut callers: Vec<NodeId> = data_nodes.iter().map(|(_, id)| *id).collect();
+        if self.has_calling_leader {
+            callers.push(LEADER);
+        }
+
         let report = |id: NodeId| {
             let peers = if id == LEADER { data_nodes.clone() } else { pick_called_peers(id, data_nodes.clone()) };
             NodeFacts {
@@ -169,7 +173,7 @@ impl World {
                 pace: Some(self.measure_pace(id, &peers)),
             }
         };
-        callers.map(report).collect()
+        callers.into_iter().map(report).collect()
     }
 
     fn measure_pace(&mut self, id: NodeId, peers: &[(&str, NodeId)]) -> NodePace {
@@ -181,12 +185,12 @@ impl World {
         self.nodes[id.0 as usize].syncs.note(sync);
 
         let node = &self.nodes[id.0 as usize];
-        let has_traffic = self.suffers(id, Trouble::BusyDisk) && self.bug != Some(JudgeBug::TrafficIgnored);
-        let is_busy = self.suffers(id, Trouble::BusyProcessor) || self.bug == Some(JudgeBug::LagAlwaysExcuses);
+        let has_traffic = self.suffers(id, ClusterTrouble::BusyDisk) && self.bug != Some(JudgeBug::TrafficIgnored);
+        let is_busy = self.suffers(id, ClusterTrouble::BusyProcessor) || self.bug == Some(JudgeBug::LagAlwaysExcuses);
         let lag_ms = if self.bug == Some(JudgeBug::OwnLagIgnored) { 0 } else { self.lag_ms(id) };
         NodePace {
             peers: peers.iter().filter_map(|(_, peer)| node.answers.of(*peer)).collect(),
-            sync: node.syncs.median().filter(|_| self.bug != Some(JudgeBug::DisksIgnored)),
+            sync: if self.bug == Some(JudgeBug::DisksIgnored) { None } else { node.syncs.median() },
             disk_bytes_per_second: if has_traffic { 300 << 20 } else { 20 << 20 },
             lag: Duration::from_millis(lag_ms),
             processor_per_second: Duration::from_millis(if is_busy && id == self.victim { 4000 } else { 500 }),
@@ -202,11 +206,11 @@ impl World {
     fn round_trip_ms(&self, caller: NodeId, peer: NodeId) -> u64 {
         let has = |node| caller == node || peer == node;
         let is_slow = match self.trouble {
-            Trouble::SlowLeader => has(LEADER),
-            Trouble::OneSlowPair => has(self.victim) && has(self.other_victim),
-            Trouble::AllSlow => true,
-            Trouble::ShortStalls => has(self.victim) && self.second % 20 < 6,
-            Trouble::SlowLink | Trouble::BusyDisk => has(self.victim),
+            ClusterTrouble::SlowLeader => has(LEADER),
+            ClusterTrouble::OneSlowPair => has(self.victim) && has(self.other_victim),
+            ClusterTrouble::AllSlow => true,
+            ClusterTrouble::ShortStalls => has(self.victim) && self.second % 20 < 6,
+            ClusterTrouble::SlowLink | ClusterTrouble::BusyDisk => has(self.victim),
             _ => false,
         };
 
@@ -222,24 +226,28 @@ impl World {
     }
 
     fn lag_ms(&self, node: NodeId) -> u64 {
-        let lags = self.suffers(node, Trouble::BusyProcessor) || self.suffers(node, Trouble::Starved);
+        let lags = self.suffers(node, ClusterTrouble::BusyProcessor) || self.suffers(node, ClusterTrouble::Starved);
         if lags { self.late_ms() / 2 } else { 0 }
     }
 
     fn sync_ms(&self, node: NodeId) -> u64 {
         let is_troubled = TROUBLE_S.contains(&self.second);
         match self.trouble {
-            Trouble::AllSlow if is_troubled => 400,
-            Trouble::TwoSlowDisks if is_troubled && [self.victim, self.other_victim].contains(&node) => 400,
-            Trouble::SlowDisk | Trouble::BusyDisk if is_troubled && node == self.victim => 400,
-            Trouble::NearLimit if is_troubled && node == self.victim && (30..50).contains(&(self.second % 100)) => 110,
-            Trouble::NearLimit if is_troubled && node == self.victim => 90,
-            Trouble::SlowUnderLoad if node == self.victim && self.slow.is_none() => 400,
+            ClusterTrouble::AllSlow if is_troubled => 400,
+            ClusterTrouble::TwoSlowDisks if is_troubled && [self.victim, self.other_victim].contains(&node) => 400,
+            ClusterTrouble::SlowDisk | ClusterTrouble::BusyDisk if is_troubled && node == self.victim => 400,
+            ClusterTrouble::NearLimit
+                if is_troubled && node == self.victim && (30..50).contains(&(self.second % 100)) =>
+            {
+                110
+            }
+            ClusterTrouble::NearLimit if is_troubled && node == self.victim => 90,
+            ClusterTrouble::SlowUnderLoad if node == self.victim && self.slow.is_none() => 400,
             _ => 2,
         }
     }
 
-    fn suffers(&self, node: NodeId, trouble: Trouble) -> bool {
+    fn suffers(&self, node: NodeId, trouble: ClusterTrouble) -> bool {
         self.trouble == trouble && node == self.victim && TROUBLE_S.contains(&self.second)
     }
 
@@ -252,9 +260,9 @@ impl World {
         // Two data nodes alone cannot tell which of them has the slow link.
         let has_third_caller = self.has_calling_leader || self.nodes.len() > 3;
         let guilty = match self.trouble {
-            Trouble::SlowLink | Trouble::Starved if has_third_caller => vec![self.victim],
-            Trouble::SlowDisk | Trouble::NearLimit | Trouble::SlowUnderLoad => vec![self.victim],
-            Trouble::TwoSlowDisks => vec![self.victim, self.other_victim],
+            ClusterTrouble::SlowLink | ClusterTrouble::Starved if has_third_caller => vec![self.victim],
+            ClusterTrouble::SlowDisk | ClusterTrouble::NearLimit | ClusterTrouble::SlowUnderLoad => vec![self.victim],
+            ClusterTrouble::TwoSlowDisks => vec![self.victim, self.other_victim],
             _ => Vec::new(),
         };
         if changes.iter().filter_map(|(_, node)| *node).any(|node| !guilty.contains(&node)) {
@@ -265,7 +273,7 @@ impl World {
         match changes {
             [] if guilty.is_empty() => Ok(()),
             [] => Err("a slow node is not noticed"),
-            _ if self.trouble == Trouble::SlowUnderLoad && changes.len() <= 1 + 2 * RETURNS_MAX => Ok(()),
+            _ if self.trouble == ClusterTrouble::SlowUnderLoad && changes.len() <= 1 + 2 * RETURNS_MAX => Ok(()),
             [_, _, _, ..] => Err("a node goes in and out"),
             [(noticed, _), ..] if !is_after(*noticed, TROUBLE_S.start + 10) => Err("the verdict has the wrong time"),
             [_, (returned, _)] if is_after(*returned, TROUBLE_S.end + 60) => Ok(()),

@@ -2,8 +2,8 @@
 //! dashboard repeats the same queries with other times and hosts, and an application the same writes with other values.
 //!
 //! An entry is found by the shape of the text and by a key, which has the other constants and the session's settings
-//! that the entry depends on. Its `Dependencies` decide whether it is still valid. A statement gets its entries when it
-//! recurs. A failure within the cache is not an error: the statement then runs without it.
+//! that the entry depends on. Its `EntryDependencies` decide whether it is still valid. A statement gets its entries
+//! when it recurs. A failure within the cache is not an error: the statement then runs without it.
 
 mod dependencies;
 mod slot;
@@ -28,7 +28,7 @@ use meridian_planner_syntax::statements::writes::WriteSyntax;
 use meridian_planner_write::executors::GenericWrite;
 use meridian_proto::SqlType;
 
-use self::dependencies::Dependencies;
+use self::dependencies::EntryDependencies;
 pub(crate) use self::slot::CacheAnswer;
 use self::slot::{EntryHead, Slot};
 pub(crate) use self::store::StatementDescription;
@@ -130,7 +130,8 @@ impl PlanCache {
         let shape = &*request.shape();
         let Some(variant) = key_of_values(&parameters, request) else { return };
 
-        let head = EntryHead::new(Dependencies::on_tables(template.tables()), variant.len() + template.size_bytes());
+        let head =
+            EntryHead::new(EntryDependencies::on_tables(template.tables()), variant.len() + template.size_bytes());
         self.write().add(shape, head, &request.catalog.view, |known, head| {
             if known.parameters.as_ref() != Some(&parameters) {
                 known.forget_plans();
@@ -166,7 +167,7 @@ impl PlanCache {
         let Some(model) = syntax.model() else { return };
 
         let text_bytes = syntax.fingerprint().map_or(0, |whole| whole.text().len());
-        let head = EntryHead::new(Dependencies::default(), shape.len() * TREE_BYTES_PER_BYTE + text_bytes);
+        let head = EntryHead::new(EntryDependencies::default(), shape.len() * TREE_BYTES_PER_BYTE + text_bytes);
         self.write().change(shape, head.bytes, |known| known.syntax.insert(database.into(), head, Arc::new(model)));
     }
 
@@ -187,7 +188,7 @@ impl PlanCache {
         write: Option<Arc<GenericWrite>>,
         bytes: usize,
     ) {
-        let head = EntryHead::new(Dependencies::on_all_definitions(catalog), key.variant.len() + bytes);
+        let head = EntryHead::new(EntryDependencies::on_all_definitions(catalog), key.variant.len() + bytes);
         self.write().add(key.shape, head, &catalog.view, |known, head| known.bindings.insert(key.variant, head, write));
     }
 
@@ -207,7 +208,7 @@ impl PlanCache {
         description: StatementDescription,
     ) {
         let bytes = key.variant.len() + estimate_bytes(&description);
-        let head = EntryHead::new(Dependencies::on_all_definitions(catalog), bytes);
+        let head = EntryHead::new(EntryDependencies::on_all_definitions(catalog), bytes);
         self.write().add(key.shape, head, &catalog.view, |known, head| {
             known.descriptions.insert(key.variant, head, Arc::new(description));
         });
@@ -227,7 +228,7 @@ impl PlanCache {
         tables: &[FoundTable],
         description: StatementDescription,
     ) {
-        let head = EntryHead::new(Dependencies::on_tables(tables), estimate_bytes(&description));
+        let head = EntryHead::new(EntryDependencies::on_tables(tables), estimate_bytes(&description));
         self.write().add(query.fingerprint.shape(), head, &query.catalog.view, |known, mut head| {
             let Some(variant) = query.make_variant(known) else { return };
             head.bytes += variant.len();

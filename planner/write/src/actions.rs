@@ -10,7 +10,7 @@ use crate::catalog::WriteCatalog;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ActionOrder {
     Together,
-    /// Each change is stored before the BEFORE triggers of the next row fire, since those read the table.
+    /// Each change is stored before the BEFORE triggers of the next row fire, since these triggers read the table.
     Singly,
 }
 

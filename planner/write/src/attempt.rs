@@ -24,7 +24,7 @@ impl AttemptState {
 
     /// The wait for a row after which the statement gives up its kept locks; `None` without any.
     pub(crate) fn kept_locks_wait(self) -> Option<Duration> {
-        self.has_kept_locks.then(|| brief_wait(self.failed_count))
+        if self.has_kept_locks { Some(brief_wait(self.failed_count)) } else { None }
     }
 }
 

@@ -1,4 +1,4 @@
-//! What the volatile routines of a write can see and do. In PostgreSQL such a routine sees the earlier rows of its
+//! The reads and writes of a write's volatile routines. In PostgreSQL such a routine sees the earlier rows of its
 //! statement, so a write that calls one may have to store its rows one by one.
 
 use meridian_planner_binder::output::OutputQuery;

@@ -1,4 +1,4 @@
-//! What a write needs from its caller, with one trait for each concern. None of them takes a syntax tree.
+//! The services that a write needs from its caller, with one trait for each concern. None of them takes a syntax tree.
 
 mod transaction_host;
 mod observer;

@@ -2,8 +2,8 @@
 
 use std::fmt;
 
-/// Why a write does not take a faster path.
-pub type Reason = &'static str;
+/// The reason why a write does not take a faster path.
+pub type PlanReason = &'static str;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WritePlan {
@@ -21,7 +21,7 @@ pub struct WritePlan {
     pub commit: CommitMode,
 }
 
-/// Where an UPDATE or a DELETE computes its changes.
+/// The place where an UPDATE or a DELETE computes its changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChangeSite {
     /// Each primary changes its own rows, provided that it can run the statement's query.
@@ -31,18 +31,18 @@ pub enum ChangeSite {
         /// Whether the call that reads the row may also lock it.
         locks_in_read: bool,
     },
-    Gateway(Reason),
+    Gateway(PlanReason),
 }
 
-/// Which rows are checked and sent together.
+/// The groups in which rows are checked and sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RowGrouping {
     /// The rows wait in the transaction's insert buffer, with those of the INSERTs that follow.
     Buffered(BufferIntake),
     /// The statement sends each batch when it is complete.
-    Streamed(Reason),
+    Streamed(PlanReason),
     /// The statement collects all its rows first.
-    Whole(Reason),
+    Whole(PlanReason),
 }
 
 /// The shortcuts by which later executions may add rows to an insert buffer.
@@ -67,7 +67,7 @@ pub enum RowOrder {
 /// The work that is repeated for each row of [`RowOrder::Singly`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RowByRow {
-    pub reason: Reason,
+    pub reason: PlanReason,
     /// Whether defaults, checks and DO UPDATE are compiled anew, since a compiled function reads one snapshot.
     pub recompiles: bool,
     /// Whether defaults and checks need the transaction.
@@ -86,10 +86,10 @@ pub enum KeyCheck {
     /// other check after all if a key is taken, a second batch follows, or a function has opened a transaction.
     InWrite,
     /// The keys are locked and searched before the rows are sent (R21).
-    WithLocks(Reason),
+    WithLocks(PlanReason),
 }
 
-/// How the stored rows with the keys of new rows are found.
+/// The way to find the stored rows that have the keys of new rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeySearch {
     /// The shards search in the call that locks the keys (R46), unless a data node of release 0.2.0 is left.
@@ -103,7 +103,7 @@ pub enum KeySearch {
 pub enum ForeignKeyCheck {
     None,
     WithRows,
-    AtEnd(Reason),
+    AtEnd(PlanReason),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -111,9 +111,9 @@ pub enum CommitMode {
     /// Like [`Self::WithLastWrite`], for an insert that reads nothing. It needs only one timestamp (R63).
     Blind,
     /// The write is its whole transaction, and its last batch carries the commit.
-    WithLastWrite(Reason),
+    WithLastWrite(PlanReason),
     /// All rows become write intents, and the statement's end commits them.
-    AfterStatement(Reason),
+    AfterStatement(PlanReason),
     /// The rows are committed with the open transaction.
     WithTransaction,
 }
@@ -121,14 +121,14 @@ pub enum CommitMode {
 impl WritePlan {
     /// The plan of an UPDATE or a DELETE whose query has turned out not to suit the data nodes.
     #[must_use]
-    pub fn at_gateway(self, reason: Reason) -> Self {
+    pub fn at_gateway(self, reason: PlanReason) -> Self {
         assert_eq!(self.change_site, Some(ChangeSite::DataNodes), "only a pushed change can fall back");
         Self { change_site: Some(ChangeSite::Gateway(reason)), ..self }
     }
 
     /// Why the changed rows pass through the gateway; `None` if they stay on their data nodes, or no row is changed.
     #[must_use]
-    pub fn pushdown_blocker(&self) -> Option<Reason> {
+    pub fn pushdown_blocker(&self) -> Option<PlanReason> {
         match self.change_site? {
             ChangeSite::DataNodes => None,
             ChangeSite::SingleRow { .. } => Some("the row is read by its key"),

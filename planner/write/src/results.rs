@@ -99,7 +99,7 @@ fn find_effects(rows: &OutputQuery, catalog: &dyn WriteCatalog) -> Vec<RoutineEf
 fn find_accesses(rows: &OutputQuery, catalog: &dyn WriteCatalog) -> Vec<StateAccess> {
     let mut accesses = StateAccess::all_within(&rows.query);
 
-    // Routines are volatile by default, so only those count that are known to act.
+    // Routines are volatile by default, so a routine counts only if it is known to act.
     if find_effects(rows, catalog).iter().all(|effects| *effects == RoutineEffects::None) {
         accesses.retain(|access| *access != StateAccess::Anything);
     }

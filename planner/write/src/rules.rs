@@ -2,7 +2,7 @@
 //! becomes the reason. They allocate nothing and look nothing up, so each execution of a statement can afford them.
 
 use crate::plan::{
-    BufferIntake, ChangeSite, CommitMode, ForeignKeyCheck, KeyCheck, KeySearch, Reason, RowByRow, RowGrouping,
+    BufferIntake, ChangeSite, CommitMode, ForeignKeyCheck, KeyCheck, KeySearch, PlanReason, RowByRow, RowGrouping,
     RowOrder, WritePlan,
 };
 use crate::properties::{
@@ -16,15 +16,15 @@ pub const VALUES_BATCH_ROWS: usize = 65_536;
 /// Most rows of a buffered INSERT. A longer one is a batch by itself.
 pub const BUFFERED_ROWS_MAX: usize = 4096;
 
-const GENERAL_PATH: Reason = "meridian.enable_write_fast_paths is off";
-const SEVERAL_PARTS: Reason = "the statement has several parts";
-const TRIGGERS: Reason = "the statement may fire triggers";
-const COMPUTED_KEY: Reason = "a key has an expression or a condition";
-const FOREIGN_KEY: Reason = "the table has a foreign key";
-const REFERENCED: Reason = "a foreign key refers to the table";
-const SETS_KEY: Reason = "a column of a key or foreign key is set";
-const SINGLE_ROWS: Reason = "rows are stored one by one";
-const MERGE: Reason = "MERGE has several actions";
+const GENERAL_PATH: PlanReason = "meridian.enable_write_fast_paths is off";
+const SEVERAL_PARTS: PlanReason = "the statement has several parts";
+const TRIGGERS: PlanReason = "the statement may fire triggers";
+const COMPUTED_KEY: PlanReason = "a key has an expression or a condition";
+const FOREIGN_KEY: PlanReason = "the table has a foreign key";
+const REFERENCED: PlanReason = "a foreign key refers to the table";
+const SETS_KEY: PlanReason = "a column of a key or foreign key is set";
+const SINGLE_ROWS: PlanReason = "rows are stored one by one";
+const MERGE: PlanReason = "MERGE has several actions";
 
 /// Decides how a write runs.
 #[must_use]
@@ -121,7 +121,7 @@ fn pick_insert_key_check(
     write: &WriteProperties,
     insert: &InsertProperties,
     state: &TransactionState,
-    late_commit: Option<Reason>,
+    late_commit: Option<PlanReason>,
 ) -> KeyCheck {
     if write.table.keys == TableKeys::None {
         return KeyCheck::None;
@@ -143,8 +143,8 @@ fn pick_insert_key_check(
     blocker.map_or(KeyCheck::InWrite, KeyCheck::WithLocks)
 }
 
-/// Why an insert is not blind; `None` if it reads nothing.
-fn find_read(write: &WriteProperties, insert: &InsertProperties, key_check: KeyCheck) -> Option<Reason> {
+/// Finds the reason why an insert is not blind; `None` if it reads nothing.
+fn find_read(write: &WriteProperties, insert: &InsertProperties, key_check: KeyCheck) -> Option<PlanReason> {
     first_reason([
         (write.source == RowSource::Query, "the rows come from a query"),
         (insert.conflict != ConflictAction::Reject, "a new row may meet a stored one"),
@@ -155,14 +155,14 @@ fn find_read(write: &WriteProperties, insert: &InsertProperties, key_check: KeyC
     ])
 }
 
-/// Why an INSERT cannot share its snapshot and its compiled defaults with other executions. A routine or a query would
-/// miss their rows.
+/// Finds the reason why an INSERT cannot share its snapshot and its compiled defaults with other executions. A routine
+/// or a query would miss their rows.
 fn find_sharing_blocker(
     write: &WriteProperties,
     insert: &InsertProperties,
     state: &TransactionState,
     row_order: RowOrder,
-) -> Option<Reason> {
+) -> Option<PlanReason> {
     let is_plain = match write.source {
         RowSource::Values { is_plain, .. } => is_plain,
         RowSource::Query | RowSource::Key => return Some("the rows come from a query"),
@@ -182,8 +182,12 @@ fn find_sharing_blocker(
     ])
 }
 
-/// Why the rows of an INSERT that could share its snapshot do not wait for later ones.
-fn find_buffer_blocker(write: &WriteProperties, insert: &InsertProperties, state: &TransactionState) -> Option<Reason> {
+/// Finds the reason why the rows of an INSERT that could share its snapshot do not wait for later ones.
+fn find_buffer_blocker(
+    write: &WriteProperties,
+    insert: &InsertProperties,
+    state: &TransactionState,
+) -> Option<PlanReason> {
     let is_long = matches!(write.source, RowSource::Values { row_count, .. } if row_count > BUFFERED_ROWS_MAX);
 
     // Only rows that travel with others or with the commit gain by waiting (R49). Others meet their nodes' errors now.
@@ -272,13 +276,13 @@ fn plan_change(write: &WriteProperties, change: &ChangeProperties, state: &Trans
     }
 }
 
-/// Why the gateway needs the rows of an UPDATE or a DELETE, whatever its query is.
+/// Finds the reason why the gateway needs the rows of an UPDATE or a DELETE, whatever its query is.
 fn find_pushdown_blocker(
     write: &WriteProperties,
     change: &ChangeProperties,
     state: &TransactionState,
     row_order: RowOrder,
-) -> Option<Reason> {
+) -> Option<PlanReason> {
     let pushdown = &state.pushdown;
     let is_involved = pushdown.is_watched_by_caller || row_order != RowOrder::Together;
     first_reason([
@@ -331,8 +335,8 @@ fn may_free_own_keys(state: &TransactionState, row_order: RowOrder) -> bool {
     state.fires_triggers || state.checker_calls_write || matches!(row_order, RowOrder::Singly(_))
 }
 
-/// Why each row must be stored before the next one is computed.
-fn find_order_dependence(write: &WriteProperties, state: &TransactionState) -> Option<Reason> {
+/// Finds the reason why each row must be stored before the next one is computed.
+fn find_order_dependence(write: &WriteProperties, state: &TransactionState) -> Option<PlanReason> {
     let calls = &write.calls;
     let has_earlier_rows = !write.source.has_one_row();
     first_reason([
@@ -343,7 +347,7 @@ fn find_order_dependence(write: &WriteProperties, state: &TransactionState) -> O
     ])
 }
 
-fn plan_row_by_row(write: &WriteProperties, reason: Reason) -> RowByRow {
+fn plan_row_by_row(write: &WriteProperties, reason: PlanReason) -> RowByRow {
     RowByRow {
         reason,
         recompiles: write.calls.expressions_read,
@@ -354,7 +358,11 @@ fn plan_row_by_row(write: &WriteProperties, reason: Reason) -> RowByRow {
 }
 
 /// Foreign keys wait for the statement's end if anything can come between a row and its check.
-fn pick_foreign_key_time(own_reason: Option<Reason>, state: &TransactionState, row_order: RowOrder) -> ForeignKeyCheck {
+fn pick_foreign_key_time(
+    own_reason: Option<PlanReason>,
+    state: &TransactionState,
+    row_order: RowOrder,
+) -> ForeignKeyCheck {
     let reason = own_reason.or(first_reason([
         (state.fires_triggers, TRIGGERS),
         (matches!(row_order, RowOrder::Singly(_)), SINGLE_ROWS),
@@ -364,8 +372,12 @@ fn pick_foreign_key_time(own_reason: Option<Reason>, state: &TransactionState, r
     reason.map_or(ForeignKeyCheck::WithRows, ForeignKeyCheck::AtEnd)
 }
 
-/// Why the last batch could not carry the commit, even if the statement is its whole transaction.
-fn find_late_commit(state: &TransactionState, row_order: RowOrder, foreign_keys: ForeignKeyCheck) -> Option<Reason> {
+/// Finds the reason why the last batch could not carry the commit, even if the statement is its whole transaction.
+fn find_late_commit(
+    state: &TransactionState,
+    row_order: RowOrder,
+    foreign_keys: ForeignKeyCheck,
+) -> Option<PlanReason> {
     first_reason([
         (state.forces_general_path, GENERAL_PATH),
         (state.is_pinned, SEVERAL_PARTS),
@@ -377,7 +389,7 @@ fn find_late_commit(state: &TransactionState, row_order: RowOrder, foreign_keys:
 }
 
 /// `read` tells why the write is not blind.
-fn pick_commit(state: &TransactionState, late_commit: Option<Reason>, read: Option<Reason>) -> CommitMode {
+fn pick_commit(state: &TransactionState, late_commit: Option<PlanReason>, read: Option<PlanReason>) -> CommitMode {
     if state.scope == TransactionScope::Open {
         return CommitMode::WithTransaction;
     }
@@ -387,7 +399,7 @@ fn pick_commit(state: &TransactionState, late_commit: Option<Reason>, read: Opti
     read.map_or(CommitMode::Blind, CommitMode::WithLastWrite)
 }
 
-fn first_reason<const N: usize>(obstacles: [(bool, Reason); N]) -> Option<Reason> {
+fn first_reason<const N: usize>(obstacles: [(bool, PlanReason); N]) -> Option<PlanReason> {
     for (applies, reason) in obstacles {
         if applies {
             return Some(reason);

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use meridian_engine::DeletedRows;
-use meridian_engine::successors::{LaterTombstone, RecalledChange, RowHashes, Successors, find_successors};
+use meridian_engine::successors::{LaterTombstone, RecalledChange, RowHashes, RowSuccessors, find_successors};
 use meridian_proto::{CommandId, TransactionId, Ts};
 
 /// The values of a row. They are few, so that a table without a key soon has equal rows.
@@ -115,7 +115,7 @@ impl Chunk {
         changes.any(|(old, new)| old.id == row.id && new.is_some_and(|new| new.id != old.id))
     }
 
-    pub fn find_successors(&self, rows: &[Row], snapshot: Ts) -> Successors<Row> {
+    pub fn find_successors(&self, rows: &[Row], snapshot: Ts) -> RowSuccessors<Row> {
         let hashes: Vec<u128> = rows.iter().map(|row| row.hash()).collect();
         let tombstones: Vec<_> = self.writes_after(snapshot).map(|write| write.tombstone.clone()).collect();
         find_successors(&hashes, &tombstones, |tombstone, hit| self.recall(tombstone, hit))

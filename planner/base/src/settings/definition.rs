@@ -7,7 +7,7 @@ pub(super) enum SettingType {
     Integer {
         min: i64,
         max: i64,
-        unit: Unit,
+        unit: SettingUnit,
     },
     Real {
         min: f64,
@@ -23,14 +23,14 @@ pub(super) enum SettingType {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) enum Unit {
+pub(super) enum SettingUnit {
     None,
     S,
     Ms,
     KiB,
 }
 
-pub(super) struct Definition {
+pub(super) struct SettingDefinition {
     pub name: &'static str,
     pub default: &'static str,
     pub kind: SettingType,
@@ -40,7 +40,7 @@ pub(super) struct Definition {
     pub about: &'static str,
 }
 
-impl Definition {
+impl SettingDefinition {
     pub fn default(&self) -> &'static str {
         match self.name {
             "meridian.time_zone_rules" => &meridian_proto::zone::ZoneDatabase::get().version,
@@ -53,10 +53,10 @@ pub(super) const INTEGER_MAX: i64 = i32::MAX as i64;
 
 macro_rules! definitions {
     ($($name:literal = $default:literal, $kind:expr, $reported:literal, $about:literal;)*) => {
-        &[$(Definition { name: $name, default: $default, kind: $kind, reported: $reported, about: $about },)*]
+        &[$(SettingDefinition { name: $name, default: $default, kind: $kind, reported: $reported, about: $about },)*]
     };
 }
 
-pub(super) const fn integer(min: i64, max: i64, unit: Unit) -> SettingType {
+pub(super) const fn integer(min: i64, max: i64, unit: SettingUnit) -> SettingType {
     SettingType::Integer { min, max, unit }
 }

@@ -1,8 +1,8 @@
 //! Parameters that monitoring tools read. Each tells a fact about the server, and cannot be changed.
 
-use super::definition::{Definition, SettingType, Unit, integer};
+use super::definition::{SettingDefinition, SettingType, SettingUnit, integer};
 
-pub(super) static FACTS: &[Definition] = definitions! {
+pub(super) static FACTS: &[SettingDefinition] = definitions! {
     "archive_mode" = "off", SettingType::Fixed, false, "Shows that no command archives the WAL.";
     "autovacuum_max_workers" = "0", SettingType::Fixed, false, "Shows that there are no autovacuum processes.";
     "data_checksums" = "on", SettingType::Fixed, false, "Shows that all stored data has checksums.";
@@ -20,5 +20,5 @@ pub(super) static FACTS: &[Definition] = definitions! {
     "track_counts" = "on", SettingType::Fixed, false, "Shows that rows and transactions are counted.";
     "track_functions" = "none", SettingType::Fixed, false, "Shows that calls of functions are not counted.";
     "track_io_timing" = "off", SettingType::Fixed, false, "Shows that the I/O of statements is not timed.";
-    "log_min_duration_sample" = "-1", integer(-1, -1, Unit::Ms), false, "Shows that the log samples no statements.";
+    "log_min_duration_sample" = "-1", integer(-1, -1, SettingUnit::Ms), false, "Shows that the log samples no statements.";
 };

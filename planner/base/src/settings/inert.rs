@@ -1,8 +1,8 @@
 //! Parameters that exist only because clients set them. None changes a result, and `pg_settings` says so of each.
 
-use super::definition::{Definition, INTEGER_MAX, SettingType, Unit, integer};
+use super::definition::{INTEGER_MAX, SettingDefinition, SettingType, SettingUnit, integer};
 
-pub(super) static INERT: &[Definition] = definitions! {
+pub(super) static INERT: &[SettingDefinition] = definitions! {
     "backtrace_functions" = "", SettingType::Text, false, "PostgreSQL's C functions whose errors get a stack trace.";
     "constraint_exclusion" = "partition", SettingType::Enum(&["partition", "on", "off"]), false,
         "PostgreSQL's pruning by CHECK constraints; chunks are always pruned.";
@@ -14,7 +14,7 @@ pub(super) static INERT: &[Definition] = definitions! {
         "Weight of a row in PostgreSQL's cost model.";
     "cursor_tuple_fraction" = "0.1", SettingType::Real { min: 0.0, max: 1.0 }, false,
         "Share of a cursor's result that PostgreSQL optimizes for.";
-    "default_statistics_target" = "100", integer(1, 10_000, Unit::None), false,
+    "default_statistics_target" = "100", integer(1, 10_000, SettingUnit::None), false,
         "Detail of the column statistics that PostgreSQL's ANALYZE collects.";
     "default_tablespace" = "", SettingType::Text, false,
         "Where PostgreSQL would store a new table; the meta group places chunks.";
@@ -24,9 +24,9 @@ pub(super) static INERT: &[Definition] = definitions! {
         "Codec for PostgreSQL's oversized values; segments choose their own.";
     "default_transaction_deferrable" = "off", SettingType::Bool, false,
         "DEFERRABLE for new transactions, which matters only for SERIALIZABLE.";
-    "effective_cache_size" = "4194304", integer(1, INTEGER_MAX, Unit::None), false,
+    "effective_cache_size" = "4194304", integer(1, INTEGER_MAX, SettingUnit::None), false,
         "Cache size in PostgreSQL's cost model.";
-    "effective_io_concurrency" = "1", integer(0, 1000, Unit::None), false, "Number of requests that the disk can take at a time.";
+    "effective_io_concurrency" = "1", integer(0, 1000, SettingUnit::None), false, "Number of requests that the disk can take at a time.";
     "enable_async_append" = "on", SettingType::Bool, false, "PostgreSQL's planner switch for concurrent foreign scans.";
     "enable_bitmapscan" = "on", SettingType::Bool, false, "PostgreSQL's planner switch for Bitmap Heap Scan.";
     "enable_gathermerge" = "on", SettingType::Bool, false, "PostgreSQL's planner switch for Gather Merge.";
@@ -54,10 +54,10 @@ pub(super) static INERT: &[Definition] = definitions! {
         "A warning that applies only without standard_conforming_strings.";
     "force_parallel_mode" = "off", SettingType::Enum(&["off", "on", "regress"]), false,
         "PostgreSQL's switch for testing parallel plans.";
-    "from_collapse_limit" = "8", integer(1, INTEGER_MAX, Unit::None), false,
+    "from_collapse_limit" = "8", integer(1, INTEGER_MAX, SettingUnit::None), false,
         "Most relations that PostgreSQL merges from subqueries into one join problem.";
     "geqo" = "on", SettingType::Bool, false, "PostgreSQL's randomized search for a join order.";
-    "geqo_threshold" = "12", integer(2, INTEGER_MAX, Unit::None), false,
+    "geqo_threshold" = "12", integer(2, INTEGER_MAX, SettingUnit::None), false,
         "Number of relations from which PostgreSQL uses its randomized join search.";
     "hash_mem_multiplier" = "2", SettingType::Real { min: 1.0, max: 1000.0 }, false,
         "Factor on work_mem for PostgreSQL's hash tables.";
@@ -68,22 +68,22 @@ pub(super) static INERT: &[Definition] = definitions! {
         "Sets the cost from which compiled functions are inlined.";
     "jit_optimize_above_cost" = "500000", SettingType::Real { min: -1.0, max: f64::MAX }, false,
         "Sets the cost from which compiled code is optimized.";
-    "join_collapse_limit" = "8", integer(1, INTEGER_MAX, Unit::None), false,
+    "join_collapse_limit" = "8", integer(1, INTEGER_MAX, SettingUnit::None), false,
         "Most relations whose written join order PostgreSQL changes.";
     "lc_messages" = "C", SettingType::Text, false, "Language of errors; Meridian's are English.";
-    "maintenance_io_concurrency" = "10", integer(0, 1000, Unit::None), false,
+    "maintenance_io_concurrency" = "10", integer(0, 1000, SettingUnit::None), false,
         "Number of requests that maintenance gives the disk at a time.";
-    "maintenance_work_mem" = "65536", integer(1024, INTEGER_MAX, Unit::KiB), false,
+    "maintenance_work_mem" = "65536", integer(1024, INTEGER_MAX, SettingUnit::KiB), false,
         "Memory for PostgreSQL's VACUUM and index builds.";
-    "max_parallel_maintenance_workers" = "2", integer(0, 1024, Unit::None), false,
+    "max_parallel_maintenance_workers" = "2", integer(0, 1024, SettingUnit::None), false,
         "Processes for one index build in PostgreSQL.";
-    "max_parallel_workers" = "8", integer(0, 1024, Unit::None), false,
+    "max_parallel_workers" = "8", integer(0, 1024, SettingUnit::None), false,
         "Processes for all parallel plans in PostgreSQL.";
-    "max_parallel_workers_per_gather" = "2", integer(0, 1024, Unit::None), false,
+    "max_parallel_workers_per_gather" = "2", integer(0, 1024, SettingUnit::None), false,
         "Processes for one parallel plan in PostgreSQL.";
-    "min_parallel_index_scan_size" = "512", integer(0, INTEGER_MAX, Unit::KiB), false,
+    "min_parallel_index_scan_size" = "512", integer(0, INTEGER_MAX, SettingUnit::KiB), false,
         "Sets the size from which an index is scanned in parallel.";
-    "min_parallel_table_scan_size" = "8192", integer(0, INTEGER_MAX, Unit::KiB), false,
+    "min_parallel_table_scan_size" = "8192", integer(0, INTEGER_MAX, SettingUnit::KiB), false,
         "Sets the size from which a table is scanned in parallel.";
     "parallel_leader_participation" = "on", SettingType::Bool, false,
         "Lets the leader of a parallel plan run parts of it.";
@@ -103,12 +103,12 @@ pub(super) static INERT: &[Definition] = definitions! {
         "Lets PostgreSQL's concurrent scans of a table share their reads.";
     "synchronous_commit" = "on", SettingType::Enum(&["on", "off", "local", "remote_write", "remote_apply"]), false,
         "What COMMIT waits for in PostgreSQL; here always for all in-sync replicas.";
-    "temp_buffers" = "1024", integer(100, INTEGER_MAX, Unit::None), false,
+    "temp_buffers" = "1024", integer(100, INTEGER_MAX, SettingUnit::None), false,
         "Cache of a PostgreSQL session for its temporary tables.";
     "temp_tablespaces" = "", SettingType::Text, false, "Where PostgreSQL would store temporary data.";
     "transaction_deferrable" = "off", SettingType::Bool, false, "DEFERRABLE, which only SERIALIZABLE would use.";
     "vacuum_cost_delay" = "0", SettingType::Real { min: 0.0, max: 100.0 }, false, "Pause that throttles PostgreSQL's VACUUM.";
-    "work_mem" = "4096", integer(64, INTEGER_MAX, Unit::KiB), false,
+    "work_mem" = "4096", integer(64, INTEGER_MAX, SettingUnit::KiB), false,
         "Memory for one sort or hash table in PostgreSQL; statements share a pool here.";
     "xmlbinary" = "base64", SettingType::Enum(&["base64", "hex"]), false,
         "Encoding of bytea within XML, which Meridian lacks.";

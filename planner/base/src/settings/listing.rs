@@ -1,6 +1,6 @@
 //! The rows of `pg_settings`.
 
-use super::definition::{Definition, SettingType, Unit};
+use super::definition::{SettingDefinition, SettingType, SettingUnit};
 use super::inert::INERT;
 use super::registry::{BY_NAME, all_definitions};
 use super::{OF_SUPERUSERS, SessionSettings};
@@ -33,7 +33,7 @@ impl SessionSettings {
         listed
     }
 
-    fn list(&self, definition: &Definition) -> SettingRow {
+    fn list(&self, definition: &SettingDefinition) -> SettingRow {
         let key = definition.name.to_ascii_lowercase();
         let at_start = self.start.get(&key).cloned();
         let source = match (self.current.get(&key), &at_start) {
@@ -78,9 +78,9 @@ impl SettingType {
 
     fn unit(self) -> Option<&'static str> {
         match self {
-            Self::Integer { unit: Unit::S, .. } => Some("s"),
-            Self::Integer { unit: Unit::Ms, .. } => Some("ms"),
-            Self::Integer { unit: Unit::KiB, .. } => Some("kB"),
+            Self::Integer { unit: SettingUnit::S, .. } => Some("s"),
+            Self::Integer { unit: SettingUnit::Ms, .. } => Some("ms"),
+            Self::Integer { unit: SettingUnit::KiB, .. } => Some("kB"),
             _ => None,
         }
     }

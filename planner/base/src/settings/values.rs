@@ -3,7 +3,7 @@
 use meridian_pgtypes::{DateStyle, TextEncoding, TimeZone};
 use meridian_proto::sqlstate::{CANT_CHANGE_RUNTIME_PARAM, INVALID_PARAMETER_VALUE, UNDEFINED_OBJECT};
 
-use super::definition::{SettingType, Unit};
+use super::definition::{SettingType, SettingUnit};
 use super::registry::{BY_NAME, IDENTITY};
 use crate::error::SqlError;
 
@@ -99,29 +99,29 @@ pub fn parse_bool(text: &str) -> Option<bool> {
 }
 
 /// Parses an integer with an optional unit. The result is in the parameter's own unit.
-fn parse_integer(text: &str, unit: Unit) -> Option<i64> {
+fn parse_integer(text: &str, unit: SettingUnit) -> Option<i64> {
     let text = text.trim();
     let digits = text.find(|c: char| !(c.is_ascii_digit() || c == '-' || c == '+' || c == '.')).unwrap_or(text.len());
     let number: f64 = text[..digits].parse().ok()?;
     let factor = match (unit, text[digits..].trim()) {
         (_, "") => 1.0,
-        (Unit::S, "us") => 0.000_001,
-        (Unit::S, "ms") => 0.001,
-        (Unit::S, "s") => 1.0,
-        (Unit::S, "min") => 60.0,
-        (Unit::S, "h") => 3600.0,
-        (Unit::S, "d") => 86_400.0,
-        (Unit::Ms, "us") => 0.001,
-        (Unit::Ms, "ms") => 1.0,
-        (Unit::Ms, "s") => 1000.0,
-        (Unit::Ms, "min") => 60_000.0,
-        (Unit::Ms, "h") => 3_600_000.0,
-        (Unit::Ms, "d") => 86_400_000.0,
-        (Unit::KiB, "B") => 1.0 / 1024.0,
-        (Unit::KiB, "kB") => 1.0,
-        (Unit::KiB, "MB") => 1024.0,
-        (Unit::KiB, "GB") => 1_048_576.0,
-        (Unit::KiB, "TB") => 1_073_741_824.0,
+        (SettingUnit::S, "us") => 0.000_001,
+        (SettingUnit::S, "ms") => 0.001,
+        (SettingUnit::S, "s") => 1.0,
+        (SettingUnit::S, "min") => 60.0,
+        (SettingUnit::S, "h") => 3600.0,
+        (SettingUnit::S, "d") => 86_400.0,
+        (SettingUnit::Ms, "us") => 0.001,
+        (SettingUnit::Ms, "ms") => 1.0,
+        (SettingUnit::Ms, "s") => 1000.0,
+        (SettingUnit::Ms, "min") => 60_000.0,
+        (SettingUnit::Ms, "h") => 3_600_000.0,
+        (SettingUnit::Ms, "d") => 86_400_000.0,
+        (SettingUnit::KiB, "B") => 1.0 / 1024.0,
+        (SettingUnit::KiB, "kB") => 1.0,
+        (SettingUnit::KiB, "MB") => 1024.0,
+        (SettingUnit::KiB, "GB") => 1_048_576.0,
+        (SettingUnit::KiB, "TB") => 1_073_741_824.0,
         _ => return None,
     };
     let value = (number * factor).round();
@@ -129,12 +129,12 @@ fn parse_integer(text: &str, unit: Unit) -> Option<i64> {
 }
 
 /// The value in the largest unit that divides it, as PostgreSQL prints it.
-pub(super) fn show_integer(raw: &str, unit: Unit) -> String {
+pub(super) fn show_integer(raw: &str, unit: SettingUnit) -> String {
     let units: &[(i64, &str)] = match unit {
-        Unit::None => return raw.to_owned(),
-        Unit::S => &[(86_400, "d"), (3600, "h"), (60, "min"), (1, "s")],
-        Unit::Ms => &[(86_400_000, "d"), (3_600_000, "h"), (60_000, "min"), (1000, "s"), (1, "ms")],
-        Unit::KiB => &[(1_073_741_824, "TB"), (1_048_576, "GB"), (1024, "MB"), (1, "kB")],
+        SettingUnit::None => return raw.to_owned(),
+        SettingUnit::S => &[(86_400, "d"), (3600, "h"), (60, "min"), (1, "s")],
+        SettingUnit::Ms => &[(86_400_000, "d"), (3_600_000, "h"), (60_000, "min"), (1000, "s"), (1, "ms")],
+        SettingUnit::KiB => &[(1_073_741_824, "TB"), (1_048_576, "GB"), (1024, "MB"), (1, "kB")],
     };
     match raw.parse::<i64>() {
         Ok(number) if number > 0 => {

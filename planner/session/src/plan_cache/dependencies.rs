@@ -9,7 +9,7 @@ use meridian_planner_generic::generic_scan::FoundTable;
 
 /// The parts of the catalog that an entry was made from. The default is none.
 #[derive(Default)]
-pub(super) struct Dependencies(Vec<Dependency>);
+pub(super) struct EntryDependencies(Vec<Dependency>);
 
 enum Dependency {
     /// The table that a name means, the privilege to read it, and the policies that apply.
@@ -19,7 +19,7 @@ enum Dependency {
     AllDefinitions(Arc<CatalogView>),
 }
 
-impl Dependencies {
+impl EntryDependencies {
     /// For an entry that was made by a catalog which offers only tables, and has recorded these.
     pub fn on_tables(tables: &[FoundTable]) -> Self {
         Self(tables.iter().cloned().map(Dependency::Table).collect())

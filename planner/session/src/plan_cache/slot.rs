@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 
-use super::dependencies::Dependencies;
+use super::dependencies::EntryDependencies;
 
 /// Estimated size of an entry's place in its map, with its dependencies.
 const ENTRY_BYTES: usize = 256;
@@ -17,7 +17,7 @@ pub(super) struct Slot<T> {
 
 /// The part of an entry that decides whether it is found and kept.
 pub(super) struct EntryHead {
-    pub dependencies: Dependencies,
+    pub dependencies: EntryDependencies,
     pub bytes: usize,
     /// Whether the entry was found since the last eviction.
     is_used: AtomicBool,
@@ -104,7 +104,7 @@ impl<T: Clone> Slot<T> {
 
 impl EntryHead {
     /// `bytes` is the estimated size of the key and the value.
-    pub fn new(dependencies: Dependencies, bytes: usize) -> Self {
+    pub fn new(dependencies: EntryDependencies, bytes: usize) -> Self {
         Self { dependencies, bytes: bytes + ENTRY_BYTES, is_used: AtomicBool::new(false) }
     }
 

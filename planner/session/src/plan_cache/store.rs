@@ -10,7 +10,7 @@ use meridian_planner_syntax::statement::Statement;
 use meridian_planner_write::executors::GenericWrite;
 use meridian_proto::SqlType;
 
-use super::dependencies::Dependencies;
+use super::dependencies::EntryDependencies;
 use super::slot::{EntryHead, Slot};
 
 /// Limit for the estimated size of all entries: some hundred plans, and some thousand writes to narrow tables.
@@ -74,7 +74,7 @@ impl ShapeStore {
 
     /// Changes the entry of a shape, which may be new. The change adds at most `added_bytes`.
     pub fn change(&mut self, shape: &str, added_bytes: usize, change: impl FnOnce(&mut ShapeEntry)) {
-        let head = EntryHead::new(Dependencies::default(), shape.len() + SHAPE_BYTES);
+        let head = EntryHead::new(EntryDependencies::default(), shape.len() + SHAPE_BYTES);
         self.make_room(head.bytes + added_bytes);
 
         let known = self.shapes.entry(shape.into()).or_insert_with(|| {

@@ -90,7 +90,7 @@ pub(crate) struct ConstraintChecker {
     transaction_snapshot: Option<Ts>,
     /// The snapshot of a statement that has just begun, which saves the first search for keys a round to the oracle.
     pub recent_snapshot: Option<StatementSnapshot>,
-    /// How the plan finds the keys of new rows. A scan suits any key.
+    /// The plan's way to find the keys of new rows. A scan suits any key.
     pub key_search: KeySearch,
     /// Whether a search has found a stored row with a new row's key.
     pub has_conflicts: bool,

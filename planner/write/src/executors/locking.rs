@@ -163,7 +163,7 @@ impl WriteExecutor<'_> {
         let locked = self.lock_result_rows(query, &read.rows, &mut read.seen_at, snapshot, context).await?;
         let rows = locked.map_err(not_available)?;
 
-        // Later rows must take the places of those that have dropped out.
+        // Later rows must take the places of the rows that have dropped out.
         let is_limited = query.rows.query.limit.is_some() || query.rows.query.offset.is_some();
         if is_limited && rows.num_rows() < read.rows.num_rows() {
             return Err(SqlError::changed_rows());
@@ -316,7 +316,7 @@ impl RowWindow {
         Ok(Self { offset, limit: limit.min(query.rows_max) })
     }
 
-    /// Number of rows to lock. As in PostgreSQL, those before the offset are among them.
+    /// Number of rows to lock. As in PostgreSQL, the rows before the offset are locked too.
     fn end(self) -> usize {
         self.offset.saturating_add(self.limit)
     }

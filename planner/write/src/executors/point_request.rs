@@ -36,7 +36,7 @@ pub struct PointLoad<'a> {
     pub may_skip_rows: bool,
 }
 
-/// How the loads of a request can be written.
+/// The way in which the loads of a request can be written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PointGrouping {
     /// Together, and nothing depends on the snapshot as long as all points are new.

@@ -1,5 +1,5 @@
 //! Lets a statement in READ COMMITTED go on when rows have changed since it read them (R20). It locks their newest
-//! versions, and runs its query over just those. All other tables are still read at the statement's snapshot.
+//! versions, and runs its query over just these versions. All other tables are still read at the statement's snapshot.
 
 use std::borrow::Cow;
 use std::collections::{HashMap, VecDeque};

@@ -1,5 +1,5 @@
 //! Hands out the rows of a write one at a time. A volatile function that reads the written table sees the statement's
-//! earlier rows in PostgreSQL, so its call for a row waits until those are stored.
+//! earlier rows in PostgreSQL, so its call for a row waits until the earlier rows are stored.
 
 use std::sync::Arc;
 

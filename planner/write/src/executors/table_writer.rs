@@ -300,7 +300,7 @@ async fn run_checks(
     Ok(admitted)
 }
 
-/// `updated` has the positions among the `written` rows of those that DO UPDATE has changed.
+/// `updated` has the positions in `written` of the rows that DO UPDATE has changed.
 fn collect_results(
     results: &mut Option<WrittenRows>,
     written: &RecordBatch,

@@ -157,6 +157,7 @@ impl WriteExecutor<'_> {
         if plan.change_site == Some(ChangeSite::SingleRow { locks_in_read: true }) {
             Box::pin(self.read_and_lock(&mut search_plan, &snapshot, cancel)).await?;
         }
+
         let mut search = self.start_search(change, context, search_plan).await?;
         let mut duplicates = self.duplicates_to_count(&search, &mut snapshot);
         let duplicates_memory = search.memory.new_empty();
@@ -164,6 +165,7 @@ impl WriteExecutor<'_> {
         // A single row is locked by its write. Another attempt of its statement evaluates just that row again.
         let is_pinned = self.host.transaction().is_some_and(|open| open.pinned().is_some());
         let locks_first = !is_single || is_pinned || self.host.attempt_state().is_contended();
+
         let read_at = snapshot.ts;
         let mut count = 0;
         let mut outcome = None;
@@ -187,27 +189,35 @@ impl WriteExecutor<'_> {
             let RowChanges { deleted, inserted, returning: written, splits_duplicates, .. } =
                 self.before_change(table, changed, &mut snapshot, context).await?;
             self.check_views(&change.checks, table, &inserted, context).await?;
-            if let Some(cursor) = change.cursor.as_ref().filter(|_| deleted.num_rows() > 0) {
+            if deleted.num_rows() > 0
+                && let Some(cursor) = &change.cursor
+            {
                 self.host.replace_current_row(cursor, table, inserted.clone()).await?;
             }
             if let Some(returning) = &change.returning {
                 outcome = Some(self.evaluate_returning(returning, &written, change.tag(), context).await?);
             }
             count += deleted.num_rows() as u64;
+
             // Unless duplicates are counted from the start, triggers get all rows in one portion.
-            duplicates = duplicates.or_else(|| splits_duplicates.then(DuplicateRows::default));
+            if splits_duplicates && duplicates.is_none() {
+                duplicates = Some(DuplicateRows::default());
+            }
             if let Some(duplicates) = &mut duplicates {
                 duplicates.note_picked(&hashes_of_rows(table, &deleted)?);
                 duplicates_memory.try_resize(duplicates.memory_bytes())?;
             }
             // Duplicates are written before the last tombstones, so that the actions of foreign keys find them.
-            if let Some(duplicates) = duplicates.take_if(|_| search.is_done) {
-                let picked = (count == deleted.num_rows() as u64).then_some(&deleted);
+            if search.is_done
+                && let Some(duplicates) = duplicates.take()
+            {
+                let picked = if count == deleted.num_rows() as u64 { Some(&deleted) } else { None };
                 let mut checker = self.start_statement_checker(snapshot.command, context);
                 let spared = Box::pin(checker.spare_duplicates(table, duplicates, picked, &snapshot)).await;
                 self.keep_writes(checker);
                 spared?;
             }
+
             let is_all = search.is_done && plan.commit.is_with_last_write() && !self.is_in_transaction();
             let mut checker = self.start_statement_checker(snapshot.command, context);
             checker.has_locked_rows = locks_first;
@@ -221,6 +231,7 @@ impl WriteExecutor<'_> {
             self.keep_writes(checker);
             applied?;
         }
+
         self.commit_statement().await?;
         Ok((count, outcome))
     }
@@ -231,10 +242,12 @@ impl WriteExecutor<'_> {
         let follows_spared = search.replaced.as_ref().is_some_and(|replaced| replaced.has_spared);
         // The run for one node can be rolled back alone, so its tombstones need its own command.
         let counts = search.plan.spares_duplicates || follows_spared || self.host.routine_context().is_by_node;
-        (counts && may_have_duplicates(&search.table)).then(|| {
-            snapshot.unseen = snapshot.command;
-            DuplicateRows::default()
-        })
+        if !counts || !may_have_duplicates(&search.table) {
+            return None;
+        }
+
+        snapshot.unseen = snapshot.command;
+        Some(DuplicateRows::default())
     }
 
     /// Starts the query for the rows to change.
@@ -274,7 +287,7 @@ impl WriteExecutor<'_> {
         let (query, spares_duplicates, was_cached) = if let CacheLookup::Found { plan, was_cached, .. } = lookup {
             (plan, false, was_cached)
         } else {
-            let numbered = is_numbered.then(|| change.numbered_rows());
+            let numbered = if is_numbered { Some(change.numbered_rows()) } else { None };
             let plan =
                 planning.optimize(planning.output(numbered.as_ref().unwrap_or(&change.rows), &context.stored)?)?;
             let spares_duplicates =
@@ -364,7 +377,7 @@ impl WriteExecutor<'_> {
             table: Arc::clone(&change.table),
             rows,
             plan: search_plan,
-            seen: change.is_joined.then(HashSet::new),
+            seen: if change.is_joined { Some(HashSet::new()) } else { None },
             is_numbered: change.needs_numbers(),
             replaced: self
                 .host

@@ -122,7 +122,7 @@ impl WriteExecutor<'_> {
         if let BoundOperation::Query(cte) = operation {
             // Without a pinned snapshot, the main operation could not skip the rows that a function has changed.
             let is_exposed = !statement.has_steps() && !matches!(statement.main, BoundOperation::Insert(_));
-            let changed = statement.main.changed_table().filter(|_| is_exposed).map(|table| table.id);
+            let changed = if is_exposed { statement.main.changed_table().map(|table| table.id) } else { None };
             let rows = self.spool_cte(cte, changed, context).await?;
             context.stored.parts.insert(index, rows);
             return Ok(None);

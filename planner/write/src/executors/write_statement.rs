@@ -76,7 +76,7 @@ impl WriteExecutor<'_> {
         context: &WriteContext<'_>,
         snapshot: StatementSnapshot,
     ) -> Result<StatementOutcome, SqlError> {
-        let started = self.host.observer().is_measured().then(Instant::now);
+        let started = if self.host.observer().is_measured() { Some(Instant::now()) } else { None };
         self.begin_operation(operation, context.catalog).await?;
 
         let outcome = match operation {

@@ -158,11 +158,10 @@ fn find_sources(values: &ValuesList, types: &[SqlType], oids: &[u32], maker: &Ro
             (sent, wanted) if sent == wanted => None,
             _ => return None,
         };
-        values.is_plain(0, index, &column.sql_type).then_some(Source {
-            parameter: number - 1,
-            not_null: column.not_null,
-            narrow_bytes,
-        })
+        if !values.is_plain(0, index, &column.sql_type) {
+            return None;
+        }
+        Some(Source { parameter: number - 1, not_null: column.not_null, narrow_bytes })
     };
 
     if values.rows != 1 || values.width == 0 {

@@ -59,7 +59,7 @@ pub struct InsertBuffer {
     size_bytes: usize,
 }
 
-/// How the bytes of an execution's parameters can join the buffer.
+/// The way in which the bytes of an execution's parameters can join the buffer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ByteIntake {
     AtOnce,

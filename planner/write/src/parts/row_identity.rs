@@ -72,7 +72,7 @@ pub(crate) fn identities_of_keys(
     Ok(key_hashes(&parts, nulls_equal, constraint.oid.into())?)
 }
 
-/// The rows whose hashes are in a set, or those whose hashes are not.
+/// Selects either the rows whose hashes are in a set, or all other rows.
 pub(crate) fn select_rows(
     table: &Table,
     rows: &RecordBatch,

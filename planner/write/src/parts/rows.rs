@@ -203,7 +203,7 @@ impl RowMaker {
     /// The position of the time column, if it is a uuid.
     fn uuid_time(&self) -> Option<usize> {
         let position = self.table.schema.position_of(self.table.hypertable()?.time_column)?;
-        (self.types[position] == SqlType::Uuid).then_some(position)
+        if self.types[position] == SqlType::Uuid { Some(position) } else { None }
     }
 
     /// Leaves generated columns and checks to the time after BEFORE triggers, if there are any.

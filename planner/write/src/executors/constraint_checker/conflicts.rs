@@ -433,8 +433,12 @@ fn are_newest(
 fn keys_time_min(probes: &[KeyProbe<'_>], numbers: &UInt32Array) -> Option<i64> {
     let KeyProbe { table, rows, .. } = probes[0];
     let time = table.schema.position_of(table.hypertable()?.time_column)?;
+    if !probes.iter().all(|probe| probe.key.positions.contains(&time)) {
+        return None;
+    }
+
     let times = numbers_of_times(&take(rows.column(time), numbers, None).ok()?).ok()?;
-    min(&times).filter(|_| probes.iter().all(|probe| probe.key.positions.contains(&time)))
+    min(&times)
 }
 
 /// The answers of searches for so many keys; `None` if any is inconclusive.

@@ -74,7 +74,10 @@ pub(super) fn assigned_values(values: &ArrayRef, from: &SqlType, to: &SqlType) -
 /// A number without the zeros after its point, if it is to be read as an integer.
 fn spelled_for<'a>(text: &'a str, to: &SqlType) -> &'a str {
     let is_integer = matches!(to, SqlType::Int2 | SqlType::Int4 | SqlType::Int8);
-    text.split_once('.').filter(|_| is_integer && last_digit(text) <= 0).map_or(text, |(whole, _)| whole)
+    match text.split_once('.') {
+        Some((whole, _)) if is_integer && last_digit(text) <= 0 => whole,
+        _ => text,
+    }
 }
 
 /// The smallest scale that holds a number without rounding: 2 for 1.250, and -2 for 300.

@@ -91,7 +91,7 @@ impl ConstraintChecker {
         Ok(())
     }
 
-    /// Which of the rows have a plain key that another transaction has taken from the table since `snapshot`.
+    /// Finds the rows with a plain key that another transaction has taken from the table since `snapshot`.
     /// With `compares_values`, a row is also lost if its key now belongs to other values.
     async fn find_lost_rows(
         &mut self,
@@ -121,8 +121,8 @@ impl ConstraintChecker {
         Ok(is_lost.into())
     }
 
-    /// Locks rows without a key, and then the later versions that exist already. Those that are written from then on
-    /// inherit the lock.
+    /// Locks rows without a key, and then the later versions that exist already. Versions that are written
+    /// afterwards inherit the lock.
     async fn share_versions(
         &mut self,
         table: &Arc<Table>,
@@ -194,7 +194,7 @@ impl ConstraintChecker {
     }
 }
 
-/// The sought rows that were deleted, and after a wait also those that were replaced.
+/// The sought rows that were deleted. After a wait, replaced rows count too.
 fn find_changed(found: &[wire::FoundSuccessors], has_waited: bool) -> HashSet<u128> {
     let mut changed: HashSet<u128> = found.iter().flat_map(|found| unpack_hashes(&found.deleted)).collect();
     if has_waited {

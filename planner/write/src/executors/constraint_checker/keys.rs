@@ -33,7 +33,7 @@ pub(crate) struct AdmittedRows {
     pub new: RecordBatch,
     /// Inserted and updated rows, in the order in which they were offered.
     pub written: RecordBatch,
-    /// For each offered row, whether it is among those.
+    /// For each offered row, whether it is in `written`.
     pub is_written: Vec<bool>,
     /// Positions in `written` of the rows that DO UPDATE has changed.
     pub updated: Vec<usize>,
@@ -52,7 +52,7 @@ struct Verdict {
     is_new: Vec<bool>,
     /// New rows that update an existing one.
     offered: Vec<u32>,
-    /// For each of those, the key and the row among its holders.
+    /// For each `offered` row, the key and the row among its holders.
     held: Vec<(usize, usize)>,
     /// For each key, the values of the rows that are inserted.
     taken: Vec<KeyHashSet>,
@@ -64,7 +64,10 @@ impl KeyTracker {
     pub fn new(table: &Table, planning: &StatementPlanner) -> Result<Option<Self>, SqlError> {
         let keys = keys_of(table).map(|(constraint, key)| UniqueKey::try_new(table, constraint, key, planning));
         let keys = keys.collect::<Result<Vec<_>, _>>()?;
-        Ok((!keys.is_empty()).then(|| Self { seen: vec![KeyHashSet::default(); keys.len()], keys }))
+        if keys.is_empty() {
+            return Ok(None);
+        }
+        Ok(Some(Self { seen: vec![KeyHashSet::default(); keys.len()], keys }))
     }
 
     /// Whether the statement remembers too many keys, so that its rows must be looked up from now on.
@@ -167,7 +170,7 @@ impl KeyTracker {
         self.keys.iter().zip(hashes).map(|(key, hashes)| KeyProbe { table, key, rows, hashes, needs_rows }).collect()
     }
 
-    /// Notes the keys of updated rows, which must differ from those of the statement's other rows.
+    /// Notes the keys of updated rows, which must differ from the keys of the statement's other rows.
     fn remember(&mut self, table: &Table, rows: &RecordBatch, format: &FormatSettings) -> Result<(), SqlError> {
         for (key, seen) in self.keys.iter().zip(&mut self.seen) {
             let hashes = key.hashes(rows)?;
@@ -208,7 +211,8 @@ impl ConstraintChecker {
             return self.admit_locked(tracker, table, rows, upsert).await;
         };
 
-        let (now, mut is_absent) = (self.new_snapshot().await?, vec![true; rows.num_rows()]);
+        let now = self.new_snapshot().await?;
+        let mut is_absent = vec![true; rows.num_rows()];
         for key in tracker.keys.iter().filter(|key| skipping.arbiters.contains(&key.name)) {
             let hashes = key.hashes(rows)?;
             let there = self.find_at(&now, KeyProbe { table, key, rows, hashes: &hashes, needs_rows: false }).await?;
@@ -327,7 +331,9 @@ impl ConstraintChecker {
         let verdict =
             tracker.judge(hashes, &holders, upsert, |key, row| key.describe_violation(table, rows, row, &format));
         let mut updated = None;
-        if let Some((upsert, snapshot)) = upsert_at.filter(|_| !verdict.held.is_empty()) {
+        if !verdict.held.is_empty()
+            && let Some((upsert, snapshot)) = upsert_at
+        {
             let held = interleave_record_batch(
                 &holders.iter().map(|holders| &holders.rows).collect::<Vec<_>>(),
                 &verdict.held,
@@ -365,11 +371,13 @@ impl ConstraintChecker {
             .filter_map(|(row, passes)| passes.then_some(row))
             .collect();
         tracker.remember(table, &changed, &format)?;
+
         // Such an update keeps its keys and covers the whole batch, so no later search needs its rows.
         if self.precedes_commit && has_locked_rows {
             self.writes.expect_commit();
         }
         Box::pin(self.apply(table, deleted, changed.clone(), snapshot)).await?;
+
         let mut order: BTreeMap<usize, _> = is_new.values().set_indices().map(|row| (row, (0, row))).collect();
         order.extend(chosen.into_iter().enumerate().map(|(at, row)| (verdict.offered[row] as usize, (1, at))));
         let is_written = (0..rows.num_rows()).map(|row| order.contains_key(&row)).collect();

@@ -33,7 +33,7 @@ pub(crate) enum RowLocking {
 pub(crate) struct NewVersions {
     /// The identities of the rows that were changed or deleted.
     pub outdated: KeyHashSet,
-    /// The newest versions of those that were not deleted. They are locked.
+    /// The newest versions of the outdated rows that still exist. These versions are locked.
     pub rows: RecordBatch,
     /// In a table without a key: for the hash of each of these versions, that of its outdated one (R60).
     pub origins: HashMap<u128, u128>,
@@ -66,8 +66,8 @@ impl NewVersions {
         Ok(identities)
     }
 
-    /// Adds the outdated rows to those that the statement has followed in earlier portions. Fails the attempt if one is
-    /// there already: equal rows in different portions would both claim one new version.
+    /// Adds the outdated rows to the rows that the statement has followed in earlier portions. Fails the attempt if one
+    /// is there already: equal rows in different portions would both claim one new version.
     pub(crate) fn note_followed(&self, followed: &mut KeyHashSet) -> Result<(), SqlError> {
         if !followed.is_disjoint(&self.outdated) {
             return Err(SqlError::changed_rows());

@@ -177,7 +177,8 @@ impl PointMerge {
         let fields = RowComparator::try_new(all, &self.fields)?;
         let mut firsts =
             vec![HashMap::with_capacity_and_hasher(all.num_rows(), PrehashedState::default()); hashes.len()];
-        let (mut lasts, mut verdict) = (vec![None; all.num_rows()], Verdict::default());
+        let mut lasts = vec![None; all.num_rows()];
+        let mut verdict = Verdict::default();
         for row in 0..all.num_rows() {
             let known = |key: usize| Some((key, *firsts[key].get(&hashes[key][row]?)?));
             let Some((key, first)) = (0..hashes.len()).find_map(known) else {

@@ -1,5 +1,5 @@
-//! Decides with whose rights a checker evaluates the expressions of a table. They are those of the statement's role,
-//! except in the action of a foreign key. That runs as the owner of the referring table, and cannot leave this role.
+//! Decides with whose rights a checker evaluates the expressions of a table. The statement's role applies, except in
+//! the action of a foreign key. An action runs as the owner of the referring table, and cannot leave this role.
 
 use std::sync::Arc;
 

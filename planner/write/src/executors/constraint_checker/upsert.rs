@@ -65,8 +65,8 @@ impl CompiledUpsert {
         })
     }
 
-    /// A mask of the existing rows that change, those rows, and their new versions. `offered` has the new row for each
-    /// row of `old`.
+    /// Returns a mask of the existing rows that change, their old versions, and their new versions. `offered` has the
+    /// new row for each row of `old`.
     pub(super) async fn apply(
         &self,
         checker: &ConstraintChecker,

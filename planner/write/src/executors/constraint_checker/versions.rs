@@ -146,7 +146,7 @@ impl ConstraintChecker {
         requests: Vec<(ChunkId, ChunkLockSet)>,
         snapshot: &StatementSnapshot,
     ) -> SqlError {
-        // Kept locks may be what a holder waits for, so they are given up if it does not end soon.
+        // A holder may be waiting for the kept locks, so they are given up unless the holder ends soon.
         let wait = shorten(self.wait, brief_wait(u32::MAX)).unwrap_or(self.wait);
         for (chunk, lock) in requests {
             // A request with a priority gives up without any lock once it has waited for a change.

@@ -110,7 +110,8 @@ impl WriteExecutor<'_> {
         })
     }
 
-    /// Prepares the buffer for whole rows. Unlike an error of those rows, an error here has lost earlier ones.
+    /// Prepares the buffer for whole rows. An error here means that earlier rows are lost, unlike an error of the new
+    /// rows.
     pub(super) async fn make_room(&mut self, buffer: &mut InsertBuffer) -> Result<(), SqlError> {
         buffer.complete_decoded()?;
         if buffer.is_full() {

@@ -117,7 +117,7 @@ impl WriteExecutor<'_> {
         }
     }
 
-    /// `results` is `None` if those clauses can wait for the last row.
+    /// `results` is `None` if RETURNING and CHECK OPTION can wait for the last row.
     async fn insert_row(
         &mut self,
         writer: &mut TableWriter,

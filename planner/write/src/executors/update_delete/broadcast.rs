@@ -65,7 +65,8 @@ impl<'a> BroadcastSplit<'a> {
 
         if let Some(leaf) = plan.downcast_ref::<ChunkScanExec>() {
             let is_whole = leaf.projection() == row && row.into_iter().eq(0..leaf.table_schema().fields().len());
-            return (is_whole && matches!(leaf.strategy(), ScanStrategy::Rows)).then(|| Arc::clone(plan));
+            let reads_rows = matches!(leaf.strategy(), ScanStrategy::Rows);
+            return if is_whole && reads_rows { Some(Arc::clone(plan)) } else { None };
         }
 
         let input = match plan.children()[..] {
@@ -160,11 +161,15 @@ impl<'a> Join<'a> {
         }
 
         let Some(join) = plan.downcast_ref::<HashJoinExec>() else {
-            return plan.is::<CrossJoinExec>().then_some(cross);
+            return if plan.is::<CrossJoinExec>() { Some(cross) } else { None };
         };
 
         // NOT IN over rows, or with a correlation, has further rules for NULL.
-        (!join.null_aware || join.on().len() == 1 && join.filter().is_none()).then(|| Self {
+        if join.null_aware && (join.on().len() != 1 || join.filter().is_some()) {
+            return None;
+        }
+
+        Some(Self {
             kind: *join.join_type(),
             on: join.on(),
             filter: join.filter(),
@@ -207,7 +212,7 @@ pub(crate) fn with_sides(fragment: &Plan, sides: Vec<RecordBatch>) -> Result<Opt
         }
         Ok(Transformed::no(node))
     })?;
-    Ok(fits.then_some(filled.data))
+    Ok(if fits { Some(filled.data) } else { None })
 }
 
 /// Keeps the rows that a join of this kind keeps of its left side.

@@ -18,7 +18,7 @@ use crate::parts::table_keys::keys_of;
 use crate::statement_snapshot::StatementSnapshot;
 
 impl WriteExecutor<'_> {
-    /// Returns the rows for the locked versions, and moves `snapshot` to one that sees those. `is_counted`: the
+    /// Returns the rows for the locked versions, and moves `snapshot` forward to see these versions. `is_counted`: the
     /// statement counts equal rows, which needs a single snapshot.
     pub(super) async fn lock_found(
         &mut self,

@@ -35,7 +35,7 @@ use crate::executors::executor::WriteExecutor;
 use crate::executors::write_context::WriteContext;
 use crate::parts::row_identity::identity_positions;
 use crate::parts::unique::KeyHashSet;
-use crate::plan::{ChangeSite, Reason, WritePlan};
+use crate::plan::{ChangeSite, PlanReason, WritePlan};
 use crate::properties::RowSource;
 use crate::state::TransactionState;
 use crate::statement_snapshot::StatementSnapshot;
@@ -59,7 +59,7 @@ pub(super) struct PushedChangePlan {
     /// The queries whose rows are broadcast.
     pub sides: Vec<Arc<dyn ExecutionPlan>>,
     change: wire::RowChange,
-    /// Columns that come back for RETURNING. Those of the rows' identity follow them, to tell the outdated rows.
+    /// Columns that come back for RETURNING. The identity columns follow, and tell which rows are outdated.
     returned: SchemaRef,
     /// Positions of these columns among the written ones.
     returned_positions: Vec<usize>,
@@ -100,18 +100,20 @@ impl WriteExecutor<'_> {
         change: &BoundChange,
         context: &WriteContext<'_>,
         search_plan: &SearchPlan,
-    ) -> Result<Result<PushedChangePlan, Reason>, SqlError> {
+    ) -> Result<Result<PushedChangePlan, PlanReason>, SqlError> {
         let table = &change.table;
         if self.host.routine_context().expects_writes {
             return Ok(Err("a volatile function or a trigger is involved"));
         }
 
         let query = Arc::clone(&search_plan.query);
-        let leaves = self.host.settings().is_on("meridian.enable_leaves");
-        let query = if search_plan.is_ready { query } else { distribute(query, leaves)? };
+        let uses_scan_strategies = self.host.settings().is_on("meridian.enable_leaves");
+        let query = if search_plan.is_ready { query } else { distribute(query, uses_scan_strategies)? };
+
         let mut cut = BroadcastSplit::default();
         let fragment = cut.fragment(&query, (0..table.schema.columns.len()).collect());
-        let Some((mut fragment, scan)) = fragment.zip(cut.scan).filter(|_| cut.sides.len() <= JOINS_MAX) else {
+        let fragment = if cut.sides.len() <= JOINS_MAX { fragment } else { None };
+        let Some((mut fragment, scan)) = fragment.zip(cut.scan) else {
             return Ok(Err(if cut.is_empty { "no chunk has such rows" } else { "data nodes cannot run the query" }));
         };
 
@@ -149,7 +151,7 @@ impl WriteExecutor<'_> {
         &self,
         pushed: &mut PushedChangePlan,
         cancel: &CancellationToken,
-    ) -> Result<Option<Reason>, SqlError> {
+    ) -> Result<Option<PlanReason>, SqlError> {
         if pushed.sides.is_empty() {
             return Ok(None);
         }

@@ -1,5 +1,5 @@
 //! Locks the portions of a pushed-down UPDATE or DELETE. Their primaries leave out the rows that have changed since the
-//! snapshot, and send the identities of those. The gateway changes their newest versions itself (R20).
+//! snapshot, and send only these rows' identities. The gateway itself changes the newest versions (R20).
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -39,7 +39,7 @@ pub(super) struct FollowedRows {
     /// The identities of the rows that the portions lack.
     outdated: KeyHashSet,
     pub shed: ShedRows,
-    /// The change of those of their newest versions that the query still finds.
+    /// The change of the shed rows' newest versions, as far as the query still finds them.
     pub changes: RowChanges,
     /// A snapshot that sees these versions.
     pub seen_at: Ts,
@@ -115,8 +115,8 @@ impl WriteExecutor<'_> {
 }
 
 impl FollowedRows {
-    /// Replaces the outdated rows among those that the data nodes have sent for RETURNING. Their last columns are the
-    /// rows' identity if there is a key, and `positions` are those of all their columns among the written ones.
+    /// Replaces the outdated rows in the data nodes' result for RETURNING. If there is a key, the result's last columns
+    /// are the rows' identity. `positions` locates each column of the result among the written columns.
     pub(super) fn correct_returned(
         &self,
         table: &Table,

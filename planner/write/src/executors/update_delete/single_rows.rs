@@ -31,7 +31,7 @@ impl WriteExecutor<'_> {
         mut snapshot: StatementSnapshot,
     ) -> Result<(u64, Option<StatementOutcome>), SqlError> {
         let table = &change.table;
-        let numbered = change.needs_numbers().then(|| change.numbered_rows());
+        let numbered = if change.needs_numbers() { Some(change.numbered_rows()) } else { None };
         let mut feed = self.start_feed(numbered.as_ref().unwrap_or(&change.rows), Some(table.id), context).await?;
         let mut search = self.search_of(change, search_plan, stream::empty().boxed());
         let mut sequence = match self.duplicates_to_count(&search, &mut snapshot) {
@@ -78,7 +78,9 @@ impl WriteExecutor<'_> {
                 self.evaluate_results(change.into(), &inserted, &written, context).await?;
             } else {
                 self.check_views(&change.checks, table, &inserted, context).await?;
-                returned.extend(change.returning.is_some().then_some(written));
+                if change.returning.is_some() {
+                    returned.push(written);
+                }
             }
             if let Some(cursor) = &change.cursor {
                 self.host.replace_current_row(cursor, table, inserted).await?;

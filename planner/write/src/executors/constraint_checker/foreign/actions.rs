@@ -11,7 +11,7 @@ use meridian_proto::catalog::Table;
 use meridian_proto::constraint::ReferenceAction;
 use meridian_proto::object::TriggerEvent;
 
-use super::reference::Reference;
+use super::reference::ResolvedForeignKey;
 use crate::actions::{ActionOrder, ActionProperties, pick_action_order};
 use crate::executors::constraint_checker::conversion::assigned_values;
 use crate::executors::constraint_checker::tombstones::splits_duplicates;
@@ -34,7 +34,7 @@ impl ConstraintChecker {
         action: ReferenceAction,
         rows: &ChangedRows,
         other: &Arc<Table>,
-        reference: &Reference,
+        reference: &ResolvedForeignKey,
     ) -> Result<(), SqlError> {
         let mut lost = reference.find_lost_keys(rows)?;
         // NO ACTION is content if another row takes over the key.
@@ -63,7 +63,7 @@ impl ConstraintChecker {
         action: ReferenceAction,
         rows: &ChangedRows,
         other: &Arc<Table>,
-        reference: &Reference,
+        reference: &ResolvedForeignKey,
         keys: Vec<ArrayRef>,
         lost: &HashMap<u128, usize>,
     ) -> Result<(), SqlError> {
@@ -108,7 +108,7 @@ impl ConstraintChecker {
         &mut self,
         mode: RowLockMode,
         table: &Arc<Table>,
-        reference: &Reference,
+        reference: &ResolvedForeignKey,
         keys: &[ArrayRef],
     ) -> Result<(LatestSnapshot, RecordBatch), SqlError> {
         for _ in 0..ACTION_READS_MAX {
@@ -166,7 +166,7 @@ impl ConstraintChecker {
         &self,
         action: ReferenceAction,
         table: &Arc<Table>,
-        reference: &Reference,
+        reference: &ResolvedForeignKey,
         referring_rows: &RecordBatch,
         inserted: &RecordBatch,
         lost: &HashMap<u128, usize>,
@@ -199,7 +199,7 @@ impl ConstraintChecker {
     }
 }
 
-/// Fails with 40001 unless each row of the latest state has an equal one of its own among those `seen` by a snapshot.
+/// Fails with 40001 if the latest state has a row that the snapshot has not `seen`. Equal rows are counted.
 fn check_all_seen(table: &Table, latest: &RecordBatch, seen: &RecordBatch) -> Result<(), SqlError> {
     let mut counts = HashMap::<u128, usize>::new();
     for hash in hashes_of_rows(table, seen)? {

@@ -9,7 +9,7 @@ use meridian_planner_base::error::SqlError;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::{Constraint, ReferenceAction};
 
-use super::reference::Reference;
+use super::reference::ResolvedForeignKey;
 use crate::executors::constraint_checker::{ConstraintChecker, concurrent_update};
 use crate::parts::after_events::{AfterEvent, DanglingKeys};
 use crate::parts::unique::KeyHashSet;
@@ -31,7 +31,7 @@ impl ConstraintChecker {
             }
 
             let other = self.catalog.table(foreign.table);
-            let reference = other.as_ref().and_then(|other| Reference::new(table, constraint, foreign, other));
+            let reference = other.as_ref().and_then(|other| ResolvedForeignKey::new(table, constraint, foreign, other));
             let (Some(other), Some(reference)) = (other, reference) else {
                 let message = format!("the table that \"{}\" points to was changed", constraint.name);
                 return Err(SqlError::conflict(message));
@@ -77,7 +77,12 @@ impl ConstraintChecker {
 
     /// Leaves the keys of a deferred foreign key to the commit, unlocked. Otherwise two transactions that add a
     /// referring row and then lock the referenced one would deadlock. Returns false if the keys need a lookup now.
-    fn postpone(&mut self, table: &Table, reference: &Reference, values: &[ArrayRef]) -> Result<bool, SqlError> {
+    fn postpone(
+        &mut self,
+        table: &Table,
+        reference: &ResolvedForeignKey,
+        values: &[ArrayRef],
+    ) -> Result<bool, SqlError> {
         let Some(deferral) = &mut self.deferral else { return Ok(false) };
         if !deferral.may_postpone(reference.oid, reference.timing) {
             return Ok(false);
@@ -98,7 +103,11 @@ impl ConstraintChecker {
         let resolved = self.find_referring_table(keys).and_then(|table| {
             let constraint = table.constraints.iter().find(|constraint| constraint.oid == keys.constraint)?;
             let other = self.catalog.table(constraint.foreign()?.table)?;
-            Some((Reference::new(&table, constraint, constraint.foreign()?, &other)?, Arc::clone(&table), other))
+            Some((
+                ResolvedForeignKey::new(&table, constraint, constraint.foreign()?, &other)?,
+                Arc::clone(&table),
+                other,
+            ))
         });
 
         // The transaction may have dropped the constraint, or changed the type of its columns.
@@ -154,7 +163,7 @@ impl ConstraintChecker {
     async fn check_not_deleted_unseen(
         &self,
         table: &Arc<Table>,
-        reference: &Reference,
+        reference: &ResolvedForeignKey,
         keys: &DanglingKeys,
     ) -> Result<(), SqlError> {
         if keys.was_deleted || self.transaction_snapshot.is_none() {
@@ -171,7 +180,7 @@ impl ConstraintChecker {
         &mut self,
         action: ReferenceAction,
         (table, other): (&Table, &Arc<Table>),
-        reference: &Reference,
+        reference: &ResolvedForeignKey,
         keys: Vec<ArrayRef>,
     ) -> Result<(), SqlError> {
         if action == ReferenceAction::Restrict {

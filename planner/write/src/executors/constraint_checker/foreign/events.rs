@@ -12,7 +12,7 @@ use meridian_proto::object::Trigger;
 use meridian_proto::rows::batch_bytes;
 
 use super::has_references;
-use super::reference::{Reference, action_for};
+use super::reference::{ResolvedForeignKey, action_for};
 use crate::actions::triggers_observe_action;
 use crate::executors::constraint_checker::ConstraintChecker;
 use crate::keys::changes_rows;
@@ -180,13 +180,13 @@ impl ConstraintChecker {
     }
 
     /// The foreign keys that refer to a table, oldest first as PostgreSQL's triggers.
-    fn resolve_references_to(&self, table: &Table) -> Vec<(Arc<Table>, Reference, ForeignKey)> {
+    fn resolve_references_to(&self, table: &Table) -> Vec<(Arc<Table>, ResolvedForeignKey, ForeignKey)> {
         let mut found = if self.enforces(table) { referring(&self.catalog, table.id) } else { Vec::new() };
         found.sort_by_key(|(_, constraint)| constraint.oid);
         let resolved = |(other, constraint): (Arc<Table>, Constraint)| {
             let other = self.catalog.table(other.id)?;
             let foreign = constraint.foreign()?;
-            let reference = Reference::new(&other, &constraint, foreign, table)?;
+            let reference = ResolvedForeignKey::new(&other, &constraint, foreign, table)?;
             Some((other, reference, foreign.clone()))
         };
         found.into_iter().filter_map(resolved).collect()

@@ -12,18 +12,18 @@ use meridian_proto::catalog::Table;
 use meridian_proto::key_hash::as_referenced;
 use meridian_proto::{ChunkId, Ts};
 
-use super::reference::Reference;
+use super::reference::ResolvedForeignKey;
 use crate::executors::constraint_checker::conversion::{equal_values, may_differ_in_padding};
 use crate::executors::constraint_checker::{ConstraintChecker, LatestSnapshot, concurrent_update};
 use crate::parts::unique::KeyHashSet;
 
 impl ConstraintChecker {
-    /// Locks keys of a referenced table, and returns those that it lacks. In REPEATABLE READ, a new row can only refer
-    /// to a key that the snapshot has too.
+    /// Locks keys of a referenced table, and returns the missing keys. In REPEATABLE READ, a new row can only refer to
+    /// a key that the snapshot has too.
     pub(super) async fn find_missing_keys(
         &mut self,
         table: &Arc<Table>,
-        reference: &Reference,
+        reference: &ResolvedForeignKey,
         values: Vec<ArrayRef>,
         was_deleted: bool,
     ) -> Result<Vec<ArrayRef>, SqlError> {
@@ -61,7 +61,7 @@ impl ConstraintChecker {
         &self,
         at: &LatestSnapshot,
         table: &Arc<Table>,
-        reference: &Reference,
+        reference: &ResolvedForeignKey,
         values: &[ArrayRef],
     ) -> Result<KeyHashSet, SqlError> {
         let wanted: KeyHashSet = reference.hashes(values)?.into_iter().flatten().collect();
@@ -92,7 +92,7 @@ impl ConstraintChecker {
         &self,
         now: &LatestSnapshot,
         table: &Arc<Table>,
-        reference: &Reference,
+        reference: &ResolvedForeignKey,
         keys: &[ArrayRef],
         wants_any: bool,
     ) -> Result<RecordBatch, SqlError> {
@@ -122,7 +122,7 @@ impl ConstraintChecker {
     pub(super) async fn find_lasting_referrer(
         &mut self,
         table: &Arc<Table>,
-        reference: &Reference,
+        reference: &ResolvedForeignKey,
         keys: &[ArrayRef],
     ) -> Result<RecordBatch, SqlError> {
         loop {

@@ -19,7 +19,7 @@ use crate::parts::table_keys::MIXED_NULLS;
 use crate::parts::unique::key_text;
 
 /// A foreign key, with its columns in the order of the key that it refers to.
-pub(super) struct Reference {
+pub(super) struct ResolvedForeignKey {
     pub name: String,
     pub oid: u32,
     pub timing: ConstraintTiming,
@@ -37,7 +37,7 @@ pub(super) struct Reference {
     pub set_on_delete: Vec<usize>,
 }
 
-impl Reference {
+impl ResolvedForeignKey {
     pub fn new(table: &Table, constraint: &Constraint, foreign: &ForeignKey, other: &Table) -> Option<Self> {
         let key = other.constraints.iter().find(|key| key.is_key_of(&foreign.columns))?;
         let position = |place: &u32| table.schema.position_of(*constraint.columns.get(*place as usize)?);
