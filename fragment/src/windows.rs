@@ -42,6 +42,10 @@ const GROWING_ROWS: usize = 32;
 /// Rows for which a shard computes moving frames in one step. Each takes about a quarter of a microsecond.
 const FRAME_ROWS: usize = 1024;
 
+/// Ratio of a window's memory to its next batch. DataFusion copies all rows of the frame for each batch, so with
+/// batches of one size a long frame would take quadratic time.
+const HELD_PER_BATCH: usize = 8;
+
 #[must_use]
 pub fn is_window(operator: &dyn ExecutionPlan) -> bool {
     operator.is::<WindowAggExec>() || operator.is::<BoundedWindowAggExec>()
@@ -73,8 +77,17 @@ enum CountedPart {
     Series,
     /// The input of a window, of which the first partitions were taken already.
     Rest(Arc<Rest>),
-    /// The input of a window with a moving frame, which works under the statement's account, and its longest batch.
-    Input(Option<MemoryAccount>, usize),
+    /// The input of a window with a moving frame, which works under the statement's account.
+    Input(Option<MemoryAccount>, InputBatches),
+}
+
+/// The size of the batches that a window with a moving frame takes.
+#[derive(Clone, Debug)]
+enum InputBatches {
+    /// At most so many rows.
+    Limited(usize),
+    /// A share of the memory in the window's account.
+    Growing(MemoryAccount),
 }
 
 struct Rest(Mutex<Option<BoxStream<'static, Result<RecordBatch>>>>);
@@ -91,10 +104,15 @@ impl CountedExec {
     }
 
     fn rows(&self, partition: usize, context: Arc<TaskContext>) -> Result<BoxStream<'static, Result<RecordBatch>>> {
-        if let CountedPart::Input(statement, rows_max) = self.part.clone() {
-            let mut rows = self.operator.execute(partition, context)?;
-            let rows = stream::poll_fn(move |task| charged(statement.as_ref(), || rows.poll_next_unpin(task)));
-            return Ok(rows.map_ok(move |batch| split_batch(batch, rows_max)).try_flatten().boxed());
+        if let CountedPart::Input(statement, batches) = self.part.clone() {
+            let rows = self.operator.execute(partition, context)?;
+            let mut rows = match batches {
+                InputBatches::Limited(rows_max) => {
+                    rows.map_ok(move |batch| split_batch(batch, rows_max)).try_flatten().boxed()
+                }
+                InputBatches::Growing(window) => grow_batches(rows.boxed(), window),
+            };
+            return Ok(stream::poll_fn(move |task| charged(statement.as_ref(), || rows.poll_next_unpin(task))).boxed());
         }
         if let CountedPart::Rest(rest) = &self.part {
             let rows = rest.0.lock().unwrap_or_else(PoisonError::into_inner).take();
@@ -114,24 +132,57 @@ impl CountedExec {
         }
         let functions = bounded.map(BoundedWindowAggExec::window_expr);
         let grows = functions.into_iter().flatten().any(|function| growing_aggregate(function.as_ref()).is_some());
-        let rows_max = match (grows, is_of_series) {
-            (true, _) => GROWING_ROWS,
-            (false, true) => FRAME_ROWS,
-            (false, false) => usize::MAX,
+        let account = MemoryAccount::new(MemoryAccount::current());
+        let batches = match (grows, is_of_series) {
+            (true, _) => InputBatches::Limited(GROWING_ROWS),
+            (false, true) => InputBatches::Limited(FRAME_ROWS),
+            (false, false) => InputBatches::Growing(account.clone()),
         };
-        let input = |input| Self::of(Arc::clone(input), CountedPart::Input(MemoryAccount::current(), rows_max));
+        let input = |input| Self::of(Arc::clone(input), CountedPart::Input(MemoryAccount::current(), batches.clone()));
         let inputs = self.operator.children().into_iter().map(input).collect();
         let window = Arc::clone(&self.operator)
             .replace_children(inputs, ReplaceChildrenOptions::new(ChildrenPropertiesMode::Keep))?;
-        Ok(moving_frames(window.execute(partition, context)?, memory))
+        Ok(moving_frames(window.execute(partition, context)?, account, memory))
     }
+}
+
+/// Joins batches until they are a share of the window's memory. Rows before an error still reach the window.
+fn grow_batches(
+    rows: BoxStream<'static, Result<RecordBatch>>,
+    window: MemoryAccount,
+) -> BoxStream<'static, Result<RecordBatch>> {
+    let next = |(mut rows, window): (stream::Fuse<BoxStream<'static, Result<RecordBatch>>>, MemoryAccount)| async move {
+        let bytes_min = window.bytes().saturating_sub(UNRESERVED_BYTES) / HELD_PER_BATCH;
+        let mut batches = Vec::new();
+        let mut bytes = 0;
+        let mut failure = None;
+        while failure.is_none() && (batches.is_empty() || bytes < bytes_min) {
+            match rows.next().await {
+                Some(Ok(batch)) => {
+                    bytes += batch_bytes(&batch);
+                    batches.push(batch);
+                }
+                Some(Err(error)) => failure = Some(Err(error)),
+                None if batches.is_empty() => return None,
+                None => break,
+            }
+        }
+
+        let joined = match &batches[..] {
+            [] => None,
+            [only] => Some(Ok(only.clone())),
+            [first, ..] => Some(concat_batches(first.schema_ref(), &batches).map_err(Into::into)),
+        };
+        Some((stream::iter(joined.into_iter().chain(failure)), (rows, window)))
+    };
+    stream::unfold((rows.fuse(), window), next).flatten().boxed()
 }
 
 fn moving_frames(
     mut rows: SendableRecordBatchStream,
+    account: MemoryAccount,
     memory: MemoryReservation,
 ) -> BoxStream<'static, Result<RecordBatch>> {
-    let account = MemoryAccount::new(MemoryAccount::current());
     let next = move |task: &mut std::task::Context<'_>| {
         let polled = charged(Some(&account), || rows.poll_next_unpin(task));
         if let Poll::Ready(Some(Ok(batch))) = &polled {

@@ -20,7 +20,7 @@ impl SmallNode {
     async fn start() -> Self {
         let budgets = ["sql.memory=32MiB", "data.memtable=16MiB", "data.scan_memory=16MiB", "data.page_cache=0"];
         let flags: Vec<_> = budgets.into_iter().flat_map(|budget| ["--set", budget]).collect();
-        let node = ServerNode::start_with(&[&flags[..], &["--shards", "1"]].concat());
+        let node = ServerNode::start_without_free_pages(&[&flags[..], &["--shards", "1"]].concat());
         let sql = node.connect().await;
         sql.run("CREATE TABLE small (v int); INSERT INTO small VALUES (1)").await;
         Self { node, sql }

@@ -37,6 +37,8 @@ pub struct ServerNode {
     announced: serde_json::Value,
     child: Option<Child>,
     log: PathBuf,
+    /// Whether the allocator returns free pages to the system at once.
+    returns_free_pages: bool,
     /// Present when the node owns its directory.
     _directory: Option<tempfile::TempDir>,
 }
@@ -48,6 +50,15 @@ impl ServerNode {
     }
 
     pub fn start_with(flags: &[&str]) -> Self {
+        Self::start_single(flags, false)
+    }
+
+    /// A node whose size is its memory in use. Others keep free pages for a second, and so more on a faster machine.
+    pub fn start_without_free_pages(flags: &[&str]) -> Self {
+        Self::start_single(flags, true)
+    }
+
+    fn start_single(flags: &[&str], returns_free_pages: bool) -> Self {
         let directory = tempfile::tempdir().expect("a directory");
         let mut node = Self::new(NodeSpec {
             role: "all",
@@ -57,6 +68,7 @@ impl ServerNode {
             flags: flags.iter().map(|flag| (*flag).to_owned()).collect(),
         });
         node._directory = Some(directory);
+        node.returns_free_pages = returns_free_pages;
         // Plans and memory budgets follow the number of shards, which would otherwise be the machine's.
         if !flags.iter().any(|flag| flag.contains("shards")) {
             node.spec.flags.extend(["--shards", "2"].map(String::from));
@@ -75,6 +87,7 @@ impl ServerNode {
             announced: serde_json::Value::Null,
             child: None,
             log,
+            returns_free_pages: false,
             _directory: None,
         }
     }
@@ -127,6 +140,9 @@ impl ServerNode {
         // Variables rank below flags, so a test can ask for other values. With the default size, each shard would fill
         // over 100 MiB with zeros at its start.
         command.env("MERIDIAN_LOG__FILTER", "info").env("MERIDIAN_DATA__WAL_FILE", "1MiB");
+        if self.returns_free_pages {
+            command.env("_RJEM_MALLOC_CONF", "dirty_decay_ms:0");
+        }
         if !self.spec.join.is_empty() {
             command.args(["--join", &self.spec.join.join(",")]);
         }
