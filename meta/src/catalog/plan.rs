@@ -224,7 +224,7 @@ impl Planner<'_> {
         }
         let mut target = self.pick_target(group, chunk, home, replicas);
         if self.avoids_slow(chunk) && self.slow.is_some_and(|slow| target.contains(&slow)) {
-            self.catalog.replace_slow(group, chunk.slot, &mut target, &chunk.wanted);
+            self.catalog.replace_slow(group, chunk.slot, &mut target, Some(chunk));
 
             // Two stand-ins would otherwise change places with each plan.
             if target.len() == chunk.wanted.len() && target.iter().all(|node| chunk.wanted.contains(node)) {

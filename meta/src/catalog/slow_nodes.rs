@@ -1,11 +1,11 @@
 //! The slow node, and how chunks avoid it (R61). No chunk has fewer replicas or zones for its sake.
 
-use meridian_proto::catalog::{Node, PlacementFlags, PlacementGroup};
+use meridian_proto::catalog::{Chunk, Node, PlacementFlags, PlacementGroup};
 use meridian_proto::replicas::{ReplicaSet, zone_count};
 use meridian_proto::{ChunkId, NodeId, Slot};
 
 use super::Catalog;
-use super::groups::accepts;
+use super::groups::{accepts, stays};
 
 impl Catalog {
     pub(super) fn slow_node(&self) -> Option<NodeId> {
@@ -34,18 +34,23 @@ impl Catalog {
         set.can_spare(slow, |node| self.zone_of(node))
     }
 
-    /// Gives the slow node's place among `nodes` to another node, if one can take it. The `preferred` nodes go first.
-    /// Otherwise the chunks of a slot get the same one.
-    pub(super) fn replace_slow(&self, group: &PlacementGroup, slot: Slot, nodes: &mut [NodeId], preferred: &[NodeId]) {
+    /// Gives the slow node's place among `nodes` to another node, if one can take it. The nodes that an existing
+    /// chunk wants go first. Otherwise the chunks of a slot get the same one.
+    pub(super) fn replace_slow(&self, group: &PlacementGroup, slot: Slot, nodes: &mut [NodeId], chunk: Option<&Chunk>) {
         let Some(place) = nodes.iter().position(|node| self.nodes[node].flags.is_slow) else { return };
         let slow = nodes[place];
         let zones_with = |stand_in: NodeId| {
             zone_count(nodes.iter().map(|node| self.zone_of(if *node == slow { stand_in } else { *node })))
         };
+        // A full or blocked node takes no further chunks, but keeps those that it has.
+        let keeps =
+            |node: &NodeId| chunk.is_some_and(|chunk| chunk.in_sync.contains(node)) && stays(group, &self.nodes[node]);
         let fits = |node: &NodeId| {
-            !nodes.contains(node) && accepts(group, &self.nodes[node]) && zones_with(*node) >= zones_with(slow)
+            let may_hold = accepts(group, &self.nodes[node]) || keeps(node);
+            may_hold && !nodes.contains(node) && zones_with(*node) >= zones_with(slow)
         };
 
+        let preferred: &[NodeId] = chunk.map_or(&[], |chunk| &chunk.wanted);
         let spares = || self.spare_nodes(group, slot).into_iter().find(fits);
         if let Some(stand_in) = preferred.iter().copied().find(fits).or_else(spares) {
             nodes[place] = stand_in;
@@ -63,7 +68,7 @@ impl Catalog {
             ..ReplicaSet::default()
         };
         if !self.can_spare(&set, slow) {
-            self.replace_slow(group, slot, nodes, &[]);
+            self.replace_slow(group, slot, nodes, None);
         }
     }
 

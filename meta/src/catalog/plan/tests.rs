@@ -292,6 +292,19 @@ fn a_slow_node_loses_its_primaries_and_its_written_chunks_until_it_returns() {
 }
 
 #[test]
+fn a_full_stand_in_keeps_its_chunks_from_the_slow_node() {
+    let mut lab = TestCatalog::new(3).with("cpu", 2, 6, 1);
+    lab.mark_slow(A, true);
+    lab.converge();
+    lab.hold_up(&lab.chunk_ids_on(A));
+    assert_eq!(lab.replicas_on(A), 0);
+
+    lab.alter(B, NodeChange::Full(true)).unwrap();
+    lab.converge();
+    assert_eq!(lab.replicas_on(A), 0);
+}
+
+#[test]
 fn new_chunks_avoid_a_slow_node_but_have_all_their_replicas() {
     for (node_count, factor, has_replicas) in [(3, 1, false), (3, 2, false), (2, 2, true), (3, 3, true), (4, 3, true)] {
         let mut lab = TestCatalog::new(node_count);
