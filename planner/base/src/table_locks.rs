@@ -4,12 +4,13 @@
 //! transaction's pending DDL, where all nodes see it. Requests queue by catalog version. A weak one waits for the
 //! strong ones in its node's view. A strong one asks each node, once that node knows it, for earlier weak ones.
 //!
-//! A drop of chunks waits for the holders of ACCESS SHARE, such as a dump. It joins no queue, so writers go on.
+//! A drop of chunks waits for the holders of ACCESS SHARE, such as a dump. It joins no queue, so writers go on. The
+//! CONCURRENTLY forms of the statements on indexes wait for a table's present holders in the same way.
 
 use std::collections::{BTreeSet, HashMap};
 use std::fmt;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -68,6 +69,8 @@ enum Obstacles {
     Queue,
     /// ACCESS SHARE locks of other sessions, with the last ones that each access node has listed.
     Readers(HashMap<NodeId, Vec<TableLock>>),
+    /// The conflicting weak locks that were granted when each access node first answered, as far as they still stand.
+    Holders(HashMap<NodeId, Vec<TableLock>>),
 }
 
 /// A request that only this node knows. Dropping this withdraws the request unless it was granted.
@@ -140,6 +143,24 @@ impl TableLocks {
         self.wait_for(Obstacles::Readers(HashMap::new()), &[entered.1], wait).await
     }
 
+    /// Waits for the end of the weak locks on a table that are granted now and conflict with `mode`, and takes nothing.
+    /// Later requests are neither held up nor waited for.
+    ///
+    /// # Errors
+    /// As [`Self::wait`].
+    pub async fn wait_for_holders(
+        &self,
+        pid: i32,
+        table: TableId,
+        mode: LockMode,
+        wait: LockWait,
+    ) -> Result<LockWaitOutcome, SqlError> {
+        // Other sessions would queue behind a weak request, but they see a strong one only in the catalog.
+        assert!(mode.is_strong());
+        let entered = LocalRequestGuard(self, self.enter(pid, table, mode));
+        self.wait_for(Obstacles::Holders(HashMap::new()), &[entered.1], wait).await
+    }
+
     /// Adds a request that is not granted yet.
     pub fn enter(&self, pid: i32, table: TableId, mode: LockMode) -> TableLock {
         let requested_us = std::time::UNIX_EPOCH.elapsed().map_or(0, |now| now.as_micros() as i64);
@@ -176,6 +197,7 @@ impl TableLocks {
             let outcome = match &mut obstacles {
                 Obstacles::Queue => Box::pin(self.attempt(&view, locks)).await?,
                 Obstacles::Readers(known) => Box::pin(self.look_for_readers(&view, &locks[0], known)).await,
+                Obstacles::Holders(known) => Box::pin(self.look_for_holders(&view, &locks[0], known)).await,
             };
             let LockWait::Within(limits) = wait else { return Ok(outcome) };
             if outcome != LockWaitOutcome::Busy {
@@ -232,8 +254,7 @@ impl TableLocks {
         request: &TableLock,
         known: &mut HashMap<NodeId, Vec<TableLock>>,
     ) -> LockWaitOutcome {
-        let mut nodes = access_nodes(view);
-        nodes.retain(|node| node.state != NodeState::Dead || node.id == self.peers.node);
+        let nodes = self.living_nodes(view);
         known.retain(|id, _| nodes.iter().any(|node| node.id == *id));
 
         // One lost answer must not end a dump of hours, so a silent node keeps its readers until it is dead.
@@ -243,6 +264,46 @@ impl TableLocks {
 
         let readers = known.values().flatten().filter(|lock| lock.mode == LockMode::AccessShare);
         let pids: BTreeSet<i32> = readers.map(|lock| lock.pid).collect();
+        self.note_blockers(request, &pids)
+    }
+
+    async fn look_for_holders(
+        &self,
+        view: &CatalogView,
+        request: &TableLock,
+        known: &mut HashMap<NodeId, Vec<TableLock>>,
+    ) -> LockWaitOutcome {
+        let nodes = self.living_nodes(view);
+        known.retain(|id, _| nodes.iter().any(|node| node.id == *id));
+
+        let tables = [request.table];
+        let answers = join_all(nodes.iter().map(|node| self.requests_on(node, &tables, request))).await;
+        for (node, answer) in nodes.iter().zip(answers) {
+            let Some(mut listed) = answer else { continue };
+
+            // A request that is not granted may be waiting for this very session.
+            listed.retain(|listed| listed.is_granted);
+            let mut held = weak_locks_of_others(listed, request.pid);
+            held.retain(|lock| lock.mode.conflicts(request.mode));
+            if let Some(earlier) = known.get(&node.id) {
+                held.retain(|lock| earlier.contains(lock));
+            }
+            known.insert(node.id, held);
+        }
+
+        let pids: BTreeSet<i32> = known.values().flatten().map(|lock| lock.pid).collect();
+        self.note_blockers(request, &pids)
+    }
+
+    /// The access nodes whose sessions may still hold locks.
+    fn living_nodes(&self, view: &CatalogView) -> Vec<Arc<Node>> {
+        let mut nodes = access_nodes(view);
+        nodes.retain(|node| node.state != NodeState::Dead || node.id == self.peers.node);
+        nodes
+    }
+
+    /// Shows the search for deadlocks whom a request outside of the queue waits for.
+    fn note_blockers(&self, request: &TableLock, pids: &BTreeSet<i32>) -> LockWaitOutcome {
         let mut sessions = self.sessions();
         let entries = sessions.get_mut(&request.pid).and_then(|own| own.by_table.get_mut(&request.table));
         for entry in entries.into_iter().flatten().filter(|entry| entry.lock == *request) {
@@ -270,6 +331,17 @@ impl TableLocks {
 
     /// The weak requests of other sessions on a node that knows `asker`; `None` if the node does not tell.
     async fn weak_locks_on(&self, node: &Node, tables: &[TableId], asker: &TableLock) -> Option<Vec<TableLock>> {
+        let listed = self.requests_on(node, tables, asker).await?;
+        Some(weak_locks_of_others(listed, asker.pid))
+    }
+
+    /// All requests on a node that knows `asker`; `None` if the node does not tell.
+    async fn requests_on(
+        &self,
+        node: &Node,
+        tables: &[TableId],
+        asker: &TableLock,
+    ) -> Option<Vec<wire::ListedTableLock>> {
         let tables = tables.iter().map(|table| table.0).collect();
         let request = wire::ListTableLocksRequest { catalog_version: asker.place.0, tables };
         let listed = match node.state {
@@ -277,9 +349,7 @@ impl TableLocks {
             NodeState::Dead => return None,
             NodeState::Live | NodeState::Draining => self.peers.table_locks(node, request).await,
         };
-        let listed = listed.inspect_err(|error| debug!(%error, "could not list a node's table locks")).ok()?;
-        let locks = listed.into_iter().filter_map(|listed| TableLock::try_from(listed.lock?).ok());
-        Some(locks.filter(|lock| !lock.mode.is_strong() && lock.pid != asker.pid).collect())
+        listed.inspect_err(|error| debug!(%error, "could not list a node's table locks")).ok()
     }
 
     /// The requests on this node, once it knows the catalog version of the question.
@@ -386,6 +456,11 @@ fn blocks_request<'a>(other: &TableLock, wanted: &TableLock, mut held: impl Iter
     order(other) < order(wanted)
         && other.mode.conflicts(wanted.mode)
         && !held.any(|own| own == other || own.mode.conflicts(other.mode))
+}
+
+fn weak_locks_of_others(listed: Vec<wire::ListedTableLock>, pid: i32) -> Vec<TableLock> {
+    let locks = listed.into_iter().filter_map(|listed| TableLock::try_from(listed.lock?).ok());
+    locks.filter(|lock| !lock.mode.is_strong() && lock.pid != pid).collect()
 }
 
 /// Whether a cut has locked a table, or waits to. No user has asked for it, so it counts against no `lock_timeout`.

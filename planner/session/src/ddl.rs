@@ -43,6 +43,7 @@ mod databases;
 mod extensions;
 mod stored_settings;
 mod truncate;
+mod reindex;
 
 use std::sync::Arc;
 
@@ -101,6 +102,7 @@ impl DdlExecutor<'_> {
             Statement::AlterTable(change) => Box::pin(self.alter_table(change, cancel)).await,
             Statement::CreateObject(create) => self.create_object(create, cancel).await,
             Statement::DropObjects(drop) => Box::pin(self.drop_objects(drop, cancel)).await,
+            Statement::Reindex(reindex) => Box::pin(self.reindex(reindex, cancel)).await,
             Statement::Role(role) => self.change_roles(role, cancel).await,
             Statement::CreateExtension { name, if_not_exists, schema } => {
                 Box::pin(self.create_extension(name, *if_not_exists, schema.as_deref(), cancel)).await

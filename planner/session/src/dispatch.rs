@@ -56,6 +56,7 @@ impl Session {
             | Statement::AlterTable(_)
             | Statement::CreateObject(_)
             | Statement::DropObjects(_)
+            | Statement::Reindex(_)
             | Statement::Role(_)
             | Statement::CreateExtension { .. }
             | Statement::DropExtensions { .. }

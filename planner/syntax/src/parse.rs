@@ -367,13 +367,14 @@ fn create_object(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
 /// Parses `DROP VIEW [IF EXISTS] a, b [CASCADE]` and similar statements.
 fn drop_objects(cursor: &mut TokenCursor, kind: SchemaObjectKind) -> Result<Statement, SqlError> {
     cursor.skip(2);
-    ignore(&[(cursor.eat_word("concurrently") && kind != SchemaObjectKind::Index, "CONCURRENTLY")]);
+    let is_concurrent = cursor.eat_word("concurrently");
+    ignore(&[(is_concurrent && kind != SchemaObjectKind::Index, "CONCURRENTLY")]);
     let if_exists = cursor.eat_words(&["if", "exists"]);
     let names = names(cursor)?;
     let cascade = cursor.eat_word("cascade");
     let _ = cascade && !is_legacy() || cursor.eat_word("restrict");
     cursor.expect_end()?;
-    Ok(Statement::DropObjects(DropObjects { kind, names, if_exists, cascade }.into()))
+    Ok(Statement::DropObjects(DropObjects { kind, names, if_exists, cascade, is_concurrent }.into()))
 }
 
 fn names(cursor: &mut TokenCursor) -> Result<Vec<QualifiedName>, SqlError> {

@@ -159,6 +159,7 @@ pub enum Statement {
         defers: bool,
     },
     LockTables(LockTables),
+    Reindex(Box<Reindex>),
     CreateExtension {
         name: String,
         if_not_exists: bool,
@@ -205,6 +206,23 @@ pub struct LockTables {
     pub mode: LockMode,
     /// False for NOWAIT.
     pub waits: bool,
+}
+
+#[derive(Clone, Debug)]
+pub struct Reindex {
+    pub target: ReindexTarget,
+    pub is_concurrent: bool,
+}
+
+#[derive(Clone, Debug)]
+pub enum ReindexTarget {
+    /// A table, with a query that names it.
+    Table(QualifiedName, Arc<ast::Query>),
+    Index(QualifiedName),
+    Schema(String),
+    Database(Option<String>),
+    /// The system catalogs of a database.
+    System(Option<String>),
 }
 
 #[derive(Clone, Debug)]

@@ -253,6 +253,79 @@ async fn holder_of_row_locks_writes_past_waiting_ddl() {
 }
 
 #[tokio::test]
+async fn concurrent_index_statements_let_new_writers_pass() {
+    let cluster = ServerCluster::start(2, 1);
+    let (writer, migrator) = pair(&cluster).await;
+    let other = cluster.connect().await;
+    writer.run("CREATE TABLE t (id int, v int)").await;
+    other.run("SET lock_timeout = '10s'").await;
+    let pid = migrator.one("SELECT pg_backend_pid()").await;
+    let blockers = format!("SELECT pg_blocking_pids({pid})");
+    let holder = format!("{{{}}}", writer.one("SELECT pg_backend_pid()").await);
+    let cancel = format!("SELECT pg_cancel_backend({pid})");
+
+    for statement in
+        ["CREATE INDEX CONCURRENTLY i ON t (v)", "REINDEX INDEX CONCURRENTLY i", "DROP INDEX CONCURRENTLY i"]
+    {
+        writer.run("BEGIN; INSERT INTO t VALUES (1)").await;
+        let (canceled, ()) = tokio::join!(answer(&migrator, statement), async {
+            other.wait_for(&blockers, &[&holder]).await;
+            other.run(&cancel).await;
+        });
+        assert_eq!(canceled, "57014", "{statement}");
+
+        let writes = async {
+            other.wait_for(&blockers, &[&holder]).await;
+            other.run("INSERT INTO t VALUES (2)").await;
+            writer.run("INSERT INTO t VALUES (3); COMMIT").await;
+        };
+        tokio::join!(migrator.run(statement), writes);
+    }
+    assert_eq!(other.one("SELECT count(*) FROM t").await, "9");
+
+    // The index must see a duplicate from a writer that began during the wait and outlasts the first one.
+    writer.run("BEGIN; INSERT INTO t VALUES (4, 1)").await;
+    let writes = async {
+        other.wait_for(&blockers, &[&holder]).await;
+        other.run("BEGIN; INSERT INTO t VALUES (5, 1)").await;
+        writer.run("COMMIT").await;
+        let later = format!("{{{}}}", other.one("SELECT pg_backend_pid()").await);
+        writer.wait_for(&blockers, &[&later]).await;
+        writer.run("INSERT INTO t VALUES (6)").await;
+        other.run("COMMIT").await;
+    };
+    let (created, ()) = tokio::join!(answer(&migrator, "CREATE UNIQUE INDEX CONCURRENTLY ON t (v)"), writes);
+    assert_eq!(created, "23505");
+
+    // The awaited transaction asks for a lock that the waiting statement keeps out.
+    writer.run("BEGIN; INSERT INTO t VALUES (7)").await;
+    let upgrade = async {
+        other.wait_for(&blockers, &[&holder]).await;
+        let locked = answer(&writer, "LOCK t").await;
+        writer.run("ROLLBACK").await;
+        locked
+    };
+    let answers = <[_; 2]>::from(tokio::join!(answer(&migrator, "REINDEX TABLE CONCURRENTLY t"), upgrade));
+    assert_eq!(answers.iter().filter(|answer| *answer == "40P01").count(), 1, "{answers:?}");
+}
+
+#[tokio::test]
+async fn reindex_of_a_schema_holds_one_table_at_a_time() {
+    let cluster = ServerCluster::start(2, 1);
+    let (writer, maintainer) = pair(&cluster).await;
+    writer.run("CREATE SCHEMA s; CREATE TABLE s.a (v int); CREATE TABLE s.b (v int); CREATE TABLE s.c (v int)").await;
+    writer.run("BEGIN; INSERT INTO s.b VALUES (1)").await;
+    let rest = "INSERT INTO s.a VALUES (1); DROP TABLE s.c; COMMIT";
+    let blockers = format!("SELECT pg_blocking_pids({})", maintainer.one("SELECT pg_backend_pid()").await);
+    let holder = format!("{{{}}}", writer.one("SELECT pg_backend_pid()").await);
+    let writes = async {
+        writer.wait_for(&blockers, &[&holder]).await;
+        writer.run(rest).await;
+    };
+    tokio::join!(maintainer.run("REINDEX SCHEMA s"), writes);
+}
+
+#[tokio::test]
 async fn racing_sessions_never_write_beside_a_lock() {
     let cluster = ServerCluster::start(2, 1);
     let sql = cluster.connect().await;

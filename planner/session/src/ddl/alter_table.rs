@@ -57,7 +57,11 @@ impl DdlExecutor<'_> {
         }
         let modes = change.actions.iter().map(|action| lock_mode(action, self.session));
         let mode = modes.max().unwrap_or(LockMode::AccessExclusive);
-        self.session.lock_definition(&before, mode, &catalog, cancel).await?;
+        if matches!(change.actions[..], [TableAction::AddIndex { is_concurrent: true, .. }]) {
+            Box::pin(self.session.lock_definition_concurrently(&before, mode, &catalog, cancel)).await?;
+        } else {
+            self.session.lock_definition(&before, mode, &catalog, cancel).await?;
+        }
         // A row lock needs a write at the commit, which a table below its minimum would reject.
         let needs_no_rows = matches!(change.actions[..], [TableAction::SetInSyncMin(_)]);
         if mode == LockMode::ShareRowExclusive && !change.actions.iter().any(adds_unique_index) {
@@ -164,7 +168,7 @@ impl DdlExecutor<'_> {
                 // Released versions accept any name.
                 if found.is_some() { Ok(()) } else { self.session.skip_if(true, no_constraint(name, &table.name)) }
             }
-            TableAction::AddIndex { index, if_not_exists } => {
+            TableAction::AddIndex { index, if_not_exists, is_concurrent: _ } => {
                 match self.add_written_constraint(id, index, cancel).await {
                     Err(taken) if taken.sqlstate == DUPLICATE_TABLE => self.session.skip_if(*if_not_exists, taken),
                     added => added,

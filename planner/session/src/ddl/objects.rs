@@ -224,7 +224,12 @@ impl DdlExecutor<'_> {
             if let Some((table, place)) = find_index(&catalog, name).filter(|_| drop.kind == SchemaObjectKind::Index) {
                 catalog.check_table_owner(&table)?;
                 check_plain_index(&table, &table.constraints[place])?;
-                self.session.lock_definition(&table, LockMode::AccessExclusive, &catalog, cancel).await?;
+                let mode = LockMode::AccessExclusive;
+                if drop.is_concurrent {
+                    Box::pin(self.session.lock_definition_concurrently(&table, mode, &catalog, cancel)).await?;
+                } else {
+                    self.session.lock_definition(&table, mode, &catalog, cancel).await?;
+                }
                 self.session.lock_table(table.id, None, cancel).await?;
                 self.remove_constraint(table.id, &name.name, drop.cascade).await?;
             } else if drop.kind == SchemaObjectKind::Schema && name.name == PUBLIC && catalog.has_schema(PUBLIC) {

@@ -132,6 +132,7 @@ impl Session {
             | Statement::CreateObject(_)
             | Statement::AlterObject(_)
             | Statement::DropObjects(_)
+            | Statement::Reindex(_)
             | Statement::Comment { .. }
             | Statement::Role(_)
             | Statement::Listen(_)

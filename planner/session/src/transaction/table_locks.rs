@@ -2,6 +2,7 @@
 //! read a snapshot. A statement that has waited starts from the catalog that the lock's holder has left.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use meridian_cluster::{CatalogView, LockWait, PendingDdlGuard};
 use meridian_planner_base::error::SqlError;
@@ -32,6 +33,10 @@ use crate::results::done;
 use crate::session::Session;
 use crate::statement_snapshot::StatementSnapshot;
 use crate::stream::cancellable;
+
+/// Longest time for which the first request of a CONCURRENTLY statement holds up new writers. Ordinary writes end
+/// within it. Each further request waits twice as long, so overlapping transactions cannot keep it out for ever.
+const CONCURRENT_PATIENCE: Duration = Duration::from_millis(250);
 
 impl Session {
     /// The snapshot and catalog of a statement that writes to a table.
@@ -98,6 +103,86 @@ impl Session {
             Box::pin(self.fence(id, cancel)).await?;
         }
         Ok(())
+    }
+
+    /// Like [`Self::lock_definition`], but writers go on while it waits for long transactions (R32). Within a block or
+    /// a routine the lock would stay anyway, so it is requested at once.
+    pub(crate) async fn lock_definition_concurrently(
+        &mut self,
+        table: &Arc<Table>,
+        mode: LockMode,
+        catalog: &StatementCatalog,
+        cancel: &CancellationToken,
+    ) -> Result<(), SqlError> {
+        if self.is_in_block() || self.routine_state.is_nested() || self.not_locked([table.id], mode).is_empty() {
+            return self.lock_definition(table, mode, catalog, cancel).await;
+        }
+
+        let outcome = Box::pin(self.acquire_between_writers(table.id, mode, cancel)).await?;
+
+        // The lock is held, so this only checks that the table is unchanged.
+        self.lock_definition(table, mode, catalog, cancel).await?;
+        if outcome == LockWaitOutcome::Unconfirmed {
+            Box::pin(self.fence(table.id, cancel)).await?;
+        }
+        Ok(())
+    }
+
+    /// Takes a strong lock by requests that leave the queue again if they are not granted soon.
+    async fn acquire_between_writers(
+        &mut self,
+        table: TableId,
+        mode: LockMode,
+        cancel: &CancellationToken,
+    ) -> Result<LockWaitOutcome, SqlError> {
+        let mut patience = CONCURRENT_PATIENCE;
+        loop {
+            Box::pin(self.wait_for_holders(table, mode, cancel)).await?;
+
+            let mut wait = self.lock_wait();
+            let is_last = wait.has_timed_out(patience);
+            if !is_last && let LockWait::Within(limits) = &mut wait {
+                limits.lock_timeout = Some(patience);
+            }
+
+            let outcome = Box::pin(self.acquire(&[table], mode, wait, cancel)).await;
+            let has_timed_out = outcome.as_ref().is_err_and(|error| error.sqlstate == LOCK_NOT_AVAILABLE);
+            if is_last || !has_timed_out {
+                return outcome;
+            }
+            patience = patience.saturating_mul(2);
+        }
+    }
+
+    /// Waits for the transactions that now hold a table against `mode`. Meanwhile it keeps out DDL, but no writers.
+    pub(crate) async fn wait_for_holders(
+        &mut self,
+        table: TableId,
+        mode: LockMode,
+        cancel: &CancellationToken,
+    ) -> Result<(), SqlError> {
+        let mark = next_number();
+        let tables = self.not_locked([table], LockMode::ShareUpdateExclusive);
+        Box::pin(self.acquire(&tables, LockMode::ShareUpdateExclusive, self.lock_wait(), cancel)).await?;
+
+        let locks = Arc::clone(&self.gateway.table_locks);
+        cancellable(cancel, locks.wait_for_holders(self.pid, table, mode, self.lock_wait())).await?;
+
+        // With this lock kept, a stronger request would deadlock with the writers that queue behind waiting DDL.
+        self.unlock_tables_since(mark).await
+    }
+
+    /// Waits in a table's queue for a strong lock, and releases it at once.
+    pub(crate) async fn lock_briefly(
+        &mut self,
+        table: TableId,
+        mode: LockMode,
+        cancel: &CancellationToken,
+    ) -> Result<(), SqlError> {
+        let mark = next_number();
+        let tables = self.not_locked([table], mode);
+        Box::pin(self.acquire(&tables, mode, self.lock_wait(), cancel)).await?;
+        self.unlock_tables_since(mark).await
     }
 
     /// Like [`Self::lock_definition`]. A table can be dropped while a data node with its chunks is down.

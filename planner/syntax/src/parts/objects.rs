@@ -90,6 +90,8 @@ pub struct DropObjects {
     pub names: Vec<QualifiedName>,
     pub if_exists: bool,
     pub cascade: bool,
+    /// DROP INDEX CONCURRENTLY.
+    pub is_concurrent: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

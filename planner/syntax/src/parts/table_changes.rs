@@ -99,6 +99,7 @@ pub enum TableAction {
     AddIndex {
         index: WrittenConstraint,
         if_not_exists: bool,
+        is_concurrent: bool,
     },
 }
 

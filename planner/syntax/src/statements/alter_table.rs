@@ -165,9 +165,9 @@ pub(crate) fn create_index(create: ast::CreateIndex) -> Result<TableChange, SqlE
         unique,
         if_not_exists,
         nulls_distinct,
+        concurrently,
         using: _,
         columns: _,
-        concurrently: _,
         r#async: _,
         include: _,
         with: _,
@@ -181,6 +181,6 @@ pub(crate) fn create_index(create: ast::CreateIndex) -> Result<TableChange, SqlE
         is_unique: *unique,
         nulls_equal: *nulls_distinct == Some(false),
     };
-    let actions = vec![TableAction::AddIndex { index, if_not_exists: *if_not_exists }];
+    let actions = vec![TableAction::AddIndex { index, if_not_exists: *if_not_exists, is_concurrent: *concurrently }];
     Ok(TableChange { table: object_name(table_name)?, if_exists: false, actions, tag: "CREATE INDEX" })
 }

@@ -1,5 +1,5 @@
-//! VACUUM, ANALYZE, CLUSTER and REINDEX. Shards sort and compact their segments by themselves, so these statements have
-//! no options.
+//! VACUUM, ANALYZE, CLUSTER and REINDEX. Shards sort and compact their segments by themselves, so the options of these
+//! statements have no effect, except for CONCURRENTLY.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use sqlparser::tokenizer::Token;
 use super::create_table::column_names;
 use crate::ignored_clauses::ignore;
 use crate::name::QualifiedName;
-use crate::statement::Statement;
+use crate::statement::{Reindex, ReindexTarget, Statement};
 use crate::tokens::TokenCursor;
 use crate::trees::columns_query;
 
@@ -44,17 +44,50 @@ pub(crate) fn cluster(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
     cursor.expect_end().map(|()| Statement::Vacuum { tag: "CLUSTER", queries })
 }
 
-/// `REINDEX [(options)] {TABLE | INDEX | SCHEMA | DATABASE} [CONCURRENTLY] name`
+/// `REINDEX [(options)] {TABLE | INDEX | SCHEMA | DATABASE | SYSTEM} [CONCURRENTLY] name`
 pub(crate) fn reindex(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
     cursor.skip(1);
-    if cursor.eat(&Token::LParen) {
-        cursor.up_to_close()?;
+    let options = if cursor.eat(&Token::LParen) { cursor.up_to_close()? } else { &[] };
+    let has_option = has_concurrent_option(&mut TokenCursor::new(cursor.text, options));
+
+    let kind = ["table", "index", "schema", "database", "system"].into_iter().find(|kind| cursor.eat_word(kind));
+    let kind = kind.ok_or_else(|| cursor.error())?;
+    let is_concurrent = cursor.eat_word("concurrently") || has_option;
+
+    let target = match kind {
+        "table" => {
+            let (name, query) = query_of_table(cursor)?;
+            ReindexTarget::Table(name, query)
+        }
+        "index" => {
+            let (schema, name) = cursor.qualified()?;
+            ReindexTarget::Index(QualifiedName { schema, name })
+        }
+        "schema" => ReindexTarget::Schema(cursor.identifier()?),
+        "database" => ReindexTarget::Database(database_name(cursor)?),
+        _ => ReindexTarget::System(database_name(cursor)?),
+    };
+    cursor.expect_end()?;
+    Ok(Statement::Reindex(Box::new(Reindex { target, is_concurrent })))
+}
+
+fn has_concurrent_option(options: &mut TokenCursor) -> bool {
+    while !options.is_end() {
+        if options.eat_word("concurrently") {
+            let is_zero = matches!(options.peek(), Some(Token::Number(digits, _)) if digits == "0");
+            return !(is_zero || options.is_word("false") || options.is_word("off"));
+        }
+        options.skip(1);
     }
-    let kind = ["table", "index", "schema", "database"].into_iter().find(|kind| cursor.eat_word(kind));
-    let is_table = kind.ok_or_else(|| cursor.error())? == "table";
-    cursor.eat_word("concurrently");
-    let queries = Vec::from_iter(is_table.then_some(query_of_table(cursor)?));
-    cursor.expect_end().map(|()| Statement::Vacuum { tag: "REINDEX", queries })
+    false
+}
+
+/// The clients of PostgreSQL 16 and later may leave the name out.
+fn database_name(cursor: &mut TokenCursor) -> Result<Option<String>, SqlError> {
+    if cursor.is_end() {
+        return Ok(None);
+    }
+    cursor.identifier().map(Some)
 }
 
 /// Reads a table with its columns, and returns a query that names them.
