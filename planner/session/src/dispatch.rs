@@ -7,14 +7,16 @@ use futures::FutureExt;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::StatementOutcome;
 use meridian_planner_binder::session_calls::SessionFunctionCall;
+use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_syntax::calls::{REFRESH, REFRESH_POLICY, called_procedure};
 use meridian_planner_syntax::name::QualifiedName;
 use meridian_planner_syntax::routines::statement::{CallStatement, RoutineStatement};
 use meridian_planner_syntax::statement::Statement;
 use meridian_planner_syntax::statements::writes::{WriteStatement, has_write};
 use meridian_proto::SqlType;
+use meridian_proto::catalog::Table;
 use meridian_proto::role::Privileges;
-use meridian_proto::sqlstate::{ACTIVE_SQL_TRANSACTION, SUCCESSFUL_COMPLETION};
+use meridian_proto::sqlstate::{ACTIVE_SQL_TRANSACTION, SUCCESSFUL_COMPLETION, WARNING};
 use sqlparser::ast;
 use tokio_util::sync::CancellationToken;
 
@@ -170,6 +172,9 @@ impl Session {
             let catalog = self.catalog_now(cancel).await?;
             let named = queries.iter().filter_map(|(name, _)| catalog.resolve(name));
             let mut tables = if queries.is_empty() { catalog.tables() } else { named.collect() };
+            if !queries.is_empty() {
+                self.warn_of_skipped(tag, &tables, &catalog);
+            }
             tables.retain(|table| catalog.check_table(table, Privileges::SELECT).is_ok());
             cancellable(cancel, catalog.statistics_collector.analyze(&tables).map(Ok::<_, SqlError>)).await?;
         } else {
@@ -177,6 +182,21 @@ impl Session {
             self.notice("NOTICE", SUCCESSFUL_COMPLETION, message);
         }
         Ok(done(tag))
+    }
+
+    /// Tells a role that VACUUM or ANALYZE skips a table, since the role may not read it and is not its owner.
+    fn warn_of_skipped(&self, tag: &str, tables: &[Arc<Table>], catalog: &StatementCatalog) {
+        if catalog.check_owner(catalog.view.current_database().0, "database", &catalog.database).is_ok() {
+            return;
+        }
+
+        let verb = tag.to_lowercase();
+        for table in tables {
+            if catalog.check_table(table, Privileges::SELECT).is_err() && catalog.check_table_owner(table).is_err() {
+                let message = format!("skipping \"{}\" --- only table or database owner can {verb} it", table.name);
+                self.notice("WARNING", WARNING, message);
+            }
+        }
     }
 
     fn discard_all(&mut self) -> Result<StatementOutcome, SqlError> {
