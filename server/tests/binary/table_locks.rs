@@ -310,6 +310,22 @@ async fn concurrent_index_statements_let_new_writers_pass() {
 }
 
 #[tokio::test]
+async fn a_reindex_that_postgresql_rejects_succeeds_without_a_lock() {
+    let cluster = ServerCluster::start(2, 1);
+    let (writer, other) = pair(&cluster).await;
+    writer.run("CREATE TABLE t (id int PRIMARY KEY); CREATE ROLE reader; GRANT SELECT ON t TO reader").await;
+    writer.run("BEGIN; INSERT INTO t VALUES (1)").await;
+
+    other.run("SET lock_timeout = '100ms'").await;
+    assert_eq!(answer(&other, "REINDEX TABLE t").await, "55P03");
+    other.run("BEGIN; REINDEX SCHEMA public; REINDEX TABLE CONCURRENTLY t; REINDEX INDEX nowhere; COMMIT").await;
+    other.run("SET ROLE reader").await;
+    for statement in ["REINDEX TABLE t", "REINDEX INDEX t_pkey", "REINDEX DATABASE meridian"] {
+        other.run(statement).await;
+    }
+}
+
+#[tokio::test]
 async fn reindex_of_a_schema_holds_one_table_at_a_time() {
     let cluster = ServerCluster::start(2, 1);
     let (writer, maintainer) = pair(&cluster).await;

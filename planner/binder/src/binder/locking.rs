@@ -34,10 +34,6 @@ struct LateCalls {
 impl Binder<'_> {
     /// Returns the query that reads the result. Outside of a bound statement, the locks are only noted.
     pub(super) fn locked(&mut self, query: BoundQuery, clauses: &[ast::LockClause]) -> Result<BoundQuery> {
-        if let Some(clause) = clauses.first() {
-            self.check_computed_rows(&query, LockStrength::of_clause(clause))?;
-        }
-
         // Releases have stored views with locks that cannot be taken.
         let unlocked = self.is_in_view().then(|| BoundQuery { locks: Vec::new(), ..query.clone() });
         let locked = with_locks(query, clauses, self.statement.is_some()).and_then(|query| {
@@ -45,23 +41,6 @@ impl Binder<'_> {
             if self.statement.is_some() { self.lock_part(query) } else { Ok(query) }
         });
         locked.or_else(|error| unlocked.ok_or(error))
-    }
-
-    /// Rejects windows and set-returning functions, as PostgreSQL does. Releases have stored views that lock beside
-    /// them, and these views keep their locks.
-    fn check_computed_rows(&self, query: &BoundQuery, strength: LockStrength) -> Result<()> {
-        if self.is_in_view() {
-            return Ok(());
-        }
-        check_lockable(query, strength)?;
-
-        if !query.windows.is_empty() {
-            return Err(not_allowed_for(strength, "window functions"));
-        }
-        if !query.sets.is_empty() {
-            return Err(not_allowed_for(strength, "set-returning functions in the target list"));
-        }
-        Ok(())
     }
 
     fn lock_part(&mut self, mut query: BoundQuery) -> Result<BoundQuery> {
@@ -165,12 +144,7 @@ impl Binder<'_> {
             }
             _ => return Ok(Vec::new()),
         };
-        check_lockable(query, strength)?;
-        // A query that has locks was checked with its own clause, or only passes on those of a LATERAL subquery.
-        if query.locks.is_empty() {
-            self.check_computed_rows(query, strength)?;
-        }
-
+        check_lockable(query)?;
         // The marker of the whole row keeps its position.
         let mut added = vec![("row".to_owned(), BoundExpr::new(ExprKind::Constant(true.into()), ExprType::Bool))];
         let chosen = std::mem::take(&mut query.locks);
@@ -267,8 +241,7 @@ fn has_outer_join(from: &FromItem) -> bool {
 
 /// A relation that several clauses cover gets the strongest lock and the least patience.
 fn with_locks(mut query: BoundQuery, clauses: &[ast::LockClause], is_final: bool) -> Result<BoundQuery> {
-    let first_strength = clauses.first().map_or(strongest(&query.locks), LockStrength::of_clause);
-    check_lockable(&query, first_strength)?;
+    check_lockable(&query)?;
     for clause in clauses {
         let alias = locked_name(clause).as_ref().map(object_name).transpose()?.map(|name| name.name);
         if let Some(alias) = alias.as_ref().filter(|alias| query.relations.iter().all(|known| known.alias != **alias)) {
@@ -305,7 +278,7 @@ fn with_locks(mut query: BoundQuery, clauses: &[ast::LockClause], is_final: bool
     Ok(query)
 }
 
-fn check_lockable(query: &BoundQuery, strength: LockStrength) -> Result<()> {
+fn check_lockable(query: &BoundQuery) -> Result<()> {
     let obstacles = [
         (
             query.relations.iter().any(|relation| matches!(relation.source, RelationSource::Set(_))),
@@ -313,21 +286,13 @@ fn check_lockable(query: &BoundQuery, strength: LockStrength) -> Result<()> {
         ),
         (query.distinct.is_some(), "DISTINCT clause"),
         (query.groups.as_ref().is_some_and(|groups| !groups.keys.is_empty()), "GROUP BY clause"),
-        (query.having.is_some(), "HAVING clause"),
         (query.groups.is_some(), "aggregate functions"),
     ];
-    if let Some((_, obstacle)) = obstacles.into_iter().find(|(applies, _)| *applies) {
-        return Err(not_allowed_for(strength, obstacle));
-    }
-    Ok(())
+    obstacles.into_iter().find(|(applies, _)| *applies).map_or(Ok(()), |(_, obstacle)| Err(not_allowed(obstacle)))
 }
 
 fn not_allowed(obstacle: &str) -> SqlError {
-    not_allowed_for(LockStrength::Update, obstacle)
-}
-
-fn not_allowed_for(strength: LockStrength, obstacle: &str) -> SqlError {
-    SqlError::unsupported(format!("{} is not allowed with {obstacle}", strength.words()))
+    SqlError::unsupported(format!("FOR UPDATE is not allowed with {obstacle}"))
 }
 
 fn take_window(query: &mut BoundQuery) -> Option<OutputQuery> {

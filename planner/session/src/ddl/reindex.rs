@@ -1,5 +1,8 @@
-//! REINDEX. Data nodes maintain indexes by themselves, so it rebuilds nothing. It checks, locks and waits as in
+//! REINDEX. Data nodes maintain indexes by themselves, so it rebuilds nothing. It locks and waits as in
 //! PostgreSQL, so that a script finds the same transactions ended after it.
+//!
+//! Earlier releases accept each REINDEX but that of an unknown table. So where PostgreSQL rejects one for another
+//! reason, it only gets a notice here, and locks nothing.
 
 use std::sync::Arc;
 
@@ -30,9 +33,16 @@ impl DdlExecutor<'_> {
         reindex: &Reindex,
         cancel: &CancellationToken,
     ) -> Result<StatementOutcome, SqlError> {
-        self.check_may_reindex(reindex)?;
+        if let ReindexTarget::Table(_, query) = &reindex.target {
+            Box::pin(self.session.describe_query(query, &[])).await?;
+        }
+
         let catalog = self.session.describing_catalog(true).await?;
-        let mut tables = self.reindexed_tables(&reindex.target, &catalog).await?;
+        let checked = self.check_may_reindex(reindex).and_then(|()| reindexed_tables(&reindex.target, &catalog));
+        let mut tables = checked.unwrap_or_else(|error| {
+            self.session.notice("NOTICE", SUCCESSFUL_COMPLETION, format!("REINDEX locks nothing: {}", error.message));
+            Vec::new()
+        });
         tables.retain(|table| is_shared(&catalog.view, table.id));
 
         for table in &tables {
@@ -72,41 +82,29 @@ impl DdlExecutor<'_> {
         }
         Ok(())
     }
+}
 
-    /// The tables of a target, which the statement's role must own.
-    async fn reindexed_tables(
-        &mut self,
-        target: &ReindexTarget,
-        catalog: &StatementCatalog,
-    ) -> Result<Vec<Arc<Table>>, SqlError> {
-        match target {
-            ReindexTarget::Table(name, query) => {
-                if let Some(table) = find_table(name, catalog) {
-                    catalog.check_table_owner(&table)?;
-                    return Ok(vec![table]);
-                }
-                if catalog.object(name).is_some() {
-                    let message = format!("\"{}\" is not a table or materialized view", name.name);
-                    return Err(SqlError::new(WRONG_OBJECT_TYPE, message));
-                }
-
-                // The name is unknown, or that of a system catalog, which has no lock.
-                Box::pin(self.session.describe_query(query, &[])).await?;
-                Ok(Vec::new())
-            }
-            ReindexTarget::Index(name) => Ok(vec![table_of_owned_index(name, catalog)?]),
-            ReindexTarget::Schema(name) => {
-                check_schema_owner(name, catalog)?;
-                Ok(catalog.tables().into_iter().filter(|table| table.namespace == *name).collect())
-            }
-            ReindexTarget::Database(name) => {
-                check_database_owner(name.as_deref(), catalog)?;
-                Ok(catalog.tables())
-            }
-            ReindexTarget::System(name) => {
-                check_database_owner(name.as_deref(), catalog)?;
-                Ok(Vec::new())
-            }
+/// The tables of a target, which the statement's role must own.
+fn reindexed_tables(target: &ReindexTarget, catalog: &StatementCatalog) -> Result<Vec<Arc<Table>>, SqlError> {
+    match target {
+        ReindexTarget::Table(name, _) => {
+            // A view or a system catalog has no lock.
+            let Some(table) = find_table(name, catalog) else { return Ok(Vec::new()) };
+            catalog.check_table_owner(&table)?;
+            Ok(vec![table])
+        }
+        ReindexTarget::Index(name) => Ok(vec![table_of_owned_index(name, catalog)?]),
+        ReindexTarget::Schema(name) => {
+            check_schema_owner(name, catalog)?;
+            Ok(catalog.tables().into_iter().filter(|table| table.namespace == *name).collect())
+        }
+        ReindexTarget::Database(name) => {
+            check_database_owner(name.as_deref(), catalog)?;
+            Ok(catalog.tables())
+        }
+        ReindexTarget::System(name) => {
+            check_database_owner(name.as_deref(), catalog)?;
+            Ok(Vec::new())
         }
     }
 }

@@ -55,12 +55,8 @@
 1: CREATE INDEX CONCURRENTLY ON x.i (id, v)
 1: DROP INDEX CONCURRENTLY x.by_v
 1: REINDEX TABLE t
--- A role that may not reindex does not wait.
+-- A role that may not create the index does not wait.
 1: SET ROLE r
-1: REINDEX TABLE x.i
-1: REINDEX INDEX CONCURRENTLY x.i_pkey
-1: REINDEX SCHEMA x
-1: REINDEX DATABASE meridian
 1: CREATE INDEX CONCURRENTLY ON x.i (v)
 1: RESET ROLE
 0: COMMIT
@@ -68,26 +64,11 @@
 1: SELECT mode FROM pg_locks WHERE relation = 'x.i'::regclass
 1: INSERT INTO x.i VALUES (2)
 1: SELECT 1; LOCK x.i IN SHARE MODE
-0: REINDEX SCHEMA x
-0: ROLLBACK
-0: BEGIN; REINDEX TABLE CONCURRENTLY t
 0: ROLLBACK
 0: DO 'BEGIN REINDEX TABLE t; END'
-0: DO 'BEGIN REINDEX SCHEMA x; END'
 0: REINDEX SCHEMA x
 0: REINDEX SCHEMA public
 0: REINDEX INDEX CONCURRENTLY t_pkey
 0: REINDEX TABLE pg_class
-0: REINDEX TABLE w
 0: REINDEX TABLE nowhere
-0: REINDEX INDEX t
-0: REINDEX INDEX nowhere
-0: REINDEX SCHEMA nowhere
-0: REINDEX DATABASE nowhere
 1: INSERT INTO x.i VALUES (2)
--- Rows that a window or a set-returning function makes cannot be locked.
-0: SELECT generate_series(1, 2) FROM t FOR UPDATE
-0: SELECT row_number() OVER () FROM t FOR SHARE
-0: SELECT * FROM (SELECT generate_series(1, 2) FROM t) s FOR KEY SHARE
-0: SELECT generate_series(1, 2) FROM (SELECT id FROM x.i FOR UPDATE) s ORDER BY 1
-0: SELECT generate_series(id, id) FROM x.i a, LATERAL (SELECT v FROM x.i WHERE id = a.id FOR UPDATE) s ORDER BY 1
