@@ -44,6 +44,7 @@ mod extensions;
 mod stored_settings;
 mod truncate;
 mod reindex;
+mod vacuum;
 
 use std::sync::Arc;
 

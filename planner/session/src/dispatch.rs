@@ -1,23 +1,15 @@
 //! Dispatches a statement to the code that executes it, and describes its result in advance.
 
-use std::sync::Arc;
-
 use datafusion::scalar::ScalarValue;
-use futures::FutureExt;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::StatementOutcome;
 use meridian_planner_binder::session_calls::SessionFunctionCall;
-use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_syntax::calls::{REFRESH, REFRESH_POLICY, called_procedure};
-use meridian_planner_syntax::name::QualifiedName;
 use meridian_planner_syntax::routines::statement::{CallStatement, RoutineStatement};
 use meridian_planner_syntax::statement::Statement;
 use meridian_planner_syntax::statements::writes::{WriteStatement, has_write};
 use meridian_proto::SqlType;
-use meridian_proto::catalog::Table;
-use meridian_proto::role::Privileges;
-use meridian_proto::sqlstate::{ACTIVE_SQL_TRANSACTION, SUCCESSFUL_COMPLETION, WARNING};
-use sqlparser::ast;
+use meridian_proto::sqlstate::{ACTIVE_SQL_TRANSACTION, SUCCESSFUL_COMPLETION};
 use tokio_util::sync::CancellationToken;
 
 use crate::explain::plan_column;
@@ -25,7 +17,6 @@ use crate::results::{StatementDescription, done};
 use crate::routines::{RoutineExecutor, describe_routine_statement};
 use crate::session::Session;
 use crate::settings::{is_role, show_all_columns, show_columns};
-use crate::stream::cancellable;
 
 impl Session {
     pub(crate) async fn dispatch(
@@ -111,7 +102,7 @@ impl Session {
             }
             Statement::Show { name } => self.show(name),
             Statement::ShowAll => self.show_all(),
-            Statement::Vacuum { tag, queries } => Box::pin(self.vacuum(tag, queries, cancel)).await,
+            Statement::Vacuum { tag, queries } => Box::pin(self.ddl().vacuum(tag, queries, cancel)).await,
             Statement::AlterWrapper => {
                 let message =
                     "options of timescaledb_fdw have no effect: any small table is sent to the data nodes of a join";
@@ -154,49 +145,6 @@ impl Session {
         }
         let tag = if name.is_none() { "DEALLOCATE ALL" } else { "DEALLOCATE" };
         Ok(done(tag))
-    }
-
-    async fn vacuum(
-        &mut self,
-        tag: &str,
-        queries: &[(QualifiedName, Arc<ast::Query>)],
-        cancel: &CancellationToken,
-    ) -> Result<StatementOutcome, SqlError> {
-        if tag == "VACUUM" && self.is_in_block() {
-            return Err(SqlError::new(ACTIVE_SQL_TRANSACTION, "VACUUM cannot run inside a transaction block"));
-        }
-        for (_, query) in queries {
-            self.describe_query(query, &[]).await?;
-        }
-        if matches!(tag, "VACUUM" | "ANALYZE") {
-            let catalog = self.catalog_now(cancel).await?;
-            let named = queries.iter().filter_map(|(name, _)| catalog.resolve(name));
-            let mut tables = if queries.is_empty() { catalog.tables() } else { named.collect() };
-            if !queries.is_empty() {
-                self.warn_of_skipped(tag, &tables, &catalog);
-            }
-            tables.retain(|table| catalog.check_table(table, Privileges::SELECT).is_ok());
-            cancellable(cancel, catalog.statistics_collector.analyze(&tables).map(Ok::<_, SqlError>)).await?;
-        } else {
-            let message = format!("{tag} has nothing to do: data nodes maintain their tables by themselves");
-            self.notice("NOTICE", SUCCESSFUL_COMPLETION, message);
-        }
-        Ok(done(tag))
-    }
-
-    /// Tells a role that VACUUM or ANALYZE skips a table, since the role may not read it and is not its owner.
-    fn warn_of_skipped(&self, tag: &str, tables: &[Arc<Table>], catalog: &StatementCatalog) {
-        if catalog.check_owner(catalog.view.current_database().0, "database", &catalog.database).is_ok() {
-            return;
-        }
-
-        let verb = tag.to_lowercase();
-        for table in tables {
-            if catalog.check_table(table, Privileges::SELECT).is_err() && catalog.check_table_owner(table).is_err() {
-                let message = format!("skipping \"{}\" --- only table or database owner can {verb} it", table.name);
-                self.notice("WARNING", WARNING, message);
-            }
-        }
     }
 
     fn discard_all(&mut self) -> Result<StatementOutcome, SqlError> {

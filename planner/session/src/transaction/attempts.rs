@@ -133,6 +133,7 @@ impl Session {
             | Statement::AlterObject(_)
             | Statement::DropObjects(_)
             | Statement::Reindex(_)
+            | Statement::Vacuum { .. }
             | Statement::Comment { .. }
             | Statement::Role(_)
             | Statement::Listen(_)
@@ -166,8 +167,7 @@ impl Session {
             | Statement::SetConstraints { .. }
             | Statement::SetTransaction { .. }
             | Statement::Show { .. }
-            | Statement::ShowAll
-            | Statement::Vacuum { .. } => RetryPolicy::Once,
+            | Statement::ShowAll => RetryPolicy::Once,
         }
     }
 

@@ -43,6 +43,18 @@
 0: COMMIT
 1: DROP OWNED BY r
 1: TABLE new
+-- VACUUM, ANALYZE and CLUSTER wait for DDL, unless they skip the table.
+0: CREATE TABLE vacuumed (id int PRIMARY KEY)
+0: BEGIN; LOCK vacuumed IN SHARE UPDATE EXCLUSIVE MODE
+1: VACUUM vacuumed
+1: ANALYZE vacuumed
+1: CLUSTER vacuumed USING vacuumed_pkey
+1: SET ROLE r
+1: VACUUM vacuumed
+1: ANALYZE vacuumed
+1: RESET ROLE
+0: COMMIT
+1: ANALYZE vacuumed
 -- REINDEX takes SHARE, and the CONCURRENTLY forms wait for open writers.
 0: CREATE SCHEMA x; CREATE TABLE x.i (id int PRIMARY KEY, v int); CREATE INDEX by_v ON x.i (v); GRANT USAGE ON SCHEMA x TO r
 0: BEGIN; INSERT INTO x.i VALUES (1)
