@@ -1,6 +1,8 @@
 //! Logs an outcome in many chunks, with one job for each shard. Deferred outcomes need no sync of their own (R48).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::join_all;
@@ -23,7 +25,7 @@ impl DataServiceState {
     pub(crate) async fn resolve_many(&self, request: wire::ResolveManyRequest) -> wire::ResolveManyResponse {
         let wire::ResolveManyRequest { resolves, is_deferred } = request;
         let mut rejected: BTreeSet<u32> = (0..).take(resolves.len()).collect();
-        let appended = self.append_outcomes(resolves, is_deferred).await;
+        let appended = self.append_outcomes(resolves, is_deferred, Duration::ZERO).await;
 
         // The last record of a shard is acknowledged last, so this order wakes the task once for each shard.
         for AppendedOutcome { position, resolve, logged } in appended.into_iter().rev() {
@@ -40,17 +42,16 @@ impl DataServiceState {
     pub(crate) async fn write_with_outcomes(&self, mut request: wire::WriteManyRequest) -> wire::WriteManyResponse {
         let outcomes = std::mem::take(&mut request.outcomes);
         let mut are_logged = vec![false; outcomes.len()];
-        // Only a gateway that runs one round after the other has outcomes to carry.
-        let may_wait = !outcomes.is_empty() && request.decide.is_none();
+        let hold = Duration::from_micros(request.hold_us.into());
         let mut appended = Vec::new();
         let appending = async {
-            appended = self.append_outcomes(outcomes, true).await;
+            appended = self.append_outcomes(outcomes, true, hold).await;
             std::future::pending().await
         };
         let response = tokio::select! {
             biased;
             never = appending => never,
-            response = self.write_many(request, may_wait) => response,
+            response = self.write_many(request) => response,
         };
 
         for AppendedOutcome { position, resolve, logged } in appended {
@@ -62,8 +63,13 @@ impl DataServiceState {
         wire::WriteManyResponse { logged_outcomes: are_logged, ..response }
     }
 
-    /// Leaves out the outcomes that are rejected.
-    async fn append_outcomes(&self, resolves: Vec<wire::ResolveRequest>, is_deferred: bool) -> Vec<AppendedOutcome> {
+    /// Leaves out the outcomes that are rejected. They may wait up to `hold` for their shard's next wave (R65).
+    async fn append_outcomes(
+        &self,
+        resolves: Vec<wire::ResolveRequest>,
+        is_deferred: bool,
+        hold: Duration,
+    ) -> Vec<AppendedOutcome> {
         let mut by_shard: BTreeMap<ShardId, Vec<(usize, ResolveIntent)>> = BTreeMap::new();
         let admitted = join_all(resolves.into_iter().map(|resolve| self.admit_resolve(resolve))).await;
         for (position, admitted) in admitted.into_iter().enumerate() {
@@ -73,7 +79,9 @@ impl DataServiceState {
         }
 
         let jobs = by_shard.into_iter().map(|(shard, resolves)| {
+            let pacer = Arc::clone(&self.append_pacers[usize::from(shard.0)]);
             self.roles.shards()[usize::from(shard.0)].call(ShardLane::Write, move |shard: Shard| async move {
+                pacer.follow_wave(hold).await;
                 let start = |(position, resolve)| {
                     Some(AppendedOutcome { position, resolve, logged: shard.start_resolve(resolve, is_deferred).ok()? })
                 };

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::{OptionFuture, join, join_all};
@@ -14,7 +15,7 @@ use tokio::sync::SemaphorePermit;
 use tokio::task::coop::unconstrained;
 use tokio::time::Instant;
 
-use crate::append_pacer::AppendPacer;
+use crate::append_pacer::HeldBundle;
 use crate::bridge::ShardLane;
 use crate::floor;
 use crate::gates::GatePass;
@@ -25,9 +26,6 @@ use crate::replay_purges::purge_replayed;
 use crate::replica_roles::LocalChunk;
 use crate::request::{ChunkRef, DecideCall, WriteCall};
 use crate::service::{DataServiceState, commit_of};
-
-/// Size of a shard's share of a bundle up to which it may wait for others. More rows cost more than their sync.
-const PACED_BYTES_MAX: usize = 256 << 10;
 
 /// The part of an admitted write that stays with its caller.
 struct Admission<'a> {
@@ -76,8 +74,8 @@ impl DataServiceState {
         Ok(wire::WriteResponse { commit: commit.unwrap_or_default().0, max_read: max_read.0, row_count })
     }
 
-    /// With `may_wait`, a shard holds small writes back until those of other gateways are acknowledged (R65).
-    pub(crate) async fn write_many(&self, request: wire::WriteManyRequest, may_wait: bool) -> wire::WriteManyResponse {
+    pub(crate) async fn write_many(&self, request: wire::WriteManyRequest) -> wire::WriteManyResponse {
+        let hold = Duration::from_micros(request.hold_us.into());
         let releases_locks = request.decide.as_ref().is_some_and(|decide| decide.releases_locks);
         let decide = self.admit_decision(request.decide).await;
         let (count, mut results, mut waiting) = (request.writes.len(), Vec::new(), Vec::new());
@@ -103,7 +101,7 @@ impl DataServiceState {
         let jobs = by_shard.into_iter().map(|(shard, (positions, writes))| {
             let decide = decide.as_ref().filter(|(record_shard, _)| *record_shard == shard && writes.len() == count);
             let decide = decide.map(|(_, decide)| decide.clone());
-            self.write_together(writes, decide, may_wait).map(|answer| (positions, answer))
+            self.write_together(writes, decide, hold).map(|answer| (positions, answer))
         });
         let (together, alone) = join(join_all(jobs), join_all(waiting)).await;
         let mut response = wire::WriteManyResponse::default();
@@ -185,23 +183,23 @@ impl DataServiceState {
         self.finish_write(admission, attempt, started).await
     }
 
-    /// Runs writes of one shard as one job.
+    /// Runs writes of one shard as one job. It may wait up to `hold` for those of other gateways (R65).
     async fn write_together(
         &self,
         writes: Vec<(Admission<'_>, ShardWrite)>,
         decide: Option<DecideTransaction>,
-        may_wait: bool,
+        hold: Duration,
     ) -> JobAnswer<WriteAck> {
         let (admissions, writes): (Vec<_>, Vec<_>) = writes.into_iter().unzip();
         let (shard, started) = (&admissions[0].local.shard, Instant::now());
         let deciding: Option<(ChunkId, TransactionId)> =
             decide.as_ref().map(|decide| (decide.chunk, decide.transaction));
         let bytes: usize = writes.iter().map(|write| write.write.rows.len()).sum();
-        let is_paced = may_wait && bytes <= PACED_BYTES_MAX;
-        let pacer = is_paced.then(|| Arc::clone(&self.append_pacers[usize::from(shard.shard().0)]));
+        let bundle = HeldBundle { gateway: writes[0].write.transaction.producer, bytes, hold };
+        let pacer = Arc::clone(&self.append_pacers[usize::from(shard.shard().0)]);
 
-        let job = |shard| async move {
-            let _wave = OptionFuture::from(pacer.as_deref().map(AppendPacer::join_wave)).await;
+        let job = move |shard| async move {
+            pacer.wait_for_wave(bundle).await;
             run_job(shard, writes, decide).await
         };
         let (attempts, decision) = match shard.call(ShardLane::Write, job).await {

@@ -110,6 +110,12 @@ impl<M> RoundQueue<M> {
         self.expected = Some(ExpectedMembers { count, until: now + self.last_duration / 2 });
     }
 
+    /// The time for which shards may hold back the next round, to join it with those of other gateways.
+    #[must_use]
+    pub fn hold(&self) -> Duration {
+        if self.is_paced() { self.last_duration / 2 } else { Duration::ZERO }
+    }
+
     #[must_use]
     pub fn waiting_count(&self) -> usize {
         self.waiting.len()

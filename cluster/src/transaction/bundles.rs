@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use arrow::array::RecordBatch;
 use futures::future::join_all;
@@ -99,11 +100,12 @@ impl Transaction {
     async fn start_bundle(&mut self, bundle: Bundle, stamp: StatementStamp) -> Result<(), Rejection> {
         let permit = self.room_for(bundle.bytes).await?;
         let (inner, first) = (Arc::clone(&self.inner), bundle.batches[0].write.chunk);
+        let hold = self.hold();
         let intents = self.register_intents(bundle.batches, stamp);
         self.batches.spawn(async move {
             let _permit = permit;
             match encode_writes(intents) {
-                Ok(writes) => inner.send_bundle(writes).await,
+                Ok(writes) => inner.send_bundle(writes, hold).await,
                 Err(rejection) => vec![(first, Err(rejection))],
             }
         });
@@ -139,10 +141,17 @@ impl Transaction {
         for (header, request) in writes {
             by_node.entry(route(&view, header.chunk).ok().map(|to| to.node)).or_default().push((header, request));
         }
+
+        let hold = self.hold();
         for writes in by_node.into_values() {
             let inner = Arc::clone(&self.inner);
-            self.batches.spawn(async move { inner.send_bundle(writes).await });
+            self.batches.spawn(async move { inner.send_bundle(writes, hold).await });
         }
+    }
+
+    /// The time for which shards may hold back the transaction's bundles. Only groups wait for others (R65).
+    fn hold(&self) -> Duration {
+        self.progress.as_ref().map_or(Duration::ZERO, |progress| progress.hold)
     }
 }
 
@@ -156,11 +165,11 @@ pub(super) fn encode_writes(intents: Vec<(EncodedWrite, RecordBatch)>) -> Result
 }
 
 impl Inner {
-    async fn send_bundle(&self, writes: Vec<EncodedWrite>) -> Vec<IntentResult> {
+    async fn send_bundle(&self, writes: Vec<EncodedWrite>, hold: Duration) -> Vec<IntentResult> {
         let patience = RetryBudget::statement();
         let to = route(&self.cluster.catalog.current(), writes[0].0.chunk);
-        let is_bundle = writes.len() > 1 || to.is_ok_and(|to| self.outcomes.has_any_for(to.node));
-        let answer = if is_bundle { self.try_bundle(&writes, None, patience).await.ok() } else { None };
+        let is_bundle = writes.len() > 1 || !hold.is_zero() || to.is_ok_and(|to| self.outcomes.has_any_for(to.node));
+        let answer = if is_bundle { self.try_bundle(&writes, None, hold, patience).await.ok() } else { None };
         self.finish_bundle(writes, answer, patience).await
     }
 
@@ -169,12 +178,17 @@ impl Inner {
         &self,
         writes: &[EncodedWrite],
         decide: Option<wire::DecideRequest>,
+        hold: Duration,
         patience: RetryBudget,
     ) -> Result<wire::WriteManyResponse, SendError> {
         let (view, first) = (self.cluster.catalog.current(), writes[0].0.chunk);
         let route_to = |chunk| route(&view, chunk).map_err(|rejection| SendError { rejection, sent: false });
-        let mut request =
-            wire::WriteManyRequest { writes: Vec::with_capacity(writes.len()), decide, outcomes: Vec::new() };
+        let mut request = wire::WriteManyRequest {
+            writes: Vec::with_capacity(writes.len()),
+            decide,
+            outcomes: Vec::new(),
+            hold_us: u32::try_from(hold.as_micros()).unwrap_or(u32::MAX),
+        };
         for (header, write) in writes {
             let to = route_to(header.chunk)?;
             let catalog_version = write.catalog_version.max(to.version.0);

@@ -2,6 +2,7 @@
 //! the commit record's shard are kept back, and share one call and one sync with that record (R47).
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use meridian_proto::catalog::Chunk;
 use meridian_proto::{ChunkId, Rejection, Ts};
@@ -91,7 +92,7 @@ impl Transaction {
         let to = route(&self.inner.cluster.catalog.current(), decide.record_chunk).ok();
         let (request, patience) = (to.map(|to| decide_request(self.id, to, &decide, true)), RetryBudget::statement());
         self.may_be_committed = true;
-        let answer = self.inner.try_bundle(&writes, request, patience).await;
+        let answer = self.inner.try_bundle(&writes, request, Duration::ZERO, patience).await;
         if let Some(decided) = answer.as_ref().ok().and_then(|answer| answer.decided) {
             self.note_released(release);
             decide.participants.retain(|chunk| *chunk == decide.record_chunk || !along.contains(chunk));

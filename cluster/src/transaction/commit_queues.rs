@@ -148,6 +148,13 @@ impl<M> CommitQueue<M> {
     }
 }
 
+impl<M> RoundGuard<M> {
+    /// The time for which shards may hold back the round's write batches (R65).
+    pub fn hold(&self) -> Duration {
+        lock(&self.queue.core).hold()
+    }
+}
+
 impl<M> Drop for RoundGuard<M> {
     fn drop(&mut self) {
         lock(&self.queue.core).end(self.number, Instant::now());

@@ -191,8 +191,9 @@ impl TransactionClient {
     }
 
     async fn run_group(&self, kind: GroupKind, mut members: Vec<Member>, round: Option<Arc<RoundGuard<Member>>>) {
+        let hold = round.as_ref().map_or(Duration::ZERO, |round| round.hold());
         for _ in 0..ATTEMPTS_MAX {
-            let failure = match self.commit_members(kind, &members).await {
+            let failure = match self.commit_members(kind, &members, hold).await {
                 Ok(commit) => {
                     drop(round);
                     return tell_all(members, Some(commit));
@@ -216,7 +217,12 @@ impl TransactionClient {
         tell_all(members, None);
     }
 
-    async fn commit_members(&self, kind: GroupKind, members: &[Member]) -> Result<Ts, Box<GroupFailure>> {
+    async fn commit_members(
+        &self,
+        kind: GroupKind,
+        members: &[Member],
+        hold: Duration,
+    ) -> Result<Ts, Box<GroupFailure>> {
         let fail = |rejection, rejected_chunks| {
             let with_taken_keys = BTreeSet::new();
             Box::new(GroupFailure { rejection, member_count: members.len(), rejected_chunks, with_taken_keys })
@@ -227,7 +233,7 @@ impl TransactionClient {
         let chunks: Vec<ChunkId> = batches.iter().map(|batch| batch.write.chunk).collect();
         let has_keys = batches.iter().any(|batch| !batch.unique_keys.is_empty());
 
-        let progress = Arc::new(GroupProgress::start(members.len()));
+        let progress = Arc::new(GroupProgress::start(members.len(), hold));
         let mut group = self.begin();
         group.progress = Some(Arc::clone(&progress));
         for basis in members.iter().filter_map(|member| member.basis.clone()) {

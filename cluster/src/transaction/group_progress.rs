@@ -17,13 +17,15 @@ const LINGER_MAX: Duration = Duration::from_millis(400);
 pub(super) struct GroupProgress {
     started: Instant,
     member_count: usize,
+    /// Longest time for which shards may hold back the group's write batches (R65).
+    pub hold: Duration,
     /// The chunks that have answered, each with its rejection.
     answers: Mutex<BTreeMap<ChunkId, Option<Rejection>>>,
 }
 
 impl GroupProgress {
-    pub fn start(member_count: usize) -> Self {
-        Self { started: Instant::now(), member_count, answers: Mutex::default() }
+    pub fn start(member_count: usize, hold: Duration) -> Self {
+        Self { started: Instant::now(), member_count, hold, answers: Mutex::default() }
     }
 
     pub fn note(&self, ends: &[IntentResult]) {
