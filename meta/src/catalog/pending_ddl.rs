@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use meridian_proto::catalog::{CatalogObjectKey, Table};
+use meridian_proto::chosen_slots::SlotChoice;
 use meridian_proto::command::{CommandReply, MetaCommand};
 use meridian_proto::pending_ddl::{PendingDdlEntry, PendingDdlStep, TableFence, pending_ddl_of};
 use meridian_proto::placement::PlacementCommand::{DiscardReplica, HandOver, LoseNodes, Propose, Steer};
@@ -46,7 +47,10 @@ impl Catalog {
             | MetaCommand::ExtendOracle { .. }
             | MetaCommand::ChooseSeries { .. }
             | MetaCommand::AdvanceSequence { .. } => false,
-            MetaCommand::AllocateChunks { .. } => is_in_doubt(),
+            // The owner of a fence may load sparse rows. Both commands concern only periods without chunks.
+            MetaCommand::AllocateChunks { .. } | MetaCommand::ChooseSlots { choice: SlotChoice::KeepWhole(_), .. } => {
+                is_in_doubt()
+            }
             _ => is_in_doubt() || self.pending_ddls.values().any(|pending_ddl| !pending_ddl.fences.is_empty()),
         }
     }

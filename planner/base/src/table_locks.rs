@@ -199,11 +199,20 @@ impl TableLocks {
                 Obstacles::Readers(known) => Box::pin(self.look_for_readers(&view, &locks[0], known)).await,
                 Obstacles::Holders(known) => Box::pin(self.look_for_holders(&view, &locks[0], known)).await,
             };
-            let LockWait::Within(limits) = wait else { return Ok(outcome) };
             if outcome != LockWaitOutcome::Busy {
                 return Ok(outcome);
             }
-            if !is_cut_pid(locks[0].pid) && is_being_cut(&view, locks[0].table) {
+
+            let next_version = CatalogVersion(view.version().0 + 1);
+            let waits_for_cut = !is_cut_pid(locks[0].pid) && locks.iter().any(|lock| is_being_cut(&view, lock.table));
+            let LockWait::Within(limits) = wait else {
+                if !waits_for_cut {
+                    return Ok(outcome);
+                }
+                let _ = catalog.wait_for(next_version, Instant::now() + PAUSE_MAX).await;
+                continue;
+            };
+            if waits_for_cut {
                 started = Instant::now();
             } else if wait.has_timed_out(started.elapsed()) {
                 return Err(SqlError::new(LOCK_NOT_AVAILABLE, "canceling statement due to lock timeout"));
@@ -218,7 +227,7 @@ impl TableLocks {
                 }
                 search_at = Some(Instant::now() + if is_suspected { 2 * PAUSE_MAX } else { limits.search_period() });
             }
-            let _ = catalog.wait_for(CatalogVersion(view.version().0 + 1), Instant::now() + pause).await;
+            let _ = catalog.wait_for(next_version, Instant::now() + pause).await;
             pause = (pause * 2).min(PAUSE_MAX);
         }
     }
@@ -463,7 +472,8 @@ fn weak_locks_of_others(listed: Vec<wire::ListedTableLock>, pid: i32) -> Vec<Tab
     locks.filter(|lock| !lock.mode.is_strong() && lock.pid != pid).collect()
 }
 
-/// Whether a cut has locked a table, or waits to. No user has asked for it, so it counts against no `lock_timeout`.
+/// Whether a cut has locked a table, or waits to. No user has asked for it, so neither NOWAIT nor `lock_timeout`
+/// applies to it.
 pub fn is_being_cut(view: &CatalogView, table: TableId) -> bool {
     let mut locks = view.pending_ddls().flat_map(|pending_ddl| &pending_ddl.locks);
     locks.any(|lock| lock.table == table && is_cut_pid(lock.pid))

@@ -91,6 +91,31 @@ async fn a_bulk_load_spreads_from_its_first_row_and_no_view_of_timescaledb_shows
 }
 
 #[tokio::test]
+async fn a_sparse_backfill_after_ddl_of_its_transaction_gets_one_chunk_for_each_period() {
+    let cluster = ServerCluster::start(1, 2);
+    let sql = cluster.connect().await;
+    for ddl in
+        ["ALTER TABLE @ ADD x int", "ALTER TABLE @ ALTER v TYPE bigint", "CREATE UNIQUE INDEX ON @ (device, time)"]
+    {
+        create_twins(&sql).await;
+        sql.run("BEGIN").await;
+        for statement in [
+            ddl,
+            "INSERT INTO @ SELECT date '2020-01-02' + 7 * w, 's', d FROM generate_series(0, 19) w, generate_series(1, 50) d",
+            "UPDATE @ SET v = 5 WHERE device = 3",
+        ] {
+            run_on_twins(&sql, statement).await;
+        }
+        assert_eq!(sql.one("SELECT count(*) FROM t WHERE device = 3").await, "30", "{ddl}");
+        sql.run("COMMIT").await;
+
+        run_on_twins(&sql, "DELETE FROM @ WHERE device = 4").await;
+        assert_eq!(sql.one("SELECT count(*) FROM show_chunks('t')").await, "36", "{ddl}");
+        sql.run("DROP TABLE t, twin").await;
+    }
+}
+
+#[tokio::test]
 async fn one_node_slow_loads_and_few_series_get_no_key() {
     let mut cluster = ServerCluster::start(1, 1);
     let sql = cluster.connect().await;
@@ -118,12 +143,13 @@ async fn small_batches_get_their_period_cut_beside_old_snapshots() {
     reader.run("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM t").await;
     sql.run("DELETE FROM t").await;
 
-    // The first cut waits in vain for this transaction. Writers queue behind it, and none times out.
+    // The first cut waits in vain for this transaction. Writers queue behind it, and none fails for that.
     let holder = cluster.connect().await;
     holder.run("BEGIN; LOCK t IN ROW EXCLUSIVE MODE").await;
     sql.run("SET lock_timeout = '10ms'").await;
     for second in 0..12 {
         sql.run(&format!("INSERT INTO t {}", rows(second, second))).await;
+        sql.run("BEGIN; LOCK t IN ROW EXCLUSIVE MODE NOWAIT; COMMIT").await;
     }
     holder.run("COMMIT").await;
 
