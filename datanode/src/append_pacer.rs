@@ -13,6 +13,8 @@ use tokio::sync::Notify;
 const HOLD_MAX: Duration = Duration::from_millis(50);
 /// Multiple of a bundle's hold for which its gateway is expected again. That is the duration of a few rounds.
 const EXPECTED_HOLDS: u32 = 8;
+/// Longest time for which a gateway is expected. One round that has stalled must not delay all others for long.
+const EXPECTED_MAX: Duration = Duration::from_secs(1);
 /// Fewest gateways that wait for one another. Two would save less than they lose by not taking turns.
 const GATEWAYS_MIN: usize = 3;
 /// Size at which a wave starts. More rows cost far more than their sync and their messages.
@@ -69,7 +71,7 @@ impl AppendPacer {
     /// otherwise send them to the other replicas, and cause a sync there.
     pub async fn follow_wave(&self, hold: Duration) {
         let started = self.started.notified();
-        if !hold.is_zero() && self.lock().expected.len() >= GATEWAYS_MIN {
+        if !hold.is_zero() && self.lock().has_enough_gateways(Instant::now()) {
             wait_at_most(started, hold.min(HOLD_MAX)).await;
         }
     }
@@ -82,13 +84,20 @@ impl AppendPacer {
 impl Waves {
     /// Adds a bundle to the next wave. Returns whether that wave should wait for no other.
     fn join(&mut self, bundle: HeldBundle, now: Instant) -> bool {
-        self.expected.retain(|_, until| now < *until);
-        self.expected.insert(bundle.gateway, now + bundle.hold * EXPECTED_HOLDS);
+        self.expected.insert(bundle.gateway, now + EXPECTED_MAX.min(bundle.hold * EXPECTED_HOLDS));
         self.waiting.insert(bundle.gateway);
         self.waiting_bytes += bundle.bytes;
 
-        let has_all = self.expected.keys().all(|gateway| self.waiting.contains(gateway));
-        has_all || self.expected.len() < GATEWAYS_MIN || self.waiting_bytes >= WAVE_BYTES_MAX
+        if !self.has_enough_gateways(now) || self.waiting_bytes >= WAVE_BYTES_MAX {
+            return true;
+        }
+        self.expected.keys().all(|gateway| self.waiting.contains(gateway))
+    }
+
+    /// Whether waves are worth a wait. Forgets the gateways that have stayed away.
+    fn has_enough_gateways(&mut self, now: Instant) -> bool {
+        self.expected.retain(|_, until| now < *until);
+        self.expected.len() >= GATEWAYS_MIN
     }
 
     /// Starts a wave. Returns false if another of its bundles has done that.
@@ -137,6 +146,14 @@ mod tests {
         run_wave(&mut waves, &[1, 2, 3, 4], 100, start);
         assert_eq!(run_wave(&mut waves, &[1, 2, 3], 100, start + HOLD * 4), [false, false, false]);
         assert_eq!(run_wave(&mut waves, &[1, 2, 3], 100, start + HOLD * 8), [false, false, true]);
+    }
+
+    #[test]
+    fn a_stalled_round_does_not_keep_its_gateway_expected() {
+        let (mut waves, start) = (Waves::default(), Instant::now());
+        waves.join(HeldBundle { gateway: ProducerId(4), bytes: 100, hold: Duration::from_secs(5) }, start);
+        run_wave(&mut waves, &[], 0, start);
+        assert_eq!(run_wave(&mut waves, &[1, 2, 3], 100, start + EXPECTED_MAX), [true, true, true]);
     }
 
     #[test]
