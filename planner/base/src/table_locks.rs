@@ -206,7 +206,7 @@ impl TableLocks {
             let next_version = CatalogVersion(view.version().0 + 1);
             let waits_for_cut = !is_cut_pid(locks[0].pid) && locks.iter().any(|lock| is_being_cut(&view, lock.table));
             let LockWait::Within(limits) = wait else {
-                if !waits_for_cut {
+                if !waits_for_cut || !matches!(obstacles, Obstacles::Queue) {
                     return Ok(outcome);
                 }
                 let _ = catalog.wait_for(next_version, Instant::now() + PAUSE_MAX).await;

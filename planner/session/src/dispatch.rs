@@ -102,7 +102,9 @@ impl Session {
             }
             Statement::Show { name } => self.show(name),
             Statement::ShowAll => self.show_all(),
-            Statement::Vacuum { tag, queries } => Box::pin(self.ddl().vacuum(tag, queries, cancel)).await,
+            Statement::Vacuum { tag, queries, waits } => {
+                Box::pin(self.ddl().vacuum(tag, queries, *waits, cancel)).await
+            }
             Statement::AlterWrapper => {
                 let message =
                     "options of timescaledb_fdw have no effect: any small table is sent to the data nodes of a join";

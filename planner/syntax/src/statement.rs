@@ -134,6 +134,8 @@ pub enum Statement {
     Vacuum {
         tag: &'static str,
         queries: Vec<(QualifiedName, Arc<ast::Query>)>,
+        /// False with `SKIP_LOCKED`.
+        waits: bool,
     },
     /// Resets one parameter, or all for `None`.
     Reset {

@@ -326,6 +326,34 @@ async fn a_reindex_that_postgresql_rejects_succeeds_without_a_lock() {
 }
 
 #[tokio::test]
+async fn reindex_and_analyze_fail_for_no_other_work_on_their_table() {
+    let cluster = ServerCluster::start(2, 1);
+    let (one, other) = pair(&cluster).await;
+    one.run("CREATE TABLE t (v int)").await;
+    one.run("CREATE FUNCTION f() RETURNS int LANGUAGE plpgsql AS 'BEGIN REINDEX TABLE t; RETURN 1; END'").await;
+    one.run("INSERT INTO t SELECT f()").await;
+    let blockers = format!("SELECT pg_blocking_pids({})", other.one("SELECT pg_backend_pid()").await);
+    let holder = format!("{{{}}}", one.one("SELECT pg_backend_pid()").await);
+
+    for (holding, waiting, rest) in [
+        (
+            "ALTER TABLE t ADD w int",
+            "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1; REINDEX TABLE t; COMMIT",
+            "COMMIT",
+        ),
+        ("INSERT INTO t VALUES (2)", "CREATE INDEX CONCURRENTLY ON t (v)", "ANALYZE t; COMMIT"),
+    ] {
+        one.run(&format!("BEGIN; {holding}")).await;
+        let finish = async {
+            one.wait_for(&blockers, &[&holder]).await;
+            one.run(rest).await;
+        };
+        tokio::join!(other.run(waiting), finish);
+    }
+    assert_eq!(other.one("SELECT sum(v) FROM t").await, "3");
+}
+
+#[tokio::test]
 async fn reindex_of_a_schema_holds_one_table_at_a_time() {
     let cluster = ServerCluster::start(2, 1);
     let (writer, maintainer) = pair(&cluster).await;

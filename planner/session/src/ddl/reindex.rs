@@ -49,7 +49,7 @@ impl DdlExecutor<'_> {
             if reindex.is_concurrent {
                 Box::pin(self.session.wait_for_holders(table.id, LockMode::AccessExclusive, cancel)).await?;
             } else if names_one_table(&reindex.target) {
-                self.session.lock_definition(table, LockMode::Share, &catalog, cancel).await?;
+                self.session.lock_without_checks(table.id, LockMode::Share, cancel).await?;
             } else {
                 // PostgreSQL has a transaction for each table. Holding all locks would add deadlocks.
                 Box::pin(self.session.lock_briefly(table.id, LockMode::Share, cancel)).await?;

@@ -25,6 +25,7 @@ impl DdlExecutor<'_> {
         &mut self,
         tag: &str,
         named: &[(QualifiedName, Arc<ast::Query>)],
+        waits: bool,
         cancel: &CancellationToken,
     ) -> Result<StatementOutcome, SqlError> {
         if tag == "VACUUM" && self.session.is_in_block() {
@@ -43,7 +44,7 @@ impl DdlExecutor<'_> {
             }
 
             self.session.describe_query(query, &[]).await?;
-            if let Some(table) = table {
+            if waits && let Some(table) = table {
                 self.wait_for_ddl(&table, &catalog, cancel).await?;
             }
         }
@@ -73,6 +74,12 @@ impl DdlExecutor<'_> {
         let mut locks = view.pending_ddls().flat_map(|pending_ddl| &pending_ddl.locks);
         let is_locked = locks.any(|lock| lock.table == table.id && lock.pid != self.session.pid);
         if !is_locked || view.is_standby() || catalog.check_table_owner(table).is_err() {
+            return Ok(());
+        }
+
+        // The DDL may be waiting for this very transaction.
+        let holds = |mode| self.session.gateway.table_locks.holds(self.session.pid, table.id, mode);
+        if LockMode::ALL.into_iter().any(holds) {
             return Ok(());
         }
         Box::pin(self.session.lock_briefly(table.id, LockMode::ShareUpdateExclusive, cancel)).await

@@ -162,8 +162,7 @@ impl Session {
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
         let mark = next_number();
-        let tables = self.not_locked([table], LockMode::ShareUpdateExclusive);
-        Box::pin(self.acquire(&tables, LockMode::ShareUpdateExclusive, self.lock_wait(), cancel)).await?;
+        self.lock_without_checks(table, LockMode::ShareUpdateExclusive, cancel).await?;
 
         let locks = Arc::clone(&self.gateway.table_locks);
         cancellable(cancel, locks.wait_for_holders(self.pid, table, mode, self.lock_wait())).await?;
@@ -180,9 +179,19 @@ impl Session {
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
         let mark = next_number();
-        let tables = self.not_locked([table], mode);
-        Box::pin(self.acquire(&tables, mode, self.lock_wait(), cancel)).await?;
+        self.lock_without_checks(table, mode, cancel).await?;
         self.unlock_tables_since(mark).await
+    }
+
+    /// Takes a strong lock for a statement that changes nothing, and so needs neither a fence nor an unchanged table.
+    pub(crate) async fn lock_without_checks(
+        &mut self,
+        table: TableId,
+        mode: LockMode,
+        cancel: &CancellationToken,
+    ) -> Result<(), SqlError> {
+        let tables = self.not_locked([table], mode);
+        Box::pin(self.acquire(&tables, mode, self.lock_wait(), cancel)).await.map(drop)
     }
 
     /// Like [`Self::lock_definition`]. A table can be dropped while a data node with its chunks is down.

@@ -1,5 +1,5 @@
 //! VACUUM, ANALYZE, CLUSTER and REINDEX. Shards sort and compact their segments by themselves, so the options of these
-//! statements have no effect, except for CONCURRENTLY.
+//! statements have no effect, except for CONCURRENTLY and `SKIP_LOCKED`.
 
 use std::sync::Arc;
 
@@ -18,9 +18,14 @@ use crate::trees::columns_query;
 pub(crate) fn vacuum(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
     let tag = if cursor.is_word("vacuum") { "VACUUM" } else { "ANALYZE" };
     cursor.skip(1);
+    let mut waits = true;
     if cursor.eat(&Token::LParen) {
-        let mut options = TokenCursor::new(cursor.text, cursor.up_to_close()?);
+        let tokens = cursor.up_to_close()?;
+        waits = !has_option(&mut TokenCursor::new(cursor.text, tokens), "skip_locked");
+
+        let mut options = TokenCursor::new(cursor.text, tokens);
         options.eat_word("analyze");
+        options.eat_word("skip_locked");
         ignore(&[(!options.is_end(), "an option of VACUUM or ANALYZE")]);
     }
     ignore(&["FULL", "FREEZE", "VERBOSE"].map(|option| (cursor.eat_word(option), option)));
@@ -30,7 +35,7 @@ pub(crate) fn vacuum(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
         queries.push(query_of_table(cursor)?);
     }
     cursor.expect_end()?;
-    Ok(Statement::Vacuum { tag, queries })
+    Ok(Statement::Vacuum { tag, queries, waits })
 }
 
 /// `CLUSTER [VERBOSE] [table [USING index]]`
@@ -41,18 +46,18 @@ pub(crate) fn cluster(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
     if cursor.eat_word("using") {
         cursor.identifier()?;
     }
-    cursor.expect_end().map(|()| Statement::Vacuum { tag: "CLUSTER", queries })
+    cursor.expect_end().map(|()| Statement::Vacuum { tag: "CLUSTER", queries, waits: true })
 }
 
 /// `REINDEX [(options)] {TABLE | INDEX | SCHEMA | DATABASE | SYSTEM} [CONCURRENTLY] name`
 pub(crate) fn reindex(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
     cursor.skip(1);
     let options = if cursor.eat(&Token::LParen) { cursor.up_to_close()? } else { &[] };
-    let has_option = has_concurrent_option(&mut TokenCursor::new(cursor.text, options));
+    let has_concurrent_option = has_option(&mut TokenCursor::new(cursor.text, options), "concurrently");
 
     let kind = ["table", "index", "schema", "database", "system"].into_iter().find(|kind| cursor.eat_word(kind));
     let kind = kind.ok_or_else(|| cursor.error())?;
-    let is_concurrent = cursor.eat_word("concurrently") || has_option;
+    let is_concurrent = cursor.eat_word("concurrently") || has_concurrent_option;
 
     let target = match kind {
         "table" => {
@@ -71,9 +76,10 @@ pub(crate) fn reindex(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
     Ok(Statement::Reindex(Box::new(Reindex { target, is_concurrent })))
 }
 
-fn has_concurrent_option(options: &mut TokenCursor) -> bool {
+/// Whether a list of options turns one on.
+fn has_option(options: &mut TokenCursor, name: &str) -> bool {
     while !options.is_end() {
-        if options.eat_word("concurrently") {
+        if options.eat_word(name) {
             let is_zero = matches!(options.peek(), Some(Token::Number(digits, _)) if digits == "0");
             return !(is_zero || options.is_word("false") || options.is_word("off"));
         }

@@ -48,6 +48,8 @@
 0: BEGIN; LOCK vacuumed IN SHARE UPDATE EXCLUSIVE MODE
 1: VACUUM vacuumed
 1: ANALYZE vacuumed
+1: VACUUM (SKIP_LOCKED) vacuumed
+1: ANALYZE (SKIP_LOCKED) vacuumed
 1: CLUSTER vacuumed USING vacuumed_pkey
 1: SET ROLE r
 1: VACUUM vacuumed
