@@ -383,7 +383,9 @@ impl Transaction {
 
     /// The locks are forgotten last, so that `Drop` releases them if this is canceled.
     async fn release_locks(&mut self) {
-        locks::unlock_now(&self.inner, self.id, &self.held).await;
+        if !self.held.is_empty() {
+            Box::pin(locks::unlock_now(&self.inner, self.id, &self.held)).await;
+        }
         self.held = locks::AcquiredLocks::default();
     }
 

@@ -16,7 +16,15 @@ pub fn own_bytes(array: &dyn Array) -> usize {
         DataType::Struct(_) => {
             null_bytes + array.as_struct().columns().iter().map(|field| own_bytes(field)).sum::<usize>()
         }
-        _ => array.to_data().get_slice_memory_size().unwrap_or(0),
+        // Most columns need no `ArrayData`, whose making costs a small write more than its rows do.
+        DataType::Utf8 => {
+            let offsets = array.as_string::<i32>().value_offsets();
+            null_bytes + size_of_val(offsets) + offsets[offsets.len() - 1].abs_diff(offsets[0]) as usize
+        }
+        other => match other.primitive_width() {
+            Some(width) => null_bytes + array.len() * width,
+            None => array.to_data().get_slice_memory_size().unwrap_or(0),
+        },
     }
 }
 
@@ -51,6 +59,7 @@ fn own_elements(lists: &ListArray) -> ArrayRef {
 
 #[cfg(test)]
 mod tests {
+    use arrow::array::{Int32Array, StringArray};
     use arrow::datatypes::{Field, Int32Type};
 
     use super::*;
@@ -64,6 +73,17 @@ mod tests {
     fn a_row_is_as_large_in_a_long_array_as_alone() {
         assert_eq!(own_bytes(&pairs(1000).slice(7, 1)), own_bytes(&pairs(1)));
         assert_eq!(own_bytes(&pairs(1000)), 1000 * own_bytes(&pairs(1)));
+    }
+
+    #[test]
+    fn numbers_and_strings_have_the_size_that_arrow_reports() {
+        let numbers: ArrayRef = Arc::new(Int32Array::from(vec![Some(1), None, Some(3), Some(4)]));
+        let strings: ArrayRef = Arc::new(StringArray::from(vec![Some("a"), None, Some("bcd"), Some("ef")]));
+        for array in [numbers, strings] {
+            for part in [array.slice(0, 4), array.slice(1, 2)] {
+                assert_eq!(own_bytes(&part), part.to_data().get_slice_memory_size().unwrap(), "{part:?}");
+            }
+        }
     }
 
     #[test]

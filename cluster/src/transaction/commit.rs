@@ -17,10 +17,7 @@ use crate::view::CatalogView;
 impl Transaction {
     /// Commits. `None`: there was nothing to commit.
     pub async fn commit(mut self) -> Result<Option<Ts>, CommitError> {
-        if let (None, None) = (self.record_chunk, &self.failed)
-            && let CommitAction::Committed(commit) = self.core.end()
-        {
-            self.finish().await;
+        if let Some(commit) = self.finish_if_committed().await {
             return Ok(Some(commit));
         }
         let last = match Box::pin(self.prepare_commit()).await {
@@ -53,6 +50,16 @@ impl Transaction {
         };
         self.finish().await;
         Ok(commit)
+    }
+
+    /// Ends a transaction whose last write has committed it, and returns the timestamp.
+    pub(super) async fn finish_if_committed(&mut self) -> Option<Ts> {
+        if self.record_chunk.is_some() || self.failed.is_some() {
+            return None;
+        }
+        let CommitAction::Committed(commit) = self.core.end() else { return None };
+        self.finish().await;
+        Some(commit)
     }
 
     /// Does everything that must precede the decision. Returns the write batches that are to travel with it.

@@ -63,10 +63,11 @@ impl Transaction {
         &mut self,
         parts: &Arc<[PlacedRows]>,
         bytes: usize,
+        view: &CatalogView,
         stamp: StatementStamp,
     ) -> GroupAnswer {
         assert!(!self.core.has_writes() && self.held.is_empty(), "a group commits only the rows of its members");
-        let Some(key) = self.inner.pick_queue(parts, bytes) else { return Ok(None) };
+        let Some(key) = self.inner.pick_queue(parts, bytes, view) else { return Ok(None) };
 
         let (answer, answered) = oneshot::channel();
         let member = || Member { parts: Arc::clone(parts), bytes, stamp, basis: self.blind_basis().cloned(), answer };
@@ -99,13 +100,12 @@ impl Transaction {
 
 impl Inner {
     /// `None` if the insert is too large, or would hold up its group.
-    fn pick_queue(&self, parts: &[PlacedRows], bytes: usize) -> Option<QueueKey> {
+    fn pick_queue(&self, parts: &[PlacedRows], bytes: usize, view: &CatalogView) -> Option<QueueKey> {
         let chunk_count: usize = parts.iter().map(|part| part.chunks.len()).sum();
         if bytes > (chunk_count * MEMBER_BYTES_PER_CHUNK).min(MEMBER_BYTES_MAX) {
             return None;
         }
 
-        let view = self.cluster.catalog.current();
         let table = &parts[0].table;
         if chunk_count == 1 {
             let (node, shard) = view.shard_of(&parts[0].chunks[0].0)?;
@@ -113,7 +113,7 @@ impl Inner {
         }
 
         let primaries: BTreeSet<_> = chunks_of(parts).map(|chunk| chunk.primary).collect();
-        if primaries.iter().any(|node| is_dead(&view, *node)) || parts.iter().any(lacks_replicas) {
+        if primaries.iter().any(|node| is_dead(view, *node)) || parts.iter().any(lacks_replicas) {
             return None;
         }
         let node = if primaries.len() == 1 { primaries.first().copied() } else { None };

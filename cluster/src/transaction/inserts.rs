@@ -14,8 +14,8 @@ use meridian_proto::rows::batch_bytes;
 use super::bundles::TableBatch;
 use super::change::ChunkWrite;
 use super::placed_rows::{PlacedRows, TableRows, keys_to_check, unite};
-use super::spreading::choice_deadline;
 use super::{CommitError, StatementStamp, Transaction};
+use crate::view::CatalogView;
 
 impl Transaction {
     /// Takes the transaction's last rows, and may commit them already. [`Self::commit`] must follow.
@@ -30,21 +30,20 @@ impl Transaction {
         Ok(row_count)
     }
 
-    /// Like [`Self::commit_inserts`], for one table.
-    pub async fn insert_unique(
-        self,
-        table: &Arc<Table>,
-        rows: RecordBatch,
-        stamp: StatementStamp,
-    ) -> Result<bool, Rejection> {
-        self.commit_inserts(&[TableRows { table: Arc::clone(table), rows }], stamp).await
-    }
-
     /// Writes and commits the only rows of a new transaction. Returns false if it was aborted, since a key may be
     /// locked or taken. All keys of the tables must be plain, and the cluster must have version 2.
     pub async fn commit_inserts(mut self, inserts: &[TableRows], stamp: StatementStamp) -> Result<bool, Rejection> {
+        let written = self.finish_inserts(inserts, true, stamp).await;
+        if written.is_ok() && self.finish_if_committed().await.is_some() {
+            return Ok(true);
+        }
+        Box::pin(self.end_inserts(inserts, written)).await
+    }
+
+    /// The rest of [`Self::commit_inserts`], unless a group or one phase has committed the rows.
+    async fn end_inserts(self, inserts: &[TableRows], written: Result<(), Rejection>) -> Result<bool, Rejection> {
         let inner = Arc::clone(&self.inner);
-        let is_committed = match self.finish_inserts(inserts, true, stamp).await {
+        let is_committed = match written {
             Ok(()) => match self.commit().await {
                 Err(CommitError::Aborted(Rejection::Aborted(_))) => false,
                 committed => committed.map(|_| true)?,
@@ -79,19 +78,19 @@ impl Transaction {
             self.new_cells.entry(table.id).and_modify(|cells| cells.row_count += rows.num_rows());
         }
 
-        let Some(parts) = self.place(&inserts, stamp)? else {
+        let view = self.inner.cluster.catalog.current();
+        let Some(parts) = place_rows(&inserts, &view, stamp)? else {
             // New chunks count against the limit of their own statement.
             let batches = Box::pin(self.locate_inserts(&inserts, checks_keys, stamp)).await?;
             return Box::pin(self.write_last(batches, bytes, stamp)).await;
         };
 
-        let view = self.inner.cluster.catalog.current();
         for TableRows { table, rows } in &inserts {
-            self.inner.count_load(table, rows, &view, choice_deadline()).await;
+            self.inner.count_load(table, rows, &view, None).await;
         }
 
         if self.may_join_group(&inserts, checks_keys) {
-            let grouped = self.commit_in_group(&parts, bytes, stamp).await;
+            let grouped = self.commit_in_group(&parts, bytes, &view, stamp).await;
             if let Some(commit) = grouped.inspect_err(|rejection| self.failed = Some(rejection.clone()))? {
                 self.core.committed_at_once(commit);
                 return Ok(());
@@ -100,15 +99,6 @@ impl Transaction {
 
         let batches = unite(std::iter::once(&*parts), checks_keys)?.into_iter().map(|united| united.batch).collect();
         Box::pin(self.write_last(batches, bytes, stamp)).await
-    }
-
-    /// `None` unless the gateway's view has all chunks of the rows.
-    fn place(&self, inserts: &[TableRows], stamp: StatementStamp) -> Result<Option<Arc<[PlacedRows]>>, Rejection> {
-        let view = self.inner.cluster.catalog.current();
-        if view.version() < stamp.version {
-            return Ok(None);
-        }
-        inserts.iter().map(|insert| PlacedRows::try_new(insert, &view)).collect()
     }
 
     /// Splits the rows by chunk. Missing chunks are allocated.
@@ -144,6 +134,18 @@ impl Transaction {
         let sender = identify_sender(inserts);
         sender.is_none_or(|sender| !self.inner.queues.repeating_senders().contains(&sender, Instant::now()))
     }
+}
+
+/// `None` unless the view has all chunks of the rows.
+fn place_rows(
+    inserts: &[TableRows],
+    view: &CatalogView,
+    stamp: StatementStamp,
+) -> Result<Option<Arc<[PlacedRows]>>, Rejection> {
+    if view.version() < stamp.version {
+        return Ok(None);
+    }
+    inserts.iter().map(|insert| PlacedRows::try_new(insert, view)).collect()
 }
 
 /// One batch for each table that gets rows.

@@ -42,7 +42,7 @@ impl Transaction {
         write_deadline: Instant,
     ) -> Option<Arc<CatalogView>> {
         // New chunks need the meta group anyway, and would keep the slots that a missed choice has left them.
-        let deadline = if missing.is_empty() { choice_deadline() } else { write_deadline };
+        let deadline = if missing.is_empty() { None } else { Some(write_deadline) };
         let chosen = self.inner.count_load(table, batch, view, deadline).await;
         let view = chosen.as_ref().unwrap_or(view);
         let newest = view.table(table.id)?;
@@ -57,7 +57,7 @@ impl Transaction {
             return chosen;
         }
         let choice = SlotChoice::KeepWhole(starts.into_iter().collect());
-        Box::pin(self.inner.choose(table, choice, deadline)).await.or(chosen)
+        Box::pin(self.inner.choose(table, choice, write_deadline)).await.or(chosen)
     }
 
     /// The earliest time within a period that lies above all its rows, deleted ones included: older snapshots still
@@ -89,16 +89,18 @@ impl Transaction {
 }
 
 impl Inner {
-    /// Returns the view with a new hidden key, if these rows show that their period is crowded.
+    /// Returns the view with a new hidden key, if these rows show that their period is crowded. Without a deadline,
+    /// the choice takes at most [`CHOICE_WAIT`].
     pub(super) async fn count_load(
         &self,
         table: &Table,
         batch: &RecordBatch,
         view: &CatalogView,
-        deadline: Instant,
+        deadline: Option<Instant>,
     ) -> Option<Arc<CatalogView>> {
         let range = undivided_period(table, batch, view)?;
         let columns = self.loads.observe(table, range, batch)?;
+        let deadline = deadline.unwrap_or_else(|| Instant::now() + CHOICE_WAIT);
         Box::pin(self.spread(table, range.start, columns, deadline)).await
     }
 
@@ -136,10 +138,6 @@ impl Inner {
         };
         chosen.inspect_err(|error| debug!(table = table.name, %error, "could not choose slots")).ok()
     }
-}
-
-pub(super) fn choice_deadline() -> Instant {
-    Instant::now() + CHOICE_WAIT
 }
 
 fn has_dividing_key(table: &Table) -> bool {

@@ -110,8 +110,14 @@ impl TableLocks {
         mode: LockMode,
         wait: LockWait,
     ) -> Result<LockWaitOutcome, SqlError> {
-        let entered = LocalRequestGuard(self, self.enter(pid, table, mode));
-        self.wait(&[entered.1], wait).await
+        assert!(!mode.is_strong(), "a strong lock must be in the catalog");
+        let (lock, is_granted) = self.add_request(pid, table, mode, true);
+        if is_granted {
+            return Ok(LockWaitOutcome::Granted);
+        }
+
+        let entered = LocalRequestGuard(self, lock);
+        Box::pin(self.wait(&[entered.1], wait)).await
     }
 
     /// Waits as a writer for the strong locks on a table up to `place`, and takes nothing.
@@ -163,14 +169,23 @@ impl TableLocks {
 
     /// Adds a request that is not granted yet.
     pub fn enter(&self, pid: i32, table: TableId, mode: LockMode) -> TableLock {
+        self.add_request(pid, table, mode, false).0
+    }
+
+    /// With `may_grant`, a request is granted at once if its table has no strong lock. Also returns whether it was.
+    fn add_request(&self, pid: i32, table: TableId, mode: LockMode, may_grant: bool) -> (TableLock, bool) {
         let requested_us = std::time::UNIX_EPOCH.elapsed().map_or(0, |now| now.as_micros() as i64);
         let mut sessions = self.sessions();
         // The view is read under the mutex: a request that a listing has missed knows the lock that asked for it.
-        let place = self.peers.cluster.catalog.current().version();
-        let lock = TableLock { table, mode, pid, number: next_number(), place };
-        let entry = Entry { lock, requested_us, blockers: Some(Vec::new()) };
+        let view = self.peers.cluster.catalog.current();
+        let mut strong = view.pending_ddls().flat_map(|pending_ddl| &pending_ddl.locks);
+        let is_granted = may_grant && strong.all(|other| other.table != table);
+
+        let lock = TableLock { table, mode, pid, number: next_number(), place: view.version() };
+        let blockers = if is_granted { None } else { Some(Vec::new()) };
+        let entry = Entry { lock, requested_us, blockers };
         sessions.entry(pid).or_default().by_table.entry(table).or_default().push(entry);
-        lock
+        (lock, is_granted)
     }
 
     /// Waits until entered requests of one session and mode can all be granted. Strong ones must be in the catalog.

@@ -114,8 +114,11 @@ impl Session {
         let schemas = path.split(',').map(|schema| schema.trim().trim_matches('"'));
         let search_path =
             schemas.map(|schema| if schema == "$user" { self.role_name() } else { schema.to_owned() }).collect();
-        let committed =
-            Arc::new(ClusterSource { cluster: source.cluster.clone(), stamp: ReadStamp { own: None, ..stamp } });
+        let committed = if stamp.own.is_none() {
+            Arc::clone(&source)
+        } else {
+            Arc::new(ClusterSource { cluster: source.cluster.clone(), stamp: ReadStamp { own: None, ..stamp } })
+        };
         let collector = StatisticsCollector {
             view: Arc::clone(&view),
             source: Arc::clone(&committed) as Arc<dyn FragmentSource>,

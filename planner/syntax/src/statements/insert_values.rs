@@ -150,7 +150,10 @@ impl ValuesList {
         }
         let expected =
             if matches!(cell, ValuesCell::Null | ValuesCell::Default) { "" } else { *known_cast.get_or_insert(cast) };
-        (cast == expected && matches!(rest.as_bytes(), [b',' | b')', ..])).then_some((cell, rest))
+
+        // Most cells have no cast. With AVX-512, comparing two empty strings takes longer than reading the cell.
+        let has_same_cast = if cast.is_empty() { expected.is_empty() } else { cast == expected };
+        (has_same_cast && matches!(rest.as_bytes(), [b',' | b')', ..])).then_some((cell, rest))
     }
 
     fn scan_cell<'a>(&mut self, text: &'a str) -> Option<(ValuesCell, &'a str)> {

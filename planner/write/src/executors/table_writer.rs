@@ -12,8 +12,8 @@ use std::sync::Arc;
 
 use arrow::array::RecordBatch;
 use arrow::compute::concat_batches;
-use meridian_cluster::Transaction;
 use meridian_cluster::chunk_limit::SparseRowBuffer;
+use meridian_cluster::{TableRows, Transaction};
 use meridian_planner_base::error::SqlError;
 use meridian_proto::Rejection;
 
@@ -125,8 +125,9 @@ impl WriteExecutor<'_> {
         }
         assert!(writer.own.is_none() && writer.row_count == 0, "R46: the batch must be its whole transaction");
 
-        let own = self.host.begin_writes();
-        if !Box::pin(own.insert_unique(&writer.table, rows.clone(), writer.snapshot.stamp())).await? {
+        let inserts = [TableRows { table: Arc::clone(&writer.table), rows: rows.clone() }];
+        let commit = Box::pin(self.host.begin_writes().commit_inserts(&inserts, writer.snapshot.stamp()));
+        if !commit.await? {
             return Ok(false);
         }
 
