@@ -82,6 +82,8 @@ async fn transaction_with_lost_locks_is_aborted_while_its_record_chunk_is_down()
     let other = cluster.connect().await;
     until_state(&other, &cluster.data[primary], "down").await;
     until("the transaction is aborted", || cluster.access[0].log().contains("has lost its locks")).await;
+    // Until the abort has reached the counter's chunk, a reader must ask the record chunk, and fails.
+    other.wait_for(&format!("SELECT n FROM {counter}"), &["0"]).await;
     other.run(&format!("SET lock_timeout = '20s'; UPDATE {counter} SET n = n + 2")).await;
     other.run("UPDATE accounts SET balance = 1 WHERE id = 2").await;
     assert_eq!(sql.fail("COMMIT").await.0, "40001");
