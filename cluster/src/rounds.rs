@@ -6,7 +6,7 @@ mod record_nodes;
 mod suspects;
 mod verdict;
 
-pub use queue::{QueueEntry, RoundNumber, RoundQueue};
+pub use queue::{PATIENCE_MAX, QueueEntry, RoundNumber, RoundQueue};
 pub use record_nodes::RecordNodes;
 pub use suspects::{LateChunks, Suspects};
 pub use verdict::{GroupFailure, Verdict};

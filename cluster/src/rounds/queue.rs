@@ -11,8 +11,11 @@ const ROUND_BYTES_MAX: usize = 16 << 20;
 const FULL_BYTES: usize = ROUND_BYTES_MAX / 2;
 /// Duration of rounds from which they are paced. Timers cannot wait for less than half of it.
 const PACED_DURATION_MIN: Duration = Duration::from_millis(2);
+/// Longest time for which a round holds back the next one, so that a commit that hangs stops no others. With a shorter
+/// one, groups would shrink just when an overloaded cluster needs them most.
+pub const PATIENCE_MAX: Duration = Duration::from_secs(2);
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RoundNumber(u64);
 
 pub struct RoundQueue<M> {
@@ -21,6 +24,10 @@ pub struct RoundQueue<M> {
     waiting_bytes: usize,
     /// The rounds that hold back the next one, oldest first.
     running: Vec<RunningRound>,
+    /// The rounds that have outlasted their patience, and that no later one has overtaken.
+    stalled: Vec<RunningRound>,
+    /// The latest round that has ended.
+    last_ended: RoundNumber,
     last_number: RoundNumber,
     last_duration: Duration,
     expected: Option<ExpectedMembers>,
@@ -58,13 +65,15 @@ impl<M> RoundQueue<M> {
             waiting: Vec::new(),
             waiting_bytes: 0,
             running: Vec::new(),
+            stalled: Vec::new(),
+            last_ended: RoundNumber::default(),
             last_number: RoundNumber::default(),
             last_duration: Duration::ZERO,
             expected: None,
         }
     }
 
-    /// Takes an insert of this size. If it runs alone, it holds back others for at most `patience`.
+    /// Takes an insert of this size. If it runs alone, it holds back others as a round does.
     pub fn enter(&mut self, member: impl FnOnce() -> M, bytes: usize, patience: Duration, now: Instant) -> QueueEntry {
         self.forget_past(now);
         if self.waiting.is_empty() && self.has_room_for_one() {
@@ -92,7 +101,8 @@ impl<M> RoundQueue<M> {
         (is_paced && self.waiting.len() < expected.count).then_some(expected.until)
     }
 
-    /// Starts a round with all waiting members. It holds back others for at most `patience`.
+    /// Starts a round with all waiting members. It holds back others for `patience`, or for twice the last round's
+    /// duration if that is longer.
     pub fn start(&mut self, patience: Duration, now: Instant) -> (RoundNumber, Vec<M>) {
         let members = std::mem::take(&mut self.waiting);
         self.waiting_bytes = 0;
@@ -100,13 +110,20 @@ impl<M> RoundQueue<M> {
     }
 
     /// Notes the end of a round. Its members must hear of it afterwards, or those that return would count twice.
+    ///
+    /// A stalled round that a later one has overtaken was held up by its own chunks, and says nothing of the next
+    /// round. Any other stalled round is a sign of overload, and sets the pace.
     pub fn end(&mut self, number: RoundNumber, now: Instant) {
+        self.last_ended = self.last_ended.max(number);
         self.forget_past(now);
-        let Some(position) = self.running.iter().position(|round| round.number == number) else { return };
 
-        let in_flight = self.running_members() + self.waiting.len();
+        let stalled_members: usize = self.stalled.iter().map(|round| round.member_count).sum();
+        let in_flight = self.running_members() + stalled_members + self.waiting.len();
+        let ended = take_round(&mut self.running, number).or_else(|| take_round(&mut self.stalled, number));
+        let Some(ended) = ended else { return };
+
         let count = self.expected.map_or(in_flight, |expected| expected.count.max(in_flight));
-        self.last_duration = now - self.running.remove(position).started_at;
+        self.last_duration = (now - ended.started_at).min(PATIENCE_MAX);
         self.expected = Some(ExpectedMembers { count, until: now + self.last_duration / 2 });
     }
 
@@ -151,13 +168,59 @@ impl<M> RoundQueue<M> {
     fn begin(&mut self, member_count: usize, patience: Duration, now: Instant) -> RoundNumber {
         self.last_number.0 += 1;
         self.expected = None;
+
         let number = self.last_number;
+        let patience = patience.max(self.last_duration * 2).min(PATIENCE_MAX);
         self.running.push(RunningRound { number, member_count, stalled_at: now + patience, started_at: now });
         number
     }
 
     fn forget_past(&mut self, now: Instant) {
-        self.running.retain(|round| now < round.stalled_at);
+        self.stalled.extend(self.running.extract_if(.., |round| round.stalled_at <= now));
+        self.stalled.retain(|round| round.number >= self.last_ended);
         self.expected.take_if(|expected| expected.until <= now);
+    }
+}
+
+fn take_round(rounds: &mut Vec<RunningRound>, number: RoundNumber) -> Option<RunningRound> {
+    let position = rounds.iter().position(|round| round.number == number)?;
+    Some(rounds.remove(position))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PATIENCE: Duration = Duration::from_millis(200);
+
+    fn enter_alone(queue: &mut RoundQueue<()>, now: Instant) -> RoundNumber {
+        match queue.enter(|| (), 100, PATIENCE, now) {
+            QueueEntry::Alone(Some(number)) => number,
+            other => panic!("the insert is no round of its own: {other:?}"),
+        }
+    }
+
+    #[test]
+    fn inserts_that_all_outlast_their_patience_begin_to_share_rounds() {
+        let mut queue = RoundQueue::new(true);
+        let start = Instant::now();
+        let numbers: Vec<RoundNumber> = (0..4).map(|at| enter_alone(&mut queue, start + PATIENCE * at)).collect();
+
+        let now = start + PATIENCE * 5;
+        queue.end(numbers[0], now);
+        assert_eq!(queue.enter(|| (), 100, PATIENCE, now), QueueEntry::First);
+        assert_eq!(queue.wait_until(now), Some(now + PATIENCE * 5 / 2));
+    }
+
+    #[test]
+    fn a_stalled_round_that_was_overtaken_delays_nobody() {
+        let mut queue = RoundQueue::new(true);
+        let start = Instant::now();
+        let slow = enter_alone(&mut queue, start);
+        let quick = enter_alone(&mut queue, start + PATIENCE);
+        queue.end(quick, start + PATIENCE + Duration::from_millis(10));
+
+        queue.end(slow, start + PATIENCE * 5);
+        assert_eq!(queue.hold(), Duration::from_millis(5));
     }
 }

@@ -7,11 +7,8 @@ use std::time::{Duration, Instant};
 use meridian_proto::{DatabaseId, NodeId, ShardId, TableId};
 use tokio::sync::Notify;
 
-use crate::rounds::{LateChunks, QueueEntry, RoundNumber, RoundQueue, Suspects};
+use crate::rounds::{LateChunks, PATIENCE_MAX, QueueEntry, RoundNumber, RoundQueue, Suspects};
 
-/// Time for which a round holds back the next one where its chunks may be slow, so that a commit that hangs stops no
-/// others. With a shorter one, groups would shrink just when an overloaded cluster needs them most.
-const PATIENCE_MAX: Duration = Duration::from_secs(2);
 /// Time for which a sender writes alone after one of its keys was taken.
 const ALONE_FOR: Duration = Duration::from_secs(5);
 
@@ -107,7 +104,7 @@ impl<M> CommitQueues<M> {
 
     fn patience_of(&self, key: QueueKey) -> Duration {
         match key {
-            QueueKey::Chunks { is_late: false, .. } => self.late_chunks().patience().min(PATIENCE_MAX),
+            QueueKey::Chunks { is_late: false, .. } => self.late_chunks().patience(),
             QueueKey::Chunks { is_late: true, .. } | QueueKey::Shard { .. } => PATIENCE_MAX,
         }
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures::channel::oneshot;
 use futures::future::join_all;
-use meridian_cluster::rounds::{GroupFailure, LateChunks, QueueEntry, RecordNodes, RoundNumber, RoundQueue, Verdict};
+use meridian_cluster::rounds::{GroupFailure, LateChunks, PATIENCE_MAX, QueueEntry, RecordNodes, RoundNumber, RoundQueue, Verdict};
 use meridian_engine::pace::executor::{TaskQueue, now, simulate, sleep};
 use meridian_engine::pace::{ShardSignal, wait_at_most};
 use meridian_proto::{ChunkId, NodeId, Rejection};
@@ -19,10 +19,10 @@ const CHUNKS: u64 = 16;
 const INSERTS_EACH: usize = 30;
 const INSERT_BYTES: usize = 1000;
 const ATTEMPTS_MAX: usize = 3;
-const LATE_PATIENCE: Duration = Duration::from_secs(2);
 /// The chunk that is slow or rejects writes. Only writers with odd numbers need it.
 const FAULTY_CHUNK: ChunkId = ChunkId(0);
 const SLOW_ANSWER: Duration = Duration::from_millis(400);
+const CRAWLING_WRITERS: usize = 6;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RoundBug {
@@ -53,6 +53,8 @@ pub enum RoundLoad {
     Healthy,
     /// All chunks answer slowly, so none is late.
     Overloaded,
+    /// A few writers arrive far apart, and each insert takes longer than any patience for a late chunk.
+    Crawling,
     SlowChunk,
     /// One writer's keys are always taken.
     RepeatingWriter,
@@ -62,10 +64,11 @@ pub enum RoundLoad {
     Unreplicated,
 }
 
-const LOADS: [RoundLoad; 7] = [
+const LOADS: [RoundLoad; 8] = [
     RoundLoad::LoneWriter,
     RoundLoad::Healthy,
     RoundLoad::Overloaded,
+    RoundLoad::Crawling,
     RoundLoad::SlowChunk,
     RoundLoad::RepeatingWriter,
     RoundLoad::Faults,
@@ -127,14 +130,18 @@ pub fn run(seed: u64, bug: Option<RoundBug>) -> Result<RoundLoad, String> {
         transaction_count: Cell::new(0),
     });
 
-    let writer_count = if load == RoundLoad::LoneWriter { 1 } else { 16 + world.below(16) as usize };
+    let writer_count = match load {
+        RoundLoad::LoneWriter => 1,
+        RoundLoad::Crawling => CRAWLING_WRITERS,
+        _ => 16 + world.below(16) as usize,
+    };
     let written = simulate(seed, join_all((0..writer_count).map(|writer| world.write(writer))));
     written.into_iter().collect::<Result<(), String>>()?;
 
     // Writers need a few rounds to find one another, and more while the limit for late answers adapts to an overload.
     let transactions_max = match load {
         RoundLoad::Healthy => INSERTS_EACH * 3 / 2,
-        RoundLoad::Overloaded | RoundLoad::RepeatingWriter => INSERTS_EACH * 3,
+        RoundLoad::Overloaded | RoundLoad::Crawling | RoundLoad::RepeatingWriter => INSERTS_EACH * 3,
         RoundLoad::LoneWriter | RoundLoad::SlowChunk | RoundLoad::Faults | RoundLoad::Unreplicated => usize::MAX,
     };
     let count = world.transaction_count.get();
@@ -146,6 +153,10 @@ pub fn run(seed: u64, bug: Option<RoundBug>) -> Result<RoundLoad, String> {
 
 impl SimWorld {
     async fn write(self: &Rc<Self>, writer: usize) -> Result<(), String> {
+        if self.load == RoundLoad::Crawling {
+            sleep(2 * self.answer_time_max() * writer as u32 / CRAWLING_WRITERS as u32).await;
+        }
+
         let mut slow_count = 0;
         for _ in 0..INSERTS_EACH {
             sleep(Duration::from_micros(self.below(2000))).await;
@@ -377,7 +388,7 @@ impl SimWorld {
     }
 
     fn patience(&self, is_late: bool) -> Duration {
-        if is_late { LATE_PATIENCE } else { self.late_chunks.borrow().patience().min(LATE_PATIENCE) }
+        if is_late { PATIENCE_MAX } else { self.late_chunks.borrow().patience() }
     }
 
     fn answer_time(&self) -> Duration {
@@ -385,7 +396,11 @@ impl SimWorld {
     }
 
     fn answer_time_max(&self) -> Duration {
-        Duration::from_millis(if self.load == RoundLoad::Overloaded { 150 } else { 5 })
+        Duration::from_millis(match self.load {
+            RoundLoad::Overloaded => 150,
+            RoundLoad::Crawling => 600,
+            _ => 5,
+        })
     }
 
     fn take_timestamp(&self) -> u64 {
