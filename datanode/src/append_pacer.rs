@@ -1,49 +1,18 @@
-//! Lets the rounds of several gateways share a shard's sync and its messages to other replicas (R65). The bundles that
-//! a shard appends together form a *wave*. Their gateways are answered together, and so return together.
+//! Lets the rounds of several gateways share a shard's sync and its messages to other replicas: their bundles wait on
+//! the shard for their wave (R65).
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use meridian_cluster::rounds::{HOLD_MAX, HeldBundle, Waves};
+use meridian_engine::pace::executor::now;
 use meridian_engine::pace::wait_at_most;
-use meridian_proto::ProducerId;
 use tokio::sync::Notify;
-
-/// Longest wait of a bundle: half of the time after which its gateway may take a chunk for late (R66).
-const HOLD_MAX: Duration = Duration::from_millis(50);
-/// Multiple of a bundle's hold for which its gateway is expected again. That is the duration of a few rounds.
-const EXPECTED_HOLDS: u32 = 8;
-/// Longest time for which a gateway is expected. One round that has stalled must not delay all others for long.
-const EXPECTED_MAX: Duration = Duration::from_secs(1);
-/// Fewest gateways that wait for one another. Two would save less than they lose by not taking turns.
-const GATEWAYS_MIN: usize = 3;
-/// Size at which a wave starts. More rows cost far more than their sync and their messages.
-const WAVE_BYTES_MAX: usize = 2 << 20;
 
 #[derive(Default)]
 pub(crate) struct AppendPacer {
     waves: Mutex<Waves>,
     started: Notify,
-}
-
-/// A shard's share of a bundle.
-#[derive(Clone, Copy)]
-pub(crate) struct HeldBundle {
-    pub gateway: ProducerId,
-    pub bytes: usize,
-    /// The wait that its gateway allows; zero unless the bundle belongs to a paced round.
-    pub hold: Duration,
-}
-
-#[derive(Default)]
-struct Waves {
-    /// The gateways that send paced rounds, each with the time until which its next one is expected.
-    expected: BTreeMap<ProducerId, Instant>,
-    /// The gateways with a bundle in the next wave.
-    waiting: BTreeSet<ProducerId>,
-    waiting_bytes: usize,
-    /// Number of the next wave.
-    number: u64,
 }
 
 impl AppendPacer {
@@ -54,10 +23,8 @@ impl AppendPacer {
         }
 
         let started = self.started.notified();
-        let (number, is_complete) = {
-            let mut waves = self.lock();
-            (waves.number, waves.join(bundle, Instant::now()))
-        };
+        let number = self.lock().number();
+        let is_complete = self.lock().join(bundle, now());
         if !is_complete {
             wait_at_most(started, bundle.hold.min(HOLD_MAX)).await;
         }
@@ -71,7 +38,7 @@ impl AppendPacer {
     /// otherwise send them to the other replicas, and cause a sync there.
     pub async fn follow_wave(&self, hold: Duration) {
         let started = self.started.notified();
-        if !hold.is_zero() && self.lock().has_enough_gateways(Instant::now()) {
+        if !hold.is_zero() && self.lock().has_enough_gateways(now()) {
             wait_at_most(started, hold.min(HOLD_MAX)).await;
         }
     }
@@ -81,85 +48,64 @@ impl AppendPacer {
     }
 }
 
-impl Waves {
-    /// Adds a bundle to the next wave. Returns whether that wave should wait for no other.
-    fn join(&mut self, bundle: HeldBundle, now: Instant) -> bool {
-        self.expected.insert(bundle.gateway, now + EXPECTED_MAX.min(bundle.hold * EXPECTED_HOLDS));
-        self.waiting.insert(bundle.gateway);
-        self.waiting_bytes += bundle.bytes;
-
-        if !self.has_enough_gateways(now) || self.waiting_bytes >= WAVE_BYTES_MAX {
-            return true;
-        }
-        self.expected.keys().all(|gateway| self.waiting.contains(gateway))
-    }
-
-    /// Whether waves are worth a wait. Forgets the gateways that have stayed away.
-    fn has_enough_gateways(&mut self, now: Instant) -> bool {
-        self.expected.retain(|_, until| now < *until);
-        self.expected.len() >= GATEWAYS_MIN
-    }
-
-    /// Starts a wave. Returns false if another of its bundles has done that.
-    fn start(&mut self, number: u64) -> bool {
-        if number != self.number {
-            return false;
-        }
-
-        self.number += 1;
-        self.waiting.clear();
-        self.waiting_bytes = 0;
-        true
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use futures::future::{join, join_all};
+    use meridian_engine::pace::executor::{simulate, sleep};
+    use meridian_proto::ProducerId;
+
     use super::*;
 
     const HOLD: Duration = Duration::from_millis(10);
 
-    /// Joins a bundle of each gateway to one wave, and starts it. Returns after which of them it was complete.
-    fn run_wave(waves: &mut Waves, gateways: &[u64], bytes: usize, now: Instant) -> Vec<bool> {
-        let join = |gateway: &u64| waves.join(HeldBundle { gateway: ProducerId(*gateway), bytes, hold: HOLD }, now);
-        let completions = gateways.iter().map(join).collect();
+    /// Sends a bundle of each gateway, a millisecond apart. Returns the milliseconds after which each was appended.
+    async fn append(pacer: &AppendPacer, gateways: &[u64], hold: Duration) -> Vec<u128> {
+        let start = now();
+        let send = |(position, gateway): (u64, &u64)| {
+            let bundle = HeldBundle { gateway: ProducerId(*gateway), bytes: 100, hold };
+            async move {
+                sleep(Duration::from_millis(position)).await;
+                pacer.wait_for_wave(bundle).await;
+                (now() - start).as_millis()
+            }
+        };
+        join_all((0..).zip(gateways).map(send)).await
+    }
 
-        let number = waves.number;
-        assert!(waves.start(number));
-        assert!(!waves.start(number), "a wave starts once");
-        completions
+    async fn pacer_of_three_gateways() -> AppendPacer {
+        let pacer = AppendPacer::default();
+        append(&pacer, &[1, 2, 3], HOLD).await;
+        pacer
     }
 
     #[test]
-    fn a_wave_waits_for_each_of_three_gateways_but_not_for_two() {
-        let (mut waves, now) = (Waves::default(), Instant::now());
-        run_wave(&mut waves, &[1, 2], 100, now);
-        assert_eq!(run_wave(&mut waves, &[1], 100, now), [true]);
-
-        run_wave(&mut waves, &[3], 100, now);
-        assert_eq!(run_wave(&mut waves, &[2, 2, 1, 3], 100, now), [false, false, false, true]);
+    fn bundles_are_appended_when_the_last_gateway_has_come() {
+        simulate(1, async {
+            let pacer = pacer_of_three_gateways().await;
+            assert_eq!(append(&pacer, &[1, 2, 3], HOLD).await, [2, 2, 2]);
+        });
     }
 
     #[test]
-    fn a_gateway_that_has_stopped_is_soon_not_waited_for() {
-        let (mut waves, start) = (Waves::default(), Instant::now());
-        run_wave(&mut waves, &[1, 2, 3, 4], 100, start);
-        assert_eq!(run_wave(&mut waves, &[1, 2, 3], 100, start + HOLD * 4), [false, false, false]);
-        assert_eq!(run_wave(&mut waves, &[1, 2, 3], 100, start + HOLD * 8), [false, false, true]);
+    fn a_missing_gateway_is_awaited_for_the_hold_of_the_first_bundle() {
+        simulate(1, async {
+            let pacer = pacer_of_three_gateways().await;
+            assert_eq!(append(&pacer, &[1, 2], HOLD).await, [10, 10]);
+            assert_eq!(append(&pacer, &[1], Duration::from_secs(60)).await, [HOLD_MAX.as_millis()]);
+        });
     }
 
     #[test]
-    fn a_stalled_round_does_not_keep_its_gateway_expected() {
-        let (mut waves, start) = (Waves::default(), Instant::now());
-        waves.join(HeldBundle { gateway: ProducerId(4), bytes: 100, hold: Duration::from_secs(5) }, start);
-        run_wave(&mut waves, &[], 0, start);
-        assert_eq!(run_wave(&mut waves, &[1, 2, 3], 100, start + EXPECTED_MAX), [true, true, true]);
-    }
-
-    #[test]
-    fn a_large_wave_waits_for_no_other_gateway() {
-        let (mut waves, now) = (Waves::default(), Instant::now());
-        run_wave(&mut waves, &[1, 2, 3], 100, now);
-        assert_eq!(run_wave(&mut waves, &[1, 2], WAVE_BYTES_MAX / 2, now), [false, true]);
+    fn outcomes_wait_for_the_wave_or_for_their_hold() {
+        simulate(1, async {
+            let pacer = pacer_of_three_gateways().await;
+            let follow = async || {
+                let start = now();
+                pacer.follow_wave(HOLD).await;
+                (now() - start).as_millis()
+            };
+            assert_eq!(join(follow(), append(&pacer, &[1, 2, 3], HOLD)).await.0, 2);
+            assert_eq!(follow().await, 10);
+        });
     }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::{OptionFuture, join, join_all};
+use meridian_cluster::rounds::HeldBundle;
 use meridian_engine::{
     AppendedWrite, CommitDecision, DecideTransaction, LocalDisk, ReplicaWrite, Shard, WriteAck, WriteMode,
 };
@@ -15,7 +16,6 @@ use tokio::sync::SemaphorePermit;
 use tokio::task::coop::unconstrained;
 use tokio::time::Instant;
 
-use crate::append_pacer::HeldBundle;
 use crate::bridge::ShardLane;
 use crate::floor;
 use crate::gates::GatePass;

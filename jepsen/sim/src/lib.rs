@@ -12,8 +12,8 @@
 //!
 //! `timelines` starts old copies and clones of a cluster on its store. `row_locks` sets the lock table against
 //! PostgreSQL's conflicts, during an upgrade. `slowness` lets the judge of slow nodes watch clusters with and without
-//! one. `rounds` lets writers share commits beside slow chunks and bad rows. `slots` changes a table's slots in the
-//! real catalog, beside writers.
+//! one. `rounds` lets writers share commits beside slow chunks and bad rows, and `waves` lets their gateways share
+//! syncs. `slots` changes a table's slots in the real catalog, beside writers.
 //!
 //! `following` has statements meet changed rows, and `claims` has a large request for locks wait among small ones.
 
@@ -33,3 +33,4 @@ pub mod slots;
 pub mod slowness;
 pub mod steps;
 pub mod timelines;
+pub mod waves;

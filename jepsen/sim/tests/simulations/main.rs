@@ -16,3 +16,4 @@ mod slow_nodes;
 mod steps;
 mod tier;
 mod timelines;
+mod waves;
