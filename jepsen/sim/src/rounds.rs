@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use futures::channel::oneshot;
 use futures::future::join_all;
-use meridian_cluster::rounds::{GroupFailure, LateChunks, PATIENCE_MAX, QueueEntry, RecordNodes, RoundNumber, RoundQueue, Verdict};
+use meridian_cluster::rounds::{
+    GroupFailure, LateChunks, PATIENCE_MAX, QueueEntry, RecordNodes, RoundNumber, RoundQueue, Verdict,
+};
 use meridian_engine::pace::executor::{TaskQueue, now, simulate, sleep};
 use meridian_engine::pace::{ShardSignal, wait_at_most};
 use meridian_proto::{ChunkId, NodeId, Rejection};

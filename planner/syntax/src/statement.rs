@@ -161,7 +161,7 @@ pub enum Statement {
         defers: bool,
     },
     LockTables(LockTables),
-    Reindex(Box<Reindex>),
+    Reindex(Box<ReindexStatement>),
     CreateExtension {
         name: String,
         if_not_exists: bool,
@@ -211,7 +211,7 @@ pub struct LockTables {
 }
 
 #[derive(Clone, Debug)]
-pub struct Reindex {
+pub struct ReindexStatement {
     pub target: ReindexTarget,
     pub is_concurrent: bool,
 }

@@ -11,7 +11,7 @@ use meridian_planner_base::outcome::StatementOutcome;
 use meridian_planner_catalog::relation::TableOrChunk;
 use meridian_planner_catalog::statement_catalog::{PUBLIC, StatementCatalog};
 use meridian_planner_syntax::name::{QualifiedName, TEMPORARY};
-use meridian_planner_syntax::statement::{Reindex, ReindexTarget};
+use meridian_planner_syntax::statement::{ReindexStatement, ReindexTarget};
 use meridian_planner_write::parts::table_definitions::is_shared;
 use meridian_proto::catalog::Table;
 use meridian_proto::continuous::INTERNAL;
@@ -30,7 +30,7 @@ const BUILT_IN_SCHEMAS: [&str; 4] = ["pg_catalog", "information_schema", INTERNA
 impl DdlExecutor<'_> {
     pub(super) async fn reindex(
         &mut self,
-        reindex: &Reindex,
+        reindex: &ReindexStatement,
         cancel: &CancellationToken,
     ) -> Result<StatementOutcome, SqlError> {
         if let ReindexTarget::Table(_, query) = &reindex.target {
@@ -61,7 +61,7 @@ impl DdlExecutor<'_> {
         Ok(done("REINDEX"))
     }
 
-    fn check_may_reindex(&self, reindex: &Reindex) -> Result<(), SqlError> {
+    fn check_may_reindex(&self, reindex: &ReindexStatement) -> Result<(), SqlError> {
         // A read-only transaction may reindex, but a standby cannot put the lock into its catalog.
         if self.session.gateway.cluster.catalog.current().is_standby() {
             self.session.check_may_write("REINDEX")?;

@@ -10,7 +10,7 @@ use sqlparser::tokenizer::Token;
 use super::create_table::column_names;
 use crate::ignored_clauses::ignore;
 use crate::name::QualifiedName;
-use crate::statement::{Reindex, ReindexTarget, Statement};
+use crate::statement::{ReindexStatement, ReindexTarget, Statement};
 use crate::tokens::TokenCursor;
 use crate::trees::columns_query;
 
@@ -73,7 +73,7 @@ pub(crate) fn reindex(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
         _ => ReindexTarget::System(database_name(cursor)?),
     };
     cursor.expect_end()?;
-    Ok(Statement::Reindex(Box::new(Reindex { target, is_concurrent })))
+    Ok(Statement::Reindex(Box::new(ReindexStatement { target, is_concurrent })))
 }
 
 /// Whether a list of options turns one on.
