@@ -218,6 +218,8 @@ impl RunningBackup<'_> {
             contents: Some(stored.clone()),
             timeline: None,
             step: self.step.map(|step| step.to_string()).unwrap_or_default(),
+            stale: Vec::new(),
+            cluster_version: 0,
             has_access_rules: cut.view.objects().any(|object| object.view_options().is_some())
                 || cut.view.tables().any(|table| table.row_security.is_used())
                 || cut.view.roles().any(|role| role.bypasses_row_security),

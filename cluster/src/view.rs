@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use imbl::ordmap::DiffItem;
 use imbl::{OrdMap, OrdSet};
-use meridian_proto::archive::{ReplayPhase, STANDBY_POSITION, StandbyPosition};
+use meridian_proto::archive::{ReplayPhase, STANDBY_POSITION, STANDBY_STALE_TABLES, StandbyPosition};
 use meridian_proto::catalog::{
     CatalogDelta, CatalogObject, CatalogObjectKey, Chunk, ChunkCell, ChunkState, ClusterSetting, Node, NodeRole,
     NodeState, PlacementGroup, Table,
@@ -273,6 +273,26 @@ impl CatalogView {
             return Err(Rejection::Unavailable("the standby is replaying a change of a table".to_owned()));
         }
         Ok(())
+    }
+
+    /// Rejects a standby's read of a table that its source cannot read as a whole either (R80).
+    pub fn check_not_stale(&self, tables: &[TableId]) -> Result<(), Rejection> {
+        let Some(stale) = self.setting(STANDBY_STALE_TABLES) else { return Ok(()) };
+        let mut stale = stale.split(' ').filter_map(|id| self.table(TableId(id.parse().ok()?)));
+        match stale.find(|table| tables.contains(&table.id)) {
+            Some(table) => Err(Rejection::Unavailable(format!(
+                "the standby lacks commits to table \"{}\", since its source has lost a data node",
+                table.name
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    /// Whether a chunk has had no primary for so long that backups and the archive go on without it (R80).
+    #[must_use]
+    pub fn is_lost(&self, chunk: &Chunk) -> bool {
+        self.node(chunk.primary).is_some_and(|node| node.flags.is_lost)
+            && self.cluster_version() >= ClusterVersion::THIRD
     }
 
     /// The timeline segment that a version of this view's history lies in.

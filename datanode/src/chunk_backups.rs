@@ -78,7 +78,6 @@ impl Archive for ChunkBackupService {
         let store = self.locations.open(meridian_store::UrlSetting::Backup).await?;
         store.check_key_id(request.key_id)?;
         let files = store.archive(self.service.cluster_id);
-        let objects = differences::run(Arc::clone(&self.service), files, request).boxed().await?;
-        Ok(Response::new(wire::DifferencesResponse { objects }))
+        Ok(Response::new(differences::run(Arc::clone(&self.service), files, request).boxed().await?))
     }
 }

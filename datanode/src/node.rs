@@ -240,7 +240,7 @@ impl DataNode {
             held_up: watch::Sender::default(),
             failures: Arc::clone(&failures),
         };
-        // The only data node cannot be replaced, so its disk may rest while it is idle.
+        // The only data node cannot be replaced, so its disk may rest until somebody asks whether it is ready.
         let catalog = cluster.catalog.clone();
         let has_peers = move || catalog.current().data_nodes().any(|other| other.id != node);
         let failed = failures.subscribe();
@@ -341,7 +341,7 @@ impl DataNode {
     /// Returns a check that names the shards or the disk that do not answer, if any.
     pub fn trouble(&self) -> impl Fn() -> Option<String> + Send + Sync + use<> {
         let watchdog = Arc::clone(&self.watchdog);
-        move || watchdog.trouble()
+        move || watchdog.answer_probe()
     }
 
     pub async fn status(&self) -> wire::DataNodeStatusResponse {

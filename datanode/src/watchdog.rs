@@ -9,6 +9,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -38,6 +39,8 @@ pub struct Watchdog<S = Shard> {
     /// The parts that have not answered for `hung_after`.
     silent: watch::Sender<BTreeMap<WatchedPart, Silence>>,
     sync_times: watch::Sender<RecentSamples<Duration>>,
+    /// Whether a readiness probe has come since the disk was last asked.
+    is_probed: AtomicBool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,18 +65,25 @@ impl<S: Clone + 'static> Watchdog<S> {
             hung_after,
             silent: watch::Sender::default(),
             sync_times: watch::Sender::default(),
+            is_probed: AtomicBool::new(false),
         }
     }
 
-    /// Asks all parts for as long as the node runs. The disk is left alone while `asks_disk` is false.
+    /// Asks all parts for as long as the node runs. While `asks_disk` is false, the disk is asked only after a probe.
     pub async fn run(self: Arc<Self>, asks_disk: impl Fn() -> bool) {
         let watch = async |part| loop {
             sleep(ASK_EVERY).await;
-            if part != WatchedPart::Disk || asks_disk() {
+            if part != WatchedPart::Disk || asks_disk() || self.is_probed.swap(false, Ordering::Relaxed) {
                 self.await_answer(part).await;
             }
         };
         join_all(self.parts().map(&watch)).await;
+    }
+
+    /// Answers a readiness probe like [`Self::trouble`], and has the disk asked for the next one.
+    pub fn answer_probe(&self) -> Option<String> {
+        self.is_probed.store(true, Ordering::Relaxed);
+        self.trouble()
     }
 
     /// Names the parts that do not answer, if any.

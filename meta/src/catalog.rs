@@ -43,6 +43,7 @@ pub mod next_periods;
 mod tests;
 mod templates;
 mod restores;
+mod lost_chunks;
 mod transfers;
 mod upgrades;
 mod validate;

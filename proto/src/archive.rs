@@ -23,6 +23,8 @@ pub const STANDBY_PAUSE: &str = "standby.pause";
 pub const STANDBY_PROMOTION: &str = "standby.promotion";
 /// The setting with the error that stops the replay.
 pub const STANDBY_ERROR: &str = "standby.error";
+/// The setting with the ids of the tables of which a standby's position has stale chunks, between spaces (R80).
+pub const STANDBY_STALE_TABLES: &str = "standby.stale_tables";
 /// The setting with the time of the last step that a promoted standby has replayed.
 pub const STANDBY_END: &str = "standby.end";
 

@@ -235,6 +235,9 @@ impl MetaCommand {
         match self {
             Self::EditRole(_) | Self::EditDatabase(_) | Self::ChooseSlots { .. } => ClusterVersion::THIRD,
             _ if self.restores_chosen_slots() => ClusterVersion::THIRD,
+            Self::PendingDdl { step: PendingDdlStep::Transfer(step), .. } if step.restores_lost_chunks() => {
+                ClusterVersion::THIRD
+            }
             Self::CreateRole(role) if role.id != RoleId(0) => ClusterVersion::THIRD,
             Self::DropSealedChunks(_)
             | Self::ChooseSeries { .. }
@@ -559,6 +562,8 @@ pub enum TransferStep {
     Discard,
     /// Makes a restore leave nothing to resume. Its chunks are about to get more than their backup's rows.
     EndResumption,
+    /// Drops each lost chunk, and gives its place to a chunk of the pending DDL's tables, if there is one (R81).
+    ReplaceChunks(Vec<(ChunkId, Option<ChunkId>)>),
 }
 
 impl TransferStep {
@@ -568,6 +573,13 @@ impl TransferStep {
         match self {
             Self::Begin(transfer, _) => transfer.resumption.is_some() || transfer.kind == TransferKind::DatabaseRestore,
             step => matches!(step, Self::DropChunks(_) | Self::Discard | Self::EndResumption),
+        }
+    }
+
+    fn restores_lost_chunks(&self) -> bool {
+        match self {
+            Self::Begin(transfer, _) => transfer.kind == TransferKind::ChunkRestore,
+            step => matches!(step, Self::ReplaceChunks(_)),
         }
     }
 }

@@ -37,6 +37,8 @@ pub enum TransferKind {
     DatabaseRestore,
     /// A restore that has failed or lost its access node. Its pending DDL belongs to no process.
     Interrupted,
+    /// The restore of lost chunks into their tables.
+    ChunkRestore,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -58,8 +60,15 @@ pub struct CounterFloors {
 }
 
 impl TransferKind {
-    pub const ALL: [Self; 6] =
-        [Self::Backup, Self::Removal, Self::Restore, Self::TableRestore, Self::DatabaseRestore, Self::Interrupted];
+    pub const ALL: [Self; 7] = [
+        Self::Backup,
+        Self::Removal,
+        Self::Restore,
+        Self::TableRestore,
+        Self::DatabaseRestore,
+        Self::Interrupted,
+        Self::ChunkRestore,
+    ];
 
     /// Whether the transfer changes the store. Only one such transfer runs at a time.
     #[must_use]
@@ -76,6 +85,7 @@ impl TransferKind {
             Self::TableRestore => "restore table",
             Self::DatabaseRestore => "restore database",
             Self::Interrupted => "interrupted restore",
+            Self::ChunkRestore => "restore chunks",
         }
     }
 }

@@ -42,7 +42,15 @@ struct Call {
 /// A chunk whose read has begun.
 struct StartedCapture {
     request: wire::ChunkToCapture,
-    resolved: Vec<(TransactionId, Ts)>,
+    outcomes: IntentOutcomes,
+}
+
+/// The answers of the record chunks about the write intents of a chunk.
+#[derive(Default)]
+pub(super) struct IntentOutcomes {
+    pub commits: Vec<(TransactionId, Ts)>,
+    /// Whether a record chunk is lost, and so was not asked (R80).
+    pub is_in_doubt: bool,
 }
 
 enum CapturePlan {
@@ -125,8 +133,8 @@ impl DataServiceState {
         if let Some(earlier) = request.earlier.as_ref().filter(|earlier| form == Some(form_of(earlier))) {
             return Ok(CapturePlan::Nothing(earlier.clone()));
         }
-        let resolved = self.commits_of_intents((&shard, reference), intents, snapshot, is_dropped).await?;
-        Ok(CapturePlan::Capture(shard, StartedCapture { request, resolved }))
+        let outcomes = self.commits_of_intents((&shard, reference), intents, snapshot, is_dropped).await?;
+        Ok(CapturePlan::Capture(shard, StartedCapture { request, outcomes }))
     }
 
     /// Asks the record chunks of write intents for their commits (R12).
@@ -136,12 +144,18 @@ impl DataServiceState {
         intents: Vec<(TransactionId, ChunkId)>,
         snapshot: Ts,
         is_dropped: bool,
-    ) -> Result<Vec<(TransactionId, Ts)>, Rejection> {
-        let mut resolved = Vec::new();
+    ) -> Result<IntentOutcomes, Rejection> {
+        let view = self.cluster.catalog.current();
+        let mut outcomes = IntentOutcomes::default();
         for (transaction, record_chunk) in intents {
+            if view.chunk(record_chunk).or_else(|| view.dropping(record_chunk)).is_some_and(|chunk| view.is_lost(chunk))
+            {
+                outcomes.is_in_doubt = true;
+                continue;
+            }
             match self.ask_about_intent(shard, &[reference], (transaction, record_chunk), snapshot).await {
                 Ok(RecordChunkAnswer::Outcome(TransactionOutcome::Committed { commit, .. })) => {
-                    resolved.push((transaction, commit))
+                    outcomes.commits.push((transaction, commit))
                 }
                 Ok(RecordChunkAnswer::Outcome(_)) => {}
                 // Nobody tells a dropped chunk an outcome (R14), so the outcome is lost with the commit record.
@@ -157,7 +171,7 @@ impl DataServiceState {
                 Err(rejection) => return Err(rejection.not_applied()),
             }
         }
-        Ok(resolved)
+        Ok(outcomes)
     }
 
     /// `None` for a chunk that never had a row.
@@ -218,7 +232,7 @@ impl Call {
     ) -> Result<(ChunkCapture<LocalDisk>, ChunkImage), Rejection> {
         let (requested_chunk, snapshot) = (&begun.request, self.snapshot);
         let capture = shard
-            .capture(ChunkId(requested_chunk.chunk), Epoch(requested_chunk.epoch), snapshot, &begun.resolved)
+            .capture(ChunkId(requested_chunk.chunk), Epoch(requested_chunk.epoch), snapshot, &begun.outcomes.commits)
             .await?;
         let facts = capture.facts();
         let cut = self
@@ -229,7 +243,11 @@ impl Call {
         if facts.schema_version.0 > cut.schema_version && cut.ids.iter().any(is_gone) {
             return Err(Rejection::Snapshot { snapshot, reason: "a column was dropped since".to_owned() });
         }
-        let chunk_backup = self.chunk_backup_of(requested_chunk, &facts);
+        let mut chunk_backup = self.chunk_backup_of(requested_chunk, &facts);
+        // The intent may turn out to have committed below the snapshot, so no later backup may keep this chunk backup.
+        if begun.outcomes.is_in_doubt {
+            chunk_backup.snapshot = 0;
+        }
         let unsent = chunk_backup.segments.iter().zip(&facts.segments).filter(|(segment, _)| segment.object.is_none());
         self.reports
             .tell(ChunkId(requested_chunk.chunk), News::BytesDue(unsent.map(|(_, (_, bytes))| bytes).sum()))

@@ -15,7 +15,7 @@ use meridian_proto::{CatalogVersion, ChunkId, Epoch, Rejection, ShardId, TableId
 use meridian_store::ArchiveFiles;
 
 use super::background;
-use super::capture::READS_AT_ONCE;
+use super::capture::{IntentOutcomes, READS_AT_ONCE};
 use super::step_records::RecordWriter;
 use crate::bridge::{ShardHandle, ShardLane};
 use crate::request::ChunkRef;
@@ -37,8 +37,14 @@ type ShardChunks = (ShardHandle<Shard>, Vec<(DifferenceSpec, TableId)>);
 struct ChangedChunk {
     spec: DifferenceSpec,
     schema: TableSchema,
-    /// The commits of its write intents.
-    resolved: Vec<(TransactionId, Ts)>,
+    outcomes: IntentOutcomes,
+}
+
+/// The differences of one shard.
+struct ShardDifferences {
+    writer: RecordWriter,
+    in_doubt: Vec<ChunkId>,
+    last_commits: Vec<(ChunkId, Ts)>,
 }
 
 enum ChunkChange {
@@ -50,7 +56,7 @@ pub(super) async fn run(
     service: Arc<DataServiceState>,
     files: ArchiveFiles,
     request: wire::DifferencesRequest,
-) -> Result<Vec<wire::StepObject>, Rejection> {
+) -> Result<wire::DifferencesResponse, Rejection> {
     service.admit()?;
     service.roles.check_snapshot(Ts(request.upto)).await?;
     let shards = chunks_by_shard(&service, &request).await?;
@@ -58,10 +64,14 @@ pub(super) async fn run(
     let call = DifferenceCall { service, files, number: request.number, schemas };
     let writers: Vec<_> = shards.into_values().map(|chunks| call.archive_shard(chunks).boxed()).collect();
     let mut all = RecordWriter::new(call.files.clone(), call.number);
-    for writer in try_join_all(writers).await?.into_iter().flatten() {
-        all.merge(writer).await?;
+    let mut response = wire::DifferencesResponse::default();
+    for shard in try_join_all(writers).await?.into_iter().flatten() {
+        response.in_doubt.extend(shard.in_doubt.iter().map(|chunk| chunk.0));
+        response.last_commits.extend(shard.last_commits.iter().map(|(chunk, commit)| (chunk.0, commit.0)));
+        all.merge(shard.writer).await?;
     }
-    all.finish().await
+    response.objects = all.finish().await?;
+    Ok(response)
 }
 
 async fn chunks_by_shard(
@@ -119,19 +129,21 @@ async fn not_idle(shard: Shard, chunks: Vec<DifferenceSpec>) -> Result<Vec<Diffe
 
 impl DifferenceCall {
     /// `None` if no chunk has changed.
-    async fn archive_shard(&self, (shard, chunks): ShardChunks) -> Result<Option<RecordWriter>, Rejection> {
+    async fn archive_shard(&self, (shard, chunks): ShardChunks) -> Result<Option<ShardDifferences>, Rejection> {
         let begun = shard.call(ShardLane::Write, move |shard: Shard| begin_reads(shard, chunks)).await?;
         let resolves: Vec<_> = begun.into_iter().map(|chunk| self.resolve(&shard, chunk).boxed()).collect();
         let changed: Vec<_> = stream::iter(resolves).buffer_unordered(READS_AT_ONCE).try_collect().await?;
         if changed.is_empty() {
             return Ok(None);
         }
+        let in_doubt =
+            changed.iter().filter(|chunk| chunk.outcomes.is_in_doubt).map(|chunk| chunk.spec.chunk).collect();
         let (sender, changes) = flume::bounded(BATCHES_AHEAD);
         let read = shard.call(ShardLane::Scan, move |shard: Shard| read_changes(shard, changed, sender));
         let write =
             background::run_for_archive(write_changes(RecordWriter::new(self.files.clone(), self.number), changes));
         let (read, written) = join(read, write).await;
-        written.and_then(|writer| read.map(|()| Some(writer)))
+        Ok(Some(ShardDifferences { writer: written?, in_doubt, last_commits: read? }))
     }
 
     async fn resolve(&self, shard: &ShardHandle<Shard>, begun: BegunRead) -> Result<ChangedChunk, Rejection> {
@@ -139,8 +151,8 @@ impl DifferenceCall {
         let schema = self.schemas.get(&table.0).cloned();
         let schema = schema.ok_or_else(|| Rejection::Protocol(format!("table {table} has no columns")))?.try_into()?;
         let chunk = ChunkRef { chunk: spec.chunk, epoch: spec.epoch };
-        let resolved = self.service.commits_of_intents((shard, chunk), intents, spec.upto, false).await?;
-        Ok(ChangedChunk { spec, schema, resolved })
+        let outcomes = self.service.commits_of_intents((shard, chunk), intents, spec.upto, false).await?;
+        Ok(ChangedChunk { spec, schema, outcomes })
     }
 }
 
@@ -156,15 +168,17 @@ async fn begin_reads(shard: Shard, chunks: Vec<(DifferenceSpec, TableId)>) -> Re
     begun.buffer_unordered(READS_AT_ONCE).try_filter_map(|begun| std::future::ready(Ok(begun))).try_collect().await
 }
 
-/// Runs on the shard.
+/// Runs on the shard. Returns the last commit of each chunk.
 async fn read_changes(
     shard: Shard,
     chunks: Vec<ChangedChunk>,
     changes: flume::Sender<(ChunkId, ChunkChange)>,
-) -> Result<(), Rejection> {
-    let open = |chunk: &ChangedChunk| shard.difference(chunk.spec, &chunk.schema.columns, &chunk.resolved);
+) -> Result<Vec<(ChunkId, Ts)>, Rejection> {
+    let open = |chunk: &ChangedChunk| shard.difference(chunk.spec, &chunk.schema.columns, &chunk.outcomes.commits);
     let differences = chunks.iter().map(open).collect::<Result<Vec<_>, _>>()?;
+    let mut last_commits = Vec::with_capacity(chunks.len());
     for (chunk, mut difference) in chunks.iter().zip(differences) {
+        last_commits.push((chunk.spec.chunk, difference.last_commit()));
         let send = |change| changes.send_async((chunk.spec.chunk, change));
         for tombstone in difference.tombstones() {
             send(ChunkChange::Tombstone(tombstone.clone())).await.map_err(|_| Rejection::Canceled)?;
@@ -175,7 +189,7 @@ async fn read_changes(
             }
         }
     }
-    Ok(())
+    Ok(last_commits)
 }
 
 async fn write_changes(

@@ -1,7 +1,7 @@
 //! The refresh state of continuous aggregates. Chunks list their changes; the catalog notes the loss of whole chunks.
 
 use meridian_proto::command::CommandReply;
-use meridian_proto::continuous::RefreshState;
+use meridian_proto::continuous::{ContinuousView, RefreshState};
 use meridian_proto::object::SchemaObject;
 use meridian_proto::{ChunkId, Rejection, TableId, TimeRange};
 
@@ -31,13 +31,20 @@ impl Catalog {
 
     /// Marks the times of dropped chunks as stale in the aggregates of their table.
     pub(super) fn invalidate(&mut self, source: TableId, dropped: &[TimeRange]) {
-        let reads = |object: &&SchemaObject| {
-            !dropped.is_empty() && object.continuous().is_some_and(|aggregate| aggregate.source == source)
-        };
-        let readers: Vec<SchemaObject> = self.objects.values().map(AsRef::as_ref).filter(reads).cloned().collect();
-        for mut object in readers {
+        self.invalidate_where(|aggregate| aggregate.source == source, dropped);
+    }
+
+    /// Marks times as stale in the aggregate whose rows a table stores.
+    pub(super) fn invalidate_stored(&mut self, materialization: TableId, ranges: &[TimeRange]) {
+        self.invalidate_where(|aggregate| aggregate.materialization == materialization, ranges);
+    }
+
+    fn invalidate_where(&mut self, is_meant: impl Fn(&ContinuousView) -> bool, ranges: &[TimeRange]) {
+        let is_stale = |object: &&SchemaObject| !ranges.is_empty() && object.continuous().is_some_and(&is_meant);
+        let stale: Vec<SchemaObject> = self.objects.values().map(AsRef::as_ref).filter(is_stale).cloned().collect();
+        for mut object in stale {
             let Some(continuous) = object.continuous_mut() else { continue };
-            mark_stale(&mut continuous.refresh_state, dropped);
+            mark_stale(&mut continuous.refresh_state, ranges);
             self.put_object(object);
         }
     }

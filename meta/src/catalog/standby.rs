@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use meridian_proto::archive::{ReplayPhase, STANDBY_POSITION, StandbyPosition};
+use meridian_proto::archive::{ReplayPhase, STANDBY_POSITION, STANDBY_STALE_TABLES, StandbyPosition};
 use meridian_proto::catalog::{CatalogObject, CatalogObjectKey, Chunk, PastSlots, Table, TableKind};
 use meridian_proto::command::{CommandReply, MetaCommand};
 use meridian_proto::job::Job;
@@ -30,6 +30,7 @@ impl Catalog {
     pub(super) fn lacks_replayed_rows(&self) -> bool {
         let position = self.setting(STANDBY_POSITION).and_then(StandbyPosition::parse);
         position.is_some_and(|position| position.phase == ReplayPhase::Rows)
+            || self.setting(STANDBY_STALE_TABLES).is_some()
     }
 
     /// Sessions reject most writes themselves. This also stops those that began before the cluster became a standby.

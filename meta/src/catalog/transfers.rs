@@ -48,10 +48,13 @@ impl Catalog {
                 return self.set_setting(LAST_BACKUP.to_owned(), Some(at.0.to_string()));
             }
             (TransferStep::AddTables(tables), false) => {
-                tables.into_iter().try_for_each(|table| self.add_table(version, pending_ddl.oid, table))?;
+                for table in tables {
+                    self.add_table(version, pending_ddl.oid, transfer.kind, table)?;
+                }
             }
             (TransferStep::AddChunks(cells), false) => return self.add_chunks(pending_ddl.oid, &cells),
             (TransferStep::Publish(objects), false) => return self.publish(&pending_ddl, transfer.kind, objects),
+            (TransferStep::ReplaceChunks(pairs), false) => return self.replace_chunks(pending_ddl.oid, &pairs),
             _ => return Err(out_of_order()),
         }
         self.put_pending_ddl(PendingDdlEntry { transfer: Some(transfer), ..pending_ddl });
@@ -144,7 +147,13 @@ impl Catalog {
             .map_or(Ok(()), |reason| Err(not_empty(&reason)))
     }
 
-    fn add_table(&mut self, version: CatalogVersion, pending_ddl: u32, mut table: Table) -> Result<(), Rejection> {
+    fn add_table(
+        &mut self,
+        version: CatalogVersion,
+        pending_ddl: u32,
+        kind: TransferKind,
+        mut table: Table,
+    ) -> Result<(), Rejection> {
         if self.keep_resumed_table(pending_ddl, &table) {
             return Ok(());
         }
@@ -159,11 +168,18 @@ impl Catalog {
             self.counters.hypertable += 1;
             hypertable.id = self.counters.hypertable;
         }
-        table.group = match table.hypertable() {
-            Some(hypertable) => self.hypertable_group(&table, hypertable, table.replication_factor, &[]),
-            None => self.create_plain_group(table.id),
-        };
-        self.regroup_past(&mut table);
+        if kind == TransferKind::ChunkRestore {
+            // A chunk's group decides its shard, so the chunks are loaded in the groups of the table that gets them.
+            if table.groups().any(|group| !self.groups.contains_key(&group)) {
+                return Err(Rejection::Conflict("a table was placed anew during its restore".to_owned()));
+            }
+        } else {
+            table.group = match table.hypertable() {
+                Some(hypertable) => self.hypertable_group(&table, hypertable, table.replication_factor, &[]),
+                None => self.create_plain_group(table.id),
+            };
+            self.regroup_past(&mut table);
+        }
         self.put_table(table);
         Ok(())
     }

@@ -445,7 +445,11 @@ impl Session {
 
     /// Fails if the statement names a table of a standby whose replay is stuck between a step's catalog and its rows.
     pub(crate) fn check_replayed(&self, view: &CatalogView) -> Result<(), SqlError> {
-        if view.is_standby() && !self.named.ids().is_empty() { Ok(view.check_replayed()?) } else { Ok(()) }
+        if view.is_standby() && !self.named.ids().is_empty() {
+            view.check_replayed()?;
+            view.check_not_stale(&self.named.ids())?;
+        }
+        Ok(())
     }
 
     async fn plan_through_cache(

@@ -73,6 +73,12 @@ impl From<TransferStep> for wire::TransferStep {
             TransferStep::DropChunks(chunks) => Step::DropChunks(wire::RestoredChunks { chunks: into_all(chunks) }),
             TransferStep::Discard => Step::Discard(true),
             TransferStep::EndResumption => Step::EndResumption(true),
+            TransferStep::ReplaceChunks(pairs) => {
+                let chunks = pairs
+                    .into_iter()
+                    .map(|(lost, restored)| wire::ReplacedChunk { lost: lost.0, restored: restored.map(|id| id.0) });
+                Step::ReplaceChunks(wire::ReplacedChunks { chunks: chunks.collect() })
+            }
         };
         Self { step: Some(step) }
     }
@@ -100,6 +106,10 @@ impl TryFrom<wire::TransferStep> for TransferStep {
             Step::DropChunks(dropped) => Self::DropChunks(dropped.chunks.into_iter().map(ChunkId).collect()),
             Step::Discard(_) => Self::Discard,
             Step::EndResumption(_) => Self::EndResumption,
+            Step::ReplaceChunks(replaced) => {
+                let pairs = replaced.chunks.into_iter().map(|pair| (ChunkId(pair.lost), pair.restored.map(ChunkId)));
+                Self::ReplaceChunks(pairs.collect())
+            }
         })
     }
 }

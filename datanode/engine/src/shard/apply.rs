@@ -77,6 +77,8 @@ impl<D: Disk> ChunkState<D> {
         if spec.schema.version == self.schema.version {
             return Ok(());
         }
+        // A restored chunk changes its table when it takes the place of a lost one (R81).
+        self.table = spec.table;
         self.note_tombstone_schema();
         self.memtable.convert(&self.schema, &spec.schema)?;
         if let Some(frozen) = &mut self.frozen {

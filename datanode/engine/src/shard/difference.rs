@@ -47,6 +47,7 @@ pub struct DifferenceStream<D: Disk> {
     segments: Vec<Rc<LiveSegment<D::File>>>,
     row_groups: Vec<OpenRowGroup<D>>,
     memory: Vec<VersionedRows>,
+    last_commit: Ts,
 }
 
 /// The visible rows that a difference has. `None` lies below all timestamps.
@@ -115,8 +116,11 @@ impl<D: Disk> Shard<D> {
                 None => Selection::of_times(self.invalidations(spec.chunk, spec.epoch, since)?),
             },
         };
-        let segments = state.segments.iter().filter(|segment| segment.may_be_seen(&view)).cloned().collect();
         let chunk_tombstones = state.chunk_tombstones();
+        let mut segments = state.segments.clone();
+        segments.retain(|segment| segment.may_be_seen(&view) && !segment.is_object_emptied(&chunk_tombstones, &view));
+        let logged = state.replica.state().invalidations.0.iter().map(|range| range.commit);
+        let last_commit = logged.chain(resolved.iter().map(|(_, commit)| *commit)).max().unwrap_or_default();
         drop(state);
         let in_memory = |state: &mut ChunkState<D>| rows_in_memory(state, &view, selection.named_above);
         let memory = self.inner().counting(&chunk, in_memory).map_err(flaw)?;
@@ -132,6 +136,7 @@ impl<D: Disk> Shard<D> {
             segments,
             row_groups,
             memory,
+            last_commit,
         })
     }
 }
@@ -141,6 +146,12 @@ impl<D: Disk> DifferenceStream<D> {
     #[must_use]
     pub fn tombstones(&self) -> &[DeletedRows] {
         &self.selection.tombstones
+    }
+
+    /// A timestamp at or above the last commit that the difference has.
+    #[must_use]
+    pub fn last_commit(&self) -> Ts {
+        self.last_commit
     }
 
     /// The next rows to add, which may be none before the end.

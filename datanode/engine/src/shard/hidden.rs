@@ -106,6 +106,21 @@ impl<F: DiskFile> LiveSegment<F> {
         (0..rows.batch.num_rows()).map(is_left).collect()
     }
 
+    /// Whether this is an object of the tier whose rows are all deleted for the reader. Such an object is not opened,
+    /// so that TRUNCATE gets past one that is lost.
+    pub fn is_object_emptied(&self, tombstones: &ChunkTombstones, view: &ReaderView) -> bool {
+        let all = LsnSpan { after: Lsn(0), upto: tombstones.upto };
+        self.stored.is_object()
+            && tombstones.list.has_any(all, |tombstone| self.is_object_emptied_by(tombstone) && tombstone.is_seen(view))
+    }
+
+    /// Whether this is an object of the tier, and the manifest alone shows that the tombstone hits all its rows.
+    pub fn is_object_emptied_by(&self, tombstone: &RowTombstone) -> bool {
+        let names_all = tombstone.rows.hashes.is_none() && tombstone.rows.time.is_none();
+        let saw_all = self.run.is_none() && self.stored.commits.is_some_and(|(_, max)| max <= tombstone.snapshot.0);
+        self.stored.is_object() && names_all && saw_all
+    }
+
     pub fn origin(&self, rows: &RowGroupRows, row: usize) -> RowOrigin {
         match (self.run, &rows.commits) {
             (Some((transaction, first)), commands) => {

@@ -195,7 +195,11 @@ impl<D: Disk> SegmentSearch<'_, D> {
             !is_own_later && self.keys.may_lie_in(segment.stored.time)
         });
         for segment in segments {
-            self.search_segment(segment).await?;
+            if segment.is_object_emptied(&self.tombstones, &self.search.view) {
+                self.has_deleted = true;
+            } else {
+                self.search_segment(segment).await?;
+            }
         }
         // Without a fence, an update may have committed meanwhile: its tombstone was seen here, but not its new row.
         self.matches.has_unseen |= !self.search.is_fenced && self.has_deleted && position() != started_at;

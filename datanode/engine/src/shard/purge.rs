@@ -87,6 +87,14 @@ impl<D: Disk> Inner<D> {
         segment: Rc<LiveSegment<D::File>>,
         due: &Rc<[Rc<RowTombstone>]>,
     ) -> Result<usize, EngineError> {
+        if due.iter().any(|tombstone| segment.is_object_emptied_by(tombstone)) {
+            let rows = segment.stored.rows as usize;
+            let rewrite = SegmentRewrite::of_one(chunk, segment, RowEdit::Purge(Rc::clone(due)));
+            self.switch_rewritten(&rewrite, &[], CompressionChange::Keep).await?;
+            self.finish_rewrite(rewrite).await?;
+            return Ok(rows);
+        }
+
         let tombstones = chunk.state.borrow().chunk_tombstones();
         let reader = segment.reader(&self.disk, chunk.id_and_directory(), self.options.cluster, &self.opened).await?;
         segment.find_hits(&reader, &tombstones).await?;

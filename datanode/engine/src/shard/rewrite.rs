@@ -141,7 +141,7 @@ impl<D: Disk> Inner<D> {
 
     /// Replaces the inputs by the new segments in one step, for readers and on disk. The new segments take the place of
     /// the last input.
-    async fn switch_rewritten(
+    pub async fn switch_rewritten(
         &self,
         rewrite: &SegmentRewrite<D>,
         fresh: &[SegmentV2],

@@ -111,10 +111,12 @@ impl<D: Disk> ScanStream<D> {
         let columns = columns.ok_or_else(|| Rejection::Protocol("a scan of a column that is not there".to_owned()))?;
         let fields: Vec<_> =
             columns.iter().map(|column| column.sql_type.field(&column.name, !column.not_null)).collect();
-        let (seen, unseen): (Vec<_>, Vec<_>) = state.segments.iter().cloned().partition(|segment| {
-            segment.may_be_seen(&view) && !segment.is_object_outside(&scan.bounds, &schema, state.sort.time)
-        });
         let tombstones = state.chunk_tombstones();
+        let (seen, unseen): (Vec<_>, Vec<_>) = state.segments.iter().cloned().partition(|segment| {
+            segment.may_be_seen(&view)
+                && !segment.is_object_outside(&scan.bounds, &schema, state.sort.time)
+                && !segment.is_object_emptied(&tombstones, &view)
+        });
         let sought = inner.indexes_of(state.table).sought(&scan, &state.common_sort(), &schema);
         let request =
             MemoryRequest { schema: &schema, columns: &scan.columns, bounds: &scan.bounds, strategy: &strategy };

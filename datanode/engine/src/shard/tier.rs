@@ -196,10 +196,13 @@ impl<D: Disk> Inner<D> {
     async fn find_hits_in_objects(&self, chunk: &ShardChunk<D>) -> Result<(), EngineError> {
         let (segments, tombstones) = {
             let state = chunk.state.borrow();
-            if state.expired_tombstones(executor::now(), self.options.history).is_empty() {
+            let expired = state.expired_tombstones(executor::now(), self.options.history);
+            if expired.is_empty() {
                 return Ok(());
             }
-            (state.segments.clone(), state.chunk_tombstones())
+            let mut segments = state.segments.clone();
+            segments.retain(|segment| !expired.iter().any(|(_, tombstone)| segment.is_object_emptied_by(tombstone)));
+            (segments, state.chunk_tombstones())
         };
         for object in segments.iter().filter(|segment| segment.stored.is_object()) {
             let reader =
@@ -240,7 +243,9 @@ impl<D: Disk> Inner<D> {
             segment.stored.is_object() && segment.stored.file_bytes <= limits.small_bytes_max
         };
         let merges_small = state.segments.iter().filter(|segment| is_small(segment)).count() >= limits.small_count;
-        let (inputs, kept): (Vec<_>, Vec<_>) = state.segments.iter().cloned().partition(|segment| {
+        let mut left = state.segments.clone();
+        left.retain(|segment| !purged.iter().any(|tombstone| segment.is_object_emptied_by(tombstone)));
+        let (inputs, kept): (Vec<_>, Vec<_>) = left.into_iter().partition(|segment| {
             !segment.stored.is_object() || (merges_small && is_small(segment)) || !segment.hits.of(purged).is_empty()
         });
         record.objects = kept.iter().map(|object| object.store()).collect();

@@ -122,7 +122,9 @@ impl<D: Disk> ScannedChunk<D> {
     pub fn segments(&self) -> (Vec<Rc<LiveSegment<D::File>>>, u64) {
         let (mut seen, time) = (self.segments.clone(), self.chunk.state.borrow().sort.time);
         seen.retain(|segment| {
-            segment.may_be_seen(&self.view) && !segment.is_object_outside(&self.bounds, &self.schema, time)
+            segment.may_be_seen(&self.view)
+                && !segment.is_object_outside(&self.bounds, &self.schema, time)
+                && !segment.is_object_emptied(&self.tombstones, &self.view)
         });
         let unseen = self.segments.len() - seen.len();
         (seen, unseen as u64)
