@@ -6,12 +6,12 @@ use std::time::{Duration, Instant};
 
 use meridian_proto::ProducerId;
 
-/// Longest wait of a bundle: half of the time after which its gateway may take a chunk for late (R66).
-pub const HOLD_MAX: Duration = Duration::from_millis(50);
+/// Longest wait of a bundle, whatever its gateway allows: half of the longest round that sets a pace.
+pub const HOLD_MAX: Duration = Duration::from_secs(1);
 /// Multiple of a bundle's hold for which its gateway is expected again. That is the duration of a few rounds.
 const EXPECTED_HOLDS: u32 = 8;
 /// Longest time for which a gateway is expected. One round that has stalled must not delay all others for long.
-const EXPECTED_MAX: Duration = Duration::from_secs(1);
+const EXPECTED_MAX: Duration = Duration::from_secs(3);
 /// Fewest gateways that wait for one another. Two would save less than they lose by not taking turns.
 const GATEWAYS_MIN: usize = 3;
 /// Size at which a wave starts. More rows cost far more than their sync and their messages.

@@ -191,7 +191,12 @@ impl TransactionClient {
     }
 
     async fn run_group(&self, kind: GroupKind, mut members: Vec<Member>, round: Option<Arc<RoundGuard<Member>>>) {
-        let hold = round.as_ref().map_or(Duration::ZERO, |round| round.hold());
+        let mut hold = round.as_ref().map_or(Duration::ZERO, |round| round.hold());
+        if matches!(kind, GroupKind::OfChunks { is_late: false, .. }) {
+            // The wait for a wave must not make a chunk late.
+            hold = hold.min(self.inner.queues.late_chunks().overdue_after() / 2);
+        }
+
         for _ in 0..ATTEMPTS_MAX {
             let failure = match self.commit_members(kind, &members, hold).await {
                 Ok(commit) => {
