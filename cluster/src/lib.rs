@@ -59,7 +59,7 @@ pub use transaction::{
     BlindBasis, ChunkLockSet, CommitError, LockMark, PendingDdlGuard, SingleChange, TableRows, Transaction,
     TransactionClient, names_successors, rows_to_lock,
 };
-pub use view::{CatalogView, sequence_reached};
+pub use view::{CatalogView, DefinitionsVersion, sequence_reached};
 pub use wait_for_graph::WaitForGraph;
 pub use watch::CatalogWatch;
 

@@ -6,7 +6,7 @@
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ops::RangeInclusive;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use imbl::ordmap::DiffItem;
 use imbl::{OrdMap, OrdSet};
@@ -66,6 +66,39 @@ struct DatabaseViews(Mutex<BTreeMap<DatabaseId, Arc<CatalogView>>>);
 impl Clone for DatabaseViews {
     fn clone(&self) -> Self {
         Self::default()
+    }
+}
+
+/// The identity of a view's definitions and privileges. Unlike the view, it keeps none of them in memory.
+#[derive(Clone, Debug, Default)]
+pub struct DefinitionsVersion {
+    tables: Weak<BTreeMap<TableId, Arc<Table>>>,
+    objects: Weak<BTreeMap<u32, Arc<SchemaObject>>>,
+    roles: Weak<BTreeMap<RoleId, Arc<Role>>>,
+    access: Weak<BTreeMap<u32, Arc<ObjectAcl>>>,
+    pending_ddls: Weak<BTreeMap<u32, Arc<PendingDdlEntry>>>,
+}
+
+impl DefinitionsVersion {
+    #[must_use]
+    pub fn of(view: &CatalogView) -> Self {
+        Self {
+            tables: Arc::downgrade(&view.tables),
+            objects: Arc::downgrade(&view.objects),
+            roles: Arc::downgrade(&view.roles),
+            access: Arc::downgrade(&view.access),
+            pending_ddls: Arc::downgrade(&view.pending_ddls),
+        }
+    }
+
+    /// Like [`CatalogView::has_definitions_of`]. A weak pointer keeps its address from being used again.
+    #[must_use]
+    pub fn is_of(&self, view: &CatalogView) -> bool {
+        self.tables.as_ptr() == Arc::as_ptr(&view.tables)
+            && self.objects.as_ptr() == Arc::as_ptr(&view.objects)
+            && self.roles.as_ptr() == Arc::as_ptr(&view.roles)
+            && self.access.as_ptr() == Arc::as_ptr(&view.access)
+            && self.pending_ddls.as_ptr() == Arc::as_ptr(&view.pending_ddls)
     }
 }
 

@@ -97,6 +97,8 @@ pub struct QueryParameters {
     pub all: Vec<QueryParameter>,
     /// Whether the statement may use further ones, as while it is described.
     pub may_grow: bool,
+    /// Number of the last parameters that stand for constants of the text, in a plan that is to be cached.
+    pub lifted_count: usize,
     /// `None` unless the parameters are the variables of a routine.
     pub variables: Option<StatementVariables>,
 }

@@ -76,7 +76,7 @@ impl BoundStatement {
     fn cacheable_queries(&self) -> Vec<(QueryPlace, &OutputQuery)> {
         // The placement of such a lock depends on the constants, so the two bindings could differ in it.
         let is_placed = |operation: &BoundOperation| matches!(operation, BoundOperation::Lock(lock) if lock.has_moved);
-        if self.operations().any(is_placed) || self.table_uses().any(|used| !used.access.views.is_empty()) {
+        if self.operations().any(is_placed) {
             return Vec::new();
         }
 

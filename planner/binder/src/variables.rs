@@ -11,7 +11,6 @@ use meridian_planner_syntax::routines::names::{starred_name, written_name};
 use meridian_planner_syntax::routines::program::OnConflict;
 use meridian_planner_syntax::statements::insert_values::{ValuesList, VariableCell};
 use sqlparser::ast;
-use sqlparser::tokenizer::Location;
 
 use crate::Result;
 use crate::types::{BoundField, ExprType};
@@ -57,9 +56,8 @@ pub struct StatementVariables {
     pub count: usize,
     /// Whether the variables are columns of an input, so that one compiled expression serves all values.
     pub are_columns: bool,
-    /// The parameters that may stay without a value in a cached plan, and the places in the text at which they do.
+    /// The parameters that may stay without a value in a cached plan.
     pub generic_parameters: Vec<usize>,
-    pub generic_places: Vec<Location>,
     /// The parameters whose values have become constants of the bound statement.
     pub inlined: BTreeSet<usize>,
 }
@@ -67,14 +65,7 @@ pub struct StatementVariables {
 impl StatementVariables {
     #[must_use]
     pub fn new(scope: Arc<dyn VariableScope>, count: usize) -> Self {
-        Self {
-            scope,
-            count,
-            are_columns: false,
-            generic_parameters: Vec::new(),
-            generic_places: Vec::new(),
-            inlined: BTreeSet::new(),
-        }
+        Self { scope, count, are_columns: false, generic_parameters: Vec::new(), inlined: BTreeSet::new() }
     }
 }
 

@@ -5,9 +5,11 @@
 use std::sync::Arc;
 
 use datafusion::common::tree_node::TreeNodeRecursion;
-use datafusion::common::{Result, ScalarValue, internal_err, plan_err};
+use datafusion::common::{Result, internal_err};
+use datafusion::datasource::source::DataSourceExec;
+use datafusion::physical_expr::aggregate::AggregateFunctionExpr;
 use datafusion::physical_expr::{PhysicalExpr, ScalarFunctionExpr};
-use datafusion::physical_plan::aggregates::AggregateExec;
+use datafusion::physical_plan::aggregates::{AggregateExec, PhysicalGroupBy};
 use datafusion::physical_plan::coalesce_partitions::CoalescePartitionsExec;
 use datafusion::physical_plan::coop::CooperativeExec;
 use datafusion::physical_plan::empty::EmptyExec;
@@ -24,13 +26,14 @@ use datafusion::physical_plan::repartition::RepartitionExec;
 use datafusion::physical_plan::sorts::sort::SortExec;
 use datafusion::physical_plan::sorts::sort_preserving_merge::SortPreservingMergeExec;
 use datafusion::physical_plan::union::{InterleaveExec, UnionExec};
+use datafusion::physical_plan::unnest::UnnestExec;
 use datafusion::physical_plan::windows::{BoundedWindowAggExec, WindowAggExec};
 use datafusion::physical_plan::{ExecutionPlan, ReplaceChildrenOptions};
 use meridian_fragment::{BarrierExec, FirstRowsExec, SeriesJoinExec, TreeWalk, is_known_scalar};
+use meridian_planner_base::error::SqlError;
 use meridian_planner_logical::functions::is_lasting;
-use meridian_planner_logical::functions::plan_parameter::number_of;
 use meridian_planner_logical::serial::SerialExec;
-use meridian_planner_physical::aggregates::rebuilt;
+use meridian_planner_physical::aggregates::{rebuilt, with_expressions};
 use meridian_planner_physical::joins::has_joins;
 use meridian_planner_physical::keyed::KeyedExec;
 use meridian_planner_physical::remote_scan::RemoteScanExec;
@@ -38,7 +41,7 @@ use meridian_planner_physical::rules::after_push_down;
 use meridian_planner_physical::rules::push_down::absorbed;
 use meridian_planner_physical::rules::series_joins::place_as_of_joins;
 
-use crate::bound_expressions::{bound, has_plan_parameter};
+use crate::bound_expressions::{StatementValues, is_stand_in, needs_binding};
 use crate::generic_rows::GenericRowsExec;
 use crate::generic_scan::{GenericScanExec, PlanBindings};
 
@@ -94,16 +97,16 @@ fn bound_plan(
 fn keyed(
     plan: &Arc<dyn ExecutionPlan>,
     child: &Arc<dyn ExecutionPlan>,
-    values: &[ScalarValue],
+    values: &StatementValues,
 ) -> Result<Option<KeyedExec>> {
     if let Some(filter) = plan.downcast_ref::<FilterExec>().filter(|filter| KeyedExec::fits(filter, child.as_ref())) {
-        let predicate = bound(filter.predicate(), values, &child.schema())?;
+        let predicate = values.bind(filter.predicate(), &child.schema())?;
         return Ok(Some(KeyedExec::new(filter, predicate, Arc::clone(child))));
     }
     let Some((projection, keyed)) = plan.downcast_ref::<ProjectionExec>().zip(child.downcast_ref::<KeyedExec>()) else {
         return Ok(None);
     };
-    let values = projection.expr().iter().map(|item| bound(&item.expr, values, &child.schema()));
+    let values = projection.expr().iter().map(|item| values.bind(&item.expr, &child.schema()));
     Ok(Some(keyed.projected(projection, values.collect::<Result<_>>()?)))
 }
 
@@ -123,25 +126,28 @@ fn over(plan: Arc<dyn ExecutionPlan>, mut children: Vec<Arc<dyn ExecutionPlan>>)
 }
 
 /// Binds the plan parameters in an operator's own expressions.
-fn with_values(plan: &Arc<dyn ExecutionPlan>, values: &[ScalarValue]) -> Result<Arc<dyn ExecutionPlan>> {
+fn with_values(plan: &Arc<dyn ExecutionPlan>, values: &StatementValues) -> Result<Arc<dyn ExecutionPlan>> {
     if let Some(filter) = plan.downcast_ref::<FilterExec>() {
-        let predicate = bound(filter.predicate(), values, &filter.input().schema())?;
+        let predicate = values.bind(filter.predicate(), &filter.input().schema())?;
         if Arc::ptr_eq(&predicate, filter.predicate()) {
             return Ok(Arc::clone(plan));
         }
         return Ok(Arc::new(FilterExecBuilder::from(filter).with_predicate(predicate).build()?));
     }
-    if !has_plan_parameters(plan)? {
+    if !has_stand_ins(plan)? {
         return Ok(Arc::clone(plan));
     }
     if let Some(projection) = plan.downcast_ref::<ProjectionExec>() {
         let schema = projection.input().schema();
         let exprs = projection.expr().iter().map(|item| {
-            let expr = bound(&item.expr, values, &schema)?;
+            let expr = values.bind(&item.expr, &schema)?;
             Ok(ProjectionExpr { expr, alias: item.alias.clone() })
         });
         let exprs = exprs.collect::<Result<Vec<_>>>()?;
         return Ok(Arc::new(ProjectionExec::try_new(exprs, Arc::clone(projection.input()))?));
+    }
+    if let Some(aggregate) = plan.downcast_ref::<AggregateExec>() {
+        return bound_aggregate(aggregate, values);
     }
     if let Some(join) = plan.downcast_ref::<HashJoinExec>() {
         let filter = join.filter().map(|filter| bound_filter(filter, values)).transpose()?;
@@ -154,15 +160,41 @@ fn with_values(plan: &Arc<dyn ExecutionPlan>, values: &[ScalarValue]) -> Result<
     internal_err!("plan parameters in {}", plan.name())
 }
 
-fn bound_filter(filter: &JoinFilter, values: &[ScalarValue]) -> Result<JoinFilter> {
-    let expression = bound(filter.expression(), values, filter.schema())?;
+fn bound_aggregate(aggregate: &AggregateExec, values: &StatementValues) -> Result<Arc<dyn ExecutionPlan>> {
+    // The functions of a final step still name the columns of the first step's input.
+    let (input, first_input) = (aggregate.input().schema(), aggregate.input_schema());
+    let bind_all = |exprs: Vec<Arc<dyn PhysicalExpr>>| {
+        exprs.iter().map(|expr| values.bind(expr, &first_input)).collect::<Result<Vec<_>>>()
+    };
+    let bind_function = |function: &Arc<AggregateFunctionExpr>| {
+        let exprs = function.all_expressions();
+        let bound = function.with_new_expressions(bind_all(exprs.args)?, bind_all(exprs.order_by_exprs)?);
+        bound.map(Arc::new).map_or_else(|| internal_err!("{} has lost an argument", function.name()), Ok)
+    };
+    let functions = aggregate.aggr_expr().iter().map(bind_function).collect::<Result<_>>()?;
+
+    let bind_filter = |filter: &Option<Arc<dyn PhysicalExpr>>| {
+        filter.as_ref().map(|filter| values.bind(filter, &first_input)).transpose()
+    };
+    let filters = aggregate.filter_expr().iter().map(bind_filter).collect::<Result<_>>()?;
+
+    let group = aggregate.group_expr();
+    let keys = group.expr().iter().map(|(key, name)| Ok((values.bind(key, &input)?, name.clone())));
+    let keys = keys.collect::<Result<_>>()?;
+    let group =
+        PhysicalGroupBy::new(keys, group.null_expr().to_vec(), group.groups().to_vec(), group.has_grouping_set());
+    with_expressions(aggregate, group, functions, filters)
+}
+
+fn bound_filter(filter: &JoinFilter, values: &StatementValues) -> Result<JoinFilter> {
+    let expression = values.bind(filter.expression(), filter.schema())?;
     Ok(JoinFilter::new(expression, filter.column_indices().to_vec(), Arc::clone(filter.schema())))
 }
 
-fn has_plan_parameters(plan: &Arc<dyn ExecutionPlan>) -> Result<bool> {
+fn has_stand_ins(plan: &Arc<dyn ExecutionPlan>) -> Result<bool> {
     let mut found = false;
     plan.apply_expressions(&mut |expr| {
-        found |= has_plan_parameter(expr)?;
+        found |= needs_binding(expr)?;
         Ok(if found { TreeNodeRecursion::Stop } else { TreeNodeRecursion::Continue })
     })?;
     Ok(found)
@@ -170,16 +202,26 @@ fn has_plan_parameters(plan: &Arc<dyn ExecutionPlan>) -> Result<bool> {
 
 /// Rejects a plan that cannot be cached. There are three reasons: operators that would share state between runs, plan
 /// parameters that cannot be bound, and functions that are valid for one statement only.
-pub(crate) fn check_cacheable(plan: &Arc<dyn ExecutionPlan>) -> Result<()> {
+pub(crate) fn check_cacheable(plan: &Arc<dyn ExecutionPlan>) -> Result<(), SqlError> {
     if plan.is::<GenericScanExec>() || plan.is::<GenericRowsExec>() {
         return Ok(());
     }
     if !is_known(plan) {
-        return plan_err!("{} cannot be cached", plan.name());
+        return Err(SqlError::unsupported(format!("the operator {} serves one run only", plan.name())));
     }
-    plan.apply_expressions(&mut |expr| expr.apply(check_function))?;
-    if has_plan_parameters(plan)? && !can_bind_plan_parameters(plan)? {
-        return plan_err!("{} cannot be cached with plan parameters", plan.name());
+
+    let mut fleeting = None;
+    plan.apply_expressions(&mut |expr| {
+        expr.apply(|part| {
+            fleeting = fleeting_function(part).map(str::to_owned);
+            Ok(if fleeting.is_some() { TreeNodeRecursion::Stop } else { TreeNodeRecursion::Continue })
+        })
+    })?;
+    if let Some(name) = fleeting {
+        return Err(SqlError::unsupported(format!("the plan calls {name}")));
+    }
+    if has_stand_ins(plan)? && !can_bind(plan)? {
+        return Err(SqlError::unsupported(format!("the operator {} has a value of one statement", plan.name())));
     }
     plan.children().into_iter().try_for_each(check_cacheable)
 }
@@ -205,23 +247,25 @@ fn is_known(plan: &Arc<dyn ExecutionPlan>) -> bool {
         || plan.is::<SortMergeJoinExec>()
         || plan.is::<SeriesJoinExec>()
         || plan.is::<CrossJoinExec>();
-    is_row_by_row || moves || gathers || joins || plan.is::<PlaceholderRowExec>() || plan.is::<EmptyExec>()
+    // The only source in a generic plan is a list of VALUES.
+    let is_leaf = plan.is::<PlaceholderRowExec>() || plan.is::<EmptyExec>() || plan.is::<DataSourceExec>();
+    is_row_by_row || moves || gathers || joins || is_leaf || plan.is::<UnnestExec>()
 }
 
-fn can_bind_plan_parameters(plan: &Arc<dyn ExecutionPlan>) -> Result<bool> {
+fn can_bind(plan: &Arc<dyn ExecutionPlan>) -> Result<bool> {
     if let Some(join) = plan.downcast_ref::<HashJoinExec>() {
         let mut keys = join.on().iter().flat_map(|(left, right)| [left, right]);
-        return keys.try_fold(true, |whole, key| Ok(whole && !has_plan_parameter(key)?));
+        return keys.try_fold(true, |whole, key| Ok(whole && !needs_binding(key)?));
+    }
+    if let Some(aggregate) = plan.downcast_ref::<AggregateExec>() {
+        // A function with other arguments would forget that its order was reversed.
+        return Ok(!aggregate.aggr_expr().iter().any(|function| function.is_reversed()));
     }
     Ok(plan.is::<FilterExec>() || plan.is::<ProjectionExec>() || plan.is::<NestedLoopJoinExec>())
 }
 
-fn check_function(expr: &Arc<dyn PhysicalExpr>) -> Result<TreeNodeRecursion> {
-    if let Some(function) = expr.downcast_ref::<ScalarFunctionExpr>() {
-        let function = function.fun();
-        if number_of(function).is_none() && !is_known_scalar(function) && !is_lasting(function) {
-            return plan_err!("{} cannot be cached", function.name());
-        }
-    }
-    Ok(TreeNodeRecursion::Continue)
+/// The name of a function that belongs to one statement.
+fn fleeting_function(expr: &Arc<dyn PhysicalExpr>) -> Option<&str> {
+    let function = expr.downcast_ref::<ScalarFunctionExpr>()?.fun();
+    (!is_stand_in(function) && !is_known_scalar(function) && !is_lasting(function)).then(|| function.name())
 }

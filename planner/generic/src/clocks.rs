@@ -9,7 +9,7 @@ use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_logical::functions::session::ClockFunction;
 use meridian_planner_logical::generic_plan::{GenericPlanBuilder, PlanParameter};
 
-use crate::bound_expressions::bound;
+use crate::bound_expressions::StatementValues;
 
 #[derive(Default)]
 pub struct ClockParameters(Vec<ClockFunction>);
@@ -31,6 +31,7 @@ impl ClockParameters {
         if self.0.is_empty() {
             return Ok(Arc::clone(expr));
         }
-        bound(expr, &self.0.iter().map(|clock| clock.value(environment)).collect::<Vec<_>>(), schema)
+        let parameters = self.0.iter().map(|clock| clock.value(environment)).collect();
+        StatementValues { parameters, ..StatementValues::default() }.bind_leniently(expr, schema)
     }
 }

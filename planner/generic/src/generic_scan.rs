@@ -1,235 +1,50 @@
 //! Scans of cached plans. They know the table and their predicates with plan parameters, but nothing of a single
 //! statement: no chunks, no nodes, no snapshot. Each statement adds these from its own catalog view.
 
-use std::borrow::Cow;
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use arrow::datatypes::SchemaRef;
 use datafusion::catalog::{Session, TableProvider};
 use datafusion::common::{Result, ScalarValue, internal_err};
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
-use datafusion::logical_expr::{Expr, ScalarUDF, TableProviderFilterPushDown, TableType};
+use datafusion::logical_expr::{Expr, TableProviderFilterPushDown, TableType};
 use datafusion::physical_expr::PhysicalExpr;
+use datafusion::physical_expr::expressions::Literal;
 use datafusion::physical_plan::execution_plan::{Boundedness, EmissionType, SchedulingType};
 use datafusion::physical_plan::{DisplayAs, DisplayFormatType, ExecutionPlan, Partitioning, PlanProperties};
 use meridian_fragment::{ChunkScanExec, operator_methods};
 use meridian_planner_base::at_once::scan_at_once;
-use meridian_planner_base::catalog_types::CatalogType;
-use meridian_planner_base::environment::StatementEnvironment;
-use meridian_planner_base::error::SqlError;
-use meridian_planner_binder::registry::FunctionOverload;
-use meridian_planner_binder::tree::ResolvedCall;
-use meridian_planner_binder::types::EnumTypes;
-use meridian_planner_catalog::statement_catalog::StatementCatalog;
-use meridian_planner_logical::functions::identifiers::ObjectLookup;
-use meridian_planner_logical::relations::{AppliedPolicies, RelationMetadata, RelationProvider};
+use meridian_planner_catalog::origins::stored_table_of;
 use meridian_planner_physical::estimate::CardinalityEstimate;
 use meridian_planner_physical::joins::OrderJoins;
+use meridian_planner_physical::prune::ScanTargets;
 use meridian_planner_physical::table::{TableReader, leaf_of, predicates};
-use meridian_planner_syntax::name::QualifiedName;
 use meridian_proto::TableId;
 use meridian_proto::catalog::Table;
-use meridian_proto::modifier::TypeModifier;
-use meridian_proto::object::View;
-use meridian_proto::role::Privileges;
-use meridian_proto::sqlstate::INTERNAL_ERROR;
-use sqlparser::ast;
 
-use crate::bound_expressions::{bound, has_unfolded_constant};
+use crate::bound_expressions::{StatementValues, has_unfolded_constant};
 use crate::generic_rows::{GenericRowsExec, GivenRows};
 
 /// Values and table reader with which a statement binds a cached plan.
 #[derive(Debug)]
 pub(crate) struct PlanBindings {
-    /// Values of the plan parameters, by number.
-    pub values: Vec<ScalarValue>,
+    pub values: StatementValues,
     pub reader: TableReader,
     pub rows: GivenRows,
     /// Whether a row whose key is named may be read by the fast path.
     pub takes_fast_path: bool,
 }
 
-/// A statement's catalog while it plans for the cache. It offers only tables, because everything else depends on the
-/// statement.
-pub struct GenericCatalog<'a> {
-    catalog: Cow<'a, StatementCatalog>,
-    found: Arc<Mutex<Vec<FoundTable>>>,
-}
-
-/// A table on which a cached plan depends.
-#[derive(Clone, Debug)]
-pub struct FoundTable {
-    pub(crate) name: QualifiedName,
-    pub(crate) table: Arc<Table>,
-    /// OIDs of the policies that the plan applies; `None` for an exempt role.
-    pub(crate) policies: Option<Vec<u32>>,
-    pub(crate) usage: TableUsage,
-}
-
-/// The privileges on a target are not the plan's concern, since each write checks them before it looks for its plan.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum TableUsage {
-    Read,
-    ReadByPolicy,
-    /// The table in which an UPDATE or DELETE looks for its rows.
-    ScannedTarget,
-    /// A written table. Its columns decide which values the plan computes, and their types.
-    Target,
-}
-
-impl FoundTable {
-    pub fn table_id(&self) -> TableId {
-        self.table.id
-    }
-
-    /// Whether the name still means the same table, of which the statement's role may read the same rows.
-    pub fn is_current(&self, catalog: &StatementCatalog) -> bool {
-        let is_same = |now: &Arc<Table>| Arc::ptr_eq(now, &self.table) || *now == self.table;
-        if self.usage == TableUsage::Target {
-            return catalog.target(&self.name).is_ok_and(|now| is_same(&now));
-        }
-
-        let Some(now) = catalog.resolve(&self.name) else { return false };
-        let is_allowed =
-            self.usage == TableUsage::ScannedTarget || catalog.check_table(&now, Privileges::SELECT).is_ok();
-        is_same(&now) && is_allowed && catalog.policy_oids(&now) == self.policies
-    }
-}
-
-impl<'a> GenericCatalog<'a> {
-    pub fn new(catalog: &'a StatementCatalog) -> Self {
-        Self { catalog: Cow::Borrowed(catalog), found: Arc::default() }
-    }
-
-    /// All tables that the plan uses, by the names in the query.
-    pub fn into_found(self) -> Vec<FoundTable> {
-        std::mem::take(&mut *self.found.lock().unwrap_or_else(PoisonError::into_inner))
-    }
-
-    fn find_scanned(&self, name: &QualifiedName, usage: TableUsage) -> Option<Arc<dyn TableProvider>> {
-        let table = self.catalog.resolve(name)?;
-        if !self.catalog.is_populated(table.id) || has_user_type(&table) {
-            return None;
-        }
-
-        let policies = self.catalog.policy_oids(&table);
-        self.note(FoundTable { name: name.clone(), table: Arc::clone(&table), policies, usage });
-        Some(Arc::new(GenericTable { schema: table.schema.arrow(), table }))
-    }
-
-    fn note(&self, table: FoundTable) {
-        let mut found = self.found.lock().unwrap_or_else(PoisonError::into_inner);
-        if !found.iter().any(|known| known.name == table.name && known.usage == table.usage) {
-            found.push(table);
-        }
-    }
-}
-
-impl RelationProvider for GenericCatalog<'_> {
-    fn may_read(&self, schema: Option<&str>, name: &str) -> Result<(), SqlError> {
-        self.catalog.check_read(schema, name)
-    }
-
-    fn check_relation_name(&self, text: &str) -> Result<(), SqlError> {
-        self.catalog.check_relation_name(text)
-    }
-
-    fn policies(&self, name: &QualifiedName) -> Result<Option<AppliedPolicies>, SqlError> {
-        let Some(applied) = self.catalog.policies(name)? else { return Ok(None) };
-        if applied.aggregate.is_some() {
-            return Err(SqlError::new(INTERNAL_ERROR, "a cached plan cannot look up inherited policies"));
-        }
-        let within =
-            GenericCatalog { catalog: Cow::Owned(self.catalog.within_policy()), found: Arc::clone(&self.found) };
-        Ok(Some(AppliedPolicies { relations: Box::new(within), ..applied }))
-    }
-
-    fn of_view(&self, _schema: Option<&str>, _name: &str) -> Option<Box<dyn RelationProvider>> {
-        None
-    }
-
-    fn find(&self, schema: Option<&str>, name: &str) -> Option<Arc<dyn TableProvider>> {
-        let name = QualifiedName { schema: schema.map(str::to_owned), name: name.to_owned() };
-        self.find_scanned(&name, if self.catalog.is_in_view { TableUsage::ReadByPolicy } else { TableUsage::Read })
-    }
-
-    fn target(&self, name: &QualifiedName) -> Result<Arc<Table>, SqlError> {
-        let table = self.catalog.target(name)?;
-        if has_user_type(&table) {
-            return Err(SqlError::new(INTERNAL_ERROR, "a cached plan cannot look up the types of its target"));
-        }
-
-        self.note(FoundTable {
-            name: name.clone(),
-            table: Arc::clone(&table),
-            policies: None,
-            usage: TableUsage::Target,
-        });
-        Ok(table)
-    }
-
-    fn target_rows(&self, name: &QualifiedName, _table: &Arc<Table>) -> Option<Arc<dyn TableProvider>> {
-        self.find_scanned(name, TableUsage::ScannedTarget)
-    }
-
-    fn facts(&self, name: &QualifiedName) -> RelationMetadata {
-        self.catalog.facts(name)
-    }
-
-    fn view(&self, _schema: Option<&str>, _name: &str) -> Result<Option<(View, Arc<ast::Query>)>, SqlError> {
-        Ok(None)
-    }
-
-    fn function(&self, _name: &str, _environment: &Arc<StatementEnvironment>) -> Option<Arc<ScalarUDF>> {
-        None
-    }
-
-    fn user_functions(&self, _name: &QualifiedName) -> Result<Vec<Arc<FunctionOverload>>, SqlError> {
-        Err(no_routines())
-    }
-
-    fn routine(&self, _: &ResolvedCall, _: &Arc<StatementEnvironment>) -> Result<Arc<ScalarUDF>, SqlError> {
-        Err(no_routines())
-    }
-
-    fn objects(&self) -> Arc<dyn ObjectLookup> {
-        Arc::new(NoObjectLookup)
-    }
-
-    fn enums(&self) -> EnumTypes {
-        EnumTypes::default()
-    }
-}
-
-/// A plan would contain the definition of a user's type, which may change without the table.
-fn has_user_type(table: &Table) -> bool {
-    table.schema.columns.iter().any(|column| column.modifier.and_then(TypeModifier::type_oid).is_some())
-}
-
-/// Routines come and go while a plan is cached, so no call may depend on which of them exist.
-fn no_routines() -> SqlError {
-    SqlError::new(INTERNAL_ERROR, "a cached plan cannot look up routines")
-}
-
-/// Rejects lookups of objects. Their OIDs and names may change while a plan is cached.
 #[derive(Debug)]
-struct NoObjectLookup;
-
-impl ObjectLookup for NoObjectLookup {
-    fn find(&self, catalog_type: CatalogType, name: &str) -> Result<u32, SqlError> {
-        Err(SqlError::new(INTERNAL_ERROR, format!("a cached plan cannot look up {} {name}", catalog_type.name())))
-    }
-
-    fn name(&self, catalog_type: CatalogType, oid: u32) -> Result<Option<String>, SqlError> {
-        Err(SqlError::new(INTERNAL_ERROR, format!("a cached plan cannot name {} {oid}", catalog_type.name())))
-    }
-}
-
-#[derive(Debug)]
-struct GenericTable {
+pub(crate) struct GenericTable {
     table: Arc<Table>,
     schema: SchemaRef,
+}
+
+/// The table that a scan reads, in a generic plan or in a statement's own.
+pub fn table_of_scan(provider: &dyn TableProvider) -> Option<TableId> {
+    provider.downcast_ref::<GenericTable>().map(|generic| generic.table.id).or_else(|| stored_table_of(provider))
 }
 
 impl TableProvider for GenericTable {
@@ -249,6 +64,10 @@ impl TableProvider for GenericTable {
 }
 
 impl GenericTable {
+    pub(crate) fn new(table: Arc<Table>) -> Self {
+        Self { schema: table.schema.arrow(), table }
+    }
+
     fn plan_scan(
         &self,
         state: &dyn Session,
@@ -323,12 +142,27 @@ impl GenericScanExec {
 
     fn bound_predicates(&self, bindings: &PlanBindings) -> Result<Vec<Arc<dyn PhysicalExpr>>> {
         let schema = self.strategy.table_schema();
-        self.predicates.iter().map(|predicate| bound(predicate, &bindings.values, schema)).collect()
+        self.predicates.iter().map(|predicate| bindings.values.bind(predicate, schema)).collect()
+    }
+
+    /// A condition without columns may turn out to be false. A plan that knew its value would have no scan.
+    fn targets(
+        &self,
+        predicates: &[Arc<dyn PhysicalExpr>],
+        reader: &TableReader,
+    ) -> Result<(ChunkScanExec, ScanTargets)> {
+        let is_never_true = |predicate: &Arc<dyn PhysicalExpr>| {
+            predicate.downcast_ref::<Literal>().is_some_and(|known| *known.value() != ScalarValue::Boolean(Some(true)))
+        };
+        if predicates.iter().any(is_never_true) {
+            return Ok((self.strategy.with_bounds(Vec::new())?, ScanTargets::default()));
+        }
+        reader.targets(&self.table, &self.strategy, predicates)
     }
 
     fn partitions_for(&self, bindings: &PlanBindings) -> Result<usize> {
         let predicates = self.bound_predicates(bindings)?;
-        let (_, targets) = bindings.reader.targets(&self.table, &self.strategy, &predicates)?;
+        let (_, targets) = self.targets(&predicates, &bindings.reader)?;
         // A scan without chunks has one empty partition.
         Ok(targets.targets.len().max(1))
     }
@@ -340,7 +174,7 @@ impl GenericScanExec {
         if bindings.reader.hides_rows && predicates.iter().any(has_unfolded_constant) {
             return internal_err!("a value below a policy is not a constant");
         }
-        let (leaf, targets) = bindings.reader.targets(&self.table, &self.strategy, &predicates)?;
+        let (leaf, targets) = self.targets(&predicates, &bindings.reader)?;
         if targets.targets.len().max(1) != self.partitions() {
             return Ok(None);
         }

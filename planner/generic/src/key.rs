@@ -1,11 +1,12 @@
 //! The keys that tell apart the cached plans of one shape: their other constants, and the settings that planning reads.
 
 use arrow::array::Array;
+use arrow::datatypes::{DataType, TimeUnit};
 use datafusion::scalar::ScalarValue;
 use meridian_pgtypes::ByteaOutput;
 use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
-use meridian_planner_logical::generic_plan::NumberLiteralType;
+use meridian_planner_logical::generic_plan::{NumberLiteralType, is_always_held};
 use meridian_planner_syntax::fingerprint::Fingerprint;
 use meridian_proto::SqlType;
 
@@ -18,14 +19,19 @@ const KEY_BYTES_MAX: usize = 16 << 10;
 /// The key that, together with the shape, identifies a statement's plan. `None` if its plan cannot be cached.
 pub fn key_of_values(shape: &QueryShape, request: &PlanRequest) -> Option<Vec<u8>> {
     let mut key = key_of_constants(shape, request.fingerprint(), request.environment, request.catalog)?;
+
+    // These decide for which rows a plan calls routines, and functions that may fail.
+    let evaluation = request.environment.evaluation.get();
+    key.push(evaluation.is_cautious.into());
+    key.extend(evaluation.rows_max.unwrap_or(usize::MAX).to_le_bytes());
+
     for (index, parameter) in request.parameters.iter().enumerate() {
-        if !shape.is_generic_parameter(index) {
+        let is_held = !shape.is_generic_parameter(index) || is_always_held(parameter);
+        key.push(is_held.into());
+        if is_held {
             push_value(&mut key, parameter)?;
-        } else if parameter.is_null() {
-            // The plan depends on whether a value is NULL.
-            return None;
         } else {
-            push_text(&mut key, &parameter.data_type().to_string());
+            push_type(&mut key, &parameter.data_type());
         }
     }
     (key.len() <= KEY_BYTES_MAX).then_some(key)
@@ -52,7 +58,7 @@ fn key_of_constants(
     environment: &StatementEnvironment,
     catalog: &StatementCatalog,
 ) -> Option<Vec<u8>> {
-    let mut key = Vec::with_capacity(64);
+    let mut key = Vec::with_capacity(128);
     push_settings(&mut key, environment, catalog);
     push_policies(&mut key, shape, catalog);
     for (index, constant) in fingerprint.constants().iter().enumerate() {
@@ -71,9 +77,8 @@ fn key_of_constants(
 
 /// Roles with the same policies share their plans.
 fn push_policies(key: &mut Vec<u8>, shape: &QueryShape, catalog: &StatementCatalog) {
-    for name in &shape.tables {
-        let table = (!catalog.actor.bypasses_row_security).then(|| catalog.resolve(name)).flatten();
-        let oids = table.and_then(|table| catalog.policy_oids(&table));
+    for id in &shape.protected {
+        let oids = catalog.view.table(*id).and_then(|table| catalog.policy_oids(table));
         key.extend(oids.as_ref().map_or(u32::MAX, |oids| oids.len() as u32).to_le_bytes());
         key.extend(oids.into_iter().flatten().flat_map(u32::to_le_bytes));
     }
@@ -100,7 +105,7 @@ pub fn push_settings(key: &mut Vec<u8>, environment: &StatementEnvironment, cata
 
 /// Appends a value to a key. `None` if a text does not identify the value.
 fn push_value(key: &mut Vec<u8>, value: &ScalarValue) -> Option<()> {
-    push_text(key, &value.data_type().to_string());
+    push_type(key, &value.data_type());
     match value {
         // Elements are appended one by one. A list's text does not distinguish NULL from an empty element, or one
         // element with a comma from two.
@@ -119,6 +124,21 @@ fn push_value(key: &mut Vec<u8>, value: &ScalarValue) -> Option<()> {
             key.push(1);
             push_text(key, &format!("{value:?}"));
             Some(())
+        }
+    }
+}
+
+/// Printing a type takes long, so the most common ones have a code.
+fn push_type(key: &mut Vec<u8>, data_type: &DataType) {
+    match data_type {
+        DataType::Int32 => key.push(1),
+        DataType::Int64 => key.push(2),
+        DataType::Float64 => key.push(3),
+        DataType::Utf8 => key.push(4),
+        DataType::Timestamp(TimeUnit::Microsecond, Some(zone)) if &**zone == "UTC" => key.push(5),
+        other => {
+            key.push(0);
+            push_text(key, &other.to_string());
         }
     }
 }

@@ -6,7 +6,9 @@
 mod bound_expressions;
 pub mod clocks;
 pub mod generic_rows;
+pub mod lookups;
 pub mod generic_scan;
+pub mod generic_catalog;
 mod bind;
 pub mod template;
 pub mod key;

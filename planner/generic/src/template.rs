@@ -6,10 +6,11 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNodeRecursion};
-use datafusion::common::{Result, ScalarValue, plan_err};
+use datafusion::common::{Result, ScalarValue};
+use datafusion::datasource::source_as_provider;
 use datafusion::execution::SessionState;
 use datafusion::logical_expr::expr::ScalarFunction;
-use datafusion::logical_expr::{Expr, LogicalPlan};
+use datafusion::logical_expr::{Expr, LogicalPlan, Volatility};
 use datafusion::physical_plan::{ExecutionPlan, ExecutionPlanProperties};
 use meridian_fragment::{PlanWalk, TreeWalk};
 use meridian_planner_base::environment::StatementEnvironment;
@@ -17,10 +18,12 @@ use meridian_planner_base::error::SqlError;
 use meridian_planner_base::evaluation::PlanHazards;
 use meridian_planner_base::outcome::OutputColumn;
 use meridian_planner_binder::query_places::QueryPlace;
-use meridian_planner_catalog::origins::traced_columns;
+use meridian_planner_catalog::origins::traced_columns_by;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_logical::functions::convert::reads_times;
-use meridian_planner_logical::generic_plan::{GenericPlanBuilder, PlanParameter, plan_parameters_as_functions};
+use meridian_planner_logical::generic_plan::{
+    GenericPlanBuilder, HeldValues, LiftedPlaces, PlanParameter, is_always_held, plan_parameters_as_functions,
+};
 use meridian_planner_logical::plan::{StatementPlanner, UnoptimizedPlan, variables_of};
 use meridian_planner_logical::variants::make_variant;
 use meridian_planner_physical::rules::first_rows::first_rows;
@@ -28,14 +31,16 @@ use meridian_planner_physical::rules::push_down::for_shards;
 use meridian_planner_physical::statistics::StatisticsCache;
 use meridian_planner_syntax::cacheable::CacheableStatement;
 use meridian_planner_syntax::fingerprint::Fingerprint;
-use meridian_planner_syntax::name::QualifiedName;
+use meridian_proto::TableId;
 use meridian_proto::catalog::Table;
-use meridian_proto::sqlstate::INTERNAL_ERROR;
 use sqlparser::ast;
 
 use crate::bind::{bind, check_cacheable};
+use crate::bound_expressions::StatementValues;
+use crate::generic_catalog::{CatalogFindings, GenericCatalog, LateKernel};
 use crate::generic_rows::GivenRows;
-use crate::generic_scan::{FoundTable, GenericCatalog, GenericScanExec, PlanBindings, TableUsage};
+use crate::generic_scan::{GenericScanExec, PlanBindings, table_of_scan};
+use crate::lookups::CatalogLookups;
 
 /// Maximum number of physical plans of one template. They differ by the numbers of partitions of their scans.
 const VARIANTS_MAX: usize = 8;
@@ -52,8 +57,8 @@ pub struct PlanRequest<'a> {
     pub environment: &'a Arc<StatementEnvironment>,
     pub catalog: &'a StatementCatalog,
     pub base: &'a SessionState,
-    /// Whether a row whose key is named may be read by the fast path, which EXPLAIN cannot show.
-    pub takes_fast_path: bool,
+    /// Whether the statement is under EXPLAIN, which cannot show the fast path.
+    pub is_explained: bool,
 }
 
 /// One query of a statement that writes or locks rows.
@@ -83,13 +88,15 @@ pub fn shape_of(statement: CacheableStatement<'_>, place: QueryPlace) -> Cow<'_,
     if place.is_main_query() { Cow::Borrowed(shape) } else { Cow::Owned(format!("\0{place}\0{shape}")) }
 }
 
-/// The constants and parameters of a text that become plan parameters.
+/// The parts of a text's statements that tell their plans apart. It covers the needs of all cached plans of the text.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct QueryShape {
+    /// The constants that are plan parameters.
     constants: BTreeSet<usize>,
-    parameters: BTreeSet<usize>,
-    /// The tables that the text names. Their policies are a part of each plan's key.
-    pub(crate) tables: Vec<QualifiedName>,
+    /// The parameters that are not.
+    held_parameters: BTreeSet<usize>,
+    /// The tables with row-level security. The role's policies on them are a part of each plan's key.
+    pub(crate) protected: BTreeSet<TableId>,
 }
 
 impl QueryShape {
@@ -98,15 +105,36 @@ impl QueryShape {
     }
 
     pub fn is_generic_parameter(&self, index: usize) -> bool {
-        self.parameters.contains(&index)
+        !self.held_parameters.contains(&index)
+    }
+
+    /// A shape whose keys tell apart all statements that the keys of either shape do.
+    #[must_use]
+    pub fn merged_with(mut self, known: &Self, catalog: &StatementCatalog) -> Self {
+        self.constants.retain(|index| known.constants.contains(index));
+        self.held_parameters.extend(&known.held_parameters);
+        if self.protected.is_subset(&known.protected) {
+            self.protected.clone_from(&known.protected);
+        } else {
+            let all_databases = catalog.view.whole();
+            self.protected.extend(known.protected.iter().filter(|id| all_databases.table(**id).is_some()));
+        }
+        self
     }
 }
 
 pub struct PlanTemplate {
-    tables: Vec<FoundTable>,
+    lookups: Arc<CatalogLookups>,
     columns: Vec<OutputColumn>,
     hazards: PlanHazards,
+    /// Whether the plan has a call that no rollback undoes.
+    is_irreversible: bool,
+    hides_rows: bool,
+    has_barrier_view: bool,
     plan_parameters: Vec<PlanParameter>,
+    /// Whether a plan parameter stands elsewhere than as an operand of a column.
+    has_other_places: bool,
+    kernels: Vec<LateKernel>,
     /// Optimized logical plan.
     logical: LogicalPlan,
     /// Physical plans, the most recently used one first.
@@ -118,27 +146,85 @@ pub struct PlanTemplate {
     size_bytes: usize,
 }
 
+/// A template for the cache, with the plan of the statement for which it was made.
+pub struct NewTemplate {
+    pub shape: QueryShape,
+    pub template: PlanTemplate,
+    /// `None` if the statement's values do not fit, which says nothing against the template.
+    pub plan: Option<Arc<dyn ExecutionPlan>>,
+}
+
+enum BindingOutcome {
+    Bound(Arc<dyn ExecutionPlan>),
+    /// The physical plan cannot be cached, whatever the values.
+    Refused(SqlError),
+}
+
 impl PlanTemplate {
-    /// Creates a generic plan. An error means that the plan cannot be cached, not that the statement is wrong.
+    /// Creates a generic plan. An error tells why the plan cannot be cached, not that the statement is wrong.
     pub fn make(request: &PlanRequest) -> Result<(QueryShape, Self), SqlError> {
-        let mut held = BTreeSet::new();
-        // The second attempt keeps constants whose types cannot be found from their texts alone.
-        for _ in 0..2 {
-            match attempt(request, &held)? {
-                Attempt::Made(made) => return Ok(*made),
-                Attempt::Unfit(unfit) => held.extend(unfit),
+        Self::make_at(request, LiftedPlaces::Anywhere)
+    }
+
+    /// Like [`Self::make`], and also checks that the physical plan can be cached.
+    pub async fn make_and_plan(request: &PlanRequest<'_>) -> Result<NewTemplate, SqlError> {
+        let (mut shape, mut template) = Self::make(request)?;
+        let mut outcome = template.bind(request).await;
+        if template.has_other_places && matches!(outcome, Ok(BindingOutcome::Refused(_))) {
+            (shape, template) = Self::make_at(request, LiftedPlaces::Operands)?;
+            outcome = template.bind(request).await;
+        }
+
+        let plan = match outcome {
+            Ok(BindingOutcome::Bound(plan)) => Some(plan),
+            Err(_) if template.lacks_session_value(request.environment) => None,
+            Ok(BindingOutcome::Refused(error)) | Err(error) => return Err(error),
+        };
+        Ok(NewTemplate { shape, template, plan })
+    }
+
+    /// Each round holds more values than the one before, until the rest can stay unknown.
+    fn make_at(request: &PlanRequest, mut places: LiftedPlaces) -> Result<(QueryShape, Self), SqlError> {
+        let mut held = HeldValues::default();
+        loop {
+            let mut tree = request.statement.copy_tree()?;
+            let variables = variables_of(request.environment, request.parameters);
+            let lifted = GenericPlanBuilder::lift(
+                &mut tree,
+                request.fingerprint(),
+                request.parameters,
+                variables,
+                &held,
+                places,
+            );
+            let Some(generic) = lifted else {
+                if places == LiftedPlaces::Operands {
+                    return Err(SqlError::unsupported("a constant is too long, or is not written plainly"));
+                }
+                places = LiftedPlaces::Operands;
+                continue;
+            };
+
+            let made = attempt(request, &tree, &generic);
+            let unfit = generic.finish().unfit;
+            if !unfit.is_empty() {
+                held.constants.extend(unfit.constants);
+                held.parameters.extend(unfit.parameters);
+            } else if made.is_err() && generic.has_other_places() {
+                places = LiftedPlaces::Operands;
+            } else {
+                return made;
             }
         }
-        Err(not_cacheable("constants without a type"))
     }
 
-    /// The tables that the plan reads or writes, as they were when it was made, with their names in the statement.
-    pub fn tables(&self) -> &[FoundTable] {
-        &self.tables
+    /// The parts of the catalog that the plan was made from.
+    pub fn lookups(&self) -> &Arc<CatalogLookups> {
+        &self.lookups
     }
 
-    /// Whether a setting that a policy reads is missing or invalid. That says nothing against the plan.
-    pub fn lacks_session_value(&self, environment: &StatementEnvironment) -> bool {
+    /// Whether a setting that a policy reads is missing or invalid.
+    fn lacks_session_value(&self, environment: &StatementEnvironment) -> bool {
         self.plan_parameters
             .iter()
             .any(|parameter| matches!(parameter, PlanParameter::Session(value) if value.value(environment).is_err()))
@@ -150,18 +236,20 @@ impl PlanTemplate {
 
     /// The plan for one statement.
     pub async fn plan(&self, request: &PlanRequest<'_>) -> Result<Arc<dyn ExecutionPlan>, SqlError> {
+        match self.bind(request).await? {
+            BindingOutcome::Bound(plan) => Ok(plan),
+            BindingOutcome::Refused(error) => Err(error),
+        }
+    }
+
+    async fn bind(&self, request: &PlanRequest<'_>) -> Result<BindingOutcome, SqlError> {
+        self.lookups.note_tables_in(request.catalog);
         request.environment.evaluation.note(self.hazards);
-        if self.hazards.has_effects {
+        if self.is_irreversible {
             request.environment.evaluation.note_irreversible();
         }
-        let value = |plan_parameter: &PlanParameter| {
-            plan_parameter.value(request.fingerprint(), request.parameters, request.environment)
-        };
-        let values = self.plan_parameters.iter().map(value).collect::<Result<_, _>>()?;
-        let mut reader = request.catalog.reader();
-        reader.hides_rows = self.tables.iter().any(|found| found.policies.is_some());
-        let rows = request.query.as_ref().map(|query| query.rows.clone()).unwrap_or_default();
-        let bindings = PlanBindings { values, reader, rows, takes_fast_path: request.takes_fast_path };
+
+        let bindings = self.make_bindings(request)?;
         if !self.joined.is_empty() {
             request.catalog.statistics_collector.refresh(&self.joined).await;
             self.drop_outdated(&bindings.reader.statistics_collector.statistics);
@@ -171,14 +259,37 @@ impl PlanTemplate {
                 if index > 0 {
                     self.put_first(variant);
                 }
-                return Ok(plan);
+                return Ok(BindingOutcome::Bound(plan));
             }
         }
+
         let bindings = Arc::new(bindings);
-        let variant = self.variant(request, &bindings).await?;
-        let plan = bind(&variant, &bindings)?.ok_or_else(|| not_cacheable("partitions that change"))?;
+        let variant = Box::pin(self.variant(request, &bindings)).await?;
+        if let Err(refusal) = check_cacheable(&variant) {
+            return Ok(BindingOutcome::Refused(refusal));
+        }
+        let plan = bind(&variant, &bindings)?.ok_or_else(|| SqlError::unsupported("the plan's chunks have changed"))?;
         self.put_first(variant);
-        Ok(plan)
+        Ok(BindingOutcome::Bound(plan))
+    }
+
+    fn make_bindings(&self, request: &PlanRequest<'_>) -> Result<PlanBindings, SqlError> {
+        let PlanRequest { catalog, environment, .. } = *request;
+        let value = |parameter: &PlanParameter| parameter.value(request.fingerprint(), request.parameters, environment);
+        let values = StatementValues {
+            parameters: self.plan_parameters.iter().map(value).collect::<Result<_, _>>()?,
+            kernels: self.kernels.iter().map(|kernel| kernel.find(catalog, environment)).collect::<Result<_, _>>()?,
+            is_guarded: self.hides_rows || self.has_barrier_view,
+            results: Mutex::default(),
+        };
+
+        // The fast path leaves the transaction's buffered changes unsent, and a volatile routine may meet them.
+        let may_write = values.kernels.iter().any(|kernel| kernel.signature().volatility == Volatility::Volatile);
+        let takes_fast_path = catalog.uses_scan_strategies && !request.is_explained && !may_write;
+        let mut reader = catalog.reader();
+        reader.hides_rows = self.hides_rows;
+        let rows = request.query.as_ref().map(|query| query.rows.clone()).unwrap_or_default();
+        Ok(PlanBindings { values, reader, rows, takes_fast_path })
     }
 
     /// Drops the physical plans if the statistics of a table were taken at another size since.
@@ -221,7 +332,6 @@ impl PlanTemplate {
         if request.catalog.uses_scan_strategies {
             plan = first_rows(plan)?;
         }
-        check_cacheable(&plan)?;
         Ok(with_filters_for_shards(plan)?)
     }
 
@@ -251,64 +361,95 @@ fn partitions_of_scans(plan: &Arc<dyn ExecutionPlan>) -> Result<Vec<usize>> {
     Ok(partitions)
 }
 
-enum Attempt {
-    Made(Box<(QueryShape, PlanTemplate)>),
-    /// Constants that must be part of the plan.
-    Unfit(BTreeSet<usize>),
-}
-
-fn attempt(request: &PlanRequest, held: &BTreeSet<usize>) -> Result<Attempt, SqlError> {
-    let mut tree = request.statement.copy_tree()?;
-    let variables = variables_of(request.environment, request.parameters);
-    let generic = GenericPlanBuilder::lift(&mut tree, request.fingerprint(), request.parameters, variables, held)
-        .ok_or_else(|| not_cacheable("constants that are not found again"))?;
-    let mut shape = QueryShape {
-        constants: generic.generic_constants().collect(),
-        parameters: generic.generic_parameters().iter().copied().collect(),
-        tables: Vec::new(),
-    };
+/// The result is of no use if `generic` has found values that must be held.
+fn attempt(
+    request: &PlanRequest,
+    tree: &ast::Statement,
+    generic: &GenericPlanBuilder<'_>,
+) -> Result<(QueryShape, PlanTemplate), SqlError> {
+    let evaluation = &request.environment.evaluation;
+    let irreversible_count = evaluation.irreversible_count();
     let catalog = GenericCatalog::new(request.catalog);
     let planning =
-        StatementPlanner::new(request.base, Arc::clone(request.environment), &catalog).with_plan_parameters(&generic);
-    let planned = match (&tree, &request.query) {
-        (write, Some(query)) => plan_query_of_write(&planning, write, query),
-        (ast::Statement::Query(query), None) if !request.statement.is_write() => planning.query(query),
-        _ => Err(not_cacheable("several queries")),
-    };
-    let generic_plan = generic.finish();
-    if !generic_plan.unfit.is_empty() {
-        return Ok(Attempt::Unfit(generic_plan.unfit));
-    }
-    let planned = planned?;
-    // The value of a variable that the plan does not read is no part of its key.
-    if let Some(inlined) = planning.inlined_variables() {
-        let is_generic = |index: &usize| !inlined.contains(index) && !request.parameters[*index].is_null();
-        shape.parameters = (0..request.parameters.len()).filter(is_generic).collect();
-    }
-    check_clock_words(request, &shape)?;
-    check_times(&planned.plan)?;
-    let columns = traced_columns(&planned.plan, planned.columns.clone());
-    let hazards = planned.hazards;
-    let logical = plan_parameters_as_functions(planning.optimize(planned)?)?;
+        StatementPlanner::new(request.base, Arc::clone(request.environment), &catalog).with_plan_parameters(generic);
+    let planned = plan_logically(request, tree, &planning, generic);
+    let inlined = planning.inlined_variables();
     drop(planning);
-    let size_bytes = size_of_plan(request, &logical)?;
-    let tables = catalog.into_found();
-    let named = tables.iter().filter(|found| matches!(found.usage, TableUsage::Read | TableUsage::ScannedTarget));
-    shape.tables = named.map(|found| found.name.clone()).collect();
-    let scanned = tables.iter().filter(|found| found.usage != TableUsage::Target);
-    let joined = if has_join(&logical)? { scanned.map(|found| Arc::clone(&found.table)).collect() } else { Vec::new() };
+
+    let CatalogFindings { lookups, kernels, refusal } = catalog.finish();
+    let generic_plan = generic.finish();
+    if let Some(reason) = refusal.as_deref().or(generic_plan.refusal) {
+        return Err(SqlError::unsupported(reason));
+    }
+    let (logical, columns, hazards) = planned?;
+
+    // The value of a variable that the plan does not read is no part of its key.
+    let is_held = |index: &usize| match &inlined {
+        _ if is_always_held(&request.parameters[*index]) => false,
+        Some(inlined) => inlined.contains(index),
+        None => !generic.generic_parameters().contains(index),
+    };
+    let shape = QueryShape {
+        constants: generic.generic_constants().collect(),
+        held_parameters: (0..request.parameters.len()).filter(is_held).collect(),
+        protected: lookups.tables().filter(|table| table.row_security.is_enabled).map(|table| table.id).collect(),
+    };
     let template = PlanTemplate {
-        tables,
-        joined,
-        rows: Mutex::default(),
-        hazards,
         columns,
+        hazards,
+        is_irreversible: evaluation.irreversible_count() != irreversible_count,
+        hides_rows: lookups.hide_rows(),
+        has_barrier_view: lookups.have_barrier_view(),
         plan_parameters: generic_plan.plan_parameters,
+        has_other_places: generic.has_other_places(),
+        kernels,
+        joined: if has_join(&logical)? { scanned_tables(&logical, &lookups)? } else { Vec::new() },
+        size_bytes: size_of_plan(request, &logical)?,
         logical,
         variants: Mutex::default(),
-        size_bytes,
+        rows: Mutex::default(),
+        lookups: Arc::new(lookups),
     };
-    Ok(Attempt::Made(Box::new((shape, template))))
+    Ok((shape, template))
+}
+
+fn plan_logically(
+    request: &PlanRequest,
+    tree: &ast::Statement,
+    planning: &StatementPlanner,
+    generic: &GenericPlanBuilder<'_>,
+) -> Result<(LogicalPlan, Vec<OutputColumn>, PlanHazards), SqlError> {
+    let planned = match (tree, &request.query) {
+        (write, Some(query)) => plan_query_of_write(planning, write, query)?,
+        (ast::Statement::Query(query), None) if !request.statement.is_write() => planning.query(query)?,
+        _ => return Err(SqlError::unsupported("the statement has several queries")),
+    };
+    if planned.locks_rows && request.query.is_none() {
+        return Err(SqlError::unsupported("a view or a function locks rows"));
+    }
+    if !generic.finish().unfit.is_empty() {
+        return Err(SqlError::unsupported("the plan needs the value of a parameter"));
+    }
+    if reads_time_from_expression(&planned.plan)? {
+        return Err(SqlError::unsupported("a string may be read as the present time or day"));
+    }
+
+    let columns = traced_columns_by(&planned.plan, planned.columns.clone(), table_of_scan);
+    let hazards = planned.hazards;
+    let optimized = planning.optimize(planned)?;
+    generic.hold_unbindable_values(&optimized)?;
+    Ok((plan_parameters_as_functions(optimized)?, columns, hazards))
+}
+
+fn scanned_tables(plan: &LogicalPlan, lookups: &CatalogLookups) -> Result<Vec<Arc<Table>>> {
+    let mut ids = BTreeSet::new();
+    plan.apply_nested(|node| {
+        if let LogicalPlan::TableScan(scan) = node {
+            ids.extend(source_as_provider(&scan.source).ok().and_then(|provider| table_of_scan(provider.as_ref())));
+        }
+        Ok(TreeNodeRecursion::Continue)
+    })?;
+    Ok(lookups.tables().filter(|table| ids.remove(&table.id)).cloned().collect())
 }
 
 /// Binds the whole statement, and plans one of its queries.
@@ -320,14 +461,14 @@ fn plan_query_of_write(
     let bound = planning.bind_statement(tree)?;
     let stored = query.rows.without_rows();
     let rows = bound.query_at(query.place).and_then(|rows| make_variant(rows, query.place.variant, &stored));
-    let rows = rows.ok_or_else(|| not_cacheable("a query that depends on its constants"))?;
+    let rows = rows.ok_or_else(|| SqlError::unsupported("the statement's steps depend on its constants"))?;
     let planned = planning.output(&rows, &stored)?;
 
     // Such a change must spare the rows that equal those which it has picked.
     if !bound.leaves_choice_to_lock(query.place)
         && planned.plan.exists(|node| Ok(node.expressions().iter().any(Expr::is_volatile)))?
     {
-        return Err(not_cacheable("a volatile function"));
+        return Err(SqlError::unsupported("a write calls a volatile function"));
     }
     Ok(planned)
 }
@@ -336,39 +477,17 @@ pub fn has_join(plan: &LogicalPlan) -> Result<bool> {
     plan.exists(|node| Ok(matches!(node, LogicalPlan::Join(_))))
 }
 
-fn not_cacheable(why: &str) -> SqlError {
-    SqlError::new(INTERNAL_ERROR, format!("a plan with {why} is not cached"))
-}
-
-/// Rejects strings that are part of the plan and may be read as a time while planning: `today` means another day
-/// tomorrow.
-fn check_clock_words(request: &PlanRequest, shape: &QueryShape) -> Result<(), SqlError> {
-    let tells_time = |text: &str| {
-        let text = text.to_ascii_lowercase();
-        ["now", "today", "tomorrow", "yesterday"].iter().any(|word| text.contains(word))
-    };
-    let constants = request.fingerprint().constants().iter().enumerate();
-    let mut held = constants.filter(|(index, constant)| constant.is_text && !shape.is_generic_constant(*index));
-    let parameters = request.parameters.iter().enumerate().filter(|(index, _)| !shape.is_generic_parameter(*index));
-    let mut texts = parameters.filter_map(|(_, value)| value.try_as_str().flatten().map(str::to_owned));
-    if held.any(|(index, _)| tells_time(request.fingerprint().written(index))) || texts.any(|text| tells_time(&text)) {
-        return Err(not_cacheable("the name of a day"));
-    }
-    Ok(())
-}
-
-/// Rejects times that are read from expressions. A concatenated string or a column may contain such a word, too.
-fn check_times(plan: &LogicalPlan) -> Result<()> {
+/// A concatenated string or a column may contain a word such as `today`, which means another day tomorrow.
+fn reads_time_from_expression(plan: &LogicalPlan) -> Result<bool> {
     let check = |expr: &Expr| match expr {
         Expr::ScalarFunction(ScalarFunction { func, args })
             if reads_times(func) && !matches!(args.as_slice(), [Expr::Literal(..)]) =>
         {
-            plan_err!("a time that is read from an expression is not cached")
+            Ok(TreeNodeRecursion::Stop)
         }
         _ => Ok(TreeNodeRecursion::Continue),
     };
-    plan.apply_nested(|plan| plan.apply_exprs(|expr| expr.apply(check)))?;
-    Ok(())
+    Ok(plan.apply_nested(|plan| plan.apply_exprs(|expr| expr.apply(check)))? == TreeNodeRecursion::Stop)
 }
 
 fn size_of_plan(request: &PlanRequest, plan: &LogicalPlan) -> Result<usize> {

@@ -15,6 +15,7 @@ pub(crate) mod frames;
 pub mod identifiers;
 pub(crate) mod or_empty;
 pub mod plan_parameter;
+pub mod late_call;
 pub(crate) mod json;
 mod like_escape;
 pub(crate) mod quantified;
@@ -64,6 +65,8 @@ pub(crate) fn is_total(function: &ScalarUDF) -> bool {
 fn properties(function: &ScalarUDF) -> Option<&dyn Properties> {
     stated_by::<convert::TextConversion>(function)
         .or_else(|| stated_by::<closure::ClosureFunction>(function))
+        .or_else(|| stated_by::<domains::CheckDomain>(function))
+        .or_else(|| stated_by::<enums::ToEnum>(function))
         .or_else(|| stated_by::<json::ToJson>(function))
         .or_else(|| stated_by::<quantified::QuantifiedComparison>(function))
         .or_else(|| stated_by::<meridian_fragment::only_one::ScalarSubqueryValue>(function))

@@ -1,16 +1,18 @@
-//! Plan parameters of a query: values that may differ in the next statement without changing the plan. These are
-//! constants and parameters that a condition compares with a column or that an UPDATE assigns, and the start times of
-//! the statement and transaction. They become placeholders that have a type but no value, so that no optimizer rule
-//! depends on the value.
+//! Plan parameters of a query: values that may differ in the next statement without changing the plan. They become
+//! placeholders that have a type but no value, so that no optimizer rule depends on the value. These are:
 //!
-//! Any other constant is part of the plan: the width of a bucket, a LIMIT, an argument.
+//! - a client's parameters and a routine's variables, wherever they stand;
+//! - constants that a condition compares with a column, that an UPDATE assigns, or that a user's routine is given;
+//! - the start times of the statement and transaction.
+//!
+//! A value that decides the plan is *held*, and becomes a part of the plan's key: the width of a bucket, a LIMIT, a NULL.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use arrow::datatypes::{DataType, Field};
-use datafusion::common::tree_node::{Transformed, TransformedResult};
+use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNodeRecursion};
 use datafusion::common::{Result, ScalarValue};
 use datafusion::logical_expr::expr::Placeholder;
 use datafusion::logical_expr::{Expr, LogicalPlan};
@@ -21,19 +23,25 @@ use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::typed_values::without_type;
 use meridian_planner_binder::binder::QueryParameter;
+use meridian_planner_binder::registry;
 use meridian_planner_binder::types::ExprType;
 use meridian_planner_binder::variables::{ScopedVariable, StatementVariables};
 use meridian_planner_syntax::fingerprint::Fingerprint;
+use meridian_planner_syntax::name::identifier;
+use meridian_planner_syntax::output_names::HIDDEN;
 use meridian_planner_syntax::routines::names::written_name;
 use meridian_planner_syntax::routines::program::OnConflict;
 use meridian_planner_syntax::types::{modifier, sql_type};
-use meridian_planner_syntax::walk::AstWalkMut;
+use meridian_planner_syntax::walk::{AstWalkMut, visit_expressions};
 use meridian_proto::SqlType;
 use meridian_proto::sqlstate::INTERNAL_ERROR;
 use sqlparser::ast::{self, BinaryOperator, UnaryOperator, Value, ValueWithSpan, VisitorMut};
 use sqlparser::tokenizer::Span;
 
+use crate::functions::closure::ClosureFunction;
 use crate::functions::convert::constant;
+use crate::functions::is_lasting;
+use crate::functions::late_call::is_foldable_late_call;
 use crate::functions::plan_parameter::plan_parameter;
 use crate::functions::session::ClockFunction;
 use crate::parameters::parameter_uses;
@@ -44,8 +52,8 @@ use crate::session_values::SessionValue;
 pub enum PlanParameter {
     /// A constant of the text, by its index in [`Fingerprint`].
     Constant(usize, ConstantSyntax),
-    /// A parameter, counted from 0.
-    Parameter(usize),
+    /// A parameter, counted from 0. A client's string may be read as another type.
+    Parameter(usize, Option<SqlType>),
     Clock(ClockFunction),
     Session(SessionValue),
 }
@@ -71,6 +79,9 @@ pub enum NumberLiteralType {
 /// Maximum precision of numerics in plan parameters. A double represents up to 15 digits exactly, so a cast of the plan
 /// parameter to double is as precise as a literal's. Queries with longer numerics are planned each time.
 const NUMERIC_DIGITS_MAX: usize = 15;
+
+/// The words that the input of a time reads from the clock.
+const CLOCK_WORDS: [&str; 4] = ["now", "today", "tomorrow", "yesterday"];
 
 impl NumberLiteralType {
     /// The type of a number as written. `None` if it is too long, or neither a plain integer nor a plain decimal
@@ -133,7 +144,12 @@ impl PlanParameter {
             Self::Constant(index, ConstantSyntax::Typed(sql_type)) => {
                 read(&fingerprint.unquoted(*index), sql_type, &environment.format)
             }
-            Self::Parameter(index) => parameters.get(*index).cloned().ok_or_else(lost),
+            Self::Parameter(index, None) => parameters.get(*index).cloned().ok_or_else(lost),
+            Self::Parameter(index, Some(sql_type)) => {
+                let text = parameters.get(*index).and_then(|text| text.try_as_str()?).ok_or_else(lost)?;
+                let value = read(text, sql_type, &environment.format)?;
+                if is_always_held(&value) { Err(SqlError::unsupported("a parameter is infinite")) } else { Ok(value) }
+            }
             Self::Clock(clock) => Ok(clock.value(environment)),
             Self::Session(value) => value.value(environment),
         }
@@ -144,6 +160,35 @@ fn read(text: &str, sql_type: &SqlType, format: &FormatSettings) -> Result<Scala
     Ok(constant(text, sql_type, format)?)
 }
 
+/// Whether a parameter with this value is a part of its plan wherever it stands. A comparison with NULL is never true,
+/// and an infinite time changes the type that `extract` returns.
+pub fn is_always_held(value: &ScalarValue) -> bool {
+    use ScalarValue::{Date32, TimestampMicrosecond};
+    value.is_null()
+        || matches!(value, Date32(Some(i32::MIN | i32::MAX)) | TimestampMicrosecond(Some(i64::MIN | i64::MAX), _))
+}
+
+/// Constants and parameters, by their indexes, that are a part of the plan after all.
+#[derive(Clone, Debug, Default)]
+pub struct HeldValues {
+    pub constants: BTreeSet<usize>,
+    pub parameters: BTreeSet<usize>,
+}
+
+impl HeldValues {
+    pub fn is_empty(&self) -> bool {
+        self.constants.is_empty() && self.parameters.is_empty()
+    }
+}
+
+/// The places at which values become plan parameters.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LiftedPlaces {
+    Anywhere,
+    /// Only where a condition compares them with a column, or an UPDATE assigns them.
+    Operands,
+}
+
 /// A query whose constants and parameters are being turned into plan parameters.
 #[derive(Default)]
 pub struct GenericPlanBuilder<'a> {
@@ -152,12 +197,23 @@ pub struct GenericPlanBuilder<'a> {
     parameters: &'a [ScalarValue],
     pub(crate) variables: Option<StatementVariables>,
     constants: Vec<LiftedConstant>,
-    /// Indexes of the client's parameters that stay without a value in the plan.
+    /// Indexes of the parameters that stay without a value in the plan.
     generic_parameters: Vec<usize>,
+    /// Whether [`LiftedPlaces::Operands`] would give fewer plan parameters.
+    has_other_places: bool,
+    findings: Mutex<LoweringFindings>,
+}
+
+/// The facts about the plan parameters that turn up while a plan is built.
+#[derive(Default)]
+struct LoweringFindings {
     /// The clocks and the other values of the session.
-    computed: Mutex<Vec<PlanParameter>>,
-    /// How each replaced constant is read, by its position among the replaced ones; `None` if it is unfit.
-    readings: Mutex<BTreeMap<usize, Option<ConstantSyntax>>>,
+    computed: Vec<PlanParameter>,
+    /// How each text is read, by the number of its plan parameter.
+    readings: BTreeMap<usize, ConstantSyntax>,
+    /// Numbers of the plan parameters whose values the plan needs.
+    unfit: BTreeSet<usize>,
+    refusal: Option<&'static str>,
 }
 
 /// A constant that was replaced by a placeholder in the query's tree.
@@ -173,10 +229,13 @@ enum LiftedKind {
     Cast(SqlType),
 }
 
-/// The plan parameters of a plan. `unfit` are constants that have to be part of the plan after all.
+/// The plan parameters of a plan.
 pub struct GenericPlan {
     pub plan_parameters: Vec<PlanParameter>,
-    pub unfit: BTreeSet<usize>,
+    /// The values that have to be a part of the plan after all.
+    pub unfit: HeldValues,
+    /// The reason for which the plan serves no other statement.
+    pub refusal: Option<&'static str>,
 }
 
 impl<'a> GenericPlanBuilder<'a> {
@@ -185,56 +244,51 @@ impl<'a> GenericPlanBuilder<'a> {
         Self { is_for_write: true, ..Self::default() }
     }
 
-    /// Replaces constants in `query` by placeholders. `fingerprint` is the query's text; `held` are constants that stay
-    /// part of the plan. `None` if the tree and the text disagree about the constants.
+    /// Replaces constants in `query` by placeholders. `fingerprint` is the query's text. `None` if the tree and the
+    /// text disagree about the constants.
     pub fn lift(
         query: &mut (impl ast::Visit + ast::VisitMut),
         fingerprint: &Fingerprint,
         parameters: &'a [ScalarValue],
         variables: Option<StatementVariables>,
-        held: &BTreeSet<usize>,
+        held: &HeldValues,
+        places: LiftedPlaces,
     ) -> Option<Self> {
         let all_uses = parameter_uses(query);
         if all_uses.keys().any(|number| *number > parameters.len()) {
             return None;
         }
-        let mut lift = ConstantLifter {
+
+        let mut lifter = ConstantLifter {
             fingerprint,
-            held,
+            held: &held.constants,
+            places,
             first: parameters.len() + 1,
             lifted: Vec::new(),
-            uses: BTreeMap::new(),
+            uses: vec![ParameterUses::default(); parameters.len()],
+            has_lifted_arguments: false,
             variables,
         };
-        if query.walk_mut(&mut lift).is_break() {
+        if query.walk_mut(&mut lifter).is_break() {
             return None;
         }
-        let ConstantLifter { lifted, uses, mut variables, .. } = lift;
-        // A client's parameter is generic only if all its uses are such operands. A NULL is part of the
-        // plan, since comparisons with NULL are never true.
-        let is_generic = |index: &usize| {
-            let compared = uses.get(&(index + 1)).copied().unwrap_or(0);
-            let value = &parameters[*index];
-            // The comparison of a numeric without limits depends on its digits.
-            let is_plain = !value.is_null() && value.data_type() != UNLIMITED && without_type(value).is_none();
-            compared > 0 && all_uses.get(&(index + 1)) == Some(&compared) && is_plain
-        };
-        let generic_parameters = match &mut variables {
-            Some(variables) => {
-                variables.generic_parameters.retain(|index| !parameters[*index].is_null());
-                variables.generic_parameters.clone()
+        let ConstantLifter { lifted, uses, has_lifted_arguments, mut variables, .. } = lifter;
+
+        let mut generic_parameters = Vec::new();
+        let mut has_other_places = has_lifted_arguments;
+        for (index, (value, uses)) in parameters.iter().zip(&uses).enumerate() {
+            let written_count = variables.is_none().then(|| all_uses.get(&(index + 1)).copied().unwrap_or(0));
+            let Some(needed) = uses.needed_places(value, written_count) else { continue };
+            if held.parameters.contains(&index) || needed == LiftedPlaces::Anywhere && places != needed {
+                continue;
             }
-            None => (0..parameters.len()).filter(is_generic).collect(),
-        };
-        Some(Self {
-            is_for_write: false,
-            parameters,
-            variables,
-            constants: lifted,
-            generic_parameters,
-            computed: Mutex::default(),
-            readings: Mutex::default(),
-        })
+            generic_parameters.push(index);
+            has_other_places |= needed == LiftedPlaces::Anywhere;
+        }
+        if let Some(variables) = &mut variables {
+            variables.generic_parameters.clone_from(&generic_parameters);
+        }
+        Some(Self { parameters, variables, constants: lifted, generic_parameters, has_other_places, ..Self::default() })
     }
 
     /// The placeholders in the tree: first the client's parameters, then the replaced constants.
@@ -260,7 +314,7 @@ impl<'a> GenericPlanBuilder<'a> {
     }
 
     pub(crate) fn computed(&self, parameter: PlanParameter, field: Field) -> Expr {
-        let mut computed = self.computed.lock().unwrap_or_else(PoisonError::into_inner);
+        let computed = &mut self.findings().computed;
         // Every call gets a plan parameter of its own. The optimizer would take equal calls for a common subexpression
         // and compute it apart from its uses.
         computed.push(parameter);
@@ -270,44 +324,143 @@ impl<'a> GenericPlanBuilder<'a> {
 
     /// The plan parameter for one of [`Self::parameters`], to which the binder has given `value_type`.
     pub(crate) fn placeholder(&self, index: usize, value_type: &ExprType) -> Result<(Expr, DataType), SqlError> {
-        let made =
-            |number, data_type: DataType| (placeholder(number, Field::new("lit", data_type.clone(), false)), data_type);
-        let Some(number) = index.checked_sub(self.parameters.len()) else {
-            let held = self.parameters[index].data_type();
-            let position = self.generic_parameters.iter().position(|other| *other == index);
-            let position =
-                position.filter(|_| held != DataType::Utf8 || text_reading(value_type) == Some(ConstantSyntax::Text));
-            let rejected = || SqlError::unsupported("a plan with a string beside another type is not cached");
-            return Ok(made(self.constants.len() + position.ok_or_else(rejected)?, held));
+        let (number, held) = match index.checked_sub(self.parameters.len()) {
+            Some(number) => (number, self.read_constant(number, value_type)),
+            None => {
+                let position = self.generic_parameters.iter().position(|other| *other == index);
+                let lost = || SqlError::new(INTERNAL_ERROR, "a held parameter has no value");
+                let number = self.constants.len() + position.ok_or_else(lost)?;
+                match &self.parameters[index] {
+                    ScalarValue::Utf8(_) if self.variables.is_none() => (number, self.read_text(number, value_type)),
+                    value => (number, value.data_type()),
+                }
+            }
         };
-        let reading = match &self.constants[number].what {
-            LiftedKind::Number(number) => Some(ConstantSyntax::Number(*number)),
-            LiftedKind::Cast(sql_type) => Some(ConstantSyntax::Typed(sql_type.clone())),
-            LiftedKind::Text => text_reading(value_type),
+        Ok((placeholder(number, Field::new("lit", held.clone(), false)), held))
+    }
+
+    /// Notes how a constant is read, and returns the type of its value.
+    fn read_constant(&self, number: usize, value_type: &ExprType) -> DataType {
+        let (reading, held) = match &self.constants[number].what {
+            LiftedKind::Number(digits) => (ConstantSyntax::Number(*digits), digits.sql_type().arrow()),
+            LiftedKind::Cast(sql_type) => (ConstantSyntax::Typed(sql_type.clone()), value_type.arrow(None)),
+            LiftedKind::Text => return self.read_text(number, value_type),
         };
-        let held = match &reading {
-            Some(ConstantSyntax::Number(number)) => number.sql_type().arrow(),
-            _ => value_type.arrow(None),
+        self.findings().readings.insert(number, reading);
+        held
+    }
+
+    fn read_text(&self, number: usize, value_type: &ExprType) -> DataType {
+        let mut findings = self.findings();
+        let fits = text_reading(value_type)
+            .is_some_and(|reading| *findings.readings.entry(number).or_insert_with(|| reading.clone()) == reading);
+        if !fits {
+            findings.unfit.insert(number);
+        }
+        value_type.arrow(None)
+    }
+
+    /// Makes the values in an expression a part of the plan, unless the expression reads rows.
+    pub(crate) fn hold_values_of(&self, expr: &Expr) {
+        if !expr.any_column_refs() && !expr.contains_outer() {
+            self.hold_values_in(expr);
+        }
+    }
+
+    /// Like [`Self::hold_values_of`], for a plan that would be much slower without the expression's value.
+    pub(crate) fn require_value_of(&self, expr: &Expr) {
+        if expr.any_column_refs() || expr.contains_outer() {
+            return;
+        }
+        self.hold_values_in(expr);
+        if expr.exists(|part| Ok(is_foldable_late_call(part))).unwrap_or(true) {
+            self.findings().refusal = Some("the plan depends on the result of a function");
+        }
+    }
+
+    fn hold_values_in(&self, expr: &Expr) {
+        let given_count = self.constants.len() + self.generic_parameters.len();
+        // The closure never fails.
+        let _ = expr.apply(|part| {
+            if let Expr::Placeholder(placeholder) = part {
+                self.findings().unfit.extend(number_in(&placeholder.id).filter(|number| *number < given_count));
+            }
+            Ok(TreeNodeRecursion::Continue)
+        });
+    }
+
+    /// Holds the values at the places of an optimized plan where no statement could bind them.
+    pub fn hold_unbindable_values(&self, plan: &LogicalPlan) -> Result<()> {
+        plan.apply_nested(|node| {
+            match node {
+                LogicalPlan::Filter(_) | LogicalPlan::Projection(_) | LogicalPlan::TableScan(_) => {}
+                LogicalPlan::Join(join) => {
+                    join.on.iter().flat_map(|(left, right)| [left, right]).for_each(|key| self.hold_values_in(key));
+                }
+                LogicalPlan::Aggregate(aggregate) => {
+                    aggregate.group_expr.iter().for_each(|key| self.hold_values_of(key));
+                }
+                other => other.expressions().iter().for_each(|expr| self.hold_values_in(expr)),
+            }
+            node.apply_exprs(|expr| {
+                expr.apply(|part| {
+                    self.hold_unbindable_arguments(part);
+                    Ok(TreeNodeRecursion::Continue)
+                })
+            })
+        })?;
+        Ok(())
+    }
+
+    fn hold_unbindable_arguments(&self, expr: &Expr) {
+        match expr {
+            // An aggregate may take the form of its state from a constant.
+            Expr::AggregateFunction(call) => call.params.args.iter().for_each(|argument| self.hold_values_of(argument)),
+            Expr::ScalarFunction(call) if ClosureFunction::called_by(expr).is_some() && !is_lasting(&call.func) => {
+                call.args.iter().for_each(|argument| self.hold_values_of(argument));
+            }
+            _ => {}
+        }
+    }
+
+    /// Rejects a string in the plan that may be read as a time while planning: `today` means another day tomorrow.
+    pub(crate) fn check_constant(&self, value: &ScalarValue) {
+        let tells_time = |text: &str| {
+            let mut words = text.split(|letter: char| !letter.is_ascii_alphabetic());
+            words.any(|word| CLOCK_WORDS.iter().any(|known| word.eq_ignore_ascii_case(known)))
         };
-        self.readings.lock().unwrap_or_else(PoisonError::into_inner).insert(number, reading);
-        Ok(made(number, held))
+        let is_refused = match value {
+            ScalarValue::Utf8(Some(text)) => tells_time(text),
+            nested if nested.data_type().is_nested() => tells_time(&nested.to_string()),
+            _ => false,
+        };
+        if is_refused {
+            self.findings().refusal = Some("a string may be read as the present time or day");
+        }
     }
 
     /// The plan parameters of the plan that has been built.
     pub fn finish(&self) -> GenericPlan {
-        let readings = self.readings.lock().unwrap_or_else(PoisonError::into_inner);
-        let constant = |(number, lifted): (usize, &LiftedConstant)| {
+        let findings = self.findings();
+        let mut plan_parameters = Vec::new();
+        let mut unfit = HeldValues::default();
+
+        for (number, lifted) in self.constants.iter().enumerate() {
             // A constant that does not occur in the plan is never read, so any reading will do.
-            PlanParameter::Constant(
-                lifted.index,
-                readings.get(&number).cloned().flatten().unwrap_or(ConstantSyntax::Text),
-            )
-        };
-        let mut plan_parameters: Vec<PlanParameter> = self.constants.iter().enumerate().map(constant).collect();
-        plan_parameters.extend(self.generic_parameters.iter().copied().map(PlanParameter::Parameter));
-        plan_parameters.extend(self.computed.lock().unwrap_or_else(PoisonError::into_inner).iter().cloned());
-        let unfit = readings.iter().filter(|(_, reading)| reading.is_none());
-        GenericPlan { plan_parameters, unfit: unfit.map(|(number, _)| self.constants[*number].index).collect() }
+            let reading = findings.readings.get(&number).cloned().unwrap_or(ConstantSyntax::Text);
+            plan_parameters.push(PlanParameter::Constant(lifted.index, reading));
+            unfit.constants.extend(findings.unfit.contains(&number).then_some(lifted.index));
+        }
+        for (number, index) in (self.constants.len()..).zip(&self.generic_parameters) {
+            let read_as = match findings.readings.get(&number) {
+                Some(ConstantSyntax::Typed(sql_type)) => Some(sql_type.clone()),
+                _ => None,
+            };
+            plan_parameters.push(PlanParameter::Parameter(*index, read_as));
+            unfit.parameters.extend(findings.unfit.contains(&number).then_some(*index));
+        }
+        plan_parameters.extend(findings.computed.iter().cloned());
+        GenericPlan { plan_parameters, unfit, refusal: findings.refusal }
     }
 
     /// Indexes of the parameters that are plan parameters, counted from 0.
@@ -317,6 +470,47 @@ impl<'a> GenericPlanBuilder<'a> {
 
     pub fn generic_constants(&self) -> impl Iterator<Item = usize> {
         self.constants.iter().map(|lifted| lifted.index)
+    }
+
+    /// Whether [`LiftedPlaces::Operands`] would give fewer plan parameters.
+    pub fn has_other_places(&self) -> bool {
+        self.has_other_places
+    }
+
+    fn findings(&self) -> MutexGuard<'_, LoweringFindings> {
+        self.findings.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The places in a tree at which a parameter stands.
+#[derive(Clone, Default)]
+struct ParameterUses {
+    /// Number of the places at which it is compared with a column, or assigned.
+    operand_count: usize,
+    is_compared: bool,
+    is_row_count: bool,
+}
+
+impl ParameterUses {
+    /// The places that must be lifted for the parameter to be generic; `None` if it is held. `written_count` is the
+    /// number of all its uses, or `None` for a routine's variable.
+    fn needed_places(&self, value: &ScalarValue, written_count: Option<usize>) -> Option<LiftedPlaces> {
+        // The comparison of a numeric without limits depends on its digits.
+        let needs_digits = self.is_compared && value.data_type() == UNLIMITED;
+        let names_type = written_count.is_some() && without_type(value).is_some();
+        if is_always_held(value) || self.is_row_count || needs_digits || names_type {
+            return None;
+        }
+        if self.operand_count > 0 && written_count.is_none_or(|count| count == self.operand_count) {
+            return Some(LiftedPlaces::Operands);
+        }
+        match value {
+            // A flag has two plans, each without the branches that it turns off.
+            ScalarValue::Boolean(_) => None,
+            // Each use of a client's string may read it as another type.
+            ScalarValue::Utf8(_) if written_count.is_some_and(|count| count > 1) => None,
+            _ => Some(LiftedPlaces::Anywhere),
+        }
     }
 }
 
@@ -355,10 +549,10 @@ fn number_in(id: &str) -> Option<usize> {
 
 /// How a text is read as a value of a type. `None` if the plan depends on the text's value.
 fn text_reading(value_type: &ExprType) -> Option<ConstantSyntax> {
-    use ExprType::{Bool, Date, Float4, Float8, Int2, Int4, Int8, Text, Timestamp, Timestamptz, Uuid, Varchar};
+    use ExprType::{Bool, Date, Float4, Float8, Int2, Int4, Int8, Jsonb, Text, Timestamp, Timestamptz, Uuid, Varchar};
     match value_type {
         Text | Varchar => Some(ConstantSyntax::Text),
-        Bool | Int2 | Int4 | Int8 | Float4 | Float8 | Timestamptz | Timestamp | Date | Uuid => {
+        Bool | Int2 | Int4 | Int8 | Float4 | Float8 | Timestamptz | Timestamp | Date | Uuid | Jsonb => {
             Some(ConstantSyntax::Typed(value_type.sql_type(None)))
         }
         _ => None,
@@ -369,16 +563,58 @@ fn text_reading(value_type: &ExprType) -> Option<ConstantSyntax> {
 struct ConstantLifter<'a> {
     fingerprint: &'a Fingerprint,
     held: &'a BTreeSet<usize>,
+    places: LiftedPlaces,
     /// Number of the first new placeholder.
     first: usize,
     lifted: Vec<LiftedConstant>,
-    /// Number of comparisons with columns for each parameter.
-    uses: BTreeMap<usize, usize>,
+    /// By the index of each parameter.
+    uses: Vec<ParameterUses>,
+    has_lifted_arguments: bool,
     variables: Option<StatementVariables>,
 }
 
 impl VisitorMut for ConstantLifter<'_> {
     type Break = ();
+
+    /// The binder places row locks by these counts, so both bindings of a statement must know them.
+    fn pre_visit_query(&mut self, query: &mut ast::Query) -> ControlFlow<()> {
+        let mut note = |expr: &ast::Expr| {
+            if let Some(uses) = self.uses_of(expr) {
+                uses.is_row_count = true;
+            }
+            ControlFlow::<()>::Continue(())
+        };
+        visit_expressions(&query.limit_clause, &mut note)?;
+        visit_expressions(&query.fetch, &mut note)
+    }
+
+    fn pre_visit_expr(&mut self, expr: &mut ast::Expr) -> ControlFlow<()> {
+        match expr {
+            ast::Expr::Function(function) => match &mut function.args {
+                ast::FunctionArguments::List(list) => self.arguments(&function.name, &mut list.args),
+                _ => ControlFlow::Continue(()),
+            },
+            _ => ControlFlow::Continue(()),
+        }
+    }
+
+    fn pre_visit_table_factor(&mut self, factor: &mut ast::TableFactor) -> ControlFlow<()> {
+        match factor {
+            ast::TableFactor::Table {
+                name,
+                args: Some(list),
+                alias: _,
+                with_hints: _,
+                version: _,
+                with_ordinality: _,
+                partitions: _,
+                json_path: _,
+                sample: _,
+                index_hints: _,
+            } => self.arguments(name, &mut list.args),
+            _ => ControlFlow::Continue(()),
+        }
+    }
 
     fn pre_visit_select(&mut self, select: &mut ast::Select) -> ControlFlow<()> {
         let joins = select.from.iter_mut().flat_map(|from| &mut from.joins);
@@ -446,23 +682,22 @@ impl ConstantLifter<'_> {
             }
             ast::Expr::BinaryOp { left, op: Eq | NotEq | Lt | LtEq | Gt | GtEq, right } => {
                 if self.is_column(left) {
-                    self.note_variable(left);
-                    self.operand(right)
+                    self.compared(right)
                 } else if self.is_column(right) {
-                    self.operand(left)
+                    self.compared(left)
                 } else {
                     ControlFlow::Continue(())
                 }
             }
             ast::Expr::Between { expr, low, high, negated: _ } if self.is_column(expr) => {
-                self.operand(low)?;
-                self.operand(high)
+                self.compared(low)?;
+                self.compared(high)
             }
             ast::Expr::InList { expr, list, negated: _ } if self.is_column(expr) => {
                 // In a list that also has values of other types, a text is read as the common type of all. So it stays
                 // a constant.
                 let alike = list.iter().all(is_text) || !list.iter().any(is_text);
-                list.iter_mut().filter(|item| alike || !is_text(item)).try_for_each(|item| self.operand(item))
+                list.iter_mut().filter(|item| alike || !is_text(item)).try_for_each(|item| self.compared(item))
             }
             _ => ControlFlow::Continue(()),
         }
@@ -500,17 +735,47 @@ impl ConstantLifter<'_> {
         }
     }
 
-    /// Notes that an operand becomes a plan parameter if the binder takes it for a variable.
-    fn note_variable(&mut self, operand: &ast::Expr) {
-        if let Some(variables) = &mut self.variables
-            && let Some(name) = written_name(operand)
-            && let Some(Ok(ScopedVariable::Value(parameter))) = variables.scope.find(&name.parts)
-            && text_reading(&parameter.declared.value_type)
-                .is_some_and(|reading| reading != ConstantSyntax::Typed(SqlType::Bool))
-        {
-            variables.generic_parameters.push(parameter.index);
-            variables.generic_places.push(name.place);
+    /// The uses of the parameter or variable that an expression names.
+    fn uses_of(&mut self, expr: &ast::Expr) -> Option<&mut ParameterUses> {
+        let index = match (&self.variables, expr) {
+            (_, ast::Expr::Nested(inner)) => return self.uses_of(inner),
+            (Some(variables), _) => match variables.scope.find(&written_name(expr)?.parts)? {
+                Ok(ScopedVariable::Value(parameter)) => parameter.index,
+                _ => return None,
+            },
+            (None, ast::Expr::Value(ValueWithSpan { value: Value::Placeholder(name), span: _ })) => {
+                name.strip_prefix('$')?.parse::<usize>().ok()?.checked_sub(1)?
+            }
+            _ => return None,
+        };
+        self.uses.get_mut(index)
+    }
+
+    /// Lifts the constants that a user's routine is given.
+    fn arguments(&mut self, function: &ast::ObjectName, arguments: &mut [ast::FunctionArg]) -> ControlFlow<()> {
+        let name = function.0.last().and_then(|part| part.as_ident()).map(identifier);
+        if self.places != LiftedPlaces::Anywhere || name.is_none_or(|name| !may_be_routine(&name)) {
+            return ControlFlow::Continue(());
         }
+
+        let lifted_count = self.lifted.len();
+        for argument in arguments {
+            // The least integer has another type than its digits alone, and the type chooses among overloads.
+            if let ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(argument)) = argument
+                && constant_of(argument).is_some()
+            {
+                self.lift_constant(argument)?;
+            }
+        }
+        self.has_lifted_arguments |= self.lifted.len() > lifted_count;
+        ControlFlow::Continue(())
+    }
+
+    fn compared(&mut self, expr: &mut ast::Expr) -> ControlFlow<()> {
+        if let Some(uses) = self.uses_of(expr) {
+            uses.is_compared = true;
+        }
+        self.operand(expr)
     }
 
     /// Lifts the new value of a column, or the amount by which it changes.
@@ -526,17 +791,18 @@ impl ConstantLifter<'_> {
     }
 
     fn operand(&mut self, expr: &mut ast::Expr) -> ControlFlow<()> {
-        self.note_variable(expr);
+        if let Some(uses) = self.uses_of(expr) {
+            uses.operand_count += 1;
+            return ControlFlow::Continue(());
+        }
+        self.lift_constant(expr)
+    }
+
+    fn lift_constant(&mut self, expr: &mut ast::Expr) -> ControlFlow<()> {
         match expr {
-            ast::Expr::Nested(inner) => return self.operand(inner),
+            ast::Expr::Nested(inner) => return self.lift_constant(inner),
             ast::Expr::UnaryOp { op: UnaryOperator::Minus, expr: inner } if is_number(inner) => {
-                return self.operand(inner);
-            }
-            ast::Expr::Value(ValueWithSpan { value: Value::Placeholder(name), span: _ }) => {
-                if let Some(number) = name.strip_prefix('$').and_then(|digits| digits.parse().ok()) {
-                    *self.uses.entry(number).or_default() += 1;
-                }
-                return ControlFlow::Continue(());
+                return self.lift_constant(inner);
             }
             _ => {}
         }
@@ -563,6 +829,12 @@ impl ConstantLifter<'_> {
         }
         ControlFlow::Continue(())
     }
+}
+
+/// Whether a name is neither that of a built-in function, nor a form of SQL that is written as a call.
+fn may_be_routine(name: &str) -> bool {
+    const FORMS: [&str; 7] = ["array", "coalesce", "greatest", "grouping", "least", "nullif", "row"];
+    registry::find(name).is_empty() && !FORMS.contains(&name) && !name.starts_with(HIDDEN)
 }
 
 fn is_text(expr: &ast::Expr) -> bool {
@@ -623,10 +895,16 @@ mod tests {
     use meridian_planner_syntax::trees::parse_query_text;
 
     fn lifted(text: &str) -> (String, Vec<usize>) {
+        lifted_at(text, LiftedPlaces::Operands)
+    }
+
+    fn lifted_at(text: &str, places: LiftedPlaces) -> (String, Vec<usize>) {
         let fingerprint = Fingerprint::of(text).unwrap();
         let mut query = (*parse_query_text(text).unwrap()).clone();
         let parameters = [ScalarValue::Int32(Some(1)), ScalarValue::Int32(None)];
-        let generic = GenericPlanBuilder::lift(&mut query, &fingerprint, &parameters, None, &BTreeSet::new()).unwrap();
+        let generic =
+            GenericPlanBuilder::lift(&mut query, &fingerprint, &parameters, None, &HeldValues::default(), places)
+                .unwrap();
         (query.to_string(), generic.generic_parameters().to_vec())
     }
 
@@ -661,6 +939,14 @@ mod tests {
         assert_eq!(lifted("SELECT $1 FROM t WHERE a = $1").1, [0_usize; 0]);
         // The second parameter is NULL, which is never a plan parameter.
         assert_eq!(lifted("SELECT 1 FROM t WHERE a = $2").1, [0_usize; 0]);
+    }
+
+    #[test]
+    fn parameters_and_the_arguments_of_routines_are_lifted_anywhere_but_in_a_limit() {
+        let lifted = |text| lifted_at(text, LiftedPlaces::Anywhere);
+        assert_eq!(lifted("SELECT a + $1, $2 FROM t").1, [0]);
+        assert_eq!(lifted("SELECT a + $1 FROM t LIMIT $1").1, [0_usize; 0]);
+        assert_eq!(lifted("SELECT f(5), abs(5) FROM g('x')").0, "SELECT f($3), abs(5) FROM g($4)");
     }
 
     #[test]

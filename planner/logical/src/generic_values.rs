@@ -14,7 +14,7 @@ pub(crate) fn check_reusable(expr: &Expr) -> Result<(), SqlError> {
     let is_reusable =
         |function: &ScalarUDF| is_known_scalar(function) || is_lasting(function) || suits_cached_write(function.name());
     let is_tied = |part: &Expr| Ok(matches!(part, Expr::ScalarFunction(call) if !is_reusable(&call.func)));
-    if expr.exists(is_tied)? { Err(SqlError::unsupported("a function of one statement is not cached")) } else { Ok(()) }
+    if expr.exists(is_tied)? { Err(SqlError::unsupported("a function belongs to one statement")) } else { Ok(()) }
 }
 
 pub(crate) fn with_compilable_parameters(expr: Expr) -> Result<Expr, SqlError> {

@@ -146,7 +146,9 @@ impl BinderCatalog for NameResolver<'_> {
         let message = format!("{clause} has no effect");
         match self.statement {
             // A cached plan would run without the notice.
-            Some(statement) if statement.generic.is_some() => return Err(SqlError::unsupported(message)),
+            Some(statement) if statement.generic.is_some() => {
+                return Err(SqlError::unsupported(format!("the plan sends the notice that {message}")));
+            }
             Some(statement) if !statement.is_described => statement.environment.send_notice_once(message),
             _ => {}
         }

@@ -129,15 +129,15 @@ impl<'a> StatementPlanner<'a> {
     /// For a plan that is to be cached.
     #[must_use]
     pub fn with_plan_parameters(self, generic: &'a GenericPlanBuilder<'a>) -> Self {
-        Self {
-            generic: Some(generic),
-            ..self.with(generic.parameters(), false).with_variables(generic.variables.clone())
-        }
+        let mut planner = self.with(generic.parameters(), false).with_variables(generic.variables.clone());
+        let parameters = planner.parameters.get_mut().unwrap_or_else(PoisonError::into_inner);
+        parameters.lifted_count = generic.generic_constants().count();
+        Self { generic: Some(generic), ..planner }
     }
 
     fn with(self, all: Vec<QueryParameter>, is_described: bool) -> Self {
         Self {
-            parameters: Mutex::new(QueryParameters { all, may_grow: is_described, variables: None }),
+            parameters: Mutex::new(QueryParameters { all, may_grow: is_described, ..QueryParameters::default() }),
             is_described,
             ..self
         }

@@ -1,13 +1,14 @@
-//! Rebuilds an aggregate in another mode or over another input.
+//! Rebuilds an aggregate in another mode, over another input or with other expressions.
 
 use std::sync::Arc;
 
 use datafusion::common::Result;
+use datafusion::physical_expr::PhysicalExpr;
+use datafusion::physical_expr::aggregate::AggregateFunctionExpr;
 use datafusion::physical_plan::ExecutionPlan;
-use datafusion::physical_plan::aggregates::{AggregateExec, AggregateMode};
+use datafusion::physical_plan::aggregates::{AggregateExec, AggregateMode, PhysicalGroupBy};
 
 /// The same aggregate with this mode and input. Its limit is kept.
-#[expect(deprecated, reason = "an aggregate that is there knows its limit, not how the optimizer came to it")]
 pub fn rebuilt(
     aggregate: &AggregateExec,
     mode: AggregateMode,
@@ -21,5 +22,22 @@ pub fn rebuilt(
         input,
         aggregate.input_schema(),
     )?;
-    Ok(Arc::new(fresh.with_limit_options(aggregate.limit_options())))
+    Ok(with_limit_of(fresh, aggregate))
+}
+
+/// The same aggregate with these keys, functions and filters. Its limit is kept.
+pub fn with_expressions(
+    aggregate: &AggregateExec,
+    keys: PhysicalGroupBy,
+    functions: Vec<Arc<AggregateFunctionExpr>>,
+    filters: Vec<Option<Arc<dyn PhysicalExpr>>>,
+) -> Result<Arc<dyn ExecutionPlan>> {
+    let input = Arc::clone(aggregate.input());
+    let fresh = AggregateExec::try_new(*aggregate.mode(), keys, functions, filters, input, aggregate.input_schema())?;
+    Ok(with_limit_of(fresh, aggregate))
+}
+
+#[expect(deprecated, reason = "an aggregate that is there knows its limit, not how the optimizer came to it")]
+fn with_limit_of(fresh: AggregateExec, model: &AggregateExec) -> Arc<dyn ExecutionPlan> {
+    Arc::new(fresh.with_limit_options(model.limit_options()))
 }

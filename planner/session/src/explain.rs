@@ -36,7 +36,7 @@ use crate::dml::write_statement::origin_of;
 use crate::query::PlannedQuery;
 use crate::results::{column, text_result};
 use crate::session::Session;
-use crate::state::observed_plans::{ExplainedPart, ExplainedWrite, ObservedPlans, SharedPlan};
+use crate::state::observed_plans::{CacheRefusal, ExplainedPart, ExplainedWrite, ObservedPlans, SharedPlan};
 use crate::stream::{collect, ready_within};
 
 /// The plans of a statement, and its metrics if it has run.
@@ -44,6 +44,7 @@ struct ExplainedStatement {
     part: ExplainedPart,
     /// Whether the plan came from the plan cache.
     was_cached: bool,
+    cache_refusal: CacheRefusal,
     /// `None` for VALUES that were inserted, which have no plan.
     planning: Option<Duration>,
     execution: Option<Duration>,
@@ -100,9 +101,12 @@ impl Session {
         cancel: &CancellationToken,
     ) -> Result<ExplainedStatement, SqlError> {
         let started = Instant::now();
+        let cache_refusal = CacheRefusal::default();
         self.observed_plans.is_explained = true;
+        self.observed_plans.cache_refusal = Some(Arc::clone(&cache_refusal));
         let planned = self.plan_or_reuse(query, parameters, cancel).await;
         self.observed_plans.is_explained = false;
+        self.observed_plans.cache_refusal = None;
         let PlannedQuery { mut plan, was_cached, locks_rows, .. } = planned?;
         if locks_rows {
             let statement = WriteStatement::of_query(&*query.tree()?);
@@ -115,7 +119,8 @@ impl Session {
             while rows.try_next().await?.is_some() {}
             execution = Some(started.elapsed() - planning);
         }
-        Ok(ExplainedStatement { part: ExplainedPart::Query(plan), was_cached, planning: Some(planning), execution })
+        let part = ExplainedPart::Query(plan);
+        Ok(ExplainedStatement { part, was_cached, cache_refusal, planning: Some(planning), execution })
     }
 
     async fn explain_write(
@@ -126,8 +131,13 @@ impl Session {
         cancel: &CancellationToken,
     ) -> Result<ExplainedStatement, SqlError> {
         let started = Instant::now();
-        self.observed_plans =
-            ObservedPlans { plans: options.analyze.then(Vec::new), is_explained: true, ..ObservedPlans::default() };
+        let cache_refusal = CacheRefusal::default();
+        self.observed_plans = ObservedPlans {
+            plans: options.analyze.then(Vec::new),
+            is_explained: true,
+            cache_refusal: Some(Arc::clone(&cache_refusal)),
+            ..ObservedPlans::default()
+        };
         let result = match options.analyze {
             true => self.dml().run(syntax, parameters, cancel).await.map(drop),
             false => self.plan_without_running(syntax, parameters, cancel).await,
@@ -140,7 +150,7 @@ impl Session {
         let planning =
             if options.analyze { first_started.map(|first| first - started) } else { Some(started.elapsed()) };
         let execution = options.analyze.then(|| started.elapsed() - planning.unwrap_or_default());
-        Ok(ExplainedStatement { part, was_cached, planning, execution })
+        Ok(ExplainedStatement { part, was_cached, cache_refusal, planning, execution })
     }
 
     async fn plan_without_running(
@@ -256,7 +266,7 @@ impl Session {
         explained: ExplainedStatement,
         hides_constants: bool,
     ) -> ExplainDocument {
-        let ExplainedStatement { part, was_cached, planning, execution } = explained;
+        let ExplainedStatement { part, was_cached, cache_refusal, planning, execution } = explained;
         // Counts and the keys of joins would tell about the rows that policies hide.
         let catalog = self.current_catalog();
         let hides_rows =
@@ -284,6 +294,7 @@ impl Session {
             has_times: options.timing,
             settings: changed.map(|setting| (setting.name.to_owned(), setting.value)).collect(),
             was_cached,
+            cache_refusal: cache_refusal.get().cloned(),
             bytes_received: (options.analyze && options.summary).then(|| drawing.bytes_received()),
             planning: planning.filter(|_| options.summary),
             execution: execution.filter(|_| options.summary),

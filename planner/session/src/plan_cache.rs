@@ -17,10 +17,11 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
+use meridian_cluster::{CatalogView, DefinitionsVersion};
 use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
-use meridian_planner_generic::generic_scan::FoundTable;
 use meridian_planner_generic::key::{key_of_types, key_of_values};
+use meridian_planner_generic::lookups::CatalogLookups;
 pub(crate) use meridian_planner_generic::template::{PlanRequest, PlanTemplate, QueryShape, has_join};
 use meridian_planner_syntax::fingerprint::Fingerprint;
 use meridian_planner_syntax::statement::Statement;
@@ -38,7 +39,7 @@ use self::store::{ShapeEntry, ShapeStore};
 const PLANS_PER_SHAPE_MAX: usize = 20;
 /// Maximum number of remembered statements that occurred once. Each takes 8 bytes in two collections.
 const SEEN_MAX: usize = 4096;
-/// Number of failures after which no more plans of a shape are cached.
+/// Number of failures after which no more plans of a shape are made, until the next DDL.
 const FAILURES_MAX: u8 = 3;
 /// Estimated size of a syntax tree for each byte of its text.
 const TREE_BYTES_PER_BYTE: usize = 64;
@@ -102,6 +103,25 @@ impl PlanCache {
         self.read().get(fingerprint.shape()).is_some_and(|known| !known.plans.is_empty())
     }
 
+    /// Whether the last plan of this shape needed nothing of the catalog, and so read no table.
+    pub(crate) fn may_be_independent(&self, fingerprint: &Fingerprint) -> bool {
+        self.read().get(fingerprint.shape()).is_some_and(|known| known.is_independent)
+    }
+
+    /// A cached plan that is valid in any catalog, however outdated.
+    pub(crate) fn find_independent_plan(&self, request: &PlanRequest) -> Option<Arc<PlanTemplate>> {
+        let store = self.read();
+        let known = store.get(&request.shape())?;
+        let template = known.plans.find_independent(&key_of_values(known.parameters.as_ref()?, request)?)?;
+        if !template.lookups().is_empty() {
+            return None;
+        }
+
+        known.head.note_use();
+        self.hits.fetch_add(1, Ordering::Relaxed);
+        Some(template)
+    }
+
     pub(crate) fn find_plan(&self, request: &PlanRequest) -> CacheAnswer<Arc<PlanTemplate>> {
         let answer = self.look_up_plan(request);
         let counter = if matches!(answer, CacheAnswer::Hit(_)) { &self.hits } else { &self.misses };
@@ -115,41 +135,45 @@ impl PlanCache {
         let Some(known) = store.get(shape) else { return self.note_occurrence(EntryKind::Plan, shape, &[]) };
 
         known.head.note_use();
-        if known.failures >= FAILURES_MAX {
-            return CacheAnswer::New;
-        }
-        let Some(parameters) = &known.parameters else { return self.note_occurrence(EntryKind::Plan, shape, &[]) };
-        let Some(variant) = key_of_values(parameters, request) else { return CacheAnswer::New };
+        let variant = known.parameters.as_ref().map_or(Some(Vec::new()), |known| key_of_values(known, request));
+        let Some(variant) = variant else { return CacheAnswer::New };
 
-        let answer = known.plans.find(&variant, request.catalog);
-        answer.unwrap_or_else(|| self.note_occurrence(EntryKind::Plan, shape, &variant))
+        match known.plans.find(&variant, request.catalog) {
+            Some(hit @ CacheAnswer::Hit(_)) => hit,
+            _ if known.failures >= FAILURES_MAX && known.failed_with.is_of(&request.catalog.view) => CacheAnswer::New,
+            answer => answer.unwrap_or_else(|| self.note_occurrence(EntryKind::Plan, shape, &variant)),
+        }
     }
 
     /// Caches a plan, and replaces an older one with the same key.
     pub(crate) fn insert_plan(&self, request: &PlanRequest, parameters: QueryShape, template: &Arc<PlanTemplate>) {
         let shape = &*request.shape();
-        let Some(variant) = key_of_values(&parameters, request) else { return };
+        let dependencies = EntryDependencies::on_lookups(Arc::clone(template.lookups()), request.catalog);
+        let head = EntryHead::new(dependencies, template.size_bytes());
+        self.write().add(shape, head, &request.catalog.view, |known, mut head| {
+            let parameters = match &known.parameters {
+                Some(earlier) => parameters.merged_with(earlier, request.catalog),
+                None => parameters,
+            };
+            let Some(variant) = key_of_values(&parameters, request) else { return };
+            head.bytes += variant.len();
 
-        let head =
-            EntryHead::new(EntryDependencies::on_tables(template.tables()), variant.len() + template.size_bytes());
-        self.write().add(shape, head, &request.catalog.view, |known, head| {
             if known.parameters.as_ref() != Some(&parameters) {
                 known.forget_plans();
                 known.parameters = Some(parameters);
             }
             known.failures = 0;
+            known.is_independent = template.lookups().is_empty();
             known.plans.limit_to(PLANS_PER_SHAPE_MAX - 1);
             known.plans.insert(variant, head, Arc::clone(template));
         });
     }
 
     /// Notes that a plan could not be created or bound, although the statement itself could be planned.
-    pub(crate) fn note_failure(&self, shape: &str) {
+    pub(crate) fn note_failure(&self, shape: &str, view: &CatalogView) {
         self.write().change(shape, 0, |known| {
             known.failures = known.failures.saturating_add(1);
-            if known.failures >= FAILURES_MAX {
-                known.forget_plans();
-            }
+            known.failed_with = DefinitionsVersion::of(view);
         });
     }
 
@@ -225,10 +249,11 @@ impl PlanCache {
     pub(crate) fn insert_query_description(
         &self,
         query: &DescribedQuery<'_>,
-        tables: &[FoundTable],
+        lookups: CatalogLookups,
         description: StatementDescription,
     ) {
-        let head = EntryHead::new(EntryDependencies::on_tables(tables), estimate_bytes(&description));
+        let dependencies = EntryDependencies::on_lookups(Arc::new(lookups), query.catalog);
+        let head = EntryHead::new(dependencies, estimate_bytes(&description));
         self.write().add(query.fingerprint.shape(), head, &query.catalog.view, |known, mut head| {
             let Some(variant) = query.make_variant(known) else { return };
             head.bytes += variant.len();

@@ -1,6 +1,7 @@
 //! SELECT. A query is planned for one snapshot of the cluster, and its rows are returned as a stream.
 
 pub(crate) mod cache_keys;
+pub(crate) mod cached_plans;
 mod spool;
 mod sent_rows;
 pub(crate) mod lazy;
@@ -23,23 +24,22 @@ use meridian_planner_base::evaluation::EvaluationState;
 use meridian_planner_base::outcome::{OutputColumn, StatementOutcome};
 use meridian_planner_binder::types::{ExprType, OID, Typmod};
 use meridian_planner_catalog::backups::BackupAccess;
-use meridian_planner_catalog::origins::traced_columns;
+use meridian_planner_catalog::origins::{traced_columns, traced_columns_by};
 use meridian_planner_catalog::statement_catalog::{AsOfState, CatalogOverlay, PolicySubject, StatementCatalog};
 use meridian_planner_catalog::system::is_system_name;
-use meridian_planner_generic::generic_scan::GenericCatalog;
+use meridian_planner_generic::generic_catalog::GenericCatalog;
+use meridian_planner_generic::generic_scan::table_of_scan;
 use meridian_planner_logical::functions::identifiers::keep_oids;
 use meridian_planner_logical::functions::session::clock_us;
 use meridian_planner_logical::plan::StatementPlanner;
 use meridian_planner_logical::spool::StoredRows;
 use meridian_planner_physical::analyze::StatisticsCollector;
-use meridian_planner_physical::heavy::stoppable;
-use meridian_planner_physical::joins::{JoinStageOptions, has_joins, prepare};
+use meridian_planner_physical::joins::{JoinStageOptions, prepare};
 use meridian_planner_physical::keyed::KeyedExec;
 use meridian_planner_physical::operators::StringLength;
 use meridian_planner_physical::query_source::QuerySource;
 use meridian_planner_physical::source::{ClusterSource, FragmentSource, NoSnapshotSource, ReadStamp};
 use meridian_planner_physical::table::analyze_tables;
-use meridian_planner_syntax::cacheable::CacheableStatement;
 use meridian_planner_syntax::statement::{QueryStatement, Statement};
 use meridian_planner_syntax::statements::writes::WriteSyntax;
 use meridian_planner_syntax::trees::parse_query_text;
@@ -48,26 +48,15 @@ use meridian_proto::sqlstate::{INTERNAL_ERROR, INVALID_TEXT_REPRESENTATION};
 use meridian_proto::{SqlType, TableId};
 use sqlparser::ast;
 use tokio_util::sync::CancellationToken;
-use tracing::debug;
 
+pub(crate) use self::cached_plans::PlannedQuery;
 use self::lazy::LazyStart;
-use crate::context::GatewayContext;
-use crate::plan_cache::{CacheAnswer, DescribedQuery, PlanRequest, PlanTemplate, has_join};
+use crate::plan_cache::{CacheAnswer, DescribedQuery, has_join};
 use crate::results::{StatementDescription, default_to_text, done};
 use crate::session::Session;
 use crate::state::temporary::TemporaryTables;
 use crate::statement_snapshot::{StatementSnapshot, meta_deadline};
 use crate::stream::{cancellable, check, collect, start};
-
-/// A query that is ready to be executed.
-pub(crate) struct PlannedQuery {
-    pub columns: Vec<OutputColumn>,
-    pub plan: Arc<dyn ExecutionPlan>,
-    /// Whether the plan came from the plan cache.
-    pub was_cached: bool,
-    /// Whether the query has row locks, as within a view. The plan would not take them, and must not run.
-    pub locks_rows: bool,
-}
 
 impl Session {
     pub(crate) fn environment(&self) -> Arc<StatementEnvironment> {
@@ -216,9 +205,11 @@ impl Session {
                 CacheAnswer::Recurring => {
                     let generic = GenericCatalog::new(&catalog);
                     let planning = StatementPlanner::new(&self.gateway.base, Arc::clone(&environment), &generic);
-                    if let Ok((parameters, columns)) = analyse(planning, query.tree()?.as_ref(), known) {
+                    let analysed = analyse(planning, query.tree()?.as_ref(), known);
+                    let findings = generic.finish();
+                    if let (Ok((parameters, columns)), None) = (analysed, findings.refusal) {
                         let description = (parameters.clone(), Some(columns.clone()));
-                        self.gateway.plans.insert_query_description(&described, &generic.into_found(), description);
+                        self.gateway.plans.insert_query_description(&described, findings.lookups, description);
                         return Ok((parameters, columns));
                     }
                 }
@@ -300,8 +291,44 @@ impl Session {
         parameters: &[ScalarValue],
         cancel: &CancellationToken,
     ) -> Result<StatementOutcome, SqlError> {
+        if self.may_need_no_snapshot(query)
+            && let Some(outcome) = Box::pin(self.select_without_snapshot(query, parameters, cancel)).await?
+        {
+            return Ok(outcome);
+        }
         let snapshot = self.statement_snapshot(cancel).await?;
         self.select_at(snapshot, query, parameters, cancel).await
+    }
+
+    /// The first query of a transaction that keeps its snapshot must take it, whatever it reads.
+    fn may_need_no_snapshot(&self, query: &QueryStatement) -> bool {
+        query.fingerprint().is_some_and(|fingerprint| self.gateway.plans.may_be_independent(fingerprint))
+            && !self.keeps_snapshot()
+            && self.transaction.as_ref().is_none_or(|open| open.pinned().is_none())
+    }
+
+    /// Runs a query that depends neither on rows nor on the catalog. On a cluster, a timestamp would cost it a round.
+    async fn select_without_snapshot(
+        &mut self,
+        query: &QueryStatement,
+        parameters: &[ScalarValue],
+        cancel: &CancellationToken,
+    ) -> Result<Option<StatementOutcome>, SqlError> {
+        let catalog = self.current_catalog();
+        let environment = self.environment();
+        let Some(planned) = self.plan_independently(query, parameters, &catalog, &environment, cancel).await else {
+            return Ok(None);
+        };
+        self.check_pending_ddl()?;
+        if let Some(open) = &mut self.transaction {
+            open.next_command();
+        }
+
+        let PlannedQuery { columns, plan, .. } = planned;
+        let schema = plan.schema();
+        let rows = self.start_plan(plan, None, cancel).await?;
+        let rows = self.first_rows(rows, || self.lazy_start(query, parameters, catalog, &environment, cancel)).await?;
+        Ok(Some(StatementOutcome::Rows { columns, schema, rows, tag: RowCommand::Select }))
     }
 
     pub(crate) async fn select_at(
@@ -452,50 +479,6 @@ impl Session {
         Ok(())
     }
 
-    async fn plan_through_cache(
-        &mut self,
-        query: &QueryStatement,
-        parameters: &[ScalarValue],
-        catalog: &StatementCatalog,
-        environment: Arc<StatementEnvironment>,
-        cancel: &CancellationToken,
-    ) -> Result<PlannedQuery, SqlError> {
-        let statement = if self.may_use_cache(catalog) { CacheableStatement::of_query(query) } else { None };
-        let Some(statement) = statement else {
-            return self.plan_by(catalog, environment, query.tree()?.as_ref(), parameters, cancel).await;
-        };
-        let gateway = Arc::clone(&self.gateway);
-        let request = PlanRequest {
-            statement,
-            query: None,
-            parameters,
-            environment: &environment,
-            catalog,
-            base: &gateway.base,
-            takes_fast_path: self.takes_fast_path(catalog),
-        };
-        let has_failed = match plan_cached(&gateway, &request, cancel).await {
-            Ok(Some(planned)) => return Ok(planned),
-            Ok(None) => false,
-            Err(error) => {
-                debug!(error = %error, "a cached plan was not used");
-                true
-            }
-        };
-        check(cancel)?;
-        let tree = query.tree()?;
-        let planned = self.plan_by(catalog, Arc::clone(&environment), &tree, parameters, cancel).await?;
-        if has_failed {
-            gateway.plans.note_failure(&request.shape());
-        }
-        Ok(planned)
-    }
-
-    /// Whether a cached plan may read a row by its key without DataFusion's operators.
-    pub(crate) fn takes_fast_path(&self, catalog: &StatementCatalog) -> bool {
-        catalog.uses_scan_strategies && !self.observed_plans.is_explained
-    }
-
     pub(crate) async fn plan_by(
         &self,
         catalog: &StatementCatalog,
@@ -555,38 +538,6 @@ impl Session {
     }
 }
 
-/// Plans a query from the cache; `None` if the cache has no plan for it. After an error the query may still be
-/// planned without the cache.
-pub(crate) async fn plan_cached(
-    gateway: &GatewayContext,
-    request: &PlanRequest<'_>,
-    cancel: &CancellationToken,
-) -> Result<Option<PlannedQuery>, SqlError> {
-    let (template, new) = match gateway.plans.find_plan(request) {
-        CacheAnswer::New => return Ok(None),
-        CacheAnswer::Hit(template) => (template, None),
-        CacheAnswer::Recurring => {
-            let (shape, template) = PlanTemplate::make(request)?;
-            (Arc::new(template), Some(shape))
-        }
-    };
-    let plan = match cancellable(cancel, template.plan(request)).await {
-        Err(_) if template.lacks_session_value(request.environment) => return Ok(None),
-        plan => plan?,
-    };
-    let plan = if has_joins(&plan) {
-        let options = JoinStageOptions::new(&request.environment.settings(), cancel);
-        prepare(plan, options)?
-    } else {
-        stoppable(plan, cancel)?
-    };
-    let was_cached = new.is_none();
-    if let Some(shape) = new {
-        gateway.plans.insert_plan(request, shape, &template);
-    }
-    Ok(Some(PlannedQuery { columns: template.columns().to_vec(), plan, was_cached, locks_rows: false }))
-}
-
 /// DataFusion's physical plan, with nothing pushed down.
 pub(crate) async fn uncut_plan_in(
     state: &SessionState,
@@ -608,7 +559,7 @@ pub(crate) fn analyse(
     let (planning, mut known) = (planning.with_types(known), known.to_vec());
     let planned = planning.query(query)?;
     learn_of(&planning, &mut known);
-    Ok((default_to_text(known), traced_columns(&planned.plan, planned.columns)))
+    Ok((default_to_text(known), traced_columns_by(&planned.plan, planned.columns, table_of_scan)))
 }
 
 fn analyse_write(

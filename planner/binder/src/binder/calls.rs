@@ -267,7 +267,7 @@ impl Binder<'_> {
     }
 
     fn has_no_client_parameters(&self) -> bool {
-        self.parameters.all.is_empty() || self.parameters.variables.is_some()
+        self.parameters.all.len() == self.parameters.lifted_count || self.parameters.variables.is_some()
     }
 
     fn add_defaults(&mut self, function: &FunctionOverload, placed: &mut Vec<(usize, BoundExpr)>) -> Result<()> {

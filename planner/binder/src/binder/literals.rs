@@ -159,7 +159,7 @@ impl Binder<'_> {
         let at_epoch =
             || from_text(sql_type, text.as_bytes(), &FormatSettings { now_us: Some(0), ..self.format.clone() });
         if self.catalog.is_generic() && *at_epoch()? != *value {
-            return Err(SqlError::unsupported("a literal that reads the clock is not cached"));
+            return Err(SqlError::unsupported("a literal reads the clock"));
         }
         Ok(value)
     }

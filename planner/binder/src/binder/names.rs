@@ -30,7 +30,7 @@ pub(super) type ItemRef = (usize, usize);
 impl Binder<'_> {
     pub(super) fn name(&mut self, parts: &[Ident]) -> Result<BoundExpr> {
         let names: Vec<String> = parts.iter().map(identifier).collect();
-        if let Some(variable) = self.variable(&names, None)? {
+        if let Some(variable) = self.variable(&names)? {
             return Ok(variable);
         }
         let Some((column, relation)) = names.split_last() else { return Err(syntax("a name is empty")) };

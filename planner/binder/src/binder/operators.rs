@@ -47,6 +47,9 @@ impl Binder<'_> {
 
     pub(super) fn operate(&mut self, symbol: &str, left: BoundExpr, right: BoundExpr) -> Result<BoundExpr> {
         match ComparisonOp::parse(symbol) {
+            None if symbol == "||" && (self.may_merge(&left, &right) || self.may_merge(&right, &left)) => {
+                Err(SqlError::unsupported("the meaning of || depends on the text of a parameter"))
+            }
             None if symbol == "||" && (self.merges(&left, &right) || self.merges(&right, &left)) => {
                 let operands = vec![self.implicit(left, &ExprType::Jsonb)?, self.implicit(right, &ExprType::Jsonb)?];
                 self.operator(symbol, operands)
@@ -69,6 +72,12 @@ impl Binder<'_> {
         let (ExprType::Json, ExprKind::Literal(Some(text))) = (&json.value_type, &other.node) else { return false };
         text.trim_start().starts_with(['{', '['])
             && self.read_literal(Some(text.clone()), &ExprType::Jsonb, None).is_ok()
+    }
+
+    /// Whether [`Self::merges`] would need the value of a plan parameter.
+    fn may_merge(&self, json: &BoundExpr, other: &BoundExpr) -> bool {
+        let is_open = matches!(other.node, ExprKind::Parameter(_)) && other.value_type == ExprType::Unknown;
+        is_open && json.value_type == ExprType::Json && self.catalog.is_generic()
     }
 
     pub(super) fn unary(&mut self, op: UnaryOperator, operand: &ast::Expr) -> Result<BoundExpr> {

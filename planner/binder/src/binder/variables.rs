@@ -11,7 +11,6 @@ use meridian_planner_syntax::routines::names::{WrittenName, lone_expression, wri
 use meridian_planner_syntax::routines::program::OnConflict;
 use meridian_proto::sqlstate::{AMBIGUOUS_COLUMN, INTERNAL_ERROR, UNDEFINED_OBJECT, UNDEFINED_PARAMETER};
 use sqlparser::ast;
-use sqlparser::tokenizer::Location;
 
 use super::clause::ClauseKind;
 use super::literals::{integer, null};
@@ -63,12 +62,12 @@ impl Binder<'_> {
     /// The variable that a whole expression names.
     pub(super) fn written_variable(&mut self, written: &ast::Expr) -> Result<Option<BoundExpr>> {
         let Some(count) = self.parameters.variables.as_ref().map(|variables| variables.count) else { return Ok(None) };
-        let Some(WrittenName { parts, place, is_enclosed }) = written_name(written) else { return Ok(None) };
+        let Some(WrittenName { parts, is_enclosed }) = written_name(written) else { return Ok(None) };
         // The record of `(record).field` is a name by itself, with its own conflicts.
         if is_enclosed && (self.names_column(&parts[..parts.len() - 1])? || self.names_column(&parts)?) {
             return Ok(None);
         }
-        let variable = self.variable(&parts, Some(place))?;
+        let variable = self.variable(&parts)?;
         // Further parameters are constants that a cached plan has lifted.
         if let (None, ast::Expr::Value(_)) = (&variable, written)
             && parts[0].strip_prefix('$').and_then(|digits| digits.parse().ok()).is_some_and(|at: usize| at <= count)
@@ -79,14 +78,14 @@ impl Binder<'_> {
     }
 
     /// `None` if the name means a column, or nothing.
-    pub(super) fn variable(&mut self, name: &[String], place: Option<Location>) -> Result<Option<BoundExpr>> {
+    pub(super) fn variable(&mut self, name: &[String]) -> Result<Option<BoundExpr>> {
         let Some(scope) = self.variable_scope() else { return Ok(None) };
         let Some(found) = scope.find(name) else { return Ok(None) };
         let is_column = (found.is_err() || scope.on_conflict() != OnConflict::Variable) && self.names_column(name)?;
         match found {
             Ok(_) if is_column && scope.on_conflict() == OnConflict::Error => Err(ambiguous(&name.join("."))),
             _ if is_column => Ok(None),
-            Ok(variable) => self.read_variable(variable, place).map(Some),
+            Ok(variable) => self.read_variable(variable).map(Some),
             Err(error) => Err(error.clone()),
         }
     }
@@ -116,7 +115,7 @@ impl Binder<'_> {
         match (self.find_item(&parts).is_ok(), scope.on_conflict()) {
             (true, OnConflict::Error) => Err(ambiguous(&format!("{}.*", parts.join(".")))),
             (true, OnConflict::Column) => Ok(None),
-            _ => self.read_variable(record, None).map(Some),
+            _ => self.read_variable(record).map(Some),
         }
     }
 
@@ -146,10 +145,10 @@ impl Binder<'_> {
         Ok(self.find_item(name).is_ok())
     }
 
-    fn read_variable(&mut self, variable: &ScopedVariable, place: Option<Location>) -> Result<BoundExpr> {
+    fn read_variable(&mut self, variable: &ScopedVariable) -> Result<BoundExpr> {
         match variable {
             ScopedVariable::Value(parameter) => {
-                let value = self.read_parameter(parameter, place)?;
+                let value = self.read_parameter(parameter)?;
                 let is_special = parameter.domain_oid.is_some() || parameter.is_zero_based;
                 self.last_variable = is_special.then(|| Box::new((value.clone(), parameter.clone())));
                 Ok(value)
@@ -157,25 +156,20 @@ impl Binder<'_> {
             // A record that is not assigned yet takes the type of its context.
             ScopedVariable::Record { fields, .. } if fields.is_empty() => Ok(null()),
             ScopedVariable::Record { value_type, fields, marker } => {
-                let fields = fields.iter().map(|field| self.read_parameter(field, None)).collect::<Result<_>>()?;
-                let marker = Some(Box::new(self.read_parameter(marker, None)?));
+                let fields = fields.iter().map(|field| self.read_parameter(field)).collect::<Result<_>>()?;
+                let marker = Some(Box::new(self.read_parameter(marker)?));
                 Ok(BoundExpr::new(ExprKind::Row { fields, marker }, value_type.clone()))
             }
         }
     }
 
-    fn read_parameter(&mut self, parameter: &VariableParameter, place: Option<Location>) -> Result<BoundExpr> {
+    fn read_parameter(&mut self, parameter: &VariableParameter) -> Result<BoundExpr> {
         let VariableParameter { index, declared, held, .. } = parameter;
         let node = match (&mut self.parameters.variables, self.parameters.all.get(*index)) {
             (Some(variables), _) if variables.are_columns => {
                 ExprKind::Column(ColumnRef { up: self.levels.len() - 1, relation: 0, position: *index })
             }
-            (Some(variables), _)
-                if place.is_some_and(|place| variables.generic_places.contains(&place))
-                    && variables.generic_parameters.contains(index) =>
-            {
-                ExprKind::Parameter(*index)
-            }
+            (Some(variables), _) if variables.generic_parameters.contains(index) => ExprKind::Parameter(*index),
             (Some(variables), Some(QueryParameter::Value(value))) => {
                 variables.inlined.insert(*index);
                 let decimal = (*held == ExprType::Numeric && declared.typmod.is_none()).then(|| narrowed(value));

@@ -176,7 +176,7 @@ impl StatementCatalog {
     }
 
     /// Checks a call in a query. Within a view, the reader needs EXECUTE, but no USAGE on the routine's schema.
-    pub(crate) fn check_call(&self, callee: &ResolvedRoutine, role: &str) -> Result<(), SqlError> {
+    pub fn check_call(&self, callee: &ResolvedRoutine, role: &str) -> Result<(), SqlError> {
         if callee.oid == 0 {
             return Ok(());
         }

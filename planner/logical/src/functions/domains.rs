@@ -8,6 +8,7 @@ use datafusion::common::{Result, internal_err};
 use datafusion::logical_expr::{
     ColumnarValue, Expr, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility,
 };
+use meridian_hyperfunctions::properties::Properties;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::errors::external;
 
@@ -18,7 +19,7 @@ pub(crate) fn check_domain(value: Expr, holds: Expr, violation: SqlError) -> Exp
 }
 
 #[derive(Debug)]
-struct CheckDomain {
+pub(super) struct CheckDomain {
     violation: SqlError,
     signature: Signature,
 }
@@ -34,6 +35,12 @@ impl Eq for CheckDomain {}
 impl Hash for CheckDomain {
     fn hash<H: Hasher>(&self, state: &mut H) {
         self.violation.message.hash(state);
+    }
+}
+
+impl Properties for CheckDomain {
+    fn is_lasting(&self) -> bool {
+        true
     }
 }
 

@@ -7,6 +7,7 @@ use datafusion::common::Result;
 use datafusion::logical_expr::{
     ColumnarValue, Expr, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility,
 };
+use meridian_hyperfunctions::properties::Properties;
 use meridian_planner_base::errors::external;
 use meridian_planner_binder::types::EnumType;
 
@@ -16,9 +17,15 @@ pub(crate) fn enum_in(enum_type: &Arc<EnumType>, text: Expr) -> Expr {
 }
 
 #[derive(Debug, PartialEq, Eq, Hash)]
-struct ToEnum {
+pub(super) struct ToEnum {
     enum_type: Arc<EnumType>,
     signature: Signature,
+}
+
+impl Properties for ToEnum {
+    fn is_lasting(&self) -> bool {
+        true
+    }
 }
 
 impl ScalarUDFImpl for ToEnum {

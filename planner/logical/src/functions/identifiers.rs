@@ -32,19 +32,12 @@ pub trait ObjectLookup: fmt::Debug + Send + Sync {
     /// The object's name as its type shows it; `None` if there is no such object.
     fn name(&self, catalog_type: CatalogType, oid: u32) -> Result<Option<String>, SqlError>;
 
-    /// A plan that is to be cached knows no domains, since their constraints may change.
-    fn domains(&self) -> DomainTypes {
-        DomainTypes::default()
-    }
+    fn domains(&self) -> DomainTypes;
 
-    /// The composite type with this OID. A plan that is to be cached knows none, since their attributes may change.
-    fn composite(&self, _oid: u32) -> Option<Arc<RecordType>> {
-        None
-    }
+    /// The composite type with this OID.
+    fn composite(&self, oid: u32) -> Option<Arc<RecordType>>;
 
-    fn composite_named(&self, _name: &QualifiedName) -> Option<Arc<RecordType>> {
-        None
-    }
+    fn composite_named(&self, name: &QualifiedName) -> Option<Arc<RecordType>>;
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

@@ -66,6 +66,15 @@ pub(crate) fn find(name: &str, environment: &Arc<StatementEnvironment>) -> Optio
     }))
 }
 
+/// Like [`find`], for the functions that only read the session or the machine's clock. A cached plan may call them.
+pub fn find_reading(name: &str, environment: &Arc<StatementEnvironment>) -> Option<Arc<ScalarUDF>> {
+    use SessionFunctionKind::{BackendPid, Database, InRecovery, SessionUser, Setting, User, Version};
+    let kind = SessionFunctionKind::find(name);
+    let only_reads =
+        matches!(kind, None | Some(BackendPid | Database | InRecovery | SessionUser | Setting | User | Version));
+    if only_reads { find(name, environment) } else { None }
+}
+
 /// Whether a session function has this name.
 pub fn is_known(name: &str) -> bool {
     SessionFunctionKind::find(name).is_some() || MachineClock::find(name).is_some()

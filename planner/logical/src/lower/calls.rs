@@ -101,7 +101,11 @@ impl QueryLowering<'_> {
             }
             // The scale of a numeric result may follow from a constant.
             FunctionImpl::Kernel(name) if *result == ExprType::Numeric => {
-                let mut values: Vec<LoweredExpr> = values.into_iter().map(|value| self.folded(value)).collect();
+                let fold = |(position, value): (usize, LoweredExpr)| {
+                    let is_scale = position > 0 && value.data_type == DataType::Int32;
+                    if is_scale { self.folded(value) } else { self.folded_if_known(value) }
+                };
+                let mut values: Vec<LoweredExpr> = values.into_iter().enumerate().map(fold).collect();
                 if let [number, digits] = values.as_mut_slice()
                     && digits.data_type == DataType::Int32
                     && !matches!(digits.literal(), Some(ScalarValue::Int32(None | Some(..=SCALE_MAX))))

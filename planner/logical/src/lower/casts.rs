@@ -102,7 +102,8 @@ impl QueryLowering<'_> {
             // An integer and an OID have the same 32 bits.
             (ExprType::Int2 | ExprType::Int4, oid) if oid.is_oid() => {
                 let bits = LoweredExpr::constant(i64::from(u32::MAX));
-                self.folded(value.arrow_cast(&DataType::Int64).with(Operator::BitwiseAnd, bits)).arrow_cast(&to.arrow())
+                self.folded_if_known(value.arrow_cast(&DataType::Int64).with(Operator::BitwiseAnd, bits))
+                    .arrow_cast(&to.arrow())
             }
             (_, Numeric) => return self.cast_number(value.arrow_cast(&DataType::Int64), to),
             _ => value.arrow_cast(&to.arrow()),
@@ -134,7 +135,7 @@ impl QueryLowering<'_> {
             return Ok(array.arrow_cast(&DataType::new_list(element.arrow(), true)));
         }
         let cast = self.each(array, |lowering, value| lowering.cast(value, from, element))?;
-        Ok(self.folded(cast))
+        Ok(self.folded_if_known(cast))
     }
 
     /// Holds a value as another Arrow type.
@@ -147,7 +148,7 @@ impl QueryLowering<'_> {
             (from, &UNLIMITED) if is_exact(from) => self.kernel("numeric_value", vec![value]),
             (DataType::List(from), DataType::List(item)) if from.data_type() != item.data_type() => {
                 let array = self.each(value, |lowering, element| lowering.represent(element, item.data_type()))?;
-                Ok(self.folded(array.arrow_cast(to)))
+                Ok(self.folded_if_known(array.arrow_cast(to)))
             }
             (DataType::Struct(_), DataType::Struct(wanted)) => self.with_fields(value, |lowering, is_there, fields| {
                 let held = |(value, field): (LoweredExpr, &arrow::datatypes::FieldRef)| {

@@ -45,20 +45,25 @@ impl QueryLowering<'_> {
                 if self.statement.generic.is_some()
                     && *expr.value_type.innermost() == ExprType::Packed(PackedType::Timetz) =>
             {
-                Err(SqlError::unsupported("a plan with a constant of type timetz is not cached"))
+                Err(SqlError::unsupported("the plan has a constant of type timetz"))
             }
             ExprKind::Constant(value) => {
                 self.infinite_times.note_constant(value);
+                self.statement.generic.inspect(|generic| generic.check_constant(value));
                 Ok(LoweredExpr::constant(value.clone()))
             }
             ExprKind::Literal(None) if expr.value_type == ExprType::Unknown => {
                 Ok(LoweredExpr::constant(ScalarValue::Null))
             }
-            ExprKind::Literal(text) => Ok(LoweredExpr::constant(ScalarValue::Utf8(text.clone()))),
+            ExprKind::Literal(text) => {
+                let value = ScalarValue::Utf8(text.clone());
+                self.statement.generic.inspect(|generic| generic.check_constant(&value));
+                Ok(LoweredExpr::constant(value))
+            }
             ExprKind::Parameter(index) => match self.statement.generic {
-                Some(generic) => generic
-                    .placeholder(*index, &expr.value_type)
-                    .map(|(expr, data_type)| LoweredExpr::new(expr, data_type)),
+                Some(generic) => {
+                    generic.placeholder(*index, &expr.value_type).map(|(expr, held)| LoweredExpr::new(expr, held))
+                }
                 None => LoweredExpr::null(&expr.value_type.arrow(None)),
             },
             _ if self.is_session_value(expr) => self.session_value(expr),

@@ -120,7 +120,7 @@ impl QueryLowering<'_> {
         keys: &[[LoweredExpr; 2]],
     ) -> Result<LogicalPlan> {
         if self.statement.generic.is_some() {
-            return Err(SqlError::unsupported("a plan that fills gaps is not cached"));
+            return Err(SqlError::unsupported("the plan fills gaps"));
         }
         let schema = Arc::clone(rows.schema());
         let place =

@@ -16,6 +16,9 @@ use super::{LoweredExpr, LoweringContext, QueryLowering, Result, lost};
 use crate::functions::session::{self, ClockFunction};
 use crate::functions::{advisory, simplified};
 
+/// Kernels whose units, widths and zones decide how a plan prunes and groups. A cached plan must know their values.
+const SHAPING_KERNELS: [&str; 6] = ["date_bin", "date_part", "date_trunc", "extract", "time_bucket", "timezone"];
+
 impl QueryLowering<'_> {
     pub(super) fn find_kernel(&mut self, name: &str) -> Result<Arc<ScalarUDF>> {
         let LoweringContext { base, environment, generic, .. } = self.statement;
@@ -24,7 +27,9 @@ impl QueryLowering<'_> {
             // The others know their statement, or may return its start.
             let lasting =
                 shared.filter(|kernel| kernel.signature().volatility != Volatility::Stable && !session::is_known(name));
-            return lasting.ok_or_else(|| SqlError::unsupported(format!("a plan with {name} is not cached")));
+            let is_for_write = generic.is_some_and(|generic| generic.is_for_write);
+            let late = || if is_for_write { None } else { self.catalog().function(name, environment) };
+            return lasting.or_else(late).ok_or_else(|| SqlError::unsupported(format!("the plan calls {name}")));
         }
 
         if let Some(kernel) = session::find(name, environment).or(shared) {
@@ -63,6 +68,13 @@ impl QueryLowering<'_> {
         }
         if let (Some(generic), Some(clock)) = (self.statement.generic, ClockFunction::find(name)) {
             return Ok(LoweredExpr::new(generic.clock(clock), clock.data_type()));
+        }
+        if let Some(generic) = self.statement.generic
+            && SHAPING_KERNELS.contains(&name)
+        {
+            let reads_rows = arguments.iter().any(|argument| argument.expr.any_column_refs());
+            let shaping = arguments.iter().filter(|argument| reads_rows || argument.data_type == DataType::Utf8);
+            shaping.for_each(|argument| generic.hold_values_of(&argument.expr));
         }
         self.has_seed |= name == "setseed";
         // Only the gateway has a session's seed. A cached plan would serve sessions with and without one.
@@ -120,8 +132,15 @@ impl QueryLowering<'_> {
         arguments.into_iter().zip(wanted).map(|(value, wanted)| self.represent(value, wanted.data_type())).collect()
     }
 
-    /// A literal, if the value depends neither on rows nor on chance.
+    /// A literal, if the value depends neither on rows nor on chance. The plan will depend on it, so the parameters
+    /// in it become a part of a cached plan.
     pub(super) fn folded(&self, value: LoweredExpr) -> LoweredExpr {
+        self.statement.generic.inspect(|generic| generic.require_value_of(&value.expr));
+        self.folded_if_known(value)
+    }
+
+    /// Like [`Self::folded`], for a plan that is as good without the value.
+    pub(super) fn folded_if_known(&self, value: LoweredExpr) -> LoweredExpr {
         if value.literal().is_some() || value.expr.any_column_refs() || value.expr.contains_outer() {
             return value;
         }

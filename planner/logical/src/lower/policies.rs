@@ -7,7 +7,7 @@ use datafusion::common::{Column, DFSchema};
 use datafusion::logical_expr::{Expr, LogicalPlan};
 use meridian_fragment::TreeWalk;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_binder::registry::Volatility;
+use meridian_planner_binder::registry::{FunctionImpl, Volatility};
 use meridian_planner_binder::tree::{self, BoundQuery, ExprKind};
 
 use super::{Frame, LoweredExpr, QueryLowering, Result};
@@ -34,8 +34,9 @@ impl QueryLowering<'_> {
 
     /// Whether a part of a policy becomes one plan parameter.
     pub(super) fn is_session_value(&self, expr: &tree::BoundExpr) -> bool {
-        let needs_rows = |part: &tree::BoundExpr| {
+        let needs_plan = |part: &tree::BoundExpr| {
             part.level().is_some()
+                || matches!(&part.node, ExprKind::Call(call) if matches!(call.function.implementation, FunctionImpl::Routine(_)))
                 || matches!(
                     part.node,
                     ExprKind::Subquery(..) | ExprKind::Window(_) | ExprKind::Set(_) | ExprKind::Grouping(_)
@@ -44,7 +45,7 @@ impl QueryLowering<'_> {
         self.is_in_policy
             && self.statement.generic.is_some()
             && self.session_inputs.is_none()
-            && !expr.own_parts().any(needs_rows)
+            && !expr.own_parts().any(needs_plan)
             && expr.volatility() == Volatility::Stable
     }
 
@@ -58,7 +59,7 @@ impl QueryLowering<'_> {
         // Only a constant array prunes, and the text of a time may be `today`.
         let reads_time = |part: &Expr| Ok(matches!(part, Expr::ScalarFunction(call) if reads_times(&call.func)));
         if value.data_type.is_nested() || value.expr.exists(reads_time)? {
-            return Err(SqlError::unsupported("a plan with an array or a time from a setting is not cached"));
+            return Err(SqlError::unsupported("a policy reads an array or a time from a setting"));
         }
         let fields =
             inputs.iter().enumerate().map(|(index, input)| Field::new(input_name(index), input.data_type(), true));

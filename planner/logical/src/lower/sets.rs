@@ -147,7 +147,7 @@ impl QueryLowering<'_> {
             return Ok(None);
         }
         if self.statement.generic.is_some() {
-            return Err(SqlError::unsupported("the rows of a series are made for one statement"));
+            return Err(SqlError::unsupported("the plan generates a series"));
         }
         let values = self.values(&call.arguments)?;
         let values = self.bounds_of_series(values, &expr.value_type)?;

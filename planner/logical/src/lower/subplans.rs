@@ -201,7 +201,7 @@ impl QueryLowering<'_> {
         check_size(plan)?;
         self.is_speculative = true;
         let runner = self.statement.relations.subplan_runner();
-        let runner = runner.ok_or_else(|| SqlError::unsupported("a plan with subplans cannot be cached"))?;
+        let runner = runner.ok_or_else(|| SqlError::unsupported("a subquery is planned while the statement runs"))?;
         Ok(SubplanContext { runner, environment: Arc::clone(self.statement.environment), calls: self.special_calls() })
     }
 

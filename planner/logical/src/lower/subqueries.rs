@@ -152,7 +152,7 @@ impl QueryLowering<'_> {
             )));
         };
         let is_membership = matches!((comparison, is_all), (ComparisonOp::Eq, false) | (ComparisonOp::NotEq, true));
-        let array = self.folded(array);
+        let array = if is_membership { self.folded(array) } else { self.folded_if_known(array) };
         if let Some(ScalarValue::List(list)) = array.literal().filter(|list| is_membership && !list.is_null())
             && let elements = list.value(0)
             && !elements.is_empty()

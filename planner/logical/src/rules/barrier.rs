@@ -17,6 +17,7 @@ use meridian_planner_binder::deeper;
 
 use super::bare_columns::{implied_range, is_step_of_time};
 use super::guards::fails_itself;
+use crate::functions::late_call::is_foldable_late_call;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Hash)]
 pub(crate) struct SecurityBarrier {
@@ -101,13 +102,17 @@ fn is_leakproof_once_bound(expr: &Expr, schema: &DFSchema) -> bool {
     let search = expr.apply(|part| {
         Ok(if is_leakproof_itself(part, schema) {
             TreeNodeRecursion::Continue
-        } else if !part.any_column_refs() && part.exists(|inner| Ok(matches!(inner, Expr::Placeholder(_))))? {
+        } else if !part.any_column_refs() && part.exists(|inner| Ok(is_bound_later(inner)))? {
             TreeNodeRecursion::Jump
         } else {
             TreeNodeRecursion::Stop
         })
     });
     !expr.is_volatile() && search.is_ok_and(|end| end != TreeNodeRecursion::Stop)
+}
+
+fn is_bound_later(expr: &Expr) -> bool {
+    matches!(expr, Expr::Placeholder(_)) || is_foldable_late_call(expr)
 }
 
 fn filtered(input: LogicalPlan, terms: Vec<Expr>) -> LogicalPlan {

@@ -19,6 +19,8 @@ pub struct ExplainDocument {
     pub settings: Vec<(String, String)>,
     /// Whether the plan came from the plan cache.
     pub was_cached: bool,
+    /// The reason for which the plan cannot be cached.
+    pub cache_refusal: Option<String>,
     pub bytes_received: Option<u64>,
     pub planning: Option<Duration>,
     pub execution: Option<Duration>,
@@ -34,6 +36,7 @@ impl ExplainDocument {
             lines.push(format!("Settings: {}", settings.join(", ")));
         }
         lines.push(format!("Plan Cache: {}", self.hit_or_miss()));
+        lines.extend(self.cache_refusal.iter().map(|reason| format!("Not Cached: {reason}")));
         lines.extend(self.bytes_received.map(|bytes| format!("Bytes Received: {bytes}")));
         lines.extend(self.times().map(|(name, time)| format!("{name}: {:.3} ms", milliseconds(time, 1))));
         lines
@@ -107,6 +110,7 @@ impl ExplainDocument {
             top.insert("Settings".to_owned(), self.settings.iter().cloned().collect());
         }
         top.insert("Plan Cache".to_owned(), json!(self.hit_or_miss()));
+        top.extend(self.cache_refusal.iter().map(|reason| ("Not Cached".to_owned(), json!(reason))));
         top.extend(self.bytes_received.map(|bytes| ("Bytes Received".to_owned(), json!(bytes))));
         top.extend(self.times().map(|(name, time)| (name.to_owned(), json!(milliseconds(time, 1)))));
         Value::Object(top)

@@ -3,11 +3,12 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use futures::future::BoxFuture;
+use meridian_cluster::CatalogView;
 use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::output::OutputQuery;
 use meridian_planner_binder::query_places::{QueryPlace, QueryVariant};
-use meridian_planner_binder::statement::BoundStatement;
+use meridian_planner_binder::statement::{BoundOperation, BoundStatement};
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_generic::generic_rows::GivenRows;
 use meridian_planner_generic::template::{StatementQuery, shape_of};
@@ -19,9 +20,10 @@ use tracing::debug;
 
 use crate::context::GatewayContext;
 use crate::plan_cache::PlanRequest;
-use crate::query::cache_keys::caches_plans;
-use crate::query::{PlannedQuery, plan_cached};
+use crate::query::cache_keys::{NO_FINGERPRINT, refusal_of};
+use crate::query::cached_plans::{PlannedQuery, note_refusal, plan_cached};
 use crate::session::Session;
+use crate::state::observed_plans::CacheRefusal;
 use crate::stream::check;
 
 pub(crate) struct CachedWrite<'a> {
@@ -31,7 +33,9 @@ pub(crate) struct CachedWrite<'a> {
     bound: &'a BoundStatement,
     /// The form that the caller has given to the main query.
     main_variant: QueryVariant,
-    takes_fast_path: bool,
+    view: Arc<CatalogView>,
+    /// `None` unless the statement is under EXPLAIN.
+    refusal: Option<CacheRefusal>,
     /// The cache's answer, if it was asked before the statement began.
     early_lookup: Mutex<Option<CacheLookup>>,
 }
@@ -48,7 +52,8 @@ impl<'a> CachedWrite<'a> {
             syntax,
             bound,
             main_variant: QueryVariant::Whole,
-            takes_fast_path: session.takes_fast_path(catalog),
+            view: Arc::clone(&catalog.view),
+            refusal: session.observed_plans.cache_refusal.clone(),
             early_lookup: Mutex::default(),
         }
     }
@@ -61,6 +66,11 @@ impl<'a> CachedWrite<'a> {
         Self { main_variant, ..self }
     }
 
+    fn refuse(&self, reason: &str) -> CacheLookup {
+        note_refusal(self.refusal.as_ref(), reason);
+        CacheLookup::Missing
+    }
+
     async fn look_up(
         &self,
         place: QueryPlace,
@@ -68,11 +78,9 @@ impl<'a> CachedWrite<'a> {
         environment: Arc<StatementEnvironment>,
     ) -> Result<CacheLookup, SqlError> {
         let WriteContext { catalog, parameters, cancel, .. } = *context;
-        let Some(statement) = CacheableStatement::of_write(self.syntax) else { return Ok(CacheLookup::Missing) };
-
-        // A cached plan must not depend on tables that only this transaction has changed.
-        if !caches_plans(&environment.settings(), &environment.evaluation) || !catalog.overlay.is_empty() {
-            return Ok(CacheLookup::Missing);
+        let Some(statement) = CacheableStatement::of_write(self.syntax) else { return Ok(self.refuse(NO_FINGERPRINT)) };
+        if let Some(reason) = refusal_of(&environment, catalog) {
+            return Ok(self.refuse(reason));
         }
         if let Some(lookup) = self.early_lookup.lock().unwrap_or_else(PoisonError::into_inner).take() {
             return Ok(lookup);
@@ -86,7 +94,7 @@ impl<'a> CachedWrite<'a> {
             environment: &environment,
             catalog,
             base: &self.gateway.base,
-            takes_fast_path: self.takes_fast_path,
+            is_explained: self.refusal.is_some(),
         };
         match plan_cached(&self.gateway, &request, cancel).await {
             Ok(Some(PlannedQuery { columns, plan, was_cached, .. })) => {
@@ -95,6 +103,7 @@ impl<'a> CachedWrite<'a> {
             Ok(None) => Ok(CacheLookup::Missing),
             Err(error) => {
                 debug!(%error, "the cached plan of a write was not used");
+                note_refusal(self.refusal.as_ref(), &error.message);
                 check(cancel)?;
                 Ok(CacheLookup::Failed(place))
             }
@@ -104,7 +113,12 @@ impl<'a> CachedWrite<'a> {
 
 impl CachedStatement for CachedWrite<'_> {
     fn place_of(&self, rows: &OutputQuery, variant: QueryVariant) -> Option<QueryPlace> {
-        let mut place = self.bound.place_of(rows)?;
+        let Some(mut place) = self.bound.place_of(rows) else {
+            if matches!(&self.bound.main, BoundOperation::Change(change) if std::ptr::eq(&change.rows, rows)) {
+                self.refuse("the rows to change are found by a join, a subquery or a cursor");
+            }
+            return None;
+        };
         place.variant =
             if place.is_main_query() && variant == QueryVariant::Whole { self.main_variant } else { variant };
         Some(place)
@@ -121,7 +135,7 @@ impl CachedStatement for CachedWrite<'_> {
 
     fn note_failure(&self, place: QueryPlace) {
         if let Some(statement) = CacheableStatement::of_write(self.syntax) {
-            self.gateway.plans.note_failure(&shape_of(statement, place));
+            self.gateway.plans.note_failure(&shape_of(statement, place), &self.view);
         }
     }
 

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use meridian_cluster::CatalogView;
+use meridian_cluster::{CatalogView, DefinitionsVersion};
 use meridian_planner_base::outcome::OutputColumn;
 use meridian_planner_generic::template::{PlanTemplate, QueryShape};
 use meridian_planner_syntax::statement::Statement;
@@ -43,6 +43,10 @@ pub(super) struct ShapeEntry {
     pub parameters: Option<QueryShape>,
     /// Number of plans in a row that could not be made or bound.
     pub failures: u8,
+    /// The definitions with which they failed. DDL may have removed the cause.
+    pub failed_with: DefinitionsVersion,
+    /// Whether the last plan looked nothing up in its catalog.
+    pub is_independent: bool,
 }
 
 impl ShapeStore {
@@ -131,6 +135,8 @@ impl ShapeEntry {
             plans: Slot::default(),
             parameters: None,
             failures: 0,
+            failed_with: DefinitionsVersion::default(),
+            is_independent: false,
         }
     }
 

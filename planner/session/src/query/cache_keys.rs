@@ -14,6 +14,8 @@ use crate::session::Session;
 /// Room for a usual key, so that it is allocated once.
 const KEY_BYTES: usize = 128;
 
+pub(crate) const NO_FINGERPRINT: &str = "the text is too long, or has a string with a prefix or in dollar quotes";
+
 impl Session {
     pub(crate) fn caches_plans(&self) -> bool {
         caches_plans(&self.settings(), &self.evaluation)
@@ -61,6 +63,19 @@ impl Session {
     }
 }
 
-pub(crate) fn caches_plans(settings: &SessionSettings, evaluation: &SharedEvaluation) -> bool {
+/// The reason for which no plan of a statement may be cached or taken from the cache.
+pub(crate) fn refusal_of(environment: &StatementEnvironment, catalog: &StatementCatalog) -> Option<&'static str> {
+    if !environment.settings().is_on("meridian.enable_plan_cache") {
+        Some("meridian.enable_plan_cache is off")
+    } else if !environment.evaluation.is_eager() {
+        Some("the plan evaluates only the rows that are read")
+    } else if !catalog.overlay.is_empty() {
+        Some("the transaction has a catalog of its own")
+    } else {
+        None
+    }
+}
+
+fn caches_plans(settings: &SessionSettings, evaluation: &SharedEvaluation) -> bool {
     settings.is_on("meridian.enable_plan_cache") && evaluation.is_eager()
 }

@@ -1,6 +1,6 @@
 //! The plans that a statement records for EXPLAIN while it runs.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use datafusion::physical_plan::ExecutionPlan;
 use meridian_planner_base::error::SqlError;
@@ -48,7 +48,12 @@ pub(crate) struct ObservedPlans {
     pub operations: Vec<(ExplainedPart, bool)>,
     /// Whether the statement is under EXPLAIN, with or without ANALYZE.
     pub is_explained: bool,
+    /// `None` unless the statement is under EXPLAIN.
+    pub cache_refusal: Option<CacheRefusal>,
 }
+
+/// The first reason for which a plan of a statement is not cached.
+pub(crate) type CacheRefusal = Arc<OnceLock<String>>;
 
 impl WriteObserver for ObservedPlans {
     fn is_measured(&self) -> bool {

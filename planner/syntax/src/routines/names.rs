@@ -2,7 +2,7 @@
 
 use meridian_planner_base::error::SqlError;
 use sqlparser::ast::{self, AccessExpr, Expr, SelectItem};
-use sqlparser::tokenizer::{Location, Token};
+use sqlparser::tokenizer::Token;
 
 use crate::name::identifier;
 use crate::output_names::HIDDEN;
@@ -12,23 +12,22 @@ use crate::tokens::{TokenCursor, tokenize};
 /// An expression such as `a`, `a.b`, `$1` or `(a).b`.
 pub struct WrittenName {
     pub parts: Vec<String>,
-    pub place: Location,
     /// Whether all parts but the last stand in parentheses.
     pub is_enclosed: bool,
 }
 
 pub fn written_name(expr: &Expr) -> Option<WrittenName> {
-    let (parts, span) = match expr {
-        Expr::Identifier(name) => (vec![identifier(name)], name.span),
-        Expr::CompoundIdentifier(names) => (names.iter().map(identifier).collect(), names.first()?.span),
-        Expr::Value(ast::ValueWithSpan { value: ast::Value::Placeholder(name), span }) => (vec![name.clone()], *span),
+    let parts = match expr {
+        Expr::Identifier(name) => vec![identifier(name)],
+        Expr::CompoundIdentifier(names) => names.iter().map(identifier).collect(),
+        Expr::Value(ast::ValueWithSpan { value: ast::Value::Placeholder(name), span: _ }) => vec![name.clone()],
         _ => {
             let (mut record, field) = enclosed_name(expr).filter(|(_, field)| !is_star(field))?;
             record.push(identifier(field));
-            return Some(WrittenName { parts: record, place: field.span.start, is_enclosed: true });
+            return Some(WrittenName { parts: record, is_enclosed: true });
         }
     };
-    Some(WrittenName { parts, place: span.start, is_enclosed: false })
+    Some(WrittenName { parts, is_enclosed: false })
 }
 
 /// The name of the record in `a.*` or `(a).*`.
