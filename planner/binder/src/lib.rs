@@ -19,6 +19,7 @@ pub mod streamed_calls;
 pub mod session_calls;
 pub mod statement;
 mod locked_change;
+pub mod row_statements;
 pub mod query_places;
 mod early_settings;
 pub mod table_columns;

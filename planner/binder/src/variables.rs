@@ -56,6 +56,8 @@ pub struct StatementVariables {
     pub count: usize,
     /// Whether the variables are columns of an input, so that one compiled expression serves all values.
     pub are_columns: bool,
+    /// Whether the statement is bound without any value, for [`crate::row_statements`].
+    pub are_unknown: bool,
     /// The parameters that may stay without a value in a cached plan.
     pub generic_parameters: Vec<usize>,
     /// The parameters whose values have become constants of the bound statement.
@@ -65,7 +67,14 @@ pub struct StatementVariables {
 impl StatementVariables {
     #[must_use]
     pub fn new(scope: Arc<dyn VariableScope>, count: usize) -> Self {
-        Self { scope, count, are_columns: false, generic_parameters: Vec::new(), inlined: BTreeSet::new() }
+        Self {
+            scope,
+            count,
+            are_columns: false,
+            are_unknown: false,
+            generic_parameters: Vec::new(),
+            inlined: BTreeSet::new(),
+        }
     }
 }
 

@@ -2,16 +2,17 @@
 
 use std::sync::Arc;
 
-use arrow::datatypes::SchemaRef;
-use datafusion::common::DFSchema;
+use datafusion::common::{DFSchema, ScalarValue};
 use datafusion::logical_expr::Expr;
 use datafusion::physical_expr::PhysicalExpr;
 use meridian_fragment::TreeWalk;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::supervision::interruptible;
 use meridian_planner_binder::binder::BoundCall;
+use meridian_planner_binder::output::OutputQuery;
 use meridian_planner_binder::registry::FunctionOverload;
 use meridian_planner_binder::session_calls::SessionFunctionCall;
+use meridian_planner_binder::tree::BoundExpr;
 use meridian_planner_binder::types::{BoundField, ExprType};
 use meridian_planner_syntax::routines::statement::CallStatement;
 use meridian_planner_syntax::statement::QueryStatement;
@@ -31,28 +32,41 @@ impl StatementPlanner<'_> {
         interruptible(|| self.run_binder(|binder, _| binder.bind_lone_call(&tree)))
     }
 
-    /// Compiles `SELECT expression` over an input with the parameters of its variables. `None` if the query must run as
-    /// a statement, which also reports any error.
-    pub fn compile_over_variables(
-        &self,
-        query: &QueryStatement,
-        input: &SchemaRef,
-    ) -> Option<(Arc<dyn PhysicalExpr>, BoundField)> {
+    /// Binds `SELECT expression` over an input with the parameters of its variables. `None` if the query must run as a
+    /// statement, which also reports any error.
+    pub fn bind_over_variables(&self, query: &QueryStatement) -> Option<(OutputQuery, BoundField)> {
         let tree = query.tree().ok()?;
         let (row, result) = interruptible(|| self.run_binder(|binder, _| binder.bind_over_variables(&tree))).ok()??;
-        if row.calls_routine() || !fits_variable(&result.value_type) {
+        if !row.is_scalar() || row.calls_routine() || !fits_variable(&result.value_type) {
             return None;
         }
-        let input = Arc::new(DFSchema::try_from(Arc::clone(input)).ok()?);
-        let value = self.output_expressions(&row, &input).ok()?.pop()?;
+        Some((row, result))
+    }
+
+    /// The values of a scalar query, and then its condition. `None` if they need a statement of their own.
+    pub fn compile_over_inputs(&self, row: &OutputQuery, input: &Arc<DFSchema>) -> Option<Vec<Arc<dyn PhysicalExpr>>> {
+        self.lower_over_inputs(row, input)?.into_iter().map(|value| self.compile(value, input).ok()).collect()
+    }
+
+    /// The value of an expression without inputs; `None` if it fails, or may differ each time.
+    pub fn fold_value(&self, value: &BoundExpr) -> Option<ScalarValue> {
+        let row = OutputQuery::of_value(value.clone(), 0);
+        self.folded(self.lower_over_inputs(&row, &DFSchema::empty())?.pop()?).ok()?
+    }
+
+    fn lower_over_inputs(&self, row: &OutputQuery, input: &DFSchema) -> Option<Vec<Expr>> {
         let needs_statement = |part: &Expr| {
             Ok(matches!(part, Expr::ScalarFunction(call)
                 if call.func.as_async().is_some() || STATEMENT_KERNELS.contains(&call.name())))
         };
-        if value.exists(needs_statement).ok()? {
-            return None;
+
+        let values = self.output_expressions(row, input).ok()?;
+        for value in &values {
+            if value.exists(needs_statement).ok()? {
+                return None;
+            }
         }
-        Some((self.compile(value, &input).ok()?, result))
+        Some(values)
     }
 }
 

@@ -15,10 +15,7 @@ use meridian_proto::SqlType;
 use meridian_proto::sqlstate::{DATATYPE_MISMATCH, ERROR_IN_ASSIGNMENT, NULL_VALUE_NOT_ALLOWED};
 
 use crate::executor::RoutineInterpreter;
-use crate::frame::{CallFrame, FrameVariable, RecordValue, VariableReference, VariableValue};
-
-/// Highest subscript of an assignment. The elements before it are allocated.
-const SUBSCRIPT_MAX: i32 = 1 << 20;
+use crate::frame::{CallFrame, FrameVariable, RecordValue, SUBSCRIPT_MAX, VariableReference, VariableValue};
 
 impl RoutineInterpreter<'_> {
     pub(crate) fn type_in(&mut self, frame: &CallFrame, text: &str) -> Result<DeclarationType, SqlError> {
@@ -47,20 +44,23 @@ impl RoutineInterpreter<'_> {
         element: Option<(&EmbeddedSql, &EmbeddedSql)>,
         value: &EmbeddedSql,
     ) -> Result<(), SqlError> {
-        let (index, value) = match element {
-            Some((_, whole)) if frame.value(&frame.target(target)?)?.into_datum()?.value_type.sql == SqlType::Jsonb => {
-                (None, whole)
-            }
-            _ => (element.map(|(index, _)| index), value),
+        let Some((index, whole)) = element else {
+            let value = self.evaluate(frame, value).await?;
+            return self.assign(frame, target, value);
         };
-        let mut value = self.evaluate(frame, value).await?;
-        if let Some(index) = index {
-            let array = frame.value(&frame.target(target)?)?.into_datum()?;
-            let index = self.evaluate_integer(frame, index, "array subscript in assignment").await?;
-            let element = self.convert(value.into_datum()?, &elements_of(&array)?.value_type)?;
-            value = VariableValue::Scalar(with_element(array, index, &element)?);
+        if frame.value(&frame.target(target)?)?.into_scalar()?.value_type().sql == SqlType::Jsonb {
+            let value = self.evaluate(frame, whole).await?;
+            return self.assign(frame, target, value);
         }
-        self.assign(frame, target, value)
+
+        let element = self.evaluate(frame, value).await?.into_scalar()?;
+        let index = self.evaluate_integer(frame, index, "array subscript in assignment").await?;
+        if frame.set_element(target, index.into(), &element).is_some() {
+            return Ok(());
+        }
+        let array = frame.value(&frame.target(target)?)?.into_datum()?;
+        let element = self.convert(element.to_datum(), &elements_of(&array)?.value_type)?;
+        self.assign(frame, target, VariableValue::Scalar(with_element(array, index, &element)?.into()))
     }
 
     pub(crate) fn assign(
@@ -69,15 +69,16 @@ impl RoutineInterpreter<'_> {
         target: &PlTarget,
         value: VariableValue,
     ) -> Result<(), SqlError> {
-        if let (None, [outer @ .., name]) = (frame.find(target), target.as_slice())
-            && outer.len() > 1
-        {
+        let Some((variable, field)) = frame.find_position(target) else {
+            let [outer @ .., name] = target.as_slice() else { return frame.target(target).map(drop) };
+            if outer.len() < 2 {
+                return frame.target(target).map(drop);
+            }
             // `r.c.a` is a field of the composite value in `r.c`.
             let mut whole = FrameVariable::scalar(&outer.join("."), frame.value(&frame.target(outer)?)?.into_datum()?);
             self.assign_field(&mut whole, name, value)?;
             return self.assign(frame, &outer.to_vec(), whole.value);
-        }
-        let VariableReference { variable, field } = frame.target(target)?;
+        };
         let variable = &mut frame.variables[variable];
         if variable.is_constant {
             return Err(SqlError::new(
@@ -86,7 +87,7 @@ impl RoutineInterpreter<'_> {
             ));
         }
         match field {
-            Some(field) => self.assign_field(variable, &field, value),
+            Some(field) => self.assign_field(variable, field, value),
             None => self.store(variable, value),
         }
     }
@@ -98,7 +99,7 @@ impl RoutineInterpreter<'_> {
         value: VariableValue,
     ) -> Result<(), SqlError> {
         let (position, old) = variable.field(field)?;
-        let new = self.convert(value.into_datum()?, &old.value_type)?;
+        let new = self.convert_scalar(value.into_scalar()?, &old.value_type())?;
         if let VariableValue::Record(record) = &mut variable.value {
             (record.values[position], record.is_null) = (new, false);
         }
@@ -123,15 +124,13 @@ impl RoutineInterpreter<'_> {
         row: RecordValue,
     ) -> Result<(), SqlError> {
         if let [target] = targets
-            && matches!(frame.value(&frame.target(target)?)?, VariableValue::Record(_))
+            && frame.names_record(target)
         {
             return self.assign(frame, target, VariableValue::Record(row));
         }
-        let values = row.values.into_iter().chain(std::iter::repeat_with(|| Datum::text(None)));
-        targets
-            .iter()
-            .zip(values)
-            .try_for_each(|(target, value)| self.assign(frame, target, VariableValue::Scalar(value)))
+        let values = row.values.into_iter().map(VariableValue::Scalar);
+        let values = values.chain(std::iter::repeat_with(|| VariableValue::text(None)));
+        targets.iter().zip(values).try_for_each(|(target, value)| self.assign(frame, target, value))
     }
 }
 

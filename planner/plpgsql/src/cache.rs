@@ -1,20 +1,21 @@
 //! Parsed and compiled routines. The plans of statements are in the gateway's plan cache.
 
 use std::collections::{BTreeMap, HashMap};
+use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Mutex, OnceLock};
 
-use arrow::datatypes::SchemaRef;
-use datafusion::physical_expr::PhysicalExpr;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_catalog::routines::callee::{DeclarationType, ResolvedRoutine};
-use meridian_planner_catalog::routines::datum::DatumType;
 use meridian_planner_syntax::grammar::SqlGrammar;
 use meridian_planner_syntax::routines::plpgsql::{parse_program, split_statements};
 use meridian_planner_syntax::routines::program::{EmbeddedSql, PlProgram};
 use meridian_planner_syntax::routines::routine::RoutineDefinition;
 use meridian_planner_syntax::statement::Statement;
 
+use crate::expression::CompiledExpression;
 use crate::frame::{CallFrame, VariableReference};
+use crate::row_query::RowQuery;
+use crate::row_write::RowWrite;
 use crate::scope::StatementScope;
 
 /// Most prepared statements. A loop can make any number of them with EXECUTE.
@@ -23,6 +24,8 @@ const STATEMENTS_MAX: usize = 4096;
 pub(crate) const VARIANTS_MAX: usize = 32;
 /// Most source text of cached bodies, and of cached dynamic statements. Syntax trees are a few hundred times larger.
 const TEXT_BYTES_MAX: usize = 32 << 10;
+/// Places in [`RecentStatements`]. The statements of one routine have consecutive numbers.
+const RECENT_MAX: usize = 64;
 
 #[derive(Default)]
 pub struct RoutineCache {
@@ -48,12 +51,31 @@ pub(crate) struct PreparedSql {
     pub compiled: OnceLock<Option<CompiledExpression>>,
     /// The statements by which parameters are NULL. A NULL is a part of a cached plan.
     pub scoped: Mutex<BTreeMap<Vec<bool>, Arc<[Statement]>>>,
+    /// Number of runs, until `row_query` or `row_write` is decided.
+    pub run_count: AtomicUsize,
+    pub row_query: OnceLock<Option<RowQuery>>,
+    pub row_write: OnceLock<Option<Arc<RowWrite>>>,
 }
 
-pub(crate) struct CompiledExpression {
-    pub expr: Arc<dyn PhysicalExpr>,
-    pub input: SchemaRef,
-    pub result: DatumType,
+/// The statements that an interpreter has used since the [`RoutineCache`] may last have changed. Finding the cache
+/// takes longer than most expressions.
+#[derive(Default)]
+pub(crate) struct RecentStatements(Vec<Option<(u64, Arc<PreparedSql>)>>);
+
+impl RecentStatements {
+    pub(crate) fn find(&self, sql: &EmbeddedSql, frame: &CallFrame) -> Option<&Arc<PreparedSql>> {
+        let (id, prepared) = self.0.get(sql.id as usize % RECENT_MAX)?.as_ref()?;
+        (*id == sql.id && prepared.scope.serves(frame)).then_some(prepared)
+    }
+
+    pub(crate) fn insert(&mut self, sql: &EmbeddedSql, prepared: &Arc<PreparedSql>) {
+        self.0.resize(RECENT_MAX, None);
+        self.0[sql.id as usize % RECENT_MAX] = Some((sql.id, Arc::clone(prepared)));
+    }
+
+    pub(crate) fn clear(&mut self) {
+        self.0.clear();
+    }
 }
 
 impl RoutineBody {

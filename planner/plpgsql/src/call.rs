@@ -13,19 +13,26 @@ use meridian_proto::sqlstate::{DATATYPE_MISMATCH, FUNCTION_EXECUTED_NO_RETURN_ST
 
 use crate::cache::RoutineBody;
 use crate::executor::{BlockEnd, BlockKind, RoutineInterpreter, SqlFuture, with_stack};
-use crate::frame::{CallFrame, ResultRows, within};
-use crate::interpret::StepFlow;
+use crate::frame::{CallFrame, ResultRows, VariableValue, within};
 use crate::kept_rows::KeptRows;
+use crate::quick_steps::StepFlow;
+use crate::scalar::Scalar;
 
 impl RoutineInterpreter<'_> {
     /// Makes the calls in their order.
     pub fn call<'a>(&'a mut self, calls: RoutineCallBatch<'a>) -> SqlFuture<'a, RoutineResults> {
-        with_stack(Box::pin(self.call_each(calls)))
+        with_stack(Box::pin(async move {
+            let results = self.call_each(calls).await;
+            self.finish_calls(results).await
+        }))
     }
 
     /// DO
     pub fn run_anonymous<'a>(&'a mut self, program: &'a PlProgram) -> SqlFuture<'a, ()> {
-        Box::pin(async move { self.run_program(&mut CallFrame::default(), program).await.map(drop) })
+        with_stack(Box::pin(async move {
+            let result = self.run_program(&mut CallFrame::default(), program).await.map(drop);
+            self.finish_calls(result).await
+        }))
     }
 
     async fn call_each(
@@ -48,35 +55,49 @@ impl RoutineInterpreter<'_> {
                 .map(|parameter| parameter.default.as_deref().map(EmbeddedSql::expression))
                 .collect()
         });
-        let mut rows = KeptRows::within(self.executor.memory());
+        let mut frame = CallFrame::of_call(callee, callee.types.iter().map(Datum::null).collect());
+        frame.rows = KeptRows::within(self.executor.memory());
+        let template = frame.variables.clone();
+
+        // A body in SQL has no variables for its outputs.
+        let parameters = &callee.routine.parameters;
+        let has_variable = |place: &usize| callee.routine.language != "sql" || parameters[*place].is_input();
+        let places: Vec<_> = (0..parameters.len()).filter(has_variable).collect();
+        for (variable, place) in places.iter().enumerate() {
+            self.copies.expect(variable, given[*place].clone().map(|values| (None, values)).into_iter());
+        }
+
         let mut counts = Vec::with_capacity(count);
         for row in 0..count {
-            let (mut values, mut has_null) = (Vec::with_capacity(given.len()), false);
-            for (place, parameter) in callee.routine.parameters.iter().enumerate() {
-                values.push(match (&given[place], &defaults[place]) {
-                    (Some(given), _) if parameter.is_input() => given.row(row),
+            frame.restart(&template, 0);
+            let mut has_null = false;
+            for (variable, place) in places.iter().copied().enumerate() {
+                let is_input = parameters[place].is_input();
+                match (&given[place], &defaults[place]) {
+                    (Some(given), _) if is_input => frame.variables[variable].value = VariableValue::of_row(given, row),
                     (_, Some(default)) => {
+                        self.leave_routine().await?;
                         let value = self.evaluate_scalar(&CallFrame::default(), default).await?;
-                        self.convert(value, &callee.types[place])?
+                        frame.variables[variable].value = VariableValue::of(self.convert(value, &callee.types[place])?);
                     }
-                    _ => Datum::null(&callee.types[place]),
-                });
-                has_null |= parameter.is_input() && values[place].is_null();
+                    _ => {}
+                }
+                has_null |= is_input && frame.variables[variable].value.is_null();
             }
 
-            let earlier_count = rows.row_count();
-            let mut frame = CallFrame { rows, ..CallFrame::of_call(callee, values) };
+            let earlier_count = frame.rows.row_count();
             if !(has_null && callee.routine.is_strict) {
                 self.run_routine(callee, &mut frame).await?;
             }
-            rows = frame.rows;
-            if rows.row_count() == earlier_count && !callee.routine.returns_set {
-                rows.push(callee.columns().iter().map(|(_, column_type)| Datum::null(column_type)).collect())?;
+            if frame.rows.row_count() == earlier_count && !callee.routine.returns_set {
+                frame.rows.push_row(callee.columns().iter().map(|(_, column_type)| Scalar::null(column_type)))?;
             }
-            counts.push(rows.row_count() - earlier_count);
+            counts.push(frame.rows.row_count() - earlier_count);
         }
-        let columns =
-            callee.columns().into_iter().enumerate().map(|(place, (_, column_type))| rows.column(place, column_type));
+
+        frame.rows.finish_rows()?;
+        let columns = callee.columns().into_iter().enumerate();
+        let columns = columns.map(|(place, (_, column_type))| frame.rows.column(place, column_type));
         Ok(RoutineResults { columns: columns.collect::<Result<_, _>>()?, counts })
     }
 
@@ -114,27 +135,65 @@ impl RoutineInterpreter<'_> {
         }
     }
 
-    /// Runs a routine with its own role and settings. Its result is left in the frame.
-    pub fn run_routine<'a>(&'a mut self, callee: &'a ResolvedRoutine, frame: &'a mut CallFrame) -> SqlFuture<'a, ()> {
-        Box::pin(async move {
-            if !callee.routine.is_definer && callee.routine.settings.is_empty() {
-                return self.run_body(callee, frame).await;
+    /// Runs a routine with its own role and settings. Its result is left in the frame. [`Self::finish_calls`] must
+    /// follow the last call, also after an error.
+    pub(crate) async fn run_routine(
+        &mut self,
+        callee: &Arc<ResolvedRoutine>,
+        frame: &mut CallFrame,
+    ) -> Result<(), SqlError> {
+        if self.entered.as_ref().is_none_or(|entered| !Arc::ptr_eq(entered, callee)) {
+            self.leave_routine().await?;
+            if callee.routine.is_definer || !callee.routine.settings.is_empty() {
+                self.settle().await?;
+                self.executor.enter(BlockKind::Routine(callee)).await?;
+                self.entered = Some(Arc::clone(callee));
             }
-            self.executor.enter(BlockKind::Routine(callee)).await?;
-            let result = self.run_body(callee, frame).await;
-            let end = if result.is_ok() { BlockEnd::Succeeded } else { BlockEnd::Failed };
-            result.and(self.executor.leave(end).await)
-        })
+        }
+
+        self.has_settled = false;
+        self.run_body(callee, frame).await?;
+        // The next call must begin with the settings of its definition.
+        if self.has_settled { self.leave_routine().await } else { Ok(()) }
     }
 
-    async fn run_body(&mut self, callee: &ResolvedRoutine, frame: &mut CallFrame) -> Result<(), SqlError> {
+    /// Returns to the role and the settings of the caller.
+    pub(crate) async fn leave_routine(&mut self) -> Result<(), SqlError> {
+        if self.entered.is_none() { Ok(()) } else { self.finish_calls(Ok(())).await }
+    }
+
+    /// Runs the deferred writes, and returns to the role and the settings of the caller.
+    pub(crate) async fn finish_calls<T>(&mut self, result: Result<T, SqlError>) -> Result<T, SqlError> {
+        let result = self.settle_after(result).await;
+        if self.entered.take().is_none() {
+            return result;
+        }
+        let end = if result.is_ok() { BlockEnd::Succeeded } else { BlockEnd::Failed };
+        let left = self.executor.leave(end).await;
+        result.and_then(|value| left.map(|()| value))
+    }
+
+    fn body_of(&mut self, callee: &Arc<ResolvedRoutine>) -> Result<Arc<RoutineBody>, SqlError> {
+        if let Some((last, body)) = &self.last_called
+            && Arc::ptr_eq(last, callee)
+        {
+            return Ok(Arc::clone(body));
+        }
+        let body = self.executor.cache().body(callee)?;
+        self.last_called = Some((Arc::clone(callee), Arc::clone(&body)));
+        Ok(body)
+    }
+
+    async fn run_body(&mut self, callee: &Arc<ResolvedRoutine>, frame: &mut CallFrame) -> Result<(), SqlError> {
         let routine = &callee.routine;
         if routine.language == INTERNAL {
             let arguments = frame.variables.iter().map(|variable| variable.value.clone().into_datum());
-            let rows = self.executor.call_internal(callee, arguments.collect::<Result<_, _>>()?).await?;
+            let arguments = arguments.collect::<Result<_, _>>()?;
+            self.settle().await?;
+            let rows = self.executor.call_internal(callee, arguments).await?;
             return rows.into_iter().try_for_each(|row| self.return_rows(frame, row));
         }
-        let body = self.executor.cache().body(callee)?;
+        let body = self.body_of(callee)?;
         let flow = match body.as_ref() {
             RoutineBody::Program(program) => self.run_program(frame, program).await?,
             RoutineBody::Sql(statements) => {
@@ -166,11 +225,38 @@ impl RoutineInterpreter<'_> {
         frame: &mut CallFrame,
         statements: &[EmbeddedSql],
     ) -> Result<(), SqlError> {
-        if let ([only], DeclarationType::Value(_)) = (statements, &callee.result)
-            && let Some(value) = self.evaluate_simple(frame, only, 1)?
-        {
-            return self.return_rows(frame, vec![value]);
+        self.pause().await?;
+        if let [only] = statements {
+            if matches!(callee.result, DeclarationType::Value(_))
+                && let Some(value) = self.evaluate_lone(frame, only)?
+            {
+                return self.return_values(frame, callee, vec![value]);
+            }
+            if callee.result != DeclarationType::Void
+                && let Some(found) = self.look_up(frame, only).await?
+            {
+                let is_composite = matches!(&callee.result, DeclarationType::Value(own) if own.fields().is_some());
+                let has_row = found.count > 0 || !(callee.routine.returns_set || is_composite);
+                return if has_row { self.return_values(frame, callee, found.row.values) } else { Ok(()) };
+            }
         }
+        Box::pin(self.run_sql_statements(callee, frame, statements)).await
+    }
+
+    /// The value of a body that is one expression without a table.
+    fn evaluate_lone(&mut self, frame: &CallFrame, sql: &EmbeddedSql) -> Result<Option<Scalar>, SqlError> {
+        if let Some(VariableValue::Scalar(value)) = self.try_evaluate(frame, sql) {
+            return Ok(Some(value));
+        }
+        Ok(self.evaluate_simple(frame, sql, 1)?.map(Scalar::from))
+    }
+
+    async fn run_sql_statements(
+        &mut self,
+        callee: &ResolvedRoutine,
+        frame: &mut CallFrame,
+        statements: &[EmbeddedSql],
+    ) -> Result<(), SqlError> {
         let mut rows = ResultRows::default();
         let takes_one_row = !callee.routine.returns_set && callee.result != DeclarationType::Void;
         for (number, sql) in (1..).zip(statements) {
@@ -183,7 +269,7 @@ impl RoutineInterpreter<'_> {
             DeclarationType::Void => Ok(()),
             DeclarationType::Value(ref result_type) if rows.count == 0 && result_type.fields().is_some() => Ok(()),
             _ if callee.routine.returns_set => self.return_rows(frame, rows.columns),
-            _ => self.return_rows(frame, rows.record(0).values),
+            _ => self.return_rows(frame, rows.row(0)),
         }
     }
 }

@@ -13,6 +13,8 @@ use meridian_proto::sqlstate::DATATYPE_MISMATCH;
 
 use crate::executor::RoutineInterpreter;
 use crate::frame::{CallFrame, FrameVariable, RecordValue, VariableValue};
+use crate::plain::PlainType;
+use crate::scalar::Scalar;
 
 impl RoutineInterpreter<'_> {
     /// Converts values as an assignment does: by a cast if there is one, else by way of their text.
@@ -50,7 +52,7 @@ impl RoutineInterpreter<'_> {
             );
             let input = FrameVariable::with(
                 "$1",
-                VariableValue::Scalar(datum.clone()),
+                VariableValue::Scalar(Scalar::Boxed(datum.clone())),
                 DeclarationType::Value(datum.value_type.clone()),
             );
             if let Some(cast) =
@@ -69,6 +71,21 @@ impl RoutineInterpreter<'_> {
         Ok(Datum { values: builder.finish(), value_type })
     }
 
+    /// Like [`Self::convert`], for one value.
+    pub(crate) fn convert_scalar(&mut self, value: Scalar, wanted: &DatumType) -> Result<Scalar, SqlError> {
+        match (&value, PlainType::of(wanted)) {
+            (Scalar::Plain(from, _), Some(to)) if *from == to => return Ok(value),
+            (Scalar::Plain(from, plain), Some(to)) if from.casts_to(to) => {
+                if let Some(cast) = plain.clone().cast(*from, to) {
+                    return Ok(Scalar::Plain(to, cast));
+                }
+            }
+            _ if wanted.name.is_none() && value.has_type(wanted) => return Ok(value),
+            _ => {}
+        }
+        self.convert(value.to_datum(), wanted).map(Scalar::from)
+    }
+
     /// Converts a value for a variable. The fields of a row are assigned by position.
     pub(crate) fn coerce(
         &mut self,
@@ -76,7 +93,7 @@ impl RoutineInterpreter<'_> {
         declared: &DeclarationType,
     ) -> Result<VariableValue, SqlError> {
         let value = match value {
-            VariableValue::Scalar(datum) if datum.value_type.is_anonymous() => VariableValue::of(datum),
+            VariableValue::Scalar(Scalar::Boxed(datum)) if datum.value_type.is_anonymous() => VariableValue::of(datum),
             other => other,
         };
         match (value, declared) {
@@ -90,10 +107,13 @@ impl RoutineInterpreter<'_> {
                 }
                 Ok(row)
             }
+            (VariableValue::Scalar(value), DeclarationType::Value(value_type)) if value_type.sql.record().is_none() => {
+                self.convert_scalar(value, value_type).map(VariableValue::Scalar)
+            }
             (value, DeclarationType::Value(value_type)) => {
                 self.convert(value.into_datum()?, value_type).map(VariableValue::of)
             }
-            (VariableValue::Scalar(datum), _)
+            (VariableValue::Scalar(Scalar::Boxed(datum)), _)
                 if datum.value_type.fields().is_some()
                     && let record @ VariableValue::Record(_) = VariableValue::of(datum.clone()) =>
             {
@@ -101,8 +121,8 @@ impl RoutineInterpreter<'_> {
             }
             (VariableValue::Record(record), DeclarationType::Row(fields)) if !Arc::ptr_eq(&record.fields, fields) => {
                 let mut row = RecordValue { is_null: record.is_null, ..RecordValue::null(fields) };
-                for (field, value) in row.values.iter_mut().zip(record.values) {
-                    *field = self.convert(value, &field.value_type)?;
+                for ((field, (_, field_type)), value) in row.values.iter_mut().zip(fields.iter()).zip(record.values) {
+                    *field = self.convert_scalar(value, field_type)?;
                 }
                 Ok(VariableValue::Record(row))
             }
@@ -110,7 +130,7 @@ impl RoutineInterpreter<'_> {
             (value, _) if value.is_null() => Ok(VariableValue::null(declared)),
             (value, DeclarationType::Row(fields)) => {
                 let values =
-                    self.convert_row(self.fields_of(value)?, fields.iter().map(|(_, field_type)| field_type))?;
+                    self.convert_scalars(self.fields_of(value)?, fields.iter().map(|(_, field_type)| field_type))?;
                 Ok(VariableValue::Record(RecordValue {
                     fields: Arc::clone(fields),
                     values,
@@ -123,15 +143,28 @@ impl RoutineInterpreter<'_> {
     }
 
     /// The fields of a row. A string is read as one.
-    pub(crate) fn fields_of(&self, value: VariableValue) -> Result<Vec<Datum>, SqlError> {
-        match value {
-            VariableValue::Record(record) => Ok(record.values),
-            VariableValue::Scalar(datum) if let Some((_, values)) = datum.fields() => Ok(values),
-            VariableValue::Scalar(datum) => datum
-                .shown(&self.executor.format())
-                .and_then(|text| record_fields(&text))
-                .ok_or_else(|| SqlError::new(DATATYPE_MISMATCH, "cannot use a non-composite value as a row")),
-        }
+    pub(crate) fn fields_of(&self, value: VariableValue) -> Result<Vec<Scalar>, SqlError> {
+        let datum = match value {
+            VariableValue::Record(record) => return Ok(record.values),
+            VariableValue::Scalar(value) => value.to_datum(),
+        };
+        let fields = match datum.fields() {
+            Some((_, fields)) => Some(fields),
+            None => datum.shown(&self.executor.format()).and_then(|text| record_fields(&text)),
+        };
+        let fields =
+            fields.ok_or_else(|| SqlError::new(DATATYPE_MISMATCH, "cannot use a non-composite value as a row"))?;
+        Ok(fields.into_iter().map(Scalar::from).collect())
+    }
+
+    /// Like [`Self::convert_row`], for one row.
+    pub(crate) fn convert_scalars<'a>(
+        &mut self,
+        row: Vec<Scalar>,
+        wanted: impl ExactSizeIterator<Item = &'a DatumType>,
+    ) -> Result<Vec<Scalar>, SqlError> {
+        check_width(row.len(), wanted.len())?;
+        row.into_iter().zip(wanted).map(|(value, field_type)| self.convert_scalar(value, field_type)).collect()
     }
 
     pub fn convert_row<'a>(
@@ -139,10 +172,15 @@ impl RoutineInterpreter<'_> {
         row: Vec<Datum>,
         wanted: impl ExactSizeIterator<Item = &'a DatumType>,
     ) -> Result<Vec<Datum>, SqlError> {
-        if row.len() != wanted.len() {
-            return Err(SqlError::new(DATATYPE_MISMATCH, "structure of query does not match function result type")
-                .with_detail(format!("{} columns were returned, but {} were expected.", row.len(), wanted.len())));
-        }
+        check_width(row.len(), wanted.len())?;
         row.into_iter().zip(wanted).map(|(values, field_type)| self.convert(values, field_type)).collect()
     }
+}
+
+fn check_width(returned: usize, expected: usize) -> Result<(), SqlError> {
+    if returned == expected {
+        return Ok(());
+    }
+    Err(SqlError::new(DATATYPE_MISMATCH, "structure of query does not match function result type")
+        .with_detail(format!("{returned} columns were returned, but {expected} were expected.")))
 }

@@ -9,6 +9,7 @@ use meridian_proto::sqlstate::{DATATYPE_MISMATCH, INVALID_CURSOR_DEFINITION, NUL
 
 use crate::executor::{CursorOptions, NestedStatement, RoutineInterpreter, VariableValues};
 use crate::frame::{CallFrame, FrameVariable, ResultRows, VariableValue};
+use crate::scalar::Scalar;
 use crate::statements::RunnableSql;
 
 pub(crate) fn refcursor(name: &str) -> Datum {
@@ -25,7 +26,8 @@ impl RoutineInterpreter<'_> {
     ) -> Result<String, SqlError> {
         let name = self.cursor_name(frame, &open.variable)?;
         let is_unnamed = name.is_none();
-        let RunnableSql { text, statements, variables } = self.cursor_query(frame, open).await?;
+        let RunnableSql { text, statements, variables, .. } = self.cursor_query(frame, open).await?;
+        self.settle().await?;
         let [statement] = &*statements else {
             return Err(SqlError::new(INVALID_CURSOR_DEFINITION, "cannot open multi-query plan as cursor"));
         };
@@ -33,7 +35,7 @@ impl RoutineInterpreter<'_> {
         let query = NestedStatement { statement, text: &text, variables: &variables };
         let name = self.executor.open_cursor(query, options).await?;
         if is_unnamed {
-            self.assign(frame, &open.variable, VariableValue::Scalar(refcursor(&name)))?;
+            self.assign(frame, &open.variable, VariableValue::Scalar(refcursor(&name).into()))?;
         }
         Ok(name)
     }
@@ -84,11 +86,14 @@ impl RoutineInterpreter<'_> {
         direction: CursorDirection,
         moves: bool,
     ) -> Result<ResultRows, SqlError> {
+        // A cursor has its own snapshot, and so cannot tell that writes are deferred.
+        self.check_rows_are_sent()?;
         let statement = &Statement::Fetch { name, direction, moves };
         self.execute(NestedStatement { statement, text: "FETCH", variables: &VariableValues::default() }).await
     }
 
     pub(crate) async fn close(&mut self, name: String) -> Result<(), SqlError> {
+        self.check_rows_are_sent()?;
         let statement = &Statement::CloseCursor { name: Some(name) };
         self.execute(NestedStatement { statement, text: "CLOSE", variables: &VariableValues::default() })
             .await
@@ -103,7 +108,9 @@ impl RoutineInterpreter<'_> {
 
     pub(crate) fn cursor_name(&self, frame: &CallFrame, variable: &PlTarget) -> Result<Option<String>, SqlError> {
         match frame.value(&frame.target(variable)?)? {
-            VariableValue::Scalar(name) if name.value_type.name.as_deref() == Some(CatalogType::Refcursor.name()) => {
+            VariableValue::Scalar(Scalar::Boxed(name))
+                if name.value_type.name.as_deref() == Some(CatalogType::Refcursor.name()) =>
+            {
                 Ok(name.shown(&self.executor.format()))
             }
             _ => {

@@ -2,13 +2,15 @@
 
 use std::sync::Arc;
 
+use arrow::array::RecordBatch;
+use arrow::datatypes::SchemaRef;
 use datafusion::execution::memory_pool::MemoryReservation;
 use datafusion::scalar::ScalarValue;
 use futures::future::BoxFuture;
 use meridian_pgtypes::FormatSettings;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::{SqlNotice, StatementOutcome};
-use meridian_planner_binder::variables::VariableScope;
+use meridian_planner_binder::variables::{StatementVariables, VariableScope};
 use meridian_planner_catalog::routines::callee::ResolvedRoutine;
 use meridian_planner_catalog::routines::datum::Datum;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
@@ -17,7 +19,10 @@ use meridian_planner_syntax::grammar::SqlGrammar;
 use meridian_planner_syntax::routines::statement::CallStatement;
 use meridian_planner_syntax::statement::Statement;
 
-use crate::cache::RoutineCache;
+use crate::cache::{RecentStatements, RoutineBody, RoutineCache};
+use crate::deferred_writes::{DeferredWrites, HeldRows};
+use crate::row_copies::RowCopies;
+pub use crate::row_write::JoinableWrite;
 
 /// Free stack for each statement of a routine. The limits of statements are made for the 128 MiB of a node's threads.
 const STACK_BYTES_MIN: usize = 112 << 20;
@@ -25,7 +30,24 @@ const STACK_BYTES_MIN: usize = 112 << 20;
 pub type SqlFuture<'a, T> = BoxFuture<'a, Result<T, SqlError>>;
 
 pub struct RoutineInterpreter<'e> {
+    /// [`Self::settle`] must come before anything that this runs or shows.
     pub(crate) executor: Box<dyn StatementExecutor + 'e>,
+    pub(crate) recent: RecentStatements,
+    /// The routine that was called last, with its body.
+    pub(crate) last_called: Option<(Arc<ResolvedRoutine>, Arc<RoutineBody>)>,
+    /// The routine whose role and settings are in force. They may stay so from one call to the next.
+    pub(crate) entered: Option<Arc<ResolvedRoutine>>,
+    pub(crate) copies: RowCopies,
+    pub(crate) deferred: DeferredWrites,
+    pub(crate) held: HeldRows,
+    /// Whether the running call has done anything that may change the session.
+    pub(crate) has_settled: bool,
+    /// Whether a deferred write has failed. Its error has its own context, and no handler can catch it.
+    pub(crate) has_failed_write: bool,
+    /// Number of running blocks with handlers.
+    pub(crate) guard_depth: usize,
+    /// Number of lists of statements that have been begun.
+    pub(crate) list_count: usize,
 }
 
 /// Runs the SQL of routines, within the transaction of the calling statement.
@@ -52,6 +74,27 @@ pub trait StatementExecutor: Send {
 
     /// Like [`Self::execute`], for a query of which only `count` rows are read.
     fn execute_first<'a>(&'a mut self, query: NestedStatement<'a>, count: usize) -> SqlFuture<'a, StatementOutcome>;
+
+    /// `None` if each execution of a write must run by itself. `schema` has the types of the variables.
+    fn describe_write(
+        &mut self,
+        statement: &Statement,
+        variables: &StatementVariables,
+        schema: &SchemaRef,
+    ) -> Option<JoinableWrite>;
+
+    /// Runs all executions of some writes of [`Self::describe_write`]. Returns false if none has run, as after an
+    /// error that one of them would raise too.
+    fn write_joined<'a>(&'a mut self, statements: &'a [JoinedExecutions<'a>]) -> SqlFuture<'a, bool>;
+
+    /// Starts queries, each with its parameters, at one snapshot.
+    fn read_together<'a>(
+        &'a mut self,
+        queries: &'a [(Statement, Vec<ScalarValue>)],
+    ) -> SqlFuture<'a, Vec<StatementOutcome>>;
+
+    /// Changes the value of `pg_trigger_depth`.
+    fn add_trigger_depth(&mut self, change: i32);
 
     /// Returns the cursor's name. [`Self::execute`] fetches from it and closes it.
     fn open_cursor<'a>(&'a mut self, query: NestedStatement<'a>, options: CursorOptions) -> SqlFuture<'a, String>;
@@ -92,6 +135,13 @@ pub struct VariableValues {
     pub parameters: Vec<ScalarValue>,
 }
 
+pub struct JoinedExecutions<'a> {
+    pub statement: &'a Statement,
+    pub variables: StatementVariables,
+    /// The values of the variables, with a row for each execution.
+    pub values: RecordBatch,
+}
+
 pub struct CursorOptions {
     /// `None` for a name that the session chooses.
     pub name: Option<String>,
@@ -124,7 +174,19 @@ pub enum BlockEnd {
 
 impl<'e> RoutineInterpreter<'e> {
     pub fn new(executor: impl StatementExecutor + 'e) -> Self {
-        Self { executor: Box::new(executor) }
+        Self {
+            executor: Box::new(executor),
+            recent: RecentStatements::default(),
+            last_called: None,
+            entered: None,
+            copies: RowCopies::default(),
+            deferred: DeferredWrites::default(),
+            held: HeldRows::default(),
+            has_settled: false,
+            has_failed_write: false,
+            guard_depth: 0,
+            list_count: 0,
+        }
     }
 }
 

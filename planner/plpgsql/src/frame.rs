@@ -9,10 +9,13 @@ use meridian_planner_binder::registry::TypePattern;
 use meridian_planner_catalog::routines::callee::{DeclarationType, ResolvedRoutine};
 use meridian_planner_catalog::routines::datum::{Datum, DatumFields, DatumType};
 use meridian_planner_syntax::routines::program::OnConflict;
-use meridian_proto::SqlType;
 use meridian_proto::sqlstate::{OBJECT_NOT_IN_PREREQUISITE_STATE, SYNTAX_ERROR, UNDEFINED_COLUMN};
 
 use crate::kept_rows::KeptRows;
+use crate::scalar::Scalar;
+
+/// Highest subscript of an assignment. The elements before it are allocated.
+pub(crate) const SUBSCRIPT_MAX: i32 = 1 << 20;
 
 #[derive(Default)]
 pub struct CallFrame {
@@ -21,6 +24,8 @@ pub struct CallFrame {
     pub on_conflict: OnConflict,
     /// Whether cursors scroll unless they say otherwise.
     pub moves_backward: bool,
+    /// Whether the program may read FOUND or ROW_COUNT.
+    pub reads_counts: bool,
     /// The variables in scope, innermost last. Parameters come first.
     pub variables: Vec<FrameVariable>,
     /// Position of FOUND.
@@ -33,7 +38,7 @@ pub struct CallFrame {
     /// The returned rows, after those of earlier calls in the same batch.
     pub rows: KeptRows,
     /// The row that a trigger has returned; `None` for NULL.
-    pub trigger_row: Option<Vec<Datum>>,
+    pub trigger_row: Option<Vec<Scalar>>,
 }
 
 #[derive(Clone, Debug)]
@@ -61,14 +66,14 @@ pub struct FrameVariable {
 
 #[derive(Clone)]
 pub enum VariableValue {
-    Scalar(Datum),
+    Scalar(Scalar),
     Record(RecordValue),
 }
 
 #[derive(Clone)]
 pub struct RecordValue {
     pub fields: DatumFields,
-    pub values: Vec<Datum>,
+    pub values: Vec<Scalar>,
     /// Whether the record itself is NULL, and not only its fields.
     pub is_null: bool,
     /// The composite type of the record, if it has one.
@@ -94,10 +99,15 @@ impl ResultRows {
         }
         RecordValue {
             fields: Arc::clone(&self.fields),
-            values: self.columns.iter().map(|column| column.row(row)).collect(),
+            values: self.columns.iter().map(|column| Scalar::of_row(column, row)).collect(),
             is_null: false,
             value_type: None,
         }
+    }
+
+    /// The values of [`Self::record`].
+    pub fn row(&self, row: usize) -> Vec<Datum> {
+        self.record(row).to_datums()
     }
 }
 
@@ -105,10 +115,14 @@ impl RecordValue {
     pub fn null(fields: &DatumFields) -> Self {
         Self {
             fields: Arc::clone(fields),
-            values: fields.iter().map(|(_, field_type)| Datum::null(field_type)).collect(),
+            values: fields.iter().map(|(_, field_type)| Scalar::null(field_type)).collect(),
             is_null: true,
             value_type: None,
         }
+    }
+
+    pub(crate) fn to_datums(&self) -> Vec<Datum> {
+        self.values.iter().map(Scalar::to_datum).collect()
     }
 
     pub(crate) fn own_type(&self) -> DatumType {
@@ -122,24 +136,36 @@ impl VariableValue {
         match datum.fields() {
             Some((fields, values)) => Self::Record(RecordValue {
                 fields,
-                values,
+                values: values.into_iter().map(Scalar::from).collect(),
                 is_null: datum.is_null(),
                 value_type: Some(datum.value_type).filter(|own| !own.is_anonymous()),
             }),
-            None => Self::Scalar(datum),
+            None => Self::Scalar(datum.into()),
         }
+    }
+
+    /// Like [`Self::of`], for one row of a column.
+    pub(crate) fn of_row(column: &Datum, row: usize) -> Self {
+        match Scalar::of_row(column, row) {
+            Scalar::Boxed(datum) => Self::of(datum),
+            other => Self::Scalar(other),
+        }
+    }
+
+    pub(crate) fn text(text: Option<&str>) -> Self {
+        Self::Scalar(Datum::text(text).into())
     }
 
     /// The result of an expression. A record without a composite type is never packed into a string.
     pub(crate) fn computed(values: &ArrayRef, result: &DatumType) -> Result<Self, SqlError> {
         let record = values.as_struct_opt().filter(|_| result.is_anonymous() && values.is_valid(0));
         let Some((record, fields)) = record.and_then(|record| Some((record, result.fields()?))) else {
-            return Datum::new(values, result.clone()).map(Self::Scalar);
+            return Datum::new(values, result.clone()).map(|datum| Self::Scalar(datum.into()));
         };
         let values =
             record.columns().iter().zip(fields.iter()).map(|(values, (_, own))| Datum::new(values, own.clone()));
         Ok(Self::Record(RecordValue {
-            values: values.collect::<Result<_, _>>()?,
+            values: values.map(|value| value.map(Scalar::from)).collect::<Result<_, _>>()?,
             fields,
             is_null: false,
             value_type: None,
@@ -148,24 +174,35 @@ impl VariableValue {
 
     pub fn into_datum(self) -> Result<Datum, SqlError> {
         match self {
-            Self::Scalar(datum) => Ok(datum),
+            Self::Scalar(Scalar::Boxed(datum)) => Ok(datum),
+            Self::Scalar(value) => Ok(value.to_datum()),
             Self::Record(record) if record.is_null => Ok(Datum::null(&record.own_type())),
-            Self::Record(record) => Datum::of_fields(&record.values, 1, &record.own_type()),
+            Self::Record(record) => Datum::of_fields(&record.to_datums(), 1, &record.own_type()),
+        }
+    }
+
+    pub(crate) fn into_scalar(self) -> Result<Scalar, SqlError> {
+        match self {
+            Self::Scalar(value) => Ok(value),
+            record => record.into_datum().map(Scalar::Boxed),
         }
     }
 
     pub fn null(declared: &DeclarationType) -> Self {
         match declared {
-            DeclarationType::Value(value_type) => Self::of(Datum::null(value_type)),
+            DeclarationType::Value(value_type) => match Scalar::null(value_type) {
+                Scalar::Boxed(datum) => Self::of(datum),
+                other => Self::Scalar(other),
+            },
             DeclarationType::Row(fields) => Self::Record(RecordValue::null(fields)),
             DeclarationType::Record => Self::Record(RecordValue::null(&DatumFields::default())),
-            DeclarationType::Void | DeclarationType::Trigger => Self::Scalar(Datum::null(&SqlType::Text.into())),
+            DeclarationType::Void | DeclarationType::Trigger => Self::text(None),
         }
     }
 
     pub fn is_null(&self) -> bool {
         match self {
-            Self::Scalar(datum) => datum.is_null(),
+            Self::Scalar(value) => value.is_null(),
             Self::Record(record) => record.is_null,
         }
     }
@@ -198,7 +235,7 @@ impl FrameVariable {
     }
 
     /// The position and value of a record's field.
-    pub fn field(&self, name: &str) -> Result<(usize, &Datum), SqlError> {
+    pub fn field(&self, name: &str) -> Result<(usize, &Scalar), SqlError> {
         let own = &self.names[0];
         match &self.value {
             VariableValue::Record(record) if !record.fields.is_empty() => {
@@ -244,13 +281,28 @@ impl CallFrame {
     /// Adds a variable of the value's type.
     pub fn declare(&mut self, name: &str, value: VariableValue) {
         self.variables.push(match value {
-            VariableValue::Scalar(datum) => FrameVariable::scalar(name, datum),
+            VariableValue::Scalar(value) => FrameVariable::scalar(name, value.to_datum()),
             record => FrameVariable::with(name, record, DeclarationType::Record),
         });
     }
 
+    /// Prepares the frame for another call. The variables from `first` on get their values in `template` back.
+    pub(crate) fn restart(&mut self, template: &[FrameVariable], first: usize) {
+        self.variables.truncate(template.len());
+        for (variable, original) in self.variables.iter_mut().zip(template).skip(first) {
+            variable.value.clone_from(&original.value);
+        }
+        self.row_count = 0;
+    }
+
     /// Resolves `[label.]variable[.field]`.
     pub fn find(&self, parts: &[String]) -> Option<VariableReference> {
+        let (variable, field) = self.find_position(parts)?;
+        Some(VariableReference { variable, field: field.cloned() })
+    }
+
+    /// Like [`Self::find`], without a copy of the field's name.
+    pub(crate) fn find_position<'a>(&self, parts: &'a [String]) -> Option<(usize, Option<&'a String>)> {
         self.variables.iter().enumerate().rev().find_map(|(position, variable)| {
             let is_named = |name: &String| variable.is_named(name);
             let rest = match parts {
@@ -259,8 +311,24 @@ impl CallFrame {
                 _ => return None,
             };
             let fits = rest.len() <= usize::from(matches!(variable.value, VariableValue::Record(_)));
-            fits.then(|| VariableReference { variable: position, field: rest.first().cloned() })
+            fits.then(|| (position, rest.first()))
         })
+    }
+
+    pub(crate) fn names_record(&self, target: &[String]) -> bool {
+        let Some((position, None)) = self.find_position(target) else { return false };
+        matches!(self.variables[position].value, VariableValue::Record(_))
+    }
+
+    /// Assigns an element of an array variable in place; `None` if the whole array must be assigned.
+    pub(crate) fn set_element(&mut self, target: &[String], subscript: i64, element: &Scalar) -> Option<()> {
+        let (position, None) = self.find_position(target)? else { return None };
+        let variable = &mut self.variables[position];
+        let VariableValue::Scalar(array) = &mut variable.value else { return None };
+        if variable.is_constant || !(1..=i64::from(SUBSCRIPT_MAX)).contains(&subscript) {
+            return None;
+        }
+        array.set_element(subscript as usize - 1, element)
     }
 
     pub fn target(&self, parts: &[String]) -> Result<VariableReference, SqlError> {
@@ -277,15 +345,19 @@ impl CallFrame {
     }
 
     pub fn set_found(&mut self, count: usize) {
-        self.variables[self.found].value = VariableValue::Scalar(Datum::flag(count > 0));
+        self.variables[self.found].value = VariableValue::Scalar(Scalar::flag(count > 0));
     }
 
     /// Adds a statement to the context of an error.
-    pub fn located(&self, error: SqlError, (line, step): StepPosition) -> SqlError {
-        let name =
-            self.callee.as_ref().map_or_else(|| "inline_code_block".to_owned(), |callee| callee.routine.signature());
-        within(error, &format!("PL/pgSQL function {name} line {line} at {step}"))
+    pub fn located(&self, error: SqlError, at: StepPosition) -> SqlError {
+        locate(error, self.callee.as_deref(), at)
     }
+}
+
+/// Adds a statement of a routine or of a DO block to the context of an error.
+pub(crate) fn locate(error: SqlError, callee: Option<&ResolvedRoutine>, (line, step): StepPosition) -> SqlError {
+    let name = callee.map_or_else(|| "inline_code_block".to_owned(), |callee| callee.routine.signature());
+    within(error, &format!("PL/pgSQL function {name} line {line} at {step}"))
 }
 
 /// Adds a line to the context of an error.

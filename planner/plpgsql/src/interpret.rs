@@ -14,6 +14,7 @@ use meridian_planner_syntax::routines::program::{
 };
 use meridian_planner_syntax::routines::statement::RoutineStatement;
 use meridian_planner_syntax::statement::{CursorDirection, Statement};
+use meridian_proto::SqlType;
 use meridian_proto::sqlstate::{
     ASSERT_FAILURE, CASE_NOT_FOUND, DATATYPE_MISMATCH, INVALID_PARAMETER_VALUE, NO_DATA_FOUND, NULL_VALUE_NOT_ALLOWED,
     SYNTAX_ERROR, TOO_MANY_ROWS,
@@ -23,15 +24,13 @@ use crate::assign::elements_of;
 use crate::cursors::refcursor;
 use crate::executor::{BlockEnd, BlockKind, ProcedureOutput, RoutineInterpreter, with_stack};
 use crate::frame::{CallFrame, FrameVariable, ResultRows, VariableValue};
+use crate::lookups::FoundRow;
+use crate::quick_steps::{QuickStep, StepFlow};
 use crate::raise::{caught, diagnostic};
+use crate::scalar::Scalar;
 
-/// The control flow after a statement.
-pub(crate) enum StepFlow {
-    Next,
-    Exit(Option<String>),
-    Continue(Option<String>),
-    Return(Option<VariableValue>),
-}
+/// Lists of statements after which a routine yields and looks for a cancel request, unless a statement has done so.
+const LISTS_PER_CHECK: usize = 256;
 
 /// The iterations of a running loop.
 enum LoopIterations<'a> {
@@ -50,8 +49,12 @@ impl RoutineInterpreter<'_> {
     ) -> Result<StepFlow, SqlError> {
         (frame.on_conflict, frame.found, frame.at) = (program.on_conflict, frame.variables.len(), (1, "DECLARE"));
         frame.moves_backward = program.moves_backward;
-        frame.variables.push(FrameVariable::scalar("found", Datum::flag(false)));
-        self.run_block(frame, &program.block).await.map_err(|error| frame.located(error, frame.at))
+        frame.reads_counts = program.reads_counts;
+        let not_found = VariableValue::Scalar(Scalar::flag(false));
+        frame.variables.push(FrameVariable::with("found", not_found, DeclarationType::Value(SqlType::Bool.into())));
+
+        let flow = self.run_block(frame, &program.block).await;
+        flow.map_err(|error| if self.has_failed_write { error } else { frame.located(error, frame.at) })
     }
 
     async fn run_block(&mut self, frame: &mut CallFrame, block: &PlBlock) -> Result<StepFlow, SqlError> {
@@ -105,8 +108,13 @@ impl RoutineInterpreter<'_> {
 
     /// Runs a block with handlers. A caught error undoes the block's changes of the database, but not of variables.
     async fn run_guarded(&mut self, frame: &mut CallFrame, block: &PlBlock) -> Result<StepFlow, SqlError> {
+        self.settle().await?;
         self.executor.enter(BlockKind::Subtransaction).await?;
-        let error = match self.run_lines(frame, &block.body).await {
+        self.guard_depth += 1;
+        let result = self.run_lines(frame, &block.body).await;
+        self.guard_depth -= 1;
+
+        let error = match self.settle_after(result).await {
             Ok(flow) => return self.executor.leave(BlockEnd::Succeeded).await.map(|()| flow),
             Err(error) => error,
         };
@@ -122,32 +130,67 @@ impl RoutineInterpreter<'_> {
         result
     }
 
-    fn run_lines<'a>(
+    async fn run_lines(&mut self, frame: &mut CallFrame, lines: &[PlLine]) -> Result<StepFlow, SqlError> {
+        self.list_count += 1;
+        if self.list_count.is_multiple_of(LISTS_PER_CHECK) {
+            self.pause().await?;
+        }
+
+        let mut rest = lines;
+        // The statements after each IF whose branch is running.
+        let mut enclosing = Vec::new();
+        loop {
+            let Some((line, later)) = rest.split_first() else {
+                let Some(outer) = enclosing.pop() else { return Ok(StepFlow::Next) };
+                rest = outer;
+                continue;
+            };
+            rest = later;
+            frame.at = (line.number, line.step.title());
+
+            let flow = match self.try_step(frame, &line.step) {
+                Some(QuickStep::Done(flow)) => flow?,
+                Some(QuickStep::Branch(chosen)) => {
+                    if !later.is_empty() && !chosen.is_empty() {
+                        enclosing.push(later);
+                    }
+                    rest = if chosen.is_empty() { later } else { chosen };
+                    continue;
+                }
+                None => self.run_declined(frame, &line.step).await?,
+            };
+            if !matches!(flow, StepFlow::Next) {
+                return Ok(flow);
+            }
+        }
+    }
+
+    fn run_declined<'a>(
         &'a mut self,
         frame: &'a mut CallFrame,
-        lines: &'a [PlLine],
+        step: &'a PlStatement,
     ) -> BoxFuture<'a, Result<StepFlow, SqlError>> {
         with_stack(Box::pin(async move {
-            // A loop without statements of SQL would never yield or end.
-            tokio::task::coop::consume_budget().await;
-            self.executor.check_canceled()?;
+            self.pause().await?;
             let in_scope = frame.variables.len();
-            for line in lines {
-                frame.at = (line.number, line.step.title());
-                let flow = self.run_step(frame, &line.step).await;
-                frame.variables.truncate(in_scope);
-                if !matches!(flow, Ok(StepFlow::Next)) {
-                    return flow;
-                }
-            }
-            Ok(StepFlow::Next)
+            let flow = self.run_step(frame, step).await;
+            frame.variables.truncate(in_scope);
+            flow
         }))
+    }
+
+    /// A loop without statements of SQL would never yield or end.
+    pub(crate) async fn pause(&mut self) -> Result<(), SqlError> {
+        tokio::task::coop::consume_budget().await;
+        self.executor.check_canceled()
     }
 
     async fn run_step(&mut self, frame: &mut CallFrame, step: &PlStatement) -> Result<StepFlow, SqlError> {
         match step {
-            PlStatement::Block(block) => return self.run_block(frame, block).await,
-            PlStatement::Loop { label, over, body } => return self.run_loop(frame, label.as_deref(), over, body).await,
+            PlStatement::Block(block) => return Box::pin(self.run_block(frame, block)).await,
+            PlStatement::Loop { label, over, body } => {
+                return Box::pin(self.run_loop(frame, label.as_deref(), over, body)).await;
+            }
             PlStatement::Choose { subject, branches, otherwise } => {
                 let chosen = self.choose_branch(frame, subject.as_ref(), branches).await?.or(otherwise.as_ref());
                 return self
@@ -156,11 +199,7 @@ impl RoutineInterpreter<'_> {
             }
             PlStatement::Leave { continues, label, condition } => {
                 if self.holds_if_any(frame, condition.as_ref()).await? {
-                    return Ok(if *continues {
-                        StepFlow::Continue(label.clone())
-                    } else {
-                        StepFlow::Exit(label.clone())
-                    });
+                    return Ok(StepFlow::leaving(*continues, label));
                 }
             }
             PlStatement::Return(value) => {
@@ -173,14 +212,14 @@ impl RoutineInterpreter<'_> {
             }
             PlStatement::ReturnQuery(source) => {
                 check_returns_set(frame, step)?;
-                let rows = self.run_source(frame, source).await?;
-                note_count(frame, &rows, true);
+                let rows = Box::pin(self.run_source(frame, source)).await?;
+                note_count(frame, rows.count, true);
                 self.return_rows(frame, rows.columns)?;
             }
             PlStatement::Assign { target, index, whole, value } => {
                 self.run_assignment(frame, target, index.as_ref().zip(whole.as_ref()), value).await?
             }
-            PlStatement::Raise(raise) => self.raise(frame, raise).await?,
+            PlStatement::Raise(raise) => Box::pin(self.raise(frame, raise)).await?,
             PlStatement::RaiseAgain => {
                 let (error, at) = caught(frame, "RAISE without parameters")?;
                 frame.at = at;
@@ -190,8 +229,11 @@ impl RoutineInterpreter<'_> {
                 self.run_assertion(frame, condition, message.as_ref()).await?
             }
             PlStatement::Perform(sql) => {
-                let rows = self.run_sql(frame, sql).await?;
-                note_count(frame, &rows, true);
+                let count = match self.look_up(frame, sql).await? {
+                    Some(found) => found.count,
+                    None => Box::pin(self.run_sql(frame, sql)).await?.count,
+                };
+                note_count(frame, count, true);
             }
             PlStatement::Open(open) => drop(Box::pin(self.open(frame, open, false)).await?),
             PlStatement::Fetch { variable, motion, targets } => {
@@ -199,17 +241,24 @@ impl RoutineInterpreter<'_> {
             }
             PlStatement::Close(variable) => {
                 let name = self.assigned_cursor_name(frame, variable)?;
-                self.close(name).await?;
+                Box::pin(self.close(name)).await?;
             }
-            PlStatement::Run { source, into } => self.run_into(frame, source, into.as_ref()).await?,
+            PlStatement::Run { source, into } => {
+                if !self.run_on_one_row(frame, source, into.as_ref()).await? {
+                    Box::pin(self.run_into(frame, source, into.as_ref())).await?;
+                }
+            }
             PlStatement::Call { call, targets } => Box::pin(self.run_call(frame, call, targets)).await?,
             PlStatement::Diagnostics(items) => {
                 for (target, item) in items {
-                    let value = Datum::text(Some(&diagnostic(frame, item)?));
-                    self.assign(frame, target, VariableValue::Scalar(value))?;
+                    let value = VariableValue::text(Some(&diagnostic(frame, item)?));
+                    self.assign(frame, target, value)?;
                 }
             }
-            PlStatement::EndTransaction { commits } => self.executor.end_transaction(*commits).await?,
+            PlStatement::EndTransaction { commits } => {
+                self.settle().await?;
+                self.executor.end_transaction(*commits).await?;
+            }
         }
         Ok(StepFlow::Next)
     }
@@ -257,7 +306,7 @@ impl RoutineInterpreter<'_> {
         let LoopIterations::Cursor(name) = iterations else { return flow };
         let closed = self.close(name).await;
         if let Some(variable) = unnamed {
-            self.assign(frame, variable, VariableValue::Scalar(Datum::text(None)))?;
+            self.assign(frame, variable, VariableValue::text(None))?;
         }
         flow.and_then(|flow| closed.map(|()| flow))
     }
@@ -294,7 +343,9 @@ impl RoutineInterpreter<'_> {
         Ok(match over {
             LoopKind::While(condition) => LoopIterations::While(condition.as_ref()),
             LoopKind::Rows { targets, source } => {
-                LoopIterations::Rows(targets, with_columns(self.run_source(frame, source).await?)?)
+                let rows = with_columns(self.run_source(frame, source).await?)?;
+                self.expect_rows(frame, targets, &rows);
+                LoopIterations::Rows(targets, rows)
             }
             LoopKind::Cursor { record, open } => {
                 let name = Box::pin(self.open(frame, open, true)).await?;
@@ -334,6 +385,18 @@ impl RoutineInterpreter<'_> {
         })
     }
 
+    /// Tells later look-ups which values the targets of a loop will have.
+    fn expect_rows(&mut self, frame: &CallFrame, targets: &[PlTarget], rows: &ResultRows) {
+        for (target, column) in targets.iter().zip(&rows.columns) {
+            let Some((variable, None)) = frame.find_position(target) else { continue };
+            if frame.names_record(target) {
+                self.copies.expect(variable, (0..).map(Some).zip(rows.columns.iter().cloned()));
+            } else {
+                self.copies.expect(variable, std::iter::once((None, column.clone())));
+            }
+        }
+    }
+
     /// Sets the variables of a loop for an iteration. Returns false after the last one.
     async fn begin_iteration(
         &mut self,
@@ -346,7 +409,7 @@ impl RoutineInterpreter<'_> {
             LoopIterations::Range { from, step, count } if iteration < *count => {
                 let last = frame.variables.len() - 1;
                 frame.variables[last].value =
-                    VariableValue::Scalar(Datum::integer((from + step * iteration as i64) as i32));
+                    VariableValue::Scalar(Scalar::integer((from + step * iteration as i64) as i32));
             }
             LoopIterations::Rows(targets, rows) if iteration < rows.count => {
                 self.assign_row(frame, targets, rows.record(iteration))?
@@ -356,7 +419,7 @@ impl RoutineInterpreter<'_> {
                 return self.assign_row(frame, targets, rows.record(0)).map(|()| false);
             }
             LoopIterations::Elements([target], all) if iteration < all.values.len() => {
-                self.assign(frame, target, VariableValue::Scalar(all.row(iteration)))?
+                self.assign(frame, target, VariableValue::Scalar(Scalar::of_row(all, iteration)))?
             }
             LoopIterations::Elements(targets, all) if iteration < all.values.len() => {
                 let VariableValue::Record(row) = VariableValue::of(all.row(iteration)) else {
@@ -368,7 +431,7 @@ impl RoutineInterpreter<'_> {
                 self.assign_row(frame, targets, row)?;
             }
             LoopIterations::Cursor(name) => {
-                let rows = self.fetch(name.clone(), CursorDirection::Forward(1), false).await?;
+                let rows = Box::pin(self.fetch(name.clone(), CursorDirection::Forward(1), false)).await?;
                 let last = frame.variables.len() - 1;
                 frame.variables[last].value = VariableValue::Record(rows.record(0));
                 return Ok(rows.count > 0);
@@ -394,6 +457,28 @@ impl RoutineInterpreter<'_> {
         Err(SqlError::new(ASSERT_FAILURE, message.as_deref().unwrap_or("assertion failed")))
     }
 
+    /// Runs a look-up or a write of one row without a statement of its own. Returns false if it needs one.
+    async fn run_on_one_row(
+        &mut self,
+        frame: &mut CallFrame,
+        source: &PlQuery,
+        into: Option<&IntoClause>,
+    ) -> Result<bool, SqlError> {
+        let PlQuery::Static(sql) = source else { return Ok(false) };
+        let Some(into) = into else {
+            let Some(count) = self.write_row(frame, sql).await? else { return Ok(false) };
+            note_count(frame, count, true);
+            return Ok(true);
+        };
+
+        let Some(FoundRow { row, count }) = self.look_up(frame, sql).await? else { return Ok(false) };
+        note_count(frame, count, true);
+        if count == 0 && into.is_strict {
+            return Err(no_rows());
+        }
+        self.assign_row(frame, &into.targets, row).map(|()| true)
+    }
+
     async fn run_into(
         &mut self,
         frame: &mut CallFrame,
@@ -411,7 +496,7 @@ impl RoutineInterpreter<'_> {
             Some(CommandTag::Counted(command, _)) if is_static => Some(command),
             _ => None,
         };
-        note_count(frame, &rows, command.is_some());
+        note_count(frame, rows.count, command.is_some());
         let Some(into) = into else {
             let unused = || {
                 SqlError::new(SYNTAX_ERROR, "query has no destination for result data")
@@ -421,7 +506,7 @@ impl RoutineInterpreter<'_> {
         };
         let has_written = matches!(command, Some(RowCommand::Insert | RowCommand::Update | RowCommand::Delete));
         match rows.count {
-            0 if into.is_strict => Err(SqlError::new(NO_DATA_FOUND, "query returned no rows")),
+            0 if into.is_strict => Err(no_rows()),
             2.. if into.is_strict || has_written => {
                 Err(SqlError::new(TOO_MANY_ROWS, "query returned more than one row"))
             }
@@ -448,21 +533,26 @@ impl RoutineInterpreter<'_> {
             [Statement::Call(_, call)] if self.has_procedure_for(call, &runnable.variables) => call.as_ref(),
             _ => return self.run(runnable).await.map(drop),
         };
+        self.settle().await?;
         for ProcedureOutput { argument, value } in self.executor.call(call, &runnable.variables).await? {
             let target = argument.and_then(|position| targets.get(position)?.as_ref());
             let unwritable =
                 || SqlError::new(SYNTAX_ERROR, "the argument for an output parameter of a procedure is not writable");
-            self.assign(frame, target.ok_or_else(unwritable)?, VariableValue::Scalar(value))?;
+            self.assign(frame, target.ok_or_else(unwritable)?, VariableValue::Scalar(value.into()))?;
         }
         Ok(())
     }
 }
 
-fn note_count(frame: &mut CallFrame, rows: &ResultRows, sets_found: bool) {
-    frame.row_count = rows.count;
+fn note_count(frame: &mut CallFrame, count: usize, sets_found: bool) {
+    frame.row_count = count;
     if sets_found {
-        frame.set_found(rows.count);
+        frame.set_found(count);
     }
+}
+
+fn no_rows() -> SqlError {
+    SqlError::new(NO_DATA_FOUND, "query returned no rows")
 }
 
 fn with_columns(rows: ResultRows) -> Result<ResultRows, SqlError> {

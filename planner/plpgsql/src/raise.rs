@@ -42,6 +42,7 @@ impl RoutineInterpreter<'_> {
         if raise.severity == "EXCEPTION" {
             return Err(error);
         }
+        self.settle().await?;
         self.report_raised(raise.severity, error)
     }
 

@@ -2,38 +2,56 @@
 
 use arrow::array::Array;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_catalog::routines::callee::DeclarationType;
+use meridian_planner_catalog::routines::callee::{DeclarationType, ResolvedRoutine};
 use meridian_planner_catalog::routines::datum::{Datum, DatumFields, DatumType};
 use meridian_proto::SqlType;
 
 use crate::executor::RoutineInterpreter;
-use crate::frame::{CallFrame, VariableValue};
+use crate::frame::{CallFrame, RecordValue, VariableValue};
+use crate::scalar::Scalar;
 
 impl RoutineInterpreter<'_> {
     /// Adds a row to the result: the value, or else the output parameters.
     pub(crate) fn return_row(&mut self, frame: &mut CallFrame, value: Option<VariableValue>) -> Result<(), SqlError> {
         let Some(callee) = frame.callee.clone() else { return Ok(()) };
         let row = match (value, &callee.result) {
-            (_, DeclarationType::Void) => vec![Datum::text(Some(""))],
+            (Some(value), DeclarationType::Trigger) => {
+                frame.trigger_row = if value.is_null() { None } else { Some(self.fields_of(value)?) };
+                return Ok(());
+            }
+            (Some(value), DeclarationType::Value(result)) if result.sql.record().is_none() => {
+                let value = self.convert_scalar(value.into_scalar()?, result)?;
+                return frame.rows.push_row([value]);
+            }
+            (_, DeclarationType::Void) => vec![Datum::text(Some("")).into()],
             (None, _) => callee
                 .outputs()
-                .map(|place| frame.variables[place].value.clone().into_datum())
+                .map(|place| frame.variables[place].value.clone().into_scalar())
                 .collect::<Result<_, _>>()?,
-            (Some(value), declared @ DeclarationType::Value(result)) if result.sql.record().is_some() => {
-                vec![self.coerce(value, declared)?.into_datum()?]
-            }
-            (Some(value), DeclarationType::Value(_)) => vec![value.into_datum()?],
-            (Some(value), DeclarationType::Trigger) if value.is_null() => return Ok(()),
-            (Some(value), DeclarationType::Row(fields)) if value.is_null() => {
-                fields.iter().map(|(_, column_type)| Datum::null(column_type)).collect()
-            }
+            (Some(value), declared @ DeclarationType::Value(_)) => vec![self.coerce(value, declared)?.into_scalar()?],
+            (Some(value), DeclarationType::Row(fields)) if value.is_null() => RecordValue::null(fields).values,
             (Some(value), _) => self.fields_of(value)?,
         };
-        if callee.result == DeclarationType::Trigger {
-            frame.trigger_row = Some(row);
-            return Ok(());
-        }
-        self.return_rows(frame, row)
+        self.return_values(frame, &callee, row)
+    }
+
+    /// Like [`Self::return_rows`], for one row.
+    pub(crate) fn return_values(
+        &mut self,
+        frame: &mut CallFrame,
+        callee: &ResolvedRoutine,
+        row: Vec<Scalar>,
+    ) -> Result<(), SqlError> {
+        let row = match &callee.result {
+            DeclarationType::Row(fields) if fields.len() == row.len() => {
+                self.convert_scalars(row, fields.iter().map(|(_, field_type)| field_type))?
+            }
+            DeclarationType::Value(result) if result.sql.record().is_none() => {
+                self.convert_scalars(row, std::iter::once(result))?
+            }
+            _ => return self.return_rows(frame, row.iter().map(Scalar::to_datum).collect()),
+        };
+        frame.rows.push_row(row)
     }
 
     pub(crate) fn return_rows(&mut self, frame: &mut CallFrame, columns: Vec<Datum>) -> Result<(), SqlError> {

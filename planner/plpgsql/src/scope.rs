@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use arrow::array::{ArrayRef, BooleanArray};
+use arrow::array::ArrayRef;
 use arrow::datatypes::{Field as ArrowField, Schema, SchemaRef};
 use meridian_pgtypes::records::{unpack, unpacked_type};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::types::{self, DomainTypes, EnumTypes};
-use meridian_planner_binder::variables::{ScopedVariable, VariableParameter, VariableScope};
+use meridian_planner_binder::variables::{ScopedVariable, StatementVariables, VariableParameter, VariableScope};
 use meridian_planner_catalog::routines::datum::{DatumFields, DatumType};
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_logical::relations::RelationProvider;
@@ -20,6 +20,8 @@ use meridian_proto::SqlType;
 use meridian_proto::types::ARRAY_OID_BIT;
 
 use crate::frame::{CallFrame, VariableReference, VariableValue};
+use crate::plain::{PlainType, PlainValue};
+use crate::scalar::Scalar;
 
 #[derive(Debug, Default)]
 pub(crate) struct StatementScope {
@@ -32,10 +34,10 @@ pub(crate) struct StatementScope {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct ValueSource {
-    variable: usize,
+pub(crate) struct ValueSource {
+    pub variable: usize,
     /// `None` for a scalar, and for the marker of a record.
-    field: Option<usize>,
+    pub field: Option<usize>,
 }
 
 #[derive(Debug)]
@@ -93,7 +95,7 @@ impl StatementScope {
     pub(crate) fn serves(&self, frame: &CallFrame) -> bool {
         self.expected.iter().all(|(position, expected)| {
             match (expected, frame.variables.get(*position).map(|variable| &variable.value)) {
-                (VariableType::Scalar(expected), Some(VariableValue::Scalar(datum))) => *expected == datum.value_type,
+                (VariableType::Scalar(expected), Some(VariableValue::Scalar(value))) => value.has_type(expected),
                 (VariableType::Record(fields, composite), Some(VariableValue::Record(record))) => {
                     (Arc::ptr_eq(fields, &record.fields) || *fields == record.fields) && *composite == record.value_type
                 }
@@ -102,19 +104,48 @@ impl StatementScope {
         })
     }
 
+    /// The number of parameters.
+    pub(crate) fn count(&self) -> usize {
+        self.parameters.len()
+    }
+
+    pub(crate) fn source(&self, index: usize) -> ValueSource {
+        self.parameters[index].0
+    }
+
+    /// The value of a parameter; `None` for the marker of a record.
+    pub(crate) fn value<'a>(&self, frame: &'a CallFrame, index: usize) -> Option<&'a Scalar> {
+        let source = self.source(index);
+        match &frame.variables[source.variable].value {
+            VariableValue::Scalar(value) => Some(value),
+            VariableValue::Record(record) => Some(&record.values[source.field?]),
+        }
+    }
+
+    /// The values of all parameters.
+    pub(crate) fn scalars(&self, frame: &CallFrame) -> impl Iterator<Item = Scalar> {
+        (0..self.count()).map(move |index| match self.value(frame, index) {
+            Some(value) => value.clone(),
+            None if frame.variables[self.source(index).variable].value.is_null() => {
+                Scalar::Plain(PlainType::Bool, PlainValue::Null)
+            }
+            None => Scalar::flag(true),
+        })
+    }
+
     /// The parameters' values, with structs for records.
     pub(crate) fn values(&self, frame: &CallFrame) -> Result<Vec<ArrayRef>, SqlError> {
-        let value = |(source, ..): &(ValueSource, _, _)| {
-            let datum = match (&frame.variables[source.variable].value, source.field) {
-                (VariableValue::Scalar(datum), _) => datum,
-                (VariableValue::Record(record), Some(field)) => &record.values[field],
-                (VariableValue::Record(record), None) => {
-                    return Ok(Arc::new(BooleanArray::from(vec![(!record.is_null).then_some(true)])) as ArrayRef);
-                }
-            };
-            Ok(unpack(&datum.value_type.sql, &datum.values)?)
-        };
-        self.parameters.iter().map(value).collect()
+        let datums = self.scalars(frame).map(|value| value.to_datum());
+        datums.map(|datum| Ok(unpack(&datum.value_type.sql, &datum.values)?)).collect()
+    }
+
+    pub(crate) fn variables(self: &Arc<Self>) -> StatementVariables {
+        StatementVariables::new(Arc::clone(self) as Arc<dyn VariableScope>, self.count())
+    }
+
+    /// The variables of a statement that is bound for all their values.
+    pub(crate) fn unknown_variables(self: &Arc<Self>) -> StatementVariables {
+        StatementVariables { are_unknown: true, ..self.variables() }
     }
 
     pub(crate) fn schema(&self) -> SchemaRef {
@@ -140,7 +171,7 @@ impl StatementScope {
 impl VariableType {
     fn of(value: &VariableValue) -> Self {
         match value {
-            VariableValue::Scalar(datum) => Self::Scalar(datum.value_type.clone()),
+            VariableValue::Scalar(value) => Self::Scalar(value.value_type()),
             VariableValue::Record(record) => Self::Record(Arc::clone(&record.fields), record.value_type.clone()),
         }
     }
@@ -165,12 +196,12 @@ impl ScopeBuilder<'_> {
         let position = reference.variable;
         let variable = &self.frame.variables[position];
         Ok(match (&variable.value, &reference.field) {
-            (VariableValue::Scalar(datum), _) => {
-                ScopedVariable::Value(self.parameter(position, None, &datum.value_type))
+            (VariableValue::Scalar(value), _) => {
+                ScopedVariable::Value(self.parameter(position, None, &value.value_type()))
             }
             (VariableValue::Record(_), Some(name)) => {
-                let (field, datum) = variable.field(name)?;
-                ScopedVariable::Value(self.parameter(position, Some(field), &datum.value_type))
+                let (field, value) = variable.field(name)?;
+                ScopedVariable::Value(self.parameter(position, Some(field), &value.value_type()))
             }
             (VariableValue::Record(record), None) => {
                 let fields = record.fields.iter().enumerate();

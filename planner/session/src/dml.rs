@@ -7,6 +7,7 @@ pub(crate) mod executor;
 mod generic_binding;
 pub(crate) mod cached_statement;
 pub(crate) mod write_statement;
+mod joined_writes;
 mod fill_table;
 mod set_constraints;
 mod buffered_inserts;

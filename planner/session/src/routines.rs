@@ -4,6 +4,7 @@
 //! Modules in order; each uses only those above it.
 
 mod state;
+mod row_statements;
 mod executor;
 mod reach;
 mod host;

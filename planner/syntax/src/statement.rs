@@ -275,6 +275,8 @@ pub struct PlProgram {
     pub block: PlBlock,
     /// Whether a FETCH or MOVE may go back. Cursors then keep their rows, unless they are declared NO SCROLL.
     pub moves_backward: bool,
+    /// Whether the program may read FOUND or ROW_COUNT.
+    pub reads_counts: bool,
 }
 
 /// The meaning of a name that is both a variable and a column.

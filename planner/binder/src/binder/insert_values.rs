@@ -126,10 +126,11 @@ impl Binder<'_> {
         if self.parameters.may_grow {
             self.type_cell_parameters(values, &types);
         }
+        let has_values = self.parameters.variables.as_ref().is_none_or(|variables| !variables.are_unknown);
         let mut cells = Vec::new();
         for row in 0..values.rows {
             for (index, position) in given.iter().enumerate() {
-                if values.is_plain(row, index, &types[index]) {
+                if has_values && values.is_plain(row, index, &types[index]) {
                     continue;
                 }
                 let value = match self.cell(values, row, index)? {

@@ -166,6 +166,7 @@ impl Binder<'_> {
     fn read_parameter(&mut self, parameter: &VariableParameter) -> Result<BoundExpr> {
         let VariableParameter { index, declared, held, .. } = parameter;
         let node = match (&mut self.parameters.variables, self.parameters.all.get(*index)) {
+            (Some(variables), _) if variables.are_unknown => ExprKind::Parameter(*index),
             (Some(variables), _) if variables.are_columns => {
                 ExprKind::Column(ColumnRef { up: self.levels.len() - 1, relation: 0, position: *index })
             }

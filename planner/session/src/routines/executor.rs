@@ -3,13 +3,16 @@
 use std::any::Any;
 use std::sync::{Arc, PoisonError};
 
+use arrow::datatypes::SchemaRef;
 use datafusion::execution::memory_pool::MemoryReservation;
+use datafusion::scalar::ScalarValue;
 use meridian_pgtypes::FormatSettings;
 use meridian_planner_base::activity::{ClientActivity, ListedStatement, ListedStatementKind};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::{SqlNotice, StatementOutcome};
 use meridian_planner_base::settings::SessionSettings;
 use meridian_planner_base::statement_text::mentions_password;
+use meridian_planner_binder::variables::StatementVariables;
 use meridian_planner_catalog::actor::role_name;
 use meridian_planner_catalog::routines::callee::ResolvedRoutine;
 use meridian_planner_catalog::routines::datum::Datum;
@@ -19,8 +22,8 @@ use meridian_planner_logical::functions::session::clock_us;
 use meridian_planner_logical::plan::StatementPlanner;
 use meridian_planner_plpgsql::cache::RoutineCache;
 use meridian_planner_plpgsql::executor::{
-    BlockEnd, BlockKind, CursorOptions, NestedStatement, ProcedureOutput, RoutineInterpreter, SqlFuture,
-    StatementExecutor, VariableValues,
+    BlockEnd, BlockKind, CursorOptions, JoinableWrite, JoinedExecutions, NestedStatement, ProcedureOutput,
+    RoutineInterpreter, SqlFuture, StatementExecutor, VariableValues,
 };
 use meridian_planner_syntax::calls::{REFRESH, REFRESH_POLICY, called_procedure};
 use meridian_planner_syntax::current_database::within_database;
@@ -142,6 +145,30 @@ impl StatementExecutor for RoutineExecutor<'_> {
             self.session.rows_wanted = None;
             outcome
         })
+    }
+
+    fn describe_write(
+        &mut self,
+        statement: &Statement,
+        variables: &StatementVariables,
+        schema: &SchemaRef,
+    ) -> Option<JoinableWrite> {
+        self.session.describe_joinable(statement, variables, schema)
+    }
+
+    fn write_joined<'a>(&'a mut self, statements: &'a [JoinedExecutions<'a>]) -> SqlFuture<'a, bool> {
+        Box::pin(self.session.write_joined(statements))
+    }
+
+    fn read_together<'a>(
+        &'a mut self,
+        queries: &'a [(Statement, Vec<ScalarValue>)],
+    ) -> SqlFuture<'a, Vec<StatementOutcome>> {
+        Box::pin(self.session.read_together(queries))
+    }
+
+    fn add_trigger_depth(&mut self, change: i32) {
+        self.session.routine_state.level.trigger_depth += change;
     }
 
     fn open_cursor<'a>(&'a mut self, query: NestedStatement<'a>, options: CursorOptions) -> SqlFuture<'a, String> {

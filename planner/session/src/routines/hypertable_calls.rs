@@ -43,7 +43,7 @@ impl RoutineExecutor<'_> {
         let mut returned = KeptRows::default();
         for row in 0..arguments.count {
             let mut values: Vec<_> = callee.types.iter().map(Datum::null).collect();
-            places.iter().zip(arguments.record(row).values).for_each(|(place, value)| values[*place] = value);
+            places.iter().zip(arguments.row(row)).for_each(|(place, value)| values[*place] = value);
             let nested = self.session.routine_state.is_nested().then(|| self.call_text(&callee, &values));
             let statement = self.statement_of_call(&callee, values)?;
             check_nested(&statement, self.session.is_reader())?;

@@ -124,7 +124,7 @@ impl RoutineExecutor<'_> {
         }
         let cancel = self.session.routine_state.cancel();
         let row = self.start_query(&bound.arguments, catalog, &StoredRows::default(), &cancel).await?;
-        Ok(interpreter(self.session).collect(row).await?.record(0).values)
+        Ok(interpreter(self.session).collect(row).await?.row(0))
     }
 
     pub(super) async fn start_query(

@@ -37,6 +37,7 @@ pub fn parse_program(body: &str) -> Result<PlProgram, SqlError> {
             depth: 0,
             declared: Vec::new(),
             moves_backward: false,
+            reads_counts: tokens.iter().any(|token| names_count(&token.token)),
         }
         .program()
     });
@@ -78,6 +79,11 @@ fn with_ranges(body: &str) -> Result<String, SqlError> {
     Ok(text)
 }
 
+fn names_count(token: &Token) -> bool {
+    let Token::Word(word) = token else { return false };
+    ["found", "row_count"].iter().any(|name| word.value.eq_ignore_ascii_case(name))
+}
+
 struct Parser<'a> {
     cursor: TokenCursor<'a>,
     /// Labels of the enclosing blocks and loops, and whether they are loops.
@@ -86,6 +92,7 @@ struct Parser<'a> {
     /// The variables in scope after the labels of their blocks, and the definitions of the bound cursors among them.
     declared: Vec<(PlTarget, Option<Arc<CursorDefinition>>)>,
     moves_backward: bool,
+    reads_counts: bool,
 }
 
 impl Parser<'_> {
@@ -105,7 +112,7 @@ impl Parser<'_> {
         let block = self.block(label)?;
         let _ = self.cursor.eat(&Token::SemiColon);
         self.cursor.expect_end()?;
-        Ok(PlProgram { on_conflict, block, moves_backward: self.moves_backward })
+        Ok(PlProgram { on_conflict, block, moves_backward: self.moves_backward, reads_counts: self.reads_counts })
     }
 
     fn label(&mut self) -> Result<Option<String>, SqlError> {

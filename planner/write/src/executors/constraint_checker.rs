@@ -23,6 +23,7 @@ mod keys;
 mod points;
 mod point_rounds;
 mod single;
+mod joined_changes;
 
 use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::sync::Arc;
@@ -60,6 +61,7 @@ use crate::statement_snapshot::{StatementSnapshot, meta_deadline};
 
 pub(crate) use self::change_sequence::ChangeSequence;
 pub use self::foreign::has_references;
+pub(crate) use self::joined_changes::KeyedExecutions;
 pub(crate) use self::keys::AdmittedRows;
 pub(crate) use self::new_versions::{LockingPass, NewVersions, RowLocking};
 pub(crate) use self::point_rounds::{MergingBatch, TablePoints};

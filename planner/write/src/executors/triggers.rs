@@ -33,6 +33,8 @@ use crate::statement_snapshot::StatementSnapshot;
 
 /// Size of the queued rows at which AFTER triggers fire before their statement's end. A COPY may be of any size.
 const QUEUE_BYTES_MAX: usize = 32 << 20;
+/// Fewest rows for which it pays that a trigger copies rows of its own table, which costs about as many statements.
+const RUN_ROWS_MIN: usize = 8;
 
 impl WriteExecutor<'_> {
     /// Prepares the statement for an operation, and fires its BEFORE STATEMENT triggers.
@@ -183,10 +185,16 @@ impl WriteExecutor<'_> {
         let table = Arc::clone(&writer.table);
         let no_rows = batch.slice(0, 0);
         let after = self.triggers()?.select(&table, TriggerEvent::Insert, TriggerTiming::AfterRow);
-        let length = if writer.plan.row_order == RowOrder::Together { batch.num_rows().max(1) } else { 1 };
+        let mut pace = TriggerPace::of(writer);
 
-        for start in (0..batch.num_rows()).step_by(length) {
-            let (.., rows) = self.fire_before(&table, no_rows.clone(), batch.slice(start, length)).await?;
+        let mut start = 0;
+        while start < batch.num_rows() {
+            let offered = batch.slice(start, pace.pick_length(batch.num_rows() - start));
+            let sees_passed_rows = writer.plan.row_order != RowOrder::Together && offered.num_rows() > 1;
+            let (kept, _, rows) = self.fire_before_rows(&table, no_rows.clone(), offered, sees_passed_rows).await?;
+            assert!(!kept.is_empty(), "triggers fire at least for the first row");
+            pace.note_fired(kept.len());
+            start += kept.len();
             if rows.num_rows() == 0 {
                 continue;
             }
@@ -271,6 +279,17 @@ impl WriteExecutor<'_> {
         deleted: RecordBatch,
         inserted: RecordBatch,
     ) -> Result<PassedRows, SqlError> {
+        self.fire_before_rows(table, deleted, inserted, false).await
+    }
+
+    /// See [`TriggerCall::sees_passed_rows`].
+    async fn fire_before_rows(
+        &mut self,
+        table: &Arc<Table>,
+        deleted: RecordBatch,
+        inserted: RecordBatch,
+        sees_passed_rows: bool,
+    ) -> Result<PassedRows, SqlError> {
         let event = event_of(&deleted, &inserted);
         let triggers = self.select_before_row(table, event);
         if triggers.is_empty() {
@@ -282,9 +301,18 @@ impl WriteExecutor<'_> {
             None => Arc::new(PendingSet::new(hashes_of_rows(table, &deleted)?)),
         };
 
-        let (kept, columns) = self
-            .fire(table, event, &triggers, Some((&deleted, &inserted)), Some((table.id, Some(Arc::clone(&pending)))))
-            .await?;
+        let active = self.triggers()?;
+        let call = TriggerCall {
+            catalog: &active.catalog.clone(),
+            table,
+            event,
+            triggers: &triggers,
+            rows: Some((&deleted, &inserted)),
+            pending: Some((table.id, Some(Arc::clone(&pending)))),
+            is_within_action: active.is_within_action,
+            sees_passed_rows,
+        };
+        let (kept, columns) = self.host.call_triggers(call).await?;
         let deleted = if event == TriggerEvent::Insert { deleted } else { filter_record_batch(&deleted, &kept)? };
         pending.check_unchanged(table, &hashes_of_rows(table, &deleted)?)?;
         if event == TriggerEvent::Delete {
@@ -362,7 +390,50 @@ impl WriteExecutor<'_> {
 
         let catalog = &self.triggers()?.catalog.clone();
         let is_within_action = self.triggers()?.is_within_action;
-        self.host.call_triggers(TriggerCall { catalog, table, event, triggers, rows, pending, is_within_action }).await
+        let call =
+            TriggerCall { catalog, table, event, triggers, rows, pending, is_within_action, sees_passed_rows: false };
+        self.host.call_triggers(call).await
+    }
+}
+
+/// Decides how many new rows the BEFORE triggers get at once.
+enum TriggerPace {
+    All,
+    Singly,
+    /// The triggers read their own table, and get all remaining rows unless they have lately stopped after a few.
+    Adaptive {
+        /// Number of rows that still go singly.
+        single_count: usize,
+        /// The value of `single_count` after the next early stop.
+        pause: usize,
+    },
+}
+
+impl TriggerPace {
+    fn of(writer: &TableWriter) -> Self {
+        let stores_passed_rows = writer.checks.upsert.is_none() && writer.checks.merging.is_none();
+        match writer.plan.row_order {
+            RowOrder::Together => Self::All,
+            RowOrder::TriggersSingly if stores_passed_rows => Self::Adaptive { single_count: 0, pause: RUN_ROWS_MIN },
+            _ => Self::Singly,
+        }
+    }
+
+    fn pick_length(&self, remaining: usize) -> usize {
+        match self {
+            Self::All | Self::Adaptive { single_count: 0, .. } => remaining,
+            Self::Singly | Self::Adaptive { .. } => 1,
+        }
+    }
+
+    fn note_fired(&mut self, row_count: usize) {
+        let Self::Adaptive { single_count, pause } = self else { return };
+        if *single_count > 0 {
+            *single_count -= 1;
+        } else if row_count < RUN_ROWS_MIN {
+            *single_count = *pause;
+            *pause *= 2;
+        }
     }
 }
 

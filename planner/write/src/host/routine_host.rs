@@ -83,6 +83,9 @@ pub struct TriggerCall<'a> {
     pub pending: Option<PendingRows>,
     /// Whether the action of a foreign key fires them. `pg_trigger_depth` counts it as a trigger.
     pub is_within_action: bool,
+    /// Whether the triggers must see each new row that they have passed. They stop before the first row for which
+    /// the earlier ones must be stored, so that the mask of the result may be shorter than the rows.
+    pub sees_passed_rows: bool,
 }
 
 /// A mask of the passed rows, and all stored columns of their new versions. A DELETE has no columns.

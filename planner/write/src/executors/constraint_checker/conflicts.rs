@@ -222,6 +222,17 @@ impl ConstraintChecker {
         collector.finish()
     }
 
+    /// Like [`Self::find_at`], by a scan.
+    pub(super) async fn find_by_scan(
+        &mut self,
+        snapshot: &StatementSnapshot,
+        probe: KeyProbe<'_>,
+    ) -> Result<StoredMatches, SqlError> {
+        let mut collector = MatchCollector::new(probe);
+        self.scan_keys(snapshot, probe, &mut collector).await?;
+        collector.finish()
+    }
+
     async fn snapshot_for_search(&mut self) -> Result<StatementSnapshot, SqlError> {
         match self.recent_snapshot.take() {
             Some(recent) if self.transaction_snapshot.is_none() => {
