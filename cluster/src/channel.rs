@@ -41,6 +41,8 @@ const WIDE_WINDOW_BYTES: u32 = 2 << 20;
 const WIDE_WINDOWS_MAX: usize = 32;
 /// Window of each shard in every further call. 1,000 clients that do not read, on 8 shards each, hold 500 MiB.
 const NARROW_WINDOW_BYTES: u32 = 64 << 10;
+/// Window of the rows that one task sends to another: 0.5 GB/s at 1 ms round trip, from each of the nodes.
+pub const SHUFFLE_WINDOW_BYTES: u32 = 512 << 10;
 /// Bytes buffered between the two halves of an in-process connection.
 const DUPLEX_BYTES: usize = 1 << 20;
 /// In-process connections waiting to be accepted.
@@ -69,6 +71,8 @@ pub enum TrafficClass {
     NarrowScans,
     /// Calls that run scans on several shards. They limit the unread rows of each shard themselves.
     SharedScans,
+    /// Rows between the stages of a query.
+    Shuffles,
 }
 
 /// A channel for one scan. Dropping it frees its window.
@@ -255,6 +259,7 @@ impl TrafficClass {
     fn window_bytes(self) -> u32 {
         match self {
             Self::Calls | Self::Replication | Self::Copies | Self::SharedScans => STREAM_WINDOW_BYTES,
+            Self::Shuffles => SHUFFLE_WINDOW_BYTES,
             Self::WideScans => WIDE_WINDOW_BYTES,
             Self::NarrowScans => NARROW_WINDOW_BYTES,
         }

@@ -450,9 +450,9 @@ impl Cluster {
         }
     }
 
-    /// Returns when the node has been marked as dead for [`DEAD_GRACE`]. A node that is only late with its heartbeats
+    /// Returns when the node has been marked as dead for `DEAD_GRACE`. A node that is only late with its heartbeats
     /// is given time to recover.
-    async fn down(&self, node: NodeId) -> Rejection {
+    pub async fn down(&self, node: NodeId) -> Rejection {
         let mut views = self.catalog.subscribe();
         loop {
             let has_died = views.wait_for(|view| is_dead(view, node)).await.is_ok();
@@ -484,7 +484,8 @@ impl Cluster {
         SendError { rejection, ..error }
     }
 
-    pub(super) fn describe_node(&self, node: NodeId) -> String {
+    #[must_use]
+    pub fn describe_node(&self, node: NodeId) -> String {
         match self.catalog.current().node(node) {
             Some(known) => format!("data node {} at {}", known.name, known.address),
             None => format!("data node {node}"),

@@ -5,7 +5,7 @@ use arrow::datatypes::SchemaRef;
 use futures::{TryStreamExt, stream};
 use meridian_proto::release::ClusterVersion;
 use meridian_proto::rows::decode_rows;
-use meridian_proto::{NodeId, Rejection, wire};
+use meridian_proto::{NodeId, Rejection, TransactionId, wire};
 
 use super::Cluster;
 use super::data::WireRows;
@@ -36,6 +36,11 @@ impl Cluster {
         schema: &SchemaRef,
     ) -> Result<ScanStream, Rejection> {
         self.scan_among(None, node, request, fragment, schema).await
+    }
+
+    /// Waits until the buffered changes of a transaction are stored (R49). Only then can other nodes read for it.
+    pub async fn store_buffered_changes(&self, transaction: TransactionId) -> Result<(), Rejection> {
+        self.buffered_changes.wait(transaction, |_| true).await
     }
 
     /// Like [`Self::scan`], for a fragment that may run on further shards of the node. All scans that name the same

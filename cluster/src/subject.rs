@@ -71,11 +71,13 @@ impl CertificateSubject {
     /// Checks a call of the gRPC `path` on a node of `cluster`.
     pub fn check_call(&self, cluster: &str, path: &str) -> Result<(), Rejection> {
         self.check(self.cluster == cluster, format_args!("call a node of cluster \"{cluster}\""))?;
-        let call = path.trim_start_matches("/meridian.v1.");
+        let call = path.trim_start_matches("/meridian.v1.").trim_start_matches('/');
         let is_allowed = match (self.kind, call.split_once('/')) {
             (record_chunk, Some(("Replication", _))) => record_chunk.may_be(NodeRole::Data),
             (SubjectKind::All | SubjectKind::Access, _)
             | (SubjectKind::Data, Some(("DataNode", _) | ("Meta", "Lineage" | "Past")))
+            // A data node reads the rows of tasks. Only a gateway gives a node a task.
+            | (SubjectKind::Data, Some(("worker.WorkerService", "ExecuteTask")))
             | (SubjectKind::Data, Some(("Meta", "Join" | "Report" | "Watch" | "Timestamp" | "Status" | "Propose"))) => {
                 true
             }

@@ -9,6 +9,7 @@ use datafusion::physical_expr::expressions::{BinaryExpr, CaseExpr};
 use datafusion::physical_expr::{PhysicalExpr, ScalarFunctionExpr};
 use datafusion::physical_plan::aggregates::{AggregateExec, AggregateMode};
 use datafusion::physical_plan::filter::FilterExec;
+use datafusion::physical_plan::joins::HashJoinExec;
 use datafusion::physical_plan::limit::{GlobalLimitExec, LocalLimitExec};
 use datafusion::physical_plan::projection::ProjectionExec;
 use datafusion::physical_plan::sorts::sort::SortExec;
@@ -46,6 +47,22 @@ pub fn check_allowed(plan: &Arc<dyn ExecutionPlan>) -> Result<()> {
             _ => return plan_err!("a fragment cannot hold {}", node.name()),
         }
     }
+}
+
+/// Whether a stage of a shuffle may run this operator, whatever its inputs are.
+pub fn check_stage_operator(node: &dyn ExecutionPlan) -> Result<()> {
+    let is_allowed = node.is::<AggregateExec>()
+        || node.is::<FilterExec>()
+        || node.is::<ProjectionExec>()
+        || node.is::<SortExec>()
+        || node.is::<FirstRowsExec>()
+        || node.is::<HashJoinExec>()
+        || node.is::<BroadcastHashJoinExec>()
+        || is_portable_window(node);
+    if !is_allowed {
+        return plan_err!("a stage cannot hold {}", node.name());
+    }
+    check_functions(node)
 }
 
 /// Whether each partition of the leaf can run this operator by itself, with a result that the operator's parent can

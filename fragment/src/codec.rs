@@ -3,6 +3,7 @@
 mod join;
 mod hash_join;
 mod series;
+mod operator;
 
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -32,6 +33,8 @@ use datafusion_proto::protobuf::{self, PhysicalExprNode, PhysicalPlanNode, Physi
 use meridian_proto::{SchemaVersion, TableId};
 use prost::Message;
 
+use self::operator::OperandExec;
+pub use self::operator::{decode_operator, encode_operator};
 use crate::allowed::check_allowed;
 use crate::bound::ScanBound;
 use crate::broadcast::BroadcastJoinExec;
@@ -56,6 +59,9 @@ use crate::statistics::{SampleSteps, StatisticsExec};
 /// two length-prefixed messages of 2 bytes, a column and an operator's name.
 const SHALLOW_BYTES: usize = 1024;
 
+static DECODING_CONTEXT: LazyLock<TaskContext> =
+    LazyLock::new(|| functions::context(SessionConfig::new(), Arc::new(RuntimeEnv::default())));
+
 /// Encodes a fragment. Rejects a plan that [`check_allowed`] rejects, or that is nested too deeply for a decoder.
 pub fn encode(plan: &Arc<dyn ExecutionPlan>) -> Result<Vec<u8>> {
     check_allowed(plan)?;
@@ -73,17 +79,19 @@ pub fn encode(plan: &Arc<dyn ExecutionPlan>) -> Result<Vec<u8>> {
 ///
 /// The bytes come from outside. Whatever they hold, the result is an error or a plan that [`check_allowed`] allows.
 pub fn decode(bytes: &[u8]) -> Result<Arc<dyn ExecutionPlan>> {
-    // datafusion-proto panics on plans that it could not have encoded itself. These bytes may be anything.
-    catch_unwind(AssertUnwindSafe(|| decode_checked(bytes)))
+    without_panic(|| decode_checked(bytes))
+}
+
+/// datafusion-proto panics on plans that it could not have encoded itself.
+fn without_panic(decode: impl FnOnce() -> Result<Arc<dyn ExecutionPlan>>) -> Result<Arc<dyn ExecutionPlan>> {
+    catch_unwind(AssertUnwindSafe(decode))
         .unwrap_or_else(|panic| plan_err!("the fragment cannot be decoded: {}", panic_message(panic.as_ref())))
 }
 
 fn decode_checked(bytes: &[u8]) -> Result<Arc<dyn ExecutionPlan>> {
-    static CONTEXT: LazyLock<TaskContext> =
-        LazyLock::new(|| functions::context(SessionConfig::new(), Arc::new(RuntimeEnv::default())));
     let node = PhysicalPlanNode::decode(bytes).map_err(|error| unreadable(&error))?;
     let codec = Codec::default();
-    let plan = Guard.proto_to_execution_plan(&node, &PhysicalPlanDecodeContext::new(&CONTEXT, &codec))?;
+    let plan = Guard.proto_to_execution_plan(&node, &PhysicalPlanDecodeContext::new(&DECODING_CONTEXT, &codec))?;
     check_allowed(&plan)?;
     Ok(plan)
 }
@@ -555,6 +563,8 @@ impl First {
 struct Codec {
     /// Length of the encoded leaf.
     leaf_bytes: AtomicUsize,
+    /// The inputs of an operator that is decoded by itself.
+    operands: Vec<Arc<dyn ExecutionPlan>>,
 }
 
 impl PhysicalExtensionCodec for Codec {
@@ -580,6 +590,10 @@ impl PhysicalExtensionCodec for Codec {
         if let ([outer, inner], Some((&series::KIND, bytes))) = (inputs, bytes.split_first()) {
             let context = PhysicalPlanDecodeContext::new(context, self);
             return Ok(Arc::new(series::decode(bytes, (outer, inner), &context, converter)?));
+        }
+        if let ([], [operator::KIND, position]) = (inputs, bytes) {
+            let operand = self.operands.get(usize::from(*position)).cloned();
+            return operand.map_or_else(|| plan_err!("an operator has no input {position}"), Ok);
         }
         let [input] = inputs else {
             if !inputs.is_empty() {
@@ -619,6 +633,10 @@ impl PhysicalExtensionCodec for Codec {
         bytes: &mut Vec<u8>,
         converter: &dyn PhysicalProtoConverterExtension,
     ) -> Result<()> {
+        if let Some(operand) = node.downcast_ref::<OperandExec>() {
+            bytes.extend([operator::KIND, operand.position]);
+            return Ok(());
+        }
         if node.is::<MetadataAggregateExec>() {
             return Ok(());
         }

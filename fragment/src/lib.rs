@@ -58,7 +58,7 @@ mod top_rows;
 
 use meridian_proto::release::{ClusterVersion, Release};
 
-pub use allowed::{check_allowed, is_pushable};
+pub use allowed::{check_allowed, check_stage_operator, is_pushable};
 pub use bare::{BARE_VERSION, decode_bare, encode_bare};
 pub use barrier::BarrierExec;
 pub use bound::{ALTERNATIVES_MAX, ScanBound, bounds_of, neighbour, numeric_key};
@@ -66,7 +66,7 @@ pub use broadcast::{BroadcastJoinExec, JoinCondition};
 pub use broadcast_hash::{BroadcastHashJoinExec, BroadcastInput};
 pub use buckets::{BucketAggregateExec, KeyPredicate, any_of, key_predicate, row_predicates};
 pub use choose::choose_scan_strategy;
-pub use codec::{decode, encode};
+pub use codec::{decode, decode_operator, encode, encode_operator};
 pub use deferred_errors::{ErrorDeferral, is_data_exception};
 pub use distinct_groups::{finish_single_batch, finishes_buckets};
 pub use each_slot::EachSlotExec;
@@ -86,6 +86,7 @@ pub use scan_strategy::{
     BucketLimit, BucketMeasure, BucketQuery, ScanStrategy, SeriesEndsQuery, SeriesOrder, SortColumn, SummaryAggregate,
     TimeGrid,
 };
+pub use schemas::{decode_schema, encode_schema};
 pub use series_join::{NarrowFn, PartnerChoice, SeriesCondition, SeriesJoinExec, TimeEdge};
 pub use series_join::{is_series_key, is_series_time, with_condition};
 pub use shared::SharedFragment;

@@ -19,7 +19,7 @@ const SCHEMA_BYTES_MAX: usize = 64 << 10;
 /// The cached schemas, the oldest first.
 static SCHEMA_CACHE: Mutex<VecDeque<(Bytes, SchemaRef)>> = Mutex::new(VecDeque::new());
 
-pub(crate) fn encode_schema(schema: &SchemaRef) -> Result<Bytes> {
+pub fn encode_schema(schema: &SchemaRef) -> Result<Bytes> {
     let is_same = |known: &SchemaRef| Arc::ptr_eq(known, schema);
     let found = find(|(_, known)| is_same(known)).or_else(|| find(|(_, known)| known == schema));
     if let Some((bytes, _)) = found {
@@ -30,7 +30,7 @@ pub(crate) fn encode_schema(schema: &SchemaRef) -> Result<Bytes> {
     Ok(bytes)
 }
 
-pub(crate) fn decode_schema(bytes: &Bytes) -> Result<SchemaRef> {
+pub fn decode_schema(bytes: &Bytes) -> Result<SchemaRef> {
     if let Some((_, schema)) = find(|(known, _)| known == bytes) {
         return Ok(schema);
     }

@@ -26,7 +26,8 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("planner/base", &["cluster", "fragment", "hyperfunctions", "pgtypes", "proto"]),
     ("planner/syntax", &["hyperfunctions", "pgtypes", "planner-base", "proto"]),
     ("planner/binder", &["hyperfunctions", "pgtypes", "planner-base", "planner-syntax", "proto"]),
-    ("planner/physical", &["cluster", "fragment", "planner-base", "proto"]),
+    ("planner/exchange", &["cluster", "fragment", "planner-base", "proto"]),
+    ("planner/physical", &["cluster", "fragment", "planner-base", "planner-exchange", "proto"]),
     (
         "planner/logical",
         &[
@@ -146,6 +147,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "engine",
             "planner",
             "planner-files",
+            "planner-physical",
             "pgtypes",
         ],
     ),
@@ -159,6 +161,7 @@ const ARROWS: &[(&str, &[&str])] = &[
 const IMPORTERS: &[(&str, &[&str])] = &[
     ("openraft", &["meta/src/raft"]),
     ("object_store", &["store"]),
+    ("datafusion_distributed", &["planner/exchange"]),
     ("jiff", &["types/src/zone"]),
     ("pgwire", &["planner/src/gateway/pg"]),
     ("glommio", &["datanode/engine/src/disk", "datanode/engine/src/pace/"]),
@@ -197,6 +200,22 @@ const UPSTREAM: &[&str] = &[
     "disk_manager",
     "with_disk_manager_builder",
     "worker_threads",
+    // Items of datafusion-distributed.
+    "CoordinatorToWorkerMsg",
+    "GetWorkerInfoRequest",
+    "GetWorkerInfoResponse",
+    "Worker",
+    "WorkerChannel",
+    "WorkerPlanRewriteEvent",
+    "WorkerPlanRewriteEventResponse",
+    "WorkerQueryContext",
+    "WorkerToCoordinatorMsg",
+    "create_worker_client",
+    "get_worker_client_for_url",
+    "get_worker_info",
+    "into_worker_server",
+    "set_distributed_worker_plan_rewrite_handler",
+    "worker_connection_buffer_budget_bytes",
 ];
 
 const LINES_MAX: usize = 1000;

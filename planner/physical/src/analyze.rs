@@ -18,6 +18,7 @@ use meridian_planner_base::errors::external;
 use meridian_proto::catalog::{Chunk, ChunkState, Table};
 use meridian_proto::rows::batch_bytes;
 use tokio::runtime::Handle;
+use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout, timeout_at};
 use tracing::debug;
 
@@ -171,20 +172,20 @@ impl StatisticsCollector {
 }
 
 impl BackgroundAnalyze for StatisticsCollector {
-    fn request(&self, table: &Arc<Table>) {
-        let Ok(runtime) = Handle::try_current() else { return };
+    fn request(&self, table: &Arc<Table>) -> Option<JoinHandle<()>> {
+        let runtime = Handle::try_current().ok()?;
         // An old snapshot would pair today's row count with the values of its time, for all sessions.
         if !self.has_fresh_snapshot || !self.statistics.admit_request(table.id, Instant::now()) {
-            return;
+            return None;
         }
         let (analyzer, table) = (self.clone(), Arc::clone(table));
-        runtime.spawn(async move {
+        Some(runtime.spawn(async move {
             let counted = timeout(REFRESH_TIMEOUT, analyzer.count(&table)).await;
             // Reads from the tier are slow and billed, and a sample without its rows would mislead joins.
             if matches!(counted, Ok(Ok(chunks)) if chunks.rows >= LARGE_TABLE_ROWS_MIN && !chunks.has_tiered_rows) {
                 analyzer.refresh_one(&table).await;
             }
-        });
+        }))
     }
 }
 

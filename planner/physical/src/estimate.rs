@@ -13,10 +13,11 @@ use meridian_fragment::{PartnerChoice, SeriesJoinExec};
 
 use crate::remote_scan::RemoteScanExec;
 use crate::side::JoinLeftInputExec;
+use crate::spilling_join::SpillingJoinExec;
 use crate::statistics::{ScanEstimate, UNKNOWN_ROWS, UNKNOWN_SHARE, compared_column};
 
 /// Rows for which one value of an expression, such as a bucket of time, is assumed to stand.
-const VALUES_PER_RESULT: f64 = 10.0;
+pub(crate) const VALUES_PER_RESULT: f64 = 10.0;
 
 #[derive(Clone, Debug)]
 pub struct CardinalityEstimate {
@@ -79,7 +80,8 @@ impl<'a> CardinalityEstimator<'a> {
         if let Some(join) = plan.downcast_ref::<SeriesJoinExec>() {
             return self.of_series(join);
         }
-        match (InMemoryJoin::of(plan), &plan.children()[..]) {
+        let spilling = plan.downcast_ref::<SpillingJoinExec>().map(|join| join.join().clone());
+        match (spilling.or_else(|| InMemoryJoin::of(plan)), &plan.children()[..]) {
             (Some(join), [left, right]) => {
                 joined(&join, &self.of(left), &self.of(right), &join.columns(&left.schema(), &right.schema()))
             }

@@ -9,6 +9,7 @@ mod sql;
 mod costs;
 mod details;
 mod remote;
+mod stages;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -31,6 +32,8 @@ use crate::estimate::CardinalityEstimator;
 use crate::joins::placement_of;
 use crate::operators::facts_of;
 use crate::remote_scan::RemoteScanExec;
+use crate::shuffle::{GatherExec, InputKind, StageInputExec};
+use crate::spilling_join::SpillingJoinExec;
 pub use crate::timing::OperatorActuals;
 use crate::timing::actual_of;
 
@@ -60,6 +63,8 @@ pub struct ExplainBuilder<'a> {
     /// The number of scans so far, by the name of their table.
     scans: HashMap<String, usize>,
     bytes_received: u64,
+    /// The gathers whose stages are being drawn, the innermost last.
+    gathers: Vec<GatherExec>,
 }
 
 impl<'a> ExplainBuilder<'a> {
@@ -67,7 +72,7 @@ impl<'a> ExplainBuilder<'a> {
     pub fn new(view: &'a CatalogView, shown: ExplainSections, text_of: ValueFormatter<'a>, plans: &[&Plan]) -> Self {
         let qualifies = shown.outputs || plans.iter().map(|plan| remote::leaves_of(plan).len()).sum::<usize>() > 1;
         let text_of = (!shown.hides_constants).then_some(text_of);
-        Self { view, shown, text_of, qualifies, scans: HashMap::new(), bytes_received: 0 }
+        Self { view, shown, text_of, qualifies, scans: HashMap::new(), bytes_received: 0, gathers: Vec::new() }
     }
 
     /// The bytes that data nodes have sent for the plans so far.
@@ -103,6 +108,9 @@ impl<'a> ExplainBuilder<'a> {
 
     /// `within` is the scan whose fragment the operator belongs to.
     fn draw(&mut self, plan: &Plan, within: Option<&RemoteScanExec>) -> ExplainNode {
+        if let Some(node) = self.end_of_stage(plan) {
+            return node;
+        }
         let mut children: Vec<ExplainNode> =
             remote::hidden_in(plan).into_iter().map(|own| self.draw(own, None)).collect();
         if plan.children().is_empty()
@@ -132,8 +140,8 @@ impl<'a> ExplainBuilder<'a> {
         {
             return ExplainNode { output: node.output, ..child };
         }
-        node.details
-            .extend(placement_of(plan, within.is_some()).map(|placement| ("Placement".to_owned(), json!(placement))));
+        let in_stage = self.gathers.iter().flat_map(GatherExec::stages).find_map(|stage| stage.work_of(plan));
+        node.add("Placement", placement_of(plan, within.is_some(), in_stage.is_some()));
         let estimator =
             within.map_or_else(CardinalityEstimator::default, |scan| CardinalityEstimator::default().within(scan));
         node.estimate = self.shown.costs.then(|| costs::estimate(plan, estimator.of(plan).rows.round(), &children));
@@ -144,10 +152,44 @@ impl<'a> ExplainBuilder<'a> {
                 node.actual =
                     Some(remote::actual_of_fragment(scan)).filter(|actual| actual.times.is_some()).or(node.actual);
             }
-            let spilled = plan.metrics().and_then(|metrics| metrics.spilled_bytes()).filter(|bytes| *bytes > 0);
+            let mut spilled = plan.metrics().and_then(|metrics| metrics.spilled_bytes()).map(|bytes| bytes as u64);
+            if let Some((timing, bytes)) = in_stage {
+                node.actual = (timing.loops > 0).then(|| timing.into());
+                spilled = Some(bytes);
+            }
+            let spilled = spilled.filter(|bytes| *bytes > 0);
             node.details.extend(spilled.map(|bytes| ("Bytes Spilled".to_owned(), json!(bytes))));
         }
         ExplainNode { children: in_postgresqls_order(plan, children), ..node }
+    }
+
+    /// The node of an operator that gets its rows from a stage; `None` for any other.
+    fn end_of_stage(&mut self, plan: &Plan) -> Option<ExplainNode> {
+        if let Some(gather) = plan.downcast_ref::<GatherExec>() {
+            self.gathers.push(gather.clone());
+            let rows = self.draw(gather.root(), None);
+            self.gathers.pop();
+
+            self.bytes_received += gather.stages().last()?.outputs().iter().map(|output| output.bytes).sum::<u64>();
+            let node = stages::gather_node(gather, rows, self.view);
+            return Some(ExplainNode { actual: if self.shown.actuals { actual_of(plan) } else { None }, ..node });
+        }
+
+        let input = plan.downcast_ref::<StageInputExec>()?;
+        let gather = self.gathers.last()?.clone();
+        let mut rows = self.draw(&input.source, None);
+        match &input.kind {
+            InputKind::Shuffle(keys) => {
+                let stage = gather.stages().iter().find(|stage| Arc::ptr_eq(stage.root(), &input.source))?;
+                rows = stages::shuffle_node(keys, rows, stage, &gather, self.view);
+            }
+            InputKind::Scan if self.shown.actuals => {
+                let (timing, _) = gather.stages().iter().find_map(|stage| stage.work_of(plan))?;
+                rows.actual = (timing.loops > 0).then(|| timing.into());
+            }
+            InputKind::Scan | InputKind::Rows(_) => {}
+        }
+        Some(rows)
     }
 
     fn leaf(&mut self, leaf: &ChunkScanExec, within: Option<&RemoteScanExec>) -> ExplainNode {
@@ -172,7 +214,7 @@ impl<'a> ExplainBuilder<'a> {
 fn in_postgresqls_order(plan: &Plan, mut children: Vec<ExplainNode>) -> Vec<ExplainNode> {
     let is_loop = plan.is::<NestedLoopJoinExec>() || plan.is::<CrossJoinExec>();
     let is_broadcast = plan.is::<BroadcastHashJoinExec>() && children.len() == 2;
-    if is_loop || is_broadcast || plan.is::<HashJoinExec>() {
+    if is_loop || is_broadcast || plan.is::<HashJoinExec>() || plan.is::<SpillingJoinExec>() {
         let what = if is_loop {
             "Materialize"
         } else if is_broadcast {

@@ -22,6 +22,7 @@ use datafusion::physical_plan::joins::utils::JoinFilter;
 use datafusion::physical_plan::joins::{HashJoinExec, NestedLoopJoinExec, NestedLoopJoinExecBuilder};
 use datafusion::physical_plan::{ExecutionPlan, execute_stream};
 use futures::StreamExt;
+use meridian_fragment::join::InMemoryJoin;
 use meridian_fragment::{ErrorDeferral, TreeWalk, counted, inherit_account, is_data_exception};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::errors::translate;
@@ -36,6 +37,7 @@ use crate::dense_keys::with_dense_keys;
 use crate::many_groups::with_many_groups;
 use crate::operators::facts_of;
 use crate::remote_scan::RemoteScanExec;
+use crate::spilling_join::SpillingJoinExec;
 use crate::yielding::YieldingExec;
 
 /// Stack size of a thread, the same as for the node's other threads. Plans are traversed recursively, and unused stack
@@ -126,6 +128,12 @@ fn with_stop(node: Arc<dyn ExecutionPlan>, cancel: &CancellationToken) -> Result
         let stopped =
             SortMergeJoinExec::try_new(left, right, on, filter, join.join_type(), options, join.null_equality())?;
         return Ok(Arc::new(stopped.with_projection(join.projection.clone())?));
+    }
+    if let Some(spilling) = node.downcast_ref::<SpillingJoinExec>()
+        && let (Some(filter), [left, right]) = (&spilling.join().filter, &node.children()[..])
+    {
+        let join = InMemoryJoin { filter: Some(stopped_by(filter, cancel)), ..spilling.join().clone() };
+        return Ok(Arc::new(SpillingJoinExec::try_new(join, Arc::clone(left), Arc::clone(right))?));
     }
     Ok(node)
 }

@@ -10,11 +10,11 @@ use meridian_fragment::join::{ExecPlanRef, InMemoryJoin};
 use meridian_fragment::{BroadcastHashJoinExec, SeriesJoinExec};
 
 use crate::side::JoinLeftInputExec;
+use crate::spilling_join::SpillingJoinExec;
 
 mod order;
 mod restrict;
 mod constants;
-mod sort_merge;
 mod stage;
 mod staged;
 
@@ -30,7 +30,17 @@ pub fn has_joins(plan: &ExecPlanRef) -> bool {
 
 /// For a join: where it runs, and why.
 #[must_use]
-pub(crate) fn placement_of(plan: &ExecPlanRef, is_on_shards: bool) -> Option<String> {
+pub(crate) fn placement_of(plan: &ExecPlanRef, is_on_shards: bool, is_in_stage: bool) -> Option<String> {
+    if plan.is::<SpillingJoinExec>() {
+        let placement = match is_in_stage {
+            true => "data nodes, since both sides are shuffled by their keys",
+            false => "access node, since data nodes cannot compute one of its sides",
+        };
+        return Some(placement.to_owned());
+    }
+    if plan.is::<BroadcastHashJoinExec>() && is_in_stage {
+        return Some("data nodes, since one side is small enough to be broadcast".to_owned());
+    }
     if plan.is::<SeriesJoinExec>() {
         return Some(match is_on_shards {
             true => "shards, since the partners of each row are in its slot".to_owned(),

@@ -1,5 +1,6 @@
 //! Which part of a plan runs where. A `table` is scanned by a `remote_scan` over the chunks that `prune` leaves, and
-//! `rules` move operators into its fragment. `explain` prints the result. This crate knows no SQL text.
+//! `rules` move operators into its fragment. Large parts of the rest become the stages of a `shuffle`. `explain` prints
+//! the result. This crate knows no SQL text.
 //!
 //! Modules in order; each uses only those above it.
 
@@ -20,6 +21,8 @@ pub mod latest_time;
 pub mod table;
 pub mod side;
 mod dense_keys;
+mod sort_merge;
+mod spilling_join;
 pub mod estimate;
 pub mod aggregates;
 pub mod rules;
@@ -27,6 +30,7 @@ pub mod look_up;
 pub mod rounds;
 mod many_groups;
 pub mod heavy;
+pub mod shuffle;
 mod timing;
 pub mod joins;
 pub mod explain;

@@ -31,6 +31,15 @@ pub struct ScanTarget {
 }
 
 impl ScanTarget {
+    pub(crate) fn new(
+        node: NodeId,
+        shard: ShardId,
+        entries: impl Iterator<Item = ((ChunkId, Epoch), (TableId, Slot))>,
+    ) -> Self {
+        let (chunks, cells) = entries.unzip();
+        Self { node, shard, chunks, cells }
+    }
+
     pub(crate) fn slots(&self) -> BTreeSet<Slot> {
         self.cells.iter().map(|(_, slot)| *slot).collect()
     }
@@ -42,7 +51,7 @@ impl ScanTarget {
         (!chunks.is_empty()).then_some(Self { node: self.node, shard: self.shard, chunks, cells })
     }
 
-    fn entries(&self) -> impl Iterator<Item = ((ChunkId, Epoch), (TableId, Slot))> {
+    pub(crate) fn entries(&self) -> impl Iterator<Item = ((ChunkId, Epoch), (TableId, Slot))> {
         self.chunks.iter().copied().zip(self.cells.iter().copied())
     }
 }

@@ -45,17 +45,25 @@ impl FragmentSource for QuerySource {
         traffic: Arc<PartitionTraffic>,
         context: Arc<TaskContext>,
     ) -> BoxStream<'static, Result<RecordBatch>> {
-        if let Some(first_view) = self.first_view.as_ref().filter(|first| !first.has_definitions_of(&self.view))
-            && let Err(rejection) =
-                leaves_of(fragment.plan()).into_iter().try_for_each(|leaf| self.check_leaf(leaf, first_view))
-        {
+        if let Err(rejection) = self.check(&fragment) {
             return stream::iter([Err(external(rejection))]).boxed();
         }
         self.source.run(target, fragment, schema, traffic, context, Some(Arc::clone(&self.view)))
     }
+
+    fn cluster_source(&self, fragment: &PlannedFragment) -> Option<&ClusterSource> {
+        self.check(fragment).is_ok().then_some(&self.source)
+    }
 }
 
 impl QuerySource {
+    fn check(&self, fragment: &PlannedFragment) -> Result<(), Rejection> {
+        let Some(first_view) = self.first_view.as_ref().filter(|first| !first.has_definitions_of(&self.view)) else {
+            return Ok(());
+        };
+        leaves_of(fragment.plan()).into_iter().try_for_each(|leaf| self.check_leaf(leaf, first_view))
+    }
+
     fn check_leaf(&self, leaf: &ChunkScanExec, first_view: &CatalogView) -> Result<(), Rejection> {
         let Some(table) = planned_table(leaf, &self.view) else { return Ok(()) };
         let read = leaf.projection().iter().filter_map(|position| table.schema.columns.get(*position));

@@ -5,21 +5,24 @@ use std::fmt;
 use std::sync::{Arc, OnceLock};
 
 use arrow::datatypes::SchemaRef;
+use bytes::Bytes;
 use datafusion::common::{Result, internal_err};
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::physical_plan::execution_plan::{Boundedness, EmissionType, SchedulingType};
 use datafusion::physical_plan::limit::LocalLimitExec;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::{DisplayAs, DisplayFormatType, ExecutionPlan, Partitioning, PlanProperties};
-use meridian_cluster::CatalogView;
+use meridian_cluster::{CatalogView, SendableFragment};
 use meridian_fragment::join::JoinExprRef;
 use meridian_fragment::{BroadcastHashJoinExec, TreeWalk};
 use meridian_fragment::{ChunkScanExec, operator_methods};
 use meridian_planner_base::errors::external;
+use meridian_proto::Rejection;
 use meridian_proto::catalog::Table;
+use tokio::task::JoinHandle;
 
 use crate::prune::{ScanTargets, bounds, prune};
-use crate::source::{FragmentSource, PartitionTraffic, PlannedFragment};
+use crate::source::{ClusterSource, FragmentSource, PartitionTraffic, PlannedFragment};
 use crate::statistics::{BackgroundAnalyze, ScanEstimate, StatisticsCache, TableStatistics};
 use crate::yielding::time_sliced;
 
@@ -143,11 +146,18 @@ impl RemoteScanExec {
         self.tables().filter_map(|(table, known)| Some((table, known.as_ref()?.statistics.of(table)?)))
     }
 
-    /// Asks for statistics of the table, which later statements will find.
-    pub(crate) fn request_analyze(&self) {
-        if let Some(selection) = &self.selection {
-            selection.statistics_collector.request(&self.table);
-        }
+    /// Asks for statistics of the table, which later statements will find. Returns the refresh, if one has begun.
+    pub(crate) fn request_analyze(&self) -> Option<JoinHandle<()>> {
+        self.selection.as_ref()?.statistics_collector.request(&self.table)
+    }
+
+    /// The source with which a data node can run this scan for the gateway.
+    pub(crate) fn cluster_source(&self) -> Option<&ClusterSource> {
+        self.source.cluster_source(&self.fragment)
+    }
+
+    pub(crate) fn encoded_fragment(&self) -> Result<Bytes, Rejection> {
+        self.fragment.encoded()
     }
 
     fn tables(&self) -> impl Iterator<Item = (&Arc<Table>, &Option<Arc<ChunkSelection>>)> {

@@ -13,10 +13,10 @@ pub mod first_rows;
 mod merge_sorted;
 pub mod push_down;
 mod hidden_order;
-mod needs;
-mod slot_keys;
+pub(crate) mod needs;
+pub(crate) mod slot_keys;
 pub mod series_joins;
-mod whole_slots;
+pub(crate) mod whole_slots;
 mod top_buckets;
 mod window_order;
 

@@ -19,6 +19,9 @@ use meridian_fragment::join::ExecPlanRef;
 use meridian_fragment::operator_methods;
 use meridian_proto::rows::batch_bytes;
 
+/// Limits of a broadcast side. Each shard builds a hash table of it, within its memory for scans.
+pub(crate) const BROADCAST_ROWS_MAX: usize = 100_000;
+pub(crate) const BROADCAST_BYTES_MAX: usize = 8 << 20;
 /// Bytes that a hash table needs for each row, beside the row itself.
 const ENTRY_BYTES: usize = 48;
 /// Bytes of a side up to which its strings surely fit the offsets of one batch.
@@ -34,6 +37,18 @@ pub struct JoinLeftInputExec {
     properties: Arc<PlanProperties>,
 }
 
+/// The size beyond which a side is no longer collected.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct SideLimits {
+    pub rows_max: usize,
+    /// The number of sides that share half of the statements' memory.
+    pub sharer_count: usize,
+}
+
+impl SideLimits {
+    pub const WHOLE: Self = Self { rows_max: usize::MAX, sharer_count: 1 };
+}
+
 #[derive(Clone)]
 enum Rows {
     /// The reservation keeps the room for the join's hash table until the join takes it.
@@ -45,10 +60,11 @@ enum Rows {
 }
 
 impl JoinLeftInputExec {
-    /// Runs a plan to its end, or until its rows and their hash table would take half of the statements' memory.
-    pub(crate) async fn run(plan: ExecPlanRef, context: &Arc<TaskContext>) -> Result<Self> {
+    /// Runs a plan to its end, or until its rows and their hash table would exceed the limits.
+    pub(crate) async fn run(plan: ExecPlanRef, limits: SideLimits, context: &Arc<TaskContext>) -> Result<Self> {
         let (schema, pool) = (plan.schema(), context.memory_pool());
-        let bytes_max = if let MemoryLimit::Finite(bytes) = pool.memory_limit() { bytes / 2 } else { usize::MAX };
+        let pool_bytes = if let MemoryLimit::Finite(bytes) = pool.memory_limit() { bytes } else { usize::MAX };
+        let bytes_max = pool_bytes / 2 / limits.sharer_count;
         let memory = MemoryConsumer::new("side of a join").register(pool);
         let mut input = execute_stream(Arc::clone(&plan), Arc::clone(context))?;
         let (mut batches, mut count, mut bytes) = (Vec::new(), 0, 0);
@@ -57,7 +73,8 @@ impl JoinLeftInputExec {
             batches.push(batch);
             // The rows are copied into one batch before they are hashed.
             let wanted = bytes + bytes.max(count * ENTRY_BYTES);
-            if wanted > bytes_max || bytes > BATCH_BYTES_MAX || memory.try_resize(wanted).is_err() {
+            let is_too_large = count > limits.rows_max || wanted > bytes_max || bytes > BATCH_BYTES_MAX;
+            if is_too_large || memory.try_resize(wanted).is_err() {
                 memory.resize(bytes);
                 let handed = stream::iter(batches).map(move |batch| {
                     memory.shrink(batch_bytes(&batch));

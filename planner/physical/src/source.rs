@@ -160,6 +160,11 @@ pub trait FragmentSource: fmt::Debug + Send + Sync {
         traffic: Arc<PartitionTraffic>,
         context: Arc<TaskContext>,
     ) -> BoxStream<'static, Result<RecordBatch>>;
+
+    /// The source with which a data node can run the fragment for the gateway; `None` if there is none.
+    fn cluster_source(&self, _fragment: &PlannedFragment) -> Option<&ClusterSource> {
+        None
+    }
 }
 
 /// The source of a catalog that only serves to analyse statements. It rejects every read.
@@ -261,6 +266,10 @@ impl FragmentSource for ClusterSource {
         context: Arc<TaskContext>,
     ) -> BoxStream<'static, Result<RecordBatch>> {
         self.run(target, fragment, schema, traffic, context, None)
+    }
+
+    fn cluster_source(&self, _fragment: &PlannedFragment) -> Option<&ClusterSource> {
+        Some(self)
     }
 }
 

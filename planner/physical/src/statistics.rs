@@ -22,6 +22,7 @@ use meridian_fragment::{TreeWalk, is_known_scalar};
 use meridian_proto::catalog::Table;
 use meridian_proto::rows::batch_bytes;
 use meridian_proto::{SchemaVersion, TableId};
+use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 /// Rows that are assumed where nothing is known.
@@ -72,8 +73,8 @@ pub struct StatisticsCache {
 
 /// Takes statistics for later statements, without delaying the present one.
 pub(crate) trait BackgroundAnalyze: fmt::Debug + Send + Sync {
-    /// Refreshes the statistics of a table if it is large.
-    fn request(&self, table: &Arc<Table>);
+    /// Refreshes the statistics of a table if it is large. Returns the task, unless a recent one suffices.
+    fn request(&self, table: &Arc<Table>) -> Option<JoinHandle<()>>;
 }
 
 pub(crate) struct StatisticsEntry {

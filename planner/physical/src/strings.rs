@@ -18,6 +18,7 @@ use meridian_proto::series::SeriesReason;
 use crate::joins::StagedExec;
 use crate::operators::{StringLength, facts_of};
 use crate::remote_scan::RemoteScanExec;
+use crate::shuffle::GatherExec;
 
 /// Number of rows in a batch of plans that store strings.
 pub const TEXT_BATCH_ROWS: usize = 1024;
@@ -31,6 +32,9 @@ const SHORT_ROWS_MAX: usize = 10_000;
 pub fn stored_strings(plan: &dyn ExecutionPlan) -> StringLength {
     if let Some(staged) = plan.downcast_ref::<StagedExec>() {
         return stored_strings(staged.plan().as_ref());
+    }
+    if let Some(gather) = plan.downcast_ref::<GatherExec>() {
+        return stored_strings(gather.replaced().as_ref());
     }
     // The gateway finishes the slots that do not fit a shard.
     if let Some(scan) = plan.downcast_ref::<RemoteScanExec>().filter(|scan| finishes_slots(scan.fragment())) {
@@ -73,6 +77,9 @@ fn is_text(data_type: &DataType) -> bool {
 
 /// Whether the plan reads strings of a hypertable other than the names of its series.
 fn reads_long_strings(plan: &dyn ExecutionPlan) -> bool {
+    if let Some(gather) = plan.downcast_ref::<GatherExec>() {
+        return reads_long_strings(gather.replaced().as_ref());
+    }
     match plan.downcast_ref::<RemoteScanExec>() {
         Some(scan) => has_long_strings(scan.table(), &scan.schema()),
         None => plan.children().into_iter().any(|child| reads_long_strings(child.as_ref())),

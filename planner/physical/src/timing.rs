@@ -10,6 +10,7 @@ use datafusion::physical_plan::metrics::{MetricValue, MetricsSet};
 use meridian_fragment::{OperatorTiming, measured};
 
 use crate::remote_scan::RemoteScanExec;
+use crate::shuffle::GatherExec;
 
 type Plan = Arc<dyn ExecutionPlan>;
 
@@ -46,6 +47,9 @@ pub(crate) fn timed(plan: &Plan) -> Result<Plan> {
     while let Some(operator) = rest.pop() {
         for shard in operator.downcast_ref().map_or(&[][..], RemoteScanExec::traffic) {
             shard.is_measured.store(true, Ordering::Relaxed);
+        }
+        if let Some(gather) = operator.downcast_ref::<GatherExec>() {
+            gather.measure();
         }
         rest.extend(operator.children());
     }

@@ -20,7 +20,7 @@ use meridian_planner_base::advisory::AdvisoryLocks;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::notifications::NotificationBroker;
 use meridian_planner_base::peers::GatewayPeers;
-use meridian_planner_base::role_memory::RolePool;
+use meridian_planner_base::role_memory::{OPERATOR_BYTES_MIN, RolePool};
 use meridian_planner_base::schedule::after_success;
 use meridian_planner_base::sequences::SequenceCache;
 use meridian_planner_base::supervision::InheritedAccounts;
@@ -31,6 +31,7 @@ use meridian_planner_logical::physical::MeridianQueryPlanner;
 use meridian_planner_logical::state::base_state;
 use meridian_planner_physical::heavy::HeavyThreads;
 use meridian_planner_physical::operators::StringLength;
+use meridian_planner_physical::shuffle::RoleLimit;
 use meridian_planner_physical::statistics::StatisticsCache;
 use meridian_planner_physical::strings::{TEXT_BATCH_ROWS, TURN_BYTES};
 use meridian_proto::sqlstate::INSUFFICIENT_RESOURCES;
@@ -45,14 +46,10 @@ use meridian_planner_generic::generic_scan::ORDER_JOINS;
 /// this.
 const CREATED_STRING_BYTES_MAX: usize = 128 << 20;
 
-/// Memory that every operator that can spill gets, whatever others use. It suffices for a few batches of 1024 rows of 2
-/// KB; a merge of spilled runs needs two for each run.
-const OPERATOR_BYTES_MIN: usize = 8 << 20;
-
 /// Number of operators that the error for exhausted memory names, beginning with the largest.
 const CONSUMERS_NAMED: NonZeroUsize = NonZeroUsize::new(5).unwrap();
 
-/// Limits for all statements of a gateway together.
+/// Limits for all statements of a node together.
 #[derive(Clone, Debug)]
 pub struct StatementResources {
     pub memory_bytes: usize,
@@ -62,6 +59,20 @@ pub struct StatementResources {
     /// Directory for spilled data; empty at the start.
     pub temporary_files: PathBuf,
     pub temporary_bytes_max: u64,
+}
+
+impl StatementResources {
+    /// The memory pool and the spill files of the node's statements.
+    pub fn runtime(&self) -> Result<Arc<RuntimeEnv>, SqlError> {
+        // Fails if another node of the process has set the same before.
+        let _ = set_join_set_tracer(&InheritedAccounts);
+
+        let pool = TrackConsumersPool::new(OperatorPool::new(self.memory_bytes, OPERATOR_BYTES_MIN), CONSUMERS_NAMED);
+        let files = DiskManagerBuilder::default()
+            .with_mode(DiskManagerMode::Directories(vec![self.temporary_files.clone()]))
+            .with_max_temp_directory_size(self.temporary_bytes_max);
+        Ok(RuntimeEnvBuilder::new().with_memory_pool(Arc::new(pool)).with_disk_manager_builder(files).build_arc()?)
+    }
 }
 
 /// State of an access node's gateway. Clones share all of it.
@@ -110,18 +121,8 @@ impl GatewayContext {
         locations: StoreLocations,
     ) -> Result<Arc<Self>, SqlError> {
         let memory_bytes = resources.memory_bytes;
-        let pool = TrackConsumersPool::new(OperatorPool::new(memory_bytes, OPERATOR_BYTES_MIN), CONSUMERS_NAMED);
-        let runtime = RuntimeEnvBuilder::new()
-            .with_memory_pool(Arc::new(pool))
-            .with_disk_manager_builder(
-                DiskManagerBuilder::default()
-                    .with_mode(DiskManagerMode::Directories(vec![resources.temporary_files.clone()]))
-                    .with_max_temp_directory_size(resources.temporary_bytes_max),
-            )
-            .build_arc()?;
+        let runtime = resources.runtime()?;
         set_bytes_max(string_bytes_max(memory_bytes));
-        // Fails if another gateway of the process has set the same before.
-        let _ = set_join_set_tracer(&InheritedAccounts);
         // Each partition of an operator has buffers of its own, so little memory also limits their number.
         let partitions = resources.threads.min((memory_bytes / TURN_BYTES).max(2));
         let base = base_state(Arc::clone(&runtime), Arc::new(MeridianQueryPlanner), Arc::new(ORDER_JOINS), partitions);
@@ -178,17 +179,18 @@ impl GatewayContext {
         let mut limited = self.limited.lock().unwrap_or_else(PoisonError::into_inner);
         limited.retain(|_, context| context.strong_count() > 0);
         let known = limited.entry((role.to_owned(), limit_kib)).or_default();
-        let context = known.upgrade().unwrap_or_else(|| Arc::new(self.within(limit_kib)));
+        let limit = RoleLimit { role: role.to_owned(), kib: limit_kib };
+        let context = known.upgrade().unwrap_or_else(|| Arc::new(self.within(limit)));
         *known = Arc::downgrade(&context);
         context
     }
 
-    fn within(&self, limit_kib: u64) -> Self {
-        let role = OperatorPool::new(usize::try_from(limit_kib << 10).unwrap_or(usize::MAX), OPERATOR_BYTES_MIN);
-        let memory_pool = Arc::new(RolePool { role, node: Arc::clone(&self.runtime.memory_pool) });
-        let runtime = Arc::new(RuntimeEnv { memory_pool, ..RuntimeEnv::clone(&self.runtime) });
+    fn within(&self, limit: RoleLimit) -> Self {
+        let runtime = RolePool::runtime_within(&self.runtime, limit.kib);
+        let limit = Arc::new(limit);
         let [tasks, text_tasks] = [&self.tasks, &self.text_tasks].map(|model| {
-            let tasks = TaskContext::from(self.base.as_ref()).with_session_config(model.session_config().clone());
+            let config = model.session_config().clone().with_extension(Arc::clone(&limit));
+            let tasks = TaskContext::from(self.base.as_ref()).with_session_config(config);
             Arc::new(tasks.with_runtime(Arc::clone(&runtime)))
         });
         Self { runtime, tasks, text_tasks, ..self.clone() }

@@ -38,6 +38,7 @@ use meridian_planner_physical::joins::{JoinStageOptions, prepare};
 use meridian_planner_physical::keyed::KeyedExec;
 use meridian_planner_physical::operators::StringLength;
 use meridian_planner_physical::query_source::QuerySource;
+use meridian_planner_physical::shuffle::await_statistics;
 use meridian_planner_physical::source::{ClusterSource, FragmentSource, NoSnapshotSource, ReadStamp};
 use meridian_planner_physical::table::analyze_tables;
 use meridian_planner_syntax::statement::{QueryStatement, Statement};
@@ -547,7 +548,9 @@ pub(crate) async fn uncut_plan_in(
     if has_join(plan)? {
         cancellable(cancel, analyze_tables(plan)).await?;
     }
-    cancellable(cancel, state.query_planner().create_physical_plan(plan, state)).await
+    let plan = cancellable(cancel, state.query_planner().create_physical_plan(plan, state)).await?;
+    await_statistics(&plan).await;
+    Ok(plan)
 }
 
 /// The types of a query's parameters and columns.

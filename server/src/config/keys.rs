@@ -112,19 +112,19 @@ pub const KEYS: &[ConfigKey] = &[
         name: "sql.memory",
         form: ConfigValueForm::Bytes,
         default: "0",
-        meaning: "memory for running statements of an access node; 0: a quarter of node.memory",
+        meaning: "memory for running statements, and on a data node for shuffles; 0: a quarter of node.memory, or an eighth on a data node",
     },
     ConfigKey {
         name: "sql.threads",
         form: ConfigValueForm::Count,
         default: "0",
-        meaning: "threads that compute one statement on an access node; 0: one for each core",
+        meaning: "threads that compute one statement on an access node, and all shuffles on a data node; 0: one for each core",
     },
     ConfigKey {
         name: "sql.temporary_files",
         form: ConfigValueForm::Bytes,
         default: "16GiB",
-        meaning: "disk space for the spill files of an access node; at most half of the space free at startup",
+        meaning: "disk space for the spill files of a node; at most half of the space free at startup",
     },
     ConfigKey {
         name: "sql.message_memory",

@@ -67,8 +67,10 @@ impl MemoryKeys {
     pub fn budgets(&self, has_access: bool, shard_count: usize) -> NodeBudgets {
         let limit = self.limit.bytes;
         let mut budgets = NodeBudgets { shard_count, ..NodeBudgets::default() };
+        // A data node needs this memory only for shuffles.
+        let statements = if has_access { limit / 4 } else { limit / 8 };
+        budgets.statements = if self.statements.bytes == 0 { statements } else { self.statements.bytes };
         if has_access {
-            budgets.statements = if self.statements.bytes == 0 { limit / 4 } else { self.statements.bytes };
             budgets.messages = self.messages.at_most(limit / 16);
             budgets.series_cache = limit / 32;
         }
@@ -217,15 +219,15 @@ mod tests {
             for limit in [2048 * MIB, 4096 * MIB, 65536 * MIB] {
                 let budgets = budgets(limit, &[], has_access, shard_count);
                 assert!(budgets.sum() <= limit / 4 * 3, "{limit}: {budgets:?}");
-                assert_eq!(budgets.statements, if has_access { limit / 4 } else { 0 });
+                assert_eq!(budgets.statements, if has_access { limit / 4 } else { limit / 8 });
             }
         }
         assert_eq!(budgets(64 * MIB, &[], true, 4).memtable, BUDGET_BYTES_MIN);
         let ample = budgets(65536 * MIB, &[], true, 4);
         assert_eq!((ample.memtable, ample.messages), (256 * MIB, 128 * MIB));
         assert!(ample.page_cache > 1024 * MIB, "{ample:?}");
-        let mixed = budgets(1024 * MIB, &[("data.memtable", "512MiB"), ("data.page_cache", "0")], false, 1);
-        assert_eq!((mixed.memtable, mixed.scans / MIB, mixed.page_cache), (512 * MIB, 42, 0));
+        let mixed = budgets(1024 * MIB, &[("data.memtable", "352MiB"), ("data.page_cache", "0")], false, 1);
+        assert_eq!((mixed.memtable, mixed.scans / MIB, mixed.page_cache), (352 * MIB, 42, 0));
         assert_eq!((ample.tombstones, mixed.tombstones), (2048 * MIB, 128 * MIB));
     }
 }

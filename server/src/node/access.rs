@@ -1,6 +1,5 @@
 //! The access role: a member of the meta group, and the gateway on top of it.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -77,8 +76,8 @@ impl AccessRole {
         cluster: Cluster,
         waiting_room: WaitingRoom,
         calls: mpsc::Receiver<TcpStream>,
-        (budgets, (temporary_files, temporary_space)): (NodeBudgets, (PathBuf, u64)),
-    ) -> Result<(), CommandFailure> {
+        (budgets, resources): (NodeBudgets, &StatementResources),
+    ) -> Result<Arc<GatewayContext>, CommandFailure> {
         let producer = loop {
             let response = cluster.meta.propose(MetaCommand::AllocateProducer, Instant::now() + PRODUCER_TIMEOUT).await;
             match response {
@@ -95,21 +94,14 @@ impl AccessRole {
         set_first_password(config, &cluster).await?;
         super::first_heartbeats::wait_for_data_nodes(&cluster.meta).await;
         let transactions = TransactionClient::new(cluster.clone(), producer);
-        let resources = StatementResources {
-            memory_bytes: budgets.statements,
-            threads: config.sql_threads,
-            data_directory: std::path::absolute(&config.data_dir).unwrap_or_else(|_| config.data_dir.clone()),
-            temporary_files,
-            temporary_bytes_max: config.temporary_bytes_max.min(temporary_space),
-        };
-        let context = GatewayContext::new(cluster, transactions, self.node, &resources, config.locations.clone())
+        let context = GatewayContext::new(cluster, transactions, self.node, resources, config.locations.clone())
             .map_err(|error| CommandFailure::failed(format!("could not start the gateway: {error}")))?;
         services.add(gateway::sessions::service(&context));
         let listener = waiting_room.close().await;
         let (listener, admission) =
             listener.map_err(|error| CommandFailure::failed(format!("could not listen for SQL: {error}")))?;
         let (message_bytes_max, connections_max) = (budgets.messages, config.connections_max);
-        let options = GatewayOptions::new(listener, context, admission);
+        let options = GatewayOptions::new(listener, Arc::clone(&context), admission);
         self.gateway = Some(gateway::start(
             GatewayOptions {
                 connections_max,
@@ -120,7 +112,7 @@ impl AccessRole {
             },
             calls,
         ));
-        Ok(())
+        Ok(context)
     }
 
     pub fn set_figures(&self, sources: &MetricSources) {

@@ -24,7 +24,9 @@ use std::time::Duration;
 
 use futures::future::OptionFuture;
 use meridian_cluster::{ChannelPool, Cluster, MetaClient};
+use meridian_planner::StatementResources;
 use meridian_planner::gateway::pg::{LoginChecks, WaitingRoom};
+use meridian_planner_physical::shuffle::stage_service;
 use serde_json::json;
 use tokio::sync::RwLock;
 
@@ -251,17 +253,39 @@ impl Node {
             self.health.watch_data(data.trouble());
             *self.data.write().await = Some(data);
         }
+
+        let resources = self.statement_resources()?;
+        let mut gateway = None;
         if let (Some(access), Some(waiting_room), Some(calls)) = (&mut self.access, waiting_room, calls) {
             self.health.set(ProcessPhase::Starting("SQL to open".to_owned()));
-            let resources = (self.budgets, self.directory.temporary_files()?);
-            access.open_sql(&self.config, &self.services, cluster, waiting_room, calls, resources).await?;
+            let limits = (self.budgets, &resources);
+            let opened = access.open_sql(&self.config, &self.services, cluster.clone(), waiting_room, calls, limits);
+            gateway = Some(opened.await?);
             access.set_figures(&self.sources);
         }
+        if self.config.role.has_data() {
+            // In a process with both roles, shuffles share the memory of its statements.
+            let runtime = gateway.map_or_else(|| resources.runtime(), |gateway| Ok(Arc::clone(&gateway.runtime)));
+            let runtime = runtime.map_err(|error| CommandFailure::failed(format!("could not start: {error}")))?;
+            self.services.add(stage_service(cluster, runtime, resources.threads));
+        }
+
         // A node that the cluster has rejected must not take that cluster's version.
         let directory = self.directory.path();
         tokio::spawn(cluster_version::follow(directory.to_owned(), cluster_version::check(directory)?, catalog));
         self.health.set(ProcessPhase::Serving);
         Ok(())
+    }
+
+    fn statement_resources(&self) -> Result<StatementResources, CommandFailure> {
+        let (temporary_files, temporary_space) = self.directory.temporary_files()?;
+        Ok(StatementResources {
+            memory_bytes: self.budgets.statements,
+            threads: self.config.sql_threads,
+            data_directory: std::path::absolute(&self.config.data_dir).unwrap_or_else(|_| self.config.data_dir.clone()),
+            temporary_files,
+            temporary_bytes_max: self.config.temporary_bytes_max.min(temporary_space),
+        })
     }
 
     /// Opens the SQL port before the gateway runs. Its clients get the same reason as a probe does.

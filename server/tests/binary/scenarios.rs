@@ -51,6 +51,16 @@ async fn three_nodes_with_compressed_chunks() {
 
 #[tokio::test]
 #[ignore = "second suite: a long run"]
+async fn three_nodes_that_shuffle_every_row() {
+    let mut cluster = ServerCluster::start_shuffling(&[]).await;
+    let differences = run_each(scenarios().into_iter(), cluster.access[0].sql_port(), false).await;
+    assert!(differences.is_empty(), "{}", differences.join("\n"));
+    cluster.assert_no_shuffle_failed();
+    cluster.assert_no_panic();
+}
+
+#[tokio::test]
+#[ignore = "second suite: a long run"]
 async fn writes_leave_the_same_rows_in_a_transaction_a_batch_and_a_routine() {
     let node = ServerNode::start();
     let mut differences = Vec::new();

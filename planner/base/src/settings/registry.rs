@@ -63,10 +63,12 @@ pub(super) static DEFINITIONS: &[SettingDefinition] = definitions! {
     "meridian.enable_leaves" = "on", SettingType::Bool, false,
         "Enables the scan strategies, scans of whole slots, as-of joins and the fast path by key.";
     "meridian.enable_plan_cache" = "on", SettingType::Bool, false, "Enables cached plans, which later statements reuse.";
+    "meridian.enable_shuffle" = "on", SettingType::Bool, false, "Enables large joins, groups, windows and sorts on all data nodes, which exchange their rows.";
     "meridian.enable_write_fast_paths" = "on", SettingType::Bool, false,
         "Enables the fast paths of writes. Without them, each write takes the general path, and leaves the same rows.";
     "meridian.time_zone_rules" = "", SettingType::Fixed, false, "Shows the release of the time zone rules of this access node.";
-    "meridian.role_memory" = "0", integer(0, INTEGER_MAX, SettingUnit::KiB), false, "Limits the memory of a role's statements on each access node; 0 for no limit of its own.";
+    "meridian.role_memory" = "0", integer(0, INTEGER_MAX, SettingUnit::KiB), false, "Limits the memory of a role's statements on each node; 0 for no limit of its own.";
+    "meridian.shuffle_threshold" = "100000", integer(0, INTEGER_MAX, SettingUnit::None), false, "Number of rows above which a join, group, window or sort is shuffled between the data nodes.";
     "meridian.show_table_options" = "on", SettingType::Bool, false, "Shows the definition of a hypertable in pg_class.reloptions, from which pg_dump writes it.";
     "password_encryption" = "scram-sha-256", SettingType::Enum(&["scram-sha-256", "md5"]), false,
         "How new passwords are hashed; md5 is rejected.";

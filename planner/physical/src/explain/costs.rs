@@ -13,6 +13,7 @@ use meridian_fragment::BroadcastHashJoinExec;
 
 use super::node::{CostEstimate, ExplainNode};
 use crate::remote_scan::RemoteScanExec;
+use crate::spilling_join::SpillingJoinExec;
 
 /// The costs of a row that is read, hashed or written, and of one comparison. PostgreSQL's defaults are the same.
 const ROW_COST: f64 = 0.01;
@@ -50,7 +51,9 @@ pub(super) fn estimate(plan: &Arc<dyn ExecutionPlan>, rows: f64, inputs: &[Expla
         _ if plan.is::<GlobalLimitExec>() || plan.is::<LocalLimitExec>() => {
             (startup, startup + (below - startup) * (rows / rows_in.max(1.0)).min(1.0))
         }
-        [kept, other] if plan.is::<HashJoinExec>() || plan.is::<BroadcastHashJoinExec>() => {
+        [kept, other]
+            if plan.is::<HashJoinExec>() || plan.is::<BroadcastHashJoinExec>() || plan.is::<SpillingJoinExec>() =>
+        {
             let built = kept.total_cost + kept.rows * ROW_COST;
             (built + other.startup_cost, built + other.total_cost + other.rows * OPERATOR_COST + rows * ROW_COST)
         }

@@ -29,6 +29,7 @@ use meridian_fragment::{PartnerChoice, SeriesJoinExec};
 use super::node::{ColumnLabel, ExplainNode};
 use super::sql::{ExprPrinter, name_of, shortened, sorted};
 use crate::operators::facts_of;
+use crate::spilling_join::SpillingJoinExec;
 
 type Plan = Arc<dyn ExecutionPlan>;
 type Expr = Arc<dyn PhysicalExpr>;
@@ -175,7 +176,9 @@ impl<'a> Join<'a> {
         if let Some(join) = plan.downcast_ref::<HashJoinExec>() {
             let (join_type, nulls, projection) = (*join.join_type(), join.null_equality(), join.projection.as_deref());
             Some(Self { node_type: "Hash Join", join_type, keys: join.on(), nulls, filter: join.filter(), projection })
-        } else if let Some(join) = plan.downcast_ref::<BroadcastHashJoinExec>().map(BroadcastHashJoinExec::join) {
+        } else if let Some(join) = (plan.downcast_ref().map(BroadcastHashJoinExec::join))
+            .or_else(|| plan.downcast_ref().map(SpillingJoinExec::join))
+        {
             let node_type = if join.on.is_empty() { cross.node_type } else { "Hash Join" };
             let (filter, projection) = (join.filter.as_ref(), join.projection.as_deref());
             Some(Self {

@@ -18,6 +18,7 @@ use super::sql::ExprPrinter;
 use crate::joins::StagedExec;
 use crate::operators::facts_of;
 use crate::remote_scan::RemoteScanExec;
+use crate::shuffle::{GatherExec, StageInputExec};
 use crate::side::JoinLeftInputExec;
 use crate::source::PartitionTraffic;
 use crate::timing::OperatorActuals;
@@ -43,6 +44,12 @@ pub(super) fn hidden_in(plan: &Plan) -> Vec<&Plan> {
         return staged
             .recording()
             .map_or(vec![staged.plan()], |recording| recording.folded.iter().chain([&recording.plan]).collect());
+    }
+    if let Some(gather) = plan.downcast_ref::<GatherExec>() {
+        return vec![gather.root()];
+    }
+    if let Some(input) = plan.downcast_ref::<StageInputExec>() {
+        return vec![&input.source];
     }
     let broadcast = plan.downcast_ref::<BroadcastHashJoinExec>().and_then(|join| join.side().plan.as_ref());
     broadcast.or_else(|| plan.downcast_ref::<JoinLeftInputExec>()?.plan()).into_iter().collect()

@@ -5,10 +5,11 @@
 //! | no rows | is dropped with its right side, unless that must be returned |
 //! | one row | becomes constants |
 //! | small | travels to the shards of the right side |
+//! | large, in a cluster | is shuffled, and so the side is not run to its end |
 //! | fits into memory | is a hash join at the gateway |
 //! | larger | is a merge of sorted sides, which spill |
 //!
-//! In all but the last case, the keys restrict the scans of the right side first.
+//! If the side has run to its end, its keys restrict the scans of the right side first.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -20,6 +21,7 @@ use datafusion::physical_plan::ExecutionPlanProperties;
 use datafusion::physical_plan::aggregates::{AggregateExec, AggregateMode, PhysicalGroupBy};
 use datafusion::physical_plan::coalesce_partitions::CoalescePartitionsExec;
 use datafusion::physical_plan::empty::EmptyExec;
+use datafusion::physical_plan::execution_plan::reset_plan_states;
 use datafusion::physical_plan::joins::{HashJoinExec, PartitionMode};
 use datafusion::physical_plan::limit::LocalLimitExec;
 use datafusion::physical_plan::materialized_cte::MaterializedCteExec;
@@ -27,7 +29,7 @@ use datafusion::physical_plan::repartition::RepartitionExec;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use meridian_fragment::join::{ExecPlanRef, InMemoryJoin, JoinExprRef, column, is_volatile};
-use meridian_fragment::{BroadcastHashJoinExec, BroadcastInput};
+use meridian_fragment::{BroadcastHashJoinExec, BroadcastInput, TreeWalk};
 use meridian_planner_base::settings::SessionSettings;
 use meridian_proto::rows::batch_bytes;
 use tokio_util::sync::CancellationToken;
@@ -35,7 +37,6 @@ use tokio_util::sync::CancellationToken;
 use super::constants::WithConstants;
 use super::restrict::to_ends;
 use super::restrict::{partners_max, to_keys};
-use super::sort_merge::{arranged_like, sort_merge};
 use super::{has_joins, over};
 use crate::estimate::CardinalityEstimator;
 use crate::heavy::stoppable;
@@ -44,12 +45,12 @@ use crate::rules::cte_inputs::for_buffer;
 use crate::rules::distribute;
 use crate::rules::push_down::{absorbed, push_down};
 use crate::rules::series_joins::as_series_join;
-use crate::side::JoinLeftInputExec;
+use crate::shuffle::{may_spread, pick_left_rows_max, shuffled, threshold_of};
+use crate::side::{BROADCAST_BYTES_MAX, BROADCAST_ROWS_MAX, JoinLeftInputExec, SideLimits};
+use crate::sort_merge::{arranged_like, sort_merge};
+use crate::spilling_join::SpillingJoinExec;
 use crate::timing::timed;
 
-/// Limits of a broadcast side. Each shard builds a hash table of it, within its memory for scans.
-const BROADCAST_ROWS_MAX: usize = 100_000;
-const BROADCAST_BYTES_MAX: usize = 8 << 20;
 /// Rows of a side that are broadcast whatever the other side has.
 const FEW_ROWS: usize = 1024;
 /// Most rows that the joins of a fragment make, or try, for one row of the table. More work than that is kept away from
@@ -59,6 +60,8 @@ const PARTNERS_MAX: usize = 256;
 const ONE_THREAD_ROWS_MAX: f64 = 10_000.0;
 /// Rows for each distinct key from which the keys of a subquery are made distinct before a semi or anti join.
 const REPEATS_MIN: f64 = 4.0;
+/// Factor by which the estimate of a computed side must exceed the limit for a shuffle, so that the side is not tried.
+const SURELY_LARGE_FACTOR: f64 = 8.0;
 
 #[derive(Clone, Debug)]
 pub struct JoinStageOptions {
@@ -66,6 +69,8 @@ pub struct JoinStageOptions {
     pub uses_scan_strategies: bool,
     /// `meridian.enable_join_pushdown`.
     pub pushes_joins: bool,
+    /// `meridian.shuffle_threshold`; `None` if nothing is shuffled.
+    pub shuffle_threshold: Option<usize>,
     pub cancel: CancellationToken,
 }
 
@@ -75,8 +80,18 @@ impl JoinStageOptions {
         Self {
             uses_scan_strategies: settings.is_on("meridian.enable_leaves"),
             pushes_joins: settings.is_on("meridian.enable_join_pushdown"),
+            shuffle_threshold: threshold_of(settings),
             cancel: cancel.clone(),
         }
+    }
+
+    /// Makes a plan ready to run whose fragments are complete, and whose joins have had their stages.
+    pub fn finish(&self, plan: ExecPlanRef) -> Result<ExecPlanRef> {
+        let plan = match self.shuffle_threshold {
+            Some(threshold) => shuffled(plan, threshold, self.pushes_joins, &self.cancel)?,
+            None => plan,
+        };
+        stoppable(plan, &self.cancel)
     }
 }
 
@@ -97,6 +112,12 @@ pub(super) struct JoinStager {
     pub folded: Mutex<Vec<ExecPlanRef>>,
 }
 
+enum LeftSide {
+    Ran(JoinLeftInputExec),
+    /// The plan of a side that is to be shuffled. Its own joins have had their stages.
+    Large(ExecPlanRef),
+}
+
 enum FoldedInput {
     Plan(ExecPlanRef),
     Constants(WithConstants),
@@ -105,15 +126,20 @@ enum FoldedInput {
 impl JoinStager {
     /// The plan that remains to be run, with its fragments.
     pub(super) fn finished(&self, plan: ExecPlanRef) -> BoxFuture<'_, Result<ExecPlanRef>> {
-        async move {
-            let plan = self.with_ctes(plan).await?;
-            let plan = self.folded(&plan).await?.like(&plan)?;
-            let plan = self.staged(plan).await?;
-            let plan = distribute(on_one_thread(&plan)?.unwrap_or(plan), self.options.uses_scan_strategies)?;
-            let plan = stoppable(plan, &self.options.cancel)?;
-            if self.purpose == JoinStageMode::Record { timed(&plan) } else { Ok(plan) }
-        }
-        .boxed()
+        async move { self.complete(self.run_stages(plan).await?) }.boxed()
+    }
+
+    /// The plan that remains once the left sides of its joins have run.
+    async fn run_stages(&self, plan: ExecPlanRef) -> Result<ExecPlanRef> {
+        let plan = self.with_ctes(plan).await?;
+        let plan = self.folded(&plan).await?.like(&plan)?;
+        self.staged(plan).await
+    }
+
+    fn complete(&self, plan: ExecPlanRef) -> Result<ExecPlanRef> {
+        let plan = distribute(on_one_thread(&plan)?.unwrap_or(plan), self.options.uses_scan_strategies)?;
+        let plan = self.options.finish(plan)?;
+        if self.purpose == JoinStageMode::Record { timed(&plan) } else { Ok(plan) }
     }
 
     /// Finishes the bodies of CTEs that are computed once. The first side that reads one runs it.
@@ -201,7 +227,15 @@ impl JoinStager {
         let (left, mut right) = (plan.children()[0], Arc::clone(plan.children()[1]));
         let may_push = self.options.pushes_joins;
         let distinct = if may_push && !is_partitioned { distinct_keys(&mut join, JoinSide::Left, left)? } else { None };
-        let side = self.run(distinct.as_ref().unwrap_or_else(|| without_exchanges(left))).await?;
+        let left_rows = distinct.as_ref().unwrap_or_else(|| without_exchanges(left));
+        let side = match self.run_unless_large(plan, &join, left_rows).await? {
+            LeftSide::Ran(side) => side,
+            LeftSide::Large(left) => {
+                let right = distinct_keys(&mut join, JoinSide::Right, &right)?.unwrap_or(right);
+                let right = Arc::clone(without_exchanges(&self.staged(right).await?));
+                return arranged_like(plan, Arc::new(SpillingJoinExec::try_new(join, left, right)?));
+            }
+        };
         let Some(rows) = side.whole().cloned() else {
             let (side, right) = (side.because("its sides do not fit into memory"), self.staged(right).await?);
             return match sort_merge(&join, &side, without_exchanges(&right))? {
@@ -248,10 +282,39 @@ impl JoinStager {
         if let Some(ran) = side.downcast_ref::<JoinLeftInputExec>() {
             return Ok(ran.clone());
         }
-        let plan = self.finished(Arc::clone(side)).await?;
+        self.collect(self.finished(Arc::clone(side)).await?, SideLimits::WHOLE).await
+    }
+
+    /// Runs the left side of a join, but gives it up if it has so many rows that both sides are better shuffled.
+    async fn run_unless_large(&self, plan: &ExecPlanRef, join: &InMemoryJoin, left: &ExecPlanRef) -> Result<LeftSide> {
+        let threshold = if self.options.pushes_joins { self.options.shuffle_threshold } else { None };
+        let Some(rows_max) = threshold.and_then(|threshold| pick_left_rows_max(plan, join, threshold)) else {
+            return self.run(left).await.map(LeftSide::Ran);
+        };
+
+        let left = self.run_stages(Arc::clone(left)).await?;
+        if !may_spread(&left) {
+            return self.collect(self.complete(left)?, SideLimits::WHOLE).await.map(LeftSide::Ran);
+        }
+
+        // The first rows of a scan cost little, and its estimate may be far off. Those of a computed side cost all.
+        let is_computed =
+            left.exists(|operator| Ok(operator.is::<AggregateExec>() || operator.children().len() > 1))?;
+        let excess = CardinalityEstimator::default().of(&left).rows / rows_max.max(1) as f64;
+        let is_described = self.purpose == JoinStageMode::Describe;
+        if is_described && excess > 1.0 || is_computed && excess > SURELY_LARGE_FACTOR {
+            return Ok(LeftSide::Large(left));
+        }
+
+        let attempt = self.complete(reset_plan_states(Arc::clone(&left))?)?;
+        let side = self.collect(attempt, SideLimits { rows_max, ..SideLimits::WHOLE }).await?;
+        Ok(if side.whole().is_some() { LeftSide::Ran(side) } else { LeftSide::Large(left) })
+    }
+
+    async fn collect(&self, plan: ExecPlanRef, limits: SideLimits) -> Result<JoinLeftInputExec> {
         match self.purpose {
-            JoinStageMode::Run => Ok(JoinLeftInputExec::run(plan, &self.context).await?.without_plan()),
-            JoinStageMode::Record => JoinLeftInputExec::run(plan, &self.context).await,
+            JoinStageMode::Run => Ok(JoinLeftInputExec::run(plan, limits, &self.context).await?.without_plan()),
+            JoinStageMode::Record => JoinLeftInputExec::run(plan, limits, &self.context).await,
             JoinStageMode::Describe => Ok(JoinLeftInputExec::not_run(plan, &self.context)),
         }
     }

@@ -19,7 +19,6 @@ use meridian_planner_base::errors::external;
 
 use super::has_joins;
 use super::stage::{JoinStageMode, JoinStageOptions, JoinStager};
-use crate::heavy::stoppable;
 use crate::rules::distribute;
 use crate::timing::timed;
 
@@ -45,7 +44,7 @@ pub(crate) struct RecordedPlan {
 /// Makes a plan of DataFusion ready to run.
 pub fn prepare(plan: ExecPlanRef, options: JoinStageOptions) -> Result<ExecPlanRef> {
     if !has_joins(&plan) {
-        return stoppable(distribute(plan, options.uses_scan_strategies)?, &options.cancel);
+        return options.finish(distribute(plan, options.uses_scan_strategies)?);
     }
     let properties = PlanProperties::new(
         EquivalenceProperties::new(plan.schema()),

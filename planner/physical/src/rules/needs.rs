@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use arrow::datatypes::FieldRef;
 use datafusion::common::Result;
+use datafusion::physical_expr::aggregate::AggregateFunctionExpr;
 use datafusion::physical_expr::expressions::UnKnownColumn;
 use datafusion::physical_expr::{LexOrdering, PhysicalExpr};
 use datafusion::physical_plan::aggregates::{AggregateExec, AggregateMode, GroupClusteringMode};
@@ -18,25 +19,25 @@ use meridian_fragment::TreeWalk;
 type Plan = Arc<dyn ExecutionPlan>;
 
 #[derive(Clone, Copy)]
-pub(super) struct InputRequirements {
+pub(crate) struct InputRequirements {
     /// Whether an operator may rely on the order of the rows.
     pub order: bool,
     /// Whether an operator may rely on the number of partitions, and on the keys that each has.
-    partitions: bool,
+    pub partitions: bool,
     /// Whether a limit may end the statement after the first rows.
     pub first_rows: bool,
 }
 
 impl InputRequirements {
     /// The needs of unknown operators.
-    pub(super) const ALL: Self = Self { order: true, partitions: true, first_rows: false };
+    pub(crate) const ALL: Self = Self { order: true, partitions: true, first_rows: false };
 
-    pub(super) fn of_result(plan: &Plan) -> Self {
+    pub(crate) fn of_result(plan: &Plan) -> Self {
         Self { order: true, partitions: plan.output_partitioning().partition_count() == 1, first_rows: false }
     }
 
     /// The needs of the inputs of an operator that has these.
-    pub(super) fn below(self, plan: &Plan) -> Self {
+    pub(crate) fn below(self, plan: &Plan) -> Self {
         if let Some(sort) = plan.downcast_ref::<SortExec>() {
             return Self {
                 order: false,
@@ -55,7 +56,7 @@ impl InputRequirements {
         let (order, partitions) = match plan.name() {
             "ProjectionExec" | "FilterExec" | "CooperativeExec" | "LocalLimitExec" => (self.order, self.partitions),
             "RepartitionExec" => (self.order, false),
-            "CoalescePartitionsExec" => (false, false),
+            "CoalescePartitionsExec" | "SpillingJoinExec" => (false, false),
             "SortPreservingMergeExec" => (true, false),
             "HashJoinExec" => (self.order, true),
             _ => (true, true),
@@ -65,12 +66,12 @@ impl InputRequirements {
     }
 
     /// The order of `plan`, if it is needed.
-    pub(super) fn order_of(self, plan: &Plan) -> Option<&LexOrdering> {
+    pub(crate) fn order_of(self, plan: &Plan) -> Option<&LexOrdering> {
         plan.output_ordering().filter(|_| self.order)
     }
 
     /// `new`, with the order and the partitions of `old` as far as they are needed.
-    pub(super) fn restore(self, old: &Plan, mut new: Plan) -> Result<Plan> {
+    pub(crate) fn restore(self, old: &Plan, mut new: Plan) -> Result<Plan> {
         let (order, partitions) = (self.order_of(old), old.output_partitioning());
         let (count, new_count) = (partitions.partition_count(), new.output_partitioning().partition_count());
         let spread = match partitions {
@@ -99,13 +100,15 @@ impl InputRequirements {
 }
 
 /// Whether no function of an aggregate shows the order of its rows, as a list of their values would.
-pub(super) fn ignores_order(aggregate: &AggregateExec) -> bool {
-    aggregate.aggr_expr().iter().all(|function| {
-        let is_of_numbers = |states: Vec<FieldRef>| states.iter().all(|state| state.data_type().is_numeric());
-        function.order_bys().is_empty()
-            && (matches!(function.fun().name(), "count" | "sum" | "avg" | "min" | "max")
-                || function.state_fields().is_ok_and(is_of_numbers))
-    })
+pub(crate) fn ignores_order(aggregate: &AggregateExec) -> bool {
+    !aggregate.aggr_expr().iter().any(|function| shows_order(function))
+}
+
+pub(crate) fn shows_order(function: &AggregateFunctionExpr) -> bool {
+    let is_of_numbers = |states: Vec<FieldRef>| states.iter().all(|state| state.data_type().is_numeric());
+    let is_unordered = matches!(function.fun().name(), "count" | "sum" | "avg" | "min" | "max")
+        || function.state_fields().is_ok_and(is_of_numbers);
+    !function.order_bys().is_empty() || !is_unordered
 }
 
 /// Whether a key of partitions can be computed. A projection may have dropped its column.

@@ -23,7 +23,7 @@ use crate::remote_scan::RemoteScanExec;
 const FILTER_BATCH_ROWS: usize = 1024;
 /// Maximum number of rows of a top-N on a shard. A shard sorts in memory without spilling, and needs up to twenty
 /// batches more than it keeps. With rows of 2 KB, 50,000 of them did not fit. Longer ones are sorted at the gateway.
-pub(super) const TOP_ROWS_MAX: usize = 10_000;
+pub(crate) const TOP_ROWS_MAX: usize = 10_000;
 
 pub(crate) fn push_down(plan: Arc<dyn ExecutionPlan>) -> Result<Arc<dyn ExecutionPlan>> {
     pushed(plan).data()

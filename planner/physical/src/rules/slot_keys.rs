@@ -31,7 +31,7 @@ pub(super) fn space_of(table: &Table) -> &[SpaceDimension] {
 }
 
 /// Whether rows of a fragment of `scan` that agree in these expressions are in one slot.
-pub(super) fn has_space_keys(scan: &RemoteScanExec, fragment: &Plan, keys: &[Expression]) -> bool {
+pub(crate) fn has_space_keys(scan: &RemoteScanExec, fragment: &Plan, keys: &[Expression]) -> bool {
     let found: Vec<_> = keys.iter().filter_map(|key| find_dimension(scan, fragment, key, place_of_key)).collect();
     (0..space_of(scan.table()).len()).all(|dimension| found.contains(&dimension))
 }

@@ -247,7 +247,7 @@ impl SlotFragment<'_> {
     }
 }
 
-fn window_functions(plan: &Plan) -> Option<&[Arc<dyn WindowExpr>]> {
+pub(crate) fn window_functions(plan: &Plan) -> Option<&[Arc<dyn WindowExpr>]> {
     let bounded = plan.downcast_ref::<BoundedWindowAggExec>().map(BoundedWindowAggExec::window_expr);
     bounded.or_else(|| plan.downcast_ref::<WindowAggExec>().map(WindowAggExec::window_expr))
 }

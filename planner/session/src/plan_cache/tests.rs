@@ -114,6 +114,7 @@ fn staged(bench: &QueryHarness, plan: Arc<dyn ExecutionPlan>) -> Arc<dyn Executi
     let options = JoinStageOptions {
         uses_scan_strategies: bench.catalog.uses_scan_strategies,
         pushes_joins: true,
+        shuffle_threshold: None,
         cancel: CancellationToken::new(),
     };
     if has_joins(&plan) { prepare(plan, options).unwrap() } else { plan }

@@ -10,7 +10,6 @@ use meridian_planner_base::outcome::OutputColumn;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_generic::key::key_of_values;
 use meridian_planner_generic::template::NewTemplate;
-use meridian_planner_physical::heavy::stoppable;
 use meridian_planner_physical::joins::{JoinStageOptions, has_joins, prepare};
 use meridian_planner_syntax::cacheable::CacheableStatement;
 use meridian_planner_syntax::statement::QueryStatement;
@@ -171,9 +170,9 @@ fn make_ready(
     request: &PlanRequest<'_>,
     cancel: &CancellationToken,
 ) -> Result<Arc<dyn ExecutionPlan>, SqlError> {
-    if !has_joins(&plan) {
-        return Ok(stoppable(plan, cancel)?);
-    }
     let options = JoinStageOptions::new(&request.environment.settings(), cancel);
+    if !has_joins(&plan) {
+        return Ok(options.finish(plan)?);
+    }
     Ok(prepare(plan, options)?)
 }

@@ -54,12 +54,9 @@ impl SubplanRunner for SessionHost {
         plan: &'a LogicalPlan,
         environment: &'a StatementEnvironment,
     ) -> BoxFuture<'a, Result<RowStream, SqlError>> {
-        let is_on = |name| environment.settings().is_on(name);
-        let options = JoinStageOptions {
-            uses_scan_strategies: is_on("meridian.enable_leaves"),
-            pushes_joins: is_on("meridian.enable_join_pushdown"),
-            cancel: self.caller().cancel.clone(),
-        };
+        let options = JoinStageOptions::new(&environment.settings(), &self.caller().cancel);
+        // A subplan may run once for each outer row, and each run would pay the fixed cost of a shuffle.
+        let options = JoinStageOptions { shuffle_threshold: None, ..options };
         let mut state = self.base_state().clone();
         // An exchange would move nested subplans to further threads.
         state.config_mut().options_mut().execution.target_partitions = 1;

@@ -37,6 +37,24 @@ impl ServerCluster {
         cluster
     }
 
+    /// One access node and three data nodes that shuffle whatever they can, with little memory for it.
+    pub async fn start_shuffling(flags: &[&str]) -> Self {
+        let mut cluster = Self::start_with(1, 0, flags);
+        for name in ["dn1", "dn2", "dn3"] {
+            cluster.add_data_with_shards(name, 2, &[flags, &["--sql-memory", "32MiB"]].concat());
+        }
+        cluster.wait_ready();
+        cluster.connect().await.run("ALTER DATABASE meridian SET meridian.shuffle_threshold = 1").await;
+        cluster
+    }
+
+    /// The access node hides a fault of a shuffle by running the work itself, and only its log tells.
+    pub fn assert_no_shuffle_failed(&self) {
+        let log = self.access[0].log();
+        let failures: Vec<_> = log.lines().filter(|line| line.contains("a shuffle has failed")).collect();
+        assert!(failures.is_empty(), "{}", failures.join("\n"));
+    }
+
     /// Starts an access node; the first one waits for `cluster init`.
     pub fn add_access(&mut self, name: &str, flags: &[&str]) {
         let join = self.access.first().map(ServerNode::cluster_address).into_iter().collect();

@@ -27,15 +27,25 @@ pub struct TrialLayout {
     pub name: &'static str,
     is_cluster: bool,
     is_compressed: bool,
+    is_shuffled: bool,
     pub is_moving: bool,
 }
 
-pub const LAYOUTS: [TrialLayout; 5] = [
-    TrialLayout { name: "one node, fresh", is_cluster: false, is_compressed: false, is_moving: false },
-    TrialLayout { name: "one node, compressed", is_cluster: false, is_compressed: true, is_moving: false },
-    TrialLayout { name: "three nodes, fresh", is_cluster: true, is_compressed: false, is_moving: false },
-    TrialLayout { name: "three nodes, compressed", is_cluster: true, is_compressed: true, is_moving: false },
-    TrialLayout { name: "three nodes, moving", is_cluster: true, is_compressed: true, is_moving: true },
+const FRESH: TrialLayout = TrialLayout {
+    name: "one node, fresh",
+    is_cluster: false,
+    is_compressed: false,
+    is_shuffled: false,
+    is_moving: false,
+};
+
+pub const LAYOUTS: [TrialLayout; 6] = [
+    FRESH,
+    TrialLayout { name: "one node, compressed", is_compressed: true, ..FRESH },
+    TrialLayout { name: "three nodes, fresh", is_cluster: true, ..FRESH },
+    TrialLayout { name: "three nodes, compressed", is_cluster: true, is_compressed: true, ..FRESH },
+    TrialLayout { name: "three nodes, shuffled", is_cluster: true, is_shuffled: true, ..FRESH },
+    TrialLayout { name: "three nodes, moving", is_cluster: true, is_compressed: true, is_moving: true, ..FRESH },
 ];
 
 enum Nodes {
@@ -94,7 +104,9 @@ impl ServerPair {
             template.run(&format!("CREATE DATABASE layout{number} TEMPLATE postgres")).await;
             let theirs = SqlClient::connect_to(postgres.port(), &format!("layout{number}")).await;
             theirs.run(&format!("SET timezone = 'UTC'; SET jit = off; SET statement_timeout = '{PATIENCE}'")).await;
-            let mut nodes = if layout.is_cluster {
+            let mut nodes = if layout.is_shuffled {
+                Nodes::Three(ServerCluster::start_shuffling(&[]).await)
+            } else if layout.is_cluster {
                 Nodes::Three(ServerCluster::start(1, 3))
             } else {
                 Nodes::One(Box::new(ServerNode::start()))
@@ -187,6 +199,9 @@ impl ServerPair {
 
     pub fn assert_no_panic(&mut self) {
         self.nodes.all().into_iter().for_each(|node| node.assert_no_panic());
+        if let (Nodes::Three(cluster), true) = (&self.nodes, self.layout.is_shuffled) {
+            cluster.assert_no_shuffle_failed();
+        }
     }
 }
 

@@ -14,16 +14,24 @@ use datafusion::physical_plan::{ExecutionPlanProperties, Partitioning};
 use meridian_fragment::join::{ExecPlanRef, InMemoryJoin, JoinExprRef};
 
 /// The join in one partition; `None` if it has no keys to sort by, or is NOT IN.
-pub(super) fn sort_merge(join: &InMemoryJoin, left: &ExecPlanRef, right: &ExecPlanRef) -> Result<Option<ExecPlanRef>> {
+pub(crate) fn sort_merge(join: &InMemoryJoin, left: &ExecPlanRef, right: &ExecPlanRef) -> Result<Option<ExecPlanRef>> {
+    sorted_sides(join, left, right).map(|[left, right]| merge_join(join, left, right)).transpose()
+}
+
+pub(crate) fn sorted_sides(join: &InMemoryJoin, left: &ExecPlanRef, right: &ExecPlanRef) -> Option<[ExecPlanRef; 2]> {
+    if join.null_aware_keys.is_some() {
+        return None;
+    }
     let (left_keys, right_keys): (Vec<_>, Vec<_>) = join.on.iter().cloned().unzip();
-    let (Some(left), Some(right), None) = (sorted(left, left_keys), sorted(right, right_keys), join.null_aware_keys)
-    else {
-        return Ok(None);
-    };
+    Some([sorted(left, left_keys)?, sorted(right, right_keys)?])
+}
+
+/// The join of the rows of [`sorted_sides`].
+pub(crate) fn merge_join(join: &InMemoryJoin, left: ExecPlanRef, right: ExecPlanRef) -> Result<ExecPlanRef> {
     let (on, options) = (join.on.clone(), vec![SortOptions::default(); join.on.len()]);
     let merged =
         SortMergeJoinExec::try_new(left, right, on, join.filter.clone(), join.kind, options, join.null_equality())?;
-    Ok(Some(Arc::new(merged.with_projection(join.projection.clone())?)))
+    Ok(Arc::new(merged.with_projection(join.projection.clone())?))
 }
 
 fn sorted(plan: &ExecPlanRef, keys: Vec<JoinExprRef>) -> Option<ExecPlanRef> {
@@ -32,7 +40,7 @@ fn sorted(plan: &ExecPlanRef, keys: Vec<JoinExprRef>) -> Option<ExecPlanRef> {
 }
 
 /// The rows of `plan` in the partitions and the order of `model`, on which the operators above may rely.
-pub(super) fn arranged_like(model: &ExecPlanRef, mut plan: ExecPlanRef) -> Result<ExecPlanRef> {
+pub(crate) fn arranged_like(model: &ExecPlanRef, mut plan: ExecPlanRef) -> Result<ExecPlanRef> {
     if let hashed @ Partitioning::Hash(keys, _) = model.output_partitioning()
         && !keys.iter().any(|key| key.is::<UnKnownColumn>())
     {
