@@ -21,6 +21,7 @@ use datafusion::physical_plan::aggregates::{AggregateExec, AggregateMode};
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::{DisplayAs, DisplayFormatType, ExecutionPlan, PlanProperties, ReplaceChildrenOptions};
 use futures::{StreamExt, TryStreamExt, stream};
+use meridian_hyperfunctions::steps::Grain;
 use meridian_proto::labels::LabelMatcher;
 
 use crate::bound::{self, ScanBound, exact_bound_of};
@@ -30,8 +31,9 @@ use crate::metadata::properties_over;
 use crate::operator_methods;
 use crate::pipeline::execute_input;
 use crate::scan_strategy::{BucketLimit, BucketMeasure, BucketQuery, ScanStrategy, TimeGrid};
+use crate::spans::grain_of;
 use crate::states::state_column;
-use crate::trace::{DerivedColumn, ScanTrace, TracedPredicate, columns_of, derived, trace, with_leaf};
+use crate::trace::{ScanTrace, TracedPredicate, columns_of, of_one_column, trace, with_leaf};
 use crate::walk::TreeWalk;
 
 /// One column of the partial aggregate's output.
@@ -42,6 +44,8 @@ enum StateColumn {
     Bucket,
     /// An expression of the bucket's start, such as its month. Several buckets may have the same value.
     OfBucket(Arc<dyn PhysicalExpr>, DataType),
+    /// The flag of `first_value` that a group has a row.
+    HasValue,
     /// A measure, by its position in the list.
     Measure(usize),
     /// The number of values in an average. NULL instead of 0, since the final aggregate then returns NULL.
@@ -82,6 +86,10 @@ impl KeyPredicate {
 struct BucketRequest<'a> {
     buckets: BucketQuery,
     columns: Vec<StateColumn>,
+    /// The spans in which none of the expressions of the time changes.
+    grain: Option<Grain>,
+    /// The positions in `columns` of the expressions that are the starts of spans, with the width of these.
+    starts: Vec<(usize, i64)>,
     bounds: Vec<ScanBound>,
     /// Predicates that cannot be expressed as bounds.
     others: Vec<TracedPredicate<'a>>,
@@ -120,21 +128,31 @@ fn question_of<'a>(node: &AggregateExec, trace: &ScanTrace<'a>, time: Option<usi
             key: Vec::new(),
             time: time.unwrap_or(usize::MAX),
             grid: None,
+            times: (i64::MIN, i64::MAX),
             measures: Vec::new(),
             top: None,
         },
         columns: Vec::new(),
+        grain: None,
+        starts: Vec::new(),
         bounds: Vec::new(),
         others: Vec::new(),
     };
-    let exact = trace.predicates.iter().filter_map(|(predicate, columns)| exact_bound_of(predicate, columns));
-    let bounds = bound::intersect(trace.leaf.bounds(), exact.filter(|bound| trace.leaf.fits(bound)).collect());
     for (expr, _) in group.expr() {
-        question.add_group(derived(expr, node.input())?, &bounds)?;
+        question.add_group(expr, node.input(), trace)?;
     }
     for function in node.aggr_expr() {
-        question.add_function(function, trace)?;
+        match any_value_of(function) {
+            Some(expr) => {
+                let (column, expr) = of_one_column(&expr, node.input())?;
+                question.add_of_time(column, expr, trace)?;
+                question.columns.push(StateColumn::HasValue);
+            }
+            None => question.add_function(function, trace)?,
+        }
     }
+    question.set_grid();
+
     let time = question.buckets.time;
     let field = trace.leaf.table_schema().fields().get(time)?;
     if field.is_nullable() || (question.buckets.grid.is_some() && !has_grid(field.data_type())) {
@@ -153,28 +171,50 @@ fn question_of<'a>(node: &AggregateExec, trace: &ScanTrace<'a>, time: Option<usi
 }
 
 impl BucketRequest<'_> {
-    fn add_group(&mut self, group: DerivedColumn, bounds: &[ScanBound]) -> Option<()> {
-        let DerivedColumn { column, expr, steps, has_only_steps } = group;
-        if expr.is::<Column>() {
-            let known = self.buckets.key.iter().position(|known| *known == column);
-            self.columns.push(StateColumn::Key(known.unwrap_or(self.buckets.key.len())));
-            self.buckets.key.extend(known.is_none().then_some(column));
-            return Some(());
+    fn add_group(
+        &mut self,
+        expr: &Arc<dyn PhysicalExpr>,
+        input: &Arc<dyn ExecutionPlan>,
+        trace: &ScanTrace<'_>,
+    ) -> Option<()> {
+        let (column, expr) = of_one_column(expr, input)?;
+        if !expr.is::<Column>() {
+            return self.add_of_time(column, expr, trace);
         }
-        let earliest = bounds.iter().find(|bound| bound.column == column).and_then(|bound| bound.min.as_ref());
-        let steps = steps?;
-        let grain = steps.grain(earliest)?;
-        let grid = TimeGrid { width: grain.width, origin: grain.origin };
-        let is_time = self.buckets.time == usize::MAX || self.buckets.time == column;
-        if !is_time || self.buckets.grid.is_some_and(|known| known != grid) {
+
+        let known = self.buckets.key.iter().position(|known| *known == column);
+        self.columns.push(StateColumn::Key(known.unwrap_or(self.buckets.key.len())));
+        self.buckets.key.extend(known.is_none().then_some(column));
+        Some(())
+    }
+
+    /// Adds an expression of the time column, and makes the buckets so short that it has one value in each.
+    fn add_of_time(&mut self, column: usize, expr: Arc<dyn PhysicalExpr>, trace: &ScanTrace<'_>) -> Option<()> {
+        if self.buckets.time != usize::MAX && self.buckets.time != column {
             return None;
         }
-        (self.buckets.time, self.buckets.grid) = (column, Some(grid));
-        self.columns.push(match grain.is_start && has_only_steps {
-            true => StateColumn::Bucket,
-            false => StateColumn::OfBucket(expr, steps.column_type().clone()),
-        });
+        self.buckets.time = column;
+
+        let column_type = trace.leaf.table_schema().field(column).data_type();
+        let grain = grain_of(&expr, column_type)?;
+        self.grain = Some(self.grain.map_or(Some(grain), |known| known.intersect(grain))?);
+        if grain.is_start {
+            self.starts.push((self.columns.len(), grain.width));
+        }
+        self.columns.push(StateColumn::OfBucket(expr, column_type.clone()));
         Some(())
+    }
+
+    fn set_grid(&mut self) {
+        let Some(grain) = self.grain else { return };
+        self.buckets.grid = Some(TimeGrid { width: grain.width, origin: grain.origin });
+        self.buckets.times = grain.times;
+
+        for (position, width) in &self.starts {
+            if *width == grain.width {
+                self.columns[*position] = StateColumn::Bucket;
+            }
+        }
     }
 
     fn add_function(&mut self, function: &AggregateFunctionExpr, trace: &ScanTrace<'_>) -> Option<()> {
@@ -190,6 +230,15 @@ impl BucketRequest<'_> {
         }
         Some(())
     }
+}
+
+/// The argument of an aggregate that takes the value of any row. A group of numerics keeps its key's scale that way.
+fn any_value_of(function: &AggregateFunctionExpr) -> Option<Arc<dyn PhysicalExpr>> {
+    let takes_any_row = function.fun().name() == "first_value" && function.order_bys().is_empty();
+    if !takes_any_row || function.ignore_nulls() || function.state_fields().ok()?.len() != 2 {
+        return None;
+    }
+    function.expressions().pop()
 }
 
 /// The measures that make up the state of an aggregate function.
@@ -414,6 +463,10 @@ fn states(source: &dyn ChunkSource, columns: &[StateColumn], schema: &SchemaRef)
     let mut arrays = Vec::with_capacity(columns.len());
     for (column, field) in columns.iter().zip(schema.fields()) {
         let array = match column {
+            StateColumn::HasValue => {
+                arrays.push(Arc::new(BooleanArray::new(BooleanBuffer::new_set(rows), None)) as ArrayRef);
+                continue;
+            }
             StateColumn::Key(at) => states.keys.get(*at),
             StateColumn::Bucket | StateColumn::OfBucket(..) => Some(&states.buckets),
             StateColumn::Measure(at) | StateColumn::AverageCount(at) => states.measures.get(*at),

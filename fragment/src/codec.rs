@@ -227,6 +227,10 @@ struct LeafBuckets {
     top: u64,
     #[prost(bool, tag = "7")]
     newest: bool,
+    #[prost(sint64, tag = "8")]
+    time_min: i64,
+    #[prost(sint64, tag = "9")]
+    time_max: i64,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -356,6 +360,8 @@ impl TryFrom<&BucketQuery> for LeafBuckets {
             time: narrow(buckets.time)?,
             width: buckets.grid.map_or(0, |grid| grid.width),
             origin: buckets.grid.map_or(0, |grid| grid.origin),
+            time_min: buckets.times.0,
+            time_max: buckets.times.1,
             measures: buckets.measures.iter().map(LeafFact::try_from).collect::<Result<_>>()?,
             top: buckets.top.map_or(0, |top| top.count as u64),
             newest: buckets.top.is_some_and(|top| top.newest),
@@ -372,6 +378,7 @@ impl TryFrom<&LeafBuckets> for BucketQuery {
             key: buckets.key.iter().map(|column| *column as usize).collect(),
             time: buckets.time as usize,
             grid: (buckets.width != 0).then_some(TimeGrid { width: buckets.width, origin: buckets.origin }),
+            times: (buckets.time_min, buckets.time_max),
             measures: buckets
                 .measures
                 .iter()

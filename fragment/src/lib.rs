@@ -20,6 +20,7 @@ mod once;
 pub mod join;
 mod memory_pool;
 mod states;
+mod spans;
 mod pipeline;
 mod bare;
 mod metadata;

@@ -5,6 +5,7 @@
 mod frame;
 mod integers;
 mod like;
+mod by_span;
 mod expression;
 mod conjunction;
 mod numbering;

@@ -17,6 +17,9 @@ use crate::leaf::ChunkScanExec;
 use crate::timed::in_place_of;
 use crate::walk::TreeWalk;
 
+/// Size of an expression with its computed columns written out. Each projection could double it.
+const INLINED_NODES_MAX: usize = 512;
+
 /// The path from an operator down to the leaf. Its operators only select rows by predicates, and neither create nor
 /// drop others.
 pub(crate) struct ScanTrace<'a> {
@@ -106,11 +109,71 @@ fn derived_column(index: usize, input: &Arc<dyn ExecutionPlan>) -> Option<Derive
         return derived(&projection.expr().get(index)?.expr, projection.input());
     }
     let filter = input.downcast_ref::<FilterExec>()?;
-    let index = match filter.projection() {
-        Some(projection) => *projection.get(index)?,
-        None => index,
-    };
-    derived_column(index, filter.input())
+    derived_column(column_below(filter, index)?, filter.input())
+}
+
+/// An expression over the rows of `input` as one over a batch with only one column of the table, and that column.
+/// `None` if it reads no column or several.
+pub(crate) fn of_one_column(
+    expr: &Arc<dyn PhysicalExpr>,
+    input: &Arc<dyn ExecutionPlan>,
+) -> Option<(usize, Arc<dyn PhysicalExpr>)> {
+    let mut inlining = ColumnInlining { column: None, node_count: 0 };
+    let inlined = inlining.inline(expr, input)?;
+    Some((inlining.column?, inlined))
+}
+
+/// Replaces computed columns by their expressions.
+struct ColumnInlining {
+    /// The table's column that was met so far.
+    column: Option<usize>,
+    node_count: usize,
+}
+
+impl ColumnInlining {
+    fn inline(
+        &mut self,
+        expr: &Arc<dyn PhysicalExpr>,
+        input: &Arc<dyn ExecutionPlan>,
+    ) -> Option<Arc<dyn PhysicalExpr>> {
+        self.node_count += 1;
+        if self.node_count > INLINED_NODES_MAX {
+            return None;
+        }
+        if let Some(column) = expr.downcast_ref::<Column>() {
+            return self.inline_column(column.index(), input);
+        }
+
+        let children = expr.children();
+        if children.is_empty() {
+            return Some(Arc::clone(expr));
+        }
+        let children = children.into_iter().map(|child| self.inline(child, input)).collect::<Option<_>>()?;
+        Arc::clone(expr).with_new_children(children).ok()
+    }
+
+    fn inline_column(&mut self, index: usize, input: &Arc<dyn ExecutionPlan>) -> Option<Arc<dyn PhysicalExpr>> {
+        if let Some(projection) = input.downcast_ref::<ProjectionExec>() {
+            return self.inline(&projection.expr().get(index)?.expr, projection.input());
+        }
+        if let Some(filter) = input.downcast_ref::<FilterExec>() {
+            return self.inline_column(column_below(filter, index)?, filter.input());
+        }
+
+        let leaf = input.downcast_ref::<ChunkScanExec>()?;
+        let column = *leaf.projection().get(index)?;
+        if *self.column.get_or_insert(column) != column {
+            return None;
+        }
+        Some(Arc::new(Column::new(leaf.table_schema().field(column).name(), 0)))
+    }
+}
+
+fn column_below(filter: &FilterExec, index: usize) -> Option<usize> {
+    match filter.projection() {
+        Some(projection) => projection.get(index).copied(),
+        None => Some(index),
+    }
 }
 
 /// The same plan over another leaf with the same columns and properties.

@@ -11,6 +11,7 @@ pub mod toolkit;
 pub use meridian_builtins::aggregate::decimal_sums::SUMMED_DIGITS_MAX;
 pub use meridian_builtins::aggregate::moving::over_moving_frame;
 pub use meridian_builtins::array::bounded;
+pub use meridian_builtins::formatting::finest_unit_of_template;
 pub use meridian_builtins::number::{arithmetic, decimals, numerics};
 pub use meridian_builtins::text::quoting::quote_identifier;
 pub use meridian_builtins::text::regexp::crate_pattern;

@@ -35,6 +35,8 @@ pub struct BucketQuery {
     pub time: usize,
     /// `None`: all time is one bucket.
     pub grid: Option<TimeGrid>,
+    /// The times whose buckets are groups, both ends included. Rows beside a bucket with other times stay rows.
+    pub times: (i64, i64),
     pub measures: Vec<BucketMeasure>,
     /// Limit to the groups at one end of time.
     pub top: Option<BucketLimit>,

@@ -27,7 +27,7 @@ use meridian_types::sqlstate::INVALID_PARAMETER_VALUE;
 
 use self::number_template::NumberTemplate;
 use self::number_writing::write_numeric;
-use self::time_template::{TemplateNode, parse};
+use self::time_template::{TemplateNode, TemplatePart, parse};
 use self::time_writing::BrokenDownTime;
 use meridian_types::zone::ZoneRules;
 
@@ -35,6 +35,7 @@ use crate::failures::function_error;
 use crate::form::{FormType, FunctionForm, all_valid, functions as of_forms, strings_of};
 use crate::number::numerics::{NumericColumn, collect};
 use crate::time::ages::of_seconds;
+use crate::time::parts::SqlTimeUnit;
 
 pub fn functions() -> Vec<Arc<ScalarUDF>> {
     use FormType::{Date, Double, Exact, Integer, Interval, Real, Text, Time, Timestamp, Timestamptz, Unlimited};
@@ -58,6 +59,30 @@ pub fn functions() -> Vec<Arc<ScalarUDF>> {
     static TO_DATE: &[FunctionForm] = &[FunctionForm::new(&[Text, Text], Date, to_dates)];
     static TO_NUMBER: &[FunctionForm] = &[FunctionForm::new(&[Text, Text], Unlimited, to_numbers)];
     of_forms(&[("to_char", TO_CHAR), ("to_timestamp", TO_TIMESTAMP), ("to_date", TO_DATE), ("to_number", TO_NUMBER)])
+}
+
+/// The longest unit up to a day within which `to_char` writes all times alike. `None` if that is less than a second.
+#[must_use]
+pub fn finest_unit_of_template(template: &str) -> Option<SqlTimeUnit> {
+    use TemplatePart::{Fraction, HalfDay, Hour12, Hour24, Microsecond, Millisecond, Minute, Second, SecondOfDay};
+
+    let nodes = parse(template);
+    let has = |is_wanted: fn(TemplatePart) -> bool| {
+        nodes.iter().any(|node| matches!(node, TemplateNode::Field(field) if is_wanted(field.part)))
+    };
+
+    // A zone may change its name at any moment.
+    if has(|part| matches!(part, Fraction(_) | Microsecond | Millisecond | TemplatePart::ZoneName)) {
+        None
+    } else if has(|part| matches!(part, Second | SecondOfDay)) {
+        Some(SqlTimeUnit::Second)
+    } else if has(|part| part == Minute) {
+        Some(SqlTimeUnit::Minute)
+    } else if has(|part| matches!(part, HalfDay { .. } | Hour12 | Hour24)) {
+        Some(SqlTimeUnit::Hour)
+    } else {
+        Some(SqlTimeUnit::Day)
+    }
 }
 
 /// Cache for the last parsed template, which is usually a constant.

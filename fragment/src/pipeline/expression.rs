@@ -1,25 +1,31 @@
-//! Evaluates an expression on compact columns: decimals in 64 bits, and strings once for each entry of a dictionary.
+//! Evaluates an expression on compact columns: decimals in 64 bits, strings once for each entry of a dictionary, and
+//! functions of a time once for each span in which they do not change.
 
-use std::sync::{Arc, LazyLock};
+use std::sync::{Arc, LazyLock, OnceLock};
 
 use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, NullArray, RecordBatch};
 use arrow::buffer::{BooleanBuffer, NullBuffer};
 use arrow::compute::take;
-use arrow::datatypes::{DataType, Field, FieldRef, Schema, SchemaRef, UInt32Type};
+use arrow::datatypes::{DataType, Field, FieldRef, Schema, SchemaRef, TimestampMicrosecondType, UInt32Type};
 use datafusion::common::Result;
 use datafusion::common::cast::as_boolean_array;
+use meridian_hyperfunctions::steps::Grain;
 use meridian_proto::rows::bits_of;
 
+use super::by_span::RowSpans;
 use super::frame::VectorFrame;
 use super::integers::IntegerExpr;
 use super::like::SubstringPattern;
 use crate::join::{JoinExprRef, columns_read, is_volatile, position_of};
+use crate::spans::grain_of;
 use crate::vector::{batch_of, expand};
 
 /// Entries of a dictionary for each row up to which they are computed instead of the rows. Later vectors share them.
 const ENTRIES_PER_ROW_MAX: usize = 2;
 /// Longest computed string that stays in a dictionary. The budget of strings allows each row so much.
 const ENTRY_BYTES_MAX: usize = 1 << 10;
+/// Rows of a vector from which its spans are looked for. Short statements are spared the look at their expressions.
+const SPANNED_ROWS_MIN: usize = 64;
 
 pub(super) struct VectorExpr {
     pub expr: JoinExprRef,
@@ -30,6 +36,8 @@ pub(super) struct VectorExpr {
     inputs: Option<(Vec<usize>, SchemaRef)>,
     /// The entries of the last dictionary, with their results if there are any.
     by_entry: Option<(ArrayRef, Option<ArrayRef>)>,
+    /// The spans of time in which the value does not change, once they were looked for.
+    grain: OnceLock<Option<Grain>>,
 }
 
 impl VectorExpr {
@@ -44,6 +52,7 @@ impl VectorExpr {
             pattern: SubstringPattern::of(expr),
             inputs: None,
             by_entry: None,
+            grain: OnceLock::new(),
         })
     }
 
@@ -58,6 +67,9 @@ impl VectorExpr {
             return Ok(Arc::new(values));
         }
         if let Some(values) = self.by_dictionary(frame)? {
+            return Ok(values);
+        }
+        if let Some(values) = self.by_span(frame)? {
             return Ok(values);
         }
         if let Some(pattern) = &self.pattern
@@ -108,6 +120,37 @@ impl VectorExpr {
             }
             _ => take(results, codes, None)?,
         }))
+    }
+
+    fn by_span(&mut self, frame: &mut VectorFrame) -> Result<Option<ArrayRef>> {
+        let [at] = self.inputs(&frame.schema).0[..] else { return Ok(None) };
+        let column_type = frame.schema.field(at).data_type();
+        if frame.row_count < SPANNED_ROWS_MIN || !matches!(column_type, DataType::Timestamp(..)) {
+            return Ok(None);
+        }
+
+        // The start of a span is computed as quickly as the span is found.
+        let grain = self.grain.get_or_init(|| grain_of(&self.expr, column_type));
+        let Some(grain @ Grain { is_start: false, .. }) = *grain else { return Ok(None) };
+
+        let times = frame.expanded(at)?;
+        if times.null_count() > 0 {
+            return Ok(None);
+        }
+        let Some(found) = RowSpans::find(times.as_primitive::<TimestampMicrosecondType>().values(), grain) else {
+            return Ok(None);
+        };
+
+        let first_times = take(&times, &found.first_rows, None)?;
+        let rows = self.batch(&frame.schema, first_times.len(), &mut |_| Ok(Arc::clone(&first_times)))?;
+        let values = self.expr.evaluate(&rows)?.into_array(rows.num_rows())?;
+
+        // Long strings must count against their budget for each row.
+        let longest = values.as_string_opt::<i32>().and_then(|strings| strings.offsets().lengths().max());
+        if longest > Some(ENTRY_BYTES_MAX) || values.data_type().is_nested() {
+            return Ok(None);
+        }
+        Ok(Some(take(&values, &found.spans, None)?))
     }
 
     /// An error is dropped, since its entry may belong only to rows that are deleted or filtered out.

@@ -9,7 +9,7 @@ use datafusion::common::ScalarValue;
 use datafusion::logical_expr::ScalarUDF;
 use meridian_builtins::number::arithmetic::decimal_to_double;
 use meridian_builtins::time::parts::{self, SqlTimeUnit};
-use meridian_builtins::time::{times, truncate};
+use meridian_builtins::time::{dates, times, truncate};
 use meridian_proto::calendar::{date_of, days_of};
 use meridian_proto::time::{BUCKET_ORIGIN_US, US_PER_DAY, US_PER_SECOND, bucket_start};
 use meridian_proto::zone::ZoneRules;
@@ -19,12 +19,14 @@ use crate::time::time_bucket::TimeBucket;
 
 static KERNELS: LazyLock<Vec<Arc<ScalarUDF>>> = LazyLock::new(|| {
     let bucket = Arc::new(ScalarUDF::from(TimeBucket::default()));
-    [parts::functions(), times::functions(), truncate::functions(), vec![bucket]].concat()
+    [dates::functions(), parts::functions(), times::functions(), truncate::functions(), vec![bucket]].concat()
 });
 
 const US_PER_MINUTE: i64 = 60 * US_PER_SECOND;
 const US_PER_HOUR: i64 = 60 * US_PER_MINUTE;
 const SECONDS_PER_DAY: i64 = 86_400;
+/// The start of the year 2000. A zone that has kept to whole hours since then is aggregated by hours.
+const RECENT_US: i64 = 946_684_800 * US_PER_SECOND;
 
 /// The steps from a column to the result of the functions that are applied to it, in their order.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -87,6 +89,23 @@ pub struct Grain {
     pub origin: i64,
     /// Whether the result is the start of the span.
     pub is_start: bool,
+    /// The times for which this holds, both ends included.
+    pub times: (i64, i64),
+}
+
+impl Grain {
+    /// The longest spans that lie within one span of each grain. `None` if odd ends would leave too short ones.
+    #[must_use]
+    pub fn intersect(self, other: Self) -> Option<Self> {
+        let offset = self.origin.checked_sub(other.origin)?.rem_euclid(self.width);
+        let width = [other.width, offset].into_iter().fold(self.width, greatest_divisor);
+        if width < self.width.min(other.width).min(US_PER_MINUTE) {
+            return None;
+        }
+
+        let times = (self.times.0.max(other.times.0), self.times.1.min(other.times.1));
+        Some(Self { width, origin: self.origin, is_start: false, times })
+    }
 }
 
 impl Side {
@@ -119,6 +138,25 @@ impl TimeSteps {
         &self.column
     }
 
+    /// Whether the result is a timestamp, with a zone or without.
+    #[must_use]
+    pub fn is_timestamp(&self) -> bool {
+        self.result == Scale::Microseconds
+    }
+
+    /// The steps with a rounding down after them. `None` unless the result is a timestamp or an integer.
+    #[must_use]
+    pub fn floored(&self, width: i64, origin: i64) -> Option<Self> {
+        assert!(width > 0, "a span has a length");
+        let mut next = self.clone();
+        match self.result {
+            Scale::Microseconds => next.push(Step::Floor { width, origin }),
+            Scale::Integer => next.push(Step::IntegerFloor { width, origin }),
+            Scale::Days | Scale::Field(_) => return None,
+        }
+        Some(next)
+    }
+
     /// The steps with one more call. Its arguments are constants, and `None` for the result so far. The answer is
     /// `None` if the call does not keep the order, or rejects its constants.
     #[must_use]
@@ -141,6 +179,11 @@ impl TimeSteps {
             ("date_trunc", [Some(unit), None, zone @ ..], Scale::Microseconds) => {
                 let zone = zone.first().map_or(Some(ZoneRules::UTC), |zone| zone_of((*zone)?))?;
                 next.push_rounding(truncation(unit_of(unit)?)?, zone, 0)?;
+            }
+            ("date_bin", [Some(stride), None, Some(origin)], Scale::Microseconds) => {
+                let width = fixed_us(interval_of(stride)?).filter(|width| *width > 0)?;
+                let origin = number_of(origin).filter(|origin| is_finite(*origin))?;
+                next.push(Step::Floor { width, origin });
             }
             ("time_bucket", [Some(width), None, others @ ..], _) => {
                 next.push_bucket(width, &others.iter().copied().collect::<Option<Vec<_>>>()?)?;
@@ -289,9 +332,9 @@ impl TimeSteps {
         }
     }
 
-    /// The spans within which the result does not change, for times from `earliest` on.
+    /// The spans within which the result does not change.
     #[must_use]
-    pub fn grain(&self, earliest: Option<&ScalarValue>) -> Option<Grain> {
+    pub fn grain(&self) -> Option<Grain> {
         let (mut shift, mut zone) = (0_i64, None);
         for (index, step) in self.steps.iter().enumerate() {
             let (width, origin) = match *step {
@@ -309,13 +352,13 @@ impl TimeSteps {
             };
             let origin = origin.checked_sub(shift)?;
             if let Some(zone) = zone {
-                return local_grain(zone, width, origin, number_of(earliest?)?);
+                return local_grain(zone, width, origin);
             }
             let add = |sum: i64, step: &Step| if let Step::Shift(us) = step { sum.checked_add(*us) } else { None };
             let is_start = matches!(step, Step::Floor { .. } | Step::IntegerFloor { .. })
                 && !matches!(self.result, Scale::Field(_))
                 && self.steps[index + 1..].iter().try_fold(shift, add) == Some(0);
-            return Some(Grain { width, origin, is_start });
+            return Some(Grain { width, origin, is_start, times: (i64::MIN, i64::MAX) });
         }
         None
     }
@@ -372,11 +415,17 @@ fn first_with(mut least: i64, mut greatest: i64, holds: impl Fn(i64) -> bool) ->
 }
 
 /// Spans of UTC that lie within one bucket of local time each.
-fn local_grain(zone: ZoneRules, width: i64, origin: i64, earliest: i64) -> Option<Grain> {
-    let unit = [US_PER_HOUR, US_PER_HOUR / 4].into_iter().find(|unit| aligned_since(zone, *unit) <= earliest)?;
+fn local_grain(zone: ZoneRules, width: i64, origin: i64) -> Option<Grain> {
+    let unit = if aligned_since(zone, US_PER_HOUR) <= RECENT_US { US_PER_HOUR } else { US_PER_HOUR / 4 };
+    let since = aligned_since(zone, unit);
+    if since == i64::MAX {
+        return None;
+    }
+
     let common = [width, origin.rem_euclid(unit)].into_iter().fold(unit, greatest_divisor);
+    let grain = Grain { width: common, origin: 0, is_start: false, times: (since, i64::MAX) };
     // An odd origin would cut buckets into more spans than they have rows.
-    (common >= width.min(US_PER_MINUTE)).then_some(Grain { width: common, origin: 0, is_start: false })
+    (common >= width.min(US_PER_MINUTE)).then_some(grain)
 }
 
 fn greatest_divisor(one: i64, other: i64) -> i64 {

@@ -128,8 +128,24 @@ const QUERIES: &[(&str, &str)] = &[
     ),
     (
         "SELECT time_bucket('1 day', time, 'Asia/Kathmandu') AS day, count(*) FROM m GROUP BY day ORDER BY day",
-        "Chunk Scan",
+        "Bucket Scan",
     ),
+    ("SELECT floor(extract(epoch FROM time) / 600) * 600, sum(n) FROM m GROUP BY 1 ORDER BY 1", "Bucket Scan"),
+    ("SELECT floor(date_part('epoch', time) / 600) * 600, sum(n) FROM m GROUP BY 1 ORDER BY 1", "Bucket Scan"),
+    ("SELECT extract(epoch FROM time)::bigint / 900, device, max(n) FROM m GROUP BY 1, 2 ORDER BY 1, 2", "Bucket Scan"),
+    ("SELECT to_timestamp(ceil((extract(epoch FROM time) + 60) / 600.0)) FROM m GROUP BY 1 ORDER BY 1", "Bucket Scan"),
+    ("SELECT to_char(time, 'YYYY-MM-DD HH24'), avg(n) FROM m GROUP BY 1 ORDER BY 1", "Bucket Scan"),
+    (
+        "SELECT extract(dow FROM time), extract(hour FROM time), avg(n) FROM m GROUP BY 1, 2 ORDER BY 1, 2",
+        "Bucket Scan",
+    ),
+    ("SELECT date_bin('7 min', time, '2001-01-01Z'), count(*) FROM m GROUP BY 1 ORDER BY 1 LIMIT 9", "Bucket Scan"),
+    (
+        "SELECT time_bucket('1 day', time), time_bucket('5 hours', time), sum(n) FROM m GROUP BY 1, 2 \
+         ORDER BY 1 DESC, 2 LIMIT 4",
+        "Bucket Scan",
+    ),
+    ("SELECT round(date_part('epoch', time) / 600), count(*) FROM m GROUP BY 1 ORDER BY 1", "Chunk Scan"),
     ("SELECT time_bucket('1 month', time) AS month, count(*) FROM m GROUP BY month ORDER BY 1", "Bucket Scan"),
     ("SELECT date_trunc('hour', time), device, sum(n) FROM m GROUP BY 1, 2 ORDER BY 1 DESC, 2 LIMIT 15", "Bucket Scan"),
     ("SELECT date_trunc('week', time), avg(n), first(n, time) FROM m GROUP BY 1 ORDER BY 1", "Bucket Scan"),

@@ -76,7 +76,10 @@ impl BucketSearch {
     }
 
     pub(super) fn has_buckets(&self, (least, greatest): (i64, i64)) -> bool {
-        has_buckets(self.buckets.grid, least, greatest)
+        let (time_min, time_max) = self.buckets.times;
+        let first_start = self.buckets.grid.and_then(|grid| bucket_start(least, grid.width, grid.origin));
+        let is_covered = first_start.is_none_or(|start| time_min <= start) && greatest <= time_max;
+        is_covered && has_buckets(self.buckets.grid, least, greatest)
     }
 
     /// The number of each key among the groups.

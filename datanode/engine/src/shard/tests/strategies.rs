@@ -457,7 +457,14 @@ async fn check_buckets(
 ) {
     let key = look.series.key.clone();
     let top = look.top.filter(|_| look.grid.is_some());
-    let buckets = BucketQuery { key: key.clone(), time: TIME, grid: look.grid, measures: MEASURES.to_vec(), top };
+    let buckets = BucketQuery {
+        key: key.clone(),
+        time: TIME,
+        times: (i64::MIN, i64::MAX),
+        grid: look.grid,
+        measures: MEASURES.to_vec(),
+        top,
+    };
     let is_wanted = |row: &&ModelRow| look.rack.is_none_or(|rack| row.2 == Some(rack));
     let search = BucketSearch::new(buckets, look.rack.map(|rack| of_column(RACK, rack)), memory(look.group_bytes_max));
     let rest = filtered(read(shard, look, &look.bounds, ReadStrategy::Buckets(Rc::clone(&search))).await.0);
@@ -826,7 +833,14 @@ fn series_block_statistics_avoid_decoding() {
         let shard = six_hours().await;
         let decoded = async |measure, grid: TimeGrid, first_hour: Option<i64>| {
             let measures = vec![BucketMeasure::Rows, measure];
-            let buckets = BucketQuery { key: vec![HOST], time: TIME, grid: Some(grid), measures, top: None };
+            let buckets = BucketQuery {
+                key: vec![HOST],
+                time: TIME,
+                times: (i64::MIN, i64::MAX),
+                grid: Some(grid),
+                measures,
+                top: None,
+            };
             let search = BucketSearch::new(buckets, None, memory(usize::MAX));
             let first = first_hour.map(|hour| ValueBound { column: TIME, min: Some(ZoneValue::Int(hour)), max: None });
             let scan = ScanSpec { columns: vec![], bounds: first.into_iter().collect(), ..scan_at(999) };
@@ -871,7 +885,8 @@ fn buckets_read_statistics_or_columns_ahead() {
         shard.begin_read(CHUNK, EPOCH, Ts(99)).await.unwrap();
         let maxima_by = async |width: i64| {
             let (grid, measures) = (Some(TimeGrid { width, origin: 0 }), vec![BucketMeasure::Max(VALUE)]);
-            let buckets = BucketQuery { key: vec![HOST], time: TIME, grid, measures, top: None };
+            let buckets =
+                BucketQuery { key: vec![HOST], time: TIME, times: (i64::MIN, i64::MAX), grid, measures, top: None };
             let search = BucketSearch::new(buckets, None, memory(usize::MAX));
             let before = shard.status().page_cache;
             let scan = ScanSpec { columns: vec![], ..scan_at(99) };
