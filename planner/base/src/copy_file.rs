@@ -12,6 +12,15 @@ pub struct CopyFile {
 pub struct ParquetOptions {
     pub codec: ParquetCodec,
     pub group_rows_max: usize,
+    pub numerics: ParquetNumerics,
+}
+
+/// The type in the file for a numeric without a precision.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ParquetNumerics {
+    Decimal,
+    Double,
+    Text,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -21,10 +30,11 @@ pub enum ParquetCodec {
     Gzip,
     Zstd,
     Lz4,
+    Brotli,
 }
 
 impl Default for ParquetOptions {
     fn default() -> Self {
-        Self { codec: ParquetCodec::Snappy, group_rows_max: 1 << 20 }
+        Self { codec: ParquetCodec::Snappy, group_rows_max: 1 << 20, numerics: ParquetNumerics::Decimal }
     }
 }

@@ -38,6 +38,7 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 pub use self::counters::GatewayCounters;
+pub use self::http::line_file;
 pub use self::pg::LoginChecks;
 
 /// Default limit of connected clients.

@@ -6,11 +6,15 @@ use clap::Args;
 use clap::builder::{BoolishValueParser, PossibleValuesParser, TypedValueParser};
 use meridian_pgtypes::date_style::DateOrder;
 use meridian_pgtypes::{FormatSettings, TimeZone};
-use meridian_planner_files::load::{EpochUnit, LoadOptions};
+use meridian_planner_files::load::{ClockChoice, EpochUnit, LoadOptions, TextDialect, parse_zone};
 use meridian_proto::SqlType;
 
 const MARKS: [(&str, u8); 2] = [("point", b'.'), ("comma", b',')];
 const ORDERS: [(&str, DateOrder); 3] = [("dmy", DateOrder::Dmy), ("mdy", DateOrder::Mdy), ("ymd", DateOrder::Ymd)];
+const DIALECTS: [(&str, TextDialect); 3] =
+    [("csv", TextDialect::Csv), ("spark", TextDialect::Spark), ("text", TextDialect::Text)];
+const CHOICES: [(&str, ClockChoice); 2] = [("earlier", ClockChoice::Earlier), ("later", ClockChoice::Later)];
+const ACTIONS: [(&str, ConflictAction); 2] = [("skip", ConflictAction::Skip), ("update", ConflictAction::Update)];
 const UNITS: [(&str, EpochUnit); 5] = [
     ("s", EpochUnit::Seconds),
     ("ms", EpochUnit::Milliseconds),
@@ -19,9 +23,15 @@ const UNITS: [(&str, EpochUnit); 5] = [
     ("spreadsheet", EpochUnit::SpreadsheetDays),
 ];
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ConflictAction {
+    Skip,
+    Update,
+}
+
 #[derive(Debug, Args)]
 pub struct LoadArgs {
-    /// Parquet, CSV, TSV, JSON lines or JSON arrays; plain, or with gzip or zstd; or directories of them
+    /// Parquet, CSV, TSV, JSON or line protocol; plain, or with gzip or zstd; directories, pipes, or - for stdin
     #[arg(value_name = "FILE", required = true)]
     pub(super) files: Vec<PathBuf>,
     /// An access node
@@ -42,9 +52,18 @@ pub struct LoadArgs {
     /// Also load files that were already loaded into the table
     #[arg(long)]
     pub(super) again: bool,
+    /// Load only the rows that the table lacks, by comparing all their values
+    #[arg(long, conflicts_with_all = ["again", "on_conflict"])]
+    pub(super) missing: bool,
+    /// What a row does whose key the table has [default: fail]
+    #[arg(long, value_name = "ACTION", value_parser = one_of(&ACTIONS))]
+    pub(super) on_conflict: Option<ConflictAction>,
     /// The time column of a new hypertable [default: the first with a time in every row]
     #[arg(long, value_name = "COLUMN")]
     time: Option<String>,
+    /// SQL that computes the time from the other columns, for the column of --time or a new one
+    #[arg(long, value_name = "SQL")]
+    time_expression: Option<String>,
     /// Create a plain table
     #[arg(long, conflicts_with = "time")]
     plain: bool,
@@ -66,9 +85,12 @@ pub struct LoadArgs {
     /// The unit of times that are numbers
     #[arg(long, value_name = "UNIT", value_parser = one_of(&UNITS))]
     epoch: Option<EpochUnit>,
-    /// The zone of times that name none
-    #[arg(long, value_name = "ZONE", default_value = "UTC", value_parser = parse_zone)]
+    /// The zone of times that name none: a name, or an offset such as -04:00
+    #[arg(long, value_name = "ZONE", default_value = "UTC", allow_hyphen_values = true, value_parser = parse_time_zone)]
     timezone: TimeZone,
+    /// The reading of a time that a change of clocks repeats or skips, where the order of the rows does not tell
+    #[arg(long, value_name = "READING", value_parser = one_of(&CHOICES))]
+    clock_change: Option<ClockChoice>,
     /// An encoding other than UTF-8, UTF-16 and Windows-1252, such as shift_jis
     #[arg(long, value_name = "NAME")]
     encoding: Option<String>,
@@ -78,6 +100,12 @@ pub struct LoadArgs {
     /// Read quotes as ordinary characters
     #[arg(long)]
     no_quotes: bool,
+    /// Read values as COPY's CSV, as Spark's CSV with backslashes, or as COPY's text format
+    #[arg(long, value_name = "NAME", value_parser = one_of(&DIALECTS))]
+    dialect: Option<TextDialect>,
+    /// Remove the spaces around strings without quotes
+    #[arg(long)]
+    trim: bool,
     /// Lines above the header
     #[arg(long, value_name = "COUNT")]
     skip: Option<u64>,
@@ -99,10 +127,29 @@ pub struct LoadArgs {
 }
 
 impl LoadArgs {
+    /// A given flag that would change the table or the values, and has no meaning for line protocol.
+    pub(super) fn flag_for_other_formats(&self) -> Option<&'static str> {
+        let flags = [
+            (self.time.is_some(), "--time"),
+            (self.time_expression.is_some(), "--time-expression"),
+            (self.plain, "--plain"),
+            (!self.types.is_empty(), "--type"),
+            (!self.nulls.is_empty(), "--null"),
+            (self.missing, "--missing"),
+            (self.epoch == Some(EpochUnit::SpreadsheetDays), "--epoch spreadsheet"),
+        ];
+        flags.into_iter().find(|(is_given, _)| *is_given).map(|(_, flag)| flag)
+    }
+
     pub(super) fn options(&self) -> LoadOptions {
         LoadOptions {
             time_column: self.time.clone(),
+            time_expression: self.time_expression.clone(),
             is_plain: self.plain,
+            dialect: self.dialect,
+            trims: self.trim,
+            clock_choice: self.clock_change,
+            table_columns: Vec::new(),
             types: self.types.clone(),
             nulls: self.nulls.clone(),
             delimiter: self.delimiter,
@@ -141,8 +188,6 @@ fn parse_delimiter(text: &str) -> Result<u8, &'static str> {
     }
 }
 
-/// A bare offset would have POSIX's sign, which is the opposite of the one in the files.
-fn parse_zone(text: &str) -> Result<TimeZone, &'static str> {
-    let is_name = text.contains('/') || !text.contains(['+', '-']);
-    TimeZone::parse(text).filter(|_| is_name).ok_or("expected a name such as Europe/Berlin")
+fn parse_time_zone(text: &str) -> Result<TimeZone, &'static str> {
+    parse_zone(text).ok_or("expected a name such as Europe/Berlin, or an offset such as -04:00")
 }

@@ -21,7 +21,7 @@ pub(super) struct EarlyCopy {
 impl EarlyCopy {
     /// `table` must be new, so that a rolled-back attempt fires no trigger and uses no sequence.
     pub(super) fn guess(table: &str, inputs: &[InputFile], options: &LoadOptions) -> Option<Self> {
-        let [input] = inputs else { return None };
+        let ([input], None) = (inputs, &options.time_expression) else { return None };
         let mut input = Some(input).filter(|input| input.size_bytes >= FILE_BYTES_MIN)?.clone();
         input.position = Arc::default();
         let mut plan = TablePlan::try_new(vec![LoadFile::read_sample(input, options)?], &[], None, options).ok()?;
@@ -33,7 +33,7 @@ impl EarlyCopy {
 
     /// Leaves its transaction open. Returns the number of rows; `None` after any error, which a second attempt reports.
     pub(super) async fn send(&self, target: &TargetTable<'_>, options: &LoadOptions) -> Option<u64> {
-        target.begin(&self.create, &self.copy.file.input).await.ok()?;
+        target.begin(&self.create).await.ok()?;
         target.send(&self.copy, options, &self.is_abandoned).await.ok()?.ok()
     }
 

@@ -27,7 +27,9 @@ impl FileGroup {
         for argument in arguments {
             let name = file_name(argument);
             let mut paths = Vec::new();
-            if argument.is_dir() {
+            if argument == Path::new("-") {
+                paths.push(PathBuf::from("/dev/stdin"));
+            } else if argument.is_dir() {
                 check_no_table_format(argument)?;
                 add_files(argument, &mut paths)?;
             } else {

@@ -1,47 +1,49 @@
 //! The table of a load. Each file is one transaction, which also notes the file's identity.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use futures::SinkExt;
 use meridian_planner::SqlError;
-use meridian_planner_files::load::{FileCopy, InputFile, LoadOptions, TARGET_COLUMNS, TargetColumn};
-use meridian_planner_files::path_keys::PathKey;
+use meridian_planner_files::load::{FileCopy, InputFile, LoadFile, LoadOptions, TARGET_COLUMNS, TargetColumn, quoted};
 use tokio::runtime::Handle;
 use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
 
-use super::sources::identity;
+use super::ledger::Ledger;
 use super::violations::{self, is_of_row};
 use crate::failure::CommandFailure;
-use crate::import::connection::{FailureContext, literal, reason};
+use crate::import::connection::{FailureContext, reason};
 
-/// Names the table of the hashes. Each role has its own, since one could make another's load skip a file.
-const LEDGER: &str = "SELECT format('%I.%I', coalesce(current_schema(), 'public'), '_loaded_by_' || current_user)";
 const ENUM_LABELS: &str = "SELECT attname::text, array_agg(enumlabel::text)
     FROM pg_attribute JOIN pg_enum ON enumtypid = atttypid WHERE attrelid = to_regclass($1::text) GROUP BY 1";
+const ACCESS: &str = "SELECT has_table_privilege($1::text, 'SELECT') AND NOT row_security_active($1::text),
+    has_database_privilege(current_database(), 'TEMPORARY')";
+/// The columns of each unique key that has no condition and no expression, the primary key first.
+const KEYS: &str = "SELECT array_agg(attname::text)
+    FROM pg_index JOIN pg_attribute ON attrelid = indrelid AND attnum = ANY (indkey)
+    WHERE indrelid = to_regclass($1::text) AND indisunique AND indpred IS NULL AND indexprs IS NULL
+    GROUP BY indexrelid, indisprimary ORDER BY indisprimary DESC, indexrelid";
 
 pub(super) struct TargetTable<'a> {
-    client: &'a Client,
-    name: &'a str,
+    pub client: &'a Client,
+    pub name: &'a str,
     /// `None` if the role may not create it.
-    pub ledger: Option<String>,
+    pub ledger: Option<Ledger>,
     /// `None` for a table that does not exist yet.
     pub columns: Option<Vec<TargetColumn>>,
-    /// The identities of the files that the table has.
-    pub loaded: HashSet<String>,
+    /// Whether the role can compare a file with the table: it sees all rows, and may create a temporary table.
+    pub can_compare: bool,
     enum_labels: HashMap<String, Vec<String>>,
 }
 
 impl<'a> TargetTable<'a> {
     pub(super) async fn open(client: &'a Client, name: &'a str) -> Result<Self, CommandFailure> {
-        let rows = client.query(TARGET_COLUMNS, &[&name]).await.tried(&format!("look up the table {name}"))?;
-        let columns = rows.iter().map(|row| TargetColumn::of_catalog(std::array::from_fn(|at| row.get(at))));
-        let columns = (!rows.is_empty()).then(|| columns.collect());
+        let columns = read_columns(client, name).await?;
         let enums = client.query(ENUM_LABELS, &[&name]).await.tried(&format!("look up the enums of {name}"))?;
         let enum_labels = enums.iter().map(|row| (row.get(0), row.get(1))).collect();
-        let mut table = Self { client, name, ledger: None, columns, loaded: HashSet::new(), enum_labels };
+        let mut table = Self { client, name, ledger: None, columns, can_compare: false, enum_labels };
         match table.open_ledger().await {
             Err(error) if error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE) => Ok(table),
             opened => opened.tried("read the list of loaded files").map(|()| table),
@@ -55,39 +57,39 @@ impl<'a> TargetTable<'a> {
         copy: &FileCopy,
         options: &LoadOptions,
     ) -> Result<u64, CommandFailure> {
-        self.begin(create, &copy.file.input).await?;
+        self.begin(create).await?;
         let row_count = match self.send(copy, options, &AtomicBool::new(false)).await? {
             Ok(row_count) => row_count,
             Err(error) => return Err(CommandFailure::failed(self.explain(&error, copy, options).await)),
         };
-        self.commit(&copy.file.input).await.map(|()| row_count)
+        self.commit(&copy.file).await.map(|()| row_count)
     }
 
     /// Begins the transaction of a file.
-    pub(super) async fn begin(&self, create: &str, input: &InputFile) -> Result<(), CommandFailure> {
-        let table = literal(self.name);
+    pub(super) async fn begin(&self, create: &str) -> Result<(), CommandFailure> {
         // An error of the COMMIT could not be traced to its row.
         self.client
             .batch_execute(&format!("BEGIN; SET CONSTRAINTS ALL IMMEDIATE; {create}"))
             .await
-            .tried(&format!("create the table {}", self.name))?;
-        // The key stops a second load of the same file that runs at the same time.
-        if let Some(ledger) = self.ledger.as_ref().filter(|_| !self.loaded.contains(&input.identity)) {
-            let identity = literal(&input.identity);
-            let file = literal(&input.name);
-            let insert =
-                format!("INSERT INTO {ledger} VALUES ({table}::regclass::oid::bigint, {identity}, {file}, now())");
-            self.client.batch_execute(&insert).await.tried(&format!("note {} as loaded", input.name))?;
-        }
-        Ok(())
+            .tried(&format!("create the table {}", self.name))
     }
 
-    pub(super) async fn commit(&self, input: &InputFile) -> Result<(), CommandFailure> {
-        self.client.batch_execute("COMMIT").await.tried(&format!("commit the rows of {}", input.name))
+    /// Notes the file as loaded, and commits.
+    pub(super) async fn commit(&self, file: &LoadFile) -> Result<(), CommandFailure> {
+        let InputFile { name, .. } = &file.input;
+        if let Some(ledger) = &self.ledger {
+            ledger.note(self.client, &file.input, file.row_count).await.tried(&format!("note {name} as loaded"))?;
+        }
+        self.client.batch_execute("COMMIT").await.tried(&format!("commit the rows of {name}"))
     }
 
     pub(super) async fn roll_back(&self) -> Result<(), CommandFailure> {
         self.client.batch_execute("ROLLBACK").await.tried("roll back")
+    }
+
+    /// The error for a value that the server has rejected, with its place in the file.
+    pub(super) fn find_bad_value(&self, copy: &FileCopy, options: &LoadOptions) -> Option<String> {
+        copy.check_with_enums(&self.enum_labels, options).err().map(describe)
     }
 
     /// The message for a COPY that the server has rejected, with the place in the file where one can be found.
@@ -96,8 +98,8 @@ impl<'a> TargetTable<'a> {
             // A trigger may fill a missing value, so only the server's error tells that one is to blame.
             let is_of_value =
                 !failure.code().code().starts_with("23") || *failure.code() == SqlState::NOT_NULL_VIOLATION;
-            if is_of_value && let Err(bad_value) = copy.check_with_enums(&self.enum_labels, options) {
-                return describe(bad_value);
+            if is_of_value && let Some(bad_value) = self.find_bad_value(copy, options) {
+                return bad_value;
             }
             if let Ok(Some(row)) = violations::find(self.client, self.name, copy, options, failure).await {
                 let columns = match row.columns.as_slice() {
@@ -129,7 +131,7 @@ impl<'a> TargetTable<'a> {
                 sent.is_ok() && !is_abandoned.load(Ordering::Relaxed)
             })
         });
-        written.map_err(|error| CommandFailure::failed(describe(error)))?;
+        written.map_err(failed)?;
         Ok(match sent {
             Ok(()) => sink.as_mut().finish().await,
             Err(error) => Err(error),
@@ -137,27 +139,50 @@ impl<'a> TargetTable<'a> {
     }
 
     async fn open_ledger(&mut self) -> Result<(), tokio_postgres::Error> {
-        let ledger: String = self.client.query_one(LEDGER, &[]).await?.get(0);
-        let columns = "table_oid bigint, hash text, file text, loaded_at timestamptz, PRIMARY KEY (table_oid, hash)";
-        self.client.batch_execute(&format!("CREATE TABLE IF NOT EXISTS {ledger} ({columns})")).await?;
+        let mut is_empty = self.columns.is_none();
+        let mut sees_all_rows = false;
         if self.columns.is_some() {
-            let own = format!("{ledger} WHERE table_oid = {}::regclass::oid::bigint", literal(self.name));
-            // An emptied table has none of its files any more.
-            self.client
-                .batch_execute(&format!("DELETE FROM {own} AND NOT EXISTS (SELECT 1 FROM {})", self.name))
-                .await?;
-            for row in self.client.query(&format!("SELECT hash, file FROM {own}"), &[]).await? {
-                let noted: &str = row.get(0);
-                // Up to version 0.3.0, and with --no-path-keys, an entry has its keys only in the name of its file.
-                if !noted.contains('/') {
-                    self.loaded.insert(identity(noted, &PathKey::of_path(row.get(1))));
-                }
-                self.loaded.insert(noted.to_owned());
+            let access = self.client.query_one(ACCESS, &[&self.name]).await?;
+            sees_all_rows = access.get(0);
+            self.can_compare = sees_all_rows && access.get(1);
+        }
+
+        let mut ledger = Ledger::open(self.client, self.name).await?;
+        // Under a policy, a full table can look empty.
+        if sees_all_rows {
+            is_empty = self.client.query(&format!("SELECT 1 FROM {} LIMIT 1", self.name), &[]).await?.is_empty();
+            if is_empty {
+                ledger.clear(self.client).await?;
             }
+        }
+        if !is_empty {
+            ledger.read(self.client).await?;
         }
         self.ledger = Some(ledger);
         Ok(())
     }
+}
+
+/// `None` if there is no such table.
+pub(super) async fn read_columns(client: &Client, table: &str) -> Result<Option<Vec<TargetColumn>>, CommandFailure> {
+    let rows = client.query(TARGET_COLUMNS, &[&table]).await.tried(&format!("look up the table {table}"))?;
+    let columns = rows.iter().map(|row| TargetColumn::of_catalog(std::array::from_fn(|at| row.get(at))));
+    Ok((!rows.is_empty()).then(|| columns.collect()))
+}
+
+/// The first unique key of the table that lies within these columns. All names are quoted.
+pub(super) async fn find_key(client: &Client, table: &str, columns: &[String]) -> Result<Vec<String>, CommandFailure> {
+    let rows = client.query(KEYS, &[&table]).await.tried(&format!("look up the keys of {table}"))?;
+    let mut keys = rows.iter().map(|row| row.get::<_, Vec<&str>>(0).into_iter().map(quoted).collect::<Vec<_>>());
+    keys.find(|key| key.iter().all(|name| columns.contains(name))).ok_or_else(|| {
+        CommandFailure::failed(format!(
+            "{table} has no unique key within the columns of the file, by which rows could be updated"
+        ))
+    })
+}
+
+pub(super) fn failed(error: SqlError) -> CommandFailure {
+    CommandFailure::failed(describe(error))
 }
 
 /// The place of an error, then its message.

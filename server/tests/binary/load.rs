@@ -1,6 +1,11 @@
 //! `meridian load`: files as people save them, ambiguous and bad files, and loads that resume.
 
+mod formats;
+mod second_runs;
+mod times;
+
 use std::io::Write;
+use std::process::Command;
 
 use flate2::write::GzEncoder;
 use tempfile::TempDir;
@@ -78,7 +83,7 @@ async fn no_value_changes_silently() {
          2024013112,007,12345678901234567890,NA,192.168.100.200,(5), a\n\
          2024013113,12,1,DE,192.168.100.201,NA,\"\"\n",
     );
-    let said = site.load("t.csv").stdout;
+    let said = site.load("t.csv --trim").stdout;
     for note in ["country: \"NA\" stays text", "amount: \"NA\" means NULL", "are negative", "note: spaces", "in UTC"] {
         assert!(said.contains(note), "{note}: {said}");
     }
@@ -114,7 +119,7 @@ async fn rows_are_not_taken_for_a_title_or_a_header() {
     site.write("index.csv", ",name\nDE,Germany\nFR,France\nIT,Italy\n");
     site.load("index.csv");
     assert_eq!(site.sql.rows("SELECT name FROM index ORDER BY 1").await, ["France", "Germany", "Italy"]);
-    let two_tables = format!("date,v\n{}date,v,w,x\n{}", "2024-01-01,1\n".repeat(6), "2024-02-01,1,2,3\n".repeat(5));
+    let two_tables = format!("day,n\n{}date,v,w,x\n{}", "2024-01-01,1\n".repeat(6), "2024-02-01,1,2,3\n".repeat(5));
     for (contents, flag) in [
         (two_tables.as_str(), "--skip 7"),
         ("name,,,\nann,x,,\nbob,x,y,z\ncy,x,y,z\ndee,x,y,z\n", "--skip 2"),
@@ -131,11 +136,10 @@ async fn a_table_above_another_is_no_title() {
     let narrow = "boiler,2024-05-01 10:00:00,61.5\n";
     let wide = format!("unit,time,temp,flow,bar\n{}", "boiler,2024-05-01 10:20:00,62.5,3,1.8\n".repeat(30));
     for above in [
-        format!("unit,time,temp\n{}", narrow.repeat(20)),
         narrow.repeat(2),
         narrow.to_owned(),
         "name,height,zone\nroof,12,east\n\n".to_owned(),
-        "temp\n61.5\n61.7\n".to_owned(),
+        "level\n61.5\n61.7\n".to_owned(),
     ] {
         site.write("two.csv", format!("{above}{wide}"));
         site.assert_fails("two.csv", &format!("use --skip {} if they are a title", above.lines().count()));
@@ -418,7 +422,7 @@ async fn inference_reads_the_whole_file() {
         ("same", "0,7,y", "2201|7|y"),
         ("code", "0,007,y", "2201|007|y"),
         ("fraction", "0,0.5,y", "2201|0.5|y"),
-        ("spaces", "0,7, y ", "2201|7|y"),
+        ("spaces", "0,7, y ", "2201|7| y "),
     ] {
         site.write(&format!("{table}.csv"), format!("id,n,note\n{rows}{last}\n"));
         site.load(&format!("{table}.csv"));
@@ -464,7 +468,11 @@ async fn a_dry_run_prints_the_script_that_creates_the_table() {
 
 impl LoadSite {
     async fn start() -> Self {
-        let node = ServerNode::start();
+        Self::start_with(&[]).await
+    }
+
+    async fn start_with(flags: &[&str]) -> Self {
+        let node = ServerNode::start_with(flags);
         Self { sql: node.connect().await, node, directory: tempfile::tempdir().unwrap() }
     }
 
@@ -474,11 +482,22 @@ impl LoadSite {
         std::fs::write(path, contents).unwrap();
     }
 
-    fn run(&self, arguments: &str) -> ProgramOutput {
+    fn command(&self, role: &str, arguments: &str) -> Command {
         let mut command = binary();
         command.arg("load").args(arguments.split(' ')).current_dir(self.directory.path());
-        command.arg(format!("--to=postgresql://meridian@127.0.0.1:{}/meridian", self.node.sql_port()));
-        run(command)
+        command.arg(format!("--to=postgresql://{role}@127.0.0.1:{}/meridian", self.node.sql_port()));
+        command
+    }
+
+    fn run(&self, arguments: &str) -> ProgramOutput {
+        run(self.command("meridian", arguments))
+    }
+
+    /// Loads a file into a new table of that name, and returns its rows in the order of their text.
+    async fn rows_of(&self, name: &str, contents: &str, flags: &str) -> Vec<String> {
+        self.write(name, contents);
+        self.load(format!("{name} {flags}").trim_end());
+        self.sql.rows(&format!("SELECT * FROM {name} ORDER BY {name}::text")).await
     }
 
     #[track_caller]

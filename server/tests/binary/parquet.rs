@@ -13,7 +13,7 @@ use crate::common::{
     HttpFault, S3Server, ServerNode, SqlClient, meridian, read_document, repository, run, sqlstate_of,
 };
 
-const EVERY_TYPE: &str = include_str!("parquet/every_type.sql");
+pub const EVERY_TYPE: &str = include_str!("parquet/every_type.sql");
 
 #[tokio::test]
 async fn every_type_round_trips_in_every_codec_and_format() {
@@ -21,17 +21,42 @@ async fn every_type_round_trips_in_every_codec_and_format() {
     let sql = node.connect().await;
     sql.run(EVERY_TYPE).await;
     let expected = sql.rows("SELECT * FROM every ORDER BY id").await;
-    for codec in ["uncompressed", "snappy", "gzip", "zstd", "lz4"] {
-        let file = copy_out(&sql, &format!("COPY every TO STDOUT (FORMAT parquet, COMPRESSION {codec})")).await;
+    for codec in ["uncompressed", "snappy", "gzip", "zstd", "lz4", "brotli"] {
+        let options = format!("FORMAT parquet, COMPRESSION {codec}, NUMERIC_AS text");
+        let file = copy_out(&sql, &format!("COPY every TO STDOUT ({options})")).await;
         copy_in(&sql, "COPY back FROM STDIN (FORMAT parquet)", file).await.unwrap();
         assert_eq!(take_back(&sql).await, expected, "{codec}");
     }
     for format in ["parquet", "text", "csv", "binary"] {
-        sql.run(&format!("COPY every TO '{url}/new/{format}' (FORMAT {format})")).await;
-        let sent = copy_out(&sql, &format!("COPY every TO STDOUT (FORMAT {format})")).await;
+        let options = if format == "parquet" { "parquet, NUMERIC_AS text" } else { format };
+        sql.run(&format!("COPY every TO '{url}/new/{format}' (FORMAT {options})")).await;
+        let sent = copy_out(&sql, &format!("COPY every TO STDOUT (FORMAT {options})")).await;
         assert!(std::fs::read(directory.path().join("lake/new").join(format)).unwrap() == sent, "{format}");
         sql.run(&format!("COPY back FROM '{url}/new/{format}' (FORMAT {format})")).await;
         assert_eq!(take_back(&sql).await, expected, "{format}");
+    }
+}
+
+#[tokio::test]
+async fn a_numeric_result_is_a_number_that_keeps_its_value() {
+    let (node, _directory, url) = node_with_files();
+    let sql = node.connect().await;
+    sql.run("CREATE TABLE back (id int, v numeric, many numeric[]); CREATE TABLE flags (v boolean)").await;
+    for value in ["0.33333333333333333333", "0.000033333333333333333333", "-123456789012345678901234567890", "100", "0"]
+    {
+        let query = format!("SELECT {value}::numeric AS v, ARRAY[{value}::numeric] AS many");
+        sql.run(&format!("COPY ({query}) TO '{url}/v.parquet'; COPY back FROM '{url}/v.parquet'")).await;
+        assert_eq!(take_back(&sql).await, [format!("-|{value}|{{{value}}}")]);
+    }
+
+    // A column of another type tells which values the file has.
+    for (option, stored) in [("", "Decimal128(38, 20)"), ("(NUMERIC_AS double)", "Float64")] {
+        sql.run(&format!("COPY (SELECT avg(i) AS v FROM generate_series(1, 2) i) TO '{url}/v.parquet' {option}")).await;
+        let (_, message) = sql.fail(&format!("COPY flags FROM '{url}/v.parquet'")).await;
+        assert!(message.contains(stored), "{message}");
+    }
+    for values in ["('NaN'::numeric)", "(1e40)", "(1e30), (1e-20)"] {
+        assert_eq!(sql.fail(&format!("COPY (VALUES {values}) TO '{url}/v.parquet'")).await.0, "22003", "{values}");
     }
 }
 

@@ -16,12 +16,12 @@ impl ColumnProfile {
             }
             Some(ValueClass::Date) => self.add_cells(batch, column, options, |profile, cell| {
                 let (value, known) = (batch.value(cell), profile.last_date.as_slice());
-                value == known || is_same_iso_day(value, known)
+                value == known || profile.has_spelling(ValueSpelling::SeveralDates) && is_same_iso_day(value, known)
             }),
             Some(ValueClass::Boolean) => self.add_cells(batch, column, options, |_, cell| {
                 matches!(batch.value(cell), b"true" | b"false" | b"TRUE" | b"FALSE" | b"True" | b"False")
             }),
-            Some(ValueClass::Text) => {
+            Some(ValueClass::Text) if self.has_spelling(ValueSpelling::OtherText) => {
                 self.add_cells(batch, column, options, |_, cell| {
                     is_obvious_text(batch.value(cell), batch.window(cell))
                 });
@@ -78,7 +78,9 @@ impl ColumnProfile {
 /// Whether a value begins with a letter, and is no marker, boolean, special float, period, date or UUID.
 #[inline]
 fn is_obvious_text(value: &[u8], window: &[u8; 17]) -> bool {
-    let [first, .., last] = value else { return matches!(value, [b'A'..=b'Z' | b'a'..=b'z']) };
+    let [first, .., last] = value else {
+        return matches!(value, [letter] if letter.is_ascii_alphabetic() && !b"tf".contains(letter));
+    };
     let may_be_word = matches!(
         (first | 0x20, value[1] | 0x20, value.len()),
         (b'n', b'a' | b'/' | b'u' | b'o', 2..=4) | (b't', b'r', 4) | (b'f', b'a', 5) | (b'i', b'n', 3 | 8)

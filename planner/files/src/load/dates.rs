@@ -6,7 +6,8 @@ use std::io::Write;
 use arrow::temporal_conversions::timestamp_us_to_datetime;
 use meridian_pgtypes::date_style::DateOrder;
 
-use super::numbers::{parse, split_digits};
+use super::machine_times::MachineTime;
+use super::numbers::{parse, split_digits, write_number};
 use super::options::EpochUnit;
 
 pub(super) const DATE_ORDERS: [DateOrder; 3] = [DateOrder::Mdy, DateOrder::Dmy, DateOrder::Ymd];
@@ -27,7 +28,8 @@ pub(super) enum DateShape<'a> {
 
 impl<'a> DateShape<'a> {
     pub(super) fn of(value: &'a [u8]) -> Option<Self> {
-        Self::of_numbers(value).or_else(|| names_month(value).then_some(Self::Unambiguous))
+        let is_other = || names_month(value) || MachineTime::of(value).is_some();
+        Self::of_numbers(value).or_else(|| is_other().then_some(Self::Unambiguous))
     }
 
     fn of_numbers(value: &'a [u8]) -> Option<Self> {
@@ -89,6 +91,9 @@ pub(super) fn respelled(value: &[u8], order: Option<DateOrder>) -> Cow<'_, [u8]>
     if is_iso(&value) {
         return value;
     }
+    if let Some(time) = MachineTime::of(&value) {
+        return Cow::Owned(time.to_iso());
+    }
     let length = value.len();
     if value.iter().any(|byte| *byte == b',' || byte.is_ascii_alphabetic() && !b"TZ".contains(byte)) {
         respell_words(value.to_mut(), order);
@@ -111,6 +116,10 @@ fn respell_words(value: &mut Vec<u8>, order: Option<DateOrder>) {
     {
         value.swap(0, 7);
         value.swap(1, 8);
+    }
+    // `10/Oct/2000:13:55:36`, as in the logs of web servers.
+    if let [_, _, b'/', _, _, _, b'/', _, _, _, _, colon @ b':', ..] = &mut value[..] {
+        *colon = b' ';
     }
     // `10:00:00,123`
     let is_fraction = |part: &[u8]| matches!(part, [b':', _, _, b':', _, _, b',', b'0'..=b'9']);
@@ -223,18 +232,11 @@ pub(super) fn is_time_of_day(value: &[u8]) -> bool {
     matches!(value, [_, _, b':', _, _] | [_, _, b':', _, _, b':', ..] | [_, b':', _, _, b':', ..]) && !has_zone(value)
 }
 
-/// Whether a column's label says that its numbers are times. `openTime` has the same words as `open_time`.
-pub(super) fn is_time_label(label: &str) -> bool {
-    const WORDS: [&str; 9] = ["time", "timestamp", "datetime", "date", "day", "datum", "epoch", "unix", "ts"];
-    let (mut name, mut is_after_lowercase) = (String::new(), false);
-    for letter in label.chars() {
-        name.extend((is_after_lowercase && letter.is_uppercase()).then_some('_'));
-        name.push(if letter.is_alphanumeric() { letter.to_ascii_lowercase() } else { '_' });
-        is_after_lowercase = letter.is_lowercase();
-    }
-    ["t", "dt", "created", "updated"].contains(&name.as_str())
-        || name.split('_').any(|word| WORDS.contains(&word))
-        || name.ends_with("_at")
+/// Whether a value is a number, a date or a time of day.
+pub(super) fn is_typed(value: &[u8]) -> bool {
+    b".,".iter().any(|mark| write_number(value, *mark, &mut Vec::new()).is_some())
+        || DateShape::of(value).is_some()
+        || (is_time_of_day(value) && value[0].is_ascii_digit())
 }
 
 impl EpochUnit {
@@ -254,7 +256,8 @@ impl EpochUnit {
         }
     }
 
-    pub(super) fn ns(self) -> i128 {
+    #[must_use]
+    pub fn ns(self) -> i128 {
         match self {
             Self::Seconds => 1_000_000_000,
             Self::Milliseconds => 1_000_000,

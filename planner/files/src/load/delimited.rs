@@ -2,10 +2,11 @@
 
 use std::io::{self, BufRead};
 
-use memchr::{memchr, memchr2};
+use memchr::memchr2;
 
 use super::input::TextReader;
-use super::record::{COLUMNS_MAX, CellKind, CsvSyntax, LineEnd, RECORD_BYTES_MAX, TextRecord, malformed};
+use super::options::TextDialect;
+use super::record::{COLUMNS_MAX, CellKind, CsvDialect, CsvSyntax, LineEnd, RECORD_BYTES_MAX, TextRecord, malformed};
 use super::row_batch::{BATCH_BYTES, RowBatch};
 use super::simple_rows::{SimpleRows, trimmed};
 
@@ -14,39 +15,48 @@ const QUOTE_HINT: &str = "if quotes are ordinary characters, use --no-quotes";
 pub(super) struct DelimitedReader {
     pub input: TextReader,
     pub syntax: CsvSyntax,
-    delimiter: u8,
-    has_quotes: bool,
+    /// Whether blank rows stand before the last row that was read.
+    pub follows_blank: bool,
+    dialect: CsvDialect,
     line_count: u64,
 }
 
 impl DelimitedReader {
-    pub(super) fn open(input: TextReader, delimiter: u8, has_quotes: bool, skipped_lines: u64) -> io::Result<Self> {
-        let mut reader = Self { input, syntax: CsvSyntax::default(), delimiter, has_quotes, line_count: 0 };
+    pub(super) fn open(input: TextReader, dialect: CsvDialect, skipped_lines: u64) -> io::Result<Self> {
+        let mut reader = Self { input, syntax: CsvSyntax::default(), follows_blank: false, dialect, line_count: 0 };
         while reader.line_count < skipped_lines && reader.append_line(&mut TextRecord::default())? {}
         Ok(reader)
     }
 
     /// Reads the next row that is not blank. Spaces outside of quotes belong to no value.
     pub(super) fn read(&mut self, record: &mut TextRecord) -> io::Result<bool> {
+        self.follows_blank = false;
         loop {
             record.clear();
             record.line = self.line_count + 1;
             if !self.append_line(record)? {
                 return Ok(false);
             }
-            self.split(record)?;
+            match self.dialect.escapes {
+                TextDialect::Text => self.split_escaped(record)?,
+                TextDialect::Csv | TextDialect::Spark => self.split(record)?,
+            }
             if record.used_width() > 0 {
                 return Ok(true);
             }
             self.syntax.is_irregular = true;
+            if self.dialect.keeps_blank_rows {
+                return Ok(true);
+            }
+            self.follows_blank = true;
         }
     }
 
     /// Appends the next rows for as long as they are simple and have `width` fields, which may be none.
     pub(super) fn read_simple(&mut self, width: usize, batch: &mut RowBatch) -> io::Result<()> {
         // Between spaces, several delimiters in a row count as one.
-        if self.delimiter != b' ' {
-            let rows = SimpleRows { delimiter: self.delimiter, has_quotes: self.has_quotes, width };
+        if self.dialect.delimiter != b' ' && self.dialect.escapes != TextDialect::Text {
+            let rows = SimpleRows { dialect: self.dialect, width };
             let (text, earlier_row_count) = (self.input.fill_buf()?, batch.rows.len());
             let size = rows.split(&text[..text.len().min(BATCH_BYTES)], self.line_count + 1, batch, &mut self.syntax);
             self.input.consume(size);
@@ -60,11 +70,11 @@ impl DelimitedReader {
         while at < record.bytes.len() {
             let bytes = &record.bytes[..];
             let start = skip_spaces(bytes, at);
-            if self.has_quotes && bytes[start] == b'"' {
+            if self.dialect.has_quotes && bytes[start] == b'"' {
                 self.syntax.is_irregular |= start > at;
                 at = self.read_quoted(record, start + 1)?;
             } else {
-                let field_start = if self.delimiter == b' ' { start } else { at };
+                let field_start = if self.dialect.delimiter == b' ' { start } else { at };
                 at = start;
                 while !self.ends_field(bytes[at]) {
                     at += 1;
@@ -74,7 +84,7 @@ impl DelimitedReader {
                 record.cells.push((range, kind));
                 is_all_quoted = false;
             }
-            if record.bytes[at] != self.delimiter {
+            if record.bytes[at] != self.dialect.delimiter {
                 break;
             }
             if record.cells.len() > COLUMNS_MAX {
@@ -82,22 +92,71 @@ impl DelimitedReader {
             }
             at += 1;
         }
-        // A program that quotes everything has no other way to write NULL.
-        if is_all_quoted {
+        if is_all_quoted && self.dialect.has_quoted_nulls {
             record.cells.iter_mut().filter(|(range, _)| range.is_empty()).for_each(|cell| cell.1 = CellKind::Null);
         }
         Ok(())
     }
 
-    /// Removes doubled quotes in place. Returns the position of the delimiter or line end after the field.
+    /// Splits a line of COPY's text format, and decodes its escapes in place.
+    fn split_escaped(&self, record: &mut TextRecord) -> io::Result<()> {
+        let mut at = 0;
+        loop {
+            let start = at;
+            let is_null = record.bytes[at..].starts_with(b"\\N") && self.ends_field(record.bytes[at + 2]);
+            at += if is_null { 2 } else { 0 };
+            let mut end = at;
+            while !self.ends_field(record.bytes[at]) {
+                let mut byte = record.bytes[at];
+                if byte == b'\\' {
+                    at += 1;
+                    let unknown =
+                        || malformed(record.line, "COPY writes no such escape; --dialect csv keeps backslashes");
+                    byte = self.unescape(record.bytes[at]).ok_or_else(unknown)?;
+                }
+                record.bytes[end] = byte;
+                (at, end) = (at + 1, end + 1);
+            }
+            record.cells.push((start..end, if is_null { CellKind::Null } else { CellKind::Untyped }));
+
+            if record.bytes[at] != self.dialect.delimiter {
+                return Ok(());
+            }
+            if record.cells.len() > COLUMNS_MAX {
+                return Err(too_wide(record.line));
+            }
+            at += 1;
+        }
+    }
+
+    fn unescape(&self, letter: u8) -> Option<u8> {
+        match letter {
+            b'b' => Some(0x08),
+            b'f' => Some(0x0c),
+            b'n' => Some(b'\n'),
+            b'r' => Some(b'\r'),
+            b't' => Some(b'\t'),
+            b'v' => Some(0x0b),
+            _ => (letter == b'\\' || letter == self.dialect.delimiter).then_some(letter),
+        }
+    }
+
+    /// Removes the escapes of quotes in place. Returns the position of the delimiter or line end after the field.
     fn read_quoted(&mut self, record: &mut TextRecord, start: usize) -> io::Result<usize> {
         let (mut at, mut end) = (start, start);
+        let escape = if self.dialect.escapes == TextDialect::Spark { b'\\' } else { b'"' };
         loop {
-            let quote = memchr(b'"', &record.bytes[at..]);
+            let quote = memchr2(b'"', escape, &record.bytes[at..]);
             let length = quote.map_or(record.bytes.len() - at, |quote| quote + 1);
             record.bytes.copy_within(at..at + length, end);
             (at, end) = (at + length, end + length);
             match quote {
+                Some(_) if record.bytes[end - 1] == b'\\' => {
+                    if matches!(record.bytes[at], b'"' | b'\\') {
+                        record.bytes[end - 1] = record.bytes[at];
+                        at += 1;
+                    }
+                }
                 Some(_) if record.bytes[at] == b'"' => at += 1,
                 Some(_) => break,
                 None if self.append_line(record)? => {}
@@ -106,7 +165,7 @@ impl DelimitedReader {
         }
         record.cells.push((start..end - 1, CellKind::Untyped));
         self.syntax.is_irregular |= start == end - 1 || record.bytes[at] == b' ';
-        let at = if self.delimiter == b' ' { at } else { skip_spaces(&record.bytes, at) };
+        let at = if self.dialect.delimiter == b' ' { at } else { skip_spaces(&record.bytes, at) };
         if !self.ends_field(record.bytes[at]) {
             let reason = format!("field {} goes on after its closing quote; {QUOTE_HINT}", record.cells.len());
             return Err(malformed(record.line, &reason));
@@ -116,7 +175,7 @@ impl DelimitedReader {
 
     #[inline]
     fn ends_field(&self, byte: u8) -> bool {
-        byte == self.delimiter || byte == b'\n' || byte == b'\r'
+        byte == self.dialect.delimiter || byte == b'\n' || byte == b'\r'
     }
 
     /// Appends a line with its end. The last line gets one, so that no loop needs another bound.

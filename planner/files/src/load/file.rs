@@ -7,12 +7,13 @@ use meridian_planner_base::error::SqlError;
 use meridian_proto::SqlType;
 use meridian_proto::modifier::cut_name;
 
-use super::dates::is_time_label;
 use super::input::InputFile;
-use super::layout::{TextLayout, TextSummary};
-use super::options::{LoadOptions, bad_file};
+use super::labels::is_time_label;
+use super::layout::{TextFormat, TextLayout, TextSummary};
+use super::options::{LoadOptions, TextDialect, bad_file};
+use super::other_layouts::{find_other_layout, find_sections};
 use super::parquet_records::for_records;
-use super::profile::{ColumnProfile, ValueSpelling};
+use super::profile::{ColumnProfile, ValueClass, ValueSpelling};
 use super::profile_threads::profile_rows;
 use super::record::{CellKind, TextRecord};
 use super::row_batch::{RowBatch, RowSpan};
@@ -45,6 +46,8 @@ pub(super) struct FileColumn {
     pub name: String,
     /// The type that Parquet declares.
     pub declared: Option<SqlType>,
+    /// The type that a text file states, as the annotations of InfluxDB do.
+    pub annotated: Option<SqlType>,
     /// The key of the file's path that gives all rows their value. Such a column has no position.
     pub key: Option<PathKey>,
     pub has_nulls: bool,
@@ -96,11 +99,24 @@ impl LoadFile {
         let Some(layout) = &self.layout else { return "Parquet".to_owned() };
         let (encoding, line) = (layout.encoding.name(), layout.skipped_lines + 1);
         let top = if layout.has_header { "header in" } else { "no header, rows from" };
-        match (layout.delimiter, &layout.rows_path) {
-            (Some(delimiter), _) => format!("{encoding}, delimiter {:?}, {top} line {line}", char::from(delimiter)),
-            (None, Some(path)) => format!("{encoding}, JSON, only the rows at {path}"),
-            (None, None) => format!("{encoding}, JSON"),
-        }
+        let (dialect, top) = match &layout.format {
+            TextFormat::Delimited(dialect) => (dialect, top),
+            TextFormat::Sections { dialect, is_annotated: false } => (dialect, "several headers from"),
+            TextFormat::Sections { .. } => return format!("{encoding}, InfluxDB's annotated CSV"),
+            TextFormat::Json(Some(path)) => return format!("{encoding}, JSON, only the rows at {path}"),
+            TextFormat::Json(None) => return format!("{encoding}, JSON"),
+            TextFormat::PrometheusDump => return format!("{encoding}, a dump of Prometheus"),
+        };
+        let escapes = match dialect.escapes {
+            TextDialect::Csv => "",
+            TextDialect::Spark => ", backslashes escape quotes",
+            TextDialect::Text => ", COPY's text format",
+        };
+        let footer = match layout.footer_rows {
+            0 => String::new(),
+            count => format!(", without the last {count} rows"),
+        };
+        format!("{encoding}, delimiter {:?}{escapes}, {top} line {line}{footer}", char::from(dialect.delimiter))
     }
 
     /// Whether other files may decide the decimal mark or the order of dates in this one.
@@ -128,8 +144,41 @@ impl LoadFile {
         bad_file(format!("{}, column {column}: {reason}", self.place(line)))
     }
 
-    fn read_text(&mut self, options: &LoadOptions, mut batches_left: usize) -> std::io::Result<()> {
-        let layout = TextLayout::detect(&self.input, options)?;
+    fn read_text(&mut self, options: &LoadOptions, batches_max: usize) -> std::io::Result<()> {
+        let layout = TextLayout::detect(&self.input, options);
+        let usual = layout.and_then(|layout| self.read_layout(layout, options, batches_max));
+        let other = match &usual {
+            _ if batches_max == SAMPLE_BATCHES => None,
+            Ok(()) if self.may_have_more_headers() => find_sections(&self.input, options)?,
+            Ok(()) => None,
+            Err(_) => find_other_layout(&self.input, options)?,
+        };
+        other.map_or(usual, |layout| self.read_layout(layout, options, batches_max))
+    }
+
+    /// A header among the rows leaves a text in every column of numbers or times.
+    fn may_have_more_headers(&self) -> bool {
+        let is_typed = |profile: &&ColumnProfile| profile.has(ValueClass::Number) || profile.has(ValueClass::Date);
+        let mut typed = self
+            .columns
+            .iter()
+            .filter(|column| !column.label.is_empty())
+            .map(|column| &column.profile)
+            .filter(is_typed)
+            .peekable();
+        self.layout.as_ref().is_some_and(|layout| matches!(layout.format, TextFormat::Delimited(_)))
+            && typed.peek().is_some()
+            && typed.all(|profile| profile.has(ValueClass::Text))
+    }
+
+    fn read_layout(
+        &mut self,
+        layout: TextLayout,
+        options: &LoadOptions,
+        mut batches_left: usize,
+    ) -> std::io::Result<()> {
+        self.row_count = 0;
+        self.columns.clear();
         let (summary, mut profiles) = profile_rows(options, |profile| {
             layout.for_batches(&self.input, options, |batch| {
                 self.row_count += batch.rows.len() as u64;
@@ -139,7 +188,7 @@ impl LoadFile {
                 batches_left > 0
             })
         });
-        let TextSummary { names: labels, is_standard_csv } = summary?;
+        let TextSummary { names: labels, types, is_standard_csv, .. } = summary?;
         self.standard_width = is_standard_csv.then_some(labels.len());
         profiles.resize_with(labels.len(), ColumnProfile::default);
         for (position, (label, mut profile)) in labels.into_iter().zip(profiles).enumerate() {
@@ -148,7 +197,16 @@ impl LoadFile {
             let name = name.unwrap_or_else(|| format!("column{}", position + 1));
             let has_nulls = profile.value_count() < self.row_count;
             if !label.is_empty() || profile.value_count() > 0 || !profile.markers.is_empty() {
-                self.columns.push(FileColumn { position, label, name, declared: None, key: None, has_nulls, profile });
+                let annotated = types.get(position).cloned().flatten();
+                self.columns.push(FileColumn {
+                    position,
+                    label,
+                    name,
+                    annotated,
+                    has_nulls,
+                    profile,
+                    ..FileColumn::default()
+                });
             }
         }
         self.layout = Some(layout);
@@ -158,6 +216,9 @@ impl LoadFile {
     /// Decodes only the columns that may have times, for the choice of the time column and the chunk interval.
     fn read_parquet(&mut self, file: ParquetFile, options: &LoadOptions) -> Result<(), SqlError> {
         self.row_count = file.row_count();
+        // A declared type wins over a guess, unless the file would have no time at all.
+        let has_time = file.columns.iter().any(|own| matches!(own.sql_type, SqlType::Timestamptz | SqlType::Timestamp));
+        let guesses = !has_time && !options.is_plain && options.time_column.is_none() || options.epoch.is_some();
         let mut read = Vec::new();
         for (position, own) in file.columns.iter().enumerate() {
             let name = if own.name.is_empty() { format!("column{}", position + 1) } else { own.name.to_lowercase() };
@@ -167,7 +228,11 @@ impl LoadFile {
             column.profile.add_spelling(ValueSpelling::Zone, own.sql_type == SqlType::Timestamptz);
             let lacks_zone = matches!(own.sql_type, SqlType::Timestamp | SqlType::Date);
             column.profile.add_spelling(ValueSpelling::NoZone, lacks_zone);
-            let may_have_times = is_time_label(&column.label)
+            let is_same = |(name, _): &&(String, SqlType)| sql_name(name) == sql_name(&column.label);
+            let is_wanted_as_time =
+                options.table_columns.iter().find(is_same).is_some_and(|(_, wanted)| is_instant(wanted));
+            let may_have_times = guesses && is_time_label(&column.label)
+                || is_wanted_as_time
                 || column.is_time_column(options)
                 || column.given_type(options).is_some_and(is_instant);
             if is_instant(&own.sql_type) {
@@ -221,6 +286,7 @@ impl LoadFile {
                 label: key.name.clone(),
                 name,
                 declared: None,
+                annotated: None,
                 key: Some(key.clone()),
                 has_nulls: profile.value_count() == 0,
                 profile,
@@ -252,6 +318,17 @@ impl FileColumn {
 
     pub(super) fn is_time_column(&self, options: &LoadOptions) -> bool {
         options.time_column.as_ref().is_some_and(|chosen| self.is_named(chosen))
+    }
+
+    /// Whether all rows have the same time.
+    pub(super) fn is_constant(&self) -> bool {
+        let is_point = |range: Option<(i64, i64)>| range.is_none_or(|(min, max)| min == max);
+        let has_several = if self.profile.has(ValueClass::Date) {
+            self.profile.has_spelling(ValueSpelling::SeveralDates)
+        } else {
+            !is_point(self.profile.time_range_us)
+        };
+        !has_several && is_point(self.profile.number_range)
     }
 
     /// The type that `--type` gives.

@@ -7,13 +7,15 @@ use meridian_planner_base::error::SqlError;
 use meridian_proto::SqlType;
 use meridian_proto::time::US_PER_DAY;
 
-use super::dates::{DATE_ORDERS, LIKELY_SPREADSHEET_DAYS, is_time_label};
+use super::conversion::ColumnConversion;
+use super::dates::{DATE_ORDERS, LIKELY_SPREADSHEET_DAYS};
 use super::file::{FileColumn, LoadFile, is_instant, may_spell_times};
+use super::labels::{is_time_label, unit_of};
 use super::numbers::NumberKind;
 use super::options::{EpochUnit, LoadOptions, show_value};
 use super::profile::{DECIMAL_MARKS, ExampleValue, PossibleReadings, ValueClass, ValueSpelling};
-use super::rows::ColumnConversion;
 use super::target::TargetColumn;
+use super::time_parts::YEARS;
 
 /// The readings that the columns of numbers and of dates exclude.
 #[derive(Clone, Copy, Default)]
@@ -49,7 +51,7 @@ impl ReadingEvidence {
 impl ColumnInference<'_> {
     /// `None` for a column without values.
     pub(super) fn sql_type(&mut self) -> Result<Option<SqlType>, SqlError> {
-        if let Some(given) = self.column.given_type(self.options) {
+        if let Some(given) = self.column.given_type(self.options).or(self.column.annotated.as_ref()) {
             return Ok(Some(given.clone()));
         }
         let inferred = self.type_of_values()?;
@@ -80,6 +82,11 @@ impl ColumnInference<'_> {
             ValueClass::QuotedNumber if self.has_quoted_times() => {
                 Some(self.number_type()?).filter(is_instant).unwrap_or(SqlType::Text)
             }
+            ValueClass::QuotedNumber if self.column.declared.is_none() => {
+                self.note("text, since the file has these numbers as strings (--type)");
+                SqlType::Text
+            }
+            ValueClass::Text if profile.has_boolean_letters() => SqlType::Bool,
             ValueClass::Date if profile.has_spelling(ValueSpelling::Clock) => SqlType::Timestamptz,
             ValueClass::Date => SqlType::Date,
             ValueClass::Time => SqlType::Time,
@@ -109,8 +116,21 @@ impl ColumnInference<'_> {
         }
         let key = self.column.key.clone();
         let is_plain = key.is_none() && self.is_plain(&target.sql_type, mark);
-        let conversion =
-            ColumnConversion { position: *position, key, target, is_verbatim, is_plain, mark, order, epoch };
+        let conversion = ColumnConversion {
+            position: *position,
+            key,
+            is_verbatim,
+            is_plain,
+            mark,
+            order,
+            epoch,
+            keeps_spaces: false,
+            spans_clock_change: target.sql_type == SqlType::Timestamptz
+                && self.has_local_clocks(epoch)
+                && self.spans_clock_change(),
+            earlier_rows: Vec::new(),
+            target,
+        };
         self.note_changes(&conversion, is_number);
         Ok(conversion)
     }
@@ -158,12 +178,7 @@ impl ColumnInference<'_> {
                 has(ValueSpelling::Nanoseconds) && is_time && conversion.epoch != Some(EpochUnit::SpreadsheetDays),
                 "times are rounded to microseconds",
             ),
-            (
-                (lacks_zone || has(ValueSpelling::NoZone) && has(ValueSpelling::Clock))
-                    && *sql_type == SqlType::Timestamptz
-                    && self.spans_clock_change(),
-                "clocks change within these times: one that occurs twice is the later one, and a skipped one moves on",
-            ),
+            (conversion.spans_clock_change, "clocks change within these times, so the order of the rows counts"),
             (has(ValueSpelling::Abbreviation) && is_time, "zones like IST mean what pg_timezone_abbrevs says"),
             (is_grouped && is_number, "separators between thousands are removed (--type)"),
             (has(ValueSpelling::ShortYear) && is_time, "years of two digits lie from 1970 to 2069"),
@@ -171,16 +186,26 @@ impl ColumnInference<'_> {
             (has(ValueSpelling::AccountantMinus) && is_number, "numbers like (5) and 5- are negative"),
             (has(ValueSpelling::PlusSign) && is_number, "values like +49 are numbers, and lose their sign (--type)"),
             (has(ValueSpelling::BareExponent) && is_number, "values like 12E3 are numbers with an exponent (--type)"),
-            (has(ValueSpelling::Trimmed) && is_string, "spaces around values without quotes are removed"),
         ];
         self.note_rounding(&conversion.target);
         notes.into_iter().filter(|(applies, _)| *applies).for_each(|(_, note)| self.note(note));
         for marker in profile.markers.iter().filter(|_| !conversion.is_verbatim) {
-            let is_kept =
-                is_string || (matches!(sql_type, SqlType::Json | SqlType::Jsonb) && self.delimiter().is_none());
+            let is_json = matches!(sql_type, SqlType::Json | SqlType::Jsonb);
+            let is_kept = is_string || is_json && (self.delimiter().is_none() || marker == b"null");
             let effect = if is_kept { "stays text (--null)" } else { "means NULL" };
             self.note(&format!("{} {effect}", show_value(marker)));
         }
+    }
+
+    fn has_local_clocks(&self, epoch: Option<EpochUnit>) -> bool {
+        let FileColumn { profile, declared, .. } = self.column;
+        let has_local_numbers = match epoch {
+            Some(unit) => unit == EpochUnit::SpreadsheetDays,
+            None => self.has_compact_times(),
+        };
+        has_local_numbers
+            || *declared == Some(SqlType::Timestamp)
+            || profile.has_spelling(ValueSpelling::NoZone) && profile.has_spelling(ValueSpelling::Clock)
     }
 
     /// Whether the zone's offset changes between the earliest and the latest time, or within a day of them.
@@ -243,11 +268,13 @@ impl ColumnInference<'_> {
 
     fn likely_epoch(&self) -> Option<EpochUnit> {
         let (min, max) = self.column.profile.number_range.filter(|_| !self.has_compact_times())?;
-        EpochUnit::of_range(min as f64, max as f64)
+        let likely = EpochUnit::of_range(min as f64, max as f64)?;
+        // 812000000 in a column `time_ns` is no count of seconds.
+        unit_of(&self.column.label).is_none_or(|named| named == likely).then_some(likely)
     }
 
     fn delimiter(&self) -> Option<u8> {
-        self.file.layout.as_ref()?.delimiter
+        self.file.layout.as_ref()?.delimiter()
     }
 
     /// A few values of another kind are mistakes, and would turn a column of measurements into text.
@@ -288,14 +315,24 @@ impl ColumnInference<'_> {
             Some(EpochUnit::SpreadsheetDays) if is_chosen || may_be_days => {
                 Ok(if plain == SqlType::Int8 { SqlType::Date } else { SqlType::Timestamptz })
             }
+            None if YEARS.contains(&min) && YEARS.contains(&max) => Ok(plain),
             _ if is_chosen || self.likely_epoch().is_some() => Ok(SqlType::Timestamptz),
-            None if may_be_days && self.column.declared.is_none() => {
+            None if may_be_days && self.column.declared.is_none() && !self.has_other_time() => {
                 let number = if plain == SqlType::Float8 { "float8".to_owned() } else { plain.to_string() };
                 let flags = format!("use --epoch spreadsheet, or --type {name}={number}");
                 Err(self.reject(&profile.classes[0].2, &format!("may be a date of a spreadsheet: {flags}")))
             }
             _ => Ok(plain),
         }
+    }
+
+    /// Whether the file spells times in another way, which a spreadsheet's dates would share.
+    fn has_other_time(&self) -> bool {
+        self.file.columns.iter().any(|column| {
+            let unit = column.profile.number_range.and_then(|(min, max)| EpochUnit::of_range(min as f64, max as f64));
+            column.key.is_none()
+                && (column.profile.has(ValueClass::Date) || unit.is_some() && is_time_label(&column.label))
+        })
     }
 
     /// Whether all numbers are times like 20240131.

@@ -1,7 +1,9 @@
 //! The bytes of a file, decompressed and as UTF-8. Its first bytes decide, never its name.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read};
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -22,6 +24,8 @@ pub(super) type TextReader = BufReader<Box<dyn Read + Send>>;
 pub struct InputFile {
     pub name: String,
     path: std::path::PathBuf,
+    /// The copy of a pipe. It has no name, so it ends with the process.
+    spool: Option<Arc<File>>,
     /// Size when the file was hashed. Rows that are appended later are not read.
     pub size_bytes: u64,
     /// The name by which a second run knows the file. It begins with the hash of the contents.
@@ -34,6 +38,13 @@ pub struct InputFile {
     is_utf8: bool,
     /// Offset of the current pass over the file.
     pub position: Arc<AtomicU64>,
+}
+
+/// The start of a file, which an earlier run may have loaded.
+pub struct FilePrefix {
+    pub hash: String,
+    /// Whether its last line goes on after it.
+    pub is_cut: bool,
 }
 
 /// Decodes strictly: a replacement character would change a value silently.
@@ -63,6 +74,7 @@ impl InputFile {
         let mut input = Self {
             name,
             path: path.to_owned(),
+            spool: None,
             size_bytes: 0,
             identity: String::new(),
             keys: Vec::new(),
@@ -70,11 +82,7 @@ impl InputFile {
             is_utf8: false,
             position,
         };
-        let metadata = path.metadata().map_err(|error| input.unreadable(&error))?;
-        if !metadata.is_file() {
-            return Err(bad_file(format!("{} is a directory or a pipe: name regular files", input.name)));
-        }
-        input.size_bytes = metadata.len();
+        input.size_bytes = input.find_size().map_err(|error| input.unreadable(&error))?;
         let (mut hash, mut check) = (Xxh3::new(), Utf8Check::default());
         let read = |block: &[u8]| {
             hash.update(block);
@@ -85,21 +93,79 @@ impl InputFile {
         Ok(Self { identity: format!("{:032x}", hash.digest128()), is_utf8, ..input })
     }
 
-    pub(super) fn unreadable(&self, error: &io::Error) -> SqlError {
+    #[must_use]
+    pub fn is_pipe(&self) -> bool {
+        self.spool.is_some()
+    }
+
+    /// The starts of the file that have these sizes, each of which is below the file's own.
+    pub fn prefixes(&self, sizes: &BTreeSet<u64>) -> Result<BTreeMap<u64, FilePrefix>, SqlError> {
+        let read = || -> io::Result<_> {
+            let mut raw = self.raw()?;
+            let is_compressed = matches!(raw.fill_buf()?, [0x1f, 0x8b, ..] | [0x28, 0xb5, 0x2f, 0xfd, ..]);
+            let mut prefixes = BTreeMap::new();
+            let (mut hash, mut hashed_bytes, mut last) = (Xxh3::new(), 0, b'\n');
+            for size in sizes {
+                for_blocks(raw.by_ref().take(size - hashed_bytes), |block| {
+                    hash.update(block);
+                    last = block[block.len() - 1];
+                })?;
+                hashed_bytes = *size;
+
+                // A line of UTF-16 ends with a zero byte, and JSON lines need no line end at all.
+                let has_ended = b"\n\r\0}".contains(&last) || matches!(raw.fill_buf()?, [b'\n' | b'\r', ..]);
+                let hash = format!("{:032x}", hash.digest128());
+                prefixes.insert(*size, FilePrefix { hash, is_cut: !has_ended && !is_compressed });
+            }
+            Ok(prefixes)
+        };
+        read().map_err(|error| self.unreadable(&error))
+    }
+
+    /// Whether the file has InfluxDB's line protocol, which `--delimiter` denies.
+    #[must_use]
+    pub fn has_line_protocol(&self, options: &LoadOptions) -> bool {
+        let Ok(mut contents) = self.decompressed() else { return false };
+        options.delimiter.is_none() && contents.fill_buf().is_ok_and(is_line_protocol)
+    }
+
+    /// Copies a pipe first, since a load reads its file several times.
+    fn find_size(&mut self) -> io::Result<u64> {
+        let metadata = self.path.metadata()?;
+        if metadata.is_file() {
+            return Ok(metadata.len());
+        }
+        let mut spool = tempfile::tempfile()?;
+        let size_bytes = if self.path == std::path::Path::new("/dev/stdin") {
+            // It may be a socket, which cannot be opened by that path.
+            io::copy(&mut io::stdin(), &mut spool)?
+        } else {
+            io::copy(&mut File::open(&self.path)?, &mut spool)?
+        };
+        self.path = format!("/proc/self/fd/{}", spool.as_raw_fd()).into();
+        self.spool = Some(Arc::new(spool));
+        Ok(size_bytes)
+    }
+
+    #[must_use]
+    pub fn unreadable(&self, error: &io::Error) -> SqlError {
         bad_file(format!("could not read {}: {error}", self.name))
     }
 
-    pub(super) fn decompressed(&self) -> io::Result<TextReader> {
+    pub fn decompressed(&self) -> io::Result<BufReader<Box<dyn Read + Send>>> {
         let mut raw = self.raw()?;
         match raw.fill_buf()? {
             [0x1f, 0x8b, ..] => Ok(buffered(MultiGzDecoder::new(raw))),
             [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => zstd::Decoder::new(raw).map(buffered),
-            [b'P', b'K', 3, 4, ..] | [0xd0, 0xcf, 0x11, 0xe0, ..] => {
-                Err(io::Error::other("it is a ZIP archive or a spreadsheet: extract it, or save it as CSV"))
-            }
+            [b'P', b'K', 3, 4, ..] | [0xd0, 0xcf, 0x11, 0xe0, ..] => Err(io::Error::other(
+                "it is a ZIP archive or a spreadsheet: pipe it through `unzip -p`, or save it as CSV",
+            )),
             [0xfd, b'7', b'z', b'X', b'Z', ..] | [b'B', b'Z', b'h', _, b'1', b'A', ..] => {
-                Err(io::Error::other("it is compressed with xz or bzip2: decompress it first"))
+                Err(io::Error::other("it is compressed with xz or bzip2: pipe it through xzcat or bzcat"))
             }
+            head if head.starts_with(b"PGCOPY\n\xff") => Err(io::Error::other(
+                "it has COPY's binary format, which names no types: use \\copy with FORMAT binary",
+            )),
             _ => Ok(raw),
         }
     }
@@ -235,10 +301,35 @@ fn buffered(reader: impl Read + Send + 'static) -> TextReader {
     BufReader::with_capacity(BLOCK_BYTES, Box::new(reader))
 }
 
-fn for_blocks(mut reader: TextReader, mut visit: impl FnMut(&[u8])) -> io::Result<()> {
-    while !reader.fill_buf()?.is_empty() {
-        visit(reader.buffer());
-        reader.consume(reader.buffer().len());
+fn for_blocks(mut reader: impl BufRead, mut visit: impl FnMut(&[u8])) -> io::Result<()> {
+    loop {
+        let block = reader.fill_buf()?;
+        let length = block.len();
+        if length == 0 {
+            return Ok(());
+        }
+        visit(block);
+        reader.consume(length);
     }
-    Ok(())
+}
+
+/// Whether a file begins like an export of InfluxDB, or its first line like `cpu,host=a usage=1`.
+fn is_line_protocol(head: &[u8]) -> bool {
+    let head = head.strip_prefix(b"\xef\xbb\xbf").unwrap_or(head);
+    let is_heading = |line: &[u8]| line.starts_with(b"# INFLUXDB EXPORT") || line == b"# DDL" || line == b"# DML";
+    let mut lines = head.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
+    let Some(line) = lines.find(|line| is_heading(line) || !line.is_empty() && !line.starts_with(b"#")) else {
+        return false;
+    };
+    if is_heading(line) {
+        return true;
+    }
+
+    let line = String::from_utf8_lossy(line).replace("\\ ", "_").replace("\\,", "_").replace("\\=", "_");
+    let Some((series, fields)) = line.split_once(' ') else { return false };
+    let Some((key, value)) = fields.trim_start().split_once('=') else { return false };
+    let is_name = |name: &str| !name.is_empty() && !name.contains([' ', ',', '=', '"', '\t', ';', '|']);
+    let mut parts = series.split(',');
+    let has_series = parts.next().is_some_and(is_name) && parts.all(|tag| tag.contains('='));
+    has_series && is_name(key) && value.starts_with(|first: char| first.is_ascii_digit() || "\"-.tTfF".contains(first))
 }

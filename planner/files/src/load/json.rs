@@ -6,11 +6,13 @@ use std::io::{self, BufRead};
 use serde_json::Value;
 
 use super::input::TextReader;
-use super::json_document::{JsonObject, pick_rows, take_rows};
+use super::json_document::{JsonObject, pick_rows, take_rows, to_row};
 use super::record::{COLUMNS_MAX, CellKind, RECORD_BYTES_MAX, TextRecord, malformed};
 
 /// Lines above JSON that count as its title. Further down, an object is likelier a value of a text file.
 const TITLE_LINES_MAX: usize = 5;
+/// The floats that Python writes although JSON lacks them.
+const SPECIAL_FLOATS: [&str; 3] = ["NaN", "Infinity", "-Infinity"];
 
 pub(super) struct JsonReader {
     input: TextReader,
@@ -19,6 +21,8 @@ pub(super) struct JsonReader {
     positions: HashMap<String, usize>,
     line: u64,
     is_in_array: bool,
+    /// Whether an object so far had one of [`SPECIAL_FLOATS`].
+    has_special_floats: bool,
     /// The line where the last outermost object begins.
     object_line: u64,
     /// The path of the rows within each outermost object, unless those objects are the rows.
@@ -36,6 +40,7 @@ impl JsonReader {
             positions: HashMap::new(),
             line: skipped_lines + 1,
             is_in_array: false,
+            has_special_floats: false,
             object_line: 0,
             rows_path,
             pending: Vec::new().into_iter(),
@@ -55,9 +60,11 @@ impl JsonReader {
         let Some(object) = self.next_row(record)? else { return Ok(false) };
         record.clear();
         record.line = self.object_line;
-        for (key, value) in object {
+        for (key, mut value) in object {
             let (position, start) = (self.position_of(key)?, record.bytes.len());
+            let has_special_floats = self.has_special_floats && unmark_floats(&mut value);
             let kind = match &value {
+                Value::String(_) if has_special_floats => CellKind::Untyped,
                 Value::Null => CellKind::Null,
                 Value::String(_) => CellKind::String,
                 Value::Bool(_) | Value::Number(_) => CellKind::Untyped,
@@ -93,12 +100,16 @@ impl JsonReader {
         scratch.line = self.line;
 
         let key_count = self.read_object(scratch)?;
-        let object: JsonObject = serde_json::from_slice(&scratch.bytes)
-            .map_err(|error| malformed(scratch.line, &format!("invalid JSON: {error} of this object")))?;
-        if object.len() + object.values().map(nested_key_count).sum::<usize>() < key_count {
+        let parsed = serde_json::from_slice::<Value>(&scratch.bytes).or_else(|_| {
+            self.has_special_floats = true;
+            serde_json::from_slice(&mark_floats(&scratch.bytes))
+        });
+        let value =
+            parsed.map_err(|error| malformed(scratch.line, &format!("invalid JSON: {error} of this object")))?;
+        if nested_key_count(&value) < key_count {
             return Err(malformed(scratch.line, "a key occurs twice in this object"));
         }
-        Ok(Some(object))
+        to_row(value, &[]).map(Some).ok_or_else(|| malformed(scratch.line, "a row must be a JSON object"))
     }
 
     fn position_of(&mut self, key: String) -> io::Result<usize> {
@@ -113,7 +124,7 @@ impl JsonReader {
     fn find_object(&mut self) -> io::Result<bool> {
         loop {
             match (self.input.fill_buf()?.first(), self.is_in_array) {
-                (Some(b'{'), _) => return Ok(true),
+                (Some(b'{'), _) | (Some(b'['), true) => return Ok(true),
                 (None, false) => return Ok(false),
                 (None, true) => return Err(malformed(self.line, "the JSON array is never closed")),
                 (Some(b'['), false) | (Some(b']'), true) => self.is_in_array = !self.is_in_array,
@@ -138,8 +149,8 @@ impl JsonReader {
                     _ if is_escaped => is_escaped = false,
                     (b'\\', true) => is_escaped = true,
                     (b'"', _) => is_in_string = !is_in_string,
-                    (b'{', false) => depth += 1,
-                    (b'}', false) => depth -= 1,
+                    (b'{' | b'[', false) => depth += 1,
+                    (b'}' | b']', false) => depth -= 1,
                     (b':', false) => key_count += 1,
                     (b'\n', _) => self.line += 1,
                     _ => {}
@@ -153,6 +164,39 @@ impl JsonReader {
                 return Ok(key_count);
             }
         }
+    }
+}
+
+/// Turns each of [`SPECIAL_FLOATS`] into a string that begins with a zero, as no string of SQL does.
+fn mark_floats(mut text: &[u8]) -> Vec<u8> {
+    let mut marked = Vec::with_capacity(text.len());
+    let mut is_in_string = false;
+    while let Some(first) = text.first() {
+        let special = SPECIAL_FLOATS.iter().find(|word| !is_in_string && text.starts_with(word.as_bytes()));
+        if let Some(word) = special {
+            marked.extend_from_slice(format!("\"\\u0000{word}\"").as_bytes());
+            text = &text[word.len()..];
+            continue;
+        }
+        is_in_string ^= *first == b'"';
+        let (taken, rest) = text.split_at(if *first == b'\\' { text.len().min(2) } else { 1 });
+        marked.extend_from_slice(taken);
+        text = rest;
+    }
+    marked
+}
+
+/// Leaves the words of marked floats as strings, as `to_jsonb` spells them. Returns whether there were any.
+fn unmark_floats(value: &mut Value) -> bool {
+    let unmark = |found: bool, part: &mut Value| unmark_floats(part) | found;
+    match value {
+        Value::String(text) if text.strip_prefix('\0').is_some_and(|word| SPECIAL_FLOATS.contains(&word)) => {
+            text.remove(0);
+            true
+        }
+        Value::Array(items) => items.iter_mut().fold(false, unmark),
+        Value::Object(object) => object.values_mut().fold(false, unmark),
+        _ => false,
     }
 }
 

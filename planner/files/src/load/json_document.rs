@@ -1,12 +1,15 @@
 //! Finds the rows within a JSON document, such as the answer `{"total": 2, "records": [...]}` of an API.
 //!
-//! A path is the keys from the outermost object on, joined by points. A single point is that object itself.
+//! A path is the keys from the outermost object on, joined by points. A number is a place in an array. A single
+//! point is that object itself.
 
+use std::collections::HashSet;
 use std::io;
 
 use serde_json::{Map, Value};
 
-use super::dates::{DateShape, is_time_label};
+use super::dates::DateShape;
+use super::labels::is_time_label;
 
 pub(super) type JsonObject = Map<String, Value>;
 
@@ -16,7 +19,7 @@ pub(super) const WHOLE_HINT: &str = "--whole-objects to load the document as one
 /// A value that looks like a table.
 struct Candidate<'a> {
     path: String,
-    /// Its first row, or its arrays. `None` for a shape that the loader cannot read.
+    /// Its first row, or its arrays. `None` for a shape that only `--rows` makes a table.
     fields: Option<&'a JsonObject>,
 }
 
@@ -31,7 +34,7 @@ pub(super) fn pick_rows(document: &JsonObject) -> io::Result<Option<String>> {
         }
         [Candidate { path, fields: Some(_) }] => format!("it has a time, and rows without one: use --rows {path}"),
         [Candidate { path, fields: None }] => {
-            format!("the table at {path} is no array of objects and no object of equal arrays: reshape it")
+            format!("the table at {path} is no array of objects and no object of equal arrays: use --rows {path}")
         }
         several => {
             let paths: Vec<_> = several.iter().map(|candidate| candidate.path.as_str()).collect();
@@ -41,18 +44,38 @@ pub(super) fn pick_rows(document: &JsonObject) -> io::Result<Option<String>> {
     Err(io::Error::other(format!("{reason}, or use {WHOLE_HINT}")))
 }
 
-/// The rows at a path, which has an array of objects, or an array for each column.
+/// The rows at a path. It has an array of rows, an array for each column, or an object with a key for each row.
 pub(super) fn take_rows(document: JsonObject, path: &str) -> Result<Vec<JsonObject>, String> {
-    let table = if path == ROOT { Some(Value::Object(document)) } else { take_value(document, path) };
-    let unfit = || format!("--rows {path} names no array of objects and no object of equal arrays");
-    match table {
-        Some(Value::Array(items)) => {
-            let row = |item| if let Value::Object(row) = item { Ok(row) } else { Err(unfit()) };
-            items.into_iter().map(row).collect()
-        }
-        Some(Value::Object(columns)) => transpose(columns).ok_or_else(unfit),
-        _ => Err(unfit()),
+    let document = Value::Object(document);
+    let mut names = Vec::new();
+    let table = if path == ROOT { Some(document) } else { take_value(document, path, &mut names) };
+    let rows = match table {
+        Some(Value::Array(items)) => items.into_iter().map(|item| to_row(item, &names)).collect(),
+        Some(Value::Object(columns)) if common_length(&columns).is_some() => transpose(columns),
+        Some(Value::Object(rows)) => rows.into_iter().map(|(key, value)| to_keyed_row(key, value)).collect(),
+        _ => None,
+    };
+    rows.ok_or_else(|| format!("--rows {path} names no array of rows and no object of equal arrays"))
+}
+
+/// An array is a row too. Its columns are numbered, unless there is a name for each.
+pub(super) fn to_row(item: Value, names: &[String]) -> Option<JsonObject> {
+    match item {
+        Value::Object(row) => Some(row),
+        Value::Array(values) if values.len() == names.len() => Some(names.iter().cloned().zip(values).collect()),
+        Value::Array(values) => Some((1..).map(|number| format!("column{number}")).zip(values).collect()),
+        _ => None,
     }
+}
+
+fn to_keyed_row(key: String, value: Value) -> Option<JsonObject> {
+    let mut row = JsonObject::from_iter([("key".to_owned(), Value::String(key))]);
+    match value {
+        Value::Object(fields) if !fields.contains_key("key") => row.extend(fields),
+        Value::Array(_) => return None,
+        other => row.extend([("value".to_owned(), other)]),
+    }
+    Some(row)
 }
 
 fn add_candidates<'a>(object: &'a JsonObject, path: &str, candidates: &mut Vec<Candidate<'a>>) {
@@ -102,13 +125,27 @@ fn is_nested(value: &Value) -> bool {
     value.is_object() || value.is_array()
 }
 
-/// A key may have points itself.
-fn take_value(object: JsonObject, path: &str) -> Option<Value> {
-    object.into_iter().find_map(|(key, value)| match (path.strip_prefix(&key)?, value) {
-        ("", value) => Some(value),
-        (rest, Value::Object(inner)) => take_value(inner, rest.strip_prefix('.')?),
-        _ => None,
+/// A key may have points itself. `names` gets the names of columns that stand beside the value.
+fn take_value(container: Value, path: &str, names: &mut Vec<String>) -> Option<Value> {
+    let members: Vec<(String, Value)> = match container {
+        Value::Object(object) => {
+            *names = column_names(&object).unwrap_or_default();
+            object.into_iter().collect()
+        }
+        Value::Array(items) => items.into_iter().enumerate().map(|(place, item)| (place.to_string(), item)).collect(),
+        _ => return None,
+    };
+    members.into_iter().find_map(|(key, value)| match path.strip_prefix(&key)? {
+        "" => Some(value),
+        rest => take_value(value, rest.strip_prefix('.')?, names),
     })
+}
+
+/// `None` unless the names are distinct, since a row would lose a value otherwise.
+fn column_names(object: &JsonObject) -> Option<Vec<String>> {
+    let names = ["columns", "column_names", "fields"].into_iter().find_map(|key| object.get(key)?.as_array())?;
+    let names: Vec<String> = names.iter().map(|name| name.as_str().map(str::to_owned)).collect::<Option<_>>()?;
+    (names.iter().collect::<HashSet<_>>().len() == names.len()).then_some(names)
 }
 
 fn transpose(columns: JsonObject) -> Option<Vec<JsonObject>> {

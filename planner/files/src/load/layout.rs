@@ -4,106 +4,237 @@ use std::collections::VecDeque;
 use std::io::{self, BufRead};
 
 use encoding_rs::Encoding;
+use meridian_proto::SqlType;
 
-use super::dates::{DateShape, is_time_of_day};
+use super::dates::{DateShape, is_typed};
 use super::delimited::DelimitedReader;
 use super::input::{InputFile, TextReader};
 use super::json::{JsonReader, lines_before_json};
-use super::numbers::write_number;
-use super::options::{LoadOptions, is_missing, show_value};
-use super::record::{CsvSyntax, TextRecord, malformed};
+use super::options::{LoadOptions, TextDialect, is_missing, show_value};
+use super::prometheus_dump::{DUMP_COLUMNS, for_samples, is_dump};
+use super::record::{CellKind, CsvDialect, CsvSyntax, TextRecord, malformed};
 use super::row_batch::RowBatch;
+use super::sections::{SectionReader, is_annotated};
 
 /// In rising order of preference: commas also occur within numbers and sentences.
 const DELIMITERS: [u8; 4] = *b",|;\t";
 /// Lines of a title whose commas may outnumber the rows of the true delimiter.
 const TITLE_LINES_MAX: usize = 20;
+/// Lines of remarks below a table. More text is likelier a table of its own.
+const REMARK_ROWS_MAX: usize = 50;
 const SAMPLE_ROWS_MAX: usize = 1000;
 const SAMPLE_BYTES_MAX: usize = 4 << 20;
 
 /// The first rows, and the first error.
 type RowSample = (Vec<TextRecord>, Option<io::Error>);
 
+#[derive(Clone)]
 pub(super) struct TextLayout {
     pub encoding: &'static Encoding,
-    /// `None` for JSON.
-    pub delimiter: Option<u8>,
+    pub format: TextFormat,
     pub skipped_lines: u64,
     pub has_header: bool,
-    /// The path of the rows within a JSON document.
-    pub rows_path: Option<String>,
-    /// Empty for a column without a name.
+    /// Whether the header has spaces around its names.
+    pub has_padded_header: bool,
+    /// Rows below the table.
+    pub footer_rows: usize,
+    /// The names in the only header. Empty for a column without a name.
     names: Vec<String>,
 }
 
-/// The column names and the CSV conformance of a text file, known after all its rows are read.
+#[derive(Clone)]
+pub(super) enum TextFormat {
+    Delimited(CsvDialect),
+    /// Delimited rows below several headers.
+    Sections {
+        dialect: CsvDialect,
+        is_annotated: bool,
+    },
+    /// Has the path of the rows within a document.
+    Json(Option<String>),
+    PrometheusDump,
+}
+
+/// The columns and the CSV conformance of a text file, known after all its rows are read.
+#[derive(Default)]
 pub(super) struct TextSummary {
     pub names: Vec<String>,
+    /// The types that the file states for its columns. Empty for most formats.
+    pub types: Vec<Option<SqlType>>,
+    /// Number of headers in a file with sections.
+    pub header_count: usize,
     /// Whether COPY's CSV format gives the same cells for [`TextLayout::rows_text`].
     pub is_standard_csv: bool,
 }
 
 impl TextLayout {
     pub(super) fn detect(input: &InputFile, options: &LoadOptions) -> io::Result<Self> {
-        let encoding = input.find_encoding(options)?;
-        let mut layout =
-            Self { encoding, delimiter: None, skipped_lines: 0, has_header: true, rows_path: None, names: Vec::new() };
-        if options.delimiter.is_none() {
-            let skipped_lines = options.lines_before_header.unwrap_or(0);
-            match lines_before_json(input.text(encoding)?.fill_buf()?, skipped_lines) {
-                Some(count) if count == skipped_lines => {
-                    let mut rows_path = options.rows_path.clone();
-                    if rows_path.is_none() && !options.has_whole_objects {
-                        rows_path = JsonReader::open(input.text(encoding)?, skipped_lines, None)?.find_rows_path()?;
-                    }
-                    return Ok(Self { skipped_lines, rows_path, ..layout });
-                }
-                Some(count) => {
-                    return Err(malformed(count + 1, &format!("JSON begins here: use --skip {count}, or --delimiter")));
-                }
-                None => {}
-            }
+        if input.has_line_protocol(options) {
+            return Err(io::Error::other("it has InfluxDB's line protocol: send it to /write, or use `meridian load`"));
         }
-        let (delimiter, (rows, error)) = pick_delimiter(input, encoding, options)?;
+        let encoding = input.find_encoding(options)?;
+        if options.delimiter.is_none()
+            && options.dialect.is_none()
+            && let Some(format) = detect_undelimited(input, encoding, options)?
+        {
+            return Ok(Self::new(encoding, format, options.lines_before_header.unwrap_or(0)));
+        }
+        if options.lines_before_header.is_none() && is_annotated(input.text(encoding)?.fill_buf()?) {
+            let dialect = dialect_of(options.delimiter.unwrap_or(b','), options);
+            return Ok(Self::new(encoding, TextFormat::Sections { dialect, is_annotated: true }, 0));
+        }
+        Self::detect_delimited(input, encoding, options)
+    }
+
+    /// The layout for several headers, from the first row of labels that has values below it.
+    pub(super) fn detect_sections(input: &InputFile, options: &LoadOptions) -> io::Result<Option<Self>> {
+        let encoding = input.find_encoding(options)?;
+        let (dialect, (rows, _)) = pick_dialect(input, encoding, options)?;
+        let is_header = |pair: &[TextRecord]| {
+            let is_full = pair[0].values().filter(|name| !name.is_empty()).count() * 2 > pair[0].cells.len();
+            let has_values_below = pair[0].cells.len() == pair[1].cells.len() && pair[1].values().any(is_typed);
+            is_full && has_values_below && !pair[0].values().any(is_typed)
+        };
+        let Some(top) = rows.windows(2).position(is_header) else { return Ok(None) };
+        if has_table(&rows[..top], &rows[top + 1]) {
+            return Ok(None);
+        }
+        let dialect = CsvDialect { has_quoted_nulls: is_all_quoted(&rows[top]), ..dialect };
+        Ok(Some(Self::new(encoding, TextFormat::Sections { dialect, is_annotated: false }, rows[top].line - 1)))
+    }
+
+    fn new(encoding: &'static Encoding, format: TextFormat, skipped_lines: u64) -> Self {
+        Self {
+            encoding,
+            format,
+            skipped_lines,
+            has_header: true,
+            has_padded_header: false,
+            footer_rows: 0,
+            names: Vec::new(),
+        }
+    }
+
+    fn detect_delimited(input: &InputFile, encoding: &'static Encoding, options: &LoadOptions) -> io::Result<Self> {
+        let (dialect, (rows, error)) = pick_dialect(input, encoding, options)?;
         let Some(first) = rows.first() else { return Err(error.unwrap_or_else(|| io::Error::other("it is empty"))) };
         if usual_width(&rows).1 == 1
             && options.delimiter.is_none()
+            && !dialect.keeps_blank_rows
             && first.bytes.iter().any(|byte| b",|;".contains(byte))
         {
             return Err(io::Error::other("its rows have no common delimiter: name one with --delimiter"));
         }
-        let (top, has_header) = find_top(&rows, options)?;
+
+        // COPY writes no title.
+        let may_have_title = options.lines_before_header.is_none() && !dialect.keeps_blank_rows;
+        let (top, has_header) = find_top(&rows, may_have_title, options)?;
         // Lines above a header are a title. Above the first row of data they may be the header, or damaged rows.
-        if !has_header && options.lines_before_header.is_none() && top.line > 1 {
+        if !has_header && may_have_title && top.line > 1 {
             let above = rows.iter().rfind(|row| row.line < top.line).filter(|row| !row.bytes.starts_with(b"#"));
             let flags = format!("use --skip {} if it is a title, or --delimiter", top.line - 1);
             let misfit = above.map(|row| malformed(row.line, &format!("this row does not fit those below: {flags}")));
             misfit.or(error).map_or(Ok(()), Err)?;
         }
+
         let name =
             |value: &[u8]| if has_header { String::from_utf8_lossy(value).trim().to_owned() } else { String::new() };
-        layout.names = top.values().map(name).collect();
-        Ok(Self { delimiter: Some(delimiter), skipped_lines: top.line - 1, has_header, ..layout })
+        // COPY quotes no header, not even with FORCE_QUOTE.
+        let has_quoted_nulls = has_header && is_all_quoted(top) && !dialect.keeps_blank_rows;
+        Ok(Self {
+            has_header,
+            has_padded_header: has_header && top.cells.iter().any(|(_, kind)| *kind == CellKind::Trimmed),
+            footer_rows: options.footer_rows,
+            names: top.values().map(name).collect(),
+            ..Self::new(encoding, TextFormat::Delimited(CsvDialect { has_quoted_nulls, ..dialect }), top.line - 1)
+        })
     }
 
-    /// Visits the rows until `visit` returns false, and returns the names of the columns.
+    pub(super) fn dialect(&self) -> Option<CsvDialect> {
+        match self.format {
+            TextFormat::Delimited(dialect) | TextFormat::Sections { dialect, .. } => Some(dialect),
+            TextFormat::Json(_) | TextFormat::PrometheusDump => None,
+        }
+    }
+
+    pub(super) fn delimiter(&self) -> Option<u8> {
+        self.dialect().map(|dialect| dialect.delimiter)
+    }
+
+    pub(super) fn rows_path(&self) -> Option<&String> {
+        if let TextFormat::Json(path) = &self.format { path.as_ref() } else { None }
+    }
+
+    /// Visits the rows until `visit` returns false.
     pub(super) fn for_rows(
         &self,
         input: &InputFile,
         options: &LoadOptions,
         mut visit: impl FnMut(&TextRecord) -> bool,
-    ) -> io::Result<Vec<String>> {
-        let (text, mut record) = (input.text(self.encoding)?, TextRecord::default());
-        let Some(delimiter) = self.delimiter else {
-            let mut reader = JsonReader::open(text, self.skipped_lines, self.rows_path.clone())?;
-            while reader.read(&mut record)? && visit(&record) {}
-            return Ok(reader.names);
-        };
-        let (mut reader, mut held) = (self.open_rows(text, delimiter, options)?, VecDeque::new());
+    ) -> io::Result<TextSummary> {
+        let text = input.text(self.encoding)?;
+        let mut record = TextRecord::default();
+        let mut summary = TextSummary::default();
+        match &self.format {
+            TextFormat::Delimited(dialect) => {
+                self.for_delimited_rows(self.open_rows(text, *dialect, options)?, visit)?;
+                summary.names.clone_from(&self.names);
+            }
+            TextFormat::Sections { dialect, is_annotated } => {
+                let lines = DelimitedReader::open(text, *dialect, self.skipped_lines)?;
+                let mut reader = SectionReader::new(lines, *is_annotated);
+                while reader.read(&mut record)? && visit(&record) {}
+                summary.types = reader.annotated_types();
+                summary.header_count = reader.header_count;
+                summary.names = reader.names;
+            }
+            TextFormat::Json(rows_path) => {
+                let mut reader = JsonReader::open(text, self.skipped_lines, rows_path.clone())?;
+                while reader.read(&mut record)? && visit(&record) {}
+                summary.names = reader.names;
+            }
+            TextFormat::PrometheusDump => {
+                for_samples(text, visit)?;
+                (summary.names, summary.types) =
+                    DUMP_COLUMNS.into_iter().map(|(name, sql_type)| (name.to_owned(), Some(sql_type))).unzip();
+            }
+        }
+        Ok(summary)
+    }
+
+    /// The number of rows from the first that does not fit on, if they are only remarks: a blank line or `#` sets them
+    /// apart from rows with numbers or times, and they have neither.
+    pub(super) fn count_remarks(&self, input: &InputFile, options: &LoadOptions) -> io::Result<Option<usize>> {
+        let TextFormat::Delimited(dialect) = self.format else { return Ok(None) };
+        let mut reader = self.open_rows(input.text(self.encoding)?, dialect, options)?;
+        let mut record = TextRecord::default();
+        let mut last_row = TextRecord::default();
+        let mut count = 0;
         while reader.read(&mut record)? {
-            if options.footer_rows > 0 {
+            if count == 0 && self.check_width(&record).is_ok() {
+                std::mem::swap(&mut last_row, &mut record);
+                continue;
+            }
+            let is_apart = count > 0 || reader.follows_blank || record.bytes.starts_with(b"#");
+            if !is_apart || record.values().any(is_typed) || count == REMARK_ROWS_MAX {
+                return Ok(None);
+            }
+            count += 1;
+        }
+        Ok((count > 0 && last_row.values().any(is_typed)).then_some(count))
+    }
+
+    fn for_delimited_rows(
+        &self,
+        mut reader: DelimitedReader,
+        mut visit: impl FnMut(&TextRecord) -> bool,
+    ) -> io::Result<()> {
+        let mut record = TextRecord::default();
+        let mut held = VecDeque::new();
+        while reader.read(&mut record)? {
+            if self.footer_rows > 0 {
                 held.push_back(std::mem::take(&mut record));
-                if held.len() <= options.footer_rows {
+                if held.len() <= self.footer_rows {
                     continue;
                 }
                 record = held.pop_front().unwrap_or_default();
@@ -113,7 +244,7 @@ impl TextLayout {
                 break;
             }
         }
-        Ok(self.names.clone())
+        Ok(())
     }
 
     /// Like [`Self::for_rows`], and several times faster. The rows before an error are visited too.
@@ -128,22 +259,26 @@ impl TextLayout {
             is_wanted = !batch.is_full() || visit(batch.finish());
             is_wanted
         };
-        let summary = match self.delimiter.filter(|_| options.footer_rows == 0) {
-            Some(delimiter) => {
-                let reader = self.open_rows(input.text(self.encoding)?, delimiter, options)?;
+        let summary = match self.format {
+            TextFormat::Delimited(dialect) if self.footer_rows == 0 => {
+                let reader = self.open_rows(input.text(self.encoding)?, dialect, options)?;
                 // In a single column, the value `\.` would end COPY's data.
-                let suits_copy = DELIMITERS.contains(&delimiter) && !options.has_no_quotes && self.names.len() > 1;
+                let suits_copy = DELIMITERS.contains(&dialect.delimiter)
+                    && dialect.has_quotes
+                    && dialect.escapes == TextDialect::Csv
+                    && self.names.len() > 1;
                 self.fill_batches(reader, &mut batch, pass_on).map(|syntax| TextSummary {
                     names: self.names.clone(),
                     is_standard_csv: suits_copy && syntax.is_standard(),
+                    ..TextSummary::default()
                 })
             }
-            None => {
+            _ => {
                 let add = |record: &TextRecord| {
                     batch.push(record);
                     pass_on(&mut batch)
                 };
-                self.for_rows(input, options, add).map(|names| TextSummary { names, is_standard_csv: false })
+                self.for_rows(input, options, add)
             }
         };
         if is_wanted && !batch.rows.is_empty() {
@@ -153,8 +288,13 @@ impl TextLayout {
     }
 
     /// The text of a delimited file from its first row of data on.
-    pub(super) fn rows_text(&self, input: &InputFile, delimiter: u8, options: &LoadOptions) -> io::Result<TextReader> {
-        Ok(self.open_rows(input.text(self.encoding)?, delimiter, options)?.input)
+    pub(super) fn rows_text(
+        &self,
+        input: &InputFile,
+        dialect: CsvDialect,
+        options: &LoadOptions,
+    ) -> io::Result<TextReader> {
+        Ok(self.open_rows(input.text(self.encoding)?, dialect, options)?.input)
     }
 
     fn fill_batches(
@@ -178,8 +318,8 @@ impl TextLayout {
     }
 
     /// A reader at the first row of data.
-    fn open_rows(&self, text: TextReader, delimiter: u8, options: &LoadOptions) -> io::Result<DelimitedReader> {
-        let mut reader = DelimitedReader::open(text, delimiter, !options.has_no_quotes, self.skipped_lines)?;
+    fn open_rows(&self, text: TextReader, dialect: CsvDialect, options: &LoadOptions) -> io::Result<DelimitedReader> {
+        let mut reader = DelimitedReader::open(text, dialect, self.skipped_lines)?;
         let mut skipped = options.rows_after_header.saturating_add(self.has_header.into());
         while skipped > 0 && reader.read(&mut TextRecord::default())? {
             skipped -= 1;
@@ -199,41 +339,105 @@ impl TextLayout {
     }
 }
 
-fn pick_delimiter(
+/// JSON, or a dump of Prometheus.
+fn detect_undelimited(
     input: &InputFile,
     encoding: &'static Encoding,
     options: &LoadOptions,
-) -> io::Result<(u8, RowSample)> {
-    let sample_with = |delimiter: u8| -> io::Result<_> {
-        let skipped = options.lines_before_header.unwrap_or(0);
-        Ok((
-            delimiter,
-            sample(DelimitedReader::open(input.text(encoding)?, delimiter, !options.has_no_quotes, skipped)?),
-        ))
-    };
-    if let Some(given) = options.delimiter {
-        return sample_with(given);
+) -> io::Result<Option<TextFormat>> {
+    let mut text = input.text(encoding)?;
+    if is_dump(text.fill_buf()?) {
+        return Ok(Some(TextFormat::PrometheusDump));
     }
-    let samples = DELIMITERS.into_iter().map(sample_with).collect::<io::Result<Vec<_>>>()?;
+    let skipped_lines = options.lines_before_header.unwrap_or(0);
+    let Some(count) = lines_before_json(text.fill_buf()?, skipped_lines) else { return Ok(None) };
+    if count != skipped_lines {
+        return Err(malformed(count + 1, &format!("JSON begins here: use --skip {count}, or --delimiter")));
+    }
+    let mut rows_path = options.rows_path.clone();
+    if rows_path.is_none() && !options.has_whole_objects {
+        rows_path = JsonReader::open(text, skipped_lines, None)?.find_rows_path()?;
+    }
+    Ok(Some(TextFormat::Json(rows_path)))
+}
+
+fn dialect_of(delimiter: u8, options: &LoadOptions) -> CsvDialect {
+    CsvDialect {
+        delimiter,
+        has_quotes: !options.has_no_quotes,
+        escapes: options.dialect.unwrap_or(TextDialect::Csv),
+        has_quoted_nulls: false,
+        keeps_blank_rows: matches!(options.dialect, Some(TextDialect::Csv | TextDialect::Text)),
+    }
+}
+
+fn pick_dialect(
+    input: &InputFile,
+    encoding: &'static Encoding,
+    options: &LoadOptions,
+) -> io::Result<(CsvDialect, RowSample)> {
+    let sample_with = |dialect: CsvDialect| -> io::Result<_> {
+        let skipped_lines = options.lines_before_header.unwrap_or(0);
+        Ok(sample(DelimitedReader::open(input.text(encoding)?, dialect, skipped_lines)?))
+    };
+    let delimiter = match (options.delimiter, options.dialect) {
+        (Some(given), _) => given,
+        (None, Some(TextDialect::Text)) => b'\t',
+        (None, _) => pick_delimiter(|delimiter| sample_with(dialect_of(delimiter, options)))?,
+    };
+    let mut dialect = dialect_of(delimiter, options);
+    if delimiter == b'\t' && options.dialect.is_none() && has_copy_escapes(input.text(encoding)?)? {
+        dialect.escapes = TextDialect::Text;
+    }
+    Ok((dialect, sample_with(dialect)?))
+}
+
+fn pick_delimiter(sample_with: impl Fn(u8) -> io::Result<RowSample>) -> io::Result<u8> {
+    let samples = DELIMITERS.into_iter().map(&sample_with).collect::<io::Result<Vec<_>>>()?;
     let best = best_sample(&samples);
-    let (delimiter, (rows, error)) = samples.into_iter().nth(best).unwrap_or_default();
-    if usual_width(&rows).1 <= 1 {
+    if usual_width(&samples[best].0).1 <= 1 {
         // Spaces also stand within sentences, times and numbers, so they count only between several numbers.
-        let (space, spaced) = sample_with(b' ')?;
+        let (rows, _) = sample_with(b' ')?;
         let has_numbers = |row: &TextRecord| {
             row.values().filter(|value| is_typed(value)).count() > 1 && !is_typed(row.bytes.trim_ascii())
         };
-        if spaced.0.iter().filter(|row| has_numbers(row)).count() * 2 > spaced.0.len() {
-            return Ok((space, spaced));
+        if rows.iter().filter(|row| has_numbers(row)).count() * 2 > rows.len() {
+            return Ok(b' ');
         }
     }
-    Ok((delimiter, (rows, error)))
+    Ok(DELIMITERS[best])
+}
+
+/// Whether the backslashes of a file are the escapes of COPY's text format.
+fn has_copy_escapes(mut text: TextReader) -> io::Result<bool> {
+    let (mut has_null, mut has_pair, mut has_control) = (false, false, false);
+    while text.skip_until(b'\\')? > 0 {
+        let Some(letter) = text.fill_buf()?.first().copied() else { break };
+        text.consume(1);
+        match (letter, text.fill_buf()?.first()) {
+            (b'N', None | Some(b'\t' | b'\n' | b'\r')) => has_null = true,
+            (b'\\', _) => has_pair = true,
+            (b'b' | b'f' | b'n' | b'r' | b't' | b'v', _) => has_control = true,
+            _ => return Ok(false),
+        }
+    }
+    // `C:\temp` has such an escape too.
+    if has_control && !has_null {
+        return Err(io::Error::other(
+            "its backslashes may be escapes or ordinary characters: use --dialect text or --dialect csv",
+        ));
+    }
+    Ok(has_null || has_pair)
+}
+
+fn is_all_quoted(row: &TextRecord) -> bool {
+    row.cells.iter().all(|(range, _)| row.bytes[..range.start].ends_with(b"\""))
 }
 
 /// The position of the sample that has most rows of one width. Where another comes close, and has mostly numbers and
 /// dates, that one wins: a title can tip the count, and so can a delimiter within each row's text.
-fn best_sample(samples: &[(u8, RowSample)]) -> usize {
-    let scores: Vec<_> = samples.iter().map(|(_, (rows, _))| score(rows)).collect();
+fn best_sample(samples: &[RowSample]) -> usize {
+    let scores: Vec<_> = samples.iter().map(|(rows, _)| score(rows)).collect();
     let most = (0..scores.len()).max_by_key(|index| scores[*index].0).unwrap_or(0);
     let is_rival = |index: &usize| {
         let (row_count, typed_share) = scores[*index];
@@ -281,7 +485,11 @@ fn usual_width(rows: &[TextRecord]) -> (usize, usize) {
 }
 
 /// The first row of the table, and whether it has the names.
-fn find_top<'a>(rows: &'a [TextRecord], options: &LoadOptions) -> io::Result<(&'a TextRecord, bool)> {
+fn find_top<'a>(
+    rows: &'a [TextRecord],
+    may_have_title: bool,
+    options: &LoadOptions,
+) -> io::Result<(&'a TextRecord, bool)> {
     let width = usual_width(rows).1;
     let body: Vec<_> = rows.iter().filter(|row| row.cells.len() == width).collect();
     let is_typed_column = |index: &usize| {
@@ -305,7 +513,7 @@ fn find_top<'a>(rows: &'a [TextRecord], options: &LoadOptions) -> io::Result<(&'
             && rows.get(index + 1).is_some_and(|next| !has_data(next) && !typed.is_empty())
     };
     let mut index = (0..rows.len()).find(|index| is_full(&rows[*index]) && !is_comment(*index)).unwrap_or(0);
-    if options.lines_before_header.is_some() {
+    if !may_have_title {
         index = 0;
     } else if has_data(&rows[index]) {
         // Sparse rows of data are no title.
@@ -320,16 +528,22 @@ fn find_top<'a>(rows: &'a [TextRecord], options: &LoadOptions) -> io::Result<(&'
         false => above.iter().filter(|row| is_typed(row.cell(0).0)).count() > 1,
     };
     if may_be_data || has_table(&rows[..index], body[body.len() - 1]) {
-        let flags =
-            format!("use --skip {} if they are a title, or --skip 0; split a file with several tables", top.line - 1);
+        let flags = format!(
+            "use --skip {} if they are a title, or --skip 0; pipe the lines of each table to a load of its own",
+            top.line - 1
+        );
         return Err(malformed(top.line, &format!("this row does not fit those above: {flags}")));
     }
     let has_date = top.values().filter(|value| DateShape::of(value).is_some()).count() == 1;
+    let is_column =
+        |value: &[u8]| options.table_columns.iter().any(|(name, _)| name.as_bytes().eq_ignore_ascii_case(value));
     let has_header = match options.has_header {
         Some(given) => given,
         // A row of data may lack all its numbers. A header leaves at most the first column without a name.
         None if !has_data(top) && (label_count(top) > 0 || typed.iter().all(|index| *index == 0)) => true,
         None if has_data(top) && label_count(top) == 0 && (has_date || top.values().all(is_typed)) => false,
+        None if top.values().all(is_column) => true,
+        None if has_data(top) && width == options.table_columns.len() && !top.values().any(is_column) => false,
         None => return Err(malformed(top.line, "this row may be the header or data: use --header yes or --header no")),
     };
     let below = rows[index + 1..].get(options.rows_after_header..).unwrap_or_default();
@@ -373,10 +587,4 @@ fn has_table(above: &[TextRecord], sample: &TextRecord) -> bool {
             && pairs().any(|(own, other)| is_number(own) && is_number(other))
     };
     has_common_column || has_own_header || lines.iter().any(is_like_sample)
-}
-
-fn is_typed(value: &[u8]) -> bool {
-    b".,".iter().any(|mark| write_number(value, *mark, &mut Vec::new()).is_some())
-        || DateShape::of(value).is_some()
-        || (is_time_of_day(value) && value[0].is_ascii_digit())
 }

@@ -1,7 +1,7 @@
 //! Options that override the inference.
 
-use meridian_pgtypes::FormatSettings;
 use meridian_pgtypes::date_style::DateOrder;
+use meridian_pgtypes::{FormatSettings, TimeZone};
 use meridian_planner_base::error::SqlError;
 use meridian_proto::SqlType;
 use meridian_proto::sqlstate::BAD_COPY_FILE_FORMAT;
@@ -9,6 +9,8 @@ use meridian_proto::sqlstate::BAD_COPY_FILE_FORMAT;
 #[derive(Clone, Debug, Default)]
 pub struct LoadOptions {
     pub time_column: Option<String>,
+    /// SQL that computes the time of a row. The caller evaluates it.
+    pub time_expression: Option<String>,
     pub is_plain: bool,
     pub types: Vec<(String, SqlType)>,
     /// Strings that mean NULL in every column.
@@ -21,6 +23,9 @@ pub struct LoadOptions {
     pub has_header: Option<bool>,
     /// Whether quotes are ordinary characters.
     pub has_no_quotes: bool,
+    pub dialect: Option<TextDialect>,
+    /// Whether strings without quotes lose the spaces around them, also where no other value has any.
+    pub trims: bool,
     pub lines_before_header: Option<u64>,
     pub rows_after_header: usize,
     pub footer_rows: usize,
@@ -30,6 +35,27 @@ pub struct LoadOptions {
     pub has_whole_objects: bool,
     /// Has the zone of times that name none.
     pub format: FormatSettings,
+    /// The reading of a local time that a change of clocks leaves open.
+    pub clock_choice: Option<ClockChoice>,
+    /// The columns of the table, if it exists. They tell a header from a row of data, and times from numbers.
+    pub table_columns: Vec<(String, SqlType)>,
+}
+
+/// The meaning of quotes and backslashes in a delimited file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TextDialect {
+    /// Quotes are doubled, and backslashes are ordinary.
+    Csv,
+    /// Within quotes, a backslash escapes a quote or a backslash.
+    Spark,
+    /// COPY's text format.
+    Text,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClockChoice {
+    Earlier,
+    Later,
 }
 
 /// The unit of times that are written as numbers.
@@ -48,6 +74,25 @@ impl LoadOptions {
     pub(super) fn is_null(&self, value: &[u8]) -> bool {
         self.nulls.iter().any(|null| null.as_bytes() == value)
     }
+}
+
+/// Parses a name, or an offset like `-04:00` and `UTC+2`. An offset counts east, as in files and unlike in SQL.
+#[must_use]
+pub fn parse_zone(text: &str) -> Option<TimeZone> {
+    if text.contains('/') || !text.contains(['+', '-']) {
+        return TimeZone::parse(text);
+    }
+    let offset = text.strip_prefix("UTC").or(text.strip_prefix("GMT")).unwrap_or(text);
+    let digits = offset.strip_prefix(['+', '-'])?;
+    let (hours, minutes) = match digits.split_once(':') {
+        Some(parts) => parts,
+        None if digits.len() == 4 => digits.split_at_checked(2)?,
+        None => (digits, "0"),
+    };
+    let hours = hours.parse::<u8>().ok().filter(|hours| *hours < 16)?;
+    let minutes = minutes.parse::<u8>().ok().filter(|minutes| *minutes < 60)?;
+    let size_s = i32::from(hours) * 3600 + i32::from(minutes) * 60;
+    Some(TimeZone::fixed(if offset.starts_with('-') { -size_s } else { size_s }))
 }
 
 /// Whether a value means NULL outside of text columns.

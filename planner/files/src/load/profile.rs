@@ -71,6 +71,12 @@ pub(super) enum ValueSpelling {
     GroupedByComma,
     GroupedByPoint,
     GroupedOtherwise,
+    /// `t` and `f`, which are PostgreSQL's booleans, and any other text.
+    TrueLetter,
+    FalseLetter,
+    OtherText,
+    /// Two dates that differ.
+    SeveralDates,
 }
 
 #[derive(Clone)]
@@ -105,7 +111,7 @@ pub(super) struct ColumnProfile {
     /// Earliest and latest time, to within a day.
     pub time_range_us: Option<(i64, i64)>,
     /// A bit for each [`ValueSpelling`].
-    spellings: u16,
+    spellings: u32,
     /// Number of the values like `08:00-09:00`, and their first few different ends.
     periods: (u64, BTreeSet<Vec<u8>>),
     times: Option<ColumnBuilder>,
@@ -117,7 +123,7 @@ pub(super) struct ColumnProfile {
 
 impl ColumnProfile {
     pub(super) fn add(&mut self, value: &[u8], kind: CellKind, line: u64, options: &LoadOptions) {
-        self.add_spelling(ValueSpelling::Trimmed, kind == CellKind::Trimmed && value.is_empty());
+        self.add_spelling(ValueSpelling::Trimmed, kind == CellKind::Trimmed);
         if kind == CellKind::Null || value.is_empty() || options.is_null(value) {
             return;
         }
@@ -127,8 +133,13 @@ impl ColumnProfile {
             }
             return;
         }
-        self.add_spelling(ValueSpelling::Trimmed, kind == CellKind::Trimmed);
         let class = self.classify(value.trim_ascii(), kind, line, options);
+        let letter = match (value, kind) {
+            (b"t", CellKind::Untyped) => ValueSpelling::TrueLetter,
+            (b"f", CellKind::Untyped) => ValueSpelling::FalseLetter,
+            _ => ValueSpelling::OtherText,
+        };
+        self.add_spelling(letter, class == ValueClass::Text);
         let is_plain = match class {
             ValueClass::Number => split_plain(value).is_some(),
             ValueClass::Date => is_iso(value),
@@ -172,10 +183,19 @@ impl ColumnProfile {
         has_offsets && self.classes.len() == 2 && self.classes.iter().all(fits)
     }
 
+    /// Whether the values are `t` and `f`. One of the two alone may be a code.
+    pub(super) fn has_boolean_letters(&self) -> bool {
+        self.has_spelling(ValueSpelling::TrueLetter)
+            && self.has_spelling(ValueSpelling::FalseLetter)
+            && !self.has_spelling(ValueSpelling::OtherText)
+    }
+
     /// The first number, whether or not it is a string.
     pub(super) fn first_number(&self) -> Option<&ExampleValue> {
         let is_number = |class: ValueClass| matches!(class, ValueClass::Number | ValueClass::QuotedNumber);
-        self.classes.iter().find(|(class, ..)| is_number(*class)).map(|(.., first)| first)
+        // The infinities are times as well.
+        let is_infinite = |first: &ExampleValue| first.value.ends_with("infinity\"");
+        self.classes.iter().find(|(class, _, first)| is_number(*class) && !is_infinite(first)).map(|(.., first)| first)
     }
 
     /// Whether the column's own values leave more than one decimal mark or order of dates.
@@ -201,7 +221,7 @@ impl ColumnProfile {
     }
 
     pub(super) fn add_spelling(&mut self, spelling: ValueSpelling, occurs: bool) {
-        self.spellings |= u16::from(occurs) << spelling as u8;
+        self.spellings |= u32::from(occurs) << spelling as u8;
     }
 
     fn classify(&mut self, value: &[u8], kind: CellKind, line: u64, options: &LoadOptions) -> ValueClass {
@@ -231,6 +251,7 @@ impl ColumnProfile {
                 ValueClass::Text
             }
             _ if self.try_date(value, line, options) => {
+                self.add_spelling(ValueSpelling::SeveralDates, !self.last_date.is_empty());
                 self.last_date.clear();
                 self.last_date.extend_from_slice(value);
                 ValueClass::Date
@@ -326,7 +347,7 @@ impl ColumnProfile {
         let is_date = match shape {
             DateShape::Unambiguous => {
                 let is_date = times.push_text(value, &options.format).is_ok();
-                self.spellings |= u16::from(is_date && lacks_century(value)) << ValueSpelling::ShortYear as u8;
+                self.spellings |= u32::from(is_date && lacks_century(value)) << ValueSpelling::ShortYear as u8;
                 is_date
             }
             DateShape::Numbers(parts, rest) => {
@@ -338,7 +359,7 @@ impl ColumnProfile {
                 });
                 if fits.contains(&true) {
                     self.orders.add(fits, value, line);
-                    self.spellings |= u16::from(parts[2].len() == 2) << ValueSpelling::ShortYear as u8;
+                    self.spellings |= u32::from(parts[2].len() == 2) << ValueSpelling::ShortYear as u8;
                 }
                 fits.contains(&true)
             }

@@ -3,6 +3,8 @@
 use std::io;
 use std::ops::Range;
 
+use super::options::TextDialect;
+
 /// Size of a row beyond which an unclosed quote or bracket is likelier than a long value.
 pub(super) const RECORD_BYTES_MAX: usize = 64 << 20;
 /// PostgreSQL's limit for a table.
@@ -42,6 +44,19 @@ impl TextRecord {
         }
     }
 
+    /// Like [`Self::cell`], with the spaces that were around the value.
+    pub(super) fn padded_cell(&self, index: usize) -> (&[u8], CellKind) {
+        let Some((range, CellKind::Trimmed)) = self.cells.get(index) else { return self.cell(index) };
+        let before = self.bytes[..range.start].iter().rev().take_while(|byte| **byte == b' ').count();
+        let after = self.bytes[range.end..].iter().take_while(|byte| **byte == b' ').count();
+        (&self.bytes[range.start - before..range.end + after], CellKind::Untyped)
+    }
+
+    pub(super) fn push(&mut self, value: &[u8], kind: CellKind) {
+        self.cells.push((self.bytes.len()..self.bytes.len() + value.len(), kind));
+        self.bytes.extend_from_slice(value);
+    }
+
     pub(super) fn values(&self) -> impl Iterator<Item = &[u8]> {
         (0..self.cells.len()).map(|index| self.cell(index).0)
     }
@@ -54,6 +69,18 @@ impl TextRecord {
 
 pub(super) fn malformed(line: u64, reason: &str) -> io::Error {
     io::Error::other(format!("line {line}: {reason}"))
+}
+
+/// The rules by which a delimited file is split into cells.
+#[derive(Clone, Copy)]
+pub(super) struct CsvDialect {
+    pub delimiter: u8,
+    pub has_quotes: bool,
+    pub escapes: TextDialect,
+    /// Whether `""` is NULL in a row of quoted fields. A program that quotes everything has no other way to write it.
+    pub has_quoted_nulls: bool,
+    /// Whether a row without any value counts, as it does for COPY.
+    pub keeps_blank_rows: bool,
 }
 
 /// The line ends and irregularities of a delimited file, which decide whether COPY can read it as CSV.

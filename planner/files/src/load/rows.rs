@@ -2,63 +2,98 @@
 //! COPY's text format.
 
 use std::collections::HashMap;
-use std::io::{self, Read};
+use std::io::{self, Read, Write};
 use std::sync::atomic::Ordering;
 
-use arrow::array::AsArray;
-use arrow::datatypes::TimestampMicrosecondType;
+use arrow::temporal_conversions::timestamp_us_to_datetime;
 use bytes::Bytes;
-use meridian_pgtypes::date_style::DateOrder;
 use meridian_pgtypes::from_text;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::SqlType;
-use meridian_proto::packed::PackedType;
-use meridian_proto::time::US_PER_DAY;
 
-use super::dates::{
-    DateShape, has_clock, has_unordered_date, has_zone, is_compact, is_period, respelled, write_compact,
-    write_reordered,
-};
-use super::file::{LoadFile, is_instant};
+use super::clock_changes::{ClockChanges, EarlierRows, shift_us_of};
+use super::conversion::{ColumnConversion, key_cell, parse_local_us};
+use super::dates::{has_clock, has_zone};
+use super::file::LoadFile;
 use super::input::{BLOCK_BYTES, TextReader};
 use super::layout::TextLayout;
-use super::numbers::{parse, split_digits, write_number};
-use super::options::{EpochUnit, LoadOptions, is_missing, show_value};
+use super::options::{LoadOptions, is_missing, show_value};
 use super::parquet_records::for_records;
 use super::record::{CellKind, TextRecord};
 use super::row_batch::{BATCH_BYTES, RowBatch, RowSpan, WINDOW_BYTES};
 use super::target::TargetColumn;
-use crate::path_keys::PathKey;
-
-/// The conversion of one column's values.
-pub(super) struct ColumnConversion {
-    pub position: usize,
-    /// The key that has the value of all rows, in place of a position.
-    pub key: Option<PathKey>,
-    pub target: TargetColumn,
-    /// Whether the values have a type already, as in Parquet.
-    pub is_verbatim: bool,
-    /// Whether COPY reads each value as the file spells it, apart from the markers of missing values.
-    pub is_plain: bool,
-    pub mark: u8,
-    pub order: Option<DateOrder>,
-    pub epoch: Option<EpochUnit>,
-}
+use super::time_parts::{DerivedTime, TIMES_US};
 
 pub struct FileCopy {
     pub file: LoadFile,
+    /// Rows at the start of the file that the table has already.
+    pub skipped_rows: u64,
     pub(super) conversions: Vec<ColumnConversion>,
+    /// A further column, after those of the file.
+    pub(super) derived: Option<DerivedTime>,
 }
 
 impl FileCopy {
     pub fn columns(&self) -> impl Iterator<Item = &TargetColumn> {
-        self.conversions.iter().map(|conversion| &conversion.target)
+        self.conversions.iter().map(|conversion| &conversion.target).chain(self.derived.iter().map(|time| &time.target))
+    }
+
+    /// Whether each row needs more than the conversion of its single values, which rules out all fast paths.
+    fn needs_records(&self) -> bool {
+        self.skipped_rows > 0
+            || self.derived.is_some()
+            || self.conversions.iter().any(|conversion| conversion.keeps_spaces || !conversion.earlier_rows.is_empty())
+    }
+
+    /// Finds the rows that mean the first pass through a repeated hour.
+    pub(super) fn resolve_clock_changes(&mut self, options: &LoadOptions) -> Result<(), SqlError> {
+        let mut value = Vec::new();
+        for index in 0..self.conversions.len() {
+            let conversion = &self.conversions[index];
+            if conversion.spans_clock_change {
+                let earlier_rows = self.find_earlier_rows(&[index], &conversion.target, options, |record| {
+                    value.clear();
+                    let is_value = conversion.write(conversion.cell(record), options, &mut value) == Ok(true);
+                    let is_local = is_value && has_clock(&value) && !has_zone(&value);
+                    if is_local { parse_local_us(&value, options).filter(|us| TIMES_US.contains(us)) } else { None }
+                })?;
+                self.conversions[index].earlier_rows = earlier_rows;
+            }
+        }
+
+        if let Some(mut time) = self.derived.take() {
+            if time.parts.has_clock() && options.format.time_zone.fixed_offset_s().is_none() {
+                let local_us = |record: &TextRecord| time.parts.local_us(&self.conversions, record, options).ok();
+                time.earlier_rows = self.find_earlier_rows(&time.parts.columns(), &time.target, options, local_us)?;
+            }
+            self.derived = Some(time);
+        }
+        Ok(())
+    }
+
+    fn find_earlier_rows(
+        &self,
+        columns: &[usize],
+        target: &TargetColumn,
+        options: &LoadOptions,
+        mut local_us_of: impl FnMut(&TextRecord) -> Option<i64>,
+    ) -> Result<Vec<EarlierRows>, SqlError> {
+        let mut changes = ClockChanges::new(options);
+        let locate = |(line, reason): (u64, String)| self.file.bad_value(line, &target.name, &reason);
+        self.for_records(columns, options, |position, record| {
+            if let Some(local_us) = local_us_of(record) {
+                changes.push(position, record.line, local_us).map_err(locate)?;
+            }
+            Ok(true)
+        })?;
+        changes.finish().map_err(locate)
     }
 
     /// Whether COPY reads the file itself: it is Parquet, and needs no other names or values.
     pub(super) fn is_sent_as_parquet(&self) -> bool {
         let mut pairs = self.file.columns.iter().zip(&self.conversions);
         self.file.layout.is_none()
+            && !self.needs_records()
             && pairs.all(|(column, ColumnConversion { is_verbatim, target, .. })| {
                 *is_verbatim && column.label.to_lowercase() == target.name.to_lowercase()
             })
@@ -69,18 +104,22 @@ impl FileCopy {
     pub fn csv_delimiter(&self, options: &LoadOptions) -> Option<u8> {
         let mut pairs = self.file.columns.iter().zip(&self.conversions);
         let is_unchanged = self.file.standard_width == Some(self.conversions.len())
+            && !self.needs_records()
             && self.columns_with_gaps(options).is_some()
             && pairs
                 .all(|(column, mapping)| column.profile.markers.is_empty() || mapping.target.sql_type == SqlType::Text);
-        self.file.layout.as_ref()?.delimiter.filter(|_| is_unchanged)
+        self.file.layout.as_ref()?.delimiter().filter(|_| is_unchanged)
     }
 
     /// Passes the data for [`Self::statement`] to `send` until that returns false.
     pub fn write(&self, options: &LoadOptions, send: impl FnMut(Bytes) -> bool) -> Result<(), SqlError> {
-        match self.file.layout.as_ref().zip(self.csv_delimiter(options)) {
-            Some((layout, delimiter)) => self.pass_on(layout.rows_text(&self.file.input, delimiter, options), send),
-            None => self.write_converted(options, send),
+        if self.csv_delimiter(options).is_some()
+            && let Some(layout) = &self.file.layout
+            && let Some(dialect) = layout.dialect()
+        {
+            return self.pass_on(layout.rows_text(&self.file.input, dialect, options), send);
         }
+        self.write_converted(options, send)
     }
 
     /// Like [`Self::write`], but never as CSV. Blocks of text end with whole rows.
@@ -88,12 +127,14 @@ impl FileCopy {
         if self.is_sent_as_parquet() {
             return self.pass_on(self.file.input.decompressed(), send);
         }
-        if let Some(layout) = &self.file.layout {
+        if let Some(layout) = &self.file.layout
+            && !self.needs_records()
+        {
             return self.write_text(layout, options, send);
         }
         let mut block = Vec::new();
-        self.for_rows(options, |record| {
-            self.write_row(record, options, &mut block)?;
+        self.for_rows(options, |position, record| {
+            self.write_row(position, record, options, &mut block)?;
             Ok(block.len() < BLOCK_BYTES || send(std::mem::take(&mut block).into()))
         })?;
         if !block.is_empty() {
@@ -105,9 +146,9 @@ impl FileCopy {
     /// Passes each row in COPY's text format to `visit`, with its line, until that returns false.
     pub fn write_rows(&self, options: &LoadOptions, mut visit: impl FnMut(u64, &[u8]) -> bool) -> Result<(), SqlError> {
         let mut row = Vec::new();
-        self.for_rows(options, |record| {
+        self.for_rows(options, |position, record| {
             row.clear();
-            self.write_row(record, options, &mut row)?;
+            self.write_row(position, record, options, &mut row)?;
             Ok(visit(record.line, &row))
         })
     }
@@ -124,7 +165,7 @@ impl FileCopy {
         options: &LoadOptions,
     ) -> Result<(), SqlError> {
         let mut value = Vec::new();
-        self.for_rows(options, |record| {
+        self.for_rows(options, |_, record| {
             for conversion @ ColumnConversion { target, .. } in &self.conversions {
                 value.clear();
                 let checked =
@@ -233,9 +274,28 @@ impl FileCopy {
         Ok(())
     }
 
-    fn write_row(&self, record: &TextRecord, options: &LoadOptions, out: &mut Vec<u8>) -> Result<(), SqlError> {
+    fn write_row(
+        &self,
+        position: u64,
+        record: &TextRecord,
+        options: &LoadOptions,
+        out: &mut Vec<u8>,
+    ) -> Result<(), SqlError> {
         for conversion in &self.conversions {
+            let start = out.len();
             self.write_cell(conversion.cell(record), record.line, conversion, options, out)?;
+            if let Some(shift_us) = shift_us_of(&conversion.earlier_rows, position)
+                && let Some(local_us) = parse_local_us(&out[start..], options)
+            {
+                out.truncate(start);
+                write_time(local_us, Some(shift_us), options, out);
+            }
+            out.push(b'\t');
+        }
+        if let Some(DerivedTime { target, parts, earlier_rows, .. }) = &self.derived {
+            let local_us = parts.local_us(&self.conversions, record, options);
+            let local_us = local_us.map_err(|reason| self.file.bad_value(record.line, &target.name, &reason))?;
+            write_time(local_us, shift_us_of(earlier_rows, position), options, out);
             out.push(b'\t');
         }
         out.pop();
@@ -271,33 +331,56 @@ impl FileCopy {
         }
     }
 
+    /// Visits the rows that are to be sent.
     fn for_rows(
         &self,
         options: &LoadOptions,
-        mut visit: impl FnMut(&TextRecord) -> Result<bool, SqlError>,
+        mut visit: impl FnMut(u64, &TextRecord) -> Result<bool, SqlError>,
     ) -> Result<(), SqlError> {
-        let (input, mut failure) = (&self.file.input, None);
-        let visit = |record: &TextRecord| visit(record).map_err(|error| failure = Some(error)) == Ok(true);
+        let columns: Vec<_> = (0..self.conversions.len()).collect();
+        self.for_records(&columns, options, |position, record| {
+            if position < self.skipped_rows { Ok(true) } else { visit(position, record) }
+        })
+    }
+
+    /// Visits all rows, each with its position. They have at least the cells of the conversions at `columns`.
+    pub(super) fn for_records(
+        &self,
+        columns: &[usize],
+        options: &LoadOptions,
+        mut visit: impl FnMut(u64, &TextRecord) -> Result<bool, SqlError>,
+    ) -> Result<(), SqlError> {
+        let input = &self.file.input;
+        let mut failure = None;
+        let mut row_count = 0;
+        let visit = |record: &TextRecord| {
+            row_count += 1;
+            visit(row_count - 1, record).map_err(|error| failure = Some(error)) == Ok(true)
+        };
         match &self.file.layout {
             Some(layout) => drop(layout.for_rows(input, options, visit).map_err(|error| input.unreadable(&error))?),
-            None => self.for_parquet_rows(options, visit)?,
+            None => self.for_parquet_rows(columns, options, visit)?,
         }
         failure.map_or(Ok(()), Err)
     }
 
     fn for_parquet_rows(
         &self,
+        columns: &[usize],
         options: &LoadOptions,
         mut visit: impl FnMut(&TextRecord) -> bool,
     ) -> Result<(), SqlError> {
         let changed = || self.file.input.unreadable(&io::Error::other("it has changed since the load began"));
         let file = self.file.open_parquet()?.ok_or_else(changed)?;
-        let types = self.conversions.iter().filter(|conversion| conversion.key.is_none()).map(|conversion| {
+        let conversions = columns.iter().map(|index| &self.conversions[*index]);
+        let types = conversions.filter(|conversion| conversion.key.is_none()).map(|conversion| {
             let own = file.columns.get(conversion.position)?;
-            let sql_type = if conversion.is_verbatim { &conversion.target.sql_type } else { &own.sql_type };
+            let is_final = conversion.is_verbatim && !conversion.spans_clock_change;
+            let sql_type = if is_final { &conversion.target.sql_type } else { &own.sql_type };
             Some((conversion.position, sql_type.clone()))
         });
-        let types = types.collect::<Option<Vec<_>>>().ok_or_else(changed)?;
+        let mut types = types.collect::<Option<Vec<_>>>().ok_or_else(changed)?;
+        types.sort_by_key(|(position, _)| *position);
         let (mut rows, mut record) = (file.rows(types.clone(), options.format.clone()), TextRecord::default());
         while let Some(batch) = rows.next_batch()?
             && for_records(&batch, &types, &mut record, &mut visit)
@@ -313,119 +396,14 @@ impl FileCopy {
     }
 }
 
-impl ColumnConversion {
-    fn cell<'a>(&'a self, record: &'a TextRecord) -> (&'a [u8], CellKind) {
-        self.key.as_ref().map_or_else(|| record.cell(self.position), key_cell)
-    }
-
-    /// Appends the value in SQL's spelling. Returns false for NULL.
-    fn write(
-        &self,
-        (value, kind): (&[u8], CellKind),
-        options: &LoadOptions,
-        out: &mut Vec<u8>,
-    ) -> Result<bool, String> {
-        match &self.target.sql_type {
-            _ if kind == CellKind::Null => return Ok(false),
-            _ if self.is_verbatim => out.extend_from_slice(value),
-            _ if options.is_null(value) => return Ok(false),
-            SqlType::Text | SqlType::Varchar(_) | SqlType::Char(_) => out.extend_from_slice(value),
-            SqlType::Json | SqlType::Jsonb if kind == CellKind::String => {
-                serde_json::to_writer(out, &String::from_utf8_lossy(value)).map_err(|error| error.to_string())?;
-            }
-            _ if !value.first().is_some_and(u8::is_ascii_digit) && is_missing(value) => return Ok(false),
-            SqlType::Int2 | SqlType::Int4 | SqlType::Int8 => self.write_scaled(value, Some(0), out)?,
-            SqlType::Numeric(Some((_, scale))) => self.write_scaled(value, usize::try_from(*scale).ok(), out)?,
-            SqlType::Float4 | SqlType::Float8 | SqlType::Numeric(None) => self.write_scaled(value, None, out)?,
-            SqlType::Date => {
-                let start = out.len();
-                self.write_instant(value.trim_ascii(), options, out)?;
-                if !is_midnight(&out[start..], options) {
-                    return Err(format!("a date would lose the time of {}", show_value(value)));
-                }
-            }
-            SqlType::Timestamp | SqlType::Timestamptz => self.write_instant(value.trim_ascii(), options, out)?,
-            SqlType::Time if has_zone(value) => {
-                return Err(format!("type time would lose the zone of {}", show_value(value)));
-            }
-            SqlType::Time | SqlType::Packed(PackedType::Timetz) if DateShape::of(value).is_some() => {
-                return Err(format!("type {} would lose the date of {}", self.target.sql_type, show_value(value)));
-            }
-            container @ (SqlType::Array(_) | SqlType::Packed(_))
-                if (is_instant(container.innermost()) || matches!(container.innermost(), SqlType::Packed(_)))
-                    && has_unordered_date(value) =>
-            {
-                return Err(format!("the dates within {} must begin with the year", show_value(value)));
-            }
-            _ => out.extend_from_slice(value),
-        }
-        Ok(true)
-    }
-
-    /// Only zeros may follow `scale` decimals.
-    fn write_scaled(&self, value: &[u8], scale: Option<usize>, out: &mut Vec<u8>) -> Result<(), String> {
-        let start = out.len();
-        match split_digits(value).1 {
-            [] => out.extend_from_slice(value),
-            [b'.', fraction @ ..] if self.mark == b'.' && split_digits(fraction).1.is_empty() => {
-                out.extend_from_slice(value)
-            }
-            _ if write_number(value.trim_ascii(), self.mark, out).is_some() => {}
-            _ => return Err(format!("{} is not a number; --null reads it as NULL", show_value(value))),
-        }
-        let Some(scale) = scale else { return Ok(()) };
-        let number = &out[start..];
-        let sign_count = usize::from(number.starts_with(b"-"));
-        let (whole, rest) = split_digits(&number[sign_count..]);
-        let (fraction, exponent) = split_digits(rest.strip_prefix(b".").unwrap_or(rest));
-        let power: i64 = exponent.get(1..).and_then(parse).unwrap_or(0);
-        let kept_count = usize::try_from((whole.len() + scale) as i64 + power).unwrap_or(0);
-        if whole.iter().chain(fraction).skip(kept_count).any(|digit| *digit != b'0') {
-            return Err(format!("type {} would round {}", self.target.sql_type, show_value(value)));
-        }
-        if scale == 0 && exponent.is_empty() {
-            out.truncate(start + sign_count + whole.len());
-        }
-        Ok(())
-    }
-
-    fn write_instant(&self, value: &[u8], options: &LoadOptions, out: &mut Vec<u8>) -> Result<(), String> {
-        let (value, mut number) = (&*respelled(value, options.date_order), Vec::new());
-        match (DateShape::of(value), self.epoch) {
-            (Some(_), _) if is_period(value) && value[value.len() - "00:00".len() - 1] == b' ' => {
-                return Err(format!("{} is a period, not a time", show_value(value)));
-            }
-            (Some(DateShape::Numbers(parts, rest)), _) => {
-                let unclear = || format!("{} is no date, or needs --datestyle", show_value(value));
-                write_reordered(parts, rest, self.order.ok_or_else(unclear)?, out);
-            }
-            (None, None) if is_compact(value) => write_compact(value, out),
-            // PostgreSQL reads some numbers as dates, and words like `now`.
-            (None, None) if !value.to_ascii_lowercase().ends_with(b"infinity") => {
-                return Err(format!("{} is not a time; --epoch names the unit of numbers", show_value(value)));
-            }
-            (None, Some(unit)) => write_number(value, self.mark, &mut number)
-                .and_then(|_| unit.write_time(&number, out))
-                .ok_or_else(|| format!("{} is no time in {}", show_value(value), unit.description()))?,
-            _ => out.extend_from_slice(value),
-        }
-        Ok(())
-    }
-}
-
-fn key_cell(key: &PathKey) -> (&[u8], CellKind) {
-    match &key.value {
-        Some(value) => (value.as_bytes(), CellKind::String),
-        None => (&[], CellKind::Null),
-    }
-}
-
-/// An invalid time counts as midnight, since COPY rejects it with a better message.
-fn is_midnight(time: &[u8], options: &LoadOptions) -> bool {
-    !has_clock(time)
-        || from_text(&SqlType::Timestamp, time, &options.format)
-            .ok()
-            .is_none_or(|times| times.as_primitive::<TimestampMicrosecondType>().value(0) % US_PER_DAY == 0)
+/// Appends a local time, or the instant that lies `shift_us` before SQL's reading of it.
+fn write_time(local_us: i64, shift_us: Option<i64>, options: &LoadOptions, out: &mut Vec<u8>) {
+    let (time_us, zone) = match shift_us {
+        Some(shift_us) => (options.format.time_zone.to_utc_us(local_us) - shift_us, "Z"),
+        None => (local_us, ""),
+    };
+    let time = timestamp_us_to_datetime(time_us).expect("derived and repeated times have years of four digits");
+    write!(out, "{time}{zone}").expect("a vector takes all bytes");
 }
 
 /// Has no branch for each byte, so that the compiler can vectorize it.
@@ -439,8 +417,14 @@ fn escape(block: &mut Vec<u8>, start: usize) {
     if is_unescaped(&block[start..]) {
         return;
     }
-    for byte in block.split_off(start) {
-        match byte {
+    let value = block.split_off(start);
+    write_escaped(&value, block);
+}
+
+/// Appends a value in COPY's text format.
+pub fn write_escaped(value: &[u8], block: &mut Vec<u8>) {
+    for byte in value {
+        match *byte {
             b'\\' => block.extend_from_slice(b"\\\\"),
             b'\t' => block.extend_from_slice(b"\\t"),
             b'\n' => block.extend_from_slice(b"\\n"),

@@ -3,15 +3,14 @@
 
 use std::ops::Range;
 
-use super::record::{CellKind, CsvSyntax, LineEnd};
+use super::record::{CellKind, CsvDialect, CsvSyntax, LineEnd};
 use super::row_batch::{CellSpan, RowBatch, RowSpan};
 
 /// One bit of a `u64` for each byte.
 const STRIDE_BYTES: usize = 64;
 
 pub(super) struct SimpleRows {
-    pub delimiter: u8,
-    pub has_quotes: bool,
+    pub dialect: CsvDialect,
     /// Number of fields in each row.
     pub width: usize,
 }
@@ -63,7 +62,7 @@ impl SimpleRows {
 impl RowScan<'_> {
     /// Like its steps, returns `None` at a row that is not simple.
     fn run(&mut self) -> Option<()> {
-        let delimiter = self.format.delimiter;
+        let delimiter = self.format.dialect.delimiter;
         let is_end = |byte: u8| (byte == delimiter) | (byte == b'\n');
         let is_special = |byte: u8| (byte < b' ') | (byte == b'"') | (byte == b'\\');
         let mut previous = b'\n';
@@ -106,10 +105,10 @@ impl RowScan<'_> {
     fn read_byte(&mut self, at: usize) -> Option<()> {
         let (text, start, is_in_quotes) = (self.text, self.field_start, self.quote_count == 1);
         let end = match text[at] {
-            byte if byte == self.format.delimiter && !is_in_quotes => at,
+            byte if byte == self.format.dialect.delimiter && !is_in_quotes => at,
             b'\n' if !is_in_quotes => at - usize::from(at > start && text[at - 1] == b'\r'),
             b'\r' => return (text.get(at + 1) == Some(&b'\n')).then_some(()),
-            b'"' if self.format.has_quotes => {
+            b'"' if self.format.dialect.has_quotes => {
                 self.quote_count += 1;
                 return (is_in_quotes || at == start).then_some(());
             }
@@ -137,8 +136,7 @@ impl RowScan<'_> {
         if cells.len() != self.format.width || cells.iter().all(|cell| cell.length == 0) {
             return None;
         }
-        // A program that quotes everything has no other way to write NULL.
-        if std::mem::take(&mut self.quoted_field_count) == cells.len() {
+        if std::mem::take(&mut self.quoted_field_count) == cells.len() && self.format.dialect.has_quoted_nulls {
             cells.iter_mut().filter(|cell| cell.length == 0).for_each(|cell| cell.kind = CellKind::Null);
         }
         let cells = self.first_cell..self.batch.cells.len();
@@ -174,7 +172,7 @@ fn positions(mut bits: u64) -> impl Iterator<Item = usize> {
 #[inline]
 pub(super) fn trimmed(text: &[u8], field: Range<usize>) -> (Range<usize>, CellKind) {
     let start = field.start + text[field.clone()].iter().take_while(|byte| **byte == b' ').count();
-    let kept = start..start + text[start..field.end].trim_ascii_end().len();
+    let kept = start..field.end - text[start..field.end].iter().rev().take_while(|byte| **byte == b' ').count();
     let kind = if kept == field { CellKind::Untyped } else { CellKind::Trimmed };
-    (kept.clone(), if kept.is_empty() { CellKind::Null } else { kind })
+    (kept, if field.is_empty() { CellKind::Null } else { kind })
 }

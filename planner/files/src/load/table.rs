@@ -8,22 +8,29 @@ use meridian_proto::SqlType;
 use meridian_proto::modifier::cut_name;
 use meridian_proto::time::US_PER_DAY;
 
+use super::conversion::ColumnConversion;
+use super::derived_time::{TimeRecipe, has_clock, suggest_recipes, try_recipe};
 use super::file::{FileColumn, LoadFile, is_instant, sql_name};
 use super::inference::{ColumnInference, ReadingEvidence};
 use super::json_document::WHOLE_HINT;
+use super::layout::TextFormat;
 use super::numbers::NumberKind;
-use super::options::{LoadOptions, bad_file};
-use super::profile::widen;
+use super::options::{LoadOptions, TextDialect, bad_file};
+use super::profile::{ValueSpelling, widen};
 use super::rows::FileCopy;
 use super::target::TargetColumn;
 
 /// The default first. Decades of daily values would otherwise make thousands of tiny chunks.
 const CHUNK_DAYS: [i64; 5] = [7, 30, 365, 3650, 36_500];
+/// The names for a time column that the load adds. It gets the first that the files leave free.
+const ADDED_NAMES: [&str; 3] = ["time", "datetime", "row_time"];
 
 pub struct TablePlan {
     pub columns: Vec<TargetColumn>,
     /// The time column of a new hypertable, and its chunk interval in days.
     pub partitioning: Option<(String, i64)>,
+    /// The column for the value of `--time-expression`, which no copy fills.
+    pub computed: Option<TargetColumn>,
     pub copies: Vec<FileCopy>,
     /// The choices that the user should know.
     pub notes: BTreeSet<String>,
@@ -42,6 +49,8 @@ impl TablePlan {
         if existing.is_none() {
             share_header(&mut files);
         }
+        let computed = pick_computed(&files, existing.as_deref(), options)?;
+        let options = &with_computed(options, computed.as_ref(), &files);
         let is_known = |name: &String| files.iter().flat_map(|file| &file.columns).any(|column| column.is_named(name));
         let mut named = options.types.iter().map(|(name, _)| name).chain(&options.time_column);
         if let Some(name) = named.find(|name| existing.is_none() && !is_known(name)) {
@@ -59,26 +68,35 @@ impl TablePlan {
             notes.extend(drop_generated(&mut file, &columns));
             let (evidence, mut conversions) = ([ReadingEvidence::of(from_ref(&file)), overall], Vec::new());
             for column in &file.columns {
-                let target = find_target(&file, column, &columns, is_new)?.clone();
+                let mut target = find_target(&file, column, &columns, is_new)?.clone();
+                if computed.as_ref().is_some_and(|computed| computed.name == target.name) {
+                    target = TargetColumn::new(&target.name, SqlType::Text);
+                }
                 let mut inference = ColumnInference { file: &file, column, evidence, options, notes: &mut notes };
                 conversions.push(inference.conversion(target)?);
             }
+            notes.extend(keep_spaces(&file, &mut conversions, options));
             notes.extend(file.totals_line.map(|line| {
                 format!("{}: line {line} looks like totals, and is loaded as a row (--skip-footer 1)", file.input.name)
             }));
             if file.layout.is_none() && !options.nulls.is_empty() {
                 notes.insert("--null has no effect on Parquet, except on times that are numbers or strings".to_owned());
             }
-            copies.push(FileCopy { file, conversions });
+            copies.push(FileCopy { file, skipped_rows: 0, conversions, derived: None });
         }
         let has_epoch = |copy: &FileCopy| copy.conversions.iter().any(|conversion| conversion.epoch.is_some());
         if options.epoch.is_some() && !copies.iter().all(has_epoch) {
             notes.insert("--epoch has found no column of times: name one with --time or --type".to_owned());
         }
-        let mut plan = Self { columns, partitioning: None, copies, notes };
-        if is_new && !options.is_plain {
+        let mut plan = Self { columns, partitioning: None, computed, copies, notes };
+        if plan.computed.is_some() {
+            plan.add_computed(is_new, options);
+        } else if !is_new {
+            plan.derive_required_time(options)?;
+        } else if !options.is_plain {
             plan.partition(options)?;
         }
+        plan.copies.iter_mut().try_for_each(|copy| copy.resolve_clock_changes(options))?;
         Ok(plan)
     }
 
@@ -102,25 +120,116 @@ impl TablePlan {
     }
 
     fn partition(&mut self, options: &LoadOptions) -> Result<(), SqlError> {
-        let sources = |name: &str| -> Vec<_> { self.copies.iter().map(|copy| copy.source(name)).collect() };
-        let fits = |column: &&TargetColumn| match &options.time_column {
-            Some(chosen) => sources(&column.name).iter().flatten().any(|source| source.is_named(chosen)),
-            None => sources(&column.name).iter().all(|source| source.is_some_and(|source| !source.has_nulls)),
-        };
-        let candidates = self.columns.iter().filter(|column| is_instant(&column.sql_type)).filter(fits);
-        let Some(name) =
-            candidates.min_by_key(|column| column.sql_type == SqlType::Date).map(|column| column.name.clone())
-        else {
-            self.notes.insert("no column has a time in every row, so this is a plain table (--time)".to_owned());
+        let own = self.pick_time_column(options).cloned();
+        let is_final = |own: &TargetColumn| own.sql_type != SqlType::Date || options.time_column.is_some();
+        let derived = if own.as_ref().is_some_and(is_final) { None } else { self.derive_new_time(options) };
+        let Some(name) = derived.or(own.map(|column| column.name)) else {
+            let note = "no column has a time in every row, so this is a plain table (--time, --time-expression)";
+            self.notes.insert(note.to_owned());
             let not_times = |name| bad_file(format!("column {name} has no times: --type {name}=timestamptz shows why"));
             return options.time_column.as_ref().map(not_times).map_or(Ok(()), Err);
         };
+
         let conversions = self.copies.iter_mut().flat_map(|copy| &mut copy.conversions);
         let columns = conversions.map(|conversion| &mut conversion.target).chain(&mut self.columns);
         columns.filter(|column| column.name == name).for_each(|column| column.is_not_null = true);
         let days = self.chunk_days(&name);
         self.partitioning = Some((name, days));
         Ok(())
+    }
+
+    /// The first column with a time in every row. One whose times differ goes before a constant, and clocks before dates.
+    fn pick_time_column(&self, options: &LoadOptions) -> Option<&TargetColumn> {
+        let sources = |name: &str| -> Vec<_> { self.copies.iter().map(|copy| copy.source(name)).collect() };
+        let fits = |column: &&TargetColumn| match &options.time_column {
+            Some(chosen) => sources(&column.name).iter().flatten().any(|source| source.is_named(chosen)),
+            None => sources(&column.name).iter().all(|source| source.is_some_and(|source| !source.has_nulls)),
+        };
+        let rank = |column: &&TargetColumn| {
+            let is_constant = sources(&column.name).iter().flatten().all(|source| source.is_constant());
+            // InfluxDB puts the bounds of its query first.
+            (column.name != "_time", is_constant, column.sql_type == SqlType::Date)
+        };
+        self.columns.iter().filter(|column| is_instant(&column.sql_type)).filter(fits).min_by_key(rank)
+    }
+
+    /// Adds a column for a time that the files have only in parts. Returns its name.
+    fn derive_new_time(&mut self, options: &LoadOptions) -> Option<String> {
+        let name = ADDED_NAMES.into_iter().find(|name| self.columns.iter().all(|column| column.name != *name))?;
+        let first = self.copies.first()?;
+        let is_chosen =
+            |(_, part): &(_, String)| first.source(part).is_some_and(|source| source.is_time_column(options));
+        let mut recipes = suggest_recipes(first, options);
+        recipes.retain(|recipe| options.time_column.is_none() || recipe.iter().any(is_chosen));
+
+        let mut failure = None;
+        for recipe in recipes {
+            let sql_type = if has_clock(&recipe) { SqlType::Timestamptz } else { SqlType::Date };
+            let target = TargetColumn { is_not_null: true, ..TargetColumn::new(name, sql_type) };
+            match self.apply_recipe(&recipe, &target, true, options) {
+                Ok(()) => {
+                    self.columns.push(target);
+                    return Some(name.to_owned());
+                }
+                Err(error) => failure = failure.or(Some(error)),
+            }
+        }
+        self.notes.extend(failure.map(|error| format!("no time is put together: {}", error.message)));
+        None
+    }
+
+    /// Fills a column like the one of [`Self::derive_new_time`], without which the table would reject every row.
+    fn derive_required_time(&mut self, options: &LoadOptions) -> Result<(), SqlError> {
+        let Some(first) = self.copies.first() else { return Ok(()) };
+        let is_required = |column: &&TargetColumn| {
+            let is_given = self.copies.iter().flat_map(FileCopy::columns).any(|given| given.name == column.name);
+            is_instant(&column.sql_type) && column.is_not_null && !column.has_default && !is_given
+        };
+        let is_added = |column: &&TargetColumn| ADDED_NAMES.contains(&column.name.as_str());
+        let Some(target) = self.columns.iter().filter(is_added).find(is_required).cloned() else { return Ok(()) };
+        let mut recipes = suggest_recipes(first, options);
+        recipes.retain(|recipe| has_clock(recipe) == (target.sql_type != SqlType::Date));
+
+        let mut failure = None;
+        for recipe in recipes {
+            match self.apply_recipe(&recipe, &target, false, options) {
+                Ok(()) => return Ok(()),
+                Err(error) => failure = failure.or(Some(error)),
+            }
+        }
+        failure.map_or(Ok(()), Err)
+    }
+
+    /// Changes nothing unless the recipe fits every row of every file.
+    fn apply_recipe(
+        &mut self,
+        recipe: &TimeRecipe,
+        target: &TargetColumn,
+        is_guess: bool,
+        options: &LoadOptions,
+    ) -> Result<(), SqlError> {
+        let times = self.copies.iter().map(|copy| try_recipe(copy, recipe, target, is_guess, options));
+        let times = times.collect::<Result<Vec<_>, _>>()?;
+        for (copy, time) in self.copies.iter_mut().zip(times) {
+            copy.derived = Some(time);
+        }
+
+        let names: Vec<_> = recipe.iter().map(|(_, name)| name.as_str()).collect();
+        let zone = if has_clock(recipe) { format!(", in {}", options.format.time_zone.name()) } else { String::new() };
+        self.notes.insert(format!("{}: added from {}{zone} (--time, --plain)", target.name, names.join(", ")));
+        Ok(())
+    }
+
+    /// Only the rows can show the right chunk interval, so the caller may still change it.
+    fn add_computed(&mut self, is_new: bool, options: &LoadOptions) {
+        let (Some(computed), true) = (self.computed.clone(), is_new) else { return };
+        if !options.is_plain {
+            self.partitioning = Some((computed.name.clone(), CHUNK_DAYS[0]));
+        }
+        match self.columns.iter_mut().find(|column| column.name == computed.name) {
+            Some(replaced) => *replaced = computed,
+            None => self.columns.push(computed),
+        }
     }
 
     fn chunk_days(&self, name: &str) -> i64 {
@@ -136,10 +245,11 @@ impl TablePlan {
             let numbers = profile.number_range.into_iter().flat_map(<[i64; 2]>::from).map(of_number);
             times.chain(numbers).for_each(|day| widen(&mut days, day));
         }
-        let row_count: u64 = self.copies.iter().map(|copy| copy.file.row_count).sum();
-        let (span, chunks_max) =
-            (days.map_or(0, |(min, max)| max.saturating_sub(min)), (row_count / 50_000).clamp(60, 500));
-        CHUNK_DAYS.into_iter().find(|days| span / days <= chunks_max as i64).unwrap_or(CHUNK_DAYS[2])
+        let derived = self.copies.iter().filter_map(|copy| copy.derived.as_ref()?.range_us);
+        derived.flat_map(<[i64; 2]>::from).for_each(|us| widen(&mut days, us / US_PER_DAY));
+
+        let row_count = self.copies.iter().map(|copy| copy.file.row_count).sum();
+        pick_chunk_days(days.map_or(0, |(min, max)| max.saturating_sub(min)), row_count)
     }
 }
 
@@ -179,6 +289,71 @@ pub fn table_name(file_name: &str) -> String {
     cut_name(&sql_name(plain.rsplit_once('.').map_or(plain, |(stem, _)| stem))).to_owned()
 }
 
+/// The chunk interval for rows whose times span this many days.
+#[must_use]
+pub fn pick_chunk_days(span_days: i64, row_count: u64) -> i64 {
+    let chunks_max = (row_count / 50_000).clamp(60, 500) as i64;
+    CHUNK_DAYS.into_iter().find(|days| span_days / days <= chunks_max).unwrap_or(CHUNK_DAYS[2])
+}
+
+/// The column that `--time-expression` fills: the one of `--time`, or else one that the files lack.
+fn pick_computed(
+    files: &[LoadFile],
+    existing: Option<&[TargetColumn]>,
+    options: &LoadOptions,
+) -> Result<Option<TargetColumn>, SqlError> {
+    if options.time_expression.is_none() {
+        return Ok(None);
+    }
+    let source = |name: &str| files.iter().flat_map(|file| &file.columns).find(|column| column.is_named(name));
+    let chosen = options.time_column.as_deref().map(|name| source(name).map_or(name, |column| &column.name));
+    let found = match existing {
+        Some(columns) => {
+            let is_free = |column: &TargetColumn| is_instant(&column.sql_type) && source(&column.name).is_none();
+            let fits = |column: &&TargetColumn| chosen.map_or_else(|| is_free(column), |name| column.name == name);
+            columns.iter().filter(fits).min_by_key(|column| column.has_default).cloned()
+        }
+        None => {
+            let name = chosen.or(ADDED_NAMES.into_iter().find(|name| source(name).is_none()));
+            name.map(|name| TargetColumn { is_not_null: true, ..TargetColumn::new(name, SqlType::Timestamptz) })
+        }
+    };
+    found.map(Some).ok_or_else(|| bad_file("--time-expression has no column to fill: name one with --time"))
+}
+
+/// With an expression, `--time` names its result. A column of the files that it replaces reaches it as text.
+fn with_computed(options: &LoadOptions, computed: Option<&TargetColumn>, files: &[LoadFile]) -> LoadOptions {
+    let mut options = options.clone();
+    if let Some(TargetColumn { name, .. }) = computed {
+        options.time_column = None;
+        if files.iter().flat_map(|file| &file.columns).any(|column| column.name == *name) {
+            options.types.insert(0, (name.clone(), SqlType::Text));
+        }
+    }
+    options
+}
+
+/// Lets strings keep the spaces around them, unless other values show that the file pads its fields. Returns the notes.
+fn keep_spaces(file: &LoadFile, conversions: &mut [ColumnConversion], options: &LoadOptions) -> Vec<String> {
+    let is_string = |conversion: &ColumnConversion| {
+        matches!(conversion.target.sql_type, SqlType::Text | SqlType::Varchar(_) | SqlType::Char(_) | SqlType::Json)
+    };
+    let pairs = file.columns.iter().zip(conversions);
+    let padded: Vec<_> = pairs.filter(|(column, _)| column.profile.has_spelling(ValueSpelling::Trimmed)).collect();
+    let pads_fields =
+        file.layout.as_ref().is_some_and(|layout| layout.has_padded_header || layout.delimiter() == Some(b' '))
+            || padded.iter().any(|(_, conversion)| !is_string(conversion));
+    let trims = options.trims || pads_fields && options.dialect != Some(TextDialect::Csv);
+
+    let mut notes = Vec::new();
+    for (column, conversion) in padded.into_iter().filter(|(_, conversion)| is_string(conversion)) {
+        conversion.keeps_spaces = !trims;
+        let effect = if trims { "are removed (--dialect csv)" } else { "are kept (--trim)" };
+        notes.push(format!("{}: spaces around values without quotes {effect}", column.name));
+    }
+    notes
+}
+
 /// If one file has the columns `t` and `T`, the `T` of a file without a `t` must not become `t`.
 fn keep_labels(files: &mut [LoadFile]) {
     let columns = files.iter().flat_map(|file| &file.columns);
@@ -197,12 +372,14 @@ fn keep_labels(files: &mut [LoadFile]) {
 /// A file without a header takes the names of the first one that has them, as the pieces of a split file do.
 fn share_header(files: &mut [LoadFile]) {
     let Some(named) = files.iter().find(|file| !file.lacks_header()) else { return };
-    let names: HashMap<_, _> = named.columns.iter().map(|column| (column.position, column.name.clone())).collect();
+    let names: HashMap<_, _> =
+        named.columns.iter().map(|column| (column.position, (column.name.clone(), column.label.clone()))).collect();
     for column in files.iter_mut().filter(|file| file.lacks_header()).flat_map(|file| &mut file.columns) {
         if column.key.is_none()
-            && let Some(name) = names.get(&column.position)
+            && let Some((name, label)) = names.get(&column.position)
         {
             column.name.clone_from(name);
+            column.label.clone_from(label);
         }
     }
 }
@@ -234,10 +411,10 @@ fn check_read_alike(files: &[LoadFile]) -> Result<(), SqlError> {
     let mut plain_files = Vec::new();
     for file in files {
         let Some(layout) = &file.layout else { continue };
-        match &layout.rows_path {
-            Some(path) => documents.push((file, path)),
-            None if layout.delimiter.is_none() => plain_files.push(file),
-            None => {}
+        match &layout.format {
+            TextFormat::Json(Some(path)) => documents.push((file, path)),
+            TextFormat::Json(None) => plain_files.push(file),
+            _ => {}
         }
     }
 
@@ -256,7 +433,7 @@ fn check_read_alike(files: &[LoadFile]) -> Result<(), SqlError> {
 
 /// A table with a column for the array of rows may be meant for whole documents.
 fn check_rows_path(file: &LoadFile, targets: &[TargetColumn], options: &LoadOptions) -> Result<(), SqlError> {
-    let Some(path) = file.layout.as_ref().and_then(|layout| layout.rows_path.as_ref()) else { return Ok(()) };
+    let Some(path) = file.layout.as_ref().and_then(|layout| layout.rows_path()) else { return Ok(()) };
     let outermost = sql_name(path.split('.').next().unwrap_or_default());
     let is_document = |target: &TargetColumn| {
         matches!(target.sql_type, SqlType::Json | SqlType::Jsonb)
@@ -352,5 +529,10 @@ fn find_target<'a>(
         .or_else(|| targets.iter().find(|target| target.name == column.name))
         .or_else(|| targets.iter().find(is_alike))
         .or_else(|| targets.get(column.position).filter(|_| file.lacks_header()))
-        .ok_or_else(|| bad_file(format!("{} has a column \"{}\", which the table lacks", file.input.name, column.name)))
+        .ok_or_else(|| {
+            let has_header =
+                file.layout.as_ref().is_some_and(|layout| layout.has_header && layout.delimiter().is_some());
+            let flag = if has_header { " (--header no if its first row is data)" } else { "" };
+            bad_file(format!("{} has a column \"{}\", which the table lacks{flag}", file.input.name, column.name))
+        })
 }

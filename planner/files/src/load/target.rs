@@ -2,15 +2,20 @@
 
 use meridian_proto::SqlType;
 
+use super::file::is_instant;
+use super::options::LoadOptions;
+
 /// The columns of the table `$1`, for [`TargetColumn::of_catalog`]. A domain stands for its base type.
 pub const TARGET_COLUMNS: &str = "WITH RECURSIVE
     domains AS (SELECT oid, typbasetype, typtypmod, typnotnull FROM pg_type WHERE typtype = 'd'),
-    typed (position, name, type, modifier, not_null, generated) AS (
-        SELECT attnum, attname::text, atttypid, atttypmod, attnotnull, attgenerated <> ''
+    typed (position, name, type, modifier, not_null, generated, has_default, declared) AS (
+        SELECT attnum, attname::text, atttypid, atttypmod, attnotnull, attgenerated <> '', atthasdef,
+            format_type(atttypid, atttypmod)
         FROM pg_attribute WHERE attrelid = to_regclass($1::text) AND attnum > 0 AND NOT attisdropped
-        UNION ALL SELECT position, name, typbasetype, typtypmod, not_null OR typnotnull, generated
+        UNION ALL SELECT position, name, typbasetype, typtypmod, not_null OR typnotnull, generated, has_default, declared
         FROM typed JOIN domains ON domains.oid = type)
-    SELECT name, format_type(type, modifier), format_type(type, NULL), not_null::text, generated::text
+    SELECT name, format_type(type, modifier), format_type(type, NULL), not_null::text, generated::text,
+        has_default::text, declared
     FROM typed WHERE type NOT IN (SELECT oid FROM domains) ORDER BY position";
 
 #[derive(Clone, Debug)]
@@ -18,7 +23,10 @@ pub struct TargetColumn {
     pub name: String,
     /// Text for a type that only the server knows.
     pub sql_type: SqlType,
+    /// The type as SQL spells it, with its domain and its modifier.
+    pub declared: String,
     pub is_not_null: bool,
+    pub(super) has_default: bool,
     pub(super) is_generated: bool,
     /// Whether the type has a length, a scale or digits of the second.
     pub(super) has_modifier: bool,
@@ -26,14 +34,43 @@ pub struct TargetColumn {
 
 impl TargetColumn {
     pub(super) fn new(name: &str, sql_type: SqlType) -> Self {
-        Self { name: name.to_owned(), sql_type, is_not_null: false, is_generated: false, has_modifier: false }
+        Self {
+            name: name.to_owned(),
+            declared: sql_type.to_string(),
+            sql_type,
+            is_not_null: false,
+            has_default: false,
+            is_generated: false,
+            has_modifier: false,
+        }
+    }
+
+    /// Whether its values are dates or timestamps.
+    #[must_use]
+    pub fn is_instant(&self) -> bool {
+        is_instant(&self.sql_type)
     }
 
     /// Reads a row of [`TARGET_COLUMNS`].
     #[must_use]
-    pub fn of_catalog([name, declared, plain, not_null, generated]: [&str; 5]) -> Self {
-        let sql_type = SqlType::parse(declared).or_else(|| SqlType::parse(plain)).unwrap_or(SqlType::Text);
-        let (is_not_null, is_generated) = (not_null == "true", generated == "true");
-        Self { is_not_null, is_generated, has_modifier: declared != plain, ..Self::new(name, sql_type) }
+    pub fn of_catalog([name, base, plain, not_null, generated, has_default, declared]: [&str; 7]) -> Self {
+        Self {
+            name: name.to_owned(),
+            sql_type: SqlType::parse(base).or_else(|| SqlType::parse(plain)).unwrap_or(SqlType::Text),
+            declared: declared.to_owned(),
+            is_not_null: not_null == "true",
+            has_default: has_default == "true",
+            is_generated: generated == "true",
+            has_modifier: base != plain,
+        }
+    }
+}
+
+impl LoadOptions {
+    /// The options for a table with these columns, if it exists.
+    #[must_use]
+    pub fn for_table(&self, existing: Option<&[TargetColumn]>) -> Self {
+        let columns = existing.unwrap_or_default().iter().map(|column| (column.name.clone(), column.sql_type.clone()));
+        Self { table_columns: columns.collect(), ..self.clone() }
     }
 }

@@ -2,6 +2,7 @@
 
 mod pages;
 mod schema;
+mod numerics;
 mod values;
 mod json;
 mod reader;

@@ -4,6 +4,7 @@ use std::fmt::Display;
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::slice::Iter;
 use std::sync::Arc;
 
 use arrow::array::{ArrayRef, AsArray, RecordBatch, RecordBatchOptions};
@@ -12,7 +13,7 @@ use meridian_pgtypes::FormatSettings;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::SqlType;
 use meridian_proto::sqlstate::BAD_COPY_FILE_FORMAT;
-use meridian_proto::types::SQL_TYPE_KEY;
+use meridian_proto::types::{SQL_TYPE_KEY, UTC};
 use parquet::arrow::ProjectionMask;
 use parquet::arrow::arrow_reader::{
     ArrowReaderMetadata, ArrowReaderOptions, ParquetRecordBatchReader, ParquetRecordBatchReaderBuilder,
@@ -20,7 +21,7 @@ use parquet::arrow::arrow_reader::{
 use parquet::basic::{ConvertedType, LogicalType, Type as PhysicalType};
 use parquet::errors::ParquetError;
 use parquet::file::metadata::{FileMetaData, ParquetMetaData, RowGroupMetaData};
-use parquet::schema::types::Type;
+use parquet::schema::types::{Type, TypePtr};
 
 use super::json::to_json;
 use super::pages::{CheckedPages, MemoryBudget};
@@ -177,15 +178,15 @@ fn footer_bytes(file: &File) -> Option<usize> {
 fn read_metadata(file: &File) -> Result<(ArrowReaderMetadata, Vec<ParquetColumn>), ParquetError> {
     let stored = ArrowReaderMetadata::load(file, ArrowReaderOptions::new())?;
     let roots = stored.parquet_schema().root_schema().get_fields();
-    let columns = stored.schema().fields().iter().zip(roots).map(|(field, root)| describe(field, root));
+    let own_fields = fields_of(&stored);
+    let columns = own_fields.iter().zip(roots).map(|(field, root)| describe(field, root));
     // The crate drops the months of an INTERVAL, so its bytes are read instead.
     let plain = map_columns(stored.parquet_schema(), |_, root| match root.is_primitive() {
         _ if !has_interval(root) => Ok(Arc::clone(root)),
         true => annotate(root, None),
         false => Err(ParquetError::General(format!("the nested intervals of \"{}\" are not supported", root.name()))),
     })?;
-    let fields: Vec<_> =
-        stored.schema().fields().iter().zip(roots).map(|(field, root)| decoded_as(field, root)).collect();
+    let fields: Vec<_> = own_fields.iter().zip(roots).map(|(field, root)| decoded_as(field, root)).collect();
     let options = ArrowReaderOptions::new().with_parquet_schema(Arc::new(plain));
     let options = options.with_schema(Arc::new(Schema::new(fields)));
     let mut metadata = ArrowReaderMetadata::load(file, options.clone())?;
@@ -219,12 +220,13 @@ fn describe(field: &Field, root: &Type) -> ParquetColumn {
     let (mut fields, mut primitives) = (Vec::new(), Vec::new());
     add_leaf_fields(field, &mut fields);
     add_primitives(root, &mut primitives);
-    let has_nanoseconds = fields.iter().any(|leaf| match leaf.data_type() {
-        DataType::Timestamp(unit, _) | DataType::Time64(unit) | DataType::Duration(unit) => {
-            *unit == TimeUnit::Nanosecond
-        }
-        _ => false,
-    });
+    let has_nanoseconds = has_leaf(root, &is_int96)
+        || fields.iter().any(|leaf| match leaf.data_type() {
+            DataType::Timestamp(unit, _) | DataType::Time64(unit) | DataType::Duration(unit) => {
+                *unit == TimeUnit::Nanosecond
+            }
+            _ => false,
+        });
     let leaves = fields.iter().zip(primitives).map(|(leaf, primitive)| type_of(leaf, primitive)).collect();
     ParquetColumn {
         name: field.name().clone(),
@@ -272,8 +274,6 @@ fn has_interval(column: &Type) -> bool {
 fn decoded_as(field: &FieldRef, root: &Type) -> FieldRef {
     let data_type = match field.data_type() {
         _ if has_interval(root) => DataType::FixedSizeBinary(12),
-        // Nanoseconds overflow after the year 2262.
-        _ if has_leaf(root, &|leaf| leaf.get_physical_type() == PhysicalType::INT96) => return in_microseconds(field),
         DataType::Dictionary(_, values) if values.is_string() => DataType::Utf8View,
         DataType::Utf8 | DataType::LargeUtf8 => DataType::Utf8View,
         DataType::Binary | DataType::LargeBinary => DataType::BinaryView,
@@ -283,20 +283,48 @@ fn decoded_as(field: &FieldRef, root: &Type) -> FieldRef {
     Arc::new(Field::clone(field).with_data_type(data_type))
 }
 
-fn in_microseconds(field: &FieldRef) -> FieldRef {
-    Arc::new(Field::clone(field).with_data_type(match field.data_type() {
-        DataType::Timestamp(_, zone) => DataType::Timestamp(TimeUnit::Microsecond, zone.clone()),
-        DataType::List(item) => DataType::List(in_microseconds(item)),
-        DataType::Map(entries, is_sorted) => DataType::Map(in_microseconds(entries), *is_sorted),
-        DataType::Struct(fields) => DataType::Struct(fields.iter().map(in_microseconds).collect()),
-        other => other.clone(),
-    }))
+/// Gives the INT96 leaves of a field microseconds, since nanoseconds overflow after the year 2262, and `zone`.
+fn with_int96_times(field: &FieldRef, primitives: &mut Iter<&Type>, zone: Option<&str>) -> FieldRef {
+    let mut map = |part: &FieldRef| with_int96_times(part, primitives, zone);
+    let data_type = match field.data_type() {
+        DataType::List(item) | DataType::ListView(item) | DataType::LargeListView(item) => DataType::List(map(item)),
+        DataType::LargeList(item) => DataType::LargeList(map(item)),
+        DataType::FixedSizeList(item, length) => DataType::FixedSizeList(map(item), *length),
+        DataType::Map(entries, is_sorted) => DataType::Map(map(entries), *is_sorted),
+        DataType::Struct(fields) => DataType::Struct(fields.iter().map(map).collect()),
+        leaf => match primitives.next() {
+            Some(primitive) if is_int96(primitive) => DataType::Timestamp(TimeUnit::Microsecond, zone.map(Arc::from)),
+            _ => leaf.clone(),
+        },
+    };
+    Arc::new(Field::clone(field).with_data_type(data_type))
+}
+
+fn is_int96(leaf: &Type) -> bool {
+    leaf.get_physical_type() == PhysicalType::INT96
+}
+
+/// The fields of a file. INT96 has no zone of its own: Spark, Hive and Arrow write UTC, and only Impala local times.
+fn fields_of(stored: &ArrowReaderMetadata) -> Vec<FieldRef> {
+    let is_local = stored.metadata().file_metadata().created_by().is_some_and(|writer| writer.starts_with("impala"));
+    let zone = if is_local { None } else { Some(UTC) };
+    let field_of = |(field, root): (&FieldRef, &TypePtr)| {
+        if !has_leaf(root, &is_int96) {
+            return Arc::clone(field);
+        }
+        let mut primitives = Vec::new();
+        add_primitives(root, &mut primitives);
+        with_int96_times(field, &mut primitives.iter(), zone)
+    };
+    stored.schema().fields().iter().zip(stored.parquet_schema().root_schema().get_fields()).map(field_of).collect()
 }
 
 fn type_of(field: &Field, root: &Type) -> SqlType {
     let has = |logical: LogicalType| has_leaf(root, &|leaf| leaf.get_basic_info().logical_type_ref() == Some(&logical));
     match field.data_type() {
-        DataType::Utf8 if field.metadata().contains_key(SQL_TYPE_KEY) => column_type(field).unwrap_or(SqlType::Text),
+        DataType::Utf8 | DataType::Decimal128(..) if field.metadata().contains_key(SQL_TYPE_KEY) => {
+            column_type(field).unwrap_or(SqlType::Text)
+        }
         DataType::List(item)
         | DataType::LargeList(item)
         | DataType::ListView(item)

@@ -10,6 +10,7 @@ use meridian_planner_base::error::SqlError;
 use meridian_proto::SqlType;
 use meridian_proto::sqlstate::CHARACTER_NOT_IN_REPERTOIRE;
 
+use super::numerics::trim_scales;
 use crate::import::{from_strings, import, lists, to_strings};
 
 /// `own` is the column's type in the file.
@@ -33,6 +34,7 @@ pub(super) fn convert(
         }
         // Several writers store strings without saying that they are UTF-8.
         (Arrow::Binary | Arrow::LargeBinary | Arrow::BinaryView, _) if *wanted != Sql::Bytea => again(strings(array)?),
+        (Arrow::Decimal128(..), Sql::Numeric(None)) if own == wanted => again(trim_scales(&cast(array, &Arrow::Utf8)?)),
         (Arrow::Timestamp(TimeUnit::Nanosecond, zone), _) => {
             again(map_counts(array, &Arrow::Timestamp(TimeUnit::Microsecond, zone.clone()), round_ns)?)
         }

@@ -43,9 +43,10 @@ struct PlannedLoad {
     _permit: SemaphorePermit<'static>,
 }
 
-pub async fn run(call: &mut CallSession, request: LoadRequest, upload: UploadedFile) -> Result<Value, SqlError> {
+pub async fn run(call: &mut CallSession, mut request: LoadRequest, upload: UploadedFile) -> Result<Value, SqlError> {
     let table = sql_name(&request.table())?;
     let existing = existing_columns(call, &table).await?;
+    request.options = request.options.for_table(existing.as_deref());
     let (is_new, path) = (existing.is_none(), upload.path()?.to_owned());
     let memory = MemoryConsumer::new("Parquet file").register(&call.front_end.context.runtime.memory_pool);
     let budget: MemoryBudget = Arc::new(move |bytes: usize| Ok(memory.try_resize(bytes)?));

@@ -1,9 +1,8 @@
 //! The parameters in the URL of a load. Options have the names of the flags of `meridian load`, which errors quote.
 
-use meridian_pgtypes::TimeZone;
 use meridian_pgtypes::date_style::DateOrder;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_files::load::{EpochUnit, LoadOptions, table_name};
+use meridian_planner_files::load::{ClockChoice, EpochUnit, LoadOptions, TextDialect, parse_zone, table_name};
 use meridian_planner_syntax::name::QualifiedName;
 use meridian_proto::SqlType;
 use meridian_proto::sqlstate::INVALID_PARAMETER_VALUE;
@@ -11,6 +10,9 @@ use meridian_proto::sqlstate::INVALID_PARAMETER_VALUE;
 const ANSWERS: [(&str, bool); 2] = [("yes", true), ("no", false)];
 const MARKS: [(&str, u8); 2] = [("point", b'.'), ("comma", b',')];
 const ORDERS: [(&str, DateOrder); 3] = [("dmy", DateOrder::Dmy), ("mdy", DateOrder::Mdy), ("ymd", DateOrder::Ymd)];
+const DIALECTS: [(&str, TextDialect); 3] =
+    [("csv", TextDialect::Csv), ("spark", TextDialect::Spark), ("text", TextDialect::Text)];
+const CHOICES: [(&str, ClockChoice); 2] = [("earlier", ClockChoice::Earlier), ("later", ClockChoice::Later)];
 const UNITS: [(&str, EpochUnit); 5] = [
     ("s", EpochUnit::Seconds),
     ("ms", EpochUnit::Milliseconds),
@@ -62,7 +64,10 @@ impl LoadRequest {
             "decimal" => options.decimal_mark = Some(one_of(&MARKS, value)?),
             "datestyle" => options.date_order = Some(one_of(&ORDERS, value)?),
             "epoch" => options.epoch = Some(one_of(&UNITS, value)?),
-            "timezone" => options.format.time_zone = zone(value)?,
+            "timezone" => options.format.time_zone = parse_zone(value)?,
+            "clock-change" => options.clock_choice = Some(one_of(&CHOICES, value)?),
+            "dialect" => options.dialect = Some(one_of(&DIALECTS, value)?),
+            "trim" => options.trims = one_of(&ANSWERS, value)?,
             "encoding" => options.encoding = Some(value.to_owned()),
             "header" => options.has_header = Some(one_of(&ANSWERS, value)?),
             "no-quotes" => options.has_no_quotes = one_of(&ANSWERS, value)?,
@@ -87,9 +92,4 @@ fn delimiter(text: &str) -> Option<u8> {
         [byte] if !b"\"\r\n".contains(byte) => Some(*byte),
         _ => None,
     }
-}
-
-/// A bare offset would have POSIX's sign, which is the opposite of the one in the files.
-fn zone(text: &str) -> Option<TimeZone> {
-    TimeZone::parse(text).filter(|_| text.contains('/') || !text.contains(['+', '-']))
 }

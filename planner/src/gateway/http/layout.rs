@@ -25,7 +25,7 @@ use crate::gateway::call::load::{NAME_BYTES_MAX, column_definition, identifier, 
 use meridian_planner_files::import::column_type;
 
 /// The column with the nanoseconds that `time` lacks. Senders add one to keep two events of the same moment apart.
-const NANOS: &str = "_nanos";
+pub const NANOS: &str = "_nanos";
 /// The age at which chunks are compressed: one chunk interval, after which few points still arrive.
 const COMPRESS_AFTER: &str = "7 days";
 /// Bytes of the hash that ends a shortened name.
@@ -127,7 +127,7 @@ pub fn create_table(
     let (identity, _) = fitted.names();
     let (key, space, series) = match protocol {
         // Rows that SQL inserts have no hash, and the key lets them pass.
-        IngestProtocol::Lines => (format!("({SERIES}, {TIME}, {NANOS})"), SERIES, &identity[1..identity.len() - 1]),
+        IngestProtocol::Lines => (line_key(), SERIES, &identity[1..identity.len() - 1]),
         IngestProtocol::RemoteWrite => {
             // Release 0.3.0 cannot hash jsonb. Such a table gets `labels` as a hidden key after the upgrade.
             let space = if view.cluster_version() < ClusterVersion::THIRD { identity[1] } else { LABELS };
@@ -137,13 +137,27 @@ pub fn create_table(
     let mut fields = fitted.rows.schema_ref().fields().to_vec();
     fields.sort_by_key(|field| [SERIES, NANOS].contains(&field.name().as_str()));
     let columns = fields.iter().map(|field| column_definition(field)).collect::<Result<Vec<_>, _>>()?.join(", ");
+    create_script(&qualified(table)?, &columns, &key, space, series)
+}
+
+/// The script that creates a table of line protocol. `columns` are the definitions of its time, tags and fields.
+pub fn create_line_table(name: &str, columns: &str, tags: &[&str]) -> Result<String, SqlError> {
+    let columns = format!("{columns}, {SERIES} uuid, {NANOS} smallint");
+    create_script(name, &columns, &line_key(), SERIES, &[tags, &[SERIES]].concat())
+}
+
+fn line_key() -> String {
+    format!("({SERIES}, {TIME}, {NANOS})")
+}
+
+/// `name` is quoted already.
+fn create_script(name: &str, columns: &str, key: &str, space: &str, series: &[&str]) -> Result<String, SqlError> {
     let segment_by = literal(&series.iter().map(|name| identifier(name)).collect::<Result<Vec<_>, _>>()?.join(", "));
-    let name = qualified(table)?;
     Ok(format!(
         "CREATE TABLE {name} ({columns}, UNIQUE {key}) WITH (tsdb.hypertable, tsdb.partition_column = '{TIME}', \
          tsdb.hash_partitions = '{space}', tsdb.segmentby = {segment_by}); \
          SELECT add_compression_policy({}, INTERVAL '{COMPRESS_AFTER}', if_not_exists => true)",
-        literal(&name)
+        literal(name)
     ))
 }
 

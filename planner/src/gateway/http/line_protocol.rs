@@ -162,7 +162,7 @@ impl FieldColumn {
 
 /// Returns the line's time in nanoseconds, and drops a field of that name, as InfluxDB does. A time must fit
 /// 64 bits, so a wrong precision creates no chunks in far years.
-fn take_time(line: &mut ParsedLine, unit_ns: Option<i64>, now_us: i64) -> Result<i64, SqlError> {
+pub fn take_time(line: &mut ParsedLine, unit_ns: Option<i64>, now_us: i64) -> Result<i64, SqlError> {
     line.fields.retain(|(key, _)| key != TIME);
     if line.fields.is_empty() {
         return Err(SqlError::new(BAD_COPY_FILE_FORMAT, format!("expected a field other than \"{TIME}\"")));

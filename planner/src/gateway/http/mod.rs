@@ -12,6 +12,7 @@ mod protobuf;
 mod remote_write;
 
 mod layout;
+pub mod line_file;
 mod buckets;
 mod table_copy;
 mod assignments;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use meridian_pgtypes::TextEncoding;
 use meridian_pgtypes::copy::{CopyColumns, CopyFormat, CopyHeader, CopyOptions, encoding};
-use meridian_planner_base::copy_file::{CopyFile, ParquetCodec, ParquetOptions};
+use meridian_planner_base::copy_file::{CopyFile, ParquetCodec, ParquetNumerics, ParquetOptions};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::settings::parse_bool;
 use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, SYNTAX_ERROR};
@@ -54,8 +54,9 @@ fn parse_file(cursor: &mut TokenCursor, is_from: bool) -> Result<(CopyFile, Copy
     let mut said = parse_options(cursor)?;
     said.is_parquet |=
         said.format.is_none() && url.as_ref().is_some_and(|url| url.to_lowercase().ends_with(".parquet"));
-    let is_misplaced =
-        |name: &&String| ["compression", "row_group_size"].contains(&name.as_str()) && (is_from || !said.is_parquet);
+    let is_misplaced = |name: &&String| {
+        ["compression", "row_group_size", "numeric_as"].contains(&name.as_str()) && (is_from || !said.is_parquet)
+    };
     if let Some(name) = said.names.iter().find(is_misplaced) {
         return Err(SqlError::new(SYNTAX_ERROR, format!("option \"{name}\" is only for COPY TO with FORMAT parquet")));
     }
@@ -64,7 +65,7 @@ fn parse_file(cursor: &mut TokenCursor, is_from: bool) -> Result<(CopyFile, Copy
     if parquet.is_some() && options != CopyOptions::of_format(CopyFormat::Text) {
         return Err(SqlError::new(
             SYNTAX_ERROR,
-            "FORMAT parquet takes only the options COMPRESSION and ROW_GROUP_SIZE",
+            "FORMAT parquet takes only the options COMPRESSION, ROW_GROUP_SIZE and NUMERIC_AS",
         ));
     }
     note_misplaced(&options, is_from);
@@ -196,6 +197,7 @@ fn parse_option(cursor: &mut TokenCursor, said: &mut CopyClauses) -> Result<(), 
             });
         }
         "compression" => said.parquet.codec = parse_codec(&value(cursor)?)?,
+        "numeric_as" => said.parquet.numerics = parse_numerics(&value(cursor)?)?,
         "row_group_size" => {
             let invalid = || SqlError::new(INVALID_PARAMETER_VALUE, "ROW_GROUP_SIZE must be at least 1000 rows");
             said.parquet.group_rows_max =
@@ -226,8 +228,19 @@ fn parse_codec(name: &str) -> Result<ParquetCodec, SqlError> {
         "gzip" => Ok(ParquetCodec::Gzip),
         "zstd" => Ok(ParquetCodec::Zstd),
         "lz4" | "lz4_raw" => Ok(ParquetCodec::Lz4),
+        "brotli" => Ok(ParquetCodec::Brotli),
         _ => Err(SqlError::new(INVALID_PARAMETER_VALUE, format!("COPY compression \"{name}\" not recognized"))
-            .with_hint("Use snappy, zstd, gzip, lz4 or uncompressed.")),
+            .with_hint("Use snappy, zstd, gzip, lz4, brotli or uncompressed.")),
+    }
+}
+
+fn parse_numerics(name: &str) -> Result<ParquetNumerics, SqlError> {
+    match name.to_ascii_lowercase().as_str() {
+        "decimal" => Ok(ParquetNumerics::Decimal),
+        "double" => Ok(ParquetNumerics::Double),
+        "text" => Ok(ParquetNumerics::Text),
+        _ => Err(SqlError::new(INVALID_PARAMETER_VALUE, format!("COPY NUMERIC_AS \"{name}\" not recognized"))
+            .with_hint("Use decimal, double or text.")),
     }
 }
 

@@ -14,8 +14,9 @@ connection = psycopg.connect(f"postgresql://meridian@127.0.0.1:{sys.argv[1]}/mer
 KEY = uuid.UUID("a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11")
 
 
-def export(source: str, codec: str = "snappy") -> pa.Table:
-    with connection.cursor().copy(f"COPY {source} TO STDOUT (FORMAT parquet, COMPRESSION {codec})") as copy:
+def export(source: str, codec: str = "snappy", numerics: str = "text") -> pa.Table:
+    options = f"FORMAT parquet, COMPRESSION {codec}, NUMERIC_AS {numerics}"
+    with connection.cursor().copy(f"COPY {source} TO STDOUT ({options})") as copy:
         return pq.read_table(io.BytesIO(b"".join(copy)))
 
 
@@ -36,7 +37,7 @@ def rows(query: str) -> list[str]:
 
 def check_codecs_and_pages() -> None:
     expected = rows("SELECT every::text FROM every ORDER BY id")
-    for codec in ["none", "snappy", "gzip", "zstd", "lz4"]:
+    for codec in ["none", "snappy", "gzip", "zstd", "lz4", "brotli"]:
         for version in ["1.0", "2.0"]:
             load("back", encode(export("every", codec), compression=codec, data_page_version=version))
             assert rows("SELECT back::text FROM back ORDER BY id") == expected, (codec, version)
@@ -48,6 +49,7 @@ def check_our_types() -> None:
     assert row["at"] == datetime.datetime(2024, 1, 5, 10, 0, 0, 123456, datetime.UTC)
     assert (row["key"], row["price"], row["free"], row["ints"]) == (KEY, Decimal("12.50"), "1.500", [1, None])
     assert export("(SELECT day FROM every WHERE id = 2)")["day"].cast(pa.int32()).to_pylist() == [-(2**31) + 1]
+    assert export("(SELECT avg(i) FROM generate_series(9, 10) i)", numerics="decimal")[0].to_pylist() == [Decimal("9.5")]
 
 
 def check_foreign_types() -> None:
@@ -74,6 +76,15 @@ def check_foreign_types() -> None:
     assert rows("SELECT wall::text FROM back") == ["9999-12-31 00:00:00"]
 
 
+def check_int96() -> None:
+    times = pa.array([datetime.datetime(2024, 1, 1, 1)])
+    table = pa.table({"at": times, "ats": pa.ListArray.from_arrays([0, 1], times)})
+    connection.execute("SET timezone = 'America/New_York'")
+    load("back", encode(table, use_deprecated_int96_timestamps=True, store_schema=False))
+    connection.execute("RESET timezone")
+    assert rows("SELECT at = '2024-01-01 01:00Z' AND ats[1] = at FROM back WHERE at IS NOT NULL") == [True]
+
+
 def check_checksums() -> None:
     data = encode(pa.table({"note": ["original"]}), compression="none", write_page_checksum=True)
     try:
@@ -86,5 +97,6 @@ def check_checksums() -> None:
 check_codecs_and_pages()
 check_our_types()
 check_foreign_types()
+check_int96()
 check_checksums()
 print("ok")

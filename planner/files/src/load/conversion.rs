@@ -1,0 +1,164 @@
+//! Turns the values of one column into SQL's spelling for their type. A value that the type would change is an error.
+
+use arrow::array::AsArray;
+use arrow::datatypes::TimestampMicrosecondType;
+use meridian_pgtypes::date_style::DateOrder;
+use meridian_pgtypes::from_text;
+use meridian_proto::SqlType;
+use meridian_proto::packed::PackedType;
+use meridian_proto::time::US_PER_DAY;
+
+use super::clock_changes::EarlierRows;
+use super::dates::{
+    DateShape, has_clock, has_unordered_date, has_zone, is_compact, is_period, respelled, write_compact,
+    write_reordered,
+};
+use super::file::is_instant;
+use super::numbers::{parse, split_digits, write_number};
+use super::options::{EpochUnit, LoadOptions, is_missing, show_value};
+use super::record::{CellKind, TextRecord};
+use super::target::TargetColumn;
+use crate::path_keys::PathKey;
+
+/// The conversion of one column's values.
+pub(super) struct ColumnConversion {
+    pub position: usize,
+    /// The key that has the value of all rows, in place of a position.
+    pub key: Option<PathKey>,
+    pub target: TargetColumn,
+    /// Whether the values have a type already, as in Parquet.
+    pub is_verbatim: bool,
+    /// Whether COPY reads each value as the file spells it, apart from the markers of missing values.
+    pub is_plain: bool,
+    pub mark: u8,
+    pub order: Option<DateOrder>,
+    pub epoch: Option<EpochUnit>,
+    /// Whether the values get back the spaces that the reader has taken from them.
+    pub keeps_spaces: bool,
+    /// Whether it has local times, and the zone's clocks change between them.
+    pub spans_clock_change: bool,
+    pub earlier_rows: Vec<EarlierRows>,
+}
+
+impl ColumnConversion {
+    pub(super) fn cell<'a>(&'a self, record: &'a TextRecord) -> (&'a [u8], CellKind) {
+        match &self.key {
+            Some(key) => key_cell(key),
+            None if self.keeps_spaces => record.padded_cell(self.position),
+            None => record.cell(self.position),
+        }
+    }
+
+    /// Appends the value in SQL's spelling. Returns false for NULL.
+    pub(super) fn write(
+        &self,
+        (value, kind): (&[u8], CellKind),
+        options: &LoadOptions,
+        out: &mut Vec<u8>,
+    ) -> Result<bool, String> {
+        match &self.target.sql_type {
+            _ if kind == CellKind::Null || kind == CellKind::Trimmed && value.is_empty() => return Ok(false),
+            _ if self.is_verbatim => out.extend_from_slice(value),
+            _ if options.is_null(value) => return Ok(false),
+            SqlType::Text | SqlType::Varchar(_) | SqlType::Char(_) => out.extend_from_slice(value),
+            SqlType::Json | SqlType::Jsonb if kind == CellKind::String => {
+                serde_json::to_writer(out, &String::from_utf8_lossy(value)).map_err(|error| error.to_string())?;
+            }
+            SqlType::Json | SqlType::Jsonb if value == b"null" => out.extend_from_slice(value),
+            _ if !value.first().is_some_and(u8::is_ascii_digit) && is_missing(value) => return Ok(false),
+            SqlType::Int2 | SqlType::Int4 | SqlType::Int8 => self.write_scaled(value, Some(0), out)?,
+            SqlType::Numeric(Some((_, scale))) => self.write_scaled(value, usize::try_from(*scale).ok(), out)?,
+            SqlType::Float4 | SqlType::Float8 | SqlType::Numeric(None) => self.write_scaled(value, None, out)?,
+            SqlType::Date => {
+                let start = out.len();
+                self.write_instant(value.trim_ascii(), options, out)?;
+                if !is_midnight(&out[start..], options) {
+                    return Err(format!("a date would lose the time of {}", show_value(value)));
+                }
+            }
+            SqlType::Timestamp | SqlType::Timestamptz => self.write_instant(value.trim_ascii(), options, out)?,
+            SqlType::Time if has_zone(value) => {
+                return Err(format!("type time would lose the zone of {}", show_value(value)));
+            }
+            SqlType::Time | SqlType::Packed(PackedType::Timetz) if DateShape::of(value).is_some() => {
+                return Err(format!("type {} would lose the date of {}", self.target.sql_type, show_value(value)));
+            }
+            container @ (SqlType::Array(_) | SqlType::Packed(_))
+                if (is_instant(container.innermost()) || matches!(container.innermost(), SqlType::Packed(_)))
+                    && has_unordered_date(value) =>
+            {
+                return Err(format!("the dates within {} must begin with the year", show_value(value)));
+            }
+            _ => out.extend_from_slice(value),
+        }
+        Ok(true)
+    }
+
+    /// Only zeros may follow `scale` decimals.
+    fn write_scaled(&self, value: &[u8], scale: Option<usize>, out: &mut Vec<u8>) -> Result<(), String> {
+        let start = out.len();
+        match split_digits(value).1 {
+            [] => out.extend_from_slice(value),
+            [b'.', fraction @ ..] if self.mark == b'.' && split_digits(fraction).1.is_empty() => {
+                out.extend_from_slice(value)
+            }
+            _ if write_number(value.trim_ascii(), self.mark, out).is_some() => {}
+            _ => return Err(format!("{} is not a number; --null reads it as NULL", show_value(value))),
+        }
+        let Some(scale) = scale else { return Ok(()) };
+        let number = &out[start..];
+        let sign_count = usize::from(number.starts_with(b"-"));
+        let (whole, rest) = split_digits(&number[sign_count..]);
+        let (fraction, exponent) = split_digits(rest.strip_prefix(b".").unwrap_or(rest));
+        let power: i64 = exponent.get(1..).and_then(parse).unwrap_or(0);
+        let kept_count = usize::try_from((whole.len() + scale) as i64 + power).unwrap_or(0);
+        if whole.iter().chain(fraction).skip(kept_count).any(|digit| *digit != b'0') {
+            return Err(format!("type {} would round {}", self.target.sql_type, show_value(value)));
+        }
+        if scale == 0 && exponent.is_empty() {
+            out.truncate(start + sign_count + whole.len());
+        }
+        Ok(())
+    }
+
+    fn write_instant(&self, value: &[u8], options: &LoadOptions, out: &mut Vec<u8>) -> Result<(), String> {
+        let (value, mut number) = (&*respelled(value, options.date_order), Vec::new());
+        match (DateShape::of(value), self.epoch) {
+            (Some(_), _) if is_period(value) && value[value.len() - "00:00".len() - 1] == b' ' => {
+                return Err(format!("{} is a period, not a time", show_value(value)));
+            }
+            (Some(DateShape::Numbers(parts, rest)), _) => {
+                let unclear = || format!("{} is no date, or needs --datestyle", show_value(value));
+                write_reordered(parts, rest, self.order.ok_or_else(unclear)?, out);
+            }
+            (None, None) if is_compact(value) => write_compact(value, out),
+            // PostgreSQL reads some numbers as dates, and words like `now`.
+            (None, None) if !value.to_ascii_lowercase().ends_with(b"infinity") => {
+                return Err(format!("{} is not a time; --epoch names the unit of numbers", show_value(value)));
+            }
+            (None, Some(unit)) => write_number(value, self.mark, &mut number)
+                .and_then(|_| unit.write_time(&number, out))
+                .ok_or_else(|| format!("{} is no time in {}", show_value(value), unit.description()))?,
+            _ => out.extend_from_slice(value),
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn key_cell(key: &PathKey) -> (&[u8], CellKind) {
+    match &key.value {
+        Some(value) => (value.as_bytes(), CellKind::String),
+        None => (&[], CellKind::Null),
+    }
+}
+
+/// An invalid time counts as midnight, since COPY rejects it with a better message.
+fn is_midnight(time: &[u8], options: &LoadOptions) -> bool {
+    !has_clock(time) || parse_local_us(time, options).is_none_or(|local_us| local_us % US_PER_DAY == 0)
+}
+
+/// Reads a time in SQL's spelling, without its zone.
+pub(super) fn parse_local_us(time: &[u8], options: &LoadOptions) -> Option<i64> {
+    let times = from_text(&SqlType::Timestamp, time, &options.format).ok()?;
+    Some(times.as_primitive::<TimestampMicrosecondType>().value(0))
+}

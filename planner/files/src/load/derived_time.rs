@@ -1,0 +1,189 @@
+//! Finds the columns that together are the time of a file. Their labels and first values suggest them, and a pass over
+//! all rows confirms them.
+
+use meridian_planner_base::error::SqlError;
+use meridian_proto::SqlType;
+use meridian_proto::time::{US_PER_DAY, US_PER_SECOND};
+
+use super::labels::words_of;
+use super::options::{LoadOptions, bad_file};
+use super::profile::{ValueClass, widen};
+use super::rows::FileCopy;
+use super::target::TargetColumn;
+use super::time_parts::{DerivedTime, TimePart, TimeParts, parse_clock_us, parse_period_us, parse_span_us};
+
+const YEAR: &[&str] = &["year", "yr", "yyyy", "yy", "jahr", "año", "ano", "anno", "année", "annee"];
+const MONTH: &[&str] = &["month", "mo", "mon", "mm", "monat", "mes", "mois"];
+const DAY: &[&str] = &["day", "dy", "dd", "da", "dom", "dayofmonth", "dateofmonth", "date", "dia", "día", "jour"];
+const DAY_OF_YEAR: &[&str] = &["doy", "dayofyear", "jday", "yday", "julianday"];
+const HOUR: &[&str] = &["hour", "hr", "hh", "hourofday", "hourending", "stunde", "hora", "heure"];
+const MINUTE: &[&str] = &["minute", "min", "mi", "mn", "mm"];
+const SECOND: &[&str] = &["second", "sec", "ss"];
+const CLOCK: &[&str] = &["time", "clock", "timeofday", "hhmm", "hhmmss", "hrmn", "uhrzeit", "zeit", "hora", "heure"];
+/// Loggers also name a clock after its zone.
+const ZONES: &[&str] = &["utc", "gmt", "lst", "est", "cst", "mst", "pst", "cet"];
+const PERIOD: &[&str] = &["date", "time", "period", "timeperiod", "month", "yearmonth", "yyyymm", "quarter", "week"];
+
+/// The parts of a time, with the names of their columns in the table.
+pub(super) type TimeRecipe = Vec<(TimePart, String)>;
+
+/// A column as a possible part of a time.
+struct PartColumn<'a> {
+    name: &'a str,
+    /// The label without case, separators and units.
+    stem: String,
+    sql_type: &'a SqlType,
+    /// Its first value, if it is a text or a time of day.
+    example: &'a str,
+}
+
+/// The possible recipes for the time of a file, the finest first. A column of dates alone needs none.
+pub(super) fn suggest_recipes(copy: &FileCopy, options: &LoadOptions) -> Vec<TimeRecipe> {
+    let columns = part_columns(copy);
+    let Some(day) = find_day(&columns, options) else { return Vec::new() };
+    let last = day[day.len() - 1].0;
+
+    let mut recipes = Vec::new();
+    if matches!(last, TimePart::Date | TimePart::Day | TimePart::DayOfYear) {
+        let clocks = find_clocks(&columns, &day);
+        recipes.extend(clocks.into_iter().map(|clock| [day.clone(), clock].concat()));
+    }
+    if last != TimePart::Date {
+        recipes.push(day);
+    }
+    recipes
+}
+
+pub(super) fn has_clock(recipe: &TimeRecipe) -> bool {
+    recipe.iter().any(|(part, _)| *part >= TimePart::Span)
+}
+
+/// Computes the time of every row. `is_guess` also rejects numbers that only might be clocks.
+pub(super) fn try_recipe(
+    copy: &FileCopy,
+    recipe: &TimeRecipe,
+    target: &TargetColumn,
+    is_guess: bool,
+    options: &LoadOptions,
+) -> Result<DerivedTime, SqlError> {
+    let locate = |(part, name): &(TimePart, String)| {
+        let column = copy.conversions.iter().position(|conversion| conversion.target.name == *name);
+        Ok((*part, column.ok_or_else(|| bad_file(format!("{} has no column {name}", copy.file.input.name)))?))
+    };
+    let parts = TimeParts(recipe.iter().map(locate).collect::<Result<_, SqlError>>()?);
+
+    let mut range_us = None;
+    let mut has_hours = false;
+    copy.for_records(&parts.columns(), options, |_, record| {
+        let local_us = parts.local_us(&copy.conversions, record, options);
+        let local_us = local_us.map_err(|reason| copy.file.bad_value(record.line, &target.name, &reason))?;
+        widen(&mut range_us, local_us);
+        has_hours |= local_us.rem_euclid(US_PER_DAY) >= 3600 * US_PER_SECOND;
+        Ok(true)
+    })?;
+
+    let is_packed = recipe.iter().any(|(part, _)| matches!(part, TimePart::HourMinute | TimePart::HourMinuteSecond));
+    if is_guess && is_packed && !has_hours {
+        return Err(bad_file(format!("the numbers of {} are too small for clocks", recipe[recipe.len() - 1].1)));
+    }
+    Ok(DerivedTime { target: target.clone(), parts, range_us, earlier_rows: Vec::new() })
+}
+
+fn part_columns(copy: &FileCopy) -> Vec<PartColumn<'_>> {
+    let mut columns = Vec::new();
+    for (column, conversion) in copy.file.columns.iter().zip(&copy.conversions) {
+        let TargetColumn { name, sql_type, .. } = &conversion.target;
+        let label = if column.label.is_empty() { name } else { &column.label };
+        let stem = words_of(label.split(['(', '[']).next().unwrap_or_default()).concat();
+        let first =
+            column.profile.classes.iter().find(|(class, ..)| matches!(class, ValueClass::Text | ValueClass::Time));
+        let example = first.map_or("", |(.., first)| first.value.trim_matches('"'));
+        if !column.has_nulls {
+            columns.push(PartColumn { name, stem, sql_type, example });
+        }
+    }
+    columns
+}
+
+/// The parts down to the day, or as far as the file has them.
+fn find_day(columns: &[PartColumn], options: &LoadOptions) -> Option<TimeRecipe> {
+    let only = |part: TimePart, column: &PartColumn| vec![(part, column.name.to_owned())];
+    if let Some(date) = columns.iter().find(|column| *column.sql_type == SqlType::Date) {
+        return Some(only(TimePart::Date, date));
+    }
+    if let Some(span) = columns.iter().find(|column| parse_span_us(column.example, options).is_some()) {
+        return Some(only(TimePart::Span, span));
+    }
+
+    let mut parts = Vec::new();
+    let has_year = add_part(&mut parts, TimePart::Year, YEAR, columns);
+    let has_month = has_year && add_part(&mut parts, TimePart::Month, MONTH, columns);
+    let has_day = has_month && add_part(&mut parts, TimePart::Day, DAY, columns);
+    if has_year && !has_day {
+        let mut by_ordinal = parts[..1].to_vec();
+        if add_part(&mut by_ordinal, TimePart::DayOfYear, DAY_OF_YEAR, columns) {
+            return Some(by_ordinal);
+        }
+    }
+
+    let is_named =
+        |column: &&PartColumn| PERIOD.contains(&column.stem.as_str()) || YEAR.contains(&column.stem.as_str());
+    let period = columns.iter().filter(is_named).find(|column| parse_period_us(column.example).is_some());
+    match period {
+        Some(period) if !has_day => Some(only(TimePart::Period, period)),
+        _ if has_year => Some(parts),
+        // Numbers like 2016 and 195803, and the values of Parquet, have no example.
+        _ => {
+            let may_be_number = |column: &&PartColumn| {
+                column.example.is_empty() && !["quarter", "week"].contains(&column.stem.as_str())
+            };
+            columns.iter().filter(is_named).find(may_be_number).map(|column| only(TimePart::Period, column))
+        }
+    }
+}
+
+/// The readings of the columns that may have the time of day.
+fn find_clocks(columns: &[PartColumn], day: &TimeRecipe) -> Vec<TimeRecipe> {
+    let is_free = |column: &&PartColumn| day.iter().all(|(_, name)| name != column.name);
+    let is_named = |column: &&PartColumn| {
+        let stem = column.stem.as_str();
+        let is_local = stem
+            .strip_suffix("time")
+            .or(stem.strip_prefix("time"))
+            .is_some_and(|rest| rest == "local" || ZONES.contains(&rest));
+        is_local || [CLOCK, ZONES, HOUR].iter().any(|words| words.contains(&stem))
+    };
+    let is_clock = |column: &&PartColumn| *column.sql_type == SqlType::Time || parse_clock_us(column.example).is_some();
+    let clocks: Vec<_> = columns.iter().filter(is_free).filter(is_clock).collect();
+    // A clock of another name must follow the date, and be the only one, unlike `sunrise` and `sunset`.
+    let next = columns.iter().skip_while(|column| column.name != day[day.len() - 1].1).nth(1);
+    let follows_day = |clock: &&PartColumn| clocks.len() == 1 && next.is_some_and(|next| next.name == clock.name);
+    if let Some(clock) = clocks.iter().copied().find(is_named).or(clocks.iter().copied().find(follows_day)) {
+        return vec![vec![(TimePart::Clock, clock.name.to_owned())]];
+    }
+
+    let mut readings = Vec::new();
+    let mut parts = day.clone();
+    if add_part(&mut parts, TimePart::Hour, HOUR, columns) {
+        if add_part(&mut parts, TimePart::Minute, MINUTE, columns) {
+            add_part(&mut parts, TimePart::Second, SECOND, columns);
+        }
+        readings.push(parts.split_off(day.len()));
+    }
+    if let Some(column) = columns.iter().filter(is_free).find(is_named) {
+        for part in [TimePart::HourMinute, TimePart::HourMinuteSecond, TimePart::Clock] {
+            readings.push(vec![(part, column.name.to_owned())]);
+        }
+    }
+    readings
+}
+
+/// Adds the first unused column that has one of these labels. Returns whether there is one.
+fn add_part(parts: &mut TimeRecipe, part: TimePart, labels: &[&str], columns: &[PartColumn]) -> bool {
+    let is_unused = |column: &&PartColumn| parts.iter().all(|(_, name)| name != column.name);
+    let Some(column) = columns.iter().filter(is_unused).find(|column| labels.contains(&column.stem.as_str())) else {
+        return false;
+    };
+    parts.push((part, column.name.to_owned()));
+    true
+}

@@ -1,0 +1,64 @@
+//! What the label of a column says about its numbers.
+
+use super::options::EpochUnit;
+
+const TIME_WORDS: [&str; 9] = ["time", "timestamp", "datetime", "date", "day", "datum", "epoch", "unix", "ts"];
+/// Words that make a time a length of time, as in `response_time`.
+const DURATION_WORDS: [&str; 14] = [
+    "cpu",
+    "duration",
+    "elapsed",
+    "exec",
+    "execution",
+    "idle",
+    "lap",
+    "latency",
+    "processing",
+    "response",
+    "run",
+    "total",
+    "travel",
+    "wait",
+];
+
+/// Whether the numbers of a column are points in time.
+pub(super) fn is_time_label(label: &str) -> bool {
+    let words = words_of(label);
+    let has = |known: &[&str]| words.iter().any(|word| known.contains(&word.as_str()));
+    if has(&DURATION_WORDS) && !has(&["timestamp", "datetime", "date", "epoch", "unix", "ts", "at", "start", "end"]) {
+        return false;
+    }
+    has(&TIME_WORDS)
+        || words.len() == 1 && has(&["t", "dt", "created", "updated"])
+        || matches!(&words[..], [_, .., last] if last == "at")
+}
+
+/// The unit at the end of a label such as `time_ms`.
+pub(super) fn unit_of(label: &str) -> Option<EpochUnit> {
+    match words_of(label).last()?.as_str() {
+        "s" | "sec" | "secs" | "seconds" => Some(EpochUnit::Seconds),
+        "ms" | "msec" | "millis" | "milliseconds" => Some(EpochUnit::Milliseconds),
+        "us" | "usec" | "micros" | "microseconds" => Some(EpochUnit::Microseconds),
+        "ns" | "nsec" | "nanos" | "nanoseconds" => Some(EpochUnit::Nanoseconds),
+        _ => None,
+    }
+}
+
+/// The words in lowercase. `openTime` has the same ones as `open_time`.
+pub(super) fn words_of(label: &str) -> Vec<String> {
+    let mut words = vec![String::new()];
+    let mut is_after_lowercase = false;
+    for letter in label.chars() {
+        if !letter.is_alphanumeric() || is_after_lowercase && letter.is_uppercase() {
+            words.push(String::new());
+        }
+        if letter.is_alphanumeric()
+            && let Some(word) = words.last_mut()
+        {
+            word.extend(letter.to_lowercase());
+        }
+        is_after_lowercase = letter.is_lowercase();
+    }
+    words.retain(|word| !word.is_empty());
+    words
+}

@@ -1,0 +1,195 @@
+//! A time that a file spreads over columns, or gives only as a month or a year. The columns themselves stay as they are.
+
+use std::ops::Range;
+
+use chrono::{Datelike, Month, NaiveDate, NaiveTime, Weekday};
+use meridian_proto::time::{US_PER_DAY, US_PER_SECOND};
+
+use super::clock_changes::EarlierRows;
+use super::conversion::{ColumnConversion, parse_local_us};
+use super::dates::has_zone;
+use super::options::{LoadOptions, show_value};
+use super::record::TextRecord;
+use super::target::TargetColumn;
+
+/// The numbers that count as years.
+pub(super) const YEARS: Range<i64> = 1000..2300;
+/// The times from the year 1 to 9999.
+pub(super) const TIMES_US: Range<i64> = -719_162 * US_PER_DAY..2_932_897 * US_PER_DAY;
+
+/// A column that the load adds.
+pub(super) struct DerivedTime {
+    pub target: TargetColumn,
+    pub parts: TimeParts,
+    /// Earliest and latest time.
+    pub range_us: Option<(i64, i64)>,
+    pub earlier_rows: Vec<EarlierRows>,
+}
+
+/// Each part with the position of its column's conversion, from the largest unit to the smallest.
+pub(super) struct TimeParts(pub Vec<(TimePart, usize)>);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum TimePart {
+    Date,
+    /// `2016`, `1958-03`, `Mar 1958`, `2016-Q1` or `2016-W05`.
+    Period,
+    Year,
+    Month,
+    Day,
+    DayOfYear,
+    /// Two times with a slash between them, of which the first counts.
+    Span,
+    /// `0:30`, `9:30:15 PM` or `18:01:47,978`.
+    Clock,
+    /// `930` or `0930`.
+    HourMinute,
+    /// `93015` or `093015`.
+    HourMinuteSecond,
+    Hour,
+    Minute,
+    Second,
+}
+
+impl TimeParts {
+    pub(super) fn has_clock(&self) -> bool {
+        self.0.iter().any(|(part, _)| *part >= TimePart::Span)
+    }
+
+    pub(super) fn columns(&self) -> Vec<usize> {
+        self.0.iter().map(|(_, column)| *column).collect()
+    }
+
+    pub(super) fn local_us(
+        &self,
+        conversions: &[ColumnConversion],
+        record: &TextRecord,
+        options: &LoadOptions,
+    ) -> Result<i64, String> {
+        let mut time_us = 0;
+        let mut date = Vec::new();
+        for (part, column) in &self.0 {
+            let conversion = &conversions[*column];
+            let cell = conversion.cell(record);
+            let mut value = cell.0;
+            if *part == TimePart::Date && conversion.write(cell, options, &mut date)? {
+                value = &date;
+            }
+            let text = str::from_utf8(value).unwrap_or_default().trim();
+            let next_us = part.add_to(time_us, text, options).filter(|us| TIMES_US.contains(us));
+            time_us = next_us
+                .ok_or_else(|| format!("{} in {} is no part of a time", show_value(value), conversion.target.name))?;
+            date.clear();
+        }
+        Ok(time_us)
+    }
+}
+
+impl TimePart {
+    /// `time_us` is the start of the period that the larger parts name.
+    fn add_to(self, time_us: i64, text: &str, options: &LoadOptions) -> Option<i64> {
+        let date = || chrono::DateTime::from_timestamp_micros(time_us).map(|time| time.date_naive());
+        let added_us = match self {
+            Self::Date => return parse_local_us(text.as_bytes(), options),
+            Self::Period => return parse_period_us(text),
+            Self::Span => return parse_span_us(text, options),
+            Self::Year => return NaiveDate::from_ymd_opt(parse_year(text)?, 1, 1).map(midnight_us),
+            Self::Month => return date()?.with_month(parse_month(text)?).map(midnight_us),
+            Self::Day => return date()?.with_day(parse_whole(text)?).map(midnight_us),
+            Self::DayOfYear => return date()?.with_ordinal(parse_whole(text)?).map(midnight_us),
+            Self::Clock => parse_clock_us(text)?,
+            Self::HourMinute if text.len() <= 4 => {
+                let digits = parse_whole(text)?;
+                clock_us(digits / 100, digits % 100, 0)?
+            }
+            Self::HourMinute => return None,
+            Self::HourMinuteSecond => {
+                let digits = parse_whole(text)?;
+                clock_us(digits / 10_000, digits / 100 % 100, digits % 100)?
+            }
+            Self::Hour => clock_us(parse_whole(text)?, 0, 0)?,
+            Self::Minute => clock_us(0, parse_whole(text)?, 0)?,
+            Self::Second => parse_seconds_us(text)?,
+        };
+        Some(time_us + added_us)
+    }
+}
+
+/// The start of a value of [`TimePart::Span`].
+pub(super) fn parse_span_us(text: &str, options: &LoadOptions) -> Option<i64> {
+    let (start, end) = text.split_once('/')?;
+    let is_local_time = |time: &str| time.get(4..5) == Some("-") && time.contains(':') && !has_zone(time.as_bytes());
+    if is_local_time(start) && is_local_time(end) { parse_local_us(start.as_bytes(), options) } else { None }
+}
+
+/// The start of a value of [`TimePart::Period`].
+pub(super) fn parse_period_us(text: &str) -> Option<i64> {
+    if let Some((name, year)) = text.split_once([' ', '-'])
+        && let Ok(month) = name.parse::<Month>()
+    {
+        return NaiveDate::from_ymd_opt(parse_year(year)?, month.number_from_month(), 1).map(midnight_us);
+    }
+
+    let (year, rest) = text.split_at_checked(4)?;
+    let year = parse_year(year)?;
+    let rest = rest.strip_prefix(['-', '/', ' ']).unwrap_or(rest);
+    let start = match rest.split_at_checked(1) {
+        None if text.len() == 4 => NaiveDate::from_ymd_opt(year, 1, 1),
+        Some(("Q", quarter)) => {
+            NaiveDate::from_ymd_opt(year, parse_whole(quarter)?.checked_sub(1)?.checked_mul(3)?.checked_add(1)?, 1)
+        }
+        Some(("W", week)) => NaiveDate::from_isoywd_opt(year, parse_whole(week)?, Weekday::Mon),
+        Some(("M", month)) => NaiveDate::from_ymd_opt(year, parse_whole(month)?, 1),
+        _ => NaiveDate::from_ymd_opt(year, parse_month(rest)?, 1),
+    };
+    start.map(midnight_us)
+}
+
+/// Reads a value of [`TimePart::Clock`].
+pub(super) fn parse_clock_us(text: &str) -> Option<i64> {
+    let lower = text.to_ascii_lowercase();
+    let (digits, half) = match (lower.strip_suffix("am"), lower.strip_suffix("pm")) {
+        (Some(digits), _) => (digits.trim_end(), Some(0)),
+        (_, Some(digits)) => (digits.trim_end(), Some(12)),
+        _ => (lower.as_str(), None),
+    };
+    // Points stand between all three numbers, since `9.30` is a decimal.
+    let mark = if digits.contains(':') { ':' } else { '.' };
+    let (hour, rest) = digits.split_once(mark)?;
+    let (minute, seconds) = rest.split_once(mark).or((mark == ':').then_some((rest, "0")))?;
+
+    let mut hour = parse_whole(hour)?;
+    if let Some(half) = half {
+        hour = (1..=12).contains(&hour).then_some(hour % 12 + half)?;
+    }
+    Some(clock_us(hour, parse_whole(minute)?, 0)? + parse_seconds_us(seconds)?)
+}
+
+/// The hour 24 ends a day, as in the files of weather stations and meters.
+fn clock_us(hour: u32, minute: u32, second: u32) -> Option<i64> {
+    let is_valid = hour < 24 && minute < 60 && second < 60 || (hour, minute, second) == (24, 0, 0);
+    is_valid.then(|| i64::from(hour * 3600 + minute * 60 + second) * US_PER_SECOND)
+}
+
+fn parse_seconds_us(text: &str) -> Option<i64> {
+    let seconds: f64 = text.replace(',', ".").parse().ok()?;
+    (0.0..61.0).contains(&seconds).then(|| (seconds * US_PER_SECOND as f64).round() as i64)
+}
+
+fn parse_year(text: &str) -> Option<i32> {
+    let year = parse_whole(text)?;
+    YEARS.contains(&year.into()).then_some(year as i32)
+}
+
+fn parse_month(text: &str) -> Option<u32> {
+    parse_whole(text).or_else(|| text.parse::<Month>().ok().map(|month| month.number_from_month()))
+}
+
+/// pandas writes the integers of a column with gaps as `3.0`.
+fn parse_whole(text: &str) -> Option<u32> {
+    text.strip_suffix(".0").unwrap_or(text).parse().ok()
+}
+
+fn midnight_us(date: NaiveDate) -> i64 {
+    date.and_time(NaiveTime::MIN).and_utc().timestamp_micros()
+}

@@ -1,0 +1,191 @@
+//! The list of loaded files, by which a second run knows what a table has got. An entry is written in the transaction of
+//! its file's rows. A restore gives a table a new OID and an earlier state, so an entry of another OID is only a hint.
+
+use std::collections::{BTreeSet, HashMap, HashSet};
+
+use meridian_planner::SqlError;
+use meridian_planner_files::load::InputFile;
+use meridian_planner_files::path_keys::PathKey;
+use tokio_postgres::Client;
+
+use super::sources::identity;
+use crate::import::connection::literal;
+
+/// Each role has its own list, since one could make another's load skip a file.
+const NAME: &str = "SELECT format('%I.%I', coalesce(current_schema(), 'public'), '_loaded_by_' || current_user)";
+const FIRST_COLUMNS: &str = "table_oid bigint, hash text, file text, loaded_at timestamptz";
+/// The columns that version 0.3.0 has not made.
+const LATER_COLUMNS: [&str; 3] = ["table_name text", "size_bytes bigint", "row_count bigint"];
+const HAS_LATER_COLUMNS: &str =
+    "SELECT count(*) > 0 FROM pg_attribute WHERE attrelid = to_regclass($1::text) AND attname = 'row_count'";
+/// Hex digits of the hash with which an identity begins.
+const HASH_DIGITS: usize = 32;
+
+pub(super) struct Ledger {
+    name: String,
+    /// The name of the table, as a literal.
+    table: String,
+    entries: Vec<LedgerEntry>,
+}
+
+struct LedgerEntry {
+    origin: EntryOrigin,
+    identity: String,
+    file: String,
+    /// The file's bytes and rows. Version 0.3.0 has noted neither.
+    size: Option<(u64, u64)>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum EntryOrigin {
+    Own,
+    /// A table of the same name with another OID.
+    Namesake,
+    Other,
+}
+
+/// What earlier runs have loaded of a file.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) enum FileHistory {
+    New,
+    Loaded,
+    /// The file begins with a loaded one, which had this many rows.
+    Grown(u64),
+    /// The file begins with a loaded one whose last line was incomplete.
+    Cut,
+    /// A file of this name was loaded with other contents.
+    Changed,
+    /// The file or starts of it went into a table of which this one may be a restored copy.
+    Elsewhere {
+        row_counts: Vec<u64>,
+        is_namesake: bool,
+    },
+}
+
+impl Ledger {
+    /// Creates the list if it is missing. It has no entries until [`Self::read`].
+    pub(super) async fn open(client: &Client, table: &str) -> Result<Self, tokio_postgres::Error> {
+        let name: String = client.query_one(NAME, &[]).await?.get(0);
+        let columns = format!("{FIRST_COLUMNS}, {}, PRIMARY KEY (table_oid, hash)", LATER_COLUMNS.join(", "));
+        client.batch_execute(&format!("CREATE TABLE IF NOT EXISTS {name} ({columns})")).await?;
+        if !client.query_one(HAS_LATER_COLUMNS, &[&name]).await?.get::<_, bool>(0) {
+            let actions = LATER_COLUMNS.map(|column| format!("ADD COLUMN IF NOT EXISTS {column}"));
+            client.batch_execute(&format!("ALTER TABLE {name} {}", actions.join(", "))).await?;
+        }
+        Ok(Self { name, table: literal(table), entries: Vec::new() })
+    }
+
+    /// Forgets the files of an emptied table.
+    pub(super) async fn clear(&self, client: &Client) -> Result<(), tokio_postgres::Error> {
+        let Self { name, table, .. } = self;
+        client.batch_execute(&format!("DELETE FROM {name} WHERE table_oid = {table}::regclass::oid::bigint")).await
+    }
+
+    pub(super) async fn read(&mut self, client: &Client) -> Result<(), tokio_postgres::Error> {
+        let Self { name, table, entries } = self;
+        let query = format!(
+            "SELECT table_oid = {table}::regclass::oid::bigint, coalesce(table_name = {table}::regclass::text, false),
+                hash, file, size_bytes, row_count FROM {name}"
+        );
+        for row in client.query(&query, &[]).await? {
+            let origin = match (row.get(0), row.get(1)) {
+                (true, _) => EntryOrigin::Own,
+                (false, true) => EntryOrigin::Namesake,
+                (false, false) => EntryOrigin::Other,
+            };
+            let count = |column: usize| row.get::<_, Option<i64>>(column).map(i64::unsigned_abs);
+            entries.push(LedgerEntry { origin, identity: row.get(2), file: row.get(3), size: count(4).zip(count(5)) });
+        }
+        Ok(())
+    }
+
+    /// The history of each file of a run.
+    pub(super) fn look_up(&self, inputs: &[InputFile]) -> Result<Vec<FileHistory>, SqlError> {
+        let mut by_identity: HashMap<String, Vec<&LedgerEntry>> = HashMap::new();
+        for entry in &self.entries {
+            by_identity.entry(entry.identity.clone()).or_default().push(entry);
+            // Up to version 0.3.0, and with --no-path-keys, an entry has its keys only in the name of its file.
+            if !entry.identity.contains('/') {
+                by_identity.entry(identity(&entry.identity, &PathKey::of_path(&entry.file))).or_default().push(entry);
+            }
+        }
+
+        let mut claimed: HashSet<&str> = inputs.iter().map(|input| input.identity.as_str()).collect();
+        let mut histories = Vec::new();
+        for input in inputs {
+            let equal = by_identity.get(&input.identity).map_or(&[][..], Vec::as_slice);
+            let is_loaded = equal.iter().any(|entry| entry.origin == EntryOrigin::Own);
+            histories.push(if is_loaded { FileHistory::Loaded } else { self.trace(input, equal, &mut claimed)? });
+        }
+        Ok(histories)
+    }
+
+    /// Notes a file within the transaction of its rows. The key stops another load of it that runs at the same time.
+    pub(super) async fn note(
+        &self,
+        client: &Client,
+        input: &InputFile,
+        row_count: u64,
+    ) -> Result<(), tokio_postgres::Error> {
+        let Self { name, table, entries } = self;
+        if entries.iter().any(|entry| entry.origin == EntryOrigin::Own && entry.identity == input.identity) {
+            return Ok(());
+        }
+        let file = format!("{}, {}", literal(&input.identity), literal(&input.name));
+        let values = format!(
+            "{table}::regclass::oid::bigint, {file}, now(), {table}::regclass::text, {}, {row_count}",
+            input.size_bytes
+        );
+        client.batch_execute(&format!("INSERT INTO {name} VALUES ({values})")).await
+    }
+
+    /// The history of a file that the table has not got whole. `equal` are the entries of other tables for it.
+    /// An entry that is `claimed` stands for another file of this run, unless it has this file's name.
+    fn trace<'a>(
+        &'a self,
+        input: &InputFile,
+        equal: &[&'a LedgerEntry],
+        claimed: &mut HashSet<&'a str>,
+    ) -> Result<FileHistory, SqlError> {
+        let has_name = |entry: &LedgerEntry| entry.file == input.name && !input.is_pipe();
+        let mut starts = self.find_starts(input)?;
+        starts.retain(|(entry, _)| has_name(entry) || !claimed.contains(entry.identity.as_str()));
+
+        let own = starts.iter().filter(|(entry, _)| entry.origin == EntryOrigin::Own);
+        if let Some((entry, is_cut)) = own.max_by_key(|(entry, _)| (has_name(entry), entry.size)) {
+            claimed.insert(&entry.identity);
+            let row_count = entry.size.map_or(0, |(_, row_count)| row_count);
+            return Ok(if *is_cut { FileHistory::Cut } else { FileHistory::Grown(row_count) });
+        }
+
+        let others: Vec<&LedgerEntry> = starts.iter().map(|(entry, _)| *entry).chain(equal.iter().copied()).collect();
+        if !others.is_empty() {
+            let row_counts = others.iter().filter_map(|entry| entry.size).map(|(_, row_count)| row_count).collect();
+            let is_namesake = others.iter().any(|entry| entry.origin == EntryOrigin::Namesake);
+            return Ok(FileHistory::Elsewhere { row_counts, is_namesake });
+        }
+
+        let is_changed = self.entries.iter().any(|entry| entry.origin != EntryOrigin::Other && has_name(entry));
+        Ok(if is_changed { FileHistory::Changed } else { FileHistory::New })
+    }
+
+    /// The entries of files with which this one begins, and whether their last line goes on in it.
+    fn find_starts(&self, input: &InputFile) -> Result<Vec<(&LedgerEntry, bool)>, SqlError> {
+        fn keys_of(identity: &str) -> Option<&str> {
+            identity.split_once('/').map(|(_, keys)| keys)
+        }
+        let size_of = |entry: &LedgerEntry| {
+            let (size_bytes, row_count) = entry.size?;
+            let fits = size_bytes < input.size_bytes && keys_of(&entry.identity) == keys_of(&input.identity);
+            (fits && row_count > 0).then_some(size_bytes)
+        };
+        let sizes: BTreeSet<_> = self.entries.iter().filter_map(size_of).collect();
+        let prefixes = input.prefixes(&sizes)?;
+
+        let starts = self.entries.iter().filter_map(|entry| {
+            let prefix = prefixes.get(&size_of(entry)?)?;
+            (entry.identity.get(..HASH_DIGITS)? == prefix.hash).then_some((entry, prefix.is_cut))
+        });
+        Ok(starts.collect())
+    }
+}

@@ -1,0 +1,236 @@
+//! Loads a file through a temporary table, where its rows need more than a COPY: an expression for their time, a
+//! comparison with the rows of the table, or a rule for its key. All steps of a file are one transaction.
+
+use std::io::Write;
+
+use bytes::Bytes;
+use futures::{SinkExt, TryStreamExt};
+use meridian_planner_files::load::{
+    ClockChanges, EarlierRows, FileCopy, LoadOptions, TargetColumn, pick_chunk_days, quoted,
+};
+use meridian_proto::SqlType;
+use tokio::runtime::Handle;
+
+use super::arguments::ConflictAction;
+use super::target::{TargetTable, failed, find_key};
+use crate::failure::CommandFailure;
+use crate::import::connection::{FailureContext, first_row, literal, reason};
+
+const STAGE: &str = "pg_temp._load_stage";
+const BLOCK_BYTES: usize = 256 << 10;
+
+/// The rows of a file that go into the table.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum RowFilter {
+    /// All but this many at its start.
+    After(u64),
+    /// Those that the table lacks. Equal rows count as often as they occur.
+    Missing,
+}
+
+/// A file in the temporary table, within an open transaction.
+pub(super) struct StagedFile<'a> {
+    target: &'a TargetTable<'a>,
+    copy: &'a FileCopy,
+    /// Each column of the table that gets values, and the SQL for them.
+    values: Vec<(&'a TargetColumn, String)>,
+}
+
+impl<'a> StagedFile<'a> {
+    pub(super) async fn send(
+        target: &'a TargetTable<'a>,
+        computed: Option<&'a TargetColumn>,
+        copy: &'a FileCopy,
+        options: &LoadOptions,
+    ) -> Result<Self, CommandFailure> {
+        let definition = |column: &TargetColumn| format!("{} {}", quoted(&column.name), column.declared);
+        let columns = copy.columns().map(definition).collect::<Vec<_>>().join(", ");
+        let create =
+            format!("CREATE TEMPORARY TABLE {STAGE} (_load_row bigint, _load_line bigint, {columns}) ON COMMIT DROP");
+        target.begin("").await?;
+        target.client.batch_execute(&create).await.tried("create a temporary table")?;
+
+        let values = copy.columns().map(|column| (column, quoted(&column.name))).collect();
+        let mut staged = Self { target, copy, values };
+        staged.send_rows(options).await?;
+        if let (Some(column), Some(expression)) = (computed, &options.time_expression) {
+            let value = staged.compute_time(column, expression, options).await?;
+            staged.values.retain(|(replaced, _)| replaced.name != column.name);
+            staged.values.push((column, value));
+        }
+        Ok(staged)
+    }
+
+    /// The chunk interval for the computed times.
+    pub(super) async fn pick_chunk_days(&self) -> Result<i64, CommandFailure> {
+        let (_, time) = &self.values[self.values.len() - 1];
+        let query = format!("SELECT extract(day FROM max({time}) - min({time}))::bigint FROM {STAGE}");
+        let span = self.target.client.query_one(&query, &[]).await.tried("compute --time-expression")?;
+        Ok(pick_chunk_days(span.get::<_, Option<i64>>(0).unwrap_or(0), self.copy.file.row_count))
+    }
+
+    /// Returns the number of rows that were inserted or updated.
+    pub(super) async fn insert(
+        &self,
+        filter: RowFilter,
+        action: Option<ConflictAction>,
+    ) -> Result<u64, CommandFailure> {
+        let TargetTable { client, name: table, .. } = self.target;
+        let names: Vec<_> = self.values.iter().map(|(column, _)| quoted(&column.name)).collect();
+        let values: Vec<_> =
+            self.values.iter().zip(&names).map(|((_, value), name)| format!("{value} AS {name}")).collect();
+        let mut rows = format!("SELECT _load_row, {} FROM {STAGE}", values.join(", "));
+        rows = match filter {
+            RowFilter::After(row_count) => format!("{rows} WHERE _load_row >= {row_count}"),
+            RowFilter::Missing => self.select_missing(&rows, &names.join(", ")).await?,
+        };
+
+        let conflict = match action {
+            None => String::new(),
+            Some(ConflictAction::Skip) => " ORDER BY _load_row ON CONFLICT DO NOTHING".to_owned(),
+            Some(ConflictAction::Update) => {
+                let key = find_key(client, table, &names).await?;
+                rows = select_last_of_keys(&rows, &key);
+                let others = names.iter().filter(|name| !key.contains(name));
+                let sets: Vec<_> = others.map(|name| format!("{name} = excluded.{name}")).collect();
+                let effect =
+                    if sets.is_empty() { "NOTHING".to_owned() } else { format!("UPDATE SET {}", sets.join(", ")) };
+                format!(" ON CONFLICT ({}) DO {effect}", key.join(", "))
+            }
+        };
+        let names = names.join(", ");
+        let insert = format!(
+            "INSERT INTO {table} ({names}) OVERRIDING SYSTEM VALUE SELECT {names} FROM ({rows}) AS staged{conflict}"
+        );
+        client.execute(&insert, &[]).await.map_err(|error| self.reject(&error))
+    }
+
+    async fn send_rows(&self, options: &LoadOptions) -> Result<(), CommandFailure> {
+        let sink = self.target.client.copy_in::<_, Bytes>(&format!("COPY {STAGE} FROM STDIN")).await;
+        let mut sink = Box::pin(sink.tried(&format!("load {}", self.copy.file.input.name))?);
+        let mut block = Vec::new();
+        let mut position = 0u64;
+        let mut sent = Ok(());
+        let written = tokio::task::block_in_place(|| {
+            self.copy.write_rows(options, |line, row| {
+                write!(block, "{position}\t{line}\t").expect("a vector takes all bytes");
+                block.extend_from_slice(row);
+                position += 1;
+                if block.len() >= BLOCK_BYTES {
+                    sent = Handle::current().block_on(sink.send(std::mem::take(&mut block).into()));
+                }
+                sent.is_ok()
+            })
+        });
+        written.map_err(failed)?;
+
+        let finished = async {
+            sent?;
+            sink.send(block.into()).await?;
+            sink.as_mut().finish().await
+        };
+        finished.await.map(drop).map_err(|error| match self.target.find_bad_value(self.copy, options) {
+            Some(bad_value) => CommandFailure::failed(bad_value),
+            None => self.reject(&error),
+        })
+    }
+
+    /// Returns the SQL for the time, once every row is known to have one.
+    async fn compute_time(
+        &self,
+        column: &TargetColumn,
+        expression: &str,
+        options: &LoadOptions,
+    ) -> Result<String, CommandFailure> {
+        // The line break ends a comment.
+        let time = format!("({expression}\n)::{}", column.declared);
+        let query = format!("SELECT min(_load_line) FROM {STAGE} WHERE {time} IS NULL");
+        let found = self.target.client.query_one(&query, &[]).await;
+        let found = found.tried(&format!("compute --time-expression for {}", self.copy.file.input.name))?;
+        if let Some(line) = found.get::<_, Option<i64>>(0)
+            && column.is_not_null
+        {
+            let place = self.copy.file.place(line.unsigned_abs());
+            return Err(CommandFailure::failed(format!("{place}: --time-expression gives NULL")));
+        }
+        if column.sql_type != SqlType::Timestamptz || options.format.time_zone.fixed_offset_s().is_some() {
+            return Ok(time);
+        }
+
+        let shift = |EarlierRows { rows, shift_us }: EarlierRows| {
+            format!(
+                "WHEN _load_row BETWEEN {} AND {} THEN interval '{shift_us} microseconds' ",
+                rows.start(),
+                rows.end()
+            )
+        };
+        let shifts: String = self.find_earlier_rows(&time, options).await?.into_iter().map(shift).collect();
+        Ok(if shifts.is_empty() { time } else { format!("({time} - CASE {shifts}ELSE interval '0' END)") })
+    }
+
+    /// An expression whose values depend on the session's zone gives local times. In UTC it shows them as they are.
+    async fn find_earlier_rows(&self, time: &str, options: &LoadOptions) -> Result<Vec<EarlierRows>, CommandFailure> {
+        let client = self.target.client;
+        let what = "compute --time-expression";
+        let sum = format!("SELECT sum(extract(epoch FROM {time}))::text FROM {STAGE}");
+        let in_zone = first_row(client, &sum).await.tried(what)?;
+        client.batch_execute("SET timezone = 'UTC'").await.tried(what)?;
+
+        let mut changes = ClockChanges::new(options);
+        let locate = |(line, reason)| CommandFailure::failed(format!("{}: {reason}", self.copy.file.place(line)));
+        if first_row(client, &sum).await.tried(what)? != in_zone {
+            let query = format!(
+                "SELECT _load_row, _load_line, (extract(epoch FROM {time}) * 1000000)::bigint
+                 FROM {STAGE} WHERE isfinite({time}) ORDER BY _load_row"
+            );
+            let mut rows = std::pin::pin!(client.query_raw(&query, [0i64; 0]).await.tried(what)?);
+            while let Some(row) = rows.try_next().await.tried(what)? {
+                let count = |column: usize| row.get::<_, i64>(column).unsigned_abs();
+                changes.push(count(0), count(1), row.get(2)).map_err(locate)?;
+            }
+        }
+
+        client
+            .batch_execute(&format!("SET timezone = {}", literal(options.format.time_zone.name())))
+            .await
+            .tried(what)?;
+        changes.finish().map_err(locate)
+    }
+
+    /// Rows are compared as text, since some types have no equality. Only the file's range of time is read.
+    async fn select_missing(&self, rows: &str, names: &str) -> Result<String, CommandFailure> {
+        let mut within = String::new();
+        if let Some((column, value)) = self.values.iter().rfind(|(column, _)| column.is_not_null && column.is_instant())
+        {
+            let query = format!("SELECT min({value})::text, max({value})::text FROM {STAGE}");
+            let ends = self.target.client.query_one(&query, &[]).await.tried("find the times of the file")?;
+            if let (Some(first), Some(last)) = (ends.get::<_, Option<&str>>(0), ends.get::<_, Option<&str>>(1)) {
+                within = format!("WHERE {} BETWEEN {} AND {}", quoted(&column.name), literal(first), literal(last));
+            }
+        }
+        Ok(format!(
+            "SELECT * FROM (
+                SELECT *, row_number() OVER (PARTITION BY _load_text) AS _load_rank
+                FROM (SELECT *, ROW({names})::text AS _load_text FROM ({rows}) AS staged) AS spelled
+            ) AS ranked LEFT JOIN (
+                SELECT ROW({names})::text AS _load_text, count(*) AS _load_count FROM {} {within} GROUP BY 1
+            ) AS stored USING (_load_text) WHERE _load_rank > coalesce(_load_count, 0)",
+            self.target.name
+        ))
+    }
+
+    fn reject(&self, error: &tokio_postgres::Error) -> CommandFailure {
+        let detail = error.as_db_error().and_then(|error| error.detail()).unwrap_or_default();
+        CommandFailure::failed(format!("could not load {}: {} {detail}", self.copy.file.input.name, reason(error)))
+    }
+}
+
+/// One statement cannot update a row twice. A key with a NULL equals no other.
+fn select_last_of_keys(rows: &str, key: &[String]) -> String {
+    let key = key.join(", ");
+    format!(
+        "SELECT * FROM (
+            SELECT *, row_number() OVER (PARTITION BY {key} ORDER BY _load_row DESC) AS _load_age FROM ({rows}) AS staged
+        ) AS aged WHERE _load_age = 1 OR num_nulls({key}) > 0"
+    )
+}

@@ -1,0 +1,258 @@
+//! Loads files into one table: decides what the table lacks of each, plans them together, and sends them one by one.
+
+use std::collections::HashSet;
+use std::panic::resume_unwind;
+use std::sync::Arc;
+
+use meridian_planner::SqlError;
+use meridian_planner_files::load::{FileCopy, InputFile, LoadFile, LoadOptions, TablePlan, TargetColumn};
+use tokio_postgres::Client;
+
+use super::arguments::LoadArgs;
+use super::early_copy::EarlyCopy;
+use super::ledger::FileHistory;
+use super::report::{comment, gauge, with_progress};
+use super::staging::{RowFilter, StagedFile};
+use super::target::{TargetTable, failed};
+use crate::failure::CommandFailure;
+use crate::import::connection::FailureContext;
+use crate::output::print_line;
+
+struct TableLoad<'a> {
+    target: TargetTable<'a>,
+    args: &'a LoadArgs,
+    options: LoadOptions,
+    /// Whether the table is still to be created.
+    is_new: bool,
+}
+
+pub(super) async fn load_table(
+    client: &Client,
+    table: &str,
+    inputs: Vec<InputFile>,
+    args: &LoadArgs,
+) -> Result<(), CommandFailure> {
+    let target = TargetTable::open(client, table).await?;
+    let histories = match &target.ledger {
+        Some(ledger) if !args.again => ledger.look_up(&inputs).map_err(failed)?,
+        _ => vec![FileHistory::New; inputs.len()],
+    };
+    if target.ledger.is_none() && !args.missing && args.on_conflict.is_none() {
+        comment("the role lacks CREATE, so a second run will load these files again (--missing, --on-conflict)")?;
+    }
+
+    let mut seen = HashSet::new();
+    let (mut due, mut due_histories, mut loaded) = (Vec::new(), Vec::new(), Vec::new());
+    for (input, history) in inputs.into_iter().zip(histories) {
+        if !seen.insert(input.identity.clone()) || history == FileHistory::Loaded && !args.missing {
+            comment(&format!("{}: skipped, since {table} has a file with the same contents (--again)", input.name))?;
+            loaded.push(input);
+        } else {
+            due.push(input);
+            due_histories.push(history);
+        }
+    }
+    if due.is_empty() {
+        return Ok(());
+    }
+
+    let options = args.options().for_table(target.columns.as_deref());
+    let mut load = TableLoad { is_new: target.columns.is_none(), target, args, options };
+    let Some(mut plan) = load.plan_or_finish(due, loaded).await? else { return Ok(()) };
+    for (mut copy, history) in std::mem::take(&mut plan.copies).into_iter().zip(due_histories) {
+        let row_count =
+            with_progress("loading", gauge(&copy.file.input), load.send(&mut plan, &mut copy, &history)).await?;
+        load.is_new = false;
+        report(&copy.file, row_count, table)?;
+    }
+    Ok(())
+}
+
+/// Prints the table of a dry run.
+pub(super) async fn print_table(
+    table: &str,
+    inputs: Vec<InputFile>,
+    options: &LoadOptions,
+) -> Result<(), CommandFailure> {
+    let plan = plan(table, inputs, Vec::new(), None, options).await?;
+    if plan.computed.is_some() {
+        comment("a load picks the chunk interval by the values of --time-expression")?;
+        print_line(&plan.create_table(table))?;
+    }
+    Ok(())
+}
+
+impl TableLoad<'_> {
+    /// `None` if the only file was sent while it was read, and is loaded.
+    async fn plan_or_finish(
+        &self,
+        due: Vec<InputFile>,
+        loaded: Vec<InputFile>,
+    ) -> Result<Option<TablePlan>, CommandFailure> {
+        let Self { target, options, .. } = self;
+        let may_begin_early = self.is_new && self.args.on_conflict.is_none();
+        let early = if may_begin_early { EarlyCopy::guess(target.name, &due, options) } else { None };
+        let planning = plan(target.name, due, loaded, target.columns.clone(), options);
+        let Some(early) = early else { return planning.await.map(Some) };
+
+        let (plan, row_count) = plan_beside(&early, target, target.name, planning, options)?;
+        let Some(row_count) = row_count else { return target.roll_back().await.map(|()| Some(plan)) };
+        target.commit(&plan.copies[0].file).await?;
+        report(&plan.copies[0].file, row_count, target.name).map(|()| None)
+    }
+
+    /// Loads what the table lacks of a file. Returns the number of those rows.
+    async fn send(
+        &self,
+        plan: &mut TablePlan,
+        copy: &mut FileCopy,
+        history: &FileHistory,
+    ) -> Result<u64, CommandFailure> {
+        let Self { target, args, options, is_new } = self;
+        let filter = self.pick_filter(plan, copy, history)?;
+        let create = if *is_new { plan.create_table(target.name) } else { String::new() };
+        if let (RowFilter::After(row_count), None, None) = (filter, &plan.computed, args.on_conflict) {
+            copy.skipped_rows = row_count;
+            return target.load(&create, copy, options).await;
+        }
+
+        let computed = plan.computed.clone();
+        let staged = StagedFile::send(target, computed.as_ref(), copy, options).await?;
+        if *is_new {
+            self.create_for_staged(plan, &staged).await?;
+        }
+        let row_count = staged.insert(filter, args.on_conflict).await?;
+        if let (FileHistory::Elsewhere { row_counts, .. }, RowFilter::Missing, false) = (history, filter, args.missing)
+        {
+            check_restored(&copy.file, row_count, row_counts, target.name)?;
+        }
+        target.commit(&copy.file).await.map(|()| row_count)
+    }
+
+    fn pick_filter(
+        &self,
+        plan: &TablePlan,
+        copy: &FileCopy,
+        history: &FileHistory,
+    ) -> Result<RowFilter, CommandFailure> {
+        let TargetTable { name: table, can_compare, .. } = self.target;
+        let stop = |reason: String| Err(CommandFailure::failed(format!("{}: {reason}", copy.file.input.name)));
+        // Without a time, a row may well equal an earlier one.
+        let has_time = plan.computed.is_some() || copy.columns().any(TargetColumn::is_instant);
+        match history {
+            _ if self.args.missing && self.target.columns.is_none() => Ok(RowFilter::After(0)),
+            _ if self.args.missing && can_compare => Ok(RowFilter::Missing),
+            _ if self.args.missing => {
+                stop(format!("--missing needs to see all rows of {table}, and the privilege TEMPORARY"))
+            }
+            FileHistory::Grown(row_count) => Ok(RowFilter::After(*row_count)),
+            _ if self.args.on_conflict.is_some() => Ok(RowFilter::After(0)),
+            FileHistory::Cut => stop(format!(
+                "its last line was incomplete when it was loaded: delete that row from {table}, and use --missing"
+            )),
+            FileHistory::Changed if can_compare && has_time => Ok(RowFilter::Missing),
+            FileHistory::Elsewhere { .. } if can_compare => Ok(RowFilter::Missing),
+            FileHistory::Elsewhere { is_namesake: true, .. } => stop(format!(
+                "it was loaded before {table} was restored or replaced, and this role cannot compare their rows: \
+                 leave it out, or use --on-conflict or --again"
+            )),
+            _ => Ok(RowFilter::After(0)),
+        }
+    }
+
+    async fn create_for_staged(&self, plan: &mut TablePlan, staged: &StagedFile<'_>) -> Result<(), CommandFailure> {
+        let TargetTable { client, name: table, .. } = self.target;
+        if plan.computed.is_some() {
+            if let Some((_, days)) = &mut plan.partitioning {
+                *days = staged.pick_chunk_days().await?;
+            }
+            print_line(&plan.create_table(table))?;
+        }
+        client.batch_execute(&plan.create_table(table)).await.tried(&format!("create the table {table}"))
+    }
+}
+
+/// A restored table has all of a file, nothing, or what an earlier run has loaded. Otherwise rows were changed or
+/// deleted since, and the comparison would bring them back.
+fn check_restored(
+    file: &LoadFile,
+    missing_count: u64,
+    loaded_counts: &[u64],
+    table: &str,
+) -> Result<(), CommandFailure> {
+    let found_count = file.row_count - missing_count;
+    if missing_count == 0 || found_count == 0 || loaded_counts.contains(&found_count) {
+        return Ok(());
+    }
+    Err(CommandFailure::failed(format!(
+        "{}: {table} has {found_count} of its {} rows: use --missing to load the others, or --again to load all",
+        file.input.name, file.row_count
+    )))
+}
+
+/// Plans a load while its file is sent. Also returns the number of rows, if their transaction may be committed.
+fn plan_beside(
+    early: &EarlyCopy,
+    target: &TargetTable<'_>,
+    table: &str,
+    planning: impl Future<Output = Result<TablePlan, CommandFailure>>,
+    options: &LoadOptions,
+) -> Result<(TablePlan, Option<u64>), CommandFailure> {
+    let runtime = tokio::runtime::Handle::current();
+    // Each of the two blocks its thread.
+    tokio::task::block_in_place(|| {
+        std::thread::scope(|scope| {
+            let sending = scope.spawn(|| runtime.block_on(early.send(target, options)));
+            let plan = runtime.block_on(planning);
+            let is_right = early.confirm(plan.as_ref().ok(), table, options);
+            let join = || sending.join().unwrap_or_else(|panic| resume_unwind(panic));
+            let row_count = match is_right {
+                true => runtime.block_on(with_progress("loading", gauge(&early.copy.file.input), async { join() })),
+                false => join().and(None),
+            };
+            plan.map(|plan| (plan, row_count))
+        })
+    })
+}
+
+fn report(file: &LoadFile, row_count: u64, table: &str) -> Result<(), CommandFailure> {
+    let others = match file.row_count.saturating_sub(row_count) {
+        0 => String::new(),
+        count => format!(", and {count} skipped"),
+    };
+    comment(&format!("{}: {row_count} rows loaded into {table}{others}", file.input.name))
+}
+
+/// Reads the files, and prints what was chosen.
+async fn plan(
+    table: &str,
+    inputs: Vec<InputFile>,
+    loaded: Vec<InputFile>,
+    existing: Option<Vec<TargetColumn>>,
+    options: &LoadOptions,
+) -> Result<TablePlan, CommandFailure> {
+    let mut files = Vec::new();
+    for input in inputs {
+        let file = read(input, options).await.map_err(failed)?;
+        comment(&format!("{}: {}, {} rows", file.input.name, file.description(), file.row_count))?;
+        files.push(file);
+    }
+    // A load that resumes must read its files as an uninterrupted one does.
+    let (is_ambiguous, mut earlier) = (files.iter().any(LoadFile::is_ambiguous), Vec::new());
+    for input in loaded.into_iter().filter(|_| is_ambiguous) {
+        earlier.extend(read(input, options).await.ok());
+    }
+    let is_new = existing.is_none();
+    let plan = TablePlan::try_new(files, &earlier, existing, options).map_err(failed)?;
+    plan.notes.iter().try_for_each(|note| comment(note))?;
+    if is_new && plan.computed.is_none() {
+        print_line(&plan.create_table(table))?;
+    } else if !is_new && (!options.types.is_empty() || options.time_column.is_some() || options.is_plain) {
+        comment(&format!("{table} exists, and keeps its types and its time column"))?;
+    }
+    Ok(plan)
+}
+
+async fn read(input: InputFile, options: &LoadOptions) -> Result<LoadFile, SqlError> {
+    with_progress("reading", gauge(&input), async { LoadFile::read(input, options, Arc::new(|_| Ok(()))) }).await
+}

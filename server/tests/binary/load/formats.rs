@@ -1,0 +1,179 @@
+//! The formats of other programs, and Meridian's own exports.
+
+use std::io::Write;
+
+use super::{LoadSite, TYPES};
+use crate::common::run;
+use crate::parquet::{EVERY_TYPE, copy_out};
+
+#[tokio::test]
+async fn the_tables_of_one_file_are_joined_by_the_names_of_their_columns() {
+    let site = LoadSite::start().await;
+    let narrow = format!("unit,time,temp\n{}", "boiler,2024-05-01 10:00:00,61.5\n".repeat(20));
+    let wide = format!("time,unit,temp,flow,bar\n{}", "2024-05-01 10:20:00,boiler,62.5,3,1.8\n".repeat(30));
+    for (name, contents) in [("a", format!("{narrow}{wide}")), ("b", format!("Boilers\n\n{wide}\n{narrow}"))] {
+        site.rows_of(name, &contents, "").await;
+        let sums = format!("SELECT count(*), count(unit), sum(temp), sum(flow), count(DISTINCT time) FROM {name}");
+        assert_eq!(site.sql.one(&sums).await, "50|50|3105|90|2");
+    }
+
+    let series =
+        "name,tags,time,v\ncpu,host=a,1700000000000000000,1\nname,tags,time,v\ncpu,host=b,1700000001000000000,2\n";
+    let rows = site.rows_of("influx1", series, "").await;
+    assert_eq!(rows, ["cpu|host=a|2023-11-14 22:13:20+00|1", "cpu|host=b|2023-11-14 22:13:21+00|2"]);
+
+    let legend = "day,n\n2024-01-01,1\n2024-01-02,2\n\nn: a count\nMade by Ann\n";
+    assert_eq!(site.rows_of("legend", legend, "").await, ["2024-01-01|1", "2024-01-02|2"]);
+    site.write("unrelated", "day,n\n2024-01-01,1\n2024-01-02,2\n\nyear,height\n2024,3\n");
+    site.assert_fails("unrelated", "line 5: another table begins here");
+}
+
+#[tokio::test]
+async fn annotated_csv_keeps_its_types_and_defaults() {
+    let site = LoadSite::start().await;
+    let export = "#group,false,false,true,false,false,true\r\n\
+        #datatype,string,long,dateTime:RFC3339,dateTime:RFC3339,double,string\r\n\
+        #default,_result,,,,,\r\n\
+        ,result,table,_start,_time,_value,rack\r\n\
+        ,,0,2024-01-01T00:00:00Z,2024-01-02T00:00:00Z,1,7\r\n\r\n\
+        #group,false,false,true,false,false,true,true\r\n\
+        #datatype,string,long,dateTime:RFC3339,dateTime:RFC3339,double,string,string\r\n\
+        #default,_result,,,,,,\r\n\
+        ,result,table,_start,_time,_value,host,rack\r\n\
+        ,,1,2024-01-01T00:00:00Z,2024-01-02T00:00:00Z,2,a,8\r\n";
+    let times = "2024-01-01 00:00:00+00|2024-01-02 00:00:00+00";
+    assert_eq!(
+        site.rows_of("flux", export, "").await,
+        [format!("_result|0|{times}|1|7|-"), format!("_result|1|{times}|2|8|a")]
+    );
+    let types = site.sql.rows(&format!("{TYPES} = 'flux'::regclass AND attnum > 4 ORDER BY attnum")).await;
+    assert_eq!(types, ["double precision", "text", "text"]);
+    assert_eq!(site.sql.one("SELECT column_name FROM timescaledb_information.dimensions").await, "_time");
+
+    site.write("failed", format!("{export}\r\n#datatype,string,string\r\n,error,reference\r\n,out of memory,\r\n"));
+    site.assert_fails("failed", "the export is incomplete");
+}
+
+#[tokio::test]
+async fn line_protocol_fills_the_tables_of_ingest() {
+    let site = LoadSite::start().await;
+    let top =
+        "# INFLUXDB EXPORT: 1677 - 2262\n# DDL\nCREATE DATABASE a WITH NAME autogen\n# DML\n# CONTEXT-DATABASE:a\n";
+    let points = "cpu,host=a idle=1 1700000000000000000\ncpu,host=a idle=2 1700000000000000001\n\
+        cpu,host=a busy=3i,note=\"two\nlines\" 1700000000000000000\ncpu,host=a idle=4 1700000000000000000\n\
+        my\\ disk free=t 1700000000000000000\n";
+    site.write("export", format!("{top}{points}"));
+    for _ in 0..2 {
+        site.load("export");
+        let rows = site.sql.rows("SELECT host, idle, busy, note, _nanos FROM cpu ORDER BY _nanos").await;
+        assert_eq!(rows, ["a|4|3|two\nlines|0", "a|2|-|-|1"]);
+    }
+    assert_eq!(site.sql.one(r#"SELECT time, free FROM "my disk""#).await, "2023-11-14 22:13:20+00|t");
+    // Ingest has this hash of the tags.
+    let hash = r"encode(substr(sha256('host\000a\000'), 1, 16), 'hex')::uuid";
+    assert_eq!(site.sql.one(&format!("SELECT count(*) FROM cpu WHERE _series = {hash}")).await, "2");
+
+    // The strings reach over the ends of the reader's blocks.
+    let text = "x\n".repeat(400);
+    let long: String =
+        (0..3000).map(|second| format!("cpu,host=b log=\"{text}\" {}\n", 1_700_000_000 + second)).collect();
+    site.write("more", format!("cpu,host=a load=5 1700000000\n{long}"));
+    site.load("more");
+    assert_eq!(site.sql.one("SELECT count(*), sum(idle + load), sum(length(log)) FROM cpu").await, "3002|9|2400000");
+
+    for (contents, message) in [
+        ("new v=1 1700000000\nnew v= 1700000001\n".to_owned(), "bad, line 2: expected"),
+        ("new v=1\n".to_owned(), "no timestamp"),
+        (format!("{top}new v=1 1\n# CONTEXT-DATABASE:b\nnew v=2 1\n"), "must not merge"),
+        ("new v=1 1700000000\ncpu busy=1.5 1700000000\n".to_owned(), "1.5"),
+    ] {
+        site.write("bad", contents);
+        site.assert_fails("bad", message);
+    }
+    assert_eq!(site.sql.one("SELECT to_regclass('new')").await, "-");
+}
+
+#[tokio::test]
+async fn the_spellings_of_spark_python_and_prometheus_are_read() {
+    let site = LoadSite::start().await;
+    let cases: [(&str, &str, &[&str]); 7] = [
+        ("n,say\n1,\"a \\\"b\\\", c\\\\\"\n2,C:\\temp\n", "", &[r#"1|a "b", c\"#, r"2|C:\temp"]),
+        ("n,path\n1,\"C:\\\"\n", "", &[r"1|C:\"]),
+        (
+            r#"{"a": NaN, "b": [-Infinity], "c": "NaN \" NaN"} {"a": 1.5}"#,
+            "",
+            &["1.5|-|-", r#"NaN|["-Infinity"]|NaN " NaN"#],
+        ),
+        ("[[1, \"a\"], [2, \"b\"]]", "", &["1|a", "2|b"]),
+        (r#"{"r": [{"columns": ["n", "m"], "values": [[1, 2]]}]}"#, "--rows r.0.values --type m=real", &["1|2"]),
+        (
+            r#"{"days": {"2024-01-01": {"n": 1}, "2024-01-02": {"n": 2}}}"#,
+            "--rows days",
+            &["2024-01-01|1", "2024-01-02|2"],
+        ),
+        (
+            "{__name__=\"up\", job=\"a \\\"b\\\"\"} +Inf 1700000000001\n",
+            "",
+            &[r#"2023-11-14 22:13:20.001+00|up|{"job": "a \"b\""}|Infinity"#],
+        ),
+    ];
+    for (index, (contents, flags, rows)) in cases.into_iter().enumerate() {
+        assert_eq!(site.rows_of(&format!("f{index}"), contents, flags).await, rows, "{contents}");
+    }
+}
+
+#[tokio::test]
+async fn a_pipe_is_loaded_once() {
+    let site = LoadSite::start().await;
+    let pipe = |arguments: &str| {
+        let (reader, mut writer) = std::io::pipe().unwrap();
+        writer.write_all(b"n\n1\n2\n").unwrap();
+        drop(writer);
+        let mut command = site.command("meridian", arguments);
+        command.stdin(reader);
+        run(command)
+    };
+    assert!(pipe("-").stderr.contains("--table"));
+    for arguments in ["- --table t", "/dev/fd/0 --table t"] {
+        assert_eq!(pipe(arguments).code, Some(0));
+        assert_eq!(site.sql.one("SELECT sum(n) FROM t").await, "3");
+    }
+}
+
+#[tokio::test]
+async fn our_own_exports_come_back_unchanged() {
+    let site = LoadSite::start().await;
+    site.sql.run(EVERY_TYPE).await;
+    let notes = r#"' padded ', ' ', 'NA', '\N', E'a\\b\tc\nd', '"quoted"'"#;
+    site.sql.run(&format!("INSERT INTO every (id, note) SELECT 3 + n, note FROM unnest(ARRAY[{notes}]) WITH ORDINALITY AS notes (note, n)")).await;
+    let expected = site.sql.rows("SELECT every::text FROM every ORDER BY id").await;
+    let formats =
+        ["csv, HEADER", "csv", "csv, HEADER, FORCE_QUOTE *", "text", "text, HEADER", "parquet, NUMERIC_AS text"];
+    for format in formats {
+        site.write(
+            "back",
+            copy_out(&site.sql, &format!("COPY (SELECT * FROM every ORDER BY id) TO STDOUT (FORMAT {format})")).await,
+        );
+        site.load("back");
+        assert_eq!(
+            site.sql.rows("SELECT back::text FROM back ORDER BY id; DELETE FROM back").await,
+            expected,
+            "{format}"
+        );
+    }
+
+    site.sql.run("CREATE TABLE pairs (a text, b text)").await;
+    site.write("quoted", "a,b\n\"x\",\"\"\n");
+    site.write("blank", "a,b\n,\n");
+    site.load("quoted --table pairs");
+    site.load("blank --table pairs --dialect csv");
+    assert_eq!(site.sql.rows("SELECT * FROM pairs ORDER BY a").await, ["x|", "-|-"]);
+
+    assert_eq!(site.rows_of("flags", "n,ok\n1,t\n2,f\n", "").await, ["1|t", "2|f"]);
+    assert_eq!(site.sql.one("SELECT count(*) FROM flags WHERE ok").await, "1");
+    assert_eq!(site.rows_of("padded", "n, name\n1, ann\n", "").await, ["1|ann"]);
+    site.write("paths", "n\tpath\n1\tC:\\temp\n");
+    site.assert_fails("paths", "--dialect text or --dialect csv");
+    site.load("paths --dialect csv");
+    assert_eq!(site.sql.one("SELECT path FROM paths").await, r"C:\temp");
+}

@@ -1,0 +1,139 @@
+//! A second run loads only the rows that the table lacks.
+
+use std::ops::RangeInclusive;
+
+use super::LoadSite;
+use crate::common::run;
+
+#[tokio::test]
+async fn only_the_new_rows_of_a_grown_or_rewritten_file_are_loaded() {
+    let site = LoadSite::start().await;
+    site.write("log", days(1..=3));
+    site.load("log");
+    // Rows that were deleted on purpose stay away.
+    site.sql.run("DELETE FROM log WHERE n = 1").await;
+    site.write("log", days(1..=5));
+    assert!(site.load("log").stdout.contains("2 rows loaded into \"log\", and 3 skipped"));
+
+    site.write("log.1", days(1..=6));
+    site.write("log", days(7..=8));
+    site.load("log.1 log --table log");
+    site.write("log", days(8..=9));
+    site.load("log");
+    assert_eq!(numbers(&site, "log").await, "2 3 4 5 6 7 8 9");
+
+    site.write("cut", "day,n\n2024-01-01,1");
+    site.load("cut");
+    site.write("cut", "day,n\n2024-01-01,12\n");
+    site.assert_fails("cut", "its last line was incomplete");
+    site.sql.run("UPDATE cut SET n = 12").await;
+    site.load("cut --missing");
+    site.load("cut");
+    assert_eq!(numbers(&site, "cut").await, "12");
+
+    // Equal rows count as often as they occur.
+    let row = r#"{"day": "2024-01-01", "n": 1}"#;
+    for count in [2, 3] {
+        let rows = site.rows_of("listed", &format!("[{}]", vec![row; count].join(",")), "").await;
+        assert_eq!(rows.len(), count);
+    }
+}
+
+#[tokio::test]
+async fn runs_that_overlap_load_new_rows_once() {
+    let site = LoadSite::start().await;
+    for last in [2, 9] {
+        site.write("log", days(1..=last));
+        let commands = [(); 3].map(|()| site.command("meridian", "log"));
+        for running in commands.map(|command| std::thread::spawn(|| run(command))) {
+            let output = running.join().unwrap();
+            assert_eq!(output.code, Some(0), "{output:?}");
+        }
+    }
+    assert_eq!(numbers(&site, "log").await, "1 2 3 4 5 6 7 8 9");
+}
+
+#[tokio::test]
+async fn a_restored_table_gets_the_rows_that_its_backup_lacks() {
+    let store = tempfile::tempdir().unwrap();
+    let site = LoadSite::start_with(&[&format!("--set=backup.url=file://{}", store.path().display())]).await;
+    site.write("t/a", days(1..=2));
+    site.write("t/b", days(3..=4));
+    site.load("t");
+    site.sql.run("CALL backup_cluster()").await;
+    site.write("t/b", days(3..=5));
+    site.write("t/c", days(6..=7));
+    site.load("t");
+
+    site.sql.run("DROP TABLE t").await;
+    site.sql.run("CALL restore_table('t')").await;
+    site.sql.run("CALL restore_table('t', new_name => 'other')").await;
+    for _ in 0..2 {
+        site.load("t");
+        assert_eq!(numbers(&site, "t").await, "1 2 3 4 5 6 7");
+    }
+
+    site.sql.run("UPDATE other SET n = 0 WHERE n = 1").await;
+    site.assert_fails("t --table other", "other has 1 of its 2 rows");
+    assert_eq!(numbers(&site, "other").await, "0 2 3 4");
+}
+
+#[tokio::test]
+async fn a_role_that_sees_no_rows_doubles_none() {
+    let site = LoadSite::start().await;
+    site.sql
+        .run(
+            "CREATE ROLE logger LOGIN; GRANT CREATE ON SCHEMA public TO logger;
+             CREATE TABLE hidden (day date, n int); GRANT SELECT, INSERT ON hidden TO logger;
+             ALTER TABLE hidden ENABLE ROW LEVEL SECURITY; CREATE POLICY adding ON hidden FOR INSERT WITH CHECK (true);
+             CREATE TABLE closed (day date, n int); GRANT INSERT ON closed TO logger",
+        )
+        .await;
+    for table in ["hidden", "closed"] {
+        for last in [2, 2, 3] {
+            site.write("log", days(1..=last));
+            let output = run(site.command("logger", &format!("log --table {table}")));
+            assert_eq!(output.code, Some(0), "{output:?}");
+        }
+        assert_eq!(numbers(&site, table).await, "1 2 3");
+    }
+
+    site.sql
+        .run("ALTER TABLE closed RENAME TO old; CREATE TABLE closed AS TABLE old; GRANT INSERT ON closed TO logger")
+        .await;
+    assert!(run(site.command("logger", "log --table closed")).stderr.contains("cannot compare"));
+}
+
+#[tokio::test]
+async fn rows_with_a_known_key_are_skipped_or_updated() {
+    let site = LoadSite::start().await;
+    site.sql.run("CREATE TABLE t (day date PRIMARY KEY, n int); INSERT INTO t VALUES ('2024-01-01', 0)").await;
+    site.write("a", days(1..=2));
+    site.assert_fails("a --table t", "duplicate key");
+    site.load("a --table t --on-conflict skip");
+    assert_eq!(numbers(&site, "t").await, "0 2");
+    site.write("b", "day,n\n2024-01-01,5\n2024-01-03,3\n2024-01-01,4\n");
+    site.load("b --table t --on-conflict update");
+    assert_eq!(numbers(&site, "t").await, "2 3 4");
+    site.assert_fails("b --on-conflict update", "no unique key");
+}
+
+#[tokio::test]
+async fn the_list_of_version_0_3_0_still_counts() {
+    let site = LoadSite::start().await;
+    site.write("log", days(1..=2));
+    site.load("log");
+    site.sql.run("ALTER TABLE _loaded_by_meridian DROP table_name, DROP size_bytes, DROP row_count").await;
+    assert!(site.load("log").stdout.contains("skipped"));
+    site.write("log", days(1..=3));
+    site.load("log");
+    assert_eq!(numbers(&site, "log").await, "1 2 3");
+}
+
+fn days(days: RangeInclusive<u8>) -> String {
+    format!("day,n\n{}", days.map(|day| format!("2024-01-{day:02},{day}\n")).collect::<String>())
+}
+
+async fn numbers(site: &LoadSite, table: &str) -> String {
+    site.sql.rows(&format!("SELECT n FROM {table} ORDER BY n")).await.join(" ")
+}

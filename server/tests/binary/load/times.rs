@@ -1,0 +1,130 @@
+//! The time of a file: its spellings, its parts, expressions, and changes of the clock.
+
+use super::{LoadSite, TYPES};
+use crate::parquet::copy_out;
+
+#[tokio::test]
+async fn a_time_in_parts_or_in_a_rare_spelling_partitions_the_table() {
+    let site = LoadSite::start().await;
+    let cases = [
+        ("Date,Time,v\n2024-01-31,10:30:00,1\n", "2024-01-31|10:30:00|1|2024-01-31 10:30:00+00"),
+        ("day,clock\n31.01.2024,0:30\n", "2024-01-31|0:30|2024-01-31 00:30:00+00"),
+        ("date,time\n2024-01-31,1:05 PM\n", "2024-01-31|1:05 PM|2024-01-31 13:05:00+00"),
+        ("date,hour\n20240131,24\n", "2024-01-31|24|2024-02-01 00:00:00+00"),
+        ("year,month,day,hour\n2024,1,31,7\n", "2024|1|31|7|2024-01-31 07:00:00+00"),
+        ("YY,MM,DD,hh,mm\n2024,1,31,7,5\n", "2024|1|31|7|5|2024-01-31 07:05:00+00"),
+        ("Year,DOY,MST\n2024,32,930\n", "2024|32|930|2024-02-01 09:30:00+00"),
+        ("year,month\n1949,February\n", "1949|February|1949-02-01"),
+        ("Month,v\n1958-03,1\n", "1958-03|1|1958-03-01"),
+        ("quarter,v\n2016-Q2,1\n", "2016-Q2|1|2016-04-01"),
+        ("Year,v\n2016,1\n", "2016|1|2016-01-01"),
+        ("time,v\n20180101:0010,1\n", "2018-01-01 00:10:00+00|1"),
+        ("20200101 170000065,1\n", "2020-01-01 17:00:00.065+00|1"),
+        ("time,v\n2005-06-03-15.42.50.675872,1\n", "2005-06-03 15:42:50.675872+00|1"),
+        ("time,v\n10/Oct/2000:13:55:36 -0700,1\n", "2000-10-10 20:55:36+00|1"),
+        ("time,run_time,wait_time_ns\n2024-01-31,30000,812000000\n", "2024-01-31|30000|812000000"),
+    ];
+    for (index, (contents, row)) in cases.into_iter().enumerate() {
+        assert_eq!(site.rows_of(&format!("f{index}"), contents, "").await, [row], "{contents}");
+    }
+    assert_eq!(site.sql.one("SELECT count(*) FROM timescaledb_information.hypertables").await, cases.len().to_string());
+
+    // Later files fill the added column too, and a table without it stays as it is.
+    site.write("later", "Date,Time,v\n2024-02-01,11:00:00,2\n");
+    site.load("later --table f0 --timezone -04:00");
+    assert_eq!(site.sql.one("SELECT max(datetime) FROM f0").await, "2024-02-01 15:00:00+00");
+    site.load("f0 --table own --time date");
+    site.load("later --table own");
+    assert_eq!(site.sql.one("SELECT * FROM own WHERE v = 2").await, "2024-02-01|11:00:00|2");
+    site.write("bad", "year,month,day,hour\n2024,2,30,7\n");
+    site.assert_fails("bad --table f4", "bad, line 2, column time: \"30\" in day");
+}
+
+#[tokio::test]
+async fn an_expression_computes_any_other_time() {
+    let site = LoadSite::start().await;
+    let log = "d,c\n081109,003615\n181109,203615\n";
+    let flags = "--time-expression to_timestamp(d||c,'YYMMDDHH24MISS')";
+    let rows = site.rows_of("log", log, flags).await;
+    assert_eq!(rows, ["081109|003615|2008-11-09 00:36:15+00", "181109|203615|2018-11-09 20:36:15+00"]);
+    assert_eq!(site.sql.one("SELECT time_interval FROM timescaledb_information.dimensions").await, "365 days");
+    assert_eq!(site.rows_of("log", &format!("{log}091109,010000\n"), flags).await.len(), 3);
+
+    let rows = site.rows_of("replaced", "at,v\n5,1\n", "--time at --time-expression to_timestamp(at::int*60)").await;
+    assert_eq!(rows, ["1970-01-01 00:05:00+00|1"]);
+    site.write("gaps", "at,v\n5,1\n,2\n");
+    site.assert_fails("gaps --time-expression to_timestamp(at)", "gaps, line 3: --time-expression gives NULL");
+    site.assert_fails("gaps --time-expression other", "42703");
+    assert_eq!(site.sql.one("SELECT to_regclass('gaps')").await, "-");
+}
+
+#[tokio::test]
+async fn the_repeated_autumn_hour_keeps_its_rows_apart() {
+    let site = LoadSite::start().await;
+    let zone = "--timezone Europe/Berlin";
+    let expression = format!("{zone} --time-expression to_timestamp(at,'YYYY-MM-DD_HH24hMI')");
+    let cases = [
+        ("01:30 02:00 02:30 02:00 02:30 03:00", "23:30 00:00 00:30 01:00 01:30 02:00"),
+        ("03:00 02:30 02:00 02:30 02:00 01:30", "02:00 01:30 01:00 00:30 00:00 23:30"),
+        ("01:00 01:00 02:00 02:00 02:00 02:00", "23:00 23:00 00:00 00:00 01:00 01:00"),
+        ("02:00 02:00 03:00 01:00 02:00 02:00", "00:00 01:00 02:00 23:00 00:00 01:00"),
+    ];
+    for (index, (local, utc)) in cases.into_iter().enumerate() {
+        let file = |header: &str, joint: &str, colon: &str| {
+            let row = |(n, clock): (usize, &str)| format!("{n},2024-10-27{joint}{}\n", clock.replace(':', colon));
+            format!("{header}\n{}", local.split(' ').enumerate().map(row).collect::<String>())
+        };
+        for (name, contents, flags) in [
+            (format!("whole{index}"), file("n,time", " ", ":"), zone),
+            (format!("parts{index}"), file("n,day,clock", ",", ":"), zone),
+            (format!("computed{index}"), file("n,at", "_", "h"), &expression),
+        ] {
+            site.rows_of(&name, &contents, flags).await;
+            let query = format!("SELECT string_agg(to_char(time, 'HH24:MI'), ' ' ORDER BY n) FROM {name}");
+            assert_eq!(site.sql.one(&query).await, utc, "{contents}");
+        }
+    }
+
+    let local =
+        "COPY (SELECT timestamp '2024-10-27 02:00' AS time FROM generate_series(1, 2)) TO STDOUT (FORMAT parquet)";
+    site.write("typed", copy_out(&site.sql, local).await);
+    site.load(&format!("typed {zone} --type time=timestamptz"));
+    assert_eq!(site.sql.one("SELECT max(time) - min(time) FROM typed").await, "01:00:00");
+
+    for (name, time, fault) in [("autumn", "2024-10-27", "occurs twice"), ("spring", "2024-03-31", "does not occur")] {
+        site.write(name, format!("time,n\n{time} 02:30,1\n"));
+        site.assert_fails(&format!("{name} {zone}"), &format!("line 2, column time: this time {fault}"));
+        site.load(&format!("{name} {zone} --clock-change earlier"));
+        site.load(&format!("{name} {zone} --clock-change later --again"));
+        assert_eq!(site.sql.rows(&format!("SELECT time::time FROM {name} ORDER BY 1")).await, ["00:30:00", "01:30:00"]);
+    }
+}
+
+#[tokio::test]
+async fn a_declared_type_wins_over_a_guess() {
+    let site = LoadSite::start().await;
+    let numbers = "812000000::int8 AS response_time_ns, 1700000000::int8 AS created_at";
+    for (name, time, types) in [
+        ("timed", "now() AS at,", &["timestamp with time zone", "bigint", "bigint"][..]),
+        ("untimed", "", &["bigint", "timestamp with time zone"]),
+    ] {
+        site.write(
+            name,
+            copy_out(&site.sql, &format!("COPY (SELECT {time} {numbers}) TO STDOUT (FORMAT parquet)")).await,
+        );
+        site.load(name);
+        assert_eq!(site.sql.rows(&format!("{TYPES} = '{name}'::regclass ORDER BY attnum")).await, types);
+    }
+
+    site.write("first", "time,n\n1700000000,1\n");
+    site.write("second", "1700000001,2\n");
+    site.load("first second --table split");
+    assert_eq!(site.sql.one("SELECT max(time) - min(time) FROM split").await, "00:00:01");
+
+    site.write(
+        "keyed/year=2024/month=2/day=3/a",
+        copy_out(&site.sql, "COPY (SELECT 4 AS hour) TO STDOUT (FORMAT parquet)").await,
+    );
+    site.load("keyed");
+    assert_eq!(site.sql.one("SELECT time FROM keyed").await, "2024-02-03 04:00:00+00");
+}
