@@ -116,6 +116,7 @@ mod series_order;
 mod resolved_intents;
 mod short_series;
 mod short_statements;
+mod shuffles;
 mod silence;
 mod slots;
 mod slow_nodes;

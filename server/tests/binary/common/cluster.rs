@@ -41,7 +41,7 @@ impl ServerCluster {
     pub async fn start_shuffling(flags: &[&str]) -> Self {
         let mut cluster = Self::start_with(1, 0, flags);
         for name in ["dn1", "dn2", "dn3"] {
-            cluster.add_data_with_shards(name, 2, &[flags, &["--sql-memory", "32MiB"]].concat());
+            cluster.add_data_with_shards(name, 2, &[flags, &["--set", "sql.memory=32MiB"]].concat());
         }
         cluster.wait_ready();
         cluster.connect().await.run("ALTER DATABASE meridian SET meridian.shuffle_threshold = 1").await;

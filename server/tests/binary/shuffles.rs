@@ -1,0 +1,194 @@
+//! Joins, groups, windows and sorts that run on all data nodes. The access node's own answer is the oracle here.
+//! `scenarios.rs` and `random_queries.rs` compare shuffles with PostgreSQL.
+
+use std::time::Duration;
+
+use meridian_proto::release::NEXT_RELEASE_VARIABLE;
+use nix::sys::signal::Signal;
+
+use crate::common::{ServerCluster, SqlClient, rows_three_times, sqlstate_of};
+
+const GROUPS: &str = "SELECT job, count(*), sum(v) FROM a GROUP BY 1 ORDER BY 1";
+/// All its rows have one key, so one lane tries 400 million pairs.
+const ENDLESS: &str = "SELECT count(*) FROM a x JOIN a y ON x.job * 0 = y.job * 0 AND md5(x.tag || y.tag) = ''";
+
+/// Each has a total order, and a part that is shuffled.
+const QUERIES: &[&str] = &[
+    GROUPS,
+    "SELECT DISTINCT tag FROM a ORDER BY 1",
+    "SELECT DISTINCT ON (job) job, time, v FROM a ORDER BY job, v DESC, time",
+    "SELECT count(DISTINCT job) FROM a",
+    "SELECT v % 3, count(DISTINCT job), count(DISTINCT tag) FROM a GROUP BY 1 ORDER BY 1",
+    "SELECT v % 5, percentile_cont(0.9) WITHIN GROUP (ORDER BY job) FROM a GROUP BY 1 ORDER BY 1",
+    "SELECT job, string_agg(tag, ',' ORDER BY time) FROM a GROUP BY 1 ORDER BY 1",
+    "SELECT job, v % 2, count(*) FROM a GROUP BY ROLLUP (1, 2) ORDER BY 1, 2, 3",
+    "SELECT time, v - lag(v) OVER (PARTITION BY job ORDER BY time) FROM a ORDER BY 1",
+    "SELECT time, rank() OVER (PARTITION BY job % 7 ORDER BY v), sum(v) OVER (PARTITION BY tag) FROM a ORDER BY 1",
+    "SELECT v FROM a ORDER BY tag DESC, time",
+    "SELECT tag, v FROM a ORDER BY v, time OFFSET 15000 LIMIT 5",
+    "SELECT count(*), sum(a.v - b.v) FROM a JOIN b USING (job)",
+    "SELECT a.time, b.time FROM a LEFT JOIN b ON a.job = b.job AND a.v < b.v ORDER BY 1, 2",
+    "SELECT a.time, b.time FROM a FULL JOIN b ON a.job = b.job + 1 ORDER BY 1, 2",
+    "SELECT time FROM a WHERE EXISTS (SELECT FROM b WHERE b.job = a.job AND b.v > a.v) ORDER BY 1",
+    "SELECT time FROM b WHERE NOT EXISTS (SELECT FROM a WHERE b.tag = a.tag) ORDER BY 1",
+    "SELECT job, count(*) FROM a JOIN b USING (job) JOIN a c USING (job) GROUP BY 1 ORDER BY 1",
+    "SELECT job, count(*) FROM (SELECT job FROM a UNION ALL SELECT job + 1 FROM b) u GROUP BY 1 ORDER BY 1",
+];
+
+/// Two tables by device. A tenth of the jobs is NULL.
+async fn create_tables(sql: &SqlClient) {
+    for (table, row_count, tag_count) in [("a", 20_000, 3000), ("b", 8000, 4000)] {
+        sql.run(&format!(
+            "CREATE TABLE {table} (time timestamptz NOT NULL, device int NOT NULL, job bigint, tag text, v int);
+             SELECT create_distributed_hypertable('{table}', 'time', 'device', 6, replication_factor => 2);
+             INSERT INTO {table} SELECT TIMESTAMPTZ '2024-01-02' + n * INTERVAL '1 s', n % 50,
+                 CASE WHEN n % 10 > 0 THEN n * 7919 % 5003 END, 'tag ' || n % {tag_count}, n % 97
+             FROM generate_series(1, {row_count}) n;
+             ANALYZE {table}"
+        ))
+        .await;
+    }
+}
+
+async fn start(flags: &[&str]) -> (ServerCluster, SqlClient) {
+    let cluster = ServerCluster::start_shuffling(flags).await;
+    let sql = cluster.connect().await;
+    create_tables(&sql).await;
+    (cluster, sql)
+}
+
+async fn plan_of(sql: &SqlClient, query: &str) -> String {
+    sql.rows(&format!("EXPLAIN (ANALYZE, COSTS OFF) {query}")).await.join("\n")
+}
+
+/// The plan of a query that has run on the data nodes to its end.
+async fn shuffled_plan_of(sql: &SqlClient, query: &str) -> String {
+    let plan = plan_of(sql, query).await;
+    assert!(plan.contains("Sent By: dn3") && !plan.contains("Taken Back"), "{query}\n{plan}");
+    plan
+}
+
+async fn unshuffled_rows(sql: &SqlClient, query: &str) -> Vec<String> {
+    sql.run("SET meridian.enable_shuffle = off").await;
+    let rows = sql.rows(query).await;
+    sql.run("RESET meridian.enable_shuffle").await;
+    rows
+}
+
+async fn assert_shuffled_alike(sql: &SqlClient, query: &str) {
+    shuffled_plan_of(sql, query).await;
+    let expected = unshuffled_rows(sql, query).await;
+    assert!(!expected.is_empty(), "{query}");
+    assert!(sql.rows(query).await == expected, "{query}");
+}
+
+#[tokio::test]
+async fn shuffled_queries_have_the_answers_of_the_access_node() {
+    let (mut cluster, sql) = start(&[]).await;
+    for query in QUERIES {
+        assert_shuffled_alike(&sql, query).await;
+    }
+
+    for setting in ["meridian.enable_shuffle = off", "meridian.shuffle_threshold = 100000"] {
+        sql.run(&format!("BEGIN; SET LOCAL {setting}")).await;
+        assert!(!plan_of(&sql, GROUPS).await.contains("Gather"), "{setting}");
+        sql.run("COMMIT").await;
+    }
+
+    let (state, message) = sql.fail("SELECT job, 1 / (count(*) - count(*)) FROM a GROUP BY 1").await;
+    assert_eq!((state.as_str(), message.as_str()), ("22012", "division by zero"));
+    assert_eq!(sql.fail("SELECT max(a.v + b.v + 2147483600) FROM a JOIN b USING (job)").await.0, "22003");
+    cluster.assert_no_shuffle_failed();
+    cluster.assert_no_panic();
+}
+
+#[tokio::test]
+async fn a_shuffle_reads_the_snapshot_the_own_rows_and_the_policies_of_its_statement() {
+    let (cluster, sql) = start(&[]).await;
+    let before = sql.rows(GROUPS).await;
+
+    sql.run("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM a").await;
+    cluster.connect().await.run("DELETE FROM a WHERE v = 3").await;
+    assert!(sql.rows(GROUPS).await == before);
+
+    sql.run("INSERT INTO a VALUES ('2024-01-02', 1, -1, 'own', 5); UPDATE a SET v = 1000 WHERE v = 4").await;
+    assert_eq!(sql.rows(GROUPS).await[0], "-1|1|5");
+    assert_shuffled_alike(&sql, GROUPS).await;
+    sql.run("ROLLBACK").await;
+
+    sql.run(
+        "CREATE ROLE reader; GRANT SELECT ON a TO reader; ALTER TABLE a ENABLE ROW LEVEL SECURITY;
+         CREATE POLICY few ON a USING (job < 3); SET ROLE reader",
+    )
+    .await;
+    let distinct = "SELECT DISTINCT job FROM a ORDER BY 1";
+    assert_eq!(rows_three_times(&sql, distinct).await.unwrap(), ["1", "2"]);
+    cluster.assert_no_shuffle_failed();
+}
+
+#[tokio::test]
+async fn a_join_spills_within_the_limit_of_its_role() {
+    let (cluster, sql) = start(&[]).await;
+    sql.run("CREATE ROLE small LOGIN SUPERUSER; ALTER ROLE small SET meridian.role_memory = '20MB'").await;
+    let small = SqlClient::try_connect_as(cluster.access[0].sql_port(), "small", "meridian").await.unwrap();
+
+    // Each side has 60 MB, and half of them have one key.
+    let side =
+        "(SELECT CASE WHEN v % 2 = 0 THEN time END AS time, repeat(tag, 400) AS long FROM a GROUP BY a.time, v, tag)";
+    let query = format!("SELECT count(*), sum(length(x.long || y.long)) FROM {side} x FULL JOIN {side} y USING (time)");
+    let plan = shuffled_plan_of(&small, &query).await;
+    assert!(plan.contains("Bytes Spilled"), "{plan}");
+    assert_eq!(small.rows(&query).await, unshuffled_rows(&sql, &query).await);
+}
+
+#[tokio::test]
+async fn a_timeout_ends_the_tasks_on_all_nodes() {
+    let (mut cluster, sql) = start(&["--set", "sql.threads=1"]).await;
+    sql.run("SET statement_timeout = '1s'").await;
+    assert_eq!(sql.fail(ENDLESS).await.0, "57014");
+
+    // A task that ran on would keep its node's only thread.
+    sql.run("RESET statement_timeout").await;
+    assert_shuffled_alike(&sql, GROUPS).await;
+    cluster.assert_no_panic();
+}
+
+#[tokio::test]
+async fn a_lost_node_gives_all_rows_or_an_error() {
+    let (mut cluster, sql) = start(&[]).await;
+    let expected = sql.rows(GROUPS).await;
+
+    // Far more rows than the buffers between the nodes hold.
+    let reader = cluster.connect().await;
+    reader.run("BEGIN; DECLARE pairs CURSOR FOR SELECT x.tag, y.tag FROM a x JOIN a y USING (v)").await;
+    assert_eq!(reader.rows("FETCH 10 FROM pairs").await.len(), 10);
+
+    cluster.data[1].signal(Signal::SIGSTOP);
+    assert!(sql.rows(GROUPS).await == expected);
+    assert!(cluster.access[0].log().contains("a shuffle has failed"));
+    let error = reader.try_rows("MOVE ALL FROM pairs").await.unwrap_err();
+    assert_eq!(sqlstate_of(&error), "57P03");
+
+    cluster.data[1].kill();
+    let plan = shuffled_plan_of(&sql, GROUPS).await;
+    assert!(plan.contains("Data Nodes: dn1, dn3"), "{plan}");
+    assert!(sql.rows(GROUPS).await == expected);
+}
+
+#[tokio::test]
+async fn mixed_releases_shuffle_nothing() {
+    let (mut cluster, sql) = start(&[]).await;
+    let expected = sql.rows(GROUPS).await;
+
+    let node = &mut cluster.data[0];
+    assert_eq!(node.stop(), Some(0));
+    let mut command = node.command();
+    command.env(NEXT_RELEASE_VARIABLE, "1");
+    node.run_command(command);
+    cluster.wait_ready();
+
+    while plan_of(&sql, GROUPS).await.contains("Gather") {
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    assert!(sql.rows(GROUPS).await == expected);
+}
