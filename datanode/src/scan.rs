@@ -1,10 +1,11 @@
 //! A scan on its shard. The fragment runs as one task of the scan queue. Each leaf reads its chunks one after another,
 //! or merges them if the plan wants sorted rows. Result batches leave through a small bounded channel; dropping its
 //! receiver ends the scan. While the channel is full, the scan gives up its place among the running scans.
+//!
+//! A fragment that is only a leaf runs without DataFusion: its rows go from the engine straight to the results.
 
 use std::cell::RefCell;
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
 use std::future::poll_fn;
 use std::ops::Range;
 use std::pin::pin;
@@ -22,8 +23,8 @@ use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::sorts::sort::SortExec;
 use datafusion::scalar::ScalarValue;
-use futures::StreamExt;
 use futures::future::{BoxFuture, Either, select, try_join_all};
+use futures::{FutureExt, StreamExt};
 use meridian_engine::pace::breathe;
 use meridian_engine::scan::BATCH_ROWS_MAX;
 use meridian_engine::shard::PointFilter;
@@ -178,14 +179,9 @@ pub async fn run_scan(
         place.move_to_tier().await?;
     }
 
-    // Each leaf and each operator has at most one request open.
-    let (requests, receiver) = flume::unbounded();
-    let slots: BTreeSet<Slot> = work.cells.iter().map(|(_, slot)| *slot).collect();
-    let source = Arc::new(ChunkRows::new(requests, &work.plan, slots.into_iter().collect()));
-    let batch_rows = if keeps_top(&work.plan) { TOP_BATCH_ROWS } else { BATCH_ROWS_MAX };
-    let context = task_context(source, Arc::clone(&work.runtime), batch_rows);
     let core = Some(BusyCore::take());
-    let (stream, threads) = start_plan(&shard, &work, context).map_err(|error| rejection_of(&error))?;
+    let StartedFragment { rows, rows_wanted, requests, threads } =
+        start_fragment(&shard, &work).map_err(|error| rejection_of(&error))?;
 
     let statistics = RefCell::new(ScanStatistics::default());
     let group_memory = Rc::new(MemoryConsumer::new("groups").register(&work.runtime.memory_pool));
@@ -199,12 +195,17 @@ pub async fn run_scan(
         group_memory: Rc::clone(&group_memory),
         threads: RefCell::new(threads),
     };
-    let reading = pin!(receiver.stream().for_each_concurrent(None, |request| reader.answer(request)));
+    let reading = match requests {
+        LeafRequests::One(request) => reader.serve(request).boxed_local(),
+        LeafRequests::Many(requests) => {
+            requests.into_stream().for_each_concurrent(None, |request| reader.answer(request)).boxed_local()
+        }
+    };
     // Registered as able to spill, although it only sends: a client that stops reading must not use up the memory that
     // is guaranteed to other operators.
     let sent_memory = MemoryConsumer::new("results").with_can_spill(true).register(&work.runtime.memory_pool);
     let outlet = ResultOutlet { place, core, memory, results: &results };
-    let sending = pin!(send_results(stream, outlet, sent_memory));
+    let sending = pin!(send_results(rows, rows_wanted, outlet, sent_memory));
     // The plan may end before its leaf, as with LIMIT. The remaining rows are not read.
     let (rows_returned, rest) = match select(sending, reading).await {
         Either::Left((sent, _)) => sent?,
@@ -216,6 +217,44 @@ pub async fn run_scan(
     let lock = work.lock.as_ref().filter(|_| rows_returned == 1 && !results.is_disconnected());
     let locked_row = lock.and_then(|lock| lock.try_acquire(&shard, rest.first()?, work.snapshot));
     Ok(ScanAttempt::Done(FinishedScan { statistics, rest, locked_row, _results: results.clone() }))
+}
+
+struct StartedFragment {
+    rows: SendableRecordBatchStream,
+    /// The scan ends after this many rows.
+    rows_wanted: usize,
+    requests: LeafRequests,
+    threads: Option<ScanThreads>,
+}
+
+enum LeafRequests {
+    /// The request of a leaf that is the whole fragment.
+    One(RowsRequest),
+    /// Each leaf and each operator has at most one request open.
+    Many(flume::Receiver<Request>),
+}
+
+fn start_fragment(shard: &Shard, work: &ScanWork) -> DataFusionResult<StartedFragment> {
+    let mut slots: Vec<Slot> = work.cells.iter().map(|(_, slot)| *slot).collect();
+    slots.sort_unstable();
+    slots.dedup();
+    let part = FragmentPart::new(&work.plan, slots);
+
+    if let Some(leaf) = work.plan.downcast_ref::<ChunkScanExec>() {
+        let (request, vectors) = RowsRequest::new(leaf, part, false);
+        return Ok(StartedFragment {
+            rows: decode_vectors(vectors, leaf.schema()),
+            rows_wanted: leaf.rows_wanted().unwrap_or(usize::MAX),
+            requests: LeafRequests::One(request),
+            threads: None,
+        });
+    }
+
+    let (requests, receiver) = flume::unbounded();
+    let batch_rows = if keeps_top(&work.plan) { TOP_BATCH_ROWS } else { BATCH_ROWS_MAX };
+    let context = task_context(Arc::new(ChunkRows { requests, part }), Arc::clone(&work.runtime), batch_rows);
+    let (rows, threads) = start_plan(shard, work, context)?;
+    Ok(StartedFragment { rows, rows_wanted: usize::MAX, requests: LeafRequests::Many(receiver), threads })
 }
 
 fn start_plan(
@@ -238,11 +277,14 @@ fn start_plan(
 /// its groups as slices of one batch. Their memory is counted in `memory` until they are sent.
 async fn send_results(
     mut stream: SendableRecordBatchStream,
+    rows_wanted: usize,
     mut outlet: ResultOutlet<'_>,
     memory: MemoryReservation,
 ) -> Result<(u64, Vec<RecordBatch>), Rejection> {
     let (mut rows, mut kept) = (0, Vec::new());
-    while let Some(batch) = stream.next().await {
+    while rows < rows_wanted
+        && let Some(batch) = stream.next().await
+    {
         let batch = batch.map_err(|error| rejection_of(&error));
         if batch.as_ref().is_err_and(|rejection| meridian_fragment::is_data_exception(rejection.sqlstate())) {
             // With those of other shards, the rows before the failing one may fill a LIMIT.
@@ -250,9 +292,12 @@ async fn send_results(
                 outlet.send(batch).await?;
             }
         }
-        let batch = batch?;
+        let mut batch = batch?;
+        if batch.num_rows() > rows_wanted - rows {
+            batch = batch.slice(0, rows_wanted - rows);
+        }
         if batch.num_rows() > 0 {
-            rows += batch.num_rows() as u64;
+            rows += batch.num_rows();
             // `resize` cannot fail, unlike `try_resize`: the batch is already in memory. Counting it lowers the share
             // of other operators.
             memory.resize(batch.get_array_memory_size());
@@ -265,7 +310,7 @@ async fn send_results(
         }
         breathe().await;
     }
-    Ok((rows, kept))
+    Ok((rows as u64, kept))
 }
 
 /// The way by which results leave the shard.
@@ -335,17 +380,19 @@ struct RowsRequest {
     rows: flume::Sender<DataFusionResult<RowVector>>,
 }
 
-impl ChunkRows {
-    fn new(requests: flume::Sender<Request>, plan: &Arc<dyn ExecutionPlan>, slots: Vec<Slot>) -> Self {
-        let part = FragmentPart { plan: Arc::clone(plan), slots, facts: Mutex::default(), groups: Mutex::default() };
-        Self { requests, part: Arc::new(part) }
+impl FragmentPart {
+    fn new(plan: &Arc<dyn ExecutionPlan>, slots: Vec<Slot>) -> Arc<Self> {
+        Arc::new(Self { plan: Arc::clone(plan), slots, facts: Mutex::default(), groups: Mutex::default() })
     }
+}
 
-    fn request_rows(&self, leaf: &ChunkScanExec, takes_encoded: bool) -> DataFusionResult<VectorStream> {
+impl RowsRequest {
+    /// The request, and the stream that answers it.
+    fn new(leaf: &ChunkScanExec, part: Arc<FragmentPart>, takes_encoded: bool) -> (Self, VectorStream) {
         let (rows, receiver) = flume::bounded(LEAF_BATCHES_MAX);
-        let open = RowsRequest {
+        let request = Self {
             table: leaf.table(),
-            part: Arc::clone(&self.part),
+            part,
             projection: leaf.projection().to_vec(),
             bounds: leaf.bounds().to_vec(),
             strategy: leaf.strategy().clone(),
@@ -354,8 +401,15 @@ impl ChunkRows {
             takes_encoded,
             rows,
         };
-        self.requests.send(Request::Rows(open)).map_err(|_| canceled())?;
-        Ok(Box::pin(receiver.into_stream()))
+        (request, Box::pin(receiver.into_stream()))
+    }
+}
+
+impl ChunkRows {
+    fn request_rows(&self, leaf: &ChunkScanExec, takes_encoded: bool) -> DataFusionResult<VectorStream> {
+        let (request, vectors) = RowsRequest::new(leaf, Arc::clone(&self.part), takes_encoded);
+        self.requests.send(Request::Rows(request)).map_err(|_| canceled())?;
+        Ok(vectors)
     }
 }
 
@@ -386,7 +440,7 @@ impl ChunkSource for ChunkRows {
 
     fn part(&self, plan: &Arc<dyn ExecutionPlan>, slots: Option<Range<usize>>) -> Option<Arc<dyn ChunkSource>> {
         let slots = slots.map_or_else(|| self.part.slots.clone(), |slots| self.part.slots[slots].to_vec());
-        Some(Arc::new(Self::new(self.requests.clone(), plan, slots)))
+        Some(Arc::new(Self { requests: self.requests.clone(), part: FragmentPart::new(plan, slots) }))
     }
 
     fn pause(&self) -> BoxFuture<'static, DataFusionResult<()>> {
@@ -680,7 +734,7 @@ impl LeafReader<'_> {
             Ok(batch) => with_schema(&batch, &open.schema).and_then(|batch| {
                 // No filter follows a leaf that is the whole fragment.
                 match self.work.plan.downcast_ref::<ChunkScanExec>() {
-                    Some(leaf) => leaf.rows_at_points(batch),
+                    Some(leaf) => leaf.wanted_rows(batch),
                     None => Ok(batch),
                 }
             }),

@@ -197,6 +197,8 @@ struct Leaf {
     /// The wanted order of rows; empty for other leaves.
     #[prost(message, repeated, tag = "9")]
     order: Vec<LeafSort>,
+    #[prost(uint64, optional, tag = "10")]
+    rows_wanted: Option<u64>,
 }
 
 #[derive(Clone, Copy, PartialEq, prost::Message)]
@@ -294,6 +296,7 @@ impl TryFrom<&ChunkScanExec> for Leaf {
                 ScanStrategy::Sorted(order) => order.iter().map(LeafSort::try_from).collect::<Result<_>>()?,
                 _ => Vec::new(),
             },
+            rows_wanted: leaf.rows_wanted().map(|count| count as u64),
         })
     }
 }
@@ -466,7 +469,8 @@ impl TryFrom<Leaf> for ChunkScanExec {
             leaf.projection.iter().map(|column| *column as usize).collect(),
             bounds.collect::<Result<_>>()?,
         )?;
-        scan.with_strategy(strategy)
+        let rows_wanted = leaf.rows_wanted.map(|count| usize::try_from(count).unwrap_or(usize::MAX));
+        scan.with_rows_wanted(rows_wanted).with_strategy(strategy)
     }
 }
 

@@ -11,7 +11,7 @@ use std::task::Poll;
 use arrow::array::ArrayRef;
 use arrow::array::RecordBatch;
 use arrow::compute::filter_record_batch;
-use arrow::compute::kernels::cmp::eq;
+use arrow::compute::kernels::cmp::{eq, gt_eq, lt_eq};
 use arrow::datatypes::DataType;
 use arrow::datatypes::{Schema, SchemaRef};
 use datafusion::common::config::ConfigOptions;
@@ -19,7 +19,7 @@ use datafusion::common::{Result, exec_err, internal_err, plan_err};
 use datafusion::execution::runtime_env::RuntimeEnv;
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::physical_expr::expressions::Column;
-use datafusion::physical_expr::{EquivalenceProperties, PhysicalExpr, PhysicalSortExpr};
+use datafusion::physical_expr::{EquivalenceProperties, PhysicalExpr, PhysicalSortExpr, split_conjunction};
 use datafusion::physical_plan::execution_plan::{Boundedness, EmissionType, SchedulingType};
 use datafusion::physical_plan::filter_pushdown::{ChildPushdownResult, FilterPushdownPhase, FilterPushdownPropagation};
 use datafusion::physical_plan::{DisplayAs, DisplayFormatType, ExecutionPlan, Partitioning, PlanProperties};
@@ -30,9 +30,9 @@ use futures::future::BoxFuture;
 use meridian_proto::schema::TableSchema;
 use meridian_proto::{SchemaVersion, TableId};
 
-use crate::bound::{ScanBound, bounds_of, intersect};
+use crate::bound::{ScanBound, bounds_of, exact_bound_of, intersect};
 use crate::operator_methods;
-use crate::scan_strategy::{ScanStrategy, SeriesEndSelection, SeriesEndsQuery, SortColumn};
+use crate::scan_strategy::{ScanStrategy, SeriesEndSelection, SeriesEndsQuery, SortColumn, is_exact};
 use crate::vector::{RowVector, VectorStream};
 
 /// Reads chunks of one table. This is only a description: the rows come from the [`ChunkSource`] in the
@@ -45,6 +45,8 @@ pub struct ChunkScanExec {
     projection: Vec<usize>,
     bounds: Vec<ScanBound>,
     strategy: ScanStrategy,
+    /// The reader needs only this many of the first rows within the bounds. A source may ignore it.
+    rows_wanted: Option<usize>,
     properties: Arc<PlanProperties>,
 }
 
@@ -222,8 +224,16 @@ impl ChunkScanExec {
         // The shard yields after each batch. Without this declaration, the optimizer would wrap the leaf in an
         // operator that needs tokio.
         .with_scheduling_type(SchedulingType::Cooperative);
-        let properties = Arc::new(properties);
-        Ok(Self { table, schema_version, table_schema, projection, bounds, strategy: ScanStrategy::Rows, properties })
+        Ok(Self {
+            table,
+            schema_version,
+            table_schema,
+            projection,
+            bounds,
+            strategy: ScanStrategy::Rows,
+            rows_wanted: None,
+            properties: Arc::new(properties),
+        })
     }
 
     #[must_use]
@@ -257,6 +267,11 @@ impl ChunkScanExec {
         &self.strategy
     }
 
+    #[must_use]
+    pub fn rows_wanted(&self) -> Option<usize> {
+        self.rows_wanted
+    }
+
     /// The columns that bounds restrict to one value, with that value. Equal values of their types have equal bytes.
     pub fn points(&self) -> impl Iterator<Item = (usize, &ScalarValue)> {
         use DataType::{Binary, Date32, FixedSizeBinary, Int16, Int32, Int64, Timestamp, Utf8};
@@ -268,7 +283,7 @@ impl ChunkScanExec {
         })
     }
 
-    /// The points that [`Self::rows_at_points`] tests; `None` unless the leaf has some, and reads plain rows.
+    /// The points that [`Self::wanted_rows`] tests; `None` unless the leaf has some, and reads plain rows.
     #[must_use]
     pub fn point_values(&self) -> Option<Vec<(usize, arrow::array::Scalar<ArrayRef>)>> {
         let tested = self
@@ -278,14 +293,45 @@ impl ChunkScanExec {
         (!values.is_empty()).then_some(values)
     }
 
-    /// Leaves out the rows of the leaf that differ from one of its [`Self::points`].
-    pub fn rows_at_points(&self, mut rows: RecordBatch) -> Result<RecordBatch> {
+    /// Leaves out the rows that differ from one of the [`Self::points`]. If the reader wants only the first rows, it
+    /// leaves out all that lie outside an exact bound, so that the rest can be counted.
+    pub fn wanted_rows(&self, mut rows: RecordBatch) -> Result<RecordBatch> {
         for (column, value) in self.points() {
             if let Some(place) = self.projection.iter().position(|read| *read == column) {
                 rows = filter_record_batch(&rows, &eq(rows.column(place), &value.to_scalar()?)?)?;
             }
         }
+        if self.rows_wanted.is_none() {
+            return Ok(rows);
+        }
+
+        for bound in self.bounds.iter().filter(|bound| self.points().all(|(column, _)| column != bound.column)) {
+            let Some(place) = self.projection.iter().position(|read| *read == bound.column) else { continue };
+            if !is_exact(rows.column(place).data_type()) {
+                continue;
+            }
+            if let Some(min) = &bound.min {
+                rows = filter_record_batch(&rows, &gt_eq(rows.column(place), &min.to_scalar()?)?)?;
+            }
+            if let Some(max) = &bound.max {
+                rows = filter_record_batch(&rows, &lt_eq(rows.column(place), &max.to_scalar()?)?)?;
+            }
+        }
         Ok(rows)
+    }
+
+    /// The same leaf for a reader of the first `count` rows that satisfy `predicate`, which is over the leaf's output.
+    /// `None` unless bounds can say exactly which rows these are.
+    #[must_use]
+    pub fn for_first_rows(&self, predicate: &Arc<dyn PhysicalExpr>, count: usize) -> Option<Self> {
+        let positions: Vec<_> = self.projection.iter().copied().map(Some).collect();
+        let bound_of = |condition| exact_bound_of(condition, &positions).filter(|bound| self.fits(bound));
+        let bounds = split_conjunction(predicate).into_iter().map(bound_of).collect::<Option<_>>()?;
+        Some(self.bounded(bounds).with_rows_wanted(Some(count)))
+    }
+
+    pub(crate) fn with_rows_wanted(self, rows_wanted: Option<usize>) -> Self {
+        Self { rows_wanted, ..self }
     }
 
     /// The same leaf, restricted to the rows that its plan needs.
@@ -347,6 +393,7 @@ impl ChunkScanExec {
             projection: self.projection.clone(),
             bounds: intersect(&self.bounds, bounds),
             strategy: self.strategy.clone(),
+            rows_wanted: self.rows_wanted,
             properties: Arc::clone(&self.properties),
         }
     }

@@ -44,6 +44,7 @@ use meridian_planner_physical::rules::series_joins::place_as_of_joins;
 use crate::bound_expressions::{StatementValues, is_stand_in, needs_binding};
 use crate::generic_rows::GenericRowsExec;
 use crate::generic_scan::{GenericScanExec, PlanBindings};
+use crate::point_plan::PointPlan;
 
 /// The plan for one statement. `None` if its scans have other numbers of partitions than `plan` was made for.
 /// Operators of a plan with joins stay at the gateway, until its stages have run.
@@ -62,6 +63,12 @@ fn bound_plan(
     bindings: &PlanBindings,
     pushes: bool,
 ) -> Result<Option<Arc<dyn ExecutionPlan>>> {
+    if let Some(point) = plan.downcast_ref::<PointPlan>() {
+        return match point.bind(bindings, |part| bound_plan(part, bindings, pushes))? {
+            Some(keyed) => Ok(Some(Arc::new(keyed))),
+            None => bound_plan(point.general(), bindings, pushes),
+        };
+    }
     if let Some(scan) = plan.downcast_ref::<GenericScanExec>() {
         return scan.bind(bindings);
     }
@@ -75,13 +82,6 @@ fn bound_plan(
             None => return Ok(None),
         }
     }
-    if let [child] = children.as_slice()
-        && pushes
-        && bindings.takes_fast_path
-        && let Some(keyed) = keyed(plan, child, &bindings.values)?
-    {
-        return Ok(Some(Arc::new(keyed)));
-    }
     let plan = with_values(plan, &bindings.values)?;
     if let [child] = children.as_slice()
         && pushes
@@ -91,23 +91,6 @@ fn bound_plan(
         return Ok(Some(absorbed));
     }
     over(plan, children).map(Some)
-}
-
-/// The operator and its child as one, if they read a row by its key.
-fn keyed(
-    plan: &Arc<dyn ExecutionPlan>,
-    child: &Arc<dyn ExecutionPlan>,
-    values: &StatementValues,
-) -> Result<Option<KeyedExec>> {
-    if let Some(filter) = plan.downcast_ref::<FilterExec>().filter(|filter| KeyedExec::fits(filter, child.as_ref())) {
-        let predicate = values.bind(filter.predicate(), &child.schema())?;
-        return Ok(Some(KeyedExec::new(filter, predicate, Arc::clone(child))));
-    }
-    let Some((projection, keyed)) = plan.downcast_ref::<ProjectionExec>().zip(child.downcast_ref::<KeyedExec>()) else {
-        return Ok(None);
-    };
-    let values = projection.expr().iter().map(|item| values.bind(&item.expr, &child.schema()));
-    Ok(Some(keyed.projected(projection, values.collect::<Result<_>>()?)))
 }
 
 /// The operator with these children, ready for one run.

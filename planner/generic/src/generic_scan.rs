@@ -26,13 +26,15 @@ use meridian_proto::catalog::Table;
 use crate::bound_expressions::{StatementValues, has_unfolded_constant};
 use crate::generic_rows::{GenericRowsExec, GivenRows};
 
+type Predicates = Vec<Arc<dyn PhysicalExpr>>;
+
 /// Values and table reader with which a statement binds a cached plan.
 #[derive(Debug)]
 pub(crate) struct PlanBindings {
     pub values: StatementValues,
     pub reader: TableReader,
     pub rows: GivenRows,
-    /// Whether a row whose key is named may be read by the fast path.
+    /// Whether a read by key may take the fast path.
     pub takes_fast_path: bool,
 }
 
@@ -167,14 +169,29 @@ impl GenericScanExec {
         Ok(targets.targets.len().max(1))
     }
 
-    /// The scan for one statement. `None` if it has another number of partitions than the plan was made for.
-    pub(crate) fn bind(&self, bindings: &PlanBindings) -> Result<Option<Arc<dyn ExecutionPlan>>> {
+    pub(crate) fn table(&self) -> &Table {
+        &self.table
+    }
+
+    /// The leaf without bounds.
+    pub(crate) fn leaf(&self) -> &ChunkScanExec {
+        &self.strategy
+    }
+
+    /// The bounded leaf of one statement, its chunks, and the predicates that chose them.
+    pub(crate) fn choose_chunks(&self, bindings: &PlanBindings) -> Result<(ChunkScanExec, ScanTargets, Predicates)> {
         let predicates = self.bound_predicates(bindings)?;
         // A value that fails only once a row reaches it would tell that a hidden row exists.
         if bindings.reader.hides_rows && predicates.iter().any(has_unfolded_constant) {
             return internal_err!("a value below a policy is not a constant");
         }
         let (leaf, targets) = self.targets(&predicates, &bindings.reader)?;
+        Ok((leaf, targets, predicates))
+    }
+
+    /// The scan for one statement. `None` if it has another number of partitions than the plan was made for.
+    pub(crate) fn bind(&self, bindings: &PlanBindings) -> Result<Option<Arc<dyn ExecutionPlan>>> {
+        let (leaf, targets, predicates) = self.choose_chunks(bindings)?;
         if targets.targets.len().max(1) != self.partitions() {
             return Ok(None);
         }

@@ -9,6 +9,7 @@ pub mod generic_rows;
 pub mod lookups;
 pub mod generic_scan;
 pub mod generic_catalog;
+mod point_plan;
 mod bind;
 pub mod template;
 pub mod key;

@@ -41,6 +41,7 @@ use crate::generic_catalog::{CatalogFindings, GenericCatalog, LateKernel};
 use crate::generic_rows::GivenRows;
 use crate::generic_scan::{GenericScanExec, PlanBindings, table_of_scan};
 use crate::lookups::CatalogLookups;
+use crate::point_plan::with_point_plans;
 
 /// Maximum number of physical plans of one template. They differ by the numbers of partitions of their scans.
 const VARIANTS_MAX: usize = 8;
@@ -268,6 +269,7 @@ impl PlanTemplate {
         if let Err(refusal) = check_cacheable(&variant) {
             return Ok(BindingOutcome::Refused(refusal));
         }
+        let variant = with_point_plans(variant, request.query.is_none())?;
         let plan = bind(&variant, &bindings)?.ok_or_else(|| SqlError::unsupported("the plan's chunks have changed"))?;
         self.put_first(variant);
         Ok(BindingOutcome::Bound(plan))

@@ -1,5 +1,6 @@
-//! The fast path for a look-up by a full key. The shard runs only the scan, and the gateway applies the cached
-//! plan's filter and projections. Building DataFusion's operators anew would take longer than the read.
+//! The fast path for a read by key: one row, or the rows of one series in order of time. The shard runs only the leaf,
+//! and the gateway applies the cached plan's filter, limit and projections. Building DataFusion's operators anew would
+//! take longer than the read.
 
 use std::fmt;
 use std::sync::Arc;
@@ -10,71 +11,64 @@ use arrow::datatypes::SchemaRef;
 use datafusion::common::Result;
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::logical_expr::Operator;
-use datafusion::physical_expr::expressions::{BinaryExpr, Column};
+use datafusion::physical_expr::expressions::BinaryExpr;
 use datafusion::physical_expr::{PhysicalExpr, split_conjunction};
-use datafusion::physical_plan::filter::FilterExec;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::{DisplayAs, DisplayFormatType, ExecutionPlan, PlanProperties};
-use futures::{StreamExt, TryStreamExt, future, stream};
+use futures::{StreamExt, future, stream};
 use meridian_cluster::Transaction;
 use meridian_fragment::{ChunkScanExec, operator_methods};
-use meridian_proto::constraint::Constraint;
 
-use crate::remote_scan::RemoteScanExec;
-use crate::source::{ClusterSource, PlannedFragment};
+use crate::prune::ScanTarget;
+use crate::source::{ClusterSource, FragmentSource, PlannedFragment};
+use crate::yielding::time_sliced;
 
 type Expression = Arc<dyn PhysicalExpr>;
 
+/// The work of the gateway on the rows of the leaf, in this order.
+#[derive(Debug)]
+pub struct KeyedSteps {
+    pub predicate: Expression,
+    /// A snapshot from before a key was created may have several rows for it.
+    pub rows_max: usize,
+    /// The lowest first.
+    pub projections: Arc<[KeyedProjection]>,
+}
+
+#[derive(Debug)]
+pub struct KeyedProjection {
+    pub values: Vec<Expression>,
+    pub schema: SchemaRef,
+}
+
 #[derive(Clone, Debug)]
 pub struct KeyedExec {
-    scan: Arc<dyn ExecutionPlan>,
-    /// The rows of the scan, if it has run already.
+    leaf: Arc<ChunkScanExec>,
+    target: ScanTarget,
+    source: Arc<dyn FragmentSource>,
+    /// The rows of the leaf, if it has run already.
     scanned: Option<Vec<RecordBatch>>,
-    predicate: Expression,
-    /// The filter's limit. A snapshot from before the key was created may have several rows.
-    rows_max: usize,
-    /// The projections above the filter, the lowest first.
-    projections: Vec<(Vec<Expression>, SchemaRef)>,
+    steps: Arc<KeyedSteps>,
     properties: Arc<PlanProperties>,
 }
 
 impl KeyedExec {
-    /// Whether a filter over this scan leaves at most one row, which the shard finds by its key.
-    pub fn fits(filter: &FilterExec, scan: &dyn ExecutionPlan) -> bool {
-        let Some(scan) = scan.downcast_ref::<RemoteScanExec>() else { return false };
-        let Some(leaf) = scan.fragment().downcast_ref::<ChunkScanExec>() else { return false };
-        let table = scan.table();
-        let named: Vec<_> = leaf.points().map(|(position, _)| table.schema.columns[position].id).collect();
-        let is_named = |constraint: &Constraint| {
-            constraint.key().is_some_and(|key| key.is_plain()) && constraint.columns.iter().all(|id| named.contains(id))
-        };
-        scan.targets().targets.len() == 1 && filter.fetch() != Some(0) && table.constraints.iter().any(is_named)
+    pub fn new(
+        leaf: ChunkScanExec,
+        target: ScanTarget,
+        source: Arc<dyn FragmentSource>,
+        steps: KeyedSteps,
+        properties: Arc<PlanProperties>,
+    ) -> Self {
+        Self { leaf: Arc::new(leaf), target, source, scanned: None, steps: Arc::new(steps), properties }
     }
 
-    /// Takes the place of `filter`, with the predicate of one statement.
-    pub fn new(filter: &FilterExec, predicate: Expression, scan: Arc<dyn ExecutionPlan>) -> Self {
-        let read = scan.schema();
-        let column = |at: &usize| Arc::new(Column::new(read.field(*at).name(), *at)) as Expression;
-        let projections = filter.projection().iter().map(|kept| (kept.iter().map(column).collect(), filter.schema()));
-        Self {
-            scan,
-            scanned: None,
-            predicate,
-            rows_max: filter.fetch().unwrap_or(usize::MAX),
-            projections: projections.collect(),
-            properties: Arc::clone(filter.properties()),
-        }
+    /// Whether the key is that of a row, not of a series.
+    pub fn names_row(&self) -> bool {
+        self.leaf.rows_wanted().is_none()
     }
 
-    /// Also takes the place of `projection`, with the values of one statement.
-    #[must_use]
-    pub fn projected(&self, projection: &dyn ExecutionPlan, values: Vec<Expression>) -> Self {
-        let mut projected = Self { properties: Arc::clone(projection.properties()), ..self.clone() };
-        projected.projections.push((values, projection.schema()));
-        projected
-    }
-
-    /// Runs the scan now, and has its shard lock the row (R49). Returns the plan over that row. `None` if the read has
+    /// Runs the leaf now, and has its shard lock the row (R49). Returns the plan over that row. `None` if the read has
     /// failed, or if a further condition could reject the row, which must then stay unlocked.
     pub async fn with_locked_row(
         &self,
@@ -82,40 +76,50 @@ impl KeyedExec {
         writes: &mut Transaction,
         priority: u64,
     ) -> Option<Self> {
-        let scan = self.scan.downcast_ref::<RemoteScanExec>()?;
-        let (leaf, target) = (scan.fragment().downcast_ref::<ChunkScanExec>()?, scan.targets().targets.first()?);
-        if !self.has_only_points(leaf) || !source.shares_fragments(target) {
+        if !self.has_only_points() || !source.shares_fragments(&self.target) {
             return None;
         }
-        let fragment = PlannedFragment::new(Arc::clone(scan.fragment()));
-        let rows = writes.read_and_lock(source.request(target), &fragment, &scan.schema(), priority).await?;
+        let request = source.request(&self.target);
+        let rows = writes.read_and_lock(request, &self.fragment(), &self.leaf.schema(), priority).await?;
         Some(Self { scanned: Some(rows), ..self.clone() })
     }
 
-    /// The result of a plan whose scan has run.
+    /// The result of a plan whose leaf has run.
     pub fn finished_rows(&self) -> Option<Result<Vec<RecordBatch>>> {
-        Some(self.scanned.as_ref()?.iter().filter_map(|rows| self.finish(rows).transpose()).collect())
+        let mut left = self.steps.rows_max;
+        Some(self.scanned.as_ref()?.iter().filter_map(|rows| self.steps.apply(rows, &mut left).transpose()).collect())
     }
 
-    fn has_only_points(&self, leaf: &ChunkScanExec) -> bool {
-        let conditions = split_conjunction(&self.predicate);
+    fn fragment(&self) -> PlannedFragment {
+        PlannedFragment::new(Arc::clone(&self.leaf) as Arc<dyn ExecutionPlan>)
+    }
+
+    fn has_only_points(&self) -> bool {
+        let conditions = split_conjunction(&self.steps.predicate);
         let is_equality = |condition: &Expression| {
             condition.downcast_ref::<BinaryExpr>().is_some_and(|binary| *binary.op() == Operator::Eq)
         };
-        conditions.len() == leaf.points().count() && conditions.into_iter().all(is_equality)
+        conditions.len() == self.leaf.points().count() && conditions.into_iter().all(is_equality)
     }
+}
 
-    /// `None` if no row passes. Values are computed only for those that do.
-    fn finish(&self, rows: &RecordBatch) -> Result<Option<RecordBatch>> {
+impl KeyedSteps {
+    /// `None` if no row passes. Values are computed only for those that do, and `left` of them at most.
+    fn apply(&self, rows: &RecordBatch, left: &mut usize) -> Result<Option<RecordBatch>> {
         let passes = self.predicate.evaluate(rows)?.into_array(rows.num_rows())?;
         let passes = passes.as_boolean();
         let mut rows =
             if passes.true_count() == rows.num_rows() { rows.clone() } else { filter_record_batch(rows, passes)? };
+        if rows.num_rows() > *left {
+            rows = rows.slice(0, *left);
+        }
         if rows.num_rows() == 0 {
             return Ok(None);
         }
+        *left -= rows.num_rows();
+
         let options = RecordBatchOptions::new().with_row_count(Some(rows.num_rows()));
-        for (values, schema) in &self.projections {
+        for KeyedProjection { values, schema } in self.projections.iter() {
             let columns = values.iter().map(|value| value.evaluate(&rows)?.into_array(rows.num_rows()));
             rows = RecordBatch::try_new_with_options(Arc::clone(schema), columns.collect::<Result<_>>()?, &options)?;
         }
@@ -125,7 +129,7 @@ impl KeyedExec {
 
 impl DisplayAs for KeyedExec {
     fn fmt_as(&self, _format: DisplayFormatType, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.name(), self.predicate)
+        write!(f, "{}: {}", self.name(), self.steps.predicate)
     }
 }
 
@@ -140,19 +144,21 @@ impl ExecutionPlan for KeyedExec {
         &self.properties
     }
 
-    fn execute(&self, partition: usize, context: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
-        let keyed = self.clone();
+    fn execute(&self, _partition: usize, context: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
         let scanned = match self.scanned.clone() {
             Some(rows) => stream::iter(rows).map(Ok).boxed(),
-            None => self.scan.execute(partition, context)?.boxed(),
+            None => {
+                let fragment = Arc::new(self.fragment());
+                self.source.open(self.target.clone(), fragment, self.leaf.schema(), Arc::default(), context)
+            }
         };
-        let rows = scanned.try_filter_map(move |rows| future::ready(keyed.finish(&rows)));
-        let mut left = self.rows_max;
-        let rows = rows.map_ok(move |rows: RecordBatch| {
-            let rows = if rows.num_rows() > left { rows.slice(0, left) } else { rows };
-            left -= rows.num_rows();
-            rows
+
+        // The scan is read to its end, unless a shard sends more rows than were asked for.
+        let steps = Arc::clone(&self.steps);
+        let finished = time_sliced(scanned).scan(steps.rows_max, move |left, rows| {
+            future::ready(if *left == 0 { None } else { Some(rows.and_then(|rows| steps.apply(&rows, left))) })
         });
-        Ok(Box::pin(RecordBatchStreamAdapter::new(self.schema(), rows.boxed())))
+        let rows = finished.filter_map(|rows| future::ready(rows.transpose()));
+        Ok(Box::pin(RecordBatchStreamAdapter::new(self.schema(), rows)))
     }
 }

@@ -69,7 +69,7 @@ pub struct ScanTargets {
     /// Number of cells of each space dimension; `None` if the chunks differ in it, or have a hidden key (R41).
     pub(crate) space_cells: Option<Vec<u32>>,
     /// Whether a chunk is too old to be rewritten into the order of its table's series layout.
-    pub(crate) has_older_order: bool,
+    pub has_older_order: bool,
 }
 
 impl ScanTargets {

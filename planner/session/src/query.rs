@@ -344,7 +344,7 @@ impl Session {
         let PlannedQuery { columns, plan, locks_rows, .. } =
             self.plan_through_cache(query, parameters, &catalog, Arc::clone(&environment), cancel).await?;
         self.check_readable(&snapshot.view)?;
-        if !plan.is::<KeyedExec>() {
+        if !plan.downcast_ref().is_some_and(KeyedExec::names_row) {
             self.dml().flush_changes().await?;
         }
         if locks_rows {
