@@ -91,6 +91,7 @@ mod plan_cache;
 mod purges;
 mod pushed_changes;
 mod queries;
+mod random_cached_plans;
 mod random_changes;
 mod random_queries;
 mod random_definitions;

@@ -344,6 +344,154 @@ async fn prepared_statements_use_cached_plans() {
     assert!(sql.client.query("SELECT * FROM t WHERE k = $1", &[&"a"]).await.unwrap().is_empty());
 }
 
+/// Runs the query with each constant, and compares it with a plan of its own. The last one must find a cached plan.
+async fn check_cached(sql: &SqlClient, planned: &SqlClient, pattern: &str, constants: &[&str]) {
+    for constant in constants.iter().chain(constants) {
+        let query = pattern.replace("{}", constant);
+        assert_eq!(answer(sql, &query).await, answer(planned, &query).await, "{query}");
+    }
+    let last = pattern.replace("{}", constants[constants.len() - 1]);
+    assert_eq!(plan_of(sql, &last).await, "hit", "{:#?}", sql.rows(&format!("EXPLAIN {last}")).await);
+}
+
+async fn session_without_cache(node: &ServerNode) -> SqlClient {
+    let sql = node.connect().await;
+    sql.run("SET meridian.enable_plan_cache = off").await;
+    sql
+}
+
+#[tokio::test]
+async fn plans_through_views_types_and_routines_are_cached() {
+    let node = ServerNode::start();
+    let (sql, planned) = (node.connect().await, session_without_cache(&node).await);
+    sql.run(
+        "CREATE TYPE mood AS ENUM ('sad', 'glad'); CREATE DOMAIN small AS int CHECK (VALUE < 10);
+         CREATE TABLE t (id int PRIMARY KEY, v int, m mood, s small);
+         INSERT INTO t VALUES (1, 10, 'sad', 1), (2, 20, 'glad', 2), (3, 30, NULL, NULL);
+         CREATE VIEW w AS SELECT id, v FROM t;
+         CREATE FUNCTION f(x int) RETURNS int LANGUAGE plpgsql STABLE AS 'BEGIN RETURN (SELECT v FROM t WHERE id = x); END'",
+    )
+    .await;
+
+    let numbers = &["1", "2", "3"][..];
+    let queries = [
+        ("SELECT v FROM w WHERE id = {}", numbers),
+        ("SELECT m, s FROM t WHERE id = {}", numbers),
+        ("SELECT id FROM t WHERE m >= {} ORDER BY m", &["'other'", "'sad'", "'glad'"]),
+        ("SELECT (v * {})::small FROM t WHERE id = 1", &["1", "2", "0"]),
+        ("SELECT f({})", numbers),
+        ("SELECT f(id) FROM t WHERE v > f({}) ORDER BY id", numbers),
+    ];
+    for change in [
+        "SELECT 1",
+        "CREATE OR REPLACE VIEW w AS SELECT id, -v AS v FROM t",
+        "ALTER TYPE mood ADD VALUE 'other' BEFORE 'sad'",
+        "ALTER DOMAIN small DROP CONSTRAINT small_check",
+        "CREATE OR REPLACE FUNCTION f(x int) RETURNS int LANGUAGE sql IMMUTABLE AS 'SELECT 9 * x'",
+    ] {
+        sql.run(change).await;
+        for (pattern, constants) in queries {
+            check_cached(&sql, &planned, pattern, constants).await;
+        }
+    }
+
+    // A plan outlives the changes of objects that it does not use.
+    sql.run("CREATE TABLE other (n int); CREATE VIEW other_view AS SELECT 1").await;
+    assert_eq!(plan_of(&sql, "SELECT v FROM w WHERE id = 7").await, "hit");
+}
+
+#[tokio::test]
+async fn a_real_time_aggregate_is_cached_between_refreshes() {
+    let node = ServerNode::start();
+    let (sql, planned) = (node.connect().await, session_without_cache(&node).await);
+    fill(&sql).await;
+    sql.run(
+        "CREATE MATERIALIZED VIEW daily WITH (timescaledb.continuous, timescaledb.materialized_only = false) AS
+         SELECT time_bucket('1 day', time) AS day, device, sum(n) AS n FROM m GROUP BY 1, 2 WITH NO DATA",
+    )
+    .await;
+
+    for end in ["2024-01-02", "2024-01-04"] {
+        let query = "SELECT day, n FROM daily WHERE device = {} ORDER BY day";
+        check_cached(&sql, &planned, query, &["'d1'", "'d2'"]).await;
+        sql.run(&format!("CALL refresh_continuous_aggregate('daily', NULL, '{end}')")).await;
+        // The rows below the new watermark no longer come from the hypertable.
+        sql.run("UPDATE m SET n = n + 1").await;
+        check_cached(&sql, &planned, query, &["'d1'", "'d2'"]).await;
+    }
+}
+
+#[tokio::test]
+async fn a_plan_parameter_may_stand_anywhere() {
+    let node = ServerNode::start();
+    let (sql, planned) = (node.connect().await, session_without_cache(&node).await);
+    fill(&sql).await;
+    sql.run("PREPARE sums (int) AS SELECT n % $1, sum(n * $1) FROM m GROUP BY 1 HAVING count(*) > $1 ORDER BY 1").await;
+    sql.run("PREPARE plain (int) AS SELECT CASE WHEN $1 > 2 THEN 100 / $1 ELSE $1 + 1 END").await;
+
+    for (name, query) in [
+        ("sums", "SELECT n % {}, sum(n * {}) FROM m GROUP BY 1 HAVING count(*) > {} ORDER BY 1"),
+        ("plain", "SELECT CASE WHEN {} > 2 THEN 100 / {} ELSE {} + 1 END"),
+    ] {
+        for value in ["1", "2", "3", "0", "4"] {
+            let expected = answer(&planned, &query.replace("{}", value)).await;
+            assert_eq!(answer(&sql, &format!("EXECUTE {name}({value})")).await, expected, "{name}({value})");
+        }
+        assert_eq!(plan_of(&sql, &format!("EXECUTE {name}(5)")).await, "hit", "{name}");
+    }
+}
+
+#[tokio::test]
+async fn explain_tells_why_a_plan_is_not_cached() {
+    let node = ServerNode::start();
+    let sql = node.connect().await;
+    fill(&sql).await;
+    let reason = async |query: &str| {
+        let lines = sql.rows(&format!("EXPLAIN {query}")).await;
+        lines.iter().find_map(|line| line.strip_prefix("Not Cached: ")).map(str::to_owned)
+    };
+
+    assert_eq!(reason("SELECT n FROM m WHERE device = 'd1'").await, None);
+    assert!(reason("SELECT relname FROM pg_class").await.is_some_and(|reason| reason.contains("pg_class")));
+    sql.run("SET meridian.enable_plan_cache = off").await;
+    assert!(reason("SELECT n FROM m").await.is_some_and(|reason| reason.contains("enable_plan_cache")));
+}
+
+#[tokio::test]
+async fn reads_of_one_series_match_fresh_plans() {
+    let cluster = ServerCluster::start(1, 1);
+    let (sql, planned) = (cluster.connect().await, session_without_cache(&cluster.access[0]).await);
+    fill(&sql).await;
+    let queries = [
+        "SELECT time, n FROM m WHERE device = {} ORDER BY time DESC LIMIT 1",
+        "SELECT n + 1 FROM m WHERE device = {} AND time < '2024-01-03Z' ORDER BY time DESC LIMIT 30",
+        "SELECT * FROM m WHERE device = {} AND time > '2024-01-02 23:00Z' AND n >= 22 ORDER BY time LIMIT 3",
+        "SELECT time FROM m WHERE device = {} AND time >= '2024-01-04 20:00Z' ORDER BY device, time",
+        "SELECT n FROM m WHERE device = {} AND value < 1.1 ORDER BY time DESC LIMIT 2",
+        "SELECT n FROM m WHERE device = {} ORDER BY time DESC LIMIT 2 OFFSET 3",
+        "SELECT 1 / (n - 21) FROM m WHERE device = {} ORDER BY time DESC LIMIT 2",
+    ];
+
+    for change in [
+        "SELECT 1",
+        "ALTER TABLE m SET (timescaledb.compress, timescaledb.compress_segmentby = 'device')",
+        "SELECT compress_chunk(chunk) FROM show_chunks('m') chunk",
+        "DELETE FROM m WHERE time = '2024-01-04 23:00Z' AND device = 'd1'",
+        "INSERT INTO m VALUES ('2024-01-04 23:30Z', 'd2', 0, 99), ('2024-01-02 23:30Z', 'd2', 0, 99)",
+    ] {
+        sql.run(change).await;
+        for query in queries {
+            for device in ["'d1'", "'d2'", "'d3'", "'none'", "'d1'"] {
+                let query = query.replace("{}", device);
+                assert_eq!(answer(&sql, &query).await, answer(&planned, &query).await, "{query} after {change}");
+            }
+        }
+    }
+
+    sql.run("BEGIN; INSERT INTO m VALUES ('2024-01-04 23:45Z', 'd3', 0, 77)").await;
+    assert!(sql.one(&queries[0].replace("{}", "'d3'")).await.ends_with("77"));
+}
+
 /// Changes with a constant that changes, and what it changes to.
 const CHANGES: &[(&str, &[&str])] = &[
     ("UPDATE c SET n = n + {} WHERE id = 1", &["1", "2", "3", "-4", "-5", "-6", "2147483647", "1.5", "'7'"]),
