@@ -7,19 +7,22 @@ use std::time::Duration;
 use meridian_cluster::CatalogView;
 use meridian_proto::archive::{ARCHIVE_HEAD, ARCHIVE_START, StepName};
 use meridian_proto::release::ClusterVersion;
-use meridian_proto::sqlstate::{DATA_CORRUPTED, OBJECT_NOT_IN_PREREQUISITE_STATE, UNDEFINED_FILE};
+use meridian_proto::sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE;
 use meridian_proto::time_index::TimeIndexEntry;
-use meridian_proto::transfer::{LAST_BACKUP, TransferKind};
-use meridian_proto::wire::{CatalogCheckpoint, StepDescriptor};
+use meridian_proto::transfer::TransferKind;
+use meridian_proto::wire::{CatalogCheckpoint, StaleChunk, StepDescriptor};
 use meridian_proto::{Rejection, TimeUs, Ts};
-use meridian_store::{ARCHIVE_FORMAT_VERSION, ArchiveFiles, step_nonce};
+use meridian_store::{ARCHIVE_FORMAT_VERSION, ArchiveFiles, FIRST_ARCHIVE_FORMAT_VERSION, step_nonce};
 use prost::Message;
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
 use crate::clones::{archive_hold, has_new_segment, hold_error};
 use crate::cut::BackupCut;
-use crate::runner::{BackupRunner, deadline, if_same, set, unset, with_hint};
+use crate::head::{
+    chain_start, first_number, has_failed_since_head, has_first_backup, head_of, needs_base, note_unlisted,
+};
+use crate::runner::{BackupRunner, deadline, format_time, if_same, is_damage, set, unset, with_hint};
 use crate::step::{ArchivedStep, StepCatalog, unplaced};
 
 /// Age of the head at which an idle cluster writes a step, to show that the archive is alive.
@@ -32,16 +35,27 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 const ARCHIVE_CLAIM: &str = "archive.claim";
 /// A claim lasts so many times as long as the attempt that has lost.
 const CLAIM_FACTOR: u32 = 3;
+/// Longest time for which a DROP or TRUNCATE waits for its step. It may be what frees a full disk.
+const REMOVAL_WAIT: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum StepReason {
     /// The step is left out if nothing has changed.
     Period,
     Request,
+    /// Rows are about to be dropped. The step is left out if nothing has changed.
+    Removal,
     /// The step may begin a chain, and has its own checkpoint, so that all earlier ones can expire.
     Backup {
         marks_from: Ts,
     },
+}
+
+/// A cut, and the step that has its state.
+pub(crate) struct WrittenStep {
+    pub cut: BackupCut,
+    pub name: StepName,
+    pub stale: Vec<StaleChunk>,
 }
 
 /// One attempt at a step.
@@ -87,7 +101,31 @@ impl BackupRunner {
             self.wait_for_first_backup().await?;
             written = self.write_step(StepReason::Request).await;
         }
-        Ok(written?.0.time_entry)
+        let WrittenStep { cut, stale, .. } = written?;
+        if !stale.is_empty() {
+            let count = stale.len();
+            return Err(Rejection::Unavailable(format!(
+                "a data node is lost, so the archive lacks commits to {count} of the chunks; it has all others"
+            )));
+        }
+        Ok(cut.time_entry)
+    }
+
+    /// Archives the rows that a statement is about to drop. Returns a warning if their last commits are not archived.
+    pub async fn archive_before_removal(&self) -> Option<String> {
+        let view = self.cluster.catalog.current();
+        if self.step_period(&view).is_none() || !has_first_backup(&view) {
+            return None;
+        }
+
+        let head = head_of(&view)?;
+        if !has_failed_since_head(&view)
+            && let Ok(Ok(_)) = tokio::time::timeout(REMOVAL_WAIT, self.write_step(StepReason::Removal)).await
+        {
+            return None;
+        }
+        let time = format_time(head.time);
+        Some(format!("the archive is behind, so the removed rows can be restored only as they were at {time}"))
     }
 
     /// Steps restore nothing without the backup before them.
@@ -106,8 +144,7 @@ impl BackupRunner {
         Err(no_first_backup())
     }
 
-    /// Takes a cut, and returns it with the step that has its state.
-    pub(crate) async fn write_step(&self, reason: StepReason) -> Result<(BackupCut, StepName), Rejection> {
+    pub(crate) async fn write_step(&self, reason: StepReason) -> Result<WrittenStep, Rejection> {
         let mut last_step = self.last_step.lock().await;
         let (store, cluster) = self.open_mounted().await?;
         let (files, until, mut attempts) = (store.archive(cluster), deadline(), 0);
@@ -167,7 +204,7 @@ impl BackupRunner {
         files: &ArchiveFiles,
         reason: StepReason,
         last_step: &mut Option<ArchivedStep>,
-    ) -> Result<(BackupCut, StepName), Rejection> {
+    ) -> Result<WrittenStep, Rejection> {
         let view = match reason {
             StepReason::Period => self.unclaimed_view().await?,
             _ => self.cluster.confirmed_view(deadline()).await?,
@@ -184,14 +221,14 @@ impl BackupRunner {
         }
         if last_step.as_ref().map(|step| step.name) != name {
             *last_step = match name {
-                Some(name) => read_head(files, name, last_step.as_ref()).await?,
+                Some(name) => self.read_head(files, name, last_step.as_ref()).await?,
                 None => None,
             };
         }
-        let marks_from = match reason {
-            StepReason::Backup { marks_from } => marks_from,
-            _ if last_step.is_some() => Ts(u64::MAX),
-            _ => {
+        let marks_from = match (reason, last_step.as_ref()) {
+            (StepReason::Backup { marks_from }, _) => marks_from,
+            (_, Some(head)) => head.cut().snapshot,
+            (_, None) => {
                 self.end_chain(&view).await?;
                 return Err(no_first_backup());
             }
@@ -204,7 +241,33 @@ impl BackupRunner {
             store.announce(cluster, &cut.view.timeline()).await?;
         }
         let step = StepWriter { runner: self, files, reason, view, head: last_step.clone() }.write(&cut).await?;
-        Ok((cut, last_step.insert(step).name))
+        let step = last_step.insert(step);
+        Ok(WrittenStep { cut, name: step.name, stale: step.descriptor.stale.clone() })
+    }
+
+    /// Also writes the head's marker, since its writer may have died first. `None` if no step can follow this one.
+    async fn read_head(
+        &self,
+        files: &ArchiveFiles,
+        name: StepName,
+        known: Option<&ArchivedStep>,
+    ) -> Result<Option<ArchivedStep>, Rejection> {
+        let mut read = ArchivedStep::read(files, name, known).await;
+        // The end of a chain ends its standbys (R83). An announcement is read back, and so tests the store.
+        if read.as_ref().is_err_and(is_damage) {
+            let (store, cluster) = self.open_mounted().await?;
+            store.announce(cluster, &self.timeline().await?).await?;
+            read = ArchivedStep::read(files, name, known).await;
+        }
+
+        match read {
+            Ok(head) => files.publish(&name).await.map(|()| Some(head)),
+            Err(error) if is_damage(&error) => {
+                warn!(%error, "the archive's last step is lost; a new backup begins the archive again");
+                Ok(None)
+            }
+            Err(error) => Err(error),
+        }
     }
 }
 
@@ -215,29 +278,56 @@ impl StepWriter<'_> {
         let catalog =
             Arc::new(StepCatalog::of_view(&cut.view, self.head.as_ref().map(|head| &*head.catalog), objects)?);
         let name = self.name(cut)?;
+        let is_third = cut.view.cluster_version() >= ClusterVersion::THIRD;
         let descriptor = StepDescriptor {
-            format: ARCHIVE_FORMAT_VERSION,
+            format: if is_third { ARCHIVE_FORMAT_VERSION } else { FIRST_ARCHIVE_FORMAT_VERSION },
             name: name.to_string(),
             cut: Some(TimeIndexEntry { time: name.time, ..cut.time_entry }.into()),
             ..StepDescriptor::default()
         };
         let mut step = ArchivedStep { name, descriptor, checkpoint: Arc::clone(&catalog), catalog };
         if let Some(head) = &self.head {
-            (step.descriptor.objects, step.descriptor.tables) =
-                self.runner.write_differences(head, cut, self.files.key_id()).await?;
+            let differences = self.runner.write_differences(self.files, head, cut).await?;
             let changes = step.catalog.changes_since(&head.catalog);
-            // The first step after a start tells every earlier copy of the directories that it is not the original.
-            let is_idle =
-                changes.is_empty() && step.descriptor.objects.is_empty() && !has_new_segment(&cut.view, &head.name);
-            if is_idle && self.reason == StepReason::Period && name.time.0 - head.name.time.0 < IDLE_STEP_US {
+            let has_changes =
+                !changes.is_empty() || !differences.objects.is_empty() || differences.stale != head.descriptor.stale;
+            if !has_changes && self.may_leave_out(name, head, cut) {
                 return Ok(ArchivedStep { catalog: step.catalog, ..head.clone() });
             }
+
+            if is_third && differences.stale.is_empty() {
+                step.descriptor.last_changes = Some(cut.last_changes(head.cut().version, &differences.last_commits));
+            }
+            step.descriptor.objects = differences.objects;
+            step.descriptor.tables = differences.tables;
+            step.descriptor.stale = differences.stale;
             step.descriptor.since = head.cut().snapshot.0;
             step.descriptor.last_removal =
                 if head.catalog.loses_name_by(&changes) { name.number } else { head.descriptor.last_removal };
+        } else {
+            let lost = cut.chunks().filter(|chunk| cut.view.is_lost(chunk));
+            step.descriptor.stale = lost.map(|chunk| StaleChunk { chunk: chunk.id.0, ..Default::default() }).collect();
+        }
+
+        // The new base has older rows of the lost chunks than the steps before it (R80).
+        if matches!(self.reason, StepReason::Backup { .. }) && needs_base(&self.view) {
+            step.descriptor.stale.iter_mut().for_each(|stale| stale.since = 0);
         }
         self.store_catalog(&mut step).await?;
         self.publish(&step).await.map(|()| step)
+    }
+
+    /// Whether a step without changes is needless.
+    fn may_leave_out(&self, name: StepName, head: &ArchivedStep, cut: &BackupCut) -> bool {
+        // The first step after a start tells every earlier copy of the directories that it is not the original.
+        if has_new_segment(&cut.view, &head.name) || has_failed_since_head(&self.view) {
+            return false;
+        }
+        match self.reason {
+            StepReason::Period => name.time.0 - head.name.time.0 < IDLE_STEP_US,
+            StepReason::Removal => true,
+            StepReason::Request | StepReason::Backup { .. } => false,
+        }
     }
 
     fn name(&self, cut: &BackupCut) -> Result<StepName, Rejection> {
@@ -285,34 +375,14 @@ impl StepWriter<'_> {
         commands.extend((self.reason == StepReason::Period).then(|| if_same(&self.view, ARCHIVE_CLAIM)));
         commands.push(unset(ARCHIVE_CLAIM));
         self.runner.change_catalog(commands).await?;
-        self.files.publish(&step.name).await
+
+        let published = self.files.publish(&step.name).await;
+        if published.is_err() {
+            let parent = self.head.as_ref().map(|head| head.name);
+            self.runner.change_catalog(vec![note_unlisted(step.name, parent)]).await?;
+        }
+        published
     }
-}
-
-pub(crate) fn head_of(view: &CatalogView) -> Option<StepName> {
-    view.setting(ARCHIVE_HEAD).and_then(StepName::parse)
-}
-
-/// The start of a chain: its first number, and the last backup before it. Times cannot order the two, since a clock
-/// may have been set back.
-fn chain_start(number: u64, view: &CatalogView) -> String {
-    format!("{number} {}", view.setting(LAST_BACKUP).unwrap_or_default())
-}
-
-/// The number of the first step of the head's chain; `None` if that chain has ended.
-pub(crate) fn first_number(view: &CatalogView) -> Option<u64> {
-    view.setting(ARCHIVE_START)?.split(' ').next()?.parse().ok()
-}
-
-/// Whether a backup was completed since the head's chain began.
-pub(crate) fn has_first_backup(view: &CatalogView) -> bool {
-    first_number(view).is_some_and(|number| view.setting(ARCHIVE_START) != Some(&chain_start(number, view)))
-}
-
-/// The newest step, unless its chain still lacks the backup without which no step can be restored.
-#[must_use]
-pub fn restorable_head(view: &CatalogView) -> Option<StepName> {
-    head_of(view).filter(|_| has_first_backup(view))
 }
 
 pub(crate) fn is_backup_running(view: &CatalogView) -> bool {
@@ -323,22 +393,6 @@ pub(crate) fn is_backup_running(view: &CatalogView) -> bool {
 
 fn no_first_backup() -> Rejection {
     Rejection::Unavailable("the archive waits for the backup that begins it".to_owned())
-}
-
-/// Also writes the head's marker, since its writer may have died first. `None` if no step can follow this one.
-async fn read_head(
-    files: &ArchiveFiles,
-    name: StepName,
-    known: Option<&ArchivedStep>,
-) -> Result<Option<ArchivedStep>, Rejection> {
-    match ArchivedStep::read(files, name, known).await {
-        Ok(head) => files.publish(&name).await.map(|()| Some(head)),
-        Err(error) if [UNDEFINED_FILE, DATA_CORRUPTED].contains(&error.sqlstate()) => {
-            warn!(%error, "the archive's last step is lost; a new backup begins the archive again");
-            Ok(None)
-        }
-        Err(error) => Err(error),
-    }
 }
 
 fn change_bytes(descriptor: &StepDescriptor) -> u64 {

@@ -9,7 +9,8 @@ use meridian_proto::transfer::LAST_BACKUP;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, info, warn};
 
-use crate::archive::{StepReason, has_first_backup, is_backup_running};
+use crate::archive::{StepReason, is_backup_running};
+use crate::head::needs_base;
 use crate::runner::{BackupRunner, now, set};
 use crate::take::BackupOptions;
 
@@ -66,7 +67,7 @@ impl BackupRunner {
         }
     }
 
-    /// Whether the archive's chain has no backup, or a cluster that has taken over a policy has none at all. That
+    /// Whether the archive's chain has no sound base, or a cluster that has taken over a policy has no backup. That
     /// policy keeps its next start, which may be far away.
     fn lacks_backup(&self, view: &CatalogView) -> bool {
         let Some(policy) = view.jobs().find(|job| job.is_backup_policy() && job.is_scheduled) else { return false };
@@ -74,7 +75,7 @@ impl BackupRunner {
         let is_due = history.next_start.is_none_or(|start| start.0 <= now().0 + SKEW_US_MAX);
         let is_policy_running = history.lease.is_some() || (history.runs == 0 && is_due);
         let is_lacking = if self.has_archive(view) {
-            !has_first_backup(view)
+            needs_base(view)
         } else {
             history.runs == 0 && view.setting(LAST_BACKUP).is_none() && !view.is_standby()
         };

@@ -1,20 +1,26 @@
-//! Finds the steps that lead from a backup to a later state, by their names alone (R55).
+//! Finds the steps that lead from a sound backup to a later state, by their names and their known flaws (R55, R82).
+//! Restores, `backup verify` and the audit all choose here.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use meridian_proto::archive::StepName;
 use meridian_proto::sqlstate::DATA_CORRUPTED;
 use meridian_proto::timeline::CatalogTimeline;
 use meridian_proto::{Rejection, TimeUs};
+use meridian_store::Backup;
 
+use crate::flaws::StoreFlaws;
 use crate::runner::{format_time, with_hint};
 
 /// The listed steps of a cluster. Each has one parent, and several children if the cluster was copied.
 pub(crate) struct StepTree {
     /// By number and nonce.
     steps: BTreeMap<(u64, u64), StepName>,
-    /// The position of each backup in its listing, by the nonce of its step.
-    backups: HashMap<u64, usize>,
+    /// The position of each sound backup in its listing, by the nonce of its step.
+    bases: HashMap<u64, usize>,
+    /// The flaw of each other backup, by the same.
+    damaged_bases: HashMap<u64, String>,
+    flaws: StoreFlaws,
 }
 
 /// A backup, and the steps after it in their order.
@@ -24,101 +30,194 @@ pub(crate) struct StepChain {
     pub steps: Vec<StepName>,
 }
 
+/// The reason why a time cannot be restored.
+#[derive(Debug)]
+pub(crate) struct BrokenChain {
+    pub flaw: String,
+    /// The newest step before that time that can be restored.
+    pub last_good: Option<StepName>,
+}
+
 impl StepTree {
-    pub fn new(steps: Vec<StepName>, backups: &[(usize, StepName)]) -> Self {
-        let steps = steps.into_iter().chain(backups.iter().map(|(_, step)| *step));
-        Self {
-            steps: steps.map(|step| ((step.number, step.nonce), step)).collect(),
-            backups: backups.iter().map(|(position, step)| (step.nonce, *position)).collect(),
+    /// `backups` come with their positions in a listing.
+    pub fn new<'a>(
+        steps: Vec<StepName>,
+        backups: impl IntoIterator<Item = (usize, &'a Backup)>,
+        flaws: StoreFlaws,
+    ) -> Self {
+        let steps = steps.into_iter().map(|step| ((step.number, step.nonce), step)).collect();
+        let mut tree = Self { steps, bases: HashMap::new(), damaged_bases: HashMap::new(), flaws };
+        for (position, backup) in backups {
+            let Some(step) = backup.step() else { continue };
+            tree.steps.insert((step.number, step.nonce), step);
+            if let Some(flaw) = tree.flaws.of_backup(backup) {
+                tree.damaged_bases.insert(step.nonce, flaw.clone());
+            } else {
+                tree.bases.insert(step.nonce, position);
+            }
         }
+        tree
     }
 
     /// Leaves out the steps of the cluster's copies.
     pub fn keep_own(&mut self, head: Option<StepName>, timeline: &CatalogTimeline) {
-        let ancestors: Vec<_> = std::iter::successors(head, |step| self.parent(step)).collect();
+        let ancestors: Vec<_> = head.into_iter().flat_map(|head| self.ancestors(head)).collect();
         let first = ancestors.last().map_or(u64::MAX, |first| first.number);
-        let nonces: BTreeSet<u64> = ancestors.iter().map(|step| step.nonce).collect();
+        let nonces: HashSet<u64> = ancestors.iter().map(|step| step.nonce).collect();
         self.steps
             .retain(|_, step| nonces.contains(&step.nonce) || (step.number < first && timeline.contains(step.origin)));
+    }
+
+    /// Leaves out the steps up to the time of `last` that lie on other timelines than its own.
+    pub fn keep_timeline_of(&mut self, last: StepName, timeline: &CatalogTimeline) {
+        let ancestors: HashSet<u64> = self.ancestors(last).map(|step| step.nonce).collect();
+        self.steps.retain(|_, step| {
+            step.time > last.time
+                || ancestors.contains(&step.nonce)
+                || timeline.point_at(step.origin.version) == step.origin
+        });
+    }
+
+    /// Leaves out the steps that do not descend from a backup.
+    pub fn keep_descendants(&mut self) {
+        let mut kept: HashSet<u64> = self.bases.keys().chain(self.damaged_bases.keys()).copied().collect();
+        self.steps
+            .retain(|_, step| kept.contains(&step.nonce) || (kept.contains(&step.parent) && kept.insert(step.nonce)));
     }
 
     pub fn is_forked(&self) -> bool {
         !self.steps.keys().map(|(number, _)| number).is_sorted_by(|one, next| one < next)
     }
 
-    /// The chain to the newest step up to a time that follows a backup.
-    ///
-    /// # Errors
-    /// XX001 if a step is missing in between. No later state can be restored then.
-    pub fn chain_upto(&self, mut time: TimeUs) -> Result<Option<StepChain>, Rejection> {
-        while let Some(last) = self.steps.values().filter(|step| step.time <= time).max_by_key(|step| step.time) {
+    pub fn first(&self) -> Option<StepName> {
+        self.steps.values().next().copied()
+    }
+
+    pub fn newest_upto(&self, time: TimeUs) -> Option<StepName> {
+        self.steps.values().filter(|step| step.time <= time).max_by_key(|step| step.time).copied()
+    }
+
+    /// The position of the sound backup whose cut ends this step.
+    pub fn backup_at(&self, step: &StepName) -> Option<usize> {
+        self.bases.get(&step.nonce).copied()
+    }
+
+    /// The steps at which a restore can end, in the order of their numbers.
+    pub fn restorable(&self) -> Vec<StepName> {
+        let mut reached = HashSet::new();
+        let mut restorable = Vec::new();
+        for step in self.steps.values() {
+            let is_base = self.bases.contains_key(&step.nonce);
+            if is_base || (reached.contains(&step.parent) && self.flaws.of_step(step).is_none()) {
+                reached.insert(step.nonce);
+                if is_base || self.flaws.of_catalog(step).is_none() {
+                    restorable.push(*step);
+                }
+            }
+        }
+        restorable
+    }
+
+    /// The newest step that can be restored, among those that are meant.
+    pub fn newest_restorable(&self, is_meant: impl Fn(&StepName) -> bool) -> Option<StepName> {
+        self.restorable().into_iter().filter(is_meant).max_by_key(|step| step.time)
+    }
+
+    /// The chain from the last sound backup before a step, whatever the flaws of the steps between them.
+    pub fn chain_to(&self, last: StepName) -> Option<StepChain> {
+        let mut steps = Vec::new();
+        for step in self.ancestors(last) {
+            if let Some(backup) = self.backup_at(&step) {
+                steps.reverse();
+                return Some(StepChain { backup, steps });
+            }
+            steps.push(step);
+        }
+        None
+    }
+
+    /// The chain to the newest step up to a time that follows a backup. No step is ever skipped.
+    pub fn chain_upto(&self, mut time: TimeUs) -> Result<Option<StepChain>, BrokenChain> {
+        while let Some(last) = self.newest_upto(time) {
             let next = self.steps.range((last.number + 1, 0)..).next().map(|(_, step)| step);
             let after_gap = next.filter(|next| next.number > last.number + 1);
             // A daily backup outlives the steps between it and the next backup.
-            let is_backup = |step: &StepName| self.backups.contains_key(&step.nonce);
-            if is_backup(last) && after_gap.is_some_and(|next| is_backup(next) || next.parent == 0) {
+            if self.has_backup(&last) && after_gap.is_some_and(|next| self.has_backup(next) || next.parent == 0) {
                 return Ok(None);
             }
-            let mut steps = Vec::new();
-            for step in std::iter::successors(Some(*last), |step| self.parent(step)) {
-                if let Some(backup) = self.backups.get(&step.nonce) {
-                    if last.time < time && after_gap.is_some_and(|next| next.parent != 0) {
-                        return Err(broken_chain(&format!("step {} is missing", last.number + 1), last.time));
-                    }
-                    steps.reverse();
-                    return Ok(Some(StepChain { backup: *backup, steps }));
+
+            let broken =
+                |flaw: String| BrokenChain { flaw, last_good: self.newest_restorable(|step| step.time <= time) };
+            if let Some(chain) = self.chain_to(last) {
+                if let Some(flaw) = self.flaw_of(&chain) {
+                    return Err(broken(flaw.clone()));
                 }
-                steps.push(step);
+                if last.time < time && after_gap.is_some_and(|next| next.parent != 0) {
+                    return Err(broken(format!("step {} is missing", last.number + 1)));
+                }
+                return Ok(Some(chain));
             }
-            let first = steps.last().unwrap_or(last);
-            if let Some(good) = self.last_good_before(first).filter(|_| first.parent != 0) {
-                return Err(broken_chain(&format!("step {} is missing", first.number - 1), good.time));
+
+            if let Some(flaw) = self.ancestors(last).find_map(|step| self.damaged_bases.get(&step.nonce)) {
+                return Err(broken(flaw.clone()));
+            }
+            let first = self.first_ancestor(last);
+            // Without a backup before it, a gap is only that of an expiry.
+            if first.parent != 0 && self.steps.range(..(first.number, 0)).any(|(_, step)| self.has_backup(step)) {
+                return Err(broken(format!("step {} is missing", first.number - 1)));
             }
             time = TimeUs(first.time.0 - 1);
         }
         Ok(None)
     }
 
-    /// The chain to the step with this number among the ancestors of `later`, if a backup lies before it.
-    pub fn chain_to_ancestor(&self, later: StepName, number: u64) -> Result<Option<StepChain>, Rejection> {
-        let ancestor = std::iter::successors(Some(later), |step| self.parent(step)).find(|step| step.number == number);
-        ancestor.map_or(Ok(None), |ancestor| self.chain_upto(ancestor.time))
+    /// Says why the steps after the newest restorable one up to a time cannot be restored.
+    pub fn flaw_upto(&self, time: TimeUs) -> String {
+        self.chain_upto(time).err().map_or_else(|| "the backup before them is missing".to_owned(), |broken| broken.flaw)
     }
 
-    /// The end of the chain before the one to which `later` belongs.
-    pub fn chain_before(&self, later: StepName) -> Result<Option<StepChain>, Rejection> {
-        let first =
-            std::iter::successors(Some(later), |step| self.parent(step)).last().filter(|first| first.parent == 0);
-        first.map_or(Ok(None), |first| self.chain_upto(TimeUs(first.time.0 - 1)))
+    /// The only step that follows this one, if it can be replayed and no backup ends it.
+    pub fn sound_child(&self, parent: &StepName) -> Option<StepName> {
+        let numbered = self.steps.range((parent.number + 1, 0)..(parent.number + 2, 0)).map(|(_, step)| step);
+        let [child] = numbered.filter(|step| step.follows(parent)).collect::<Vec<_>>()[..] else { return None };
+        let is_sound = self.flaws.of_step(child).is_none() && self.flaws.of_catalog(child).is_none();
+        (is_sound && self.backup_at(child).is_none()).then_some(*child)
     }
 
-    fn parent(&self, step: &StepName) -> Option<StepName> {
-        self.steps.get(&(step.number.checked_sub(1)?, step.parent)).copied()
+    pub fn first_ancestor(&self, step: StepName) -> StepName {
+        self.ancestors(step).last().unwrap_or(step)
     }
 
-    /// The end of the unbroken steps after the last backup before a gap. `None` if the gap is only that of an expiry.
-    fn last_good_before(&self, after_gap: &StepName) -> Option<StepName> {
-        let earlier = || self.steps.range(..(after_gap.number, 0)).map(|(_, step)| step);
-        let mut good = *earlier().rfind(|step| self.backups.contains_key(&step.nonce))?;
-        for step in earlier() {
-            if step.follows(&good) {
-                good = *step;
-            }
-        }
-        Some(good)
+    /// The step and the listed ones before it, up to the first gap.
+    fn ancestors(&self, step: StepName) -> impl Iterator<Item = StepName> + use<'_> {
+        std::iter::successors(Some(step), |step| self.steps.get(&(step.number.checked_sub(1)?, step.parent)).copied())
+    }
+
+    fn has_backup(&self, step: &StepName) -> bool {
+        self.bases.contains_key(&step.nonce) || self.damaged_bases.contains_key(&step.nonce)
+    }
+
+    fn flaw_of(&self, chain: &StepChain) -> Option<&String> {
+        let of_rows = chain.steps.iter().find_map(|step| self.flaws.of_step(step));
+        of_rows.or_else(|| self.flaws.of_catalog(chain.steps.last()?))
     }
 }
 
-/// The error of a replay that cannot go on. No step is ever skipped.
-pub(crate) fn broken_chain(flaw: &str, last_good: TimeUs) -> Rejection {
-    let time = format_time(last_good);
-    let hint = format!("as_of => '{time}', or --as-of, restores that state.");
-    with_hint(DATA_CORRUPTED, format!("the archive is damaged: {flaw}; its last good time is {time}"), hint)
+impl From<BrokenChain> for Rejection {
+    fn from(BrokenChain { flaw, last_good }: BrokenChain) -> Self {
+        let Some(time) = last_good.map(|step| format_time(step.time)) else {
+            return Self::catalog(DATA_CORRUPTED, flaw);
+        };
+        let hint = format!("as_of => '{time}', or --as-of, restores that state.");
+        with_hint(DATA_CORRUPTED, format!("the archive is damaged: {flaw}; its last good time is {time}"), hint)
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use meridian_proto::ClusterId;
     use meridian_proto::timeline::TimelinePoint;
+    use meridian_proto::wire::BackupDescriptor;
 
     use super::*;
 
@@ -126,15 +225,46 @@ mod tests {
         StepName { number, time: TimeUs(number as i64 * 10), nonce: number, parent, origin: TimelinePoint::default() }
     }
 
+    fn backup_of(step: StepName) -> Backup {
+        let descriptor = BackupDescriptor { number: step.number, step: step.to_string(), ..Default::default() };
+        Backup { cluster: ClusterId(1), descriptor }
+    }
+
     /// The backup's step and the later ones. Step 1 and those of `firsts` begin a chain.
     fn chain(listed: &[u64], firsts: &[u64], backups: &[u64], time: i64) -> Result<Vec<u64>, String> {
+        damaged_chain(listed, firsts, backups, time, StoreFlaws::default())
+    }
+
+    fn damaged_chain(
+        listed: &[u64],
+        firsts: &[u64],
+        backups: &[u64],
+        time: i64,
+        flaws: StoreFlaws,
+    ) -> Result<Vec<u64>, String> {
         let named = |number: &u64| step(*number, if firsts.contains(number) { 0 } else { number - 1 });
-        let bases: Vec<_> = backups.iter().map(named).enumerate().collect();
-        let chain = StepTree::new(listed.iter().map(named).collect(), &bases).chain_upto(TimeUs(time));
+        let bases: Vec<_> = backups.iter().map(named).map(backup_of).collect();
+        let tree = StepTree::new(listed.iter().map(named).collect(), bases.iter().enumerate(), flaws);
         let numbers = |chain: StepChain| {
             [backups[chain.backup]].into_iter().chain(chain.steps.into_iter().map(|step| step.number))
         };
-        chain.map(|chain| chain.into_iter().flat_map(numbers).collect()).map_err(|error| error.to_string())
+        let chain = tree.chain_upto(TimeUs(time)).map_err(|broken| Rejection::from(broken).to_string())?;
+        Ok(chain.into_iter().flat_map(numbers).collect())
+    }
+
+    #[test]
+    fn a_damaged_backup_or_checkpoint_is_passed_and_a_damaged_step_is_not() {
+        let all = [1, 2, 3, 4, 5];
+        let mut flaws = StoreFlaws::default();
+        flaws.note_backup(&backup_of(step(3, 2)), "torn");
+        flaws.note_catalog(&step(4, 3), "lost");
+        assert_eq!(damaged_chain(&all, &[], &[1, 3], 99, flaws.clone()), Ok(all.to_vec()));
+        assert!(damaged_chain(&all, &[], &[1, 3], 45, flaws.clone()).unwrap_err().contains("00:00:00.000030"));
+        assert!(damaged_chain(&[3, 4, 5], &[], &[3], 99, flaws.clone()).unwrap_err().contains("torn"));
+
+        flaws.note_step(&step(2, 1), "flipped");
+        let error = damaged_chain(&all, &[], &[1, 3], 99, flaws).unwrap_err();
+        assert!(error.contains("flipped") && error.contains("00:00:00.000010"), "{error}");
     }
 
     #[test]

@@ -9,18 +9,20 @@ use meridian_proto::catalog::{CatalogObject, Chunk, Table};
 use meridian_proto::database::{Databases, stored_or_initial};
 use meridian_proto::object::{ObjectKind, SchemaObject};
 use meridian_proto::role::{EVERYBODY, PREDEFINED};
-use meridian_proto::sqlstate::{AMBIGUOUS_PARAMETER, SNAPSHOT_TOO_OLD, UNDEFINED_OBJECT};
+use meridian_proto::sqlstate::{AMBIGUOUS_PARAMETER, DATA_CORRUPTED, SNAPSHOT_TOO_OLD, UNDEFINED_OBJECT};
 use meridian_proto::time_index::TimeIndexEntry;
 use meridian_proto::timeline::CatalogTimeline;
 use meridian_proto::{ClusterId, Rejection, RoleId, TableId, TimeUs, Ts, wire};
 use meridian_store::{Backup, BlobStore, UrlSetting};
 
+use crate::flaws::{RestoreAttempts, read_confirmed};
+use crate::row_names::RowNames;
 use crate::runner::{BackupRunner, format_time, with_hint};
 
 /// The state to restore. With no field set it is the newest one in the store.
 #[derive(Clone, Debug, Default)]
 pub struct RecoveryTarget {
-    /// `NAME` or `CLUSTER/NAME`.
+    /// The base, as `NAME` or `CLUSTER/NAME`. Without `as_of` it is also the state.
     pub backup: Option<String>,
     pub as_of: Option<TimeUs>,
     /// The cluster whose backups are meant, where a store has those of several.
@@ -34,8 +36,8 @@ pub struct RecoveryTarget {
 pub struct AvailableBackups {
     /// Oldest first, each with its store.
     pub backups: Vec<(UrlSetting, Backup)>,
-    /// The errors of descriptors that could not be read, each with its cluster.
-    pub unreadable: Vec<(ClusterId, Rejection)>,
+    /// The errors of descriptors that could not be read, each with its cluster and number.
+    pub unreadable: Vec<((ClusterId, u64), Rejection)>,
     /// The notice that the choice has passed over backups of other timelines.
     pub(crate) fork_notice: Option<String>,
 }
@@ -47,9 +49,6 @@ pub(crate) struct RestoreSource {
     pub backup: Backup,
     /// The backup before it.
     pub earlier: Option<Backup>,
-    pub fork_notice: Option<String>,
-    /// The notice that the state is one of a promoted cluster's source.
-    pub promotion_notice: Option<String>,
     pub catalog: Vec<CatalogObject>,
     /// The contents without their catalog.
     pub contents: wire::BackupContents,
@@ -57,8 +56,16 @@ pub(crate) struct RestoreSource {
     pub steps: Vec<StepName>,
     /// The cut of the last step, or else of the backup.
     pub cut: TimeIndexEntry,
-    /// The warning that the cut lies long before the time that was asked for.
-    pub gap_warning: Option<String>,
+    /// The chunks whose rows are older than the cut (R80).
+    pub stale: Vec<wire::StaleChunk>,
+    /// The requested time, if it lies before the last step, with that step's last changes.
+    pub within_step: Option<(TimeUs, wire::LastChanges)>,
+    /// What the user must know about the choice of this state.
+    pub notices: Vec<String>,
+    pub warnings: Vec<String>,
+    /// The notice that the archive has later steps.
+    pub later_notice: Option<String>,
+    pub attempts: RestoreAttempts,
 }
 
 impl BackupRunner {
@@ -67,9 +74,11 @@ impl BackupRunner {
         for url in self.locations.readable() {
             let store = self.locations.open(url).await?;
             for cluster in store.clusters().await? {
-                let listing = store.backups(cluster).await?;
+                let listing = store.checked_backups(cluster).await?;
                 listed.backups.extend(listing.backups.into_iter().map(|backup| (url, backup)));
-                listed.unreadable.extend(listing.unreadable.into_iter().map(|(_, rejection)| (cluster, rejection)));
+                listed
+                    .unreadable
+                    .extend(listing.unreadable.into_iter().map(|(number, rejection)| ((cluster, number), rejection)));
             }
         }
         // One store may be a copy of the other.
@@ -78,15 +87,16 @@ impl BackupRunner {
         Ok(listed)
     }
 
-    /// The backups of one cluster that fit a point, the best first. `own` is preferred over other clusters.
+    /// The sound backups of one cluster that fit a point, the best first. `own` is preferred over other clusters.
     pub(crate) async fn candidates(
         &self,
         point: &RecoveryTarget,
         own: Option<ClusterId>,
+        attempts: &RestoreAttempts,
     ) -> Result<(AvailableBackups, Vec<usize>), Rejection> {
         let mut listed = self.list().await?;
         let named = point.cluster.or_else(|| point.backup.as_ref()?.split_once('/')?.0.parse().ok());
-        listed.unreadable.retain(|(cluster, _)| named.is_none_or(|named| named == *cluster));
+        listed.unreadable.retain(|((cluster, _), _)| named.is_none_or(|named| named == *cluster));
         let is_meant = |backup: &Backup| {
             point.cluster.is_none_or(|cluster| cluster == backup.cluster)
                 && point.backup.as_ref().is_none_or(|name| backup.is_called(name))
@@ -98,7 +108,7 @@ impl BackupRunner {
         };
         // Another cluster's damaged backup may be the one that is meant.
         if let Some((_, rejection)) =
-            listed.unreadable.iter().find(|(cluster_id, _)| *cluster_id != cluster && own != Some(cluster))
+            listed.unreadable.iter().find(|((cluster_id, _), _)| *cluster_id != cluster && own != Some(cluster))
         {
             return Err(with_hint(
                 rejection.sqlstate(),
@@ -106,19 +116,16 @@ impl BackupRunner {
                 "Name the cluster to restore.".to_owned(),
             ));
         }
-        listed.unreadable.retain(|(cluster_id, _)| *cluster_id == cluster);
+        listed.unreadable.retain(|((cluster_id, _), _)| *cluster_id == cluster);
         listed.backups.retain(|(_, backup)| backup.cluster == cluster);
         let own_timeline = if own == Some(cluster) { Some(self.timeline().await?) } else { None };
         listed.keep_one_timeline(point.backup.as_deref(), own_timeline)?;
-        let meant = (0..listed.backups.len()).filter(|at| is_meant(&listed.backups[*at].1));
+        let flaws = attempts.flaws().clone();
+        let is_usable = |backup: &Backup| is_meant(backup) && flaws.of_backup(backup).is_none();
+        let meant = (0..listed.backups.len()).filter(|at| is_usable(&listed.backups[*at].1));
         let Some(time) = point.as_of else {
-            // The damaged one may be the newest.
-            if let Some((_, rejection)) = listed.unreadable.pop().filter(|_| point.backup.is_none()) {
-                return Err(with_hint(
-                    rejection.sqlstate(),
-                    rejection.to_string(),
-                    "Name the backup to restore.".to_owned(),
-                ));
+            if point.backup.is_none() {
+                listed.check_newest_is_known()?;
             }
             let newest_first = meant.rev().collect();
             return Ok((listed, newest_first));
@@ -127,27 +134,45 @@ impl BackupRunner {
         Ok((listed, Vec::from_iter(covering)))
     }
 
-    pub(crate) async fn open_source(&self, listed: &AvailableBackups, at: usize) -> Result<RestoreSource, Rejection> {
+    /// The source lacks its catalog and its contents.
+    pub(crate) async fn bare_source(
+        &self,
+        listed: &AvailableBackups,
+        at: usize,
+        attempts: &RestoreAttempts,
+    ) -> Result<RestoreSource, Rejection> {
         let (url, backup) = listed.backups[at].clone();
-        let store = self.locations.open(url).await?;
-        let mut contents = store.contents(&backup).await?;
-        let catalog = contents.catalog.drain(..).map(TryInto::try_into).collect::<Result<_, _>>()?;
-        let earlier =
-            listed.backups[..at].last().filter(|(store_url, _)| *store_url == url).map(|(_, backup)| backup.clone());
-        let (fork_notice, cut) = (listed.fork_notice.clone(), backup.cut());
         Ok(RestoreSource {
             url,
-            store,
-            backup,
-            earlier,
-            fork_notice,
-            promotion_notice: None,
-            catalog,
-            contents,
+            store: self.locations.open(url).await?,
+            earlier: None,
+            catalog: Vec::new(),
+            contents: wire::BackupContents::default(),
             steps: Vec::new(),
-            cut,
-            gap_warning: None,
+            cut: backup.cut(),
+            stale: backup.descriptor.stale.clone(),
+            within_step: None,
+            notices: Vec::new(),
+            warnings: Vec::new(),
+            later_notice: None,
+            attempts: attempts.clone(),
+            backup,
         })
+    }
+
+    pub(crate) async fn open_source(
+        &self,
+        listed: &AvailableBackups,
+        at: usize,
+        attempts: &RestoreAttempts,
+    ) -> Result<RestoreSource, Rejection> {
+        let mut source = self.bare_source(listed, at, attempts).await?;
+        source.contents = source.read_contents().await?;
+        source.catalog = source.contents.catalog.drain(..).map(TryInto::try_into).collect::<Result<_, _>>()?;
+        let earlier = listed.backups[..at].last().filter(|(url, _)| *url == source.url);
+        source.earlier = earlier.map(|(_, backup)| backup.clone());
+        source.notices.extend(listed.fork_notice.clone());
+        Ok(source)
     }
 }
 
@@ -161,8 +186,26 @@ impl AvailableBackups {
         with_hint(SNAPSHOT_TOO_OLD, format!("no backup reaches up to {}", format_time(time)), hint)
     }
 
+    /// Rejects a choice among the backups if a newer one needs only another key, release or try to be read.
+    fn check_newest_is_known(&self) -> Result<(), Rejection> {
+        let newest = self.backups.last().map_or(0, |(_, backup)| backup.number());
+        let mut newer = self.unreadable.iter().filter(|((_, number), _)| *number > newest);
+        match newer.find(|(_, rejection)| rejection.sqlstate() != DATA_CORRUPTED) {
+            Some((_, rejection)) => {
+                let hint =
+                    "If that cannot be mended, name an earlier backup, with as_of => now() for its steps.".to_owned();
+                Err(with_hint(rejection.sqlstate(), rejection.to_string(), hint))
+            }
+            None => Ok(()),
+        }
+    }
+
     /// Keeps the backups on the timeline of the named one, else on the `own` timeline, else on the newest one's (R45).
-    fn keep_one_timeline(&mut self, name: Option<&str>, own: Option<CatalogTimeline>) -> Result<(), Rejection> {
+    pub(crate) fn keep_one_timeline(
+        &mut self,
+        name: Option<&str>,
+        own: Option<CatalogTimeline>,
+    ) -> Result<(), Rejection> {
         let backups = || self.backups.iter().map(|(_, backup)| backup);
         let meant = || backups().filter(|backup| name.is_none_or(|name| backup.is_called(name)));
         let own = own.filter(|own| name.is_none() || meant().any(|backup| !backup.is_foreign_to(own)));
@@ -183,6 +226,15 @@ impl AvailableBackups {
 }
 
 impl RestoreSource {
+    pub async fn read_contents(&self) -> Result<wire::BackupContents, Rejection> {
+        let contents = read_confirmed(&self.store, &self.backup, || self.store.contents(&self.backup)).await?;
+        contents.inspect_err(|flaw| self.attempts.flaws().note_backup(&self.backup, &flaw.to_string()))
+    }
+
+    pub fn row_names(&self) -> RowNames<'_> {
+        RowNames::new(self.tables(), self.objects(), self.databases().values().map(AsRef::as_ref))
+    }
+
     pub fn tables(&self) -> impl Iterator<Item = &Table> {
         self.catalog
             .iter()
@@ -232,6 +284,15 @@ impl RestoreSource {
     pub fn time_entry(&self, as_of: Option<TimeUs>, table: Option<TableId>) -> Result<TimeIndexEntry, Rejection> {
         let cut = self.cut;
         let Some(time) = as_of.filter(|time| *time < cut.time) else { return Ok(cut) };
+        if let Some((_, changes)) = &self.within_step {
+            let is_later = |table: &TableId| changes.tables.get(&table.0).is_some_and(|changed| *changed > time.0);
+            let has_changed = match table {
+                Some(table) => is_later(&table),
+                None => changes.catalog > time.0 || self.tables().any(|table| is_later(&table.id)),
+            };
+            return if has_changed { Err(self.out_of_reach(time, "the next step has later commits")) } else { Ok(cut) };
+        }
+
         let (older, newer) =
             self.contents.marks.split_at(self.contents.marks.partition_point(|entry| entry.time <= time.0));
         let is_unsure = newer.first().is_some_and(|next| self.contents.gaps.contains(&next.snapshot));
@@ -247,8 +308,12 @@ impl RestoreSource {
         if altered.is_none_or(|altered| altered > entry.version.0) {
             return Err(self.out_of_reach(time, "DDL or a dropped chunk lies between then and the next backup"));
         }
-        let mut chunk_backups = self.chunks().filter(|(chunk, _)| table.is_none_or(|table| table == chunk.table));
-        if chunk_backups.any(|(_, chunk_backup)| Ts(chunk_backup.horizon) > entry.snapshot) {
+        let chunk_backups = || self.chunks().filter(|(chunk, _)| table.is_none_or(|table| table == chunk.table));
+        let stale: BTreeSet<u64> = self.stale.iter().map(|stale| stale.chunk).collect();
+        if chunk_backups().any(|(chunk, _)| stale.contains(&chunk.id.0)) {
+            return Err(self.out_of_reach(time, "a data node was lost before the next backup"));
+        }
+        if chunk_backups().any(|(_, chunk_backup)| Ts(chunk_backup.horizon) > entry.snapshot) {
             return Err(self.out_of_reach(time, "rows that were deleted since were purged before the next backup"));
         }
         Ok(entry)
@@ -262,7 +327,7 @@ impl RestoreSource {
             CatalogObject::Setting(setting) if setting.name == name => Some(setting.value.parse::<i64>().ok()),
             _ => None,
         });
-        if let Some(reached) = reached.filter(|_| entry != self.cut) {
+        if let Some(reached) = reached.filter(|_| entry != self.cut || self.within_step.is_some()) {
             let further = if sequence.increment > 0 { i64::max } else { i64::min };
             let next = sequence.next.zip(reached).map(|(next, reached)| further(next, reached));
             sequence.next = next.filter(|next| (sequence.min..=sequence.max).contains(next));

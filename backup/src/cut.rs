@@ -1,11 +1,12 @@
 //! The cut of a backup: a timestamp, and the catalog as a statement at that timestamp sees it (R35).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_cluster::CatalogView;
 use meridian_cluster::sequence_reached;
+use meridian_proto::archive::STANDBY_STALE_TABLES;
 use meridian_proto::catalog::ClusterSetting;
 use meridian_proto::catalog::{CatalogObject, Chunk, Table};
 use meridian_proto::database::{Database, bucket_setting};
@@ -13,7 +14,7 @@ use meridian_proto::job::Job;
 use meridian_proto::object::{ObjectComment, ObjectKind, SchemaObject, Sequence};
 use meridian_proto::pending_ddl::pending_ddl_of;
 use meridian_proto::time_index::TimeIndexEntry;
-use meridian_proto::{DatabaseId, FIRST_OID, Rejection, Ts, wire};
+use meridian_proto::{CatalogVersion, DatabaseId, FIRST_OID, Rejection, TableId, Ts, wire};
 
 use crate::promotions::PROMOTIONS;
 use crate::runner::{BackupRunner, deadline, now};
@@ -45,6 +46,9 @@ impl BackupRunner {
         let before = self.cluster.catalog.current();
         let (snapshot, version, view) = self.transactions.snapshot(deadline()).await?;
         view.check_replayed()?;
+        if view.setting(STANDBY_STALE_TABLES).is_some() {
+            return Err(Rejection::Unavailable("the standby's source has lost a data node".to_owned()));
+        }
         let time = now();
         let has_later_drop =
             view.version() > version && view.all_dropping().any(|chunk| before.dropping(chunk.id).is_none());
@@ -81,6 +85,27 @@ impl BackupCut {
 
     fn objects(&self) -> impl Iterator<Item = &Arc<SchemaObject>> {
         self.view.objects().filter(|object| self.has(object.database, &object.namespace))
+    }
+
+    /// The times from which on the tables have been as at this cut, for those that have changed after the catalog
+    /// version `since` or have a commit in `last_commits` (R55).
+    pub fn last_changes(&self, since: CatalogVersion, last_commits: &BTreeMap<TableId, Ts>) -> wire::LastChanges {
+        let entries: Vec<TimeIndexEntry> = self.facts.marks.iter().map(|entry| TimeIndexEntry::from(*entry)).collect();
+        let first_time_with = |commit: Ts, version: u64| {
+            let before = entries.partition_point(|entry| entry.snapshot < commit || entry.version.0 < version);
+            entries.get(before).unwrap_or(&self.time_entry).time.0
+        };
+
+        let alterations = self.facts.alterations.clone().unwrap_or_default();
+        let mut changes = wire::LastChanges { catalog: first_time_with(Ts(0), alterations.last), ..Default::default() };
+        for table in self.tables() {
+            let altered = alterations.tables.get(&table.id.0).copied().unwrap_or(u64::MAX);
+            let commit = last_commits.get(&table.id).copied();
+            if commit.is_some() || altered > since.0 {
+                changes.tables.insert(table.id.0, first_time_with(commit.unwrap_or_default(), altered));
+            }
+        }
+        changes
     }
 
     /// The backup's contents, given the backup of each chunk.

@@ -5,6 +5,7 @@ use meridian_proto::sqlstate::SNAPSHOT_TOO_OLD;
 use meridian_proto::{ClusterId, Rejection};
 
 use crate::choose::{RecoveryTarget, RestoreSource};
+use crate::flaws::RestoreAttempts;
 use crate::promotions::{Promotion, Promotions};
 use crate::runner::{BackupRunner, deadline, format_time, with_hint};
 use crate::sources::RestoreSources;
@@ -13,6 +14,7 @@ pub(crate) struct RestoreHistory<'a> {
     runner: &'a BackupRunner,
     point: &'a RecoveryTarget,
     own: Option<ClusterId>,
+    attempts: RestoreAttempts,
     /// The cluster whose history is read.
     pub cluster: ClusterId,
     /// The states of `cluster`, and then those of each source in turn. The last ones are being read.
@@ -29,11 +31,12 @@ impl BackupRunner {
         &'a self,
         point: &'a RecoveryTarget,
         own: Option<ClusterId>,
+        attempts: RestoreAttempts,
     ) -> Result<RestoreHistory<'a>, Rejection> {
         let mut promotions = Promotions::of_view(&*self.cluster.confirmed_view(deadline()).await?);
         let known = point.cluster.or(own).and_then(|cluster| promotions.find(cluster));
         let Some(promotion) = known.filter(|_| point.backup.is_none()) else {
-            let sources = self.sources(point.clone(), own).await?;
+            let sources = self.sources(point.clone(), own, &attempts).await?;
             let cluster = sources.cluster();
             let mut lacks_promotions = promotions.find(cluster).is_none();
             // The backup after the time may be one that the cluster has taken as a standby, before it had a record.
@@ -46,7 +49,16 @@ impl BackupRunner {
                 lacks_promotions = false;
             }
             let parts = vec![sources];
-            return Ok(RestoreHistory { runner: self, point, own, cluster, parts, promotions, lacks_promotions });
+            return Ok(RestoreHistory {
+                runner: self,
+                point,
+                own,
+                attempts,
+                cluster,
+                parts,
+                promotions,
+                lacks_promotions,
+            });
         };
 
         let cluster = promotion.cluster;
@@ -54,6 +66,7 @@ impl BackupRunner {
             runner: self,
             point,
             own,
+            attempts,
             cluster,
             parts: Vec::new(),
             promotions,
@@ -75,7 +88,7 @@ impl BackupRunner {
     async fn has_backups(&self, cluster: ClusterId) -> Result<bool, Rejection> {
         let listed = self.list().await?;
         Ok(listed.backups.iter().any(|(_, backup)| backup.cluster == cluster)
-            || listed.unreadable.iter().any(|(owner, _)| *owner == cluster))
+            || listed.unreadable.iter().any(|((owner, _), _)| *owner == cluster))
     }
 }
 
@@ -119,7 +132,7 @@ impl RestoreHistory<'_> {
         let cluster = source.backup.cluster;
         if cluster != self.cluster {
             let notice = format!("the state comes from cluster {cluster}, which was the source before a promotion");
-            source.promotion_notice = Some(notice);
+            source.notices.push(notice);
         }
         if std::mem::take(&mut self.lacks_promotions) {
             self.promotions = Promotions::of_catalog(&source.catalog);
@@ -132,7 +145,7 @@ impl RestoreHistory<'_> {
         if self.point.backup.is_none() {
             return self.cross(promotion).await.map(|()| None);
         }
-        source.gap_warning = Some(format!(
+        source.warnings.push(format!(
             "{}, so the backup has only what it showed then, which may be much older",
             describe(promotion)
         ));
@@ -164,7 +177,7 @@ impl RestoreHistory<'_> {
 
     async fn open(&mut self, cluster: ClusterId) -> Result<(), Rejection> {
         let point = RecoveryTarget { cluster: Some(cluster), ..self.point.clone() };
-        self.parts.push(self.runner.sources(point, self.own).await?);
+        self.parts.push(self.runner.sources(point, self.own, &self.attempts).await?);
         Ok(())
     }
 }

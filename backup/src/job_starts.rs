@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use meridian_proto::catalog::CatalogObject;
 use meridian_proto::command::{AlterJob, MetaCommand};
 use meridian_proto::job::Job;
+use meridian_proto::wire::BackupContents;
 use meridian_proto::{JobId, Rejection, TimeUs};
-use meridian_store::{Backup, BlobStore};
 
 use crate::runner::{BackupRunner, now};
 use crate::step::without_runs;
@@ -31,9 +31,9 @@ impl BackupRunner {
 }
 
 /// The starts in a backup. Those of every release have them.
-pub(crate) async fn read_starts(store: &BlobStore, backup: &Backup) -> Result<JobStarts, Rejection> {
+pub(crate) fn starts_in(contents: BackupContents) -> Result<JobStarts, Rejection> {
     let mut starts = JobStarts::new();
-    for object in store.contents(backup).await?.catalog {
+    for object in contents.catalog {
         if let CatalogObject::Job(job) = CatalogObject::try_from(object)? {
             starts.extend(without_runs(&job.history).next_start.map(|start| (job.id, start)));
         }

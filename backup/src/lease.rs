@@ -90,6 +90,10 @@ impl TransferLease {
         }
     }
 
+    pub fn pending_ddl(&self) -> u32 {
+        self.pending_ddl.oid()
+    }
+
     /// Succeeds only if no other node has ended the lease so far.
     pub async fn confirm(&self) -> Result<(), Rejection> {
         self.step(TransferStep::KeepDropped(false)).await.map(drop)

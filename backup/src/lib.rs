@@ -12,10 +12,16 @@
 //! or until an operator has it `promote` itself. A restore reads the `history` across such `promotions`. Both keep the
 //! `job_starts`. The `clones` of a cluster do not continue its archive.
 //!
+//! A restore that meets `flaws` chooses again among the `chains` of steps. `verify` and the `audit` predict that choice.
+//! `restore_chunks` brings back what a lost data node had.
+//!
 //! Modules in order; each uses only those above it.
 
 mod step;
 mod runner;
+mod head;
+mod row_names;
+mod flaws;
 mod job_starts;
 mod promotions;
 mod lease;
@@ -25,8 +31,8 @@ mod spread;
 mod cut;
 mod differences;
 mod archive;
-mod remove;
 mod checkpoint;
+mod remove;
 mod inherit;
 mod take;
 mod archiver;
@@ -42,14 +48,17 @@ mod load;
 mod restore;
 mod restore_table;
 mod restore_database;
+mod restore_chunks;
 mod standby_step;
 mod promote;
+mod position_notes;
 mod standby;
 mod verify;
+mod audit;
 
-pub use archive::restorable_head;
 pub use choose::{AvailableBackups, RecoveryTarget};
 pub use clones::archive_hold;
+pub use head::{archive_hole, restorable_head};
 pub use job_starts::ESTIMATED_STARTS;
 pub use load::{RestoreOutcome, RewindProgress};
 pub use promote::HAS_ESTIMATED_STARTS;
@@ -58,4 +67,4 @@ pub use restore_database::DatabaseRestore;
 pub use restore_table::{RestoreTableName, TableRestore};
 pub use runner::{ArchivePeriod, BackupRunner, StartAfter, format_time};
 pub use take::{BackupOptions, BackupOutcome};
-pub use verify::{ArchiveReport, verify_archive};
+pub use verify::{RecoveryReport, RestorableRange, verify_recovery};

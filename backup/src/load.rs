@@ -1,6 +1,6 @@
 //! Fills new tables from a backup, unseen, and then publishes them in one entry of the catalog (R37).
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use async_trait::async_trait;
@@ -23,6 +23,7 @@ use crate::choose::RestoreSource;
 use crate::damage::DamagedChunks;
 use crate::lease::TransferLease;
 use crate::roll_forward::RollForward;
+use crate::row_names::RowNames;
 use crate::runner::{BackupRunner, with_hint};
 use crate::spread::{ChunkDispatcher, ChunkWork, ChunkWorkRequest};
 
@@ -42,7 +43,7 @@ pub struct RestoreOutcome {
     pub bytes: u64,
     /// Differences from the backup that the user must know.
     pub notices: Vec<String>,
-    /// The rows of each skipped chunk, and its flaw.
+    /// The rows and the commits that the restored state lacks, and the flaws of the store.
     pub warnings: Vec<String>,
 }
 
@@ -57,6 +58,8 @@ pub(crate) struct RestorePlan {
     pub floors: CounterFloors,
     /// The new tables, by their ids in the backup.
     pub tables: BTreeMap<TableId, Table>,
+    /// In a restore of chunks, the lost ones whose places the loaded chunks take. No other chunk is loaded then.
+    pub lost: BTreeSet<ChunkId>,
     pub objects: Vec<CatalogObject>,
     pub notices: Vec<String>,
     /// `None` if the refresh state of all aggregates fits the time index entry.
@@ -71,6 +74,7 @@ type StoredChunk<'a> = (&'a Chunk, &'a ChunkImage);
 
 struct ChunkLoads<'a> {
     source: &'a RestoreSource,
+    names: RowNames<'a>,
     snapshot: Ts,
     /// By the ids of the new chunks.
     chunks: BTreeMap<ChunkId, StoredChunk<'a>>,
@@ -95,10 +99,16 @@ impl BackupRunner {
         if source.backup.descriptor.contents.as_ref().is_some_and(|contents| contents.key_id != 0) {
             version.require(ClusterVersion::SECOND, "an encrypted backup")?;
         }
+        if let Some(failed) = source.attempts.replace_pending_ddl(None) {
+            self.discard(failed).await?;
+        }
         let floors = CounterFloors { timestamp: plan.time_entry.snapshot, ..plan.floors };
         let resumption = plan.resumption.clone().filter(|_| self.resumes());
         let is_resumable = resumption.is_some();
         let lease = self.lease(plan.kind, source.backup.number(), &name, floors, resumption).await?;
+        if is_resumable {
+            source.attempts.replace_pending_ddl(Some(lease.pending_ddl()));
+        }
         let restored = self.load_under(&lease, source, plan).await;
         // A full disk must not stay full for a restore that does not fit on it.
         if is_resumable
@@ -118,13 +128,13 @@ impl BackupRunner {
         source: &RestoreSource,
         mut plan: RestorePlan,
     ) -> Result<RestoreOutcome, Rejection> {
-        let chunks: Vec<_> = source.chunks().filter(|(chunk, _)| plan.tables.contains_key(&chunk.table)).collect();
+        let chunks: Vec<_> = source.chunks().filter(|(chunk, _)| plan.has(chunk)).collect();
+        let names = source.row_names();
         let flaws = source.listed_flaws(&chunks).await?;
-        if let Some((chunk, flaw)) = flaws.values().next().filter(|_| !plan.skips_damaged) {
-            let (name, rows) = (source.backup.name(), source.describe(chunk));
-            let message = format!("backup \"{name}\" is damaged: {flaw}; this concerns {rows}");
-            return Err(with_hint(DATA_CORRUPTED, message, SKIP_HINT.to_owned()));
+        if !plan.skips_damaged {
+            check_sound(source, &names, &chunks, &flaws).await?;
         }
+        let mut warnings = stale_warnings(source, &names, &chunks, &plan);
         self.fit_tables(&mut plan, &chunks);
         let steps = RollForward::read(source, &plan.tables).await?;
         let tables = plan.tables.iter().map(|(id, table)| steps.first_form(*id, table)).collect();
@@ -132,23 +142,32 @@ impl BackupRunner {
         self.take_over_chunks(lease, &mut plan).await?;
         let chunks = add_chunks(lease, &plan, &chunks).await?;
         let snapshot = plan.time_entry.snapshot.min(source.backup.cut().snapshot);
-        let mut loads = ChunkLoads { source, snapshot, chunks, skips_damaged: plan.skips_damaged, flaws };
+        let mut loads = ChunkLoads { source, names, snapshot, chunks, skips_damaged: plan.skips_damaged, flaws };
         let bytes = loads.run(&self.cluster, lease).await?;
         if !steps.is_empty() {
             lease.step(TransferStep::EndResumption).await?;
             steps.run(self, lease, &plan.tables, &loads.by_source_id()).await?;
         }
         self.rewind_aggregates(&mut plan).await?;
-        let mut warnings = plan.leave_out(source, &loads.flaws);
-        warnings.extend(source.gap_warning.clone());
-        plan.notices.extend(source.fork_notice.iter().chain(&source.promotion_notice).cloned());
+        warnings.extend(plan.leave_out(&loads.names, &loads.flaws));
+        warnings.extend(source.warnings.iter().cloned());
+        plan.notices.extend(source.notices.iter().chain(&source.later_notice).cloned());
+
         let tables = plan.tables.len();
-        plan.objects.extend(plan.tables.into_values().map(CatalogObject::Table));
-        lease.step(TransferStep::Publish(plan.objects)).await?;
+        if plan.kind == TransferKind::ChunkRestore {
+            let loaded = loads.by_source_id();
+            let pairs = plan.lost.iter().map(|lost| (*lost, loaded.get(&lost.0).map(|(_, id)| *id))).collect();
+            // The emptied tables must not stay behind as an interrupted restore.
+            lease.step(TransferStep::EndResumption).await?;
+            lease.step(TransferStep::ReplaceChunks(pairs)).await?;
+        } else {
+            plan.objects.extend(plan.tables.into_values().map(CatalogObject::Table));
+            lease.step(TransferStep::Publish(plan.objects)).await?;
+        }
         Ok(RestoreOutcome {
             backup: source.backup.name(),
             steps: source.steps.len(),
-            as_of: plan.time_entry.time,
+            as_of: source.within_step.as_ref().map_or(plan.time_entry.time, |(time, _)| *time),
             tables,
             bytes,
             notices: plan.notices,
@@ -183,6 +202,9 @@ impl BackupRunner {
             let last = ColumnId(u16::try_from(chunk_backup.last_column).unwrap_or(u16::MAX));
             plan.tables.entry(chunk.table).and_modify(|table| table.last_column = table.last_column.max(last));
         }
+        if plan.kind == TransferKind::ChunkRestore {
+            return;
+        }
         let nodes = u16::try_from(self.cluster.catalog.current().data_nodes().count()).unwrap_or(u16::MAX).max(1);
         for table in plan.tables.values_mut().filter(|table| table.replication_factor > nodes) {
             let wanted = std::mem::replace(&mut table.replication_factor, nodes);
@@ -201,8 +223,13 @@ impl BackupRunner {
 }
 
 impl RestorePlan {
+    fn has(&self, chunk: &Chunk) -> bool {
+        self.tables.contains_key(&chunk.table)
+            && (self.kind != TransferKind::ChunkRestore || self.lost.contains(&chunk.id))
+    }
+
     /// Has the next refresh compute the skipped chunks of aggregates again. Returns a warning for each skipped chunk.
-    fn leave_out(&mut self, source: &RestoreSource, flaws: &DamagedChunks<'_>) -> Vec<String> {
+    fn leave_out(&mut self, names: &RowNames<'_>, flaws: &DamagedChunks<'_>) -> Vec<String> {
         for object in &mut self.objects {
             if let CatalogObject::Object(object) = object
                 && let Some(aggregate) = object.continuous_mut()
@@ -212,8 +239,40 @@ impl RestorePlan {
                     aggregate.refresh_state.stale.with(own.map(|(chunk, _)| chunk.range)).bounded();
             }
         }
-        flaws.values().map(|(chunk, flaw)| format!("{} are missing: {flaw}", source.describe(chunk))).collect()
+        flaws.values().map(|(chunk, flaw)| format!("{} are missing: {flaw}", names.describe(chunk))).collect()
     }
+}
+
+/// Fails if the store lacks an object of the chunks, and keeps further attempts from using the backup.
+async fn check_sound(
+    source: &RestoreSource,
+    names: &RowNames<'_>,
+    chunks: &[StoredChunk<'_>],
+    flaws: &DamagedChunks<'_>,
+) -> Result<(), Rejection> {
+    let Some((chunk, chunk_backup)) = chunks.iter().find(|(chunk, _)| flaws.contains_key(&chunk.id)) else {
+        return Ok(());
+    };
+    let flaw = format!("{}; this concerns {}", flaws[&chunk.id].1, names.describe(chunk));
+    if source.confirm_flaw(chunk_backup).await?.is_some() {
+        source.attempts.flaws().note_backup(&source.backup, &flaw);
+    }
+    let message = format!("backup \"{}\" is damaged: {flaw}", source.backup.name());
+    Err(with_hint(DATA_CORRUPTED, message, SKIP_HINT.to_owned()))
+}
+
+/// A warning for each chunk that is older than the others. A restore of lost chunks has warnings of its own.
+fn stale_warnings(
+    source: &RestoreSource,
+    names: &RowNames<'_>,
+    chunks: &[StoredChunk<'_>],
+    plan: &RestorePlan,
+) -> Vec<String> {
+    if plan.kind == TransferKind::ChunkRestore {
+        return Vec::new();
+    }
+    let stale: HashMap<u64, _> = source.stale.iter().map(|stale| (stale.chunk, stale)).collect();
+    chunks.iter().filter_map(|(chunk, _)| Some(names.describe_stale(chunk, stale.get(&chunk.id.0)?))).collect()
 }
 
 /// Creates a chunk for each one of the backup, unless an interrupted restore has done so.
@@ -303,13 +362,21 @@ impl ChunkWork for ChunkLoads<'_> {
     fn note_chunk_backup(&mut self, _: ChunkImage) {}
 
     fn describe(&self, chunk: ChunkId) -> Option<String> {
-        self.chunks.get(&chunk).map(|(chunk, _)| self.source.describe(chunk))
+        self.chunks.get(&chunk).map(|(chunk, _)| self.names.describe(chunk))
     }
 
     async fn try_skip(&mut self, id: ChunkId) -> Result<bool, Rejection> {
-        let Some((chunk, chunk_backup)) = self.chunks.get(&id).copied().filter(|_| self.skips_damaged) else {
+        let Some((chunk, chunk_backup)) = self.chunks.get(&id).copied() else { return Ok(false) };
+        if !self.skips_damaged {
+            // The data node's error ends this attempt. The next one takes another backup if this one is the cause.
+            let is_known = self.source.attempts.flaws().of_backup(&self.source.backup).is_some();
+            if !is_known && let Ok(Some(flaw)) = self.source.confirm_flaw(chunk_backup).await {
+                let flaw = format!("{flaw}; this concerns {}", self.names.describe(chunk));
+                self.source.attempts.flaws().note_backup(&self.source.backup, &flaw);
+            }
             return Ok(false);
-        };
+        }
+
         let Some(flaw) = self.source.confirm_flaw(chunk_backup).await? else { return Ok(false) };
         self.flaws.insert(chunk.id, (chunk, flaw));
         Ok(true)

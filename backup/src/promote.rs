@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use meridian_cluster::CatalogView;
 use meridian_proto::archive::{
-    STANDBY_END, STANDBY_PAUSE, STANDBY_POSITION, STANDBY_PROMOTION, STANDBY_SOURCE, StandbySource, StepName,
+    STANDBY_END, STANDBY_PAUSE, STANDBY_POSITION, STANDBY_PROMOTION, STANDBY_SOURCE, STANDBY_STALE_TABLES,
+    StandbySource, StepName,
 };
 use meridian_proto::command::MetaCommand;
 use meridian_proto::{ClusterId, Rejection};
@@ -12,7 +13,7 @@ use meridian_store::{BlobStore, UrlSetting};
 use tokio::time::timeout;
 use tracing::{info, warn};
 
-use crate::job_starts::{ESTIMATED_STARTS, JobStarts, read_starts, set_start};
+use crate::job_starts::{ESTIMATED_STARTS, JobStarts, set_start, starts_in};
 use crate::promotions::{PROMOTIONS, Promotion, Promotions};
 use crate::runner::{BackupRunner, format_time, if_same, now, set, unset};
 use crate::step::StepCatalog;
@@ -34,7 +35,10 @@ impl BackupRunner {
         catalog: Option<&StepCatalog>,
     ) -> Result<(), Rejection> {
         let mut commands = vec![if_same(view, STANDBY_POSITION), set(STANDBY_END, last.time.0)];
-        commands.extend([STANDBY_POSITION, STANDBY_SOURCE, STANDBY_PAUSE, STANDBY_PROMOTION, STANDBY_FORK].map(unset));
+        commands.extend(
+            [STANDBY_POSITION, STANDBY_SOURCE, STANDBY_PAUSE, STANDBY_PROMOTION, STANDBY_FORK, STANDBY_STALE_TABLES]
+                .map(unset),
+        );
         commands.extend(self.pick_starts(view, last, catalog).await);
 
         let mut promotions = Promotions::of_view(view);
@@ -87,13 +91,13 @@ impl BackupRunner {
         let (store, cluster) = self.open_followed(view).await?;
         let backups = store.backups(cluster).await?.backups;
         match backups.iter().rfind(|backup| backup.cut().time <= last.time) {
-            Some(backup) => read_starts(&store, backup).await,
+            Some(backup) => starts_in(store.contents(backup).await?),
             None => Ok(JobStarts::new()),
         }
     }
 }
 
-fn source_of(view: &CatalogView) -> Result<StandbySource, Rejection> {
+pub(crate) fn source_of(view: &CatalogView) -> Result<StandbySource, Rejection> {
     let source = view.setting(STANDBY_SOURCE).and_then(StandbySource::parse);
     source.ok_or_else(|| Rejection::Protocol("the standby has no source".to_owned()))
 }

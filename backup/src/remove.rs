@@ -1,24 +1,35 @@
 //! Removes backups, and frees the space that no other backup and no other timeline needs (R36, R45).
 
+use std::collections::HashMap;
 use std::time::Duration;
 
 use meridian_cluster::CatalogView;
 use meridian_proto::Rejection;
+use meridian_proto::archive::ARCHIVE_START;
 use meridian_proto::sqlstate::{OBJECT_IN_USE, UNDEFINED_OBJECT};
 use meridian_proto::transfer::TransferKind;
-use meridian_store::{Backup, BackupRetention};
+use meridian_store::{Backup, BackupRetention, StandbyNote};
 use tracing::info;
 
-use crate::archive::{first_number, head_of};
-use crate::runner::{BackupRunner, deadline, now, with_hint};
+use crate::head::{chain_start, first_number, head_of};
+use crate::runner::{BackupRunner, deadline, format_time, if_same, now, set, with_hint};
 use crate::writer::StoreWriter;
 
 /// Age that a backup must have before the steps up to it are deleted. A standby looks for them twice a second.
 const STANDBY_GRACE: Duration = Duration::from_secs(3);
 
+/// The event after which a collector runs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum CollectionCause {
+    /// The backup with this number is complete.
+    Backup(u64),
+    FailedBackup,
+    Drop,
+}
+
 impl BackupRunner {
-    /// Drops a backup of this cluster, also a damaged one. Returns a warning if its space could not be freed yet.
-    pub async fn drop_backup(&self, name: &str) -> Result<Option<String>, Rejection> {
+    /// Drops a backup of this cluster, also a damaged one. Returns the warnings.
+    pub async fn drop_backup(&self, name: &str) -> Result<Vec<String>, Rejection> {
         let mut writer = self.store_writer(TransferKind::Removal, name).await?;
         let dropped = writer.drop_backup(name).await;
         writer.lease.end().await;
@@ -31,7 +42,7 @@ impl BackupRunner {
 }
 
 impl StoreWriter<'_> {
-    async fn drop_backup(&mut self, name: &str) -> Result<Option<String>, Rejection> {
+    async fn drop_backup(&mut self, name: &str) -> Result<Vec<String>, Rejection> {
         let number = self.find(name)?;
         if !self.ownership.is_exclusive(number) {
             let message = format!("another timeline of this cluster may need backup \"{name}\"");
@@ -41,8 +52,13 @@ impl StoreWriter<'_> {
             return Err(Rejection::catalog(OBJECT_IN_USE, format!("backup \"{name}\" is being restored")));
         }
         self.store.withdraw(self.cluster, number).await?;
-        let freed = async { self.collect(None).await.and(self.expire_steps(None).await) };
-        Ok(freed.await.err().map(|rejection| uncollected(&rejection)))
+
+        let collected = self.collect(CollectionCause::Drop).await;
+        let expired = self.expire_steps(None, CollectionCause::Drop).await;
+        let mut warnings = expired.unwrap_or_else(|rejection| vec![uncollected(&rejection)]);
+        warnings.extend(collected.err().map(|rejection| uncollected(&rejection)));
+        warnings.dedup();
+        Ok(warnings)
     }
 
     /// Two timelines may have given one name at the same moment. The own backup is meant then.
@@ -55,9 +71,9 @@ impl StoreWriter<'_> {
             .ok_or_else(|| Rejection::catalog(UNDEFINED_OBJECT, format!("this cluster has no backup \"{name}\"")))
     }
 
-    /// Drops the expired backups before `newest`. Those of released timelines are judged apart, so that none of them
-    /// takes the place of an own daily backup.
-    pub(crate) async fn expire(&self, retention: BackupRetention, newest: &Backup) -> Result<(), Rejection> {
+    /// Drops the expired backups. Those of released timelines are judged apart, so that none of them takes the place of
+    /// an own daily backup. `taken` is newer than the listing.
+    pub(crate) async fn expire(&self, retention: BackupRetention, taken: Option<&Backup>) -> Result<(), Rejection> {
         let (foreign, own): (Vec<_>, Vec<_>) = self
             .listing
             .backups
@@ -65,9 +81,10 @@ impl StoreWriter<'_> {
             .cloned()
             .partition(|backup| backup.is_foreign_to(&self.ownership.timelines.own));
         for mut backups in [own, foreign] {
-            backups.push(newest.clone());
-            // The times at the start of `keep_all` are restored from the backup before it.
-            let base = base_of_window(&backups, retention.keep_all).filter(|base| base.step().is_some());
+            backups.extend(taken.cloned());
+            // The times at the start of `keep_all` are restored from the backup before it, and so are lost chunks.
+            let is_partial = backups.last().is_some_and(Backup::is_partial);
+            let base = base_of_window(&backups, retention.keep_all).filter(|base| base.step().is_some() || is_partial);
             let expired = retention.expired(&backups, now()).filter(|backup| Some(*backup) != base);
             let expired: Vec<u64> = expired.map(Backup::number).collect();
             for number in expired {
@@ -79,43 +96,105 @@ impl StoreWriter<'_> {
         Ok(())
     }
 
-    /// Deletes the archived steps before the oldest backup, or before the one that `keep_all` begins with.
-    pub(crate) async fn expire_steps(&self, keep_all: Option<Duration>) -> Result<(), Rejection> {
+    /// Deletes the archived steps before the oldest backup, or before the one that `keep_all` begins with. Returns the
+    /// warnings about standbys.
+    pub(crate) async fn expire_steps(
+        &self,
+        keep_all: Option<Duration>,
+        cause: CollectionCause,
+    ) -> Result<Vec<String>, Rejection> {
         let view = self.runner.cluster.confirmed_view(deadline()).await?;
         // Two timelines give the same numbers to different steps.
-        let Some(head) = head_of(&view).filter(|_| !self.ownership.timelines.is_forked()) else { return Ok(()) };
-        let listing = self.store.indexed_backups(self.cluster).await?;
+        let Some(head) = head_of(&view).filter(|_| !self.ownership.timelines.is_forked()) else {
+            return Ok(Vec::new());
+        };
+        let listing = self.store.confirmed_backups(self.cluster).await?;
         if !listing.unreadable.is_empty() {
-            return Ok(());
+            return Ok(Vec::new());
         }
+
         let mut own = listing.backups;
         own.retain(|backup| !backup.is_foreign_to(&self.ownership.timelines.own));
         let base = keep_all.and_then(|keep_all| base_of_window(&own, keep_all)).map_or(0, Backup::number);
         let kept = own.iter().filter(|backup| backup.number() >= base || is_being_restored(&view, backup.number()));
-        let oldest = kept.filter_map(|backup| Some((backup.step()?.number, age_of(backup)))).min();
-        if let Some((_, age)) = oldest.filter(|(number, _)| Some(*number) > first_number(&view)) {
+        let oldest = kept.filter_map(|backup| Some((backup.step()?, age_of(backup)))).min();
+        if let Some((_, age)) = oldest.filter(|(step, _)| Some(step.number) > first_number(&view)) {
             tokio::time::sleep(STANDBY_GRACE.saturating_sub(age)).await;
         }
-        if own.iter().filter_map(Backup::step).all(|step| Some(step.number) < first_number(&view)) {
+
+        let kept_from = oldest.map_or(head.number + 1, |(step, _)| step.number);
+        let has_base = own.iter().filter_map(Backup::step).any(|step| Some(step.number) >= first_number(&view));
+        let notes = self.store.standby_notes(self.cluster).await?;
+        let behind = standbys_before(&notes, kept_from);
+        if cause == CollectionCause::Drop && !behind.is_empty() {
+            if let Some(first) = first_number(&view).filter(|_| !has_base) {
+                // The chain goes on for its standbys, and gets another backup.
+                let start = set(ARCHIVE_START, chain_start(first, &view));
+                self.runner.change_catalog(vec![if_same(&view, ARCHIVE_START), start]).await?;
+            }
+            return Ok(behind.iter().map(|note| warn_of(note, "they are kept only until the next backup")).collect());
+        }
+
+        if !has_base {
             self.runner.end_chain(&view).await?;
         }
-        self.store.archive(self.cluster).delete_below(oldest.map_or(head.number + 1, |(number, _)| number)).await
+        self.store.archive(self.cluster).delete_below(kept_from).await?;
+        for note in notes.iter().filter(|note| note.step.number < kept_from) {
+            self.store.delete_standby_note(self.cluster, *note).await?;
+        }
+
+        let mut warnings: Vec<_> = behind.iter().map(|note| warn_of(note, "they have expired")).collect();
+        let had_earlier = self.listing.backups.iter().filter_map(Backup::step).any(|step| step.number < kept_from);
+        if cause == CollectionCause::Drop && had_earlier {
+            let time = format_time(oldest.map_or(head.time, |(step, _)| step.time));
+            warnings.push(format!(
+                "the steps up to {time} were deleted; a standby that reads them at its restore.url, and is behind that \
+                 time, must be restored anew"
+            ));
+        }
+        Ok(warnings)
     }
 
-    pub(crate) async fn collect(&mut self, needed: Option<u64>) -> Result<(), Rejection> {
-        let garbage = self.store.find_garbage(self.cluster, self.lease.number, needed, &self.ownership).await?;
+    /// Deletes the objects that no backup names. A store that takes no roll is freed first, and gets the roll then.
+    pub(crate) async fn collect(&mut self, cause: CollectionCause) -> Result<(), Rejection> {
+        let needed = if let CollectionCause::Backup(number) = cause { Some(number) } else { None };
+        let mut garbage = self.store.find_garbage(self.cluster, self.last_claimed(), needed, &self.ownership).await?;
+        if self.write_failure.is_none() {
+            self.write_failure = self.store.record_search(&mut garbage).await.err();
+        }
+
+        let has_roll = self.write_failure.is_none();
+        if !has_roll {
+            self.forget_checkpoint().await?;
+        } else if cause == CollectionCause::FailedBackup {
+            self.spare_checkpoint(&mut garbage).await?;
+        }
+
         // A backup that began before the search might share objects with one that was withdrawn since.
-        self.confirm().await?;
-        let bytes = garbage.bytes;
-        self.store.delete_garbage(garbage).await?;
-        info!(task = "backup collector", bytes, "deleted unreferenced backup objects");
+        self.confirm_deletion().await?;
+        self.store.delete_garbage(&garbage).await?;
+        info!(task = "backup collector", bytes = garbage.bytes(), "deleted unreferenced backup objects");
+        if !has_roll {
+            // If the store is still full, the next collector writes the roll.
+            let _ = self.store.record_search(&mut garbage).await;
+        }
         Ok(())
     }
 }
 
-/// The newest of the backups that is at least so old.
+/// The newest note of each standby, if it lies before the step with this number. `notes` are in order.
+fn standbys_before(notes: &[StandbyNote], number: u64) -> Vec<StandbyNote> {
+    let newest: HashMap<_, _> = notes.iter().map(|note| (note.standby, *note)).collect();
+    notes.iter().filter(|note| newest[&note.standby] == **note && note.step.number < number).copied().collect()
+}
+
+fn warn_of(note: &StandbyNote, fate: &str) -> String {
+    format!("the standby {} still needs the steps after {}; {fate}", note.standby, format_time(note.step.time))
+}
+
+/// The newest of the backups that is at least so old, and from which the steps after it can be restored (R80).
 fn base_of_window(backups: &[Backup], keep_all: Duration) -> Option<&Backup> {
-    backups.iter().rfind(|backup| age_of(backup) >= keep_all)
+    backups.iter().rfind(|backup| age_of(backup) >= keep_all && (backup.step().is_some() || !backup.is_partial()))
 }
 
 fn age_of(backup: &Backup) -> Duration {

@@ -1,13 +1,16 @@
-//! Writes the records of one step as one transaction, without triggers, locks or checks (R55).
+//! Writes the records of one step as one transaction, without triggers, locks or checks (R55). Tombstones that do not
+//! fit into memory at once go first, in transactions of their own.
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use arrow::array::{ArrayRef, RecordBatch, new_null_array};
 use arrow::error::ArrowError;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use meridian_cluster::transaction::{StatementStamp, Transaction};
 use meridian_proto::catalog::Table;
+use meridian_proto::command::MetaCommand;
 use meridian_proto::rows::decode_rows;
 use meridian_proto::schema::{Column, TableSchema, nullable_schema};
 use meridian_proto::wire::{DeletedRows, StepDescriptor, StepRecord, StepRecords, StoredObject};
@@ -18,6 +21,22 @@ use crate::runner::{BackupRunner, deadline};
 
 /// Objects that are read and decompressed ahead of their writes, each with some 4 MiB in the store.
 const OBJECTS_AHEAD: usize = 2;
+/// Size of a row's hash in a tombstone.
+const HASH_BYTES: usize = size_of::<u128>();
+/// Rejections after which a part of a tombstone is halved. Each one makes its shard purge the earlier parts.
+const REJECTIONS_PER_HALVING: usize = 3;
+/// Rejections in a row after which the memory is taken to be held by something else. A record has 2^18 hashes at most.
+const REJECTIONS_MAX: usize = 20 * REJECTIONS_PER_HALVING;
+/// Pause after a rejection, in which the outcome of the part before reaches its chunk.
+const REJECTION_PAUSE: Duration = Duration::from_millis(20);
+
+/// The records of a step that are read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum RecordKinds {
+    All,
+    Tombstones,
+    Rows,
+}
 
 /// Where the records of one of the source's chunks go.
 #[derive(Clone)]
@@ -31,6 +50,7 @@ pub(crate) struct ReplayTarget {
 pub(crate) type ReplayTargets = HashMap<u64, ReplayTarget>;
 
 struct RecordDecoder {
+    kinds: RecordKinds,
     targets: ReplayTargets,
     /// The columns at the step's cut, by the ids of the source's tables.
     schemas: HashMap<TableId, TableSchema>,
@@ -45,14 +65,11 @@ impl BackupRunner {
         files: &ArchiveFiles,
         step: &StepDescriptor,
         targets: ReplayTargets,
+        kinds: RecordKinds,
     ) -> Result<Transaction, Rejection> {
-        let is_wanted = |chunk: &u64| targets.contains_key(chunk);
-        let objects = step.objects.iter().filter(|object| object.chunks.iter().any(is_wanted));
-        let objects: Vec<StoredObject> = objects.filter_map(|object| object.object.clone()).collect();
-        let decoder = Arc::new(RecordDecoder { targets, schemas: schemas_of(step)? });
-        let (snapshot, version) = self.cluster.meta.timestamp(deadline()).await?;
-        // With one command for all records, no tombstone hides a row of its own step (R19).
-        let stamp = StatementStamp { snapshot, version, command: CommandId(1) };
+        let objects = objects_for(step, &targets);
+        let decoder = Arc::new(RecordDecoder { kinds, targets, schemas: schemas_of(step)? });
+        let stamp = self.replay_stamp().await?;
         let mut transaction = self.transactions.begin_replay();
         let reads: Vec<_> =
             objects.into_iter().map(|object| Arc::clone(&decoder).read(files.clone(), object).boxed()).collect();
@@ -73,6 +90,105 @@ impl BackupRunner {
             }
         }
     }
+
+    /// Applies the tombstones of a step in parts that fit into the shards' memory. That can be repeated for as long as
+    /// the step's rows were not added. Each part commits only if the `condition` holds.
+    pub(crate) async fn delete_in_parts(
+        &self,
+        files: &ArchiveFiles,
+        step: &StepDescriptor,
+        targets: ReplayTargets,
+        condition: Option<&MetaCommand>,
+    ) -> Result<(), Rejection> {
+        let objects = objects_for(step, &targets);
+        let decoder = Arc::new(RecordDecoder { kinds: RecordKinds::Tombstones, targets, schemas: HashMap::new() });
+        let mut hashes_max = usize::MAX / HASH_BYTES;
+        for object in objects {
+            for (target, tombstone, _) in Arc::clone(&decoder).read(files.clone(), object).await? {
+                if let Some(tombstone) = tombstone {
+                    hashes_max = self.delete_named(&target, tombstone, hashes_max, condition).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the number of hashes that have fitted.
+    async fn delete_named(
+        &self,
+        target: &ReplayTarget,
+        mut tombstone: DeletedRows,
+        mut hashes_max: usize,
+        condition: Option<&MetaCommand>,
+    ) -> Result<usize, Rejection> {
+        let hashes = std::mem::take(&mut tombstone.hashes);
+        let mut start = 0;
+        let mut rejections = 0;
+        loop {
+            let end = start + (hashes.len() - start).min(hashes_max * HASH_BYTES);
+            let part = DeletedRows { hashes: hashes[start..end].to_vec(), ..tombstone.clone() };
+            match self.delete_part(target, part, condition).await {
+                Ok(()) if end == hashes.len() => return Ok(hashes_max),
+                Ok(()) => (start, rejections) = (end, 0),
+                Err(Rejection::Memory(_)) if rejections < REJECTIONS_MAX => {
+                    rejections += 1;
+                    if rejections.is_multiple_of(REJECTIONS_PER_HALVING) && end > start {
+                        hashes_max = ((end - start) / HASH_BYTES).div_ceil(2);
+                    }
+                    tokio::time::sleep(REJECTION_PAUSE).await;
+                }
+                Err(rejection) => return Err(rejection),
+            }
+        }
+    }
+
+    async fn delete_part(
+        &self,
+        target: &ReplayTarget,
+        part: DeletedRows,
+        condition: Option<&MetaCommand>,
+    ) -> Result<(), Rejection> {
+        let stamp = self.replay_stamp().await?;
+        let mut transaction = self.transactions.begin_replay();
+        let written = async {
+            transaction.send_replayed((&target.table, target.chunk), Some(part), no_rows(&target.table), stamp).await?;
+            transaction.wait_durable().await
+        };
+        if let Err(rejection) = written.await {
+            transaction.abort().await;
+            return Err(rejection);
+        }
+
+        let Some(condition) = condition else { return transaction.commit_everywhere().await };
+        let pending_ddl = self.transactions.open_pending_ddl(self.node).await?;
+        transaction.commit_with(pending_ddl, vec![condition.clone()]).await
+    }
+
+    async fn replay_stamp(&self) -> Result<StatementStamp, Rejection> {
+        let (snapshot, version) = self.cluster.meta.timestamp(deadline()).await?;
+        // With one command for all records, no tombstone hides a row of its own step (R19).
+        Ok(StatementStamp { snapshot, version, command: CommandId(1) })
+    }
+}
+
+/// Reads all objects of a step, and so finds their damage. Returns whether they have a tombstone.
+pub(crate) async fn has_tombstones(files: &ArchiveFiles, step: &StepDescriptor) -> Result<bool, Rejection> {
+    let mut has_any = false;
+    for object in &step.objects {
+        let StepRecords { records } = files.read(&object.object.clone().unwrap_or_default()).await?;
+        has_any |= records.iter().any(|record| record.tombstone.is_some());
+    }
+    Ok(has_any)
+}
+
+/// The objects of a step that have records for these targets.
+pub(crate) fn objects_for(step: &StepDescriptor, targets: &ReplayTargets) -> Vec<StoredObject> {
+    let objects = step.objects.iter().filter(|object| object.chunks.iter().any(|chunk| targets.contains_key(chunk)));
+    objects.filter_map(|object| object.object.clone()).collect()
+}
+
+fn no_rows(table: &Table) -> RecordBatch {
+    RecordBatch::new_empty(nullable_schema(&table.schema.columns))
 }
 
 impl RecordDecoder {
@@ -89,10 +205,15 @@ impl RecordDecoder {
 
     fn decode(&self, record: StepRecord) -> Result<Option<DecodedRecord>, Rejection> {
         let Some(target) = self.targets.get(&record.chunk) else { return Ok(None) };
-        let columns = &target.table.schema.columns;
-        if record.tombstone.is_some() {
-            return Ok(Some((target.clone(), record.tombstone, RecordBatch::new_empty(nullable_schema(columns)))));
+        let kind = if record.tombstone.is_some() { RecordKinds::Tombstones } else { RecordKinds::Rows };
+        if self.kinds != RecordKinds::All && self.kinds != kind {
+            return Ok(None);
         }
+        if kind == RecordKinds::Tombstones {
+            return Ok(Some((target.clone(), record.tombstone, no_rows(&target.table))));
+        }
+
+        let columns = &target.table.schema.columns;
         let schema = self.schemas.get(&target.source_table).ok_or_else(|| unreadable("its table has no columns"))?;
         let plain_bytes = usize::try_from(record.plain_bytes).map_err(unreadable)?;
         let plain = zstd::bulk::decompress(&record.rows, plain_bytes).map_err(unreadable)?;

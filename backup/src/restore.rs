@@ -1,10 +1,12 @@
 //! Restores a whole backup into an empty cluster. All objects keep their OIDs; chunks are placed anew (R37).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use meridian_proto::Rejection;
-use meridian_proto::archive::{ReplayPhase, STANDBY_POSITION, STANDBY_SOURCE, StandbyPosition, StandbySource};
-use meridian_proto::catalog::{CatalogObject, ClusterSetting, Table};
+use meridian_proto::archive::{
+    ReplayPhase, STANDBY_POSITION, STANDBY_SOURCE, STANDBY_STALE_TABLES, StandbyPosition, StandbySource,
+};
+use meridian_proto::catalog::{CatalogObject, Chunk, ClusterSetting, Table};
 use meridian_proto::job::Job;
 use meridian_proto::object::{ObjectKind, SchemaObject};
 use meridian_proto::release::ClusterVersion;
@@ -14,11 +16,16 @@ use meridian_proto::sqlstate::{
 };
 use meridian_proto::time_index::TimeIndexEntry;
 use meridian_proto::transfer::{CounterFloors, TransferKind};
+use meridian_proto::wire::StaleChunk;
 use meridian_store::UrlSetting;
 
 use crate::choose::{RecoveryTarget, RestoreSource};
+use crate::flaws::RestoreAttempts;
 use crate::load::{RestoreOutcome, RestorePlan, RewindProgress};
 use crate::runner::{BackupRunner, deadline, with_hint};
+
+/// The subject of the error of a standby that cannot mark tables as stale yet.
+pub(crate) const STALE_SOURCE: &str = "a standby of a source that has lost a data node";
 
 #[derive(Clone, Debug)]
 pub struct ClusterRestore {
@@ -32,6 +39,14 @@ pub struct ClusterRestore {
 
 impl BackupRunner {
     pub async fn restore(&self, request: &ClusterRestore) -> Result<RestoreOutcome, Rejection> {
+        RestoreAttempts::run(|attempts| self.try_restore(request, attempts)).await
+    }
+
+    async fn try_restore(
+        &self,
+        request: &ClusterRestore,
+        attempts: RestoreAttempts,
+    ) -> Result<RestoreOutcome, Rejection> {
         let ClusterRestore { ref point, replicas, is_standby, rewind } = *request;
         let view = self.cluster.confirmed_view(deadline()).await?;
         check_replicas(replicas, view.data_nodes().count())?;
@@ -42,7 +57,7 @@ impl BackupRunner {
                 return Err(Rejection::catalog(INVALID_PARAMETER_VALUE, message));
             }
         }
-        let (mut source, time_entry) = self.cluster_source(point).await?;
+        let (mut source, time_entry) = self.cluster_source(point, attempts).await?;
         let estimate_notice = source.adopt_jobs(self, |_| true).await?;
         let floors = floors(source.catalog.iter());
         let mut plan = RestorePlan {
@@ -50,6 +65,7 @@ impl BackupRunner {
             time_entry,
             floors,
             tables: BTreeMap::new(),
+            lost: BTreeSet::new(),
             objects: vec![],
             notices: Vec::from_iter(estimate_notice),
             rewind: (time_entry != source.cut).then_some(rewind),
@@ -72,15 +88,23 @@ impl BackupRunner {
             }
         }
         if is_standby {
+            if !source.stale.is_empty() {
+                view.cluster_version().require(ClusterVersion::THIRD, STALE_SOURCE)?;
+            }
             plan.objects.extend(standby_settings(&source)?);
+            source.later_notice = None;
         } else {
             plan.notices.extend(paused_jobs(&source.catalog));
         }
         self.load(source, plan).await
     }
 
-    async fn cluster_source(&self, point: &RecoveryTarget) -> Result<(RestoreSource, TimeIndexEntry), Rejection> {
-        let mut sources = self.history(point, None).await?;
+    async fn cluster_source(
+        &self,
+        point: &RecoveryTarget,
+        attempts: RestoreAttempts,
+    ) -> Result<(RestoreSource, TimeIndexEntry), Rejection> {
+        let mut sources = self.history(point, None, attempts).await?;
         while let Some(source) = sources.next().await? {
             match source.time_entry(point.as_of, None) {
                 Ok(entry) => return Ok((source, entry)),
@@ -92,7 +116,7 @@ impl BackupRunner {
 }
 
 /// The settings that make the restored cluster a standby.
-fn standby_settings(source: &RestoreSource) -> Result<[CatalogObject; 2], Rejection> {
+fn standby_settings(source: &RestoreSource) -> Result<Vec<CatalogObject>, Rejection> {
     let Some(step) = source.steps.last().copied().or(source.backup.step()) else {
         let message = format!("backup \"{}\" has no archive that a standby could follow", source.backup.name());
         let hint = "Give the source's backup policy an archive_every.".to_owned();
@@ -101,8 +125,27 @@ fn standby_settings(source: &RestoreSource) -> Result<[CatalogObject; 2], Reject
     let position = StandbyPosition { step, phase: ReplayPhase::Done };
     let followed =
         StandbySource { cluster: source.backup.cluster, is_at_restore_url: source.url == UrlSetting::Restore };
-    let settings = [(STANDBY_POSITION, position.to_string()), (STANDBY_SOURCE, followed.to_string())];
-    Ok(settings.map(|(name, value)| CatalogObject::Setting(ClusterSetting { name: name.to_owned(), value })))
+    let mut settings = vec![(STANDBY_POSITION, position.to_string()), (STANDBY_SOURCE, followed.to_string())];
+    settings.extend(stale_tables(&source.stale, source.catalog.iter()).map(|tables| (STANDBY_STALE_TABLES, tables)));
+    let setting =
+        |(name, value): (&str, String)| CatalogObject::Setting(ClusterSetting { name: name.to_owned(), value });
+    Ok(settings.into_iter().map(setting).collect())
+}
+
+/// The value of [`STANDBY_STALE_TABLES`] for a state.
+pub(crate) fn stale_tables<'a>(
+    stale: &[StaleChunk],
+    catalog: impl Iterator<Item = &'a CatalogObject>,
+) -> Option<String> {
+    if stale.is_empty() {
+        return None;
+    }
+    let ids: BTreeSet<u64> = stale.iter().map(|stale| stale.chunk).collect();
+    let tables = catalog.filter_map(|object| match object {
+        CatalogObject::Chunk(Chunk { id, table, .. }) if ids.contains(&id.0) => Some(table.0.to_string()),
+        _ => None,
+    });
+    Some(Vec::from_iter(tables.collect::<BTreeSet<_>>()).join(" "))
 }
 
 /// Tells how to start the jobs that were scheduled. Others were paused on purpose, and must stay so.

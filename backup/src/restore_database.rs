@@ -16,6 +16,7 @@ use meridian_proto::transfer::{CounterFloors, TransferKind};
 use meridian_proto::{DatabaseId, Rejection, RoleId};
 
 use crate::choose::{RecoveryTarget, RestoreSource};
+use crate::flaws::RestoreAttempts;
 use crate::load::{RestoreOutcome, RestorePlan, RewindProgress};
 use crate::runner::{BackupRunner, deadline, with_hint};
 
@@ -42,6 +43,14 @@ struct DatabaseRemap<'a> {
 
 impl BackupRunner {
     pub async fn restore_database(&self, request: &DatabaseRestore) -> Result<RestoreOutcome, Rejection> {
+        RestoreAttempts::run(|attempts| self.try_restore_database(request, attempts)).await
+    }
+
+    async fn try_restore_database(
+        &self,
+        request: &DatabaseRestore,
+        attempts: RestoreAttempts,
+    ) -> Result<RestoreOutcome, Rejection> {
         let (view, name) = (self.cluster.confirmed_view(deadline()).await?, &request.name);
         view.cluster_version().require(ClusterVersion::SECOND, "restore_database")?;
         if view.database_by_name(&request.new_name).is_ok() {
@@ -52,7 +61,7 @@ impl BackupRunner {
                 hint,
             ));
         }
-        let mut sources = self.history(&request.point, Some(self.cluster_id().await?)).await?;
+        let mut sources = self.history(&request.point, Some(self.cluster_id().await?), attempts).await?;
         while let Some(mut source) = sources.next().await? {
             let found = source.databases().into_values().find(|database| database.name == *name);
             let plan = match (found, request.point.as_of) {
@@ -79,6 +88,7 @@ impl BackupRunner {
         old: &Database,
         request: &DatabaseRestore,
     ) -> Result<RestorePlan, Rejection> {
+        source.catalog.retain(|object| !matches!(object, CatalogObject::Table(table) if table.database != old.id));
         let time_entry = source.time_entry(request.point.as_of, None)?;
         let estimate_notice = source.adopt_jobs(self, |job| job.database == old.id && !job.is_backup_policy()).await?;
         let source = &*source;
@@ -107,6 +117,7 @@ impl BackupRunner {
             floors: CounterFloors { hypertable, ..CounterFloors::default() },
             tables,
             notices: adoption.check_roles()?.into_iter().chain(paused_jobs(&parts)).chain(estimate_notice).collect(),
+            lost: BTreeSet::new(),
             objects: parts,
             rewind: (time_entry != source.cut).then_some(request.rewind),
             resumption: Some(resumption),

@@ -17,6 +17,7 @@ use meridian_proto::transfer::{CounterFloors, TransferKind};
 use meridian_proto::{Rejection, RoleId, SqlType, TableId};
 
 use crate::choose::{RecoveryTarget, RestoreSource};
+use crate::flaws::RestoreAttempts;
 use crate::load::{RestoreOutcome, RestorePlan};
 use crate::runner::{BackupRunner, deadline, with_hint};
 
@@ -65,8 +66,16 @@ struct TableRemap<'a> {
 
 impl BackupRunner {
     pub async fn restore_table(&self, request: &TableRestore) -> Result<RestoreOutcome, Rejection> {
+        RestoreAttempts::run(|attempts| self.try_restore_table(request, attempts)).await
+    }
+
+    async fn try_restore_table(
+        &self,
+        request: &TableRestore,
+        attempts: RestoreAttempts,
+    ) -> Result<RestoreOutcome, Rejection> {
         let own = self.cluster_id().await?;
-        let (mut sources, name) = (self.history(&request.point, Some(own)).await?, &request.table.name);
+        let (mut sources, name) = (self.history(&request.point, Some(own), attempts).await?, &request.table.name);
         while let Some(mut source) = sources.next().await? {
             narrow(&mut source, request, sources.cluster == own);
             let plan = match (find(&source, request), request.point.as_of) {
@@ -120,6 +129,7 @@ impl BackupRunner {
             time_entry,
             floors: CounterFloors::default(),
             tables,
+            lost: BTreeSet::new(),
             objects,
             notices,
             rewind: None,

@@ -85,7 +85,7 @@ impl BackupRunner {
         }
     }
 
-    async fn discard(&self, oid: u32) -> Result<(), Rejection> {
+    pub(crate) async fn discard(&self, oid: u32) -> Result<(), Rejection> {
         let command = MetaCommand::PendingDdl { oid, step: PendingDdlStep::Transfer(TransferStep::Discard) };
         match self.cluster.meta.propose(command, deadline()).await {
             // The restore was resumed or discarded meanwhile.

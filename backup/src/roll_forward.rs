@@ -8,32 +8,31 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::{FutureExt, StreamExt, stream};
+use meridian_proto::archive::StepName;
 use meridian_proto::catalog::Table;
 use meridian_proto::schema::Column;
 use meridian_proto::wire::StepDescriptor;
-use meridian_proto::{ChunkId, ColumnId, Rejection, TableId, TimeUs};
-use meridian_store::ArchiveFiles;
+use meridian_proto::{ChunkId, ColumnId, Rejection, TableId};
+use meridian_store::VerifyDepth;
 use tracing::debug;
 
 use crate::archive::may_pass;
 use crate::choose::RestoreSource;
+use crate::flaws::read_confirmed;
 use crate::lease::{TransferLease, lost};
-use crate::replay::{ReplayTarget, ReplayTargets, chunks_of, schemas_of};
-use crate::runner::BackupRunner;
-use crate::sources::in_chain;
+use crate::replay::{RecordKinds, ReplayTarget, ReplayTargets, chunks_of, objects_for, schemas_of};
+use crate::runner::{BackupRunner, is_damage};
 
-const DESCRIPTORS_AT_ONCE: usize = 16;
 /// Attempts at one step. A data node's restart fails one.
 const ATTEMPTS_MAX: usize = 10;
-/// The same while the shards purge the tombstones of earlier steps, to make room for those of this one.
+/// The same while rows arrive faster than the shards flush them.
 const ATTEMPTS_WITHOUT_MEMORY_MAX: usize = 900;
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-pub(crate) struct RollForward {
-    files: ArchiveFiles,
-    /// The steps with records of the restored tables, each with the time of the step before it.
-    steps: Vec<(StepDescriptor, TimeUs)>,
+pub(crate) struct RollForward<'a> {
+    source: &'a RestoreSource,
+    /// The steps with records of the restored tables.
+    steps: Vec<(StepName, StepDescriptor)>,
     /// By the ids of the source's tables.
     histories: BTreeMap<TableId, ColumnHistory>,
 }
@@ -45,28 +44,25 @@ struct ColumnHistory {
     dropped: BTreeMap<ColumnId, (Column, usize)>,
 }
 
-impl RollForward {
+impl<'a> RollForward<'a> {
     /// Reads all descriptors, so that a damaged one is found before any chunk is loaded.
-    pub async fn read(source: &RestoreSource, tables: &BTreeMap<TableId, Table>) -> Result<Self, Rejection> {
-        let files = source.store.archive(source.backup.cluster);
-        let reads: Vec<_> = source.steps.iter().map(|name| files.descriptor(name).boxed()).collect();
-        let mut descriptors = stream::iter(reads).buffered(DESCRIPTORS_AT_ONCE);
-        let (mut steps, mut histories) = (Vec::new(), BTreeMap::<TableId, ColumnHistory>::new());
-        let (mut last_good, mut names) = (source.backup.cut().time, source.steps.iter());
-        while let Some((descriptor, name)) = descriptors.next().await.zip(names.next()) {
-            let descriptor = descriptor.map_err(|rejection| in_chain(rejection, last_good))?;
+    pub async fn read(source: &'a RestoreSource, tables: &BTreeMap<TableId, Table>) -> Result<Self, Rejection> {
+        let mut steps = Vec::new();
+        let mut histories = BTreeMap::<TableId, ColumnHistory>::new();
+        let note = |name: StepName, descriptor: StepDescriptor| {
             let mut schemas = schemas_of(&descriptor)?;
             schemas.retain(|id, _| tables.contains_key(id));
             for (id, schema) in &schemas {
                 histories.entry(*id).or_default().note(&tables[id], &schema.columns, steps.len());
             }
             if !schemas.is_empty() {
-                steps.push((StepDescriptor { changed: Vec::new(), removed: Vec::new(), ..descriptor }, last_good));
+                let StepDescriptor { tables, objects, .. } = descriptor;
+                steps.push((name, StepDescriptor { tables, objects, ..StepDescriptor::default() }));
             }
-            last_good = name.time;
-        }
-        drop(descriptors);
-        Ok(Self { files, steps, histories })
+            Ok(())
+        };
+        source.read_descriptors(note).await?;
+        Ok(Self { source, steps, histories })
     }
 
     pub fn is_empty(&self) -> bool {
@@ -90,7 +86,7 @@ impl RollForward {
         tables: &BTreeMap<TableId, Table>,
         chunks: &HashMap<u64, (TableId, ChunkId)>,
     ) -> Result<(), Rejection> {
-        for (position, (step, last_good)) in self.steps.iter().enumerate() {
+        for (position, (name, step)) in self.steps.iter().enumerate() {
             let (mut stored, mut targets) = (BTreeMap::new(), ReplayTargets::new());
             for source_chunk in chunks_of(step) {
                 let Some((source_table, chunk)) = chunks.get(&source_chunk).copied() else { continue };
@@ -105,7 +101,7 @@ impl RollForward {
                 targets.insert(source_chunk, ReplayTarget { source_table, table: Arc::clone(table), chunk });
             }
             if !targets.is_empty() {
-                self.replay(runner, step, targets).await.map_err(|rejection| in_chain(rejection, *last_good))?;
+                self.replay(runner, name, step, targets).await?;
             }
         }
         for id in self.histories.keys() {
@@ -117,21 +113,54 @@ impl RollForward {
     async fn replay(
         &self,
         runner: &BackupRunner,
+        name: &StepName,
         step: &StepDescriptor,
         targets: ReplayTargets,
     ) -> Result<(), Rejection> {
+        let files = self.source.files();
         let mut attempts = 1;
+        let mut memory_failures = 0;
         loop {
-            match runner.write_step_intents(&self.files, step, targets.clone()).await {
-                Err(Rejection::Memory(_)) if attempts < ATTEMPTS_WITHOUT_MEMORY_MAX => {}
+            let written = async {
+                // After the first failure the shards have purged the tombstones of earlier steps.
+                if memory_failures < 2 {
+                    return runner.write_step_intents(&files, step, targets.clone(), RecordKinds::All).await;
+                }
+                runner.delete_in_parts(&files, step, targets.clone(), None).await?;
+                runner.write_step_intents(&files, step, targets.clone(), RecordKinds::Rows).await
+            };
+            match written.await {
+                Err(Rejection::Memory(_)) if attempts < ATTEMPTS_WITHOUT_MEMORY_MAX => memory_failures += 1,
                 Err(error) if may_pass(&error) && attempts < ATTEMPTS_MAX => {
-                    debug!(%error, "retrying replay of archive step")
+                    debug!(%error, "retrying replay of archive step");
+                    tokio::time::sleep(RETRY_PAUSE).await;
+                }
+                Err(error) if is_damage(&error) && attempts < ATTEMPTS_MAX => {
+                    self.check_objects(name, step, &targets).await?
                 }
                 written => return written?.commit_everywhere().await,
             }
+            if memory_failures > 2 {
+                tokio::time::sleep(RETRY_PAUSE).await;
+            }
             attempts += 1;
-            tokio::time::sleep(RETRY_PAUSE).await;
         }
+    }
+
+    /// Fails if an object of the step is missing or damaged for good.
+    async fn check_objects(
+        &self,
+        name: &StepName,
+        step: &StepDescriptor,
+        targets: &ReplayTargets,
+    ) -> Result<(), Rejection> {
+        let (source, files) = (self.source, self.source.files());
+        for object in objects_for(step, targets) {
+            let checked =
+                read_confirmed(&source.store, &source.backup, || files.check(&object, VerifyDepth::Full)).await?;
+            checked.map_err(|flaw| source.note_damaged_step(name, &flaw))?;
+        }
+        Ok(())
     }
 }
 

@@ -7,6 +7,7 @@ use meridian_cluster::{CatalogView, Cluster, TransactionClient};
 use meridian_proto::catalog::{NodeRole, NodeState};
 use meridian_proto::command::MetaCommand;
 use meridian_proto::job::{Job, JobSchedule};
+use meridian_proto::sqlstate::{DATA_CORRUPTED, UNDEFINED_FILE};
 use meridian_proto::timeline::CatalogTimeline;
 use meridian_proto::{CatalogVersion, ClusterId, NodeId, Rejection, TimeUs};
 use meridian_store::StoreLocations;
@@ -85,6 +86,11 @@ pub(crate) fn now() -> TimeUs {
 pub fn format_time(time: TimeUs) -> String {
     let known = chrono::DateTime::from_timestamp_micros(time.0);
     known.map_or_else(|| "that time".to_owned(), |time| time.format("%Y-%m-%d %H:%M:%S%.6f+00").to_string())
+}
+
+/// Whether the store has said that a file is missing, or has given wrong bytes.
+pub(crate) fn is_damage(rejection: &Rejection) -> bool {
+    [UNDEFINED_FILE, DATA_CORRUPTED].contains(&rejection.sqlstate())
 }
 
 pub(crate) fn with_hint(sqlstate: &str, message: String, hint: String) -> Rejection {

@@ -187,9 +187,7 @@ impl<'a> ChunkDispatcher<'a> {
                 rejection if is_of_store(&rejection) && work.try_skip(chunk).await? => {
                     self.progress.chunks_done += u64::from(self.left.remove(&chunk));
                 }
-                rejection
-                    if is_of_store(&rejection) && rejection.sqlstate() != DATA_CORRUPTED && self.may_retry(chunk) =>
-                {
+                rejection if is_of_store(&rejection) && self.may_retry(chunk) => {
                     (self.trouble, self.troubled) = (Some(rejection), Some(chunk));
                 }
                 rejection => self

@@ -5,19 +5,19 @@ use std::time::Duration;
 
 use meridian_cluster::CatalogView;
 use meridian_proto::archive::{
-    ReplayPhase, STANDBY_ERROR, STANDBY_PAUSE, STANDBY_POSITION, STANDBY_PROMOTION, STANDBY_SOURCE, StandbyPosition,
-    StepName,
+    ReplayPhase, STANDBY_ERROR, STANDBY_PAUSE, STANDBY_POSITION, STANDBY_PROMOTION, STANDBY_SOURCE,
+    STANDBY_STALE_TABLES, StandbyPosition, StepName,
 };
 use meridian_proto::command::MetaCommand;
 use meridian_proto::sqlstate::{DATA_CORRUPTED, OBJECT_NOT_IN_PREREQUISITE_STATE, UNDEFINED_FILE};
-use meridian_proto::{ClusterId, Rejection};
+use meridian_proto::{ClusterId, Rejection, TableId};
 use meridian_store::{ArchiveFiles, BlobStore};
 use tokio::time::{Instant, timeout};
 use tracing::{debug, info, warn};
 
 use crate::archive::may_pass;
 use crate::promote::STANDBY_FORK;
-use crate::runner::{BackupRunner, deadline, format_time, if_same, set, unset};
+use crate::runner::{BackupRunner, deadline, format_time, if_same, is_damage, set, unset};
 use crate::standby_step::StandbyStep;
 use crate::step::ArchivedStep;
 
@@ -29,6 +29,8 @@ const GAP_CHECK_PAUSE: Duration = Duration::from_secs(5);
 const FORK_CHECK_PAUSE: Duration = Duration::from_secs(2);
 /// Time for which a store must fail before a promotion gives up on it. Each request has had its own repetitions.
 const STORE_PATIENCE: Duration = Duration::from_secs(10);
+/// The value of [`STANDBY_PROMOTION`] for a promotion at the present step.
+const AT_ONCE: &str = "at once";
 
 struct ArchiveFollower<'a> {
     runner: &'a BackupRunner,
@@ -44,6 +46,10 @@ struct ArchiveFollower<'a> {
 
 impl BackupRunner {
     pub async fn follow_for_ever(&self) {
+        tokio::join!(self.replay_for_ever(), self.note_positions_for_ever());
+    }
+
+    async fn replay_for_ever(&self) {
         let mut views = self.cluster.catalog.subscribe();
         let mut follower = ArchiveFollower {
             runner: self,
@@ -54,13 +60,22 @@ impl BackupRunner {
             failing_since: None,
         };
         while views.wait_for(|view| view.is_standby() && self.is_first_access_node(view)).await.is_ok() {
-            let was_promoting = self.cluster.catalog.current().setting(STANDBY_PROMOTION).is_some();
-            match follower.advance().await {
+            let request = self.cluster.catalog.current().setting(STANDBY_PROMOTION).map(str::to_owned);
+            let advanced = if request.as_deref() == Some(AT_ONCE) {
+                follower.promote_at_once().await
+            } else {
+                let is_forced = |view: &Arc<CatalogView>| view.setting(STANDBY_PROMOTION) == Some(AT_ONCE);
+                tokio::select! {
+                    advanced = follower.advance() => advanced,
+                    () = async { drop(views.wait_for(is_forced).await) } => Ok(true),
+                }
+            };
+            match advanced {
                 Ok(true) => continue,
                 Ok(false) => {}
                 Err(error) => debug!(%error, "retrying standby replay"),
             }
-            let is_promoting = |view: &Arc<CatalogView>| !was_promoting && view.setting(STANDBY_PROMOTION).is_some();
+            let is_promoting = |view: &Arc<CatalogView>| view.setting(STANDBY_PROMOTION) != request.as_deref();
             // The timeout is the usual end of the pause.
             let _ = timeout(POLL_PAUSE, async { views.wait_for(is_promoting).await.is_ok() }).await;
         }
@@ -74,9 +89,11 @@ impl BackupRunner {
         self.change_standby(&view, if pauses { set(STANDBY_PAUSE, true) } else { unset(STANDBY_PAUSE) }).await
     }
 
-    /// Has the standby replay the steps that the store has now, and then take writes.
-    pub async fn request_promotion(&self) -> Result<(), Rejection> {
-        self.change_standby(&*self.standby_view().await?, set(STANDBY_PROMOTION, true)).await
+    /// Has the standby take writes. Unless that `is_at_once`, it first replays the steps that the store has now.
+    pub async fn request_promotion(&self, is_at_once: bool) -> Result<(), Rejection> {
+        let view = self.standby_view().await?;
+        let is_at_once = is_at_once || view.setting(STANDBY_PROMOTION) == Some(AT_ONCE);
+        self.change_standby(&view, set(STANDBY_PROMOTION, if is_at_once { AT_ONCE } else { "true" })).await
     }
 
     async fn standby_view(&self) -> Result<Arc<CatalogView>, Rejection> {
@@ -111,21 +128,51 @@ impl ArchiveFollower<'_> {
         }
         let replayed = self.replay(&view, position, is_promoting).await;
         let error = replayed.as_ref().err().map(|error| describe(error, position));
-        self.note_error(&view, error).await?;
-        if self.has_ended(&replayed) && is_promoting {
+        self.note_error(&view, error.or_else(|| describe_stale(&view))).await?;
+        let is_forked = self.runner.cluster.catalog.current().setting(STANDBY_FORK).is_some();
+        if self.has_ended(&replayed, is_forked) && is_promoting {
             return self.promote(&view, position.step).await.map(|()| true);
         }
         replayed
     }
 
+    /// Promotes the standby without a further step. A step that has begun gets one short try.
+    async fn promote_at_once(&mut self) -> Result<bool, Rejection> {
+        let runner = self.runner;
+        let view = runner.cluster.confirmed_view(deadline()).await?;
+        if let Some(pending_ddl) = view.pending_ddls().find(|pending_ddl| pending_ddl.intents.is_some()) {
+            // The catalog rejects the promotion if the last commit is still in doubt.
+            let _ = timeout(STORE_PATIENCE, runner.transactions.end_pending_ddl(pending_ddl.oid)).await;
+        }
+
+        let view = runner.cluster.confirmed_view(deadline()).await?;
+        let Some(position) = view.setting(STANDBY_POSITION).and_then(StandbyPosition::parse) else { return Ok(true) };
+        let mut reason =
+            Rejection::catalog(OBJECT_NOT_IN_PREREQUISITE_STATE, "no later step was replayed, as requested");
+        if position.phase != ReplayPhase::Done {
+            match timeout(STORE_PATIENCE, self.replay(&view, position, true)).await {
+                Ok(Ok(_)) => return Ok(true),
+                Ok(Err(error)) => reason = error,
+                Err(_) => {}
+            }
+        }
+
+        let reasons: Vec<String> = [describe(&reason, position)].into_iter().chain(describe_stale(&view)).collect();
+        self.note_error(&view, Some(reasons.join("; "))).await?;
+        let step = self.last_read.take().filter(|step| step.name == position.step);
+        runner.promote(&view, position.step, step.as_ref().map(|step| &*step.catalog)).await?;
+        self.source = None;
+        Ok(true)
+    }
+
     /// Whether the store has nothing more to give. Any other failure passes, and must not cost the remaining steps.
-    fn has_ended(&mut self, replayed: &Result<bool, Rejection>) -> bool {
+    fn has_ended(&mut self, replayed: &Result<bool, Rejection>, is_forked: bool) -> bool {
         let Some(error) = replayed.as_ref().err().filter(|error| !may_pass(error)) else {
             self.failing_since = None;
             return matches!(replayed, Ok(false));
         };
-        // Missing files come back when a share is mounted again.
-        error.sqlstate() == DATA_CORRUPTED
+        // Missing files come back when a share is mounted again, and wrong answers may end too (R83).
+        (is_forked && error.sqlstate() == DATA_CORRUPTED)
             || self.failing_since.get_or_insert_with(Instant::now).elapsed() >= STORE_PATIENCE
     }
 
@@ -271,6 +318,12 @@ fn describe(error: &Rejection, position: StandbyPosition) -> String {
     }
 }
 
-fn is_damage(error: &Rejection) -> bool {
-    [UNDEFINED_FILE, DATA_CORRUPTED].contains(&error.sqlstate())
+/// Names the tables that lack commits, since the source has lost some of their chunks (R80).
+fn describe_stale(view: &CatalogView) -> Option<String> {
+    let ids = view.setting(STANDBY_STALE_TABLES)?.split(' ').filter_map(|id| id.parse().ok());
+    let names: Vec<_> = ids.filter_map(|id| Some(format!("\"{}\"", view.table(TableId(id))?.name))).collect();
+    Some(format!(
+        "the source has lost a data node, so the last commits to some chunks of {} are missing",
+        names.join(", ")
+    ))
 }

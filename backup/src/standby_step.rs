@@ -4,17 +4,18 @@
 use std::sync::Arc;
 
 use meridian_cluster::CatalogView;
-use meridian_proto::archive::{ReplayPhase, STANDBY_POSITION, StandbyPosition};
+use meridian_proto::archive::{ReplayPhase, STANDBY_POSITION, STANDBY_STALE_TABLES, StandbyPosition};
 use meridian_proto::catalog::{CatalogObject, CatalogObjectKey, Chunk, ChunkCell, Table};
 use meridian_proto::command::MetaCommand;
+use meridian_proto::release::ClusterVersion;
 use meridian_proto::role::BOOTSTRAP;
 use meridian_proto::transfer::{CatalogReplay, CounterFloors};
 use meridian_proto::{ChunkId, Rejection};
 use meridian_store::{ArchiveFiles, VerifyDepth};
 
 use crate::job_starts::set_start;
-use crate::replay::{ReplayTarget, ReplayTargets, chunks_of};
-use crate::restore::floors;
+use crate::replay::{RecordKinds, ReplayTarget, ReplayTargets, chunks_of, has_tombstones};
+use crate::restore::{STALE_SOURCE, floors, stale_tables};
 use crate::runner::{BackupRunner, if_same, set};
 use crate::step::{ArchivedStep, CatalogChanges};
 
@@ -27,8 +28,12 @@ pub(crate) struct StandbyStep<'a> {
 }
 
 impl StandbyStep<'_> {
-    /// Leaves the state of the step before. A step with DDL and rows only reaches its first phase.
+    /// Leaves the state of the step before. A step with DDL and rows, or with too many tombstones, only reaches its
+    /// first phase.
     pub async fn begin(mut self, earlier: &ArchivedStep) -> Result<(), Rejection> {
+        if !self.step.descriptor.stale.is_empty() {
+            self.view.cluster_version().require(ClusterVersion::THIRD, STALE_SOURCE)?;
+        }
         let CatalogChanges { mut changed, removed } = self.step.catalog.changes_since(&earlier.catalog);
         changed.iter_mut().for_each(|object| self.keep_password(object, earlier));
         changed.extend(self.jobs_with_stale_starts(earlier));
@@ -55,12 +60,29 @@ impl StandbyStep<'_> {
             return Ok(());
         }
         self.view = allocated;
-        self.commit_rows(CatalogReplay { floors, removed, changed }, ReplayPhase::Done).await
+
+        let replay = CatalogReplay { floors, removed, changed };
+        match self.commit_whole(&replay, ReplayPhase::Done).await {
+            Err(Rejection::Memory(_)) if has_tombstones(self.files, &self.step.descriptor).await? => {
+                self.advance(replay, ReplayPhase::Rows).await
+            }
+            committed => committed,
+        }
     }
 
     pub async fn finish_rows(self) -> Result<(), Rejection> {
         let phase = if self.relaxed_tables().is_empty() { ReplayPhase::Done } else { ReplayPhase::Constraints };
-        self.commit_rows(CatalogReplay::default(), phase).await
+        match self.commit_whole(&CatalogReplay::default(), phase).await {
+            // Statements wait in this phase, so none sees a part of the step.
+            Err(Rejection::Memory(_)) => {
+                let condition = if_same(&self.view, STANDBY_POSITION);
+                self.runner
+                    .delete_in_parts(self.files, &self.step.descriptor, self.targets()?, Some(&condition))
+                    .await?;
+                self.commit(CatalogReplay::default(), phase, RecordKinds::Rows).await
+            }
+            committed => committed,
+        }
     }
 
     pub async fn finish_constraints(self) -> Result<(), Rejection> {
@@ -72,8 +94,17 @@ impl StandbyStep<'_> {
         self.runner.change_catalog(self.commands(replay, phase)).await.map(drop)
     }
 
-    async fn commit_rows(&self, replay: CatalogReplay, phase: ReplayPhase) -> Result<(), Rejection> {
-        let transaction = self.runner.write_step_intents(self.files, &self.step.descriptor, self.targets()?).await?;
+    async fn commit_whole(&self, replay: &CatalogReplay, phase: ReplayPhase) -> Result<(), Rejection> {
+        match self.commit(replay.clone(), phase, RecordKinds::All).await {
+            // The shard has purged the tombstones of earlier steps since.
+            Err(Rejection::Memory(_)) => self.commit(replay.clone(), phase, RecordKinds::All).await,
+            committed => committed,
+        }
+    }
+
+    async fn commit(&self, replay: CatalogReplay, phase: ReplayPhase, kinds: RecordKinds) -> Result<(), Rejection> {
+        let transaction =
+            self.runner.write_step_intents(self.files, &self.step.descriptor, self.targets()?, kinds).await?;
         let pending_ddl = self.runner.transactions.open_pending_ddl(self.runner.node).await?;
         transaction.commit_with(pending_ddl, self.commands(replay, phase)).await
     }
@@ -90,6 +121,8 @@ impl StandbyStep<'_> {
         let mut commands = vec![if_same(&self.view, STANDBY_POSITION), MetaCommand::Replay(replay)];
         commands.extend(starts);
         commands.push(set(STANDBY_POSITION, position));
+        let stale = stale_tables(&self.step.descriptor.stale, self.step.catalog.objects());
+        commands.push(MetaCommand::SetSetting { name: STANDBY_STALE_TABLES.to_owned(), value: stale });
         commands
     }
 

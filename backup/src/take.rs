@@ -1,7 +1,7 @@
 //! Takes a backup (R35, R36). Each round captures all chunks at one cut. A round whose cut was overtaken leaves its
 //! uploads to the next one, so that rounds get shorter.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,9 +9,10 @@ use async_trait::async_trait;
 use meridian_cluster::CatalogView;
 use meridian_proto::archive::StepName;
 use meridian_proto::catalog::Chunk;
-use meridian_proto::sqlstate::{DUPLICATE_OBJECT, INVALID_PARAMETER_VALUE, IO_ERROR};
+use meridian_proto::release::ClusterVersion;
+use meridian_proto::sqlstate::{DISK_FULL, DUPLICATE_OBJECT, INVALID_PARAMETER_VALUE, IO_ERROR};
 use meridian_proto::transfer::{LAST_BACKUP, TransferKind, TransferStep};
-use meridian_proto::wire::{BackupDescriptor, ChunkImage};
+use meridian_proto::wire::{BackupDescriptor, ChunkImage, StaleChunk, StoredObject};
 use meridian_proto::{ChunkId, Rejection, Ts, WIRE_VERSION, wire};
 use meridian_store::{Backup, BackupRetention, objects_of};
 use prost::Message;
@@ -21,8 +22,10 @@ use crate::archive::StepReason;
 use crate::checkpoint::UPLOAD_RATIO;
 use crate::clones::hold_error;
 use crate::cut::BackupCut;
-use crate::remove::uncollected;
-use crate::runner::{BackupRunner, deadline, now, with_hint};
+use crate::head::needs_base;
+use crate::remove::{CollectionCause, uncollected};
+use crate::row_names::RowNames;
+use crate::runner::{BackupRunner, deadline, is_damage, now, with_hint};
 use crate::spread::{ChunkDispatcher, ChunkWork, ChunkWorkRequest};
 use crate::writer::StoreWriter;
 
@@ -58,6 +61,8 @@ struct RunningBackup<'a> {
     chunk_backups: BTreeMap<ChunkId, ChunkImage>,
     /// The archived step that ends at the latest cut.
     step: Option<StepName>,
+    /// The stale chunks of that step.
+    stale_in_step: Vec<StaleChunk>,
     warnings: Vec<String>,
 }
 
@@ -82,8 +87,13 @@ impl BackupRunner {
             return Err(hold_error(&view));
         }
         let writer = self.store_writer(TransferKind::Backup, options.name.as_deref().unwrap_or_default()).await?;
-        let mut taking =
-            RunningBackup { warnings: writer.warnings(), writer, chunk_backups: BTreeMap::new(), step: None };
+        let mut taking = RunningBackup {
+            warnings: writer.warnings(),
+            writer,
+            chunk_backups: BTreeMap::new(),
+            step: None,
+            stale_in_step: Vec::new(),
+        };
         let taken = taking.run(options).await;
         taking.writer.lease.end().await;
         // No client reads the warnings of the policy's backups.
@@ -99,7 +109,31 @@ impl RunningBackup<'_> {
             return Err(Rejection::catalog(DUPLICATE_OBJECT, format!("backup \"{name}\" already exists")));
         }
         earlier.retain(|backup| !backup.is_foreign_to(&self.writer.ownership.timelines.own));
-        if let Some(base) = self.pick_base(&earlier).filter(|_| !options.is_full) {
+
+        let backup = match self.upload(options, &earlier).await {
+            Ok(backup) => backup,
+            Err(rejection) => {
+                self.clean_up_failure(options.retention, &rejection).await;
+                return Err(rejection);
+            }
+        };
+        self.publish(&backup).await?;
+        self.writer.note_store().await;
+        let BackupDescriptor { bytes, bytes_sent, .. } = backup.descriptor;
+        info!(task = "backup", name = backup.name(), bytes, bytes_sent, "took a backup");
+        if let Err(rejection) = self.clean_up(options.retention, Some(&backup)).await {
+            self.warnings.push(uncollected(&rejection));
+        }
+        Ok(backup)
+    }
+
+    /// Stores everything but the descriptor.
+    async fn upload(&mut self, options: &BackupOptions, earlier: &[Backup]) -> Result<Backup, Rejection> {
+        if let Some(rejection) = &self.writer.write_failure {
+            return Err(rejection.clone());
+        }
+        let base = self.pick_base(earlier);
+        if let Some(base) = base.filter(|_| !options.is_full) {
             self.inherit(base).await?;
         }
         let resumed = self.writer.read_checkpoint(options.is_full).await;
@@ -107,16 +141,11 @@ impl RunningBackup<'_> {
             info!(chunks = resumed.len(), "the backup resumes an interrupted one");
             self.share(resumed).await?;
         }
-        let cut = self.capture(time_index_start(&earlier), options.is_full).await?;
-        let mut backup = self.describe(&cut, options.name.clone().unwrap_or_default()).await?;
+
+        let cut = self.capture(time_index_start(earlier), options.is_full).await?;
+        let stale = self.fill_in_lost(&cut, base).await?;
+        let mut backup = self.describe(&cut, options.name.clone().unwrap_or_default(), stale).await?;
         backup.descriptor.timeline = Some((&self.writer.confirm().await?).into());
-        self.publish(&backup).await?;
-        self.writer.note_store().await;
-        let BackupDescriptor { bytes, bytes_sent, .. } = backup.descriptor;
-        info!(task = "backup", name = backup.name(), bytes, bytes_sent, "took a backup");
-        if let Err(rejection) = self.clean_up(options.retention, &backup).await {
-            self.warnings.push(uncollected(&rejection));
-        }
         Ok(backup)
     }
 
@@ -152,11 +181,12 @@ impl RunningBackup<'_> {
         let mut cuts = 0;
         loop {
             self.writer.lease.step(TransferStep::KeepDropped(true)).await?;
+            let must_be_base = needs_base(&self.writer.runner.cluster.catalog.current());
             let cut = self.cut(marks_from).await?;
             let spread = ChunkDispatcher::of_captures(
                 &self.writer.runner.cluster,
                 &self.writer.lease,
-                cut.chunks().map(|chunk| chunk.id).collect(),
+                cut.chunks().filter(|chunk| !cut.view.is_lost(chunk)).map(|chunk| chunk.id).collect(),
             );
             cuts += 1;
             let mut captures = ChunkCaptures {
@@ -167,10 +197,13 @@ impl RunningBackup<'_> {
                 unsaved_bytes: 0,
                 checkpoint_bytes: 0,
             };
-            let captured = spread.run(&mut captures).await;
+            let mut captured = spread.run(&mut captures).await;
             if captured.is_err() {
                 // The store may be the cause. The next backup then resumes from an earlier checkpoint.
                 let _ = tokio::time::timeout(LAST_CHECKPOINT_WAIT, captures.save(0)).await;
+            }
+            if captured.is_ok() && must_be_base && self.step.is_some() && !self.is_base(&cut) {
+                captured = Err(Rejection::Conflict("a write intent has come into doubt".to_owned()));
             }
             match captured {
                 Err(Rejection::Conflict(reason)) if cuts < CUTS_MAX => info!(reason, "retrying backup at a new cut"),
@@ -187,14 +220,85 @@ impl RunningBackup<'_> {
             runner.end_chain(&view).await?;
             return runner.cut(marks_from).await;
         }
-        let (cut, step) = runner.write_step(StepReason::Backup { marks_from }).await?;
-        self.step = Some(step);
-        Ok(cut)
+        let written = runner.write_step(StepReason::Backup { marks_from }).await?;
+        self.step = Some(written.name);
+        self.stale_in_step = written.stale;
+        Ok(written.cut)
+    }
+
+    /// The captured chunks that had a write intent whose commit record is lost.
+    fn chunks_in_doubt(&self, cut: &BackupCut) -> Vec<ChunkId> {
+        let is_in_doubt = |image: &ChunkImage| image.manifest.is_some() && image.snapshot == 0;
+        let captured = cut.chunks().filter(|chunk| !cut.view.is_lost(chunk)).map(|chunk| chunk.id);
+        captured.filter(|id| self.chunk_backups.get(id).is_some_and(is_in_doubt)).collect()
+    }
+
+    /// Whether the later steps fit this backup: they replace all rows of each chunk that it lacks (R80).
+    fn is_base(&self, cut: &BackupCut) -> bool {
+        let listed: BTreeSet<u64> = self.stale_in_step.iter().map(|stale| stale.chunk).collect();
+        self.stale_in_step.iter().all(|stale| stale.since == 0)
+            && self.chunks_in_doubt(cut).iter().all(|chunk| listed.contains(&chunk.0))
+    }
+
+    /// Gives each lost chunk its chunk backup in `base`, even in a full backup or under another key, since no other
+    /// copy may be left. Returns the stale chunks.
+    async fn fill_in_lost(&mut self, cut: &BackupCut, base: Option<&Backup>) -> Result<Vec<StaleChunk>, Rejection> {
+        let in_doubt = self.chunks_in_doubt(cut).into_iter();
+        let mut stale: Vec<_> =
+            in_doubt.map(|id| StaleChunk { chunk: id.0, is_in_doubt: true, ..StaleChunk::default() }).collect();
+        let lost: BTreeSet<u64> =
+            cut.chunks().filter(|chunk| cut.view.is_lost(chunk)).map(|chunk| chunk.id.0).collect();
+        let mut earlier = match base {
+            Some(base) if !lost.is_empty() => self.read_lost(base, &lost).await?,
+            _ => BTreeMap::new(),
+        };
+        for chunk in lost {
+            let (chunk_backup, time) =
+                earlier.remove(&chunk).unwrap_or((ChunkImage { chunk, ..Default::default() }, 0));
+            self.chunk_backups.insert(ChunkId(chunk), chunk_backup);
+            stale.push(StaleChunk { chunk, time, ..StaleChunk::default() });
+        }
+
+        if !stale.is_empty() {
+            let names = RowNames::of_view(&cut.view);
+            let described = stale
+                .iter()
+                .filter_map(|stale| Some(names.describe_stale(cut.view.chunk(ChunkId(stale.chunk))?, stale)));
+            self.warnings.extend(described.map(|text| format!("in the backup, {text}")));
+        }
+        Ok(stale)
+    }
+
+    /// The sound chunk backups that `base` has of these chunks, each with the time of its rows.
+    async fn read_lost(
+        &self,
+        base: &Backup,
+        lost: &BTreeSet<u64>,
+    ) -> Result<BTreeMap<u64, (ChunkImage, i64)>, Rejection> {
+        let mut chunk_backups = match self.writer.store.contents(base).await {
+            Ok(contents) => contents.images,
+            Err(rejection) if is_damage(&rejection) => Vec::new(),
+            Err(rejection) => return Err(rejection),
+        };
+        chunk_backups.retain(|chunk_backup| lost.contains(&chunk_backup.chunk));
+        let objects: Vec<&StoredObject> = chunk_backups.iter().flat_map(objects_of).collect();
+        let inventory = self.writer.store.inventory_of(self.writer.cluster, &objects).await?;
+        chunk_backups.retain(|chunk_backup| objects_of(chunk_backup).all(|object| inventory.has(object)));
+
+        let older = base.descriptor.stale.iter().filter(|stale| !stale.is_in_doubt);
+        let older: BTreeMap<u64, i64> = older.map(|stale| (stale.chunk, stale.time)).collect();
+        let with_time = |chunk_backup: ChunkImage| {
+            let time = older.get(&chunk_backup.chunk).copied().unwrap_or(base.cut().time.0);
+            (chunk_backup.chunk, (chunk_backup, time))
+        };
+        Ok(chunk_backups.into_iter().map(with_time).collect())
     }
 
     /// Writes the contents, and checks that the store shows every object that they name.
-    async fn describe(&mut self, cut: &BackupCut, name: String) -> Result<Backup, Rejection> {
+    async fn describe(&mut self, cut: &BackupCut, name: String, stale: Vec<StaleChunk>) -> Result<Backup, Rejection> {
         let number = self.writer.lease.number;
+        let step = if self.is_base(cut) { self.step } else { None };
+        let version = cut.view.cluster_version();
         let lacks = |chunk: &Chunk| Rejection::Protocol(format!("chunk {} has no chunk backup", chunk.id));
         let chunk_backups = cut.chunks().map(|chunk| self.chunk_backups.remove(&chunk.id).ok_or_else(|| lacks(chunk)));
         let contents = cut.contents(chunk_backups.collect::<Result<_, _>>()?)?;
@@ -217,9 +321,9 @@ impl RunningBackup<'_> {
             bytes_sent: objects().filter(|object| object.number == number).map(|object| object.bytes).sum(),
             contents: Some(stored.clone()),
             timeline: None,
-            step: self.step.map(|step| step.to_string()).unwrap_or_default(),
-            stale: Vec::new(),
-            cluster_version: 0,
+            step: step.map(|step| step.to_string()).unwrap_or_default(),
+            stale,
+            cluster_version: if version >= ClusterVersion::THIRD { version.0 } else { 0 },
             has_access_rules: cut.view.objects().any(|object| object.view_options().is_some())
                 || cut.view.tables().any(|table| table.row_security.is_used())
                 || cut.view.roles().any(|role| role.bypasses_row_security),
@@ -241,12 +345,27 @@ impl RunningBackup<'_> {
         published
     }
 
-    async fn clean_up(&mut self, retention: Option<BackupRetention>, taken: &Backup) -> Result<(), Rejection> {
+    async fn clean_up(&mut self, retention: Option<BackupRetention>, taken: Option<&Backup>) -> Result<(), Rejection> {
+        let cause = taken.map_or(CollectionCause::FailedBackup, |taken| CollectionCause::Backup(taken.number()));
         if let Some(retention) = retention {
             self.writer.expire(retention, taken).await?;
         }
-        self.writer.collect(Some(taken.number())).await?;
-        self.writer.expire_steps(retention.map(|retention| retention.keep_all)).await
+        self.writer.collect(cause).await?;
+        if taken.is_some() || retention.is_some() {
+            let warnings = self.writer.expire_steps(retention.map(|retention| retention.keep_all), cause).await?;
+            self.warnings.extend(warnings);
+        }
+        Ok(())
+    }
+
+    /// Frees what failed backups have left. Backups expire only if the store is the cause, since it may be full (R84).
+    async fn clean_up_failure(&mut self, retention: Option<BackupRetention>, failure: &Rejection) {
+        let may_be_full = [DISK_FULL, IO_ERROR].contains(&failure.sqlstate());
+        if self.writer.is_store_up().await
+            && let Err(rejection) = self.clean_up(retention.filter(|_| may_be_full), None).await
+        {
+            self.warnings.push(uncollected(&rejection));
+        }
     }
 }
 

@@ -21,6 +21,8 @@ const LAST_STORE: &str = "backup.store";
 const CLAIMS_MAX: u64 = 16;
 /// Pause before a starting node repeats its announcement.
 const ANNOUNCE_AGAIN: Duration = Duration::from_secs(10);
+/// Time within which a store that has rejected a write must answer a listing, to count as full and not as down.
+const ANSWER_WAIT: Duration = Duration::from_secs(5);
 
 pub(crate) struct StoreWriter<'a> {
     pub runner: &'a BackupRunner,
@@ -30,6 +32,8 @@ pub(crate) struct StoreWriter<'a> {
     pub ownership: BackupOwnership,
     /// The backups of all timelines, as they were after the claim.
     pub listing: BackupListing,
+    /// The error of a write that the store has rejected. Such a writer can only delete (R84).
+    pub write_failure: Option<Rejection>,
     claim: NumberClaim,
 }
 
@@ -48,7 +52,8 @@ impl BackupRunner {
             let timeline = self.cluster.catalog.current().timeline();
             let claim = NumberClaim { number: lease.number, origin: timeline.tip() };
             let (store, ownership, listing) = (store.clone(), BackupOwnership::default(), BackupListing::default());
-            let mut writer = StoreWriter { runner: self, store, cluster, lease, ownership, listing, claim };
+            let mut writer =
+                StoreWriter { runner: self, store, cluster, lease, ownership, listing, write_failure: None, claim };
             let is_claimed = writer.try_claim(&timeline).await;
             if matches!(is_claimed, Ok(true)) {
                 return Ok(writer);
@@ -114,12 +119,21 @@ impl StoreWriter<'_> {
     /// Every timeline writes before it lists, so at least one of two sees the other's claim.
     async fn try_claim(&mut self, timeline: &CatalogTimeline) -> Result<bool, Rejection> {
         let (store, cluster, own) = (&self.store, self.cluster, self.claim);
-        store.announce(cluster, timeline).await?;
-        store.write_claim(cluster, own).await?;
+        let written = async {
+            store.announce(cluster, timeline).await?;
+            store.write_claim(cluster, own).await
+        };
+        if let Err(rejection) = written.await {
+            if !self.is_store_up().await {
+                return Err(rejection);
+            }
+            self.write_failure = Some(rejection);
+        }
+
         let claims = store.claims(cluster).await?;
         self.listing = store.indexed_backups(cluster).await?;
         let is_overtaken = claims.iter().any(|claim| *claim != own && claim.number >= own.number);
-        if is_overtaken || self.listing.last_number() >= own.number {
+        if self.write_failure.is_none() && (is_overtaken || self.listing.last_number() >= own.number) {
             return store.delete_claim(cluster, own).await.map(|()| false);
         }
         self.ownership = BackupOwnership { claims, timelines: store.timelines(cluster, self.runner.timeline()).await? };
@@ -132,12 +146,38 @@ impl StoreWriter<'_> {
         self.lease.confirm().await?;
         let timeline = self.runner.cluster.catalog.current().timeline();
         self.store.announce(self.cluster, &timeline).await?;
+        self.check_no_new_copy().await.map(|()| timeline)
+    }
+
+    /// Like [`Self::confirm`], for a deletion, which goes on if the store takes no announcement.
+    pub async fn confirm_deletion(&mut self) -> Result<(), Rejection> {
+        self.lease.confirm().await?;
+        if self.write_failure.is_none() {
+            let timeline = self.runner.cluster.catalog.current().timeline();
+            self.write_failure = self.store.announce(self.cluster, &timeline).await.err();
+        }
+        self.check_no_new_copy().await
+    }
+
+    pub async fn is_store_up(&self) -> bool {
+        matches!(tokio::time::timeout(ANSWER_WAIT, self.store.clusters()).await, Ok(Ok(_)))
+    }
+
+    /// The greatest number whose objects this writer may collect. Its own counts only if it is claimed.
+    pub fn last_claimed(&self) -> u64 {
+        if self.write_failure.is_none() {
+            return self.lease.number;
+        }
+        self.ownership.claims.last().map_or(0, |claim| claim.number).max(self.listing.last_number())
+    }
+
+    async fn check_no_new_copy(&mut self) -> Result<(), Rejection> {
         self.ownership.timelines = self.store.timelines(self.cluster, self.runner.timeline()).await?;
         if !self.ownership.timelines.is_after_forks(self.claim.origin) {
             let reason = "a copy of this cluster was started while the store of backups was being changed";
             return Err(Rejection::Unavailable(reason.to_owned()));
         }
-        Ok(timeline)
+        Ok(())
     }
 
     /// Remembers where the backup has gone. Without the note a later backup only takes the store for the former one.

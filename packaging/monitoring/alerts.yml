@@ -140,6 +140,12 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "The archive's first backup has not ended, so no step can be restored."
+      - alert: MeridianArchiveHasHole
+        expr: max by (job) (meridian_archive_has_hole) == 1
+        for: 15m
+        labels: { severity: critical }
+        annotations:
+          summary: "Some times of the archive cannot be restored; run meridian backup verify."
       - alert: MeridianStandbyBehind
         expr: min by (job) (meridian_standby_lag_seconds) > 300
         for: 1m

@@ -272,6 +272,8 @@ tests:
         values: 60+0x10 120+60x20
       - series: 'meridian_archive_restorable{job="meridian",instance="n:5436"}'
         values: 0+0x30
+      - series: 'meridian_archive_has_hole{job="meridian",instance="n:5436"}'
+        values: 1+0x20 0+0x10
       - series: 'meridian_standby_lag_seconds{job="meridian",instance="n:5436"}'
         values: 60+0x10 120+60x20
     alert_rule_test:
@@ -292,6 +294,13 @@ tests:
         exp_alerts:
           - exp_labels: { job: meridian, severity: critical }
             exp_annotations: { summary: "The archive's first backup has not ended, so no step can be restored." }
+      - { eval_time: 10m, alertname: MeridianArchiveHasHole }
+      - eval_time: 19m
+        alertname: MeridianArchiveHasHole
+        exp_alerts:
+          - exp_labels: { job: meridian, severity: critical }
+            exp_annotations: { summary: "Some times of the archive cannot be restored; run meridian backup verify." }
+      - { eval_time: 30m, alertname: MeridianArchiveHasHole }
       - { eval_time: 30m, alertname: MeridianArchiveBehind }
       - { eval_time: 30m, alertname: MeridianArchiveLacksBackup }
   - interval: 1m

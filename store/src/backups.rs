@@ -6,9 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use futures::{StreamExt, stream};
+use futures::{StreamExt, TryStreamExt, stream};
 use meridian_proto::archive::StepName;
-use meridian_proto::sqlstate::{DATA_CORRUPTED, UNDEFINED_FILE};
+use meridian_proto::sqlstate::{DATA_CORRUPTED, IO_ERROR, UNDEFINED_FILE};
 use meridian_proto::time_index::TimeIndexEntry;
 use meridian_proto::timeline::CatalogTimeline;
 use meridian_proto::wire::{BackupContents, BackupDescriptor, BackupRoll, ChunkImage, IndexedBackup, StoredObject};
@@ -17,9 +17,9 @@ use object_store::path::Path;
 use object_store::{ObjectMeta, ObjectStoreExt};
 use prost::Message;
 
-use crate::frame::{FIRST_FORMAT_VERSION, VIEW_OPTIONS_FORMAT_VERSION};
+use crate::frame::{FIRST_FORMAT_VERSION, THIRD_CLUSTER_FORMAT_VERSION, VIEW_OPTIONS_FORMAT_VERSION};
 use crate::objects::path_of;
-use crate::store::BlobStore;
+use crate::store::{BlobStore, failure};
 
 /// Descriptors that are read at a time.
 const READS_MAX: usize = 16;
@@ -43,6 +43,10 @@ pub struct BackupListing {
     pub unreadable: Vec<(u64, Rejection)>,
     /// Numbers of the descriptors that were written after a collector had missed them. Their objects may be gone.
     pub late: Vec<u64>,
+    /// Numbers of the backups that the last collector has found, and whose descriptors are gone.
+    pub missing: Vec<u64>,
+    /// Numbers of the descriptors that were listed, and then not found.
+    withheld: Vec<u64>,
     /// Numbers of the rolls, in order.
     pub(crate) rolls: Vec<u64>,
     /// The versions of the descriptors' files, by their numbers.
@@ -97,6 +101,12 @@ impl Backup {
         StepName::parse(&self.descriptor.step)
     }
 
+    /// Whether some chunks were lost when the backup was taken, so that it has their earlier rows (R80).
+    #[must_use]
+    pub fn is_partial(&self) -> bool {
+        !self.descriptor.stale.is_empty()
+    }
+
     /// The snapshot that the backup holds.
     #[must_use]
     pub fn cut(&self) -> TimeIndexEntry {
@@ -109,6 +119,22 @@ impl BackupListing {
     pub fn last_number(&self) -> u64 {
         let unreadable = self.unreadable.iter().map(|(number, _)| *number);
         self.backups.iter().map(Backup::number).chain(unreadable).chain(self.rolls.last().copied()).max().unwrap_or(0)
+    }
+
+    /// Adds what an earlier listing has shown. A backup that either has found exists, unless a roll calls it late.
+    fn add_earlier(&mut self, earlier: Self) {
+        let late: BTreeSet<u64> = self.late.drain(..).chain(earlier.late).collect();
+        let both = earlier.backups.into_iter().chain(self.backups.drain(..));
+        let mut found: BTreeMap<u64, Backup> = both.map(|backup| (backup.number(), backup)).collect();
+        found.retain(|number, _| !late.contains(number));
+
+        let is_open = |number: &u64| !found.contains_key(number) && !late.contains(number);
+        let unreadable: BTreeMap<_, _> = earlier.unreadable.into_iter().chain(self.unreadable.drain(..)).collect();
+        self.unreadable = unreadable.into_iter().filter(|(number, _)| is_open(number)).collect();
+        self.missing.retain(is_open);
+        self.withheld.retain(is_open);
+        self.late = late.into_iter().collect();
+        self.backups = found.into_values().collect();
     }
 }
 
@@ -128,6 +154,60 @@ impl BlobStore {
         self.backups_below(cluster, 0, &BTreeMap::new()).await
     }
 
+    /// Like [`Self::backups`], but asks again if a backup seems to be damaged or gone (R83).
+    pub async fn checked_backups(&self, cluster: ClusterId) -> Result<BackupListing, Rejection> {
+        let listing = self.backups(cluster).await?;
+        if listing.unreadable.is_empty() && listing.missing.is_empty() && listing.withheld.is_empty() {
+            return Ok(listing);
+        }
+        self.list_again(cluster, listing, 0, &BTreeMap::new()).await
+    }
+
+    /// Lists the backups twice, and makes sure in between that the store gives out a file which must exist (R83).
+    pub(crate) async fn confirmed_backups_below(
+        &self,
+        cluster: ClusterId,
+        number: u64,
+        indexed: &BTreeMap<u64, IndexedBackup>,
+    ) -> Result<BackupListing, Rejection> {
+        let first = self.backups_below(cluster, number, indexed).await?;
+        self.list_again(cluster, first, number, indexed).await
+    }
+
+    async fn list_again(
+        &self,
+        cluster: ClusterId,
+        first: BackupListing,
+        number: u64,
+        indexed: &BTreeMap<u64, IndexedBackup>,
+    ) -> Result<BackupListing, Rejection> {
+        match first.backups.last() {
+            Some(backup) => self.check_gives_out(backup).await?,
+            None => self.check_gives_out_any(cluster).await?,
+        }
+        let mut listing = self.backups_below(cluster, number, indexed).await?;
+        listing.add_earlier(first);
+        for number in std::mem::take(&mut listing.withheld) {
+            let message = format!("{} lists the descriptor of backup {number}, but does not give it out", self.url);
+            listing.unreadable.push((number, failure(IO_ERROR, message)));
+        }
+        Ok(listing)
+    }
+
+    /// Reads the descriptor of a backup again. Only a store that gives it out is believed when it denies another file.
+    pub async fn check_gives_out(&self, backup: &Backup) -> Result<(), Rejection> {
+        self.descriptor(backup.cluster, backup.number()).await.map(drop).map_err(unreliable)
+    }
+
+    async fn check_gives_out_any(&self, cluster: ClusterId) -> Result<(), Rejection> {
+        let root = Path::from(cluster.to_string());
+        let mut files = self.objects.list(Some(&root));
+        match self.request("list", &root, files.try_next()).await? {
+            Some(file) => self.size_of(&file.location).await.map(drop).map_err(unreliable),
+            None => Err(failure(IO_ERROR, format!("{} lists no file of cluster {cluster}", self.url))),
+        }
+    }
+
     /// Trusts no listing for the backups below `number`: those that no roll has are asked for one by one.
     pub(crate) async fn backups_below(
         &self,
@@ -142,7 +222,7 @@ impl BlobStore {
         let (rolled, roll) =
             roll.map_or((0, BTreeSet::new()), |(rolled, roll)| (rolled, BTreeSet::from_iter(roll.numbers)));
         let late = numbers.extract_if(..rolled, |number| !roll.contains(number)).collect();
-        numbers.extend(roll.into_iter().chain(rolled.max(1)..number));
+        numbers.extend(roll.iter().copied().chain(rolled.max(1)..number));
         let reads = numbers.into_iter().map(|number| {
             let known = indexed.get(&number).filter(|known| file_versions.get(&number) == Some(&known.file_version));
             let known = known.and_then(|known| known.descriptor.clone());
@@ -158,8 +238,12 @@ impl BlobStore {
         for (number, read) in reads {
             match read {
                 Ok(descriptor) => listing.backups.push(Backup { cluster, descriptor }),
-                Err(rejection) if rejection.sqlstate() == UNDEFINED_FILE => {}
-                Err(rejection) => listing.unreadable.push((number, rejection)),
+                Err(rejection) if rejection.sqlstate() != UNDEFINED_FILE => {
+                    listing.unreadable.push((number, rejection))
+                }
+                Err(_) if listing.file_versions.contains_key(&number) => listing.withheld.push(number),
+                Err(_) if roll.contains(&number) => listing.missing.push(number),
+                Err(_) => {}
             }
         }
         Ok(listing)
@@ -225,8 +309,13 @@ impl BlobStore {
 
     /// Makes a backup exist.
     pub async fn publish(&self, backup: &Backup) -> Result<(), Rejection> {
-        let version =
-            if backup.descriptor.has_access_rules { VIEW_OPTIONS_FORMAT_VERSION } else { FIRST_FORMAT_VERSION };
+        let version = if backup.descriptor.cluster_version != 0 {
+            THIRD_CLUSTER_FORMAT_VERSION
+        } else if backup.descriptor.has_access_rules {
+            VIEW_OPTIONS_FORMAT_VERSION
+        } else {
+            FIRST_FORMAT_VERSION
+        };
         self.write_versioned(&path_in(backup.cluster, DESCRIPTORS, backup.number()), version, &backup.descriptor).await
     }
 
@@ -260,6 +349,10 @@ pub fn objects_of(chunk_backup: &ChunkImage) -> impl Iterator<Item = &StoredObje
 
 pub(crate) fn path_in(cluster: ClusterId, directory: &str, number: u64) -> Path {
     Path::from(format!("{cluster}/{directory}/{number}"))
+}
+
+fn unreliable(rejection: Rejection) -> Rejection {
+    failure(IO_ERROR, format!("the store does not give out a file that it has just shown: {rejection}"))
 }
 
 /// Changes whenever the file is written.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::{StreamExt, TryStreamExt, stream};
 use meridian_proto::sqlstate::DATA_CORRUPTED;
 use meridian_proto::time::US_PER_DAY;
-use meridian_proto::wire::BackupRoll;
+use meridian_proto::wire::{BackupRoll, StoredObject};
 use meridian_proto::{ClusterId, Rejection, TimeUs};
 use object_store::path::Path;
 
@@ -14,7 +14,7 @@ use crate::backups::{Backup, BackupListing};
 use crate::claims::{BackupOwnership, NumberClaim};
 use crate::index::CollectorIndex;
 use crate::inventory::PAGE_OBJECTS;
-use crate::objects::objects_path;
+use crate::objects::{objects_path, path_of};
 use crate::store::{BlobStore, failure};
 
 /// How long backups without a name are kept.
@@ -30,12 +30,32 @@ pub struct BackupRetention {
 pub struct GarbageObjects {
     cluster: ClusterId,
     upto: u64,
-    paths: Vec<Path>,
+    sizes: HashMap<Path, u64>,
     late: Vec<u64>,
     /// Reservations of backup numbers that have no objects left.
     claims: Vec<NumberClaim>,
     ownership: BackupOwnership,
-    pub bytes: u64,
+    roll: BackupRoll,
+    /// Numbers of the rolls that the new one replaces.
+    rolls: Vec<u64>,
+    /// `None` once it was written.
+    index: Option<CollectorIndex>,
+}
+
+impl GarbageObjects {
+    #[must_use]
+    pub fn bytes(&self) -> u64 {
+        self.sizes.values().sum()
+    }
+
+    /// Keeps objects that no backup names yet.
+    pub fn spare(&mut self, objects: &[StoredObject]) {
+        for object in objects {
+            self.sizes.remove(&path_of(self.cluster, object));
+        }
+        let numbers: BTreeSet<u64> = objects.iter().map(|object| object.number).collect();
+        self.claims.retain(|claim| !numbers.contains(&claim.number));
+    }
 }
 
 impl BackupRetention {
@@ -52,8 +72,8 @@ impl BackupRetention {
 }
 
 impl BlobStore {
-    /// Finds the garbage among the objects with numbers up to `upto`, and writes the roll of that number. The backup
-    /// `needed` must be among those found. Any failed read ends the search.
+    /// Finds the garbage among the objects with numbers up to `upto`. The backup `needed` must be among those found.
+    /// Any failed read ends the search, which writes nothing.
     pub async fn find_garbage(
         &self,
         cluster: ClusterId,
@@ -65,7 +85,7 @@ impl BlobStore {
         let mut index = self.read_index(cluster).await?;
         let mut sizes = self.candidates(cluster, &mut index, needed).await?;
         sizes.retain(|path, _| number_of(path).is_some_and(is_collected));
-        let mut listing = self.backups_below(cluster, upto, &index.backups).await?;
+        let mut listing = self.confirmed_backups_below(cluster, upto, &index.backups).await?;
         if let Some((number, rejection)) = listing.unreadable.pop() {
             let name = Backup::default_name(number);
             return Err(failure(
@@ -83,21 +103,32 @@ impl BlobStore {
         sizes.retain(|path, _| !index.objects.contains_key(path));
         let in_use: BTreeSet<u64> = index.objects.values().map(|object| object.number).collect();
         listing.rolls.retain(|number| is_collected(*number));
-        // The roll comes before the caller confirms its lease, so every later backup sees it.
-        self.write_roll(cluster, upto, &roll_of(&listing, ownership), &listing.rolls).await?;
-        // A full store must still be freed. The next collector then reads what the index lacks.
-        let _ = self.write_index(cluster, upto, index, is_collected).await;
+        let roll = roll_of(&listing, ownership);
         let is_spent =
             |claim: &NumberClaim| claim.number < upto && is_collected(claim.number) && !in_use.contains(&claim.number);
         Ok(GarbageObjects {
             cluster,
             upto,
-            bytes: sizes.values().sum(),
-            paths: sizes.into_keys().collect(),
+            sizes,
             late: listing.late.into_iter().filter(|number| ownership.is_exclusive(*number)).collect(),
             claims: ownership.claims.iter().copied().filter(is_spent).collect(),
             ownership: ownership.clone(),
+            roll,
+            rolls: listing.rolls,
+            index: Some(index),
         })
+    }
+
+    /// Writes the roll and the index of a search. The roll comes before the caller confirms its lease, so that every
+    /// later backup sees it.
+    pub async fn record_search(&self, garbage: &mut GarbageObjects) -> Result<(), Rejection> {
+        let (cluster, upto) = (garbage.cluster, garbage.upto);
+        self.write_roll(cluster, upto, &garbage.roll, &garbage.rolls).await?;
+        if let Some(index) = garbage.index.take() {
+            // The next collector reads what the index lacks.
+            let _ = self.write_index(cluster, upto, index, |number| garbage.ownership.is_exclusive(number)).await;
+        }
+        Ok(())
     }
 
     /// The sizes of the objects that may be garbage. After a backup that follows an indexed one, these are the indexed
@@ -121,19 +152,21 @@ impl BlobStore {
     }
 
     /// The caller has made sure, after the search, that no backup above the garbage's numbers had begun.
-    pub async fn delete_garbage(&self, garbage: GarbageObjects) -> Result<(), Rejection> {
-        for number in garbage.late {
-            self.withdraw(garbage.cluster, number).await?;
+    pub async fn delete_garbage(&self, garbage: &GarbageObjects) -> Result<(), Rejection> {
+        for number in &garbage.late {
+            self.withdraw(garbage.cluster, *number).await?;
         }
         let directory = objects_path(garbage.cluster);
-        let mut deleted = self.objects.delete_stream(stream::iter(garbage.paths).map(Ok).boxed());
+        let paths: Vec<Path> = garbage.sizes.keys().cloned().collect();
+        let mut deleted = self.objects.delete_stream(stream::iter(paths).map(Ok).boxed());
         while self.request("delete in", &directory, deleted.try_next()).await?.is_some() {}
-        for claim in garbage.claims {
-            self.delete_claim(garbage.cluster, claim).await?;
+        for claim in &garbage.claims {
+            self.delete_claim(garbage.cluster, *claim).await?;
         }
         if let Some(root) = &self.directory {
             let objects = root.join(directory.as_ref());
-            let swept = tokio::task::spawn_blocking(move || sweep(&objects, garbage.upto, &garbage.ownership));
+            let (upto, ownership) = (garbage.upto, garbage.ownership.clone());
+            let swept = tokio::task::spawn_blocking(move || sweep(&objects, upto, &ownership));
             // The next collector tries again.
             let _ = tokio::time::timeout(self.timeout, swept).await;
         }

@@ -4,6 +4,7 @@ use std::error::Error;
 use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use chrono::{DateTime, TimeDelta, Utc};
@@ -19,6 +20,10 @@ use crate::retry::RetryingConnector;
 const ECS_AGENT: &str = "http://169.254.170.2";
 /// Time before their end at which temporary credentials are renewed. A request's repetitions keep its signature.
 const RENEW_BEFORE: TimeDelta = TimeDelta::minutes(5);
+/// Least time between two questions to an agent while its last key is valid. It may give out that key until its end.
+const RENEW_PAUSE: TimeDelta = TimeDelta::seconds(10);
+/// Longest wait for a renewal while the last key is valid.
+const RENEW_WAIT: Duration = Duration::from_secs(1);
 
 type Reason = Box<dyn Error + Send + Sync>;
 
@@ -43,19 +48,27 @@ pub enum S3Credentials {
     Container {
         url: String,
         token_file: Option<String>,
+        /// The agent's token, if no file has it.
+        token: Option<String>,
     },
 }
 
 #[derive(Debug)]
 struct FileProvider(PathBuf);
 
-#[derive(Debug)]
 struct ContainerProvider {
     client: HttpClient,
     url: String,
     token_file: Option<String>,
-    /// The last credentials and their end.
-    cached: Mutex<Option<(Arc<AwsCredential>, DateTime<Utc>)>>,
+    token: Option<String>,
+    cached: Mutex<Option<TemporaryKey>>,
+}
+
+struct TemporaryKey {
+    credential: Arc<AwsCredential>,
+    end: DateTime<Utc>,
+    /// The time from which on the agent is asked again.
+    renewal: DateTime<Utc>,
 }
 
 impl S3Credentials {
@@ -77,7 +90,8 @@ impl S3Credentials {
         let of_task = variable(relative).map(|path| format!("{ECS_AGENT}/{}", path.trim_start_matches('/')));
         let url = of_task.or_else(|| variable(full)).filter(|url| url.split('?').next().is_some_and(is_endpoint));
         let url = url.ok_or_else(|| format!("needs a path in {relative} or a URL in {full}"))?;
-        Ok(Self::Container { url, token_file: variable("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE") })
+        let token_file = variable("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE");
+        Ok(Self::Container { url, token_file, token: variable("AWS_CONTAINER_AUTHORIZATION_TOKEN") })
     }
 
     pub(crate) fn apply(&self, s3: AmazonS3Builder, connector: RetryingConnector) -> Result<AmazonS3Builder, Reason> {
@@ -94,10 +108,16 @@ impl S3Credentials {
                 .with_config(AmazonS3ConfigKey::WebIdentityTokenFile, token_file)
                 .with_config(AmazonS3ConfigKey::RoleArn, role_arn)
                 .with_config(AmazonS3ConfigKey::RoleSessionName, "meridian"),
-            Self::Container { url, token_file } => {
+            Self::Container { url, token_file, token } => {
                 // The agent runs on this machine, and its token must reach no proxy.
                 let client = connector.wrap(HttpClient::new(reqwest::Client::builder().no_proxy().build()?));
-                s3.with_credentials(Arc::new(ContainerProvider { client, url, token_file, cached: Mutex::default() }))
+                s3.with_credentials(Arc::new(ContainerProvider {
+                    client,
+                    url,
+                    token_file,
+                    token,
+                    cached: Mutex::default(),
+                }))
             }
         })
     }
@@ -136,20 +156,36 @@ impl CredentialProvider for ContainerProvider {
 
     async fn get_credential(&self) -> object_store::Result<Arc<AwsCredential>> {
         let mut cached = self.cached.lock().await;
-        if let Some((credential, _)) = cached.as_ref().filter(|(_, end)| Utc::now() + RENEW_BEFORE < *end) {
-            return Ok(Arc::clone(credential));
+        if let Some(key) = cached.as_mut().filter(|key| Utc::now() < key.end) {
+            if key.renewal <= Utc::now() {
+                key.renewal = Utc::now() + RENEW_PAUSE;
+                // The key still works, so an agent that fails must not hold up the request for long.
+                if let Ok(Ok(renewed)) = tokio::time::timeout(RENEW_WAIT, self.fetch()).await {
+                    *key = renewed;
+                }
+            }
+            return Ok(Arc::clone(&key.credential));
         }
+
         let fetched = self.fetch().await.map_err(|reason| unavailable(&"the container's agent", &reason))?;
-        Ok(Arc::clone(&cached.insert(fetched).0))
+        Ok(Arc::clone(&cached.insert(fetched).credential))
+    }
+}
+
+impl fmt::Debug for ContainerProvider {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.debug_struct("ContainerProvider").finish_non_exhaustive()
     }
 }
 
 impl ContainerProvider {
-    async fn fetch(&self) -> Result<(Arc<AwsCredential>, DateTime<Utc>), Reason> {
+    async fn fetch(&self) -> Result<TemporaryKey, Reason> {
         let mut request = HttpRequest::new(HttpRequestBody::empty());
         *request.uri_mut() = self.url.parse()?;
         if let Some(path) = &self.token_file {
             let token = tokio::fs::read_to_string(path).await.map_err(|error| format!("{path}: {error}"))?;
+            request.headers_mut().insert(AUTHORIZATION, token.trim().parse()?);
+        } else if let Some(token) = &self.token {
             request.headers_mut().insert(AUTHORIZATION, token.trim().parse()?);
         }
         let (head, body) = self.client.execute(request).await?.into_parts();
@@ -158,7 +194,9 @@ impl ContainerProvider {
         }
         let answer: serde_json::Value = serde_json::from_slice(&body.bytes().await?)?;
         let end = DateTime::parse_from_rfc3339(answer["Expiration"].as_str().ok_or("it names no expiration")?)?;
-        Ok((credential(["AccessKeyId", "SecretAccessKey", "Token"].map(|name| answer[name].as_str()))?, end.to_utc()))
+        let credential = credential(["AccessKeyId", "SecretAccessKey", "Token"].map(|name| answer[name].as_str()))?;
+        let renewal = (end.to_utc() - RENEW_BEFORE).max(Utc::now() + RENEW_PAUSE);
+        Ok(TemporaryKey { credential, end: end.to_utc(), renewal })
     }
 }
 

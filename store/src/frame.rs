@@ -12,10 +12,11 @@ use crate::objects::{NAME_BYTES, random_name};
 use crate::store::{BlobStore, failure};
 
 /// The newest format. A file has the oldest one with which no release would restore its backup wrongly.
-pub const BACKUP_FORMAT_VERSION: u32 = ENCRYPTED_FORMAT_VERSION;
+pub const BACKUP_FORMAT_VERSION: u32 = THIRD_CLUSTER_FORMAT_VERSION;
 pub(crate) const FIRST_FORMAT_VERSION: u32 = 1;
 pub(crate) const VIEW_OPTIONS_FORMAT_VERSION: u32 = 2;
 const ENCRYPTED_FORMAT_VERSION: u32 = 3;
+pub(crate) const THIRD_CLUSTER_FORMAT_VERSION: u32 = 4;
 const MAGIC: &[u8; 8] = b"MRDNBKUP";
 
 impl BlobStore {

@@ -14,7 +14,7 @@ use crate::store::BlobStore;
 
 const INDEXES: &str = "indexes";
 
-#[derive(Default)]
+#[derive(Debug, Default)]
 pub(crate) struct CollectorIndex {
     pub backups: BTreeMap<u64, IndexedBackup>,
     pub objects: BTreeMap<Path, IndexedObject>,
@@ -28,6 +28,11 @@ impl BlobStore {
     /// Like [`Self::backups`], but reads only the descriptors that are new or changed since the last collection.
     pub async fn indexed_backups(&self, cluster: ClusterId) -> Result<BackupListing, Rejection> {
         self.backups_below(cluster, 0, &self.read_index(cluster).await?.backups).await
+    }
+
+    /// Like [`Self::indexed_backups`], for a caller that deletes what no backup needs (R83).
+    pub async fn confirmed_backups(&self, cluster: ClusterId) -> Result<BackupListing, Rejection> {
+        self.confirmed_backups_below(cluster, 0, &self.read_index(cluster).await?.backups).await
     }
 
     pub(crate) async fn read_index(&self, cluster: ClusterId) -> Result<CollectorIndex, Rejection> {

@@ -5,7 +5,7 @@
 //! the objects that no backup names. docs/internals/format/backup.md describes the bytes. `tier` has the segments of
 //! old chunks. `timelines` and `claims` keep a cluster and the copies of its directories apart.
 //! `retry` and `encryption` lie below all of these. The `index` spares the collector reading old backups again.
-//! `steps` has the files of the continuous archive.
+//! `steps` has the files of the continuous archive, and `standbys` the positions of those that follow it.
 //!
 //! Modules in order; each uses only those above it.
 
@@ -26,6 +26,7 @@ mod claims;
 mod verify;
 mod collector;
 mod steps;
+mod standbys;
 
 mod file_names;
 mod files;
@@ -45,7 +46,8 @@ pub use frame::BACKUP_FORMAT_VERSION;
 pub use inventory::ObjectInventory;
 pub use location::{S3Options, StoreLocation, StoreLocations, UrlSetting};
 pub use objects::{ObjectDownload, ObjectUpload, stored_bytes};
-pub use steps::{ARCHIVE_FORMAT_VERSION, ArchiveFiles, step_nonce};
+pub use standbys::StandbyNote;
+pub use steps::{ARCHIVE_FORMAT_VERSION, ArchiveFiles, ArchiveInventory, FIRST_ARCHIVE_FORMAT_VERSION, step_nonce};
 pub use store::BlobStore;
 pub use tier::{ListedObject, TierObject};
 pub use verify::VerifyDepth;

@@ -211,7 +211,7 @@ impl ObjectDownload {
         if is_down || read.as_ref().is_ok_and(|bytes| bytes.len() as u64 == range.end - range.start) {
             return read;
         }
-        match store.request("read", path, store.objects.head(path)).await?.size {
+        match store.size_of(path).await? {
             size if size != stored_bytes(&self.object) => {
                 Err(store.damage(path, &format!("it has {size} bytes, not {}", stored_bytes(&self.object))))
             }

@@ -29,6 +29,8 @@ const HEDGE_PART: u32 = 6;
 const SPARE_PART: u32 = 20;
 /// Codes that S3 may give with the status 400, or with 200 after a POST, and that a repetition mends.
 const TRANSIENT_CODES: [&str; 3] = ["InternalError", "SlowDown", "RequestTimeout"];
+/// The only codes with which the status 404 says that an object is missing. A lost bucket or a proxy gives others.
+const MISSING_CODES: [&str; 2] = ["NoSuchKey", "NoSuchUpload"];
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RetryingConnector {
@@ -43,7 +45,7 @@ struct RetryingClient {
 }
 
 enum Attempt {
-    Final(HttpResponse),
+    Final(Result<HttpResponse, HttpError>),
     Transient(Result<HttpResponse, HttpError>),
 }
 
@@ -70,7 +72,7 @@ impl HttpService for RetryingClient {
             tokio::select! {
                 biased;
                 Some(ended) = running.next() => match ended.unwrap_or_else(|error| Attempt::Transient(Err(error))) {
-                    Attempt::Final(response) => return Ok(response),
+                    Attempt::Final(answer) => return answer,
                     Attempt::Transient(failure) => {
                         next_at = next_at.min(Instant::now() + with_jitter(pause));
                         (pause, last) = (PAUSE_MAX.min(pause * 2), Some(failure));
@@ -92,15 +94,21 @@ impl RetryingClient {
     async fn attempt(&self, request: HttpRequest) -> Result<Attempt, HttpError> {
         self.connector.purpose.note(RequestEvent::Attempt);
         let is_post = request.method() == Method::POST;
+        let may_lack_code = [Method::HEAD, Method::DELETE].contains(request.method());
         let (head, body) = self.client.execute(request).await?.into_parts();
         let (status, body) = (head.status, body.bytes().await?);
         let code = if is_post || !status.is_success() { element(&body, "Code") } else { None };
         let is_transient = (status.is_server_error() && status != StatusCode::NOT_IMPLEMENTED)
             || [StatusCode::TOO_MANY_REQUESTS, StatusCode::REQUEST_TIMEOUT].contains(&status)
             || code.is_some_and(|code| TRANSIENT_CODES.contains(&code));
+        if status == StatusCode::NOT_FOUND && !code.map_or(may_lack_code, |code| MISSING_CODES.contains(&code)) {
+            let answer = format!("{status} {}", String::from_utf8_lossy(&without_details(&body)));
+            return Ok(Attempt::Final(Err(HttpError::new_boxed(HttpErrorKind::Unknown, answer.into()))));
+        }
+
         let body = if status.is_success() { body } else { without_details(&body) };
         let response = HttpResponse::from_parts(head, body.into());
-        Ok(if is_transient { Attempt::Transient(Ok(response)) } else { Attempt::Final(response) })
+        Ok(if is_transient { Attempt::Transient(Ok(response)) } else { Attempt::Final(Ok(response)) })
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! Markers lie under `cluster/steps/group/name`, and all other files under `cluster/archive/group/number-random`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
@@ -10,7 +10,6 @@ use meridian_proto::archive::StepName;
 use meridian_proto::sqlstate::{FEATURE_NOT_SUPPORTED, UNDEFINED_FILE};
 use meridian_proto::wire::{StepDescriptor, StoredObject};
 use meridian_proto::{ClusterId, Rejection};
-use object_store::ObjectStoreExt;
 use object_store::path::Path;
 use prost::Message;
 
@@ -18,7 +17,9 @@ use crate::objects::{compute, random_name, stored_bytes};
 use crate::store::{BlobStore, failure};
 use crate::verify::VerifyDepth;
 
-pub const ARCHIVE_FORMAT_VERSION: u32 = 1;
+/// The format of the steps of a cluster of version 3. Earlier releases would misread their catalogs and stale chunks.
+pub const ARCHIVE_FORMAT_VERSION: u32 = 2;
+pub const FIRST_ARCHIVE_FORMAT_VERSION: u32 = 1;
 /// Numbers that share a directory. A standby lists one directory every second.
 const GROUP_STEPS: u64 = 100;
 const CHECKS_AT_ONCE: usize = 16;
@@ -30,6 +31,24 @@ const CONTENTS: &str = "archive";
 pub struct ArchiveFiles {
     store: BlobStore,
     cluster: ClusterId,
+}
+
+/// The sizes of the descriptors, checkpoints and records that an archive has.
+pub struct ArchiveInventory {
+    files: ArchiveFiles,
+    sizes: HashMap<Path, u64>,
+}
+
+impl ArchiveInventory {
+    #[must_use]
+    pub fn has_descriptor(&self, name: &StepName) -> bool {
+        self.sizes.contains_key(&self.files.descriptor_path(name))
+    }
+
+    #[must_use]
+    pub fn has(&self, object: &StoredObject) -> bool {
+        self.sizes.get(&self.files.object_path(object)) == Some(&stored_bytes(object))
+    }
 }
 
 impl BlobStore {
@@ -77,10 +96,16 @@ impl ArchiveFiles {
             return self.checked_bytes(object).await.map(drop);
         }
         let path = self.object_path(object);
-        match self.store.request("read", &path, self.store.objects.head(&path)).await?.size {
+        match self.store.size_of(&path).await? {
             size if size == stored_bytes(object) => Ok(()),
             size => Err(self.store.damage(&path, &format!("it has {size} bytes, not {}", stored_bytes(object)))),
         }
+    }
+
+    pub async fn inventory(&self) -> Result<ArchiveInventory, Rejection> {
+        let mut sizes = HashMap::new();
+        self.store.list(&self.root(CONTENTS), |file| sizes.extend([(file.location, file.size)])).await?;
+        Ok(ArchiveInventory { files: self.clone(), sizes })
     }
 
     /// Checks that this node sees the objects that others have written.
@@ -114,7 +139,7 @@ impl ArchiveFiles {
 
     pub async fn has_step(&self, name: &StepName) -> Result<bool, Rejection> {
         let path = self.marker_path(name);
-        match self.store.request("read", &path, self.store.objects.head(&path)).await {
+        match self.store.size_of(&path).await {
             Err(error) if error.sqlstate() == UNDEFINED_FILE => Ok(false),
             found => found.map(|_| true),
         }

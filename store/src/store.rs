@@ -9,7 +9,7 @@ use futures::TryStreamExt;
 use meridian_proto::Rejection;
 use meridian_proto::sqlstate::{DATA_CORRUPTED, DISK_FULL, IO_ERROR, OBJECT_NOT_IN_PREREQUISITE_STATE, UNDEFINED_FILE};
 use object_store::path::Path;
-use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt, PutPayload};
+use object_store::{GetOptions, ObjectMeta, ObjectStore, ObjectStoreExt, PutPayload};
 
 use crate::counters::{RequestEvent, StorePurpose};
 use crate::encryption::{FileKey, KeyRing};
@@ -111,6 +111,17 @@ impl BlobStore {
             each(object);
         }
         Ok(())
+    }
+
+    /// The size of a file. S3 gives no reason with the 404 of a HEAD, so a read confirms that the file is missing.
+    pub(crate) async fn size_of(&self, path: &Path) -> Result<u64, Rejection> {
+        match self.request("read", path, self.objects.head(path)).await {
+            Err(rejection) if rejection.sqlstate() == UNDEFINED_FILE && self.directory.is_none() => {
+                let options = GetOptions { range: Some((0..1).into()), ..GetOptions::default() };
+                Ok(self.request("read", path, self.objects.get_opts(path, options)).await?.meta.size)
+            }
+            found => Ok(found?.size),
+        }
     }
 
     /// Writes a file whose name says everything.

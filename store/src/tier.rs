@@ -62,9 +62,9 @@ impl BlobStore {
     /// XX001 if the object is missing or has another size.
     pub async fn check_tiered(&self, object: TierObject, bytes: u64) -> Result<(), Rejection> {
         let path = object.path();
-        match self.request("read", &path, self.objects.head(&path)).await {
-            Ok(found) if found.size == bytes => Ok(()),
-            Ok(found) => Err(self.damage(&path, &format!("it has {} bytes, not {bytes}", found.size))),
+        match self.size_of(&path).await {
+            Ok(size) if size == bytes => Ok(()),
+            Ok(size) => Err(self.damage(&path, &format!("it has {size} bytes, not {bytes}"))),
             Err(rejection) if rejection.sqlstate() != UNDEFINED_FILE => Err(rejection),
             Err(_) if self.missing_directory(&root(object.cluster)).await.is_some() => {
                 Err(self.no_directory(object.cluster))

@@ -81,6 +81,27 @@ impl BlobStore {
         Ok(announced.iter().chain([&point]).any(is_passed_by))
     }
 
+    /// An announced timeline that has gone through a point, or has reached the point's segment.
+    pub async fn timeline_through(
+        &self,
+        cluster: ClusterId,
+        point: TimelinePoint,
+    ) -> Result<Option<CatalogTimeline>, Rejection> {
+        let mut announced = Vec::new();
+        self.list(&directory(cluster), |file| {
+            announced.extend(file.location.filename().and_then(TimelinePoint::parse))
+        })
+        .await?;
+        for tip in CatalogTimeline::default().foreign_tips(announced) {
+            let timeline =
+                CatalogTimeline::from(&self.read_framed::<wire::CatalogTimeline>(&path_of(cluster, tip)).await?);
+            if timeline.point_at(point.version) == point {
+                return Ok(Some(timeline));
+            }
+        }
+        Ok(None)
+    }
+
     /// The warning of a cluster that has found another timeline here.
     #[must_use]
     pub fn fork_warning(&self, cluster: ClusterId) -> String {

@@ -32,7 +32,9 @@ impl BlobStore {
         depth: VerifyDepth,
         advance: &(dyn Fn(u64) + Sync),
     ) -> Result<Vec<String>, Rejection> {
-        let (contents, inventory) = (self.contents(backup).await?, &self.inventory(backup.cluster).await?);
+        let contents = self.contents(backup).await?;
+        let objects: Vec<&StoredObject> = contents.images.iter().flat_map(objects_of).collect();
+        let inventory = &self.inventory_of(backup.cluster, &objects).await?;
         let checks = contents.images.iter().flat_map(objects_of).map(|object| async move {
             let flaw = match inventory.flaw(object) {
                 None if depth == VerifyDepth::Full => self.damage_of(backup, object).await?,
@@ -42,6 +44,14 @@ impl BlobStore {
             Ok::<_, Rejection>(Vec::from_iter(flaw))
         });
         stream::iter(checks).buffered(READS_MAX).try_concat().await
+    }
+
+    /// The first object of a backup that is missing or has another size.
+    pub async fn listed_flaw(&self, backup: &Backup) -> Result<Option<String>, Rejection> {
+        let contents = self.contents(backup).await?;
+        let objects: Vec<&StoredObject> = contents.images.iter().flat_map(objects_of).collect();
+        let inventory = self.inventory_of(backup.cluster, &objects).await?;
+        Ok(objects.iter().find_map(|object| inventory.flaw(object)))
     }
 
     /// A failed read counts against the object only while the store gives the backup's contents.

@@ -29,7 +29,7 @@ use meridian_planner_syntax::statement::{SqlIsolation, Statement, TransactionMod
 use meridian_proto::command::MetaCommand;
 use meridian_proto::sqlstate::{
     ACTIVE_SQL_TRANSACTION, IN_FAILED_SQL_TRANSACTION, INTERNAL_ERROR, NO_ACTIVE_SQL_TRANSACTION,
-    READ_ONLY_SQL_TRANSACTION,
+    READ_ONLY_SQL_TRANSACTION, WARNING,
 };
 use meridian_proto::{CommandId, Rejection};
 use tokio_util::sync::CancellationToken;
@@ -295,7 +295,11 @@ impl Session {
         if open.is_block() {
             self.commits_after_insert = !has_ddl && open.inserts().has_inserted;
         }
-        if !has_ddl && open.deferral.is_empty() && !self.acts_on_commit() {
+        let has_deferred_checks = !open.deferral.is_empty();
+        if open.removes_table || !open.overlay.dropped_chunks.is_empty() {
+            Box::pin(self.archive_before_removal()).await;
+        }
+        if !has_ddl && !has_deferred_checks && !self.acts_on_commit() {
             self.notifications.prepare(meta_deadline()).await?;
             return self.dml().flush_inserts_to_commit().await;
         }
@@ -313,6 +317,13 @@ impl Session {
         Box::pin(self.check_still_empty()).await?;
         self.open_mut()?.drop_chunks_at_commit()?;
         Box::pin(self.prepare_pending_ddl()).await
+    }
+
+    /// Lets the archive have the last state of the rows that are about to go (R54).
+    pub(crate) async fn archive_before_removal(&mut self) {
+        if let Some(warning) = self.gateway.backups.archive_before_removal().await {
+            self.notice("WARNING", WARNING, warning);
+        }
     }
 
     async fn commit_open(&mut self, open: OpenTransaction) -> Result<(), SqlError> {

@@ -38,6 +38,7 @@ pub(super) async fn run(context: Arc<GatewayContext>, closing: CancellationToken
         () = context.backups.announce_start().then(|()| std::future::pending::<()>()) => {}
         () = context.backups.expire_restores_for_ever() => {}
         () = context.backups.archive_for_ever().boxed() => {}
+        () = context.backups.audit_for_ever().boxed() => {}
         () = context.backups.follow_for_ever().boxed() => {}
         () = cut_for_ever(&context).boxed() => {}
         () = follow_leases(&context, &mut tasks, &closing) => {}

@@ -14,7 +14,7 @@ pub const REFRESH: &str = "refresh_continuous_aggregate";
 pub const REFRESH_POLICY: &str = "policy_refresh_continuous_aggregate";
 
 /// The built-in procedures. A CALL of any other name is one of a user's procedure.
-pub const PROCEDURES: [&str; 29] = [
+pub const PROCEDURES: [&str; 30] = [
     "add_columnstore_policy",
     "attach_chunk",
     "backup_cluster",
@@ -39,6 +39,7 @@ pub const PROCEDURES: [&str; 29] = [
     "restore_cluster",
     "restore_continuous_aggregate",
     "restore_database",
+    "restore_lost_chunks",
     "restore_table",
     "run_job",
     "split_chunk",

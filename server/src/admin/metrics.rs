@@ -220,6 +220,9 @@ impl Families {
         self.gauge("meridian_archive_age_seconds", help, head.map_or(0.0, |head| age_s(head.time)));
         let help = "1 if the archive has the backup with which it begins, and so can be restored.";
         self.gauge("meridian_archive_restorable", help, f64::from(u8::from(head.is_some())));
+        let has_hole = period_s > 0.0 && meridian_backup::archive_hole(catalog).is_some();
+        let help = "1 if some times within the archive cannot be restored.";
+        self.gauge("meridian_archive_has_hole", help, f64::from(u8::from(has_hole)));
         let replayed = last_replayed(|name| catalog.setting(name)).filter(|_| catalog.is_standby());
         let help = "Age of the state that a standby shows; 0 on any other cluster.";
         self.gauge("meridian_standby_lag_seconds", help, replayed.map_or(0.0, age_s));

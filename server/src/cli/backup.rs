@@ -1,11 +1,9 @@
 //! `meridian backup`. `take` and `drop` ask an access node; `list` and `verify` read the stores, without a cluster.
 
-use std::collections::BTreeMap;
-
 use clap::Subcommand;
-use meridian_backup::{ArchiveReport, format_time, verify_archive};
+use meridian_backup::{RecoveryReport, format_time, verify_recovery};
 use meridian_proto::transfer::TransferKind;
-use meridian_proto::{Rejection, TimeUs};
+use meridian_proto::{ClusterId, Rejection, TimeUs};
 use meridian_store::{Backup, BlobStore, VerifyDepth};
 use serde_json::json;
 
@@ -46,7 +44,7 @@ pub enum BackupVerb {
         #[command(flatten)]
         output: OutputArgs,
     },
-    /// Check that the store has every file of a backup, with the right size; needs no cluster
+    /// Check the files in the store, and print the times that can be restored; needs no cluster
     #[command(after_help = "Example: meridian backup verify before-migration --full --config an1.toml")]
     Verify {
         /// The backup; without it, all backups and the archive
@@ -70,8 +68,17 @@ pub enum BackupVerb {
 /// The backups in the configured stores. One that is in both stores is found twice, since either copy may be damaged.
 #[derive(Default)]
 struct ListedBackups {
-    backups: Vec<(BlobStore, Backup)>,
+    clusters: Vec<ListedCluster>,
     unreadable: Vec<Rejection>,
+}
+
+/// The backups of one cluster in one store.
+struct ListedCluster {
+    store: BlobStore,
+    cluster: ClusterId,
+    backups: Vec<Backup>,
+    /// The numbers of the backups whose descriptors are gone.
+    missing: Vec<u64>,
 }
 
 pub fn run(verb: BackupVerb) -> Result<(), CommandFailure> {
@@ -91,9 +98,12 @@ pub fn run(verb: BackupVerb) -> Result<(), CommandFailure> {
 }
 
 async fn list(config: &ConfigArgs, output: OutputArgs) -> Result<(), CommandFailure> {
-    let mut found = ListedBackups::read(config).await?;
-    found.backups.dedup_by_key(|(_, backup)| (backup.cluster, backup.number()));
-    let described = found.backups.iter().map(|(_, backup)| describe(backup));
+    let found = ListedBackups::read(config).await?;
+    let mut backups: Vec<&Backup> = found.clusters.iter().flat_map(|listed| &listed.backups).collect();
+    backups.sort_by_key(|backup| (backup.cut().time, backup.cluster.0, backup.number()));
+    backups.dedup_by_key(|backup| (backup.cluster, backup.number()));
+
+    let described = backups.into_iter().map(describe);
     if output.json {
         print_json(&json!({ "backups": Vec::from_iter(described) }))?;
     } else {
@@ -106,27 +116,30 @@ async fn list(config: &ConfigArgs, output: OutputArgs) -> Result<(), CommandFail
 }
 
 async fn verify(config: &ConfigArgs, name: Option<&str>, depth: VerifyDepth) -> Result<(), CommandFailure> {
-    let mut found = ListedBackups::read(config).await?;
-    found.backups.retain(|(_, backup)| name.is_none_or(|name| backup.is_called(name)));
-    let mut flawed = 0;
-    for (store, backup) in &found.backups {
-        let bar = bar(backup.name(), backup.descriptor.bytes, "{bytes} of {total_bytes}");
-        let flaws = store.verify(backup, depth, &|bytes| bar.inc(bytes)).await;
-        let flaws = flaws.unwrap_or_else(|rejection| vec![rejection.to_string()]);
-        bar.finish_and_clear();
-        let verdict = if flaws.is_empty() { "whole" } else { "NOT whole" };
-        print_line(&format!("backup \"{}\" of cluster {} is {verdict}", backup.name(), backup.cluster))?;
-        flaws.iter().try_for_each(|flaw| print_line(&format!("  {flaw}")))?;
-        flawed += usize::from(!flaws.is_empty());
+    let found = ListedBackups::read(config).await?;
+    let (mut all, mut flawed, mut flawed_archives) = (0, 0, 0);
+    for listed in &found.clusters {
+        let mut checked = Vec::new();
+        for backup in listed.backups.iter().filter(|backup| name.is_none_or(|name| backup.is_called(name))) {
+            let flaw = verify_backup(&listed.store, backup, depth).await?;
+            all += 1;
+            flawed += usize::from(flaw.is_some());
+            checked.push((backup.clone(), flaw));
+        }
+
+        if name.is_none() {
+            let report = verify_recovery(&listed.store, listed.cluster, checked, &listed.missing, depth).await;
+            let report = report.map_err(CommandFailure::failed)?;
+            print_recovery(listed.cluster, &report)?;
+            flawed_archives += usize::from(!is_whole(&report));
+        }
     }
-    let flawed_archives = if name.is_none() { verify_archives(&found, depth).await? } else { 0 };
+
     found.check_descriptors()?;
-    match (found.backups.len(), name) {
+    match (all, name) {
         (0, Some(name)) => Err(CommandFailure::failed(format!("backup \"{name}\" does not exist"))),
         (0, None) => Err(CommandFailure::failed("there is no backup")),
-        (all, _) if flawed > 0 => {
-            Err(CommandFailure::failed(format!("backups that failed verification: {flawed} of {all}")))
-        }
+        _ if flawed > 0 => Err(CommandFailure::failed(format!("backups that failed verification: {flawed} of {all}"))),
         _ if flawed_archives > 0 => {
             Err(CommandFailure::failed(format!("archives that failed verification: {flawed_archives}")))
         }
@@ -134,25 +147,48 @@ async fn verify(config: &ConfigArgs, name: Option<&str>, depth: VerifyDepth) -> 
     }
 }
 
-/// Returns the number of archives with flaws.
-async fn verify_archives(found: &ListedBackups, depth: VerifyDepth) -> Result<usize, CommandFailure> {
-    let archived = found.backups.iter().filter(|(_, backup)| backup.step().is_some());
-    let archives: BTreeMap<_, _> = archived
-        .map(|(store, backup)| ((backup.cluster.to_string(), store.url()), store.archive(backup.cluster)))
-        .collect();
-    let mut flawed = 0;
-    for ((cluster, _), files) in archives {
-        let ArchiveReport { steps, flaws } = verify_archive(&files, depth).await.map_err(CommandFailure::failed)?;
-        let times = steps.first().zip(steps.last());
-        let span =
-            times.map(|(first, last)| format!(", from {} to {},", format_time(first.time), format_time(last.time)));
-        let is_whole = flaws.is_empty() && span.is_some();
-        let verdict = if is_whole { "whole" } else { "NOT whole" };
-        print_line(&format!("the archive of cluster {cluster}{} is {verdict}", span.unwrap_or_default()))?;
-        flaws.iter().try_for_each(|flaw| print_line(&format!("  {flaw}")))?;
-        flawed += usize::from(!is_whole);
+/// Prints the verdict, and returns the first flaw.
+async fn verify_backup(
+    store: &BlobStore,
+    backup: &Backup,
+    depth: VerifyDepth,
+) -> Result<Option<String>, CommandFailure> {
+    let bar = bar(backup.name(), backup.descriptor.bytes, "{bytes} of {total_bytes}");
+    let flaws = store.verify(backup, depth, &|bytes| bar.inc(bytes)).await;
+    let flaws = flaws.unwrap_or_else(|rejection| vec![rejection.to_string()]);
+    bar.finish_and_clear();
+
+    let verdict = if flaws.is_empty() { "whole" } else { "NOT whole" };
+    print_line(&format!("backup \"{}\" of cluster {} is {verdict}", backup.name(), backup.cluster))?;
+    flaws.iter().try_for_each(|flaw| print_line(&format!("  {flaw}")))?;
+    Ok(flaws.into_iter().next())
+}
+
+fn is_whole(report: &RecoveryReport) -> bool {
+    report.flaws.is_empty() && report.holes.is_empty() && !report.lacks_steps
+}
+
+fn print_recovery(cluster: ClusterId, report: &RecoveryReport) -> Result<(), CommandFailure> {
+    let verdict = if is_whole(report) { "whole" } else { "NOT whole" };
+    if let Some((first, last)) = report.steps.first().zip(report.steps.last()) {
+        let (first, last) = (format_time(first.time), format_time(last.time));
+        print_line(&format!("the archive of cluster {cluster}, from {first} to {last}, is {verdict}"))?;
+    } else if report.lacks_steps {
+        print_line(&format!("the archive of cluster {cluster} is {verdict}"))?;
     }
-    Ok(flawed)
+    report.flaws.iter().chain(&report.holes).try_for_each(|flaw| print_line(&format!("  {flaw}")))?;
+
+    let Some(newest) = report.ranges.last() else {
+        return print_line(&format!("cluster {cluster} can NOT be restored whole"));
+    };
+    print_line(&format!("cluster {cluster} can be restored"))?;
+    for range in &report.ranges {
+        let (first, last) = (format_time(range.first), format_time(range.last));
+        let times = if range.first == range.last { format!("as of {last}") } else { format!("from {first} to {last}") };
+        let remark = if range.is_partial { ", without the last commits to a lost data node" } else { "" };
+        print_line(&format!("  {times}{remark}"))?;
+    }
+    print_line(&format!("  a restore without a time gives {}", format_time(newest.last)))
 }
 
 impl ListedBackups {
@@ -166,12 +202,12 @@ impl ListedBackups {
         for url in locations.readable() {
             let store = locations.open(url).await.map_err(CommandFailure::failed)?;
             for cluster in store.clusters().await.map_err(CommandFailure::failed)? {
-                let listing = store.backups(cluster).await.map_err(CommandFailure::failed)?;
-                found.backups.extend(listing.backups.into_iter().map(|backup| (store.clone(), backup)));
+                let listing = store.checked_backups(cluster).await.map_err(CommandFailure::failed)?;
                 found.unreadable.extend(listing.unreadable.into_iter().map(|(_, rejection)| rejection));
+                let (backups, missing) = (listing.backups, listing.missing);
+                found.clusters.push(ListedCluster { store: store.clone(), cluster, backups, missing });
             }
         }
-        found.backups.sort_by_key(|(_, backup)| (backup.cut().time, backup.cluster.0, backup.number()));
         Ok(found)
     }
 

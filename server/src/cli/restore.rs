@@ -1,4 +1,4 @@
-//! `meridian restore`: has an empty cluster load a backup, or any cluster one database of it.
+//! `meridian restore`: has an empty cluster load a backup, or any cluster one database or its lost chunks.
 
 use clap::Args;
 use meridian_proto::transfer::TransferKind;
@@ -13,13 +13,14 @@ Examples:
   meridian restore
   meridian restore --backup before-migration --replication-factor 1
   meridian restore --standby
+  meridian restore --lost-chunks
   meridian restore --database shop --new-name shop_old
   meridian restore --as-of '2027-01-05 12:02+00' --to postgresql://meridian@10.0.0.1:5433/meridian";
 
 #[derive(Debug, Args)]
 pub struct RestoreArgs {
-    /// The backup; without this and --as-of, the newest state in the store
-    #[arg(long, value_name = "NAME", conflicts_with = "as_of")]
+    /// The backup, which --as-of rolls forward; without both, the newest state in the store
+    #[arg(long, value_name = "NAME")]
     backup: Option<String>,
     /// The point in time; in UTC unless it names a zone
     #[arg(long, value_name = "TIME")]
@@ -42,6 +43,9 @@ pub struct RestoreArgs {
     /// Go on following the store's archive, and take no writes until pg_promote()
     #[arg(long, conflicts_with_all = ["as_of", "database", "skip_damaged"])]
     standby: bool,
+    /// Restore only the chunks without a live replica, into their tables
+    #[arg(long, conflicts_with_all = ["backup", "as_of", "cluster", "replication_factor", "database", "standby"])]
+    lost_chunks: bool,
     #[command(flatten)]
     node: AccessNodeArgs,
 }
@@ -57,6 +61,9 @@ pub fn run(args: &RestoreArgs) -> Result<(), CommandFailure> {
         ("skip_damaged", args.skip_damaged.then(|| true.to_string())),
         ("standby", args.standby.then(|| true.to_string())),
     ];
+    if args.lost_chunks {
+        return args.node.call(TransferKind::ChunkRestore, "restore_lost_chunks", &arguments);
+    }
     if args.database.is_some() {
         return args.node.call(TransferKind::DatabaseRestore, "restore_database", &arguments);
     }

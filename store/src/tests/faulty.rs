@@ -1,5 +1,6 @@
 //! A backend in memory that fails and lies by a seed. Its caller can be paused before each request.
 
+use std::collections::HashSet;
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::Poll;
@@ -35,14 +36,16 @@ pub enum InjectedStoreFault {
     HiddenObjects,
     /// A listing lacks one descriptor.
     HiddenDescriptor,
+    /// A read is told that its file does not exist.
+    DeniedFile,
 }
 
 #[derive(Clone, Debug, Default)]
 pub struct FaultyBackend {
     pub memory: Arc<InMemory>,
     state: Arc<Mutex<FaultyBackendState>>,
-    /// Whether a failed read is reported as a missing object, which makes a collector go on.
-    pub hides_failed_reads: bool,
+    /// If set, the files whose reads have failed. They count as gone from then on, which makes a collector go on.
+    pub hidden_files: Option<Arc<Mutex<HashSet<Path>>>>,
 }
 
 #[derive(Debug, Default)]
@@ -114,6 +117,10 @@ impl FaultyBackend {
         Err(Error::Generic { store: "faulty", source: Box::new(source) })
     }
 
+    fn hides(&self, path: &Path) -> bool {
+        self.hidden_files.as_ref().is_some_and(|hidden| hidden.lock().unwrap().contains(path))
+    }
+
     async fn delete_all(self, locations: BoxStream<'static, Result<Path>>) -> Result<Vec<Path>> {
         let paths: Vec<Path> = locations.try_collect().await?;
         self.pause().await;
@@ -130,6 +137,7 @@ impl FaultyBackend {
         self.pause().await;
         self.fail_by(InjectedStoreFault::LostAnswer)?;
         let mut all: Vec<ObjectMeta> = self.memory.list(prefix.as_ref()).try_collect().await?;
+        all.retain(|file| !self.hides(&file.location));
         let has_descriptors = all.first().is_some_and(|first| is_descriptor(&first.location));
         let fault =
             if has_descriptors { InjectedStoreFault::HiddenDescriptor } else { InjectedStoreFault::HiddenObjects };
@@ -167,11 +175,12 @@ impl ObjectStore for FaultyBackend {
 
     async fn get_opts(&self, location: &Path, options: GetOptions) -> Result<GetResult> {
         self.pause().await;
-        match self.fail_by(InjectedStoreFault::LostAnswer) {
-            Err(error) if self.hides_failed_reads => {
-                return Err(Error::NotFound { path: location.to_string(), source: Box::new(error) });
-            }
-            answered => answered?,
+        match (self.fail_by(InjectedStoreFault::LostAnswer), &self.hidden_files) {
+            (Err(_), Some(hidden)) => drop(hidden.lock().unwrap().insert(location.clone())),
+            (answered, _) => answered?,
+        }
+        if self.hides(location) || self.strikes(InjectedStoreFault::DeniedFile) {
+            return Err(Error::NotFound { path: location.to_string(), source: "denied".into() });
         }
         let mut got = self.memory.get_opts(location, options).await?;
         if self.strikes(InjectedStoreFault::WrongBytes) {

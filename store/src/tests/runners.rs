@@ -21,12 +21,13 @@ const SEEDS: u64 = 60;
 const SEEDS_MAX: u64 = 1000;
 const RUNNERS: usize = 20;
 const CHUNKS: usize = 2;
-const FAULTS: [InjectedStoreFault; 5] = [
+const FAULTS: [InjectedStoreFault; 6] = [
     InjectedStoreFault::LostAnswer,
     InjectedStoreFault::Full,
     InjectedStoreFault::LostWrite,
     InjectedStoreFault::WrongBytes,
     InjectedStoreFault::HiddenObjects,
+    InjectedStoreFault::DeniedFile,
 ];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -159,9 +160,9 @@ impl World {
 
     async fn collect(&self, lease: u64, needed: Option<u64>) -> Result<(), Rejection> {
         let mut faulty = self.faulty.clone();
-        faulty.hides_failed_reads = self.scope.bug == Some(Bug::FailedReadIgnored);
+        faulty.hidden_files = (self.scope.bug == Some(Bug::FailedReadIgnored)).then(Default::default);
         let (store, ignores_upto) = (faulty.store(), self.scope.bug == Some(Bug::UptoIgnored));
-        let garbage = store
+        let mut garbage = store
             .find_garbage(
                 CLUSTER,
                 if ignores_upto { lease + RUNNERS as u64 } else { lease },
@@ -169,10 +170,11 @@ impl World {
                 &Default::default(),
             )
             .await?;
+        store.record_search(&mut garbage).await?;
         if !ignores_upto {
             self.confirm(lease).await?;
         }
-        store.delete_garbage(garbage).await
+        store.delete_garbage(&garbage).await
     }
 
     /// Starts runners and wakes paused ones, in any order.

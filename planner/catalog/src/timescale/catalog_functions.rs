@@ -179,6 +179,7 @@ const FUNCTIONS: &[Function] = &[
     procedure("restore_continuous_aggregate", |call| restored::set_refresh_state(call).boxed()),
     procedure("restore_database", |call| backups::restore_database(call).boxed()),
     procedure("discard_interrupted_restores", |call| backups::discard_restores(call).boxed()),
+    procedure("restore_lost_chunks", |call| backups::restore_lost_chunks(call).boxed()),
     procedure("restore_table", |call| backups::restore_table(call).boxed()),
     function("create_distributed_restore_point", Returns::List, |call| backups::create_restore_point(call).boxed()),
     function("add_backup_policy", Returns::Int4, |call| backup_policy::add(call).boxed()),

@@ -63,6 +63,11 @@ impl StatementCatalog {
             deferred.push(MetaCommand::DropChunks { table: table.id, chunks: chunks.clone() });
             return Ok(chunks);
         }
+        if let Some(backups) = &self.backups
+            && let Some(warning) = Box::pin(backups.runner.archive_before_removal()).await
+        {
+            environment.send_notice("WARNING", warning, None);
+        }
         match self.change_now(MetaCommand::DropChunks { table: table.id, chunks }).await? {
             CommandReply::Chunks(dropped) => Ok(dropped),
             other => Err(SqlError::new(INTERNAL_ERROR, format!("unexpected drop_chunks result: {other:?}"))),

@@ -443,10 +443,11 @@ fn archive_rows(catalog: &StatementCatalog) -> Vec<VirtualRow> {
     let archived = meridian_backup::restorable_head(&catalog.view).map(|head| head.time);
     let failure = setting(ARCHIVE_FAILURES).and_then(ArchiveFailures::parse).filter(|last| Some(last.time) > archived);
     let hold = meridian_backup::archive_hold(&catalog.view).map(|hold| hold.to_string());
+    let hole = meridian_backup::archive_hole(&catalog.view).map(str::to_owned);
     let error = |error: Option<String>| ScalarValue::Utf8(error.filter(|_| catalog.actor.is_superuser));
     vec![vec![
         optional_time(archived.map(|time| time.0)),
-        error(hold.or(failure.map(|failure| failure.error))),
+        error(hold.or(failure.map(|failure| failure.error)).or(hole)),
         ScalarValue::Utf8(
             setting(STANDBY_SOURCE).and_then(StandbySource::parse).map(|source| source.cluster.to_string()),
         ),

@@ -186,6 +186,7 @@ impl DdlExecutor<'_> {
             return Err(SqlError::new(OBJECT_IN_USE, "cannot drop the currently open database"));
         }
         self.wait_until_alone(database, is_forced, catalog, cancel).await?;
+        Box::pin(self.session.archive_before_removal()).await;
         let deadline = Instant::now() + LEAVE_WAIT;
         loop {
             match self.propose(MetaCommand::DropDatabase(database.id), cancel).await {

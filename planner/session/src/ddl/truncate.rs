@@ -49,6 +49,7 @@ impl DdlExecutor<'_> {
             }
         }
         self.empty_tables(&tables, cancel).await?;
+        self.session.open_mut()?.note_removal(&tables);
         self.reset_aggregates(&tables, &catalog)?;
         for object in catalog.objects().iter().filter(|_| restarts) {
             if let ObjectKind::Sequence(sequence) = &object.kind

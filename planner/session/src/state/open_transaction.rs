@@ -11,6 +11,7 @@ use meridian_planner_write::transaction::WriteTransaction;
 use meridian_proto::catalog::Table;
 use meridian_proto::command::MetaCommand;
 use meridian_proto::object::ObjectKind;
+use meridian_proto::pending_ddl::pending_ddl_of;
 use meridian_proto::{ChunkId, CommandId, SchemaVersion, TableId};
 
 use super::saved::SavepointState;
@@ -38,6 +39,8 @@ pub(crate) struct OpenTransaction {
     pub pending_ddl: Option<PendingDdlGuard>,
     /// Existing tables that the pending DDL has fenced.
     pub fenced: Vec<TableId>,
+    /// Whether the transaction has dropped or emptied a table that the archive has.
+    pub removes_table: bool,
     pub savepoints: Vec<SavepointState>,
 }
 
@@ -102,6 +105,11 @@ impl OpenTransaction {
 
     pub(crate) fn has_failed(&self) -> bool {
         self.health == TransactionHealth::Failed
+    }
+
+    /// Notes that the commit drops or empties these tables.
+    pub(crate) fn note_removal(&mut self, tables: &[Arc<Table>]) {
+        self.removes_table |= tables.iter().any(|table| pending_ddl_of(&table.namespace).is_none());
     }
 
     pub(crate) fn started_us(&self) -> i64 {

@@ -19,6 +19,7 @@ mod assignments;
 mod tables;
 mod merge;
 mod write;
+mod label_pattern;
 mod remote_read;
 pub mod probes;
 
@@ -197,6 +198,8 @@ pub async fn read_body(caller: &AuthenticatedCaller, request: Request) -> Result
     }
     match head.headers.get(CONTENT_ENCODING).map(HeaderValue::as_bytes) {
         None | Some(b"identity") => Ok(body),
+        // The Python client of InfluxDB 1 names an encoding also when it sends no body.
+        Some(b"gzip") if body.is_empty() => Ok(body),
         Some(b"gzip") => inflate(caller, &body).await,
         Some(b"snappy") => {
             caller.reserve(snap::raw::decompress_len(&body).map_err(invalid_body)?).await?;

@@ -12,15 +12,15 @@ use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::StatementOutcome;
 use meridian_planner_files::export;
 use meridian_proto::sqlstate::{
-    INTERNAL_ERROR, INVALID_BINARY_REPRESENTATION, INVALID_REGULAR_EXPRESSION, PROGRAM_LIMIT_EXCEEDED, UNDEFINED_TABLE,
+    INTERNAL_ERROR, INVALID_BINARY_REPRESENTATION, PROGRAM_LIMIT_EXCEEDED, UNDEFINED_TABLE,
 };
 use meridian_proto::types::UTC;
 use prost::Message;
-use regex::Regex;
 use serde_json::{Map, Value};
 use tokio::task::spawn_blocking;
 
 use super::buckets::InfluxBucket;
+use super::label_pattern;
 use super::points::IngestProtocol;
 use super::remote_write::{NAME_LABEL, STALE_BITS};
 use crate::gateway::call::load::qualified;
@@ -220,7 +220,7 @@ impl SampleReader<'_> {
         if ![MATCHES, NOT_MATCHES].contains(&matcher.kind) {
             return Err(invalid_request(format!("matcher type {} is unknown", matcher.kind)));
         }
-        let pattern = anchored(&matcher.value)?;
+        let pattern = label_pattern::compile(&matcher.value)?;
         let label = filter.label(&matcher.name, true);
         let sql = format!("SELECT DISTINCT {label} FROM {} WHERE {}", self.table, filter.conditions.join(" AND "));
         let found = self.call.fetch(&sql, filter.parameters).await?;
@@ -293,12 +293,6 @@ fn label_set(name: String, jsonb: &str) -> BTreeMap<String, String> {
     labels.insert(NAME_LABEL.to_owned(), name);
     labels.retain(|_, value| !value.is_empty());
     labels
-}
-
-/// A pattern of Prometheus matches a whole value.
-fn anchored(pattern: &str) -> Result<Regex, SqlError> {
-    Regex::new(&format!("^(?s:{pattern})$"))
-        .map_err(|error| SqlError::new(INVALID_REGULAR_EXPRESSION, format!("invalid pattern of a label: {error}")))
 }
 
 fn too_many_samples(error: SqlError) -> SqlError {

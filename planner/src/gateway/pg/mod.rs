@@ -180,6 +180,11 @@ async fn serve(front_end: Arc<FrontEndState>, stream: TcpStream, peer: SocketAdd
         }
     });
     let ended = match served.catch_unwind().await {
+        // OpenSSL takes an end without `close_notify` for an error, and libpq awaits the end of a cancel request.
+        Ok(Ok(())) if wire.tls().is_some() => {
+            let _ = timeout_at(Instant::now() + CLOSE_GRACE, wire.finish()).await;
+            return;
+        }
         Ok(Ok(())) => return,
         Ok(Err(ended)) => ended,
         Err(_) => {

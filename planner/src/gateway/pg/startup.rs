@@ -66,6 +66,10 @@ async fn run_handshake(
             Ok(None)
         }
         FirstPacket::Startup(startup) => {
+            let granted = grant_version(startup.version);
+            if granted != startup.version || !startup.unknown.is_empty() {
+                backend::negotiate_version(wire.output(), granted.cast_signed(), startup.unknown.clone());
+            }
             let permit = authorize(front_end, wire, peer, &startup.user, &startup.database).await?;
             Ok(Some((startup, permit)))
         }
@@ -220,7 +224,7 @@ fn enter(
         return Err(too_many());
     }
     debug!(%peer, user = startup.user, database = startup.database, "client connected");
-    let StartupPacket { version, settings, unknown, .. } = startup;
+    let StartupPacket { version, settings, .. } = startup;
     let mut session = permit.open(&front_end.context, settings)?;
     let granted = grant_version(version);
     let secret_bytes = if granted == VERSION_3_0 { SECRET_BYTES_3_0 } else { SECRET_BYTES_3_2 };
@@ -234,9 +238,6 @@ fn enter(
     );
 
     let output = wire.output();
-    if granted != version || !unknown.is_empty() {
-        backend::negotiate_version(output, granted.cast_signed(), unknown);
-    }
     backend::authentication_ok(output);
     for (name, value) in session.reported_parameters() {
         backend::parameter_status(output, &name, &value);

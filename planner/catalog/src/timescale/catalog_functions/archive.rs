@@ -28,14 +28,15 @@ pub(super) async fn pause_replay(pauses: bool, call: CatalogCall) -> Answer {
     Ok(nothing())
 }
 
-/// `pg_promote(wait, wait_seconds)`
+/// `pg_promote(wait, wait_seconds, force)`
 pub(super) async fn promote(mut call: CatalogCall) -> Answer {
     let runner = call.runner_in_any_transaction()?;
     let (waits, seconds) = (call.flag()? != Some(false), call.integer()?.unwrap_or(PROMOTION_WAIT_S));
     if seconds <= 0 {
         return Err(invalid("\"wait_seconds\" must not be negative or zero"));
     }
-    runner.request_promotion().await?;
+    let is_forced = call.flag()? == Some(true);
+    runner.request_promotion(is_forced).await?;
     if !waits {
         return Ok(true.into());
     }

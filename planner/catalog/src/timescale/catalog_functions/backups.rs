@@ -41,7 +41,7 @@ pub(super) async fn take(mut call: CatalogCall) -> Answer {
 pub(super) async fn remove(mut call: CatalogCall) -> Answer {
     let runner = call.runner()?;
     let name = call.text()?.ok_or_else(|| invalid("name cannot be NULL"))?;
-    if let Some(warning) = runner.drop_backup(&name).await? {
+    for warning in runner.drop_backup(&name).await? {
         call.environment.send_notice("WARNING", warning, None);
     }
     Ok(nothing())
@@ -92,6 +92,19 @@ pub(super) async fn restore_database(mut call: CatalogCall) -> Answer {
     call.report_restored(
         runner.restore_database(&DatabaseRestore { name, new_name, point, rewind: rewind_refresh_state }).await?,
     )
+}
+
+/// `restore_lost_chunks(skip_damaged)`
+pub(super) async fn restore_lost_chunks(mut call: CatalogCall) -> Answer {
+    let runner = call.runner()?;
+    let skips_damaged = call.flag()? == Some(true);
+    let Some((count, outcome)) = runner.restore_lost_chunks(skips_damaged).await? else {
+        call.environment.send_notice("NOTICE", "every chunk has a live replica".to_owned(), None);
+        return Ok(nothing());
+    };
+
+    let plural = if count == 1 { "" } else { "s" };
+    call.report_restored_as(&format!("{count} lost chunk{plural}"), outcome)
 }
 
 /// `discard_interrupted_restores()`
@@ -164,17 +177,18 @@ impl CatalogCall {
         Ok((snapshot, TimeUs(clock_us())))
     }
 
-    fn report_restored(
-        &self,
-        RestoreOutcome { backup, steps, as_of, tables, bytes, notices, warnings }: RestoreOutcome,
-    ) -> Answer {
+    fn report_restored(&self, outcome: RestoreOutcome) -> Answer {
+        let plural = if outcome.tables == 1 { "" } else { "s" };
+        self.report_restored_as(&format!("{} table{plural}", outcome.tables), outcome)
+    }
+
+    fn report_restored_as(&self, what: &str, outcome: RestoreOutcome) -> Answer {
+        let RestoreOutcome { backup, steps, as_of, bytes, notices, warnings, .. } = outcome;
         let as_of = time(as_of).to_array()?;
         let as_of = meridian_pgtypes::to_text(&SqlType::Timestamptz, &as_of, 0, &self.environment.format);
-        let (as_of, plural) = (as_of.unwrap_or_default(), if tables == 1 { "" } else { "s" });
+        let as_of = as_of.unwrap_or_default();
         let archive = if steps == 0 { "" } else { " and the archive" };
-        let summary = format!(
-            "restored {tables} table{plural} of {bytes} bytes from backup \"{backup}\"{archive}, as of {as_of}"
-        );
+        let summary = format!("restored {what} of {bytes} bytes from backup \"{backup}\"{archive}, as of {as_of}");
         [summary].into_iter().chain(notices).for_each(|notice| self.environment.send_notice("NOTICE", notice, None));
         warnings.into_iter().for_each(|warning| self.environment.send_notice("WARNING", warning, None));
         Ok(nothing())

@@ -10,7 +10,7 @@ use datafusion::scalar::ScalarValue;
 use futures::FutureExt;
 use meridian_cluster::{CatalogView, Cluster};
 use meridian_planner_base::error::SqlError;
-use meridian_proto::catalog::{Node, NodeRole, NodeState};
+use meridian_proto::catalog::{IN_SYNC_MIN_OPTION, Node, NodeRole, NodeState, Table};
 use meridian_proto::command::MetaCommand;
 use meridian_proto::placement::{NodeChange, PlacementCommand};
 use meridian_proto::sqlstate::{
@@ -19,7 +19,7 @@ use meridian_proto::sqlstate::{
     UNDEFINED_OBJECT,
 };
 use meridian_proto::wire::newcomer_client::NewcomerClient;
-use meridian_proto::{Rejection, wire};
+use meridian_proto::{NodeId, Rejection, wire};
 
 use super::{Answer, CatalogCall, Function, Returns, function, procedure, record};
 use crate::virtual_table::{VirtualRow, text};
@@ -127,6 +127,9 @@ async fn delete(mut call: CatalogCall) -> Answer {
     };
     let (_repartition, drops_database) = (call.flag()?, call.is_set()?);
     call.place_now(PlacementCommand::DeleteNode { node: node.id, force }).await?;
+    if force {
+        call.warn_below_in_sync_min(call.catalog.view.tables().map(|table| &**table), node.id);
+    }
     if drops_database {
         call.environment.send_notice("WARNING", format!("the data directory of \"{name}\" is not deleted"), None);
     }
@@ -215,6 +218,26 @@ impl CatalogCall {
             ));
         }
         Ok(())
+    }
+
+    /// Names the tables that have fewer data nodes than their writes need, once they do without `node`.
+    fn warn_below_in_sync_min<'a>(&self, tables: impl Iterator<Item = &'a Table>, node: NodeId) {
+        let view = &self.catalog.view;
+        for table in tables.filter(|table| table.in_sync_min > 1) {
+            let Some(group) = view.group(table.group) else { continue };
+            let takes_chunks = |id: NodeId| group.is_attached(id) && !group.blocked.contains(&id);
+            let others = view.data_nodes().filter(|other| other.id != node && !other.flags.is_draining);
+            let count = others.filter(|other| takes_chunks(other.id)).count();
+            if count >= usize::from(table.in_sync_min) {
+                continue;
+            }
+
+            let (name, needed) = (&table.name, table.in_sync_min);
+            let message = format!(
+                "writes to \"{name}\" will fail: its {IN_SYNC_MIN_OPTION} is {needed}, and its data nodes are {count}"
+            );
+            self.environment.send_notice("WARNING", message, Some("Add a data node, or lower that option."));
+        }
     }
 
     async fn place_now(&self, command: PlacementCommand) -> Result<(), SqlError> {

@@ -125,7 +125,17 @@ impl CatalogCall {
         let follows =
             |id: TableId| self.catalog.aggregate_in(id).is_some_and(|aggregate| tables.contains(&aggregate.source.id));
         let count = i32::try_from(tables.iter().filter(|id| !follows(**id)).count()).unwrap_or(i32::MAX);
-        self.catalog.change(MetaCommand::Placement(PlacementCommand::AlterTables { tables, change, force })).await?;
+        let left_node = match change {
+            TableChange::Detach(node) | TableChange::Block(node) if force => Some(node),
+            _ => None,
+        };
+        let command = PlacementCommand::AlterTables { tables: tables.clone(), change, force };
+        self.catalog.change(MetaCommand::Placement(command)).await?;
+
+        if let Some(node) = left_node {
+            let changed = tables.iter().filter_map(|id| self.catalog.view.table(*id));
+            self.warn_below_in_sync_min(changed.map(|table| &**table), node);
+        }
         Ok(count.into())
     }
 }
