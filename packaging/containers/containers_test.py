@@ -1,4 +1,4 @@
-"""Runs the containers of compose.yaml and kubernetes.yaml without an engine, each as a process with the image's user
+"""Runs the containers of compose.yaml and of the chart without an engine, each as a process with the image's user
 and environment, and with a network and mounts of its own. `.ci/containers` starts this in new namespaces."""
 
 import json
@@ -174,20 +174,47 @@ def check_monitoring(sql, victim):
     stop([prometheus])
 
 
-def create_secrets():
-    """Runs the commands of the manual, with a stand-in for kubectl that writes secrets as the kubelet would."""
+def install_chart() -> str:
+    """Runs the commands of the manual, with a stand-in for kubectl that writes secrets as the kubelet would. Returns
+    what its `helm install` would install."""
     manual = (ROOT / "docs/operating/containers.md").read_text()
     kubectl = f"""kubectl() {{
         [ "$1 $2" = "create secret" ] || return 0
         install -D -m 0440 -g {GROUP} -t "$4" "${{5#--from-file=}}"/*
     }}"""
+    helm = f"""helm() {{
+        [ "$1" = install ] && shift && (cd {ROOT} && command helm template "$@") >installed.yaml
+    }}"""
     (WORK / "secrets").mkdir()
     commands = next(block for block in re.findall(r"```sh\n(.*?)```", manual, re.S) if "create secret" in block)
-    shell(f"PATH={WORK}/bin:$PATH\n{kubectl}\n{commands}", cwd=WORK / "secrets")
+    shell(f"PATH={WORK}/bin:$PATH\n{kubectl}\n{helm}\n{commands}", cwd=WORK / "secrets")
+    return (WORK / "secrets/installed.yaml").read_text()
+
+
+def test_chart_values() -> None:
+    def render(*flags: str) -> subprocess.CompletedProcess[str]:
+        command = ["helm", "template", "meridian", str(HERE / "chart"), *flags]
+        return subprocess.run(command, capture_output=True, text=True, check=False)
+
+    assert "must not exceed" in render("--set=data.replicas=1").stderr
+    assert "escape the dot" in render("--set=settings.backup.url=s3://b").stderr
+    assert "kind: Job" not in render("--is-upgrade").stdout
+
+    settings = {"backup.url": 's3://b/"x', "s3.checksums": True, "sql.connections": 2000000}
+    values = {"settings": settings, "environmentSecret": "keys", "serviceAccountName": "db"}
+    values |= {"access": {"replicas": 5, "storageClassName": "fast", "nodeSelector": {"disk": "ssd"}}}
+    (WORK / "values.json").write_text(json.dumps(values))
+    rendered = render(f"--values={WORK}/values.json").stdout
+    (WORK / "rendered.yaml").write_text(rendered)
+    shell(f"kubernetes-validate --strict --quiet {WORK}/rendered.yaml")
+    [variables] = [of["data"] for of in yaml.safe_load_all(rendered) if of["kind"] == "ConfigMap"]
+    assert variables["MERIDIAN_CLUSTER__JOIN"].endswith(",access-3.meridian:5435,access-4.meridian:5435")
+    given = [variables[f"MERIDIAN_{name.replace('.', '__').upper()}"] for name in settings]
+    assert given == ['s3://b/"x', "true", "2000000"]
 
 
 def test_kubernetes():
-    objects = list(yaml.safe_load_all((HERE / "kubernetes.yaml").read_text()))
+    objects = list(yaml.safe_load_all(install_chart()))
     of_kind = lambda kind: [of for of in objects if of["kind"] == kind]  # noqa: E731
     config_maps = {of["metadata"]["name"]: of["data"] for of in of_kind("ConfigMap")}
 
@@ -211,7 +238,6 @@ def test_kubernetes():
         ]
         return start(host, [expand(argument) for argument in container["args"]], variables, mounts)
 
-    create_secrets()
     pods = [
         (pod := f"{owner['metadata']['name']}-{number}", f"{pod}.{owner['spec']['serviceName']}", owner)
         for owner in of_kind("StatefulSet")
@@ -255,7 +281,7 @@ def main():
         ip link set lo up
         ip link add nodes up type bridge
         ip address add 10.99.0.1/24 dev nodes""")
-    for test in (test_image, test_compose, test_kubernetes):
+    for test in (test_image, test_compose, test_chart_values, test_kubernetes):
         try:
             test()
         except BaseException:
