@@ -12,7 +12,7 @@
 //! or until an operator has it `promote` itself. A restore reads the `history` across such `promotions`. Both keep the
 //! `job_starts`. The `clones` of a cluster do not continue its archive.
 //!
-//! A restore that meets `flaws` chooses again among the `chains` of steps. `verify` and the `audit` predict that choice.
+//! A restore that meets `flaws` chooses again among the `chains` of steps. `verify` and the `audit` predict that.
 //! `restore_chunks` brings back what a lost data node had.
 //!
 //! Modules in order; each uses only those above it.

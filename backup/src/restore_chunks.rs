@@ -134,7 +134,7 @@ fn check_columns(view: &CatalogView, table: &Table, archived: &Table) -> Result<
     Ok(())
 }
 
-/// The table in which the chunks are loaded. Its schema version starts low, so that the real table's seldom has to rise.
+/// The table in which the chunks are loaded. Its schema version starts low, so the real table's seldom has to rise.
 fn private_copy(table: &Table, id: TableId) -> Table {
     let mut copy = Table { id, in_sync_min: 1, row_security: Default::default(), ..table.clone() };
     copy.schema.version = SchemaVersion(1);

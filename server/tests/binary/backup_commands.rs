@@ -21,6 +21,7 @@ const WHOLE: &str = "400|80200";
 const RUNNING: &str = "SELECT operation, backup FROM meridian_information.backup_progress";
 const NAMES: &str = "SELECT name FROM meridian_information.backups ORDER BY number";
 const LOST_CHUNKS: &str = "Restore the chunks of a lost data node";
+pub(crate) const PLANNED_SWITCH: &str = "Switch over, and back";
 
 /// An operator's directory, with a store and the configuration that names it.
 struct OperatorDirectory {
@@ -111,7 +112,7 @@ async fn the_command_line_takes_lists_drops_and_restores() {
     assert_eq!((listed["backups"][0]["name"].as_str(), listed["backups"].as_array().unwrap().len()), (Some(name), 2));
     assert_says(&desk.offline(&["list"]), 0, name);
     let (new, cluster) = (desk.node(), listed["backups"][0]["cluster"].as_str().unwrap());
-    assert_says(&ask(&new, &["restore", "--backup", name, "--as-of", "2026-01-01"]), 2, "cannot be used with");
+    assert_says(&ask(&new, &["restore", "--backup", name, "--lost-chunks"]), 2, "cannot be used with");
     assert_says(&ask(&new, &["restore", "--as-of", "'); SELECT 1; --"]), 1, "22007");
     assert_says(&ask(&new, &["restore", "--replication-factor", "2"]), 1, "TS170");
     assert_says(&ask(&new, &["restore", "--backup", name, "--cluster", cluster]), 0, "restored 1 table of");
@@ -145,6 +146,7 @@ async fn calls_need_a_superuser_and_no_transaction_block() {
         "CALL drop_backup('b')",
         "CALL restore_cluster()",
         "CALL restore_table('t')",
+        "CALL restore_lost_chunks()",
         "CALL policy_backup(1000, '{\"keep_all\": \"0\", \"keep_daily\": \"0\"}')",
         "SELECT add_backup_policy('1 hour')",
         "SELECT remove_backup_policy(true)",
@@ -354,7 +356,7 @@ async fn dump_with_two_replicas_restores_on_one_node() {
 }
 
 /// The blocks of code in a page, each with the heading above it and its language.
-fn blocks(page: &str) -> Vec<(&str, &str, &str)> {
+pub(crate) fn blocks(page: &str) -> Vec<(&str, &str, &str)> {
     let mut blocks = Vec::new();
     for (heading, section) in page.split("\n## ").filter_map(|section| section.split_once('\n')) {
         let code = section.split("```").skip(1).step_by(2).filter_map(|block| block.split_once('\n'));
@@ -413,7 +415,7 @@ async fn the_commands_of_the_manual_work() {
 }
 
 /// The commands in a row of the table of disasters.
-fn cure(disaster: &str) -> Vec<String> {
+pub(crate) fn cure(disaster: &str) -> Vec<String> {
     let page = crate::common::read_document("docs/operating/backup.md");
     let row = page.lines().find(|line| line.starts_with(&format!("| {disaster}"))).unwrap();
     row.split('`').skip(1).step_by(2).map(str::to_owned).collect()
@@ -424,7 +426,7 @@ async fn restore_lost_chunks(sql: &SqlClient) {
     sql.wait_for("SELECT min(live_copies) FROM meridian_information.placement", &["0"]).await;
     let page = crate::common::read_document("docs/operating/backup.md");
     for (_, _, code) in blocks(&page).into_iter().filter(|(heading, ..)| *heading == LOST_CHUNKS) {
-        for statement in code.split("\n\n") {
+        for statement in code.lines() {
             sql.run(statement).await;
         }
     }
@@ -526,6 +528,7 @@ async fn the_commands_of_the_archives_page_work() {
     let (mut node, mut time) = (&source, String::new());
     for (heading, language, code) in blocks(&page) {
         match (heading, language) {
+            (PLANNED_SWITCH, _) => continue,
             ("Restore the moment before a mistake", _) => {
                 time = blunder(&sql).await;
                 sql.run("DROP TABLE conditions").await;
@@ -547,7 +550,7 @@ async fn the_commands_of_the_archives_page_work() {
 }
 
 /// Runs commands in which the manual's access node is `node`.
-fn shell(node: &ServerNode, directory: &Path, code: &str) -> ProgramOutput {
+pub(crate) fn shell(node: &ServerNode, directory: &Path, code: &str) -> ProgramOutput {
     let code = code.replace("postgresql://meridian@10.0.0.1:5433/meridian", &url(node));
     assert!(code.matches("://").count() == code.matches("@127.0.0.1:").count(), "another address in {code}");
     let mut command = Command::new("/bin/sh");

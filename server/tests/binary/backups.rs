@@ -9,8 +9,12 @@ mod credentials;
 mod encryption;
 mod outages;
 mod partial;
-mod promotions;
+pub(crate) mod promotions;
 mod s3;
+mod bad_stores;
+mod disasters;
+mod lost_chunks;
+mod store_model;
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};

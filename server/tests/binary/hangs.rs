@@ -5,7 +5,7 @@ use nix::sys::ptrace;
 use nix::sys::wait::{WaitPidFlag, waitpid};
 use nix::unistd::Pid;
 
-use crate::common::{ServerCluster, ServerNode, SmallDisk, SqlClient, until};
+use crate::common::{NodeSpec, ServerCluster, ServerNode, SmallDisk, SqlClient, until};
 
 const FLAGS: [&str; 3] = ["--set=data.wal_file=1MiB", "--set=data.hung_after=3s", "--shards=2"];
 const STATE: &str = "SELECT state FROM meridian_information.nodes WHERE node_name = 'dn2'";
@@ -87,6 +87,21 @@ async fn nodes_leave_a_leader_whose_disk_hangs() {
     insert(&at_leader, 1).await;
     drop(frozen);
     sql.wait_for(down, &[]).await;
+}
+
+#[tokio::test]
+#[ignore = "second suite: needs a mount namespace"]
+async fn a_lone_node_is_not_ready_while_its_disk_hangs() {
+    let disk = SmallDisk::new(128);
+    let (directory, flags) = (disk.path().join("n1"), FLAGS.map(str::to_owned).to_vec());
+    let mut node = ServerNode::new(NodeSpec { role: "all", name: "n1".to_owned(), directory, join: Vec::new(), flags });
+    node.run_command(disk.command(&node.command()));
+    node.wait_ready();
+
+    let frozen = disk.freeze();
+    until("the node is not ready", || node.get("/health/ready").is_ok_and(|(status, _)| status == 503)).await;
+    drop(frozen);
+    node.wait_ready();
 }
 
 /// Ends other leaders until the first access node wins an election. It has an even chance in each.

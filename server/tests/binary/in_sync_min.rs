@@ -1,5 +1,6 @@
 //! The table option `min_in_sync_replicas`.
 
+use crate::backups::promotions::notices_of;
 use crate::common::{AnswerOracle, ServerCluster, run_script, until};
 
 const DEFINITIONS: &str = "
@@ -55,4 +56,19 @@ async fn a_table_below_its_minimum_is_read_but_not_written() {
     sql.wait_for(LACKING, &["0"]).await;
     sql.run("INSERT INTO m VALUES (4, 1000), (14, 1000)").await;
     assert_eq!(sql.rows("SELECT sum(v) FROM m; SELECT count(*) FROM p").await, ["2002", "2"]);
+}
+
+#[tokio::test]
+async fn force_warns_of_the_tables_that_it_leaves_below_their_minimum() {
+    let cluster = ServerCluster::start(1, 2);
+    let (node, sql) = (&cluster.access[0], cluster.connect().await);
+    sql.run("CREATE TABLE m (time int NOT NULL)").await;
+    sql.run("SELECT create_hypertable('m', 'time', chunk_time_interval => 10, replication_factor => 2)").await;
+    sql.run("ALTER TABLE m SET (min_in_sync_replicas = 2)").await;
+    for call in ["block_new_chunks('dn2', 'm', true)", "detach_data_node('dn2', force => true)"] {
+        let notices = notices_of(node, &format!("BEGIN; SELECT {call}; ROLLBACK")).await;
+        assert!(notices.contains("WARNING: writes to \"m\" will fail"), "{call}: {notices}");
+    }
+    let notices = notices_of(node, "SELECT delete_data_node('dn2', force => true)").await;
+    assert!(notices.contains("min_in_sync_replicas is 2"), "{notices}");
 }

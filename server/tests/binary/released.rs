@@ -7,6 +7,7 @@ use std::process::Command;
 use meridian_proto::release::ClusterVersion;
 use tempfile::TempDir;
 
+use crate::backups::archive::{switch, wait_for_replay};
 use crate::buckets::write;
 use crate::common::{NodeSpec, ServerNode, SqlClient, meridian, run};
 
@@ -84,6 +85,28 @@ fn release_3af33f2a_answers_as_it_did_also_after_a_write_and_a_crash() {
 #[ignore = "second suite: needs psql and curl"]
 fn release_cf528f7c_answers_as_it_did_also_after_a_write_and_a_crash() {
     check("cf528f7c");
+}
+
+#[tokio::test]
+async fn the_archive_of_cf528f7c_is_restored_and_followed_across_the_upgrade() {
+    let (directory, source) = open(&releases().join("cf528f7c/data.tar.zst"));
+    let url = format!("--set=restore.url=file://{}", directory.path().join("backups").display());
+    let standby = ServerNode::start_with(&[&url]);
+    standby.connect().await.run("CALL restore_cluster(standby => true)").await;
+    let sql = SqlClient::connect_to(source.sql_port(), "fleet").await;
+    let follower = SqlClient::connect_to(standby.sql_port(), "fleet").await;
+    for is_finalized in [false, true] {
+        if is_finalized {
+            finalize(&source);
+        }
+        sql.run("CALL restore_table('dropped', 'copy')").await;
+        assert_eq!(sql.one("SELECT count(*) FROM copy").await, "100");
+        sql.run("DROP TABLE copy; INSERT INTO notes (note) VALUES ('later')").await;
+        wait_for_replay(&follower, &switch(&sql).await).await;
+        let notes = "SELECT * FROM notes ORDER BY id";
+        assert_eq!(follower.rows(notes).await, sql.rows(notes).await);
+    }
+    assert_eq!(meridian(&["backup", "verify", "--full", &url]).code, Some(0));
 }
 
 #[tokio::test]

@@ -18,7 +18,7 @@ async fn gc_frees_dropped_backups_at_once_and_orphans_incrementally() {
         store.publish(&backup).await.unwrap();
         store.withdraw(CLUSTER, number - 1).await.unwrap();
         let garbage = store.find_garbage(CLUSTER, number, Some(number), &Default::default()).await.unwrap();
-        store.delete_garbage(garbage).await.unwrap();
+        store.delete_garbage(&garbage).await.unwrap();
         let all = store.inventory(CLUSTER).await.unwrap();
         assert_eq!((all.has(&stray), objects_of(&dropped).any(|object| all.has(object))), (has_stray, false));
         let named: Vec<_> = chunk_backups.iter().flat_map(objects_of).collect();

@@ -219,10 +219,12 @@ async fn a_dropped_table_comes_from_its_last_step_and_no_step_is_skipped() {
         (files_of(&directory, "archive", &number).pop().unwrap(), files_of(&directory, "steps", &number));
     for damage in [&|| flip_bit(&object), &|| std::fs::remove_file(&marker[0]).unwrap()] as [&dyn Fn(); 2] {
         damage();
-        let (sqlstate, message) = sql.fail("CALL restore_table('kept', 'copy')").await;
+        let (sqlstate, message) = sql.fail("CALL restore_table('kept', 'copy', as_of => now())").await;
         assert!(sqlstate == "XX001" && message.contains(&good[..19]), "{sqlstate} {message}");
         assert!(!directory.is_sound());
     }
+    let notices = super::promotions::notices_of(&source, "CALL restore_table('kept', 'newest')").await;
+    assert!(notices.contains(&format!("WARNING: the steps after {}", &good[..19])), "{notices}");
     sql.run(&format!("CALL restore_table('t', 'copy', as_of => '{good}')")).await;
     follower.run("SELECT pg_wal_replay_resume()").await;
     let is_stopped = "SELECT last_replayed, replay_error LIKE '%restored anew%' FROM meridian_information.archive";
@@ -373,10 +375,11 @@ async fn periodic_steps_go_on_after_the_claim_of_a_hung_node_has_expired() {
 
 #[tokio::test]
 async fn a_standby_that_is_stuck_within_a_step_shows_no_rows_and_can_be_promoted() {
-    let directory = BackupDirectory::new();
-    let source = ServerNode::start_with(&directory.flags());
-    let small = ServerNode::start_with(&[&directory.flags()[..], &["--set", "data.deletion_memory=1MiB"]].concat());
-    let (sql, reader, operator) = (source.connect().await, small.connect().await, small.connect().await);
+    let store = crate::common::MemoryStore::start();
+    let config = store.config_flag();
+    let flags = [config.as_str(), "--set=backup.url=s3://bucket"];
+    let (source, standby) = (ServerNode::start_with(&flags), ServerNode::start_with(&flags));
+    let (sql, reader, operator) = (source.connect().await, standby.connect().await, standby.connect().await);
     sql.run("CREATE TABLE t AS SELECT generate_series(1, 70000) AS id").await;
     start_archive(&sql, POLICY).await;
     operator.run("CALL restore_cluster(standby => true)").await;
@@ -384,10 +387,15 @@ async fn a_standby_that_is_stuck_within_a_step_shows_no_rows_and_can_be_promoted
     for _ in 0..3 {
         reader.run("SELECT count(*) FROM t").await;
     }
+    operator.run("SELECT pg_wal_replay_pause()").await;
     sql.run("CREATE TABLE u AS SELECT 1 AS a; DELETE FROM t WHERE id % 1000 > 0").await;
     switch(&sql).await;
-    crate::common::until("the step does not fit", || small.log().contains("could not replay")).await;
-    std::fs::remove_file(files_of(&directory, "archive", "2").pop().unwrap()).unwrap();
+    // The standby checks the records before it changes its tables, and reads them again afterwards.
+    let objects = store.bucket().objects.clone();
+    let of_step = objects.into_iter().filter(|(key, _)| key.contains("/archive/0/2-"));
+    store.bucket().lost_after_read = of_step.max_by_key(|(_, bytes)| bytes.len()).map(|(key, _)| key);
+    operator.run("SELECT pg_wal_replay_resume()").await;
+    crate::common::until("the records are gone", || standby.log().contains("could not replay")).await;
     assert_eq!(reader.fail("SELECT count(*) FROM t").await.0, "57P03");
 
     // Both statements wait for the step, and either wait may end first.

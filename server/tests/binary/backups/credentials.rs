@@ -74,6 +74,8 @@ async fn tokens_and_roles_sign_the_requests_of_their_own_store() {
     check(&task, "of-agent session");
     check(&[task[0], task[1], ("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE", &token)], "of-agent session");
     assert_eq!(agent.take_requests().last().unwrap().header("authorization"), Some("of-the-pod"));
+    check(&[task[0], task[1], ("AWS_CONTAINER_AUTHORIZATION_TOKEN", "of-the-task")], "of-agent session");
+    assert_eq!(agent.take_requests().last().unwrap().header("authorization"), Some("of-the-task"));
     agent.inject(|_| Some(HttpFault::Error(403, "AccessDenied")));
     assert!(run_with(&list, &task).stderr.contains("no credentials from the container's agent: 403"));
 

@@ -21,7 +21,7 @@ const SCHEDULE_ALL: &str = "SELECT alter_job(job_id, scheduled => true) FROM tim
 const OWN_BACKUPS: &str = "SELECT count(*) FROM meridian_information.backups WHERE is_own";
 
 /// The notices and warnings of a statement that succeeds, one in each line.
-pub(super) async fn notices_of(node: &ServerNode, statement: &str) -> String {
+pub(crate) async fn notices_of(node: &ServerNode, statement: &str) -> String {
     let mut config = Config::new();
     config.host("127.0.0.1").port(node.sql_port()).user("meridian").dbname("meridian");
     let (client, mut connection) = config.connect(NoTls).await.unwrap();

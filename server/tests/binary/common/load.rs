@@ -12,7 +12,7 @@ use super::sql::{SqlClient, sqlstate_of};
 
 pub const ROWS_PER_STATEMENT: u64 = 40;
 /// The SQLSTATE classes that say that surely nothing was applied.
-const SURELY_NOT: &[&str] = &["40001", "53", "57P0"];
+const SURELY_NOT: &[&str] = &["25006", "40001", "53", "57P0"];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LoadOutcome {
@@ -127,8 +127,8 @@ impl Writer {
             Err(error) => {
                 let state = sqlstate_of(&error);
                 let surely_not = SURELY_NOT.iter().any(|class| state.starts_with(class));
-                // A server that ends a connection says so by 57P01 and closes it.
-                let broken = sql.client.is_closed() || state.is_empty();
+                // A server that ends a connection says so by 57P01 and closes it. A read-only one is left.
+                let broken = sql.client.is_closed() || state.is_empty() || state == "25006";
                 (if surely_not { LoadOutcome::Rejected } else { LoadOutcome::Unknown }, state, broken)
             }
         }

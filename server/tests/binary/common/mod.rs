@@ -8,6 +8,7 @@ mod http_sender;
 mod load;
 mod node;
 mod ports;
+mod memory_store;
 mod postgres;
 mod proxy;
 mod raw_client;
@@ -25,6 +26,7 @@ pub use command::{ProgramOutput, binary, meridian, run, signal_at_end, signal_ch
 pub use documents::{assert_generated, documents, read_document, repository};
 pub use http_sender::HttpSender;
 pub use load::{BackgroundLoad, LoadOutcome, check_rows};
+pub use memory_store::MemoryStore;
 pub use node::{LOG_DATA_STEPS, NodeSpec, ServerNode, changes, snapshot};
 pub use ports::ReservedPort;
 pub use postgres::{PostgresServer, postgres_program, unprivileged};

@@ -136,6 +136,9 @@ async fn prometheus_reads_the_samples_that_its_matchers_and_policies_select() {
         ("up{zone='', job=~'(?i)AP\\\\pL+'}", "apis,up -0"),
         ("{__name__=~'up|load', job=~'api', zone=~'a|'}", "7,api,load 5; a,api,up 2"),
         ("up{job=~'none'}", ""),
+        (r"up{job=~`\Qap\E[i&&s]{2}|/{id}`}", "apis,up -0"),
+        (r"up{job=~`\w{4,255}`, zone!~`[]\d--/[:lower:]]`}", "apis,up -0"),
+        (r"up{job=~`\141\x70\p{^Greek}\b`}", "a,api,up 2"),
         ("sum(count_over_time({job='gone'}[1m]))", " 1"),
     ] {
         assert_eq!(ask_prometheus(&port, query).await.unwrap(), expected, "{query}");

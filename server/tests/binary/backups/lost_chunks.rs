@@ -1,0 +1,140 @@
+//! A data node is lost with the only replicas of some chunks (R80, R81).
+
+use super::archive::{POLICY, start_archive, switch, wait_for_replay};
+use super::promotions::notices_of;
+use super::{BackupDirectory, call};
+use crate::common::{ServerCluster, ServerNode, SqlClient};
+
+const SCHEMA: &[&str] = &[
+    "CREATE TABLE m (time int NOT NULL, device int, v int, PRIMARY KEY (device, time))",
+    "SELECT create_hypertable('m', 'time', 'device', 4, chunk_time_interval => 100, replication_factor => 1)",
+    "CREATE INDEX ON m (v)",
+    "CREATE FUNCTION latest() RETURNS int LANGUAGE sql STABLE AS 'SELECT 1000'",
+    "SELECT set_integer_now_func('m', 'latest')",
+    "INSERT INTO m SELECT n, n % 20, n FROM generate_series(0, 199) n",
+    "CREATE MATERIALIZED VIEW sums WITH (timescaledb.continuous) AS
+     SELECT time_bucket(50, time) AS bucket, sum(v) FROM m GROUP BY 1",
+    "SELECT add_retention_policy('m', 100000)",
+];
+const ROWS: &str = "SELECT * FROM m ORDER BY time, device";
+
+/// A cluster with an archive, whose last step has changed rows on both data nodes.
+async fn start(directory: &BackupDirectory) -> (ServerCluster, SqlClient) {
+    let flags = [&directory.flags()[..], &["--set=cluster.repair_after=1s"]].concat();
+    let cluster = ServerCluster::start_with(1, 2, &flags);
+    let sql = cluster.connect().await;
+    for statement in SCHEMA {
+        sql.run(statement).await;
+    }
+    start_archive(&sql, POLICY).await;
+    sql.run("UPDATE m SET v = v + 1000 WHERE time % 3 = 0").await;
+    sql.run("INSERT INTO m SELECT n, n % 20, n FROM generate_series(200, 299) n").await;
+    switch(&sql).await;
+    (cluster, sql)
+}
+
+/// A device whose rows lie on this node.
+async fn device_on(sql: &SqlClient, node: &str) -> String {
+    let chunks = "SELECT min(chunk_name) FROM meridian_information.placement WHERE table_name = 'm'";
+    let chunk = sql.one(&format!("{chunks} AND in_sync = '{{{node}}}'")).await;
+    sql.one(&format!("SELECT min(device) FROM _timescaledb_internal.{chunk}")).await
+}
+
+/// Returns once a step has gone on without the lost chunks.
+async fn archive_the_rest(sql: &SqlClient) {
+    let archived = "SELECT archived_count FROM pg_stat_archiver";
+    let before = sql.one(archived).await;
+    let waiting = async {
+        while sql.one(archived).await == before {
+            sql.fail("SELECT pg_switch_wal()").await;
+        }
+    };
+    tokio::time::timeout(crate::common::PATIENCE, waiting).await.expect("the archive goes on");
+}
+
+#[tokio::test]
+async fn lost_chunks_come_back_in_place_and_stop_no_backup() {
+    let directory = BackupDirectory::new();
+    let (mut cluster, sql) = start(&directory).await;
+    assert!(notices_of(&cluster.access[0], "CALL restore_lost_chunks()").await.contains("every chunk has a live"));
+    let (kept, lost) = (device_on(&sql, "dn1").await, device_on(&sql, "dn2").await);
+    sql.run(&format!("UPDATE m SET v = -1 WHERE device = {kept}")).await;
+    let mut expected = sql.rows(ROWS).await;
+    sql.run(&format!("UPDATE m SET v = -2 WHERE device = {lost}")).await;
+    sql.run(&format!("INSERT INTO m VALUES (700, {lost}, 0)")).await;
+    cluster.data[1].kill();
+
+    archive_the_rest(&sql).await;
+    let notices = notices_of(&cluster.access[0], "CALL backup_cluster()").await;
+    assert!(notices.contains("WARNING") && notices.contains("data node was lost"), "{notices}");
+    let other = ServerNode::start_with(&directory.flags());
+    let notices = notices_of(&other, "CALL restore_cluster()").await;
+    assert!(notices.contains("lack the commits after"), "{notices}");
+    assert_eq!(other.connect().await.rows(ROWS).await, expected);
+    drop(other);
+
+    sql.run(&format!("INSERT INTO m VALUES (900, {kept}, 9)")).await;
+    expected.push(format!("900|{kept}|9"));
+    let restored = call(&cluster.access[0], &["restore", "--lost-chunks"]);
+    assert!(restored.stderr.contains("the commits after") && restored.stderr.contains("time >= 700"), "{restored:?}");
+    assert_eq!(sql.rows(ROWS).await, expected);
+    assert_eq!(sql.one(&format!("SELECT count(*) FROM m WHERE v = 1000 + {lost} OR v = {lost}")).await, "1");
+    assert_eq!(sql.fail(&format!("INSERT INTO m VALUES ({lost}, {lost}, 0)")).await.0, "23505");
+    assert_eq!(sql.one("SELECT count(*) FROM timescaledb_information.jobs").await, "2");
+    sql.run("CALL refresh_continuous_aggregate('sums', NULL, NULL)").await;
+    let computed = sql.rows("SELECT time_bucket(50, time), sum(v) FROM m GROUP BY 1 ORDER BY 1").await;
+    assert_eq!(sql.rows("SELECT * FROM sums ORDER BY 1").await, computed);
+
+    sql.run("SELECT delete_data_node('dn2', force => true)").await;
+    sql.run(&format!("DELETE FROM m WHERE device = {lost} AND time < 100")).await;
+    switch(&sql).await;
+    sql.run("CALL restore_table('m', 'copy')").await;
+    assert_eq!(sql.rows("SELECT * FROM copy ORDER BY time, device").await, sql.rows(ROWS).await);
+    cluster.access[0].assert_no_panic();
+    cluster.data[0].assert_no_panic();
+}
+
+#[tokio::test]
+async fn the_archive_and_its_standby_catch_up_when_the_node_returns() {
+    let directory = BackupDirectory::new();
+    let (mut cluster, sql) = start(&directory).await;
+    let standby = ServerNode::start_with(&directory.flags());
+    let follower = standby.connect().await;
+    follower.run("CALL restore_cluster(standby => true)").await;
+    sql.run("UPDATE m SET v = -v WHERE time % 2 = 0 OR time % 7 = 0").await;
+    cluster.data[1].kill();
+
+    archive_the_rest(&sql).await;
+    follower.wait_for("SELECT replay_error LIKE '%lost a data node%' FROM meridian_information.archive", &["t"]).await;
+    assert_eq!(follower.fail(ROWS).await.0, "57P03", "the source has never had these rows");
+
+    cluster.data[1].restart();
+    sql.wait_for("SELECT min(live_copies) FROM meridian_information.placement", &["1"]).await;
+    let expected = sql.rows(ROWS).await;
+    sql.wait_for("SELECT pg_switch_wal() IS NULL", &["f"]).await;
+    wait_for_replay(&follower, &switch(&sql).await).await;
+    assert_eq!(follower.rows(ROWS).await, expected);
+    sql.run("CALL restore_table('m', 'copy')").await;
+    assert_eq!(sql.rows("SELECT * FROM copy ORDER BY time, device").await, expected);
+    cluster.assert_no_panic();
+}
+
+#[tokio::test]
+async fn a_node_that_returns_after_the_restore_brings_no_rows_back() {
+    let directory = BackupDirectory::new();
+    let (mut cluster, sql) = start(&directory).await;
+    let expected = sql.rows(ROWS).await;
+    sql.run(&format!("DELETE FROM m WHERE device = {}", device_on(&sql, "dn2").await)).await;
+    cluster.data[1].kill();
+    sql.wait_for("SELECT min(live_copies) FROM meridian_information.placement", &["0"]).await;
+    sql.run("CALL restore_lost_chunks()").await;
+
+    cluster.data[1].restart();
+    sql.wait_for("SELECT state FROM meridian_information.nodes WHERE node_name = 'dn2'", &["active"]).await;
+    assert_eq!(sql.rows(ROWS).await, expected);
+    sql.run("UPDATE m SET v = 0").await;
+    switch(&sql).await;
+    sql.run("CALL restore_table('m', 'copy')").await;
+    assert_eq!(sql.one("SELECT count(*), sum(v) FROM copy").await, "300|0");
+    cluster.assert_no_panic();
+}
