@@ -44,6 +44,7 @@ mod locking;
 mod lock_terms;
 mod lock_bounds;
 mod queries;
+mod inlining;
 mod targets;
 mod ordered_defaults;
 mod update_delete;
@@ -61,6 +62,7 @@ use meridian_proto::SqlType;
 use sqlparser::ast;
 
 pub use self::clause::ClauseKind;
+pub use self::inlining::InlinableFunction;
 use self::parts::StatementState;
 pub use self::procedures::BoundCall;
 use self::scope::QueryLevel;

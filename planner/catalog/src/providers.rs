@@ -7,6 +7,7 @@ use datafusion::logical_expr::ScalarUDF;
 use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::errors::external;
+use meridian_planner_binder::binder::InlinableFunction;
 use meridian_planner_binder::registry::{self, FunctionOverload};
 use meridian_planner_binder::tree::ResolvedCall;
 use meridian_planner_binder::types::{EnumType, EnumTypes};
@@ -161,6 +162,10 @@ impl RelationProvider for StatementCatalog {
         environment: &Arc<StatementEnvironment>,
     ) -> Result<Arc<ScalarUDF>, SqlError> {
         kernel_of(call, self, environment)
+    }
+
+    fn inlinable_function(&self, call: &ResolvedCall, environment: &StatementEnvironment) -> Option<InlinableFunction> {
+        self.find_inlinable(call, environment)
     }
 
     fn has_visible_effects(&self, routine: &str) -> bool {

@@ -7,5 +7,6 @@ pub mod callee;
 pub mod hypertable_arguments;
 pub mod lookup;
 pub mod function;
+mod inlining;
 mod owners_calls;
 mod aggregate;

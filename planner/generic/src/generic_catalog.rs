@@ -9,6 +9,7 @@ use datafusion::logical_expr::ScalarUDF;
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_base::error::SqlError;
+use meridian_planner_binder::binder::InlinableFunction;
 use meridian_planner_binder::registry::FunctionOverload;
 use meridian_planner_binder::tree::ResolvedCall;
 use meridian_planner_binder::types::{DomainTypes, EnumTypes};
@@ -199,6 +200,11 @@ impl RelationProvider for GenericCatalog {
         }
         let kernel = self.catalog.routine(call, environment)?;
         self.call_late(&kernel, LateKernel::Routine { scopes: self.scopes.clone(), call: call.clone() })
+    }
+
+    /// The lookup of the function's name has recorded its definition, and whether the role may call it.
+    fn inlinable_function(&self, call: &ResolvedCall, environment: &StatementEnvironment) -> Option<InlinableFunction> {
+        self.catalog.inlinable_function(call, environment)
     }
 
     fn has_visible_effects(&self, routine: &str) -> bool {

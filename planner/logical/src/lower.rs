@@ -17,6 +17,7 @@ mod json;
 mod verbatim;
 mod domains;
 mod infinities;
+mod inlining;
 mod calls;
 mod choices;
 mod aggregates;
@@ -54,6 +55,8 @@ use datafusion::logical_expr::{EmptyRelation, Expr, Filter, LogicalPlan};
 use meridian_fragment::TreeWalk;
 use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_base::error::SqlError;
+use meridian_planner_binder::binder::Binder;
+use meridian_planner_binder::registry::FunctionOverload;
 use meridian_planner_binder::side_effects::StateAccess;
 use meridian_planner_binder::tree;
 use meridian_planner_syntax::output_names::HIDDEN;
@@ -85,6 +88,8 @@ pub(crate) struct LoweringContext<'a> {
     pub generic: Option<&'a GenericPlanBuilder<'a>>,
     /// Whether the plan only tells its columns, so that parameters need no values.
     pub is_described: bool,
+    /// Lends a binder with the statement's names. Those are resolved with the help of this module.
+    pub with_binder: fn(LoweringContext<'_>, &mut dyn FnMut(Binder<'_>)),
 }
 
 pub(crate) struct QueryLowering<'a> {
@@ -119,6 +124,10 @@ pub(crate) struct QueryLowering<'a> {
     pub streams_rows: bool,
     /// Whether a routine of the statement is known to have side effects. All are volatile by default.
     has_acting_routine: bool,
+    /// The functions whose bodies are being lowered, the innermost last.
+    inlined_functions: Vec<Arc<FunctionOverload>>,
+    /// Number of the bodies that have been bound so far.
+    inlined_count: usize,
     /// Whether a lazy plan would differ in a way that the operators of this one do not show.
     is_speculative: bool,
     /// Whether a lazy plan would compute a value that may overflow for fewer rows.
@@ -215,6 +224,8 @@ impl<'a> QueryLowering<'a> {
             runs_once: false,
             streams_rows: false,
             has_acting_routine: false,
+            inlined_functions: Vec::new(),
+            inlined_count: 0,
             is_speculative: false,
             may_overflow: false,
             has_effects: false,

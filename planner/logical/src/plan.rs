@@ -172,7 +172,7 @@ impl<'a> StatementPlanner<'a> {
 
     pub(crate) fn statement(&self) -> LoweringContext<'_> {
         let Self { base, ref environment, relations, generic, is_described, .. } = *self;
-        LoweringContext { base, environment, relations, generic, is_described }
+        LoweringContext { base, environment, relations, generic, is_described, with_binder }
     }
 
     pub(crate) fn bound(
@@ -312,6 +312,11 @@ impl<'a> StatementPlanner<'a> {
     pub fn folded(&self, expr: Expr) -> Result<Option<ScalarValue>, SqlError> {
         Ok(simplified(self.base, expr, &Arc::new(DFSchema::empty()))?.as_literal().cloned())
     }
+}
+
+fn with_binder(statement: LoweringContext<'_>, bind: &mut dyn FnMut(Binder<'_>)) {
+    let names = NameResolver::new(statement);
+    bind(Binder::new(&names, &statement.environment.format, &mut QueryParameters::default()));
 }
 
 /// The variables of a routine's statement. The queries that a session makes for itself meanwhile have no parameters.

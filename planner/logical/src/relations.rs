@@ -6,6 +6,7 @@ use datafusion::catalog::TableProvider;
 use datafusion::logical_expr::ScalarUDF;
 use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_base::error::SqlError;
+use meridian_planner_binder::binder::InlinableFunction;
 use meridian_planner_binder::registry::FunctionOverload;
 use meridian_planner_binder::tree::ResolvedCall;
 use meridian_planner_binder::types::EnumTypes;
@@ -59,6 +60,9 @@ pub trait RelationProvider: Send + Sync {
     /// The kernel for a call of one of [`Self::user_functions`].
     fn routine(&self, call: &ResolvedCall, environment: &Arc<StatementEnvironment>)
     -> Result<Arc<ScalarUDF>, SqlError>;
+
+    /// The definition of one of [`Self::user_functions`], if a plan may contain its query in the place of a call.
+    fn inlinable_function(&self, call: &ResolvedCall, environment: &StatementEnvironment) -> Option<InlinableFunction>;
 
     /// The objects by whose names `regclass` and similar types are read and written.
     fn objects(&self) -> Arc<dyn ObjectLookup>;

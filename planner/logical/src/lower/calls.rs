@@ -36,6 +36,16 @@ impl QueryLowering<'_> {
             return self.order_of_rows(left, right, *comparison);
         }
         let values = self.values(&call.arguments)?;
+        if let Some(inlined) = self.inline_value(call) {
+            return self.once_each(
+                values,
+                &|position| repeats_argument(&inlined, position),
+                &mut |lowering, values| {
+                    let mut targets = lowering.within_function(call, |lowering| lowering.body(&inlined, values))?;
+                    targets.pop().ok_or_else(|| lost("a result"))
+                },
+            );
+        }
         let value = self.once_each(values, &|position| repeats_argument(call, position), &mut |lowering, values| {
             lowering.apply(call, values, result)?.pop().ok_or_else(|| lost("a result"))
         })?;

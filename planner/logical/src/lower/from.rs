@@ -122,16 +122,13 @@ impl QueryLowering<'_> {
                 self.scan(table, &relation.alias, *is_only, sample.as_ref())?
             }
             RelationSource::Given => return self.frame().given.take().ok_or_else(|| lost("a row")),
-            source => {
-                // The subqueries of a lazy plan are no joins, and keep the order.
-                let needs_positions = !self.is_lazy && !has_effects(relation);
-                let rows =
-                    self.apart(|lowering| match with_positions(query, relation).filter(|_| needs_positions) {
-                        Some(numbered) => {
-                            lowering.rows_of(&numbered.source, &numbered, conditions).map(sorted_by_position)
-                        }
-                        None => lowering.rows_of(source, relation, conditions),
-                    })?;
+            _ => {
+                let rows = match self.inline_rows(relation) {
+                    Some((call, inlined)) => {
+                        self.within_function(call, |lowering| lowering.rows_in_order(query, &inlined, conditions))?
+                    }
+                    None => self.rows_in_order(query, relation, conditions)?,
+                };
                 let labels = columns.iter().map(|column| column.name.as_str());
                 let rows = self.project(rows.plan, labels.zip(rows.columns).collect())?;
                 let plan = self.bound_depth(rows.plan)?;
@@ -146,6 +143,20 @@ impl QueryLowering<'_> {
         }
         self.frame().relations.insert(index, columns);
         self.fenced(plan, query, index, conditions)
+    }
+
+    fn rows_in_order(
+        &mut self,
+        query: &BoundQuery,
+        relation: &BoundRelation,
+        conditions: &[&tree::BoundExpr],
+    ) -> Result<LoweredQuery> {
+        // The subqueries of a lazy plan are no joins, and keep the order.
+        let needs_positions = !self.is_lazy && !has_effects(relation);
+        self.apart(|lowering| match with_positions(query, relation).filter(|_| needs_positions) {
+            Some(numbered) => lowering.rows_of(&numbered.source, &numbered, conditions).map(sorted_by_position),
+            None => lowering.rows_of(&relation.source, relation, conditions),
+        })
     }
 
     fn rows_of(

@@ -94,12 +94,15 @@ impl WriteExecutor<'_> {
         // In REPEATABLE READ, each conflict needs a check that its row is visible.
         let needs_visible_rows = write.kind != RowWriteKind::Insert && !self.follows_versions();
         let has_dropped_columns = table.schema.columns.iter().any(|column| column.is_hidden());
+        let has_computed_key = keys_of(table).any(|(_, key)| !key.is_plain());
 
-        !(has_actions || needs_visible_rows || has_dropped_columns)
-            && !context.catalog.has_triggers(table.id)
-            && !refers_to_itself(table)
-            && keys_of(table).all(|(_, key)| key.is_plain())
-            && !self.transaction_state(context.catalog).forces_general_path
+        !(has_actions
+            || needs_visible_rows
+            || has_dropped_columns
+            || has_computed_key
+            || context.catalog.has_triggers(table.id)
+            || refers_to_itself(table)
+            || self.transaction_state(context.catalog).forces_general_path)
     }
 
     /// Runs a write once for each row of `variables`. The statement must have its table locks and privileges.
