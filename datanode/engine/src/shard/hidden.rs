@@ -1,9 +1,11 @@
 //! Rows of a chunk's segments that tombstones hit. The first reader that uses a row group after a tombstone finds these
 //! rows, and the segment keeps them. A look-up of a few rows tests only those.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use arrow::array::BooleanArray;
+use meridian_proto::row_hash::numbers_of_times;
 use meridian_proto::schema::TableSchema;
 use meridian_proto::{ColumnId, CommandId, Lsn};
 
@@ -14,11 +16,15 @@ use crate::error::{EngineError, flaw};
 use crate::pace::breathe;
 use crate::segment::{RowGroupRows, SegmentReader};
 use crate::tombstone::{CandidateRows, RowOrigin, RowTombstone};
-use crate::tombstone_list::{LsnSpan, RowsHit, TombstoneList};
+use crate::tombstone_list::{ListedTombstone, LsnSpan, RowsHit, TombstoneList};
 use crate::visibility::ReaderView;
 
 /// Rows whose tombstones are searched without a pause: some 200 us.
 const STEP_ROWS: usize = 2048;
+/// Most tombstones whose time ranges choose the rows that are read. Each row's time is compared with all of them.
+const TIME_RANGES_MAX: usize = 16;
+/// Rows are chosen only if at most one in so many is left, since scattered rows take longer to decode.
+const SELECTED_SHARE_INVERSE: usize = 4;
 
 /// The tombstones of a chunk when a reader asked for them.
 #[derive(Clone)]
@@ -52,13 +58,31 @@ impl<F: DiskFile> LiveSegment<F> {
         tombstones: &ChunkTombstones,
     ) -> Result<usize, EngineError> {
         let Some(span) = self.unmatched(reader, row_group, tombstones) else { return Ok(0) };
-        let rows = reader.read(row_group, &tombstones.schema.columns, &breathe).await?;
-        let (count, time) = (rows.batch.num_rows(), reader.row_group(row_group).time);
+        let group = reader.row_group(row_group);
+        let mut matching = tombstones.list.matching(span, group.rows);
+        matching.singly.retain(|(_, tombstone)| self.may_hit(tombstone, group.time));
+
+        let columns = &tombstones.schema.columns;
+        let selected =
+            if matching.is_by_row { None } else { select_by_time(reader, row_group, &matching.singly, tombstones).await? };
+        let rows = match &selected {
+            Some(selected) if selected.is_empty() => {
+                self.hits.add(row_group, span.upto, []);
+                return Ok(0);
+            }
+            Some(selected) => reader.read_ranges(row_group, columns, &ranges_of(selected), &breathe).await?,
+            None => reader.read(row_group, columns, &breathe).await?,
+        };
+
+        let count = rows.batch.num_rows();
         let origin = |row: usize| self.origin(&rows, row);
         let mut candidates = CandidateRows::try_new(&rows.batch, &tombstones.schema, tombstones.time).map_err(flaw)?;
-        let (matching, mut hits) = (tombstones.list.matching(span, count), RowsHit::new());
-        for (lsn, tombstone) in matching.singly.into_iter().filter(|(_, tombstone)| self.may_hit(tombstone, time)) {
-            let rows = candidates.hits(&tombstone, origin).map_err(flaw)?;
+        let mut hits = RowsHit::new();
+        for (lsn, tombstone) in matching.singly {
+            let mut rows = candidates.hits(&tombstone, origin).map_err(flaw)?;
+            if let Some(selected) = &selected {
+                rows.iter_mut().for_each(|row| *row = selected[*row as usize]);
+            }
             hits.insert(lsn, (tombstone, rows));
             breathe().await;
         }
@@ -141,4 +165,32 @@ impl<F: DiskFile> LiveSegment<F> {
         tombstone.rows.overlaps(time)
             && (self.run.is_some() || self.stored.commits.is_none_or(|(min, _)| min <= tombstone.snapshot.0))
     }
+}
+
+/// The rows of a row group that lie in the time range of any of some tombstones. `None` if it is as cheap to read all.
+async fn select_by_time<F: DiskFile>(
+    reader: &SegmentReader<F>,
+    row_group: usize,
+    listed: &[ListedTombstone],
+    tombstones: &ChunkTombstones,
+) -> Result<Option<Vec<u32>>, EngineError> {
+    let position = tombstones.time.and_then(|time| tombstones.schema.position_of(time));
+    let spans: Option<Vec<_>> = listed.iter().map(|(_, tombstone)| tombstone.rows.time).collect();
+    let (Some(position), Some(spans)) = (position, spans) else { return Ok(None) };
+    if spans.len() > TIME_RANGES_MAX {
+        return Ok(None);
+    }
+
+    let read = reader.read(row_group, &tombstones.schema.columns[position..=position], &breathe).await?;
+    let times = numbers_of_times(read.batch.column(0)).map_err(flaw)?;
+    let is_within = |time: i64| spans.iter().any(|(min, max)| (*min..=*max).contains(&time));
+    let selected: Vec<u32> =
+        (0..).zip(&times).filter(|(_, time)| time.is_some_and(is_within)).map(|(row, _)| row).collect();
+    Ok(if selected.len() * SELECTED_SHARE_INVERSE <= times.len() { Some(selected) } else { None })
+}
+
+/// The runs of ascending rows.
+fn ranges_of(rows: &[u32]) -> Vec<Range<usize>> {
+    let runs = rows.chunk_by(|row, next| row + 1 == *next);
+    runs.map(|run| run[0] as usize..run[0] as usize + run.len()).collect()
 }
