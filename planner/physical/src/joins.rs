@@ -19,6 +19,7 @@ mod stage;
 mod staged;
 
 pub use self::order::OrderJoins;
+pub use self::restrict::scan_for_keys;
 pub use self::stage::JoinStageOptions;
 pub use self::staged::{StagedExec, measured, prepare};
 

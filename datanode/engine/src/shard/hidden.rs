@@ -63,8 +63,11 @@ impl<F: DiskFile> LiveSegment<F> {
         matching.singly.retain(|(_, tombstone)| self.may_hit(tombstone, group.time));
 
         let columns = &tombstones.schema.columns;
-        let selected =
-            if matching.is_by_row { None } else { select_by_time(reader, row_group, &matching.singly, tombstones).await? };
+        let selected = if matching.is_by_row {
+            None
+        } else {
+            select_by_time(reader, row_group, &matching.singly, tombstones).await?
+        };
         let rows = match &selected {
             Some(selected) if selected.is_empty() => {
                 self.hits.add(row_group, span.upto, []);

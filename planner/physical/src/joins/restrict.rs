@@ -74,6 +74,14 @@ pub(super) fn to_keys(plan: &ExecPlanRef, key: &JoinExprRef, values: &ArrayRef) 
     restrict(plan, position, &ColumnRestriction::Keys(JoinKeySet::of(&values)?), false)
 }
 
+/// Narrows a scan without pushed operators to the chunks and bounds in which `key` may be one of `values`. It may still
+/// return other rows. `None` if no chunk has such a row.
+pub fn scan_for_keys(scan: RemoteScanExec, key: &JoinExprRef, values: &ArrayRef) -> Result<Option<RemoteScanExec>> {
+    let restricted = to_keys(&(Arc::new(scan) as ExecPlanRef), key, values)?;
+    let untested = restricted.downcast_ref::<FilterExec>().map_or(&restricted, FilterExec::input);
+    untested.downcast_ref::<RemoteScanExec>().map(|scan| scan.with_fragment(Arc::clone(scan.fragment()))).transpose()
+}
+
 /// Restricts the right side of a join to the rows that pass its inequalities with at least one of the `left` rows.
 pub(super) fn to_ends(mut right: ExecPlanRef, join: &InMemoryJoin, left: &RecordBatch) -> Result<ExecPlanRef> {
     let (schema, width) = (right.schema(), left.num_columns());

@@ -7,7 +7,7 @@ use arrow::array::RecordBatch;
 use datafusion::common::tree_node::Transformed;
 use datafusion::common::{JoinSide, JoinType, NullEquality, Result};
 use datafusion::physical_expr::PhysicalExpr;
-use datafusion::physical_expr::expressions::{Column, NotExpr};
+use datafusion::physical_expr::expressions::{CastExpr, Column, NotExpr};
 use datafusion::physical_expr::utils::collect_columns;
 use datafusion::physical_plan::execution_plan::ChildrenPropertiesMode;
 use datafusion::physical_plan::filter::FilterExec;
@@ -16,6 +16,7 @@ use datafusion::physical_plan::joins::{CrossJoinExec, HashJoinExec, NestedLoopJo
 use datafusion::physical_plan::projection::ProjectionExec;
 use datafusion::physical_plan::{ExecutionPlan, ReplaceChildrenOptions};
 use meridian_fragment::{BroadcastJoinExec, ChunkScanExec, JoinCondition, ScanStrategy, TreeWalk};
+use meridian_planner_physical::joins::scan_for_keys;
 use meridian_planner_physical::operators::facts_of;
 use meridian_planner_physical::remote_scan::RemoteScanExec;
 use meridian_planner_physical::rules::push_down::for_shards;
@@ -213,6 +214,55 @@ pub(crate) fn with_sides(fragment: &Plan, sides: Vec<RecordBatch>) -> Result<Opt
         Ok(Transformed::no(node))
     })?;
     Ok(if fits { Some(filled.data) } else { None })
+}
+
+/// Gives a scan this fragment, and narrows it to the keys of the joins that drop rows without a partner. So a change
+/// from a small table does not read all of its target. `None` if no chunk has such keys.
+pub(crate) fn narrow_to_partners(scan: &RemoteScanExec, fragment: Plan) -> Result<Option<RemoteScanExec>> {
+    let operators: Vec<&Plan> =
+        std::iter::successors(Some(&fragment), |plan| plan.children().first().copied()).collect();
+    let mut narrowed = scan.with_fragment(Arc::clone(operators[operators.len() - 1]))?;
+
+    for pair in operators.windows(2) {
+        let Some(join) = find_inner_join(pair[0], pair[1]) else { continue };
+        for (key, values) in join.condition().keys.iter().zip(join.rows().columns()) {
+            let Some(key) = over_leaf(key, pair[1].children()[0]) else { continue };
+            let Some(restricted) = scan_for_keys(narrowed, &key, values)? else { return Ok(None) };
+            narrowed = restricted;
+        }
+    }
+
+    let leaf = narrowed.fragment();
+    let replace_leaf = |node: Plan| {
+        Ok(if node.is::<ChunkScanExec>() { Transformed::yes(Arc::clone(leaf)) } else { Transformed::no(node) })
+    };
+    narrowed.with_fragment(fragment.transform_up(replace_leaf)?.data).map(Some)
+}
+
+/// The join below a filter that keeps only the rows with a partner, if no NULL has one.
+fn find_inner_join<'a>(filter: &Plan, input: &'a Plan) -> Option<&'a BroadcastJoinExec> {
+    let join = input.downcast_ref::<BroadcastJoinExec>()?;
+    let tested = filter.downcast_ref::<FilterExec>()?.predicate().downcast_ref::<Column>()?;
+    let matches_nulls = join.condition().nulls_equal || join.condition().is_null_aware;
+    if tested.index() == input.schema().fields().len() - 1 && !matches_nulls { Some(join) } else { None }
+}
+
+/// A key over the rows of `input` as one over the leaf; `None` unless it is a column of the leaf, or a cast of one.
+fn over_leaf(key: &Expression, input: &Plan) -> Option<Expression> {
+    if let Some(cast) = key.downcast_ref::<CastExpr>() {
+        return Arc::clone(key).with_new_children(vec![over_leaf(cast.expr(), input)?]).ok();
+    }
+
+    let mut position = key.downcast_ref::<Column>()?.index();
+    let mut plan = input;
+    while let Some(below) = plan.children().first().copied() {
+        position = if plan.is::<BroadcastJoinExec>() { position } else { source_of(plan, position)? };
+        if position >= below.schema().fields().len() {
+            return None;
+        }
+        plan = below;
+    }
+    Some(column(plan, position))
 }
 
 /// Keeps the rows that a join of this kind keeps of its left side.

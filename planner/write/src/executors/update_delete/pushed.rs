@@ -27,7 +27,7 @@ use meridian_proto::wire;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
-use super::broadcast::{BroadcastSplit, with_sides};
+use super::broadcast::{BroadcastSplit, narrow_to_partners, with_sides};
 use super::shed_rows::{FollowedRows, RoundLocking};
 use super::{RowChanges, SearchPlan};
 use crate::executors::constraint_checker::ConstraintChecker;
@@ -45,6 +45,8 @@ const BROADCAST_ROWS_MAX: usize = 100_000;
 const BROADCAST_BYTES_MAX: usize = 8 << 20;
 /// Most joins of a fragment. Each adds three operators, and a decoder follows only so many.
 const JOINS_MAX: usize = 4;
+
+const NO_CHUNK: PlanReason = "no chunk has such rows";
 
 /// An UPDATE or DELETE that is ready to run.
 pub(super) struct PlannedChange {
@@ -114,7 +116,7 @@ impl WriteExecutor<'_> {
         let fragment = cut.fragment(&query, (0..table.schema.columns.len()).collect());
         let fragment = if cut.sides.len() <= JOINS_MAX { fragment } else { None };
         let Some((mut fragment, scan)) = fragment.zip(cut.scan) else {
-            return Ok(Err(if cut.is_empty { "no chunk has such rows" } else { "data nodes cannot run the query" }));
+            return Ok(Err(if cut.is_empty { NO_CHUNK } else { "data nodes cannot run the query" }));
         };
 
         let returning = change.returning.as_ref();
@@ -177,7 +179,8 @@ impl WriteExecutor<'_> {
             return Ok(Some("a join has too many partners for one row"));
         };
 
-        pushed.scan = Arc::new(pushed.scan.with_fragment(fragment)?);
+        let Some(scan) = narrow_to_partners(&pushed.scan, fragment)? else { return Ok(Some(NO_CHUNK)) };
+        pushed.scan = Arc::new(scan);
         Ok(None)
     }
 

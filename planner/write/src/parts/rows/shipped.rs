@@ -49,7 +49,7 @@ impl RowMaker {
         let width = self.sources.len();
         let kept = rows.schema().fields().len() - computed.len();
 
-        let mut values: Vec<_> = (0..width).chain(0..kept).map(|at| column(rows, at)).collect();
+        let mut values: Vec<_> = (0..width).map(|at| column(rows, at)).collect();
         for (position, at) in computed.iter().zip(kept..) {
             values[*position] = column(rows, at);
         }
@@ -68,6 +68,12 @@ impl RowMaker {
             };
             assigned.push(position);
         }
+
+        // An old value follows the new row only if it differs. DataFusion compares all pairs of repeated columns.
+        let changed = assigned.iter().copied().chain(stored.iter().map(|(position, _)| *position));
+        let saved: Vec<usize> = changed.chain(width..kept).collect();
+        values.extend(saved.iter().map(|at| column(rows, *at)));
+
         let names: Vec<String> = self.table.schema.columns.iter().map(|column| column.name.clone()).collect();
         let plan = project(rows, values, &names)?;
         let (columns, _) = loose_columns(&self.table)?;
@@ -80,7 +86,8 @@ impl RowMaker {
             |position| draft.changed.iter().position(|changed| *changed == position).map_or(position, |at| kept + at);
         change.new_columns = (0..width).map(|position| place(position) as u32).collect();
         change.is_valid = Some((kept + draft.changed.len()) as u32);
-        let values = (width..width + kept).chain(draft.changed.iter().copied()).map(|at| column(&draft.plan, at));
+        let old_place = |at: usize| saved.iter().position(|saved| *saved == at).map_or(at, |index| width + index);
+        let values = (0..kept).map(old_place).chain(draft.changed.iter().copied()).map(|at| column(&draft.plan, at));
         Ok(project(&draft.plan, values.chain([draft.is_valid()?]).collect(), &[])?)
     }
 
