@@ -15,17 +15,23 @@ pub const EXIT_USAGE: u8 = 2;
 pub struct CommandFailure {
     code: u8,
     line: String,
+    is_transient: bool,
 }
 
 impl CommandFailure {
     /// A failure outside of this process: a disk, a port, another node.
     pub fn failed(line: impl fmt::Display) -> Self {
-        Self { code: EXIT_FAILURE, line: one_line(&line.to_string()) }
+        Self { code: EXIT_FAILURE, line: one_line(&line.to_string()), is_transient: false }
+    }
+
+    /// A failure that depends on the moment, such as a lost connection. A command that runs for long tries again.
+    pub fn transient(line: impl fmt::Display) -> Self {
+        Self { is_transient: true, ..Self::failed(line) }
     }
 
     /// The command line or the configuration is wrong.
     pub fn usage(line: impl fmt::Display) -> Self {
-        Self { code: EXIT_USAGE, line: one_line(&line.to_string()) }
+        Self { code: EXIT_USAGE, ..Self::failed(line) }
     }
 
     /// A failed access to a file or directory. A full disk, a read-only disk and missing permissions have messages of
@@ -48,6 +54,10 @@ impl CommandFailure {
 
     pub fn code(&self) -> u8 {
         self.code
+    }
+
+    pub fn is_transient(&self) -> bool {
+        self.is_transient
     }
 }
 

@@ -7,6 +7,7 @@ use meridian_planner_base::missing::{missing_type, unknown_type};
 use meridian_planner_base::summary_types::SummaryType;
 use meridian_planner_binder::types::{DomainType, DomainTypes};
 use meridian_planner_syntax::name::{QualifiedName, TEMPORARY};
+use meridian_planner_syntax::unbuilt::INSTEAD_OF_DUMP;
 use meridian_proto::SqlType;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::ConstraintKind;
@@ -69,7 +70,10 @@ impl StatementCatalog {
 
     /// Finds a table for new rows.
     pub fn target_of_rows(&self, name: &QualifiedName) -> Result<Arc<Table>, SqlError> {
-        let table = self.target(name)?;
+        let table = self.target(name).map_err(|error| match name.schema.as_deref() {
+            Some("_timescaledb_catalog" | "_timescaledb_config") => error.with_hint(INSTEAD_OF_DUMP),
+            _ => error,
+        })?;
         self.check_takes_rows(&table).map(|()| table)
     }
 

@@ -20,7 +20,7 @@ pub mod query_spellings;
 mod write_spellings;
 mod joins;
 pub mod printing;
-mod unbuilt;
+pub mod unbuilt;
 pub mod fingerprint;
 pub mod types;
 pub mod output_names;

@@ -44,6 +44,10 @@ pub(crate) const TEXT_SEARCH: &str = "text search";
 pub(crate) const INHERITANCE: &str = "inheritance";
 pub(crate) const PARTITIONING: &str = "declarative partitioning";
 
+/// The hint for a statement that only a dump of TimescaleDB has.
+pub const INSTEAD_OF_DUMP: &str = "A dump of TimescaleDB cannot be restored here, since its hypertables would stay empty. \
+     Copy the running database with `meridian import --from URL`.";
+
 /// The error for an unsupported form, with an alternative if there is one.
 pub(crate) fn unbuilt(form: &str) -> SqlError {
     let error = SqlError::unsupported(format!("{form} is not supported"));

@@ -3,12 +3,15 @@
 //! Only the importing role can use a new object. A single transaction gives all objects their owners and grants.
 //! Two would leave a moment in which a role can run an object that the importing role still owns.
 
+use std::collections::{BTreeMap, BTreeSet};
+
+use meridian_proto::sqlstate::{INVALID_SCHEMA_NAME, UNDEFINED_FUNCTION, UNDEFINED_OBJECT, UNDEFINED_TABLE};
 use tokio_postgres::Client;
 
-use super::connection::{FailureContext, first_row, literal};
-use super::ledger::ImportLedger;
-use super::plan::{ImportOwner, ImportPlan, ImportStep, PublicClosing};
-use super::schema::RejectedStep;
+use super::connection::{FailureContext, first_row};
+use super::ledger::{ImportLedger, LedgerKey};
+use super::plan::ImportPlan;
+use super::steps::{GrantPhase, ImportGrant, ImportStep, PublicClosing};
 use crate::failure::CommandFailure;
 use crate::output::print_line;
 
@@ -23,118 +26,78 @@ const DEFAULT_GRANTS: &str = "
     WHERE pg_get_userbyid(defaclrole) = current_user AND grantee <> defaclrole
       AND NOT (grantee = 0 AND privilege_type = 'EXECUTE')
     ORDER BY 1";
-const IS_SUPERUSER: &str = "SELECT rolsuper FROM pg_roles WHERE rolname = current_user";
-const NO_OWNER: &str = "or pass --no-owner to run the source's views, routines and jobs as the importing role";
+/// The SQLSTATEs for an object, a schema or a role that is gone.
+const MISSING: [&str; 4] = [UNDEFINED_TABLE, UNDEFINED_FUNCTION, UNDEFINED_OBJECT, INVALID_SCHEMA_NAME];
 
-/// Rejects a target in which the import would open something. Changes nothing.
+/// Rejects a target in which new objects would be open. Changes nothing.
 pub async fn check(target: &Client, plan: &ImportPlan) -> Result<(), CommandFailure> {
     let revokes = target.query(DEFAULT_GRANTS, &[]).await.tried("read the target's default privileges")?;
-    if !revokes.is_empty() {
-        let revokes: Vec<&str> = revokes.iter().map(|row| row.get(0)).collect();
-        return Err(CommandFailure::failed(format!(
-            "default privileges of the target would open the imported objects to other roles; \
-             run this first, and grant them again after the import: {}",
-            revokes.join(" ")
-        )));
+    if revokes.is_empty() || plan.before_rows.is_empty() && plan.after_rows.is_empty() {
+        return Ok(());
     }
-
-    let is_superuser = first_row(target, IS_SUPERUSER).await.tried("read the target's roles")? == ["t"];
-    for owner in &plan.owners {
-        check_owner(target, owner, is_superuser).await?;
-    }
-    Ok(())
+    let revokes: Vec<&str> = revokes.iter().map(|row| row.get(0)).collect();
+    Err(CommandFailure::failed(format!(
+        "default privileges of the target would open the imported objects to other roles; \
+         run this first, and grant them again after the import: {}",
+        revokes.join(" ")
+    )))
 }
 
-/// Takes away what the source denies, and creates the missing owners. Precedes the first object of each run.
+/// Takes away what the source denies. Precedes the first object of each run.
 pub async fn close(target: &Client, ledger: &ImportLedger, plan: &ImportPlan) -> Result<(), CommandFailure> {
     for closing in &plan.closings {
         close_to_public(target, closing).await?;
     }
-
-    // An earlier run may have opened a routine that the source has closed since.
-    let existing = plan.before_rows.iter().filter(|step| ledger.has_created(step));
-    let revokes: Vec<String> = existing.filter_map(ImportStep::closing).collect();
-    if !revokes.is_empty() {
-        target.batch_execute(&revokes.join(";")).await.tried("close the routines of an earlier run")?;
-    }
-
-    for owner in &plan.owners {
-        if read_role(target, owner).await?.is_empty() {
-            target.batch_execute(&owner.creation()).await.tried(&format!("create the role {}", owner.quoted))?;
-            print_line(&format!("created: the role {}, without LOGIN, since it owns objects", owner.quoted))?;
-        }
-    }
-    Ok(())
+    revoke_others(target, ledger, plan.grants.iter()).await
 }
 
-/// Gives the objects that the import has created their owners and grants.
+/// Gives the objects their owners and grants for this phase. `missing` are the steps that have not been run.
 pub async fn hand_over(
     target: &Client,
     plan: &ImportPlan,
-    rejected: &[RejectedStep<'_>],
+    phase: GrantPhase,
+    missing: &[&ImportStep],
 ) -> Result<(), CommandFailure> {
     // The object of a rejected statement is missing, or belongs to somebody else.
-    let is_created = |step: &&ImportStep| rejected.iter().all(|rejected| rejected.step.statement != step.statement);
-    let created = plan.before_rows.iter().chain(&plan.after_rows).filter(is_created);
-    let handovers = created.filter_map(|step| step.handover.as_ref());
-    let statements: Vec<&str> = plan.container_grants.iter().chain(handovers).map(String::as_str).collect();
-    if statements.is_empty() {
+    let missing: BTreeSet<&String> = missing.iter().filter_map(|step| step.object.as_ref()).collect();
+    let is_due = |grant: &&ImportGrant| {
+        [phase, GrantPhase::Always].contains(&grant.phase)
+            && grant.object.as_ref().is_none_or(|object| !missing.contains(object))
+    };
+    let due: Vec<&ImportGrant> = plan.grants.iter().filter(is_due).collect();
+    let ledger = ImportLedger::read(target).await?;
+    revoke_others(target, &ledger, due.iter().copied()).await?;
+    if due.is_empty() {
         return Ok(());
     }
 
+    let undos: BTreeMap<&String, &String> =
+        due.iter().filter_map(|grant| Some((&grant.statement, grant.undo.as_ref()?))).collect();
+    let entries = undos.into_iter().map(|(statement, undo)| (LedgerKey::Grant(statement.clone()), undo.clone()));
+    let entries: Vec<_> = entries.filter(|(key, _)| !ledger.has(key)).collect();
+    ImportLedger::write(target, &entries).await?;
+
+    let statements: Vec<&str> = due.iter().map(|grant| grant.statement.as_str()).collect();
     let script = format!("BEGIN; {}; COMMIT", statements.join(";\n"));
     target.batch_execute(&script).await.tried("give the objects their owners (--no-owner leaves that out)")
 }
 
-/// A role of the target stands for the source's role of the same name, unless it may do more.
-async fn check_owner(target: &Client, owner: &ImportOwner, is_superuser: bool) -> Result<(), CommandFailure> {
-    let name = &owner.quoted;
-    let role = read_role(target, owner).await?;
-    let [is_super, bypasses, creates_roles, is_usable] = role.as_slice() else {
-        if is_superuser {
-            return Ok(());
+/// Takes back the grants of earlier runs, apart from those that are still wanted.
+async fn revoke_others<'a>(
+    target: &Client,
+    ledger: &ImportLedger,
+    wanted: impl Iterator<Item = &'a ImportGrant>,
+) -> Result<(), CommandFailure> {
+    let wanted: BTreeSet<&str> = wanted.map(|grant| grant.statement.as_str()).collect();
+    let granted = ledger.entries(&LedgerKey::Grant(String::new()));
+    for (statement, undo) in granted.filter(|(statement, _)| !wanted.contains(statement)) {
+        match target.batch_execute(undo).await {
+            Err(error) if error.code().is_some_and(|code| MISSING.contains(&code.code())) => {}
+            result => result.tried(&format!("run `{undo}`"))?,
         }
-        return Err(CommandFailure::failed(format!(
-            "the role {name} owns objects in the source, and is missing in the target; \
-             let a superuser run CREATE ROLE {name} and grant it to the importing role, {NO_OWNER}"
-        )));
-    };
-    if is_usable != "t" {
-        return Err(CommandFailure::failed(format!(
-            "the role {name} owns objects in the source; grant it to the importing role, {NO_OWNER}"
-        )));
+        target.batch_execute(&LedgerKey::Grant(statement.to_owned()).delete()).await.tried("record the progress")?;
     }
-
-    let stronger = |remedy: String| {
-        CommandFailure::failed(format!(
-            "the role {name} owns objects, and may do more in the target than in the source; run {remedy}, {NO_OWNER}"
-        ))
-    };
-    let attributes = [
-        ("SUPERUSER", is_super == "t"),
-        ("BYPASSRLS", bypasses == "t" && !owner.bypasses_row_security),
-        ("CREATEROLE", creates_roles == "t" && !owner.creates_roles),
-    ];
-    if let Some((attribute, _)) = attributes.iter().find(|(_, is_gained)| *is_gained) {
-        return Err(stronger(format!("ALTER ROLE {name} NO{attribute}")));
-    }
-
-    let groups = "SELECT pg_get_userbyid(roleid)::text, roleid::regrole::text FROM pg_auth_members
-                  WHERE pg_get_userbyid(member) = $1::text";
-    let groups = target.query(groups, &[&owner.name]).await.tried("read the target's roles")?;
-    match groups.iter().find(|group| !owner.groups.contains(&group.get(0))) {
-        Some(group) => Err(stronger(format!("REVOKE {} FROM {name}", group.get::<_, &str>(1)))),
-        None => Ok(()),
-    }
-}
-
-/// Empty if the target lacks the role.
-async fn read_role(target: &Client, owner: &ImportOwner) -> Result<Vec<String>, CommandFailure> {
-    let query = format!(
-        "SELECT rolsuper, rolbypassrls, rolcreaterole, pg_has_role(oid, 'USAGE') FROM pg_roles WHERE rolname = {}",
-        literal(&owner.name)
-    );
-    first_row(target, &query).await.tried("read the target's roles")
+    Ok(())
 }
 
 async fn close_to_public(target: &Client, closing: &PublicClosing) -> Result<(), CommandFailure> {

@@ -8,10 +8,10 @@ use tokio_postgres::{Client, Error};
 
 use super::connection::{FailureContext, first_row, literal};
 use super::ledger::{ImportLedger, LedgerKey};
-use super::plan::{ImportAggregate, ImportStep, ImportTable};
-use super::rows::{self, CopyLane};
+use super::plan::{ImportAggregate, ImportTable};
+use super::rows::{CopyLane, RowCopier};
 use super::schema;
-use super::source::ImportSource;
+use super::steps::ImportStep;
 use crate::failure::CommandFailure;
 
 /// TimescaleDB's lists of stale times: a table, its column for an aggregate's id, and the first and last stale time.
@@ -31,12 +31,11 @@ struct Store {
 
 /// Returns one sentence for each aggregate that lacks rows of the source.
 pub async fn fill(
-    source: &ImportSource,
-    lanes: &[CopyLane],
+    copier: &RowCopier<'_>,
     ledger: &ImportLedger,
     aggregates: &[ImportAggregate],
 ) -> Result<Vec<String>, CommandFailure> {
-    let (lane, mut tables, mut stores) = (&lanes[0], Vec::new(), Vec::new());
+    let (lane, mut tables, mut stores) = (&copier.lanes[0], Vec::new(), Vec::new());
     let is_due = |aggregate: &ImportAggregate| !ledger.has(&LedgerKey::Aggregate(aggregate.name.clone()));
     for aggregate in aggregates {
         let store = store_of(&lane.target, aggregate).await?;
@@ -46,7 +45,7 @@ pub async fn fill(
         stores.push(store);
     }
     if !tables.is_empty() {
-        rows::transfer(source, lanes, ledger, &tables).await?;
+        copier.transfer(ledger, &tables).await?;
     }
     let mut lacks = Vec::new();
     for (aggregate @ ImportAggregate { name, spare, .. }, store) in aggregates.iter().zip(&stores) {
@@ -67,6 +66,27 @@ pub async fn fill(
         }
     }
     Ok(lacks)
+}
+
+/// Copies the rows of the aggregates that the target has, so that [`fill`] need only copy their changes.
+pub async fn copy_stored_rows(
+    copier: &RowCopier<'_>,
+    ledger: &ImportLedger,
+    aggregates: &[ImportAggregate],
+) -> Result<(), CommandFailure> {
+    let target = &copier.lanes[0].target;
+    let mut tables = Vec::new();
+    for aggregate in aggregates.iter().filter(|aggregate| !ledger.has(&LedgerKey::Aggregate(aggregate.name.clone()))) {
+        if let Some(store) = store_of(target, aggregate).await? {
+            tables.push(prepare(target, ledger, aggregate, Some(&store)).await?);
+        }
+    }
+    if tables.is_empty() { Ok(()) } else { copier.transfer(ledger, &tables).await }
+}
+
+/// Whether the target has an aggregate of this name.
+pub async fn exists(target: &Client, aggregate: &ImportAggregate) -> Result<bool, CommandFailure> {
+    Ok(store_of(target, aggregate).await?.is_some())
 }
 
 /// Rejects a run for this aggregate alone before it has changed anything.
@@ -139,7 +159,7 @@ async fn complete(lane: &CopyLane, aggregate: &ImportAggregate) -> Result<(), Er
     lane.target.batch_execute(&LedgerKey::Aggregate(aggregate.name.clone()).insert("")).await
 }
 
-async fn stale_times(source: &Client, aggregate: &ImportAggregate) -> Result<TimeSet, Error> {
+pub async fn stale_times(source: &Client, aggregate: &ImportAggregate) -> Result<TimeSet, Error> {
     let ImportAggregate { id, raw_id, watermark, .. } = aggregate;
     let mut query = format!("SELECT '{watermark}'::int8, {}", i64::MAX);
     if aggregate.is_tracked {

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use meridian_proto::sqlstate::LOCK_NOT_AVAILABLE;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{WebPkiSupportedAlgorithms, ring, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::pem::PemObject;
@@ -23,14 +24,17 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Parameters of a URL that the driver does not know, or not with all their values.
 const TLS_PARAMETERS: [&str; 4] = ["sslmode", "sslrootcert", "sslcert", "sslkey"];
 /// Both ends must write values and names alike, whatever their roles and databases have set.
-const SETTINGS: &str = "SET timezone = 'UTC'; SET datestyle = 'ISO'; SET intervalstyle = postgres;
+pub(super) const SETTINGS: &str = "SET timezone = 'UTC'; SET datestyle = 'ISO'; SET intervalstyle = postgres;
     SET extra_float_digits = 3; SET standard_conforming_strings = on; SET search_path = public;
     SET statement_timeout = 0; SET idle_in_transaction_session_timeout = 0; SET row_security = off;
     SET check_function_bodies = off";
+/// Classes of SQLSTATEs that depend on the moment, not on the statement. They end a run, which can be resumed.
+const TRANSIENT_CLASSES: [&str; 6] = ["08", "40", "53", LOCK_NOT_AVAILABLE, "57", "58"];
 
+#[derive(Clone)]
 pub struct SqlEndpoint {
-    config: Config,
-    tls: MakeRustlsConnect,
+    pub(super) config: Config,
+    pub(super) tls: ClientConfig,
 }
 
 impl SqlEndpoint {
@@ -59,13 +63,28 @@ impl SqlEndpoint {
             config.connect_timeout(CONNECT_TIMEOUT);
         }
         let verifies = mode.starts_with("verify") || tls.contains_key("sslrootcert");
-        Ok(Self { config, tls: MakeRustlsConnect::new(tls_config(&tls, verifies)?) })
+        Ok(Self { config, tls: tls_config(&tls, verifies)? })
     }
 
     /// Sets the name under which the server lists the sessions.
     pub fn named(mut self, application: &str) -> Self {
         self.config.application_name(application);
         self
+    }
+
+    /// Another database, with the same login and the same demands on TLS.
+    pub(super) fn at(&self, host: &str, port: u16, database: &str) -> Self {
+        let mut config = Config::new();
+        config.host(host).port(port).dbname(database).connect_timeout(CONNECT_TIMEOUT);
+        config.ssl_mode(self.config.get_ssl_mode()).channel_binding(self.config.get_channel_binding());
+        config.application_name(self.config.get_application_name().unwrap_or_default());
+        if let Some(user) = self.config.get_user() {
+            config.user(user);
+        }
+        if let Some(password) = self.config.get_password() {
+            config.password(password);
+        }
+        Self { config, tls: self.tls.clone() }
     }
 
     /// Uses this password unless the URL has one.
@@ -93,7 +112,7 @@ impl SqlEndpoint {
             tokio::spawn(drive(connection, hear));
             client
         } else {
-            let (client, connection) = self.config.connect(self.tls.clone()).await?;
+            let (client, connection) = self.config.connect(MakeRustlsConnect::new(self.tls.clone())).await?;
             tokio::spawn(drive(connection, hear));
             client
         };
@@ -105,7 +124,7 @@ impl SqlEndpoint {
     pub async fn cancel(&self, client: &Client) -> Result<(), tokio_postgres::Error> {
         match self.config.get_hosts() {
             [Host::Unix(_), ..] => client.cancel_token().cancel_query(NoTls).await,
-            _ => client.cancel_token().cancel_query(self.tls.clone()).await,
+            _ => client.cancel_token().cancel_query(MakeRustlsConnect::new(self.tls.clone())).await,
         }
     }
 }
@@ -129,8 +148,20 @@ pub trait FailureContext<T> {
 
 impl<T> FailureContext<T> for Result<T, tokio_postgres::Error> {
     fn tried(self, what: &str) -> Result<T, CommandFailure> {
-        self.map_err(|error| CommandFailure::failed(format!("could not {what}: {}", reason(&error))))
+        self.map_err(|error| {
+            let line = format!("could not {what}: {}", reason(&error));
+            if is_final(&error) { CommandFailure::failed(line) } else { CommandFailure::transient(line) }
+        })
     }
+}
+
+/// Whether a repeated statement would fail in the same way.
+pub fn is_final(error: &tokio_postgres::Error) -> bool {
+    error.code().is_some_and(|code| is_final_code(code.code()))
+}
+
+pub(super) fn is_final_code(sqlstate: &str) -> bool {
+    !TRANSIENT_CLASSES.iter().any(|class| sqlstate.starts_with(class))
 }
 
 /// The server's error with its code and place, or the driver's own error.

@@ -1,23 +1,31 @@
 //! Reads the source's catalog and turns it into statements for the target. The queries are in `plan/`; the source
 //! formats the statements, since it knows how to quote and qualify its own names.
 
+use std::collections::BTreeMap;
+
 use clap::Args;
 use meridian_proto::chosen_slots::LARGE_CHUNK_ROWS;
+use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio_postgres::{Client, Error, Row};
 
 use super::connection::{FailureContext, first_row, literal};
 use super::source::source_rejection;
+use super::steps::{GrantPhase, ImportGrant, ImportRole, ImportStep, PublicClosing, StepKind};
+use super::target::TargetFacts;
 use crate::failure::CommandFailure;
 
-const CHOSEN: &str = concat!(include_str!("plan/chosen.sql"), include_str!("plan/owners.sql"));
+const CHOSEN: &str =
+    concat!(include_str!("plan/chosen.sql"), include_str!("plan/owners.sql"), include_str!("plan/comments.sql"));
 const NOTES: [&str; 3] =
     [include_str!("plan/notes.sql"), include_str!("plan/collations.sql"), include_str!("plan/omissions.sql")];
 /// The views of `timescaledb_information` that every known version has.
 const VIEWS: [&str; 6] =
     ["hypertables", "dimensions", "chunks", "compression_settings", "continuous_aggregates", "jobs"];
 /// Tables with facts that no view shows, and their keys in the input. Not every version has each.
-const TABLES: [(&str, &str); 5] = [
+const TABLES: [(&str, &str); 7] = [
+    ("_timescaledb_catalog.hypertable", "hypertable_ids"),
+    ("_timescaledb_catalog.dimension", "dimension_ids"),
     ("_timescaledb_config.bgw_job", "bgw_job"),
     ("_timescaledb_catalog.bgw_job", "bgw_job"),
     ("_timescaledb_catalog.continuous_agg", "continuous_agg"),
@@ -33,17 +41,19 @@ const BUILT_IN_CALLS: &str = "
 const UNFIT_HYPERTABLES: &str = "
     SELECT rel::text, column_name FROM new_hypertables
     WHERE rel IN (SELECT rel FROM hypertables) OR (rel, column_name) NOT IN (SELECT rel, attname::text FROM columns)";
-const OWNERS: &str = "
-    SELECT rolname::text AS name, quote_ident(rolname) AS quoted, rolbypassrls, rolcreaterole,
-           ARRAY(SELECT g.rolname::text FROM pg_roles g WHERE pg_has_role(o.oid, g.oid, 'MEMBER')) AS groups
-    FROM owners o ORDER BY 1";
+/// Only a superuser can read the verifiers. Meridian takes those of SCRAM with at least 4,096 rounds.
+const VERIFIERS: &str = r"
+    SELECT rolname::text,
+           CASE WHEN substring(rolpassword FROM '^SCRAM-SHA-256\$(\d+):')::bigint >= 4096 THEN rolpassword END
+    FROM pg_authid WHERE rolpassword IS NOT NULL";
 /// The names have their schemas, since a refresh runs with the search path of the database.
 const REFRESHES: &str = "
     SELECT format('REFRESH MATERIALIZED VIEW %s.%I', relnamespace::regnamespace, relname)
     FROM relations r JOIN pg_class ON oid = rel WHERE r.relkind = 'm' AND relispopulated ORDER BY oid";
 
 /// The part of the source that is imported.
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Default, PartialEq, Args, Serialize, Deserialize)]
+#[serde(default)]
 pub struct ImportSelection {
     /// Import only this schema; may be repeated
     #[arg(long, value_name = "NAME")]
@@ -60,21 +70,34 @@ pub struct ImportSelection {
     /// Give all objects to the importing role, whose privileges their views, routines and jobs then have
     #[arg(long)]
     no_owner: bool,
+    /// Copy no roles, passwords, memberships or default privileges; only missing owners are created, without LOGIN
+    #[arg(long)]
+    no_roles: bool,
     /// Call the routines in checks, keys and generated columns as the importing role, whoever wrote them
     #[arg(long)]
     trust_routines: bool,
 }
 
+#[derive(Clone, Copy, PartialEq)]
+pub enum PlanPurpose {
+    Copy,
+    /// Only the tables and aggregates are needed, with their parts.
+    Stamps,
+    /// The tables get their shapes, and no row is read to find their ranges.
+    Follow,
+}
+
 #[derive(Default)]
 pub struct ImportPlan {
     pub closings: Vec<PublicClosing>,
-    pub owners: Vec<ImportOwner>,
+    pub roles: Vec<ImportRole>,
     pub settings: Vec<String>,
     pub before_rows: Vec<ImportStep>,
     pub tables: Vec<ImportTable>,
     pub after_rows: Vec<ImportStep>,
-    /// The grants of the owners on the database and its schemas.
-    pub container_grants: Vec<String>,
+    pub grants: Vec<ImportGrant>,
+    /// The JSON of each table's shape, for a follower.
+    pub shapes: Vec<String>,
     pub aggregates: Vec<ImportAggregate>,
     /// The statements that fill materialized views, which then run as their owners.
     pub refreshes: Vec<ImportStep>,
@@ -83,36 +106,8 @@ pub struct ImportPlan {
     pub notes: Vec<String>,
 }
 
-#[derive(Default)]
-pub struct ImportStep {
-    pub statement: String,
-    /// Whether the import ends if the target rejects the statement.
-    pub is_required: bool,
-    /// The routine that the statement creates, as GRANT names it.
-    pub routine: Option<String>,
-    /// The statements that give the new object its owner and grants.
-    pub handover: Option<String>,
-    /// The quoted role that runs the statement, if the importing role does not.
-    role: Option<String>,
-}
-
-/// A privilege on the database or a schema that PUBLIC lacks in the source.
-pub struct PublicClosing {
-    pub statement: String,
-    /// A query that gives a row if PUBLIC has the privilege in the target.
-    pub probe: String,
-}
-
-/// A role that owns objects or jobs in the source, and is no superuser there.
-pub struct ImportOwner {
-    pub name: String,
-    pub quoted: String,
-    pub bypasses_row_security: bool,
-    pub creates_roles: bool,
-    pub groups: Vec<String>,
-}
-
 /// Names are quoted for SQL, here and in the types below.
+#[derive(Clone)]
 pub struct ImportTable {
     /// The names in the target, in the source, and for the user. They differ for the rows of an aggregate.
     pub name: String,
@@ -123,8 +118,22 @@ pub struct ImportTable {
     pub columns: Vec<ImportColumn>,
     /// Conditions that split the table into import ranges. Every row meets exactly one.
     pub conditions: Vec<String>,
+    /// Empty unless the source has data nodes.
+    pub parts: Vec<TablePart>,
 }
 
+/// A relation that holds rows of a table: a chunk, a partition, or the table itself.
+#[derive(Clone)]
+pub struct TablePart {
+    pub name: String,
+    /// Empty for a relation of the access node.
+    pub data_nodes: Vec<String>,
+    /// The ranks of a chunk's first time and of its end, among those of its table.
+    pub start: Option<i64>,
+    pub end: Option<i64>,
+}
+
+#[derive(Clone)]
 pub struct ImportColumn {
     pub name: String,
     /// The base type without modifiers; `other` for a type that becomes text.
@@ -143,6 +152,7 @@ pub struct ImportAggregate {
     pub id: i32,
     pub raw_id: i32,
     pub bucket: String,
+    pub bucket_type: String,
     pub is_integer: bool,
     pub watermark: i64,
     /// The watermark as a constant of the bucket's type; `None` without stored rows.
@@ -150,6 +160,7 @@ pub struct ImportAggregate {
     /// Whether the source's catalog tells all times that are stale in the target.
     pub is_tracked: bool,
     pub has_summaries: bool,
+    pub parts: Vec<TablePart>,
     is_compressed: bool,
     store: String,
     columns: Vec<ImportColumn>,
@@ -160,6 +171,8 @@ struct Catalog<'a> {
     source: &'a Client,
     /// The parameter of `chosen.sql`.
     input: String,
+    purpose: PlanPurpose,
+    copies_roles: bool,
 }
 
 impl ImportPlan {
@@ -167,10 +180,11 @@ impl ImportPlan {
         source: &Client,
         has_timescaledb: bool,
         choice: &ImportSelection,
-        target_database: &str,
+        target: &TargetFacts,
+        purpose: PlanPurpose,
     ) -> Result<Self, CommandFailure> {
         let what = "read the source's schema";
-        let catalog = Catalog::open(source, has_timescaledb, choice, target_database).await.tried(what)?;
+        let catalog = Catalog::open(source, has_timescaledb, choice, target, purpose).await.tried(what)?;
         if let Some(row) = catalog.query(include_str!("plan/rejections.sql")).await.tried(what)?.first() {
             return Err(source_rejection(row.get(0)));
         }
@@ -182,12 +196,28 @@ impl ImportPlan {
         }
         let mut plan = catalog.aggregates_and_jobs().await.tried(what)?;
         if choice.aggregate.is_none() {
+            plan.tables = catalog.tables().await.tried(what)?;
+        }
+        if has_timescaledb {
+            catalog.add_parts(&mut plan).await.tried(what)?;
+        }
+        if choice.aggregate.is_none() && purpose != PlanPurpose::Stamps {
             catalog.check_called_routines(choice).await?;
             catalog.add_schema(&mut plan).await.tried(what)?;
             catalog.add_access(&mut plan).await.tried(what)?;
             catalog.add_settings(&mut plan).await.tried(what)?;
         }
         Ok(plan)
+    }
+
+    pub fn statements_of<'a>(&'a self, phases: &'a [GrantPhase]) -> impl Iterator<Item = &'a str> {
+        self.grants.iter().filter(|grant| phases.contains(&grant.phase)).map(|grant| grant.statement.as_str())
+    }
+}
+
+impl ImportTable {
+    pub fn column_list(&self) -> String {
+        self.columns.iter().map(|column| column.name.as_str()).collect::<Vec<_>>().join(", ")
     }
 }
 
@@ -207,38 +237,8 @@ impl ImportAggregate {
             scanned: format!("(SELECT {} FROM {})", selected.join(", "), self.store),
             columns,
             conditions: conditions(bucket, &self.borders),
+            parts: self.parts.clone(),
         }
-    }
-}
-
-impl ImportStep {
-    pub fn required(statement: String) -> Self {
-        Self { statement, is_required: true, ..Self::default() }
-    }
-
-    fn optional(statement: String) -> Self {
-        Self { statement, ..Self::default() }
-    }
-
-    /// The statement, with those that must share its transaction.
-    pub fn script(&self) -> String {
-        let statement = &self.statement;
-        match (&self.role, self.closing()) {
-            (Some(role), _) => format!("SET ROLE {role};\n{statement};\nRESET ROLE"),
-            (None, Some(closing)) => format!("{statement};\n{closing}"),
-            (None, None) => statement.clone(),
-        }
-    }
-
-    /// The statement that takes away the EXECUTE that every role has on a new routine.
-    pub fn closing(&self) -> Option<String> {
-        self.routine.as_ref().map(|routine| format!("REVOKE ALL ON {routine} FROM PUBLIC"))
-    }
-}
-
-impl ImportOwner {
-    pub fn creation(&self) -> String {
-        format!("CREATE ROLE {}", self.quoted)
     }
 }
 
@@ -247,16 +247,22 @@ impl<'a> Catalog<'a> {
         source: &'a Client,
         has_timescaledb: bool,
         choice: &ImportSelection,
-        target_database: &str,
+        target: &TargetFacts,
+        purpose: PlanPurpose,
     ) -> Result<Self, Error> {
-        let ImportSelection { schema, exclude, hypertable, aggregate, no_owner, .. } = choice;
+        let ImportSelection { schema, exclude, hypertable, aggregate, no_owner, no_roles, .. } = choice;
+        let copies_roles = target.is_superuser && !no_roles;
         let choice = json!({
             "schemas": schema,
             "excluded": exclude,
             "new_hypertables": hypertable,
             "aggregate": aggregate,
             "keeps_owners": !no_owner,
-            "target_database": target_database,
+            "copies_roles": copies_roles,
+        "follows": purpose == PlanPurpose::Follow,
+        "target_database": target.database,
+        "target_roles": target.roles,
+        "weak_target_roles": target.weak_roles,
             "chunk_rows_max": LARGE_CHUNK_ROWS,
         });
         let mut query = format!("SELECT {}::jsonb", literal(&choice.to_string()));
@@ -271,7 +277,7 @@ impl<'a> Catalog<'a> {
                 }
             }
         }
-        Ok(Self { source, input: first_row(source, &query).await?.concat() })
+        Ok(Self { source, input: first_row(source, &query).await?.concat(), purpose, copies_roles })
     }
 
     async fn query(&self, query: &str) -> Result<Vec<Row>, Error> {
@@ -300,12 +306,19 @@ impl<'a> Catalog<'a> {
         let aggregates = self.query(include_str!("plan/aggregates.sql")).await?.iter().map(aggregate).collect();
         let mut plan = ImportPlan { aggregates, ..ImportPlan::default() };
         for ImportAggregate { name, .. } in plan.aggregates.iter().filter(|aggregate| aggregate.is_compressed) {
-            plan.jobs.push(ImportStep::optional(format!(
-                "ALTER MATERIALIZED VIEW {name} SET (timescaledb.compress = true)"
-            )));
+            let step =
+                ImportStep::optional(format!("ALTER MATERIALIZED VIEW {name} SET (timescaledb.compress = true)"));
+            plan.jobs.push(ImportStep { kind: StepKind::HarmlessJob, relation: Some(name.clone()), ..step });
         }
         for row in self.query(include_str!("plan/jobs.sql")).await? {
-            plan.jobs.push(ImportStep { role: row.get("role"), ..ImportStep::optional(row.get("statement")) });
+            let undo: Option<String> = row.get("undo");
+            plan.jobs.push(ImportStep {
+                kind: if undo.is_some() { StepKind::HarmlessJob } else { StepKind::Late },
+                undo,
+                relation: row.get("relation"),
+                role: row.get("role"),
+                ..ImportStep::optional(row.get("statement"))
+            });
             plan.paused_jobs.extend(row.get::<_, Option<String>>("paused"));
         }
         Ok(plan)
@@ -313,7 +326,9 @@ impl<'a> Catalog<'a> {
 
     async fn add_schema(&self, plan: &mut ImportPlan) -> Result<(), Error> {
         plan.before_rows = self.steps(include_str!("plan/before_rows.sql")).await?;
-        plan.tables = self.tables().await?;
+        if self.purpose == PlanPurpose::Follow {
+            plan.shapes = self.strings(include_str!("plan/shapes.sql")).await?;
+        }
         plan.after_rows = self.steps(include_str!("plan/after_rows.sql")).await?;
         plan.after_rows.extend(self.sequence_values().await?);
         plan.refreshes = self.strings(REFRESHES).await?.into_iter().map(ImportStep::optional).collect();
@@ -321,7 +336,8 @@ impl<'a> Catalog<'a> {
             plan.notes.extend(self.strings(query).await?);
         }
         for row in self.query(include_str!("plan/space_keys.sql")).await? {
-            plan.before_rows.push(ImportStep::optional(row.get("statement")));
+            let step = ImportStep::optional(row.get("statement"));
+            plan.before_rows.push(ImportStep { kind: StepKind::SpaceKey, relation: row.get("relation"), ..step });
             plan.notes.push(row.get("note"));
         }
         for call in self.source.query(BUILT_IN_CALLS, &[]).await? {
@@ -336,8 +352,52 @@ impl<'a> Catalog<'a> {
         for row in self.query(include_str!("plan/closings.sql")).await? {
             plan.closings.push(PublicClosing { statement: row.get("statement"), probe: row.get("probe") });
         }
-        plan.owners = self.query(OWNERS).await?.iter().map(owner).collect();
-        plan.container_grants = self.strings(include_str!("plan/container_grants.sql")).await?;
+        plan.roles = self.query(include_str!("plan/roles.sql")).await?.iter().map(ImportRole::from_row).collect();
+        plan.grants = self.query(include_str!("plan/grants.sql")).await?.iter().map(ImportGrant::from_row).collect();
+        if self.copies_roles {
+            self.add_verifiers(plan).await?;
+        }
+        Ok(())
+    }
+
+    async fn add_verifiers(&self, plan: &mut ImportPlan) -> Result<(), Error> {
+        if first_row(self.source, "SELECT has_table_privilege('pg_authid', 'SELECT')").await? != ["t"] {
+            plan.notes.push("passwords are not copied, since only a superuser of the source can read them".to_owned());
+            return Ok(());
+        }
+        let rows = self.source.query(VERIFIERS, &[]).await?;
+        let mut verifiers: BTreeMap<String, Option<String>> = rows.iter().map(|row| (row.get(0), row.get(1))).collect();
+        for role in &mut plan.roles {
+            match verifiers.remove(&role.name) {
+                Some(None) => plan.notes.push(format!(
+                    "the password of role {} is not copied, since it has MD5 or too few rounds of SCRAM; set it again",
+                    role.quoted
+                )),
+                verifier => role.verifier = verifier.flatten(),
+            }
+        }
+        Ok(())
+    }
+
+    async fn add_parts(&self, plan: &mut ImportPlan) -> Result<(), Error> {
+        if self.strings("SELECT rel::text FROM hypertables WHERE is_distributed").await?.is_empty() {
+            return Ok(());
+        }
+        let mut parts: BTreeMap<String, Vec<TablePart>> = BTreeMap::new();
+        for row in self.query(include_str!("plan/parts.sql")).await? {
+            parts.entry(row.get("origin")).or_default().push(TablePart {
+                name: row.get("name"),
+                data_nodes: row.get("data_nodes"),
+                start: row.get("start"),
+                end: row.get("end"),
+            });
+        }
+        for table in &mut plan.tables {
+            table.parts = parts.remove(&table.origin).unwrap_or_default();
+        }
+        for aggregate in &mut plan.aggregates {
+            aggregate.parts = parts.remove(&aggregate.store).unwrap_or_default();
+        }
         Ok(())
     }
 
@@ -353,7 +413,7 @@ impl<'a> Catalog<'a> {
     }
 
     async fn steps(&self, query: &str) -> Result<Vec<ImportStep>, Error> {
-        Ok(self.query(query).await?.iter().map(step).collect())
+        Ok(self.query(query).await?.iter().map(ImportStep::from_row).collect())
     }
 
     async fn sequence_values(&self) -> Result<Vec<ImportStep>, Error> {
@@ -374,11 +434,21 @@ impl<'a> Catalog<'a> {
             let columns = columns_of(&row);
             let time_column: Option<&str> = row.get("time_column");
             let borders = match columns.iter().find(|column| Some(column.name.as_str()) == time_column) {
-                Some(column) if row.get("becomes_hypertable") => self.months(&scanned, column).await?,
+                Some(column) if row.get("becomes_hypertable") && self.purpose == PlanPurpose::Copy => {
+                    self.months(&scanned, column).await?
+                }
                 _ => row.get("borders"),
             };
             let conditions = conditions(time_column.unwrap_or_default(), &borders);
-            tables.push(ImportTable { origin: name.clone(), title: name.clone(), name, scanned, columns, conditions });
+            tables.push(ImportTable {
+                origin: name.clone(),
+                title: name.clone(),
+                name,
+                scanned,
+                columns,
+                conditions,
+                parts: Vec::new(),
+            });
         }
         Ok(tables)
     }
@@ -398,26 +468,6 @@ impl<'a> Catalog<'a> {
     }
 }
 
-fn step(row: &Row) -> ImportStep {
-    ImportStep {
-        statement: row.get("statement"),
-        is_required: row.get("is_required"),
-        routine: row.get("routine"),
-        handover: row.get("handover"),
-        role: None,
-    }
-}
-
-fn owner(row: &Row) -> ImportOwner {
-    ImportOwner {
-        name: row.get("name"),
-        quoted: row.get("quoted"),
-        bypasses_row_security: row.get("rolbypassrls"),
-        creates_roles: row.get("rolcreaterole"),
-        groups: row.get("groups"),
-    }
-}
-
 fn columns_of(row: &Row) -> Vec<ImportColumn> {
     let (names, types): (Vec<String>, Vec<String>) = (row.get("names"), row.get("types"));
     names.into_iter().zip(types).map(|(name, type_name)| ImportColumn { name, type_name }).collect()
@@ -433,6 +483,8 @@ fn aggregate(row: &Row) -> ImportAggregate {
         id: row.get("id"),
         raw_id: row.get("raw_id"),
         bucket: row.get("bucket"),
+        bucket_type: row.get("bucket_type"),
+        parts: Vec::new(),
         is_integer: row.get("is_integer"),
         watermark: row.get("watermark"),
         refreshed_before: row.get("refreshed_before"),

@@ -1,17 +1,13 @@
 //! Runs the statements of a plan on the target, each once over all runs of an import.
 
 use indicatif::ProgressBar;
-use meridian_proto::sqlstate::LOCK_NOT_AVAILABLE;
 use tokio_postgres::{Client, Error};
 
-use super::connection::{FailureContext, reason};
-use super::ledger::{ImportLedger, LedgerKey};
-use super::plan::ImportStep;
+use super::connection::{FailureContext, is_final, reason};
+use super::ledger::{ImportLedger, LedgerKey, StepRecord};
 use super::progress::shown;
+use super::steps::{ImportStep, StepKind};
 use crate::failure::CommandFailure;
-
-/// Classes of SQLSTATEs that depend on the moment, not on the statement. They end the run, which can be resumed.
-const TRANSIENT_CLASSES: [&str; 6] = ["08", "40", "53", LOCK_NOT_AVAILABLE, "57", "58"];
 
 /// A statement that the target has rejected.
 pub struct RejectedStep<'a> {
@@ -38,7 +34,7 @@ async fn run_all<'a>(
     loop {
         let mut rejected = Vec::new();
         for &step in &open {
-            // The source has changed this routine. Its old definition must not stay, since it may have other rights.
+            // The source has changed this object. Its old definition must not stay, since it may have other rights.
             let replaces = ledger.has_created(step);
             match run(target, step, replaces).await {
                 Err(error) if !step.is_required && !replaces && is_final(&error) => {
@@ -54,17 +50,19 @@ async fn run_all<'a>(
     }
 }
 
-/// Whether a repeated statement would fail in the same way.
-pub fn is_final(error: &Error) -> bool {
-    error.code().is_some_and(|code| !TRANSIENT_CLASSES.iter().any(|class| code.code().starts_with(class)))
-}
-
 async fn run(target: &Client, step: &ImportStep, replaces: bool) -> Result<(), Error> {
     let statement = &step.statement;
-    let script = if replaces { step.script().replacen("CREATE", "CREATE OR REPLACE", 1) } else { step.script() };
-    let record = match step.routine.clone().map(LedgerKey::Routine) {
-        Some(key) => format!("{}; {}", key.delete(), key.insert(statement)),
-        None => LedgerKey::Statement(statement.clone()).insert(""),
+    let script = match &step.amendment {
+        Some(amendment) if replaces => amendment.clone(),
+        _ if replaces && step.kind == StepKind::Routine => step.script().replacen("CREATE", "CREATE OR REPLACE", 1),
+        _ => step.script(),
+    };
+    let record = match step.lasting_object() {
+        Some(object) => LedgerKey::Object(object.to_owned()).replace(statement),
+        None => {
+            let record = StepRecord { kind: step.kind, relation: step.relation.clone(), undo: step.undo.clone() };
+            LedgerKey::Statement(statement.clone()).insert(&serde_json::json!(record).to_string())
+        }
     };
 
     // Continuous aggregates and most function calls take effect outside of transactions, and the plan makes them

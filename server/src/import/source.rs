@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use tokio_postgres::{Client, Error};
 
-use super::connection::{FailureContext, SqlEndpoint, first_row, literal};
+use super::connection::{FailureContext, SqlEndpoint, first_row, is_final, literal};
 use crate::failure::CommandFailure;
 
 /// The last minor version of TimescaleDB 2 whose catalog is known here.
@@ -17,9 +17,10 @@ const MINOR_MAX: u32 = 29;
 const BLOCKING_MAX: Duration = Duration::from_secs(3);
 const WATCH_INTERVAL: Duration = Duration::from_millis(250);
 /// Compiling the catalog queries would take far longer than running them.
-const BEGIN_SNAPSHOT: &str = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; SET jit = off; SET lock_timeout = '30s'";
+pub const BEGIN_SNAPSHOT: &str =
+    "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; SET jit = off; SET lock_timeout = '30s'";
 /// Without one of these settings, TimescaleDB leaves out compressed or tiered chunks.
-const READ_ALL: &str = "SELECT set_config(name, 'on', false) FROM pg_settings WHERE name IN (
+pub const READ_ALL: &str = "SELECT set_config(name, 'on', false) FROM pg_settings WHERE name IN (
     'timescaledb.enable_optimizations', 'timescaledb.enable_transparent_decompression',
     'timescaledb.enable_columnarscan', 'timescaledb.enable_tiered_reads', 'timescaledb.enable_osm_reads')";
 const EXTENSION: &str = "SELECT extversion, (
@@ -72,11 +73,26 @@ impl ImportSource {
         Ok((Self { present, reader_ids, has_timescaledb: !extension.is_empty() }, readers))
     }
 
+    /// Whether the source is the access node of TimescaleDB multi-node, and has a distributed hypertable.
+    pub async fn has_data_nodes(server: &SqlEndpoint) -> Result<bool, CommandFailure> {
+        let source = server.connect().await.tried("connect to the source")?;
+        let what = "read the source's hypertables";
+        if first_row(&source, EXTENSION).await.tried(what)?.is_empty() {
+            return Ok(false);
+        }
+        let query = "SELECT 1 FROM timescaledb_information.hypertables h WHERE to_jsonb(h)->>'is_distributed' = 'true'";
+        // A version that has no such view is rejected later, with its reason.
+        match first_row(&source, query).await {
+            Err(error) if is_final(&error) => Ok(false),
+            row => Ok(!row.tried(what)?.is_empty()),
+        }
+    }
+
     /// Runs the work, and ends it as soon as it has held up another session of the source for too long.
-    pub async fn giving_way(
+    pub async fn giving_way<T>(
         &self,
-        work: impl Future<Output = Result<(), CommandFailure>>,
-    ) -> Result<(), CommandFailure> {
+        work: impl Future<Output = Result<T, CommandFailure>>,
+    ) -> Result<T, CommandFailure> {
         let blocked = tokio::select! {
             result = work => return result,
             blocked = self.await_blocked() => blocked.tried("watch the source's locks")?,

@@ -3,6 +3,7 @@
 
 use meridian_planner_base::error::SqlError;
 use meridian_proto::constraint::{GeneratedColumn, GeneratedKind};
+use meridian_proto::continuous::INTERNAL;
 use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::{DATATYPE_MISMATCH, DUPLICATE_COLUMN, SYNTAX_ERROR, UNDEFINED_OBJECT};
 use meridian_proto::{ColumnId, SqlType};
@@ -18,7 +19,7 @@ pub use crate::parts::tables::{ColumnValue, NewColumn};
 use crate::spellings::SEQUENCE_QUOTE;
 use crate::trees::bare;
 use crate::types::{element_type, has_foreign_schema, is_bytewise, modifier, sql_type};
-use crate::unbuilt::{INHERITANCE, PARTITIONING, unbuilt};
+use crate::unbuilt::{INHERITANCE, INSTEAD_OF_DUMP, PARTITIONING, unbuilt};
 
 pub(crate) fn create_table(table: &ast::CreateTable) -> Result<CreateTable, SqlError> {
     reject_unsupported_forms(table)?;
@@ -64,6 +65,10 @@ fn reject_unsupported_forms(table: &ast::CreateTable) -> Result<(), SqlError> {
 
     if table.like.is_some() || table.clone.is_some() {
         return reject("LIKE after a column");
+    }
+    let is_internal = object_name(&table.name).is_ok_and(|name| name.schema.as_deref() == Some(INTERNAL));
+    if is_internal && (table.inherits.is_some() || table.columns.is_empty()) {
+        return Err(SqlError::unsupported("chunks cannot be created as tables").with_hint(INSTEAD_OF_DUMP));
     }
     if table.inherits.is_some() {
         return Err(unbuilt(INHERITANCE));

@@ -1,5 +1,19 @@
 -- The statements that come after the rows. Earlier, constraints would slow the copy, and triggers would fire.
-SELECT statement, false AS is_required, routine, handover FROM (
+-- A follower runs all but the late ones before its first copy, and undoes those that the source no longer has.
+SELECT statement, stage IN (13, 15) AS is_required, object, NULL AS amendment,
+       nullif(confrelid, 0)::regclass::text AS referenced,
+       CASE WHEN stage IN (4, 5, 7, 13, 14) AND convalidated IS NOT FALSE THEN 'key'
+            WHEN stage = 6 AND convalidated THEN 'foreign_key'
+            WHEN stage = 8 THEN 'aggregate' WHEN stage = 9 THEN 'view' WHEN stage = 12 THEN 'compression'
+            ELSE 'late' END AS kind,
+       CASE WHEN stage IN (7, 8, 13, 14) THEN place ELSE coalesce(conrelid, indrelid) END::regclass::text AS relation,
+       CASE WHEN stage IN (4, 6) THEN format('ALTER TABLE %s DROP CONSTRAINT IF EXISTS %I', conrelid::regclass, conname)
+            WHEN stage = 5 THEN 'DROP INDEX IF EXISTS ' || place::regclass
+            WHEN stage IN (8, 9) THEN format('DROP %s IF EXISTS %s', a.kind, a.name)
+            WHEN stage = 13 THEN format('ALTER TABLE %s DISABLE ROW LEVEL SECURITY', place::regclass)
+            WHEN stage = 14 THEN (SELECT string_agg(format('DROP POLICY IF EXISTS %I ON %s', polname, place::regclass), '; ')
+                                  FROM pg_policy WHERE polrelid = place) END AS undo
+FROM (
     SELECT 1, rel::oid,
            CASE WHEN is_identity
            THEN format('ALTER TABLE %s ALTER COLUMN %I ADD GENERATED %s AS IDENTITY (SEQUENCE NAME %s %s)', owner, attname,
@@ -50,12 +64,8 @@ SELECT statement, false AS is_required, routine, handover FROM (
     FROM relations JOIN pg_trigger t ON tgrelid = rel JOIN pg_proc p ON p.oid = tgfoid
     WHERE NOT tgisinternal AND tgenabled IN ('O', 'A') AND pronamespace::regnamespace::text !~ '^_timescaledb'
     UNION ALL
-    SELECT 11, rel, format('COMMENT ON %s IS %L',
-                           CASE WHEN objsubid > 0 THEN format('COLUMN %s.%I', rel, attname)
-                                WHEN relkind = 'v' THEN 'VIEW ' || rel ELSE 'TABLE ' || rel END, description)
-    FROM relations JOIN pg_description ON classoid = 'pg_class'::regclass AND objoid = rel
-    LEFT JOIN pg_attribute ON attrelid = rel AND attnum = objsubid
-    WHERE relkind IN ('r', 'p', 'v')
+    SELECT 11, objoid, format('COMMENT ON %s IS %L', target, description)
+    FROM comments WHERE target IS NOT NULL
     UNION ALL
     SELECT 12, rel,
            format('SELECT compress_chunk(chunk, if_not_compressed => true) FROM show_chunks(%L, older_than => %s) chunk',
@@ -64,9 +74,10 @@ SELECT statement, false AS is_required, routine, handover FROM (
     FROM chunks JOIN hypertables USING (rel) JOIN dimensions USING (rel)
     WHERE is_compressed AND dimension_number = 1 GROUP BY rel, column_type
     UNION ALL
-    SELECT 13, rel, format('ALTER TABLE %s %s ROW LEVEL SECURITY', rel, word)
-    FROM tables, LATERAL (VALUES ('ENABLE', relrowsecurity), ('FORCE', relforcerowsecurity)) flags (word, is_set)
-    WHERE is_set
+    -- Without it, the table's grants would show all rows.
+    SELECT 13, rel, format('ALTER TABLE %s ENABLE ROW LEVEL SECURITY', rel) FROM tables WHERE relrowsecurity
+    UNION ALL
+    SELECT 15, rel, format('ALTER TABLE %s FORCE ROW LEVEL SECURITY', rel) FROM tables WHERE relforcerowsecurity
     UNION ALL
     -- A table's policies are one step, since the permissive ones alone would show too much.
     SELECT 14, rel, string_agg(
@@ -79,5 +90,7 @@ SELECT statement, false AS is_required, routine, handover FROM (
         E';\n' ORDER BY polname)
     FROM tables JOIN pg_policy ON polrelid = rel GROUP BY rel
 ) steps (stage, place, statement)
-LEFT JOIN handovers h ON h.oid = place AND stage IN (1, 8, 9) AND class = 'pg_class'::regclass
+LEFT JOIN accesses a ON a.oid = place AND stage IN (1, 8, 9) AND class = 'pg_class'::regclass
+LEFT JOIN pg_constraint c ON c.oid = place AND stage IN (4, 6)
+LEFT JOIN pg_index ON indexrelid = place AND stage = 5
 ORDER BY stage, place, statement

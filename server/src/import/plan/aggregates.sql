@@ -2,7 +2,7 @@
 SELECT a.rel::text AS name, view_schema, view_name, store::text, has_summaries, id, raw_id, watermark,
        format('%I.%I', view_schema, left(view_name, 56) || '_stored')::text AS spare,
        coalesce(compression_enabled, false) AS is_compressed,
-       quote_ident(column_name) AS bucket, time_interval IS NULL AS is_integer,
+       quote_ident(column_name) AS bucket, column_type AS bucket_type, time_interval IS NULL AS is_integer,
        ARRAY(SELECT coalesce(range_start_integer::text, format('%L::%s', range_start, column_type))
              FROM chunks c WHERE c.rel = store ORDER BY range_start, range_start_integer OFFSET 1) AS borders,
        names, types, spare_columns,

@@ -1,5 +1,24 @@
 -- The statements that come before the rows, and whether the rows need them.
-SELECT statement, is_required, routine, handover FROM (
+, function_names AS (
+    SELECT oid, CASE WHEN pronamespace = 'pg_catalog'::regnamespace THEN quote_ident(proname)
+                     ELSE format('%s.%I', pronamespace::regnamespace, proname) END AS name
+    FROM pg_proc WHERE oid IN (SELECT unnest(ARRAY[aggtransfn, aggfinalfn])::oid FROM pg_aggregate)
+),
+-- These statements give an enum of an earlier run the labels that it has got since.
+new_labels AS (
+    SELECT enumtypid, string_agg(statement, '; ' ORDER BY enumsortorder DESC) AS amendment
+    FROM (SELECT enumtypid, enumsortorder,
+                 format('ALTER TYPE %s ADD VALUE IF NOT EXISTS %L%s', enumtypid::regtype, enumlabel, ' BEFORE '
+                        || quote_literal(lead(enumlabel) OVER (PARTITION BY enumtypid ORDER BY enumsortorder)))
+          FROM pg_enum) labels (enumtypid, enumsortorder, statement)
+    GROUP BY enumtypid
+)
+SELECT statement, is_required, NULL AS undo, NULL AS referenced,
+       CASE WHEN stage = 4 THEN 'routine' WHEN stage = 6 THEN 'table' WHEN amendment IS NOT NULL THEN 'enum'
+            ELSE 'definition' END AS kind,
+       CASE stage WHEN 2 THEN 'TYPE ' || place::oid::regtype ELSE object END AS object,
+       CASE WHEN stage >= 6 THEN place::oid::regclass::text END AS relation, amendment
+FROM (
     SELECT 1, oid::bigint, format('CREATE SCHEMA IF NOT EXISTS %I', nspname), true FROM schemas WHERE nspname <> 'public'
     UNION ALL
     SELECT 2, t.oid::bigint,
@@ -24,6 +43,15 @@ SELECT statement, is_required, routine, handover FROM (
     SELECT 4, oid::bigint, rtrim(overlay(pg_get_functiondef(oid) PLACING 'CREATE' FROM 1 FOR 17), E'\n'), false
     FROM routines WHERE prokind IN ('f', 'p')
     UNION ALL
+    SELECT 4, oid::bigint,
+           format('CREATE AGGREGATE %s.%I(%s) (%s)', pronamespace::regnamespace, proname,
+                  coalesce(nullif(pg_get_function_identity_arguments(oid), ''), '*'),
+                  concat_ws(', ', 'SFUNC = ' || (SELECT name FROM function_names WHERE oid = aggtransfn),
+                            'STYPE = ' || aggtranstype::regtype, 'INITCOND = ' || quote_literal(agginitval),
+                            'FINALFUNC = ' || (SELECT name FROM function_names WHERE oid = aggfinalfn),
+                            CASE WHEN aggfinalextra THEN 'FINALFUNC_EXTRA' END)), false
+    FROM routines JOIN pg_proc USING (oid) JOIN pg_aggregate ON aggfnoid = oid WHERE is_copied
+    UNION ALL
     -- A domain takes no new constraint once an array or a composite column has it.
     SELECT 5, c.oid::bigint,
            format('ALTER DOMAIN %s ADD CONSTRAINT %I %s', d.oid::regtype, conname, pg_get_constraintdef(c.oid)), false
@@ -38,7 +66,7 @@ SELECT statement, is_required, routine, handover FROM (
     SELECT 7, rel::oid::bigint, format('SELECT create_hypertable(%L, %L, if_not_exists => true)', rel, column_name), true
     FROM new_hypertables
     UNION ALL
-    SELECT 7, dimension_number,
+    SELECT CASE dimension_number WHEN 1 THEN 7 ELSE 7 + dimension_number END, rel::oid::bigint,
            format(CASE dimension_number
                   WHEN 1 THEN 'SELECT create_hypertable(%L, %L, %s, create_default_indexes => false, if_not_exists => true)'
                   ELSE 'SELECT add_dimension(%L, %L, %s, if_not_exists => true)' END,
@@ -48,10 +76,10 @@ SELECT statement, is_required, routine, handover FROM (
            dimension_number = 1
     FROM dimensions JOIN hypertables USING (rel)
     UNION ALL
-    SELECT 8, 0, format('SELECT set_replication_factor(%L, %s)', rel, replication_factor), false
+    SELECT 100, rel::oid::bigint, format('SELECT set_replication_factor(%L, %s)', rel, replication_factor), false
     FROM hypertables WHERE replication_factor > 1
     UNION ALL
-    SELECT 9, 0, format('ALTER TABLE %s SET (%s)', rel, concat_ws(', ', 'timescaledb.compress',
+    SELECT 101, rel::oid::bigint, format('ALTER TABLE %s SET (%s)', rel, concat_ws(', ', 'timescaledb.compress',
                         'timescaledb.compress_segmentby = ' || quote_literal(segment_by),
                         'timescaledb.compress_orderby = ' || quote_literal(order_by))), false
     FROM hypertables h, LATERAL (
@@ -66,5 +94,6 @@ SELECT statement, is_required, routine, handover FROM (
         WHERE (s.hypertable_schema, s.hypertable_name) = (h.hypertable_schema, h.hypertable_name)) settings
     WHERE compression_enabled
 ) steps (stage, place, statement, is_required)
-LEFT JOIN handovers h ON h.oid::bigint = place AND (stage, class) IN ((4, 'pg_proc'::regclass), (6, 'pg_class'::regclass))
+LEFT JOIN accesses a ON a.oid::bigint = place AND (stage, class) IN ((4, 'pg_proc'::regclass), (6, 'pg_class'::regclass))
+LEFT JOIN new_labels ON stage = 2 AND enumtypid::bigint = place
 ORDER BY stage, place, statement

@@ -13,7 +13,8 @@ chunks AS (
     SELECT to_regclass(format('%I.%I', hypertable_schema, hypertable_name)) AS rel, c.*
     FROM given, jsonb_to_recordset(input->'chunks') c (
         hypertable_schema text, hypertable_name text, chunk_schema text, chunk_name text, is_compressed boolean,
-        range_start timestamptz, range_end timestamptz, range_start_integer bigint, range_end_integer bigint)
+        range_start timestamptz, range_end timestamptz, range_start_integer bigint, range_end_integer bigint,
+        data_nodes text[])
 ),
 relations AS (
     SELECT c.oid::regclass AS rel, relkind, relrowsecurity, relforcerowsecurity
@@ -31,7 +32,8 @@ tables AS (SELECT * FROM relations WHERE relkind IN ('r', 'p')),
 hypertables AS (
     SELECT rel, h.*
     FROM given, jsonb_to_recordset(input->'hypertables') h (
-        hypertable_schema text, hypertable_name text, compression_enabled boolean, replication_factor integer)
+        hypertable_schema text, hypertable_name text, compression_enabled boolean, replication_factor integer,
+        is_distributed boolean)
     JOIN tables ON rel = to_regclass(format('%I.%I', hypertable_schema, hypertable_name))
 ),
 new_hypertables AS (
@@ -141,6 +143,7 @@ sequences AS (
     WHERE refobjid IS NULL OR c.rel IS NOT NULL
 ),
 routines AS (
-    SELECT oid, prokind FROM pg_proc
+    SELECT oid, prokind, prokind IN ('f', 'p') OR aggkind IS NOT DISTINCT FROM 'n' AS is_copied
+    FROM pg_proc LEFT JOIN pg_aggregate ON aggfnoid = oid
     WHERE pronamespace IN (SELECT oid FROM schemas) AND oid NOT IN (TABLE of_extensions)
 )

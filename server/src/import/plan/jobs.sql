@@ -17,6 +17,11 @@ SELECT format('SELECT alter_job(add_job(%L, %s), max_runtime => INTERVAL %L, max
                         THEN 'check_config => '
                              || quote_literal(quote_ident(check_schema) || '.' || quote_ident(check_name)) END),
               max_runtime, max_retries, retry_period, job_id) AS statement,
+       -- A follower starts these two kinds of policies, but no job that could delete or add rows.
+       CASE WHEN is_policy AND proc_name IN ('policy_compression', 'policy_refresh_continuous_aggregate')
+            THEN format('SELECT remove_%s_policy(%L, true) WHERE to_regclass(%2$L) IS NOT NULL',
+                        regexp_replace(proc_name, '^policy_(refresh_)?', ''), rel) END AS undo,
+       rel::text AS relation,
        CASE WHEN NOT is_running THEN concat_ws(' of ', proc_name, rel) END AS paused,
        (SELECT quote_ident(rolname) FROM user_jobs u JOIN owners ON oid = owner_id WHERE u.job_id = jobs.job_id) AS role
 FROM jobs

@@ -39,33 +39,34 @@ partition_parts AS (
 ),
 -- Each kind is one note, with its first few names.
 lists (what, name) AS (
-    SELECT 'roles are not copied with their passwords, attributes and memberships', quote_ident(rolname)
-    FROM pg_roles WHERE rolname !~ '^pg_' AND oid <> 10
+    SELECT 'roles are not copied with their passwords, attributes and default privileges', quote_ident(rolname)
+    FROM pg_roles, role_choices WHERE rolname !~ '^pg_' AND oid <> 10 AND NOT copies_roles
+    UNION ALL
+    SELECT 'Meridian sends no stream of changes, so REPLICATION is not copied for', quote_ident(rolname)
+    FROM pg_roles WHERE rolreplication AND NOT rolsuper
+    UNION ALL
+    SELECT 'memberships are not copied', format('%s in %s', member::regrole, roleid::regrole)
+    FROM memberships WHERE NOT is_copied
     UNION ALL
     SELECT 'other databases need an import of their own', quote_ident(datname)
     FROM pg_database WHERE datname NOT IN (current_database(), 'postgres', 'template0', 'template1')
     UNION ALL
-    SELECT 'grants are not copied, except those that owners of imported objects need', name FROM (
-        SELECT rel::text, relowner, relacl FROM relations JOIN pg_class ON oid = rel
-        UNION ALL SELECT rel::text, NULL, attacl FROM relations JOIN pg_attribute ON attrelid = rel
-        UNION ALL SELECT oid::regprocedure::text, proowner, proacl FROM routines JOIN pg_proc USING (oid)
-                  WHERE EXISTS (SELECT FROM aclexplode(proacl) WHERE grantee NOT IN (0, proowner))
-        UNION ALL SELECT 'schema ' || oid::regnamespace, nspowner, nspacl FROM schemas JOIN pg_namespace n USING (oid)
-                  WHERE n.nspname <> 'public' OR EXISTS (SELECT FROM aclexplode(nspacl) WHERE grantee NOT IN (0, nspowner)
-                                                         OR grantee = 0 AND privilege_type = 'CREATE')
-        UNION ALL SELECT 'the database', datdba, datacl FROM database
-                  WHERE EXISTS (SELECT FROM aclexplode(datacl) WHERE grantee NOT IN (0, datdba))
-    ) acls (name, owner, acl) WHERE EXISTS (SELECT FROM aclexplode(acl) WHERE grantee IS DISTINCT FROM owner)
+    SELECT 'grants are not copied for roles that the target lacks', grantee::regrole::text
+    FROM (SELECT acl, owner FROM secured UNION ALL SELECT acl, owner FROM containers) acls, aclexplode(acl)
+    WHERE grantee NOT IN (0, owner) AND grantee NOT IN (SELECT oid FROM known_roles)
     UNION ALL
-    SELECT 'default privileges are not copied, so new objects get the built-in ones', 'role ' || defaclrole::regrole
-    FROM pg_default_acl
+    SELECT 'Meridian has no privilege MAINTAIN, which is lost for', grantee::regrole::text
+    FROM secured, aclexplode(acl) WHERE privilege_type = 'MAINTAIN' AND grantee NOT IN (0, owner)
     UNION ALL
-    SELECT 'the database, schemas and types do not keep their owners', name FROM (
-        SELECT 'the database', datdba FROM database
-        UNION ALL SELECT 'schema ' || oid::regnamespace, nspowner FROM schemas JOIN pg_namespace USING (oid)
-        UNION ALL SELECT 'type ' || oid::regtype, typowner FROM pg_type
-                  WHERE oid IN (SELECT oid FROM own_types) OR typtype = 'e' AND typnamespace IN (SELECT oid FROM schemas)
-    ) owned (name, owner) WHERE owner IN (SELECT oid FROM weak_roles WHERE rolname !~ '^pg_')
+    SELECT 'default privileges on types and large objects are not copied', 'role ' || defaclrole::regrole
+    FROM pg_default_acl WHERE defaclobjtype NOT IN ('r', 'S', 'f', 'n')
+    UNION ALL
+    SELECT 'these do not keep their owners', lower(kind) || ' ' || name FROM containers
+    WHERE owner IN (SELECT oid FROM weak_roles WHERE rolname !~ '^pg_')
+      AND (kind, oid) NOT IN (SELECT kind, oid FROM owned_containers)
+    UNION ALL
+    SELECT 'privileges on settings are not copied', pg_describe_object(classid, objid, 0) FROM pg_shdepend
+    WHERE classid = to_regclass('pg_parameter_acl')
     UNION ALL
     SELECT 'Meridian has no privileges on types, languages, built-in functions and catalogs, so every role may use', name
     FROM (
@@ -79,11 +80,11 @@ lists (what, name) AS (
     WHERE acl IS NOT NULL AND NOT EXISTS (SELECT FROM aclexplode(acl) WHERE grantee = 0 AND privilege_type = privilege)
       AND (initprivs IS NULL OR EXISTS (SELECT FROM aclexplode(initprivs) WHERE grantee = 0 AND privilege_type = privilege))
     UNION ALL
-    SELECT 'comments are copied only for tables, views and their columns, and not for', pg_describe_object(classoid, objoid, 0)
-    FROM (SELECT classoid, objoid FROM pg_description
-          UNION ALL SELECT classoid, objoid FROM pg_shdescription JOIN database ON objoid = database.oid) d
-    WHERE objoid >= 16384 AND objoid NOT IN (TABLE of_extensions) AND classoid <> 'pg_extension'::regclass
-      AND objoid NOT IN (SELECT oid FROM pg_class WHERE relkind IN ('r', 'p', 'v'))
+    SELECT 'comments are not copied for', pg_describe_object(classoid, objoid, 0)
+    FROM (SELECT classoid, objoid FROM comments WHERE target IS NULL
+          UNION ALL
+          SELECT classoid, objoid FROM pg_shdescription
+          WHERE objoid >= 16384 AND (classoid <> 'pg_database'::regclass OR objoid IN (SELECT oid FROM database))) d
     UNION ALL
     SELECT 'security labels are not copied', objname FROM pg_seclabels
     UNION ALL

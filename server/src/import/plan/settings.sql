@@ -25,8 +25,8 @@ SELECT format('ALTER %s %I SET %I TO %s',
                                                ', ' ORDER BY place), '''''')
                     FROM regexp_matches(value, '"((?:[^"]|"")*)"|([^\s,"][^\s,]*)', 'g')
                          WITH ORDINALITY parts (part, place)) END) AS statement,
-       CASE WHEN name IN ('role', 'session_authorization') THEN 'memberships are not copied'
+       CASE WHEN name = 'session_authorization' OR name = 'role' AND NOT copies_roles THEN 'it needs another role''s rights'
             WHEN name = 'default_transaction_read_only' AND role = 0 THEN 'it may only serve to stop the source''s writers'
        END AS why_left_out
-FROM settings, given
+FROM settings, given, role_choices
 ORDER BY role <> 0, 1

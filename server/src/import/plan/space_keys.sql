@@ -12,7 +12,7 @@ sizes AS (
     FROM chunks JOIN pg_class ON oid = to_regclass(format('%I.%I', chunk_schema, chunk_name))
     GROUP BY rel
 )
-SELECT DISTINCT ON (c.rel)
+SELECT DISTINCT ON (c.rel) c.rel::text AS relation,
        format('SELECT add_dimension(%L, %L, %s, if_not_exists => true)', c.rel, c.attname, partitions) AS statement,
        format('%s has large chunks and gets the space key %I, which later unique keys must contain', c.rel, c.attname)
            AS note
