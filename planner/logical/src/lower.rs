@@ -124,6 +124,8 @@ pub(crate) struct QueryLowering<'a> {
     pub streams_rows: bool,
     /// Whether a routine of the statement is known to have side effects. All are volatile by default.
     has_acting_routine: bool,
+    /// Whether no call of the statement can observe another, so that all may get whole batches.
+    ignores_order: bool,
     /// The functions whose bodies are being lowered, the innermost last.
     inlined_functions: Vec<Arc<FunctionOverload>>,
     /// Number of the bodies that have been bound so far.
@@ -224,6 +226,7 @@ impl<'a> QueryLowering<'a> {
             runs_once: false,
             streams_rows: false,
             has_acting_routine: false,
+            ignores_order: false,
             inlined_functions: Vec::new(),
             inlined_count: 0,
             is_speculative: false,

@@ -29,7 +29,7 @@ impl Statement {
             Self::Query(query) => *query = query.in_scope(key),
             Self::Insert(insert) => {
                 let InsertStatement { whole, source, shape, .. } = Arc::make_mut(insert);
-                *shape = None;
+                *shape = shape.as_deref().map(|shape| format!("{shape}\0{key}"));
                 if let Some(whole) = whole {
                     Arc::make_mut(whole).enter_scope(key);
                 }

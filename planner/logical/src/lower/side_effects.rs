@@ -22,6 +22,23 @@ impl QueryLowering<'_> {
             let acts = |routine: &String| self.statement.relations.has_visible_effects(routine);
             self.has_acting_routine = self.streams_rows || statement.all_volatile_routines().iter().any(acts);
         }
+
+        self.ignores_order = self.has_only_observing_calls(statement);
+        if self.ignores_order {
+            self.interleaved.clear();
+        }
+    }
+
+    /// Whether the only volatile calls are those of routines that change nothing, and no limit could spare any.
+    fn has_only_observing_calls(&self, statement: &BoundQuery) -> bool {
+        if self.streams_rows || StateAccess::all_within(statement) != [StateAccess::Anything] {
+            return false;
+        }
+        let mut has_limit = false;
+        statement.visit(&mut |query| has_limit |= query.limit.is_some() && query.order.is_empty());
+
+        let acts = |routine: &String| self.statement.relations.has_visible_effects(routine);
+        !has_limit && !statement.all_volatile_routines().iter().any(acts)
     }
 
     /// Whether the select list itself has a call whose effect shows.
@@ -72,6 +89,9 @@ impl QueryLowering<'_> {
 
     /// The accesses of an expression, with those of its subqueries that run in step with it.
     fn accesses(&self, expr: &tree::BoundExpr) -> Vec<StateAccess> {
+        if self.ignores_order {
+            return Vec::new();
+        }
         let mut found = StateAccess::within(expr);
         if !self.interleaved.is_empty() {
             for part in expr.own_parts() {

@@ -39,7 +39,10 @@ impl Session {
         environment: &Arc<StatementEnvironment>,
     ) -> Result<WriteBinding, SqlError> {
         let cache = &self.gateway.plans;
-        let key = self.make_write_key(syntax, catalog, environment);
+        // A routine's statement without variables has the shape of a client's, but may have another grammar.
+        let is_in_routine = environment.variables.is_some();
+        let has_own_shape = !is_in_routine || !parameters.is_empty();
+        let key = if has_own_shape { self.make_write_key(syntax, catalog, environment) } else { None };
         let answer = key.as_ref().map_or(CacheAnswer::New, |key| cache.find_binding(key, catalog));
         let recurs = matches!(answer, CacheAnswer::Recurring);
 
@@ -48,26 +51,42 @@ impl Session {
             // The lookup notes the table as used, as the binder's does.
             && catalog.table(generic.table.id).is_some()
         {
-            if syntax.was_parsed() {
+            if syntax.was_parsed() && !is_in_routine {
                 cache.insert_syntax(syntax, &self.database);
             }
             return Ok(WriteBinding { bound, generic: Some(generic) });
         }
 
         let planning = || StatementPlanner::new(&self.gateway.base, Arc::clone(environment), catalog);
-        let bound = planning().with_parameters(parameters).bind_write(syntax)?;
+        let first_planning = planning().with_parameters(parameters);
+        let bound = first_planning.bind_write(syntax)?;
 
         if recurs && let Some(key) = key {
             let start_bytes = thread_bytes();
             let builder = GenericPlanBuilder::for_write();
-            let generic = generalize(syntax, &bound, catalog, &planning().with_plan_parameters(&builder), &builder);
-            let generic = generic.map(Arc::new);
+            let generic = if has_values_of_variables(&bound, &first_planning) {
+                None
+            } else {
+                generalize(syntax, &bound, catalog, &planning().with_plan_parameters(&builder), &builder).map(Arc::new)
+            };
             let bytes = usize::try_from(thread_bytes().wrapping_sub(start_bytes)).unwrap_or(0);
 
             cache.insert_binding(key, catalog, generic, bytes);
-            cache.insert_syntax(syntax, &self.database);
+            if !is_in_routine {
+                cache.insert_syntax(syntax, &self.database);
+            }
         }
         Ok(bound.into())
+    }
+}
+
+/// Whether the values of a routine's variables have become a part of what a generic write keeps.
+fn has_values_of_variables(bound: &BoundStatement, planning: &StatementPlanner) -> bool {
+    let Some(inlined) = planning.inlined_variables() else { return false };
+    match &bound.main {
+        // The query is not kept.
+        BoundOperation::Change(change) => change.cursor.is_some(),
+        _ => !inlined.is_empty(),
     }
 }
 

@@ -26,7 +26,7 @@ impl Session {
         self.caches_plans() && catalog.overlay.is_empty()
     }
 
-    /// The key has the state of the session that the binder reads. `None` if that includes a routine's variables.
+    /// The key has the state of the session that the binder reads. The shape has the variables of a routine.
     pub(crate) fn make_write_key<'a>(
         &self,
         syntax: WriteSyntax<'a>,
@@ -34,7 +34,7 @@ impl Session {
         environment: &StatementEnvironment,
     ) -> Option<EntryKey<'a>> {
         let shape = syntax.shape()?;
-        if environment.variables.is_some() || self.observed_plans.is_explained || !self.may_use_cache(catalog) {
+        if self.observed_plans.is_explained || !self.may_use_cache(catalog) {
             return None;
         }
 

@@ -49,6 +49,8 @@ pub(crate) struct RoutineExecutor<'s> {
     pub(super) session: &'s mut Session,
     /// The blocks that have been entered, each with the level around it.
     blocks: Vec<(NestingLevel, EnteredBlock)>,
+    /// Whether the rows are stored that the calling statement had sent before this executor began.
+    sees_callers_rows: bool,
 }
 
 enum EnteredBlock {
@@ -228,6 +230,7 @@ impl StatementExecutor for RoutineExecutor<'_> {
         Box::pin(async move {
             // INSERTs must not share a buffer with those of another subtransaction, role or search path.
             self.session.dml().flush_inserts().await?;
+            self.session.dml().flush_changes().await?;
             let outer = self.session.routine_state.level.clone();
             let entered = match block {
                 BlockKind::Routine(callee) => self.enter_routine(callee)?,
@@ -287,7 +290,7 @@ impl StatementExecutor for RoutineExecutor<'_> {
 
 impl<'s> RoutineExecutor<'s> {
     pub(crate) fn new(session: &'s mut Session) -> Self {
-        Self { session, blocks: Vec::new() }
+        Self { session, blocks: Vec::new(), sees_callers_rows: false }
     }
 
     pub(super) async fn run_nested(&mut self, nested: NestedStatement<'_>) -> Result<StatementOutcome, SqlError> {
@@ -302,10 +305,16 @@ impl<'s> RoutineExecutor<'s> {
             session.routine_state.cache.invalidate();
             session.evaluation.note_irreversible();
         }
-        // A trigger's statements must see the rows that the firing statement has sent.
-        let without_buffer = session.transaction.as_mut().filter(|open| open.inserts().buffer.is_none());
-        if let Some(writes) = without_buffer.and_then(|open| open.writes_mut().as_mut()) {
-            writes.wait_durable().await?;
+        // A trigger's statements must see the rows that the firing statement has sent. They then follow one another
+        // as those of a client's transaction do, whose changes of single rows wait for no disk (R49).
+        if !self.sees_callers_rows
+            && let Some(open) = session.transaction.as_mut()
+            && open.inserts().buffer.is_none()
+        {
+            if let Some(writes) = open.writes_mut() {
+                writes.wait_durable().await?;
+            }
+            self.sees_callers_rows = true;
         }
         let cancel = session.routine_state.cancel();
         let variables = if statement.takes_variables() { variables } else { &VariableValues::default() };

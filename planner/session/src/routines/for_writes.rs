@@ -43,7 +43,6 @@ impl RoutineHost for Session {
             may_fire: code.running.may_fire,
             has_run_routine: code.running.has_run_routine,
             expects_writes: code.host.expects_writes.load(Ordering::Relaxed),
-            is_nested: code.is_nested(),
             is_by_node: code.level.node.is_some(),
             pending: &code.level.pending,
         }

@@ -137,6 +137,9 @@ impl Session {
         if result.is_ok() {
             result = Box::pin(self.dml().flush_inserts()).await.and(result);
         }
+        if result.is_ok() {
+            result = Box::pin(self.dml().flush_changes()).await.and(result);
+        }
         self.transaction.iter_mut().for_each(OpenTransaction::absorb_deferred);
         let SuspendedStatement { level, running, named, pinned, observed_plans } = suspended;
         self.observed_plans = observed_plans;

@@ -155,7 +155,7 @@ impl WriteExecutor<'_> {
             wait,
             kept_locks_wait: self.host.attempt_state().kept_locks_wait(),
             priority: self.lock_priority(),
-            may_write_late: self.is_in_transaction() && !self.host.routine_context().is_nested,
+            may_write_late: self.is_in_transaction() && !self.host.routine_context().is_by_node,
             cancel: cancel.clone(),
             environment: self.host.environment(),
             transaction_snapshot: self.host.transaction().and_then(|open| open.transaction_snapshot()),

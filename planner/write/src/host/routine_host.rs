@@ -63,8 +63,6 @@ pub struct RoutineContext<'a> {
     pub has_run_routine: bool,
     /// Whether the statement's last plan calls a volatile function.
     pub expects_writes: bool,
-    /// Whether the statement is one of a routine or a DO block.
-    pub is_nested: bool,
     /// Whether `distributed_exec` runs the statement once for each data node, at one snapshot.
     pub is_by_node: bool,
     /// The rows of the enclosing statements.

@@ -27,7 +27,7 @@ CREATE FUNCTION counted(device int) RETURNS TABLE (total int, top float8) LANGUA
 CREATE FUNCTION firsts(n int) RETURNS SETOF text LANGUAGE sql STABLE AS 'WITH first AS (SELECT label FROM readings_of(n) LIMIT n) SELECT label::text FROM first UNION ALL SELECT $1::text';
 SELECT value, label FROM readings_of(1) WHERE time > '2024-01-01 02:00';
 SELECT string_agg(label, ' ') FROM readings_of(2);
-SELECT r FROM readings_of(0) r WHERE device IN (SELECT device FROM m);
+SELECT r FROM readings_of(0) r WHERE device IN (SELECT device FROM m) ORDER BY time;
 SELECT * FROM counted(1) UNION ALL SELECT * FROM counted(NULL);
 SELECT * FROM firsts(2) ORDER BY 1;
 SELECT d, label FROM generate_series(2, 3) d LEFT JOIN readings_of(d) ON true ORDER BY 1, 2;
