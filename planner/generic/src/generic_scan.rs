@@ -182,8 +182,8 @@ impl GenericScanExec {
     pub(crate) fn choose_chunks(&self, bindings: &PlanBindings) -> Result<(ChunkScanExec, ScanTargets, Predicates)> {
         let predicates = self.bound_predicates(bindings)?;
         // A value that fails only once a row reaches it would tell that a hidden row exists.
-        if bindings.reader.hides_rows && predicates.iter().any(has_unfolded_constant) {
-            return internal_err!("a value below a policy is not a constant");
+        if bindings.values.is_guarded && predicates.iter().any(has_unfolded_constant) {
+            return internal_err!("a value below a barrier is not a constant");
         }
         let (leaf, targets) = self.targets(&predicates, &bindings.reader)?;
         Ok((leaf, targets, predicates))

@@ -156,7 +156,8 @@ async fn options_choose_what_is_shown() {
     fill(&sql).await;
     sql.run("SET meridian.enable_plan_cache = off").await;
     let bare = sql.rows("EXPLAIN (ANALYZE, COSTS OFF, TIMING OFF, SUMMARY OFF) SELECT 1").await;
-    assert_eq!(bare, ["Result (actual rows=1 loops=1)", "Plan Cache: miss"]);
+    let refusal = "Not Cached: meridian.enable_plan_cache is off";
+    assert_eq!(bare, ["Result (actual rows=1 loops=1)", "Plan Cache: miss", refusal]);
     for (options, part) in [
         ("VERBOSE", "Output: (m.v + 1)"),
         ("SUMMARY", "Planning Time: "),

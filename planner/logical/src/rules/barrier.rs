@@ -45,8 +45,7 @@ impl SecurityBarrier {
     }
 
     fn lets_pass(&self, condition: &Expr) -> bool {
-        let schema = self.input.schema();
-        (if self.is_policy { is_leakproof_once_bound(condition, schema) } else { is_leakproof(condition, schema) })
+        is_leakproof_once_bound(condition, self.input.schema())
             && are_safe_to_inline(&self.input, &condition.column_refs())
     }
 }
@@ -96,7 +95,7 @@ fn is_filtered_scan(mut plan: &LogicalPlan) -> bool {
     matches!(plan, LogicalPlan::TableScan(_) | LogicalPlan::EmptyRelation(_))
 }
 
-/// Also accepts parts such as `now() - interval '1 day'` in a cached plan. A scan under policies is not bound unless
+/// Also accepts parts such as `now() - interval '1 day'` in a cached plan. A scan below a barrier is not bound unless
 /// they have become constants.
 fn is_leakproof_once_bound(expr: &Expr, schema: &DFSchema) -> bool {
     let search = expr.apply(|part| {
@@ -137,7 +136,8 @@ fn is_leakproof_itself(expr: &Expr, schema: &DFSchema) -> bool {
         }
         Expr::Cast(cast) => !cast.field.data_type().is_string() && !fails_itself(expr, schema),
         Expr::ScalarFunction(_) => !fails_itself(expr, schema),
-        Expr::Alias(_) | Expr::Column(_) | Expr::Literal(..) | Expr::Not(_) | Expr::Case(_) => true,
+        Expr::Alias(_) | Expr::Column(_) | Expr::Literal(..) | Expr::Placeholder(_) => true,
+        Expr::Not(_) | Expr::Case(_) => true,
         Expr::Between(_) | Expr::InList(_) | Expr::IsNull(_) | Expr::IsNotNull(_) => true,
         Expr::IsTrue(_) | Expr::IsNotTrue(_) | Expr::IsFalse(_) | Expr::IsNotFalse(_) => true,
         _ => false,
