@@ -404,7 +404,7 @@ impl Cluster {
         known.ok_or_else(|| Rejection::Unavailable(format!("node {node} is not in the catalog")))
     }
 
-    async fn in_time<T>(
+    pub(crate) async fn in_time<T>(
         &self,
         node: NodeId,
         deadline: Instant,

@@ -16,6 +16,8 @@ mod group_progress;
 mod lock_rounds;
 mod lock_marks;
 mod spreading;
+mod held_rows;
+mod held_writes;
 
 mod ending;
 mod last_call;
@@ -42,6 +44,7 @@ use arrow::array::RecordBatch;
 pub use blind::BlindBasis;
 pub use change::names_successors;
 use futures::future::join_all;
+pub use held_rows::{HeldPortion, HeldRows, PortionGuard};
 pub use lock_marks::LockMark;
 pub use locks::{ChunkLockSet, rows_to_lock};
 use meridian_proto::catalog::{Chunk, Table};
@@ -179,17 +182,7 @@ impl TransactionClient {
     /// `producer` must be new, from `Command::AllocateProducer`: each start of a gateway needs its own.
     #[must_use]
     pub fn new(cluster: Cluster, producer: ProducerId) -> Self {
-        let inner = Arc::new(Inner {
-            cluster,
-            producer,
-            cautious_writes: blind::CautiousWrites::default(),
-            open: OpenTransactions::default(),
-            late_releases: late_releases::LateReleases::default(),
-            queue_places: lock_queue::LockQueuePlaces::default(),
-            queues: commit_queues::CommitQueues::default(),
-            outcomes: outcomes::WaitingOutcomes::default(),
-            loads: PeriodLoads::default(),
-        });
+        let inner = Arc::new(Inner::new(cluster, producer));
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             runtime.spawn(renew(Arc::downgrade(&inner)));
             runtime.spawn(lost_locks::watch_locks(Arc::downgrade(&inner)));
@@ -268,6 +261,20 @@ async fn renew(inner: Weak<Inner>) {
 }
 
 impl Inner {
+    fn new(cluster: Cluster, producer: ProducerId) -> Self {
+        Self {
+            cluster,
+            producer,
+            cautious_writes: blind::CautiousWrites::default(),
+            open: OpenTransactions::default(),
+            late_releases: late_releases::LateReleases::default(),
+            queue_places: lock_queue::LockQueuePlaces::default(),
+            queues: commit_queues::CommitQueues::default(),
+            outcomes: outcomes::WaitingOutcomes::default(),
+            loads: PeriodLoads::default(),
+        }
+    }
+
     fn note_resolved(&self, id: TransactionId) {
         self.open.note_resolved(id.sequence.0);
     }

@@ -165,7 +165,7 @@ pub(super) fn encode_writes(intents: Vec<(EncodedWrite, RecordBatch)>) -> Result
 }
 
 impl Inner {
-    async fn send_bundle(&self, writes: Vec<EncodedWrite>, hold: Duration) -> Vec<IntentResult> {
+    pub(super) async fn send_bundle(&self, writes: Vec<EncodedWrite>, hold: Duration) -> Vec<IntentResult> {
         let patience = RetryBudget::statement();
         let to = route(&self.cluster.catalog.current(), writes[0].0.chunk);
         let is_bundle = writes.len() > 1 || !hold.is_zero() || to.is_ok_and(|to| self.outcomes.has_any_for(to.node));

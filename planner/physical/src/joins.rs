@@ -21,7 +21,7 @@ mod staged;
 pub use self::order::OrderJoins;
 pub use self::restrict::scan_for_keys;
 pub use self::stage::JoinStageOptions;
-pub use self::staged::{StagedExec, measured, prepare};
+pub use self::staged::{StagedExec, measured, prepare, prepare_with_sink};
 
 /// Whether a plan has joins that run in stages. Such a plan must reach [`prepare`] with nothing pushed down.
 #[must_use]

@@ -246,10 +246,16 @@ impl Session {
                 Some(&merge.join)
             }
         };
-        let plan = match rows {
+        let mut plan = match rows {
             Some(rows) => Some(self.write_executor().explain_query(rows, context).await?),
             None => None,
         };
+        if let (BoundOperation::Insert(insert), Some(write), Some(source)) = (operation, write, plan.clone()) {
+            let fires_triggers = state.fires_triggers;
+            let with_sink =
+                self.write_executor().plan_with_sink(&source, insert, write, fires_triggers, context).await?;
+            plan = with_sink.or(plan);
+        }
         Ok((ExplainedPart::of_operation(operation, plan, write)?, false))
     }
 

@@ -23,7 +23,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::OptionFuture;
-use meridian_cluster::{ChannelPool, Cluster, MetaClient};
+use meridian_cluster::{ChannelPool, Cluster, HeldRows, MetaClient};
 use meridian_planner::StatementResources;
 use meridian_planner::gateway::pg::{LoginChecks, WaitingRoom};
 use meridian_planner_physical::shuffle::stage_service;
@@ -267,7 +267,9 @@ impl Node {
             // In a process with both roles, shuffles share the memory of its statements.
             let runtime = gateway.map_or_else(|| resources.runtime(), |gateway| Ok(Arc::clone(&gateway.runtime)));
             let runtime = runtime.map_err(|error| CommandFailure::failed(format!("could not start: {error}")))?;
-            self.services.add(stage_service(cluster, runtime, resources.threads));
+            let held = HeldRows::new(cluster.clone());
+            self.services.add(held.clone());
+            self.services.add(stage_service(cluster, held, runtime, resources.threads));
         }
 
         // A node that the cluster has rejected must not take that cluster's version.

@@ -122,7 +122,7 @@ async fn a_shuffle_reads_the_snapshot_the_own_rows_and_the_policies_of_its_state
     )
     .await;
     let distinct = "SELECT DISTINCT job FROM a ORDER BY 1";
-    assert_eq!(rows_three_times(&sql, distinct).await.unwrap(), ["1", "2"]);
+    assert_eq!(rows_three_times(&sql, distinct).await.unwrap(), ["0", "1", "2"]);
     cluster.assert_no_shuffle_failed();
 }
 
@@ -191,4 +191,102 @@ async fn mixed_releases_shuffle_nothing() {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     assert!(sql.rows(GROUPS).await == expected);
+}
+
+/// Runs an INSERT, whose rows must not pass through the access node.
+async fn insert_on_data_nodes(sql: &SqlClient, insert: &str) {
+    let plan = shuffled_plan_of(sql, insert).await;
+    assert!(plan.contains("Inserted By: data nodes"), "{plan}");
+
+    let gather = plan.lines().find(|line| line.contains("Gather")).unwrap();
+    let row_count = gather.split("rows=").nth(1).unwrap().split([' ', '.']).next().unwrap();
+    assert!(row_count.parse::<u32>().unwrap() < 100, "{plan}");
+}
+
+async fn create_copy(sql: &SqlClient) {
+    sql.run(
+        "CREATE TABLE copy (time timestamptz NOT NULL, job bigint, tag varchar(8), v int CHECK (v < 1000),
+             kind text DEFAULT 'new', twice int GENERATED ALWAYS AS (v * 2) STORED);
+         SELECT create_distributed_hypertable('copy', 'time', 'job', 4, chunk_time_interval => INTERVAL '1 hour',
+             replication_factor => 2)",
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn data_nodes_insert_the_rows_that_they_compute() {
+    let (mut cluster, sql) = start(&[]).await;
+    create_copy(&sql).await;
+
+    let copy = "INSERT INTO copy (v, time, job, tag) SELECT v, time, job, tag FROM a";
+    let expected = sql.rows("SELECT time, job, tag, v, 'new', v * 2 FROM a ORDER BY 1").await;
+    insert_on_data_nodes(&sql, copy).await;
+    assert!(sql.rows("SELECT * FROM copy ORDER BY 1").await == expected);
+
+    // The statement does not read its own rows, and they are part of its transaction.
+    sql.run("BEGIN; INSERT INTO copy (time) VALUES ('2024-01-02'); SAVEPOINT before").await;
+    insert_on_data_nodes(&sql, "INSERT INTO copy (time, job) SELECT time, job + 1 FROM copy").await;
+    assert_eq!(sql.rows("SELECT count(*) FROM copy").await, ["40002"]);
+    assert_eq!(cluster.connect().await.rows("SELECT count(*) FROM copy").await, ["20000"]);
+    sql.run("ROLLBACK TO before; DELETE FROM copy WHERE v IS NULL; COMMIT").await;
+
+    for (values, state) in [
+        ("time, tag, CASE WHEN job = 7 THEN 1000 END", "23514"),
+        ("time, CASE WHEN job = 7 THEN tag || ' too long' END, v", "22001"),
+        ("CASE WHEN job <> 7 THEN time END, tag, v", "23502"),
+        ("time, tag, 1 / (job - 7)", "22012"),
+    ] {
+        assert_eq!(sql.fail(&format!("INSERT INTO copy (time, tag, v) SELECT {values} FROM a")).await.0, state);
+    }
+    assert!(sql.rows("SELECT * FROM copy ORDER BY 1").await == expected);
+
+    let joined = "SELECT job, count(*), sum(a.v - b.v) FROM a JOIN b USING (job) GROUP BY 1";
+    sql.run(&format!("CREATE TABLE sums AS {joined}")).await;
+    let expected = unshuffled_rows(&sql, &format!("{joined} ORDER BY 1")).await;
+    assert!(sql.rows("SELECT * FROM sums ORDER BY 1").await == expected);
+    insert_on_data_nodes(&sql, &format!("INSERT INTO sums {joined}")).await;
+
+    let buckets = "SELECT time_bucket('1 minute', time) AS minute, tag, sum(v) FROM a GROUP BY 1, 2";
+    sql.run(&format!("CREATE MATERIALIZED VIEW minutes WITH (timescaledb.continuous) AS {buckets}")).await;
+    let expected = unshuffled_rows(&sql, &format!("{buckets} ORDER BY 1, 2")).await;
+    assert!(sql.rows("SELECT * FROM minutes ORDER BY 1, 2").await == expected);
+
+    cluster.assert_no_shuffle_failed();
+    cluster.assert_no_panic();
+}
+
+#[tokio::test]
+async fn an_insert_that_loses_a_node_writes_all_rows_or_none() {
+    let (mut cluster, sql) = start(&[]).await;
+    create_copy(&sql).await;
+
+    // Some 400,000 rows, so each lane has further portions when the first chunk appears.
+    let pairs = "FROM a x JOIN a y ON x.job % 1000 = y.job % 1000";
+    let expected = sql.rows(&format!("SELECT count(*) {pairs}")).await;
+    let insert = format!("INSERT INTO copy (time, job, kind) SELECT x.time, y.job, repeat(x.tag, 30) {pairs}");
+
+    let watcher = cluster.connect().await;
+    let kill = async {
+        while watcher.rows("SELECT show_chunks('copy')").await.is_empty() {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+        cluster.data[1].kill();
+    };
+    let (inserted, ()) = tokio::join!(sql.try_rows(&insert), kill);
+
+    // A read fails until the lost node's chunks have new primaries.
+    let count = loop {
+        match sql.try_rows("SELECT count(*) FROM copy").await {
+            Ok(count) => break count,
+            Err(error) => assert_eq!(sqlstate_of(&error), "57P03"),
+        }
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    };
+    match inserted {
+        Ok(_) => assert_eq!(count, expected),
+        Err(error) => {
+            assert_eq!(sqlstate_of(&error), "57P03");
+            assert_eq!(count, ["0"]);
+        }
+    }
 }

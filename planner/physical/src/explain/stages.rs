@@ -12,6 +12,9 @@ pub(super) fn gather_node(gather: &GatherExec, rows: ExplainNode, view: &Catalog
     let mut node = rows.below(if gather.is_merged() { "Gather Merge" } else { "Gather" });
     node.add("Data Nodes", gather.nodes().iter().map(|id| name_of(*id, view)).collect::<Vec<_>>());
     node.add("Lanes per Node", gather.lane_count());
+    if gather.has_sink() {
+        node.add("Inserted By", "data nodes");
+    }
     node.add("Taken Back", gather.failure());
 
     if let Some(last) = gather.stages().last() {

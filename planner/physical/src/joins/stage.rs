@@ -45,7 +45,9 @@ use crate::rules::cte_inputs::for_buffer;
 use crate::rules::distribute;
 use crate::rules::push_down::{absorbed, push_down};
 use crate::rules::series_joins::as_series_join;
-use crate::shuffle::{may_spread, pick_left_rows_max, shuffled, threshold_of};
+use crate::shuffle::{
+    RowSink, may_spread, pick_left_rows_max, shuffled, shuffled_into, threshold_of, without_portions,
+};
 use crate::side::{BROADCAST_BYTES_MAX, BROADCAST_ROWS_MAX, JoinLeftInputExec, SideLimits};
 use crate::sort_merge::{arranged_like, sort_merge};
 use crate::spilling_join::SpillingJoinExec;
@@ -93,6 +95,15 @@ impl JoinStageOptions {
         };
         stoppable(plan, &self.cancel)
     }
+
+    /// Like [`Self::finish`], for a plan whose rows the data nodes insert if they can.
+    fn finish_with_sink(&self, plan: ExecPlanRef, sink: &RowSink) -> Result<ExecPlanRef> {
+        let shuffle = |threshold| shuffled_into(&plan, sink, threshold, self.pushes_joins, &self.cancel);
+        match self.shuffle_threshold.and_then(shuffle) {
+            Some(gather) => stoppable(gather, &self.cancel),
+            None => without_portions(self.finish(plan)?),
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -127,6 +138,15 @@ impl JoinStager {
     /// The plan that remains to be run, with its fragments.
     pub(super) fn finished(&self, plan: ExecPlanRef) -> BoxFuture<'_, Result<ExecPlanRef>> {
         async move { self.complete(self.run_stages(plan).await?) }.boxed()
+    }
+
+    /// Like [`Self::finished`], for the whole query of an INSERT.
+    pub(super) async fn finished_with_sink(&self, mut plan: ExecPlanRef, sink: &RowSink) -> Result<ExecPlanRef> {
+        if has_joins(&plan) {
+            plan = self.run_stages(plan).await?;
+        }
+        let plan = self.options.finish_with_sink(distribute(plan, self.options.uses_scan_strategies)?, sink)?;
+        if self.purpose == JoinStageMode::Record { timed(&plan) } else { Ok(plan) }
     }
 
     /// The plan that remains once the left sides of its joins have run.

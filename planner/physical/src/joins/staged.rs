@@ -1,4 +1,4 @@
-//! The root of a plan with joins. Its stages run when its first rows are asked for.
+//! The root of a plan with joins or with a sink. Its stages run when its first rows are asked for.
 
 use std::fmt;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -20,13 +20,15 @@ use meridian_planner_base::errors::external;
 use super::has_joins;
 use super::stage::{JoinStageMode, JoinStageOptions, JoinStager};
 use crate::rules::distribute;
+use crate::shuffle::{RowSink, with_portion_column};
 use crate::timing::timed;
 
 /// No rule looks below this operator.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct StagedExec {
     plan: ExecPlanRef,
     options: JoinStageOptions,
+    sink: Option<RowSink>,
     /// Whether the operators measure themselves, and the stages are noted.
     is_timed: bool,
     recording: Arc<OnceLock<RecordedPlan>>,
@@ -46,22 +48,36 @@ pub fn prepare(plan: ExecPlanRef, options: JoinStageOptions) -> Result<ExecPlanR
     if !has_joins(&plan) {
         return options.finish(distribute(plan, options.uses_scan_strategies)?);
     }
-    let properties = PlanProperties::new(
-        EquivalenceProperties::new(plan.schema()),
-        Partitioning::UnknownPartitioning(1),
-        EmissionType::Incremental,
-        Boundedness::Bounded,
-    );
-    Ok(Arc::new(StagedExec {
-        plan,
-        options,
-        is_timed: false,
-        recording: Arc::default(),
-        properties: Arc::new(properties),
-    }))
+    Ok(Arc::new(StagedExec::new(plan, options, None)))
+}
+
+/// Like [`prepare`], for the query of an INSERT. Its batches go to [`crate::shuffle::separate_portions`].
+#[must_use]
+pub fn prepare_with_sink(plan: ExecPlanRef, options: JoinStageOptions, sink: RowSink) -> ExecPlanRef {
+    Arc::new(StagedExec::new(plan, options, Some(sink)))
 }
 
 impl StagedExec {
+    fn new(plan: ExecPlanRef, options: JoinStageOptions, sink: Option<RowSink>) -> Self {
+        let schema = if sink.is_some() { with_portion_column(&plan.schema()) } else { plan.schema() };
+        let properties = PlanProperties::new(
+            EquivalenceProperties::new(schema),
+            Partitioning::UnknownPartitioning(1),
+            EmissionType::Incremental,
+            Boundedness::Bounded,
+        );
+        Self { plan, options, sink, is_timed: false, recording: Arc::default(), properties: Arc::new(properties) }
+    }
+
+    async fn run_stages(&self, purpose: JoinStageMode, context: Arc<TaskContext>) -> Result<RecordedPlan> {
+        let stager = JoinStager { options: self.options.clone(), purpose, context, folded: Mutex::default() };
+        let plan = match &self.sink {
+            Some(sink) => stager.finished_with_sink(Arc::clone(&self.plan), sink).await?,
+            None => stager.finished(Arc::clone(&self.plan)).await?,
+        };
+        Ok(RecordedPlan { plan, folded: stager.folded.into_inner().unwrap_or_else(PoisonError::into_inner) })
+    }
+
     /// The plan before its stages.
     #[must_use]
     pub fn plan(&self) -> &ExecPlanRef {
@@ -71,9 +87,7 @@ impl StagedExec {
     /// Notes the stages that the estimates suggest, unless the plan has run.
     pub async fn describe(&self, context: Arc<TaskContext>) -> Result<()> {
         if self.recording.get().is_none() {
-            _ = self
-                .recording
-                .set(staged(Arc::clone(&self.plan), self.options.clone(), JoinStageMode::Describe, context).await?);
+            _ = self.recording.set(self.run_stages(JoinStageMode::Describe, context).await?);
         }
         Ok(())
     }
@@ -85,20 +99,8 @@ impl StagedExec {
 
 /// The plan for EXPLAIN ANALYZE, in which each operator of the gateway measures itself.
 pub fn measured(plan: &ExecPlanRef) -> Result<ExecPlanRef> {
-    let Some(StagedExec { plan, options, properties, .. }) = plan.downcast_ref() else { return timed(plan) };
-    let (plan, options, properties) = (Arc::clone(plan), options.clone(), Arc::clone(properties));
-    Ok(Arc::new(StagedExec { plan, options, is_timed: true, recording: Arc::default(), properties }))
-}
-
-async fn staged(
-    plan: ExecPlanRef,
-    options: JoinStageOptions,
-    purpose: JoinStageMode,
-    context: Arc<TaskContext>,
-) -> Result<RecordedPlan> {
-    let stager = JoinStager { options, purpose, context, folded: Mutex::default() };
-    let plan = stager.finished(plan).await?;
-    Ok(RecordedPlan { plan, folded: stager.folded.into_inner().unwrap_or_else(PoisonError::into_inner) })
+    let Some(staged) = plan.downcast_ref::<StagedExec>() else { return timed(plan) };
+    Ok(Arc::new(StagedExec { is_timed: true, recording: Arc::default(), ..staged.clone() }))
 }
 
 impl DisplayAs for StagedExec {
@@ -119,13 +121,14 @@ impl ExecutionPlan for StagedExec {
     }
 
     fn execute(&self, _partition: usize, context: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
-        let (plan, options, recording) =
-            (Arc::clone(&self.plan), self.options.clone(), self.is_timed.then(|| Arc::clone(&self.recording)));
+        let staged = self.clone();
         let rows = stream::once(async move {
-            let purpose = if recording.is_some() { JoinStageMode::Record } else { JoinStageMode::Run };
-            let stages = staged(plan, options, purpose, Arc::clone(&context)).await?;
+            let purpose = if staged.is_timed { JoinStageMode::Record } else { JoinStageMode::Run };
+            let stages = staged.run_stages(purpose, Arc::clone(&context)).await?;
             let plan = Arc::clone(&stages.plan);
-            _ = recording.map(|recording| recording.set(stages));
+            if staged.is_timed {
+                _ = staged.recording.set(stages);
+            }
             execute_stream(plan, context)
         });
         // Constants in place of columns have other fields.

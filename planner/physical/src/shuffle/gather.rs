@@ -29,7 +29,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use super::input::{one_partition, statistics_of};
-use super::messages::{TaskPlan, TaskReport};
+use super::messages::{SinkStep, TaskPlan, TaskReport};
 use super::nodes::ShuffleNodes;
 use super::stages::{PlannedStage, cut};
 use crate::heavy::stoppable;
@@ -45,6 +45,8 @@ struct Gather {
     nodes: ShuffleNodes,
     /// The order of each lane's rows, in which they are merged.
     order: Option<LexOrdering>,
+    /// Set if the lanes insert their rows.
+    sink: Option<SinkStep>,
     /// The same work as a plan of the gateway.
     replaced: ExecPlanRef,
     cancel: CancellationToken,
@@ -60,6 +62,7 @@ impl GatherExec {
         replaced: &ExecPlanRef,
         lane: &ExecPlanRef,
         order: Option<LexOrdering>,
+        sink: Option<SinkStep>,
         nodes: ShuffleNodes,
         cancel: CancellationToken,
     ) -> Self {
@@ -74,6 +77,7 @@ impl GatherExec {
             stages,
             nodes,
             order,
+            sink,
             replaced: Arc::clone(replaced),
             cancel,
             properties: one_partition(known),
@@ -108,6 +112,10 @@ impl GatherExec {
         self.0.order.is_some()
     }
 
+    pub fn has_sink(&self) -> bool {
+        self.0.sink.is_some()
+    }
+
     pub fn failure(&self) -> Option<&str> {
         self.0.failure.get().map(String::as_str)
     }
@@ -125,7 +133,8 @@ impl Gather {
 
     async fn run(self: Arc<Self>, context: Arc<TaskContext>) -> Result<Rows> {
         match self.first_rows(&context).await {
-            Ok(rows) if self.is_measured.load(Ordering::Relaxed) => Ok(one_behind(rows)),
+            // A sink returns no further row until the gateway has acted on the last one.
+            Ok(rows) if self.is_measured.load(Ordering::Relaxed) && self.sink.is_none() => Ok(one_behind(rows)),
             Ok(rows) => Ok(rows),
             Err(error) => self.take_back(error, context),
         }
@@ -151,6 +160,7 @@ impl Gather {
         let last = self.last_stage();
         let mut model =
             TaskPlan { is_last: true, is_measured: self.is_measured.load(Ordering::Relaxed), ..TaskPlan::default() };
+        model.sink.clone_from(&self.sink);
         if let Some(order) = &self.order {
             let sort: ExecPlanRef = Arc::new(SortExec::new(order.clone(), Arc::clone(last.root())));
             model.merge = encode_operator(&sort)?.into();

@@ -17,7 +17,7 @@ use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::union::UnionExec;
 use datafusion::physical_plan::{DisplayAs, DisplayFormatType, ExecutionPlan, PlanProperties};
 use futures::{StreamExt, TryStreamExt, stream};
-use meridian_cluster::Cluster;
+use meridian_cluster::{Cluster, HeldRows};
 use meridian_fragment::join::{ExecPlanRef, InMemoryJoin};
 use meridian_fragment::{
     BroadcastHashJoinExec, OperatorTiming, decode, decode_operator, decode_schema, measured, operator_methods, plan_of,
@@ -33,7 +33,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::input::unite;
 use super::messages::{RowsStep, ScanStep, StepKind, StepReport, TaskPlan, TaskReport, TrafficMessage};
-
+use super::sink::open_sink;
 use crate::heavy::stoppable;
 use crate::source::{ClusterSource, FragmentSource, PartitionTraffic, PlannedFragment, ReadStamp};
 use crate::spilling_join::SpillingJoinExec;
@@ -44,6 +44,7 @@ const CATALOG_TIMEOUT: Duration = Duration::from_secs(5);
 
 struct LaneRunner {
     cluster: Cluster,
+    held: HeldRows,
 }
 
 /// The parts of a task that its lanes share.
@@ -77,8 +78,8 @@ struct SealedExec(ExecPlanRef);
 
 /// The service by which a data node takes part in shuffles. `runtime` has the memory and the spill files for them.
 #[must_use]
-pub fn stage_service(cluster: Cluster, runtime: Arc<RuntimeEnv>, thread_count: usize) -> StageService {
-    StageService::new(cluster.clone(), Arc::new(LaneRunner { cluster }), runtime, thread_count)
+pub fn stage_service(cluster: Cluster, held: HeldRows, runtime: Arc<RuntimeEnv>, thread_count: usize) -> StageService {
+    StageService::new(cluster.clone(), Arc::new(LaneRunner { cluster, held }), runtime, thread_count)
 }
 
 impl TaskRunner for LaneRunner {
@@ -89,7 +90,11 @@ impl TaskRunner for LaneRunner {
 
         let mut outputs = Vec::new();
         for (lane, inputs) in lanes.into_iter().enumerate() {
-            outputs.push(task.build_lane(lane, inputs)?);
+            let mut rows = task.build_lane(lane, inputs)?;
+            if let Some(sink) = &task.plan.sink {
+                rows = open_sink(sink, &rows, &self.held, &task.context)?;
+            }
+            outputs.push(rows);
         }
         if task.plan.is_last {
             outputs = vec![task.unite_lanes(outputs)?];

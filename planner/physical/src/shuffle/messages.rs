@@ -28,6 +28,24 @@ pub(super) struct TaskPlan {
     pub merge: Bytes,
     #[prost(bool, tag = "5")]
     pub is_measured: bool,
+    /// Set in the last stage, if its rows are inserted.
+    #[prost(message, optional, tag = "6")]
+    pub sink: Option<SinkStep>,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub(super) struct SinkStep {
+    #[prost(message, required, tag = "1")]
+    pub table: wire::Table,
+    /// Projections, each after its input.
+    #[prost(bytes = "bytes", repeated, tag = "2")]
+    pub completion: Vec<Bytes>,
+    /// The node of the task.
+    #[prost(uint64, tag = "3")]
+    pub node: u64,
+    /// An older view may have chunks that were dropped before the statement.
+    #[prost(uint64, tag = "4")]
+    pub catalog_version: u64,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]

@@ -18,7 +18,8 @@ use tracing::debug;
 use super::gather::GatherExec;
 use super::nodes::ShuffleNodes;
 use super::orders::{has_lost_keys, order_of};
-use super::sizes::{is_large, is_worth_it, rows_of};
+use super::sink::{RowSink, without_portions};
+use super::sizes::{await_statistics_below, is_large, is_worth_it, rows_of, rows_with_groups};
 use super::spread::{is_union, last_step, only_arranges, side_below, spread};
 use crate::aggregates::rebuilt;
 use crate::remote_scan::RemoteScanExec;
@@ -52,6 +53,35 @@ pub(crate) fn shuffled(
     }
     let needs = InputRequirements::of_result(&plan);
     Placer { nodes, threshold, shuffles_joins, cancel }.rewrite(plan, needs).data()
+}
+
+/// Whether the rows of a plan are worth planning again, with a sink.
+pub async fn reads_many_rows(plan: &ExecPlanRef, threshold: usize) -> bool {
+    if plan.exists(|operator| Ok(operator.is::<GatherExec>())).unwrap_or(false) {
+        return true;
+    }
+    if ShuffleNodes::pick(plan).is_none() {
+        return false;
+    }
+
+    await_statistics_below(plan, true).await;
+    plan.exists(|operator| Ok(operator.is::<RemoteScanExec>() && rows_of(operator) > threshold as f64)).unwrap_or(false)
+}
+
+/// The whole plan as stages whose last one inserts its rows; `None` if they are few, or data nodes cannot do that.
+pub(crate) fn shuffled_into(
+    plan: &ExecPlanRef,
+    sink: &RowSink,
+    threshold: usize,
+    shuffles_joins: bool,
+    cancel: &CancellationToken,
+) -> Option<ExecPlanRef> {
+    let nodes = ShuffleNodes::pick(plan)?;
+    if rows_with_groups(plan, None) <= threshold as f64 {
+        return None;
+    }
+    let gather = Placer { nodes, threshold, shuffles_joins, cancel }.gather_into(plan, sink);
+    gather.inspect_err(|error| debug!(%error, "the rows of an insert pass through the gateway")).ok()
 }
 
 /// The rows of a join's left side above which both sides are shuffled; `None` if they cannot be.
@@ -130,13 +160,30 @@ impl Placer<'_> {
         last_step(whole, self.gather(&first, false)?).map(Some)
     }
 
-    fn gather(&self, plan: &ExecPlanRef, needs_order: bool) -> Result<ExecPlanRef> {
+    fn check_movable(&self, plan: &ExecPlanRef) -> Result<()> {
         if !self.shuffles_joins && plan.exists(|operator| Ok(InMemoryJoin::of(operator).is_some()))? {
             return plan_err!("meridian.enable_join_pushdown is off");
         }
         if plan.schema().fields().is_empty() {
             return plan_err!("rows without columns cannot be sent");
         }
+        Ok(())
+    }
+
+    fn gather_into(&self, plan: &ExecPlanRef, sink: &RowSink) -> Result<ExecPlanRef> {
+        self.check_movable(plan)?;
+        if sink.table.hypertable().is_none() && order_of(plan)?.is_some() {
+            return plan_err!("a plain table keeps the order of its rows");
+        }
+
+        let lane = spread(plan)?.plan;
+        let sink = Some(sink.encode(&lane)?);
+        let replaced = without_portions(Arc::clone(plan))?;
+        Ok(Arc::new(GatherExec::new(&replaced, &lane, None, sink, self.nodes.clone(), self.cancel.clone())))
+    }
+
+    fn gather(&self, plan: &ExecPlanRef, needs_order: bool) -> Result<ExecPlanRef> {
+        self.check_movable(plan)?;
 
         let known_order = if needs_order || plan.fetch().is_some() { order_of(plan)?.cloned() } else { None };
         let (lane, order) = match plan.downcast_ref::<SortExec>() {
@@ -145,7 +192,7 @@ impl Placer<'_> {
             }
             _ => (spread(plan)?.sorted(known_order.clone())?, known_order),
         };
-        Ok(Arc::new(GatherExec::new(plan, &lane.plan, order, self.nodes.clone(), self.cancel.clone())))
+        Ok(Arc::new(GatherExec::new(plan, &lane.plan, order, None, self.nodes.clone(), self.cancel.clone())))
     }
 }
 

@@ -26,12 +26,15 @@ const SIDES_RATIO_MIN: f64 = 2.0;
 /// In a cluster, waits for the statistics of the tables below groups, windows and sorts, unless they are known to be
 /// large. A small table is only counted, and at most once in some seconds.
 pub async fn await_statistics(plan: &ExecPlanRef) {
-    if ShuffleNodes::pick(plan).is_none() {
-        return;
+    if ShuffleNodes::pick(plan).is_some() {
+        await_statistics_below(plan, false).await;
     }
+}
 
+/// `is_collected`: whether the size of all the plan's rows matters.
+pub(super) async fn await_statistics_below(plan: &ExecPlanRef, is_collected: bool) {
     let mut refreshes = Vec::new();
-    let mut rest = vec![(plan, false)];
+    let mut rest = vec![(plan, is_collected)];
     while let Some((operator, is_collected)) = rest.pop() {
         if let Some(scan) = operator.downcast_ref::<RemoteScanExec>()
             && is_collected
@@ -105,7 +108,7 @@ fn collected_rows(plan: &ExecPlanRef, input: &ExecPlanRef) -> f64 {
 }
 
 /// The estimated rows of a plan. Groups are counted with the caution of this file.
-fn rows_with_groups(plan: &ExecPlanRef, within: Option<&RemoteScanExec>) -> f64 {
+pub(super) fn rows_with_groups(plan: &ExecPlanRef, within: Option<&RemoteScanExec>) -> f64 {
     let estimate = estimator_within(within).of(plan).rows;
     estimate.min(groups_below(plan, within).unwrap_or(f64::INFINITY))
 }

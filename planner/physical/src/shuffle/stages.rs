@@ -17,6 +17,7 @@ use prost::Message;
 use super::input::{InputKind, StageInputExec};
 use super::messages::{RowsStep, ScanStep, Step, StepKind, TaskPlan, TaskReport};
 use super::nodes::ShuffleNodes;
+use super::sink::with_portion_column;
 use crate::remote_scan::RemoteScanExec;
 use crate::source::ReadStamp;
 use crate::spilling_join::SpillingJoinExec;
@@ -85,6 +86,13 @@ impl PlannedStage {
         }
 
         let mut plans = vec![TaskPlan { stage: self.number as u32, ..model }; nodes.ids.len()];
+        for (plan, node) in plans.iter_mut().zip(&nodes.ids) {
+            if let Some(sink) = &mut plan.sink {
+                sink.node = node.0;
+                sink.catalog_version = nodes.cluster.catalog.current().version().0;
+            }
+        }
+
         let mut input_count = 0;
         for operator in &self.steps {
             for (plan, kind) in plans.iter_mut().zip(encode_step(operator, nodes, &mut input_count)?) {
@@ -92,8 +100,10 @@ impl PlannedStage {
             }
         }
 
+        let schema = self.root().schema();
+        let schema = if plans[0].sink.is_some() { with_portion_column(&schema) } else { schema };
         let plans = plans.iter().map(|plan| plan.encode_to_vec().into()).collect();
-        Ok(Stage { number: self.number, schema: self.root().schema(), plans, inputs })
+        Ok(Stage { number: self.number, schema, plans, inputs })
     }
 
     pub(super) fn scans(&self) -> impl Iterator<Item = &RemoteScanExec> {

@@ -4,6 +4,7 @@ mod values;
 mod single_rows;
 mod buffered;
 mod executions;
+mod on_data_nodes;
 
 use std::sync::Arc;
 
@@ -226,8 +227,14 @@ impl WriteExecutor<'_> {
         }
 
         let plan = self.plan_source(rows, context).await?;
-        let plan = self.host.observer_mut().note_query(plan)?;
+        let with_sink = self.plan_with_sink(&plan, insert, writer.plan, self.is_firing(), context).await?;
+        let has_sink = with_sink.is_some();
+
+        let plan = self.host.observer_mut().note_query(with_sink.unwrap_or(plan))?;
         let mut rows = self.host.run_plan(plan, None, context.cancel).await?;
+        if has_sink {
+            return Box::pin(self.insert_portions(writer, maker, rows)).await;
+        }
 
         let mut sparse = SparseRowBuffer::default();
         while let Some(batch) = rows.try_next().await? {

@@ -7,14 +7,17 @@ use std::sync::Arc;
 use arrow::array::{BooleanArray, RecordBatch};
 use arrow::compute::filter_record_batch;
 use datafusion::execution::memory_pool::MemoryConsumer;
+use datafusion::logical_expr::LogicalPlan;
 use futures::{StreamExt, TryStreamExt};
-use meridian_cluster::transaction::StatementStamp;
+use meridian_cluster::transaction::{StatementStamp, Transaction};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::RowStream;
 use meridian_planner_binder::binder::ClauseKind;
 use meridian_planner_catalog::continuous::ResolvedAggregate;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_logical::plan::AssignmentContext;
+use meridian_planner_physical::joins::{prepare, prepare_with_sink};
+use meridian_planner_physical::shuffle::{RowSink, reads_many_rows, separate_portions};
 use meridian_planner_syntax::trees::parse_query_text;
 use meridian_proto::TimeRange;
 use meridian_proto::catalog::Table;
@@ -22,6 +25,7 @@ use sqlparser::ast;
 use tokio_util::sync::CancellationToken;
 
 use crate::ddl::DdlExecutor;
+use crate::query::uncut_plan_in;
 use crate::stream::start;
 use meridian_planner_write::parts::row_identity::{hashes_of_rows, whole_rows};
 
@@ -57,12 +61,31 @@ impl DdlExecutor<'_> {
             hashes_of_rows(table, &batch)?.into_iter().for_each(|hash| stored.entry(hash).or_default().outdated += 1);
             memory.try_resize(stored.capacity() * size_of::<(u128, DuplicateCounts)>())?;
         }
-        let mut rows = self.rows_for(table, &aggregate.computed_rows(range, catalog)?, catalog, cancel).await?;
-        while let Some(batch) = rows.try_next().await? {
+
+        let computed = self.plan_for(table, &aggregate.computed_rows(range, catalog)?, catalog)?;
+        let mut rows = self.start_computing(table, &computed, stored.is_empty(), cancel).await?;
+        loop {
+            let next = self.open_writes()?.unless_failed(rows.try_next()).await?;
+            let Some(batch) = next? else { break };
+            let (batch, portions) = separate_portions(batch, table.schema.columns.len())?;
+
+            for portion in portions {
+                let row_count = self.open_writes()?.send_held(table, portion, stamp).await?;
+                written.computed += row_count as usize;
+                written.inserted += row_count as usize;
+                self.session.gateway.activity.usage.note_rows(table, row_count, 0, 0);
+            }
+            if batch.num_rows() == 0 {
+                continue;
+            }
+
+            let batch = whole_rows(table, batch.columns().to_vec(), batch.num_rows())?;
             let inserted = chosen(table, &batch, |hash| !stored.get_mut(&hash).is_some_and(DuplicateCounts::confirm))?;
             written.computed += batch.num_rows();
             self.write_rows(table, [batch.slice(0, 0), inserted], stamp, &mut written).await?;
         }
+        self.open_writes()?.wait_durable().await?;
+
         stored.retain(|_, copies| copies.outdated > 0);
         if stored.is_empty() {
             return Ok(written);
@@ -79,6 +102,37 @@ impl DdlExecutor<'_> {
         Ok(written)
     }
 
+    /// The plan of a query, with the types of a table's columns.
+    fn plan_for(&self, table: &Table, query: &ast::Query, catalog: &StatementCatalog) -> Result<LogicalPlan, SqlError> {
+        let planning = self.session.planning(catalog);
+        let all = Vec::from_iter(&table.schema.columns);
+        let plan = planning.optimize(planning.assigned(query, AssignmentContext::to(ClauseKind::Select, &all))?)?;
+        Ok(plan)
+    }
+
+    /// Starts the aggregate's query. If no stored row can match, data nodes may hold the rows that they compute (R75).
+    async fn start_computing(
+        &self,
+        table: &Arc<Table>,
+        plan: &LogicalPlan,
+        is_all_new: bool,
+        cancel: &CancellationToken,
+    ) -> Result<RowStream, SqlError> {
+        let plan = uncut_plan_in(&self.session.gateway.base, plan, cancel).await?;
+        let options = self.session.join_options(cancel);
+
+        let plan = if is_all_new
+            && let Some(threshold) = options.shuffle_threshold
+            && reads_many_rows(&plan, threshold).await
+        {
+            let sink = RowSink::of_whole_rows(Arc::clone(table), plan.schema())?;
+            prepare_with_sink(plan, options, sink)
+        } else {
+            prepare(plan, options)?
+        };
+        start(plan, &self.session.gateway, cancel)
+    }
+
     /// The rows of a query, with the types of a table's columns.
     async fn rows_for(
         &self,
@@ -87,10 +141,7 @@ impl DdlExecutor<'_> {
         catalog: &StatementCatalog,
         cancel: &CancellationToken,
     ) -> Result<RowStream, SqlError> {
-        let plan = {
-            let (planning, all) = (self.session.planning(catalog), Vec::from_iter(&table.schema.columns));
-            planning.optimize(planning.assigned(query, AssignmentContext::to(ClauseKind::Select, &all))?)?
-        };
+        let plan = self.plan_for(table, query, catalog)?;
         let (rows, table) =
             (start(self.session.physical(&plan, cancel).await?, &self.session.gateway, cancel)?, Arc::clone(table));
         Ok(rows
@@ -108,9 +159,12 @@ impl DdlExecutor<'_> {
         written.deleted += deleted.num_rows();
         written.inserted += inserted.num_rows();
         self.session.gateway.activity.usage.note_rows(table, inserted.num_rows() as u64, 0, deleted.num_rows() as u64);
+        Ok(self.open_writes()?.change(table, &deleted, &inserted, stamp, false).await?)
+    }
+
+    fn open_writes(&mut self) -> Result<&mut Transaction, SqlError> {
         let transactions = self.session.gateway.transactions.clone();
-        let writes = self.session.open_mut()?.writes_mut().get_or_insert_with(|| transactions.begin());
-        Ok(writes.change(table, &deleted, &inserted, stamp, false).await?)
+        Ok(self.session.open_mut()?.writes_mut().get_or_insert_with(|| transactions.begin()))
     }
 }
 

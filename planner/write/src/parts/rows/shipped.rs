@@ -3,16 +3,19 @@
 
 use std::sync::Arc;
 
+use arrow::datatypes::SchemaRef;
 use datafusion::common::{DFSchema, ScalarValue};
 use datafusion::execution::{FunctionRegistry, SessionState};
 use datafusion::logical_expr::{Expr, ident, lit, when};
 use datafusion::physical_expr::expressions::{self, is_not_null};
 use datafusion::physical_expr::{PhysicalExpr, conjunction};
 use datafusion::physical_plan::ExecutionPlan;
+use datafusion::physical_plan::empty::EmptyExec;
 use meridian_hyperfunctions::modifiers::round_time;
 use meridian_hyperfunctions::texts::cast_text;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_logical::row_expressions::loose_columns;
+use meridian_planner_physical::shuffle::RowSink;
 use meridian_proto::modifier::TypeModifier;
 use meridian_proto::rows::decode_rows;
 use meridian_proto::schema::Column;
@@ -89,6 +92,31 @@ impl RowMaker {
         let old_place = |at: usize| saved.iter().position(|saved| *saved == at).map_or(at, |index| width + index);
         let values = (0..kept).map(old_place).chain(draft.changed.iter().copied()).map(|at| column(&draft.plan, at));
         Ok(project(&draft.plan, values.chain([draft.is_valid()?]).collect(), &[])?)
+    }
+
+    /// The completion of an INSERT's rows on data nodes, for a query with this schema. `None` if it needs the gateway.
+    pub(crate) fn sink_for(&self, query: SchemaRef, state: &SessionState) -> Result<Option<RowSink>, SqlError> {
+        let has_records = self.types.iter().any(|sql_type| sql_type.record().is_some());
+        if has_records || self.is_draft || !self.accesses.is_empty() || query.fields().len() != self.given.len() {
+            return Ok(None);
+        }
+
+        // An INSERT is an UPDATE of a row of NULLs. The query's columns are also kept as they are.
+        let rows: Plan = Arc::new(EmptyExec::new(query));
+        let mut values = Vec::new();
+        for field in self.schema.fields() {
+            values.push(expressions::lit(ScalarValue::try_from(field.data_type())?));
+        }
+        let given = 0..self.given.len();
+        values.extend(given.clone().chain(given.clone()).map(|position| column(&rows, position)));
+
+        let mut change = wire::RowChange::default();
+        let shipped = self.ship(&project(&rows, values, &[])?, &self.given, state, &mut change)?;
+
+        let kept = given.map(|position| self.sources.len() + position);
+        let new = change.new_columns.iter().chain(&change.is_valid).map(|position| *position as usize);
+        let values = kept.chain(new).map(|position| column(&shipped, position)).collect();
+        Ok(Some(RowSink { table: Arc::clone(&self.table), completion: project(&shipped, values, &[])? }))
     }
 
     /// Fails with the error for an encoded row that a data node has found invalid.
