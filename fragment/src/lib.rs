@@ -102,7 +102,7 @@ pub use windows::{counted, is_window};
 
 /// Version of the plan language. The bytes of a plan fit one major version of DataFusion only, so this number changes
 /// with that version, too. Between releases it changes only together with the cluster version (R43).
-pub const FRAGMENT_VERSION: u32 = 11;
+pub const FRAGMENT_VERSION: u32 = 12;
 
 /// The fragment version of this process. One that acts as the next release has the next one.
 #[must_use]
