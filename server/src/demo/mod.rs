@@ -1,5 +1,5 @@
 //! `meridian demo`: runs a cluster of six processes on loopback, loads real data while a data node is killed, shows
-//! five queries, brings the node back, and removes everything.
+//! six queries, brings the node back, and removes everything.
 //!
 //! `data` has the data sets, `processes` runs the nodes, `load` fills the tables, and `queries` shows results.
 //! `leftovers` removes the files of an earlier demo that was killed.

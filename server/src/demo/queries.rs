@@ -1,4 +1,4 @@
-//! Five queries that show the cluster at work. Each is printed with its rows, its time, and one line about where it
+//! Six queries that show the cluster at work. Each is printed with its rows, its time, and one line about where it
 //! ran.
 
 use std::time::Instant;
@@ -55,6 +55,16 @@ FROM flights
 GROUP BY since
 ORDER BY since",
     },
+    DemoQuery {
+        title: "The aircraft with the longest median delay, for which the data nodes exchange rows",
+        sql: "SELECT tailnum, count(*) AS flights,
+       percentile_cont(0.5) WITHIN GROUP (ORDER BY arr_delay) AS median_delay
+FROM flights
+GROUP BY tailnum
+HAVING count(arr_delay) >= 100
+ORDER BY median_delay DESC, tailnum
+LIMIT 5",
+    },
 ];
 
 /// Runs a query and prints its result.
@@ -103,26 +113,35 @@ fn string_rows(messages: &[SimpleQueryMessage]) -> Vec<Vec<String>> {
 /// Sums up an EXPLAIN ANALYZE in one line for each table: what the data nodes have read, and how little they have sent.
 fn where_it_ran(document: &str) -> String {
     let document: Value = serde_json::from_str(document).unwrap_or_default();
-    let mut scans = Vec::new();
-    collect_scans(&document[0]["Plan"], &mut scans);
-    scans.into_iter().map(|(table, scan)| sentence(table, scan)).collect()
+    describe(&document[0]["Plan"], "the access node")
 }
 
-fn collect_scans<'a>(plan: &'a Value, scans: &mut Vec<(&'a str, &'a Value)>) {
-    if let Some(table) = plan["Relation Name"].as_str().filter(|_| plan["Node Type"] == "Remote Scan") {
-        scans.push((table, plan));
-        return;
+/// The lines for a node of a plan and those below it, in the order in which rows flow. `receiver` gets their rows.
+fn describe(plan: &Value, receiver: &str) -> String {
+    let kind = plan["Node Type"].as_str().unwrap_or_default();
+    if kind == "Remote Scan" {
+        return describe_scan(plan, receiver);
     }
-    plan["Plans"].as_array().into_iter().flatten().for_each(|child| collect_scans(child, scans));
+
+    let inputs = plan["Plans"].as_array().into_iter().flatten();
+    let Some(stage) = plan["Stage"].as_u64() else { return inputs.map(|input| describe(input, receiver)).collect() };
+    let below: String = inputs.map(|input| describe(input, &format!("stage {stage}"))).collect();
+
+    let senders = plan["Sent By"].as_array().map(Vec::as_slice).unwrap_or_default();
+    let names: Vec<&str> = senders.iter().filter_map(|sender| sender["Node"].as_str()).collect();
+    let row_count: u64 = senders.iter().filter_map(|sender| sender["rows"].as_u64()).sum();
+    let receiver = if kind == "Shuffle" { "each other" } else { receiver };
+    format!("{below}\n  stage {stage}: {} sent {row_count} rows to {receiver}.", names.join(", "))
 }
 
-fn sentence(table: &str, scan: &Value) -> String {
+fn describe_scan(scan: &Value, receiver: &str) -> String {
+    let table = scan["Relation Name"].as_str().unwrap_or_default();
     let nodes = scan["Data Node"].as_array().map(Vec::as_slice).unwrap_or_default();
     let names: Vec<&str> = nodes.iter().filter_map(|node| node["Node"].as_str()).collect();
     let sum = |field: &str| nodes.iter().filter_map(|node| node[field].as_u64()).sum::<u64>();
     let [scanned, pruned] = ["scanned", "pruned"].map(|which| scan["Chunks"][which].as_u64().unwrap_or_default());
     format!(
-        "\n  {table}: {} read {} rows in {scanned} of {} chunks, and sent {} rows ({:.1} KiB) to the access node.",
+        "\n  {table}: {} read {} rows in {scanned} of {} chunks, and sent {} rows ({:.1} KiB) to {receiver}.",
         names.join(", "),
         sum("rows scanned"),
         scanned + pruned,

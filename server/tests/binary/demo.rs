@@ -34,6 +34,7 @@ fn demo_loads_queries_and_cleans_up() {
         "10 rows in",
         "3 rows in",
         "to the access node.",
+        "rows to each other.",
         "EWR",
         "JFK",
         "LGA",
@@ -41,7 +42,7 @@ fn demo_loads_queries_and_cleans_up() {
         assert!(output.stdout.contains(words), "`{words}` is missing in:\n{}", output.stdout);
     }
     let told = output.stdout.lines().filter(|line| line.contains(" rows in ") && line.ends_with(" ms.")).count();
-    assert_eq!(told, 5, "each query tells its rows and its time:\n{}", output.stdout);
+    assert_eq!(told, 6, "each query tells its rows and its time:\n{}", output.stdout);
     assert_eq!(std::fs::read_dir(temporary.path()).unwrap().count(), 0, "files are left behind");
     assert_eq!(processes_of(temporary.path()), Vec::<String>::new());
 }

@@ -66,6 +66,7 @@ impl WriteExecutor<'_> {
             || write.row_order != RowOrder::Together
             || self.host.routine_context().expects_writes
             || self.host.write_state().rewrite.is_some()
+            || !self.host.settings().is_on("meridian.enable_write_fast_paths")
     }
 
     /// Writes the rows and the portions of a plan with a sink.
