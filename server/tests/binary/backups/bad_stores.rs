@@ -86,7 +86,7 @@ async fn the_audit_finds_a_missing_base_and_a_new_backup_mends_the_archive() {
     assert_eq!(metric(&node, "meridian_archive_has_hole"), 0);
 
     lose(&store, "/objects/1/");
-    store.bucket().barred = Some("/backups/2");
+    store.bucket().barred = Some("/backups/");
     until("the audit finds the hole", || metric(&node, "meridian_archive_has_hole") == 1).await;
     assert_eq!(sql.one("SELECT last_archived FROM meridian_information.archive").await, "-");
     let verified = verify(&store);
@@ -134,13 +134,13 @@ async fn a_full_store_is_freed_and_failed_backups_do_not_pile_up() {
     assert!(store.bucket().bytes() < two_backups * 2 / 3);
 
     store.bucket().quota = None;
-    for number in ["/backups/3", "/backups/4", "/backups/5", "/backups/6"] {
-        store.bucket().barred = Some(number);
-        if sql.try_rows("CALL backup_cluster('failed', full => true)").await.is_ok() {
-            sql.run("CALL drop_backup('failed')").await;
-        }
+    store.bucket().barred = Some("/backups/");
+    for _ in 0..4 {
+        sql.run("UPDATE t SET v = random()").await;
+        sql.fail("CALL backup_cluster(full => true)").await;
     }
-    assert!(store.bucket().bytes() < two_backups * 5 / 4, "{:#?}", store.bucket().objects.keys());
+    // The last one may keep its chunks, so that it can be resumed.
+    assert!(store.bucket().bytes() < two_backups * 2, "{:#?}", store.bucket().objects.keys());
     store.bucket().barred = None;
     assert_eq!(verify(&store).code, Some(0));
 }

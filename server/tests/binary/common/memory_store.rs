@@ -33,7 +33,7 @@ pub struct MemoryBucket {
     pub denial: Option<(Range<u64>, &'static str)>,
     /// The key of an object that is given out only once more.
     pub lost_after_read: Option<String>,
-    /// Reads and uploads of the keys with this text fail.
+    /// Uploads of the keys with this text fail.
     pub barred: Option<&'static str>,
 }
 
@@ -62,7 +62,7 @@ impl MemoryStore {
 
         let config = tempfile::NamedTempFile::new().unwrap();
         let address = port.address();
-        let settings = format!("[s3]\nendpoint = 'http://{address}'\naccess_key_id = 'k'\nsecret_access_key = 's'");
+        let settings = format!("[s3]\nendpoint = 'http://{address}'\naccess_key_id = 'ID'\nsecret_access_key = 'HUSH'");
         std::fs::write(&config, settings).unwrap();
         Self { bucket, config, _port: port, _stop: stop }
     }
@@ -85,7 +85,7 @@ impl MemoryBucket {
     fn answer(&mut self, method: &Method, uri: &Uri, headers: &HeaderMap, body: Bytes) -> Response {
         let key = uri.path().trim_start_matches("/bucket").trim_start_matches('/');
         let query: HashMap<_, _> = form_urlencoded::parse(uri.query().unwrap_or("").as_bytes()).into_owned().collect();
-        if self.barred.is_some_and(|barred| key.contains(barred)) {
+        if method == Method::PUT && self.barred.is_some_and(|barred| key.contains(barred)) {
             return error(StatusCode::FORBIDDEN, "AccessDenied");
         }
 
