@@ -25,7 +25,7 @@ pub mod probes;
 
 use std::future::ready;
 use std::io::Read;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use axum::body::{Body, HttpBody};
@@ -49,7 +49,7 @@ use tokio::time::timeout;
 
 use self::arrival_clock::ArrivalClock;
 use self::buckets::InfluxBucket;
-use self::points::{DecodedPoints, IngestProtocol};
+use self::points::{DecodedPoints, IngestProtocol, SkippedPoints};
 use self::probes::json_response;
 use self::series_cache::SeriesCache;
 use self::write::{PointWriteOptions, write_assuming};
@@ -94,15 +94,42 @@ async fn write_lines(
     let uri = request.uri().clone();
     let given = |name| parameter(&uri, name).filter(|value| !value.is_empty());
     let precision = given("precision").unwrap_or_else(|| usual.to_owned());
+    let accepts_partial = given("accept_partial").is_none_or(|value| !value.eq_ignore_ascii_case("false"));
+    let skipped: Arc<OnceLock<SkippedPoints>> = Arc::default();
     let options = |permit: &SessionPermit| PointWriteOptions {
         bucket: InfluxBucket::new(IngestProtocol::Lines, &permit.database.name, |name| parameter(&uri, name)),
-        accepts_partial: given("accept_partial").is_none_or(|value| !value.eq_ignore_ascii_case("false")),
+        accepts_partial,
+        skipped: Arc::clone(&skipped),
     };
     let decode = move |body: Vec<u8>| {
         let now_us = ARRIVALS.assign_time(clock_us());
         line_protocol::decode(&body, &precision, now_us, &cache)
     };
-    write(caller, request, options, decode).await.map_err(response_of)
+
+    let written = write(caller, request, options, decode).await;
+    written.map_err(|error| match skipped.get() {
+        Some(skipped) if uri.path() == "/api/v3/write_lp" => list_skipped(&error, skipped, accepts_partial),
+        _ => response_of(error),
+    })
+}
+
+/// The clients of InfluxDB 3 know this answer by the start of its `error`.
+fn list_skipped(error: &SqlError, skipped: &SkippedPoints, accepts_partial: bool) -> Response {
+    let kind = if accepts_partial {
+        "partial write of line protocol occurred"
+    } else {
+        "parsing failed for write_lp endpoint"
+    };
+    let lines =
+        skipped.errors.iter().map(|(line, error)| json!({ "line_number": line, "error_message": error.message }));
+    let body = json!({
+        "code": "invalid",
+        "message": error.message,
+        "error": format!("{kind}: {}", error.message),
+        "sqlstate": error.sqlstate,
+        "data": Vec::from_iter(lines),
+    });
+    json_response(StatusCode::BAD_REQUEST, &body).into_response()
 }
 
 async fn write_samples(
@@ -121,6 +148,7 @@ async fn write_samples(
     let options = |permit: &SessionPermit| PointWriteOptions {
         bucket: InfluxBucket::new(IngestProtocol::RemoteWrite, &permit.database.name, |name| parameter(&uri, name)),
         accepts_partial: true,
+        skipped: Arc::default(),
     };
     write(caller, request, options, move |body| remote_write::decode(body.into(), table, &cache))
         .await

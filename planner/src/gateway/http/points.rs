@@ -1,5 +1,7 @@
 //! The decoded body of a request: groups of rows with the same columns, and the points that were skipped.
 
+use std::collections::BTreeMap;
+
 use arrow::array::{RecordBatch, UInt32Array};
 use arrow::compute::take_record_batch;
 use bytes::Bytes;
@@ -10,6 +12,8 @@ use meridian_proto::sqlstate::PROGRAM_LIMIT_EXCEEDED;
 pub const TIME: &str = "time";
 /// Columns of all groups of a request together. Each takes some 300 bytes, however short its line is.
 const COLUMNS_MAX: usize = 100_000;
+/// Skipped points whose errors are kept.
+const ERRORS_MAX: usize = 1000;
 
 pub struct DecodedPoints {
     pub protocol: IngestProtocol,
@@ -48,11 +52,11 @@ pub struct PointId {
     pub time_ns: i64,
 }
 
-/// The number of skipped points, and the origin and error of the first.
+/// The number of skipped points, and the errors of the first ones by their origins.
 #[derive(Clone, Default)]
 pub struct SkippedPoints {
     pub count: usize,
-    pub first: Option<(usize, SqlError)>,
+    pub errors: BTreeMap<usize, SqlError>,
 }
 
 impl IngestProtocol {
@@ -89,8 +93,9 @@ impl PointGroup {
 impl SkippedPoints {
     pub fn add(&mut self, origin: usize, count: usize, error: SqlError) {
         self.count += count;
-        if self.first.as_ref().is_none_or(|(first, _)| origin < *first) {
-            self.first = Some((origin, error));
+        self.errors.entry(origin).or_insert(error);
+        if self.errors.len() > ERRORS_MAX {
+            self.errors.pop_last();
         }
     }
 }

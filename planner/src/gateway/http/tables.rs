@@ -69,7 +69,9 @@ pub async fn prepare_tables(
         let Some(route) = routes.get_mut(group.table.as_str()) else { continue };
         match prepare_route(call, bucket, points.protocol, route, group).await {
             Ok(()) => ready.entry(&group.table).or_default().push(group),
-            Err(error) if is_about_group(&error) => skipped.add(group.origins[0], group.origins.len(), error),
+            Err(error) if is_about_group(&error) => {
+                group.origins.iter().for_each(|origin| skipped.add(*origin, 1, error.clone()));
+            }
             Err(error) => return Err(error),
         }
     }

@@ -4,7 +4,7 @@
 //! The points of all tables are written together, in rounds whose number does not grow with the tables. Where a trigger
 //! or a foreign key needs an order, or a bad row must be searched, each group of points is a load of its own.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use arrow::array::RecordBatch;
 use arrow::compute::concat_batches;
@@ -26,6 +26,8 @@ pub struct PointWriteOptions {
     pub bucket: InfluxBucket,
     /// Whether the good points are kept if there are bad ones.
     pub accepts_partial: bool,
+    /// Receives the skipped points, if the request fails for them.
+    pub skipped: Arc<OnceLock<SkippedPoints>>,
 }
 
 /// Writes the points of a request whose login was checked by `view`. Their commit confirms that view (R63). Returns
@@ -65,10 +67,13 @@ pub async fn write(
 }
 
 fn report_skipped(skipped: SkippedPoints, options: &PointWriteOptions, points: &DecodedPoints) -> Result<(), SqlError> {
-    let SkippedPoints { count, first: Some((origin, error)) } = skipped else { return Ok(()) };
+    let Some((origin, error)) = skipped.errors.first_key_value() else { return Ok(()) };
     let start = if options.accepts_partial { "partial write" } else { "nothing was written" };
-    let unit = points.protocol.unit();
-    Err(SqlError::new(DATA_EXCEPTION, format!("{start}: {count} skipped, the first in {unit} {origin}: {error}")))
+    let (count, unit) = (skipped.count, points.protocol.unit());
+    let message = format!("{start}: {count} skipped, the first in {unit} {origin}: {error}");
+
+    options.skipped.get_or_init(|| skipped);
+    Err(SqlError::new(DATA_EXCEPTION, message))
 }
 
 async fn attempt(

@@ -16,7 +16,7 @@ from influxdb_client import InfluxDBClient, Point
 from influxdb_client.client.write_api import SYNCHRONOUS
 from influxdb_client.rest import ApiException
 from influxdb_client_3 import InfluxDBClient3
-from influxdb_client_3.exceptions import InfluxDBError
+from influxdb_client_3.exceptions import InfluxDBError, InfluxDBPartialWriteError
 
 ADDRESS = os.environ["ADDRESS"]
 client = meridian.connect(f"http://{ADDRESS}")
@@ -115,11 +115,20 @@ class Http(unittest.TestCase):
             ],
         )
 
+    def test_influxdb_3_learns_which_lines_were_skipped(self) -> None:
+        options = {"database": "any", "token": "meridian:", "write_use_v2_api": False}
+        with InfluxDBClient3(f"http://{ADDRESS}", **options) as sender:
+            sender.write("listed v=1 1")
+            with self.assertRaises(InfluxDBPartialWriteError) as raised:
+                sender.write("listed v=2 2\nlisted v= 3\nlisted v=4 4\nlisted v=\"x\" 5")
+        self.assertEqual([line.line_number for line in raised.exception.line_errors], [2, 4])
+        self.assertEqual(rows("SELECT sum(v) FROM listed"), [(7,)])
+
     def test_the_client_of_influxdb_1(self):
         host, port = ADDRESS.split(":")
         client.execute("CREATE SCHEMA staging")
         for value, database in enumerate(["staging", "prod"]):
-            sender = influxdb.InfluxDBClient(host, int(port), "meridian", "", database)
+            sender = influxdb.InfluxDBClient(host, int(port), "meridian", "", database, gzip=bool(value))
             self.assertRegex(sender.ping(), r"^\d+\.\d+")
             sender.create_database(database)
             sender.write_points([{"measurement": "one", "tags": {"a b": "c"}, "fields": {"v": value}, "time": 1}], "s")

@@ -21,6 +21,7 @@ async fn check(file: &str) {
     python
         .env("PYTHONPATH", root.join("client/python"))
         .env("ADDRESS", node.grpc_address())
+        .env("SQL_PORT", node.sql_port().to_string())
         .env("CERTS", certs.path(""));
     let output = run(python);
     assert!(output.code == Some(0) && output.stderr.contains("\nOK"), "{}\n{}", output.stdout, output.stderr);
@@ -43,6 +44,12 @@ async fn adbc_speaks_flight_sql() {
 #[ignore = "second suite: needs Python"]
 async fn points_arrive_over_http() {
     check("http_test.py").await;
+}
+
+#[tokio::test]
+#[ignore = "second suite: needs Python"]
+async fn encrypted_connections_start_and_end_as_libpq_expects() {
+    check("startup_test.py").await;
 }
 
 #[tokio::test]
