@@ -20,6 +20,7 @@ const OPTIONS = {
   timezone: "UTC",
   "clock-change": ["earlier", "later"],
   datestyle: ["dmy", "mdy", "ymd"],
+  "first-year": "for years of two digits",
   epoch: ["s", "ms", "us", "ns", "spreadsheet"],
   decimal: ["point", "comma"],
   delimiter: "a character, or tab",

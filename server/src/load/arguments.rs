@@ -82,6 +82,9 @@ pub struct LoadArgs {
     /// The order of dates like 01/02/2024
     #[arg(long, value_name = "ORDER", ignore_case = true, value_parser = one_of(&ORDERS))]
     datestyle: Option<DateOrder>,
+    /// The first of the hundred years that two digits stand for
+    #[arg(long, value_name = "YEAR", value_parser = clap::value_parser!(u16).range(1000..=9900))]
+    first_year: Option<u16>,
     /// The unit of times that are numbers
     #[arg(long, value_name = "UNIT", value_parser = one_of(&UNITS))]
     epoch: Option<EpochUnit>,
@@ -155,6 +158,7 @@ impl LoadArgs {
             delimiter: self.delimiter,
             decimal_mark: self.decimal,
             date_order: self.datestyle,
+            first_year: self.first_year,
             epoch: self.epoch,
             encoding: self.encoding.clone(),
             has_header: self.header,

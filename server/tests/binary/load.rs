@@ -300,6 +300,8 @@ async fn time_and_number_formats_are_inferred() {
         ("time\tn\n2024-01-31 08:00-05:00\t1\n", "", "2024-01-31 13:00:00+00|1"),
         ("time\tn\n2024-01-31 08:00-09:00\t1\n", "", "2024-01-31 08:00-09:00|1"),
         ("time\tn\n31.01.2024 00:15 - 00:30\t1\n", "", "31.01.2024 00:15 - 00:30|1"),
+        ("Date (DD/MM/YYYY)\tn\n01/02/2024\t1\n", "", "2024-02-01|1"),
+        ("Latitude (decimal): 45.0\nLongitude (decimal): 8.0\nday,n\n2024-01-01,1\n", "", "2024-01-01|1"),
         ("day\tn\n24-Jan-05\t1\n", " --datestyle ymd", "2024-01-05|1"),
         (r#"{"time": "1704448800", "zip": "1704448800"}"#, "", "2024-01-05 10:00:00+00|1704448800"),
         (r#"{"n": "1,234"}"#, " --type n=float8 --decimal comma", "1.234"),
@@ -312,6 +314,7 @@ async fn time_and_number_formats_are_inferred() {
         site.load(&format!("f{index}{flags}"));
         assert_eq!(site.sql.one(&format!("SELECT DISTINCT * FROM f{index}")).await, row, "{contents}");
     }
+    assert_eq!(site.rows_of("bare", "roof,1\nhall,2\nroof,3\n", "").await, ["hall|2", "roof|1", "roof|3"]);
     site.write("wide.csv", "host,note\nweb,ok\ndb,ok\napp,full, retry, fail, stop, again, and more\n");
     site.assert_fails("wide.csv", "line 4: ");
     site.write("mixed.csv", ["\u{feff}a\nb\n".as_bytes(), b"\xff\n"].concat());
@@ -352,6 +355,8 @@ async fn an_ambiguous_file_stops_and_names_the_flag_that_decides() {
     let site = LoadSite::start().await;
     let cases = [
         ("day,n\n01/02/2024,1\n", "--datestyle dmy", "2024-02-01|1"),
+        ("day,n\n7/31/62,1\n", "--first-year 1950", "1962-07-31|1"),
+        ("day,n\n31-Jul-49,1\n", "--first-year 1950", "2049-07-31|1"),
         ("a;n\nx;1.234\n", "--decimal comma", "x|1234"),
         ("day,n\n45296,1\n", "--epoch spreadsheet", "2024-01-05|1"),
         ("time,n\n45296.4166666667,1\n", "--epoch spreadsheet", "2024-01-05 10:00:00+00|1"),

@@ -1,5 +1,7 @@
 //! Turns the values of one column into SQL's spelling for their type. A value that the type would change is an error.
 
+use std::borrow::Cow;
+
 use arrow::array::AsArray;
 use arrow::datatypes::TimestampMicrosecondType;
 use meridian_pgtypes::date_style::DateOrder;
@@ -10,7 +12,7 @@ use meridian_proto::time::US_PER_DAY;
 
 use super::clock_changes::EarlierRows;
 use super::dates::{
-    DateShape, has_clock, has_unordered_date, has_zone, is_compact, is_period, respelled, write_compact,
+    DateShape, find_short_year, has_clock, has_unordered_date, has_zone, is_compact, is_period, respelled, write_compact,
     write_reordered,
 };
 use super::file::is_instant;
@@ -121,8 +123,26 @@ impl ColumnConversion {
         Ok(())
     }
 
+    /// Applies `--first-year`. Without it, two digits are a year from 1970 to 2039.
+    fn with_century<'a>(&self, value: &'a [u8], options: &LoadOptions) -> Result<Cow<'a, [u8]>, String> {
+        let Some(at) = find_short_year(value, self.order) else { return Ok(Cow::Borrowed(value)) };
+        let digits: u16 = parse(&value[at..at + 2]).unwrap_or_default();
+        match options.first_year {
+            Some(first) => {
+                let century = first / 100 + u16::from(digits < first % 100);
+                Ok(Cow::Owned([&value[..at], century.to_string().as_bytes(), &value[at..]].concat()))
+            }
+            None if (40..70).contains(&digits) => Err(format!(
+                "{} may lie in 19{digits} or 20{digits}: use --first-year with the earliest possible year, such as 1940 or 1970",
+                show_value(value)
+            )),
+            None => Ok(Cow::Borrowed(value)),
+        }
+    }
+
     fn write_instant(&self, value: &[u8], options: &LoadOptions, out: &mut Vec<u8>) -> Result<(), String> {
         let (value, mut number) = (&*respelled(value, options.date_order), Vec::new());
+        let value = &*self.with_century(value, options)?;
         match (DateShape::of(value), self.epoch) {
             (Some(_), _) if is_period(value) && value[value.len() - "00:00".len() - 1] == b' ' => {
                 return Err(format!("{} is a period, not a time", show_value(value)));

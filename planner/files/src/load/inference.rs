@@ -10,7 +10,7 @@ use meridian_proto::time::US_PER_DAY;
 use super::conversion::ColumnConversion;
 use super::dates::{DATE_ORDERS, LIKELY_SPREADSHEET_DAYS};
 use super::file::{FileColumn, LoadFile, is_instant, may_spell_times};
-use super::labels::{is_time_label, unit_of};
+use super::labels::{is_time_label, order_of, unit_of};
 use super::numbers::NumberKind;
 use super::options::{EpochUnit, LoadOptions, show_value};
 use super::profile::{DECIMAL_MARKS, ExampleValue, PossibleReadings, ValueClass, ValueSpelling};
@@ -181,7 +181,7 @@ impl ColumnInference<'_> {
             (conversion.spans_clock_change, "clocks change within these times, so the order of the rows counts"),
             (has(ValueSpelling::Abbreviation) && is_time, "zones like IST mean what pg_timezone_abbrevs says"),
             (is_grouped && is_number, "separators between thousands are removed (--type)"),
-            (has(ValueSpelling::ShortYear) && is_time, "years of two digits lie from 1970 to 2069"),
+            (has(ValueSpelling::ShortYear) && is_time && self.options.first_year.is_none(), "years of two digits begin with 1970 (--first-year)"),
             (has(ValueSpelling::Period) && is_time, "in times like 08:00-09:00, the second part is read as the zone"),
             (has(ValueSpelling::AccountantMinus) && is_number, "numbers like (5) and 5- are negative"),
             (has(ValueSpelling::PlusSign) && is_number, "values like +49 are numbers, and lose their sign (--type)"),
@@ -374,7 +374,10 @@ impl ColumnInference<'_> {
     }
 
     fn order(&mut self) -> Result<Option<DateOrder>, SqlError> {
-        let (readings, evidence) = (&self.column.profile.orders, self.evidence.map(|evidence| evidence.orders));
+        let readings = &self.column.profile.orders;
+        let stated = order_of(&self.column.label).and_then(|stated| DATE_ORDERS.iter().position(|order| *order == stated));
+        let [of_file, of_all] = self.evidence.map(|evidence| evidence.orders);
+        let evidence = [stated.map_or(0, |position| !(1u8 << position)), of_file, of_all];
         if self.options.date_order.is_some() || readings.first.is_none() {
             return Ok(self.options.date_order);
         }

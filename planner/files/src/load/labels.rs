@@ -1,4 +1,6 @@
-//! What the label of a column says about its numbers.
+//! What the label of a column says about its values.
+
+use meridian_pgtypes::date_style::DateOrder;
 
 use super::options::EpochUnit;
 
@@ -42,6 +44,16 @@ pub(super) fn unit_of(label: &str) -> Option<EpochUnit> {
         "ns" | "nsec" | "nanos" | "nanoseconds" => Some(EpochUnit::Nanoseconds),
         _ => None,
     }
+}
+
+/// The order that a label such as `Date (MM/DD/YYYY)` states.
+pub(super) fn order_of(label: &str) -> Option<DateOrder> {
+    words_of(label).windows(3).find_map(|words| match [&words[0][..], &words[1], &words[2]] {
+        ["dd", "mm", "yy" | "yyyy"] => Some(DateOrder::Dmy),
+        ["mm", "dd", "yy" | "yyyy"] => Some(DateOrder::Mdy),
+        ["yy", "mm", "dd"] => Some(DateOrder::Ymd),
+        _ => None,
+    })
 }
 
 /// The words in lowercase. `openTime` has the same ones as `open_time`.

@@ -534,14 +534,20 @@ fn find_top<'a>(
         );
         return Err(malformed(top.line, &format!("this row does not fit those above: {flags}")));
     }
-    let has_date = top.values().filter(|value| DateShape::of(value).is_some()).count() == 1;
+    let is_month = |value: &[u8]| matches!(value, [b'1' | b'2', _, _, _, b'-', b'0' | b'1', b'0'..=b'9']);
+    let has_date = top.values().filter(|value| DateShape::of(value).is_some() || is_month(value)).count() == 1;
+    // No column has its own name among its values.
+    let recurs = |(column, value): (usize, &[u8])| {
+        is_label(value) && rows[index + 1..].iter().any(|row| has_data(row) && row.cell(column).0 == value && row.cells.len() == width && !row.values().eq(top.values()))
+    };
+    let is_like_data = has_date || top.values().all(is_typed) || top.values().enumerate().any(recurs);
     let is_column =
         |value: &[u8]| options.table_columns.iter().any(|(name, _)| name.as_bytes().eq_ignore_ascii_case(value));
     let has_header = match options.has_header {
         Some(given) => given,
         // A row of data may lack all its numbers. A header leaves at most the first column without a name.
         None if !has_data(top) && (label_count(top) > 0 || typed.iter().all(|index| *index == 0)) => true,
-        None if has_data(top) && label_count(top) == 0 && (has_date || top.values().all(is_typed)) => false,
+        None if has_data(top) && label_count(top) == 0 && is_like_data => false,
         None if top.values().all(is_column) => true,
         None if has_data(top) && width == options.table_columns.len() && !top.values().any(is_column) => false,
         None => return Err(malformed(top.line, "this row may be the header or data: use --header yes or --header no")),

@@ -18,6 +18,8 @@ pub struct LoadOptions {
     pub delimiter: Option<u8>,
     pub decimal_mark: Option<u8>,
     pub date_order: Option<DateOrder>,
+    /// The first of the hundred years that two digits stand for.
+    pub first_year: Option<u16>,
     pub epoch: Option<EpochUnit>,
     pub encoding: Option<String>,
     pub has_header: Option<bool>,

@@ -63,6 +63,7 @@ impl LoadRequest {
             "delimiter" => options.delimiter = Some(delimiter(value)?),
             "decimal" => options.decimal_mark = Some(one_of(&MARKS, value)?),
             "datestyle" => options.date_order = Some(one_of(&ORDERS, value)?),
+            "first-year" => options.first_year = Some(value.parse().ok().filter(|year| (1000..=9900).contains(year))?),
             "epoch" => options.epoch = Some(one_of(&UNITS, value)?),
             "timezone" => options.format.time_zone = parse_zone(value)?,
             "clock-change" => options.clock_choice = Some(one_of(&CHOICES, value)?),

@@ -22,6 +22,8 @@ async fn the_tables_of_one_file_are_joined_by_the_names_of_their_columns() {
     let rows = site.rows_of("influx1", series, "").await;
     assert_eq!(rows, ["cpu|host=a|2023-11-14 22:13:20+00|1", "cpu|host=b|2023-11-14 22:13:21+00|2"]);
 
+    let joined = "\u{feff}day,n\n2024-01-01,1\n\u{feff}day,n\n2024-01-02,2\n";
+    assert_eq!(site.rows_of("joined", joined, "").await, ["2024-01-01|1", "2024-01-02|2"]);
     let legend = "day,n\n2024-01-01,1\n2024-01-02,2\n\nn: a count\nMade by Ann\n";
     assert_eq!(site.rows_of("legend", legend, "").await, ["2024-01-01|1", "2024-01-02|2"]);
     site.write("unrelated", "day,n\n2024-01-01,1\n2024-01-02,2\n\nyear,height\n2024,3\n");
