@@ -12,8 +12,8 @@ use meridian_proto::time::US_PER_DAY;
 
 use super::clock_changes::EarlierRows;
 use super::dates::{
-    DateShape, find_short_year, has_clock, has_unordered_date, has_zone, is_compact, is_period, respelled, write_compact,
-    write_reordered,
+    DateShape, find_short_year, has_clock, has_unordered_date, has_zone, is_compact, is_period, respelled,
+    write_compact, write_reordered,
 };
 use super::file::is_instant;
 use super::numbers::{parse, split_digits, write_number};

@@ -11,7 +11,20 @@ use super::numbers::{parse, split_digits, write_number};
 use super::options::EpochUnit;
 
 pub(super) const DATE_ORDERS: [DateOrder; 3] = [DateOrder::Mdy, DateOrder::Dmy, DateOrder::Ymd];
-const MONTHS: [&str; 12] = ["january", "february", "march", "april", "may", "june", "july", "august", "september", "october", "november", "december"];
+const MONTHS: [&str; 12] = [
+    "january",
+    "february",
+    "march",
+    "april",
+    "may",
+    "june",
+    "july",
+    "august",
+    "september",
+    "october",
+    "november",
+    "december",
+];
 /// JavaScript writes the longest dates, with the whole name of their zone.
 const DATE_BYTES_MAX: usize = 96;
 /// Days since 1899-12-30 that may be a spreadsheet's dates: from 1970 to 2064.
@@ -183,7 +196,8 @@ pub(super) fn write_reordered([a, b, c]: [&[u8]; 3], rest: &[u8], order: DateOrd
 
 /// The place of a year of two digits within a date.
 pub(super) fn find_short_year(value: &[u8], order: Option<DateOrder>) -> Option<usize> {
-    let mut numbers = (0..value.len()).filter(|at| value[*at].is_ascii_digit() && (*at == 0 || !value[at - 1].is_ascii_digit()));
+    let mut numbers =
+        (0..value.len()).filter(|at| value[*at].is_ascii_digit() && (*at == 0 || !value[at - 1].is_ascii_digit()));
     let at = match DateShape::of(value)? {
         DateShape::Numbers(..) => numbers.nth(if order? == DateOrder::Ymd { 0 } else { 2 })?,
         DateShape::Unambiguous if lacks_century(value) => numbers.nth(1)?,
@@ -308,7 +322,9 @@ fn number_count(value: &[u8]) -> usize {
 
 #[inline]
 pub(super) fn names_month(value: &[u8]) -> bool {
-    let begins = |month: &str, word: &[u8]| month.as_bytes().get(..word.len()).is_some_and(|start| start.eq_ignore_ascii_case(word));
+    let begins = |month: &str, word: &[u8]| {
+        month.as_bytes().get(..word.len()).is_some_and(|start| start.eq_ignore_ascii_case(word))
+    };
     let is_month = |word: &[u8]| word.len() >= 3 && MONTHS.iter().any(|month| begins(month, word));
     value.len() <= DATE_BYTES_MAX
         && number_count(value) >= 2

@@ -156,7 +156,8 @@ fn find_clocks(columns: &[PartColumn], day: &TimeRecipe) -> Vec<TimeRecipe> {
     let is_clock = |column: &&PartColumn| *column.sql_type == SqlType::Time || parse_clock_us(column.example).is_some();
     let clocks: Vec<_> = columns.iter().filter(is_free).filter(is_clock).collect();
     let mut from_day = columns.iter().skip_while(|column| column.name != day[day.len() - 1].1);
-    let twin = from_day.next().filter(|column| column.stem.contains("date")).map(|column| column.stem.replace("date", "time"));
+    let twin =
+        from_day.next().filter(|column| column.stem.contains("date")).map(|column| column.stem.replace("date", "time"));
     let is_twin = |clock: &&PartColumn| twin.as_ref().is_some_and(|twin| clock.stem.starts_with(twin));
     // A clock of another name must follow the date, and be the only one, unlike `sunrise` and `sunset`.
     let next = from_day.next();

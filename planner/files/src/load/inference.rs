@@ -181,7 +181,10 @@ impl ColumnInference<'_> {
             (conversion.spans_clock_change, "clocks change within these times, so the order of the rows counts"),
             (has(ValueSpelling::Abbreviation) && is_time, "zones like IST mean what pg_timezone_abbrevs says"),
             (is_grouped && is_number, "separators between thousands are removed (--type)"),
-            (has(ValueSpelling::ShortYear) && is_time && self.options.first_year.is_none(), "years of two digits begin with 1970 (--first-year)"),
+            (
+                has(ValueSpelling::ShortYear) && is_time && self.options.first_year.is_none(),
+                "years of two digits begin with 1970 (--first-year)",
+            ),
             (has(ValueSpelling::Period) && is_time, "in times like 08:00-09:00, the second part is read as the zone"),
             (has(ValueSpelling::AccountantMinus) && is_number, "numbers like (5) and 5- are negative"),
             (has(ValueSpelling::PlusSign) && is_number, "values like +49 are numbers, and lose their sign (--type)"),
@@ -375,7 +378,8 @@ impl ColumnInference<'_> {
 
     fn order(&mut self) -> Result<Option<DateOrder>, SqlError> {
         let readings = &self.column.profile.orders;
-        let stated = order_of(&self.column.label).and_then(|stated| DATE_ORDERS.iter().position(|order| *order == stated));
+        let stated =
+            order_of(&self.column.label).and_then(|stated| DATE_ORDERS.iter().position(|order| *order == stated));
         let [of_file, of_all] = self.evidence.map(|evidence| evidence.orders);
         let evidence = [stated.map_or(0, |position| !(1u8 << position)), of_file, of_all];
         if self.options.date_order.is_some() || readings.first.is_none() {

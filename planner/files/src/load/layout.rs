@@ -538,7 +538,13 @@ fn find_top<'a>(
     let has_date = top.values().filter(|value| DateShape::of(value).is_some() || is_month(value)).count() == 1;
     // No column has its own name among its values.
     let recurs = |(column, value): (usize, &[u8])| {
-        is_label(value) && rows[index + 1..].iter().any(|row| has_data(row) && row.cell(column).0 == value && row.cells.len() == width && !row.values().eq(top.values()))
+        is_label(value)
+            && rows[index + 1..].iter().any(|row| {
+                has_data(row)
+                    && row.cell(column).0 == value
+                    && row.cells.len() == width
+                    && !row.values().eq(top.values())
+            })
     };
     let is_like_data = has_date || top.values().all(is_typed) || top.values().enumerate().any(recurs);
     let is_column =

@@ -122,7 +122,8 @@ impl SectionReader {
         for (field, name) in self.row.values().enumerate() {
             let name = String::from_utf8_lossy(name);
             // Files that were joined end to end have their byte order marks within, where they also hide quotes.
-            let name = name.strip_prefix('\u{feff}').map_or(&*name, |marked| marked.trim_matches('"')).trim().to_owned();
+            let name =
+                name.strip_prefix('\u{feff}').map_or(&*name, |marked| marked.trim_matches('"')).trim().to_owned();
             let is_same =
                 |position: &usize| self.names[*position] == name && !self.section.positions.contains(position);
             let position = (0..self.names.len()).find(is_same).unwrap_or(self.names.len());
@@ -146,7 +147,10 @@ impl SectionReader {
     fn check_row(&self) -> io::Result<()> {
         let has_only_labels = || self.row.values().all(|value| !is_missing(value) && !is_typed(value));
         if self.reader.follows_blank && !self.typed_names.is_empty() && has_only_labels() {
-            let flags = format!("use --skip {} if they are a title, or pipe each table to a load of its own", self.row.line - 1);
+            let flags = format!(
+                "use --skip {} if they are a title, or pipe each table to a load of its own",
+                self.row.line - 1
+            );
             let reason = format!("another table begins here, with other columns than the lines above: {flags}");
             return Err(io::Error::new(SECTION_ERROR, malformed(self.row.line, &reason)));
         }
