@@ -314,7 +314,7 @@ fn plain_table(query: &BoundQuery) -> Option<&BoundTable> {
     if table.policy.is_some() || relation.has_marker { None } else { Some(table) }
 }
 
-/// Whether the clauses leave a single row as it is. ORDER BY and a positive LIMIT do.
+/// Whether the clauses leave a single row as it is. A positive LIMIT does, but an ORDER BY expects several rows.
 fn has_only_plain_clauses(query: &BoundQuery) -> bool {
     query.ctes.is_empty()
         && query.groups.is_none()
@@ -323,6 +323,7 @@ fn has_only_plain_clauses(query: &BoundQuery) -> bool {
         && query.windows.is_empty()
         && query.qualify.is_none()
         && query.sets.is_empty()
+        && query.order.is_empty()
         && query.offset.is_none()
         && query.locks.is_empty()
         && query.inline_lock.is_none()

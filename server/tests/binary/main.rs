@@ -22,6 +22,7 @@ mod chunks_ahead;
 mod cli;
 mod clients;
 mod routines;
+mod repeated_statements;
 mod common;
 mod commits;
 mod rounds;

@@ -83,6 +83,24 @@ SELECT count(*), sum(value) FROM m;
 SELECT device, note FROM log ORDER BY id;
 DROP TRIGGER skip_known ON m;
 
+-- Writes that cannot be joined share their bindings, and keep their changes at the access node for a while.
+CREATE FUNCTION singly(n int) RETURNS text LANGUAGE plpgsql AS $$ DECLARE t int; k int; seen text := ''; BEGIN FOR i IN 1..n LOOP k := 100 + i % 3; BEGIN
+    INSERT INTO totals VALUES (k, i) RETURNING total INTO t; EXCEPTION WHEN unique_violation THEN UPDATE totals SET total = total + i WHERE id = k RETURNING total INTO t; END; INSERT INTO totals
+    VALUES (k, 1) ON CONFLICT (id) DO UPDATE SET total = totals.total + i RETURNING id INTO k; UPDATE totals SET total = total - 1 WHERE id = k RETURNING total INTO t; BEGIN UPDATE totals SET total = 0
+    WHERE id = k; t := t / (i % 2); EXCEPTION WHEN division_by_zero THEN NULL; END; seen := seen || ' ' || t || ':' || (SELECT sum(total) FROM totals WHERE id >= 100); END LOOP; RETURN seen; END $$;
+SELECT singly(10);
+SELECT n, singly(n) FROM generate_series(1, 3) n;
+BEGIN;
+CREATE TEMP TABLE fresh (id int PRIMARY KEY, n int);
+DO $$ DECLARE t int; BEGIN FOR i IN 1..20 LOOP INSERT INTO fresh VALUES (i % 6, i) ON CONFLICT (id) DO UPDATE SET n = fresh.n + i; END LOOP; FOR i IN 1..20 LOOP
+    SELECT n INTO t FROM fresh WHERE id = i % 7; INSERT INTO log (device, note) VALUES (i, t); END LOOP; END $$;
+SELECT string_agg(note, ' ' ORDER BY id) FROM log;
+ROLLBACK;
+
+-- Volatile routines that change nothing are called for whole batches.
+CREATE FUNCTION next_of(n int) RETURNS int LANGUAGE plpgsql AS $$ BEGIN RETURN n + 1; END $$;
+SELECT sum(next_of(n) + next_of(device)) FROM source s WHERE EXISTS (SELECT FROM devices d WHERE d.id = s.device AND next_of(d.id) > 3);
+
 -- Privileges and policies hold for each execution.
 CREATE ROLE repeating;
 GRANT USAGE ON SCHEMA s TO repeating;
