@@ -49,12 +49,14 @@ enum EntryOrigin {
 pub(super) enum FileHistory {
     New,
     Loaded,
+    /// The role may have no list.
+    Unknown,
     /// The file begins with a loaded one, which had this many rows.
     Grown(u64),
     /// The file begins with a loaded one whose last line was incomplete.
     Cut,
-    /// A file of this name was loaded with other contents.
-    Changed,
+    /// A file of this name was loaded with other contents. Has the number of its rows, where that was noted.
+    Changed(Option<u64>),
     /// The file or starts of it went into a table of which this one may be a restored copy.
     Elsewhere {
         row_counts: Vec<u64>,
@@ -85,7 +87,7 @@ impl Ledger {
         let Self { name, table, entries } = self;
         let query = format!(
             "SELECT table_oid = {table}::regclass::oid::bigint, coalesce(table_name = {table}::regclass::text, false),
-                hash, file, size_bytes, row_count FROM {name}"
+                hash, file, size_bytes, row_count FROM {name} ORDER BY loaded_at"
         );
         for row in client.query(&query, &[]).await? {
             let origin = match (row.get(0), row.get(1)) {
@@ -165,8 +167,8 @@ impl Ledger {
             return Ok(FileHistory::Elsewhere { row_counts, is_namesake });
         }
 
-        let is_changed = self.entries.iter().any(|entry| entry.origin != EntryOrigin::Other && has_name(entry));
-        Ok(if is_changed { FileHistory::Changed } else { FileHistory::New })
+        let last = self.entries.iter().rfind(|entry| entry.origin != EntryOrigin::Other && has_name(entry));
+        Ok(last.map_or(FileHistory::New, |entry| FileHistory::Changed(entry.size.map(|(_, row_count)| row_count))))
     }
 
     /// The entries of files with which this one begins, and whether their last line goes on in it.

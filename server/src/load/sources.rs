@@ -67,6 +67,11 @@ impl EqualFiles {
     }
 }
 
+/// Whether [`EqualFiles`] has given the file a number.
+pub(super) fn is_second_of_equals(input: &InputFile) -> bool {
+    input.identity.split('/').next().is_some_and(|contents| contents.contains('#'))
+}
+
 /// Equal contents are other rows if the keys of their paths differ.
 pub(super) fn identity(contents: &str, keys: &[PathKey]) -> String {
     keys.iter().fold(contents.to_owned(), |identity, key| format!("{identity}/{key}"))

@@ -6,12 +6,14 @@ use std::sync::Arc;
 
 use meridian_planner::SqlError;
 use meridian_planner_files::load::{FileCopy, InputFile, LoadFile, LoadOptions, TablePlan, TargetColumn};
+use meridian_proto::SqlType;
 use tokio_postgres::Client;
 
 use super::arguments::LoadArgs;
 use super::early_copy::EarlyCopy;
 use super::ledger::FileHistory;
 use super::report::{comment, gauge, with_progress};
+use super::sources::is_second_of_equals;
 use super::staging::{RowFilter, StagedFile};
 use super::target::{TargetTable, failed};
 use crate::failure::CommandFailure;
@@ -33,13 +35,7 @@ pub(super) async fn load_table(
     args: &LoadArgs,
 ) -> Result<(), CommandFailure> {
     let target = TargetTable::open(client, table).await?;
-    let histories = match &target.ledger {
-        Some(ledger) if !args.again => ledger.look_up(&inputs).map_err(failed)?,
-        _ => vec![FileHistory::New; inputs.len()],
-    };
-    if target.ledger.is_none() && !args.missing && args.on_conflict.is_none() {
-        comment("the role lacks CREATE, so a second run will load these files again (--missing, --on-conflict)")?;
-    }
+    let histories = find_histories(&target, &inputs, args)?;
 
     let mut seen = HashSet::new();
     let (mut due, mut due_histories, mut loaded) = (Vec::new(), Vec::new(), Vec::new());
@@ -109,7 +105,7 @@ impl TableLoad<'_> {
         history: &FileHistory,
     ) -> Result<u64, CommandFailure> {
         let Self { target, args, options, is_new } = self;
-        let filter = self.pick_filter(plan, copy, history)?;
+        let filter = self.pick_filter(copy, history)?;
         let create = if *is_new { plan.create_table(target.name) } else { String::new() };
         if let (RowFilter::After(row_count), None, None) = (filter, &plan.computed, args.on_conflict) {
             copy.skipped_rows = row_count;
@@ -122,23 +118,17 @@ impl TableLoad<'_> {
             self.create_for_staged(plan, &staged).await?;
         }
         let row_count = staged.insert(filter, args.on_conflict).await?;
-        if let (FileHistory::Elsewhere { row_counts, .. }, RowFilter::Missing, false) = (history, filter, args.missing)
-        {
-            check_restored(&copy.file, row_count, row_counts, target.name)?;
+        if filter == RowFilter::Missing && !args.missing {
+            let mut columns = copy.columns().chain(&computed);
+            let has_clock = columns.any(|column| matches!(column.sql_type, SqlType::Timestamptz | SqlType::Timestamp));
+            check_found(&copy.file, copy.file.row_count - row_count, history, has_clock, target.name)?;
         }
         target.commit(&copy.file).await.map(|()| row_count)
     }
 
-    fn pick_filter(
-        &self,
-        plan: &TablePlan,
-        copy: &FileCopy,
-        history: &FileHistory,
-    ) -> Result<RowFilter, CommandFailure> {
+    fn pick_filter(&self, copy: &FileCopy, history: &FileHistory) -> Result<RowFilter, CommandFailure> {
         let TargetTable { name: table, can_compare, .. } = self.target;
         let stop = |reason: String| Err(CommandFailure::failed(format!("{}: {reason}", copy.file.input.name)));
-        // Without a time, a row may well equal an earlier one.
-        let has_time = plan.computed.is_some() || copy.columns().any(TargetColumn::is_instant);
         match history {
             _ if self.args.missing && self.target.columns.is_none() => Ok(RowFilter::After(0)),
             _ if self.args.missing && can_compare => Ok(RowFilter::Missing),
@@ -150,8 +140,9 @@ impl TableLoad<'_> {
             FileHistory::Cut => stop(format!(
                 "its last line was incomplete when it was loaded: delete that row from {table}, and use --missing"
             )),
-            FileHistory::Changed if can_compare && has_time => Ok(RowFilter::Missing),
-            FileHistory::Elsewhere { .. } if can_compare => Ok(RowFilter::Missing),
+            FileHistory::Changed(_) | FileHistory::Elsewhere { .. } | FileHistory::Unknown if can_compare => {
+                Ok(RowFilter::Missing)
+            }
             FileHistory::Elsewhere { is_namesake: true, .. } => stop(format!(
                 "it was loaded before {table} was restored or replaced, and this role cannot compare their rows: \
                  leave it out, or use --on-conflict or --again"
@@ -172,16 +163,43 @@ impl TableLoad<'_> {
     }
 }
 
-/// A restored table has all of a file, nothing, or what an earlier run has loaded. Otherwise rows were changed or
-/// deleted since, and the comparison would bring them back.
-fn check_restored(
+fn find_histories(
+    target: &TargetTable<'_>,
+    inputs: &[InputFile],
+    args: &LoadArgs,
+) -> Result<Vec<FileHistory>, CommandFailure> {
+    if args.again {
+        return Ok(vec![FileHistory::New; inputs.len()]);
+    }
+    if let Some(ledger) = &target.ledger {
+        return ledger.look_up(inputs).map_err(failed);
+    }
+    // A comparison would take the second of two equal files for loaded.
+    if target.can_compare && !inputs.iter().any(is_second_of_equals) {
+        return Ok(vec![FileHistory::Unknown; inputs.len()]);
+    }
+    if !args.missing && args.on_conflict.is_none() {
+        comment("the role lacks CREATE, so a second run will load these files again (--on-conflict)")?;
+    }
+    Ok(vec![FileHistory::New; inputs.len()])
+}
+
+/// Rejects a comparison that has found some rows of a file in the table, unless the file's history explains them. They
+/// may be new rows that equal earlier ones, or the others may have been changed or deleted since they were loaded.
+fn check_found(
     file: &LoadFile,
-    missing_count: u64,
-    loaded_counts: &[u64],
+    found_count: u64,
+    history: &FileHistory,
+    has_clock: bool,
     table: &str,
 ) -> Result<(), CommandFailure> {
-    let found_count = file.row_count - missing_count;
-    if missing_count == 0 || found_count == 0 || loaded_counts.contains(&found_count) {
+    let is_whole = found_count == file.row_count;
+    let is_explained = match history {
+        FileHistory::Changed(row_count) => has_clock || row_count.is_none_or(|row_count| found_count >= row_count),
+        FileHistory::Elsewhere { row_counts, .. } => is_whole || row_counts.contains(&found_count),
+        _ => is_whole,
+    };
+    if found_count == 0 || is_explained {
         return Ok(());
     }
     Err(CommandFailure::failed(format!(

@@ -18,8 +18,12 @@ async fn only_the_new_rows_of_a_grown_or_rewritten_file_are_loaded() {
     site.write("log.1", days(1..=6));
     site.write("log", days(7..=8));
     site.load("log.1 log --table log");
+    // Rows with dates alone may well recur, unlike those with a clock.
     site.write("log", days(8..=9));
-    site.load("log");
+    site.assert_fails("log", "has 1 of its 2 rows");
+    site.load("log --missing");
+    site.rows_of("window", &days(1..=2).replace("-01-0", "-01-01 10:0"), "").await;
+    assert_eq!(site.rows_of("window", &days(2..=3).replace("-01-0", "-01-01 10:0"), "").await.len(), 3);
     assert_eq!(numbers(&site, "log").await, "2 3 4 5 6 7 8 9");
 
     site.write("cut", "day,n\n2024-01-01,1");
@@ -102,6 +106,19 @@ async fn a_role_that_sees_no_rows_doubles_none() {
         .run("ALTER TABLE closed RENAME TO old; CREATE TABLE closed AS TABLE old; GRANT INSERT ON closed TO logger")
         .await;
     assert!(run(site.command("logger", "log --table closed")).stderr.contains("cannot compare"));
+}
+
+#[tokio::test]
+async fn a_role_without_a_list_of_files_compares_rows() {
+    let site = LoadSite::start().await;
+    site.sql.run("CREATE ROLE plain LOGIN; REVOKE CREATE ON SCHEMA public FROM PUBLIC").await;
+    site.sql.run("CREATE TABLE log (day date, n int); GRANT SELECT, INSERT ON log TO plain").await;
+    for (last, arguments, code) in [(2, "log", 0), (2, "log", 0), (3, "log", 1), (3, "log --missing", 0)] {
+        site.write("log", days(1..=last));
+        let output = run(site.command("plain", arguments));
+        assert_eq!(output.code, Some(code), "{output:?}");
+    }
+    assert_eq!(numbers(&site, "log").await, "1 2 3");
 }
 
 #[tokio::test]
