@@ -44,6 +44,8 @@ pub struct RoutineInterpreter<'e> {
     pub(crate) has_settled: bool,
     /// Whether a deferred write has failed. Its error has its own context, and no handler can catch it.
     pub(crate) has_failed_write: bool,
+    /// The levels of triggers that were left since the deferred writes were passed.
+    pub(crate) left_trigger_depth: i32,
     /// Number of running blocks with handlers.
     pub(crate) guard_depth: usize,
     /// Number of lists of statements that have been begun.
@@ -83,9 +85,9 @@ pub trait StatementExecutor: Send {
         schema: &SchemaRef,
     ) -> Option<JoinableWrite>;
 
-    /// Runs all executions of some writes of [`Self::describe_write`]. Returns false if none has run, as after an
+    /// Runs all executions of a write of [`Self::describe_write`]. Returns false if none has run, as after an
     /// error that one of them would raise too.
-    fn write_joined<'a>(&'a mut self, statements: &'a [JoinedExecutions<'a>]) -> SqlFuture<'a, bool>;
+    fn write_joined<'a>(&'a mut self, executions: &'a JoinedExecutions<'a>) -> SqlFuture<'a, bool>;
 
     /// Starts queries, each with its parameters, at one snapshot.
     fn read_together<'a>(
@@ -184,6 +186,7 @@ impl<'e> RoutineInterpreter<'e> {
             held: HeldRows::default(),
             has_settled: false,
             has_failed_write: false,
+            left_trigger_depth: 0,
             guard_depth: 0,
             list_count: 0,
         }

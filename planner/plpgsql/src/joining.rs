@@ -129,7 +129,9 @@ impl RoutineInterpreter<'_> {
         let deferred = std::mem::take(&mut self.deferred);
         self.copies.drop_copies();
 
+        self.executor.add_trigger_depth(self.left_trigger_depth);
         let flushed = with_stack(Box::pin(self.run_deferred(deferred))).await;
+        self.executor.add_trigger_depth(-self.left_trigger_depth);
         self.has_failed_write |= flushed.is_err();
         flushed
     }
@@ -138,20 +140,29 @@ impl RoutineInterpreter<'_> {
         &mut self,
         DeferredWrites { queues, executions, .. }: DeferredWrites,
     ) -> Result<(), SqlError> {
+        let mut has_run = vec![false; queues.len()];
         if executions.len() >= JOINED_MIN * queues.len() {
-            let joined = queues.iter().map(join_executions).collect::<Result<Vec<_>, _>>()?;
-            let has_run = self.executor.write_joined(&joined).await;
-            if has_run.map_err(|error| locate(error, queues[0].origin.0.as_deref(), queues[0].origin.1))? {
-                for (index, key) in executions {
-                    self.held.note(&queues[index].write, key, false);
+            // Numbers are drawn only once it is sure that no other write has to run singly, and may then fail.
+            let mut order: Vec<_> = queues.iter().enumerate().collect();
+            order.sort_by_key(|(_, queue)| queue.write.draws_numbers);
+            for (index, queue) in order {
+                let joined = join_executions(queue)?;
+                let written = self.executor.write_joined(&joined).await;
+                has_run[index] = written.map_err(|error| locate(error, queue.origin.0.as_deref(), queue.origin.1))?;
+                if !has_run[index] {
+                    break;
                 }
-                return Ok(());
             }
         }
 
         let mut next_rows = vec![0; queues.len()];
         for (index, key) in executions {
             let queue = &queues[index];
+            if has_run[index] {
+                self.held.note(&queue.write, key, false);
+                continue;
+            }
+
             let count = self.run_write(restore_execution(queue, next_rows[index])?).await;
             let count = count.map_err(|error| locate(error, queue.origin.0.as_deref(), queue.origin.1))?;
             self.held.note(&queue.write, key, count == 1);

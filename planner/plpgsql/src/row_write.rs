@@ -17,6 +17,8 @@ pub struct JoinableWrite {
     pub key: Vec<usize>,
     /// Whether foreign keys or sequences can show the order of this write and one of another table.
     pub is_entangled: bool,
+    /// Whether a default takes numbers from a sequence, which no rollback returns.
+    pub draws_numbers: bool,
 }
 
 pub(crate) struct RowWrite {
@@ -26,6 +28,7 @@ pub(crate) struct RowWrite {
     pub table: TableId,
     pub kind: RowWriteKind,
     pub is_entangled: bool,
+    pub draws_numbers: bool,
     /// Whether an execution may wait for a lock, unless the transaction holds its row.
     pub may_wait: bool,
     may_skip: bool,
@@ -43,7 +46,7 @@ pub(crate) struct RowKey {
 
 impl RowWrite {
     pub(crate) fn new(
-        JoinableWrite { write, key, is_entangled }: JoinableWrite,
+        JoinableWrite { write, key, is_entangled, draws_numbers }: JoinableWrite,
         statement: Statement,
         text: String,
         grammar: SqlGrammar,
@@ -66,6 +69,7 @@ impl RowWrite {
             table: write.table.id,
             kind: write.kind,
             is_entangled,
+            draws_numbers,
             may_wait: constraints.iter().any(|constraint| constraint.key().is_some() || constraint.foreign().is_some()),
             may_skip: write.change.as_ref().is_some_and(|change| change.may_skip),
             key_values: if key.is_empty() { None } else { key.iter().map(key_value).collect() },

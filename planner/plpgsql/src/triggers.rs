@@ -125,8 +125,10 @@ impl RoutineInterpreter<'_> {
             }
 
             self.executor.add_trigger_depth(1);
+            self.left_trigger_depth = 0;
             let result = self.run_routine(&trigger.callee, frame).await;
             self.executor.add_trigger_depth(-1);
+            self.left_trigger_depth = 1;
             result?;
 
             match frame.trigger_row.take() {

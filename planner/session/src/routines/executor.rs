@@ -158,8 +158,8 @@ impl StatementExecutor for RoutineExecutor<'_> {
         self.session.describe_joinable(statement, variables, schema)
     }
 
-    fn write_joined<'a>(&'a mut self, statements: &'a [JoinedExecutions<'a>]) -> SqlFuture<'a, bool> {
-        Box::pin(self.session.write_joined(statements))
+    fn write_joined<'a>(&'a mut self, executions: &'a JoinedExecutions<'a>) -> SqlFuture<'a, bool> {
+        Box::pin(self.session.write_joined(executions))
     }
 
     fn read_together<'a>(

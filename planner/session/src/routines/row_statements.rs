@@ -30,11 +30,16 @@ impl Session {
             return None;
         }
         let (write, joined) = self.dml().describe_joined(statement.as_write()?, variables, schema)?;
-        Some(JoinableWrite { write, key: joined.key, is_entangled: joined.is_entangled })
+        Some(JoinableWrite {
+            write,
+            key: joined.key,
+            is_entangled: joined.is_entangled,
+            draws_numbers: joined.draws_numbers,
+        })
     }
 
     /// Returns false, with nothing written, if the executions must run one by one.
-    pub(super) async fn write_joined(&mut self, statements: &[JoinedExecutions<'_>]) -> Result<bool, SqlError> {
+    pub(super) async fn write_joined(&mut self, executions: &JoinedExecutions<'_>) -> Result<bool, SqlError> {
         self.check_pending_ddl()?;
         if self.hides_chunks() {
             return Ok(false);
@@ -44,7 +49,7 @@ impl Session {
         for _ in 0..ATTEMPTS_MAX {
             let start = self.open_mut()?.rollback_point();
             let outer_attempt = std::mem::take(&mut self.attempt);
-            let written = self.attempt_joined(statements).await;
+            let written = self.attempt_joined(executions).await;
             self.attempt = outer_attempt;
 
             let may_retry = match written {
@@ -64,23 +69,19 @@ impl Session {
         Ok(false)
     }
 
-    async fn attempt_joined(&mut self, statements: &[JoinedExecutions<'_>]) -> Result<bool, SqlError> {
-        let cancel = self.routine_state.cancel();
-        for JoinedExecutions { statement, variables, values } in statements {
-            debug!(count = values.num_rows(), "a routine runs joined writes");
-            self.check_stays_in_scope(statement)?;
-            if !self.keeps_snapshot() {
-                self.named = NamedTables::default();
-            }
-
-            let syntax = syntax_of(statement)?;
-            self.begin_attempt(true, &cancel);
-            let written = caught(self.dml().write_all_executions(syntax, variables, values, &cancel)).await;
-            if !self.end_statement(written).await? {
-                return Ok(false);
-            }
+    async fn attempt_joined(&mut self, executions: &JoinedExecutions<'_>) -> Result<bool, SqlError> {
+        let JoinedExecutions { statement, variables, values } = executions;
+        debug!(count = values.num_rows(), "a routine runs joined writes");
+        self.check_stays_in_scope(statement)?;
+        if !self.keeps_snapshot() {
+            self.named = NamedTables::default();
         }
-        Ok(true)
+
+        let syntax = syntax_of(statement)?;
+        let cancel = self.routine_state.cancel();
+        self.begin_attempt(true, &cancel);
+        let written = caught(self.dml().write_all_executions(syntax, variables, values, &cancel)).await;
+        self.end_statement(written).await
     }
 
     /// Starts queries that all read one snapshot.

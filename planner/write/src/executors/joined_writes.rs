@@ -37,6 +37,8 @@ pub struct JoinedWrite {
     pub key: Vec<usize>,
     /// Whether foreign keys or sequences can show the order of this write and one of another table.
     pub is_entangled: bool,
+    /// Whether a default takes numbers from a sequence, which no rollback returns.
+    pub draws_numbers: bool,
     /// The offered values, over the variables.
     offered: Vec<Arc<dyn PhysicalExpr>>,
     /// Completes the offered rows of an INSERT; `None` for UPDATE and DELETE.
@@ -82,6 +84,7 @@ impl WriteExecutor<'_> {
         Some(JoinedWrite {
             key: change.as_ref().map(|change| change.tracker.keys[change.key].positions.clone()).unwrap_or_default(),
             is_entangled: draws_numbers || has_references(table, context.catalog),
+            draws_numbers,
             offered: planning.compile_over_inputs(&write.offered, &input)?,
             maker,
             change,

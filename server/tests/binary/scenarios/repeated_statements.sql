@@ -97,6 +97,16 @@ DO $$ DECLARE t int; BEGIN FOR i IN 1..20 LOOP INSERT INTO fresh VALUES (i % 6, 
 SELECT string_agg(note, ' ' ORDER BY id) FROM log;
 ROLLBACK;
 
+-- A write that must run singly costs another one no numbers, and a default sees the depth of its trigger.
+CREATE TABLE numbered (id serial, n int, depth int DEFAULT pg_trigger_depth());
+DO $$ DECLARE wide int8; BEGIN FOR i IN 1..12 LOOP INSERT INTO numbered (n) VALUES (i); wide := CASE i WHEN 9 THEN 3000000000 ELSE 100 END; UPDATE totals SET total = total + 1 WHERE id = wide; END LOOP; END $$;
+CREATE FUNCTION number_it() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN INSERT INTO numbered (n) VALUES (NEW.device); RETURN NEW; END $$;
+CREATE TRIGGER number_it BEFORE INSERT ON log FOR EACH ROW WHEN (pg_trigger_depth() = 0) EXECUTE FUNCTION number_it();
+INSERT INTO log (device) SELECT generate_series(1, 10);
+CREATE OR REPLACE TRIGGER number_it AFTER INSERT ON log FOR EACH ROW EXECUTE FUNCTION number_it();
+INSERT INTO log (device) SELECT generate_series(1, 10);
+SELECT depth, count(*), max(id) FROM numbered GROUP BY depth ORDER BY depth;
+
 -- Volatile routines that change nothing are called for whole batches.
 CREATE FUNCTION next_of(n int) RETURNS int LANGUAGE plpgsql AS $$ BEGIN RETURN n + 1; END $$;
 SELECT sum(next_of(n) + next_of(device)) FROM source s WHERE EXISTS (SELECT FROM devices d WHERE d.id = s.device AND next_of(d.id) > 3);
