@@ -217,7 +217,12 @@ impl Round {
             return ours.sqlstate().is_none();
         }
 
-        // Which of two errors comes first is not defined. PostgreSQL also denies a function that no row calls.
+        // Which of two errors comes first is not defined.
+        if ours.sqlstate() == Some("42501") && theirs.sqlstate().is_some() {
+            return false;
+        }
+
+        // PostgreSQL also denies a function that no row calls. The cache must then at least change nothing.
         let is_query = statement.starts_with("SELECT") || statement.starts_with("EXECUTE");
         let is_order_of_checks = theirs.sqlstate().is_some() && (is_query || ours.sqlstate().is_some());
         assert!(is_order_of_checks, "{statement}: {ours:?}, but PostgreSQL has {theirs:?}");
