@@ -133,6 +133,22 @@ async fn conditions_and_joined_keys_reach_the_scans() {
     assert_eq!(sql.one("SELECT count(*), min(value) FROM m").await, "238|0");
 }
 
+#[tokio::test]
+async fn a_change_from_a_small_table_seeks_its_keys() {
+    let node = ServerNode::start();
+    let sql = node.connect().await;
+    sql.run(
+        "CREATE TABLE items (id int PRIMARY KEY, n int);
+         INSERT INTO items SELECT generate_series(1, 20000), 0;
+         CREATE TABLE staged AS SELECT * FROM (VALUES (2, 1), (19999, 2)) AS pairs (id, n)",
+    )
+    .await;
+
+    let plan = sql.rows("EXPLAIN ANALYZE UPDATE items SET n = staged.n FROM staged WHERE items.id = staged.id").await;
+    assert!(plan.iter().any(|line| line.contains("Chunk Scan on items (actual rows=2 ")), "{plan:#?}");
+    assert_eq!(sql.one("SELECT sum(n) FROM items").await, "3");
+}
+
 /// Rows of ten devices for COPY, whose values are their numbers.
 fn readings(row_count: usize) -> String {
     (0..row_count).map(|row| format!("2024-01-01 00:{:02}\t{}\t{row}\n", row / 10, row % 10)).collect()

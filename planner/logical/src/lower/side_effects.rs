@@ -6,7 +6,7 @@ use datafusion::logical_expr::{LogicalPlan, Operator, lit};
 use meridian_planner_binder::late_values::add_volatile_routines;
 use meridian_planner_binder::registry::Volatility;
 use meridian_planner_binder::side_effects::StateAccess;
-use meridian_planner_binder::tree::{self, BoundQuery, ExprKind, ResolvedCall};
+use meridian_planner_binder::tree::{self, BoundQuery, ExprKind, ResolvedCall, SublinkKind};
 
 use super::value::joined;
 use super::{LoweredExpr, QueryLowering, Result};
@@ -29,16 +29,20 @@ impl QueryLowering<'_> {
         }
     }
 
-    /// Whether the only volatile calls are those of routines that change nothing, and no limit could spare any.
+    /// Whether the only volatile calls are those of routines that change nothing, and nothing ends before a call.
     fn has_only_observing_calls(&self, statement: &BoundQuery) -> bool {
         if self.streams_rows || StateAccess::all_within(statement) != [StateAccess::Anything] {
             return false;
         }
         let mut has_limit = false;
         statement.visit(&mut |query| has_limit |= query.limit.is_some() && query.order.is_empty());
+        let has_test = statement.any(&mut |part, _| match &part.node {
+            ExprKind::Subquery(SublinkKind::Exists, query) => query.volatility == Volatility::Effects,
+            _ => false,
+        });
 
         let acts = |routine: &String| self.statement.relations.has_visible_effects(routine);
-        !has_limit && !statement.all_volatile_routines().iter().any(acts)
+        !has_limit && !has_test && !statement.all_volatile_routines().iter().any(acts)
     }
 
     /// Whether the select list itself has a call whose effect shows.

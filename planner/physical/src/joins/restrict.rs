@@ -74,12 +74,20 @@ pub(super) fn to_keys(plan: &ExecPlanRef, key: &JoinExprRef, values: &ArrayRef) 
     restrict(plan, position, &ColumnRestriction::Keys(JoinKeySet::of(&values)?), false)
 }
 
-/// Narrows a scan without pushed operators to the chunks and bounds in which `key` may be one of `values`. It may still
-/// return other rows. `None` if no chunk has such a row.
-pub fn scan_for_keys(scan: RemoteScanExec, key: &JoinExprRef, values: &ArrayRef) -> Result<Option<RemoteScanExec>> {
+/// Narrows a scan without pushed operators to the chunks and bounds in which `key` may be one of `values`. Adds a
+/// condition on its rows to `tests`, by which shards can seek those keys. `None` if no chunk has such a row.
+pub fn scan_for_keys(
+    scan: RemoteScanExec,
+    key: &JoinExprRef,
+    values: &ArrayRef,
+    tests: &mut Vec<JoinExprRef>,
+) -> Result<Option<RemoteScanExec>> {
     let restricted = to_keys(&(Arc::new(scan) as ExecPlanRef), key, values)?;
-    let untested = restricted.downcast_ref::<FilterExec>().map_or(&restricted, FilterExec::input);
-    untested.downcast_ref::<RemoteScanExec>().map(|scan| scan.with_fragment(Arc::clone(scan.fragment()))).transpose()
+    let filter = restricted.downcast_ref::<FilterExec>();
+    tests.extend(filter.map(|filter| Arc::clone(filter.predicate())));
+
+    let scan = filter.map_or(&restricted, FilterExec::input).downcast_ref::<RemoteScanExec>();
+    scan.map(|scan| scan.with_fragment(Arc::clone(scan.fragment()))).transpose()
 }
 
 /// Restricts the right side of a join to the rows that pass its inequalities with at least one of the `left` rows.

@@ -84,18 +84,22 @@ fn volatile_routines(code: RowRoutine<'_>, catalog: &StatementCatalog) -> Vec<u3
     called
 }
 
-/// The statements of a view or a routine; `None` if they are not all known.
+/// The statements of a view, or those of a routine with the defaults of its parameters; `None` if they are not all known.
 fn statements_in(oid: u32, catalog: &StatementCatalog) -> Option<Vec<String>> {
     let object = catalog.overlay.objects_of(&catalog.view).find(|object| object.oid == oid)?;
     if let ObjectKind::View(view) = &object.kind {
         return Some(vec![view.query.clone()]);
     }
-    let body = RoutineBody::parse(&catalog.callee(object).ok()?.routine).ok()?;
+    let callee = catalog.callee(object).ok()?;
+    let body = RoutineBody::parse(&callee.routine).ok()?;
     let statements = match &body {
         RoutineBody::Sql(statements) => statements.iter().collect(),
         RoutineBody::Program(program) => statements_of(&program.block)?,
     };
-    Some(statements.into_iter().map(|sql| sql.text.clone()).collect())
+
+    let defaults = callee.routine.parameters.iter().filter_map(|parameter| parameter.default.as_deref());
+    let defaults = defaults.map(|default| EmbeddedSql::expression(default).text);
+    Some(statements.into_iter().map(|sql| sql.text.clone()).chain(defaults).collect())
 }
 
 /// The OIDs of the views and routines that a statement runs; `None` if it may use the table itself.

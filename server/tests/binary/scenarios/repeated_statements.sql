@@ -109,7 +109,13 @@ SELECT depth, count(*), max(id) FROM numbered GROUP BY depth ORDER BY depth;
 
 -- Volatile routines that change nothing are called for whole batches.
 CREATE FUNCTION next_of(n int) RETURNS int LANGUAGE plpgsql AS $$ BEGIN RETURN n + 1; END $$;
-SELECT sum(next_of(n) + next_of(device)) FROM source s WHERE EXISTS (SELECT FROM devices d WHERE d.id = s.device AND next_of(d.id) > 3);
+SELECT sum(next_of(n) + next_of(device)) FROM source WHERE next_of(n) > (SELECT max(next_of(id)) FROM devices);
+CREATE FUNCTION inverse(n int) RETURNS int LANGUAGE plpgsql AS $$ BEGIN RETURN 6 / n; END $$;
+SELECT EXISTS (SELECT FROM generate_series(-2, 2) n WHERE next_of(n) < 9 AND inverse(n) < 0);
+CREATE SEQUENCE drawn;
+CREATE FUNCTION draw(n int8 DEFAULT nextval('drawn')) RETURNS int8 LANGUAGE plpgsql AS $$ BEGIN RETURN n; END $$;
+CREATE FUNCTION last_drawn() RETURNS int8 LANGUAGE plpgsql AS $$ BEGIN RETURN currval('drawn'); END $$;
+SELECT draw() = last_drawn() FROM generate_series(1, 3);
 
 -- Privileges and policies hold for each execution.
 CREATE ROLE repeating;

@@ -8,14 +8,14 @@ use datafusion::common::tree_node::Transformed;
 use datafusion::common::{JoinSide, JoinType, NullEquality, Result};
 use datafusion::physical_expr::PhysicalExpr;
 use datafusion::physical_expr::expressions::{CastExpr, Column, NotExpr};
-use datafusion::physical_expr::utils::collect_columns;
+use datafusion::physical_expr::utils::{collect_columns, conjunction_opt};
 use datafusion::physical_plan::execution_plan::ChildrenPropertiesMode;
 use datafusion::physical_plan::filter::FilterExec;
 use datafusion::physical_plan::joins::utils::{ColumnIndex, JoinFilter, build_join_schema};
 use datafusion::physical_plan::joins::{CrossJoinExec, HashJoinExec, NestedLoopJoinExec};
 use datafusion::physical_plan::projection::ProjectionExec;
 use datafusion::physical_plan::{ExecutionPlan, ReplaceChildrenOptions};
-use meridian_fragment::{BroadcastJoinExec, ChunkScanExec, JoinCondition, ScanStrategy, TreeWalk};
+use meridian_fragment::{BroadcastJoinExec, ChunkScanExec, JoinCondition, ScanStrategy, TreeWalk, check_allowed};
 use meridian_planner_physical::joins::scan_for_keys;
 use meridian_planner_physical::operators::facts_of;
 use meridian_planner_physical::remote_scan::RemoteScanExec;
@@ -223,20 +223,33 @@ pub(crate) fn narrow_to_partners(scan: &RemoteScanExec, fragment: Plan) -> Resul
         std::iter::successors(Some(&fragment), |plan| plan.children().first().copied()).collect();
     let mut narrowed = scan.with_fragment(Arc::clone(operators[operators.len() - 1]))?;
 
+    let mut tests = Vec::new();
     for pair in operators.windows(2) {
         let Some(join) = find_inner_join(pair[0], pair[1]) else { continue };
         for (key, values) in join.condition().keys.iter().zip(join.rows().columns()) {
             let Some(key) = over_leaf(key, pair[1].children()[0]) else { continue };
-            let Some(restricted) = scan_for_keys(narrowed, &key, values)? else { return Ok(None) };
+            let Some(restricted) = scan_for_keys(narrowed, &key, values, &mut tests)? else { return Ok(None) };
             narrowed = restricted;
         }
     }
 
     let leaf = narrowed.fragment();
-    let replace_leaf = |node: Plan| {
+    if let Some(test) = conjunction_opt(tests) {
+        let filter: Plan = Arc::new(FilterExec::try_new(test, Arc::clone(leaf))?);
+        let tested = replace_leaf(Arc::clone(&fragment), &for_shards(&filter)?)?;
+        // The fragment may have had no room for another operator.
+        if check_allowed(&tested).is_ok() {
+            return narrowed.with_fragment(tested).map(Some);
+        }
+    }
+    narrowed.with_fragment(replace_leaf(fragment, leaf)?).map(Some)
+}
+
+fn replace_leaf(fragment: Plan, leaf: &Plan) -> Result<Plan> {
+    let replace = |node: Plan| {
         Ok(if node.is::<ChunkScanExec>() { Transformed::yes(Arc::clone(leaf)) } else { Transformed::no(node) })
     };
-    narrowed.with_fragment(fragment.transform_up(replace_leaf)?.data).map(Some)
+    Ok(fragment.transform_up(replace)?.data)
 }
 
 /// The join below a filter that keeps only the rows with a partner, if no NULL has one.
