@@ -1,4 +1,4 @@
-//! Finds the import ranges of a multi-node source that have not changed since an earlier run, without reading their rows.
+//! Finds the import ranges of a multi-node source that have not changed since an earlier run.
 //!
 //! A relation's *stamp* is a hash of the addresses and transaction ids of its rows, so every write changes it. It is
 //! computed anew only if the relation's files have changed. After a checkpoint they have if any page has. Statistics
@@ -24,7 +24,8 @@ const FILE_TIME_STEP: Duration = Duration::from_millis(1200);
 const SETTINGS: &str = "SET lock_timeout = '3s'; SET jit = off; SET timescaledb.enable_transparent_decompression = off";
 const DATA_NODES: &str = "
     SELECT node_name::text, max(option_value) FILTER (WHERE option_name = 'host'),
-           max(option_value) FILTER (WHERE option_name = 'port'), max(option_value) FILTER (WHERE option_name = 'dbname')
+           max(option_value) FILTER (WHERE option_name = 'port'),
+           max(option_value) FILTER (WHERE option_name = 'dbname')
     FROM timescaledb_information.data_nodes, pg_options_to_table(options) GROUP BY 1";
 /// Gives no row on a standby, whose files may lag.
 const CLUSTER_ID: &str =

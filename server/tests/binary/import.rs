@@ -1,5 +1,9 @@
 //! `meridian import` from PostgreSQL 15, and from an imitation of TimescaleDB on it.
 
+mod following;
+mod multi_node;
+mod roles;
+
 use crate::common::{PostgresServer, ProgramOutput, ServerNode, SqlClient, TestCerts, log_in, meridian};
 
 fn url(port: u16, database: &str) -> String {
@@ -165,9 +169,9 @@ async fn no_object_is_more_open_than_in_the_source() {
     ];
     compare(&source, &target, &queries).await;
     assert_eq!(target.fail("SELECT * FROM leak").await.0, "42501");
-    let reads = "SELECT has_table_privilege(oid, 'sales.fenced', 'SELECT') FROM pg_roles WHERE rolname = 'the analyst'";
-    assert_eq!(target.one(reads).await, "f");
     assert_eq!(target.one("SELECT rolcanlogin FROM pg_roles WHERE rolname = 'app'").await, "f");
+    target.run("SET ROLE \"the analyst\"").await;
+    assert_eq!(target.one("SELECT count(*) FROM sales.fenced").await, "0");
     node.assert_no_panic();
 }
 
@@ -190,6 +194,7 @@ async fn an_import_that_would_open_something_does_not_begin() {
             "ALTER DEFAULT PRIVILEGES IN SCHEMA public REVOKE ALL ON ROUTINES FROM guest",
         ),
         ("ALTER ROLE app SUPERUSER", "ALTER ROLE app NOSUPERUSER"),
+        ("ALTER ROLE limited CREATEROLE", "ALTER ROLE limited NOCREATEROLE"),
         ("GRANT pg_read_all_data TO app", "REVOKE pg_read_all_data FROM app"),
     ] {
         target.run(change).await;
@@ -220,7 +225,7 @@ async fn an_owner_that_loses_rows_or_columns_gets_a_note() {
     let postgres = PostgresServer::start();
     let source = postgres.connect().await;
     source.run(include_str!("import/privileges.sql")).await;
-    let run = || import(&postgres, "postgresql://meridian@127.0.0.1:1/meridian", "--dry-run");
+    let run = || import(&postgres, "postgresql://meridian@127.0.0.1:1/meridian", "--dry-run --no-roles");
     let notes = ["role \"the analyst\" lack rows of sales.pay", "role app loses its privileges on single columns of"];
     let before = run();
     check(&before, 0, &[]);
@@ -267,11 +272,9 @@ async fn settings_are_copied_and_everything_else_gets_a_note() {
     let notes = [
         "sorts strings by the locale en-US",
         "column m.site loses its collation",
-        "role \"bob\" does not exist",
+        "the target has the role ann",
         "SET default_transaction_read_only",
         "every role may use: pg_sleep(double precision), type amount",
-        "memberships: ann, bob",
-        "default privileges are not copied",
         "index by_day is not copied",
         "operator ===(integer,integer) is not copied",
         "publication everything is not copied",
@@ -280,6 +283,7 @@ async fn settings_are_copied_and_everything_else_gets_a_note() {
     check(&meridian(&["import", "--from", &from, "--to", &to]), 0, &notes);
     for (user, queries) in [
         ("meridian", ["SELECT time::date, count(*) FROM m GROUP BY 1", "TABLE days", "TABLE pay"]),
+        ("bob", ["SHOW timezone", "SHOW app.mode", "SELECT count(*) FROM m"]),
         ("ann", ["SHOW timezone", "SHOW app.mode", "SELECT interval '1 day', '01/02/2024'::date, current_schema()"]),
     ] {
         let source = SqlClient::try_connect_as(postgres.port(), user, "shop").await.unwrap();

@@ -23,7 +23,9 @@ const EXISTING: &str = "
     SELECT oid::regclass::text FROM unnest($1::text[], $2::text[]) chunks (schema, name)
     JOIN pg_class ON relname = name::name AND relnamespace = to_regnamespace(quote_ident(schema)) AND relkind = 'r'";
 /// A chunk's row changes when the chunk is compressed, recompressed or decompressed.
-const CHUNK_VERSIONS: &str = "SELECT id || ' ' || xmin FROM _timescaledb_catalog.chunk WHERE hypertable_id = $1::bigint AND id <> ALL ($2::bigint[])";
+const CHUNK_VERSIONS: &str = "
+    SELECT id || ' ' || xmin FROM _timescaledb_catalog.chunk
+    WHERE hypertable_id = $1::bigint AND id <> ALL ($2::bigint[])";
 
 /// The rows of a table from `start` up to `end`, with what is known of their chunks.
 pub struct SourceRange {

@@ -1,5 +1,5 @@
-//! Reads the text of PostgreSQL's plugin `test_decoding`. Unlike `pgoutput` it needs no publication, which would make the
-//! source reject deletions from tables without a key.
+//! Reads the text of PostgreSQL's plugin `test_decoding`. Unlike `pgoutput` it needs no publication, which would make
+//! the source reject deletions from tables without a key.
 
 use std::borrow::Cow;
 
@@ -189,7 +189,8 @@ mod tests {
 
     #[test]
     fn names_and_values_stay_text() {
-        let change = r#"table "a: b"."c""": INSERT: "x[ "[integer[]]:'{1}' t["my:type"]:'''a'' b[text]:1 new-tuple:' u[text]:''"#;
+        let change = concat!(r#"table "a: b"."c""": INSERT: "x[ "[integer[]]:'{1}'"#,
+ r#" t["my:type"]:'''a'' b[text]:1 new-tuple:' u[text]:''"#);
         assert_eq!(rows_of(change), [None, Some("x[ ={1}|t='a' b[text]:1 new-tuple:|u=".to_owned())]);
         assert_eq!(parse_name(r#""a.b"."c""""#), ("a.b".to_owned(), "c\"".to_owned()));
         assert_eq!(
@@ -200,8 +201,8 @@ mod tests {
 
     #[test]
     fn old_and_new_rows_are_told_apart() {
-        let update = "table public.t: UPDATE: old-key: k[integer]:1 new-tuple: k[integer]:2 a[text]:unchanged-toast-datum \
-                      b[text]:null c[text]:'null' d[bit]:B'01'";
+        let update = "table public.t: UPDATE: old-key: k[integer]:1 new-tuple: k[integer]:2 \
+                      a[text]:unchanged-toast-datum b[text]:null c[text]:'null' d[bit]:B'01'";
         assert_eq!(rows_of(update), ["k=1", "k=2|a Unchanged|b Null|c=null|d=01"].map(|row| Some(row.to_owned())));
         assert_eq!(rows_of("table public.t: DELETE: k[integer]:1"), [Some("k=1".to_owned()), None]);
         assert_eq!(rows_of("table public.t: DELETE: (no-tuple-data)"), [None, None]);

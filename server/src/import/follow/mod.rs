@@ -1,5 +1,5 @@
-//! `--follow`, `--check`, `--finish` and `--abandon`: copies a live source range by range, and applies its changes from a
-//! logical replication slot. A change that the stream does not describe completely has its range copied again.
+//! `--follow`, `--check`, `--finish` and `--abandon`: copies a live source range by range, and applies its changes from
+//! a logical replication slot. A change that the stream does not describe completely has its range copied again.
 //!
 //! Modules in order; each uses only those before it. The first three are the core, which the model tests run.
 

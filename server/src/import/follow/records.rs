@@ -27,7 +27,7 @@ pub const LAG: &str = "lag";
 pub const WAITING: &str = "waiting";
 pub const UPDATED: &str = "updated";
 
-/// A connection's right to commit. A new run takes it from the transactions of an earlier one, whose outcome may be open.
+/// A connection's right to commit. A new run takes it from an earlier one, whose last commit may still be open.
 #[derive(Clone)]
 pub struct LaneFence {
     pub lane: usize,

@@ -1,5 +1,5 @@
-//! The changes of a range that arrive during its copy, in a temporary file. A run that is killed copies the range again,
-//! so the file need not outlast it.
+//! The changes of a range that arrive during its copy, in a temporary file. A run that is killed copies the range
+//! again, so the file need not outlast it.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, BufWriter, Seek, Write};

@@ -25,6 +25,11 @@ pub struct PostgresServer {
 impl PostgresServer {
     /// Starts a server with a superuser `meridian`, strings ordered by their bytes.
     pub fn start() -> Self {
+        Self::start_with(&[])
+    }
+
+    /// Each setting is `name=value`.
+    pub fn start_with(settings: &[&str]) -> Self {
         let directory = tempfile::tempdir().expect("a directory");
         if geteuid().is_root() {
             chown(directory.path(), Some(NOBODY), Some(NOBODY)).expect("root may give files away");
@@ -39,6 +44,7 @@ impl PostgresServer {
         let mut server = program("postgres", directory.path());
         server.arg("-D").arg(&data).arg("-k").arg(directory.path());
         server.args(["-p", &port.number().to_string(), "-c", "listen_addresses=127.0.0.1", "-c", "fsync=off"]);
+        server.args(settings.iter().flat_map(|setting| ["-c", *setting]));
         signal_at_end(&mut server, Signal::SIGQUIT);
         let child = server.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("PostgreSQL 15 (.ci/setup)");
         Self { port, child, _directory: directory }
