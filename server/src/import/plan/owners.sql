@@ -14,7 +14,7 @@ secured AS (
     UNION ALL
     SELECT 'pg_proc'::regclass, oid, proowner,
            format('%s.%I(%s)', pronamespace::regnamespace, proname, pg_get_function_identity_arguments(oid)),
-           CASE p.prokind WHEN 'p' THEN 'PROCEDURE' ELSE 'FUNCTION' END,
+           CASE p.prokind WHEN 'p' THEN 'PROCEDURE' WHEN 'a' THEN 'ROUTINE' ELSE 'FUNCTION' END,
            coalesce(proacl, acldefault('f', proowner)), prosecdef,
            -- The target may let roles reach a routine that the source keeps out of its database or schema.
            NOT prosecdef OR has_schema_privilege('public', pronamespace, 'USAGE')

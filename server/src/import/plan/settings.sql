@@ -25,8 +25,8 @@ SELECT format('ALTER %s %I SET %I TO %s',
                                                ', ' ORDER BY place), '''''')
                     FROM regexp_matches(value, '"((?:[^"]|"")*)"|([^\s,"][^\s,]*)', 'g')
                          WITH ORDINALITY parts (part, place)) END) AS statement,
-       CASE WHEN name = 'session_authorization' OR name = 'role' AND NOT copies_roles THEN 'it needs another role''s rights'
+       CASE WHEN name IN ('role', 'session_authorization') THEN 'a session of Meridian begins as its login'
             WHEN name = 'default_transaction_read_only' AND role = 0 THEN 'it may only serve to stop the source''s writers'
        END AS why_left_out
-FROM settings, given, role_choices
+FROM settings, given
 ORDER BY role <> 0, 1
