@@ -189,8 +189,10 @@ mod tests {
 
     #[test]
     fn names_and_values_stay_text() {
-        let change = concat!(r#"table "a: b"."c""": INSERT: "x[ "[integer[]]:'{1}'"#,
- r#" t["my:type"]:'''a'' b[text]:1 new-tuple:' u[text]:''"#);
+        let change = concat!(
+            r#"table "a: b"."c""": INSERT: "x[ "[integer[]]:'{1}'"#,
+            r#" t["my:type"]:'''a'' b[text]:1 new-tuple:' u[text]:''"#
+        );
         assert_eq!(rows_of(change), [None, Some("x[ ={1}|t='a' b[text]:1 new-tuple:|u=".to_owned())]);
         assert_eq!(parse_name(r#""a.b"."c""""#), ("a.b".to_owned(), "c\"".to_owned()));
         assert_eq!(

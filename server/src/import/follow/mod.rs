@@ -115,8 +115,8 @@ async fn run(
 
     if !ledger.has(&LedgerKey::Rows) {
         target.batch_execute(&key(FINISH_REQUEST).delete()).await.tried("record the progress")?;
-        let session = FollowerSession::open(Arc::clone(&ends), &source, &target, args.jobs.into(), args.finish).await?;
         *has_begun = true;
+        let session = FollowerSession::open(Arc::clone(&ends), &source, &target, args.jobs.into(), args.finish).await?;
         if let SessionEnd::Relieved = Box::pin(session.run()).await? {
             return print_line("A --finish takes over.");
         }

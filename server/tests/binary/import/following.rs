@@ -67,7 +67,9 @@ async fn await_filled(target: &SqlClient) {
 
 /// The ledger's rows for a table's ranges. Each has the snapshot of its last copy.
 fn snapshots_of(table: &str) -> String {
-    format!("SELECT entry, value::json->>'snapshot' FROM _meridian_import WHERE entry LIKE 'range {table} %' ORDER BY 1")
+    format!(
+        "SELECT entry, value::json->>'snapshot' FROM _meridian_import WHERE entry LIKE 'range {table} %' ORDER BY 1"
+    )
 }
 
 #[tokio::test]

@@ -57,7 +57,8 @@ async fn without_its_groups_a_restrictive_policy_keeps_its_table_closed() {
     let output = import(&postgres, &url(node.sql_port(), "meridian"), "--no-roles");
     check(&output, 0, &["sales.fenced gets no grants", "the role app, without LOGIN"]);
 
-    let reads = "SELECT has_table_privilege(oid, 'sales.fenced', 'SELECT'), has_table_privilege(oid, 'sales.pay', 'SELECT')
+    let reads =
+        "SELECT has_table_privilege(oid, 'sales.fenced', 'SELECT'), has_table_privilege(oid, 'sales.pay', 'SELECT')
                  FROM pg_roles WHERE rolname IN ('the analyst', 'guest')";
     assert_eq!(target.one(reads).await, "f|t");
 }
