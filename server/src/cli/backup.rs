@@ -127,7 +127,10 @@ async fn verify(config: &ConfigArgs, name: Option<&str>, depth: VerifyDepth) -> 
             checked.push((backup.clone(), flaw));
         }
 
-        if name.is_none() {
+        // The first steps of a cluster are older than its first backup.
+        if name.is_none() && listed.backups.is_empty() && listed.missing.is_empty() {
+            print_line(&format!("cluster {} has no whole backup", listed.cluster))?;
+        } else if name.is_none() {
             let report = verify_recovery(&listed.store, listed.cluster, checked, &listed.missing, depth).await;
             let report = report.map_err(CommandFailure::failed)?;
             print_recovery(listed.cluster, &report)?;

@@ -47,7 +47,9 @@ impl BackupDirectory {
     }
 
     fn is_sound(&self) -> bool {
-        meridian(&["backup", "verify", "--full", "--set", &self.setting]).code == Some(0)
+        let verified = meridian(&["backup", "verify", "--full", "--set", &self.setting]);
+        println!("{verified:?}");
+        verified.code == Some(0)
     }
 }
 

@@ -3,7 +3,7 @@
 use super::archive::{POLICY, start_archive, switch, wait_for_replay};
 use super::promotions::notices_of;
 use super::{BackupDirectory, call};
-use crate::common::{ServerCluster, ServerNode, SqlClient};
+use crate::common::{BackgroundLoad, ServerCluster, ServerNode, SqlClient};
 
 const SCHEMA: &[&str] = &[
     "CREATE TABLE m (time int NOT NULL, device int, v int, PRIMARY KEY (device, time))",
@@ -137,4 +137,30 @@ async fn a_node_that_returns_after_the_restore_brings_no_rows_back() {
     sql.run("CALL restore_table('m', 'copy')").await;
     assert_eq!(sql.one("SELECT count(*), sum(v) FROM copy").await, "300|0");
     cluster.assert_no_panic();
+}
+
+#[tokio::test]
+async fn transactions_that_a_lost_node_leaves_undecided_hold_nothing_back() {
+    let directory = BackupDirectory::new();
+    let (mut cluster, sql) = start(&directory).await;
+    let load = BackgroundLoad::start(&[cluster.access[0].sql_port()], 4).await;
+    load.wait_acknowledged(20).await;
+    let archived = sql.rows("SELECT DISTINCT statement FROM load").await;
+    switch(&sql).await;
+    load.wait_acknowledged(5).await;
+    cluster.data[1].kill();
+
+    archive_the_rest(&sql).await;
+    sql.run("CALL backup_cluster()").await;
+    sql.run("CALL restore_lost_chunks()").await;
+    load.wait_acknowledged(5).await;
+    load.stop().await;
+
+    let whole = sql.rows("SELECT statement FROM load GROUP BY 1 HAVING count(*) = 40").await;
+    assert!(archived.iter().all(|statement| whole.contains(statement)), "{archived:?} {whole:?}");
+    switch(&sql).await;
+    sql.run("CALL restore_table('load', 'copy')").await;
+    let rows = "SELECT statement, count(*), sum(row) FROM load GROUP BY 1 ORDER BY 1";
+    assert_eq!(sql.rows(&rows.replace("load", "copy")).await, sql.rows(rows).await);
+    cluster.data[0].assert_no_panic();
 }

@@ -190,6 +190,7 @@ async fn the_past_of_a_promoted_cluster_comes_from_its_sources() {
     new.run(&format!("CALL restore_cluster(cluster => '{promoted_id}'{time})")).await;
     assert_eq!(new.one("SELECT count(*) FROM t").await, "50");
 
+    switch(&follower).await;
     let next = third.connect().await;
     next.run(&format!("CALL restore_cluster(cluster => '{promoted_id}', standby => true)")).await;
     next.run("SELECT pg_promote()").await;

@@ -201,6 +201,7 @@ async fn restored_rows(node: &ServerNode, sql: &SqlClient) -> Option<Vec<String>
 
 /// `SEEDS=N` runs more of them.
 #[tokio::test]
+#[ignore = "second suite: a long run"]
 async fn a_restore_gives_the_newest_sound_state_and_verify_predicts_it() {
     let store = MemoryStore::start();
     let histories = write_histories(&store).await;
