@@ -146,6 +146,21 @@ async fn a_full_store_is_freed_and_failed_backups_do_not_pile_up() {
 }
 
 #[tokio::test]
+async fn backups_expire_in_a_full_store() {
+    let store = MemoryStore::start();
+    let (_node, sql) = start_source(&store, "SELECT add_backup_policy('1 day')").await;
+    sql.run("CALL backup_cluster(full => true)").await;
+    let two_backups = store.bucket().bytes();
+    store.bucket().quota = Some(two_backups);
+
+    let run = r#"CALL policy_backup(1000, '{"keep_all": "0", "keep_daily": "0"}')"#;
+    sql.fail(run).await;
+    assert!(store.bucket().bytes() < two_backups * 2 / 3);
+    sql.run(run).await;
+    assert_eq!(verify(&store).code, Some(0));
+}
+
+#[tokio::test]
 async fn drop_backup_warns_of_a_standby_and_keeps_its_steps() {
     let store = MemoryStore::start();
     let (source, sql) = start_source(&store, POLICY).await;

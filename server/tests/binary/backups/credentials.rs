@@ -119,6 +119,15 @@ async fn a_new_key_needs_no_restart() {
     let verify = ["backup", "verify", flags[0], flags[1], "--set=backup.role=container"];
     let verified = run_with(&verify, &[("AWS_CONTAINER_CREDENTIALS_FULL_URI", &agent.url())]);
     assert_eq!((verified.code, agent.take_requests().len()), (Some(0), 2), "{verified:?}");
+
+    // A key that ends soon outlasts its agent.
+    let end = sql.one("SELECT to_json(now() + interval '4 minutes') #>> '{}'").await;
+    let mut key = Some(serde_json::json!({ "AccessKeyId": id, "SecretAccessKey": secret, "Expiration": end }));
+    agent.inject(move |_| {
+        Some(key.take().map_or(HttpFault::Error(403, "Gone"), |key| HttpFault::Answer(key.to_string())))
+    });
+    let verified = run_with(&verify, &[("AWS_CONTAINER_CREDENTIALS_FULL_URI", &agent.url())]);
+    assert_eq!(verified.code, Some(0), "{verified:?}");
 }
 
 /// `config check` opens no store.
