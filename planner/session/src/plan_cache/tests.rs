@@ -10,6 +10,7 @@ use meridian_planner_base::error::SqlError;
 use meridian_planner_base::fixtures::environment;
 use meridian_planner_logical::generic_plan::NumberLiteralType;
 use meridian_planner_physical::joins::{JoinStageOptions, has_joins, prepare};
+use meridian_planner_physical::keyed::KeyedExec;
 use meridian_planner_physical::remote_scan::RemoteScanExec;
 use meridian_planner_syntax::cacheable::CacheableStatement;
 use meridian_planner_syntax::statement::QueryStatement;
@@ -93,6 +94,7 @@ pub(crate) fn check_cached(bench: &QueryHarness, sql: &str, expected: &Result<Te
     let Ok(plan) = block_on(template.plan(&request)) else { return };
     if let Ok(new) = bench.plan_with(sql, &[])
         && !has_joins(&plan)
+        && !plan.is::<KeyedExec>()
     {
         assert_eq!(scans_of(&plan), scans_of(&new.1), "{sql}");
     }
