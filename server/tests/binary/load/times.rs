@@ -41,7 +41,7 @@ async fn a_time_in_parts_or_in_a_rare_spelling_partitions_the_table() {
     site.load("later --table own");
     assert_eq!(site.sql.one("SELECT * FROM own WHERE v = 2").await, "2024-02-01|11:00:00|2");
     site.write("bad", "year,month,day,hour\n2024,2,30,7\n");
-    site.assert_fails("bad --table f4", "bad, line 2, column time: \"30\" in day");
+    site.assert_fails("bad --table f5", "bad, line 2, column time: \"30\" in day");
 }
 
 #[tokio::test]
