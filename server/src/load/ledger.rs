@@ -1,5 +1,5 @@
-//! The list of loaded files, by which a second run knows what a table has got. An entry is written in the transaction of
-//! its file's rows. A restore gives a table a new OID and an earlier state, so an entry of another OID is only a hint.
+//! The list of loaded files, which tells a second run what a table has got. An entry commits with its file's rows.
+//! A restore gives a table a new OID and an earlier state, so an entry of another OID is only a hint.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 

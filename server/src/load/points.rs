@@ -128,7 +128,8 @@ impl PointTable<'_> {
         let key = find_key(client, name, &names).await?.join(", ");
         let effect = if action == Some(ConflictAction::Skip) { "NOTHING".to_owned() } else { update_fields(&columns) };
         Ok(format!(
-            "INSERT INTO {name} AS stored ({}) SELECT {} FROM {stage} GROUP BY {identity} ON CONFLICT ({key}) DO {effect}",
+            "INSERT INTO {name} AS stored ({}) SELECT {} FROM {stage} GROUP BY {identity}
+             ON CONFLICT ({key}) DO {effect}",
             names.join(", "),
             values.join(", ")
         ))

@@ -230,7 +230,8 @@ fn select_last_of_keys(rows: &str, key: &[String]) -> String {
     let key = key.join(", ");
     format!(
         "SELECT * FROM (
-            SELECT *, row_number() OVER (PARTITION BY {key} ORDER BY _load_row DESC) AS _load_age FROM ({rows}) AS staged
+            SELECT *, row_number() OVER (PARTITION BY {key} ORDER BY _load_row DESC) AS _load_age
+            FROM ({rows}) AS staged
         ) AS aged WHERE _load_age = 1 OR num_nulls({key}) > 0"
     )
 }

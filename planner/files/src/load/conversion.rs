@@ -133,7 +133,7 @@ impl ColumnConversion {
                 Ok(Cow::Owned([&value[..at], century.to_string().as_bytes(), &value[at..]].concat()))
             }
             None if (40..70).contains(&digits) => Err(format!(
-                "{} may lie in 19{digits} or 20{digits}: use --first-year with the earliest possible year, such as 1940 or 1970",
+                "{} may lie in 19{digits} or 20{digits}: use --first-year, such as 1940 or 1970",
                 show_value(value)
             )),
             None => Ok(Cow::Borrowed(value)),

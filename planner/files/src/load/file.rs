@@ -149,7 +149,11 @@ impl LoadFile {
         let usual = layout.and_then(|layout| self.read_layout(layout, options, batches_max));
         let other = match &usual {
             _ if batches_max == SAMPLE_BATCHES => None,
-            Ok(()) if self.may_have_more_headers() => find_sections(&self.input, options)?,
+            Ok(()) if self.may_have_more_headers() => match find_sections(&self.input, options) {
+                // `--header` says that other rows of labels are data.
+                Err(_) if options.has_header.is_some() => None,
+                found => found?,
+            },
             Ok(()) => None,
             Err(_) => find_other_layout(&self.input, options)?,
         };

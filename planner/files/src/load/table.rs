@@ -138,7 +138,7 @@ impl TablePlan {
         Ok(())
     }
 
-    /// The first column with a time in every row. One whose times differ goes before a constant, and clocks before dates.
+    /// The first column with a time in every row. Times that differ go before a constant, and clocks before dates.
     fn pick_time_column(&self, options: &LoadOptions) -> Option<&TargetColumn> {
         let sources = |name: &str| -> Vec<_> { self.copies.iter().map(|copy| copy.source(name)).collect() };
         let fits = |column: &&TargetColumn| match &options.time_column {

@@ -12,7 +12,8 @@ pub const TARGET_COLUMNS: &str = "WITH RECURSIVE
         SELECT attnum, attname::text, atttypid, atttypmod, attnotnull, attgenerated <> '', atthasdef,
             format_type(atttypid, atttypmod)
         FROM pg_attribute WHERE attrelid = to_regclass($1::text) AND attnum > 0 AND NOT attisdropped
-        UNION ALL SELECT position, name, typbasetype, typtypmod, not_null OR typnotnull, generated, has_default, declared
+        UNION ALL SELECT position, name, typbasetype, typtypmod, not_null OR typnotnull, generated,
+            has_default, declared
         FROM typed JOIN domains ON domains.oid = type)
     SELECT name, format_type(type, modifier), format_type(type, NULL), not_null::text, generated::text,
         has_default::text, declared

@@ -1,4 +1,4 @@
-//! A time that a file spreads over columns, or gives only as a month or a year. The columns themselves stay as they are.
+//! A time that a file spreads over columns, or gives only as a month or a year. Those columns stay as they are.
 
 use std::ops::Range;
 

@@ -1,4 +1,4 @@
-//! Numerics without a precision in a file. Parquet's decimals have one scale for a whole column, which no such type has.
+//! Numerics without a precision in a file. Unlike them, Parquet's decimals have one scale for a whole column.
 
 use std::sync::Arc;
 

@@ -147,7 +147,8 @@ async fn our_own_exports_come_back_unchanged() {
     let site = LoadSite::start().await;
     site.sql.run(EVERY_TYPE).await;
     let notes = r#"' padded ', ' ', 'NA', '\N', E'a\\b\tc\nd', '"quoted"'"#;
-    site.sql.run(&format!("INSERT INTO every (id, note) SELECT 3 + n, note FROM unnest(ARRAY[{notes}]) WITH ORDINALITY AS notes (note, n)")).await;
+    let numbered = format!("unnest(ARRAY[{notes}]) WITH ORDINALITY AS notes (note, n)");
+    site.sql.run(&format!("INSERT INTO every (id, note) SELECT 3 + n, note FROM {numbered}")).await;
     let expected = site.sql.rows("SELECT every::text FROM every ORDER BY id").await;
     let formats =
         ["csv, HEADER", "csv", "csv, HEADER, FORCE_QUOTE *", "text", "text, HEADER", "parquet, NUMERIC_AS text"];

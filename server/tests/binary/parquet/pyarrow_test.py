@@ -49,7 +49,8 @@ def check_our_types() -> None:
     assert row["at"] == datetime.datetime(2024, 1, 5, 10, 0, 0, 123456, datetime.UTC)
     assert (row["key"], row["price"], row["free"], row["ints"]) == (KEY, Decimal("12.50"), "1.500", [1, None])
     assert export("(SELECT day FROM every WHERE id = 2)")["day"].cast(pa.int32()).to_pylist() == [-(2**31) + 1]
-    assert export("(SELECT avg(i) FROM generate_series(9, 10) i)", numerics="decimal")[0].to_pylist() == [Decimal("9.5")]
+    means = export("(SELECT avg(i) FROM generate_series(9, 10) i)", numerics="decimal")
+    assert means[0].to_pylist() == [Decimal("9.5")]
 
 
 def check_foreign_types() -> None:
