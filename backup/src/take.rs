@@ -63,6 +63,8 @@ struct RunningBackup<'a> {
     step: Option<StepName>,
     /// The stale chunks of that step.
     stale_in_step: Vec<StaleChunk>,
+    /// Whether only the descriptor is left to write.
+    is_uploaded: bool,
     warnings: Vec<String>,
 }
 
@@ -87,22 +89,42 @@ impl BackupRunner {
             return Err(hold_error(&view));
         }
         let writer = self.store_writer(TransferKind::Backup, options.name.as_deref().unwrap_or_default()).await?;
-        let mut taking = RunningBackup {
+        let mut taking = RunningBackup::new(writer);
+        let taken = taking.run(options).await;
+        let RunningBackup { writer, mut warnings, is_uploaded, .. } = taking;
+        let is_left = is_uploaded && taken.as_ref().is_err_and(may_be_full) && writer.is_store_up().await;
+        writer.lease.end().await;
+
+        if is_left && let Err(rejection) = Box::pin(self.clean_up_unpublished(options.retention)).await {
+            warnings.push(uncollected(&rejection));
+        }
+        // No client reads the warnings of the policy's backups.
+        warnings.iter().for_each(|warning| warn!("{warning}"));
+        taken.map(|backup| BackupOutcome { backup, warnings })
+    }
+
+    /// Frees the objects of a backup whose descriptor the store has rejected. That may still arrive, and only the roll
+    /// of a higher number makes it late (R36).
+    async fn clean_up_unpublished(&self, retention: Option<BackupRetention>) -> Result<(), Rejection> {
+        let mut cleaning = RunningBackup::new(self.store_writer(TransferKind::Removal, "").await?);
+        let cleaned = cleaning.clean_up(retention, None).await;
+        cleaning.writer.lease.end().await;
+        cleaned
+    }
+}
+
+impl<'a> RunningBackup<'a> {
+    fn new(writer: StoreWriter<'a>) -> Self {
+        Self {
             warnings: writer.warnings(),
             writer,
             chunk_backups: BTreeMap::new(),
             step: None,
             stale_in_step: Vec::new(),
-        };
-        let taken = taking.run(options).await;
-        taking.writer.lease.end().await;
-        // No client reads the warnings of the policy's backups.
-        taking.warnings.iter().for_each(|warning| warn!("{warning}"));
-        taken.map(|backup| BackupOutcome { backup, warnings: taking.warnings })
+            is_uploaded: false,
+        }
     }
-}
 
-impl RunningBackup<'_> {
     async fn run(&mut self, options: &BackupOptions) -> Result<Backup, Rejection> {
         let mut earlier = self.writer.listing.backups.clone();
         if let Some(name) = options.name.as_ref().filter(|name| earlier.iter().any(|backup| backup.is_called(name))) {
@@ -117,6 +139,7 @@ impl RunningBackup<'_> {
                 return Err(rejection);
             }
         };
+        self.is_uploaded = true;
         self.publish(&backup).await?;
         self.writer.note_store().await;
         let BackupDescriptor { bytes, bytes_sent, .. } = backup.descriptor;
@@ -360,13 +383,17 @@ impl RunningBackup<'_> {
 
     /// Frees what failed backups have left. Backups expire only if the store is the cause, since it may be full (R84).
     async fn clean_up_failure(&mut self, retention: Option<BackupRetention>, failure: &Rejection) {
-        let may_be_full = [DISK_FULL, IO_ERROR].contains(&failure.sqlstate());
+        let retention = if may_be_full(failure) { retention } else { None };
         if self.writer.is_store_up().await
-            && let Err(rejection) = self.clean_up(retention.filter(|_| may_be_full), None).await
+            && let Err(rejection) = self.clean_up(retention, None).await
         {
             self.warnings.push(uncollected(&rejection));
         }
     }
+}
+
+fn may_be_full(failure: &Rejection) -> bool {
+    [DISK_FULL, IO_ERROR].contains(&failure.sqlstate())
 }
 
 impl ChunkCaptures<'_> {

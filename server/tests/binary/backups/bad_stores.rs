@@ -139,8 +139,7 @@ async fn a_full_store_is_freed_and_failed_backups_do_not_pile_up() {
         sql.run("UPDATE t SET v = random()").await;
         sql.fail("CALL backup_cluster(full => true)").await;
     }
-    // The last one may keep its chunks, so that it can be resumed.
-    assert!(store.bucket().bytes() < two_backups * 2, "{:#?}", store.bucket().objects.keys());
+    assert!(store.bucket().bytes() < two_backups * 2 / 3, "{:#?}", store.bucket().objects.keys());
     store.bucket().barred = None;
     assert_eq!(verify(&store).code, Some(0));
 }
