@@ -35,6 +35,7 @@ use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::fixtures::{environment, view};
 use meridian_planner_base::outcome::OutputColumn;
+use meridian_planner_catalog::origins::traced_columns;
 use meridian_planner_catalog::statement_catalog::{CatalogOverlay, NamedTables, StatementCatalog};
 use meridian_planner_catalog::system::is_system_name;
 use meridian_planner_logical::physical::MeridianQueryPlanner;
@@ -248,7 +249,8 @@ impl QueryHarness {
         let planning =
             StatementPlanner::new(&self.base, Arc::clone(&self.environment), &self.catalog).with_parameters(parameters);
         let planned = planning.query(&query)?;
-        let (columns, plan) = (planned.columns.clone(), planning.optimize(planned)?);
+        let columns = traced_columns(&planned.plan, planned.columns.clone());
+        let plan = planning.optimize(planned)?;
         let physical = self.base.query_planner().create_physical_plan(&plan, &self.base);
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         Ok((columns, distribute(runtime.block_on(physical)?, self.catalog.uses_scan_strategies)?))
