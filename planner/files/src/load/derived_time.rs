@@ -32,6 +32,7 @@ struct PartColumn<'a> {
     name: &'a str,
     /// The label without case, separators and units.
     stem: String,
+    lacks_label: bool,
     sql_type: &'a SqlType,
     /// Its first value, if it is a text or a time of day.
     example: &'a str,
@@ -99,7 +100,7 @@ fn part_columns(copy: &FileCopy) -> Vec<PartColumn<'_>> {
             column.profile.classes.iter().find(|(class, ..)| matches!(class, ValueClass::Text | ValueClass::Time));
         let example = first.map_or("", |(.., first)| first.value.trim_matches('"'));
         if !column.has_nulls {
-            columns.push(PartColumn { name, stem, sql_type, example });
+            columns.push(PartColumn { name, stem, lacks_label: column.label.is_empty(), sql_type, example });
         }
     }
     columns
@@ -128,7 +129,8 @@ fn find_day(columns: &[PartColumn], options: &LoadOptions) -> Option<TimeRecipe>
 
     let is_named =
         |column: &&PartColumn| PERIOD.contains(&column.stem.as_str()) || YEAR.contains(&column.stem.as_str());
-    let period = columns.iter().filter(is_named).find(|column| parse_period_us(column.example).is_some());
+    let may_be_period = |column: &&PartColumn| is_named(column) || column.lacks_label;
+    let period = columns.iter().filter(may_be_period).find(|column| parse_period_us(column.example).is_some());
     match period {
         Some(period) if !has_day => Some(only(TimePart::Period, period)),
         _ if has_year => Some(parts),

@@ -96,7 +96,10 @@ impl TextLayout {
             is_full && has_values_below && !pair[0].values().any(is_typed)
         };
         let Some(top) = rows.windows(2).position(is_header) else { return Ok(None) };
-        if has_table(&rows[..top], &rows[top + 1]) {
+        // A title is narrower than its table, and `--skip` leaves none.
+        let may_be_data =
+            |row: &TextRecord| options.lines_before_header.is_some() || row.used_width() >= rows[top].used_width();
+        if rows[..top].iter().any(may_be_data) || has_table(&rows[..top], &rows[top + 1]) {
             return Ok(None);
         }
         let dialect = CsvDialect { has_quoted_nulls: is_all_quoted(&rows[top]), ..dialect };

@@ -32,6 +32,10 @@ pub(super) fn find_sections(input: &InputFile, options: &LoadOptions) -> io::Res
         return Ok(None);
     }
     let Ok(Some(layout)) = TextLayout::detect_sections(input, options) else { return Ok(None) };
+    // Rows that the usual layout reads must not become a title.
+    if TextLayout::detect(input, options).is_ok_and(|usual| usual.skipped_lines < layout.skipped_lines) {
+        return Ok(None);
+    }
     match layout.for_rows(input, options, |_| true) {
         Ok(summary) => Ok((summary.header_count > 1).then_some(layout)),
         Err(error) if error.kind() == SECTION_ERROR => Err(error),

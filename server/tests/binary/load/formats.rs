@@ -24,6 +24,8 @@ async fn the_tables_of_one_file_are_joined_by_the_names_of_their_columns() {
 
     let joined = "\u{feff}day,n\n2024-01-01,1\n\u{feff}day,n\n2024-01-02,2\n";
     assert_eq!(site.rows_of("joined", joined, "").await, ["2024-01-01|1", "2024-01-02|2"]);
+    // The second `a,b` looks like a repeated header, and the rows above the first like a title.
+    assert_eq!(site.rows_of("mixed", "k,v\nx,y\na,b\nc,1\na,b\nd,2\n", "--header yes").await.len(), 5);
     let legend = "day,n\n2024-01-01,1\n2024-01-02,2\n\nn: a count\nMade by Ann\n";
     assert_eq!(site.rows_of("legend", legend, "").await, ["2024-01-01|1", "2024-01-02|2"]);
     site.write("unrelated", "day,n\n2024-01-01,1\n2024-01-02,2\n\nyear,height\n2024,3\n");
