@@ -86,7 +86,7 @@ async fn copy(
     let earlier = ImportLedger::read(target).await?;
     if earlier.has(&LedgerKey::Choice) {
         return Err(CommandFailure::failed(
-            "the target follows a source; go on with --follow, or end it with --finish",
+            "the target follows a source; go on with --follow or --finish, or drop its tables and _meridian_import",
         ));
     }
     let ledger = begin(target, facts, &source_name, &plan).await?;

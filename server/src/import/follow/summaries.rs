@@ -18,6 +18,13 @@ use crate::import::steps::StepKind;
 use crate::import::target::TargetFacts;
 use crate::import::{aggregates, schema};
 
+/// Whether [`fill_and_start`] has anything to do.
+pub fn has_unfilled(ledger: &ImportLedger, plan: &ImportPlan) -> bool {
+    !ledger.has(&key(FILLED))
+        || plan.aggregates.iter().any(|aggregate| !ledger.has(&LedgerKey::Aggregate(aggregate.name.clone())))
+        || plan.jobs.iter().any(|step| step.kind == StepKind::HarmlessJob && !ledger.has_run(step))
+}
+
 /// Fills the new aggregates, compresses as the source has, and starts the harmless policies.
 ///
 /// No row may be written meanwhile. An aggregate counts as current from its last step on, so it would miss a change

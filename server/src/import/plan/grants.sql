@@ -24,6 +24,8 @@
            privilege_type, is_grantable, privilege_type <> 'CREATE',
            (kind, oid) IN (SELECT kind, oid FROM owned_containers WHERE owner IN (SELECT oid FROM owners))
     FROM containers, aclexplode(acl)
+    WHERE grantee IS DISTINCT FROM to_regrole('pg_database_owner')
+       OR (SELECT owner FROM containers WHERE kind = 'DATABASE') IN (SELECT oid FROM weak_roles)
 ),
 grants AS (
     SELECT object, target, grantee, is_grantable,

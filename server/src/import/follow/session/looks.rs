@@ -16,7 +16,7 @@ use crate::import::follow::definitions::{
 use crate::import::follow::ranges::{RangeKey, TableIndex};
 use crate::import::follow::records::{from_json, range_entry, range_key, read_ranges, read_shapes, shape_key, to_json};
 use crate::import::follow::slot::SourceMoment;
-use crate::import::follow::summaries::fill_and_start;
+use crate::import::follow::summaries::{fill_and_start, has_unfilled};
 use crate::import::follow::tables::{FollowedTable, TableShape};
 use crate::import::follow::times::TimeKind;
 use crate::import::ledger::{ImportLedger, LedgerKey};
@@ -87,7 +87,8 @@ impl FollowerSession<'_> {
 
         self.router.forget_relations();
         (self.signature, self.looked_after) = (signature, before);
-        (self.needs_splits, self.needs_fill) = (true, true);
+        self.needs_splits = true;
+        self.needs_fill = has_unfilled(&ledger, &plan);
         self.next_look = Instant::now() + LOOK_INTERVAL;
         Ok(())
     }
