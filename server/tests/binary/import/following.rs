@@ -193,9 +193,15 @@ async fn compression_adds_no_rows_and_a_dropped_chunk_keeps_its_buckets() {
     await_equal(&source, &target, &rows).await;
     assert_eq!(target.rows(&snapshots_of("conditions")).await, copies);
 
-    // A row that is missing in the target comes back only if its range is copied again.
-    target.run("DELETE FROM conditions WHERE temperature = 16").await;
-    source.run("DELETE FROM _timescaledb_internal.compress_hyper_9_7_chunk").await;
+    // The stream shows no compressed rows, for which a row that goes between messages stands in here.
+    source
+        .run(
+            "SELECT pg_logical_emit_message(true, '::timescaledb-compression-start', '');
+             DELETE FROM conditions WHERE temperature = 16;
+             SELECT pg_logical_emit_message(true, '::timescaledb-compression-end', '');
+             DELETE FROM _timescaledb_internal.compress_hyper_9_7_chunk",
+        )
+        .await;
     await_equal(&source, &target, &rows).await;
 
     source
@@ -207,7 +213,7 @@ async fn compression_adds_no_rows_and_a_dropped_chunk_keeps_its_buckets() {
     await_equal(&source, &target, &rows).await;
     check(&import(&postgres, &url(node.sql_port(), "meridian"), "--finish"), 0, &["The import is finished."]);
     target.run("CALL refresh_continuous_aggregate('daily', NULL, NULL)").await;
-    assert_eq!(target.rows("SELECT total FROM daily ORDER BY day, device").await, ["5", "77", "19", "4", "8", "32"]);
+    assert_eq!(target.rows("SELECT total FROM daily ORDER BY day, device").await, ["5", "77", "3", "4", "8", "32"]);
     assert_eq!(target.rows(jobs).await, ["greet", "policy_compression", "policy_retention"]);
 }
 

@@ -6,7 +6,7 @@ DO $$ BEGIN
     EXECUTE format('CREATE SERVER dn1 FOREIGN DATA WRAPPER postgres_fdw OPTIONS (host %L, port %L, dbname %L)',
                    '127.0.0.1', current_setting('port'), 'dn1');
 END $$;
-CREATE USER MAPPING FOR meridian SERVER dn1;
+CREATE USER MAPPING FOR meridian SERVER dn1 OPTIONS (user 'meridian');
 
 CREATE TABLE _timescaledb_catalog.hypertable AS SELECT 1 AS id, 'public' AS schema_name, 'm' AS table_name;
 CREATE TABLE devices AS SELECT 1 AS id;
