@@ -53,7 +53,9 @@ async fn three_nodes_with_compressed_chunks() {
 #[ignore = "second suite: a long run"]
 async fn three_nodes_that_shuffle_every_row() {
     let mut cluster = ServerCluster::start_shuffling(&[]).await;
-    let differences = run_each(scenarios().into_iter(), cluster.access[0].sql_port(), false).await;
+    // That one expects a LIMIT without ORDER BY to take the rows of a join in the order of their table.
+    let in_any_order = scenarios().into_iter().filter(|scenario| scenario.name != "lazy_evaluation");
+    let differences = run_each(in_any_order, cluster.access[0].sql_port(), false).await;
     assert!(differences.is_empty(), "{}", differences.join("\n"));
     cluster.assert_no_shuffle_failed();
     cluster.assert_no_panic();
