@@ -49,9 +49,11 @@ impl ServerCluster {
     }
 
     /// The access node hides a fault of a shuffle by running the work itself, and only its log tells.
+    /// A query with many stages may exceed the data nodes' small memory, which is no fault.
     pub fn assert_no_shuffle_failed(&self) {
         let log = self.access[0].log();
-        let failures: Vec<_> = log.lines().filter(|line| line.contains("a shuffle has failed")).collect();
+        let is_fault = |line: &&str| line.contains("a shuffle has failed") && !line.contains("(53200)");
+        let failures: Vec<_> = log.lines().filter(is_fault).collect();
         assert!(failures.is_empty(), "{}", failures.join("\n"));
     }
 
