@@ -52,8 +52,8 @@ async fn joined_writes_of_several_sessions_lose_no_change() {
         let sql = cluster.access[number % 2].connect().await;
         for _ in 0..3 {
             assert_eq!(sql.copy("COPY m FROM STDIN", &readings(100)).await.unwrap(), 100);
-            sql.run("DO $$ BEGIN FOR i IN 0..29 LOOP UPDATE devices SET factor = factor + 1 WHERE id = i / 3; END LOOP; END $$")
-                .await;
+            let update = "UPDATE devices SET factor = factor + 1 WHERE id = i / 3";
+            sql.run(&format!("DO $$ BEGIN FOR i IN 0..29 LOOP {update}; END LOOP; END $$")).await;
         }
     };
     join_all((0..3).map(write)).await;
@@ -116,7 +116,8 @@ async fn conditions_and_joined_keys_reach_the_scans() {
     let sql = node.connect().await;
     sql.run(SCHEMA).await;
     sql.run(
-        "INSERT INTO m SELECT timestamptz '2024-01-01' + n * INTERVAL '1 hour', n % 10, n FROM generate_series(0, 239) n;
+        "INSERT INTO m SELECT timestamptz '2024-01-01' + n * INTERVAL '1 hour', n % 10, n
+         FROM generate_series(0, 239) n;
          CREATE TABLE staged AS SELECT time, device::int8, -value AS value FROM m WHERE value IN (30, 31);
          CREATE FUNCTION readings_of(d int) RETURNS SETOF m LANGUAGE sql STABLE AS 'SELECT * FROM m WHERE device = d'",
     )
@@ -144,7 +145,8 @@ async fn a_change_from_a_small_table_seeks_its_keys() {
     )
     .await;
 
-    let plan = sql.rows("EXPLAIN ANALYZE UPDATE items SET n = staged.n FROM staged WHERE items.id = staged.id").await;
+    let update = "UPDATE items SET n = staged.n FROM staged WHERE items.id = staged.id";
+    let plan = sql.rows(&format!("EXPLAIN (ANALYZE, COSTS OFF) {update}")).await;
     assert!(plan.iter().any(|line| line.contains("Chunk Scan on items (actual rows=2 ")), "{plan:#?}");
     assert_eq!(sql.one("SELECT sum(n) FROM items").await, "3");
 }

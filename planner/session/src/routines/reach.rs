@@ -84,7 +84,7 @@ fn volatile_routines(code: RowRoutine<'_>, catalog: &StatementCatalog) -> Vec<u3
     called
 }
 
-/// The statements of a view, or those of a routine with the defaults of its parameters; `None` if they are not all known.
+/// The statements of a view, or those of a routine with its parameters' defaults; `None` if they are not all known.
 fn statements_in(oid: u32, catalog: &StatementCatalog) -> Option<Vec<String>> {
     let object = catalog.overlay.objects_of(&catalog.view).find(|object| object.oid == oid)?;
     if let ObjectKind::View(view) = &object.kind {
