@@ -17,7 +17,8 @@ async fn gc_frees_dropped_backups_at_once_and_orphans_incrementally() {
         backup.descriptor.contents = Some(write_contents(&store, number, &chunk_backups).await.unwrap());
         store.publish(&backup).await.unwrap();
         store.withdraw(CLUSTER, number - 1).await.unwrap();
-        let garbage = store.find_garbage(CLUSTER, number, Some(number), &Default::default()).await.unwrap();
+        let mut garbage = store.find_garbage(CLUSTER, number, Some(number), &Default::default()).await.unwrap();
+        store.record_search(&mut garbage).await.unwrap();
         store.delete_garbage(&garbage).await.unwrap();
         let all = store.inventory(CLUSTER).await.unwrap();
         assert_eq!((all.has(&stray), objects_of(&dropped).any(|object| all.has(object))), (has_stray, false));
