@@ -5,7 +5,7 @@
 //! - constants that a condition compares with a column, that an UPDATE assigns, or that a user's routine is given;
 //! - the start times of the statement and transaction.
 //!
-//! A value that decides the plan is *held*, and becomes a part of the plan's key: the width of a bucket, a LIMIT, a NULL.
+//! A value that decides the plan is *held*, and becomes a part of its key: the width of a bucket, a LIMIT, a NULL.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
