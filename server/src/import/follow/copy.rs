@@ -164,7 +164,7 @@ async fn replace_rows<'a>(
     let is_due = order.fingerprint.as_ref() != Some(&rows.fingerprint);
     if is_due {
         lane.target.batch_execute("BEGIN").await.tried(&what)?;
-        if order.has_only_drops && rows.row_count == 0 {
+        if rows.row_count == 0 {
             drop_chunks(&lane.target, table, order).await.tried(&what)?;
         }
         lane.target.batch_execute(&format!("DELETE FROM {}", rows.target_rows)).await.tried(&what)?;
@@ -176,7 +176,7 @@ async fn replace_rows<'a>(
     Ok((rows, is_due))
 }
 
-/// Unlike DELETE, this leaves the buckets of continuous aggregates as they are.
+/// Drops the chunks that lie wholly within the range. Unlike DELETE, that takes no time for each row.
 async fn drop_chunks(target: &Client, table: &FollowedTable, order: &CopyOrder) -> Result<(), Error> {
     let Some((_, kind)) = table.time else { return Ok(()) };
     let kind = if kind == TimeKind::Uuid { TimeKind::Timestamptz } else { kind };

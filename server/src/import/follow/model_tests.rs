@@ -246,7 +246,7 @@ impl World {
         if kind == 0 {
             transaction.removed.extend(rows.iter().filter(|row| is_within(row)).cloned());
             rows.retain(|row| !is_within(row));
-            return transaction.streamed.push((chunk, last, false, RangeChange::ChunkDropped));
+            return transaction.streamed.push((chunk, last, false, RangeChange::Incomplete));
         }
 
         let has_messages = kind > 1;
@@ -356,7 +356,7 @@ impl World {
                 rows.retain(is_within);
                 copy.read = Some((snapshot, rows));
             }
-            Some(_) if !copy.is_committed && self.below(8) == 0 => return self.core.fail_copy(&copy.order, self.now),
+            Some(_) if !copy.is_committed && self.below(8) == 0 => return self.core.fail_copy(range, self.now),
             Some((_, rows)) if !copy.is_committed => {
                 if copy.order.fingerprint != Some(rows.join("\n")) {
                     self.target.rows.retain(|row| !is_within(row));

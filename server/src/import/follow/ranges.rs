@@ -37,7 +37,6 @@ pub enum RangeChange {
     },
     /// The stream does not tell which rows have changed, or how.
     Incomplete,
-    ChunkDropped,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -55,8 +54,6 @@ pub struct RangeRecord {
     pub snapshot: Option<SourceSnapshot>,
     /// The hash of the copied rows, until the target's rows change.
     pub fingerprint: Option<String>,
-    /// Whether it waits only because chunks were dropped.
-    pub has_only_drops: bool,
 }
 
 /// A copy that may begin once the records are committed.
@@ -65,7 +62,6 @@ pub struct CopyOrder {
     pub range: RangeKey,
     pub end: Option<i64>,
     pub fingerprint: Option<String>,
-    pub has_only_drops: bool,
 }
 
 #[derive(Default)]
@@ -152,14 +148,12 @@ impl FollowedRanges {
         self.change_count += 1;
         if followed.record.snapshot.is_some() || self.has_bug(PlantedBug::AppliesWhileWaiting) {
             self.apply(range, change);
-        } else if followed.record.has_only_drops && change != RangeChange::ChunkDropped {
-            self.record_mut(range).has_only_drops = false;
         }
         None
     }
 
     fn apply(&mut self, range: RangeKey, change: RangeChange) {
-        let is_complete = !matches!(change, RangeChange::Incomplete | RangeChange::ChunkDropped);
+        let is_complete = change != RangeChange::Incomplete;
         let ignoring =
             if is_complete { PlantedBug::DropsCompleteChanges } else { PlantedBug::IgnoresIncompleteChanges };
         if self.has_bug(ignoring) {
@@ -167,9 +161,7 @@ impl FollowedRanges {
         }
         if !is_complete {
             self.writes.remove(&range);
-            let record = self.record_mut(range);
-            record.snapshot = None;
-            record.has_only_drops = change == RangeChange::ChunkDropped;
+            self.record_mut(range).snapshot = None;
             return;
         }
 
@@ -191,7 +183,7 @@ impl FollowedRanges {
                 self.written_bytes += key.len() + line.len();
                 writes.update(key, line, key_cells);
             }
-            RangeChange::Incomplete | RangeChange::ChunkDropped => unreachable!("the change is complete"),
+            RangeChange::Incomplete => unreachable!("the change is complete"),
         }
     }
 
@@ -215,7 +207,6 @@ impl FollowedRanges {
         assert_eq!(self.copying_count(), 0);
         for (range, followed) in &mut self.ranges {
             followed.record.snapshot = None;
-            followed.record.has_only_drops = false;
             followed.has_been_copied = false;
             self.unrecorded.insert(*range);
         }
@@ -284,8 +275,8 @@ impl FollowedRanges {
         for range in picked {
             self.range_mut(range).is_copying = true;
             // The copy changes the target's rows before its record follows.
-            let RangeRecord { fingerprint, has_only_drops, .. } = std::mem::take(self.record_mut(range));
-            orders.push(CopyOrder { range, end: self.end_of(range), fingerprint, has_only_drops });
+            let fingerprint = self.record_mut(range).fingerprint.take();
+            orders.push(CopyOrder { range, end: self.end_of(range), fingerprint });
         }
         orders
     }
@@ -305,13 +296,11 @@ impl FollowedRanges {
     }
 
     /// The copy has changed nothing. The caller discards the range's spooled changes.
-    pub fn fail_copy(&mut self, order: &CopyOrder, now: Duration) {
-        let followed = self.range_mut(order.range);
+    pub fn fail_copy(&mut self, range: RangeKey, now: Duration) {
+        let followed = self.range_mut(range);
         assert!(std::mem::take(&mut followed.is_copying));
         followed.copy_not_before = now + RETRY_INTERVAL;
-        if !std::mem::take(&mut followed.is_copy_outdated) {
-            followed.record.has_only_drops = order.has_only_drops;
-        }
+        followed.is_copy_outdated = false;
     }
 
     pub fn range_at(&self, table: TableIndex, time: i64) -> RangeKey {

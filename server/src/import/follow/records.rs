@@ -36,6 +36,7 @@ pub struct LaneFence {
 
 #[derive(Serialize, Deserialize)]
 struct StoredRange {
+    /// The word for the user.
     state: String,
     snapshot: Option<String>,
     fingerprint: Option<String>,
@@ -73,11 +74,7 @@ pub fn range_key(table: &str, start: i64) -> LedgerKey {
 }
 
 pub fn range_entry(table: &str, start: i64, record: &RangeRecord) -> (LedgerKey, String) {
-    let state = match record {
-        RangeRecord { snapshot: Some(_), .. } => "follows",
-        RangeRecord { has_only_drops: true, .. } => "waits after a drop",
-        _ => "waits",
-    };
+    let state = if record.snapshot.is_some() { "follows" } else { "waits" };
     let snapshot = record.snapshot.as_ref().map(SourceSnapshot::to_string);
     let stored = StoredRange { state: state.to_owned(), snapshot, fingerprint: record.fingerprint.clone() };
     (range_key(table, start), to_json(&stored))
@@ -104,9 +101,9 @@ pub fn read_ranges(ledger: &ImportLedger) -> Result<Vec<(&str, i64, RangeRecord)
     let mut ranges = Vec::new();
     for (name, value) in ledger.entries(&key("range ")) {
         let (table, start) = name.rsplit_once(" from ").ok_or_else(|| damaged(name))?;
-        let StoredRange { state, snapshot, fingerprint } = from_json(value)?;
+        let StoredRange { snapshot, fingerprint, .. } = from_json(value)?;
         let snapshot = snapshot.as_deref().and_then(SourceSnapshot::parse);
-        let record = RangeRecord { snapshot, fingerprint, has_only_drops: state == "waits after a drop" };
+        let record = RangeRecord { snapshot, fingerprint };
         ranges.push((table, start.parse().map_err(|_| damaged(name))?, record));
     }
     ranges.sort_by_key(|(table, start, _)| (*table, *start));

@@ -44,7 +44,8 @@ pub struct OpenTransaction {
     pub has_effects: bool,
     /// A compressed relation gets its rows before the catalog names its chunk. So these wait for the commit.
     other_relations: BTreeSet<String>,
-    chunk_changes: Vec<(i64, RangeChange)>,
+    /// The chunks whose rows have changed in a way that only the catalog shows.
+    changed_chunks: Vec<i64>,
 }
 
 #[derive(Default)]
@@ -179,25 +180,24 @@ impl ChangeRouter {
         }
 
         let id = field("id").and_then(|id| id.parse::<i64>().ok());
-        let change = match (table, action, id) {
+        let changed = match (table, action, id) {
             ("chunk", RowAction::Delete, Some(id)) => {
                 self.chunks.add(ChunkFact::Gone { id });
-                Some((id, RangeChange::ChunkDropped))
+                Some(id)
             }
             // Older versions keep the row of a dropped chunk whose hypertable has aggregates.
             ("chunk", RowAction::Update, Some(id)) if field("dropped").is_some_and(|dropped| dropped == "true") => {
-                Some((id, RangeChange::ChunkDropped))
+                Some(id)
             }
             // A table that is attached as a chunk brings its rows along, and has not been named after its new id.
             ("chunk", RowAction::Insert, Some(id)) => {
                 let name = field("table_name").or_else(|| field("relid")).unwrap_or_default();
                 let is_new = name.trim_end_matches('"').ends_with(&format!("_{id}_chunk"));
-                (!is_new).then_some((id, RangeChange::Incomplete))
+                (!is_new).then_some(id)
             }
             // Without messages, nothing else tells that the inserts before it have only decompressed a chunk.
             ("compression_settings", RowAction::Delete, _) => {
-                let chunk = field("relid").and_then(|name| self.chunks.find(&parse_name(&name)));
-                chunk.map(|id| (id, RangeChange::ChunkDropped))
+                field("relid").and_then(|name| self.chunks.find(&parse_name(&name)))
             }
             _ => None,
         };
@@ -205,21 +205,20 @@ impl ChangeRouter {
             self.forget_relations();
         }
         if transaction.compression_depth == 0 {
-            transaction.chunk_changes.extend(change);
+            transaction.changed_chunks.extend(changed);
         }
     }
 
     pub fn take_commit(&mut self, mut transaction: OpenTransaction) -> Result<(), CommandFailure> {
         transaction.compression_depth = 0;
-        let mut changes = std::mem::take(&mut transaction.chunk_changes);
+        let mut changed = std::mem::take(&mut transaction.changed_chunks);
         for relation in &transaction.other_relations {
-            let owners = self.chunks.owners_of(&parse_name(relation));
-            changes.extend(owners.into_iter().map(|chunk| (chunk, RangeChange::Incomplete)));
+            changed.extend(self.chunks.owners_of(&parse_name(relation)));
         }
-        for (id, change) in changes {
+        for id in changed {
             let chunk = self.chunks.owner_of(id);
             if let Some(table) = self.table_of_chunk(chunk) {
-                self.take(&mut transaction, table, Some(chunk), (None, change))?;
+                self.take(&mut transaction, table, Some(chunk), (None, RangeChange::Incomplete))?;
             }
         }
         self.core.note_commit(transaction.xid);

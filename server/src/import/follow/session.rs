@@ -489,7 +489,7 @@ impl<'a> FollowerSession<'a> {
         if *failures >= COPY_ATTEMPTS {
             return Err(failure);
         }
-        self.router.core.fail_copy(order, self.started.elapsed());
+        self.router.core.fail_copy(order.range, self.started.elapsed());
         self.next_look = Instant::now();
         print_once(&format!("A copy gives way to the source, and begins again later: {failure}"))
     }

@@ -19,7 +19,6 @@ impl ChangeSpool {
             RangeChange::Delete(key) => ('d', key.as_str(), ""),
             RangeChange::Update { key, line } => ('u', key.as_str(), line.as_str()),
             RangeChange::Incomplete => ('?', "", ""),
-            RangeChange::ChunkDropped => ('x', "", ""),
         };
         let file = match &mut self.0 {
             Some(file) => file,
@@ -55,7 +54,6 @@ fn read_change(
         "i" => RangeChange::Insert(line),
         "d" => RangeChange::Delete(key),
         "u" => RangeChange::Update { key, line },
-        "x" => RangeChange::ChunkDropped,
         _ => RangeChange::Incomplete,
     };
     Ok(StreamedChange { xid: SourceXid(xid.parse().map_err(io::Error::other)?), is_compression: false, change })
@@ -76,7 +74,6 @@ mod tests {
             RangeChange::Update { key: "1".to_owned(), line: "1\t\\n".to_owned() },
             RangeChange::Delete("\\N".to_owned()),
             RangeChange::Incomplete,
-            RangeChange::ChunkDropped,
         ];
         let changes = changes.map(|change| StreamedChange { xid: SourceXid(1 << 40), is_compression: false, change });
         let mut spool = ChangeSpool::default();

@@ -212,7 +212,7 @@ async fn compression_adds_no_rows_and_a_dropped_chunk_keeps_its_buckets() {
         .await;
     await_equal(&source, &target, &rows).await;
     check(&import(&postgres, &url(node.sql_port(), "meridian"), "--finish"), 0, &["The import is finished."]);
-    target.run("CALL refresh_continuous_aggregate('daily', NULL, NULL)").await;
+    target.run("CALL refresh_continuous_aggregate('daily', '2024-01-01Z', NULL)").await;
     assert_eq!(target.rows("SELECT total FROM daily ORDER BY day, device").await, ["5", "77", "3", "4", "8", "32"]);
     assert_eq!(target.rows(jobs).await, ["greet", "policy_compression", "policy_retention"]);
 }
