@@ -192,6 +192,7 @@ const UPSTREAM: &[&str] = &[
     "tokio_util",
     // A module of sqlparser.
     "helpers",
+    "http_body_util",
     "hyper_util",
     "DiskManager",
     "DiskManagerBuilder",
