@@ -164,3 +164,35 @@ async fn transactions_that_a_lost_node_leaves_undecided_hold_nothing_back() {
     assert_eq!(sql.rows(&rows.replace("load", "copy")).await, sql.rows(rows).await);
     cluster.data[0].assert_no_panic();
 }
+
+#[tokio::test]
+async fn compressed_chunks_and_plain_tables_come_back_with_the_columns_of_today() {
+    let directory = BackupDirectory::new();
+    let (mut cluster, sql) = start(&directory).await;
+    sql.run("ALTER TABLE m ADD gone int DEFAULT 5").await;
+    sql.run("ALTER TABLE m SET (timescaledb.compress, timescaledb.compress_segmentby = 'device')").await;
+    sql.run("SELECT compress_chunk(chunk) FROM show_chunks('m') chunk").await;
+    sql.run("CREATE TABLE plain (id int PRIMARY KEY); INSERT INTO plain SELECT generate_series(1, 50)").await;
+    sql.run("CALL backup_cluster()").await;
+    sql.run("DELETE FROM m WHERE time % 5 = 0").await;
+    switch(&sql).await;
+    sql.run("ALTER TABLE m DROP gone, ADD unit text NOT NULL DEFAULT 'kPa'").await;
+    sql.run("ALTER TABLE m RENAME v TO value").await;
+    let expected = sql.rows(ROWS).await;
+
+    // The plain table may have a replica on both old nodes.
+    cluster.add_data("dn3", &directory.flags());
+    cluster.wait_ready();
+    let holders = "SELECT unnest(in_sync) FROM meridian_information.placement WHERE table_name = 'plain'";
+    let holders = sql.rows(holders).await;
+    cluster.data.iter_mut().filter(|node| holders.iter().any(|name| name == node.name())).for_each(ServerNode::kill);
+    let live = "SELECT live_copies FROM meridian_information.placement WHERE table_name = 'plain'";
+    sql.wait_for(live, &["0"]).await;
+
+    sql.run("CALL restore_lost_chunks()").await;
+    assert_eq!(sql.rows(ROWS).await, expected);
+    assert_eq!(sql.one("SELECT count(*) FROM plain").await, "50");
+    assert_eq!(sql.fail("INSERT INTO plain VALUES (7)").await.0, "23505");
+    sql.run("UPDATE m SET value = 0").await;
+    assert_eq!(sql.one("SELECT count(*), sum(value) FROM m").await, "240|0");
+}
