@@ -1,5 +1,7 @@
 -- Functions in SQL whose bodies become a part of their callers' plans.
 CREATE TABLE m (time timestamptz NOT NULL, device int NOT NULL, value float8, label varchar(5));
+--! SELECT create_hypertable('m', 'time', chunk_time_interval => INTERVAL '1 day');
+--! ALTER TABLE m SET (timescaledb.compress, timescaledb.compress_segmentby = 'device');
 INSERT INTO m SELECT timestamptz '2024-01-01' + n * INTERVAL '1 hour', n % 3, nullif(n, 4), 'l' || n FROM generate_series(1, 9) n;
 
 CREATE FUNCTION fahrenheit(c float8) RETURNS float8 LANGUAGE sql IMMUTABLE AS 'SELECT c * 1.8 + 32';

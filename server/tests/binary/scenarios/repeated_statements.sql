@@ -1,6 +1,8 @@
 -- Look-ups and writes of single rows that a routine repeats. They are copied and joined (R78, R79), and must still
 -- behave as if each ran by itself.
 CREATE TABLE m (time timestamptz NOT NULL, device int NOT NULL, value float8);
+--! SELECT create_hypertable('m', 'time', chunk_time_interval => INTERVAL '1 day');
+--! ALTER TABLE m SET (timescaledb.compress, timescaledb.compress_segmentby = 'device');
 CREATE TABLE devices (id int PRIMARY KEY, name varchar(20) UNIQUE, factor float8, price numeric(6, 2), tags text[]);
 INSERT INTO devices SELECT n, 'd' || n, n / 2.0, n / 4.0, ARRAY['t' || n] FROM generate_series(0, 19) n;
 CREATE VIEW source AS SELECT timestamptz '2024-01-01' + (n * 7 % 100) * INTERVAL '1 hour' AS time, n % 12 AS device, n::float8 AS value, n FROM generate_series(1, 400) n;
