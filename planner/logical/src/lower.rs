@@ -77,6 +77,8 @@ use crate::wide_schemas::projection;
 const NAME_BYTES_MAX: usize = 128;
 
 type Result<T> = std::result::Result<T, SqlError>;
+/// Calls a function with a binder, which lives only for that call.
+type BinderLender = fn(LoweringContext<'_>, &mut dyn FnMut(Binder<'_>));
 
 /// The facts about a statement that its plan depends on.
 #[derive(Clone, Copy)]
@@ -89,7 +91,7 @@ pub(crate) struct LoweringContext<'a> {
     /// Whether the plan only tells its columns, so that parameters need no values.
     pub is_described: bool,
     /// Lends a binder with the statement's names. Those are resolved with the help of this module.
-    pub with_binder: fn(LoweringContext<'_>, &mut dyn FnMut(Binder<'_>)),
+    pub with_binder: BinderLender,
 }
 
 pub(crate) struct QueryLowering<'a> {
