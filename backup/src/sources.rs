@@ -108,6 +108,12 @@ impl RestoreSources<'_> {
         Ok(Some(source))
     }
 
+    /// Makes the newest step that the named backup leads to the first source.
+    pub fn roll_forward(&mut self) -> Result<(), Rejection> {
+        self.later_notice = None;
+        self.aim_at_newest()
+    }
+
     /// Returns the error of a source, unless it is one of reach and the archive may do better.
     pub fn pass_over(&self, rejection: Rejection) -> Result<(), Rejection> {
         if rejection.sqlstate() == SNAPSHOT_TOO_OLD && self.chain.is_some() { Ok(()) } else { Err(rejection) }

@@ -22,10 +22,11 @@ use crate::archive::StepReason;
 use crate::checkpoint::UPLOAD_RATIO;
 use crate::clones::hold_error;
 use crate::cut::BackupCut;
+use crate::flaws::read_confirmed;
 use crate::head::needs_base;
 use crate::remove::{CollectionCause, uncollected};
 use crate::row_names::RowNames;
-use crate::runner::{BackupRunner, deadline, is_damage, now, with_hint};
+use crate::runner::{BackupRunner, deadline, now, with_hint};
 use crate::spread::{ChunkDispatcher, ChunkWork, ChunkWorkRequest};
 use crate::writer::StoreWriter;
 
@@ -298,11 +299,9 @@ impl<'a> RunningBackup<'a> {
         base: &Backup,
         lost: &BTreeSet<u64>,
     ) -> Result<BTreeMap<u64, (ChunkImage, i64)>, Rejection> {
-        let mut chunk_backups = match self.writer.store.contents(base).await {
-            Ok(contents) => contents.images,
-            Err(rejection) if is_damage(&rejection) => Vec::new(),
-            Err(rejection) => return Err(rejection),
-        };
+        let store = &self.writer.store;
+        let contents = read_confirmed(store, base, || store.contents(base)).await?;
+        let mut chunk_backups = contents.map(|contents| contents.images).unwrap_or_default();
         chunk_backups.retain(|chunk_backup| lost.contains(&chunk_backup.chunk));
         let objects: Vec<&StoredObject> = chunk_backups.iter().flat_map(objects_of).collect();
         let inventory = self.writer.store.inventory_of(self.writer.cluster, &objects).await?;

@@ -196,3 +196,61 @@ async fn compressed_chunks_and_plain_tables_come_back_with_the_columns_of_today(
     sql.run("UPDATE m SET value = 0").await;
     assert_eq!(sql.one("SELECT count(*), sum(value) FROM m").await, "240|0");
 }
+
+#[tokio::test]
+async fn a_later_backup_without_the_lost_rows_does_not_hide_them() {
+    let directory = BackupDirectory::new();
+    let (mut cluster, sql) = start(&directory).await;
+    let expected = sql.rows(ROWS).await;
+    cluster.data[1].kill();
+    archive_the_rest(&sql).await;
+    sql.run("SELECT remove_backup_policy()").await;
+    sql.run("CALL backup_cluster('partial')").await;
+
+    sql.run("CALL restore_lost_chunks()").await;
+    assert_eq!(sql.rows(ROWS).await, expected);
+}
+
+#[tokio::test]
+async fn rows_that_are_older_than_a_key_or_a_check_are_not_restored_under_it() {
+    let directory = BackupDirectory::new();
+    let (mut cluster, sql) = start(&directory).await;
+    let expected = sql.rows(ROWS).await;
+    sql.run("DELETE FROM m WHERE v >= 1000").await;
+    sql.run("ALTER TABLE m ADD CONSTRAINT small CHECK (v < 1000)").await;
+    sql.run("CREATE UNIQUE INDEX later_key ON m (time, device, v)").await;
+    cluster.data[1].kill();
+    // This step has the constraints, and the lost chunks' rows from before them.
+    archive_the_rest(&sql).await;
+
+    for removal in ["ALTER TABLE m DROP CONSTRAINT small", "DROP INDEX later_key"] {
+        let (sqlstate, message) = sql.fail("CALL restore_lost_chunks()").await;
+        assert!(sqlstate == "55000" && message.contains("after its backup"), "{sqlstate} {message}");
+        sql.run(removal).await;
+    }
+    sql.run("CALL restore_lost_chunks()").await;
+    assert!(sql.rows(ROWS).await.iter().all(|row| expected.contains(row)));
+    assert_eq!(sql.one("SELECT count(*) > 0 FROM m WHERE v >= 1000").await, "t");
+}
+
+#[tokio::test]
+async fn a_live_replica_that_is_out_of_sync_is_given_up_only_on_request() {
+    let directory = BackupDirectory::new();
+    let mut cluster = ServerCluster::start_with(1, 2, &directory.flags());
+    let sql = cluster.connect().await;
+    sql.run("CREATE TABLE m (time int NOT NULL)").await;
+    sql.run("SELECT create_hypertable('m', 'time', chunk_time_interval => 100, replication_factor => 2)").await;
+    sql.run("INSERT INTO m VALUES (1)").await;
+    sql.run("CALL backup_cluster()").await;
+    cluster.data[1].kill();
+    sql.wait_for("SELECT DISTINCT in_sync FROM meridian_information.placement", &["{dn1}"]).await;
+    cluster.data[0].kill();
+    cluster.data[1].run();
+    let states = "SELECT state FROM meridian_information.nodes WHERE node_name LIKE 'dn%' ORDER BY node_name";
+    sql.wait_for(states, &["down", "active"]).await;
+
+    let (sqlstate, message) = sql.fail("CALL restore_lost_chunks()").await;
+    assert!(sqlstate == "55000" && message.contains("dn2 has a replica"), "{sqlstate} {message}");
+    sql.run("CALL restore_lost_chunks(skip_damaged => true)").await;
+    assert_eq!(sql.one("SELECT count(*) FROM m").await, "1");
+}
