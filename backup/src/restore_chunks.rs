@@ -22,6 +22,7 @@ use crate::load::{RestoreOutcome, RestorePlan};
 use crate::row_names::RowNames;
 use crate::runner::{BackupRunner, deadline, format_time, with_hint};
 
+const BY_HAND_HINT: &str = "Restore that table under a new name, drop its lost chunks, and insert their rows.";
 const GIVE_UP_HINT: &str = "With skip_damaged => true, or --skip-damaged, those rows are given up.";
 
 /// A source, with the lost chunks of which no other source has newer rows.
@@ -238,8 +239,7 @@ fn check_tables(view: &CatalogView, source: &RestoreSource, ids: &BTreeSet<Table
             let limits_rows = matches!(constraint.kind, ConstraintKind::Key(_) | ConstraintKind::Check(_));
             if limits_rows && archived.constraints.iter().all(|earlier| earlier.oid != constraint.oid) {
                 let message = format!("\"{}\" was added to \"{}\" after its backup", constraint.name, table.name);
-                let hint = "Drop that key or constraint, restore the chunks, and add it again.".to_owned();
-                return Err(with_hint(OBJECT_NOT_IN_PREREQUISITE_STATE, message, hint));
+                return Err(with_hint(OBJECT_NOT_IN_PREREQUISITE_STATE, message, BY_HAND_HINT.to_owned()));
             }
         }
     }
@@ -282,8 +282,7 @@ fn check_columns(view: &CatalogView, table: &Table, archived: &Table) -> Result<
         if !fits {
             let (column, table) = (&column.name, &table.name);
             let message = format!("column \"{column}\" of \"{table}\" was filled or made NOT NULL after its backup");
-            let hint = "Restore that table under a new name, drop its lost chunks, and insert their rows.".to_owned();
-            return Err(with_hint(OBJECT_NOT_IN_PREREQUISITE_STATE, message, hint));
+            return Err(with_hint(OBJECT_NOT_IN_PREREQUISITE_STATE, message, BY_HAND_HINT.to_owned()));
         }
     }
     Ok(())

@@ -213,24 +213,19 @@ async fn a_later_backup_without_the_lost_rows_does_not_hide_them() {
 
 #[tokio::test]
 async fn rows_that_are_older_than_a_key_or_a_check_are_not_restored_under_it() {
-    let directory = BackupDirectory::new();
-    let (mut cluster, sql) = start(&directory).await;
-    let expected = sql.rows(ROWS).await;
-    sql.run("DELETE FROM m WHERE v >= 1000").await;
-    sql.run("ALTER TABLE m ADD CONSTRAINT small CHECK (v < 1000)").await;
-    sql.run("CREATE UNIQUE INDEX later_key ON m (time, device, v)").await;
-    cluster.data[1].kill();
-    // This step has the constraints, and the lost chunks' rows from before them.
-    archive_the_rest(&sql).await;
+    for addition in ["ALTER TABLE m ADD CHECK (v < 1000)", "CREATE UNIQUE INDEX ON m (time, device, v)"] {
+        let directory = BackupDirectory::new();
+        let (mut cluster, sql) = start(&directory).await;
+        sql.run("DELETE FROM m WHERE v >= 1000").await;
+        sql.run(addition).await;
+        cluster.data[1].kill();
+        // This step has the constraint, and the lost chunks' rows from before it.
+        archive_the_rest(&sql).await;
 
-    for removal in ["ALTER TABLE m DROP CONSTRAINT small", "DROP INDEX later_key"] {
         let (sqlstate, message) = sql.fail("CALL restore_lost_chunks()").await;
         assert!(sqlstate == "55000" && message.contains("after its backup"), "{sqlstate} {message}");
-        sql.run(removal).await;
+        assert_eq!(sql.one("SELECT min(live_copies) FROM meridian_information.placement").await, "0");
     }
-    sql.run("CALL restore_lost_chunks()").await;
-    assert!(sql.rows(ROWS).await.iter().all(|row| expected.contains(row)));
-    assert_eq!(sql.one("SELECT count(*) > 0 FROM m WHERE v >= 1000").await, "t");
 }
 
 #[tokio::test]
