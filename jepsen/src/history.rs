@@ -73,6 +73,15 @@ pub enum ClientCall {
     ReadAppends {
         from: i64,
     },
+    /// Like `Append`, by INSERT ... SELECT. Returns a row if its plan has shown that the data nodes did the work.
+    ShuffleAppend {
+        id: i64,
+        rows: i64,
+    },
+    /// Like `ReadAppends`, by a shuffled join.
+    JoinAppends {
+        from: i64,
+    },
     Write {
         key: i64,
         value: i64,
@@ -166,6 +175,10 @@ impl ClientOperation {
 
     /// Whether this shows that a workload can write. An append of one row does not: it may have missed the fault.
     pub fn is_progress_of(&self, workload: Workload) -> bool {
+        if workload == Workload::Shuffles {
+            let is_proven = self.rows().is_some_and(|rows| !rows.is_empty());
+            return matches!(self.call, ClientCall::ShuffleAppend { .. }) && is_proven;
+        }
         let is_narrow = matches!(self.call, ClientCall::Append { rows: 1, .. });
         self.call.workload() == workload && self.call.is_write() && !is_narrow && self.rows().is_some()
     }
@@ -193,6 +206,7 @@ impl ClientCall {
             Self::Write { .. } | Self::Read { .. } => Workload::Register,
             Self::Transfer { .. } | Self::ReadBalances | Self::Audit => Workload::Bank,
             Self::Move { .. } => Workload::Moves,
+            Self::ShuffleAppend { .. } | Self::JoinAppends { .. } => Workload::Shuffles,
             Self::Transact { .. } | Self::ReadLists => Workload::Lists,
         }
     }
@@ -200,6 +214,7 @@ impl ClientCall {
     pub fn is_write(&self) -> bool {
         match self {
             Self::Transact { steps, .. } => steps.iter().any(|step| matches!(step, ListStep::Append { .. })),
+            Self::ShuffleAppend { .. } => true,
             _ => matches!(self, Self::Append { .. } | Self::Write { .. } | Self::Transfer { .. } | Self::Move { .. }),
         }
     }

@@ -88,7 +88,9 @@ impl RunReport {
 
     fn write_counts(&self, f: &mut Formatter) -> fmt::Result {
         writeln!(f, "\n{}", header("operations | acknowledged | failed | unknown"))?;
-        for workload in self.history.settings.writing() {
+        let settings = &self.history.settings;
+        let shuffles = settings.workloads.iter().copied().filter(|workload| *workload == Workload::Shuffles);
+        for workload in settings.writing().into_iter().chain(shuffles) {
             for (kind, is_write) in [("writes", true), ("reads", false)] {
                 let counts = self.counts(|one| one.call.workload() == workload && one.call.is_write() == is_write);
                 writeln!(f, "| {} {kind} | {counts} |", names(&[workload]))?;

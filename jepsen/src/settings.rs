@@ -67,6 +67,8 @@ pub enum Workload {
     Moves,
     /// Transactions that append to lists and read them, checked for cycles
     Lists,
+    /// Appends by INSERT ... SELECT and their reads, shuffled between the data nodes without a pause
+    Shuffles,
     /// Months of an application beside a model, on nodes whose periods are cut to seconds
     Life,
 }
@@ -122,9 +124,9 @@ impl Nemesis {
 }
 
 impl Workload {
-    /// All but `life`, which changes the nodes' configuration.
+    /// All but `life`, which changes the nodes' configuration, and `shuffles`, which takes all spare processor time.
     fn side_by_side() -> Vec<Self> {
-        Self::value_variants().iter().copied().filter(|workload| *workload != Self::Life).collect()
+        vec![Self::Append, Self::Register, Self::Bank, Self::Moves, Self::Lists]
     }
 }
 
@@ -146,7 +148,8 @@ impl RunSettings {
     /// The workloads that write rows.
     pub fn writing(&self) -> Vec<Workload> {
         let has = |workload: &Workload| self.workloads.contains(workload);
-        let runs = |workload: &Workload| has(workload) || (*workload == Workload::Append && has(&Workload::Moves));
+        let needs_appends = has(&Workload::Moves) || has(&Workload::Shuffles);
+        let runs = |workload: &Workload| has(workload) || (*workload == Workload::Append && needs_appends);
         [Workload::Append, Workload::Register, Workload::Bank, Workload::Lists].into_iter().filter(runs).collect()
     }
 

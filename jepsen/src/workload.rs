@@ -1,6 +1,7 @@
 //! The clients of a run. Each stays with one access node, makes one call at a time, and never repeats a write.
 
 mod lists;
+mod shuffles;
 mod statements;
 mod bursts;
 mod backups;
@@ -27,6 +28,8 @@ use statements::CallAttempt;
 /// Clients of each workload, spread over the access nodes.
 const WRITERS: usize = 6;
 const READERS: usize = 3;
+/// The clients of `shuffles`, by their numbers among these: two writers and a reader, each at another access node.
+const SHUFFLING_CLIENTS: [usize; 3] = [0, 1, WRITERS + 2];
 /// Rows of most appends, each with a key of its own, so that they reach every slot. The others have one row.
 const APPEND_ROWS: i64 = 32;
 /// Most reads ask for this many of the latest appends, which keeps the history small.
@@ -61,7 +64,8 @@ impl WorkloadClients {
     /// Creates the tables and starts the run's clock.
     pub async fn create(settings: &RunSettings, gateways: Vec<SocketAddr>) -> Result<Self, Error> {
         let session = LabSession::open(gateways[0]).await?;
-        for workload in settings.writing() {
+        let shuffles = settings.workloads.iter().copied().filter(|workload| *workload == Workload::Shuffles);
+        for workload in settings.writing().into_iter().chain(shuffles) {
             for statement in statements::setup(workload, settings.copies) {
                 timeout(CALL_TIMEOUT, session.strings(&statement)).await??;
             }
@@ -91,6 +95,9 @@ impl WorkloadClients {
         }
         if self.settings.workloads.contains(&Workload::Moves) {
             clients.push(self.client(Workload::Moves, 0));
+        }
+        if self.settings.workloads.contains(&Workload::Shuffles) {
+            clients.extend(SHUFFLING_CLIENTS.map(|number| self.client(Workload::Shuffles, number)));
         }
         let backups = async {
             if self.settings.backups {
@@ -150,6 +157,7 @@ impl WorkloadClients {
         let gateway = number % self.gateways.len();
         let pause = match workload {
             Workload::Moves => MOVE_PAUSE,
+            Workload::Shuffles => Duration::ZERO,
             // Bursts make the other half of the appends.
             Workload::Append if number < WRITERS => Duration::from_secs(2 * WRITERS as u64) / self.settings.rate,
             _ => Duration::from_secs(WRITERS as u64) / self.settings.rate,
@@ -178,7 +186,7 @@ impl WorkloadClients {
         session: &LabSession,
         random: &mut ChaCha8Rng,
     ) -> Option<ClientCall> {
-        let id = self.take_id(workload, writes);
+        let id = self.take_id(if workload == Workload::Shuffles { Workload::Append } else { workload }, writes);
         Some(match workload {
             Workload::Append if writes => {
                 ClientCall::Append { id, rows: if random.random_bool(0.25) { 1 } else { APPEND_ROWS } }
@@ -194,6 +202,8 @@ impl WorkloadClients {
             }
             Workload::Bank if random.random_bool(FULL_READS) => ClientCall::Audit,
             Workload::Bank => ClientCall::ReadBalances,
+            Workload::Shuffles if writes => ClientCall::ShuffleAppend { id, rows: APPEND_ROWS },
+            Workload::Shuffles => ClientCall::JoinAppends { from: (id - RECENT_APPENDS).max(0) },
             Workload::Life => return None,
             Workload::Moves => pick_move(session, random).await?,
             Workload::Lists => lists::pick(id, writes, random),

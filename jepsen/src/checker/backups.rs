@@ -63,7 +63,7 @@ fn earliest_us(backup: &BackupOperation, operations: &[ClientOperation]) -> u64 
         }
     }
     let is_shown = |write: &&ClientOperation| match write.call {
-        ClientCall::Append { id, .. } => appends.contains(&id),
+        ClientCall::Append { id, .. } | ClientCall::ShuffleAppend { id, .. } => appends.contains(&id),
         ClientCall::Transfer { id, .. } => transfers.contains(&id),
         ClientCall::Write { value, .. } => values.contains(&value),
         _ => false,

@@ -47,6 +47,18 @@ fn damaged_appends_are_found() {
 }
 
 #[test]
+fn damaged_shuffles_are_found() {
+    let append = |outcome| (ClientCall::ShuffleAppend { id: 1, rows: 3 }, outcome);
+    let join = |count, marks| {
+        (ClientCall::JoinAppends { from: 0 }, OperationOutcome::Acknowledged(vec![vec![1, count, marks]]))
+    };
+    check(&[append(DONE), join(3, 7)], "");
+    check(&[append(DONE), (ClientCall::JoinAppends { from: 0 }, DONE)], "Lost");
+    check(&[append(DONE), join(2, 5)], "Torn");
+    check(&[append(FAILED), join(3, 7)], "Ghost");
+}
+
+#[test]
 fn damaged_registers_are_found() {
     let write = |value, outcome| (ClientCall::Write { key: 0, value }, outcome);
     let read = |values: &[i64]| {

@@ -7,7 +7,7 @@ use futures::SinkExt;
 use tokio::time::Instant;
 use tokio_postgres::{Client, Error};
 
-use super::lists;
+use super::{APPEND_ROWS, lists, shuffles};
 use crate::history::{ACCOUNTS, ClientCall, IntegerRows, ListStep, OPENING_BALANCE, REGISTERS};
 use crate::settings::Workload;
 
@@ -40,6 +40,9 @@ pub fn setup(workload: Workload, replicas: u8) -> Vec<String> {
                 format!("CREATE TABLE {} (time timestamptz, key bigint, {})", lists::PLAIN_TABLE, lists::COLUMNS);
             [hypertable(lists::HYPERTABLE, lists::COLUMNS, 0, 0), vec![plain]].concat()
         }
+        Workload::Shuffles => {
+            [hypertable(shuffles::TABLE, shuffles::COLUMNS, 0, 0), vec![shuffles::fill_source(TIME, APPEND_ROWS)]].concat()
+        }
         Workload::Moves | Workload::Life => Vec::new(),
     }
 }
@@ -51,6 +54,7 @@ pub fn tables(workload: Workload) -> &'static [&'static str] {
         Workload::Register => &["registers"],
         Workload::Bank => &["accounts", "transfers"],
         Workload::Lists => &[lists::HYPERTABLE, lists::PLAIN_TABLE],
+        Workload::Shuffles => &[shuffles::TABLE],
         Workload::Moves | Workload::Life => &[],
     }
 }
@@ -70,9 +74,18 @@ impl CallAttempt<'_> {
         match *call {
             ClientCall::Append { id, rows } => self.append(id, rows).await,
             ClientCall::ReadAppends { from } => {
-                let recent = format!("time >= '{}' AND id >= {from}", time(from));
+                let recent = condition_from(from);
                 self.read(&format!("SELECT id, count(*), sum(mark)::bigint FROM appends WHERE {recent} GROUP BY id"))
                     .await
+            }
+            ClientCall::ShuffleAppend { id, rows } => {
+                self.client.batch_execute(shuffles::SHUFFLE_ALL).await?;
+                self.commit_sent = Some(Instant::now());
+                shuffles::run_insert(self.client, &shuffles::insert(id, rows, &time(id))).await
+            }
+            ClientCall::JoinAppends { from } => {
+                self.client.batch_execute(shuffles::SHUFFLE_ALL).await?;
+                self.read(&shuffles::read(&condition_from(from))).await
             }
             ClientCall::Write { key, value } if value % 2 == 0 => {
                 self.commit(&format!("UPDATE registers SET value = {value} WHERE key = {key}")).await
@@ -163,6 +176,11 @@ impl CallAttempt<'_> {
 fn append_rows(id: i64, numbers: Range<i64>) -> Vec<String> {
     let row = |number: i64| format!("'{}',{},{id},{},'{id}{number:x>250}'", time(id), id % 8 + number, 1_i64 << number);
     numbers.map(row).collect()
+}
+
+/// The condition for the appends from an id on.
+fn condition_from(id: i64) -> String {
+    format!("time >= '{}' AND id >= {id}", time(id))
 }
 
 fn time(id: i64) -> String {
