@@ -13,6 +13,7 @@ use datafusion::prelude::SessionConfig;
 use crate::fit_numeric::FIT_NUMERIC;
 use crate::key_filter::MAY_BE_KEY;
 use crate::only_one::ONLY_ONE;
+use crate::packed_rows::PACK_ROW;
 
 struct Functions {
     scalar: HashMap<String, Arc<ScalarUDF>>,
@@ -30,6 +31,7 @@ static FUNCTIONS: LazyLock<Functions> = LazyLock::new(|| {
         Arc::clone(&ONLY_ONE),
         Arc::clone(&FIT_NUMERIC),
         Arc::clone(&MAY_BE_KEY),
+        Arc::clone(&PACK_ROW),
     ]) {
         for alias in function.aliases() {
             functions.scalar.insert(alias.clone(), Arc::clone(&function));

@@ -30,6 +30,7 @@ mod buckets;
 mod first_rows;
 pub mod only_one;
 mod fit_numeric;
+mod packed_rows;
 mod broadcast;
 mod barrier;
 mod bitmap_probe;
@@ -82,6 +83,7 @@ pub use meridian_account::{AccountingAllocator, MemoryAccount, charged, inherit_
 pub use metadata::MetadataAggregateExec;
 pub use once::plan_of;
 pub use paced::{finishes_slots, is_one_step, paced};
+pub use packed_rows::{PACK_ROW, unpack_rows};
 pub use pipeline::{MergeOutcome, aggregate_batches, can_aggregate_batches, execute, merge_in_array};
 pub use scan_strategy::{
     BucketLimit, BucketMeasure, BucketQuery, ScanStrategy, SeriesEndsQuery, SeriesOrder, SortColumn, SummaryAggregate,

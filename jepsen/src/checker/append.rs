@@ -17,7 +17,9 @@ pub fn check(operations: &[ClientOperation], violations: &mut HistoryViolations)
         for row in shown {
             let (id, count, marks) = (row[0], row[1], row[2]);
             let Some(write) = set.write(id) else { continue };
-            let (ClientCall::Append { rows, .. } | ClientCall::ShuffleAppend { rows, .. }) = write.call else { continue };
+            let (ClientCall::Append { rows, .. } | ClientCall::ShuffleAppend { rows, .. }) = write.call else {
+                continue;
+            };
             // Equal markers carry over when they are added, so their sum has fewer bits than terms.
             if count > i64::from(marks.count_ones()) {
                 violations.add(HistoryAnomaly::Doubled, format!("append {id}"), read);

@@ -15,7 +15,9 @@ const SOURCE_ROWS: i64 = 20_000;
 const EXPLAINED_EVERY: i64 = 2;
 
 pub fn fill_source(time: &str, rows_per_append: i64) -> String {
-    format!("INSERT INTO {TABLE} SELECT {time}, n, n, n % {rows_per_append} FROM generate_series(0, {SOURCE_ROWS} - 1) n")
+    format!(
+        "INSERT INTO {TABLE} SELECT {time}, n, n, n % {rows_per_append} FROM generate_series(0, {SOURCE_ROWS} - 1) n"
+    )
 }
 
 /// The statement of an append. Every third one joins all rows of the source, and so spends its time in the shuffle.

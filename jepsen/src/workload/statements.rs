@@ -41,7 +41,8 @@ pub fn setup(workload: Workload, replicas: u8) -> Vec<String> {
             [hypertable(lists::HYPERTABLE, lists::COLUMNS, 0, 0), vec![plain]].concat()
         }
         Workload::Shuffles => {
-            [hypertable(shuffles::TABLE, shuffles::COLUMNS, 0, 0), vec![shuffles::fill_source(TIME, APPEND_ROWS)]].concat()
+            [hypertable(shuffles::TABLE, shuffles::COLUMNS, 0, 0), vec![shuffles::fill_source(TIME, APPEND_ROWS)]]
+                .concat()
         }
         Workload::Moves | Workload::Life => Vec::new(),
     }

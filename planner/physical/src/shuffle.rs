@@ -24,6 +24,7 @@ pub use meridian_planner_exchange::RoleLimit;
 pub(crate) use self::gather::GatherExec;
 pub(crate) use self::input::{InputKind, StageInputExec};
 pub use self::lanes::stage_service;
+pub use self::nodes::can_shuffle;
 pub use self::place::reads_many_rows;
 pub(crate) use self::place::{may_spread, pick_left_rows_max, shuffled, shuffled_into};
 pub use self::sink::{RowSink, separate_portions};

@@ -256,6 +256,41 @@ async fn data_nodes_insert_the_rows_that_they_compute() {
 }
 
 #[tokio::test]
+async fn data_nodes_compare_the_rows_of_a_refresh() {
+    let (mut cluster, sql) = start(&["--set", "log.filter=info,meridian_planner_physical::shuffle=debug"]).await;
+    // The groups lie in whole slots, so only the comparison needs a second stage.
+    let count_comparisons = || cluster.access[0].log().matches("starting a shuffle stages=2").count();
+
+    // The select list leaves out a key, so there are equal rows. Some values are equal only by SQL's rules.
+    let buckets = "SELECT time_bucket('10 minutes', time) AS minute, count(*) AS n, min(v) % 3 AS low,
+            CASE WHEN max(v) < 1000 THEN 1.0::numeric ELSE '1.00'::numeric END AS one,
+            (500 - max(v)) * 0::float8 AS zero, nullif(min(device) % 2, 0) || ' odd' AS note, ARRAY[min(v) % 2, NULL] AS list
+        FROM a GROUP BY 1, device";
+    sql.run(&format!("CREATE MATERIALIZED VIEW minutes WITH (timescaledb.continuous) AS {buckets}")).await;
+    let as_texts = |rows: &str| format!("SELECT m::text FROM {rows} m ORDER BY 1");
+
+    for change in [
+        "DELETE FROM a WHERE device = 7",
+        "UPDATE a SET v = v + 3000 WHERE device = 8",
+        "INSERT INTO a SELECT time, 60, job, tag, v FROM a WHERE device = 9",
+        "INSERT INTO a SELECT time + INTERVAL '3 hours', device, job, tag, v FROM a",
+        "DELETE FROM a",
+    ] {
+        sql.run(change).await;
+        let expected = unshuffled_rows(&sql, &as_texts(&format!("({buckets})"))).await;
+        for is_forced in [false, true] {
+            let before = count_comparisons();
+            let has_rows = sql.one("SELECT count(*) FROM minutes").await != "0";
+            sql.run(&format!("CALL refresh_continuous_aggregate('minutes', NULL, NULL, force => {is_forced})")).await;
+            assert_eq!(count_comparisons() > before, has_rows, "{change}");
+            assert!(sql.rows(&as_texts("minutes")).await == expected, "{change}");
+        }
+    }
+    cluster.assert_no_shuffle_failed();
+    cluster.assert_no_panic();
+}
+
+#[tokio::test]
 async fn an_insert_that_loses_a_node_writes_all_rows_or_none() {
     let (mut cluster, sql) = start(&[]).await;
     create_copy(&sql).await;

@@ -26,7 +26,7 @@ use meridian_proto::NodeId;
 use meridian_proto::sqlstate::INTERNAL_ERROR;
 use prost::Message;
 use tokio_util::sync::CancellationToken;
-use tracing::{info, warn};
+use tracing::{debug, info, warn};
 
 use super::input::{one_partition, statistics_of};
 use super::messages::{SinkStep, TaskPlan, TaskReport};
@@ -157,6 +157,7 @@ impl Gather {
     }
 
     fn start_stages(self: &Arc<Self>, context: &TaskContext) -> Result<SendableRecordBatchStream> {
+        debug!(stages = self.stages.len(), nodes = self.nodes.ids.len(), "starting a shuffle");
         let last = self.last_stage();
         let mut model =
             TaskPlan { is_last: true, is_measured: self.is_measured.load(Ordering::Relaxed), ..TaskPlan::default() };

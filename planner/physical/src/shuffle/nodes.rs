@@ -23,9 +23,13 @@ pub(super) struct ShuffleNodes {
 }
 
 impl ShuffleNodes {
-    /// `None` if the plan reads no table, if fewer than two nodes are fit, or if releases are mixed (R73).
+    /// `None` if the plan reads no table, or if its cluster shuffles nothing.
     pub fn pick(plan: &ExecPlanRef) -> Option<Self> {
-        let cluster = &first_scan(plan)?.cluster_source()?.cluster;
+        Self::of(&first_scan(plan)?.cluster_source()?.cluster)
+    }
+
+    /// `None` if fewer than two nodes are fit, or if releases are mixed (R73).
+    fn of(cluster: &Cluster) -> Option<Self> {
         let view = cluster.catalog.current();
         view.live_data_nodes().nth(1)?;
 
@@ -50,6 +54,12 @@ impl ShuffleNodes {
     pub fn task_for(&self, node: NodeId, position: usize) -> usize {
         self.ids.iter().position(|id| *id == node).unwrap_or(position % self.ids.len())
     }
+}
+
+/// Whether the cluster has nodes for a shuffle now.
+#[must_use]
+pub fn can_shuffle(cluster: &Cluster) -> bool {
+    ShuffleNodes::of(cluster).is_some()
 }
 
 fn first_scan(plan: &ExecPlanRef) -> Option<&RemoteScanExec> {

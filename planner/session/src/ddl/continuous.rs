@@ -1,7 +1,9 @@
 //! Continuous aggregates. An aggregate is a view and a hypertable for its rows, the materialization. `create` makes
 //! both, `refresh` finds the stale buckets, and `difference` writes the rows that have changed in them.
+//! Where they are many, `shuffled_difference` lets the data nodes find those rows.
 
 mod difference;
+mod shuffled_difference;
 mod refresh;
 mod batches;
 mod create;

@@ -149,7 +149,7 @@ impl DdlExecutor<'_> {
             .boxed())
     }
 
-    async fn write_rows(
+    pub(super) async fn write_rows(
         &mut self,
         table: &Arc<Table>,
         [deleted, inserted]: [RecordBatch; 2],

@@ -106,9 +106,13 @@ impl DdlExecutor<'_> {
             self.session.notice("NOTICE", SUCCESSFUL_COMPLETION, message);
             return Ok(());
         }
-        for range in portions(&due, &aggregate, &grid, &catalog) {
-            let written =
-                Box::pin(self.write_difference(&aggregate, range, &catalog, snapshot.stamp(), cancel)).await?;
+        let stamp = snapshot.stamp();
+        for range in portions(&due, &aggregate, &grid, &catalog, self.shuffle_threshold().is_some()) {
+            let shuffled = Box::pin(self.write_shuffled_difference(&aggregate, range, &catalog, stamp, cancel)).await?;
+            let written = match shuffled {
+                Some(written) => written,
+                None => Box::pin(self.write_difference(&aggregate, range, &catalog, stamp, cancel)).await?,
+            };
             let RefreshCounts { computed, deleted, inserted } = written;
             self.session.notice(
                 "LOG",
@@ -217,9 +221,17 @@ fn portions(
     aggregate: &ResolvedAggregate,
     grid: &BucketGrid,
     catalog: &StatementCatalog,
+    is_shuffling: bool,
 ) -> Vec<TimeRange> {
     let chunks = catalog.view.chunks_of(aggregate.materialization.id);
-    let cuts: BTreeSet<TimeUs> = chunks.map(|chunk| grid.ceil(chunk.range.start)).collect();
+    let mut cuts: BTreeSet<TimeUs> = chunks.map(|chunk| grid.ceil(chunk.range.start)).collect();
+
+    // Data nodes insert the rows of a portion themselves only if it has no stored rows.
+    let watermark = aggregate.continuous.refresh_state.watermark;
+    if is_shuffling && watermark != TimeUs::NEG_INFINITY {
+        cuts.insert(grid.ceil(watermark));
+    }
+
     let mut portions = Vec::new();
     for TimeRange { mut start, end } in due.ranges() {
         for cut in cuts.range(start..end).copied().chain([end]) {
