@@ -1,5 +1,6 @@
 //! Parquet files. All calls block, and memory depends on the size of pages and row groups, not on that of a file.
 
+mod footer;
 mod pages;
 mod schema;
 mod numerics;

@@ -12,6 +12,7 @@ use arrow::datatypes::{DataType, Field, FieldRef, Schema, TimeUnit};
 use meridian_pgtypes::FormatSettings;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::SqlType;
+use meridian_proto::packed::PackedType;
 use meridian_proto::sqlstate::BAD_COPY_FILE_FORMAT;
 use meridian_proto::types::{SQL_TYPE_KEY, UTC};
 use parquet::arrow::ProjectionMask;
@@ -20,9 +21,9 @@ use parquet::arrow::arrow_reader::{
 };
 use parquet::basic::{ConvertedType, LogicalType, Type as PhysicalType};
 use parquet::errors::ParquetError;
-use parquet::file::metadata::{FileMetaData, ParquetMetaData, RowGroupMetaData};
 use parquet::schema::types::{Type, TypePtr};
 
+use super::footer::correct_footer;
 use super::json::to_json;
 use super::pages::{CheckedPages, MemoryBudget};
 use super::schema::{annotate, map_columns};
@@ -34,6 +35,8 @@ const BATCH_ROWS_MAX: usize = 8192;
 const BATCH_BYTES_MAX: usize = 8 << 20;
 /// Decoded metadata takes several times the size of the footer.
 const FOOTER_EXPANSION: usize = 8;
+/// The footer's length and the magic number, which end a file.
+const TAIL_BYTES: usize = 8;
 
 pub struct ParquetFile {
     file: Arc<File>,
@@ -51,6 +54,8 @@ pub struct ParquetColumn {
     /// Whether its times are finer than SQL's.
     pub has_nanoseconds: bool,
     has_variant: bool,
+    /// Whether its times of day are in UTC.
+    has_utc_clock: bool,
     /// The types of its primitive parts, depth first.
     leaves: Vec<SqlType>,
 }
@@ -76,7 +81,7 @@ impl ParquetFile {
         })?;
         let metadata_bytes = footer_bytes * FOOTER_EXPANSION;
         budget(metadata_bytes)?;
-        let (metadata, columns) = decode(name, || read_metadata(&file))?;
+        let (metadata, columns) = decode(name, || read_metadata(&file, footer_bytes))?;
         let budget = Arc::new(move |page_bytes: usize| budget(metadata_bytes + page_bytes));
         Ok(Self { file: Arc::new(file), name: name.to_owned(), metadata, budget, columns })
     }
@@ -145,15 +150,17 @@ impl ParquetRows {
     fn convert_batch(&mut self, batch: &RecordBatch) -> Result<RecordBatch, SqlError> {
         let (mut fields, mut arrays) = (Vec::new(), Vec::new());
         for ((position, wanted), array) in self.targets.iter().zip(batch.columns()) {
-            let ParquetColumn { name, sql_type, has_variant, leaves, .. } = &self.file.columns[*position];
+            let ParquetColumn { name, sql_type, has_variant, has_utc_clock, leaves, .. } = &self.file.columns[*position];
             if *has_variant {
                 let message = format!("column \"{name}\" of {} is a VARIANT, which is not supported", self.file.name);
                 return Err(SqlError::unsupported(message).with_hint("Write the column as JSON, or leave it out."));
             }
+            let needs_utc = *has_utc_clock && *wanted.innermost() == SqlType::Packed(PackedType::Timetz);
+            let format = if needs_utc { &FormatSettings::default() } else { &self.format };
             let is_json = *sql_type == SqlType::Jsonb || matches!(wanted, SqlType::Json | SqlType::Jsonb);
             let convert = |array: &ArrayRef| match is_json && array.data_type().is_nested() {
-                true => convert(name, &to_json(name, array, leaves)?, &SqlType::Jsonb, wanted, &self.format),
-                false => convert(name, array, sql_type, wanted, &self.format),
+                true => convert(name, &to_json(name, array, leaves)?, &SqlType::Jsonb, wanted, format),
+                false => convert(name, array, sql_type, wanted, format),
             };
             let converted = convert(array).map_err(|error| {
                 let row = (0..array.len()).find(|row| convert(&array.slice(*row, 1)).is_err()).unwrap_or(0);
@@ -169,13 +176,13 @@ impl ParquetRows {
 }
 
 fn footer_bytes(file: &File) -> Option<usize> {
-    let (mut tail, end) = ([0; 8], file.metadata().ok()?.len().checked_sub(8)?);
+    let (mut tail, end) = ([0; TAIL_BYTES], file.metadata().ok()?.len().checked_sub(TAIL_BYTES as u64)?);
     file.read_exact_at(&mut tail, end).ok()?;
     let length = u32::from_le_bytes(tail.strip_suffix(b"PAR1")?.try_into().ok()?);
     (u64::from(length) <= end).then_some(length as usize)
 }
 
-fn read_metadata(file: &File) -> Result<(ArrowReaderMetadata, Vec<ParquetColumn>), ParquetError> {
+fn read_metadata(file: &File, footer_bytes: usize) -> Result<(ArrowReaderMetadata, Vec<ParquetColumn>), ParquetError> {
     let stored = ArrowReaderMetadata::load(file, ArrowReaderOptions::new())?;
     let roots = stored.parquet_schema().root_schema().get_fields();
     let own_fields = fields_of(&stored);
@@ -190,25 +197,11 @@ fn read_metadata(file: &File) -> Result<(ArrowReaderMetadata, Vec<ParquetColumn>
     let options = ArrowReaderOptions::new().with_parquet_schema(Arc::new(plain));
     let options = options.with_schema(Arc::new(Schema::new(fields)));
     let mut metadata = ArrowReaderMetadata::load(file, options.clone())?;
-    if metadata.metadata().file_metadata().num_rows() == 0 {
-        metadata = ArrowReaderMetadata::try_new(Arc::new(with_rows_of_groups(metadata.metadata())), options)?;
+    let footer_start = file.metadata()?.len().saturating_sub((footer_bytes + TAIL_BYTES) as u64);
+    if let Some(corrected) = correct_footer(metadata.metadata(), footer_start.cast_signed())? {
+        metadata = ArrowReaderMetadata::try_new(Arc::new(corrected), options)?;
     }
     Ok((metadata, columns.collect()))
-}
-
-/// Some writers leave the footer's count of rows at 0. The crate would then read no row, since it caps batches at it.
-fn with_rows_of_groups(stored: &ParquetMetaData) -> ParquetMetaData {
-    let footer = stored.file_metadata();
-    let row_count = stored.row_groups().iter().map(RowGroupMetaData::num_rows).fold(0, i64::saturating_add);
-    let footer = FileMetaData::new(
-        footer.version(),
-        row_count,
-        footer.created_by().map(str::to_owned),
-        footer.key_value_metadata().cloned(),
-        footer.schema_descr_ptr(),
-        footer.column_orders().cloned(),
-    );
-    ParquetMetaData::new(footer, stored.row_groups().to_vec())
 }
 
 fn has_variant(column: &Type) -> bool {
@@ -233,6 +226,7 @@ fn describe(field: &Field, root: &Type) -> ParquetColumn {
         sql_type: type_of(field, root),
         has_nanoseconds,
         has_variant: has_variant(root),
+        has_utc_clock: has_leaf(root, &is_utc_clock),
         leaves,
     }
 }
@@ -298,6 +292,13 @@ fn with_int96_times(field: &FieldRef, primitives: &mut Iter<&Type>, zone: Option
         },
     };
     Arc::new(Field::clone(field).with_data_type(data_type))
+}
+
+fn is_utc_clock(leaf: &Type) -> bool {
+    match leaf.get_basic_info().logical_type_ref() {
+        Some(LogicalType::Time(time)) => time.is_adjusted_to_u_t_c,
+        _ => matches!(leaf.get_basic_info().converted_type(), ConvertedType::TIME_MILLIS | ConvertedType::TIME_MICROS),
+    }
 }
 
 fn is_int96(leaf: &Type) -> bool {

@@ -8,6 +8,7 @@ use arrow::datatypes::{DataType, Int64Type, IntervalMonthDayNano, TimeUnit};
 use meridian_pgtypes::FormatSettings;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::SqlType;
+use meridian_proto::packed::PackedType;
 use meridian_proto::sqlstate::CHARACTER_NOT_IN_REPERTOIRE;
 
 use super::numerics::trim_scales;
@@ -49,6 +50,7 @@ pub(super) fn convert(
             through_text()
         }
         (Arrow::Date32 | Arrow::Date64, Sql::Timestamp | Sql::Timestamptz) if *own == Sql::Date => through_text(),
+        (Arrow::Time32(_) | Arrow::Time64(_), Sql::Packed(PackedType::Timetz)) if *own == Sql::Time => through_text(),
         (given, _) if is_string && !given.is_string() && own != wanted => through_text(),
         (Arrow::Timestamp(TimeUnit::Microsecond, _) | Arrow::Date32, _) => {
             import(name, &with_negative_infinity(array, false)?, wanted, format)

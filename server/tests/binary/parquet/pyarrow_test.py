@@ -86,6 +86,40 @@ def check_int96() -> None:
     assert rows("SELECT at = '2024-01-01 01:00Z' AND ats[1] = at FROM back WHERE at IS NOT NULL") == [True]
 
 
+def replace_in_footer(data: bytes, old: bytes, new: bytes) -> bytes:
+    start = len(data) - 8 - int.from_bytes(data[-8:-4], "little")
+    assert old in data[start:-8], data[start:]
+    footer = data[start:-8].replace(old, new)
+    return data[:start] + footer + len(footer).to_bytes(4, "little") + b"PAR1"
+
+
+def check_times_of_day() -> None:
+    data = encode(pa.table({"v": [datetime.time(12)]}), write_time_adjusted_to_utc=True)
+    local = encode(pa.table({"v": [datetime.time(12)]}), write_time_adjusted_to_utc=False)
+    connection.execute("CREATE TABLE clocks (v timetz)")
+    connection.execute("SET timezone = 'Asia/Tokyo'")
+    load("clocks", data)
+    load("clocks", local)
+    connection.execute("RESET timezone")
+    assert rows("SELECT v::text FROM clocks ORDER BY 1") == ["12:00:00+00", "12:00:00+09"]
+
+
+def check_wrong_footers() -> None:
+    """Thrift writes a small number as its double, after a byte with the field's type and its distance in ids."""
+    table = pa.table({"v": pa.array([7, 8], pa.int32())})
+    connection.execute("CREATE TABLE footers (v int)")
+
+    plain = encode(table, use_dictionary=False, write_statistics=False, compression="none")
+    load("footers", replace_in_footer(plain, b"\x26\x08\x49", b"\x26\x08\x26\x00\x29"))
+
+    data = encode(table, write_statistics=False, compression="none")
+    metadata = pq.read_metadata(io.BytesIO(data))
+    size, writer = metadata.row_group(0).column(0).total_compressed_size, metadata.created_by.encode()
+    data = replace_in_footer(data, bytes([0x16, 2 * size]), bytes([0x16, 2 * (size - 13)]))
+    load("footers", replace_in_footer(data, bytes([len(writer)]) + writer, b"\x0aparquet-mr"))
+    assert rows("SELECT v::text FROM footers ORDER BY 1") == ["7", "7", "8", "8"]
+
+
 def check_checksums() -> None:
     data = encode(pa.table({"note": ["original"]}), compression="none", write_page_checksum=True)
     try:
@@ -99,5 +133,7 @@ check_codecs_and_pages()
 check_our_types()
 check_foreign_types()
 check_int96()
+check_times_of_day()
+check_wrong_footers()
 check_checksums()
 print("ok")
