@@ -296,7 +296,7 @@ impl Session {
             self.commits_after_insert = !has_ddl && open.inserts().has_inserted;
         }
         let has_deferred_checks = !open.deferral.is_empty();
-        if open.removes_table || !open.overlay.dropped_chunks.is_empty() {
+        if open.removes_values || !open.overlay.dropped_chunks.is_empty() {
             Box::pin(self.archive_before_removal()).await;
         }
         if !has_ddl && !has_deferred_checks && !self.acts_on_commit() {

@@ -124,6 +124,7 @@ impl DdlExecutor<'_> {
         }
         Box::pin(self.release_columns(id, &[column], cancel)).await?;
         let (mut table, catalog) = self.session.definition(id).await?;
+        self.session.open_mut()?.note_removal(&table);
         table.schema.columns.retain(|other| other.id != column);
         table.constraints.retain(|constraint| !depends_on(constraint, column, name));
         table.generated.retain(|generated| generated.column != column);

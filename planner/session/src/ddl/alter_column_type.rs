@@ -87,6 +87,7 @@ impl DdlExecutor<'_> {
             values.push((name, Some(value.clone())));
         }
         if !values.is_empty() {
+            self.session.open_mut()?.note_removal(&table);
             self.session.queue_table(table.clone())?;
             self.fill(&table, values, cancel).await?;
         }

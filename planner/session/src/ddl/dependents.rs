@@ -74,7 +74,7 @@ impl DdlExecutor<'_> {
                 name: table.name.clone(),
                 if_exists: true,
             })?;
-            self.session.open_mut()?.note_removal(std::slice::from_ref(table));
+            self.session.open_mut()?.note_removal(table);
         }
         Ok(())
     }

@@ -49,7 +49,9 @@ impl DdlExecutor<'_> {
             }
         }
         self.empty_tables(&tables, cancel).await?;
-        self.session.open_mut()?.note_removal(&tables);
+        for table in &tables {
+            self.session.open_mut()?.note_removal(table);
+        }
         self.reset_aggregates(&tables, &catalog)?;
         for object in catalog.objects().iter().filter(|_| restarts) {
             if let ObjectKind::Sequence(sequence) = &object.kind

@@ -39,8 +39,8 @@ pub(crate) struct OpenTransaction {
     pub pending_ddl: Option<PendingDdlGuard>,
     /// Existing tables that the pending DDL has fenced.
     pub fenced: Vec<TableId>,
-    /// Whether the transaction has dropped or emptied a table that the archive has.
-    pub removes_table: bool,
+    /// Whether the transaction has dropped or emptied a table or a column that the archive has.
+    pub removes_values: bool,
     pub savepoints: Vec<SavepointState>,
 }
 
@@ -107,9 +107,9 @@ impl OpenTransaction {
         self.health == TransactionHealth::Failed
     }
 
-    /// Notes that the commit drops or empties these tables.
-    pub(crate) fn note_removal(&mut self, tables: &[Arc<Table>]) {
-        self.removes_table |= tables.iter().any(|table| pending_ddl_of(&table.namespace).is_none());
+    /// Notes that the commit drops or empties this table, or a column of it.
+    pub(crate) fn note_removal(&mut self, table: &Table) {
+        self.removes_values |= pending_ddl_of(&table.namespace).is_none();
     }
 
     pub(crate) fn started_us(&self) -> i64 {

@@ -64,15 +64,22 @@ async fn an_earlier_backup_is_rolled_forward_by_name_or_by_itself() {
 async fn the_moment_before_a_removal_is_restored_exactly() {
     let store = MemoryStore::start();
     let (_node, sql) = start_source(&store, POLICY).await;
-    for (number, removal) in ["TRUNCATE h", "DROP TABLE h", "SELECT drop_chunks('h', 100)"].into_iter().enumerate() {
-        sql.run("DROP TABLE IF EXISTS h; CREATE TABLE h (time int NOT NULL)").await;
+    let removals = [
+        "TRUNCATE h",
+        "DROP TABLE h",
+        "SELECT drop_chunks('h', 100)",
+        "ALTER TABLE h DROP v",
+        "ALTER TABLE h ALTER v TYPE bigint USING 0",
+    ];
+    for (number, removal) in removals.into_iter().enumerate() {
+        sql.run("DROP TABLE IF EXISTS h; CREATE TABLE h (time int NOT NULL, v int DEFAULT 1)").await;
         sql.run("SELECT create_hypertable('h', 'time', chunk_time_interval => 10)").await;
         sql.run(&format!("INSERT INTO h SELECT generate_series(1, 20 + {number})")).await;
         let before = moment(&sql).await;
         sql.run(removal).await;
 
         sql.run(&format!("CALL restore_table('h', 'copy', as_of => '{before}')")).await;
-        assert_eq!(sql.one("SELECT count(*) FROM copy").await, (20 + number).to_string(), "{removal}");
+        assert_eq!(sql.one("SELECT sum(v) FROM copy").await, (20 + number).to_string(), "{removal}");
         sql.run("DROP TABLE copy").await;
     }
 }
