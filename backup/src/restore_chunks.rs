@@ -20,7 +20,7 @@ use crate::choose::{RecoveryTarget, RestoreSource};
 use crate::flaws::RestoreAttempts;
 use crate::load::{RestoreOutcome, RestorePlan};
 use crate::row_names::RowNames;
-use crate::runner::{BackupRunner, deadline, format_time, with_hint};
+use crate::runner::{BackupRunner, deadline, format_time, is_damage, with_hint};
 
 const BY_HAND_HINT: &str = "Restore that table under a new name, drop its lost chunks, and insert their rows.";
 const GIVE_UP_HINT: &str = "With skip_damaged => true, or --skip-damaged, those rows are given up.";
@@ -45,11 +45,20 @@ impl BackupRunner {
         }
 
         let count = lost.len();
-        let point = RecoveryTarget { cluster: Some(self.cluster_id().await?), skips_damaged, ..Default::default() };
+        let mut point = RecoveryTarget { cluster: Some(self.cluster_id().await?), ..Default::default() };
         let mut total: Option<RestoreOutcome> = None;
         while !lost.is_empty() {
-            let (replaced, mut outcome) =
-                RestoreAttempts::run(|attempts| self.try_restore_chunks(&view, &lost, &point, attempts)).await?;
+            let attempt = |attempts| self.try_restore_chunks(&view, &lost, &point, attempts);
+            let restored = RestoreAttempts::run(attempt).await;
+            let (replaced, mut outcome) = match restored {
+                // A skipped chunk is gone for good, so an earlier backup must have its chance first.
+                Err(error) if is_damage(&error) && skips_damaged && !point.skips_damaged => {
+                    point.skips_damaged = true;
+                    continue;
+                }
+                restored => restored?,
+            };
+
             lost.retain(|chunk| !replaced.contains(&chunk.id));
             if let Some(earlier) = total.take() {
                 outcome.bytes += earlier.bytes;

@@ -92,8 +92,10 @@ impl Catalog {
             self.active_chunks_on(old).partition(|chunk| self.is_being_restored(&self.tables[&chunk.table]));
         if let Some(chunk) = kept.iter().find(|chunk| chunk.in_sync == [old]) {
             let (name, table) = (&node.name, &self.tables[&chunk.table].name);
-            let message =
-                format!("data node \"{name}\" already exists, and has the only replica of a chunk of \"{table}\"");
+            let message = format!(
+                "data node \"{name}\" already exists, and has the only replica of a chunk of \"{table}\"; if its disk \
+                 is lost, CALL restore_lost_chunks() first"
+            );
             return Err(Rejection::catalog(DUPLICATE_OBJECT, message));
         }
         // The other replicas may come back soon, as after a power cut.
@@ -151,7 +153,7 @@ impl Catalog {
         Err(with_hint(
             INSUFFICIENT_NUM_DATA_NODES,
             message,
-            "Drain the node while it runs, or drop the chunks that were lost with it.",
+            "Drain the node while it runs. If it is lost, CALL restore_lost_chunks(), or drop those chunks.",
         ))
     }
 

@@ -150,7 +150,8 @@ impl ParquetRows {
     fn convert_batch(&mut self, batch: &RecordBatch) -> Result<RecordBatch, SqlError> {
         let (mut fields, mut arrays) = (Vec::new(), Vec::new());
         for ((position, wanted), array) in self.targets.iter().zip(batch.columns()) {
-            let ParquetColumn { name, sql_type, has_variant, has_utc_clock, leaves, .. } = &self.file.columns[*position];
+            let ParquetColumn { name, sql_type, has_variant, has_utc_clock, leaves, .. } =
+                &self.file.columns[*position];
             if *has_variant {
                 let message = format!("column \"{name}\" of {} is a VARIANT, which is not supported", self.file.name);
                 return Err(SqlError::unsupported(message).with_hint("Write the column as JSON, or leave it out."));

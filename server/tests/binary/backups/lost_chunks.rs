@@ -2,7 +2,7 @@
 
 use super::archive::{POLICY, start_archive, switch, wait_for_replay};
 use super::promotions::notices_of;
-use super::{BackupDirectory, call};
+use super::{BackupDirectory, call, flip_bit};
 use crate::common::{BackgroundLoad, ServerCluster, ServerNode, SqlClient};
 
 const SCHEMA: &[&str] = &[
@@ -209,6 +209,51 @@ async fn a_later_backup_without_the_lost_rows_does_not_hide_them() {
 
     sql.run("CALL restore_lost_chunks()").await;
     assert_eq!(sql.rows(ROWS).await, expected);
+}
+
+#[tokio::test]
+async fn a_damaged_chunk_is_given_up_only_if_no_backup_has_it() {
+    for has_sound_backup in [true, false] {
+        let directory = BackupDirectory::new();
+        let (mut cluster, sql) = start(&directory).await;
+        let expected = sql.rows(ROWS).await;
+        let spared = if has_sound_backup { directory.files() } else { Vec::new() };
+        sql.run("CALL backup_cluster(full => true)").await;
+        for path in directory.files().iter().filter(|path| !spared.contains(path)) {
+            // Only the contents of a backup have the names of its tables.
+            let is_contents = String::from_utf8_lossy(&std::fs::read(path).unwrap()).contains("sums");
+            if path.iter().any(|part| part == "objects") && !is_contents {
+                flip_bit(path);
+            }
+        }
+        cluster.data[1].kill();
+        sql.wait_for("SELECT min(live_copies) FROM meridian_information.placement", &["0"]).await;
+
+        if !has_sound_backup {
+            assert_eq!(sql.fail("CALL restore_lost_chunks()").await.0, "XX001");
+        }
+        let notices = notices_of(&cluster.access[0], "CALL restore_lost_chunks(skip_damaged => true)").await;
+        assert_eq!(notices.contains("are missing"), !has_sound_backup, "{notices}");
+        assert_eq!(sql.rows(ROWS).await == expected, has_sound_backup);
+    }
+}
+
+#[tokio::test]
+async fn a_standby_follows_the_restore_of_lost_chunks() {
+    let directory = BackupDirectory::new();
+    let (mut cluster, sql) = start(&directory).await;
+    let standby = ServerNode::start_with(&directory.flags());
+    let follower = standby.connect().await;
+    follower.run("CALL restore_cluster(standby => true)").await;
+    sql.run("UPDATE m SET v = -v").await;
+    cluster.data[1].kill();
+    archive_the_rest(&sql).await;
+
+    sql.run("CALL restore_lost_chunks()").await;
+    sql.run("DELETE FROM m WHERE time % 4 = 0").await;
+    wait_for_replay(&follower, &switch(&sql).await).await;
+    follower.wait_for("SELECT replay_error FROM meridian_information.archive", &["-"]).await;
+    assert_eq!(follower.rows(ROWS).await, sql.rows(ROWS).await);
 }
 
 #[tokio::test]
