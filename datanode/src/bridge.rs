@@ -425,8 +425,8 @@ fn run_event_loop<S, R, O, Fut>(
     let open = || async { open().await.map(|(owned, report)| (owned, (report, fallback_reason))) };
     event_loop.run(async move {
         let queues = Queues {
-            write: TaskQueue::new("write", LANE_SHARES, QueueLatency::Urgent),
-            scan: TaskQueue::new("scan", LANE_SHARES, QueueLatency::Relaxed),
+            write: TaskQueue::new(LANE_SHARES, QueueLatency::Urgent),
+            scan: TaskQueue::new(LANE_SHARES, QueueLatency::Relaxed),
         };
         queues.write.spawn(live(open, messages, opened, queues)).await;
     });

@@ -1,10 +1,4 @@
 //! Cooperative scheduling on a shard: long work yields between steps, and tasks of one shard wake one another.
-//!
-//! glommio preempts by a timer in its latency ring, and that has a gap. When the thread is descheduled between the
-//! executor's poll for I/O and its first task, the timer may fire in between. The executor then takes itself for idle
-//! and parks with tasks ready to run, until something else wakes it. With a timer of 500 us on busy cores one start in
-//! a hundred hung that way. So the timer practically never fires ([`PREEMPT_TIMER`]), and long work yields by a clock
-//! of its own.
 
 pub mod executor;
 pub mod probe;
@@ -13,7 +7,7 @@ mod yield_budget;
 pub mod event_loop;
 
 use std::cell::{Cell, RefCell};
-use std::future::{Future, poll_fn};
+use std::future::Future;
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
@@ -22,8 +16,6 @@ use futures::future::{Either, select};
 
 pub use self::yield_budget::yield_core;
 
-/// For the builder of a shard's executor, and as the latency of its queues: never fires.
-const PREEMPT_TIMER: Duration = Duration::from_secs(24 * 3600);
 /// Longest time that long work runs before the executor polls its rings. A finished write of the log may stay unnoticed
 /// for this long.
 const SLICE: Duration = Duration::from_micros(250);
@@ -110,28 +102,12 @@ pub async fn breathe() {
         yield_core();
     }
     let start = slice.start;
-    // A timer instead of a plain yield: after a yield the executor would run the next ready task without a poll of its
-    // rings. All long work of this thread pauses here until that poll, since a new slice begins only after the sleep.
-    sleep_past_poll(TURN).await;
+    // All long work of this thread pauses here, since a new slice begins only after the sleep.
+    executor::sleep(TURN).await;
     if CURRENT.get().is_some_and(|current| current.start == start) {
         begin();
     } else {
         join();
-    }
-}
-
-/// Sleeps, and surely yields. On a slow or busy machine, a short timer has expired before it is first polled.
-async fn sleep_past_poll(mut wait: Duration) {
-    let mut has_yielded = false;
-    while !has_yielded {
-        let mut timer = pin!(executor::sleep(wait));
-        poll_fn(|context| {
-            let state = timer.as_mut().poll(context);
-            has_yielded |= state.is_pending();
-            state
-        })
-        .await;
-        wait = 2 * wait.max(TURN);
     }
 }
 
@@ -224,7 +200,7 @@ mod tests {
         testing::run(async {
             let short_steps = Rc::new(Cell::new(0));
             let seen = Rc::clone(&short_steps);
-            let queue = executor::TaskQueue::new("scans", 1000, executor::QueueLatency::Relaxed);
+            let queue = executor::TaskQueue::new(1000, executor::QueueLatency::Relaxed);
             let long = queue.spawn(async move {
                 let mut long_steps = 0;
                 while seen.get() < 2000 {
@@ -248,7 +224,7 @@ mod tests {
 
     #[test]
     fn a_pause_yields_although_its_timer_has_expired() {
-        testing::run(async { assert!(futures::FutureExt::now_or_never(sleep_past_poll(Duration::ZERO)).is_none()) });
+        testing::run(async { assert!(futures::FutureExt::now_or_never(executor::sleep(Duration::ZERO)).is_none()) });
     }
 
     #[test]

@@ -174,9 +174,9 @@ impl<D: Disk> Shard<D> {
         options.wal_bytes_max = options.wal_bytes_max.max(4 * options.wal_file_bytes as u64);
         let due = Rc::<DueWork>::default();
         let recovered = recovery::recover(&disk, &options, &due).await?;
-        let commits = TaskQueue::new("commit", COMMIT_SHARES, QueueLatency::Urgent);
-        let flushes = TaskQueue::new("flush", FLUSH_SHARES, QueueLatency::Relaxed);
-        let rewrites = TaskQueue::new("rewrite", REWRITE_SHARES, QueueLatency::Relaxed);
+        let commits = TaskQueue::new(COMMIT_SHARES, QueueLatency::Urgent);
+        let flushes = TaskQueue::new(FLUSH_SHARES, QueueLatency::Relaxed);
+        let rewrites = TaskQueue::new(REWRITE_SHARES, QueueLatency::Relaxed);
         let inner = Rc::new(Inner {
             opened: Rc::new(OpenSegments::new(
                 options.open_bytes_max,

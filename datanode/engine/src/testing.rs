@@ -19,7 +19,7 @@ pub fn run_on<T>(choice: LoopChoice, test: impl Future<Output = T>) -> T {
 
 /// Starts a task beside the test.
 pub fn spawn<T: 'static>(future: impl Future<Output = T> + 'static) -> ShardTask<T> {
-    TaskQueue::new("test", 1000, QueueLatency::Relaxed).spawn(future)
+    TaskQueue::new(1000, QueueLatency::Relaxed).spawn(future)
 }
 
 /// Pause between two looks at a condition. A plain yield would keep the executor from its timers.

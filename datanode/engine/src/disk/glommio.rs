@@ -1,4 +1,4 @@
-//! Files of glommio's loop: O_DIRECT over io_uring.
+//! Files of glommio: O_DIRECT over io_uring.
 
 use std::fs;
 use std::io;
@@ -8,6 +8,7 @@ use std::rc::Rc;
 use glommio::io::{DmaFile, OpenOptions, ReadResult};
 
 use super::{AlignedBuffer, BLOCK_BYTES, DiskError, DiskFile, ReadBuffer, split};
+use crate::pace::executor::ring::{note_leftover, on_ring};
 use crate::pace::probe::PROBE_NAME;
 
 /// Creates the directory if it is missing, and determines how the device is read.
@@ -20,9 +21,9 @@ pub async fn prepare_directory(directory: &Path) -> Result<(), DiskError> {
     let (parent, probe) = (directory.to_owned(), path.clone());
     let created = run_blocking(move || fs::create_dir_all(parent).and_then(|()| fs::write(probe, [0; BLOCK_BYTES])));
     created.await.map_err(|error| DiskError::of("write a file in", directory, error))?;
-    let file = DmaFile::open(&path).await.map_err(|error| DiskError::of("open", &path, os_error(error)))?;
-    let read = file.read_at_aligned(0, BLOCK_BYTES).await;
-    let _ = file.close().await;
+    let file = on_ring(DmaFile::open(&path)).await.map_err(|error| DiskError::of("open", &path, os_error(error)))?;
+    let read = on_ring(file.read_at_aligned(0, BLOCK_BYTES)).await;
+    let _ = on_ring(file.close()).await;
     let removed = path.clone();
     run_blocking(move || fs::remove_file(removed)).await.map_err(|error| DiskError::of("remove", &path, error))?;
     read.map(drop).map_err(|error| DiskError::of("read", &path, os_error(error)))
@@ -30,7 +31,7 @@ pub async fn prepare_directory(directory: &Path) -> Result<(), DiskError> {
 
 /// Runs a call that may block on the executor's helper thread.
 pub async fn run_blocking<T: Send + 'static>(call: impl FnOnce() -> T + Send + 'static) -> T {
-    glommio::executor().spawn_blocking(call).await
+    on_ring(glommio::executor().spawn_blocking(call)).await
 }
 
 /// The error of the operating system inside a glommio error, whose own conversion loses its number.
@@ -49,7 +50,9 @@ pub struct GlommioFile {
 
 impl GlommioFile {
     pub async fn open(path: &Path, create: bool) -> io::Result<Self> {
-        let file = OpenOptions::new().read(true).write(true).create(create).truncate(create).dma_open(path).await;
+        let mut options = OpenOptions::new();
+        options.read(true).write(true).create(create).truncate(create);
+        let file = on_ring(options.dma_open(path)).await;
         Ok(Self { file: file.map_err(os_error)?, path: path.to_owned() })
     }
 
@@ -59,7 +62,7 @@ impl GlommioFile {
 
     /// Reads whole blocks; fewer bytes only where the file ends or the kernel stopped early.
     async fn read_blocks(&self, position: u64, length: usize) -> Result<ReadResult, DiskError> {
-        self.file.read_at_aligned(position, length).await.map_err(|error| self.error("read", error))
+        on_ring(self.file.read_at_aligned(position, length)).await.map_err(|error| self.error("read", error))
     }
 
     /// Reads in parts until the file ends, which is slower.
@@ -79,19 +82,26 @@ impl GlommioFile {
     }
 }
 
+impl Drop for GlommioFile {
+    /// glommio queues the close. A removed file keeps its space until that is submitted.
+    fn drop(&mut self) {
+        note_leftover();
+    }
+}
+
 impl DiskFile for GlommioFile {
     fn path(&self) -> &Path {
         &self.path
     }
 
     async fn size(&self) -> Result<u64, DiskError> {
-        self.file.file_size().await.map_err(|error| self.error("measure", error))
+        on_ring(self.file.file_size()).await.map_err(|error| self.error("measure", error))
     }
 
     async fn write_at(&self, position: u64, buffer: AlignedBuffer) -> Result<AlignedBuffer, DiskError> {
         let shared = Rc::new(buffer.0);
         let written =
-            self.file.write_rc_at(shared.clone(), position).await.map_err(|error| self.error("write", error))?;
+            on_ring(self.file.write_rc_at(shared.clone(), position)).await.map_err(|error| self.error("write", error))?;
         if written < shared.len() {
             // A short write is the first sign of a full disk. Writing the rest gives the real reason.
             let done = written - written % BLOCK_BYTES;
@@ -118,8 +128,7 @@ impl DiskFile for GlommioFile {
     }
 
     async fn sync(&self) -> Result<(), DiskError> {
-        self.file
-            .fdatasync()
+        on_ring(self.file.fdatasync())
             .await
             .map_err(|error| DiskError::SyncFailed { path: self.path.clone(), source: os_error(error) })
     }

@@ -1,4 +1,4 @@
-//! Chooses and creates the event loop of a thread: glommio's on io_uring wherever that works, else the portable one.
+//! Chooses and creates the event loop of a thread: one with io_uring wherever that works, else the portable one.
 
 use std::cell::Cell;
 use std::io;
@@ -11,13 +11,16 @@ use glommio::{LocalExecutor, LocalExecutorBuilder, Placement};
 use nix::sched::{CpuSet, sched_setaffinity};
 use nix::unistd::Pid;
 
-use super::executor::portable;
+use super::begin;
+use super::executor::{ring, scheduler};
 use super::probe::{explain_ring_error, probe_directory, probe_io_uring};
-use super::{PREEMPT_TIMER, begin};
 
 /// Registered I/O buffers per ring. They are pinned, and an executor has three rings: 2 shards x 3 x 1 MiB. Further
 /// buffers are allocated.
 const IO_MEMORY_BYTES: usize = 1 << 20;
+
+/// Period of glommio's preemption, which thus practically never happens. Its executor has only one task.
+const PREEMPT_TIMER: Duration = Duration::from_secs(24 * 3600);
 
 /// Executors are created one at a time. One whose buffers exceed the memlock limit unlocks them again, and until then
 /// no other ring could be created.
@@ -94,8 +97,8 @@ impl EventLoop {
     pub fn run<T>(self, future: impl Future<Output = T>) -> T {
         begin();
         match self {
-            Self::IoUring(executor) => executor.run(future),
-            Self::Portable { .. } => portable::run(future),
+            Self::IoUring(executor) => executor.run(ring::run(future)),
+            Self::Portable { .. } => scheduler::run(future),
         }
     }
 }

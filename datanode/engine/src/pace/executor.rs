@@ -1,29 +1,27 @@
-//! Tasks and timers of the event loop below a shard: glommio's, the portable one, or a simulated one. A shard uses its
+//! Tasks and timers of the event loop below a shard: a real one or a simulated one. A shard uses its
 //! event loop only through this module, so that it runs on each of them unchanged.
 
 mod tasks;
 mod timers;
 
-pub(super) mod portable;
+pub(super) mod scheduler;
+pub(crate) mod ring;
 mod simulation;
 
 use std::pin::Pin;
+use std::rc::Rc;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
-use futures::FutureExt;
-use glommio::{Latency, Shares, TaskQueueHandle};
-
+use self::scheduler::ShardLoop;
 use self::tasks::TaskHandle;
-use super::PREEMPT_TIMER;
 
 pub use self::simulation::{pause, simulate};
 
 /// A queue of tasks. Queues divide processor time by their shares.
 #[derive(Clone, Copy)]
 pub enum TaskQueue {
-    Glommio(TaskQueueHandle),
-    Portable(usize),
+    Real(usize),
     Simulated,
 }
 
@@ -38,49 +36,29 @@ pub enum QueueLatency {
 impl TaskQueue {
     /// A queue of this thread's event loop.
     #[must_use]
-    pub fn new(name: &str, shares: usize, latency: QueueLatency) -> Self {
+    pub fn new(shares: usize, latency: QueueLatency) -> Self {
         if is_simulated() {
             return Self::Simulated;
         }
-        if let Some(portable) = portable::current() {
-            return Self::Portable(portable.add_queue(shares, latency));
-        }
-        let latency = match latency {
-            // `Latency::Matters` lets a wake-up from another thread interrupt long work. The preempt timer is off.
-            QueueLatency::Urgent => Latency::Matters(PREEMPT_TIMER),
-            QueueLatency::Relaxed => Latency::NotImportant,
-        };
-        Self::Glommio(glommio::executor().create_task_queue(Shares::Static(shares), latency, name))
+        Self::Real(current_loop().add_queue(shares, latency))
     }
 
     /// Starts a task in this queue.
     pub fn spawn<T: 'static>(self, future: impl Future<Output = T> + 'static) -> ShardTask<T> {
-        let task = match self {
-            Self::Glommio(queue) => glommio::spawn_local_into(future, queue).ok().map(TaskBackend::Glommio),
-            Self::Portable(queue) => {
-                portable::current().map(|portable| TaskBackend::Own(portable.spawn(queue, future)))
-            }
-            Self::Simulated => simulation::current().map(|simulation| TaskBackend::Own(simulation.spawn(future))),
-        };
-        ShardTask(task.expect("a queue is used within its event loop"))
+        ShardTask(match self {
+            Self::Real(queue) => current_loop().spawn(queue, future),
+            Self::Simulated => simulation::current().expect("a queue is used within its simulation").spawn(future),
+        })
     }
 }
 
 /// A started task. It resolves to its result, and is cancelled where it stands when dropped.
-pub struct ShardTask<T>(TaskBackend<T>);
-
-enum TaskBackend<T> {
-    Glommio(glommio::Task<T>),
-    Own(TaskHandle<T>),
-}
+pub struct ShardTask<T>(TaskHandle<T>);
 
 impl<T: 'static> ShardTask<T> {
     /// Lets the task run to its end without its handle.
-    pub fn detach(self) {
-        match self.0 {
-            TaskBackend::Glommio(task) => drop(task.detach()),
-            TaskBackend::Own(mut task) => task.is_detached = true,
-        }
+    pub fn detach(mut self) {
+        self.0.is_detached = true;
     }
 }
 
@@ -88,21 +66,15 @@ impl<T> Future for ShardTask<T> {
     type Output = T;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<T> {
-        match &mut self.0 {
-            TaskBackend::Glommio(task) => task.poll_unpin(context),
-            TaskBackend::Own(task) => task.poll(context),
-        }
+        self.0.poll(context)
     }
 }
 
 /// Waits for this time, which is simulated within a simulation.
 pub async fn sleep(wait: Duration) {
-    if let Some(simulation) = simulation::current() {
-        simulation.sleep(wait).await;
-    } else if let Some(portable) = portable::current() {
-        portable.sleep(wait).await;
-    } else {
-        glommio::timer::sleep(wait).await;
+    match simulation::current() {
+        Some(simulation) => simulation.sleep(wait).await,
+        None => current_loop().sleep(wait).await,
     }
 }
 
@@ -121,5 +93,9 @@ pub fn is_simulated() -> bool {
 /// Whether this thread runs the portable loop.
 #[must_use]
 pub fn is_portable() -> bool {
-    portable::current().is_some()
+    scheduler::current().is_some_and(|event_loop| !event_loop.has_ring)
+}
+
+fn current_loop() -> Rc<ShardLoop> {
+    scheduler::current().expect("tasks and timers are used within an event loop")
 }

@@ -1,4 +1,4 @@
-//! The tasks of the portable or the simulated loop, by number. The loop decides which one is polled next.
+//! The tasks of a real or a simulated loop, by number. The loop decides which one is polled next.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! The timers of the portable or the simulated loop, ordered by deadline. The loop has the clock.
+//! The timers of a real or a simulated loop, ordered by deadline. The loop has the clock.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

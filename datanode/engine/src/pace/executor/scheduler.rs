@@ -1,8 +1,11 @@
-//! The portable event loop. It needs only a clock and a way to park its thread; disk I/O runs on other threads, which
-//! wake its tasks. The queue that has used the least time for its shares runs next.
+//! The scheduler of a shard's tasks and timers. The queue that has used the least time for its shares runs next.
+//!
+//! By itself it is the portable event loop: it needs only a clock and a way to park its thread, and disk I/O runs on
+//! other threads, which wake its tasks. [`super::ring`] runs it beside io_uring.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
+use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -14,7 +17,7 @@ use super::QueueLatency;
 use super::tasks::{MAIN, TaskHandle, TaskTable};
 use super::timers::TimerQueue;
 
-/// Shares of the main task's queue, as in glommio.
+/// Shares of the main task's queue.
 const MAIN_SHARES: usize = 1000;
 /// Shortest wait for which the thread parks. The kernel may add 50 us to a wait, a fifth of a slice of long work.
 const PARK_MIN: Duration = Duration::from_micros(10);
@@ -24,10 +27,12 @@ const CHARGE_MIN: Duration = Duration::from_micros(1);
 const CHARGE_MAX: Duration = Duration::from_millis(5);
 
 thread_local! {
-    static CURRENT: RefCell<Option<Rc<PortableLoop>>> = const { RefCell::new(None) };
+    static CURRENT: RefCell<Option<Rc<ShardLoop>>> = const { RefCell::new(None) };
 }
 
-pub struct PortableLoop {
+pub struct ShardLoop {
+    /// Whether the thread has io_uring for its files.
+    pub has_ring: bool,
     tasks: Rc<TaskTable>,
     timers: TimerQueue,
     scheduler: Arc<Mutex<Scheduler>>,
@@ -39,6 +44,8 @@ struct Scheduler {
     queues: Vec<RunQueue>,
     /// Virtual time of the queue that was picked last.
     virtual_now: u128,
+    /// The waker of a loop that waits for io_uring, and so is not parked.
+    idle_waker: Option<Waker>,
 }
 
 struct RunQueue {
@@ -49,7 +56,7 @@ struct RunQueue {
     ready: VecDeque<Arc<TaskWaker>>,
 }
 
-struct TaskWaker {
+pub(super) struct TaskWaker {
     task: u64,
     queue: usize,
     is_queued: AtomicBool,
@@ -58,37 +65,36 @@ struct TaskWaker {
 }
 
 /// Sets the thread's loop while it exists. When dropped, it cancels all remaining tasks where they stand.
-struct LoopScope(Rc<PortableLoop>);
+pub(super) struct LoopScope(Rc<ShardLoop>);
+
+pub(super) enum LoopStep<T> {
+    /// Some tasks have run.
+    Busy,
+    /// No task is ready. The next timer, if any, is due after this time.
+    Idle(Option<Duration>),
+    Finished(T),
+}
 
 /// Runs a future on this thread, together with the tasks that it starts.
 pub fn run<T>(future: impl Future<Output = T>) -> T {
-    let scope = LoopScope::enter();
-    let event_loop = &scope.0;
-    let mut main = std::pin::pin!(future);
-    event_loop.schedule(MAIN, event_loop.add_queue(MAIN_SHARES, QueueLatency::Relaxed));
+    let scope = LoopScope::enter(false);
+    let mut main = pin!(future);
     let mut batch = Vec::new();
     loop {
-        let (queue, start) = event_loop.wait_for_batch(&mut batch);
-        for ready in batch.drain(..) {
-            // A swap, so that the poll sees the writes of a waker that found the task queued.
-            ready.is_queued.swap(false, Ordering::AcqRel);
-            let (task, waker) = (ready.task, Waker::from(ready));
-            if task != MAIN {
-                event_loop.tasks.poll(task, &waker);
-            } else if let Poll::Ready(result) = main.as_mut().poll(&mut Context::from_waker(&waker)) {
-                return result;
-            }
+        match scope.event_loop().step(main.as_mut(), &mut batch) {
+            LoopStep::Busy => {}
+            LoopStep::Idle(wait) => ShardLoop::park(wait),
+            LoopStep::Finished(result) => return result,
         }
-        lock(&event_loop.scheduler).charge(queue, start.elapsed());
     }
 }
 
-/// The portable loop that this thread runs.
-pub fn current() -> Option<Rc<PortableLoop>> {
+/// The loop that this thread runs.
+pub fn current() -> Option<Rc<ShardLoop>> {
     CURRENT.with_borrow(Clone::clone)
 }
 
-impl PortableLoop {
+impl ShardLoop {
     pub fn add_queue(&self, shares: usize, latency: QueueLatency) -> usize {
         lock(&self.scheduler).add_queue(shares, latency)
     }
@@ -112,27 +118,65 @@ impl PortableLoop {
         lock(&self.scheduler).push(Arc::new(waker));
     }
 
-    /// Fills the batch with the tasks that run next. Returns their queue and the time.
-    fn wait_for_batch(&self, batch: &mut Vec<Arc<TaskWaker>>) -> (usize, Instant) {
-        loop {
-            let now = Instant::now();
-            while self.timers.next_deadline().is_some_and(|deadline| deadline <= now) {
-                self.timers.fire_next();
-            }
-            if let Some(queue) = lock(&self.scheduler).pick(batch) {
-                return (queue, now);
-            }
-            // After a wake-up since the pick, parking returns at once.
-            match self.timers.next_deadline().map(|deadline| deadline - now) {
-                None => thread::park(),
-                Some(wait) if wait < PARK_MIN => std::hint::spin_loop(),
-                Some(wait) => thread::park_timeout(wait),
+    /// Fires the timers that are due, and runs the tasks of one queue. `batch` only lends its memory.
+    pub(super) fn step<F: Future>(&self, mut main: Pin<&mut F>, batch: &mut Vec<Arc<TaskWaker>>) -> LoopStep<F::Output> {
+        let now = Instant::now();
+        while self.timers.next_deadline().is_some_and(|deadline| deadline <= now) {
+            self.timers.fire_next();
+        }
+        let Some(queue) = lock(&self.scheduler).pick(batch) else {
+            return LoopStep::Idle(self.timers.next_deadline().map(|deadline| deadline - now));
+        };
+
+        for ready in batch.drain(..) {
+            // A swap, so that the poll sees the writes of a waker that found the task queued.
+            ready.is_queued.swap(false, Ordering::AcqRel);
+            let (task, waker) = (ready.task, Waker::from(ready));
+            if task != MAIN {
+                self.tasks.poll(task, &waker);
+            } else if let Poll::Ready(result) = main.as_mut().poll(&mut Context::from_waker(&waker)) {
+                return LoopStep::Finished(result);
             }
         }
+        lock(&self.scheduler).charge(queue, now.elapsed());
+        LoopStep::Busy
+    }
+
+    /// Whether a task is ready, or only pauses between two slices.
+    pub(super) fn has_work(&self) -> bool {
+        let is_pausing = self.timers.next_deadline().is_some_and(|deadline| deadline < Instant::now() + PARK_MIN);
+        is_pausing || lock(&self.scheduler).has_ready_task()
+    }
+
+    /// Waits until a task is woken, at most for `wait`. After a wake-up since the last step, it returns at once.
+    pub(super) fn park(wait: Option<Duration>) {
+        match wait {
+            None => thread::park(),
+            Some(wait) if wait < PARK_MIN => std::hint::spin_loop(),
+            Some(wait) => thread::park_timeout(wait),
+        }
+    }
+
+    /// Lets the next task that becomes ready wake `waker` instead of the thread. Returns false if one is ready already.
+    pub(super) fn wake_when_ready(&self, waker: Waker) -> bool {
+        let mut scheduler = lock(&self.scheduler);
+        if scheduler.has_ready_task() {
+            return false;
+        }
+        scheduler.idle_waker = Some(waker);
+        true
+    }
+
+    pub(super) fn forget_waker(&self) {
+        lock(&self.scheduler).idle_waker = None;
     }
 }
 
 impl Scheduler {
+    fn has_ready_task(&self) -> bool {
+        self.queues.iter().any(|queue| !queue.ready.is_empty())
+    }
+
     fn add_queue(&mut self, shares: usize, latency: QueueLatency) -> usize {
         self.queues.push(RunQueue { shares, latency, virtual_time: 0, ready: VecDeque::new() });
         self.queues.len() - 1
@@ -168,19 +212,32 @@ impl Wake for TaskWaker {
         if !self.is_queued.swap(true, Ordering::AcqRel)
             && let Some(scheduler) = self.scheduler.upgrade()
         {
-            lock(&scheduler).push(Arc::clone(&self));
-            self.thread.unpark();
+            let idle_waker = {
+                let mut scheduler = lock(&scheduler);
+                scheduler.push(Arc::clone(&self));
+                scheduler.idle_waker.take()
+            };
+            match idle_waker {
+                Some(waker) => waker.wake(),
+                None => self.thread.unpark(),
+            }
         }
     }
 }
 
 impl LoopScope {
-    fn enter() -> Self {
-        let event_loop =
-            Rc::new(PortableLoop { tasks: Rc::default(), timers: TimerQueue::default(), scheduler: Arc::default() });
+    pub(super) fn enter(has_ring: bool) -> Self {
+        let timers = TimerQueue::default();
+        let event_loop = Rc::new(ShardLoop { has_ring, tasks: Rc::default(), timers, scheduler: Arc::default() });
         let before = CURRENT.replace(Some(Rc::clone(&event_loop)));
         assert!(before.is_none(), "an event loop does not run within another one");
+
+        event_loop.schedule(MAIN, event_loop.add_queue(MAIN_SHARES, QueueLatency::Relaxed));
         Self(event_loop)
+    }
+
+    pub(super) fn event_loop(&self) -> &ShardLoop {
+        &self.0
     }
 }
 
