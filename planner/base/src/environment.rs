@@ -65,6 +65,12 @@ impl StatementEnvironment {
         self.settings.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// The present time of jobs and policies. It advances with the transactions of a procedure.
+    #[must_use]
+    pub fn latest_start_us(&self) -> i64 {
+        self.statement_us.max(self.transaction_us)
+    }
+
     /// Waits until no other session holds ACCESS SHARE on a table, up to `lock_timeout`.
     pub async fn wait_for_readers(&self, table: TableId) -> Result<(), SqlError> {
         let Some(locks) = &self.table_locks else { return Ok(()) };

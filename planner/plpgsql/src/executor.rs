@@ -46,6 +46,8 @@ pub struct RoutineInterpreter<'e> {
     pub(crate) has_failed_write: bool,
     /// The levels of triggers that were left since the deferred writes were passed.
     pub(crate) left_trigger_depth: i32,
+    /// Whether the last trigger's function was STABLE or IMMUTABLE.
+    pub(crate) is_trigger_stable: bool,
     /// Number of running blocks with handlers.
     pub(crate) guard_depth: usize,
     /// Number of lists of statements that have been begun.
@@ -97,6 +99,9 @@ pub trait StatementExecutor: Send {
 
     /// Changes the value of `pg_trigger_depth`.
     fn add_trigger_depth(&mut self, change: i32);
+
+    /// Lets the queries of a trigger see the rows as its statement does, without that statement's own changes.
+    fn read_as_firing_statement(&mut self, is_on: bool);
 
     /// Returns the cursor's name. [`Self::execute`] fetches from it and closes it.
     fn open_cursor<'a>(&'a mut self, query: NestedStatement<'a>, options: CursorOptions) -> SqlFuture<'a, String>;
@@ -187,6 +192,7 @@ impl<'e> RoutineInterpreter<'e> {
             has_settled: false,
             has_failed_write: false,
             left_trigger_depth: 0,
+            is_trigger_stable: false,
             guard_depth: 0,
             list_count: 0,
         }

@@ -69,7 +69,9 @@ impl RoutineInterpreter<'_> {
         for (variable, side) in [OLD, NEW].into_iter().zip(&sides) {
             self.copies.expect(variable, (0..).map(Some).zip(side.columns.iter().cloned()));
         }
-        self.copies.unsent = batch.unsent_table.map(|table| (table, Vec::new()));
+        if !triggers.iter().all(PreparedTrigger::is_stable) {
+            self.copies.unsent = batch.unsent_table.map(|table| (table, Vec::new()));
+        }
 
         let frame_of = |trigger: &PreparedTrigger| CallFrame {
             callee: Some(Arc::clone(&trigger.callee)),
@@ -124,6 +126,7 @@ impl RoutineInterpreter<'_> {
                 }
             }
 
+            self.choose_visible_rows(trigger).await?;
             self.executor.add_trigger_depth(1);
             self.left_trigger_depth = 0;
             let result = self.run_routine(&trigger.callee, frame).await;
@@ -141,6 +144,26 @@ impl RoutineInterpreter<'_> {
             }
         }
         Ok(if decides { Some(returned.unwrap_or_else(|| sides[NEW].values(row).collect())) } else { None })
+    }
+
+    /// A function that is not volatile sees no change of its statement, so it shares no copies with one that is.
+    async fn choose_visible_rows(&mut self, trigger: &PreparedTrigger) -> Result<(), SqlError> {
+        if trigger.is_stable() {
+            self.check_rows_are_sent()?;
+        }
+        if trigger.is_stable() != self.is_trigger_stable {
+            self.leave_routine().await?;
+            self.settle().await?;
+            self.is_trigger_stable = trigger.is_stable();
+            self.executor.read_as_firing_statement(self.is_trigger_stable);
+        }
+        Ok(())
+    }
+}
+
+impl PreparedTrigger {
+    fn is_stable(&self) -> bool {
+        self.callee.routine.stability.is_some()
     }
 }
 

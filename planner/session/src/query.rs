@@ -61,7 +61,7 @@ use crate::stream::{cancellable, check, collect, start};
 
 impl Session {
     pub(crate) fn environment(&self) -> Arc<StatementEnvironment> {
-        let statement_us = clock_us();
+        let statement_us = self.routine_state.level.statement_us.unwrap_or_else(clock_us);
         let transaction_us = self.transaction.as_ref().map_or(statement_us, |open| open.started_us());
         let format = Arc::new(self.current_settings().format(Some(transaction_us)));
         Arc::new(StatementEnvironment {
@@ -339,7 +339,14 @@ impl Session {
         parameters: &[ScalarValue],
         cancel: &CancellationToken,
     ) -> Result<StatementOutcome, SqlError> {
-        let catalog = self.statement_catalog(&snapshot);
+        let mut catalog = self.statement_catalog(&snapshot);
+        let level = &self.routine_state.level;
+        if level.reads_as_firing
+            && let Some(source) = &level.firing_source
+        {
+            catalog.source = Arc::clone(source);
+        }
+
         let environment = self.environment();
         let PlannedQuery { columns, plan, locks_rows, .. } =
             self.plan_through_cache(query, parameters, &catalog, Arc::clone(&environment), cancel).await?;

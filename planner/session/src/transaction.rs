@@ -126,9 +126,18 @@ impl Session {
     }
 
     pub(crate) fn open(&mut self, extent: TransactionExtent) {
+        self.open_at(extent, clock_us());
+    }
+
+    /// Opens a transaction for a statement that has begun without one, and may have read `now()` already.
+    pub(crate) fn open_for_statement(&mut self, extent: TransactionExtent) {
+        self.open_at(extent, self.routine_state.level.statement_us.unwrap_or_else(clock_us));
+    }
+
+    fn open_at(&mut self, extent: TransactionExtent, started_us: i64) {
         self.settings().begin();
         self.named = NamedTables::default();
-        self.transaction = Some(OpenTransaction::new(extent, clock_us()));
+        self.transaction = Some(OpenTransaction::new(extent, started_us));
     }
 
     pub(crate) async fn begin(

@@ -100,8 +100,9 @@ impl DiskFile for GlommioFile {
 
     async fn write_at(&self, position: u64, buffer: AlignedBuffer) -> Result<AlignedBuffer, DiskError> {
         let shared = Rc::new(buffer.0);
-        let written =
-            on_ring(self.file.write_rc_at(shared.clone(), position)).await.map_err(|error| self.error("write", error))?;
+        let written = on_ring(self.file.write_rc_at(shared.clone(), position))
+            .await
+            .map_err(|error| self.error("write", error))?;
         if written < shared.len() {
             // A short write is the first sign of a full disk. Writing the rest gives the real reason.
             let done = written - written % BLOCK_BYTES;

@@ -101,13 +101,24 @@ fn is_leakproof_once_bound(expr: &Expr, schema: &DFSchema) -> bool {
     let search = expr.apply(|part| {
         Ok(if is_leakproof_itself(part, schema) {
             TreeNodeRecursion::Continue
-        } else if !part.any_column_refs() && part.exists(|inner| Ok(is_bound_later(inner)))? {
+        } else if !part.any_column_refs() && becomes_constant(part)? {
             TreeNodeRecursion::Jump
         } else {
             TreeNodeRecursion::Stop
         })
     });
     !expr.is_volatile() && search.is_ok_and(|end| end != TreeNodeRecursion::Stop)
+}
+
+/// A subquery gets its value only while the plan runs. The part would then fail if a hidden row reaches it.
+fn becomes_constant(part: &Expr) -> Result<bool> {
+    let is_known_late = |inner: &Expr| {
+        matches!(
+            inner,
+            Expr::ScalarSubquery(_) | Expr::Exists(_) | Expr::InSubquery(_) | Expr::OuterReferenceColumn(..)
+        )
+    };
+    Ok(part.exists(|inner| Ok(is_bound_later(inner)))? && !part.exists(|inner| Ok(is_known_late(inner)))?)
 }
 
 fn is_bound_later(expr: &Expr) -> bool {

@@ -159,6 +159,7 @@ impl StatementExecutor for RoutineExecutor<'_> {
     }
 
     fn write_joined<'a>(&'a mut self, executions: &'a JoinedExecutions<'a>) -> SqlFuture<'a, bool> {
+        self.session.routine_state.level.reads_as_firing = false;
         Box::pin(self.session.write_joined(executions))
     }
 
@@ -171,6 +172,10 @@ impl StatementExecutor for RoutineExecutor<'_> {
 
     fn add_trigger_depth(&mut self, change: i32) {
         self.session.routine_state.level.trigger_depth += change;
+    }
+
+    fn read_as_firing_statement(&mut self, is_on: bool) {
+        self.session.routine_state.level.reads_as_firing = is_on;
     }
 
     fn open_cursor<'a>(&'a mut self, query: NestedStatement<'a>, options: CursorOptions) -> SqlFuture<'a, String> {
@@ -304,6 +309,10 @@ impl<'s> RoutineExecutor<'s> {
         if !changes_rows(statement) && !matches!(statement, Statement::Query(_) | Statement::LockingQuery(_)) {
             session.routine_state.cache.invalidate();
             session.evaluation.note_irreversible();
+        }
+        // PostgreSQL rejects a write by a STABLE trigger function. Here it makes the function a volatile one.
+        if !matches!(statement, Statement::Query(_)) {
+            session.routine_state.level.reads_as_firing = false;
         }
         // A trigger's statements must see the rows that the firing statement has sent. They then follow one another
         // as those of a client's transaction do, whose changes of single rows wait for no disk (R49).

@@ -165,6 +165,7 @@ impl SessionHost {
         (session.cursors, session.evaluation) = (cursors, environment.evaluation.nested());
         (session.pid, session.notices, session.routine_state.level) =
             (environment.pid, Arc::clone(&environment.notices), caller.level);
+        session.routine_state.level.statement_us = Some(environment.statement_us);
         session.routine_state.host.caller().cancel = caller.cancel;
         session
     }

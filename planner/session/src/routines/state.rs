@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::StatementOutcome;
 use meridian_planner_catalog::statement_catalog::NamedTables;
+use meridian_planner_logical::functions::session::clock_us;
 use meridian_planner_syntax::statement::Statement;
 use meridian_planner_syntax::statements::writes::has_write;
 use meridian_proto::sqlstate::STATEMENT_TOO_COMPLEX;
@@ -102,7 +103,7 @@ impl Session {
         self.evaluation.make_cautious();
         if self.transaction.is_none() {
             let named = self.named.clone();
-            self.open(TransactionExtent::Message);
+            self.open_for_statement(TransactionExtent::Message);
             self.named = named;
             self.routine_state.running.owns_transaction = true;
             if let Some(open) = &mut self.transaction {
@@ -120,7 +121,13 @@ impl Session {
         }
         self.share_transaction();
         let level = self.routine_state.level.clone();
-        self.routine_state.level = NestingLevel { depth: level.depth + 1, may_commit, ..level.clone() };
+        self.routine_state.level = NestingLevel {
+            depth: level.depth + 1,
+            may_commit,
+            statement_us: Some(level.statement_us.unwrap_or_else(clock_us)),
+            firing_source: None,
+            ..level.clone()
+        };
         self.routine_state.level.targets.extend(self.routine_state.running.writes.target);
         let pinned =
             self.transaction.as_mut().filter(|_| self.routine_state.source.is_none()).and_then(|open| open.pin(None));

@@ -33,6 +33,8 @@ impl Session {
         let triggers = triggers.iter().map(armed).collect::<Result<Vec<_>, SqlError>>()?;
         let suspended = self.suspend(false)?;
         self.routine_state.level.node = None;
+        self.routine_state.level.firing_source = Some(Arc::clone(&catalog.source));
+        self.routine_state.level.reads_as_firing = false;
         self.routine_state.level.pending.extend(pending);
         self.routine_state.level.trigger_depth += i32::from(is_within_action);
 

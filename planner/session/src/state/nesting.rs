@@ -4,6 +4,7 @@ use std::any::Any;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use meridian_planner_physical::source::FragmentSource;
 use meridian_planner_plpgsql::cache::RoutineCache;
 use meridian_proto::{NodeId, TableId};
 
@@ -28,6 +29,12 @@ pub(crate) struct NestingLevel {
     pub node: Option<NodeId>,
     /// The scope of the running statement, as its environment holds it.
     pub variables: Option<Arc<dyn Any + Send + Sync>>,
+    /// The start of the client's statement; `None` between two statements.
+    pub statement_us: Option<i64>,
+    /// The rows as the statement sees them that has fired this level's triggers.
+    pub firing_source: Option<Arc<dyn FragmentSource>>,
+    /// Whether queries read `firing_source`, as those of a trigger function that is not volatile do.
+    pub reads_as_firing: bool,
 }
 
 /// The role and the rules of a statement, while an action of a foreign key runs as another role.

@@ -71,7 +71,13 @@ impl Session {
         {
             return Ok(outcome);
         }
-        let priority = clock_us().unsigned_abs();
+        let now_us = clock_us();
+        let priority = now_us.unsigned_abs();
+        let outer_statement_us = self.routine_state.level.statement_us;
+        if !self.routine_state.is_nested() {
+            self.routine_state.level.statement_us = Some(now_us);
+        }
+
         let outer_evaluation = self.evaluation.get();
         let effects = self.mark_effects();
         let earlier_irreversible_count = self.evaluation.irreversible_count();
@@ -89,6 +95,7 @@ impl Session {
             }
         };
         self.evaluation.set(outer_evaluation);
+        self.routine_state.level.statement_us = outer_statement_us;
         outcome
     }
 
@@ -291,7 +298,7 @@ impl Session {
         cancel: &CancellationToken,
     ) -> Result<StatementOutcome, SqlError> {
         if self.transaction.is_none() {
-            self.open(TransactionExtent::Statement);
+            self.open_for_statement(TransactionExtent::Statement);
         }
 
         let result = match self.attempt(statement, parameters, cancel).await {

@@ -137,7 +137,7 @@ impl WriteExecutor<'_> {
             return Arc::clone(first);
         }
         let now = Arc::unwrap_or_clone(self.host.environment());
-        Arc::new(StatementEnvironment { statement_us: first.statement_us.max(now.transaction_us), ..now })
+        Arc::new(StatementEnvironment { statement_us: first.statement_us, ..now })
     }
 
     pub(super) async fn plan_output(

@@ -119,7 +119,11 @@ impl ShardLoop {
     }
 
     /// Fires the timers that are due, and runs the tasks of one queue. `batch` only lends its memory.
-    pub(super) fn step<F: Future>(&self, mut main: Pin<&mut F>, batch: &mut Vec<Arc<TaskWaker>>) -> LoopStep<F::Output> {
+    pub(super) fn step<F: Future>(
+        &self,
+        mut main: Pin<&mut F>,
+        batch: &mut Vec<Arc<TaskWaker>>,
+    ) -> LoopStep<F::Output> {
         let now = Instant::now();
         while self.timers.next_deadline().is_some_and(|deadline| deadline <= now) {
             self.timers.fire_next();

@@ -35,7 +35,7 @@ impl CatalogCall {
         let CommandReply::Job(id) = self.catalog.change_now(MetaCommand::AllocateJob).await? else {
             return Err(SqlError::new(INTERNAL_ERROR, "the catalog returned no job id"));
         };
-        let next_start = schedule.initial_start.or(Some(TimeUs(self.environment.statement_us)));
+        let next_start = schedule.initial_start.or(Some(TimeUs(self.environment.latest_start_us())));
         let history = JobHistory { next_start, ..JobHistory::default() };
         let job = Job {
             database: self.catalog.view.current_database(),

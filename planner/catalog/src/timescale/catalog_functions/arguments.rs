@@ -84,7 +84,7 @@ impl CatalogCall {
 
     /// A time; one at infinity counts as the current time, as in TimescaleDB.
     pub(super) fn time(&mut self) -> Result<Option<TimeUs>, SqlError> {
-        let now = TimeUs(self.environment.statement_us);
+        let now = TimeUs(self.environment.latest_start_us());
         Ok(self.any_time()?.map(|time| if time.is_finite() { time } else { now }))
     }
 

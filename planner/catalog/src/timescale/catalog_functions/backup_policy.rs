@@ -69,7 +69,7 @@ pub(super) async fn add(mut call: CatalogCall) -> Answer {
         config,
         schedule: schedule(every),
         is_scheduled: true,
-        history: JobHistory { next_start: Some(TimeUs(call.environment.statement_us)), ..JobHistory::default() },
+        history: JobHistory { next_start: Some(TimeUs(call.environment.latest_start_us())), ..JobHistory::default() },
         action: Some(UserAction { owner: call.catalog.actor.role, check: None }),
         name: None,
         is_further: false,

@@ -141,7 +141,7 @@ pub(super) async fn add_job(mut call: CatalogCall) -> Answer {
     let (is_fixed, time_zone) = (call.flag()?.unwrap_or(true), call.time_zone()?);
     let name = call.job_name()?;
     check_interval(interval, is_fixed)?;
-    let now = TimeUs(call.environment.statement_us);
+    let now = TimeUs(call.environment.latest_start_us());
     let schedule = JobSchedule {
         interval,
         initial_start: initial_start.or(is_fixed.then_some(now)),
@@ -196,7 +196,7 @@ pub(super) async fn alter_job(mut call: CatalogCall) -> Answer {
         }
         (config, more) => more.map(|more| merged_config(&job, &more, &call)).transpose()?.or(config),
     };
-    let now = TimeUs(call.environment.statement_us);
+    let now = TimeUs(call.environment.latest_start_us());
     let was = &job.schedule;
     let fixed = is_fixed.unwrap_or(was.is_fixed);
     let schedule = JobSchedule {

@@ -336,7 +336,7 @@ pub(super) async fn new_job(
     let CommandReply::Job(id) = call.catalog.change_now(MetaCommand::AllocateJob).await? else {
         return Err(SqlError::new(INTERNAL_ERROR, "the catalog returned no job id"));
     };
-    let next_start = schedule.initial_start.unwrap_or(TimeUs(call.environment.statement_us));
+    let next_start = schedule.initial_start.unwrap_or(TimeUs(call.environment.latest_start_us()));
     Ok(Job {
         database: meridian_proto::DatabaseId::default(),
         id,
