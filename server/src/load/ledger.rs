@@ -4,7 +4,7 @@
 use std::collections::{BTreeSet, HashMap, HashSet};
 
 use meridian_planner::SqlError;
-use meridian_planner_files::load::InputFile;
+use meridian_planner_files::load::{InputFile, RowHashes};
 use meridian_planner_files::path_keys::PathKey;
 use tokio_postgres::Client;
 
@@ -15,9 +15,9 @@ use crate::import::connection::literal;
 const NAME: &str = "SELECT format('%I.%I', coalesce(current_schema(), 'public'), '_loaded_by_' || current_user)";
 const FIRST_COLUMNS: &str = "table_oid bigint, hash text, file text, loaded_at timestamptz";
 /// The columns that version 0.3.0 has not made.
-const LATER_COLUMNS: [&str; 3] = ["table_name text", "size_bytes bigint", "row_count bigint"];
+const LATER_COLUMNS: [&str; 4] = ["table_name text", "size_bytes bigint", "row_count bigint", "row_hashes text"];
 const HAS_LATER_COLUMNS: &str =
-    "SELECT count(*) > 0 FROM pg_attribute WHERE attrelid = to_regclass($1::text) AND attname = 'row_count'";
+    "SELECT count(*) > 0 FROM pg_attribute WHERE attrelid = to_regclass($1::text) AND attname = 'row_hashes'";
 /// Hex digits of the hash with which an identity begins.
 const HASH_DIGITS: usize = 32;
 
@@ -34,6 +34,8 @@ struct LedgerEntry {
     file: String,
     /// The file's bytes and rows. Version 0.3.0 has noted neither.
     size: Option<(u64, u64)>,
+    /// Noted only by a role that cannot compare a file with the table.
+    row_hashes: Option<RowHashes>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -55,8 +57,11 @@ pub(super) enum FileHistory {
     Grown(u64),
     /// The file begins with a loaded one whose last line was incomplete.
     Cut,
-    /// A file of this name was loaded with other contents. Has the number of its rows, where that was noted.
-    Changed(Option<u64>),
+    /// A file of this name was loaded with other contents. Has what was noted of its rows.
+    Changed {
+        row_count: Option<u64>,
+        row_hashes: Option<RowHashes>,
+    },
     /// The file or starts of it went into a table of which this one may be a restored copy.
     Elsewhere {
         row_counts: Vec<u64>,
@@ -87,7 +92,7 @@ impl Ledger {
         let Self { name, table, entries } = self;
         let query = format!(
             "SELECT table_oid = {table}::regclass::oid::bigint, coalesce(table_name = {table}::regclass::text, false),
-                hash, file, size_bytes, row_count FROM {name} ORDER BY loaded_at"
+                hash, file, size_bytes, row_count, row_hashes FROM {name} ORDER BY loaded_at"
         );
         for row in client.query(&query, &[]).await? {
             let origin = match (row.get(0), row.get(1)) {
@@ -96,7 +101,9 @@ impl Ledger {
                 (false, false) => EntryOrigin::Other,
             };
             let count = |column: usize| row.get::<_, Option<i64>>(column).map(i64::unsigned_abs);
-            entries.push(LedgerEntry { origin, identity: row.get(2), file: row.get(3), size: count(4).zip(count(5)) });
+            let size = count(4).zip(count(5));
+            let row_hashes = row.get::<_, Option<&str>>(6).and_then(|text| text.parse().ok());
+            entries.push(LedgerEntry { origin, identity: row.get(2), file: row.get(3), size, row_hashes });
         }
         Ok(())
     }
@@ -128,14 +135,16 @@ impl Ledger {
         client: &Client,
         input: &InputFile,
         row_count: u64,
+        row_hashes: Option<RowHashes>,
     ) -> Result<(), tokio_postgres::Error> {
         let Self { name, table, entries } = self;
         if entries.iter().any(|entry| entry.origin == EntryOrigin::Own && entry.identity == input.identity) {
             return Ok(());
         }
         let file = format!("{}, {}", literal(&input.identity), literal(&input.name));
+        let row_hashes = row_hashes.map_or("NULL".to_owned(), |hashes| literal(&hashes.to_string()));
         let values = format!(
-            "{table}::regclass::oid::bigint, {file}, now(), {table}::regclass::text, {}, {row_count}",
+            "{table}::regclass::oid::bigint, {file}, now(), {table}::regclass::text, {}, {row_count}, {row_hashes}",
             input.size_bytes
         );
         client.batch_execute(&format!("INSERT INTO {name} VALUES ({values})")).await
@@ -149,26 +158,32 @@ impl Ledger {
         equal: &[&'a LedgerEntry],
         claimed: &mut HashSet<&'a str>,
     ) -> Result<FileHistory, SqlError> {
-        let has_name = |entry: &LedgerEntry| entry.file == input.name && !input.is_pipe();
+        let has_name = |entry: &LedgerEntry| entry.file == input.name;
         let mut starts = self.find_starts(input)?;
         starts.retain(|(entry, _)| has_name(entry) || !claimed.contains(entry.identity.as_str()));
 
         let own = starts.iter().filter(|(entry, _)| entry.origin == EntryOrigin::Own);
         if let Some((entry, is_cut)) = own.max_by_key(|(entry, _)| (has_name(entry), entry.size)) {
             claimed.insert(&entry.identity);
-            let row_count = entry.size.map_or(0, |(_, row_count)| row_count);
+            let row_count = entry.row_count().unwrap_or(0);
             return Ok(if *is_cut { FileHistory::Cut } else { FileHistory::Grown(row_count) });
+        }
+
+        let last_version = |origin| self.entries.iter().rfind(|entry| entry.origin == origin && has_name(entry));
+        if let Some(entry) = last_version(EntryOrigin::Own) {
+            return Ok(FileHistory::Changed { row_count: entry.row_count(), row_hashes: entry.row_hashes });
         }
 
         let others: Vec<&LedgerEntry> = starts.iter().map(|(entry, _)| *entry).chain(equal.iter().copied()).collect();
         if !others.is_empty() {
-            let row_counts = others.iter().filter_map(|entry| entry.size).map(|(_, row_count)| row_count).collect();
+            let row_counts = others.iter().filter_map(|entry| entry.row_count()).collect();
             let is_namesake = others.iter().any(|entry| entry.origin == EntryOrigin::Namesake);
             return Ok(FileHistory::Elsewhere { row_counts, is_namesake });
         }
 
-        let last = self.entries.iter().rfind(|entry| entry.origin != EntryOrigin::Other && has_name(entry));
-        Ok(last.map_or(FileHistory::New, |entry| FileHistory::Changed(entry.size.map(|(_, row_count)| row_count))))
+        // A restored table may lack the rows of that version, so their hashes say nothing.
+        let changed = |entry: &LedgerEntry| FileHistory::Changed { row_count: entry.row_count(), row_hashes: None };
+        Ok(last_version(EntryOrigin::Namesake).map_or(FileHistory::New, changed))
     }
 
     /// The entries of files with which this one begins, and whether their last line goes on in it.
@@ -178,16 +193,22 @@ impl Ledger {
         }
         let size_of = |entry: &LedgerEntry| {
             let (size_bytes, row_count) = entry.size?;
-            let fits = size_bytes < input.size_bytes && keys_of(&entry.identity) == keys_of(&input.identity);
+            let fits = keys_of(&entry.identity) == keys_of(&input.identity);
             (fits && row_count > 0).then_some(size_bytes)
         };
         let sizes: BTreeSet<_> = self.entries.iter().filter_map(size_of).collect();
         let prefixes = input.prefixes(&sizes)?;
 
         let starts = self.entries.iter().filter_map(|entry| {
-            let prefix = prefixes.get(&size_of(entry)?)?;
-            (entry.identity.get(..HASH_DIGITS)? == prefix.hash).then_some((entry, prefix.is_cut))
+            let prefix = prefixes.get(entry.identity.get(..HASH_DIGITS)?)?;
+            size_of(entry).map(|_| (entry, prefix.is_cut))
         });
         Ok(starts.collect())
+    }
+}
+
+impl LedgerEntry {
+    fn row_count(&self) -> Option<u64> {
+        self.size.map(|(_, row_count)| row_count)
     }
 }

@@ -13,7 +13,9 @@ mod staging;
 mod table_load;
 mod points;
 
+use std::collections::BTreeSet;
 use std::error::Error;
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -38,6 +40,9 @@ Examples:
   meridian load exports/pumps
   unzip -p meters.zip | meridian load - --table meters";
 
+/// The most locks that a load takes for one table. Two loads of different files rarely share one of so many.
+const LOCKS_PER_TABLE: u64 = 256;
+
 pub fn run(args: &LoadArgs) -> Result<(), CommandFailure> {
     let runtime = tokio::runtime::Runtime::new();
     runtime.map_err(|error| CommandFailure::failed(format!("could not start: {error}")))?.block_on(load(args))
@@ -46,13 +51,14 @@ pub fn run(args: &LoadArgs) -> Result<(), CommandFailure> {
 async fn load(args: &LoadArgs) -> Result<(), CommandFailure> {
     let options = args.options();
     let client = if args.dry_run { None } else { Some(connect(&args.to, &options).await?) };
+    let groups = FileGroup::of_arguments(&args.files, args.table.as_deref())?;
     if let Some(client) = &client {
-        wait_for_same_command(client, args).await?;
+        lock_files(client, &groups).await?;
     }
 
     let mut equal_files = EqualFiles::default();
     let common_keys = common_keys(&args.files);
-    for FileGroup { table, paths } in FileGroup::of_arguments(&args.files, args.table.as_deref())? {
+    for FileGroup { table, paths } in groups {
         let inputs = open_files(&table, &paths, args, &common_keys, &mut equal_files)?;
         let (points, inputs): (Vec<_>, Vec<_>) =
             inputs.into_iter().partition(|input| input.has_line_protocol(&options));
@@ -91,11 +97,21 @@ fn open_files(
     Ok(inputs)
 }
 
-/// Two runs of a schedule that overlap would both load the new rows of a growing file. The lock ends with the session.
-async fn wait_for_same_command(client: &Client, args: &LoadArgs) -> Result<(), CommandFailure> {
-    let command = literal(&format!("meridian load {:?} {:?}", args.table, args.files));
-    let lock = format!("SELECT pg_advisory_lock(hashtextextended({command}, 0))");
-    client.batch_execute(&lock).await.tried("wait for an earlier run of this command")
+/// Two runs of a schedule that overlap would both load the new rows of a growing file. Their arguments can differ, as
+/// after a shell's `*`. All runs take the locks in one order, and keep them until their session ends.
+async fn lock_files(client: &Client, groups: &[FileGroup]) -> Result<(), CommandFailure> {
+    let mut names = BTreeSet::new();
+    for FileGroup { table, paths } in groups {
+        for path in paths {
+            let mut hasher = DefaultHasher::new();
+            path.canonicalize().as_ref().unwrap_or(path).hash(&mut hasher);
+            names.insert(format!("meridian load {table} {}", hasher.finish() % LOCKS_PER_TABLE));
+        }
+    }
+
+    let lock = |name: &String| format!("SELECT pg_advisory_lock(hashtextextended({}, 0));", literal(name));
+    let script: String = names.iter().map(lock).collect();
+    client.batch_execute(&script).await.tried("wait for an earlier load of these files")
 }
 
 async fn connect(url: &str, options: &LoadOptions) -> Result<Client, CommandFailure> {

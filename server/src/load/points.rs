@@ -33,6 +33,15 @@ pub(super) async fn load_points(
     if let Some(flag) = args.flag_for_other_formats() {
         return Err(CommandFailure::usage(format!("{name} has line protocol, to which {flag} does not apply")));
     }
+    // The points of files with different keys would merge.
+    if let Some(key) = input.keys.iter().find(|key| !input.common_keys.contains(key)) {
+        return Err(CommandFailure::failed(format!(
+            "the path {name} has a key \"{}\", which line protocol cannot take: use --no-path-keys if its points \
+             have that tag",
+            key.name
+        )));
+    }
+
     let progress = gauge(&input);
     let file =
         with_progress("reading", progress.clone(), async { LineFile::read(input, options) }).await.map_err(failed)?;

@@ -5,7 +5,7 @@ use std::panic::resume_unwind;
 use std::sync::Arc;
 
 use meridian_planner::SqlError;
-use meridian_planner_files::load::{FileCopy, InputFile, LoadFile, LoadOptions, TablePlan, TargetColumn};
+use meridian_planner_files::load::{FileCopy, InputFile, LoadFile, LoadOptions, RowOverlap, TablePlan, TargetColumn};
 use meridian_proto::SqlType;
 use tokio_postgres::Client;
 
@@ -93,7 +93,7 @@ impl TableLoad<'_> {
 
         let (plan, row_count) = plan_beside(&early, target, target.name, planning, options)?;
         let Some(row_count) = row_count else { return target.roll_back().await.map(|()| Some(plan)) };
-        target.commit(&plan.copies[0].file).await?;
+        target.commit(&plan.copies[0], options).await?;
         report(&plan.copies[0].file, row_count, target.name).map(|()| None)
     }
 
@@ -123,7 +123,7 @@ impl TableLoad<'_> {
             let has_clock = columns.any(|column| matches!(column.sql_type, SqlType::Timestamptz | SqlType::Timestamp));
             check_found(&copy.file, copy.file.row_count - row_count, history, has_clock, target.name)?;
         }
-        target.commit(&copy.file).await.map(|()| row_count)
+        target.commit(copy, options).await.map(|()| row_count)
     }
 
     fn pick_filter(&self, copy: &FileCopy, history: &FileHistory) -> Result<RowFilter, CommandFailure> {
@@ -140,8 +140,19 @@ impl TableLoad<'_> {
             FileHistory::Cut => stop(format!(
                 "its last line was incomplete when it was loaded: delete that row from {table}, and use --missing"
             )),
-            FileHistory::Changed(_) | FileHistory::Elsewhere { .. } | FileHistory::Unknown if can_compare => {
+            FileHistory::Changed { .. } | FileHistory::Elsewhere { .. } | FileHistory::Unknown if can_compare => {
                 Ok(RowFilter::Missing)
+            }
+            FileHistory::Changed { row_count: Some(1..), row_hashes } => {
+                let overlap = row_hashes.map(|hashes| hashes.find_overlap(copy, &self.options));
+                match overlap.transpose().map_err(failed)? {
+                    Some(RowOverlap::Absent) => Ok(RowFilter::After(0)),
+                    Some(RowOverlap::Start(row_count)) => Ok(RowFilter::After(row_count)),
+                    Some(RowOverlap::Partial) | None => stop(format!(
+                        "{table} may have some of its rows from an earlier version, and this role cannot compare \
+                         them: use --on-conflict, or --again to load all"
+                    )),
+                }
             }
             FileHistory::Elsewhere { is_namesake: true, .. } => stop(format!(
                 "it was loaded before {table} was restored or replaced, and this role cannot compare their rows: \
@@ -195,7 +206,11 @@ fn check_found(
 ) -> Result<(), CommandFailure> {
     let is_whole = found_count == file.row_count;
     let is_explained = match history {
-        FileHistory::Changed(row_count) => has_clock || row_count.is_none_or(|row_count| found_count >= row_count),
+        FileHistory::Changed { row_count, .. } => {
+            // All pipes have one name, so the earlier one may have come from another source with equal rows.
+            let are_same_rows = has_clock && !file.input.is_pipe();
+            are_same_rows || row_count.is_none_or(|row_count| found_count >= row_count)
+        }
         FileHistory::Elsewhere { row_counts, .. } => is_whole || row_counts.contains(&found_count),
         _ => is_whole,
     };

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::Bytes;
 use futures::SinkExt;
 use meridian_planner::SqlError;
-use meridian_planner_files::load::{FileCopy, InputFile, LoadFile, LoadOptions, TARGET_COLUMNS, TargetColumn, quoted};
+use meridian_planner_files::load::{FileCopy, InputFile, LoadOptions, RowHashes, TARGET_COLUMNS, TargetColumn, quoted};
 use tokio::runtime::Handle;
 use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
@@ -62,7 +62,7 @@ impl<'a> TargetTable<'a> {
             Ok(row_count) => row_count,
             Err(error) => return Err(CommandFailure::failed(self.explain(&error, copy, options).await)),
         };
-        self.commit(&copy.file).await.map(|()| row_count)
+        self.commit(copy, options).await.map(|()| row_count)
     }
 
     /// Begins the transaction of a file.
@@ -75,10 +75,15 @@ impl<'a> TargetTable<'a> {
     }
 
     /// Notes the file as loaded, and commits.
-    pub(super) async fn commit(&self, file: &LoadFile) -> Result<(), CommandFailure> {
-        let InputFile { name, .. } = &file.input;
+    pub(super) async fn commit(&self, copy: &FileCopy, options: &LoadOptions) -> Result<(), CommandFailure> {
+        let InputFile { name, .. } = &copy.file.input;
         if let Some(ledger) = &self.ledger {
-            ledger.note(self.client, &file.input, file.row_count).await.tried(&format!("note {name} as loaded"))?;
+            let mut row_hashes = None;
+            if self.columns.is_some() && !self.can_compare {
+                row_hashes = Some(RowHashes::of(copy, options).map_err(failed)?);
+            }
+            let noted = ledger.note(self.client, &copy.file.input, copy.file.row_count, row_hashes).await;
+            noted.tried(&format!("note {name} as loaded"))?;
         }
         self.client.batch_execute("COMMIT").await.tried(&format!("commit the rows of {name}"))
     }

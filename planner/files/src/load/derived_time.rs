@@ -13,6 +13,7 @@ use super::target::TargetColumn;
 use super::time_parts::{DerivedTime, TimePart, TimeParts, parse_clock_us, parse_period_us, parse_span_us};
 
 const YEAR: &[&str] = &["year", "yr", "yyyy", "yy", "jahr", "año", "ano", "anno", "année", "annee"];
+const QUARTER: &[&str] = &["quarter", "qtr", "quartal", "trimestre"];
 const MONTH: &[&str] = &["month", "mo", "mon", "mm", "monat", "mes", "mois"];
 const DAY: &[&str] = &["day", "dy", "dd", "da", "dom", "dayofmonth", "dateofmonth", "date", "dia", "día", "jour"];
 const DAY_OF_YEAR: &[&str] = &["doy", "dayofyear", "jday", "yday", "julianday"];
@@ -133,7 +134,11 @@ fn find_day(columns: &[PartColumn], options: &LoadOptions) -> Option<TimeRecipe>
     let period = columns.iter().filter(may_be_period).find(|column| parse_period_us(column.example).is_some());
     match period {
         Some(period) if !has_day => Some(only(TimePart::Period, period)),
-        _ if has_year => Some(parts),
+        _ if has_month => Some(parts),
+        _ if has_year => {
+            add_part(&mut parts, TimePart::Quarter, QUARTER, columns);
+            Some(parts)
+        }
         // Numbers like 2016 and 195803, and the values of Parquet, have no example.
         _ => {
             let may_be_number = |column: &&PartColumn| {

@@ -42,7 +42,6 @@ pub struct InputFile {
 
 /// The start of a file, which an earlier run may have loaded.
 pub struct FilePrefix {
-    pub hash: String,
     /// Whether its last line goes on after it.
     pub is_cut: bool,
 }
@@ -98,24 +97,16 @@ impl InputFile {
         self.spool.is_some()
     }
 
-    /// The starts of the file that have these sizes, each of which is below the file's own.
-    pub fn prefixes(&self, sizes: &BTreeSet<u64>) -> Result<BTreeMap<u64, FilePrefix>, SqlError> {
+    /// The starts of the file that have these sizes, by their hashes. A compressed file also has those of its contents,
+    /// since logs are compressed after they were loaded.
+    pub fn prefixes(&self, sizes: &BTreeSet<u64>) -> Result<BTreeMap<String, FilePrefix>, SqlError> {
         let read = || -> io::Result<_> {
             let mut raw = self.raw()?;
             let is_compressed = matches!(raw.fill_buf()?, [0x1f, 0x8b, ..] | [0x28, 0xb5, 0x2f, 0xfd, ..]);
-            let mut prefixes = BTreeMap::new();
-            let (mut hash, mut hashed_bytes, mut last) = (Xxh3::new(), 0, b'\n');
-            for size in sizes {
-                for_blocks(raw.by_ref().take(size - hashed_bytes), |block| {
-                    hash.update(block);
-                    last = block[block.len() - 1];
-                })?;
-                hashed_bytes = *size;
-
-                // A line of UTF-16 ends with a zero byte, and JSON lines need no line end at all.
-                let has_ended = b"\n\r\0}".contains(&last) || matches!(raw.fill_buf()?, [b'\n' | b'\r', ..]);
-                let hash = format!("{:032x}", hash.digest128());
-                prefixes.insert(*size, FilePrefix { hash, is_cut: !has_ended && !is_compressed });
+            let mut prefixes = hash_prefixes(raw, sizes.range(..self.size_bytes).copied())?;
+            if is_compressed {
+                prefixes.values_mut().for_each(|prefix| prefix.is_cut = false);
+                prefixes.extend(hash_prefixes(self.decompressed()?, sizes.iter().copied())?);
             }
             Ok(prefixes)
         };
@@ -295,6 +286,29 @@ fn check_western(contents: TextReader) -> io::Result<()> {
         let cause = format!("it is not all UTF-8, and line {line} does not look like Windows-1252");
         Err(io::Error::other(format!("{cause}: name its encoding with --encoding")))
     })
+}
+
+/// `sizes` ascend. Those beyond the end of the bytes are left out.
+fn hash_prefixes(mut bytes: TextReader, sizes: impl Iterator<Item = u64>) -> io::Result<BTreeMap<String, FilePrefix>> {
+    let mut prefixes = BTreeMap::new();
+    let mut hash = Xxh3::new();
+    let mut hashed_bytes = 0;
+    let mut last = b'\n';
+    for size in sizes {
+        for_blocks(bytes.by_ref().take(size - hashed_bytes), |block| {
+            hash.update(block);
+            hashed_bytes += block.len() as u64;
+            last = block[block.len() - 1];
+        })?;
+        if hashed_bytes < size {
+            break;
+        }
+
+        // A line of UTF-16 ends with a zero byte, and JSON lines need no line end at all.
+        let has_ended = b"\n\r\0}".contains(&last) || matches!(bytes.fill_buf()?, [] | [b'\n' | b'\r', ..]);
+        prefixes.insert(format!("{:032x}", hash.digest128()), FilePrefix { is_cut: !has_ended });
+    }
+    Ok(prefixes)
 }
 
 fn buffered(reader: impl Read + Send + 'static) -> TextReader {

@@ -413,24 +413,24 @@ fn pick_delimiter(sample_with: impl Fn(u8) -> io::Result<RowSample>) -> io::Resu
 
 /// Whether the backslashes of a file are the escapes of COPY's text format.
 fn has_copy_escapes(mut text: TextReader) -> io::Result<bool> {
-    let (mut has_null, mut has_pair, mut has_control) = (false, false, false);
+    let mut has_null = false;
+    let mut has_escape = false;
     while text.skip_until(b'\\')? > 0 {
         let Some(letter) = text.fill_buf()?.first().copied() else { break };
         text.consume(1);
         match (letter, text.fill_buf()?.first()) {
             (b'N', None | Some(b'\t' | b'\n' | b'\r')) => has_null = true,
-            (b'\\', _) => has_pair = true,
-            (b'b' | b'f' | b'n' | b'r' | b't' | b'v', _) => has_control = true,
+            (b'\\' | b'b' | b'f' | b'n' | b'r' | b't' | b'v', _) => has_escape = true,
             _ => return Ok(false),
         }
     }
-    // `C:\temp` has such an escape too.
-    if has_control && !has_null {
+    // `C:\temp` and `\\server` have such escapes too.
+    if has_escape && !has_null {
         return Err(io::Error::other(
             "its backslashes may be escapes or ordinary characters: use --dialect text or --dialect csv",
         ));
     }
-    Ok(has_null || has_pair)
+    Ok(has_null)
 }
 
 fn is_all_quoted(row: &TextRecord) -> bool {

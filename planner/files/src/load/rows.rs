@@ -274,7 +274,7 @@ impl FileCopy {
         Ok(())
     }
 
-    fn write_row(
+    pub(super) fn write_row(
         &self,
         position: u64,
         record: &TextRecord,

@@ -35,6 +35,8 @@ pub(super) enum TimePart {
     /// `2016`, `1958-03`, `Mar 1958`, `2016-Q1` or `2016-W05`.
     Period,
     Year,
+    /// `2` or `Q2`.
+    Quarter,
     Month,
     Day,
     DayOfYear,
@@ -94,6 +96,10 @@ impl TimePart {
             Self::Period => return parse_period_us(text),
             Self::Span => return parse_span_us(text, options),
             Self::Year => return NaiveDate::from_ymd_opt(parse_year(text)?, 1, 1).map(midnight_us),
+            Self::Quarter => {
+                let month = first_month_of(text.strip_prefix('Q').unwrap_or(text))?;
+                return date()?.with_month(month).map(midnight_us);
+            }
             Self::Month => return date()?.with_month(parse_month(text)?).map(midnight_us),
             Self::Day => return date()?.with_day(parse_whole(text)?).map(midnight_us),
             Self::DayOfYear => return date()?.with_ordinal(parse_whole(text)?).map(midnight_us),
@@ -135,9 +141,7 @@ pub(super) fn parse_period_us(text: &str) -> Option<i64> {
     let rest = rest.strip_prefix(['-', '/', ' ']).unwrap_or(rest);
     let start = match rest.split_at_checked(1) {
         None if text.len() == 4 => NaiveDate::from_ymd_opt(year, 1, 1),
-        Some(("Q", quarter)) => {
-            NaiveDate::from_ymd_opt(year, parse_whole(quarter)?.checked_sub(1)?.checked_mul(3)?.checked_add(1)?, 1)
-        }
+        Some(("Q", quarter)) => NaiveDate::from_ymd_opt(year, first_month_of(quarter)?, 1),
         Some(("W", week)) => NaiveDate::from_isoywd_opt(year, parse_whole(week)?, Weekday::Mon),
         Some(("M", month)) => NaiveDate::from_ymd_opt(year, parse_whole(month)?, 1),
         _ => NaiveDate::from_ymd_opt(year, parse_month(rest)?, 1),
@@ -179,6 +183,11 @@ fn parse_seconds_us(text: &str) -> Option<i64> {
 fn parse_year(text: &str) -> Option<i32> {
     let year = parse_whole(text)?;
     YEARS.contains(&year.into()).then_some(year as i32)
+}
+
+fn first_month_of(quarter: &str) -> Option<u32> {
+    let quarter = parse_whole(quarter)?;
+    (1..=4).contains(&quarter).then(|| quarter * 3 - 2)
 }
 
 fn parse_month(text: &str) -> Option<u32> {

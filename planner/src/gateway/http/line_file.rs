@@ -12,7 +12,7 @@ use meridian_proto::chosen_slots::SERIES_COLUMN as SERIES;
 use meridian_proto::sqlstate::BAD_COPY_FILE_FORMAT;
 
 use super::layout::{NANOS, create_line_table, shortened};
-use super::line_protocol::take_time;
+use super::line_protocol::likely_unit_ns;
 use super::lines::{FieldValue, LineParser, ParsedLine};
 use super::points::TIME;
 use super::series_cache::SeriesCache;
@@ -29,7 +29,7 @@ const KEYS_MAX: usize = 1597;
 /// A file whose lines were all seen.
 pub struct LineFile {
     input: InputFile,
-    /// `None` if the size of each timestamp tells its unit.
+    /// `None` if the size of the timestamps tells their unit.
     unit_ns: Option<i64>,
     pub measurements: Vec<Measurement>,
     positions: HashMap<String, usize>,
@@ -294,6 +294,7 @@ fn for_points(
         |line: u64, reason: &str| SqlError::new(BAD_COPY_FILE_FORMAT, format!("{}, line {line}: {reason}", input.name));
     let cache = SeriesCache::new(CACHE_BYTES);
     let mut reader = BlockReader::default();
+    let mut first_unit_ns = None;
 
     while reader.fill(&mut text).map_err(|error| input.unreadable(&error))? {
         let mut failure = None;
@@ -305,10 +306,12 @@ fn for_points(
                 failure = Some((number, bad_line(line, &error.message)));
                 break;
             }
-            if parsed.timestamp.is_none() {
-                return Err(bad_line(line, "the point has no timestamp"));
+            let count = parsed.timestamp.ok_or_else(|| bad_line(line, "the point has no timestamp"))?;
+            let own_unit_ns = unit_ns.unwrap_or(likely_unit_ns(count));
+            if *first_unit_ns.get_or_insert(own_unit_ns) != own_unit_ns {
+                return Err(bad_line(line, "the sizes of the timestamps suggest several units: name theirs with --epoch"));
             }
-            let time_ns = take_time(&mut parsed, unit_ns, 0).map_err(|error| bad_line(line, &error.message))?;
+            let time_ns = count.checked_mul(own_unit_ns).ok_or_else(|| bad_line(line, "timestamp out of range"))?;
             let point = FilePoint { line, bucket: &reader.bucket, time_ns, parsed: &parsed };
             if !visit(&point).map_err(|reason| bad_line(line, &reason))? {
                 return Ok(());

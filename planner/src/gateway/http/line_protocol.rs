@@ -162,7 +162,7 @@ impl FieldColumn {
 
 /// Returns the line's time in nanoseconds, and drops a field of that name, as InfluxDB does. A time must fit
 /// 64 bits, so a wrong precision creates no chunks in far years.
-pub fn take_time(line: &mut ParsedLine, unit_ns: Option<i64>, now_us: i64) -> Result<i64, SqlError> {
+fn take_time(line: &mut ParsedLine, unit_ns: Option<i64>, now_us: i64) -> Result<i64, SqlError> {
     line.fields.retain(|(key, _)| key != TIME);
     if line.fields.is_empty() {
         return Err(SqlError::new(BAD_COPY_FILE_FORMAT, format!("expected a field other than \"{TIME}\"")));
@@ -200,7 +200,7 @@ fn unit_ns(precision: &str) -> Result<Option<i64>, SqlError> {
     }))
 }
 
-fn likely_unit_ns(count: i64) -> i64 {
+pub(super) fn likely_unit_ns(count: i64) -> i64 {
     match count.unsigned_abs() / AUTO_SECONDS_END {
         0 => 1_000_000_000,
         1..1000 => 1_000_000,

@@ -88,13 +88,20 @@ async fn line_protocol_fills_the_tables_of_ingest() {
     for (contents, message) in [
         ("new v=1 1700000000\nnew v= 1700000001\n".to_owned(), "bad, line 2: expected"),
         ("new v=1\n".to_owned(), "no timestamp"),
+        ("new v=1 1700000000000000000\nnew v=2 86400000000000\n".to_owned(), "several units"),
         (format!("{top}new v=1 1\n# CONTEXT-DATABASE:b\nnew v=2 1\n"), "must not merge"),
         ("new v=1 1700000000\ncpu busy=1.5 1700000000\n".to_owned(), "1.5"),
     ] {
         site.write("bad", contents);
         site.assert_fails("bad", message);
     }
+    site.write("keyed/site=a/points", "new v=1 1700000000\n");
+    site.assert_fails("keyed", "has a key \"site\"");
     assert_eq!(site.sql.one("SELECT to_regclass('new')").await, "-");
+
+    site.write("laps", "\u{feff}laps time=61.5 1700000000\r\n");
+    site.load("laps");
+    assert_eq!(site.sql.one(r#"SELECT "time::field" FROM laps"#).await, "61.5");
 }
 
 #[tokio::test]
@@ -177,6 +184,8 @@ async fn our_own_exports_come_back_unchanged() {
     assert_eq!(site.rows_of("flags", "n,ok\n1,t\n2,f\n", "").await, ["1|t", "2|f"]);
     assert_eq!(site.sql.one("SELECT count(*) FROM flags WHERE ok").await, "1");
     assert_eq!(site.rows_of("padded", "n, name\n1, ann\n", "").await, ["1|ann"]);
+    site.write("hosts", "n\thost\n1\t\\\\server\n");
+    site.assert_fails("hosts", "--dialect text or --dialect csv");
     site.write("paths", "n\tpath\n1\tC:\\temp\n");
     site.assert_fails("paths", "--dialect text or --dialect csv");
     site.load("paths --dialect csv");

@@ -1,5 +1,6 @@
 //! A second run loads only the rows that the table lacks.
 
+use std::io::Write;
 use std::ops::RangeInclusive;
 
 use super::LoadSite;
@@ -44,11 +45,40 @@ async fn only_the_new_rows_of_a_grown_or_rewritten_file_are_loaded() {
 }
 
 #[tokio::test]
+async fn a_log_that_was_compressed_after_its_load_is_known() {
+    let site = LoadSite::start().await;
+    site.write("log", days(1..=2));
+    site.load("log");
+    for (name, last) in [("same.zst", 2), ("grown.zst", 3)] {
+        site.write(name, zstd::encode_all(days(1..=last).as_bytes(), 1).unwrap());
+        site.load(&format!("{name} --table log"));
+    }
+    assert_eq!(numbers(&site, "log").await, "1 2 3");
+}
+
+#[tokio::test]
+async fn a_pipe_is_compared_with_the_one_before() {
+    let site = LoadSite::start().await;
+    let steps =
+        [(1..=2, "", 0), (1..=3, "", 0), (3..=4, "", 1), (3..=4, " --missing", 0), (5..=6, "", 0), (5..=6, "", 0)];
+    for (range, flag, code) in steps {
+        let (reader, mut writer) = std::io::pipe().unwrap();
+        writer.write_all(json_days(range).as_bytes()).unwrap();
+        drop(writer);
+        let mut command = site.command("meridian", &format!("- --table t{flag}"));
+        command.stdin(reader);
+        let output = run(command);
+        assert_eq!(output.code, Some(code), "{output:?}");
+    }
+    assert_eq!(numbers(&site, "t").await, "1 2 3 4 5 6");
+}
+
+#[tokio::test]
 async fn runs_that_overlap_load_new_rows_once() {
     let site = LoadSite::start().await;
     for last in [2, 9] {
         site.write("log", days(1..=last));
-        let commands = [(); 3].map(|()| site.command("meridian", "log"));
+        let commands = ["log", "./log", "log log"].map(|arguments| site.command("meridian", arguments));
         for running in commands.map(|command| std::thread::spawn(|| run(command))) {
             let output = running.join().unwrap();
             assert_eq!(output.code, Some(0), "{output:?}");
@@ -100,6 +130,14 @@ async fn a_role_that_sees_no_rows_doubles_none() {
             assert_eq!(output.code, Some(0), "{output:?}");
         }
         assert_eq!(numbers(&site, table).await, "1 2 3");
+
+        // An array is rewritten when it grows, so its bytes do not begin with the earlier ones.
+        for (range, code) in [(4..=5, 0), (4..=6, 0), (6..=7, 1), (8..=9, 0)] {
+            site.write("array", json_days(range));
+            let output = run(site.command("logger", &format!("array --table {table}")));
+            assert_eq!(output.code, Some(code), "{output:?}");
+        }
+        assert_eq!(numbers(&site, table).await, "1 2 3 4 5 6 8 9");
     }
 
     site.sql
@@ -140,7 +178,7 @@ async fn the_list_of_version_0_3_0_still_counts() {
     let site = LoadSite::start().await;
     site.write("log", days(1..=2));
     site.load("log");
-    site.sql.run("ALTER TABLE _loaded_by_meridian DROP table_name, DROP size_bytes, DROP row_count").await;
+    site.sql.run("ALTER TABLE _loaded_by_meridian DROP table_name, DROP size_bytes, DROP row_count, DROP row_hashes").await;
     assert!(site.load("log").stdout.contains("skipped"));
     site.write("log", days(1..=3));
     site.load("log");
@@ -149,6 +187,11 @@ async fn the_list_of_version_0_3_0_still_counts() {
 
 fn days(days: RangeInclusive<u8>) -> String {
     format!("day,n\n{}", days.map(|day| format!("2024-01-{day:02},{day}\n")).collect::<String>())
+}
+
+fn json_days(days: RangeInclusive<u8>) -> String {
+    let rows: Vec<_> = days.map(|day| format!(r#"{{"day": "2024-01-{day:02}", "n": {day}}}"#)).collect();
+    format!("[{}]", rows.join(", "))
 }
 
 async fn numbers(site: &LoadSite, table: &str) -> String {

@@ -21,6 +21,7 @@ async fn a_time_in_parts_or_in_a_rare_spelling_partitions_the_table() {
         ("year,month\n1949,February\n", "1949|February|1949-02-01"),
         ("Month,v\n1958-03,1\n", "1958-03|1|1958-03-01"),
         ("quarter,v\n2016-Q2,1\n", "2016-Q2|1|2016-04-01"),
+        ("year,quarter\n1959,3\n", "1959|3|1959-07-01"),
         ("1958-03,1\n", "1958-03|1|1958-03-01"),
         ("Year,v\n2016,1\n", "2016|1|2016-01-01"),
         ("time,v\n20180101:0010,1\n", "2018-01-01 00:10:00+00|1"),
