@@ -488,5 +488,7 @@ fn not_a_chunk(relation: &TableOrChunk) -> SqlError {
         TableOrChunk::Chunk(..) => crate::relation::INTERNAL,
     };
     let detail = format!("schema_name: {schema}, table_name: {}", relation.name());
-    SqlError::new(UNDEFINED_OBJECT, "chunk not found").with_detail(detail)
+    SqlError::new(UNDEFINED_OBJECT, "chunk not found")
+        .with_detail(detail)
+        .with_hint("show_chunks lists the chunks of a hypertable: SELECT ... FROM show_chunks('name') chunk.")
 }

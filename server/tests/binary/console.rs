@@ -193,3 +193,22 @@ fn a_wrong_role_and_a_misspelt_column_get_hints() {
         assert_eq!(ask(&node, "meridian:", &json!({ "sql": sql }))["hint"], json!(hint), "{sql}");
     }
 }
+
+#[test]
+fn the_habits_of_other_databases_and_first_mistakes_get_hints() {
+    let node = ServerNode::start();
+    let tables = "CREATE TABLE keyed (id serial PRIMARY KEY, time timestamptz NOT NULL);
+                  CREATE TABLE m (time timestamptz NOT NULL) WITH (tsdb.hypertable)";
+    ask(&node, "meridian:", &json!({ "sql": tables }));
+    for (sql, sqlstate, hint) in [
+        ("SHOW TABLES", "42704", "information_schema.tables"),
+        ("show databases", "42704", "pg_database"),
+        ("DESCRIBE m", "42601", "information_schema.columns"),
+        ("SELECT create_hypertable('keyed', 'time')", "TS103", "part of the primary or composite key"),
+        ("SELECT compress_chunk('m')", "42704", "show_chunks"),
+    ] {
+        let error = ask(&node, "meridian:", &json!({ "sql": sql }));
+        assert_eq!(error["sqlstate"], sqlstate, "{sql}");
+        assert!(error["hint"].as_str().is_some_and(|own| own.contains(hint)), "{sql}: {error}");
+    }
+}

@@ -309,7 +309,10 @@ fn for_points(
             let count = parsed.timestamp.ok_or_else(|| bad_line(line, "the point has no timestamp"))?;
             let own_unit_ns = unit_ns.unwrap_or(likely_unit_ns(count));
             if *first_unit_ns.get_or_insert(own_unit_ns) != own_unit_ns {
-                return Err(bad_line(line, "the sizes of the timestamps suggest several units: name theirs with --epoch"));
+                return Err(bad_line(
+                    line,
+                    "the sizes of the timestamps suggest several units: name theirs with --epoch",
+                ));
             }
             let time_ns = count.checked_mul(own_unit_ns).ok_or_else(|| bad_line(line, "timestamp out of range"))?;
             let point = FilePoint { line, bucket: &reader.bucket, time_ns, parsed: &parsed };
