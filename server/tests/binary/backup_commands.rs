@@ -20,7 +20,8 @@ const SUM: &str = "SELECT count(*), sum(value) FROM conditions";
 const WHOLE: &str = "400|80200";
 const RUNNING: &str = "SELECT operation, backup FROM meridian_information.backup_progress";
 const NAMES: &str = "SELECT name FROM meridian_information.backups ORDER BY number";
-const LOST_CHUNKS: &str = "Restore the chunks of a lost data node";
+pub(crate) const LOST_CHUNKS: &str = "Restore the chunks of a lost data node";
+pub(crate) const DAMAGED_CHUNK: &str = "Replace a damaged chunk";
 pub(crate) const PLANNED_SWITCH: &str = "Switch over, and back";
 
 /// An operator's directory, with a store and the configuration that names it.
@@ -421,14 +422,18 @@ pub(crate) fn cure(disaster: &str) -> Vec<String> {
     row.split('`').skip(1).step_by(2).map(str::to_owned).collect()
 }
 
+/// The statements in a section of the page of backups.
+pub(crate) fn recipe(section: &str) -> Vec<String> {
+    let page = crate::common::read_document("docs/operating/backup.md");
+    let (_, _, code) = blocks(&page).into_iter().find(|(heading, ..)| *heading == section).unwrap();
+    code.lines().map(str::to_owned).collect()
+}
+
 /// Follows the manual after the loss of dn2.
 async fn restore_lost_chunks(sql: &SqlClient) {
     sql.wait_for("SELECT min(live_copies) FROM meridian_information.placement", &["0"]).await;
-    let page = crate::common::read_document("docs/operating/backup.md");
-    for (_, _, code) in blocks(&page).into_iter().filter(|(heading, ..)| *heading == LOST_CHUNKS) {
-        for statement in code.lines() {
-            sql.run(statement).await;
-        }
+    for statement in recipe(LOST_CHUNKS) {
+        sql.run(&statement).await;
     }
 }
 
@@ -487,11 +492,11 @@ async fn documented_recovery_commands_work() {
     restore_lost_chunks(&sql).await;
     assert_eq!(sql.one(SUM).await, WHOLE);
 
-    sql.run("SELECT tier_chunk(chunk) FROM show_chunks('conditions') chunk").await;
+    sql.run("SELECT tier_chunk(chunk) FROM show_chunks('conditions', timestamptz '2026-01-08') chunk").await;
     sql.run("CALL backup_cluster()").await;
     let (object, _) = snapshot(tier.path()).into_iter().max_by_key(|(_, bytes)| bytes.len()).unwrap();
     std::fs::remove_file(object).unwrap();
-    for statement in cure("an object of the tier is lost") {
+    for statement in recipe(DAMAGED_CHUNK) {
         sql.run(&statement).await;
     }
     assert_eq!(sql.one(SUM).await, WHOLE);

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use super::archive::{start_archive, switch};
 use super::{BackupDirectory, call, flip_bit, moment};
-use crate::backup_commands::{blocks, cure, shell};
+use crate::backup_commands::{DAMAGED_CHUNK, LOST_CHUNKS, blocks, cure, recipe, shell};
 use crate::common::{BackgroundLoad, ServerCluster, ServerNode, SqlClient, check_rows, read_document, snapshot};
 
 const POLICY: &str = "SELECT add_backup_policy('1 day', archive_every => '1 second')";
@@ -62,8 +62,10 @@ impl DisasterSite {
                 sql.run("CALL backup_cluster()").await;
                 let objects = snapshot(self.tier.path()).into_iter();
                 std::fs::remove_file(objects.max_by_key(|(_, bytes)| bytes.len()).unwrap().0).unwrap();
-                for statement in cure(disaster) {
-                    sql.run(&statement).await;
+                switch(&sql).await;
+                for statement in recipe(DAMAGED_CHUNK) {
+                    let statement = statement.replace("timestamptz '2026-01-01'", "0");
+                    sql.run(&statement.replace("timestamptz '2026-01-08'", "1000")).await;
                 }
             }
             "an access node has lost its directory" => {
@@ -102,11 +104,8 @@ impl DisasterSite {
         self.cluster.data.remove(2).kill();
         sql.wait_for("SELECT min(live_copies) FROM meridian_information.placement", &["0"]).await;
 
-        let page = read_document("docs/operating/backup.md");
-        for (_, _, code) in blocks(&page).into_iter().filter(|(heading, ..)| heading.contains("lost data node")) {
-            for statement in code.lines() {
-                sql.run(&statement.replace("dn2", "dn3")).await;
-            }
+        for statement in recipe(LOST_CHUNKS) {
+            sql.run(&statement.replace("dn2", "dn3")).await;
         }
         assert_eq!(sql.one("SELECT count(*), sum(value) FROM single").await, WHOLE);
         sql.run("DROP TABLE single").await;
