@@ -84,6 +84,18 @@ pub async fn copy_stored_rows(
     if tables.is_empty() { Ok(()) } else { copier.transfer(ledger, &tables).await }
 }
 
+/// The table into which [`fill`] has copied an aggregate's rows, and its column for the bucket.
+pub async fn filled_table(
+    target: &Client,
+    aggregate: &ImportAggregate,
+) -> Result<Option<(ImportTable, String)>, CommandFailure> {
+    let Some(store) = store_of(target, aggregate).await? else { return Ok(None) };
+    if aggregate.has_summaries {
+        return Ok(Some((aggregate.rows_into(&aggregate.spare, &aggregate.bucket), aggregate.bucket.clone())));
+    }
+    Ok(Some((aggregate.rows_into(&store.name, &store.bucket), store.bucket)))
+}
+
 /// Whether the target has an aggregate of this name.
 pub async fn exists(target: &Client, aggregate: &ImportAggregate) -> Result<bool, CommandFailure> {
     Ok(store_of(target, aggregate).await?.is_some())

@@ -20,7 +20,7 @@ const SOURCE_NAME: &str =
     "SELECT format('database %I (OID %s)', datname, oid) FROM pg_database WHERE datname = current_database()";
 /// A materialized view is computed as a session of the database would compute it, for example in its time zone.
 const REFRESH_SETTINGS: &str =
-    "RESET timezone; RESET datestyle; RESET intervalstyle; RESET search_path; RESET row_security";
+    "RESET timezone; RESET datestyle; RESET intervalstyle; RESET bytea_output; RESET search_path; RESET row_security";
 
 pub async fn read_source_name(source: &Client) -> Result<String, CommandFailure> {
     Ok(first_row(source, SOURCE_NAME).await.tried("read the source's name")?.concat())

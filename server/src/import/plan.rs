@@ -131,6 +131,8 @@ pub struct TablePart {
     /// The ranks of a chunk's first time and of its end, among those of its table.
     pub start: Option<i64>,
     pub end: Option<i64>,
+    /// A hash of the definitions by which its stored rows are read.
+    pub columns_hash: String,
 }
 
 #[derive(Clone)]
@@ -155,6 +157,8 @@ pub struct ImportAggregate {
     pub bucket_type: String,
     pub is_integer: bool,
     pub watermark: i64,
+    /// The start of the oldest chunk of raw rows, or the watermark if there is none. No older bucket can be computed.
+    pub raw_start: i64,
     /// The watermark as a constant of the bucket's type; `None` without stored rows.
     pub refreshed_before: Option<String>,
     /// Whether the source's catalog tells all times that are stale in the target.
@@ -162,7 +166,7 @@ pub struct ImportAggregate {
     pub has_summaries: bool,
     pub parts: Vec<TablePart>,
     is_compressed: bool,
-    store: String,
+    pub store: String,
     columns: Vec<ImportColumn>,
     borders: Vec<String>,
 }
@@ -259,10 +263,10 @@ impl<'a> Catalog<'a> {
             "aggregate": aggregate,
             "keeps_owners": !no_owner,
             "copies_roles": copies_roles,
-        "follows": purpose == PlanPurpose::Follow,
-        "target_database": target.database,
-        "target_roles": target.roles,
-        "weak_target_roles": target.weak_roles,
+            "follows": purpose == PlanPurpose::Follow,
+            "target_database": target.database,
+            "target_roles": target.roles,
+            "weak_target_roles": target.weak_roles,
             "chunk_rows_max": LARGE_CHUNK_ROWS,
         });
         let mut query = format!("SELECT {}::jsonb", literal(&choice.to_string()));
@@ -390,6 +394,7 @@ impl<'a> Catalog<'a> {
                 data_nodes: row.get("data_nodes"),
                 start: row.get("start"),
                 end: row.get("end"),
+                columns_hash: row.get("columns_hash"),
             });
         }
         for table in &mut plan.tables {
@@ -487,6 +492,7 @@ fn aggregate(row: &Row) -> ImportAggregate {
         parts: Vec::new(),
         is_integer: row.get("is_integer"),
         watermark: row.get("watermark"),
+        raw_start: row.get("raw_start"),
         refreshed_before: row.get("refreshed_before"),
         is_tracked: row.get("is_tracked"),
         has_summaries: row.get("has_summaries"),

@@ -35,7 +35,7 @@ pub struct CopyLane {
 
 /// The lanes of a run. All read the same snapshot, except that each has snapshots of its own on data nodes.
 pub struct RowCopier<'a> {
-    source: &'a ImportSource,
+    pub source: &'a ImportSource,
     pub lanes: Vec<CopyLane>,
     /// `None` unless the source has data nodes.
     stamps: Option<SourceStamps>,

@@ -16,11 +16,15 @@ const MINOR_MAX: u32 = 29;
 /// Longest time for which another session of the source waits for a reader. Its queries queue behind such a session.
 const BLOCKING_MAX: Duration = Duration::from_secs(3);
 const WATCH_INTERVAL: Duration = Duration::from_millis(250);
-/// Compiling the catalog queries would take far longer than running them.
-pub const BEGIN_SNAPSHOT: &str =
-    "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; SET jit = off; SET lock_timeout = '30s'";
+/// Overrides the defaults of the source's database and role. A serializable reader could make a writer fail, and compiling
+/// the catalog queries would take far longer than running them. Older versions lack the last two settings.
+pub const SOURCE_SETTINGS: &str = "
+    SET default_transaction_isolation = 'read committed'; SET jit = off; SET lock_timeout = 0;
+    SET bytea_output = hex; SET quote_all_identifiers = off;
+    SELECT set_config(name, '0', false) FROM pg_settings WHERE name IN ('idle_session_timeout', 'transaction_timeout')";
+const BEGIN_SNAPSHOT: &str = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; SET lock_timeout = '30s'";
 /// Without one of these settings, TimescaleDB leaves out compressed or tiered chunks.
-pub const READ_ALL: &str = "SELECT set_config(name, 'on', false) FROM pg_settings WHERE name IN (
+const READ_ALL: &str = "SELECT set_config(name, 'on', false) FROM pg_settings WHERE name IN (
     'timescaledb.enable_optimizations', 'timescaledb.enable_transparent_decompression',
     'timescaledb.enable_columnarscan', 'timescaledb.enable_tiered_reads', 'timescaledb.enable_osm_reads')";
 const EXTENSION: &str = "SELECT extversion, (
@@ -59,14 +63,14 @@ impl ImportSource {
         count: u16,
         trusted: Option<&str>,
     ) -> Result<(Self, Vec<Client>), CommandFailure> {
-        let present = server.connect().await.tried("connect to the source")?;
+        let present = connect_source(server).await.tried("connect to the source")?;
         let extension = first_row(&present, EXTENSION).await.tried("read the source's extensions")?;
         if let [version, switch] = extension.as_slice() {
             check_extension(version, switch, trusted)?;
         }
         let (mut readers, mut reader_ids, mut snapshot) = (Vec::new(), Vec::new(), None);
         for _ in 0..count {
-            let reader = server.connect().await.tried("connect to the source")?;
+            let reader = connect_source(server).await.tried("connect to the source")?;
             reader_ids.push(begin(&reader, &mut snapshot).await.tried("take a snapshot of the source")?);
             readers.push(reader);
         }
@@ -75,7 +79,7 @@ impl ImportSource {
 
     /// Whether the source is the access node of TimescaleDB multi-node, and has a distributed hypertable.
     pub async fn has_data_nodes(server: &SqlEndpoint) -> Result<bool, CommandFailure> {
-        let source = server.connect().await.tried("connect to the source")?;
+        let source = connect_source(server).await.tried("connect to the source")?;
         let what = "read the source's hypertables";
         if first_row(&source, EXTENSION).await.tried(what)?.is_empty() {
             return Ok(false);
@@ -147,6 +151,12 @@ impl SourceLayout<'_> {
     }
 }
 
+pub async fn connect_source(server: &SqlEndpoint) -> Result<Client, Error> {
+    let source = server.connect().await?;
+    source.batch_execute(&format!("{SOURCE_SETTINGS}; {READ_ALL}")).await?;
+    Ok(source)
+}
+
 /// Gives up a reader's locks. Its snapshot stays.
 pub async fn release(reader: &Client) -> Result<(), CommandFailure> {
     reader.batch_execute("ROLLBACK TO unlocked").await.tried("release the locks in the source")
@@ -154,7 +164,6 @@ pub async fn release(reader: &Client) -> Result<(), CommandFailure> {
 
 /// Begins a reader's transaction, and returns the id of its process. The first reader exports the snapshot.
 async fn begin(reader: &Client, snapshot: &mut Option<String>) -> Result<String, Error> {
-    reader.batch_execute(READ_ALL).await?;
     reader.batch_execute(BEGIN_SNAPSHOT).await?;
     match snapshot {
         Some(name) => reader.batch_execute(&format!("SET TRANSACTION SNAPSHOT {}", literal(name))).await?,

@@ -14,6 +14,7 @@ use super::connection::{FailureContext, SqlEndpoint, first_row, reason};
 use super::ledger::{ImportLedger, LedgerKey};
 use super::plan::{ImportTable, TablePart};
 use super::progress::print_once;
+use super::source::connect_source;
 use crate::failure::CommandFailure;
 
 /// The name under which the access node stands among the data nodes.
@@ -21,7 +22,7 @@ const ACCESS_NODE: &str = "";
 /// The times of files have whole seconds, so a file of this second could change again unnoticed.
 const FILE_TIME_STEP: Duration = Duration::from_millis(1200);
 /// A compressed chunk's own relation must be read as it is stored.
-const SETTINGS: &str = "SET lock_timeout = '3s'; SET jit = off; SET timescaledb.enable_transparent_decompression = off";
+const SETTINGS: &str = "SET lock_timeout = '3s'; SET timescaledb.enable_transparent_decompression = off";
 const DATA_NODES: &str = "
     SELECT node_name::text, max(option_value) FILTER (WHERE option_name = 'host'),
            max(option_value) FILTER (WHERE option_name = 'port'),
@@ -89,7 +90,7 @@ impl SourceStamps {
         ledger: &ImportLedger,
         are_kept: bool,
     ) -> Result<Self, CommandFailure> {
-        let access = from.connect().await.tried("connect to the source")?;
+        let access = connect_source(from).await.tried("connect to the source")?;
         let cluster = first_row(&access, CLUSTER_ID).await.tried("read the source's data nodes")?;
         let endpoints = find_nodes(&access, from, addresses).await?;
         let mut names: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
@@ -100,7 +101,8 @@ impl SourceStamps {
         let reading = names.iter().map(|(&node, names)| {
             let (endpoint, cluster) = (endpoints.get(node), &cluster);
             async move {
-                let client = endpoint.ok_or("the source does not list it")?.connect().await.map_err(|e| reason(&e))?;
+                let endpoint = endpoint.ok_or("the source does not list it")?;
+                let client = connect_source(endpoint).await.map_err(|e| reason(&e))?;
                 if cluster.is_empty() || first_row(&client, CLUSTER_ID).await.map_err(|e| reason(&e))? != *cluster {
                     return Err("it is a standby, or belongs to another cluster".to_owned());
                 }
@@ -145,7 +147,7 @@ impl SourceStamps {
         let of_replica = |node: &str| {
             let relation = self.nodes.get(node)?.relations.get(&part.name)?;
             let is_stable = stable.is_none_or(|stable| stable.contains(&(node.to_owned(), part.name.clone())));
-            is_stable.then(|| format!("\n{node} {} {}", part.name, relation.stamp))
+            is_stable.then(|| format!("\n{node} {} {} {}", part.name, part.columns_hash, relation.stamp))
         };
         nodes_of(part).map(of_replica).collect()
     }

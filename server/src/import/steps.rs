@@ -13,8 +13,8 @@ pub struct ImportStep {
     pub object: Option<String>,
     /// The table or aggregate with which the statement's effect ends.
     pub relation: Option<String>,
-    /// The table that a foreign key refers to.
-    pub referenced: Option<String>,
+    /// The tables that a foreign key refers to, or that a continuous aggregate reads.
+    pub referenced: Vec<String>,
     /// The statement that takes the effect back.
     pub undo: Option<String>,
     /// The statement that brings the object of an earlier run up to date.

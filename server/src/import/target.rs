@@ -6,9 +6,10 @@ use tokio_postgres::Client;
 use super::connection::{FailureContext, SqlEndpoint, first_row};
 use crate::failure::CommandFailure;
 
-/// The import must be able to write after it has copied the source's settings.
-const SETTINGS: &str =
-    "SET ROLE NONE; SET default_transaction_read_only = off; SET default_transaction_isolation = 'read committed'";
+/// The import must be able to write and to wait after it has copied the source's settings.
+const SETTINGS: &str = "
+    SET ROLE NONE; SET default_transaction_read_only = off; SET default_transaction_isolation = 'read committed';
+    SET lock_timeout = 0; SET idle_session_timeout = 0; SET bytea_output = hex";
 
 #[derive(Clone)]
 pub struct TargetFacts {

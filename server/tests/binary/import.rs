@@ -278,6 +278,8 @@ async fn settings_are_copied_and_everything_else_gets_a_note() {
         "index by_day is not copied",
         "operator ===(integer,integer) is not copied",
         "publication everything is not copied",
+        "NOT NULL of single partitions are not copied: part",
+        "defaults of the columns of views are not copied: sites",
         "constraint small on table part belongs to a single partition",
     ];
     check(&meridian(&["import", "--from", &from, "--to", &to]), 0, &notes);

@@ -12,6 +12,13 @@ use super::decoding::{RelationName, parse_name};
 use crate::import::connection::first_row;
 
 pub const CATALOG_SCHEMA: &str = "_timescaledb_catalog";
+/// The tables with the settings and policies of hypertables, which can change without a trace in PostgreSQL's catalog.
+pub const DEFINING_TABLES: [&str; 4] = [
+    "_timescaledb_catalog.hypertable",
+    "_timescaledb_catalog.dimension",
+    "_timescaledb_catalog.bgw_job",
+    "_timescaledb_config.bgw_job",
+];
 const CATALOG_TABLES: [&str; 4] = ["chunk", "dimension_slice", "chunk_constraint", "compression_settings"];
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -7,10 +7,10 @@ use tokio_postgres::{Client, Error};
 
 use super::chunks::ChunkMap;
 use super::ends::FollowerEnds;
-use super::positions::SourceSnapshot;
+use super::positions::{SourceLsn, SourceSnapshot};
 use super::ranges::CopyOrder;
 use super::records::LaneFence;
-use super::slot::parse_snapshot;
+use super::slot::{await_flushed, parse_lsn, parse_snapshot};
 use super::tables::FollowedTable;
 use super::times::TimeKind;
 use crate::failure::CommandFailure;
@@ -39,6 +39,8 @@ pub struct SourceRange {
 /// A reader's transaction, which has the range's locks and then a snapshot.
 pub struct RangeReading {
     pub snapshot: SourceSnapshot,
+    /// A position after every commit that the snapshot sees.
+    position: SourceLsn,
     chunk_versions: Vec<String>,
 }
 
@@ -78,20 +80,22 @@ impl SourceRange {
         reader.batch_execute(&locking).await.tried(&what)?;
 
         let query = format!(
-            "SELECT txid_current_snapshot(), string_agg(attnum || ' ' || attname, ' ' ORDER BY attnum) FROM pg_attribute
+            "SELECT txid_current_snapshot(), pg_current_wal_insert_lsn(),
+                    string_agg(attnum || ' ' || attname, ' ' ORDER BY attnum)
+             FROM pg_attribute
              WHERE attrelid = {} AND attrelid = to_regclass({}) AND attnum > 0 AND NOT attisdropped",
             shape.oid,
             literal(&shape.name)
         );
         let row = first_row(reader, &query).await.tried(&what)?;
-        let [snapshot, columns] = <[String; 2]>::try_from(row).unwrap_or_default();
+        let [snapshot, position, columns] = <[String; 3]>::try_from(row).unwrap_or_default();
         let known: Vec<String> =
             shape.columns.iter().map(|column| format!("{} {}", column.number, column.name)).collect();
         if columns != known.join(" ") {
             return Err(CommandFailure::transient(format!("the source has changed the columns of {}", shape.name)));
         }
         let chunk_versions = self.read_chunk_versions(reader).await.tried(&what)?;
-        Ok(RangeReading { snapshot: parse_snapshot(&snapshot)?, chunk_versions })
+        Ok(RangeReading { snapshot: parse_snapshot(&snapshot)?, position: parse_lsn(&position)?, chunk_versions })
     }
 
     /// Fails if rows may have escaped the snapshot. Some forms of compression wait for no reader.
@@ -145,6 +149,9 @@ pub async fn copy_range(
             return Err(CommandFailure::failed(format!("the check failed: {difference}")));
         }
     }
+
+    // A snapshot sees asynchronous commits. A crash would lose them, and give their ids to other transactions.
+    await_flushed(&lane.source, reading.position).await?;
     let row_count = if is_due { rows.row_count } else { 0 };
     Ok(CopyOutcome::Copied { snapshot: reading.snapshot, fingerprint: rows.fingerprint, row_count })
 }

@@ -27,6 +27,8 @@ const SIGNATURE: &str = "
         UNION ALL SELECT xmin::text FROM pg_rewrite WHERE ev_class IN (SELECT oid FROM relations)
         UNION ALL SELECT xmin::text FROM pg_constraint WHERE connamespace IN (SELECT oid FROM schemas)
         UNION ALL SELECT xmin::text FROM pg_proc WHERE pronamespace IN (SELECT oid FROM schemas)
+        UNION ALL SELECT xmin::text FROM pg_type WHERE typnamespace IN (SELECT oid FROM schemas)
+        UNION ALL SELECT xmin::text FROM pg_database WHERE datname = current_database()
         UNION ALL SELECT xmin::text FROM pg_enum
         UNION ALL SELECT xmin::text FROM pg_policy
         UNION ALL SELECT xmin::text FROM pg_auth_members
@@ -184,12 +186,12 @@ pub async fn undo_outdated(
     let remakes_jobs = drops_relations || has_outdated(StepKind::HarmlessJob);
     let refers_to_dropped = |statement: &str| {
         let step = plan.after_rows.iter().find(|step| step.statement == statement);
-        step.and_then(|step| step.referenced.as_ref()).is_some_and(|table| dropped_tables.contains(table))
+        step.is_some_and(|step| step.referenced.iter().any(|table| dropped_tables.contains(table)))
     };
     let is_undone = |statement: &str, record: &StepRecord| match record.kind {
         StepKind::View if remakes_views => true,
         StepKind::HarmlessJob if remakes_jobs => true,
-        StepKind::ForeignKey if refers_to_dropped(statement) => true,
+        StepKind::ForeignKey | StepKind::Aggregate if refers_to_dropped(statement) => true,
         _ => is_outdated(statement, record),
     };
     let undone = records.iter().filter(|(statement, record)| is_undone(statement, record));
@@ -226,6 +228,26 @@ async fn forget(target: &Client, statement: &str, record: &StepRecord) -> Result
         script += &format!("; {}", LedgerKey::Aggregate(name.clone()).delete());
     }
     target.batch_execute(&script).await.tried("record the progress")
+}
+
+/// Drops the routines and enums that the plan no longer has. One that is still in use waits for a later look.
+pub async fn drop_outdated_objects(target: &Client, plan: &ImportPlan) -> Result<(), CommandFailure> {
+    let current: BTreeSet<&str> = plan.before_rows.iter().filter_map(ImportStep::lasting_object).collect();
+    let ledger = ImportLedger::read(target).await?;
+    for (object, _) in ledger.entries(&LedgerKey::Object(String::new())) {
+        let Some((kind, name)) = object.split_once(' ') else { continue };
+        if kind == "TABLE" || current.contains(object) {
+            continue;
+        }
+
+        let statement = format!("DROP {kind} IF EXISTS {name}");
+        match target.batch_execute(&format!("{statement}; {}", LedgerKey::Object(object.to_owned()).delete())).await {
+            Ok(()) => print_line(&format!("followed: {statement}"))?,
+            Err(error) if is_final(&error) => print_once(&format!("postponed: {statement}, since {}", reason(&error)))?,
+            Err(error) => return Err(error).tried(&format!("run `{statement}`")),
+        }
+    }
+    Ok(())
 }
 
 /// Runs a change of the source's definitions in one transaction with its entries in the ledger.

@@ -8,7 +8,7 @@ use tokio_postgres::Client;
 use crate::failure::CommandFailure;
 use crate::import::connection::{FailureContext, SqlEndpoint, literal};
 use crate::import::plan::{ImportPlan, ImportSelection, PlanPurpose};
-use crate::import::source::{ImportSource, READ_ALL, release};
+use crate::import::source::{ImportSource, connect_source, release};
 use crate::import::target::{TargetFacts, connect_target, skip_foreign_keys};
 
 /// Longest time for which a statement of the source waits unnoticed. A deadlock would be found only after a second.
@@ -54,15 +54,11 @@ impl FollowerEnds {
 
     /// A session for short statements that lock no table.
     pub async fn connect_source(from: &SqlEndpoint) -> Result<Client, CommandFailure> {
-        let source = from.connect().await.tried("connect to the source")?;
-        source.batch_execute("SET jit = off; SET lock_timeout = 0").await.tried("prepare a session of the source")?;
-        Ok(source)
+        connect_source(from).await.tried("connect to the source")
     }
 
     pub async fn connect_reader(&self) -> Result<Client, CommandFailure> {
-        let reader = self.readers.connect().await.tried("connect to the source")?;
-        reader.batch_execute(READ_ALL).await.tried("prepare a session of the source")?;
-        Ok(reader)
+        connect_source(&self.readers).await.tried("connect to the source")
     }
 
     pub async fn connect_writer(&self) -> Result<Client, CommandFailure> {

@@ -63,6 +63,7 @@ pub async fn follow(args: &ImportArgs, from: SqlEndpoint, to: SqlEndpoint) -> Re
         let Err(failure) = Box::pin(run(args, &from, &to, &mut has_begun)).await else { return Ok(()) };
         if started.elapsed() > FINISH_PATIENCE {
             failing_since = Instant::now();
+            repeated = (String::new(), 0);
         }
         let line = failure.to_string();
         repeated = if repeated.0 == line { (line, repeated.1 + 1) } else { (line, 1) };
@@ -113,7 +114,9 @@ async fn run(
     }
     target.batch_execute(&LedgerKey::Choice.replace(&to_json(&ends.choice))).await.tried("record the progress")?;
 
-    if !ledger.has(&LedgerKey::Rows) {
+    if ledger.has(&LedgerKey::Rows) {
+        print_line("An earlier run has applied the last changes. Later changes of the source's rows are not copied.")?;
+    } else {
         target.batch_execute(&key(FINISH_REQUEST).delete()).await.tried("record the progress")?;
         *has_begun = true;
         let session = FollowerSession::open(Arc::clone(&ends), &source, &target, args.jobs.into(), args.finish).await?;
@@ -188,6 +191,7 @@ async fn complete(ends: &FollowerEnds, target: &Client, source_name: &str) -> Re
     let (plan, source, reader) = ends.read_plan(&facts).await?;
     let ledger = begin(target, &facts, source_name, &plan).await?;
     let copier = RowCopier::open(&source, vec![reader], &ends.to, None).await?;
+    summaries::copy_histories(&copier, &ledger, &plan).await?;
     summaries::catch_up(&copier.lanes[0], &ledger, &plan).await?;
 
     let steps = plan.before_rows.iter().chain(&plan.after_rows);

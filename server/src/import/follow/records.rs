@@ -69,6 +69,11 @@ pub fn shape_key(table: &str) -> LedgerKey {
     key(&format!("shape {table}"))
 }
 
+/// The value is the time before which an aggregate has the source's stored rows, and no longer needs raw rows.
+pub fn history_key(aggregate: &str) -> LedgerKey {
+    key(&format!("history {aggregate}"))
+}
+
 pub fn range_key(table: &str, start: i64) -> LedgerKey {
     key(&format!("range {table} from {start}"))
 }

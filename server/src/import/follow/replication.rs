@@ -19,6 +19,7 @@ use x509_certificate::{DigestAlgorithm, X509Certificate};
 use super::positions::SourceLsn;
 use crate::failure::CommandFailure;
 use crate::import::connection::{SETTINGS, SqlEndpoint, is_final_code};
+use crate::import::source::SOURCE_SETTINGS;
 
 /// Time between two reports to the source. Its answer to each tells how far it has read an idle database's WAL.
 const STATUS_INTERVAL: Duration = Duration::from_millis(200);
@@ -60,7 +61,7 @@ impl ReplicationStream {
     pub async fn start(source: &SqlEndpoint, slot: &str, position: SourceLsn) -> Result<Self, CommandFailure> {
         let opening = tokio::time::timeout(LOGIN_TIMEOUT, Connection::open(source)).await;
         let mut connection = opening.map_err(|_| broken(io::ErrorKind::TimedOut.into()))??;
-        connection.run(&format!("{SETTINGS}; SET bytea_output = hex"), b'Z').await?;
+        connection.run(&format!("{SETTINGS}; {SOURCE_SETTINGS}"), b'Z').await?;
         let options = r#""include-timestamp" 'on', "skip-empty-xacts" 'off'"#;
         connection.run(&format!("START_REPLICATION SLOT {slot} LOGICAL {position} ({options})"), b'W').await?;
 

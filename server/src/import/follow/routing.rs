@@ -54,6 +54,8 @@ pub struct ChangeRouter {
     pub tables: BTreeMap<TableIndex, Arc<FollowedTable>>,
     pub chunks: ChunkMap,
     pub spools: BTreeMap<RangeKey, ChangeSpool>,
+    /// Whether the stream has shown a dropped chunk since the session last reset this.
+    pub has_dropped_chunk: bool,
     /// The relations by their text in the stream.
     roles: HashMap<String, RelationRole>,
     /// The tables whose keyless changes the user has been told of.
@@ -183,10 +185,12 @@ impl ChangeRouter {
         let changed = match (table, action, id) {
             ("chunk", RowAction::Delete, Some(id)) => {
                 self.chunks.add(ChunkFact::Gone { id });
+                self.has_dropped_chunk |= transaction.compression_depth == 0;
                 Some(id)
             }
             // Older versions keep the row of a dropped chunk whose hypertable has aggregates.
             ("chunk", RowAction::Update, Some(id)) if field("dropped").is_some_and(|dropped| dropped == "true") => {
+                self.has_dropped_chunk = true;
                 Some(id)
             }
             // A table that is attached as a chunk brings its rows along, and has not been named after its new id.

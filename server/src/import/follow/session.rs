@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use tokio_postgres::Client;
 
 use super::apply::send_writes;
-use super::chunks::CATALOG_SCHEMA;
+use super::chunks::{CATALOG_SCHEMA, DEFINING_TABLES};
 use super::copy::{CopyOutcome, SourceRange, copy_range};
 use super::decoding::{RowAction, StreamEvent, parse_event, parse_rows};
 use super::ends::{FollowerEnds, LockWatch};
@@ -26,7 +26,7 @@ use super::records::{
 };
 use super::replication::{ReplicationStream, WalMessage};
 use super::routing::{ChangeRouter, OpenTransaction, RelationRole};
-use super::slot::{ReplicationSlot, SlotState, SourceMoment, mark_position};
+use super::slot::{ReplicationSlot, SlotState, SourceMoment, has_open_writes, mark_position};
 use super::tables::TableShape;
 use super::times::TimeKind;
 use super::writes::RangeWrites;
@@ -76,7 +76,7 @@ pub struct FollowerSession<'a> {
     copied_rows: u64,
     needs_splits: bool,
     needs_fill: bool,
-    /// The definitions at the last look, and a snapshot from before it.
+    /// The definitions at the last look, unless the stream has shown a change since, and a snapshot from before it.
     signature: Vec<String>,
     looked_after: SourceSnapshot,
     started: Instant,
@@ -93,6 +93,8 @@ type EndedCopy = (CopyOrder, usize, Result<CopyOutcome, CommandFailure>);
 struct Drain {
     mark: Option<SourceLsn>,
     mark_at: Instant,
+    /// Whether a transaction that had written was still open just before the mark.
+    has_writers: bool,
     /// The numbers of changes and of copies at the last mark that was reached.
     counts: Option<(u64, u64)>,
     disturbed_count: usize,
@@ -145,7 +147,13 @@ impl<'a> FollowerSession<'a> {
             next_commit: now,
             next_look: now,
             next_report: now,
-            drain: is_finishing.then_some(Drain { mark: None, mark_at: now, counts: None, disturbed_count: 0 }),
+            drain: is_finishing.then_some(Drain {
+                mark: None,
+                mark_at: now,
+                has_writers: false,
+                counts: None,
+                disturbed_count: 0,
+            }),
         };
         session.restore_tables(&ledger)?;
         read_chunk_facts(&ledger)?.into_iter().for_each(|fact| session.router.chunks.restore(fact));
@@ -278,6 +286,9 @@ impl<'a> FollowerSession<'a> {
         action: RowAction,
         text: Option<&str>,
     ) -> Result<(), CommandFailure> {
+        if DEFINING_TABLES.contains(&relation) {
+            self.signature.clear();
+        }
         let parse = || text.and_then(|text| parse_rows(action, text));
         if let Some(table) = relation.strip_prefix(CATALOG_SCHEMA).and_then(|rest| rest.strip_prefix('.')) {
             self.router.take_catalog_rows(transaction, table, action, &parse().unwrap_or_default());
@@ -501,11 +512,13 @@ impl<'a> FollowerSession<'a> {
         let Some(drain) = &mut self.drain else { return Ok(false) };
         let Some(mark) = drain.mark else {
             if Instant::now() >= drain.mark_at {
+                let tables: Vec<u32> = self.shapes.values().map(|shape| shape.oid).collect();
+                drain.has_writers = has_open_writes(self.source, &tables).await?;
                 drain.mark = Some(mark_position(self.source).await?);
             }
             return Ok(false);
         };
-        let has_changed = drain.counts.is_some_and(|(changes, _)| changes != counts.0);
+        let has_changed = drain.has_writers || drain.counts.is_some_and(|(changes, _)| changes != counts.0);
         if self.committed < mark || !is_level && !has_changed {
             return Ok(false);
         }
@@ -513,13 +526,15 @@ impl<'a> FollowerSession<'a> {
         drain.disturbed_count += usize::from(has_changed);
         if drain.disturbed_count >= QUIET_ATTEMPTS {
             return Err(CommandFailure::usage(
-                "the source's tables are still written to; stop the application and its jobs, or go on with --follow",
+                "the source's tables are still written to; stop the application and its jobs, and end its open and \
+                 prepared transactions, or go on with --follow",
             ));
         }
         let earlier = drain.counts.replace(counts);
         (drain.mark, drain.mark_at) = (None, Instant::now() + QUIET_TIME);
-        if earlier.is_none() {
+        if earlier.is_none() || has_changed {
             self.require_unstreamed();
+            return Ok(false);
         }
         if earlier != Some(counts) {
             return Ok(false);

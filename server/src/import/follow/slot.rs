@@ -23,6 +23,9 @@ const FITNESS: &str = "
     FROM pg_roles WHERE rolname = current_user";
 const RUNNING: &str = "
     SELECT transactionid::text FROM pg_locks WHERE locktype = 'transactionid' AND mode = 'ExclusiveLock' AND granted";
+const OPEN_WRITES: &str = "
+    SELECT FROM pg_locks JOIN pg_database d ON d.oid = database AND datname = current_database()
+    WHERE mode = 'RowExclusiveLock' AND coalesce(pg_partition_root(relation)::oid, relation) = ANY ($1)";
 
 pub struct ReplicationSlot {
     pub name: String,
@@ -147,6 +150,24 @@ pub async fn mark_position(source: &Client) -> Result<SourceLsn, CommandFailure>
     parse_lsn(&first_row(source, query).await.tried("read the source's position")?.concat())
 }
 
+/// Waits until a crash of the source can no longer take back the commits before this position.
+pub async fn await_flushed(source: &Client, position: SourceLsn) -> Result<(), CommandFailure> {
+    if SourceMoment::read(source).await?.flushed >= position {
+        return Ok(());
+    }
+    // Only a commit makes an idle source flush the end of its WAL.
+    mark_position(source).await?;
+    while SourceMoment::read(source).await?.flushed < position {
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    Ok(())
+}
+
+/// Whether an open or prepared transaction has written to one of these tables.
+pub async fn has_open_writes(source: &Client, tables: &[u32]) -> Result<bool, CommandFailure> {
+    Ok(!source.query(OPEN_WRITES, &[&tables]).await.tried("read the source's locks")?.is_empty())
+}
+
 /// Rejects a source that cannot be followed, or that a follower could harm.
 pub async fn check_fitness(source: &Client, allows_unlimited_wal: bool) -> Result<(), CommandFailure> {
     let row = first_row(source, FITNESS).await.tried("read the source's settings")?;
@@ -177,6 +198,6 @@ pub fn parse_snapshot(text: &str) -> Result<SourceSnapshot, CommandFailure> {
         .ok_or_else(|| CommandFailure::failed(format!("the source gives the snapshot \"{text}\"")))
 }
 
-fn parse_lsn(text: &str) -> Result<SourceLsn, CommandFailure> {
+pub fn parse_lsn(text: &str) -> Result<SourceLsn, CommandFailure> {
     SourceLsn::parse(text).ok_or_else(|| CommandFailure::failed(format!("the source gives the position \"{text}\"")))
 }

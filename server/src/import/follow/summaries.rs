@@ -1,19 +1,22 @@
 //! The continuous aggregates and policies of a follower. An aggregate gets its stored rows once, and is then computed
-//! from the followed rows.
+//! from the followed rows. When the source drops raw rows, their buckets are copied again: the target may not have
+//! refreshed them in time.
 
+use indicatif::ProgressBar;
 use meridian_proto::continuous::TimeSet;
 use meridian_proto::sqlstate::INVALID_PARAMETER_VALUE;
 use meridian_proto::time::{TimeRange, TimeUs};
 use tokio_postgres::Client;
 
 use super::ends::FollowerEnds;
-use super::records::{FILLED, key};
+use super::records::{FILLED, history_key, key};
 use super::times::TimeKind;
 use crate::failure::CommandFailure;
-use crate::import::connection::{FailureContext, literal};
+use crate::import::connection::{FailureContext, first_row, literal};
 use crate::import::ledger::{ImportLedger, LedgerKey};
 use crate::import::plan::{ImportAggregate, ImportPlan};
-use crate::import::rows::{CopyLane, RowCopier};
+use crate::import::rows::{CopyLane, ImportRange, RowCopier};
+use crate::import::source::release;
 use crate::import::steps::StepKind;
 use crate::import::target::TargetFacts;
 use crate::import::{aggregates, schema};
@@ -21,7 +24,8 @@ use crate::import::{aggregates, schema};
 /// Whether [`fill_and_start`] has anything to do.
 pub fn has_unfilled(ledger: &ImportLedger, plan: &ImportPlan) -> bool {
     !ledger.has(&key(FILLED))
-        || plan.aggregates.iter().any(|aggregate| !ledger.has(&LedgerKey::Aggregate(aggregate.name.clone())))
+        || plan.aggregates.iter().any(|aggregate| !is_filled(ledger, aggregate))
+        || plan.aggregates.iter().any(|aggregate| history_end(ledger, aggregate) < aggregate.raw_start)
         || plan.jobs.iter().any(|step| step.kind == StepKind::HarmlessJob && !ledger.has_run(step))
 }
 
@@ -32,16 +36,18 @@ pub fn has_unfilled(ledger: &ImportLedger, plan: &ImportPlan) -> bool {
 pub async fn fill_and_start(target: &Client, ends: &FollowerEnds) -> Result<(), CommandFailure> {
     let (mut plan, source, reader) = ends.read_plan(&TargetFacts::read(target).await?).await?;
     let ledger = ImportLedger::read(target).await?;
+    let copier = RowCopier::open(&source, vec![reader], &ends.to, None).await?;
+    copy_histories(&copier, &ledger, &plan).await?;
+
     let mut due = Vec::new();
     for aggregate in std::mem::take(&mut plan.aggregates) {
-        if !ledger.has(&LedgerKey::Aggregate(aggregate.name.clone())) && aggregates::exists(target, &aggregate).await? {
+        if !is_filled(&ledger, &aggregate) && aggregates::exists(target, &aggregate).await? {
+            let entry = history_key(&aggregate.name).replace(&aggregate.raw_start.to_string());
+            target.batch_execute(&entry).await.tried("record the progress")?;
             due.push(aggregate);
         }
     }
-    if !due.is_empty() {
-        let copier = RowCopier::open(&source, vec![reader], &ends.to, None).await?;
-        aggregates::fill(&copier, &ledger, &due).await?;
-    }
+    aggregates::fill(&copier, &ledger, &due).await?;
 
     if !ledger.has(&key(FILLED)) {
         schema::apply(target, &ledger, plan.after_rows.iter().filter(|step| step.kind == StepKind::Compression))
@@ -51,14 +57,58 @@ pub async fn fill_and_start(target: &Client, ends: &FollowerEnds) -> Result<(), 
     target.batch_execute(&key(FILLED).replace("")).await.tried("record the progress")
 }
 
+/// Copies the buckets whose raw rows the source has dropped since the last call.
+pub async fn copy_histories(
+    copier: &RowCopier<'_>,
+    ledger: &ImportLedger,
+    plan: &ImportPlan,
+) -> Result<(), CommandFailure> {
+    for aggregate in plan.aggregates.iter().filter(|aggregate| is_filled(ledger, aggregate)) {
+        let start = history_end(ledger, aggregate);
+        if start < aggregate.raw_start {
+            copy_history(copier, aggregate, start).await?;
+        }
+    }
+    Ok(())
+}
+
+async fn copy_history(copier: &RowCopier<'_>, aggregate: &ImportAggregate, start: i64) -> Result<(), CommandFailure> {
+    let lane = &copier.lanes[0];
+    let what = format!("copy the old buckets of {}", aggregate.name);
+    let Some((table, bucket)) = aggregates::filled_table(&lane.target, aggregate).await? else { return Ok(()) };
+    let Some(kind) = TimeKind::of_type(&aggregate.bucket_type) else { return Ok(()) };
+    let Some(end) = kind.literal(kind.round_up(aggregate.raw_start)) else { return Ok(()) };
+
+    let mut condition = format!("{bucket} < {end}");
+    if let Some(start) = kind.literal(kind.round_down(start)) {
+        // The bucket that holds this time may begin before it.
+        let ImportAggregate { bucket: column, store, .. } = aggregate;
+        let query = format!("SELECT coalesce(max({column}), {start}) FROM {store} WHERE {column} <= {start}");
+        let first = first_row(&lane.source, &query).await.tried(&what)?.concat();
+        condition += &format!(" AND {bucket} >= {}", kind.literal(kind.parse(&first)).unwrap_or(start));
+    }
+
+    let layout = copier.source.layout(&lane.source, vec![table.origin.clone()]).await?;
+    let rows = ImportRange::measure(&lane.source, &table, &condition).await.tried(&what)?;
+    lane.target.batch_execute(&format!("BEGIN; DELETE FROM {}", rows.target_rows)).await.tried(&what)?;
+    rows.pipe(lane, &ProgressBar::hidden()).await.tried(&what)?;
+    layout.check_unchanged().await?;
+
+    let entry = history_key(&aggregate.name).replace(&aggregate.raw_start.to_string());
+    lane.target.batch_execute(&format!("{entry}; COMMIT")).await.tried(&what)?;
+    release(&lane.source).await
+}
+
 /// Refreshes the buckets that are fresh in the source, whether a policy or a user has refreshed them there.
 pub async fn catch_up(lane: &CopyLane, ledger: &ImportLedger, plan: &ImportPlan) -> Result<(), CommandFailure> {
-    let is_filled = |aggregate: &&ImportAggregate| ledger.has(&LedgerKey::Aggregate(aggregate.name.clone()));
-    for aggregate in plan.aggregates.iter().filter(is_filled).filter(|aggregate| aggregate.refreshed_before.is_some()) {
+    let filled = plan.aggregates.iter().filter(|aggregate| is_filled(ledger, aggregate));
+    for aggregate in filled.filter(|aggregate| aggregate.refreshed_before.is_some()) {
         let Some(kind) = TimeKind::of_type(&aggregate.bucket_type) else { continue };
         let what = format!("refresh {}", aggregate.name);
         let stale = aggregates::stale_times(&lane.source, aggregate).await.tried(&what)?;
-        let stored = TimeSet::from_iter([TimeRange { start: TimeUs::NEG_INFINITY, end: TimeUs(aggregate.watermark) }]);
+        // Without the source's list of stale times, buckets whose raw rows are gone would count as fresh, and be emptied.
+        let first = if aggregate.is_tracked { TimeUs::NEG_INFINITY } else { TimeUs(aggregate.raw_start) };
+        let stored = TimeSet::from_iter([TimeRange { start: first, end: TimeUs(aggregate.watermark) }]);
         let fresh = stale.ranges().fold(stored, |fresh, stale| fresh.without(stale));
 
         for TimeRange { start, end } in fresh.ranges() {
@@ -74,4 +124,12 @@ pub async fn catch_up(lane: &CopyLane, ledger: &ImportLedger, plan: &ImportPlan)
         }
     }
     Ok(())
+}
+
+fn is_filled(ledger: &ImportLedger, aggregate: &ImportAggregate) -> bool {
+    ledger.has(&LedgerKey::Aggregate(aggregate.name.clone()))
+}
+
+fn history_end(ledger: &ImportLedger, aggregate: &ImportAggregate) -> i64 {
+    ledger.value(&history_key(&aggregate.name)).and_then(|time| time.parse().ok()).unwrap_or(i64::MIN)
 }

@@ -1,7 +1,11 @@
 -- The statements that come after the rows. Earlier, constraints would slow the copy, and triggers would fire.
 -- A follower runs all but the late ones before its first copy, and undoes those that the source no longer has.
 SELECT statement, stage IN (13, 15) AS is_required, object, NULL AS amendment,
-       nullif(confrelid, 0)::regclass::text AS referenced,
+       ARRAY(SELECT confrelid::regclass::text WHERE confrelid <> 0
+             UNION
+             SELECT refobjid::regclass::text FROM aggregate_levels l JOIN pg_rewrite r ON ev_class = direct_view
+             JOIN pg_depend ON (classid, objid, refclassid) = (r.tableoid, r.oid, 'pg_class'::regclass)
+             WHERE stage = 8 AND l.rel = place) AS referenced,
        CASE WHEN stage IN (4, 5, 7, 13, 14) AND convalidated IS NOT FALSE THEN 'key'
             WHEN stage = 6 AND convalidated THEN 'foreign_key'
             WHEN stage = 8 THEN 'aggregate' WHEN stage = 9 THEN 'view' WHEN stage = 12 THEN 'compression'

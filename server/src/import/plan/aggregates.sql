@@ -6,6 +6,11 @@ SELECT a.rel::text AS name, view_schema, view_name, store::text, has_summaries, 
        ARRAY(SELECT coalesce(range_start_integer::text, format('%L::%s', range_start, column_type))
              FROM chunks c WHERE c.rel = store ORDER BY range_start, range_start_integer OFFSET 1) AS borders,
        names, types, spare_columns,
+       (SELECT coalesce(min(range_start_integer),
+                        (extract(epoch FROM min(range_start) FILTER (WHERE isfinite(range_start))) * 1e6)::bigint,
+                        watermark)
+        FROM aggregate_levels l JOIN hypertable_ids h ON h.id = l.raw_id JOIN chunks c ON c.rel = h.rel
+        WHERE l.rel = a.rel AND h.rel NOT IN (SELECT store FROM aggregates)) AS raw_start,
        -- Data nodes and replication slots keep stale times where the import cannot read them.
        input->>'aggregate' IS NULL AND NOT EXISTS (SELECT FROM pg_replication_slots WHERE plugin ~ '^timescaledb-inval')
        AND NOT EXISTS (SELECT FROM jsonb_to_recordset(input->'hypertables') h (

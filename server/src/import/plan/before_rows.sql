@@ -13,7 +13,9 @@ new_labels AS (
           FROM pg_enum) labels (enumtypid, enumsortorder, statement)
     GROUP BY enumtypid
 )
-SELECT statement, is_required, NULL AS undo, NULL AS referenced,
+SELECT statement, is_required, '{}'::text[] AS referenced,
+       (SELECT format('ALTER DOMAIN %s DROP CONSTRAINT IF EXISTS %I', contypid::regtype, conname)
+        FROM pg_constraint WHERE stage = 5 AND oid = place::oid) AS undo,
        CASE WHEN stage = 4 THEN 'routine' WHEN stage = 6 THEN 'table' WHEN amendment IS NOT NULL THEN 'enum'
             ELSE 'definition' END AS kind,
        CASE stage WHEN 2 THEN 'TYPE ' || place::oid::regtype ELSE object END AS object,
@@ -75,6 +77,15 @@ FROM (
                            format('chunk_time_interval => INTERVAL %L', time_interval))),
            dimension_number = 1
     FROM dimensions JOIN hypertables USING (rel)
+    UNION ALL
+    -- The statements above leave a follower's existing dimensions as they are.
+    SELECT 99, rel::oid::bigint,
+           CASE WHEN num_partitions IS NOT NULL
+           THEN format('SELECT set_number_partitions(%L, %s, %L)', rel, num_partitions, column_name)
+           ELSE format('SELECT set_chunk_time_interval(%L, %s)', rel,
+                       coalesce(integer_interval::text, format('INTERVAL %L', time_interval))) END, false
+    FROM given, dimensions JOIN hypertables USING (rel)
+    WHERE input->'follows' = 'true' AND (dimension_number = 1 OR num_partitions IS NOT NULL)
     UNION ALL
     SELECT 100, rel::oid::bigint, format('SELECT set_replication_factor(%L, %s)', rel, replication_factor), false
     FROM hypertables WHERE replication_factor > 1

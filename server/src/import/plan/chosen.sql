@@ -52,7 +52,8 @@ aggregates AS (
            EXISTS (SELECT FROM pg_attribute JOIN pg_depend ON objid = atttypid AND deptype = 'e'
                    JOIN pg_extension e ON e.oid = refobjid
                    WHERE attrelid = rel AND extname = 'timescaledb_toolkit') AS has_summaries,
-           to_regclass(format('%I.%I', materialization_hypertable_schema, materialization_hypertable_name)) AS store
+           to_regclass(format('%I.%I', materialization_hypertable_schema, materialization_hypertable_name)) AS store,
+           to_regclass(quote_ident(direct_view_schema) || '.' || quote_ident(direct_view_name)) AS direct_view
     FROM given
     CROSS JOIN jsonb_to_recordset(input->'continuous_aggregates') a (
         view_schema text, view_name text, view_definition text, materialized_only boolean, compression_enabled boolean,
@@ -60,10 +61,21 @@ aggregates AS (
         hypertable_schema text, hypertable_name text)
     JOIN relations ON rel = to_regclass(format('%I.%I', view_schema, view_name))
     LEFT JOIN jsonb_to_recordset(input->'continuous_agg') ids (
-        user_view_schema text, user_view_name text, mat_hypertable_id integer, raw_hypertable_id integer)
+        user_view_schema text, user_view_name text, mat_hypertable_id integer, raw_hypertable_id integer,
+        direct_view_schema text, direct_view_name text)
         ON (user_view_schema, user_view_name) = (view_schema, view_name)
     LEFT JOIN jsonb_to_recordset(input->'watermarks') w (mat_hypertable_id integer, watermark bigint)
         USING (mat_hypertable_id)
+),
+-- Each aggregate with its own query and input, and with those of the aggregates below it.
+aggregate_levels AS (
+    SELECT rel, direct_view, raw_id FROM aggregates
+    UNION ALL
+    SELECT l.rel, a.direct_view, a.raw_id FROM aggregate_levels l JOIN aggregates a ON a.id = l.raw_id
+),
+hypertable_ids AS (
+    SELECT to_regclass(format('%I.%I', schema_name, table_name)) AS rel, id
+    FROM given, jsonb_to_recordset(input->'hypertable_ids') h (id integer, schema_name text, table_name text)
 ),
 jobs AS (
     -- A policy of a continuous aggregate names the view or its store, depending on TimescaleDB's version.

@@ -86,6 +86,39 @@ lists (what, name) AS (
           SELECT classoid, objoid FROM pg_shdescription
           WHERE objoid >= 16384 AND (classoid <> 'pg_database'::regclass OR objoid IN (SELECT oid FROM database))) d
     UNION ALL
+    SELECT 'defaults of the columns of views are not copied', rel::text
+    FROM relations JOIN pg_attrdef ON adrelid = rel WHERE relkind = 'v'
+    UNION ALL
+    SELECT 'these tables no longer depend on their composite types', rel::text
+    FROM tables JOIN pg_class ON oid = rel WHERE reloftype <> 0
+    UNION ALL
+    SELECT 'ENABLE ALWAYS is not copied for the triggers', format('%I of %s', tgname, rel)
+    FROM relations JOIN pg_trigger ON tgrelid = rel WHERE NOT tgisinternal AND tgenabled = 'A'
+    UNION ALL
+    SELECT 'the grants, defaults and NOT NULL of single partitions are not copied', p.rel::text
+    FROM partitions p JOIN pg_class c ON c.oid = p.rel
+    WHERE relacl IS NOT NULL OR EXISTS (
+        SELECT FROM pg_attribute a LEFT JOIN pg_attrdef ON (adrelid, adnum) = (attrelid, a.attnum)
+        JOIN columns root ON root.rel = pg_partition_root(p.rel) AND root.attname = a.attname
+        WHERE attrelid = p.rel AND (a.attnotnull <> root.attnotnull
+                                    OR pg_get_expr(adbin, adrelid) <> coalesce(expression, '')))
+    UNION ALL
+    SELECT 'the options for parallel and moving aggregates are not copied', oid::regprocedure::text
+    FROM routines JOIN pg_aggregate ON aggfnoid = oid WHERE is_copied AND (aggcombinefn <> 0 OR aggmtransfn <> 0)
+    UNION ALL
+    SELECT 'CACHE and UNLOGGED are not copied for the sequences', rel::text
+    FROM sequences JOIN pg_sequence ON seqrelid = rel JOIN pg_class ON oid = rel WHERE seqcache > 1 OR relpersistence = 'u'
+    UNION ALL
+    SELECT 'the indexes of continuous aggregates are not copied', indexrelid::regclass::text
+    FROM aggregates JOIN pg_index ON indrelid = store JOIN pg_class c ON c.oid = indexrelid
+    WHERE relname !~ '^_materialized_hypertable_'
+    UNION ALL
+    SELECT 'custom partitioning functions are not copied', format('%s.%I', rel, column_name)
+    FROM given, jsonb_to_recordset(input->'dimension_ids') d (
+        hypertable_id integer, column_name text, partitioning_func_schema text)
+    JOIN hypertable_ids h ON h.id = hypertable_id JOIN hypertables USING (rel)
+    WHERE partitioning_func_schema !~ '^_timescaledb'
+    UNION ALL
     SELECT 'security labels are not copied', objname FROM pg_seclabels
     UNION ALL
     SELECT 'subscriptions are not copied', quote_ident(subname) FROM pg_subscription JOIN database ON subdbid = database.oid
@@ -96,7 +129,7 @@ lists (what, name) AS (
        OR EXISTS (SELECT FROM pg_index WHERE indrelid = rel AND indisclustered)
        OR EXISTS (SELECT FROM pg_attribute a JOIN pg_type t ON t.oid = atttypid
                   WHERE attrelid = rel AND attnum > 0
-                    AND (attstorage <> typstorage OR attstattarget >= 0 OR attoptions IS NOT NULL
+                    AND (attstorage <> typstorage OR attstattarget >= 0 OR attoptions::text ~ 'n_distinct'
                          OR to_jsonb(a)->>'attcompression' <> ''))
 )
 SELECT format('%s: %s%s', what, array_to_string((array_agg(DISTINCT name ORDER BY name))[:10], ', '),

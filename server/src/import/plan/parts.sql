@@ -9,15 +9,22 @@
 ranks AS (
     SELECT rel, time, rank() OVER (PARTITION BY rel ORDER BY time)
     FROM (SELECT rel, first_time FROM bounded UNION SELECT rel, end_time FROM bounded) times (rel, time)
+),
+-- A new column in the place of a dropped one, or a renamed label, changes rows without a write.
+readings AS (
+    SELECT rel, md5(string_agg(concat_ws(' ', attnum, e.oid, enumlabel), ' ' ORDER BY attnum, e.oid)) AS columns_hash
+    FROM attributes LEFT JOIN pg_enum e ON enumtypid IN (type_id, element_id) GROUP BY rel
 )
 SELECT b.rel::text AS origin, name, ARRAY(SELECT unnest(data_nodes) ORDER BY 1) AS data_nodes,
-       f.rank AS start, e.rank AS "end"
+       f.rank AS start, e.rank AS "end", columns_hash
 FROM bounded b
+JOIN readings USING (rel)
 LEFT JOIN ranks f ON (f.rel, f.time) = (b.rel, first_time)
 LEFT JOIN ranks e ON (e.rel, e.time) = (b.rel, end_time)
 UNION ALL
-SELECT rel::text, format('%s.%I', relnamespace::regnamespace, relname), '{}', NULL, NULL
+SELECT rel::text, format('%s.%I', relnamespace::regnamespace, relname), '{}', NULL, NULL, columns_hash
 FROM (SELECT rel FROM tables UNION ALL SELECT store FROM aggregates) t
+JOIN readings USING (rel)
 JOIN LATERAL (SELECT rel AS part UNION SELECT relid FROM pg_partition_tree(rel)) parts ON true
 JOIN pg_class ON oid = part AND relkind <> 'p'
 ORDER BY origin, name

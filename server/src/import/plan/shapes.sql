@@ -57,8 +57,6 @@ FROM tables t
 LEFT JOIN keys USING (rel)
 LEFT JOIN (SELECT * FROM dimensions WHERE dimension_number = 1) d USING (rel)
 LEFT JOIN new_hypertables n USING (rel)
-LEFT JOIN (SELECT to_regclass(format('%I.%I', schema_name, table_name)) AS rel, id
-           FROM given, jsonb_to_recordset(input->'hypertable_ids') h (id integer, schema_name text, table_name text)) h
-     USING (rel)
+LEFT JOIN hypertable_ids h USING (rel)
 WHERE t.rel IN (SELECT rel FROM columns WHERE attgenerated = '')
 ORDER BY 1

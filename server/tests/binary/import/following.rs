@@ -138,6 +138,8 @@ async fn changes_of_definitions_are_followed() {
     let (postgres, node) = (PostgresServer::start_with(&LOGICAL), ServerNode::start());
     let (source, target) = (postgres.connect().await, node.connect().await);
     source.run(include_str!("live.sql")).await;
+    source.run("CREATE TYPE side AS ENUM ('left'); CREATE FUNCTION old(n int) RETURNS int RETURN n").await;
+    source.run("CREATE DOMAIN small AS int CONSTRAINT tiny CHECK (VALUE < 5)").await;
     let _follower = Follower::start(&postgres, &node, "");
     await_filled(&target).await;
 
@@ -156,6 +158,7 @@ async fn changes_of_definitions_are_followed() {
         "ALTER TABLE twins ALTER n TYPE text USING n || 'th'",
         "ALTER TABLE accounts RENAME essay TO story; ALTER TYPE mood ADD VALUE 'glad' BEFORE 'sad'",
         "CREATE OR REPLACE VIEW total AS SELECT sum(balance), count(*) FROM accounts",
+        "DROP TYPE side; DROP FUNCTION old; ALTER DOMAIN small DROP CONSTRAINT tiny",
     ] {
         source.run(change).await;
     }
@@ -164,6 +167,7 @@ async fn changes_of_definitions_are_followed() {
     check(&import(&postgres, &url(node.sql_port(), "meridian"), "--finish"), 0, &["The import is finished."]);
     compare(&source, &target, &TABLES).await;
     compare(&source, &target, &["TABLE later", "SELECT to_regclass('scratch'), enum_range(NULL::mood)"]).await;
+    compare(&source, &target, &["SELECT to_regtype('side'), to_regproc('old'), 9::small"]).await;
     assert_eq!(target.fail("UPDATE accounts SET tier = NULL").await.0, "23502");
 }
 
@@ -174,6 +178,7 @@ async fn compression_adds_no_rows_and_a_dropped_chunk_keeps_its_buckets() {
     let (source, target) = (postgres.connect().await, node.connect().await);
     source.run(include_str!("timescaledb.sql")).await;
     source.run(include_str!("live_chunks.sql")).await;
+    source.run("ALTER DATABASE postgres SET quote_all_identifiers = on").await;
     let _follower = Follower::start(&postgres, &node, "--exclude tops --exclude spread");
     await_filled(&target).await;
     let jobs = "SELECT DISTINCT proc_name FROM timescaledb_information.jobs WHERE job_id >= 1000 ORDER BY 1";
@@ -204,16 +209,25 @@ async fn compression_adds_no_rows_and_a_dropped_chunk_keeps_its_buckets() {
         .await;
     await_equal(&source, &target, &rows).await;
 
+    // The source refreshes a bucket just before it drops its rows, and the target has had no time to do the same.
     source
         .run(
-            "DROP TABLE _timescaledb_internal._hyper_1_6_chunk; DELETE FROM _timescaledb_catalog.chunk WHERE id = 6;
+            "UPDATE _timescaledb_internal._materialized_hypertable_3 SET total = 6 WHERE total = 5;
+             UPDATE timescaledb_information.dimensions SET time_interval = '2 days' WHERE column_name = 'time';
+             DROP TABLE _timescaledb_internal._hyper_1_6_chunk; DELETE FROM _timescaledb_catalog.chunk WHERE id = 6;
              DELETE FROM timescaledb_information.chunks WHERE chunk_name = '_hyper_1_6_chunk'",
         )
         .await;
     await_equal(&source, &target, &rows).await;
+    let interval = "SELECT time_interval FROM timescaledb_information.dimensions WHERE column_name = 'time'";
+    await_equal(&source, &target, &["SELECT total FROM daily WHERE day < '1971-01-01Z'", interval]).await;
+
+    // The target's table is made anew for this rewrite, and so are the aggregates that read it.
+    source.run("ALTER TABLE conditions ADD noise float8 DEFAULT random()").await;
     check(&import(&postgres, &url(node.sql_port(), "meridian"), "--finish"), 0, &["The import is finished."]);
+    compare(&source, &target, &rows).await;
     target.run("CALL refresh_continuous_aggregate('daily', '2024-01-01Z', NULL)").await;
-    assert_eq!(target.rows("SELECT total FROM daily ORDER BY day, device").await, ["5", "77", "3", "4", "8", "32"]);
+    assert_eq!(target.rows("SELECT total FROM daily ORDER BY day, device").await, ["6", "77", "3", "4", "8", "32"]);
     assert_eq!(target.rows(jobs).await, ["greet", "policy_compression", "policy_retention"]);
 }
 
@@ -238,6 +252,10 @@ async fn a_copy_gives_way_and_a_lost_slot_is_replaced() {
     await_equal(&source, &target, &["SELECT n FROM t ORDER BY 1"]).await;
     assert!(follower.kill().contains("A copy gives way"));
 
+    source.run("BEGIN; INSERT INTO t VALUES (9)").await;
+    check(&run("--finish"), 2, &["end its open and prepared transactions"]);
+    source.run("ROLLBACK").await;
+
     check(&run(""), 1, &["the target follows a source"]);
     check(&run("--abandon"), 0, &["is dropped"]);
     check(&run("--abandon"), 0, &["The source has no slot"]);
@@ -247,6 +265,34 @@ async fn a_copy_gives_way_and_a_lost_slot_is_replaced() {
     check(&run("--finish"), 0, &["The slot is lost"]);
     compare(&source, &target, &["SELECT n FROM t ORDER BY 1"]).await;
     assert_eq!(target.one("SELECT sum(n) FROM still").await, "15");
+}
+
+#[tokio::test]
+#[ignore = "second suite: needs PostgreSQL"]
+async fn a_copy_counts_only_once_a_crash_of_the_source_cannot_take_back_its_rows() {
+    let postgres = PostgresServer::start_with(&[LOGICAL[0], LOGICAL[1], "wal_writer_delay=10s"]);
+    let node = ServerNode::start();
+    let (source, target) = (postgres.connect().await, node.connect().await);
+    let mut follower = Follower::start(&postgres, &node, "");
+    await_filled(&target).await;
+    follower.kill();
+
+    source.run("SET synchronous_commit = off; CREATE TABLE t AS SELECT 1 AS n").await;
+    let written = source.one("SELECT pg_current_wal_insert_lsn()").await;
+    let _follower = Follower::start(&postgres, &node, "");
+    await_equal(&source, &target, &["TABLE t"]).await;
+    for _ in 0..2 {
+        let updated = target.one("SELECT value FROM _meridian_import WHERE entry = 'updated'").await;
+        let is_later = format!("SELECT value <> '{updated}' FROM _meridian_import WHERE entry = 'updated'");
+        target.wait_for(&is_later, &["t"]).await;
+    }
+
+    let waiting = "SELECT value FROM _meridian_import WHERE entry = 'waiting'";
+    if target.one(waiting).await == "0" {
+        assert_eq!(source.one(&format!("SELECT pg_current_wal_flush_lsn() >= '{written}'")).await, "t");
+    }
+    source.run("CHECKPOINT").await;
+    target.wait_for(waiting, &["0"]).await;
 }
 
 #[tokio::test]

@@ -11,6 +11,8 @@ INSERT INTO dimension_slice VALUES
     (1, 1, 1704067200000000, 1704153600000000), (2, 1, 1704153600000000, 1704240000000000), (6, 1, 0, 86400000000);
 INSERT INTO chunk_constraint VALUES (1, 1), (2, 2), (6, 6);
 CREATE TABLE _timescaledb_internal.compress_hyper_9_7_chunk AS SELECT 1 AS segment;
+ALTER TABLE continuous_agg ADD direct_view_schema name DEFAULT '_timescaledb_internal',
+                           ADD direct_view_name name DEFAULT '_direct_view_3';
 -- The imitation cannot compute buckets, so the source refreshes nothing.
 DELETE FROM timescaledb_information.jobs WHERE proc_name ~ 'refresh';
 RESET search_path;

@@ -39,6 +39,14 @@ async fn the_last_run_reads_only_changed_chunks_and_skips_none_of_them() {
     let elsewhere = format!("--no-finish --data-node dn1={}", url(postgres.port(), "template1"));
     check(&run(&elsewhere), 0, &["every run reads all rows on data node dn1", "not read: 1 of 4 ranges"]);
 
+    // A new column in the place of an old one changes every row, and no file.
+    let replacement = "DROP label, ADD label text";
+    source.run(&format!("ALTER TABLE m {replacement}")).await;
+    for chunk in 0..3 {
+        data_node.run(&format!("ALTER TABLE _timescaledb_internal.c{chunk} {replacement}")).await;
+    }
+    check(&run("--no-finish"), 0, &["m | 3 | 30 | 30"]);
+
     // No sum shows the first change. The second one changes a file, but no row.
     data_node.run("UPDATE _timescaledb_internal.c1 SET label = 'new' WHERE time = 105").await;
     data_node.run("VACUUM FREEZE _timescaledb_internal.c2").await;

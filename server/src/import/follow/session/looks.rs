@@ -10,8 +10,8 @@ use crate::failure::CommandFailure;
 use crate::import::connection::FailureContext;
 use crate::import::finish::{begin, read_source_name};
 use crate::import::follow::definitions::{
-    TableChange, altered_shape, change_table, create_tables, open_to_readers, read_signature, require_values,
-    undo_outdated,
+    TableChange, altered_shape, change_table, create_tables, drop_outdated_objects, open_to_readers, read_signature,
+    require_values, undo_outdated,
 };
 use crate::import::follow::ranges::{RangeKey, TableIndex};
 use crate::import::follow::records::{from_json, range_entry, range_key, read_ranges, read_shapes, shape_key, to_json};
@@ -44,7 +44,7 @@ impl FollowerSession<'_> {
     pub(super) async fn look_if_changed(&mut self) -> Result<(), CommandFailure> {
         self.next_look = Instant::now() + LOOK_INTERVAL;
         let before = SourceMoment::read(self.source).await?.snapshot;
-        if read_signature(self.source).await? != self.signature {
+        if self.router.has_dropped_chunk || read_signature(self.source).await? != self.signature {
             return self.look().await;
         }
         self.looked_after = before;
@@ -76,6 +76,7 @@ impl FollowerSession<'_> {
         for name in &dropped {
             self.drop_table(name).await?;
         }
+        drop_outdated_objects(self.target, &plan).await?;
 
         let ledger = begin(self.target, &facts, &read_source_name(self.source).await?, &plan).await?;
         let postponed = create_tables(self.target, &ledger, &plan, &self.shapes.keys().cloned().collect()).await?;
@@ -87,6 +88,7 @@ impl FollowerSession<'_> {
 
         self.router.forget_relations();
         (self.signature, self.looked_after) = (signature, before);
+        self.router.has_dropped_chunk = false;
         self.needs_splits = true;
         self.needs_fill = has_unfilled(&ledger, &plan);
         self.next_look = Instant::now() + LOOK_INTERVAL;
