@@ -20,6 +20,8 @@ use crate::scope::StatementScope;
 
 /// Most prepared statements. A loop can make any number of them with EXECUTE.
 const STATEMENTS_MAX: usize = 4096;
+/// Most of them that an idle session keeps. Each call adds some for its defaults, which no later call finds.
+const IDLE_STATEMENTS_MAX: usize = 256;
 /// Most variants of one statement, which differ by the types of records or by the variables that are NULL.
 pub(crate) const VARIANTS_MAX: usize = 32;
 /// Most source text of cached bodies, and of cached dynamic statements. Syntax trees are a few hundred times larger.
@@ -62,6 +64,19 @@ pub(crate) struct PreparedSql {
 #[derive(Default)]
 pub(crate) struct RecentStatements(Vec<Option<(u64, Arc<PreparedSql>)>>);
 
+impl PreparedSql {
+    fn end_statement(&mut self) {
+        match self.compiled.get_mut() {
+            Some(Some(compiled)) if compiled.is_lasting => compiled.drop_kernels(),
+            Some(Some(_)) => self.compiled = OnceLock::new(),
+            _ => {}
+        }
+        *self.run_count.get_mut() = 0;
+        self.row_query.take();
+        self.row_write.take();
+    }
+}
+
 impl RecentStatements {
     pub(crate) fn find(&self, sql: &EmbeddedSql, frame: &CallFrame) -> Option<&Arc<PreparedSql>> {
         let (id, prepared) = self.0.get(sql.id as usize % RECENT_MAX)?.as_ref()?;
@@ -95,6 +110,16 @@ impl RoutineCache {
     pub fn invalidate(&mut self) {
         self.prepared.clear();
         self.types.clear();
+    }
+
+    /// Evicts all that belongs to one statement of the client. The rest depends only on the catalog and the settings.
+    pub fn end_statement(&mut self) {
+        if self.prepared.len() > IDLE_STATEMENTS_MAX {
+            self.prepared.clear();
+        }
+        for variants in self.prepared.values_mut() {
+            variants.retain_mut(|prepared| Arc::get_mut(prepared).map(PreparedSql::end_statement).is_some());
+        }
     }
 
     pub(crate) fn body(&mut self, callee: &ResolvedRoutine) -> Result<Arc<RoutineBody>, SqlError> {

@@ -8,8 +8,10 @@ use datafusion::common::DFSchema;
 use datafusion::physical_expr::PhysicalExpr;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::output::OutputQuery;
+use meridian_planner_binder::registry::Volatility;
 use meridian_planner_binder::row_statements::ignores_timing;
 use meridian_planner_binder::tree::{BoundExpr, ExprKind};
+use meridian_planner_binder::types::ExprType;
 use meridian_planner_catalog::routines::datum::DatumType;
 use meridian_planner_logical::plan::StatementPlanner;
 use meridian_proto::sqlstate::{FEATURE_NOT_SUPPORTED, INTERNAL_ERROR};
@@ -24,6 +26,8 @@ pub(crate) struct CompiledExpression {
     pub result: DatumType,
     /// Whether the expression may be evaluated while earlier writes are deferred.
     pub ignores_timing: bool,
+    /// Whether the expression serves later statements too, apart from its kernels.
+    pub is_lasting: bool,
     row: OutputQuery,
     input: SchemaRef,
     plain: Option<PlainExpression>,
@@ -44,12 +48,18 @@ impl CompiledExpression {
     pub(crate) fn new(row: OutputQuery, input: SchemaRef, result: DatumType, planning: &StatementPlanner<'_>) -> Self {
         let value = &row.query.targets[0];
         let plain = PlainExpression::compile(value, planning);
-        Self { result, ignores_timing: ignores_timing(value), plain, row, input, kernels: OnceLock::new() }
+        let is_lasting = value.volatility() == Volatility::Immutable && !value.own_parts().any(may_name_present_time);
+        Self { result, ignores_timing: ignores_timing(value), is_lasting, plain, row, input, kernels: OnceLock::new() }
     }
 
     pub(crate) fn of_value(value: &BoundExpr, input: &SchemaRef, planning: &StatementPlanner<'_>) -> Self {
         let row = OutputQuery::of_value(value.clone(), input.fields().len());
         Self::new(row, Arc::clone(input), DatumType::of_bound(&value.value_type, value.typmod), planning)
+    }
+
+    /// The kernels may hold parts of their statement.
+    pub(crate) fn drop_kernels(&mut self) {
+        self.kernels.take();
     }
 
     /// The result as an operand; `None` if it needs the kernels.
@@ -105,4 +115,14 @@ impl<'a> RowInputs<'a> {
             None => self.scope.value(self.frame, index),
         }
     }
+}
+
+/// Whether a part is a constant that may have been read from a word such as `now` or `today`.
+fn may_name_present_time(part: &BoundExpr) -> bool {
+    use ExprType::{Bool, Char, Float4, Float8, Int2, Int4, Int8, Interval, Jsonb, Numeric, Text, Varchar};
+    let is_timeless = matches!(
+        part.value_type,
+        Bool | Int2 | Int4 | Int8 | Float4 | Float8 | Numeric | Text | Varchar | Char | Interval | Jsonb
+    );
+    matches!(part.node, ExprKind::Constant(_)) && !is_timeless && !part.is_null()
 }

@@ -18,6 +18,7 @@ use meridian_proto::RoleId;
 
 use crate::session::{RoutineState, Session};
 use crate::state::cursors::SessionCursors;
+use crate::state::nesting::ReaderCaches;
 use crate::state::open_transaction::OpenTransaction;
 
 /// A session that runs as the owner of an object until this is dropped.
@@ -45,7 +46,7 @@ impl Session {
         let settings = self.settings().restricted_to(&owner.name, owner.is_superuser, restriction);
 
         let cursors = SessionCursors::default();
-        let mut routine_state = RoutineState::new(&self.gateway, &cursors);
+        let mut routine_state = RoutineState::new(&self.gateway, &cursors, ReaderCaches::default());
         routine_state.level = self.routine_state.level.clone();
         routine_state.running = take(&mut self.routine_state.running);
         routine_state.source.clone_from(&self.routine_state.source);

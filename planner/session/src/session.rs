@@ -38,7 +38,7 @@ use crate::state::blind_writes::{BlindStage, RepeatedInserts};
 use crate::state::copy::CopyState;
 use crate::state::cursor_locks::CursorLocks;
 use crate::state::cursors::{SessionCursors, WeakCursors};
-use crate::state::nesting::{ActionCaller, NestingLevel, RoutineCaches};
+use crate::state::nesting::{ActionCaller, NestingLevel, ReaderCaches, RoutineCaches};
 use crate::state::observed_plans::ObservedPlans;
 use crate::state::open_transaction::OpenTransaction;
 use crate::state::result_format::ResultFormat;
@@ -156,7 +156,7 @@ impl Session {
         let cursors = SessionCursors::default();
         let (broker, pool) = (Arc::clone(&gateway.notifications), Arc::clone(&gateway.runtime.memory_pool));
         Self {
-            routine_state: RoutineState::new(&gateway, &cursors),
+            routine_state: RoutineState::new(&gateway, &cursors, ReaderCaches::default()),
             notifications: Arc::new(SessionNotifications::new(broker, pool, gateway.cluster.meta.database())),
             gateway,
             _shared: None,
@@ -432,6 +432,8 @@ pub(crate) struct SessionHost {
     pub gateway: Arc<GatewayContext>,
     pub expects_writes: AtomicBool,
     pub cursors: WeakCursors,
+    /// The caches of earlier sessions that have only read for a function. Nested readers share them.
+    pub reader_caches: ReaderCaches,
     caller: Mutex<RoutineCaller>,
 }
 
@@ -454,11 +456,12 @@ impl RoutineState {
         self.level.targets.contains(&table) || self.level.pending.iter().any(|(changed, _)| *changed == table)
     }
 
-    pub(crate) fn new(gateway: &Arc<GatewayContext>, cursors: &SessionCursors) -> Self {
+    pub(crate) fn new(gateway: &Arc<GatewayContext>, cursors: &SessionCursors, reader_caches: ReaderCaches) -> Self {
         let host = SessionHost {
             gateway: Arc::clone(gateway),
             expects_writes: false.into(),
             cursors: cursors.downgrade(),
+            reader_caches,
             caller: Mutex::default(),
         };
         Self {
@@ -515,6 +518,7 @@ impl RoutineState {
             gateway: Arc::clone(&self.host.gateway),
             expects_writes: false.into(),
             cursors: WeakCursors::default(),
+            reader_caches: self.host.reader_caches.clone(),
             caller: Mutex::new(RoutineCaller {
                 cancel: stop.clone(),
                 level: self.level.clone(),

@@ -1,5 +1,6 @@
 //! Whether a statement may use the plan cache, and the keys of a write's entries there.
 
+use meridian_cluster::DefinitionsVersion;
 use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_base::evaluation::SharedEvaluation;
 use meridian_planner_base::settings::SessionSettings;
@@ -10,6 +11,7 @@ use meridian_proto::SqlType;
 
 use crate::plan_cache::EntryKey;
 use crate::session::Session;
+use crate::state::nesting::CacheOrigin;
 
 /// Room for a usual key, so that it is allocated once.
 const KEY_BYTES: usize = 128;
@@ -38,11 +40,16 @@ impl Session {
             return None;
         }
 
-        let mut variant = Vec::with_capacity(KEY_BYTES);
-        push_text(&mut variant, &environment.user);
-        push_text(&mut variant, catalog.overlay.temporary.as_deref().unwrap_or_default());
-        push_settings(&mut variant, environment, catalog);
-        Some(EntryKey { shape, variant })
+        Some(EntryKey { shape, variant: make_session_key(environment, catalog) })
+    }
+
+    /// `None` if the routines that are compiled now serve no later statement.
+    pub(crate) fn find_cache_origin(&self, catalog: &StatementCatalog) -> Option<CacheOrigin> {
+        if !self.may_use_cache(catalog) {
+            return None;
+        }
+        let session_key = make_session_key(&self.environment(), catalog);
+        Some(CacheOrigin { definitions: DefinitionsVersion::of(&catalog.view), session_key })
     }
 
     /// The key of the types of a write's parameters and columns. Many drivers ask for those before each execution.
@@ -74,6 +81,14 @@ pub(crate) fn refusal_of(environment: &StatementEnvironment, catalog: &Statement
     } else {
         None
     }
+}
+
+fn make_session_key(environment: &StatementEnvironment, catalog: &StatementCatalog) -> Vec<u8> {
+    let mut key = Vec::with_capacity(KEY_BYTES);
+    push_text(&mut key, &environment.user);
+    push_text(&mut key, catalog.overlay.temporary.as_deref().unwrap_or_default());
+    push_settings(&mut key, environment, catalog);
+    key
 }
 
 fn caches_plans(settings: &SessionSettings, evaluation: &SharedEvaluation) -> bool {

@@ -74,7 +74,15 @@ impl StatementExecutor for RoutineExecutor<'_> {
         if std::mem::replace(&mut code.cache.set_config_count, set_config_count) != set_config_count {
             code.cache.invalidate();
         }
-        code.cache.by_scope.entry(Arc::clone(&code.level.scope)).or_default()
+
+        if !code.cache.is_confirmed(&code.level.scope) {
+            let catalog = self.session.current_catalog();
+            let origin = self.session.find_cache_origin(&catalog);
+            let code = &mut self.session.routine_state;
+            code.cache.confirm(&code.level.scope, origin, &catalog.view);
+        }
+        let code = &mut self.session.routine_state;
+        code.cache.of_scope(&code.level.scope)
     }
 
     fn catalog(&self) -> StatementCatalog {

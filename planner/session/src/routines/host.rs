@@ -119,7 +119,9 @@ impl SessionHost {
                 }
                 None => {
                     let mut reader = self.reader(caller, cursors.nested(), catalog, environment);
+                    reader.routine_state.cache = self.reader_caches.take();
                     let results = RoutineExecutor::new(&mut reader).call_all(calls, false).await?;
+                    self.reader_caches.put_back(std::mem::take(&mut reader.routine_state.cache));
                     reader.cursors.pass_outward();
                     environment.notifications.iter().try_for_each(|outer| outer.absorb(&reader.notifications))?;
                     Ok(results)
@@ -161,7 +163,7 @@ impl SessionHost {
         let (user, database) = (environment.session_user.clone(), environment.database.clone());
         let mut session =
             Session::with_settings(Arc::clone(&self.gateway), user, database, Arc::clone(&environment.settings));
-        session.routine_state = RoutineState::new(&self.gateway, &cursors);
+        session.routine_state = RoutineState::new(&self.gateway, &cursors, self.reader_caches.clone());
         (session.cursors, session.evaluation) = (cursors, environment.evaluation.nested());
         (session.pid, session.notices, session.routine_state.level) =
             (environment.pid, Arc::clone(&environment.notices), caller.level);

@@ -49,6 +49,8 @@ impl RoutineExecutor<'_> {
                     self.session.describing_catalog(true).await?;
                     let suspended = self.session.suspend(may_commit)?;
                     let result = interpreter(self.session).run_anonymous(program).await;
+                    // The block's statements may be large, and never run again.
+                    self.session.routine_state.cache.invalidate();
                     self.session.resume(suspended, result.map(|()| done("DO"))).await
                 }
                 RoutineStatement::Call(call) | RoutineStatement::RunJob(call) => self.run_call(call, parameters).await,

@@ -2,13 +2,17 @@
 
 use std::any::Any;
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
+use meridian_cluster::{CatalogView, DefinitionsVersion};
 use meridian_planner_physical::source::FragmentSource;
 use meridian_planner_plpgsql::cache::RoutineCache;
 use meridian_proto::{NodeId, TableId};
 
 use meridian_planner_write::parts::pending_rows::PendingRows;
+
+/// Most idle caches of readers in one session. Functions that call one another need one for each level.
+const READER_CACHES_MAX: usize = 4;
 
 /// The rules for the running routine, which nested routines inherit.
 #[derive(Clone, Default)]
@@ -46,8 +50,42 @@ pub(crate) struct ActionCaller {
 #[derive(Default)]
 pub(crate) struct RoutineCaches {
     /// The cache of each [`NestingLevel::scope`].
-    pub by_scope: BTreeMap<Arc<[u32]>, RoutineCache>,
+    by_scope: BTreeMap<Arc<[u32]>, ScopeCache>,
     pub set_config_count: u64,
+}
+
+#[derive(Default)]
+struct ScopeCache {
+    routines: RoutineCache,
+    /// `None` if the entries serve no later statement.
+    origin: Option<CacheOrigin>,
+    /// Whether the running statement has found that it has the same origin.
+    is_confirmed: bool,
+}
+
+/// The catalog and the state of the session with which routines were compiled.
+pub(crate) struct CacheOrigin {
+    pub definitions: DefinitionsVersion,
+    /// The key of the role and the settings, as in the plan cache.
+    pub session_key: Vec<u8>,
+}
+
+/// Caches that wait for the next call of a function that only reads. Each such call has a session of its own.
+#[derive(Clone, Default)]
+pub(crate) struct ReaderCaches(Arc<Mutex<Vec<RoutineCaches>>>);
+
+impl ReaderCaches {
+    pub fn take(&self) -> RoutineCaches {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).pop().unwrap_or_default()
+    }
+
+    pub fn put_back(&self, mut caches: RoutineCaches) {
+        caches.end_statement();
+        let mut idle = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if idle.len() < READER_CACHES_MAX {
+            idle.push(caches);
+        }
+    }
 }
 
 impl NestingLevel {
@@ -59,11 +97,41 @@ impl NestingLevel {
 }
 
 impl RoutineCaches {
+    pub fn is_confirmed(&self, scope: &[u32]) -> bool {
+        self.by_scope.get(scope).is_some_and(|cache| cache.is_confirmed)
+    }
+
+    /// Keeps the entries of earlier statements only if they have this origin, whose definitions are those of `view`.
+    pub fn confirm(&mut self, scope: &Arc<[u32]>, origin: Option<CacheOrigin>, view: &CatalogView) {
+        let cache = self.by_scope.entry(Arc::clone(scope)).or_default();
+        let is_same = |(known, new): (&CacheOrigin, &CacheOrigin)| {
+            known.definitions.is_of(view) && known.session_key == new.session_key
+        };
+        if !cache.origin.as_ref().zip(origin.as_ref()).is_some_and(is_same) {
+            cache.routines.invalidate();
+        }
+        cache.origin = origin;
+        cache.is_confirmed = true;
+    }
+
+    pub fn of_scope(&mut self, scope: &Arc<[u32]>) -> &mut RoutineCache {
+        &mut self.by_scope.entry(Arc::clone(scope)).or_default().routines
+    }
+
     pub fn invalidate(&mut self) {
-        self.by_scope.values_mut().for_each(RoutineCache::invalidate);
+        for cache in self.by_scope.values_mut() {
+            cache.routines.invalidate();
+            cache.is_confirmed = false;
+        }
     }
 
     pub(crate) fn end_statement(&mut self) {
-        if RoutineCache::are_small(self.by_scope.values()) { self.invalidate() } else { self.by_scope.clear() }
+        if !RoutineCache::are_small(self.by_scope.values().map(|cache| &cache.routines)) {
+            self.by_scope.clear();
+        }
+        for cache in self.by_scope.values_mut() {
+            cache.routines.end_statement();
+            cache.is_confirmed = false;
+        }
     }
 }
