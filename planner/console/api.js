@@ -45,6 +45,8 @@ export function setLogin(changes) {
   login = { ...login, ...changes };
 }
 
+export const currentDatabase = () => login.database;
+
 /**
  * @param {object} request
  * @param {{ signal?: AbortSignal, database?: string }} [options]
@@ -58,11 +60,11 @@ export function send(request, { signal, database = login.database } = {}) {
  * Previews or loads a file.
  * @param {File} file
  * @param {string[][]} options Names and values.
- * @param {AbortSignal} signal
+ * @param {{ signal?: AbortSignal, database?: string }} request
  * @returns {Promise<Preview>}
  */
-export function upload(file, options, signal) {
-  const query = new URLSearchParams([["database", login.database], ["file", file.name], ...options]);
+export function upload(file, options, { signal, database = login.database }) {
+  const query = new URLSearchParams([["database", database], ["file", file.name], ...options]);
   return post(`load?${query}`, "application/octet-stream", file, signal);
 }
 

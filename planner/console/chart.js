@@ -4,6 +4,14 @@ import { h, svg } from "./dom.js";
 
 /** @typedef {[ms: number, value: number]} Point A value that is not finite interrupts the line. */
 /** @typedef {{ name: string, points: Point[] }} Series Its points are in the order of their times. */
+/**
+ * @typedef {object} ChartOptions
+ * @property {string} label
+ * @property {number} height
+ * @property {(value: number) => string} format
+ * @property {boolean} [startsAtZero]
+ * @property {boolean} [canHideLines] Whether a click on the legend hides a line.
+ */
 
 export const SERIES_MAX = 8;
 const MARGIN = { left: 58, right: 18, top: 10, bottom: 24 };
@@ -82,60 +90,91 @@ export function fitted(draw) {
 
 /**
  * @param {Series[]} series
- * @param {{ label: string, height: number, format: (value: number) => string, startsAtZero?: boolean }} options
+ * @param {ChartOptions} options
  */
-export function lineChart(series, { label, height, format, startsAtZero = false }) {
-  const points = series.flatMap((one) => one.points);
-  const [start, end] = extent(points.map(([ms]) => ms));
+export function lineChart(series, options) {
+  const lines = series.map((one, at) => ({ ...one, className: `series-${at}`, isShown: true, value: h("b", "") }));
+  const period = extent(series.flatMap(({ points }) => points.map(([ms]) => ms)));
+  const clock = h("time", "");
+  /** @param {number} ms */
+  const showValues = (ms) => {
+    for (const { points, value } of lines) {
+      const point = points.find(([when]) => when >= ms) ?? points.at(-1);
+      value.textContent = options.format(point?.[1] ?? NaN);
+    }
+    clock.textContent = `${stamp(ms)} UTC`;
+  };
+  showValues(period[1]);
+
+  const frame = h("div", "");
+  const draw = () => {
+    const shown = lines.filter((line) => line.isShown);
+    const plot = fitted((width) => drawPlot(shown, period, width, options, showValues));
+    plot.style.height = `${options.height}px`;
+    frame.replaceChildren(plot);
+  };
+  draw();
+
+  const entries = lines.map((line) => {
+    const content = [h("i", ""), line.name, line.value];
+    if (!options.canHideLines) return h("span", line.className, ...content);
+    const properties = { className: line.className, title: "Hide or show this line", ariaPressed: "true" };
+    const button = h("button", properties, ...content);
+    button.addEventListener("click", () => {
+      line.isShown = !line.isShown;
+      button.ariaPressed = String(line.isShown);
+      draw();
+    });
+    return button;
+  });
+  return h("div", "chart", h("div", "legend", ...entries, clock), frame);
+}
+
+/**
+ * @param {(Series & { className: string })[]} lines
+ * @param {number[]} period The first and the last time.
+ * @param {number} width
+ * @param {ChartOptions} options
+ * @param {(ms: number) => void} showValues
+ */
+function drawPlot(lines, [start, end], width, { label, height, format, startsAtZero = false }, showValues) {
+  const points = lines.flatMap((line) => line.points);
   const [low, high] = extent(points.map(([, value]) => value));
   const ticks = valueTicks(startsAtZero ? 0 : low, high);
   const [bottom, top] = extent(ticks);
-  const legend = h("div", "legend");
+  const [right, floor] = [width - MARGIN.right, height - MARGIN.bottom];
   /** @param {number} ms */
-  const showValues = (ms) => {
-    const entries = series.map(({ name, points: own }, at) => {
-      const point = own.find(([when]) => when >= ms) ?? own.at(-1);
-      return h("span", `series-${at}`, h("i", ""), name, h("b", "", format(point?.[1] ?? NaN)));
-    });
-    legend.replaceChildren(...entries, h("time", "", `${stamp(ms)} UTC`));
-  };
-  showValues(end);
+  const x = (ms) => MARGIN.left + ((ms - start) / (end - start || 1)) * (right - MARGIN.left);
+  /** @param {number} value */
+  const y = (value) => floor - ((value - bottom) / (top - bottom || 1)) * (floor - MARGIN.top);
 
-  const plot = fitted((width) => {
-    const [right, floor] = [width - MARGIN.right, height - MARGIN.bottom];
-    /** @param {number} ms */
-    const x = (ms) => MARGIN.left + ((ms - start) / (end - start || 1)) * (right - MARGIN.left);
-    /** @param {number} value */
-    const y = (value) => floor - ((value - bottom) / (top - bottom || 1)) * (floor - MARGIN.top);
-    const cursor = svg("line", { class: "cursor", y1: MARGIN.top, y2: floor, x1: -1, x2: -1 });
-    const image = svg("svg", { width, height, role: "img", "aria-label": label }, cursor);
-    for (const tick of ticks) {
-      image.append(svg("line", { class: "grid", x1: MARGIN.left, x2: right, y1: y(tick), y2: y(tick) }));
-      image.append(svg("text", { x: MARGIN.left - 8, y: y(tick) + 4, "text-anchor": "end" }, format(tick)));
+  const cursor = svg("line", { class: "cursor", y1: MARGIN.top, y2: floor, x1: -1, x2: -1 });
+  const image = svg("svg", { width, height, role: "img", "aria-label": label }, cursor);
+  for (const tick of ticks) {
+    image.append(svg("line", { class: "grid", x1: MARGIN.left, x2: right, y1: y(tick), y2: y(tick) }));
+    image.append(svg("text", { x: MARGIN.left - 8, y: y(tick) + 4, "text-anchor": "end" }, format(tick)));
+  }
+  for (const [ms, text] of timeTicks(start, end, width / 100).filter(([when]) => x(when) < width - 30)) {
+    image.append(svg("text", { x: x(ms), y: height - 6, "text-anchor": "middle" }, text));
+  }
+
+  image.append(...lines.map((line) => svg("path", { class: `line ${line.className}`, d: path(line.points, x, y) })));
+  for (const line of lines) {
+    for (const [ms, value] of line.points.filter(isAlone)) {
+      image.append(svg("circle", { class: `dot ${line.className}`, cx: x(ms), cy: y(value), r: 3 }));
     }
-    for (const [ms, text] of timeTicks(start, end, width / 100).filter(([when]) => x(when) < width - 30)) {
-      image.append(svg("text", { x: x(ms), y: height - 6, "text-anchor": "middle" }, text));
-    }
-    image.append(...series.map((one, at) => svg("path", { class: `line series-${at}`, d: path(one.points, x, y) })));
-    for (const [at, one] of series.entries()) {
-      for (const [ms, value] of one.points.filter(isAlone)) {
-        image.append(svg("circle", { class: `dot series-${at}`, cx: x(ms), cy: y(value), r: 3 }));
-      }
-    }
-    image.addEventListener("pointermove", (event) => {
-      const share = (event.clientX - image.getBoundingClientRect().left - MARGIN.left) / (right - MARGIN.left);
-      const aim = start + share * (end - start);
-      const [nearest] = points.reduce((best, next) =>
-        Math.abs(next[0] - aim) < Math.abs(best[0] - aim) ? next : best,
-      );
-      for (const name of ["x1", "x2"]) cursor.setAttribute(name, String(x(nearest)));
-      showValues(nearest);
-    });
-    image.addEventListener("pointerleave", () => showValues(end));
-    return image;
+  }
+
+  image.addEventListener("pointermove", (event) => {
+    if (points.length === 0) return;
+    const share = (event.clientX - image.getBoundingClientRect().left - MARGIN.left) / (right - MARGIN.left);
+    const aim = start + share * (end - start);
+    const [nearest] = points.reduce((best, next) => (Math.abs(next[0] - aim) < Math.abs(best[0] - aim) ? next : best));
+    for (const name of ["x1", "x2"]) cursor.setAttribute(name, String(x(nearest)));
+    showValues(nearest);
   });
-  plot.style.height = `${height}px`;
-  return h("div", "chart", legend, plot);
+  image.addEventListener("pointerleave", () => showValues(end));
+  return image;
 }
 
 /**

@@ -1,6 +1,8 @@
-// The statements that a role has run in this browser, and the editor's text in this tab. Both outlast a reload.
+// The statements that a role has run in this browser, and the texts of the editor's tabs. Both outlast a reload.
 
 import { empty, h } from "./dom.js";
+
+/** @typedef {{ number: number, sql: string, isCurrent: boolean }} Draft The text of a tab. */
 
 const ENTRIES_MAX = 100;
 /** Longest text that is stored: 100 entries x 20,000 characters fit into a site's five million. */
@@ -18,6 +20,7 @@ const mayStore = (sql) => sql.length <= CHARACTERS_MAX && !/password/i.test(sql)
  */
 export function createHistory(role, choose) {
   const key = `sql:${role}`;
+  const draftsKey = `tabs:${role}`;
   const list = h("div", "tree history");
   /** @returns {string[]} */
   const read = () => JSON.parse(localStorage.getItem(key) ?? "[]");
@@ -34,8 +37,11 @@ export function createHistory(role, choose) {
   const clear = h("button", { className: "quiet", onclick: () => write([]) }, "Clear");
   return {
     element: h("section", "card", h("header", "", h("h2", "", "History"), clear), list),
-    draft: sessionStorage.getItem(key) ?? "",
-    saveDraft: (/** @type {string} */ sql) => store(sessionStorage, key, mayStore(sql) ? sql : ""),
+    drafts: /** @type {Draft[]} */ (JSON.parse(sessionStorage.getItem(draftsKey) ?? "[]")),
+    saveDrafts: (/** @type {Draft[]} */ drafts) => {
+      const kept = drafts.map((draft) => (mayStore(draft.sql) ? draft : { ...draft, sql: "" }));
+      store(sessionStorage, draftsKey, JSON.stringify(kept));
+    },
     add: (/** @type {string} */ sql) => {
       if (sql.trim() && mayStore(sql)) write([...new Set([sql, ...read()])].slice(0, ENTRIES_MAX));
     },

@@ -14,6 +14,7 @@ import { bytes, counted, number, short, time } from "./format.js";
 const SIZED_MAX = 50;
 /** The LIMIT of the view `chunks`. */
 const CHUNKS_MAX = 2000;
+const PLAIN_ROWS = "An estimate for an uncompressed table of PostgreSQL, without indexes";
 const [LANE_HEIGHT, LANE_GAP, LABEL_WIDTH] = [64, 12, 120];
 
 /** @type {Page} */
@@ -22,6 +23,8 @@ export function hypertables(signal) {
   let [chosen, shown] = ["", new AbortController()];
   /** @type {Map<string, Row | undefined>} */
   const sizes = new Map();
+  /** @type {Map<string, number>} The size of a plain row. It takes a query of the table, so it is asked for once. */
+  const rowBytes = new Map();
   /** @param {Row} row */
   const key = (row) => JSON.stringify([row.schema, row.name]);
   /** @param {Row} row */
@@ -31,13 +34,22 @@ export function hypertables(signal) {
     const drawing = live(AbortSignal.any([signal, shown.signal]), 3000, () => chunkMap(row), "");
     map.replaceChildren(card(`Chunks of ${row.schema}.${row.name}`, drawing));
   };
+  /** @param {Row} row */
+  const measure = async (row) => {
+    // A table with an unavailable chunk has no size, and the others must still be listed.
+    const [stored] = await view("size", row.schema, row.name).catch(() => []);
+    sizes.set(key(row), stored);
+    if (rowBytes.has(key(row)) || !(Number(stored?.rows) > 0)) return;
+
+    const [plain] = await view("plain_row", row.schema, row.name).catch(() => []);
+    rowBytes.set(key(row), number(plain?.bytes ?? ""));
+  };
   const list = async () => {
     const rows = await view("hypertables");
     if (rows.length === 0) return [empty("This database has no hypertables that you may use.")];
     if (!chosen) choose(rows[0]);
     for (const row of rows.filter((one, at) => at < SIZED_MAX || key(one) === chosen)) {
-      // A table with an unavailable chunk has no size, and the others must still be listed.
-      if (!signal.aborted) sizes.set(key(row), (await view("size", row.schema, row.name).catch(() => []))[0]);
+      if (!signal.aborted) await measure(row);
     }
     const tiers = new Map((await view("tiered").catch(() => [])).map((row) => [key(row), row]));
     /** @param {Row} row */
@@ -55,8 +67,13 @@ export function hypertables(signal) {
         : muted("off");
     };
     /** @param {Row} row */
-    const ratio = (row) =>
-      size(row, "after") > 0 ? `${(size(row, "before") / size(row, "after")).toFixed(1)} ×` : "–";
+    const plainBytes = (row) => size(row, "rows") * (rowBytes.get(key(row)) ?? NaN);
+    /** @param {Row} row */
+    const ratio = (row) => {
+      const storedBytes = size(row, "bytes") + Number(tiers.get(key(row))?.bytes ?? 0);
+      const factor = plainBytes(row) / storedBytes;
+      return Number.isFinite(factor) ? `${factor.toFixed(1)} ×` : "–";
+    };
     return [
       table(rows, [
         [
@@ -70,10 +87,11 @@ export function hypertables(signal) {
         ],
         ["Rows", (row) => short(size(row, "rows")), "number"],
         ["Size", (row) => bytes(size(row, "bytes")), "number"],
+        [h("span", { title: PLAIN_ROWS }, "As plain rows"), (row) => bytes(plainBytes(row)), "number"],
+        ["Ratio", ratio, "number"],
         ["Chunks", (row) => row.num_chunks, "number"],
         ["Replicas", (row) => row.replication_factor, "number"],
         ["Compressed", compressed],
-        ["Ratio", ratio, "number"],
         ["Tier", tiered, "number"],
         ["Rows written", (row) => short(Number(row.rows_written)), "number"],
         ["Rows read", (row) => short(Number(row.rows_read)), "number"],

@@ -47,13 +47,17 @@ const THEME = cm.EditorView.theme({
 
 /**
  * @param {string} text
- * @param {{ onChange: (text: string) => void, onRun: () => void }} listeners
+ * @param {{ onChange: () => void, onRun: () => void, onRunAll: () => void }} listeners
  */
-export function createInput(text, { onChange, onRun }) {
+export function createInput(text, { onChange, onRun, onRunAll }) {
   /** @type {CompletionSource} */
   let completeName = () => null;
   const run = () => {
     onRun();
+    return true;
+  };
+  const runAll = () => {
+    onRunAll();
     return true;
   };
   // In a shadow root the library builds its style sheets as objects. The content policy forbids style elements.
@@ -65,8 +69,8 @@ export function createInput(text, { onChange, onRun }) {
     parent: root,
     extensions: [
       cm.keymap.of([
-        { key: "Mod-Enter", run },
-        { key: "Ctrl-Enter", run },
+        { key: "Mod-Enter", run, shift: runAll },
+        { key: "Ctrl-Enter", run, shift: runAll },
         { key: "Tab", run: cm.acceptCompletion },
       ]),
       // Enter always ends the line. It would otherwise replace a name that begins like another one.
@@ -86,7 +90,7 @@ export function createInput(text, { onChange, onRun }) {
       cm.placeholder("SELECT now()"),
       cm.EditorView.lineWrapping,
       cm.EditorView.contentAttributes.of({ "aria-label": "SQL" }),
-      cm.EditorView.updateListener.of((update) => update.docChanged && onChange(update.state.doc.toString())),
+      cm.EditorView.updateListener.of((update) => update.docChanged && onChange()),
       THEME,
     ],
   });
@@ -97,13 +101,10 @@ export function createInput(text, { onChange, onRun }) {
   };
   return {
     element,
-    /** The selection, or else the whole text. */
-    chosen: () => {
-      const { from, to, empty } = view.state.selection.main;
-      return empty
-        ? { sql: view.state.doc.toString(), offset: 0 }
-        : { sql: view.state.sliceDoc(from, to), offset: from };
-    },
+    text: () => view.state.doc.toString(),
+    selection: () => view.state.selection.main,
+    focus: () => view.focus(),
+    destroy: () => view.destroy(),
     insert: (/** @type {string} */ piece) => apply(view.state.replaceSelection(piece)),
     replace: (/** @type {string} */ sql) =>
       apply({ changes: { from: 0, to: view.state.doc.length, insert: sql }, selection: { anchor: 0 } }),

@@ -1,7 +1,7 @@
 // Loads a file: shows the table that the server infers from it, and takes the choices that a file leaves open.
 
 import { SqlError, send, upload } from "./api.js";
-import { card, empty, h, muted, present, problem, table } from "./dom.js";
+import { empty, h, muted, present, problem, table } from "./dom.js";
 import { bytes, counted, shortType } from "./format.js";
 
 /** @import { Preview } from "./api.js" */
@@ -56,7 +56,7 @@ const BUCKETS_MAX = 1000;
 export function createLoader(openQuery) {
   const picker = h("input", { type: "file", hidden: true, onchange: () => choose([...(picker.files ?? [])]) });
   const form = h("form", "options", ...Object.entries(OPTIONS).map(([name, values]) => field(name, values)));
-  const [options, output] = [card("Options", form), h("div", "stack")];
+  const [options, output] = [h("details", "card", h("summary", "", "Options"), form), h("div", "stack")];
   /** @type {File | undefined} */
   let file;
   let [request, isWriting] = [new AbortController(), false];
@@ -69,10 +69,13 @@ export function createLoader(openQuery) {
     const [{ signal }, chosen] = [(request = new AbortController()), file];
     show(h("section", "card", empty(`Reading ${chosen.name}, ${bytes(chosen.size)} …`)));
     try {
-      const preview = await upload(chosen, valuesOf(form), signal);
+      const preview = await upload(chosen, valuesOf(form), { signal });
       show(previewCard(chosen, preview, () => write(chosen)));
     } catch (error) {
-      if (!signal.aborted) show(problem(error));
+      if (signal.aborted) return;
+      // The message usually names an option.
+      options.open = true;
+      show(problem(error));
     }
   };
   /** @param {File} chosen */
@@ -81,7 +84,7 @@ export function createLoader(openQuery) {
     [isWriting, options.hidden] = [true, true];
     show(status(`Loading ${chosen.name} …`, h("button", { onclick: () => request.abort() }, "Cancel")));
     try {
-      const loaded = await upload(chosen, [...valuesOf(form), ["write", "yes"]], signal);
+      const loaded = await upload(chosen, [...valuesOf(form), ["write", "yes"]], { signal });
       const query = () => firstQuery(loaded).then(openQuery, (error) => output.append(problem(error)));
       const button = h("button", { className: "primary", onclick: query }, loaded.time ? "Show a chart" : "Show rows");
       show(status(`Loaded ${counted(loaded.rowCount, "row")} into ${loaded.table}`, button));
@@ -99,6 +102,7 @@ export function createLoader(openQuery) {
     request.abort();
     // The choices for one file, such as its order of dates, could misread the next one.
     form.reset();
+    options.open = false;
     [file, picker.value] = [files.length === 1 ? files[0] : undefined, ""];
     options.hidden = !file;
     if (file) void refresh();
@@ -163,9 +167,10 @@ function previewCard(file, { table: name, create, format, rowCount, notes, colum
       (row) => row[at] ?? muted("NULL"),
     ]),
   );
+  const list = h("ul", "", ...notes.map((note) => h("li", "", note)));
   element.append(
     ...present([
-      notes.length > 0 && h("ul", "", ...notes.map((note) => h("li", "", note))),
+      notes.length > 0 && h("details", "", h("summary", "", `${counted(notes.length, "note")} on the values`), list),
       h("div", "scroll result", cells),
       create && h("pre", "", create),
     ]),

@@ -1,6 +1,7 @@
 // The login, and the frame around the pages. The URL names only a page, so no link can make the console run SQL.
 
 import { rights, setLogin, view } from "./api.js";
+import { createDemoOffer } from "./demo.js";
 import { h, muted, present, problem } from "./dom.js";
 import { createEditor } from "./editor.js";
 import { hypertables } from "./hypertables.js";
@@ -45,10 +46,13 @@ function showLogin() {
 function showFrame(me) {
   Object.assign(rights, { isSuperuser: me.is_superuser === "t", seesStatements: me.sees_statements === "t" });
   const editor = createEditor(me.role);
-  const loader = createLoader((sql) => {
+  /** @param {string} sql */
+  const openQuery = (sql) => {
     location.hash = "sql";
     editor.open(sql);
-  });
+  };
+  const loader = createLoader(openQuery);
+  const demoOffer = createDemoOffer(openQuery);
   /** @type {[string, Page][]} */
   const pages = [
     ["Overview", overview],
@@ -76,7 +80,7 @@ function showFrame(me) {
     Object.assign(sessionStorage, { role: me.role, database: databases.value });
     shown.abort();
     shown = new AbortController();
-    main.replaceChildren(...present(page(shown.signal)));
+    main.replaceChildren(...present([...demoOffer(shown.signal), ...page(shown.signal)]));
   };
   // A reload forgets the password, and ends all requests.
   const leave = h("button", { onclick: () => location.reload() }, "Log out");

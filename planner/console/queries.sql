@@ -55,9 +55,22 @@ ORDER BY 1, 2
 
 -- view: size
 SELECT hypertable_size(format('%I.%I', $1, $2)) AS bytes, approximate_row_count(format('%I.%I', $1, $2)) AS rows,
-       sum(number_compressed_chunks) AS compressed, sum(before_compression_total_bytes) AS before,
-       sum(after_compression_total_bytes) AS after
+       sum(number_compressed_chunks) AS compressed
 FROM hypertable_compression_stats(format('%I.%I', $1, $2))
+
+-- view: plain_row
+-- The mean size of the newest rows in PostgreSQL, where each has a header of 24 bytes and a pointer of 4.
+SELECT format('SELECT 28 + avg(%s) AS bytes FROM (SELECT * FROM %I.%I ORDER BY %I DESC LIMIT 1000) newest',
+              string_agg(CASE WHEN attlen > 0 THEN format('%s * (%I IS NOT NULL)::int', attlen, attname)
+                              WHEN atttypid = 'bytea'::regtype THEN format('coalesce(length(%I) + 1, 0)', attname)
+                              ELSE format('coalesce(octet_length(%I::text) + 1, 0)', attname) END, ' + '),
+              $1, $2, column_name)
+FROM timescaledb_information.dimensions, pg_attribute
+WHERE hypertable_schema = $1 AND hypertable_name = $2 AND dimension_number = 1
+  AND attrelid = format('%I.%I', $1, $2)::regclass AND attnum > 0 AND NOT attisdropped
+  AND NOT row_security_active(format('%I.%I', $1, $2))
+GROUP BY column_name
+\gexec
 
 -- view: chunks
 SELECT c.chunk_name, c.range_start, c.range_end, c.range_start_integer, c.range_end_integer, p.primary_node,
@@ -143,6 +156,13 @@ FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace JOIN pg_attribute 
 WHERE c.relkind IN ('r', 'v', 'm', 'p') AND a.attnum > 0 AND NOT a.attisdropped
   AND n.nspname NOT IN ('pg_catalog', 'information_schema', 'timescaledb_experimental')
   AND n.nspname NOT IN ('_timescaledb_internal', '_timescaledb_catalog')
+  AND c.relname NOT LIKE '\_loaded\_by\_%'
   AND (n.nspname LIKE '%\_information' OR has_schema_privilege(n.oid, 'usage')
        AND has_table_privilege(c.oid, 'select, insert, update, delete'))
 GROUP BY 1, 2, 3, 4, 5 ORDER BY n.nspname <> current_schema(), n.nspname LIKE '%\_information', 1, 2
+
+-- view: may_load_demo
+SELECT coalesce(has_schema_privilege(current_schema(), 'create'), false) AND NOT pg_is_in_recovery() AND NOT EXISTS (
+    SELECT FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+    WHERE c.relkind IN ('r', 'p') AND c.relname NOT LIKE '\_loaded\_by\_%'
+      AND n.nspname NOT IN ('pg_catalog', 'information_schema') AND n.nspname NOT LIKE '\_timescaledb\_%') AS may_load

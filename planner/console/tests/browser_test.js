@@ -77,7 +77,7 @@ async function typeOver(sql, on = page) {
 async function enter(sql, on = page) {
   await visit("SQL", on);
   await typeOver(sql, on);
-  await on.getByRole("button", { name: "Run", exact: true }).click();
+  await on.getByRole("button", { name: "Run all" }).click();
 }
 
 /** @type {(name: string, text: string) => Promise<void>} */
@@ -118,7 +118,8 @@ test("the overview shows nodes, load and the last backup", async () => {
 
 test("the map has a box for each replica of a chunk", async () => {
   await visit("Hypertables");
-  await sees("tr", /public\.readings.* ×/);
+  // Flushed rows are packed already, so a ratio of before to after compression would be 1.
+  await sees("tr", /public\.readings.*MiB([2-9]|\d\d+)\.\d ×/);
   await page.locator("rect.compressed").first().waitFor();
   await page.locator("rect.tiered").first().waitFor();
   await sees("td", /B in \d+ chunks/);
@@ -229,6 +230,72 @@ SELECT date '2024-01-01' + n AS day, 'line ' || n AS line, n FROM generate_serie
   assert.equal(readFileSync(await download.path(), "utf8"), `"i","f","t"\r\n"-01:00:00",-Infinity,"'-1"\r\n`);
 });
 
+test("a cut result's chart says so, a line can be hidden, and all columns get no chart", async () => {
+  await enter(`SELECT timestamptz '2024-01-01' + (n + 5000 * (n / 4000)) * INTERVAL '1 minute' AS time,
+  sin(n / 300.0) AS level, 2024 AS year FROM generate_series(1, 10001) n ORDER BY n`);
+  await sees(".warning", "only the first 10,000 rows");
+  const steps = await page.locator("path.series-0").getAttribute("d");
+  assert.equal(steps?.match(/M/g)?.length, 3);
+  await page.locator(".legend button", { hasText: "year" }).click();
+  await sees("svg text", /^-0\.5$/);
+  assert.equal(await page.locator("path.series-1").count(), 0);
+  await shoot("cut");
+
+  await enter("SELECT * FROM readings LIMIT 100");
+  await sees("h2", "100 rows");
+  assert.equal(await page.locator("path.line").count(), 0);
+  await page.locator("summary", { hasText: "Chart" }).click();
+  await page.locator("path.line").first().waitFor({ state: "attached" });
+  await enter("\\dt");
+  await sees(".problem", "The card Schema");
+});
+
+test("the statement at the cursor runs, and each tab keeps its text and its result", async () => {
+  const input = page.getByLabel("SQL");
+  await page.getByRole("button", { name: "New tab" }).click();
+  await typeOver(`SELECT 'a;' AS "b;"; -- c;
+  SELECT $x$ ; $x$ || E'\\';' /* ; */;
+CREATE FUNCTION two() RETURNS int BEGIN ATOMIC SELECT CASE WHEN true THEN 2 END; END;
+SELECT two();
+`);
+  await input.press("Control+Home");
+  for (const [at, text] of ["a;", "; ';", "CREATE FUNCTION", "two"].entries()) {
+    await input.press("Control+Enter");
+    await sees("section.card", new RegExp(`^Statement ${at + 1} of 4: .*${text}`));
+    await input.press("ArrowDown");
+  }
+  await shoot("tabs");
+
+  await page.getByRole("tab", { name: "Query 1" }).click();
+  await sees(".problem", "The card Schema");
+  await page.getByRole("tab", { name: "Query 2" }).click();
+  await sees("h2", "Statement 4 of 4");
+  await page.reload();
+  await logIn(page, "meridian", "");
+  await sees(".cm-content", "SELECT two()");
+  await page.getByRole("button", { name: "Close Query 2" }).click();
+  await sees(".cm-content", /^\\dt$/);
+});
+
+test("an empty database offers the demo's data", async () => {
+  await cluster.sql("CREATE DATABASE fresh");
+  await page.reload();
+  await logIn(page, "meridian", "");
+  await page.getByRole("combobox", { name: "Database" }).selectOption("fresh");
+  await sees(".offer", "This database is empty");
+  await shoot("empty");
+  await page.getByRole("button", { name: "Load the demo's data" }).click();
+  await sees(".legend", /EWR.*JFK.*LGA/);
+  await shoot("demo");
+  await enter("CREATE TABLE _loaded_by_meridian (hash text); SELECT count(*), count(tailnum) FROM flights");
+  await sees("tr", /^336776334264$/);
+  await enter("CREATE TABLE later (n int)");
+  await sees("summary", "later");
+  assert.equal(await page.locator("summary", { hasText: "_loaded_by" }).count(), 0);
+  await page.getByRole("combobox", { name: "Database" }).selectOption("meridian");
+  await cluster.sql("DROP DATABASE fresh WITH (FORCE)");
+});
+
 test("a dropped file is previewed, loaded and drawn", async () => {
   const lines = Array.from({ length: 240 }, (_, at) => {
     const [day, hour] = [1 + Math.floor(at / 24), at % 24].map((part) => String(part).padStart(2, "0"));
@@ -257,6 +324,7 @@ test("a dropped file is previewed, loaded and drawn", async () => {
   await drop(`${MARKUP}.json`, JSON.stringify([{ note: MARKUP }]));
   await sees("td", MARKUP);
   await sees("h2", MARKUP);
+  assert.ok(await page.getByLabel("--datestyle").isHidden());
   assert.equal(await page.locator("main img").count(), 0);
 });
 
@@ -268,6 +336,7 @@ test("names and values stay text, in the page and in the download", async () => 
   );
   await enter(`SELECT * FROM "${MARKUP}" ORDER BY time`);
   await sees("td", MARKUP);
+  await page.locator("summary", { hasText: "Chart" }).click();
   await sees(".legend", MARKUP);
   const [download] = await Promise.all([page.waitForEvent("download"), page.getByText("Download CSV").click()]);
   assert.deepEqual(readFileSync(await download.path(), "utf8").split("\r\n"), [

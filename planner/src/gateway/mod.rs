@@ -37,6 +37,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
+pub use self::console::DemoFile;
 pub use self::counters::GatewayCounters;
 pub use self::http::line_file;
 pub use self::pg::LoginChecks;
@@ -59,6 +60,7 @@ pub struct GatewayOptions {
     pub series_cache_bytes: usize,
     pub admission: LoginChecks,
     pub drain: Duration,
+    pub demo_files: Vec<DemoFile>,
 }
 
 impl GatewayOptions {
@@ -72,6 +74,7 @@ impl GatewayOptions {
             series_cache_bytes: 0,
             admission,
             drain: DRAIN,
+            demo_files: Vec::new(),
         }
     }
 }
@@ -103,6 +106,7 @@ pub fn start(options: GatewayOptions, connections: mpsc::Receiver<TcpStream>) ->
         series_cache_bytes,
         admission,
         drain,
+        demo_files,
     } = options;
     let cleanup = context.cluster.cleanup.clone();
     let catalog = context.cluster.catalog.clone();
@@ -120,7 +124,7 @@ pub fn start(options: GatewayOptions, connections: mpsc::Receiver<TcpStream>) ->
     let jobs = tokio::spawn(jobs::run(Arc::clone(&context), closing.clone(), drain));
     let front_end =
         Arc::new(pg::FrontEndState::new(context, counted, connections_max, message_bytes_max, admission, stopped));
-    let calls = tokio::spawn(port::serve(Arc::clone(&front_end), connections, series_cache_bytes, drain));
+    let calls = tokio::spawn(port::serve(Arc::clone(&front_end), connections, series_cache_bytes, demo_files, drain));
     let accepting = tokio::spawn(pg::accept(front_end, sql_listener, drain));
     Gateway {
         counters,

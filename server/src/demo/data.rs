@@ -1,5 +1,7 @@
 //! The data of the demo: nycflights13, which is part of the binary, and the tables for it.
 
+use meridian_planner::gateway::DemoFile;
+
 /// A table with its data.
 pub struct DemoDataset {
     pub table: &'static str,
@@ -13,7 +15,7 @@ pub struct DemoDataset {
 }
 
 /// The data sets. Plain tables come first, since the others refer to them.
-pub const DATASETS: &[DemoDataset] = &[
+pub static DATASETS: &[DemoDataset] = &[
     DemoDataset {
         table: "airlines",
         rows: 16,
@@ -76,6 +78,11 @@ impl DemoDataset {
     pub fn reader(&self) -> std::io::Result<impl std::io::Read + use<>> {
         zstd::stream::read::Decoder::new(self.compressed)
     }
+}
+
+/// The files that the console offers to an empty database.
+pub fn console_files() -> Vec<DemoFile> {
+    DATASETS.iter().map(|dataset| DemoFile { table: dataset.table, compressed: dataset.compressed }).collect()
 }
 
 #[cfg(test)]

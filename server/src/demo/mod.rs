@@ -17,6 +17,7 @@ use clap::Args;
 use crate::failure::CommandFailure;
 use crate::output::print_line;
 use crate::signals::StopSignals;
+pub use data::console_files;
 use processes::DemoCluster;
 
 /// Longest wait for the killed node to catch up.

@@ -19,6 +19,7 @@ use super::Node;
 use super::grpc::ServiceRouter;
 use crate::admin::{AccessSource, MetricSources};
 use crate::config::{NodeBudgets, NodeConfig, ProcessRole};
+use crate::demo;
 use crate::failure::CommandFailure;
 
 /// Timeout for one attempt to get a producer number. Attempts are repeated until a leader answers.
@@ -108,6 +109,7 @@ impl AccessRole {
                 message_bytes_max,
                 series_cache_bytes: budgets.series_cache,
                 drain: config.drain_time,
+                demo_files: demo::console_files(),
                 ..options
             },
             calls,

@@ -212,3 +212,19 @@ fn the_habits_of_other_databases_and_first_mistakes_get_hints() {
         assert!(error["hint"].as_str().is_some_and(|own| own.contains(hint)), "{sql}: {error}");
     }
 }
+
+#[test]
+fn only_an_empty_database_is_offered_the_demo_and_plain_rows_have_their_size() {
+    let node = ServerNode::start();
+    let may_load = || ask(&node, "meridian:", &json!({ "view": "may_load_demo" }))["rows"].clone();
+    assert_eq!(may_load(), json!([["t"]]));
+    let (_, tables) = send(&node, &["GET /console/demo/tables HTTP/1.1", "Host: localhost"], "");
+    assert_eq!(tables, r#"["airlines","airports","planes","weather","flights"]"#);
+
+    let script = "CREATE TABLE m (time timestamptz NOT NULL, v int, note text) WITH (tsdb.hypertable);
+                  INSERT INTO m VALUES ('2024-01-01', 1, 'abc'), ('2024-01-02', NULL, NULL)";
+    ask(&node, "meridian:", &json!({ "sql": script }));
+    assert_eq!(may_load(), json!([["f"]]));
+    let plain = ask(&node, "meridian:", &json!({ "view": "plain_row", "parameters": ["public", "m"] }));
+    assert_eq!(plain["rows"][0][0].as_str().and_then(|bytes| bytes.parse().ok()), Some(40.0), "{plain}");
+}

@@ -2,12 +2,13 @@
 
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Redirect, Response};
+use serde_json::json;
 
 macro_rules! files {
     ($($name:literal),* $(,)?) => { [$(($name, include_str!(concat!("../../../console/", $name)))),*] };
 }
 
-const FILES: [(&str, &str); 19] = files![
+const FILES: [(&str, &str); 24] = files![
     "index.html",
     "style.css",
     "icon.svg",
@@ -22,7 +23,12 @@ const FILES: [(&str, &str); 19] = files![
     "jobs.js",
     "aggregates.js",
     "editor.js",
+    "tabs.js",
+    "query.js",
+    "result.js",
+    "script.js",
     "input.js",
+    "demo.js",
     "history.js",
     "load.js",
     "vendor/codemirror.js",
@@ -30,8 +36,19 @@ const FILES: [(&str, &str); 19] = files![
 ];
 const QUERIES: &str = include_str!("../../../console/queries.sql");
 
+/// The rows of a table of `meridian demo`, which the page offers to an empty database.
+pub struct DemoFile {
+    pub table: &'static str,
+    /// CSV with a header, compressed with zstd.
+    pub compressed: &'static [u8],
+}
+
 /// The answer for a path of the page, which holds nothing of the database and needs no login.
-pub fn file(path: &str) -> Option<Response> {
+pub fn file(path: &str, demo_files: &[DemoFile]) -> Option<Response> {
+    if let Some(name) = path.strip_prefix("/console/demo/") {
+        return demo_file(name, demo_files);
+    }
+
     let name = match path {
         "/" | "/console" => return Some(Redirect::temporary("/console/").into_response()),
         "/console/" => "index.html",
@@ -46,6 +63,16 @@ pub fn file(path: &str) -> Option<Response> {
         _ => "text/javascript; charset=utf-8",
     };
     Some(([(CONTENT_TYPE, content_type)], text).into_response())
+}
+
+/// `tables` lists the names of the others.
+fn demo_file(name: &str, demo_files: &[DemoFile]) -> Option<Response> {
+    if name == "tables" {
+        let tables: Vec<_> = demo_files.iter().map(|file| file.table).collect();
+        return Some(([(CONTENT_TYPE, "application/json")], json!(tables).to_string()).into_response());
+    }
+    let file = demo_files.iter().find(|file| file.table == name)?;
+    Some(([(CONTENT_TYPE, "application/zstd")], file.compressed).into_response())
 }
 
 /// The statement below the line `-- view: name`.

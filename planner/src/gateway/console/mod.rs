@@ -25,7 +25,7 @@ use meridian_proto::sqlstate::{INSUFFICIENT_PRIVILEGE, PROTOCOL_VIOLATION, UNDEF
 use serde_json::{Value, json};
 use tracing::info;
 
-pub use self::files::file;
+pub use self::files::{DemoFile, file};
 use self::load_request::LoadRequest;
 pub use self::origin::{check_host, check_origin, redirect_to_tls};
 use self::results::ConsoleQuery;

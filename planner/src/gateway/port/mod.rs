@@ -52,6 +52,7 @@ struct Port {
     front_end: Arc<FrontEndState>,
     grpc: Router,
     http: Router,
+    demo_files: Vec<console::DemoFile>,
     /// Permits for running calls, as many as there may be SQL connections.
     call_slots: Arc<Semaphore>,
 }
@@ -65,6 +66,7 @@ pub async fn serve(
     front_end: Arc<FrontEndState>,
     mut connections: mpsc::Receiver<TcpStream>,
     series_cache_bytes: usize,
+    demo_files: Vec<console::DemoFile>,
     drain: Duration,
 ) {
     let call_slots = Arc::new(Semaphore::new(front_end.connections_max));
@@ -72,6 +74,7 @@ pub async fn serve(
         front_end: Arc::clone(&front_end),
         grpc: grpc::routes(),
         http: http::routes(series_cache_bytes),
+        demo_files,
         call_slots,
     });
     let expiry = tokio::spawn(producers::expire(Arc::clone(&front_end)));
@@ -150,7 +153,7 @@ impl Port {
         if let Some(response) = http::probes::answer(&self.front_end, head.uri.path()).await {
             return response;
         }
-        if let Some(response) = console::file(head.uri.path()) {
+        if let Some(response) = console::file(head.uri.path(), &self.demo_files) {
             // The login would otherwise be rejected only after its password has travelled in the clear.
             let redirect = if self.front_end.demands_tls(&peer).await { console::redirect_to_tls(&head) } else { None };
             return console::guarded(redirect.unwrap_or(response));
