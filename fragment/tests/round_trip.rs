@@ -345,6 +345,8 @@ fn scans_aggregate_only_by_series_and_time_bucket() {
     )));
     assert!(is_chosen(filtered(col("host").eq(lit("host_3"))).aggregate(vec![], vec![average()])));
     assert!(is_chosen(average_by(vec![bucket("1 month")])));
+    assert!(is_chosen(average_by(vec![call("time_bucket", [lit("1 day"), col("time"), lit("Europe/Berlin")])])));
+    assert!(is_chosen(average_by(vec![bucket("1 day"), bucket("1 hour")])));
 
     assert!(!is_chosen(average_by(vec![col("n")])));
     assert!(!is_chosen(by_host(filtered(col("v").gt(lit(5))), average())));
@@ -353,8 +355,6 @@ fn scans_aggregate_only_by_series_and_time_bucket() {
     assert!(!is_chosen(by_host(table(), average().distinct().build().unwrap())));
     assert!(!is_chosen(by_host(table(), average().filter(col("n").gt(lit(3))).build().unwrap())));
     assert!(!is_chosen(by_host(table(), agg("last", "v n"))));
-    assert!(!is_chosen(average_by(vec![call("time_bucket", [lit("1 day"), col("time"), lit("Europe/Berlin")])])));
-    assert!(!is_chosen(average_by(vec![bucket("1 day"), bucket("1 hour")])));
     assert!(!is_chosen(by_host(filtered(col("host").eq(lit("a")).or(is_early())), average())));
 }
 
