@@ -121,7 +121,15 @@ fn series_of_first_rows(
     let time = time_of(trace, order)?;
     let group = group_of(node.keys(), trace)?;
     let needs = needs_of_first(node.order(), false, trace, &group, time)?;
-    series_for(group, vec![(needs, Vec::new())], trace, order, time)
+    if node.count() > SeriesEndSelection::ROWS_MAX {
+        return None;
+    }
+
+    // Without an order, the newest rows are as good as any.
+    let needs = if needs == NeededRow::AnyRow && node.count() > 1 { NeededRow::Last } else { needs };
+    let (mut series, bounds) = series_for(group, vec![(needs, Vec::new())], trace, order, time)?;
+    series.ends.rows = node.count();
+    Some((series, bounds))
 }
 
 fn time_of(trace: &ScanTrace<'_>, order: &SeriesOrder) -> Option<usize> {
@@ -167,7 +175,7 @@ fn series_for(
     // Without a key there are no series to skip to. Then only a first or last row is worth a search.
     let is_worth_it = !key.is_empty() || first || last;
     (is_sorted && is_worth_it)
-        .then_some((SeriesEndsQuery { key, time, ends: SeriesEndSelection { first, last } }, bounds))
+        .then_some((SeriesEndsQuery { key, time, ends: SeriesEndSelection { first, last, rows: 1 } }, bounds))
 }
 
 /// The row that a function needs. For [`NeededRow::AnyRow`], also the columns that must be constant within a series.

@@ -245,6 +245,8 @@ struct LeafSeries {
     first: bool,
     #[prost(bool, tag = "4")]
     last: bool,
+    #[prost(uint32, tag = "5")]
+    rows: u32,
 }
 
 #[derive(Clone, Copy, PartialEq, prost::Message)]
@@ -321,7 +323,8 @@ impl TryFrom<&SeriesEndsQuery> for LeafSeries {
 
     fn try_from(series: &SeriesEndsQuery) -> Result<Self> {
         let key = series.key.iter().map(|column| narrow(*column)).collect::<Result<_>>()?;
-        Ok(Self { key, time: narrow(series.time)?, first: series.ends.first, last: series.ends.last })
+        let SeriesEndSelection { first, last, rows } = series.ends;
+        Ok(Self { key, time: narrow(series.time)?, first, last, rows: narrow(rows)? })
     }
 }
 
@@ -443,7 +446,7 @@ impl Leaf {
             (Some(series), [], None, []) => Ok(ScanStrategy::Series(SeriesEndsQuery {
                 key: series.key.iter().map(|column| *column as usize).collect(),
                 time: series.time as usize,
-                ends: SeriesEndSelection { first: series.first, last: series.last },
+                ends: SeriesEndSelection { first: series.first, last: series.last, rows: series.rows as usize },
             })),
             _ => plan_err!("chunk scan has more than one scan strategy"),
         }
@@ -495,6 +498,8 @@ struct First {
     order: Vec<PhysicalSortExprNode>,
     #[prost(message, repeated, tag = "4")]
     sorted_by: Vec<FirstSort>,
+    #[prost(uint32, tag = "5")]
+    count: u32,
 }
 
 #[derive(Clone, Copy, PartialEq, prost::Message)]
@@ -540,6 +545,7 @@ impl First {
             keys: keys.collect::<Result<_>>()?,
             order: serialize_physical_sort_exprs(node.order().to_vec(), codec, converter)?,
             sorted_by: node.sorted_by().iter().map(FirstSort::try_from).collect::<Result<_>>()?,
+            count: narrow(node.count())?,
         };
         bytes.push(FIRST);
         let encoded = first.encode_to_vec();
@@ -564,7 +570,7 @@ impl First {
         let order = parse_physical_sort_exprs(&first.order, context, &schema, converter)?;
         let mode = if first.is_part { FirstRowsMode::Part } else { FirstRowsMode::Whole };
         let sorted_by = first.sorted_by.into_iter().map(KeySort::from).collect();
-        FirstRowsExec::try_new(mode, keys, order, Arc::clone(input))?.sorted(sorted_by)
+        FirstRowsExec::try_new(mode, keys, order, Arc::clone(input))?.sorted(sorted_by)?.keeping(first.count as usize)
     }
 }
 

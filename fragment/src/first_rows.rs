@@ -1,7 +1,9 @@
 //! Returns one row per key, the first one in an order. Rows leave as they came in, so that the same operator serves a
-//! shard's part and the whole: the first row of all is among the first rows of the parts.
+//! shard's part and the whole: the first row of all is among the first rows of the parts. A part may also keep the
+//! first several rows of each key.
 
 mod buffer;
+mod leading;
 mod sorting;
 
 use std::fmt;
@@ -25,6 +27,7 @@ use datafusion::physical_plan::{
 use futures::{StreamExt, stream};
 
 use self::buffer::{FirstRowsBuffer, FirstRowsOutput};
+use self::leading::LeadingRowsBuffer;
 use self::sorting::{firsts_by_sorting, nothing};
 use crate::operator_methods;
 use crate::pipeline::execute_input;
@@ -59,6 +62,8 @@ pub struct FirstRowsExec {
     order: Vec<PhysicalSortExpr>,
     /// The order of the output by keys; empty for any order.
     sorted_by: Vec<KeySort>,
+    /// Number of rows that are kept of each key.
+    count: usize,
     properties: Arc<PlanProperties>,
     metrics: ExecutionPlanMetricsSet,
 }
@@ -93,7 +98,20 @@ impl FirstRowsExec {
         )
         .with_scheduling_type(SchedulingType::Cooperative);
         let (properties, metrics) = (Arc::new(properties), ExecutionPlanMetricsSet::new());
-        Ok(Self { input, mode, keys, order, sorted_by: Vec::new(), properties, metrics })
+        Ok(Self { input, mode, keys, order, sorted_by: Vec::new(), count: 1, properties, metrics })
+    }
+
+    /// The same operator, which keeps so many rows of each key. Only a part can keep several.
+    pub fn keeping(self, count: usize) -> Result<Self> {
+        if count == 0 || count > 1 && self.mode == FirstRowsMode::Whole {
+            return plan_err!("first rows cannot keep {count} rows of each key");
+        }
+        Ok(Self { count, ..self })
+    }
+
+    #[must_use]
+    pub fn count(&self) -> usize {
+        self.count
     }
 
     /// The same operator, with its output sorted by keys.
@@ -147,12 +165,55 @@ impl FirstRowsExec {
     }
 }
 
+enum KeptRows {
+    One(FirstRowsBuffer),
+    Several(LeadingRowsBuffer),
+}
+
+impl KeptRows {
+    fn try_new(operator: &FirstRowsExec) -> Result<Self> {
+        let (schema, keys, order) = (operator.schema(), operator.keys.clone(), operator.order.clone());
+        match operator.count {
+            1 => FirstRowsBuffer::try_new(schema, keys, order, operator.sorted_by.clone()).map(Self::One),
+            count => LeadingRowsBuffer::try_new(schema, keys, order, count).map(Self::Several),
+        }
+    }
+
+    fn add(&mut self, batch: &RecordBatch) -> Result<()> {
+        match self {
+            Self::One(buffer) => buffer.add(batch),
+            Self::Several(buffer) => buffer.add(batch),
+        }
+    }
+
+    fn take(&mut self) -> Result<FirstRowsOutput> {
+        match self {
+            Self::One(buffer) => buffer.take(),
+            Self::Several(buffer) => buffer.take(),
+        }
+    }
+
+    fn rows(&self) -> usize {
+        match self {
+            Self::One(buffer) => buffer.rows(),
+            Self::Several(buffer) => buffer.rows(),
+        }
+    }
+
+    fn size_bytes(&self) -> usize {
+        match self {
+            Self::One(buffer) => buffer.size_bytes(),
+            Self::Several(buffer) => buffer.size_bytes(),
+        }
+    }
+}
+
 /// The running operator for one partition.
 struct FirstRows {
     input: SendableRecordBatchStream,
     mode: FirstRowsMode,
     batch_rows: usize,
-    kept: FirstRowsBuffer,
+    kept: KeptRows,
     leaving: FirstRowsOutput,
     /// Set when `kept` outgrew its memory: the same rows from a sort that can spill.
     sorted: Option<SendableRecordBatchStream>,
@@ -242,6 +303,9 @@ impl DisplayAs for FirstRowsExec {
         let keys: Vec<String> = self.keys.iter().map(ToString::to_string).collect();
         let order: Vec<String> = self.order.iter().map(ToString::to_string).collect();
         write!(f, "{}: mode={:?}, key=[{}], order=[{}]", self.name(), self.mode, keys.join(", "), order.join(", "))?;
+        if self.count > 1 {
+            write!(f, ", rows={}", self.count)?;
+        }
         let sort = |sort: &KeySort| format!("{} {}", self.keys[sort.key], sort.options);
         let sorted: Vec<String> = self.sorted_by.iter().map(sort).collect();
         if sorted.is_empty() { Ok(()) } else { write!(f, ", sorted=[{}]", sorted.join(", ")) }
@@ -284,17 +348,12 @@ impl ExecutionPlan for FirstRowsExec {
             return internal_err!("first rows of one input");
         };
         let first = Self::try_new(self.mode, self.keys.clone(), self.order.clone(), input)?;
-        Ok(Arc::new(first.sorted(self.sorted_by.clone())?))
+        Ok(Arc::new(first.sorted(self.sorted_by.clone())?.keeping(self.count)?))
     }
 
     fn execute(&self, partition: usize, context: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
         let rows = FirstRows {
-            kept: FirstRowsBuffer::try_new(
-                self.schema(),
-                self.keys.clone(),
-                self.order.clone(),
-                self.sorted_by.clone(),
-            )?,
+            kept: KeptRows::try_new(self)?,
             mode: self.mode,
             batch_rows: context.session_config().batch_size(),
             leaving: FirstRowsOutput::default(),

@@ -13,6 +13,7 @@ use datafusion::prelude::SessionConfig;
 use crate::fit_numeric::FIT_NUMERIC;
 use crate::key_filter::MAY_BE_KEY;
 use crate::only_one::ONLY_ONE;
+use crate::range_key::SECTION_OF;
 use crate::packed_rows::PACK_ROW;
 
 struct Functions {
@@ -31,6 +32,7 @@ static FUNCTIONS: LazyLock<Functions> = LazyLock::new(|| {
         Arc::clone(&ONLY_ONE),
         Arc::clone(&FIT_NUMERIC),
         Arc::clone(&MAY_BE_KEY),
+        Arc::clone(&SECTION_OF),
         Arc::clone(&PACK_ROW),
     ]) {
         for alias in function.aliases() {

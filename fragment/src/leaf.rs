@@ -466,17 +466,13 @@ impl ExecutionPlan for ChunkScanExec {
             ScanStrategy::Rows | ScanStrategy::Facts(_) => "ChunkScan",
             ScanStrategy::Sorted(_) => "MergeScan",
             ScanStrategy::Buckets(_) => "BucketScan",
-            ScanStrategy::Series(SeriesEndsQuery {
-                ends: SeriesEndSelection { first: false, last: false }, ..
-            }) => "SkipScan",
-            ScanStrategy::Series(SeriesEndsQuery { ends: SeriesEndSelection { first: false, last: true }, .. }) => {
-                "LastPointScan"
-            }
-            ScanStrategy::Series(SeriesEndsQuery { ends: SeriesEndSelection { first: true, last: false }, .. }) => {
-                "FirstPointScan"
-            }
-            ScanStrategy::Series(SeriesEndsQuery { ends: SeriesEndSelection { first: true, last: true }, .. }) => {
-                "SeriesEndsScan"
+            ScanStrategy::Series(SeriesEndsQuery { ends: SeriesEndSelection { first, last, .. }, .. }) => {
+                match (first, last) {
+                    (false, false) => "SkipScan",
+                    (false, true) => "LastPointScan",
+                    (true, false) => "FirstPointScan",
+                    (true, true) => "SeriesEndsScan",
+                }
             }
         }
     }

@@ -1,14 +1,13 @@
 //! The windows that a shard may compute. DataFusion's message for a window has no field for FILTER, for IGNORE NULLS of
 //! a window function, or for a function that the optimizer has reversed. A shard would compute such a window wrongly.
 
-use std::sync::Arc;
-
 use arrow::datatypes::Schema;
-use datafusion::physical_expr::window::{PlainAggregateWindowExpr, SlidingAggregateWindowExpr, StandardWindowExpr};
+use datafusion::physical_expr::window::{SlidingAggregateWindowExpr, StandardWindowExpr};
 use datafusion::physical_plan::windows::{BoundedWindowAggExec, WindowAggExec, WindowUDFExpr, create_udwf_window_expr};
 use datafusion::physical_plan::{ExecutionPlan, InputOrderMode, WindowExpr};
 
-use crate::functions::{is_known_aggregate, is_known_window, is_moving_aggregate};
+use crate::frames::plain_aggregate;
+use crate::functions::is_known_window;
 use crate::windows::growing_aggregate;
 
 /// Whether the operator is a window over sorted rows, with functions that reach a shard as they are.
@@ -32,8 +31,7 @@ pub(crate) fn is_portable_window(node: &dyn ExecutionPlan) -> bool {
 /// Builds the function again from the parts that travel. The other parts are private, so the two are compared as
 /// strings.
 fn is_portable(function: &dyn WindowExpr, input: &Schema) -> bool {
-    let any = function.as_any();
-    if let Some(standard) = any.downcast_ref::<StandardWindowExpr>() {
+    if let Some(standard) = function.as_any().downcast_ref::<StandardWindowExpr>() {
         let Some(call) = standard.get_standard_func_expr().as_any().downcast_ref::<WindowUDFExpr>() else {
             return false;
         };
@@ -41,18 +39,5 @@ fn is_portable(function: &dyn WindowExpr, input: &Schema) -> bool {
         return is_known_window(call.fun())
             && rebuilt.is_ok_and(|rebuilt| format!("{rebuilt:?}") == format!("{call:?}"));
     }
-    let plain = any.downcast_ref::<PlainAggregateWindowExpr>().map(PlainAggregateWindowExpr::get_aggregate_expr);
-    let sliding = any.downcast_ref::<SlidingAggregateWindowExpr>().map(SlidingAggregateWindowExpr::get_aggregate_expr);
-    let Some(aggregate) = plain.or(sliding) else { return false };
-    let (keys, order, frame) = (function.partition_by(), function.order_by(), Arc::clone(function.get_window_frame()));
-    let rebuilt = if frame.is_ever_expanding() {
-        format!("{:?}", PlainAggregateWindowExpr::new(Arc::new(aggregate.clone()), keys, order, frame, None))
-    } else {
-        format!("{:?}", SlidingAggregateWindowExpr::new(Arc::new(aggregate.clone()), keys, order, frame, None))
-    };
-    (is_known_aggregate(aggregate.fun()) || is_moving_aggregate(aggregate.fun()))
-        && !aggregate.is_reversed()
-        && aggregate.order_bys().is_empty()
-        && growing_aggregate(function).is_none()
-        && rebuilt == format!("{function:?}")
+    plain_aggregate(function).is_some_and(|aggregate| !aggregate.is_reversed()) && growing_aggregate(function).is_none()
 }

@@ -52,6 +52,9 @@ impl ScanStrategy {
         let columns: Vec<usize> = match self {
             Self::Rows => Vec::new(),
             Self::Sorted(order) => order.iter().map(|by| by.column).collect(),
+            Self::Series(series) if !(1..=SeriesEndSelection::ROWS_MAX).contains(&series.ends.rows) => {
+                return plan_err!("a scan cannot find {} rows at the ends of series", series.ends.rows);
+            }
             Self::Series(series) => series.key.iter().copied().chain([series.time]).collect(),
             Self::Facts(facts) => facts.iter().filter_map(|fact| fact.column()).collect(),
             Self::Buckets(buckets) => {

@@ -1,8 +1,8 @@
 //! Runs windows within the memory of statements. DataFusion's operators for them reserve none.
 //!
-//! A window that needs whole partitions holds one of them at a time. A window with a moving frame is DataFusion's, and
-//! reserves what the allocator has charged to it. On a shard, functions without a frame also take whole partitions
-//! while these are short, since DataFusion computes a stream value by value.
+//! A window that needs whole partitions holds one of them at a time. So do the common aggregates and the functions
+//! without a frame while their partitions are short, since DataFusion computes a stream value by value. Any other
+//! window with a moving frame is DataFusion's, and reserves what the allocator has charged to it.
 
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -14,7 +14,7 @@ use arrow::datatypes::{DataType, SchemaRef};
 use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::common::utils::evaluate_partition_ranges;
 use datafusion::common::{Result, internal_datafusion_err};
-use datafusion::execution::memory_pool::{MemoryConsumer, MemoryReservation};
+use datafusion::execution::memory_pool::{MemoryConsumer, MemoryLimit, MemoryReservation};
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::physical_expr::aggregate::AggregateFunctionExpr;
 use datafusion::physical_expr::window::{PlainAggregateWindowExpr, SlidingAggregateWindowExpr, StandardWindowExpr};
@@ -23,18 +23,27 @@ use datafusion::physical_plan::metrics::{BaselineMetrics, ExecutionPlanMetricsSe
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::windows::{BoundedWindowAggExec, WindowAggExec};
 use datafusion::physical_plan::{
-    ChildrenPropertiesMode, DisplayAs, DisplayFormatType, ExecutionPlan, PlanProperties, ReplaceChildrenOptions,
-    WindowExpr,
+    ChildrenPropertiesMode, DisplayAs, DisplayFormatType, ExecutionPlan, InputOrderMode, PlanProperties,
+    ReplaceChildrenOptions, WindowExpr,
 };
 use futures::stream::{self, BoxStream};
 use futures::{Stream, StreamExt, TryStreamExt};
 use meridian_proto::rows::batch_bytes;
 
+use crate::frames::FramedFunction;
 use crate::operator_methods;
 use meridian_account::{MemoryAccount, charged};
 
 /// Memory that a window holds without a reservation, so that small partitions pass beside a sort that fills the pool.
 const UNRESERVED_BYTES: usize = 4 << 20;
+
+/// Most memory for a partition that is taken whole although it could be streamed. 64 MiB are 600,000 rows of three
+/// numbers, which take some tens of milliseconds without a pause.
+const WHOLE_BYTES_MAX: usize = 64 << 20;
+/// Such a partition takes at most 1 / this part of the pool. The sort below it needs the rest.
+const WHOLE_PART: usize = 8;
+/// Memory for one result of a window function, with its frame.
+const RESULT_BYTES: usize = 32;
 
 /// Rows whose results a growing aggregate computes between two reservations. Each result may hold the whole partition.
 const GROWING_ROWS: usize = 32;
@@ -67,6 +76,8 @@ pub(crate) fn by_series(operator: Arc<dyn ExecutionPlan>) -> Arc<dyn ExecutionPl
 struct CountedExec {
     operator: Arc<dyn ExecutionPlan>,
     part: CountedPart,
+    /// Whether the window has met a partition that is too long to be held.
+    must_stream: bool,
     metrics: ExecutionPlanMetricsSet,
 }
 
@@ -100,7 +111,7 @@ impl fmt::Debug for Rest {
 
 impl CountedExec {
     fn of(operator: Arc<dyn ExecutionPlan>, part: CountedPart) -> Arc<dyn ExecutionPlan> {
-        Arc::new(Self { operator, part, metrics: ExecutionPlanMetricsSet::new() })
+        Arc::new(Self { operator, part, must_stream: false, metrics: ExecutionPlanMetricsSet::new() })
     }
 
     fn rows(&self, partition: usize, context: Arc<TaskContext>) -> Result<BoxStream<'static, Result<RecordBatch>>> {
@@ -119,17 +130,23 @@ impl CountedExec {
             return rows.ok_or_else(|| internal_datafusion_err!("the rest of a window was executed twice"));
         }
         let memory = MemoryConsumer::new("window").register(context.memory_pool());
-        let is_of_series = matches!(self.part, CountedPart::Series);
-        let bounded = self.operator.downcast_ref::<BoundedWindowAggExec>();
-        if let Some(window) = bounded.filter(|window| is_of_series && window.window_expr().iter().all(has_no_frame)) {
-            let input = window.input().execute(partition, Arc::clone(&context))?;
-            let whole = Partitions::new(input, window.partition_by_sort_keys()?, window.window_expr(), self, memory);
-            return Ok(Partitions { streaming: Some((Arc::clone(&self.operator), context)), ..whole }.into_rows());
-        }
         if let Some(window) = self.operator.downcast_ref::<WindowAggExec>() {
             let (input, keys) = (window.input().execute(partition, context)?, window.partition_by_sort_keys()?);
-            return Ok(Partitions::new(input, keys, window.window_expr(), self, memory).into_rows());
+            let functions = PartitionFunction::all_of(window.window_expr(), window.input());
+            return Ok(Partitions::new(input, keys, functions, self, memory).into_rows());
         }
+
+        let bounded = self.operator.downcast_ref::<BoundedWindowAggExec>();
+        if let Some(window) = bounded
+            && let Some(functions) = self.functions_for_whole_partitions(window)
+        {
+            let input = window.input().execute(partition, Arc::clone(&context))?;
+            let whole = Partitions::new(input, window.partition_by_sort_keys()?, functions, self, memory);
+            let streaming = StreamingWindow { window: Arc::clone(&self.operator), part: self.part.clone(), context };
+            return Ok(Partitions { streaming: Some(streaming), ..whole }.into_rows());
+        }
+
+        let is_of_series = matches!(self.part, CountedPart::Series);
         let functions = bounded.map(BoundedWindowAggExec::window_expr);
         let grows = functions.into_iter().flatten().any(|function| growing_aggregate(function.as_ref()).is_some());
         let account = MemoryAccount::new(MemoryAccount::current());
@@ -143,6 +160,20 @@ impl CountedExec {
         let window = Arc::clone(&self.operator)
             .replace_children(inputs, ReplaceChildrenOptions::new(ChildrenPropertiesMode::Keep))?;
         Ok(moving_frames(window.execute(partition, context)?, account, memory))
+    }
+
+    /// The functions of a window that could stream, if all of them are faster over whole partitions.
+    fn functions_for_whole_partitions(&self, window: &BoundedWindowAggExec) -> Option<Vec<PartitionFunction>> {
+        // Unsorted rows may have no end, and a LIMIT or a cursor may need only their first results.
+        let is_ordered = |function: &Arc<dyn WindowExpr>| !function.order_by().is_empty();
+        let is_finite = matches!(self.part, CountedPart::Series) || window.window_expr().iter().any(is_ordered);
+        if !is_finite || self.must_stream || window.input_order_mode != InputOrderMode::Sorted {
+            return None;
+        }
+
+        let functions = PartitionFunction::all_of(window.window_expr(), window.input());
+        let is_faster = |function: &PartitionFunction| function.framed.is_some() || has_no_frame(&function.general);
+        functions.iter().all(is_faster).then_some(functions)
     }
 }
 
@@ -240,34 +271,57 @@ pub(crate) fn split_batch(batch: RecordBatch, rows_max: usize) -> impl Stream<It
 struct Partitions {
     input: BoxStream<'static, Result<RecordBatch>>,
     keys: Vec<PhysicalSortExpr>,
-    functions: Vec<Arc<dyn WindowExpr>>,
+    functions: Vec<PartitionFunction>,
     schema: SchemaRef,
     /// Rows of the last partition, which the next batch may continue.
     open: Vec<RecordBatch>,
     open_bytes: usize,
+    open_rows: usize,
     memory: MemoryReservation,
     /// DataFusion's operator, if it can take over at a long partition without holding that.
-    streaming: Option<(Arc<dyn ExecutionPlan>, Arc<TaskContext>)>,
+    streaming: Option<StreamingWindow>,
     /// The results of that operator, once it has taken over.
     streamed: Option<BoxStream<'static, Result<RecordBatch>>>,
+}
+
+struct StreamingWindow {
+    window: Arc<dyn ExecutionPlan>,
+    part: CountedPart,
+    context: Arc<TaskContext>,
+}
+
+struct PartitionFunction {
+    general: Arc<dyn WindowExpr>,
+    framed: Option<FramedFunction>,
+}
+
+impl PartitionFunction {
+    fn all_of(functions: &[Arc<dyn WindowExpr>], input: &Arc<dyn ExecutionPlan>) -> Vec<Self> {
+        let schema = input.schema();
+        let function = |general: &Arc<dyn WindowExpr>| Self {
+            general: Arc::clone(general),
+            framed: FramedFunction::of(general.as_ref(), &schema),
+        };
+        functions.iter().map(function).collect()
+    }
 }
 
 impl Partitions {
     fn new(
         input: SendableRecordBatchStream,
         keys: Vec<PhysicalSortExpr>,
-        functions: &[Arc<dyn WindowExpr>],
+        functions: Vec<PartitionFunction>,
         window: &CountedExec,
         memory: MemoryReservation,
     ) -> Self {
-        let (input, functions, schema) = (input.fuse().boxed(), functions.to_vec(), window.schema());
         Self {
-            input,
+            input: input.fuse().boxed(),
             keys,
             functions,
-            schema,
+            schema: window.schema(),
             open: Vec::new(),
             open_bytes: 0,
+            open_rows: 0,
             memory,
             streaming: None,
             streamed: None,
@@ -279,52 +333,82 @@ impl Partitions {
         stream::try_unfold(self, next).boxed()
     }
 
-    /// The results for the open rows and all later ones.
-    fn stream_rest(
-        &mut self,
-        window: Arc<dyn ExecutionPlan>,
-        context: Arc<TaskContext>,
-    ) -> Result<BoxStream<'static, Result<RecordBatch>>> {
+    /// Lets the streaming operator compute the open rows and all later ones.
+    fn hand_over(&mut self, streaming: StreamingWindow) -> Result<BoxStream<'static, Result<RecordBatch>>> {
+        let StreamingWindow { window, part, context } = streaming;
         let later = std::mem::replace(&mut self.input, stream::empty().boxed());
         let rest = stream::iter(std::mem::take(&mut self.open)).map(Ok).chain(later);
-        let rest = rest.map_ok(|batch| split_batch(batch, FRAME_ROWS)).try_flatten().boxed();
-        let rest = CountedPart::Rest(Arc::new(Rest(Mutex::new(Some(rest)))));
+        let rest = CountedPart::Rest(Arc::new(Rest(Mutex::new(Some(rest.boxed())))));
+        self.memory.free();
+
         let inputs = window.children().into_iter().map(|input| CountedExec::of(Arc::clone(input), rest.clone()));
         let inputs = inputs.collect();
-        let window = window.replace_children(inputs, ReplaceChildrenOptions::new(ChildrenPropertiesMode::Keep))?;
-        self.memory.free();
-        Ok(counted(window).execute(0, context)?.boxed())
+        let operator = window.replace_children(inputs, ReplaceChildrenOptions::new(ChildrenPropertiesMode::Keep))?;
+        CountedExec { operator, part, must_stream: true, metrics: ExecutionPlanMetricsSet::new() }.rows(0, context)
     }
 
     async fn next(&mut self) -> Result<Option<RecordBatch>> {
-        if let Some(results) = &mut self.streamed {
-            return results.try_next().await;
-        }
-        reserve(&self.memory, self.open_bytes)?;
-        while let Some(batch) = self.input.try_next().await? {
-            let Some(start) = self.start_of_last(&batch)? else {
-                self.keep(batch)?;
-                if let Some((window, context)) = self.streaming.take_if(|_| self.open_bytes > UNRESERVED_BYTES / 2) {
-                    let results = self.stream_rest(window, context)?;
-                    return self.streamed.insert(results).try_next().await;
+        loop {
+            if let Some(results) = &mut self.streamed {
+                return results.try_next().await;
+            }
+            if !self.reserve_open()?
+                && let Some(streaming) = self.streaming.take()
+            {
+                self.streamed = Some(self.hand_over(streaming)?);
+                continue;
+            }
+
+            let batch = match self.input.try_next().await {
+                Ok(Some(batch)) => batch,
+                Ok(None) => return self.compute(),
+                Err(error) => {
+                    // A LIMIT may be content with the results of the rows before the error.
+                    let Some(streaming) = self.streaming.take() else { return Err(error) };
+                    self.input = stream::iter([Err(error)]).boxed();
+                    self.streamed = Some(self.hand_over(streaming)?);
+                    continue;
                 }
+            };
+            let Some(start) = self.start_of_last(&batch)? else {
+                self.keep(batch);
                 continue;
             };
-            self.keep(batch.slice(0, start))?;
+
+            self.keep(batch.slice(0, start));
             let results = self.compute()?;
-            let rest = batch.slice(start, batch.num_rows() - start);
-            (self.open_bytes, self.open) = (batch_bytes(&rest), vec![rest]);
+            self.keep(batch.slice(start, batch.num_rows() - start));
             return Ok(results);
         }
-        self.compute()
     }
 
-    fn keep(&mut self, rows: RecordBatch) -> Result<()> {
+    fn keep(&mut self, rows: RecordBatch) {
         if rows.num_rows() > 0 {
             self.open_bytes += batch_bytes(&rows);
+            self.open_rows += rows.num_rows();
             self.open.push(rows);
         }
-        reserve(&self.memory, self.open_bytes)
+    }
+
+    /// Reserves memory for the open rows. False if they had better be streamed.
+    fn reserve_open(&self) -> Result<bool> {
+        let Some(streaming) = &self.streaming else {
+            reserve(&self.memory, self.open_bytes)?;
+            return Ok(true);
+        };
+
+        let bytes_max = match streaming.context.memory_pool().memory_limit() {
+            MemoryLimit::Finite(bytes) => (bytes / WHOLE_PART).clamp(UNRESERVED_BYTES, WHOLE_BYTES_MAX),
+            MemoryLimit::Infinite | MemoryLimit::Unknown => WHOLE_BYTES_MAX,
+        };
+        let bytes = 2 * self.open_bytes + self.open_rows * self.functions.len() * RESULT_BYTES;
+        Ok(bytes <= bytes_max && reserve(&self.memory, bytes).is_ok())
+    }
+
+    /// Reserves memory for a step of the computation. A window that could stream has reserved it in advance, but for
+    /// one batch, and so must not fail now.
+    fn reserve_step(&self, bytes: usize) -> Result<()> {
+        if self.streaming.is_some() { Ok(()) } else { reserve(&self.memory, bytes) }
     }
 
     /// The row at which the batch's last partition begins; `None` if that partition is the open one.
@@ -347,30 +431,48 @@ impl Partitions {
 
     /// The open rows with their results. All their partitions must be complete.
     fn compute(&mut self) -> Result<Option<RecordBatch>> {
-        let (batches, mut bytes) = (std::mem::take(&mut self.open), std::mem::take(&mut self.open_bytes));
+        let batches = std::mem::take(&mut self.open);
+        let mut bytes = std::mem::take(&mut self.open_bytes);
+        self.open_rows = 0;
         let Some(first) = batches.first() else { return Ok(None) };
-        reserve(&self.memory, 2 * bytes)?;
+        self.reserve_step(2 * bytes)?;
         let rows = concat_batches(first.schema_ref(), &batches)?;
         drop(batches);
-        let (ranges, mut columns) = (self.ranges(&rows)?, rows.columns().to_vec());
+
+        let partitions = self.ranges(&rows)?;
+        let mut columns = rows.columns().to_vec();
         for (function, field) in self.functions.iter().zip(&self.schema.fields()[rows.num_columns()..]) {
-            reserve(&self.memory, bytes + rows.num_rows() * field.data_type().primitive_width().unwrap_or(8))?;
-            let mut growing_bytes = 0_usize;
-            let of_partition = |range: &std::ops::Range<usize>| {
-                let partition = rows.slice(range.start, range.len());
-                if let Some(more) = growing_result_bytes(function.as_ref(), &partition) {
-                    growing_bytes = growing_bytes.saturating_add(more);
-                    reserve(&self.memory, bytes.saturating_add(growing_bytes))?;
-                }
-                function.evaluate(&partition)
+            self.reserve_step(bytes + rows.num_rows() * field.data_type().primitive_width().unwrap_or(8))?;
+            let results = match &function.framed {
+                Some(framed) => framed.compute(&rows, &partitions)?,
+                None => self.compute_each(function.general.as_ref(), &rows, &partitions, bytes)?,
             };
-            let parts = ranges.iter().map(of_partition).collect::<Result<Vec<ArrayRef>>>()?;
-            let results = concat(&parts.iter().map(AsRef::as_ref).collect::<Vec<_>>())?;
             bytes += results.to_data().get_slice_memory_size()?;
             columns.push(results);
         }
-        reserve(&self.memory, bytes)?;
+
+        self.reserve_step(bytes)?;
         Ok(Some(RecordBatch::try_new(Arc::clone(&self.schema), columns)?))
+    }
+
+    /// Lets DataFusion compute a function for one partition after the other. `held_bytes` are in use already.
+    fn compute_each(
+        &self,
+        function: &dyn WindowExpr,
+        rows: &RecordBatch,
+        partitions: &[std::ops::Range<usize>],
+        mut held_bytes: usize,
+    ) -> Result<ArrayRef> {
+        let mut parts = Vec::with_capacity(partitions.len());
+        for range in partitions {
+            let partition = rows.slice(range.start, range.len());
+            if let Some(more) = growing_result_bytes(function, &partition) {
+                held_bytes = held_bytes.saturating_add(more);
+                self.reserve_step(held_bytes)?;
+            }
+            parts.push(function.evaluate(&partition)?);
+        }
+        Ok(concat(&parts.iter().map(AsRef::as_ref).collect::<Vec<_>>())?)
     }
 }
 

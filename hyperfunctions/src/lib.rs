@@ -9,6 +9,7 @@ mod aggregate;
 pub mod toolkit;
 
 pub use meridian_builtins::aggregate::decimal_sums::SUMMED_DIGITS_MAX;
+pub use meridian_builtins::aggregate::framed::FramedAggregate;
 pub use meridian_builtins::aggregate::moving::over_moving_frame;
 pub use meridian_builtins::array::bounded;
 pub use meridian_builtins::formatting::finest_unit_of_template;

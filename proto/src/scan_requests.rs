@@ -2,8 +2,8 @@
 
 use arrow::compute::SortOptions;
 
-/// A search for the rows at the ends of series. The answer contains the least and the greatest time of each key, with
-/// all rows that have it. More rows may be returned, and rows of one key may come from several places.
+/// A search for the rows at the ends of series. The answer contains the earliest or latest rows of each key, and
+/// all rows that share a time with them. More rows may be returned, and rows of one key may come from several places.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SeriesEndsQuery {
     /// Columns that identify a series, by positions in the table's schema. Segments that are not sorted by them are
@@ -18,11 +18,15 @@ pub struct SeriesEndsQuery {
 pub struct SeriesEndSelection {
     pub first: bool,
     pub last: bool,
+    /// Number of rows at each of these ends.
+    pub rows: usize,
 }
 
 impl SeriesEndSelection {
     /// Any row of each series.
-    pub const ANY: Self = Self { first: false, last: false };
+    pub const ANY: Self = Self { first: false, last: false, rows: 1 };
+    /// Most rows at an end. A row group seldom has more rows of one series, so a search would skip none.
+    pub const ROWS_MAX: usize = 1024;
 }
 
 /// An aggregation. A group has one key and one bucket of time.

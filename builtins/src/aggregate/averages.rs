@@ -10,7 +10,7 @@ use meridian_types::numeric::Numeric;
 use crate::number::numerics::{NumericColumn, collect, numeric_error};
 
 /// Averages from the states of DataFusion's aggregate: counts and sums.
-fn averages(state: &[ArrayRef]) -> Result<ArrayRef> {
+pub(crate) fn averages(state: &[ArrayRef]) -> Result<ArrayRef> {
     let [counts, sums] = state else { return internal_err!("an average of {} states", state.len()) };
     let (counts, numbers) = (counts.as_primitive::<UInt64Type>(), NumericColumn::of(sums)?);
     collect((0..sums.len()).map(|row| {

@@ -4,7 +4,7 @@
 //! method of Youngs and Cramer ("Some results relevant to choice of sum and sum-of-product algorithms", 1971). With
 //! plain sums of squares, the digits that matter would be lost.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 use std::mem::size_of_val;
 use std::sync::Arc;
 
@@ -19,10 +19,11 @@ use datafusion::logical_expr::{
 use meridian_types::nan::CanonicalNan;
 use meridian_types::sqlstate::NUMERIC_VALUE_OUT_OF_RANGE;
 
+use super::frame_queue::{FrameQueue, FrameSummary, LANES};
 use crate::failures::{function_error, no_such_function};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-struct DeviationKind {
+pub(crate) struct DeviationKind {
     /// Whether the values are a sample. Then the divisor is one less than the count.
     is_sample: bool,
     /// Whether the result is the square root of the variance.
@@ -30,7 +31,27 @@ struct DeviationKind {
 }
 
 impl DeviationKind {
-    fn of(self, moments: VarianceMoments) -> Option<f64> {
+    const ALL: [Self; 4] = [
+        Self { is_sample: false, is_deviation: false },
+        Self { is_sample: true, is_deviation: false },
+        Self { is_sample: false, is_deviation: true },
+        Self { is_sample: true, is_deviation: true },
+    ];
+
+    pub(crate) fn named(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|kind| kind.name() == name)
+    }
+
+    fn name(self) -> &'static str {
+        match (self.is_sample, self.is_deviation) {
+            (false, false) => "var_pop",
+            (true, false) => "var_samp",
+            (false, true) => "stddev_pop",
+            (true, true) => "stddev_samp",
+        }
+    }
+
+    pub(crate) fn of(self, moments: VarianceMoments) -> Option<f64> {
         let divisor = moments.count - f64::from(u8::from(self.is_sample));
         let variance = (divisor > 0.0).then(|| moments.squares / divisor)?;
         Some(if self.is_deviation { variance.sqrt() } else { variance }.with_one_nan())
@@ -44,11 +65,11 @@ struct Deviation {
 }
 
 pub(crate) fn functions() -> Vec<Arc<AggregateUDF>> {
-    let function = |(is_sample, is_deviation)| {
+    let function = |kind| {
         let signature = Signature::user_defined(Volatility::Immutable);
-        Arc::new(AggregateUDF::from(Deviation { kind: DeviationKind { is_sample, is_deviation }, signature }))
+        Arc::new(AggregateUDF::from(Deviation { kind, signature }))
     };
-    [(false, false), (true, false), (false, true), (true, true)].into_iter().map(function).collect()
+    DeviationKind::ALL.into_iter().map(function).collect()
 }
 
 /// The state of the calculation after some values.
@@ -118,18 +139,42 @@ impl VarianceMoments {
     }
 }
 
+impl FrameSummary for VarianceMoments {
+    fn add(&mut self, value: f64) -> Result<()> {
+        VarianceMoments::add(self, value)
+    }
+
+    fn merge(&mut self, later: Self) -> Result<()> {
+        VarianceMoments::merge(self, later)
+    }
+
+    fn of_lanes(values: &[f64]) -> Option<[Self; LANES]> {
+        let mut sums: [f64; LANES] = *values.first_chunk()?;
+        let mut squares = [0.0; LANES];
+        let mut count = 1.0;
+        for step in values.windows(LANES).skip(1) {
+            let divisor = (count + 1.0) * count;
+            count += 1.0;
+            for ((sum, squares), value) in sums.iter_mut().zip(&mut squares).zip(step) {
+                *sum += value;
+                let distance = value * count - *sum;
+                *squares += distance * distance / divisor;
+            }
+        }
+
+        // Only single steps tell an overflow from an infinite value.
+        let is_finite = sums.iter().chain(&squares).all(|number| number.is_finite());
+        is_finite.then(|| std::array::from_fn(|lane| Self { count, sum: sums[lane], squares: squares[lane] }))
+    }
+}
+
 fn overflow() -> datafusion::common::DataFusionError {
     function_error(NUMERIC_VALUE_OUT_OF_RANGE, "value out of range: overflow")
 }
 
 impl AggregateUDFImpl for Deviation {
     fn name(&self) -> &str {
-        match (self.kind.is_sample, self.kind.is_deviation) {
-            (false, false) => "var_pop",
-            (true, false) => "var_samp",
-            (false, true) => "stddev_pop",
-            (true, true) => "stddev_samp",
-        }
+        self.kind.name()
     }
 
     fn signature(&self) -> &Signature {
@@ -167,7 +212,7 @@ impl AggregateUDFImpl for Deviation {
     }
 
     fn create_sliding_accumulator(&self, _args: AccumulatorArgs) -> Result<Box<dyn Accumulator>> {
-        Ok(Box::new(SlidingDeviation { kind: self.kind, values: VecDeque::new() }))
+        Ok(Box::new(SlidingDeviation { kind: self.kind, values: FrameQueue::new() }))
     }
 
     fn groups_accumulator_supported(&self, args: AccumulatorArgs) -> bool {
@@ -229,24 +274,21 @@ impl Accumulator for DeviationAccumulator {
     }
 }
 
-/// The accumulator for the frame of a window. It recalculates the result for each frame, since rounding makes it
-/// impossible to remove a value exactly.
+/// The accumulator for the frame of a window.
 #[derive(Debug)]
 struct SlidingDeviation {
     kind: DeviationKind,
-    values: VecDeque<f64>,
+    values: FrameQueue<VarianceMoments>,
 }
 
 impl Accumulator for SlidingDeviation {
     fn update_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
-        self.values.extend(numbers(&values[0]).iter().flatten());
+        self.values.push(numbers(&values[0]).iter().flatten());
         Ok(())
     }
 
     fn retract_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
-        let retracted = values[0].len() - values[0].null_count();
-        self.values.drain(..retracted.min(self.values.len()));
-        Ok(())
+        self.values.pop(values[0].len() - values[0].null_count())
     }
 
     fn supports_retract_batch(&self) -> bool {
@@ -262,13 +304,11 @@ impl Accumulator for SlidingDeviation {
     }
 
     fn evaluate(&mut self) -> Result<ScalarValue> {
-        let mut moments = VarianceMoments::default();
-        self.values.iter().try_for_each(|value| moments.add(*value))?;
-        Ok(ScalarValue::Float64(self.kind.of(moments)))
+        Ok(ScalarValue::Float64(self.kind.of(self.values.summarize()?)))
     }
 
     fn size(&self) -> usize {
-        size_of_val(self) + self.values.capacity() * size_of::<f64>()
+        size_of_val(self) + self.values.heap_bytes()
     }
 }
 

@@ -4,6 +4,7 @@
 
 pub(crate) mod averages;
 pub mod decimal_sums;
+mod frame_queue;
 pub mod deviations;
 pub(crate) mod numeric_sums;
 pub(crate) mod distinct_sums;
@@ -12,10 +13,12 @@ pub(crate) mod extremes;
 mod float_sums;
 pub(crate) mod gathered;
 pub(crate) mod interval_sums;
+mod frame_blocks;
 pub mod moving;
 pub mod ordered_sets;
 pub(crate) mod wide_sums;
 pub(crate) mod sums;
+pub mod framed;
 
 use std::sync::Arc;
 

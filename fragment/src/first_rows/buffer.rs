@@ -205,7 +205,7 @@ impl FirstRowsBuffer {
     }
 }
 
-fn groups_of(keys: &[Arc<dyn PhysicalExpr>], schema: &Schema) -> Result<Box<dyn GroupValues>> {
+pub(super) fn groups_of(keys: &[Arc<dyn PhysicalExpr>], schema: &Schema) -> Result<Box<dyn GroupValues>> {
     let field = |(index, key): (usize, &Arc<dyn PhysicalExpr>)| {
         Ok(Field::new(index.to_string(), key.data_type(schema)?, key.nullable(schema)?))
     };
@@ -214,13 +214,13 @@ fn groups_of(keys: &[Arc<dyn PhysicalExpr>], schema: &Schema) -> Result<Box<dyn 
 }
 
 /// The order within a key. Ranks are bytes that compare as the rows do.
-struct Order {
+pub(super) struct Order {
     sorts: Vec<PhysicalSortExpr>,
     converter: Option<RowConverter>,
 }
 
 impl Order {
-    fn try_new(sorts: Vec<PhysicalSortExpr>, schema: &Schema) -> Result<Self> {
+    pub fn try_new(sorts: Vec<PhysicalSortExpr>, schema: &Schema) -> Result<Self> {
         let field =
             |sort: &PhysicalSortExpr| Ok(SortField::new_with_options(sort.expr.data_type(schema)?, sort.options));
         let fields: Vec<SortField> = sorts.iter().map(field).collect::<Result<_>>()?;
@@ -228,7 +228,7 @@ impl Order {
         Ok(Self { sorts, converter })
     }
 
-    fn ranks(&self, batch: &RecordBatch) -> Result<Option<Rows>> {
+    pub fn ranks(&self, batch: &RecordBatch) -> Result<Option<Rows>> {
         let Some(converter) = &self.converter else { return Ok(None) };
         let value = |sort: &PhysicalSortExpr| sort.expr.evaluate(batch)?.into_array(batch.num_rows());
         let columns: Vec<ArrayRef> = self.sorts.iter().map(value).collect::<Result<_>>()?;
@@ -251,6 +251,11 @@ pub(super) struct FirstRowsOutput {
 }
 
 impl FirstRowsOutput {
+    pub fn of_batch(rows: RecordBatch) -> Self {
+        let places = (0..rows.num_rows() as u32).map(|row| Place { batch: 0, row }).collect();
+        Self { held: vec![rows], places, next: 0 }
+    }
+
     pub fn next(&mut self, rows_max: usize) -> Result<Option<RecordBatch>> {
         let upto = self.next + self.rows_at_once(rows_max);
         if self.next == upto {
@@ -262,9 +267,7 @@ impl FirstRowsOutput {
         self.next = upto;
         Ok(Some(batch))
     }
-}
 
-impl FirstRowsOutput {
     /// Number of rows in the next output batch. A long run of adjacent rows is returned by itself, so that it is not
     /// copied.
     fn rows_at_once(&self, rows_max: usize) -> usize {

@@ -154,7 +154,8 @@ impl<'a> CardinalityEstimator<'a> {
             return CardinalityEstimate::new(rows, keys.chain(std::iter::repeat(rows)).take(width(plan)));
         }
         if let Some(first) = plan.downcast_ref::<FirstRowsExec>() {
-            return below.at_most(first.keys().iter().map(|key| below.distinct_of(key)).product());
+            let keys: f64 = first.keys().iter().map(|key| below.distinct_of(key)).product();
+            return below.at_most(keys * first.count() as f64);
         }
         CardinalityEstimate::new(
             below.rows,

@@ -14,6 +14,7 @@ use crate::spilling_join::SpillingJoinExec;
 
 mod order;
 mod restrict;
+mod ranges;
 mod constants;
 mod stage;
 mod staged;

@@ -11,6 +11,7 @@ pub mod cte_inputs;
 mod cte_schemas;
 pub mod first_rows;
 mod merge_sorted;
+mod numbered_rows;
 pub mod push_down;
 mod hidden_order;
 pub(crate) mod needs;
@@ -31,6 +32,7 @@ pub fn distribute(plan: Arc<dyn ExecutionPlan>, leaves: bool) -> Result<Arc<dyn 
 pub fn after_push_down(plan: Arc<dyn ExecutionPlan>) -> Result<Arc<dyn ExecutionPlan>> {
     // Merging also sorts results that have no ORDER BY, and that order need not be kept.
     let has_hidden_order = hidden_order::has_hidden_order(&plan);
+    let plan = numbered_rows::drop_late_rows(plan)?;
     let plan = merge_sorted::merge_sorted(top_buckets::top_buckets(plan)?)?;
     window_order::restore(whole_slots::finish_on_shards(plan, has_hidden_order)?)
 }

@@ -20,6 +20,21 @@ const QUERIES: &[(&str, &str)] = &[
     ("SELECT device, first(n, time) FROM m WHERE time >= '2024-01-02Z' GROUP BY device ORDER BY 1", "First Point Scan"),
     ("SELECT device, min(time), max(time) FROM m GROUP BY device ORDER BY 1", "Series Ends Scan"),
     ("SELECT last(n, time) FROM m", "Last Point Scan"),
+    (
+        "SELECT device, n FROM (SELECT *, row_number() OVER (PARTITION BY device ORDER BY time DESC, n) r FROM m) t \
+         WHERE r = 1 ORDER BY 1",
+        "Last Point Scan",
+    ),
+    (
+        "SELECT device, n FROM (SELECT *, row_number() OVER (PARTITION BY device ORDER BY time, n) r FROM m) t \
+         WHERE r <= 5 ORDER BY 1, 2",
+        "First Point Scan",
+    ),
+    (
+        "SELECT d, n FROM unnest(ARRAY['d1', 'd5']) d, \
+         LATERAL (SELECT n FROM m WHERE device = d ORDER BY time DESC, n LIMIT 10) t ORDER BY 1, 2",
+        "Last Point Scan",
+    ),
     ("SELECT DISTINCT ON (device) device, time, value, n, note FROM m ORDER BY device, time DESC", "Last Point Scan"),
     (
         "SELECT DISTINCT ON (device) device, n FROM m WHERE device IN ('d1', 'd5', 'd9') ORDER BY device, time DESC",

@@ -178,6 +178,23 @@ impl MemoryScan {
     }
 }
 
+/// Adds the first `count` rows, and those with the time of the last of them. Returns the first and the last time.
+fn take_with_ties(
+    rows: impl Iterator<Item = (i64, RowPlace)>,
+    count: usize,
+    places: &mut Vec<RowPlace>,
+) -> Option<(i64, i64)> {
+    let mut times: Option<(i64, i64)> = None;
+    for (taken, (time, place)) in rows.enumerate() {
+        if taken >= count && times.is_some_and(|(_, last)| last != time) {
+            break;
+        }
+        times = Some((times.map_or(time, |(first, _)| first), time));
+        places.push(place);
+    }
+    times
+}
+
 impl NumberedBatch {
     fn end(&self) -> usize {
         self.first + self.rows.num_rows()
@@ -301,7 +318,7 @@ impl<'a> IndexedScan<'a> {
         Some(places)
     }
 
-    /// All rows with the first or last time of their series; `None` if they are more than `rows_max`.
+    /// The rows at the ends of their series; `None` if they are more than `rows_max`.
     async fn ends(&self, search: &SeriesSearch, rows_max: usize) -> Result<Option<Vec<RowPlace>>, ArrowError> {
         let (mut places, key) = (Vec::new(), self.places_in_key(&search.series.key).unwrap_or_default());
         for (block, selected) in &self.series {
@@ -326,18 +343,16 @@ impl<'a> IndexedScan<'a> {
         if ends == SeriesEndSelection::ANY {
             places.extend(self.visible(postings.iter()).next().map(|(_, place)| place));
         }
-        let (mut first, mut last) = (None, None);
+
+        let mut latest = None;
         if ends.last {
-            let ties = self.visible(postings.iter().rev()).take_while(|(time, _)| *last.get_or_insert(*time) == *time);
-            places.extend(ties.map(|(_, place)| place));
+            latest = take_with_ties(self.visible(postings.iter().rev()), ends.rows, places);
         }
         if ends.first {
-            let ties = self
-                .visible(postings.iter())
-                .take_while(|(time, _)| *first.get_or_insert(*time) == *time && Some(*time) != last);
-            places.extend(ties.map(|(_, place)| place));
+            let is_new = |(time, _): &(i64, RowPlace)| latest.is_none_or(|(_, earliest)| *time < earliest);
+            take_with_ties(self.visible(postings.iter()).take_while(is_new), ends.rows, places);
         }
-        last.unwrap_or(i64::MIN)
+        latest.map_or(i64::MIN, |(last, _)| last)
     }
 
     /// Returns the number of added rows; `None` if they must be returned as rows instead.

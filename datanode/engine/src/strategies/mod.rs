@@ -87,6 +87,7 @@ pub struct SeriesSearch {
 impl SeriesSearch {
     #[must_use]
     pub fn new(series: SeriesEndsQuery, predicates: Vec<SeriesPredicate>) -> Rc<Self> {
-        Rc::new(Self { series, predicates, newest: RefCell::default() })
+        let newest = RefCell::new(NewestBySeries::new(series.ends.rows));
+        Rc::new(Self { series, predicates, newest })
     }
 }

@@ -1,6 +1,7 @@
 //! The series directory of a row group: which rows each series has. Rows are sorted by series, so a series is one run.
 //! A series that has several runs does no harm here.
 
+use std::cmp::Ordering;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -92,8 +93,8 @@ impl SeriesRuns {
         UInt32Array::from_iter_values(rows.map(run_of))
     }
 
-    /// Rows that stand for their runs, ascending: those with the least and the greatest time of each run, all of them
-    /// where several rows have that time. Without either end it is the run's first row. `None`: a time is NULL or of
+    /// Rows that stand for their runs, ascending: the earliest and the latest rows of each run, and all that
+    /// share a time with them. Without either end it is the run's first row. `None`: a time is NULL or of
     /// another type.
     #[must_use]
     pub fn ends(&self, times: Option<&ArrayRef>, ends: SeriesEndSelection) -> Option<UInt32Array> {
@@ -106,9 +107,9 @@ impl SeriesRuns {
         for run in 0..self.len() {
             let range = self.range(run);
             let within = &times[range.clone()];
-            let first = within.iter().min().filter(|_| ends.first);
-            let last = within.iter().max().filter(|_| ends.last);
-            let is_end = |time: &i64| first == Some(time) || last == Some(time);
+            let first = if ends.first { nth_by(within, ends.rows, i64::cmp) } else { None };
+            let last = if ends.last { nth_by(within, ends.rows, |one, other| other.cmp(one)) } else { None };
+            let is_end = |time: &i64| first.is_some_and(|end| *time <= end) || last.is_some_and(|end| *time >= end);
             rows.extend(range.filter(|row| is_end(&times[*row])).map(|row| row as u32));
         }
         Some(UInt32Array::from(rows))
@@ -125,7 +126,7 @@ impl SeriesRuns {
         Some(found.values().iter().map(|at| rows[*at as usize]).collect::<Vec<_>>().into())
     }
 
-    /// Rows of the series blocks with the least and the greatest time of each run. `None`: the blocks do not fit the
+    /// Rows of the series blocks that contain the ends of each run. `None`: the blocks do not fit the
     /// runs.
     #[must_use]
     pub fn end_blocks(
@@ -141,13 +142,37 @@ impl SeriesRuns {
             let rows = self.range(run);
             let from = blocks.starts.binary_search(&(rows.start as u32)).ok()?;
             let upto = blocks.starts.partition_point(|start| (*start as usize) < rows.end);
-            let first = firsts[from..upto].iter().min().filter(|_| ends.first);
-            let last = lasts[from..upto].iter().max().filter(|_| ends.last);
-            let is_end = |block: &usize| first == Some(&firsts[*block]) || last == Some(&lasts[*block]);
+
+            // Blocks that have the wanted number of rows bound the times of the ends, in whatever order they lie.
+            let earliest = take_rows(blocks, from..upto, ends.rows).map(|block| lasts[block]);
+            let latest = take_rows(blocks, (from..upto).rev(), ends.rows).map(|block| firsts[block]);
+            let first = if ends.first { earliest.max() } else { None };
+            let last = if ends.last { latest.min() } else { None };
+            let is_end = |block: &usize| {
+                first.is_some_and(|end| firsts[*block] <= end) || last.is_some_and(|end| lasts[*block] >= end)
+            };
             (from..upto).filter(is_end).for_each(|block| chosen.push(blocks.rows_of(block)));
         }
         Some(chosen)
     }
+}
+
+/// The `count`th time in an order, or the last one if there are fewer.
+fn nth_by(times: &[i64], count: usize, order: impl Fn(&i64, &i64) -> Ordering) -> Option<i64> {
+    match count.min(times.len()) {
+        0 | 1 => times.iter().copied().min_by(order),
+        count => Some(*times.to_vec().select_nth_unstable_by(count - 1, order).1),
+    }
+}
+
+/// The first of these blocks, until they have `count` rows.
+fn take_rows(blocks: &SeriesBlocks, among: impl Iterator<Item = usize>, count: usize) -> impl Iterator<Item = usize> {
+    let mut taken = 0;
+    among.take_while(move |block| {
+        let is_needed = taken < count;
+        taken += blocks.rows_of(*block).len();
+        is_needed
+    })
 }
 
 /// Times as integers in the same order; `None` for other types, and when a time is NULL. Uuids of one
@@ -196,12 +221,12 @@ mod tests {
     fn ends_are_all_rows_of_the_least_or_greatest_time() {
         let times: ArrayRef = Arc::new(TimestampMicrosecondArray::from(vec![3, 3, 9, 1, 4, 4]));
         let ends =
-            |first, last| runs().ends(Some(&times), SeriesEndSelection { first, last }).unwrap().values().to_vec();
+            |first, last| runs().ends(Some(&times), SeriesEndSelection { first, last, rows: 1 }).unwrap().values().to_vec();
         assert_eq!(ends(false, true), [0, 1, 2, 4, 5]);
         assert_eq!(ends(true, false), [0, 1, 2, 3, 5]);
         assert_eq!(ends(true, true), [0, 1, 2, 3, 4, 5]);
         assert_eq!(runs().ends(None, SeriesEndSelection::ANY).unwrap().values(), &[0, 2, 3, 5]);
         let holes: ArrayRef = Arc::new(Int64Array::from(vec![Some(1), None, None, None, None, None]));
-        assert_eq!(runs().ends(Some(&holes), SeriesEndSelection { first: true, last: false }), None);
+        assert_eq!(runs().ends(Some(&holes), SeriesEndSelection { first: true, last: false, rows: 1 }), None);
     }
 }

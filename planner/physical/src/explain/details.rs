@@ -110,6 +110,9 @@ fn first_rows(first: &FirstRowsExec, sql: &ExprPrinter<'_>) -> ExplainNode {
     }
     node.add("Key", sql.list(first.keys()));
     node.add("First by", sql.order(first.order()));
+    if first.count() > 1 {
+        node.add("Rows per Key", first.count().to_string());
+    }
     let sort = |sort: &KeySort| sorted(sql.expr(&first.keys()[sort.key]), sort.options);
     node.add("Sort Key", first.sorted_by().iter().map(sort).collect::<Vec<_>>());
     node

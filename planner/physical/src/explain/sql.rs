@@ -13,7 +13,7 @@ use datafusion::physical_expr::expressions::{
 };
 use datafusion::physical_expr::{PhysicalExpr, PhysicalSortExpr, ScalarFunctionExpr};
 use datafusion::scalar::ScalarValue;
-use meridian_fragment::KeyFilter;
+use meridian_fragment::{KeyFilter, RangeSections};
 use meridian_fragment::neighbour;
 use meridian_proto::SqlType;
 use meridian_proto::packed::PackedType;
@@ -92,6 +92,8 @@ impl<'a> ExprPrinter<'a> {
                 .binary(binary)
         } else if let Some(key) = KeyFilter::key_of(expr) {
             format!("({} IN (keys of the join))", self.expr(key))
+        } else if let Some(value) = RangeSections::argument_of(expr) {
+            format!("range_section({})", self.expr(value))
         } else if let Some(call) = expr.downcast_ref::<ScalarFunctionExpr>() {
             self.beside(call.args()).call(call)
         } else if let Some(case) = expr.downcast_ref::<CaseExpr>() {

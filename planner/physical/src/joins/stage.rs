@@ -35,6 +35,7 @@ use meridian_proto::rows::batch_bytes;
 use tokio_util::sync::CancellationToken;
 
 use super::constants::WithConstants;
+use super::ranges::find_range_key;
 use super::restrict::to_ends;
 use super::restrict::{partners_max, to_keys};
 use super::{has_joins, over};
@@ -263,6 +264,9 @@ impl JoinStager {
                 None => join.over(side, right, PartitionMode::CollectLeft),
             };
         };
+        if may_push && let Some(key) = find_range_key(&join, &rows, &right.schema())? {
+            join.on.push(key);
+        }
         let keys: Vec<_> =
             join.on.iter().map(|(key, _)| key.evaluate(&rows)?.into_array(rows.num_rows())).collect::<Result<_>>()?;
         if may_push && self.purpose != JoinStageMode::Describe && join.drops_unmatched(JoinSide::Right) {

@@ -1,7 +1,7 @@
 //! Joins hypertables series by series. A join on the space keys of tables whose equal slots lie on the same shards runs
 //! there. Range and as-of joins of other inputs use the same operator at the gateway, over rows that shards sort.
 
-mod conditions;
+pub(crate) mod conditions;
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use datafusion::physical_plan::joins::HashJoinExec;
 use datafusion::physical_plan::sorts::sort::SortExec;
 use datafusion::physical_plan::sorts::sort_preserving_merge::SortPreservingMergeExec;
 use datafusion::physical_plan::{ExecutionPlan, ExecutionPlanProperties};
-use meridian_fragment::{ChunkScanExec, EachSlotExec, ScanStrategy, SeriesCondition, SeriesJoinExec, TreeWalk};
+use meridian_fragment::{EachSlotExec, SeriesCondition, SeriesJoinExec, TreeWalk};
 use meridian_fragment::{SeriesOrder, check_allowed, encode, sorted_rows, with_condition};
 use meridian_proto::SqlType;
 use meridian_proto::catalog::SpaceDimension;
@@ -23,7 +23,7 @@ use super::needs::InputRequirements;
 use super::push_down::for_shards;
 use super::scan_strategy::order_of;
 use super::series_length::prefers_hash_join;
-use super::slot_keys::{dimension_of, in_order, over, read_in_order, source_of, space_of};
+use super::slot_keys::{dimension_of, in_order, over, read_in_order, source_of, space_of, unsorted};
 use crate::remote_scan::RemoteScanExec;
 
 type Plan = Arc<dyn ExecutionPlan>;
@@ -78,7 +78,7 @@ struct Side<'a> {
 /// The side, without its exchanges and sorts. It may select and project the rows of a table, or of a join of series.
 fn side_of(plan: &Plan) -> Result<Option<Side<'_>>> {
     if let Some(scan) = plan.downcast_ref::<RemoteScanExec>() {
-        let rows = if scan.uses_scan_strategies() { rows_of(scan.fragment())? } else { None };
+        let rows = if scan.uses_scan_strategies() { unsorted(scan.fragment())? } else { None };
         return Ok(rows.map(|rows| Side { scan, rows }));
     }
     let ([input], None) = (&plan.children()[..], plan.fetch()) else { return Ok(None) };
@@ -91,22 +91,6 @@ fn side_of(plan: &Plan) -> Result<Option<Side<'_>>> {
         "BarrierExec" => Some(side),
         _ => None,
     })
-}
-
-fn rows_of(fragment: &Plan) -> Result<Option<Plan>> {
-    if let Some(leaf) = fragment.downcast_ref::<ChunkScanExec>() {
-        let has_all_rows = matches!(leaf.strategy(), ScanStrategy::Rows | ScanStrategy::Sorted(_));
-        return Ok(has_all_rows.then_some(Arc::new(leaf.unsorted()?)));
-    }
-    if let Some(each) = fragment.downcast_ref::<EachSlotExec>() {
-        return Ok(Some(Arc::clone(each.input())));
-    }
-    match (&fragment.children()[..], fragment.name(), fragment.fetch()) {
-        ([input], "FilterExec" | "ProjectionExec", None) => {
-            rows_of(input)?.map(|rows| over(fragment, rows)).transpose()
-        }
-        _ => Ok(None),
-    }
 }
 
 impl Side<'_> {

@@ -13,7 +13,7 @@ use datafusion::physical_plan::sorts::sort::SortExec;
 use datafusion::physical_plan::{
     ChildrenPropertiesMode, ExecutionPlan, ExecutionPlanProperties, ReplaceChildrenOptions,
 };
-use meridian_fragment::BroadcastHashJoinExec;
+use meridian_fragment::{BroadcastHashJoinExec, EachSlotExec, ScanStrategy};
 use meridian_fragment::gap_fill::GapFillExec;
 use meridian_fragment::{BucketAggregateExec, ChunkScanExec, SeriesJoinExec, is_window, leaf_of, sorted_rows};
 use meridian_proto::catalog::{SpaceDimension, Table};
@@ -45,6 +45,23 @@ fn find_dimension(scan: &RemoteScanExec, fragment: &Plan, key: &Expression, plac
     let (leaf, column) = trace(fragment, place(key)?, place)?;
     let table = scan.table_of(leaf)?;
     space_of(table).iter().position(|dimension| table.schema.position_of(dimension.column) == Some(column))
+}
+
+/// The rows of a fragment in any order; `None` unless it only selects and projects the rows of a table or a join.
+pub(super) fn unsorted(fragment: &Plan) -> Result<Option<Plan>> {
+    if let Some(leaf) = fragment.downcast_ref::<ChunkScanExec>() {
+        let has_all_rows = matches!(leaf.strategy(), ScanStrategy::Rows | ScanStrategy::Sorted(_));
+        return Ok(has_all_rows.then_some(Arc::new(leaf.unsorted()?)));
+    }
+    if let Some(each) = fragment.downcast_ref::<EachSlotExec>() {
+        return Ok(Some(Arc::clone(each.input())));
+    }
+    match (&fragment.children()[..], fragment.name(), fragment.fetch()) {
+        ([input], "FilterExec" | "ProjectionExec", None) => {
+            unsorted(input)?.map(|rows| over(fragment, rows)).transpose()
+        }
+        _ => Ok(None),
+    }
 }
 
 pub(super) fn place(expr: &Expression) -> Option<usize> {

@@ -193,7 +193,9 @@ fn random_grid(random: &mut ChaCha8Rng, scale: Scale) -> TimeGrid {
 fn random_look(random: &mut ChaCha8Rng, scale: Scale) -> ModelRead {
     let keys = [vec![], vec![HOST], vec![RACK], vec![RACK, HOST], vec![VALUE]];
     let bounds = (0..random.random_range(0..3)).map(|_| random_bound(random, scale)).collect();
-    let ends = SeriesEndSelection { first: random.random_bool(0.4), last: random.random_bool(0.6) };
+    let (first, last) = (random.random_bool(0.4), random.random_bool(0.6));
+    let rows = if first || last { [1, 1, 2, 7, 60][random.random_range(0..5)] } else { 1 };
+    let ends = SeriesEndSelection { first, last, rows };
     ModelRead {
         snapshot: random.random_range(8..40),
         bounds,
@@ -243,16 +245,17 @@ fn key_of(row: &ModelRow, key: &[usize]) -> Vec<Option<String>> {
     key.iter().map(part).collect()
 }
 
-/// The rows that decide: for each key all rows with the least and the greatest time, or only the keys.
+/// The rows that decide: for each key the earliest and the latest rows with their ties, or only the keys.
 fn ends_of(rows: &BTreeSet<ModelRow>, series: &SeriesEndsQuery) -> BTreeMap<Vec<Option<String>>, BTreeSet<ModelRow>> {
     let mut by_key: BTreeMap<_, BTreeSet<ModelRow>> = BTreeMap::new();
     for row in rows {
         by_key.entry(key_of(row, &series.key)).or_default().insert(row.clone());
     }
     for rows in by_key.values_mut() {
-        let first = rows.iter().map(|row| row.0).min().filter(|_| series.ends.first);
-        let last = rows.iter().map(|row| row.0).max().filter(|_| series.ends.last);
-        rows.retain(|row| Some(row.0) == first || Some(row.0) == last);
+        let times: Vec<_> = rows.iter().map(|row| row.0).collect();
+        let count = series.ends.rows.min(times.len());
+        let (first, last) = (times[count - 1], times[times.len() - count]);
+        rows.retain(|row| series.ends.first && row.0 <= first || series.ends.last && row.0 >= last);
     }
     by_key
 }
@@ -702,7 +705,7 @@ fn last_points_come_from_the_newest_rows_and_then_from_the_cache() {
     run(async {
         let shard = two_segments().await;
         let look = |key| async {
-            let series = SeriesEndsQuery { key, time: TIME, ends: SeriesEndSelection { first: false, last: true } };
+            let series = SeriesEndsQuery { key, time: TIME, ends: SeriesEndSelection { first: false, last: true, rows: 1 } };
             let scan = ScanSpec { columns: vec![0, 1, 2, 3, 4], ..scan_at(99) };
             let mut stream = shard.scan_for(scan, ReadStrategy::Series(SeriesSearch::new(series, Vec::new()))).unwrap();
             let mut rows = Vec::new();

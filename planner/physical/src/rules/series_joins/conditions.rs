@@ -62,30 +62,46 @@ pub(super) fn condition_of(
             on.keys.push((outer, inner));
         }
     }
-    if let Some(filter) = join.filter()
-        && !time.map_or(Ok(false), |time| take_edges(filter, outer, time, &mut on))?
-    {
-        on.filter = Some(Arc::clone(filter.expression()));
-        on.filter_columns = filter.column_indices().iter().map(position).collect();
+    if let Some(filter) = join.filter() {
+        let mut is_covered = false;
+        if let Some(time) = time
+            && on.from.is_none()
+        {
+            let edges = find_edges(filter, outer, time)?;
+            (on.from, on.to) = (edges.from, edges.to);
+            is_covered = edges.is_whole_filter;
+        }
+        if !is_covered {
+            on.filter = Some(Arc::clone(filter.expression()));
+            on.filter_columns = filter.column_indices().iter().map(position).collect();
+        }
     }
     let time = time.filter(|_| on.from.is_some() || on.to.is_some());
     on.time = time.map(|time| Arc::new(Column::new(of_inner.field(time).name(), time)) as Expression);
     Ok(Some(on))
 }
 
-/// Finds edges in the filter of a join. True if the edges say all that the filter says.
-fn take_edges(filter: &JoinFilter, outer: JoinSide, time: usize, on: &mut SeriesCondition) -> Result<bool> {
+/// The edges that the filter of a join sets for an inner column.
+#[derive(Default)]
+pub(crate) struct FilterEdges {
+    pub from: Option<TimeEdge>,
+    pub to: Option<TimeEdge>,
+    /// Whether the edges say all that the filter says.
+    pub is_whole_filter: bool,
+}
+
+pub(crate) fn find_edges(filter: &JoinFilter, outer: JoinSide, time: usize) -> Result<FilterEdges> {
     let (sources, mut terms) = (filter.column_indices(), Vec::new());
     add_terms(filter.expression(), &mut terms);
     let is_of_outer =
         |expr: &Expression| collect_columns(expr).iter().all(|column| sources[column.index()].side == outer);
     // An edge is computed for every outer row, so a term such as `width <> 0` could not keep it from failing.
     if terms.iter().any(|term| is_of_outer(term)) || filter.expression().exists(|part| Ok(part.is_volatile_node()))? {
-        return Ok(false);
+        return Ok(FilterEdges::default());
     }
     let is_time =
         |expr: &Expression| place(expr).is_some_and(|at| sources[at].side != outer && sources[at].index == time);
-    let mut has_all = true;
+    let mut found = FilterEdges { is_whole_filter: true, ..FilterEdges::default() };
     for term in terms {
         let compared = term.downcast_ref::<BinaryExpr>().and_then(|binary| match (binary.left(), binary.right()) {
             (time, value) if is_time(time) && is_of_outer(value) => Some((time, *binary.op(), value)),
@@ -93,15 +109,15 @@ fn take_edges(filter: &JoinFilter, outer: JoinSide, time: usize, on: &mut Series
             _ => None,
         });
         let (edge, (time, op, value)) = match compared {
-            Some(found @ (_, Operator::Gt | Operator::GtEq, _)) => (&mut on.from, found),
-            Some(found @ (_, Operator::Lt | Operator::LtEq, _)) => (&mut on.to, found),
+            Some(parts @ (_, Operator::Gt | Operator::GtEq, _)) => (&mut found.from, parts),
+            Some(parts @ (_, Operator::Lt | Operator::LtEq, _)) => (&mut found.to, parts),
             _ => {
-                has_all = false;
+                found.is_whole_filter = false;
                 continue;
             }
         };
         if edge.is_some() || time.data_type(filter.schema())? != value.data_type(filter.schema())? {
-            has_all = false;
+            found.is_whole_filter = false;
             continue;
         }
         let of_outer_row = Arc::clone(value).transform_up(|part| {
@@ -111,7 +127,7 @@ fn take_edges(filter: &JoinFilter, outer: JoinSide, time: usize, on: &mut Series
         *edge =
             Some(TimeEdge { time: of_outer_row.data()?, is_included: matches!(op, Operator::GtEq | Operator::LtEq) });
     }
-    Ok(has_all)
+    Ok(found)
 }
 
 /// Adds terms that are all true exactly if the condition and the earlier terms are. The planner has put terms that may

@@ -1,0 +1,182 @@
+//! The common aggregates over all frames of a window at once. DataFusion makes slices and a scalar for each row.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::sync::Arc;
+
+use arrow::array::{
+    Array, ArrayRef, AsArray, Decimal128Array, Float64Array, Int64Array, UInt64Array, make_comparator,
+};
+use arrow::buffer::NullBuffer;
+use arrow::compute::{SortOptions, filter, is_not_null, take};
+use arrow::datatypes::{DECIMAL128_MAX_PRECISION, DataType, Decimal128Type, Float64Type, Int64Type};
+use datafusion::common::Result;
+
+use super::averages::averages;
+use super::deviations::{DeviationKind, VarianceMoments};
+use super::frame_queue::{FrameQueue, FrameSummary, LANES, SHORT_FRAME_ROWS};
+use super::moving::FloatTotal;
+use super::wide_sums::wide_type;
+
+type Frame = Range<usize>;
+
+/// An aggregate of one argument that ignores NULL.
+#[derive(Clone, Debug)]
+pub struct FramedAggregate {
+    kernel: FramedKernel,
+    result_type: DataType,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum FramedKernel {
+    Count,
+    IntegerSum,
+    DecimalSum,
+    DecimalAverage { scale: i8 },
+    FloatSum { is_average: bool },
+    Deviation(DeviationKind),
+    Extreme { is_greatest: bool },
+}
+
+impl FramedAggregate {
+    /// The built-in aggregate of this name; `None` if it has no such form for these types.
+    #[must_use]
+    pub fn find(name: &str, argument: &DataType, result: &DataType) -> Option<Self> {
+        let is_narrow = wide_type(argument).is_none();
+        let is_ordered = argument.is_primitive() && !matches!(argument, DataType::Interval(_));
+        let kernel = match (name, argument) {
+            ("count", _) => FramedKernel::Count,
+            ("sum", DataType::Int64) => FramedKernel::IntegerSum,
+            ("sum", DataType::Decimal128(..)) if is_narrow => FramedKernel::DecimalSum,
+            ("avg", DataType::Decimal128(_, scale)) if is_narrow => FramedKernel::DecimalAverage { scale: *scale },
+            ("sum" | "avg", DataType::Float64) => FramedKernel::FloatSum { is_average: name == "avg" },
+            ("min" | "max", _) if is_ordered && argument == result => {
+                FramedKernel::Extreme { is_greatest: name == "max" }
+            }
+            (_, DataType::Float64) => FramedKernel::Deviation(DeviationKind::named(name)?),
+            _ => return None,
+        };
+        Some(Self { kernel, result_type: result.clone() })
+    }
+
+    /// One result for each frame. Neither the starts nor the ends of the frames may fall.
+    pub fn compute(&self, values: &ArrayRef, frames: &[Frame]) -> Result<ArrayRef> {
+        debug_assert!(frames.is_sorted_by(|one, next| one.start <= next.start && one.end <= next.end));
+        let Some(nulls) = values.logical_nulls().filter(|nulls| nulls.null_count() > 0) else {
+            return self.compute_without_nulls(values, frames);
+        };
+
+        let present = running_totals(nulls.iter().map(usize::from), usize::wrapping_add);
+        let frames: Vec<Frame> = frames.iter().map(|frame| present[frame.start]..present[frame.end]).collect();
+        self.compute_without_nulls(&filter(values, &is_not_null(values)?)?, &frames)
+    }
+
+    fn compute_without_nulls(&self, values: &ArrayRef, frames: &[Frame]) -> Result<ArrayRef> {
+        match self.kernel {
+            FramedKernel::Count => {
+                Ok(Arc::new(Int64Array::from_iter_values(frames.iter().map(|frame| frame.len() as i64))))
+            }
+            FramedKernel::IntegerSum => Ok(Arc::new(sum_integers(values, frames))),
+            FramedKernel::DecimalSum => {
+                Ok(Arc::new(sum_decimals(values, frames).with_data_type(self.result_type.clone())))
+            }
+            FramedKernel::DecimalAverage { scale } => {
+                let counts = UInt64Array::from_iter_values(frames.iter().map(|frame| frame.len() as u64));
+                let sums = sum_decimals(values, frames).with_precision_and_scale(DECIMAL128_MAX_PRECISION, scale)?;
+                averages(&[Arc::new(counts), Arc::new(sums)])
+            }
+            FramedKernel::FloatSum { is_average } => {
+                summarize(values, frames, |total: FloatTotal| total.result(is_average))
+            }
+            FramedKernel::Deviation(kind) => summarize(values, frames, |moments: VarianceMoments| kind.of(moments)),
+            FramedKernel::Extreme { is_greatest } => find_extremes(values, frames, is_greatest),
+        }
+    }
+}
+
+/// The total before each value, and that of all. A total may wrap around, since only differences are used.
+fn running_totals<T: Copy + Default>(values: impl Iterator<Item = T>, add: impl Fn(T, T) -> T) -> Vec<T> {
+    let mut total = T::default();
+    let mut totals = vec![total];
+    for value in values {
+        total = add(total, value);
+        totals.push(total);
+    }
+    totals
+}
+
+fn nulls_of_empty(frames: &[Frame]) -> NullBuffer {
+    frames.iter().map(|frame| !frame.is_empty()).collect()
+}
+
+fn sum_integers(values: &ArrayRef, frames: &[Frame]) -> Int64Array {
+    let totals = running_totals(values.as_primitive::<Int64Type>().values().iter().copied(), i64::wrapping_add);
+    let sums = frames.iter().map(|frame| totals[frame.end].wrapping_sub(totals[frame.start]));
+    Int64Array::new(sums.collect(), Some(nulls_of_empty(frames)))
+}
+
+fn sum_decimals(values: &ArrayRef, frames: &[Frame]) -> Decimal128Array {
+    let totals = running_totals(values.as_primitive::<Decimal128Type>().values().iter().copied(), i128::wrapping_add);
+    let sums = frames.iter().map(|frame| totals[frame.end].wrapping_sub(totals[frame.start]));
+    Decimal128Array::new(sums.collect(), Some(nulls_of_empty(frames)))
+}
+
+fn summarize<S: FrameSummary>(
+    values: &ArrayRef,
+    frames: &[Frame],
+    finish: impl Fn(S) -> Option<f64>,
+) -> Result<ArrayRef> {
+    let values: &[f64] = values.as_primitive::<Float64Type>().values();
+    let mut results = Float64Array::builder(frames.len());
+    let mut queue = FrameQueue::<S>::new();
+    let mut queued = 0..0;
+
+    let mut rest = frames;
+    while let Some(frame) = rest.first() {
+        if let Some(summaries) = span_of_lanes(rest).and_then(|span| S::of_lanes(&values[span])) {
+            results.extend(summaries.map(&finish));
+            rest = &rest[LANES..];
+            continue;
+        }
+
+        queue.pop(frame.start.min(queued.end) - queued.start)?;
+        queue.push(values[frame.start.max(queued.end)..frame.end].iter().copied());
+        queued = frame.clone();
+        results.append_option(finish(queue.summarize()?));
+        rest = &rest[1..];
+    }
+    Ok(Arc::new(results.finish()))
+}
+
+/// The values of the first [`LANES`] frames, if these are short and each is the one before it, moved by one value.
+fn span_of_lanes(frames: &[Frame]) -> Option<Range<usize>> {
+    let lanes = frames.get(..LANES)?;
+    let first = &lanes[0];
+    let is_moved = |(lane, frame): (usize, &Frame)| *frame == (first.start + lane..first.end + lane);
+    let fits = (1..=SHORT_FRAME_ROWS).contains(&first.len()) && lanes.iter().enumerate().all(is_moved);
+    fits.then(|| first.start..first.end + LANES - 1)
+}
+
+fn find_extremes(values: &ArrayRef, frames: &[Frame], is_greatest: bool) -> Result<ArrayRef> {
+    let compare = make_comparator(values, values, SortOptions { descending: is_greatest, nulls_first: false })?;
+    let mut extremes = UInt64Array::builder(frames.len());
+    // The rows of the frame that no later row beats. So the first of them is the extreme.
+    let mut candidates: VecDeque<usize> = VecDeque::new();
+    let mut next = 0;
+
+    for frame in frames {
+        for row in next..frame.end {
+            while candidates.back().is_some_and(|last| compare(row, *last).is_le()) {
+                candidates.pop_back();
+            }
+            candidates.push_back(row);
+        }
+        next = frame.end;
+
+        while candidates.front().is_some_and(|first| *first < frame.start) {
+            candidates.pop_front();
+        }
+        extremes.append_option(candidates.front().map(|row| *row as u64));
+    }
+    Ok(take(values, &extremes.finish(), None)?)
+}
