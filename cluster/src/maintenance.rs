@@ -30,6 +30,8 @@ pub enum MaintenanceKind {
     Decompress,
     /// Moves the rows to the tier.
     Tier,
+    /// Removes deleted rows from every replica, without regard to older snapshots.
+    Purge,
 }
 
 /// The result of a maintenance operation.
@@ -46,6 +48,8 @@ pub struct MaintenanceOutcome {
 pub struct ChunkSizes {
     /// Rows in segments and in memory.
     pub rows: u64,
+    /// An estimate of the part of `rows` that was deleted or replaced.
+    pub dead_rows: u64,
     /// Bytes on the node, without those in the tier.
     pub bytes: u64,
     pub segments: u64,
@@ -64,6 +68,11 @@ pub struct ChunkSizes {
 
 impl ChunkSizes {
     #[must_use]
+    pub fn live_rows(&self) -> u64 {
+        self.rows.saturating_sub(self.dead_rows)
+    }
+
+    #[must_use]
     pub fn index_bytes(&self) -> u64 {
         self.filter_bytes.values().sum()
     }
@@ -76,6 +85,7 @@ impl From<MaintenanceKind> for wire::MaintainAction {
             MaintenanceKind::Recompress => Self::Recompress,
             MaintenanceKind::Decompress => Self::Decompress,
             MaintenanceKind::Tier => Self::Tier,
+            MaintenanceKind::Purge => Self::Purge,
         }
     }
 }
@@ -84,6 +94,7 @@ impl From<wire::ChunkSizes> for ChunkSizes {
     fn from(wire: wire::ChunkSizes) -> Self {
         Self {
             rows: wire.rows,
+            dead_rows: wire.dead_rows,
             bytes: wire.bytes,
             segments: wire.segments,
             is_compressed: wire.is_compressed,
@@ -106,6 +117,10 @@ impl Cluster {
         maintenance: MaintenanceKind,
         uncommitted: Option<Compression>,
     ) -> Result<Option<MaintenanceOutcome>, Rejection> {
+        if maintenance == MaintenanceKind::Purge {
+            return self.purge_chunk(chunk).await;
+        }
+
         let mut routing = RouteRetry::default();
         // A request whose answer was lost may have been carried out.
         let mut may_be_done = false;
@@ -134,6 +149,30 @@ impl Cluster {
                     }
                 }
             }
+        }
+    }
+
+    /// Each replica purges by itself (R24). One that does not answer fails the call, since its disk keeps the rows.
+    async fn purge_chunk(&self, id: ChunkId) -> Result<Option<MaintenanceOutcome>, Rejection> {
+        let view = self.catalog.current();
+        let Some(chunk) = view.chunk(id) else { return Ok(None) };
+        let request = wire::MaintainRequest {
+            wire_version: WIRE_VERSION,
+            catalog_version: view.version().0,
+            chunk: Some(reference(chunk)),
+            action: wire::MaintainAction::Purge.into(),
+            compression: None,
+        };
+
+        let deadline = Instant::now() + MAINTAIN_WAIT;
+        let replicas = chunk.in_sync.iter().chain(&chunk.lagging);
+        match try_join_all(replicas.map(|node| self.maintain(*node, request.clone(), deadline))).await {
+            Ok(responses) => {
+                let changed = responses.iter().any(|response| response.changed);
+                Ok(Some(MaintenanceOutcome { changed, was_compressed: false }))
+            }
+            Err(_) if self.is_dropped(id).await => Ok(None),
+            Err(error) => Err(error.rejection),
         }
     }
 

@@ -45,7 +45,7 @@ impl ChunkRewrite {
         let is_due = match self.maintenance {
             MaintenanceKind::Compress => !was_compressed,
             MaintenanceKind::Recompress => was_compressed && has_new_rows,
-            MaintenanceKind::Decompress | MaintenanceKind::Tier => false,
+            MaintenanceKind::Decompress | MaintenanceKind::Tier | MaintenanceKind::Purge => false,
         };
         let changed = match (self.maintenance, self.order) {
             (_, Some(order)) if is_due => {
@@ -68,6 +68,7 @@ pub fn sizes_on(shard: &Shard, chunks: &[ChunkId]) -> Vec<(ChunkId, wire::ChunkS
         let sizes = shard.chunk_sizes(*chunk).map(|sizes| wire::ChunkSizes {
             chunk: chunk.0,
             rows: sizes.rows,
+            dead_rows: sizes.dead_rows,
             bytes: sizes.bytes,
             segments: sizes.segments,
             is_compressed: sizes.is_compressed,

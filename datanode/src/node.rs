@@ -77,6 +77,8 @@ pub struct DataNodeOptions {
     pub memtable_bytes_max: Option<usize>,
     /// How long deleted rows are kept (R24); `None` for the engine's default.
     pub history: Option<Duration>,
+    /// How much longer a few deleted rows may stay.
+    pub purge_delay: Option<Duration>,
     /// Age from which compression merges commit timestamps, if the history is shorter (R38).
     pub commit_history: Duration,
     /// Memory for a shard's tombstones until their purge; `None` for the engine's default.
@@ -557,6 +559,7 @@ async fn end_with(handle: &ShardHandle<Shard>) -> Result<(), DataNodeError> {
 fn shard_options(options: &DataNodeOptions, shard: ShardId) -> ShardOptions {
     let directory = options.directory.join(format!("shard-{shard}"));
     let mut shard_options = ShardOptions::new(shard, directory, options.cluster_id, options.node);
+    shard_options.purge_delay = options.purge_delay.unwrap_or(shard_options.purge_delay);
     shard_options.history = options.history.unwrap_or(shard_options.history);
     shard_options.tombstone_bytes_max = options.tombstone_bytes_max.unwrap_or(shard_options.tombstone_bytes_max);
     shard_options.flush_age = options.flush_age.unwrap_or(shard_options.flush_age);

@@ -343,6 +343,7 @@ impl TryFrom<wire::MaintainRequest> for MaintainCall {
             wire::MaintainAction::Recompress => MaintenanceKind::Recompress,
             wire::MaintainAction::Decompress => MaintenanceKind::Decompress,
             wire::MaintainAction::Tier => MaintenanceKind::Tier,
+            wire::MaintainAction::Purge => MaintenanceKind::Purge,
             wire::MaintainAction::Unspecified => return protocol(format!("maintenance {}", wire.action)),
         };
         let compression = wire.compression.map(Compression::try_from).transpose()?;

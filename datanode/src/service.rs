@@ -224,6 +224,10 @@ impl DataServiceState {
 
     /// Rewrites a chunk, in the lane for long requests.
     pub(crate) async fn maintain(&self, call: MaintainCall) -> Result<wire::MaintainResponse, Rejection> {
+        if call.maintenance == MaintenanceKind::Purge {
+            return Ok(wire::MaintainResponse { changed: self.purge_replica(call).await?, was_compressed: false });
+        }
+
         let local = self.local_chunk(call.version, call.chunk).await?;
         let maintained = if call.maintenance == MaintenanceKind::Tier {
             self.tier_chunk(&local).await?
@@ -236,6 +240,18 @@ impl DataServiceState {
             local.shard.call(ShardLane::Scan, move |shard: Shard| rewrite.run(shard, floor)).await?
         };
         Ok(wire::MaintainResponse { changed: maintained.changed, was_compressed: maintained.was_compressed })
+    }
+
+    /// Whether this node's replica had deleted rows.
+    async fn purge_replica(&self, call: MaintainCall) -> Result<bool, Rejection> {
+        self.admit()?;
+        let view = self.roles.view(call.version).await?;
+        let id = call.chunk.chunk;
+        let Some(local) = view.chunk(id).and_then(|chunk| self.roles.place(&view, chunk)) else { return Ok(false) };
+
+        let permit = self.rewrites[usize::from(local.shard.shard().0)].acquire().await;
+        let _permit = permit.map_err(|_| Rejection::Unavailable(format!("node {} is stopping", self.node)))?;
+        local.shard.call(ShardLane::Scan, move |shard: Shard| async move { shard.purge_acknowledged(id).await }).await
     }
 
     /// A snapshot that is at least as old as the history of commits; 0 if the meta group tells none (R38).

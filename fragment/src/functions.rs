@@ -13,8 +13,8 @@ use datafusion::prelude::SessionConfig;
 use crate::fit_numeric::FIT_NUMERIC;
 use crate::key_filter::MAY_BE_KEY;
 use crate::only_one::ONLY_ONE;
-use crate::range_key::SECTION_OF;
 use crate::packed_rows::PACK_ROW;
+use crate::range_key::SECTION_OF;
 
 struct Functions {
     scalar: HashMap<String, Arc<ScalarUDF>>,

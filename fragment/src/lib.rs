@@ -78,7 +78,6 @@ pub use first_rows::{FirstRowsExec, FirstRowsMode, KeySort};
 pub use fit_numeric::FIT_NUMERIC;
 pub use functions::{is_known_aggregate, is_known_scalar};
 pub use key_filter::KeyFilter;
-pub use range_key::{RangeEnds, RangeSections};
 pub use largest::{EndableWork, end_largest};
 pub use leaf::{BucketStates, ChunkScanExec, ChunkSource, leaf_of, leaves_of, task_context};
 pub use memory_pool::OperatorPool;
@@ -88,6 +87,7 @@ pub use once::plan_of;
 pub use paced::{finishes_slots, is_one_step, paced};
 pub use packed_rows::{PACK_ROW, unpack_rows};
 pub use pipeline::{MergeOutcome, aggregate_batches, can_aggregate_batches, execute, merge_in_array};
+pub use range_key::{RangeEnds, RangeSections};
 pub use scan_strategy::{
     BucketLimit, BucketMeasure, BucketQuery, ScanStrategy, SeriesEndsQuery, SeriesOrder, SortColumn, SummaryAggregate,
     TimeGrid,

@@ -22,7 +22,7 @@ use futures::executor::block_on;
 use meridian_engine::segment::{
     PageCache, SegmentExpectation, SegmentLimits, SegmentReader, SegmentRows, SegmentSpec, write,
 };
-use meridian_engine::strategies::{RowGroupScan, SCAN_CACHE_BYTES_MAX, ScanCache};
+use meridian_engine::strategies::{RowGroupScan, SCAN_CACHE_BYTES_MIN, ScanCache};
 use meridian_engine::{Disk, SimulatedDisk, SortKey, ValueBound, ZoneValue};
 use meridian_proto::ids::{ChunkId, ClusterId, ColumnId, SchemaVersion, SegmentId, TableId};
 use meridian_proto::schema::{Column, TableSchema};
@@ -137,7 +137,7 @@ fn measure_reads(
     black_box(groups.iter().map(statistics).sum::<usize>());
     println!("  {} row groups, {count} series blocks, {} KiB in the cache", groups.len(), cache.figures().bytes >> 10);
 
-    let scan_cache = ScanCache::new(SCAN_CACHE_BYTES_MAX);
+    let scan_cache = ScanCache::new(SCAN_CACHE_BYTES_MIN);
     let columns = [schema.columns[0].clone(), schema.columns[TAGS + 1].clone()];
     let mut random = ChaCha8Rng::seed_from_u64(2);
     let hours = rows / hosts / 360 - 1;

@@ -44,6 +44,7 @@ mod rewrite;
 
 mod compact;
 mod compress;
+mod dead_rows;
 mod purge;
 mod indexing;
 mod restamp;
@@ -96,7 +97,7 @@ use crate::replica::{
     CommitDecision, DecideTransaction, OutcomeQuery, ReplicaRole, ResolveIntent, TransactionOutcome, UndoCommands,
 };
 use crate::scan::ScanSpec;
-use crate::strategies::{ReadStrategy, SCAN_CACHE_BYTES_MAX, ScanCache};
+use crate::strategies::{ReadStrategy, ScanCache, divide_cache_memory};
 use crate::successors::LaterTombstone;
 use crate::tombstone::DeletedRows;
 use crate::wal::Wal;
@@ -177,11 +178,12 @@ impl<D: Disk> Shard<D> {
         let commits = TaskQueue::new(COMMIT_SHARES, QueueLatency::Urgent);
         let flushes = TaskQueue::new(FLUSH_SHARES, QueueLatency::Relaxed);
         let rewrites = TaskQueue::new(REWRITE_SHARES, QueueLatency::Relaxed);
+        let (page_cache_bytes, scan_cache_bytes) = divide_cache_memory(options.page_cache_bytes_max);
         let inner = Rc::new(Inner {
             opened: Rc::new(OpenSegments::new(
                 options.open_bytes_max,
                 options.open_files_max,
-                options.page_cache_bytes_max,
+                page_cache_bytes,
                 options.objects.clone(),
             )),
             scan_budget: ScanBudget::new(options.scan_bytes_max, options.memory_wait),
@@ -200,7 +202,7 @@ impl<D: Disk> Shard<D> {
             flushes: FlushScheduler::default(),
             rewrites: RewriteScheduler::new(rewrites, due),
             removals: ChunkRemovals::default(),
-            scan_cache: Rc::new(ScanCache::new(SCAN_CACHE_BYTES_MAX)),
+            scan_cache: Rc::new(ScanCache::new(scan_cache_bytes)),
         });
         inner.count_all();
         inner.removals.removed.replace(recovered.removed);

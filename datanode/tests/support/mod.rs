@@ -96,6 +96,7 @@ impl DataNodeLab {
             node: self.node,
             memtable_bytes_max: None,
             history: None,
+            purge_delay: None,
             tombstone_bytes_max: None,
             flush_age: None,
             wal_file_bytes: None,

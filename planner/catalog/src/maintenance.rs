@@ -63,6 +63,7 @@ enum MaintenanceCall {
     Decompress,
     Recompress,
     Tier,
+    Purge,
 }
 
 /// The function of that name for a statement; `None` for other names.
@@ -76,6 +77,7 @@ pub(crate) fn find(
         "decompress_chunk" => ChunkFunctionKind::Maintain(MaintenanceCall::Decompress),
         "hypertable_size" => ChunkFunctionKind::HypertableSize,
         "tier_chunk" => ChunkFunctionKind::Maintain(MaintenanceCall::Tier),
+        "purge_deleted_rows" => ChunkFunctionKind::Maintain(MaintenanceCall::Purge),
         "hypertable_tiered_size" => ChunkFunctionKind::TieredSize,
         "pg_database_size" => ChunkFunctionKind::DatabaseSize,
         "approximate_row_count" => ChunkFunctionKind::ApproximateRowCount,
@@ -104,6 +106,7 @@ impl ChunkFunctionKind {
             Self::Maintain(MaintenanceCall::Recompress) => "recompress_chunk",
             Self::HypertableSize => "hypertable_size",
             Self::Maintain(MaintenanceCall::Tier) => "tier_chunk",
+            Self::Maintain(MaintenanceCall::Purge) => "purge_deleted_rows",
             Self::TieredSize => "hypertable_tiered_size",
             Self::DatabaseSize => "pg_database_size",
             Self::RelationSize(name, _) => name,
@@ -114,7 +117,7 @@ impl ChunkFunctionKind {
     fn parameters(self) -> usize {
         match self {
             Self::Maintain(MaintenanceCall::Compress) => 3,
-            Self::Maintain(MaintenanceCall::Tier) => 1,
+            Self::Maintain(MaintenanceCall::Tier | MaintenanceCall::Purge) => 1,
             Self::Maintain(_) => 2,
             _ => 1,
         }
@@ -165,7 +168,8 @@ impl ScalarUDFImpl for ChunkFunction {
             let names: Vec<_> = types[..=last].iter().map(name).collect();
             return Err(external(no_such_function(self.name(), &names.join(", "))));
         }
-        Ok(if matches!(self.call.kind, ChunkFunctionKind::Maintain(_)) { DataType::Utf8 } else { DataType::Int64 })
+        let names_chunk = matches!(self.call.kind, ChunkFunctionKind::Maintain(call) if call != MaintenanceCall::Purge);
+        Ok(if names_chunk { DataType::Utf8 } else { DataType::Int64 })
     }
 
     fn invoke_with_args(&self, _args: ScalarFunctionArgs) -> Result<ColumnarValue> {
@@ -284,13 +288,22 @@ impl Call {
             return Err(SqlError::new(READ_ONLY_SQL_TRANSACTION, message));
         }
         let relation = self.catalog.relation(relation)?;
-        let TableOrChunk::Chunk(table, chunk) = &relation else { return Err(not_a_chunk(&relation)) };
+        let (table, chunk) = match &relation {
+            TableOrChunk::Chunk(table, chunk) => (table, chunk),
+            TableOrChunk::Table(table) if maintenance == MaintenanceCall::Purge => {
+                self.catalog.check_table_owner(table)?;
+                let chunks: Vec<ChunkId> = self.catalog.chunks_of(table).iter().map(|chunk| chunk.id).collect();
+                return self.purge(&chunks).await;
+            }
+            TableOrChunk::Table(_) => return Err(not_a_chunk(&relation)),
+        };
         self.catalog.check_table_owner(table)?;
         match maintenance {
             MaintenanceCall::Compress => self.compress(table, chunk, is_lenient, is_anew).await,
             MaintenanceCall::Decompress => self.decompress(table, chunk, is_lenient).await,
             MaintenanceCall::Recompress => self.recompress(table, chunk, is_lenient).await,
             MaintenanceCall::Tier => self.tier(table, chunk).await,
+            MaintenanceCall::Purge => self.purge(&[chunk.id]).await,
         }
     }
 
@@ -346,6 +359,18 @@ impl Call {
             self.notice_or_error(SUCCESSFUL_COMPLETION, message, true)?;
         }
         Ok(chunk_answer(table, chunk))
+    }
+
+    /// The number of chunks that had deleted rows.
+    async fn purge(&self, chunks: &[ChunkId]) -> Result<Answer, SqlError> {
+        self.catalog.view.cluster_version().require(ClusterVersion::THIRD, "purge_deleted_rows")?;
+
+        let mut count = 0;
+        for chunk in chunks {
+            let outcome = self.catalog.maintenance.maintain(*chunk, MaintenanceKind::Purge, None).await?;
+            count += u64::from(outcome.is_some_and(|outcome| outcome.changed));
+        }
+        Ok(Answer::Count(count))
     }
 
     /// `table` is the transaction's definition.
@@ -440,7 +465,7 @@ impl Call {
             TableOrChunk::Table(table) => self.catalog.sizes_of(&table).await?,
             TableOrChunk::Chunk(_, chunk) => self.catalog.maintenance.sizes(vec![chunk.id]).await?,
         };
-        Ok(Answer::Count(sizes.values().map(|sizes| sizes.rows).sum()))
+        Ok(Answer::Count(sizes.values().map(ChunkSizes::live_rows).sum()))
     }
 }
 

@@ -11,7 +11,7 @@ use datafusion::execution::TaskContext;
 use datafusion::physical_plan::{ExecutionPlan, execute_stream};
 use futures::future::join_all;
 use futures::{FutureExt, TryStreamExt};
-use meridian_cluster::CatalogView;
+use meridian_cluster::{CatalogView, ChunkSizes};
 use meridian_fragment::ChunkScanExec;
 use meridian_fragment::statistics::{ColumnSketches, SAMPLE_BYTES_MAX, SampleSteps, StatisticsExec};
 use meridian_planner_base::errors::external;
@@ -116,7 +116,7 @@ impl StatisticsCollector {
         let all: Vec<_> = self.view.chunks_of(table.id).filter(|chunk| chunk.state == ChunkState::Active).collect();
         let chosen: Vec<&Chunk> = spread(all.len()).map(|at| all[at].as_ref()).collect();
         let sizes = self.sizes.sizes(chosen.iter().map(|chunk| chunk.id).collect()).await.map_err(external)?;
-        let counted: u64 = sizes.values().map(|size| size.rows).sum();
+        let counted: u64 = sizes.values().map(ChunkSizes::live_rows).sum();
         let rows = counted as f64 * all.len() as f64 / chosen.len().max(1) as f64;
         Ok(CountedChunks { chosen, counted, rows, has_tiered_rows: sizes.values().any(|size| size.tiered_rows > 0) })
     }

@@ -139,7 +139,7 @@ impl ChunkMaintenance for MemorySource {
             let was_compressed = compressed.contains(&chunk);
             let changed = match maintenance {
                 MaintenanceKind::Compress => compressed.insert(chunk),
-                MaintenanceKind::Recompress | MaintenanceKind::Tier => false,
+                MaintenanceKind::Recompress | MaintenanceKind::Tier | MaintenanceKind::Purge => false,
                 MaintenanceKind::Decompress => compressed.remove(&chunk),
             };
             Ok(Some(MaintenanceOutcome { changed, was_compressed }))

@@ -283,6 +283,12 @@ pub const KEYS: &[ConfigKey] = &[
         meaning: "how long deleted and replaced rows are kept for running queries and transactions",
     },
     ConfigKey {
+        name: "data.purge_delay",
+        form: ConfigValueForm::Duration,
+        default: "24h",
+        meaning: "how much longer than data.history deleted rows may stay while they are under 5 % of their chunk",
+    },
+    ConfigKey {
         name: "data.commit_history",
         form: ConfigValueForm::Duration,
         default: "24h",

@@ -32,6 +32,7 @@ pub async fn start(node: &Node, cluster: Cluster) -> Result<DataNode, CommandFai
         cluster_id,
         node: id,
         history: Some(node.config.history),
+        purge_delay: Some(node.config.purge_delay),
         flush_age: Some(node.config.flush_age),
         memtable_bytes_max: Some(node.budgets.memtable),
         wal_file_bytes: Some(node.config.wal_file_bytes),

@@ -1,14 +1,9 @@
 //! The purge of deleted rows, with a short history: it takes no committed row, and ends no snapshot early.
 
-use crate::common::{ServerNode, SqlClient, until};
+use crate::common::{ServerCluster, ServerNode, until};
 
 fn start(history: &str) -> ServerNode {
     ServerNode::start_with(&["--set", &format!("data.history={history}")])
-}
-
-/// Waits until the chunks of the hypertable store this many rows, deleted ones included.
-async fn until_stored(sql: &SqlClient, table: &str, rows: u64) {
-    sql.wait_for(&format!("SELECT approximate_row_count('{table}')"), &[&rows.to_string()]).await;
 }
 
 #[tokio::test]
@@ -30,7 +25,7 @@ async fn rows_that_equal_deleted_ones_outlive_the_purge() {
     let expected = ["1|11", "2|20", "3|30", "4|40", "5|50"];
     until("the purge", || node.log().contains("removed deleted rows")).await;
     assert_eq!(sql.rows("SELECT * FROM t ORDER BY id").await, expected);
-    until_stored(&sql, "t", 5).await;
+    sql.run("SELECT purge_deleted_rows('t')").await;
     node.restart();
     assert_eq!(node.connect().await.rows("SELECT * FROM t ORDER BY id").await, expected);
 }
@@ -73,4 +68,55 @@ async fn changes_that_outgrow_their_memory_are_rejected_and_change_nothing() {
     assert!(sqlstate == "53200" && message.contains("data.deletion_memory"), "{sqlstate} {message}");
     sql.run("UPDATE u SET n = 1 WHERE id <= 1000").await;
     assert_eq!(sql.one("SELECT count(*), sum(n) FROM u").await, "5000|1000");
+}
+
+// covers function: purge_deleted_rows
+#[tokio::test]
+async fn a_few_deleted_rows_stay_until_a_purge_is_forced_on_every_replica() {
+    let cluster = ServerCluster::start_with(1, 2, &["--set=data.history=0s", "--set=data.purge_delay=1h"]);
+    let sql = cluster.connect().await;
+    sql.run(
+        "CREATE TABLE t (id int NOT NULL, note text);
+         SELECT create_distributed_hypertable('t', 'id', chunk_time_interval => 100000, replication_factor => 2);
+         ALTER TABLE t SET (timescaledb.compress);
+         INSERT INTO t SELECT n, md5(n::text) FROM generate_series(1, 30000) n",
+    )
+    .await;
+    sql.run("SELECT compress_chunk(c) FROM show_chunks('t') c").await;
+    for node in &cluster.data {
+        until("the compression", || node.log().contains("compressed chunk")).await;
+    }
+
+    // The time is the subject: a purge that ignored the delay would have run.
+    sql.run("DELETE FROM t WHERE id IN (7, 20000)").await;
+    sql.run("SELECT pg_sleep(2.5)").await;
+    let has_purged = |node: &ServerNode| node.log().contains("removed deleted rows");
+    assert!(!cluster.data.iter().any(has_purged));
+    assert_eq!(sql.one("SELECT approximate_row_count('t')").await, "29998");
+
+    sql.run("CREATE ROLE guest; GRANT ALL ON t TO guest; SET ROLE guest").await;
+    assert_eq!(sql.fail("SELECT purge_deleted_rows('t')").await.0, "42501");
+    sql.run("RESET ROLE").await;
+    assert_eq!(sql.one("SELECT purge_deleted_rows('t')").await, "1");
+    for node in &cluster.data {
+        until("the purge", || has_purged(node)).await;
+    }
+    assert_eq!(sql.one("SELECT purge_deleted_rows(c) FROM show_chunks('t') c").await, "0");
+    assert_eq!(sql.one("SELECT count(*), approximate_row_count('t') FROM t").await, "29998|29998");
+}
+
+#[tokio::test]
+async fn counts_of_rows_leave_out_the_deleted_and_replaced_ones() {
+    let node = start("10min");
+    let sql = node.connect().await;
+    sql.run("CREATE TABLE z (a int, b text); INSERT INTO z SELECT generate_series(1, 1000), 'x'").await;
+    let counts = "SELECT approximate_row_count('z'), n_live_tup FROM pg_stat_user_tables WHERE relname = 'z'";
+
+    sql.run("UPDATE z SET b = 'y'").await;
+    sql.run("UPDATE z SET b = 'z'").await;
+    sql.wait_for(counts, &["1000|1000"]).await;
+
+    sql.run("DELETE FROM z").await;
+    sql.run("INSERT INTO z VALUES (1, 'x'), (2, 'x')").await;
+    sql.wait_for(counts, &["2|2"]).await;
 }

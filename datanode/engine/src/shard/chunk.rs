@@ -126,6 +126,8 @@ pub struct ChunkTimers {
     /// A moment, and the sorted LSNs of the tombstones that were committed by then. Their rows can be purged once the
     /// history has passed since that moment.
     pub purge_marker: Option<(Instant, Rc<[Lsn]>)>,
+    /// The moment from which some deleted rows were kept only because they are few.
+    pub purge_deferred_since: Option<Instant>,
     /// Arrival time of the last record with rows, in a chunk with objects.
     pub written_at: Option<Instant>,
 }

@@ -56,6 +56,8 @@ pub enum DecompressOutcome {
 pub struct ChunkSizes {
     /// Rows in segments and in memory, including those of undecided transactions.
     pub rows: u64,
+    /// An estimate of the part of `rows` that was deleted or replaced.
+    pub dead_rows: u64,
     /// Bytes of the segments on the disk, and of the rows in memory.
     pub bytes: u64,
     pub segments: u64,
@@ -313,6 +315,7 @@ impl<D: Disk> ChunkState<D> {
                 has_plain |= !segment.stored.is_object();
             }
         }
+        sizes.dead_rows = self.estimate_dead_rows().min(sizes.rows);
         sizes.has_uncompressed_rows = sizes.is_compressed && has_plain;
         sizes
     }

@@ -73,6 +73,10 @@ impl<D: Disk> Inner<D> {
         )))
     }
 
+    pub fn tombstone_bytes(&self) -> usize {
+        self.memory.tombstone_bytes.get()
+    }
+
     fn held_tombstone_bytes(&self) -> usize {
         self.chunks.borrow().values().map(|chunk| chunk.state.borrow().replica.state().tombstone_bytes).sum()
     }

@@ -42,6 +42,8 @@ pub struct ShardOptions {
     pub flush_age: Duration,
     /// How long deleted rows are kept for snapshots from before their deletion.
     pub history: Duration,
+    /// How much longer they may stay, while they are too few to be worth a rewrite.
+    pub purge_delay: Duration,
     /// Memory of the tombstones that are listed until their purge. Above it, writes that delete rows are rejected.
     pub tombstone_bytes_max: usize,
     /// How long a write or a scan waits for memory before it is rejected.
@@ -79,6 +81,7 @@ impl ShardOptions {
             wal_bytes_max: 512 << 20,
             flush_age: Duration::from_secs(600),
             history: Duration::from_secs(600),
+            purge_delay: Duration::from_secs(24 * 3600),
             // 16 bytes for each of 64 million rows.
             tombstone_bytes_max: 1 << 30,
             memory_wait: Duration::from_secs(5),

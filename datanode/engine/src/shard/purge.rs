@@ -1,6 +1,6 @@
 //! Frees the space of deleted rows (R24). Snapshots from before the deletion cannot be read afterwards, so deleted rows
-//! are first kept for [`super::ShardOptions::history`]. The drop of a column purges at once, because
-//! tombstones name rows by the values of all columns.
+//! are first kept for [`super::ShardOptions::history`], and longer while they are few. The drop of a column purges at
+//! once, because tombstones name rows by the values of all columns.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -17,11 +17,15 @@ use super::rewrite::{CompressionChange, RowEdit, SegmentRewrite};
 use super::{Inner, Shard};
 use crate::disk::Disk;
 use crate::error::EngineError;
+use crate::pace::executor;
 use crate::tombstone::RowTombstone;
 use crate::tombstone_list::{ListedTombstone, LsnSpan};
 
 /// Least time between two looks at a chunk whose tombstones cannot be purged yet.
 const LOOK_AFTER: Duration = Duration::from_secs(1);
+/// Longest wait of a forced purge for the outcomes of deletions, and the time between two looks at them.
+const OUTCOME_WAIT: Duration = Duration::from_secs(5);
+const OUTCOME_PAUSE: Duration = Duration::from_millis(20);
 /// Histories after which a tiered chunk that is still being written is purged on each replica's disk. Until then a
 /// round may purge it, which a write would spoil (R39).
 const TIERED_HISTORIES: u32 = 3;
@@ -43,6 +47,29 @@ impl<D: Disk> Shard<D> {
         }
         let purged = self.in_background(async move { inner.purge_chunk(&chunk, &PurgeScope::All).await }).await;
         purged.map_err(|error| self.inner().fail_if_unsynced(error).into())
+    }
+
+    /// Like [`Self::purge`], also for the deletions that were acknowledged a moment ago. A replica learns of a commit
+    /// after its client does. False if there were no deleted rows.
+    pub async fn purge_acknowledged(&self, id: ChunkId) -> Result<bool, Rejection> {
+        let Ok(chunk) = self.inner().chunk(id) else { return Ok(false) };
+        let appended = chunk.state.borrow().replica.appended();
+        let is_settled = || {
+            let replica = &chunk.state.borrow().replica;
+            let span = LsnSpan { after: Lsn(0), upto: appended };
+            replica.acknowledged() >= appended
+                && !replica.state().tombstones.has_any(span, |tombstone| tombstone.commit().is_none())
+        };
+
+        // A transaction that is still open then keeps its rows.
+        let deadline = executor::now() + OUTCOME_WAIT;
+        while !is_settled() && executor::now() < deadline {
+            executor::sleep(OUTCOME_PAUSE).await;
+        }
+
+        let has_deleted_rows = chunk.state.borrow().replica.state().tombstones.has_committed();
+        self.purge(id).await?;
+        Ok(has_deleted_rows)
     }
 }
 
@@ -77,6 +104,7 @@ impl<D: Disk> Inner<D> {
         })
         .await?;
         self.drive(chunk, |state| state.replica.forget_tombstones(is_purged));
+        chunk.state.borrow_mut().timers.purge_deferred_since = None;
         info!(task = "purge", chunk = %chunk.id, rows, "removed deleted rows");
         Ok(())
     }
@@ -119,6 +147,7 @@ impl<D: Disk> Inner<D> {
         self.rewrites.due.retain_tombstones(|id| {
             let Some(chunk) = chunks.get(id) else { return false };
             let mut state = chunk.state.borrow_mut();
+            let is_deferred = self.defer_purge(&mut state, now);
             let mark = state.purge_marker(now);
             let left = mark.as_ref().map(|(since, _)| self.options.history.saturating_sub(now - *since));
             // A rewrite needs space before it frees any.
@@ -126,6 +155,7 @@ impl<D: Disk> Inner<D> {
                 !self.is_read_only() && !chunk.is_leaving() && chunk.rewrite_after.get().is_none_or(|at| at <= now);
             let due = match mark {
                 _ if state.awaits_purge() => Some((None, PurgeScope::All)),
+                _ if is_deferred => None,
                 Some((since, _)) if state.awaits_round(since + self.options.history * TIERED_HISTORIES) => None,
                 Some((since, lsns)) if left == Some(Duration::ZERO) => Some((Some(since), PurgeScope::Marked(lsns))),
                 _ => None,
@@ -143,6 +173,18 @@ impl<D: Disk> Inner<D> {
             has_tombstones
         });
         next.map(|(_, chunk, which)| (chunk, which)).ok_or(wait)
+    }
+
+    /// Takes back a marker that is due, if its purge is not worth it yet. The next marker has the later tombstones, too.
+    fn defer_purge(&self, state: &mut ChunkState<D>, now: Instant) -> bool {
+        let is_due = state.purge_marker(now).is_some_and(|(since, _)| now - since >= self.options.history);
+        if !is_due || !self.may_defer_purge(state, now) {
+            return false;
+        }
+
+        state.timers.purge_deferred_since.get_or_insert(now);
+        state.timers.purge_marker = None;
+        true
     }
 
     /// Runs a purge that a chunk's later records wait for, and with them its promotion. False when none is due.
@@ -221,7 +263,7 @@ impl<D: Disk> ChunkState<D> {
         self.timers.purge_marker.clone()
     }
 
-    fn decided_tombstones(&self) -> impl Iterator<Item = ListedTombstone> + use<D> {
+    pub(super) fn decided_tombstones(&self) -> impl Iterator<Item = ListedTombstone> + use<D> {
         self.replica.state().tombstones.all().into_iter().filter(|(_, tombstone)| tombstone.commit().is_some())
     }
 }

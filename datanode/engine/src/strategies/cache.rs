@@ -19,11 +19,19 @@ use crate::keys::combined;
 use crate::scan::SeriesEndSelection;
 use crate::segment::SegmentReader;
 
-/// Size of the cache of one shard. The last rows of 4000 series with 12 columns, in 20 row groups of 200 series, take
-/// 20 x 12 x (200 x 8 bytes + 120 of an array) = 0.4 MiB.
-pub const SCAN_CACHE_BYTES_MAX: usize = 32 << 20;
+/// Least size of the cache of one shard. The last rows of 4000 series with 12 columns, in 20 row groups of 200 series,
+/// take 20 x 12 x (200 x 8 bytes + 120 of an array) = 0.4 MiB.
+pub const SCAN_CACHE_BYTES_MIN: usize = 32 << 20;
+/// The cache grows by 1 / this part of the memory for pages.
+const PAGE_CACHE_PART: usize = 4;
 /// Bytes of an entry beside its contents.
 const ENTRY_BYTES: usize = 128;
+
+/// The sizes of a shard's page cache and of this one, from the memory for pages. Only a large page cache gives some up.
+pub(crate) fn divide_cache_memory(bytes: usize) -> (usize, usize) {
+    let more = (bytes / PAGE_CACHE_PART).saturating_sub(SCAN_CACHE_BYTES_MIN);
+    (bytes - more, SCAN_CACHE_BYTES_MIN + more)
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum ScanCacheKind {

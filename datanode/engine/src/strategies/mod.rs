@@ -34,7 +34,8 @@ mod series_index;
 mod memory_scan;
 
 pub use buckets::{BucketSearch, GroupMemory};
-pub use cache::{SCAN_CACHE_BYTES_MAX, ScanCache};
+pub(crate) use cache::divide_cache_memory;
+pub use cache::{SCAN_CACHE_BYTES_MIN, ScanCache};
 pub use encoded_rows::EncodedRows;
 pub use groups::GroupStates;
 pub use memory_scan::{MemoryRequest, MemoryScan, NumberedBatch};

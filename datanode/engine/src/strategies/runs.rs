@@ -220,8 +220,9 @@ mod tests {
     #[test]
     fn ends_are_all_rows_of_the_least_or_greatest_time() {
         let times: ArrayRef = Arc::new(TimestampMicrosecondArray::from(vec![3, 3, 9, 1, 4, 4]));
-        let ends =
-            |first, last| runs().ends(Some(&times), SeriesEndSelection { first, last, rows: 1 }).unwrap().values().to_vec();
+        let ends = |first, last| {
+            runs().ends(Some(&times), SeriesEndSelection { first, last, rows: 1 }).unwrap().values().to_vec()
+        };
         assert_eq!(ends(false, true), [0, 1, 2, 4, 5]);
         assert_eq!(ends(true, false), [0, 1, 2, 3, 5]);
         assert_eq!(ends(true, true), [0, 1, 2, 3, 4, 5]);

@@ -7,6 +7,7 @@ use std::time::Duration;
 use arrow::array::RecordBatch;
 use datafusion::common::Result;
 use futures::StreamExt;
+use meridian_cluster::ChunkSizes;
 use meridian_planner_base::errors::external;
 use meridian_proto::TableId;
 use meridian_proto::archive::{ARCHIVE_FAILURES, ARCHIVE_HEAD, ArchiveFailures, StepName};
@@ -118,7 +119,7 @@ async fn row_counts(catalog: &StatementCatalog) -> BTreeMap<TableId, u64> {
     for table in catalog.tables() {
         calls.push(async move {
             let sizes = timeout_at(deadline, catalog.sizes_of(&table)).await.ok()?.ok()?;
-            Some((table.id, sizes.values().map(|sizes| sizes.rows).sum()))
+            Some((table.id, sizes.values().map(ChunkSizes::live_rows).sum()))
         });
     }
     let answers: Vec<_> = futures::stream::iter(calls).buffer_unordered(TABLES_AT_A_TIME).collect().await;

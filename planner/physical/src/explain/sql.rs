@@ -13,8 +13,8 @@ use datafusion::physical_expr::expressions::{
 };
 use datafusion::physical_expr::{PhysicalExpr, PhysicalSortExpr, ScalarFunctionExpr};
 use datafusion::scalar::ScalarValue;
-use meridian_fragment::{KeyFilter, RangeSections};
 use meridian_fragment::neighbour;
+use meridian_fragment::{KeyFilter, RangeSections};
 use meridian_proto::SqlType;
 use meridian_proto::packed::PackedType;
 use meridian_proto::time::US_PER_DAY;

@@ -13,8 +13,8 @@ use datafusion::physical_plan::sorts::sort::SortExec;
 use datafusion::physical_plan::{
     ChildrenPropertiesMode, ExecutionPlan, ExecutionPlanProperties, ReplaceChildrenOptions,
 };
-use meridian_fragment::{BroadcastHashJoinExec, EachSlotExec, ScanStrategy};
 use meridian_fragment::gap_fill::GapFillExec;
+use meridian_fragment::{BroadcastHashJoinExec, EachSlotExec, ScanStrategy};
 use meridian_fragment::{BucketAggregateExec, ChunkScanExec, SeriesJoinExec, is_window, leaf_of, sorted_rows};
 use meridian_proto::catalog::{SpaceDimension, Table};
 

@@ -208,3 +208,40 @@ fn deletes_are_rejected_when_tombstone_memory_is_full() {
         shard.close().await;
     });
 }
+
+#[test]
+fn a_few_deleted_rows_stay_until_they_are_many_or_old() {
+    const ROWS: u64 = 100_000;
+    const DELAY: Duration = Duration::from_secs(7200);
+    // Values without a pattern make a segment that is dear to rewrite.
+    let values =
+        |rows: std::ops::Range<u64>| rows.map(|row| (xxhash_rust::xxh3::xxh3_64(&row.to_le_bytes()) >> 14) as i64);
+    simulate(1, async {
+        let patient = ShardOptions { purge_delay: DELAY, ..options(&simulated()) };
+        let (shard, _) = open(&SimulatedDisk::new(1), patient).await.unwrap();
+        for part in 0..50 {
+            shard.write(write(1 + part, values(part * ROWS / 50..(part + 1) * ROWS / 50))).await.unwrap();
+        }
+        shard.flush().await.unwrap();
+        let counts = || shard.chunk_sizes(CHUNK).map(|sizes| (sizes.rows - ROWS, sizes.dead_rows)).unwrap();
+
+        shard.write(reload(60, 100, values(0..10))).await.unwrap();
+        sleep(4 * HISTORY).await;
+        assert_eq!(counts(), (10, 10), "too few for a rewrite");
+        sleep(DELAY).await;
+        assert_eq!(counts(), (0, 0), "kept for long enough");
+
+        shard.write(reload(61, 200, values(0..10))).await.unwrap();
+        sleep(3 * HISTORY).await;
+        for part in 1..5 {
+            shard.write(reload(61 + part, 300 + 10 * part, values(part * 2000..(part + 1) * 2000))).await.unwrap();
+        }
+        sleep(3 * HISTORY).await;
+        assert!(counts().0 < ROWS / 20, "enough for a rewrite: {:?}", counts());
+
+        shard.write(reload(70, 400, values(0..10))).await.unwrap();
+        assert!(shard.purge_acknowledged(CHUNK).await.unwrap());
+        assert_eq!(counts(), (0, 0), "forced");
+        shard.close().await;
+    });
+}

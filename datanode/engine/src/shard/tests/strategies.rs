@@ -705,7 +705,8 @@ fn last_points_come_from_the_newest_rows_and_then_from_the_cache() {
     run(async {
         let shard = two_segments().await;
         let look = |key| async {
-            let series = SeriesEndsQuery { key, time: TIME, ends: SeriesEndSelection { first: false, last: true, rows: 1 } };
+            let series =
+                SeriesEndsQuery { key, time: TIME, ends: SeriesEndSelection { first: false, last: true, rows: 1 } };
             let scan = ScanSpec { columns: vec![0, 1, 2, 3, 4], ..scan_at(99) };
             let mut stream = shard.scan_for(scan, ReadStrategy::Series(SeriesSearch::new(series, Vec::new()))).unwrap();
             let mut rows = Vec::new();
