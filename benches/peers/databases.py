@@ -38,6 +38,8 @@ class Options:
     timeout_s: int
     # Meridian's indexes, each as `table(column)`.
     indexes: list[str] = dataclasses.field(default_factory=list)
+    # Processes beside an access node. Without any, one process has both roles.
+    data_nodes: int = 0
 
 
 class Database(abc.ABC):
@@ -60,29 +62,54 @@ class Database(abc.ABC):
 
 class Meridian(Database):
     def __init__(self, directory: pathlib.Path, options: Options) -> None:
-        listeners = [
-            part for service in ("sql", "cluster", "admin", "grpc") for part in (f"--{service}-listen", "127.0.0.1:0")
-        ]
-        command = [str(options.binary), "start", "--json", *listeners, "--data-dir", str(directory / "node")]
         self.log, self.indexes = directory / "log", options.indexes
-        with self.log.open("w") as log:
-            self.node = subprocess.Popen([*command, *options.node_options], stdout=subprocess.PIPE, stderr=log)
+        self.log.write_text("")
+        self.node = self.start_node(directory / "node", options, ["--role=access"] if options.data_nodes else [])
+        self.data_nodes: list[subprocess.Popen[bytes]] = []
         try:
+            self.addresses = self.read_addresses(self.node)
+            if options.data_nodes:
+                self.start_cluster(directory, options)
             self.connection = self.connect()
+            while self.count_data_nodes() < options.data_nodes:
+                time.sleep(0.1)
             for setting in ["timezone='UTC'", f"statement_timeout={options.timeout_s * 1000}", *options.settings]:
                 self.connection.execute(f"SET {setting}")
         except BaseException:
             self.stop()
             raise
 
+    def start_node(self, directory: pathlib.Path, options: Options, flags: list[str]) -> subprocess.Popen[bytes]:
+        listeners = [f"--{service}-listen=127.0.0.1:0" for service in ("sql", "cluster", "admin", "grpc")]
+        command = [str(options.binary), "start", "--json", *listeners, "--data-dir", str(directory), *flags]
+        with self.log.open("a") as log:
+            return subprocess.Popen([*command, *options.node_options], stdout=subprocess.PIPE, stderr=log)
+
+    def read_addresses(self, node: subprocess.Popen[bytes]) -> dict[str, str]:
+        assert node.stdout
+        line = node.stdout.readline()
+        if not line:
+            raise RuntimeError(f"the node did not start: {self.log.read_text()}")
+        addresses: dict[str, str] = json.loads(line)
+        return addresses
+
+    def start_cluster(self, directory: pathlib.Path, options: Options) -> None:
+        address = self.addresses["cluster"]
+        subprocess.run([options.binary, "cluster", "init", f"--cluster={address}"], check=True, capture_output=True)
+        for number in range(1, options.data_nodes + 1):
+            flags = ["--role=data", f"--name=dn{number}", f"--join={address}"]
+            self.data_nodes.append(self.start_node(directory / f"dn{number}", options, flags))
+            self.read_addresses(self.data_nodes[-1])
+
+    def count_data_nodes(self) -> int:
+        for node in self.data_nodes:
+            if node.poll() is not None:
+                raise RuntimeError(f"a data node has ended: {self.log.read_text()}")
+        return int(self.connection.execute("SELECT count(*) FROM timescaledb_information.data_nodes").fetchone()[0])
+
     def connect(self) -> Any:
         import psycopg
 
-        assert self.node.stdout
-        addresses = self.node.stdout.readline()
-        if not addresses:
-            raise RuntimeError(f"the node did not start: {self.log.read_text()}")
-        self.addresses: dict[str, str] = json.loads(addresses)
         self.url = f"postgresql://meridian@{self.addresses['sql']}/meridian"
         deadline = time.monotonic() + START_PATIENCE_S
         while True:
@@ -132,8 +159,9 @@ class Meridian(Database):
         self.stop()
 
     def stop(self) -> None:
-        self.node.terminate()
-        self.node.wait()
+        for node in [self.node, *self.data_nodes]:
+            node.terminate()
+            node.wait()
 
 
 class DuckDb(Database):

@@ -4,6 +4,7 @@
     python3 benches/peers/joins.py fleet --scale 1 --queries as-of,jumps --peers duckdb
     python3 benches/peers/joins.py fleet --queries find-trace --index 'readings(trace)'
     python3 benches/peers/joins.py tpch --scale 1
+    python3 benches/peers/joins.py tpch --scale 0.1 --data-nodes 3 --set meridian.shuffle_threshold=1
 
 Build first: cargo build --release --workspace --bins. The loaded data stays in --folder for the next run.
 """
@@ -95,6 +96,7 @@ def parse_arguments() -> argparse.Namespace:
     add("--timeout", type=int, default=120, help="seconds for one run in Meridian or ClickHouse")
     add("--set", action="append", default=[], metavar="NAME=VALUE", help="a setting of Meridian's session")
     add("--node-options", default="", help="further arguments of `meridian start`, as one text")
+    add("--data-nodes", type=int, default=0, help="run a cluster with so many, which is loaded anew each time")
     add("--explain", action="store_true", help="print Meridian's EXPLAIN ANALYZE of each query")
     add("--index", action="append", default=[], metavar="TABLE(COLUMN)", help="an index, in Meridian only")
     add("--json", type=pathlib.Path, help="write the milliseconds to this file, by database and query")
@@ -135,11 +137,24 @@ def ask_all(name: str, suite: Suite, arguments: argparse.Namespace) -> dict[str,
     # Indexed tables have a directory of their own: the filters of a dropped index would stay in the files.
     layout = ["keyed"] if arguments.space_key and name == "meridian" else []
     directory = suite.directory / "-".join([name, *layout, *re.findall(r"\w+", " ".join(indexes))])
+    if name == "meridian" and arguments.data_nodes:
+        return ask_cluster(suite, dataclasses.replace(options, data_nodes=arguments.data_nodes), arguments)
     if not (directory / "loaded").exists() or (arguments.reload and name == "meridian"):
         load(name, suite, directory, options)
     # The database is opened anew after a load, so that the first run measures what the later ones do.
     with contextlib.closing(DATABASES[name](directory, options)) as database:
         return {query: ask(database, suite.query(query, name), arguments) for query in suite.queries}
+
+
+def ask_cluster(suite: Suite, options: Options, arguments: argparse.Namespace) -> dict[str, Outcome]:
+    """Each start has other ports, so a cluster lasts for one run. Its log stays."""
+    directory = suite.directory / "meridian-cluster"
+    shutil.rmtree(directory, ignore_errors=True)
+    directory.mkdir()
+    with contextlib.closing(Meridian(directory, options)) as cluster:
+        cluster.load(suite)
+        cluster.query(f"SET statement_timeout = {options.timeout_s * 1000}")
+        return {query: ask(cluster, suite.query(query, "meridian"), arguments) for query in suite.queries}
 
 
 def load(name: str, suite: Suite, directory: pathlib.Path, options: Options) -> None:
