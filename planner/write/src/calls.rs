@@ -25,6 +25,8 @@ pub struct CallProperties {
     pub change_triggers_read: bool,
     /// Whether a BEFORE ROW trigger of new rows may read the table.
     pub insert_triggers_read: bool,
+    /// Whether a BEFORE ROW trigger may ask for the number that its row has taken from a sequence.
+    pub triggers_read_sequences: bool,
 }
 
 /// The compiled defaults and checks that complete a write's new rows.
@@ -73,6 +75,9 @@ impl CallProperties {
             None => insert.source.cells().iter().any(|group| reads_table(&group.row, table, catalog)),
         };
         calls.insert_triggers_read = insert_triggers_read(table, update.is_some(), catalog);
+
+        let takes_numbers = advances_sequence(completion.accesses) || insert.queries().any(calls_nextval);
+        calls.triggers_read_sequences = takes_numbers && catalog.triggers_read_sequences(table, TriggerEvent::Insert);
         calls
     }
 
@@ -92,6 +97,8 @@ impl CallProperties {
             expressions_read: defaults_read || completion.condition_calls.iter().any(routine_reads),
             constraints_write: completion.writes(table, catalog),
             insert_triggers_read: insert_triggers_read(table, may_update, catalog),
+            triggers_read_sequences: advances_sequence(completion.accesses)
+                && catalog.triggers_read_sequences(table, TriggerEvent::Insert),
             ..Self::default()
         }
     }
@@ -104,6 +111,7 @@ impl CallProperties {
     ) -> Self {
         let table = &change.table;
         let assigned = change.assigned.as_deref().unwrap_or_default();
+        let takes_numbers = !has_one_row && (advances_sequence(completion.accesses) || calls_nextval(&change.rows));
         Self {
             source_reads: !has_one_row && reads_table(&change.rows, table, catalog),
             expressions_read: completion.reads_table(table, catalog),
@@ -111,6 +119,7 @@ impl CallProperties {
             results_observe: ResultClauses::from(change).observe_each_row(&[], catalog),
             change_triggers_read: !has_one_row && catalog.triggers_read(table, event_of(change), assigned),
             insert_triggers_read: false,
+            triggers_read_sequences: takes_numbers && catalog.triggers_read_sequences(table, event_of(change)),
         }
     }
 
@@ -126,6 +135,8 @@ impl CallProperties {
             source_reads: queries.any(|rows| reads_table(rows, table, catalog)),
             constraints_write: updates && constraints_write(table, catalog),
             change_triggers_read: changes().any(|change| catalog.triggers_read(table, event_of(change), &assigned)),
+            triggers_read_sequences: changes()
+                .any(|change| calls_nextval(&change.rows) && catalog.triggers_read_sequences(table, event_of(change))),
             ..Self::default()
         }
     }
@@ -166,6 +177,14 @@ pub(crate) fn event_of(change: &BoundChange) -> TriggerEvent {
 fn insert_triggers_read(table: &Table, may_update: bool, catalog: &dyn WriteCatalog) -> bool {
     catalog.triggers_may_reach(table, TriggerEvent::Insert)
         || may_update && catalog.triggers_may_reach(table, TriggerEvent::Update)
+}
+
+fn advances_sequence(accesses: &[StateAccess]) -> bool {
+    accesses.iter().any(|access| matches!(access, StateAccess::Advance(_)))
+}
+
+fn calls_nextval(rows: &OutputQuery) -> bool {
+    advances_sequence(&StateAccess::all_within(&rows.query))
 }
 
 fn writes(expression: &str, catalog: &dyn WriteCatalog) -> bool {

@@ -35,6 +35,9 @@ pub trait WriteCatalog {
     /// Like [`Self::triggers_read`], whatever columns are set, and also by way of foreign keys.
     fn triggers_may_reach(&self, table: &Table, event: TriggerEvent) -> bool;
 
+    /// Whether a BEFORE ROW trigger may call `currval` or `lastval`.
+    fn triggers_read_sequences(&self, table: &Table, event: TriggerEvent) -> bool;
+
     /// Whether any BEFORE ROW trigger of `table` may read or write `other`.
     fn before_triggers_may_reach(&self, table: &Table, other: &Table) -> bool;
 

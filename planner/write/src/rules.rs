@@ -342,6 +342,7 @@ fn find_order_dependence(write: &WriteProperties, state: &TransactionState) -> O
     first_reason([
         (has_earlier_rows && (calls.source_reads || calls.expressions_read), "a volatile function reads the table"),
         (has_earlier_rows && calls.change_triggers_read && state.fires_triggers, "a trigger reads the table"),
+        (calls.triggers_read_sequences && state.fires_triggers, "a trigger reads a sequence"),
         (calls.constraints_write, "a default or a check writes"),
         (calls.results_observe, "a function in a result observes each row"),
     ])

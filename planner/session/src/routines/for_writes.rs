@@ -18,7 +18,7 @@ use meridian_proto::object::Trigger;
 use tokio_util::sync::CancellationToken;
 
 use super::host::TransactionLoan;
-use super::reach::{effects_of, may_reach, reads_table};
+use super::reach::{effects_of, may_reach, reads_sequences, reads_table};
 use crate::session::Session;
 use crate::state::nesting::ActionCaller;
 
@@ -92,6 +92,10 @@ impl RoutineHost for Session {
 
     fn may_reach(&self, trigger: &Trigger, table: &Table, catalog: &StatementCatalog) -> bool {
         may_reach(trigger, table, catalog)
+    }
+
+    fn reads_sequences(&self, trigger: &Trigger, catalog: &StatementCatalog) -> bool {
+        reads_sequences(trigger, catalog)
     }
 
     fn reads_table(&self, code: RowRoutine<'_>, table: &Table, catalog: &StatementCatalog) -> bool {

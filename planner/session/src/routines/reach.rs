@@ -42,6 +42,37 @@ pub(super) fn reads_table(code: RowRoutine<'_>, table: &Table, catalog: &Stateme
     false
 }
 
+/// Whether a trigger or its condition may call `currval` or `lastval`, also through other routines and views.
+pub(super) fn reads_sequences(trigger: &Trigger, catalog: &StatementCatalog) -> bool {
+    let open = RefCell::new(vec![trigger.function]);
+    let is_found = Cell::new(false);
+    let note_call = |name: &str| {
+        is_found.set(is_found.get() || matches!(name, "currval" | "lastval"));
+        open.borrow_mut().extend(routines_named(name, catalog));
+        false
+    };
+    let search = |text: &str| {
+        if let Some(reach) = ReferencedRelations::of(text, &note_call) {
+            open.borrow_mut().extend(views_of(&reach, catalog));
+        }
+    };
+
+    if let Some(condition) = &trigger.condition {
+        search(&EmbeddedSql::expression(condition).text);
+    }
+    let mut seen = HashSet::new();
+    while let Some(oid) = { open.borrow_mut().pop() } {
+        if !seen.insert(oid) {
+            continue;
+        }
+        let Some(texts) = statements_in(oid, catalog) else { return true };
+        for text in texts {
+            search(&text);
+        }
+    }
+    is_found.get()
+}
+
 /// The strongest effect that a volatile routine may have, also through other routines and views.
 pub(super) fn effects_of(code: RowRoutine<'_>, catalog: &StatementCatalog) -> RoutineEffects {
     let open = RefCell::new(volatile_routines(code, catalog));

@@ -111,6 +111,13 @@ impl WriteCatalog for HostCatalog<'_> {
         })
     }
 
+    fn triggers_read_sequences(&self, table: &Table, event: TriggerEvent) -> bool {
+        self.triggers_of(table).any(|trigger| {
+            let fires = trigger.is_enabled && trigger.is_before && trigger.is_for_rows && trigger.fires_on(event);
+            fires && self.host.reads_sequences(trigger, self.catalog)
+        })
+    }
+
     fn before_triggers_may_reach(&self, table: &Table, other: &Table) -> bool {
         self.triggers_of(table)
             .any(|trigger| trigger.is_before && trigger.is_for_rows && self.trigger_may_reach(trigger, other))

@@ -47,6 +47,9 @@ pub trait RoutineHost {
     /// Whether a trigger or its condition may read or write a table.
     fn may_reach(&self, trigger: &Trigger, table: &Table, catalog: &StatementCatalog) -> bool;
 
+    /// Whether a trigger or its condition may call `currval` or `lastval`.
+    fn reads_sequences(&self, trigger: &Trigger, catalog: &StatementCatalog) -> bool;
+
     /// Whether a volatile routine names a table, also through other routines, views and triggers, or has dynamic SQL.
     fn reads_table(&self, code: RowRoutine<'_>, table: &Table, catalog: &StatementCatalog) -> bool;
 

@@ -126,6 +126,10 @@ impl WriteCatalog for MemoryCatalog {
         table.name == "reading_trigger"
     }
 
+    fn triggers_read_sequences(&self, _table: &Table, _event: TriggerEvent) -> bool {
+        false
+    }
+
     fn before_triggers_may_reach(&self, table: &Table, _other: &Table) -> bool {
         table.name == "reading_trigger"
     }
