@@ -236,7 +236,7 @@ fn absolute(value: Numeric) -> Numeric {
 }
 
 /// The comparison keys of numbers, as bytes.
-pub(crate) fn keys(column: &ArrayRef) -> Result<ArrayRef> {
+pub fn keys(column: &ArrayRef) -> Result<ArrayRef> {
     let numbers = NumericColumn::of(column)?;
     let mut builder = BinaryBuilder::with_capacity(column.len(), column.len() * 8);
     let mut bytes = Vec::new();

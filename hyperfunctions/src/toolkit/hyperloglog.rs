@@ -27,6 +27,10 @@ pub(super) struct HllSketch {
     /// Bytes of a value if they are integers, or else 0. Equal integers of two widths have different hashes.
     #[prost(uint32, optional, tag = "4")]
     integer_bytes: Option<u32>,
+    /// The sketch of the same numerics without their scales, which gives the count. Releases up to 0.3.0 have hashed
+    /// a numeric with its scale, so a rollup with one of their sketches has only the fields above.
+    #[prost(message, optional, boxed, tag = "5")]
+    pub by_value: Option<Box<HllSketch>>,
 }
 
 impl HllSketch {
@@ -41,11 +45,21 @@ impl HllSketch {
         distinct
     }
 
+    pub(super) fn is_valid(&self) -> bool {
+        let is_twin = |twin: &Self| twin.precision == self.precision && twin.by_value.is_none();
+        PRECISIONS.contains(&self.precision) && self.by_value.as_deref().is_none_or(is_twin)
+    }
+
     pub(super) fn has_parameters_of(&self, other: &Self) -> bool {
         self.precision == other.precision && self.integer_bytes.zip(other.integer_bytes).is_none_or(|(a, b)| a == b)
     }
 
     pub(super) fn join(&mut self, other: Self) {
+        match (&mut self.by_value, other.by_value) {
+            (Some(own), Some(more)) => own.join(*more),
+            _ => self.by_value = None,
+        }
+
         other.registers.into_iter().for_each(|register| self.raise(register));
         self.integer_bytes = self.integer_bytes.or(other.integer_bytes);
         match other.prefixes.as_slice() {
@@ -75,7 +89,8 @@ impl HllSketch {
     }
 
     pub(super) fn heap_bytes(&self) -> usize {
-        (self.registers.capacity() + self.prefixes.capacity()) * size_of::<u32>()
+        let own = (self.registers.capacity() + self.prefixes.capacity()) * size_of::<u32>();
+        own + self.by_value.as_deref().map_or(0, Self::heap_bytes)
     }
 
     fn raise(&mut self, register: u32) {
@@ -86,6 +101,9 @@ impl HllSketch {
     }
 
     pub(super) fn count(&self) -> i64 {
+        if let Some(by_value) = &self.by_value {
+            return by_value.count();
+        }
         if !self.prefixes.is_empty() {
             let all = f64::from(PREFIX_BITS).exp2();
             return (-all * (-(self.prefixes.len() as f64) / all).ln_1p()).round() as i64;
@@ -108,4 +126,17 @@ impl HllSketch {
 /// The paper's series for the share of unused registers. It has converged after 32 terms for every precision.
 fn sigma(share: f64) -> f64 {
     share + (1..=32).map(|term| f64::from(term).exp2()).map(|power| share.powf(power) * power / 2.0).sum::<f64>()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rollup_with_a_sketch_of_an_earlier_release_counts_no_value_twice() {
+        let sketch = |hashes: [u64; 2]| HllSketch::of(PRECISION_DEFAULT, 0, hashes.into_iter().map(|hash| hash << 50));
+        let mut new = HllSketch { by_value: Some(Box::new(sketch([7, 8]))), ..sketch([1, 2]) };
+        new.join(sketch([2, 3]));
+        assert_eq!(new.count(), 3);
+    }
 }

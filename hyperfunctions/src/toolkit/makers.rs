@@ -11,7 +11,7 @@ use datafusion::common::{Result, internal_err};
 use meridian_builtins::failures::function_error;
 use meridian_builtins::form::{all_valid, strings_of};
 use meridian_builtins::number::arithmetic::doubles;
-use meridian_builtins::number::numerics::UNLIMITED;
+use meridian_builtins::number::numerics::{UNLIMITED, keys};
 use meridian_proto::row_hash::value_hashes;
 use meridian_proto::sqlstate::{FEATURE_NOT_SUPPORTED, INVALID_PARAMETER_VALUE, NULL_VALUE_NOT_ALLOWED};
 
@@ -234,12 +234,20 @@ fn counted(precision: u32, values: &ArrayRef) -> Result<Option<ToolkitSummary>> 
     if !PRECISIONS.contains(&precision) {
         return Err(function_error(INVALID_PARAMETER_VALUE, "the size of a hyperloglog must be between 16 and 262144"));
     }
+
+    let mut distinct = hashed(precision, values)?;
+    if matches!(values.data_type(), &UNLIMITED | DataType::Decimal128(..)) {
+        distinct.by_value = Some(Box::new(hashed(precision, &keys(values)?)?));
+    }
+    Ok((!distinct.registers.is_empty()).then_some(ToolkitSummary::Distinct(distinct)))
+}
+
+fn hashed(precision: u32, values: &ArrayRef) -> Result<HllSketch> {
     let values = if values.data_type().is_string() { cast(values, &DataType::Utf8)? } else { Arc::clone(values) };
     let hashes = value_hashes(&values, 1).map_err(|error| function_error(FEATURE_NOT_SUPPORTED, error.to_string()))?;
     let integer_bytes = values.data_type().primitive_width().filter(|_| values.data_type().is_integer()).unwrap_or(0);
     let hashes = (0..values.len()).filter(|row| values.is_valid(*row)).map(|row| hashes[row] as u64);
-    let distinct = HllSketch::of(precision, integer_bytes as u32, hashes);
-    Ok((!distinct.registers.is_empty()).then_some(ToolkitSummary::Distinct(distinct)))
+    Ok(HllSketch::of(precision, integer_bytes as u32, hashes))
 }
 
 fn is_linear(method: &str) -> Result<bool> {

@@ -12,7 +12,7 @@ use super::counters::{CounterAgg, TimeWeightAgg};
 use super::extremes::ExtremeValues;
 use super::frequencies::FrequencySketch;
 use super::heartbeats::{HeartbeatSummary, LiveRange};
-use super::hyperloglog::{HllSketch, PRECISIONS};
+use super::hyperloglog::HllSketch;
 use super::points::{PointSeries, SummaryBounds, TimePoint};
 use super::sketch::PercentileSketch;
 use super::states::StateTimeline;
@@ -82,7 +82,7 @@ impl ToolkitSummary {
         };
         let is_valid = |summary: &Self| match summary {
             Self::Sketch(sketch) => sketch.is_valid(),
-            Self::Distinct(distinct) => PRECISIONS.contains(&distinct.precision),
+            Self::Distinct(distinct) => distinct.is_valid(),
             Self::Digest(digest) => digest.is_valid(),
             Self::Timeline(timeline) | Self::StateRows(timeline) => !timeline.periods.is_empty(),
             Self::Heartbeats(heartbeats) => heartbeats.live.windows(2).all(|pair| pair[0].end < pair[1].start),

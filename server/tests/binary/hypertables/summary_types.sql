@@ -120,3 +120,18 @@ SET TimeZone = 'America/Lima';
 SELECT into_values(least, NULL::date)::text, max_frequency(common, timestamptz '2020-02-01 00:00+00') FROM styled;
 --> (1,2020-02-01)|1
 RESET TimeZone;
+
+-- The count of a summary for percentiles is a double, as in the toolkit.
+SELECT num_vals(percentile_agg(n) FILTER (WHERE n < 2)) / num_vals(percentile_agg(n)),
+    (tdigest(9, n) FILTER (WHERE n < 3) -> num_vals()) / num_vals(tdigest(9, n)), pg_typeof(num_vals(stats_agg(n)))
+FROM generate_series(1, 4) n;
+--> 0.25|0.5|bigint
+
+-- Equal numerics count once, whatever their scales are.
+SELECT distinct_count(rollup(h)) FROM (
+    SELECT hyperloglog(64, n::numeric(5, 1)) AS h FROM generate_series(1, 5) n
+    UNION ALL SELECT hyperloglog(64, n::numeric(20, 3)) FROM generate_series(1, 6) n
+    UNION ALL SELECT hyperloglog(64, round(n::numeric, n)) FROM generate_series(1, 7) n) s;
+--> 7
+SELECT distinct_count(approx_count_distinct(n)) FROM unnest('{1, 1.0, 1.00, 2}'::numeric[]) n;
+--> 2
