@@ -170,10 +170,8 @@ impl Table {
         let Some(column) = missing.and_then(|id| self.schema.column(id)) else { return Ok(()) };
         let message =
             format!("cannot create a unique index without the column \"{}\" (used in partitioning)", column.name);
-        let hint = "If you're creating a hypertable on a table with a primary key, ensure the partitioning column is \
-                    part of the primary or composite key.";
-        let sqlstate = BAD_HYPERTABLE_INDEX_DEFINITION.to_owned();
-        Err(Rejection::Catalog { sqlstate, message, hint: Some(hint.to_owned()) })
+        let hint = format!("Add \"{}\" to the primary key and to each unique index of the table.", column.name);
+        Err(Rejection::Catalog { sqlstate: BAD_HYPERTABLE_INDEX_DEFINITION.to_owned(), message, hint: Some(hint) })
     }
 
     #[must_use]

@@ -15,6 +15,7 @@ pub mod outcome;
 pub mod panics;
 pub mod supervision;
 pub mod random;
+pub mod habits;
 pub mod settings;
 pub mod peers;
 pub mod statement_text;

@@ -29,6 +29,7 @@ use self::restricted::Restriction;
 pub use self::values::parse_bool;
 use self::values::{cannot_change, check, check_supported, date_style, show_integer, unrecognized};
 use crate::error::SqlError;
+use crate::habits::instead_of_show;
 use crate::random::SessionRandom;
 
 pub const SERVER_VERSION: &str = "15.13";
@@ -130,7 +131,10 @@ impl SessionSettings {
         if key == DATA_DIRECTORY && !self.runs_as_superuser() {
             return Err(SqlError::new(INSUFFICIENT_PRIVILEGE, format!("must be superuser to examine \"{key}\"")));
         }
-        self.find(&key).ok_or_else(|| unrecognized(name))
+        self.find(&key).ok_or_else(|| match instead_of_show(name) {
+            Some(hint) => unrecognized(name).with_hint(hint),
+            None => unrecognized(name),
+        })
     }
 
     /// The role that has logged in, to which RESET SESSION AUTHORIZATION returns.

@@ -513,7 +513,11 @@ fn not_a_chunk(relation: &TableOrChunk) -> SqlError {
         TableOrChunk::Chunk(..) => crate::relation::INTERNAL,
     };
     let detail = format!("schema_name: {schema}, table_name: {}", relation.name());
-    SqlError::new(UNDEFINED_OBJECT, "chunk not found")
-        .with_detail(detail)
-        .with_hint("show_chunks lists the chunks of a hypertable: SELECT ... FROM show_chunks('name') chunk.")
+    let error = SqlError::new(UNDEFINED_OBJECT, "chunk not found").with_detail(detail);
+    match relation {
+        TableOrChunk::Table(table) if table.hypertable().is_some() => {
+            error.with_hint("This is a hypertable. Call the function for each chunk that show_chunks returns.")
+        }
+        _ => error,
+    }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
+use meridian_planner_base::habits::{instead_of_backslash, instead_of_show, instead_of_statement};
 use meridian_planner_base::supervision::{checkpoint, interruptible};
 use meridian_proto::SqlType;
 use meridian_proto::sqlstate::SYNTAX_ERROR;
@@ -107,9 +108,26 @@ fn is_dumped_rule(cursor: &TokenCursor) -> bool {
 
 fn parse_tokens(text: &str, tokens: &[TokenWithSpan], start: TextPosition) -> Result<Statement, SqlError> {
     checkpoint();
-    defer_error(parse_statement(
-        &mut TokenCursor::new(text, &tuning::without_index_tablespaces(tokens)).starting_at(start),
-    ))
+    let parsed =
+        parse_statement(&mut TokenCursor::new(text, &tuning::without_index_tablespaces(tokens)).starting_at(start));
+    defer_error(parsed.map_err(|error| with_habit_hint(error, tokens)))
+}
+
+/// Tells what to write in the place of a command of another database, or of psql.
+fn with_habit_hint(error: SqlError, tokens: &[TokenWithSpan]) -> SqlError {
+    let word = |at: usize| match tokens.get(at).map(|token| &token.token) {
+        Some(Token::Word(word)) => word.value.as_str(),
+        _ => "",
+    };
+    if tokens.first().is_some_and(|first| first.token == Token::Backslash) {
+        return error.with_hint(instead_of_backslash(word(1)));
+    }
+
+    let is_show = word(0).eq_ignore_ascii_case("show");
+    match if is_show { instead_of_show(word(1)) } else { instead_of_statement(word(0)) } {
+        Some(hint) => error.with_hint(hint),
+        None => error,
+    }
 }
 
 fn parse_statement(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
@@ -227,6 +245,10 @@ fn unknown_statement(cursor: &TokenCursor, word: &str) -> SqlError {
         _ => String::new(),
     };
     match word {
+        "alter" if second == "SYSTEM" => unsupported("ALTER SYSTEM".to_owned()).with_hint(
+            "Give sessions a default with ALTER DATABASE ... SET or ALTER ROLE ... SET. \
+             The settings of a node are in its configuration file.",
+        ),
         "drop" | "alter" | "refresh" | "security" => unsupported(format!("{} {second}", word.to_ascii_uppercase())),
         "load" | "import" => unsupported(word.to_ascii_uppercase()),
         "describe" | "desc" => {

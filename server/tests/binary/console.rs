@@ -204,7 +204,7 @@ fn the_habits_of_other_databases_and_first_mistakes_get_hints() {
         ("SHOW TABLES", "42704", "information_schema.tables"),
         ("show databases", "42704", "pg_database"),
         ("DESCRIBE m", "42601", "information_schema.columns"),
-        ("SELECT create_hypertable('keyed', 'time')", "TS103", "part of the primary or composite key"),
+        ("SELECT create_hypertable('keyed', 'time')", "TS103", "Add \"time\" to the primary key"),
         ("SELECT compress_chunk('m')", "42704", "show_chunks"),
     ] {
         let error = ask(&node, "meridian:", &json!({ "sql": sql }));

@@ -24,6 +24,7 @@ pub(super) static INERT: &[SettingDefinition] = definitions! {
         "Codec for PostgreSQL's oversized values; segments choose their own.";
     "default_transaction_deferrable" = "off", SettingType::Bool, false,
         "DEFERRABLE for new transactions, which matters only for SERIALIZABLE.";
+    "default_with_oids" = "off", SettingType::Bool, false, "Always off. The dumps of older releases of PostgreSQL set it.";
     "effective_cache_size" = "4194304", integer(1, INTEGER_MAX, SettingUnit::None), false,
         "Cache size in PostgreSQL's cost model.";
     "effective_io_concurrency" = "1", integer(0, 1000, SettingUnit::None), false, "Number of requests that the disk can take at a time.";

@@ -50,6 +50,7 @@ pub(super) fn check_supported(key: &str, value: String) -> Result<String, SqlErr
     let locale = value.split('.').next().unwrap_or_default();
     let is_kept = match key {
         "array_nulls" => value == "on",
+        "default_with_oids" => value == "off",
         "transaction_timeout" => value == "0",
         "backslash_quote" => value != "off",
         "default_table_access_method" => value == "heap",

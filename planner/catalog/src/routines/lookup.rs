@@ -204,7 +204,11 @@ impl StatementCatalog {
         if let Some((name, kind)) = text.rsplit_once('%').filter(|(_, kind)| !kind.contains('"')) {
             return self.declared_like(name, kind.trim());
         }
-        let lower = text.to_lowercase();
+        // A name may have quotes around each of its parts.
+        let lower = match QualifiedName::parse(text) {
+            Ok(QualifiedName { schema, name }) if schema.as_deref().is_none_or(|schema| schema == "pg_catalog") => name,
+            _ => text.to_lowercase(),
+        };
         let sql = match lower.strip_prefix("pg_catalog.").unwrap_or(&lower) {
             "void" => return Ok(DeclarationType::Void),
             "trigger" => return Ok(DeclarationType::Trigger),
