@@ -139,6 +139,8 @@ pub struct Binder<'a> {
     is_in_function: bool,
     /// Whether a default, a check or an index is new, and not one of the catalog.
     is_defining: bool,
+    /// Whether the text at hand is a default, a check or a key that the catalog has stored.
+    is_in_stored_expression: bool,
     /// Whether the outermost query runs only if it is a [`SessionFunctionCall`].
     expects_lone_call: bool,
     /// The variable that was bound last, if its expression does not tell all about it.
@@ -181,6 +183,7 @@ impl<'a> Binder<'a> {
             views,
             is_in_function: false,
             is_defining: false,
+            is_in_stored_expression: false,
             expects_lone_call: false,
             last_variable: None,
             nesting: Nesting::default(),
@@ -213,6 +216,7 @@ impl<'a> Binder<'a> {
         rows: &[SuppliedRelation],
         purpose: QueryPurpose<'_>,
     ) -> Result<BoundQuery> {
+        self.is_in_stored_expression = !self.is_defining && purpose.clause.is_of_table();
         let query = self.in_level(|binder| {
             for SuppliedRelation { name, columns } in rows {
                 binder.add_relation(name.clone(), None, columns.clone(), RelationSource::Given)?;

@@ -219,6 +219,17 @@ impl<'a> OverloadCandidate<'a> {
         Ok(())
     }
 
+    /// Whether each argument of a known type has the very type of its parameter.
+    pub(crate) fn fits_exactly(&self, arguments: &OverloadArguments) -> bool {
+        arguments.values.iter().enumerate().all(|(at, value)| match self.pattern(at) {
+            _ if value.value_type == ExprType::Unknown => true,
+            TypePattern::Exact(wanted) => *wanted == value.value_type,
+            // Each of these stands for several overloads of PostgreSQL.
+            TypePattern::Object | TypePattern::Zone | TypePattern::Width => true,
+            _ => false,
+        })
+    }
+
     fn pattern(&self, at: usize) -> &'a TypePattern {
         &self.function.parameters[self.places[at]].value_type
     }

@@ -251,9 +251,6 @@ fn unknown_statement(cursor: &TokenCursor, word: &str) -> SqlError {
         ),
         "drop" | "alter" | "refresh" | "security" => unsupported(format!("{} {second}", word.to_ascii_uppercase())),
         "load" | "import" => unsupported(word.to_ascii_uppercase()),
-        "describe" | "desc" => {
-            cursor.error().with_hint("information_schema.columns lists a table's columns, as does \\d NAME in psql.")
-        }
         _ => cursor.error(),
     }
 }

@@ -152,16 +152,7 @@ pub(super) fn date_style(value: &str) -> DateStyle {
 }
 
 pub(super) fn unrecognized(name: &str) -> SqlError {
-    let error = SqlError::new(UNDEFINED_OBJECT, format!("unrecognized configuration parameter \"{name}\""));
-    // Other databases list their objects with SHOW.
-    match name {
-        "tables" | "measurements" => {
-            error.with_hint("information_schema.tables lists the tables, as does \\dt in psql.")
-        }
-        "databases" => error.with_hint("pg_database lists the databases, as does \\l in psql."),
-        "schemas" => error.with_hint("information_schema.schemata lists the schemas, as does \\dn in psql."),
-        _ => error,
-    }
+    SqlError::new(UNDEFINED_OBJECT, format!("unrecognized configuration parameter \"{name}\""))
 }
 
 pub(super) fn cannot_change(name: &str) -> SqlError {

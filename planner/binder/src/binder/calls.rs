@@ -64,7 +64,7 @@ impl Binder<'_> {
         self.resolve(&object_name(name)?, function_name(name).is_some(), arguments)
     }
 
-    /// Built-in functions come first, so that a user's routine cannot shadow them in other users' statements.
+    /// A built-in function that takes the arguments comes first, unless only a user's routine fits them exactly.
     fn resolve(
         &mut self,
         name: &QualifiedName,
@@ -77,8 +77,10 @@ impl Binder<'_> {
         let all = if may_be_built_in { registry::find(&name.name) } else { &[] };
         let built_in = choose(all, &arguments, CastLeniency::Strict);
         let is_own = name.schema.as_deref().is_none_or(|schema| schema == "pg_catalog");
-        let routines = match built_in {
-            OverloadChoice::One(..) if is_own && !registry::yields(&name.name) => Vec::new(),
+        let routines = match &built_in {
+            OverloadChoice::One(candidate, _) if is_own && !registry::yields(&name.name) => {
+                self.closer_routines(name, candidate, &arguments)?
+            }
             _ => self.catalog.routines(name)?,
         };
         let mut is_ambiguous = false;
@@ -124,6 +126,35 @@ impl Binder<'_> {
             return Ok(call);
         }
         Err(no_function(name, &arguments, is_ambiguous, may_be_built_in && all.is_empty() && routines.is_empty()))
+    }
+
+    /// The routines that take the arguments as they are, if the built-in function does not.
+    fn closer_routines(
+        &self,
+        name: &QualifiedName,
+        built_in: &OverloadCandidate<'_>,
+        arguments: &OverloadArguments,
+    ) -> Result<Vec<Arc<FunctionOverload>>> {
+        // Stored SQL names each routine with its schema, so a bare name in it has always meant the built-in function.
+        let is_stored = self.is_in_stored_expression || self.is_in_function || self.is_in_view();
+        if is_stored || name.schema.is_some() || built_in.fits_exactly(arguments) {
+            return Ok(Vec::new());
+        }
+
+        let mut routines = self.catalog.routines(name)?;
+        routines.retain(|routine| {
+            let is_function = routine.schema.is_some() && routine.kind != FunctionKind::Procedure;
+            is_function && OverloadCandidate::new(routine, arguments).is_some_and(|own| own.fits_exactly(arguments))
+        });
+        Ok(routines)
+    }
+
+    /// Binds the text of a table's default or key within a statement.
+    pub(super) fn in_stored_expression<T>(&mut self, bind: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
+        let outer = std::mem::replace(&mut self.is_in_stored_expression, true);
+        let bound = bind(self);
+        self.is_in_stored_expression = outer;
+        bound
     }
 
     /// PostgreSQL rejects a call that is not unique. Released versions took the first built-in overload that can read

@@ -33,6 +33,11 @@ pub enum ClauseKind {
 }
 
 impl ClauseKind {
+    /// Whether the clause belongs to the definition of a table or a domain.
+    pub(super) fn is_of_table(self) -> bool {
+        matches!(self, Self::Default | Self::Check | Self::Generation | Self::IndexExpression | Self::IndexPredicate)
+    }
+
     /// The clause in PostgreSQL's errors about aggregates, windows and sets.
     pub(super) fn name(self) -> &'static str {
         match self {

@@ -7,7 +7,7 @@ use meridian_planner_base::error::SqlError;
 use meridian_planner_base::supervision::uninterrupted;
 use meridian_planner_binder::tree::BoundQuery;
 use meridian_planner_catalog::routines::lookup::definition_of;
-use meridian_planner_catalog::statement_catalog::StatementCatalog;
+use meridian_planner_catalog::statement_catalog::{PUBLIC, StatementCatalog};
 use meridian_planner_logical::stored::ExpressionScope;
 use meridian_planner_syntax::grammar::SqlGrammar;
 use meridian_planner_syntax::printing::sql_text;
@@ -75,7 +75,9 @@ impl DdlExecutor<'_> {
         catalog: &StatementCatalog,
     ) -> Option<BoundQuery> {
         let tree = parse_expression(text).ok()?;
-        uninterrupted(|| self.view_binder(catalog).bind_routine_expression(&tree, scope).ok())
+        // Such an expression runs as a part of a routine, where a bare name may mean a user's overload.
+        let catalog = StatementCatalog { search_path: vec![PUBLIC.to_owned()], is_in_view: false, ..catalog.clone() };
+        uninterrupted(|| self.definition_binder(catalog).bind_routine_expression(&tree, scope).ok())
     }
 
     /// Gives an expression a new text.
