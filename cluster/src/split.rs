@@ -34,6 +34,14 @@ pub fn split(table: &Table, batch: &RecordBatch) -> Result<Vec<CellRows>, Reject
     RowsByCell::try_new(table, batch)?.take(table, batch)
 }
 
+/// Like [`split`], with the numbers of the rows. It reads only the partitioning columns.
+///
+/// # Errors
+/// As [`split`].
+pub fn cells_of_rows(table: &Table, batch: &RecordBatch) -> Result<Vec<(ChunkCell, Vec<u32>)>, Rejection> {
+    Ok(RowsByCell::try_new(table, batch)?.into_numbers(table, batch.num_rows()))
+}
+
 /// Row numbers by cell. Rows mostly come in time order, so the interval of the last row is tried first.
 #[derive(Default)]
 pub(super) struct RowsByCell {

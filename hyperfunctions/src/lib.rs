@@ -7,6 +7,7 @@
 mod time;
 mod aggregate;
 pub mod toolkit;
+pub mod rows;
 
 pub use meridian_builtins::aggregate::decimal_sums::SUMMED_DIGITS_MAX;
 pub use meridian_builtins::aggregate::framed::FramedAggregate;
@@ -43,6 +44,7 @@ pub fn scalar_functions() -> Vec<Arc<ScalarUDF>> {
         packed::functions(),
         nulls::functions(),
         toolkit::functions(),
+        rows::functions(),
     ]
     .concat()
 }

@@ -13,6 +13,7 @@ mod ignored_clauses;
 mod similar_columns;
 mod names;
 mod system_columns;
+mod row_addresses;
 mod variables;
 mod operators;
 mod calls;
@@ -148,6 +149,8 @@ pub struct Binder<'a> {
     nesting: Nesting,
     /// Whether a query or a view so far has FOR UPDATE or FOR SHARE.
     locks_rows: bool,
+    /// Whether the statement has named `ctid` so far.
+    has_row_address: bool,
     /// Whether the next relation is that below a written view, whose privileges are checked with the write.
     writes_first_relation: bool,
     /// `None` unless a statement that writes or locks rows is bound.
@@ -188,6 +191,7 @@ impl<'a> Binder<'a> {
             last_variable: None,
             nesting: Nesting::default(),
             locks_rows: false,
+            has_row_address: false,
             writes_first_relation: false,
             statement: None,
         }

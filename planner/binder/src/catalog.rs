@@ -28,6 +28,11 @@ pub trait BinderCatalog {
         Ok(())
     }
 
+    /// The definition of a relation, if that is a hypertable.
+    fn hypertable(&self, _name: &QualifiedName) -> Option<Arc<TableDefinition>> {
+        None
+    }
+
     /// The policies on a table, a chunk or the stored rows of a continuous aggregate; `None` if the role is exempt.
     fn policies(&self, table: &QualifiedName) -> Result<Option<TablePolicies<'_>>>;
 

@@ -52,11 +52,14 @@ impl OutputQuery {
             condition.into_iter().flat_map(BoundExpr::terms).filter(|term| restricts_target(term)).cloned().collect();
         let (mut names, mut targets): (Vec<_>, Vec<_>) = columns_of(TARGET, &target.columns).into_iter().unzip();
         // The marker of the whole row keeps its position.
-        names.extend(["row", "number"].map(str::to_owned));
-        targets.extend([
-            BoundExpr::new(ExprKind::Constant(true.into()), ExprType::Bool),
-            BoundExpr::new(ExprKind::Window(0), ExprType::Int8),
-        ]);
+        names.push("row".to_owned());
+        targets.push(BoundExpr::new(ExprKind::Constant(true.into()), ExprType::Bool));
+        if target.numbered_width.is_some() {
+            names.push("equal".to_owned());
+            targets.push(BoundExpr::column(TARGET, width + 1, &BoundField::new("", ExprType::Int8)));
+        }
+        names.push("number".to_owned());
+        targets.push(BoundExpr::new(ExprKind::Window(0), ExprType::Int8));
         let numbered = BoundQuery {
             relations: vec![target.clone()],
             from: Some(FromItem::Relation(TARGET)),
@@ -67,12 +70,12 @@ impl OutputQuery {
             ..BoundQuery::default()
         };
         let columns = numbered.columns();
-        let number = columns_of(TARGET, &columns).split_off(width + 1);
+        let number = columns_of(TARGET, &columns).split_off(columns.len() - 1);
         *target = BoundRelation {
             alias: target.alias.clone(),
             columns,
             source: RelationSource::Query(numbered.into()),
-            has_marker: false,
+            has_marker: false, numbered_width: None,
         };
         self.insert(width, number, ColumnUse::External);
     }
@@ -112,7 +115,7 @@ pub(crate) fn insert_targets(query: &mut BoundQuery, position: usize, columns: V
 /// A query that returns one relation as it is.
 pub(crate) fn reader_of(columns: Vec<BoundField>, source: RelationSource) -> BoundQuery {
     let (names, targets) = columns_of(0, &columns).into_iter().unzip();
-    let relations = vec![BoundRelation { alias: String::new(), columns, source, has_marker: false }];
+    let relations = vec![BoundRelation { alias: String::new(), columns, source, has_marker: false, numbered_width: None }];
     BoundQuery { relations, from: Some(FromItem::Relation(0)), names, targets, ..BoundQuery::default() }
 }
 

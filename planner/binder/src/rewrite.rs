@@ -6,7 +6,7 @@ use meridian_planner_syntax::name::QualifiedName;
 
 use crate::deeper;
 use crate::registry::FunctionOverload;
-use crate::tree::{
+use crate::tree::{BoundSample, 
     BoundAggregate, BoundExpr, BoundQuery, ColumnRef, ExprKind, FrameBound, FromItem, JoinKind, RelationSource,
     ResolvedCall, SublinkKind,
 };
@@ -103,7 +103,12 @@ pub(crate) fn children(query: &mut BoundQuery) -> (Vec<&mut BoundExpr>, Vec<&mut
     }
     for relation in &mut query.relations {
         match &mut relation.source {
-            RelationSource::Table { sample, .. } => values.extend(sample),
+            RelationSource::Table { sample, .. } => {
+                if let Some(BoundSample { percent, seed }) = sample.as_deref_mut() {
+                    values.push(percent);
+                    values.extend(seed);
+                }
+            }
             RelationSource::Functions { calls, .. } => values.extend(calls),
             RelationSource::Values(rows) => values.extend(rows.iter_mut().flatten()),
             RelationSource::Query(query) => inner.push(Arc::make_mut(query)),

@@ -13,7 +13,7 @@ use meridian_proto::role::Privileges;
 use meridian_proto::row_security::PolicyCommand;
 use meridian_proto::table_lock::LockMode;
 
-use crate::output::{ColumnUse, OutputQuery, visit_sources};
+use crate::output::{TARGET, ColumnUse, OutputQuery, visit_sources};
 use crate::registry::Volatility;
 use crate::tree::{BoundExpr, BoundQuery, ExprKind, LockedTable, RelationSource, RowWait};
 use crate::types::ExprType;
@@ -511,6 +511,12 @@ impl BoundChange {
     #[must_use]
     pub fn needs_numbers(&self) -> bool {
         self.is_joined && self.table.primary_key().is_none()
+    }
+
+    /// Whether `ctid` may pick some of several equal rows.
+    #[must_use]
+    pub fn tells_equal_rows_apart(&self) -> bool {
+        self.rows.query.relations.get(TARGET).is_some_and(|target| target.numbered_width.is_some())
     }
 
     /// [`Self::rows`] with each row's number after its stored columns. An action of MERGE has it from its input.

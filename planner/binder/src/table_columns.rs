@@ -48,3 +48,15 @@ pub fn why_generated(table: &Table, column: &Column, overrides: bool) -> Option<
     };
     Some(format!("Column \"{}\" is {what}.", column.name))
 }
+
+/// The function that finds a row's chunk. It takes the hypertable's OID, and the columns at
+/// [`partitioning_positions`].
+pub const CHUNK_OID: &str = "_chunk_oid";
+
+/// The positions of the columns that choose a row's chunk, the time first. Empty for a plain table.
+#[must_use]
+pub fn partitioning_positions(table: &Table) -> Vec<usize> {
+    let Some(hypertable) = table.hypertable() else { return Vec::new() };
+    let columns = [hypertable.time_column].into_iter().chain(hypertable.space_columns()).chain(table.hidden_columns());
+    columns.filter_map(|id| table.schema.position_of(id)).collect()
+}

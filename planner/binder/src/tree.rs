@@ -128,6 +128,9 @@ pub struct BoundRelation {
     pub source: RelationSource,
     /// Whether the whole row is used as a value. A column after the last then tells whether a join found the row.
     pub has_marker: bool,
+    /// For `ctid`: the number of first columns in which rows count as equal. A column after the marker then has each
+    /// row's number among its equals.
+    pub numbered_width: Option<usize>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -135,7 +138,7 @@ pub enum RelationSource {
     Table {
         table: Box<BoundTable>,
         is_only: bool,
-        sample: Option<BoundExpr>,
+        sample: Option<Box<BoundSample>>,
     },
     View {
         name: QualifiedName,
@@ -167,6 +170,14 @@ pub enum RelationSource {
     Set(SetOperation),
     /// Columns that the caller supplies: those of a row that is checked, or the arguments of a function in SQL.
     Given,
+}
+
+/// TABLESAMPLE.
+#[derive(Clone, Debug, PartialEq)]
+pub struct BoundSample {
+    pub percent: BoundExpr,
+    /// The value of REPEATABLE.
+    pub seed: Option<BoundExpr>,
 }
 
 #[derive(Clone, Debug)]
@@ -602,7 +613,7 @@ impl RelationSource {
     #[must_use]
     pub fn expressions(&self) -> Vec<&BoundExpr> {
         match self {
-            Self::Table { sample, .. } => sample.iter().collect(),
+            Self::Table { sample: Some(sample), .. } => [&sample.percent].into_iter().chain(&sample.seed).collect(),
             Self::Functions { calls, .. } => calls.iter().collect(),
             Self::Values(rows) => rows.iter().flatten().collect(),
             _ => Vec::new(),

@@ -30,6 +30,7 @@ mod sequence_locks;
 mod sequence_functions;
 pub mod system;
 mod maintenance;
+mod chunk_oids;
 mod providers;
 pub mod definition_printer;
 mod prepared_types;

@@ -34,7 +34,7 @@ use crate::timescale::catalog_tables::{TIMESCALEDB_CATALOG, catalog_view, has_ca
 use crate::timescale::cluster_views::cluster_view;
 use crate::timescale::information::{TIMESCALEDB_INFORMATION, check_provided, information_table};
 use crate::virtual_table::VirtualTable;
-use crate::{sequence_functions, system};
+use crate::{chunk_oids, sequence_functions, system};
 
 impl RelationProvider for StatementCatalog {
     fn may_read(&self, schema: Option<&str>, name: &str) -> Result<(), SqlError> {
@@ -140,6 +140,7 @@ impl RelationProvider for StatementCatalog {
             .or_else(|| catalog_functions::find(name, self, environment))
             .or_else(|| system::find_function(name, &self.untracked(), environment))
             .or_else(|| sequence_functions::find(name, self, environment))
+            .or_else(|| chunk_oids::find(name, self))
     }
 
     fn user_functions(&self, name: &QualifiedName) -> Result<Vec<Arc<FunctionOverload>>, SqlError> {

@@ -37,6 +37,7 @@ mod pull_up;
 mod fences;
 mod policies;
 mod positions;
+mod row_numbers;
 mod from;
 mod limits;
 mod select;

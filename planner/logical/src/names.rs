@@ -120,6 +120,10 @@ impl BinderCatalog for NameResolver<'_> {
         self.find(name)
     }
 
+    fn hypertable(&self, name: &QualifiedName) -> Option<Arc<TableDefinition>> {
+        self.relations().target(name).ok().filter(|table| table.hypertable().is_some())
+    }
+
     fn policies(&self, table: &QualifiedName) -> Result<Option<TablePolicies<'_>>, SqlError> {
         let Some(AppliedPolicies { table, own, relations, aggregate }) = self.relations().policies(table)? else {
             return Ok(None);

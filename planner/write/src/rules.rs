@@ -292,6 +292,7 @@ fn find_pushdown_blocker(
         (pushdown.has_pending_partitioning, "the partitioning is not committed"),
         (pushdown.has_other_release, "a data node runs another release"),
         (change.has_cursor, "a cursor has the row"),
+        (change.tells_equal_rows_apart, "ctid tells equal rows apart"),
         (change.has_row_triggers, "the table has row triggers"),
         (write.calls.results_observe, "a volatile function reads the changed rows"),
         (change.has_check_option, "a view has a check option"),

@@ -29,6 +29,7 @@ impl Binder<'_> {
 
     pub(super) fn condition(&mut self, written: &Syntax, clause: ClauseKind) -> Result<BoundExpr> {
         let value = self.in_clause(clause, |binder| binder.expr(written))?;
+        self.check_no_range_of_addresses(&value)?;
         self.boolean(value, clause.keyword())
     }
 

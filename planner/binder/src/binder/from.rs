@@ -15,7 +15,7 @@ use super::scope::{ScopeItem, rename};
 use super::{Binder, QueryParameters};
 use crate::casts::{CastContext, is_allowed};
 use crate::catalog::{ResolvedRelation, ResolvedView};
-use crate::tree::{BoundExpr, BoundJoin, BoundQuery, FromItem, JoinKind, RelationSource};
+use crate::tree::{BoundJoin, BoundQuery, BoundSample, FromItem, JoinKind, RelationSource};
 use crate::types::{BoundField, ExprType};
 use crate::{Result, deeper};
 
@@ -147,18 +147,18 @@ impl Binder<'_> {
         if sample.is_some() { Err(SqlError::new(WRONG_OBJECT_TYPE, message)) } else { Ok(found) }
     }
 
-    /// The percentage of TABLESAMPLE. Both methods draw single rows.
-    fn sample(&mut self, sample: &ast::TableSampleKind) -> Result<BoundExpr> {
+    fn sample(&mut self, sample: &ast::TableSampleKind) -> Result<Box<BoundSample>> {
         let (ast::TableSampleKind::BeforeTableAlias(sample) | ast::TableSampleKind::AfterTableAlias(sample)) = sample;
         let ast::TableSample { name, quantity, seed, modifier: _, bucket: _, offset: _ } = sample.as_ref();
-        if seed.is_some() {
-            return Err(SqlError::unsupported("TABLESAMPLE with REPEATABLE is not supported"));
-        }
         let (Some(_), Some(ast::TableSampleQuantity { parenthesized: _, value, unit: None })) = (name, quantity) else {
             return Err(foreign_syntax(sample));
         };
         let percent = self.seeing(usize::MAX, |binder| binder.expr(value))?;
-        self.argument_of(percent, &ExprType::Float8, "TABLESAMPLE")
+        let percent = self.argument_of(percent, &ExprType::Float8, "TABLESAMPLE")?;
+
+        let seed = seed.as_ref().map(|seed| self.expr(&ast::Expr::Value(seed.value.clone()))).transpose()?;
+        let seed = seed.map(|seed| self.argument_of(seed, &ExprType::Float8, "REPEATABLE")).transpose()?;
+        Ok(Box::new(BoundSample { percent, seed }))
     }
 
     fn view(&mut self, view: ResolvedView<'_>) -> Result<(Vec<BoundField>, RelationSource)> {

@@ -3,8 +3,6 @@
 
 use std::sync::Arc;
 
-use meridian_hyperfunctions::quote_identifier;
-use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_syntax::name::{TEMPORARY, identifier};
 use meridian_proto::pending_ddl::pending_ddl_of;
@@ -16,13 +14,10 @@ use sqlparser::ast::Ident;
 use super::Binder;
 use super::clause::ClauseKind;
 use super::errors::syntax;
-use super::literals::literal;
 use super::scope::ScopeItem;
 use crate::Result;
 use crate::tree::{BoundExpr, ColumnRef, ExprKind, RelationSource};
-use crate::types::{BoundField, BoundRecord, ExprType, OID};
-
-const TABLE_OID: &str = "tableoid";
+use crate::types::{BoundRecord, ExprType};
 
 /// An item, by the levels up and its index.
 pub(super) type ItemRef = (usize, usize);
@@ -55,11 +50,8 @@ impl Binder<'_> {
         if let Some(value) = self.system_column(found, column)? {
             return Ok(value);
         }
-        self.check_no_ctid(Some(found), column)?;
-        if column == TABLE_OID
-            && let Some(oid) = self.table_oid(found)?
-        {
-            return Ok(oid);
+        if let Some(value) = self.address_column(found, column)? {
+            return Ok(value);
         }
         let table = &relation[relation.len() - 1];
         let error = SqlError::new(UNDEFINED_COLUMN, format!("column {table}.{column} does not exist"));
@@ -80,11 +72,10 @@ impl Binder<'_> {
         {
             return Ok(value);
         }
-        let last = self.level().items.len().checked_sub(1).filter(|_| name == TABLE_OID);
-        if let Some(oid) = last.map(|last| self.table_oid((0, last))).transpose()?.flatten() {
-            return Ok(oid);
+        if let Some(value) = self.bare_address_column(name)? {
+            return Ok(value);
         }
-        self.alias(name).ok_or_else(|| self.check_no_ctid(None, name).err().unwrap_or_else(|| self.no_column(name)))
+        self.alias(name).ok_or_else(|| self.no_column(name))
     }
 
     /// Released versions know the names of the select list within the expressions of the clauses after it.
@@ -197,23 +188,6 @@ impl Binder<'_> {
         let node = ExprKind::Row { fields: columns.into_iter().map(|(_, value)| value).collect(), marker };
         BoundExpr::new(node, ExprType::Record(Arc::new(BoundRecord { name, fields, composite: None })))
     }
-
-    fn table_oid(&mut self, found: ItemRef) -> Result<Option<BoundExpr>> {
-        let relations = &self.levels[self.levels.len() - 1 - found.0].query.relations;
-        let Some(RelationSource::Table { table, .. }) = self.item(found).relation.map(|index| &relations[index].source)
-        else {
-            return Ok(None);
-        };
-        // The rows of a hypertable would have the OIDs of their chunks.
-        if table.is_hypertable {
-            return Err(SqlError::unsupported("the column tableoid of a hypertable is not supported"));
-        }
-        let parts: Vec<_> =
-            table.name.schema.iter().chain([&table.name.name]).map(|part| quote_identifier(part)).collect();
-        let class =
-            self.cast(literal(parts.join(".")), &BoundField::new("", ExprType::Catalog(CatalogType::Regclass)))?;
-        self.cast(class, &BoundField::new("", OID)).map(Some)
-    }
 }
 
 /// The column of this name among items. A bare name finds only the columns that are shown.
@@ -225,11 +199,15 @@ pub(super) fn column_of<'a>(items: &'a [ScopeItem], name: &str, is_bare: bool) -
                 return Err(forbidden(item));
             }
             if found.replace(value).is_some() {
-                return Err(SqlError::new(AMBIGUOUS_COLUMN, format!("column reference \"{name}\" is ambiguous")));
+                return Err(ambiguous_column(name));
             }
         }
     }
     Ok(found)
+}
+
+pub(super) fn ambiguous_column(name: &str) -> SqlError {
+    SqlError::new(AMBIGUOUS_COLUMN, format!("column reference \"{name}\" is ambiguous"))
 }
 
 fn forbidden(item: &ScopeItem) -> SqlError {

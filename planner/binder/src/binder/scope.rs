@@ -47,6 +47,10 @@ pub(super) struct QueryLevel {
     pub takes_locks: bool,
     /// Whether the query one level below is a LATERAL subquery.
     pub binds_lateral: bool,
+    /// Whether the first relation is the target of an INSERT or a MERGE, whose rows a later step gets as they are.
+    pub supplies_target: bool,
+    /// Whether the first relation is the table below a written view.
+    pub writes_view: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -165,7 +169,7 @@ impl Binder<'_> {
             alias: item.name.clone().unwrap_or_default(),
             columns: named.collect(),
             source,
-            has_marker: false,
+            has_marker: false, numbered_width: None,
         };
         self.level().query.relations.push(relation);
         self.level().items.push(item);

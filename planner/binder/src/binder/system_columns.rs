@@ -1,7 +1,5 @@
 //! The system columns `xmin`, `xmax`, `cmin` and `cmax` of the tables in `pg_catalog`, and `xmax` in the RETURNING of
-//! an INSERT. Stored rows of users have no system columns.
-
-use meridian_planner_base::error::SqlError;
+//! an INSERT. `row_addresses.rs` has `ctid` and `tableoid`.
 
 use super::Binder;
 use super::clause::ClauseKind;
@@ -23,27 +21,6 @@ impl Binder<'_> {
             return self.built_in("_upsert_xmax", vec![is_updated]).map(Some);
         }
         self.catalog_column(found, name)
-    }
-
-    /// Rejects `ctid` if any table is in scope. `found` is the relation that qualifies the name.
-    pub(super) fn check_no_ctid(&self, found: Option<ItemRef>, name: &str) -> Result<()> {
-        let is_table = |up: usize, relation: Option<usize>| {
-            let relations = &self.levels[self.levels.len() - 1 - up].query.relations;
-            matches!(relation.map(|index| &relations[index].source), Some(RelationSource::Table { .. }))
-        };
-        let mut levels = self.levels.iter().rev().enumerate();
-        let has_table = match found {
-            _ if name != "ctid" => false,
-            Some(found) => is_table(found.0, self.item(found).relation),
-            None => levels.any(|(up, level)| level.items.iter().any(|item| is_table(up, item.relation))),
-        };
-        if !has_table {
-            return Ok(());
-        }
-        Err(SqlError::unsupported("system column \"ctid\" is not supported").with_hint(
-            "Delete in batches by a key or by ranges of time. Remove duplicates with \
-             WITH d AS (DELETE FROM t WHERE ... RETURNING *) INSERT INTO t SELECT DISTINCT * FROM d.",
-        ))
     }
 
     fn is_returned_by_insert(&self, found: ItemRef) -> bool {

@@ -84,6 +84,8 @@ impl Binder<'_> {
             handle,
         };
         let view = self.state().written_view.clone();
+        self.level().supplies_target = true;
+        self.level().writes_view = view.is_some();
         let is_only = view.as_ref().map_or(target.is_only, |view| view.is_only);
         let mut source = RelationSource::Table { table: Box::new(bound), is_only, sample: None };
         let mut shown = 0..visible_count(table);

@@ -23,6 +23,7 @@ impl Binder<'_> {
     pub(super) fn change(&mut self, clauses: &ChangeClauses<'_>, usage: ColumnUse) -> Result<BoundChange> {
         let verb = if clauses.assignments.is_some() { "update" } else { "delete from" };
         let table = self.scan_target(&clauses.target, verb)?;
+        self.level().supplies_target = false;
         let width = table.schema.columns.len();
         self.level().query.from = Some(FromItem::Relation(TARGET));
         self.from(clauses.from)?;

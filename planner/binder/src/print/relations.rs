@@ -154,7 +154,10 @@ impl<'a> Printer<'a> {
         };
         match &relation.source {
             RelationSource::Table { table, is_only, sample } => {
-                let sample = sample.as_ref().map(|percent| format!(" TABLESAMPLE BERNOULLI ({})", self.expr(percent)));
+                let sample = sample.as_ref().map(|sample| {
+                    let seed = sample.seed.as_ref().map(|seed| format!(" REPEATABLE ({})", self.expr(seed)));
+                    format!(" TABLESAMPLE BERNOULLI ({}){}", self.expr(&sample.percent), seed.unwrap_or_default())
+                });
                 let (only, name) = (if *is_only { "ONLY " } else { "" }, &table.name);
                 format!("{only}{}{}", named(name.schema.as_deref(), &name.name), sample.unwrap_or_default())
             }

@@ -119,7 +119,7 @@ impl QueryLowering<'_> {
         let columns = &relation.columns;
         let rows = match &relation.source {
             RelationSource::Table { table, is_only, sample } => {
-                self.scan(table, &relation.alias, *is_only, sample.as_ref())?
+                self.scan(table, &relation.alias, *is_only, sample.as_deref())?
             }
             RelationSource::Given => return self.frame().given.take().ok_or_else(|| lost("a row")),
             _ => {
@@ -140,6 +140,12 @@ impl QueryLowering<'_> {
             let marked = self.extend(plan, "row", vec![LoweredExpr::constant(true)])?;
             plan = marked.plan;
             columns.extend(marked.columns);
+        }
+        if let Some(width) = relation.numbered_width {
+            let (numbered, number) = self.number_equal_rows(plan, &columns[..width])?;
+            let extended = self.extend(numbered, "equal", vec![number])?;
+            plan = extended.plan;
+            columns.extend(extended.columns);
         }
         self.frame().relations.insert(index, columns);
         self.fenced(plan, query, index, conditions)
@@ -195,7 +201,7 @@ impl QueryLowering<'_> {
         table: &BoundTable,
         alias: &str,
         is_only: bool,
-        sample: Option<&tree::BoundExpr>,
+        sample: Option<&tree::BoundSample>,
     ) -> Result<LoweredQuery> {
         let provider = table.handle.downcast_ref::<Arc<dyn TableProvider>>().ok_or_else(|| lost("a table"))?;
         let mut plan =
@@ -208,11 +214,12 @@ impl QueryLowering<'_> {
         if is_only && table.is_hypertable {
             plan = filtered(plan, lit(false))?;
         }
-        if let Some(percent) = sample {
-            let drawn = self.kernel("random", Vec::new())?.with(Operator::Multiply, LoweredExpr::constant(100.0));
-            plan = filtered(plan, drawn.expr.lt(self.value(percent)?.expr))?;
+
+        let columns = self.columns_of(plan.schema());
+        if let Some(sample) = sample {
+            plan = self.sample(plan, table, sample)?;
         }
-        Ok(LoweredQuery { columns: self.columns_of(&Arc::clone(plan.schema())), plan })
+        Ok(LoweredQuery { plan, columns })
     }
 
     fn view(&mut self, name: &QualifiedName, query: &BoundQuery, columns: &[BoundField]) -> Result<LoweredQuery> {

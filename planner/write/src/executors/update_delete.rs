@@ -290,8 +290,8 @@ impl WriteExecutor<'_> {
             let numbered = if is_numbered { Some(change.numbered_rows()) } else { None };
             let plan =
                 planning.optimize(planning.output(numbered.as_ref().unwrap_or(&change.rows), &context.stored)?)?;
-            let spares_duplicates =
-                may_have_duplicates(table) && (change.cursor.is_some() || has_volatile_selection(&plan)?);
+            let names_rows = change.cursor.is_some() || change.tells_equal_rows_apart();
+            let spares_duplicates = may_have_duplicates(table) && (names_rows || has_volatile_selection(&plan)?);
             let node = self.host.node();
             let query = node.plan_uncut(node.base_state(), &plan, context.cancel).await?;
             context.note_planned_without(&lookup);

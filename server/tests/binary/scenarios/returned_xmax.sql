@@ -39,7 +39,3 @@ INSERT INTO shown VALUES (30, 0) RETURNING xmax;
 --> error 42703
 SELECT ctid FROM shown;
 --> error 42703
---! DELETE FROM k WHERE ctid IN (SELECT ctid FROM k LIMIT 1);
---> error 0A000
---! SELECT k.ctid FROM k;
---> error 0A000
