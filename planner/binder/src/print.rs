@@ -14,7 +14,7 @@ use std::collections::HashSet;
 use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_syntax::name::QualifiedName;
 
-pub use self::constants::{column_types, relation_constants, time_constants};
+pub use self::constants::{LabelRename, column_types, relation_constants, renamed_labels, time_constants};
 pub use self::described::ExprDeparser;
 use self::relations::PrintedNames;
 use crate::deeper;

@@ -28,6 +28,7 @@ mod roles;
 mod policies;
 mod alter_table;
 mod adopt_index;
+mod enum_labels;
 mod alter_object;
 mod schemas;
 mod validate_constraints;

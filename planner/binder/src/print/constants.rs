@@ -1,10 +1,15 @@
 //! Constants and the names of types, written so that every session reads them alike.
 
+use std::sync::Arc;
+
+use arrow::array::{AsArray, StringArray};
 use arrow::datatypes::DataType;
 use datafusion::common::ScalarValue;
-use meridian_pgtypes::{FormatSettings, to_text};
+use datafusion::common::utils::SingleRowListArrayBuilder;
+use meridian_pgtypes::{FormatSettings, from_text, to_text};
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SourceLocation;
+use meridian_proto::SqlType;
 
 use super::{PrintStyle, UNPRINTABLE, path};
 use crate::tree::{BoundExpr, BoundQuery, ExprKind};
@@ -64,6 +69,53 @@ pub fn relation_constants(query: &BoundQuery) -> Vec<(SourceLocation, String)> {
         false
     });
     found
+}
+
+/// ALTER TYPE ... RENAME VALUE.
+#[derive(Clone, Copy)]
+pub struct LabelRename<'a> {
+    /// OID of the enum type.
+    pub oid: u32,
+    pub from: &'a str,
+    pub to: &'a str,
+}
+
+/// The places of the literals that have a renamed label, alone or in an array, each with its new text.
+#[must_use]
+pub fn renamed_labels(query: &BoundQuery, rename: LabelRename<'_>) -> Vec<(SourceLocation, String)> {
+    let mut found = Vec::new();
+    query.any(&mut |part, _| {
+        let constant = if let ExprKind::Cast(inner, _) = &part.node { inner.as_ref() } else { part };
+        let has_type = |value: &BoundExpr| {
+            matches!(value.value_type.innermost(), ExprType::Enum(enum_type) if enum_type.oid == rename.oid)
+        };
+        if let ExprKind::Constant(ScalarValue::Utf8(Some(text))) = &constant.node
+            && has_type(part)
+            && let Some(place) = constant.place.or(part.place)
+        {
+            if part.value_type.element().is_some() {
+                found.extend(with_element_renamed(text, rename).map(|array| (place, array)));
+            } else if text == rename.from {
+                found.push((place, rename.to.to_owned()));
+            }
+        }
+        false
+    });
+    found
+}
+
+/// `None` if the array lacks the label.
+fn with_element_renamed(array: &str, rename: LabelRename<'_>) -> Option<String> {
+    let (sql_type, format) = (SqlType::Array(Box::new(SqlType::Text)), FormatSettings::default());
+    let list = from_text(&sql_type, array.as_bytes(), &format).ok()?;
+    let labels = list.as_list_opt::<i32>()?.values().as_string_opt::<i32>()?;
+    if labels.iter().all(|label| label != Some(rename.from)) {
+        return None;
+    }
+
+    let renamed = labels.iter().map(|label| if label == Some(rename.from) { Some(rename.to) } else { label });
+    let renamed = SingleRowListArrayBuilder::new(Arc::new(renamed.collect::<StringArray>())).build_list_scalar();
+    to_text(&sql_type, &renamed.to_array().ok()?, 0, &format)
 }
 
 /// The types of a query's columns, by names that depend on no search path.

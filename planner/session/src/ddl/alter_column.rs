@@ -287,6 +287,17 @@ impl DdlExecutor<'_> {
         values: Vec<(String, Option<ast::Expr>)>,
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
+        self.fill_where(table, values, None, cancel).await
+    }
+
+    /// Like [`Self::fill`], for the rows that satisfy a condition.
+    pub(super) async fn fill_where(
+        &mut self,
+        table: &Table,
+        values: Vec<(String, Option<ast::Expr>)>,
+        condition: Option<ast::Expr>,
+        cancel: &CancellationToken,
+    ) -> Result<(), SqlError> {
         self.session.store_columns(table.id, cancel).await?;
         let name = QualifiedName { schema: Some(table.namespace.clone()), name: table.name.clone() };
         let stored = self.session.current_catalog().table(table.id).ok_or_else(|| name.not_found())?;
@@ -298,7 +309,7 @@ impl DdlExecutor<'_> {
             self.session.queue_ddl(MetaCommand::SetSetting { name: filled_column_setting(table.id), value })?;
         }
 
-        let update = backfill_update(&name, values)?;
+        let update = backfill_update(&name, values, condition)?;
         Box::pin(self.session.dml().rewrite(rewrite, &update, cancel)).await
     }
 }

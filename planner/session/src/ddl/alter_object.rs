@@ -5,6 +5,7 @@ use std::sync::Arc;
 use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::StatementOutcome;
+use meridian_planner_binder::print::LabelRename;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_syntax::name::QualifiedName;
 use meridian_planner_syntax::statement::{AlterObject, ObjectChange, SchemaObjectKind};
@@ -15,13 +16,14 @@ use meridian_proto::command::MetaCommand;
 use meridian_proto::object::{NEXT_UNCHANGED, ObjectComment, ObjectKind, SchemaObject, Sequence, View};
 use meridian_proto::pending_ddl::pending_ddl_of;
 use meridian_proto::role::{AccessChange, ObjectName};
-use meridian_proto::sqlstate::{DUPLICATE_OBJECT, INSUFFICIENT_PRIVILEGE, INVALID_PARAMETER_VALUE, WRONG_OBJECT_TYPE};
+use meridian_proto::sqlstate::{DUPLICATE_OBJECT, INSUFFICIENT_PRIVILEGE, WRONG_OBJECT_TYPE};
 use tokio_util::sync::CancellationToken;
 
 use super::DdlExecutor;
 use super::alter_table::with_constraint_renamed;
 use super::constraints::find_index;
 use super::create_table::relation_name;
+use super::enum_labels::position_of_label;
 use super::objects::{no_object, owned_object, owning_column, storable_options};
 use crate::results::done;
 
@@ -50,6 +52,10 @@ impl DdlExecutor<'_> {
                 }
                 ObjectChange::Attributes(actions) if matches!(object.kind, ObjectKind::Composite(_)) => {
                     self.alter_attributes(&object, actions, cancel).await?
+                }
+                ObjectChange::RenameLabel { from, to } if let ObjectKind::Enum(labels) = &object.kind => {
+                    let rename = LabelRename { oid: object.oid, from, to };
+                    Box::pin(self.rename_label(&object, labels.clone(), rename, &catalog, cancel)).await?
                 }
                 change => self.change_object(&object, change, &catalog).await?,
             }
@@ -208,6 +214,5 @@ impl DdlExecutor<'_> {
 
 fn place_of_label(labels: &[String], beside: Option<&(String, bool)>) -> Result<usize, SqlError> {
     let Some((neighbour, is_after)) = beside else { return Ok(labels.len()) };
-    let missing = || SqlError::new(INVALID_PARAMETER_VALUE, format!("\"{neighbour}\" is not an existing enum label"));
-    Ok(labels.iter().position(|label| label == neighbour).ok_or_else(missing)? + usize::from(*is_after))
+    Ok(position_of_label(labels, neighbour)? + usize::from(*is_after))
 }

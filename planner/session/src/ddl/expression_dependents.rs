@@ -127,7 +127,7 @@ impl DdlExecutor<'_> {
         Ok(())
     }
 
-    fn queue_domain(&mut self, object: &SchemaObject, mut table: Table) -> Result<(), SqlError> {
+    pub(super) fn queue_domain(&mut self, object: &SchemaObject, mut table: Table) -> Result<(), SqlError> {
         let domain = Domain { value: table.schema.columns.remove(0), checks: table.constraints };
         self.queue_altered(SchemaObject { kind: ObjectKind::Domain(Box::new(domain)), ..object.clone() })
     }

@@ -33,6 +33,10 @@ pub enum ObjectChange {
     /// SET SCHEMA
     Move(String),
     ViewOptions(Vec<OptionChange>),
+    RenameLabel {
+        from: String,
+        to: String,
+    },
     AddLabel {
         label: String,
         if_not_exists: bool,

@@ -10,7 +10,7 @@ use crate::statement::Statement;
 use crate::tokens::TokenCursor;
 
 /// `values` are the columns with expressions over the old row; `None` stands for DEFAULT.
-pub fn backfill_update(table: &QualifiedName, values: Vec<(String, Option<Expr>)>) -> Result<Statement, SqlError> {
+pub fn backfill_update(table: &QualifiedName, values: Vec<(String, Option<Expr>)>, selection: Option<Expr>) -> Result<Statement, SqlError> {
     let assignment = |(column, value): (String, Option<Expr>)| ast::Assignment {
         target: ast::AssignmentTarget::ColumnName(ident(&column).into()),
         value: value.unwrap_or_else(|| Expr::Identifier("DEFAULT".into())),
@@ -33,7 +33,7 @@ pub fn backfill_update(table: &QualifiedName, values: Vec<(String, Option<Expr>)
         table: ast::TableWithJoins { relation, joins: Vec::new() },
         assignments: values.into_iter().map(assignment).collect(),
         from: None,
-        selection: None,
+        selection,
         returning: None,
         output: None,
         or: None,

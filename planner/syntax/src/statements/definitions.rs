@@ -69,6 +69,11 @@ pub(crate) fn alter_object(cursor: &mut TokenCursor, kind: SchemaObjectKind) -> 
         SchemaObjectKind::Type | SchemaObjectKind::Domain if cursor.eat_words(&["owner", "to"]) => {
             ObjectChange::Own(RoleSpec::Name(cursor.identifier()?))
         }
+        SchemaObjectKind::Type if cursor.eat_words(&["rename", "value"]) => {
+            let from = label(cursor)?;
+            cursor.expect_word("to")?;
+            ObjectChange::RenameLabel { from, to: label(cursor)? }
+        }
         SchemaObjectKind::Type if cursor.eat_words(&["add", "value"]) => add_label(cursor)?,
         SchemaObjectKind::Type | SchemaObjectKind::Domain if cursor.eat_words(&["set", "schema"]) => {
             ObjectChange::Move(cursor.identifier()?)
