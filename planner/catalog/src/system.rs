@@ -14,6 +14,7 @@ mod relations;
 mod cached;
 
 mod enums;
+mod row_types;
 mod domains;
 mod user_routines;
 mod row_policies;

@@ -22,6 +22,7 @@ const TOPICS: [(&str, &str); 14] = [
     ("packed", "Networks and ranges"),
     ("multiranges", "Multiranges"),
     ("system", "Sessions and catalogs"),
+    ("descriptions", "Counters and properties of objects"),
     ("contrib", "pg_stat_statements, pgcrypto and uuid-ossp"),
     ("extensions", "Functions of DataFusion"),
 ];

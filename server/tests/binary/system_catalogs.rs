@@ -145,7 +145,7 @@ async fn every_column_has_the_values_of_postgresql() {
     let mut differences = String::new();
     for catalog in theirs.rows(catalogs).await {
         let (name, columns) = catalog.split_once('|').unwrap();
-        // Meridian has no system columns, no row types of tables, and no triggers for foreign keys.
+        // Meridian has no system columns in pg_attribute, and no triggers for foreign keys.
         let query = format!(
             "SELECT * FROM {name} WHERE {}",
             match name {

@@ -10,7 +10,7 @@ use super::relations::{ColumnRow, RelationKind, RelationRow, built_in, of_statem
 use super::types::is_array;
 use super::user_routines::PG_PROC;
 use super::values::NamedRow;
-use super::{comments, constraints, enums, roles, sequences};
+use super::{comments, constraints, enums, roles, row_types, sequences};
 use super::{databases, domains, extensions};
 use crate::actor::access_list;
 use crate::statement_catalog::{PUBLIC, StatementCatalog};
@@ -47,7 +47,7 @@ pub(super) fn rows(catalog: &StatementCatalog, relation: &str) -> Option<Vec<Nam
         "pg_namespace" => schemas(catalog).iter().map(|schema| namespace(catalog, schema)).collect(),
         "pg_extension" => extensions::installed(catalog),
         "pg_description" => extensions::comments(catalog).map(comment).chain(comments::rows(catalog)).collect(),
-        "pg_type" => [enums::types(catalog), domains::types(catalog), domains::summary_types()].concat(),
+        "pg_type" => [enums::types(catalog), domains::types(catalog), domains::summary_types(), row_types::rows(catalog)].concat(),
         "pg_constraint" => [constraints::rows(catalog, relation)?, domains::constraints(catalog)].concat(),
         "pg_enum" => enums::labels(catalog),
         "pg_depend" => {
@@ -91,9 +91,10 @@ fn class(relation: &RelationRow) -> NamedRow {
         ("relforcerowsecurity", relation.forces_row_security.into()),
         ("relchecks", (relation.checks as i64).into()),
     ];
-    if relation.kind == RelationKind::Composite {
+    if relation.kind == RelationKind::Composite || relation.has_row_type() {
         row.push(("reltype", relation.oid.into()));
-    } else if !relation.is_view() {
+    }
+    if relation.kind != RelationKind::Composite && !relation.is_view() {
         row.extend([("relam", access_method.into()), ("relfilenode", relation.oid.into())]);
     }
     row

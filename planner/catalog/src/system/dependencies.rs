@@ -66,6 +66,8 @@ fn rule(view: u32) -> NamedRow {
         ("ev_enabled", "O".into()),
         ("is_instead", true.into()),
         ("ev_qual", "<>".into()),
+        // Tools parse this as a tree of nodes, and the empty tree is a valid one.
+        ("ev_action", "<>".into()),
     ]
 }
 

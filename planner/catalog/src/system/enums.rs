@@ -7,7 +7,7 @@ use meridian_planner_base::summary_types::SummaryType;
 use meridian_planner_logical::relations::RelationProvider;
 use meridian_planner_syntax::name::QualifiedName;
 use meridian_planner_syntax::routines::qualified;
-use meridian_proto::SqlType;
+use meridian_proto::{RoleId, SqlType};
 use meridian_proto::modifier::ARRAY_OID_BIT;
 use meridian_proto::object::{ObjectKind, SchemaObject};
 
@@ -18,7 +18,10 @@ use crate::statement_catalog::StatementCatalog;
 
 const PG_TYPE: u32 = 1247;
 const PG_CLASS: u32 = 1259;
-const ARRAY_SUBSCRIPT_HANDLER: u32 = 6179;
+pub(super) const ARRAY_SUBSCRIPT_HANDLER: u32 = 6179;
+/// OIDs of the functions for input, output, receiving and sending.
+pub(super) const RECORD_FUNCTIONS: [u32; 4] = [2290, 2291, 2402, 2403];
+pub(super) const ARRAY_FUNCTIONS: [u32; 4] = [750, 751, 2400, 2401];
 
 /// Length, passing by value, alignment, storage and collation.
 type Layout = (i16, bool, &'static str, &'static str, u32);
@@ -28,11 +31,11 @@ pub(super) fn types(catalog: &StatementCatalog) -> Vec<NamedRow> {
     let rows = |object: &Arc<SchemaObject>| {
         let (kinds, functions, relation) = match object.kind {
             ObjectKind::Enum(_) => (["e", "E"], [3506, 3507, 3532, 3533], 0),
-            ObjectKind::Composite(_) => (["c", "C"], [2290, 2291, 2402, 2403], object.oid),
+            ObjectKind::Composite(_) => (["c", "C"], RECORD_FUNCTIONS, object.oid),
             _ => return Vec::new(),
         };
         let schema = schemas.iter().find(|(_, name)| *name == object.namespace).map_or(0, |(oid, _)| *oid);
-        let mut own = row(catalog, object, schema, kinds, functions, layout(object.oid, &composites));
+        let mut own = type_columns(catalog.view.access(object.oid).owner, schema, kinds, functions, layout(object.oid, &composites));
         own.extend([("oid", object.oid.into()), ("typname", object.name.as_str().into())]);
         own.extend([("typarray", (object.oid | ARRAY_OID_BIT).into()), ("typrelid", relation.into())]);
         vec![own, array_row(catalog, object, schema, 0)]
@@ -42,7 +45,7 @@ pub(super) fn types(catalog: &StatementCatalog) -> Vec<NamedRow> {
 
 pub(super) fn array_row(catalog: &StatementCatalog, object: &SchemaObject, schema: u32, collation: u32) -> NamedRow {
     let align = if matches!(object.kind, ObjectKind::Composite(_)) { "d" } else { "i" };
-    let mut row = row(catalog, object, schema, ["b", "A"], [750, 751, 2400, 2401], (-1, false, align, "x", collation));
+    let mut row = type_columns(catalog.view.access(object.oid).owner, schema, ["b", "A"], ARRAY_FUNCTIONS, (-1, false, align, "x", collation));
     row.extend([
         ("oid", (object.oid | ARRAY_OID_BIT).into()),
         ("typname", format!("_{}", object.name).into()),
@@ -53,9 +56,8 @@ pub(super) fn array_row(catalog: &StatementCatalog, object: &SchemaObject, schem
 }
 
 /// ADBC chooses its decoder by the `functions` for input, output, receiving and sending.
-fn row(
-    catalog: &StatementCatalog,
-    object: &SchemaObject,
+pub(super) fn type_columns(
+    owner: RoleId,
     schema: u32,
     kinds: [&str; 2],
     functions: [u32; 4],
@@ -64,7 +66,7 @@ fn row(
     let (length, by_value, align, storage, collation) = layout;
     vec![
         ("typnamespace", schema.into()),
-        ("typowner", catalog.view.access(object.oid).owner.0.into()),
+        ("typowner", owner.0.into()),
         ("typlen", length.into()),
         ("typbyval", by_value.into()),
         ("typtype", kinds[0].into()),

@@ -9,6 +9,7 @@ use meridian_planner_base::error::SqlError;
 use meridian_planner_logical::functions::identifiers::ObjectLookup;
 use meridian_planner_logical::relations::RelationProvider;
 use meridian_planner_syntax::tokens::{TokenCursor, tokenize};
+use meridian_proto::modifier::ARRAY_OID_BIT;
 use meridian_proto::pending_ddl::pending_ddl_of;
 use meridian_proto::sqlstate::{INSUFFICIENT_PRIVILEGE, INTERNAL_ERROR, INVALID_PARAMETER_VALUE, SYNTAX_ERROR};
 use meridian_proto::{RoleId, TableId};
@@ -146,6 +147,11 @@ static FUNCTIONS: &[SystemFunction] = &[
             .map(|routine| routine.definition())
             .into())
     }),
+    strict("pg_get_function_arg_default", &[Number, Number], 2, GivesText, |context, arguments| {
+        let routine = user_routines::routine(&context.objects.catalog, arguments.oid(0));
+        let position = arguments.number(1).and_then(|number| usize::try_from(number - 1).ok());
+        Ok(routine.zip(position).and_then(|(routine, at)| routine.parameters.get(at)?.default.clone()).into())
+    }),
     absent("pg_get_function_sqlbody", &[Number]),
     strict("col_description", &[Number, Number], 2, GivesText, |context, arguments| {
         let place = arguments.oid(0).zip(arguments.number(1));
@@ -186,7 +192,11 @@ static FUNCTIONS: &[SystemFunction] = &[
     }),
     visible("pg_type_is_visible", |context, arguments| {
         let own = || enums::is_visible(&context.objects.catalog, arguments.oid(0)?);
-        Ok(arguments.oid(0).and_then(type_row).map(|_| true).or_else(own).into())
+        let of_rows = || {
+            let relation = context.objects.relation(arguments.oid(0)? & !ARRAY_OID_BIT)?;
+            relation.has_row_type().then(|| context.objects.is_visible(relation))
+        };
+        Ok(arguments.oid(0).and_then(type_row).map(|_| true).or_else(own).or_else(of_rows).into())
     }),
     visible("pg_function_is_visible", |context, arguments| {
         let own = || user_routines::is_visible(&context.objects.catalog, arguments.oid(0)?);

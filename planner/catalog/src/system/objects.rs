@@ -93,7 +93,7 @@ impl StatementObjects {
     }
 
     pub(super) fn row_type_name(&self, oid: u32) -> Option<String> {
-        let relation = self.relation(oid & !ARRAY_OID_BIT).filter(|relation| relation.has_rows())?;
+        let relation = self.relation(oid & !ARRAY_OID_BIT).filter(|relation| relation.has_rows() || relation.is_materialized())?;
         Some(self.relation_name(relation.oid)? + if oid == relation.oid { "" } else { "[]" })
     }
 }

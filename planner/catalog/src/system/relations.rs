@@ -142,6 +142,11 @@ impl RelationRow {
         matches!(self.kind, RelationKind::Table | RelationKind::View)
     }
 
+    /// Whether `pg_type` lists the type of the relation's rows, which it does for those of users.
+    pub(super) fn has_row_type(&self) -> bool {
+        (self.has_rows() || self.is_materialized()) && self.oid >= meridian_proto::FIRST_OID
+    }
+
     fn new(oid: u32, schema: (u32, &str), name: &str, kind: RelationKind, columns: Vec<ColumnRow>) -> Self {
         let (schema_oid, schema) = (schema.0, schema.1.to_owned());
         Self {

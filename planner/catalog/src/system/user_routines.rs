@@ -23,7 +23,7 @@ pub(super) const PG_TRIGGER: u32 = 2620;
 const INTERNAL: u32 = 12;
 const SQL: u32 = 14;
 const PLPGSQL: u32 = 13_562;
-/// Stands for the types of tables' rows, which `pg_type` does not list.
+/// Stands for a type that no longer exists.
 const RECORD: u32 = 2249;
 /// `pg_proc` lacks most built-in functions. As the step or the final function of an aggregate, one has that
 /// aggregate's OID with one of these bits.
@@ -122,7 +122,14 @@ fn events(trigger: &Trigger) -> impl Iterator<Item = TriggerEvent> {
 }
 
 pub(super) fn type_oid(catalog: &StatementCatalog, name: &str) -> u32 {
-    type_by_name(name).ok().or_else(|| enums::oid_of(catalog, name)).unwrap_or(RECORD)
+    let named = type_by_name(name).ok().or_else(|| enums::oid_of(catalog, name));
+    named.or_else(|| row_type_oid(catalog, name)).unwrap_or(RECORD)
+}
+
+fn row_type_oid(catalog: &StatementCatalog, name: &str) -> Option<u32> {
+    let name = QualifiedName::parse(name).ok()?;
+    let of_view = || catalog.object(&name).filter(|object| matches!(object.kind, ObjectKind::View(_)));
+    catalog.resolve(&name).map(|table| table.id.0).or_else(|| Some(of_view()?.oid))
 }
 
 fn procedure(catalog: &StatementCatalog, object: &SchemaObject, routine: &RoutineDefinition) -> NamedRow {
