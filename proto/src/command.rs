@@ -22,7 +22,7 @@ use crate::packed::PackedType;
 use crate::placement::{NodeChange, PlacementCommand};
 use crate::release::{ClusterVersion, Release};
 use crate::replicas::LogEnd;
-use crate::role::{AccessChange, ObjectAcl, ObjectName, READ_SERVER_FILES, Role, WRITE_SERVER_FILES};
+use crate::role::{WHOLE_OBJECT, AccessChange, ObjectAcl, ObjectName, READ_SERVER_FILES, Role, WRITE_SERVER_FILES};
 use crate::schema::Column;
 use crate::series::SeriesReason;
 use crate::setting::ClusterSetting;
@@ -234,6 +234,12 @@ impl MetaCommand {
     pub fn version(&self) -> ClusterVersion {
         match self {
             Self::EditRole(_) | Self::EditDatabase(_) | Self::ChooseSlots { .. } => ClusterVersion::THIRD,
+            // An earlier release would take it for a grant on the whole table.
+            Self::ChangeAccess { change: AccessChange::Grant(grant) | AccessChange::Revoke { grant, .. }, .. }
+                if grant.column != WHOLE_OBJECT =>
+            {
+                ClusterVersion::THIRD
+            }
             _ if self.restores_chosen_slots() => ClusterVersion::THIRD,
             Self::PendingDdl { step: PendingDdlStep::Transfer(step), .. } if step.restores_lost_chunks() => {
                 ClusterVersion::THIRD

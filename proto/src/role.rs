@@ -1,6 +1,6 @@
 //! Roles, and their privileges on relations, schemas and databases.
 
-use crate::ids::{DatabaseId, RoleId};
+use crate::ids::{ColumnId, DatabaseId, RoleId};
 use crate::time::TimeUs;
 
 /// The role that a cluster begins with, by PostgreSQL's OID for it. It is a superuser and owns everything that has no
@@ -9,6 +9,8 @@ pub const BOOTSTRAP: RoleId = RoleId(10);
 pub const BOOTSTRAP_NAME: &str = "meridian";
 /// Everybody, as the receiver of a grant.
 pub const EVERYBODY: RoleId = RoleId(0);
+/// The column of a grant that is on its whole object.
+pub const WHOLE_OBJECT: ColumnId = ColumnId(0);
 
 /// OID of the schema `public`, the same in every database.
 pub const PUBLIC_SCHEMA_OID: u32 = 2200;
@@ -96,7 +98,7 @@ pub struct ObjectAcl {
     /// OID of the relation, schema or database.
     pub object: u32,
     pub owner: RoleId,
-    /// One grant for each grantee.
+    /// One grant for each grantee and column.
     pub grants: Vec<Grant>,
 }
 
@@ -106,6 +108,8 @@ pub struct Grant {
     pub privileges: Privileges,
     /// The privileges that the grantee may grant to others.
     pub grantable: Privileges,
+    /// A table's column, the number of a view's column, or [`WHOLE_OBJECT`].
+    pub column: ColumnId,
 }
 
 /// An object by its name, which a transaction knows before the catalog has given it an OID.
@@ -163,6 +167,8 @@ impl Privileges {
     pub const CONNECT: Self = Self(1 << 11);
     /// The privileges that everybody has on a new database.
     pub const OF_NEW_DATABASE: Self = Self::CONNECT.with(Self::TEMPORARY);
+    /// The privileges that can be granted on a column.
+    pub const OF_COLUMN: Self = Self::SELECT.with(Self::INSERT).with(Self::UPDATE).with(Self::REFERENCES);
 
     #[must_use]
     pub const fn with(self, other: Self) -> Self {
@@ -259,11 +265,38 @@ impl DatabaseId {
     }
 }
 
+impl Grant {
+    /// A grant on a whole object, without the right to pass it on.
+    #[must_use]
+    pub fn new(grantee: RoleId, privileges: Privileges) -> Self {
+        Self { grantee, privileges, grantable: Privileges::NONE, column: WHOLE_OBJECT }
+    }
+}
+
+impl AccessChange {
+    /// The change with another id for its column.
+    #[must_use]
+    pub fn renumbered(self, new_id: impl Fn(ColumnId) -> ColumnId) -> Self {
+        match self {
+            Self::Own(_) => self,
+            Self::Grant(grant) => Self::Grant(Grant { column: new_id(grant.column), ..grant }),
+            Self::Revoke { grant, options_only } => {
+                Self::Revoke { grant: Grant { column: new_id(grant.column), ..grant }, options_only }
+            }
+        }
+    }
+}
+
 impl ObjectAcl {
+    /// The grants on one column, or with [`WHOLE_OBJECT`] on the object itself.
+    pub fn grants_on(&self, column: ColumnId) -> impl Iterator<Item = &Grant> {
+        self.grants.iter().filter(move |grant| grant.column == column)
+    }
+
     /// Owner and grants of a new database.
     #[must_use]
     pub fn of_database(database: DatabaseId, owner: RoleId) -> Self {
-        let grant = Grant { grantee: EVERYBODY, privileges: Privileges::OF_NEW_DATABASE, grantable: Privileges::NONE };
+        let grant = Grant::new(EVERYBODY, Privileges::OF_NEW_DATABASE);
         Self { object: database.0, owner, grants: vec![grant] }
     }
 
@@ -276,7 +309,7 @@ impl ObjectAcl {
             _ if [DatabaseId::TEMPLATE0, DatabaseId::TEMPLATE1].contains(&DatabaseId(object)) => Privileges::CONNECT,
             _ => Privileges::NONE,
         };
-        let grant = Grant { grantee: EVERYBODY, privileges: everybody, grantable: Privileges::NONE };
+        let grant = Grant::new(EVERYBODY, everybody);
         let owner = if object >= PUBLIC_SCHEMA_BIT { DATABASE_OWNER } else { BOOTSTRAP };
         Self { object, owner, grants: if everybody.is_empty() { vec![] } else { vec![grant] } }
     }
@@ -289,7 +322,7 @@ impl ObjectAcl {
             }
             // An owner has everything already.
             AccessChange::Grant(grant) if grant.grantee == self.owner => {}
-            AccessChange::Grant(grant) => match self.grants.iter_mut().find(|known| known.grantee == grant.grantee) {
+            AccessChange::Grant(grant) => match self.grants.iter_mut().find(|known| (known.grantee, known.column) == (grant.grantee, grant.column)) {
                 Some(known) => {
                     known.privileges = known.privileges.with(grant.privileges);
                     known.grantable = known.grantable.with(grant.grantable);
@@ -297,7 +330,9 @@ impl ObjectAcl {
                 None => self.grants.push(grant),
             },
             AccessChange::Revoke { grant, options_only } => {
-                for known in self.grants.iter_mut().filter(|known| known.grantee == grant.grantee) {
+                // As in PostgreSQL, a REVOKE on a table also takes the privilege from its columns.
+                let is_meant = |known: &Grant| [WHOLE_OBJECT, known.column].contains(&grant.column);
+                for known in self.grants.iter_mut().filter(|known| known.grantee == grant.grantee && is_meant(known)) {
                     known.grantable = known.grantable.without(grant.privileges);
                     if !options_only {
                         known.privileges = known.privileges.without(grant.privileges);
@@ -314,7 +349,7 @@ mod tests {
     use super::*;
 
     fn grant(grantee: u32, privileges: Privileges) -> Grant {
-        Grant { grantee: RoleId(grantee), privileges, grantable: Privileges::NONE }
+        Grant::new(RoleId(grantee), privileges)
     }
 
     #[test]

@@ -189,7 +189,7 @@ mod tests {
         for name in ["app", "meridian", "pg_x", "public"] {
             assert!(catalog.create_role(role(name, &[])).is_err(), "{name}");
         }
-        let grant = Grant { grantee: id, privileges: Privileges::CREATE, grantable: Privileges::NONE };
+        let grant = Grant::new(id, Privileges::CREATE);
         catalog
             .change_access(&ObjectName::Database(meridian_proto::DatabaseId::MAIN), AccessChange::Grant(grant))
             .unwrap();

@@ -31,6 +31,7 @@ mod aggregates;
 mod windows;
 mod expressions;
 mod functions_in_from;
+mod column_privileges;
 mod policies;
 mod from;
 mod joins;
@@ -63,6 +64,7 @@ use meridian_proto::SqlType;
 use sqlparser::ast;
 
 pub use self::clause::ClauseKind;
+pub(crate) use self::column_privileges::DENIED_COLUMN;
 pub use self::inlining::InlinableFunction;
 use self::parts::StatementState;
 pub use self::procedures::BoundCall;

@@ -28,6 +28,11 @@ pub trait BinderCatalog {
         Ok(())
     }
 
+    /// For a relation that the role may not read as a whole: whether it may read each column. `None` if it may read none.
+    fn readable_columns(&self, _name: &QualifiedName) -> Option<Vec<bool>> {
+        None
+    }
+
     /// The definition of a relation, if that is a hypertable.
     fn hypertable(&self, _name: &QualifiedName) -> Option<Arc<TableDefinition>> {
         None

@@ -1,5 +1,6 @@
 //! A bound statement that writes or locks rows. Running, describing and explaining it need no syntax tree.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use datafusion::common::ScalarValue;
@@ -74,6 +75,15 @@ pub struct TableAccess {
     pub views: Vec<QualifiedName>,
     /// Whether a write reads columns of its target.
     pub is_read: bool,
+    pub columns: ColumnUses,
+}
+
+/// The columns that a write uses, by their positions in the table or view that it names.
+#[derive(Clone, Debug, Default)]
+pub struct ColumnUses {
+    pub read: BTreeSet<usize>,
+    pub inserted: BTreeSet<usize>,
+    pub updated: BTreeSet<usize>,
 }
 
 /// A written or locked table. The binder has checked the privileges on those that are only read.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use meridian_planner_base::error::SqlError;
-use meridian_planner_binder::statement::TableUse;
+use meridian_planner_binder::statement::{ColumnUses, TableUse};
 use meridian_planner_logical::relations::UncheckedRelations;
 use meridian_planner_syntax::name::QualifiedName;
 use meridian_proto::DatabaseId;
@@ -159,12 +159,29 @@ impl StatementCatalog {
             Some(name) => Cow::Owned(self.within_view(&*find(name)?)),
             None => Cow::Borrowed(self),
         };
+        // Privileges on columns count for the relation that the statement names.
+        let mut columns = Some(&used.access.columns);
+        let or_columns = |catalog: &Self, oid: u32, columns: Option<&ColumnUses>, error: SqlError| match columns {
+            Some(uses) => catalog.check_column_uses(oid, used.privileges, uses, error),
+            None => Err(error),
+        };
         for name in &used.access.views {
             let view = find(name)?;
-            catalog.check_relation(|catalog| catalog.check_view(&view, used.privileges))?;
+            catalog.check_relation(|catalog| {
+                catalog.check_view(&view, used.privileges).or_else(|error| {
+                    catalog.check_view(&view, Privileges::NONE)?;
+                    or_columns(catalog, view.oid, columns, error)
+                })
+            })?;
             catalog = Cow::Owned(self.within_view(&view));
+            columns = None;
         }
-        catalog.check_relation(|catalog| catalog.check_table(used.table, used.privileges))
+        catalog.check_relation(|catalog| {
+            catalog.check_table(used.table, used.privileges).or_else(|error| {
+                catalog.check_table(used.table, Privileges::NONE)?;
+                or_columns(catalog, used.table.id.0, columns, error)
+            })
+        })
     }
 
     /// Checks for the privilege to take values of a sequence. For an identity column, INSERT on its table is enough.
@@ -177,6 +194,7 @@ impl StatementCatalog {
             && let Some(definition) = self.overlay.altered.get(&table).or(self.view.table(table))
             && let Some(GeneratedKind::Identity { .. }) = definition.generated(column)
             && (self.actor.privileges(&self.view.access(table.0), ObjectClass::Relation).0.has(Privileges::INSERT)
+                || wanted.has(Privileges::USAGE) && self.has_any_column(table.0, Privileges::INSERT)
                 || wanted.has(Privileges::USAGE) && self.overlay.inserted_through_views.contains(&table))
         {
             return Ok(());

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use meridian_cluster::CatalogView;
 use meridian_planner_base::error::SqlError;
-use meridian_proto::RoleId;
+use meridian_proto::{ColumnId, RoleId};
 use meridian_proto::role::{
-    DATABASE_OWNER, EVERYBODY, ObjectAcl, ObjectClass, PREDEFINED, PUBLIC_SCHEMA_OID, Privileges, READ_ALL_DATA, Role,
+    Grant, WHOLE_OBJECT,    DATABASE_OWNER, EVERYBODY, ObjectAcl, ObjectClass, PREDEFINED, PUBLIC_SCHEMA_OID, Privileges, READ_ALL_DATA, Role,
     WRITE_ALL_DATA,
 };
 use meridian_proto::sqlstate::{INSUFFICIENT_PRIVILEGE, UNDEFINED_OBJECT};
@@ -90,11 +90,7 @@ impl EffectiveRole {
         if self.owns(access) {
             return (class.all(), class.all());
         }
-        let own =
-            access.grants.iter().filter(|grant| grant.grantee == EVERYBODY || self.groups.contains(&grant.grantee));
-        let (mut held, grantable) = own.fold((Privileges::NONE, Privileges::NONE), |(held, grantable), grant| {
-            (held.with(grant.privileges), grantable.with(grant.grantable))
-        });
+        let (mut held, grantable) = self.granted(access, WHOLE_OBJECT);
         let writes = Privileges::INSERT.with(Privileges::UPDATE).with(Privileges::DELETE);
         for (group, privileges) in [(READ_ALL_DATA, Privileges::SELECT), (WRITE_ALL_DATA, writes)] {
             if self.groups.contains(&group) {
@@ -106,6 +102,21 @@ impl EffectiveRole {
             }
         }
         (held, grantable)
+    }
+
+    /// Like [`Self::privileges`], for a column. They include those on its relation.
+    pub fn column_privileges(&self, access: &ObjectAcl, column: ColumnId) -> (Privileges, Privileges) {
+        let (held, grantable) = self.privileges(access, ObjectClass::Relation);
+        let (own_held, own_grantable) = self.granted(access, column);
+        (held.with(own_held), grantable.with(own_grantable))
+    }
+
+    fn granted(&self, access: &ObjectAcl, column: ColumnId) -> (Privileges, Privileges) {
+        let own =
+            access.grants_on(column).filter(|grant| grant.grantee == EVERYBODY || self.groups.contains(&grant.grantee));
+        own.fold((Privileges::NONE, Privileges::NONE), |(held, grantable), grant| {
+            (held.with(grant.privileges), grantable.with(grant.grantable))
+        })
     }
 }
 
@@ -147,24 +158,29 @@ pub fn role_id(view: &CatalogView, name: &str) -> Result<RoleId, SqlError> {
 pub(crate) fn access_list(view: &CatalogView, object: u32, class: ObjectClass) -> Option<Vec<String>> {
     let access = view.access(object);
     // Without a list, pg_dump would take USAGE on `public` for revoked.
-    if *access == ObjectAcl::initial(object) && object != PUBLIC_SCHEMA_OID {
+    let whole = ObjectAcl { grants: access.grants_on(WHOLE_OBJECT).copied().collect(), ..*access };
+    if whole == ObjectAcl::initial(object) && object != PUBLIC_SCHEMA_OID {
         return None;
     }
     Some(access_items(view, &access, class))
 }
 
 pub(crate) fn access_items(view: &CatalogView, access: &ObjectAcl, class: ObjectClass) -> Vec<String> {
-    let name = |role| role_name(view, role).unwrap_or_default();
-    let owner = name(access.owner);
-    let own = format!("{owner}={}/{owner}", class.all().letters(Privileges::NONE));
-    let grants = access
-        .grants
-        .iter()
-        .map(|grant| format!("{}={}/{owner}", name(grant.grantee), grant.privileges.letters(grant.grantable)));
-    let mut items: Vec<_> = std::iter::once(own).chain(grants).collect();
+    let owner = role_name(view, access.owner).unwrap_or_default();
+    let mut items = vec![format!("{owner}={}/{owner}", class.all().letters(Privileges::NONE))];
+    items.extend(granted_items(view, access, WHOLE_OBJECT));
     // PostgreSQL's list for a database begins with everybody.
     items.sort_by_key(|item| class != ObjectClass::Database || !item.starts_with('='));
     items
+}
+
+/// The grants on a column or on the whole object, in PostgreSQL's form of `aclitem`.
+pub(crate) fn granted_items(view: &CatalogView, access: &ObjectAcl, column: ColumnId) -> Vec<String> {
+    let name = |role| role_name(view, role).unwrap_or_default();
+    let item = |grant: &Grant| {
+        format!("{}={}/{}", name(grant.grantee), grant.privileges.letters(grant.grantable), name(access.owner))
+    };
+    access.grants_on(column).map(item).collect()
 }
 
 pub(crate) fn denied(what: &str, name: &str) -> SqlError {
@@ -175,7 +191,7 @@ pub(crate) fn denied(what: &str, name: &str) -> SqlError {
 mod tests {
     use meridian_proto::CatalogVersion;
     use meridian_proto::catalog::{CatalogDelta, CatalogObject};
-    use meridian_proto::role::{Grant, RoleMembership};
+    use meridian_proto::role::RoleMembership;
 
     use super::*;
 
@@ -193,7 +209,7 @@ mod tests {
     #[test]
     fn privileges_come_from_public_groups_and_ownership() {
         let view = view(vec![role(1, &[2], true), role(2, &[3], true), role(3, &[], true), role(4, &[2], false)]);
-        let grant = |grantee, privileges| Grant { grantee: RoleId(grantee), privileges, grantable: Privileges::NONE };
+        let grant = |grantee, privileges| Grant::new(RoleId(grantee), privileges);
         let grants = vec![grant(0, Privileges::SELECT), grant(3, Privileges::INSERT)];
         let access = ObjectAcl { object: 20_000, owner: RoleId(2), grants };
         let held = |name: &str| EffectiveRole::find(&view, name).unwrap().privileges(&access, ObjectClass::Relation).0;

@@ -13,6 +13,7 @@ pub mod role_changes;
 pub mod statement_catalog;
 mod audit;
 mod access;
+mod column_access;
 mod past;
 pub mod new_objects;
 mod composites;

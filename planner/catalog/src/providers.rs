@@ -52,6 +52,10 @@ impl RelationProvider for StatementCatalog {
         Ok(())
     }
 
+    fn readable_columns(&self, name: &QualifiedName) -> Option<Vec<bool>> {
+        self.find_readable_columns(name)
+    }
+
     fn policies(&self, name: &QualifiedName) -> Result<Option<AppliedPolicies>, SqlError> {
         self.applied_policies(name)
     }

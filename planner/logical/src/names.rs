@@ -120,6 +120,10 @@ impl BinderCatalog for NameResolver<'_> {
         self.find(name)
     }
 
+    fn readable_columns(&self, name: &QualifiedName) -> Option<Vec<bool>> {
+        self.relations().readable_columns(name)
+    }
+
     fn hypertable(&self, name: &QualifiedName) -> Option<Arc<TableDefinition>> {
         self.relations().target(name).ok().filter(|table| table.hypertable().is_some())
     }

@@ -24,6 +24,11 @@ pub trait RelationProvider: Send + Sync {
     /// Fails with 42501 if the statement's role may not read the relation.
     fn may_read(&self, schema: Option<&str>, name: &str) -> Result<(), SqlError>;
 
+    /// For each column, whether the role may read it; `None` if it may read none. No cached plan relies on this.
+    fn readable_columns(&self, _name: &QualifiedName) -> Option<Vec<bool>> {
+        None
+    }
+
     /// `None` if no row of the relation is hidden from the role.
     fn policies(&self, name: &QualifiedName) -> Result<Option<AppliedPolicies>, SqlError>;
 

@@ -5,6 +5,7 @@ mod constraints;
 mod in_sync_min;
 mod column_names;
 mod create_table;
+mod column_grants;
 mod missing_value;
 mod alter_column;
 mod object_kinds;

@@ -2,7 +2,7 @@
 
 use super::{ConvertError, convert_all, error, into_all, narrow, required};
 use crate::catalog::ClusterSetting;
-use crate::ids::{DatabaseId, RoleId};
+use crate::ids::{ColumnId, DatabaseId, RoleId};
 use crate::role::{
     AccessChange, DefaultGrant, Grant, ObjectAcl, ObjectClass, ObjectName, Privileges, Role, RoleMembership,
 };
@@ -70,7 +70,7 @@ impl From<wire::Membership> for RoleMembership {
 
 impl From<Grant> for wire::Grant {
     fn from(grant: Grant) -> Self {
-        Self { grantee: grant.grantee.0, privileges: grant.privileges.0.into(), grantable: grant.grantable.0.into() }
+        Self { grantee: grant.grantee.0, privileges: grant.privileges.0.into(), grantable: grant.grantable.0.into(), column: grant.column.0.into() }
     }
 }
 
@@ -82,6 +82,7 @@ impl TryFrom<wire::Grant> for Grant {
             grantee: RoleId(wire.grantee),
             privileges: Privileges(narrow(wire.privileges, "privileges")?),
             grantable: Privileges(narrow(wire.grantable, "grantable privileges")?),
+            column: ColumnId(narrow(wire.column, "column of a grant")?),
         })
     }
 }
@@ -171,7 +172,7 @@ mod tests {
 
     #[test]
     fn roles_and_grants_survive_the_round_trip() {
-        let grant = Grant { grantee: RoleId(7), privileges: Privileges::SELECT, grantable: Privileges::NONE };
+        let grant = Grant::new(RoleId(7), Privileges::SELECT);
         let role = Role {
             connections_max: Some(3),
             verifier: Some("SCRAM-SHA-256$1:a$b:c".to_owned()),

@@ -19,6 +19,9 @@ use crate::tree::{BoundJoin, BoundQuery, BoundSample, FromItem, JoinKind, Relati
 use crate::types::{BoundField, ExprType};
 use crate::{Result, deeper};
 
+/// The columns and the source of a relation. If the role may read only some of its columns, the list tells which.
+pub(super) type NamedRelation = (Vec<BoundField>, RelationSource, Option<Vec<bool>>);
+
 impl Binder<'_> {
     pub(super) fn from(&mut self, list: &[ast::TableWithJoins]) -> Result<()> {
         // The target of an UPDATE or DELETE is there already.
@@ -76,8 +79,12 @@ impl Binder<'_> {
                 index_hints: _,
             } => {
                 let found = self.named_relation(&object_name(name)?, is_only(factor), sample.as_ref());
-                let (columns, source) = found.map_err(|error| error.at(place_of_name(name)))?;
-                self.add_relation(object_name(name)?.name, alias.as_ref(), columns, source)?
+                let (columns, source, readable) = found.map_err(|error| error.at(place_of_name(name)))?;
+                let index = self.add_relation(object_name(name)?.name, alias.as_ref(), columns, source)?;
+                if let Some(readable) = readable {
+                    self.deny_columns(index, &readable)?;
+                }
+                index
             }
             TableFactor::Derived { lateral, subquery, alias, sample: None } => {
                 let first = if *lateral { self.level().first_visible } else { usize::MAX };
@@ -117,34 +124,32 @@ impl Binder<'_> {
         Ok(from)
     }
 
-    pub(super) fn named_relation(
+    fn named_relation(
         &mut self,
         name: &QualifiedName,
         is_only: bool,
         sample: Option<&ast::TableSampleKind>,
-    ) -> Result<(Vec<BoundField>, RelationSource)> {
+    ) -> Result<NamedRelation> {
         let cte = if name.schema.is_none() { self.find_cte(&name.name)? } else { None };
         let catalog = self.catalog;
         let is_written = std::mem::take(&mut self.writes_first_relation);
-        let found = match cte {
-            Some(found) => found,
-            None => match if is_written { catalog.definition(name)? } else { catalog.relation(name)? } {
-                ResolvedRelation::View(view) if is_written => self.view_for_write(view)?,
-                ResolvedRelation::View(view) => self.view(view)?,
-                ResolvedRelation::Table(mut table) => {
+        let ((columns, source), readable) = match cte {
+            Some(found) => (found, None),
+            None => match if is_written { (catalog.definition(name)?, None) } else { self.readable_relation(name)? } {
+                (ResolvedRelation::View(view), _) if is_written => (self.view_for_write(view)?, None),
+                (ResolvedRelation::View(view), readable) => (self.view(view)?, readable),
+                (ResolvedRelation::Table(mut table), readable) => {
                     if !is_written {
                         self.restrict_read(&mut table)?;
                     }
                     let sample = sample.map(|sample| self.sample(sample)).transpose()?;
-                    return Ok((
-                        table.columns.clone(),
-                        RelationSource::Table { table: Box::new(table), is_only, sample },
-                    ));
+                    let columns = table.columns.clone();
+                    return Ok((columns, RelationSource::Table { table: Box::new(table), is_only, sample }, readable));
                 }
             },
         };
         let message = "TABLESAMPLE clause can only be applied to tables and materialized views";
-        if sample.is_some() { Err(SqlError::new(WRONG_OBJECT_TYPE, message)) } else { Ok(found) }
+        if sample.is_some() { Err(SqlError::new(WRONG_OBJECT_TYPE, message)) } else { Ok((columns, source, readable)) }
     }
 
     fn sample(&mut self, sample: &ast::TableSampleKind) -> Result<Box<BoundSample>> {

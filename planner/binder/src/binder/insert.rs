@@ -60,6 +60,11 @@ impl Binder<'_> {
             self.parameters.variables = variables;
             let key = key.map_err(SqlError::without_place)?;
             self.state().reads_target |= !matches!(key, ConflictKey::Any);
+            if let ConflictKey::Constraint(name) = &key {
+                let named = table.constraints.iter().filter(|constraint| constraint.name == *name);
+                let columns = named.flat_map(|constraint| &constraint.columns);
+                self.state().column_uses.read.extend(columns.filter_map(|id| table.schema.position_of(*id)));
+            }
             let update = written.update.as_ref().map(|update| self.conflict_update(&insert.target, &table, update));
             conflict = Some(BoundConflict { key, update: update.transpose()? });
         }
@@ -203,6 +208,9 @@ impl Binder<'_> {
                 return Err(if is_same { listed_twice(&column.name) } else { assigned_twice(&column.name) });
             }
             positions.push(position);
+        }
+        if columns.listed.is_empty() {
+            self.state().column_uses.inserted.extend(0..width);
         }
         match &self.state().written_view {
             _ if !columns.listed.is_empty() => {}

@@ -72,6 +72,8 @@ impl Binder<'_> {
             on = and(on.terms().into_iter().chain(bounds).cloned().collect());
         }
         let mut action = matched.into_number();
+        self.note_reads_of(&on);
+        self.note_reads_of(&action);
         let is_volatile = on.volatility().max(action.volatility()) >= Volatility::Volatile
             || matches!(&self.level().query.relations[TARGET].source, RelationSource::Table { table, .. }
                 if table.policy.as_ref().is_some_and(|policy| policy.volatility() >= Volatility::Volatile));
@@ -110,7 +112,7 @@ impl Binder<'_> {
             }
         };
         let unmatched = inserts.into_iter().map(insert).collect();
-        let access = TableAccess { is_read: true, ..TableAccess::default() };
+        let access = TableAccess { is_read: true, columns: self.state().column_uses.clone(), ..TableAccess::default() };
         Ok(BoundMerge { table, access, join, matched: changes, unmatched, numbers, is_matched, is_volatile })
     }
 

@@ -14,7 +14,7 @@ use crate::early_settings::check_statement;
 use crate::locked_change::find_locked_change;
 use crate::output::{ColumnUse, OutputQuery, is_uncorrelated, reader_of};
 use crate::registry::Volatility;
-use crate::statement::{BoundOperation, BoundStatement, StatementPart};
+use crate::statement::{ColumnUses, BoundOperation, BoundStatement, StatementPart};
 use crate::tree::{BoundCte, BoundQuery, COPIED_RELATIONS_MAX, RelationSource};
 use crate::{Result, deeper};
 
@@ -30,6 +30,7 @@ pub(super) struct StatementState<'a> {
     pub written_view: Option<Arc<UpdatableView>>,
     /// Whether the write at hand reads a column of its target.
     pub reads_target: bool,
+    pub column_uses: ColumnUses,
     /// Whether the RETURNING at hand is that of an INSERT.
     pub binds_insert_returning: bool,
     /// Whether the query at hand is part of the source of an INSERT, outside of its CTEs.
@@ -46,6 +47,7 @@ impl<'a> Binder<'a> {
             enclosing_view: None,
             written_view: None,
             reads_target: false,
+            column_uses: ColumnUses::default(),
             binds_insert_returning: false,
             binds_insert_source: false,
         });

@@ -25,13 +25,15 @@ use super::{Binder, QueryPurpose};
 use crate::Result;
 use crate::output::{ColumnUse, OutputQuery, TARGET, columns_of, references};
 use crate::registry::OpaqueHandle;
-use crate::statement::{BoundReturning, TableAccess, ViewCheck};
+use crate::statement::{BoundReturning, ColumnUses, TableAccess, ViewCheck};
 use crate::table_columns::{position_of, visible_count, why_generated};
 use crate::tree::{self, BoundExpr, BoundQuery, ColumnRef, ExprKind, RelationSource, SublinkKind};
 use crate::types::{BoundField, ExprType};
 
 /// The place of a column's old value in an assignment to a part of it. No text has it, and it needs no privilege.
 const UNWRITTEN: Option<SourceLocation> = Some(SourceLocation { line: 0, column: 0, is_before: false });
+
+const UPDATE: &str = "update";
 
 /// The new value of a column.
 #[derive(Clone)]
@@ -57,6 +59,7 @@ impl Binder<'_> {
         let targets = self.state().targets;
         self.state().written_view = None;
         self.state().reads_target = false;
+        self.state().column_uses = ColumnUses::default();
         targets.target(name).or_else(|no_table| {
             let view = self.updatable_view(targets, name, verb)?.ok_or(no_table)?;
             Ok(Arc::clone(&self.state().written_view.insert(Arc::new(view)).table))
@@ -104,18 +107,35 @@ impl Binder<'_> {
 
     /// Completes a query with the statement's own expressions, so that it reads only stored columns of the target.
     pub(super) fn expand_target(&mut self, query: &mut BoundQuery) {
+        let mut positions = Vec::new();
+        query.any(&mut |part, depth| note_target_column(part, depth, &mut positions));
+        self.note_reads(positions);
+        self.state().written_view.iter().for_each(|view| view.expand(query, TARGET));
+    }
+
+    /// Notes the target's columns that an expression reads.
+    pub(super) fn note_reads_of(&mut self, value: &BoundExpr) {
+        let mut positions = Vec::new();
+        value.any(&mut |part, depth| note_target_column(part, depth, &mut positions));
+        self.note_reads(positions);
+    }
+
+    /// `positions` are those in the target's relation, where a view's columns follow those of its table.
+    fn note_reads(&mut self, positions: Vec<usize>) {
+        let relations = &self.level().query.relations;
+        let width = relations.get(TARGET).map_or(usize::MAX, |target| target.columns.len());
+
         let state = self.state();
-        state.reads_target |= query.any(&mut |part, depth| {
-            part.place != UNWRITTEN
-                && matches!(part.node, ExprKind::Column(ColumnRef { up, relation: TARGET, .. }) if up == depth)
-        });
-        state.written_view.iter().for_each(|view| view.expand(query, TARGET));
+        state.reads_target |= !positions.is_empty();
+        let first = state.written_view.as_ref().map_or(0, |view| view.table.schema.columns.len());
+        let named = positions.into_iter().filter(|position| (first..width).contains(position));
+        state.column_uses.read.extend(named.map(|position| position - first));
     }
 
     pub(super) fn target_access(&mut self) -> TableAccess {
         let state = self.state();
         let views = state.written_view.as_ref().map(|view| view.path()).unwrap_or_default();
-        TableAccess { within: None, views, is_read: state.reads_target }
+        TableAccess { within: None, views, is_read: state.reads_target, columns: state.column_uses.clone() }
     }
 
     pub(super) fn view_checks(&mut self) -> Vec<ViewCheck> {
@@ -125,7 +145,18 @@ impl Binder<'_> {
 
     /// The position in the table of a column that gets a value.
     pub(super) fn assigned_position(&mut self, table: &Table, name: &str, verb: &str) -> Result<usize> {
-        self.state().written_view.as_ref().map_or_else(|| position_of(table, name), |view| view.position_of(name, verb))
+        let state = self.state();
+        let (position, named) = match &state.written_view {
+            Some(view) => {
+                (view.position_of(name, verb)?, view.columns.iter().position(|column| column.field.name == name))
+            }
+            None => position_of(table, name).map(|position| (position, Some(position)))?,
+        };
+
+        let uses = &mut state.column_uses;
+        let assigned = if verb == UPDATE { &mut uses.updated } else { &mut uses.inserted };
+        assigned.extend(named);
+        Ok(position)
     }
 
     pub(super) fn fields_at(&mut self, table: &Table, positions: impl Iterator<Item = usize>) -> Vec<BoundField> {
@@ -149,7 +180,7 @@ impl Binder<'_> {
                 }
             };
             for (column, value) in pairs {
-                let position = self.assigned_position(table, &column.name, "update")?;
+                let position = self.assigned_position(table, &column.name, UPDATE)?;
                 // SET takes the default of the view, which has none.
                 let value =
                     value.or_else(|| (self.state().written_view.is_some() && column.path.is_empty()).then(null));
@@ -348,4 +379,15 @@ fn plain_positions(table: &Table, query: &BoundQuery) -> Option<Vec<usize>> {
         positions.push(position);
     }
     Some(positions)
+}
+
+/// Returns false, so that a search visits all parts.
+fn note_target_column(part: &BoundExpr, depth: usize, positions: &mut Vec<usize>) -> bool {
+    if let ExprKind::Column(ColumnRef { up, relation: TARGET, position }) = part.node
+        && up == depth
+        && part.place != UNWRITTEN
+    {
+        positions.push(position);
+    }
+    false
 }

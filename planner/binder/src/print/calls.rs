@@ -4,6 +4,7 @@ use meridian_hyperfunctions::quote_identifier;
 use meridian_hyperfunctions::rows::ROW_ADDRESS;
 
 use super::{Printer, UNPRINTABLE, direction, path};
+use crate::binder::DENIED_COLUMN;
 use crate::registry::FunctionImpl;
 use crate::registry::{FunctionKind, FunctionOverload};
 use crate::table_columns::CHUNK_OID;
@@ -21,8 +22,8 @@ impl<'a> Printer<'a> {
     pub(super) fn call(&mut self, call: &'a ResolvedCall) -> String {
         let FunctionOverload { name, schema, .. } = call.function.as_ref();
         match call.arguments.as_slice() {
-            // The arguments of `ctid` and `tableoid` change with their table's definition.
-            _ if schema.is_none() && [ROW_ADDRESS, CHUNK_OID].contains(&name.as_str()) => UNPRINTABLE.to_owned(),
+            // The arguments of `ctid` and `tableoid` change with their table's definition, and privileges change too.
+            _ if schema.is_none() && [ROW_ADDRESS, CHUNK_OID, DENIED_COLUMN].contains(&name.as_str()) => UNPRINTABLE.to_owned(),
             [only] if let FunctionImpl::Domain(domain) = &call.function.implementation => {
                 match domain.path.as_slice() {
                     [] => format!("({})::{}", self.expr(only), super::path(schema.as_deref(), name)),

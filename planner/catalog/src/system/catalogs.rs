@@ -121,6 +121,7 @@ fn attribute(relation: u32, column: &ColumnRow, composites: &[u32]) -> NamedRow 
         ("attnotnull", column.not_null.into()),
         ("atthasdef", column.default.is_some().into()),
         ("attislocal", true.into()),
+        ("attacl", (!column.access.is_empty()).then(|| column.access.clone()).into()),
         ("attidentity", identity.into()),
         ("attgenerated", if matches!(column.generated, Some(GeneratedKind::Stored(_))) { "s" } else { "" }.into()),
     ];

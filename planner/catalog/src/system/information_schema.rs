@@ -52,7 +52,7 @@ pub(super) fn rows(catalog: &StatementCatalog, view: &str) -> Option<Vec<NamedRo
         "views" => all().filter(RelationRow::is_view).map(|relation| self::view(catalog, &relation)).collect(),
         "columns" => all()
             .filter(RelationRow::has_rows)
-            .flat_map(|relation| columns(catalog, &relation.respelled(catalog)))
+            .flat_map(|relation| columns(catalog, &with_visible_columns(catalog, relation.respelled(catalog))))
             .collect(),
         "domains" => {
             let all_domains = catalog.domains();
@@ -205,16 +205,24 @@ fn table_privileges(catalog: &StatementCatalog, relation: &RelationRow) -> Vec<N
 }
 
 fn column_privileges(catalog: &StatementCatalog, relation: &RelationRow) -> Vec<NamedRow> {
-    let grants: Vec<_> = roles::grants(catalog, relation.oid, ObjectClass::Relation)
-        .into_iter()
-        .filter(|grant| COLUMN_PRIVILEGES.contains(&grant.2))
-        .collect();
     let of_column = |column: &ColumnRow| {
         let mut row = named(&catalog.database, relation);
         row.push(("column_name", column.name.as_str().into()));
-        grants.iter().map(|grant| granted(row.clone(), grant.clone())).collect::<Vec<_>>()
+
+        let mut grants = roles::grants_with_column(catalog, relation.oid, ObjectClass::Relation, column.id);
+        grants.retain(|grant| COLUMN_PRIVILEGES.contains(&grant.2));
+        grants.into_iter().map(|grant| granted(row.clone(), grant)).collect::<Vec<_>>()
     };
     relation.columns.iter().flat_map(of_column).collect()
+}
+
+/// The relation without the columns on which the role has no privilege.
+fn with_visible_columns(catalog: &StatementCatalog, mut relation: RelationRow) -> RelationRow {
+    let access = catalog.view.access(relation.oid);
+    if relation.oid >= FIRST_OID {
+        relation.columns.retain(|column| !catalog.actor.column_privileges(&access, column.id).0.is_empty());
+    }
+    relation
 }
 
 fn columns(catalog: &StatementCatalog, relation: &RelationRow) -> Vec<NamedRow> {

@@ -11,6 +11,7 @@ use meridian_proto::{DatabaseId, RoleId};
 use super::call::SystemParameter::{Object, Text};
 use super::call::SystemReturnType::Flag;
 use super::call::{RowArguments, SystemCallContext, SystemFunction, SystemParameter, object, strict};
+use super::relations::ColumnRow;
 use super::values::CatalogValue;
 use crate::actor::EffectiveRole;
 
@@ -26,7 +27,7 @@ const fn privilege(name: &'static str, run: Check) -> SystemFunction {
 
 pub(super) static PRIVILEGES: &[SystemFunction] = &[
     privilege("has_table_privilege", |context, arguments| on_relation(context, arguments, TABLE)),
-    privilege("has_any_column_privilege", |context, arguments| on_relation(context, arguments, COLUMN)),
+    privilege("has_any_column_privilege", on_any_column),
     privilege("has_sequence_privilege", |context, arguments| {
         on_relation(context, arguments, &["USAGE", "SELECT", "UPDATE"])
     }),
@@ -90,7 +91,10 @@ fn holds(
     class: ObjectClass,
     requested: &[(String, bool)],
 ) -> bool {
-    let (held, grantable) = actor.privileges(&context.objects.catalog.view.access(oid), class);
+    includes_any(actor.privileges(&context.objects.catalog.view.access(oid), class), requested)
+}
+
+fn includes_any((held, grantable): (Privileges, Privileges), requested: &[(String, bool)]) -> bool {
     requested.iter().any(|(name, is_grant)| {
         let wanted = Privileges::named(name).unwrap_or_default();
         if *is_grant { grantable.has(wanted) } else { held.has(wanted) }
@@ -135,15 +139,36 @@ fn on_column(context: &SystemCallContext, arguments: &RowArguments) -> Result<Ca
     let place = arguments.len() - 3;
     let oid = object(context, arguments, place, CatalogType::Regclass)?;
     let Some(relation) = oid.and_then(|oid| context.objects.relation(oid)) else { return Ok(CatalogValue::Null) };
-    let is_there = match (arguments.text(place + 1), arguments.number(place + 1)) {
-        (Some(name), _) if relation.columns.iter().any(|column| column.name == name) => true,
+    let column = match (arguments.text(place + 1), arguments.number(place + 1)) {
         (Some(name), _) => {
-            let message = format!("column \"{name}\" of relation \"{}\" does not exist", relation.name);
-            return Err(SqlError::new(UNDEFINED_COLUMN, message));
+            let message = || format!("column \"{name}\" of relation \"{}\" does not exist", relation.name);
+            let found = relation.columns.iter().find(|column| column.name == name);
+            Some(found.ok_or_else(|| SqlError::new(UNDEFINED_COLUMN, message()))?)
         }
-        (None, number) => relation.columns.iter().any(|column| Some(i64::from(column.number)) == number),
+        (None, number) => relation.columns.iter().find(|column| Some(i64::from(column.number)) == number),
     };
-    Ok(is_there.then(|| on_object(context, &actor, relation.oid, &requested)).into())
+    Ok(column.map(|column| holds_on_column(context, &actor, relation.oid, column, &requested)).into())
+}
+
+fn on_any_column(context: &SystemCallContext, arguments: &RowArguments) -> Result<CatalogValue, SqlError> {
+    let requested = requested_privileges(arguments, COLUMN)?;
+    let actor = actor(context, arguments, 3)?;
+    let oid = object(context, arguments, object_place(arguments), CatalogType::Regclass)?;
+    let Some(relation) = oid.and_then(|oid| context.objects.relation(oid)) else { return Ok(CatalogValue::Null) };
+
+    let is_held = |column| holds_on_column(context, &actor, relation.oid, column, &requested);
+    Ok((on_object(context, &actor, relation.oid, &requested) || relation.columns.iter().any(is_held)).into())
+}
+
+fn holds_on_column(
+    context: &SystemCallContext,
+    actor: &EffectiveRole,
+    relation: u32,
+    column: &ColumnRow,
+    requested: &[(String, bool)],
+) -> bool {
+    let privileges = actor.column_privileges(&context.objects.catalog.view.access(relation), column.id);
+    includes_any(privileges, requested) || on_object(context, actor, relation, requested)
 }
 
 fn on_schema(context: &SystemCallContext, arguments: &RowArguments) -> Result<CatalogValue, SqlError> {

@@ -16,14 +16,14 @@ use meridian_proto::catalog::Table;
 use meridian_proto::constraint::{Constraint, ConstraintKind, GeneratedKind};
 use meridian_proto::object::{ObjectKind, SchemaObject, View};
 use meridian_proto::pending_ddl::pending_ddl_of;
-use meridian_proto::role::{BOOTSTRAP, BOOTSTRAP_NAME, ObjectClass};
+use meridian_proto::role::{BOOTSTRAP, BOOTSTRAP_NAME, ObjectClass, WHOLE_OBJECT};
 use meridian_proto::schema::Column;
-use meridian_proto::{RoleId, SqlType, TableId};
+use meridian_proto::{ColumnId, RoleId, SqlType, TableId};
 
 use super::definitions::{INFORMATION_SCHEMA, PG_CATALOG, SystemRelation, definitions};
 use super::expressions::ExpressionDeparser;
 use super::indexes::{attributes, method_of};
-use crate::actor::{access_list, role_name};
+use crate::actor::{access_list, granted_items, role_name};
 use crate::composites::base_type;
 use crate::relation::INTERNAL;
 use crate::statement_catalog::{PUBLIC, StatementCatalog};
@@ -108,6 +108,10 @@ pub(super) struct ColumnRow {
     /// Its DEFAULT, or what a generated column is made of.
     pub default: Option<String>,
     pub generated: Option<GeneratedKind>,
+    /// The id by which grants know the column of a user's table or view.
+    pub id: ColumnId,
+    /// Privileges on this column alone, as `aclitem`s.
+    pub access: Vec<String>,
 }
 
 impl RelationKind {
@@ -291,9 +295,14 @@ impl RelationRow {
     }
 
     /// The row with the owner and the privileges that the catalog has.
-    fn owned(self, catalog: &StatementCatalog) -> Self {
+    fn owned(mut self, catalog: &StatementCatalog) -> Self {
+        let access = catalog.view.access(self.oid);
+        for column in self.columns.iter_mut().filter(|column| column.id != WHOLE_OBJECT) {
+            column.access = granted_items(&catalog.view, &access, column.id);
+        }
+
         let class = if self.kind == RelationKind::Sequence { ObjectClass::Sequence } else { ObjectClass::Relation };
-        let owner = catalog.view.access(self.oid).owner;
+        let owner = access.owner;
         Self {
             owner,
             owner_name: role_name(&catalog.view, owner).unwrap_or_default(),
@@ -344,7 +353,7 @@ impl RelationRow {
             // PostgreSQL marks no column of a view as NOT NULL.
             not_null: column.not_null && !definition.is_view,
             default: None,
-            generated: None,
+            ..ColumnRow::default()
         };
         let schema = (schema_oid(definition.schema).unwrap_or_default(), definition.schema);
         let kind = if definition.is_view { RelationKind::View } else { RelationKind::Table };
@@ -377,7 +386,7 @@ fn numbered(columns: impl Iterator<Item = ColumnRow>) -> Vec<ColumnRow> {
 
 impl ColumnRow {
     fn of_column(table: &Table, column: &Column) -> Self {
-        Self::of_value(column, table.generated(column.id).cloned())
+        Self { id: column.id, ..Self::of_value(column, table.generated(column.id).cloned()) }
     }
 
     pub(super) fn of_value(column: &Column, generated: Option<GeneratedKind>) -> Self {
@@ -407,11 +416,12 @@ impl ColumnRow {
     }
 
     fn of_view(view: &View) -> impl Iterator<Item = Self> {
-        let column = |(name, sql_type): (&String, &SqlType)| Self {
+        let column = |((name, sql_type), number): ((&String, &SqlType), u16)| Self {
+            id: ColumnId(number),
             typmod: sql_type.typmod(),
             ..Self::of_type(name, sql_type.oid())
         };
-        view.columns.iter().zip(&view.types).map(column)
+        view.columns.iter().zip(&view.types).zip(1..).map(column)
     }
 
     fn of_field(field: &Field) -> Self {

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use meridian_proto::role::{EVERYBODY, ObjectAcl, ObjectClass, PREDEFINED, Privileges, Role, RoleMembership};
-use meridian_proto::{RoleId, TimeUs};
+use meridian_proto::role::{WHOLE_OBJECT, EVERYBODY, ObjectAcl, ObjectClass, PREDEFINED, Privileges, Role, RoleMembership};
+use meridian_proto::{ColumnId, RoleId, TimeUs};
 
 use super::relations::{RelationRow, schemas};
 use super::values::{CatalogValue, NamedRow, yes_or_no};
@@ -84,7 +84,11 @@ pub(super) fn explode(catalog: &StatementCatalog, item: &str) -> Option<Vec<Stri
 /// Whether the current role has any privilege on a relation. `information_schema` lists only such relations.
 pub(super) fn may_see(catalog: &StatementCatalog, relation: &RelationRow) -> bool {
     let (held, _) = catalog.actor.privileges(&catalog.view.access(relation.oid), ObjectClass::Relation);
-    !held.is_empty() || catalog.check_read(Some(&relation.schema), &relation.name).is_ok()
+    let has_column = || {
+        let wanted = [Privileges::SELECT, Privileges::INSERT, Privileges::UPDATE, Privileges::REFERENCES];
+        wanted.into_iter().any(|wanted| catalog.has_any_column(relation.oid, wanted))
+    };
+    !held.is_empty() || has_column() || catalog.check_read(Some(&relation.schema), &relation.name).is_ok()
 }
 
 fn role_row(role: &Role, is_public: bool) -> NamedRow {
@@ -184,6 +188,16 @@ pub(super) fn grants(
     oid: u32,
     class: ObjectClass,
 ) -> Vec<(String, String, &'static str, bool)> {
+    grants_with_column(catalog, oid, class, WHOLE_OBJECT)
+}
+
+/// Like [`grants`], and also those on one column.
+pub(super) fn grants_with_column(
+    catalog: &StatementCatalog,
+    oid: u32,
+    class: ObjectClass,
+    column: ColumnId,
+) -> Vec<(String, String, &'static str, bool)> {
     let access = catalog.view.access(oid);
     let name = |role: RoleId| {
         if role == EVERYBODY { "PUBLIC".to_owned() } else { role_name(&catalog.view, role).unwrap_or_default() }
@@ -191,7 +205,8 @@ pub(super) fn grants(
     let owner = name(access.owner);
     let all = class.all();
     let own = (access.owner, all, all);
-    let others = access.grants.iter().map(|grant| (grant.grantee, grant.privileges, grant.grantable));
+    let others = access.grants.iter().filter(|grant| [WHOLE_OBJECT, column].contains(&grant.column));
+    let others = others.map(|grant| (grant.grantee, grant.privileges, grant.grantable));
     let concerns =
         |role: RoleId| role == EVERYBODY || catalog.actor.acts_as(role) || catalog.actor.acts_as(access.owner);
     let of_role = |(role, held, grantable): (RoleId, Privileges, Privileges)| {

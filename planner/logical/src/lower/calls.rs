@@ -264,6 +264,10 @@ impl QueryLowering<'_> {
                 let text = self.summary_text(value, typed(1))?;
                 self.kernel(&call.function.name, vec![summary, text])
             }
+            SpecialFunction::Denied => {
+                let relation = values[0].literal().map(ToString::to_string).unwrap_or_default();
+                Err(SqlError::new(INSUFFICIENT_PRIVILEGE, format!("permission denied for {relation}")))
+            }
             SpecialFunction::Flatten => self.flattened(values.remove(0)),
             SpecialFunction::Labels => {
                 let ExprType::Enum(enum_type) = typed(0).value_type else { return Err(lost("an enum type")) };

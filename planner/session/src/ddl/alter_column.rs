@@ -96,6 +96,7 @@ impl DdlExecutor<'_> {
         let (table, catalog) = self.session.definition(id).await?;
         let (column, what) = (named_column(&table, name)?.id, format!("column {name} of table {}", table.name));
         check_no_dimension(&table, column, name, "drop")?;
+        self.move_column_grants(&table, column, None)?;
         self.remove_views(self.views_of_column(&table, name, &catalog), &what, cascade, cancel).await?;
         for (owner, policy) in self.policies_of_column(&table, name, &catalog) {
             self.remove_policy(&owner, &policy, &what, cascade).await?;

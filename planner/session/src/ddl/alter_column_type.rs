@@ -181,6 +181,9 @@ impl DdlExecutor<'_> {
             constraint.columns.iter_mut().filter(|_| other == id).for_each(renumber);
             self.add_validated(other, constraint, cancel).await?;
         }
+        for change in &filled {
+            self.move_column_grants(&table, change.old.id, Some(change.new.id))?;
+        }
         let catalog = self.session.describing_catalog(false).await?;
         filled.iter().try_for_each(|change| self.move_sequences_and_comment(id, change.old.id, change.new.id, &catalog))
     }

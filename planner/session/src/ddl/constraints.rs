@@ -216,7 +216,11 @@ fn referred(
     let found = if is_own { None } else { Some(catalog.target(name)?) };
     let other = found.as_deref().unwrap_or(own);
     if !is_own {
-        catalog.check_table(other, Privileges::REFERENCES)?;
+        let positions: Vec<usize> = match other.primary_key() {
+            Some(key) if columns.is_empty() => key.columns.iter().filter_map(|id| other.schema.position_of(*id)).collect(),
+            _ => columns.iter().filter_map(|name| other.schema.position(name)).collect(),
+        };
+        catalog.check_columns(other, Privileges::REFERENCES, &positions)?;
     }
     if other.hypertable().is_some() {
         return Err(foreign_to_hypertable(other));

@@ -15,7 +15,7 @@ use meridian_proto::command::MetaCommand;
 use meridian_proto::continuous::INTERNAL;
 use meridian_proto::database::bucket_setting;
 use meridian_proto::object::{ObjectKind, SchemaObject, Sequence};
-use meridian_proto::role::{AccessChange, Grant, ObjectClass};
+use meridian_proto::role::{AccessChange, Grant, ObjectClass, WHOLE_OBJECT};
 use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::SUCCESSFUL_COMPLETION;
 use tokio_util::sync::CancellationToken;
@@ -92,6 +92,7 @@ impl DdlExecutor<'_> {
             name: name.clone(),
             if_exists: false,
         })?;
+        let new_ids: Vec<_> = old.schema.columns.iter().map(|column| (column.id, renumbered(column.id))).collect();
         self.session.queue_table(Table {
             namespace,
             name,
@@ -101,11 +102,11 @@ impl DdlExecutor<'_> {
             in_sync_min: old.in_sync_min,
             ..new
         })?;
-        self.copy_access(old, catalog)
+        self.copy_access(old, &new_ids, catalog)
     }
 
     /// Takes back the default privileges of a new table, and repeats the old table's, with the transaction's changes.
-    fn copy_access(&mut self, old: &Table, catalog: &StatementCatalog) -> Result<(), SqlError> {
+    fn copy_access(&mut self, old: &Table, new_ids: &[(ColumnId, ColumnId)], catalog: &StatementCatalog) -> Result<(), SqlError> {
         let (object, access) = (relation_name(&old.namespace, &old.name), catalog.view.access(old.id.0));
         let change_of = |command: &MetaCommand| match command {
             MetaCommand::ChangeAccess { object: named, change } if *named == object => Some(*change),
@@ -120,8 +121,16 @@ impl DdlExecutor<'_> {
         changes.push(AccessChange::Own(access.owner));
         changes.extend(access.grants.iter().copied().map(AccessChange::Grant));
         changes.extend(self.session.open_mut()?.ddl().iter().filter_map(change_of));
+
+        // The id of a dropped column may now be that of another one, so its grants go to no column.
+        let new_id = |id: ColumnId| match new_ids.iter().find(|(old_id, _)| *old_id == id) {
+            Some((_, new_id)) => *new_id,
+            None if id == WHOLE_OBJECT => id,
+            None => ColumnId(u16::MAX),
+        };
         changes
             .into_iter()
+            .map(|change| change.renumbered(new_id))
             .try_for_each(|change| self.session.queue_ddl(MetaCommand::ChangeAccess { object: object.clone(), change }))
     }
 }

@@ -19,17 +19,18 @@ use meridian_proto::object::ObjectKind;
 use meridian_proto::release::ClusterVersion;
 use meridian_proto::role::{
     AccessChange, BOOTSTRAP, DATABASE_OWNER, DefaultGrant, EVERYBODY, Grant, ObjectClass, ObjectName,
-    PUBLIC_SCHEMA_OID, Privileges, Role, RoleMembership,
+    PUBLIC_SCHEMA_OID, Privileges, Role, RoleMembership, WHOLE_OBJECT,
 };
 use meridian_proto::sqlstate::{
     INSUFFICIENT_PRIVILEGE, INVALID_DATETIME_FORMAT, INVALID_SCHEMA_NAME, OBJECT_IN_USE, PRIVILEGE_NOT_GRANTED,
     PRIVILEGE_NOT_REVOKED, SUCCESSFUL_COMPLETION, UNDEFINED_OBJECT,
 };
-use meridian_proto::{RoleId, SqlType, TableId, TimeUs};
+use meridian_proto::{ColumnId, RoleId, SqlType, TableId, TimeUs};
 use sqlparser::ast;
 use tokio_util::sync::CancellationToken;
 
 use super::DdlExecutor;
+use super::column_grants::find_granted_columns;
 use crate::results::done;
 
 /// An object whose access can change.
@@ -65,11 +66,9 @@ impl DdlExecutor<'_> {
         };
         let defaults = role.iter().flat_map(|role| role.defaults.iter().filter(fits));
         if class == ObjectClass::Routine && !defaults.clone().any(is_closing) {
-            commands.push(change(AccessChange::Grant(Grant {
-                grantee: EVERYBODY,
+            commands.push(change(AccessChange::Grant(Grant { grantee: EVERYBODY,
                 privileges: Privileges::EXECUTE,
-                grantable: Privileges::NONE,
-            })));
+                grantable: Privileges::NONE, column: WHOLE_OBJECT })));
         }
         commands.extend(
             defaults.filter(|default| !is_closing(default)).map(|default| change(AccessChange::Grant(default.grant))),
@@ -306,23 +305,26 @@ impl DdlExecutor<'_> {
         };
         let mut commands = Vec::new();
         for object in objects {
-            let requested = change.privileges.unwrap_or(object.class.all());
-            let wanted = self.grantable(&object, requested, change.is_grant, catalog)?;
-            if wanted.is_empty() {
-                continue;
-            }
-            if change.cascade {
-                check_not_passed_on(&object, wanted, &grantees, catalog)?;
-            }
-            for grantee in &grantees {
-                let grantable = if change.option { wanted } else { Privileges::NONE };
-                let grant = Grant { grantee: *grantee, privileges: wanted, grantable };
-                let change = if change.is_grant {
-                    AccessChange::Grant(grant)
-                } else {
-                    AccessChange::Revoke { grant, options_only: change.option }
-                };
-                commands.push(MetaCommand::ChangeAccess { object: object.name.clone(), change });
+            let whole = (WHOLE_OBJECT, change.privileges.unwrap_or(object.class.all()));
+            let columns = find_granted_columns(&change.columns, object.oid, &object.shown, catalog)?;
+            for (column, requested) in [whole].into_iter().chain(columns) {
+                let wanted = self.grantable(&object, column, requested, change.is_grant, catalog)?;
+                if wanted.is_empty() {
+                    continue;
+                }
+                if change.cascade {
+                    check_not_passed_on(&object, wanted, &grantees, catalog)?;
+                }
+                for grantee in &grantees {
+                    let grantable = if change.option { wanted } else { Privileges::NONE };
+                    let grant = Grant { grantee: *grantee, privileges: wanted, grantable, column };
+                    let change = if change.is_grant {
+                        AccessChange::Grant(grant)
+                    } else {
+                        AccessChange::Revoke { grant, options_only: change.option }
+                    };
+                    commands.push(MetaCommand::ChangeAccess { object: object.name.clone(), change });
+                }
             }
         }
         Ok(commands)
@@ -333,11 +335,17 @@ impl DdlExecutor<'_> {
     fn grantable(
         &mut self,
         object: &Object,
+        column: ColumnId,
         requested: Privileges,
         is_grant: bool,
         catalog: &StatementCatalog,
     ) -> Result<Privileges, SqlError> {
-        let (held, grantable) = catalog.actor.privileges(&catalog.view.access(object.oid), object.class);
+        let access = catalog.view.access(object.oid);
+        let (held, grantable) = if column == WHOLE_OBJECT {
+            catalog.actor.privileges(&access, object.class)
+        } else {
+            catalog.actor.column_privileges(&access, column)
+        };
         let granted = Privileges(requested.0 & grantable.0);
         if granted == requested {
             return Ok(requested);
@@ -384,7 +392,7 @@ impl DdlExecutor<'_> {
                     namespaces.iter().flat_map(|namespace| grantees.iter().map(move |role| (namespace, role)))
                 {
                     let grantable = if change.option { privileges } else { Privileges::NONE };
-                    let grant = Grant { grantee: *grantee, privileges, grantable };
+                    let grant = Grant { grantee: *grantee, privileges, grantable, column: WHOLE_OBJECT };
                     let (database, namespace) = (catalog.view.current_database(), namespace.clone());
                     change_default(role, DefaultGrant { database, namespace, class, grant }, change.is_grant);
                 }

@@ -40,13 +40,15 @@ pub(crate) struct CopyTarget {
 impl CopyTarget {
     /// Without `names`, the columns are all that are not generated.
     pub(crate) fn try_new(catalog: &StatementCatalog, table: Arc<Table>, names: &[String]) -> Result<Self, SqlError> {
-        catalog.check_table(&table, Privileges::INSERT)?;
+        catalog.check_columns(&table, Privileges::INSERT, &[])?;
 
         let mut given = positions(&table, names)?;
         given.retain(|position| why_generated(&table, &table.schema.columns[*position], true).is_none());
         if given.len() < names.len() {
             return Err(SqlError::new(INVALID_COLUMN_REFERENCE, "generated columns cannot be used in COPY"));
         }
+
+        catalog.check_columns(&table, Privileges::INSERT, &given)?;
 
         let columns = given.iter().map(|position| &table.schema.columns[*position]);
         let columns = columns.map(|column| (column.name.clone(), catalog.type_of(column))).collect();

@@ -20,7 +20,12 @@ pub fn copy_table(view: &CatalogView, source: &Table, schema: &str) -> Vec<MetaC
     redirect_sequences(&mut table, &sequences);
     let mut commands = vec![create_table(&table)];
     commands.extend(create_hypertable(view, &table).into_iter().chain(set_compression(&table)));
-    commands.extend(copy_access(&view.access(source.id.0), &relation(&table.name)));
+
+    let mut access = ObjectAcl::clone(&view.access(source.id.0));
+    for grant in &mut access.grants {
+        grant.column = new_id(source, grant.column);
+    }
+    commands.extend(copy_access(&access, &relation(&table.name)));
     for (old, object) in sequences {
         commands.push(MetaCommand::CreateObject { object, replaces: false, if_not_exists: false });
         commands.extend(copy_access(&view.access(old.oid), &relation(&old.name)));

@@ -105,6 +105,8 @@ pub struct MemberChange {
 pub struct PrivilegeChange {
     /// `None`: ALL.
     pub privileges: Option<Privileges>,
+    /// The privileges on single columns, by their names.
+    pub columns: Vec<(String, Privileges)>,
     pub targets: GrantTargets,
     pub roles: Vec<RoleSpec>,
     pub is_grant: bool,

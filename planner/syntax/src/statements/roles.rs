@@ -282,11 +282,15 @@ fn defaults(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
 /// `SELECT, INSERT ON ... TO ...`
 fn privileges(cursor: &mut TokenCursor, is_grant: bool, of_default: bool) -> Result<PrivilegeChange, SqlError> {
     let mut option = !is_grant && cursor.eat_words(&["grant", "option", "for"]);
+    let mut columns = Vec::new();
     let privileges = if cursor.eat_word("all") {
         let _ = cursor.eat_word("privileges");
-        None
+        read_columns(cursor, Privileges::OF_COLUMN, &mut columns)?.then_some(Privileges::NONE)
     } else {
-        let named = list(cursor, privilege)?;
+        let mut named = vec![privilege(cursor, &mut columns)?];
+        while cursor.eat(&Token::Comma) {
+            named.push(privilege(cursor, &mut columns)?);
+        }
         Some(named.into_iter().fold(Privileges::NONE, Privileges::with))
     };
     cursor.expect_word("on")?;
@@ -298,16 +302,38 @@ fn privileges(cursor: &mut TokenCursor, is_grant: bool, of_default: bool) -> Res
     let cascade = has_cascade && !is_grant && !of_default && !is_legacy();
     ignore(&[(has_cascade && !cascade, "CASCADE")]);
     check_kind(privileges, &targets)?;
-    Ok(PrivilegeChange { privileges, targets, roles, is_grant, option, cascade })
+    if of_default && !columns.is_empty() {
+        return Err(SqlError::new(INVALID_GRANT_OPERATION, "default privileges cannot be set for columns"));
+    }
+    Ok(PrivilegeChange { privileges, columns, targets, roles, is_grant, option, cascade })
 }
 
-fn privilege(cursor: &mut TokenCursor) -> Result<Privileges, SqlError> {
+/// Returns a privilege on whole objects. One with a list of columns is added to `columns` instead.
+fn privilege(cursor: &mut TokenCursor, columns: &mut Vec<(String, Privileges)>) -> Result<Privileges, SqlError> {
     let word = cursor.identifier()?;
-    if cursor.peek() == Some(&Token::LParen) {
-        return Err(SqlError::unsupported("privileges on single columns are not supported"));
-    }
     let unknown = || SqlError::new(SYNTAX_ERROR, format!("unrecognized privilege type \"{word}\""));
-    Privileges::named(&word.to_uppercase()).ok_or_else(unknown)
+    let named = Privileges::named(&word.to_uppercase()).ok_or_else(unknown)?;
+    if !read_columns(cursor, named, columns)? {
+        return Ok(named);
+    }
+    if !Privileges::OF_COLUMN.has(named) {
+        let message = format!("invalid privilege type {} for column", word.to_uppercase());
+        return Err(SqlError::new(INVALID_GRANT_OPERATION, message));
+    }
+    Ok(Privileges::NONE)
+}
+
+/// Returns whether a list of columns has followed.
+fn read_columns(
+    cursor: &mut TokenCursor,
+    privileges: Privileges,
+    columns: &mut Vec<(String, Privileges)>,
+) -> Result<bool, SqlError> {
+    if !cursor.eat(&Token::LParen) {
+        return Ok(false);
+    }
+    columns.extend(list(cursor, |cursor| cursor.identifier())?.into_iter().map(|name| (name, privileges)));
+    cursor.expect(&Token::RParen).map(|()| true)
 }
 
 fn targets(cursor: &mut TokenCursor) -> Result<GrantTargets, SqlError> {
