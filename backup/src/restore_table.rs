@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use meridian_proto::collation::Locale;
 use meridian_cluster::CatalogView;
 use meridian_proto::catalog::{CatalogObject, ClusterSetting, Table, TableKind};
 use meridian_proto::constraint::{ConstraintKind, GeneratedKind};
@@ -221,6 +222,7 @@ impl<'a> TableRemap<'a> {
     fn adopt_types(&mut self) -> Result<(), Rejection> {
         let (stored, view): (Vec<_>, _) = (self.objects().collect(), self.view);
         for column in &mut self.table.schema.columns {
+            check_collation(column, view)?;
             let oids = match &mut column.modifier {
                 Some(TypeModifier::UserType(oid)) => vec![oid],
                 Some(TypeModifier::Domain { oid, type_oid, .. }) => [oid].into_iter().chain(type_oid).collect(),
@@ -424,6 +426,22 @@ impl<'a> TableRemap<'a> {
         }));
         (!parts.is_empty()).then(|| format!("not restored with \"{}\": {}", self.table.name, parts.join(", ")))
     }
+}
+
+/// A column has a copy of a user's collation, which the catalog must have too.
+fn check_collation(column: &Column, view: &CatalogView) -> Result<(), Rejection> {
+    let Some(collation) = column.collation.as_ref().filter(|collation| !collation.is_built_in()) else { return Ok(()) };
+    if view.objects().any(|object| object.defines(collation)) {
+        return Ok(());
+    }
+
+    let options = match collation.locale() {
+        Locale { icu: Some(name), .. } => format!("provider = icu, locale = '{name}'"),
+        Locale { collate, ctype, .. } => format!("lc_collate = '{collate}', lc_ctype = '{ctype}'"),
+    };
+    let path = format!("{}.{}", quoted(&collation.namespace), quoted(&collation.name));
+    let message = format!("collation \"{}\" of column \"{}\" is gone or has changed", collation.name, column.name);
+    Err(with_hint(UNDEFINED_OBJECT, message, format!("Create it as it was: CREATE COLLATION {path} ({options});")))
 }
 
 fn namesake<'a>(view: &'a CatalogView, old: &SchemaObject) -> Option<&'a SchemaObject> {

@@ -105,8 +105,7 @@ fn create_hypertable(catalog: &mut Catalog) -> Result<TableId, BenchError> {
         not_null: true,
         default: None,
         modifier: None,
-        missing: None,
-    };
+        missing: None, collation: None };
     let columns = vec![column("time"), column("host")];
     apply(
         catalog,

@@ -26,7 +26,7 @@ use crate::properties::{Properties, stated_by};
 /// Whether a function of this crate, of a [`form`] table or of DataFusion returns a value for all arguments.
 #[must_use]
 pub fn is_total(function: &ScalarUDF) -> bool {
-    const OF_DATAFUSION: [&str; 16] = [
+    const OF_DATAFUSION: [&str; 14] = [
         "ascii",
         "bit_length",
         "btrim",
@@ -35,18 +35,17 @@ pub fn is_total(function: &ScalarUDF) -> bool {
         "coalesce",
         "greatest",
         "least",
-        "lower",
         "ltrim",
         "nullif",
         "reverse",
         "rtrim",
         "starts_with",
         "strpos",
-        "upper",
     ];
     stated_by::<form::OverloadedFunction>(function)
         .or_else(|| stated_by::<array::array_parts::PartFunction>(function))
         .or_else(|| stated_by::<array::arrays::ArrayFunction>(function))
+        .or_else(|| stated_by::<text::cases::CaseFunction>(function))
         .or_else(|| stated_by::<text::texts::TextFunction>(function))
         .or_else(|| stated_by::<time::times::TimeFunction>(function))
         .or_else(|| stated_by::<time::make::MakeFunction>(function))

@@ -16,7 +16,7 @@ pub use meridian_builtins::array::bounded;
 pub use meridian_builtins::formatting::finest_unit_of_template;
 pub use meridian_builtins::number::{arithmetic, decimals, numerics};
 pub use meridian_builtins::text::quoting::quote_identifier;
-pub use meridian_builtins::text::regexp::crate_pattern;
+pub use meridian_builtins::text::regexp::{crate_pattern, letters_prefix};
 pub use meridian_builtins::text::texts;
 pub use meridian_builtins::time::intervals::{add_interval, add_interval_in};
 pub use meridian_builtins::time::{modifiers, parts, times};

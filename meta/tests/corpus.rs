@@ -27,8 +27,7 @@ fn column(name: &str, sql_type: SqlType) -> Column {
         not_null: false,
         default: None,
         modifier: None,
-        missing: None,
-    }
+        missing: None, collation: None }
 }
 
 /// A cluster of one data node with a compressed hypertable and a chunk.

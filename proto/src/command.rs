@@ -240,7 +240,7 @@ impl MetaCommand {
             {
                 ClusterVersion::THIRD
             }
-            _ if self.restores_chosen_slots() => ClusterVersion::THIRD,
+            _ if self.restores_chosen_slots() || self.has_collations() => ClusterVersion::THIRD,
             Self::PendingDdl { step: PendingDdlStep::Transfer(step), .. } if step.restores_lost_chunks() => {
                 ClusterVersion::THIRD
             }
@@ -281,20 +281,39 @@ impl MetaCommand {
 
     /// The types of the columns that the command defines.
     fn types(&self) -> Vec<&SqlType> {
+        if let Self::CreateObject { object, .. } | Self::AlterObject(object) = self
+            && let ObjectKind::View(view) = &object.kind
+        {
+            return view.types.iter().collect();
+        }
+        self.columns().map(|column| &column.sql_type).collect()
+    }
+
+    fn has_collations(&self) -> bool {
+        let is_own = match self {
+            Self::CreateDatabase { database, .. } => database.collation.is_some(),
+            Self::CreateObject { object, .. } | Self::AlterObject(object) => match &object.kind {
+                ObjectKind::View(view) => !view.collations.is_empty(),
+                kind => matches!(kind, ObjectKind::Collation(_)),
+            },
+            _ => false,
+        };
+        is_own || self.columns().any(|column| column.collation.is_some())
+    }
+
+    /// The columns of the tables and types that the command defines.
+    fn columns(&self) -> impl Iterator<Item = &Column> {
         let columns: Vec<&[Column]> = match self {
             Self::CreateTable(create) => vec![&create.columns],
             Self::AlterTable { table, .. } => vec![&table.schema.columns],
-            Self::CreateObject { object, .. } | Self::AlterObject(object) => match &object.kind {
-                ObjectKind::View(view) => return view.types.iter().collect(),
-                _ => vec![object.parts()],
-            },
+            Self::CreateObject { object, .. } | Self::AlterObject(object) => vec![object.parts()],
             Self::PendingDdl { step: PendingDdlStep::Fence(claim), .. } => vec![&claim.schema.columns],
             Self::PendingDdl { step: PendingDdlStep::Transfer(TransferStep::AddTables(tables)), .. } => {
                 tables.iter().map(|table| table.schema.columns.as_slice()).collect()
             }
             _ => Vec::new(),
         };
-        columns.into_iter().flatten().map(|column| &column.sql_type).collect()
+        columns.into_iter().flatten()
     }
 
     fn restores_chosen_slots(&self) -> bool {

@@ -19,8 +19,10 @@ mod series;
 mod transfer;
 mod pending_ddl;
 
+use std::sync::Arc;
 use std::str::FromStr;
 
+use crate::collation::Collation;
 use crate::ids::{ClusterId, ProducerId, Sequence, TransactionId};
 use crate::rejection::Rejection;
 use crate::wire;
@@ -49,6 +51,10 @@ fn error<T>(what: impl Into<String>) -> Result<T, ConvertError> {
 /// The value of a field that must be set.
 fn required<T>(value: Option<T>, what: &str) -> Result<T, ConvertError> {
     value.ok_or_else(|| ConvertError(format!("message without {what}")))
+}
+
+fn collation_of(stored: &str) -> Result<Arc<Collation>, ConvertError> {
+    Collation::parse_stored(stored).map_or_else(|| error(format!("unknown collation {stored:.64?}")), Ok)
 }
 
 /// Converts a number to a smaller type.

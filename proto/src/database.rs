@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
 
+use crate::collation::{Collation, Locale};
 use crate::ids::{DatabaseId, RoleId};
 use crate::rejection::Rejection;
 use crate::role::{EVERYBODY, Role};
@@ -31,6 +32,8 @@ pub struct Database {
     pub has_public_schema: bool,
     /// The pending DDL that still copies the template's rows. The database is hidden meanwhile, and is dropped with it.
     pub builder: Option<u32>,
+    /// The meaning of the collation `"default"`, which never changes; `None` for [`Locale::default`].
+    pub collation: Option<Arc<Collation>>,
 }
 
 /// A parameter that sessions in a database begin with.
@@ -85,7 +88,13 @@ impl Database {
             extensions: Vec::new(),
             has_public_schema: true,
             builder: None,
+            collation: None,
         }
+    }
+
+    #[must_use]
+    pub fn locale(&self) -> Locale {
+        self.collation.as_ref().map(|collation| collation.locale().clone()).unwrap_or_default()
     }
 
     pub fn change(&mut self, change: &DatabaseChange) {

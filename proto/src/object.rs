@@ -1,6 +1,9 @@
-//! Objects of SQL schemas other than tables: sequences, views, enum and composite types, domains, routines, triggers,
-//! schemas and comments.
+//! Objects of SQL schemas other than tables: sequences, views, enum and composite types, domains, collations, routines,
+//! triggers, schemas and comments.
 
+use std::sync::Arc;
+
+use crate::collation::{Collation, Locale};
 use crate::constraint::Constraint;
 use crate::continuous::ContinuousView;
 use crate::ids::{ColumnId, DatabaseId, TableId};
@@ -32,6 +35,7 @@ pub enum ObjectKind {
     Domain(Box<Domain>),
     /// A composite type, with its attributes in order.
     Composite(Vec<Column>),
+    Collation(Locale),
     /// A function or procedure. The object's name includes the types of the inputs, as in `f(integer)`.
     Routine(StoredRoutine),
     /// The object lies in its table's schema, and its name includes the table's id.
@@ -115,6 +119,8 @@ pub struct View {
     pub columns: Vec<String>,
     /// Their types, in the same order.
     pub types: Vec<SqlType>,
+    /// Their collations, as the system catalogs show them. Columns at the end that have none are left out.
+    pub collations: Vec<Option<Arc<Collation>>>,
     /// Storage of a continuous aggregate; `None` for a plain view.
     pub continuous: Option<Box<ContinuousView>>,
     pub materialized: Option<MaterializedStorage>,
@@ -190,6 +196,27 @@ impl SchemaObject {
         matches!(self.kind, ObjectKind::Enum(_) | ObjectKind::Domain(_) | ObjectKind::Composite(_))
     }
 
+    /// `None` for any other kind of object.
+    #[must_use]
+    pub fn collation(&self) -> Option<Arc<Collation>> {
+        let ObjectKind::Collation(locale) = &self.kind else { return None };
+        Collation::try_new(&self.namespace, &self.name, locale.clone()).ok().map(Arc::new)
+    }
+
+    /// Whether this object is the collation of which a column has a copy.
+    #[must_use]
+    pub fn defines(&self, collation: &Collation) -> bool {
+        matches!(&self.kind, ObjectKind::Collation(locale) if locale == collation.locale())
+            && self.name == collation.name
+            && self.namespace == collation.namespace
+    }
+
+    /// Whether this is the type or the collation of a column.
+    #[must_use]
+    pub fn is_used_by(&self, column: &Column) -> bool {
+        column.user_type() == Some(self.oid) || column.collation.as_ref().is_some_and(|own| self.defines(own))
+    }
+
     /// The table with which the object is moved and dropped.
     #[must_use]
     pub fn owning_table(&self) -> Option<TableId> {
@@ -199,6 +226,15 @@ impl SchemaObject {
             ObjectKind::View(view) => view.materialized.map(|storage| storage.table),
             _ => None,
         }
+    }
+}
+
+impl View {
+    /// The form of [`Self::collations`] for those of all columns.
+    pub fn trimmed_collations(all: impl IntoIterator<Item = Option<Arc<Collation>>>) -> Vec<Option<Arc<Collation>>> {
+        let mut all: Vec<_> = all.into_iter().collect();
+        all.truncate(all.iter().rposition(Option::is_some).map_or(0, |last| last + 1));
+        all
     }
 }
 

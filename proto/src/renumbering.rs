@@ -68,7 +68,7 @@ impl OidMapping {
                 (trigger.table, trigger.function) = (self.of_table(trigger.table), self.of(trigger.function));
                 object.name = trigger.object_name();
             }
-            ObjectKind::Schema | ObjectKind::Enum(_) | ObjectKind::Routine(_) => {}
+            ObjectKind::Schema | ObjectKind::Enum(_) | ObjectKind::Collation(_) | ObjectKind::Routine(_) => {}
         }
         object
     }

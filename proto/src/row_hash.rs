@@ -169,8 +169,7 @@ mod tests {
             not_null: false,
             default: None,
             modifier: None,
-            missing: None,
-        };
+            missing: None, collation: None };
         (1..).map(column).take(count).collect()
     }
 

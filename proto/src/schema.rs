@@ -6,6 +6,7 @@ use arrow::array::{ArrayRef, new_null_array};
 use arrow::datatypes::{Field, Schema, SchemaRef};
 use arrow::error::ArrowError;
 
+use crate::collation::Collation;
 use crate::ids::{ColumnId, SchemaVersion};
 use crate::missing::MissingValue;
 use crate::modifier::{ARRAY_OID_BIT, TypeModifier};
@@ -25,13 +26,18 @@ pub struct Column {
     pub modifier: Option<TypeModifier>,
     /// The value in rows that were stored before the column was added; `None` for NULL.
     pub missing: Option<MissingValue>,
+    /// That of a COLLATE clause or of the domain; `None` for that of the built-in type. No stored row depends on it.
+    pub collation: Option<Arc<Collation>>,
 }
 
 impl Column {
     /// The Arrow field of the column. Its metadata has the SQL type.
     #[must_use]
     pub fn field(&self) -> Field {
-        let field = self.sql_type.field(&self.name, !self.not_null);
+        let mut field = self.sql_type.field(&self.name, !self.not_null);
+        if let Some(collation) = &self.collation {
+            field = collation.mark(field);
+        }
         match self.modifier {
             Some(modifier) => modifier.mark(field),
             None => field,

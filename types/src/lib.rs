@@ -1,6 +1,7 @@
 //! SQL's value types, independent of the catalog and of the messages between nodes. `types` and `modifier` describe
 //! a column's type. `numeric` and `packed` hold values as byte strings. `calendar`, `time` and `zone` have the
-//! arithmetic of times. `sqlstate` names the codes of errors. `slices` measures and cuts arrays of values.
+//! arithmetic of times. `collation` has the order and the letters of strings. `sqlstate` names the codes of errors.
+//! `slices` measures and cuts arrays of values.
 //!
 //! Modules in order; each uses only those above it.
 
@@ -11,6 +12,7 @@ pub mod sqlstate;
 pub mod nan;
 pub mod numeric;
 pub mod packed;
+pub mod collation;
 pub mod types;
 pub mod modifier;
 pub mod zone;

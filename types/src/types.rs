@@ -25,6 +25,7 @@ use std::sync::Arc;
 
 use arrow::datatypes::{DataType, Field, IntervalUnit, TimeUnit};
 
+use crate::collation::Collation;
 use crate::packed::PackedType;
 
 /// A column's SQL type.
@@ -80,6 +81,8 @@ pub struct RecordField {
     pub path: Option<String>,
     /// The modifier of the type or of its domain's base type, as the catalog stores it.
     pub typmod: Option<i32>,
+    /// `None` for that of the type.
+    pub collation: Option<Arc<Collation>>,
 }
 
 /// The bit by which the OID of the arrays of a user's type differs from the type's own. No allocated OID is that high.

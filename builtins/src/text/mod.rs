@@ -4,6 +4,7 @@
 
 pub(crate) mod byte_parts;
 pub(crate) mod bytes;
+pub(crate) mod cases;
 mod digests;
 mod escapes;
 mod hashes;
@@ -13,6 +14,7 @@ pub(crate) mod patterns;
 pub(crate) mod matches;
 pub mod quoting;
 mod similar;
+mod sort_keys;
 pub(crate) mod strings;
 pub(crate) mod substrings;
 pub(crate) mod templates;
@@ -26,6 +28,7 @@ pub fn functions() -> Vec<Arc<ScalarUDF>> {
     [
         byte_parts::functions(),
         bytes::functions(),
+        cases::functions(),
         digests::functions(),
         escapes::functions(),
         hashes::functions(),
@@ -34,6 +37,7 @@ pub fn functions() -> Vec<Arc<ScalarUDF>> {
         matches::functions(),
         quoting::functions(),
         similar::functions(),
+        sort_keys::functions(),
         strings::functions(),
         substrings::functions(),
         templates::functions(),

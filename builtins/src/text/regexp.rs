@@ -4,6 +4,7 @@
 //! The `regex` crate takes the first match in the order of a pattern, where PostgreSQL takes the longest or the
 //! shortest. It also neither looks around nor refers back. So it answers alone only where both agree.
 
+mod classes;
 mod tree;
 mod parse;
 mod search;
@@ -13,8 +14,10 @@ use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 
 use datafusion::common::Result;
+use meridian_types::collation::Letters;
 use regex::RegexBuilder;
 
+use self::classes::CharacterClass;
 use self::search::RegexSearch;
 pub(crate) use self::tree::RegexOptions;
 use self::tree::RegexTree;
@@ -25,6 +28,9 @@ const PATTERN_BYTES_MAX: usize = 10 << 20;
 /// Most levels of a pattern in the crate's syntax, which has up to four for each level of a [`RegexTree`].
 const LEVELS_MAX: u32 = 4 * tree::DEPTH_MAX as u32;
 
+/// Stand around the name of the letters at the start of a pattern. PostgreSQL rejects a pattern that begins so.
+const LETTERS_MARKS: [&str; 2] = ["***<", ">"];
+
 pub(crate) enum PgRegex {
     /// The crate's match is PostgreSQL's.
     Plain(regex::Regex),
@@ -32,6 +38,13 @@ pub(crate) enum PgRegex {
     /// need, since [`Self::is_match`] does without.
     Guided(regex::Regex, Arc<RegexTree>, OnceLock<bool>),
     Searched(Arc<RegexTree>),
+    /// A pattern with the edges of words, for which the crate has its own letters.
+    Worded {
+        by_crate: Box<PgRegex>,
+        searched: Box<PgRegex>,
+        /// The characters that belong to words only for the crate, or only for the collation.
+        disputed: CharacterClass,
+    },
 }
 
 /// A match, then the part of it that each group took.
@@ -42,20 +55,37 @@ pub(crate) struct RegexCaptures<'a> {
 
 impl PgRegex {
     pub(crate) fn try_new(pattern: &str, options: RegexOptions) -> Result<Self> {
-        let tree = match parse::parse(pattern, options) {
-            Ok(tree) => tree,
+        let (letters, pattern) = split_letters(pattern);
+        let tree = match parse::parse(pattern, RegexOptions { letters, ..options }) {
+            Ok(tree) => Arc::new(tree),
             // Released versions took the crate's own syntax, such as `\p{Greek}`.
             Err(error) => return of_crate(&parse::translate(pattern), options).map(Self::Plain).map_err(|_| error),
         };
-        let Some(text) = tree.root.crate_syntax() else { return Ok(Self::Searched(Arc::new(tree))) };
-        let regex = of_crate(&text, RegexOptions { ignores_case: tree.ignores_case, ..RegexOptions::default() })?;
-        Ok(if tree.root.is_plain() { Self::Plain(regex) } else { Self::Guided(regex, Arc::new(tree), OnceLock::new()) })
+        let Some(text) = tree.root.crate_syntax() else { return Ok(Self::Searched(tree)) };
+
+        let regex = of_crate(&text, RegexOptions::default())?;
+        let by_crate = if tree.root.is_plain() {
+            Self::Plain(regex)
+        } else {
+            Self::Guided(regex, Arc::clone(&tree), OnceLock::new())
+        };
+        let Some(word) = &tree.word else { return Ok(by_crate) };
+        let disputed = CharacterClass::new(format!(r"[\w~~{}]", word.text));
+        Ok(Self::Worded { by_crate: Box::new(by_crate), searched: Box::new(Self::Searched(tree)), disputed })
+    }
+
+    /// The matcher that is right for a text.
+    fn matcher_for(&self, text: &str) -> &Self {
+        let Self::Worded { by_crate, searched, disputed } = self else { return self };
+        let is_disputed = |character: char| !character.is_ascii() && disputed.has(character);
+        if text.is_ascii() || !text.chars().any(is_disputed) { by_crate } else { searched }
     }
 
     pub(crate) fn is_match(&self, text: &str) -> Result<bool> {
         match self {
             Self::Plain(regex) | Self::Guided(regex, ..) => Ok(regex.is_match(text)),
             Self::Searched(_) => Ok(self.first_from(text, 0)?.is_some()),
+            Self::Worded { .. } => self.matcher_for(text).is_match(text),
         }
     }
 
@@ -65,9 +95,10 @@ impl PgRegex {
         text: &'a str,
         start: usize,
     ) -> impl Iterator<Item = Result<RegexCaptures<'a>>> {
+        let matcher = self.matcher_for(text);
         let mut next = Some(start);
         std::iter::from_fn(move || {
-            let found = self.first_from(text, next.take()?).transpose()?;
+            let found = matcher.first_from(text, next.take()?).transpose()?;
             if let Ok(whole) = found.as_ref().map(RegexCaptures::whole) {
                 // After an empty match, the search continues one character later.
                 let later = || text[whole.end..].chars().next().map(|character| whole.end + character.len_utf8());
@@ -94,6 +125,7 @@ impl PgRegex {
                 None => None,
             },
             Self::Searched(tree) => RegexSearch::new(tree, text).first_from(start)?,
+            Self::Worded { .. } => return self.matcher_for(text).first_from(text, start),
         };
         Ok(spans.map(|spans| RegexCaptures { text, spans }))
     }
@@ -118,11 +150,28 @@ impl<'a> RegexCaptures<'a> {
     }
 }
 
-/// A pattern in the syntax of the `regex` crate that matches the same strings; `None` if there is no such pattern.
+/// A pattern in the syntax of the `regex` crate that matches the same strings without any flag; `None` if there is no
+/// such pattern.
 #[must_use]
 pub fn crate_pattern(pattern: &str, ignores_case: bool) -> Option<String> {
-    let tree = parse::parse(pattern, RegexOptions { ignores_case, ..RegexOptions::default() }).ok()?;
-    tree.root.crate_syntax().filter(|_| tree.ignores_case == ignores_case)
+    let (letters, pattern) = split_letters(pattern);
+    let tree = parse::parse(pattern, RegexOptions { ignores_case, letters, ..RegexOptions::default() }).ok()?;
+    if tree.word.is_some() { None } else { tree.root.crate_syntax() }
+}
+
+/// The text that the planner puts before a pattern, so that every function of patterns gets a collation's letters.
+#[must_use]
+pub fn letters_prefix(letters: Letters) -> String {
+    format!("{}{letters}{}", LETTERS_MARKS[0], LETTERS_MARKS[1])
+}
+
+/// Takes a [`letters_prefix`] off a pattern.
+fn split_letters(pattern: &str) -> (Letters, &str) {
+    let split = || {
+        let (name, rest) = pattern.strip_prefix(LETTERS_MARKS[0])?.split_once(LETTERS_MARKS[1])?;
+        Some((Letters::parse(name)?, rest))
+    };
+    split().unwrap_or((Letters::default(), pattern))
 }
 
 fn of_crate(pattern: &str, options: RegexOptions) -> Result<regex::Regex> {

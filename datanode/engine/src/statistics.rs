@@ -170,8 +170,7 @@ mod tests {
             not_null: false,
             default: None,
             modifier: None,
-            missing: None,
-        };
+            missing: None, collation: None };
         let columns = [column];
         let mut facts = FactAnswers::new(vec![
             SummaryAggregate::Rows,

@@ -161,8 +161,7 @@ impl SchemaV1 {
                 not_null: column.not_null,
                 default: column.default.clone(),
                 modifier: None,
-                missing,
-            })
+                missing, collation: None })
         });
         Some(TableSchema { version: SchemaVersion(self.version), columns: columns.collect::<Option<_>>()? })
     }

@@ -158,8 +158,7 @@ impl DataNodeLab {
             not_null,
             default: None,
             modifier: None,
-            missing: None,
-        };
+            missing: None, collation: None };
         let columns = vec![
             column("time", SqlType::Timestamptz, true),
             column("host", SqlType::Text, false),

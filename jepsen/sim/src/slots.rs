@@ -414,6 +414,5 @@ fn column(name: &str) -> Column {
         not_null: false,
         default: None,
         modifier: None,
-        missing: None,
-    }
+        missing: None, collation: None }
 }

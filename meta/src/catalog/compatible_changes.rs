@@ -7,7 +7,8 @@ use meridian_proto::schema::Column;
 /// changed in another way. Queries rely on the primary key, which earlier rows may violate, but on no other constraint.
 pub(super) fn without_compatible_changes(was: &Table, now: &Table) -> Option<Table> {
     let is_kept = |(old, new): (&Column, &Column)| {
-        *old == Column { not_null: old.not_null, default: old.default.clone(), ..new.clone() }
+        let Column { not_null, default, collation, .. } = old.clone();
+        *old == Column { not_null, default, collation, ..new.clone() }
     };
     let keeps_columns =
         was.schema.fits_into(&now.schema) && was.schema.columns.iter().zip(&now.schema.columns).all(is_kept);

@@ -111,8 +111,7 @@ fn column(name: &str, sql_type: SqlType) -> Column {
         not_null: false,
         default: None,
         modifier: None,
-        missing: None,
-    }
+        missing: None, collation: None }
 }
 
 fn create(name: &str) -> CreateTable {

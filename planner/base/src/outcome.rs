@@ -7,6 +7,7 @@ use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use datafusion::execution::memory_pool::{MemoryConsumer, MemoryPool, MemoryReservation};
 use futures::Stream;
+use meridian_proto::collation::Collation;
 use meridian_pgtypes::copy::CopyOptions;
 use meridian_proto::SqlType;
 use meridian_proto::modifier::ARRAY_OID_BIT;
@@ -40,6 +41,8 @@ pub struct OutputColumn {
     pub wire_type: Option<WireType>,
     /// PostgreSQL's type modifier. -1 if the number of digits is not declared, but follows from an expression.
     pub typmod: i32,
+    /// `None` for that of the database, and for values that are no strings.
+    pub collation: Option<Arc<Collation>>,
     /// OID and attnum of the table's column that this column returns unchanged; 0 and 0 for expressions.
     pub table_oid: u32,
     pub attnum: i16,
@@ -59,6 +62,7 @@ impl OutputColumn {
             record_type: None,
             wire_type: None,
             typmod,
+            collation: None,
             table_oid: 0,
             attnum: 0,
         }

@@ -71,10 +71,11 @@ fn are_equal(left: &BoundExpr, right: &BoundExpr, scope: &BoundQuery) -> bool {
     bare(left) == bare(right) || describe(left).is_some_and(|left| describe(right) == Some(left))
 }
 
-/// An expression without a cast to text, and without `= true`.
+/// An expression without COLLATE, a cast to text, and without `= true`.
 fn bare(value: &BoundExpr) -> &BoundExpr {
     match &value.node {
         ExprKind::Cast(inner, _) if value.value_type == ExprType::Text => inner,
+        ExprKind::Collate(inner, _) => bare(inner),
         ExprKind::Call(call)
             if matches!(call.function.implementation, FunctionImpl::Compare(_))
                 && call.function.name == "="

@@ -5,6 +5,7 @@ mod errors;
 mod sort_keys;
 mod list_index;
 mod scope;
+mod collations;
 mod coerce;
 mod literals;
 mod domains;

@@ -4,6 +4,7 @@
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_proto::packed::PackedType;
 
+use crate::derivation::DerivedCollation;
 use crate::types::{BoundField, ExprType, OID};
 
 /// Where a cast is allowed. Each context also allows the casts of those before it.
@@ -184,7 +185,8 @@ fn common_of(first: &ExprType, next: &ExprType) -> Option<ExprType> {
         }
         (ExprType::Record(first), ExprType::Record(next)) if first.fields.len() == next.fields.len() => {
             let of_pair = |(a, b): (&BoundField, &BoundField)| {
-                Some(BoundField::new(&a.name, common_of(&a.value_type, &b.value_type)?))
+                let collation = DerivedCollation::combined([&a.collation, &b.collation]).ok()?;
+ Some(BoundField::new(&a.name, common_of(&a.value_type, &b.value_type)?).with_collation(&collation))
             };
             first.fields.iter().zip(&next.fields).map(of_pair).collect::<Option<_>>().map(ExprType::record)
         }

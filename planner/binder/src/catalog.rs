@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use meridian_proto::collation::{BuiltInCollation, Collation};
 use meridian_planner_syntax::name::QualifiedName;
 use meridian_proto::catalog::Table as TableDefinition;
 use meridian_proto::row_security::Policy;
@@ -48,6 +49,16 @@ pub trait BinderCatalog {
     fn domain(&self, name: &QualifiedName) -> Option<(Arc<DomainType>, BoundField)>;
 
     fn domain_by_oid(&self, oid: u32) -> Option<(Arc<DomainType>, BoundField)>;
+
+    /// A catalog without users' collations has only the built-in ones.
+    fn collation(&self, name: &QualifiedName) -> Result<Arc<Collation>> {
+        BuiltInCollation::find(&name.name).map(|known| Arc::clone(&known.collation)).ok_or_else(|| name.not_found())
+    }
+
+    /// `None` if the database has no locale of its own.
+    fn default_collation(&self) -> Option<Arc<Collation>> {
+        None
+    }
 
     /// The functions and procedures of this name that users have created.
     fn routines(&self, name: &QualifiedName) -> Result<Vec<Arc<FunctionOverload>>>;

@@ -5,6 +5,7 @@
 //!
 //! Modules in order; each uses only those above it.
 
+pub mod derivation;
 pub mod types;
 pub mod casts;
 pub mod registry;

@@ -129,7 +129,7 @@ pub(crate) fn operands(node: &mut ExprKind) -> Vec<&mut BoundExpr> {
         ExprKind::Cast(value, _) | ExprKind::TryCast(value) | ExprKind::Not(value) | ExprKind::Test(value, _) => {
             vec![value]
         }
-        ExprKind::Field(value, _) => vec![value],
+        ExprKind::Field(value, _) | ExprKind::Collate(value, _) => vec![value],
         ExprKind::And(all)
         | ExprKind::Or(all)
         | ExprKind::In(all)

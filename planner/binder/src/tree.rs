@@ -7,11 +7,14 @@
 use std::sync::Arc;
 
 use datafusion::common::ScalarValue;
+use meridian_hyperfunctions::quote_identifier;
+use meridian_proto::collation::Collation;
 use meridian_planner_base::error::SourceLocation;
 use meridian_planner_syntax::lock_strength::LockStrength;
 use meridian_planner_syntax::name::QualifiedName;
 pub use meridian_planner_syntax::query_spellings::FrameExclusion;
 
+use crate::derivation::DerivedCollation;
 use crate::casts::{self, CastContext};
 use crate::deeper;
 use crate::registry::{ComparisonOp, FunctionOverload, OpaqueHandle, Volatility};
@@ -315,6 +318,8 @@ pub struct BoundExpr {
     pub node: ExprKind,
     pub value_type: ExprType,
     pub typmod: Option<Typmod>,
+    /// Follows from the node, so equality ignores it.
+    pub collation: DerivedCollation,
     pub place: Option<SourceLocation>,
 }
 
@@ -337,6 +342,7 @@ pub enum ExprKind {
     Cast(Box<BoundExpr>, CastContext),
     /// A conversion that gives NULL where it would fail.
     TryCast(Box<BoundExpr>),
+    Collate(Box<BoundExpr>, Arc<Collation>),
     And(Vec<BoundExpr>),
     Or(Vec<BoundExpr>),
     Not(Box<BoundExpr>),
@@ -436,20 +442,56 @@ pub enum SublinkKind {
 }
 
 impl BoundExpr {
+    /// An expression with the collation that follows from its operands.
     #[must_use]
     pub fn new(node: ExprKind, value_type: ExprType) -> Self {
-        Self { node, value_type, typmod: None, place: None }
+        let mut new = Self { node, value_type, typmod: None, collation: DerivedCollation::Default, place: None };
+        if new.value_type.is_collatable() {
+            new.collation = new.derive_collation();
+        }
+        new
+    }
+
+    fn derive_collation(&self) -> DerivedCollation {
+        let mut sources = match &self.node {
+            ExprKind::Collate(_, collation) => return DerivedCollation::Explicit(Arc::clone(collation)),
+            ExprKind::Subquery(_, query) if let Some(target) = query.targets.first() => {
+                return target.collation.of_result();
+            }
+            ExprKind::Field(record, position) if let ExprType::Record(row) = &record.value_type => {
+                return row.fields[*position].collation.clone();
+            }
+            ExprKind::Case(case) => case.branches.iter().map(|(_, then)| then).chain(&case.otherwise).collect(),
+            _ => self.operands(),
+        };
+        sources.retain(|source| source.value_type.is_collatable());
+        if sources.is_empty() {
+            return self.value_type.collation();
+        }
+        // The binder has rejected COLLATE clauses that disagree.
+        DerivedCollation::combined(sources.into_iter().map(|source| &source.collation)).unwrap_or_default()
+    }
+
+    /// The expression within a COLLATE of the order of bytes. Released versions took the two for the same.
+    #[must_use]
+    pub fn without_byte_collation(&self) -> &Self {
+        match &self.node {
+            ExprKind::Collate(inner, collation) if collation.order().is_none() => inner.without_byte_collation(),
+            _ => self,
+        }
     }
 
     #[must_use]
     pub fn column(relation: usize, position: usize, field: &BoundField) -> Self {
         let node = ExprKind::Column(ColumnRef { up: 0, relation, position });
-        Self { node, value_type: field.value_type.clone(), typmod: field.typmod, place: None }
+        let collation = field.collation.clone();
+        Self { node, value_type: field.value_type.clone(), typmod: field.typmod, collation, place: None }
     }
 
     #[must_use]
     pub fn field(&self, name: impl Into<String>) -> BoundField {
-        BoundField { name: name.into(), value_type: self.value_type.clone(), typmod: self.typmod }
+        let collation = self.collation.of_result();
+        BoundField { name: name.into(), value_type: self.value_type.clone(), typmod: self.typmod, collation }
     }
 
     #[must_use]
@@ -464,7 +506,7 @@ impl BoundExpr {
     /// Whether the expression is a constant, or a cast of one.
     #[must_use]
     pub fn is_constant(&self) -> bool {
-        !self.any(&mut |part, _| !matches!(part.node, ExprKind::Constant(_) | ExprKind::Cast(..)))
+        !self.any(&mut |part, _| !matches!(part.node, ExprKind::Constant(_) | ExprKind::Cast(..) | ExprKind::Collate(..)))
     }
 
     /// The operands, without those in a subquery.
@@ -475,7 +517,7 @@ impl BoundExpr {
             ExprKind::Cast(value, _) | ExprKind::TryCast(value) | ExprKind::Not(value) | ExprKind::Test(value, _) => {
                 vec![value]
             }
-            ExprKind::Field(value, _) => vec![value],
+            ExprKind::Field(value, _) | ExprKind::Collate(value, _) => vec![value],
             ExprKind::And(all)
             | ExprKind::Or(all)
             | ExprKind::In(all)
@@ -669,6 +711,15 @@ impl FromItem {
     }
 }
 
+impl ResolvedCall {
+    /// The collation that the function's parameters have.
+    #[must_use]
+    pub fn collation(&self) -> DerivedCollation {
+        let combined = DerivedCollation::combined(self.arguments.iter().map(|argument| &argument.collation));
+        combined.unwrap_or_default().of_result()
+    }
+}
+
 impl BoundAggregate {
     pub fn expressions(&self) -> impl Iterator<Item = &BoundExpr> {
         self.call.arguments.iter().chain(&self.filter).chain(self.order.iter().map(|order| &order.by))
@@ -691,4 +742,11 @@ impl FrameBound {
             Self::CurrentRow => None,
         }
     }
+}
+
+/// The name of a collation in SQL, with the schema of a user's.
+#[must_use]
+pub fn collation_path(collation: &Collation) -> String {
+    let name = quote_identifier(&collation.name);
+    if collation.is_built_in() { name } else { format!("{}.{name}", quote_identifier(&collation.namespace)) }
 }

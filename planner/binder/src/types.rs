@@ -1,11 +1,13 @@
 //! The types of expressions. A type's length or digits are no part of it, but a [`Typmod`] beside it.
 
+use std::hash::{Hash, Hasher};
 use std::fmt;
 use std::sync::Arc;
 
 use arrow::array::AsArray;
 use arrow::array::{ArrayRef, as_string_array};
 use arrow::datatypes::{DataType, Field as ArrowField};
+use meridian_proto::collation::Collation;
 use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::{ErrorObjectNames, SqlError};
@@ -21,6 +23,7 @@ use meridian_proto::sqlstate::INVALID_TEXT_REPRESENTATION;
 use meridian_proto::sqlstate::{CHECK_VIOLATION, NOT_NULL_VIOLATION};
 use meridian_proto::types::{RecordField, RecordType, SQL_TYPE_KEY};
 
+use crate::derivation::DerivedCollation;
 use crate::Result;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -70,11 +73,25 @@ pub enum Typmod {
 }
 
 /// A column of a relation, or a field of a record.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, Eq)]
 pub struct BoundField {
     pub name: String,
     pub value_type: ExprType,
     pub typmod: Option<Typmod>,
+    pub collation: DerivedCollation,
+}
+
+/// Records that differ only in the collations of their fields have one type, and need no cast.
+impl PartialEq for BoundField {
+    fn eq(&self, other: &Self) -> bool {
+        (&self.name, &self.value_type, self.typmod) == (&other.name, &other.value_type, other.typmod)
+    }
+}
+
+impl Hash for BoundField {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        (&self.name, &self.value_type, self.typmod).hash(state);
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -163,6 +180,7 @@ impl ExprType {
             let modifier = field.typmod.and_then(|typmod| TypeModifier::of_typmod(&field.sql_type, typmod));
             let held =
                 modifier.into_iter().fold(field.sql_type.field(&field.name, true), |held, summary| summary.mark(held));
+            let held = field.collation.iter().fold(held, |held, collation| collation.mark(held));
             match (field.sql_type.record(), &field.sql_type) {
                 (Some(inner), SqlType::Array(_)) => {
                     BoundField::new(&field.name, Self::of_composite(inner, enums).array())
@@ -189,6 +207,7 @@ impl ExprType {
             name: field.name.clone(),
             value_type: field.value_type.without_lengths(),
             typmod: field.typmod.filter(|typmod| !matches!(typmod, Typmod::Length(_))),
+            collation: field.collation.clone(),
         };
         match self {
             Self::Array(element) => element.without_lengths().array(),
@@ -257,6 +276,21 @@ impl ExprType {
     #[must_use]
     pub fn is_string(&self) -> bool {
         self.category() == TypeCategory::String
+    }
+
+    /// Whether values have a collation: strings, their arrays, and literals that may still become either.
+    #[must_use]
+    pub fn is_collatable(&self) -> bool {
+        match self {
+            Self::Array(element) => element.is_collatable(),
+            other => *other == Self::Unknown || other.is_string(),
+        }
+    }
+
+    /// The collation of values that have none from a column or an operand.
+    #[must_use]
+    pub fn collation(&self) -> DerivedCollation {
+        DerivedCollation::declared((*self.innermost() == NAME).then(Collation::of_names))
     }
 
     /// Whether values are packed times or dates, whose text form depends on the session.
@@ -464,7 +498,7 @@ impl ExprType {
 /// A record type without a name, whose fields have types of [`ExprType::in_routines`].
 pub fn anonymous_record(fields: impl Iterator<Item = (String, (SqlType, Option<String>))>) -> SqlType {
     let fields =
-        fields.map(|(name, (sql_type, path))| RecordField { name, oid: sql_type.oid(), sql_type, path, typmod: None });
+        fields.map(|(name, (sql_type, path))| RecordField { name, oid: sql_type.oid(), sql_type, path, typmod: None, collation: None });
     SqlType::Record(Arc::new(RecordType {
         oid: 0,
         namespace: String::new(),
@@ -502,7 +536,13 @@ impl fmt::Display for ExprType {
 impl BoundField {
     #[must_use]
     pub fn new(name: impl Into<String>, value_type: ExprType) -> Self {
-        Self { name: name.into(), value_type, typmod: None }
+        Self { name: name.into(), collation: value_type.collation(), value_type, typmod: None }
+    }
+
+    /// The field as a parameter of a call with this collation.
+    #[must_use]
+    pub fn with_collation(self, collation: &DerivedCollation) -> Self {
+        if self.value_type.is_collatable() { Self { collation: collation.clone(), ..self } } else { self }
     }
 
     /// The column that an Arrow field describes by its metadata.
@@ -523,7 +563,11 @@ impl BoundField {
                 (_, Some(sql_type), None) if field.metadata().contains_key(SQL_TYPE_KEY) => ExprType::of_sql(&sql_type),
                 _ => (ExprType::of_arrow(field.data_type()), None),
             };
-        Self { name: field.name().clone(), value_type, typmod }
+        let collation = match Collation::of_field(field) {
+            None => value_type.collation(),
+            declared => DerivedCollation::declared(declared),
+        };
+        Self { name: field.name().clone(), value_type, typmod, collation }
     }
 }
 

@@ -38,6 +38,7 @@ impl StatementCatalog {
                 oid: column.domain_oid().unwrap_or_else(|| base_type(column).0),
                 path: declared.map(|declared| qualified(&declared.namespace, &declared.name) + brackets),
                 typmod: column.base_modifier().map(TypeModifier::typmod),
+                collation: column.collation.clone(),
             }
         };
         let fields = columns.iter().filter(|column| !column.is_hidden()).map(field).collect();

@@ -17,6 +17,7 @@ mod column_access;
 mod past;
 pub mod new_objects;
 mod composites;
+pub mod collations;
 pub mod continuous;
 mod rewind;
 pub mod copied_sequences;

@@ -102,6 +102,9 @@ impl StatementCatalog {
         let is_array = matches!(column.sql_type, SqlType::Array(_));
         let is_name = name.name == "name" && name.schema.as_deref().is_none_or(|schema| schema == "pg_catalog");
         let object = self.object(name);
+        if let Some(ObjectKind::Domain(domain)) = object.as_ref().map(|object| &object.kind) {
+            column.collation.clone_from(&domain.value.collation);
+        }
         column.modifier = Some(match object.as_ref().map(|object| (object.oid, &object.kind)) {
             _ if is_name => TypeModifier::Name,
             Some((oid, ObjectKind::Enum(_) | ObjectKind::Composite(_))) => {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use datafusion::catalog::TableProvider;
 use datafusion::logical_expr::ScalarUDF;
+use meridian_proto::collation::Collation;
 use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::errors::external;
@@ -184,6 +185,14 @@ impl RelationProvider for StatementCatalog {
 
     fn objects(&self) -> Arc<dyn ObjectLookup> {
         Arc::new(StatementObjects::new(self.untracked()))
+    }
+
+    fn collation(&self, name: &QualifiedName) -> Result<Arc<Collation>, SqlError> {
+        self.find_collation(name)
+    }
+
+    fn default_collation(&self) -> Option<Arc<Collation>> {
+        self.database_collation()
     }
 
     fn enums(&self) -> EnumTypes {

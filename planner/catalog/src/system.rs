@@ -7,6 +7,7 @@ mod definitions;
 mod values;
 mod fixed;
 mod types;
+mod collations;
 mod expressions;
 mod indexes;
 

@@ -6,6 +6,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use datafusion::catalog::TableProvider;
 use datafusion::logical_expr::ScalarUDF;
+use meridian_planner_catalog::collations::built_in_collation;
+use meridian_proto::collation::Collation;
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_base::error::SqlError;
@@ -172,6 +174,18 @@ impl RelationProvider for GenericCatalog {
     fn view(&self, schema: Option<&str>, name: &str) -> Result<Option<(View, Arc<ast::Query>)>, SqlError> {
         self.record(Question::Relation(qualified(schema, name)));
         RelationProvider::view(self.catalog.as_ref(), schema, name)
+    }
+
+    fn collation(&self, name: &QualifiedName) -> Result<Arc<Collation>, SqlError> {
+        if built_in_collation(name).is_none() {
+            self.record(Question::Types);
+        }
+        self.catalog.find_collation(name)
+    }
+
+    /// A plan serves one database, whose collation never changes.
+    fn default_collation(&self) -> Option<Arc<Collation>> {
+        self.catalog.database_collation()
     }
 
     fn is_in_view(&self) -> bool {

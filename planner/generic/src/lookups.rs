@@ -44,7 +44,7 @@ pub(crate) enum Question {
     MayName(String),
     Relation(QualifiedName),
     Policies(QualifiedName),
-    /// All enums, domains and composite types.
+    /// All enums, domains, composite types and collations.
     Types,
     Routines(QualifiedName),
     HasEffects(String),
@@ -197,7 +197,7 @@ fn find_types(catalog: &StatementCatalog) -> Answer {
         let is_visible = catalog.namespace_of(&bare) == Some(object.namespace.as_str());
         (object, is_visible)
     };
-    let types = StatementCatalog::objects(catalog).into_iter().filter(|object| object.is_type());
+    let types = StatementCatalog::objects(catalog).into_iter().filter(|object| object.is_type() || object.collation().is_some());
     Answer::Types(types.map(with_visibility).collect())
 }
 

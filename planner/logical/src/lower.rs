@@ -12,6 +12,7 @@ mod numbers;
 mod records;
 mod strings;
 mod casts;
+mod collations;
 mod keys;
 mod json;
 mod verbatim;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use arrow::datatypes::FieldRef;
 use datafusion::catalog::TableProvider;
+use meridian_proto::collation::Collation;
 use meridian_pgtypes::FormatSettings;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::binder::{Binder, QueryParameters};
@@ -67,11 +68,9 @@ impl<'a> NameResolver<'a> {
             |facts: &RelationMetadata| QualifiedName { schema: facts.schema.clone(), name: name.name.clone() };
         if let Some((view, query)) = relations.view(schema, &name.name)? {
             let types = view.types.iter().map(ExprType::of_sql).chain(std::iter::repeat((ExprType::Unknown, None)));
-            let columns = view.columns.into_iter().zip(types).map(|(name, (value_type, typmod))| BoundField {
-                name,
-                value_type,
-                typmod,
-            });
+            let columns = view.columns.into_iter().zip(types);
+            let columns =
+                columns.map(|(name, (value_type, typmod))| BoundField { typmod, ..BoundField::new(name, value_type) });
             let catalog =
                 Box::new(Self { owner: relations.of_view(schema, &name.name), enums: OnceCell::new(), ..*self });
             let name = qualified(&relations.facts(name));
@@ -185,6 +184,14 @@ impl BinderCatalog for NameResolver<'_> {
         let domain = Arc::clone(self.relations().objects().domains().by_oid(oid)?);
         let base = self.field(&domain.value.field());
         Some((domain, base))
+    }
+
+    fn collation(&self, name: &QualifiedName) -> Result<Arc<Collation>, SqlError> {
+        self.relations().collation(name)
+    }
+
+    fn default_collation(&self) -> Option<Arc<Collation>> {
+        self.relations().default_collation()
     }
 
     fn routines(&self, name: &QualifiedName) -> Result<Vec<Arc<FunctionOverload>>, SqlError> {

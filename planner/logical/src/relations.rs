@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use datafusion::catalog::TableProvider;
 use datafusion::logical_expr::ScalarUDF;
+use meridian_proto::collation::Collation;
 use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::binder::InlinableFunction;
@@ -73,6 +74,11 @@ pub trait RelationProvider: Send + Sync {
     fn objects(&self) -> Arc<dyn ObjectLookup>;
 
     fn enums(&self) -> EnumTypes;
+
+    fn collation(&self, name: &QualifiedName) -> Result<Arc<Collation>, SqlError>;
+
+    /// `None` if the database has no locale of its own.
+    fn default_collation(&self) -> Option<Arc<Collation>>;
 
     /// Whether a routine of this name may write, raise a notice, or call a built-in function with side effects.
     fn has_visible_effects(&self, _routine: &str) -> bool {

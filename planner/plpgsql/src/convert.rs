@@ -34,7 +34,7 @@ impl RoutineInterpreter<'_> {
             && value_type.sql != SqlType::Text
             && datum.value_type.sql != value_type.sql
         {
-            true => self.convert(datum, &DatumType { sql: value_type.sql.clone(), name: None })?,
+            true => self.convert(datum, &DatumType { name: None, ..value_type.clone() })?,
             false
                 if datum.value_type.is_respelled()
                     && matches!(value_type.sql, SqlType::Varchar(_) | SqlType::Char(_)) =>

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use arrow::array::{Array, ArrayRef, AsArray};
+use meridian_proto::collation::Collation;
 use meridian_planner_base::command_tag::CommandTag;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::registry::TypePattern;
@@ -276,6 +277,14 @@ impl CallFrame {
             frame.variables.push(FrameVariable::scalar("$0", Datum::null(result)));
         }
         Self { callee: Some(Arc::clone(callee)), ..frame }
+    }
+
+    /// The collation of a variable that is no record; `None` for that of the database.
+    pub(crate) fn collation_of<'a>(&'a self, variable: &'a FrameVariable) -> Option<&'a Arc<Collation>> {
+        match &variable.declared {
+            DeclarationType::Value(DatumType { collation: Some(own), .. }) => Some(own),
+            _ => self.callee.as_ref()?.collation.as_ref(),
+        }
     }
 
     /// Adds a variable of the value's type.

@@ -91,8 +91,12 @@ impl RoutineInterpreter<'_> {
                     ..FrameVariable::scalar(name, refcursor(name))
                 });
             }
-            PlDeclaration::Variable { name, type_name, is_constant, not_null, value } => {
-                let mut variable = FrameVariable::new(name, self.type_in(frame, type_name)?);
+            PlDeclaration::Variable { name, type_name, collation, is_constant, not_null, value } => {
+                let mut declared = self.type_in(frame, type_name)?;
+                if let Some(collation) = collation {
+                    declared = self.executor.catalog().collated_variable(declared, collation)?;
+                }
+                let mut variable = FrameVariable::new(name, declared);
                 (variable.label, variable.is_constant, variable.not_null) =
                     (label.map(Arc::from), *is_constant, *not_null);
                 let value = match value {

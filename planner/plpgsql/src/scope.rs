@@ -19,7 +19,7 @@ use meridian_planner_syntax::routines::qualified;
 use meridian_proto::SqlType;
 use meridian_proto::types::ARRAY_OID_BIT;
 
-use crate::frame::{CallFrame, VariableReference, VariableValue};
+use crate::frame::{CallFrame, FrameVariable, VariableReference, VariableValue};
 use crate::plain::{PlainType, PlainValue};
 use crate::scalar::Scalar;
 
@@ -78,7 +78,7 @@ impl StatementScope {
         let mut scope = Self { on_conflict: frame.on_conflict, grammar, ..Self::default() };
         for (position, variable) in frame.variables.iter().enumerate() {
             if names.iter().flatten().any(|part| variable.is_named(part)) {
-                scope.expected.push((position, VariableType::of(&variable.value)));
+                scope.expected.push((position, VariableType::of(variable, frame)));
             }
         }
         let mut builder = ScopeBuilder { scope, frame, catalog, user_types: None };
@@ -94,10 +94,14 @@ impl StatementScope {
 
     pub(crate) fn serves(&self, frame: &CallFrame) -> bool {
         self.expected.iter().all(|(position, expected)| {
-            match (expected, frame.variables.get(*position).map(|variable| &variable.value)) {
-                (VariableType::Scalar(expected), Some(VariableValue::Scalar(value))) => value.has_type(expected),
-                (VariableType::Record(fields, composite), Some(VariableValue::Record(record))) => {
-                    (Arc::ptr_eq(fields, &record.fields) || *fields == record.fields) && *composite == record.value_type
+            let Some(variable) = frame.variables.get(*position) else { return false };
+            match (expected, &variable.value) {
+                (VariableType::Scalar(expected), VariableValue::Scalar(value)) => {
+                    value.has_type(expected) && expected.collation.as_ref() == frame.collation_of(variable)
+                }
+                (VariableType::Record(fields, composite), VariableValue::Record(record)) => {
+                    (Arc::ptr_eq(fields, &record.fields) || are_alike(fields, &record.fields))
+                        && *composite == record.value_type
                 }
                 _ => false,
             }
@@ -162,16 +166,16 @@ impl StatementScope {
         });
         let types =
             self.parameters.iter().map(|(.., VariableParameter { declared, domain_oid, is_zero_based, .. })| {
-                format!("{:?}", (&declared.value_type, declared.typmod, domain_oid, is_zero_based))
+                format!("{:?}", (&declared.value_type, declared.typmod, &declared.collation, domain_oid, is_zero_based))
             });
         names.chain(types).chain([format!("{:?}", (self.on_conflict, self.grammar))]).collect()
     }
 }
 
 impl VariableType {
-    fn of(value: &VariableValue) -> Self {
-        match value {
-            VariableValue::Scalar(value) => Self::Scalar(value.value_type()),
+    fn of(variable: &FrameVariable, frame: &CallFrame) -> Self {
+        match &variable.value {
+            VariableValue::Scalar(value) => Self::Scalar(scalar_type(value, variable, frame)),
             VariableValue::Record(record) => Self::Record(Arc::clone(&record.fields), record.value_type.clone()),
         }
     }
@@ -197,11 +201,12 @@ impl ScopeBuilder<'_> {
         let variable = &self.frame.variables[position];
         Ok(match (&variable.value, &reference.field) {
             (VariableValue::Scalar(value), _) => {
-                ScopedVariable::Value(self.parameter(position, None, &value.value_type()))
+                ScopedVariable::Value(self.parameter(position, None, &scalar_type(value, variable, self.frame)))
             }
-            (VariableValue::Record(_), Some(name)) => {
+            (VariableValue::Record(record), Some(name)) => {
                 let (field, value) = variable.field(name)?;
-                ScopedVariable::Value(self.parameter(position, Some(field), &value.value_type()))
+                let own = DatumType { collation: record.fields[field].1.collation.clone(), ..value.value_type() };
+                ScopedVariable::Value(self.parameter(position, Some(field), &own))
             }
             (VariableValue::Record(record), None) => {
                 let fields = record.fields.iter().enumerate();
@@ -244,4 +249,13 @@ impl ScopeBuilder<'_> {
         let domain = domains.0.iter().find(|domain| qualified(&domain.namespace, &domain.name) == name);
         (own.bound("", enums), domain.map(|domain| domain.oid | array_bit))
     }
+}
+
+fn scalar_type(value: &Scalar, variable: &FrameVariable, frame: &CallFrame) -> DatumType {
+    DatumType { collation: frame.collation_of(variable).cloned(), ..value.value_type() }
+}
+
+/// Whether two records have the same names, types and collations.
+fn are_alike(one: &DatumFields, other: &DatumFields) -> bool {
+    one == other && one.iter().zip(other.iter()).all(|((_, one), (_, other))| one.collation == other.collation)
 }

@@ -3,6 +3,7 @@
 
 mod constraints;
 mod in_sync_min;
+mod collations;
 mod column_names;
 mod create_table;
 mod column_grants;

@@ -43,6 +43,7 @@ pub(crate) fn field_of(column: &OutputColumn, data_type: &DataType) -> Field {
         }
         None => column.sql_type.field(&column.name, true).with_data_type(data_type.clone()),
     };
+    let field = column.collation.iter().fold(field, |field, collation| collation.mark(field));
     modifier_of(column).into_iter().fold(field, |field, modifier| modifier.mark(field))
 }
 

@@ -141,6 +141,10 @@ impl Session {
         if settings.number(ROLE_MEMORY) != memory_kib {
             settings.describe(ROLE_MEMORY, memory_kib.to_string());
         }
+        if let Some(collation) = &database.collation {
+            settings.describe("lc_collate", collation.locale().collate.clone());
+            settings.describe("lc_ctype", collation.locale().ctype.clone());
+        }
         let shared = gateway.of_role(&user, memory_kib);
         let (gateway, settings) = (shared.of_database(database.id), Arc::new(Mutex::new(settings)));
         let pid = gateway.table_locks.unlisted_pid();

@@ -178,6 +178,13 @@ impl Dialect for PgDialect {
         if is_values(parser) || is_compound_query(parser) {
             return Some(subquery(parser));
         }
+        if parser.parse_keywords(&[Keyword::COLLATION, Keyword::FOR]) {
+            if parser.peek_token_ref().token == Token::LParen {
+                return Some(parser.parse_function(vec![sqlparser::ast::Ident::new("pg_collation_for")].into()));
+            }
+            parser.prev_token();
+            parser.prev_token();
+        }
         if let Some(column) = column_named_as_type(parser, self.origin) {
             return Some(Ok(column));
         }

@@ -12,6 +12,7 @@ use meridian_proto::sqlstate::SYNTAX_ERROR;
 use sqlparser::ast;
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
+use crate::statements::collations::create_collation;
 use crate::calls::{PROCEDURES, function_name, procedure_call};
 use crate::current_database::{check_database, written_databases};
 use crate::grammar::is_legacy;
@@ -163,6 +164,9 @@ fn parse_statement(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
         }
         "comment" => comment_on(cursor),
         "truncate" => update_delete::truncate(cursor),
+        "create" if cursor.is_word_at(1, "collation") => create_collation(cursor),
+        // No stored order depends on the version of a collation.
+        "alter" if cursor.is_word_at(1, "collation") && refreshes_version(cursor) => Ok(ignored("ALTER COLLATION")),
         "create" => create_view(cursor)?.map_or_else(|| create(cursor), Ok),
         "copy" => {
             cursor.skip(1);
@@ -179,7 +183,7 @@ fn parse_statement(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
         "alter" if cursor.is_word_at(1, "table") => alter_as_table(cursor)?.map_or_else(|| alter_table(cursor), Ok),
         "alter"
             if let Some(kind) = dropped(cursor).filter(|kind| {
-                matches!(kind, SchemaObjectKind::Type | SchemaObjectKind::Domain) || !changes_owner(cursor)
+                matches!(kind, SchemaObjectKind::Type | SchemaObjectKind::Domain | SchemaObjectKind::Collation) || !changes_owner(cursor)
             }) =>
         {
             alter_object(cursor, kind)
@@ -209,6 +213,11 @@ fn parse_statement(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
 fn ignored(tag: &'static str) -> Statement {
     note_ignored(tag);
     Statement::Nothing { tag }
+}
+
+fn refreshes_version(cursor: &TokenCursor) -> bool {
+    let last = cursor.rest().len() - 1;
+    cursor.is_word_at(last - 1, "refresh") && cursor.is_word_at(last, "version")
 }
 
 fn is_role_at(cursor: &TokenCursor, place: usize) -> bool {

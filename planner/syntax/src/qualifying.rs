@@ -7,6 +7,7 @@ use meridian_planner_base::error::{SourceLocation, SqlError};
 use sqlparser::ast::{self, ArrayElemTypeDef, DataType, Expr, ObjectName, TableFactor, Value, ValueWithSpan};
 use sqlparser::tokenizer::Span;
 
+use crate::types::is_built_in_collation;
 use crate::literals::starts_at;
 use crate::name::{QualifiedName, object_name};
 use crate::relation_names::{rename_relation, visit_named_relations};
@@ -51,6 +52,15 @@ impl Qualifier<'_> {
         }
     }
 
+    fn collation(&self, written: &mut ObjectName) {
+        if !is_built_in_collation(written)
+            && let Ok(name) = object_name(written)
+            && let schema @ Some(_) = self.schemas.of_type(&name)
+        {
+            *written = QualifiedName { schema, ..name }.to_tree();
+        }
+    }
+
     fn type_name(&self, written: &mut DataType) {
         if let DataType::Array(ArrayElemTypeDef::SquareBracket(element, _) | ArrayElemTypeDef::Qualified(element, _)) =
             written
@@ -83,6 +93,7 @@ impl ast::VisitorMut for Qualifier<'_> {
             | Expr::TypedString(ast::TypedString { data_type, value: _, uses_odbc_syntax: _ }) => {
                 self.type_name(data_type)
             }
+            Expr::Collate { collation, expr: _ } => self.collation(collation),
             _ => {}
         }
         ControlFlow::Continue(())

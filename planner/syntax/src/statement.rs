@@ -20,7 +20,7 @@ use crate::parts::databases::DatabaseStatement;
 pub use crate::parts::hypertables::{
     AlterCompression, ChunkInterval, CompressionOptions, DimensionMethod, HypertableCall, SpaceCall,
 };
-pub use crate::parts::objects::{
+pub use crate::parts::objects::{CollationSource, 
     AlterObject, CommentTarget, CreateObject, DropObjects, NewObject, ObjectChange, SchemaObjectKind,
 };
 pub use crate::parts::queries::{CursorDirection, DeclareCursor, QueryStatement};
@@ -317,7 +317,7 @@ pub struct PlBlock {
 
 #[derive(Debug)]
 pub enum PlDeclaration {
-    Variable { name: String, type_name: String, is_constant: bool, not_null: bool, value: Option<EmbeddedSql> },
+    Variable { name: String, type_name: String, collation: Option<QualifiedName>, is_constant: bool, not_null: bool, value: Option<EmbeddedSql> },
     Alias { name: String, target: PlTarget },
     Cursor { name: String, definition: Arc<CursorDefinition> },
 }

@@ -23,6 +23,7 @@ pub mod domains;
 pub(crate) mod composites;
 pub mod views;
 pub(crate) mod definitions;
+pub(crate) mod collations;
 pub mod continuous;
 pub mod insert_values;
 pub mod insert;

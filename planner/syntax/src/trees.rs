@@ -65,7 +65,8 @@ fn expression_from(text: &str, tokens: &[TokenWithSpan]) -> Result<ast::Expr, Sq
 }
 
 /// An expression without its outer parentheses. Catalogs add a pair, so each dump and restore would add one more.
-pub(crate) fn bare(expr: &ast::Expr) -> ast::Expr {
+#[must_use]
+pub fn bare(expr: &ast::Expr) -> ast::Expr {
     if let ast::Expr::Nested(inner) = expr { bare(inner) } else { expr.clone() }
 }
 

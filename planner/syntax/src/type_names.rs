@@ -1,4 +1,5 @@
-//! The names of users' types and of their fields within trees and stored SQL.
+//! The names of users' types and of their fields within trees and stored SQL. Collations count as types here: they
+//! share their names with types, and definitions depend on them in the same way.
 
 use std::ops::ControlFlow;
 
@@ -10,7 +11,7 @@ use crate::name::{QualifiedName, identifier, object_name};
 use crate::printing::sql_text;
 use crate::tokens::offset_of;
 use crate::trees::{parse_expression, parse_query_text};
-use crate::types::element_type;
+use crate::types::{element_type, is_built_in_collation};
 use crate::walk::{AstWalk, visit_expressions, visit_expressions_mut};
 
 /// The places of the names that select fields, as `a` does in `(c).a`. A walk takes these for the names of columns.
@@ -116,9 +117,13 @@ impl NameSearch {
         if let Some(element) = element_type(written) {
             self.add_type(element);
         } else if let DataType::Custom(name, _) = written {
-            let place = Span::union_iter(name.0.iter().filter_map(|part| Some(part.as_ident()?.span)));
-            self.types.extend(object_name(name).map(|name| (name, place)));
+            self.add_name(name);
         }
+    }
+
+    fn add_name(&mut self, name: &ast::ObjectName) {
+        let place = Span::union_iter(name.0.iter().filter_map(|part| Some(part.as_ident()?.span)));
+        self.types.extend(object_name(name).map(|name| (name, place)));
     }
 }
 
@@ -130,6 +135,11 @@ impl ast::Visitor for NameSearch {
         | Expr::TypedString(ast::TypedString { data_type, value: _, uses_odbc_syntax: _ }) = expr
         {
             self.add_type(data_type);
+        }
+        if let Expr::Collate { collation, expr: _ } = expr
+            && !is_built_in_collation(collation)
+        {
+            self.add_name(collation);
         }
         self.fields.extend(fields_of(expr).cloned());
         ControlFlow::Continue(())

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use arrow::datatypes::{Field, Schema, SchemaRef};
+use meridian_proto::collation::BuiltInCollation;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::missing::{missing_type, unknown_type};
 use meridian_proto::SqlType;
@@ -13,7 +14,7 @@ use sqlparser::ast::{
     ArrayElemTypeDef, CharacterLength, DataType, ExactNumberInfo, ObjectName, ObjectNamePart, TimezoneInfo,
 };
 
-use crate::name::identifier;
+use crate::name::{QualifiedName, identifier, object_name};
 
 /// The schema of rows that a gateway creates itself.
 pub fn row_schema(columns: &[(&str, SqlType)]) -> SchemaRef {
@@ -105,16 +106,36 @@ pub fn element_type(data_type: &DataType) -> Option<&DataType> {
     }
 }
 
-/// Whether a collation compares strings byte by byte, which is the only order here.
+/// The collations that released versions accept, and take for the order of bytes.
+pub const BYTEWISE_COLLATIONS: [&str; 4] = ["C", "POSIX", "default", "ucs_basic"];
+
 pub fn is_bytewise(collation: &ObjectName) -> bool {
-    let name = collation.0.last().and_then(ObjectNamePart::as_ident);
-    name.is_some_and(|name| ["C", "POSIX", "default"].contains(&name.value.as_str()) || identifier(name) == "ucs_basic")
+    bytewise_name(collation).is_some()
 }
 
-/// Whether a collation is named with a schema that has none.
+/// The name after COLLATE. Released versions take theirs with any schema, and also without quotes.
+pub fn collation_name(collation: &ObjectName) -> Result<QualifiedName, SqlError> {
+    match bytewise_name(collation) {
+        Some(name) => Ok(QualifiedName { schema: None, name: name.to_owned() }),
+        None => object_name(collation),
+    }
+}
+
+pub(crate) fn is_built_in_collation(collation: &ObjectName) -> bool {
+    collation_name(collation).is_ok_and(|name| {
+        name.schema.is_none_or(|schema| schema == "pg_catalog") && BuiltInCollation::find(&name.name).is_some()
+    })
+}
+
+fn bytewise_name(collation: &ObjectName) -> Option<&'static str> {
+    let name = collation.0.last()?.as_ident()?;
+    BYTEWISE_COLLATIONS.into_iter().find(|known| name.value == *known || identifier(name) == *known)
+}
+
+/// Whether a collation of bytes is named with a schema that does not have it.
 pub(crate) fn has_foreign_schema(collation: &ObjectName) -> bool {
     let schema = collation.0.iter().nth_back(1).and_then(ObjectNamePart::as_ident);
-    schema.is_some_and(|schema| identifier(schema) != "pg_catalog")
+    is_bytewise(collation) && schema.is_some_and(|schema| identifier(schema) != "pg_catalog")
 }
 
 /// A name in quotes can be a type's name in the catalog, such as `"int4"`, but no keyword such as `"integer"`.

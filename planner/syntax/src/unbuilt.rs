@@ -23,9 +23,8 @@ const OBJECTS: [&str; 10] = [
 ];
 
 /// Phrases with a grammar of their own. The parser fails within them, or at most three tokens after their start.
-const PHRASES: [(&[&str], &str); 12] = [
+const PHRASES: [(&[&str], &str); 11] = [
     (&["rows", "from"], "ROWS FROM"),
-    (&["collation", "for"], "COLLATION FOR"),
     (&["national", "character"], "NATIONAL CHARACTER"),
     (&["national", "char"], "NATIONAL CHAR"),
     (&["xmlelement"], "XML"),

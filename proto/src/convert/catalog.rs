@@ -1,5 +1,6 @@
 //! Objects of the catalog.
 
+use super::collation_of;
 use super::{ConvertError, convert_all, error, into_all, narrow, required};
 use crate::catalog::{
     CatalogDelta, CatalogObject, CatalogObjectKey, Chunk, ChunkCell, ChunkState, ClusterSetting, Dimension,
@@ -31,6 +32,7 @@ impl From<Column> for wire::Column {
             modifier: column.modifier.and_then(|modifier| modifier.base(&column.sql_type)).map(TypeModifier::typmod),
             domain: column.modifier.and_then(TypeModifier::domain_oid),
             missing: column.missing.map(|missing| missing.encoded().to_vec()),
+            collation: column.collation.map(|collation| collation.stored()),
         }
     }
 }
@@ -60,6 +62,7 @@ impl TryFrom<wire::Column> for Column {
             not_null: wire.not_null,
             default: wire.default_sql,
             missing,
+            collation: wire.collation.as_deref().map(collation_of).transpose()?,
         })
     }
 }
@@ -560,7 +563,7 @@ impl TryFrom<wire::CatalogObject> for CatalogObject {
             Wire::Workspace(pending_ddl) => Self::PendingDdl(pending_ddl.try_into()?),
             Wire::Comment(comment) => Self::Comment(comment.try_into()?),
             Wire::Job(job) => Self::Job(job.try_into()?),
-            Wire::Database(database) => Self::Database(database.into()),
+            Wire::Database(database) => Self::Database(database.try_into()?),
         })
     }
 }
@@ -697,8 +700,7 @@ mod tests {
             not_null: id == 1,
             default: default.map(str::to_owned),
             modifier: None,
-            missing: None,
-        };
+            missing: None, collation: None };
         Table {
             id: TableId(16_390),
             database: DatabaseId(16_385),
@@ -813,6 +815,7 @@ mod tests {
                 query: "SELECT 1".into(),
                 columns: vec!["a".into()],
                 types: vec![SqlType::Int4],
+                collations: vec![Some(crate::collation::Collation::of_names())],
                 continuous: None,
                 materialized: Some(crate::object::MaterializedStorage { table: TableId(16_390), is_populated: true }),
                 options: crate::object::ViewOptions {

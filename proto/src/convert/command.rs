@@ -422,8 +422,8 @@ impl TryFrom<wire::Command> for MetaCommand {
                 after: required(edit.after, "role")?.try_into()?,
             })),
             Wire::EditDatabase(edit) => Self::EditDatabase(Box::new(CatalogEdit {
-                before: required(edit.before, "database")?.into(),
-                after: required(edit.after, "database")?.into(),
+                before: required(edit.before, "database")?.try_into()?,
+                after: required(edit.after, "database")?.try_into()?,
             })),
             Wire::DropRole(role) => Self::DropRole { role: RoleId(role) },
             Wire::ChangeAccess(change) => {
@@ -446,11 +446,11 @@ impl TryFrom<wire::Command> for MetaCommand {
             Wire::AllocateOids(count) => Self::AllocateOids { count },
             Wire::SetComment(comment) => Self::SetComment(comment.try_into()?),
             Wire::CreateDatabase(create) => Self::CreateDatabase {
-                database: Box::new(required(create.database, "database")?.into()),
+                database: Box::new(required(create.database, "database")?.try_into()?),
                 owner: RoleId(create.owner),
                 template: DatabaseId::of_wire(create.template),
             },
-            Wire::AlterDatabase(database) => Self::AlterDatabase(Box::new(database.into())),
+            Wire::AlterDatabase(database) => Self::AlterDatabase(Box::new(database.try_into()?)),
             Wire::DropDatabase(id) => Self::DropDatabase(DatabaseId::of_wire(id)),
             Wire::SetPublicSchema(true) => Self::ChangeDatabase(DatabaseChange::CreatePublicSchema),
             Wire::SetPublicSchema(false) => Self::ChangeDatabase(DatabaseChange::DropPublicSchema),
@@ -547,8 +547,7 @@ mod tests {
             not_null: true,
             default: None,
             modifier: None,
-            missing: None,
-        };
+            missing: None, collation: None };
         let hypertable = CreateHypertable {
             namespace: "public".into(),
             table: "weather".into(),

@@ -1,5 +1,6 @@
 //! Databases.
 
+use super::{ConvertError, collation_of};
 use crate::database::{Database, DatabaseSetting};
 use crate::ids::{DatabaseId, RoleId};
 use crate::wire;
@@ -18,14 +19,17 @@ impl From<Database> for wire::Database {
             extensions: database.extensions,
             lacks_public_schema: !database.has_public_schema,
             builder: database.builder,
+            collation: database.collation.map(|collation| collation.stored()),
         }
     }
 }
 
-impl From<wire::Database> for Database {
-    fn from(wire: wire::Database) -> Self {
+impl TryFrom<wire::Database> for Database {
+    type Error = ConvertError;
+
+    fn try_from(wire: wire::Database) -> Result<Self, ConvertError> {
         let setting = |wire::DatabaseSetting { role, name, value }| DatabaseSetting { role: RoleId(role), name, value };
-        Self {
+        Ok(Self {
             id: DatabaseId::of_wire(wire.id),
             name: wire.name,
             revision: wire.revision,
@@ -36,6 +40,7 @@ impl From<wire::Database> for Database {
             extensions: wire.extensions,
             has_public_schema: !wire.lacks_public_schema,
             builder: wire.builder,
-        }
+            collation: wire.collation.as_deref().map(collation_of).transpose()?,
+        })
     }
 }

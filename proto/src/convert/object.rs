@@ -1,6 +1,7 @@
 //! Objects of SQL schemas.
 
-use super::{ConvertError, error, narrow, required};
+use crate::collation::Locale;
+use super::{ConvertError, collation_of, error, narrow, required};
 use crate::ids::{ColumnId, DatabaseId, TableId};
 use crate::object::{Domain, MaterializedStorage};
 use crate::object::{ObjectComment, ObjectKind, SchemaObject, Sequence, StoredRoutine, Trigger, View, ViewOptions};
@@ -25,6 +26,7 @@ impl From<SchemaObject> for wire::Object {
             ObjectKind::Routine(StoredRoutine { name, definition }) => {
                 Wire::Routine(wire::Routine { name, definition })
             }
+            ObjectKind::Collation(Locale { collate, ctype, icu }) => Wire::Collation(wire::Locale { collate, ctype, icu }),
             ObjectKind::Trigger(trigger) => Wire::Trigger(trigger.into()),
         };
         Self {
@@ -57,6 +59,7 @@ impl TryFrom<wire::Object> for SchemaObject {
             Wire::Routine(wire::Routine { name, definition }) => {
                 ObjectKind::Routine(StoredRoutine { name, definition })
             }
+            Wire::Collation(wire::Locale { collate, ctype, icu }) => ObjectKind::Collation(Locale { collate, ctype, icu }),
             Wire::Trigger(trigger) => ObjectKind::Trigger(trigger.into()),
         };
         Ok(Self {
@@ -77,10 +80,12 @@ impl From<View> for wire::View {
             .materialized
             .map(|storage| wire::Materialized { table: storage.table.0, is_populated: storage.is_populated });
         let ViewOptions { is_invoker, is_barrier, reloptions } = view.options;
+        let collations = view.collations.into_iter().map(|own| own.map(|own| own.stored()).unwrap_or_default());
         Self {
             query: view.query,
             columns: view.columns,
             types,
+            collations: collations.collect(),
             continuous,
             materialized,
             is_invoker,
@@ -108,7 +113,9 @@ impl TryFrom<wire::View> for View {
             .map(|storage| MaterializedStorage { table: TableId(storage.table), is_populated: storage.is_populated });
         let options =
             ViewOptions { is_invoker: wire.is_invoker, is_barrier: wire.is_barrier, reloptions: wire.reloptions };
-        Ok(Self { query: wire.query, columns: wire.columns, types, continuous, materialized, options })
+        let collations = wire.collations.iter().map(|own| (!own.is_empty()).then(|| collation_of(own)).transpose());
+        let collations = collations.collect::<Result<_, _>>()?;
+        Ok(Self { query: wire.query, columns: wire.columns, types, collations, continuous, materialized, options })
     }
 }
 

@@ -1,18 +1,13 @@
 //! Proves that the `regex` crate gives PostgreSQL's match and groups for a greedy pattern. The crate takes the first
 //! path through a pattern, and PostgreSQL the longest. A pattern without a proof is searched, which only costs time.
 
+use super::classes::{ANY_CHARACTER, CharacterClass};
 use super::tree::{
-    ANY_CHARACTER, CharacterClass, LengthPreference, RegexAnchor, RegexNode, RegexNodeKind, RepeatBounds,
+    LengthPreference, RegexAnchor, RegexNode, RegexNodeKind, RepeatBounds,
 };
 
 /// Most branches of a choice, and characters of a branch, that are compared. The work grows with the square of both.
 const COMPARED_MAX: usize = 64;
-
-// Each character beyond ASCII is of one of these kinds.
-const DIGIT: u8 = 1;
-const LETTER: u8 = 2;
-const SPACE: u8 = 4;
-const OTHER: u8 = 8;
 
 /// A superset of the characters that a match can have at some position.
 #[derive(Clone, Copy, Default)]
@@ -157,7 +152,7 @@ impl Lookahead {
 
     fn of(class: &CharacterClass) -> Self {
         let ascii = (0..128_u8).filter(|code| class.has(char::from(*code))).fold(0, |bits, code| bits | 1 << code);
-        Self { ascii, kinds: kinds_of(class), may_end: false }
+        Self { ascii, kinds: class.kinds, may_end: false }
     }
 
     fn union(self, other: Self) -> Self {
@@ -172,16 +167,4 @@ impl Lookahead {
     fn excludes(self, other: Self) -> bool {
         !self.may_end && self.ascii & other.ascii == 0 && self.kinds & other.kinds == 0
     }
-}
-
-fn kinds_of(class: &CharacterClass) -> u8 {
-    let text = &class.text;
-    if !text.is_ascii() || text.starts_with("[^") || text == ANY_CHARACTER {
-        return DIGIT | LETTER | SPACE | OTHER;
-    }
-    // The Kelvin sign and the long s are the only other cases of ASCII letters.
-    let folded = if class.ignores_case && (class.has('k') || class.has('s')) { LETTER } else { 0 };
-    let word = DIGIT | LETTER;
-    let escapes = [(r"\d", DIGIT), (r"\D", !DIGIT), (r"\s", SPACE), (r"\S", !SPACE), (r"\w", word), (r"\W", !word)];
-    escapes.into_iter().filter(|(escape, _)| text.contains(escape)).fold(folded, |all, (_, kinds)| all | kinds)
 }

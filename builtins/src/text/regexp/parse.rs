@@ -4,39 +4,38 @@ use std::sync::Arc;
 
 use datafusion::common::{DataFusionError, Result};
 
+use super::classes::{ANY_CHARACTER, CharacterClass, ClassBuilder};
 use super::tree::{
-    ANY_CHARACTER, CharacterClass, DEPTH_MAX, LengthPreference, RegexAnchor, RegexNode, RegexNodeKind, RegexOptions,
-    RegexTree, RepeatBounds, escaped, invalid, too_complex,
+    DEPTH_MAX, LengthPreference, RegexAnchor, RegexNode, RegexNodeKind, RegexOptions, RegexTree, RepeatBounds, invalid,
+    too_complex,
 };
 
 /// PostgreSQL's highest count in braces.
 const COUNT_MAX: usize = 255;
 /// Longest pattern. Its tree takes about 200 bytes for each character.
 const PATTERN_BYTES_MAX: usize = 64 << 10;
-const CLASSES: [&str; 14] = [
-    "alnum", "alpha", "ascii", "blank", "cntrl", "digit", "graph", "lower", "print", "punct", "space", "upper", "word",
-    "xdigit",
-];
 
 pub(super) fn parse(pattern: &str, options: RegexOptions) -> Result<RegexTree> {
     if pattern.len() > PATTERN_BYTES_MAX && !options.is_literal {
         return Err(too_complex());
     }
-    let mut parser = Parser { rest: pattern, options, groups: Vec::new(), depth: 0, is_looking: false };
+    let mut parser = Parser { rest: pattern, options, groups: Vec::new(), depth: 0, is_looking: false, has_words: false };
     parser.prefixes()?;
-    let ignores_case = parser.options.ignores_case;
+    let RegexOptions { ignores_case, letters, .. } = parser.options;
     let root = match parser.options.is_literal {
         // A literal text is plain, so only the crate sees it. It needs no node for each character.
-        true => RegexNode::new(RegexNodeKind::One(CharacterClass::new(
-            regex::escape(std::mem::take(&mut parser.rest)),
-            ignores_case,
-        ))),
+        true => {
+            let characters = std::mem::take(&mut parser.rest).chars();
+            let text: String = characters.map(|one| CharacterClass::of(one, letters, ignores_case).text).collect();
+            RegexNode::new(RegexNodeKind::One(CharacterClass::new(text)))
+        }
         false => parser.choice()?,
     };
     if !parser.rest.is_empty() {
         return Err(invalid("parentheses () not balanced"));
     }
-    Ok(RegexTree { root, groups: parser.groups.len(), ignores_case })
+    let word = parser.has_words.then(|| CharacterClass::word(letters));
+    Ok(RegexTree { root, groups: parser.groups.len(), ignores_case, letters, word })
 }
 
 struct Parser<'a> {
@@ -47,16 +46,17 @@ struct Parser<'a> {
     depth: usize,
     /// Whether a lookahead or lookbehind is open. Its parentheses make no groups.
     is_looking: bool,
+    /// Whether the pattern so far looks for the edge of a word.
+    has_words: bool,
 }
 
 /// A part of brackets.
-enum Member {
+enum Member<'a> {
     Character(char),
-    /// A set in the crate's syntax.
-    Set(String),
+    Class { name: &'a str, is_negated: bool },
 }
 
-impl Parser<'_> {
+impl<'a> Parser<'a> {
     fn eat(&mut self, mark: &str) -> bool {
         self.rest.strip_prefix(mark).inspect(|rest| self.rest = rest).is_some()
     }
@@ -127,6 +127,7 @@ impl Parser<'_> {
                 return Err(invalid("quantifier operand invalid"));
             }
             let atom = self.atom()?;
+            self.has_words |= matches!(atom.part, RegexNodeKind::Edge(edge) if edge.is_of_word());
             self.skip_comments();
             let is_constraint = matches!(atom.part, RegexNodeKind::Edge(_) | RegexNodeKind::Look { .. });
             nodes.push(match if is_constraint { None } else { self.quantifier()? } {
@@ -169,14 +170,14 @@ impl Parser<'_> {
     }
 
     fn atom(&mut self) -> Result<RegexNode> {
-        let RegexOptions { ignores_case, stops_at_lines, anchors_at_lines, .. } = self.options;
+        let RegexOptions { stops_at_lines, anchors_at_lines, .. } = self.options;
         Ok(RegexNode::new(match self.next() {
             Some('(') => self.parenthesis()?,
             Some('[') if self.eat("[:<:]]") => RegexNodeKind::Edge(RegexAnchor::WordStart),
             Some('[') if self.eat("[:>:]]") => RegexNodeKind::Edge(RegexAnchor::WordEnd),
-            Some('[') => RegexNodeKind::One(CharacterClass::new(self.brackets()?, ignores_case)),
+            Some('[') => RegexNodeKind::One(self.brackets()?),
             Some('.') => {
-                RegexNodeKind::One(CharacterClass::new(if stops_at_lines { "[^\\n]" } else { ANY_CHARACTER }, false))
+                RegexNodeKind::One(CharacterClass::new(if stops_at_lines { "[^\\n]" } else { ANY_CHARACTER }))
             }
             Some('^') => {
                 RegexNodeKind::Edge(if anchors_at_lines { RegexAnchor::LineStart } else { RegexAnchor::TextStart })
@@ -185,7 +186,7 @@ impl Parser<'_> {
                 RegexNodeKind::Edge(if anchors_at_lines { RegexAnchor::LineEnd } else { RegexAnchor::TextEnd })
             }
             Some('\\') | None => self.escape()?,
-            Some(other) => RegexNodeKind::One(CharacterClass::of(other, ignores_case)),
+            Some(other) => RegexNodeKind::One(self.class_of(Member::Character(other))),
         }))
     }
 
@@ -217,14 +218,24 @@ impl Parser<'_> {
             Some('Y' | 'B') => RegexAnchor::NoWord,
             Some('1'..='9') if let Some(reference) = self.reference()? => return Ok(reference),
             _ => {
-                return Ok(RegexNodeKind::One(match self.escaped_member()? {
-                    Member::Character(character) => CharacterClass::of(character, self.options.ignores_case),
-                    Member::Set(set) => CharacterClass::new(set, false),
-                }));
+                let member = self.escaped_member()?;
+                return Ok(RegexNodeKind::One(self.class_of(member)));
             }
         };
         self.next();
         Ok(RegexNodeKind::Edge(edge))
+    }
+
+    fn class_of(&self, member: Member<'_>) -> CharacterClass {
+        let RegexOptions { ignores_case, letters, .. } = self.options;
+        match member {
+            Member::Character(character) => CharacterClass::of(character, letters, ignores_case),
+            Member::Class { name, is_negated } => {
+                let mut builder = ClassBuilder::new(letters, ignores_case);
+                builder.add_class(name, is_negated);
+                builder.finish(false)
+            }
+        }
     }
 
     /// `None` for several digits that number no group. They are a character's octal code.
@@ -241,11 +252,13 @@ impl Parser<'_> {
         }
     }
 
-    fn escaped_member(&mut self) -> Result<Member> {
+    fn escaped_member(&mut self) -> Result<Member<'a>> {
         let code = match self.rest.starts_with(|first: char| first.is_digit(8)) {
             true => self.number(8, 3),
             false => match self.next().ok_or_else(invalid_escape)? {
-                class @ ('d' | 's' | 'w' | 'D' | 'S' | 'W') => return Ok(Member::Set(format!("\\{class}"))),
+                letter @ ('d' | 'D') => return Ok(Member::Class { name: "digit", is_negated: letter == 'D' }),
+                letter @ ('s' | 'S') => return Ok(Member::Class { name: "space", is_negated: letter == 'S' }),
+                letter @ ('w' | 'W') => return Ok(Member::Class { name: "word", is_negated: letter == 'W' }),
                 'a' => Some(7),
                 'b' => Some(8),
                 't' => Some(9),
@@ -270,38 +283,38 @@ impl Parser<'_> {
         self.number(16, digits).filter(|_| before - self.rest.len() == digits)
     }
 
-    /// The set after an opening bracket, in the crate's syntax.
-    fn brackets(&mut self) -> Result<String> {
+    /// The set after an opening bracket.
+    fn brackets(&mut self) -> Result<CharacterClass> {
         let is_negated = self.eat("^");
-        let mut members = String::new();
+        let mut builder = ClassBuilder::new(self.options.letters, self.options.ignores_case);
         // A closing bracket at the start is an ordinary character.
-        while members.is_empty() || !self.eat("]") {
+        while builder.is_empty() || !self.eat("]") {
             let first = self.member()?;
             let is_range = !self.rest.starts_with("-]") && self.eat("-");
-            members += &match (first, is_range.then(|| self.member()).transpose()?) {
-                (Member::Character(only), None) => escaped(only),
-                (Member::Set(set), None) => set,
+            match (first, is_range.then(|| self.member()).transpose()?) {
+                (Member::Character(only), None) => builder.add_range(only, only),
+                (Member::Class { name, is_negated }, None) => builder.add_class(name, is_negated),
                 (Member::Character(first), Some(Member::Character(last))) if first <= last => {
-                    format!("{}-{}", escaped(first), escaped(last))
+                    builder.add_range(first, last)
                 }
                 _ => return Err(invalid("invalid character range")),
-            };
+            }
         }
-        Ok(match (is_negated, self.options.stops_at_lines) {
-            (false, _) => format!("[{members}]"),
-            (true, false) => format!("[^{members}]"),
-            (true, true) => format!("[^{members}\\n]"),
-        })
+
+        if is_negated && self.options.stops_at_lines {
+            builder.add_range('\n', '\n');
+        }
+        Ok(builder.finish(is_negated))
     }
 
-    fn member(&mut self) -> Result<Member> {
+    fn member(&mut self) -> Result<Member<'a>> {
         let unbalanced = || invalid("brackets [] not balanced");
         for (open, close) in [("[:", ":]"), ("[.", ".]"), ("[=", "=]")] {
             if self.eat(open) {
                 let (name, rest) = self.rest.split_once(close).ok_or_else(unbalanced)?;
                 self.rest = rest;
                 return match open {
-                    "[:" if CLASSES.contains(&name) => Ok(Member::Set(format!("[:{name}:]"))),
+                    "[:" if self.options.letters.class(name).is_some() => Ok(Member::Class { name, is_negated: false }),
                     "[:" => Err(invalid("invalid character class")),
                     _ => name.parse().map(Member::Character).map_err(|_| invalid("invalid collating element")),
                 };

@@ -116,7 +116,7 @@ impl<'a> RegexSearch<'a> {
                 next.is_some_and(|next| class.has(next))
             }),
             RegexNodeKind::Edge(_) | RegexNodeKind::Look { .. } if way.is_loose => {}
-            RegexNodeKind::Edge(edge) => from.retain(|at| edge.is_at(text, *at)),
+            RegexNodeKind::Edge(edge) => from.retain(|at| edge.is_at(text, *at, self.tree.word.as_ref())),
             RegexNodeKind::Look { inner, is_behind, is_negated } => {
                 let way = if *is_behind { SearchMode::backward(0) } else { SearchMode::forward(text.len()) };
                 for at in std::mem::take(&mut from) {
@@ -199,7 +199,8 @@ impl<'a> RegexSearch<'a> {
 
     fn repeats_group(&self, number: usize, text: &str) -> bool {
         let Some(group) = self.spans[number].clone().map(|span| &self.text[span]) else { return false };
-        group == text || (self.tree.ignores_case && group.to_lowercase() == text.to_lowercase())
+        let lower = |character| self.tree.letters.lower_character(character);
+        group == text || (self.tree.ignores_case && group.chars().map(lower).eq(text.chars().map(lower)))
     }
 
     fn divide_sequence(&mut self, nodes: &[RegexNode], span: Range<usize>) -> Result<bool> {

@@ -1,17 +1,16 @@
 //! A regular expression as a tree. Each node knows whether it prefers its longest or its shortest match.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use datafusion::common::DataFusionError;
+use meridian_types::collation::Letters;
 use meridian_types::sqlstate::INVALID_REGULAR_EXPRESSION;
 
+use super::classes::CharacterClass;
 use crate::failures::function_error;
 
 /// Most levels of a tree, which is processed recursively.
 pub(super) const DEPTH_MAX: usize = 200;
-
-/// The class of all characters, in the crate's syntax.
-pub(super) const ANY_CHARACTER: &str = "(?s:.)";
 
 #[derive(Clone, Copy, Default)]
 pub(crate) struct RegexOptions {
@@ -22,12 +21,16 @@ pub(crate) struct RegexOptions {
     /// Whether white space and comments in the pattern are skipped.
     pub is_expanded: bool,
     pub is_literal: bool,
+    pub letters: Letters,
 }
 
 pub(crate) struct RegexTree {
     pub(super) root: RegexNode,
     pub(super) groups: usize,
     pub(super) ignores_case: bool,
+    pub(super) letters: Letters,
+    /// The characters of words, if the pattern looks for their edges.
+    pub(super) word: Option<CharacterClass>,
 }
 
 pub(super) struct RegexNode {
@@ -76,17 +79,6 @@ pub(super) enum RegexAnchor {
     WordEnd,
     Word,
     NoWord,
-}
-
-/// A set of characters. The `regex` crate decides what belongs to it, so that both matchers agree.
-pub(super) struct CharacterClass {
-    /// The set in the crate's syntax.
-    pub text: String,
-    /// The only member, if that is known without the crate.
-    only: Option<char>,
-    pub ignores_case: bool,
-    /// One bit for each ASCII member, and the pattern for other characters.
-    compiled: OnceLock<Option<(u128, regex::Regex)>>,
 }
 
 impl RegexOptions {
@@ -188,11 +180,12 @@ impl RegexAnchor {
         }
     }
 
-    pub(super) fn is_at(self, text: &str, at: usize) -> bool {
-        static WORD: OnceLock<CharacterClass> = OnceLock::new();
-        let is_word = |next: Option<char>| {
-            next.is_some_and(|character| WORD.get_or_init(|| CharacterClass::new("\\w", false)).has(character))
-        };
+    pub(super) fn is_of_word(self) -> bool {
+        matches!(self, Self::WordStart | Self::WordEnd | Self::Word | Self::NoWord)
+    }
+
+    pub(super) fn is_at(self, text: &str, at: usize, word: Option<&CharacterClass>) -> bool {
+        let is_word = |next: Option<char>| word.zip(next).is_some_and(|(word, character)| word.has(character));
         let (before, after) = (text[..at].chars().next_back(), text[at..].chars().next());
         match self {
             Self::TextStart => before.is_none(),
@@ -205,37 +198,6 @@ impl RegexAnchor {
             Self::NoWord => is_word(before) == is_word(after),
         }
     }
-}
-
-impl CharacterClass {
-    pub(super) fn new(text: impl Into<String>, ignores_case: bool) -> Self {
-        Self { text: text.into(), only: None, ignores_case, compiled: OnceLock::new() }
-    }
-
-    pub(super) fn of(character: char, ignores_case: bool) -> Self {
-        Self { only: (!ignores_case).then_some(character), ..Self::new(escaped(character), ignores_case) }
-    }
-
-    pub(super) fn has(&self, character: char) -> bool {
-        if let Some(only) = self.only {
-            return only == character;
-        }
-        let matches = |regex: &regex::Regex, character: char| regex.is_match(character.encode_utf8(&mut [0; 4]));
-        let compiled = self.compiled.get_or_init(|| {
-            let regex = regex::RegexBuilder::new(&self.text).case_insensitive(self.ignores_case).build().ok()?;
-            let members = (0..128_u8).filter(|code| matches(&regex, char::from(*code)));
-            Some((members.fold(0, |bits, code| bits | 1 << code), regex))
-        });
-        compiled.as_ref().is_some_and(|(ascii, regex)| match character.is_ascii() {
-            true => ascii >> u32::from(character) & 1 == 1,
-            false => matches(regex, character),
-        })
-    }
-}
-
-/// A character in the crate's syntax, also for the inside of brackets.
-pub(super) fn escaped(character: char) -> String {
-    regex::escape(character.encode_utf8(&mut [0; 4]))
 }
 
 pub(super) fn invalid(reason: &str) -> DataFusionError {

@@ -25,8 +25,7 @@ fn column(id: u16, name: &str, sql_type: SqlType) -> Column {
         not_null: false,
         default: None,
         modifier: None,
-        missing: None,
-    }
+        missing: None, collation: None }
 }
 
 fn schema() -> TableSchema {

@@ -78,8 +78,7 @@ impl ModelSchema {
             not_null: false,
             default: None,
             modifier: None,
-            missing: None,
-        };
+            missing: None, collation: None };
         let mut columns = vec![
             column(TIME, "time".to_owned(), SqlType::Int8),
             column(DEVICE, "device".to_owned(), SqlType::Text),

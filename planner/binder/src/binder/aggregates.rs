@@ -51,7 +51,9 @@ impl Binder<'_> {
         };
         Ok(match result {
             Some((call, result_type)) => {
-                BoundExpr::new(ExprKind::Call(ResolvedCall { arguments: vec![value], ..call }), result_type)
+                let collation = value.collation.clone();
+                let call = ExprKind::Call(ResolvedCall { arguments: vec![value], ..call });
+                BoundExpr { collation, ..BoundExpr::new(call, result_type) }
             }
             None => value,
         })
@@ -98,7 +100,7 @@ impl Binder<'_> {
             sorted.by = converted.clone();
         }
         if clauses.is_distinct {
-            order_by_arguments(&mut order, call)?;
+            order_by_arguments(self, &mut order, call)?;
         }
         let mut filter =
             written.filter.as_ref().map(|filter| self.condition(filter, ClauseKind::Filter)).transpose()?;
@@ -304,10 +306,10 @@ fn check_clauses(written: &ast::Function, clauses: &Clauses<'_>, call: &Resolved
 }
 
 /// With DISTINCT, each sort key must be an argument, which it then is with the argument's cast.
-fn order_by_arguments(order: &mut [OrderKey<BoundExpr>], call: &ResolvedCall) -> Result<()> {
+fn order_by_arguments(binder: &Binder<'_>, order: &mut [OrderKey<BoundExpr>], call: &ResolvedCall) -> Result<()> {
     for sorted in order {
         let is_it = |argument: &&BoundExpr| {
-            **argument == sorted.by || matches!(&argument.node, ExprKind::Cast(inner, _) if **inner == sorted.by)
+            **argument == sorted.by || matches!(&argument.node, ExprKind::Cast(inner, _) if **inner == sorted.by) || binder.sort_alike(argument, &sorted.by)
         };
         let message = "in an aggregate with DISTINCT, ORDER BY expressions must appear in argument list";
         let missing = || SqlError::new(INVALID_COLUMN_REFERENCE, message).at(sorted.by.place);

@@ -13,6 +13,7 @@ use meridian_planner_syntax::trees::parse_expression;
 use meridian_proto::sqlstate::{AMBIGUOUS_FUNCTION, INTERNAL_ERROR, WRONG_OBJECT_TYPE};
 use sqlparser::ast::{self, FunctionArg, FunctionArgExpr};
 
+use crate::derivation::DerivedCollation;
 use super::errors::{foreign_syntax, syntax};
 use super::literals::{literal, null};
 use super::scope::EnclosingCall;
@@ -290,7 +291,8 @@ impl Binder<'_> {
             .iter()
             .find(|value| is_padded(&value.value_type) && is_padded(&instance.result))
             .and_then(|value| value.typmod);
-        let body = self.body_of(&function, &arguments, &instance.result)?;
+        let collation = DerivedCollation::combined(arguments.iter().map(|argument| &argument.collation))?;
+        let body = self.body_of(&function, &arguments, &collation.of_result(), &instance.result)?;
         Ok(BoundExpr {
             typmod,
             ..BoundExpr::new(ExprKind::Call(ResolvedCall { function, arguments, places, body }), instance.result)
@@ -326,6 +328,7 @@ impl Binder<'_> {
         &mut self,
         function: &FunctionOverload,
         arguments: &[BoundExpr],
+        collation: &DerivedCollation,
         result: &ExprType,
     ) -> Result<Option<Arc<BoundQuery>>> {
         let FunctionImpl::Sql(text, parsed) = &function.implementation else { return Ok(None) };
@@ -336,7 +339,7 @@ impl Binder<'_> {
         let mut parameters = QueryParameters::default();
         let mut inner = Binder { is_in_function: true, ..Binder::new(self.catalog, self.format, &mut parameters) };
         let body = inner.in_level(|binder| {
-            let columns = arguments.iter().map(|value| value.field("")).collect();
+            let columns = arguments.iter().map(|value| value.field("").with_collation(collation)).collect();
             binder.add_relation(String::new(), None, columns, RelationSource::Given)?;
             let (parts, types) = match (tree.as_ref(), result) {
                 (ast::Expr::Tuple(parts), ExprType::Record(record)) => {
@@ -379,8 +382,9 @@ impl Binder<'_> {
             }
             _ => {
                 let (result_type, typmod) = (call.value_type.clone(), call.typmod);
+                let collation = call.collation.clone();
                 let index = level.set_index.find_or_push(&mut level.query.sets, call);
-                return Ok(BoundExpr { typmod, ..BoundExpr::new(ExprKind::Set(index), result_type) });
+                return Ok(BoundExpr { typmod, collation, ..BoundExpr::new(ExprKind::Set(index), result_type) });
             }
         };
         Err(SqlError::unsupported(rejected))

@@ -7,6 +7,8 @@ use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::sqlstate::{CANNOT_COERCE, DATATYPE_MISMATCH};
 
+use crate::derivation::DerivedCollation;
+use super::collations::collated;
 use super::{Binder, QueryParameter, QueryPurpose};
 use crate::Result;
 use crate::casts::{CastContext, common_type, is_allowed};
@@ -30,6 +32,10 @@ impl Binder<'_> {
             _ if *to == ExprType::Unknown => return Ok(value),
             ExprKind::Literal(text) => self.read_literal(text, to, typmod).map_err(|error| error.at(place))?,
             ExprKind::Parameter(index) if value.value_type == ExprType::Unknown => self.type_parameter(index, to),
+            ExprKind::Collate(inner, collation) if value.value_type == ExprType::Unknown => {
+                let inner = self.convert(*inner, to, typmod, context)?;
+                return Ok(if to.is_collatable() { collated(inner, collation) } else { inner });
+            }
             ExprKind::Row { fields, marker } if matches!(to, ExprType::Record(_)) && value.value_type != *to => {
                 self.convert_row(fields, marker, to, context)?
             }
@@ -42,7 +48,7 @@ impl Binder<'_> {
         let typmod = typmod.or(value
             .typmod
             .filter(|_| (value.value_type.innermost(), to.innermost()) == (&ExprType::Char, &ExprType::Char)));
-        Ok(BoundExpr { node: ExprKind::Cast(Box::new(value), context), value_type: to.clone(), typmod, place })
+        Ok(BoundExpr { typmod, place, ..BoundExpr::new(ExprKind::Cast(Box::new(value), context), to.clone()) })
     }
 
     /// A literal that names a relation needs USAGE on its schema. A stored one was checked when it was written.
@@ -216,7 +222,8 @@ pub(super) fn common_field(values: &[&BoundExpr], construct: &str) -> Result<Bou
         ExprType::Char => longest(values),
         _ => typmods.next().flatten().filter(|first| typmods.all(|other| other == Some(*first))),
     };
-    Ok(BoundField { typmod, ..known_field(&BoundField::new("", common)) })
+    let collation = DerivedCollation::combined(values.iter().map(|value| &value.collation))?.of_result();
+    Ok(BoundField { typmod, collation, ..known_field(&BoundField::new("", common)) })
 }
 
 fn no_cast(value: &BoundExpr, to: &ExprType) -> SqlError {

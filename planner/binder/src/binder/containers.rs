@@ -220,7 +220,7 @@ pub(super) fn field_at(record: BoundExpr, position: usize, field: &BoundField) -
         ExprKind::Row { mut fields, .. } if !makes_rows => fields.swap_remove(position),
         node => {
             let node = ExprKind::Field(Box::new(BoundExpr { node, ..record }), position);
-            BoundExpr { node, value_type: field.value_type.clone(), typmod: field.typmod, place }
+            BoundExpr { typmod: field.typmod, place, ..BoundExpr::new(node, field.value_type.clone()) }
         }
     }
 }

@@ -1,9 +1,8 @@
 //! Sends each form of expression to the module that binds it.
 
 use meridian_pgtypes::DynamicAbbreviation;
-use meridian_planner_base::error::{SourceLocation, SqlError};
+use meridian_planner_base::error::SourceLocation;
 use meridian_planner_base::supervision::checkpoint;
-use meridian_planner_syntax::types::is_bytewise;
 use meridian_proto::SqlType;
 use sqlparser::ast::{self, Expr as Syntax};
 
@@ -59,7 +58,7 @@ impl Binder<'_> {
                 Ok(self.row(values.concat()))
             }
             Syntax::Subquery(query) => self.sublink(SublinkKind::Value, query),
-            Syntax::Collate { expr, collation } => self.collated(expr, collation),
+            Syntax::Collate { expr, collation } => self.collate(expr, collation),
             other => self.condition_form(other),
         }
     }
@@ -139,18 +138,6 @@ impl Binder<'_> {
             "default" => Err(syntax("DEFAULT is not allowed in this context")),
             _ => Err(error),
         })
-    }
-
-    fn collated(&mut self, value: &Syntax, collation: &ast::ObjectName) -> Result<BoundExpr> {
-        let name = collation.0.last().and_then(|part| part.as_ident()).map_or("", |name| name.value.as_str());
-        if is_bytewise(collation) {
-            let value = self.expr(value)?;
-            let is_string =
-                value.value_type.innermost().is_string() || value.value_type == crate::types::ExprType::Unknown;
-            return self.ignore(!is_string, "COLLATE of a value that is no string").map(|()| value);
-        }
-        Err(SqlError::unsupported(format!("COLLATE \"{name}\" is not supported"))
-            .with_hint("Strings are ordered by their bytes, as with COLLATE \"C\"."))
     }
 }
 

@@ -114,7 +114,7 @@ impl Binder<'_> {
                     Some(target) => self.key_of_target(target, groups)?,
                     None => {
                         let key = self.expr(item).and_then(|key| self.known(key))?;
-                        add_key(groups, key, |_| true)
+                        add_key(groups, key.without_byte_collation().clone(), |_| true)
                     }
                 }),
             }

@@ -65,7 +65,7 @@ impl Binder<'_> {
             if let ExprKind::Column(ColumnRef { up, position, .. }) = part.node
                 && up == depth
             {
-                *part = call.arguments[position].clone();
+                *part = BoundExpr { collation: part.collation.clone(), ..call.arguments[position].clone() };
             }
         });
 

@@ -93,7 +93,11 @@ impl Binder<'_> {
             None | Some(ast::Distinct::All) => return Ok(()),
             Some(ast::Distinct::Distinct) => {
                 let query = &self.level().query;
-                if let Some(hidden) = query.targets.get(query.names.len()) {
+                let (shown, hidden) = query.targets.split_at(query.names.len());
+                let is_shown = |key: &BoundExpr| {
+                    shown.iter().any(|target| target.without_byte_collation() == key.without_byte_collation())
+                };
+                if let Some(hidden) = hidden.iter().find(|key| !is_shown(key)) {
                     return rejected("for SELECT DISTINCT, ORDER BY expressions must appear in select list", hidden);
                 }
                 BoundDistinct::All
@@ -101,7 +105,9 @@ impl Binder<'_> {
             Some(ast::Distinct::On(items)) => {
                 let mut keys = items.iter().map(|item| self.sort_target(item)).collect::<Result<Vec<_>>>()?;
                 let query = &self.level().query;
-                let is_same = |key: usize, other: usize| query.targets[key] == query.targets[other];
+                let is_same = |key: usize, other: usize| {
+ query.targets[key].without_byte_collation() == query.targets[other].without_byte_collation()
+};
                 let is_key = |order: &&OrderKey<usize>| keys.iter().any(|key| is_same(*key, order.by));
                 let mut sorted: Vec<usize> = query.order.iter().take_while(is_key).map(|order| order.by).collect();
                 keys.retain(|key| !sorted.iter().any(|known| is_same(*known, *key)));

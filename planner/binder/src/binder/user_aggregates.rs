@@ -22,8 +22,10 @@ impl Binder<'_> {
     pub(super) fn split_user_aggregate(&mut self, aggregate: &mut BoundAggregate) -> Result<Option<ResolvedCall>> {
         let function = Arc::clone(&aggregate.call.function);
         let Some(transition) = &function.transition else { return Ok(None) };
-        let state = BoundField::new("", state_type(transition, &aggregate.call)?);
-        let given = aggregate.call.arguments.iter().map(|value| BoundField::new("", value.value_type.clone()));
+        let collation = aggregate.call.collation();
+        let field = |value_type: ExprType| BoundField::new("", value_type).with_collation(&collation);
+        let state = field(state_type(transition, &aggregate.call)?);
+        let given = aggregate.call.arguments.iter().map(|value| field(value.value_type.clone()));
         let columns: Vec<BoundField> = [state.clone()].into_iter().chain(given).collect();
         let values: Vec<BoundExpr> =
             columns.iter().enumerate().map(|(at, field)| BoundExpr::column(0, at, field)).collect();

@@ -178,7 +178,8 @@ impl Binder<'_> {
             }
             _ => return Err(SqlError::new(INTERNAL_ERROR, "a variable has no value")),
         };
-        let value = BoundExpr { typmod: declared.typmod, ..BoundExpr::new(node, held.clone()) };
+        let collation = declared.collation.clone();
+        let value = BoundExpr { typmod: declared.typmod, collation, ..BoundExpr::new(node, held.clone()) };
         self.convert(value, &declared.value_type, declared.typmod, CastContext::Explicit)
     }
 

@@ -11,7 +11,7 @@ use super::path;
 use crate::casts::CastContext;
 use crate::deeper;
 use crate::registry::FunctionImpl;
-use crate::tree::{BoundCase, BoundExpr, BoundQuery, ExprKind, ResolvedCall};
+use crate::tree::{collation_path, BoundCase, BoundExpr, BoundQuery, ExprKind, ResolvedCall};
 use crate::types::{ExprType, TypeCategory};
 
 pub struct ExprDeparser<'a> {
@@ -47,6 +47,11 @@ impl ExprDeparser<'_> {
             }
             ExprKind::Constant(scalar) => constant(scalar, value)?,
             ExprKind::Cast(inner, _) => self.cast(inner, value)?,
+            ExprKind::Collate(inner, collation) => {
+                let is_searched = (self.is_searched)(&collation.namespace);
+                let name = if is_searched { quote_identifier(&collation.name) } else { collation_path(collation) };
+                format!("{} COLLATE {name}", self.operand(inner, value)?)
+            }
             ExprKind::Call(call) => self.call(call, value)?,
             ExprKind::And(terms) => self.joined(terms, " AND ", value)?,
             ExprKind::Or(terms) => self.joined(terms, " OR ", value)?,
@@ -201,7 +206,7 @@ fn has_operator(value: &BoundExpr) -> bool {
         | ExprKind::Test(..)
         | ExprKind::IsDistinct(_)
         | ExprKind::In(_) => true,
-        ExprKind::Quantified { .. } => true,
+        ExprKind::Quantified { .. } | ExprKind::Collate(..) => true,
         _ => false,
     }
 }

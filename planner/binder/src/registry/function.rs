@@ -179,7 +179,7 @@ specials! {
     Identity Add Subtract Multiply Divide Modulo Negate Absolute
     BitAnd BitOr BitXor ShiftLeft ShiftRight ConcatBytes
     Like NotLike ILike NotILike Match NotMatch IMatch NotIMatch
-    Padded WithTexts JoinArray Flatten Numbered Labels Denied TypeOf DatePart Extract
+    Padded WithTexts JoinArray Flatten Numbered Labels Denied TypeOf CollationOf DatePart Extract
     ToJson JsonArray JsonObject RecordOfJson RecordsOfJson
     Series GapFill Locf Interpolate Frequency
     Count Sum Min Max ArrayAgg StringAgg JsonAgg JsonObjectAgg RangeAgg RangeIntersectAgg

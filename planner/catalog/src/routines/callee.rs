@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use meridian_proto::collation::Collation;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::registry::{FunctionImpl, TypePattern};
 use meridian_planner_binder::tree::{BoundExpr, ResolvedCall};
@@ -15,7 +16,7 @@ use super::datum::{DatumFields, DatumType};
 /// Language of the routines that the gateway implements itself.
 pub const INTERNAL: &str = "internal";
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct ResolvedRoutine {
     /// 0 for a built-in routine.
     pub oid: u32,
@@ -26,6 +27,8 @@ pub struct ResolvedRoutine {
     pub result: DeclarationType,
     /// Type of an aggregate's state.
     pub state: Option<DatumType>,
+    /// That of the call's arguments, which parameters and variables take; `None` for that of the database.
+    pub collation: Option<Arc<Collation>>,
 }
 
 /// The meaning of a type's name in a declaration.
@@ -98,6 +101,9 @@ impl RoutineCandidate {
         if callee.is_polymorphic() {
             callee = Arc::new(instantiate(&callee, &places, &call.arguments)?);
         }
+        if let Some(collation) = call.collation().named() {
+            Arc::make_mut(&mut callee).collation = Some(Arc::clone(collation));
+        }
         Ok(Self { callee, places })
     }
 
@@ -137,6 +143,7 @@ fn built_in(call: &ResolvedCall) -> ResolvedRoutine {
         routine,
         types,
         state: None,
+        collation: None,
         result: fields.map_or(DeclarationType::Void, DeclarationType::Row),
     }
 }
@@ -170,5 +177,5 @@ fn instantiate(
         other => other.clone(),
     };
     let types = callee.types.iter().map(actual).collect::<Result<_, _>>()?;
-    Ok(ResolvedRoutine { routine: callee.routine.clone(), types, result, state: callee.state.clone(), ..*callee })
+    Ok(ResolvedRoutine { types, result, ..callee.clone() })
 }

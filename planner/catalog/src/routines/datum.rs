@@ -1,11 +1,14 @@
 //! Values of variables and arguments, with their types.
 
+use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 use arrow::array::StructArray;
 use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, Int32Array, StringArray, new_null_array};
 use arrow::compute::cast;
 use arrow::datatypes::{Field, Int32Type};
+use meridian_planner_binder::derivation::DerivedCollation;
+use meridian_proto::collation::Collation;
 use meridian_pgtypes::builder;
 use meridian_pgtypes::records::{pack, unpack};
 use meridian_pgtypes::{ColumnBuilder, FormatSettings, to_text};
@@ -23,11 +26,26 @@ use meridian_proto::packed::PackedType;
 use meridian_proto::slices::single_row;
 use meridian_proto::types::RecordField;
 
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, Eq)]
 pub struct DatumType {
     pub sql: SqlType,
     /// Name of a type whose values are held as those of `sql`: an enum, a domain, `oid`, `regclass` and the like.
     pub name: Option<Arc<str>>,
+    /// That of a variable or a field with this type; `None` for that of the call.
+    pub collation: Option<Arc<Collation>>,
+}
+
+/// A value needs no conversion for another collation.
+impl PartialEq for DatumType {
+    fn eq(&self, other: &Self) -> bool {
+        self.sql == other.sql && self.name == other.name
+    }
+}
+
+impl Hash for DatumType {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        (&self.sql, &self.name).hash(state);
+    }
 }
 
 /// Names and types of the fields of a record.
@@ -44,19 +62,19 @@ impl From<SqlType> for DatumType {
     fn from(sql: SqlType) -> Self {
         let brackets = if matches!(sql, SqlType::Array(_)) { "[]" } else { "" };
         let named = sql.record().filter(|record| !record.name.is_empty());
-        Self { name: named.map(|record| (qualified(&record.namespace, &record.name) + brackets).into()), sql }
+        Self { name: named.map(|record| (qualified(&record.namespace, &record.name) + brackets).into()), sql, collation: None }
     }
 }
 
 impl DatumType {
     pub fn named(name: &str) -> Self {
-        Self { sql: SqlType::Text, name: Some(name.into()) }
+        Self { sql: SqlType::Text, name: Some(name.into()), collation: None }
     }
 
     pub fn of_bound(bound: &types::ExprType, typmod: Option<Typmod>) -> Self {
         match bound.in_routines(typmod) {
             (sql, None) => sql.into(),
-            (sql, name) => Self { sql, name: name.map(Arc::from) },
+            (sql, name) => Self { sql, name: name.map(Arc::from), collation: None },
         }
     }
 
@@ -111,20 +129,21 @@ impl DatumType {
             }
             (_, None) => plain,
         };
-        types::BoundField { name: name.to_owned(), value_type: expr_type, typmod }
+        let collation = DerivedCollation::declared(self.collation.clone());
+        types::BoundField { typmod, ..types::BoundField::new(name, expr_type) }.with_collation(&collation)
     }
 
     fn element(&self) -> Option<Self> {
         let SqlType::Array(element) = &self.sql else { return None };
         let plain = Self::from(SqlType::clone(element));
         let name = self.name.as_deref().and_then(|name| name.strip_suffix("[]"));
-        Some(Self { name: name.map(Arc::from).or(plain.name), sql: plain.sql })
+        Some(Self { name: name.map(Arc::from).or(plain.name), ..plain })
     }
 
     /// An array of an enum type.
     pub(crate) fn of_labels(enum_type: &EnumType) -> Self {
         let name = format!("{}[]", qualified(&enum_type.namespace, &enum_type.name));
-        Self { sql: SqlType::Array(Box::new(SqlType::Text)), name: Some(name.into()) }
+        Self { sql: SqlType::Array(Box::new(SqlType::Text)), name: Some(name.into()), collation: None }
     }
 
     pub fn of_field(field: &Field, enums: &EnumTypes) -> Result<Self, SqlError> {
@@ -146,7 +165,8 @@ impl DatumType {
             });
         }
         let unknown = || SqlError::unsupported(format!("routines cannot use values of type {}", field.data_type()));
-        SqlType::of_field(field).map(Self::from).ok_or_else(unknown)
+        let plain = SqlType::of_field(field).map(Self::from).ok_or_else(unknown)?;
+        Ok(Self { collation: Collation::of_field(field), ..plain })
     }
 
     /// The fields of a composite type; `None` for any other.
@@ -154,7 +174,8 @@ impl DatumType {
         let SqlType::Record(record) = &self.sql else { return None };
         let field = |field: &RecordField| {
             let plain = Self::from(field.sql_type.clone());
-            (field.name.clone(), Self { name: field.path.as_deref().map(Arc::from).or(plain.name), sql: plain.sql })
+            let name = field.path.as_deref().map(Arc::from).or(plain.name);
+            (field.name.clone(), Self { name, sql: plain.sql, collation: field.collation.clone() })
         };
         Some(record.fields.iter().map(field).collect())
     }

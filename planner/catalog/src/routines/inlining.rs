@@ -52,7 +52,8 @@ impl StatementCatalog {
 fn parameters_of(callee: &ResolvedRoutine, enums: &EnumTypes) -> Option<Vec<BoundField>> {
     let mut parameters = Vec::new();
     for (place, parameter) in callee.passed() {
-        let field = field_of(parameter.name.as_deref().unwrap_or_default(), &callee.types[place], enums)?;
+        let own = DatumType { collation: callee.collation.clone(), ..callee.types[place].clone() };
+        let field = field_of(parameter.name.as_deref().unwrap_or_default(), &own, enums)?;
         if field.typmod.is_some() || *field.value_type.innermost() == ExprType::Char {
             return None;
         }

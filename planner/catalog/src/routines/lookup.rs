@@ -23,7 +23,7 @@ use meridian_proto::modifier::TypeModifier;
 use meridian_proto::object::{ObjectKind, SchemaObject, Trigger};
 use meridian_proto::role::{ObjectClass, Privileges};
 use meridian_proto::schema::Column;
-use meridian_proto::sqlstate::{AMBIGUOUS_FUNCTION, SYNTAX_ERROR, UNDEFINED_FUNCTION, WRONG_OBJECT_TYPE};
+use meridian_proto::sqlstate::{DATATYPE_MISMATCH, AMBIGUOUS_FUNCTION, SYNTAX_ERROR, UNDEFINED_FUNCTION, WRONG_OBJECT_TYPE};
 use meridian_proto::types::ARRAY_OID_BIT;
 use meridian_proto::{SqlType, TableId};
 use sqlparser::ast;
@@ -139,7 +139,7 @@ impl StatementCatalog {
         };
         let owner = self.view.access(oid).owner;
         let state = routine.aggregate.as_ref().map(|options| self.parameter_type(&options.state_type)).transpose()?;
-        Ok(ResolvedRoutine { oid, owner, routine, types, result, state })
+        Ok(ResolvedRoutine { oid, owner, routine, types, result, state, collation: None })
     }
 
     /// A row of a table is passed as a value of a composite type with the table's columns.
@@ -226,12 +226,22 @@ impl StatementCatalog {
         Ok(DeclarationType::Value(sql.into()))
     }
 
+    /// The type of a variable that is declared with COLLATE.
+    pub fn collated_variable(&self, declared: DeclarationType, name: &QualifiedName) -> Result<DeclarationType, SqlError> {
+        match declared {
+            DeclarationType::Value(own) if own.bound("", &self.enums()).value_type.is_collatable() => {
+                Ok(DeclarationType::Value(DatumType { collation: Some(self.find_collation(name)?), ..own }))
+            }
+            _ => Err(SqlError::new(DATATYPE_MISMATCH, "collations are only supported by string types")),
+        }
+    }
+
     fn declared_by_name(&self, text: &str) -> Result<DeclarationType, SqlError> {
         let built_in = match parse_expression(&format!("CAST(NULL AS {text})")) {
             Ok(ast::Expr::Cast { data_type, kind: _, expr: _, format: _ })
                 if let Some(TypeModifier::Numeric { .. }) = modifier(&data_type)? =>
             {
-                Ok(DatumType { sql: SqlType::Numeric(None), name: Some(data_type.to_string().to_lowercase().into()) })
+                Ok(DatumType { sql: SqlType::Numeric(None), name: Some(data_type.to_string().to_lowercase().into()), collation: None })
             }
             Ok(ast::Expr::Cast { data_type, kind: _, expr: _, format: _ }) => match CatalogType::of_cast(&data_type) {
                 Some(enum_type) => Ok(DatumType::named(enum_type.name())),
@@ -291,14 +301,13 @@ impl StatementCatalog {
             not_null: false,
             default: None,
             modifier: None,
-            missing: None,
-        };
+            missing: None, collation: None };
         self.resolve_type(&mut column, name)?;
         let sql = self.type_of(&column);
         if sql.record().is_none() && column.modifier.and_then(TypeModifier::type_oid).is_some() {
             return Err(SqlError::unsupported("a domain over an enum type is not supported in routines"));
         }
-        Ok(DatumType { sql, name: Some((qualified(&object.namespace, &object.name) + brackets).into()) })
+        Ok(DatumType { sql, name: Some((qualified(&object.namespace, &object.name) + brackets).into()), collation: column.collation })
     }
 
     fn type_of_field(&self, field: &Field, enums: &EnumTypes) -> Result<DatumType, SqlError> {
@@ -350,7 +359,10 @@ impl StatementCatalog {
             return Ok(fields);
         }
         if let Some((view, _)) = RelationProvider::view(self, name.schema.as_deref(), &name.name)? {
-            return Ok(view.columns.into_iter().zip(view.types.into_iter().map(DatumType::from)).collect());
+            let collations = view.collations.into_iter().chain(std::iter::repeat(None));
+            let types = view.types.into_iter().zip(collations);
+            let types = types.map(|(sql_type, collation)| DatumType { collation, ..sql_type.into() });
+            return Ok(view.columns.into_iter().zip(types).collect());
         }
         let schema = self.find(name.schema.as_deref(), &name.name).ok_or_else(|| name.not_found())?.schema();
         let enums = self.enums();

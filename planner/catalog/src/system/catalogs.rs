@@ -1,9 +1,13 @@
 //! Rows of `pg_catalog` that depend on the statement: its tables, its user, its database.
 
+use std::sync::Arc;
+
+use meridian_proto::object::SchemaObject;
 use meridian_proto::constraint::GeneratedKind;
 use meridian_proto::pending_ddl::pending_ddl_of;
 use meridian_proto::role::ObjectClass;
 
+use super::collations::{self, collation_oid};
 use super::constants::{EXTENSION_OID, PG_CLASS, PG_EXTENSION, PG_NAMESPACE};
 use super::fixed::functions;
 use super::relations::{ColumnRow, RelationKind, RelationRow, built_in, of_statement, schema_oid, schemas};
@@ -29,7 +33,8 @@ const ROW_ESTIMATE_UNKNOWN: i64 = -1;
 pub(super) fn constant_rows(relation: &str) -> Vec<NamedRow> {
     match relation {
         "pg_class" => built_in().iter().map(class).collect(),
-        "pg_attribute" => built_in().iter().flat_map(|relation| attributes(relation, &[])).collect(),
+        "pg_attribute" => built_in().iter().flat_map(|relation| attributes(relation, &[], &[])).collect(),
+        "pg_collation" => collations::built_in_rows(),
         _ => Vec::new(),
     }
 }
@@ -39,8 +44,10 @@ pub(super) fn rows(catalog: &StatementCatalog, relation: &str) -> Option<Vec<Nam
         "pg_class" => of_statement(catalog).iter().map(class).collect(),
         "pg_attribute" => {
             let composites = enums::composites(catalog);
-            of_statement(catalog).iter().flat_map(|relation| attributes(relation, &composites)).collect()
+            let objects = catalog.objects();
+            of_statement(catalog).iter().flat_map(|relation| attributes(relation, &composites, &objects)).collect()
         }
+        "pg_collation" => collations::rows(catalog, &schemas(catalog)),
         "pg_attrdef" => {
             of_statement(catalog).into_iter().flat_map(|relation| defaults(&relation.respelled(catalog))).collect()
         }
@@ -100,11 +107,11 @@ fn class(relation: &RelationRow) -> NamedRow {
     row
 }
 
-fn attributes(relation: &RelationRow, composites: &[u32]) -> Vec<NamedRow> {
-    relation.columns.iter().map(|column| attribute(relation.oid, column, composites)).collect()
+fn attributes(relation: &RelationRow, composites: &[u32], objects: &[Arc<SchemaObject>]) -> Vec<NamedRow> {
+    relation.columns.iter().map(|column| attribute(relation.oid, column, composites, objects)).collect()
 }
 
-fn attribute(relation: u32, column: &ColumnRow, composites: &[u32]) -> NamedRow {
+fn attribute(relation: u32, column: &ColumnRow, composites: &[u32], objects: &[Arc<SchemaObject>]) -> NamedRow {
     let identity = match column.generated {
         Some(GeneratedKind::Identity { is_always: true }) => "a",
         Some(GeneratedKind::Identity { is_always: false }) => "d",
@@ -132,7 +139,7 @@ fn attribute(relation: u32, column: &ColumnRow, composites: &[u32]) -> NamedRow 
         ("attbyval", by_value.into()),
         ("attalign", align.into()),
         ("attstorage", storage.into()),
-        ("attcollation", collation.into()),
+        ("attcollation", collation_oid(column.collation.as_ref(), collation, objects).into()),
     ]);
     row
 }

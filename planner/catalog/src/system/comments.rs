@@ -8,6 +8,7 @@ use meridian_proto::role::PUBLIC_SCHEMA_OID;
 use meridian_proto::schema::Column;
 use meridian_proto::{ColumnId, TableId};
 
+use super::collations::PG_COLLATION;
 use super::constants::{PG_CLASS, PG_NAMESPACE};
 use super::row_policies::PG_POLICY;
 use super::user_routines::{PG_PROC, PG_TRIGGER};
@@ -81,6 +82,7 @@ fn classes(catalog: &StatementCatalog) -> HashMap<u32, u32> {
         ObjectKind::Schema => (object.oid, PG_NAMESPACE),
         ObjectKind::Enum(_) | ObjectKind::Domain(_) | ObjectKind::Composite(_) => (object.oid, PG_TYPE),
         ObjectKind::Routine(_) => (object.oid, PG_PROC),
+        ObjectKind::Collation(_) => (object.oid, PG_COLLATION),
         ObjectKind::Trigger(_) => (object.oid, PG_TRIGGER),
         ObjectKind::Sequence(_) | ObjectKind::View(_) => (object.oid, PG_CLASS),
     }));

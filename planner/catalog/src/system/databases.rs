@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use meridian_proto::collation::Locale;
 use meridian_proto::database::Database;
 use meridian_proto::role::{ObjectAcl, ObjectClass};
 use meridian_proto::{ColumnId, DatabaseId};
@@ -37,19 +38,21 @@ pub(super) fn comment(catalog: &StatementCatalog, oid: u32) -> Option<&str> {
 fn database_row(catalog: &StatementCatalog, database: &Database) -> NamedRow {
     let access = catalog.view.access(database.id.0);
     let is_changed = *access != ObjectAcl::of_database(database.id, access.owner);
+    let Locale { collate, ctype, icu } = database.locale();
     vec![
         ("oid", database.id.0.into()),
         ("datname", database.name.as_str().into()),
         ("datdba", access.owner.0.into()),
         ("datacl", is_changed.then(|| access_items(&catalog.view, &access, ObjectClass::Database)).into()),
         ("encoding", UTF8.into()),
-        ("datlocprovider", "c".into()),
+        ("datlocprovider", if icu.is_some() { "i" } else { "c" }.into()),
         ("datistemplate", database.is_template.into()),
         ("datallowconn", database.allows_connections.into()),
         ("datconnlimit", database.connections_max.map_or(-1, i64::from).into()),
         ("dattablespace", DEFAULT_TABLESPACE.into()),
-        ("datcollate", "C".into()),
-        ("datctype", "C.UTF-8".into()),
+        ("datcollate", collate.into()),
+        ("datctype", ctype.into()),
+        ("daticulocale", icu.into()),
     ]
 }
 

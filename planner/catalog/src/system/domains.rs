@@ -12,6 +12,7 @@ use meridian_proto::schema::Column;
 use meridian_proto::types::ARRAY_OID_BIT;
 use sqlparser::tokenizer::Token;
 
+use super::collations::collation_oid;
 use super::constants::PG_CATALOG_OID;
 use super::enums::{array_row, composites, layout};
 use super::expressions::ExpressionDeparser;
@@ -36,9 +37,11 @@ pub(super) fn each<T>(catalog: &StatementCatalog, make: impl Fn(&SchemaObject, &
 
 pub(super) fn types(catalog: &StatementCatalog) -> Vec<NamedRow> {
     let composites = composites(catalog);
+    let objects = catalog.objects();
     each(catalog, |object, Domain { value, .. }, schema| {
         let (base, typmod) = base_type(value);
         let (length, by_value, align, storage, collation) = layout(base, &composites);
+        let collation = collation_oid(value.collation.as_ref(), collation, &objects);
         let other = match length {
             _ if composites.contains(&base) => ("C", 2291, 2403),
             ..0 => ("A", 751, 2401),

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use meridian_proto::collation::Collation;
 use meridian_pgtypes::{FormatSettings, to_text};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::binder::{Binder, ClauseKind, QueryParameters, QueryPurpose, SuppliedRelation};
@@ -59,6 +60,11 @@ impl<'a> ExpressionDeparser<'a> {
 
     pub(super) fn type_of(&self, text: &str) -> Option<ExprType> {
         Some(self.bind(text, &[])?.targets.pop()?.value_type)
+    }
+
+    /// `None` for that of the database.
+    pub(super) fn collation_of(&self, text: &str) -> Option<Arc<Collation>> {
+        self.bind(text, &[])?.targets.first()?.collation.named().cloned()
     }
 
     /// The text of an index's expression, and whether that is a call.
@@ -134,6 +140,10 @@ impl BinderCatalog for ExpressionDeparser<'_> {
 
     fn domain_by_oid(&self, _oid: u32) -> Option<(Arc<DomainType>, BoundField)> {
         None
+    }
+
+    fn collation(&self, name: &QualifiedName) -> Result<Arc<Collation>, SqlError> {
+        self.catalog.find_collation(name)
     }
 
     fn routines(&self, name: &QualifiedName) -> Result<Vec<Arc<FunctionOverload>>, SqlError> {

@@ -1,5 +1,8 @@
 //! Indexes, also those of keys, as `pg_index` and `pg_get_indexdef` show them.
 
+use sqlparser::ast;
+use meridian_planner_syntax::trees::bare;
+use meridian_planner_syntax::printing::sql_text;
 use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_binder::types::{ExprType, TypeCategory};
 use meridian_planner_syntax::output_names::column_name;
@@ -9,6 +12,7 @@ use meridian_proto::catalog::Table;
 use meridian_proto::constraint::{Constraint, ConstraintKind};
 use meridian_proto::schema::Column;
 
+use super::collations::{collation_oid, shown};
 use super::expressions::ExpressionDeparser;
 use super::fixed::{access_method, operator_class};
 use super::types::type_row;
@@ -24,6 +28,7 @@ const RECORD: u32 = 2249;
 const TEXT: u32 = 25;
 
 pub(super) struct IndexDescription<'a> {
+    catalog: &'a StatementCatalog,
     table: &'a Table,
     constraint: &'a Constraint,
     shape: IndexShape,
@@ -39,7 +44,7 @@ impl<'a> IndexDescription<'a> {
         is_pretty: bool,
     ) -> Option<Self> {
         let shape = shape_of(table, constraint)?;
-        Some(Self { table, constraint, shape, spelling: ExpressionDeparser::of_table(catalog, table, is_pretty) })
+        Some(Self { catalog, table, constraint, shape, spelling: ExpressionDeparser::of_table(catalog, table, is_pretty) })
     }
 
     /// The column or the expression at a place, counted from 0.
@@ -52,7 +57,7 @@ impl<'a> IndexDescription<'a> {
     pub(super) fn definition(&self, table: &str) -> String {
         let key = self.constraint.key();
         let shape = IndexShape { condition: None, ..self.shape.clone() };
-        let mut text = shape.text(|part| self.value(part), str::to_owned);
+        let mut text = shape.text(|part| self.value(part) + &self.collate_clause(part), str::to_owned);
         text.extend(key.is_some_and(|key| key.nulls_equal).then_some(" NULLS NOT DISTINCT"));
         text.extend(self.condition().map(|condition| format!(" WHERE {condition}")));
         let (unique, name) = (if key.is_some() { "UNIQUE " } else { "" }, quote_identifier(&self.constraint.name));
@@ -70,12 +75,16 @@ impl<'a> IndexDescription<'a> {
         let class = |(part, value_type): (&IndexPart, &ExprType)| {
             operator_class(method, part.class.as_deref(), class_type(value_type))
         };
-        let collation = |value_type: &ExprType| {
-            type_row(value_type.sql_type(None).oid()).filter(|_| value_type.enum_oid().is_none())
+        let objects = self.catalog.objects();
+        let collation = |(part, value_type): (&IndexPart, &ExprType)| {
+            let Some(row) = type_row(value_type.sql_type(None).oid()).filter(|_| value_type.is_collatable()) else {
+                return 0;
+            };
+            i64::from(collation_oid(self.spelling.collation_of(&part.value).as_ref(), row.collation, &objects))
         };
         let option = |part: &IndexPart| i64::from(part.is_descending) + 2 * i64::from(part.nulls_first);
         let computed = parts.iter().filter(|part| part.column.is_none());
-        let computed: Vec<_> = computed.map(|part| self.spelling.value(&part.value)).collect();
+        let computed: Vec<_> = computed.map(|part| self.spelling.value(&without_collate(&part.value))).collect();
         vec![
             ("indexrelid", self.constraint.oid.into()),
             ("indrelid", self.table.id.0.into()),
@@ -91,12 +100,7 @@ impl<'a> IndexDescription<'a> {
             ("indkey", CatalogValue::Numbers(places.map(|place| place as i64).collect())),
             ("indexprs", (!computed.is_empty()).then(|| computed.join(", ")).into()),
             ("indpred", self.condition().into()),
-            (
-                "indcollation",
-                CatalogValue::Numbers(
-                    types.iter().map(|sql_type| collation(sql_type).map_or(0, |row| row.collation.into())).collect(),
-                ),
-            ),
+            ("indcollation", CatalogValue::Numbers(parts.iter().zip(&types).map(collation).collect())),
             ("indclass", CatalogValue::Numbers(parts.iter().zip(&types).map(class).map(i64::from).collect())),
             ("indoption", CatalogValue::Numbers(parts.iter().map(option).collect())),
         ]
@@ -108,12 +112,31 @@ impl<'a> IndexDescription<'a> {
 
     /// An expression needs parentheses unless it is a call.
     fn value(&self, part: &IndexPart) -> String {
-        match (&part.column, self.spelling.respelled_part(&part.value)) {
+        let value = without_collate(&part.value);
+        match (&part.column, self.spelling.respelled_part(&value)) {
             (Some(name), _) => quote_identifier(name),
             (None, Some((text, true))) => text,
             (None, Some((text, false))) => format!("({text})"),
-            (None, None) => self.spelling.value(&part.value),
+            (None, None) => self.spelling.value(&value),
         }
+    }
+
+    /// Empty if the part has the collation that it would have without the clause.
+    fn collate_clause(&self, part: &IndexPart) -> String {
+        let own = self.spelling.collation_of(&part.value);
+        let derived = self.spelling.collation_of(&without_collate(&part.value));
+        match own {
+            _ if own == derived => String::new(),
+            Some(own) => format!(" COLLATE {}", shown(self.catalog, &own)),
+            None => " COLLATE \"default\"".to_owned(),
+        }
+    }
+}
+
+fn without_collate(text: &str) -> String {
+    match parse_expression(text).map(|value| bare(&value)) {
+        Ok(ast::Expr::Collate { expr, collation: _ }) => sql_text(expr.as_ref()),
+        _ => text.to_owned(),
     }
 }
 
@@ -133,7 +156,8 @@ pub(super) fn attributes(catalog: &StatementCatalog, table: &Table, constraint: 
             let name = parse_expression(&part.value).ok().map(|value| column_name(&value));
             let name = name.filter(|name| name != "?column?").unwrap_or_else(|| "expr".to_owned());
             let sql_type = index.spelling.type_of(&part.value).unwrap_or(ExprType::Text).sql_type(None);
-            Some(Column { name, sql_type, modifier: None, ..table.schema.columns.first()?.clone() })
+            let collation = index.spelling.collation_of(&part.value);
+            Some(Column { name, sql_type, modifier: None, collation, ..table.schema.columns.first()?.clone() })
         })
     };
     index.shape.parts.iter().filter_map(part).chain(index.shape.included.iter().filter_map(named)).collect()

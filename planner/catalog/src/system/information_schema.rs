@@ -14,6 +14,7 @@ use meridian_proto::object::SchemaObject;
 use meridian_proto::pending_ddl::pending_ddl_of;
 use meridian_proto::role::{ObjectClass, Privileges};
 
+use super::collations;
 use super::domains;
 use super::enums::user_type;
 use super::relations::{ColumnRow, RelationRow, built_in, of_statement, schemas};
@@ -100,6 +101,7 @@ pub(super) fn rows(catalog: &StatementCatalog, view: &str) -> Option<Vec<NamedRo
         "column_privileges" | "role_column_grants" => {
             relations().flat_map(|relation| column_privileges(catalog, &relation)).collect()
         }
+        "collations" => collations::information(catalog),
         "character_sets" => vec![vec![
             ("character_set_name", "UTF8".into()),
             ("character_repertoire", "UCS".into()),
@@ -294,7 +296,9 @@ pub(super) fn described(catalog: &StatementCatalog, column: &ColumnRow, below: O
         ("numeric_precision_radix", radix.into()),
         ("numeric_scale", scale.into()),
     ];
-    [named(data_type, schema, name), limits].concat()
+    let collation = column.collation.as_ref().filter(|collation| !collation.is_default());
+    let collation = collation.map(|collation| collations::named(catalog, collation)).unwrap_or_default();
+    [named(data_type, schema, name), limits, collation].concat()
 }
 
 fn domain_named(database: &str, schema: &str, name: &str) -> NamedRow {
@@ -386,6 +390,7 @@ mod tests {
             default: None,
             generated: None,
             domain: None,
+            collation: None,
         }
     }
 

@@ -18,7 +18,7 @@ use super::definitions::PG_CATALOG;
 use super::fixed::{FunctionRow, functions};
 use super::relations::{RelationRow, SCHEMAS, built_in, schemas};
 use super::types::{type_by_name, type_name};
-use super::{cached, enums, user_routines};
+use super::{cached, collations, enums, user_routines};
 use crate::actor::{role_id, role_name};
 use crate::relation::{TableOrChunk, qualified_chunk_name};
 use crate::statement_catalog::StatementCatalog;
@@ -140,6 +140,10 @@ impl ObjectLookup for StatementObjects {
                 all.into_iter().find(|(_, known)| *known == name).map(|(oid, _)| oid).ok_or_else(missing)
             }
             CatalogType::Regrole => role_id(&self.catalog.view, &QualifiedName::parse(name)?.name).map(|role| role.0),
+            CatalogType::Regcollation => {
+                let collation = self.catalog.find_collation(&QualifiedName::parse(name)?)?;
+                Ok(collations::collation_oid(Some(&collation), 0, &self.catalog.objects()))
+            }
             other => Err(SqlError::unsupported(format!("names of type {} are not supported", other.name()))),
         }
     }
@@ -156,6 +160,7 @@ impl ObjectLookup for StatementObjects {
             CatalogType::Regnamespace => {
                 schemas(&self.catalog).into_iter().find(|(known, _)| *known == oid).map(|(_, name)| quoted(&name))
             }
+            CatalogType::Regcollation => collations::by_oid(&self.catalog, oid).map(|own| collations::shown(&self.catalog, &own)),
             CatalogType::Regrole => role_name(&self.catalog.view, RoleId(oid)).map(|name| quoted(&name)),
             _ => None,
         })

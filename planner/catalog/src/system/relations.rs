@@ -7,6 +7,7 @@ use std::sync::{Arc, LazyLock};
 
 use arrow::datatypes::Field;
 
+use meridian_proto::collation::Collation;
 use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_logical::relations::RelationProvider;
 use meridian_planner_syntax::literals::map_relation_literals;
@@ -104,6 +105,8 @@ pub(super) struct ColumnRow {
     pub typmod: i32,
     /// OID of the column's domain. The type and its modifier are then those of the base type.
     pub domain: Option<u32>,
+    /// `None` for that of the built-in type.
+    pub collation: Option<Arc<Collation>>,
     pub not_null: bool,
     /// Its DEFAULT, or what a generated column is made of.
     pub default: Option<String>,
@@ -350,6 +353,7 @@ impl RelationRow {
             type_oid: column.column_type.oid(),
             typmod: -1,
             domain: None,
+            collation: None,
             // PostgreSQL marks no column of a view as NOT NULL.
             not_null: column.not_null && !definition.is_view,
             default: None,
@@ -409,6 +413,7 @@ impl ColumnRow {
             type_oid: base_type(column).0,
             typmod: base_type(column).1,
             domain: column.domain_oid(),
+            collation: column.collation.clone(),
             not_null: column.not_null,
             default,
             generated,
@@ -419,6 +424,7 @@ impl ColumnRow {
         let column = |((name, sql_type), number): ((&String, &SqlType), u16)| Self {
             id: ColumnId(number),
             typmod: sql_type.typmod(),
+            collation: view.collations.get(usize::from(number) - 1).cloned().flatten(),
             ..Self::of_type(name, sql_type.oid())
         };
         view.columns.iter().zip(&view.types).zip(1..).map(column)
@@ -436,6 +442,7 @@ impl ColumnRow {
             type_oid,
             typmod: -1,
             domain: None,
+            collation: None,
             not_null: false,
             default: None,
             generated: None,

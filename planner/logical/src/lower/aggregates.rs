@@ -18,6 +18,7 @@ use meridian_planner_binder::tree;
 use meridian_planner_binder::types::ExprType;
 use meridian_proto::packed::PackedType;
 
+use super::collations::TextOrder;
 use super::calls::pair;
 use super::keys::KeyPurpose;
 use super::value::{DeclaredType, flat_case};
@@ -161,15 +162,18 @@ impl QueryLowering<'_> {
                 if matches!(order_type.innermost(), ExprType::Record(_)) {
                     return Err(SqlError::unsupported(format!("{name} of composite values is not supported")));
                 }
-                (values[0], clauses) = self.ranked(values[0].clone(), order_type, clauses)?;
+                let order = self.text_order([&aggregate.order[0].by])?;
+                (values[0], clauses) = self.ranked(values[0].clone(), order_type, &order, clauses)?;
                 let values: Vec<LoweredExpr> = values.into_iter().map(|value| self.folded(value)).collect();
                 let name = if *order_type == ExprType::Jsonb { format!("jsonb_{name}") } else { name.to_owned() };
                 let picked = self.emit(sink, &name, values, &clauses)?;
+                let picked = self.without_sort_keys(picked, &order)?;
                 self.labels(picked, &aggregate.result)?
             }
             // Among rows of one time, the first in the given order wins.
             FunctionImpl::Kernel(name) if ENDS.contains(&name) && !clauses.order.is_empty() => {
                 let [value, time] = pair(values)?;
+                let time = self.collated(time, &call.arguments[1])?;
                 let time = self.key(time, &call.arguments[1].value_type, KeyPurpose::Order)?.expr;
                 clauses.filter = clauses.filter.into_iter().chain([time.clone().is_not_null()]).reduce(Expr::and);
                 clauses.order.insert(0, time.sort(name == ENDS[0], false));
@@ -177,6 +181,7 @@ impl QueryLowering<'_> {
             }
             FunctionImpl::Kernel(name) if ENDS.contains(&name) => {
                 let argument_type = &call.arguments[1].value_type;
+                values[1] = self.collated(values[1].clone(), &call.arguments[1])?;
                 if matches!(argument_type.innermost(), ExprType::Enum(_) | ExprType::Record(_))
                     || has_keyed_elements(argument_type)
                 {
@@ -231,7 +236,10 @@ impl QueryLowering<'_> {
         let is_plain = aggregate.is_distinct || aggregate.call.function.kind == FunctionKind::OrderedSet;
         let mut order = Vec::with_capacity(aggregate.order.len());
         for sorted in &aggregate.order {
-            let value = self.value(&sorted.by)?;
+            let mut value = self.value(&sorted.by)?;
+            if !is_plain {
+                value = self.collated(value, &sorted.by)?;
+            }
             order.push(self.sort_among(
                 value,
                 if is_plain { &ExprType::Unknown } else { &sorted.by.value_type },
@@ -286,9 +294,9 @@ impl QueryLowering<'_> {
             }
             SpecialFunction::Sum => self.emit(sink, "sum", values, &clauses),
             SpecialFunction::Min | SpecialFunction::Max => {
-                self.extreme(sink, special == SpecialFunction::Min, values.remove(0), argument_type, clauses)
+                self.extreme(sink, special == SpecialFunction::Min, values.remove(0), &arguments[0], clauses)
             }
-            SpecialFunction::ArrayAgg => self.gather_typed(sink, values.remove(0), argument_type, clauses),
+            SpecialFunction::ArrayAgg => self.gather_typed(sink, values.remove(0), &arguments[0], clauses),
             SpecialFunction::RangeAgg | SpecialFunction::RangeIntersectAgg => {
                 let ranges = self.gather(
                     sink,
@@ -301,7 +309,7 @@ impl QueryLowering<'_> {
                 if is_range { self.kernel("multirange_hull", vec![whole]) } else { Ok(whole) }
             }
             SpecialFunction::JsonAgg if aggregate.result == ExprType::Json => {
-                let array = self.gather_typed(sink, values.remove(0), argument_type, clauses)?;
+                let array = self.gather_typed(sink, values.remove(0), &arguments[0], clauses)?;
                 self.verbatim_list(array, (&arguments[0]).into())
             }
             SpecialFunction::JsonObjectAgg if aggregate.result == ExprType::Json => {
@@ -312,7 +320,7 @@ impl QueryLowering<'_> {
                 self.object_of_lists(lists, AGGREGATED)
             }
             SpecialFunction::JsonAgg => {
-                let array = self.gather_typed(sink, values.remove(0), argument_type, clauses)?;
+                let array = self.gather_typed(sink, values.remove(0), &arguments[0], clauses)?;
                 self.json_of(
                     array,
                     DeclaredType { value_type: &argument_type.clone().array(), typmod: arguments[0].typmod },
@@ -336,6 +344,14 @@ impl QueryLowering<'_> {
                 let joined = self.string_agg(sink, digits, clauses)?;
                 self.kernel("decode", vec![joined, LoweredExpr::constant("hex")])
             }
+            SpecialFunction::StringAgg if clauses.is_distinct && self.text_order([&arguments[0]])? != TextOrder::Bytes => {
+                let [text, delimiter] = pair(values)?;
+                let filter = clauses.filter.iter().cloned().fold(text.expr.clone().is_not_null(), Expr::and);
+                let clauses = AggregateClauses { filter: Some(filter), ..clauses };
+                let texts = self.gather_typed(sink, text, &arguments[0], clauses)?;
+                let delimiter = self.kernel("concat", vec![delimiter])?;
+                self.kernel("array_to_string", vec![texts, delimiter])
+            }
             SpecialFunction::StringAgg => self.string_agg(sink, pair(values)?, clauses),
             SpecialFunction::Lag | SpecialFunction::Lead | SpecialFunction::NthValue => {
                 self.other_row(sink, special, values, &clauses)
@@ -350,55 +366,65 @@ impl QueryLowering<'_> {
         sink: &mut AggregateCalls,
         is_min: bool,
         value: LoweredExpr,
-        value_type: &ExprType,
+        argument: &tree::BoundExpr,
         clauses: AggregateClauses,
     ) -> Result<LoweredExpr> {
+        let value_type = &argument.value_type;
+        let order = self.text_order([argument])?;
         if has_keyed_elements(value_type) {
-            let key = self.key(value.clone(), value_type, KeyPurpose::Order)?;
+            let key = self.with_sort_keys(value.clone(), &order)?;
+            let key = self.key(key, value_type, KeyPurpose::Order)?;
             let clauses = AggregateClauses { is_distinct: false, order: Vec::new(), ..clauses };
             return self.emit(sink, ENDS[usize::from(!is_min)], vec![value, key], &clauses);
         }
-        let (ranks, clauses) = self.ranked(value, value_type, clauses)?;
+        let (ranks, clauses) = self.ranked(value, value_type, &order, clauses)?;
         let extreme = self.emit(sink, if is_min { "min" } else { "max" }, vec![ranks], &clauses)?;
+        let extreme = self.without_sort_keys(extreme, &order)?;
         self.labels(extreme, value_type)
     }
 
-    /// An argument that its aggregate sorts by itself, with enums as their positions. The clauses sort by those, too.
+    /// An argument that its aggregate sorts by itself, with enums as their positions and strings as their sort keys.
+    /// The clauses sort by those, too.
     fn ranked(
         &mut self,
         value: LoweredExpr,
         value_type: &ExprType,
+        order: &TextOrder,
         mut clauses: AggregateClauses,
     ) -> Result<(LoweredExpr, AggregateClauses)> {
         let ranks = self.ranks(value.clone(), value_type)?;
+        let ranks = self.with_sort_keys(ranks, order)?;
         clauses.order.iter_mut().filter(|sort| sort.expr == value.expr).for_each(|sort| sort.expr = ranks.expr.clone());
         Ok((ranks, clauses))
     }
 
-    /// Like [`Self::gather`], for values that may be enums.
+    /// Like [`Self::gather`], for values that may sort otherwise than they are held.
     fn gather_typed(
         &mut self,
         sink: &mut AggregateCalls,
         value: LoweredExpr,
-        value_type: &ExprType,
+        argument: &tree::BoundExpr,
         clauses: AggregateClauses,
     ) -> Result<LoweredExpr> {
         if !clauses.is_distinct {
             return self.gather(sink, value, clauses);
         }
+        let value_type = &argument.value_type;
         if matches!(value_type.innermost(), ExprType::Interval | ExprType::Jsonb | ExprType::Record(_))
             || value.data_type == UNLIMITED
+            || self.text_order([argument])? != TextOrder::Bytes
         {
             // The aggregate compares bytes. Its few results are compared and sorted again, by their keys.
             let order = clauses.order.first().map_or([false; 2], |sort| [!sort.asc, sort.nulls_first]);
             let gathered = self.gather(sink, value, clauses)?;
             let keys = self.each(gathered.clone(), |lowering, value| {
+                let value = lowering.collated(value, argument)?;
                 lowering.key(value, value_type, KeyPurpose::Part).and_then(|key| lowering.bytes_of(key))
             })?;
             let order = SortOptions::new(order[0], order[1]);
             return self.invoke(&distinct_by(Some(order)), vec![gathered, keys]);
         }
-        let (ranks, clauses) = self.ranked(value, value_type, clauses)?;
+        let (ranks, clauses) = self.ranked(value, value_type, &TextOrder::Bytes, clauses)?;
         let gathered = self.gather(sink, ranks, clauses)?;
         self.labels(gathered, &value_type.clone().array())
     }
@@ -412,7 +438,11 @@ impl QueryLowering<'_> {
     ) -> Result<AggregateClauses> {
         let mut parts = vec![LoweredExpr::constant(true)];
         for (value, argument) in values.iter().zip(arguments) {
-            parts.push(self.key(value.clone(), &argument.value_type, KeyPurpose::Part)?);
+            let collated = self.collated(value.clone(), argument)?;
+            for sort in clauses.order.iter_mut().filter(|sort| sort.expr == value.expr) {
+                sort.expr = collated.expr.clone();
+            }
+            parts.push(self.key(collated, &argument.value_type, KeyPurpose::Part)?);
         }
         let key = self.invoke(&row_key(), parts)?;
         clauses.order.push(key.expr.clone().sort(true, false));

@@ -14,6 +14,7 @@ use meridian_planner_binder::tree::{self, ExprKind, ResolvedCall};
 use meridian_planner_binder::types::ExprType;
 use meridian_planner_syntax::calls::hidden_name;
 
+use super::collations::collation_name_of;
 use super::keys::KeyPurpose;
 use super::keys::operator_of;
 use super::numbers::merged;
@@ -61,6 +62,7 @@ impl QueryLowering<'_> {
         let mut keys = Vec::with_capacity(2 * left.len());
         for (left, right) in left.iter().zip(right) {
             let fields = self.values([left, right])?;
+            let fields = self.collated_together(fields, [left, right])?;
             keys.extend(self.keys(fields, &left.value_type, KeyPurpose::Order)?);
         }
         // A pair is evaluated only if all earlier ones are equal.
@@ -98,6 +100,7 @@ impl QueryLowering<'_> {
             return self.body(call, values);
         }
         self.align_polymorphic(call, &mut values)?;
+        let mut values = self.collate_arguments(call, values)?;
         let value = match &function.implementation {
             FunctionImpl::Compare(comparison) => {
                 let [left, right] = pair(values)?;
@@ -221,6 +224,10 @@ impl QueryLowering<'_> {
                 | SpecialFunction::NotMatch
                 | SpecialFunction::IMatch
                 | SpecialFunction::NotIMatch => self.regular(op, padded(left, typed(0)), right),
+                SpecialFunction::ILike | SpecialFunction::NotILike => {
+                    let text = self.in_lower_case(padded(left, typed(0)), call)?;
+                    Ok(matched(op, text, self.in_lower_case(right, call)?))
+                }
                 _ if *result == ExprType::Bool => Ok(matched(op, padded(left, typed(0)), right)),
                 // A smallint is shifted as an integer, and keeps the low bits.
                 SpecialFunction::ShiftLeft | SpecialFunction::ShiftRight if *result == ExprType::Int2 => {
@@ -280,6 +287,7 @@ impl QueryLowering<'_> {
             SpecialFunction::TypeOf => Ok(LoweredExpr::constant(
                 self.row_type_oid(typed(0).value_type)?.unwrap_or_else(|| oid_of(typed(0).value_type)),
             )),
+            SpecialFunction::CollationOf => collation_name_of(&call.arguments[0]),
             SpecialFunction::DatePart | SpecialFunction::Extract => {
                 let [unit, time] = pair(values)?;
                 self.part_of_time(self.folded(unit), time, typed(1).value_type, special == SpecialFunction::Extract)
@@ -318,12 +326,14 @@ impl QueryLowering<'_> {
         let (pattern, ignores_case) =
             (self.folded(pattern), matches!(op, Operator::RegexIMatch | Operator::RegexNotIMatch));
         let constant = pattern.literal().and_then(ScalarValue::try_as_str).flatten();
+        let is_negated = matches!(op, Operator::RegexNotMatch | Operator::RegexNotIMatch);
         if let Some(pattern) = constant.and_then(|pattern| crate_pattern(pattern, ignores_case)) {
+            let op = if is_negated { Operator::RegexNotMatch } else { Operator::RegexMatch };
             return Ok(LoweredExpr::flag(binary_expr(text.expr, op, lit(pattern))));
         }
         let flags = LoweredExpr::constant(if ignores_case { "i" } else { "" });
         let found = self.kernel("regexp_like", vec![text, pattern, flags])?.expr;
-        Ok(LoweredExpr::flag(if matches!(op, Operator::RegexMatch | Operator::RegexIMatch) { found } else { !found }))
+        Ok(LoweredExpr::flag(if is_negated { !found } else { found }))
     }
 
     /// The elements of an array of any dimensions, in one.
@@ -426,10 +436,8 @@ fn binary_operator(special: SpecialFunction) -> Option<Operator> {
         SpecialFunction::ShiftLeft => Operator::BitwiseShiftLeft,
         SpecialFunction::ShiftRight => Operator::BitwiseShiftRight,
         SpecialFunction::ConcatBytes => Operator::StringConcat,
-        SpecialFunction::Like => Operator::LikeMatch,
-        SpecialFunction::NotLike => Operator::NotLikeMatch,
-        SpecialFunction::ILike => Operator::ILikeMatch,
-        SpecialFunction::NotILike => Operator::NotILikeMatch,
+        SpecialFunction::Like | SpecialFunction::ILike => Operator::LikeMatch,
+        SpecialFunction::NotLike | SpecialFunction::NotILike => Operator::NotLikeMatch,
         SpecialFunction::Match => Operator::RegexMatch,
         SpecialFunction::NotMatch => Operator::RegexNotMatch,
         SpecialFunction::IMatch => Operator::RegexIMatch,
@@ -439,10 +447,8 @@ fn binary_operator(special: SpecialFunction) -> Option<Operator> {
 }
 
 fn matched(op: Operator, text: LoweredExpr, pattern: LoweredExpr) -> LoweredExpr {
-    use Operator::{ILikeMatch, NotILikeMatch, NotLikeMatch};
-    let (negated, ignores_case) =
-        (matches!(op, NotLikeMatch | NotILikeMatch), matches!(op, ILikeMatch | NotILikeMatch));
-    LoweredExpr::flag(Expr::Like(Like::new(negated, Box::new(text.expr), Box::new(pattern.expr), None, ignores_case)))
+    let negated = op == Operator::NotLikeMatch;
+    LoweredExpr::flag(Expr::Like(Like::new(negated, Box::new(text.expr), Box::new(pattern.expr), None, false)))
 }
 
 fn has_numerics(data_type: &DataType) -> bool {

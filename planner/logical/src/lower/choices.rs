@@ -4,6 +4,7 @@ use datafusion::logical_expr::Operator;
 use meridian_planner_binder::tree::{self, ConditionalKind, ExprKind};
 use meridian_planner_binder::types::ExprType;
 
+use super::collations::TextOrder;
 use super::calls::pair;
 use super::keys::KeyPurpose;
 use super::value::flat_case;
@@ -64,15 +65,13 @@ impl QueryLowering<'_> {
                 | ExprType::Array(_)
                 | ExprType::Record(_)
         );
-        if choice != ConditionalKind::Coalesce && !is_keyed {
-            return self.kernel(if choice == ConditionalKind::Greatest { "greatest" } else { "least" }, values);
-        }
         if choice != ConditionalKind::Coalesce {
-            return self.outermost(
-                values,
-                if choice == ConditionalKind::Greatest { Operator::Gt } else { Operator::Lt },
-                value_type,
-            );
+            let is_greatest = choice == ConditionalKind::Greatest;
+            let order = self.text_order(arguments)?;
+            if !is_keyed && order == TextOrder::Bytes {
+                return self.kernel(if is_greatest { "greatest" } else { "least" }, values);
+            }
+            return self.outermost(values, if is_greatest { Operator::Gt } else { Operator::Lt }, value_type, &order);
         }
         let mut rest = values.pop().ok_or_else(|| lost("an argument"))?;
         while let Some(value) = values.pop() {
@@ -82,15 +81,17 @@ impl QueryLowering<'_> {
     }
 
     /// GREATEST or LEAST as a tournament, whose depth grows only with the logarithm of the number of values.
-    fn outermost(&mut self, mut values: Vec<LoweredExpr>, op: Operator, value_type: &ExprType) -> Result<LoweredExpr> {
+    fn outermost(&mut self, mut values: Vec<LoweredExpr>, op: Operator, value_type: &ExprType, order: &TextOrder) -> Result<LoweredExpr> {
         if values.len() < 2 {
             return values.pop().ok_or_else(|| lost("an argument"));
         }
         let later = values.split_off(values.len() / 2);
-        let winners = vec![self.outermost(values, op, value_type)?, self.outermost(later, op, value_type)?];
+        let winners = vec![self.outermost(values, op, value_type, order)?, self.outermost(later, op, value_type, order)?];
         self.once_each(winners, &|_| true, &mut |lowering, winners| {
             let [first, second] = pair(winners)?;
-            let is_beyond = lowering.compare(op, second.clone(), first.clone(), value_type)?.expr;
+            let first_key = lowering.with_sort_keys(first.clone(), order)?;
+            let second_key = lowering.with_sort_keys(second.clone(), order)?;
+            let is_beyond = lowering.compare(op, second_key, first_key, value_type)?.expr;
             Ok(second.when(first.expr.clone().is_null().or(is_beyond), Some(first)))
         })
     }

@@ -92,6 +92,7 @@ impl QueryLowering<'_> {
                 let waits = is_stable_constant(value, &expr.value_type) && self.fails_while_planning(&cast);
                 if waits { self.opaque(cast) } else { Ok(cast) }
             }
+            ExprKind::Collate(value, _) => self.value(value),
             ExprKind::TryCast(value) => {
                 let data_type = DeclaredType::from(expr).arrow();
                 Ok(LoweredExpr::new(
@@ -164,7 +165,9 @@ impl QueryLowering<'_> {
         });
         let mut keys = Vec::new();
         for (position, field) in rows[0].iter().enumerate() {
-            let values = self.values(rows.map(|row| &row[position]))?;
+            let operands = rows.map(|row| &row[position]);
+            let values = self.values(operands)?;
+            let values = self.collated_together(values, operands)?;
             keys.extend(self.keys(values, &field.value_type, KeyPurpose::Order)?);
         }
         self.once_each(keys, &|position| position == 0 || is_symmetric || rows[0].len() > 1, &mut |_, keys| {

@@ -183,6 +183,7 @@ pub(super) fn column_of(field: &BoundField, data_type: &DataType) -> OutputColum
         record_type,
         wire_type,
         typmod,
+        collation: field.collation.named().cloned(),
         table_oid: 0,
         attnum: 0,
     }

@@ -12,6 +12,7 @@ use meridian_planner_binder::registry::{FunctionImpl, Volatility};
 use meridian_planner_binder::tree::{self, BoundDistinct, BoundQuery, ExprKind, OrderKey};
 use meridian_planner_binder::types::ExprType;
 
+use super::collations::TextOrder;
 use super::ctes::with_ctes;
 use super::from::after_from;
 use super::keys::KeyPurpose;
@@ -275,14 +276,28 @@ impl QueryLowering<'_> {
         let types: Vec<&ExprType> = query.targets.iter().map(|target| &target.value_type).collect();
         let LoweredQuery { plan, columns } =
             if query.distinct == Some(BoundDistinct::All) { self.distinct(rows, &types)? } else { rows };
-        let order = query
-            .order
-            .iter()
-            .map(|order| self.sort_among(columns[order.by].clone(), types[order.by], order, &query.order));
+        let order = query.order.iter().map(|order| self.sort_by_target(columns[order.by].clone(), query, order));
         let order = order.collect::<Result<Vec<_>>>()?;
         let is_limited = query.limit.is_some() || query.offset.is_some();
-        let is_sorted = matches!(query.distinct, Some(BoundDistinct::On(_))) || (keeps_keys && !is_limited);
+        let is_sorted = self.is_sorted_by_distinct(query)? || (keeps_keys && !is_limited);
         Ok((if is_sorted { plan } else { sorted(plan, order.clone()) }, columns, order))
+    }
+
+    fn sort_by_target(&mut self, value: LoweredExpr, query: &BoundQuery, order: &OrderKey<usize>) -> Result<SortExpr> {
+        let target = &query.targets[order.by];
+        let value = self.collated(value, target)?;
+        self.sort_among(value, &target.value_type, order, &query.order)
+    }
+
+    /// Whether [`Self::distinct_on`] leaves the rows in the query's order.
+    fn is_sorted_by_distinct(&self, query: &BoundQuery) -> Result<bool> {
+        let Some(BoundDistinct::On(on)) = &query.distinct else { return Ok(false) };
+        for order in query.order.iter().filter(|order| on.contains(&order.by)) {
+            if self.text_order([&query.targets[order.by]])? != TextOrder::Bytes {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     fn keys_first(
@@ -295,7 +310,7 @@ impl QueryLowering<'_> {
         // The keys get columns that the select list lacks, so no rule can move the list below the sort again.
         let LoweredQuery { plan, columns } = self.extend(plan, "key", sort_keys)?;
         let sort = |(order, key): (&OrderKey<usize>, &LoweredExpr)| {
-            self.sort_among(key.clone(), &query.targets[order.by].value_type, order, &query.order)
+            self.sort_by_target(key.clone(), query, order)
         };
         let order = query.order.iter().zip(&columns).map(sort).collect::<Result<Vec<_>>>()?;
         let mut plan = sorted(plan, order.clone());
@@ -329,7 +344,7 @@ impl QueryLowering<'_> {
         let LoweredQuery { plan, columns } = self.extend(plan, "column", values)?;
         let LoweredQuery { plan, mut columns } = self.distinct_on(plan, [columns, inputs].concat(), query, on)?;
         let sort = |order: &OrderKey<usize>| {
-            self.sort_among(columns[order.by].clone(), &query.targets[order.by].value_type, order, &query.order)
+            self.sort_by_target(columns[order.by].clone(), query, order)
         };
         let order = query.order.iter().map(sort).collect::<Result<Vec<_>>>()?;
         let plan = self.expand_sets(keep_sort(sorted(plan, order.clone()))?, query, &query.targets)?;
@@ -339,7 +354,8 @@ impl QueryLowering<'_> {
         Ok((plan, columns, order))
     }
 
-    /// The result is sorted by the keys if the query has an order.
+    /// The result is sorted by the keys if the query has an order. The strings of `on` are sorted by their bytes, which
+    /// tells them apart as well as any collation, and is the order in which series are stored.
     fn distinct_on(
         &mut self,
         mut plan: LogicalPlan,
@@ -355,7 +371,11 @@ impl QueryLowering<'_> {
             let target_type = &query.targets[target].value_type;
             let usage =
                 query.order.iter().find(|order| order.by == target).map_or(KeyPurpose::Sort, KeyPurpose::of_sort);
-            self.key(values[target].clone(), target_type, if target_type.is_float() { KeyPurpose::Hash } else { usage })
+            let mut value = values[target].clone();
+            if !on.contains(&target) {
+                value = self.collated(value, &query.targets[target])?;
+            }
+            self.key(value, target_type, if target_type.is_float() { KeyPurpose::Hash } else { usage })
                 .map(|key| key.expr)
         };
         let keys = on.iter().map(|target| key(*target)).collect::<Result<Vec<Expr>>>()?;

@@ -105,7 +105,10 @@ impl QueryLowering<'_> {
         let (mut outer, mut inner) = (Vec::new(), Vec::new());
         for ((value, column), target) in values.iter().zip(columns).zip(&query.targets) {
             let left = if by_fields { self.apart(|lowering| lowering.value(value))? } else { self.value(value)? };
-            let sides = vec![left, self.cast(column, target.into(), DeclaredType::plain(&value.value_type))?];
+            let mut sides = vec![left, self.cast(column, target.into(), DeclaredType::plain(&value.value_type))?];
+            if comparison.orders() {
+                sides = self.collated_together(sides, [value, &tree::BoundExpr::column(0, 0, &target.field(""))])?;
+            }
             let [left, right] = pair(self.keys(sides, &value.value_type, usage)?)?;
             outer.push(left.expr);
             inner.push(("key", right));
@@ -161,6 +164,11 @@ impl QueryLowering<'_> {
                 (0..elements.len()).map(|at| Ok(LoweredExpr::constant(ScalarValue::try_from_array(&elements, at)?)));
             return self.is_among([Ok(value)].into_iter().chain(items).collect::<Result<_>>()?, value_type, is_all);
         }
+        let mut sides = vec![value, array];
+        if comparison.orders() {
+            sides = self.collated_together(sides, &call.arguments)?;
+        }
+        let [value, array] = pair(sides)?;
         let (value, array) = match value_type {
             ExprType::Enum(_) if !comparison.orders() => (value, array),
             ExprType::Numeric

@@ -64,6 +64,7 @@ impl QueryLowering<'_> {
         let mut order = Vec::with_capacity(keys.len());
         for (key, sorted) in keys.into_iter().zip(&window.order) {
             let order_type = &sorted.by.value_type;
+            let key = self.collated(key, &sorted.by)?;
             let key = if order_type.is_float() { self.key(key, order_type, KeyPurpose::Hash)? } else { key };
             // An offset is added to the value itself, so that cannot become a key.
             order.push(self.sort(key, if is_measured { &ExprType::Unknown } else { order_type }, sorted)?);

@@ -55,6 +55,7 @@ impl DdlExecutor<'_> {
         if let Some(name) = &new.user_type {
             catalog.resolve_type(&mut column, name)?;
         }
+        catalog.resolve_collation(&mut column, new.collation.as_ref())?;
         if let Some(sequence) = &new.sequence {
             let object = sequence_for(&table, &mut column, sequence, new.sequence_name.clone(), catalog);
             self.queue_column_sequence(object, table.id, catalog).await?;

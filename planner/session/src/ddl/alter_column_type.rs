@@ -19,6 +19,7 @@ use meridian_proto::{ColumnId, SqlType, TableId};
 use sqlparser::ast;
 use tokio_util::sync::CancellationToken;
 
+use super::table_expressions::constraint_expressions;
 use super::alter_column::{check_no_dimension, computed_from, depends_on, referring_to_column};
 use super::constraints::{check_sortable, check_spelling};
 use super::{DdlExecutor, column_mut, named_column};
@@ -124,6 +125,7 @@ impl DdlExecutor<'_> {
         for RetypedColumn { old, new, .. } in retyped {
             let column = column_mut(&mut after, &old.name)?;
             (column.sql_type, column.modifier) = (new.sql_type.clone(), new.modifier);
+            column.collation.clone_from(&new.collation);
             if !self.views_of_column(&table, &old.name, &catalog).is_empty() {
                 return Err(SqlError::unsupported("cannot alter type of a column used by a view or rule"));
             }
@@ -159,6 +161,7 @@ impl DdlExecutor<'_> {
             let column = column_mut(&mut table, &old.name)?;
             (column.id, column.sql_type, column.modifier) = (new.id, new.sql_type.clone(), new.modifier);
             column.missing.clone_from(&new.missing);
+            column.collation.clone_from(&new.collation);
             if value.is_some() && std::mem::take(&mut column.not_null) {
                 required.push(&old.name);
             }
@@ -170,7 +173,13 @@ impl DdlExecutor<'_> {
             self.set_not_null(id, name, true, cancel).await?;
         }
         for constraint in &table.constraints {
-            if filled.iter().any(|change| depends_on(constraint, change.new.id, &change.new.name)) {
+            // A collation changes no equality, but the results of expressions.
+            let is_computed = !constraint_expressions(constraint).is_empty();
+            let is_changed = |RetypedColumn { old, new, value }: &RetypedColumn| {
+                (value.is_some() || (is_computed && old.collation != new.collation))
+                    && depends_on(constraint, new.id, &new.name)
+            };
+            if retyped.iter().any(is_changed) {
                 Box::pin(self.validate_constraint(&table, constraint, cancel)).await?;
             }
         }
@@ -238,10 +247,11 @@ fn columns_to_change(
             return Err(SqlError::unsupported(format!("cannot alter type of column \"{}\" twice", old.name)));
         }
         retyped.retain(|change| change.old.id != old.id);
-        let mut new = Column { sql_type: change.sql_type.clone(), modifier: change.modifier, ..old.clone() };
+        let mut new = Column { sql_type: change.sql_type.clone(), modifier: change.modifier, collation: None, ..old.clone() };
         if let Some(name) = &change.user_type {
             catalog.resolve_type(&mut new, name)?;
         }
+        catalog.resolve_collation(&mut new, change.collation.as_ref())?;
         // The text of a composite value depends on the session, unlike the stored one.
         let is_looser = new.modifier.is_none() && catalog.type_of(&old).record().is_none();
         let are_kept = is_wider(&old.sql_type, &new.sql_type) && (is_looser || new.modifier == old.modifier);

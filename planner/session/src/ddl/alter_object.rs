@@ -145,15 +145,20 @@ impl DdlExecutor<'_> {
         name: &str,
         catalog: &StatementCatalog,
     ) -> Result<(), SqlError> {
-        catalog.check_free(namespace, name).map_err(|taken| match object.is_type() {
-            true => SqlError::new(DUPLICATE_OBJECT, format!("type \"{name}\" already exists")),
+        let is_collation = matches!(object.kind, ObjectKind::Collation(_));
+        let kind = if is_collation { "collation" } else { "type" };
+        catalog.check_free(namespace, name).map_err(|taken| match object.is_type() || is_collation {
+            true => SqlError::new(DUPLICATE_OBJECT, format!("{kind} \"{name}\" already exists")),
             false => taken,
         })?;
         let moved = SchemaObject { namespace: namespace.to_owned(), name: name.to_owned(), ..object.clone() };
         let from = (object.namespace.as_str(), object.name.as_str());
         let text = format!("{}.{}", quote_identifier(namespace), quote_identifier(name));
-        if object.is_type() {
+        if object.is_type() || is_collation {
             self.follow_type(from, &text, catalog).await?;
+            if is_collation {
+                self.follow_collation(object, &moved).await?;
+            }
             return self.queue_altered(moved);
         }
         self.redirect_views(catalog, from, &text)?;

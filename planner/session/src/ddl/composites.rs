@@ -64,7 +64,9 @@ impl DdlExecutor<'_> {
             TableAction::AddColumn(new) => {
                 check_free(object, &new.column.name)?;
                 let id = ColumnId(attributes.iter().map(|attribute| attribute.id.0).max().unwrap_or(0) + 1);
-                attributes.push(typed(Column { id, ..new.column.clone() }, new.user_type.as_ref(), object, catalog)?);
+                let mut added = typed(Column { id, ..new.column.clone() }, new.user_type.as_ref(), object, catalog)?;
+                catalog.resolve_collation(&mut added, new.collation.as_ref())?;
+                attributes.push(added);
                 check_size(&attributes, catalog)?;
                 check_unbuilt(object, catalog)?;
                 // A key compares the strings, so the new field must have only one for each value.
@@ -91,8 +93,9 @@ impl DdlExecutor<'_> {
                 let place = place_of(object, &new.column)?;
                 check_unused(object, catalog, |_, _| true)?;
                 let column =
-                    Column { sql_type: new.sql_type.clone(), modifier: new.modifier, ..attributes[place].clone() };
+                    Column { sql_type: new.sql_type.clone(), modifier: new.modifier, collation: None, ..attributes[place].clone() };
                 attributes[place] = typed(column, new.user_type.as_ref(), object, catalog)?;
+                catalog.resolve_collation(&mut attributes[place], new.collation.as_ref())?;
                 check_size(&attributes, catalog)?;
             }
             TableAction::RenameColumn { from, to } => {
@@ -179,7 +182,7 @@ impl DdlExecutor<'_> {
         for other in self.session.describing_catalog(false).await?.objects() {
             let ObjectKind::Composite(attributes) = &other.kind else { continue };
             for attribute in attributes.iter().filter(|attribute| {
-                attribute.user_type() == Some(object.oid) && dropped.iter().all(|candidate| candidate.oid != other.oid)
+                object.is_used_by(attribute) && dropped.iter().all(|candidate| candidate.oid != other.oid)
             }) {
                 self.cascade_to(cascade, what, &format!("column {} of composite type {}", attribute.name, other.name))?;
                 let drop = TableAction::DropColumn { name: attribute.name.clone(), if_exists: true, cascade };

@@ -210,6 +210,8 @@ pub(crate) fn defined(
         if let Some((_, name)) = create.user_types.iter().find(|(column_position, _)| *column_position == position) {
             catalog.resolve_type(&mut column, name)?;
         }
+        let collation = create.collations.iter().find(|(column_position, _)| *column_position == position);
+        catalog.resolve_collation(&mut column, collation.map(|(_, name)| name))?;
         if let Some((_, sequence, name)) = create.sequences.iter().find(|(column_position, ..)| *column_position == own)
         {
             sequences.push(sequence_for(&table, &mut column, sequence, name.clone(), catalog));
@@ -288,6 +290,7 @@ pub(crate) fn columns_for(found: Vec<OutputColumn>, names: &[String]) -> Result<
         not_null: false,
         default: None,
         missing: None,
+        collation: found.collation,
     };
     Ok(found.into_iter().enumerate().map(column).collect())
 }

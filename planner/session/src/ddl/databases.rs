@@ -15,7 +15,7 @@ use meridian_proto::database::Database;
 use meridian_proto::edit::CatalogEdit;
 use meridian_proto::sqlstate::{
     ACTIVE_SQL_TRANSACTION, DUPLICATE_DATABASE, INSUFFICIENT_PRIVILEGE, INTERNAL_ERROR, INVALID_CATALOG_NAME,
-    INVALID_PARAMETER_VALUE, OBJECT_IN_USE, SERIALIZATION_FAILURE, UNDEFINED_OBJECT, WARNING, WRONG_OBJECT_TYPE,
+    INVALID_PARAMETER_VALUE, OBJECT_IN_USE, SERIALIZATION_FAILURE, UNDEFINED_OBJECT, WRONG_OBJECT_TYPE,
 };
 use meridian_proto::wire::{SessionActivity, SignalSessionRequest};
 use meridian_proto::{CommandId, DatabaseId, RoleId};
@@ -124,12 +124,9 @@ impl DdlExecutor<'_> {
         let template = template(options.template.as_deref().unwrap_or("template1"), catalog)?;
         check_free(name, catalog)?;
         self.wait_until_alone(&template, false, catalog, cancel).await?;
-        if let Some(locale) = options.collations.iter().find(|locale| !orders_by_bytes(locale)) {
-            let message = format!("strings are ordered bytewise, as with locale \"C\", and not by \"{locale}\"");
-            self.session.notice("WARNING", WARNING, message);
-        }
+        let collation = self.collation_of_database(&options.locale, &template, catalog)?;
         let pending_ddl = self.session.gateway.transactions.open_pending_ddl(self.session.gateway.node).await?;
-        let mut database = Database { builder: Some(pending_ddl.oid()), ..Database::new(DatabaseId::default(), name) };
+        let mut database = Database { builder: Some(pending_ddl.oid()), collation, ..Database::new(DatabaseId::default(), name) };
         set_options(&mut database, options);
         let built = self.build_database(database, owner, template.id, cancel).await;
         // An unfinished database is dropped with the pending DDL, which frees its name.
@@ -296,10 +293,6 @@ fn check_encoding(name: &str) -> Result<(), SqlError> {
         _ => Err(SqlError::unsupported(format!("databases in encoding {name} are not supported"))
             .with_hint("Use UTF8. Clients may still choose another client_encoding.")),
     }
-}
-
-fn orders_by_bytes(locale: &str) -> bool {
-    ["", "C", "POSIX"].contains(&locale.split('.').next().unwrap_or_default())
 }
 
 fn in_use(database: &Database, others: &[SessionActivity]) -> SqlError {

@@ -130,7 +130,7 @@ impl DdlExecutor<'_> {
                         self.remove_views(views, &what, cascade, cancel).await?;
                     }
                     ObjectKind::Schema => self.drop_members(&object.name, cascade, cancel).await?,
-                    ObjectKind::Enum(_) | ObjectKind::Domain(_) | ObjectKind::Composite(_) => {
+                    ObjectKind::Enum(_) | ObjectKind::Domain(_) | ObjectKind::Composite(_) | ObjectKind::Collation(_) => {
                         Box::pin(self.detach_attributes(object, objects, &what, cascade, cancel)).await?;
                         Box::pin(self.detach_type(object, &what, cascade, cancel)).await?;
                     }
@@ -207,7 +207,7 @@ impl DdlExecutor<'_> {
         dependents.iter().filter(|object| !self.dropped_oids.contains(&oid(object))).collect()
     }
 
-    /// Drops the columns of a type.
+    /// Drops the columns of a type or a collation.
     pub(super) async fn detach_columns(
         &mut self,
         object: &SchemaObject,
@@ -219,7 +219,7 @@ impl DdlExecutor<'_> {
         for table in catalog.tables() {
             for column in &table.schema.columns {
                 let user = format!("column {} of table {}", column.name, table.name);
-                if column.user_type() == Some(object.oid) {
+                if object.is_used_by(column) {
                     self.cascade_to(cascade, what, &user)?;
                     self.drop_column(table.id, &column.name, true, cancel).await?;
                     self.session.store_columns(table.id, cancel).await?;

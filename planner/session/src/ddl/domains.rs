@@ -164,7 +164,7 @@ impl DdlExecutor<'_> {
         let catalog = self.session.describing_catalog(false).await?;
         let mut domains = catalog.objects();
         domains.retain(
-            |other| matches!(&other.kind, ObjectKind::Domain(domain) if domain.value.user_type() == Some(object.oid)),
+            |other| matches!(&other.kind, ObjectKind::Domain(domain) if object.is_used_by(&domain.value)),
         );
         self.unlisted(&domains)
             .iter()

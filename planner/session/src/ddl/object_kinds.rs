@@ -10,6 +10,7 @@ pub(crate) fn kind_of(object: &SchemaObject) -> SchemaObjectKind {
         ObjectKind::Schema => SchemaObjectKind::Schema,
         ObjectKind::Enum(_) | ObjectKind::Composite(_) => SchemaObjectKind::Type,
         ObjectKind::Domain(_) => SchemaObjectKind::Domain,
+        ObjectKind::Collation(_) => SchemaObjectKind::Collation,
         ObjectKind::Routine(_) => SchemaObjectKind::Function,
         ObjectKind::Trigger(_) => SchemaObjectKind::Trigger,
     }

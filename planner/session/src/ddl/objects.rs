@@ -28,6 +28,7 @@ use meridian_proto::{ColumnId, TableId};
 use sqlparser::ast;
 use tokio_util::sync::CancellationToken;
 
+use super::collations::new_locale;
 use super::composites::new_attributes;
 use super::constraints::find_index;
 use super::create_table::relation_name;
@@ -49,6 +50,7 @@ impl DdlExecutor<'_> {
             NewObject::Schema { .. } => "CREATE SCHEMA",
             NewObject::Enum(_) | NewObject::Composite(_) => "CREATE TYPE",
             NewObject::Domain(_) => "CREATE DOMAIN",
+            NewObject::Collation(_) => "CREATE COLLATION",
         };
         self.session.check_may_write(tag)?;
         let catalog = self.session.catalog_for_new(&create.name, cancel).await?;
@@ -104,6 +106,7 @@ impl DdlExecutor<'_> {
             NewObject::Sequence { sequence, owner } => {
                 ObjectKind::Sequence(Sequence { owner: owning_column(owner.as_ref(), catalog)?, ..sequence.clone() })
             }
+            NewObject::Collation(source) => ObjectKind::Collation(new_locale(source, catalog)?),
             NewObject::Enum(labels) => ObjectKind::Enum(labels.clone()),
             NewObject::Composite(attributes) => ObjectKind::Composite(new_attributes(attributes, catalog)?),
             NewObject::Domain(column) => ObjectKind::Domain(Box::new(self.new_domain(&name, column, catalog).await?)),
@@ -130,6 +133,9 @@ impl DdlExecutor<'_> {
             }
             ObjectKind::View(_) | ObjectKind::Enum(_) | ObjectKind::Domain(_) | ObjectKind::Composite(_) => {
                 Self::ownership(catalog, &relation, ObjectClass::Relation)
+            }
+            ObjectKind::Collation(_) => {
+                vec![MetaCommand::ChangeAccess { object: relation, change: AccessChange::Own(catalog.actor.role) }]
             }
             ObjectKind::Routine(_) => Self::ownership(catalog, &relation, ObjectClass::Routine),
             ObjectKind::Trigger(_) => Vec::new(),
@@ -165,10 +171,12 @@ impl DdlExecutor<'_> {
                 return Err(SqlError::new(DUPLICATE_COLUMN, format!("column \"{name}\" specified more than once")));
             }
         }
+        let collations = found.iter().map(|column| catalog.storable_collation(column.collation.clone()));
+        let collations = View::trimmed_collations(collations);
         let types = found.into_iter().map(|column| column.sql_type.stored()).collect();
         let query =
             DefinitionPrinter::new(&self.session.planning(catalog), catalog).view(query, &self.view_binder(catalog))?;
-        Ok(View { query, columns, types, continuous: None, materialized: None, options })
+        Ok(View { query, columns, types, collations, continuous: None, materialized: None, options })
     }
 
     pub(super) async fn drop_tables(
@@ -271,7 +279,7 @@ pub(crate) fn owned_object(
 pub(crate) fn no_object(kind: SchemaObjectKind, name: &QualifiedName) -> SqlError {
     let sqlstate = match kind {
         SchemaObjectKind::Schema => INVALID_SCHEMA_NAME,
-        SchemaObjectKind::Index | SchemaObjectKind::Type | SchemaObjectKind::Domain | SchemaObjectKind::Trigger => {
+        SchemaObjectKind::Index | SchemaObjectKind::Type | SchemaObjectKind::Domain | SchemaObjectKind::Collation | SchemaObjectKind::Trigger => {
             UNDEFINED_OBJECT
         }
         SchemaObjectKind::Function => UNDEFINED_FUNCTION,
@@ -313,6 +321,9 @@ fn check_name(object: &SchemaObject, catalog: &StatementCatalog) -> Result<(), S
         ObjectKind::Enum(_) | ObjectKind::Domain(_) | ObjectKind::Composite(_) => catalog
             .check_free(namespace, name)
             .map_err(|_| SqlError::new(DUPLICATE_OBJECT, format!("type \"{name}\" already exists"))),
+        ObjectKind::Collation(_) => catalog
+            .check_free(namespace, name)
+            .map_err(|_| SqlError::new(DUPLICATE_OBJECT, format!("collation \"{name}\" already exists"))),
         _ => catalog.check_free(namespace, name),
     }
 }

@@ -639,7 +639,7 @@ fn all_objects(catalog: &StatementCatalog) -> Vec<Object> {
             ObjectKind::View(_) if object.materialized().is_some() => continue,
             ObjectKind::Routine(_) => routine_object(&object),
             ObjectKind::Sequence(_) => relation(&object.namespace, &object.name, ObjectClass::Sequence, oid),
-            ObjectKind::View(_) | ObjectKind::Enum(_) | ObjectKind::Domain(_) | ObjectKind::Composite(_) => {
+            ObjectKind::View(_) | ObjectKind::Enum(_) | ObjectKind::Domain(_) | ObjectKind::Composite(_) | ObjectKind::Collation(_) => {
                 relation(&object.namespace, &object.name, ObjectClass::Relation, oid)
             }
             ObjectKind::Schema => Object {

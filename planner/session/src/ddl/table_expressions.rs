@@ -5,6 +5,9 @@ use meridian_planner_syntax::statements::indexes::IndexShape;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::{Constraint, ConstraintKind, GeneratedKind};
 
+/// The word as stored definitions spell it.
+const COLLATE: &str = " COLLATE ";
+
 pub(super) fn all_expressions(table: &Table) -> Vec<String> {
     let defaults = table.schema.columns.iter().filter_map(|column| column.default.clone());
     let generated = table.generated.iter().filter_map(|generated| match &generated.kind {
@@ -60,11 +63,11 @@ pub(super) fn with_expressions(
 
 /// `None` for a list of plain columns, which spares each DROP the parsing of most indexes.
 fn computed_index(text: &str) -> Option<IndexShape> {
-    (text.matches('(').count() > 1 || !text.ends_with(')')).then(|| IndexShape::parse(text))?
+    (text.matches('(').count() > 1 || !text.ends_with(')') || text.contains(COLLATE)).then(|| IndexShape::parse(text))?
 }
 
 fn index_expressions(index: &mut IndexShape) -> impl Iterator<Item = &mut String> {
-    let computed = index.parts.iter_mut().filter(|part| part.column.is_none());
+    let computed = index.parts.iter_mut().filter(|part| part.column.is_none() || part.value.contains(COLLATE));
     computed.map(|part| &mut part.value).chain(&mut index.condition)
 }
 

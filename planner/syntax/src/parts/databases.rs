@@ -20,12 +20,23 @@ pub struct DatabaseOptions {
     pub owner: Option<String>,
     pub template: Option<String>,
     pub encoding: Option<String>,
-    /// The locales that are to order strings.
-    pub collations: Vec<String>,
+    pub locale: LocaleOptions,
     pub is_template: Option<bool>,
     pub allows_connections: Option<bool>,
     /// `Some(None)`: no limit.
     pub connections_max: Option<Option<u32>>,
+}
+
+/// `None`: not given, or DEFAULT.
+#[derive(Clone, Debug, Default)]
+pub struct LocaleOptions {
+    /// LOCALE, which stands in for each of the next three.
+    pub locale: Option<String>,
+    pub collate: Option<String>,
+    pub ctype: Option<String>,
+    pub icu: Option<String>,
+    /// Whether LOCALE_PROVIDER is ICU.
+    pub is_icu: Option<bool>,
 }
 
 impl DatabaseStatement {

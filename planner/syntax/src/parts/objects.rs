@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use meridian_proto::collation::Locale;
 use meridian_proto::object::{Sequence, ViewOptions};
 use sqlparser::ast;
 
@@ -85,6 +86,14 @@ pub enum NewObject {
     Domain(Box<CreateTable>),
     /// A composite type, as a table with its attributes for columns.
     Composite(Box<CreateTable>),
+    Collation(CollationSource),
+}
+
+#[derive(Clone, Debug)]
+pub enum CollationSource {
+    Locale(Locale),
+    /// FROM another collation.
+    Copy(QualifiedName),
 }
 
 /// DROP VIEW, SEQUENCE, SCHEMA or INDEX.
@@ -106,6 +115,7 @@ pub enum SchemaObjectKind {
     Index,
     Type,
     Domain,
+    Collation,
     Function,
     Trigger,
 }
@@ -121,6 +131,7 @@ impl SchemaObjectKind {
             Self::Index => "index",
             Self::Type => "type",
             Self::Domain => "domain",
+            Self::Collation => "collation",
             Self::Function => "function",
             Self::Trigger => "trigger",
         }
@@ -128,7 +139,7 @@ impl SchemaObjectKind {
 
     #[must_use]
     pub fn parse(word: &str) -> Option<Self> {
-        [Self::View, Self::Sequence, Self::Schema, Self::Index, Self::Type, Self::Domain]
+        [Self::View, Self::Sequence, Self::Schema, Self::Index, Self::Type, Self::Domain, Self::Collation]
             .into_iter()
             .find(|kind| kind.word() == word)
     }

@@ -134,6 +134,7 @@ pub struct NewType {
     pub sql_type: SqlType,
     pub modifier: Option<TypeModifier>,
     pub user_type: Option<QualifiedName>,
+    pub collation: Option<QualifiedName>,
     pub using: Option<Box<ast::Expr>>,
 }
 

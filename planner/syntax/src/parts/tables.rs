@@ -60,6 +60,8 @@ pub struct CreateTable {
     pub generated: Vec<GeneratedColumn>,
     /// Names of the types that are not built in, by the position of their column.
     pub user_types: Vec<(usize, QualifiedName)>,
+    /// The names after COLLATE, by the position of their column.
+    pub collations: Vec<(usize, QualifiedName)>,
     /// The table whose columns come first.
     pub like: Option<LikeClause>,
     /// The WITH options of a hypertable; empty for a plain table.
@@ -103,6 +105,7 @@ pub struct NewColumn {
     pub generated: Option<GeneratedKind>,
     /// Name of the type, unless it is built in.
     pub user_type: Option<QualifiedName>,
+    pub collation: Option<QualifiedName>,
     pub if_not_exists: bool,
 }
 

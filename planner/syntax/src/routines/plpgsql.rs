@@ -9,6 +9,7 @@ use meridian_planner_base::supervision::interruptible;
 use meridian_proto::sqlstate::{STATEMENT_TOO_COMPLEX, SYNTAX_ERROR};
 use sqlparser::tokenizer::Token;
 
+use crate::name::QualifiedName;
 use super::conditions::sqlstate_of;
 use super::program::{ASSIGNED, SUBJECT};
 use super::reading::{ahead, enclosed, list, name, spelling, string, text_of, text_until, until};
@@ -268,10 +269,12 @@ fn declaration(cursor: &mut TokenCursor) -> Result<PlDeclaration, SqlError> {
         return Ok(PlDeclaration::Alias { name, target: target(cursor)? });
     }
     let is_constant = cursor.eat_word("constant");
-    let type_name = text_until(cursor, &["not", "default", ":=", "="])?.to_owned();
+    let type_name = text_until(cursor, &["collate", "not", "default", ":=", "="])?.to_owned();
+    let collation = cursor.eat_word("collate").then(|| cursor.qualified()).transpose()?;
+    let collation = collation.map(|(schema, name)| QualifiedName { schema, name });
     let not_null = cursor.eat_words(&["not", "null"]);
     let value = (cursor.eat_word("default") || becomes(cursor).is_ok()).then(|| expression(cursor, &[])).transpose()?;
-    Ok(PlDeclaration::Variable { name, type_name, is_constant, not_null, value })
+    Ok(PlDeclaration::Variable { name, type_name, collation, is_constant, not_null, value })
 }
 
 fn conditions(cursor: &mut TokenCursor) -> Result<Vec<Option<String>>, SqlError> {

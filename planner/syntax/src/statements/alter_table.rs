@@ -3,18 +3,71 @@
 use meridian_planner_base::error::SqlError;
 use sqlparser::ast::{self, AlterColumnOperation, AlterTableOperation};
 use sqlparser::keywords::Keyword;
-use sqlparser::tokenizer::Token;
+use sqlparser::tokenizer::{Token, TokenWithSpan};
 
 use super::columns::{new_column, stored_type, user_type};
 use super::constraints;
 use super::sequences::sequence_change;
-use crate::name::{identifier, object_name};
+use super::tuning::actions;
+use crate::name::{QualifiedName, identifier, object_name};
 use crate::parts::constraints::{IndexShape, WrittenConstraint};
 use crate::parts::roles::RoleSpec;
 pub use crate::parts::table_changes::{IdentityChange, NewType, PolicyChange, PolicyClauses, TableAction, TableChange};
 use crate::spellings::keyword;
 use crate::tokens::TokenCursor;
 use crate::types::modifier;
+
+/// The COLLATE clauses of `ALTER COLUMN ... TYPE`, which sqlparser does not know, with the names of their columns.
+pub(crate) struct TypeCollations(Vec<(String, QualifiedName)>);
+
+impl TypeCollations {
+    /// Reads the clauses among the actions that are left, and returns the actions without them.
+    pub(crate) fn split(cursor: &TokenCursor) -> Result<(Self, Vec<TokenWithSpan>), SqlError> {
+        let mut found = Vec::new();
+        let mut kept = Vec::new();
+        for tokens in actions(cursor.rest()) {
+            let mut action = TokenCursor::new(cursor.text, tokens);
+            let column = column_of_new_type(&mut action);
+            while !(action.is_end() || action.is_word("collate") || action.is_word("using")) {
+                action.skip(1);
+            }
+
+            let before = &tokens[..tokens.len() - action.rest().len()];
+            if let Some(column) = column
+                && action.eat_word("collate")
+            {
+                let (schema, name) = action.qualified()?;
+                found.push((column, QualifiedName { schema, name }));
+            }
+            kept.push([before, action.rest()].concat());
+        }
+        // A comma that is put back has no place for an error to point at.
+        if found.is_empty() {
+            return Ok((Self(found), cursor.rest().to_vec()));
+        }
+        Ok((Self(found), kept.join(&TokenWithSpan::wrap(Token::Comma))))
+    }
+
+    pub(crate) fn add_to(&self, mut change: TableChange) -> TableChange {
+        for action in &mut change.actions {
+            if let TableAction::SetType(new) = action {
+                new.collation = self.0.iter().rfind(|(column, _)| *column == new.column).map(|(_, name)| name.clone());
+            }
+        }
+        change
+    }
+}
+
+/// Reads `ALTER [COLUMN] name [SET DATA] TYPE`; `None` for another action.
+fn column_of_new_type(cursor: &mut TokenCursor) -> Option<String> {
+    if !cursor.eat_word("alter") {
+        return None;
+    }
+    cursor.eat_word("column");
+    let column = cursor.identifier().ok()?;
+    cursor.eat_words(&["set", "data"]);
+    cursor.eat_word("type").then_some(column)
+}
 
 pub(crate) fn alter_table(alter: ast::AlterTable) -> Result<TableChange, SqlError> {
     let ast::AlterTable {
@@ -149,6 +202,7 @@ fn column_action(column: String, operation: AlterColumnOperation) -> Result<Tabl
             sql_type: stored_type(&data_type)?,
             modifier: modifier(&data_type)?,
             user_type: user_type(&data_type),
+            collation: None,
             using: using.map(Box::new),
         }),
         AlterColumnOperation::AddGenerated { .. } => {

@@ -18,13 +18,14 @@ use crate::parts::tables::CreateTable;
 pub use crate::parts::tables::{ColumnValue, NewColumn};
 use crate::spellings::SEQUENCE_QUOTE;
 use crate::trees::bare;
-use crate::types::{element_type, has_foreign_schema, is_bytewise, modifier, sql_type};
+use crate::types::{collation_name, element_type, has_foreign_schema, modifier, sql_type};
 use crate::unbuilt::{INHERITANCE, INSTEAD_OF_DUMP, PARTITIONING, unbuilt};
 
 pub(crate) fn create_table(table: &ast::CreateTable) -> Result<CreateTable, SqlError> {
     reject_unsupported_forms(table)?;
     let (mut specs, mut sequences, mut generated) = (Vec::new(), Vec::new(), Vec::new());
     let mut user_types = Vec::new();
+    let mut collations = Vec::new();
     let mut values = Vec::new();
     let mut columns: Vec<Column> = Vec::with_capacity(table.columns.len());
     for definition in &table.columns {
@@ -34,6 +35,7 @@ pub(crate) fn create_table(table: &ast::CreateTable) -> Result<CreateTable, SqlE
         sequences.extend(new.sequence.map(|sequence| (id, sequence, new.sequence_name)));
         generated.extend(new.generated.map(|kind| GeneratedColumn { column: id, kind }));
         user_types.extend(new.user_type.map(|name| (columns.len(), name)));
+        collations.extend(new.collation.map(|name| (columns.len(), name)));
         let column = new.column;
         values.extend(new.value.map(|value| (column.name.clone(), value)));
         if columns.iter().any(|known| known.name == column.name) {
@@ -55,6 +57,7 @@ pub(crate) fn create_table(table: &ast::CreateTable) -> Result<CreateTable, SqlE
         sequences,
         generated,
         user_types,
+        collations,
         if_not_exists: table.if_not_exists,
         ..CreateTable::default()
     })
@@ -98,14 +101,14 @@ pub(crate) fn new_column(definition: &ast::ColumnDef) -> Result<NewColumn, SqlEr
             not_null: false,
             default: None,
             modifier: modifier(data_type)?,
-            missing: None,
-        },
+            missing: None, collation: None },
         constraints: Vec::new(),
         sequence,
         sequence_name: None,
         value: None,
         generated: None,
         user_type: user_type(data_type),
+        collation: None,
         if_not_exists: false,
     };
     options.iter().try_for_each(|option| new.add_option(option))?;
@@ -123,12 +126,14 @@ impl NewColumn {
         match option {
             ColumnOption::Null | ColumnOption::Unique(_) | ColumnOption::ForeignKey(_) | ColumnOption::Check(_) => {}
             ColumnOption::NotNull | ColumnOption::PrimaryKey(_) => self.column.not_null = true,
-            ColumnOption::Collation(collation) if is_bytewise(collation) && !has_foreign_schema(collation) => {
+            ColumnOption::Collation(collation) if !has_foreign_schema(collation) => {
                 if !matches!(self.column.sql_type.innermost(), SqlType::Text | SqlType::Varchar(_) | SqlType::Char(_))
                     && !is_legacy()
                 {
-                    return Err(SqlError::new(DATATYPE_MISMATCH, "collations are only supported by string types"));
+                    let message = format!("collations are not supported by type {}", self.column.sql_type);
+                    return Err(SqlError::new(DATATYPE_MISMATCH, message));
                 }
+                self.collation = Some(collation_name(collation)?);
             }
             ColumnOption::Default(Expr::Value(constant))
                 if constant.value == ast::Value::Null && self.sequence.is_some() && self.generated.is_none() =>

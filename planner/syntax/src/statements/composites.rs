@@ -6,7 +6,7 @@ use sqlparser::ast;
 use sqlparser::keywords::Keyword;
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
-use super::alter_table::alter_table;
+use super::alter_table::{TypeCollations, alter_table};
 use super::columns::create_table;
 use super::domains::within;
 use crate::parts::objects::{NewObject, ObjectChange};
@@ -48,11 +48,12 @@ pub(crate) fn attribute_changes(cursor: &mut TokenCursor) -> Result<ObjectChange
         begins_action = token.token == Token::Comma;
         cursor.skip(1);
     }
+    let (collations, tokens) = TypeCollations::split(&TokenCursor::new(cursor.text, &tokens))?;
     let ast::Statement::AlterTable(alter) = within(&TokenCursor::new(cursor.text, &tokens), "ALTER TABLE t", "")?
     else {
         return Err(only_types());
     };
-    let actions = alter_table(alter)?.actions;
+    let actions = collations.add_to(alter_table(alter)?).actions;
     let is_allowed = |action: &TableAction| match action {
         TableAction::AddColumn(new) => !new.column.not_null && new.constraints.is_empty() && new.value.is_none(),
         TableAction::SetType(new) => new.using.is_none(),

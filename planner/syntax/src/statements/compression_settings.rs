@@ -65,8 +65,12 @@ pub(crate) fn alter_table(cursor: &mut TokenCursor) -> Result<Statement, SqlErro
 
     let resets = cursor.is_word("reset");
     if !(resets || cursor.is_word("set")) || cursor.rest().get(1).map(|token| &token.token) != Some(&Token::LParen) {
-        return match parse_sql(cursor.text, all)? {
-            ast::Statement::AlterTable(alter) => Ok(Statement::AlterTable(alter_table::alter_table(alter)?.into())),
+        let (collations, actions) = alter_table::TypeCollations::split(cursor)?;
+        let head = &all[..all.len() - cursor.rest().len()];
+        return match parse_sql(cursor.text, &[head, &actions].concat())? {
+            ast::Statement::AlterTable(alter) => {
+                Ok(Statement::AlterTable(collations.add_to(alter_table::alter_table(alter)?).into()))
+            }
             _ => Err(cursor.error()),
         };
     }

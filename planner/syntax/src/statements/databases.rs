@@ -8,8 +8,8 @@ use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, SYNTAX_ERROR};
 use sqlparser::tokenizer::Token;
 
 use super::roles::{configure, role};
-use crate::ignored_clauses::{ignore, note_ignored};
-pub use crate::parts::databases::{DatabaseAction, DatabaseOptions, DatabaseStatement};
+use crate::ignored_clauses::note_ignored;
+pub use crate::parts::databases::{DatabaseAction, DatabaseOptions, DatabaseStatement, LocaleOptions};
 use crate::parts::roles::{GrantTarget, RoleStatement};
 use crate::statement::Statement;
 use crate::tokens::TokenCursor;
@@ -75,9 +75,11 @@ fn options(cursor: &mut TokenCursor, creates: bool) -> Result<DatabaseOptions, S
             ("owner", true) => options.owner = value,
             ("template", true) => options.template = value,
             ("encoding", true) => options.encoding = value,
-            ("locale" | "lc_collate" | "icu_locale", true) => options.collations.extend(value),
-            ("lc_ctype", true) => ignore(&[(value.is_some(), "LC_CTYPE")]),
-            ("locale_provider", true) => ignore(&[(value.is_some_and(|name| name != "libc"), "LOCALE_PROVIDER")]),
+            ("locale", true) => options.locale.locale = value,
+            ("lc_collate", true) => options.locale.collate = value,
+            ("lc_ctype", true) => options.locale.ctype = value,
+            ("icu_locale", true) => options.locale.icu = value,
+            ("locale_provider", true) => options.locale.is_icu = value.map(|name| name.eq_ignore_ascii_case("icu")),
             ("collation_version", true) => note_ignored("COLLATION_VERSION"),
             ("strategy", true) => note_ignored("STRATEGY"),
             ("tablespace", _) => note_ignored("TABLESPACE"),

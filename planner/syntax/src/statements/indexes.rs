@@ -108,6 +108,9 @@ impl IndexShape {
 pub(crate) fn plain_column(column: &ast::IndexColumn) -> Option<String> {
     match &column.column.expr {
         ast::Expr::Identifier(name) => Some(identifier(name)),
+        ast::Expr::Collate { expr, collation: _ } if let ast::Expr::Identifier(name) = expr.as_ref() => {
+            Some(identifier(name))
+        }
         _ => None,
     }
 }

@@ -3,6 +3,9 @@
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
+use meridian_planner_base::outcome::OutputColumn;
+use meridian_proto::object::View;
+use meridian_proto::schema::Column;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::registry::Volatility;
 use meridian_planner_catalog::continuous::ResolvedAggregate;
@@ -34,26 +37,31 @@ impl DdlExecutor<'_> {
         if view.columns.len() != table.schema.columns.len() {
             return Err(SqlError::unsupported("cannot add a column to a continuous aggregate that hides its bucket"));
         }
-        view.query = self.extended_query(aggregate, new, catalog)?;
+        let (query, computed) = self.extended_query(aggregate, new, catalog)?;
+        view.query = query;
+        let column = Column { collation: catalog.storable_collation(computed.collation), ..new.column.clone() };
         self.session.lock_definition(table, LockMode::AccessExclusive, catalog, cancel).await?;
-        let stored = TableAction::AddColumn(Box::new(NewColumn { value: None, ..new.clone() }));
+        let stored = TableAction::AddColumn(Box::new(NewColumn { column: column.clone(), value: None, ..new.clone() }));
         Box::pin(self.change_one(table.id, &stored, cancel)).await?;
         // IF NOT EXISTS has skipped the column.
         if view.columns.contains(&new.column.name) {
             return Ok(());
         }
+        view.collations.resize(view.columns.len(), None);
+        view.collations = View::trimmed_collations(view.collations.drain(..).chain([column.collation]));
         view.columns.push(new.column.name.clone());
         view.types.push(new.column.sql_type.clone());
         self.session.queue_ddl(MetaCommand::AlterObject(object))?;
         self.session.store_columns(table.id, cancel).await
     }
 
+    /// The query with the new column, and that column.
     fn extended_query(
         &self,
         aggregate: &ResolvedAggregate,
         new: &NewColumn,
         catalog: &StatementCatalog,
-    ) -> Result<String, SqlError> {
+    ) -> Result<(String, OutputColumn), SqlError> {
         let mut query = Arc::unwrap_or_clone(parse_query_text(&aggregate.query)?);
         if let ast::SetExpr::Select(select) = query.body.as_mut() {
             let alias = ast::Ident::with_quote('"', &new.column.name);
@@ -64,14 +72,14 @@ impl DdlExecutor<'_> {
         if planning.bind(&query)?.volatility >= Volatility::Volatile {
             return Err(not_immutable());
         }
-        planning.query(&query)?;
-        DefinitionPrinter::new(&planning, catalog).query(&query)
+        let computed = planning.query(&query)?.columns.pop().expect("the query has the new column");
+        Ok((DefinitionPrinter::new(&planning, catalog).query(&query)?, computed))
     }
 }
 
 /// The column's expression, cast to its type.
 fn typed_value(new: &NewColumn) -> Result<ast::Expr, SqlError> {
-    let has_plain_type = new.user_type.is_none() && new.column.modifier.is_none() && new.sequence.is_none();
+    let has_plain_type = new.user_type.is_none() && new.collation.is_none() && new.column.modifier.is_none() && new.sequence.is_none();
     let is_plain = has_plain_type && new.constraints.is_empty() && !new.column.not_null;
     let Some(ColumnValue::Generated(value)) = new.value.as_ref().filter(|_| is_plain) else {
         return Err(SqlError::unsupported("operation not supported on continuous aggregate").with_hint(

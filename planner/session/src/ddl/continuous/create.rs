@@ -128,6 +128,7 @@ impl AggregateDesign {
         let spelling = if bucketing.origin.is_some() { spelt_out(&arguments, &joined, time)? } else { call.clone() };
         let query = query.finish(&call, &spelling)?;
         let mut columns = columns_for(planning.query(&query)?.columns, &new.columns)?;
+        columns.iter_mut().try_for_each(|column| catalog.resolve_collation(column, None))?;
         columns[bucket].not_null = true;
         let query = DefinitionPrinter::new(planning, catalog).query(&query)?;
         Ok(Self { query, columns, shown_count, bucket, bucketing, space, source, chunk_interval: new.chunk_interval })
@@ -180,6 +181,8 @@ impl AggregateDesign {
     }
 
     fn into_view(self, materialization: TableId, is_real_time: bool) -> View {
+        let shown = self.columns.iter().take(self.shown_count);
+        let collations = View::trimmed_collations(shown.map(|column| column.collation.clone()));
         let (columns, types) =
             self.columns.into_iter().take(self.shown_count).map(|column| (column.name, column.sql_type)).unzip();
         let (source, bucketing, refresh_state) = (self.source.id, self.bucketing, RefreshState::default());
@@ -188,6 +191,7 @@ impl AggregateDesign {
             query: self.query,
             columns,
             types,
+            collations,
             continuous: Some(Box::new(continuous)),
             materialized: None,
             options: ViewOptions::default(),
