@@ -7,6 +7,7 @@ use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use datafusion::execution::memory_pool::{MemoryConsumer, MemoryPool, MemoryReservation};
 use futures::Stream;
+use meridian_proto::sqlstate::INDETERMINATE_COLLATION;
 use meridian_proto::collation::Collation;
 use meridian_pgtypes::copy::CopyOptions;
 use meridian_proto::SqlType;
@@ -43,12 +44,24 @@ pub struct OutputColumn {
     pub typmod: i32,
     /// `None` for that of the database, and for values that are no strings.
     pub collation: Option<Arc<Collation>>,
+    /// Whether the values come from columns with different collations, and so have none.
+    pub has_collation_conflict: bool,
     /// OID and attnum of the table's column that this column returns unchanged; 0 and 0 for expressions.
     pub table_oid: u32,
     pub attnum: i16,
 }
 
 impl OutputColumn {
+    /// Rejects a column that a table or a view could not give a collation.
+    pub fn check_collation(&self) -> Result<(), SqlError> {
+        if !self.has_collation_conflict {
+            return Ok(());
+        }
+        let message = format!("no collation was derived for column \"{}\"", self.name);
+        Err(SqlError::new(INDETERMINATE_COLLATION, message)
+            .with_hint("Use the COLLATE clause to set the collation explicitly."))
+    }
+
     /// A column of a built-in type that belongs to no table.
     #[must_use]
     pub fn new(name: &str, sql_type: SqlType) -> Self {
@@ -63,6 +76,7 @@ impl OutputColumn {
             wire_type: None,
             typmod,
             collation: None,
+            has_collation_conflict: false,
             table_oid: 0,
             attnum: 0,
         }

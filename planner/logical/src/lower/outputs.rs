@@ -5,6 +5,7 @@ use std::collections::HashSet;
 use arrow::datatypes::DataType;
 use datafusion::common::DFSchema;
 use datafusion::logical_expr::{Expr, LogicalPlan};
+use meridian_planner_binder::derivation::DerivedCollation;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::OutputColumn;
 use meridian_planner_binder::binder::QueryPurpose;
@@ -184,6 +185,7 @@ pub(super) fn column_of(field: &BoundField, data_type: &DataType) -> OutputColum
         wire_type,
         typmod,
         collation: field.collation.named().cloned(),
+        has_collation_conflict: matches!(field.collation, DerivedCollation::Conflict(_)),
         table_oid: 0,
         attnum: 0,
     }

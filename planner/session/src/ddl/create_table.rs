@@ -273,6 +273,7 @@ pub(crate) fn columns_for(found: Vec<OutputColumn>, names: &[String]) -> Result<
     if names.len() > found.len() {
         return Err(SqlError::new(SYNTAX_ERROR, "too many column names were specified"));
     }
+    found.iter().try_for_each(OutputColumn::check_collation)?;
     let column = |(index, found): (usize, OutputColumn)| Column {
         id: ColumnId(0),
         modifier: modifier_of(&found).or(matches!(

@@ -171,6 +171,7 @@ impl DdlExecutor<'_> {
                 return Err(SqlError::new(DUPLICATE_COLUMN, format!("column \"{name}\" specified more than once")));
             }
         }
+        found.iter().try_for_each(|column| column.check_collation())?;
         let collations = found.iter().map(|column| catalog.storable_collation(column.collation.clone()));
         let collations = View::trimmed_collations(collations);
         let types = found.into_iter().map(|column| column.sql_type.stored()).collect();

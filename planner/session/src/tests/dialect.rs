@@ -307,7 +307,7 @@ fn rows_and_operators_are_lowered_to_datafusion() {
     check("(1, 2) = (1, 2), (1, 2) <> (1, 3), (1, 2) < (1, 3), (2, 1) <= (1, 9)", "t|t|t|f");
     check("(1, 'a') IN ((1, 'b'), (1, 'a')), (1, 2) NOT IN ((1, 2))", "t|f");
     check("@ (-5), |/ 9.0::float8, U&'d\\0061ta', 'a' COLLATE \"C\"", "5|3|data|a");
-    fails("'a' COLLATE \"de_DE\"", "0A000", "COLLATE \"de_DE\" is not supported");
+    fails("'a' COLLATE \"xx\"", "42704", "collation \"xx\" for encoding \"UTF8\" does not exist");
     fails("1 LIMIT -1", "2201W", "LIMIT must not be negative");
     fails("1 OFFSET -1", "2201X", "OFFSET must not be negative");
 }
