@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use meridian_proto::collation::Locale;
 use meridian_cluster::CatalogView;
 use meridian_proto::catalog::{CatalogObject, ClusterSetting, Table, TableKind};
+use meridian_proto::collation::Locale;
 use meridian_proto::constraint::{ConstraintKind, GeneratedKind};
 use meridian_proto::database::{Database, bucket_setting};
 use meridian_proto::modifier::{ARRAY_OID_BIT, TypeModifier};

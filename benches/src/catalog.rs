@@ -105,7 +105,9 @@ fn create_hypertable(catalog: &mut Catalog) -> Result<TableId, BenchError> {
         not_null: true,
         default: None,
         modifier: None,
-        missing: None, collation: None };
+        missing: None,
+        collation: None,
+    };
     let columns = vec![column("time"), column("host")];
     apply(
         catalog,

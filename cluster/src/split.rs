@@ -245,7 +245,9 @@ pub(crate) mod tests {
             not_null: false,
             default: None,
             modifier: None,
-            missing: None, collation: None };
+            missing: None,
+            collation: None,
+        };
         Table {
             database: meridian_proto::DatabaseId::MAIN,
             skips_foreign_keys: false,

@@ -117,7 +117,9 @@ mod tests {
             not_null: id == 3,
             default: None,
             modifier: None,
-            missing: None, collation: None };
+            missing: None,
+            collation: None,
+        };
         let columns = vec![
             column(2, "host", SqlType::Text),
             column(3, "time", SqlType::Timestamptz),

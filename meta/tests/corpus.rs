@@ -27,7 +27,9 @@ fn column(name: &str, sql_type: SqlType) -> Column {
         not_null: false,
         default: None,
         modifier: None,
-        missing: None, collation: None }
+        missing: None,
+        collation: None,
+    }
 }
 
 /// A cluster of one data node with a compressed hypertable and a chunk.

@@ -22,7 +22,7 @@ use crate::packed::PackedType;
 use crate::placement::{NodeChange, PlacementCommand};
 use crate::release::{ClusterVersion, Release};
 use crate::replicas::LogEnd;
-use crate::role::{WHOLE_OBJECT, AccessChange, ObjectAcl, ObjectName, READ_SERVER_FILES, Role, WRITE_SERVER_FILES};
+use crate::role::{AccessChange, ObjectAcl, ObjectName, READ_SERVER_FILES, Role, WHOLE_OBJECT, WRITE_SERVER_FILES};
 use crate::schema::Column;
 use crate::series::SeriesReason;
 use crate::setting::ClusterSetting;

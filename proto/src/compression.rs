@@ -178,7 +178,9 @@ mod tests {
             not_null: false,
             default: None,
             modifier: None,
-            missing: None, collation: None };
+            missing: None,
+            collation: None,
+        };
         let columns = vec![
             column(1, "time", SqlType::Timestamptz),
             column(2, "host", SqlType::Text),

@@ -19,8 +19,8 @@ mod series;
 mod transfer;
 mod pending_ddl;
 
-use std::sync::Arc;
 use std::str::FromStr;
+use std::sync::Arc;
 
 use crate::collation::Collation;
 use crate::ids::{ClusterId, ProducerId, Sequence, TransactionId};

@@ -79,7 +79,9 @@ pub mod wire {
 }
 
 pub use ids::*;
-pub use meridian_types::{bytea, calendar, collation, modifier, nan, numeric, packed, slices, sqlstate, time, types, zone};
+pub use meridian_types::{
+    bytea, calendar, collation, modifier, nan, numeric, packed, slices, sqlstate, time, types, zone,
+};
 pub use rejection::Rejection;
 pub use time::{TimeRange, TimeUs};
 pub use types::SqlType;

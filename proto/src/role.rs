@@ -322,7 +322,11 @@ impl ObjectAcl {
             }
             // An owner has everything already.
             AccessChange::Grant(grant) if grant.grantee == self.owner => {}
-            AccessChange::Grant(grant) => match self.grants.iter_mut().find(|known| (known.grantee, known.column) == (grant.grantee, grant.column)) {
+            AccessChange::Grant(grant) => match self
+                .grants
+                .iter_mut()
+                .find(|known| (known.grantee, known.column) == (grant.grantee, grant.column))
+            {
                 Some(known) => {
                     known.privileges = known.privileges.with(grant.privileges);
                     known.grantable = known.grantable.with(grant.grantable);

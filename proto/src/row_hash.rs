@@ -169,7 +169,9 @@ mod tests {
             not_null: false,
             default: None,
             modifier: None,
-            missing: None, collation: None };
+            missing: None,
+            collation: None,
+        };
         (1..).map(column).take(count).collect()
     }
 

@@ -311,7 +311,9 @@ fn page(groups: &[SampleValues], rounds: usize) -> Result<CodecMeasurement, Benc
         not_null: true,
         default: None,
         modifier: None,
-        missing: None, collation: None };
+        missing: None,
+        collation: None,
+    };
     let schema = TableSchema { version: SchemaVersion(1), columns: vec![column] };
     let (chunk, segment, cluster) = (ChunkId(1), SegmentId(1), ClusterId(1));
     let spec = SegmentSpec {

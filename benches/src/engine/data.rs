@@ -145,7 +145,9 @@ pub fn schema() -> TableSchema {
         not_null: number == 1,
         default: None,
         modifier: None,
-        missing: None, collation: None });
+        missing: None,
+        collation: None,
+    });
     TableSchema { version: SchemaVersion(1), columns: columns.collect() }
 }
 

@@ -211,7 +211,9 @@ fn schema() -> TableSchema {
         not_null: number == 1,
         default: None,
         modifier: None,
-        missing: None, collation: None };
+        missing: None,
+        collation: None,
+    };
     TableSchema { version: SchemaVersion(1), columns: (1..).zip(types).map(column).collect() }
 }
 

@@ -227,7 +227,9 @@ mod tests {
             not_null: false,
             default: None,
             modifier: None,
-            missing: None, collation: None };
+            missing: None,
+            collation: None,
+        };
         TableSchema { version: SchemaVersion(1), columns: vec![column(1), column(2)] }
     }
 

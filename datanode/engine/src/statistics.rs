@@ -170,7 +170,9 @@ mod tests {
             not_null: false,
             default: None,
             modifier: None,
-            missing: None, collation: None };
+            missing: None,
+            collation: None,
+        };
         let columns = [column];
         let mut facts = FactAnswers::new(vec![
             SummaryAggregate::Rows,

@@ -161,7 +161,9 @@ impl SchemaV1 {
                 not_null: column.not_null,
                 default: column.default.clone(),
                 modifier: None,
-                missing, collation: None })
+                missing,
+                collation: None,
+            })
         });
         Some(TableSchema { version: SchemaVersion(self.version), columns: columns.collect::<Option<_>>()? })
     }

@@ -158,7 +158,9 @@ impl DataNodeLab {
             not_null,
             default: None,
             modifier: None,
-            missing: None, collation: None };
+            missing: None,
+            collation: None,
+        };
         let columns = vec![
             column("time", SqlType::Timestamptz, true),
             column("host", SqlType::Text, false),

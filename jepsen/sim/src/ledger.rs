@@ -99,7 +99,9 @@ pub fn schema() -> TableSchema {
         not_null: id == 1,
         default: None,
         modifier: None,
-        missing: None, collation: None };
+        missing: None,
+        collation: None,
+    };
     let columns = vec![
         column(1, "time", SqlType::Timestamptz),
         column(2, "host", SqlType::Text),

@@ -414,5 +414,7 @@ fn column(name: &str) -> Column {
         not_null: false,
         default: None,
         modifier: None,
-        missing: None, collation: None }
+        missing: None,
+        collation: None,
+    }
 }

@@ -181,8 +181,16 @@ mod tests {
 
     fn table() -> MetaCommand {
         let (id, name, sql_type) = (ColumnId(0), "a".to_owned(), SqlType::Int4);
-        let columns =
-            vec![Column { id, name, sql_type, not_null: false, default: None, modifier: None, missing: None, collation: None }];
+        let columns = vec![Column {
+            id,
+            name,
+            sql_type,
+            not_null: false,
+            default: None,
+            modifier: None,
+            missing: None,
+            collation: None,
+        }];
         let (namespace, name) = ("public".to_owned(), "t".to_owned());
         MetaCommand::CreateTable(CreateTable { namespace, name, columns, ..CreateTable::default() })
     }

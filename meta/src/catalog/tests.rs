@@ -111,7 +111,9 @@ fn column(name: &str, sql_type: SqlType) -> Column {
         not_null: false,
         default: None,
         modifier: None,
-        missing: None, collation: None }
+        missing: None,
+        collation: None,
+    }
 }
 
 fn create(name: &str) -> CreateTable {

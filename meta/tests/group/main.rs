@@ -259,7 +259,9 @@ fn create_table(name: &str) -> MetaCommand {
         not_null: true,
         default: None,
         modifier: None,
-        missing: None, collation: None };
+        missing: None,
+        collation: None,
+    };
     MetaCommand::CreateTable(CreateTable {
         namespace: "public".into(),
         name: name.into(),

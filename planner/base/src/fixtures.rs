@@ -104,7 +104,9 @@ fn column(id: u16, name: &str, sql_type: SqlType) -> Column {
         not_null: id == 1,
         default: None,
         modifier: None,
-        missing: None, collation: None }
+        missing: None,
+        collation: None,
+    }
 }
 
 pub fn metrics() -> Table {

@@ -7,12 +7,12 @@ use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use datafusion::execution::memory_pool::{MemoryConsumer, MemoryPool, MemoryReservation};
 use futures::Stream;
-use meridian_proto::sqlstate::INDETERMINATE_COLLATION;
-use meridian_proto::collation::Collation;
 use meridian_pgtypes::copy::CopyOptions;
 use meridian_proto::SqlType;
+use meridian_proto::collation::Collation;
 use meridian_proto::modifier::ARRAY_OID_BIT;
 use meridian_proto::modifier::TypeModifier;
+use meridian_proto::sqlstate::INDETERMINATE_COLLATION;
 use meridian_proto::sqlstate::OUT_OF_MEMORY;
 
 use crate::catalog_types::CatalogType;

@@ -186,7 +186,7 @@ fn common_of(first: &ExprType, next: &ExprType) -> Option<ExprType> {
         (ExprType::Record(first), ExprType::Record(next)) if first.fields.len() == next.fields.len() => {
             let of_pair = |(a, b): (&BoundField, &BoundField)| {
                 let collation = DerivedCollation::combined([&a.collation, &b.collation]).ok()?;
- Some(BoundField::new(&a.name, common_of(&a.value_type, &b.value_type)?).with_collation(&collation))
+                Some(BoundField::new(&a.name, common_of(&a.value_type, &b.value_type)?).with_collation(&collation))
             };
             first.fields.iter().zip(&next.fields).map(of_pair).collect::<Option<_>>().map(ExprType::record)
         }

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use meridian_proto::collation::{BuiltInCollation, Collation};
 use meridian_planner_syntax::name::QualifiedName;
 use meridian_proto::catalog::Table as TableDefinition;
+use meridian_proto::collation::{BuiltInCollation, Collation};
 use meridian_proto::row_security::Policy;
 use meridian_proto::schema::Column;
 use sqlparser::ast;

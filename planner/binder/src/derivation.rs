@@ -45,9 +45,9 @@ impl DerivedCollation {
             (Self::Implicit(one), Self::Implicit(other)) if !agree(one, other) => {
                 Self::Conflict(Arc::new([Arc::clone(one), Arc::clone(other)]))
             }
-            (_, Self::Default) | (Self::Explicit(_), _) | (Self::Conflict(_) | Self::Implicit(_), Self::Implicit(_)) => {
-                self
-            }
+            (_, Self::Default)
+            | (Self::Explicit(_), _)
+            | (Self::Conflict(_) | Self::Implicit(_), Self::Implicit(_)) => self,
             _ => other.clone(),
         })
     }

@@ -75,7 +75,8 @@ impl OutputQuery {
             alias: target.alias.clone(),
             columns,
             source: RelationSource::Query(numbered.into()),
-            has_marker: false, numbered_width: None,
+            has_marker: false,
+            numbered_width: None,
         };
         self.insert(width, number, ColumnUse::External);
     }
@@ -115,7 +116,8 @@ pub(crate) fn insert_targets(query: &mut BoundQuery, position: usize, columns: V
 /// A query that returns one relation as it is.
 pub(crate) fn reader_of(columns: Vec<BoundField>, source: RelationSource) -> BoundQuery {
     let (names, targets) = columns_of(0, &columns).into_iter().unzip();
-    let relations = vec![BoundRelation { alias: String::new(), columns, source, has_marker: false, numbered_width: None }];
+    let relations =
+        vec![BoundRelation { alias: String::new(), columns, source, has_marker: false, numbered_width: None }];
     BoundQuery { relations, from: Some(FromItem::Relation(0)), names, targets, ..BoundQuery::default() }
 }
 

@@ -6,9 +6,9 @@ use meridian_planner_syntax::name::QualifiedName;
 
 use crate::deeper;
 use crate::registry::FunctionOverload;
-use crate::tree::{BoundSample, 
-    BoundAggregate, BoundExpr, BoundQuery, ColumnRef, ExprKind, FrameBound, FromItem, JoinKind, RelationSource,
-    ResolvedCall, SublinkKind,
+use crate::tree::{
+    BoundAggregate, BoundExpr, BoundQuery, BoundSample, ColumnRef, ExprKind, FrameBound, FromItem, JoinKind,
+    RelationSource, ResolvedCall, SublinkKind,
 };
 
 /// Gets each part after its operands, with the number of queries around it. A replacement is not visited again.

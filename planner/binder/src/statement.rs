@@ -14,7 +14,7 @@ use meridian_proto::role::Privileges;
 use meridian_proto::row_security::PolicyCommand;
 use meridian_proto::table_lock::LockMode;
 
-use crate::output::{TARGET, ColumnUse, OutputQuery, visit_sources};
+use crate::output::{ColumnUse, OutputQuery, TARGET, visit_sources};
 use crate::registry::Volatility;
 use crate::tree::{BoundExpr, BoundQuery, ExprKind, LockedTable, RelationSource, RowWait};
 use crate::types::ExprType;

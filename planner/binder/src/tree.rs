@@ -8,15 +8,15 @@ use std::sync::Arc;
 
 use datafusion::common::ScalarValue;
 use meridian_hyperfunctions::quote_identifier;
-use meridian_proto::collation::Collation;
 use meridian_planner_base::error::SourceLocation;
 use meridian_planner_syntax::lock_strength::LockStrength;
 use meridian_planner_syntax::name::QualifiedName;
 pub use meridian_planner_syntax::query_spellings::FrameExclusion;
+use meridian_proto::collation::Collation;
 
-use crate::derivation::DerivedCollation;
 use crate::casts::{self, CastContext};
 use crate::deeper;
+use crate::derivation::DerivedCollation;
 use crate::registry::{ComparisonOp, FunctionOverload, OpaqueHandle, Volatility};
 use crate::types::{BoundField, ExprType, Typmod};
 
@@ -506,7 +506,9 @@ impl BoundExpr {
     /// Whether the expression is a constant, or a cast of one.
     #[must_use]
     pub fn is_constant(&self) -> bool {
-        !self.any(&mut |part, _| !matches!(part.node, ExprKind::Constant(_) | ExprKind::Cast(..) | ExprKind::Collate(..)))
+        !self.any(&mut |part, _| {
+            !matches!(part.node, ExprKind::Constant(_) | ExprKind::Cast(..) | ExprKind::Collate(..))
+        })
     }
 
     /// The operands, without those in a subquery.

@@ -1,13 +1,12 @@
 //! The types of expressions. A type's length or digits are no part of it, but a [`Typmod`] beside it.
 
-use std::hash::{Hash, Hasher};
 use std::fmt;
+use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 use arrow::array::AsArray;
 use arrow::array::{ArrayRef, as_string_array};
 use arrow::datatypes::{DataType, Field as ArrowField};
-use meridian_proto::collation::Collation;
 use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::{ErrorObjectNames, SqlError};
@@ -15,6 +14,7 @@ use meridian_planner_base::summary_types::SummaryType;
 use meridian_planner_syntax::name::QualifiedName;
 use meridian_planner_syntax::routines::qualified;
 use meridian_proto::SqlType;
+use meridian_proto::collation::Collation;
 use meridian_proto::modifier::ARRAY_OID_BIT;
 use meridian_proto::modifier::TypeModifier;
 use meridian_proto::packed::PackedType;
@@ -23,8 +23,8 @@ use meridian_proto::sqlstate::INVALID_TEXT_REPRESENTATION;
 use meridian_proto::sqlstate::{CHECK_VIOLATION, NOT_NULL_VIOLATION};
 use meridian_proto::types::{RecordField, RecordType, SQL_TYPE_KEY};
 
-use crate::derivation::DerivedCollation;
 use crate::Result;
+use crate::derivation::DerivedCollation;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum ExprType {
@@ -497,8 +497,14 @@ impl ExprType {
 
 /// A record type without a name, whose fields have types of [`ExprType::in_routines`].
 pub fn anonymous_record(fields: impl Iterator<Item = (String, (SqlType, Option<String>))>) -> SqlType {
-    let fields =
-        fields.map(|(name, (sql_type, path))| RecordField { name, oid: sql_type.oid(), sql_type, path, typmod: None, collation: None });
+    let fields = fields.map(|(name, (sql_type, path))| RecordField {
+        name,
+        oid: sql_type.oid(),
+        sql_type,
+        path,
+        typmod: None,
+        collation: None,
+    });
     SqlType::Record(Arc::new(RecordType {
         oid: 0,
         namespace: String::new(),

@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 
 use meridian_cluster::CatalogView;
 use meridian_planner_base::error::SqlError;
-use meridian_proto::{ColumnId, RoleId};
 use meridian_proto::role::{
-    Grant, WHOLE_OBJECT,    DATABASE_OWNER, EVERYBODY, ObjectAcl, ObjectClass, PREDEFINED, PUBLIC_SCHEMA_OID, Privileges, READ_ALL_DATA, Role,
-    WRITE_ALL_DATA,
+    DATABASE_OWNER, EVERYBODY, Grant, ObjectAcl, ObjectClass, PREDEFINED, PUBLIC_SCHEMA_OID, Privileges, READ_ALL_DATA,
+    Role, WHOLE_OBJECT, WRITE_ALL_DATA,
 };
 use meridian_proto::sqlstate::{INSUFFICIENT_PRIVILEGE, UNDEFINED_OBJECT};
+use meridian_proto::{ColumnId, RoleId};
 
 /// The role that a statement runs as.
 #[derive(Clone, Debug, PartialEq, Eq)]

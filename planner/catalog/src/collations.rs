@@ -38,8 +38,9 @@ impl StatementCatalog {
     pub fn resolve_collation(&self, column: &mut Column, written: Option<&QualifiedName>) -> Result<(), SqlError> {
         if let Some(name) = written {
             let collation = self.find_collation(name)?;
-            let is_string = matches!(column.sql_type.innermost(), SqlType::Text | SqlType::Varchar(_) | SqlType::Char(_))
-                && column.modifier.and_then(TypeModifier::type_oid).is_none();
+            let is_string =
+                matches!(column.sql_type.innermost(), SqlType::Text | SqlType::Varchar(_) | SqlType::Char(_))
+                    && column.modifier.and_then(TypeModifier::type_oid).is_none();
             if is_string {
                 // The types `name` and domains have a collation of their own, which `"default"` overrides.
                 column.collation = (column.modifier.is_some() || !collation.is_default()).then_some(collation);

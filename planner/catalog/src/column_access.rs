@@ -44,9 +44,11 @@ impl StatementCatalog {
     ) -> Result<(), SqlError> {
         let (held, _) = self.actor.privileges(&self.view.access(relation), ObjectClass::Relation);
         let mut missing = wanted.without(held);
-        for (privilege, positions) in
-            [(Privileges::SELECT, &uses.read), (Privileges::INSERT, &uses.inserted), (Privileges::UPDATE, &uses.updated)]
-        {
+        for (privilege, positions) in [
+            (Privileges::SELECT, &uses.read),
+            (Privileges::INSERT, &uses.inserted),
+            (Privileges::UPDATE, &uses.updated),
+        ] {
             if missing.has(privilege) && self.has_columns(relation, privilege, positions.iter().copied()) {
                 missing = missing.without(privilege);
             }

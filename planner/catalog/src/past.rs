@@ -52,7 +52,11 @@ impl StatementCatalog {
             ObjectKind::Enum(_) | ObjectKind::Composite(_) => {
                 ("type", "altered", "Choose a later time, or get the table from a backup with restore_table().")
             }
-            ObjectKind::Domain(_) | ObjectKind::Collation(_) | ObjectKind::Sequence(_) | ObjectKind::Schema | ObjectKind::Trigger(_) => {
+            ObjectKind::Domain(_)
+            | ObjectKind::Collation(_)
+            | ObjectKind::Sequence(_)
+            | ObjectKind::Schema
+            | ObjectKind::Trigger(_) => {
                 return Ok(());
             }
         };

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use datafusion::catalog::TableProvider;
 use datafusion::logical_expr::ScalarUDF;
-use meridian_proto::collation::Collation;
 use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::errors::external;
@@ -19,6 +18,7 @@ use meridian_planner_physical::table::MeridianTable;
 use meridian_planner_syntax::name::QualifiedName;
 use meridian_planner_syntax::trees::parse_query_text;
 use meridian_proto::catalog::Table;
+use meridian_proto::collation::Collation;
 use meridian_proto::constraint::ConstraintKind;
 use meridian_proto::object::{ObjectKind, SchemaObject, View};
 use meridian_proto::role::Privileges;

@@ -197,7 +197,9 @@ fn find_types(catalog: &StatementCatalog) -> Answer {
         let is_visible = catalog.namespace_of(&bare) == Some(object.namespace.as_str());
         (object, is_visible)
     };
-    let types = StatementCatalog::objects(catalog).into_iter().filter(|object| object.is_type() || object.collation().is_some());
+    let types = StatementCatalog::objects(catalog)
+        .into_iter()
+        .filter(|object| object.is_type() || object.collation().is_some());
     Answer::Types(types.map(with_visibility).collect())
 }
 

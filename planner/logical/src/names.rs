@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use arrow::datatypes::FieldRef;
 use datafusion::catalog::TableProvider;
-use meridian_proto::collation::Collation;
 use meridian_pgtypes::FormatSettings;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::binder::{Binder, QueryParameters};
@@ -19,6 +18,7 @@ use meridian_planner_binder::types::{BoundField, BoundRecord, EnumTypes, ExprTyp
 use meridian_planner_syntax::name::QualifiedName;
 use meridian_planner_syntax::statements::views::check_option;
 use meridian_proto::catalog::Table as TableDefinition;
+use meridian_proto::collation::Collation;
 use meridian_proto::modifier::DOMAIN_KEY;
 use meridian_proto::schema::Column;
 

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use datafusion::catalog::TableProvider;
 use datafusion::logical_expr::ScalarUDF;
-use meridian_proto::collation::Collation;
 use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::binder::InlinableFunction;
@@ -13,6 +12,7 @@ use meridian_planner_binder::tree::ResolvedCall;
 use meridian_planner_binder::types::EnumTypes;
 use meridian_planner_syntax::name::QualifiedName;
 use meridian_proto::catalog::Table;
+use meridian_proto::collation::Collation;
 use meridian_proto::object::View;
 use meridian_proto::row_security::Policy;
 use sqlparser::ast;

@@ -112,7 +112,9 @@ fn plan_argument(planning: &StatementPlanner, expr: &ast::Expr, sql_type: &SqlTy
         not_null: false,
         default: None,
         modifier: None,
-        missing: None, collation: None };
+        missing: None,
+        collation: None,
+    };
     Ok(planning.value(expr, &DFSchema::empty(), AssignmentContext::to(ClauseKind::Argument, &[&column]))?.expr)
 }
 

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use arrow::array::{Array, ArrayRef, AsArray};
-use meridian_proto::collation::Collation;
 use meridian_planner_base::command_tag::CommandTag;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::registry::TypePattern;
 use meridian_planner_catalog::routines::callee::{DeclarationType, ResolvedRoutine};
 use meridian_planner_catalog::routines::datum::{Datum, DatumFields, DatumType};
 use meridian_planner_syntax::routines::program::OnConflict;
+use meridian_proto::collation::Collation;
 use meridian_proto::sqlstate::{OBJECT_NOT_IN_PREREQUISITE_STATE, SYNTAX_ERROR, UNDEFINED_COLUMN};
 
 use crate::kept_rows::KeptRows;

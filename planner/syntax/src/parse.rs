@@ -12,7 +12,6 @@ use meridian_proto::sqlstate::SYNTAX_ERROR;
 use sqlparser::ast;
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
-use crate::statements::collations::create_collation;
 use crate::calls::{PROCEDURES, function_name, procedure_call};
 use crate::current_database::{check_database, written_databases};
 use crate::grammar::is_legacy;
@@ -24,6 +23,7 @@ use crate::parts::routines::CallStatement;
 use crate::parts::tables::{CreateTableAs, OnCommit};
 use crate::routines::statement::ROUTINE_WORDS;
 use crate::statement::{RoutineStatement, Statement};
+use crate::statements::collations::create_collation;
 use crate::statements::columns::user_type;
 use crate::statements::compression_settings::alter_table;
 use crate::statements::continuous::{is_about_aggregate, materialized_view};
@@ -183,7 +183,8 @@ fn parse_statement(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
         "alter" if cursor.is_word_at(1, "table") => alter_as_table(cursor)?.map_or_else(|| alter_table(cursor), Ok),
         "alter"
             if let Some(kind) = dropped(cursor).filter(|kind| {
-                matches!(kind, SchemaObjectKind::Type | SchemaObjectKind::Domain | SchemaObjectKind::Collation) || !changes_owner(cursor)
+                matches!(kind, SchemaObjectKind::Type | SchemaObjectKind::Domain | SchemaObjectKind::Collation)
+                    || !changes_owner(cursor)
             }) =>
         {
             alter_object(cursor, kind)

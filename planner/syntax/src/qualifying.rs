@@ -7,11 +7,11 @@ use meridian_planner_base::error::{SourceLocation, SqlError};
 use sqlparser::ast::{self, ArrayElemTypeDef, DataType, Expr, ObjectName, TableFactor, Value, ValueWithSpan};
 use sqlparser::tokenizer::Span;
 
-use crate::types::is_built_in_collation;
 use crate::literals::starts_at;
 use crate::name::{QualifiedName, object_name};
 use crate::relation_names::{rename_relation, visit_named_relations};
 use crate::statements::columns::user_type;
+use crate::types::is_built_in_collation;
 use crate::walk::AstWalkMut;
 
 /// The schemas that names have in the defining session. `None` leaves a name as it is written.

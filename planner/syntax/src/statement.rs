@@ -20,8 +20,8 @@ use crate::parts::databases::DatabaseStatement;
 pub use crate::parts::hypertables::{
     AlterCompression, ChunkInterval, CompressionOptions, DimensionMethod, HypertableCall, SpaceCall,
 };
-pub use crate::parts::objects::{CollationSource, 
-    AlterObject, CommentTarget, CreateObject, DropObjects, NewObject, ObjectChange, SchemaObjectKind,
+pub use crate::parts::objects::{
+    AlterObject, CollationSource, CommentTarget, CreateObject, DropObjects, NewObject, ObjectChange, SchemaObjectKind,
 };
 pub use crate::parts::queries::{CursorDirection, DeclareCursor, QueryStatement};
 use crate::parts::queries::{ExplainOptions, PreparedBody};
@@ -317,9 +317,22 @@ pub struct PlBlock {
 
 #[derive(Debug)]
 pub enum PlDeclaration {
-    Variable { name: String, type_name: String, collation: Option<QualifiedName>, is_constant: bool, not_null: bool, value: Option<EmbeddedSql> },
-    Alias { name: String, target: PlTarget },
-    Cursor { name: String, definition: Arc<CursorDefinition> },
+    Variable {
+        name: String,
+        type_name: String,
+        collation: Option<QualifiedName>,
+        is_constant: bool,
+        not_null: bool,
+        value: Option<EmbeddedSql>,
+    },
+    Alias {
+        name: String,
+        target: PlTarget,
+    },
+    Cursor {
+        name: String,
+        definition: Arc<CursorDefinition>,
+    },
 }
 
 /// The declaration of a bound cursor.

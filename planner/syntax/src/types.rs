@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use arrow::datatypes::{Field, Schema, SchemaRef};
-use meridian_proto::collation::BuiltInCollation;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::missing::{missing_type, unknown_type};
 use meridian_proto::SqlType;
+use meridian_proto::collation::BuiltInCollation;
 use meridian_proto::modifier::{DIGITS_MAX, IntervalFieldSet, TypeModifier};
 use meridian_proto::packed::PackedType;
 use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, SYNTAX_ERROR};

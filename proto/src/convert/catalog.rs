@@ -700,7 +700,9 @@ mod tests {
             not_null: id == 1,
             default: default.map(str::to_owned),
             modifier: None,
-            missing: None, collation: None };
+            missing: None,
+            collation: None,
+        };
         Table {
             id: TableId(16_390),
             database: DatabaseId(16_385),

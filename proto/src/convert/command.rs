@@ -547,7 +547,9 @@ mod tests {
             not_null: true,
             default: None,
             modifier: None,
-            missing: None, collation: None };
+            missing: None,
+            collation: None,
+        };
         let hypertable = CreateHypertable {
             namespace: "public".into(),
             table: "weather".into(),

@@ -1,7 +1,7 @@
 //! Objects of SQL schemas.
 
-use crate::collation::Locale;
 use super::{ConvertError, collation_of, error, narrow, required};
+use crate::collation::Locale;
 use crate::ids::{ColumnId, DatabaseId, TableId};
 use crate::object::{Domain, MaterializedStorage};
 use crate::object::{ObjectComment, ObjectKind, SchemaObject, Sequence, StoredRoutine, Trigger, View, ViewOptions};
@@ -26,7 +26,9 @@ impl From<SchemaObject> for wire::Object {
             ObjectKind::Routine(StoredRoutine { name, definition }) => {
                 Wire::Routine(wire::Routine { name, definition })
             }
-            ObjectKind::Collation(Locale { collate, ctype, icu }) => Wire::Collation(wire::Locale { collate, ctype, icu }),
+            ObjectKind::Collation(Locale { collate, ctype, icu }) => {
+                Wire::Collation(wire::Locale { collate, ctype, icu })
+            }
             ObjectKind::Trigger(trigger) => Wire::Trigger(trigger.into()),
         };
         Self {
@@ -59,7 +61,9 @@ impl TryFrom<wire::Object> for SchemaObject {
             Wire::Routine(wire::Routine { name, definition }) => {
                 ObjectKind::Routine(StoredRoutine { name, definition })
             }
-            Wire::Collation(wire::Locale { collate, ctype, icu }) => ObjectKind::Collation(Locale { collate, ctype, icu }),
+            Wire::Collation(wire::Locale { collate, ctype, icu }) => {
+                ObjectKind::Collation(Locale { collate, ctype, icu })
+            }
             Wire::Trigger(trigger) => ObjectKind::Trigger(trigger.into()),
         };
         Ok(Self {

@@ -70,7 +70,12 @@ impl From<wire::Membership> for RoleMembership {
 
 impl From<Grant> for wire::Grant {
     fn from(grant: Grant) -> Self {
-        Self { grantee: grant.grantee.0, privileges: grant.privileges.0.into(), grantable: grant.grantable.0.into(), column: grant.column.0.into() }
+        Self {
+            grantee: grant.grantee.0,
+            privileges: grant.privileges.0.into(),
+            grantable: grant.grantable.0.into(),
+            column: grant.column.0.into(),
+        }
     }
 }
 

@@ -102,9 +102,7 @@ impl Letters {
             "blank" => ["[:blank:]"; 3],
             "cntrl" => [r"\p{Cc}"; 3],
             "digit" => ["0-9", "0-9", r"\p{Nd}"],
-            "graph" => {
-                ["[:graph:]", r"[^\p{Cc}\p{Cn}\p{Z}]\xA0\x{2007}\x{202F}", r"[^\p{Cc}\p{Cf}\p{Cn}\p{Z}]"]
-            }
+            "graph" => ["[:graph:]", r"[^\p{Cc}\p{Cn}\p{Z}]\xA0\x{2007}\x{202F}", r"[^\p{Cc}\p{Cf}\p{Cn}\p{Z}]"],
             "lower" => ["a-z", r"\p{Lowercase}\x{1C5}\x{1C8}\x{1CB}\x{1F2}", r"\p{Ll}"],
             "print" => ["[:print:]", r"[^\p{Cc}\p{Cn}\p{Zl}\p{Zp}]", r"\P{C}"],
             "punct" => ["[:punct:]", r"[^\p{Cc}\p{Cn}\p{Z}\p{Alphabetic}\p{Nd}]\xA0\x{2007}\x{202F}", r"\p{P}"],

@@ -2,9 +2,7 @@
 //! path through a pattern, and PostgreSQL the longest. A pattern without a proof is searched, which only costs time.
 
 use super::classes::{ANY_CHARACTER, CharacterClass};
-use super::tree::{
-    LengthPreference, RegexAnchor, RegexNode, RegexNodeKind, RepeatBounds,
-};
+use super::tree::{LengthPreference, RegexAnchor, RegexNode, RegexNodeKind, RepeatBounds};
 
 /// Most branches of a choice, and characters of a branch, that are compared. The work grows with the square of both.
 const COMPARED_MAX: usize = 64;

@@ -19,7 +19,8 @@ pub(super) fn parse(pattern: &str, options: RegexOptions) -> Result<RegexTree> {
     if pattern.len() > PATTERN_BYTES_MAX && !options.is_literal {
         return Err(too_complex());
     }
-    let mut parser = Parser { rest: pattern, options, groups: Vec::new(), depth: 0, is_looking: false, has_words: false };
+    let mut parser =
+        Parser { rest: pattern, options, groups: Vec::new(), depth: 0, is_looking: false, has_words: false };
     parser.prefixes()?;
     let RegexOptions { ignores_case, letters, .. } = parser.options;
     let root = match parser.options.is_literal {
@@ -176,9 +177,7 @@ impl<'a> Parser<'a> {
             Some('[') if self.eat("[:<:]]") => RegexNodeKind::Edge(RegexAnchor::WordStart),
             Some('[') if self.eat("[:>:]]") => RegexNodeKind::Edge(RegexAnchor::WordEnd),
             Some('[') => RegexNodeKind::One(self.brackets()?),
-            Some('.') => {
-                RegexNodeKind::One(CharacterClass::new(if stops_at_lines { "[^\\n]" } else { ANY_CHARACTER }))
-            }
+            Some('.') => RegexNodeKind::One(CharacterClass::new(if stops_at_lines { "[^\\n]" } else { ANY_CHARACTER })),
             Some('^') => {
                 RegexNodeKind::Edge(if anchors_at_lines { RegexAnchor::LineStart } else { RegexAnchor::TextStart })
             }

@@ -333,7 +333,9 @@ mod tests {
             not_null: true,
             default: Some("now()".to_owned()),
             modifier: None,
-            missing: None, collation: None }];
+            missing: None,
+            collation: None,
+        }];
         let schema = TableSchema { version: SchemaVersion(2), columns };
         let sort = SortKey { segment_by: vec![ColumnId(2)], time: Some(ColumnId(1)) };
         vec![

@@ -78,7 +78,9 @@ impl ModelSchema {
             not_null: false,
             default: None,
             modifier: None,
-            missing: None, collation: None };
+            missing: None,
+            collation: None,
+        };
         let mut columns = vec![
             column(TIME, "time".to_owned(), SqlType::Int8),
             column(DEVICE, "device".to_owned(), SqlType::Text),

@@ -309,7 +309,9 @@ fn check_clauses(written: &ast::Function, clauses: &Clauses<'_>, call: &Resolved
 fn order_by_arguments(binder: &Binder<'_>, order: &mut [OrderKey<BoundExpr>], call: &ResolvedCall) -> Result<()> {
     for sorted in order {
         let is_it = |argument: &&BoundExpr| {
-            **argument == sorted.by || matches!(&argument.node, ExprKind::Cast(inner, _) if **inner == sorted.by) || binder.sort_alike(argument, &sorted.by)
+            **argument == sorted.by
+                || matches!(&argument.node, ExprKind::Cast(inner, _) if **inner == sorted.by)
+                || binder.sort_alike(argument, &sorted.by)
         };
         let message = "in an aggregate with DISTINCT, ORDER BY expressions must appear in argument list";
         let missing = || SqlError::new(INVALID_COLUMN_REFERENCE, message).at(sorted.by.place);

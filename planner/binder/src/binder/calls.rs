@@ -13,13 +13,13 @@ use meridian_planner_syntax::trees::parse_expression;
 use meridian_proto::sqlstate::{AMBIGUOUS_FUNCTION, INTERNAL_ERROR, WRONG_OBJECT_TYPE};
 use sqlparser::ast::{self, FunctionArg, FunctionArgExpr};
 
-use crate::derivation::DerivedCollation;
 use super::errors::{foreign_syntax, syntax};
 use super::literals::{literal, null};
 use super::scope::EnclosingCall;
 use super::{Binder, QueryParameters};
 use crate::Result;
 use crate::casts::CastContext;
+use crate::derivation::DerivedCollation;
 use crate::overloads::{CastLeniency, OverloadArguments, OverloadCandidate, OverloadChoice, ResolvedSignature, choose};
 use crate::registry::{self, FunctionImpl, FunctionKind, FunctionOverload, MissingArgument, TypePattern, Volatility};
 use crate::tree::{BoundExpr, BoundQuery, ExprKind, RelationSource, ResolvedCall};

@@ -7,11 +7,11 @@ use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::sqlstate::{CANNOT_COERCE, DATATYPE_MISMATCH};
 
-use crate::derivation::DerivedCollation;
 use super::collations::collated;
 use super::{Binder, QueryParameter, QueryPurpose};
 use crate::Result;
 use crate::casts::{CastContext, common_type, is_allowed};
+use crate::derivation::DerivedCollation;
 use crate::tree::{BoundExpr, BoundQuery, ExprKind, RelationSource};
 use crate::types::{BoundField, ExprType, TypeCategory, Typmod};
 

@@ -13,9 +13,9 @@ use meridian_proto::object::Domain;
 use meridian_proto::types::ARRAY_OID_BIT;
 use sqlparser::ast;
 
-use crate::derivation::DerivedCollation;
 use super::{Binder, ClauseKind, QueryParameters, QueryPurpose, SuppliedRelation};
 use crate::Result;
+use crate::derivation::DerivedCollation;
 use crate::registry::{
     FunctionImpl, FunctionKind, FunctionOverload, MissingArgument, OverloadParameter, SpecialFunction, TypePattern,
     Volatility,
@@ -114,7 +114,13 @@ impl Binder<'_> {
             (_, of_domain) => of_domain,
         };
         let call = ResolvedCall { function, arguments: vec![value], places: vec![0], body: Some(Arc::new(body)) };
-        Ok(BoundExpr { node: ExprKind::Call(call), value_type: whole.value_type, typmod: whole.typmod, collation, place })
+        Ok(BoundExpr {
+            node: ExprKind::Call(call),
+            value_type: whole.value_type,
+            typmod: whole.typmod,
+            collation,
+            place,
+        })
     }
 
     /// The OID of the domain that `pg_typeof` names: that of a cast, a variable or a table's column.

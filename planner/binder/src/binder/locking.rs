@@ -121,7 +121,8 @@ impl Binder<'_> {
             RelationSource::Table { table, .. } => {
                 let table = self.state().targets.target(&table.name)?;
                 self.restrict_target(&mut relation.source, &views, &[PolicyCommand::Update, PolicyCommand::Select])?;
-                let access = TableAccess { within: self.state().enclosing_view.clone(), views, ..TableAccess::default() };
+                let access =
+                    TableAccess { within: self.state().enclosing_view.clone(), views, ..TableAccess::default() };
                 lock.tables.push((Arc::clone(&table), access));
                 // A transaction that has dropped a column has locked the whole table.
                 if table.schema.columns.len() != relation.columns.len() {

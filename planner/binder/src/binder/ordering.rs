@@ -106,8 +106,8 @@ impl Binder<'_> {
                 let mut keys = items.iter().map(|item| self.sort_target(item)).collect::<Result<Vec<_>>>()?;
                 let query = &self.level().query;
                 let is_same = |key: usize, other: usize| {
- query.targets[key].without_byte_collation() == query.targets[other].without_byte_collation()
-};
+                    query.targets[key].without_byte_collation() == query.targets[other].without_byte_collation()
+                };
                 let is_key = |order: &&OrderKey<usize>| keys.iter().any(|key| is_same(*key, order.by));
                 let mut sorted: Vec<usize> = query.order.iter().take_while(is_key).map(|order| order.by).collect();
                 keys.retain(|key| !sorted.iter().any(|known| is_same(*known, *key)));

@@ -14,7 +14,7 @@ use crate::early_settings::check_statement;
 use crate::locked_change::find_locked_change;
 use crate::output::{ColumnUse, OutputQuery, is_uncorrelated, reader_of};
 use crate::registry::Volatility;
-use crate::statement::{ColumnUses, BoundOperation, BoundStatement, StatementPart};
+use crate::statement::{BoundOperation, BoundStatement, ColumnUses, StatementPart};
 use crate::tree::{BoundCte, BoundQuery, COPIED_RELATIONS_MAX, RelationSource};
 use crate::{Result, deeper};
 

@@ -52,7 +52,8 @@ impl Binder<'_> {
 
     /// Rejects a condition that walks through a table by ranges of pages. It would find arbitrary rows.
     pub(super) fn check_no_range_of_addresses(&self, condition: &BoundExpr) -> Result<()> {
-        let is_ctid = |value: &BoundExpr| matches!(&value.node, ExprKind::Call(call) if call.function.name == ROW_ADDRESS);
+        let is_ctid =
+            |value: &BoundExpr| matches!(&value.node, ExprKind::Call(call) if call.function.name == ROW_ADDRESS);
         let is_range = |part: &BoundExpr| match &part.node {
             ExprKind::Call(call) if ["<", "<=", ">", ">="].contains(&call.function.name.as_str()) => {
                 call.arguments.iter().any(is_ctid) && call.arguments.iter().any(BoundExpr::is_constant)

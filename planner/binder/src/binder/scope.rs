@@ -169,7 +169,8 @@ impl Binder<'_> {
             alias: item.name.clone().unwrap_or_default(),
             columns: named.collect(),
             source,
-            has_marker: false, numbered_width: None,
+            has_marker: false,
+            numbered_width: None,
         };
         self.level().query.relations.push(relation);
         self.level().items.push(item);

@@ -254,7 +254,8 @@ impl Binder<'_> {
     pub(super) fn default_of(&mut self, column: &Column) -> Result<Option<BoundExpr>> {
         let of_domain = || self.catalog.domain_by_oid(column.domain_oid()?)?.0.value.default.clone();
         let Some(text) = column.default.clone().or_else(of_domain) else { return Ok(None) };
-        let value = self.in_stored_expression(|binder| binder.seeing(usize::MAX, |binder| binder.expr(&parse_expression(&text)?)));
+        let value = self
+            .in_stored_expression(|binder| binder.seeing(usize::MAX, |binder| binder.expr(&parse_expression(&text)?)));
         Ok(Some(BoundExpr { place: None, ..value.map_err(SqlError::without_place)? }))
     }
 

@@ -23,7 +23,9 @@ impl<'a> Printer<'a> {
         let FunctionOverload { name, schema, .. } = call.function.as_ref();
         match call.arguments.as_slice() {
             // The arguments of `ctid` and `tableoid` change with their table's definition, and privileges change too.
-            _ if schema.is_none() && [ROW_ADDRESS, CHUNK_OID, DENIED_COLUMN].contains(&name.as_str()) => UNPRINTABLE.to_owned(),
+            _ if schema.is_none() && [ROW_ADDRESS, CHUNK_OID, DENIED_COLUMN].contains(&name.as_str()) => {
+                UNPRINTABLE.to_owned()
+            }
             [only] if let FunctionImpl::Domain(domain) = &call.function.implementation => {
                 match domain.path.as_slice() {
                     [] => format!("({})::{}", self.expr(only), super::path(schema.as_deref(), name)),

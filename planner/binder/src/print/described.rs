@@ -11,7 +11,7 @@ use super::path;
 use crate::casts::CastContext;
 use crate::deeper;
 use crate::registry::FunctionImpl;
-use crate::tree::{collation_path, BoundCase, BoundExpr, BoundQuery, ExprKind, ResolvedCall};
+use crate::tree::{BoundCase, BoundExpr, BoundQuery, ExprKind, ResolvedCall, collation_path};
 use crate::types::{ExprType, TypeCategory};
 
 pub struct ExprDeparser<'a> {

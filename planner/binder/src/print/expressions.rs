@@ -8,7 +8,9 @@ use super::{PrintStyle, Printer, UNPRINTABLE};
 use crate::casts::CastContext;
 use crate::deeper;
 use crate::registry::ComparisonOp;
-use crate::tree::{BoundCase, BoundExpr, BoundQuery, ColumnRef, ConditionalKind, ExprKind, IsTest, SublinkKind, collation_path};
+use crate::tree::{
+    BoundCase, BoundExpr, BoundQuery, ColumnRef, ConditionalKind, ExprKind, IsTest, SublinkKind, collation_path,
+};
 use crate::types::ExprType;
 
 impl<'a> Printer<'a> {
@@ -36,8 +38,8 @@ impl<'a> Printer<'a> {
             ExprKind::Cast(inner, _) => format!("{}::{}", self.atom(inner), type_name(value)),
             ExprKind::TryCast(inner) => format!("TRY_CAST({} AS {})", self.expr(inner), type_name(value)),
             ExprKind::Collate(inner, collation) => {
- format!("({} COLLATE {})", self.atom(inner), collation_path(collation))
-}
+                format!("({} COLLATE {})", self.atom(inner), collation_path(collation))
+            }
             ExprKind::And(terms) => self.joined(terms, " AND "),
             ExprKind::Or(terms) => self.joined(terms, " OR "),
             ExprKind::Not(inner) => format!("NOT {}", self.operand(inner)),

@@ -27,7 +27,9 @@ impl MemoryCatalog {
                 not_null: false,
                 default: default.map(str::to_owned),
                 modifier: None,
-                missing: None, collation: None }
+                missing: None,
+                collation: None,
+            }
         };
         let tables = (1..).zip(tables).map(|(id, (namespace, name, columns))| Table {
             id: TableId(id),

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use meridian_proto::collation::Collation;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::registry::{FunctionImpl, TypePattern};
 use meridian_planner_binder::tree::{BoundExpr, ResolvedCall};
 use meridian_planner_syntax::name::QualifiedName;
 use meridian_planner_syntax::routines::routine::{ParameterMode, RoutineDefinition, RoutineParameter};
+use meridian_proto::collation::Collation;
 use meridian_proto::sqlstate::{INTERNAL_ERROR, UNDEFINED_OBJECT};
 use meridian_proto::{RoleId, SqlType};
 

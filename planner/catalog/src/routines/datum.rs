@@ -7,8 +7,6 @@ use arrow::array::StructArray;
 use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, Int32Array, StringArray, new_null_array};
 use arrow::compute::cast;
 use arrow::datatypes::{Field, Int32Type};
-use meridian_planner_binder::derivation::DerivedCollation;
-use meridian_proto::collation::Collation;
 use meridian_pgtypes::builder;
 use meridian_pgtypes::records::{pack, unpack};
 use meridian_pgtypes::{ColumnBuilder, FormatSettings, to_text};
@@ -16,10 +14,12 @@ use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::summary_types::SummaryType;
 use meridian_planner_binder::casts::{CastContext, context_of};
+use meridian_planner_binder::derivation::DerivedCollation;
 use meridian_planner_binder::registry::TypePattern;
 use meridian_planner_binder::types::{self, EnumType, EnumTypes, Typmod, anonymous_record};
 use meridian_planner_syntax::routines::qualified;
 use meridian_proto::SqlType;
+use meridian_proto::collation::Collation;
 use meridian_proto::modifier::ARRAY_OID_BIT;
 use meridian_proto::modifier::TypeModifier;
 use meridian_proto::packed::PackedType;
@@ -62,7 +62,11 @@ impl From<SqlType> for DatumType {
     fn from(sql: SqlType) -> Self {
         let brackets = if matches!(sql, SqlType::Array(_)) { "[]" } else { "" };
         let named = sql.record().filter(|record| !record.name.is_empty());
-        Self { name: named.map(|record| (qualified(&record.namespace, &record.name) + brackets).into()), sql, collation: None }
+        Self {
+            name: named.map(|record| (qualified(&record.namespace, &record.name) + brackets).into()),
+            sql,
+            collation: None,
+        }
     }
 }
 

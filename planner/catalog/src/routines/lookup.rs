@@ -23,7 +23,9 @@ use meridian_proto::modifier::TypeModifier;
 use meridian_proto::object::{ObjectKind, SchemaObject, Trigger};
 use meridian_proto::role::{ObjectClass, Privileges};
 use meridian_proto::schema::Column;
-use meridian_proto::sqlstate::{DATATYPE_MISMATCH, AMBIGUOUS_FUNCTION, SYNTAX_ERROR, UNDEFINED_FUNCTION, WRONG_OBJECT_TYPE};
+use meridian_proto::sqlstate::{
+    AMBIGUOUS_FUNCTION, DATATYPE_MISMATCH, SYNTAX_ERROR, UNDEFINED_FUNCTION, WRONG_OBJECT_TYPE,
+};
 use meridian_proto::types::ARRAY_OID_BIT;
 use meridian_proto::{SqlType, TableId};
 use sqlparser::ast;
@@ -227,7 +229,11 @@ impl StatementCatalog {
     }
 
     /// The type of a variable that is declared with COLLATE.
-    pub fn collated_variable(&self, declared: DeclarationType, name: &QualifiedName) -> Result<DeclarationType, SqlError> {
+    pub fn collated_variable(
+        &self,
+        declared: DeclarationType,
+        name: &QualifiedName,
+    ) -> Result<DeclarationType, SqlError> {
         match declared {
             DeclarationType::Value(own) if own.bound("", &self.enums()).value_type.is_collatable() => {
                 Ok(DeclarationType::Value(DatumType { collation: Some(self.find_collation(name)?), ..own }))
@@ -241,7 +247,11 @@ impl StatementCatalog {
             Ok(ast::Expr::Cast { data_type, kind: _, expr: _, format: _ })
                 if let Some(TypeModifier::Numeric { .. }) = modifier(&data_type)? =>
             {
-                Ok(DatumType { sql: SqlType::Numeric(None), name: Some(data_type.to_string().to_lowercase().into()), collation: None })
+                Ok(DatumType {
+                    sql: SqlType::Numeric(None),
+                    name: Some(data_type.to_string().to_lowercase().into()),
+                    collation: None,
+                })
             }
             Ok(ast::Expr::Cast { data_type, kind: _, expr: _, format: _ }) => match CatalogType::of_cast(&data_type) {
                 Some(enum_type) => Ok(DatumType::named(enum_type.name())),
@@ -301,13 +311,19 @@ impl StatementCatalog {
             not_null: false,
             default: None,
             modifier: None,
-            missing: None, collation: None };
+            missing: None,
+            collation: None,
+        };
         self.resolve_type(&mut column, name)?;
         let sql = self.type_of(&column);
         if sql.record().is_none() && column.modifier.and_then(TypeModifier::type_oid).is_some() {
             return Err(SqlError::unsupported("a domain over an enum type is not supported in routines"));
         }
-        Ok(DatumType { sql, name: Some((qualified(&object.namespace, &object.name) + brackets).into()), collation: column.collation })
+        Ok(DatumType {
+            sql,
+            name: Some((qualified(&object.namespace, &object.name) + brackets).into()),
+            collation: column.collation,
+        })
     }
 
     fn type_of_field(&self, field: &Field, enums: &EnumTypes) -> Result<DatumType, SqlError> {

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use meridian_proto::object::SchemaObject;
 use meridian_proto::constraint::GeneratedKind;
+use meridian_proto::object::SchemaObject;
 use meridian_proto::pending_ddl::pending_ddl_of;
 use meridian_proto::role::ObjectClass;
 
@@ -54,7 +54,10 @@ pub(super) fn rows(catalog: &StatementCatalog, relation: &str) -> Option<Vec<Nam
         "pg_namespace" => schemas(catalog).iter().map(|schema| namespace(catalog, schema)).collect(),
         "pg_extension" => extensions::installed(catalog),
         "pg_description" => extensions::comments(catalog).map(comment).chain(comments::rows(catalog)).collect(),
-        "pg_type" => [enums::types(catalog), domains::types(catalog), domains::summary_types(), row_types::rows(catalog)].concat(),
+        "pg_type" => {
+            [enums::types(catalog), domains::types(catalog), domains::summary_types(), row_types::rows(catalog)]
+                .concat()
+        }
         "pg_constraint" => [constraints::rows(catalog, relation)?, domains::constraints(catalog)].concat(),
         "pg_enum" => enums::labels(catalog),
         "pg_depend" => {

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use meridian_planner_binder::tree::collation_path;
 use meridian_hyperfunctions::quote_identifier;
+use meridian_planner_binder::tree::collation_path;
 use meridian_proto::collation::{BuiltInCollation, Collation, DEFAULT_COLLATION_OID, Locale, built_in_collations};
 use meridian_proto::object::SchemaObject;
 use meridian_proto::role::BOOTSTRAP;

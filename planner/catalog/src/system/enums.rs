@@ -7,9 +7,9 @@ use meridian_planner_base::summary_types::SummaryType;
 use meridian_planner_logical::relations::RelationProvider;
 use meridian_planner_syntax::name::QualifiedName;
 use meridian_planner_syntax::routines::qualified;
-use meridian_proto::{RoleId, SqlType};
 use meridian_proto::modifier::ARRAY_OID_BIT;
 use meridian_proto::object::{ObjectKind, SchemaObject};
+use meridian_proto::{RoleId, SqlType};
 
 use super::relations::schemas;
 use super::types::type_row;
@@ -35,7 +35,13 @@ pub(super) fn types(catalog: &StatementCatalog) -> Vec<NamedRow> {
             _ => return Vec::new(),
         };
         let schema = schemas.iter().find(|(_, name)| *name == object.namespace).map_or(0, |(oid, _)| *oid);
-        let mut own = type_columns(catalog.view.access(object.oid).owner, schema, kinds, functions, layout(object.oid, &composites));
+        let mut own = type_columns(
+            catalog.view.access(object.oid).owner,
+            schema,
+            kinds,
+            functions,
+            layout(object.oid, &composites),
+        );
         own.extend([("oid", object.oid.into()), ("typname", object.name.as_str().into())]);
         own.extend([("typarray", (object.oid | ARRAY_OID_BIT).into()), ("typrelid", relation.into())]);
         vec![own, array_row(catalog, object, schema, 0)]
@@ -45,7 +51,13 @@ pub(super) fn types(catalog: &StatementCatalog) -> Vec<NamedRow> {
 
 pub(super) fn array_row(catalog: &StatementCatalog, object: &SchemaObject, schema: u32, collation: u32) -> NamedRow {
     let align = if matches!(object.kind, ObjectKind::Composite(_)) { "d" } else { "i" };
-    let mut row = type_columns(catalog.view.access(object.oid).owner, schema, ["b", "A"], ARRAY_FUNCTIONS, (-1, false, align, "x", collation));
+    let mut row = type_columns(
+        catalog.view.access(object.oid).owner,
+        schema,
+        ["b", "A"],
+        ARRAY_FUNCTIONS,
+        (-1, false, align, "x", collation),
+    );
     row.extend([
         ("oid", (object.oid | ARRAY_OID_BIT).into()),
         ("typname", format!("_{}", object.name).into()),

@@ -3,7 +3,6 @@
 
 use std::sync::Arc;
 
-use meridian_proto::collation::Collation;
 use meridian_pgtypes::{FormatSettings, to_text};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::binder::{Binder, ClauseKind, QueryParameters, QueryPurpose, SuppliedRelation};
@@ -17,6 +16,7 @@ use meridian_planner_syntax::literals::is_cast_to_text;
 use meridian_planner_syntax::name::QualifiedName;
 use meridian_planner_syntax::trees::parse_expression;
 use meridian_proto::catalog::Table;
+use meridian_proto::collation::Collation;
 use meridian_proto::schema::Column;
 
 use crate::statement_catalog::StatementCatalog;

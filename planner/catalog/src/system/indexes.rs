@@ -1,16 +1,16 @@
 //! Indexes, also those of keys, as `pg_index` and `pg_get_indexdef` show them.
 
-use sqlparser::ast;
-use meridian_planner_syntax::trees::bare;
-use meridian_planner_syntax::printing::sql_text;
 use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_binder::types::{ExprType, TypeCategory};
 use meridian_planner_syntax::output_names::column_name;
+use meridian_planner_syntax::printing::sql_text;
 use meridian_planner_syntax::statements::indexes::{IndexPart, IndexShape};
+use meridian_planner_syntax::trees::bare;
 use meridian_planner_syntax::trees::parse_expression;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::{Constraint, ConstraintKind};
 use meridian_proto::schema::Column;
+use sqlparser::ast;
 
 use super::collations::{collation_oid, shown};
 use super::expressions::ExpressionDeparser;
@@ -44,7 +44,13 @@ impl<'a> IndexDescription<'a> {
         is_pretty: bool,
     ) -> Option<Self> {
         let shape = shape_of(table, constraint)?;
-        Some(Self { catalog, table, constraint, shape, spelling: ExpressionDeparser::of_table(catalog, table, is_pretty) })
+        Some(Self {
+            catalog,
+            table,
+            constraint,
+            shape,
+            spelling: ExpressionDeparser::of_table(catalog, table, is_pretty),
+        })
     }
 
     /// The column or the expression at a place, counted from 0.

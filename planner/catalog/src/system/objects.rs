@@ -93,7 +93,8 @@ impl StatementObjects {
     }
 
     pub(super) fn row_type_name(&self, oid: u32) -> Option<String> {
-        let relation = self.relation(oid & !ARRAY_OID_BIT).filter(|relation| relation.has_rows() || relation.is_materialized())?;
+        let relation =
+            self.relation(oid & !ARRAY_OID_BIT).filter(|relation| relation.has_rows() || relation.is_materialized())?;
         Some(self.relation_name(relation.oid)? + if oid == relation.oid { "" } else { "[]" })
     }
 }
@@ -160,7 +161,9 @@ impl ObjectLookup for StatementObjects {
             CatalogType::Regnamespace => {
                 schemas(&self.catalog).into_iter().find(|(known, _)| *known == oid).map(|(_, name)| quoted(&name))
             }
-            CatalogType::Regcollation => collations::by_oid(&self.catalog, oid).map(|own| collations::shown(&self.catalog, &own)),
+            CatalogType::Regcollation => {
+                collations::by_oid(&self.catalog, oid).map(|own| collations::shown(&self.catalog, &own))
+            }
             CatalogType::Regrole => role_name(&self.catalog.view, RoleId(oid)).map(|name| quoted(&name)),
             _ => None,
         })

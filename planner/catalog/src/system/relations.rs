@@ -7,13 +7,13 @@ use std::sync::{Arc, LazyLock};
 
 use arrow::datatypes::Field;
 
-use meridian_proto::collation::Collation;
 use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_logical::relations::RelationProvider;
 use meridian_planner_syntax::literals::map_relation_literals;
 use meridian_planner_syntax::name::QualifiedName;
 use meridian_planner_syntax::statements::table_options;
 use meridian_proto::catalog::Table;
+use meridian_proto::collation::Collation;
 use meridian_proto::constraint::{Constraint, ConstraintKind, GeneratedKind};
 use meridian_proto::object::{ObjectKind, SchemaObject, View};
 use meridian_proto::pending_ddl::pending_ddl_of;

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use meridian_proto::role::{WHOLE_OBJECT, EVERYBODY, ObjectAcl, ObjectClass, PREDEFINED, Privileges, Role, RoleMembership};
+use meridian_proto::role::{
+    EVERYBODY, ObjectAcl, ObjectClass, PREDEFINED, Privileges, Role, RoleMembership, WHOLE_OBJECT,
+};
 use meridian_proto::{ColumnId, RoleId, TimeUs};
 
 use super::relations::{RelationRow, schemas};

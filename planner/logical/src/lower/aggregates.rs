@@ -18,8 +18,8 @@ use meridian_planner_binder::tree;
 use meridian_planner_binder::types::ExprType;
 use meridian_proto::packed::PackedType;
 
-use super::collations::TextOrder;
 use super::calls::pair;
+use super::collations::TextOrder;
 use super::keys::KeyPurpose;
 use super::value::{DeclaredType, flat_case};
 use super::verbatim::AGGREGATED;
@@ -344,7 +344,9 @@ impl QueryLowering<'_> {
                 let joined = self.string_agg(sink, digits, clauses)?;
                 self.kernel("decode", vec![joined, LoweredExpr::constant("hex")])
             }
-            SpecialFunction::StringAgg if clauses.is_distinct && self.text_order([&arguments[0]])? != TextOrder::Bytes => {
+            SpecialFunction::StringAgg
+                if clauses.is_distinct && self.text_order([&arguments[0]])? != TextOrder::Bytes =>
+            {
                 let [text, delimiter] = pair(values)?;
                 let filter = clauses.filter.iter().cloned().fold(text.expr.clone().is_not_null(), Expr::and);
                 let clauses = AggregateClauses { filter: Some(filter), ..clauses };

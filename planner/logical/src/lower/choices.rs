@@ -4,8 +4,8 @@ use datafusion::logical_expr::Operator;
 use meridian_planner_binder::tree::{self, ConditionalKind, ExprKind};
 use meridian_planner_binder::types::ExprType;
 
-use super::collations::TextOrder;
 use super::calls::pair;
+use super::collations::TextOrder;
 use super::keys::KeyPurpose;
 use super::value::flat_case;
 use super::{LoweredExpr, QueryLowering, Result, lost};
@@ -81,12 +81,19 @@ impl QueryLowering<'_> {
     }
 
     /// GREATEST or LEAST as a tournament, whose depth grows only with the logarithm of the number of values.
-    fn outermost(&mut self, mut values: Vec<LoweredExpr>, op: Operator, value_type: &ExprType, order: &TextOrder) -> Result<LoweredExpr> {
+    fn outermost(
+        &mut self,
+        mut values: Vec<LoweredExpr>,
+        op: Operator,
+        value_type: &ExprType,
+        order: &TextOrder,
+    ) -> Result<LoweredExpr> {
         if values.len() < 2 {
             return values.pop().ok_or_else(|| lost("an argument"));
         }
         let later = values.split_off(values.len() / 2);
-        let winners = vec![self.outermost(values, op, value_type, order)?, self.outermost(later, op, value_type, order)?];
+        let winners =
+            vec![self.outermost(values, op, value_type, order)?, self.outermost(later, op, value_type, order)?];
         self.once_each(winners, &|_| true, &mut |lowering, winners| {
             let [first, second] = pair(winners)?;
             let first_key = lowering.with_sort_keys(first.clone(), order)?;

@@ -73,7 +73,11 @@ impl QueryLowering<'_> {
             let fields: Vec<_> = fields.map(|field| (&field.value_type, &field.collation)).collect();
             orders.push(self.order_of_parts(&fields)?);
         }
-        Ok(if orders.iter().all(|order| *order == TextOrder::Bytes) { TextOrder::Bytes } else { TextOrder::Fields(orders) })
+        Ok(if orders.iter().all(|order| *order == TextOrder::Bytes) {
+            TextOrder::Bytes
+        } else {
+            TextOrder::Fields(orders)
+        })
     }
 
     /// `None` for the database's, if that has no locale.

@@ -309,9 +309,7 @@ impl QueryLowering<'_> {
         let sort_keys = query.order.iter().map(|order| self.target(query, order.by, keys)).collect::<Result<_>>()?;
         // The keys get columns that the select list lacks, so no rule can move the list below the sort again.
         let LoweredQuery { plan, columns } = self.extend(plan, "key", sort_keys)?;
-        let sort = |(order, key): (&OrderKey<usize>, &LoweredExpr)| {
-            self.sort_by_target(key.clone(), query, order)
-        };
+        let sort = |(order, key): (&OrderKey<usize>, &LoweredExpr)| self.sort_by_target(key.clone(), query, order);
         let order = query.order.iter().zip(&columns).map(sort).collect::<Result<Vec<_>>>()?;
         let mut plan = sorted(plan, order.clone());
         if query.targets.iter().any(has_set) {
@@ -343,9 +341,7 @@ impl QueryLowering<'_> {
         let values = (0..query.targets.len()).map(early).collect::<Result<_>>()?;
         let LoweredQuery { plan, columns } = self.extend(plan, "column", values)?;
         let LoweredQuery { plan, mut columns } = self.distinct_on(plan, [columns, inputs].concat(), query, on)?;
-        let sort = |order: &OrderKey<usize>| {
-            self.sort_by_target(columns[order.by].clone(), query, order)
-        };
+        let sort = |order: &OrderKey<usize>| self.sort_by_target(columns[order.by].clone(), query, order);
         let order = query.order.iter().map(sort).collect::<Result<Vec<_>>>()?;
         let plan = self.expand_sets(keep_sort(sorted(plan, order.clone()))?, query, &query.targets)?;
         for position in (0..query.targets.len()).filter(is_late) {

@@ -69,7 +69,8 @@ impl QueryLowering<'_> {
             alias: String::new(),
             columns: Vec::new(),
             source: RelationSource::Given,
-            has_marker: false, numbered_width: None,
+            has_marker: false,
+            numbered_width: None,
         };
         let query = BoundQuery { relations: vec![given], from: Some(FromItem::Relation(0)), ..query.clone() };
         Ok(self.query_in(Frame { given: Some(plan), ..input_frame(inputs, columns) }, &query, false)?.0)

@@ -19,9 +19,9 @@ use meridian_proto::{ColumnId, SqlType, TableId};
 use sqlparser::ast;
 use tokio_util::sync::CancellationToken;
 
-use super::table_expressions::constraint_expressions;
 use super::alter_column::{check_no_dimension, computed_from, depends_on, referring_to_column};
 use super::constraints::{check_sortable, check_spelling};
+use super::table_expressions::constraint_expressions;
 use super::{DdlExecutor, column_mut, named_column};
 use meridian_planner_write::parts::table_keys::keys_of;
 
@@ -247,7 +247,8 @@ fn columns_to_change(
             return Err(SqlError::unsupported(format!("cannot alter type of column \"{}\" twice", old.name)));
         }
         retyped.retain(|change| change.old.id != old.id);
-        let mut new = Column { sql_type: change.sql_type.clone(), modifier: change.modifier, collation: None, ..old.clone() };
+        let mut new =
+            Column { sql_type: change.sql_type.clone(), modifier: change.modifier, collation: None, ..old.clone() };
         if let Some(name) = &change.user_type {
             catalog.resolve_type(&mut new, name)?;
         }

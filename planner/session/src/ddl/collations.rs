@@ -35,7 +35,11 @@ impl DdlExecutor<'_> {
             Err(error @ LocaleError::Unknown(_)) => error.to_string(),
             Err(error) => return Err(locale_error(&error)),
         };
-        self.session.notice("WARNING", WARNING, format!("strings are ordered bytewise, as with locale \"C\": {reason}"));
+        self.session.notice(
+            "WARNING",
+            WARNING,
+            format!("strings are ordered bytewise, as with locale \"C\": {reason}"),
+        );
         Ok(None)
     }
 

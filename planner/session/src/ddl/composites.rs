@@ -92,8 +92,12 @@ impl DdlExecutor<'_> {
             TableAction::SetType(new) => {
                 let place = place_of(object, &new.column)?;
                 check_unused(object, catalog, |_, _| true)?;
-                let column =
-                    Column { sql_type: new.sql_type.clone(), modifier: new.modifier, collation: None, ..attributes[place].clone() };
+                let column = Column {
+                    sql_type: new.sql_type.clone(),
+                    modifier: new.modifier,
+                    collation: None,
+                    ..attributes[place].clone()
+                };
                 attributes[place] = typed(column, new.user_type.as_ref(), object, catalog)?;
                 catalog.resolve_collation(&mut attributes[place], new.collation.as_ref())?;
                 check_size(&attributes, catalog)?;

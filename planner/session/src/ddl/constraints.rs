@@ -217,7 +217,9 @@ fn referred(
     let other = found.as_deref().unwrap_or(own);
     if !is_own {
         let positions: Vec<usize> = match other.primary_key() {
-            Some(key) if columns.is_empty() => key.columns.iter().filter_map(|id| other.schema.position_of(*id)).collect(),
+            Some(key) if columns.is_empty() => {
+                key.columns.iter().filter_map(|id| other.schema.position_of(*id)).collect()
+            }
             _ => columns.iter().filter_map(|name| other.schema.position(name)).collect(),
         };
         catalog.check_columns(other, Privileges::REFERENCES, &positions)?;

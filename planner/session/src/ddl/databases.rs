@@ -126,7 +126,8 @@ impl DdlExecutor<'_> {
         self.wait_until_alone(&template, false, catalog, cancel).await?;
         let collation = self.collation_of_database(&options.locale, &template, catalog)?;
         let pending_ddl = self.session.gateway.transactions.open_pending_ddl(self.session.gateway.node).await?;
-        let mut database = Database { builder: Some(pending_ddl.oid()), collation, ..Database::new(DatabaseId::default(), name) };
+        let mut database =
+            Database { builder: Some(pending_ddl.oid()), collation, ..Database::new(DatabaseId::default(), name) };
         set_options(&mut database, options);
         let built = self.build_database(database, owner, template.id, cancel).await;
         // An unfinished database is dropped with the pending DDL, which frees its name.

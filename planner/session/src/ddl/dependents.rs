@@ -130,7 +130,10 @@ impl DdlExecutor<'_> {
                         self.remove_views(views, &what, cascade, cancel).await?;
                     }
                     ObjectKind::Schema => self.drop_members(&object.name, cascade, cancel).await?,
-                    ObjectKind::Enum(_) | ObjectKind::Domain(_) | ObjectKind::Composite(_) | ObjectKind::Collation(_) => {
+                    ObjectKind::Enum(_)
+                    | ObjectKind::Domain(_)
+                    | ObjectKind::Composite(_)
+                    | ObjectKind::Collation(_) => {
                         Box::pin(self.detach_attributes(object, objects, &what, cascade, cancel)).await?;
                         Box::pin(self.detach_type(object, &what, cascade, cancel)).await?;
                     }

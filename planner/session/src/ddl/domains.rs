@@ -163,9 +163,7 @@ impl DdlExecutor<'_> {
     ) -> Result<(), SqlError> {
         let catalog = self.session.describing_catalog(false).await?;
         let mut domains = catalog.objects();
-        domains.retain(
-            |other| matches!(&other.kind, ObjectKind::Domain(domain) if object.is_used_by(&domain.value)),
-        );
+        domains.retain(|other| matches!(&other.kind, ObjectKind::Domain(domain) if object.is_used_by(&domain.value)));
         self.unlisted(&domains)
             .iter()
             .try_for_each(|domain| self.cascade_to(cascade, what, &format!("type {}", domain.name)))?;

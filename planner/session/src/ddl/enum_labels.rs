@@ -132,7 +132,8 @@ impl DdlExecutor<'_> {
             }
         }
         for (position, generated) in table.generated.iter().enumerate() {
-            if let (GeneratedKind::Stored(text), Some(column)) = (&generated.kind, table.schema.column(generated.column))
+            if let (GeneratedKind::Stored(text), Some(column)) =
+                (&generated.kind, table.schema.column(generated.column))
             {
                 new.generated[position].kind = GeneratedKind::Stored(assigned(text, column)?);
             }

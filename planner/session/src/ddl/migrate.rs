@@ -106,7 +106,12 @@ impl DdlExecutor<'_> {
     }
 
     /// Takes back the default privileges of a new table, and repeats the old table's, with the transaction's changes.
-    fn copy_access(&mut self, old: &Table, new_ids: &[(ColumnId, ColumnId)], catalog: &StatementCatalog) -> Result<(), SqlError> {
+    fn copy_access(
+        &mut self,
+        old: &Table,
+        new_ids: &[(ColumnId, ColumnId)],
+        catalog: &StatementCatalog,
+    ) -> Result<(), SqlError> {
         let (object, access) = (relation_name(&old.namespace, &old.name), catalog.view.access(old.id.0));
         let change_of = |command: &MetaCommand| match command {
             MetaCommand::ChangeAccess { object: named, change } if *named == object => Some(*change),

@@ -280,9 +280,11 @@ pub(crate) fn owned_object(
 pub(crate) fn no_object(kind: SchemaObjectKind, name: &QualifiedName) -> SqlError {
     let sqlstate = match kind {
         SchemaObjectKind::Schema => INVALID_SCHEMA_NAME,
-        SchemaObjectKind::Index | SchemaObjectKind::Type | SchemaObjectKind::Domain | SchemaObjectKind::Collation | SchemaObjectKind::Trigger => {
-            UNDEFINED_OBJECT
-        }
+        SchemaObjectKind::Index
+        | SchemaObjectKind::Type
+        | SchemaObjectKind::Domain
+        | SchemaObjectKind::Collation
+        | SchemaObjectKind::Trigger => UNDEFINED_OBJECT,
         SchemaObjectKind::Function => UNDEFINED_FUNCTION,
         SchemaObjectKind::View | SchemaObjectKind::Sequence => UNDEFINED_TABLE,
     };

@@ -66,9 +66,12 @@ impl DdlExecutor<'_> {
         };
         let defaults = role.iter().flat_map(|role| role.defaults.iter().filter(fits));
         if class == ObjectClass::Routine && !defaults.clone().any(is_closing) {
-            commands.push(change(AccessChange::Grant(Grant { grantee: EVERYBODY,
+            commands.push(change(AccessChange::Grant(Grant {
+                grantee: EVERYBODY,
                 privileges: Privileges::EXECUTE,
-                grantable: Privileges::NONE, column: WHOLE_OBJECT })));
+                grantable: Privileges::NONE,
+                column: WHOLE_OBJECT,
+            })));
         }
         commands.extend(
             defaults.filter(|default| !is_closing(default)).map(|default| change(AccessChange::Grant(default.grant))),
@@ -639,9 +642,11 @@ fn all_objects(catalog: &StatementCatalog) -> Vec<Object> {
             ObjectKind::View(_) if object.materialized().is_some() => continue,
             ObjectKind::Routine(_) => routine_object(&object),
             ObjectKind::Sequence(_) => relation(&object.namespace, &object.name, ObjectClass::Sequence, oid),
-            ObjectKind::View(_) | ObjectKind::Enum(_) | ObjectKind::Domain(_) | ObjectKind::Composite(_) | ObjectKind::Collation(_) => {
-                relation(&object.namespace, &object.name, ObjectClass::Relation, oid)
-            }
+            ObjectKind::View(_)
+            | ObjectKind::Enum(_)
+            | ObjectKind::Domain(_)
+            | ObjectKind::Composite(_)
+            | ObjectKind::Collation(_) => relation(&object.namespace, &object.name, ObjectClass::Relation, oid),
             ObjectKind::Schema => Object {
                 name: ObjectName::Schema(object.name.clone()),
                 class: ObjectClass::Schema,

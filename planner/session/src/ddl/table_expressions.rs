@@ -63,7 +63,8 @@ pub(super) fn with_expressions(
 
 /// `None` for a list of plain columns, which spares each DROP the parsing of most indexes.
 fn computed_index(text: &str) -> Option<IndexShape> {
-    (text.matches('(').count() > 1 || !text.ends_with(')') || text.contains(COLLATE)).then(|| IndexShape::parse(text))?
+    (text.matches('(').count() > 1 || !text.ends_with(')') || text.contains(COLLATE))
+        .then(|| IndexShape::parse(text))?
 }
 
 fn index_expressions(index: &mut IndexShape) -> impl Iterator<Item = &mut String> {

@@ -415,7 +415,9 @@ fn table_changes_invalidate_plans() {
         not_null: false,
         default: None,
         modifier: None,
-        missing: None, collation: None });
+        missing: None,
+        collation: None,
+    });
     bench.catalog.view = after(&bench.catalog.view, vec![CatalogObject::Table(changed)], vec![]);
     let statement = statement_of(sql).unwrap();
     assert!(matches!(plans.find_plan(&plan_request(&bench, &statement, &[])), CacheAnswer::Recurring));

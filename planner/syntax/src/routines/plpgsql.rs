@@ -9,11 +9,11 @@ use meridian_planner_base::supervision::interruptible;
 use meridian_proto::sqlstate::{STATEMENT_TOO_COMPLEX, SYNTAX_ERROR};
 use sqlparser::tokenizer::Token;
 
-use crate::name::QualifiedName;
 use super::conditions::sqlstate_of;
 use super::program::{ASSIGNED, SUBJECT};
 use super::reading::{ahead, enclosed, list, name, spelling, string, text_of, text_until, until};
 use crate::grammar::is_legacy;
+use crate::name::QualifiedName;
 use crate::statement::{
     CursorDefinition, EmbeddedSql, ExceptionHandler, IntoClause, LoopKind, OnConflict, PlBlock, PlDeclaration, PlLine,
     PlProgram, PlQuery, PlRaise, PlStatement, PlTarget,

@@ -10,7 +10,11 @@ use crate::statement::Statement;
 use crate::tokens::TokenCursor;
 
 /// `values` are the columns with expressions over the old row; `None` stands for DEFAULT.
-pub fn backfill_update(table: &QualifiedName, values: Vec<(String, Option<Expr>)>, selection: Option<Expr>) -> Result<Statement, SqlError> {
+pub fn backfill_update(
+    table: &QualifiedName,
+    values: Vec<(String, Option<Expr>)>,
+    selection: Option<Expr>,
+) -> Result<Statement, SqlError> {
     let assignment = |(column, value): (String, Option<Expr>)| ast::Assignment {
         target: ast::AssignmentTarget::ColumnName(ident(&column).into()),
         value: value.unwrap_or_else(|| Expr::Identifier("DEFAULT".into())),

@@ -57,7 +57,9 @@ fn source_of(options: &[StorageParameter]) -> Result<CollationSource, SqlError> 
     };
     Ok(CollationSource::Locale(match value("provider").unwrap_or("libc").to_ascii_lowercase().as_str() {
         "icu" => Locale::of_icu(required("locale")?),
-        "libc" => Locale { collate: required("lc_collate")?.to_owned(), ctype: required("lc_ctype")?.to_owned(), icu: None },
+        "libc" => {
+            Locale { collate: required("lc_collate")?.to_owned(), ctype: required("lc_ctype")?.to_owned(), icu: None }
+        }
         other => {
             return Err(SqlError::new(INVALID_OBJECT_DEFINITION, format!("unrecognized collation provider: {other}")));
         }

@@ -66,7 +66,9 @@ pub(crate) fn alter_object(cursor: &mut TokenCursor, kind: SchemaObjectKind) -> 
             ObjectChange::Move(cursor.identifier()?)
         }
         SchemaObjectKind::Sequence => ObjectChange::Sequence(sequence_change(cursor)?),
-        SchemaObjectKind::Type | SchemaObjectKind::Domain | SchemaObjectKind::Collation if cursor.eat_words(&["owner", "to"]) => {
+        SchemaObjectKind::Type | SchemaObjectKind::Domain | SchemaObjectKind::Collation
+            if cursor.eat_words(&["owner", "to"]) =>
+        {
             ObjectChange::Own(RoleSpec::Name(cursor.identifier()?))
         }
         SchemaObjectKind::Type if cursor.eat_words(&["rename", "value"]) => {
@@ -75,7 +77,9 @@ pub(crate) fn alter_object(cursor: &mut TokenCursor, kind: SchemaObjectKind) -> 
             ObjectChange::RenameLabel { from, to: label(cursor)? }
         }
         SchemaObjectKind::Type if cursor.eat_words(&["add", "value"]) => add_label(cursor)?,
-        SchemaObjectKind::Type | SchemaObjectKind::Domain | SchemaObjectKind::Collation if cursor.eat_words(&["set", "schema"]) => {
+        SchemaObjectKind::Type | SchemaObjectKind::Domain | SchemaObjectKind::Collation
+            if cursor.eat_words(&["set", "schema"]) =>
+        {
             ObjectChange::Move(cursor.identifier()?)
         }
         SchemaObjectKind::Type if cursor.is_word_at(1, "attribute") => attribute_changes(cursor)?,

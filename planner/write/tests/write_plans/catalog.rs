@@ -225,7 +225,9 @@ fn column(id: ColumnId, name: &str, default: Option<&str>) -> Column {
         not_null: false,
         default: default.map(str::to_owned),
         modifier: None,
-        missing: None, collation: None }
+        missing: None,
+        collation: None,
+    }
 }
 
 fn constraint(column: ColumnId, kind: ConstraintKind) -> Constraint {

@@ -112,7 +112,9 @@ async fn open(
         not_null: false,
         default: None,
         modifier: None,
-        missing: None, collation: None };
+        missing: None,
+        collation: None,
+    };
     let columns = reader.footer().columns().iter().take(COLUMNS_MAX).map(column).collect();
     Ok((reader, columns))
 }

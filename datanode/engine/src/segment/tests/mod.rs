@@ -57,7 +57,9 @@ fn schema(types: &[SqlType]) -> TableSchema {
         not_null: false,
         default: None,
         modifier: None,
-        missing: None, collation: None };
+        missing: None,
+        collation: None,
+    };
     TableSchema { version: SchemaVersion(3), columns: (1..).zip(types).map(column).collect() }
 }
 

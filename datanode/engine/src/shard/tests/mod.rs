@@ -52,7 +52,9 @@ fn column(id: u16, name: &str, sql_type: SqlType) -> Column {
         not_null: false,
         default: None,
         modifier: None,
-        missing: None, collation: None }
+        missing: None,
+        collation: None,
+    }
 }
 
 fn schema() -> TableSchema {

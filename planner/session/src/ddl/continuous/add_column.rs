@@ -3,10 +3,8 @@
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use meridian_planner_base::outcome::OutputColumn;
-use meridian_proto::object::View;
-use meridian_proto::schema::Column;
 use meridian_planner_base::error::SqlError;
+use meridian_planner_base::outcome::OutputColumn;
 use meridian_planner_binder::registry::Volatility;
 use meridian_planner_catalog::continuous::ResolvedAggregate;
 use meridian_planner_catalog::definition_printer::DefinitionPrinter;
@@ -17,7 +15,9 @@ use meridian_planner_syntax::statements::columns::{ColumnValue, NewColumn};
 use meridian_planner_syntax::trees::{generated_expression, parse_query_text};
 use meridian_planner_syntax::walk::visit_expressions_mut;
 use meridian_proto::command::MetaCommand;
+use meridian_proto::object::View;
 use meridian_proto::object::{ObjectKind, SchemaObject};
+use meridian_proto::schema::Column;
 use meridian_proto::table_lock::LockMode;
 use sqlparser::ast;
 use tokio_util::sync::CancellationToken;
@@ -79,7 +79,8 @@ impl DdlExecutor<'_> {
 
 /// The column's expression, cast to its type.
 fn typed_value(new: &NewColumn) -> Result<ast::Expr, SqlError> {
-    let has_plain_type = new.user_type.is_none() && new.collation.is_none() && new.column.modifier.is_none() && new.sequence.is_none();
+    let has_plain_type =
+        new.user_type.is_none() && new.collation.is_none() && new.column.modifier.is_none() && new.sequence.is_none();
     let is_plain = has_plain_type && new.constraints.is_empty() && !new.column.not_null;
     let Some(ColumnValue::Generated(value)) = new.value.as_ref().filter(|_| is_plain) else {
         return Err(SqlError::unsupported("operation not supported on continuous aggregate").with_hint(
