@@ -9,7 +9,7 @@ use crate::common::{
 const REGISTRY: &str = "planner/binder/src/registry";
 
 /// The tables of the registry with their headings, in the order of the page. The operators are left out.
-const TOPICS: [(&str, &str); 14] = [
+const TOPICS: [(&str, &str); 15] = [
     ("timescale", "Time series and administration"),
     ("toolkit", "The toolkit"),
     ("aggregates", "Aggregates and windows"),

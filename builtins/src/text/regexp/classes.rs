@@ -20,7 +20,7 @@ const ALL_KINDS: u8 = DIGIT | LETTER | SPACE | OTHER;
 const LAST_CASED: char = '\u{1FFFF}';
 
 /// A set of characters. The `regex` crate decides what belongs to its text, so that both matchers agree.
-pub(super) struct CharacterClass {
+pub(crate) struct CharacterClass {
     /// The set in the crate's syntax.
     pub text: String,
     /// A superset of the kinds of the members beyond ASCII.

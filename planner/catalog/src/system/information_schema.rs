@@ -386,11 +386,7 @@ mod tests {
             name: "c".to_owned(),
             type_oid: sql_type.oid(),
             typmod: modifier.map_or_else(|| sql_type.typmod(), TypeModifier::typmod),
-            not_null: false,
-            default: None,
-            generated: None,
-            domain: None,
-            collation: None,
+            ..ColumnRow::default()
         }
     }
 

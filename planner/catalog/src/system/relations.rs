@@ -417,6 +417,7 @@ impl ColumnRow {
             not_null: column.not_null,
             default,
             generated,
+            ..Self::default()
         }
     }
 
@@ -436,16 +437,6 @@ impl ColumnRow {
     }
 
     pub(super) fn of_type(name: &str, type_oid: u32) -> Self {
-        Self {
-            number: 0,
-            name: name.to_owned(),
-            type_oid,
-            typmod: -1,
-            domain: None,
-            collation: None,
-            not_null: false,
-            default: None,
-            generated: None,
-        }
+        Self { name: name.to_owned(), type_oid, typmod: -1, ..Self::default() }
     }
 }

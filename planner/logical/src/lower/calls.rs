@@ -6,6 +6,7 @@ use datafusion::logical_expr::expr::Like;
 use datafusion::logical_expr::{Expr, Operator, binary_expr, lit};
 use meridian_hyperfunctions::crate_pattern;
 use meridian_hyperfunctions::numerics::UNLIMITED;
+use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::registry::{
     ComparisonOp, FunctionImpl, FunctionKind, MissingArgument, SpecialFunction, TypePattern, Volatility,
 };
@@ -13,6 +14,7 @@ use meridian_planner_binder::side_effects::StateAccess;
 use meridian_planner_binder::tree::{self, ExprKind, ResolvedCall};
 use meridian_planner_binder::types::ExprType;
 use meridian_planner_syntax::calls::hidden_name;
+use meridian_proto::sqlstate::INSUFFICIENT_PRIVILEGE;
 
 use super::collations::collation_name_of;
 use super::keys::KeyPurpose;

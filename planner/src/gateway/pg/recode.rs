@@ -95,18 +95,7 @@ mod tests {
     #[test]
     fn messages_are_rewritten_whole() {
         let rejected = SqlError::new("22P02", "für \u{1f980}");
-        let column = OutputColumn {
-            name: "größe".to_owned(),
-            sql_type: SqlType::Int4,
-            catalog_type: None,
-            enum_oid: None,
-            summary_type: None,
-            record_type: None,
-            wire_type: None,
-            typmod: -1,
-            table_oid: 0,
-            attnum: 0,
-        };
+        let column = OutputColumn::new("größe", SqlType::Int4);
         let mut output = BytesMut::from(&b"before"[..]);
         backend::error(&mut output, backend::ErrorSeverity::Error, &rejected);
         backend::row_description(&mut output, std::slice::from_ref(&column), &[false]);
