@@ -116,7 +116,7 @@ const ARROWS: &[(&str, &[&str])] = &[
         ],
     ),
     (
-        "planner",
+        "planner/gateway",
         &[
             "client",
             "cluster",
@@ -163,7 +163,7 @@ const IMPORTERS: &[(&str, &[&str])] = &[
     ("object_store", &["store"]),
     ("datafusion_distributed", &["planner/exchange"]),
     ("jiff", &["types/src/zone"]),
-    ("pgwire", &["planner/src/gateway/pg"]),
+    ("pgwire", &["planner/gateway/src/pg"]),
     ("glommio", &["datanode/engine/src/disk", "datanode/engine/src/pace/"]),
 ];
 

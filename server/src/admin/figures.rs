@@ -8,7 +8,7 @@ use futures::future::OptionFuture;
 use meridian_cluster::{CatalogView, Cluster};
 use meridian_datanode::DataNode;
 use meridian_meta::MetaMember;
-use meridian_planner::gateway::GatewayCounters;
+use meridian_planner::GatewayCounters;
 use meridian_planner::{PlanCache, PlanCacheFigures, SessionStatistics};
 use meridian_proto::wire;
 use meridian_proto::wire::usage_server::{self, UsageServer};

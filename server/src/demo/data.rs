@@ -1,6 +1,6 @@
 //! The data of the demo: nycflights13, which is part of the binary, and the tables for it.
 
-use meridian_planner::gateway::DemoFile;
+use meridian_planner::DemoFile;
 
 /// A table with its data.
 pub struct DemoDataset {

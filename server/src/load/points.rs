@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use futures::SinkExt;
-use meridian_planner::gateway::line_file::{LineFile, Measurement, PointColumn, PointRole};
+use meridian_planner::line_file::{LineFile, Measurement, PointColumn, PointRole};
 use meridian_planner_files::load::{InputFile, LoadOptions, quoted};
 use tokio::runtime::Handle;
 use tokio_postgres::Client;

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use meridian_cluster::{Cluster, TransactionClient};
 use meridian_meta::{BootstrapMode, MemberOptions, MetaMember};
-use meridian_planner::gateway::pg::WaitingRoom;
-use meridian_planner::gateway::{self, Gateway, GatewayOptions};
+use meridian_planner::pg::WaitingRoom;
+use meridian_planner::{Gateway, GatewayOptions};
 use meridian_planner::{GatewayContext, StatementResources};
 use meridian_proto::command::{CommandReply, MetaCommand};
 use meridian_proto::role::{self, BOOTSTRAP_NAME};
@@ -97,13 +97,13 @@ impl AccessRole {
         let transactions = TransactionClient::new(cluster.clone(), producer);
         let context = GatewayContext::new(cluster, transactions, self.node, resources, config.locations.clone())
             .map_err(|error| CommandFailure::failed(format!("could not start the gateway: {error}")))?;
-        services.add(gateway::sessions::service(&context));
+        services.add(meridian_planner::sessions::service(&context));
         let listener = waiting_room.close().await;
         let (listener, admission) =
             listener.map_err(|error| CommandFailure::failed(format!("could not listen for SQL: {error}")))?;
         let (message_bytes_max, connections_max) = (budgets.messages, config.connections_max);
         let options = GatewayOptions::new(listener, Arc::clone(&context), admission);
-        self.gateway = Some(gateway::start(
+        self.gateway = Some(meridian_planner::start(
             GatewayOptions {
                 connections_max,
                 message_bytes_max,

@@ -25,7 +25,7 @@ use std::time::Duration;
 use futures::future::OptionFuture;
 use meridian_cluster::{ChannelPool, Cluster, HeldRows, MetaClient};
 use meridian_planner::StatementResources;
-use meridian_planner::gateway::pg::{LoginChecks, WaitingRoom};
+use meridian_planner::pg::{LoginChecks, WaitingRoom};
 use meridian_planner_physical::shuffle::stage_service;
 use serde_json::json;
 use tokio::sync::RwLock;

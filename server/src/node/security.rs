@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use meridian_cluster::credentials::{CertificateFiles, TlsCredentials};
 use meridian_cluster::subject::SubjectKind;
-use meridian_planner::gateway::pg::{AdmissionOptions, DefaultRules, LoginChecks};
+use meridian_planner::pg::{AdmissionOptions, DefaultRules, LoginChecks};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::sys::stat::{Mode, umask};
 use nix::unistd::geteuid;
