@@ -8,10 +8,10 @@ mod senders;
 mod several_tables;
 mod writer;
 
-#[path = "../../../../client/examples/blocking_batches.rs"]
+#[path = "../../../client/examples/blocking_batches.rs"]
 #[expect(dead_code, reason = "the test calls `run` with its own URL")]
 mod blocking_batches;
-#[path = "../../../../client/examples/quick_start.rs"]
+#[path = "../../../client/examples/quick_start.rs"]
 #[expect(dead_code, reason = "the test calls `run` with its own URL")]
 mod quick_start;
 
