@@ -1,13 +1,14 @@
 //! The files that a restore or a check has found missing or damaged. A restore chooses again without them (R82).
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use meridian_proto::Rejection;
 use meridian_proto::archive::StepName;
 use meridian_proto::sqlstate::{INVALID_CATALOG_NAME, SNAPSHOT_TOO_OLD, UNDEFINED_OBJECT, UNDEFINED_TABLE};
 use meridian_proto::wire::StoredObject;
 use meridian_store::{Backup, BlobStore};
+use parking_lot::{Mutex, MutexGuard};
 use tracing::warn;
 
 use crate::runner::{format_time, is_damage};
@@ -102,11 +103,11 @@ impl RestoreAttempts {
     }
 
     pub fn flaws(&self) -> MutexGuard<'_, StoreFlaws> {
-        self.flaws.lock().unwrap_or_else(PoisonError::into_inner)
+        self.flaws.lock()
     }
 
     pub fn replace_pending_ddl(&self, pending_ddl: Option<u32>) -> Option<u32> {
-        std::mem::replace(&mut self.pending_ddl.lock().unwrap_or_else(PoisonError::into_inner), pending_ddl)
+        std::mem::replace(&mut self.pending_ddl.lock(), pending_ddl)
     }
 }
 

@@ -1,10 +1,11 @@
 //! Scans of tiered chunks: with a warm cache beside local chunks, and with a cold one beside the rate of a slow link.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, sleep, sleep_until};
@@ -149,7 +150,7 @@ impl Link {
 
     /// The time at which these bytes will have passed.
     fn book(&self, bytes: usize) -> Instant {
-        let mut free_at = self.free_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut free_at = self.free_at.lock();
         *free_at = (Instant::now() - BURST).max(*free_at) + Duration::from_secs_f64(bytes as f64 / self.rate);
         *free_at
     }

@@ -3,12 +3,13 @@
 
 mod queue;
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use arrow::array::{ArrayRef, AsArray, RecordBatch};
 use arrow::compute::{concat_batches, take};
 use arrow::datatypes::DataType;
 use meridian_types::sqlstate::{INSUFFICIENT_RESOURCES, PROGRAM_LIMIT_EXCEEDED, QUERY_CANCELED};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 use tracing::warn;
@@ -142,7 +143,7 @@ impl Report {
 
 impl Shared {
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Waits for a condition, and acts under the same lock.

@@ -3,11 +3,12 @@
 
 use std::error::Error;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock, PoisonError, RwLock};
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 
 use futures::future::BoxFuture;
 use meridian_proto::{ClusterId, NodeId, Rejection};
+use parking_lot::RwLock;
 use tonic::body::Body;
 use tonic::codegen::Service;
 use tonic::codegen::http::{HeaderMap, HeaderValue, Request, Response};
@@ -49,11 +50,11 @@ impl OwnNodes {
         if let Ok(cluster) = HeaderValue::try_from(cluster.to_string()) {
             self.cluster.get_or_init(|| cluster);
         }
-        self.nodes.write().unwrap_or_else(PoisonError::into_inner).push(node);
+        self.nodes.write().push(node);
     }
 
     pub fn ids(&self) -> Vec<NodeId> {
-        self.nodes.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.nodes.read().clone()
     }
 
     /// The answer to a request with these headers, if it is meant for another process.
@@ -61,7 +62,7 @@ impl OwnNodes {
         let node = headers.get(NODE_HEADER)?;
         let is_own_cluster = headers.get(CLUSTER_HEADER).is_none_or(|cluster| Some(cluster) == self.cluster.get());
         let id = node.to_str().ok().and_then(|id| id.parse().ok()).map(NodeId);
-        let is_own_node = id.is_some_and(|id| self.nodes.read().unwrap_or_else(PoisonError::into_inner).contains(&id));
+        let is_own_node = id.is_some_and(|id| self.nodes.read().contains(&id));
         if is_own_cluster && is_own_node {
             return None;
         }

@@ -2,7 +2,7 @@
 //! A read by their transaction takes its row from here, passes them, or waits until they are stored.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use arrow::array::RecordBatch;
@@ -10,6 +10,7 @@ use arrow::compute::kernels::cmp::eq;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::Constraint;
 use meridian_proto::{ChunkId, Rejection, TransactionId, wire};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, watch};
 
 use super::coordinator::BatchHeader;
@@ -199,13 +200,13 @@ impl BufferedChanges {
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<TransactionId, Vec<Arc<BufferedChange>>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 
 impl BufferedChange {
     fn request(&self) -> MutexGuard<'_, Option<wire::WriteRequest>> {
-        self.request.lock().unwrap_or_else(PoisonError::into_inner)
+        self.request.lock()
     }
 }
 

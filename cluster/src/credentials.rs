@@ -5,8 +5,9 @@ use std::fmt::Display;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::{ClientCertVerifierBuilder, WebPkiClientVerifier};
@@ -84,7 +85,7 @@ impl TlsCredentials {
     /// The reason why the last failed handshake with a node failed.
     #[must_use]
     pub fn last_failure(&self) -> Option<String> {
-        self.failure.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.failure.lock().clone()
     }
 
     /// Connects to `host:port`, which must show the certificate of a node of this cluster for that host.
@@ -93,7 +94,7 @@ impl TlsCredentials {
         socket.set_nodelay(true)?;
         self.shake_hands(address, socket).await.inspect_err(|error| {
             let reason = error.to_string();
-            let before = self.failure.lock().unwrap_or_else(PoisonError::into_inner).replace(reason.clone());
+            let before = self.failure.lock().replace(reason.clone());
             if before != Some(reason) {
                 warn!(address, %error, "TLS handshake with node failed");
             }

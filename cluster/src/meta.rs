@@ -5,7 +5,7 @@ mod timestamps;
 
 use std::collections::BTreeMap;
 use std::future::Future;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use futures::StreamExt;
@@ -18,6 +18,7 @@ use meridian_proto::time_index::{TimeIndexEntry, TimeIndexGap};
 use meridian_proto::wire::meta_client::MetaClient as WireClient;
 use meridian_proto::wire::past_request::Question;
 use meridian_proto::{CatalogVersion, ChunkId, DatabaseId, NodeId, Rejection, TimeUs, Ts, wire};
+use parking_lot::Mutex;
 use prost::Message;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
@@ -522,12 +523,12 @@ impl MetaClient {
         self.members().leader = Some(leader);
     }
 
-    fn members(&self) -> std::sync::MutexGuard<'_, Members> {
-        self.inner.members.lock().unwrap_or_else(PoisonError::into_inner)
+    fn members(&self) -> parking_lot::MutexGuard<'_, Members> {
+        self.inner.members.lock()
     }
 
     fn next_proposal(&self) -> (u64, u64) {
-        let mut proposals = self.inner.proposals.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut proposals = self.inner.proposals.lock();
         proposals.1 += 1;
         *proposals
     }

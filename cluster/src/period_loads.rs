@@ -1,13 +1,13 @@
 //! Finds the periods that a gateway fills too fast for one chunk, by counting and sampling its rows (R67).
 
 use std::collections::{BTreeSet, HashMap};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use arrow::array::{RecordBatch, UInt32Array};
 use arrow::compute::take;
 use meridian_proto::catalog::Table;
 use meridian_proto::slot::{hash_array, hash_i64};
 use meridian_proto::{ColumnId, SchemaVersion, TableId, TimeRange, TimeUs};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::key_choice::{KeyCandidate, SampledRow, candidates_of, pick_key};
@@ -61,7 +61,7 @@ impl PeriodLoads {
         let times = times_of(table, batch).ok()?;
         let period = TablePeriod { table: table.id, start: range.start };
 
-        let mut loads = lock(&self.loads);
+        let mut loads = self.loads.lock();
         if loads.len() >= PERIODS_MAX && !loads.contains_key(&period) {
             let lightest = *loads.iter().min_by_key(|(_, load)| load.row_count)?.0;
             loads.remove(&lightest);
@@ -80,23 +80,23 @@ impl PeriodLoads {
 
     /// Withdraws a verdict until further rows have come.
     pub fn postpone(&self, period: TablePeriod) {
-        if let Some(load) = lock(&self.loads).get_mut(&period) {
+        if let Some(load) = self.loads.lock().get_mut(&period) {
             load.verdict = None;
         }
     }
 
     pub fn forget(&self, period: TablePeriod) {
-        lock(&self.loads).remove(&period);
+        self.loads.lock().remove(&period);
     }
 
     pub fn ask_for_cut(&self, period: TablePeriod) {
-        lock(&self.to_cut).insert(period);
+        self.to_cut.lock().insert(period);
         self.has_cut_due.notify_one();
     }
 
     pub async fn next_to_cut(&self) -> TablePeriod {
         loop {
-            let next = lock(&self.to_cut).pop_first();
+            let next = self.to_cut.lock().pop_first();
             match next {
                 Some(period) => return period,
                 None => self.has_cut_due.notified().await,
@@ -185,8 +185,4 @@ impl PeriodLoad {
             span => u128::from(self.row_count) * width / u128::from(span),
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -3,8 +3,9 @@
 use std::fmt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tracing::{info, warn};
 
 /// Inode, size and change time of a file. Unlike the modification time, the change time also follows `chmod`.
@@ -54,7 +55,7 @@ impl<T> ReloadableValue<T> {
     }
 
     pub fn current(&self) -> Arc<T> {
-        let mut loaded = self.loaded.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut loaded = self.loaded.lock();
         let (watched, value) = &mut *loaded;
         if watched.have_changed() {
             *watched = WatchedFiles::default();

@@ -4,12 +4,13 @@
 //! window of its own. A shard sends beyond its window only the message that its reader waits for.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use meridian_proto::wire::data_node_client::DataNodeClient;
 use meridian_proto::wire::shard_scan_message::Body;
 use meridian_proto::{NodeId, Rejection, wire};
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::Status;
@@ -82,7 +83,7 @@ impl NodeScans {
         plan: &Bytes,
         connect: impl FnOnce() -> SharedScanChannel,
     ) -> ShardRows {
-        let mut running = lock(&self.call);
+        let mut running = self.call.lock();
         let joined = running.upgrade().and_then(SharedCall::join);
         let (call, (number, inbox)) = joined.unwrap_or_else(|| SharedCall::open(connect()));
         *running = Arc::downgrade(&call);
@@ -108,21 +109,21 @@ impl SharedCall {
         let receiving = Arc::clone(&inboxes);
         tokio::spawn(async move {
             let failure = receive(channel, queued, &receiving).await.err();
-            lock(&receiving).end(failure.as_ref());
+            receiving.lock().end(failure.as_ref());
         });
         (Arc::new(Self { inboxes, shard_window_bytes, _window: window }), first)
     }
 
     /// `None` if the call has ended.
     fn join(self: Arc<Self>) -> Option<(Arc<Self>, NumberedInbox)> {
-        let mut inboxes = lock(&self.inboxes);
+        let mut inboxes = self.inboxes.lock();
         let inbox = inboxes.orders.is_some().then(|| inboxes.add())?;
         drop(inboxes);
         Some((self, inbox))
     }
 
     fn send(&self, order: wire::ShardScanOrder) {
-        if let Some(orders) = &lock(&self.inboxes).orders {
+        if let Some(orders) = &self.inboxes.lock().orders {
             // The send fails when the call has broken, of which the inboxes tell.
             let _ = orders.send(order);
         }
@@ -208,7 +209,7 @@ impl Drop for ShardRows {
         if !self.has_ended {
             self.call.send(wire::ShardScanOrder { scan: self.number, start: None, allowed_bytes: 0, cancels: true });
         }
-        lock(&self.call.inboxes).remove(self.number);
+        self.call.inboxes.lock().remove(self.number);
     }
 }
 
@@ -223,13 +224,9 @@ async fn receive(
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
     let mut messages = client.scan_many(UnboundedReceiverStream::new(orders)).await?.into_inner();
     while let Some(message) = messages.message().await? {
-        lock(inboxes).deliver(message);
+        inboxes.lock().deliver(message);
     }
     Ok(())
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

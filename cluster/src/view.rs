@@ -6,7 +6,7 @@
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ops::RangeInclusive;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use imbl::ordmap::DiffItem;
 use imbl::{OrdMap, OrdSet};
@@ -28,6 +28,7 @@ use meridian_proto::{
     CatalogVersion, ChunkId, ColumnId, DatabaseId, GroupId, JobId, NodeId, Rejection, RoleId, ShardId, Slot,
     StartNonce, TableId, TimeUs, timeline_segment,
 };
+use parking_lot::Mutex;
 
 #[derive(Clone, Debug, Default)]
 pub struct CatalogView {
@@ -119,7 +120,7 @@ impl CatalogView {
     /// The same version as one database sees it.
     #[must_use]
     pub fn of_database(&self, id: DatabaseId) -> Arc<Self> {
-        let mut known = self.narrowed.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.narrowed.0.lock();
         Arc::clone(known.entry(id).or_insert_with(|| Arc::new(Self { scope: Some(id), ..self.clone() })))
     }
 

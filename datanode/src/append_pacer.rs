@@ -1,12 +1,12 @@
 //! Lets the rounds of several gateways share a shard's sync and its messages to other replicas: their bundles wait on
 //! the shard for their wave (R65).
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use meridian_cluster::rounds::{HOLD_MAX, HeldBundle, Waves};
 use meridian_engine::pace::executor::now;
 use meridian_engine::pace::wait_at_most;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 #[derive(Default)]
@@ -44,7 +44,7 @@ impl AppendPacer {
     }
 
     fn lock(&self) -> MutexGuard<'_, Waves> {
-        self.waves.lock().unwrap_or_else(PoisonError::into_inner)
+        self.waves.lock()
     }
 }
 

@@ -11,7 +11,7 @@ use std::os::unix::thread::JoinHandleExt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 use std::pin::Pin;
-use std::sync::{Arc, LazyLock, Mutex, PoisonError};
+use std::sync::{Arc, LazyLock};
 use std::task::{Context, Poll};
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -26,6 +26,7 @@ use meridian_proto::{Rejection, ShardId};
 use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
 use nix::time::ClockId;
 use nix::unistd::Pid;
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tracing::{error, info};
 
@@ -339,7 +340,7 @@ impl<S: Clone + 'static> ShardHandle<S> {
     /// Processor time that the shard's thread has used; `None` after its end.
     #[must_use]
     pub fn processor_time(&self) -> Option<Duration> {
-        let thread = self.0.thread.lock().unwrap_or_else(PoisonError::into_inner);
+        let thread = self.0.thread.lock();
         let mut clock = 0;
         // SAFETY: the lock keeps the thread from being joined, and the call writes only to our local.
         if unsafe { libc::pthread_getcpuclockid(thread.as_ref()?.as_pthread_t(), &raw mut clock) } != 0 {
@@ -385,7 +386,7 @@ impl<S: Clone + 'static> ShardHandle<S> {
         }
         // An error means that the shard's thread has already ended.
         let _ = self.send(Message::Stop);
-        let thread = self.0.thread.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let thread = self.0.thread.lock().take();
         if let Some(thread) = thread {
             // The thread catches its own panics and ends the process for them, so there is nothing to handle here.
             let _ = tokio::task::spawn_blocking(move || thread.join()).await;

@@ -1,9 +1,10 @@
 //! The gate that every writer of a chunk passes. A seal closes it, and waits for the writers inside (R17).
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use meridian_proto::{ChunkId, Epoch, Rejection};
+use parking_lot::Mutex;
 use tokio::sync::{OwnedRwLockReadGuard, RwLock};
 
 use crate::request::ChunkRef;
@@ -72,8 +73,8 @@ impl WriteGates {
         Arc::clone(self.gates().entry(chunk).or_default())
     }
 
-    fn gates(&self) -> std::sync::MutexGuard<'_, HashMap<ChunkId, Arc<RwLock<WriteGate>>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    fn gates(&self) -> parking_lot::MutexGuard<'_, HashMap<ChunkId, Arc<RwLock<WriteGate>>>> {
+        self.0.lock()
     }
 }
 

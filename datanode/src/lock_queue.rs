@@ -3,10 +3,10 @@
 //!
 //! A reservation expires, and is never held during a wait for a lock, so it can cause no deadlock.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use meridian_proto::ChunkId;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -76,7 +76,7 @@ impl LockQueue {
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<(LockQueueEntry, Instant)>> {
-        self.reservations.lock().unwrap_or_else(PoisonError::into_inner)
+        self.reservations.lock()
     }
 }
 

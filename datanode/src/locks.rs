@@ -3,13 +3,14 @@
 
 use std::collections::{HashMap, HashSet};
 use std::ops::RangeInclusive;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use meridian_cluster::row_locks::key_share_lock;
 pub use meridian_engine::locks::{LockHashes, RequestedLocks};
 use meridian_engine::locks::{LockTable, WaitId};
 use meridian_engine::successors::RowHashes;
 use meridian_proto::{ChunkId, Epoch, Rejection, TransactionId};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -320,7 +321,7 @@ impl NodeLocks {
     }
 
     fn admitted(&self) -> MutexGuard<'_, HashSet<TransactionId>> {
-        self.admitted.lock().unwrap_or_else(PoisonError::into_inner)
+        self.admitted.lock()
     }
 
     pub fn open(&self, chunks: &[ChunkId]) {
@@ -340,7 +341,7 @@ impl NodeLocks {
     }
 
     fn closed(&self) -> MutexGuard<'_, HashMap<ChunkId, LockClosure>> {
-        self.closed.lock().unwrap_or_else(PoisonError::into_inner)
+        self.closed.lock()
     }
 
     /// Whether no other transaction holds a conflicting lock.
@@ -394,7 +395,7 @@ impl NodeLocks {
 
     /// Notes that this node leads the chunk. If another one did before, each write intent locks the whole chunk.
     pub fn lead(&self, chunk: ChunkId, intents: Vec<TransactionId>) {
-        if self.led.lock().unwrap_or_else(PoisonError::into_inner).insert(chunk) {
+        if self.led.lock().insert(chunk) {
             let mut table = self.lock();
             table.forget_chunk(chunk);
             table.presume(intents.into_iter().map(|transaction| (chunk, transaction)).collect());
@@ -405,7 +406,7 @@ impl NodeLocks {
     /// Drops the locks of a chunk that this node no longer leads.
     pub fn resign(&self, chunk: ChunkId) {
         self.forget_time_ceiling(chunk);
-        if self.led.lock().unwrap_or_else(PoisonError::into_inner).remove(&chunk) {
+        if self.led.lock().remove(&chunk) {
             self.lock().forget_chunk(chunk);
             self.released.notify_waiters();
         }
@@ -425,7 +426,7 @@ impl NodeLocks {
     }
 
     fn time_ceilings(&self) -> MutexGuard<'_, HashMap<ChunkId, (Epoch, i64)>> {
-        self.time_ceilings.lock().unwrap_or_else(PoisonError::into_inner)
+        self.time_ceilings.lock()
     }
 
     pub fn presumed(&self) -> HashSet<(ChunkId, TransactionId)> {
@@ -445,7 +446,7 @@ impl NodeLocks {
     }
 
     fn lock(&self) -> MutexGuard<'_, LockTable> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+        self.table.lock()
     }
 }
 

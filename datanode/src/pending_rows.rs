@@ -3,8 +3,8 @@
 //! (R19). Rows that have changed before they are locked go to the gateway instead (R20).
 
 use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use arrow::array::{BooleanArray, RecordBatch};
 use arrow::compute::filter_record_batch;
@@ -16,6 +16,7 @@ use meridian_cluster::RowLocks;
 use meridian_engine::{DeletedRows, ReplicaWrite};
 use meridian_proto::rows::{decode_rows, encode_rows};
 use meridian_proto::{ChunkId, Incarnation, Rejection, TransactionId};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
 use crate::locks::RequestedLocks;
@@ -158,7 +159,7 @@ impl PendingRowsStore {
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<PendingKey, Entry>> {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner)
+        self.held.lock()
     }
 }
 

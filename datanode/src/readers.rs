@@ -1,6 +1,8 @@
 //! The scans that run on this node. A replica that has moved away keeps its files for the scans that began before.
 
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
+
+use parking_lot::Mutex;
 
 /// Scans are counted in generations, so that a scan costs one reference and no entry.
 #[derive(Default)]
@@ -20,11 +22,11 @@ pub struct EarlierReaders(Vec<Weak<()>>);
 
 impl ScanTracker {
     pub fn enter(&self) -> ScanGuard {
-        Arc::clone(&self.0.lock().unwrap_or_else(PoisonError::into_inner).current)
+        Arc::clone(&self.0.lock().current)
     }
 
     pub fn so_far(&self) -> EarlierReaders {
-        let mut generations = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut generations = self.0.lock();
         let closed = Arc::downgrade(&std::mem::replace(&mut generations.current, Arc::new(())));
         generations.earlier.push(closed);
         generations.earlier.retain(|generation| generation.strong_count() > 0);

@@ -8,13 +8,14 @@
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use meridian_cluster::CatalogView;
 use meridian_cluster::channel::CATALOG_BYTES_MAX;
 use meridian_proto::sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE;
 use meridian_proto::wire::recovery_server::{Recovery, RecoveryServer};
 use meridian_proto::{Rejection, frame, wire};
+use parking_lot::Mutex;
 use prost::Message;
 use tokio::sync::watch;
 use tonic::{Request, Response, Status};
@@ -159,7 +160,7 @@ impl Inner {
         &self,
         next: impl FnOnce(wire::FenceState) -> Result<wire::FenceState, Rejection>,
     ) -> Result<(), Rejection> {
-        let _changing = self.changing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _changing = self.changing.lock();
         let before = self.fence.borrow().clone();
         let next = next(before.clone())?;
         if next != before {

@@ -2,10 +2,10 @@
 //! the whole time again.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use meridian_proto::{ChunkId, TransactionId};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 /// Time without a renewal after which a transaction is aborted. Gateways renew every two seconds.
@@ -55,7 +55,7 @@ impl RenewalTracker {
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

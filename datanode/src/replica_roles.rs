@@ -3,8 +3,8 @@
 //! replicas is opened in each epoch without a request, since joins and waiting writes depend on that.
 
 use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -14,6 +14,7 @@ use meridian_engine::{ChunkSpec, Shard, SortKey};
 use meridian_proto::catalog::{Chunk, ChunkState, Table};
 use meridian_proto::replicas::ReplicaSet;
 use meridian_proto::{CatalogVersion, ChunkId, Epoch, NodeId, Rejection, SchemaVersion, Ts};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 use tracing::debug;
@@ -68,12 +69,12 @@ struct ReopenQueue {
 
 impl ReopenQueue {
     fn note(&self, chunk: ChunkId) {
-        self.chunks.lock().unwrap_or_else(PoisonError::into_inner).insert(chunk);
+        self.chunks.lock().insert(chunk);
         self.noted.notify_one();
     }
 
     fn take(&self) -> BTreeSet<ChunkId> {
-        std::mem::take(&mut *self.chunks.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut *self.chunks.lock())
     }
 }
 
@@ -117,7 +118,7 @@ impl Oracle {
     }
 
     fn promotion(&self) -> MutexGuard<'_, Option<(CatalogVersion, PromotionTimestamp)>> {
-        self.promotion.lock().unwrap_or_else(PoisonError::into_inner)
+        self.promotion.lock()
     }
 }
 
@@ -327,7 +328,7 @@ impl ReplicaRoles {
     }
 
     fn openings(&self) -> MutexGuard<'_, HashMap<ChunkId, OpenAttempt>> {
-        self.openings.lock().unwrap_or_else(PoisonError::into_inner)
+        self.openings.lock()
     }
 }
 

@@ -10,7 +10,7 @@ use std::future::poll_fn;
 use std::ops::Range;
 use std::pin::pin;
 use std::rc::Rc;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::Poll;
 
 use arrow::array::{ArrayRef, RecordBatch, RecordBatchOptions};
@@ -41,6 +41,7 @@ use meridian_fragment::{
 };
 use meridian_proto::catalog::Table;
 use meridian_proto::{ChunkId, CommandId, Epoch, Rejection, Slot, TableId, TransactionId, Ts, numeric};
+use parking_lot::Mutex;
 
 use crate::bridge::ScanSlot;
 use crate::read_locks::ReadLock;
@@ -427,11 +428,11 @@ impl ChunkSource for ChunkRows {
     }
 
     fn facts(&self) -> Option<Vec<ScalarValue>> {
-        self.part.facts.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.part.facts.lock().take()
     }
 
     fn groups(&self) -> DataFusionResult<Option<BucketStates>> {
-        Ok(self.part.groups.lock().unwrap_or_else(PoisonError::into_inner).take())
+        Ok(self.part.groups.lock().take())
     }
 
     fn slot_count(&self) -> usize {
@@ -540,7 +541,7 @@ impl LeafReader<'_> {
         }
         let answered = facts.filter(|facts| facts.row_sets() > 0).map(|facts| answers(&facts, &open));
         match answered.transpose() {
-            Ok(answers) => *open.part.facts.lock().unwrap_or_else(PoisonError::into_inner) = answers,
+            Ok(answers) => *open.part.facts.lock() = answers,
             // Sending fails only if the plan wants no more rows.
             Err(error) => drop(open.rows.send_async(Err(error)).await),
         }
@@ -708,7 +709,7 @@ impl LeafReader<'_> {
             buckets: Arc::new(states.buckets),
             measures: states.measures,
         });
-        *open.part.groups.lock().unwrap_or_else(PoisonError::into_inner) = states;
+        *open.part.groups.lock() = states;
         Ok(())
     }
 

@@ -2,7 +2,7 @@
 //! They lie in memory only. A statement that needs a forgotten one runs again.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use arrow::array::{RecordBatch, UInt32Array};
@@ -15,6 +15,7 @@ use meridian_proto::catalog::Table;
 use meridian_proto::row_hash::row_hashes;
 use meridian_proto::rows::decode_rows;
 use meridian_proto::{ChunkId, CommandId, Rejection, TransactionId, Ts};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 /// Size up to which a change is small. Small changes have their own memory, so a large UPDATE does not evict the
@@ -126,7 +127,7 @@ impl SuccessionLog {
     }
 
     fn lock(&self) -> MutexGuard<'_, Entries> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -8,7 +8,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, LazyLock, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, LazyLock, OnceLock};
 use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
@@ -23,6 +23,7 @@ use meridian_proto::sqlstate::{CANNOT_CONNECT_NOW, INSUFFICIENT_PRIVILEGE, IO_ER
 use meridian_proto::timeline::{CatalogTimeline, StoreTimelines, TIER_ANNOUNCEMENT, TimelinePoint};
 use meridian_proto::{ChunkId, ClusterId, NodeId, Rejection, WIRE_VERSION, wire};
 use meridian_store::{BlobStore, StoreLocation, TierObject};
+use parking_lot::Mutex;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::OnceCell;
 use tokio::task::JoinError;
@@ -127,7 +128,7 @@ impl CachedTier {
     }
 
     pub fn take_suspects(&self) -> Vec<TieredSegment> {
-        std::mem::take(&mut *self.0.suspects.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut *self.0.suspects.lock())
     }
 
     pub async fn clear_cache(&self) {
@@ -293,7 +294,7 @@ impl TierBackend for CachedTier {
     }
 
     fn forget(&self, object: TieredSegment) {
-        let mut suspects = self.0.suspects.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut suspects = self.0.suspects.lock();
         if suspects.len() < SUSPECTS_MAX && !suspects.contains(&object) {
             suspects.push(object);
         }
@@ -338,7 +339,7 @@ impl TierState {
     where
         F: Future<Output = Result<T, Rejection>>,
     {
-        let outage = || self.outage.lock().unwrap_or_else(PoisonError::into_inner);
+        let outage = || self.outage.lock();
         let known = outage().clone();
         if let Some((_, rejection)) = known.filter(|(since, _)| since.elapsed() < OUTAGE) {
             return Err(rejection);

@@ -1,6 +1,5 @@
 //! Counts of the rows that this node has written and read as a primary, and the times of its commits.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use meridian_cluster::CatalogWatch;
@@ -9,6 +8,7 @@ use meridian_proto::catalog::Table;
 use meridian_proto::durations::DurationHistogram;
 use meridian_proto::usage::TableCounts;
 use meridian_proto::{ShardId, wire};
+use parking_lot::{Mutex, MutexGuard};
 
 /// Fewest tables of a shard at which the dropped ones are searched.
 const FOLD_AT_MIN: usize = 64;
@@ -57,7 +57,7 @@ impl UsageCounters {
     pub(crate) fn read<'a>(&self, statuses: impl Iterator<Item = &'a ShardStatus>) -> wire::DataUsage {
         let (mut tables, mut commits) = (TableCounts::default(), DurationHistogram::default());
         for shard in &self.shards {
-            let counts = shard.lock().unwrap_or_else(PoisonError::into_inner);
+            let counts = shard.lock();
             counts.tables.all().for_each(|table| tables.add(table));
             commits.add(&counts.commits);
         }
@@ -71,7 +71,7 @@ impl UsageCounters {
     }
 
     fn of(&self, shard: ShardId) -> MutexGuard<'_, Counts> {
-        let mut counts = self.shards[usize::from(shard.0)].lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counts = self.shards[usize::from(shard.0)].lock();
         if counts.tables.all().len() >= FOLD_AT_MIN.max(2 * counts.folded_count) {
             let view = self.catalog.current();
             counts.tables.fold_dropped(|id| view.database(id).is_some(), |id| view.table(id).is_some());

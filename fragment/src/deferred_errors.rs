@@ -4,7 +4,7 @@
 
 use std::any::Any;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Poll, ready};
 
 use arrow::array::RecordBatch;
@@ -22,6 +22,7 @@ use datafusion::physical_plan::{
 };
 use futures::{StreamExt, TryStreamExt, future, stream};
 use meridian_hyperfunctions::failures::failure_of;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::functions::is_known_scalar;
 use crate::join::{ExecPlanRef, InMemoryJoin, JoinExprRef};
@@ -135,7 +136,7 @@ impl ErrorDeferral {
 
 impl PendingError {
     fn lock(&self) -> MutexGuard<'_, Option<DataFusionError>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

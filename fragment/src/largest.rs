@@ -1,10 +1,11 @@
 //! The running statements and scans of the process. The largest of them is ended when the process runs out of memory.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use meridian_account::MemoryAccount;
+use parking_lot::{Mutex, MutexGuard};
 
 static RUNNING: Mutex<BTreeMap<u64, Arc<Entry>>> = Mutex::new(BTreeMap::new());
 
@@ -61,7 +62,7 @@ pub fn end_largest(bytes_min: usize) -> Option<MemoryAccount> {
 }
 
 fn running() -> MutexGuard<'static, BTreeMap<u64, Arc<Entry>>> {
-    RUNNING.lock().unwrap_or_else(PoisonError::into_inner)
+    RUNNING.lock()
 }
 
 #[cfg(test)]

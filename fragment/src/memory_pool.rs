@@ -17,10 +17,10 @@
 //! when they grow, and they copy groups in order to spill or emit them.
 
 use std::fmt;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use datafusion::common::{DataFusionError, Result};
 use datafusion::execution::memory_pool::{MemoryConsumer, MemoryLimit, MemoryPool, MemoryReservation};
+use parking_lot::{Mutex, MutexGuard};
 
 /// Part of the name that identifies a consumer as a hash aggregate.
 pub(crate) const HASH_AGGREGATE: &str = "HashAggregateStream";
@@ -53,7 +53,7 @@ impl OperatorPool {
     }
 
     fn held(&self) -> MutexGuard<'_, PoolUsage> {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner)
+        self.held.lock()
     }
 }
 

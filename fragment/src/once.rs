@@ -1,7 +1,7 @@
 //! Rows of a running stream as the input of one of DataFusion's operators.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use arrow::datatypes::SchemaRef;
 use datafusion::common::{Result, exec_err};
@@ -9,6 +9,7 @@ use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::streaming::{PartitionStream, StreamingTableExec};
+use parking_lot::Mutex;
 
 /// A plan that can be executed once.
 pub fn plan_of(rows: SendableRecordBatchStream) -> Result<Arc<dyn ExecutionPlan>> {
@@ -34,7 +35,7 @@ impl PartitionStream for OnceSource {
     }
 
     fn execute(&self, _context: Arc<TaskContext>) -> SendableRecordBatchStream {
-        let rows = self.rows.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let rows = self.rows.lock().take();
         rows.unwrap_or_else(|| {
             let twice = futures::stream::once(async { exec_err!("rows were read twice") });
             Box::pin(RecordBatchStreamAdapter::new(Arc::clone(&self.schema), twice))

@@ -2,12 +2,13 @@
 //! columns. Encoding and decoding it each time would be most of the work for a small statement.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use arrow::datatypes::SchemaRef;
 use bytes::Bytes;
 use datafusion::common::{DataFusionError, Result};
 use datafusion_proto::protobuf;
+use parking_lot::Mutex;
 use prost::Message;
 
 /// Most cached schemas: one for each table that is in use at the same time. A schema of 20 columns takes 4 KiB in both
@@ -42,7 +43,7 @@ pub fn decode_schema(bytes: &Bytes) -> Result<SchemaRef> {
 }
 
 fn find(is_wanted: impl Fn(&(Bytes, SchemaRef)) -> bool) -> Option<(Bytes, SchemaRef)> {
-    let kept = SCHEMA_CACHE.lock().unwrap_or_else(PoisonError::into_inner);
+    let kept = SCHEMA_CACHE.lock();
     kept.iter().rev().find(|entry| is_wanted(entry)).cloned()
 }
 
@@ -50,7 +51,7 @@ fn keep(bytes: &Bytes, schema: &SchemaRef) {
     if bytes.len() > SCHEMA_BYTES_MAX {
         return;
     }
-    let mut kept = SCHEMA_CACHE.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut kept = SCHEMA_CACHE.lock();
     if kept.len() >= SCHEMAS_MAX {
         kept.pop_front();
     }
@@ -91,7 +92,7 @@ mod tests {
         }
         let long = schema(&"x".repeat(SCHEMA_BYTES_MAX), true);
         assert_eq!(decode_schema(&encode_schema(&long).unwrap()).unwrap(), long);
-        let kept = SCHEMA_CACHE.lock().unwrap();
+        let kept = SCHEMA_CACHE.lock();
         assert!(kept.len() <= SCHEMAS_MAX);
         assert!(kept.iter().all(|(bytes, _)| bytes.len() <= SCHEMA_BYTES_MAX));
     }

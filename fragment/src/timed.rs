@@ -3,7 +3,7 @@
 
 use std::any::Any;
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::ready;
 use std::time::{Duration, Instant};
 
@@ -16,6 +16,7 @@ use datafusion::physical_plan::metrics::MetricsSet;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::{DisplayAs, DisplayFormatType, ExecutionPlan, PlanProperties, ReplaceChildrenOptions};
 use futures::{StreamExt, stream};
+use parking_lot::Mutex;
 
 use crate::operator_methods;
 
@@ -55,7 +56,7 @@ pub fn timed(plan: &Plan, is_whole: &impl Fn(&Plan) -> bool) -> Result<Plan> {
 
 /// The measurements of an operator of a plan from [`timed`].
 pub fn measured(plan: &Plan) -> Option<OperatorTiming> {
-    let partitions = as_timed(plan)?.partitions.lock().unwrap_or_else(PoisonError::into_inner);
+    let partitions = as_timed(plan)?.partitions.lock();
     Some(OperatorTiming::together(partitions.iter().copied()))
 }
 
@@ -144,7 +145,7 @@ impl ExecutionPlan for TimedExec {
         let measured = stream::poll_fn(move |task| {
             let since = *polled_at.get_or_insert_with(Instant::now);
             let next = batches.poll_next_unpin(task);
-            let mut partitions = partitions.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut partitions = partitions.lock();
             let measured = &mut partitions[partition];
             measured.loops += u64::from(!std::mem::replace(&mut has_begun, true));
             let next = ready!(next);

@@ -5,7 +5,7 @@
 //! window with a moving frame is DataFusion's, and reserves what the allocator has charged to it.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Poll, ready};
 
 use arrow::array::{Array, ArrayData, ArrayRef, RecordBatch};
@@ -29,6 +29,7 @@ use datafusion::physical_plan::{
 use futures::stream::{self, BoxStream};
 use futures::{Stream, StreamExt, TryStreamExt};
 use meridian_proto::rows::batch_bytes;
+use parking_lot::Mutex;
 
 use crate::frames::FramedFunction;
 use crate::operator_methods;
@@ -126,7 +127,7 @@ impl CountedExec {
             return Ok(stream::poll_fn(move |task| charged(statement.as_ref(), || rows.poll_next_unpin(task))).boxed());
         }
         if let CountedPart::Rest(rest) = &self.part {
-            let rows = rest.0.lock().unwrap_or_else(PoisonError::into_inner).take();
+            let rows = rest.0.lock().take();
             return rows.ok_or_else(|| internal_datafusion_err!("the rest of a window was executed twice"));
         }
         let memory = MemoryConsumer::new("window").register(context.memory_pool());

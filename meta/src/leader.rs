@@ -12,7 +12,7 @@ mod steering;
 mod zones;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_proto::catalog::{Node, NodeRole, NodeState};
@@ -20,6 +20,7 @@ use meridian_proto::command::MetaCommand;
 use meridian_proto::pace::AnswerTimes;
 use meridian_proto::placement::PlacementCommand;
 use meridian_proto::{CatalogVersion, Incarnation, NodeId, wire};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{Instant, MissedTickBehavior};
 use tracing::{info, warn};
 
@@ -88,7 +89,7 @@ impl ObservedNodes {
 
     /// The last heartbeat of each node, with its report on chunks.
     pub fn reports(&self) -> MutexGuard<'_, BTreeMap<NodeId, wire::NodeReport>> {
-        self.reports.lock().unwrap_or_else(PoisonError::into_inner)
+        self.reports.lock()
     }
 
     pub fn take_order(&self, node: NodeId) -> Option<wire::GiveBack> {
@@ -96,19 +97,19 @@ impl ObservedNodes {
     }
 
     fn orders(&self) -> MutexGuard<'_, BTreeMap<NodeId, wire::GiveBack>> {
-        self.orders.lock().unwrap_or_else(PoisonError::into_inner)
+        self.orders.lock()
     }
 
     pub fn note_answer(&self, node: NodeId) {
-        self.answers.lock().unwrap_or_else(PoisonError::into_inner).insert(node, Instant::now());
+        self.answers.lock().insert(node, Instant::now());
     }
 
     pub fn answer_times(&self) -> MutexGuard<'_, AnswerTimes> {
-        self.answer_times.lock().unwrap_or_else(PoisonError::into_inner)
+        self.answer_times.lock()
     }
 
     pub fn note_reached(&self, node: NodeId, incarnation: Incarnation, is_reached: bool) {
-        let mut reached = self.reached.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut reached = self.reached.lock();
         match reached.get(&node) {
             Some(later) if *later > incarnation => None,
             _ if is_reached => reached.insert(node, incarnation),
@@ -118,13 +119,13 @@ impl ObservedNodes {
 
     #[must_use]
     pub fn is_reached(&self, node: NodeId, incarnation: Incarnation) -> bool {
-        self.reached.lock().unwrap_or_else(PoisonError::into_inner).get(&node) == Some(&incarnation)
+        self.reached.lock().get(&node) == Some(&incarnation)
     }
 
     /// Whether a data node other than `node` has answered a call within this time.
     #[must_use]
     pub fn has_other_answer(&self, node: NodeId, within: Duration) -> bool {
-        let answers = self.answers.lock().unwrap_or_else(PoisonError::into_inner);
+        let answers = self.answers.lock();
         answers.iter().any(|(other, at)| *other != node && at.elapsed() < within)
     }
 
@@ -135,7 +136,7 @@ impl ObservedNodes {
     }
 
     fn heartbeats(&self) -> MutexGuard<'_, BTreeMap<NodeId, Heartbeat>> {
-        self.heartbeats.lock().unwrap_or_else(PoisonError::into_inner)
+        self.heartbeats.lock()
     }
 }
 

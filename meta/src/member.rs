@@ -8,7 +8,7 @@ mod tasks;
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -18,6 +18,7 @@ use meridian_proto::placement::{HandOver, HandoverReason, PlacementCommand};
 use meridian_proto::wire::founder_server::FounderServer;
 use meridian_proto::wire::meta_server::MetaServer;
 use meridian_proto::{ClusterId, NodeId, wire};
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -220,7 +221,7 @@ impl MetaMember {
     /// Whether this member's disk is full.
     #[must_use]
     pub fn is_short_of_space(&self) -> bool {
-        let group = self.shared.group.lock().unwrap_or_else(PoisonError::into_inner);
+        let group = self.shared.group.lock();
         group.as_ref().is_some_and(RaftGroup::is_short_of_space)
     }
 
@@ -253,7 +254,7 @@ impl MetaMember {
 
     /// Returns the group if its catalog has the entry.
     async fn propose_stop(&self, occasion: HandoverReason) -> Option<RaftGroup> {
-        let group = self.shared.group.lock().unwrap_or_else(PoisonError::into_inner).clone()?;
+        let group = self.shared.group.lock().clone()?;
         let addresses = group.read(|state| state.catalog.access_nodes().map(|node| node.address.clone()).collect());
         let meta = MetaClient::new(self.shared.options.channels.clone(), addresses);
         let (node, incarnation) = (group.node(), group.own_start().incarnation);
@@ -270,8 +271,8 @@ impl MetaMember {
         self.life.abort();
         // The task was aborted, so this is always an error.
         let _ = self.life.await;
-        let group = self.shared.group.lock().unwrap_or_else(PoisonError::into_inner).take();
-        let tasks = std::mem::take(&mut *self.shared.tasks.lock().unwrap_or_else(PoisonError::into_inner));
+        let group = self.shared.group.lock().take();
+        let tasks = std::mem::take(&mut *self.shared.tasks.lock());
         for task in &tasks {
             task.abort();
         }
@@ -352,7 +353,7 @@ impl Shared {
             snapshot_every_entries: self.options.snapshot_every_entries,
         };
         let group = RaftGroup::start(options, opened).await?;
-        *self.group.lock().unwrap_or_else(PoisonError::into_inner) = Some(group.clone());
+        *self.group.lock() = Some(group.clone());
         if matches!(identity.stage, JoinStage::Founding { .. }) {
             group.initialize(&self.options.address).await?;
         }
@@ -383,7 +384,7 @@ impl Shared {
     }
 
     fn keep(&self, task: JoinHandle<()>) {
-        self.tasks.lock().unwrap_or_else(PoisonError::into_inner).push(task);
+        self.tasks.lock().push(task);
     }
 }
 

@@ -10,8 +10,8 @@ pub mod confirmation;
 pub(crate) mod time_index;
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures::StreamExt;
@@ -20,6 +20,7 @@ use meridian_cluster::call_pacer::CallPacer;
 use meridian_proto::command::MetaCommand;
 use meridian_proto::time_index::TimeIndexEntry;
 use meridian_proto::{CatalogVersion, Ts};
+use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -176,7 +177,7 @@ impl TimestampOracle {
     pub fn next_at_once(&self, group: &RaftGroup) -> Option<IssuedTimestamp> {
         let (leadership, floor) = (group.sole_leadership()?, group.read(|state| state.catalog.oracle_floor()));
         let timestamp = {
-            let mut oracle = self.oracle.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut oracle = self.oracle.lock();
             oracle.skip(floor);
             // Only an ordinary round reserves the next window.
             (!oracle.wants_more(leadership)).then(|| oracle.allocate(leadership, 2))??
@@ -187,7 +188,7 @@ impl TimestampOracle {
     /// Notes the time index entry of a round, whose `count` callers get the timestamps from `timestamp` on.
     fn finish_round(&self, group: &RaftGroup, leadership: Leadership, timestamp: Ts, count: u64) -> IssuedTimestamp {
         // Rounds overlap. The version is read under the lock, so that it never falls from one entry to the next.
-        let mut unlogged = self.unlogged.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut unlogged = self.unlogged.lock();
         let version = group.read(|state| state.catalog.version());
         unlogged
             .push(leadership, TimeIndexEntry { time: time_index::now(), snapshot: Ts(timestamp.0 + count), version });
@@ -272,7 +273,7 @@ impl Runner {
         loop {
             let floor = self.group.read(|state| state.catalog.oracle_floor());
             let (first, wants_more) = {
-                let mut oracle = self.own.oracle.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut oracle = self.own.oracle.lock();
                 oracle.skip(floor);
                 (oracle.allocate(leadership, count), oracle.wants_more(leadership))
             };
@@ -311,11 +312,7 @@ impl Runner {
         let (answer, leadership) = proposed.map_err(late)??;
         // The command was rejected because another window was applied in the meantime. The caller tries again.
         if answer.outcome.is_ok() {
-            self.own.oracle.lock().unwrap_or_else(PoisonError::into_inner).extend(
-                leadership,
-                answer.oracle_before,
-                upto,
-            );
+            self.own.oracle.lock().extend(leadership, answer.oracle_before, upto);
         }
         Ok(())
     }

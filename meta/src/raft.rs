@@ -14,8 +14,8 @@ mod votes;
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use addresses::AddressBook;
@@ -29,6 +29,7 @@ use messages::{EnvelopeMessage, IncomingSnapshot};
 use network::{ExpulsionSignal, RaftTransport};
 use openraft::error::{CheckIsLeaderError, ClientWriteError, RaftError};
 use openraft::{BasicNode, ChangeMembers, Config, Raft, ServerState, SnapshotPolicy};
+use parking_lot::Mutex;
 use prost::Message;
 use slices::IncomingSlices;
 use storage::RaftStorage;
@@ -451,7 +452,7 @@ impl RaftGroup {
     /// Whether this member leads, or has heard a leader within `within`.
     #[must_use]
     pub fn is_current(&self, within: Duration) -> bool {
-        let heard = *self.0.heard_leader.lock().unwrap_or_else(PoisonError::into_inner);
+        let heard = *self.0.heard_leader.lock();
         self.is_undoubted_leader() || heard.is_some_and(|heard| heard.elapsed() < within)
     }
 
@@ -505,7 +506,7 @@ impl RaftGroup {
     }
 
     fn led_for(&self) -> Option<Duration> {
-        let mut leading_since = self.0.leading_since.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut leading_since = self.0.leading_since.lock();
         let leadership = self.leadership();
         if leading_since.map(|(known, _)| known) != leadership {
             *leading_since = leadership.map(|leadership| (leadership, Instant::now()));
@@ -556,7 +557,7 @@ impl RaftGroup {
             self.0.book.set(node, &address);
         }
         if answer.heard_leader {
-            *self.0.heard_leader.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+            *self.0.heard_leader.lock() = Some(Instant::now());
         }
         if let Some(term) = answer.lagging_candidate_term {
             tokio::spawn(self.clone().replace_candidate(term));

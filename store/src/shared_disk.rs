@@ -7,12 +7,13 @@ use std::io;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use futures::FutureExt;
 use object_store::{MultipartUpload, PutPayload, PutResult, UploadPart};
+use parking_lot::Mutex;
 
 /// Bytes that the disk gets at once beside commits. An SSD takes less time for them than for a sync.
 const PIECE_BYTES: usize = 64 << 10;
@@ -73,14 +74,14 @@ impl SharedDisk {
         if !(self.is_busy)() {
             return step(false);
         }
-        let (_guard, started) = (self.turn.lock().unwrap_or_else(PoisonError::into_inner), Instant::now());
+        let (_guard, started) = (self.turn.lock(), Instant::now());
         let done = step(true)?;
         std::thread::sleep(REST_MAX.min(started.elapsed() * RESTS));
         Ok(done)
     }
 
     fn create_directory(&self, directory: &Path) -> io::Result<()> {
-        let mut known = self.directories.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.directories.lock();
         if !known.contains(directory) {
             std::fs::create_dir_all(directory)?;
             let mut above = directory.ancestors().skip(1).take_while(|above| above.starts_with(&self.root));

@@ -55,7 +55,7 @@ impl Meta for Member {
         let number = self.request_count.fetch_add(1, Ordering::Relaxed);
         let treatment = (self.treat)(number);
         if matches!(treatment, Treatment::Answer | Treatment::Swallow | Treatment::Unknown) {
-            self.taken.lock().unwrap().push((request.producer, request.sequence));
+            self.taken.lock().push((request.producer, request.sequence));
         }
         let outcome = match treatment {
             Treatment::Answer => Outcome::Reply(CommandReply::Done.into()),
@@ -126,7 +126,7 @@ async fn propose(wait: Duration, treat: Treat) -> (Result<CommandReply, Rejectio
     let client = MetaClient::new(channels, vec![ADDRESS.to_owned()]);
     let proposed = client.propose(MetaCommand::AllocateProducer, Instant::now() + wait).await;
     server.abort();
-    let taken = member.taken.lock().unwrap().clone();
+    let taken = member.taken.lock().clone();
     (proposed.map(|(reply, _)| reply), taken)
 }
 

@@ -2,12 +2,12 @@
 //! the caller came.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use meridian_proto::{CatalogVersion, Rejection, Ts, wire};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
@@ -167,6 +167,6 @@ impl TimestampCalls {
     }
 
     fn queue(&self) -> MutexGuard<'_, TimestampQueue> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+        self.queue.lock()
     }
 }

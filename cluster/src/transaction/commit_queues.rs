@@ -1,10 +1,11 @@
 //! A gateway's queues of inserts, around the cores that pace them and that keep suspects apart (R50, R65, R66).
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use meridian_proto::{DatabaseId, NodeId, ShardId, TableId};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 use crate::rounds::{LateChunks, PATIENCE_MAX, QueueEntry, RoundNumber, RoundQueue, Suspects};
@@ -58,10 +59,10 @@ impl<M> Default for CommitQueues<M> {
 
 impl<M> CommitQueues<M> {
     pub fn enter(&self, key: QueueKey, bytes: usize, member: impl FnOnce() -> M) -> QueuePlace<M> {
-        let queue = Arc::clone(lock(&self.queues).entry(key).or_insert_with(|| Arc::new(CommitQueue::new(key))));
+        let queue = Arc::clone(self.queues.lock().entry(key).or_insert_with(|| Arc::new(CommitQueue::new(key))));
         let patience = self.patience_of(key);
 
-        let mut core = lock(&queue.core);
+        let mut core = queue.core.lock();
         let now = Instant::now();
         let entry = core.enter(member, bytes, patience, now);
         let is_due = entry == QueueEntry::Joined && core.wait_until(now).is_none();
@@ -83,21 +84,21 @@ impl<M> CommitQueues<M> {
         queue.let_ready_sessions_join().await;
 
         let patience = self.patience_of(queue.key);
-        let (number, members) = lock(&queue.core).start(patience, Instant::now());
+        let (number, members) = queue.core.lock().start(patience, Instant::now());
         (RoundGuard { queue, number }, members)
     }
 
     pub fn late_chunks(&self) -> MutexGuard<'_, LateChunks> {
-        lock(&self.late_chunks)
+        self.late_chunks.lock()
     }
 
     pub fn repeating_senders(&self) -> MutexGuard<'_, Suspects<u128>> {
-        lock(&self.repeating_senders)
+        self.repeating_senders.lock()
     }
 
     pub fn forget_idle(&self) {
         let now = Instant::now();
-        lock(&self.queues).retain(|_, queue| Arc::strong_count(queue) > 1 || !lock(&queue.core).is_idle(now));
+        self.queues.lock().retain(|_, queue| Arc::strong_count(queue) > 1 || !queue.core.lock().is_idle(now));
         self.late_chunks().forget_expired(now);
         self.repeating_senders().forget_expired(now);
     }
@@ -120,7 +121,7 @@ impl<M> CommitQueue<M> {
     async fn wait_until_due(&self) {
         loop {
             let changed = self.changed.notified();
-            let until = lock(&self.core).wait_until(Instant::now());
+            let until = self.core.lock().wait_until(Instant::now());
             let Some(until) = until else { return };
             // The core tells whether the wait is over.
             let _ = tokio::time::timeout_at(until.into(), changed).await;
@@ -134,7 +135,7 @@ impl<M> CommitQueue<M> {
         let mut counted = 0;
         while Instant::now() < deadline {
             {
-                let core = lock(&self.core);
+                let core = self.core.lock();
                 if core.waiting_count() == counted || core.is_full() {
                     return;
                 }
@@ -148,17 +149,13 @@ impl<M> CommitQueue<M> {
 impl<M> RoundGuard<M> {
     /// The time for which shards may hold back the round's write batches (R65).
     pub fn hold(&self) -> Duration {
-        lock(&self.queue.core).hold()
+        self.queue.core.lock().hold()
     }
 }
 
 impl<M> Drop for RoundGuard<M> {
     fn drop(&mut self) {
-        lock(&self.queue.core).end(self.number, Instant::now());
+        self.queue.core.lock().end(self.number, Instant::now());
         self.queue.changed.notify_waiters();
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

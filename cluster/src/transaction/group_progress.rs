@@ -2,10 +2,10 @@
 //! fault for a failure (R66).
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use meridian_proto::{ChunkId, Rejection};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use super::IntentResult;
@@ -59,6 +59,6 @@ impl GroupProgress {
     }
 
     fn answers(&self) -> MutexGuard<'_, BTreeMap<ChunkId, Option<Rejection>>> {
-        self.answers.lock().unwrap_or_else(PoisonError::into_inner)
+        self.answers.lock()
     }
 }

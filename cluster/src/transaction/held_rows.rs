@@ -3,8 +3,8 @@
 
 use std::collections::HashMap;
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -14,6 +14,7 @@ use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
 use meridian_proto::rows::encode_rows;
 use meridian_proto::{CatalogVersion, ChunkId, NodeId, ProducerId, Rejection, wire};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 use tonic::body::Body;
@@ -198,7 +199,7 @@ impl HeldRows {
     }
 
     fn portions(&self) -> MutexGuard<'_, HashMap<u64, Portion>> {
-        self.portions.lock().unwrap_or_else(PoisonError::into_inner)
+        self.portions.lock()
     }
 }
 

@@ -2,10 +2,10 @@
 //! must not take such a lock for that of an open transaction, so they ask again until it is gone (R48).
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use meridian_proto::{Sequence, wire};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use super::{Inner, UNLOCK_AFTER};
@@ -33,7 +33,7 @@ impl LateReleases {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<Sequence, Instant>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -1,10 +1,10 @@
 //! Outcomes that wait for the next bundle to their node, and so need no call of their own (R65).
 
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use meridian_proto::{ChunkId, NodeId, TransactionId, Ts, wire};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
 use super::{resolve_request, route};
@@ -86,7 +86,7 @@ impl WaitingOutcomes {
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<NodeId, Vec<WaitingOutcome>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

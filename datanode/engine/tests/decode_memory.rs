@@ -5,10 +5,10 @@
 mod memory;
 
 use std::path::Path;
-use std::sync::Mutex;
 
 use meridian_engine::arbitrary::{decode_arbitrary, series_blocks_arbitrary};
 use meridian_engine::segment::encoding::DECODED_BYTES_MAX;
+use parking_lot::Mutex;
 
 #[global_allocator]
 static ALLOCATOR: memory::CountingAllocator = memory::CountingAllocator;

@@ -2,7 +2,7 @@
 //! first. Sender and receiver each limit their bytes a second, and both give up a copy when its epoch ends.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{try_join, try_join3};
@@ -13,6 +13,7 @@ use meridian_engine::{CopyPart, Shard};
 use meridian_proto::sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE;
 use meridian_proto::wire::copy_part::Part;
 use meridian_proto::{ChunkId, Epoch, Lsn, NodeId, Rejection, Ts, wire};
+use parking_lot::{Mutex, MutexGuard};
 use prost::Message;
 use tokio::sync::{Notify, Semaphore, mpsc};
 use tokio::time::Instant;
@@ -214,7 +215,7 @@ impl CopyScheduler {
     }
 
     fn queue(&self) -> MutexGuard<'_, BTreeMap<Target, State>> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+        self.queue.lock()
     }
 }
 

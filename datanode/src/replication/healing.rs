@@ -2,7 +2,7 @@
 //! the in-sync set and gets a copy of the whole chunk, but only after another replica has verified all of its files.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join;
@@ -10,6 +10,7 @@ use meridian_cluster::channel::TrafficClass;
 use meridian_cluster::data::is_dead;
 use meridian_engine::Shard;
 use meridian_proto::{ChunkId, Epoch, NodeId, Rejection, wire};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 use tracing::{debug, error, warn};
@@ -59,7 +60,7 @@ impl ReplicaHealer {
 
     /// Notes a replica that lacks acknowledged records.
     pub fn note_outdated(&self, chunk: ChunkId) {
-        self.outdated.lock().unwrap_or_else(PoisonError::into_inner).insert(chunk);
+        self.outdated.lock().insert(chunk);
         self.noted.notify_one();
     }
 
@@ -141,7 +142,7 @@ impl ReplicaHealer {
     }
 
     fn damaged(&self) -> MutexGuard<'_, BTreeMap<ChunkId, Damage>> {
-        self.damaged.lock().unwrap_or_else(PoisonError::into_inner)
+        self.damaged.lock()
     }
 
     async fn replace(&self, local: &LocalChunk) -> Result<(), Rejection> {
@@ -172,7 +173,7 @@ impl ReplicaHealer {
     }
 
     async fn discard_outdated(&self) {
-        let mut outdated = std::mem::take(&mut *self.outdated.lock().unwrap_or_else(PoisonError::into_inner));
+        let mut outdated = std::mem::take(&mut *self.outdated.lock());
         let view = self.peers.view();
         outdated.retain(|id| {
             view.chunk(*id).or_else(|| view.dropping(*id)).is_some_and(|chunk| chunk.in_sync.contains(&self.peers.node))

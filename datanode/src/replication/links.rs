@@ -3,7 +3,7 @@
 
 use std::collections::HashMap;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -15,6 +15,7 @@ use meridian_cluster::channel::TrafficClass;
 use meridian_engine::record::LogRecord;
 use meridian_engine::replica::PeerMessage;
 use meridian_proto::{ChunkId, Incarnation, NodeId, Rejection, wire};
+use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tracing::debug;
@@ -53,7 +54,7 @@ impl PeerLinks {
     /// Queues messages for a node. Shards call this on their own threads. Single messages would each wake the link,
     /// and leave as many small batches.
     pub fn send(&self, to: NodeId, messages: Vec<(ChunkId, PeerMessage)>) {
-        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut open = self.open.lock();
         let link = open.entry(to).or_insert_with(|| self.start_link(to));
 
         let mut batch = Vec::with_capacity(messages.len());

@@ -1,11 +1,12 @@
 //! Primaries' requests for other in-sync sets (R7). All that wait go to the meta group as one entry.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_proto::replicas::InSyncProposal;
 use meridian_proto::{ChunkId, Rejection};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
@@ -30,7 +31,7 @@ impl InSyncProposals {
     }
 
     pub fn note(&self, chunk: ChunkId, proposal: InSyncProposal) {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner).insert(chunk, proposal);
+        self.waiting.lock().insert(chunk, proposal);
         self.noted.notify_one();
     }
 
@@ -46,7 +47,7 @@ impl InSyncProposals {
 
     async fn send(&self, peers: &ReplicationPeers) -> Result<(), Rejection> {
         let view = peers.view();
-        let mut waiting = std::mem::take(&mut *self.waiting.lock().unwrap_or_else(PoisonError::into_inner));
+        let mut waiting = std::mem::take(&mut *self.waiting.lock());
         waiting.retain(|id, proposal| {
             view.chunk(*id).or_else(|| view.dropping(*id)).is_some_and(|chunk| chunk.epoch == proposal.epoch)
         });

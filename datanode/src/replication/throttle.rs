@@ -1,8 +1,8 @@
 //! A limit of bytes a second, shared by several tasks.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// Unused time that may be caught up on. Without it, each late timer would lower the rate.
@@ -31,7 +31,7 @@ impl ByteThrottle {
         if self.rate == 0 {
             return Duration::ZERO;
         }
-        let mut paid_at = self.paid_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut paid_at = self.paid_at.lock();
         *paid_at = now.max(*paid_at) + Duration::from_secs_f64(bytes as f64 / self.rate as f64);
         paid_at.saturating_duration_since(now + BURST)
     }

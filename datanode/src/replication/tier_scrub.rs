@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join3;
@@ -11,6 +11,7 @@ use meridian_engine::{Shard, TieredSegment};
 use meridian_proto::release::ClusterVersion;
 use meridian_proto::sqlstate::DATA_CORRUPTED;
 use meridian_proto::{ChunkId, Rejection, SegmentId, wire};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep};
 use tracing::{error, info, warn};
 
@@ -175,6 +176,6 @@ impl TierScrub {
     }
 
     fn damaged(&self) -> MutexGuard<'_, DamagedObjects> {
-        self.damaged.lock().unwrap_or_else(PoisonError::into_inner)
+        self.damaged.lock()
     }
 }

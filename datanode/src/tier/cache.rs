@@ -4,12 +4,12 @@
 use std::collections::{BTreeMap, HashMap};
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, Shared};
 use meridian_engine::TieredSegment;
 use meridian_proto::{ChunkId, Rejection, SegmentId};
+use parking_lot::{Mutex, MutexGuard};
 use tracing::debug;
 
 /// Bytes of one request. At 30 ms a request, [`AHEAD_BLOCKS_MAX`] of them give a scan 500 MB/s.
@@ -157,7 +157,7 @@ impl BlockCache {
     }
 
     fn index(&self) -> MutexGuard<'_, Index> {
-        self.index.lock().unwrap_or_else(PoisonError::into_inner)
+        self.index.lock()
     }
 }
 

@@ -2,7 +2,7 @@
 //! the steps which times can satisfy a comparison with the result, and which times have equal results.
 
 use std::cmp::Ordering;
-use std::sync::{Arc, LazyLock, Mutex, PoisonError};
+use std::sync::{Arc, LazyLock};
 
 use arrow::datatypes::{DataType, IntervalMonthDayNano, TimeUnit};
 use datafusion::common::ScalarValue;
@@ -13,6 +13,7 @@ use meridian_builtins::time::{dates, times, truncate};
 use meridian_proto::calendar::{date_of, days_of};
 use meridian_proto::time::{BUCKET_ORIGIN_US, US_PER_DAY, US_PER_SECOND, bucket_start};
 use meridian_proto::zone::ZoneRules;
+use parking_lot::Mutex;
 
 use crate::time::bucket::TimeBucketWidth;
 use crate::time::time_bucket::TimeBucket;
@@ -437,7 +438,7 @@ fn aligned_since(zone: ZoneRules, unit: i64) -> i64 {
     /// A day after the last listed clock change of any zone, in the year 2106. The rules repeat from there on.
     const LAST_DAY: i64 = 50_000;
     static KNOWN: Mutex<Vec<(ZoneRules, i64, i64)>> = Mutex::new(Vec::new());
-    let mut known = KNOWN.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut known = KNOWN.lock();
     if let Some((.., since)) = known.iter().find(|known| (known.0, known.1) == (zone, unit)) {
         return *since;
     }

@@ -5,8 +5,9 @@ use std::any::Any;
 use std::fmt::Debug;
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::thread;
+
+use parking_lot::Mutex;
 
 /// Number of seeds after which a long run reports its progress.
 const PROGRESS_SEEDS: u64 = 10_000;
@@ -52,12 +53,12 @@ impl SeedRange {
         let work = || {
             loop {
                 let seed = next.fetch_add(1, Ordering::Relaxed);
-                if seed >= self.range.end || lock(&broken).is_some() {
+                if seed >= self.range.end || broken.lock().is_some() {
                     return;
                 }
                 match run(seed) {
-                    Ok(summary) => lock(&summaries).push(summary),
-                    Err(what) => keep_smallest(&mut lock(&broken), seed, what),
+                    Ok(summary) => summaries.lock().push(summary),
+                    Err(what) => keep_smallest(&mut broken.lock(), seed, what),
                 }
                 let done = seed + 1 - self.range.start;
                 if done.is_multiple_of(PROGRESS_SEEDS) {
@@ -70,9 +71,9 @@ impl SeedRange {
                 scope.spawn(work);
             }
         });
-        match broken.into_inner().unwrap_or_else(PoisonError::into_inner) {
+        match broken.into_inner() {
             Some(broken) => Err(broken),
-            None => Ok(summaries.into_inner().unwrap_or_else(PoisonError::into_inner)),
+            None => Ok(summaries.into_inner()),
         }
     }
 }
@@ -104,10 +105,6 @@ fn keep_smallest<B>(broken: &mut Option<(u64, B)>, seed: u64, what: B) {
     if broken.as_ref().is_none_or(|(smallest, _)| seed < *smallest) {
         *broken = Some((seed, what));
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn number(name: &str) -> Option<u64> {

@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
-use std::sync::Mutex;
 
+use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::net::{TcpListener, TcpStream};
@@ -94,7 +94,7 @@ async fn forward(
         loop {
             let piece = from.read(&mut buffer).await.map(|length| buffer[..length].to_vec());
             let bytes = piece.as_ref().map_or(0, Vec::len);
-            let arrival = paces.borrow().slow.get(&link).map(|pace| pace.lock().expect("no holder panics").send(bytes));
+            let arrival = paces.borrow().slow.get(&link).map(|pace| pace.lock().send(bytes));
             if pieces.send((arrival, piece)).await.is_err() || bytes == 0 {
                 return Ok(());
             }

@@ -6,9 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, Read, Write};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::runtime::Builder;
@@ -64,7 +65,7 @@ impl FrameRelay {
         receiver: HardwareAddress,
         slowness: SlowLinkSpec,
     ) -> HardwareAddress {
-        self.paces.lock().expect("no holder panics").insert((sender, receiver), LinkPacer::new(slowness));
+        self.paces.lock().insert((sender, receiver), LinkPacer::new(slowness));
         with_marker(receiver, MARKER)
     }
 }
@@ -93,7 +94,7 @@ async fn run(socket: AsyncFd<File>, paces: Arc<Paces>) {
 fn redirect(frame: &mut [u8], paces: &Paces) -> Option<Instant> {
     let bytes = frame.len();
     let ([target, source, ..], _) = frame.get_mut(OFFLOAD_HEADER_BYTES..)?.as_chunks_mut::<6>() else { return None };
-    let (receiver, mut paces) = (with_marker(*target, 0), paces.lock().expect("no holder panics"));
+    let (receiver, mut paces) = (with_marker(*target, 0), paces.lock());
     let pace =
         paces.get_mut(&(*source, receiver)).filter(|pace| target[1] == MARKER && pace.backlog() < BACKLOG_MAX)?;
     // The bridge learns ports from sources. With the sender's address, the relay would get all the sender's frames.

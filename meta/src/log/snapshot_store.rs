@@ -2,7 +2,9 @@
 //! newer one is kept, and the log is told which entries it includes.
 
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use super::{LogError, LogStore, RaftSnapshot, SnapshotFile};
 
@@ -31,13 +33,13 @@ impl SnapshotStore {
     /// Saves the snapshot. Returns once it, or a newer one, is durable.
     pub fn save(&self, snapshot: &RaftSnapshot) -> Result<(), LogError> {
         let index = index_of(Some(snapshot));
-        let _writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _writing = self.writing.lock();
         let before = self.saved();
         if index < index_of(before.as_deref()) {
             return Ok(());
         }
         self.file.save(snapshot)?;
-        *self.saved.lock().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(snapshot.clone()));
+        *self.saved.lock() = Some(Arc::new(snapshot.clone()));
         if let Some(index) = index {
             self.store.note_snapshot(index);
         }
@@ -47,7 +49,7 @@ impl SnapshotStore {
     /// The newest durable snapshot.
     #[must_use]
     pub fn saved(&self) -> Option<Arc<RaftSnapshot>> {
-        self.saved.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.saved.lock().clone()
     }
 }
 

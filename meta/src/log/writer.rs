@@ -11,12 +11,13 @@ use std::collections::BTreeMap;
 use std::io;
 use std::ops::RangeBounds;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 use tracing::{debug, error, info, warn};
 
@@ -225,14 +226,14 @@ impl LogStore {
     }
 
     fn send(&self, operation: Operation) {
-        let sent = self.0.operations.lock().unwrap_or_else(PoisonError::into_inner).send(operation);
+        let sent = self.0.operations.lock().send(operation);
         if let Err(unsent) = sent {
             unsent.0.answer(&Err(closed()));
         }
     }
 
     fn memory(&self) -> MutexGuard<'_, Memory> {
-        self.0.memory.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.memory.lock()
     }
 }
 

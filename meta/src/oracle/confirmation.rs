@@ -3,7 +3,6 @@
 
 use std::collections::BTreeSet;
 use std::pin::pin;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use futures::StreamExt;
@@ -12,6 +11,7 @@ use meridian_cluster::ChannelPool;
 use meridian_proto::release::ClusterVersion;
 use meridian_proto::wire::meta_client::MetaClient as WireClient;
 use meridian_proto::{CatalogVersion, NodeId, Ts, wire};
+use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 
 use super::IssuedTimestamp;
@@ -111,7 +111,7 @@ impl ConfirmingCaller {
     }
 
     fn pick_leader(&self, group: &RaftGroup) -> Option<NodeId> {
-        let suspended_until = *self.suspended_until.lock().unwrap_or_else(PoisonError::into_inner);
+        let suspended_until = *self.suspended_until.lock();
         let is_usable = suspended_until.is_none_or(|until| until <= Instant::now())
             && group.is_current(group.intervals().heartbeat * SILENT_HEARTBEATS)
             && group.read(|state| state.catalog.cluster_version()) >= ClusterVersion::THIRD;
@@ -124,7 +124,7 @@ impl ConfirmingCaller {
     /// A confirmation that fails because of an election says nothing about the next one.
     fn suspend_if_followed(&self, group: &RaftGroup, leadership: Leadership) {
         if group.vote() == Some(leadership) {
-            *self.suspended_until.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now() + SUSPENSION);
+            *self.suspended_until.lock() = Some(Instant::now() + SUSPENSION);
         }
     }
 }

@@ -1,12 +1,12 @@
 //! The time index entries of the leader's rounds, from the oracle until they are in the Raft log (R33).
 
 use std::collections::{BTreeSet, VecDeque};
-use std::sync::{MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use meridian_proto::command::MetaCommand;
 use meridian_proto::time_index::{TIME_INDEX_SPACING_US, TimeIndexEntry, TimeIndexGap};
 use meridian_proto::{NodeId, TimeUs, Ts};
+use parking_lot::MutexGuard;
 use tracing::debug;
 
 use super::TimestampOracle;
@@ -184,7 +184,7 @@ impl TimestampOracle {
     }
 
     fn unlogged(&self) -> MutexGuard<'_, TimeIndexBuffer> {
-        self.unlogged.lock().unwrap_or_else(PoisonError::into_inner)
+        self.unlogged.lock()
     }
 }
 

@@ -1,7 +1,9 @@
 //! Where the members of the meta group can be reached.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
+
+use parking_lot::RwLock;
 
 /// Most addresses that are kept per member.
 const ADDRESSES_MAX: usize = 4;
@@ -13,14 +15,14 @@ pub(super) struct AddressBook(Arc<RwLock<BTreeMap<u64, VecDeque<String>>>>);
 
 impl AddressBook {
     pub(super) fn get(&self, node: u64) -> Option<String> {
-        self.0.read().unwrap_or_else(PoisonError::into_inner).get(&node)?.front().cloned()
+        self.0.read().get(&node)?.front().cloned()
     }
 
     pub(super) fn set(&self, node: u64, address: &str) {
         if self.get(node).as_deref() == Some(address) {
             return;
         }
-        let mut book = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let mut book = self.0.write();
         let known = book.entry(node).or_default();
         known.retain(|other| other != address);
         known.push_front(address.to_owned());
@@ -29,7 +31,7 @@ impl AddressBook {
 
     /// Notes that a member did not answer at this address. The next attempt uses another one, if there is any.
     pub(super) fn note_failure(&self, node: u64, address: &str) {
-        let mut book = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let mut book = self.0.write();
         if let Some(known) = book.get_mut(&node)
             && known.front().is_some_and(|first| first == address)
         {

@@ -2,7 +2,7 @@
 
 #![expect(clippy::result_large_err, reason = "the error type is openraft's")]
 
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_proto::catalog::{CatalogObjectKey, NodeRole};
@@ -13,6 +13,7 @@ use openraft::{
     AnyError, BasicNode, Entry as RaftEntry, EntryPayload, LogId, OptionalSend, RaftSnapshotBuilder, Snapshot,
     SnapshotMeta, StorageError, StorageIOError, StoredMembership,
 };
+use parking_lot::RwLock;
 use prost::Message;
 use tokio::sync::watch;
 use tracing::{info, warn};
@@ -55,7 +56,7 @@ pub(super) struct PublishedState {
 
 impl PublishedState {
     pub(super) fn read<T>(&self, read: impl FnOnce(&AppliedState) -> T) -> T {
-        read(&self.state.read().unwrap_or_else(PoisonError::into_inner))
+        read(&self.state.read())
     }
 
     pub(super) fn subscribe(&self) -> watch::Receiver<AppliedPosition> {
@@ -64,7 +65,7 @@ impl PublishedState {
 
     /// Changes the state, then publishes the progress. So a task that waited for an index finds its entry applied.
     fn change<T>(&self, change: impl FnOnce(&mut AppliedState) -> T) -> T {
-        let mut state = self.state.write().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.write();
         let result = change(&mut state);
         let progress = state.progress();
         drop(state);

@@ -1,11 +1,12 @@
 //! openraft's requests and answers as prost messages, for `RaftRequest.body`.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use meridian_proto::start::KnownStart;
 use meridian_proto::{Incarnation, Rejection, StartNonce, wire};
 use openraft::Raft;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse};
+use parking_lot::Mutex;
 use prost::Message;
 
 use super::machine::to_snapshot;
@@ -189,7 +190,7 @@ impl IncomingSnapshot {
         // After the last part the whole catalog is validated, which would hold up the heartbeats on this thread.
         let decoded = tokio::task::spawn_blocking(move || match message.whole {
             Some(whole) => RaftSnapshot::decode_v1(&whole).map(Some),
-            None => decoder.lock().unwrap_or_else(PoisonError::into_inner).add(&message.piece),
+            None => decoder.lock().add(&message.piece),
         });
         decoded.await.map_err(stopped)?.map_err(Rejection::Protocol)
     }

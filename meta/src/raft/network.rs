@@ -1,8 +1,8 @@
 //! Sends messages to other members, through their `Meta.Raft`.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use meridian_cluster::ChannelPool;
@@ -12,6 +12,7 @@ use meridian_proto::wire::meta_client::MetaClient as WireClient;
 use meridian_proto::{ClusterId, NodeId, Rejection, WIRE_VERSION, wire};
 use openraft::AnyError;
 use openraft::error::Unreachable;
+use parking_lot::Mutex;
 use prost::Message;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -180,8 +181,7 @@ impl RaftPeer {
 
     /// Logs the first failure and the first success after it. A timeout is neither, since a busy member causes many.
     fn log_change(&self, address: &str, failure: Option<&tonic::Status>) {
-        let (node, mut unreachable) =
-            (self.node, self.network.unreachable.lock().unwrap_or_else(PoisonError::into_inner));
+        let (node, mut unreachable) = (self.node, self.network.unreachable.lock());
         match failure {
             Some(status) if unreachable.insert(node) => {
                 warn!(node, address, error = status.message(), "an access node is unreachable")

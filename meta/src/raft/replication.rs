@@ -2,7 +2,6 @@
 //! of entries outlives the call that began it, and the repeated calls send heartbeats until the transfer has ended.
 
 use std::future::Future;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -10,6 +9,7 @@ use openraft::error::{Fatal, NetworkError, RPCError, RaftError, ReplicationClose
 use openraft::network::{Backoff, RPCOption, RaftNetwork, RaftNetworkFactory};
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse};
 use openraft::{AnyError, BasicNode, LogId, Snapshot, Vote};
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 use tracing::info;
 
@@ -124,7 +124,7 @@ impl EntryTransfer {
 
     /// The answer to an append of the entries up to `wanted`. The log may have grown since the transfer began.
     async fn finish(&mut self, wanted: LogId<u64>) -> AppendResult {
-        let answer = self.answer.get_mut().unwrap_or_else(PoisonError::into_inner).await?;
+        let answer = self.answer.get_mut().await?;
         match answer {
             AppendEntriesResponse::Success if self.last < wanted => {
                 Ok(AppendEntriesResponse::PartialSuccess(Some(self.last)))

@@ -1,11 +1,11 @@
 //! Long messages travel in slices, one at a time. A slice occupies its link only for a part of a heartbeat interval, so
 //! heartbeats pass between slices, however slow the link and however long the message.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use meridian_cluster::channel::CATALOG_BYTES_MAX;
 use meridian_proto::Rejection;
+use parking_lot::Mutex;
 
 use super::messages::SliceMessage;
 
@@ -67,7 +67,7 @@ struct IncomingTransfer {
 impl IncomingSlices {
     /// Adds a slice, and returns the message's body after its last one. After an error the sender starts again.
     pub(super) fn add(&self, sender: u64, slice: SliceMessage) -> Result<Option<Vec<u8>>, Rejection> {
-        let mut incoming = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut incoming = self.0.lock();
         if slice.offset == 0 {
             *incoming = Some(IncomingTransfer { sender, number: slice.transfer, body: Vec::new() });
         }

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
 use meridian_proto::{DatabaseId, TransactionId, wire};
+use parking_lot::Mutex;
 
 use crate::peers::GatewayPeers;
 use crate::settings::SessionSettings;
@@ -113,16 +114,12 @@ pub enum ListedStatementKind {
 
 fn list_for(client: &ConnectedClient, row: ListedStatement) -> Arc<ListedStatement> {
     let new = Arc::new(row);
-    let mut all = lock(&client.statements);
+    let mut all = client.statements.lock();
     if all.len() == all.capacity() {
         all.retain(|kept| kept.strong_count() > 0);
     }
     all.push(Arc::downgrade(&new));
     new
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl ActivityRegistry {
@@ -132,30 +129,30 @@ impl ActivityRegistry {
 
     /// Signals a session of this node. Returns whether the session got the signal.
     pub fn signal(&self, request: &wire::SignalSessionRequest) -> bool {
-        let client = lock(&self.clients).get(&request.pid).cloned();
+        let client = self.clients.lock().get(&request.pid).cloned();
         client.is_some_and(|client| client.link.get().is_some_and(|link| link.signal(request)))
     }
 
     /// Changes the entry of a session; `None` if the session is not listed.
     pub fn note<T>(&self, pid: i32, change: impl FnOnce(&mut ClientActivity) -> T) -> Option<T> {
-        let client = lock(&self.clients).get(&pid).cloned()?;
-        Some(change(&mut lock(&client.activity)))
+        let client = self.clients.lock().get(&pid).cloned()?;
+        Some(change(&mut client.activity.lock()))
     }
 
     /// The prepared statements and cursors of the session that owns these settings.
     pub fn statements_of(&self, settings: &Arc<Mutex<SessionSettings>>) -> Vec<Arc<ListedStatement>> {
-        let client = lock(&self.clients).values().find(|client| Arc::ptr_eq(&client.settings, settings)).cloned();
-        client.map(|client| lock(&client.statements).iter().filter_map(Weak::upgrade).collect()).unwrap_or_default()
+        let client = self.clients.lock().values().find(|client| Arc::ptr_eq(&client.settings, settings)).cloned();
+        client.map(|client| client.statements.lock().iter().filter_map(Weak::upgrade).collect()).unwrap_or_default()
     }
 
     /// Lists the cursor of a routine; `None` if the session has no client.
     pub fn list(&self, pid: i32, row: ListedStatement) -> Option<Arc<ListedStatement>> {
-        let client = lock(&self.clients).get(&pid).cloned()?;
+        let client = self.clients.lock().get(&pid).cloned()?;
         Some(list_for(&client, row))
     }
 
     pub fn clients(&self) -> Vec<(i32, Arc<ConnectedClient>)> {
-        lock(&self.clients).iter().map(|(pid, client)| (*pid, Arc::clone(client))).collect()
+        self.clients.lock().iter().map(|(pid, client)| (*pid, Arc::clone(client))).collect()
     }
 
     pub fn enter(
@@ -177,7 +174,7 @@ impl ActivityRegistry {
             statements: Mutex::default(),
             link: OnceLock::new(),
         });
-        lock(&self.clients).insert(pid, Arc::clone(&client));
+        self.clients.lock().insert(pid, Arc::clone(&client));
         ClientRegistration { activity: Arc::clone(self), pid, client }
     }
 }
@@ -190,7 +187,7 @@ impl ConnectedClient {
             pid,
             user: self.user.clone(),
             database: self.database.wire(),
-            application: lock(&self.settings).text("application_name").to_owned(),
+            application: self.settings.lock().text("application_name").to_owned(),
             client_address: self.address.map(|address| address.ip().to_canonical().to_string()),
             client_port: self.address.map(|address| address.port().into()),
             connected_us: self.connected_us,
@@ -207,7 +204,7 @@ impl ConnectedClient {
     }
 
     pub(crate) fn current_activity(&self) -> ClientActivity {
-        lock(&self.activity).clone()
+        self.activity.lock().clone()
     }
 }
 
@@ -231,19 +228,19 @@ impl ClientRegistration {
     }
 
     pub fn note_snapshot(&self, id: Option<String>) {
-        let mut doing = lock(&self.client.activity);
+        let mut doing = self.client.activity.lock();
         doing.has_exported &= doing.snapshot == id;
         doing.snapshot = id;
     }
 
     /// The text of the running statement, without secrets.
     pub fn statement(&self) -> String {
-        lock(&self.client.activity).statement.clone()
+        self.client.activity.lock().statement.clone()
     }
 
     /// Notes which statement of a message runs next.
     pub fn note_statement(&self, text: &str) {
-        lock(&self.client.activity).note_statement(text);
+        self.client.activity.lock().note_statement(text);
     }
 
     /// The start of the running message, without secrets.
@@ -253,13 +250,13 @@ impl ClientRegistration {
 
     /// The start of the running statement; `None` if none runs.
     pub fn active_since_us(&self) -> Option<i64> {
-        let doing = lock(&self.client.activity);
+        let doing = self.client.activity.lock();
         (doing.state == "active").then_some(doing.query_us)
     }
 
     /// Notes the start of a statement. `query` is `None` if its text was noted before.
     pub fn begin(&self, query: Option<&str>, now_us: i64) {
-        let mut doing = lock(&self.client.activity);
+        let mut doing = self.client.activity.lock();
         if let Some(query) = query {
             doing.query.clear();
             let password = password_position(query);
@@ -272,7 +269,7 @@ impl ClientRegistration {
 
     /// Notes the end of a statement. `transaction_us` is the start of the transaction that is still open.
     pub fn note_idle(&self, transaction_us: Option<i64>, has_failed: bool, now_us: i64) {
-        let mut doing = lock(&self.client.activity);
+        let mut doing = self.client.activity.lock();
         doing.state = match transaction_us {
             None => "idle",
             Some(_) if has_failed => "idle in transaction (aborted)",
@@ -284,7 +281,7 @@ impl ClientRegistration {
 
 impl Drop for ClientRegistration {
     fn drop(&mut self) {
-        lock(&self.activity.clients).remove(&self.pid);
+        self.activity.clients.lock().remove(&self.pid);
     }
 }
 

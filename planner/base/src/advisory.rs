@@ -9,7 +9,6 @@
 mod table;
 
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use meridian_cluster::{CatalogView, LockWait};
@@ -18,6 +17,7 @@ use meridian_proto::sqlstate::{DEADLOCK_DETECTED, OUT_OF_MEMORY};
 pub use meridian_proto::wire::AdvisoryKey as Key;
 use meridian_proto::wire::{AdvisoryLock, AdvisoryState, SignalSessionRequest};
 use meridian_proto::{NodeId, Rejection};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -94,7 +94,7 @@ impl AdvisoryLocks {
     }
 
     fn enter(&self, request: AdvisoryRequest) -> Result<AdvisoryRequestGuard<'_>, SqlError> {
-        let mut table = lock(&self.table);
+        let mut table = self.table.lock();
         if table.len() >= LOCKS_MAX {
             return Err(SqlError::new(
                 OUT_OF_MEMORY,
@@ -127,13 +127,15 @@ impl AdvisoryLocks {
 
     /// The number of the latest request on this node. Numbers begin at 1.
     pub fn last_request(&self) -> u64 {
-        lock(&self.table).last_number()
+        self.table.lock().last_number()
     }
 
     /// Unlocks once. Returns whether the session had the lock from a request after the number `after`.
     pub fn unlock(&self, pid: i32, key: Key, is_shared: bool, after: u64) -> bool {
         let held = (pid, AdvisoryLockMode { is_shared, of_transaction: false }, AdvisoryState::Granted);
-        let was_locked = lock(&self.table)
+        let was_locked = self
+            .table
+            .lock()
             .remove(key, |entry| entry.number > after && (entry.request.pid, entry.request.mode, entry.state) == held);
         self.released.notify_waiters();
         was_locked
@@ -152,14 +154,14 @@ impl AdvisoryLocks {
     }
 
     fn release(&self, is_chosen: impl Fn(&AdvisoryLockEntry) -> bool) {
-        if lock(&self.table).remove_all(is_chosen) {
+        if self.table.lock().remove_all(is_chosen) {
             self.released.notify_waiters();
         }
     }
 
     /// The locks of this node with one key, or with all.
     pub fn list(&self, key: Option<Key>) -> Vec<AdvisoryLock> {
-        lock(&self.table).list(key)
+        self.table.lock().list(key)
     }
 
     /// Renews the lease while locks are held, and ends their sessions if it runs out. Runs until it is dropped.
@@ -190,7 +192,7 @@ impl AdvisoryLocks {
 
     /// Whether locks are held that another node may have granted again.
     fn has_lost_lease(&self, view: &CatalogView) -> bool {
-        let is_over = lock(&self.confirmed).is_none_or(|at| at.elapsed() > LEASE);
+        let is_over = self.confirmed.lock().is_none_or(|at| at.elapsed() > LEASE);
         is_over && access_nodes(view).len() > 1 && !self.granted().is_empty()
     }
 
@@ -201,7 +203,7 @@ impl AdvisoryLocks {
         let lives = view.node(peers.node).is_some_and(|node| node.state != NodeState::Dead);
         let is_renewed = lives && !self.has_lost_lease(&view);
         if is_renewed {
-            let mut confirmed = lock(&self.confirmed);
+            let mut confirmed = self.confirmed.lock();
             *confirmed = Some(started).max(*confirmed);
         }
         Ok(is_renewed)
@@ -209,7 +211,7 @@ impl AdvisoryLocks {
 
     /// Notes the dead nodes of `view`, and returns those whose leases have ended.
     fn forgotten(&self, view: &CatalogView) -> Vec<NodeId> {
-        let mut since = lock(&self.dead_since);
+        let mut since = self.dead_since.lock();
         let dead = access_nodes(view).into_iter().filter(|node| node.state == NodeState::Dead);
         *since = dead.map(|node| (node.id, since.get(&node.id).copied().unwrap_or_else(Instant::now))).collect();
         since.iter().filter(|(_, since)| since.elapsed() >= FORGOTTEN_AFTER).map(|(node, _)| *node).collect()
@@ -221,7 +223,7 @@ impl AdvisoryRequestGuard<'_> {
     async fn attempt(&self) -> Result<AdvisoryState, Rejection> {
         let Self { locks, request, number } = *self;
         {
-            let mut table = lock(&locks.table);
+            let mut table = locks.table.lock();
             match request.conflicting_state(&table.list(Some(request.key))) {
                 AdvisoryState::Waiting => table.set(request.key, number, AdvisoryState::Claimed),
                 obstacle => return Ok(obstacle),
@@ -229,18 +231,14 @@ impl AdvisoryRequestGuard<'_> {
         }
         let obstacle = locks.remote_conflict(&request).await?;
         let state = if obstacle == AdvisoryState::Waiting { AdvisoryState::Granted } else { AdvisoryState::Waiting };
-        lock(&locks.table).set(request.key, number, state);
+        locks.table.lock().set(request.key, number, state);
         Ok(obstacle)
     }
 }
 
 impl Drop for AdvisoryRequestGuard<'_> {
     fn drop(&mut self) {
-        let mut table = lock(&self.locks.table);
+        let mut table = self.locks.table.lock();
         table.remove(self.request.key, |entry| entry.number == self.number && entry.state != AdvisoryState::Granted);
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

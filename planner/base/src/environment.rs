@@ -1,11 +1,12 @@
 //! Session state that a statement's expressions can read. It is fixed when the statement starts.
 
 use std::any::Any;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use meridian_pgtypes::FormatSettings;
 use meridian_proto::sqlstate::{READ_ONLY_SQL_TRANSACTION, SUCCESSFUL_COMPLETION};
 use meridian_proto::{DatabaseId, TableId};
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::advisory::AdvisoryLocks;
 use crate::error::SqlError;
@@ -62,7 +63,7 @@ pub struct StatementEnvironment {
 
 impl StatementEnvironment {
     pub fn settings(&self) -> MutexGuard<'_, SessionSettings> {
-        self.settings.lock().unwrap_or_else(PoisonError::into_inner)
+        self.settings.lock()
     }
 
     /// The present time of jobs and policies. It advances with the transactions of a procedure.
@@ -92,12 +93,12 @@ impl StatementEnvironment {
     pub fn send_notice(&self, severity: &'static str, message: String, hint: Option<&str>) {
         let notice =
             SqlNotice { severity, sqlstate: SUCCESSFUL_COMPLETION.to_owned(), message, hint: hint.map(str::to_owned) };
-        self.notices.lock().unwrap_or_else(PoisonError::into_inner).push(notice);
+        self.notices.lock().push(notice);
     }
 
     /// Sends a notice, unless an equal one is still waiting to be sent.
     pub fn send_notice_once(&self, message: String) {
-        if !self.notices.lock().unwrap_or_else(PoisonError::into_inner).contains(&message) {
+        if !self.notices.lock().contains(&message) {
             self.send_notice("NOTICE", message, None);
         }
     }

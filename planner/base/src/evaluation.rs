@@ -4,8 +4,10 @@
 //! The writes and notices of the first attempt are undone, and the values that it drew from sequences are skipped. A
 //! statement that has had any other side effect runs only once.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use parking_lot::{Mutex, MutexGuard};
 
 /// The facts about a statement's plans that decide on a second attempt.
 #[derive(Clone, Copy, Debug, Default)]
@@ -107,6 +109,6 @@ impl SharedEvaluation {
     }
 
     fn lock(&self) -> MutexGuard<'_, EvaluationState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }

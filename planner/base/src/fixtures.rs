@@ -1,6 +1,6 @@
 //! A small catalog and a session's environment, for tests that start no node.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use meridian_cluster::CatalogView;
 use meridian_proto::catalog::{
@@ -13,6 +13,7 @@ use meridian_proto::{
     CatalogVersion, ChunkId, ColumnId, Epoch, GroupId, Incarnation, NodeId, SchemaVersion, Slot, SqlType, TableId,
     TimeRange, TimeUs,
 };
+use parking_lot::Mutex;
 
 use crate::environment::StatementEnvironment;
 use crate::outcome::SharedNotices;

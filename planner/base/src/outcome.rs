@@ -1,7 +1,7 @@
 //! Results of a session's statements. Each protocol front end converts them to its own messages.
 
 use std::pin::Pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
@@ -14,6 +14,7 @@ use meridian_proto::modifier::ARRAY_OID_BIT;
 use meridian_proto::modifier::TypeModifier;
 use meridian_proto::sqlstate::INDETERMINATE_COLLATION;
 use meridian_proto::sqlstate::OUT_OF_MEMORY;
+use parking_lot::Mutex;
 
 use crate::catalog_types::CatalogType;
 use crate::command_tag::{CommandTag, RowCommand};

@@ -9,8 +9,8 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -19,6 +19,7 @@ use meridian_proto::catalog::{Node, NodeState};
 use meridian_proto::sqlstate::{DEADLOCK_DETECTED, LOCK_NOT_AVAILABLE};
 use meridian_proto::table_lock::{LockMode, TableLock};
 use meridian_proto::{CatalogVersion, NodeId, Rejection, TableId, TransactionId, wire};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 use tracing::debug;
 
@@ -446,7 +447,7 @@ impl TableLocks {
     }
 
     fn sessions(&self) -> MutexGuard<'_, HashMap<i32, Requests>> {
-        self.sessions.lock().unwrap_or_else(PoisonError::into_inner)
+        self.sessions.lock()
     }
 }
 

@@ -2,8 +2,8 @@
 //! load of the last hour. Each thread counts in a stripe, so a statement takes one lock that is hardly ever contended.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use meridian_cluster::CatalogView;
@@ -13,6 +13,7 @@ use meridian_proto::sqlstate::DEADLOCK_DETECTED;
 use meridian_proto::usage::TableCounts;
 use meridian_proto::wire::{self, DatabaseUsage, StatementUsage};
 use meridian_proto::{DatabaseId, RoleId};
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::command_tag::CommandTag;
 use crate::error::SqlError;
@@ -77,7 +78,7 @@ impl SessionStatistics {
     pub fn read(&self, request: &wire::UsageRequest) -> wire::GatewayUsage {
         let (mut usage, mut tables, mut durations) =
             (wire::GatewayUsage::default(), TableCounts::default(), DurationHistogram::default());
-        for stripe in self.stripes.iter().map(lock) {
+        for stripe in self.stripes.iter().map(Mutex::lock) {
             if request.with_statements {
                 usage.statements.extend(stripe.statements.values().cloned());
             }
@@ -86,7 +87,7 @@ impl SessionStatistics {
             stripe.tables.all().for_each(|table| tables.add(table));
             durations.add(&stripe.totals.durations);
         }
-        let (statements, past) = (StatementUsage::merged(usage.statements), lock(&self.past));
+        let (statements, past) = (StatementUsage::merged(usage.statements), self.past.lock());
         wire::GatewayUsage {
             statements,
             tables: tables.all().copied().collect(),
@@ -104,28 +105,28 @@ impl SessionStatistics {
                 && [0, usage.database].contains(&which.database)
                 && [0, usage.id].contains(&which.id)
         };
-        for mut stripe in self.stripes.iter().map(lock) {
+        for mut stripe in self.stripes.iter().map(Mutex::lock) {
             stripe.retain(|usage| !fits(usage));
             if is_all {
                 stripe.evictions = 0;
             }
         }
         if is_all {
-            lock(&self.past).reset_us = now_us;
+            self.past.lock().reset_us = now_us;
         }
     }
 
     /// Adds an interval to the history, and forgets what `view` no longer has.
     pub fn end_interval(&self, end_us: i64, view: &CatalogView) {
         let (mut now, has_database) = (Totals::default(), |id| view.database(id).is_some());
-        for mut stripe in self.stripes.iter().map(lock) {
+        for mut stripe in self.stripes.iter().map(Mutex::lock) {
             stripe.tables.fold_dropped(has_database, |id| view.table(id).is_some());
             stripe.databases.retain(|id, _| has_database(DatabaseId(*id)));
             now.durations.add(&stripe.totals.durations);
             now.rows_inserted += stripe.totals.rows_inserted;
             now.errors += stripe.totals.errors;
         }
-        let mut past = lock(&self.past);
+        let mut past = self.past.lock();
         let before = std::mem::replace(&mut past.totals, now);
         if past.intervals.len() == INTERVALS_MAX {
             past.intervals.pop_front();
@@ -141,7 +142,7 @@ impl SessionStatistics {
     fn own_stripe(&self) -> MutexGuard<'_, Stripe> {
         static THREADS: AtomicUsize = AtomicUsize::new(0);
         thread_local!(static OWN: usize = THREADS.fetch_add(1, Ordering::Relaxed) % STRIPES);
-        lock(&self.stripes[OWN.with(|own| *own)])
+        self.stripes[OWN.with(|own| *own)].lock()
     }
 }
 
@@ -320,10 +321,6 @@ impl Drop for UsageRecorder {
             self.usage.own_stripe().database(self.database).rollbacks += 1;
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! The access node's backups, as a statement reaches them.
 
 use std::fmt;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use meridian_backup::BackupRunner;
 use meridian_planner_base::outcome::{SharedNotices, SqlNotice};
@@ -18,7 +18,7 @@ impl BackupAccess {
     pub(crate) fn warn(&self, rejection: &Rejection) {
         let (sqlstate, message) = (rejection.sqlstate().to_owned(), rejection.to_string());
         let notice = SqlNotice { severity: "WARNING", sqlstate, message, hint: None };
-        self.notices.lock().unwrap_or_else(PoisonError::into_inner).push(notice);
+        self.notices.lock().push(notice);
     }
 }
 

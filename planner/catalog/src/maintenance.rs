@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use arrow::array::{Array, ArrayRef, AsArray, Int64Array, StringArray};
 use arrow::datatypes::{DataType, Int32Type, Int64Type, UInt32Type};
@@ -397,7 +397,7 @@ impl Call {
             return Err(SqlError::new(sqlstate, message));
         }
         let notice = SqlNotice { severity: "NOTICE", sqlstate: sqlstate.to_owned(), message, hint: None };
-        self.environment.notices.lock().unwrap_or_else(PoisonError::into_inner).push(notice);
+        self.environment.notices.lock().push(notice);
         Ok(())
     }
 

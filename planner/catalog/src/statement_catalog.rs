@@ -2,8 +2,8 @@
 
 use std::any::Any;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use datafusion::catalog::TableProvider;
 use datafusion::datasource::{ViewTable, provider_as_source};
@@ -28,6 +28,7 @@ use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::WRONG_OBJECT_TYPE;
 use meridian_proto::time_index::TimeIndexEntry;
 use meridian_proto::{CatalogVersion, ChunkId, ColumnId, NodeId, TableId};
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::actor::EffectiveRole;
 use crate::audited_call::AuditedCall;
@@ -291,7 +292,7 @@ impl DeferredCommands {
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<MetaCommand>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 
@@ -381,7 +382,7 @@ impl NamedTables {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<TableId, Arc<Table>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 
@@ -497,7 +498,7 @@ impl StatementCatalog {
     }
 
     pub(crate) fn settings(&self) -> MutexGuard<'_, SessionSettings> {
-        self.settings.lock().unwrap_or_else(PoisonError::into_inner)
+        self.settings.lock()
     }
 
     /// Reads the tables of this catalog.

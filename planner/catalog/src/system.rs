@@ -49,11 +49,12 @@ mod tool_functions;
 mod functions;
 
 use std::collections::HashMap;
-use std::sync::{Arc, LazyLock, Mutex, PoisonError};
+use std::sync::{Arc, LazyLock};
 
 use arrow::array::RecordBatch;
 use datafusion::catalog::TableProvider;
 use datafusion::common::Result;
+use parking_lot::Mutex;
 
 pub use self::constants::EXTENSION;
 pub(crate) use self::definitions::PG_CATALOG;
@@ -128,7 +129,7 @@ fn compute(definition: &SystemRelation, catalog: &StatementCatalog) -> Result<Re
 /// Rows that are the same in every cluster. They are computed once.
 fn constant(definition: &SystemRelation) -> Result<RecordBatch> {
     static MADE: LazyLock<Mutex<HashMap<u32, RecordBatch>>> = LazyLock::new(Mutex::default);
-    let made = || MADE.lock().unwrap_or_else(PoisonError::into_inner);
+    let made = || MADE.lock();
     if let Some(batch) = made().get(&definition.oid) {
         return Ok(batch.clone());
     }

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use datafusion::common::Result;
@@ -10,6 +10,7 @@ use datafusion::execution::runtime_env::RuntimeEnv;
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::prelude::SessionConfig;
 use meridian_planner_base::role_memory::RolePool;
+use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 /// Turns the plan of a task into rows.
@@ -64,7 +65,7 @@ impl TaskHost {
     }
 
     fn runtime_of(&self, role: &RoleLimit) -> Arc<RuntimeEnv> {
-        let mut limited = self.limited.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut limited = self.limited.lock();
         limited.retain(|_, runtime| runtime.strong_count() > 0);
 
         let known = limited.entry(role.clone()).or_default();

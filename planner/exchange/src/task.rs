@@ -1,7 +1,7 @@
 //! A task as the library sees it: one operator, whose children are its plan as bytes and then its shuffled inputs.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use arrow::array::RecordBatch;
 use arrow::datatypes::{Schema, SchemaRef};
@@ -23,6 +23,7 @@ use meridian_cluster::scan::with_schema;
 use meridian_fragment::join::ExecPlanRef;
 use meridian_fragment::{EndableWork, charged, operator_methods};
 use meridian_planner_base::errors::{external, translate};
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::failure::{pack, unpack};
 use crate::host::{RoleLimit, StartedTask, TaskHost, TaskStart};
@@ -69,7 +70,7 @@ impl HostedTask {
     }
 
     fn state(&self) -> MutexGuard<'_, TaskState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

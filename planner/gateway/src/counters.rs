@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 
 use meridian_planner_base::error::SqlError;
+use parking_lot::Mutex;
 
 /// Most classes of errors that are told apart. PostgreSQL has 43, but RAISE can make up others.
 const CLASSES_MAX: usize = 64;
@@ -56,13 +56,13 @@ pub struct GatewayCounters {
 
 impl GatewayCounters {
     pub fn note_error(&self, error: &SqlError) {
-        let mut errors = self.errors.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut errors = self.errors.lock();
         let class = error.sqlstate.get(..2).filter(|class| errors.len() < CLASSES_MAX || errors.contains_key(*class));
         *errors.entry(class.unwrap_or("other").to_owned()).or_default() += 1;
     }
 
     #[must_use]
     pub fn errors(&self) -> BTreeMap<String, u64> {
-        self.errors.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.errors.lock().clone()
     }
 }

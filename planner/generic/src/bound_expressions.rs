@@ -1,6 +1,6 @@
 //! Binds the plan parameters of physical expressions to values, and their late calls to kernels.
 
-use std::sync::{Arc, LazyLock, Mutex, PoisonError};
+use std::sync::{Arc, LazyLock};
 
 use arrow::array::{RecordBatch, RecordBatchOptions};
 use arrow::datatypes::{Schema, SchemaRef};
@@ -14,6 +14,7 @@ use datafusion::physical_expr::{PhysicalExpr, ScalarFunctionExpr};
 use meridian_fragment::TreeWalk;
 use meridian_planner_logical::functions::late_call::late_call_number;
 use meridian_planner_logical::functions::plan_parameter::number_of;
+use parking_lot::Mutex;
 
 type Expression = Arc<dyn PhysicalExpr>;
 
@@ -137,7 +138,7 @@ impl StatementValues {
         call: &ScalarFunctionExpr,
         arguments: Vec<ScalarValue>,
     ) -> Result<ScalarValue> {
-        let results = || self.results.lock().unwrap_or_else(PoisonError::into_inner);
+        let results = || self.results.lock();
         if let Some(known) = results().iter().find(|known| known.number == number && known.arguments == arguments) {
             return Ok(known.value.clone());
         }

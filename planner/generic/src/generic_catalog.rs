@@ -2,7 +2,7 @@
 //! know nothing of the statement.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use datafusion::catalog::TableProvider;
 use datafusion::logical_expr::ScalarUDF;
@@ -26,6 +26,7 @@ use meridian_proto::collation::Collation;
 use meridian_proto::object::View;
 use meridian_proto::sqlstate::INTERNAL_ERROR;
 use meridian_proto::types::RecordType;
+use parking_lot::{Mutex, MutexGuard};
 use sqlparser::ast;
 
 use crate::generic_scan::GenericTable;
@@ -118,7 +119,7 @@ impl GenericCatalog {
     }
 
     fn findings(&self) -> MutexGuard<'_, CatalogFindings> {
-        self.findings.lock().unwrap_or_else(PoisonError::into_inner)
+        self.findings.lock()
     }
 
     fn types(&self) -> Arc<dyn ObjectLookup> {

@@ -3,7 +3,7 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNodeRecursion};
 use datafusion::common::{Result, ScalarValue};
@@ -33,6 +33,7 @@ use meridian_planner_syntax::cacheable::CacheableStatement;
 use meridian_planner_syntax::fingerprint::Fingerprint;
 use meridian_proto::TableId;
 use meridian_proto::catalog::Table;
+use parking_lot::Mutex;
 use sqlparser::ast;
 
 use crate::bind::{bind, check_cacheable};
@@ -297,19 +298,19 @@ impl PlanTemplate {
     /// Drops the physical plans if the statistics of a table were taken at another size since.
     fn drop_outdated(&self, statistics: &StatisticsCache) {
         let rows: Vec<_> = self.joined.iter().map(|table| statistics.of(table).map(|known| known.rows)).collect();
-        let mut known = self.rows.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.rows.lock();
         if *known != rows {
             *known = rows;
-            self.variants.lock().unwrap_or_else(PoisonError::into_inner).clear();
+            self.variants.lock().clear();
         }
     }
 
     fn variants(&self) -> Vec<Arc<dyn ExecutionPlan>> {
-        self.variants.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.variants.lock().clone()
     }
 
     fn put_first(&self, variant: Arc<dyn ExecutionPlan>) {
-        let mut variants = self.variants.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut variants = self.variants.lock();
         variants.retain(|known| !Arc::ptr_eq(known, &variant));
         variants.insert(0, variant);
         variants.truncate(VARIANTS_MAX);

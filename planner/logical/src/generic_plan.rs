@@ -9,7 +9,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use arrow::datatypes::{DataType, Field};
 use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNodeRecursion};
@@ -35,6 +35,7 @@ use meridian_planner_syntax::types::{modifier, sql_type};
 use meridian_planner_syntax::walk::{AstWalkMut, visit_expressions};
 use meridian_proto::SqlType;
 use meridian_proto::sqlstate::INTERNAL_ERROR;
+use parking_lot::{Mutex, MutexGuard};
 use sqlparser::ast::{self, BinaryOperator, UnaryOperator, Value, ValueWithSpan, VisitorMut};
 use sqlparser::tokenizer::Span;
 
@@ -478,7 +479,7 @@ impl<'a> GenericPlanBuilder<'a> {
     }
 
     fn findings(&self) -> MutexGuard<'_, LoweringFindings> {
-        self.findings.lock().unwrap_or_else(PoisonError::into_inner)
+        self.findings.lock()
     }
 }
 

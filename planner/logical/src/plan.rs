@@ -1,8 +1,8 @@
 //! Plans a statement's queries and expressions: binds them, lowers them, and runs the rules in order.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use arrow::datatypes::DataType;
 use datafusion::common::{DFSchema, ScalarValue};
@@ -27,6 +27,7 @@ use meridian_planner_binder::variables::{StatementVariables, VariableScope};
 use meridian_proto::SqlType;
 use meridian_proto::modifier::{ARRAY_OID_BIT, TypeModifier};
 use meridian_proto::schema::Column;
+use parking_lot::Mutex;
 use sqlparser::ast;
 
 use crate::expansion::check_size;
@@ -110,13 +111,13 @@ impl<'a> StatementPlanner<'a> {
 
     #[must_use]
     pub fn with_variables(mut self, variables: Option<StatementVariables>) -> Self {
-        self.parameters.get_mut().unwrap_or_else(PoisonError::into_inner).variables = variables;
+        self.parameters.get_mut().variables = variables;
         self
     }
 
     /// The parameters of the variables whose values have become a part of the plan; `None` outside of routines.
     pub fn inlined_variables(&self) -> Option<BTreeSet<usize>> {
-        Some(self.parameters.lock().unwrap_or_else(PoisonError::into_inner).variables.as_ref()?.inlined.clone())
+        Some(self.parameters.lock().variables.as_ref()?.inlined.clone())
     }
 
     /// For a statement that is only described. A parameter that is declared a text is as open as its value will be.
@@ -130,7 +131,7 @@ impl<'a> StatementPlanner<'a> {
     #[must_use]
     pub fn with_plan_parameters(self, generic: &'a GenericPlanBuilder<'a>) -> Self {
         let mut planner = self.with(generic.parameters(), false).with_variables(generic.variables.clone());
-        let parameters = planner.parameters.get_mut().unwrap_or_else(PoisonError::into_inner);
+        let parameters = planner.parameters.get_mut();
         parameters.lifted_count = generic.generic_constants().count();
         Self { generic: Some(generic), ..planner }
     }
@@ -167,7 +168,7 @@ impl<'a> StatementPlanner<'a> {
         let known = |parameter: &QueryParameter| {
             if let QueryParameter::Typed(parameter_type) = parameter { Some(parameter_type.clone()) } else { None }
         };
-        self.parameters.lock().unwrap_or_else(PoisonError::into_inner).all.iter().map(known).collect()
+        self.parameters.lock().all.iter().map(known).collect()
     }
 
     pub(crate) fn statement(&self) -> LoweringContext<'_> {
@@ -188,7 +189,7 @@ impl<'a> StatementPlanner<'a> {
         bind: impl for<'b> Fn(Binder<'b>, &'b dyn TargetCatalog) -> Result<T, SqlError>,
     ) -> Result<T, SqlError> {
         let names = NameResolver::new(self.statement());
-        let mut parameters = self.parameters.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut parameters = self.parameters.lock();
         let before = parameters.may_grow.then(|| parameters.all.clone());
         let bound = bind(Binder::new(&names, &self.environment.format, &mut parameters), &names)?;
         if before.is_none_or(|before| before == parameters.all) {

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use arrow::array::{RecordBatch, RecordBatchOptions};
 use arrow::datatypes::{FieldRef, Schema, SchemaRef};
@@ -26,6 +26,7 @@ use meridian_planner_base::at_once::scan_at_once;
 use meridian_planner_base::errors::external;
 use meridian_planner_base::outcome::RowStream;
 use meridian_planner_syntax::output_names::shown;
+use parking_lot::Mutex;
 
 /// Id of every spool's buffer. Its scans are bound from the start, so no plan looks the id up.
 const BUFFER_ID: u64 = u64::MAX;
@@ -170,7 +171,7 @@ impl PartitionStream for SpoolInput {
     }
 
     fn execute(&self, _context: Arc<TaskContext>) -> SendableRecordBatchStream {
-        let rows = self.rows.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let rows = self.rows.lock().take();
         let schema = Arc::clone(&self.schema);
         let batches = stream::iter(rows).flatten().map(move |batch| -> Result<RecordBatch> {
             let batch = batch.map_err(external)?;

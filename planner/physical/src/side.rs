@@ -1,7 +1,7 @@
 //! The left input of a join after it has run, or has begun to. No rule looks below this operator.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use arrow::array::RecordBatch;
 use arrow::compute::concat_batches;
@@ -18,6 +18,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use meridian_fragment::join::ExecPlanRef;
 use meridian_fragment::operator_methods;
 use meridian_proto::rows::batch_bytes;
+use parking_lot::Mutex;
 
 /// Limits of a broadcast side. Each shard builds a hash table of it, within its memory for scans.
 pub(crate) const BROADCAST_ROWS_MAX: usize = 100_000;
@@ -171,7 +172,7 @@ impl ExecutionPlan for JoinLeftInputExec {
                 memory.free();
                 Ok(Box::pin(RecordBatchStreamAdapter::new(self.schema(), stream::iter([Ok(rows.clone())]))))
             }
-            Rows::Streamed(rows, _) => match rows.lock().unwrap_or_else(PoisonError::into_inner).take() {
+            Rows::Streamed(rows, _) => match rows.lock().take() {
                 Some(rows) => Ok(rows),
                 None => resources_err!("the side of a join does not fit into memory"),
             },

@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use arrow::array::RecordBatch;
@@ -32,6 +32,7 @@ use meridian_planner_base::errors::external;
 use meridian_proto::rows::batch_bytes;
 use meridian_proto::sqlstate::{OUT_OF_MEMORY, STATEMENT_TOO_COMPLEX};
 use meridian_proto::{CatalogVersion, ChunkId, CommandId, Rejection, TransactionId, Ts, WIRE_VERSION, wire};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use tracing::debug;
 
@@ -204,7 +205,7 @@ impl PartitionTraffic {
     }
 
     pub(crate) fn note_remote(&self, more: &wire::ScanStatistics) {
-        let mut sum = self.remote.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut sum = self.remote.lock();
         sum.rows_scanned += more.rows_scanned;
         sum.rows_returned += more.rows_returned;
         sum.segments_scanned += more.segments_scanned;
@@ -229,7 +230,7 @@ impl PartitionTraffic {
     }
 
     pub(crate) fn remote(&self) -> wire::ScanStatistics {
-        self.remote.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.remote.lock().clone()
     }
 }
 

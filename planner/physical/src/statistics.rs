@@ -3,7 +3,7 @@
 use crate::prune::bounds;
 use std::collections::HashMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use arrow::array::ArrayRef;
@@ -22,6 +22,7 @@ use meridian_fragment::{TreeWalk, is_known_scalar};
 use meridian_proto::catalog::Table;
 use meridian_proto::rows::batch_bytes;
 use meridian_proto::{SchemaVersion, TableId};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
@@ -122,7 +123,7 @@ impl StatisticsCache {
 
     /// Whether a background refresh may start now. If so, it counts as started.
     pub(crate) fn admit_request(&self, table: TableId, now: Instant) -> bool {
-        let mut requested = self.requested.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut requested = self.requested.lock();
         let is_due = requested.get(&table).is_none_or(|started| now - *started >= REQUEST_INTERVAL);
         if is_due {
             requested.retain(|_, started| now - *started < REQUEST_INTERVAL);
@@ -132,7 +133,7 @@ impl StatisticsCache {
     }
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, HashMap<TableId, StatisticsEntry>> {
-        self.tables.lock().unwrap_or_else(PoisonError::into_inner)
+        self.tables.lock()
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::AtomicUsize;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 
 use meridian_planner_base::error::SqlError;
 use meridian_planner_catalog::routines::callee::{DeclarationType, ResolvedRoutine};
@@ -11,6 +11,7 @@ use meridian_planner_syntax::routines::plpgsql::{parse_program, split_statements
 use meridian_planner_syntax::routines::program::{EmbeddedSql, PlProgram};
 use meridian_planner_syntax::routines::routine::RoutineDefinition;
 use meridian_planner_syntax::statement::Statement;
+use parking_lot::Mutex;
 
 use crate::expression::CompiledExpression;
 use crate::frame::{CallFrame, VariableReference};

@@ -1,7 +1,7 @@
 //! Prepares the SQL of a routine for the variables of a frame.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use arrow::array::ArrayRef;
 use datafusion::scalar::ScalarValue;
@@ -14,6 +14,7 @@ use meridian_planner_syntax::routines::names::{lone_expression, written_name};
 use meridian_planner_syntax::routines::program::{EmbeddedSql, ParsedSql};
 use meridian_planner_syntax::routines::statement::CallStatement;
 use meridian_planner_syntax::statement::Statement;
+use parking_lot::Mutex;
 
 use crate::cache::{PreparedSql, VARIANTS_MAX};
 use crate::executor::{RoutineInterpreter, VariableValues};
@@ -48,7 +49,7 @@ impl RunnableSql {
         }
 
         let nulls: Vec<bool> = parameters.iter().map(ScalarValue::is_null).collect();
-        let mut scoped = prepared.scoped.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut scoped = prepared.scoped.lock();
         if !scoped.contains_key(&nulls) {
             if scoped.len() >= VARIANTS_MAX {
                 scoped.pop_last();

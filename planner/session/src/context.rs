@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use datafusion::common::runtime::set_join_set_tracer;
 use datafusion::execution::disk_manager::{DiskManagerBuilder, DiskManagerMode};
@@ -37,6 +37,7 @@ use meridian_planner_physical::strings::{TEXT_BATCH_ROWS, TURN_BYTES};
 use meridian_proto::sqlstate::INSUFFICIENT_RESOURCES;
 use meridian_proto::{DatabaseId, NodeId};
 use meridian_store::StoreLocations;
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use crate::plan_cache::PlanCache;
@@ -176,7 +177,7 @@ impl GatewayContext {
         if limit_kib == 0 {
             return self;
         }
-        let mut limited = self.limited.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut limited = self.limited.lock();
         limited.retain(|_, context| context.strong_count() > 0);
         let known = limited.entry((role.to_owned(), limit_kib)).or_default();
         let limit = RoleLimit { role: role.to_owned(), kib: limit_kib };

@@ -14,8 +14,8 @@ pub(crate) mod tests;
 
 use std::collections::{HashSet, VecDeque};
 use std::hash::{BuildHasher, RandomState};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use meridian_cluster::{CatalogView, DefinitionsVersion};
 use meridian_planner_base::environment::StatementEnvironment;
@@ -28,6 +28,7 @@ use meridian_planner_syntax::statement::Statement;
 use meridian_planner_syntax::statements::writes::WriteSyntax;
 use meridian_planner_write::executors::GenericWrite;
 use meridian_proto::SqlType;
+use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use self::dependencies::EntryDependencies;
 pub(crate) use self::slot::CacheAnswer;
@@ -276,7 +277,7 @@ impl PlanCache {
     /// Remembers a statement's first occurrence. From the second one on, it is worth an entry.
     fn note_occurrence<T>(&self, kind: EntryKind, shape: &str, variant: &[u8]) -> CacheAnswer<T> {
         let hash = self.hasher.hash_one((kind, shape, variant));
-        let is_new = self.seen.lock().unwrap_or_else(PoisonError::into_inner).insert(hash);
+        let is_new = self.seen.lock().insert(hash);
         if is_new { CacheAnswer::New } else { CacheAnswer::Recurring }
     }
 
@@ -291,11 +292,11 @@ impl PlanCache {
     }
 
     fn read(&self) -> RwLockReadGuard<'_, ShapeStore> {
-        self.store.read().unwrap_or_else(PoisonError::into_inner)
+        self.store.read()
     }
 
     fn write(&self) -> RwLockWriteGuard<'_, ShapeStore> {
-        self.store.write().unwrap_or_else(PoisonError::into_inner)
+        self.store.write()
     }
 }
 

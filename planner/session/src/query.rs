@@ -8,7 +8,7 @@ pub(crate) mod lazy;
 mod binary_form;
 pub(crate) mod cursors;
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use arrow::array::RecordBatch;
 use datafusion::execution::SessionState;
@@ -47,6 +47,7 @@ use meridian_planner_syntax::trees::parse_query_text;
 use meridian_planner_syntax::types::VARCHAR_LENGTH_MAX;
 use meridian_proto::sqlstate::{INTERNAL_ERROR, INVALID_TEXT_REPRESENTATION};
 use meridian_proto::{SqlType, TableId};
+use parking_lot::Mutex;
 use sqlparser::ast;
 use tokio_util::sync::CancellationToken;
 

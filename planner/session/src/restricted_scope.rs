@@ -6,7 +6,7 @@
 
 use std::mem::{replace, swap, take};
 use std::ops::{Deref, DerefMut};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use meridian_cluster::CatalogView;
 use meridian_planner_base::error::SqlError;
@@ -15,6 +15,7 @@ use meridian_planner_base::settings::restricted::Restriction;
 use meridian_planner_catalog::actor::EffectiveRole;
 use meridian_planner_syntax::statement::Statement;
 use meridian_proto::RoleId;
+use parking_lot::Mutex;
 
 use crate::session::{RoutineState, Session};
 use crate::state::cursors::SessionCursors;

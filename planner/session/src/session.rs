@@ -9,7 +9,7 @@ use std::any::Any;
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use datafusion::execution::memory_pool::MemoryPool;
@@ -31,6 +31,7 @@ use meridian_proto::sqlstate::{
     DUPLICATE_PREPARED_STATEMENT, INSUFFICIENT_PRIVILEGE, INVALID_SQL_STATEMENT_NAME, SUCCESSFUL_COMPLETION,
 };
 use meridian_proto::{CatalogVersion, DatabaseId, SqlType, TableId};
+use parking_lot::{Mutex, MutexGuard};
 use tokio_util::sync::CancellationToken;
 
 use crate::context::GatewayContext;
@@ -270,7 +271,7 @@ impl Session {
     }
 
     pub(crate) fn settings(&self) -> MutexGuard<'_, SessionSettings> {
-        self.settings.lock().unwrap_or_else(PoisonError::into_inner)
+        self.settings.lock()
     }
 
     /// The settings, with those that tell a standby brought up to date.
@@ -317,7 +318,7 @@ impl Session {
     }
 
     pub fn take_notices(&mut self) -> Vec<SqlNotice> {
-        let notices = self.notices.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let notices = self.notices.lock().take();
         if notices.is_empty() {
             return notices;
         }
@@ -365,7 +366,7 @@ impl Session {
     pub(crate) fn notice(&self, severity: &'static str, sqlstate: &str, message: impl Into<String>) {
         let sqlstate = sqlstate.to_owned();
         let notice = SqlNotice { severity, sqlstate, message: message.into(), hint: None };
-        self.notices.lock().unwrap_or_else(PoisonError::into_inner).push(notice);
+        self.notices.lock().push(notice);
     }
 
     /// Notes that the session waits for the client's next request. Outside of a transaction this releases everything
@@ -450,7 +451,7 @@ pub(crate) struct RoutineCaller {
 
 impl SessionHost {
     pub fn caller(&self) -> MutexGuard<'_, RoutineCaller> {
-        self.caller.lock().unwrap_or_else(PoisonError::into_inner)
+        self.caller.lock()
     }
 }
 

@@ -1,6 +1,6 @@
 //! SET, SHOW and RESET.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use meridian_cluster::CatalogView;
 use meridian_planner_base::command_tag::RowCommand;
@@ -74,7 +74,7 @@ impl Session {
             return Arc::new(actor_named(view, &name));
         }
 
-        let mut known = self.actor.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.actor.lock();
         if let Some((version, actor)) = &*known
             && *version == view.version()
             && actor.name == name

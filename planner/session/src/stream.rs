@@ -3,7 +3,7 @@
 use std::future::Future;
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use arrow::array::RecordBatch;
@@ -19,6 +19,7 @@ use meridian_planner_base::row_streams::collect_rows;
 use meridian_planner_physical::heavy;
 use meridian_planner_physical::operators::StringLength;
 use meridian_planner_physical::strings::stored_strings;
+use parking_lot::Mutex;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::sync::CancellationToken;
 
@@ -95,7 +96,7 @@ async fn end_unless_polled(stream_permit: Weak<StreamPermit>) {
         let Some(stream_permit) = stream_permit.upgrade() else { return };
         let steps = stream_permit.steps.load(Ordering::Relaxed);
         if steps.is_multiple_of(2) && steps == seen {
-            drop(stream_permit.permit.lock().unwrap_or_else(PoisonError::into_inner).take());
+            drop(stream_permit.permit.lock().take());
             return;
         }
         seen = steps;

@@ -12,7 +12,7 @@ mod sorted;
 mod summaries;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use arrow::array::{ArrayRef, Float64Array, Int64Array, RecordBatch, StringArray, TimestampMicrosecondArray};
 use arrow::compute::{concat_batches, lexsort_to_indices, take_record_batch};
@@ -52,6 +52,7 @@ use meridian_planner_syntax::statement::Statement;
 use meridian_proto::command::{CommandReply, MetaCommand};
 use meridian_proto::time::US_PER_DAY;
 use meridian_proto::{ChunkId, JobId, Rejection, TableId};
+use parking_lot::Mutex;
 
 use crate::plan_cache::tests::check_cached;
 use meridian_planner_generic::generic_scan::ORDER_JOINS;
@@ -111,7 +112,7 @@ impl FragmentSource for MemorySource {
         let batches = futures::executor::block_on(collect(plan, context));
         if let Ok(batches) = &batches {
             let rows = batches.iter().map(RecordBatch::num_rows).sum();
-            self.returned.lock().unwrap().push(rows);
+            self.returned.lock().push(rows);
             traffic.rows.fetch_add(rows as u64, std::sync::atomic::Ordering::Relaxed);
         }
         match batches {
@@ -135,7 +136,7 @@ impl ChunkMaintenance for MemorySource {
     ) -> BoxFuture<'static, Result<Option<MaintenanceOutcome>, Rejection>> {
         let compressed = Arc::clone(&self.compressed);
         async move {
-            let mut compressed = compressed.lock().unwrap();
+            let mut compressed = compressed.lock();
             let was_compressed = compressed.contains(&chunk);
             let changed = match maintenance {
                 MaintenanceKind::Compress => compressed.insert(chunk),
@@ -157,7 +158,7 @@ impl ChunkMaintenance for MemorySource {
     }
 
     fn sizes(&self, chunks: Vec<ChunkId>) -> BoxFuture<'static, Result<BTreeMap<ChunkId, ChunkSizes>, Rejection>> {
-        let compressed = self.compressed.lock().unwrap().clone();
+        let compressed = self.compressed.lock().clone();
         let sizes_of = move |chunk: ChunkId| {
             let is_compressed = compressed.contains(&chunk);
             let mut sizes = ChunkSizes { rows: 40, bytes: 1000, segments: 1, is_compressed, ..ChunkSizes::default() };

@@ -1,7 +1,7 @@
 //! The metric values of this process. They are collected on request: by the admin port, or by an access node through
 //! the service `SessionStatistics`.
 
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::future::OptionFuture;
@@ -12,6 +12,7 @@ use meridian_planner::GatewayCounters;
 use meridian_planner::{PlanCache, PlanCacheFigures, SessionStatistics};
 use meridian_proto::wire;
 use meridian_proto::wire::usage_server::{self, UsageServer};
+use parking_lot::Mutex;
 use tokio::sync::RwLock;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout};
@@ -116,7 +117,7 @@ impl MetricSources {
             let status = self.0.cluster.get()?.meta.placement_status(Instant::now() + WAIT).await;
             newest = status.ok().and_then(|status| status.placement);
         }
-        let mut placement = self.0.placement.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut placement = self.0.placement.lock();
         *placement = newest.or(placement.take());
         let (counters, plans) = (Arc::clone(&source.counters), source.plans.figures());
         Some(AccessMetricValues { counters, plans, member, is_short_of_space, placement: placement.clone() })

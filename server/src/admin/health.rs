@@ -1,6 +1,8 @@
 //! The phase of the process and the faults of its components, as health probes see them.
 
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
+
+use parking_lot::Mutex;
 
 /// The state of the process for probes. Cheap to clone; all clones share it.
 #[derive(Clone)]
@@ -29,11 +31,11 @@ impl Default for ProcessHealth {
 
 impl ProcessHealth {
     pub fn set(&self, phase: ProcessPhase) {
-        *self.phase.lock().unwrap_or_else(PoisonError::into_inner) = phase;
+        *self.phase.lock() = phase;
     }
 
     pub fn phase(&self) -> ProcessPhase {
-        self.phase.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.phase.lock().clone()
     }
     /// Asks `trouble` at every probe from now on.
     pub fn watch_data(&self, trouble: impl Fn() -> Option<String> + Send + Sync + 'static) {

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 use std::io::{IsTerminal, Write};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressStyle};
+use parking_lot::Mutex;
 
 use crate::failure::CommandFailure;
 use crate::output::print_line;
@@ -16,7 +16,7 @@ const LINE_INTERVAL: Duration = Duration::from_secs(10);
 /// Prints a line on stdout unless this process has printed it before. A follower reads its plan many times.
 pub fn print_once(line: &str) -> Result<(), CommandFailure> {
     static PRINTED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
-    let is_new = PRINTED.lock().unwrap_or_else(PoisonError::into_inner).insert(line.to_owned());
+    let is_new = PRINTED.lock().insert(line.to_owned());
     if is_new { print_line(line) } else { Ok(()) }
 }
 

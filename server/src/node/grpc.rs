@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -14,6 +14,7 @@ use meridian_cluster::credentials::TlsCredentials;
 use meridian_cluster::subject::CertificateSubject;
 use meridian_proto::Rejection;
 use meridian_proto::sqlstate::INVALID_AUTHORIZATION_SPECIFICATION;
+use parking_lot::RwLock;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
@@ -61,11 +62,11 @@ impl ServiceRouter {
     {
         // tonic's services are always ready, so `poll_ready` is not needed.
         let handler: Handler = Arc::new(move |request| Box::pin(service.clone().call(request)));
-        self.handlers.write().unwrap_or_else(PoisonError::into_inner).push((S::NAME, handler));
+        self.handlers.write().push((S::NAME, handler));
     }
 
     fn find(&self, name: &str) -> Option<Handler> {
-        let services = self.handlers.read().unwrap_or_else(PoisonError::into_inner);
+        let services = self.handlers.read();
         services.iter().find(|(own, _)| *own == name).map(|(_, handler)| Arc::clone(handler))
     }
 }

@@ -1,12 +1,12 @@
 //! A data node that was started without `--join`. It waits until `add_data_node` tells it its name and its cluster.
 
 use std::io::Write;
-use std::sync::{Mutex, PoisonError};
 
 use meridian_datanode::identity;
 use meridian_proto::sqlstate::{DATA_NODE_ASSIGNMENT_ALREADY_EXISTS, INVALID_PARAMETER_VALUE};
 use meridian_proto::wire::newcomer_server::{Newcomer, NewcomerServer};
 use meridian_proto::{Rejection, wire};
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tonic::{Request, Response, Status};
 
@@ -61,7 +61,7 @@ impl Newcomer for InvitationListener {
             )
             .into());
         }
-        let sender = self.sender.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let sender = self.sender.lock().take();
         match sender.map(|sender| sender.send(invitation)) {
             Some(Ok(())) => Ok(Response::new(wire::Done {})),
             _ => Err(Rejection::catalog(

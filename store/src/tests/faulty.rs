@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
@@ -17,6 +17,7 @@ use object_store::{
     CopyOptions, Error, GetOptions, GetResult, GetResultPayload, ListResult, MultipartUpload, ObjectMeta, ObjectStore,
     ObjectStoreExt, PutMultipartOptions, PutOptions, PutPayload, PutResult, Result,
 };
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::BlobStore;
 
@@ -71,7 +72,7 @@ impl FaultyBackend {
     }
 
     pub fn state(&self) -> MutexGuard<'_, FaultyBackendState> {
-        self.state.lock().unwrap()
+        self.state.lock()
     }
 
     pub fn set_faults(&self, faults: &[InjectedStoreFault], rarity: u64) {
@@ -118,7 +119,7 @@ impl FaultyBackend {
     }
 
     fn hides(&self, path: &Path) -> bool {
-        self.hidden_files.as_ref().is_some_and(|hidden| hidden.lock().unwrap().contains(path))
+        self.hidden_files.as_ref().is_some_and(|hidden| hidden.lock().contains(path))
     }
 
     async fn delete_all(self, locations: BoxStream<'static, Result<Path>>) -> Result<Vec<Path>> {
@@ -176,7 +177,7 @@ impl ObjectStore for FaultyBackend {
     async fn get_opts(&self, location: &Path, options: GetOptions) -> Result<GetResult> {
         self.pause().await;
         match (self.fail_by(InjectedStoreFault::LostAnswer), &self.hidden_files) {
-            (Err(_), Some(hidden)) => drop(hidden.lock().unwrap().insert(location.clone())),
+            (Err(_), Some(hidden)) => drop(hidden.lock().insert(location.clone())),
             (answered, _) => answered?,
         }
         if self.hides(location) || self.strikes(InjectedStoreFault::DeniedFile) {

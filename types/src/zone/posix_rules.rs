@@ -1,9 +1,9 @@
 //! Zones that state their own clock changes, such as `CET-1CEST,M3.5.0,M10.5.0/3`.
 
 use std::collections::BTreeMap;
-use std::sync::{PoisonError, RwLock};
 
 use jiff::tz::TimeZone;
+use parking_lot::RwLock;
 
 use super::database::NamedZone;
 
@@ -15,11 +15,11 @@ const TEXT_BYTES_MAX: usize = 255;
 pub(super) fn find(text: &str) -> Option<&'static NamedZone> {
     static ZONES: RwLock<BTreeMap<String, &'static NamedZone>> = RwLock::new(BTreeMap::new());
     let name = (text.len() <= TEXT_BYTES_MAX).then(|| text.to_ascii_uppercase())?;
-    if let Some(known) = ZONES.read().unwrap_or_else(PoisonError::into_inner).get(&name) {
+    if let Some(known) = ZONES.read().get(&name) {
         return Some(*known);
     }
     let rules = TimeZone::posix(&name).ok()?;
-    let mut zones = ZONES.write().unwrap_or_else(PoisonError::into_inner);
+    let mut zones = ZONES.write();
     if zones.len() >= ZONES_MAX {
         return None;
     }

@@ -2,10 +2,11 @@
 
 use std::collections::VecDeque;
 use std::io;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::channel::oneshot;
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 /// Time without a call after which a thread ends. Starting one costs about as much as one read.
 const IDLE_TIME: Duration = Duration::from_secs(10);
@@ -77,7 +78,7 @@ impl IoThreads {
 
     fn submit(&self, call: Box<dyn FnOnce() + Send>) -> (Arc<CallSlot>, oneshot::Receiver<()>) {
         let (slot, (finish, finished)) = (Arc::new(Mutex::new(Some(call))), oneshot::channel());
-        let mut state = lock(&self.pool.state);
+        let mut state = self.pool.state.lock();
         state.queued.push_back((Arc::clone(&slot), finish));
         state.unfinished += 1;
         if state.threads < state.unfinished.min(self.threads_max) && self.start_thread().is_ok() {
@@ -102,9 +103,8 @@ impl IoThreads {
 impl Pool {
     fn serve(&self, idle_time: Duration) {
         loop {
-            let waited =
-                self.has_calls.wait_timeout_while(lock(&self.state), idle_time, |state| state.queued.is_empty());
-            let (mut state, _) = waited.unwrap_or_else(PoisonError::into_inner);
+            let mut state = self.state.lock();
+            self.has_calls.wait_while_for(&mut state, |state| state.queued.is_empty(), idle_time);
             if state.queued.is_empty() {
                 state.threads -= 1;
                 return;
@@ -116,13 +116,13 @@ impl Pool {
     fn run_next(&self, mut state: MutexGuard<'_, PoolState>) {
         let Some((slot, finish)) = state.queued.pop_front() else { return };
         drop(state);
-        let mut running = lock(&slot);
+        let mut running = slot.lock();
         if let Some(call) = running.take() {
             call();
         }
         drop(running);
         // The thread counts as free before the task wakes, or the task's next call would start another thread.
-        lock(&self.state).unfinished -= 1;
+        self.state.lock().unfinished -= 1;
         // The receiver is gone if the call was cancelled or detached.
         let _ = finish.send(());
     }
@@ -130,15 +130,11 @@ impl Pool {
 
 impl Drop for CancelGuard {
     fn drop(&mut self) {
-        let slot = if self.waits_if_running { Some(lock(&self.slot)) } else { self.slot.try_lock().ok() };
+        let slot = if self.waits_if_running { Some(self.slot.lock()) } else { self.slot.try_lock() };
         if let Some(mut slot) = slot {
             *slot = None;
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]
@@ -182,7 +178,7 @@ mod tests {
             let barriers = std::iter::repeat_n(Arc::new(Barrier::new(4)), 8);
             let calls = barriers.map(|barrier| threads.run(move || Ok(usize::from(barrier.wait().is_leader()))));
             assert_eq!(block_on(try_join_all(calls)).unwrap().iter().sum::<usize>(), 2);
-            while let count @ 1.. = { lock(&threads.pool.state).threads } {
+            while let count @ 1.. = { threads.pool.state.lock().threads } {
                 assert!(count <= 4);
                 thread::sleep(Duration::from_millis(1));
             }

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -11,6 +10,7 @@ use futures::stream::LocalBoxStream;
 use futures::{FutureExt, TryStreamExt};
 use meridian_proto::sqlstate::{CANNOT_CONNECT_NOW, DATA_CORRUPTED};
 use meridian_proto::{ChunkId, Rejection, SegmentId};
+use parking_lot::{Mutex, MutexGuard};
 
 use super::{TierBackend, TieredSegment};
 use crate::pace::executor;
@@ -74,7 +74,7 @@ impl SimulatedObjects {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

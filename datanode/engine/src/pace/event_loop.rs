@@ -4,12 +4,13 @@ use std::cell::Cell;
 use std::io;
 use std::panic::{self, AssertUnwindSafe};
 use std::path::Path;
-use std::sync::{Mutex, Once, PoisonError};
+use std::sync::Once;
 use std::time::Duration;
 
 use glommio::{LocalExecutor, LocalExecutorBuilder, Placement};
 use nix::sched::{CpuSet, sched_setaffinity};
 use nix::unistd::Pid;
+use parking_lot::Mutex;
 
 use super::begin;
 use super::executor::{ring, scheduler};
@@ -105,7 +106,7 @@ impl EventLoop {
 
 fn create_glommio(directory: Option<&Path>, core: Option<usize>) -> Result<LocalExecutor, String> {
     directory.map_or(Ok(()), probe_directory)?;
-    let _creating = CREATION.lock().unwrap_or_else(PoisonError::into_inner);
+    let _creating = CREATION.lock();
     probe_io_uring()?;
     // glommio panics if it is given a core and cannot read the processors' topology.
     let core = core.filter(|_| catch_silently(glommio::CpuSet::online).is_some_and(|cores| cores.is_ok()));

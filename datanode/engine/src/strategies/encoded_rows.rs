@@ -2,11 +2,11 @@
 //! a column when it needs it, and only for the rows that its conditions have left.
 
 use std::ops::Range;
-use std::sync::{Mutex, PoisonError};
 
 use arrow::array::{Array, ArrayRef, UInt32Array};
 use arrow::buffer::BooleanBuffer;
 use arrow::compute::take;
+use parking_lot::Mutex;
 
 use super::ranges::RowRanges;
 use crate::error::{EngineError, flaw};
@@ -100,7 +100,7 @@ impl EncodedRows {
     fn narrow<'a>(&self, page: &'a SharedPage, vector: &Range<usize>, is_sparse: bool) -> Option<&'a NarrowPage> {
         let rows_left = self.row_count() - vector.start;
         if page.wants_narrow(!is_sparse && 2 * rows_left >= page.row_count) {
-            let mut narrowed = self.narrowed.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut narrowed = self.narrowed.lock();
             let values = if narrowed.0 == vector.start { narrowed.1 } else { 0 };
             if values < NARROWED_VALUES_MAX {
                 *narrowed = (vector.start, values + page.row_count);

@@ -1,7 +1,7 @@
 //! An access node's part in notifications: it serves its own log, and follows those of the others for its listeners.
 
 use std::collections::HashSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
@@ -10,6 +10,7 @@ use futures::stream::FuturesUnordered;
 use meridian_proto::catalog::NodeState;
 use meridian_proto::wire::{Notification, ReadNotificationsRequest, ReadNotificationsResponse};
 use meridian_proto::{NodeId, Rejection};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, OnceCell};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -227,6 +228,6 @@ impl NotificationBroker {
     }
 
     pub(super) fn state(&self) -> MutexGuard<'_, BrokerState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }

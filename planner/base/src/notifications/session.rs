@@ -2,12 +2,13 @@
 
 use std::collections::HashSet;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use datafusion::execution::memory_pool::{MemoryConsumer, MemoryPool};
 use meridian_proto::DatabaseId;
 use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, PROGRAM_LIMIT_EXCEEDED, TRANSACTION_RESOLUTION_UNKNOWN};
 use meridian_proto::wire::Notification;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use super::broker::NotificationBroker;
@@ -210,7 +211,7 @@ impl SessionNotifications {
     }
 
     fn pending(&self) -> MutexGuard<'_, Option<PendingNotifications>> {
-        self.pending.lock().unwrap_or_else(PoisonError::into_inner)
+        self.pending.lock()
     }
 }
 

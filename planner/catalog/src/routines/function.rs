@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::hash::{Hash, Hasher};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use arrow::array::{Array, ArrayRef, ListArray, StructArray, new_empty_array};
 use arrow::buffer::OffsetBuffer;
@@ -31,6 +31,7 @@ use meridian_planner_syntax::routines::routine::ParameterMode;
 use meridian_planner_syntax::routines::statement::CallStatement as CallSyntax;
 use meridian_proto::SqlType;
 use meridian_proto::sqlstate::{INTERNAL_ERROR, INVALID_PARAMETER_VALUE};
+use parking_lot::Mutex;
 
 use super::callee::{DeclarationType, ResolvedRoutine, RoutineCandidate};
 use super::datum::{Datum, DatumType};
@@ -332,7 +333,7 @@ impl ScalarUDFImpl for UserFunction {
     }
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
-        let failures = || self.failures.lock().unwrap_or_else(PoisonError::into_inner);
+        let failures = || self.failures.lock();
         let constant = |value: &ColumnarValue| match value {
             ColumnarValue::Scalar(value) => Some(value.clone()),
             ColumnarValue::Array(_) => None,

@@ -1,13 +1,14 @@
 //! The routines that built-in functions call for the owner of an object: the clock of an integer dimension, and the
 //! check of a job's configuration. The owner has chosen them, so they run as that role, whoever calls.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::settings::restricted::Restriction;
 use meridian_proto::RoleId;
 use meridian_proto::sqlstate::NULL_VALUE_NOT_ALLOWED;
+use parking_lot::Mutex;
 
 use super::callee::{ResolvedRoutine, RoutineCandidate};
 use super::datum::Datum;

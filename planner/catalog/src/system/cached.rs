@@ -2,12 +2,13 @@
 //! otherwise have all tables described for every question.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
 use arrow::array::RecordBatch;
 use datafusion::common::Result;
 use meridian_cluster::CatalogView;
 use meridian_pgtypes::FormatSettings;
+use parking_lot::Mutex;
 
 use super::definitions::{INFORMATION_SCHEMA, SystemRelation};
 use super::relations::{RelationRow, estimate_of, of_statement};
@@ -61,11 +62,11 @@ pub(super) fn rows(
 ) -> Result<RecordBatch> {
     let is_cached = definition.schema == INFORMATION_SCHEMA || CACHED.contains(&definition.name);
     let Some(entry) = is_cached.then(|| entry_of(catalog)).flatten() else { return compute() };
-    if let Some(batch) = lock(&entry.batches).get(&definition.oid) {
+    if let Some(batch) = entry.batches.lock().get(&definition.oid) {
         return Ok(batch.clone());
     }
     let batch = compute()?;
-    lock(&entry.batches).insert(definition.oid, batch.clone());
+    entry.batches.lock().insert(definition.oid, batch.clone());
     Ok(batch)
 }
 
@@ -86,7 +87,7 @@ fn entry_of(catalog: &StatementCatalog) -> Option<Arc<Entry>> {
         return None;
     }
     let (view, inputs) = (Arc::downgrade(&catalog.view), Inputs::of(catalog));
-    let mut entries = lock(&ENTRIES);
+    let mut entries = ENTRIES.lock();
     entries.retain(|entry| entry.view.strong_count() > 0);
     if let Some(entry) = entries.iter().find(|entry| entry.view.ptr_eq(&view) && entry.inputs == inputs) {
         return Some(Arc::clone(entry));
@@ -113,8 +114,4 @@ impl Inputs {
             estimates,
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,7 +1,7 @@
 //! `pg_cancel_backend`, `pg_terminate_backend` and `pg_blocking_pids`, for sessions on any access node.
 
 use std::hash::{Hash, Hasher};
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use arrow::array::{ArrayRef, AsArray, BooleanArray};
 use arrow::datatypes::{DataType, Int32Type};
@@ -75,7 +75,7 @@ impl Signal {
     fn warn_of_unknown(&self, pid: i32) {
         let message = format!("PID {pid} is not a PostgreSQL backend process");
         let notice = SqlNotice { severity: "WARNING", sqlstate: WARNING.to_owned(), message, hint: None };
-        self.notices.lock().unwrap_or_else(PoisonError::into_inner).push(notice);
+        self.notices.lock().push(notice);
     }
 }
 

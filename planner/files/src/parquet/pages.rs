@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, BufReader, Read};
 use std::os::unix::fs::FileExt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_planner_base::error::SqlError;
+use parking_lot::{Mutex, MutexGuard};
 use parquet::errors::Result;
 use parquet::file::metadata::RowGroupMetaData;
 use parquet::file::reader::{ChunkReader, Length};
@@ -56,7 +57,7 @@ impl CheckedPages {
     }
 
     fn sizes(&self) -> MutexGuard<'_, PageSizes> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     fn admit(&self, offset: u64, header: &[u8]) -> io::Result<()> {

@@ -6,9 +6,10 @@
 //! evict the next one needed, so a full cache admits nothing, and starts anew after many misses.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use meridian_proto::key_hash::PrehashedState;
+use parking_lot::{Mutex, MutexGuard};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::points::IngestProtocol;
@@ -68,12 +69,12 @@ impl SeriesCache {
 
     /// The hash tables use the lowest and the highest bits of the hash.
     fn partition_of(&self, hash: u64) -> MutexGuard<'_, HashMap<u64, Position, PrehashedState>> {
-        lock(&self.index[(hash >> 32) as usize % PARTITION_COUNT])
+        self.index[(hash >> 32) as usize % PARTITION_COUNT].lock()
     }
 
     /// Returns whether there is room for a page.
     fn reserve(&self, page_bytes: usize, entry_count: usize) -> bool {
-        let (mut usage, bytes) = (lock(&self.usage), page_bytes + entry_count * SLOT_BYTES);
+        let (mut usage, bytes) = (self.usage.lock(), page_bytes + entry_count * SLOT_BYTES);
         if usage.bytes + bytes <= self.bytes_max {
             usage.bytes += bytes;
             usage.entry_count += entry_count;
@@ -81,7 +82,7 @@ impl SeriesCache {
         }
         usage.rejected_count += entry_count;
         if usage.entry_count > 0 && usage.rejected_count > usage.entry_count * MISSES_PER_ENTRY {
-            self.index.iter().for_each(|partition| *lock(partition) = HashMap::default());
+            self.index.iter().for_each(|partition| *partition.lock() = HashMap::default());
             *usage = Usage::default();
         }
         false
@@ -153,10 +154,6 @@ impl Drop for SeriesCursor<'_> {
     fn drop(&mut self) {
         self.publish();
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@
 use std::collections::HashMap;
 use std::future::{self, Future};
 use std::pin::{Pin, pin};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use datafusion::execution::memory_pool::{MemoryPool, MemoryReservation};
@@ -21,6 +21,7 @@ use meridian_planner_base::peers::{CONNECTION_BITS, pid_bits};
 use meridian_planner_base::supervision::StatementSupervision;
 use meridian_proto::sqlstate::{QUERY_CANCELED, TRANSACTION_RESOLUTION_UNKNOWN};
 use meridian_proto::{NodeId, wire};
+use parking_lot::Mutex;
 use rand::RngCore;
 use subtle::ConstantTimeEq;
 use tokio::time::{Instant, sleep_until};
@@ -72,7 +73,7 @@ impl ConnectionRegistry {
         let mut secret = vec![0; secret_bytes];
         rand::rng().fill_bytes(&mut secret);
         let slot = Arc::new(StatementSlot::default());
-        let mut connections = lock(&self.connections);
+        let mut connections = self.connections.lock();
         let number = connections.free_number();
         connections.by_number.insert(number, Arc::clone(&slot));
         let pid = ((pid_bits(self.node) << CONNECTION_BITS) | number).cast_signed();
@@ -80,7 +81,7 @@ impl ConnectionRegistry {
     }
 
     pub fn cancel_all(&self, cause: CancelCause) {
-        let slots: Vec<_> = lock(&self.connections).by_number.values().cloned().collect();
+        let slots: Vec<_> = self.connections.lock().by_number.values().cloned().collect();
         for slot in slots {
             slot.cancel(cause);
         }
@@ -132,7 +133,7 @@ impl Connections {
 
 impl Drop for RegisteredConnection {
     fn drop(&mut self) {
-        lock(&self.connections).by_number.remove(&self.number);
+        self.connections.lock().by_number.remove(&self.number);
     }
 }
 
@@ -153,7 +154,7 @@ struct CancelSwitch {
 
 impl StatementSlot {
     fn cancel(&self, cause: CancelCause) {
-        if let Some(stop) = lock(&self.running).as_ref() {
+        if let Some(stop) = self.running.lock().as_ref() {
             stop.trigger(cause);
         }
     }
@@ -162,7 +163,7 @@ impl StatementSlot {
 impl CancelSwitch {
     /// Cancels the statement. Only the first reason is kept, so a timeout after a cancel request changes nothing.
     fn trigger(&self, cause: CancelCause) {
-        lock(&self.cause).get_or_insert(cause);
+        self.cause.lock().get_or_insert(cause);
         self.token.cancel();
     }
 }
@@ -185,7 +186,7 @@ impl StatementGuard {
     ) -> Self {
         let supervision = StatementSupervision::begin(token.clone(), timeout, pool);
         let stop = CancelSwitch { token, cause: Arc::default() };
-        *lock(&slot.running) = Some(stop.clone());
+        *slot.running.lock() = Some(stop.clone());
         if slot.terminated.is_cancelled() {
             stop.trigger(CancelCause::Shutdown);
         }
@@ -266,7 +267,7 @@ impl StatementGuard {
         if let Some(error) = self.supervision.failure() {
             return RequestFailure::Error(error);
         }
-        match *lock(&self.stop.cause) {
+        match *self.stop.cause.lock() {
             None => RequestFailure::Error(error),
             Some(CancelCause::Request) => RequestFailure::Error(canceled("user request")),
             Some(CancelCause::Timeout) => RequestFailure::Error(canceled("statement timeout")),
@@ -285,17 +286,12 @@ impl StatementGuard {
 
 impl Drop for StatementGuard {
     fn drop(&mut self) {
-        *lock(&self.slot.running) = None;
+        *self.slot.running.lock() = None;
     }
 }
 
 fn canceled(by: &str) -> SqlError {
     SqlError::new(QUERY_CANCELED, format!("canceling statement due to {by}"))
-}
-
-/// Locks a mutex, also after a panic of another thread. The data is valid then, too.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]
@@ -366,7 +362,7 @@ mod tests {
     fn a_connection_that_ended_leaves_the_registry() {
         let registry = ConnectionRegistry::new(NodeId(3));
         drop(registry.register(4));
-        assert!(lock(&registry.connections).by_number.is_empty());
+        assert!(registry.connections.lock().by_number.is_empty());
         assert_eq!(registry.register(4).pid & 0xf_ffff, 2, "a number is not given again at once");
     }
 

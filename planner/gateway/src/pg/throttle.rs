@@ -2,11 +2,11 @@
 
 use std::collections::HashMap;
 use std::net::IpAddr;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use meridian_planner_base::error::SqlError;
 use meridian_proto::sqlstate::TOO_MANY_CONNECTIONS;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// Wrong passwords of an address that slow nothing down.
@@ -43,7 +43,7 @@ impl LoginThrottle {
     }
 
     pub fn enter(&self, address: IpAddr) -> Result<PendingLogin<'_>, SqlError> {
-        let mut pending = lock(&self.pending);
+        let mut pending = self.pending.lock();
         let count = pending.entry(address).or_default();
         if *count >= self.pending_max {
             return Err(too_many(address));
@@ -61,7 +61,7 @@ impl LoginThrottle {
     }
 
     fn schedule_attempt(&self, address: IpAddr, now: Instant) -> Result<Option<Instant>, SqlError> {
-        let mut all = lock(&self.failures);
+        let mut all = self.failures.lock();
         match all
             .get_mut(&address)
             .filter(|failures| failures.count >= FAILURES_FREE && now < failures.last + FORGIVEN_AFTER)
@@ -76,7 +76,7 @@ impl LoginThrottle {
     }
 
     pub fn note_failure(&self, address: IpAddr, now: Instant) {
-        let mut all = lock(&self.failures);
+        let mut all = self.failures.lock();
         all.retain(|_, failures| now < failures.last + FORGIVEN_AFTER);
         if all.len() < ADDRESSES_MAX || all.contains_key(&address) {
             let failures = all.entry(address).or_insert(Failures { count: 0, last: now, attempt_at: now });
@@ -87,7 +87,7 @@ impl LoginThrottle {
 
 impl Drop for PendingLogin<'_> {
     fn drop(&mut self) {
-        let mut pending = lock(&self.0.pending);
+        let mut pending = self.0.pending.lock();
         if let Some(count @ 2..) = pending.remove(&self.1) {
             pending.insert(self.1, count - 1);
         }
@@ -96,10 +96,6 @@ impl Drop for PendingLogin<'_> {
 
 fn too_many(address: IpAddr) -> SqlError {
     SqlError::new(TOO_MANY_CONNECTIONS, format!("too many logins at a time from host \"{address}\""))
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

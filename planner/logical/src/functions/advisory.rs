@@ -1,7 +1,7 @@
 //! The functions for advisory locks, such as `pg_advisory_lock`.
 
 use std::hash::{Hash, Hasher};
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, StringArray};
@@ -191,7 +191,7 @@ impl AdvisoryFunction {
     fn warn(&self, lock: &str) {
         let message = format!("you don't own a lock of type {lock}");
         let notice = SqlNotice { severity: "WARNING", sqlstate: WARNING.to_owned(), message, hint: None };
-        self.environment.notices.lock().unwrap_or_else(PoisonError::into_inner).push(notice);
+        self.environment.notices.lock().push(notice);
     }
 }
 

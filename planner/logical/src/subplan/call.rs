@@ -3,8 +3,8 @@
 
 use std::fmt;
 use std::hash::{Hash, Hasher};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use arrow::array::{Array, ArrayRef, AsArray, RecordBatch, UInt64Array, new_empty_array, new_null_array};
 use arrow::compute::{cast, take, take_arrays};
@@ -21,6 +21,7 @@ use futures::TryStreamExt;
 use meridian_fragment::{PlanWalk, TreeWalk, is_data_exception};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::errors::external;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::SubplanContext;
 use super::cache::{BatchLookup, ResultCache, concatenate};
@@ -228,7 +229,7 @@ impl SubplanCall {
     }
 
     fn idle_caches(&self) -> MutexGuard<'_, Vec<ResultCache>> {
-        self.idle_caches.lock().unwrap_or_else(PoisonError::into_inner)
+        self.idle_caches.lock()
     }
 }
 

@@ -11,7 +11,7 @@
 //!
 //! If the side has run to its end, its keys restrict the scans of the right side first.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use arrow::array::{ArrayRef, RecordBatch};
 use datafusion::common::{JoinSide, JoinType, Result};
@@ -32,6 +32,7 @@ use meridian_fragment::join::{ExecPlanRef, InMemoryJoin, JoinExprRef, column, is
 use meridian_fragment::{BroadcastHashJoinExec, BroadcastInput, TreeWalk};
 use meridian_planner_base::settings::SessionSettings;
 use meridian_proto::rows::batch_bytes;
+use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use super::constants::WithConstants;
@@ -354,7 +355,7 @@ impl JoinStager {
     }
 
     fn note_folded(&self, side: &JoinLeftInputExec) {
-        self.folded.lock().unwrap_or_else(PoisonError::into_inner).extend(side.plan().cloned());
+        self.folded.lock().extend(side.plan().cloned());
     }
 
     /// The scan of the right side with the join in its fragment, or the reason against that.

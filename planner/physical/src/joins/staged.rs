@@ -1,7 +1,7 @@
 //! The root of a plan with joins or with a sink. Its stages run when its first rows are asked for.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use datafusion::common::Result;
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
@@ -16,6 +16,7 @@ use meridian_cluster::scan::with_schema;
 use meridian_fragment::join::ExecPlanRef;
 use meridian_fragment::operator_methods;
 use meridian_planner_base::errors::external;
+use parking_lot::Mutex;
 
 use super::has_joins;
 use super::stage::{JoinStageMode, JoinStageOptions, JoinStager};
@@ -75,7 +76,7 @@ impl StagedExec {
             Some(sink) => stager.finished_with_sink(Arc::clone(&self.plan), sink).await?,
             None => stager.finished(Arc::clone(&self.plan)).await?,
         };
-        Ok(RecordedPlan { plan, folded: stager.folded.into_inner().unwrap_or_else(PoisonError::into_inner) })
+        Ok(RecordedPlan { plan, folded: stager.folded.into_inner() })
     }
 
     /// The plan before its stages.

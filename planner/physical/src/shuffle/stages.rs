@@ -1,7 +1,7 @@
 //! Cuts the operators of a lane at their shuffles, writes the plans of the tasks, and collects their reports.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use datafusion::common::{Result, internal_datafusion_err};
@@ -12,6 +12,7 @@ use meridian_planner_base::errors::external;
 use meridian_planner_exchange::{ShuffledInput, Stage};
 use meridian_proto::Rejection;
 use meridian_proto::rows::encode_rows;
+use parking_lot::{Mutex, MutexGuard};
 use prost::Message;
 
 use super::input::{InputKind, StageInputExec};
@@ -145,7 +146,7 @@ impl PlannedStage {
     }
 
     fn reports(&self) -> MutexGuard<'_, BTreeMap<usize, TaskReport>> {
-        self.reports.lock().unwrap_or_else(PoisonError::into_inner)
+        self.reports.lock()
     }
 }
 

@@ -1,6 +1,6 @@
 //! Lets a running write find the plans of its statement in the gateway's cache, and bind that statement again.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use meridian_cluster::CatalogView;
@@ -16,6 +16,7 @@ use meridian_planner_logical::plan::StatementPlanner;
 use meridian_planner_syntax::cacheable::CacheableStatement;
 use meridian_planner_syntax::statements::writes::WriteSyntax;
 use meridian_planner_write::executors::{CacheLookup, CachedStatement, WriteContext};
+use parking_lot::Mutex;
 use tracing::debug;
 
 use crate::context::GatewayContext;
@@ -82,7 +83,7 @@ impl<'a> CachedWrite<'a> {
         if let Some(reason) = refusal_of(&environment, catalog) {
             return Ok(self.refuse(reason));
         }
-        if let Some(lookup) = self.early_lookup.lock().unwrap_or_else(PoisonError::into_inner).take() {
+        if let Some(lookup) = self.early_lookup.lock().take() {
             return Ok(lookup);
         }
 

@@ -1,6 +1,6 @@
 //! Serves a write with the session's transaction, settings and cursors, and with the gateway's shared services.
 
-use std::sync::{Arc, MutexGuard};
+use std::sync::Arc;
 
 use arrow::array::RecordBatch;
 use datafusion::execution::memory_pool::{MemoryPool, MemoryReservation};
@@ -27,6 +27,7 @@ use meridian_planner_write::parts::write_state::WriteState;
 use meridian_planner_write::state::TransactionScope;
 use meridian_planner_write::transaction::WriteTransaction;
 use meridian_proto::catalog::Table;
+use parking_lot::MutexGuard;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 

@@ -2,12 +2,13 @@
 //! the same in that statement's own catalog, for that statement's role.
 
 use std::collections::HashSet;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
 use meridian_cluster::{CatalogView, DefinitionsVersion};
 use meridian_planner_catalog::statement_catalog::{PolicySubject, StatementCatalog};
 use meridian_planner_generic::lookups::CatalogLookups;
 use meridian_proto::RoleId;
+use parking_lot::RwLock;
 
 /// Most readers for which an entry remembers that it is valid. Each further one makes it forget them all.
 const READERS_MAX: usize = 1024;
@@ -77,12 +78,12 @@ impl EntryDependencies {
     }
 
     fn is_confirmed(&self, reader: &CatalogReader, view: &CatalogView) -> bool {
-        let confirmed = self.confirmed.read().unwrap_or_else(PoisonError::into_inner);
+        let confirmed = self.confirmed.read();
         confirmed.definitions.is_of(view) && confirmed.readers.contains(reader)
     }
 
     fn confirm(&self, reader: CatalogReader, view: &CatalogView) {
-        let mut confirmed = self.confirmed.write().unwrap_or_else(PoisonError::into_inner);
+        let mut confirmed = self.confirmed.write();
         if !confirmed.definitions.is_of(view) || confirmed.readers.len() >= READERS_MAX {
             *confirmed = ConfirmedReaders { definitions: DefinitionsVersion::of(view), readers: HashSet::new() };
         }

@@ -478,7 +478,7 @@ fn first_occurrences_and_the_plans_of_a_shape_are_bounded() {
         let statement = statement_of(&format!("SELECT {number} AS once{number}")).unwrap();
         assert!(matches!(plans.find_plan(&plan_request(&bench, &statement, &[])), CacheAnswer::New));
     }
-    assert_eq!(plans.seen.lock().unwrap().set.len(), SEEN_MAX);
+    assert_eq!(plans.seen.lock().set.len(), SEEN_MAX);
     assert_eq!(plans.figures().bytes, 0);
 
     let limited = |count: usize| statement_of(&format!("SELECT v FROM metrics LIMIT {count}")).unwrap();

@@ -1,6 +1,6 @@
 //! Decides whether a statement that has failed on a value runs again with lazy plans.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use datafusion::execution::runtime_env::RuntimeEnv;
 use futures::future::BoxFuture;
@@ -30,7 +30,7 @@ pub(super) type LazyStart = BoxFuture<'static, Result<RowStream, SqlError>>;
 
 impl Session {
     pub(crate) fn mark_effects(&self) -> EffectMarker {
-        let notices = self.notices.lock().unwrap_or_else(PoisonError::into_inner).mark();
+        let notices = self.notices.lock().mark();
         EffectMarker { notices, cursors: self.cursors.mark() }
     }
 
@@ -71,7 +71,7 @@ impl Session {
         if state.hazards.has_effects || state.is_cautious {
             self.evaluation.note_irreversible();
         }
-        self.notices.lock().unwrap_or_else(PoisonError::into_inner).roll_back_to(mark.notices);
+        self.notices.lock().roll_back_to(mark.notices);
         let stops_early = is_query && self.routine_state.is_nested();
         self.evaluation.set(EvaluationState { is_lazy: true, stops_early, hazards: PlanHazards::default(), ..state });
         true

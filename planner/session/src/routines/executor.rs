@@ -1,7 +1,7 @@
 //! Runs the statements of routines in a session.
 
 use std::any::Any;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use arrow::datatypes::SchemaRef;
 use datafusion::execution::memory_pool::MemoryReservation;
@@ -112,7 +112,7 @@ impl StatementExecutor for RoutineExecutor<'_> {
         if !self.session.settings().sends_severity(notice.severity) {
             return Ok(());
         }
-        self.session.notices.lock().unwrap_or_else(PoisonError::into_inner).raise(notice, &self.session.memory_pool())
+        self.session.notices.lock().raise(notice, &self.session.memory_pool())
     }
 
     fn parse(&self, text: &str, grammar: SqlGrammar) -> Result<Vec<Statement>, SqlError> {

@@ -5,8 +5,8 @@
 
 use std::fmt;
 use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex};
 
 use arrow::array::RecordBatch;
 use datafusion::execution::memory_pool::{MemoryConsumer, MemoryReservation};
@@ -25,6 +25,7 @@ use meridian_planner_write::catalog::{RoutineEffects, RowRoutine};
 use meridian_proto::rows::batch_bytes;
 use meridian_proto::sqlstate::{INSUFFICIENT_RESOURCES, INTERNAL_ERROR};
 use meridian_proto::{CommandId, TableId, Ts};
+use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use tokio::task::{JoinSet, block_in_place};

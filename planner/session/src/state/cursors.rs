@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
@@ -12,6 +12,7 @@ use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::{OutputColumn, RowStream, StatementOutcome};
 use meridian_proto::catalog::Table;
 use meridian_proto::sqlstate::{DUPLICATE_CURSOR, INVALID_CURSOR_NAME, INVALID_CURSOR_STATE};
+use parking_lot::MutexGuard;
 use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
 
@@ -29,7 +30,7 @@ pub(crate) struct WeakCursors(Weak<CursorTable>);
 
 #[derive(Default)]
 struct CursorTable {
-    by_name: std::sync::Mutex<HashMap<String, SqlCursor>>,
+    by_name: parking_lot::Mutex<HashMap<String, SqlCursor>>,
     /// Number of cursors declared so far, and of their moves and the changes through them.
     declared: Arc<AtomicU64>,
     unnamed_count: Arc<AtomicU64>,
@@ -72,7 +73,7 @@ impl WeakCursors {
 
 impl SessionCursors {
     pub(crate) fn by_name(&self) -> MutexGuard<'_, HashMap<String, SqlCursor>> {
-        self.0.by_name.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.by_name.lock()
     }
 
     pub(crate) fn downgrade(&self) -> WeakCursors {

@@ -2,12 +2,13 @@
 
 use std::any::Any;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use meridian_cluster::{CatalogView, DefinitionsVersion};
 use meridian_planner_physical::source::FragmentSource;
 use meridian_planner_plpgsql::cache::RoutineCache;
 use meridian_proto::{NodeId, TableId};
+use parking_lot::Mutex;
 
 use meridian_planner_write::parts::pending_rows::PendingRows;
 
@@ -76,12 +77,12 @@ pub(crate) struct ReaderCaches(Arc<Mutex<Vec<RoutineCaches>>>);
 
 impl ReaderCaches {
     pub fn take(&self) -> RoutineCaches {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).pop().unwrap_or_default()
+        self.0.lock().pop().unwrap_or_default()
     }
 
     pub fn put_back(&self, mut caches: RoutineCaches) {
         caches.end_statement();
-        let mut idle = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut idle = self.0.lock();
         if idle.len() < READER_CACHES_MAX {
             idle.push(caches);
         }

@@ -29,7 +29,7 @@ pub(super) fn compressing() -> QueryHarness {
 }
 
 pub(super) fn notices(bench: &QueryHarness) -> Vec<String> {
-    bench.environment.notices.lock().unwrap().take().into_iter().map(|notice| notice.message).collect()
+    bench.environment.notices.lock().take().into_iter().map(|notice| notice.message).collect()
 }
 
 #[track_caller]
@@ -94,7 +94,7 @@ fn chunks_are_compressed_and_decompressed_once() {
     let all = "SELECT compress_chunk(c, if_not_compressed => true) FROM show_chunks('metrics') c";
     assert_eq!(bench.strings(all), bench.strings("SELECT show_chunks('metrics')"));
     assert_eq!(notices(&bench), ["chunk \"_dist_hyper_1_100_chunk\" is already compressed"]);
-    assert_eq!(bench.source.compressed.lock().unwrap().len(), 12);
+    assert_eq!(bench.source.compressed.lock().len(), 12);
 
     let one = format!("SELECT decompress_chunk('{FIRST}', false)");
     assert_eq!(bench.strings(&one), [FIRST]);

@@ -85,7 +85,7 @@ fn order_by_must_begin_with_distinct_on_keys() {
 fn shards_send_one_row_per_key() {
     let bench = QueryHarness::new();
     assert_eq!(bench.strings(BY_FIRST_ROWS[0]).len(), 8);
-    let sent = bench.source.returned.lock().unwrap().clone();
+    let sent = bench.source.returned.lock().clone();
     assert!(sent.iter().sum::<usize>() <= 2 * 8, "by a new plan and by a cached one: {sent:?}");
 }
 

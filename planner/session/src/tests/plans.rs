@@ -42,7 +42,7 @@ fn partial_aggregates_run_on_the_shards() {
     assert_eq!(rows.len(), 7 * 3);
     assert_eq!(rows[0], "1970-01-01 00:00:00+00|host_0|14.5|18");
     // Only groups were sent: no shard has more than 8 hosts x 3 days.
-    assert!(bench.source.returned.lock().unwrap().iter().all(|rows| *rows <= 24));
+    assert!(bench.source.returned.lock().iter().all(|rows| *rows <= 24));
 }
 
 #[test]
@@ -76,11 +76,11 @@ fn top_n_filters_and_limits_run_on_the_shards() {
         bench.strings(sql),
         ["1970-01-03 23:00:00+00|host_0|71", "1970-01-03 23:00:00+00|host_1|72", "1970-01-03 23:00:00+00|host_2|73"]
     );
-    assert!(bench.source.returned.lock().unwrap().iter().all(|rows| *rows <= 3));
-    bench.source.returned.lock().unwrap().clear();
+    assert!(bench.source.returned.lock().iter().all(|rows| *rows <= 3));
+    bench.source.returned.lock().clear();
     assert_eq!(bench.strings("SELECT v FROM metrics LIMIT 5").len(), 5);
     assert!(
-        bench.source.returned.lock().unwrap().iter().all(|rows| *rows <= 5),
+        bench.source.returned.lock().iter().all(|rows| *rows <= 5),
         "{}",
         tree(&bench, "SELECT v FROM metrics LIMIT 5")
     );

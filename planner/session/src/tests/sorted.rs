@@ -103,7 +103,7 @@ fn a_limit_ends_each_shard() {
         ["host_0|1970-01-01 00:00:00+00", "host_0|1970-01-01 01:00:00+00", "host_0|1970-01-01 02:00:00+00"]
     );
     bench.strings("SELECT host, stddev(v) FROM metrics GROUP BY host ORDER BY host LIMIT 3");
-    let returned = bench.source.returned.lock().unwrap();
+    let returned = bench.source.returned.lock();
     assert!(returned.len() > 3 && returned.iter().all(|rows| *rows <= 3), "{returned:?}");
 }
 

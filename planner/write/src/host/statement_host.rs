@@ -1,6 +1,6 @@
 //! The interfaces through which a write reaches the surroundings of its statement: settings, the client and cursors.
 
-use std::sync::{Arc, MutexGuard};
+use std::sync::Arc;
 
 use arrow::array::RecordBatch;
 use datafusion::execution::memory_pool::MemoryReservation;
@@ -12,6 +12,7 @@ use meridian_planner_base::outcome::StatementOutcome;
 use meridian_planner_base::settings::SessionSettings;
 use meridian_planner_binder::statement::BoundOperation;
 use meridian_proto::catalog::Table;
+use parking_lot::MutexGuard;
 use tokio::time::Instant;
 
 use super::observer::WriteObserver;

@@ -2,12 +2,13 @@
 //! two changes would leave two new rows for one.
 
 use std::collections::HashSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use meridian_planner_base::error::SqlError;
 use meridian_proto::TableId;
 use meridian_proto::catalog::Table;
 use meridian_proto::sqlstate::TRIGGERED_DATA_CHANGE_VIOLATION;
+use parking_lot::Mutex;
 
 #[derive(Default)]
 pub struct PendingSet {
@@ -24,11 +25,11 @@ impl PendingSet {
 
     pub fn note_changed(&self, hashes: &[u128]) {
         let pending = hashes.iter().filter(|hash| self.hashes.as_ref().is_none_or(|known| known.contains(*hash)));
-        self.changed.lock().unwrap_or_else(PoisonError::into_inner).extend(pending);
+        self.changed.lock().extend(pending);
     }
 
     pub fn check_unchanged(&self, table: &Table, hashes: &[u128]) -> Result<(), SqlError> {
-        let changed = self.changed.lock().unwrap_or_else(PoisonError::into_inner);
+        let changed = self.changed.lock();
         if hashes.iter().any(|hash| changed.contains(hash)) { Err(changed_twice(table)) } else { Ok(()) }
     }
 }

@@ -3,13 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 
 use axum::Router;
 use axum::extract::DefaultBodyLimit;
 use axum::http::{HeaderMap, Method, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
 use super::ReservedPort;
@@ -45,7 +46,7 @@ impl MemoryStore {
 
         let served = Arc::clone(&bucket);
         let answer = move |method: Method, uri: Uri, headers: HeaderMap, body: Bytes| {
-            std::future::ready(served.lock().unwrap().answer(&method, &uri, &headers, body))
+            std::future::ready(served.lock().answer(&method, &uri, &headers, body))
         };
         let router: Router = Router::new().fallback(answer).layer(DefaultBodyLimit::disable());
         let (stop, stopped) = oneshot::channel();
@@ -73,7 +74,7 @@ impl MemoryStore {
     }
 
     pub fn bucket(&self) -> MutexGuard<'_, MemoryBucket> {
-        self.bucket.lock().unwrap()
+        self.bucket.lock()
     }
 }
 

@@ -4,9 +4,11 @@
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use super::ReservedPort;
 
@@ -55,12 +57,12 @@ impl TcpProxy {
     }
 
     pub fn lead_to(&self, target: &str) {
-        *self.shared.target.lock().unwrap() = Some(target.to_owned());
+        *self.shared.target.lock() = Some(target.to_owned());
     }
 
     /// From now on nothing passes over the connections that are open, in either direction. New ones work.
     pub fn silence_open_connections(&self) {
-        for is_silent in self.shared.connections.lock().unwrap().drain(..) {
+        for is_silent in self.shared.connections.lock().drain(..) {
             is_silent.store(true, Ordering::Release);
         }
     }
@@ -80,7 +82,7 @@ impl TcpProxy {
     }
 
     pub fn delay_each_direction(&self, delay: Duration) {
-        *self.shared.delay.lock().unwrap() = delay;
+        *self.shared.delay.lock() = delay;
     }
 
     /// Bytes that have passed, in both directions.
@@ -96,13 +98,13 @@ impl TcpProxy {
 
 impl TcpProxyState {
     fn serve(self: &Arc<Self>, client: TcpStream) {
-        let target = self.target.lock().unwrap().clone();
+        let target = self.target.lock().clone();
         let Some(server) = target.and_then(|target| TcpStream::connect(target).ok()) else { return };
         // The others wait for small messages.
         let _ = (client.set_nodelay(true), server.set_nodelay(true));
         let owner = process_behind(&client).unwrap_or(u32::MAX);
         let is_silent = Arc::<AtomicBool>::default();
-        self.connections.lock().unwrap().push(Arc::clone(&is_silent));
+        self.connections.lock().push(Arc::clone(&is_silent));
         let (Ok(client_too), Ok(server_too)) = (client.try_clone(), server.try_clone()) else { return };
         let (requests, answers, shared) = (Arc::clone(&is_silent), is_silent, Arc::clone(self));
         let upstream = Arc::clone(self);
@@ -124,7 +126,7 @@ fn pump(mut from: TcpStream, mut to: TcpStream, state: &TcpProxyState, is_held: 
         let count = from.read(&mut buffer).unwrap_or(0);
         state.bytes.fetch_add(count, Ordering::Release);
         let rate = state.bytes_per_second.load(Ordering::Acquire);
-        let delay = *state.delay.lock().unwrap();
+        let delay = *state.delay.lock();
         std::thread::sleep(delay + Duration::from_secs(count as u64).checked_div(rate).unwrap_or_default());
         while is_held() {
             std::thread::sleep(POLL_INTERVAL);

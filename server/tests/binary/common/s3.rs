@@ -3,10 +3,11 @@
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::process::{Child, Command, Stdio};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
+use parking_lot::Mutex;
 
 use super::{ReservedPort, signal_at_end, until};
 
@@ -118,16 +119,16 @@ impl HttpProxy {
 
     /// Lets `rule` choose the fault of each further request.
     pub fn inject(&self, rule: impl FnMut(&HttpRequest) -> Option<HttpFault> + Send + 'static) {
-        self.state.lock().unwrap().rule = Some(Box::new(rule));
+        self.state.lock().rule = Some(Box::new(rule));
     }
 
     pub fn heal(&self) {
-        self.state.lock().unwrap().rule = None;
+        self.state.lock().rule = None;
     }
 
     /// The requests since the last call.
     pub fn take_requests(&self) -> Vec<HttpRequest> {
-        std::mem::take(&mut self.state.lock().unwrap().requests)
+        std::mem::take(&mut self.state.lock().requests)
     }
 }
 
@@ -151,7 +152,7 @@ impl HttpRequest {
 fn serve(mut client: &TcpStream, server: &str, state: &Mutex<ProxyState>) -> io::Result<()> {
     let (request, body) = HttpRequest::read(client)?;
     let fault = {
-        let mut state = state.lock().unwrap();
+        let mut state = state.lock();
         state.requests.push(request.clone());
         state.rule.as_mut().and_then(|rule| rule(&request))
     };

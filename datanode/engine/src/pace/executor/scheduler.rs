@@ -8,10 +8,12 @@ use std::collections::VecDeque;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 use super::QueueLatency;
 use super::tasks::{MAIN, TaskHandle, TaskTable};
@@ -96,7 +98,7 @@ pub fn current() -> Option<Rc<ShardLoop>> {
 
 impl ShardLoop {
     pub fn add_queue(&self, shares: usize, latency: QueueLatency) -> usize {
-        lock(&self.scheduler).add_queue(shares, latency)
+        self.scheduler.lock().add_queue(shares, latency)
     }
 
     pub fn spawn<T: 'static>(&self, queue: usize, future: impl Future<Output = T> + 'static) -> TaskHandle<T> {
@@ -115,7 +117,7 @@ impl ShardLoop {
     fn schedule(&self, task: u64, queue: usize) {
         let (scheduler, thread) = (Arc::downgrade(&self.scheduler), thread::current());
         let waker = TaskWaker { task, queue, is_queued: AtomicBool::new(true), scheduler, thread };
-        lock(&self.scheduler).push(Arc::new(waker));
+        self.scheduler.lock().push(Arc::new(waker));
     }
 
     /// Fires the timers that are due, and runs the tasks of one queue. `batch` only lends its memory.
@@ -128,7 +130,7 @@ impl ShardLoop {
         while self.timers.next_deadline().is_some_and(|deadline| deadline <= now) {
             self.timers.fire_next();
         }
-        let Some(queue) = lock(&self.scheduler).pick(batch) else {
+        let Some(queue) = self.scheduler.lock().pick(batch) else {
             return LoopStep::Idle(self.timers.next_deadline().map(|deadline| deadline - now));
         };
 
@@ -142,14 +144,14 @@ impl ShardLoop {
                 return LoopStep::Finished(result);
             }
         }
-        lock(&self.scheduler).charge(queue, now.elapsed());
+        self.scheduler.lock().charge(queue, now.elapsed());
         LoopStep::Busy
     }
 
     /// Whether a task is ready, or only pauses between two slices.
     pub(super) fn has_work(&self) -> bool {
         let is_pausing = self.timers.next_deadline().is_some_and(|deadline| deadline < Instant::now() + PARK_MIN);
-        is_pausing || lock(&self.scheduler).has_ready_task()
+        is_pausing || self.scheduler.lock().has_ready_task()
     }
 
     /// Waits until a task is woken, at most for `wait`. After a wake-up since the last step, it returns at once.
@@ -163,7 +165,7 @@ impl ShardLoop {
 
     /// Lets the next task that becomes ready wake `waker` instead of the thread. Returns false if one is ready already.
     pub(super) fn wake_when_ready(&self, waker: Waker) -> bool {
-        let mut scheduler = lock(&self.scheduler);
+        let mut scheduler = self.scheduler.lock();
         if scheduler.has_ready_task() {
             return false;
         }
@@ -172,7 +174,7 @@ impl ShardLoop {
     }
 
     pub(super) fn forget_waker(&self) {
-        lock(&self.scheduler).idle_waker = None;
+        self.scheduler.lock().idle_waker = None;
     }
 }
 
@@ -217,7 +219,7 @@ impl Wake for TaskWaker {
             && let Some(scheduler) = self.scheduler.upgrade()
         {
             let idle_waker = {
-                let mut scheduler = lock(&scheduler);
+                let mut scheduler = scheduler.lock();
                 scheduler.push(Arc::clone(&self));
                 scheduler.idle_waker.take()
             };
@@ -250,10 +252,6 @@ impl Drop for LoopScope {
         self.0.tasks.cancel_all();
         CURRENT.set(None);
     }
-}
-
-fn lock(scheduler: &Mutex<Scheduler>) -> MutexGuard<'_, Scheduler> {
-    scheduler.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -3,9 +3,11 @@
 use std::cell::{Cell, RefCell};
 use std::pin::Pin;
 use std::rc::Rc;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 use super::tasks::{MAIN, TaskHandle, TaskTable};
 use super::timers::TimerQueue;
@@ -78,7 +80,7 @@ impl SimulatedLoop {
 
     pub fn spawn<T: 'static>(&self, future: impl Future<Output = T> + 'static) -> TaskHandle<T> {
         let task = self.tasks.insert(future);
-        lock(&self.ready).push(task.number);
+        self.ready.lock().push(task.number);
         task
     }
 
@@ -97,7 +99,7 @@ impl SimulatedLoop {
     }
 
     fn take_ready(&self) -> Option<u64> {
-        let mut ready = lock(&self.ready);
+        let mut ready = self.ready.lock();
         let count = ready.len();
         (count > 0).then(|| ready.swap_remove((self.random() % count as u64) as usize))
     }
@@ -140,15 +142,11 @@ struct TaskWaker {
 
 impl Wake for TaskWaker {
     fn wake(self: Arc<Self>) {
-        let mut ready = lock(&self.ready);
+        let mut ready = self.ready.lock();
         if !ready.contains(&self.task) {
             ready.push(self.task);
         }
     }
-}
-
-fn lock(ready: &Mutex<Vec<u64>>) -> std::sync::MutexGuard<'_, Vec<u64>> {
-    ready.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// A future that is pending once.

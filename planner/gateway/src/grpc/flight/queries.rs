@@ -1,11 +1,12 @@
 //! The Flight queries that run on this node, so that another call can cancel them.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use futures::stream::BoxStream;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::RoleId;
+use parking_lot::{Mutex, MutexGuard};
 use tokio_util::sync::CancellationToken;
 
 use super::handle::StatementHandle;
@@ -35,7 +36,7 @@ impl FlightQueries {
     }
 
     fn running(&self) -> MutexGuard<'_, Calls> {
-        let mut calls = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut calls = self.0.lock();
         calls.retain(|_, token| token.strong_count() > 0);
         calls
     }
