@@ -21,13 +21,13 @@ const QUERIES: &[(&str, &str)] = &[
     ("SELECT device, min(time), max(time) FROM m GROUP BY device ORDER BY 1", "Series Ends Scan"),
     ("SELECT last(n, time) FROM m", "Last Point Scan"),
     (
-        "SELECT device, n FROM (SELECT *, row_number() OVER (PARTITION BY device ORDER BY time DESC, n) r FROM m) t \
-         WHERE r = 1 ORDER BY 1",
+        "SELECT device, n FROM (SELECT *, row_number() OVER (PARTITION BY device ORDER BY time DESC, n) nr FROM m) t \
+         WHERE nr = 1 ORDER BY 1",
         "Last Point Scan",
     ),
     (
-        "SELECT device, n FROM (SELECT *, row_number() OVER (PARTITION BY device ORDER BY time, n) r FROM m) t \
-         WHERE r <= 5 ORDER BY 1, 2",
+        "SELECT device, n FROM (SELECT *, row_number() OVER (PARTITION BY device ORDER BY time, n) nr FROM m) t \
+         WHERE nr <= 5 ORDER BY 1, 2",
         "First Point Scan",
     ),
     (

@@ -12,9 +12,11 @@ use datafusion::physical_expr::expressions::{BinaryExpr, CastExpr, Literal};
 use datafusion::physical_expr::window::StandardWindowExpr;
 use datafusion::physical_expr::{PhysicalExpr, split_conjunction};
 use datafusion::physical_plan::filter::FilterExec;
+use datafusion::physical_plan::projection::ProjectionExec;
 use datafusion::physical_plan::sorts::sort::SortExec;
 use datafusion::physical_plan::windows::{BoundedWindowAggExec, WindowUDFExpr};
 use datafusion::physical_plan::{ChildrenPropertiesMode, ExecutionPlan, ExecutionPlanProperties, WindowExpr};
+use meridian_fragment::join::substituted;
 use meridian_fragment::{EachSlotExec, FirstRowsExec, FirstRowsMode, TreeWalk};
 
 use super::push_down::{TOP_ROWS_MAX, absorbed};
@@ -42,6 +44,16 @@ fn thin_window(plan: &Plan, condition: &Arc<dyn PhysicalExpr>) -> Result<Option<
     if let Some(input) = rearranged_input(plan) {
         return thin_window(input, condition)?.map(|input| over(plan, input)).transpose();
     }
+    if let Some(projection) = plan.downcast_ref::<ProjectionExec>() {
+        // Any other expression might have a side effect for each row.
+        let outputs = projection.expr();
+        if outputs.iter().any(|output| place(without_cast(&output.expr)).is_none()) {
+            return Ok(None);
+        }
+        let condition = substituted(condition, &|position| Arc::clone(&outputs[position].expr))?;
+        return thin_window(projection.input(), &condition)?.map(|input| over(plan, input)).transpose();
+    }
+
     let Some(window) = plan.downcast_ref::<BoundedWindowAggExec>() else { return Ok(None) };
     let [function] = window.window_expr() else { return Ok(None) };
     if !is_row_number(function.as_ref()) {
@@ -111,11 +123,7 @@ fn limit_of(term: &Arc<dyn PhysicalExpr>, position: usize) -> Option<usize> {
         Some(limit) => (comparison.left(), *comparison.op(), limit),
         None => (comparison.right(), comparison.op().swap()?, comparison.left().downcast_ref::<Literal>()?),
     };
-    let number = match number.downcast_ref::<CastExpr>() {
-        Some(cast) if *cast.cast_type() == DataType::Int64 => cast.expr(),
-        _ => number,
-    };
-    if place(number) != Some(position) {
+    if place(without_cast(number)) != Some(position) {
         return None;
     }
 
@@ -128,5 +136,13 @@ fn limit_of(term: &Arc<dyn PhysicalExpr>, position: usize) -> Option<usize> {
         Operator::Eq | Operator::LtEq => Some(limit),
         Operator::Lt => limit.checked_sub(1),
         _ => None,
+    }
+}
+
+/// DataFusion's row numbers are unsigned, and SQL's are bigints.
+fn without_cast(value: &Arc<dyn PhysicalExpr>) -> &Arc<dyn PhysicalExpr> {
+    match value.downcast_ref::<CastExpr>() {
+        Some(cast) if *cast.cast_type() == DataType::Int64 => cast.expr(),
+        _ => value,
     }
 }
