@@ -214,6 +214,7 @@ impl RowMaker {
     /// Keeps only the constraints of these columns' types.
     pub(crate) fn checking_only(mut self, columns: &[ColumnId]) -> Self {
         self.checks.retain(|check| check.column.is_some_and(|column| columns.contains(&column)));
+        self.enums.retain(|(position, _)| columns.contains(&self.table.schema.columns[*position].id));
         self
     }
 
