@@ -102,7 +102,10 @@ impl Lookup {
             columns.push(LookupColumn {
                 quoted: quote(&field.name),
                 position: *position,
-                value_type: DatumType::of_bound(&field.value_type, field.typmod),
+                value_type: DatumType {
+                    collation: field.collation.named().cloned(),
+                    ..DatumType::of_bound(&field.value_type, field.typmod)
+                },
                 is_stored_as_given: stored.modifier.is_none() && table.generated(stored.id).is_none(),
             });
         }

@@ -145,7 +145,8 @@ impl RoutineInterpreter<'_> {
             .or(of_enum)
             .or(of_summary)
             .map(|bound| DatumType::of_bound(&bound, None));
-        let datum = Datum::new(values, named.unwrap_or_else(|| column.sql_type.clone().into()))?;
+        let value_type = named.unwrap_or_else(|| column.sql_type.clone().into());
+        let datum = Datum::new(values, DatumType { collation: column.collation.clone(), ..value_type })?;
         let Some(record) = &column.record_type else { return Ok(datum) };
         // A record stays a string if no variable can hold one of its fields, such as an array of arrays.
         Ok(self.convert(datum.clone(), &record.clone().into()).unwrap_or(datum))

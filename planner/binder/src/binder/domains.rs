@@ -79,10 +79,10 @@ impl Binder<'_> {
         let mut parameters = QueryParameters::default();
         let mut inner = Binder::new(self.catalog, self.format, &mut parameters);
         inner.nesting.is_in_domain = true;
-        let rows = [SuppliedRelation {
-            name: String::new(),
-            columns: vec![BoundField { name: Domain::VALUE.to_owned(), ..base.clone() }],
-        }];
+        // As in PostgreSQL, the constraints do not see the domain's own collation.
+        let value_field =
+            BoundField { name: Domain::VALUE.to_owned(), collation: DerivedCollation::Default, ..base.clone() };
+        let rows = [SuppliedRelation { name: String::new(), columns: vec![value_field] }];
         let purpose = QueryPurpose { clause: ClauseKind::Check, ..QueryPurpose::default() };
         let body = inner.bind_values(&conditions.iter().collect::<Vec<_>>(), &rows, purpose);
         let body = body.map_err(SqlError::without_place)?;

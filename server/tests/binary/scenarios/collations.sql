@@ -115,7 +115,9 @@ SELECT german, is_early FROM sorted ORDER BY german, n;
 SELECT max(site) FROM sorted WHERE site < 'C';
 CREATE DOMAIN early AS text COLLATE "en-x-icu" CHECK (VALUE < 'n');
 SELECT 'B'::early > 'a', 'b'::early < 'C';
+-- Its constraints have the order of the base type.
 SELECT 'Z'::early;
+SELECT 'z'::early;
 --> error 23514
 CREATE TABLE d (a early, b early COLLATE "C", c text COLLATE "en-x-icu" CHECK (c < 'n'), is_early bool GENERATED ALWAYS AS (c < 'b') STORED);
 INSERT INTO d VALUES ('a', 'a', 'a'), ('B', 'B', 'B');
@@ -179,12 +181,12 @@ CREATE FUNCTION called(a text) RETURNS bool LANGUAGE plpgsql IMMUTABLE AS $$ DEC
 CREATE FUNCTION queried(a text) RETURNS bigint LANGUAGE sql AS 'SELECT count(*) FROM m WHERE plain < a';
 SELECT inlined(site, 'b'), inlined(plain, 'b'), called(site), called(plain), called(plain COLLATE "en-x-icu"), queried(site), queried(plain) FROM m ORDER BY n;
 CREATE FUNCTION declared() RETURNS text LANGUAGE plpgsql AS $$
-DECLARE own text COLLATE "en-x-icu" := 'Z'; copy m.site%TYPE := 'Z'; plain text := 'Z'; whole m; found_row record; result text;
+DECLARE own text COLLATE "en-x-icu" := 'Z'; copy m.site%TYPE := 'Z'; plain text := 'Z'; whole m; found_row record; result text; --
 BEGIN
-  SELECT * INTO whole FROM m WHERE n = -1;
-  result := concat(own > 'b', copy > 'b', plain > 'b', whole.site > 'b', whole.plain > 'b');
-  FOR found_row IN SELECT site AS x FROM m WHERE n = -1 LOOP result := concat(result, found_row.x > 'b'); END LOOP;
-  RETURN result;
+  SELECT * INTO whole FROM m WHERE n = -1; --
+  result := concat(own > 'b', copy > 'b', plain > 'b', whole.site > 'b', whole.plain > 'b'); --
+  FOR found_row IN SELECT site AS x FROM m WHERE n = -1 LOOP result := concat(result, found_row.x > 'b'); END LOOP; --
+  RETURN result; --
 END $$;
 SELECT declared();
 CREATE FUNCTION note_order() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN NEW.is_late := NEW.name > 'b'; RETURN NEW; END $$;
