@@ -205,6 +205,12 @@ impl<'a> Binder<'a> {
         Self { is_defining: true, ..self }
     }
 
+    /// For a text of the catalog, in which a bare name never means a user's routine.
+    #[must_use]
+    pub fn for_stored_text(self) -> Self {
+        Self { is_in_stored_expression: true, ..self }
+    }
+
     pub fn bind_query(mut self, query: &ast::Query, purpose: QueryPurpose<'_>) -> Result<BoundQuery> {
         let bound = self.open_query(query, purpose.clause)?;
         check_query(&bound)?;
@@ -223,7 +229,7 @@ impl<'a> Binder<'a> {
         rows: &[SuppliedRelation],
         purpose: QueryPurpose<'_>,
     ) -> Result<BoundQuery> {
-        self.is_in_stored_expression = !self.is_defining && purpose.clause.is_of_table();
+        self.is_in_stored_expression |= !self.is_defining && purpose.clause.is_of_table();
         let query = self.in_level(|binder| {
             for SuppliedRelation { name, columns } in rows {
                 binder.add_relation(name.clone(), None, columns.clone(), RelationSource::Given)?;

@@ -75,7 +75,7 @@ pub fn compile_key_part(
 
 /// Whether a stored expression may read a column whose position passes a test.
 pub fn reads_column(table: &Table, text: &str, planning: &StatementPlanner, test: &dyn Fn(usize) -> bool) -> bool {
-    let bind = |value| planning.bind_value(&value, table, AssignmentContext::to(ClauseKind::Argument, &[]));
+    let bind = |value| planning.bind_stored_value(&value, table);
     let Ok(bound) = parse_expression(text).and_then(bind) else { return true };
     let width = table.schema.columns.len();
     bound.any(

@@ -90,14 +90,23 @@ impl StatementPlanner<'_> {
         table: &Table,
         to: AssignmentContext<'_>,
     ) -> Result<BoundQuery, SqlError> {
-        let all: Vec<_> = table.schema.columns.iter().collect();
-        let rows = [SuppliedRelation {
-            name: table.name.clone(),
-            columns: self.fields_of(AssignmentContext::to(to.clause, &all)),
-        }];
+        let rows = [self.rows_of(table, to.clause)];
         let columns = self.fields_of(to);
         let purpose = QueryPurpose { clause: to.clause, columns: &columns };
         interruptible(|| self.bound(|binder| binder.defining().bind_values(&[value], &rows, purpose)))
+    }
+
+    /// Like [`Self::bind_value`], for an expression that the table's definition has already.
+    pub(crate) fn bind_stored_value(&self, value: &ast::Expr, table: &Table) -> Result<BoundQuery, SqlError> {
+        let clause = ClauseKind::Argument;
+        let rows = [self.rows_of(table, clause)];
+        let purpose = QueryPurpose { clause, columns: &[] };
+        interruptible(|| self.bound(|binder| binder.defining().for_stored_text().bind_values(&[value], &rows, purpose)))
+    }
+
+    fn rows_of(&self, table: &Table, clause: ClauseKind) -> SuppliedRelation {
+        let all: Vec<_> = table.schema.columns.iter().collect();
+        SuppliedRelation { name: table.name.clone(), columns: self.fields_of(AssignmentContext::to(clause, &all)) }
     }
 
     /// The condition of a trigger or the default of a parameter, as the one target of a query.

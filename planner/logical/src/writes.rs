@@ -7,7 +7,6 @@ use datafusion::logical_expr::{Expr, LogicalPlan};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::supervision::interruptible;
 use meridian_planner_binder::arbiters::arbiters;
-use meridian_planner_binder::binder::ClauseKind;
 use meridian_planner_binder::output::OutputQuery;
 use meridian_planner_binder::statement::{BoundInsert, BoundStatement, CellGroup, ConflictKey, WritePolicies};
 use meridian_planner_binder::tree::BoundQuery;
@@ -20,7 +19,7 @@ use meridian_proto::row_security::PolicyCommand;
 use sqlparser::ast;
 
 use crate::lower::QueryLowering;
-use crate::plan::{AssignmentContext, StatementPlanner, UnoptimizedPlan, with_order_of_keys};
+use crate::plan::{StatementPlanner, UnoptimizedPlan, with_order_of_keys};
 use crate::spool::StoredRows;
 
 impl StatementPlanner<'_> {
@@ -59,9 +58,7 @@ impl StatementPlanner<'_> {
 
     /// The names of the keys whose conflicts an ON CONFLICT clause handles.
     pub fn arbiters(&self, table: &Table, key: &ConflictKey) -> Result<Vec<String>, SqlError> {
-        arbiters(table, key, &|text| {
-            self.bind_value(&parse_expression(text)?, table, AssignmentContext::to(ClauseKind::Argument, &[]))
-        })
+        arbiters(table, key, &|text| self.bind_stored_value(&parse_expression(text)?, table))
     }
 
     pub fn output(&self, rows: &OutputQuery, stored: &StoredRows) -> Result<UnoptimizedPlan, SqlError> {

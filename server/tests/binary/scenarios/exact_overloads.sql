@@ -24,7 +24,7 @@ SELECT within(5000);
 
 -- Earlier definitions keep the built-in function.
 INSERT INTO before (n) VALUES (3000), (4000);
-INSERT INTO before (n, at) VALUES (3001, DEFAULT) ON CONFLICT (to_timestamp(n::float8)) DO NOTHING;
+INSERT INTO before (n, at) VALUES (3001, DEFAULT) ON CONFLICT (pg_catalog.to_timestamp(n)) DO NOTHING;
 SELECT * FROM before ORDER BY n;
 SELECT * FROM earlier ORDER BY t;
 REFRESH MATERIALIZED VIEW kept;
