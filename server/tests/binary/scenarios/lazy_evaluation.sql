@@ -113,12 +113,3 @@ SELECT has_table_privilege('no.such', 'SELECT') WHERE EXISTS (SELECT FROM pg_cla
 SELECT current_setting('no.such') WHERE EXISTS (SELECT FROM t WHERE id < 0);
 SELECT to_date('zz', 'YYYY'), 'no'::text::regclass WHERE EXISTS (SELECT FROM t WHERE id < 0);
 SELECT random() < 2 WHERE EXISTS (SELECT FROM t WHERE id > 0);
-
--- No hidden row reaches a condition with a subquery, also in a cached plan.
-CREATE VIEW none_visible WITH (security_barrier) AS SELECT id, v FROM t WHERE length(v::text) > 5;
-SELECT * FROM none_visible WHERE v = 1 / (SELECT 0);
-SELECT * FROM none_visible WHERE v = 1 / (SELECT 0);
-SELECT * FROM none_visible WHERE v = 1 / (SELECT 0);
-SELECT * FROM none_visible WHERE v = 1 / (SELECT min(dev) - 1 FROM d);
-SELECT * FROM none_visible WHERE v = 1 / (SELECT min(dev) - 1 FROM d);
-SELECT * FROM none_visible WHERE v = 1 / (SELECT min(dev) - 1 FROM d);

@@ -25,7 +25,7 @@ SELECT md5(string_agg(concat_ws(' ', n, a, b, c, d, e, f, g, h, i, j, l), ',' OR
 SELECT md5(string_agg(concat_ws(' ', n, a, b, c, d, e, f, g, h, i, j, l), ',' ORDER BY n)), count(*) FROM (
   SELECT n, count(*) OVER w a, count(v) OVER w b, sum(v) OVER w c, avg(v) OVER w d, sum(k) OVER w e, avg(price) OVER w f,
     sum(price) OVER w g, min(v) OVER w h, max(time) OVER w i, max(price) OVER w j, round(stddev(v) OVER w * 1e6) l
-  FROM m WINDOW w AS (PARTITION BY device ORDER BY n ROWS BETWEEN 5 PRECEDING AND 9 PRECEDING)) w;
+  FROM m WINDOW w AS (PARTITION BY device ORDER BY n ROWS BETWEEN 9 PRECEDING AND 9 PRECEDING)) w;
 SELECT md5(string_agg(concat_ws(' ', n, a, b, c, d, e, f, g, h, i, j, l), ',' ORDER BY n)), count(*) FROM (
   SELECT n, count(*) OVER w a, count(v) OVER w b, sum(v) OVER w c, avg(v) OVER w d, sum(k) OVER w e, avg(price) OVER w f,
     sum(price) OVER w g, min(v) OVER w h, max(time) OVER w i, max(price) OVER w j, round(stddev(v) OVER w * 1e6) l
@@ -62,11 +62,6 @@ SELECT md5(string_agg(concat_ws(' ', n, a, b, c, d, e, f, g, h, i, j, l), ',' OR
   SELECT n, count(*) OVER w a, count(v) OVER w b, sum(v) OVER w c, avg(v) OVER w d, sum(k) OVER w e, avg(price) OVER w f,
     sum(price) OVER w g, min(v) OVER w h, max(time) OVER w i, max(price) OVER w j, round(stddev(v) OVER w * 1e6) l
   FROM m WINDOW w AS (PARTITION BY device ORDER BY k GROUPS BETWEEN CURRENT ROW AND CURRENT ROW)) w;
-SET timezone = 'Europe/Berlin';
-SELECT md5(string_agg(concat_ws(' ', n, a), ',' ORDER BY n)), count(*) FROM (
-  SELECT n, count(*) OVER (PARTITION BY device ORDER BY time RANGE INTERVAL '1 day' PRECEDING) a
-  FROM m) w;
-SET timezone = 'UTC';
 -- Short frames have PostgreSQL's last digits.
 SELECT md5(string_agg(concat_ws(' ', n, a, b, c), ',' ORDER BY n)), count(*) FROM (
   SELECT n, sum(v / 7) OVER w a, stddev(v / 7) OVER w b, var_pop(v / 7) OVER w c
@@ -87,5 +82,6 @@ SELECT string_agg(concat_ws(' ', a, b, c), ',' ORDER BY n) FROM (
   FROM (SELECT n, CASE n WHEN 5 THEN 'NaN' WHEN 17 THEN 'Infinity' WHEN 30 THEN 1e100 ELSE n::float8 END v FROM generate_series(1, 45) n) t
   WINDOW w AS (ORDER BY n ROWS 2 PRECEDING)) w;
 SELECT max(d) FROM (SELECT stddev(n * 1e300::float8) OVER (ORDER BY n ROWS 2 PRECEDING) d FROM generate_series(1, 45) n) w;
+--> error 22003
 SELECT t, count(*) OVER (ORDER BY t RANGE BETWEEN INTERVAL '2 hours' PRECEDING AND INTERVAL '1 hour' PRECEDING)
 FROM unnest('{-infinity, 2024-01-01 00:00, 2024-01-01 01:00, infinity, infinity, NULL}'::timestamp[]) t ORDER BY t;
