@@ -124,10 +124,11 @@ async fn routine_statements_and_insert_queries_cache_plans() {
         let line = metrics.lines().find(|line| line.starts_with("meridian_plan_cache_hits")).unwrap().to_owned();
         line.rsplit(' ').next().unwrap().parse::<u64>().unwrap()
     };
+    // A routine changes one row by its key without any plan.
     let statements = [
-        "UPDATE c SET n = n + k, log = t WHERE id = k",
+        "UPDATE c SET n = n + k, log = t WHERE id >= k AND id < k + 1",
         "INSERT INTO c SELECT id + 100 FROM c WHERE id = k ON CONFLICT DO NOTHING",
-        "DELETE FROM c WHERE id = k",
+        "DELETE FROM c WHERE id >= k AND id < k + 1",
     ];
     for statement in statements {
         let before = hits();

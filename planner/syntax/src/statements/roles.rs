@@ -475,7 +475,7 @@ mod tests {
         let schema = GrantTargets::Objects(vec![GrantTarget::Schema("s".to_owned())]);
         assert_eq!(targets("GRANT USAGE ON SCHEMA s TO a").1, schema);
         assert_eq!(rejection_sqlstate("GRANT CONNECT ON t TO a"), "0LP01");
-        assert_eq!(rejection_sqlstate("GRANT SELECT (a) ON t TO a"), "0A000");
+        assert_eq!(rejection_sqlstate("GRANT DELETE (a) ON t TO a"), "0LP01");
     }
 
     #[test]
