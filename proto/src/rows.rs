@@ -29,6 +29,8 @@ use meridian_types::slices::own_bytes;
 use crate::rejection::Rejection;
 
 const PREFIX_BYTES: usize = 8;
+/// Size above which new rows are written in several batches: a quarter of the longest write that a shard takes.
+const LARGE_BATCH_BYTES: usize = 16 << 20;
 
 /// Why bytes cannot be decoded as rows of the schema.
 #[derive(Debug, thiserror::Error)]
@@ -68,6 +70,20 @@ pub fn encode_rows(batch: &RecordBatch) -> Result<Bytes, RowsError> {
 #[must_use]
 pub fn batch_bytes(rows: &RecordBatch) -> usize {
     rows.columns().iter().map(|column| own_bytes(column)).sum()
+}
+
+/// The rows in their order, as slices that a shard takes in one write each. A single row may still be too long.
+#[must_use]
+pub fn split_large_batch(rows: RecordBatch) -> Vec<RecordBatch> {
+    let row_count = rows.num_rows();
+    if row_count <= 1 || batch_bytes(&rows) <= LARGE_BATCH_BYTES {
+        return vec![rows];
+    }
+
+    let half = row_count / 2;
+    let mut parts = split_large_batch(rows.slice(0, half));
+    parts.extend(split_large_batch(rows.slice(half, row_count - half)));
+    parts
 }
 
 /// Decodes rows of `schema`. Lengths, offsets and UTF-8 of the bytes are checked. The arrays share `bytes`.

@@ -256,6 +256,23 @@ async fn data_nodes_insert_the_rows_that_they_compute() {
 }
 
 #[tokio::test]
+async fn a_batch_of_long_rows_is_inserted_in_parts() {
+    let (_cluster, sql) = start(&[]).await;
+    sql.run("CREATE TABLE long_rows (time timestamptz NOT NULL, note text)").await;
+    sql.run("SELECT create_hypertable('long_rows', 'time', 'note', 1)").await;
+
+    // One batch has all 70 MB, and they belong to one chunk.
+    let insert = "INSERT INTO long_rows
+        SELECT time, repeat('x', 100000 + row_number() OVER (PARTITION BY v / 100 ORDER BY time)::int)
+        FROM a WHERE time <= TIMESTAMPTZ '2024-01-02' + INTERVAL '700 s'";
+    for setting in ["on", "off"] {
+        sql.run(&format!("SET meridian.enable_shuffle = {setting}; TRUNCATE long_rows")).await;
+        sql.run(insert).await;
+        assert_eq!(sql.rows("SELECT count(*), sum(length(note)) FROM long_rows").await, ["700|70245350"]);
+    }
+}
+
+#[tokio::test]
 async fn data_nodes_compare_the_rows_of_a_refresh() {
     let (mut cluster, sql) = start(&["--set", "log.filter=info,meridian_planner_physical::shuffle=debug"]).await;
     // The groups lie in whole slots, so where rows are stored, only the comparison needs a second stage.

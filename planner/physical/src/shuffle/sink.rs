@@ -9,19 +9,19 @@ use arrow::array::{ArrayRef, AsArray, BinaryArray, RecordBatch, new_null_array};
 use arrow::compute::{concat_batches, filter_record_batch, is_null};
 use arrow::datatypes::{DataType, Field, Schema, SchemaRef};
 use datafusion::common::{DataFusionError, Result, ScalarValue, internal_datafusion_err, plan_err};
-use datafusion::execution::{SendableRecordBatchStream, TaskContext};
+use datafusion::execution::TaskContext;
 use datafusion::physical_expr::expressions::lit;
 use datafusion::physical_plan::empty::EmptyExec;
 use datafusion::physical_plan::projection::ProjectionExec;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
-use futures::stream::{self, Fuse};
+use futures::stream::{self, BoxStream, Fuse};
 use futures::{StreamExt, TryStreamExt};
 use meridian_cluster::{HeldPortion, HeldRows, PortionGuard, TableRows};
 use meridian_fragment::join::{ExecPlanRef, JoinExprRef, column};
 use meridian_fragment::{decode_operator, encode_operator, plan_of};
 use meridian_planner_base::errors::external;
 use meridian_proto::catalog::Table;
-use meridian_proto::rows::batch_bytes;
+use meridian_proto::rows::{batch_bytes, split_large_batch};
 use meridian_proto::{CatalogVersion, NodeId, Rejection};
 use prost::Message;
 
@@ -42,7 +42,7 @@ pub struct RowSink {
 
 struct LaneSink {
     /// The rows of [`RowSink::completion`].
-    rows: Fuse<SendableRecordBatchStream>,
+    rows: Fuse<BoxStream<'static, Result<RecordBatch>>>,
     output: SchemaRef,
     held: HeldRows,
     node: NodeId,
@@ -120,8 +120,10 @@ pub(super) fn open_sink(
 ) -> Result<ExecPlanRef> {
     let table = Table::try_from(step.table.clone()).map_err(|error| external(Rejection::from(error)))?;
     let output = with_portion_column(&lane.schema());
+    let completed = complete(step, lane)?.execute(0, Arc::clone(context))?;
+    let split = |batch: RecordBatch| stream::iter(split_large_batch(batch).into_iter().map(Ok::<_, DataFusionError>));
     let sink = LaneSink {
-        rows: complete(step, lane)?.execute(0, Arc::clone(context))?.fuse(),
+        rows: completed.map_ok(split).try_flatten().boxed().fuse(),
         output: Arc::clone(&output),
         held: held.clone(),
         node: NodeId(step.node),

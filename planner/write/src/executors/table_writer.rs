@@ -16,6 +16,7 @@ use meridian_cluster::chunk_limit::SparseRowBuffer;
 use meridian_cluster::{TableRows, Transaction};
 use meridian_planner_base::error::SqlError;
 use meridian_proto::Rejection;
+use meridian_proto::rows::split_large_batch;
 
 use super::constraint_checker::{AdmittedRows, ConstraintChecker};
 use super::executor::WriteExecutor;
@@ -72,7 +73,7 @@ impl WriteExecutor<'_> {
             self.writes(&mut writer.own).note_chunk_overflow(&writer.table);
         }
 
-        for rows in due? {
+        for rows in due?.into_iter().flat_map(split_large_batch) {
             self.write_batch(writer, rows).await?;
         }
         Ok(())
