@@ -7,9 +7,12 @@ use std::sync::Arc;
 use meridian_cluster::CatalogView;
 use meridian_cluster::data::is_dead;
 use meridian_proto::catalog::{CatalogObject, Chunk, Table, TableKind, filled_column_setting};
+use meridian_proto::chosen_slots::HiddenKey;
 use meridian_proto::constraint::ConstraintKind;
+use meridian_proto::object::{ObjectKind, SchemaObject};
 use meridian_proto::pending_ddl::pending_ddl_of;
 use meridian_proto::release::ClusterVersion;
+use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::{DATA_CORRUPTED, OBJECT_NOT_IN_PREREQUISITE_STATE, UNDEFINED_OBJECT};
 use meridian_proto::transfer::{CounterFloors, TransferKind};
 use meridian_proto::wire::StaleChunk;
@@ -23,6 +26,10 @@ use crate::row_names::RowNames;
 use crate::runner::{BackupRunner, deadline, format_time, is_damage, with_hint};
 
 const BY_HAND_HINT: &str = "Restore that table under a new name, drop its lost chunks, and insert their rows.";
+const OLD_TYPE_HINT: &str =
+    "Restore its database under a new name, drop the lost chunks, and copy their rows from there.";
+const GATHERED_HINT: &str =
+    "Drop its lost chunks. If a period then lacks its rows, restore that table under a new name, and insert them.";
 const GIVE_UP_HINT: &str = "With skip_damaged => true, or --skip-damaged, those rows are given up.";
 
 /// A source, with the lost chunks of which no other source has newer rows.
@@ -94,7 +101,11 @@ impl BackupRunner {
                 let time = format_time(*time);
                 unchecked.push(format!("the rows of {time} were not checked against later keys and constraints"));
             }
-            check_tables(view, earlier.as_ref().unwrap_or(&source), table_ids)?;
+            let of_rows = earlier.as_ref().unwrap_or(&source);
+            check_tables(view, of_rows, table_ids)?;
+            for chunk in chunks.iter().filter(|chunk| times.get(&chunk.id) == Some(time)) {
+                check_not_gathered(view, of_rows, chunk)?;
+            }
         }
 
         let table_ids: BTreeSet<TableId> = tables_by_time.into_values().flatten().collect();
@@ -243,6 +254,7 @@ fn check_tables(view: &CatalogView, source: &RestoreSource, ids: &BTreeSet<Table
     for archived in source.tables().filter(|table| ids.contains(&table.id)) {
         let table = view.table(archived.id).expect("the view has the tables of its chunks");
         check_columns(view, table, archived)?;
+        check_types(view, source, table, archived)?;
 
         for constraint in &table.constraints {
             let limits_rows = matches!(constraint.kind, ConstraintKind::Key(_) | ConstraintKind::Check(_));
@@ -251,6 +263,17 @@ fn check_tables(view: &CatalogView, source: &RestoreSource, ids: &BTreeSet<Table
                 return Err(with_hint(OBJECT_NOT_IN_PREREQUISITE_STATE, message, BY_HAND_HINT.to_owned()));
             }
         }
+    }
+    Ok(())
+}
+
+/// Rejects a chunk whose rows have since been moved into one slot of their period (R68). They would be there twice.
+fn check_not_gathered(view: &CatalogView, source: &RestoreSource, chunk: &Chunk) -> Result<(), Rejection> {
+    let table = view.table(chunk.table).expect("the view has the tables of its chunks");
+    let is_divided = |table: &Table| table.hidden_key_at(chunk.range.start).is_some_and(HiddenKey::divides);
+    if !is_divided(table) && source.tables().find(|archived| archived.id == table.id).is_some_and(is_divided) {
+        let message = format!("the rows of \"{}\" were moved to other chunks after its backup", table.name);
+        return Err(with_hint(OBJECT_NOT_IN_PREREQUISITE_STATE, message, GATHERED_HINT.to_owned()));
     }
     Ok(())
 }
@@ -295,6 +318,38 @@ fn check_columns(view: &CatalogView, table: &Table, archived: &Table) -> Result<
         }
     }
     Ok(())
+}
+
+/// Rejects a table with a column whose type may no longer take the stored values.
+fn check_types(view: &CatalogView, source: &RestoreSource, table: &Table, archived: &Table) -> Result<(), Rejection> {
+    for column in &table.schema.columns {
+        let has_values = archived.schema.column(column.id).is_some() || column.missing.is_some();
+        if has_values && let Some(narrowed) = narrowed_type(view, source, column) {
+            let (name, table) = (&narrowed.name, &table.name);
+            let message = format!("type \"{name}\" of a column of \"{table}\" was changed after its backup");
+            return Err(with_hint(OBJECT_NOT_IN_PREREQUISITE_STATE, message, OLD_TYPE_HINT.to_owned()));
+        }
+    }
+    Ok(())
+}
+
+/// The column's type, or one within it, that has a renamed label or a further constraint since `source`.
+fn narrowed_type<'a>(view: &'a CatalogView, source: &RestoreSource, column: &Column) -> Option<&'a SchemaObject> {
+    let oid = column.user_type()?;
+    let now: &SchemaObject = view.objects().find(|object| object.oid == oid)?;
+    let archived = source.objects().find(|object| object.oid == oid);
+    let is_narrowed = match (&now.kind, archived.map(|archived| &archived.kind)) {
+        // Rows hold labels as text. Two labels that have swapped their names show only in the order.
+        (ObjectKind::Enum(labels), Some(ObjectKind::Enum(earlier))) => {
+            labels.iter().filter(|&label| earlier.contains(label)).ne(earlier)
+        }
+        (ObjectKind::Domain(domain), Some(ObjectKind::Domain(earlier))) => {
+            (domain.value.not_null && !earlier.value.not_null)
+                || domain.checks.iter().any(|check| earlier.checks.iter().all(|other| other.kind != check.kind))
+        }
+        _ => false,
+    };
+    if is_narrowed { Some(now) } else { now.parts().iter().find_map(|part| narrowed_type(view, source, part)) }
 }
 
 /// The table in which the chunks are loaded. Its schema version starts low, so the real table's seldom has to rise.

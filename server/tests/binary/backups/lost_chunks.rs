@@ -274,6 +274,44 @@ async fn rows_that_are_older_than_a_key_or_a_check_are_not_restored_under_it() {
 }
 
 #[tokio::test]
+async fn rows_that_a_change_of_a_type_or_a_hidden_key_has_outdated_are_not_restored() {
+    let changes = [
+        ("ALTER TYPE mood RENAME VALUE 'sad' TO 'low'", Some("type \"mood\"")),
+        ("ALTER DOMAIN amount ADD CHECK (VALUE > 0)", Some("type \"amount\"")),
+        ("ALTER TABLE t DROP device", Some("moved to other chunks")),
+        ("ALTER TYPE mood ADD VALUE 'calm' BEFORE 'glad'", None),
+    ];
+    for (change, reason) in changes {
+        let directory = BackupDirectory::new();
+        let mut cluster = ServerCluster::start_with(1, 2, &directory.flags());
+        let sql = cluster.connect().await;
+        for statement in [
+            "CREATE TYPE mood AS ENUM ('sad', 'glad')",
+            "CREATE DOMAIN amount AS int",
+            "CREATE TABLE t (time timestamptz NOT NULL, device int, m mood, v amount)",
+            "SELECT create_hypertable('t', 'time', replication_factor => 1)",
+            "INSERT INTO t SELECT timestamptz '2024-03-04 00:00+00' + s * interval '1 s', d, 'sad', -1
+             FROM generate_series(0, 9) s, generate_series(1, 500) d",
+            "CALL backup_cluster()",
+            "UPDATE t SET v = 1",
+            change,
+        ] {
+            sql.run(statement).await;
+        }
+        cluster.data[1].kill();
+        sql.wait_for("SELECT min(live_copies) FROM meridian_information.placement", &["0"]).await;
+
+        if let Some(reason) = reason {
+            let (sqlstate, message) = sql.fail("CALL restore_lost_chunks()").await;
+            assert!(sqlstate == "55000" && message.contains(reason), "{change}: {sqlstate} {message}");
+        } else {
+            sql.run("CALL restore_lost_chunks()").await;
+            assert_eq!(sql.one("SELECT count(*) FROM t").await, "5000");
+        }
+    }
+}
+
+#[tokio::test]
 async fn a_live_replica_that_is_out_of_sync_is_given_up_only_on_request() {
     let directory = BackupDirectory::new();
     let mut cluster = ServerCluster::start_with(1, 2, &directory.flags());
