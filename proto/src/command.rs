@@ -241,6 +241,7 @@ impl MetaCommand {
                 ClusterVersion::THIRD
             }
             _ if self.restores_chosen_slots() || self.has_collations() => ClusterVersion::THIRD,
+            _ if self.copied_objects().iter().any(has_collations_or_column_grants) => ClusterVersion::THIRD,
             Self::PendingDdl { step: PendingDdlStep::Transfer(step), .. } if step.restores_lost_chunks() => {
                 ClusterVersion::THIRD
             }
@@ -292,10 +293,7 @@ impl MetaCommand {
     fn has_collations(&self) -> bool {
         let is_own = match self {
             Self::CreateDatabase { database, .. } => database.collation.is_some(),
-            Self::CreateObject { object, .. } | Self::AlterObject(object) => match &object.kind {
-                ObjectKind::View(view) => !view.collations.is_empty(),
-                kind => matches!(kind, ObjectKind::Collation(_)),
-            },
+            Self::CreateObject { object, .. } | Self::AlterObject(object) => has_own_collations(object),
             _ => false,
         };
         is_own || self.columns().any(|column| column.collation.is_some())
@@ -314,6 +312,17 @@ impl MetaCommand {
             _ => Vec::new(),
         };
         columns.into_iter().flatten()
+    }
+
+    /// The objects that a restore or a standby takes over from another catalog, which may have a later version.
+    fn copied_objects(&self) -> &[CatalogObject] {
+        match self {
+            Self::PendingDdl { step: PendingDdlStep::Transfer(TransferStep::Publish(restored)), .. } => {
+                restored.as_slice()
+            }
+            Self::Replay(replay) => replay.changed.as_slice(),
+            _ => &[],
+        }
     }
 
     fn restores_chosen_slots(&self) -> bool {
@@ -373,6 +382,25 @@ fn type_version(sql_type: &SqlType) -> ClusterVersion {
     match sql_type.innermost() {
         SqlType::Packed(packed) if *packed as usize > PackedType::DateRange as usize => ClusterVersion::SECOND,
         _ => ClusterVersion::NONE,
+    }
+}
+
+/// Whether the object is a collation, or a view whose columns have some.
+fn has_own_collations(object: &SchemaObject) -> bool {
+    match &object.kind {
+        ObjectKind::View(view) => !view.collations.is_empty(),
+        kind => matches!(kind, ObjectKind::Collation(_)),
+    }
+}
+
+fn has_collations_or_column_grants(copied: &CatalogObject) -> bool {
+    let is_collated = |column: &Column| column.collation.is_some();
+    match copied {
+        CatalogObject::Table(table) => table.schema.columns.iter().any(is_collated),
+        CatalogObject::Object(object) => has_own_collations(object) || object.parts().iter().any(is_collated),
+        CatalogObject::Database(database) => database.collation.is_some(),
+        CatalogObject::Access(access) => access.grants.iter().any(|grant| grant.column != WHOLE_OBJECT),
+        _ => false,
     }
 }
 

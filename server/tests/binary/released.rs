@@ -110,6 +110,30 @@ async fn the_archive_of_cf528f7c_is_restored_and_followed_across_the_upgrade() {
 }
 
 #[tokio::test]
+async fn a_grant_on_a_column_is_restored_only_once_the_upgrade_is_finalized() {
+    let (directory, node) = open(&releases().join("cf528f7c/data.tar.zst"));
+    let url = format!("--set=backup.url=file://{}", directory.path().join("backups").display());
+    let later = ServerNode::start_with(&[&url]);
+    let source = later.connect().await;
+    for statement in [
+        "CREATE ROLE portal",
+        "CREATE TABLE staff (name text, salary int)",
+        "GRANT SELECT (name) ON staff TO portal",
+        "CALL backup_cluster()",
+    ] {
+        source.run(statement).await;
+    }
+    let id = source.one("SELECT cluster FROM meridian_information.backups WHERE is_own").await;
+
+    // Release 0.3.0 may still come back, and would let the role read all columns.
+    let (sql, restore) = (node.connect().await, format!("CALL restore_table('staff', cluster => '{id}')"));
+    assert_eq!(sql.fail(&restore).await.0, "55000");
+    finalize(&node);
+    sql.run(&restore).await;
+    assert_eq!(sql.one("SELECT has_column_privilege('portal', 'staff', 'name', 'SELECT')").await, "t");
+}
+
+#[tokio::test]
 async fn the_tier_the_backup_and_the_points_of_3af33f2a_serve_in_both_cluster_versions() {
     let (_directory, mut node) = open(&releases().join("3af33f2a/data.tar.zst"));
     for version in [1, 2] {
