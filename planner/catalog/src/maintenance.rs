@@ -114,6 +114,11 @@ impl ChunkFunctionKind {
         }
     }
 
+    /// Whether the result is the name of a chunk, and not a number.
+    fn names_chunk(self) -> bool {
+        matches!(self, Self::Maintain(call) if call != MaintenanceCall::Purge)
+    }
+
     fn parameters(self) -> usize {
         match self {
             Self::Maintain(MaintenanceCall::Compress) => 3,
@@ -168,8 +173,7 @@ impl ScalarUDFImpl for ChunkFunction {
             let names: Vec<_> = types[..=last].iter().map(name).collect();
             return Err(external(no_such_function(self.name(), &names.join(", "))));
         }
-        let names_chunk = matches!(self.call.kind, ChunkFunctionKind::Maintain(call) if call != MaintenanceCall::Purge);
-        Ok(if names_chunk { DataType::Utf8 } else { DataType::Int64 })
+        Ok(if self.call.kind.names_chunk() { DataType::Utf8 } else { DataType::Int64 })
     }
 
     fn invoke_with_args(&self, _args: ScalarFunctionArgs) -> Result<ColumnarValue> {
@@ -189,9 +193,10 @@ impl AsyncScalarUDFImpl for ChunkFunction {
         let calls = rows_of(&args)?.into_iter().map(|row| Arc::clone(&self.call).run(row));
         let answers: Vec<Answer> =
             stream::iter(calls).buffered(CHUNKS_AT_A_TIME).try_collect().await.map_err(external)?;
-        let array: ArrayRef = match self.call.kind {
-            ChunkFunctionKind::Maintain(_) => Arc::new(answers.into_iter().map(Answer::name).collect::<StringArray>()),
-            _ => Arc::new(answers.into_iter().map(Answer::count).collect::<Int64Array>()),
+        let array: ArrayRef = if self.call.kind.names_chunk() {
+            Arc::new(answers.into_iter().map(Answer::name).collect::<StringArray>())
+        } else {
+            Arc::new(answers.into_iter().map(Answer::count).collect::<Int64Array>())
         };
         Ok(ColumnarValue::Array(array))
     }
