@@ -61,8 +61,9 @@ impl DdlExecutor<'_> {
                 references.push((other.id, constraint));
             }
         }
-        for (table, column) in &holders {
-            Box::pin(self.relabel_rows(table, column, object, rename, cancel)).await?;
+        let tables: Vec<_> = holders.chunk_by(|one, next| one.0.id == next.0.id).map(<[_]>::to_vec).collect();
+        for columns in tables {
+            Box::pin(self.relabel_rows(&columns, object, rename, cancel)).await?;
         }
         for (table, constraint) in references {
             Box::pin(self.add_validated(table, constraint, cancel)).await?;
@@ -141,28 +142,34 @@ impl DdlExecutor<'_> {
         Ok(new)
     }
 
+    /// `columns` are those of one table. One UPDATE sets them all, since it rejects a row that keeps the old label.
     async fn relabel_rows(
         &mut self,
-        table: &Table,
-        column: &Column,
+        columns: &[(Arc<Table>, Column)],
         object: &SchemaObject,
         rename: LabelRename<'_>,
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
-        let (name, type_name) = (quote_identifier(&column.name), qualified(&object.namespace, &object.name));
+        let type_name = qualified(&object.namespace, &object.name);
         let (from, to) = (literal(rename.from), literal(rename.to));
-        let (value, condition) = if matches!(column.sql_type, SqlType::Array(_)) {
-            let value = format!("pg_catalog.array_replace({name}::text[], {from}::text, {to}::text)::{type_name}[]");
-            (value, format!("{from} = ANY ({name}::text[])"))
-        } else {
-            (format!("{to}::{type_name}"), format!("{name}::text = {from}"))
-        };
+        let (mut values, mut conditions) = (Vec::new(), Vec::new());
+        for (_, column) in columns {
+            let name = quote_identifier(&column.name);
+            let value = if matches!(column.sql_type, SqlType::Array(_)) {
+                conditions.push(format!("{from} = ANY ({name}::text[])"));
+                format!("pg_catalog.array_replace({name}::text[], {from}::text, {to}::text)::{type_name}[]")
+            } else {
+                conditions.push(format!("{name}::text = {from}"));
+                format!("(CASE WHEN {name}::text = {from} THEN {to} ELSE {name}::text END)::{type_name}")
+            };
+            values.push((column.name.clone(), Some(parse_expression(&value)?)));
+        }
+        let condition = parse_expression(&conditions.join(" OR "))?;
 
         // The new version keeps out writers that still know the old label.
-        let (table, _) = self.session.definition(table.id).await?;
+        let (table, _) = self.session.definition(columns[0].0.id).await?;
         self.session.queue_table(table.clone())?;
-        let values = vec![(column.name.clone(), Some(parse_expression(&value)?))];
-        self.fill_where(&table, values, Some(parse_expression(&condition)?), cancel).await
+        self.fill_where(&table, values, Some(condition), cancel).await
     }
 }
 

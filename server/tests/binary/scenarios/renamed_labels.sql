@@ -38,6 +38,13 @@ INSERT INTO m (time, fine) VALUES ('2024-05-01 00:00Z', 'sad');
 DELETE FROM moods WHERE mood = 'so, so''s';
 --> error 23503
 
+-- Several columns of one row have the label.
+CREATE TYPE phase AS ENUM ('a', 'b');
+CREATE TABLE steps (source phase PRIMARY KEY, passed phase[], target phase);
+INSERT INTO steps VALUES ('a', '{a,b}', 'a'), ('b', NULL, 'a');
+ALTER TYPE phase RENAME VALUE 'a' TO 'z';
+SELECT * FROM steps ORDER BY 1;
+
 ALTER TYPE mood RENAME VALUE 'ok' TO 'other';
 --> error 22023
 ALTER TYPE mood RENAME VALUE 'sad' TO 'glad';
