@@ -229,3 +229,29 @@ async fn a_role_limits_and_configures_its_sessions() {
     drop(client);
     connection.await.unwrap().unwrap();
 }
+
+#[tokio::test]
+async fn a_violation_quotes_no_value_of_a_column_that_the_role_may_not_read() {
+    let node = ServerNode::start();
+    let sql = node.connect().await;
+    sql.run(
+        "CREATE ROLE clerk;
+         CREATE TABLE by_default (v int CHECK (v < 10), token text DEFAULT md5('k'));
+         CREATE TABLE by_trigger (v int CHECK (v < 10), token text);
+         CREATE FUNCTION stamp() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN NEW.token = 'k'; RETURN NEW; END $$;
+         CREATE TRIGGER stamp BEFORE INSERT ON by_trigger FOR EACH ROW EXECUTE FUNCTION stamp();
+         GRANT INSERT (v) ON by_default TO clerk;
+         GRANT INSERT, SELECT (v) ON by_trigger TO clerk",
+    )
+    .await;
+    sql.run("SET ROLE clerk").await;
+
+    for table in ["by_default", "by_trigger"] {
+        let inserted = sql.try_rows(&format!("INSERT INTO {table} (v) VALUES (10)")).await.unwrap_err();
+        let copied = sql.copy(&format!("COPY {table} (v) FROM STDIN"), "10\n").await.unwrap_err();
+        for error in [inserted, copied] {
+            let error = error.as_db_error().unwrap();
+            assert_eq!((error.code().code(), error.detail()), ("23514", None), "{table}");
+        }
+    }
+}

@@ -26,6 +26,7 @@ use meridian_proto::sqlstate::{INVALID_COLUMN_REFERENCE, PROTOCOL_VIOLATION, QUE
 use tokio_util::sync::CancellationToken;
 
 use super::executor::DmlExecutor;
+use super::write_statement::without_hidden_row;
 use crate::state::copy::CopyState;
 use crate::state::saved::RollbackPoint;
 
@@ -129,6 +130,7 @@ impl DmlExecutor<'_> {
                 |table: &Table, planning: &StatementPlanner| compile_condition(&copy.statement, table, planning);
             let written = self.session.write_executor().copy_rows(&mut copy.rows, &batch, &condition).await;
             if let Err(error) = written {
+                let error = without_hidden_row(error, &copy.rows.writer.table, &copy.rows.writer.catalog);
                 self.undo_triggers(copy.before_triggers).await?;
                 return Err(error);
             }
@@ -151,7 +153,8 @@ impl DmlExecutor<'_> {
     pub fn copy_flush(&mut self) -> BoxFuture<'_, Result<(), SqlError>> {
         Box::pin(async move {
             let mut copy = self.session.copy.take().ok_or_else(no_copy)?;
-            self.session.write_executor().flush_copy(&mut copy.rows).await?;
+            let flushed = self.session.write_executor().flush_copy(&mut copy.rows).await;
+            flushed.map_err(|error| without_hidden_row(error, &copy.rows.writer.table, &copy.rows.writer.catalog))?;
             self.session.copy = Some(copy);
             Ok(())
         })
@@ -168,7 +171,8 @@ impl DmlExecutor<'_> {
 
     pub(super) async fn finish_copy_writes(&mut self) -> Result<u64, SqlError> {
         let mut copy = self.session.copy.take().ok_or_else(no_copy)?;
-        self.session.write_executor().finish_copy(&mut copy.rows).await
+        let finished = self.session.write_executor().finish_copy(&mut copy.rows).await;
+        finished.map_err(|error| without_hidden_row(error, &copy.rows.writer.table, &copy.rows.writer.catalog))
     }
 
     /// Aborts a COPY FROM STDIN without writing anything. Returns the error for a client that gave up itself.

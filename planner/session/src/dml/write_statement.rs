@@ -16,6 +16,7 @@ use meridian_planner_syntax::statements::writes::{WriteStatement, WriteSyntax};
 use meridian_planner_write::executors::{CacheLookup, CachedStatement, GenericWrite, WriteContext, limit_rows};
 use meridian_planner_write::parts::insert_buffer::InsertOrigin;
 use meridian_planner_write::parts::table_rewrite::TableRewrite;
+use meridian_proto::catalog::Table;
 use meridian_proto::role::Privileges;
 use meridian_proto::sqlstate::WITH_CHECK_OPTION_VIOLATION;
 use meridian_proto::table_lock::LockMode;
@@ -233,7 +234,9 @@ pub(super) fn without_hidden_values(
     catalog: &StatementCatalog,
 ) -> SqlError {
     let is_hidden = |used: TableUse<'_>| {
-        let has_only_given_values = used.privileges == Privileges::INSERT && used.access.views.is_empty();
+        let has_only_given_values = used.privileges == Privileges::INSERT
+            && used.access.views.is_empty()
+            && knows_new_rows(used.table, catalog);
         catalog.hides_rows(used.table)
             || !has_only_given_values && catalog.check_table(used.table, Privileges::SELECT).is_err()
     };
@@ -249,4 +252,20 @@ pub(super) fn without_hidden_values(
         error.detail = None;
     }
     error
+}
+
+/// Like [`without_hidden_values`], for a COPY into a table.
+pub(super) fn without_hidden_row(mut error: SqlError, table: &Table, catalog: &StatementCatalog) -> SqlError {
+    if error.about.is_some()
+        && catalog.check_table(table, Privileges::SELECT).is_err()
+        && !knows_new_rows(table, catalog)
+    {
+        error.detail = None;
+    }
+    error
+}
+
+/// Whether the role decides every value of a row that it inserts. A trigger may fill a column from any other table.
+fn knows_new_rows(table: &Table, catalog: &StatementCatalog) -> bool {
+    catalog.check_table(table, Privileges::INSERT).is_ok() && !catalog.has_triggers(table.id)
 }
