@@ -171,7 +171,7 @@ impl Binder<'_> {
         let (mut rows, assigned) = self.new_values(table, values, condition)?;
         let query = Arc::make_mut(&mut rows.query);
         self.expand_target(query);
-        self.state().written_view.iter().for_each(|view| view.expand(query, EXCLUDED));
+        self.expand_row(query, EXCLUDED);
         let width = table.schema.columns.len();
         let mut inputs: Vec<_> = references(TARGET, width).chain(references(EXCLUDED, width)).collect();
         if !rows.is_scalar() {

@@ -107,16 +107,21 @@ impl Binder<'_> {
 
     /// Completes a query with the statement's own expressions, so that it reads only stored columns of the target.
     pub(super) fn expand_target(&mut self, query: &mut BoundQuery) {
+        self.expand_row(query, TARGET);
+    }
+
+    /// Like [`Self::expand_target`], for any relation with the target's columns. Their privileges hold for it too.
+    pub(super) fn expand_row(&mut self, query: &mut BoundQuery, relation: usize) {
         let mut positions = Vec::new();
-        query.any(&mut |part, depth| note_target_column(part, depth, &mut positions));
+        query.any(&mut |part, depth| note_column(part, depth, relation, &mut positions));
         self.note_reads(positions);
-        self.state().written_view.iter().for_each(|view| view.expand(query, TARGET));
+        self.state().written_view.iter().for_each(|view| view.expand(query, relation));
     }
 
     /// Notes the target's columns that an expression reads.
     pub(super) fn note_reads_of(&mut self, value: &BoundExpr) {
         let mut positions = Vec::new();
-        value.any(&mut |part, depth| note_target_column(part, depth, &mut positions));
+        value.any(&mut |part, depth| note_column(part, depth, TARGET, &mut positions));
         self.note_reads(positions);
     }
 
@@ -383,8 +388,9 @@ fn plain_positions(table: &Table, query: &BoundQuery) -> Option<Vec<usize>> {
 }
 
 /// Returns false, so that a search visits all parts.
-fn note_target_column(part: &BoundExpr, depth: usize, positions: &mut Vec<usize>) -> bool {
-    if let ExprKind::Column(ColumnRef { up, relation: TARGET, position }) = part.node
+fn note_column(part: &BoundExpr, depth: usize, wanted: usize, positions: &mut Vec<usize>) -> bool {
+    if let ExprKind::Column(ColumnRef { up, relation, position }) = part.node
+        && relation == wanted
         && up == depth
         && part.place != UNWRITTEN
     {

@@ -101,6 +101,8 @@ INSERT INTO t (name) VALUES ('x') ON CONFLICT (id) DO UPDATE SET pay = 1;
 --> error 42501
 INSERT INTO t (name) VALUES ('x') ON CONFLICT (id) DO UPDATE SET name = 'y' WHERE t.pay > 1;
 --> error 42501
+INSERT INTO t (name) VALUES ('x') ON CONFLICT (id) DO UPDATE SET name = excluded.pay::text;
+--> error 42501
 INSERT INTO v VALUES (1, 'x');
 --> error 42501
 MERGE INTO t USING other ON t.pay = other.pay WHEN MATCHED THEN UPDATE SET name = 'x';
