@@ -95,6 +95,14 @@ fn each_value(array: &ArrayRef, seed: u64, add: &mut dyn FnMut(usize, u128)) -> 
                 add(row, hash(&bytes));
             }
         }
+        // Storage has records as bytes, but `ctid` and samples hash them as a query sees them.
+        DataType::Struct(_) => {
+            let fields = array.as_struct().columns().iter().map(element_hashes).collect::<Result<Vec<_>, _>>()?;
+            for row in 0..array.len() {
+                let bytes: Vec<u8> = fields.iter().flat_map(|field| field[row].to_le_bytes()).collect();
+                add(row, hash(&bytes));
+            }
+        }
         fixed => {
             let width = fixed.primitive_width().ok_or_else(|| UnhashableType(fixed.clone()))?;
             let data = array.to_data();

@@ -94,3 +94,11 @@ SELECT count(*) FROM m TABLESAMPLE SYSTEM (100) REPEATABLE (1);
 SELECT count(*) FROM m TABLESAMPLE SYSTEM (0) REPEATABLE (1);
 SELECT count(*) FROM m TABLESAMPLE SYSTEM (101) REPEATABLE (1);
 --> error 2202H
+
+-- A column of a composite type is part of its row's address.
+CREATE TYPE labeled AS (n int, label text);
+CREATE TABLE with_records (one labeled, many labeled[]);
+INSERT INTO with_records VALUES ('(1,a)', '{"(2,)"}'), ('(1,a)', '{"(2,)"}'), ('(1,)', NULL), (NULL, '{NULL}');
+SELECT count(DISTINCT ctid) FROM with_records;
+DELETE FROM with_records WHERE ctid IN (SELECT ctid FROM with_records WHERE (one).label = 'a' LIMIT 1);
+SELECT count(*) FROM with_records;
