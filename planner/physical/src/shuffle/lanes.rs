@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use datafusion::common::{Result, internal_datafusion_err, internal_err};
+use datafusion::common::{DataFusionError, Result, internal_datafusion_err, internal_err};
 use datafusion::datasource::memory::MemorySourceConfig;
 use datafusion::execution::runtime_env::RuntimeEnv;
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
@@ -35,7 +35,7 @@ use super::input::unite;
 use super::messages::{RowsStep, ScanStep, StepKind, StepReport, TaskPlan, TaskReport, TrafficMessage};
 use super::sink::open_sink;
 use crate::heavy::stoppable;
-use crate::source::{ClusterSource, FragmentSource, PartitionTraffic, PlannedFragment, ReadStamp};
+use crate::source::{ClusterSource, PartitionTraffic, PlannedFragment, ReadStamp};
 use crate::spilling_join::SpillingJoinExec;
 use crate::yielding::time_sliced;
 
@@ -188,13 +188,22 @@ fn open_scan(
         let fragment = Arc::new(PlannedFragment::new(decode(&scan.fragment)?));
         let target = (&scan.targets[position]).into();
         let traffic = Arc::clone(&traffic[position]);
-        shards.push(source.open(target, fragment, Arc::clone(&schema), traffic, Arc::clone(context)));
+        shards.push((target, fragment, traffic));
     }
 
-    // An older view would take new chunks for dropped ones.
+    let shard_schema = Arc::clone(&schema);
+    let context = Arc::clone(context);
     let rows = stream::once(async move {
-        let caught_up = source.cluster.catalog.wait_for(source.stamp.version, Instant::now() + CATALOG_TIMEOUT).await;
-        caught_up.map(|_| time_sliced(stream::select_all(shards))).map_err(external)
+        // An older view would take new chunks for dropped ones.
+        let deadline = Instant::now() + CATALOG_TIMEOUT;
+        let view = source.cluster.catalog.wait_for(source.stamp.version, deadline).await.map_err(external)?;
+
+        // If the view has the planned schema, the scan follows later ones (R18).
+        let streams = shards.into_iter().map(|(target, fragment, traffic)| {
+            let planned = Some(Arc::clone(&view));
+            source.run(target, fragment, Arc::clone(&shard_schema), traffic, Arc::clone(&context), planned)
+        });
+        Ok::<_, DataFusionError>(time_sliced(stream::select_all(streams)))
     });
     plan_of(Box::pin(RecordBatchStreamAdapter::new(schema, rows.try_flatten())))
 }
