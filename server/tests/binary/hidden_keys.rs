@@ -2,6 +2,8 @@
 
 // covers view: meridian_information.hidden_keys
 
+mod faults;
+
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 

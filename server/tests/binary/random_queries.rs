@@ -1,7 +1,7 @@
 //! Random queries, changes and joins, answered by Meridian and by PostgreSQL 15 over the same rows. A difference is
 //! made as small as it stays one, and printed. Once mended, a query over `tables` becomes a line of `cases.sql`.
 //!
-//! `RANDOM_QUERIES=100000 RANDOM_SEED=7 cargo nextest run -P long --no-capture random_queries::`
+//! `RANDOM_QUERIES=100000 RANDOM_SEED=7 cargo nextest run -P long --run-ignored all --no-capture random_queries::`
 //! asks more of them, and others. These variables change a run too:
 //!
 //! - `RANDOM_FAMILY=joins` asks only `queries`, `changes` or `joins`.

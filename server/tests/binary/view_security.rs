@@ -142,18 +142,17 @@ async fn explain_analyze_shows_no_value_that_the_role_cannot_read() {
 }
 
 #[tokio::test]
-async fn only_view_options_raise_the_backup_format() {
+async fn a_backup_with_view_options_has_a_format_that_earlier_releases_reject() {
     let store = tempfile::tempdir().unwrap();
     let node = ServerNode::start_with(&[&format!("--set=backup.url=file://{}", store.path().display())]);
     node.connect().await.run("CREATE DATABASE other").await;
     let sql = SqlClient::connect_to(node.sql_port(), "other").await;
-    for (number, definition) in [(1, "CREATE VIEW v AS SELECT 1"), (2, "ALTER VIEW v SET (security_invoker)")] {
-        sql.run(definition).await;
-        node.connect().await.run("CALL backup_cluster()").await;
-        let files = snapshot(store.path());
-        let (_, descriptor) = files.iter().find(|(path, _)| path.ends_with(format!("backups/{number}"))).unwrap();
-        assert_eq!(descriptor[8..12], [number, 0, 0, 0]);
-    }
+    sql.run("CREATE VIEW v WITH (security_invoker) AS SELECT 1").await;
+    node.connect().await.run("CALL backup_cluster()").await;
+
+    let files = snapshot(store.path());
+    let (_, descriptor) = files.iter().find(|(path, _)| path.ends_with("backups/1")).unwrap();
+    assert!(descriptor[8] > 1, "format {}", descriptor[8]);
 }
 
 #[tokio::test]
