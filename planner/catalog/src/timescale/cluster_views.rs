@@ -444,10 +444,15 @@ fn archive_rows(catalog: &StatementCatalog) -> Vec<VirtualRow> {
     let failure = setting(ARCHIVE_FAILURES).and_then(ArchiveFailures::parse).filter(|last| Some(last.time) > archived);
     let hold = meridian_backup::archive_hold(&catalog.view).map(|hold| hold.to_string());
     let hole = meridian_backup::archive_hole(&catalog.view).map(str::to_owned);
+    // A hole sets `archived` back, so the failure may be long past.
+    let flaw = match (hole, failure) {
+        (Some(hole), Some(failure)) => Some(format!("{hole}; the last failure was: {}", failure.error)),
+        (hole, failure) => hole.or(failure.map(|failure| failure.error)),
+    };
     let error = |error: Option<String>| ScalarValue::Utf8(error.filter(|_| catalog.actor.is_superuser));
     vec![vec![
         optional_time(archived.map(|time| time.0)),
-        error(hold.or(failure.map(|failure| failure.error)).or(hole)),
+        error(hold.or(flaw)),
         ScalarValue::Utf8(
             setting(STANDBY_SOURCE).and_then(StandbySource::parse).map(|source| source.cluster.to_string()),
         ),

@@ -96,6 +96,9 @@ async fn the_audit_finds_a_missing_base_and_a_new_backup_mends_the_archive() {
     store.bucket().barred = Some("/backups/");
     until("the audit finds the hole", || metric(&node, "meridian_archive_has_hole") == 1).await;
     assert_eq!(sql.one("SELECT last_archived FROM meridian_information.archive").await, "-");
+    sql.wait_for("SELECT failed_count > 0 FROM pg_stat_archiver", &["t"]).await;
+    let error = sql.one("SELECT archive_error FROM meridian_information.archive").await;
+    assert!(error.contains("cannot be restored"), "{error}");
     let verified = verify(&store);
     assert!(verified.code == Some(1) && verified.stdout.contains("can NOT be restored"), "{verified:?}");
 
