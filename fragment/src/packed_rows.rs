@@ -1,5 +1,5 @@
-//! Whole rows as single values. Two of them are equal only if all their bytes are, which is how tombstones compare rows.
-//! SQL's own equality would not do: it takes -0 for 0 and 1.0 for 1.00, and some types have none.
+//! Whole rows as single values. Two of them are equal only if all their bytes are, which is how tombstones compare
+//! rows. SQL's own equality would not do: it takes -0 for 0 and 1.0 for 1.00, and some types have none.
 
 use std::sync::{Arc, LazyLock};
 

@@ -1,5 +1,6 @@
 //! Finds the spans of time within which an expression of one time column has one value, as
-//! `floor(extract(epoch FROM time) / 600) * 600` has for ten minutes. Such an expression is computed once for each span.
+//! `floor(extract(epoch FROM time) / 600) * 600` has for ten minutes. Such an expression is computed once for each
+//! span.
 //!
 //! The expression itself always computes its values. Only the places where they may change are derived here.
 

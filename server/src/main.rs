@@ -9,12 +9,12 @@ mod admin;
 mod authority;
 mod config;
 mod signals;
+mod output;
+mod demo;
 mod node;
 mod telemetry;
-mod output;
 mod import;
 mod load;
-mod demo;
 mod cli;
 
 use std::process::ExitCode;

@@ -1,6 +1,6 @@
-//! Collations (<https://www.postgresql.org/docs/15/collation.html>). A collation decides the order of strings, and which
-//! characters are letters. All are deterministic: only equal bytes are equal strings. So nothing that is stored, hashed
-//! or compared for equality depends on one.
+//! Collations (<https://www.postgresql.org/docs/15/collation.html>). A collation decides the order of strings, and
+//! which characters are letters. All are deterministic: only equal bytes are equal strings. So nothing that is stored,
+//! hashed or compared for equality depends on one.
 //!
 //! Modules in order; each uses only those above it.
 

@@ -29,7 +29,8 @@ pub trait BinderCatalog {
         Ok(())
     }
 
-    /// For a relation that the role may not read as a whole: whether it may read each column. `None` if it may read none.
+    /// For a relation that the role may not read as a whole: whether it may read each column. `None` if it may read
+    /// none.
     fn readable_columns(&self, _name: &QualifiedName) -> Option<Vec<bool>> {
         None
     }

@@ -1,9 +1,9 @@
 //! The gateway of an access node, where clients connect. Its four front ends share sessions and authorization:
-//! PostgreSQL's protocol (`pg`), `jobs`, `grpc` and `http`. The last two share a `port` with the `console`, and run each
-//! request as a `call` on `ipc` data.
+//! PostgreSQL's protocol (`pg`), `jobs`, `grpc` and `http`. The last two share a `port` with the `console`, and run
+//! each request as a `call` on `ipc` data.
 //!
-//! A front end passes statement texts and parameters to a [`Session`], and turns its [`StatementOutcome`] into messages.
-//! The crates beside this one parse, plan and run the statements. None of them opens a data file.
+//! A front end passes statement texts and parameters to a [`Session`], and turns its [`StatementOutcome`] into
+//! messages. The crates beside this one parse, plan and run the statements. None of them opens a data file.
 
 #![cfg_attr(not(test), deny(clippy::cast_possible_truncation, clippy::cast_sign_loss))]
 

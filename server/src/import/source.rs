@@ -16,8 +16,8 @@ const MINOR_MAX: u32 = 29;
 /// Longest time for which another session of the source waits for a reader. Its queries queue behind such a session.
 const BLOCKING_MAX: Duration = Duration::from_secs(3);
 const WATCH_INTERVAL: Duration = Duration::from_millis(250);
-/// Overrides the defaults of the source's database and role. A serializable reader could make a writer fail, and compiling
-/// the catalog queries would take far longer than running them. Older versions lack the last two settings.
+/// Overrides the defaults of the source's database and role. A serializable reader could make a writer fail, and
+/// compiling the catalog queries would take far longer than running them. Older versions lack the last two settings.
 pub const SOURCE_SETTINGS: &str = "
     SET default_transaction_isolation = 'read committed'; SET jit = off; SET lock_timeout = 0;
     SET bytea_output = hex; SET quote_all_identifiers = off;

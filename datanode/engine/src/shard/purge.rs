@@ -175,7 +175,8 @@ impl<D: Disk> Inner<D> {
         next.map(|(_, chunk, which)| (chunk, which)).ok_or(wait)
     }
 
-    /// Takes back a marker that is due, if its purge is not worth it yet. The next marker has the later tombstones, too.
+    /// Takes back a marker that is due, if its purge is not worth it yet. The next marker has the later tombstones,
+    /// too.
     fn defer_purge(&self, state: &mut ChunkState<D>, now: Instant) -> bool {
         let is_due = state.purge_marker(now).is_some_and(|(since, _)| now - since >= self.options.history);
         if !is_due || !self.may_defer_purge(state, now) {

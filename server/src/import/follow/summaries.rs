@@ -106,7 +106,8 @@ pub async fn catch_up(lane: &CopyLane, ledger: &ImportLedger, plan: &ImportPlan)
         let Some(kind) = TimeKind::of_type(&aggregate.bucket_type) else { continue };
         let what = format!("refresh {}", aggregate.name);
         let stale = aggregates::stale_times(&lane.source, aggregate).await.tried(&what)?;
-        // Without the source's list of stale times, buckets whose raw rows are gone would count as fresh, and be emptied.
+        // Without the source's list of stale times, buckets whose raw rows are gone would count as fresh, and be
+        // emptied.
         let first = if aggregate.is_tracked { TimeUs::NEG_INFINITY } else { TimeUs(aggregate.raw_start) };
         let stored = TimeSet::from_iter([TimeRange { start: first, end: TimeUs(aggregate.watermark) }]);
         let fresh = stale.ranges().fold(stored, |fresh, stale| fresh.without(stale));
