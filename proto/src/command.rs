@@ -242,6 +242,7 @@ impl MetaCommand {
             }
             _ if self.restores_chosen_slots() || self.has_collations() => ClusterVersion::THIRD,
             _ if self.copied_objects().iter().any(has_collations_or_column_grants) => ClusterVersion::THIRD,
+            _ if self.has_transition_tables() => ClusterVersion::THIRD,
             Self::PendingDdl { step: PendingDdlStep::Transfer(step), .. } if step.restores_lost_chunks() => {
                 ClusterVersion::THIRD
             }
@@ -297,6 +298,19 @@ impl MetaCommand {
             _ => false,
         };
         is_own || self.columns().any(|column| column.collation.is_some())
+    }
+
+    fn has_transition_tables(&self) -> bool {
+        let has_some = |object: &SchemaObject| match &object.kind {
+            ObjectKind::Trigger(trigger) => trigger.has_transition_tables(),
+            _ => false,
+        };
+        let is_copied = |copied: &CatalogObject| matches!(copied, CatalogObject::Object(object) if has_some(object));
+
+        match self {
+            Self::CreateObject { object, .. } | Self::AlterObject(object) => has_some(object),
+            _ => self.copied_objects().iter().any(is_copied),
+        }
     }
 
     /// The columns of the tables and types that the command defines.

@@ -78,6 +78,10 @@ pub struct Trigger {
     /// Text of the condition of WHEN.
     pub condition: Option<String>,
     pub arguments: Vec<String>,
+    /// Name under which the function reads the old versions of all rows that the statement has changed.
+    pub old_table: Option<String>,
+    /// Name under which the function reads the new versions.
+    pub new_table: Option<String>,
 }
 
 /// The values are the bits of PostgreSQL's `tgtype`.
@@ -247,6 +251,11 @@ impl Trigger {
     #[must_use]
     pub fn fires_on(&self, event: TriggerEvent) -> bool {
         self.events & event as u32 != 0
+    }
+
+    #[must_use]
+    pub fn has_transition_tables(&self) -> bool {
+        self.old_table.is_some() || self.new_table.is_some()
     }
 
     #[must_use]

@@ -174,6 +174,8 @@ impl From<Trigger> for wire::Trigger {
             columns,
             condition,
             arguments,
+            old_table,
+            new_table,
         } = trigger;
         Self {
             name,
@@ -186,6 +188,8 @@ impl From<Trigger> for wire::Trigger {
             columns,
             condition,
             arguments,
+            old_table,
+            new_table,
         }
     }
 }
@@ -203,6 +207,8 @@ impl From<wire::Trigger> for Trigger {
             columns,
             condition,
             arguments,
+            old_table,
+            new_table,
         } = wire;
         Self {
             name,
@@ -215,6 +221,8 @@ impl From<wire::Trigger> for Trigger {
             columns,
             condition,
             arguments,
+            old_table,
+            new_table,
         }
     }
 }
