@@ -135,7 +135,7 @@ async fn a_compressed_chunk_takes_new_rows_and_is_recompressed() {
 
 #[tokio::test]
 async fn compression_outlives_restarts_and_kills() {
-    let mut node = ServerNode::start_with(&["--set", "data.memtable=1MiB"]);
+    let mut node = ServerNode::start_with_tiny_memtables(2);
     let sql = node.connect().await;
     create(&sql).await;
     load(&sql).await;
@@ -164,7 +164,7 @@ async fn compression_outlives_restarts_and_kills() {
 
 #[tokio::test]
 async fn crash_during_rewrite_keeps_each_row_once() {
-    let mut node = ServerNode::start_with(&["--set", "data.memtable=1MiB"]);
+    let mut node = ServerNode::start_with_tiny_memtables(2);
     let sql = node.connect().await;
     create(&sql).await;
     load(&sql).await;
@@ -200,7 +200,7 @@ async fn crash_during_rewrite_keeps_each_row_once() {
 
 #[tokio::test]
 async fn compressed_chunks_are_smaller_and_the_statistics_say_so() {
-    let node = ServerNode::start_with(&["--set", "data.memtable=1MiB"]);
+    let node = ServerNode::start_with_tiny_memtables(2);
     let sql = node.connect().await;
     create(&sql).await;
     for _ in 0..4 {
@@ -417,7 +417,7 @@ async fn chunks_of_every_data_node_are_compressed_and_counted() {
 
 #[tokio::test]
 async fn writes_go_on_while_chunks_are_compressed() {
-    let node = ServerNode::start_with(&["--set", "data.memtable=1MiB"]);
+    let node = ServerNode::start_with_tiny_memtables(2);
     let sql = node.connect().await;
     create(&sql).await;
     load(&sql).await;

@@ -12,7 +12,7 @@ const WHILE_A_NODE_IS_GONE: &[&str] = &["57P01", "57P02", "57P03", "08007", "400
 
 #[tokio::test]
 async fn a_killed_node_keeps_every_acknowledged_row() {
-    let mut node = ServerNode::start_with(&["--set", "data.memtable=1MiB"]);
+    let mut node = ServerNode::start_with_tiny_memtables(2);
     let load = BackgroundLoad::start(&[node.sql_port()], 4).await;
     for _ in 0..4 {
         load.wait_acknowledged(40).await;

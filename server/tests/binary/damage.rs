@@ -64,7 +64,7 @@ async fn write_rows(node: &ServerNode, statements: usize) {
 
 #[tokio::test]
 async fn a_flipped_bit_in_a_segment_is_reported_and_never_returned() {
-    let mut node = ServerNode::start_with(&["--shards", "1", "--set", "data.memtable=1MiB"]);
+    let mut node = ServerNode::start_with_tiny_memtables(1);
     write_rows(&node, 30).await;
     let mut segments = files(node.directory(), ".seg");
     for _ in 0..100 {
@@ -152,7 +152,7 @@ async fn corrupt_wal_fails_startup() {
 
 #[tokio::test]
 async fn corrupt_identity_or_manifest_fails_startup() {
-    let mut node = ServerNode::start_with(&["--shards", "1", "--set", "data.memtable=1MiB"]);
+    let mut node = ServerNode::start_with_tiny_memtables(1);
     write_rows(&node, 30).await;
     assert_eq!(node.stop(), Some(0), "{}", node.log());
     let mut victims = files(&node.directory().join("data"), "MANIFEST");

@@ -124,7 +124,7 @@ fn crc32c(bytes: &[u8]) -> u32 {
 
 #[tokio::test]
 async fn files_of_a_newer_format_are_rejected_by_name_and_untouched() {
-    let mut node = ServerNode::start_with(&["--shards", "1", "--set", "data.memtable=1MiB"]);
+    let mut node = ServerNode::start_with_tiny_memtables(1);
     let sql = node.connect().await;
     sql.run("CREATE TABLE t (id bigint, filler text)").await;
     for seed in 0..5 {

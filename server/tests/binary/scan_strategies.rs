@@ -307,7 +307,7 @@ fn segments(directory: &Path) -> Vec<PathBuf> {
 #[tokio::test]
 #[ignore = "second suite: a long run"]
 async fn scan_strategies_match_plain_scan() {
-    let node = ServerNode::start_with(&["--shards", "2", "--set", "data.memtable=1MiB"]);
+    let node = ServerNode::start_with_tiny_memtables(2);
     let sql = node.connect().await;
     create(&sql).await;
     for part in 0..3 {

@@ -53,6 +53,12 @@ impl ServerNode {
         Self::start_single(flags, false)
     }
 
+    /// A node whose few rows cause many flushes. On busy cores, these may outlast the default wait of a write.
+    pub fn start_with_tiny_memtables(shards: u32) -> Self {
+        let shards = shards.to_string();
+        Self::start_with(&["--shards", &shards, "--set", "data.memtable=1MiB", "--set", "data.memory_wait=30s"])
+    }
+
     /// A node whose size is its memory in use. Others keep free pages for a second, and so more on a faster machine.
     pub fn start_without_free_pages(flags: &[&str]) -> Self {
         Self::start_single(flags, true)
