@@ -20,6 +20,11 @@ pub const DEFINING_TABLES: [&str; 4] = [
     "_timescaledb_config.bgw_job",
 ];
 const CATALOG_TABLES: [&str; 4] = ["chunk", "dimension_slice", "chunk_constraint", "compression_settings"];
+const HAS_RELID: &str =
+    "SELECT 1 FROM pg_attribute WHERE attrelid = to_regclass('_timescaledb_catalog.chunk') AND attname = 'relid'";
+const NAMES: &str = "
+    SELECT id::bigint, nspname::text, relname::text FROM _timescaledb_catalog.chunk
+    JOIN pg_class c ON c.oid = relid JOIN pg_namespace n ON n.oid = relnamespace";
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum ChunkFact {
@@ -138,6 +143,32 @@ impl ChunkMap {
             }
         }
         Ok(())
+    }
+
+    /// Learns the new names of known chunks, and returns those chunks.
+    ///
+    /// From TimescaleDB 2.29 on, the catalog has only a chunk's OID. So the stream does not show a new name or schema.
+    pub async fn learn_renames(&mut self, source: &Client) -> Result<Vec<i64>, Error> {
+        let mut renamed = Vec::new();
+        if first_row(source, HAS_RELID).await?.is_empty() {
+            return Ok(renamed);
+        }
+
+        for row in source.query(NAMES, &[]).await? {
+            let id: i64 = row.get(0);
+            let name: RelationName = (row.get(1), row.get(2));
+            let Some((hypertable, known)) = self.chunks.get(&id) else { continue };
+            if *known == name {
+                continue;
+            }
+            let fact = ChunkFact::Chunk { id, hypertable: *hypertable, name: name.clone() };
+            if !self.facts.contains(&fact) {
+                renamed.push(id);
+            }
+            self.chunks.insert(id, (*hypertable, name));
+            self.add(fact);
+        }
+        Ok(renamed)
     }
 
     pub fn take_unrecorded(&mut self) -> Vec<ChunkFact> {

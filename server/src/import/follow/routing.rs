@@ -242,11 +242,15 @@ impl ChangeRouter {
         if let Some(time) = time {
             return self.give(self.core.range_at(table, time), streamed);
         }
+        self.ranges_of(table, chunk).into_iter().try_for_each(|range| self.give(range, streamed.clone()))
+    }
 
+    /// The ranges that may have rows of the chunk, or all ranges of the table.
+    fn ranges_of(&self, table: TableIndex, chunk: Option<i64>) -> Vec<RangeKey> {
         let dimension = self.tables[&table].shape.time_dimension_id;
         let (start, end) = chunk.map_or((i64::MIN, i64::MAX), |chunk| self.chunks.times_of(chunk, dimension));
         let last = if end == i64::MAX { end } else { end - 1 };
-        self.core.ranges_within(table, start, last).into_iter().try_for_each(|range| self.give(range, streamed.clone()))
+        self.core.ranges_within(table, start, last)
     }
 
     fn give(&mut self, range: RangeKey, streamed: StreamedChange) -> Result<(), CommandFailure> {
@@ -254,6 +258,25 @@ impl ChangeRouter {
             Some(spooled) => self.spools.entry(range).or_default().push(&spooled),
             None => Ok(()),
         }
+    }
+
+    /// Has the ranges of renamed chunks copied, since changes under a name that was not known have been dropped.
+    pub async fn follow_renames(&mut self, source: &Client) -> Result<(), CommandFailure> {
+        let what = "read the source's chunks";
+        let renamed = self.chunks.learn_renames(source).await.tried(what)?;
+        if renamed.is_empty() {
+            return Ok(());
+        }
+        self.chunks.learn_present(source).await.tried(what)?;
+        self.forget_relations();
+
+        for chunk in renamed {
+            let Some(table) = self.table_of_chunk(chunk) else { continue };
+            for range in self.ranges_of(table, Some(chunk)) {
+                self.core.require_copy(range);
+            }
+        }
+        Ok(())
     }
 
     /// Lets ranges begin and end where chunks do. Returns false if some had to wait for a copy.

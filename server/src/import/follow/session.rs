@@ -158,6 +158,7 @@ impl<'a> FollowerSession<'a> {
         session.restore_tables(&ledger)?;
         read_chunk_facts(&ledger)?.into_iter().for_each(|fact| session.router.chunks.restore(fact));
         session.take_slot(&ledger).await?;
+        session.router.follow_renames(source).await?;
         session.router.chunks.learn_present(source).await.tried("read the source's chunks")?;
         session.look().await?;
         Ok(session)
@@ -539,6 +540,7 @@ impl<'a> FollowerSession<'a> {
         if earlier != Some(counts) {
             return Ok(false);
         }
+        self.router.follow_renames(self.source).await?;
         self.look().await?;
         self.fill_if_ready().await?;
         Ok(self.router.core.waiting_count() == 0)

@@ -43,6 +43,7 @@ impl FollowerSession<'_> {
 
     pub(super) async fn look_if_changed(&mut self) -> Result<(), CommandFailure> {
         self.next_look = Instant::now() + LOOK_INTERVAL;
+        self.router.follow_renames(self.source).await?;
         let before = SourceMoment::read(self.source).await?.snapshot;
         if self.router.has_dropped_chunk || read_signature(self.source).await? != self.signature {
             return self.look().await;
