@@ -4,6 +4,7 @@
 //! Modules in order; each uses only those before it.
 
 pub mod connection;
+mod collations;
 mod source;
 mod target;
 pub mod progress;

@@ -5,7 +5,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use meridian_proto::sqlstate::{INVALID_SCHEMA_NAME, UNDEFINED_FUNCTION, UNDEFINED_OBJECT, UNDEFINED_TABLE};
+use meridian_proto::sqlstate::{
+    INVALID_SCHEMA_NAME, UNDEFINED_COLUMN, UNDEFINED_FUNCTION, UNDEFINED_OBJECT, UNDEFINED_TABLE,
+};
 use tokio_postgres::Client;
 
 use super::connection::{FailureContext, first_row};
@@ -26,8 +28,9 @@ const DEFAULT_GRANTS: &str = "
     WHERE pg_get_userbyid(defaclrole) = current_user AND grantee <> defaclrole
       AND NOT (grantee = 0 AND privilege_type = 'EXECUTE')
     ORDER BY 1";
-/// The SQLSTATEs for an object, a schema or a role that is gone.
-const MISSING: [&str; 4] = [UNDEFINED_TABLE, UNDEFINED_FUNCTION, UNDEFINED_OBJECT, INVALID_SCHEMA_NAME];
+/// The SQLSTATEs for an object, a column, a schema or a role that is gone.
+const MISSING: [&str; 5] =
+    [UNDEFINED_TABLE, UNDEFINED_COLUMN, UNDEFINED_FUNCTION, UNDEFINED_OBJECT, INVALID_SCHEMA_NAME];
 
 /// Rejects a target in which new objects would be open. Changes nothing.
 pub async fn check(target: &Client, plan: &ImportPlan) -> Result<(), CommandFailure> {

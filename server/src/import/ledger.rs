@@ -25,7 +25,7 @@ pub enum LedgerKey {
     Table(String),
     /// The import has run this statement. The value is a [`StepRecord`].
     Statement(String),
-    /// The import has created this table, enum or routine. The value is its statement.
+    /// The import has created this table, collation, enum or routine. The value is its statement.
     Object(String),
     /// The import has created this role. The value tells its attributes.
     Role(String),

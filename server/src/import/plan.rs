@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio_postgres::{Client, Error, Row};
 
+use super::collations::{note_database_order, read_kept_collations};
 use super::connection::{FailureContext, first_row, literal};
 use super::source::source_rejection;
 use super::steps::{GrantPhase, ImportGrant, ImportRole, ImportStep, PublicClosing, StepKind};
@@ -207,6 +208,7 @@ impl ImportPlan {
         }
         if choice.aggregate.is_none() && purpose != PlanPurpose::Stamps {
             catalog.check_called_routines(choice).await?;
+            plan.notes.extend(note_database_order(source, &target.locale).await.tried(what)?);
             catalog.add_schema(&mut plan).await.tried(what)?;
             catalog.add_access(&mut plan).await.tried(what)?;
             catalog.add_settings(&mut plan).await.tried(what)?;
@@ -256,6 +258,7 @@ impl<'a> Catalog<'a> {
     ) -> Result<Self, Error> {
         let ImportSelection { schema, exclude, hypertable, aggregate, no_owner, no_roles, .. } = choice;
         let copies_roles = target.is_superuser && !no_roles;
+        let collations = read_kept_collations(source).await?;
         let choice = json!({
             "schemas": schema,
             "excluded": exclude,
@@ -267,6 +270,7 @@ impl<'a> Catalog<'a> {
             "target_database": target.database,
             "target_roles": target.roles,
             "weak_target_roles": target.weak_roles,
+            "collations": collations,
             "chunk_rows_max": LARGE_CHUNK_ROWS,
         });
         let mut query = format!("SELECT {}::jsonb", literal(&choice.to_string()));

@@ -28,6 +28,7 @@ pub struct ImportStep {
 pub enum StepKind {
     /// Any other statement that precedes the rows.
     Definition,
+    Collation,
     Enum,
     Routine,
     Table,
@@ -125,7 +126,7 @@ impl ImportStep {
     /// The name under which the ledger knows an object whose statement may change between runs.
     pub fn lasting_object(&self) -> Option<&str> {
         match self.kind {
-            StepKind::Enum | StepKind::Routine | StepKind::Table => self.object.as_deref(),
+            StepKind::Collation | StepKind::Enum | StepKind::Routine | StepKind::Table => self.object.as_deref(),
             _ => None,
         }
     }

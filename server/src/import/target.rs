@@ -1,8 +1,10 @@
 //! The sessions in the target, and the facts about it on which a plan depends.
 
+use meridian_proto::collation::Locale;
 use meridian_proto::role::PREDEFINED;
 use tokio_postgres::Client;
 
+use super::collations::read_target_locale;
 use super::connection::{FailureContext, SqlEndpoint, first_row};
 use crate::failure::CommandFailure;
 
@@ -14,6 +16,7 @@ const SETTINGS: &str = "
 #[derive(Clone)]
 pub struct TargetFacts {
     pub database: String,
+    pub locale: Locale,
     /// Whether the importing role is a superuser.
     pub is_superuser: bool,
     pub roles: Vec<String>,
@@ -29,6 +32,7 @@ impl TargetFacts {
         let database = first_row(target, "SELECT current_database()").await.tried("read the target's name")?;
         Ok(Self {
             database: database.concat(),
+            locale: read_target_locale(target).await.tried("read the target's locale")?,
             is_superuser: roles.iter().any(|role| role.get(1) && role.get(2)),
             roles: roles.iter().map(|role| role.get(0)).collect(),
             weak_roles: roles.iter().filter(|role| !role.get::<_, bool>(1)).map(|role| role.get(0)).collect(),
@@ -38,7 +42,13 @@ impl TargetFacts {
     /// A new cluster, which a dry run assumes.
     pub fn assume(to: &SqlEndpoint) -> Self {
         let roles: Vec<String> = PREDEFINED.iter().map(|(_, name)| (*name).to_owned()).collect();
-        Self { database: to.database().to_owned(), is_superuser: true, weak_roles: roles.clone(), roles }
+        Self {
+            database: to.database().to_owned(),
+            locale: Locale::default(),
+            is_superuser: true,
+            weak_roles: roles.clone(),
+            roles,
+        }
     }
 }
 

@@ -1,5 +1,6 @@
 //! `meridian import` from PostgreSQL 15, and from an imitation of TimescaleDB on it.
 
+mod collations;
 mod following;
 mod multi_node;
 mod roles;
@@ -59,7 +60,7 @@ async fn an_import_is_resumed_catches_up_and_checks_its_rows() {
         "SELECT relname, relforcerowsecurity FROM pg_class WHERE relrowsecurity",
         "SELECT * FROM pg_policies ORDER BY policyname",
         "SELECT reloptions FROM pg_class WHERE relname = 'counts'",
-        "SELECT *, (place).level, pg_typeof(stops), pg_typeof(codes), pg_typeof(doc), masklen(net) FROM sites",
+        "SELECT *, (place).level, pg_typeof(stops), pg_typeof(codes), pg_typeof(doc), masklen(net), shifts @> 2 FROM sites",
         "INSERT INTO kinds (t) VALUES ('next') RETURNING id",
         "SELECT * FROM kinds ORDER BY 1",
         r#"INSERT INTO "Plant's"."Devices" ("the name") VALUES ('next') RETURNING id"#,
@@ -221,18 +222,18 @@ async fn an_import_that_would_open_something_does_not_begin() {
 
 #[tokio::test]
 #[ignore = "second suite: needs PostgreSQL"]
-async fn an_owner_that_loses_rows_or_columns_gets_a_note() {
+async fn an_owner_that_loses_rows_gets_a_note() {
     let postgres = PostgresServer::start();
     let source = postgres.connect().await;
     source.run(include_str!("import/privileges.sql")).await;
     let run = || import(&postgres, "postgresql://meridian@127.0.0.1:1/meridian", "--dry-run --no-roles");
-    let notes = ["role \"the analyst\" lack rows of sales.pay", "role app loses its privileges on single columns of"];
+    let note = "role \"the analyst\" lack rows of sales.pay";
     let before = run();
     check(&before, 0, &[]);
-    assert!(notes.iter().all(|note| !before.stdout.contains(note)), "{}", before.stdout);
+    assert!(!before.stdout.contains(note), "{}", before.stdout);
 
-    source.run("CREATE POLICY shared ON sales.pay TO limited USING (true); GRANT SELECT (n) ON secret TO app").await;
-    check(&run(), 0, &notes);
+    source.run("CREATE POLICY shared ON sales.pay TO limited USING (true)").await;
+    check(&run(), 0, &[note]);
 }
 
 #[tokio::test]
@@ -271,7 +272,6 @@ async fn settings_are_copied_and_everything_else_gets_a_note() {
     check(&meridian(&["import", "--from", &from, "--to", &to, "--no-finish"]), 0, &[]);
     let notes = [
         "sorts strings by the locale en-US",
-        "column m.site loses its collation",
         "the target has the role ann",
         "SET default_transaction_read_only",
         "every role may use: pg_sleep(double precision), type amount",

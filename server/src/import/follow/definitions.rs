@@ -28,6 +28,7 @@ const SIGNATURE: &str = "
         UNION ALL SELECT xmin::text FROM pg_constraint WHERE connamespace IN (SELECT oid FROM schemas)
         UNION ALL SELECT xmin::text FROM pg_proc WHERE pronamespace IN (SELECT oid FROM schemas)
         UNION ALL SELECT xmin::text FROM pg_type WHERE typnamespace IN (SELECT oid FROM schemas)
+        UNION ALL SELECT xmin::text FROM pg_collation WHERE collnamespace IN (SELECT oid FROM schemas)
         UNION ALL SELECT xmin::text FROM pg_database WHERE datname = current_database()
         UNION ALL SELECT xmin::text FROM pg_enum
         UNION ALL SELECT xmin::text FROM pg_policy
@@ -107,8 +108,8 @@ fn alter_column(earlier: &ColumnShape, column: &ColumnShape) -> Vec<String> {
     if earlier.name != column.name {
         actions.push(format!("RENAME COLUMN {} TO {name}", earlier.quoted));
     }
-    if earlier.target_type != column.target_type {
-        actions.push(format!("ALTER COLUMN {name} TYPE {}", column.target_type));
+    if earlier.target_type != column.target_type || earlier.collate_clause != column.collate_clause {
+        actions.push(format!("ALTER COLUMN {name} TYPE {}{}", column.target_type, column.collate_clause));
     }
     if earlier.is_required && !column.is_required {
         actions.push(format!("ALTER COLUMN {name} DROP NOT NULL"));
@@ -117,11 +118,11 @@ fn alter_column(earlier: &ColumnShape, column: &ColumnShape) -> Vec<String> {
 }
 
 fn add_column(column: &ColumnShape) -> Vec<String> {
-    let ColumnShape { quoted: name, target_type, .. } = column;
+    let ColumnShape { quoted: name, target_type, collate_clause, .. } = column;
     match &column.older_value {
-        None => vec![format!("ADD COLUMN {name} {target_type}")],
+        None => vec![format!("ADD COLUMN {name} {target_type}{collate_clause}")],
         Some(value) => vec![
-            format!("ADD COLUMN {name} {target_type} DEFAULT {}", literal(value)),
+            format!("ADD COLUMN {name} {target_type}{collate_clause} DEFAULT {}", literal(value)),
             format!("ALTER COLUMN {name} DROP DEFAULT"),
         ],
     }
@@ -230,7 +231,7 @@ async fn forget(target: &Client, statement: &str, record: &StepRecord) -> Result
     target.batch_execute(&script).await.tried("record the progress")
 }
 
-/// Drops the routines and enums that the plan no longer has. One that is still in use waits for a later look.
+/// Drops the routines, enums and collations that the plan no longer has. One that is still in use waits for a later look.
 pub async fn drop_outdated_objects(target: &Client, plan: &ImportPlan) -> Result<(), CommandFailure> {
     let current: BTreeSet<&str> = plan.before_rows.iter().filter_map(ImportStep::lasting_object).collect();
     let ledger = ImportLedger::read(target).await?;

@@ -35,6 +35,9 @@ pub struct ColumnShape {
     pub name: String,
     pub quoted: String,
     pub target_type: String,
+    /// The words that follow the type in a definition, with a space before them; empty for the type's own collation.
+    #[serde(default)]
+    pub collate_clause: String,
     pub base_type: String,
     pub is_required: bool,
     pub is_generated: bool,

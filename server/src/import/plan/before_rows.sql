@@ -17,11 +17,14 @@ SELECT statement, is_required, '{}'::text[] AS referenced,
        (SELECT format('ALTER DOMAIN %s DROP CONSTRAINT IF EXISTS %I', contypid::regtype, conname)
         FROM pg_constraint WHERE stage = 5 AND oid = place::oid) AS undo,
        CASE WHEN stage = 4 THEN 'routine' WHEN stage = 6 THEN 'table' WHEN amendment IS NOT NULL THEN 'enum'
-            ELSE 'definition' END AS kind,
-       CASE stage WHEN 2 THEN 'TYPE ' || place::oid::regtype ELSE object END AS object,
+            WHEN stage = 1 THEN 'collation' ELSE 'definition' END AS kind,
+       CASE stage WHEN 1 THEN (SELECT 'COLLATION ' || name FROM collations WHERE oid = place::oid)
+                  WHEN 2 THEN 'TYPE ' || place::oid::regtype ELSE object END AS object,
        CASE WHEN stage >= 6 THEN place::oid::regclass::text END AS relation, amendment
 FROM (
-    SELECT 1, oid::bigint, format('CREATE SCHEMA IF NOT EXISTS %I', nspname), true FROM schemas WHERE nspname <> 'public'
+    SELECT 0, oid::bigint, format('CREATE SCHEMA IF NOT EXISTS %I', nspname), true FROM schemas WHERE nspname <> 'public'
+    UNION ALL
+    SELECT 1, oid::bigint, format('CREATE COLLATION %s (%s)', name, options), true FROM collations WHERE is_created
     UNION ALL
     SELECT 2, t.oid::bigint,
            format('CREATE TYPE %s AS ENUM (%s)', t.oid::regtype,
@@ -31,14 +34,14 @@ FROM (
        OR t.oid IN (SELECT unnest(ARRAY[type_id, element_id]) FROM attributes)
     GROUP BY t.oid
     UNION ALL
-    SELECT 2, oid::bigint, format('CREATE DOMAIN %s AS %s%s', oid::regtype, format_type(typbasetype, typtypmod),
-                                  CASE WHEN typnotnull THEN ' NOT NULL' END), true
+    SELECT 2, oid::bigint, format('CREATE DOMAIN %s AS %s%s%s', oid::regtype, format_type(typbasetype, typtypmod),
+                                  collate_clause, CASE WHEN typnotnull THEN ' NOT NULL' END), true
     FROM domains
     UNION ALL
     -- An attribute may be of a younger type, so all attributes come after all types.
     SELECT 2, oid::bigint, format('CREATE TYPE %s AS ()', oid::regtype), true FROM own_types WHERE typtype = 'c'
     UNION ALL
-    SELECT 3, attnum, format('ALTER TYPE %s ADD ATTRIBUTE %I %s', oid::regtype, attname, target_type), true
+    SELECT 3, attnum, format('ALTER TYPE %s ADD ATTRIBUTE %I %s%s', oid::regtype, attname, target_type, collate_clause), true
     FROM own_types JOIN attributes ON rel = typrelid
     UNION ALL
     -- A generated column may call a function.
@@ -60,7 +63,8 @@ FROM (
     FROM domains d JOIN pg_constraint c ON contypid = d.oid WHERE contype = 'c' AND convalidated
     UNION ALL
     SELECT 6, rel::oid::bigint,
-           format('CREATE TABLE %s (%s)', rel, string_agg(concat_ws(' ', quote_ident(attname), target_type,
+           format('CREATE TABLE %s (%s)', rel, string_agg(concat_ws(' ', quote_ident(attname),
+               concat(target_type, collate_clause),
                CASE WHEN attgenerated <> '' THEN format('GENERATED ALWAYS AS (%s) STORED', expression) END,
                CASE WHEN attnotnull THEN 'NOT NULL' END), ', ' ORDER BY attnum)), true
     FROM columns GROUP BY rel

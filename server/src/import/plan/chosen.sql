@@ -91,6 +91,18 @@ jobs AS (
     LEFT JOIN jsonb_to_recordset(input->'bgw_job') zones (id integer, timezone text) ON id = job_id,
     to_regclass(quote_ident(hypertable_schema) || '.' || quote_ident(hypertable_name)) named
 ),
+-- The collations that the target has or gets. There, a collation cannot have the name of a type or a relation.
+collations AS (
+    SELECT oid, options, is_approximate, built_in IS NULL AS is_created,
+           coalesce(quote_ident(built_in), format('%s.%I', collnamespace::regnamespace, collname)) AS name
+    FROM given
+    CROSS JOIN jsonb_to_recordset(input->'collations') k (oid oid, built_in text, options text, is_approximate boolean)
+    JOIN pg_collation USING (oid)
+    WHERE built_in IS NOT NULL
+       OR collnamespace IN (SELECT oid FROM schemas)
+          AND NOT EXISTS (SELECT FROM pg_type WHERE (typname, typnamespace) = (collname, collnamespace))
+          AND NOT EXISTS (SELECT FROM pg_class WHERE (relname, relnamespace) = (collname, collnamespace))
+),
 own_types AS (
     SELECT t.oid, typtype, typrelid FROM pg_type t LEFT JOIN pg_class c ON c.oid = typrelid
     WHERE typnamespace IN (SELECT oid FROM schemas) AND t.oid NOT IN (TABLE of_extensions)
@@ -103,7 +115,8 @@ kept_types AS (
        OR typnamespace = 'pg_catalog'::regnamespace AND typname IN (
            'bool', 'int2', 'int4', 'int8', 'float4', 'float8', 'numeric', 'text', 'varchar', 'bpchar', 'name',
            'timestamptz', 'timestamp', 'date', 'time', 'timetz', 'interval', 'uuid', 'bytea', 'json', 'jsonb', 'inet',
-           'cidr', 'int4range', 'int8range', 'numrange', 'tsrange', 'tstzrange', 'daterange')
+           'cidr', 'int4range', 'int8range', 'numrange', 'tsrange', 'tstzrange', 'daterange', 'int4multirange',
+           'int8multirange', 'nummultirange', 'tsmultirange', 'tstzmultirange', 'datemultirange')
     UNION ALL
     SELECT t.oid, t.typtype = 'd' AND has_arrays AND (t.typtypmod < 0 OR base.typname IN ('varchar', 'bpchar')
                                                       OR base.typname = 'numeric' AND (t.typtypmod - 4) >> 16 <= 38)
@@ -129,7 +142,13 @@ mapped_attributes AS (
                 WHEN atttypid IN (SELECT oid FROM kept_types) THEN format_type(atttypid, atttypmod)
                 WHEN type_id IN (SELECT oid FROM kept_types) THEN format_type(type_id, modifier)
                 WHEN t.typcategory = 'A' AND t.typdelim = ',' THEN 'text[]'
-                ELSE 'text' END AS target_type
+                ELSE 'text' END AS target_type,
+           attcollation,
+           -- OID 100 is the collation of text, which is the database's.
+           (SELECT ' COLLATE ' || name FROM collations
+            WHERE oid = attcollation
+              AND oid <> coalesce((SELECT typcollation FROM kept_types JOIN pg_type USING (oid) WHERE oid = atttypid), 100))
+               AS collate_clause
     FROM attribute_types c
     JOIN pg_type t ON t.oid = type_id AND t.typtype <> 'd'
     JOIN pg_attribute a ON attrelid = rel AND a.attnum = c.attnum
@@ -142,8 +161,10 @@ attributes AS (
 ),
 columns AS (SELECT * FROM attributes WHERE rel IN (SELECT rel FROM tables)),
 domains AS (
-    SELECT oid, typbasetype, typtypmod, typnotnull, pg_get_expr(typdefaultbin, 0) AS expression
-    FROM pg_type WHERE typtype = 'd' AND oid IN (SELECT oid FROM kept_types)
+    SELECT oid, typbasetype, typtypmod, typnotnull, pg_get_expr(typdefaultbin, 0) AS expression,
+           (SELECT ' COLLATE ' || name FROM collations c JOIN pg_type base ON base.oid = t.typbasetype
+            WHERE c.oid = t.typcollation AND c.oid <> base.typcollation) AS collate_clause
+    FROM pg_type t WHERE typtype = 'd' AND oid IN (SELECT oid FROM kept_types)
 ),
 sequences AS (
     SELECT r.rel, c.rel AS owner, attname, attidentity, deptype IS NOT DISTINCT FROM 'i' AS is_identity, seqtypid,

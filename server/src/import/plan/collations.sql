@@ -1,25 +1,14 @@
--- The strings whose order or equality changes, since the target compares their bytes.
-, locales AS (
-    -- The columns for other providers than libc differ between versions. OID 100 is the database's collation.
-    SELECT 100::oid AS oid, coalesce(facts->>'datlocale', facts->>'daticulocale', datcollate::text) AS locale,
-           coalesce(facts->>'datlocprovider', 'c') AS provider, true AS is_deterministic
-    FROM pg_database d, to_jsonb(d) facts WHERE datname = current_database()
+-- The columns and domains whose order or equality changes with their collation.
+, collated (name, collation_id) AS (
+    SELECT format('column %s.%I', rel, attname), attcollation
+    FROM attributes WHERE rel NOT IN (SELECT store FROM aggregates)
     UNION ALL
-    SELECT oid, coalesce(collcollate::text, collname::text), collprovider::text, collisdeterministic
-    FROM pg_collation WHERE oid <> 100
-),
-changed AS (SELECT * FROM locales WHERE provider = 'i' OR provider = 'c' AND locale !~* '^(C|POSIX|C\.utf-?8)$')
-SELECT format('the database sorts strings by the locale %s, and Meridian by their bytes, so ORDER BY, <, min and max '
-              'of strings can give other answers', locale)
-FROM changed WHERE oid = 100
+    SELECT 'domain ' || oid::regtype, typcollation FROM domains JOIN pg_type USING (oid)
+)
+SELECT format('%s loses its collation %I, so %s can give other answers', name, collname,
+              CASE WHEN collisdeterministic THEN 'ORDER BY, <, min and max' ELSE 'ORDER BY, =, GROUP BY and unique keys' END)
+FROM collated JOIN pg_collation c ON c.oid = collation_id WHERE c.oid NOT IN (SELECT oid FROM collations)
 UNION ALL
-SELECT format('the database sorts strings by their bytes in %s, and Meridian in UTF-8, which can give another order',
-              current_setting('server_encoding'))
-WHERE current_setting('server_encoding') NOT IN ('UTF8', 'SQL_ASCII', 'LATIN1') AND 100 NOT IN (SELECT oid FROM changed)
-UNION ALL
-SELECT format('column %s.%I loses its collation %I, so %s can give other answers', rel, a.attname, collname,
-              CASE WHEN is_deterministic THEN 'ORDER BY, <, min and max' ELSE 'ORDER BY, =, GROUP BY and unique keys' END)
-FROM attributes JOIN pg_attribute a ON (attrelid, a.attnum) = (rel, attributes.attnum)
-JOIN changed ON changed.oid = attcollation JOIN pg_collation c ON c.oid = attcollation
-WHERE attcollation <> 100 AND rel NOT IN (SELECT store FROM aggregates)
+SELECT format('collation %s gets the order of ICU, which differs for spaces and punctuation', name)
+FROM collations WHERE is_approximate AND (is_created OR oid IN (SELECT collation_id FROM collated))
 ORDER BY 1

@@ -19,6 +19,8 @@
         WHEN 'pg_namespace'::regclass THEN (SELECT 'SCHEMA ' || name FROM containers WHERE (kind, oid) = ('SCHEMA', objoid))
         WHEN 'pg_type'::regclass THEN
             (SELECT kind || ' ' || name FROM containers WHERE kind IN ('TYPE', 'DOMAIN') AND oid = objoid)
+        WHEN 'pg_collation'::regclass THEN
+            (SELECT kind || ' ' || name FROM containers WHERE (kind, oid) = ('COLLATION', objoid))
         END AS target
     FROM pg_description
     WHERE objoid >= 16384 AND objoid NOT IN (TABLE of_extensions) AND classoid <> 'pg_extension'::regclass

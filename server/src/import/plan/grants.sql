@@ -1,15 +1,19 @@
 -- Owners, privileges, memberships and default privileges, each with the statement that takes it back.
 -- A follower's tables take no writes, so it gives out only what readers need.
 , privileges AS (
-    SELECT object, object AS target, owner, grantee, privilege_type, is_grantable,
+    SELECT object, object AS target, owner, grantee, privilege, is_grantable,
            CASE WHEN class = 'pg_proc'::regclass
                 THEN NOT runs_as_owner OR owner IN (SELECT oid FROM weak_roles)
                 ELSE privilege_type = 'SELECT' END AS is_for_readers,
            owner IN (SELECT oid FROM owners) AS is_owned
     FROM accesses a, LATERAL (
-        SELECT grantee, privilege_type, is_grantable FROM aclexplode(acl) WHERE grantee <> 0 OR is_reachable
+        SELECT grantee, privilege_type, privilege_type AS privilege, is_grantable FROM aclexplode(acl)
+        WHERE grantee <> 0 OR is_reachable
         UNION ALL
-        SELECT r.oid, 'EXECUTE', false FROM weak_roles r JOIN pg_proc p ON p.oid = a.oid
+        SELECT grantee, privilege_type, name, is_grantable FROM column_privileges
+        WHERE rel = a.oid AND class = 'pg_class'::regclass
+        UNION ALL
+        SELECT r.oid, 'EXECUTE', 'EXECUTE', false FROM weak_roles r JOIN pg_proc p ON p.oid = a.oid
         WHERE NOT is_reachable AND r.rolname !~ '^pg_' AND has_function_privilege('public', p.oid, 'EXECUTE')
           AND has_schema_privilege(r.oid, pronamespace, 'USAGE')
           AND has_database_privilege(r.oid, current_database(), 'CONNECT')) granted
@@ -31,7 +35,7 @@ grants AS (
     SELECT object, target, grantee, is_grantable,
            CASE WHEN grantee = owner AND is_owned THEN 'following' WHEN is_for_readers THEN 'always' ELSE 'finished' END
            AS phase,
-           string_agg(DISTINCT privilege_type, ', ' ORDER BY privilege_type) AS names
+           string_agg(DISTINCT privilege, ', ' ORDER BY privilege) AS names
     FROM privileges
     WHERE (grantee = 0 OR grantee IN (SELECT oid FROM known_roles))
       AND (grantee <> owner OR grantee IN (SELECT oid FROM weak_roles) AND (is_for_readers OR NOT is_owned))

@@ -39,10 +39,6 @@ WHERE NOT copies_roles AND t.relrowsecurity AND NOT rolbypassrls AND o.oid IN (S
       WHERE polrelid = rel AND polpermissive
         AND CASE WHEN named IN (0, o.oid) THEN false ELSE pg_has_role(o.oid, named, 'USAGE') END))
 UNION ALL
-SELECT DISTINCT format('role %s loses its privileges on single columns of %s; grant it a view with these columns',
-                       CASE grantee WHEN 0 THEN 'PUBLIC' ELSE grantee::regrole::text END, rel)
-FROM relations JOIN pg_attribute ON attrelid = rel AND NOT attisdropped, aclexplode(attacl)
-UNION ALL
 SELECT format('table %s has no columns and is not copied', rel) FROM tables WHERE rel NOT IN (SELECT rel FROM columns)
 UNION ALL
 SELECT format('foreign table %s is not copied', rel) FROM relations

@@ -10,7 +10,7 @@ others AS (
     UNION ALL SELECT tableoid, oid, 0 FROM pg_publication
     UNION ALL SELECT tableoid, oid, 0 FROM pg_tablespace
     UNION ALL SELECT tableoid, oid, 0 FROM pg_transform
-    UNION ALL SELECT tableoid, oid, collnamespace FROM pg_collation
+    UNION ALL SELECT tableoid, oid, collnamespace FROM pg_collation WHERE oid NOT IN (SELECT oid FROM collations)
     UNION ALL SELECT tableoid, oid, connamespace FROM pg_conversion
     UNION ALL SELECT tableoid, oid, oprnamespace FROM pg_operator
     UNION ALL SELECT tableoid, oid, opcnamespace FROM pg_opclass
@@ -52,8 +52,13 @@ lists (what, name) AS (
     FROM pg_database WHERE datname NOT IN (current_database(), 'postgres', 'template0', 'template1')
     UNION ALL
     SELECT 'grants are not copied for roles that the target lacks', grantee::regrole::text
-    FROM (SELECT acl, owner FROM secured UNION ALL SELECT acl, owner FROM containers) acls, aclexplode(acl)
+    FROM (SELECT acl, owner FROM secured UNION ALL SELECT acl, owner FROM containers
+          UNION ALL SELECT attacl, 0 FROM relations JOIN pg_attribute ON attrelid = rel AND NOT attisdropped) acls,
+         aclexplode(acl)
     WHERE grantee NOT IN (0, owner) AND grantee NOT IN (SELECT oid FROM known_roles)
+    UNION ALL
+    SELECT 'grants on system columns are not copied', rel::text
+    FROM relations JOIN pg_attribute ON attrelid = rel WHERE attnum < 0 AND cardinality(attacl) > 0
     UNION ALL
     SELECT 'Meridian has no privilege MAINTAIN, which is lost for', grantee::regrole::text
     FROM secured, aclexplode(acl) WHERE privilege_type = 'MAINTAIN' AND grantee NOT IN (0, owner)

@@ -21,7 +21,7 @@ secured AS (
                             AND has_database_privilege('public', current_database(), 'CONNECT')
     FROM routines JOIN pg_proc p USING (oid) WHERE is_copied
 ),
--- The database, its schemas and its types. Only their owners are copied for types.
+-- The database, its schemas, its types and its collations. The last two have only owners.
 containers AS (
     SELECT 'DATABASE' AS kind, d.oid, quote_ident(input->>'target_database') AS name, datdba AS owner,
            coalesce(datacl, acldefault('d', datdba)) AS acl
@@ -33,6 +33,8 @@ containers AS (
     SELECT CASE typtype WHEN 'd' THEN 'DOMAIN' ELSE 'TYPE' END, oid, oid::regtype::text, typowner, NULL FROM pg_type
     WHERE oid IN (SELECT oid FROM domains UNION ALL SELECT oid FROM own_types WHERE typtype = 'c')
        OR typtype = 'e' AND typnamespace IN (SELECT oid FROM schemas)
+    UNION ALL
+    SELECT 'COLLATION', oid, name, collowner, NULL FROM collations JOIN pg_collation USING (oid) WHERE is_created
 ),
 -- A role that gets the database or a schema can drop all that is in it. So only a whole database changes hands.
 owned_containers AS (
@@ -74,6 +76,12 @@ lost_limits AS (
           AND CASE named WHEN 0 THEN false ELSE pg_has_role(roleid, named, 'USAGE') END)
     UNION
     SELECT ev_class, false FROM relations JOIN pg_rewrite ON ev_class = rel WHERE rulename <> '_RETURN'
+),
+-- The privileges on single columns, each as GRANT names it.
+column_privileges AS (
+    SELECT attrelid AS rel, grantee, privilege_type, is_grantable, format('%s (%I)', privilege_type, attname) AS name
+    FROM secured JOIN pg_attribute ON (class, attrelid) = ('pg_class'::regclass, oid), aclexplode(attacl)
+    WHERE attnum > 0 AND NOT attisdropped
 ),
 accesses AS (
     SELECT s.*,

@@ -49,7 +49,8 @@ SELECT jsonb_build_object(
     'columns', (
         SELECT jsonb_agg(jsonb_build_object(
             'number', attnum, 'name', attname, 'quoted', quote_ident(attname), 'target_type', target_type,
-            'base_type', checked_type, 'is_required', attnotnull, 'is_generated', attgenerated <> '',
+            'collate_clause', coalesce(collate_clause, ''), 'base_type', checked_type,
+            'is_required', attnotnull, 'is_generated', attgenerated <> '',
             'older_value', (SELECT (attmissingval::text::text[])[1] FROM parts p JOIN pg_attribute a ON attrelid = part
                             WHERE p.rel = t.rel AND a.attname = c.attname AND atthasmissing LIMIT 1)) ORDER BY attnum)
         FROM columns c WHERE c.rel = t.rel))::text

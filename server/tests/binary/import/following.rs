@@ -140,8 +140,15 @@ async fn changes_of_definitions_are_followed() {
     source.run(include_str!("live.sql")).await;
     source.run("CREATE TYPE side AS ENUM ('left'); CREATE FUNCTION old(n int) RETURNS int RETURN n").await;
     source.run("CREATE DOMAIN small AS int CONSTRAINT tiny CHECK (VALUE < 5)").await;
+    source.run("CREATE TABLE hosts (name text, key text); INSERT INTO hosts VALUES ('n9'), ('n10')").await;
+    source.run("GRANT SELECT (name, key), UPDATE (name) ON hosts TO app").await;
     let _follower = Follower::start(&postgres, &node, "");
     await_filled(&target).await;
+
+    let privileges = "SELECT has_column_privilege('app', 'hosts', 'name', 'SELECT'),
+                             has_column_privilege('app', 'hosts', 'name', 'UPDATE'),
+                             has_column_privilege('app', 'hosts', 'key', 'SELECT')";
+    assert_eq!(target.one(privileges).await, "t|f|t");
 
     let copies = target.rows(&snapshots_of("accounts")).await;
     source.run("ALTER TABLE accounts ADD tier text NOT NULL DEFAULT 'it''s'").await;
@@ -159,6 +166,8 @@ async fn changes_of_definitions_are_followed() {
         "ALTER TABLE accounts RENAME essay TO story; ALTER TYPE mood ADD VALUE 'glad' BEFORE 'sad'",
         "CREATE OR REPLACE VIEW total AS SELECT sum(balance), count(*) FROM accounts",
         "DROP TYPE side; DROP FUNCTION old; ALTER DOMAIN small DROP CONSTRAINT tiny",
+        "CREATE COLLATION numbered (provider = icu, locale = 'en-u-kn'); REVOKE SELECT (key) ON hosts FROM app;
+         ALTER TABLE hosts ALTER name TYPE text COLLATE numbered, ADD site text COLLATE numbered DEFAULT 'n9'",
     ] {
         source.run(change).await;
     }
@@ -168,6 +177,7 @@ async fn changes_of_definitions_are_followed() {
     compare(&source, &target, &TABLES).await;
     compare(&source, &target, &["TABLE later", "SELECT to_regclass('scratch'), enum_range(NULL::mood)"]).await;
     compare(&source, &target, &["SELECT to_regtype('side'), to_regproc('old'), 9::small"]).await;
+    compare(&source, &target, &["SELECT min(name), bool_and(site < 'n10') FROM hosts", privileges]).await;
     assert_eq!(target.fail("UPDATE accounts SET tier = NULL").await.0, "23502");
 }
 
@@ -229,6 +239,37 @@ async fn compression_adds_no_rows_and_a_dropped_chunk_keeps_its_buckets() {
     target.run("CALL refresh_continuous_aggregate('daily', '2024-01-01Z', NULL)").await;
     assert_eq!(target.rows("SELECT total FROM daily ORDER BY day, device").await, ["6", "77", "3", "4", "8", "32"]);
     assert_eq!(target.rows(jobs).await, ["greet", "policy_compression", "policy_retention"]);
+}
+
+#[tokio::test]
+#[ignore = "second suite: needs PostgreSQL"]
+async fn a_chunk_is_followed_under_a_name_that_the_stream_does_not_announce() {
+    let (postgres, node) = (PostgresServer::start_with(&LOGICAL), ServerNode::start());
+    let (source, target) = (postgres.connect().await, node.connect().await);
+    source.run(include_str!("timescaledb.sql")).await;
+    source.run(include_str!("live_chunks.sql")).await;
+    // From TimescaleDB 2.29 on, the catalog has the OID of a chunk in the place of its name.
+    source
+        .run(
+            "ALTER TABLE _timescaledb_catalog.chunk ADD relid regclass;
+             UPDATE _timescaledb_catalog.chunk SET relid = format('%I.%I', schema_name, table_name)::regclass;
+             ALTER TABLE _timescaledb_catalog.chunk DROP schema_name, DROP table_name",
+        )
+        .await;
+    let _follower = Follower::start(&postgres, &node, "--exclude tops --exclude spread");
+    await_filled(&target).await;
+
+    source
+        .run(
+            "ALTER TABLE _hyper_1_2_chunk RENAME TO second_day;
+             UPDATE timescaledb_information.chunks SET chunk_name = 'second_day' WHERE chunk_name = '_hyper_1_2_chunk';
+             INSERT INTO second_day VALUES ('2024-01-02 07:00Z', 'c', 32);
+             INSERT INTO _timescaledb_internal._hyper_1_1_chunk VALUES ('2024-01-01 07:00Z', 'c', 64)",
+        )
+        .await;
+    target.wait_for("SELECT count(*) FROM conditions WHERE temperature = 64", &["1"]).await;
+    check(&import(&postgres, &url(node.sql_port(), "meridian"), "--finish"), 0, &["The import is finished."]);
+    compare(&source, &target, &["SELECT * FROM conditions ORDER BY 1"]).await;
 }
 
 #[tokio::test]

@@ -15,7 +15,9 @@ async fn roles_may_do_what_they_could_in_the_source() {
     assert!(!plan.stdout.contains("SCRAM-SHA-256$"), "{}", plan.stdout);
     check(&run("--no-finish"), 0, &["created: the role ann, with its password", "the role boss, a superuser"]);
 
-    source.run("ALTER ROLE ann PASSWORD 'second'; DROP ROLE leaver").await;
+    source
+        .run("ALTER ROLE ann PASSWORD 'second'; DROP ROLE leaver; REVOKE SELECT (phone) ON shop.staff FROM ann")
+        .await;
     check(&run(""), 0, &["the role leaver is no longer copied", "The import is finished."]);
     assert_eq!(target.one("SELECT rolcanlogin FROM pg_roles WHERE rolname = 'leaver'").await, "f");
     for session in [&source, &target] {
@@ -32,6 +34,10 @@ async fn roles_may_do_what_they_could_in_the_source() {
          FROM pg_roles r, unnest(ARRAY['shop.orders', 'shop.totals', 'shop.later']) name,
               unnest(ARRAY['SELECT', 'INSERT', 'DELETE', 'UPDATE WITH GRANT OPTION']) privilege
          WHERE rolname IN ('ann', 'app', 'readers', 'old') ORDER BY 1, 2, 3",
+        "SELECT rolname, name, privilege, has_column_privilege(r.oid, 'shop.staff', name, privilege)
+         FROM pg_roles r, unnest(ARRAY['name', 'the pay', 'phone']) name,
+              unnest(ARRAY['SELECT', 'UPDATE', 'INSERT WITH GRANT OPTION']) privilege
+         WHERE rolname IN ('ann', 'readers', 'old') ORDER BY 1, 2, 3",
         "SELECT has_function_privilege('ann', 'shop.closed()', 'EXECUTE'), has_schema_privilege('old', 'shop', 'USAGE')",
         "SELECT pg_get_userbyid(nspowner) FROM pg_namespace WHERE nspname = 'shop'",
         "SELECT pg_get_userbyid(typowner) FROM pg_type WHERE typname = 'state'",

@@ -22,6 +22,9 @@ GRANT SELECT ON shop.orders TO readers;
 GRANT INSERT ON shop.orders TO ann;
 GRANT UPDATE ON shop.orders TO ann WITH GRANT OPTION;
 GRANT USAGE ON shop.orders_id_seq TO ann;
+CREATE TABLE shop.staff (name text, "the pay" int, phone text);
+GRANT SELECT (name, phone), UPDATE ("the pay"), DELETE ON shop.staff TO ann;
+GRANT INSERT (name) ON shop.staff TO readers WITH GRANT OPTION;
 ALTER DEFAULT PRIVILEGES IN SCHEMA shop GRANT SELECT ON TABLES TO readers;
 ALTER DEFAULT PRIVILEGES REVOKE EXECUTE ON FUNCTIONS FROM PUBLIC;
 
