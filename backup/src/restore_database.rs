@@ -181,7 +181,8 @@ impl DatabaseRemap<'_> {
     }
 
     fn grant(&self, grant: Grant) -> Option<Grant> {
-        Some(Grant { grantee: self.role(grant.grantee)?, ..grant })
+        let grantor = grant.grantor.and_then(|grantor| self.role(grantor));
+        Some(Grant { grantee: self.role(grant.grantee)?, grantor, ..grant })
     }
 
     fn role(&self, old: RoleId) -> Option<RoleId> {

@@ -314,8 +314,10 @@ impl<'a> TableRemap<'a> {
                 let (object, owner) = (*self.oids.get(&access.object)?, self.role(access.owner).unwrap_or(caller));
                 let grantee =
                     |grant: &Grant| if grant.grantee == access.owner { Some(owner) } else { self.role(grant.grantee) };
-                let grants =
-                    access.grants.iter().filter_map(|grant| Some(Grant { grantee: grantee(grant)?, ..*grant }));
+                let grants = access.grants.iter().filter_map(|grant| {
+                    let grantor = grant.grantor.and_then(|grantor| self.role(grantor));
+                    Some(Grant { grantee: grantee(grant)?, grantor, ..*grant })
+                });
                 Some(CatalogObject::Access(ObjectAcl { object, owner, grants: grants.collect() }))
             }
             _ => None,

@@ -110,6 +110,9 @@ pub struct Grant {
     pub grantable: Privileges,
     /// A table's column, the number of a view's column, or [`WHOLE_OBJECT`].
     pub column: ColumnId,
+    /// The role that has passed on a grant on a column. `None` for the owner, and for any grant on a whole object.
+    /// A REVOKE without a grantor takes the grants of all.
+    pub grantor: Option<RoleId>,
 }
 
 /// An object by its name, which a transaction knows before the catalog has given it an OID.
@@ -269,7 +272,7 @@ impl Grant {
     /// A grant on a whole object, without the right to pass it on.
     #[must_use]
     pub fn new(grantee: RoleId, privileges: Privileges) -> Self {
-        Self { grantee, privileges, grantable: Privileges::NONE, column: WHOLE_OBJECT }
+        Self { grantee, privileges, grantable: Privileges::NONE, column: WHOLE_OBJECT, grantor: None }
     }
 }
 
@@ -317,16 +320,17 @@ impl ObjectAcl {
     pub fn change(&mut self, change: AccessChange) {
         match change {
             AccessChange::Own(owner) => {
-                self.grants.retain(|grant| grant.grantee != owner);
                 self.owner = owner;
+                for grant in std::mem::take(&mut self.grants) {
+                    let grantor = grant.grantor.filter(|grantor| *grantor != owner);
+                    self.change(AccessChange::Grant(Grant { grantor, ..grant }));
+                }
             }
             // An owner has everything already.
             AccessChange::Grant(grant) if grant.grantee == self.owner => {}
-            AccessChange::Grant(grant) => match self
-                .grants
-                .iter_mut()
-                .find(|known| (known.grantee, known.column) == (grant.grantee, grant.column))
-            {
+            AccessChange::Grant(grant) => match self.grants.iter_mut().find(|known| {
+                (known.grantee, known.column, known.grantor) == (grant.grantee, grant.column, grant.grantor)
+            }) {
                 Some(known) => {
                     known.privileges = known.privileges.with(grant.privileges);
                     known.grantable = known.grantable.with(grant.grantable);
@@ -335,7 +339,10 @@ impl ObjectAcl {
             },
             AccessChange::Revoke { grant, options_only } => {
                 // As in PostgreSQL, a REVOKE on a table also takes the privilege from its columns.
-                let is_meant = |known: &Grant| [WHOLE_OBJECT, known.column].contains(&grant.column);
+                let is_meant = |known: &Grant| {
+                    [WHOLE_OBJECT, known.column].contains(&grant.column)
+                        && [None, known.grantor].contains(&grant.grantor)
+                };
                 for known in self.grants.iter_mut().filter(|known| known.grantee == grant.grantee && is_meant(known)) {
                     known.grantable = known.grantable.without(grant.privileges);
                     if !options_only {

@@ -111,6 +111,18 @@ impl EffectiveRole {
         (held.with(own_held), grantable.with(own_grantable))
     }
 
+    /// The role in whose name this one grants or revokes privileges on a column; `None` for the owner.
+    pub fn column_grantor(&self, access: &ObjectAcl, column: ColumnId, wanted: Privileges) -> Option<RoleId> {
+        if column == WHOLE_OBJECT || self.owns(access) {
+            return None;
+        }
+
+        let entitles = |grant: &&Grant| self.groups.contains(&grant.grantee) && grant.grantable.has(wanted);
+        let options = access.grants_on(column).chain(access.grants_on(WHOLE_OBJECT)).filter(entitles);
+        let closest = options.min_by_key(|grant| grant.grantee != self.role);
+        Some(closest.map_or(self.role, |grant| grant.grantee))
+    }
+
     fn granted(&self, access: &ObjectAcl, column: ColumnId) -> (Privileges, Privileges) {
         let own =
             access.grants_on(column).filter(|grant| grant.grantee == EVERYBODY || self.groups.contains(&grant.grantee));
@@ -174,11 +186,18 @@ pub(crate) fn access_items(view: &CatalogView, access: &ObjectAcl, class: Object
     items
 }
 
+/// The owner stands in for a grantor that was dropped.
+pub(crate) fn grantor_name(view: &CatalogView, access: &ObjectAcl, grant: &Grant) -> String {
+    let own = grant.grantor.and_then(|grantor| role_name(view, grantor));
+    own.or_else(|| role_name(view, access.owner)).unwrap_or_default()
+}
+
 /// The grants on a column or on the whole object, in PostgreSQL's form of `aclitem`.
 pub(crate) fn granted_items(view: &CatalogView, access: &ObjectAcl, column: ColumnId) -> Vec<String> {
     let name = |role| role_name(view, role).unwrap_or_default();
     let item = |grant: &Grant| {
-        format!("{}={}/{}", name(grant.grantee), grant.privileges.letters(grant.grantable), name(access.owner))
+        let grantor = grantor_name(view, access, grant);
+        format!("{}={}/{grantor}", name(grant.grantee), grant.privileges.letters(grant.grantable))
     };
     access.grants_on(column).map(item).collect()
 }

@@ -75,6 +75,7 @@ impl From<Grant> for wire::Grant {
             privileges: grant.privileges.0.into(),
             grantable: grant.grantable.0.into(),
             column: grant.column.0.into(),
+            grantor: grant.grantor.map(|role| role.0),
         }
     }
 }
@@ -88,6 +89,7 @@ impl TryFrom<wire::Grant> for Grant {
             privileges: Privileges(narrow(wire.privileges, "privileges")?),
             grantable: Privileges(narrow(wire.grantable, "grantable privileges")?),
             column: ColumnId(narrow(wire.column, "column of a grant")?),
+            grantor: wire.grantor.map(RoleId),
         })
     }
 }

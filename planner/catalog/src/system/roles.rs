@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use meridian_proto::role::{
-    EVERYBODY, ObjectAcl, ObjectClass, PREDEFINED, Privileges, Role, RoleMembership, WHOLE_OBJECT,
+    EVERYBODY, Grant, ObjectAcl, ObjectClass, PREDEFINED, Privileges, Role, RoleMembership, WHOLE_OBJECT,
 };
 use meridian_proto::{ColumnId, RoleId, TimeUs};
 
 use super::relations::{RelationRow, schemas};
 use super::values::{CatalogValue, NamedRow, yes_or_no};
-use crate::actor::{role_id, role_name};
+use crate::actor::{grantor_name, role_id, role_name};
 use crate::statement_catalog::StatementCatalog;
 
 /// PostgreSQL's placeholder for a password.
@@ -204,21 +204,18 @@ pub(super) fn grants_with_column(
     let name = |role: RoleId| {
         if role == EVERYBODY { "PUBLIC".to_owned() } else { role_name(&catalog.view, role).unwrap_or_default() }
     };
-    let owner = name(access.owner);
-    let all = class.all();
-    let own = (access.owner, all, all);
+    let own = Grant { grantable: class.all(), ..Grant::new(access.owner, class.all()) };
     let others = access.grants.iter().filter(|grant| [WHOLE_OBJECT, column].contains(&grant.column));
-    let others = others.map(|grant| (grant.grantee, grant.privileges, grant.grantable));
     let concerns =
         |role: RoleId| role == EVERYBODY || catalog.actor.acts_as(role) || catalog.actor.acts_as(access.owner);
-    let of_role = |(role, held, grantable): (RoleId, Privileges, Privileges)| {
-        let (grantor, grantee) = (owner.clone(), name(role));
-        held.names().map(move |privilege| {
-            let is_grantable = Privileges::named(privilege).is_some_and(|one| grantable.has(one));
+    let of_role = |grant: Grant| {
+        let (grantor, grantee) = (grantor_name(&catalog.view, &access, &grant), name(grant.grantee));
+        grant.privileges.names().map(move |privilege| {
+            let is_grantable = Privileges::named(privilege).is_some_and(|one| grant.grantable.has(one));
             (grantor.clone(), grantee.clone(), privilege, is_grantable)
         })
     };
-    std::iter::once(own).chain(others).filter(|(role, ..)| concerns(*role)).flat_map(of_role).collect()
+    std::iter::once(own).chain(others.copied()).filter(|grant| concerns(grant.grantee)).flat_map(of_role).collect()
 }
 
 /// Name of the role that owns an object.

@@ -2,11 +2,11 @@
 
 use meridian_planner_base::error::SqlError;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
-use meridian_proto::ColumnId;
 use meridian_proto::catalog::Table;
 use meridian_proto::command::MetaCommand;
-use meridian_proto::role::{AccessChange, Grant, Privileges};
-use meridian_proto::sqlstate::{INVALID_GRANT_OPERATION, UNDEFINED_COLUMN};
+use meridian_proto::role::{AccessChange, Grant, ObjectAcl, Privileges, WHOLE_OBJECT};
+use meridian_proto::sqlstate::{DEPENDENT_OBJECTS_STILL_EXIST, INVALID_GRANT_OPERATION, UNDEFINED_COLUMN};
+use meridian_proto::{ColumnId, RoleId};
 
 use super::DdlExecutor;
 use super::create_table::relation_name;
@@ -51,4 +51,57 @@ pub(super) fn find_granted_columns(
         found.push((id, *privileges));
     }
     Ok(found)
+}
+
+/// Adds a REVOKE for each grant on a column whose grantor loses the option by these changes.
+///
+/// # Errors
+/// 2BP01 if there is such a grant, and no CASCADE.
+pub(super) fn with_dependent_revokes(
+    before: &ObjectAcl,
+    mut changes: Vec<AccessChange>,
+    cascade: bool,
+) -> Result<Vec<AccessChange>, SqlError> {
+    let mut after = before.clone();
+    for change in &changes {
+        after.change(*change);
+    }
+
+    for (grant, backed) in after.grants.iter().zip(keep_backed(&before.grants, &after.grants)) {
+        let privileges = grant.privileges.without(backed.privileges);
+        if privileges.is_empty() {
+            continue;
+        }
+        if !cascade {
+            return Err(SqlError::new(DEPENDENT_OBJECTS_STILL_EXIST, "dependent privileges exist")
+                .with_hint("Use CASCADE to revoke them too."));
+        }
+        changes.push(AccessChange::Revoke { grant: Grant { privileges, ..*grant }, options_only: false });
+    }
+    Ok(changes)
+}
+
+/// Each grant of `after`, without the privileges whose option its grantor had on the column `before`, and has lost.
+/// The search starts from the owner's grants, so that a circle of grants does not back itself.
+fn keep_backed(before: &[Grant], after: &[Grant]) -> Vec<Grant> {
+    let mut backed = Vec::new();
+    loop {
+        let reduce = |grant: &Grant| {
+            let Some(grantor) = grant.grantor else { return *grant };
+            let kept = options_of(&backed, grantor, grant.column).with(options_of(after, grantor, WHOLE_OBJECT));
+            let lost = options_of(before, grantor, grant.column).without(kept);
+            Grant { privileges: grant.privileges.without(lost), grantable: grant.grantable.without(lost), ..*grant }
+        };
+
+        let wider: Vec<Grant> = after.iter().map(reduce).collect();
+        if wider == backed {
+            return backed;
+        }
+        backed = wider;
+    }
+}
+
+fn options_of(grants: &[Grant], role: RoleId, column: ColumnId) -> Privileges {
+    let own = grants.iter().filter(|grant| grant.grantee == role && grant.column == column);
+    own.fold(Privileges::NONE, |all, grant| all.with(grant.grantable))
 }

@@ -30,7 +30,7 @@ use sqlparser::ast;
 use tokio_util::sync::CancellationToken;
 
 use super::DdlExecutor;
-use super::column_grants::find_granted_columns;
+use super::column_grants::{find_granted_columns, with_dependent_revokes};
 use crate::results::done;
 
 /// An object whose access can change.
@@ -66,12 +66,7 @@ impl DdlExecutor<'_> {
         };
         let defaults = role.iter().flat_map(|role| role.defaults.iter().filter(fits));
         if class == ObjectClass::Routine && !defaults.clone().any(is_closing) {
-            commands.push(change(AccessChange::Grant(Grant {
-                grantee: EVERYBODY,
-                privileges: Privileges::EXECUTE,
-                grantable: Privileges::NONE,
-                column: WHOLE_OBJECT,
-            })));
+            commands.push(change(AccessChange::Grant(Grant::new(EVERYBODY, Privileges::EXECUTE))));
         }
         commands.extend(
             defaults.filter(|default| !is_closing(default)).map(|default| change(AccessChange::Grant(default.grant))),
@@ -310,25 +305,33 @@ impl DdlExecutor<'_> {
         for object in objects {
             let whole = (WHOLE_OBJECT, change.privileges.unwrap_or(object.class.all()));
             let columns = find_granted_columns(&change.columns, object.oid, &object.shown, catalog)?;
+            let access = catalog.view.access(object.oid);
+
+            let mut changes = Vec::new();
             for (column, requested) in [whole].into_iter().chain(columns) {
                 let wanted = self.grantable(&object, column, requested, change.is_grant, catalog)?;
                 if wanted.is_empty() {
                     continue;
                 }
-                if change.cascade {
+                if change.cascade && column == WHOLE_OBJECT {
                     check_not_passed_on(&object, wanted, &grantees, catalog)?;
                 }
+                let grantor = catalog.actor.column_grantor(&access, column, wanted);
                 for grantee in &grantees {
                     let grantable = if change.option { wanted } else { Privileges::NONE };
-                    let grant = Grant { grantee: *grantee, privileges: wanted, grantable, column };
-                    let change = if change.is_grant {
+                    let grant = Grant { grantee: *grantee, privileges: wanted, grantable, column, grantor };
+                    changes.push(if change.is_grant {
                         AccessChange::Grant(grant)
                     } else {
                         AccessChange::Revoke { grant, options_only: change.option }
-                    };
-                    commands.push(MetaCommand::ChangeAccess { object: object.name.clone(), change });
+                    });
                 }
             }
+
+            let changes = with_dependent_revokes(&access, changes, change.cascade)?;
+            commands.extend(
+                changes.into_iter().map(|change| MetaCommand::ChangeAccess { object: object.name.clone(), change }),
+            );
         }
         Ok(commands)
     }
@@ -395,7 +398,7 @@ impl DdlExecutor<'_> {
                     namespaces.iter().flat_map(|namespace| grantees.iter().map(move |role| (namespace, role)))
                 {
                     let grantable = if change.option { privileges } else { Privileges::NONE };
-                    let grant = Grant { grantee: *grantee, privileges, grantable, column: WHOLE_OBJECT };
+                    let grant = Grant { grantable, ..Grant::new(*grantee, privileges) };
                     let (database, namespace) = (catalog.view.current_database(), namespace.clone());
                     change_default(role, DefaultGrant { database, namespace, class, grant }, change.is_grant);
                 }
@@ -658,7 +661,7 @@ fn all_objects(catalog: &StatementCatalog) -> Vec<Object> {
     all
 }
 
-/// Rejects a CASCADE that may have to reach further grants. The catalog does not record who has made a grant.
+/// Rejects a CASCADE that may have to reach further grants. The catalog records grantors only for columns.
 fn check_not_passed_on(
     object: &Object,
     revoked: Privileges,
@@ -667,7 +670,7 @@ fn check_not_passed_on(
 ) -> Result<(), SqlError> {
     let access = catalog.view.access(object.oid);
     let (own, others): (Vec<&Grant>, Vec<&Grant>) =
-        access.grants.iter().partition(|grant| roles.contains(&grant.grantee));
+        access.grants_on(WHOLE_OBJECT).partition(|grant| roles.contains(&grant.grantee));
     let options = own.iter().fold(Privileges::NONE, |all, grant| all.with(grant.grantable));
     if others.iter().all(|grant| grant.privileges.0 & options.0 & revoked.0 == 0) {
         return Ok(());
@@ -684,9 +687,15 @@ fn release_grants_and_jobs(roles: &[RoleId], catalog: &StatementCatalog) -> Resu
     let mut commands = Vec::new();
     for object in all_objects(catalog).into_iter().chain(all_databases(catalog)) {
         let access = catalog.view.access(object.oid);
-        for grant in access.grants.iter().filter(|grant| roles.contains(&grant.grantee)) {
-            let grant = Grant { privileges: object.class.all(), ..*grant };
-            let change = AccessChange::Revoke { grant, options_only: false };
+        let revoke = |grant: &Grant| AccessChange::Revoke {
+            grant: Grant { privileges: object.class.all(), ..*grant },
+            options_only: false,
+        };
+        let is_involved = |grant: &&Grant| {
+            roles.contains(&grant.grantee) || grant.grantor.is_some_and(|grantor| roles.contains(&grantor))
+        };
+        let changes = access.grants.iter().filter(is_involved).map(revoke).collect();
+        for change in with_dependent_revokes(&access, changes, true)? {
             commands.push(MetaCommand::ChangeAccess { object: object.name.clone(), change });
         }
     }
