@@ -6,8 +6,10 @@ use meridian_proto::catalog::Table;
 use meridian_proto::sqlstate::{INVALID_COLUMN_REFERENCE, UNDEFINED_OBJECT};
 
 use crate::Result;
+use crate::casts::CastContext;
 use crate::print::ExprDeparser;
 use crate::registry::FunctionImpl;
+use crate::rewrite::rewrite_expr;
 use crate::statement::ConflictKey;
 use crate::tree::{BoundExpr, BoundQuery, ExprKind};
 use crate::types::ExprType;
@@ -68,7 +70,19 @@ fn are_equal(left: &BoundExpr, right: &BoundExpr, scope: &BoundQuery) -> bool {
         let query = &BoundQuery { targets: vec![bare(value).clone()], ..scope.clone() };
         ExprDeparser { query, is_pretty: false, is_searched: &|_| false }.describe()
     };
-    bare(left) == bare(right) || describe(left).is_some_and(|left| describe(right) == Some(left))
+    with_explicit_casts(bare(left)) == with_explicit_casts(bare(right))
+        || describe(left).is_some_and(|left| describe(right) == Some(left))
+}
+
+/// A cast computes the same, whether or not it was written.
+fn with_explicit_casts(value: &BoundExpr) -> BoundExpr {
+    let mut value = value.clone();
+    rewrite_expr(&mut value, 0, &mut |part, _| {
+        if let ExprKind::Cast(_, context) = &mut part.node {
+            *context = CastContext::Explicit;
+        }
+    });
+    value
 }
 
 /// An expression without COLLATE, a cast to text, and without `= true`.

@@ -12,6 +12,8 @@ use crate::spellings::{is, keyword};
 pub const DISTINCT_SETS: &str = "meridian.distinct";
 /// The relation of a SELECT that has neither a list nor FROM, and its column.
 const SINGLE_ROW: &str = "meridian.row";
+/// The first item of a row that holds the percentage and the seed of a TABLESAMPLE.
+const SEEDED: &str = "meridian.seeded";
 /// The start of the last sort key of a window with EXCLUDE. The clause's words follow.
 const EXCLUDE: &str = "meridian.exclude ";
 
@@ -61,9 +63,12 @@ pub(crate) fn respelled_queries(mut tokens: Vec<TokenWithSpan>) -> Vec<TokenWith
         match words(&tokens, at) {
             [PRECEDING | FOLLOWING | ROW, Keyword::EXCLUDE, _] => exclusion_to_key(&mut tokens, at + 1),
             [BETWEEN | AND | Keyword::RANGE | Keyword::ROWS | Keyword::GROUPS, ..] => wrap_offset(&mut tokens, at + 1),
-            [Keyword::TABLESAMPLE, ..] if is(&tokens, at + 2, &Token::LParen) => end_sample(&mut tokens, at + 2),
+            [Keyword::TABLESAMPLE, ..] if is(&tokens, at + 2, &Token::LParen) => {
+                seed_to_percentage(&mut tokens, at + 2);
+                end_sample(&mut tokens, at + 2);
+            }
             [Keyword::FETCH, Keyword::FIRST | Keyword::NEXT, _] => named_count_to_limit(&mut tokens, at),
-            [Keyword::SELECT, ..] if lacks_list_and_from(&tokens, at) => insert_single_row(&mut tokens, at + 1),
+            [Keyword::SELECT, ..] if lacks_list_and_from(&tokens, at) => insert_single_row(&mut tokens, at),
             [GROUPING, SETS, _] => flatten_sets(&mut tokens, at + 2),
             [GROUP, BY, DISTINCT] => replace(&mut tokens, at + 2..at + 3, [marker_token(DISTINCT_SETS), Token::Comma]),
             [GROUP, BY, ALL] if begins_item(&tokens, at + 3) => drop(tokens.remove(at + 2)),
@@ -85,28 +90,69 @@ fn lacks_list_and_from(tokens: &[TokenWithSpan], select: usize) -> bool {
         [K::LIMIT | K::OFFSET, ..] => tokens.get(select + 2).is_some_and(|count| {
             matches!(count.token, Token::Number(..) | Token::Placeholder(_) | Token::Word(_) | Token::LParen)
         }),
-        _ => is(tokens, select + 1, &Token::RParen),
+        _ => tokens
+            .get(select + 1)
+            .is_none_or(|next| matches!(next.token, Token::RParen | Token::SemiColon | Token::EOF)),
     };
+    let is_label = select > 0 && is(tokens, select - 1, &Token::Period);
     let word = |at: usize| keyword(&tokens[at]);
     let in_branch = |places: Vec<usize>| {
         places.into_iter().take_while(move |at| !matches!(word(*at), K::UNION | K::INTERSECT | K::EXCEPT))
     };
     is_empty
+        && !is_label
         && !in_branch(outermost(tokens, (0..select).rev(), true)).any(|at| matches!(word(at), K::SELECT | K::RETURNING))
         && !in_branch(level_from(tokens, select + 1)).any(|at| word(at) == K::FROM && word(at - 1) != K::DISTINCT)
 }
 
 /// sqlparser takes an empty select list only before FROM.
-fn insert_single_row(tokens: &mut Vec<TokenWithSpan>, at: usize) {
+fn insert_single_row(tokens: &mut Vec<TokenWithSpan>, keyword_at: usize) {
     let [from, select, value, named] = ["FROM", "SELECT", "TRUE", "AS"].map(Token::make_keyword);
     let clause =
         [from, Token::LParen, select, value, named, marker_token(SINGLE_ROW), Token::RParen, marker_token(SINGLE_ROW)];
-    replace(tokens, at..at, clause);
+    let span = tokens[keyword_at].span;
+    let at = keyword_at + 1;
+    tokens.splice(at..at, clause.map(|token| TokenWithSpan::new(token, span)));
+}
+
+/// Turns `(10) REPEATABLE (-1)` into `((marker, 10, -1))`. sqlparser takes only a bare number as a seed.
+fn seed_to_percentage(tokens: &mut Vec<TokenWithSpan>, open: usize) {
+    let Some((close, end)) = find_seed(tokens, open) else { return };
+    let is_number = end == close + 4 && matches!(tokens[close + 3].token, Token::Number(..) | Token::Placeholder(_));
+    let is_list = |open: usize| level_from(tokens, open + 1).into_iter().any(|at| is(tokens, at, &Token::Comma));
+    if is_number || is_list(open) || is_list(close + 2) {
+        return;
+    }
+
+    replace(tokens, end..end, [Token::RParen]);
+    replace(tokens, close..close + 3, [Token::Comma]);
+    replace(tokens, open + 1..open + 1, [Token::LParen, marker_token(SEEDED), Token::Comma]);
+}
+
+/// The positions of the parentheses that end the percentage and the seed of a sample; `None` without a seed.
+fn find_seed(tokens: &[TokenWithSpan], open: usize) -> Option<(usize, usize)> {
+    let close = level_from(tokens, open + 1).pop()?;
+    if words(tokens, close + 1)[0] != Keyword::REPEATABLE || !is(tokens, close + 2, &Token::LParen) {
+        return None;
+    }
+    let end = level_from(tokens, close + 3).pop()?;
+    is(tokens, end, &Token::RParen).then_some((close, end))
+}
+
+/// The percentage and the seed that `seed_to_percentage` has put together; `None` for any other expression.
+#[must_use]
+pub fn split_seeded(written: &Expr) -> Option<(&Expr, &Expr)> {
+    let Expr::Tuple(items) = written else { return None };
+    match items.as_slice() {
+        [Expr::Identifier(marker), percent, seed] if marker.value == SEEDED => Some((percent, seed)),
+        _ => None,
+    }
 }
 
 /// Puts `WHERE true` between TABLESAMPLE and the query's OFFSET, which sqlparser would take for a part of the sample.
 fn end_sample(tokens: &mut Vec<TokenWithSpan>, open: usize) {
-    if let Some(close) = level_from(tokens, open + 1).pop()
+    let seed_end = find_seed(tokens, open).map(|(_, end)| end);
+    if let Some(close) = seed_end.or_else(|| level_from(tokens, open + 1).pop())
         && words(tokens, close + 1)[0] == Keyword::OFFSET
     {
         replace(tokens, close + 1..close + 1, ["WHERE", "TRUE"].map(Token::make_keyword));

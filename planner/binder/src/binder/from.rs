@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use meridian_planner_base::error::SqlError;
 use meridian_planner_syntax::name::{QualifiedName, object_name};
+use meridian_planner_syntax::query_spellings::split_seeded;
 use meridian_planner_syntax::spellings::is_only;
 use meridian_proto::sqlstate::{INVALID_OBJECT_DEFINITION, WRONG_OBJECT_TYPE};
 use sqlparser::ast::{self, TableFactor};
@@ -158,10 +159,16 @@ impl Binder<'_> {
         let (Some(_), Some(ast::TableSampleQuantity { parenthesized: _, value, unit: None })) = (name, quantity) else {
             return Err(foreign_syntax(sample));
         };
-        let percent = self.seeing(usize::MAX, |binder| binder.expr(value))?;
+        let number = seed.as_ref().map(|seed| ast::Expr::Value(seed.value.clone()));
+        let (percent, seed) = match split_seeded(value) {
+            Some((percent, seed)) => (percent, Some(seed)),
+            None => (value, number.as_ref()),
+        };
+
+        let percent = self.seeing(usize::MAX, |binder| binder.expr(percent))?;
         let percent = self.argument_of(percent, &ExprType::Float8, "TABLESAMPLE")?;
 
-        let seed = seed.as_ref().map(|seed| self.expr(&ast::Expr::Value(seed.value.clone()))).transpose()?;
+        let seed = seed.map(|seed| self.seeing(usize::MAX, |binder| binder.expr(seed))).transpose()?;
         let seed = seed.map(|seed| self.argument_of(seed, &ExprType::Float8, "REPEATABLE")).transpose()?;
         Ok(Box::new(BoundSample { percent, seed }))
     }

@@ -54,6 +54,12 @@ impl Binder<'_> {
             JoinKind::RightSemi | JoinKind::RightAnti => self.keep_side(middle..usize::MAX, first),
             _ => {}
         }
+        if matches!(kind, JoinKind::Right | JoinKind::Full) {
+            self.level().optional_relations.extend(left.relations());
+        }
+        if matches!(kind, JoinKind::Left | JoinKind::Full | JoinKind::AsOf(_)) {
+            self.level().optional_relations.extend(right.relations());
+        }
         Ok(FromItem::Join(Box::new(BoundJoin { kind, left, right, condition })))
     }
 

@@ -25,8 +25,11 @@ impl Binder<'_> {
     pub(super) fn address_column(&mut self, found: ItemRef, name: &str) -> Result<Option<BoundExpr>> {
         let Some((relation, table)) = self.table_of(found).filter(|_| is_address(name)) else { return Ok(None) };
         let table = table.clone();
-        let value =
-            if name == "ctid" { self.row_address(found, relation, &table)? } else { self.table_oid(found, &table)? };
+        let value = if name == "ctid" {
+            self.row_address(found, relation, &table)?
+        } else {
+            self.table_oid(found, relation, &table)?
+        };
         Ok(Some(value))
     }
 
@@ -121,7 +124,7 @@ impl Binder<'_> {
         Ok(Some(BoundExpr::new(ExprKind::Column(column), ExprType::Int8)))
     }
 
-    fn table_oid(&mut self, found: ItemRef, table: &BoundTable) -> Result<BoundExpr> {
+    fn table_oid(&mut self, found: ItemRef, relation: usize, table: &BoundTable) -> Result<BoundExpr> {
         if let Some(hypertable) = self.catalog.hypertable(&table.name) {
             // The write may create the chunk, which the statement's catalog lacks.
             if self.levels[self.levels.len() - 1 - found.0].clause == ClauseKind::Returning {
@@ -138,7 +141,17 @@ impl Binder<'_> {
             table.name.schema.iter().chain([&table.name.name]).map(|part| quote_identifier(part)).collect();
         let class =
             self.cast(literal(parts.join(".")), &BoundField::new("", ExprType::Catalog(CatalogType::Regclass)))?;
-        self.cast(class, &BoundField::new("", OID))
+        let oid = self.cast(class, &BoundField::new("", OID))?;
+
+        let at = self.levels.len() - 1 - found.0;
+        let level = &mut self.levels[at];
+        if !level.optional_relations.contains(&relation) {
+            return Ok(oid);
+        }
+        let optional = &mut level.query.relations[relation];
+        optional.has_marker = true;
+        let marker = ColumnRef { up: found.0, relation, position: optional.columns.len() };
+        Ok(unless_null(BoundExpr::new(ExprKind::Column(marker), ExprType::Bool), oid))
     }
 }
 

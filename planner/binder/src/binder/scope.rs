@@ -51,6 +51,8 @@ pub(super) struct QueryLevel {
     pub supplies_target: bool,
     /// Whether the first relation is the table below a written view.
     pub writes_view: bool,
+    /// The relations for which an outer join so far may have found no row.
+    pub optional_relations: Vec<usize>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -13,6 +13,9 @@ use meridian_planner_base::error::SqlError;
 use meridian_proto::sqlstate::{INVALID_PRECEDING_OR_FOLLOWING_SIZE, NULL_VALUE_NOT_ALLOWED};
 use meridian_proto::types::NUMERIC_DIGITS_MAX;
 
+const DAY_NS: i128 = 86_400_000_000_000;
+const MONTH_DAYS_MIN: i128 = 28;
+
 /// A frame whose offsets are arguments of its function. All rows of a partition have the same.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct ComputedFrame {
@@ -53,6 +56,30 @@ impl ComputedFrame {
     }
 }
 
+/// Whether a frame may start after its end. Such a frame is empty, and DataFusion's own operators reject it.
+pub(crate) fn may_be_inverted(frame: &WindowFrame) -> bool {
+    let (far, near) = match (&frame.start_bound, &frame.end_bound) {
+        (WindowFrameBound::Preceding(far), WindowFrameBound::Preceding(near))
+        | (WindowFrameBound::Following(near), WindowFrameBound::Following(far)) => (far, near),
+        _ => return false,
+    };
+    if far.is_null() || near.is_null() {
+        return false;
+    }
+    if far < near {
+        return true;
+    }
+
+    // Intervals compare field by field, which is not the order of their lengths.
+    let (ScalarValue::IntervalMonthDayNano(Some(far)), ScalarValue::IntervalMonthDayNano(Some(near))) = (far, near)
+    else {
+        return false;
+    };
+    let months = i128::from(far.months) - i128::from(near.months);
+    let days = months * MONTH_DAYS_MIN + i128::from(far.days) - i128::from(near.days);
+    days * DAY_NS + i128::from(far.nanoseconds) < i128::from(near.nanoseconds)
+}
+
 /// An offset in the type that DataFusion takes. `side` is "starting" or "ending".
 pub(crate) fn checked_offset(
     value: &ScalarValue,
@@ -63,11 +90,7 @@ pub(crate) fn checked_offset(
     let length = |value: &ScalarValue| match value {
         ScalarValue::IntervalMonthDayNano(Some(span)) => {
             let days = i128::from(span.months) * 30 + i128::from(span.days);
-            ScalarValue::Decimal128(
-                Some(days * 86_400_000_000_000 + i128::from(span.nanoseconds)),
-                NUMERIC_DIGITS_MAX,
-                0,
-            )
+            ScalarValue::Decimal128(Some(days * DAY_NS + i128::from(span.nanoseconds)), NUMERIC_DIGITS_MAX, 0)
         }
         other => other.clone(),
     };

@@ -94,7 +94,7 @@ pub(super) struct OverClause {
     pub order: Vec<SortExpr>,
     pub frame: WindowFrame,
     pub exclusion: Option<tree::FrameExclusion>,
-    /// The frame's offsets, if they are known only when the query runs.
+    /// The frame's offsets, if they are known only when the query runs, or may put its start after its end.
     pub computed_offsets: Vec<LoweredExpr>,
 }
 

@@ -37,6 +37,9 @@ impl QueryLowering<'_> {
         sample: &BoundSample,
     ) -> Result<LogicalPlan> {
         let percent = self.value(&sample.percent)?;
+        if sample.seed.is_some() && self.folded_if_known(percent.clone()).is_null() && !self.statement.is_described {
+            return Err(SqlError::new(INVALID_TABLESAMPLE_ARGUMENT, "TABLESAMPLE parameter cannot be null"));
+        }
 
         let draw = match &sample.seed {
             None => self.kernel("random", Vec::new())?,

@@ -20,7 +20,7 @@ use super::aggregates::{AggregateCalls, AggregateClauses, OverClause};
 use super::keys::KeyPurpose;
 use super::numbers::as_decimals;
 use super::{LoweredExpr, QueryLowering, Result, lost};
-use crate::functions::frame_offsets::checked_offset;
+use crate::functions::frame_offsets::{checked_offset, may_be_inverted};
 use crate::functions::frames::FrameKernel;
 use crate::functions::shift::shift;
 use crate::functions::tiles::computed_ntile;
@@ -69,7 +69,12 @@ impl QueryLowering<'_> {
             // An offset is added to the value itself, so that cannot become a key.
             order.push(self.sort(key, if is_measured { &ExprType::Unknown } else { order_type }, sorted)?);
         }
-        let computed_offsets = if offsets.iter().any(is_computed) { offsets.clone() } else { Vec::new() };
+        let needs_own_frames = match &window.frame {
+            _ if offsets.iter().any(is_computed) => true,
+            Some(frame) if offsets.len() == 2 => may_be_inverted(&self.frame_of(frame, offsets.clone())?),
+            _ => false,
+        };
+        let computed_offsets = if needs_own_frames { offsets.clone() } else { Vec::new() };
         for offset in offsets.iter_mut().take(computed_offsets.len()) {
             *offset = LoweredExpr::constant(ScalarValue::new_zero(&offset.data_type)?);
         }
