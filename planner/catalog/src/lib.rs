@@ -10,6 +10,7 @@ pub mod actor;
 pub mod backups;
 mod audited_call;
 pub mod role_changes;
+pub mod transition_tables;
 pub mod statement_catalog;
 mod audit;
 mod access;

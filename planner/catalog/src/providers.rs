@@ -39,6 +39,9 @@ use crate::{chunk_oids, sequence_functions, system};
 
 impl RelationProvider for StatementCatalog {
     fn may_read(&self, schema: Option<&str>, name: &str) -> Result<(), SqlError> {
+        if self.transition_table(schema, name).is_some() {
+            return Ok(());
+        }
         let written = QualifiedName { schema: schema.map(str::to_owned), name: name.to_owned() };
         if let Some(TableOrChunk::Chunk(table, _)) = self.named_chunk(&written) {
             self.check_relation(|catalog| catalog.check_table(&table, Privileges::SELECT))?;
@@ -58,7 +61,7 @@ impl RelationProvider for StatementCatalog {
     }
 
     fn policies(&self, name: &QualifiedName) -> Result<Option<AppliedPolicies>, SqlError> {
-        self.applied_policies(name)
+        if self.names_transition_table(name) { Ok(None) } else { self.applied_policies(name) }
     }
 
     fn of_view(&self, schema: Option<&str>, name: &str) -> Option<Box<dyn RelationProvider>> {
@@ -67,6 +70,10 @@ impl RelationProvider for StatementCatalog {
     }
 
     fn find(&self, schema: Option<&str>, name: &str) -> Option<Arc<dyn TableProvider>> {
+        if let Some(table) = self.transition_table(schema, name) {
+            let rows = Arc::clone(&table.rows);
+            return Some(VirtualTable::of_batches(Arc::clone(&table.schema), move || Ok(rows.to_vec())));
+        }
         // Reading a catalog uses none of the tables that it lists.
         let listed = &self.untracked();
         if let Some(table) = system_table(listed, schema, name).or_else(|| cluster_view(listed, schema, name)) {
@@ -91,6 +98,10 @@ impl RelationProvider for StatementCatalog {
     }
 
     fn target(&self, name: &QualifiedName) -> Result<Arc<Table>, SqlError> {
+        if self.names_transition_table(name) {
+            let message = format!("relation \"{}\" cannot be the target of a modifying statement", name.name);
+            return Err(SqlError::unsupported(message));
+        }
         StatementCatalog::target(self, name)
     }
 
@@ -100,6 +111,9 @@ impl RelationProvider for StatementCatalog {
 
     /// Searches in the planner's order, views first: a view's schema decides whose privileges its query has.
     fn facts(&self, name: &QualifiedName) -> RelationMetadata {
+        if self.names_transition_table(name) {
+            return RelationMetadata::default();
+        }
         let within = |schema: &str| RelationMetadata { schema: Some(schema.to_owned()), ..RelationMetadata::default() };
         if let Some(view) = self.object(name).filter(|object| matches!(object.kind, ObjectKind::View(_))) {
             return within(&view.namespace);
@@ -119,6 +133,9 @@ impl RelationProvider for StatementCatalog {
     }
 
     fn view(&self, schema: Option<&str>, name: &str) -> Result<Option<(View, Arc<ast::Query>)>, SqlError> {
+        if self.transition_table(schema, name).is_some() {
+            return Ok(None);
+        }
         let name = QualifiedName { schema: schema.map(str::to_owned), name: name.to_owned() };
         let Some(object) = self.object(&name) else { return Ok(None) };
         let ObjectKind::View(view) = &object.kind else { return Ok(None) };
@@ -203,6 +220,12 @@ impl RelationProvider for StatementCatalog {
             Some(Arc::new(EnumType { oid: object.oid, namespace, name, is_visible, labels: labels.clone() }))
         };
         EnumTypes(self.overlay.objects_of(&self.view).filter_map(to_enum).collect())
+    }
+}
+
+impl StatementCatalog {
+    fn names_transition_table(&self, name: &QualifiedName) -> bool {
+        self.transition_table(name.schema.as_deref(), &name.name).is_some()
     }
 }
 

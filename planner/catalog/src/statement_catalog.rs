@@ -34,6 +34,7 @@ use crate::actor::EffectiveRole;
 use crate::audited_call::AuditedCall;
 use crate::backups::BackupAccess;
 use crate::role_changes::RoleChanges;
+use crate::transition_tables::{TransitionTable, TransitionTables};
 
 pub const PUBLIC: &str = "public";
 
@@ -75,6 +76,8 @@ pub struct CatalogOverlay {
     pub call: Option<Arc<AuditedCall>>,
     /// Number of triggers within which the statement runs.
     pub trigger_depth: i32,
+    /// The tables of the trigger whose own function runs the statement.
+    pub transition_tables: TransitionTables,
     /// Whether the statement runs in a function that may only read, while its transaction may write.
     pub has_writing_caller: bool,
     /// The data node to whose chunks `distributed_exec` limits the hypertables.
@@ -193,7 +196,7 @@ impl CatalogOverlay {
 
     /// Whether the transaction sees today's tables and objects, and has changed none.
     pub fn is_empty(&self) -> bool {
-        self.has_no_changes() && !self.has_former_nulls
+        self.has_no_changes() && !self.has_former_nulls && self.transition_tables.is_none()
     }
 
     fn has_no_changes(&self) -> bool {
@@ -407,6 +410,14 @@ impl StatementCatalog {
         }
         let table = self.overlay.find(&self.view, self.namespace_of(name)?, &name.name)?;
         self.table(table.id)
+    }
+
+    /// A transition table hides all other relations of its name, but not from views and policies.
+    pub(crate) fn transition_table(&self, schema: Option<&str>, name: &str) -> Option<&TransitionTable> {
+        if schema.is_some() || self.is_in_view {
+            return None;
+        }
+        self.overlay.transition_tables.as_ref()?.iter().find(|table| table.name == name)
     }
 
     pub fn table(&self, id: TableId) -> Option<Arc<Table>> {

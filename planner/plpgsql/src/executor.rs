@@ -14,6 +14,7 @@ use meridian_planner_binder::variables::{StatementVariables, VariableScope};
 use meridian_planner_catalog::routines::callee::ResolvedRoutine;
 use meridian_planner_catalog::routines::datum::Datum;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
+use meridian_planner_catalog::transition_tables::TransitionTables;
 use meridian_planner_logical::plan::StatementPlanner;
 use meridian_planner_syntax::grammar::SqlGrammar;
 use meridian_planner_syntax::routines::statement::CallStatement;
@@ -48,6 +49,8 @@ pub struct RoutineInterpreter<'e> {
     pub(crate) left_trigger_depth: i32,
     /// Whether the last trigger's function was STABLE or IMMUTABLE.
     pub(crate) is_trigger_stable: bool,
+    /// The transition tables of the last trigger.
+    pub(crate) transition_tables: TransitionTables,
     /// Number of running blocks with handlers.
     pub(crate) guard_depth: usize,
     /// Number of lists of statements that have been begun.
@@ -102,6 +105,9 @@ pub trait StatementExecutor: Send {
 
     /// Lets the queries of a trigger see the rows as its statement does, without that statement's own changes.
     fn read_as_firing_statement(&mut self, is_on: bool);
+
+    /// Lets the statements of a trigger name these tables. The routines that they call cannot.
+    fn show_transition_tables(&mut self, tables: TransitionTables);
 
     /// Returns the cursor's name. [`Self::execute`] fetches from it and closes it.
     fn open_cursor<'a>(&'a mut self, query: NestedStatement<'a>, options: CursorOptions) -> SqlFuture<'a, String>;
@@ -193,6 +199,7 @@ impl<'e> RoutineInterpreter<'e> {
             has_failed_write: false,
             left_trigger_depth: 0,
             is_trigger_stable: false,
+            transition_tables: None,
             guard_depth: 0,
             list_count: 0,
         }

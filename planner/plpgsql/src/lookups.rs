@@ -43,6 +43,10 @@ struct ExpectedValues {
 impl RoutineInterpreter<'_> {
     /// `None` if the statement must run.
     pub(crate) async fn look_up(&mut self, frame: &CallFrame, sql: &EmbeddedSql) -> Result<Option<FoundRow>, SqlError> {
+        // A compiled look-up serves all triggers of its function, and knows only stored tables.
+        if self.transition_tables.is_some() {
+            return Ok(None);
+        }
         let prepared = self.prepare(frame, sql)?;
         let Some(query) = self.find_row_query(&prepared, sql) else { return Ok(None) };
         let lookups = match &query.form {

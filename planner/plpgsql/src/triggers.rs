@@ -6,6 +6,7 @@ use arrow::array::RecordBatch;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_catalog::routines::callee::ResolvedRoutine;
 use meridian_planner_catalog::routines::datum::{Datum, DatumFields};
+use meridian_planner_catalog::transition_tables::TransitionTables;
 use meridian_planner_syntax::routines::program::EmbeddedSql;
 use meridian_proto::TableId;
 
@@ -24,6 +25,7 @@ pub struct PreparedTrigger {
     pub condition: Option<EmbeddedSql>,
     /// OLD, NEW and the variables that describe the trigger.
     pub variables: Vec<FrameVariable>,
+    pub transition_tables: TransitionTables,
 }
 
 pub struct TriggerBatch<'a> {
@@ -127,6 +129,7 @@ impl RoutineInterpreter<'_> {
             }
 
             self.choose_visible_rows(trigger).await?;
+            self.choose_transition_tables(trigger).await?;
             self.executor.add_trigger_depth(1);
             self.left_trigger_depth = 0;
             let result = self.run_routine(&trigger.callee, frame).await;
@@ -157,6 +160,21 @@ impl RoutineInterpreter<'_> {
             self.is_trigger_stable = trigger.is_stable();
             self.executor.read_as_firing_statement(self.is_trigger_stable);
         }
+        Ok(())
+    }
+
+    async fn choose_transition_tables(&mut self, trigger: &PreparedTrigger) -> Result<(), SqlError> {
+        let are_shown = match (&trigger.transition_tables, &self.transition_tables) {
+            (Some(own), Some(shown)) => Arc::ptr_eq(own, shown),
+            (own, shown) => own.is_none() && shown.is_none(),
+        };
+        if are_shown {
+            return Ok(());
+        }
+        self.leave_routine().await?;
+        self.settle().await?;
+        self.transition_tables.clone_from(&trigger.transition_tables);
+        self.executor.show_transition_tables(trigger.transition_tables.clone());
         Ok(())
     }
 }

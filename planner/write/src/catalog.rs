@@ -29,6 +29,8 @@ pub trait WriteCatalog {
 
     fn has_row_triggers(&self, table: &Table, event: TriggerEvent) -> bool;
 
+    fn has_transition_tables(&self, table: &Table, event: TriggerEvent) -> bool;
+
     /// Whether a BEFORE ROW trigger names its own table. `assigned` has the positions of the columns of SET.
     fn triggers_read(&self, table: &Table, event: TriggerEvent, assigned: &[usize]) -> bool;
 

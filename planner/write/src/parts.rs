@@ -10,6 +10,7 @@ pub mod row_identity;
 pub(crate) mod shippable;
 pub mod rejections;
 pub mod copy_condition;
+pub mod transitions;
 pub(crate) mod after_events;
 pub mod pending_rows;
 pub(crate) mod policies;

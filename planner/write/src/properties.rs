@@ -80,6 +80,7 @@ pub struct ChangeProperties {
     pub has_cursor: bool,
     pub tells_equal_rows_apart: bool,
     pub has_row_triggers: bool,
+    pub has_transition_tables: bool,
     pub has_check_option: bool,
     pub has_policy_subquery: bool,
 }
@@ -194,6 +195,7 @@ impl WriteProperties {
             has_cursor: change.cursor.is_some(),
             tells_equal_rows_apart: change.tells_equal_rows_apart(),
             has_row_triggers: table.has_triggers && catalog.has_row_triggers(&change.table, event_of(change)),
+            has_transition_tables: table.has_triggers && catalog.has_transition_tables(&change.table, event_of(change)),
             has_check_option: !change.checks.is_empty(),
             has_policy_subquery: change.policies.new_rows.iter().any(|check| !check.passing.is_scalar()),
         };

@@ -294,6 +294,7 @@ fn find_pushdown_blocker(
         (change.has_cursor, "a cursor has the row"),
         (change.tells_equal_rows_apart, "ctid tells equal rows apart"),
         (change.has_row_triggers, "the table has row triggers"),
+        (change.has_transition_tables, "a trigger has a transition table"),
         (write.calls.results_observe, "a volatile function reads the changed rows"),
         (change.has_check_option, "a view has a check option"),
         (change.has_policy_subquery, "a policy has a subquery"),

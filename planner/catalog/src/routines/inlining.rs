@@ -45,6 +45,7 @@ impl StatementCatalog {
             && self.view_owner.is_none()
             && self.actor.name == environment.user
             && !self.overlay.runs_no_routines
+            && self.overlay.transition_tables.is_none()
     }
 }
 

@@ -109,7 +109,25 @@ pub(super) fn trigger_definition(catalog: &StatementCatalog, oid: u32, is_pretty
     let (name, events) = (quote_identifier(&trigger.name), events(trigger).map(shown).collect::<Vec<_>>().join(" OR "));
     let condition = trigger.condition.as_ref().map(|text| format!("WHEN ({text}) ")).unwrap_or_default();
     let (timing, level, action) = (trigger.timing(), trigger.level(), action(catalog, trigger)?);
-    Some(format!("CREATE TRIGGER {name} {timing} {events} ON {table} FOR EACH {level} {condition}{action}"))
+    let referencing = referencing(trigger);
+    Some(format!(
+        "CREATE TRIGGER {name} {timing} {events} ON {table} {referencing}FOR EACH {level} {condition}{action}"
+    ))
+}
+
+/// The clause that names a trigger's transition tables, with a space after it.
+fn referencing(trigger: &Trigger) -> String {
+    if !trigger.has_transition_tables() {
+        return String::new();
+    }
+    let clause = |side: &str, name: Option<&str>| {
+        name.map(|name| format!("{side} TABLE AS {} ", quote_identifier(name))).unwrap_or_default()
+    };
+    format!(
+        "REFERENCING {}{}",
+        clause("OLD", trigger.old_table.as_deref()),
+        clause("NEW", trigger.new_table.as_deref())
+    )
 }
 
 fn action(catalog: &StatementCatalog, trigger: &Trigger) -> Option<String> {
@@ -245,6 +263,8 @@ fn trigger_row(catalog: &StatementCatalog, oid: u32, trigger: &Trigger) -> Named
         ("tgattr", CatalogValue::Numbers(trigger.columns.iter().filter_map(number).collect())),
         ("tgargs", CatalogValue::Bytes(trigger.arguments.iter().flat_map(|text| text.bytes().chain([0])).collect())),
         ("tgqual", trigger.condition.clone().into()),
+        ("tgoldtable", trigger.old_table.clone().into()),
+        ("tgnewtable", trigger.new_table.clone().into()),
     ]
 }
 
@@ -268,5 +288,7 @@ fn standard_trigger(catalog: &StatementCatalog, trigger: &Trigger, event: Trigge
         ("action_statement", action(catalog, trigger).into()),
         ("action_orientation", trigger.level().into()),
         ("action_timing", trigger.timing().into()),
+        ("action_reference_old_table", trigger.old_table.clone().into()),
+        ("action_reference_new_table", trigger.new_table.clone().into()),
     ])
 }

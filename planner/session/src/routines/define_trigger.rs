@@ -17,6 +17,7 @@ use meridian_planner_syntax::routines::trigger::CreateTrigger;
 use meridian_proto::catalog::Table;
 use meridian_proto::command::MetaCommand;
 use meridian_proto::object::{ObjectKind, SchemaObject, Trigger, TriggerEvent};
+use meridian_proto::release::ClusterVersion;
 use meridian_proto::role::Privileges;
 use meridian_proto::sqlstate::{
     DATATYPE_MISMATCH, DUPLICATE_OBJECT, INSUFFICIENT_PRIVILEGE, INVALID_OBJECT_DEFINITION, UNDEFINED_OBJECT,
@@ -44,6 +45,9 @@ impl Session {
             }
         })?;
         catalog.check_table(&table, Privileges::TRIGGER)?;
+        if create.trigger.has_transition_tables() {
+            catalog.view.cluster_version().require(ClusterVersion::THIRD, "a transition table")?;
+        }
         let function = RoutineName {
             is_procedure: None,
             is_aggregate: false,

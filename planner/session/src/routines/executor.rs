@@ -18,6 +18,7 @@ use meridian_planner_catalog::routines::callee::ResolvedRoutine;
 use meridian_planner_catalog::routines::datum::Datum;
 use meridian_planner_catalog::routines::lookup::DISTRIBUTED_EXEC;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
+use meridian_planner_catalog::transition_tables::TransitionTables;
 use meridian_planner_logical::functions::session::clock_us;
 use meridian_planner_logical::plan::StatementPlanner;
 use meridian_planner_plpgsql::cache::RoutineCache;
@@ -184,6 +185,10 @@ impl StatementExecutor for RoutineExecutor<'_> {
 
     fn read_as_firing_statement(&mut self, is_on: bool) {
         self.session.routine_state.level.reads_as_firing = is_on;
+    }
+
+    fn show_transition_tables(&mut self, tables: TransitionTables) {
+        self.session.routine_state.level.transition_tables = tables;
     }
 
     fn open_cursor<'a>(&'a mut self, query: NestedStatement<'a>, options: CursorOptions) -> SqlFuture<'a, String> {

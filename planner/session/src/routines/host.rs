@@ -187,6 +187,7 @@ impl Session {
         overlay.is_nested = self.routine_state.is_nested();
         overlay.host = Some(Arc::new(Arc::clone(&self.routine_state.host) as Arc<dyn FunctionHost>));
         (overlay.trigger_depth, overlay.node) = (self.routine_state.level.trigger_depth, self.routine_state.level.node);
+        overlay.transition_tables.clone_from(&self.routine_state.level.transition_tables);
         if let (Some(source), Some(open)) = (&self.routine_state.source, &self.transaction) {
             overlay.temporary.clone_from(&open.overlay().temporary);
             catalog.source = Arc::clone(source);

@@ -126,6 +126,7 @@ impl Session {
             may_commit,
             statement_us: Some(level.statement_us.unwrap_or_else(clock_us)),
             firing_source: None,
+            transition_tables: None,
             ..level.clone()
         };
         self.routine_state.level.targets.extend(self.routine_state.running.writes.target);

@@ -7,6 +7,7 @@ use datafusion::common::utils::SingleRowListArrayBuilder;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_catalog::routines::callee::DeclarationType;
 use meridian_planner_catalog::routines::datum::{Datum, DatumFields, DatumType};
+use meridian_planner_catalog::transition_tables::{TransitionTable, TransitionTables};
 use meridian_planner_plpgsql::frame::FrameVariable;
 use meridian_planner_plpgsql::kept_rows::KeptRows;
 use meridian_planner_plpgsql::triggers::{PreparedTrigger, TriggerBatch};
@@ -19,16 +20,29 @@ use meridian_proto::object::{Trigger, TriggerEvent};
 use super::executor::interpreter;
 use crate::session::Session;
 use meridian_planner_write::host::{TriggerCall, TriggerRows};
+use meridian_planner_write::parts::transitions::TransitionRows;
 
 impl Session {
     pub(super) async fn fire(&mut self, call: TriggerCall<'_>) -> Result<TriggerRows, SqlError> {
-        let TriggerCall { catalog, table, event, triggers, rows, pending, is_within_action, sees_passed_rows } = call;
+        let TriggerCall {
+            catalog,
+            table,
+            event,
+            triggers,
+            rows,
+            transition,
+            pending,
+            is_within_action,
+            sees_passed_rows,
+        } = call;
         let fields = catalog.fields_of_table(table)?;
         let decides = rows.is_some() && triggers.iter().all(|trigger| trigger.is_before);
         let armed = |trigger: &Trigger| {
             let callee = catalog.callee_by_oid(trigger.function)?;
             let condition = TRIGGER_GRAMMAR.apply(|| trigger.condition.as_deref().map(EmbeddedSql::expression));
-            Ok(PreparedTrigger { callee, condition, variables: variables_of(trigger, table, event, &fields) })
+            let variables = variables_of(trigger, table, event, &fields);
+            let transition_tables = name_transition_tables(trigger, table, transition)?;
+            Ok(PreparedTrigger { callee, condition, variables, transition_tables })
         };
         let triggers = triggers.iter().map(armed).collect::<Result<Vec<_>, SqlError>>()?;
         let suspended = self.suspend(false)?;
@@ -47,6 +61,20 @@ impl Session {
         let columns = if changes_rows { stored_columns(table, &new_rows)? } else { Vec::new() };
         Ok((BooleanArray::from(kept), columns))
     }
+}
+
+fn name_transition_tables(
+    trigger: &Trigger,
+    table: &Table,
+    rows: &TransitionRows,
+) -> Result<TransitionTables, SqlError> {
+    let mut tables = Vec::new();
+    for (name, batches) in [(&trigger.old_table, &rows.old), (&trigger.new_table, &rows.new)] {
+        if let Some(name) = name {
+            tables.push(TransitionTable::try_new(name, table, batches)?);
+        }
+    }
+    Ok(if tables.is_empty() { None } else { Some(tables.into()) })
 }
 
 fn stored_columns(table: &Table, rows: &KeptRows) -> Result<Vec<ArrayRef>, SqlError> {

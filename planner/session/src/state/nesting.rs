@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use meridian_cluster::{CatalogView, DefinitionsVersion};
+use meridian_planner_catalog::transition_tables::TransitionTables;
 use meridian_planner_physical::source::FragmentSource;
 use meridian_planner_plpgsql::cache::RoutineCache;
 use meridian_proto::{NodeId, TableId};
@@ -40,6 +41,8 @@ pub(crate) struct NestingLevel {
     pub firing_source: Option<Arc<dyn FragmentSource>>,
     /// Whether queries read `firing_source`, as those of a trigger function that is not volatile do.
     pub reads_as_firing: bool,
+    /// The tables of this level's running trigger. Nested routines do not inherit them.
+    pub transition_tables: TransitionTables,
 }
 
 /// The role and the rules of a statement, while an action of a foreign key runs as another role.

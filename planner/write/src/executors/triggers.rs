@@ -26,6 +26,7 @@ use crate::parts::after_events::{AfterEvent, ChangedRows, enqueue, event_of, pre
 use crate::parts::pending_rows::{PendingRows, PendingSet};
 use crate::parts::row_identity::hashes_of_rows;
 use crate::parts::rows::RowMaker;
+use crate::parts::transitions::{TransitionId, TransitionRows};
 use crate::parts::write_state::{ActiveTriggers, TriggerTiming, WriteState};
 use crate::parts::writer::TableWriter;
 use crate::plan::RowOrder;
@@ -112,7 +113,7 @@ impl WriteExecutor<'_> {
 
         self.host.open_shared_transaction();
         if !self.is_firing() {
-            let triggers = ActiveTriggers::new(catalog.clone());
+            let triggers = ActiveTriggers::new(catalog.clone(), self.host.node().memory_pool());
             self.host.write_state_mut().triggers = Some(Box::new(triggers));
         }
         for event in events {
@@ -134,7 +135,10 @@ impl WriteExecutor<'_> {
             self.triggers_mut()?.set_columns.insert(table.id, set);
         }
 
-        if !self.triggers()?.begun.contains(&(table.id, event)) {
+        // Changes that a trigger's transition tables no longer take count as another statement.
+        let active = self.triggers_mut()?;
+        let begins_again = active.transitions.open(table.id, event, &active.catalog);
+        if begins_again || !active.begun.contains(&(table.id, event)) {
             self.triggers_mut()?.begun.push((table.id, event));
             let triggers = self.triggers()?.select(table, event, TriggerTiming::BeforeStatement);
 
@@ -142,7 +146,7 @@ impl WriteExecutor<'_> {
             // An action reads its rows afterwards.
             let is_exposed = replaces_rows(event) && !self.triggers()?.is_within_action;
             let pending = if is_exposed { Some((table.id, None)) } else { None };
-            self.fire(table, event, &triggers, None, pending).await?;
+            self.fire(table, event, &triggers, None, None, pending).await?;
         }
         Ok(self.triggers()?.after_statement(table, event))
     }
@@ -204,6 +208,10 @@ impl WriteExecutor<'_> {
             let first_event = self.host.write_state().queue.len();
             self.check_and_buffer(writer, rows).await?;
 
+            let transitions = &mut self.triggers_mut()?.transitions;
+            for new in writer.checked() {
+                transitions.push(table.id, TriggerEvent::Insert, &no_rows, new)?;
+            }
             queue_after_insert(self.host.write_state_mut(), first_event, &after, writer, &no_rows);
             self.send_checked(writer).await?;
         }
@@ -214,7 +222,7 @@ impl WriteExecutor<'_> {
         Ok(())
     }
 
-    /// Frees the memory of the queue. Foreign keys and statement triggers still wait for the end.
+    /// Frees the memory of the queue. Foreign keys, statement triggers and transition tables still wait for the end.
     async fn fire_row_triggers(
         &mut self,
         catalog: &StatementCatalog,
@@ -222,8 +230,10 @@ impl WriteExecutor<'_> {
     ) -> Result<(), SqlError> {
         self.host.write_state_mut().queued_bytes = 0;
         for event in std::mem::take(&mut self.host.write_state_mut().queue) {
-            match event {
-                AfterEvent::RowTriggers(..) => self.run_event(event, catalog, cancel).await?,
+            match &event {
+                AfterEvent::RowTriggers(_, triggers, _) if !triggers.iter().any(Trigger::has_transition_tables) => {
+                    self.run_event(event, catalog, cancel).await?;
+                }
                 _ => self.host.write_state_mut().queue.push_back(event),
             }
         }
@@ -308,6 +318,7 @@ impl WriteExecutor<'_> {
             event,
             triggers: &triggers,
             rows: Some((&deleted, &inserted)),
+            transition: &TransitionRows::default(),
             pending: Some((table.id, Some(Arc::clone(&pending)))),
             is_within_action: active.is_within_action,
             sees_passed_rows,
@@ -359,12 +370,12 @@ impl WriteExecutor<'_> {
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
         match event {
-            AfterEvent::RowTriggers(ChangedRows { table, deleted, inserted }, triggers) => self
-                .fire(&table, event_of(&deleted, &inserted), &triggers, Some((&deleted, &inserted)), None)
+            AfterEvent::RowTriggers(ChangedRows { table, deleted, inserted }, triggers, transition) => self
+                .fire(&table, event_of(&deleted, &inserted), &triggers, Some((&deleted, &inserted)), transition, None)
                 .await
                 .map(drop),
-            AfterEvent::StatementTriggers(table, event, triggers) => {
-                self.fire(&table, event, &triggers, None, None).await.map(drop)
+            AfterEvent::StatementTriggers(table, event, triggers, transition) => {
+                self.fire(&table, event, &triggers, None, transition, None).await.map(drop)
             }
             AfterEvent::Actions(..) | AfterEvent::References(_) => {
                 let command = self.host.require_transaction()?.next_command();
@@ -382,16 +393,33 @@ impl WriteExecutor<'_> {
         event: TriggerEvent,
         triggers: &[Trigger],
         rows: Option<(&RecordBatch, &RecordBatch)>,
+        transition: Option<TransitionId>,
         pending: Option<PendingRows>,
     ) -> Result<TriggerRows, SqlError> {
         if triggers.is_empty() {
             return Ok((BooleanArray::new_null(0), Vec::new()));
         }
 
+        let transition = match transition {
+            Some(id) if triggers.iter().any(Trigger::has_transition_tables) => {
+                self.triggers_mut()?.transitions.close(id)
+            }
+            _ => Arc::default(),
+        };
+
         let catalog = &self.triggers()?.catalog.clone();
         let is_within_action = self.triggers()?.is_within_action;
-        let call =
-            TriggerCall { catalog, table, event, triggers, rows, pending, is_within_action, sees_passed_rows: false };
+        let call = TriggerCall {
+            catalog,
+            table,
+            event,
+            triggers,
+            rows,
+            transition: &transition,
+            pending,
+            is_within_action,
+            sees_passed_rows: false,
+        };
         self.host.call_triggers(call).await
     }
 }
@@ -449,12 +477,14 @@ fn queue_after_insert(
     let has_checks = state.queue.range(first_event..).any(|event| matches!(event, AfterEvent::References(_)));
     let early_count = if has_checks { triggers.partition_point(precedes_foreign_keys) } else { 0 };
     let (early, late) = triggers.split_at(early_count);
+    let transition =
+        state.triggers.as_ref().and_then(|active| active.transitions.find_open(writer.table.id, TriggerEvent::Insert));
 
     for new in writer.checked() {
         let make_event = |triggers: &[Trigger]| {
             let rows =
                 ChangedRows { table: Arc::clone(&writer.table), deleted: no_rows.clone(), inserted: new.clone() };
-            AfterEvent::RowTriggers(rows, triggers.into())
+            AfterEvent::RowTriggers(rows, triggers.into(), transition)
         };
         if !late.is_empty() {
             state.queue.push_back(make_event(late));
@@ -465,7 +495,7 @@ fn queue_after_insert(
     }
 
     for event in state.queue.range(first_event..) {
-        if let AfterEvent::RowTriggers(rows, _) = event {
+        if let AfterEvent::RowTriggers(rows, ..) = event {
             state.queued_bytes += batch_bytes(&rows.deleted) + batch_bytes(&rows.inserted);
         }
     }

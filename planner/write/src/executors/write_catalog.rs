@@ -94,6 +94,11 @@ impl WriteCatalog for HostCatalog<'_> {
         self.triggers_of(table).any(|trigger| trigger.is_enabled && trigger.is_for_rows && trigger.fires_on(event))
     }
 
+    fn has_transition_tables(&self, table: &Table, event: TriggerEvent) -> bool {
+        self.triggers_of(table)
+            .any(|trigger| trigger.is_enabled && trigger.has_transition_tables() && trigger.fires_on(event))
+    }
+
     fn triggers_read(&self, table: &Table, event: TriggerEvent, assigned: &[usize]) -> bool {
         if !self.has_row_triggers(table, event) {
             return false;

@@ -16,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::catalog::{RoutineEffects, RowRoutine};
 use crate::parts::pending_rows::PendingRows;
+use crate::parts::transitions::TransitionRows;
 
 pub trait RoutineHost {
     fn routine_context(&self) -> RoutineContext<'_>;
@@ -80,6 +81,8 @@ pub struct TriggerCall<'a> {
     pub triggers: &'a [Trigger],
     /// Old and new rows; `None` for statement triggers.
     pub rows: Option<(&'a RecordBatch, &'a RecordBatch)>,
+    /// The rows for the transition tables of these triggers.
+    pub transition: &'a TransitionRows,
     /// Rows that the statement is about to change.
     pub pending: Option<PendingRows>,
     /// Whether the action of a foreign key fires them. `pg_trigger_depth` counts it as a trigger.

@@ -11,12 +11,14 @@ use meridian_proto::catalog::Table;
 use meridian_proto::constraint::ConstraintTiming;
 use meridian_proto::object::{Trigger, TriggerEvent};
 
+use crate::parts::transitions::TransitionId;
+
 pub enum AfterEvent {
     /// Rows of a referenced table, with the memory that they take while other parts of the statement run.
     Actions(ChangedRows, Option<Arc<MemoryReservation>>),
     References(DanglingKeys),
-    RowTriggers(ChangedRows, Arc<[Trigger]>),
-    StatementTriggers(Arc<Table>, TriggerEvent, Vec<Trigger>),
+    RowTriggers(ChangedRows, Arc<[Trigger]>, Option<TransitionId>),
+    StatementTriggers(Arc<Table>, TriggerEvent, Vec<Trigger>, Option<TransitionId>),
 }
 
 /// Old rows and their new versions. An INSERT has none of the former, a DELETE none of the latter.
@@ -47,12 +49,14 @@ impl ChangedRows {
     }
 }
 
-/// Statement triggers that are queued again fire once, at the later place.
+/// Statement triggers that are queued again for the same transition tables fire once, at the later place.
 pub(crate) fn enqueue(queue: &mut VecDeque<AfterEvent>, events: impl IntoIterator<Item = AfterEvent>) {
     for event in events {
-        if let AfterEvent::StatementTriggers(table, kind, _) = &event {
+        if let AfterEvent::StatementTriggers(table, kind, _, rows) = &event {
             queue.retain(|earlier| match earlier {
-                AfterEvent::StatementTriggers(other, other_kind, _) => other.id != table.id || other_kind != kind,
+                AfterEvent::StatementTriggers(other, other_kind, _, other_rows) => {
+                    other.id != table.id || other_kind != kind || other_rows != rows
+                }
                 _ => true,
             });
         }

@@ -4,6 +4,7 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
 use arrow::array::RecordBatch;
+use datafusion::execution::memory_pool::MemoryPool;
 use meridian_cluster::Transaction;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_proto::TableId;
@@ -13,6 +14,7 @@ use meridian_proto::object::{Trigger, TriggerEvent};
 use crate::parts::after_events::AfterEvent;
 use crate::parts::pending_rows::PendingSet;
 use crate::parts::table_rewrite::TableRewrite;
+use crate::parts::transitions::Transitions;
 
 #[derive(Default)]
 pub struct WriteState {
@@ -51,6 +53,7 @@ pub struct ActiveTriggers {
     /// All rows of an operation whose BEFORE triggers fire in several portions, as those of a MERGE do.
     pub all_rows: Option<Arc<PendingSet>>,
     pub is_within_action: bool,
+    pub transitions: Transitions,
 }
 
 #[derive(Clone, Copy)]
@@ -62,7 +65,7 @@ pub enum TriggerTiming {
 }
 
 impl ActiveTriggers {
-    pub fn new(catalog: StatementCatalog) -> Self {
+    pub fn new(catalog: StatementCatalog, pool: &Arc<dyn MemoryPool>) -> Self {
         Self {
             catalog,
             begun: Vec::new(),
@@ -70,6 +73,7 @@ impl ActiveTriggers {
             set_columns: HashMap::new(),
             all_rows: None,
             is_within_action: false,
+            transitions: Transitions::new(pool),
         }
     }
 
@@ -84,7 +88,12 @@ impl ActiveTriggers {
         if triggers.is_empty() {
             return None;
         }
-        Some(AfterEvent::StatementTriggers(Arc::clone(table), event, triggers))
+        Some(AfterEvent::StatementTriggers(
+            Arc::clone(table),
+            event,
+            triggers,
+            self.transitions.find_open(table.id, event),
+        ))
     }
 }
 

@@ -118,6 +118,10 @@ impl WriteCatalog for MemoryCatalog {
         self.has_triggers(table)
     }
 
+    fn has_transition_tables(&self, _table: &Table, _event: TriggerEvent) -> bool {
+        false
+    }
+
     fn triggers_read(&self, table: &Table, event: TriggerEvent, _assigned: &[usize]) -> bool {
         self.triggers_may_reach(table, event)
     }

@@ -13,7 +13,7 @@ use meridian_proto::sqlstate::INTERNAL_ERROR;
 use super::ConstraintChecker;
 use crate::executors::executor::WriteExecutor;
 use crate::host::RoutineLoan;
-use crate::parts::after_events::AfterEvent;
+use crate::parts::after_events::{AfterEvent, event_of};
 use crate::parts::pending_rows::{PendingSet, changed_twice};
 use crate::parts::row_identity::hashes_of_rows;
 use crate::parts::write_state::ActiveTriggers;
@@ -31,6 +31,20 @@ pub(super) struct CallLoan {
 impl ConstraintChecker {
     pub(super) fn triggers(&self) -> Option<&ActiveTriggers> {
         self.host.as_ref()?.write_state().triggers.as_deref()
+    }
+
+    pub(super) fn keep_for_transition_tables(
+        &mut self,
+        table: &Table,
+        deleted: &RecordBatch,
+        inserted: &RecordBatch,
+    ) -> Result<(), SqlError> {
+        match self.host.as_mut().and_then(|host| host.write_state_mut().triggers.as_mut()) {
+            Some(active) if deleted.num_rows() > 0 => {
+                active.transitions.push(table.id, event_of(deleted, inserted), deleted, inserted)
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Tells enclosing statements of a change of their rows. It is rejected if those rows are not known yet.

@@ -80,6 +80,7 @@ impl ConstraintChecker {
         }
 
         self.node.usage().note_change(table, deleted.num_rows() as u64, inserted.num_rows() as u64);
+        self.keep_for_transition_tables(table, deleted, inserted)?;
         self.write_change(table, deleted, inserted, snapshot, is_all).await
     }
 
@@ -138,7 +139,9 @@ impl ConstraintChecker {
 
     fn queue_triggers(&mut self, rows: &ChangedRows, triggers: &Arc<[Trigger]>) {
         if !triggers.is_empty() {
-            self.events.push_back(AfterEvent::RowTriggers(rows.clone(), Arc::clone(triggers)));
+            let event = event_of(&rows.deleted, &rows.inserted);
+            let transition = self.triggers().and_then(|active| active.transitions.find_open(rows.table.id, event));
+            self.events.push_back(AfterEvent::RowTriggers(rows.clone(), Arc::clone(triggers), transition));
         }
     }
 

@@ -1,0 +1,35 @@
+//! The rows that a statement has changed, under the names by which the function of an AFTER trigger reads them.
+
+use std::sync::Arc;
+
+use arrow::array::RecordBatch;
+use arrow::datatypes::{Field, Schema, SchemaRef};
+use meridian_planner_base::error::SqlError;
+use meridian_proto::catalog::Table;
+
+/// The tables of one trigger; `None` if it has no REFERENCING.
+pub type TransitionTables = Option<Arc<[TransitionTable]>>;
+
+#[derive(Debug)]
+pub struct TransitionTable {
+    pub(crate) name: String,
+    pub(crate) schema: SchemaRef,
+    pub(crate) rows: Arc<[RecordBatch]>,
+}
+
+impl TransitionTable {
+    /// `stored` has all stored columns of the table, also those that the transaction has dropped.
+    pub fn try_new(name: &str, table: &Table, stored: &[RecordBatch]) -> Result<Self, SqlError> {
+        let shown = table.schema.columns.iter().filter(|column| !column.is_hidden());
+        // An old version may predate a NOT NULL.
+        let fields: Vec<Field> = shown.map(|column| column.field().with_nullable(true)).collect();
+        let width = fields.len();
+        let schema = Arc::new(Schema::new(fields));
+
+        let mut rows = Vec::with_capacity(stored.len());
+        for batch in stored {
+            rows.push(RecordBatch::try_new(Arc::clone(&schema), batch.columns()[..width].to_vec())?);
+        }
+        Ok(Self { name: name.to_owned(), schema, rows: rows.into() })
+    }
+}
