@@ -22,7 +22,7 @@ impl SessionFunctionCall {
     /// False for a query that cannot be bound as one, whatever the catalog holds. Such a query keeps its cached plan.
     pub fn is_possible(query: &QuerySyntax) -> bool {
         let names = query.parsed().into_iter().flat_map(|tree| lone_call_names(tree)).flatten();
-        names.filter_map(function_name).any(|name| registry::find(&name).iter().any(|found| found.runs_in_session()))
+        names.filter_map(function_name).any(|name| registry::find(&name).iter().any(|found| found.runs_as_statement()))
     }
 
     /// Whether the query can still fail after a call.
@@ -85,7 +85,7 @@ impl SessionFunctionCall {
 
     fn new(value: &BoundExpr, calls: BoundQuery, result: BoundQuery, width: usize) -> Option<Self> {
         let call = match &value.node {
-            ExprKind::Call(call) if call.function.runs_in_session() => call.clone(),
+            ExprKind::Call(call) if call.function.runs_as_statement() => call.clone(),
             _ => return None,
         };
         let column = |argument: &BoundExpr| match argument.value_type {

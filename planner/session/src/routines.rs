@@ -10,6 +10,7 @@ mod reach;
 mod host;
 mod subplans;
 mod distributed;
+mod crosstab;
 mod invoke;
 mod hypertable_calls;
 mod triggers;

@@ -265,6 +265,11 @@ impl FunctionOverload {
         self.schema.is_none() && matches!(self.implementation, FunctionImpl::Routine(_))
     }
 
+    /// Whether a session runs each call of this built-in function as a statement of DDL.
+    pub(crate) fn runs_as_statement(&self) -> bool {
+        self.runs_in_session() && self.volatility == Volatility::Effects
+    }
+
     /// Whether an aggregate skips this step for rows with a NULL. Built-in functions see NULLs if they build arrays or
     /// take any type.
     #[must_use]

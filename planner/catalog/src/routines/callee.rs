@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use meridian_planner_base::error::SqlError;
-use meridian_planner_binder::registry::{FunctionImpl, TypePattern};
+use meridian_planner_binder::registry::{FunctionImpl, TypePattern, Volatility};
 use meridian_planner_binder::tree::{BoundExpr, ResolvedCall};
 use meridian_planner_syntax::name::QualifiedName;
 use meridian_planner_syntax::routines::routine::{ParameterMode, RoutineDefinition, RoutineParameter};
@@ -130,6 +130,7 @@ fn built_in(call: &ResolvedCall) -> ResolvedRoutine {
         parameters: parameters.collect(),
         returns_set: function.returns_set,
         language: INTERNAL.to_owned(),
+        stability: (function.volatility == Volatility::Stable).then_some("STABLE"),
         ..RoutineDefinition::default()
     };
     let fields = if let TypePattern::Exact(result) = &function.result {

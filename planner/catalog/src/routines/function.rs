@@ -304,6 +304,7 @@ impl PartialEq for UserFunction {
         (self.candidate.callee.oid, &self.candidate.places) == (other.candidate.callee.oid, &other.candidate.places)
             && self.name == other.name
             && self.candidate.callee.types == other.candidate.callee.types
+            && self.candidate.callee.result == other.candidate.callee.result
             && self.candidate.callee.collation == other.candidate.callee.collation
     }
 }

@@ -18,7 +18,7 @@ struct Extension {
 const UNUSED_OID: u32 = u32::MAX / 2;
 
 /// Every database has the first one.
-const EXTENSIONS: [Extension; 7] = [
+const EXTENSIONS: [Extension; 8] = [
     Extension { oid: EXTENSION_OID, name: EXTENSION, version: EXTENSION_VERSION, about: EXTENSION_ABOUT },
     Extension { oid: UNUSED_OID, name: "pgcrypto", version: "1.3", about: "Hashes and random bytes" },
     Extension { oid: UNUSED_OID + 1, name: "uuid-ossp", version: "1.1", about: "UUIDs of versions 1, 3, 4 and 5" },
@@ -26,6 +26,7 @@ const EXTENSIONS: [Extension; 7] = [
     Extension { oid: UNUSED_OID + 3, name: "btree_gin", version: "1.3", about: "GIN indexes on scalar columns" },
     Extension { oid: UNUSED_OID + 4, name: "btree_gist", version: "1.7", about: "GiST indexes on scalar columns" },
     Extension { oid: UNUSED_OID + 5, name: "pg_trgm", version: "1.6", about: "Operator classes for text indexes" },
+    Extension { oid: UNUSED_OID + 6, name: "tablefunc", version: "1.0", about: "Pivot tables by crosstab" },
 ];
 
 /// The language of routines, which PostgreSQL lists as an extension in `pg_catalog`.

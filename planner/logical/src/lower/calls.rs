@@ -1,5 +1,7 @@
 //! Calls of functions and operators. A set-returning function gives its set as arrays.
 
+use std::sync::Arc;
+
 use arrow::datatypes::DataType;
 use datafusion::common::ScalarValue;
 use datafusion::logical_expr::expr::Like;
@@ -201,7 +203,15 @@ impl QueryLowering<'_> {
             self.represent(value, &argument_type.arrow(None))
         };
         let values = values.into_iter().zip(&call.arguments).map(held).collect::<Result<_>>()?;
-        let kernel = self.catalog().routine(call, self.statement.environment)?;
+        let kernel = match result {
+            // Only the call's list of columns tells the function which rows to return.
+            ExprType::Array(row) if call.function.runs_in_session() && call.function.result == TypePattern::Record => {
+                let mut defined = call.clone();
+                Arc::make_mut(&mut defined.function).result = TypePattern::Exact(ExprType::clone(row));
+                self.catalog().routine(&defined, self.statement.environment)?
+            }
+            _ => self.catalog().routine(call, self.statement.environment)?,
+        };
         let value = self.invoke(&kernel, values)?;
         self.cast(value, DeclaredType::plain(&result.held_by_routines()), DeclaredType::plain(result))
     }

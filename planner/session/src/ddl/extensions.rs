@@ -44,6 +44,9 @@ impl DdlExecutor<'_> {
             return Err(SqlError::unsupported(format!("extension \"{name}\" must be installed in schema public")));
         }
         catalog.check_database(Privileges::CREATE)?;
+        if name == "tablefunc" {
+            catalog.view.cluster_version().require(ClusterVersion::THIRD, "extension \"tablefunc\"")?;
+        }
         self.list_extension(name, true, cancel).await.map(|()| done(tag))
     }
 

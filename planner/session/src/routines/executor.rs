@@ -239,6 +239,7 @@ impl StatementExecutor for RoutineExecutor<'_> {
         Box::pin(async move {
             match callee.routine.name.name.as_str() {
                 DISTRIBUTED_EXEC => self.distributed_exec(&arguments, callee.routine.is_procedure).await,
+                "crosstab" => self.crosstab(callee, &arguments).await,
                 _ => Ok(vec![self.hypertable_call(callee, arguments).await?]),
             }
         })
