@@ -8,14 +8,15 @@ use meridian_planner_files::load::{InputFile, RowHashes};
 use meridian_planner_files::path_keys::PathKey;
 use tokio_postgres::Client;
 
-use super::sources::identity;
+use super::sources::{identity, plain_path};
 use crate::import::connection::literal;
 
 /// Each role has its own list, since one could make another's load skip a file.
 const NAME: &str = "SELECT format('%I.%I', coalesce(current_schema(), 'public'), '_loaded_by_' || current_user)";
 const FIRST_COLUMNS: &str = "table_oid bigint, hash text, file text, loaded_at timestamptz";
 /// The columns that version 0.3.0 has not made.
-const LATER_COLUMNS: [&str; 4] = ["table_name text", "size_bytes bigint", "row_count bigint", "row_hashes text"];
+const LATER_COLUMNS: [&str; 5] =
+    ["table_name text", "size_bytes bigint", "row_count bigint", "row_hashes text", "path text"];
 const HAS_LATER_COLUMNS: &str =
     "SELECT count(*) > 0 FROM pg_attribute WHERE attrelid = to_regclass($1::text) AND attname = 'row_hashes'";
 /// Hex digits of the hash with which an identity begins.
@@ -31,7 +32,10 @@ pub(super) struct Ledger {
 struct LedgerEntry {
     origin: EntryOrigin,
     identity: String,
+    /// The file's name as the command has spelled it.
     file: String,
+    /// Its [`plain_path`]. Version 0.3.0 has noted none.
+    path: Option<String>,
     /// The file's bytes and rows. Version 0.3.0 has noted neither.
     size: Option<(u64, u64)>,
     /// Noted only by a role that cannot compare a file with the table.
@@ -92,7 +96,7 @@ impl Ledger {
         let Self { name, table, entries } = self;
         let query = format!(
             "SELECT table_oid = {table}::regclass::oid::bigint, coalesce(table_name = {table}::regclass::text, false),
-                hash, file, size_bytes, row_count, row_hashes FROM {name} ORDER BY loaded_at"
+                hash, file, size_bytes, row_count, row_hashes, path FROM {name} ORDER BY loaded_at"
         );
         for row in client.query(&query, &[]).await? {
             let origin = match (row.get(0), row.get(1)) {
@@ -103,7 +107,14 @@ impl Ledger {
             let count = |column: usize| row.get::<_, Option<i64>>(column).map(i64::unsigned_abs);
             let size = count(4).zip(count(5));
             let row_hashes = row.get::<_, Option<&str>>(6).and_then(|text| text.parse().ok());
-            entries.push(LedgerEntry { origin, identity: row.get(2), file: row.get(3), size, row_hashes });
+            entries.push(LedgerEntry {
+                origin,
+                identity: row.get(2),
+                file: row.get(3),
+                path: row.get(7),
+                size,
+                row_hashes,
+            });
         }
         Ok(())
     }
@@ -141,13 +152,14 @@ impl Ledger {
         if entries.iter().any(|entry| entry.origin == EntryOrigin::Own && entry.identity == input.identity) {
             return Ok(());
         }
-        let file = format!("{}, {}", literal(&input.identity), literal(&input.name));
+        let file = [&input.identity, &input.name, &plain_path(input)].map(|text| literal(text)).join(", ");
         let row_hashes = row_hashes.map_or("NULL".to_owned(), |hashes| literal(&hashes.to_string()));
         let values = format!(
             "{table}::regclass::oid::bigint, {file}, now(), {table}::regclass::text, {}, {row_count}, {row_hashes}",
             input.size_bytes
         );
-        client.batch_execute(&format!("INSERT INTO {name} VALUES ({values})")).await
+        let columns = "table_oid, hash, file, path, loaded_at, table_name, size_bytes, row_count, row_hashes";
+        client.batch_execute(&format!("INSERT INTO {name} ({columns}) VALUES ({values})")).await
     }
 
     /// The history of a file that the table has not got whole. `equal` are the entries of other tables for it.
@@ -158,7 +170,8 @@ impl Ledger {
         equal: &[&'a LedgerEntry],
         claimed: &mut HashSet<&'a str>,
     ) -> Result<FileHistory, SqlError> {
-        let has_name = |entry: &LedgerEntry| entry.file == input.name;
+        let path = plain_path(input);
+        let has_name = |entry: &LedgerEntry| entry.file == input.name || entry.path.as_ref() == Some(&path);
         let mut starts = self.find_starts(input)?;
         starts.retain(|(entry, _)| has_name(entry) || !claimed.contains(entry.identity.as_str()));
 

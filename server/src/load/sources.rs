@@ -77,6 +77,16 @@ pub(super) fn identity(contents: &str, keys: &[PathKey]) -> String {
     keys.iter().fold(contents.to_owned(), |identity, key| format!("{identity}/{key}"))
 }
 
+/// The path of a file, however the command spells it, and whether or not the file is compressed.
+pub(super) fn plain_path(input: &InputFile) -> String {
+    // A link to the newest file keeps its own name, so only the directory is resolved.
+    let path = std::path::absolute(&input.name).unwrap_or_else(|_| PathBuf::from(&input.name));
+    let directory = path.parent().and_then(|directory| directory.canonicalize().ok()).unwrap_or_default();
+    let name = file_name(&path);
+    let plain = name.strip_suffix(".gz").or(name.strip_suffix(".zst")).unwrap_or(&name);
+    directory.join(plain).display().to_string()
+}
+
 /// The keys that every argument spells out.
 pub(super) fn common_keys(arguments: &[PathBuf]) -> Vec<PathKey> {
     let keys_of = |path: &PathBuf| {
@@ -104,12 +114,19 @@ fn add_files(directory: &Path, files: &mut Vec<PathBuf>) -> Result<(), CommandFa
         let metadata = path.metadata().map_err(|error| CommandFailure::path("read", &path, &error))?;
         if metadata.is_dir() {
             add_files(&path, files)?;
-        } else if metadata.len() > 0 {
+        } else if metadata.len() > 0 && !is_prose(&path) {
             // Spark writes an empty file for a task without rows.
             files.push(path);
         }
     }
     Ok(())
+}
+
+/// Whether a file describes the data beside it.
+fn is_prose(path: &Path) -> bool {
+    let name = file_name(path).to_lowercase();
+    let (stem, extension) = name.rsplit_once('.').unwrap_or((&name, ""));
+    ["readme", "license", "licence"].contains(&stem) && ["", "md", "rst", "txt"].contains(&extension)
 }
 
 fn check_no_table_format(path: &Path) -> Result<(), CommandFailure> {

@@ -57,6 +57,18 @@ async fn a_log_that_was_compressed_after_its_load_is_known() {
 }
 
 #[tokio::test]
+async fn a_file_is_known_under_another_spelling_of_its_path_and_after_it_was_unpacked() {
+    let site = LoadSite::start().await;
+    site.write("in/log.zst", zstd::encode_all(json_days(1..=2).as_bytes(), 1).unwrap());
+    site.load("in/log.zst");
+    for (last, path) in [(2, "in/log"), (3, "./in/log"), (4, "in/../in/log")] {
+        site.write("in/log", json_days(1..=last));
+        site.load(path);
+    }
+    assert_eq!(numbers(&site, "log").await, "1 2 3 4");
+}
+
+#[tokio::test]
 async fn a_pipe_is_compared_with_the_one_before() {
     let site = LoadSite::start().await;
     let steps =
@@ -179,7 +191,7 @@ async fn the_list_of_version_0_3_0_still_counts() {
     site.write("log", days(1..=2));
     site.load("log");
     site.sql
-        .run("ALTER TABLE _loaded_by_meridian DROP table_name, DROP size_bytes, DROP row_count, DROP row_hashes")
+        .run("ALTER TABLE _loaded_by_meridian DROP table_name, DROP size_bytes, DROP row_count, DROP row_hashes, DROP path")
         .await;
     assert!(site.load("log").stdout.contains("skipped"));
     site.write("log", days(1..=3));
