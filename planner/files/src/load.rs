@@ -34,6 +34,7 @@ mod rows;
 mod row_hashes;
 mod inference;
 mod derived_time;
+mod nanoseconds;
 mod table;
 #[cfg(test)]
 mod tests;

@@ -163,6 +163,8 @@ async fn the_rows_within_a_json_document_are_loaded() {
         (columns.to_owned(), ""),
         (format!(r#"{{"links": [{{"to": "next"}}], "daily": {columns}}}"#), " --rows daily"),
         (pages.to_owned(), " --rows page"),
+        (format!(r#"[{{"page": 1}}, {rows}]"#), ""),
+        (format!(r#"[{{"area": "north", "prices": {rows}}}]"#), " --rows 0.prices"),
     ];
     for (index, (contents, flags)) in cases.iter().enumerate() {
         site.write(&format!("f{index}"), contents);
@@ -217,7 +219,7 @@ async fn the_keys_of_directories_become_columns() {
         for place in ["p1/a", "p1/b", "p%2F2/a", "__HIVE_DEFAULT_PARTITION__/a"] {
             site.write(&format!("{root}/day=2024-05-01/pump={place}"), contents);
         }
-        for other in ["_SUCCESS", ".a.crc", "_temporary/a"] {
+        for other in ["_SUCCESS", ".a.crc", "_temporary/a", "README.md"] {
             site.write(&format!("{root}/{other}"), "no rows");
         }
         assert!(site.load(root).stdout.contains("partition_column = 'day'"));

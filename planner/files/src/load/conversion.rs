@@ -40,6 +40,8 @@ pub(super) struct ColumnConversion {
     /// Whether it has local times, and the zone's clocks change between them.
     pub spans_clock_change: bool,
     pub earlier_rows: Vec<EarlierRows>,
+    /// The column for the nanoseconds beyond a time's microseconds. Without one, they are rounded.
+    pub nanos: Option<TargetColumn>,
 }
 
 impl ColumnConversion {
@@ -157,7 +159,7 @@ impl ColumnConversion {
                 return Err(format!("{} is not a time; --epoch names the unit of numbers", show_value(value)));
             }
             (None, Some(unit)) => write_number(value, self.mark, &mut number)
-                .and_then(|_| unit.write_time(&number, out))
+                .and_then(|_| unit.write_time(&number, self.nanos.is_some(), out))
                 .ok_or_else(|| format!("{} is no time in {}", show_value(value), unit.description()))?,
             _ => out.extend_from_slice(value),
         }
@@ -170,6 +172,19 @@ pub(super) fn key_cell(key: &PathKey) -> (&[u8], CellKind) {
         Some(value) => (value.as_bytes(), CellKind::String),
         None => (&[], CellKind::Null),
     }
+}
+
+/// Removes the decimals after the sixth from the time that begins at `start`, and returns them as nanoseconds.
+pub(super) fn take_nanos(out: &mut Vec<u8>, start: usize) -> u16 {
+    let Some(point) = out[start..].iter().rposition(|byte| *byte == b'.') else { return 0 };
+    let first = start + point + 1;
+    let (decimals, _) = split_digits(&out[first..]);
+    let Some(fine) = decimals.get(6..) else { return 0 };
+
+    let nanos = fine.iter().chain(b"000").take(3).fold(0, |sum: u16, digit| sum * 10 + u16::from(digit - b'0'));
+    let end = first + decimals.len();
+    out.drain(first + 6..end);
+    nanos
 }
 
 /// An invalid time counts as midnight, since COPY rejects it with a better message.

@@ -4,10 +4,11 @@ use std::borrow::Cow;
 use std::io::Write;
 
 use arrow::temporal_conversions::timestamp_us_to_datetime;
+use chrono::TimeDelta;
 use meridian_pgtypes::date_style::DateOrder;
 
 use super::machine_times::MachineTime;
-use super::numbers::{parse, split_digits, write_number};
+use super::numbers::{parse, split_digits, split_plain, write_number};
 use super::options::EpochUnit;
 
 pub(super) const DATE_ORDERS: [DateOrder; 3] = [DateOrder::Mdy, DateOrder::Dmy, DateOrder::Ymd];
@@ -277,7 +278,7 @@ impl EpochUnit {
             Self::Seconds => "seconds since 1970",
             Self::Milliseconds => "milliseconds since 1970",
             Self::Microseconds => "microseconds since 1970",
-            Self::Nanoseconds => "nanoseconds since 1970, rounded to microseconds",
+            Self::Nanoseconds => "nanoseconds since 1970",
             Self::SpreadsheetDays => "days of a spreadsheet, rounded to seconds",
         }
     }
@@ -294,21 +295,33 @@ impl EpochUnit {
     }
 
     /// Appends the time that a number in SQL's spelling stands for.
-    pub(super) fn write_time(self, number: &[u8], out: &mut Vec<u8>) -> Option<()> {
-        let ns = match parse::<i64>(number) {
-            Some(count) => i128::from(count) * self.ns(),
-            None => {
-                let count = parse::<f64>(number).filter(|count| count.abs() < 1e19)?;
-                count.trunc() as i128 * self.ns() + (count.fract() * self.ns() as f64) as i128
-            }
-        };
-        let (us, zone) = match self {
+    pub(super) fn write_time(self, number: &[u8], keeps_nanos: bool, out: &mut Vec<u8>) -> Option<()> {
+        let ns = self.count_ns(number)?;
+        let (us, nanos, zone) = match self {
             Self::SpreadsheetDays => {
-                ((ns - 25_569 * self.ns() + 500_000_000).div_euclid(1_000_000_000) * 1_000_000, "")
+                ((ns - 25_569 * self.ns() + 500_000_000).div_euclid(1_000_000_000) * 1_000_000, 0, "")
             }
-            _ => ((ns + 500).div_euclid(1000), "Z"),
+            _ if keeps_nanos => (ns.div_euclid(1000), ns.rem_euclid(1000), "Z"),
+            _ => ((ns + 500).div_euclid(1000), 0, "Z"),
         };
-        write!(out, "{}{zone}", timestamp_us_to_datetime(us.try_into().ok()?)?).ok()
+        let time = timestamp_us_to_datetime(us.try_into().ok()?)?;
+        let time = time.checked_add_signed(TimeDelta::nanoseconds(nanos.try_into().ok()?))?;
+        write!(out, "{time}{zone}").ok()
+    }
+
+    /// The nanoseconds in a number of this unit. A float would lose the last digits of `1700000000.123456789`.
+    pub(super) fn count_ns(self, number: &[u8]) -> Option<i128> {
+        /// More decimals could overflow the product below.
+        const DECIMALS_MAX: usize = 18;
+        let Some((whole, fraction)) = split_plain(number) else {
+            let count = parse::<f64>(number).filter(|count| count.abs() < 1e19)?;
+            return Some(count.trunc() as i128 * self.ns() + (count.fract() * self.ns() as f64) as i128);
+        };
+
+        let decimals = &fraction[..fraction.len().min(DECIMALS_MAX)];
+        let whole_ns = i128::from(parse::<u64>(whole)?) * self.ns();
+        let fraction_ns = parse::<i128>(decimals).unwrap_or(0) * self.ns() / 10i128.pow(decimals.len() as u32);
+        Some(if number.starts_with(b"-") { -(whole_ns + fraction_ns) } else { whole_ns + fraction_ns })
     }
 }
 

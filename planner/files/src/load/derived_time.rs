@@ -6,7 +6,7 @@ use meridian_proto::SqlType;
 use meridian_proto::time::{US_PER_DAY, US_PER_SECOND};
 
 use super::labels::words_of;
-use super::options::{LoadOptions, bad_file};
+use super::options::{EpochUnit, LoadOptions, bad_file};
 use super::profile::{ValueClass, widen};
 use super::rows::FileCopy;
 use super::target::TargetColumn;
@@ -42,7 +42,7 @@ struct PartColumn<'a> {
 /// The possible recipes for the time of a file, the finest first. A column of dates alone needs none.
 pub(super) fn suggest_recipes(copy: &FileCopy, options: &LoadOptions) -> Vec<TimeRecipe> {
     let columns = part_columns(copy);
-    let Some(day) = find_day(&columns, options) else { return Vec::new() };
+    let Some(day) = find_day(&columns, options) else { return find_epoch(copy).into_iter().collect() };
     let last = day[day.len() - 1].0;
 
     let mut recipes = Vec::new();
@@ -107,6 +107,14 @@ fn part_columns(copy: &FileCopy) -> Vec<PartColumn<'_>> {
     columns
 }
 
+/// Exchanges and loggers write no header, and begin each row with a count since 1970. It might be an id, so it stays.
+fn find_epoch(copy: &FileCopy) -> Option<TimeRecipe> {
+    let column = copy.file.columns.first()?;
+    let (min, max) = column.profile.number_range?;
+    let is_epoch = column.name == "column1" && EpochUnit::of_range(min as f64, max as f64).is_some();
+    is_epoch.then(|| vec![(TimePart::Epoch, copy.conversions[0].target.name.clone())])
+}
+
 /// The parts down to the day, or as far as the file has them.
 fn find_day(columns: &[PartColumn], options: &LoadOptions) -> Option<TimeRecipe> {
     let only = |part: TimePart, column: &PartColumn| vec![(part, column.name.to_owned())];
@@ -144,7 +152,11 @@ fn find_day(columns: &[PartColumn], options: &LoadOptions) -> Option<TimeRecipe>
             let may_be_number = |column: &&PartColumn| {
                 column.example.is_empty() && !["quarter", "week"].contains(&column.stem.as_str())
             };
-            columns.iter().filter(is_named).find(may_be_number).map(|column| only(TimePart::Period, column))
+            let period = columns.iter().filter(is_named).find(may_be_number)?;
+            // Beside a clock, 190105 is a day in 2019 rather than a month in 1901.
+            let is_clock = |column: &PartColumn| column.name != period.name && CLOCK.contains(&column.stem.as_str());
+            let may_be_day = period.stem == "date" && columns.iter().any(is_clock);
+            if may_be_day { None } else { Some(only(TimePart::Period, period)) }
         }
     }
 }

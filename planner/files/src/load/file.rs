@@ -8,7 +8,7 @@ use meridian_proto::SqlType;
 use meridian_proto::modifier::cut_name;
 
 use super::input::InputFile;
-use super::labels::is_time_label;
+use super::labels::{is_time_label, sql_name};
 use super::layout::{TextFormat, TextLayout, TextSummary};
 use super::options::{LoadOptions, TextDialect, bad_file};
 use super::other_layouts::{find_other_layout, find_sections};
@@ -265,6 +265,9 @@ impl LoadFile {
                 !types.is_empty()
             });
         }
+        for position in &rows.finer_columns {
+            self.columns[*position].profile.add_spelling(ValueSpelling::StoredNanoseconds, true);
+        }
         for (position, _) in types {
             let column = &mut self.columns[position];
             column.profile.finish();
@@ -357,10 +360,4 @@ fn is_totals(batch: &RowBatch, row: &RowSpan) -> bool {
         .find(|value| !value.is_empty())
         .unwrap_or_default();
     ["total", "totals", "grand total", "sum"].iter().any(|word| word.as_bytes().eq_ignore_ascii_case(first))
-}
-
-/// `Wind Speed (m/s)` becomes `wind_speed_m_s`.
-pub(super) fn sql_name(label: &str) -> String {
-    let words = label.split(|letter: char| !letter.is_alphanumeric() && letter != '_').filter(|word| !word.is_empty());
-    words.collect::<Vec<_>>().join("_").to_lowercase()
 }

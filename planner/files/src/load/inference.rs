@@ -129,6 +129,7 @@ impl ColumnInference<'_> {
                 && self.has_local_clocks(epoch)
                 && self.spans_clock_change(),
             earlier_rows: Vec::new(),
+            nanos: None,
             target,
         };
         self.note_changes(&conversion, is_number);
@@ -173,10 +174,6 @@ impl ColumnInference<'_> {
             (
                 (has_zone || has(ValueSpelling::Zone)) && *sql_type == SqlType::Timestamp,
                 "the type timestamp drops the zones of the times",
-            ),
-            (
-                has(ValueSpelling::Nanoseconds) && is_time && conversion.epoch != Some(EpochUnit::SpreadsheetDays),
-                "times are rounded to microseconds",
             ),
             (conversion.spans_clock_change, "clocks change within these times, so the order of the rows counts"),
             (has(ValueSpelling::Abbreviation) && is_time, "zones like IST mean what pg_timezone_abbrevs says"),

@@ -6,7 +6,7 @@ use std::io::{self, BufRead};
 use serde_json::Value;
 
 use super::input::TextReader;
-use super::json_document::{JsonObject, pick_rows, take_rows, to_row};
+use super::json_document::{JsonObject, find_value, pick_rows, take_rows, to_row};
 use super::record::{COLUMNS_MAX, CellKind, RECORD_BYTES_MAX, TextRecord, malformed};
 
 /// Lines above JSON that count as its title. Further down, an object is likelier a value of a text file.
@@ -27,6 +27,8 @@ pub(super) struct JsonReader {
     object_line: u64,
     /// The path of the rows within each outermost object, unless those objects are the rows.
     rows_path: Option<String>,
+    /// The path of a value within each row that also gets a column of its own.
+    pub time_path: Option<String>,
     /// The rows of the last outermost object that are still to be read.
     pending: std::vec::IntoIter<JsonObject>,
 }
@@ -43,21 +45,37 @@ impl JsonReader {
             has_special_floats: false,
             object_line: 0,
             rows_path,
+            time_path: None,
             pending: Vec::new().into_iter(),
         })
     }
 
-    /// The path of the rows, if the file is a single object that holds them.
+    /// The path of the rows, if the file is a single document that holds them.
     pub(super) fn find_rows_path(mut self) -> io::Result<Option<String>> {
-        let Some(document) = self.next_object(&mut TextRecord::default())? else { return Ok(None) };
-        if self.is_in_array || self.find_object()? {
-            return Ok(None);
+        let mut scratch = TextRecord::default();
+        let Some(Value::Object(document)) = self.next_value(&mut scratch)? else { return Ok(None) };
+        if !self.is_in_array {
+            return if self.find_object()? { Ok(None) } else { pick_rows(&document) };
         }
-        pick_rows(&document)
+
+        // Some APIs answer with a pair, as in `[{"page": 1}, [{...}, {...}]]`.
+        let Some(Value::Array(rows)) = self.next_value(&mut scratch)? else { return Ok(None) };
+        let is_pair = rows.iter().all(Value::is_object) && !self.find_object()?;
+        Ok(is_pair.then(|| "1".to_owned()))
+    }
+
+    pub(super) fn first_row(mut self) -> io::Result<Option<JsonObject>> {
+        self.next_row(&mut TextRecord::default())
     }
 
     pub(super) fn read(&mut self, record: &mut TextRecord) -> io::Result<bool> {
-        let Some(object) = self.next_row(record)? else { return Ok(false) };
+        let Some(mut object) = self.next_row(record)? else { return Ok(false) };
+        if let Some(path) = &self.time_path
+            && let Some(time) = find_value(&object, path).cloned()
+        {
+            object.entry(path.clone()).or_insert(time);
+        }
+
         record.clear();
         record.line = self.object_line;
         for (key, mut value) in object {
@@ -85,13 +103,14 @@ impl JsonReader {
             if let Some(row) = self.pending.next() {
                 return Ok(Some(row));
             }
-            let Some(object) = self.next_object(scratch)? else { return Ok(None) };
-            let Some(path) = &self.rows_path else { return Ok(Some(object)) };
-            self.pending = take_rows(object, path).map_err(|reason| malformed(self.object_line, &reason))?.into_iter();
+            let Some(value) = self.next_value(scratch)? else { return Ok(None) };
+            let Some(path) = &self.rows_path else { return Ok(to_row(value, &[])) };
+            self.pending = take_rows(value, path).map_err(|reason| malformed(self.object_line, &reason))?.into_iter();
         }
     }
 
-    fn next_object(&mut self, scratch: &mut TextRecord) -> io::Result<Option<JsonObject>> {
+    /// The next object or array.
+    fn next_value(&mut self, scratch: &mut TextRecord) -> io::Result<Option<Value>> {
         if !self.find_object()? {
             return Ok(None);
         }
@@ -109,7 +128,7 @@ impl JsonReader {
         if nested_key_count(&value) < key_count {
             return Err(malformed(scratch.line, "a key occurs twice in this object"));
         }
-        to_row(value, &[]).map(Some).ok_or_else(|| malformed(scratch.line, "a row must be a JSON object"))
+        Ok(Some(value))
     }
 
     fn position_of(&mut self, key: String) -> io::Result<usize> {
@@ -122,9 +141,13 @@ impl JsonReader {
     }
 
     fn find_object(&mut self) -> io::Result<bool> {
+        // A path that begins with a place makes an outermost array one document.
+        let first_step = self.rows_path.as_deref().and_then(|path| path.split('.').next());
+        let is_array_whole = first_step.is_some_and(|step| step.parse::<usize>().is_ok());
         loop {
             match (self.input.fill_buf()?.first(), self.is_in_array) {
                 (Some(b'{'), _) | (Some(b'['), true) => return Ok(true),
+                (Some(b'['), false) if is_array_whole => return Ok(true),
                 (None, false) => return Ok(false),
                 (None, true) => return Err(malformed(self.line, "the JSON array is never closed")),
                 (Some(b'['), false) | (Some(b']'), true) => self.is_in_array = !self.is_in_array,

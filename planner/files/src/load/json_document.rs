@@ -1,7 +1,7 @@
 //! Finds the rows within a JSON document, such as the answer `{"total": 2, "records": [...]}` of an API.
 //!
-//! A path is the keys from the outermost object on, joined by points. A number is a place in an array. A single
-//! point is that object itself.
+//! A path is the keys from the outermost value on, joined by points. A number is a place in an array. A single
+//! point is that value itself.
 
 use std::collections::HashSet;
 use std::io;
@@ -10,6 +10,7 @@ use serde_json::{Map, Value};
 
 use super::dates::DateShape;
 use super::labels::is_time_label;
+use super::options::EpochUnit;
 
 pub(super) type JsonObject = Map<String, Value>;
 
@@ -44,9 +45,36 @@ pub(super) fn pick_rows(document: &JsonObject) -> io::Result<Option<String>> {
     Err(io::Error::other(format!("{reason}, or use {WHOLE_HINT}")))
 }
 
+/// The path of a time within the objects of a row, such as `properties.time`, unless the row has a time itself.
+pub(super) fn pick_time_path(row: &JsonObject) -> Option<String> {
+    let paths = find_time_paths(row);
+    if paths.iter().any(|path| row.contains_key(path)) { None } else { paths.into_iter().next() }
+}
+
+/// The paths of all values of an object that look like times, also of those within its objects.
+pub(super) fn find_time_paths(object: &JsonObject) -> Vec<String> {
+    let mut paths = Vec::new();
+    for (key, value) in object {
+        let is_epoch = value.as_f64().is_some_and(|count| EpochUnit::of_range(count, count).is_some());
+        if let Value::Object(inner) = value {
+            paths.extend(find_time_paths(inner).into_iter().map(|path| format!("{key}.{path}")));
+        } else if is_date(value) || is_epoch && is_time_label(key) {
+            paths.push(key.clone());
+        }
+    }
+    paths
+}
+
+/// The value at a path of keys.
+pub(super) fn find_value<'a>(object: &'a JsonObject, path: &str) -> Option<&'a Value> {
+    object.iter().find_map(|(key, value)| match path.strip_prefix(key.as_str())? {
+        "" => Some(value),
+        rest => find_value(value.as_object()?, rest.strip_prefix('.')?),
+    })
+}
+
 /// The rows at a path. It has an array of rows, an array for each column, or an object with a key for each row.
-pub(super) fn take_rows(document: JsonObject, path: &str) -> Result<Vec<JsonObject>, String> {
-    let document = Value::Object(document);
+pub(super) fn take_rows(document: Value, path: &str) -> Result<Vec<JsonObject>, String> {
     let mut names = Vec::new();
     let table = if path == ROOT { Some(document) } else { take_value(document, path, &mut names) };
     let rows = match table {
@@ -116,9 +144,12 @@ fn common_length(object: &JsonObject) -> Option<usize> {
 }
 
 fn has_time(object: &JsonObject) -> bool {
-    let is_date = |value: &Value| value.as_str().is_some_and(|text| DateShape::of(text.as_bytes()).is_some());
     let is_count = |value: &Value| value.is_i64() || value.as_array().is_some_and(|items| !items.iter().any(is_nested));
     object.iter().any(|(key, value)| is_date(value) || is_time_label(key) && is_count(value))
+}
+
+fn is_date(value: &Value) -> bool {
+    value.as_str().is_some_and(|text| DateShape::of(text.as_bytes()).is_some())
 }
 
 fn is_nested(value: &Value) -> bool {

@@ -56,6 +56,12 @@ pub(super) fn order_of(label: &str) -> Option<DateOrder> {
     })
 }
 
+/// `Wind Speed (m/s)` becomes `wind_speed_m_s`.
+pub(super) fn sql_name(label: &str) -> String {
+    let words = label.split(|letter: char| !letter.is_alphanumeric() && letter != '_').filter(|word| !word.is_empty());
+    words.collect::<Vec<_>>().join("_").to_lowercase()
+}
+
 /// The words in lowercase. `openTime` has the same ones as `open_time`.
 pub(super) fn words_of(label: &str) -> Vec<String> {
     let mut words = vec![String::new()];

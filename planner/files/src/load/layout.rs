@@ -10,6 +10,8 @@ use super::dates::{DateShape, is_typed};
 use super::delimited::DelimitedReader;
 use super::input::{InputFile, TextReader};
 use super::json::{JsonReader, lines_before_json};
+use super::json_document::{find_time_paths, pick_time_path};
+use super::labels::sql_name;
 use super::options::{LoadOptions, TextDialect, is_missing, show_value};
 use super::prometheus_dump::{DUMP_COLUMNS, for_samples, is_dump};
 use super::record::{CellKind, CsvDialect, CsvSyntax, TextRecord, malformed};
@@ -40,6 +42,8 @@ pub(super) struct TextLayout {
     pub footer_rows: usize,
     /// The names in the only header. Empty for a column without a name.
     names: Vec<String>,
+    /// The path of the time within each row of JSON, if it lies in a nested object.
+    time_path: Option<String>,
 }
 
 #[derive(Clone)]
@@ -77,7 +81,8 @@ impl TextLayout {
             && options.dialect.is_none()
             && let Some(format) = detect_undelimited(input, encoding, options)?
         {
-            return Ok(Self::new(encoding, format, options.lines_before_header.unwrap_or(0)));
+            let layout = Self::new(encoding, format, options.lines_before_header.unwrap_or(0));
+            return Ok(Self { time_path: layout.find_time_path(input, options)?, ..layout });
         }
         if options.lines_before_header.is_none() && is_annotated(input.text(encoding)?.fill_buf()?) {
             let dialect = dialect_of(options.delimiter.unwrap_or(b','), options);
@@ -115,7 +120,30 @@ impl TextLayout {
             has_padded_header: false,
             footer_rows: 0,
             names: Vec::new(),
+            time_path: None,
         }
+    }
+
+    /// A nested time gets a column if `--time` names it, if the table has that column, or if a new one has no other time.
+    fn find_time_path(&self, input: &InputFile, options: &LoadOptions) -> io::Result<Option<String>> {
+        let TextFormat::Json(rows_path) = &self.format else { return Ok(None) };
+        if options.time_expression.is_some() {
+            return Ok(None);
+        }
+        if options.time_column.is_some() && options.table_columns.is_empty() {
+            return Ok(options.time_column.clone());
+        }
+
+        let reader = JsonReader::open(input.text(self.encoding)?, self.skipped_lines, rows_path.clone())?;
+        let Some(row) = reader.first_row()? else { return Ok(None) };
+        if options.table_columns.is_empty() {
+            return Ok(if options.is_plain { None } else { pick_time_path(&row) });
+        }
+        let is_wanted = |path: &String| {
+            let name = sql_name(path);
+            options.table_columns.iter().any(|(own, _)| *own == name) && row.keys().all(|key| sql_name(key) != name)
+        };
+        Ok(options.time_column.iter().cloned().chain(find_time_paths(&row)).find(is_wanted))
     }
 
     fn detect_delimited(input: &InputFile, encoding: &'static Encoding, options: &LoadOptions) -> io::Result<Self> {
@@ -193,6 +221,7 @@ impl TextLayout {
             }
             TextFormat::Json(rows_path) => {
                 let mut reader = JsonReader::open(text, self.skipped_lines, rows_path.clone())?;
+                reader.time_path.clone_from(&self.time_path);
                 while reader.read(&mut record)? && visit(&record) {}
                 summary.names = reader.names;
             }

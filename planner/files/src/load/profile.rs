@@ -50,7 +50,10 @@ pub(super) enum ValueSpelling {
     Clock,
     Zone,
     NoZone,
+    /// More than six decimals, or a type of Parquet that may have them.
     Nanoseconds,
+    /// A timestamp of Parquet that is no whole number of microseconds.
+    StoredNanoseconds,
     ShortYear,
     /// A number that is no time like 20240131.
     NotCompact,

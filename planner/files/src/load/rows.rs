@@ -12,7 +12,7 @@ use meridian_planner_base::error::SqlError;
 use meridian_proto::SqlType;
 
 use super::clock_changes::{ClockChanges, EarlierRows, shift_us_of};
-use super::conversion::{ColumnConversion, key_cell, parse_local_us};
+use super::conversion::{ColumnConversion, key_cell, parse_local_us, take_nanos};
 use super::dates::{has_clock, has_zone};
 use super::file::LoadFile;
 use super::input::{BLOCK_BYTES, TextReader};
@@ -35,13 +35,17 @@ pub struct FileCopy {
 
 impl FileCopy {
     pub fn columns(&self) -> impl Iterator<Item = &TargetColumn> {
-        self.conversions.iter().map(|conversion| &conversion.target).chain(self.derived.iter().map(|time| &time.target))
+        let own = self.conversions.iter().map(|conversion| &conversion.target);
+        let derived = self.derived.iter().map(|time| &time.target);
+        let nanos = self.conversions.iter().filter_map(|conversion| conversion.nanos.as_ref());
+        own.chain(derived).chain(nanos)
     }
 
     /// Whether each row needs more than the conversion of its single values, which rules out all fast paths.
     fn needs_records(&self) -> bool {
         self.skipped_rows > 0
             || self.derived.is_some()
+            || self.conversions.iter().any(|conversion| conversion.nanos.is_some())
             || self.conversions.iter().any(|conversion| conversion.keeps_spaces || !conversion.earlier_rows.is_empty())
     }
 
@@ -62,7 +66,7 @@ impl FileCopy {
         }
 
         if let Some(mut time) = self.derived.take() {
-            if time.parts.has_clock() && options.format.time_zone.fixed_offset_s().is_none() {
+            if time.parts.has_clock() && !time.parts.is_utc() && options.format.time_zone.fixed_offset_s().is_none() {
                 let local_us = |record: &TextRecord| time.parts.local_us(&self.conversions, record, options).ok();
                 time.earlier_rows = self.find_earlier_rows(&time.parts.columns(), &time.target, options, local_us)?;
             }
@@ -281,9 +285,14 @@ impl FileCopy {
         options: &LoadOptions,
         out: &mut Vec<u8>,
     ) -> Result<(), SqlError> {
+        let mut nanos = Vec::new();
         for conversion in &self.conversions {
             let start = out.len();
             self.write_cell(conversion.cell(record), record.line, conversion, options, out)?;
+            if conversion.nanos.is_some() {
+                let is_null = out[start..] == *b"\\N";
+                nanos.push(if is_null { None } else { Some(take_nanos(out, start)) });
+            }
             if let Some(shift_us) = shift_us_of(&conversion.earlier_rows, position)
                 && let Some(local_us) = parse_local_us(&out[start..], options)
             {
@@ -296,7 +305,16 @@ impl FileCopy {
             let local_us = parts.local_us(&self.conversions, record, options);
             let local_us = local_us.map_err(|reason| self.file.bad_value(record.line, &target.name, &reason))?;
             write_time(local_us, shift_us_of(earlier_rows, position), options, out);
+            if parts.is_utc() {
+                out.push(b'Z');
+            }
             out.push(b'\t');
+        }
+        for count in nanos {
+            match count {
+                Some(count) => write!(out, "{count}\t").expect("a vector takes all bytes"),
+                None => out.extend_from_slice(b"\\N\t"),
+            }
         }
         out.pop();
         out.push(b'\n');
@@ -375,6 +393,10 @@ impl FileCopy {
         let conversions = columns.iter().map(|index| &self.conversions[*index]);
         let types = conversions.filter(|conversion| conversion.key.is_none()).map(|conversion| {
             let own = file.columns.get(conversion.position)?;
+            // Only a text has room for the nanoseconds of a timestamp.
+            if conversion.is_verbatim && conversion.nanos.is_some() {
+                return Some((conversion.position, SqlType::Text));
+            }
             let is_final = conversion.is_verbatim && !conversion.spans_clock_change;
             let sql_type = if is_final { &conversion.target.sql_type } else { &own.sql_type };
             Some((conversion.position, sql_type.clone()))

@@ -10,15 +10,18 @@ use meridian_proto::time::US_PER_DAY;
 
 use super::conversion::ColumnConversion;
 use super::derived_time::{TimeRecipe, has_clock, suggest_recipes, try_recipe};
-use super::file::{FileColumn, LoadFile, is_instant, sql_name};
+use super::file::{FileColumn, LoadFile, is_instant};
 use super::inference::{ColumnInference, ReadingEvidence};
 use super::json_document::WHOLE_HINT;
+use super::labels::sql_name;
 use super::layout::TextFormat;
+use super::nanoseconds::{assign_nanos_columns, find_nanos_columns};
 use super::numbers::NumberKind;
 use super::options::{LoadOptions, TextDialect, bad_file};
 use super::profile::{ValueSpelling, widen};
 use super::rows::FileCopy;
 use super::target::TargetColumn;
+use super::time_parts::TimePart;
 
 /// The default first. Decades of daily values would otherwise make thousands of tiny chunks.
 const CHUNK_DAYS: [i64; 5] = [7, 30, 365, 3650, 36_500];
@@ -96,6 +99,7 @@ impl TablePlan {
         } else if !options.is_plain {
             plan.partition(options)?;
         }
+        plan.keep_nanoseconds(is_new, options)?;
         plan.copies.iter_mut().try_for_each(|copy| copy.resolve_clock_changes(options))?;
         Ok(plan)
     }
@@ -215,8 +219,23 @@ impl TablePlan {
         }
 
         let names: Vec<_> = recipe.iter().map(|(_, name)| name.as_str()).collect();
-        let zone = if has_clock(recipe) { format!(", in {}", options.format.time_zone.name()) } else { String::new() };
+        let zone = match recipe[0].0 {
+            TimePart::Epoch => ", as a count since 1970".to_owned(),
+            _ if has_clock(recipe) => format!(", in {}", options.format.time_zone.name()),
+            _ => String::new(),
+        };
         self.notes.insert(format!("{}: added from {}{zone} (--time, --plain)", target.name, names.join(", ")));
+        Ok(())
+    }
+
+    fn keep_nanoseconds(&mut self, is_new: bool, options: &LoadOptions) -> Result<(), SqlError> {
+        if is_new {
+            let added = find_nanos_columns(&mut self.copies, &self.columns, options)?;
+            self.columns.extend(added);
+        }
+        for copy in &mut self.copies {
+            self.notes.extend(assign_nanos_columns(copy, &self.columns));
+        }
         Ok(())
     }
 

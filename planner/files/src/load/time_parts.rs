@@ -8,7 +8,7 @@ use meridian_proto::time::{US_PER_DAY, US_PER_SECOND};
 use super::clock_changes::EarlierRows;
 use super::conversion::{ColumnConversion, parse_local_us};
 use super::dates::has_zone;
-use super::options::{LoadOptions, show_value};
+use super::options::{EpochUnit, LoadOptions, show_value};
 use super::record::TextRecord;
 use super::target::TargetColumn;
 
@@ -42,6 +42,8 @@ pub(super) enum TimePart {
     DayOfYear,
     /// Two times with a slash between them, of which the first counts.
     Span,
+    /// Seconds to nanoseconds since 1970, in a column whose name does not say so.
+    Epoch,
     /// `0:30`, `9:30:15 PM` or `18:01:47,978`.
     Clock,
     /// `930` or `0930`.
@@ -56,6 +58,11 @@ pub(super) enum TimePart {
 impl TimeParts {
     pub(super) fn has_clock(&self) -> bool {
         self.0.iter().any(|(part, _)| *part >= TimePart::Span)
+    }
+
+    /// Whether the times are in UTC, whatever the zone of the load.
+    pub(super) fn is_utc(&self) -> bool {
+        self.0.iter().any(|(part, _)| *part == TimePart::Epoch)
     }
 
     pub(super) fn columns(&self) -> Vec<usize> {
@@ -95,6 +102,7 @@ impl TimePart {
             Self::Date => return parse_local_us(text.as_bytes(), options),
             Self::Period => return parse_period_us(text),
             Self::Span => return parse_span_us(text, options),
+            Self::Epoch => return parse_epoch_us(text),
             Self::Year => return NaiveDate::from_ymd_opt(parse_year(text)?, 1, 1).map(midnight_us),
             Self::Quarter => {
                 let month = first_month_of(text.strip_prefix('Q').unwrap_or(text))?;
@@ -126,6 +134,13 @@ pub(super) fn parse_span_us(text: &str, options: &LoadOptions) -> Option<i64> {
     let (start, end) = text.split_once('/')?;
     let is_local_time = |time: &str| time.get(4..5) == Some("-") && time.contains(':') && !has_zone(time.as_bytes());
     if is_local_time(start) && is_local_time(end) { parse_local_us(start.as_bytes(), options) } else { None }
+}
+
+/// Reads a value of [`TimePart::Epoch`]. Its size shows its unit.
+fn parse_epoch_us(text: &str) -> Option<i64> {
+    let count: f64 = text.parse().ok()?;
+    let ns = EpochUnit::of_range(count, count)?.count_ns(text.as_bytes())?;
+    i64::try_from(ns / 1000).ok()
 }
 
 /// The start of a value of [`TimePart::Period`].

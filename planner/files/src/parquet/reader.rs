@@ -1,5 +1,6 @@
 //! Reads a Parquet file as batches of SQL values. A damaged file gives 22P04, also where the decoder panics.
 
+use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -27,7 +28,7 @@ use super::footer::correct_footer;
 use super::json::to_json;
 use super::pages::{CheckedPages, MemoryBudget};
 use super::schema::{annotate, map_columns};
-use super::values::convert;
+use super::values::{convert, has_finer_times};
 use crate::import::{column_type, natural_type};
 
 const BATCH_ROWS_MAX: usize = 8192;
@@ -71,6 +72,8 @@ pub struct ParquetRows {
     /// Decoded rows, the next ones last.
     pending: Vec<RecordBatch>,
     row_count: usize,
+    /// Positions of the timestamps that were finer than microseconds in a row so far.
+    pub(crate) finer_columns: BTreeSet<usize>,
 }
 
 impl ParquetFile {
@@ -94,7 +97,16 @@ impl ParquetFile {
     /// Reads the columns at the ascending positions of `targets`.
     #[must_use]
     pub fn rows(self, targets: Vec<(usize, SqlType)>, format: FormatSettings) -> ParquetRows {
-        ParquetRows { file: self, targets, format, group_count: 0, group: None, pending: Vec::new(), row_count: 0 }
+        ParquetRows {
+            file: self,
+            targets,
+            format,
+            group_count: 0,
+            group: None,
+            pending: Vec::new(),
+            row_count: 0,
+            finer_columns: BTreeSet::new(),
+        }
     }
 }
 
@@ -167,6 +179,9 @@ impl ParquetRows {
                 let row = (0..array.len()).find(|row| convert(&array.slice(*row, 1)).is_err()).unwrap_or(0);
                 error.with_context(format!("{}, row {}, column {name}", self.place(), self.row_count + row + 1))
             })?;
+            if has_finer_times(array) {
+                self.finer_columns.insert(*position);
+            }
             fields.push(Field::new(name, converted.data_type().clone(), true));
             arrays.push(converted);
         }

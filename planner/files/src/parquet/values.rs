@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
-use arrow::array::{Array, ArrayRef, AsArray, IntervalMonthDayNanoArray, ListArray};
+use arrow::array::{Array, ArrayRef, AsArray, IntervalMonthDayNanoArray, ListArray, StringArray};
 use arrow::compute::{CastOptions, cast, cast_with_options};
-use arrow::datatypes::{DataType, Int64Type, IntervalMonthDayNano, TimeUnit};
+use arrow::datatypes::{DataType, Int64Type, IntervalMonthDayNano, TimeUnit, TimestampNanosecondType};
+use chrono::DateTime;
 use meridian_pgtypes::FormatSettings;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::SqlType;
@@ -36,6 +37,7 @@ pub(super) fn convert(
         // Several writers store strings without saying that they are UTF-8.
         (Arrow::Binary | Arrow::LargeBinary | Arrow::BinaryView, _) if *wanted != Sql::Bytea => again(strings(array)?),
         (Arrow::Decimal128(..), Sql::Numeric(None)) if own == wanted => again(trim_scales(&cast(array, &Arrow::Utf8)?)),
+        (Arrow::Timestamp(TimeUnit::Nanosecond, zone), Sql::Text) => Ok(spell_nanoseconds(array, zone.is_some())),
         (Arrow::Timestamp(TimeUnit::Nanosecond, zone), _) => {
             again(map_counts(array, &Arrow::Timestamp(TimeUnit::Microsecond, zone.clone()), round_ns)?)
         }
@@ -82,6 +84,23 @@ pub(super) fn with_negative_infinity(array: &ArrayRef, is_for_file: bool) -> Res
 fn map_counts(array: &ArrayRef, wanted: &DataType, map: impl Fn(i64) -> i64) -> Result<ArrayRef, SqlError> {
     let counts = cast(array, &DataType::Int64)?.as_primitive::<Int64Type>().unary::<_, Int64Type>(map);
     Ok(cast(&counts, wanted)?)
+}
+
+/// Whether an array has timestamps that microseconds cannot hold.
+pub(super) fn has_finer_times(array: &ArrayRef) -> bool {
+    let times = array.as_primitive_opt::<TimestampNanosecondType>();
+    times.is_some_and(|times| times.iter().flatten().any(|ns| ns % 1000 != 0))
+}
+
+/// Spells timestamps as SQL does, but with up to nine decimals.
+fn spell_nanoseconds(array: &ArrayRef, has_zone: bool) -> ArrayRef {
+    let zone = if has_zone { "+00" } else { "" };
+    let spell = |ns: i64| {
+        let time = DateTime::from_timestamp_nanos(ns).naive_utc().to_string();
+        let time = if time.contains('.') { time.trim_end_matches('0') } else { time.as_str() };
+        format!("{time}{zone}")
+    };
+    Arc::new(array.as_primitive::<TimestampNanosecondType>().iter().map(|ns| ns.map(spell)).collect::<StringArray>())
 }
 
 /// Rounds halves to even, as the parser of timestamps does.

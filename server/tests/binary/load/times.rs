@@ -28,6 +28,7 @@ async fn a_time_in_parts_or_in_a_rare_spelling_partitions_the_table() {
         ("20200101 170000065,1\n", "2020-01-01 17:00:00.065+00|1"),
         ("time,v\n2005-06-03-15.42.50.675872,1\n", "2005-06-03 15:42:50.675872+00|1"),
         ("time,v\n10/Oct/2000:13:55:36 -0700,1\n", "2000-10-10 20:55:36+00|1"),
+        ("1700000000123,1\n", "1700000000123|1|2023-11-14 22:13:20.123+00"),
         ("time,run_time,wait_time_ns\n2024-01-31,30000,812000000\n", "2024-01-31|30000|812000000"),
     ];
     for (index, (contents, row)) in cases.into_iter().enumerate() {
@@ -44,6 +45,58 @@ async fn a_time_in_parts_or_in_a_rare_spelling_partitions_the_table() {
     assert_eq!(site.sql.one("SELECT * FROM own WHERE v = 2").await, "2024-02-01|11:00:00|2");
     site.write("bad", "year,month,day,hour\n2024,2,30,7\n");
     site.assert_fails("bad --table f5", "bad, line 2, column time: \"30\" in day");
+}
+
+#[tokio::test]
+async fn digits_are_no_local_time_and_no_month_by_mistake() {
+    let site = LoadSite::start().await;
+    let rows = site.rows_of("counted", "1700000000,1\n", "--timezone Asia/Tokyo").await;
+    assert_eq!(rows, ["1700000000|1|2023-11-14 22:13:20+00"]);
+    assert_eq!(site.rows_of("daily", "date,time\n190105,203615\n", "").await, ["190105|203615"]);
+}
+
+#[tokio::test]
+async fn nanoseconds_get_a_column_of_their_own() {
+    let site = LoadSite::start().await;
+    let cases = [
+        ("time,n\n2023-11-14T22:13:20.123456789Z,1\n", "", "20.123456+00|1|789"),
+        ("time,n\n2023-11-14 23:13:20.9999999,1\n", "--timezone +01:00", "20.999999+00|1|900"),
+        ("time,n\n1700000000000000065,1\n", "", "20+00|1|65"),
+        ("time,n\n1700000000.123456789,1\n", "", "20.123456+00|1|789"),
+        ("time,n\n1700000000123.4567,1\n", "", "20.123456+00|1|700"),
+        ("time,n\n2023-11-14T22:13:20.123456000Z,1\n", "", "20.123456+00|1"),
+        ("time,n\n1700000000123456789,1\n", "--type time=timestamptz", "20.123457+00|1"),
+    ];
+    for (index, (contents, flags, row)) in cases.into_iter().enumerate() {
+        let rows = site.rows_of(&format!("f{index}"), contents, flags).await;
+        assert_eq!(rows, [format!("2023-11-14 22:13:{row}")], "{contents}");
+    }
+
+    // pyarrow has written two columns of nanoseconds. Those of `whole` are whole microseconds.
+    site.write("typed", include_bytes!("nanoseconds.parquet"));
+    site.write("later", "at\n2023-11-14 22:13:22.000000001\n");
+    site.load("typed");
+    site.load("later --table typed");
+    assert_eq!(
+        site.sql.rows("SELECT at::time, whole::time, at_nanos FROM typed ORDER BY at").await,
+        ["22:13:20.123456|00:00:00.000001|789", "22:13:21|-|0", "22:13:22|-|1"]
+    );
+}
+
+#[tokio::test]
+async fn a_time_within_nested_json_gets_a_column() {
+    let site = LoadSite::start().await;
+    let quakes = |ms: u64| format!(r#"{{"features": [{{"properties": {{"time": {ms}, "felt": "2024-01-31"}}}}]}}"#);
+    site.rows_of("quakes", &quakes(1_700_000_000_000), "").await;
+    site.rows_of("quakes", &quakes(1_700_000_001_000), "").await;
+    let times = site.sql.rows("SELECT properties_time::time, properties -> 'time' FROM quakes ORDER BY 1").await;
+    assert_eq!(times, ["22:13:20|1700000000000", "22:13:21|1700000001000"]);
+
+    site.load("quakes --table felt --time properties.felt");
+    site.load("quakes --table plain --plain");
+    let columns = site.sql.rows("SELECT column_name FROM timescaledb_information.dimensions ORDER BY 1").await;
+    assert_eq!(columns, ["properties_felt", "properties_time"]);
+    assert_eq!(site.sql.rows(&format!("{TYPES} = 'plain'::regclass")).await, ["jsonb"]);
 }
 
 #[tokio::test]
