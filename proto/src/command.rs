@@ -242,7 +242,7 @@ impl MetaCommand {
             }
             _ if self.restores_chosen_slots() || self.has_collations() => ClusterVersion::THIRD,
             _ if self.copied_objects().iter().any(has_collations_or_column_grants) => ClusterVersion::THIRD,
-            _ if self.has_transition_tables() => ClusterVersion::THIRD,
+            _ if self.has_transition_tables() || self.has_table_without_columns() => ClusterVersion::THIRD,
             Self::PendingDdl { step: PendingDdlStep::Transfer(step), .. } if step.restores_lost_chunks() => {
                 ClusterVersion::THIRD
             }
@@ -311,6 +311,11 @@ impl MetaCommand {
             Self::CreateObject { object, .. } | Self::AlterObject(object) => has_some(object),
             _ => self.copied_objects().iter().any(is_copied),
         }
+    }
+
+    fn has_table_without_columns(&self) -> bool {
+        let is_copied = |copied: &CatalogObject| matches!(copied, CatalogObject::Table(table) if table.schema.columns.iter().any(Column::is_filler));
+        self.columns().any(Column::is_filler) || self.copied_objects().iter().any(is_copied)
     }
 
     /// The columns of the tables and types that the command defines.

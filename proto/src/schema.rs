@@ -14,6 +14,8 @@ use crate::types::SqlType;
 
 /// Start of the name of a column that an open transaction has dropped. Data nodes store the column until the commit.
 pub const HIDDEN_PREFIX: &str = "meridian.dropped.";
+/// Name of the hidden column of a table that has no other. Rows without any column could not be stored or counted.
+const FILLER_NAME: &str = "meridian.dropped.all";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Column {
@@ -31,6 +33,26 @@ pub struct Column {
 }
 
 impl Column {
+    /// The only stored column of a table without columns. It is always NULL.
+    #[must_use]
+    pub fn filler(id: ColumnId) -> Self {
+        Self {
+            id,
+            name: FILLER_NAME.to_owned(),
+            sql_type: SqlType::Bool,
+            not_null: false,
+            default: None,
+            modifier: None,
+            missing: None,
+            collation: None,
+        }
+    }
+
+    #[must_use]
+    pub fn is_filler(&self) -> bool {
+        self.name == FILLER_NAME
+    }
+
     /// The Arrow field of the column. Its metadata has the SQL type.
     #[must_use]
     pub fn field(&self) -> Field {
@@ -69,7 +91,7 @@ impl Column {
         self.domain_oid().or_else(|| self.modifier?.type_oid()).map(|oid| oid & !ARRAY_OID_BIT)
     }
 
-    /// Whether an open transaction has dropped the column. Hidden columns stand behind all others.
+    /// Whether an open transaction has dropped the column, or it is a filler. Hidden columns stand behind all others.
     #[must_use]
     pub fn is_hidden(&self) -> bool {
         self.name.starts_with(HIDDEN_PREFIX)

@@ -15,7 +15,7 @@ use meridian_planner_binder::tree::ResolvedCall;
 use meridian_planner_binder::types::{DomainTypes, EnumTypes};
 use meridian_planner_catalog::collations::built_in_collation;
 use meridian_planner_catalog::routines::lookup::DISTRIBUTED_EXEC;
-use meridian_planner_catalog::statement_catalog::StatementCatalog;
+use meridian_planner_catalog::statement_catalog::{StatementCatalog, has_hidden};
 use meridian_planner_logical::functions::identifiers::ObjectLookup;
 use meridian_planner_logical::functions::late_call::late_call;
 use meridian_planner_logical::functions::session::find_reading;
@@ -99,7 +99,9 @@ impl GenericCatalog {
     fn find_table(&self, name: &QualifiedName) -> Option<Arc<dyn TableProvider>> {
         self.record(Question::Relation(name.clone()));
         match self.catalog.resolve(name) {
-            Some(table) if self.catalog.is_populated(table.id) => Some(Arc::new(GenericTable::new(table))),
+            Some(table) if self.catalog.is_populated(table.id) && !has_hidden(&table) => {
+                Some(Arc::new(GenericTable::new(table)))
+            }
             _ => {
                 if self.catalog.find(name.schema.as_deref(), &name.name).is_some() {
                     self.refuse(format!("the rows of \"{}\" are chosen while the statement is planned", name.name));

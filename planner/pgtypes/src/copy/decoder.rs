@@ -227,7 +227,8 @@ impl LineReader {
         if let Err(error) = self.fields.split(text, has_special, &self.options) {
             return Err(self.in_line(error, text));
         }
-        let count = self.fields.len();
+        // An empty line is one empty field, except in a table without columns.
+        let count = if rows.columns.is_empty() && text.is_empty() { 0 } else { self.fields.len() };
         if count != rows.columns.len() {
             return self.wrong_count(text, rows);
         }

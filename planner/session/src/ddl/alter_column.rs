@@ -131,7 +131,7 @@ impl DdlExecutor<'_> {
         table.constraints.retain(|constraint| !depends_on(constraint, column, name));
         table.generated.retain(|generated| generated.column != column);
         if table.schema.columns.is_empty() {
-            return Err(SqlError::unsupported("a table without columns is not supported"));
+            catalog.view.cluster_version().require(ClusterVersion::THIRD, "a table without columns")?;
         }
         self.keep_columns(table, (Some(name), None), &catalog).await?;
         Box::pin(self.detach_field(name, &what, cascade, &catalog)).await

@@ -23,6 +23,7 @@ use meridian_proto::constraint::{Constraint, ConstraintKind, GeneratedColumn, Ge
 use meridian_proto::modifier::TypeModifier;
 use meridian_proto::object::{ObjectKind, SchemaObject, Sequence};
 use meridian_proto::pending_ddl::private_namespace;
+use meridian_proto::release::ClusterVersion;
 use meridian_proto::role::{ObjectClass, ObjectName, Privileges};
 use meridian_proto::schema::{Column, TableSchema};
 use meridian_proto::sqlstate::{DUPLICATE_TABLE, SYNTAX_ERROR};
@@ -98,7 +99,12 @@ impl DdlExecutor<'_> {
         if let Err(taken) = catalog.check_free(&namespace, &create.table.name) {
             return self.session.skip_if(create.if_not_exists, taken).map(|()| None);
         }
-        let (table, sequences) = self.whole_definition(create, namespace, &catalog)?;
+        let (mut table, sequences) = self.whole_definition(create, namespace, &catalog)?;
+        if table.schema.columns.is_empty() {
+            catalog.view.cluster_version().require(ClusterVersion::THIRD, "a table without columns")?;
+            table.last_column = ColumnId(1);
+            table.schema.columns.push(Column::filler(table.last_column));
+        }
         let name = QualifiedName { schema: Some(table.namespace.clone()), name: table.name.clone() };
         if is_all {
             match self.propose(MetaCommand::Batch(commands_of(table, sequences, &catalog)), cancel).await {

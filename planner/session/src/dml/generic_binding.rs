@@ -8,7 +8,7 @@ use meridian_fragment::thread_bytes;
 use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::statement::{BoundOperation, BoundStatement};
-use meridian_planner_catalog::statement_catalog::StatementCatalog;
+use meridian_planner_catalog::statement_catalog::{StatementCatalog, has_hidden};
 use meridian_planner_logical::generic_plan::GenericPlanBuilder;
 use meridian_planner_logical::plan::StatementPlanner;
 use meridian_planner_syntax::statements::insert::InsertSource;
@@ -100,7 +100,8 @@ fn generalize(
 ) -> Option<GenericWrite> {
     // A trigger may change the settings in the middle of its statement.
     let is_direct = bound.table_uses().all(|used| used.access.views.is_empty() && !catalog.has_triggers(used.table.id));
-    if !is_direct || !bound.parts.is_empty() {
+    let has_filler = bound.table_uses().any(|used| has_hidden(used.table));
+    if !is_direct || has_filler || !bound.parts.is_empty() {
         return None;
     }
 

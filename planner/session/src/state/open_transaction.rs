@@ -12,6 +12,7 @@ use meridian_proto::catalog::Table;
 use meridian_proto::command::MetaCommand;
 use meridian_proto::object::ObjectKind;
 use meridian_proto::pending_ddl::pending_ddl_of;
+use meridian_proto::schema::Column;
 use meridian_proto::{ChunkId, CommandId, SchemaVersion, TableId};
 
 use super::saved::SavepointState;
@@ -203,6 +204,20 @@ pub(crate) fn end_pending(gateway: &GatewayContext, ddl: &mut [MetaCommand]) {
     }
 }
 
+/// The column that a table without columns stores from the commit on. A new one takes an id that no row has used.
+fn take_filler(table: &mut Table, view: &CatalogView) -> Option<Column> {
+    if !table.schema.columns.is_empty() {
+        return None;
+    }
+    let mut committed = view.table(table.id).into_iter().flat_map(|committed| &committed.schema.columns);
+    if let Some(filler) = committed.find(|column| column.is_filler()) {
+        return Some(filler.clone());
+    }
+
+    table.last_column.0 += 1;
+    Some(Column::filler(table.last_column))
+}
+
 impl OpenTransaction {
     /// Adds a command to those that are proposed at the commit, and shows its effect to later statements.
     pub(crate) fn push(&mut self, view: &CatalogView, mut command: MetaCommand) {
@@ -213,10 +228,14 @@ impl OpenTransaction {
                     *from = SchemaVersion(0);
                 }
                 table.schema.columns.retain(|column| !column.is_hidden());
+                let filler = take_filler(table, view);
+
                 let mut shown = Table::clone(table);
-                let before = overlay.altered.get(&table.id).into_iter().flat_map(|before| &before.schema.columns);
+                let before = overlay.altered.get(&table.id).or(view.table(table.id));
+                let before = before.into_iter().flat_map(|before| &before.schema.columns);
                 shown.schema.columns.extend(before.filter(|column| column.is_hidden()).cloned());
                 overlay.altered.insert(table.id, Arc::new(shown));
+                table.schema.columns.extend(filler);
             }
             MetaCommand::DropTable { namespace, name, .. } => {
                 if let Some(table) = overlay.find(view, namespace, name) {
