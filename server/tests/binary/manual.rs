@@ -65,13 +65,11 @@ async fn missing_features_are_rejected_with_a_reason() {
     let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("CREATE TABLE m (time timestamptz PRIMARY KEY, v int) WITH (tsdb.hypertable)").await;
-    sql.run("CREATE FUNCTION noted() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END'").await;
     sql.run("INSERT INTO m VALUES (now(), 1)").await;
     let chunk = sql.one("SELECT show_chunks('m')").await;
     let aggregate = "CREATE MATERIALIZED VIEW a WITH (tsdb.continuous) AS SELECT time_bucket('1 day', time)";
     for statement in [
         "CREATE TABLE r (time timestamptz REFERENCES m)".to_owned(),
-        "CREATE TRIGGER t AFTER INSERT ON m REFERENCING NEW TABLE AS n EXECUTE FUNCTION noted()".to_owned(),
         format!("{aggregate}, count(*) FROM m, LATERAL (SELECT v) l GROUP BY 1"),
         format!("{aggregate}, sum(count(*)) OVER () FROM m GROUP BY 1"),
         format!("CALL merge_chunks('{chunk}', '{chunk}')"),

@@ -23,7 +23,7 @@ const TOPICS: [(&str, &str); 15] = [
     ("multiranges", "Multiranges"),
     ("system", "Sessions and catalogs"),
     ("descriptions", "Counters and properties of objects"),
-    ("contrib", "pg_stat_statements, pgcrypto and uuid-ossp"),
+    ("contrib", "pg_stat_statements, pgcrypto, tablefunc and uuid-ossp"),
     ("extensions", "Functions of DataFusion"),
 ];
 

@@ -134,6 +134,47 @@ async fn a_grant_on_a_column_is_restored_only_once_the_upgrade_is_finalized() {
 }
 
 #[tokio::test]
+async fn transition_tables_and_tables_without_columns_wait_for_the_finalized_upgrade() {
+    let (directory, node) = open(&releases().join("cf528f7c/data.tar.zst"));
+    let url = format!("--set=backup.url=file://{}", directory.path().join("backups").display());
+    let later = ServerNode::start_with(&[&url]);
+    let (sql, source) = (node.connect().await, later.connect().await);
+    for client in [&sql, &source] {
+        client.run("CREATE TABLE watched (n int)").await;
+        client
+            .run(
+                "CREATE FUNCTION tell() RETURNS trigger LANGUAGE plpgsql
+                 AS $$ BEGIN RAISE 'added %', (SELECT sum(n) FROM added); END $$",
+            )
+            .await;
+    }
+    for statement in [
+        "CREATE TRIGGER tell AFTER INSERT ON watched REFERENCING NEW TABLE AS added EXECUTE FUNCTION tell()",
+        "CREATE TABLE bare ()",
+        "CREATE EXTENSION tablefunc",
+    ] {
+        assert_eq!(sql.fail(statement).await.0, "55000", "{statement}");
+        source.run(statement).await;
+    }
+    assert_eq!(sql.fail("ALTER TABLE watched DROP COLUMN n").await.0, "55000");
+    sql.run("DROP TABLE watched").await;
+    source.run("INSERT INTO bare DEFAULT VALUES").await;
+    source.run("CALL backup_cluster()").await;
+
+    let id = source.one("SELECT cluster FROM meridian_information.backups WHERE is_own").await;
+    let restores = ["watched", "bare"].map(|table| format!("CALL restore_table('{table}', cluster => '{id}')"));
+    for restore in &restores {
+        assert_eq!(sql.fail(restore).await.0, "55000", "{restore}");
+    }
+    finalize(&node);
+    for restore in &restores {
+        sql.run(restore).await;
+    }
+    assert_eq!(sql.one("SELECT count(*) FROM bare").await, "1");
+    assert_eq!(sql.fail("INSERT INTO watched VALUES (1), (2)").await.1, "added 3");
+}
+
+#[tokio::test]
 async fn the_tier_the_backup_and_the_points_of_3af33f2a_serve_in_both_cluster_versions() {
     let (_directory, mut node) = open(&releases().join("3af33f2a/data.tar.zst"));
     for version in [1, 2] {

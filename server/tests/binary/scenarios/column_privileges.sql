@@ -156,3 +156,31 @@ DROP ROLE column_user;
 --> error 2BP01
 DROP OWNED BY column_user;
 DROP ROLE column_user;
+
+-- A grant that was passed on depends on its grantor's option.
+CREATE TABLE passed (a int, b int);
+CREATE ROLE column_first;
+CREATE ROLE column_second;
+CREATE ROLE column_third;
+GRANT USAGE ON SCHEMA s TO column_first, column_second;
+CREATE VIEW holders AS SELECT grantee, column_name, is_grantable, CASE WHEN grantor LIKE 'column%' THEN grantor END
+  FROM information_schema.column_privileges WHERE table_name = 'passed' AND grantee LIKE 'column%';
+GRANT SELECT (a, b) ON passed TO column_first WITH GRANT OPTION;
+GRANT SELECT (b) ON passed TO column_third;
+SET ROLE column_first;
+GRANT SELECT (a, b) ON passed TO column_second WITH GRANT OPTION;
+SET ROLE column_second;
+GRANT SELECT (a, b) ON passed TO column_third;
+REVOKE SELECT (b) ON passed FROM column_third;
+RESET ROLE;
+SELECT * FROM holders;
+REVOKE SELECT (a) ON passed FROM column_first;
+--> error 2BP01
+REVOKE SELECT ON passed FROM column_first;
+--> error 2BP01
+REVOKE GRANT OPTION FOR SELECT (a) ON passed FROM column_first CASCADE;
+SELECT * FROM holders;
+DROP OWNED BY column_first;
+SELECT * FROM holders;
+DROP OWNED BY column_second, column_third;
+DROP ROLE column_first, column_second, column_third;

@@ -16,3 +16,12 @@ SELECT * FROM others ORDER BY i;
 -- The word as a name.
 SELECT 1 AS select WHERE true;
 SELECT (x.select) FROM (SELECT 1 AS select) x ORDER BY x.select LIMIT 1;
+
+-- At the end of a statement.
+SELECT;
+SELECT WHERE true UNION ALL SELECT;
+SELECT 1 AS select;
+CREATE TABLE labeled ("select" int, other int);
+UPDATE labeled SET other = labeled.select;
+DO $$ DECLARE n int; BEGIN n := ; END $$;
+--> error 42601

@@ -47,3 +47,16 @@ SELECT ((SELECT max(id) FROM runs) EXCEPT SELECT 1), ((SELECT id FROM runs) ORDE
 SELECT DISTINCT ON (team) team, id, generate_series(5, 7) FROM runs ORDER BY team, id DESC;
 SELECT DISTINCT ON (team) team, generate_series(1, count(*)) FROM runs GROUP BY team, points ORDER BY team DESC, points LIMIT 3;
 SELECT DISTINCT ON (team) team, generate_series(5, 7) FROM runs;
+
+-- A frame that starts after its end is empty. In RANGE mode, rows without a key still have their peers.
+CREATE TABLE laps (id int, points int, day date);
+INSERT INTO laps VALUES (1, 10, '2024-01-01'), (2, 10, '2024-01-31'), (3, 11, '2024-03-01'), (4, NULL, NULL), (5, 13, '2024-03-31'), (6, NULL, NULL);
+SELECT id, count(*) OVER w, sum(id) OVER w, array_agg(id) OVER w, first_value(id) OVER w, last_value(id) OVER w,
+  nth_value(id, 1) OVER w, lag(id) OVER w, row_number() OVER w FROM laps WINDOW w AS (ORDER BY id ROWS BETWEEN 1 PRECEDING AND 2 PRECEDING);
+SELECT id, count(*) OVER (ROWS BETWEEN 3 FOLLOWING AND 1 FOLLOWING), max(id) OVER (ORDER BY id ROWS BETWEEN 0 PRECEDING AND 4 PRECEDING EXCLUDE TIES),
+  count(*) OVER (ORDER BY points GROUPS BETWEEN 1 PRECEDING AND 2 PRECEDING), sum(id) OVER (ORDER BY points GROUPS BETWEEN 2 FOLLOWING AND 0 FOLLOWING) FROM laps;
+SELECT id, sum(id) OVER (ORDER BY points RANGE BETWEEN 1 PRECEDING AND 2 PRECEDING),
+  count(*) OVER (PARTITION BY id % 2 ORDER BY points DESC RANGE BETWEEN 3 FOLLOWING AND 1 FOLLOWING) FROM laps;
+SELECT id, sum(id) OVER (ORDER BY day RANGE BETWEEN '1 month' PRECEDING AND '70 days' PRECEDING),
+  sum(id) OVER (ORDER BY day RANGE BETWEEN '70 days' PRECEDING AND '1 month' PRECEDING),
+  sum(id) OVER (ORDER BY day RANGE BETWEEN '30 days' FOLLOWING AND '1 month' FOLLOWING) FROM laps;

@@ -102,3 +102,27 @@ INSERT INTO with_records VALUES ('(1,a)', '{"(2,)"}'), ('(1,a)', '{"(2,)"}'), ('
 SELECT count(DISTINCT ctid) FROM with_records;
 DELETE FROM with_records WHERE ctid IN (SELECT ctid FROM with_records WHERE (one).label = 'a' LIMIT 1);
 SELECT count(*) FROM with_records;
+
+-- A table has no tableoid where an outer join has found no row of it.
+CREATE TABLE lefts (n int);
+CREATE TABLE rights (n int);
+INSERT INTO lefts VALUES (1), (2), (NULL);
+INSERT INTO rights VALUES (2), (3), (NULL);
+SELECT l.n, r.n, l.tableoid::regclass, r.tableoid::regclass FROM lefts l FULL JOIN rights r ON l.n = r.n;
+SELECT l.n, (SELECT l.tableoid IS NULL) FROM lefts l RIGHT JOIN rights r USING (n);
+SELECT l.n FROM lefts l LEFT JOIN rights r ON l.n = r.n AND r.tableoid > 0 JOIN lefts again ON r.tableoid IS NULL AND again.n = 1;
+SELECT m.tableoid IS NULL, count(*) FROM lefts LEFT JOIN m ON false GROUP BY 1;
+CREATE VIEW sides AS SELECT r.tableoid::regclass::text AS side, count(*) FROM lefts LEFT JOIN rights r USING (n) GROUP BY r.tableoid;
+SELECT * FROM sides;
+
+-- A seed is any expression, but not NULL.
+SELECT count(*) FROM lefts TABLESAMPLE BERNOULLI (50 + 50) REPEATABLE (-(1 + 2));
+SELECT count(*) FROM (SELECT * FROM lefts TABLESAMPLE BERNOULLI (100) REPEATABLE (1) OFFSET 1) s;
+CREATE VIEW seeded AS SELECT count(*) FROM lefts TABLESAMPLE SYSTEM (100) REPEATABLE ('-1');
+SELECT * FROM seeded;
+SELECT count(*) FROM lefts TABLESAMPLE BERNOULLI (50) REPEATABLE (NULL);
+--> error 2202G
+SELECT count(*) FROM lefts TABLESAMPLE BERNOULLI (NULL) REPEATABLE (1);
+--> error 2202H
+SELECT count(*) FROM lefts TABLESAMPLE BERNOULLI (50) REPEATABLE (1, 2);
+--> error 42601

@@ -60,8 +60,6 @@ CREATE TRIGGER interfere BEFORE UPDATE ON once FOR EACH ROW EXECUTE FUNCTION int
 UPDATE once SET n = 0;
 --> error
 SELECT * FROM once;
---! CREATE TRIGGER t AFTER INSERT ON m REFERENCING NEW TABLE AS n EXECUTE FUNCTION note();
---> error 0A000
 
 -- Records in parentheses and in ROW.
 CREATE TABLE watched (id int, v int); CREATE TABLE versions (id int, v int); INSERT INTO watched VALUES (1, 1), (2, NULL);

@@ -48,3 +48,17 @@ INSERT INTO dated SELECT '2024-01-02', n FROM dated ORDER BY -n LIMIT 2;
 INSERT INTO dated SELECT * FROM (SELECT '2024-01-03' AS day, 1) typed;
 --> error
 SELECT * FROM dated;
+
+-- A key matches whether or not its casts are written.
+CREATE TABLE casts (n int, big int8, small int2, code varchar(5), day date);
+CREATE UNIQUE INDEX ON casts ((n::int8 + big));
+CREATE UNIQUE INDEX ON casts (lower(code)) WHERE small::numeric > 1.5;
+CREATE UNIQUE INDEX ON casts (sqrt(n), date_trunc('month', day::timestamp));
+CREATE UNIQUE INDEX ON casts (coalesce(small::int8, big));
+INSERT INTO casts VALUES (4, 1, 2, 'a', '2024-01-01');
+INSERT INTO casts VALUES (4, 1, 2, 'a', '2024-01-01') ON CONFLICT (lower(code::text)) WHERE small > 1.5 DO NOTHING;
+INSERT INTO casts VALUES (4, 1, 2, 'a', '2024-01-01') ON CONFLICT (sqrt(n::float8), date_trunc('month', day::timestamp)) DO NOTHING;
+INSERT INTO casts VALUES (4, 1, 2, 'a', '2024-01-01') ON CONFLICT (coalesce(small, big)) DO UPDATE SET code = 'b';
+INSERT INTO casts VALUES (4, 1, 2, 'a', '2024-01-01') ON CONFLICT ((n::numeric + big)) DO NOTHING;
+--> error 42P10
+SELECT * FROM casts;
