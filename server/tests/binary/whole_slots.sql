@@ -20,7 +20,8 @@ SELECT device / 2, count(*) FROM r GROUP BY 1 HAVING count(*) > 3 -- !whole slot
 -- Windows
 SELECT device, count(*) FROM (SELECT device, v - lag(v) OVER (PARTITION BY device ORDER BY time) AS step FROM r) t WHERE step > 4 GROUP BY 1 ORDER BY 2 DESC, 1 LIMIT 5 -- window
 SELECT state, sum(step) FROM (SELECT state, v - lead(v, 2, 0) OVER (PARTITION BY device ORDER BY time DESC) AS step FROM r) t GROUP BY 1 -- window, partial aggregate
-SELECT device, time FROM (SELECT device, time, row_number() OVER (PARTITION BY device ORDER BY f DESC, time) AS n FROM r) t WHERE n <= 2 ORDER BY 1, 2 -- window
+SELECT device, time FROM (SELECT device, time, row_number() OVER (PARTITION BY device ORDER BY f DESC, time) AS n FROM r) t WHERE n <= 2 ORDER BY 1, 2 -- first rows
+SELECT device, time FROM (SELECT device, time, row_number() OVER (PARTITION BY device ORDER BY f DESC, time) AS n FROM r) t WHERE n % 20 = 2 ORDER BY 1, 2 -- window
 SELECT sum(s), sum(m), sum(k) FROM (SELECT sum(v) OVER (PARTITION BY device) AS s, max(v) OVER (PARTITION BY device ORDER BY time ROWS 3 PRECEDING) AS m, rank() OVER (PARTITION BY device, state ORDER BY v) AS k FROM r) t -- window
 SELECT sum(n) FROM (SELECT count(*) OVER (PARTITION BY device ORDER BY time RANGE interval '2 hours' PRECEDING) AS n FROM r) t -- window
 SELECT device, round(max(m)::numeric, 6), round(sum(d)::numeric, 6) FROM (SELECT device, avg(f) OVER w AS m, covar_pop(f, v) OVER w AS d FROM r WINDOW w AS (PARTITION BY device ORDER BY time ROWS BETWEEN 2 PRECEDING AND 1 FOLLOWING)) t GROUP BY 1 -- window
