@@ -22,8 +22,8 @@ const ROOT: &str = "
     WHERE nspname = $1::text::name AND relname = $2::text::name";
 /// The transactions that have last changed the names of these tables or their partitions, among other things.
 const RENAMERS: &str = "
-    SELECT root, xmin::text::bigint FROM unnest($1::oid[]) root
-    JOIN pg_class ON oid = ANY (ARRAY(SELECT relid::oid FROM pg_partition_tree(root)) || root)";
+    SELECT root, c.xmin::text::bigint FROM unnest($1::oid[]) root
+    JOIN pg_class c ON c.oid = ANY (ARRAY(SELECT relid::oid FROM pg_partition_tree(root)) || root)";
 
 /// What a relation of the stream is.
 #[derive(Clone, Copy)]

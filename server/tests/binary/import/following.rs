@@ -97,6 +97,7 @@ async fn changes_arrive_across_kills_and_the_finish_adds_the_rest() {
         "DELETE FROM twins WHERE ctid = (SELECT min(ctid) FROM twins WHERE n = 1)",
         "UPDATE readings SET value = 0.1 WHERE device = 1; DELETE FROM readings WHERE time > '2024-03-28'",
         "UPDATE readings SET time = time + '31 days 1 hour' WHERE time < '2024-01-20'",
+        "CREATE TABLE brief AS SELECT 1 AS n; DROP TABLE brief",
         "BEGIN; DELETE FROM readings; ROLLBACK; INSERT INTO scratch VALUES (1)",
     ] {
         source.run(change).await;
@@ -104,6 +105,8 @@ async fn changes_arrive_across_kills_and_the_finish_adds_the_rest() {
     await_equal(&source, &target, &TABLES).await;
     assert!(follower.kill().contains("REPLICA IDENTITY FULL"));
 
+    // The stream has this row under a name that is gone by the time it is read.
+    source.run("ALTER TABLE twins RENAME TO away; INSERT INTO away VALUES (7); ALTER TABLE away RENAME TO twins").await;
     source.run("UPDATE accounts SET balance = 0 WHERE id = 1").await;
     let _follower = Follower::start(&postgres, &node, "");
     await_equal(&source, &target, &TABLES).await;
