@@ -130,6 +130,25 @@ async fn hypertables_come_with_their_settings_aggregates_and_policies() {
 
 #[tokio::test]
 #[ignore = "second suite: needs PostgreSQL"]
+async fn a_hypertable_on_uuids_is_read_between_bounds_of_version_7() {
+    let (postgres, node) = (PostgresServer::start(), ServerNode::start());
+    let (source, target) = (postgres.connect().await, node.connect().await);
+    source.run(include_str!("import/timescaledb.sql")).await;
+    source.run(include_str!("import/uuids.sql")).await;
+    let run = |flags: &str| import(&postgres, &url(node.sql_port(), "meridian"), &format!("--schema events {flags}"));
+
+    let notes = ["compress_chunk_time_interval is not copied: events.log", "sparse indexes are not copied: events.log"];
+    check(&run("--no-finish"), 0, &notes);
+    let first = "SELECT min(entry) FROM _meridian_import WHERE entry LIKE 'piece %'";
+    let condition = "id < '018cc778500070008000000000000000'::uuid OR id IS NULL";
+    assert_eq!(target.one(first).await, format!("piece events.log WHERE {condition}"));
+
+    check(&run(""), 0, &["events.log | 2 | 2 | 0"]);
+    compare(&source, &target, &["SELECT * FROM events.log ORDER BY 1"]).await;
+}
+
+#[tokio::test]
+#[ignore = "second suite: needs PostgreSQL"]
 async fn no_object_is_more_open_than_in_the_source() {
     let (postgres, node) = (PostgresServer::start(), ServerNode::start());
     let (source, target) = (postgres.connect().await, node.connect().await);
@@ -275,6 +294,8 @@ async fn settings_are_copied_and_everything_else_gets_a_note() {
         "the target has the role ann",
         "SET default_transaction_read_only",
         "every role may use: pg_sleep(double precision), type amount",
+        "type span is not copied",
+        "constraint filled of gaps is a NOT NULL that is not valid",
         "index by_day is not copied",
         "operator ===(integer,integer) is not copied",
         "publication everything is not copied",

@@ -4,6 +4,8 @@ use chrono::{DateTime, Datelike, NaiveDate, NaiveDateTime};
 
 const DAY_US: i64 = 86_400_000_000;
 const MILLISECOND_US: i64 = 1000;
+/// The digits after the time in the least uuid of version 7. TimescaleDB rejects a comparison with any other version.
+const LEAST_UUID_END: &str = "70008000000000000000";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TimeKind {
@@ -65,7 +67,7 @@ impl TimeKind {
             Self::Timestamp => Some(format!("'{}'::timestamp", moment?.naive_utc())),
             Self::Timestamptz => Some(format!("'{}+00'::timestamptz", moment?.naive_utc())),
             Self::Uuid if time % MILLISECOND_US == 0 && time >= 0 && moment.is_some() => {
-                Some(format!("'{:012x}{:020}'::uuid", time / MILLISECOND_US, 0))
+                Some(format!("'{:012x}{LEAST_UUID_END}'::uuid", time / MILLISECOND_US))
             }
             Self::Date | Self::Uuid => None,
         }
@@ -102,7 +104,7 @@ mod tests {
     #[test]
     fn only_exact_times_are_borders() {
         assert_eq!(TimeKind::Timestamptz.literal(1).unwrap(), "'1970-01-01 00:00:00.000001+00'::timestamptz");
-        assert_eq!(TimeKind::Uuid.literal(16_000).unwrap(), "'00000000001000000000000000000000'::uuid");
+        assert_eq!(TimeKind::Uuid.literal(16_000).unwrap(), "'00000000001070008000000000000000'::uuid");
         assert_eq!(TimeKind::Date.literal(DAY_US / 2), None);
         assert_eq!(TimeKind::Timestamp.literal(i64::MAX), None);
     }

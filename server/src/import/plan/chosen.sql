@@ -134,7 +134,10 @@ attribute_types AS (
     SELECT rel, attnum, typbasetype, typtypmod FROM attribute_types JOIN pg_type ON oid = type_id WHERE typtype = 'd'
 ),
 mapped_attributes AS (
-    SELECT rel, c.attnum, attname, attnotnull, attidentity, attgenerated, type_id, t.typelem AS element_id,
+    SELECT rel, c.attnum, attname, attidentity, attgenerated, type_id, t.typelem AS element_id,
+           -- From PostgreSQL 18 on, NOT NULL can be NOT VALID, and then admits older rows without a value.
+           attnotnull AND NOT EXISTS (SELECT FROM pg_constraint WHERE conrelid = rel AND contype = 'n'
+                                      AND conkey = ARRAY[c.attnum] AND NOT convalidated) AS attnotnull,
            pg_get_expr(adbin, adrelid) AS expression, format_type(atttypid, atttypmod) AS source_type,
            CASE WHEN atttypmod >= 0 AND (t.typname IN ('_timestamptz', '_timestamp', '_time', '_timetz', '_interval')
                                          OR t.typname = '_numeric' AND (atttypmod - 4) >> 16 > 38)
@@ -179,4 +182,6 @@ routines AS (
     SELECT oid, prokind, prokind IN ('f', 'p') OR aggkind IS NOT DISTINCT FROM 'n' AS is_copied
     FROM pg_proc LEFT JOIN pg_aggregate ON aggfnoid = oid
     WHERE pronamespace IN (SELECT oid FROM schemas) AND oid NOT IN (TABLE of_extensions)
+      -- The constructors of a range are parts of its type.
+      AND oid NOT IN (SELECT objid FROM pg_depend WHERE classid = 'pg_proc'::regclass AND deptype = 'i')
 )

@@ -5,6 +5,9 @@ UNION ALL
 SELECT format('constraint %I of domain %s is not valid, and is not copied', conname, d.oid::regtype)
 FROM domains d JOIN pg_constraint ON contypid = d.oid WHERE NOT convalidated
 UNION ALL
+SELECT format('constraint %I of %s is a NOT NULL that is not valid, and is not copied', conname, rel)
+FROM tables JOIN pg_constraint ON conrelid = rel WHERE contype = 'n' AND NOT convalidated
+UNION ALL
 SELECT format('the partitions of %s become one table', rel) FROM tables WHERE relkind = 'p'
 UNION ALL
 SELECT format('%s no longer inherits from %s, so queries and views of %2$s miss its rows', rel, inhparent::regclass)

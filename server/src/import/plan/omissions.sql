@@ -124,7 +124,16 @@ lists (what, name) AS (
     JOIN hypertable_ids h ON h.id = hypertable_id JOIN hypertables USING (rel)
     WHERE partitioning_func_schema !~ '^_timescaledb'
     UNION ALL
-    SELECT 'security labels are not copied', objname FROM pg_seclabels
+    SELECT 'compression merges no chunks, so compress_chunk_time_interval is not copied', rel::text
+    FROM given, jsonb_to_recordset(input->'dimension_ids') d (hypertable_id integer, compress_interval_length bigint)
+    JOIN hypertable_ids h ON h.id = hypertable_id JOIN hypertables USING (rel)
+    WHERE compress_interval_length IS NOT NULL
+    UNION ALL
+    SELECT 'sparse indexes are not copied', rel::text
+    FROM given, jsonb_to_recordset(input->'compressed') s (relid text, index jsonb)
+    JOIN hypertables ON rel = to_regclass(relid) WHERE index @> '[{"source": "config"}]'
+    UNION ALL
+    SELECT 'security labels are not copied', objname FROM pg_seclabels WHERE provider <> 'timescaledb'
     UNION ALL
     SELECT 'subscriptions are not copied', quote_ident(subname) FROM pg_subscription JOIN database ON subdbid = database.oid
     UNION ALL

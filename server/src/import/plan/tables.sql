@@ -3,9 +3,10 @@ SELECT rel::text AS name,
        relkind = 'p' OR d.column_name IS NOT NULL AS has_parts,
        quote_ident(coalesce(d.column_name, n.column_name)) AS time_column,
        ARRAY(SELECT CASE column_type
-                        -- A uuid begins with 12 digits of milliseconds.
-                        WHEN 'uuid' THEN format('%L::uuid', rpad(lpad(to_hex(least(greatest(
-                            extract(epoch FROM range_start) * 1000, 0), 2 ^ 48 - 1)::bigint), 12, '0'), 32, '0'))
+                        -- A uuid begins with 12 digits of milliseconds. TimescaleDB takes only version 7 as a bound.
+                        WHEN 'uuid' THEN format('%L::uuid', lpad(to_hex(least(greatest(
+                            extract(epoch FROM range_start) * 1000, 0), 2 ^ 48 - 1)::bigint), 12, '0')
+                            || '70008000000000000000')
                         ELSE coalesce(range_start_integer::text, format('%L::%s', range_start, column_type)) END
              FROM chunks c WHERE c.rel = t.rel
              GROUP BY range_start, range_start_integer ORDER BY range_start, range_start_integer OFFSET 1) AS borders,

@@ -17,6 +17,13 @@ ALTER DEFAULT PRIVILEGES REVOKE EXECUTE ON FUNCTIONS FROM PUBLIC;
 CREATE TABLE parts (n int CHECK (n > 0)) PARTITION BY LIST (n);
 CREATE TABLE part PARTITION OF parts (CONSTRAINT small CHECK (n < 9)) DEFAULT;
 ALTER TABLE part ALTER n SET NOT NULL;
+CREATE TYPE span AS RANGE (subtype = float8);
+-- This imitates a NOT NULL of PostgreSQL 18 that is not valid.
+CREATE TABLE gaps AS SELECT NULL::int AS n;
+ALTER TABLE gaps ADD CONSTRAINT filled CHECK (n IS NOT NULL) NOT VALID;
+UPDATE pg_constraint SET contype = 'n' WHERE conname = 'filled';
+UPDATE pg_class SET relchecks = 0 WHERE relname = 'gaps';
+UPDATE pg_attribute SET attnotnull = true WHERE attrelid = 'gaps'::regclass AND attname = 'n';
 CREATE VIEW sites AS SELECT site FROM m;
 ALTER VIEW sites ALTER site SET DEFAULT 'here';
 
