@@ -9,7 +9,8 @@ use meridian_proto::sqlstate::{CARDINALITY_VIOLATION, NULL_VALUE_NOT_ALLOWED};
 use crate::executor::RoutineInterpreter;
 use crate::expression::RowInputs;
 use crate::frame::{CallFrame, RecordValue, VariableValue};
-use crate::plain::PlainValue;
+use crate::plain::{PlainType, PlainValue};
+use crate::scalar::Scalar;
 
 impl RoutineInterpreter<'_> {
     /// `None` unless the expression has been used lately, and needs no kernel for these values.
@@ -20,6 +21,25 @@ impl RoutineInterpreter<'_> {
         }
         let compiled = prepared.compiled.get()?.as_ref()?;
         compiled.evaluate_scalar(RowInputs::of_variables(&prepared.scope, frame)).map(VariableValue::Scalar)
+    }
+
+    /// Like [`Self::try_evaluate`], for a value of a plain type.
+    pub(crate) fn try_evaluate_plain(&self, frame: &CallFrame, sql: &EmbeddedSql) -> Option<(PlainType, PlainValue)> {
+        let prepared = self.recent.find(sql, frame)?;
+        if let Some(reference) = &prepared.lone_variable {
+            let variable = &frame.variables[reference.variable];
+            let value = match (&reference.field, &variable.value) {
+                (Some(field), _) => variable.field(field).ok()?.1,
+                (None, VariableValue::Scalar(value)) => value,
+                (None, VariableValue::Record(_)) => return None,
+            };
+            let Scalar::Plain(plain_type, value) = value else { return None };
+            return Some((*plain_type, value.clone()));
+        }
+
+        let compiled = prepared.compiled.get()?.as_ref()?;
+        let result = PlainType::of(&compiled.result)?;
+        Some((result, compiled.evaluate_plain(RowInputs::of_variables(&prepared.scope, frame))?))
     }
 
     pub(crate) async fn evaluate(&mut self, frame: &CallFrame, sql: &EmbeddedSql) -> Result<VariableValue, SqlError> {

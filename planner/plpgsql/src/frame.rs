@@ -13,6 +13,7 @@ use meridian_proto::collation::Collation;
 use meridian_proto::sqlstate::{OBJECT_NOT_IN_PREREQUISITE_STATE, SYNTAX_ERROR, UNDEFINED_COLUMN};
 
 use crate::kept_rows::KeptRows;
+use crate::plain::{PlainType, PlainValue};
 use crate::scalar::Scalar;
 
 /// Highest subscript of an assignment. The elements before it are allocated.
@@ -228,6 +229,14 @@ impl FrameVariable {
             is_constant: false,
             not_null: false,
             is_zero_based: false,
+        }
+    }
+
+    /// Sets a value that has the variable's type.
+    pub(crate) fn replace_plain(&mut self, plain_type: PlainType, value: PlainValue) {
+        match &mut self.value {
+            VariableValue::Scalar(Scalar::Plain(own_type, own)) if *own_type == plain_type => *own = value,
+            other => *other = VariableValue::Scalar(Scalar::Plain(plain_type, value)),
         }
     }
 

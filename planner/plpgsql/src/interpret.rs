@@ -25,6 +25,7 @@ use crate::cursors::refcursor;
 use crate::executor::{BlockEnd, BlockKind, ProcedureOutput, RoutineInterpreter, with_stack};
 use crate::frame::{CallFrame, FrameVariable, ResultRows, VariableValue};
 use crate::lookups::FoundRow;
+use crate::plain::{PlainType, PlainValue};
 use crate::quick_steps::{QuickStep, StepFlow};
 use crate::raise::{caught, diagnostic};
 use crate::scalar::Scalar;
@@ -323,15 +324,32 @@ impl RoutineInterpreter<'_> {
         body: &[PlLine],
     ) -> Result<StepFlow, SqlError> {
         let is_own = |named: &Option<String>| named.is_none() || named.as_deref() == label;
-        let (mut count, mut flow) = (0, StepFlow::Next);
-        while matches!(flow, StepFlow::Next) && self.begin_iteration(frame, iterations, count).await? {
-            count += 1;
-            match self.run_lines(frame, body).await? {
-                StepFlow::Continue(named) if is_own(&named) => {}
-                StepFlow::Exit(named) if is_own(&named) => break,
-                other => flow = other,
+        let mut count = 0;
+        let flow = loop {
+            let has_begun = match self.try_begin_iteration(frame, iterations, count) {
+                Some(has_begun) => has_begun,
+                None => self.begin_iteration(frame, iterations, count).await?,
+            };
+            if !has_begun {
+                break StepFlow::Next;
             }
-        }
+            count += 1;
+
+            let rest = self.run_plain_assignments(frame, body);
+            if rest.is_empty() {
+                if count.is_multiple_of(LISTS_PER_CHECK) {
+                    self.pause().await?;
+                }
+                continue;
+            }
+            match self.run_lines(frame, rest).await? {
+                StepFlow::Next => {}
+                StepFlow::Continue(named) if is_own(&named) => {}
+                StepFlow::Exit(named) if is_own(&named) => break StepFlow::Next,
+                other => break other,
+            }
+        };
+
         if !matches!(iterations, LoopIterations::While(_)) {
             frame.set_found(count);
         }
@@ -401,6 +419,26 @@ impl RoutineInterpreter<'_> {
         }
     }
 
+    /// Like [`Self::begin_iteration`], without a future. `None` if the loop needs one.
+    fn try_begin_iteration(
+        &self,
+        frame: &mut CallFrame,
+        iterations: &LoopIterations<'_>,
+        iteration: usize,
+    ) -> Option<bool> {
+        match iterations {
+            LoopIterations::While(None) => Some(true),
+            LoopIterations::While(Some(condition)) => self.try_holds(frame, condition),
+            LoopIterations::Range { count, .. } if iteration >= *count => Some(false),
+            LoopIterations::Range { from, step, .. } => {
+                let counter = frame.variables.last_mut().expect("a range declares its counter");
+                counter.replace_plain(PlainType::Int4, PlainValue::Integer(from + step * iteration as i64));
+                Some(true)
+            }
+            _ => None,
+        }
+    }
+
     /// Sets the variables of a loop for an iteration. Returns false after the last one.
     async fn begin_iteration(
         &mut self,
@@ -410,11 +448,6 @@ impl RoutineInterpreter<'_> {
     ) -> Result<bool, SqlError> {
         match iterations {
             LoopIterations::While(condition) => return self.holds_if_any(frame, *condition).await,
-            LoopIterations::Range { from, step, count } if iteration < *count => {
-                let last = frame.variables.len() - 1;
-                frame.variables[last].value =
-                    VariableValue::Scalar(Scalar::integer((from + step * iteration as i64) as i32));
-            }
             LoopIterations::Rows(targets, rows) if iteration < rows.count => {
                 self.assign_row(frame, targets, rows.record(iteration))?
             }

@@ -59,10 +59,6 @@ impl Scalar {
         Self::Plain(PlainType::Bool, PlainValue::Bool(flag))
     }
 
-    pub(crate) fn integer(number: i32) -> Self {
-        Self::Plain(PlainType::Int4, PlainValue::Integer(number.into()))
-    }
-
     pub(crate) fn value_type(&self) -> DatumType {
         match self {
             Self::Plain(plain_type, _) => plain_type.sql().into(),

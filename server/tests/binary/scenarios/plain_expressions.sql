@@ -29,3 +29,13 @@ CREATE FUNCTION elements() RETURNS text LANGUAGE plpgsql AS $$ DECLARE a int[]; 
     a[i] := i * 1.5::float8; IF i = 3 THEN b := a; END IF; a[1] := a[i] + array_length(a, 1); t[i + 1] := repeat('y', 100 * i); END LOOP; a[8] := 1; FOR i IN 0..9 LOOP s := s + coalesce(a[i], 100); END LOOP; RETURN
     concat_ws(' ', a, b, s, length(t::text), pg_typeof(a)); END $$;
 SELECT elements();
+
+-- Later iterations assign in place. They still convert, fail and end as the first one does.
+CREATE FUNCTION repeated(n int, last int) RETURNS text LANGUAGE plpgsql AS $$ DECLARE s int2 := 0; r float4; t text; k int NOT NULL := 0; w int := 0; BEGIN
+    FOR i IN REVERSE n..1 BY 2 LOOP s := s + i; r := s / 3.0::float8; t := i; i := 0; END LOOP; WHILE w < n LOOP w := w + 7; k := nullif(w, last); END LOOP; RETURN
+    concat_ws(' ', s, r, t, k, found); END $$;
+SELECT repeated(n, 0) FROM unnest('{0,1,300}'::int[]) n;
+SELECT repeated(1000, 0);
+--> error 22003
+SELECT repeated(300, 70);
+--> error 22004
