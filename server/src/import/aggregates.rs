@@ -157,18 +157,25 @@ async fn check_empty(target: &Client, aggregate: &ImportAggregate, store: &str) 
 
 /// Tells the target how current the copied rows are, or computes the rows that could not be copied.
 async fn complete(lane: &CopyLane, aggregate: &ImportAggregate) -> Result<(), Error> {
-    let (name, watermark) = (literal(&aggregate.name), time_of(aggregate.watermark, aggregate));
     if !aggregate.has_summaries {
         let stale = stale_times(&lane.source, aggregate).await?;
-        let stale = json!(stale.ranges().map(|range| [range.start.0, range.end.0]).collect::<Vec<_>>());
-        let arguments = format!("{name}, {}, '{stale}', {}", literal(&watermark.0.to_string()), aggregate.is_tracked);
-        lane.target.batch_execute(&format!("CALL pg_catalog.restore_continuous_aggregate({arguments})")).await?;
+        restore_state(&lane.target, aggregate, &stale).await?;
     } else if let Some(end) = &aggregate.refreshed_before {
+        let name = literal(&aggregate.name);
         lane.target
             .batch_execute(&format!("CALL pg_catalog.refresh_continuous_aggregate({name}, NULL, {end})"))
             .await?;
     }
     lane.target.batch_execute(&LedgerKey::Aggregate(aggregate.name.clone()).insert("")).await
+}
+
+/// Gives the target's aggregate the source's watermark, and these stale times.
+pub async fn restore_state(target: &Client, aggregate: &ImportAggregate, stale: &TimeSet) -> Result<(), Error> {
+    let name = literal(&aggregate.name);
+    let watermark = time_of(aggregate.watermark, aggregate).0;
+    let stale = json!(stale.ranges().map(|range| [range.start.0, range.end.0]).collect::<Vec<_>>());
+    let arguments = format!("{name}, '{watermark}', '{stale}', {}", aggregate.is_tracked);
+    target.batch_execute(&format!("CALL pg_catalog.restore_continuous_aggregate({arguments})")).await
 }
 
 pub async fn stale_times(source: &Client, aggregate: &ImportAggregate) -> Result<TimeSet, Error> {

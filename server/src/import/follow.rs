@@ -192,7 +192,7 @@ async fn complete(ends: &FollowerEnds, target: &Client, source_name: &str) -> Re
     let ledger = begin(target, &facts, source_name, &plan).await?;
     let copier = RowCopier::open(&source, vec![reader], &ends.to, None).await?;
     summaries::copy_histories(&copier, &ledger, &plan).await?;
-    summaries::catch_up(&copier.lanes[0], &ledger, &plan).await?;
+    summaries::catch_up(&copier, &ledger, &plan).await?;
 
     let steps = plan.before_rows.iter().chain(&plan.after_rows);
     let steps = steps.filter(|step| !matches!(step.kind, StepKind::Table | StepKind::SpaceKey | StepKind::Compression));

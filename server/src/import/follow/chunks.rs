@@ -37,6 +37,10 @@ pub enum ChunkFact {
     Gone {
         id: i64,
     },
+    /// The stream has shown a change of this chunk, which belongs to no followed table. It may store an aggregate.
+    Written {
+        id: i64,
+    },
     Slice {
         id: i64,
         dimension: i64,
@@ -81,7 +85,7 @@ impl ChunkMap {
                 self.ids.entry(name.clone()).or_default().insert(id);
                 self.chunks.insert(id, (hypertable, name));
             }
-            ChunkFact::Gone { .. } => {}
+            ChunkFact::Gone { .. } | ChunkFact::Written { .. } => {}
             ChunkFact::Slice { id, dimension, start, end } => {
                 self.slices.entry(id).or_default().push((dimension, start, end));
             }
@@ -202,9 +206,19 @@ impl ChunkMap {
 
     /// The start and the end of all times that the chunk has ever covered.
     pub fn times_of(&self, id: i64, dimension: Option<i64>) -> (i64, i64) {
-        let slices = self.slices_of_chunks.get(&id).into_iter().flatten().filter_map(|slice| self.slices.get(slice));
-        let times = slices.flatten().filter(|(own, ..)| Some(*own) == dimension).map(|(_, start, end)| (*start, *end));
+        let times = self.slices_of(id).filter(|(own, ..)| Some(*own) == dimension).map(|(_, start, end)| (start, end));
         times.reduce(|hull, slice| (hull.0.min(slice.0), hull.1.max(slice.1))).unwrap_or((i64::MIN, i64::MAX))
+    }
+
+    /// The start and the end of each written chunk of an aggregate's store, which has no dimension but its time.
+    pub fn written_times(&self, store: i64) -> BTreeSet<(i64, i64)> {
+        let mut times = BTreeSet::new();
+        for (&id, (hypertable, _)) in &self.chunks {
+            if *hypertable == store && self.facts.contains(&ChunkFact::Written { id }) {
+                times.extend(self.slices_of(id).map(|(_, start, end)| (start, end)));
+            }
+        }
+        times
     }
 
     /// The chunks that are not gone, with their hypertables and names.
@@ -213,6 +227,12 @@ impl ChunkMap {
             .iter()
             .filter(|(id, _)| !self.is_gone(**id))
             .map(|(id, (hypertable, name))| (*id, *hypertable, name))
+    }
+
+    /// The dimension, the start and the end of each slice that the chunk has had.
+    fn slices_of(&self, id: i64) -> impl Iterator<Item = (i64, i64, i64)> {
+        let slices = self.slices_of_chunks.get(&id).into_iter().flatten();
+        slices.filter_map(|slice| self.slices.get(slice)).flatten().copied()
     }
 
     fn is_gone(&self, id: i64) -> bool {

@@ -217,12 +217,15 @@ impl ChangeRouter {
         transaction.compression_depth = 0;
         let mut changed = std::mem::take(&mut transaction.changed_chunks);
         for relation in &transaction.other_relations {
-            changed.extend(self.chunks.owners_of(&parse_name(relation)));
+            let name = parse_name(relation);
+            changed.extend(self.chunks.owners_of(&name));
+            changed.extend(self.chunks.find(&name));
         }
         for id in changed {
             let chunk = self.chunks.owner_of(id);
-            if let Some(table) = self.table_of_chunk(chunk) {
-                self.take(&mut transaction, table, Some(chunk), (None, RangeChange::Incomplete))?;
+            match self.table_of_chunk(chunk) {
+                Some(table) => self.take(&mut transaction, table, Some(chunk), (None, RangeChange::Incomplete))?,
+                None => self.chunks.add(ChunkFact::Written { id: chunk }),
             }
         }
         self.core.note_commit(transaction.xid);

@@ -246,6 +246,28 @@ async fn compression_adds_no_rows_and_a_dropped_chunk_keeps_its_buckets() {
 
 #[tokio::test]
 #[ignore = "second suite: needs PostgreSQL"]
+async fn a_bucket_that_is_stale_again_has_the_value_of_its_last_refresh() {
+    let (postgres, node) = (PostgresServer::start_with(&LOGICAL), ServerNode::start());
+    let (source, target) = (postgres.connect().await, node.connect().await);
+    source.run(include_str!("timescaledb.sql")).await;
+    source.run(include_str!("live_chunks.sql")).await;
+    source.run(include_str!("stored_chunk.sql")).await;
+    let _follower = Follower::start(&postgres, &node, "--exclude tops --exclude spread");
+    await_filled(&target).await;
+
+    // The first day is stale in both. The source has refreshed it in between, and the target only the second day.
+    source.run("UPDATE _timescaledb_internal._hyper_3_9_chunk SET total = 11").await;
+    target.run("CALL refresh_continuous_aggregate('daily', '2024-01-02Z', '2024-01-03Z')").await;
+    source.run("INSERT INTO _hyper_1_2_chunk VALUES ('2024-01-02 07:00Z', 'b', 32)").await;
+    check(&import(&postgres, &url(node.sql_port(), "meridian"), "--finish"), 0, &["The import is finished."]);
+    compare(&source, &target, &["SELECT * FROM daily ORDER BY 1, 2"]).await;
+
+    target.run("CALL refresh_continuous_aggregate('daily', NULL, NULL)").await;
+    assert_eq!(target.rows("SELECT total FROM daily ORDER BY day, device").await, ["5", "77", "19", "4", "40"]);
+}
+
+#[tokio::test]
+#[ignore = "second suite: needs PostgreSQL"]
 async fn a_chunk_is_followed_under_a_name_that_the_stream_does_not_announce() {
     let (postgres, node) = (PostgresServer::start_with(&LOGICAL), ServerNode::start());
     let (source, target) = (postgres.connect().await, node.connect().await);
