@@ -298,6 +298,13 @@ async fn time_and_number_formats_are_inferred() {
         ("time\tn\n2024-01-01 10:00:00 +0100 CET\t1\n", "", "2024-01-01 09:00:00+00|1"),
         ("time\tn\nMon Jan 01 2024 10:00:00 GMT+0100 (Central European Time)\t1\n", "", "2024-01-01 09:00:00+00|1"),
         ("time\tn\n2024-01-01 10:00:00,125\t1\n", "", "2024-01-01 10:00:00.125+00|1"),
+        ("time\tn\n31-JAN-24 01.30.00.000000 PM\t1\n", "", "2024-01-31 13:30:00+00|1"),
+        ("time\tn\n2024-01-01T10:00:00+01:00[Europe/Paris]\t1\n", "", "2024-01-01 09:00:00+00|1"),
+        ("time\tn\nMon Jan 01 10:00:00 CST 2024\t1\n", "", "2024-01-01 16:00:00+00|1"),
+        ("time\tn\nMon Jan 01 10:00:00 CST 2024\t1\n", " --timezone Asia/Shanghai", "2024-01-01 02:00:00+00|1"),
+        ("#YY MM DD v\n#yr mo dy m\n2024 01 31 5\n2024 01 31 5\n", "", "2024|01|31|5|2024-01-31"),
+        ("1,?,2\n1,?,2\n", "", "1|?|2"),
+        ("site,1,2,3,4,5,6,7,8,9,10\na,0,0,0,0,0,0,0,0,0,7\n", "", "a|0|0|0|0|0|0|0|0|0|7"),
         ("time\tn\n31.01.2024 10.30\t1\n", "", "2024-01-31 10:30:00+00|1"),
         ("time\tn\n2024-01-31 08:00-05:00\t1\n", "", "2024-01-31 13:00:00+00|1"),
         ("time\tn\n2024-01-31 08:00-09:00\t1\n", "", "2024-01-31 08:00-09:00|1"),
@@ -357,6 +364,7 @@ async fn an_ambiguous_file_stops_and_names_the_flag_that_decides() {
     let site = LoadSite::start().await;
     let cases = [
         ("day,n\n01/02/2024,1\n", "--datestyle dmy", "2024-02-01|1"),
+        ("time,n\n2024-01-01 10:00 IST,1\n", "--timezone Asia/Kolkata", "2024-01-01 04:30:00+00|1"),
         ("day,n\n7/31/62,1\n", "--first-year 1950", "1962-07-31|1"),
         ("day,n\n31-Jul-49,1\n", "--first-year 1950", "2049-07-31|1"),
         ("a;n\nx;1.234\n", "--decimal comma", "x|1234"),
@@ -400,6 +408,7 @@ async fn a_bad_file_loads_nothing_and_the_same_command_resumes() {
     site.write("stray.csv", "n\n1\n2\nabout 3\n4\n");
     site.assert_fails("stray.csv", "stray.csv, line 4, column n: \"about 3\" is not a number");
     assert_eq!(site.sql.one("SELECT to_regclass('stray')").await, "-");
+    assert_eq!(site.rows_of("invoices", "InvoiceNo\n1\n2\nC3\n4\n", "").await, ["1", "2", "4", "C3"]);
 }
 
 #[tokio::test]

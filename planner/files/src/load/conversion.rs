@@ -13,7 +13,7 @@ use meridian_proto::time::US_PER_DAY;
 use super::clock_changes::EarlierRows;
 use super::dates::{
     DateShape, find_short_year, has_clock, has_unordered_date, has_zone, is_compact, is_period, respelled,
-    write_compact, write_reordered,
+    with_shared_zone, write_compact, write_reordered,
 };
 use super::file::is_instant;
 use super::numbers::{parse, split_digits, write_number};
@@ -145,6 +145,9 @@ impl ColumnConversion {
     fn write_instant(&self, value: &[u8], options: &LoadOptions, out: &mut Vec<u8>) -> Result<(), String> {
         let (value, mut number) = (&*respelled(value, options.date_order), Vec::new());
         let value = &*self.with_century(value, options)?;
+        let shared =
+            || format!("{} may be in India, Ireland or Israel: name the zone with --timezone", show_value(value));
+        let value = &*with_shared_zone(value, &options.format.time_zone).ok_or_else(shared)?;
         match (DateShape::of(value), self.epoch) {
             (Some(_), _) if is_period(value) && value[value.len() - "00:00".len() - 1] == b' ' => {
                 return Err(format!("{} is a period, not a time", show_value(value)));

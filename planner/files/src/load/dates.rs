@@ -5,6 +5,7 @@ use std::io::Write;
 
 use arrow::temporal_conversions::timestamp_us_to_datetime;
 use chrono::TimeDelta;
+use meridian_pgtypes::TimeZone;
 use meridian_pgtypes::date_style::DateOrder;
 
 use super::machine_times::MachineTime;
@@ -135,6 +136,20 @@ fn respell_words(value: &mut Vec<u8>, order: Option<DateOrder>) {
     if let [_, _, b'/', _, _, _, b'/', _, _, _, _, colon @ b':', ..] = &mut value[..] {
         *colon = b' ';
     }
+    // `31-JAN-24 10.30.00.000000 AM`, as Oracle writes it.
+    if let [_, _, b'-', b'A'..=b'Z', _, _, b'-', _, _, b' ', _, _, first @ b'.', _, _, second @ b'.', ..] =
+        &mut value[..]
+    {
+        *first = b':';
+        *second = b':';
+    }
+    // `+01:00[Europe/Paris]`, as Java writes it.
+    let is_bracketed = |part: &[u8]| matches!(part, [b'+' | b'-', _, _, b':', _, _, b'['] | [.., b'Z', b'[']);
+    if let Some(at) = value.windows(7).position(is_bracketed)
+        && value.ends_with(b"]")
+    {
+        value.truncate(at + 6);
+    }
     // `10:00:00,123`
     let is_fraction = |part: &[u8]| matches!(part, [b':', _, _, b':', _, _, b',', b'0'..=b'9']);
     if let Some(at) = value.windows(8).position(is_fraction) {
@@ -246,6 +261,27 @@ pub(super) fn has_zone(value: &[u8]) -> bool {
 pub(super) fn has_abbreviation(value: &[u8]) -> bool {
     let mut words = value.split(|byte| *byte == b' ').skip_while(|word| !word.contains(&b':'));
     words.any(|word| word.len() > 2 && word.iter().all(u8::is_ascii_uppercase) && !matches!(word, b"UTC" | b"GMT"))
+}
+
+/// Replaces an abbreviation that several zones share by the offset that `zone` has. `None` if it stays ambiguous.
+pub(super) fn with_shared_zone<'a>(value: &'a [u8], zone: &TimeZone) -> Option<Cow<'a, [u8]>> {
+    /// January and July of 2024, in seconds since 1970.
+    const SEASONS_S: [i64; 2] = [1_705_000_000, 1_721_000_000];
+    let Some(at) = value.windows(4).position(|part| part == b" IST" || part == b" CST") else {
+        return Some(Cow::Borrowed(value));
+    };
+    let (before, name, after) = (&value[..at], &value[at + 1..at + 4], &value[at + 4..]);
+
+    let offsets_s = SEASONS_S.map(|utc_s| i64::from(zone.rules().offset_s_at(utc_s)));
+    let offset: &[u8] = match (name, offsets_s) {
+        (b"IST", [19_800, _]) => b" +05:30",
+        (b"IST", [7200, _]) => b" +02:00",
+        (b"IST", [0 | 3600, 3600]) => b" +01:00",
+        (b"IST", _) => return None,
+        (_, [28_800, _]) => b" +08:00",
+        _ => return Some(Cow::Borrowed(value)),
+    };
+    Some(Cow::Owned([before, offset, after].concat()))
 }
 
 /// Whether an array or a range has a date whose order the server would have to guess.

@@ -10,7 +10,7 @@ use meridian_proto::time::US_PER_DAY;
 use super::conversion::ColumnConversion;
 use super::dates::{DATE_ORDERS, LIKELY_SPREADSHEET_DAYS};
 use super::file::{FileColumn, LoadFile, is_instant, may_spell_times};
-use super::labels::{is_time_label, order_of, unit_of};
+use super::labels::{is_id_label, is_time_label, order_of, unit_of};
 use super::numbers::NumberKind;
 use super::options::{EpochUnit, LoadOptions, show_value};
 use super::profile::{DECIMAL_MARKS, ExampleValue, PossibleReadings, ValueClass, ValueSpelling};
@@ -176,7 +176,16 @@ impl ColumnInference<'_> {
                 "the type timestamp drops the zones of the times",
             ),
             (conversion.spans_clock_change, "clocks change within these times, so the order of the rows counts"),
-            (has(ValueSpelling::Abbreviation) && is_time, "zones like IST mean what pg_timezone_abbrevs says"),
+            (
+                has(ValueSpelling::Abbreviation) && is_time,
+                "zones like CST mean what pg_timezone_abbrevs says, or --timezone",
+            ),
+            (
+                *sql_type == SqlType::Timestamp
+                    && has(ValueSpelling::NoZone)
+                    && !self.options.format.time_zone.rules().is_utc(),
+                "--timezone has no effect on the type timestamp (--type)",
+            ),
             (is_grouped && is_number, "separators between thousands are removed (--type)"),
             (
                 has(ValueSpelling::ShortYear) && is_time && self.options.first_year.is_none(),
@@ -279,14 +288,15 @@ impl ColumnInference<'_> {
 
     /// A few values of another kind are mistakes, and would turn a column of measurements into text.
     fn check_strays(&mut self, class: ValueClass, count: u64, stray: &ExampleValue) -> Result<(), SqlError> {
-        let FileColumn { name, profile, .. } = self.column;
+        let FileColumn { name, label, profile, .. } = self.column;
         let kind = match class {
             ValueClass::Number if !profile.has(ValueClass::Code) => "a number",
             ValueClass::Date => "a date",
             ValueClass::Boolean => "a boolean",
             _ => return Ok(()),
         };
-        if count > 1 && profile.value_count() - count <= count.div_ceil(100) {
+        let is_id = class == ValueClass::Number && is_id_label(label);
+        if !is_id && count > 1 && profile.value_count() - count <= count.div_ceil(100) {
             let flags = format!("correct it, or use --null, --skip, --skip-footer or --type {name}=text");
             return Err(self.reject(stray, &format!("is not {kind}, unlike the other values: {flags}")));
         }

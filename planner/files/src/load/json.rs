@@ -64,8 +64,19 @@ impl JsonReader {
         Ok(is_pair.then(|| "1".to_owned()))
     }
 
-    pub(super) fn first_row(mut self) -> io::Result<Option<JsonObject>> {
-        self.next_row(&mut TextRecord::default())
+    pub(super) fn first_rows(mut self, rows_max: usize, bytes_max: usize) -> io::Result<Vec<JsonObject>> {
+        let mut rows = Vec::new();
+        let mut scratch = TextRecord::default();
+        let mut byte_count = 0;
+        while rows.len() < rows_max
+            && byte_count <= bytes_max
+            && let Some(row) = self.next_row(&mut scratch)?
+        {
+            rows.push(row);
+            byte_count += scratch.bytes.len();
+            scratch.clear();
+        }
+        Ok(rows)
     }
 
     pub(super) fn read(&mut self, record: &mut TextRecord) -> io::Result<bool> {

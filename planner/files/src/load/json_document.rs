@@ -45,10 +45,17 @@ pub(super) fn pick_rows(document: &JsonObject) -> io::Result<Option<String>> {
     Err(io::Error::other(format!("{reason}, or use {WHOLE_HINT}")))
 }
 
-/// The path of a time within the objects of a row, such as `properties.time`, unless the row has a time itself.
-pub(super) fn pick_time_path(row: &JsonObject) -> Option<String> {
-    let paths = find_time_paths(row);
-    if paths.iter().any(|path| row.contains_key(path)) { None } else { paths.into_iter().next() }
+/// The path of a time that all rows have in a nested object, such as `properties.time`. A time of the rows themselves
+/// goes first, unless it is constant and a nested one differs.
+pub(super) fn pick_time_path(rows: &[JsonObject]) -> Option<String> {
+    let first = rows.first()?;
+    let has_value = |row: &JsonObject, path: &str| find_value(row, path).is_some_and(|value| !value.is_null());
+    let is_constant = |path: &str| rows.iter().all(|row| find_value(row, path) == find_value(first, path));
+
+    let mut paths = find_time_paths(first);
+    paths.retain(|path| rows.iter().all(|row| has_value(row, path)));
+    let best = paths.into_iter().min_by_key(|path| (is_constant(path), !first.contains_key(path)))?;
+    if first.contains_key(&best) { None } else { Some(best) }
 }
 
 /// The paths of all values of an object that look like times, also of those within its objects.
@@ -76,14 +83,27 @@ pub(super) fn find_value<'a>(object: &'a JsonObject, path: &str) -> Option<&'a V
 /// The rows at a path. It has an array of rows, an array for each column, or an object with a key for each row.
 pub(super) fn take_rows(document: Value, path: &str) -> Result<Vec<JsonObject>, String> {
     let mut names = Vec::new();
+    let index = if path == "data" { document.get("index").and_then(Value::as_array).cloned() } else { None };
     let table = if path == ROOT { Some(document) } else { take_value(document, path, &mut names) };
     let rows = match table {
         Some(Value::Array(items)) => items.into_iter().map(|item| to_row(item, &names)).collect(),
         Some(Value::Object(columns)) if common_length(&columns).is_some() => transpose(columns),
+        Some(Value::Object(columns)) if has_keyed_columns(&columns) => Some(transpose_keyed(columns)),
         Some(Value::Object(rows)) => rows.into_iter().map(|(key, value)| to_keyed_row(key, value)).collect(),
         _ => None,
     };
-    rows.ok_or_else(|| format!("--rows {path} names no array of rows and no object of equal arrays"))
+    let mut rows: Vec<JsonObject> =
+        rows.ok_or_else(|| format!("--rows {path} names no array of rows and no object of equal arrays"))?;
+
+    // pandas writes the index of its rows beside them, and it often is their time.
+    if let Some(index) = index
+        && index.len() == rows.len()
+    {
+        for (row, value) in rows.iter_mut().zip(index) {
+            row.entry("index").or_insert(value);
+        }
+    }
+    Ok(rows)
 }
 
 /// An array is a row too. Its columns are numbered, unless there is a name for each.
@@ -111,8 +131,10 @@ fn add_candidates<'a>(object: &'a JsonObject, path: &str, candidates: &mut Vec<C
         let fields = common_length(object).map(|_| object);
         return candidates.push(Candidate { path: path.to_owned(), fields });
     }
-    // The keys are row numbers or times, as pandas writes them.
-    if object.len() > 1 && object.keys().all(|key| key.starts_with(|first: char| first.is_ascii_digit())) {
+    if has_keyed_columns(object) {
+        return candidates.push(Candidate { path: path.to_owned(), fields: Some(object) });
+    }
+    if has_row_keys(object) {
         return candidates.push(Candidate { path: path.to_owned(), fields: None });
     }
 
@@ -126,6 +148,19 @@ fn add_candidates<'a>(object: &'a JsonObject, path: &str, candidates: &mut Vec<C
             _ => {}
         }
     }
+}
+
+/// Whether the keys are row numbers or times, as pandas writes them.
+fn has_row_keys(object: &JsonObject) -> bool {
+    object.len() > 1 && object.keys().all(|key| key.starts_with(|first: char| first.is_ascii_digit()))
+}
+
+/// Whether an object has several columns with the same row keys, as in `{"rain": {"0": 1, "1": 2}, "wind": {...}}`.
+fn has_keyed_columns(object: &JsonObject) -> bool {
+    let Some(first) = object.values().next().and_then(Value::as_object) else { return false };
+    let is_alike = |column: &Value| column.as_object().is_some_and(|column| column.keys().eq(first.keys()));
+    let has_names = object.len() > 1 && !has_row_keys(object) && !object.contains_key("key");
+    has_names && has_row_keys(first) && object.values().all(is_alike)
 }
 
 /// Whether two arrays of plain values have the same length, of two or more.
@@ -177,6 +212,21 @@ fn column_names(object: &JsonObject) -> Option<Vec<String>> {
     let names = ["columns", "column_names", "fields"].into_iter().find_map(|key| object.get(key)?.as_array())?;
     let names: Vec<String> = names.iter().map(|name| name.as_str().map(str::to_owned)).collect::<Option<_>>()?;
     (names.iter().collect::<HashSet<_>>().len() == names.len()).then_some(names)
+}
+
+/// The rows of columns that [`has_keyed_columns`] accepts.
+fn transpose_keyed(columns: JsonObject) -> Vec<JsonObject> {
+    let mut rows: Vec<JsonObject> = Vec::new();
+    for (name, column) in columns {
+        let Value::Object(values) = column else { continue };
+        for (place, (key, value)) in values.into_iter().enumerate() {
+            if place == rows.len() {
+                rows.push(JsonObject::from_iter([("key".to_owned(), Value::String(key))]));
+            }
+            rows[place].insert(name.clone(), value);
+        }
+    }
+    rows
 }
 
 fn transpose(columns: JsonObject) -> Option<Vec<JsonObject>> {

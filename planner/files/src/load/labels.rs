@@ -22,6 +22,7 @@ const DURATION_WORDS: [&str; 14] = [
     "travel",
     "wait",
 ];
+const ID_WORDS: [&str; 8] = ["id", "code", "key", "no", "nr", "sku", "zip", "zipcode"];
 
 /// Whether the numbers of a column are points in time.
 pub(super) fn is_time_label(label: &str) -> bool {
@@ -33,6 +34,13 @@ pub(super) fn is_time_label(label: &str) -> bool {
     has(&TIME_WORDS)
         || words.len() == 1 && has(&["t", "dt", "created", "updated"])
         || matches!(&words[..], [_, .., last] if last == "at")
+}
+
+/// Whether the numbers of a column name things, as in `InvoiceNo`, and measure nothing.
+pub(super) fn is_id_label(label: &str) -> bool {
+    let words = words_of(label);
+    // `NO` alone is nitric oxide.
+    words != ["no"] && words.last().is_some_and(|last| ID_WORDS.contains(&last.as_str()))
 }
 
 /// The unit at the end of a label such as `time_ms`.

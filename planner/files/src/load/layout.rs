@@ -10,8 +10,9 @@ use super::dates::{DateShape, is_typed};
 use super::delimited::DelimitedReader;
 use super::input::{InputFile, TextReader};
 use super::json::{JsonReader, lines_before_json};
-use super::json_document::{find_time_paths, pick_time_path};
+use super::json_document::{JsonObject, find_time_paths, pick_time_path};
 use super::labels::sql_name;
+use super::numbers::parse;
 use super::options::{LoadOptions, TextDialect, is_missing, show_value};
 use super::prometheus_dump::{DUMP_COLUMNS, for_samples, is_dump};
 use super::record::{CellKind, CsvDialect, CsvSyntax, TextRecord, malformed};
@@ -135,15 +136,21 @@ impl TextLayout {
         }
 
         let reader = JsonReader::open(input.text(self.encoding)?, self.skipped_lines, rows_path.clone())?;
-        let Some(row) = reader.first_row()? else { return Ok(None) };
+        let rows = reader.first_rows(SAMPLE_ROWS_MAX, SAMPLE_BYTES_MAX)?;
         if options.table_columns.is_empty() {
-            return Ok(if options.is_plain { None } else { pick_time_path(&row) });
+            return Ok(if options.is_plain { None } else { pick_time_path(&rows) });
         }
         let is_wanted = |path: &String| {
             let name = sql_name(path);
-            options.table_columns.iter().any(|(own, _)| *own == name) && row.keys().all(|key| sql_name(key) != name)
+            let is_key = rows.iter().flat_map(JsonObject::keys).any(|key| sql_name(key) == name);
+            !is_key && options.table_columns.iter().any(|(own, _)| *own == name)
         };
-        Ok(options.time_column.iter().cloned().chain(find_time_paths(&row)).find(is_wanted))
+        Ok(options
+            .time_column
+            .iter()
+            .cloned()
+            .chain(rows.first().map(find_time_paths).unwrap_or_default())
+            .find(is_wanted))
     }
 
     fn detect_delimited(input: &InputFile, encoding: &'static Encoding, options: &LoadOptions) -> io::Result<Self> {
@@ -433,6 +440,7 @@ fn pick_delimiter(sample_with: impl Fn(u8) -> io::Result<RowSample>) -> io::Resu
         let has_numbers = |row: &TextRecord| {
             row.values().filter(|value| is_typed(value)).count() > 1 && !is_typed(row.bytes.trim_ascii())
         };
+        let rows: Vec<_> = rows.iter().filter(|row| !row.bytes.starts_with(b"#")).collect();
         if rows.iter().filter(|row| has_numbers(row)).count() * 2 > rows.len() {
             return Ok(b' ');
         }
@@ -578,13 +586,15 @@ fn find_top<'a>(
                     && !row.values().eq(top.values())
             })
     };
-    let is_like_data = has_date || top.values().all(is_typed) || top.values().enumerate().any(recurs);
+    let is_value = |value: &[u8]| is_typed(value) || !value.is_empty() && is_missing(value);
+    let is_like_data = has_date || top.values().all(is_value) || top.values().enumerate().any(recurs);
     let is_column =
         |value: &[u8]| options.table_columns.iter().any(|(name, _)| name.as_bytes().eq_ignore_ascii_case(value));
     let has_header = match options.has_header {
         Some(given) => given,
         // A row of data may lack all its numbers. A header leaves at most the first column without a name.
         None if !has_data(top) && (label_count(top) > 0 || typed.iter().all(|index| *index == 0)) => true,
+        None if counts_columns(top) && !rows.get(index + 1).is_some_and(counts_columns) => true,
         None if has_data(top) && label_count(top) == 0 && is_like_data => false,
         None if top.values().all(is_column) => true,
         None if has_data(top) && width == options.table_columns.len() && !top.values().any(is_column) => false,
@@ -607,6 +617,15 @@ fn find_top<'a>(
         }
         _ => Ok((top, has_header)),
     }
+}
+
+/// Whether a row has a label and then many successive numbers, as the header of hours or years in a wide table does.
+fn counts_columns(row: &TextRecord) -> bool {
+    const NUMBERS_MIN: usize = 10;
+    let numbers: Vec<_> = row.values().filter(|value| is_typed(value)).map(parse::<u16>).collect();
+    let is_step =
+        |pair: &[Option<u16>]| pair[1].is_some() && pair[0].and_then(|number| number.checked_add(1)) == pair[1];
+    !is_typed(row.cell(0).0) && numbers.len() >= NUMBERS_MIN && numbers.windows(2).all(is_step)
 }
 
 /// Whether the lines above a header have rows of data, of a table of their own or like the row `sample` below.

@@ -50,6 +50,7 @@ impl TablePlan {
         check_read_alike(&files)?;
         keep_labels(&mut files);
         if existing.is_none() {
+            check_has_rows(&files, options)?;
             share_header(&mut files);
         }
         let computed = pick_computed(&files, existing.as_deref(), options)?;
@@ -371,6 +372,21 @@ fn keep_spaces(file: &LoadFile, conversions: &mut [ColumnConversion], options: &
         notes.push(format!("{}: spaces around values without quotes {effect}", column.name));
     }
     notes
+}
+
+/// A logger's new file has only its header. A table for it would have text columns, and keep them when the file grows.
+fn check_has_rows(files: &[LoadFile], options: &LoadOptions) -> Result<(), SqlError> {
+    let shows_types = |file: &LoadFile| {
+        file.row_count > 0 || file.columns.iter().any(|column| column.declared.is_some() || column.annotated.is_some())
+    };
+    let Some(first) = files.first() else { return Ok(()) };
+    if options.is_plain || !options.types.is_empty() || files.iter().any(shows_types) {
+        return Ok(());
+    }
+    Err(bad_file(format!(
+        "{} has no rows that show the types of its columns: use --type, or --plain for a table of text",
+        first.input.name
+    )))
 }
 
 /// If one file has the columns `t` and `T`, the `T` of a file without a `t` must not become `t`.

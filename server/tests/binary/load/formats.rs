@@ -107,7 +107,7 @@ async fn line_protocol_fills_the_tables_of_ingest() {
 #[tokio::test]
 async fn the_spellings_of_spark_python_and_prometheus_are_read() {
     let site = LoadSite::start().await;
-    let cases: [(&str, &str, &[&str]); 7] = [
+    let cases: [(&str, &str, &[&str]); 9] = [
         ("n,say\n1,\"a \\\"b\\\", c\\\\\"\n2,C:\\temp\n", "", &[r#"1|a "b", c\"#, r"2|C:\temp"]),
         ("n,path\n1,\"C:\\\"\n", "", &[r"1|C:\"]),
         (
@@ -115,6 +115,8 @@ async fn the_spellings_of_spark_python_and_prometheus_are_read() {
             "",
             &["1.5|-|-", r#"NaN|["-Infinity"]|NaN " NaN"#],
         ),
+        (r#"{"n": {"0": 1, "1": 2}, "m": {"0": "a", "1": null}}"#, "", &["0|1|a", "1|2|-"]),
+        (r#"{"columns": ["n"], "index": ["2024-01-01"], "data": [[1]]}"#, "--rows data", &["1|2024-01-01"]),
         ("[[1, \"a\"], [2, \"b\"]]", "", &["1|a", "2|b"]),
         (r#"{"r": [{"columns": ["n", "m"], "values": [[1, 2]]}]}"#, "--rows r.0.values --type m=real", &["1|2"]),
         (

@@ -9,6 +9,8 @@ use crate::common::run;
 #[tokio::test]
 async fn only_the_new_rows_of_a_grown_or_rewritten_file_are_loaded() {
     let site = LoadSite::start().await;
+    site.write("log", "day,n\n");
+    site.assert_fails("log", "has no rows that show the types");
     site.write("log", days(1..=3));
     site.load("log");
     // Rows that were deleted on purpose stay away.

@@ -97,6 +97,10 @@ async fn a_time_within_nested_json_gets_a_column() {
     let columns = site.sql.rows("SELECT column_name FROM timescaledb_information.dimensions ORDER BY 1").await;
     assert_eq!(columns, ["properties_felt", "properties_time"]);
     assert_eq!(site.sql.rows(&format!("{TYPES} = 'plain'::regclass")).await, ["jsonb"]);
+
+    let record = |day: u8| format!(r#"{{"exported": "2024-02-01", "fields": {{"day": "2024-01-0{day}"}}}}"#);
+    site.write("records", record(1) + &record(2));
+    assert!(site.load("records").stdout.contains("partition_column = 'fields_day'"));
 }
 
 #[tokio::test]
