@@ -46,7 +46,7 @@ use crate::statements::{alter_table, create_table, databases, roles, sequences, 
 use crate::tokens::{TextPosition, TokenCursor, split, syntax_error, tokenize};
 use crate::trees::{parse_client_query, parse_query, parse_sql};
 use crate::types::sql_type;
-use crate::unbuilt::{unbuilt, unbuilt_statement};
+use crate::unbuilt::{INSTEAD_OF_DUMP, unbuilt, unbuilt_statement};
 
 /// The cursor of `pg_dump --inserts`. Its ONLY is ignored, since a dump has no chunks and would lack their rows.
 const DUMP_CURSOR: &str = "_pg_dump_cursor";
@@ -388,6 +388,12 @@ fn create_object(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
                 return Err(SqlError::new(SYNTAX_ERROR, "syntax error at or near \".\""));
             }
             new(QualifiedName { schema: None, name: own }, NewObject::Schema { owner }, false, if_not_exists)
+        }
+        // A dump of TimescaleDB multi-node begins with its data nodes.
+        ast::Statement::CreateServer(server)
+            if object_name(&server.foreign_data_wrapper).is_ok_and(|wrapper| wrapper.name == "timescaledb_fdw") =>
+        {
+            Err(unbuilt("CREATE SERVER").with_hint(INSTEAD_OF_DUMP))
         }
         _ => {
             let what = cursor.rest().get(1).map(|token| token.token.to_string().to_ascii_uppercase());

@@ -69,8 +69,12 @@ fn reject_unsupported_forms(table: &ast::CreateTable) -> Result<(), SqlError> {
     if table.like.is_some() || table.clone.is_some() {
         return reject("LIKE after a column");
     }
-    let is_internal = object_name(&table.name).is_ok_and(|name| name.schema.as_deref() == Some(INTERNAL));
-    if is_internal && (table.inherits.is_some() || table.columns.is_empty()) {
+    let is_internal =
+        |name: &ast::ObjectName| object_name(name).is_ok_and(|name| name.schema.as_deref() == Some(INTERNAL));
+    let is_compressed =
+        |column: &ast::ColumnDef| matches!(&column.data_type, ast::DataType::Custom(name, _) if is_internal(name));
+    let is_chunk = table.inherits.is_some() || table.columns.is_empty() || table.columns.iter().any(is_compressed);
+    if is_internal(&table.name) && is_chunk {
         return Err(SqlError::unsupported("chunks cannot be created as tables").with_hint(INSTEAD_OF_DUMP));
     }
     if table.inherits.is_some() {

@@ -80,6 +80,9 @@ async fn a_dump_of_timescaledb_is_pointed_to_the_import() {
     for (statement, is_of_dump) in [
         ("CREATE TABLE _timescaledb_internal._hyper_1_1_chunk (CHECK (true)) INHERITS (public.m)", true),
         ("CREATE TABLE _timescaledb_internal._compressed_hypertable_2 ()", true),
+        ("CREATE TABLE _timescaledb_internal._compressed_hypertable_2 (v _timescaledb_internal.compressed_data)", true),
+        ("CREATE SERVER dn1 FOREIGN DATA WRAPPER timescaledb_fdw OPTIONS (dbname 'mn', port '5432')", true),
+        ("CREATE SERVER other FOREIGN DATA WRAPPER postgres_fdw", false),
         ("COPY _timescaledb_catalog.hypertable (id) FROM stdin", true),
         ("CREATE TABLE child () INHERITS (public.m)", false),
     ] {
