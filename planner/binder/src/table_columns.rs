@@ -9,7 +9,8 @@ use meridian_proto::sqlstate::{DUPLICATE_COLUMN, UNDEFINED_COLUMN};
 use crate::Result;
 
 pub fn position_of(table: &Table, name: &str) -> Result<usize> {
-    table.schema.position(name).ok_or_else(|| {
+    let position = table.schema.columns.iter().position(|column| column.name == name && !column.is_filler());
+    position.ok_or_else(|| {
         SqlError::new(UNDEFINED_COLUMN, format!("column \"{name}\" of relation \"{}\" does not exist", table.name))
     })
 }

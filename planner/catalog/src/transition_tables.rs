@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use arrow::array::RecordBatch;
+use arrow::array::{RecordBatch, RecordBatchOptions};
 use arrow::datatypes::{Field, Schema, SchemaRef};
 use meridian_planner_base::error::SqlError;
 use meridian_proto::catalog::Table;
@@ -28,7 +28,9 @@ impl TransitionTable {
 
         let mut rows = Vec::with_capacity(stored.len());
         for batch in stored {
-            rows.push(RecordBatch::try_new(Arc::clone(&schema), batch.columns()[..width].to_vec())?);
+            let columns = batch.columns()[..width].to_vec();
+            let options = RecordBatchOptions::new().with_row_count(Some(batch.num_rows()));
+            rows.push(RecordBatch::try_new_with_options(Arc::clone(&schema), columns, &options)?);
         }
         Ok(Self { name: name.to_owned(), schema, rows: rows.into() })
     }

@@ -168,5 +168,6 @@ pub(crate) fn column_mut<'a>(table: &'a mut Table, name: &str) -> Result<&'a mut
 }
 
 pub(crate) fn named_column<'a>(table: &'a Table, name: &str) -> Result<&'a Column, SqlError> {
-    table.schema.columns.iter().find(|column| column.name == name).ok_or_else(|| no_column(name, &table.name))
+    let found = table.schema.columns.iter().find(|column| column.name == name && !column.is_filler());
+    found.ok_or_else(|| no_column(name, &table.name))
 }

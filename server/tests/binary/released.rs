@@ -139,39 +139,33 @@ async fn transition_tables_and_tables_without_columns_wait_for_the_finalized_upg
     let url = format!("--set=backup.url=file://{}", directory.path().join("backups").display());
     let later = ServerNode::start_with(&[&url]);
     let (sql, source) = (node.connect().await, later.connect().await);
+    let function = "CREATE FUNCTION tell() RETURNS trigger LANGUAGE plpgsql
+                    AS $$ BEGIN RAISE 'added %', (SELECT sum(n) FROM added); END $$";
     for client in [&sql, &source] {
         client.run("CREATE TABLE watched (n int)").await;
-        client
-            .run(
-                "CREATE FUNCTION tell() RETURNS trigger LANGUAGE plpgsql
-                 AS $$ BEGIN RAISE 'added %', (SELECT sum(n) FROM added); END $$",
-            )
-            .await;
+        client.run(function).await;
     }
-    for statement in [
-        "CREATE TRIGGER tell AFTER INSERT ON watched REFERENCING NEW TABLE AS added EXECUTE FUNCTION tell()",
-        "CREATE TABLE bare ()",
-        "CREATE EXTENSION tablefunc",
-    ] {
-        assert_eq!(sql.fail(statement).await.0, "55000", "{statement}");
-        source.run(statement).await;
-    }
-    assert_eq!(sql.fail("ALTER TABLE watched DROP COLUMN n").await.0, "55000");
-    sql.run("DROP TABLE watched").await;
-    source.run("INSERT INTO bare DEFAULT VALUES").await;
-    source.run("CALL backup_cluster()").await;
 
+    let trigger = "CREATE TRIGGER tell AFTER INSERT ON watched REFERENCING NEW TABLE AS added EXECUTE FUNCTION tell()";
+    for statement in [trigger, "CREATE TABLE bare ()", "ALTER TABLE watched DROP n", "CREATE EXTENSION tablefunc"] {
+        assert_eq!(sql.fail(statement).await.0, "55000", "{statement}");
+    }
+
+    source.run(trigger).await;
+    source.run("CALL backup_cluster()").await;
     let id = source.one("SELECT cluster FROM meridian_information.backups WHERE is_own").await;
-    let restores = ["watched", "bare"].map(|table| format!("CALL restore_table('{table}', cluster => '{id}')"));
-    for restore in &restores {
-        assert_eq!(sql.fail(restore).await.0, "55000", "{restore}");
-    }
+    let restore_all = format!("CALL restore_database('meridian', 'restored', cluster => '{id}')");
+    assert_eq!(sql.fail(&restore_all).await.0, "55000");
+
+    source.run("CREATE TABLE bare AS SELECT").await;
+    source.run("CALL backup_cluster()").await;
+    assert_eq!(sql.fail(&format!("CALL restore_table('bare', cluster => '{id}')")).await.0, "55000");
+
     finalize(&node);
-    for restore in &restores {
-        sql.run(restore).await;
-    }
-    assert_eq!(sql.one("SELECT count(*) FROM bare").await, "1");
-    assert_eq!(sql.fail("INSERT INTO watched VALUES (1), (2)").await.1, "added 3");
+    sql.run(&restore_all).await;
+    let restored = SqlClient::connect_to(node.sql_port(), "restored").await;
+    assert_eq!(restored.one("SELECT count(*) FROM bare").await, "1");
+    assert_eq!(restored.fail("INSERT INTO watched VALUES (1), (2)").await.1, "added 3");
 }
 
 #[tokio::test]

@@ -343,7 +343,15 @@ impl<'s> RoutineExecutor<'s> {
         let variables = if statement.takes_variables() { variables } else { &VariableValues::default() };
         let outer = self.enter_scope(variables);
         let outer_needs_audit = std::mem::take(&mut self.session.needs_audit);
+
+        // A view or a policy would outlast the transition tables that it names.
+        let transition_tables = self.session.routine_state.level.transition_tables.clone();
+        if !statement.takes_variables() && !matches!(statement, Statement::CopyTo(_)) {
+            self.session.routine_state.level.transition_tables = None;
+        }
         let outcome = self.session.run_statement(statement, &variables.parameters, &cancel).await;
+        self.session.routine_state.level.transition_tables = transition_tables;
+
         self.session.routine_state.level.variables = outer;
         self.session.audit(statement, Some(text), &outcome);
         self.session.needs_audit = outer_needs_audit;

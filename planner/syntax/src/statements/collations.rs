@@ -46,7 +46,7 @@ fn source_of(options: &[StorageParameter]) -> Result<CollationSource, SqlError> 
         Some(None) => return Err(SqlError::new(SYNTAX_ERROR, "deterministic requires a Boolean value")),
         Some(Some(false)) => {
             return Err(SqlError::unsupported("nondeterministic collations are not supported")
-                .with_hint("To compare strings in any case, use lower() or the type citext."));
+                .with_hint("To compare strings in any case, use lower() or ILIKE."));
         }
         _ => {}
     }

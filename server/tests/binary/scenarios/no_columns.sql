@@ -20,6 +20,14 @@ SELECT count(*) FROM t;
 SELECT relnatts, (SELECT count(*) FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0) FROM pg_class c WHERE oid = 't'::regclass;
 SELECT count(*) FROM information_schema.columns WHERE table_schema = 's';
 
+INSERT INTO t ("meridian.dropped.all") VALUES (true);
+--> error 42703
+CREATE TABLE counts (n bigint);
+CREATE FUNCTION count_rows() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN INSERT INTO counts SELECT count(*) FROM added; RETURN NULL; END $$;
+CREATE TRIGGER counted AFTER INSERT ON t REFERENCING NEW TABLE AS added EXECUTE FUNCTION count_rows();
+MERGE INTO t USING generate_series(1, 2) ON false WHEN NOT MATCHED THEN INSERT DEFAULT VALUES;
+SELECT * FROM counts;
+
 -- The rows stay while columns come and go.
 ALTER TABLE t RENAME TO u;
 ALTER TABLE u ENABLE ROW LEVEL SECURITY;

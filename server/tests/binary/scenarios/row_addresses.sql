@@ -112,7 +112,7 @@ SELECT l.n, r.n, l.tableoid::regclass, r.tableoid::regclass FROM lefts l FULL JO
 SELECT l.n, (SELECT l.tableoid IS NULL) FROM lefts l RIGHT JOIN rights r USING (n);
 SELECT l.n FROM lefts l LEFT JOIN rights r ON l.n = r.n AND r.tableoid > 0 JOIN lefts again ON r.tableoid IS NULL AND again.n = 1;
 SELECT m.tableoid IS NULL, count(*) FROM lefts LEFT JOIN m ON false GROUP BY 1;
-CREATE VIEW sides AS SELECT r.tableoid::regclass::text AS side, count(*) FROM lefts LEFT JOIN rights r USING (n) GROUP BY r.tableoid;
+CREATE VIEW sides AS SELECT r.tableoid = 'rights'::regclass AS side, count(*) FROM lefts LEFT JOIN rights r USING (n) GROUP BY r.tableoid;
 SELECT * FROM sides;
 
 -- A seed is any expression, but not NULL.
