@@ -28,7 +28,7 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
-use tracing::{debug, info, warn};
+use tracing::{Instrument, debug, info, info_span, warn};
 
 use crate::bridge::{ShardHandle, ShardLane, ShardThread, core_count, end_process, start_shard};
 use crate::chunk_backups::ChunkBackupService;
@@ -391,7 +391,7 @@ fn keep(
 ) -> JoinHandle<()> {
     let failures = Arc::clone(failures);
     tokio::spawn(async move {
-        let ended = AssertUnwindSafe(part).catch_unwind().await;
+        let ended = AssertUnwindSafe(part.instrument(info_span!(parent: None, "task", name))).catch_unwind().await;
         let how = if ended.is_ok() { "ended" } else { "panicked" };
         failures.send_replace(Some(format!("its {name} {how}")));
     })

@@ -75,6 +75,7 @@ use futures::channel::oneshot;
 use futures::future::LocalBoxFuture;
 use meridian_proto::schema::TableSchema;
 use meridian_proto::{CatalogVersion, ChunkId, Epoch, Lsn, Rejection, TableId, TransactionId, Ts};
+use tracing::{Instrument, info_span};
 
 use self::budget::ScanBudget;
 use self::chunk::ShardChunk;
@@ -216,11 +217,13 @@ impl<D: Disk> Shard<D> {
             }
         }
         inner.release_log().await?;
+
+        let span = |name: &str| info_span!(parent: None, "task", name, shard = %inner.options.shard);
         let loops: [(TaskQueue, LocalBoxFuture<'static, ()>); 4] = [
-            (commits, Rc::clone(&inner).commit_loop().boxed_local()),
-            (flushes, Rc::clone(&inner).flush_loop().boxed_local()),
-            (flushes, Rc::clone(&inner).ready_loop().boxed_local()),
-            (rewrites, Rc::clone(&inner).compact_loop().boxed_local()),
+            (commits, Rc::clone(&inner).commit_loop().instrument(span("commits")).boxed_local()),
+            (flushes, Rc::clone(&inner).flush_loop().instrument(span("flushes")).boxed_local()),
+            (flushes, Rc::clone(&inner).ready_loop().instrument(span("log files")).boxed_local()),
+            (rewrites, Rc::clone(&inner).compact_loop().instrument(span("compactions")).boxed_local()),
         ];
         let tasks = RefCell::new(loops.into_iter().map(|(queue, task)| queue.spawn(task)).collect());
         let handle = Handle { inner, tasks, jobs: RefCell::default(), job_next: Cell::new(0) };

@@ -14,7 +14,7 @@ use meridian_proto::{ClusterId, NodeId, Rejection, wire};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
-use tracing::debug;
+use tracing::{Instrument, debug, info_span};
 
 use super::{MemberOptions, Shared, replaced};
 use crate::catalog::{Catalog, CommandProposal};
@@ -39,10 +39,11 @@ impl Shared {
         let group = running.group.clone();
         let observed = std::sync::Arc::clone(&running.observed);
         let MemberOptions { voters_max, dead_after, repair_after, slow_limits, .. } = self.options;
-        self.keep(tokio::spawn(leader::run(group, observed, voters_max, dead_after, repair_after, slow_limits)));
-        self.keep(tokio::spawn(leader::chunks_ahead::run(running.group.clone(), running.channels.clone())));
-        self.keep(tokio::spawn(running.group.clone().log_leaders()));
-        self.keep(tokio::spawn(running.group.clone().hold_back_elections()));
+        self.start_task("leader", leader::run(group, observed, voters_max, dead_after, repair_after, slow_limits));
+        self.start_task("chunks ahead", leader::chunks_ahead::run(running.group.clone(), running.channels.clone()));
+        self.start_task("leader changes", running.group.clone().log_leaders());
+        self.start_task("elections", running.group.clone().hold_back_elections());
+
         let reporter = MemberHeartbeats {
             group: running.group.clone(),
             cluster: identity.cluster,
@@ -50,12 +51,20 @@ impl Shared {
             channels: self.options.channels.clone(),
             heartbeat: self.options.heartbeat,
         };
-        self.keep(tokio::spawn(reporter.run(std::sync::Arc::clone(&running.observed))));
+        self.start_task("heartbeats", reporter.run(std::sync::Arc::clone(&running.observed)));
+
         let discovery =
             Discovery { group: running.group.clone(), phase: self.phase.subscribe(), options: self.options.clone() };
-        self.keep(tokio::spawn(discovery.run()));
-        let (witnesses, channels) = (self.witnesses.clone(), self.options.channels.clone());
-        self.keep(tokio::spawn(replaced::run(running.group.clone(), witnesses, channels)));
+        self.start_task("discovery", discovery.run());
+
+        let witnesses = self.witnesses.clone();
+        let channels = self.options.channels.clone();
+        self.start_task("replacement check", replaced::run(running.group.clone(), witnesses, channels));
+    }
+
+    /// The task's log lines carry its name.
+    fn start_task(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
+        self.keep(tokio::spawn(task.instrument(info_span!(parent: None, "task", name))));
     }
 
     /// Announces this process to the cluster, and repeats it until the cluster has confirmed it (R3).

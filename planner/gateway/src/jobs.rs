@@ -24,7 +24,7 @@ use meridian_proto::{JobId, Rejection, TimeUs};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tokio_util::sync::{CancellationToken, DropGuard};
-use tracing::{debug, info, warn};
+use tracing::{Instrument, debug, info, info_span, warn};
 
 use super::period_cuts::cut_for_ever;
 
@@ -59,7 +59,8 @@ async fn follow_leases(context: &Arc<GatewayContext>, tasks: &mut JoinSet<()>, c
         for job in view.jobs().filter(is_own) {
             runs.entry((job.id, job.history.runs)).or_insert_with(|| {
                 let lost = CancellationToken::new();
-                tasks.spawn(run_job(Arc::clone(context), Arc::clone(job), lost.clone()));
+                let span = info_span!("job", id = %job.id, run = job.history.runs);
+                tasks.spawn(run_job(Arc::clone(context), Arc::clone(job), lost.clone()).instrument(span));
                 lost.drop_guard()
             });
         }

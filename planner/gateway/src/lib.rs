@@ -36,6 +36,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio_util::sync::{CancellationToken, DropGuard};
+use tracing::{Instrument, info_span};
 
 pub use meridian_fragment::{AccountingAllocator, MemoryAccount, end_largest};
 pub use meridian_planner_base::error::SqlError;
@@ -126,12 +127,12 @@ pub fn start(options: GatewayOptions, connections: mpsc::Receiver<TcpStream>) ->
     let (locks, activity) = (Arc::clone(&context.locks), Arc::clone(&context.activity));
     // Transactions that go on after the front end has closed may hold advisory locks.
     let ended = CancellationToken::new();
-    tokio::spawn(ended.clone().run_until_cancelled_owned(async move { locks.keep_lease(&activity).await }));
+    start_task("lock lease", &ended, async move { locks.keep_lease(&activity).await });
     let (notifications, broker) = (Arc::clone(&context.notifications), Arc::clone(&context.notifications));
-    tokio::spawn(ended.clone().run_until_cancelled_owned(async move { broker.run().await }));
+    start_task("notifications", &ended, async move { broker.run().await });
     let (counted, stopped) = (Arc::clone(&counters), closing.clone());
-    tokio::spawn(closing.clone().run_until_cancelled_owned(abandoned_ddl::end_abandoned(Arc::clone(&context))));
-    tokio::spawn(closing.clone().run_until_cancelled_owned(recording::keep_history(Arc::clone(&context))));
+    start_task("abandoned DDL", &closing, abandoned_ddl::end_abandoned(Arc::clone(&context)));
+    start_task("history", &closing, recording::keep_history(Arc::clone(&context)));
     let jobs = tokio::spawn(jobs::run(Arc::clone(&context), closing.clone(), drain));
     let front_end =
         Arc::new(pg::FrontEndState::new(context, counted, connections_max, message_bytes_max, admission, stopped));
@@ -149,6 +150,12 @@ pub fn start(options: GatewayOptions, connections: mpsc::Receiver<TcpStream>) ->
         calls: Some(calls),
         _lease: ended.drop_guard(),
     }
+}
+
+/// Runs a task in the background until `end` fires. Its log lines carry its name.
+fn start_task(name: &'static str, end: &CancellationToken, task: impl Future<Output = ()> + Send + 'static) {
+    let task = task.instrument(info_span!(parent: None, "task", name));
+    tokio::spawn(end.clone().run_until_cancelled_owned(task));
 }
 
 impl Gateway {
