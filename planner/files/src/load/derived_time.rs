@@ -1,6 +1,7 @@
 //! Finds the columns that together are the time of a file. Their labels and first values suggest them, and a pass over
 //! all rows confirms them.
 
+use meridian_pgtypes::date_style::DateOrder;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::SqlType;
 use meridian_proto::time::{US_PER_DAY, US_PER_SECOND};
@@ -42,11 +43,15 @@ struct PartColumn<'a> {
 /// The possible recipes for the time of a file, the finest first. A column of dates alone needs none.
 pub(super) fn suggest_recipes(copy: &FileCopy, options: &LoadOptions) -> Vec<TimeRecipe> {
     let columns = part_columns(copy);
-    let Some(day) = find_day(&columns, options) else { return find_epoch(copy).into_iter().collect() };
+    let day = find_packed_date(copy, &columns, options).or_else(|| find_day(&columns, options));
+    let Some(day) = day else { return find_epoch(copy).into_iter().collect() };
     let last = day[day.len() - 1].0;
 
     let mut recipes = Vec::new();
-    if matches!(last, TimePart::Date | TimePart::Day | TimePart::DayOfYear) {
+    if matches!(
+        last,
+        TimePart::Date | TimePart::Day | TimePart::DayOfYear | TimePart::MonthDayYear | TimePart::DayMonthYear
+    ) {
         let clocks = find_clocks(&columns, &day);
         recipes.extend(clocks.into_iter().map(|clock| [day.clone(), clock].concat()));
     }
@@ -113,6 +118,25 @@ fn find_epoch(copy: &FileCopy) -> Option<TimeRecipe> {
     let (min, max) = column.profile.number_range?;
     let is_epoch = column.name == "column1" && EpochUnit::of_range(min as f64, max as f64).is_some();
     is_epoch.then(|| vec![(TimePart::Epoch, copy.conversions[0].target.name.clone())])
+}
+
+/// A column `date` with digits that end in the year, if `--datestyle` or its values leave one order of day and month.
+fn find_packed_date(copy: &FileCopy, columns: &[PartColumn], options: &LoadOptions) -> Option<TimeRecipe> {
+    if columns.iter().any(|column| *column.sql_type == SqlType::Date) {
+        return None;
+    }
+    let column = columns.iter().find(|column| column.stem == "date")?;
+    let target = TargetColumn::new(column.name, SqlType::Date);
+
+    let mut fitting = Vec::new();
+    for (order, part) in [(DateOrder::Mdy, TimePart::MonthDayYear), (DateOrder::Dmy, TimePart::DayMonthYear)] {
+        let recipe = vec![(part, column.name.to_owned())];
+        let is_allowed = options.date_order.is_none_or(|given| given == order);
+        if is_allowed && try_recipe(copy, &recipe, &target, true, options).is_ok() {
+            fitting.push(recipe);
+        }
+    }
+    if fitting.len() == 1 { fitting.pop() } else { None }
 }
 
 /// The parts down to the day, or as far as the file has them.

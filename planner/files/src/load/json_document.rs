@@ -8,7 +8,7 @@ use std::io;
 
 use serde_json::{Map, Value};
 
-use super::dates::DateShape;
+use super::dates::{DateShape, has_clock};
 use super::labels::is_time_label;
 use super::options::EpochUnit;
 
@@ -46,15 +46,18 @@ pub(super) fn pick_rows(document: &JsonObject) -> io::Result<Option<String>> {
 }
 
 /// The path of a time that all rows have in a nested object, such as `properties.time`. A time of the rows themselves
-/// goes first, unless it is constant and a nested one differs.
+/// goes first, unless it is constant and a nested one differs. Among nested times, clocks go before dates.
 pub(super) fn pick_time_path(rows: &[JsonObject]) -> Option<String> {
     let first = rows.first()?;
     let has_value = |row: &JsonObject, path: &str| find_value(row, path).is_some_and(|value| !value.is_null());
     let is_constant = |path: &str| rows.iter().all(|row| find_value(row, path) == find_value(first, path));
+    let lacks_clock =
+        |path: &str| find_value(first, path).and_then(Value::as_str).is_some_and(|text| !has_clock(text.as_bytes()));
 
     let mut paths = find_time_paths(first);
     paths.retain(|path| rows.iter().all(|row| has_value(row, path)));
-    let best = paths.into_iter().min_by_key(|path| (is_constant(path), !first.contains_key(path)))?;
+    let best =
+        paths.into_iter().min_by_key(|path| (is_constant(path), !first.contains_key(path), lacks_clock(path)))?;
     if first.contains_key(&best) { None } else { Some(best) }
 }
 

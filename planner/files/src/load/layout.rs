@@ -125,7 +125,7 @@ impl TextLayout {
         }
     }
 
-    /// A nested time gets a column if `--time` names it, if the table has that column, or if a new one has no other time.
+    /// A nested time gets a column if `--time` names it, if the table has that column, or if a new one needs it.
     fn find_time_path(&self, input: &InputFile, options: &LoadOptions) -> io::Result<Option<String>> {
         let TextFormat::Json(rows_path) = &self.format else { return Ok(None) };
         if options.time_expression.is_some() {

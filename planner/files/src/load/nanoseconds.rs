@@ -1,5 +1,5 @@
-//! Times that are finer than SQL's microseconds. A column such as `time_nanos` gets their last three digits, as `_nanos`
-//! does for line protocol.
+//! Times that are finer than SQL's microseconds. A column such as `time_nanos` gets their last three digits, as
+//! `_nanos` does for line protocol.
 
 use std::collections::BTreeSet;
 

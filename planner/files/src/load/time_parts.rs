@@ -40,6 +40,10 @@ pub(super) enum TimePart {
     Month,
     Day,
     DayOfYear,
+    /// `01312024`, or `1312024` as a number.
+    MonthDayYear,
+    /// `31012024`.
+    DayMonthYear,
     /// Two times with a slash between them, of which the first counts.
     Span,
     /// Seconds to nanoseconds since 1970, in a column whose name does not say so.
@@ -111,6 +115,13 @@ impl TimePart {
             Self::Month => return date()?.with_month(parse_month(text)?).map(midnight_us),
             Self::Day => return date()?.with_day(parse_whole(text)?).map(midnight_us),
             Self::DayOfYear => return date()?.with_ordinal(parse_whole(text)?).map(midnight_us),
+            Self::MonthDayYear | Self::DayMonthYear => {
+                let digits = parse_whole(text)?;
+                let (first, second) = (digits / 1_000_000, digits / 10_000 % 100);
+                let (month, day) = if self == Self::MonthDayYear { (first, second) } else { (second, first) };
+                let year = parse_year(text.get(text.len().checked_sub(4)?..)?)?;
+                return NaiveDate::from_ymd_opt(year, month, day).map(midnight_us);
+            }
             Self::Clock => parse_clock_us(text)?,
             Self::HourMinute if text.len() <= 4 => {
                 let digits = parse_whole(text)?;

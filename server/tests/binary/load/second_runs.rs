@@ -192,9 +192,8 @@ async fn the_list_of_version_0_3_0_still_counts() {
     let site = LoadSite::start().await;
     site.write("log", days(1..=2));
     site.load("log");
-    site.sql
-        .run("ALTER TABLE _loaded_by_meridian DROP table_name, DROP size_bytes, DROP row_count, DROP row_hashes, DROP path")
-        .await;
+    let actions = "DROP table_name, DROP size_bytes, DROP row_count, DROP row_hashes, DROP path";
+    site.sql.run(&format!("ALTER TABLE _loaded_by_meridian {actions}")).await;
     assert!(site.load("log").stdout.contains("skipped"));
     site.write("log", days(1..=3));
     site.load("log");

@@ -19,6 +19,8 @@ async fn a_time_in_parts_or_in_a_rare_spelling_partitions_the_table() {
         ("YY,MM,DD,hh,mm\n2024,1,31,7,5\n", "2024|1|31|7|5|2024-01-31 07:05:00+00"),
         ("Year,DOY,MST\n2024,32,930\n", "2024|32|930|2024-02-01 09:30:00+00"),
         ("year,month\n1949,February\n", "1949|February|1949-02-01"),
+        ("Date,v\n10142018,1\n", "10142018|1|2018-10-14"),
+        ("Date,Time\n31012024,10:30\n", "31012024|10:30:00|2024-01-31 10:30:00+00"),
         ("Month,v\n1958-03,1\n", "1958-03|1|1958-03-01"),
         ("quarter,v\n2016-Q2,1\n", "2016-Q2|1|2016-04-01"),
         ("year,quarter\n1959,3\n", "1959|3|1959-07-01"),
@@ -53,6 +55,8 @@ async fn digits_are_no_local_time_and_no_month_by_mistake() {
     let rows = site.rows_of("counted", "1700000000,1\n", "--timezone Asia/Tokyo").await;
     assert_eq!(rows, ["1700000000|1|2023-11-14 22:13:20+00"]);
     assert_eq!(site.rows_of("daily", "date,time\n190105,203615\n", "").await, ["190105|203615"]);
+    assert_eq!(site.rows_of("either", "date\n01022024\n", "").await, ["01022024"]);
+    assert_eq!(site.rows_of("told", "date\n01022024\n", "--datestyle dmy").await, ["01022024|2024-02-01"]);
 }
 
 #[tokio::test]
@@ -98,9 +102,11 @@ async fn a_time_within_nested_json_gets_a_column() {
     assert_eq!(columns, ["properties_felt", "properties_time"]);
     assert_eq!(site.sql.rows(&format!("{TYPES} = 'plain'::regclass")).await, ["jsonb"]);
 
-    let record = |day: u8| format!(r#"{{"exported": "2024-02-01", "fields": {{"day": "2024-01-0{day}"}}}}"#);
+    let record = |day: u8| {
+        format!(r#"{{"exported": "2024-02-01", "fields": {{"day": "2024-01-0{day}", "at": "2024-01-0{day} 10:00"}}}}"#)
+    };
     site.write("records", record(1) + &record(2));
-    assert!(site.load("records").stdout.contains("partition_column = 'fields_day'"));
+    assert!(site.load("records").stdout.contains("partition_column = 'fields_at'"));
 }
 
 #[tokio::test]
