@@ -97,6 +97,9 @@ async fn run(
     let ledger = ImportLedger::read(&target).await?;
     ledger.check_source(&source_name)?;
     let choice = read_choice(args, &ledger)?;
+    if ledger.value(&LedgerKey::Choice) != Some(to_json(&choice).as_str()) {
+        choice.check_excluded(&source).await?;
+    }
     let ends = Arc::new(FollowerEnds::new(from, to, choice, args.trust_version.clone(), &facts));
 
     if args.finish {

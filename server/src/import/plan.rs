@@ -180,6 +180,14 @@ struct Catalog<'a> {
     copies_roles: bool,
 }
 
+impl ImportSelection {
+    /// Rejects an excluded name that the source lacks. A follower's plans pass over such names.
+    pub async fn check_excluded(&self, source: &Client) -> Result<(), CommandFailure> {
+        let query = "SELECT name::regclass::text FROM unnest($1::text[]) name";
+        source.query(query, &[&self.exclude]).await.tried("find the excluded tables").map(drop)
+    }
+}
+
 impl ImportPlan {
     pub async fn read(
         source: &Client,

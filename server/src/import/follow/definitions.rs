@@ -231,7 +231,7 @@ async fn forget(target: &Client, statement: &str, record: &StepRecord) -> Result
     target.batch_execute(&script).await.tried("record the progress")
 }
 
-/// Drops the routines, enums and collations that the plan no longer has. One that is still in use waits for a later look.
+/// Drops the routines, enums and collations that the plan no longer has. One that is in use waits for a later look.
 pub async fn drop_outdated_objects(target: &Client, plan: &ImportPlan) -> Result<(), CommandFailure> {
     let current: BTreeSet<&str> = plan.before_rows.iter().filter_map(ImportStep::lasting_object).collect();
     let ledger = ImportLedger::read(target).await?;

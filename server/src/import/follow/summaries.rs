@@ -89,17 +89,18 @@ pub async fn catch_up(copier: &RowCopier<'_>, ledger: &ImportLedger, plan: &Impo
     let mut chunks = ChunkMap::default();
     read_chunk_facts(ledger)?.into_iter().for_each(|fact| chunks.restore(fact));
 
-    let filled = plan.aggregates.iter().filter(|aggregate| is_filled(ledger, aggregate));
-    for aggregate in filled.filter(|aggregate| aggregate.refreshed_before.is_some()) {
+    for aggregate in plan.aggregates.iter().filter(|aggregate| is_filled(ledger, aggregate)) {
         let what = format!("refresh {}", aggregate.name);
         let stale = aggregates::stale_times(&lane.source, aggregate).await.tried(&what)?;
-        refresh_fresh(&lane.target, aggregate, &stale).await.tried(&what)?;
+        if aggregate.refreshed_before.is_some() {
+            refresh_fresh(&lane.target, aggregate, &stale).await.tried(&what)?;
+        }
 
         if aggregate.is_tracked && !aggregate.has_summaries {
             for (start, end) in chunks.written_times(aggregate.id.into()) {
                 copy_stale(copier, aggregate, &stale, TimeRange { start: TimeUs(start), end: TimeUs(end) }).await?;
             }
-            // The target's own policy may have stored later buckets.
+            // The target's own policy may have stored later buckets, or the source may have truncated the aggregate.
             copy_buckets(copier, aggregate, aggregate.watermark, i64::MAX).await?;
             aggregates::restore_state(&lane.target, aggregate, &stale).await.tried(&what)?;
         }

@@ -16,11 +16,16 @@ chunks AS (
         range_start timestamptz, range_end timestamptz, range_start_integer bigint, range_end_integer bigint,
         data_nodes text[])
 ),
+-- A follower goes on when the source drops an excluded table. Any other run rejects a name that it cannot find.
+excluded AS (
+    SELECT CASE WHEN input->'follows' = 'true' THEN to_regclass(name) ELSE name::regclass END::oid AS oid
+    FROM given, jsonb_array_elements_text(input->'excluded') name
+),
 relations AS (
     SELECT c.oid::regclass AS rel, relkind, relrowsecurity, relforcerowsecurity
     FROM pg_class c JOIN schemas s ON s.oid = relnamespace
     WHERE NOT relispartition AND c.oid NOT IN (TABLE of_extensions)
-      AND c.oid NOT IN (SELECT jsonb_array_elements_text(input->'excluded')::regclass::oid FROM given)
+      AND c.oid NOT IN (SELECT oid FROM excluded WHERE oid IS NOT NULL)
       AND (nspname::text, relname::text) NOT IN (SELECT chunk_schema, chunk_name FROM chunks)
       -- From TimescaleDB 2.29 on, compressed rows lie in the schema of their chunk.
       AND c.oid NOT IN (SELECT to_regclass(compress_relid)::oid

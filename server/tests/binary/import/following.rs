@@ -144,8 +144,9 @@ async fn changes_of_definitions_are_followed() {
     source.run("CREATE TYPE side AS ENUM ('left'); CREATE FUNCTION old(n int) RETURNS int RETURN n").await;
     source.run("CREATE DOMAIN small AS int CONSTRAINT tiny CHECK (VALUE < 5)").await;
     source.run("CREATE TABLE hosts (name text, key text); INSERT INTO hosts VALUES ('n9'), ('n10')").await;
-    source.run("GRANT SELECT (name, key), UPDATE (name) ON hosts TO app").await;
-    let _follower = Follower::start(&postgres, &node, "");
+    source.run("GRANT SELECT (name, key), UPDATE (name) ON hosts TO app; CREATE TABLE left_out (n int)").await;
+    check(&import(&postgres, &url(node.sql_port(), "meridian"), "--follow --exclude typo"), 1, &["does not exist"]);
+    let _follower = Follower::start(&postgres, &node, "--exclude left_out");
     await_filled(&target).await;
 
     let privileges = "SELECT has_column_privilege('app', 'hosts', 'name', 'SELECT'),
@@ -161,7 +162,7 @@ async fn changes_of_definitions_are_followed() {
 
     // None of these is in the stream, so the periodic look must find them.
     for change in [
-        "CREATE TABLE later AS SELECT 1 AS n; DROP TABLE scratch",
+        "CREATE TABLE later AS SELECT 1 AS n; DROP TABLE scratch, left_out",
         "CREATE TABLE readings_june AS SELECT timestamptz '2024-06-02' AS time, 1 AS device, 2::float8 AS value;
          ALTER TABLE readings_june ALTER time SET NOT NULL, ALTER device SET NOT NULL;
          ALTER TABLE readings ATTACH PARTITION readings_june DEFAULT; DROP TABLE readings_early",
@@ -257,10 +258,14 @@ async fn a_bucket_that_is_stale_again_has_the_value_of_its_last_refresh() {
 
     // The first day is stale in both. The source has refreshed it in between, and the target only the second day.
     source.run("UPDATE _timescaledb_internal._hyper_3_9_chunk SET total = 11").await;
+    // This is what TRUNCATE of an aggregate does.
+    source.run("TRUNCATE _timescaledb_internal._materialized_hypertable_5").await;
+    let watermarks = "_timescaledb_catalog.continuous_aggs_watermark";
+    source.run(&format!("UPDATE {watermarks} SET watermark = -210866803200000000 WHERE mat_hypertable_id = 5")).await;
     target.run("CALL refresh_continuous_aggregate('daily', '2024-01-02Z', '2024-01-03Z')").await;
     source.run("INSERT INTO _hyper_1_2_chunk VALUES ('2024-01-02 07:00Z', 'b', 32)").await;
     check(&import(&postgres, &url(node.sql_port(), "meridian"), "--finish"), 0, &["The import is finished."]);
-    compare(&source, &target, &["SELECT * FROM daily ORDER BY 1, 2"]).await;
+    compare(&source, &target, &["SELECT * FROM daily ORDER BY 1, 2", "TABLE counts"]).await;
 
     target.run("CALL refresh_continuous_aggregate('daily', NULL, NULL)").await;
     assert_eq!(target.rows("SELECT total FROM daily ORDER BY day, device").await, ["5", "77", "19", "4", "40"]);
