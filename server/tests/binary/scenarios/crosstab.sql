@@ -53,7 +53,8 @@ SELECT * FROM crosstab('SELECT site, v FROM m', 'SELECT 1') AS c(site text, x in
 --> error 22023
 
 -- In joins, views, writes and routines, and after the transaction's own writes.
-SELECT last, c.* FROM generate_series(1, 2) last, crosstab(format('SELECT site, 0, time FROM m WHERE time <= %s ORDER BY time', last)) AS c(site text, a int, b int);
+SELECT last, c.* FROM generate_series(1, 2) last, crosstab(format('SELECT site, 0, time FROM m WHERE time <= %s ORDER BY time', last))
+  AS c(site text, a int, b int) ORDER BY last;
 SELECT * FROM crosstab('SELECT 1, 2, 3') AS a(n int, v int) JOIN crosstab('SELECT 1, 2, 3') AS b(n int, v int, w int) USING (n);
 CREATE VIEW wide AS SELECT * FROM crosstab('SELECT site, sensor, v FROM s.m ORDER BY 1, time', $$VALUES ('x'), ('y')$$) AS c(site text, x numeric, y numeric);
 BEGIN;
