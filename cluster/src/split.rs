@@ -136,6 +136,7 @@ impl RowsByCell {
                 *hash = HiddenKey::combine(*hash, next);
             }
         }
+
         self.hidden_slots.push((key.clone(), hashes.into_iter().map(|hash| key.slot_of(hash)).collect()));
         Ok(self.hidden_slots.len() - 1)
     }
@@ -149,6 +150,7 @@ impl RowsByCell {
             Division::Hidden(key) => self.hidden_slots[*key].1[row],
             Division::Whole(slot) => *slot,
         };
+
         let index = *interval.by_slot.entry(u64::from(slot.0).wrapping_mul(SPREAD)).or_insert_with(|| {
             self.cells.push((slot, interval.range, Vec::new()));
             self.cells.len() - 1
@@ -157,10 +159,10 @@ impl RowsByCell {
     }
 
     pub(super) fn take(self, table: &Table, batch: &RecordBatch) -> Result<Vec<CellRows>, Rejection> {
-        let whole = self.cells.len() == 1;
+        let is_one_cell = self.cells.len() == 1;
         let part = |(slot, range, rows): (Slot, TimeRange, Vec<u32>)| {
             let cell = ChunkCell { table: table.id, slot, start: range.start };
-            let rows = if whole { Ok(batch.clone()) } else { take_record_batch(batch, &UInt32Array::from(rows)) };
+            let rows = if is_one_cell { Ok(batch.clone()) } else { take_record_batch(batch, &UInt32Array::from(rows)) };
             rows.map(|rows| CellRows { cell, rows }).map_err(|error| Rejection::Protocol(error.to_string()))
         };
         self.cells.into_iter().map(part).collect()
@@ -213,6 +215,7 @@ fn times(array: &dyn Array, name: &str) -> Result<Vec<TimeUs>, Rejection> {
         }
         other => return Err(Rejection::Protocol(format!("a time column of type {other}"))),
     };
+
     Ok(times)
 }
 

@@ -35,23 +35,28 @@ impl DataServiceState {
         if call.is_measured {
             call.plan = timed(&call.plan, &is_one_step).map_err(|error| rejection_of(&error))?;
         }
-        let (started, _reading) = (Instant::now(), self.roles.readers.enter());
+
+        let started = Instant::now();
+        let _reading = self.roles.readers.enter();
         let locals = self.scanned_chunks(&call).await?;
         self.roles.check_snapshot(call.snapshot).await?;
+
         // `scanned_chunks` has checked that all chunks lie on the shard that the request names.
         let shard = locals[0].shard.clone();
         let (sender, batches) = flume::bounded(RESULT_BATCHES_MAX);
         let cells: Arc<[_]> = locals.iter().map(|local| (local.table.id, local.chunk.slot)).collect();
         let tables = distinct_tables(&locals);
-        let (work, chunks) = (self.work(&call, Vec::new(), &cells, &tables), call.chunks.clone());
+        let work = self.prepare_work(&call, Vec::new(), &cells, &tables);
+        let chunks = call.chunks.clone();
+
         let statement = MemoryAccount::current();
         let run =
             move |shard: Shard, place: ScanSlot| endable(statement, begin_and_run(shard, place, work, chunks, sender));
         let answer = Some(shard.submit_scan(run).await?);
-        let (service, table) = (Arc::clone(self), Arc::clone(&locals[0].table));
+
         Ok(ScanResults {
-            service,
-            table,
+            service: Arc::clone(self),
+            table: Arc::clone(&locals[0].table),
             shard,
             call,
             cells,
@@ -64,7 +69,7 @@ impl DataServiceState {
         })
     }
 
-    fn work(
+    fn prepare_work(
         &self,
         call: &ScanCall,
         chunks: Vec<ChunkRead>,
@@ -84,15 +89,15 @@ impl DataServiceState {
             mode: RowLockMode::Update.in_cluster(self.cluster.catalog.current().cluster_version()),
             mark: lock.wanted.mark,
         });
-        let (plan, runtime) = (Arc::clone(&call.plan), Arc::clone(&self.runtimes[usize::from(call.shard.0)]));
+
         ScanWork {
-            plan,
+            plan: Arc::clone(&call.plan),
             chunks,
             cells: Arc::clone(cells),
             tables: Arc::clone(tables),
             snapshot: call.snapshot,
             own: call.own,
-            runtime,
+            runtime: Arc::clone(&self.runtimes[usize::from(call.shard.0)]),
             lock,
         }
     }
@@ -102,6 +107,7 @@ impl DataServiceState {
         self.admit()?;
         let view = self.roles.view(call.version).await?;
         let locals = try_join_all(call.chunks.iter().map(|chunk| self.roles.local_chunk(&view, *chunk))).await?;
+
         for local in &locals {
             if local.shard.shard() != call.shard {
                 return Err(Rejection::Protocol(format!(
@@ -129,6 +135,7 @@ impl DataServiceState {
         questions.retain(|(transaction, _)| Some(*transaction) != own);
         questions.sort_unstable();
         questions.dedup();
+
         let answers: HashMap<TransactionId, RecordChunkAnswer> = stream::iter(questions)
             .map(|(transaction, record_chunk)| async move {
                 let heard =
@@ -138,7 +145,9 @@ impl DataServiceState {
             .buffer_unordered(OUTCOMES_MAX)
             .try_collect()
             .await?;
-        let (mut chunks, mut has_orphans) = (Vec::with_capacity(begun.len()), false);
+
+        let mut chunks = Vec::with_capacity(begun.len());
+        let mut has_orphans = false;
         for UndecidedIntents { chunk, intents, mut resolved } in begun {
             for (transaction, _) in intents {
                 match answers.get(&transaction) {
@@ -158,9 +167,11 @@ impl DataServiceState {
             }
             chunks.push(ChunkRead { chunk: chunk.chunk, epoch: chunk.epoch, resolved });
         }
+
         if has_orphans {
             // R5: the dropped chunk may have told this one of a commit, and that record may be pending.
-            let (listed, snapshot) = (call.chunks.clone(), call.snapshot);
+            let listed = call.chunks.clone();
+            let snapshot = call.snapshot;
             let wait = move |shard: Shard| async move {
                 try_join_all(listed.iter().map(|read| shard.begin_read(read.chunk, read.epoch, snapshot))).await
             };
@@ -193,6 +204,7 @@ impl ScanResults {
                 return Ok(Some(ScanPart::Rows(batch)));
             }
             let Some(answer) = &mut self.answer else { return Ok(None) };
+
             // The answer of a completed scan keeps the channel open, so only one of the two branches becomes ready.
             let ran = tokio::select! {
                 biased;
@@ -200,22 +212,29 @@ impl ScanResults {
                 ran = answer => ran,
             };
             self.answer = None;
+
             if let Err(Rejection::Corruption(damage)) = &ran
                 && self.service.healer.heal_for_scan(&self.shard, &self.call.chunks).await
             {
                 return Err(Rejection::Unavailable(format!("another replica takes over, since {damage}")));
             }
+
             let ran = ran.inspect_err(|error| debug!(query = self.call.query, %error, "scan failed"))?;
             match ran {
                 ScanAttempt::Done(finished) => {
                     let elapsed_us = micros(self.started.elapsed());
                     self.service.usage.note_scan(self.call.shard, &self.table, finished.statistics.rows_scanned);
+
                     // Rows in the channel come before those that were kept back.
                     self.rest = self.batches.drain().chain(finished.rest).collect();
                     let operators = if self.call.is_measured { operators_of(&self.call.plan) } else { Vec::new() };
-                    if let (Some(lock), Some(_)) = (&self.call.lock, finished.locked_row) {
+
+                    if finished.locked_row.is_some()
+                        && let Some(lock) = &self.call.lock
+                    {
                         self.service.lock_queue.give_up(lock.queue_entry);
                     }
+
                     let statistics = wire_statistics(&finished.statistics, elapsed_us, operators, finished.locked_row);
                     return Ok(Some(ScanPart::Statistics(statistics)));
                 }
@@ -227,7 +246,8 @@ impl ScanResults {
     /// Runs the scan after the outcomes of its foreign write intents were learned.
     async fn run_resolved(&mut self, begun: Vec<UndecidedIntents>) -> Result<(), Rejection> {
         let chunks = self.service.learn_outcomes(&self.shard, begun, &self.call).await?;
-        let work = self.service.work(&self.call, chunks, &self.cells, &self.tables);
+        let work = self.service.prepare_work(&self.call, chunks, &self.cells, &self.tables);
+
         let (sender, batches) = flume::bounded(RESULT_BATCHES_MAX);
         let statement = MemoryAccount::current();
         let run = move |shard: Shard, place: ScanSlot| endable(statement, run_scan(shard, place, work, sender));
@@ -250,15 +270,19 @@ fn distinct_tables(locals: &[LocalChunk]) -> Arc<[Arc<Table>]> {
 
 /// Checks that the fragment was planned for the table's current schema (R18).
 fn check_table(local: &LocalChunk, call: &ScanCall) -> Result<(), Rejection> {
-    let (mut leaves, schema) = (leaves_of(&call.plan), &local.table.schema);
+    let schema = &local.table.schema;
+    let mut leaves = leaves_of(&call.plan);
     let Some(read) = leaves.first().map(|leaf| leaf.table()) else {
-        return Err(Rejection::Protocol("no chunk scan".to_owned()));
+        return Err(Rejection::Protocol("the fragment of a scan reads no table".to_owned()));
     };
+
     leaves.retain(|leaf| leaf.table() == local.table.id);
     if leaves.is_empty() {
-        let (chunk, table) = (local.chunk.id, local.table.id);
+        let chunk = local.chunk.id;
+        let table = local.table.id;
         return Err(Rejection::Protocol(format!("chunk {chunk} belongs to table {table}, the plan reads {read}")));
     }
+
     for leaf in leaves {
         if leaf.schema_version() != schema.version {
             return Err(Rejection::SchemaVersion { asked: leaf.schema_version(), current: schema.version });

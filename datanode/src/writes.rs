@@ -67,10 +67,15 @@ type JobAnswer<T> = (Vec<Result<T, Rejection>>, Option<Result<CommitDecision, Re
 
 impl DataServiceState {
     pub(crate) async fn write(&self, call: WriteCall) -> Result<wire::WriteResponse, Rejection> {
-        let releasing = call.releases_locks.then_some(call.write.transaction);
+        let releases_locks = call.releases_locks;
+        let transaction = call.write.transaction;
+
         let (admission, write) = self.admit_write(call).await?;
         let WriteAck { commit, max_read, row_count } = self.write_alone(admission, write).await?;
-        self.unlock(releasing);
+        if releases_locks {
+            self.unlock([transaction]);
+        }
+
         Ok(wire::WriteResponse { commit: commit.unwrap_or_default().0, max_read: max_read.0, row_count })
     }
 
@@ -78,7 +83,10 @@ impl DataServiceState {
         let hold = Duration::from_micros(request.hold_us.into());
         let releases_locks = request.decide.as_ref().is_some_and(|decide| decide.releases_locks);
         let decide = self.admit_decision(request.decide).await;
-        let (count, mut results, mut waiting) = (request.writes.len(), Vec::new(), Vec::new());
+
+        let count = request.writes.len();
+        let mut results = Vec::new();
+        let mut waiting = Vec::new();
         let mut by_shard: BTreeMap<ShardId, (Vec<u32>, Vec<_>)> = BTreeMap::new();
         for (position, write) in (0..).zip(request.writes) {
             let mut admitted = Box::pin(async move { self.admit_write(WriteCall::try_from(write)?).await });
@@ -98,12 +106,17 @@ impl DataServiceState {
                 }),
             }
         }
+
         let jobs = by_shard.into_iter().map(|(shard, (positions, writes))| {
-            let decide = decide.as_ref().filter(|(record_shard, _)| *record_shard == shard && writes.len() == count);
-            let decide = decide.map(|(_, decide)| decide.clone());
+            // R47: the commit record joins only a job that has all writes of the call.
+            let decide = match &decide {
+                Some((record_shard, decide)) if *record_shard == shard && writes.len() == count => Some(decide.clone()),
+                _ => None,
+            };
             self.write_together(writes, decide, hold).map(|answer| (positions, answer))
         });
         let (together, alone) = join(join_all(jobs), join_all(waiting)).await;
+
         let mut response = wire::WriteManyResponse::default();
         for (positions, (written, decision)) in together {
             results.extend(positions.into_iter().zip(written));
@@ -111,12 +124,14 @@ impl DataServiceState {
             response.decided =
                 decision.and_then(Result::ok).map(|decision| wire::DecideResponse { commit: commit_of(decision) });
         }
+
         for (position, written) in results.into_iter().chain(alone) {
             match written {
                 Ok(written) => response.max_read = response.max_read.max(written.max_read.0),
                 Err(rejection) => drop(response.refusals.insert(position, rejection.into())),
             }
         }
+
         if releases_locks && response.decided.is_some() {
             self.unlock(decide.map(|(_, decide)| decide.transaction));
         }
@@ -135,24 +150,30 @@ impl DataServiceState {
         self.roles.writes.note_write();
         let WriteCall { mut write, mut floor, kept_columns, replaced, .. } = call;
         let chunk = ChunkRef { chunk: write.chunk, epoch: write.epoch };
+
         if call.lock.is_some() {
             let open = self.locks.wait_open(write.chunk, write.transaction).map(Ok);
             floor = floor::after_wait(&self.roles, floor, open).await?;
         }
+
         let local = self.local_chunk(call.version, chunk).await?;
         self.roles.check_snapshot(write.snapshot.max(floor.unwrap_or_default())).await?;
+
         let portion = call.portion.map(|id| (write.transaction, write.chunk, id));
         let has_lost_rows = portion.is_some_and(|portion| !self.pending.fill(portion, &mut write));
         if call.has_locks && write.mode != WriteMode::OnePhase {
             // R13: a search for silent gateways may have listed the write intents before this one.
             self.renewals.renew(write.transaction, Instant::now());
         }
+
         let own_locks = match &call.lock {
             Some((wanted, queue_entry)) => self.lock_for(&write, wanted, *queue_entry),
             None => None,
         };
-        let (locks, relies_on_locks) = (Arc::clone(&self.locks), call.has_locks || call.lock.is_some());
+        let locks = Arc::clone(&self.locks);
+        let relies_on_locks = call.has_locks || call.lock.is_some();
         let is_orphan = has_lost_rows || (relies_on_locks && !self.locks.holds(write.chunk, write.transaction));
+
         // Two duplicates without their locks would wait for each other's write intents.
         if write.deleted.is_some() && !is_orphan {
             floor = floor::after_wait(&self.roles, floor, self.wait_for_rows(&write)).await?;
@@ -160,8 +181,10 @@ impl DataServiceState {
                 self.note_replaced(&local, &write, replaced)?;
             }
         }
+
         let _room = self.write_room(&local, write.rows.len()).await?;
         let _held = (self.roles.gates.enter(chunk).await?, own_locks);
+
         let check = KeyCheck::new(call.unique_keys, &local, &self.locks, &self.usage);
         let write = ShardWrite {
             write,
@@ -190,8 +213,11 @@ impl DataServiceState {
         decide: Option<DecideTransaction>,
         hold: Duration,
     ) -> JobAnswer<WriteAck> {
+        assert!(!writes.is_empty(), "a job has a write");
         let (admissions, writes): (Vec<_>, Vec<_>) = writes.into_iter().unzip();
-        let (shard, started) = (&admissions[0].local.shard, Instant::now());
+        let shard = &admissions[0].local.shard;
+        let started = Instant::now();
+
         let deciding: Option<(ChunkId, TransactionId)> =
             decide.as_ref().map(|decide| (decide.chunk, decide.transaction));
         let bytes: usize = writes.iter().map(|write| write.write.rows.len()).sum();
@@ -208,13 +234,17 @@ impl DataServiceState {
                 return (vec![Err(rejection.clone()); admissions.len()], deciding.map(|_| Err(rejection)));
             }
         };
+
         if let (Some(Ok(decision)), Some((record_chunk, transaction))) = (&decision, deciding) {
             if *decision != CommitDecision::Aborted {
                 self.usage.note_commit(shard.shard(), started.elapsed());
             }
             let ended = admissions.iter().map(|admission| admission.local.chunk.id).chain([record_chunk]);
-            ended.for_each(|chunk| self.locks.end_intent(chunk, transaction));
+            for chunk in ended {
+                self.locks.end_intent(chunk, transaction);
+            }
         }
+
         let mut finished = Vec::with_capacity(attempts.len());
         for (admission, attempt) in admissions.into_iter().zip(attempts) {
             finished.push(self.finish_write(admission, attempt, started));
@@ -242,6 +272,7 @@ impl DataServiceState {
                 }
             }
         };
+
         self.usage.note_write(local.shard.shard(), &local.table, written.row_count);
         if written.commit.is_some() {
             self.usage.note_commit(local.shard.shard(), started.elapsed());
@@ -267,13 +298,18 @@ async fn run_job(
     decide: Option<DecideTransaction>,
 ) -> Result<JobAnswer<Attempt>, Rejection> {
     let prepared = join_all(writes.iter().map(|write| write.prepare(&shard))).await;
+
     // R47: nothing yields from the first append to the commit record, so the disk cannot refuse a record in between.
     let appended: Vec<_> =
         writes.iter().zip(prepared).map(|(write, key_locks)| write.append(&shard, key_locks?)).collect();
-    let decided =
-        decide.filter(|_| appended.iter().all(|appended| matches!(appended, Ok(Some(_))))).and_then(|decide| {
-            shard.decide_behind(decide, &writes.iter().map(|write| write.write.chunk).collect::<Vec<_>>())
-        });
+
+    let are_all_appended = appended.iter().all(|appended| matches!(appended, Ok(Some(_))));
+    let mut decided = None;
+    if are_all_appended && let Some(decide) = decide {
+        let chunks: Vec<ChunkId> = writes.iter().map(|write| write.write.chunk).collect();
+        decided = shard.decide_behind(decide, &chunks);
+    }
+
     let attempts = join_all(writes.into_iter().zip(appended).map(|(write, appended)| write.finish(appended))).await;
     Ok((attempts, OptionFuture::from(decided).await))
 }
@@ -292,6 +328,7 @@ impl ShardWrite {
         // R46: before the locks are checked. Their next holder then searches on the shard, behind this append.
         self.locks.forget_time_ceiling(self.write.chunk);
         let had_locks = !self.is_orphan && self.holds_locks(&key_locks);
+
         // R21: another transaction may have taken the keys since. A write that is in the log already stands.
         if !had_locks && !shard.has_write(&self.write)? {
             return Err(lost_locks());
@@ -299,7 +336,9 @@ impl ShardWrite {
         if had_locks && !self.has_outcomes && shard.lacks_outcomes_for(&self.write) {
             return Ok(None);
         }
-        Ok(Some(LoggedWrite { record: shard.append_now(&self.write, &self.kept_columns)?, key_locks, had_locks }))
+
+        let record = shard.append_now(&self.write, &self.kept_columns)?;
+        Ok(Some(LoggedWrite { record, key_locks, had_locks }))
     }
 
     async fn finish(self, appended: Result<Option<LoggedWrite>, Rejection>) -> Result<Attempt, Rejection> {

@@ -35,12 +35,14 @@ pub fn choose_scan_strategy(
             None => Ok(None),
         };
     }
+
     let Some(node) = plan.downcast_ref::<AggregateExec>() else { return Ok(None) };
     let Some(trace) = trace_of_rows(node.input()) else { return Ok(None) };
     let group = node.group_expr();
     if group.has_grouping_set() || node.filter_expr().iter().any(Option::is_some) {
         return over_sorted(node, order);
     }
+
     if *node.mode() == AggregateMode::Partial
         && group.is_empty()
         && let Some((facts, bounds)) = facts_of(node, &trace)
@@ -49,9 +51,11 @@ pub fn choose_scan_strategy(
         let partial = with_leaf(plan, leaf)?;
         return Ok(Some(Arc::new(MetadataAggregateExec::try_new(partial)?)));
     }
+
     if let Some(series) = series_of(node, &trace, order) {
         return over_series(plan, &trace, series).map(Some);
     }
+
     // A bucket scan takes the time column for a number, which a uuid is not.
     let is_number = |time: &usize| *trace.leaf.table_schema().field(*time).data_type() != SqlType::Uuid.arrow();
     if let Some(time) = order.time.filter(is_number)
@@ -59,6 +63,7 @@ pub fn choose_scan_strategy(
     {
         return Ok(Some(buckets));
     }
+
     over_sorted(node, order)
 }
 
@@ -87,7 +92,7 @@ fn facts_of(
     let bounds = trace.predicates.iter().map(exact).collect::<Option<Vec<_>>>()?;
     let facts: Vec<_> =
         node.aggr_expr().iter().map(|function| fact_of(function, &trace.columns)).collect::<Option<_>>()?;
-    (!facts.is_empty()).then_some((facts, bounds))
+    if facts.is_empty() { None } else { Some((facts, bounds)) }
 }
 
 /// The row of each series that a function needs, in addition to the key.
@@ -153,7 +158,8 @@ fn series_for(
     time: usize,
 ) -> Option<(SeriesEndsQuery, Vec<ScanBound>)> {
     let mut key = group;
-    let (mut first, mut last) = (false, false);
+    let mut first = false;
+    let mut last = false;
     for needed in needs {
         match needed {
             (NeededRow::First, _) => first = true,
@@ -161,6 +167,7 @@ fn series_for(
             (NeededRow::AnyRow, columns) => key.extend(columns),
         }
     }
+
     let mut bounds = Vec::new();
     for (predicate, columns) in &trace.predicates {
         match exact_bound_of(predicate, columns).filter(|bound| trace.leaf.fits(bound)) {
@@ -169,13 +176,18 @@ fn series_for(
             None => key.extend(columns_of(predicate, columns)?),
         }
     }
+
     key.sort_unstable();
     key.dedup();
     let is_sorted = key.iter().all(|column| order.segment_by.contains(column));
     // Without a key there are no series to skip to. Then only a first or last row is worth a search.
     let is_worth_it = !key.is_empty() || first || last;
-    (is_sorted && is_worth_it)
-        .then_some((SeriesEndsQuery { key, time, ends: SeriesEndSelection { first, last, rows: 1 } }, bounds))
+    if !is_sorted || !is_worth_it {
+        return None;
+    }
+
+    let ends = SeriesEndSelection { first, last, rows: 1 };
+    Some((SeriesEndsQuery { key, time, ends }, bounds))
 }
 
 /// The row that a function needs. For [`NeededRow::AnyRow`], also the columns that must be constant within a series.
@@ -188,11 +200,13 @@ fn needs_of(
     if function.is_distinct() || function.ignore_nulls() {
         return None;
     }
+
     let arguments = function.expressions();
     let is_volatile = |expr: &Arc<dyn PhysicalExpr>| expr.exists(|node| Ok(node.is_volatile_node())).unwrap_or(true);
     if arguments.iter().any(is_volatile) {
         return None;
     }
+
     let source = |expr: &Arc<dyn PhysicalExpr>| source_of(expr, &trace.columns);
     let ordered = !function.order_bys().is_empty();
     match (function.fun().name(), arguments.as_slice()) {

@@ -159,9 +159,12 @@ impl Catalog {
         let version = CatalogVersion(index);
         assert!(version > self.version, "entry {index} is applied after version {}", self.version);
         self.cluster_version().require(command.version(), "this change of the catalog")?;
+
         let changed_before = std::mem::take(&mut self.changed);
-        let (definitions, lacked_rows) = (self.definitions(), self.lacks_replayed_rows());
+        let definitions = self.definitions();
+        let lacked_rows = self.lacks_replayed_rows();
         let version_before = self.cluster_version();
+
         let outcome = match command {
             // Time index entries cannot conflict with pending DDL.
             command @ MetaCommand::AppendTimeIndex { .. } => self.apply_one(version, command),
@@ -169,12 +172,14 @@ impl Catalog {
             MetaCommand::Batch(commands) => self.apply_batch(version, commands),
             command => self.apply_one(version, command),
         };
+
         self.drop_stray_comments();
         if version_before < ClusterVersion::THIRD && self.cluster_version() >= ClusterVersion::THIRD {
             self.adopt_ingest_tables();
         }
         self.update_series(&definitions.tables);
         self.publish_in_sync_mins(&definitions.tables);
+
         // A batch that was rolled back and a command without effect do not change the version.
         if !self.changed.is_empty() {
             self.version = version;
@@ -185,6 +190,7 @@ impl Catalog {
             }
         }
         self.changed.extend(changed_before);
+
         if self.chunks.len() <= VALIDATED_CHUNKS_MAX && self.tables.len() <= VALIDATED_TABLES_MAX {
             debug_assert_eq!(self.validate(), Ok(()));
         }
@@ -194,9 +200,14 @@ impl Catalog {
     /// Applies all commands of a batch or none (promise 4).
     fn apply_batch(&mut self, version: CatalogVersion, commands: Vec<MetaCommand>) -> CommandOutcome {
         let before = self.clone();
-        let dropped =
-            |command: &MetaCommand| if let MetaCommand::DropObject { oid } = command { Some(*oid) } else { None };
-        let (mut created, dropped) = (Vec::new(), commands.iter().filter_map(dropped).collect::<Vec<_>>());
+        let mut created = Vec::new();
+        let mut dropped = Vec::new();
+        for command in &commands {
+            if let MetaCommand::DropObject { oid } = command {
+                dropped.push(*oid);
+            }
+        }
+
         let apply = |mut command: MetaCommand| {
             if let MetaCommand::CreateObject { object, .. } = &mut command {
                 objects::name_created_owner(object, &created);
@@ -207,18 +218,23 @@ impl Catalog {
             {
                 *from = now.schema.version;
             }
+
             let name = match &command {
                 MetaCommand::CreateTable(create) => Some((create.namespace.clone(), create.name.clone())),
                 _ => None,
             };
+
             let reply = self.apply_one(version, command)?;
             created.extend(name.and_then(|(namespace, name)| self.table_id(&namespace, &name)));
             Ok(reply)
         };
+
         let replies: Result<Vec<_>, _> = commands.into_iter().map(apply).collect();
         match replies.and_then(|replies| self.check_changed_keys().map(|()| replies)) {
             Ok(replies) => {
-                dropped.into_iter().for_each(|oid| self.pass_on_reached(&before, oid));
+                for oid in dropped {
+                    self.pass_on_reached(&before, oid);
+                }
                 Ok(CommandReply::Batch(replies))
             }
             Err(rejection) => {
@@ -300,9 +316,9 @@ impl Catalog {
             MetaCommand::DropDatabase(id) => self.drop_database(id),
             MetaCommand::ChangeDatabase(change) => self.change_database(&change),
             MetaCommand::FinishSchemaRename(rename) => self.finish_schema_rename(&rename),
-            MetaCommand::PendingDdl { .. } | MetaCommand::Batch(_) => {
-                Err(Rejection::Protocol("a batch within a batch".to_owned()))
-            }
+            MetaCommand::PendingDdl { .. } | MetaCommand::Batch(_) => Err(Rejection::Protocol(
+                "a batch of catalog commands cannot hold another batch or pending DDL".to_owned(),
+            )),
         }
     }
 

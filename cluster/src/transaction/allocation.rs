@@ -63,6 +63,7 @@ impl Transaction {
         let mut table = Arc::clone(table);
         let mut parts = RowsByCell::try_new(&table, batch)?;
         let mut may_choose = true;
+
         loop {
             if let Some(followed) = with_intervals_in(&view, &table) {
                 table = Arc::new(followed);
@@ -116,8 +117,11 @@ impl Transaction {
         if cells.is_empty() {
             return;
         }
-        let (cluster, view) = (self.inner.cluster.clone(), self.inner.cluster.catalog.current());
+
+        let cluster = self.inner.cluster.clone();
+        let view = cluster.catalog.current();
         let chunks: Vec<ChunkId> = cells.into_iter().filter_map(|cell| Some(view.chunk_at(cell)?.id)).collect();
+
         if view.cluster_version() >= ClusterVersion::SECOND {
             self.inner.cluster.cleanup.spawn(async move {
                 if let Err(error) = cluster.drop_empty_chunks(&chunks).await {

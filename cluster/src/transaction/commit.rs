@@ -20,24 +20,28 @@ impl Transaction {
         if let Some(commit) = self.finish_if_committed().await {
             return Ok(Some(commit));
         }
+
         let last = match Box::pin(self.prepare_commit()).await {
             Ok(last) => last,
             Err(rejection) => return Err(Box::pin(self.fail_commit(rejection)).await),
         };
+
         if let Some((decide, commit)) = Box::pin(self.decide_with_writes(last)).await {
             return self.finish_commit(decide, commit).await;
         }
+
         if let Err(rejection) = self.check_failed() {
             // R25: the lost call may have committed. Only a recorded abort makes "not applied" sure.
-            let Some(decide) = self.core.abort().filter(|_| self.may_be_committed) else {
-                return Err(Box::pin(self.fail_commit(rejection)).await);
-            };
+            let abort = if self.may_be_committed { self.core.abort() } else { None };
+            let Some(decide) = abort else { return Err(Box::pin(self.fail_commit(rejection)).await) };
+
             return match self.inner.decide(self.id, &decide, false, RetryBudget::brief()).await {
                 Ok(Ts(0)) => self.finish_commit(decide, Ts(0)).await.map_err(|_| CommitError::Aborted(rejection)),
                 Ok(commit) => self.finish_commit(decide, commit).await,
                 Err(_) => Err(CommitError::Unknown(rejection)),
             };
         }
+
         let commit = match self.core.end() {
             CommitAction::Nothing => None,
             CommitAction::Committed(commit) => Some(commit),
@@ -66,9 +70,11 @@ impl Transaction {
     async fn prepare_commit(&mut self) -> Result<Vec<EncodedWrite>, Rejection> {
         self.check_failed()?;
         let Some(record_chunk) = self.record_chunk else { return self.confirm_locks().await.map(|()| Vec::new()) };
+
         let mut unsent =
             if self.has_buffered { self.inner.cluster.buffered_changes.withdraw(self.id) } else { Vec::new() };
         unsent.append(&mut self.unsent);
+
         if self.core.lone_intent().is_some()
             && self.relies_only_on(record_chunk)
             && let Some((_, request)) = unsent.pop()
@@ -79,9 +85,11 @@ impl Transaction {
             self.confirm_old_locks().await?;
             return self.send_in_one_phase(record_chunk, request).await.map(|()| Vec::new());
         }
+
         let view = self.inner.cluster.catalog.current();
         let (last, earlier) =
             unsent.into_iter().partition(|(header, _)| shares_sync(&view, header.chunk, record_chunk));
+
         self.start_encoded(earlier);
         let floor = self.store_intents_beside_floor().await?;
         self.raise_floor(floor).await?;
@@ -93,19 +101,27 @@ impl Transaction {
         if writes.is_empty() {
             return None;
         }
+
         let CommitAction::Decide(mut decide) = self.core.end_with(writes.len()) else { return None };
         let along: BTreeSet<ChunkId> = writes.iter().map(|(header, _)| header.chunk).collect();
         let release = self.release_with(&mut decide, &along);
+
         let to = route(&self.inner.cluster.catalog.current(), decide.record_chunk).ok();
-        let (request, patience) = (to.map(|to| decide_request(self.id, to, &decide, true)), RetryBudget::statement());
+        let request = to.map(|to| decide_request(self.id, to, &decide, true));
+        let patience = RetryBudget::statement();
         self.may_be_committed = true;
         let answer = self.inner.try_bundle(&writes, request, Duration::ZERO, patience).await;
+
         if let Some(decided) = answer.as_ref().ok().and_then(|answer| answer.decided) {
             self.note_released(release);
             decide.participants.retain(|chunk| *chunk == decide.record_chunk || !along.contains(chunk));
             return Some((decide, Ts(decided.commit)));
         }
-        self.may_be_committed = answer.as_ref().map_or_else(|error| error.sent, |answer| answer.is_in_doubt);
+
+        self.may_be_committed = match &answer {
+            Ok(answer) => answer.is_in_doubt,
+            Err(error) => error.sent,
+        };
         let ends = self.inner.finish_bundle(writes, answer.ok(), patience).await;
         self.note(Ok(ends));
         None
@@ -127,12 +143,15 @@ impl Transaction {
         let safer = safer_than_record_chunk(&self.inner.cluster.catalog.current(), &decide);
         let record_chunk = decide.record_chunk;
         self.resolve_in_background(decide, commit).await;
+
         if commit == Ts(0) {
             return Err(CommitError::Aborted(Rejection::Aborted("an abort was already logged for it".to_owned())));
         }
+
         if !safer.is_empty() {
             self.inner.resolve_now(self.id, &safer, commit).await.map_err(CommitError::Unknown)?;
         }
+
         // R26: a replica may have been lost while the commit record was on its way.
         self.inner.wait_for_replicas(&[record_chunk]).await.map_err(CommitError::Unknown)?;
         Ok(Some(commit))
@@ -144,6 +163,7 @@ impl Transaction {
         if !rejection.is_routing() {
             self.abort().await;
         }
+
         match rejection {
             Rejection::OutcomeUnknown(_) if was_one_phase => CommitError::Unknown(rejection),
             rejection => CommitError::Aborted(rejection),
@@ -154,8 +174,10 @@ impl Transaction {
 /// Whether a write to the chunk can precede the commit record in one sync. The shard checks this again.
 fn shares_sync(view: &CatalogView, chunk: ChunkId, record_chunk: ChunkId) -> bool {
     let Some((chunk, record_chunk)) = view.chunk(chunk).zip(view.chunk(record_chunk)) else { return false };
+
     let shard = |chunk: &Chunk| (chunk.primary, view.shard_on(chunk, chunk.primary));
     let shares_wal = || !chunk.is_replicated() && !record_chunk.is_replicated() && shard(chunk) == shard(record_chunk);
+
     // A call to a dead node would turn a sure failure into an unknown outcome.
     !is_dead(view, record_chunk.primary) && (chunk.id == record_chunk.id || shares_wal())
 }

@@ -73,8 +73,10 @@ impl PeerLinks {
     }
 
     fn start_link(&self, to: NodeId) -> Link {
-        let ((queue, queued), peers) = (flume::unbounded(), Arc::clone(&self.peers));
+        let (queue, queued) = flume::unbounded();
+        let peers = Arc::clone(&self.peers);
         self.runtime.spawn(async move { peers.until(ShutdownPhase::Stopped, keep_link(&peers, to, queued)).await });
+
         Link { queue, room: Arc::new(Semaphore::new(QUEUE_BYTES_MAX)) }
     }
 }
@@ -93,6 +95,7 @@ async fn keep_link(peers: &Arc<ReplicationPeers>, to: NodeId, queued: flume::Rec
         if let Err(error) = stream_to(peers, to, first, queued.clone()).await {
             debug!(%to, %error, "replication stream ended");
         }
+
         queued.drain().for_each(drop);
         tokio::time::sleep(RECONNECT_PAUSE).await;
     }
@@ -107,9 +110,11 @@ async fn stream_to(
 ) -> Result<(), Rejection> {
     let known = incarnation(&peers.view(), to);
     let mut client = peers.client(to, TrafficClass::Replication)?;
+
     let (_running, ended) = oneshot::channel();
     let next = queued.clone().into_stream();
     let batches = Batches { peers: Arc::clone(peers), to, first: Some(first), next, queued, ended };
+
     let call = async move { client.replicate(batches).await.map(drop).map_err(Rejection::from_status) };
     peers.as_long_as(move |view| incarnation(view, to) == known, call).await
 }
@@ -136,19 +141,21 @@ impl Stream for Batches {
         if self.ended.poll_unpin(context).is_ready() {
             return Poll::Ready(None);
         }
+
         let first = match self.first.take() {
             None => ready!(self.next.poll_next_unpin(context)),
             first => first,
         };
-        let messages = first.map(|first| fill_batch(first, &self.queued));
-        Poll::Ready(
-            messages.map(|messages| wire::ReplicaBatch { messages, envelope: Some(self.peers.envelope(self.to)) }),
-        )
+
+        let Some(first) = first else { return Poll::Ready(None) };
+        let messages = fill_batch(first, &self.queued);
+        Poll::Ready(Some(wire::ReplicaBatch { messages, envelope: Some(self.peers.envelope(self.to)) }))
     }
 }
 
 fn fill_batch(first: QueuedMessages, queued: &flume::Receiver<QueuedMessages>) -> Vec<wire::ReplicaMessage> {
-    let (mut batch, mut bytes) = (Vec::new(), 0);
+    let mut batch = Vec::new();
+    let mut bytes = 0;
     for next in std::iter::once(first).chain(queued.try_iter()) {
         batch.extend(next.messages.iter().map(|(chunk, message)| messages::encode(*chunk, message)));
         bytes += next.bytes.num_permits();

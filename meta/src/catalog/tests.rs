@@ -669,7 +669,11 @@ fn batch_is_applied_atomically() {
     let mut third = both.clone();
     third[0] = create_table("mem");
     lab.rejected(MetaCommand::Batch(third), "TS110", "table \"cpu\" is already a hypertable");
-    lab.rejected(MetaCommand::Batch(vec![MetaCommand::Batch(vec![])]), "08P01", "bad request: a batch within a batch");
+    lab.rejected(
+        MetaCommand::Batch(vec![MetaCommand::Batch(vec![])]),
+        "08P01",
+        "bad request: a batch of catalog commands cannot hold another batch or pending DDL",
+    );
 }
 
 #[test]

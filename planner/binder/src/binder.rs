@@ -180,13 +180,12 @@ impl<'a> Binder<'a> {
         format: &'a FormatSettings,
         parameters: &'a mut QueryParameters,
     ) -> Self {
-        let (levels, views) = (Vec::new(), Views::new());
         Self {
             catalog,
             format,
             parameters,
-            levels,
-            views,
+            levels: Vec::new(),
+            views: Views::new(),
             is_in_function: false,
             is_defining: false,
             is_in_stored_expression: false,
@@ -230,10 +229,12 @@ impl<'a> Binder<'a> {
         purpose: QueryPurpose<'_>,
     ) -> Result<BoundQuery> {
         self.is_in_stored_expression |= !self.is_defining && purpose.clause.is_of_table();
+
         let query = self.in_level(|binder| {
             for SuppliedRelation { name, columns } in rows {
                 binder.add_relation(name.clone(), None, columns.clone(), RelationSource::Given)?;
             }
+
             binder.level().clause = purpose.clause;
             for value in values {
                 let mut target = binder.expr(value)?;
@@ -244,6 +245,7 @@ impl<'a> Binder<'a> {
             }
             Ok(())
         })?;
+
         self.assigned(query, purpose)
     }
 

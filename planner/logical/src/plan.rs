@@ -190,7 +190,7 @@ impl<'a> StatementPlanner<'a> {
     ) -> Result<T, SqlError> {
         let names = NameResolver::new(self.statement());
         let mut parameters = self.parameters.lock();
-        let before = parameters.may_grow.then(|| parameters.all.clone());
+        let before = if parameters.may_grow { Some(parameters.all.clone()) } else { None };
         let bound = bind(Binder::new(&names, &self.environment.format, &mut parameters), &names)?;
         if before.is_none_or(|before| before == parameters.all) {
             return Ok(bound);
@@ -224,6 +224,7 @@ impl<'a> StatementPlanner<'a> {
         let sorted = with_order_of_keys(query);
         let query = sorted.as_ref().unwrap_or(query);
         let limited = self.environment.evaluation.get().rows_max.and_then(|count| with_limit_on_calls(query, count));
+
         let (plan, columns) = lowering.statement(limited.as_ref().unwrap_or(query), purpose)?;
         Ok(UnoptimizedPlan { locks_rows: query.locks_rows, ..self.analyzed(plan, columns, &lowering)? })
     }
@@ -237,9 +238,11 @@ impl<'a> StatementPlanner<'a> {
         check_size(&plan)?;
         let hazards = lowering.hazards(&plan)?;
         self.environment.evaluation.note(hazards);
+
         if lowering.has_subqueries {
             plan = join_subqueries(plan, self.base, &self.environment)?;
         }
+
         Ok(UnoptimizedPlan {
             plan,
             columns,
@@ -267,7 +270,8 @@ impl<'a> StatementPlanner<'a> {
         schema: &DFSchema,
         to: AssignmentContext<'_>,
     ) -> Result<PlannedExpr, SqlError> {
-        let (names, mut rows) = (NameResolver::new(self.statement()), Vec::<SuppliedRelation>::new());
+        let names = NameResolver::new(self.statement());
+        let mut rows = Vec::<SuppliedRelation>::new();
         for (qualifier, field) in schema.iter() {
             let name = qualifier.map_or("", |qualifier| qualifier.table());
             match rows.last_mut().filter(|last| last.name == name) {
@@ -275,6 +279,7 @@ impl<'a> StatementPlanner<'a> {
                 None => rows.push(SuppliedRelation { name: name.to_owned(), columns: vec![names.field(field)] }),
             }
         }
+
         let columns = self.fields_of(to);
         let purpose = QueryPurpose { clause: to.clause, columns: &columns };
         interruptible(|| {
@@ -283,9 +288,13 @@ impl<'a> StatementPlanner<'a> {
             if to.clause != ClauseKind::Generation && is_tied_to_statement(&query) {
                 self.is_tied_to_statement.store(true, Ordering::Relaxed);
             }
+
             let mut lowering = QueryLowering::new(self.statement());
-            let lowered = lowering.over_rows(&query, schema, purpose)?.pop().filter(|_| !lowering.has_subqueries);
-            let (value, column) = lowered.ok_or_else(|| SqlError::unsupported(format!("{value} needs a query")))?;
+            let lowered = lowering.over_rows(&query, schema, purpose)?.pop();
+            let (value, column) = match lowered {
+                Some(lowered) if !lowering.has_subqueries => lowered,
+                _ => return Err(SqlError::unsupported(format!("{value} needs a query"))),
+            };
             Ok(PlannedExpr {
                 expr: value.expr,
                 data_type: value.data_type,
@@ -302,7 +311,10 @@ impl<'a> StatementPlanner<'a> {
 
     /// Compiles an expression of [`Self::value`].
     pub fn compile(&self, expr: Expr, schema: &Arc<DFSchema>) -> Result<Arc<dyn PhysicalExpr>, SqlError> {
-        self.generic.map_or(Ok(()), |_| check_reusable(&expr))?;
+        if self.generic.is_some() {
+            check_reusable(&expr)?;
+        }
+
         let expr = simplified(self.base, blocking(expr)?, schema)?;
         let expr = split_cases(guard(expr, schema)?.data, schema, self.base)?;
         let expr = if self.generic.is_some() { with_compilable_parameters(expr)? } else { expr };
@@ -323,17 +335,20 @@ fn with_binder(statement: LoweringContext<'_>, bind: &mut dyn FnMut(Binder<'_>))
 /// The variables of a routine's statement. The queries that a session makes for itself meanwhile have no parameters.
 pub fn variables_of(environment: &StatementEnvironment, parameters: &[ScalarValue]) -> Option<StatementVariables> {
     let scope = environment.variables.as_ref()?.downcast_ref::<Arc<dyn VariableScope>>()?;
-    (!parameters.is_empty()).then(|| StatementVariables::new(Arc::clone(scope), parameters.len()))
+    if parameters.is_empty() {
+        return None;
+    }
+    Some(StatementVariables::new(Arc::clone(scope), parameters.len()))
 }
 
 /// PostgreSQL sorts for DISTINCT ON, and programs count on that order also without ORDER BY. With an ORDER BY,
 /// sets in the select list would be computed after DISTINCT ON, so such a query stays as it is.
 pub(crate) fn with_order_of_keys(query: &BoundQuery) -> Option<BoundQuery> {
-    let Some(BoundDistinct::On(keys)) =
-        query.distinct.as_ref().filter(|_| query.order.is_empty() && query.sets.is_empty())
-    else {
+    let Some(BoundDistinct::On(keys)) = &query.distinct else { return None };
+    if !query.order.is_empty() || !query.sets.is_empty() {
         return None;
-    };
+    }
+
     let order = keys.iter().map(|key| OrderKey { by: *key, is_descending: false, nulls_first: false }).collect();
     Some(BoundQuery { order, ..query.clone() })
 }
@@ -353,6 +368,7 @@ pub fn with_limit(query: &BoundQuery, count: usize) -> Option<BoundQuery> {
     if query.with_ties {
         return None;
     }
+
     let count =
         tree::BoundExpr::new(ExprKind::Constant(ScalarValue::Int64(Some(count.try_into().ok()?))), ExprType::Int8);
     let limit = match query.limit.clone() {

@@ -47,8 +47,8 @@ impl ScanTarget {
     /// The target with only some of its chunks; `None` if that leaves none.
     pub(crate) fn only(&self, is_kept: impl Fn(ChunkId, TableId, Slot) -> bool) -> Option<Self> {
         let kept = self.entries().filter(|((chunk, _), (table, slot))| is_kept(*chunk, *table, *slot));
-        let (chunks, cells): (Vec<_>, Vec<_>) = kept.unzip();
-        (!chunks.is_empty()).then_some(Self { node: self.node, shard: self.shard, chunks, cells })
+        let target = Self::new(self.node, self.shard, kept);
+        if target.chunks.is_empty() { None } else { Some(target) }
     }
 
     pub(crate) fn entries(&self) -> impl Iterator<Item = ((ChunkId, Epoch), (TableId, Slot))> {
@@ -79,6 +79,7 @@ impl ScanTargets {
             earlier.targets.iter().flat_map(|target| &target.chunks).map(|(chunk, _)| *chunk).collect();
         self.targets =
             self.targets.iter().filter_map(|target| target.only(|chunk, _, _| allowed.contains(&chunk))).collect();
+
         let chunks_pruned = earlier.chunks_pruned + earlier.chunk_count() - self.chunk_count();
         let has_whole_keys = self.has_whole_keys || earlier.has_whole_keys;
         Self {
@@ -101,15 +102,20 @@ impl ScanTargets {
 
     /// These targets, with the chunks that `inner` has in their slots. `None` unless each slot is on one shard.
     pub(crate) fn joined(&self, inner: &Self) -> Option<Self> {
+        if self.is_of_chunk || inner.is_of_chunk {
+            return None;
+        }
         if self.space_cells.is_none() || self.space_cells != inner.space_cells {
             return None;
         }
+
         let mut places = BTreeMap::new();
         for (place, target) in self.targets.iter().enumerate() {
             if target.slots().into_iter().any(|slot| places.insert(slot, place).is_some()) {
                 return None;
             }
         }
+
         let mut entries: Vec<BTreeSet<_>> = self.targets.iter().map(|target| target.entries().collect()).collect();
         let mut chunks_pruned = self.chunks_pruned + inner.chunks_pruned;
         for (target, entry) in
@@ -124,14 +130,12 @@ impl ScanTargets {
                 None => chunks_pruned += 1,
             }
         }
-        let joined = |(target, entries): (&ScanTarget, BTreeSet<_>)| {
-            let (chunks, cells) = entries.into_iter().unzip();
-            ScanTarget { node: target.node, shard: target.shard, chunks, cells }
+
+        let join = |(target, entries): (&ScanTarget, BTreeSet<_>)| {
+            ScanTarget::new(target.node, target.shard, entries.into_iter())
         };
-        let targets = self.targets.iter().zip(entries).map(joined).collect();
-        let is_of_tables = !self.is_of_chunk && !inner.is_of_chunk;
-        is_of_tables.then_some(Self {
-            targets,
+        Some(Self {
+            targets: self.targets.iter().zip(entries).map(join).collect(),
             chunks_pruned,
             has_whole_keys: true,
             is_of_chunk: false,
@@ -164,11 +168,13 @@ fn without_excluded_end(mut bound: ScanBound, predicate: &Arc<dyn PhysicalExpr>)
         (left, right) if right.is::<Column>() => (left.downcast_ref::<Literal>(), binary.op().swap()),
         _ => return bound,
     };
+
     let (end, step) = match op {
         Some(Operator::Lt) => (&mut bound.max, -1),
         Some(Operator::Gt) => (&mut bound.min, 1),
         _ => return bound,
     };
+
     if let Some(value) = value.map(Literal::value)
         && end.as_ref() == Some(value)
         && let Some(next) = neighbour(value, step).or_else(|| uuid_neighbour(value, step))
@@ -205,7 +211,9 @@ pub(crate) fn prune(
             ..ScanTargets::default()
         });
     }
-    let (time, hashes) = (time_bound(table, bounds), allowed_hashes(stored, table, predicates));
+
+    let time = time_bound(table, bounds);
+    let hashes = allowed_hashes(stored, table, predicates);
     let present = stored.space_cells();
     let present_key = stored.hypertable().and_then(|hypertable| hypertable.chosen.hidden_key.as_ref());
     let past = stored.past_slots().iter().map(|past| (&past.cells, past.hidden_key.as_ref()));
@@ -225,11 +233,13 @@ pub(crate) fn prune(
     };
     let mut kept = candidates(view, stored, time, slots.values().flatten().copied().collect());
     kept.retain(|chunk| overlaps(chunk, time) && slots[&division_of(chunk)].binary_search(&chunk.slot).is_ok());
+
     let first = kept.first().map_or(&present, |chunk| division_of(chunk).0);
     // A space key that the plan's table lacks spreads the rows of the other keys over slots.
     let knows_keys = table.hypertable().map_or(0, |hypertable| hypertable.space.len()) == present.len();
-    let space_cells =
-        (knows_keys && kept.iter().all(|chunk| division_of(chunk) == (first, None))).then(|| first.clone());
+    let has_equal_cells = knows_keys && kept.iter().all(|chunk| division_of(chunk) == (first, None));
+    let space_cells = if has_equal_cells { Some(first.clone()) } else { None };
+
     let series = stored.hypertable().and_then(|hypertable| hypertable.series.as_ref());
     let targets = route(view, kept.iter().copied())?;
     let has_whole_keys = space_cells.is_some() && has_whole_keys(&targets);
@@ -249,6 +259,7 @@ fn candidates<'a>(view: &'a CatalogView, table: &Table, (min, max): TimeBound, m
     if slots.len() >= view.chunk_count(table.id) {
         return view.chunks_of(table.id).map(AsRef::as_ref).collect();
     }
+
     slots.sort();
     slots.dedup();
     let starts = min.map_or(TimeUs::NEG_INFINITY, |min| table.chunk_range(min).start)..=max.unwrap_or(TimeUs::INFINITY);

@@ -66,8 +66,9 @@ impl RemoteScanExec {
         source: Arc<dyn FragmentSource>,
     ) -> Result<Self> {
         if targets.targets.is_empty() {
-            return internal_err!("a remote scan without targets");
+            return internal_err!("the scan of table {} was planned although no chunk is left to read", table.name);
         }
+
         let inner = fragment.properties();
         let properties = PlanProperties::new(
             inner.equivalence_properties().clone(),
@@ -77,6 +78,7 @@ impl RemoteScanExec {
         )
         // The scan yields by itself, so DataFusion need not add an operator that yields.
         .with_scheduling_type(SchedulingType::Cooperative);
+
         let traffic = targets.targets.iter().map(|_| Arc::default()).collect();
         let fragment = Arc::new(PlannedFragment::of_targets(fragment, &targets.targets));
         Ok(Self {
@@ -114,6 +116,7 @@ impl RemoteScanExec {
         let (Some(leaf), Some(known)) = (self.fragment().downcast_ref::<ChunkScanExec>(), &self.selection) else {
             return self.with_fragment(Arc::clone(self.fragment())).map(Some);
         };
+
         let leaf = leaf.with_bounds(bounds(&more, leaf.table_schema()))?;
         // The newest list of keys is the one that prunes slots.
         let predicates = [more, known.predicates.clone()].concat();
@@ -122,11 +125,11 @@ impl RemoteScanExec {
         if targets.targets.is_empty() {
             return Ok(None);
         }
-        let (view, statistics) = (Arc::clone(&known.view), Arc::clone(&known.statistics));
+
         let scan = Self::try_new(Arc::clone(&self.table), Arc::new(targets), Arc::new(leaf), Arc::clone(&self.source))?;
         Ok(Some(scan.with_scan_strategies(self.uses_scan_strategies).with_selection(ChunkSelection {
-            view,
-            statistics,
+            view: Arc::clone(&known.view),
+            statistics: Arc::clone(&known.statistics),
             statistics_collector: Arc::clone(&known.statistics_collector),
             predicates,
             estimate: OnceLock::new(),
@@ -260,6 +263,7 @@ impl ExecutionPlan for RemoteScanExec {
         let Some(target) = self.targets.targets.get(partition) else {
             return internal_err!("a remote scan has no partition {partition}");
         };
+
         let traffic = Arc::clone(&self.traffic[partition]);
         let rows = self.source.open(target.clone(), Arc::clone(&self.fragment), self.schema(), traffic, context);
         Ok(Box::pin(RecordBatchStreamAdapter::new(self.schema(), time_sliced(rows))))

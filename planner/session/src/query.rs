@@ -65,6 +65,8 @@ impl Session {
         let statement_us = self.routine_state.level.statement_us.unwrap_or_else(clock_us);
         let transaction_us = self.transaction.as_ref().map_or(statement_us, |open| open.started_us());
         let format = Arc::new(self.current_settings().format(Some(transaction_us)));
+        let may_set_role = self.routine_state.check_may_set_role("role").is_ok();
+
         Arc::new(StatementEnvironment {
             settings: Arc::clone(&self.settings),
             notices: Arc::clone(&self.notices),
@@ -72,7 +74,7 @@ impl Session {
             read_only: self.is_read_only(),
             user: self.role_name(),
             session_user: self.settings().text("session_authorization").to_owned(),
-            roles: self.routine_state.check_may_set_role("role").is_ok().then(|| self.role_switch()),
+            roles: if may_set_role { Some(self.role_switch()) } else { None },
             database: self.database.clone(),
             database_id: self.database_id(),
             pid: self.pid,
@@ -101,10 +103,12 @@ impl Session {
             overlay.keep_snapshot(first_view, &view);
         }
         overlay.past = self.past().map(|past| AsOfState { runs_as: self.role_name(), ..past.clone() });
+
         let path = self.settings().text("search_path").to_owned();
         let schemas = path.split(',').map(|schema| schema.trim().trim_matches('"'));
         let search_path =
             schemas.map(|schema| if schema == "$user" { self.role_name() } else { schema.to_owned() }).collect();
+
         let committed = if stamp.own.is_none() {
             Arc::clone(&source)
         } else {
@@ -119,6 +123,7 @@ impl Session {
             has_fresh_snapshot: stamp.snapshot.0 != 0
                 && self.transaction.as_ref().is_none_or(|open| open.transaction_snapshot().is_none()),
         };
+
         let own_view = overlay.apply_to(Arc::clone(&view));
         self.with_routine_state(StatementCatalog {
             statistics_collector: Arc::new(collector),
@@ -185,6 +190,7 @@ impl Session {
             let (_, version) = cluster.meta.timestamp(meta_deadline()).await?;
             view = cluster.catalog.wait_for(version, meta_deadline()).await?;
         }
+
         self.check_pending_ddl()?;
         Ok(self.catalog_without_snapshot(view))
     }
@@ -218,6 +224,7 @@ impl Session {
                 CacheAnswer::New => {}
             }
         }
+
         self.describe_query(query.tree()?.as_ref(), known).await
     }
 
@@ -273,6 +280,7 @@ impl Session {
             Err(error) if error.sqlstate.starts_with("42") || error.sqlstate == INVALID_TEXT_REPRESENTATION => {}
             result => return result,
         }
+
         let catalog = self.describing_catalog(true).await?;
         analysis(self, &catalog)
     }
@@ -298,6 +306,7 @@ impl Session {
         {
             return Ok(outcome);
         }
+
         let snapshot = self.statement_snapshot(cancel).await?;
         self.select_at(snapshot, query, parameters, cancel).await
     }
@@ -321,6 +330,7 @@ impl Session {
         let Some(planned) = self.plan_independently(query, parameters, &catalog, &environment, cancel).await else {
             return Ok(None);
         };
+
         self.check_pending_ddl()?;
         if let Some(open) = &mut self.transaction {
             open.next_command();
@@ -351,22 +361,20 @@ impl Session {
         let environment = self.environment();
         let PlannedQuery { columns, plan, locks_rows, .. } =
             self.plan_through_cache(query, parameters, &catalog, Arc::clone(&environment), cancel).await?;
+
         self.check_readable(&snapshot.view)?;
         if !plan.downcast_ref().is_some_and(KeyedExec::names_row) {
             self.dml().flush_changes().await?;
         }
+
         if locks_rows {
             return Box::pin(self.dml().run_query(query, parameters, cancel)).await;
         }
+
         let schema = plan.schema();
         let rows = self.start_plan(plan, None, cancel).await?;
-        let lazy = || self.lazy_start(query, parameters, catalog, &environment, cancel);
-        Ok(StatementOutcome::Rows {
-            columns,
-            schema,
-            rows: self.first_rows(rows, lazy).await?,
-            tag: RowCommand::Select,
-        })
+        let rows = self.first_rows(rows, || self.lazy_start(query, parameters, catalog, &environment, cancel)).await?;
+        Ok(StatementOutcome::Rows { columns, schema, rows, tag: RowCommand::Select })
     }
 
     /// Like [`Self::select`], for COPY TO.
@@ -380,19 +388,16 @@ impl Session {
         let environment = self.environment();
         let PlannedQuery { columns, plan, locks_rows, .. } =
             self.plan_by(&catalog, Arc::clone(&environment), &*query.tree()?, &[], cancel).await?;
+
         self.check_readable(&snapshot.view)?;
         if locks_rows {
             return Box::pin(self.dml().run_query(query, &[], cancel)).await;
         }
+
         let schema = plan.schema();
         let rows = self.start_plan(plan, None, cancel).await?;
-        let lazy = || self.lazy_start(query, &[], catalog, &environment, cancel);
-        Ok(StatementOutcome::Rows {
-            columns,
-            schema,
-            rows: self.first_rows(rows, lazy).await?,
-            tag: RowCommand::Select,
-        })
+        let rows = self.first_rows(rows, || self.lazy_start(query, &[], catalog, &environment, cancel)).await?;
+        Ok(StatementOutcome::Rows { columns, schema, rows, tag: RowCommand::Select })
     }
 
     /// The session may run other statements by the time that this plan is made.
@@ -410,12 +415,15 @@ impl Session {
             stops_early: self.routine_state.is_nested(),
             ..self.evaluation.get()
         });
+
         let settings = Arc::new(Mutex::new(self.settings().clone()));
         let environment = Arc::new(StatementEnvironment { evaluation, settings, ..environment.clone() });
         let binary_columns = if self.routine_state.is_nested() { Vec::new() } else { self.binary_columns.clone() };
-        let (query, parameters) = (query.clone(), parameters.to_vec());
+        let query = query.clone();
+        let parameters = parameters.to_vec();
         let gateway = Arc::clone(&self.gateway);
         let options = self.join_options(cancel);
+
         Box::pin(async move {
             let plan = {
                 let planning = StatementPlanner::new(&gateway.base, environment, &catalog).with_parameters(&parameters);
@@ -476,7 +484,8 @@ impl Session {
         let snapshot = self.statement_snapshot(cancel).await?;
         let catalog = self.statement_catalog(&snapshot);
         let planned = self.plan_through_cache(query, parameters, &catalog, self.environment(), cancel).await?;
-        self.check_replayed(&snapshot.view).map(|()| planned)
+        self.check_replayed(&snapshot.view)?;
+        Ok(planned)
     }
 
     /// Fails if the statement names a table of a standby whose replay is stuck between a step's catalog and its rows.
@@ -506,6 +515,7 @@ impl Session {
             check(cancel)?;
             (planned.locks_rows, planning.optimize(planned)?, columns)
         };
+
         check(cancel)?;
         let plan = self.physical(&plan, cancel).await?;
         Ok(PlannedQuery { columns, plan, was_cached: false, locks_rows })
@@ -541,6 +551,7 @@ impl Session {
         let catalog = catalog.without_policies();
         let query = parse_query_text(text)?;
         let PlannedQuery { plan, .. } = self.plan_by(&catalog, self.environment(), &query, &[], cancel).await?;
+
         self.check_unfenced(&catalog.view)?;
         let schema = plan.schema();
         Ok(collect(self.start_plan(plan, guarded, cancel).await?, &schema, &self.gateway).await?.0)
@@ -567,7 +578,8 @@ pub(crate) fn analyse(
     query: &ast::Query,
     known: &[Option<SqlType>],
 ) -> Result<(Vec<SqlType>, Vec<OutputColumn>), SqlError> {
-    let (planning, mut known) = (planning.with_types(known), known.to_vec());
+    let planning = planning.with_types(known);
+    let mut known = known.to_vec();
     let planned = planning.query(query)?;
     learn_of(&planning, &mut known);
     Ok((default_to_text(known), traced_columns_by(&planned.plan, planned.columns, table_of_scan)))
@@ -581,8 +593,11 @@ fn analyse_write(
     let planning = planning.with_types(known);
     let bound = planning.bind_write(syntax)?;
     let mut known = known.to_vec();
-    bound.cell_parameters.iter().for_each(|(index, sql_type)| learn(&mut known, index + 1, sql_type));
+    for (index, sql_type) in &bound.cell_parameters {
+        learn(&mut known, index + 1, sql_type);
+    }
     learn_of(&planning, &mut known);
+
     let Some((rows, width)) = bound.main.result() else { return Ok((default_to_text(known), None)) };
     let planned = planning.output(rows, &StoredRows::default())?;
     let mut columns = traced_columns(&planned.plan, planned.columns);
@@ -599,6 +614,7 @@ pub(crate) fn learn_of(planning: &StatementPlanner, known: &mut Vec<Option<SqlTy
         }
         parameter_type => parameter_type.map_or(SqlType::Text, |expr_type| expr_type.sql_type(None)),
     };
+
     let found = planning.parameter_types();
     known.resize(known.len().max(found.len()), None);
     for (known, found) in known.iter_mut().zip(found) {

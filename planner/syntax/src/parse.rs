@@ -63,6 +63,7 @@ pub fn parse_repeated(text: &str, earlier: ShapeLookup<'_>) -> Result<Vec<Statem
         if let Some(statement) = read_directly(text, earlier) {
             return Ok(vec![statement]);
         }
+
         let pieces = split(tokenize(text)?);
         let mut start = TextPosition::START;
         let statements = pieces.iter().map(|tokens| {
@@ -137,12 +138,14 @@ fn parse_statement(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
         Some(Token::LParen) => return query_statement(cursor),
         _ => return Err(cursor.error()),
     };
+
     if let Some(form) = unbuilt_statement(cursor.rest()) {
         return Err(unbuilt(form));
     }
     if let Some(code) = RoutineStatement::read(cursor, &word)? {
         return Ok(Statement::Routine(code.into()));
     }
+
     match word.as_str() {
         "select" | "values" | "with" | "table" => query_statement(cursor),
         "insert" | "update" | "delete" | "merge" => writes::parse_write(cursor),
@@ -270,6 +273,7 @@ fn query_statement(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
         ast::Statement::Query(query) => query,
         _ => return Err(cursor.error()),
     };
+
     if let ast::SetExpr::Select(select) = query.body.as_ref()
         && let Some(ast::SelectInto { temporary, unlogged, table: _, targets }) = &select.into
     {
@@ -285,11 +289,17 @@ fn query_statement(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
         if let ast::SetExpr::Select(select) = query.body.as_mut() {
             select.into = None;
         }
-        let (query, on_commit) = (Arc::new(query), OnCommit::default());
-        return Ok(Statement::CreateTableAs(
-            CreateTableAs { table, columns: Vec::new(), query, has_rows: true, on_commit, if_not_exists: false }.into(),
-        ));
+        let create = CreateTableAs {
+            table,
+            columns: Vec::new(),
+            query: Arc::new(query),
+            has_rows: true,
+            on_commit: OnCommit::default(),
+            if_not_exists: false,
+        };
+        return Ok(Statement::CreateTableAs(create.into()));
     }
+
     if writes::writes_or_locks(&query) {
         return writes::classify(ast::Statement::Query(query), cursor);
     }
@@ -307,8 +317,10 @@ fn call(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
     if !matches!(cursor.peek(), Some(Token::Word(_))) {
         return Err(cursor.error());
     }
+
     let mut tokens = vec![TokenWithSpan { token: Token::make_keyword("SELECT"), span: first.span }];
     tokens.extend_from_slice(cursor.rest());
+
     // A query could go on with clauses, which a procedure would never see.
     let mut rest = TokenCursor::new(cursor.text, cursor.rest());
     rest.qualified()?;
@@ -319,6 +331,7 @@ fn call(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
     } else {
         rest.expect_end()?;
     }
+
     let query = parse_query(cursor.text, &tokens)?;
     let invalid = || syntax_error(cursor.text, cursor.rest().get(1));
     let written = CallStatement::of_query(&query).ok_or_else(invalid)?;
@@ -360,6 +373,7 @@ fn create_object(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
         let create = CreateObject { name, kind, replaces, if_not_exists };
         Ok(Statement::CreateObject(create.into()))
     };
+
     match parse_sql(text, cursor.rest())? {
         ast::Statement::CreateIndex(index) => Ok(Statement::AlterTable(alter_table::create_index(index)?.into())),
         // The forms of other dialects; `create_view` has taken PostgreSQL's.
@@ -383,6 +397,7 @@ fn create_object(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
                 "session_user" => roles::RoleSpec::Session,
                 name => roles::RoleSpec::Name(name.to_owned()),
             });
+
             let QualifiedName { schema: database, name: own } = object_name(&name)?;
             if name.0.len() > 2 || database.is_some_and(|database| check_database(&database).is_err()) {
                 return Err(SqlError::new(SYNTAX_ERROR, "syntax error at or near \".\""));
@@ -407,12 +422,21 @@ fn drop_objects(cursor: &mut TokenCursor, kind: SchemaObjectKind) -> Result<Stat
     cursor.skip(2);
     let is_concurrent = cursor.eat_word("concurrently");
     ignore(&[(is_concurrent && kind != SchemaObjectKind::Index, "CONCURRENTLY")]);
+
     let if_exists = cursor.eat_words(&["if", "exists"]);
     let names = names(cursor)?;
-    let cascade = cursor.eat_word("cascade");
-    let _ = cascade && !is_legacy() || cursor.eat_word("restrict");
+    let cascade = eat_drop_behavior(cursor);
     cursor.expect_end()?;
     Ok(Statement::DropObjects(DropObjects { kind, names, if_exists, cascade, is_concurrent }.into()))
+}
+
+/// Reads CASCADE or RESTRICT, and returns whether it was CASCADE. Earlier releases also took one after the other.
+fn eat_drop_behavior(cursor: &mut TokenCursor) -> bool {
+    let cascade = cursor.eat_word("cascade");
+    if !cascade || is_legacy() {
+        cursor.eat_word("restrict");
+    }
+    cascade
 }
 
 fn names(cursor: &mut TokenCursor) -> Result<Vec<QualifiedName>, SqlError> {
@@ -430,8 +454,7 @@ fn drop_table(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
     cursor.skip(2);
     let if_exists = cursor.eat_words(&["if", "exists"]);
     let names = names(cursor)?;
-    let cascade = cursor.eat_word("cascade");
-    let _ = cascade && !is_legacy() || cursor.eat_word("restrict");
+    let cascade = eat_drop_behavior(cursor);
     cursor.expect_end()?;
     Ok(Statement::DropTable { names, if_exists, cascade })
 }
@@ -455,6 +478,7 @@ fn transaction(cursor: &mut TokenCursor, word: &str) -> Result<Statement, SqlErr
             if matches!(word, "rollback" | "abort") && cursor.eat_word("to") {
                 return rollback_to(cursor);
             }
+
             let chain = if cursor.eat_word("and") {
                 let no = cursor.eat_word("no");
                 cursor.expect_word("chain")?;
@@ -501,6 +525,7 @@ fn prepared(cursor: &mut TokenCursor, word: &str) -> Result<Statement, SqlError>
             if cursor.is_word("transaction") && cursor.rest().len() == 2 {
                 return Err(SqlError::unsupported("two-phase commit is not supported"));
             }
+
             let name = cursor.identifier()?;
             let declared = if cursor.eat(&Token::LParen) {
                 parse_list(cursor, |parser| parser.parse_data_type())?
@@ -508,6 +533,7 @@ fn prepared(cursor: &mut TokenCursor, word: &str) -> Result<Statement, SqlError>
                 vec![]
             };
             let types = declared.iter().map(parameter_type).collect::<Result<_, _>>()?;
+
             cursor.expect_word("as")?;
             let statement = Box::new(parse_tokens(cursor.text, cursor.rest(), TextPosition::START)?);
             match *statement {
@@ -525,7 +551,9 @@ fn prepared(cursor: &mut TokenCursor, word: &str) -> Result<Statement, SqlError>
         }
         "execute" => parse_execute(cursor, None),
         _ => {
-            let _ = cursor.rest().len() > 1 && cursor.eat_word("prepare");
+            if cursor.rest().len() > 1 {
+                cursor.eat_word("prepare");
+            }
             let name = if cursor.eat_word("all") { None } else { Some(cursor.identifier()?) };
             cursor.expect_end()?;
             Ok(Statement::Deallocate { name })
@@ -569,16 +597,21 @@ fn declare(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
             break;
         }
     }
+
     cursor.expect_word("cursor")?;
     let holds = cursor.eat_words(&["with", "hold"]);
-    let _ = !holds && cursor.eat_words(&["without", "hold"]);
+    if !holds {
+        cursor.eat_words(&["without", "hold"]);
+    }
     cursor.expect_word("for")?;
+
     if name == DUMP_CURSOR {
         let kept = cursor.rest().iter().enumerate().filter(|(at, _)| !cursor.is_word_at(*at, "only"));
         let tokens: Vec<_> = kept.map(|(_, token)| token.clone()).collect();
         let query = QueryStatement::of_tree(parse_query(cursor.text, &tokens)?);
         return Ok(Statement::Declare(DeclareCursor { name, scrolls, holds, query }.into()));
     }
+
     match parse_query_statement(cursor)? {
         Statement::Query(query) => Ok(Statement::Declare(DeclareCursor { name, scrolls, holds, query }.into())),
         Statement::LockingQuery(ref locking) | Statement::Steps(ref locking)
@@ -601,6 +634,7 @@ fn explain(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
     let is_list = cursor.peek() == Some(&Token::LParen)
         && !["select", "values", "with", "table"].iter().any(|word| cursor.is_word_at(1, word))
         && cursor.rest().get(1).is_some_and(|token| token.token != Token::LParen);
+
     let written = if is_list {
         explain_options(cursor)?
     } else {
@@ -608,6 +642,7 @@ fn explain(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
         words.map(|word| (word.to_owned(), None)).collect()
     };
     let options = ExplainOptions::try_new(&written)?;
+
     let statement = Box::new(parse_statement(cursor)?);
     match *statement {
         Statement::Change(_)

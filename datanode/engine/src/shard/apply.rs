@@ -26,6 +26,7 @@ impl<D: Disk> ChunkState<D> {
             self.apply(&record).map_err(|error| error.to_string())?;
             self.pins.note_acknowledged(record.lsn);
             self.pending.answer(record.lsn);
+
             if let Some((transaction, _)) = record.body.outcome() {
                 self.footprints.forget(transaction);
             }
@@ -77,41 +78,59 @@ impl<D: Disk> ChunkState<D> {
         if spec.schema.version == self.schema.version {
             return Ok(());
         }
+
         // A restored chunk changes its table when it takes the place of a lost one (R81).
         self.table = spec.table;
         self.note_tombstone_schema();
+
         self.memtable.convert(&self.schema, &spec.schema)?;
         if let Some(frozen) = &mut self.frozen {
             frozen.convert(&self.schema, &spec.schema)?;
         }
-        (self.schema, self.arrow, self.sort) = (Arc::new(spec.schema.clone()), spec.schema.arrow(), spec.sort.clone());
+
+        self.schema = Arc::new(spec.schema.clone());
+        self.arrow = spec.schema.arrow();
+        self.sort = spec.sort.clone();
         Ok(())
     }
 
     /// Replaces all rows by the objects. The files stay until the next manifest no longer names them.
     fn apply_tier(&mut self, tier: &TierV1) {
         drop(self.memtable.freeze());
+
         let objects: Vec<_> = tier.objects.iter().cloned().map(LiveSegment::new).map(Rc::new).collect();
-        objects.iter().for_each(|object| object.is_resolved.set(false));
+        for object in &objects {
+            object.is_resolved.set(false);
+        }
         self.files.objects_held.retain(|object| object.strong_count() > 0);
         self.files.objects_held.extend(objects.iter().map(Rc::downgrade));
+
         self.files.garbage.extend(std::mem::replace(&mut self.segments, objects));
         self.files.compression.clone_from(&tier.compression);
+
         let listed = &self.replica.state().tombstones;
         self.timers.purge_marker.take_if(|(_, marked)| marked.iter().all(|lsn| listed.get(*lsn).is_none()));
-        (self.timers.oldest_row, self.timers.written_at) = (None, None);
+
+        self.timers.oldest_row = None;
+        self.timers.written_at = None;
         self.timers.note_decided();
     }
 
     fn apply_rows(&mut self, lsn: Lsn, rows: &RowsBody) -> Result<(), ArrowError> {
-        let held = self.pending.take_rows(lsn);
-        let (batch, bytes) = held.map_or_else(|| self.decode(rows), Ok).map_err(ArrowError::ParseError)?;
+        let (batch, bytes) = match self.pending.take_rows(lsn) {
+            Some(held) => held,
+            None => self.decode(rows).map_err(ArrowError::ParseError)?,
+        };
+
         if batch.num_rows() > 0 || rows.deleted.is_some() {
             self.timers.oldest_row.get_or_insert_with(executor::now);
-            self.timers.written_at = self.is_tiered().then(executor::now);
+            self.timers.written_at = if self.is_tiered() { Some(executor::now()) } else { None };
+        }
+
+        if batch.num_rows() == 0 {
+            return Ok(());
         }
         match rows.commit_state {
-            _ if batch.num_rows() == 0 => Ok(()),
             CommitState::Committed(commit) => self.memtable.insert(batch, commit, bytes),
             CommitState::Intent { .. } => self.memtable.insert_intent(rows.transaction, rows.command, batch, bytes),
         }
@@ -122,6 +141,7 @@ impl<D: Disk> ChunkState<D> {
         if rows.schema_version != self.schema.version {
             return Err(format!("rows of schema version {} instead of {}", rows.schema_version, self.schema.version));
         }
+
         let (batch, bytes) = rows.added.decode(&self.arrow)?;
         Ok((batch, memtable::memory_bytes(bytes, self.schema.columns.len())))
     }
@@ -130,15 +150,18 @@ impl<D: Disk> ChunkState<D> {
         if let Some(frozen) = &mut self.frozen {
             frozen.resolve(transaction, commit.map_or(IntentOutcome::Aborted, IntentOutcome::Committed));
         }
+
         let Some(commit) = commit else {
             self.memtable.discard(transaction);
             self.discard_runs(transaction, CommandId(0));
             return Ok(());
         };
+
         for run in self.segments.iter().filter(|segment| segment.run.is_some_and(|(writer, _)| writer == transaction)) {
             run.commit.set(Some(commit));
             self.timers.note_decided();
         }
+
         let own = self.replica.state().tombstones.committed_by(transaction, commit);
         self.memtable.commit(transaction, commit, &TombstoneFilter::new(own, &self.schema, self.sort.time))
     }
@@ -149,7 +172,10 @@ impl<D: Disk> ChunkState<D> {
             self.files.garbage.push(run);
             self.timers.note_decided();
         }
+
         let left = self.segments.iter().filter(|segment| segment.run.is_some_and(|(writer, _)| writer == transaction));
-        left.for_each(|run| run.undo(from));
+        for run in left {
+            run.undo(from);
+        }
     }
 }

@@ -84,6 +84,7 @@ impl<D: Disk> Inner<D> {
         } else if records.is_empty() {
             self.commits.deferred_until.set(Some(executor::now() + DEFERRAL_MAX));
         }
+
         records.push_back((record, author));
         self.commits.filled.raise();
     }
@@ -97,10 +98,13 @@ impl<D: Disk> Inner<D> {
     async fn commit_until_closed(&self) -> Result<(), EngineError> {
         while self.life.failure().is_none() {
             let filled = self.commits.filled.next();
-            if let Some(left) = self.commits.deferral_left().filter(|_| self.life.is_running()) {
+            if self.life.is_running()
+                && let Some(left) = self.commits.deferral_left()
+            {
                 wait_at_most(filled, left).await;
                 continue;
             }
+
             self.outbox.hurry();
             let (records, authors) = self.take_batch();
             if !records.is_empty() {
@@ -122,9 +126,11 @@ impl<D: Disk> Inner<D> {
             self.give_up(authors, &read_only());
             return Ok(());
         }
+
         let started = Instant::now();
         let committed = self.wal.commit(records).await;
         self.commits.syncs.borrow_mut().note(started.elapsed(), 1);
+
         match committed {
             Ok(file) => self.report_durable(records, authors, file),
             Err(error) if error.is_disk_full() => {
@@ -140,6 +146,7 @@ impl<D: Disk> Inner<D> {
         if self.commits.is_marked.replace(true) {
             return Ok(());
         }
+
         match self.wal.write_marker().await {
             Err(error) if !error.is_disk_full() => Err(error),
             _ => Ok(()),
@@ -148,7 +155,8 @@ impl<D: Disk> Inner<D> {
 
     fn take_batch(&self) -> (Vec<LogRecord>, Vec<RecordAuthor<D>>) {
         let mut queue = self.commits.records.borrow_mut();
-        let (mut count, mut bytes) = (0, 0);
+        let mut count = 0;
+        let mut bytes = 0;
         while let Some((record, _)) = queue.get(count) {
             bytes += record.bytes();
             if count > 0 && bytes > BATCH_BYTES_MAX {
@@ -156,11 +164,14 @@ impl<D: Disk> Inner<D> {
             }
             count += 1;
         }
+
         queue.drain(..count).unzip()
     }
 
     fn report_durable(&self, records: &[LogRecord], authors: Vec<RecordAuthor<D>>, file: u64) {
+        assert_eq!(records.len(), authors.len(), "each record has one author");
         self.commits.is_marked.set(false);
+
         let mut chunks = Vec::with_capacity(records.len());
         for (record, author) in records.iter().zip(authors) {
             match author {
@@ -176,7 +187,10 @@ impl<D: Disk> Inner<D> {
                 }
             }
         }
-        chunks.iter().for_each(|chunk| self.resume(chunk));
+
+        for chunk in &chunks {
+            self.resume(chunk);
+        }
         self.flush_if_due();
         if self.wal.wants_ready() {
             self.commits.ready_wanted.raise();
@@ -193,12 +207,14 @@ impl<D: Disk> Inner<D> {
                 RecordAuthor::Shard(waiter) => drop(waiter.send(Err(rejection.clone()))),
             }
         }
+
         for chunk in chunks.values() {
             self.drive(chunk, |state| {
                 state.replica.log_rejected(rejection);
                 state.pending.drop_rows_after(state.replica.appended());
             });
         }
+
         self.memory.freed.raise();
     }
 
@@ -218,6 +234,7 @@ impl<D: Disk> Inner<D> {
         error!(shard = %self.options.shard, %error, "shard stopped after a fatal error");
         let unknown = Rejection::OutcomeUnknown(error.to_string());
         self.life.enter(ShardPhase::Failed(Rc::new(error)));
+
         self.commits.records.borrow_mut().clear();
         for chunk in self.chunks.borrow().values() {
             chunk.state.borrow_mut().pending.reject_after(Lsn(0), &unknown);

@@ -93,6 +93,7 @@ impl<D: Disk> Inner<D> {
             if self.is_read_only() {
                 self.look_for_space().await;
             }
+
             let chunks = self.pick_flushes(executor::now());
             if !chunks.is_empty() {
                 let shard = &self;
@@ -103,6 +104,7 @@ impl<D: Disk> Inner<D> {
                 }
                 continue;
             }
+
             self.request_marker_if_quiet();
             if self.is_idle() {
                 if let Err(error) = self.release_log().await {
@@ -152,6 +154,7 @@ impl<D: Disk> Inner<D> {
         let now = executor::now();
         let waited_since = self.memory_awaited_since().unwrap_or(now);
         let deadline = (now + OVERLAP_WAIT).min(waited_since + self.options.memory_wait / 2);
+
         while self.is_compaction_behind(chunk) && self.life.is_running() {
             let rewritten = self.rewrites.finished.next();
             let left = deadline.saturating_duration_since(executor::now());
@@ -176,46 +179,61 @@ impl<D: Disk> Inner<D> {
 
     /// The chunks to flush next, if any is due: the one that helps most, and small ones after it.
     pub(super) fn pick_flushes(&self, now: Instant) -> Vec<Rc<ShardChunk<D>>> {
-        let chunks = self.chunks.borrow();
-        let by = |key: &dyn Fn(&ChunkState<D>) -> u64| {
-            let keyed = chunks.values().map(|chunk| (key(&chunk.state.borrow()), chunk));
-            let mut keyed: Vec<_> = keyed.filter(|(key, _)| *key > 0).collect();
-            // With thousands of chunks only a part is sorted: a full sort for every eight flushes would take longer
-            // than the flushes.
-            let count = keyed.len().min(FLUSHES_MAX.max(keyed.len() / PICKED_PART));
-            if count < keyed.len() {
-                keyed.select_nth_unstable_by_key(count, |(key, _)| Reverse(*key));
-                keyed.truncate(count);
-            }
-            keyed.sort_by_key(|(key, _)| Reverse(*key));
-            let mut bytes = 0;
-            let is_next = |(at, (_, chunk)): &(usize, &(u64, &Rc<ShardChunk<D>>))| {
-                bytes += chunk.state.borrow().memtable.bytes() as u64;
-                *at == 0 || bytes <= self.options.memtable_bytes_max as u64 / SMALL_PART
-            };
-            keyed.iter().enumerate().take_while(is_next).map(|(_, (_, chunk))| Rc::clone(chunk)).collect::<Vec<_>>()
-        };
         // A large write may need more than the half that is kept free.
         if self.memory_bytes() > self.options.memtable_bytes_max / 2 || self.is_write_too_large() {
-            let largest = by(&|state| state.memtable.bytes() as u64);
+            let largest = self.pick_greatest(|state| state.memtable.bytes() as u64);
             if !largest.is_empty() {
                 return largest;
             }
         }
+
         if self.is_intent_flush_due() {
-            return by(&|state| state.memtable.intent_bytes() as u64);
+            return self.pick_greatest(|state| state.memtable.intent_bytes() as u64);
         }
         if self.wal.bytes() > self.options.wal_bytes_max {
-            return by(&|state| state.pins.flushing.or(state.pins.unflushed).map_or(0, |pin| u64::MAX - pin));
+            // The oldest pin keeps the most log files.
+            return self
+                .pick_greatest(|state| state.pins.flushing.or(state.pins.unflushed).map_or(0, |pin| u64::MAX - pin));
         }
-        let over = |since: Option<Instant>, wait: Duration| {
-            let over = since.and_then(|since| (now - since).checked_sub(wait));
-            over.map_or(0, |over| over.as_nanos() as u64)
+
+        let overdue_ns = |since: Option<Instant>, wait: Duration| {
+            let overdue = since.and_then(|since| (now - since).checked_sub(wait));
+            overdue.map_or(0, |overdue| overdue.as_nanos() as u64)
         };
         let resolve_after = RESOLVE_AFTER.min(self.options.flush_age);
-        by(&|state| {
-            over(state.timers.oldest_row, self.flush_age_of(state)).max(over(state.timers.decided_since, resolve_after))
+        self.pick_greatest(|state| {
+            let rows_overdue = overdue_ns(state.timers.oldest_row, self.flush_age_of(state));
+            let outcomes_overdue = overdue_ns(state.timers.decided_since, resolve_after);
+            rows_overdue.max(outcomes_overdue)
         })
+    }
+
+    /// The chunk with the greatest urgency above zero, and the next ones while all together are small.
+    fn pick_greatest(&self, urgency: impl Fn(&ChunkState<D>) -> u64) -> Vec<Rc<ShardChunk<D>>> {
+        let chunks = self.chunks.borrow();
+        let ranked = chunks.values().map(|chunk| (urgency(&chunk.state.borrow()), chunk));
+        let mut due: Vec<_> = ranked.filter(|(urgency, _)| *urgency > 0).collect();
+
+        // With thousands of chunks only a part is sorted: a full sort for every eight flushes would take longer than
+        // the flushes.
+        let count = due.len().min(FLUSHES_MAX.max(due.len() / PICKED_PART));
+        if count < due.len() {
+            due.select_nth_unstable_by_key(count, |(urgency, _)| Reverse(*urgency));
+            due.truncate(count);
+        }
+        due.sort_by_key(|(urgency, _)| Reverse(*urgency));
+
+        let bytes_max = self.options.memtable_bytes_max as u64 / SMALL_PART;
+        let mut picked = Vec::new();
+        let mut bytes = 0;
+        for (_, chunk) in due {
+            bytes += chunk.state.borrow().memtable.bytes() as u64;
+            if !picked.is_empty() && bytes > bytes_max {
+                break;
+            }
+            picked.push(Rc::clone(chunk));
+        }
+        picked
     }
 
     /// Rows that queries keep reading one by one are flushed early: only segments have statistics of their series.
@@ -241,6 +259,7 @@ impl<D: Disk> Inner<D> {
         let Some(mut capture) = self.capture(chunk) else { return Ok(()) };
         let garbage = std::mem::take(&mut capture.garbage);
         let resolved = std::mem::take(&mut capture.resolved);
+
         match self.write_capture(chunk, capture).await {
             Ok(fresh) => self.switch(chunk, fresh),
             Err(error) => {
@@ -249,10 +268,16 @@ impl<D: Disk> Inner<D> {
                 return Err(error);
             }
         }
-        resolved.iter().for_each(|run| run.is_resolved.set(true));
-        garbage.iter().for_each(|segment| segment.leave(&chunk.leftovers));
+
+        for run in &resolved {
+            run.is_resolved.set(true);
+        }
+        for segment in &garbage {
+            segment.leave(&chunk.leftovers);
+        }
         drop(garbage);
         self.remove_leftovers(chunk).await?;
+
         self.rewrites.due.note_compaction(chunk.id, true);
         self.rewrites.due.raise();
         self.release_log_if_due().await
@@ -263,12 +288,14 @@ impl<D: Disk> Inner<D> {
             if chunk.is_removed() || (state.memtable.is_empty() && state.pins.unflushed.is_none()) {
                 return None;
             }
+
             let frozen = state.memtable.freeze();
             let contents = Rc::clone(&frozen.contents);
             state.frozen = Some(frozen);
             state.timers.oldest_row = None;
             state.timers.decided_since = None;
             state.pins.flushing = state.pins.unflushed.take();
+
             let is_decided =
                 |segment: &&Rc<LiveSegment<D::File>>| segment.commit.get().is_some() || segment.stored.is_object();
             Some(FlushInput {
@@ -292,13 +319,16 @@ impl<D: Disk> Inner<D> {
         let started = executor::now();
         self.disk.create_directory(&chunk.directory).await?;
         self.disk.sync_directory(&layout::chunks_directory(&self.options.directory)).await?;
+
         let mut fresh = Vec::new();
         if let Err(error) = self.write_parts(chunk, &capture, &mut fresh).await {
             self.discard(chunk, fresh.iter().map(SegmentV2::id)).await;
             return Err(error);
         }
+
         capture.manifest.segments.extend(fresh.iter().cloned());
         self.store_manifest(chunk, &mut capture.manifest, &fresh).await?;
+
         let rows: u64 = fresh.iter().map(|segment| segment.rows).sum();
         let elapsed = executor::now() - started;
         debug!(task = "flush", chunk = %chunk.id, rows, segments = fresh.len(), ?elapsed, "flushed memtable");
@@ -342,10 +372,12 @@ impl<D: Disk> Inner<D> {
     ) -> Result<(), EngineError> {
         manifest.segment_next = chunk.state.borrow().files.segment_next.0;
         manifest.state.horizon = chunk.state.borrow().replica.state().gc_horizon.0;
+
         let versions = VersionInvariant::of(manifest);
         // A process that ends here loses nothing. A manifest that breaks the invariant loses rows for good.
         let valid = chunk.state.borrow().files.versions.validate(&versions);
         assert!(valid.is_ok() || erases_commits(), "the manifest of chunk {} breaks R31: {valid:?}", chunk.id);
+
         let owner = self.options.owner_of(chunk.id);
         let stored = manifest::store(&self.disk, &chunk.directory, owner, manifest).await;
         if stored.as_ref().is_err_and(EngineError::is_disk_full) {
@@ -353,9 +385,11 @@ impl<D: Disk> Inner<D> {
             // the new manifest may be in place, so its segments must stay.
             self.discard(chunk, fresh.iter().map(SegmentV2::id)).await;
         }
+
         if stored.is_ok() {
             let files = &mut chunk.state.borrow_mut().files;
-            (files.has_manifest, files.versions) = (true, versions);
+            files.has_manifest = true;
+            files.versions = versions;
         }
         stored
     }
@@ -382,11 +416,13 @@ impl<D: Disk> Inner<D> {
             sorted_by(rows, &capture.schema, order).await
         };
         let sorted = sorted.map_err(|error| EngineError::Rows(error.to_string()))?;
+
         let rows = stream::unfold(sorted, |mut sorted| async move {
             let next = sorted.next().await?;
             let rows = next.map(|(batch, commits)| SegmentRows { batch, commits });
             Some((rows.map_err(|error| EngineError::Rows(error.to_string())), sorted))
         });
+
         let (spec, limits) =
             self.plan_segment((capture.table, chunk.id, segment), &capture.schema, &capture.sort, order);
         segment::write(&self.disk, &chunk.directory, &spec, rows.boxed_local(), limits, &breathe).await
@@ -401,6 +437,7 @@ impl<D: Disk> Inner<D> {
         order: &RowOrder,
     ) -> (SegmentSpec, SegmentLimits) {
         let indexes = self.indexes_of(table);
+
         let spec = SegmentSpec {
             cluster: self.options.cluster,
             table,
@@ -410,6 +447,7 @@ impl<D: Disk> Inner<D> {
             sort: SortKey { segment_by: order.segment_by.clone(), time: sort.time },
             filtered: indexes.filtered(sort, order, schema),
         };
+
         let is_small = indexes.wants_small_row_groups(sort);
         (spec, if is_small { self.options.small_row_group } else { SegmentLimits::default() })
     }
@@ -439,6 +477,7 @@ impl<D: Disk> Inner<D> {
                     Some(IntentOutcome::Undecided) | None => state.segments.push(live),
                 }
             }
+
             state.pins.flushing = None;
         });
         self.memory.freed.raise();
@@ -466,10 +505,12 @@ impl<D: Disk> Inner<D> {
     /// Releases log files whose records are all covered by manifests.
     pub async fn release_log(&self) -> Result<(), EngineError> {
         self.flushes.unreleased.set(0);
+
         // Only the old log files tell the next start that these write intents must not be presumed aborted.
         if self.has_old_intents() {
             return Ok(());
         }
+
         let oldest = {
             let chunks = self.chunks.borrow();
             let removed = self.removals.pins.borrow();
@@ -490,6 +531,7 @@ impl<D: Disk> ChunkState<D> {
             let tombstones = TombstoneFilter::new(self.tombstones().collect(), &self.schema, self.sort.time);
             self.memtable.restore(frozen, &tombstones).expect("the rows of a write intent can be read");
         }
+
         self.pins.unflushed = self.pins.flushing.take().or(self.pins.unflushed);
         self.files.garbage.extend(garbage);
         self.timers.note_decided();
@@ -501,19 +543,23 @@ fn parts<F: crate::disk::DiskFile>(capture: &FlushInput<F>) -> Vec<FlushPart> {
     let schema = capture.schema.arrow();
     let unsorted = |batches: Vec<RecordBatch>, commits| UnsortedBatches { schema: schema.clone(), batches, commits };
     let mut parts = Vec::new();
+
     let committed = &capture.contents.committed;
     if committed.iter().any(|rows| rows.batch.num_rows() > 0) {
         let batches = committed.iter().map(|rows| rows.batch.clone()).collect();
         let commits = committed.iter().map(|rows| rows.commits.clone()).collect();
         parts.push(FlushPart { rows: unsorted(batches, commits), run: None });
     }
+
     for (transaction, intent) in &capture.contents.intents {
         let filled = || intent.iter().filter(|intent_rows| intent_rows.batch.num_rows() > 0);
         let Some(first) = filled().map(|intent_rows| intent_rows.command).min() else { continue };
+
         let mut commands = Vec::new();
         if filled().any(|intent_rows| intent_rows.command != first) {
             commands.extend(filled().map(|intent_rows| BatchCommits::All(Ts(intent_rows.command.0.into()))));
         }
+
         let batches = filled().map(|intent_rows| intent_rows.batch.clone()).collect();
         parts.push(FlushPart { rows: unsorted(batches, commands), run: Some((*transaction, first)) });
     }

@@ -50,18 +50,23 @@ impl<D: Disk> Shard<D> {
         let inner = self.inner();
         inner.check_alive()?;
         let chunk = inner.chunk(write.chunk)?;
-        let is_new = chunk.state.borrow().replica.known(write)?.is_none();
-        if is_new {
-            if write.rows.len() > WRITE_BYTES_MAX {
-                let message = format!("a row of {} bytes is too long, {WRITE_BYTES_MAX} are allowed", write.rows.len());
-                return Err(Rejection::Statement { sqlstate: PROGRAM_LIMIT_EXCEEDED.to_owned(), message });
-            }
-            if inner.is_read_only() {
-                return Err(read_only());
-            }
-            write.deleted.as_deref().map_or(Ok(()), |deleted| inner.check_room_for(deleted))?;
-            inner.wait_for_memory(write.transaction, write.rows.len()).await?;
+        let is_duplicate = chunk.state.borrow().replica.known(write)?.is_some();
+        if is_duplicate {
+            return Ok(());
         }
+
+        if write.rows.len() > WRITE_BYTES_MAX {
+            let message = format!("a row of {} bytes is too long, {WRITE_BYTES_MAX} are allowed", write.rows.len());
+            return Err(Rejection::Statement { sqlstate: PROGRAM_LIMIT_EXCEEDED.to_owned(), message });
+        }
+        if inner.is_read_only() {
+            return Err(read_only());
+        }
+        if let Some(deleted) = write.deleted.as_deref() {
+            inner.check_room_for(deleted)?;
+        }
+
+        inner.wait_for_memory(write.transaction, write.rows.len()).await?;
         Ok(())
     }
 
@@ -97,10 +102,12 @@ impl<D: Disk> ChunkState<D> {
         if write.schema_version != self.schema.version {
             return Err(Rejection::SchemaVersion { asked: write.schema_version, current: self.schema.version });
         }
+
         let batch = decode_rows(&write.rows, &self.arrow)?;
         let cover = self.time_cover(&batch).unwrap_or_default();
         let added = AddedRows::encode(&batch, &write.rows, cover.hull());
         let step = self.replica.write(write, AddedRows { cover, ..added })?;
+
         self.note_newest_times(&batch);
         let bytes = memtable::memory_bytes(write.rows.len(), batch.num_columns());
         self.footprints.note(write, &batch, kept_columns);

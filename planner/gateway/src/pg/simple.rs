@@ -22,11 +22,13 @@ impl PgConnection<'_> {
         // As in PostgreSQL, a simple query removes the unnamed statement and portal.
         self.unnamed = None;
         self.portals.remove("");
+
         self.session.begin_statement(Some(sql));
         let (statements, _trees) = self.start(CancellationToken::new()).parse(|| self.session.parse(sql))?;
         if statements.is_empty() {
             backend::empty_query(self.wire.output());
         }
+
         let count = statements.len();
         for (index, (statement, text)) in statements.into_iter().zip(split(sql, count)).enumerate() {
             if count > 1 {
@@ -36,10 +38,12 @@ impl PgConnection<'_> {
                 check_may_be_among_others(&statement)?;
                 self.session.note_statement(text);
             }
+
             self.recorder.start();
             self.query_statement(statement, index + 1 == count).await?;
             finish_text(&mut self.recorder, &self.session, text);
         }
+
         self.end_implicit().await?;
         self.ready();
         Ok(())
@@ -47,15 +51,18 @@ impl PgConnection<'_> {
 
     async fn query_statement(&mut self, statement: Statement, is_last: bool) -> Result<(), RequestFailure> {
         self.front_end.counters.statements.add(1);
+
         // Deleted rows that cannot be sent must stay.
         if matches!(&statement, Statement::CopyTo(copy) if copy.writes()) {
             self.session.begin_implicit().await;
             self.implicit = true;
         }
+
         let running = self.start(CancellationToken::new());
         self.session.expect_rows(None, self.wire.encoding());
         let outcome = running.watch(self.wire, self.session.run(statement, running.token())).await;
         self.implicit |= matches!(outcome, Ok(StatementOutcome::CopyOut { .. }));
+
         let tag = match outcome.map_err(|error| running.explain(error))? {
             StatementOutcome::Rows { columns, rows, tag, .. } => {
                 Some(self.send_all(&running, columns, rows, tag).await?)
@@ -70,13 +77,16 @@ impl PgConnection<'_> {
             }
             StatementOutcome::Empty => None,
         };
+
         if is_last {
             // Committed before the command tag is sent, so that a failed commit does not follow a message of success.
             self.end_implicit().await?;
         }
+
         if let Some(tag) = &tag {
             self.recorder.note_tag(tag);
         }
+
         self.send_notices();
         match tag {
             Some(tag) => backend::command_complete(self.wire.output(), &tag),
@@ -95,9 +105,11 @@ impl PgConnection<'_> {
     ) -> Result<CommandTag, RequestFailure> {
         let binary = vec![false; columns.len()];
         backend::row_description(self.wire.output(), &columns, &binary);
+
         let mut source = RowSource::new(columns, rows, tag, self.session.has_autocommitted());
         let format = self.session.format();
         let sent = source.send(self.wire, running, &format, &binary, u64::MAX).await?;
+
         self.front_end.counters.rows_sent.add(sent.rows);
         self.recorder.note_sent(sent.rows);
         Ok(source.complete_tag(sent.rows))

@@ -26,13 +26,14 @@ const FILTER_BATCH_ROWS: usize = 1024;
 pub(crate) const TOP_ROWS_MAX: usize = 10_000;
 
 pub(crate) fn push_down(plan: Arc<dyn ExecutionPlan>) -> Result<Arc<dyn ExecutionPlan>> {
-    pushed(plan).data()
+    push_subtree(plan).data()
 }
 
 /// Builds each operator at most once: DataFusion's analysis of a filter takes longer than a short scan.
-fn pushed(plan: Arc<dyn ExecutionPlan>) -> Result<Transformed<Arc<dyn ExecutionPlan>>> {
-    let [child] = plan.children()[..] else { return plan.map_children(pushed) };
-    let input = pushed(Arc::clone(child))?;
+fn push_subtree(plan: Arc<dyn ExecutionPlan>) -> Result<Transformed<Arc<dyn ExecutionPlan>>> {
+    let [child] = plan.children()[..] else { return plan.map_children(push_subtree) };
+    let input = push_subtree(Arc::clone(child))?;
+
     if let Some(scan) = input.data.downcast_ref::<RemoteScanExec>() {
         let has_same_input = scan.targets().targets.len() == 1
             && (!input.transformed || Arc::ptr_eq(child.properties(), scan.fragment().properties()));
@@ -42,6 +43,7 @@ fn pushed(plan: Arc<dyn ExecutionPlan>) -> Result<Transformed<Arc<dyn ExecutionP
             return Ok(Transformed::yes(absorbed));
         }
     }
+
     plan.map_children(|_| Ok(Transformed::new_transformed(Arc::clone(&input.data), input.transformed)))
 }
 
@@ -74,12 +76,14 @@ pub fn absorbed(
     {
         return Ok(Some(sorted));
     }
+
     if !is_wanted(plan.as_ref()) || !is_pushable(plan.as_ref()) {
         return Ok(None);
     }
     if let Some(better) = choose_scan_strategy(plan, scan, mode)? {
         return Ok(Some(better));
     }
+
     let options = ReplaceChildrenOptions::new(mode);
     let fragment = Arc::clone(plan).replace_children(vec![Arc::clone(scan.fragment())], options)?;
     let fragment = without_constant_floats(&fragment).unwrap_or(fragment);
