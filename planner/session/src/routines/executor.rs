@@ -268,7 +268,10 @@ impl StatementExecutor for RoutineExecutor<'_> {
     fn leave(&mut self, end: BlockEnd) -> SqlFuture<'_, ()> {
         Box::pin(async move {
             let Some((outer, entered)) = self.blocks.pop() else { return Ok(()) };
-            self.session.routine_state.level = outer;
+            // A routine stays entered after its trigger has returned, so the depth at its start may be outdated.
+            let level = &mut self.session.routine_state.level;
+            *level = NestingLevel { trigger_depth: level.trigger_depth, ..outer };
+
             match entered {
                 EnteredBlock::Routine(former) => {
                     let sent =

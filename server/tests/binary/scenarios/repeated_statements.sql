@@ -109,6 +109,16 @@ CREATE OR REPLACE TRIGGER number_it AFTER INSERT ON log FOR EACH ROW EXECUTE FUN
 INSERT INTO log (device) SELECT generate_series(1, 10);
 SELECT depth, count(*), max(id) FROM numbered GROUP BY depth ORDER BY depth;
 
+-- The depth returns after each row, also if a function has a role or settings of its own.
+CREATE TABLE stamped (n int, first_depth int, second_depth int);
+CREATE FUNCTION stamp_first() RETURNS trigger LANGUAGE plpgsql SET search_path = s AS $$ BEGIN NEW.first_depth := 1; RETURN NEW; END $$;
+CREATE FUNCTION stamp_second() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN NEW.second_depth := pg_trigger_depth(); RETURN NEW; END $$;
+CREATE TRIGGER a BEFORE INSERT ON stamped FOR EACH ROW WHEN (pg_trigger_depth() = 0) EXECUTE FUNCTION stamp_first();
+INSERT INTO stamped SELECT generate_series(1, 10);
+CREATE TRIGGER b BEFORE INSERT ON stamped FOR EACH ROW WHEN (NEW.n > 0) EXECUTE FUNCTION stamp_second();
+INSERT INTO stamped SELECT generate_series(1, 10);
+SELECT first_depth, second_depth, count(*) FROM stamped GROUP BY 1, 2 ORDER BY 1, 2;
+
 -- Volatile routines that change nothing are called for whole batches.
 CREATE FUNCTION next_of(n int) RETURNS int LANGUAGE plpgsql AS $$ BEGIN RETURN n + 1; END $$;
 SELECT sum(next_of(n) + next_of(device)) FROM source WHERE next_of(n) > (SELECT max(next_of(id)) FROM devices);
