@@ -60,8 +60,12 @@ enum EnteredBlock {
         settings: Box<SessionSettings>,
         cursor_mark: u64,
     },
-    /// The former values of the settings that a routine has changed.
-    Routine(Vec<(String, String)>),
+    Routine {
+        /// The names and former values of the settings that the routine's definition has changed.
+        former: Vec<(String, String)>,
+        /// Their values at the routine's start.
+        initial: Vec<String>,
+    },
 }
 
 pub(super) fn interpreter(session: &mut Session) -> RoutineInterpreter<'_> {
@@ -273,7 +277,12 @@ impl StatementExecutor for RoutineExecutor<'_> {
             *level = NestingLevel { trigger_depth: level.trigger_depth, ..outer };
 
             match entered {
-                EnteredBlock::Routine(former) => {
+                EnteredBlock::Routine { former, initial } => {
+                    // The next call begins with the initial values again, and must find nothing compiled with others.
+                    if self.read_settings(&former) != initial {
+                        self.session.routine_state.cache.invalidate();
+                    }
+
                     let sent =
                         if end == BlockEnd::Succeeded { self.session.dml().flush_inserts().await } else { Ok(()) };
                     self.restore_settings(former);
@@ -398,7 +407,14 @@ impl<'s> RoutineExecutor<'s> {
             return Err(error);
         }
         self.session.routine_state.level.enter_scope(callee.oid, callee.routine.is_definer);
-        Ok(EnteredBlock::Routine(former))
+        let initial = self.read_settings(&former);
+        Ok(EnteredBlock::Routine { former, initial })
+    }
+
+    /// The present values of the settings that `former` names.
+    fn read_settings(&self, former: &[(String, String)]) -> Vec<String> {
+        let settings = self.session.settings();
+        former.iter().map(|(name, _)| settings.text(name).to_owned()).collect()
     }
 
     fn restore_settings(&self, former: Vec<(String, String)>) {
