@@ -70,6 +70,9 @@ impl Session {
 
     /// Gives a new statement its state, which [`Self::end_statement`] ends.
     pub(crate) fn begin_attempt(&mut self, may_fire: bool, cancel: &CancellationToken) {
+        if !self.routine_state.is_nested() {
+            self.routine_state.cache.begin_statement();
+        }
         self.routine_state.running = InnermostStatement { may_fire, ..InnermostStatement::default() };
         self.routine_state.host.expects_writes.store(false, Ordering::Relaxed);
         self.routine_state.host.caller().cancel = cancel.clone();

@@ -129,6 +129,13 @@ impl RoutineCaches {
         }
     }
 
+    /// A statement that only checks a definition confirms a cache too, and runs no routine whose end would undo that.
+    pub(crate) fn begin_statement(&mut self) {
+        if self.by_scope.values().any(|cache| cache.is_confirmed) {
+            self.end_statement();
+        }
+    }
+
     pub(crate) fn end_statement(&mut self) {
         if !RoutineCache::are_small(self.by_scope.values().map(|cache| &cache.routines)) {
             self.by_scope.clear();
