@@ -194,9 +194,14 @@ impl CatalogOverlay {
         self.first_view = Some(first_view);
     }
 
-    /// Whether the transaction sees today's tables and objects, and has changed none.
+    /// Whether the statement sees today's tables and objects, and no others.
     pub fn is_empty(&self) -> bool {
-        self.has_no_changes() && !self.has_former_nulls && self.transition_tables.is_none()
+        self.has_shared_definitions() && self.transition_tables.is_none()
+    }
+
+    /// Whether the transaction sees today's tables and objects, and has changed none.
+    pub fn has_shared_definitions(&self) -> bool {
+        self.has_no_changes() && !self.has_former_nulls
     }
 
     fn has_no_changes(&self) -> bool {
@@ -413,11 +418,16 @@ impl StatementCatalog {
     }
 
     /// A transition table hides all other relations of its name, but not from views and policies.
-    pub(crate) fn transition_table(&self, schema: Option<&str>, name: &str) -> Option<&TransitionTable> {
+    pub fn transition_table(&self, schema: Option<&str>, name: &str) -> Option<&TransitionTable> {
         if schema.is_some() || self.is_in_view {
             return None;
         }
-        self.overlay.transition_tables.as_ref()?.iter().find(|table| table.name == name)
+        self.transition_tables().iter().find(|table| table.name == name)
+    }
+
+    /// The tables of the trigger whose own function runs the statement.
+    pub fn transition_tables(&self) -> &[TransitionTable] {
+        self.overlay.transition_tables.as_deref().unwrap_or_default()
     }
 
     pub fn table(&self, id: TableId) -> Option<Arc<Table>> {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use arrow::array::{RecordBatch, RecordBatchOptions};
 use arrow::datatypes::{Field, Schema, SchemaRef};
 use meridian_planner_base::error::SqlError;
+use meridian_proto::TableId;
 use meridian_proto::catalog::Table;
 
 /// The tables of one trigger; `None` if it has no REFERENCING.
@@ -12,9 +13,11 @@ pub type TransitionTables = Option<Arc<[TransitionTable]>>;
 
 #[derive(Debug)]
 pub struct TransitionTable {
-    pub(crate) name: String,
-    pub(crate) schema: SchemaRef,
-    pub(crate) rows: Arc<[RecordBatch]>,
+    pub name: String,
+    /// The table whose rows have changed.
+    pub source: TableId,
+    pub schema: SchemaRef,
+    pub rows: Arc<[RecordBatch]>,
 }
 
 impl TransitionTable {
@@ -32,6 +35,6 @@ impl TransitionTable {
             let options = RecordBatchOptions::new().with_row_count(Some(batch.num_rows()));
             rows.push(RecordBatch::try_new_with_options(Arc::clone(&schema), columns, &options)?);
         }
-        Ok(Self { name: name.to_owned(), schema, rows: rows.into() })
+        Ok(Self { name: name.to_owned(), source: table.id, schema, rows: rows.into() })
     }
 }

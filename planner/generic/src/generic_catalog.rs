@@ -29,6 +29,7 @@ use meridian_proto::types::RecordType;
 use parking_lot::{Mutex, MutexGuard};
 use sqlparser::ast;
 
+use crate::generic_rows::generic_transition_table;
 use crate::generic_scan::GenericTable;
 use crate::lookups::{CatalogLookups, LookupScope, Question, enter};
 
@@ -98,6 +99,10 @@ impl GenericCatalog {
 
     fn find_table(&self, name: &QualifiedName) -> Option<Arc<dyn TableProvider>> {
         self.record(Question::Relation(name.clone()));
+        if let Some(table) = self.catalog.transition_table(name.schema.as_deref(), &name.name) {
+            return Some(generic_transition_table(table));
+        }
+
         match self.catalog.resolve(name) {
             Some(table) if self.catalog.is_populated(table.id) && !has_hidden(&table) => {
                 Some(Arc::new(GenericTable::new(table)))

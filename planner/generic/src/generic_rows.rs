@@ -1,11 +1,12 @@
-//! Rows that a cached plan gets from its statement: the results of earlier parts, or an input. The plan knows only
-//! their columns.
+//! Rows that a cached plan gets from its statement: the results of earlier parts, an input, or a transition table. The
+//! plan knows only their columns.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
 use arrow::array::{RecordBatch, RecordBatchOptions};
+use arrow::compute::concat_batches;
 use arrow::datatypes::SchemaRef;
 use datafusion::catalog::{Session, TableProvider};
 use datafusion::common::{Result, internal_err};
@@ -17,6 +18,7 @@ use datafusion::physical_plan::execution_plan::{Boundedness, EmissionType, Sched
 use datafusion::physical_plan::{DisplayAs, DisplayFormatType, ExecutionPlan, Partitioning, PlanProperties};
 use meridian_fragment::operator_methods;
 use meridian_planner_base::at_once::scan_at_once;
+use meridian_planner_catalog::transition_tables::TransitionTable;
 use meridian_planner_logical::spool::{MemoryRows, StoredRows};
 use meridian_planner_physical::estimate::CardinalityEstimate;
 
@@ -28,10 +30,11 @@ const ROWS_MAX: usize = 1024;
 #[derive(Clone, Debug, Default)]
 pub struct GivenRows(BTreeMap<RowsSlot, RecordBatch>);
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum RowsSlot {
     Part(usize),
     Input,
+    Transition(String),
 }
 
 impl GivenRows {
@@ -53,6 +56,12 @@ impl GivenRows {
         Some(Self(given))
     }
 
+    pub(crate) fn add_transition_table(&mut self, table: &TransitionTable) -> Result<()> {
+        let rows = concat_batches(&table.schema, table.rows.iter())?;
+        self.0.insert(RowsSlot::Transition(table.name.clone()), rows);
+        Ok(())
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -61,15 +70,28 @@ impl GivenRows {
     pub(crate) fn without_rows(&self) -> StoredRows {
         let mut stored = StoredRows::default();
         for (slot, rows) in &self.0 {
-            let provider: Arc<dyn TableProvider> = Arc::new(GenericRows { slot: *slot, schema: rows.schema() });
-            if let RowsSlot::Part(index) = slot {
-                stored.parts.insert(*index, provider);
-            } else {
-                stored.input = Some(provider);
+            let provider: Arc<dyn TableProvider> = Arc::new(GenericRows { slot: slot.clone(), schema: rows.schema() });
+            match slot {
+                RowsSlot::Part(index) => {
+                    stored.parts.insert(*index, provider);
+                }
+                RowsSlot::Input => stored.input = Some(provider),
+                // The catalog finds a transition table by its name.
+                RowsSlot::Transition(_) => {}
             }
         }
         stored
     }
+}
+
+/// Whether a cached plan may read a transition table.
+pub fn is_short(table: &TransitionTable) -> bool {
+    table.rows.iter().map(RecordBatch::num_rows).sum::<usize>() <= ROWS_MAX
+}
+
+/// A relation with the columns of a transition table, for a generic plan.
+pub(crate) fn generic_transition_table(table: &TransitionTable) -> Arc<dyn TableProvider> {
+    Arc::new(GenericRows { slot: RowsSlot::Transition(table.name.clone()), schema: Arc::clone(&table.schema) })
 }
 
 #[derive(Debug)]
@@ -106,7 +128,7 @@ impl GenericRows {
             Boundedness::Bounded,
         );
         let properties = Arc::new(properties.with_scheduling_type(SchedulingType::Cooperative));
-        Ok(Arc::new(GenericRowsExec { slot: self.slot, projection, properties }))
+        Ok(Arc::new(GenericRowsExec { slot: self.slot.clone(), projection, properties }))
     }
 }
 

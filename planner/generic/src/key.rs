@@ -61,6 +61,7 @@ fn key_of_constants(
     let mut key = Vec::with_capacity(128);
     push_settings(&mut key, environment, catalog);
     push_policies(&mut key, shape, catalog);
+    push_transition_tables(&mut key, catalog);
     for (index, constant) in fingerprint.constants().iter().enumerate() {
         match (shape.is_generic_constant(index), constant.is_text) {
             (true, true) => {}
@@ -81,6 +82,16 @@ fn push_policies(key: &mut Vec<u8>, shape: &QueryShape, catalog: &StatementCatal
         let oids = catalog.view.table(*id).and_then(|table| catalog.policy_oids(table));
         key.extend(oids.as_ref().map_or(u32::MAX, |oids| oids.len() as u32).to_le_bytes());
         key.extend(oids.into_iter().flatten().flat_map(u32::to_le_bytes));
+    }
+}
+
+/// One function may serve the triggers of several tables, whose plans would replace one another.
+fn push_transition_tables(key: &mut Vec<u8>, catalog: &StatementCatalog) {
+    let tables = catalog.transition_tables();
+    key.push(tables.len() as u8);
+    for table in tables {
+        push_text(key, &table.name);
+        key.extend(table.source.0.to_le_bytes());
     }
 }
 

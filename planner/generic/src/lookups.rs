@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use arrow::datatypes::SchemaRef;
 use meridian_planner_catalog::routines::callee::DeclarationType;
 use meridian_planner_catalog::routines::datum::DatumType;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
@@ -55,6 +56,7 @@ enum Answer {
     Error,
     Flag(bool),
     Table(TableAnswer),
+    TransitionTable(SchemaRef),
     /// The query of a real-time aggregate has its watermark. Nothing else of a refresh matters to a plan.
     View {
         oid: u32,
@@ -127,6 +129,10 @@ impl CatalogLookups {
         })
     }
 
+    pub(crate) fn have_transition_table(&self) -> bool {
+        self.lookups.iter().any(|lookup| matches!(lookup.answer, Answer::TransitionTable(_)))
+    }
+
     pub(crate) fn have_barrier_view(&self) -> bool {
         self.lookups.iter().any(|lookup| matches!(&lookup.answer, Answer::View { view, .. } if view.options.is_barrier))
     }
@@ -174,6 +180,10 @@ fn ask(catalog: &StatementCatalog, question: &Question) -> Answer {
 
 fn find_relation(catalog: &StatementCatalog, name: &QualifiedName) -> Answer {
     let schema = name.schema.as_deref();
+    if let Some(table) = catalog.transition_table(schema, &name.name) {
+        return Answer::TransitionTable(Arc::clone(&table.schema));
+    }
+
     let Ok(view) = RelationProvider::view(catalog, schema, &name.name) else { return Answer::Error };
     if let Some(((mut view, query), object)) = view.zip(catalog.object(name)) {
         if let Some(continuous) = &mut view.continuous {

@@ -291,7 +291,13 @@ impl PlanTemplate {
         let takes_fast_path = catalog.uses_scan_strategies && !request.is_explained && !may_write;
         let mut reader = catalog.reader();
         reader.hides_rows = self.hides_rows;
-        let rows = request.query.as_ref().map(|query| query.rows.clone()).unwrap_or_default();
+
+        let mut rows = request.query.as_ref().map(|query| query.rows.clone()).unwrap_or_default();
+        if !catalog.transition_tables().is_empty() && self.lookups.have_transition_table() {
+            for table in catalog.transition_tables() {
+                rows.add_transition_table(table)?;
+            }
+        }
         Ok(PlanBindings { values, reader, rows, takes_fast_path })
     }
 

@@ -552,3 +552,31 @@ async fn cached_dml_plans_match_fresh_plans() {
     kept.run("CREATE ROLE reader; GRANT SELECT ON c TO reader; SET ROLE reader").await;
     assert_eq!(kept.fail("DELETE FROM c WHERE id = 9").await.0, "42501");
 }
+
+#[tokio::test]
+async fn plans_over_transition_tables_are_cached_for_each_table() {
+    let node = ServerNode::start();
+    let sql = node.connect().await;
+    sql.run(
+        "CREATE TABLE narrow (n int); CREATE TABLE wide (label text, n int8); CREATE TABLE log (total int8);
+         CREATE TABLE added AS SELECT -1 AS n;
+         CREATE FUNCTION add_up() RETURNS trigger LANGUAGE plpgsql AS $$
+         BEGIN INSERT INTO log SELECT sum(n) FROM added; RETURN NULL; END $$;
+         CREATE TRIGGER add_up AFTER INSERT ON narrow REFERENCING NEW TABLE AS added EXECUTE FUNCTION add_up();
+         CREATE TRIGGER add_up AFTER INSERT ON wide REFERENCING NEW TABLE AS added EXECUTE FUNCTION add_up()",
+    )
+    .await;
+    let hit_count = || -> u64 {
+        let (_, metrics) = node.get("/metrics").unwrap();
+        let line = metrics.lines().find_map(|line| line.strip_prefix("meridian_plan_cache_hits_total "));
+        line.unwrap().trim().parse().unwrap()
+    };
+
+    let earlier_count = hit_count();
+    for n in 1..=10 {
+        sql.run(&format!("INSERT INTO narrow VALUES ({n}), (100)")).await;
+        sql.run(&format!("INSERT INTO wide VALUES ('a', {n}), ('b', 1000)")).await;
+    }
+    assert!(hit_count() >= earlier_count + 14);
+    assert_eq!(sql.one("SELECT count(DISTINCT total), sum(total) FROM log").await, "20|11110");
+}

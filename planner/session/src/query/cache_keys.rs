@@ -5,6 +5,7 @@ use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_base::evaluation::SharedEvaluation;
 use meridian_planner_base::settings::SessionSettings;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
+use meridian_planner_generic::generic_rows::is_short;
 use meridian_planner_generic::key::{push_settings, push_text};
 use meridian_planner_syntax::statements::writes::WriteSyntax;
 use meridian_proto::SqlType;
@@ -45,7 +46,8 @@ impl Session {
 
     /// `None` if the routines that are compiled now serve no later statement.
     pub(crate) fn find_cache_origin(&self, catalog: &StatementCatalog) -> Option<CacheOrigin> {
-        if !self.may_use_cache(catalog) {
+        // No statement that reads a transition table is compiled.
+        if !self.caches_plans() || !catalog.overlay.has_shared_definitions() {
             return None;
         }
         let session_key = make_session_key(&self.environment(), catalog);
@@ -76,8 +78,10 @@ pub(crate) fn refusal_of(environment: &StatementEnvironment, catalog: &Statement
         Some("meridian.enable_plan_cache is off")
     } else if !environment.evaluation.is_eager() {
         Some("the plan evaluates only the rows that are read")
-    } else if !catalog.overlay.is_empty() {
+    } else if !catalog.overlay.has_shared_definitions() {
         Some("the transaction has a catalog of its own")
+    } else if !catalog.transition_tables().iter().all(is_short) {
+        Some("a transition table has many rows")
     } else {
         None
     }

@@ -117,6 +117,22 @@ RESET ROLE;
 DROP OWNED BY transition_writer;
 DROP ROLE transition_writer;
 
+-- A cached plan gets the rows of each statement, and follows a change of their columns.
+CREATE TABLE recurring (n int, label text);
+CREATE FUNCTION list_rows() RETURNS trigger LANGUAGE plpgsql AS $$ DECLARE known int8; BEGIN FOR attempt IN 1..3 LOOP
+  SELECT count(*) INTO known FROM fresh JOIN devices ON id = n; INSERT INTO log SELECT format('%s %s %s', attempt, known, f) FROM fresh f;
+  END LOOP; RETURN NULL; END $$;
+CREATE TRIGGER i AFTER INSERT ON recurring REFERENCING NEW TABLE AS fresh EXECUTE FUNCTION list_rows();
+CREATE TRIGGER plain AFTER UPDATE ON recurring EXECUTE FUNCTION list_rows();
+INSERT INTO recurring VALUES (1, 'a'), (2, 'b');
+INSERT INTO recurring SELECT 1, 'none' WHERE false;
+UPDATE recurring SET n = n + 1;
+INSERT INTO recurring VALUES (3, 'c');
+ALTER TABLE recurring ADD COLUMN further int DEFAULT 7;
+INSERT INTO recurring VALUES (1, 'd');
+SELECT entry FROM log ORDER BY entry COLLATE "C";
+DELETE FROM log;
+
 -- Totals that follow many rows.
 CREATE VIEW numbers AS SELECT n FROM generate_series(1, 2500) n;
 CREATE TABLE many (n int PRIMARY KEY, v int);
