@@ -25,6 +25,8 @@ const QUERIES: &[&str] = &[
     "SELECT time, v - lag(v) OVER (PARTITION BY job ORDER BY time) FROM a ORDER BY 1",
     "SELECT time, rank() OVER (PARTITION BY job % 7 ORDER BY v), sum(v) OVER (PARTITION BY tag) FROM a ORDER BY 1",
     "SELECT v FROM a ORDER BY tag DESC, time",
+    "SELECT time_bucket('1 hour', time), tag FROM a ORDER BY time",
+    "SELECT v, date_trunc('hour', time), tag FROM a ORDER BY v, time",
     "SELECT tag, v FROM a ORDER BY v, time OFFSET 15000 LIMIT 5",
     "SELECT count(*), sum(a.v - b.v) FROM a JOIN b USING (job)",
     "SELECT a.time, b.time FROM a LEFT JOIN b ON a.job = b.job AND a.v < b.v ORDER BY 1, 2",
