@@ -10,7 +10,7 @@ use datafusion::functions_aggregate::min_max;
 use datafusion::logical_expr::function::AccumulatorArgs;
 use datafusion::logical_expr::utils::AggregateOrderSensitivity;
 use datafusion::logical_expr::{
-    Accumulator, AggregateUDFImpl, GroupsAccumulator, ReversedUDAF, SetMonotonicity, Signature, StatisticsArgs,
+    Accumulator, AggregateUDFImpl, GroupsAccumulator, ReversedUDAF, Signature, StatisticsArgs,
 };
 use datafusion_functions_aggregate_common::aggregate::groups_accumulator::prim_op::PrimitiveGroupsAccumulator;
 use meridian_types::SqlType;
@@ -64,6 +64,8 @@ fn is_interval(args: &AccumulatorArgs) -> bool {
     *args.return_field.data_type() == SqlType::Interval.arrow()
 }
 
+// `set_monotonicity` is left out. DataFusion would take a running extreme for sorted with its NULLs last, and they come
+// first.
 macro_rules! delegate {
     ($aggregate:ident, $of_floats:ident, $wanted:expr) => {
         impl AggregateUDFImpl for $aggregate {
@@ -129,10 +131,6 @@ macro_rules! delegate {
 
             fn value_from_stats(&self, statistics: &StatisticsArgs) -> Option<ScalarValue> {
                 self.0.value_from_stats(statistics)
-            }
-
-            fn set_monotonicity(&self, data_type: &DataType) -> SetMonotonicity {
-                self.0.set_monotonicity(data_type)
             }
         }
     };

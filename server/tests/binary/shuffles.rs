@@ -24,6 +24,7 @@ const QUERIES: &[&str] = &[
     "SELECT job, v % 2, count(*) FROM a GROUP BY ROLLUP (1, 2) ORDER BY 1, 2, 3",
     "SELECT time, v - lag(v) OVER (PARTITION BY job ORDER BY time) FROM a ORDER BY 1",
     "SELECT time, rank() OVER (PARTITION BY job % 7 ORDER BY v), sum(v) OVER (PARTITION BY tag) FROM a ORDER BY 1",
+    "SELECT tag, max(job + nullif(v % 3, 0)) OVER (PARTITION BY tag ORDER BY time), time FROM a ORDER BY 1, 3",
     "SELECT v FROM a ORDER BY tag DESC, time",
     "SELECT time_bucket('1 hour', time), tag FROM a ORDER BY time",
     "SELECT v, date_trunc('hour', time), tag FROM a ORDER BY v, time",

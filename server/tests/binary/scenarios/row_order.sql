@@ -74,3 +74,7 @@ SELECT g, (SELECT name FROM letters WHERE id = g) FROM generate_series(9, 1, -1)
 SELECT id, (SELECT name FROM letters WHERE id = s.id) FROM (SELECT id FROM letters ORDER BY id DESC LIMIT 7) s;
 SELECT id, lag((SELECT name FROM letters WHERE id = s.id)) OVER () FROM (SELECT id FROM letters ORDER BY id DESC) s ORDER BY id;
 SELECT string_agg((SELECT name FROM letters WHERE id = g), ''), string_agg(g::text, '' ORDER BY g), count(DISTINCT g) FROM generate_series(9, 1, -1) g;
+-- A running extreme is NULL until its first value, so it is not sorted with its NULLs last.
+SELECT max(nullif(g, 1)) OVER (ORDER BY g) FROM generate_series(1, 4) g ORDER BY 1;
+SELECT min(nullif(-g, -1)) OVER (ORDER BY g) FROM generate_series(1, 4) g ORDER BY 1 DESC NULLS LAST;
+SELECT k, max(nullif(g, 1)) OVER (PARTITION BY k ORDER BY g) FROM generate_series(1, 2) k, generate_series(1, 3) g ORDER BY 1, 2;
