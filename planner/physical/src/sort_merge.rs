@@ -3,8 +3,10 @@
 use std::sync::Arc;
 
 use arrow::compute::SortOptions;
+use arrow::datatypes::{DataType, Schema};
 use datafusion::common::Result;
-use datafusion::physical_expr::expressions::UnKnownColumn;
+use datafusion::logical_expr::Operator;
+use datafusion::physical_expr::expressions::{BinaryExpr, UnKnownColumn, lit};
 use datafusion::physical_expr::{LexOrdering, PhysicalSortExpr};
 use datafusion::physical_plan::coalesce_partitions::CoalescePartitionsExec;
 use datafusion::physical_plan::joins::SortMergeJoinExec;
@@ -35,8 +37,20 @@ pub(crate) fn merge_join(join: &InMemoryJoin, left: ExecPlanRef, right: ExecPlan
 }
 
 fn sorted(plan: &ExecPlanRef, keys: Vec<JoinExprRef>) -> Option<ExecPlanRef> {
-    let order = LexOrdering::new(keys.into_iter().map(PhysicalSortExpr::new_default))?;
+    let schema = plan.schema();
+    let keys = keys.into_iter().map(|key| unify_zeros(key, &schema));
+    let order = LexOrdering::new(keys.map(PhysicalSortExpr::new_default))?;
     Some(Arc::new(SortExec::new(order, Arc::new(CoalescePartitionsExec::new(Arc::clone(plan))))))
+}
+
+/// A sort puts -0 before 0, and a merge takes the two for equal. It would then find its further keys out of order.
+fn unify_zeros(key: JoinExprRef, schema: &Schema) -> JoinExprRef {
+    let zero = match key.data_type(schema) {
+        Ok(DataType::Float32) => lit(0.0_f32),
+        Ok(DataType::Float64) => lit(0.0_f64),
+        _ => return key,
+    };
+    Arc::new(BinaryExpr::new(key, Operator::Plus, zero))
 }
 
 /// The rows of `plan` in the partitions and the order of `model`, on which the operators above may rely.
@@ -50,4 +64,38 @@ pub(crate) fn arranged_like(model: &ExecPlanRef, mut plan: ExecPlanRef) -> Resul
         plan = Arc::new(SortExec::new(order.clone(), plan).with_preserve_partitioning(true));
     }
     Ok(plan)
+}
+
+#[cfg(test)]
+mod tests {
+    use arrow::array::{ArrayRef, Float64Array, Int32Array, RecordBatch};
+    use datafusion::common::JoinType;
+    use datafusion::datasource::memory::MemorySourceConfig;
+    use datafusion::execution::TaskContext;
+    use datafusion::physical_plan::collect;
+    use meridian_fragment::join::column;
+
+    use super::*;
+
+    /// Two rows, which have the numbers 1 and 2 beside these floats.
+    fn make_side(floats: [f64; 2]) -> ExecPlanRef {
+        let floats: ArrayRef = Arc::new(Float64Array::from(floats.to_vec()));
+        let numbers: ArrayRef = Arc::new(Int32Array::from(vec![1, 2]));
+        let rows = RecordBatch::try_from_iter([("float", floats), ("number", numbers)]).unwrap();
+
+        let schema = rows.schema();
+        MemorySourceConfig::try_new_exec(&[vec![rows]], schema, None).unwrap()
+    }
+
+    #[tokio::test]
+    async fn both_zeros_meet_beside_a_further_key() {
+        let left = make_side([0.0, -0.0]);
+        let right = make_side([-0.0, 0.0]);
+        let pair = |position: usize| (column(&left.schema(), position), column(&right.schema(), position));
+        let join = InMemoryJoin { kind: JoinType::LeftSemi, on: vec![pair(0), pair(1)], ..InMemoryJoin::CROSS };
+
+        let merged = sort_merge(&join, &left, &right).unwrap().unwrap();
+        let batches = collect(merged, Arc::new(TaskContext::default())).await.unwrap();
+        assert_eq!(batches.iter().map(RecordBatch::num_rows).sum::<usize>(), 2);
+    }
 }
