@@ -6,6 +6,7 @@ pub(crate) mod averages;
 pub mod decimal_sums;
 mod frame_queue;
 pub mod deviations;
+mod pairs;
 pub(crate) mod numeric_sums;
 pub(crate) mod distinct_sums;
 mod interval_extremes;
@@ -35,5 +36,6 @@ pub fn functions() -> Vec<Arc<AggregateUDF>> {
     ];
     functions.extend(decimal_sums::functions());
     functions.extend(deviations::functions());
+    functions.extend(pairs::functions());
     functions
 }

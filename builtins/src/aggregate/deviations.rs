@@ -168,7 +168,7 @@ impl FrameSummary for VarianceMoments {
     }
 }
 
-fn overflow() -> datafusion::common::DataFusionError {
+pub(super) fn overflow() -> datafusion::common::DataFusionError {
     function_error(NUMERIC_VALUE_OUT_OF_RANGE, "value out of range: overflow")
 }
 

@@ -133,9 +133,8 @@ impl AggregateUDFImpl for MovingAggregate {
     }
 
     fn create_sliding_accumulator(&self, args: AccumulatorArgs) -> Result<Box<dyn Accumulator>> {
-        let subtracts_floats = ["corr", "covar", "regr_"].iter().any(|start| self.name().starts_with(start));
         match self.0.create_sliding_accumulator(args.clone()) {
-            Ok(own) if own.supports_retract_batch() && !subtracts_floats => Ok(own),
+            Ok(own) if own.supports_retract_batch() => Ok(own),
             _ => Ok(Box::new(FrameAccumulator::try_new(Arc::clone(&self.0), args)?)),
         }
     }

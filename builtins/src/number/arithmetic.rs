@@ -26,14 +26,13 @@ enum Operation {
     FloatMultiply,
     FloatDivide,
     FloatNegate,
-    OneNan,
     Round,
     NumericToDouble,
     DoubleToReal,
 }
 
 impl Operation {
-    const ALL: [Self; 12] = [
+    const ALL: [Self; 11] = [
         Self::IntegerAdd,
         Self::IntegerSubtract,
         Self::IntegerMultiply,
@@ -42,7 +41,6 @@ impl Operation {
         Self::FloatMultiply,
         Self::FloatDivide,
         Self::FloatNegate,
-        Self::OneNan,
         Self::Round,
         Self::NumericToDouble,
         Self::DoubleToReal,
@@ -58,7 +56,6 @@ impl Operation {
             Self::FloatMultiply => "float_multiply",
             Self::FloatDivide => "float_divide",
             Self::FloatNegate => "float_negate",
-            Self::OneNan => "one_nan",
             Self::Round => "round_half_even",
             Self::NumericToDouble => "numeric_to_double",
             Self::DoubleToReal => "double_to_real",
@@ -75,7 +72,7 @@ impl Operation {
     }
 
     fn takes_one(self) -> bool {
-        matches!(self, Self::FloatNegate | Self::OneNan | Self::Round | Self::NumericToDouble | Self::DoubleToReal)
+        matches!(self, Self::FloatNegate | Self::Round | Self::NumericToDouble | Self::DoubleToReal)
     }
 }
 
@@ -169,7 +166,6 @@ impl ScalarUDFImpl for CheckedArithmetic {
         let whole = args.args.iter().all(|arg| matches!(arg, ColumnarValue::Scalar(_)));
         let result = match (self.operation, args.args.as_slice()) {
             (Operation::FloatNegate, [value]) => numeric::neg(&value.to_array(args.number_rows)?)?.with_one_nan(),
-            (Operation::OneNan, [value]) => value.to_array(args.number_rows)?.with_one_nan(),
             (Operation::Round, [value]) => round(&value.to_array(args.number_rows)?)?,
             (Operation::NumericToDouble, [value]) => doubles(&value.to_array(args.number_rows)?)?,
             (Operation::DoubleToReal, [value]) => reals(&value.to_array(args.number_rows)?)?,

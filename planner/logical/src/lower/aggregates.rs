@@ -7,7 +7,7 @@ use arrow::datatypes::{DataType, FieldRef};
 use datafusion::common::Column;
 use datafusion::logical_expr::expr::{AggregateFunction, NullTreatment, WindowFunction, WindowFunctionParams};
 use datafusion::logical_expr::{
-    AggregateUDF, Expr, LogicalPlan, Operator, ReversedUDAF, SortExpr, WindowFrame, WindowFunctionDefinition, lit,
+    AggregateUDF, Expr, LogicalPlan, Operator, ReversedUDAF, SortExpr, WindowFrame, WindowFunctionDefinition,
 };
 use meridian_fragment::TreeWalk;
 use meridian_hyperfunctions::numerics::UNLIMITED;
@@ -188,17 +188,6 @@ impl QueryLowering<'_> {
                     values[1] = self.key(values[1].clone(), argument_type, KeyPurpose::Order)?;
                 }
                 self.emit(sink, name, values, &clauses)?
-            }
-            // The statistics of pairs are DataFusion's, which leaves NaNs as the processor makes them.
-            FunctionImpl::Kernel(name) if values.len() == 2 && aggregate.result == ExprType::Float8 => {
-                let mut result = self.emit(sink, name, values.clone(), &clauses)?;
-                if name == "regr_r2" {
-                    // A horizontal line fits perfectly. DataFusion has no result for it.
-                    let is_flat = self.emit(sink, "regr_syy", values.clone(), &clauses)?.expr.eq(lit(0.0));
-                    let is_line = self.emit(sink, "regr_sxx", values, &clauses)?.expr.not_eq(lit(0.0));
-                    result = LoweredExpr::constant(1.0).when(is_flat.and(is_line), Some(result));
-                }
-                self.kernel("one_nan", vec![result])?
             }
             FunctionImpl::Kernel(name) => self.emit(sink, name, values, &clauses)?,
             FunctionImpl::Special(special) => self.special_aggregate(sink, special, aggregate, values, clauses)?,

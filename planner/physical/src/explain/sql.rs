@@ -245,7 +245,6 @@ impl<'a> ExprPrinter<'a> {
                 }
             }
             ("numeric_negate" | "float_negate", [value]) => format!("(- {value})"),
-            ("one_nan", [value]) => value.clone(),
             ("timezone", [zone, time]) => format!("({time} AT TIME ZONE {zone})"),
             ("extract", [unit, time]) => format!("EXTRACT({} FROM {time})", unit.trim_matches('\'')),
             ("json_get", [json, path]) if is_path(&call.args()[1]) => format!("({json} #> {path})"),
