@@ -175,6 +175,10 @@ fn follow_arithmetic(operation: &str, arguments: &[Dependence]) -> Option<Depend
         ("to_double" | "double_of", []) => number.to_float()?,
         ("floor", []) => number.round_with(0)?,
         ("trunc", []) => number.without_negatives()?.round_with(0)?,
+        // A double between -1 and 0 becomes minus zero, unlike the 0 at the end of its span.
+        ("ceil" | "ceiling", []) if number.is_float => {
+            number.without_negatives()?.round_with(number.unit - number.step)?
+        }
         ("ceil" | "ceiling", []) => number.round_with(number.unit - number.step)?,
         ("round", []) => number.round_half_up()?,
         ("add", [addend]) => number.add(addend.whole_number()?)?,

@@ -56,6 +56,10 @@ SELECT md5(string_agg(concat_ws(' ', k, n, s), ',' ORDER BY k::text COLLATE "C")
   SELECT extract(epoch FROM date_bin('7 min', time, '2001-01-01 00:00:01Z')) AS k, count(*) AS n, sum(v) AS s FROM m GROUP BY 1) g;
 SELECT md5(string_agg(concat_ws(' ', k, n, s), ',' ORDER BY k::text COLLATE "C")), count(*) FROM (
   SELECT floor(extract(second FROM time)) AS k, count(*) AS n, sum(v) AS s FROM m GROUP BY 1) g;
+-- Only the times before the end of a span round up to minus zero.
+SELECT count(*) FILTER (WHERE k = '0'), count(*) FILTER (WHERE k = '-0') FROM (
+  SELECT ceil((date_part('epoch', time) - 1711846800) / 600)::text AS k FROM m
+  WHERE time BETWEEN '2024-03-30Z' AND '2024-04-01Z' ORDER BY time LIMIT 1000) r;
 SET timezone = 'Europe/Berlin';
 SELECT md5(string_agg(concat_ws(' ', k, n, s), ',' ORDER BY k::text COLLATE "C")), count(*) FROM (
   SELECT to_char(time, 'YYYY-MM-DD HH24') AS k, count(*) AS n, sum(v) AS s FROM m GROUP BY 1) g;
