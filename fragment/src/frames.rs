@@ -156,7 +156,12 @@ impl PartitionKeys {
 
         for (row, number) in self.numbers.iter().enumerate() {
             let Some(number) = number.filter(|number| !is_infinite(*number)) else { continue };
-            let first_beyond = number + distance + i128::from(is_end);
+            let mut first_beyond = number + distance + i128::from(is_end);
+            if self.is_time {
+                // Nor does any distance lead to an infinite time. The edges would fall from one row to the next.
+                first_beyond = first_beyond.clamp(i128::from(i64::MIN) + 1, i128::from(i64::MAX));
+            }
+
             while self.numbers.get(edge).is_some_and(|next| next.is_some_and(|next| next < first_beyond)) {
                 edge += 1;
             }

@@ -85,3 +85,8 @@ SELECT max(d) FROM (SELECT stddev(n * 1e300::float8) OVER (ORDER BY n ROWS 2 PRE
 --> error 22003
 SELECT t, count(*) OVER (ORDER BY t RANGE BETWEEN INTERVAL '2 hours' PRECEDING AND INTERVAL '1 hour' PRECEDING)
 FROM unnest('{-infinity, 2024-01-01 00:00, 2024-01-01 01:00, infinity, infinity, NULL}'::timestamp[]) t ORDER BY t;
+-- An offset beyond all times, which PostgreSQL rejects, reaches no infinite one.
+--! SELECT sum(n) OVER (ORDER BY t RANGE BETWEEN UNBOUNDED PRECEDING AND INTERVAL '200000000 days' PRECEDING) FROM (VALUES ('-infinity'::timestamp, 1::float8), ('2024-01-01', 2), ('infinity', 4)) v (t, n) ORDER BY t;
+--> 1; 1; 7
+--! SELECT sum(n) OVER (ORDER BY t RANGE BETWEEN INTERVAL '200000000 days' FOLLOWING AND UNBOUNDED FOLLOWING) FROM (VALUES ('-infinity'::timestamp, 1::float8), ('2024-01-01', 2), ('infinity', 4)) v (t, n) ORDER BY t;
+--> 7; 4; 4
