@@ -20,6 +20,7 @@ pub mod ordered_sets;
 pub(crate) mod wide_sums;
 pub(crate) mod sums;
 pub mod framed;
+mod bit_strings;
 
 use std::sync::Arc;
 
@@ -37,5 +38,6 @@ pub fn functions() -> Vec<Arc<AggregateUDF>> {
     functions.extend(decimal_sums::functions());
     functions.extend(deviations::functions());
     functions.extend(pairs::functions());
+    functions.extend(bit_strings::functions());
     functions
 }

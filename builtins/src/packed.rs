@@ -5,6 +5,7 @@ mod networks;
 mod ranges;
 mod multiranges;
 mod zoned_times;
+pub(crate) mod bits;
 
 use std::sync::Arc;
 
@@ -15,7 +16,8 @@ use datafusion::logical_expr::ScalarUDF;
 use crate::form::all_valid;
 
 pub fn functions() -> Vec<Arc<ScalarUDF>> {
-    [networks::functions(), ranges::functions(), multiranges::functions(), zoned_times::functions()].concat()
+    [networks::functions(), ranges::functions(), multiranges::functions(), zoned_times::functions(), bits::functions()]
+        .concat()
 }
 
 /// An array with the result of `one` for each row without NULL.

@@ -243,6 +243,7 @@ impl MetaCommand {
             _ if self.restores_chosen_slots() || self.has_collations() => ClusterVersion::THIRD,
             _ if self.copied_objects().iter().any(has_collations_or_column_grants) => ClusterVersion::THIRD,
             _ if self.has_transition_tables() || self.has_table_without_columns() => ClusterVersion::THIRD,
+            _ if self.type_version() == ClusterVersion::THIRD => ClusterVersion::THIRD,
             Self::PendingDdl { step: PendingDdlStep::Transfer(step), .. } if step.restores_lost_chunks() => {
                 ClusterVersion::THIRD
             }
@@ -277,18 +278,24 @@ impl MetaCommand {
                 ClusterVersion::SECOND
             }
             _ if self.has_missing_values() || self.has_row_security() => ClusterVersion::SECOND,
-            _ => self.types().into_iter().map(type_version).max().unwrap_or_default(),
+            _ => self.type_version(),
         }
     }
 
-    /// The types of the columns that the command defines.
-    fn types(&self) -> Vec<&SqlType> {
-        if let Self::CreateObject { object, .. } | Self::AlterObject(object) = self
-            && let ObjectKind::View(view) = &object.kind
-        {
-            return view.types.iter().collect();
+    /// The first cluster version that has the types of all columns that the command defines or copies.
+    fn type_version(&self) -> ClusterVersion {
+        let mut types = match self {
+            Self::CreateObject { object, .. } | Self::AlterObject(object) => types_within(object),
+            _ => self.columns().map(|column| &column.sql_type).collect(),
+        };
+        for copied in self.copied_objects() {
+            match copied {
+                CatalogObject::Table(table) => types.extend(table.schema.columns.iter().map(|column| &column.sql_type)),
+                CatalogObject::Object(object) => types.extend(types_within(object)),
+                _ => {}
+            }
         }
-        self.columns().map(|column| &column.sql_type).collect()
+        types.into_iter().map(version_of_type).max().unwrap_or_default()
     }
 
     fn has_collations(&self) -> bool {
@@ -397,10 +404,19 @@ impl MetaCommand {
 }
 
 /// The first cluster version whose catalog can hold the type (R43).
-fn type_version(sql_type: &SqlType) -> ClusterVersion {
+fn version_of_type(sql_type: &SqlType) -> ClusterVersion {
     match sql_type.innermost() {
-        SqlType::Packed(packed) if *packed as usize > PackedType::DateRange as usize => ClusterVersion::SECOND,
+        SqlType::Packed(PackedType::Bit(_) | PackedType::Varbit(_)) => ClusterVersion::THIRD,
+        SqlType::Packed(packed) if packed.range().is_some() => ClusterVersion::SECOND,
         _ => ClusterVersion::NONE,
+    }
+}
+
+/// The types of a view's columns, or of the parts of a user's type.
+fn types_within(object: &SchemaObject) -> Vec<&SqlType> {
+    match &object.kind {
+        ObjectKind::View(view) => view.types.iter().collect(),
+        _ => object.parts().iter().map(|part| &part.sql_type).collect(),
     }
 }
 

@@ -1,4 +1,5 @@
-//! Types whose values are packed into byte strings: network addresses, times with a zone, ranges and multiranges.
+//! Types whose values are packed into byte strings: network addresses, times with a zone, ranges, multiranges and bit
+//! strings. A bit string has the byte `0` or `1` of ASCII for each bit, which pages compress.
 //!
 //! The bytes sort as the values do, and equal values have equal bytes. Pages, zone maps, hashes, sorts and joins
 //! therefore treat them as bytea. Only `numrange` and `nummultirange` are compared by [`range::key`].
@@ -27,10 +28,14 @@ pub enum PackedType {
     TsMultirange,
     TstzMultirange,
     DateMultirange,
+    /// Exact number of bits; `None` for any number, as a literal has.
+    Bit(Option<u32>),
+    /// Most bits; `None` for any number.
+    Varbit(Option<u32>),
 }
 
 /// Each type with the name that `format_type` returns, its OID, and the OID of its arrays.
-const ENTRIES: [(PackedType, &str, u32, u32); 15] = [
+const ENTRIES: [(PackedType, &str, u32, u32); 17] = [
     (PackedType::Inet, "inet", 869, 1041),
     (PackedType::Cidr, "cidr", 650, 651),
     (PackedType::Timetz, "time with time zone", 1266, 1270),
@@ -46,6 +51,8 @@ const ENTRIES: [(PackedType, &str, u32, u32); 15] = [
     (PackedType::TsMultirange, "tsmultirange", 4533, 6152),
     (PackedType::TstzMultirange, "tstzmultirange", 4534, 6153),
     (PackedType::DateMultirange, "datemultirange", 4535, 6155),
+    (PackedType::Bit(None), "bit", 1560, 1561),
+    (PackedType::Varbit(None), "bit varying", 1562, 1563),
 ];
 
 impl PackedType {
@@ -73,18 +80,45 @@ impl PackedType {
     }
 
     #[must_use]
+    pub fn is_bits(self) -> bool {
+        matches!(self, Self::Bit(_) | Self::Varbit(_))
+    }
+
+    /// The declared length of a bit string.
+    #[must_use]
+    pub fn length(self) -> Option<u32> {
+        if let Self::Bit(length) | Self::Varbit(length) = self { length } else { None }
+    }
+
+    /// The type with another declared length. Types without lengths stay as they are.
+    #[must_use]
+    pub fn with_length(self, length: Option<u32>) -> Self {
+        match self {
+            Self::Bit(_) => Self::Bit(length),
+            Self::Varbit(_) => Self::Varbit(length),
+            other => other,
+        }
+    }
+
+    /// The name without a length.
+    #[must_use]
     pub fn name(self) -> &'static str {
-        ENTRIES[self as usize].1
+        self.entry().1
     }
 
     #[must_use]
     pub fn oid(self) -> u32 {
-        ENTRIES[self as usize].2
+        self.entry().2
     }
 
     #[must_use]
     pub fn array_oid(self) -> u32 {
-        ENTRIES[self as usize].3
+        self.entry().3
+    }
+
+    fn entry(self) -> (Self, &'static str, u32, u32) {
+        let plain = self.with_length(None);
+        *ENTRIES.iter().find(|(packed, ..)| *packed == plain).expect("each type has an entry")
     }
 }
 

@@ -16,7 +16,7 @@
 //! | bytea | Binary | |
 //! | jsonb | Utf8 | PostgreSQL's normal form |
 //! | json | Utf8 | as it was written |
-//! | inet, cidr, timetz, ranges | Binary | as [`crate::packed`] writes them |
+//! | inet, cidr, timetz, ranges, bit strings | Binary | as [`crate::packed`] writes them |
 //! | T[] | List(T) | one dimension |
 //! | composite types | Utf8 | PostgreSQL's text form under the default settings |
 
@@ -271,6 +271,7 @@ impl SqlType {
             Self::Numeric(Some(limits)) if *limits == NUMERIC_UNLIMITED => -1,
             Self::Numeric(Some((precision, scale))) => ((i32::from(*precision) << 16) | i32::from(*scale)) + 4,
             Self::Varchar(Some(length)) | Self::Char(length) => i32::try_from(*length).map_or(-1, |n| n + 4),
+            Self::Packed(packed) => packed.length().map_or(-1, u32::cast_signed),
             Self::Array(element) => element.typmod(),
             _ => -1,
         }
@@ -328,6 +329,9 @@ impl SqlType {
             ("bytea", None) => Self::Bytea,
             ("jsonb", None) => Self::Jsonb,
             ("json", None) => Self::Json,
+            ("bit", _) => Self::Packed(PackedType::Bit(length()?.or(Some(1)))),
+            ("\"bit\"", None) => Self::Packed(PackedType::Bit(None)),
+            ("bit varying" | "varbit", _) => Self::Packed(PackedType::Varbit(length()?)),
             (name, None) => Self::Packed(PackedType::parse(name)?),
             _ => return None,
         })
@@ -369,6 +373,22 @@ impl SqlType {
     #[must_use]
     pub fn innermost(&self) -> &Self {
         if let Self::Array(element) = self { element.innermost() } else { self }
+    }
+
+    /// Whether the values are bit strings, or arrays of them.
+    #[must_use]
+    pub fn has_bits(&self) -> bool {
+        matches!(self.innermost(), Self::Packed(packed) if packed.is_bits())
+    }
+
+    /// The type whose bit strings may have any length, as those of a parameter may.
+    #[must_use]
+    pub fn without_bit_length(&self) -> Self {
+        match self {
+            Self::Packed(packed) => Self::Packed(packed.with_length(None)),
+            Self::Array(element) => Self::Array(Box::new(element.without_bit_length())),
+            other => other.clone(),
+        }
     }
 
     /// The type of a range's bounds.
@@ -426,7 +446,12 @@ impl fmt::Display for SqlType {
             Self::Bytea => f.write_str("bytea"),
             Self::Jsonb => f.write_str("jsonb"),
             Self::Json => f.write_str("json"),
-            Self::Packed(packed) => f.write_str(packed.name()),
+            // Without quotes, the name would mean a length of 1.
+            Self::Packed(PackedType::Bit(None)) => f.write_str("\"bit\""),
+            Self::Packed(packed) => match packed.length() {
+                Some(length) => write!(f, "{}({length})", packed.name()),
+                None => f.write_str(packed.name()),
+            },
             Self::Record(record) => f.write_str(&record.shown),
             Self::Array(element) => write!(f, "{element}[]"),
         }
@@ -451,6 +476,10 @@ mod tests {
             SqlType::Uuid,
             SqlType::Json,
             SqlType::Packed(PackedType::Timetz),
+            SqlType::Packed(PackedType::Bit(None)),
+            SqlType::Packed(PackedType::Bit(Some(1))),
+            SqlType::Packed(PackedType::Varbit(None)),
+            SqlType::Array(Box::new(SqlType::Packed(PackedType::Varbit(Some(9))))),
             SqlType::Array(Box::new(SqlType::Packed(PackedType::Inet))),
         ] {
             assert_eq!(SqlType::parse(&sql_type.to_string()), Some(sql_type.clone()));

@@ -159,7 +159,7 @@ const FEATURES: [MissingFeature; 6] = [
 ];
 
 /// Types of PostgreSQL 15 that no value can have here.
-const TYPES: &str = "bit box circle jsonpath line lseg macaddr macaddr8 money path pg_lsn point polygon varbit xml";
+const TYPES: &str = "box circle jsonpath line lseg macaddr macaddr8 money path pg_lsn point polygon xml";
 
 impl MissingFeature {
     fn error(&self, kind: &str, name: &str) -> SqlError {

@@ -5,7 +5,7 @@ use meridian_planner_base::catalog_types::CatalogType;
 use meridian_proto::packed::PackedType;
 
 use crate::derivation::DerivedCollation;
-use crate::types::{BoundField, ExprType, OID};
+use crate::types::{BIT, BoundField, ExprType, OID};
 
 /// Where a cast is allowed. Each context also allows the casts of those before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -67,6 +67,8 @@ pub fn context_of(from: &ExprType, to: &ExprType) -> Option<CastContext> {
         | (ExprType::Json, Jsonb)
         | (Jsonb, ExprType::Json) => Assignment,
         (ExprType::Packed(range), ExprType::Packed(multirange)) if multirange.range() == Some(*range) => Explicit,
+        (from, to) if from.is_bits() && to.is_bits() => Implicit,
+        (Int4 | Int8, bit) | (bit, Int4 | Int8) if *bit == BIT => Explicit,
         (Int4, Bool) | (Bool, Int4) | (Jsonb, Bool) => Explicit,
         (Jsonb, to) if is_number(to) => Explicit,
         (Date, Time) => return None,
@@ -116,7 +118,9 @@ pub fn extension_of(from: &ExprType, to: &ExprType) -> Option<CastContext> {
         (Timestamp | Timestamptz, Int4) | (ExprType::Float8, Timestamp | Timestamptz) => CastContext::Explicit,
         (from, Bytea) if from.is_integer() => CastContext::Explicit,
         (from, ExprType::Jsonb) if *from == Bool || is_number(from) => CastContext::Explicit,
-        (from, ExprType::Array(to)) if from == to.as_ref() && !from.is_string() => CastContext::Explicit,
+        (from, ExprType::Array(to)) if from == to.as_ref() && !from.is_string() && !from.is_bits() => {
+            CastContext::Explicit
+        }
         (ExprType::Array(_), Catalog(vector)) if vector.is_vector() => CastContext::Explicit,
         _ => return None,
     })

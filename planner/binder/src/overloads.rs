@@ -66,6 +66,7 @@ pub(crate) fn choose<'a>(
     if fitting.is_empty() {
         return OverloadChoice::None;
     }
+    keep_best(&mut fitting, |overload| !overload.guesses_bits(&given));
     keep_best(&mut fitting, |overload| !overload.function.is_extension);
     keep_best(&mut fitting, |overload| !overload.mistakes_zone(arguments));
     // The array after VARIADIC is compared by its elements.
@@ -253,6 +254,16 @@ impl<'a> OverloadCandidate<'a> {
         let is_rare = |value_type: &ExprType| matches!(value_type, ExprType::Json | ExprType::Packed(_));
         let is_guessed = |at: usize| *given[at] == ExprType::Unknown && self.declared(at).is_some_and(is_rare);
         !given.iter().copied().any(is_rare) && (0..given.len()).any(is_guessed)
+    }
+
+    /// Whether a built-in function would read an unknown argument as a bit string although no other argument is one.
+    /// Released versions lacked the type, so `get_bit('ab', 1)` must go on reading a bytea.
+    fn guesses_bits(&self, given: &[&ExprType]) -> bool {
+        let is_guessed =
+            |at: usize| *given[at] == ExprType::Unknown && self.declared(at).is_some_and(ExprType::is_bits);
+        self.function.schema.is_none()
+            && !given.iter().copied().any(ExprType::is_bits)
+            && (0..given.len()).any(is_guessed)
     }
 
     /// Whether an unknown argument would be read as a time zone although it looks like a bound.

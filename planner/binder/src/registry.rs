@@ -13,7 +13,7 @@ pub use self::function::{
     OverloadParameter, SpecialFunction, TypePattern, Volatility,
 };
 
-const TABLES: [&str; 16] = [
+const TABLES: [&str; 17] = [
     include_str!("registry/operators.txt"),
     include_str!("registry/operator_functions.txt"),
     include_str!("registry/numbers.txt"),
@@ -24,6 +24,7 @@ const TABLES: [&str; 16] = [
     include_str!("registry/json.txt"),
     include_str!("registry/packed.txt"),
     include_str!("registry/multiranges.txt"),
+    include_str!("registry/bits.txt"),
     include_str!("registry/system.txt"),
     include_str!("registry/descriptions.txt"),
     include_str!("registry/timescale.txt"),

@@ -49,6 +49,7 @@ pub enum ExprType {
     Bytea,
     Jsonb,
     Json,
+    /// Never with a length, which is a [`Typmod`].
     Packed(PackedType),
     /// A type of the catalogs, but none of their arrays.
     Catalog(CatalogType),
@@ -62,6 +63,8 @@ pub enum ExprType {
 
 pub const OID: ExprType = ExprType::Catalog(CatalogType::Oid);
 pub const NAME: ExprType = ExprType::Catalog(CatalogType::Name);
+pub const BIT: ExprType = ExprType::Packed(PackedType::Bit(None));
+pub const VARBIT: ExprType = ExprType::Packed(PackedType::Varbit(None));
 
 /// The length or the digits that a column or a cast declares. An array's typmod applies to its elements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -150,6 +153,7 @@ pub struct DomainTypes(pub Vec<Arc<DomainType>>);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TypeCategory {
     Array,
+    BitString,
     Boolean,
     Composite,
     DateTime,
@@ -245,6 +249,7 @@ impl ExprType {
             Self::Timestamptz | Self::Timestamp | Self::Date | Self::Time => TypeCategory::DateTime,
             Self::Packed(PackedType::Timetz) => TypeCategory::DateTime,
             Self::Packed(PackedType::Inet | PackedType::Cidr) => TypeCategory::Network,
+            Self::Packed(PackedType::Bit(_) | PackedType::Varbit(_)) => TypeCategory::BitString,
             Self::Packed(_) => TypeCategory::Range,
             Self::Interval => TypeCategory::Timespan,
             Self::Enum(_) => TypeCategory::Enum,
@@ -260,6 +265,7 @@ impl ExprType {
     pub fn is_preferred(&self) -> bool {
         matches!(self, Self::Bool | Self::Float8 | Self::Text | Self::Timestamptz | Self::Interval)
             || *self == OID
+            || *self == VARBIT
             || *self == Self::Packed(PackedType::Inet)
     }
 
@@ -276,6 +282,11 @@ impl ExprType {
     #[must_use]
     pub fn is_string(&self) -> bool {
         self.category() == TypeCategory::String
+    }
+
+    #[must_use]
+    pub fn is_bits(&self) -> bool {
+        self.category() == TypeCategory::BitString
     }
 
     /// Whether values have a collation: strings, their arrays, and literals that may still become either.
@@ -339,7 +350,9 @@ impl ExprType {
             SqlType::Bytea => Self::Bytea,
             SqlType::Jsonb => Self::Jsonb,
             SqlType::Json => Self::Json,
-            SqlType::Packed(packed) => Self::Packed(*packed),
+            SqlType::Packed(packed) => {
+                return (Self::Packed(packed.with_length(None)), packed.length().map(Typmod::Length));
+            }
             SqlType::Record(record) => Self::of_composite(record, &EnumTypes::default()),
             SqlType::Array(element) => {
                 let (element, typmod) = Self::of_sql(element);
@@ -391,6 +404,7 @@ impl ExprType {
             (Self::Bytea | Self::Summary(_), _) => SqlType::Bytea,
             (Self::Jsonb, _) => SqlType::Jsonb,
             (Self::Json, _) => SqlType::Json,
+            (Self::Packed(packed), Some(Typmod::Length(length))) => SqlType::Packed(packed.with_length(Some(length))),
             (Self::Packed(packed), _) => SqlType::Packed(*packed),
             (Self::Record(record), _) if let Some(composite) = &record.composite => {
                 SqlType::Record(Arc::clone(composite))
@@ -489,7 +503,7 @@ impl ExprType {
         match (self, typmod) {
             (Self::Array(element), _) => format!("{}[]", element.innermost().shown(typmod)),
             (_, Some(Typmod::Modifier(modifier))) => modifier.type_name(&self.sql_type(None)),
-            (_, Some(_)) => self.sql_type(typmod).to_string(),
+            (Self::Packed(_), _) | (_, Some(_)) => self.sql_type(typmod).to_string(),
             (_, None) => self.to_string(),
         }
     }
@@ -524,6 +538,7 @@ impl fmt::Display for ExprType {
         match self {
             Self::Unknown => f.write_str("unknown"),
             Self::Char => f.write_str("character"),
+            Self::Packed(packed) => f.write_str(packed.name()),
             Self::Catalog(catalog_type) => f.write_str(catalog_type.name()),
             Self::Summary(summary) => f.write_str(summary.name()),
             Self::Enum(enum_type) => f.write_str(&enum_type.shown()),

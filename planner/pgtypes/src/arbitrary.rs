@@ -126,7 +126,7 @@ pub fn columns() -> Vec<(String, SqlType)> {
 
 /// All types, and arrays of some of them.
 #[must_use]
-pub fn types() -> [SqlType; 30] {
+pub fn types() -> [SqlType; 32] {
     let array = |element: SqlType| SqlType::Array(Box::new(element));
     [
         SqlType::Bool,
@@ -159,5 +159,7 @@ pub fn types() -> [SqlType; 30] {
         SqlType::Packed(PackedType::NumRange),
         SqlType::Packed(PackedType::DateRange),
         SqlType::Packed(PackedType::TstzRange),
+        SqlType::Packed(PackedType::Bit(Some(4))),
+        SqlType::Packed(PackedType::Varbit(None)),
     ]
 }

@@ -32,7 +32,7 @@ use crate::types::integer::exact;
 use crate::types::multirange;
 use crate::types::numeric::PrecisionScale;
 use crate::types::{array, boolean, bytea, float, integer, jsonb, numeric, record, string, uuid};
-use crate::types::{network, range};
+use crate::types::{bits, network, range};
 
 /// Collects the values of one column. After an error the builder must be dropped.
 pub struct ColumnBuilder {
@@ -501,6 +501,7 @@ fn packed_of_text(packed_type: PackedType, text: &[u8], format: &FormatSettings)
             multirange::of_ranges(multirange::parse(text)?, |text| packed_of_text(range, text, format))?
         }
         None if packed_type == PackedType::Timetz => datetime::parse_timetz(text, format)?.encode(),
+        None if packed_type.is_bits() => bits::parse(text, packed_type)?,
         None => network::parse(text, packed_type)?.encode(),
     })
 }
@@ -514,6 +515,7 @@ fn packed_of_binary(packed_type: PackedType, bytes: &[u8]) -> Result<Vec<u8>, Va
             multirange::of_ranges(multirange::parse_binary(bytes)?, |bytes| packed_of_binary(range, bytes))?
         }
         None if packed_type == PackedType::Timetz => timetz_of_binary(bytes)?.encode(),
+        None if packed_type.is_bits() => bits::parse_binary(bytes, packed_type)?,
         None => network::parse_binary(bytes, packed_type)?.encode(),
     })
 }

@@ -26,7 +26,7 @@ use crate::date_style::DateStyle;
 use crate::datetime::{self, RecentHour};
 use crate::format::{ByteaOutput, FormatSettings};
 use crate::interval_style::IntervalStyle;
-use crate::types::{array, bytea, float, integer, numeric, string, uuid};
+use crate::types::{array, bits, bytea, float, integer, numeric, string, uuid};
 use crate::types::{network, range as ranges, record};
 
 pub(crate) use short::SHORT_BYTES;
@@ -73,6 +73,7 @@ pub(crate) enum EncoderColumn {
     Interval(IntervalMonthDayNanoArray, IntervalStyle),
     Uuid(FixedSizeBinaryArray),
     Bytea(BinaryArray, ByteaOutput),
+    Bits(BinaryArray),
     /// inet, or with the flag cidr.
     Network(Vec<Option<NetworkAddress>>, bool),
     Timetz(Vec<Option<ZonedTime>>),
@@ -155,6 +156,7 @@ impl ValueEncoder {
             },
             EncoderColumn::Uuid(values) => uuid::write(values.value(row), out),
             EncoderColumn::Bytea(values, output) => bytea::write(values.value(row), *output, out),
+            EncoderColumn::Bits(values) => out.put_slice(values.value(row)),
             EncoderColumn::Network(values, is_cidr) => {
                 out.put_slice(values[row].map(|network| network.text(*is_cidr)).unwrap_or_default().as_bytes())
             }
@@ -223,6 +225,7 @@ impl ValueEncoder {
             }
             EncoderColumn::Uuid(values) => out.put_slice(values.value(row)),
             EncoderColumn::Bytea(values, _) => out.put_slice(values.value(row)),
+            EncoderColumn::Bits(values) => bits::write_binary(values.value(row), out),
             EncoderColumn::Network(values, is_cidr) => {
                 values[row].into_iter().for_each(|value| network::write_binary(value, *is_cidr, out))
             }

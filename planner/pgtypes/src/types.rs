@@ -5,6 +5,7 @@ pub(crate) mod boolean;
 pub(crate) mod integer;
 pub(crate) mod uuid;
 pub(crate) mod bytea;
+pub(crate) mod bits;
 pub(crate) mod float;
 pub(crate) mod string;
 pub(crate) mod jsonb;

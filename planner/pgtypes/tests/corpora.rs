@@ -8,7 +8,7 @@ use meridian_pgtypes::arbitrary::{copy_arbitrary, types, value_arbitrary};
 use meridian_pgtypes::{FormatSettings, ValueEncoder, from_text};
 
 /// A text for each of [`types`].
-const TEXTS: [&str; 30] = [
+const TEXTS: [&str; 32] = [
     "true",
     "-32768",
     "2147483647",
@@ -39,6 +39,8 @@ const TEXTS: [&str; 30] = [
     "(1.50,2.000]",
     "[0044-03-15 BC,infinity]",
     r#"["2024-02-29 12:34:56+05:30",)"#,
+    "xA",
+    "101001011",
 ];
 
 const COPIES: [(&str, u8, &[u8]); 5] = [

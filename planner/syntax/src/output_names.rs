@@ -98,6 +98,8 @@ fn type_name(data_type: &DataType) -> String {
         DataType::Time(_, TimezoneInfo::WithTimeZone | TimezoneInfo::Tz) => "timetz",
         DataType::Time(..) => "time",
         DataType::Interval { .. } => "interval",
+        DataType::Bit(_) => "bit",
+        DataType::BitVarying(_) | DataType::VarBit(_) => "varbit",
         _ if let Some(element) = element_type(data_type) => return type_name(element),
         DataType::Custom(name, _)
             if let [.., last] = &name.0[..]

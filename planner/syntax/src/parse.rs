@@ -566,7 +566,7 @@ fn parameter_type(declared: &ast::DataType) -> Result<SqlType, SqlError> {
         Some(CatalogType::Oid) => Ok(SqlType::Int8),
         Some(named) if named.is_named() => Ok(SqlType::Text),
         _ if user_type(declared).is_some() => Ok(SqlType::Text),
-        _ => sql_type(declared),
+        _ => Ok(sql_type(declared)?.without_bit_length()),
     }
 }
 

@@ -124,9 +124,12 @@ fn is_binary_or_octal(zero: &TokenWithSpan, rest: &TokenWithSpan) -> bool {
 /// Appends a quoted text to the one before it, if a line ends between the two.
 fn continues_string(next: &mut TokenWithSpan, before: &mut TokenWithSpan) -> bool {
     match (&mut before.token, &next.token) {
-        (Token::SingleQuotedString(text), Token::SingleQuotedString(more))
-            if before.span.end.line < next.span.start.line =>
-        {
+        (
+            Token::SingleQuotedString(text)
+            | Token::SingleQuotedByteStringLiteral(text)
+            | Token::HexStringLiteral(text),
+            Token::SingleQuotedString(more),
+        ) if before.span.end.line < next.span.start.line => {
             text.push_str(more);
             before.span.end = next.span.end;
             true

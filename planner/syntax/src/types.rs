@@ -23,6 +23,8 @@ pub fn row_schema(columns: &[(&str, SqlType)]) -> SchemaRef {
 }
 
 pub const VARCHAR_LENGTH_MAX: u32 = 10_485_760;
+/// Most bits that a type may declare, as in PostgreSQL.
+const BIT_LENGTH_MAX: u32 = 8 * VARCHAR_LENGTH_MAX;
 
 /// The SQL type for a type name.
 pub fn sql_type(data_type: &DataType) -> Result<SqlType, SqlError> {
@@ -56,6 +58,8 @@ pub fn sql_type(data_type: &DataType) -> Result<SqlType, SqlError> {
         DataType::Interval { .. } => SqlType::Interval,
         DataType::Uuid => SqlType::Uuid,
         DataType::Bytea => SqlType::Bytea,
+        DataType::Bit(length) => bits(PackedType::Bit(None), length.or(Some(1)))?,
+        DataType::BitVarying(length) | DataType::VarBit(length) => bits(PackedType::Varbit(None), *length)?,
         DataType::JSONB => SqlType::Jsonb,
         DataType::JSON => SqlType::Json,
         _ if let Some(element) = element_type(data_type)
@@ -90,6 +94,8 @@ fn keyword_form(data_type: &DataType) -> Option<DataType> {
         ("timetz", []) => DataType::Time(Some(digits), TimezoneInfo::Tz),
         ("timestamp", []) => DataType::Timestamp(Some(digits), TimezoneInfo::None),
         ("timestamptz", []) => DataType::Timestamp(Some(digits), TimezoneInfo::Tz),
+        ("bit", []) => DataType::Bit(Some(digits)),
+        ("varbit", []) => DataType::VarBit(Some(digits)),
         ("numeric", []) => DataType::Numeric(ExactNumberInfo::Precision(digits)),
         ("numeric", [scale]) => DataType::Numeric(ExactNumberInfo::PrecisionAndScale(digits, scale.parse().ok()?)),
         _ => return None,
@@ -168,6 +174,10 @@ fn custom(name: &str, arguments: &[String]) -> Result<SqlType, SqlError> {
     if folded == "bpchar" && arguments.is_empty() {
         return Ok(SqlType::Text);
     }
+    // Only the keyword means a length of 1.
+    if folded == "bit" && arguments.is_empty() {
+        return Ok(SqlType::Packed(PackedType::Bit(None)));
+    }
     // Users' types have no arguments, so a name with some cannot be one of theirs.
     let missing = || missing_type(folded.rsplit('.').next()?).filter(|_| !arguments.is_empty());
     SqlType::parse(&text).ok_or_else(|| missing().unwrap_or_else(|| unknown_type(name)))
@@ -212,6 +222,17 @@ fn character_length(length: Option<CharacterLength>) -> Result<Option<u32>, SqlE
             Ok(Some(length as u32))
         }
         Some(_) => Err(SqlError::new(INVALID_PARAMETER_VALUE, "length for type varchar cannot exceed 10485760")),
+    }
+}
+
+fn bits(plain: PackedType, length: Option<u64>) -> Result<SqlType, SqlError> {
+    let name = if plain == PackedType::Bit(None) { "bit" } else { "varbit" };
+    let invalid = |limit: &str| SqlError::new(INVALID_PARAMETER_VALUE, format!("length for type {name} {limit}"));
+    match length {
+        None => Ok(SqlType::Packed(plain)),
+        Some(0) => Err(invalid("must be at least 1")),
+        Some(length) if length > u64::from(BIT_LENGTH_MAX) => Err(invalid(&format!("cannot exceed {BIT_LENGTH_MAX}"))),
+        Some(length) => Ok(SqlType::Packed(plain.with_length(Some(length as u32)))),
     }
 }
 

@@ -9,7 +9,7 @@ use crate::common::{
 const REGISTRY: &str = "planner/binder/src/registry";
 
 /// The tables of the registry with their headings, in the order of the page. The operators are left out.
-const TOPICS: [(&str, &str); 15] = [
+const TOPICS: [(&str, &str); 16] = [
     ("timescale", "Time series and administration"),
     ("toolkit", "The toolkit"),
     ("aggregates", "Aggregates and windows"),
@@ -21,6 +21,7 @@ const TOPICS: [(&str, &str); 15] = [
     ("json", "json"),
     ("packed", "Networks and ranges"),
     ("multiranges", "Multiranges"),
+    ("bits", "Bit strings"),
     ("system", "Sessions and catalogs"),
     ("descriptions", "Counters and properties of objects"),
     ("contrib", "pg_stat_statements, pgcrypto, tablefunc and uuid-ossp"),

@@ -169,6 +169,32 @@ async fn transition_tables_and_tables_without_columns_wait_for_the_finalized_upg
 }
 
 #[tokio::test]
+async fn stored_bit_strings_wait_for_the_finalized_upgrade() {
+    let (_directory, node) = open(&releases().join("cf528f7c/data.tar.zst"));
+    let sql = node.connect().await;
+    sql.run("CREATE TABLE switches (n int)").await;
+    sql.run("INSERT INTO switches VALUES (5)").await;
+    assert_eq!(sql.one("SELECT n::bit(4) | B'1000' FROM switches").await, "1101");
+
+    let statements = [
+        "CREATE TABLE masks (mask bit varying[])",
+        "ALTER TABLE switches ADD flags bit(3) DEFAULT '101'",
+        "CREATE VIEW switch_bits AS SELECT n::bit(4) FROM switches",
+        "CREATE DOMAIN nibble AS bit(4)",
+        "CREATE FUNCTION flip(bit) RETURNS bit LANGUAGE sql AS 'SELECT ~ $1'",
+    ];
+    for statement in statements {
+        assert_eq!(sql.fail(statement).await.0, "55000", "{statement}");
+    }
+
+    finalize(&node);
+    for statement in statements {
+        sql.run(statement).await;
+    }
+    assert_eq!(sql.one("SELECT flip(flags) FROM switches").await, "010");
+}
+
+#[tokio::test]
 async fn the_tier_the_backup_and_the_points_of_3af33f2a_serve_in_both_cluster_versions() {
     let (_directory, mut node) = open(&releases().join("3af33f2a/data.tar.zst"));
     for version in [1, 2] {

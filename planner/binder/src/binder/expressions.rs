@@ -13,6 +13,7 @@ use super::errors::{foreign_syntax, place_of, place_of_name, syntax};
 use super::keyword_calls::BARE;
 use super::operators::{not, symbol_of};
 use crate::tree::{BoundExpr, IsTest, SublinkKind};
+use crate::types::{BIT, BoundField};
 use crate::{Result, deeper};
 
 impl Binder<'_> {
@@ -45,6 +46,15 @@ impl Binder<'_> {
             Syntax::UnaryOp { op, expr } => self.unary(*op, expr),
             Syntax::Function(call) => self.function(call),
             Syntax::Cast { kind, expr, data_type, format: None } => self.written_cast(kind, expr, data_type),
+            // Before a literal, the keyword does not mean a length of 1.
+            Syntax::TypedString(ast::TypedString {
+                data_type: ast::DataType::Bit(None),
+                value,
+                uses_odbc_syntax: _,
+            }) => {
+                let text = self.expr(&Syntax::Value(value.clone()))?;
+                self.cast(text, &BoundField::new("", BIT))
+            }
             Syntax::TypedString(ast::TypedString { data_type, value, uses_odbc_syntax: _ }) => {
                 self.written_cast(&ast::CastKind::Cast, &Syntax::Value(value.clone()), data_type)
             }

@@ -20,7 +20,7 @@ use super::{Binder, QueryParameter};
 use crate::Result;
 use crate::casts::CastContext;
 use crate::tree::{BoundExpr, ColumnRef, ExprKind};
-use crate::types::{BoundField, ExprType, OID, Typmod};
+use crate::types::{BIT, BoundField, ExprType, OID, Typmod};
 
 /// Most parameters of a statement. The protocol counts them with 16 bits.
 pub(super) const PARAMETERS_MAX: usize = 65_535;
@@ -49,9 +49,10 @@ impl Binder<'_> {
             Value::Boolean(flag) => BoundExpr::new(ExprKind::Constant((*flag).into()), ExprType::Bool),
             Value::Null => null(),
             Value::Placeholder(name) => self.parameter(name)?,
-            Value::SingleQuotedByteStringLiteral(_) | Value::HexStringLiteral(_) => {
-                return Err(SqlError::unsupported("bit string literals are not supported"));
+            Value::SingleQuotedByteStringLiteral(digits) => {
+                self.read_literal(Some(format!("b{digits}")), &BIT, None)?
             }
+            Value::HexStringLiteral(digits) => self.read_literal(Some(format!("x{digits}")), &BIT, None)?,
             other => return Err(foreign_syntax(other)),
         })
     }

@@ -197,7 +197,8 @@ impl DatumType {
         let [from, wanted] = [self, to].map(|datum_type| types::ExprType::of_sql(&datum_type.sql).0);
         // A cast would truncate a string that an assignment must reject.
         let is_cast = |value_type: &types::ExprType| {
-            !value_type.innermost().is_string() && value_type.innermost().composite().is_none()
+            let element = value_type.innermost();
+            !element.is_string() && !element.is_bits() && element.composite().is_none()
         };
         let has_cast = context_of(&from, &wanted).is_some_and(|first| first <= CastContext::Assignment);
         let has_cast = has_cast && to.sql.record().is_none();

@@ -354,6 +354,7 @@ impl StatementCatalog {
         Ok(match self.declared(text)? {
             DeclarationType::Value(value_type) => match value_type.sql {
                 _ if value_type.name.as_ref().is_some_and(|name| name.contains('.')) => value_type.shown(),
+                _ if value_type.sql.has_bits() => value_type.sql.without_bit_length().to_string(),
                 SqlType::Numeric(_) => "numeric".to_owned(),
                 SqlType::Varchar(_) | SqlType::Char(_) => "character varying".to_owned(),
                 _ => value_type.shown(),

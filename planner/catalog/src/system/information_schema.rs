@@ -327,15 +327,18 @@ fn short_name(column: &ColumnRow) -> &'static str {
 }
 
 pub(super) fn length(column: &ColumnRow) -> Option<i32> {
-    let is_sized = matches!(short_name(column), "varchar" | "bpchar") && column.typmod >= LENGTH_HEADER;
-    is_sized.then(|| column.typmod - LENGTH_HEADER)
+    match short_name(column) {
+        "varchar" | "bpchar" if column.typmod >= LENGTH_HEADER => Some(column.typmod - LENGTH_HEADER),
+        "bit" | "varbit" if column.typmod >= 0 => Some(column.typmod),
+        _ => None,
+    }
 }
 
 pub(super) fn octets(column: &ColumnRow) -> Option<i32> {
-    match length(column) {
-        Some(length) => length.checked_mul(CHARACTER_BYTES),
-        None => matches!(short_name(column), "text" | "varchar" | "bpchar").then_some(TEXT_BYTES),
+    if !matches!(short_name(column), "text" | "varchar" | "bpchar") {
+        return None;
     }
+    length(column).map_or(Some(TEXT_BYTES), |length| length.checked_mul(CHARACTER_BYTES))
 }
 
 /// Precision, radix of the precision, and scale of a number.

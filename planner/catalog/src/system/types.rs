@@ -51,6 +51,9 @@ pub(super) fn type_name(oid: u32, typmod: Option<i32>) -> Option<String> {
             None if typmod.is_some() => return Some("bpchar".to_owned()),
             None => return Some("character".to_owned()),
         },
+        "bit" if typmod.is_none() => return Some("bit".to_owned()),
+        "bit" => SqlType::Packed(PackedType::Bit(limits.map(i32::cast_unsigned))),
+        "varbit" => SqlType::Packed(PackedType::Varbit(limits.map(i32::cast_unsigned))),
         "time" => SqlType::Time,
         "timetz" => SqlType::Packed(PackedType::Timetz),
         "timestamp" => SqlType::Timestamp,
@@ -100,6 +103,9 @@ mod tests {
         check(1043, Some(14), "character varying(10)");
         check(1042, Some(7), "character(3)");
         check(1042, Some(-1), "bpchar");
+        check(1560, None, "bit");
+        check(1560, Some(-1), "\"bit\"");
+        check(1563, Some(5), "bit varying(5)[]");
         check(1184, Some(3), "timestamp(3) with time zone");
         check(1007, Some(-1), "integer[]");
         check(18, None, "\"char\"");

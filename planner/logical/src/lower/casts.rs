@@ -12,7 +12,6 @@ use meridian_planner_binder::types::{ExprType, TypeCategory, Typmod};
 use meridian_proto::packed::PackedType;
 use meridian_proto::types::UTC;
 
-use super::strings::limited;
 use super::value::DeclaredType;
 use super::{LoweredExpr, QueryLowering, Result};
 use crate::functions::simplified;
@@ -63,6 +62,13 @@ impl QueryLowering<'_> {
             (ExprType::Packed(_), ExprType::Packed(packed)) if packed.range().is_some() => {
                 self.kernel("multirange_of", vec![value])?
             }
+            (ExprType::Int4 | ExprType::Int8, bits) if bits.is_bits() => {
+                let length = if let Some(Typmod::Length(length)) = to.typmod { length } else { 1 };
+                let length = LoweredExpr::constant(length.cast_signed());
+                return self.kernel("bits_of_integer", vec![value, length]);
+            }
+            (bits, ExprType::Int4) if bits.is_bits() => self.kernel("bits_to_integer", vec![value])?,
+            (bits, ExprType::Int8) if bits.is_bits() => self.kernel("bits_to_bigint", vec![value])?,
             (ExprType::Packed(PackedType::Timetz), Time) => self.kernel("timetz_local", vec![value])?,
             (Timestamptz, ExprType::Packed(PackedType::Timetz)) => {
                 self.kernel("timetz_at", vec![value, LoweredExpr::constant(self.zone())])?
@@ -108,7 +114,7 @@ impl QueryLowering<'_> {
             (_, Numeric) => return self.cast_number(value.arrow_cast(&DataType::Int64), to),
             _ => value.arrow_cast(&to.arrow()),
         };
-        Ok(limited(converted, to))
+        self.limited(converted, to)
     }
 
     /// Whether the optimizer would report the error of a cast of a constant, even if no row needs its value.

@@ -108,7 +108,8 @@ impl QueryLowering<'_> {
         let value = self.cast(value, from.into(), DeclaredType { value_type: output_type, typmod })?;
         if let (Some(_), Some(Typmod::Length(_))) = (column.value_type.element(), column.typmod) {
             // Only the reader of an array's text checks the lengths of its elements.
-            let text = self.output(value, DeclaredType::plain(&ExprType::Text.array()))?;
+            let held = if output_type.innermost().is_bits() { output_type.clone() } else { ExprType::Text.array() };
+            let text = self.output(value, DeclaredType::plain(&held))?;
             let (wanted, format) = (column.value_type.sql_type(column.typmod), &self.statement.environment.format);
             return Ok(LoweredExpr { data_type: wanted.arrow(), expr: from_text(text.expr, wanted, format) });
         }

@@ -7,7 +7,7 @@ use meridian_hyperfunctions::modifiers::round_time;
 use meridian_hyperfunctions::texts::{cast_text, pad_char};
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_binder::types::{ExprType, Typmod};
+use meridian_planner_binder::types::{BIT, ExprType, Typmod};
 use meridian_proto::SqlType;
 use meridian_proto::modifier::TypeModifier;
 
@@ -92,9 +92,25 @@ impl QueryLowering<'_> {
                 let texts = read(text, SqlType::Array(Box::new(SqlType::Text)));
                 return self.each(texts, |lowering, part| lowering.input(part, element));
             }
+            // A cast changes the length of a bit string, which the reader of a column would reject.
+            (bits, None) if bits.is_bits() => read(text, bits.sql_type(None)),
             _ => read(text, to.value_type.sql_type(to.typmod)),
         };
-        Ok(limited(value, to))
+        self.limited(value, to)
+    }
+
+    /// Brings a text or a bit string to its length, or rounds a time or a numeric to its digits.
+    pub(super) fn limited(&mut self, value: LoweredExpr, to: DeclaredType<'_>) -> Result<LoweredExpr> {
+        let expr = match to.typmod {
+            Some(Typmod::Length(length)) if to.value_type.is_bits() => {
+                let kernel = if *to.value_type == BIT { "bits_resize" } else { "bits_cut" };
+                return self.kernel(kernel, vec![value, LoweredExpr::constant(length.cast_signed())]);
+            }
+            Some(Typmod::Length(_)) => cast_text(value.expr, &to.value_type.sql_type(to.typmod)),
+            Some(Typmod::Modifier(modifier)) => round_time(value.expr, modifier),
+            _ => value.expr,
+        };
+        Ok(LoweredExpr { expr, ..value })
     }
 }
 
@@ -104,14 +120,4 @@ pub(super) fn padded(value: LoweredExpr, declared: DeclaredType<'_>) -> LoweredE
         (ExprType::Char, Some(Typmod::Length(length))) => LoweredExpr::text(pad_char(value.expr, length)),
         _ => value,
     }
-}
-
-/// Cuts a text to its length, or rounds a time or a numeric to its digits.
-pub(super) fn limited(value: LoweredExpr, to: DeclaredType<'_>) -> LoweredExpr {
-    let expr = match to.typmod {
-        Some(Typmod::Length(_)) => cast_text(value.expr, &to.value_type.sql_type(to.typmod)),
-        Some(Typmod::Modifier(modifier)) => round_time(value.expr, modifier),
-        _ => value.expr,
-    };
-    LoweredExpr { expr, ..value }
 }

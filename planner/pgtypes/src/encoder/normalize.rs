@@ -129,6 +129,7 @@ fn packed(packed_type: PackedType, values: &BinaryArray, format: &FormatSettings
     let Some(subtype) = SqlType::Packed(packed_type).subtype() else {
         return Some(match packed_type {
             _ if let Some(range) = packed_type.range() => multiranges(range, values, format),
+            PackedType::Bit(_) | PackedType::Varbit(_) => EncoderColumn::Bits(values.clone()),
             PackedType::Timetz => EncoderColumn::Timetz(values.iter().map(|bytes| ZonedTime::decode(bytes?)).collect()),
             _ => EncoderColumn::Network(
                 values.iter().map(|bytes| NetworkAddress::decode(bytes?)).collect(),

@@ -60,7 +60,8 @@ impl<'a> ExprPrinter<'a> {
         let packed = if let Some(SqlType::Packed(packed)) = SqlType::of_field(field) { Some(packed) } else { None };
         // An address may be compared with a network.
         Self {
-            packed: packed.map(|packed| if packed == PackedType::Cidr { PackedType::Inet } else { packed }),
+            packed: packed
+                .map(|packed| if packed == PackedType::Cidr { PackedType::Inet } else { packed.with_length(None) }),
             ..*self
         }
     }
@@ -384,7 +385,7 @@ fn function_of(kernel: &str) -> &str {
         Some(("inet", "merge" | "same_family")) | Some(("range", "merge")) => kernel,
         Some(("range", "of")) => "range",
         Some(("up", "to_two")) => "only_value",
-        Some(("decimal" | "inet" | "range" | "numrange", function)) => function,
+        Some(("bits" | "decimal" | "inet" | "range" | "numrange", function)) => function,
         _ => kernel,
     }
 }
@@ -402,7 +403,12 @@ fn operator_of(kernel: &str) -> Option<&'static str> {
                 _ => return None,
             }
         }
-        ("text" | "jsonb" | "array", "concat") => "||",
+        ("text" | "jsonb" | "array" | "bits", "concat") => "||",
+        ("bits", "and") => "&",
+        ("bits", "or") => "|",
+        ("bits", "xor") => "#",
+        ("bits", "shift_left") => "<<",
+        ("bits", "shift_right") => ">>",
         ("jsonb" | "array", "contains") => "@>",
         ("range", "contains" | "has") => "@>",
         ("array" | "inet" | "range", "overlaps") => "&&",

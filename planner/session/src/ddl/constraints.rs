@@ -11,6 +11,7 @@ use meridian_planner_syntax::name::QualifiedName;
 use meridian_planner_syntax::statements::constraints::{ConstraintSpec, SpecKind};
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::{Constraint, ConstraintKind, ForeignKey, KeyConstraint};
+use meridian_proto::packed::PackedType;
 use meridian_proto::pending_ddl::pending_ddl_of;
 use meridian_proto::role::Privileges;
 use meridian_proto::sqlstate::{
@@ -177,6 +178,7 @@ fn check_comparable(
         SqlType::Float4 => SqlType::Float8,
         SqlType::Numeric(_) => SqlType::Numeric(None),
         SqlType::Varchar(_) | SqlType::Char(_) => SqlType::Text,
+        SqlType::Packed(packed) if packed.is_bits() => SqlType::Packed(PackedType::Varbit(None)),
         other => other.clone(),
     };
     let pairs =

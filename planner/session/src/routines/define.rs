@@ -214,6 +214,9 @@ fn resolved(mut routine: RoutineDefinition, catalog: &StatementCatalog) -> Resul
     routine.name.schema = Some(catalog.namespace_for_new(&routine.name)?);
     for name in routine.type_names_mut() {
         *name = catalog.stored_type_name(name)?;
+        if SqlType::parse(name).is_some_and(|sql_type| sql_type.has_bits()) {
+            catalog.view.cluster_version().require(ClusterVersion::THIRD, "a routine with a bit string")?;
+        }
     }
     catalog.complete_aggregate(&mut routine)?;
     let implied =

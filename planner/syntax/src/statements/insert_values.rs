@@ -108,8 +108,12 @@ impl ValuesList {
         values.casts = vec![None; values.width];
         for (column, cast) in columns.iter().zip(&mut values.casts) {
             if let Some(name) = column.cast.filter(|name| !name.is_empty()) {
-                *cast =
-                    Some(SqlType::parse(name).filter(|sql_type| !matches!(sql_type.innermost(), SqlType::Char(_)))?);
+                let sql_type = SqlType::parse(name)?;
+                // A cast to `char` or `bit` cuts a value that the column would reject.
+                if matches!(sql_type.innermost(), SqlType::Char(_)) || sql_type.has_bits() {
+                    return None;
+                }
+                *cast = Some(sql_type);
             }
         }
         Some(ScannedRows { values, columns, rest })

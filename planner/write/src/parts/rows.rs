@@ -14,7 +14,7 @@ use arrow::datatypes::{Schema, SchemaRef};
 use datafusion::physical_expr::PhysicalExpr;
 use meridian_hyperfunctions::modifiers::round_array;
 use meridian_pgtypes::records::{pack, unpack, with_elements};
-use meridian_pgtypes::{FormatSettings, fit_length, to_text};
+use meridian_pgtypes::{FormatSettings, check_bit_length, fit_length, to_text};
 use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::side_effects::StateAccess;
@@ -189,9 +189,7 @@ impl RowMaker {
     /// Whether a provided NULL is the only reason for which a row can be rejected.
     fn rejects_only_nulls(&self) -> bool {
         let is_free = |(source, column): (&Source, &Column)| match source {
-            Source::Given(_) => {
-                column.modifier.is_none() && !matches!(column.sql_type, SqlType::Varchar(Some(_)) | SqlType::Char(_))
-            }
+            Source::Given(_) => column.modifier.is_none() && !has_length(&column.sql_type),
             Source::Null => !column.not_null,
             Source::Default(_) | Source::Stored(_) => false,
         };
@@ -417,13 +415,31 @@ fn cut(text: &str) -> String {
     format!("{}...", &text[..end])
 }
 
-/// Checks the lengths of varchar(n) and char(n), and rounds types such as timestamp(p).
+/// Whether a type limits the length of its values.
+pub(crate) fn has_length(sql_type: &SqlType) -> bool {
+    match sql_type {
+        SqlType::Varchar(Some(_)) | SqlType::Char(_) => true,
+        SqlType::Packed(packed) => packed.length().is_some(),
+        _ => false,
+    }
+}
+
+/// Checks the lengths of strings and of bit strings, and rounds types such as timestamp(p).
 fn fit(array: ArrayRef, column: &Column) -> Result<ArrayRef, SqlError> {
     match column.base_modifier() {
         Some(TypeModifier::UserType(_)) => Ok(array),
         Some(modifier) => Ok(round_array(&array, modifier)?),
+        None if column.sql_type.has_bits() => check_bit_lengths(&array, &column.sql_type).map(|()| array),
         None => fit_text(array, &column.sql_type),
     }
+}
+
+/// The elements of arrays were checked when their text was read.
+fn check_bit_lengths(array: &ArrayRef, sql_type: &SqlType) -> Result<(), SqlError> {
+    if let (SqlType::Packed(packed), Some(values)) = (sql_type, array.as_binary_opt::<i32>()) {
+        values.iter().flatten().try_for_each(|digits| check_bit_length(*packed, digits.len()))?;
+    }
+    Ok(())
 }
 
 fn fit_text(array: ArrayRef, sql_type: &SqlType) -> Result<ArrayRef, SqlError> {

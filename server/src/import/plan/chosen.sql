@@ -121,9 +121,9 @@ kept_types AS (
            'bool', 'int2', 'int4', 'int8', 'float4', 'float8', 'numeric', 'text', 'varchar', 'bpchar', 'name',
            'timestamptz', 'timestamp', 'date', 'time', 'timetz', 'interval', 'uuid', 'bytea', 'json', 'jsonb', 'inet',
            'cidr', 'int4range', 'int8range', 'numrange', 'tsrange', 'tstzrange', 'daterange', 'int4multirange',
-           'int8multirange', 'nummultirange', 'tsmultirange', 'tstzmultirange', 'datemultirange')
+           'int8multirange', 'nummultirange', 'tsmultirange', 'tstzmultirange', 'datemultirange', 'bit', 'varbit')
     UNION ALL
-    SELECT t.oid, t.typtype = 'd' AND has_arrays AND (t.typtypmod < 0 OR base.typname IN ('varchar', 'bpchar')
+    SELECT t.oid, t.typtype = 'd' AND has_arrays AND (t.typtypmod < 0 OR base.typname IN ('varchar', 'bpchar', 'bit', 'varbit')
                                                       OR base.typname = 'numeric' AND (t.typtypmod - 4) >> 16 <= 38)
     FROM kept_types k JOIN pg_type base USING (oid)
     JOIN pg_type t ON t.oid = base.typarray AND has_arrays

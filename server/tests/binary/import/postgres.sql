@@ -25,9 +25,9 @@ CREATE TYPE level AS ENUM ('low');
 ALTER TYPE place ADD ATTRIBUTE level level;
 CREATE TABLE sites (
     place place, stops place[], codes code[], net cidr, during tstzrange, opens timetz, who name, doc json,
-    wide numeric(50, 2), moments timestamp(0)[], shifts int4multirange);
+    wide numeric(50, 2), moments timestamp(0)[], shifts int4multirange, flags bit(3), masks varbit(4)[]);
 INSERT INTO sites VALUES (('a b', '(1,2)', 'low'), '{"(x,,)",NULL}', '{a,b}', '10.0/16', '[2024-01-01,)', '10:00+02', 'me',
-                          '{"b":1,  "a":2}', 1e40, '{2024-01-01}', '{[1,3),[5,8)}');
+                          '{"b":1,  "a":2}', 1e40, '{2024-01-01}', '{[1,3),[5,8)}', '101', '{1,0110}');
 
 CREATE TABLE readings (
     time timestamptz NOT NULL, device int REFERENCES "Plant's"."Devices" ON DELETE CASCADE, value float8, remark text,

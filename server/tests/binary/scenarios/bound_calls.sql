@@ -112,5 +112,5 @@ UPDATE texts t SET own = ROW(t.*)::text || (SELECT q::text FROM (SELECT t.*) q) 
 --> error 0A000
 --! SELECT '1'::money;
 --> error 0A000
---! CREATE TABLE flags (b bit(3));
+--! CREATE TABLE flags (b macaddr);
 --> error 0A000

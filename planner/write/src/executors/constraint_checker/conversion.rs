@@ -12,6 +12,8 @@ use meridian_planner_base::error::SqlError;
 use meridian_proto::SqlType;
 use meridian_proto::key_hash::canonical;
 
+use crate::parts::rows::has_length;
+
 /// The equal values of another type; NULL where that type has none.
 pub(super) fn equal_values(values: &ArrayRef, from: &SqlType, to: &SqlType) -> Result<ArrayRef, SqlError> {
     if may_differ_in_padding(to, from) {
@@ -51,13 +53,12 @@ pub(super) fn may_differ_in_padding(padded: &SqlType, other: &SqlType) -> bool {
 
 /// The values as an assignment stores them: rounded, and rejected if they are out of range or too long.
 pub(super) fn assigned_values(values: &ArrayRef, from: &SqlType, to: &SqlType) -> Result<ArrayRef, SqlError> {
-    let has_length = matches!(to, SqlType::Char(_) | SqlType::Varchar(Some(_)));
-    if *values.data_type() == to.arrow() && !has_length {
+    if *values.data_type() == to.arrow() && !has_length(to) {
         return Ok(Arc::clone(values));
     }
 
     // A `char` is assigned without its padding.
-    let from = if has_length { &SqlType::Text } else { from };
+    let from = if has_length(to) && !to.has_bits() { &SqlType::Text } else { from };
     let format = FormatSettings::default();
     let mut builder = ColumnBuilder::new(to, values.len());
     // Reading the digits checks the range.

@@ -17,6 +17,7 @@ use meridian_planner_base::error::SqlError;
 use meridian_planner_logical::row_expressions::loose_columns;
 use meridian_planner_physical::shuffle::RowSink;
 use meridian_proto::modifier::TypeModifier;
+use meridian_proto::packed::PackedType;
 use meridian_proto::rows::decode_rows;
 use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::CHECK_VIOLATION;
@@ -176,6 +177,16 @@ impl Draft<'_> {
         Ok(Some(cast_text(ident(&column.name), &SqlType::Char(length)).eq(trimmed)))
     }
 
+    /// Whether a bit string fits its column; `None` for a column without a number of bits.
+    fn has_bit_length(&self, column: &Column) -> Result<Option<Expr>, SqlError> {
+        let SqlType::Packed(packed) = column.sql_type else { return Ok(None) };
+        let Some(length) = packed.length() else { return Ok(None) };
+
+        let found = self.state.udf("bits_length")?.call(vec![ident(&column.name)]);
+        let length = lit(length.cast_signed());
+        Ok(Some(if matches!(packed, PackedType::Bit(_)) { found.eq(length) } else { found.lt_eq(length) }))
+    }
+
     /// A condition that is false for an invalid row, and true or NULL for any other.
     fn is_valid(&self) -> Result<Expression, SqlError> {
         let mut conditions = Vec::new();
@@ -190,7 +201,9 @@ impl Draft<'_> {
                 }
                 _ => None,
             };
-            for condition in self.is_short(definition)?.into_iter().chain(is_label) {
+            for condition in
+                self.is_short(definition)?.into_iter().chain(self.has_bit_length(definition)?).chain(is_label)
+            {
                 conditions.push(self.state.create_physical_expr(condition, &self.columns)?);
             }
 
