@@ -18,6 +18,7 @@ pub mod random;
 pub mod habits;
 pub mod settings;
 pub mod peers;
+pub mod lexer;
 pub mod statement_text;
 pub mod usage;
 pub mod activity;

@@ -7,6 +7,8 @@ use std::borrow::Cow;
 use std::fmt::Write;
 use std::sync::Arc;
 
+use crate::lexer::{Lexeme, LexemeKind, Lexer};
+
 /// Tokens that make up an id. The rest of a longer statement is mostly rows.
 const TOKENS_MAX: usize = 4096;
 const NORMALIZED_BYTES_MAX: usize = 2048;
@@ -176,10 +178,10 @@ impl Token {
     }
 }
 
-/// Reads any text. A string or comment without an end reaches to the end of the text.
+/// The lexemes of a text, in which a number has its sign.
 struct Tokens<'a> {
-    bytes: &'a [u8],
-    at: usize,
+    sql: &'a str,
+    lexer: Lexer<'a>,
     /// Whether a minus here is the sign of a number.
     follows_operator: bool,
 }
@@ -188,84 +190,32 @@ impl Iterator for Tokens<'_> {
     type Item = Token;
 
     fn next(&mut self) -> Option<Token> {
-        self.skip_blanks();
-        let start = self.at;
-        let (kind, end) = match self.bytes[start..] {
-            [] => return None,
-            [b';', ..] => (Kind::Semicolon, start + 1),
-            [b'"', ..] => (Kind::Quoted, self.end_of_quoted(start, false)),
-            [b'\'', ..] => (Kind::Constant, self.end_of_quoted(start, false)),
-            [b'e' | b'E', b'\'', ..] => (Kind::Constant, self.end_of_quoted(start + 1, true)),
-            [b'b' | b'B' | b'x' | b'X' | b'n' | b'N', b'\'', ..] => {
-                (Kind::Constant, self.end_of_quoted(start + 1, false))
+        let Lexeme { kind, start, mut end } = self.lexer.next()?;
+        let bytes = self.sql.as_bytes();
+
+        let kind = match (kind, &bytes[start..]) {
+            (LexemeKind::Word, _) => Kind::Word,
+            (LexemeKind::QuotedName | LexemeKind::UnicodeName, _) => Kind::Quoted,
+            (LexemeKind::Parameter, _) => Kind::Parameter,
+            (LexemeKind::Operator, [b'-', b'0'..=b'9', ..]) if self.follows_operator => {
+                end = self.lexer.next()?.end;
+                Kind::Constant
             }
-            [b'0'..=b'9', ..] | [b'.', b'0'..=b'9', ..] => (Kind::Constant, self.end_of_number(start)),
-            [b'-', b'0'..=b'9', ..] if self.follows_operator => (Kind::Constant, self.end_of_number(start + 1)),
-            [b'$', b'0'..=b'9', ..] => (Kind::Parameter, self.end_of(start + 1, |byte| byte.is_ascii_digit())),
-            [b'$', ..] => self.end_of_dollars(start).map_or((Kind::Symbol, start + 1), |end| (Kind::Constant, end)),
-            [first, ..] if is_word(first) => (Kind::Word, self.end_of(start, |byte| is_word(byte) || byte == b'$')),
-            _ => (Kind::Symbol, start + 1),
+            (LexemeKind::Punctuation, [b';', ..]) => Kind::Semicolon,
+            (LexemeKind::Operator | LexemeKind::Punctuation | LexemeKind::NamedParameter, _) => Kind::Symbol,
+            // Whatever lacks its end may hold a password.
+            _ => Kind::Constant,
         };
-        self.at = end;
-        self.follows_operator = kind == Kind::Symbol && !matches!(self.bytes[start], b')' | b']');
+
+        self.follows_operator = kind == Kind::Symbol && !matches!(bytes[start], b')' | b']');
         Some(Token { kind, start, end })
     }
 }
 
 impl<'a> Tokens<'a> {
     fn new(sql: &'a str) -> Self {
-        Self { bytes: sql.as_bytes(), at: 0, follows_operator: false }
+        Self { sql, lexer: Lexer::new(sql), follows_operator: false }
     }
-
-    fn skip_blanks(&mut self) {
-        let mut depth = 0_usize;
-        loop {
-            match self.bytes[self.at..] {
-                [b'/', b'*', ..] => (depth, self.at) = (depth + 1, self.at + 2),
-                [b'*', b'/', ..] if depth > 0 => (depth, self.at) = (depth - 1, self.at + 2),
-                [byte, ..] if depth > 0 || byte.is_ascii_whitespace() => self.at += 1,
-                [b'-', b'-', ..] => self.at = self.end_of(self.at, |byte| !matches!(byte, b'\n' | b'\r')),
-                _ => return,
-            }
-        }
-    }
-
-    fn end_of(&self, start: usize, belongs: impl Fn(u8) -> bool) -> usize {
-        start + self.bytes[start..].iter().take_while(|byte| belongs(**byte)).count()
-    }
-
-    fn end_of_quoted(&self, start: usize, has_escapes: bool) -> usize {
-        let (quote, mut at) = (self.bytes[start], start + 1);
-        loop {
-            match self.bytes[at..] {
-                [] => return at,
-                [b'\\', _, ..] if has_escapes => at += 2,
-                [first, second, ..] if first == quote && second == quote => at += 2,
-                [first, ..] if first == quote => return at + 1,
-                _ => at += 1,
-            }
-        }
-    }
-
-    fn end_of_number(&self, start: usize) -> usize {
-        let end = self.end_of(start, |byte| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_'));
-        match self.bytes[end - 1..] {
-            [b'e' | b'E', b'+' | b'-', ..] => self.end_of(end + 1, |byte| byte.is_ascii_digit()),
-            _ => end,
-        }
-    }
-
-    /// The end of a string such as `$tag$...$tag$`; `None` if none begins here.
-    fn end_of_dollars(&self, start: usize) -> Option<usize> {
-        let tag = self.bytes.get(start..=self.end_of(start + 1, is_word)).filter(|tag| tag.ends_with(b"$"))?;
-        let body = start + tag.len();
-        let length = self.bytes[body..].windows(tag.len()).position(|window| window == tag);
-        Some(length.map_or(self.bytes.len(), |length| body + length + tag.len()))
-    }
-}
-
-fn is_word(byte: u8) -> bool {
-    byte.is_ascii_alphanumeric() || byte == b'_' || byte >= 0x80
 }
 
 #[cfg(test)]

@@ -1,12 +1,12 @@
 //! Separates a query's text into its constants and its shape, the text without them. Queries of one shape differ only
-//! in their constants, so they can share a plan. The shape is found without a tokenizer or parser, since it is computed
-//! for every statement.
+//! in their constants, so they can share a plan. The shape is computed for every statement, from lexemes alone.
 //!
-//! Queries that cannot be split by looking at single characters have no shape: strings with a prefix or in dollar
-//! quotes, numbers with letters in them, several statements.
+//! Several statements have no shape, and neither has a query with a constant that must be decoded: a string with a
+//! prefix, in several pieces or in dollar quotes, or a number with letters in it.
 
 use std::borrow::Cow;
 
+use meridian_planner_base::lexer::{Lexeme, LexemeKind, Lexer};
 use sqlparser::tokenizer::Location;
 
 use crate::grammar::SqlGrammar;
@@ -69,21 +69,22 @@ impl Fingerprint {
         if text.len() > BYTES_MAX {
             return None;
         }
-        let (shape, constants) = (String::with_capacity(if is_write { text.len() + 1 } else { 0 }), Vec::new());
-        let mut scanner = Scanner { text, at: 0, end: text.len(), shape, constants, is_accepted: is_write };
-        scanner.shape.extend(is_write.then_some(char::from(WRITE)));
-        scanner.run()?;
-        let Scanner { end, mut shape, constants, is_accepted, .. } = scanner;
+        if !is_write && !begins_query(text) {
+            return None;
+        }
+
+        let mut builder = ShapeBuilder { text, shape: String::with_capacity(text.len() + 1), constants: Vec::new() };
+        if is_write {
+            builder.shape.push(WRITE.into());
+        }
+        let end = builder.add_statement()?;
+        let ShapeBuilder { mut shape, constants, .. } = builder;
+
         // A cached plan spares its shape the parser, so it must not serve a text that the current grammar rejects.
         if SqlGrammar::active() != SqlGrammar::Current {
             shape.extend([char::from(EARLIER_GRAMMAR), char::from(SqlGrammar::active() as u8)]);
         }
-        is_accepted.then(|| Self {
-            text: text[..end].into(),
-            shape: shape.into(),
-            constants,
-            origin: Location::new(1, 1),
-        })
+        Some(Self { text: text[..end].into(), shape: shape.into(), constants, origin: Location::new(1, 1) })
     }
 
     /// The fingerprint of the same text within a routine. No text has the shape, since it contains a NUL.
@@ -128,212 +129,76 @@ impl Fingerprint {
     }
 }
 
-struct Scanner<'a> {
-    text: &'a str,
-    at: usize,
-    /// End of the query, without a semicolon after it.
-    end: usize,
-    shape: String,
-    constants: Vec<ConstantSpan>,
-    /// Whether the text is known to be a write, or its first word was SELECT or WITH.
-    is_accepted: bool,
+fn begins_query(text: &str) -> bool {
+    let first = Lexer::new(text).map(|lexeme| lexeme.text(text)).find(|written| *written != "(");
+    first.is_some_and(|word| word.eq_ignore_ascii_case("select") || word.eq_ignore_ascii_case("with"))
 }
 
-impl Scanner<'_> {
-    /// Reads the whole text; `None` if it has no shape.
-    fn run(&mut self) -> Option<()> {
-        loop {
-            let is_apart = self.skip_blanks()?;
-            let Some(first) = self.byte(0) else { return Some(()) };
-            if first == b';' {
-                self.end = self.at;
-                return self.end();
-            }
-            if is_apart && !matches!(self.shape.as_bytes(), [] | [WRITE]) {
-                self.shape.push(' ');
-            }
-            self.scan_token(first)?;
-        }
-    }
+struct ShapeBuilder<'a> {
+    text: &'a str,
+    shape: String,
+    constants: Vec<ConstantSpan>,
+}
 
-    fn byte(&self, ahead: usize) -> Option<u8> {
-        self.text.as_bytes().get(self.at + ahead).copied()
-    }
-
-    /// Reads one word, constant or other character.
-    fn scan_token(&mut self, first: u8) -> Option<()> {
-        match first {
-            b'\'' => self.string(),
-            b'"' => self.copy_quoted(),
-            b'0'..=b'9' => self.number(),
-            b'.' if self.byte(1).is_some_and(|next| next.is_ascii_digit()) => self.number(),
-            b'$' => self.parameter(),
-            first if is_word(first) => self.word(),
-            first if first.is_ascii_graphic() => {
-                self.shape.push(first.into());
-                self.at += 1;
-                Some(())
+impl ShapeBuilder<'_> {
+    /// Returns the end of the statement, before any semicolon; `None` if the text has no shape.
+    fn add_statement(&mut self) -> Option<usize> {
+        let text = self.text;
+        let mut lexer = Lexer::new(text);
+        let mut previous: Option<Lexeme> = None;
+        while let Some(lexeme) = lexer.next() {
+            if lexeme.text(text) == ";" {
+                let is_last = lexer.all(|later| later.text(text) == ";");
+                return if is_last { Some(lexeme.start) } else { None };
             }
-            _ => None,
-        }
-    }
 
-    /// Skips blanks and comments. Returns whether there were any.
-    fn skip_blanks(&mut self) -> Option<bool> {
-        let start = self.at;
-        loop {
-            match (self.byte(0), self.byte(1)) {
-                (Some(b' ' | b'\t' | b'\n' | b'\r' | 12), _) => self.at += 1,
-                (Some(b'-'), Some(b'-')) => {
-                    let rest = &self.text[self.at..];
-                    self.at += rest.find(['\n', '\r']).unwrap_or(rest.len());
+            if let Some(previous) = previous {
+                if is_misplaced_constant(previous, lexeme) {
+                    return None;
                 }
-                (Some(b'/'), Some(b'*')) => self.skip_comment()?,
-                _ => return Some(self.at > start),
+                if previous.end < lexeme.start {
+                    self.shape.push(' ');
+                }
             }
+            self.add(lexeme)?;
+            previous = Some(lexeme);
         }
+        Some(text.len())
     }
 
-    /// Skips a comment, which may contain other comments.
-    fn skip_comment(&mut self) -> Option<()> {
-        let mut depth = 0;
-        loop {
-            match (self.byte(0)?, self.byte(1)?) {
-                (b'/', b'*') => (depth, self.at) = (depth + 1, self.at + 2),
-                (b'*', b'/') => (depth, self.at) = (depth - 1, self.at + 2),
-                _ => self.at += 1,
+    fn add(&mut self, lexeme: Lexeme) -> Option<()> {
+        let written = lexeme.text(self.text);
+        match lexeme.kind {
+            LexemeKind::PlainString => self.add_constant(lexeme, TEXT)?,
+            LexemeKind::Number => self.add_constant(lexeme, NUMBER)?,
+            LexemeKind::Word | LexemeKind::Operator | LexemeKind::Parameter => self.shape.push_str(written),
+            LexemeKind::QuotedName | LexemeKind::Punctuation if written.bytes().all(|byte| byte >= b' ') => {
+                self.shape.push_str(written);
             }
-            if depth == 0 {
-                return Some(());
-            }
+            _ => return None,
         }
-    }
-
-    /// Checks that only blanks and semicolons follow.
-    fn end(&mut self) -> Option<()> {
-        while self.byte(0) == Some(b';') {
-            self.at += 1;
-            self.skip_blanks()?;
-        }
-        self.byte(0).is_none().then_some(())
-    }
-
-    fn string(&mut self) -> Option<()> {
-        // Strings with a prefix such as `E'...'`, and adjacent strings, which SQL joins to one.
-        let before = self.shape.as_bytes();
-        let is_joined = match before {
-            [.., last] if is_word(*last) || last.is_ascii_digit() || matches!(last, b'&' | b'"') => true,
-            [.., TEXT] | [.., TEXT, b' '] => true,
-            _ => false,
-        };
-        if is_joined {
-            return None;
-        }
-        let end = self.end_of_quoted(b'\'')?;
-        self.constant(end, TEXT)
-    }
-
-    /// Position after the closing quote. A doubled quote is part of the quoted text.
-    fn end_of_quoted(&self, quote: u8) -> Option<usize> {
-        let bytes = self.text.as_bytes();
-        let mut at = self.at + 1;
-        loop {
-            at += bytes.get(at..)?.iter().position(|byte| *byte == quote)? + 1;
-            if bytes.get(at) != Some(&quote) {
-                return Some(at);
-            }
-            at += 1;
-        }
-    }
-
-    fn copy_quoted(&mut self) -> Option<()> {
-        let end = self.end_of_quoted(b'"')?;
-        let name = &self.text[self.at..end];
-        if name.bytes().any(|byte| byte < b' ') {
-            return None;
-        }
-        self.shape.push_str(name);
-        self.at = end;
         Some(())
     }
 
-    fn number(&mut self) -> Option<()> {
-        // A dot after a name or a parenthesis is not a decimal point.
-        let follows_name = self.shape.bytes().last().is_some_and(|last| is_word(last) || b"\")].".contains(&last));
-        if follows_name && self.byte(0) == Some(b'.') {
-            return None;
-        }
-        let bytes = self.text.as_bytes();
-        let digits = |mut at: usize| {
-            while bytes.get(at).is_some_and(u8::is_ascii_digit) {
-                at += 1;
-            }
-            at
-        };
-        let mut end = digits(self.at);
-        if bytes.get(end) == Some(&b'.') {
-            end = digits(end + 1);
-        }
-        if matches!(bytes.get(end), Some(b'e' | b'E')) {
-            let sign = usize::from(matches!(bytes.get(end + 1), Some(b'+' | b'-')));
-            end = digits(end + 1 + sign);
-        }
-        // `1a`, `0x1`, `1_000`, `1..2`, `1.e`.
-        if bytes.get(end).is_some_and(|next| is_word(*next) || matches!(next, b'.' | b'\'' | b'"' | b'$')) {
-            return None;
-        }
-        self.constant(end, NUMBER)
-    }
-
-    fn constant(&mut self, end: usize, mark: u8) -> Option<()> {
+    fn add_constant(&mut self, lexeme: Lexeme, marker: u8) -> Option<()> {
         if self.constants.len() == CONSTANTS_MAX {
             return None;
         }
-        self.constants.push(ConstantSpan { start: self.at, end, is_text: mark == TEXT });
-        self.shape.push(mark.into());
-        self.at = end;
+        self.constants.push(ConstantSpan { start: lexeme.start, end: lexeme.end, is_text: marker == TEXT });
+        self.shape.push(marker.into());
         Some(())
-    }
-
-    /// Copies a parameter such as `$1`. A dollar sign without digits begins a dollar-quoted string.
-    fn parameter(&mut self) -> Option<()> {
-        let digits = self.text.as_bytes()[self.at + 1..].iter().take_while(|byte| byte.is_ascii_digit()).count();
-        let follows_name = self.shape.bytes().last().is_some_and(is_word);
-        if digits == 0 || follows_name || self.byte(1 + digits).is_some_and(|next| is_word(next) || next == b'$') {
-            return None;
-        }
-        self.copy(1 + digits);
-        Some(())
-    }
-
-    fn word(&mut self) -> Option<()> {
-        let rest = &self.text.as_bytes()[self.at..];
-        let length = rest.iter().take_while(|byte| is_word(**byte) || byte.is_ascii_digit()).count();
-        // Names may contain a dollar sign, but rarely do, and the dollar sign may also begin a string.
-        if rest.get(length) == Some(&b'$') {
-            return None;
-        }
-        if !self.is_accepted {
-            let word = &rest[..length];
-            self.is_accepted = word.eq_ignore_ascii_case(b"select") || word.eq_ignore_ascii_case(b"with");
-            if !self.is_accepted {
-                return None;
-            }
-            self.shape.reserve(self.text.len());
-        }
-        self.copy(length);
-        Some(())
-    }
-
-    fn copy(&mut self, length: usize) {
-        self.shape.push_str(&self.text[self.at..self.at + length]);
-        self.at += length;
     }
 }
 
-/// Whether a byte is a letter of a name. All non-ASCII characters are letters.
-fn is_word(byte: u8) -> bool {
-    byte.is_ascii_alphabetic() || byte == b'_' || byte >= 0x80
+/// Whether a constant stands where sqlparser may take it for a name, as in `t.5` or `'a' 'b'`.
+fn is_misplaced_constant(previous: Lexeme, lexeme: Lexeme) -> bool {
+    let touches_value =
+        previous.end == lexeme.start && !matches!(previous.kind, LexemeKind::Operator | LexemeKind::Punctuation);
+    match lexeme.kind {
+        LexemeKind::PlainString => touches_value || previous.kind == LexemeKind::PlainString,
+        LexemeKind::Number => touches_value,
+        _ => false,
+    }
 }
 
 #[cfg(test)]

@@ -55,8 +55,7 @@ pub fn map_relation_literals(
     text: &str,
     replace: &dyn Fn(&QualifiedName) -> Option<String>,
 ) -> Result<String, SqlError> {
-    let mut tokens = tokenize(text)?;
-    tokens.retain(|token| !matches!(token.token, Token::Whitespace(_)));
+    let tokens = tokenize(text)?;
     let mut mapped = text.to_owned();
     for (at, token) in tokens.iter().enumerate().rev() {
         if let Some(content) = relation_literal(&tokens, at)

@@ -1,15 +1,21 @@
 //! Tokens of a statement's text. They are split into statements, and parsed by hand where sqlparser does not know a
 //! form. Errors name a token's position in the text.
 
+mod escapes;
+mod operators;
+mod builder;
+
+use std::sync::OnceLock;
+
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::supervision::checkpoint_before;
+use meridian_proto::sqlstate::{STATEMENT_TOO_COMPLEX, SYNTAX_ERROR};
+use sqlparser::tokenizer::{Location, Token, TokenWithSpan, Word};
+
+use self::builder::build_tokens;
+pub(crate) use self::operators::DOT_DOT;
 use crate::current_database::check_database;
 use crate::keywords::demote_keywords;
-use meridian_planner_base::error::SqlError;
-use meridian_planner_base::supervision::{checkpoint, checkpoint_before};
-use meridian_proto::sqlstate::{STATEMENT_TOO_COMPLEX, SYNTAX_ERROR};
-use sqlparser::dialect::PostgreSqlDialect;
-use sqlparser::tokenizer::Word;
-use sqlparser::tokenizer::{Location, Span, Token, TokenWithSpan, Tokenizer, TokenizerError, Whitespace};
-use std::sync::OnceLock;
 
 /// Maximum number of operators and brackets on one path into an expression. Each of them may add a level to the tree,
 /// which later passes traverse recursively.
@@ -29,70 +35,20 @@ pub static IS_STORED_NAME: OnceLock<IsStoredName> = OnceLock::new();
 
 /// The tokens of a text, without white space and comments.
 pub fn tokenize(text: &str) -> Result<Vec<TokenWithSpan>, SqlError> {
-    let mut tokens = Vec::new();
-    let checked = |token| {
-        checkpoint();
-        token
-    };
-    Tokenizer::new(&PostgreSqlDialect {}, text)
-        .tokenize_with_location_into_buf_with_mapper(&mut tokens, checked)
-        .map_err(|error| tokenizer_error(text, &error))?;
-    tokens.retain(|token| {
-        !matches!(
-            token.token,
-            Token::Whitespace(
-                Whitespace::Space | Whitespace::Tab | Whitespace::Newline | Whitespace::SingleLineComment { .. }
-            )
-        )
-    });
-    tokens.dedup_by(continues_string);
-    tokens.retain(|token| !matches!(token.token, Token::Whitespace(_)));
-    join_unicode_names(text, &mut tokens)?;
+    let mut tokens = build_tokens(text)?;
     tokens.shrink_to_fit();
     for token in &mut tokens {
         if let Token::Word(word) = &mut token.token {
             cut_name(word);
         }
     }
-    let hexadecimal = tokens.iter().find(|token| is_hexadecimal_number(text, token)).map(|token| (token, token));
-    let other =
-        || tokens.windows(2).find(|pair| is_binary_or_octal(&pair[0], &pair[1])).map(|pair| (&pair[0], &pair[1]));
-    if let Some((token, last)) = hexadecimal.or_else(other) {
-        let number = slice(text, token, last);
-        let message = format!("trailing junk after numeric literal at or near \"{number}\"");
-        return Err(SqlError::new(SYNTAX_ERROR, message).with_position(position_of(text, token.span.start)));
-    }
-    if tokens.iter().any(|token| sign_at_end(&token.token).is_some()) {
-        tokens = tokens.into_iter().flat_map(apart).collect();
-    }
+
     check_depth(&tokens)?;
     demote_keywords(&mut tokens);
+
     // The tokens are copied for each statement, and twice for the parser.
     checkpoint_before(3 * size_of_val(tokens.as_slice()));
     Ok(tokens)
-}
-
-/// Makes one name of each `U&"d\0061ta"`, which sqlparser reads as the operator `&` between two columns.
-fn join_unicode_names(text: &str, tokens: &mut Vec<TokenWithSpan>) -> Result<(), SqlError> {
-    for at in (0..tokens.len()).rev() {
-        if let [first, TokenWithSpan { token: Token::Ampersand, span }, last, ..] = &tokens[at..]
-            && let (Token::Word(prefix), Token::Word(name)) = (&first.token, &last.token)
-            && prefix.value.eq_ignore_ascii_case("u")
-            && prefix.quote_style.is_none()
-            && name.quote_style.is_some()
-            && (first.span.end, span.end) == (span.start, last.span.start)
-        {
-            checkpoint();
-            let literal = format!("U&'{}'", name.value.replace('\'', "''"));
-            let decoded = Tokenizer::new(&PostgreSqlDialect {}, &literal).tokenize().unwrap_or_default();
-            let [Token::UnicodeStringLiteral(name)] = decoded.as_slice() else {
-                return Err(syntax_error(text, Some(last)));
-            };
-            let name = TokenWithSpan::new(Token::make_word(name, Some('"')), first.span.union(&last.span));
-            tokens.splice(at..at + 3, [name]);
-        }
-    }
-    Ok(())
 }
 
 fn cut_name(word: &mut Word) {
@@ -103,68 +59,6 @@ fn cut_name(word: &mut Word) {
     if !IS_STORED_NAME.get().is_some_and(|is_stored| is_stored(&name)) {
         word.value = name[..name.floor_char_boundary(NAME_BYTES_MAX)].to_owned();
     }
-}
-
-/// Whether a token is a hexadecimal number such as `0x1F`, which PostgreSQL accepts from version 16 on. `x'1F'` is a
-/// bit string instead.
-fn is_hexadecimal_number(text: &str, token: &TokenWithSpan) -> bool {
-    matches!(token.token, Token::HexStringLiteral(_)) && text[offset_of(text, token.span.start)..].starts_with('0')
-}
-
-/// Whether two tokens are a number such as `0b101` or `0o17`. They would otherwise be a zero with an alias.
-fn is_binary_or_octal(zero: &TokenWithSpan, rest: &TokenWithSpan) -> bool {
-    let (Token::Number(digits, _), Token::Word(word)) = (&zero.token, &rest.token) else { return false };
-    let is_number = matches!(
-        word.value.as_bytes(),
-        [b'b' | b'B' | b'o' | b'O'] | [b'b' | b'B' | b'o' | b'O', b'0'..=b'9' | b'_', ..]
-    );
-    digits == "0" && is_number && word.quote_style.is_none() && zero.span.end == rest.span.start
-}
-
-/// Appends a quoted text to the one before it, if a line ends between the two.
-fn continues_string(next: &mut TokenWithSpan, before: &mut TokenWithSpan) -> bool {
-    match (&mut before.token, &next.token) {
-        (
-            Token::SingleQuotedString(text)
-            | Token::SingleQuotedByteStringLiteral(text)
-            | Token::HexStringLiteral(text),
-            Token::SingleQuotedString(more),
-        ) if before.span.end.line < next.span.start.line => {
-            text.push_str(more);
-            before.span.end = next.span.end;
-            true
-        }
-        _ => false,
-    }
-}
-
-/// An operator may end in a plus or minus sign only if it contains one of these characters.
-const SIGN_FRIENDS: &[char] = &['~', '!', '@', '#', '%', '^', '&', '|', '`', '?'];
-
-/// Splits an operator that ends in a sign, as PostgreSQL does for `v>-5`
-/// (<https://www.postgresql.org/docs/15/sql-syntax-lexical.html#SQL-SYNTAX-OPERATORS>). Returns the operator without
-/// the sign, and the sign.
-fn sign_at_end(token: &Token) -> Option<(&str, Token)> {
-    let Token::CustomBinaryOperator(name) = token else { return None };
-    if name.contains(SIGN_FRIENDS) {
-        return None;
-    }
-    let (operator, sign) = match (name.strip_suffix('-'), name.strip_suffix('+')) {
-        (Some(operator), _) => (operator, Token::Minus),
-        (_, Some(operator)) => (operator, Token::Plus),
-        (None, None) => return None,
-    };
-    (!operator.is_empty()).then_some((operator, sign))
-}
-
-fn apart(token: TokenWithSpan) -> Vec<TokenWithSpan> {
-    let Some((operator, sign)) = sign_at_end(&token.token) else { return vec![token] };
-    let Ok(before) = Tokenizer::new(&PostgreSqlDialect {}, operator).tokenize() else { return vec![token] };
-    let [before] = before.as_slice() else { return vec![token] };
-    let border = Location { column: token.span.end.column.saturating_sub(1), ..token.span.end };
-    let mut parts = apart(TokenWithSpan::new(before.clone(), Span::new(token.span.start, border)));
-    parts.push(TokenWithSpan::new(sign, Span::new(border, token.span.end)));
-    parts
 }
 
 /// Splits tokens at semicolons. Empty statements are dropped.
@@ -301,24 +195,6 @@ pub(crate) fn syntax_error(text: &str, token: Option<&TokenWithSpan>) -> SqlErro
         None => SqlError::new(SYNTAX_ERROR, "syntax error at end of input")
             .with_position(text.trim_end().chars().count() + 1),
     }
-}
-
-fn tokenizer_error(text: &str, error: &TokenizerError) -> SqlError {
-    let message = error.message.to_ascii_lowercase();
-    let what = if message.contains("dollar") {
-        "unterminated dollar-quoted string"
-    } else if message.contains("close delimiter") {
-        "unterminated quoted identifier"
-    } else if message.contains("comment") {
-        "unterminated /* comment"
-    } else if message.contains("string literal") {
-        "unterminated quoted string"
-    } else {
-        return SqlError::new(SYNTAX_ERROR, error.message.clone()).with_position(position_of(text, error.location));
-    };
-    let near = &text[offset_of(text, error.location).min(text.len())..];
-    SqlError::new(SYNTAX_ERROR, format!("{what} at or near \"{near}\""))
-        .with_position(position_of(text, error.location))
 }
 
 /// A location with its byte offset. Searching on from the last one keeps a text of many statements linear.
@@ -514,11 +390,55 @@ mod tests {
             ("v*-+-5", "v * - + - 5"),
             ("v|-5", "v |- 5"),
             ("v->-5", "v -> - 5"),
+            ("v!=-5^-1", "v <> - 5 ^ - 1"),
         ] {
             assert_eq!(shown(text), expected);
         }
         let tokens = tokenize("select 1>-x").unwrap();
         assert_eq!((tokens[2].span.end.column, tokens[3].span.start.column), (10, 10));
+    }
+
+    #[test]
+    fn strings_have_postgresqls_values() {
+        let value = |text: &str| {
+            let tokens = tokenize(text).map_err(|error| error.sqlstate)?;
+            assert_eq!(tokens.len(), 1, "{text}");
+            Ok::<_, String>(TokenCursor::new(text, &tokens).string().unwrap())
+        };
+        for (text, expected) in [
+            ("E'a\\n'\n'b\\'''c'", "a\nb''c"),
+            (r"E'\303\251\xC3\xa9\é\xg\501'", "éééxgA"),
+            ("E'\\303'\n'\\251'", "é"),
+            (r"E'\u00e9\uD83D\uDE00\U0001F600'", "é😀😀"),
+            ("U&'\\00e9\\\\''\\D83D'\n'\\DE00\\+01F600'", "é\\'😀😀"),
+            (r"u&'!0061!!\' UESCAPE '!'", r"a!\"),
+            ("'a' -- b\r'c'", "ac"),
+            ("$é$a$$b$é$", "a$$b"),
+        ] {
+            assert_eq!(value(text).as_deref(), Ok(expected), "{text}");
+        }
+        for (text, sqlstate) in [
+            (r"E'\303'", "22021"),
+            (r"E'\0'", "22021"),
+            (r"E'\u00'", "22025"),
+            (r"E'\u0000'", "42601"),
+            (r"E'\uD83Dx'", "42601"),
+            (r"U&'\DE00'", "42601"),
+            (r"U&'\+110000'", "42601"),
+            (r"U&'\0'", "42601"),
+            ("U&'a' UESCAPE 'a'", "42601"),
+            ("U&'a' UESCAPE", "42601"),
+        ] {
+            assert_eq!(value(text), Err(sqlstate.to_owned()), "{text}");
+        }
+    }
+
+    #[test]
+    fn numbers_of_another_radix_are_rejected() {
+        for text in ["0x1F", "0X1f", "0b101", "0o17", "1_", "1__0", "1._5", "1e_5"] {
+            assert_eq!(tokenize(text).unwrap_err().sqlstate, "42601", "{text}");
+        }
+        assert_eq!(tokenize("1_000 1L 0as").unwrap().len(), 4);
     }
 
     #[test]

@@ -83,8 +83,6 @@ pub(crate) fn unbuilt_form(tokens: &[TokenWithSpan], at: usize) -> Option<String
     let form = match (&tokens[at].token, words(tokens, at)) {
         (_, [Keyword::SEARCH, ..]) if is_after_cte => "SEARCH in a recursive query",
         (_, [Keyword::CYCLE, ..]) if is_after_cte => "CYCLE in a recursive query",
-
-        _ if (at.saturating_sub(1)..=at).any(|at| is_word(tokens, at, "uescape")) => "UESCAPE",
         (Token::LParen, _) if matches!(before(1), Keyword::FIRST | Keyword::NEXT) && before(2) == Keyword::FETCH => {
             "an expression in FETCH FIRST"
         }

@@ -18,22 +18,18 @@ use crate::statement::{
     CursorDefinition, EmbeddedSql, ExceptionHandler, IntoClause, LoopKind, OnConflict, PlBlock, PlDeclaration, PlLine,
     PlProgram, PlQuery, PlRaise, PlStatement, PlTarget,
 };
-use crate::tokens::{TokenCursor, offset_of, split, tokenize};
+use crate::tokens::{DOT_DOT, TokenCursor, split, tokenize};
 
 /// Deepest nesting of statements. The parser and the interpreter recurse on the stack.
 const NESTING_MAX: usize = 40;
-/// Stands for `..`, which SQL's tokenizer would read as parts of numbers.
-const RANGE: &str = "{}";
-
 const SEVERITIES: [&str; 6] = ["DEBUG", "LOG", "INFO", "NOTICE", "WARNING", "EXCEPTION"];
 const RAISE_OPTIONS: [&str; 8] = ["message", "detail", "hint", "errcode", "column", "constraint", "table", "schema"];
 
 pub fn parse_program(body: &str) -> Result<PlProgram, SqlError> {
     let parsed = interruptible(|| {
-        let text = with_ranges(body)?;
-        let tokens = tokenize(&text)?;
+        let tokens = tokenize(body)?;
         Parser {
-            cursor: TokenCursor::new(&text, &tokens),
+            cursor: TokenCursor::new(body, &tokens),
             around: Vec::new(),
             depth: 0,
             declared: Vec::new(),
@@ -64,20 +60,6 @@ pub fn split_statements(body: &str) -> Result<Vec<EmbeddedSql>, SqlError> {
 pub fn variable_of_type(type_name: &str) -> Option<PlTarget> {
     let (name, _) = type_name.rsplit_once('%').filter(|(_, kind)| kind.trim().eq_ignore_ascii_case("type"))?;
     target(&mut TokenCursor::new(name, &tokenize(name).ok()?)).ok()
-}
-
-fn with_ranges(body: &str) -> Result<String, SqlError> {
-    let mut text = body.to_owned();
-    // The tokenizer rejects `._`, as in `1.._count`. A letter in its place keeps all offsets.
-    for token in tokenize(&body.replace(".._", "..x"))? {
-        if matches!(token.token, Token::Period | Token::Number(..)) {
-            let last = offset_of(body, token.span.end).saturating_sub(1);
-            if text.get(last..last + 2) == Some("..") {
-                text.replace_range(last..last + 2, RANGE);
-            }
-        }
-    }
-    Ok(text)
 }
 
 fn names_count(token: &Token) -> bool {
@@ -341,8 +323,8 @@ fn iteration(cursor: &mut TokenCursor) -> Result<LoopKind, SqlError> {
         return Ok(LoopKind::Rows { targets, source: dynamic(cursor)?.0 });
     }
     let is_reverse = cursor.eat_word("reverse");
-    let first = text_until(cursor, &["loop", "{"])?;
-    if !(cursor.eat(&Token::LBrace) && cursor.eat(&Token::RBrace)) {
+    let first = text_until(cursor, &["loop", &spelling(&DOT_DOT)])?;
+    if !cursor.eat(&DOT_DOT) {
         return Ok(LoopKind::Rows { targets, source: PlQuery::Static(EmbeddedSql::statement(first)) });
     }
     let [name] = <[String; 1]>::try_from(targets.concat())

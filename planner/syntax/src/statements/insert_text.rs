@@ -1,7 +1,9 @@
-//! Splits the text of an INSERT ... VALUES into its constants and its shape, without a tokenizer.
+//! Splits the text of an INSERT ... VALUES into its constants and its shape, from its lexemes alone.
 //!
 //! The shape has the text around the rows, and the expressions that all rows repeat. Unlike a fingerprint, it depends
 //! neither on the number of rows nor on the signs and the NULLs among their constants.
+
+use meridian_planner_base::lexer::{LexemeKind, Lexer};
 
 use super::insert_values::ScannedRows;
 use crate::grammar::SqlGrammar;
@@ -19,14 +21,7 @@ pub(crate) struct InsertText<'a> {
 
 impl<'a> InsertText<'a> {
     pub fn scan(text: &'a str) -> Option<Self> {
-        text.trim_ascii_start().get(..6).filter(|word| word.eq_ignore_ascii_case("insert"))?;
-        let is_keyword = |word: &[u8]| {
-            (word[0] == b')' || word[0].is_ascii_whitespace()) && word[1..].eq_ignore_ascii_case(b"values")
-        };
-        let (head, rows) = text.split_at(text.as_bytes().windows(7).position(is_keyword)? + 7);
-        if !ends_at_top_level(head) {
-            return None;
-        }
+        let (head, rows) = text.split_at(end_of_head(text)?);
         let rows = ValuesList::scan(rows)?;
         // A cached shape spares its text the parser, so the current grammar must accept that text.
         let shape = if SqlGrammar::active() == SqlGrammar::Current { shape_of(head, &rows) } else { None };
@@ -50,19 +45,33 @@ impl<'a> InsertText<'a> {
     }
 }
 
-/// Whether a text surely ends within its first statement, and in no comment, string, quoted name or subquery.
-fn ends_at_top_level(text: &str) -> bool {
-    let (mut depth, mut is_quoted) = (0_isize, false);
-    for byte in text.bytes() {
-        match byte {
-            b'"' => is_quoted = !is_quoted,
-            b'\'' | b'-' | b'/' | b'$' | b';' => return false,
-            b'(' if !is_quoted => depth += 1,
-            b')' if !is_quoted => depth -= 1,
-            _ => {}
-        }
+/// The position behind the VALUES of an INSERT; `None` if anything but names and their punctuation comes before it.
+fn end_of_head(text: &str) -> Option<usize> {
+    let mut lexer = Lexer::new(text);
+    let mut previous = lexer.next()?;
+    if !text[..previous.end].trim_ascii_start().eq_ignore_ascii_case("insert") {
+        return None;
     }
-    depth == 0 && !is_quoted
+
+    let mut depth = 0_usize;
+    for lexeme in lexer {
+        // Some drivers put a new comment into each statement. Each would be another shape.
+        if !text[previous.end..lexeme.start].trim_ascii().is_empty() {
+            return None;
+        }
+
+        match (lexeme.kind, lexeme.text(text)) {
+            (LexemeKind::Word, word) if word.eq_ignore_ascii_case("values") && previous.text(text) != "." => {
+                return if depth == 0 { Some(lexeme.end) } else { None };
+            }
+            (LexemeKind::Word | LexemeKind::QuotedName, _) | (_, "." | ",") => {}
+            (_, "(") => depth += 1,
+            (_, ")") => depth = depth.checked_sub(1)?,
+            _ => return None,
+        }
+        previous = lexeme;
+    }
+    None
 }
 
 fn shape_of(head: &str, rows: &ScannedRows<'_>) -> Option<String> {

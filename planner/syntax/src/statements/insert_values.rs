@@ -1,10 +1,11 @@
 //! The rows of INSERT ... VALUES. Drivers send thousands of constants in one statement, so these are read straight from
-//! the text, without tokens and without a syntax tree.
+//! the lexemes, without tokens and without a syntax tree.
 
 use std::ops::Range;
 use std::sync::Arc;
 
 use meridian_planner_base::error::SqlError;
+use meridian_planner_base::lexer::{LexemeKind, Lexer};
 use meridian_planner_base::supervision::checkpoint;
 use meridian_proto::SqlType;
 use meridian_proto::sqlstate::SYNTAX_ERROR;
@@ -161,36 +162,42 @@ impl ValuesList {
     }
 
     fn scan_cell<'a>(&mut self, text: &'a str) -> Option<(ValuesCell, &'a str)> {
-        if let Some(inside) = text.strip_prefix('\'') {
-            return self.scan_text(inside);
-        }
-        let end = text.bytes().position(|byte| matches!(byte, b',' | b')' | b':') || byte.is_ascii_whitespace())?;
-        let (word, rest) = text.split_at(end);
-        let cell = match word.as_bytes() {
-            [b'$', b'1'..=b'9', ..] => ValuesCell::Parameter(word[1..].parse::<u16>().ok()?.into()),
-            [b'-', digits @ ..] if is_number(digits) && !rest.trim_ascii_start().starts_with(':') => {
-                self.negative(&word[1..])
+        let mut lexer = Lexer::new(text);
+        let mut lexeme = lexer.next()?;
+        let written = lexeme.text(text);
+
+        let cell = match lexeme.kind {
+            LexemeKind::PlainString => ValuesCell::Text(self.keep_unquoted(&written[1..written.len() - 1])),
+            LexemeKind::Number => ValuesCell::Number(self.keep(written)),
+            LexemeKind::Parameter if !written.starts_with("$0") => {
+                ValuesCell::Parameter(written[1..].parse::<u16>().ok()?.into())
             }
-            digits if is_number(digits) => ValuesCell::Number(self.keep(word)),
-            _ if word.eq_ignore_ascii_case("null") => ValuesCell::Null,
-            _ if word.eq_ignore_ascii_case("true") => ValuesCell::Bool(true),
-            _ if word.eq_ignore_ascii_case("false") => ValuesCell::Bool(false),
-            _ if word.eq_ignore_ascii_case("default") => ValuesCell::Default,
+            LexemeKind::Operator if written == "-" => {
+                lexeme = lexer.next()?;
+
+                // A cast binds more tightly than the sign.
+                if lexeme.kind != LexemeKind::Number || text[lexeme.end..].trim_ascii_start().starts_with(':') {
+                    return None;
+                }
+                self.negative(lexeme.text(text))
+            }
+            _ if written.eq_ignore_ascii_case("null") => ValuesCell::Null,
+            _ if written.eq_ignore_ascii_case("true") => ValuesCell::Bool(true),
+            _ if written.eq_ignore_ascii_case("false") => ValuesCell::Bool(false),
+            _ if written.eq_ignore_ascii_case("default") => ValuesCell::Default,
             _ => return None,
         };
-        Some((cell, rest))
+        Some((cell, &text[lexeme.end..]))
     }
 
-    fn scan_text<'a>(&mut self, mut rest: &'a str) -> Option<(ValuesCell, &'a str)> {
+    /// Keeps the inside of a string, with one quote for each doubled one.
+    fn keep_unquoted(&mut self, mut inside: &str) -> Range<u32> {
         let start = self.text.len() as u32;
-        loop {
-            let quote = rest.bytes().position(|byte| byte == b'\'')?;
-            if rest.as_bytes().get(quote + 1) != Some(&b'\'') {
-                return Some((ValuesCell::Text(start..self.keep(&rest[..quote]).end), &rest[quote + 1..]));
-            }
-            self.keep(&rest[..=quote]);
-            rest = &rest[quote + 2..];
+        while let Some(quote) = inside.find('\'') {
+            self.keep(&inside[..=quote]);
+            inside = &inside[quote + 2..];
         }
+        start..self.keep(inside).end
     }
 
     fn constant(&mut self, expr: &ast::Expr) -> Option<ValuesCell> {
@@ -201,13 +208,13 @@ impl ValuesList {
                     ValuesCell::Text(self.keep(text))
                 }
                 Value::DollarQuotedString(text) => ValuesCell::Text(self.keep(&text.value)),
-                Value::Number(number, _) if is_number(number.as_bytes()) => ValuesCell::Number(self.keep(number)),
+                Value::Number(number, _) if !number.contains('_') => ValuesCell::Number(self.keep(number)),
                 Value::Boolean(value) => ValuesCell::Bool(*value),
                 _ => ValuesCell::Parameter(parameter_number(expr)?),
             },
             ast::Expr::UnaryOp { op: UnaryOperator::Minus, expr } => match expr.as_ref() {
                 ast::Expr::Value(ast::ValueWithSpan { value: Value::Number(number, _), span: _ })
-                    if is_number(number.as_bytes()) =>
+                    if !number.contains('_') =>
                 {
                     self.negative(number)
                 }
@@ -361,21 +368,19 @@ impl ValuesList {
     }
 }
 
-/// The text up to the end of a cell. `None` if only a tokenizer can find that end.
+/// The text of the cell with which `text` begins. `None` if the cell is empty, or has no end.
 fn expression_at(text: &str) -> Option<&str> {
-    let (bytes, mut depth, mut is_quoted) = (text.as_bytes(), 0_usize, false);
-    for at in 0..bytes.len() {
-        match bytes[at..] {
-            [b'\\', ..] => return None,
-            [b'\'', ..] => is_quoted = !is_quoted,
-            _ if is_quoted => {}
-            [b'$', b'0'..=b'9', ..] => {}
-            [b'"' | b'$' | b';', ..] | [b'-', b'-', ..] | [b'/', b'*', ..] => return None,
-            [b',' | b')', ..] if depth == 0 => return (at > 0).then(|| text[..at].trim_ascii_end()),
-            [b'(' | b'[', ..] => depth += 1,
-            [b')' | b']', ..] => depth = depth.checked_sub(1)?,
+    let mut depth = 0_usize;
+    let mut end = 0;
+    for lexeme in Lexer::new(text) {
+        match lexeme.text(text) {
+            "," | ")" if depth == 0 => return if end > 0 { Some(&text[..end]) } else { None },
+            "(" | "[" => depth += 1,
+            ")" | "]" => depth = depth.checked_sub(1)?,
+            ";" => return None,
             _ => {}
         }
+        end = lexeme.end;
     }
     None
 }
@@ -386,23 +391,6 @@ fn common_width<T>(rows: &[Vec<T>]) -> Result<usize, SqlError> {
         return Err(SqlError::new(SYNTAX_ERROR, "VALUES lists must all be the same length"));
     }
     Ok(width)
-}
-
-/// Whether the bytes are a number without a sign, such as `12`, `.5` or `1.5e-3`.
-fn is_number(bytes: &[u8]) -> bool {
-    fn behind_digits(bytes: &[u8]) -> &[u8] {
-        &bytes[bytes.iter().take_while(|byte| byte.is_ascii_digit()).count()..]
-    }
-    let rest = behind_digits(bytes);
-    let has_digit = matches!(bytes, [b'0'..=b'9', ..] | [b'.', b'0'..=b'9', ..]);
-    has_digit
-        && match rest.strip_prefix(b".").map_or(rest, behind_digits) {
-            [] => true,
-            [b'e' | b'E', b'+' | b'-', digits @ ..] | [b'e' | b'E', digits @ ..] => {
-                !digits.is_empty() && behind_digits(digits).is_empty()
-            }
-            _ => false,
-        }
 }
 
 #[cfg(test)]
@@ -440,10 +428,17 @@ mod tests {
         ] {
             assert!(ValuesList::scan(text).is_none_or(|rows| rows.has_expressions()), "{text}");
         }
-        for text in
-            ["(f()),(g())", "(f()),(f()+1)", "(1),(f())", "(f()),(1)", "(f($$)$$))", "(f(E'\\')'))", "(f(/*)*/))"]
-        {
+        for text in ["(f()),(g())", "(f()),(f()+1)", "(1),(f())", "(f()),(1)", "(f($$))", "(f(;))"] {
             assert!(ValuesList::scan(text).is_none(), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_parenthesis_in_a_string_or_a_comment_ends_no_expression() {
+        for cell in ["f($$)$$)", "f(E'\\')')", "f(/*)*/)", "\")\"()"] {
+            let text = format!("({cell}, 1), ({cell}, 2)");
+            let rows = ValuesList::scan(&text).unwrap();
+            assert_eq!((rows.row_count(), rows.columns().collect::<Vec<_>>()), (2, vec![cell, ""]));
         }
     }
 }
