@@ -11,6 +11,7 @@ mod values;
 mod options;
 pub mod listing;
 pub mod restricted;
+pub mod search_path;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;

@@ -22,6 +22,7 @@ use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::evaluation::EvaluationState;
 use meridian_planner_base::outcome::{OutputColumn, StatementOutcome};
+use meridian_planner_base::settings::search_path::schemas_of_path;
 use meridian_planner_binder::types::{ExprType, OID, Typmod};
 use meridian_planner_catalog::backups::BackupAccess;
 use meridian_planner_catalog::origins::{traced_columns, traced_columns_by};
@@ -104,10 +105,8 @@ impl Session {
         }
         overlay.past = self.past().map(|past| AsOfState { runs_as: self.role_name(), ..past.clone() });
 
-        let path = self.settings().text("search_path").to_owned();
-        let schemas = path.split(',').map(|schema| schema.trim().trim_matches('"'));
-        let search_path =
-            schemas.map(|schema| if schema == "$user" { self.role_name() } else { schema.to_owned() }).collect();
+        let role = self.role_name();
+        let search_path = schemas_of_path(self.settings().text("search_path"), &role);
 
         let committed = if stamp.own.is_none() {
             Arc::clone(&source)

@@ -274,17 +274,36 @@ fn subscripts_apart(tokens: &mut Vec<TokenWithSpan>, first: usize) {
     }
 }
 
-/// Turns `trim(LEADING FROM x)` into `ltrim(x)`. sqlparser demands characters before FROM.
+/// Turns `trim(LEADING FROM x)` into `ltrim(x)`. sqlparser demands characters before FROM, and forgets the side
+/// of `trim(LEADING x, y)`.
 fn trim_to_call(tokens: &mut Vec<TokenWithSpan>, at: usize) {
     let (name, words) = match [2, 3].map(|ahead| tokens.get(at + ahead).map_or(Keyword::NoKeyword, keyword)) {
         [Keyword::FROM, _] => ("btrim", 1),
         [Keyword::BOTH, Keyword::FROM] => ("btrim", 2),
         [Keyword::LEADING, Keyword::FROM] => ("ltrim", 2),
         [Keyword::TRAILING, Keyword::FROM] => ("rtrim", 2),
+        [Keyword::LEADING, _] if begins_list(&tokens[at + 3..]) => ("ltrim", 1),
+        [Keyword::TRAILING, _] if begins_list(&tokens[at + 3..]) => ("rtrim", 1),
         _ => return,
     };
     tokens[at].token = Token::make_word(name, None);
     tokens.drain(at + 2..at + 2 + words);
+}
+
+/// Whether a comma ends the first argument, and not FROM or the closing parenthesis.
+fn begins_list(arguments: &[TokenWithSpan]) -> bool {
+    let mut depth = 0_usize;
+    for token in arguments {
+        match token.token {
+            Token::Comma if depth == 0 => return true,
+            Token::RParen | Token::RBracket if depth == 0 => return false,
+            Token::LParen | Token::LBracket => depth += 1,
+            Token::RParen | Token::RBracket => depth -= 1,
+            _ if depth == 0 && keyword(token) == Keyword::FROM => return false,
+            _ => {}
+        }
+    }
+    false
 }
 
 fn precedes_table(tokens: &[TokenWithSpan], at: usize) -> bool {

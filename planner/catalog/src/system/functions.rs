@@ -6,6 +6,7 @@ use datafusion::logical_expr::ScalarUDF;
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_base::error::SqlError;
+use meridian_planner_base::settings::search_path::schemas_of_path;
 use meridian_planner_logical::functions::identifiers::ObjectLookup;
 use meridian_planner_logical::relations::RelationProvider;
 use meridian_planner_syntax::tokens::{TokenCursor, tokenize};
@@ -435,11 +436,10 @@ fn found(
 
 /// The schemas in which names without a schema are searched. Schemas that do not exist are left out.
 fn schemas(context: &SystemCallContext, with_implicit: bool) -> Vec<String> {
-    let path = context.environment.settings().text("search_path").to_owned();
-    let named = path.split(',').map(|schema| schema.trim().trim_matches('"').to_owned());
-    let named = named.map(|schema| if schema == "$user" { context.environment.user.clone() } else { schema });
+    let mut schemas = schemas_of_path(context.environment.settings().text("search_path"), &context.environment.user);
     let all = all_schemas(&context.objects.catalog);
-    let mut schemas: Vec<_> = named.filter(|schema| all.iter().any(|(_, known)| known == schema)).collect();
+    schemas.retain(|schema| all.iter().any(|(_, known)| known == schema));
+
     if with_implicit && !schemas.iter().any(|schema| schema == "pg_catalog") {
         schemas.insert(0, "pg_catalog".to_owned());
     }

@@ -25,15 +25,24 @@ impl SequenceChange {
     /// An existing sequence with these options, at its start or at the value of RESTART.
     pub fn alter(&self, was: &Sequence) -> Result<Sequence, SqlError> {
         let value = |number: i64| ast::Expr::value(ast::Value::Number(number.to_string(), false));
-        let max = self.sql_type.is_none().then(|| value(was.max));
+
+        let type_max = of_type(self.sql_type.as_ref().unwrap_or(&SqlType::Int8))?.max;
+        let type_min = -type_max - 1;
+
+        // A sequence does not store its type. A limit that is the end of any integer type follows the new type.
+        let type_maxima: [i64; 3] = [i16::MAX.into(), i32::MAX.into(), i64::MAX];
+        let has_new_type = self.sql_type.is_some();
+        let resets_max = has_new_type && (type_maxima.contains(&was.max) || was.max > type_max);
+        let resets_min = has_new_type && type_maxima.iter().any(|max| was.min == -max - 1);
+
         let mut options = vec![
-            SequenceOptions::MinValue(Some(value(was.min))),
-            SequenceOptions::MaxValue(max),
+            SequenceOptions::MinValue(Some(value(if resets_min { type_min } else { was.min }))),
+            SequenceOptions::MaxValue(Some(value(if resets_max { type_max } else { was.max }))),
             SequenceOptions::StartWith(value(was.start), true),
         ];
         options.extend_from_slice(&self.options);
-        let max = of_type(self.sql_type.as_ref().unwrap_or(&SqlType::Int8))?.max;
-        let sequence = with_options(Sequence { max, ..was.clone() }, &options)?;
+        let sequence = with_options(Sequence { max: type_max, ..was.clone() }, &options)?;
+
         let next = self.restart.flatten().unwrap_or(sequence.start);
         if !(sequence.min..=sequence.max).contains(&next) {
             return Err(SqlError::new(
