@@ -504,3 +504,23 @@ fn select(plan: LogicalPlan, schema: &DFSchema) -> Result<LogicalPlan> {
     let columns = schema.iter().map(|field| Expr::Column(Column::from(field))).collect::<Vec<_>>();
     LogicalPlanBuilder::from(plan).project(columns)?.build()
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use arrow::datatypes::DataType;
+    use datafusion::common::{DataFusionError, Result};
+    use datafusion::prelude::{col, dataframe, in_subquery, out_ref_col};
+
+    #[tokio::test]
+    async fn datafusion_still_needs_this_module() -> Result<()> {
+        let related = dataframe!("k" => [1])?.filter(col("k").eq(out_ref_col(DataType::Int32, "j")))?;
+        let first = related.select([col("k")])?.limit(0, Some(1))?.into_unoptimized_plan();
+        let query = dataframe!("j" => [1])?.filter(in_subquery(col("j"), Arc::new(first)))?;
+
+        let error = query.create_physical_plan().await.expect_err("a limit is decorrelated: leave more to DataFusion");
+        assert!(matches!(error.find_root(), DataFusionError::NotImplemented(_)), "{error}");
+        Ok(())
+    }
+}

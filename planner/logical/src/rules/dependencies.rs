@@ -100,7 +100,11 @@ mod tests {
         let pairs = keys.join_on(dataframe!("v" => [1, 2])?, JoinType::Inner, [])?;
         let distinct = pairs.aggregate(vec![col("k"), col("v")], vec![])?.select_columns(&["k"])?.distinct()?;
         let batches = distinct.collect().await?;
-        assert_eq!(batches.iter().map(|batch| batch.num_rows()).sum::<usize>(), 2, "one row is right");
+        assert_eq!(
+            batches.iter().map(|batch| batch.num_rows()).sum::<usize>(),
+            2,
+            "one row is right: delete dependencies.rs"
+        );
         Ok(())
     }
 }

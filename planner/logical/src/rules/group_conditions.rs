@@ -127,3 +127,47 @@ fn conditions_of(plan: &LogicalPlan) -> Option<(Vec<&Expr>, &Arc<LogicalPlan>)> 
 fn may_be_on_keys(condition: &Expr) -> bool {
     !condition.column_refs().is_empty() && !condition.is_volatile()
 }
+
+#[cfg(test)]
+mod tests {
+    use datafusion::functions_aggregate::expr_fn::count;
+    use datafusion::optimizer::OptimizerContext;
+    use datafusion::prelude::{JoinType, col, dataframe, lit, random};
+
+    use super::*;
+
+    /// The plan that DataFusion's own rule makes of a condition above a join of `k` with `j`.
+    fn push_into_join(condition: Expr) -> Result<LogicalPlan> {
+        let left = dataframe!("k" => [1.0_f64])?;
+        let right = dataframe!("j" => [1.0_f64])?;
+        let filtered = left.join(right, JoinType::Inner, &["k"], &["j"], None)?.filter(condition)?;
+
+        Ok(PushDownFilter::new().rewrite(filtered.into_unoptimized_plan(), &OptimizerContext::new())?.data)
+    }
+
+    #[tokio::test]
+    async fn datafusion_still_needs_conditions_kept_above_groups() -> Result<()> {
+        let counted = dataframe!("k" => [1])?.aggregate(vec![], vec![count(col("k"))])?;
+        let never = random().gt(lit(2.0));
+
+        assert_eq!(counted.filter(never)?.count().await?, 1, "no row is right: delete `may_be_on_keys`");
+        Ok(())
+    }
+
+    #[test]
+    fn datafusion_still_needs_chances_kept_above_joins() -> Result<()> {
+        let pushed = push_into_join(random().lt(lit(0.1)))?;
+
+        assert!(matches!(pushed, LogicalPlan::Join(_)), "the condition stays above: delete `without_chances`");
+        Ok(())
+    }
+
+    #[test]
+    fn datafusion_still_needs_keys_hidden_from_volatile_conditions() -> Result<()> {
+        let pushed = push_into_join(col("k").lt(random()))?;
+
+        let is_copied = matches!(pushed, LogicalPlan::Join(join) if matches!(*join.right, LogicalPlan::Filter(_)));
+        assert!(is_copied, "the condition is decided once: delete `push_without_keys`");
+        Ok(())
+    }
+}

@@ -41,7 +41,7 @@ mod tests {
     #[tokio::test]
     async fn datafusion_still_needs_this_module() -> datafusion::common::Result<()> {
         let rest = dataframe!("k" => [1, 1])?.except(dataframe!("k" => [1])?)?;
-        assert_eq!(rest.count().await?, 0, "one row is right");
+        assert_eq!(rest.count().await?, 0, "one row is right: delete multisets.rs");
         Ok(())
     }
 }

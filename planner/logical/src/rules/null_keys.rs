@@ -54,7 +54,11 @@ mod tests {
         let rows = dataframe!("k" => [Some(1), Some(2)], "v" => [Some(1), None])?;
         let same_key = binary_expr(col("a.k"), Operator::IsNotDistinctFrom, col("b.k"));
         let joined = rows.clone().alias("a")?.join_on(rows.alias("b")?, JoinType::Inner, [same_key])?;
-        assert_eq!(joined.filter(col("a.v").eq(col("b.v")))?.count().await?, 2, "one row is right");
+        assert_eq!(
+            joined.filter(col("a.v").eq(col("b.v")))?.count().await?,
+            2,
+            "one row is right: delete null_keys.rs"
+        );
         Ok(())
     }
 }

@@ -181,3 +181,32 @@ impl PhysicalOptimizerRule for CheckedRule<PhysicalRule> {
         self.run(plan, |plan| self.0.optimize_with_context(plan, context))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use arrow::datatypes::DataType;
+    use datafusion::common::Spans;
+    use datafusion::logical_expr::{Expr, LogicalPlanBuilder, Subquery};
+    use datafusion::optimizer::OptimizerContext;
+    use datafusion::prelude::{JoinType, col, dataframe, out_ref_col};
+
+    use super::*;
+
+    #[test]
+    fn datafusion_still_needs_joins_kept_for_laterals() -> Result<()> {
+        let joined = dataframe!("k" => [1])?.join(dataframe!("j" => [1])?, JoinType::Left, &["k"], &["j"], None)?;
+        let outer = out_ref_col(DataType::Int32, "j");
+        let reader = LogicalPlanBuilder::empty(true).project([outer.clone().alias("x")])?.build()?;
+        let lateral = Subquery { subquery: Arc::new(reader), outer_ref_columns: vec![outer], spans: Spans::new() };
+        let plan = LogicalPlanBuilder::from(joined.into_unoptimized_plan())
+            .cross_join(LogicalPlan::Subquery(lateral))?
+            .aggregate([col("k"), col("x")], Vec::<Expr>::new())?
+            .build()?;
+
+        let rewritten = EliminateJoin::new().rewrite(plan, &OptimizerContext::new())?.data;
+        let is_left_join =
+            |node: &LogicalPlan| Ok(matches!(node, LogicalPlan::Join(join) if join.join_type == JoinType::Left));
+        assert!(!rewritten.exists(is_left_join)?, "the side with `j` stays: delete `JoinElimination`");
+        Ok(())
+    }
+}

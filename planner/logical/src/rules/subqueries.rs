@@ -85,3 +85,24 @@ fn has_one_row(plan: &LogicalPlan) -> bool {
         _ => false,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use datafusion::prelude::{SessionConfig, SessionContext, col, dataframe, scalar_subquery};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn datafusion_still_needs_this_module() -> Result<()> {
+        // As in `state::config`, subqueries become joins.
+        let mut config = SessionConfig::new();
+        config.options_mut().optimizer.enable_physical_uncorrelated_scalar_subquery = false;
+        let two_rows = dataframe!("k" => [1, 2])?.select([col("k")])?.into_unoptimized_plan();
+        let query =
+            SessionContext::new_with_config(config).read_empty()?.select([scalar_subquery(Arc::new(two_rows))])?;
+
+        let rows = query.collect().await.map(|batches| batches.iter().map(|batch| batch.num_rows()).sum::<usize>());
+        assert_eq!(rows.ok(), Some(2), "an error is right: delete subqueries.rs");
+        Ok(())
+    }
+}

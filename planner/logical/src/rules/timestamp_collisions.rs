@@ -40,3 +40,18 @@ fn find_collisions(node: &LogicalPlan) -> Result<TreeNodeRecursion> {
         })
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use datafusion::prelude::lit;
+
+    use super::*;
+
+    #[test]
+    fn datafusion_still_needs_this_module() {
+        let local = lit(ScalarValue::TimestampMicrosecond(Some(1), None));
+        let zoned = lit(ScalarValue::TimestampMicrosecond(Some(1), Some("UTC".into())));
+
+        assert_eq!(local, zoned, "the constants are told apart: delete timestamp_collisions.rs");
+    }
+}

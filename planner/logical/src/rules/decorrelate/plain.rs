@@ -196,3 +196,35 @@ fn is_equality(term: &Expr, schema: &DFSchema) -> bool {
     };
     is_outer(left) && is_inner(right) || is_inner(left) && is_outer(right)
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use datafusion::common::Spans;
+    use datafusion::logical_expr::Subquery;
+    use datafusion::logical_expr::expr::{SetComparison, SetQuantifier};
+    use datafusion::optimizer::rewrite_set_comparison::RewriteSetComparison;
+    use datafusion::optimizer::{OptimizerContext, OptimizerRule};
+    use datafusion::prelude::{col, dataframe};
+
+    use super::*;
+
+    #[test]
+    fn datafusion_still_needs_varying_subqueries_kept_from_any() -> Result<()> {
+        let rows = Arc::new(dataframe!("k" => [1])?.into_unoptimized_plan());
+        let subquery = Subquery { subquery: rows, outer_ref_columns: vec![], spans: Spans::new() };
+        let any =
+            SetComparison { expr: Box::new(col("j")), subquery, op: Operator::Gt, quantifier: SetQuantifier::Any };
+        let plan = dataframe!("j" => [1])?.filter(Expr::SetComparison(any))?.into_unoptimized_plan();
+
+        let rewritten = RewriteSetComparison::new().rewrite(plan, &OptimizerContext::new())?.data;
+        let mut runs = 0;
+        rewritten.apply_nested(|node| {
+            runs += usize::from(matches!(node, LogicalPlan::Subquery(_)));
+            Ok(TreeNodeRecursion::Continue)
+        })?;
+        assert_eq!(runs, 2, "the subquery runs once: delete the check of `may_vary` in `is_left_to_datafusion`");
+        Ok(())
+    }
+}
