@@ -67,3 +67,29 @@ impl ScalarUDFImpl for StripMetadata {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::collections::HashMap;
+
+    use arrow::datatypes::Schema;
+    use datafusion::physical_plan::empty::EmptyExec;
+    use datafusion::physical_plan::recursive_query::RecursiveQueryExec;
+
+    use super::*;
+
+    #[test]
+    fn datafusion_still_needs_this_module() {
+        let plain = Field::new("k", DataType::Utf8, true);
+        let marked = plain.clone().with_metadata(HashMap::from([("type".to_owned(), "jsonb".to_owned())]));
+        let recurse_into = |later: &Field| {
+            let schema = Arc::new(Schema::new(vec![plain.clone()]));
+            let first = Arc::new(EmptyExec::new(Arc::clone(&schema)));
+            let later = Arc::new(EmptyExec::new(Arc::new(Schema::new(vec![later.clone()]))));
+            RecursiveQueryExec::try_new("r".to_owned(), schema, first, later, false)
+        };
+
+        recurse_into(&plain).unwrap();
+        assert!(recurse_into(&marked).is_err(), "the terms may differ in metadata: delete typed.rs");
+    }
+}

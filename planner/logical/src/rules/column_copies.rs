@@ -89,3 +89,19 @@ fn excess_items(items: &[Expr]) -> Vec<usize> {
 fn copy_name(source: usize) -> String {
     format!("copy{HIDDEN}of{source}")
 }
+
+#[cfg(test)]
+mod tests {
+    use datafusion::common::Result;
+    use datafusion::physical_plan::ExecutionPlanProperties;
+    use datafusion::prelude::{col, dataframe, lit};
+
+    #[tokio::test]
+    async fn datafusion_still_needs_this_module() -> Result<()> {
+        let list = dataframe!("n" => [1, 2])?.select([col("n"), col("n") + lit(1)])?;
+        let plan = list.create_physical_plan().await?;
+
+        assert!(!plan.equivalence_properties().eq_group().is_empty(), "no class arises: delete column_copies.rs");
+        Ok(())
+    }
+}

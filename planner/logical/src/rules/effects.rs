@@ -114,3 +114,66 @@ impl ScalarUDFImpl for BlockingFunction {
         block_on(action.invoke_async_with_args(args)).map_err(external)?
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use async_trait::async_trait;
+    use datafusion::common::DataFusionError;
+    use datafusion::logical_expr::async_udf::{AsyncScalarUDF, AsyncScalarUDFImpl};
+    use datafusion::prelude::{col, dataframe, when};
+
+    use super::*;
+
+    /// An asynchronous function that fails with an error of execution once it is awaited.
+    #[derive(Debug, PartialEq, Eq, Hash)]
+    struct FailingFunction(Signature);
+
+    impl ScalarUDFImpl for FailingFunction {
+        fn name(&self) -> &str {
+            "failing"
+        }
+
+        fn signature(&self) -> &Signature {
+            &self.0
+        }
+
+        fn return_type(&self, _types: &[DataType]) -> Result<DataType> {
+            Ok(DataType::Int32)
+        }
+
+        fn invoke_with_args(&self, _args: ScalarFunctionArgs) -> Result<ColumnarValue> {
+            internal_err!("the call was not awaited")
+        }
+    }
+
+    #[async_trait]
+    impl AsyncScalarUDFImpl for FailingFunction {
+        async fn invoke_async_with_args(&self, _args: ScalarFunctionArgs) -> Result<ColumnarValue> {
+            Err(DataFusionError::Execution("the call was awaited".to_owned()))
+        }
+    }
+
+    fn failing_call() -> Expr {
+        let function = FailingFunction(Signature::any(1, Volatility::Volatile));
+        AsyncScalarUDF::new(Arc::new(function)).into_scalar_udf().call(vec![col("k")])
+    }
+
+    #[tokio::test]
+    async fn datafusion_still_needs_blocking_calls_in_cases() -> Result<()> {
+        let never_called = when(col("k").gt(lit(5)), failing_call()).otherwise(lit(0))?;
+        let query = dataframe!("k" => [2, 1])?.select([never_called])?;
+
+        let error = query.collect().await.expect_err("the call waits for its branch: delete `obey_conditions`");
+        assert!(matches!(error.find_root(), DataFusionError::Execution(_)), "{error}");
+        Ok(())
+    }
+
+    #[tokio::test]
+    async fn datafusion_still_needs_awaited_sort_keys_as_columns() -> Result<()> {
+        let error = dataframe!("k" => [2, 1])?.sort_by(vec![failing_call()])?.collect().await.unwrap_err();
+
+        let is_unawaited = matches!(error.find_root(), DataFusionError::Internal(_));
+        assert!(is_unawaited, "a sort awaits its keys: delete `project` in awaited_sorts.rs ({error})");
+        Ok(())
+    }
+}

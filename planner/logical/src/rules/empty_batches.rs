@@ -50,3 +50,25 @@ fn has_constant_call(list: &ProjectionExec) -> Result<bool> {
     };
     list.expr().iter().try_fold(false, |found, item| Ok(found || item.expr.exists(is_constant_call)?))
 }
+
+#[cfg(test)]
+mod tests {
+    use arrow::datatypes::{DataType, Field, Schema};
+    use datafusion::common::JoinType;
+    use datafusion::execution::TaskContext;
+    use datafusion::physical_plan::collect;
+    use datafusion::physical_plan::empty::EmptyExec;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn datafusion_still_needs_this_module() -> Result<()> {
+        let schema = Arc::new(Schema::new(vec![Field::new("k", DataType::Int32, true)]));
+        let no_rows: ExecPlanRef = Arc::new(EmptyExec::new(schema));
+        let join = NestedLoopJoinExec::try_new(Arc::clone(&no_rows), no_rows, None, &JoinType::Inner, None)?;
+
+        let batches = collect(Arc::new(join), Arc::new(TaskContext::default())).await?;
+        assert_eq!(batches.len(), 1, "no empty batch comes: delete empty_batches.rs");
+        Ok(())
+    }
+}

@@ -378,4 +378,14 @@ mod tests {
         let guarded = guard_plan(plan).unwrap().display_indent().to_string();
         assert!(guarded.starts_with("Filter: t.b != Int32(0) AND CASE WHEN t.b != Int32(0) IS TRUE THEN"), "{guarded}");
     }
+
+    #[tokio::test]
+    async fn datafusion_still_needs_this_module() -> datafusion::common::Result<()> {
+        let rows = datafusion::dataframe!("a" => [1, 4], "b" => [0, 2])?;
+        let query = rows.select([col("b").eq(lit(0)).or((col("a") / col("b")).gt(lit(1)))])?;
+
+        let error = query.collect().await.expect_err("decided rows are skipped: delete the guards of AND and OR");
+        assert_eq!(meridian_planner_base::errors::translate(&error).sqlstate, "22012");
+        Ok(())
+    }
 }

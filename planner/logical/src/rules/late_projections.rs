@@ -55,3 +55,32 @@ pub(crate) fn has_indivisible_join(plan: &Arc<dyn ExecutionPlan>) -> Result<bool
         None => Ok(false),
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use datafusion::prelude::{JoinType, col, dataframe, lit, when};
+    use meridian_planner_base::errors::translate;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn datafusion_still_needs_computations_kept_above_filters() -> Result<()> {
+        let rows = dataframe!("id" => [1, 2], "a" => [1, 4], "b" => [0, 2])?;
+        let query = rows.filter(col("id").eq(lit(2)))?.select([col("id"), col("a") / col("b")])?;
+
+        let error = query.collect().await.expect_err("the removed row is not divided: delete `computes_earlier`");
+        assert_eq!(translate(&error).sqlstate, "22012");
+        Ok(())
+    }
+
+    #[tokio::test]
+    async fn datafusion_still_needs_cases_kept_whole_in_joins() -> Result<()> {
+        let quotient = when(col("b").not_eq(col("z")), col("a") / col("b")).otherwise(lit(0))?;
+        let left = dataframe!("a" => [1], "b" => [0])?;
+        let joined = left.join_on(dataframe!("z" => [0])?, JoinType::Inner, [quotient.gt(col("z"))])?;
+
+        let error = joined.collect().await.expect_err("the branch waits: delete CASE from `has_indivisible_join`");
+        assert_eq!(translate(&error).sqlstate, "22012");
+        Ok(())
+    }
+}

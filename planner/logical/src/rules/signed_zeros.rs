@@ -92,3 +92,38 @@ fn both_zeros(expr: &Expr) -> Option<Vec<Expr>> {
         _ => None,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use arrow::array::AsArray;
+    use datafusion::physical_expr::expressions;
+    use datafusion::physical_plan::ExecutionPlanProperties;
+    use datafusion::prelude::{cast, col, dataframe};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn datafusion_still_needs_zeros_as_a_list() -> Result<()> {
+        let zeros = dataframe!("k" => [0.0_f64, -0.0, 0.0])?.filter(col("k").eq(lit(0.0_f64)))?;
+        let sorted = zeros.select([cast(col("k"), DataType::Utf8).alias("s")])?.sort_by(vec![col("s")])?;
+
+        let batches = sorted.collect().await?;
+        let strings: Vec<_> = batches.iter().flat_map(|batch| batch.column(0).as_string::<i32>().iter()).collect();
+        assert!(!strings.is_sorted(), "the sort stays, and gives {strings:?}: delete `as_list`");
+        Ok(())
+    }
+
+    #[tokio::test]
+    async fn datafusion_still_needs_unsigned_equalities() -> Result<()> {
+        let equal = dataframe!("k" => [0.0_f64, 0.0], "j" => [0.0_f64, -0.0])?.filter(col("k").eq(col("j")))?;
+        let plan = equal.create_physical_plan().await?;
+
+        let schema = plan.schema();
+        let as_sort_key = |name: &str| -> Result<String> {
+            let string = expressions::cast(expressions::col(name, &schema)?, &schema, DataType::Utf8)?;
+            Ok(plan.equivalence_properties().eq_group().normalize_expr(string).to_string())
+        };
+        assert_eq!(as_sort_key("k")?, as_sort_key("j")?, "the two keys are told apart: delete `unsigned`");
+        Ok(())
+    }
+}

@@ -191,3 +191,20 @@ impl PhysicalOptimizerRule for SpillingSorts {
         spilling.data()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use datafusion::functions_aggregate::expr_fn::array_agg;
+    use datafusion::prelude::{col, dataframe};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn datafusion_still_needs_limits_above_sorts() -> Result<()> {
+        let sorted = dataframe!("k" => [2, 1])?.sort_by(vec![col("k")])?;
+        let plan = sorted.aggregate(vec![], vec![array_agg(col("k"))])?.create_physical_plan().await?;
+
+        assert!(!plan.exists(|node| Ok(node.is::<SortExec>()))?, "the sort stays: delete `limit_sort`");
+        Ok(())
+    }
+}
