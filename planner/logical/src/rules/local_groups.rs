@@ -1,5 +1,5 @@
-//! DataFusion may leave out the exchange below a partitioned aggregate whose input it knows to be empty, and then
-//! rejects its own plan. This rule adds the exchange.
+//! DataFusion leaves out the exchange below a partitioned aggregate whose input is one partition with at most one row.
+//! It may later remove the merge that made this partition, and then rejects its own plan. This rule adds the exchange.
 
 use std::sync::Arc;
 
@@ -44,5 +44,30 @@ impl PhysicalOptimizerRule for LocalGroups {
             replace_children_if_necessary(node, vec![exchange]).map(Transformed::yes)
         });
         mended.data()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use arrow::array::RecordBatch;
+    use arrow::datatypes::{DataType, Field, Schema};
+    use datafusion::datasource::MemTable;
+    use datafusion::prelude::{SessionConfig, SessionContext, col};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn datafusion_still_needs_this_module() -> Result<()> {
+        let schema = Arc::new(Schema::new(["k", "v"].map(|name| Field::new(name, DataType::Int32, true)).to_vec()));
+        let partition = vec![RecordBatch::new_empty(Arc::clone(&schema))];
+        let table = MemTable::try_new(schema, vec![partition.clone(), partition])?;
+        let config = SessionConfig::new().with_target_partitions(2).with_round_robin_repartition(false);
+        let rows = SessionContext::new_with_config(config).read_table(Arc::new(table))?;
+
+        // The first sort merges the partitions, and the second one takes that merge away.
+        let query = rows.sort_by(vec![col("v")])?.aggregate(vec![col("k")], vec![])?.sort_by(vec![col("k")])?;
+        let error = query.create_physical_plan().await.expect_err("the plan is valid: delete local_groups.rs");
+        assert!(error.to_string().contains("does not satisfy distribution requirements"), "{error}");
+        Ok(())
     }
 }
