@@ -695,3 +695,24 @@ impl PhysicalExtensionCodec for Codec {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use arrow::datatypes::Schema;
+    use datafusion::physical_plan::empty::EmptyExec;
+    use datafusion::physical_plan::limit::LocalLimitExec;
+    use datafusion_proto::bytes::physical_plan_to_bytes;
+
+    #[test]
+    fn datafusion_still_needs_wide_limits_replaced() {
+        let encode_limit = |rows: usize| {
+            let input = Arc::new(EmptyExec::new(Arc::new(Schema::empty())));
+            physical_plan_to_bytes(Arc::new(LocalLimitExec::new(input, rows)))
+        };
+
+        encode_limit(u32::MAX as usize).unwrap();
+        assert!(encode_limit(1 << 32).is_err(), "a limit has 64 bits: delete planner/physical/src/wide_limits.rs");
+    }
+}

@@ -41,3 +41,48 @@ fn is_portable(function: &dyn WindowExpr, input: &Schema) -> bool {
     }
     plain_aggregate(function).is_some_and(|aggregate| !aggregate.is_reversed()) && growing_aggregate(function).is_none()
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use datafusion::common::Result;
+    use datafusion::functions_aggregate::count::count_udaf;
+    use datafusion::logical_expr::{WindowFrame, WindowFunctionDefinition};
+    use datafusion::physical_expr::expressions::lit;
+    use datafusion::physical_plan::PhysicalExpr;
+    use datafusion::physical_plan::empty::EmptyExec;
+    use datafusion::physical_plan::windows::create_window_expr;
+    use datafusion_proto::bytes::physical_plan_to_bytes;
+
+    use super::*;
+
+    fn encode_count(filter: Option<Arc<dyn PhysicalExpr>>) -> Result<bytes::Bytes> {
+        let input = Arc::new(EmptyExec::new(Arc::new(Schema::empty())));
+        let function = WindowFunctionDefinition::AggregateUDF(count_udaf());
+        let frame = Arc::new(WindowFrame::new(None));
+        let count = create_window_expr(
+            &function,
+            "n".to_owned(),
+            &[lit(1)],
+            &[],
+            &[],
+            frame,
+            input.schema(),
+            false,
+            false,
+            filter,
+        )?;
+
+        physical_plan_to_bytes(Arc::new(WindowAggExec::try_new(vec![count], input, false)?))
+    }
+
+    #[test]
+    fn datafusion_still_needs_this_module() -> Result<()> {
+        let unfiltered = encode_count(None)?;
+        let filtered = encode_count(Some(lit(false)))?;
+
+        assert_eq!(filtered, unfiltered, "FILTER reaches a shard: let `is_portable` accept it");
+        Ok(())
+    }
+}

@@ -527,3 +527,40 @@ impl ExecutionPlan for CountedExec {
         Some(self.metrics.clone_inner())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use arrow::array::{ArrayRef, Int64Array, RecordBatch};
+    use datafusion::common::Result;
+    use datafusion::datasource::memory::MemorySourceConfig;
+    use datafusion::execution::TaskContext;
+    use datafusion::execution::runtime_env::RuntimeEnvBuilder;
+    use datafusion::functions_aggregate::sum::sum_udaf;
+    use datafusion::logical_expr::{WindowFrame, WindowFunctionDefinition};
+    use datafusion::physical_expr::expressions::col;
+    use datafusion::physical_plan::collect;
+    use datafusion::physical_plan::windows::{WindowAggExec, create_window_expr};
+    use futures::executor::block_on;
+
+    #[test]
+    fn datafusion_still_needs_memory_reserved_for_windows() -> Result<()> {
+        let values: ArrayRef = Arc::new(Int64Array::from(vec![1; 100]));
+        let rows = RecordBatch::try_from_iter([("v", values)])?;
+        let schema = rows.schema();
+        let input = MemorySourceConfig::try_new_exec(&[vec![rows]], Arc::clone(&schema), None)?;
+
+        let function = WindowFunctionDefinition::AggregateUDF(sum_udaf());
+        let arguments = [col("v", &schema)?];
+        let frame = Arc::new(WindowFrame::new(None));
+        let sum =
+            create_window_expr(&function, "s".to_owned(), &arguments, &[], &[], frame, schema, false, false, None)?;
+        let window = Arc::new(WindowAggExec::try_new(vec![sum], input, false)?);
+
+        let one_byte = RuntimeEnvBuilder::new().with_memory_limit(1, 1.0).build_arc()?;
+        let result = block_on(collect(window, Arc::new(TaskContext::default().with_runtime(one_byte))));
+        assert!(result.is_ok(), "a window reserves its rows: delete our reservations for it ({result:?})");
+        Ok(())
+    }
+}

@@ -98,4 +98,15 @@ mod tests {
         let batches = collect(merged, Arc::new(TaskContext::default())).await.unwrap();
         assert_eq!(batches.iter().map(RecordBatch::num_rows).sum::<usize>(), 2);
     }
+
+    #[tokio::test]
+    async fn datafusion_still_needs_unified_zeros() {
+        let side = make_side([0.0, -0.0]);
+        let keys = [0, 1].map(|position| PhysicalSortExpr::new_default(column(&side.schema(), position)));
+        let sort = SortExec::new(LexOrdering::new(keys).unwrap(), side);
+
+        let batches = collect(Arc::new(sort), Arc::new(TaskContext::default())).await.unwrap();
+        let numbers = batches[0].column(1).as_any().downcast_ref::<Int32Array>().unwrap();
+        assert_eq!(numbers.value(0), 2, "a sort takes both zeros for equal: delete `unify_zeros`");
+    }
 }

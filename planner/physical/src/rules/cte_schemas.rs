@@ -24,3 +24,27 @@ pub(super) fn relabel(plan: Arc<dyn ExecutionPlan>) -> Result<Arc<dyn ExecutionP
     });
     relabelled.data()
 }
+
+#[cfg(test)]
+mod tests {
+    use arrow::datatypes::{DataType, Field, Schema};
+    use datafusion::execution::TaskContext;
+    use datafusion::physical_plan::collect;
+    use datafusion::physical_plan::materialized_cte::{MaterializedCteBuffer, MaterializedCteExec};
+    use datafusion::prelude::{SessionContext, lit};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn datafusion_still_needs_this_module() -> Result<()> {
+        let body = SessionContext::new().read_empty()?.select([lit(1).alias("k")])?.create_physical_plan().await?;
+        let nullable = Arc::new(Schema::new(vec![Field::new("k", DataType::Int32, true)]));
+        let buffer = Arc::new(MaterializedCteBuffer::new(1, "w"));
+        let scan = MaterializedCteScanExec::new(1, "w", Arc::clone(&nullable), 1).bind(Arc::clone(&buffer));
+        let cte = MaterializedCteExec::new(body, Arc::new(scan), buffer);
+
+        let batches = collect(Arc::new(cte), Arc::new(TaskContext::default())).await?;
+        assert_ne!(batches[0].schema(), nullable, "the batches have the scan's schema: delete cte_schemas.rs");
+        Ok(())
+    }
+}

@@ -39,3 +39,24 @@ fn sorted(input: Arc<dyn ExecutionPlan>, window: &dyn WindowExpr) -> Result<Tran
         None => Transformed::no(input),
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use datafusion::functions_window::row_number::row_number;
+    use datafusion::logical_expr::ExprFunctionExt;
+    use datafusion::prelude::{col, dataframe, lit};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn datafusion_still_needs_this_module() -> Result<()> {
+        let rows = dataframe!("k" => [1, 1, 2], "v" => [2, 1, 3])?.filter(col("k").eq(lit(1)))?;
+        let number = row_number().partition_by(vec![col("k")]).order_by(vec![col("v").sort(true, false)]).build()?;
+        let plan = rows.window(vec![number])?.create_physical_plan().await?;
+
+        let lacks_key =
+            plan.exists(|node| Ok(node.downcast_ref::<SortExec>().is_some_and(|sort| sort.expr().len() == 1)))?;
+        assert!(lacks_key, "the sort keeps `k`: delete window_order.rs, and `opaque` in multisets.rs");
+        Ok(())
+    }
+}
