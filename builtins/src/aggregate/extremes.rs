@@ -1,6 +1,6 @@
-//! `max` and `min` of floats in groups. NaN is the greatest value, as in sort orders. DataFusion's own version keeps
-//! NaN or a number, depending on which comes last. Intervals are compared by their length, and a `char(n)` keeps its
-//! type. All else is left to DataFusion.
+//! `max` and `min` of floats in groups. NaN is the greatest value, as in sort orders. DataFusion's own version takes
+//! a NaN with a sign for the least value. Intervals are compared by their length, and a `char(n)` keeps its type. All
+//! else is left to DataFusion.
 
 use std::cmp::Ordering;
 
