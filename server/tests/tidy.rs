@@ -216,6 +216,7 @@ const UPSTREAM: &[&str] = &[
     "get_worker_info",
     "into_worker_server",
     "set_distributed_worker_plan_rewrite_handler",
+    "target_worker_url",
     "worker_connection_buffer_budget_bytes",
 ];
 
@@ -254,6 +255,17 @@ fn packages_have_only_allowed_dependencies() {
     let members: BTreeSet<_> =
         workspace["workspace"]["members"].as_array().unwrap().iter().map(|m| m.as_str().unwrap()).collect();
     assert_eq!(members, ARROWS.iter().map(|(directory, _)| *directory).collect(), "every package has its row");
+}
+
+#[test]
+fn datafusion_still_needs_the_bridge() {
+    let lock: toml::Table = std::fs::read_to_string(root().join("Cargo.lock")).unwrap().parse().unwrap();
+    let packages = lock["package"].as_array().unwrap();
+
+    // The bridge is the only DataFusion that comes from no registry.
+    let is_bridge =
+        |package: &toml::Value| package["name"].as_str() == Some("datafusion") && package.get("source").is_none();
+    assert!(packages.iter().any(is_bridge), "no library asks for an older DataFusion: delete planner/exchange/bridge");
 }
 
 #[test]
