@@ -69,8 +69,7 @@ pub fn of_any(error: &(dyn Error + Send + Sync + 'static)) -> Option<Failure> {
     if let Some(inner) = error.downcast_ref::<ArrowError>() {
         return of_arrow(inner);
     }
-    // DataFusion's simplifier calls the pattern parser directly, so its error comes without a wrapper.
-    of_pattern(&error.to_string())
+    error.downcast_ref::<regex::Error>().map(of_regex)
 }
 
 /// The failure behind one of Arrow's errors.
@@ -142,8 +141,8 @@ const INVALID_VALUE_MESSAGES: [&str; 7] = [
     "Unsupported type '",
 ];
 
-/// Messages of the `regex` crate, and PostgreSQL's messages for the same errors. The last line of the crate's message
-/// has the reason.
+/// Messages of the `regex` crate, and PostgreSQL's messages for the same errors. One line of the crate's message has
+/// the reason.
 const PATTERNS: &[(&str, &str)] = &[
     ("unclosed character class", "brackets [] not balanced"),
     ("unclosed group", "parentheses () not balanced"),
@@ -156,10 +155,15 @@ const PATTERNS: &[(&str, &str)] = &[
     ("incomplete escape sequence", "invalid escape \\ sequence"),
     ("unrecognized escape sequence", "invalid escape \\ sequence"),
     ("hexadecimal", "invalid escape \\ sequence"),
-    ("exceeds size limit", "regular expression is too complex"),
+    ("exceeds size limit", TOO_COMPLEX),
+    // Arrow passes on the crate's errors in their debug form.
+    ("CompiledTooBig", TOO_COMPLEX),
 ];
 
-/// The failure for an error of the `regex` crate. `None` if the message is about something else.
+const TOO_COMPLEX: &str = "regular expression is too complex";
+
+/// The failure for an error of the `regex` crate that a library has turned into a string. `None` if the message is
+/// about something else.
 #[must_use]
 pub fn of_pattern(message: &str) -> Option<Failure> {
     let lower = message.to_ascii_lowercase();
@@ -167,17 +171,32 @@ pub fn of_pattern(message: &str) -> Option<Failure> {
     if !is_pattern.iter().any(|words| lower.contains(words)) {
         return None;
     }
-    let known = PATTERNS.iter().find(|(words, _)| message.contains(words));
-    let reason = message.lines().last().unwrap_or_default().trim_start_matches("error: ");
-    let reason = known.map_or(reason, |(_, words)| words);
-    Some(failure(INVALID_REGULAR_EXPRESSION, format!("invalid regular expression: {reason}")))
+    Some(of_pattern_message(message))
+}
+
+fn of_pattern_message(message: &str) -> Failure {
+    // The lines before the reason quote the pattern, which may contain any words.
+    let reason = message.lines().rev().find_map(|line| line.strip_prefix("error: "));
+    let reason = reason.unwrap_or_else(|| message.lines().last().unwrap_or_default());
+
+    let known = PATTERNS.iter().find(|(words, _)| reason.contains(words));
+    invalid_pattern(known.map_or(reason, |(_, words)| words))
+}
+
+fn of_regex(error: &regex::Error) -> Failure {
+    match error {
+        regex::Error::CompiledTooBig(_) => invalid_pattern(TOO_COMPLEX),
+        other => of_pattern_message(&other.to_string()),
+    }
+}
+
+fn invalid_pattern(reason: &str) -> Failure {
+    failure(INVALID_REGULAR_EXPRESSION, format!("invalid regular expression: {reason}"))
 }
 
 /// An error of the `regex` crate with PostgreSQL's message.
 pub(crate) fn pattern_error(error: &regex::Error) -> DataFusionError {
-    let text = error.to_string();
-    let failure = of_pattern(&text).unwrap_or_else(|| failure(INVALID_REGULAR_EXPRESSION, text));
-    function_error(failure.sqlstate, failure.message)
+    DataFusionError::External(Box::new(of_regex(error)))
 }
 
 fn is_long_decimal(message: &str) -> bool {
@@ -339,15 +358,38 @@ mod tests {
 
     #[test]
     fn regex_errors_get_postgresql_messages() {
-        let check = |pattern: &str, sqlstate: &str, message: &str| {
-            let rejection = regex::Regex::new(pattern).unwrap_err();
-            super::tests::check(arrow(ArrowError::ComputeError(rejection.to_string())), sqlstate, message);
-            super::tests::check(DataFusionError::External(Box::new(rejection)), sqlstate, message);
-        };
-        check("[", "2201B", "invalid regular expression: brackets [] not balanced");
-        check("a(", "2201B", "invalid regular expression: parentheses () not balanced");
-        check("*", "2201B", "invalid regular expression: quantifier operand invalid");
-        check("[b-a]", "2201B", "invalid regular expression: invalid character range");
-        check("a{2,1}", "2201B", "invalid regular expression: invalid repetition count(s)");
+        let cases = [
+            ("[", "brackets [] not balanced"),
+            ("a(", "parentheses () not balanced"),
+            ("a)", "parentheses () not balanced"),
+            ("*", "quantifier operand invalid"),
+            ("a{1", "braces {} not balanced"),
+            ("a{x}", "invalid repetition count(s)"),
+            ("a{2,1}", "invalid repetition count(s)"),
+            ("[b-a]", "invalid character range"),
+            (r"\", r"invalid escape \ sequence"),
+            (r"\y", r"invalid escape \ sequence"),
+            (r"\xZZ", r"invalid escape \ sequence"),
+            ("(a{1000}){1000}", "regular expression is too complex"),
+            ("unclosed group(?z)", "unrecognized flag"),
+        ];
+        let strings = arrow::array::StringArray::from(vec!["a"]);
+
+        for (pattern, reason) in cases {
+            let message = format!("invalid regular expression: {reason}");
+            let of_crate = regex::Regex::new(pattern).unwrap_err();
+            let of_arrow =
+                arrow::compute::kernels::regexp::regexp_is_match_scalar(&strings, pattern, None).unwrap_err();
+
+            check(pattern_error(&of_crate), "2201B", &message);
+            check(DataFusionError::Execution(of_crate.to_string()), "2201B", &message);
+            check(DataFusionError::External(Box::new(of_crate)), "2201B", &message);
+            check(arrow(of_arrow), "2201B", &message);
+        }
+    }
+
+    #[test]
+    fn a_foreign_error_is_not_judged_by_its_words() {
+        assert_eq!(of_any(&std::io::Error::other("regex parse error")), None);
     }
 }
