@@ -1,6 +1,7 @@
 //! Errors of expressions, with PostgreSQL's SQLSTATE and message. Our own functions name the SQLSTATE where they fail
-//! ([`function_error`]). Errors of Arrow, DataFusion and the `regex` crate are recognised by their text; an integer
-//! overflow in one of Arrow's kernels becomes 22003 here. Gateways and data nodes both report errors in this form.
+//! ([`function_error`]). Errors of Arrow, DataFusion and the `regex` crate are recognised by their variant, or by their
+//! wording where the variant is too general. The tests provoke each wording in its library. Gateways and data nodes
+//! both report errors in this form.
 
 use std::error::Error;
 use std::fmt;
@@ -101,17 +102,13 @@ pub fn of_words(message: &str) -> Option<Failure> {
 }
 
 fn of_library(line: &str) -> Option<Failure> {
-    let lower = line.to_ascii_lowercase();
     if line.starts_with("NTILE requires a positive integer") {
         return Some(failure(INVALID_ARGUMENT_FOR_NTILE_FUNCTION, "argument of ntile must be greater than zero"));
-    }
-    if lower.contains("divide by zero") {
-        return Some(failure(DIVISION_BY_ZERO, "division by zero"));
     }
     if line.ends_with("out of range") {
         return Some(failure(NUMERIC_VALUE_OUT_OF_RANGE, line));
     }
-    if lower.contains("overflow") {
+    if line.to_ascii_lowercase().contains("overflow") {
         return Some(overflow(line));
     }
     // The call does not match any of the types that DataFusion's function accepts.
@@ -245,10 +242,8 @@ fn of_cast(message: &str) -> Failure {
     {
         return failure(NUMERIC_VALUE_OUT_OF_RANGE, format!("{} out of range", pg_type(target)));
     }
-    for (start, name) in [("Error parsing timestamp from '", "timestamp"), ("Error parsing date from '", "date")] {
-        if let Some(value) = between(message, start, "'") {
-            return failure(INVALID_DATETIME_FORMAT, format!("invalid input syntax for type {name}: \"{value}\""));
-        }
+    if let Some(value) = between(message, "Error parsing timestamp from '", "'") {
+        return failure(INVALID_DATETIME_FORMAT, format!("invalid input syntax for type timestamp: \"{value}\""));
     }
     if message.contains("nterval") {
         let value = between(message, "\"", "\"").or_else(|| between(message, "'", "'")).unwrap_or_default();
@@ -322,6 +317,18 @@ pub fn first_line(message: &str) -> &str {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
+    use arrow::array::{Decimal128Array, Int32Array, Int64Array, IntervalYearMonthArray, TimestampMicrosecondArray};
+    use arrow::compute::kernels::numeric;
+    use arrow::compute::{CastOptions, cast_with_options};
+    use arrow::datatypes::{Field, FieldRef, IntervalUnit, TimeUnit};
+    use datafusion::common::ScalarValue;
+    use datafusion::execution::SessionStateDefaults;
+    use datafusion::logical_expr::function::PartitionEvaluatorArgs;
+    use datafusion::logical_expr::{ColumnarValue, ReturnFieldArgs, ScalarFunctionArgs};
+    use datafusion::physical_expr::expressions::lit;
+
     use super::*;
 
     fn check(error: DataFusionError, sqlstate: &str, message: &str) {
@@ -337,23 +344,134 @@ mod tests {
     #[test]
     fn our_errors_keep_their_sqlstate() {
         check(function_error("22008", "overflow: out of range"), "22008", "overflow: out of range");
+        let nested = function_error("2201E", "cannot take logarithm of zero");
+        check(arrow(ArrowError::from(nested)), "2201E", "cannot take logarithm of zero");
         assert_eq!(of_words("a message that no library has"), None);
     }
 
+    fn fields_of(arguments: &[ScalarValue]) -> Vec<FieldRef> {
+        arguments.iter().map(|value| Arc::new(Field::new("v", value.data_type(), true))).collect()
+    }
+
+    /// The error of one of DataFusion's scalar functions, for arguments that were not coerced.
+    fn fail_call(name: &str, arguments: &[ScalarValue]) -> DataFusionError {
+        let functions = SessionStateDefaults::default_scalar_functions();
+        let function = functions.iter().find(|function| function.name() == name).unwrap();
+        let arg_fields = fields_of(arguments);
+        let constants: Vec<_> = arguments.iter().map(Some).collect();
+
+        let field =
+            function.return_field_from_args(ReturnFieldArgs { arg_fields: &arg_fields, scalar_arguments: &constants });
+        let result = field.and_then(|return_field| {
+            let args = arguments.iter().cloned().map(ColumnarValue::Scalar).collect();
+            let config_options = Arc::default();
+            function.invoke_with_args(ScalarFunctionArgs {
+                args,
+                arg_fields,
+                number_rows: 1,
+                return_field,
+                config_options,
+            })
+        });
+        result.expect_err(name)
+    }
+
+    fn fail_window(name: &str, arguments: &[ScalarValue]) -> DataFusionError {
+        let functions = SessionStateDefaults::default_window_functions();
+        let function = functions.iter().find(|function| function.name() == name).unwrap();
+        let constants: Vec<_> = arguments.iter().cloned().map(lit).collect();
+        let fields = fields_of(arguments);
+
+        let evaluator =
+            function.partition_evaluator_factory(PartitionEvaluatorArgs::new(&constants, &fields, false, false));
+        evaluator.expect_err(name)
+    }
+
+    fn fail_cast(value: impl Into<ScalarValue>, target: &DataType) -> DataFusionError {
+        let value: ScalarValue = value.into();
+        let strict = CastOptions { safe: false, ..CastOptions::default() };
+        arrow(cast_with_options(&value.to_array().unwrap(), target, &strict).unwrap_err())
+    }
+
+    fn check_wording(error: &DataFusionError, words: &str, sqlstate: &str) {
+        let found = failure_of(error).unwrap_or_else(|| panic!("{error} is not recognised"));
+        assert!(found.message.contains(words), "{error} lacks {words:?}");
+        assert_eq!(found.sqlstate, sqlstate, "{error}");
+    }
+
     #[test]
-    fn arrow_errors_get_postgresql_messages() {
-        check(arrow(ArrowError::DivideByZero), "22012", "division by zero");
-        let overflow = |text: &str| arrow(ArrowError::ArithmeticOverflow(format!("Overflow happened on: {text}")));
-        check(overflow("2147483647 + 1"), "22003", "integer out of range");
-        check(overflow("9223372036854775807 * 2"), "22003", "bigint out of range");
-        let cast = |text: &str| arrow(ArrowError::CastError(text.to_owned()));
-        let wrong = "invalid input syntax for type integer: \"abc\"";
-        check(cast("Cannot cast string 'abc' to value of Int32 type"), "22P02", wrong);
+    fn errors_of_arithmetic_get_postgresql_messages() {
+        let integer = |value: i32| Int32Array::from(vec![value]);
+        let bigint = |value: i64| Int64Array::from(vec![value]);
+        check(arrow(numeric::div(&integer(1), &integer(0)).unwrap_err()), "22012", "division by zero");
+        check(arrow(numeric::add(&integer(i32::MAX), &integer(1)).unwrap_err()), "22003", "integer out of range");
+        check(arrow(numeric::mul(&bigint(i64::MAX), &bigint(2)).unwrap_err()), "22003", "bigint out of range");
+        check(fail_call("abs", &[i32::MIN.into()]), "22003", "integer out of range");
+
+        let last_time = TimestampMicrosecondArray::from(vec![i64::MAX]);
+        let later = numeric::add(&last_time, &IntervalYearMonthArray::from(vec![1]));
+        check(arrow(later.unwrap_err()), "22003", "Timestamp out of range");
+
+        for value in [100_i128, -100] {
+            let decimal = Decimal128Array::from(vec![value]).with_precision_and_scale(2, 0).unwrap();
+            check(arrow(decimal.validate_decimal_precision(2).unwrap_err()), "22003", "numeric field overflow");
+        }
+    }
+
+    #[test]
+    fn errors_of_casts_get_postgresql_messages() {
+        check(fail_cast("abc", &DataType::Int32), "22P02", "invalid input syntax for type integer: \"abc\"");
         let large = "value \"99999999999\" is out of range for type integer";
-        check(cast("Cannot cast string '99999999999' to value of Int32 type"), "22003", large);
-        check(cast("Can't cast value 70000 to type Int16"), "22003", "smallint out of range");
-        let nested = function_error("2201E", "cannot take logarithm of zero");
-        check(arrow(ArrowError::from(nested)), "2201E", "cannot take logarithm of zero");
+        check(fail_cast("99999999999", &DataType::Int32), "22003", large);
+        check(fail_cast(70_000_i32, &DataType::Int16), "22003", "smallint out of range");
+        check(fail_cast(ScalarValue::Decimal128(Some(70_000), 5, 0), &DataType::Int16), "22003", "value out of range");
+        check(fail_cast(ScalarValue::Date64(Some(i64::MAX)), &DataType::Date32), "22003", "value out of range");
+
+        let times = [
+            (DataType::Date32, "date"),
+            (DataType::Timestamp(TimeUnit::Microsecond, None), "timestamp"),
+            (DataType::Interval(IntervalUnit::MonthDayNano), "interval"),
+        ];
+        for (target, name) in times {
+            check(fail_cast("1 x", &target), "22007", &format!("invalid input syntax for type {name}: \"1 x\""));
+        }
+    }
+
+    #[test]
+    fn datafusion_has_each_wording_about_a_wrong_type() {
+        let one = || ScalarValue::from(1_i64);
+        let errors: [_; WRONG_TYPE_MESSAGES.len()] = [
+            fail_call("array_ndims", &[one()]),
+            fail_call("array_sort", &[one()]),
+            fail_call("arrays_zip", &[one()]),
+            fail_call("array_replace", &[one()]),
+            fail_call("get_field", &[one(), "a".into()]),
+            fail_call("left", &[one(), one()]),
+        ];
+
+        for (error, words) in errors.iter().zip(WRONG_TYPE_MESSAGES) {
+            check_wording(error, words, "42883");
+        }
+    }
+
+    #[test]
+    fn datafusion_has_each_wording_about_an_invalid_value() {
+        let zero = || ScalarValue::from(0_i64);
+        let letter = || ScalarValue::from("a");
+        let errors: [_; INVALID_VALUE_MESSAGES.len()] = [
+            fail_call("get_field", &[zero()]),
+            fail_call("overlay", &[letter(), letter(), zero()]),
+            fail_call("split_part", &[letter(), letter(), zero()]),
+            fail_call("array_sort", &[zero(), zero(), zero(), zero()]),
+            fail_window("lag", &[zero(), letter()]),
+            fail_window("nth_value", &[zero(), letter()]),
+            fail_call("arrow_cast", &[zero(), letter()]),
+        ];
+
+        for (error, words) in errors.iter().zip(INVALID_VALUE_MESSAGES) {
+            check_wording(error, words, "22023");
+        }
+        check(fail_window("ntile", &[zero()]), "22014", "argument of ntile must be greater than zero");
     }
 
     #[test]
