@@ -2,7 +2,7 @@
 //! text where the variant is too general. No other module depends on the wording of those libraries.
 
 use std::error::Error;
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 
 use arrow::error::ArrowError;
 use datafusion::common::DataFusionError;
@@ -58,7 +58,7 @@ pub fn translate(error: &DataFusionError) -> SqlError {
         DataFusionError::Plan(message) => plan_error(message),
         DataFusionError::Execution(message) => execution_error(message),
         DataFusionError::ExecutionJoin(join) if join.is_cancelled() => canceled(),
-        DataFusionError::IoError(io) => io_error(io.kind(), io.to_string()),
+        DataFusionError::IoError(cause) => io_error(cause, &cause.to_string()),
         other => SqlError::new(INTERNAL_ERROR, first_line(&other.strip_backtrace())),
     }
 }
@@ -94,7 +94,7 @@ fn translate_arrow(error: &ArrowError) -> SqlError {
         ArrowError::ExternalError(inner) => translate_any(inner.as_ref()),
         ArrowError::MemoryError(message) => SqlError::new(OUT_OF_MEMORY, "out of memory").with_detail(message.clone()),
         ArrowError::NotYetImplemented(message) => not_implemented(message),
-        ArrowError::IoError(message, io) => io_error(io.kind(), message.clone()),
+        ArrowError::IoError(message, cause) => io_error(cause, message),
         other => match failures::of_arrow(other) {
             Some(failure) => failure.into(),
             None => SqlError::new(INTERNAL_ERROR, first_line(&other.to_string())),
@@ -102,9 +102,9 @@ fn translate_arrow(error: &ArrowError) -> SqlError {
     }
 }
 
-/// Translates an I/O error. Operators use files only to spill. Arrow returns an I/O error as the text of an error of
-/// its own.
-fn io_error(kind: ErrorKind, message: String) -> SqlError {
+/// Translates an I/O error. Operators use files only to spill.
+fn io_error(error: &io::Error, message: &str) -> SqlError {
+    // DataFusion's limit on temporary files has no type of its own.
     if message.contains("used disk space during the spilling") {
         return SqlError::new(
             CONFIGURATION_LIMIT_EXCEEDED,
@@ -112,11 +112,20 @@ fn io_error(kind: ErrorKind, message: String) -> SqlError {
         )
         .with_hint("Send it again later, or ask for less at a time, or raise \"sql.temporary_files\".");
     }
-    if kind == ErrorKind::StorageFull || message.contains("No space left on device") {
+    if is_disk_full(error) {
         return SqlError::new(DISK_FULL, "could not write to a temporary file: No space left on device")
             .with_hint("Free some space on the disk of the access node.");
     }
-    SqlError::new(IO_ERROR, first_line(&message))
+    SqlError::new(IO_ERROR, first_line(message))
+}
+
+/// DataFusion's writer of temporary files wraps the system's error in one of its own, and that in another I/O error.
+fn is_disk_full(error: &io::Error) -> bool {
+    let wrapped = error.get_ref().and_then(|inner| inner.downcast_ref::<DataFusionError>());
+    match wrapped.map(DataFusionError::find_root) {
+        Some(DataFusionError::IoError(cause)) => is_disk_full(cause),
+        _ => error.kind() == ErrorKind::StorageFull,
+    }
 }
 
 impl From<Failure> for SqlError {
@@ -239,6 +248,11 @@ fn not_implemented(message: &str) -> SqlError {
 
 #[cfg(test)]
 mod tests {
+    use std::io::Write;
+    use std::sync::Arc;
+
+    use datafusion::execution::disk_manager::DiskManagerBuilder;
+
     use super::*;
 
     fn check(error: DataFusionError, state: &str, message: &str) {
@@ -278,5 +292,29 @@ mod tests {
         let own = SqlError::new("42P01", "relation \"t\" does not exist");
         check(external(own).context("while planning"), "42P01", "relation \"t\" does not exist");
         check(external(Rejection::Canceled), "57014", "canceling statement due to user request");
+    }
+
+    #[test]
+    fn a_full_disk_is_known_by_its_kind() {
+        let full = || io::Error::from(ErrorKind::StorageFull);
+        let wrapped = || io::Error::from(DataFusionError::IoError(full()));
+
+        let message = "could not write to a temporary file: No space left on device";
+        check(DataFusionError::IoError(full()), "53100", message);
+        check(DataFusionError::IoError(wrapped()), "53100", message);
+        check(ArrowError::from(wrapped()).into(), "53100", message);
+        check(DataFusionError::IoError(io::Error::other("gone")), "58030", "gone");
+    }
+
+    #[test]
+    fn the_limit_on_temporary_files_is_recognised() -> Result<(), DataFusionError> {
+        let files = Arc::new(DiskManagerBuilder::default().with_max_temp_directory_size(1).build()?);
+        let file = files.create_tmp_file("a test")?;
+        let mut writer = file.open_writer()?;
+
+        let message = "temporary files of all statements exceed \"sql.temporary_files\"";
+        check(writer.write_all(b"rows").unwrap_err().into(), "53400", message);
+        check(ArrowError::from(writer.write_all(b"rows").unwrap_err()).into(), "53400", message);
+        Ok(())
     }
 }
