@@ -1,5 +1,5 @@
 //! Translates errors of DataFusion and Arrow to PostgreSQL's SQLSTATEs and messages: by variant, or by the message's
-//! text where the variant is too general. No other module depends on the wording of those libraries.
+//! wording where the variant is too general. The tests provoke those errors in the libraries themselves.
 
 use std::error::Error;
 use std::io::{self, ErrorKind};
@@ -182,7 +182,6 @@ fn plan_error(message: &str) -> SqlError {
 /// Translates the error of a function that checks the types of its arguments itself.
 fn call_rejection(message: &str) -> Option<SqlError> {
     let call = between(message, "argument types '", "'.")
-        .or_else(|| between(message, "No function matches '", "'."))
         .or_else(|| message.strip_prefix("function ")?.strip_suffix(" does not exist"))?;
     let (name, types) = call.split_once('(').unwrap_or((call, ""));
     let types = pg_types(types.strip_suffix(')').unwrap_or(types));
@@ -191,13 +190,11 @@ fn call_rejection(message: &str) -> Option<SqlError> {
 }
 
 /// Beginnings of DataFusion's messages about correlated subqueries that it cannot turn into joins.
-const SUBQUERY_LIMITS: [&str; 6] = [
+const SUBQUERY_LIMITS: [&str; 4] = [
     "Correlated scalar subquery",
     "scalar correlated subquery",
     "SetComparison subquery can only",
     "outer reference columns is not allowed",
-    "Unsupported Subquery plan",
-    "Correlated column is not allowed",
 ];
 
 fn unplanned_subquery() -> SqlError {
@@ -205,9 +202,9 @@ fn unplanned_subquery() -> SqlError {
         .with_hint("Join the tables, or compare the outer query's columns with = in the subquery's WHERE.")
 }
 
-/// Translates errors such as `Cannot cast type Int32 to Timestamp...` and `Unsupported CAST from Boolean to Date32`.
+/// Translates errors such as `Unsupported CAST from Boolean to Date32`.
 fn cast_rejection(message: &str) -> Option<SqlError> {
-    let rest = message.split_once("CAST from ").or_else(|| message.split_once("cast from ")).map(|(_, rest)| rest)?;
+    let (_, rest) = message.split_once("CAST from ")?;
     let (from, to) = first_line(rest).split_once(" to ")?;
     let text = format!("cannot cast type {} to {}", pg_type(from), pg_type(to.trim_end_matches('.')));
     Some(SqlError::new(CANNOT_COERCE, text))
@@ -221,11 +218,8 @@ fn execution_error(message: &str) -> SqlError {
     if text.contains("more than one row") {
         return SqlError::new(CARDINALITY_VIOLATION, "more than one row returned by a subquery used as an expression");
     }
-    let state = if text.starts_with("invalid input syntax") || text.contains("nvalid") {
-        INVALID_PARAMETER_VALUE
-    } else {
-        INTERNAL_ERROR
-    };
+    let is_invalid = text.contains("invalid") || text.contains("Invalid");
+    let state = if is_invalid { INVALID_PARAMETER_VALUE } else { INTERNAL_ERROR };
     SqlError::new(state, text)
 }
 
@@ -251,7 +245,19 @@ mod tests {
     use std::io::Write;
     use std::sync::Arc;
 
+    use arrow::datatypes::{DataType, Schema};
+    use datafusion::common::{DFSchema, Spans};
     use datafusion::execution::disk_manager::DiskManagerBuilder;
+    use datafusion::functions_aggregate::expr_fn::count;
+    use datafusion::logical_expr::expr::{SetComparison, SetQuantifier};
+    use datafusion::logical_expr::{
+        ExprSchemable, Limit, LogicalPlanBuilder, Operator, Subquery, binary_expr, check_subquery_expr,
+    };
+    use datafusion::physical_expr::expressions;
+    use datafusion::prelude::{
+        Expr, JoinType, SessionContext, abs, chr, col, dataframe, exists, in_subquery, lit, out_ref_col,
+        scalar_subquery,
+    };
 
     use super::*;
 
@@ -260,9 +266,7 @@ mod tests {
         assert_eq!((error.sqlstate.as_str(), error.message.as_str()), (state, message));
     }
 
-    fn plan(message: &str) -> DataFusionError {
-        DataFusionError::Plan(message.to_owned())
-    }
+    const UNPLANNED: &str = "this form of subquery is not supported";
 
     #[test]
     fn wrapped_errors_keep_their_messages() {
@@ -276,15 +280,109 @@ mod tests {
     }
 
     #[test]
-    fn plan_errors_match_postgresql() {
-        check(plan("LIMIT must be >= 0, '-1' was provided"), "2201W", "LIMIT must not be negative");
-        check(
-            plan(
-                "No function matches the given name and argument types 'abs(Utf8, Timestamp(us, \"UTC\"))'. You might",
-            ),
-            "42883",
-            "function abs(text, timestamp with time zone) does not exist",
-        );
+    fn negative_limits_match_postgresql() -> Result<(), DataFusionError> {
+        let negative = Some(Box::new(lit(-1_i64)));
+        let input = Arc::new(LogicalPlanBuilder::empty(true).build()?);
+        let limit = Limit { skip: negative.clone(), fetch: negative, input };
+
+        check(limit.get_fetch_type().err().unwrap(), "2201W", "LIMIT must not be negative");
+        check(limit.get_skip_type().err().unwrap(), "2201X", "OFFSET must not be negative");
+        Ok(())
+    }
+
+    #[test]
+    fn errors_about_types_match_postgresql() {
+        let fail = |expr: Expr| expr.get_type(&DFSchema::empty()).unwrap_err();
+        check(fail(abs(lit(true))), "42883", "function abs(boolean) does not exist");
+        assert_eq!(translate(&fail(lit(1).and(lit(1)))).sqlstate, "42804");
+        assert_eq!(translate(&fail(lit(true) + lit(true))).sqlstate, "42804");
+
+        let own = failures::no_such_function("f", &[DataType::Utf8, DataType::Decimal128(5, 2)]);
+        check(own, "42883", "function f(text, numeric) does not exist");
+
+        let cast = expressions::cast(expressions::lit(true), &Schema::empty(), DataType::Date32);
+        check(cast.unwrap_err(), "42846", "cannot cast type boolean to date");
+    }
+
+    #[test]
+    fn unsupported_plans_are_recognised() -> Result<(), DataFusionError> {
+        let divisor = datafusion::functions::math::gcd().coerce_types(&[DataType::Boolean, DataType::Boolean]);
+        assert_eq!(translate(&divisor.unwrap_err()).sqlstate, "0A000");
+
+        let explained_twice = dataframe!("k" => [1])?.explain(false, false)?.explain(false, false);
+        assert_eq!(translate(&explained_twice.unwrap_err()).sqlstate, "0A000");
+
+        let with_debug_output = SessionContext::new().create_physical_expr(count(lit(1)), &DFSchema::empty());
+        check(with_debug_output.unwrap_err(), "0A000", "this form of statement is not supported");
+        Ok(())
+    }
+
+    #[test]
+    fn an_invalid_pattern_is_recognised_while_planning() -> Result<(), DataFusionError> {
+        let matching = dataframe!("s" => ["a"])?.filter(binary_expr(col("s"), Operator::RegexMatch, lit("[")))?;
+
+        let message = "invalid regular expression: brackets [] not balanced";
+        check(matching.into_optimized_plan().unwrap_err(), "2201B", message);
+        Ok(())
+    }
+
+    #[test]
+    fn datafusion_has_each_wording_about_subqueries() -> Result<(), DataFusionError> {
+        let related = dataframe!("k" => [1], "v" => [1])?.filter(col("k").eq(out_ref_col(DataType::Int32, "j")))?;
+        let many_rows = related.clone().select([col("k")])?;
+        let grouped =
+            related.clone().aggregate(vec![col("v")], vec![count(col("k")).alias("n")])?.select([col("n")])?;
+        let outer_joined = dataframe!("w" => [1])?.join_on(related, JoinType::Left, [lit(true)])?;
+        let [many_rows, grouped, outer_joined] =
+            [many_rows, grouped, outer_joined].map(|rows| Arc::new(rows.into_unoptimized_plan()));
+
+        let select_list = dataframe!("j" => [1])?.select([col("j")])?.into_unoptimized_plan();
+        let no_operator = LogicalPlanBuilder::empty(true).build()?;
+        let results: [_; SUBQUERY_LIMITS.len()] = [
+            check_subquery_expr(&select_list, &many_rows, &scalar_subquery(Arc::clone(&many_rows))),
+            check_subquery_expr(&select_list, &grouped, &scalar_subquery(Arc::clone(&grouped))),
+            check_subquery_expr(&no_operator, &many_rows, &exists(Arc::clone(&many_rows))),
+            check_subquery_expr(&select_list, &outer_joined, &exists(Arc::clone(&outer_joined))),
+        ];
+
+        for (result, words) in results.into_iter().zip(SUBQUERY_LIMITS) {
+            let error = result.expect_err(words);
+            assert!(error.to_string().contains(words), "{error} lacks {words:?}");
+            check(error, "0A000", UNPLANNED);
+        }
+        Ok(())
+    }
+
+    #[test]
+    fn subqueries_that_became_no_join_are_recognised() -> Result<(), DataFusionError> {
+        let rows = Arc::new(dataframe!("k" => [1])?.select([col("k")])?.into_unoptimized_plan());
+        let subquery = Subquery { subquery: Arc::clone(&rows), outer_ref_columns: vec![], spans: Spans::new() };
+        let any = SetComparison { expr: Box::new(lit(1)), subquery, op: Operator::Gt, quantifier: SetQuantifier::Any };
+        let unplanned = [
+            scalar_subquery(Arc::clone(&rows)),
+            in_subquery(lit(1), Arc::clone(&rows)),
+            exists(rows),
+            Expr::SetComparison(any),
+            out_ref_col(DataType::Int32, "j"),
+        ];
+
+        let context = SessionContext::new();
+        for expr in unplanned {
+            check(context.create_physical_expr(expr, &DFSchema::empty()).unwrap_err(), "0A000", UNPLANNED);
+        }
+        Ok(())
+    }
+
+    #[tokio::test]
+    async fn errors_of_execution_match_postgresql() -> Result<(), DataFusionError> {
+        let two_rows = dataframe!("k" => [1, 2])?.select([col("k")])?.into_unoptimized_plan();
+        let one_value = SessionContext::new().read_empty()?.select([scalar_subquery(Arc::new(two_rows))])?;
+        let message = "more than one row returned by a subquery used as an expression";
+        check(one_value.collect().await.unwrap_err(), "21000", message);
+
+        let no_letter = dataframe!("n" => [-1_i64])?.select([chr(col("n"))])?;
+        assert_eq!(translate(&no_letter.collect().await.unwrap_err()).sqlstate, "22023");
+        Ok(())
     }
 
     #[test]
