@@ -19,7 +19,8 @@ pub async fn caught<T>(work: impl Future<Output = Result<T, SqlError>>) -> Resul
     }
 }
 
-fn of_panic(panic: &(dyn Any + Send)) -> SqlError {
+/// The error of a statement whose work has panicked with this payload.
+pub fn of_panic(panic: &(dyn Any + Send)) -> SqlError {
     let text = panic.downcast_ref::<String>().map(String::as_str).or_else(|| panic.downcast_ref::<&str>().copied());
     let text = text.unwrap_or("unknown");
     error!(panic = text, "statement panicked and was aborted; its connection stays open");
@@ -33,6 +34,8 @@ fn of_panic(panic: &(dyn Any + Send)) -> SqlError {
 
 #[cfg(test)]
 mod tests {
+    use arrow::buffer::OffsetBuffer;
+
     use super::*;
 
     #[tokio::test]
@@ -45,6 +48,11 @@ mod tests {
         let panics = |text: &'static str| caught(async move { broken(text) });
         let error = panics("string array").await.unwrap_err();
         assert_eq!((error.sqlstate.as_str(), error.message.as_str()), ("XX000", "internal error: string array"));
-        assert_eq!(panics("offset overflow").await.unwrap_err().sqlstate, "54000");
+    }
+
+    #[test]
+    fn an_overflow_of_offsets_exceeds_a_limit() {
+        let panic = std::panic::catch_unwind(|| OffsetBuffer::<i32>::from_lengths([1 << 31])).unwrap_err();
+        assert_eq!(of_panic(panic.as_ref()).sqlstate, "54000");
     }
 }

@@ -27,6 +27,7 @@ use meridian_fragment::{ErrorDeferral, TreeWalk, counted, inherit_account, is_da
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::errors::translate;
 use meridian_planner_base::outcome::RowStream;
+use meridian_planner_base::panics::of_panic;
 use meridian_proto::sqlstate::{INTERNAL_ERROR, PROGRAM_LIMIT_EXCEEDED};
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::mpsc;
@@ -231,7 +232,7 @@ fn spawn(plan: Arc<dyn ExecutionPlan>, context: Arc<TaskContext>, threads: &Hand
         match receiver.recv().await {
             Some(Ok(batch)) => Some((Ok(batch), Some((receiver, task)))),
             Some(Err(error)) => Some((Err(SqlError::from(error)), None)),
-            None => (&mut task.0).await.err().map(|error| (Err(ended(&error)), None)),
+            None => (&mut task.0).await.err().map(|error| (Err(ended(error)), None)),
         }
     }))
 }
@@ -245,13 +246,11 @@ impl Drop for Task {
     }
 }
 
-fn ended(error: &JoinError) -> SqlError {
-    // Arrow panics if the strings of a batch exceed 2 GiB. This happens when a join repeats a long value in many rows.
-    if error.is_panic() && error.to_string().contains("offset overflow") {
-        return SqlError::new(PROGRAM_LIMIT_EXCEEDED, "values of a batch of rows are too long together")
-            .with_hint("Join fewer rows, or leave the long values out.");
+fn ended(error: JoinError) -> SqlError {
+    match error.try_into_panic() {
+        Ok(panic) => of_panic(panic.as_ref()),
+        Err(error) => SqlError::new(INTERNAL_ERROR, format!("internal error: the query's task ended: {error}")),
     }
-    SqlError::new(INTERNAL_ERROR, format!("internal error: the query's task ended: {error}"))
 }
 
 #[cfg(test)]
