@@ -454,6 +454,21 @@ mod tests {
     }
 
     #[test]
+    fn an_unterminated_token_is_named() {
+        let cases = [
+            ("select $$a", "unterminated dollar-quoted string"),
+            ("select $q$a", "unterminated dollar-quoted string"),
+            ("select \"a", "unterminated quoted identifier"),
+            ("select /* a", "unterminated /* comment"),
+            ("select E'a", "unterminated quoted string"),
+        ];
+        for (text, start) in cases {
+            let message = tokenize(text).unwrap_err().message;
+            assert!(message.starts_with(start), "{text}: {message}");
+        }
+    }
+
+    #[test]
     fn endless_expressions_are_rejected() {
         let text = format!("select 1{}", " + 1".repeat(DEPTH_MAX + 1));
         assert_eq!(tokenize(&text).unwrap_err().sqlstate, "54001");
