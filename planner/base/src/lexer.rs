@@ -2,6 +2,7 @@
 //!
 //! The parser's tokens, the shapes of cached statements and the texts of logs all come from here, so they agree on
 //! where a string or a comment ends. The lexer reads any text in linear time, and neither allocates nor fails.
+//! Its steps are always inlined, since an INSERT calls it for each of thousands of short cells.
 
 use memchr::{memchr, memchr2, memmem};
 
@@ -54,7 +55,7 @@ impl<'a> Lexer<'a> {
     }
 
     /// Stops before a comment that has no end.
-    #[inline]
+    #[inline(always)]
     fn skip_blanks(&mut self) {
         loop {
             match self.bytes[self.at..] {
@@ -70,7 +71,7 @@ impl<'a> Lexer<'a> {
     }
 
     /// The kind and the end of the lexeme at `start`; `None` if it is unterminated.
-    #[inline]
+    #[inline(always)]
     fn scan(&mut self, start: usize) -> Option<(LexemeKind, usize)> {
         let bytes = self.bytes;
         Some(match bytes[start..] {
@@ -126,7 +127,7 @@ impl<'a> Lexer<'a> {
 impl Iterator for Lexer<'_> {
     type Item = Lexeme;
 
-    #[inline]
+    #[inline(always)]
     fn next(&mut self) -> Option<Lexeme> {
         self.skip_blanks();
         let start = self.at;
@@ -166,7 +167,7 @@ pub fn split_number(lexeme: &str) -> (&str, &str) {
     lexeme.split_at(end_of_number(lexeme.as_bytes(), 0, end_of_grouped_digits))
 }
 
-#[inline]
+#[inline(always)]
 fn scan_number(bytes: &[u8], start: usize) -> (LexemeKind, usize) {
     let end = end_of_number(bytes, start, end_of_digits);
     if !bytes.get(end).copied().is_some_and(is_letter) {
@@ -178,7 +179,7 @@ fn scan_number(bytes: &[u8], start: usize) -> (LexemeKind, usize) {
     (LexemeKind::OtherNumber, if has_letters { end_of_word(bytes, end) } else { end })
 }
 
-#[inline]
+#[inline(always)]
 fn end_of_number(bytes: &[u8], start: usize, skip_digits: impl Fn(&[u8], usize) -> usize) -> usize {
     let mut end = skip_digits(bytes, start);
 
@@ -229,7 +230,7 @@ fn end_of_string(bytes: &[u8], start: usize, has_escapes: bool) -> Option<usize>
 }
 
 /// The position behind the quote that closes the one at `start`. A doubled quote is a part of the text.
-#[inline]
+#[inline(always)]
 fn end_of_quoted(bytes: &[u8], start: usize, has_escapes: bool) -> Option<usize> {
     let quote = bytes[start];
     let mut at = start + 1;
@@ -244,7 +245,7 @@ fn end_of_quoted(bytes: &[u8], start: usize, has_escapes: bool) -> Option<usize>
 }
 
 /// The position of the quote with which a string goes on after a line's end. A comment in `/* */` ends the string.
-#[inline]
+#[inline(always)]
 fn continuation(bytes: &[u8], mut at: usize) -> Option<usize> {
     let mut has_line_end = false;
     loop {

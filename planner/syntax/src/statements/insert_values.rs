@@ -193,7 +193,7 @@ impl ValuesList {
     /// Keeps the inside of a string, with one quote for each doubled one.
     fn keep_unquoted(&mut self, mut inside: &str) -> Range<u32> {
         let start = self.text.len() as u32;
-        while let Some(quote) = inside.find('\'') {
+        while let Some(quote) = inside.bytes().position(|byte| byte == b'\'') {
             self.keep(&inside[..=quote]);
             inside = &inside[quote + 2..];
         }
