@@ -6,6 +6,7 @@ mod ranges;
 mod multiranges;
 mod zoned_times;
 pub(crate) mod bits;
+mod citexts;
 
 use std::sync::Arc;
 
@@ -16,8 +17,15 @@ use datafusion::logical_expr::ScalarUDF;
 use crate::form::all_valid;
 
 pub fn functions() -> Vec<Arc<ScalarUDF>> {
-    [networks::functions(), ranges::functions(), multiranges::functions(), zoned_times::functions(), bits::functions()]
-        .concat()
+    [
+        networks::functions(),
+        ranges::functions(),
+        multiranges::functions(),
+        zoned_times::functions(),
+        bits::functions(),
+        citexts::functions(),
+    ]
+    .concat()
 }
 
 /// An array with the result of `one` for each row without NULL.

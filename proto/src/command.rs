@@ -406,7 +406,7 @@ impl MetaCommand {
 /// The first cluster version whose catalog can hold the type (R43).
 fn version_of_type(sql_type: &SqlType) -> ClusterVersion {
     match sql_type.innermost() {
-        SqlType::Packed(PackedType::Bit(_) | PackedType::Varbit(_)) => ClusterVersion::THIRD,
+        SqlType::Packed(PackedType::Bit(_) | PackedType::Varbit(_) | PackedType::Citext) => ClusterVersion::THIRD,
         SqlType::Packed(packed) if packed.range().is_some() => ClusterVersion::SECOND,
         _ => ClusterVersion::NONE,
     }

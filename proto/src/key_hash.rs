@@ -16,7 +16,7 @@ use xxhash_rust::xxh3::xxh3_128_with_seed;
 
 use crate::nan::CanonicalNan;
 use crate::numeric;
-use crate::packed::{PackedType, range};
+use crate::packed::{PackedType, citext, range};
 use crate::time::US_PER_DAY;
 use crate::types::SqlType;
 
@@ -93,6 +93,9 @@ pub fn canonical(values: &ArrayRef, sql_type: &SqlType) -> ArrayRef {
         (DataType::Binary, SqlType::Packed(PackedType::NumRange | PackedType::NumMultirange)) => {
             Arc::new(values.as_binary::<i32>().iter().map(|value| value.map(range::key)).collect::<BinaryArray>())
         }
+        (DataType::Binary, SqlType::Packed(PackedType::Citext)) => {
+            Arc::new(values.as_binary::<i32>().iter().map(|value| value.map(citext::key)).collect::<BinaryArray>())
+        }
         (DataType::LargeBinary, _) => {
             let keys = values.as_binary::<i64>().iter().map(|value| value.map(numeric::key));
             Arc::new(keys.collect::<LargeBinaryArray>())
@@ -150,13 +153,8 @@ pub fn with_short_numbers(jsonb: &str) -> Option<String> {
 pub fn has_one_spelling(sql_type: &SqlType) -> bool {
     use SqlType::{Float4, Float8, Interval, Json, Jsonb, Numeric};
     match sql_type {
-        Float4
-        | Float8
-        | Interval
-        | Json
-        | Jsonb
-        | Numeric(None)
-        | SqlType::Packed(PackedType::NumRange | PackedType::NumMultirange) => false,
+        Float4 | Float8 | Interval | Json | Jsonb | Numeric(None) => false,
+        SqlType::Packed(packed) => packed.has_one_spelling(),
         SqlType::Array(element) => has_one_spelling(element),
         SqlType::Record(record) => record.fields.iter().all(|field| has_one_spelling(&field.sql_type)),
         _ => true,

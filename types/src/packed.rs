@@ -1,8 +1,9 @@
-//! Types whose values are packed into byte strings: network addresses, times with a zone, ranges, multiranges and bit
-//! strings. A bit string has the byte `0` or `1` of ASCII for each bit, which pages compress.
+//! Types whose values are packed into byte strings: network addresses, times with a zone, ranges, multiranges, bit
+//! strings and citext. A bit string has the byte `0` or `1` of ASCII for each bit, which pages compress.
 //!
 //! The bytes sort as the values do, and equal values have equal bytes. Pages, zone maps, hashes, sorts and joins
-//! therefore treat them as bytea. Only `numrange` and `nummultirange` are compared by [`range::key`].
+//! therefore treat them as bytea. Only `numrange` and `nummultirange` are compared by [`range::key`], and citext by
+//! [`citext::key`].
 //!
 //! The bytes are stored, so their layouts may never change.
 
@@ -10,6 +11,7 @@ pub mod network;
 pub mod range;
 pub mod multirange;
 pub mod zoned_time;
+pub mod citext;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum PackedType {
@@ -32,10 +34,11 @@ pub enum PackedType {
     Bit(Option<u32>),
     /// Most bits; `None` for any number.
     Varbit(Option<u32>),
+    Citext,
 }
 
 /// Each type with the name that `format_type` returns, its OID, and the OID of its arrays.
-const ENTRIES: [(PackedType, &str, u32, u32); 17] = [
+const ENTRIES: [(PackedType, &str, u32, u32); 18] = [
     (PackedType::Inet, "inet", 869, 1041),
     (PackedType::Cidr, "cidr", 650, 651),
     (PackedType::Timetz, "time with time zone", 1266, 1270),
@@ -53,6 +56,7 @@ const ENTRIES: [(PackedType, &str, u32, u32); 17] = [
     (PackedType::DateMultirange, "datemultirange", 4535, 6155),
     (PackedType::Bit(None), "bit", 1560, 1561),
     (PackedType::Varbit(None), "bit varying", 1562, 1563),
+    (PackedType::Citext, citext::NAME, citext::OID, citext::ARRAY_OID),
 ];
 
 impl PackedType {
@@ -82,6 +86,12 @@ impl PackedType {
     #[must_use]
     pub fn is_bits(self) -> bool {
         matches!(self, Self::Bit(_) | Self::Varbit(_))
+    }
+
+    /// Whether equal values always have equal bytes.
+    #[must_use]
+    pub fn has_one_spelling(self) -> bool {
+        !matches!(self, Self::NumRange | Self::NumMultirange | Self::Citext)
     }
 
     /// The declared length of a bit string.

@@ -16,7 +16,7 @@
 //! | bytea | Binary | |
 //! | jsonb | Utf8 | PostgreSQL's normal form |
 //! | json | Utf8 | as it was written |
-//! | inet, cidr, timetz, ranges, bit strings | Binary | as [`crate::packed`] writes them |
+//! | inet, cidr, timetz, ranges, bit strings, citext | Binary | as [`crate::packed`] writes them |
 //! | T[] | List(T) | one dimension |
 //! | composite types | Utf8 | PostgreSQL's text form under the default settings |
 
@@ -26,7 +26,7 @@ use std::sync::Arc;
 use arrow::datatypes::{DataType, Field, IntervalUnit, TimeUnit};
 
 use crate::collation::Collation;
-use crate::packed::PackedType;
+use crate::packed::{PackedType, citext};
 
 /// A column's SQL type.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -102,6 +102,8 @@ pub const NUMERIC_UNLIMITED: (u8, i8) = (39, 16);
 pub const NUMERIC_DIGITS_MAX: u8 = 38;
 /// The name of numerics without limits in files and in the catalog. There, `numeric` means the older columns.
 const STORED_NUMERIC: &str = "numeric(*)";
+/// The name by which SQL finds citext under any search path, and without its extension.
+const CITEXT_PATH: &str = "public.citext";
 /// Time zone of every timestamptz array. Each session shows times in its own zone.
 pub const UTC: &str = "UTC";
 
@@ -332,6 +334,7 @@ impl SqlType {
             ("bit", _) => Self::Packed(PackedType::Bit(length()?.or(Some(1)))),
             ("\"bit\"", None) => Self::Packed(PackedType::Bit(None)),
             ("bit varying" | "varbit", _) => Self::Packed(PackedType::Varbit(length()?)),
+            (CITEXT_PATH, None) => Self::Packed(PackedType::Citext),
             (name, None) => Self::Packed(PackedType::parse(name)?),
             _ => return None,
         })
@@ -351,6 +354,7 @@ impl SqlType {
     pub fn stored_name(&self) -> String {
         match self {
             Self::Numeric(None) => STORED_NUMERIC.to_owned(),
+            Self::Packed(PackedType::Citext) => citext::NAME.to_owned(),
             Self::Array(element) => format!("{}[]", element.stored_name()),
             other => other.stored().to_string(),
         }
@@ -379,6 +383,12 @@ impl SqlType {
     #[must_use]
     pub fn has_bits(&self) -> bool {
         matches!(self.innermost(), Self::Packed(packed) if packed.is_bits())
+    }
+
+    /// Whether the values are citexts, or arrays of them.
+    #[must_use]
+    pub fn has_citext(&self) -> bool {
+        *self.innermost() == Self::Packed(PackedType::Citext)
     }
 
     /// The type whose bit strings may have any length, as those of a parameter may.
@@ -448,6 +458,7 @@ impl fmt::Display for SqlType {
             Self::Json => f.write_str("json"),
             // Without quotes, the name would mean a length of 1.
             Self::Packed(PackedType::Bit(None)) => f.write_str("\"bit\""),
+            Self::Packed(PackedType::Citext) => f.write_str(CITEXT_PATH),
             Self::Packed(packed) => match packed.length() {
                 Some(length) => write!(f, "{}({length})", packed.name()),
                 None => f.write_str(packed.name()),
@@ -479,6 +490,7 @@ mod tests {
             SqlType::Packed(PackedType::Bit(None)),
             SqlType::Packed(PackedType::Bit(Some(1))),
             SqlType::Packed(PackedType::Varbit(None)),
+            SqlType::Packed(PackedType::Citext),
             SqlType::Array(Box::new(SqlType::Packed(PackedType::Varbit(Some(9))))),
             SqlType::Array(Box::new(SqlType::Packed(PackedType::Inet))),
         ] {

@@ -9,8 +9,8 @@ use meridian_proto::packed::PackedType;
 use meridian_proto::release::ClusterVersion;
 use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::{
-    DUPLICATE_DIMENSION, HYPERTABLE_EXISTS, INSUFFICIENT_NUM_DATA_NODES, INVALID_PARAMETER_VALUE, UNDEFINED_COLUMN,
-    UNDEFINED_OBJECT, UNDEFINED_TABLE, WRONG_OBJECT_TYPE,
+    DUPLICATE_DIMENSION, FEATURE_NOT_SUPPORTED, HYPERTABLE_EXISTS, INSUFFICIENT_NUM_DATA_NODES,
+    INVALID_PARAMETER_VALUE, UNDEFINED_COLUMN, UNDEFINED_OBJECT, UNDEFINED_TABLE, WRONG_OBJECT_TYPE,
 };
 use meridian_proto::{ColumnId, NodeId, Rejection, SchemaVersion, SqlType};
 
@@ -112,7 +112,8 @@ impl Catalog {
             let is_too_new = column.sql_type == SqlType::Jsonb && self.cluster_version() < ClusterVersion::THIRD;
             if is_too_new || hash_class(&column.sql_type).is_none() {
                 let message = format!("column \"{name}\" of type {} cannot be a space dimension", column.sql_type);
-                return Err(Rejection::catalog(WRONG_OBJECT_TYPE, message));
+                let sqlstate = if column.sql_type.has_citext() { FEATURE_NOT_SUPPORTED } else { WRONG_OBJECT_TYPE };
+                return Err(Rejection::catalog(sqlstate, message));
             }
             let cells = cells.unwrap_or_else(|| self.default_cells(table, column));
             if !(1..=INT16_MAX).contains(&cells) {
@@ -247,7 +248,7 @@ pub(super) fn hash_class(sql_type: &SqlType) -> Option<&'static str> {
         SqlType::Uuid => "uuid",
         SqlType::Bytea => "bytea",
         SqlType::Jsonb => "jsonb",
-        SqlType::Packed(PackedType::NumRange | PackedType::NumMultirange)
+        SqlType::Packed(PackedType::NumRange | PackedType::NumMultirange | PackedType::Citext)
         | SqlType::Interval
         | SqlType::Json
         | SqlType::Array(_)

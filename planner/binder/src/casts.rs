@@ -5,7 +5,7 @@ use meridian_planner_base::catalog_types::CatalogType;
 use meridian_proto::packed::PackedType;
 
 use crate::derivation::DerivedCollation;
-use crate::types::{BIT, BoundField, ExprType, OID};
+use crate::types::{BIT, BoundField, CITEXT, ExprType, OID, TypeCategory};
 
 /// Where a cast is allowed. Each context also allows the casts of those before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -72,8 +72,9 @@ pub fn context_of(from: &ExprType, to: &ExprType) -> Option<CastContext> {
         (Int4, Bool) | (Bool, Int4) | (Jsonb, Bool) => Explicit,
         (Jsonb, to) if is_number(to) => Explicit,
         (Date, Time) => return None,
-        (_, to) if to.is_string() => Assignment,
-        (from, _) if from.is_string() => Explicit,
+        (from, Text | ExprType::Varchar) if *from == CITEXT => Implicit,
+        (_, to) if is_textual(to) => Assignment,
+        (from, _) if is_textual(from) => Explicit,
         _ => return None,
     })
 }
@@ -150,7 +151,7 @@ pub fn is_stable(from: &ExprType, to: &ExprType) -> bool {
         (from, to) if from == to => false,
         (Timestamptz, Timestamp | Date | Time) | (Timestamp | Date, Timestamptz) => true,
         (Timestamptz | Time, ExprType::Packed(PackedType::Timetz)) => true,
-        (from, to) => (from.is_string() && has_styled_text(to)) || (to.is_string() && has_styled_text(from)),
+        (from, to) => (is_textual(from) && has_styled_text(to)) || (is_textual(to) && has_styled_text(from)),
     }
 }
 
@@ -214,6 +215,11 @@ fn of_fields(from: &[BoundField], to: &[BoundField]) -> Option<CastContext> {
     let contexts = from.iter().zip(to).map(|(from, to)| context_of(&from.value_type, &to.value_type));
     let last = contexts.collect::<Option<Vec<_>>>()?.into_iter().max();
     (from.len() == to.len()).then_some(last.unwrap_or(CastContext::Implicit))
+}
+
+/// Whether every type has casts to and from this one, by way of its text form.
+fn is_textual(value_type: &ExprType) -> bool {
+    value_type.category() == TypeCategory::String
 }
 
 fn is_number(value_type: &ExprType) -> bool {

@@ -13,7 +13,7 @@ pub use self::function::{
     OverloadParameter, SpecialFunction, TypePattern, Volatility,
 };
 
-const TABLES: [&str; 17] = [
+const TABLES: [&str; 18] = [
     include_str!("registry/operators.txt"),
     include_str!("registry/operator_functions.txt"),
     include_str!("registry/numbers.txt"),
@@ -30,6 +30,7 @@ const TABLES: [&str; 17] = [
     include_str!("registry/timescale.txt"),
     include_str!("registry/toolkit.txt"),
     include_str!("registry/contrib.txt"),
+    include_str!("registry/citext.txt"),
     include_str!("registry/extensions.txt"),
 ];
 

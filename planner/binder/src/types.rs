@@ -65,6 +65,7 @@ pub const OID: ExprType = ExprType::Catalog(CatalogType::Oid);
 pub const NAME: ExprType = ExprType::Catalog(CatalogType::Name);
 pub const BIT: ExprType = ExprType::Packed(PackedType::Bit(None));
 pub const VARBIT: ExprType = ExprType::Packed(PackedType::Varbit(None));
+pub const CITEXT: ExprType = ExprType::Packed(PackedType::Citext);
 
 /// The length or the digits that a column or a cast declares. An array's typmod applies to its elements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -250,6 +251,7 @@ impl ExprType {
             Self::Packed(PackedType::Timetz) => TypeCategory::DateTime,
             Self::Packed(PackedType::Inet | PackedType::Cidr) => TypeCategory::Network,
             Self::Packed(PackedType::Bit(_) | PackedType::Varbit(_)) => TypeCategory::BitString,
+            Self::Packed(PackedType::Citext) => TypeCategory::String,
             Self::Packed(_) => TypeCategory::Range,
             Self::Interval => TypeCategory::Timespan,
             Self::Enum(_) => TypeCategory::Enum,
@@ -279,9 +281,19 @@ impl ExprType {
         matches!(self, Self::Float4 | Self::Float8)
     }
 
+    /// Whether values are held as strings. A citext is not, although it has their category.
     #[must_use]
     pub fn is_string(&self) -> bool {
-        self.category() == TypeCategory::String
+        self.category() == TypeCategory::String && *self != CITEXT
+    }
+
+    /// Whether values are citexts, or have some among their elements or fields.
+    #[must_use]
+    pub fn has_citext(&self) -> bool {
+        match self.innermost() {
+            Self::Record(record) => record.fields.iter().any(|field| field.value_type.has_citext()),
+            other => *other == CITEXT,
+        }
     }
 
     #[must_use]

@@ -37,6 +37,10 @@ impl StatementCatalog {
     /// Gives a column the collation of its COLLATE clause, if it has one. The column's type must be resolved.
     pub fn resolve_collation(&self, column: &mut Column, written: Option<&QualifiedName>) -> Result<(), SqlError> {
         if let Some(name) = written {
+            if column.sql_type.has_citext() {
+                return Err(SqlError::unsupported("COLLATE is not supported for type citext"));
+            }
+
             let collation = self.find_collation(name)?;
             let is_string =
                 matches!(column.sql_type.innermost(), SqlType::Text | SqlType::Varchar(_) | SqlType::Char(_))

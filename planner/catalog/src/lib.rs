@@ -16,6 +16,7 @@ mod audit;
 mod access;
 mod column_access;
 mod past;
+mod citext;
 pub mod new_objects;
 mod composites;
 pub mod collations;

@@ -16,6 +16,7 @@ use meridian_proto::database::Database;
 use meridian_proto::modifier::ARRAY_OID_BIT;
 use meridian_proto::modifier::TypeModifier;
 use meridian_proto::object::{ObjectKind, SchemaObject};
+use meridian_proto::packed::{PackedType, citext};
 use meridian_proto::role::Privileges;
 use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::{DUPLICATE_TABLE, INVALID_SCHEMA_NAME};
@@ -93,6 +94,10 @@ impl StatementCatalog {
 
     /// Fails with 42P07 if a table or another object has the name.
     pub fn check_free(&self, namespace: &str, name: &str) -> Result<(), SqlError> {
+        if (namespace, name) == (PUBLIC, citext::NAME) && self.has_citext() {
+            return Err(relation_exists(name));
+        }
+
         let qualified = QualifiedName { schema: Some(namespace.to_owned()), name: name.to_owned() };
         self.namespace_of(&qualified).map_or(Ok(()), |_| Err(relation_exists(name)))
     }
@@ -137,6 +142,12 @@ impl StatementCatalog {
                 // The elements of an array are plain bytea.
                 column.sql_type = if is_array { SqlType::Array(Box::new(SqlType::Bytea)) } else { SqlType::Bytea };
                 column.modifier = (!is_array).then(|| summary.modifier());
+                return Ok(());
+            }
+            _ if self.finds_citext(name) => {
+                let element = SqlType::Packed(PackedType::Citext);
+                column.sql_type = if is_array { SqlType::Array(Box::new(element)) } else { element };
+                column.modifier = None;
                 return Ok(());
             }
             _ if self.resolve(name).is_some() => {

@@ -273,6 +273,10 @@ impl ObjectLookup for GenericObjects {
     fn composite_named(&self, name: &QualifiedName) -> Option<Arc<RecordType>> {
         self.0.types().composite_named(name)
     }
+
+    fn finds_citext(&self, name: &QualifiedName) -> bool {
+        self.0.types().finds_citext(name)
+    }
 }
 
 fn qualified(schema: Option<&str>, name: &str) -> QualifiedName {

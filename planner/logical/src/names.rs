@@ -14,7 +14,7 @@ use meridian_planner_binder::catalog::{
 use meridian_planner_binder::registry::{FunctionKind, FunctionOverload, OpaqueHandle};
 use meridian_planner_binder::tree::{BoundExpr, BoundTable};
 use meridian_planner_binder::types::DomainType;
-use meridian_planner_binder::types::{BoundField, BoundRecord, EnumTypes, ExprType};
+use meridian_planner_binder::types::{BoundField, BoundRecord, CITEXT, EnumTypes, ExprType};
 use meridian_planner_syntax::name::QualifiedName;
 use meridian_planner_syntax::statements::views::check_option;
 use meridian_proto::catalog::Table as TableDefinition;
@@ -168,6 +168,9 @@ impl BinderCatalog for NameResolver<'_> {
         }
         if let Some(composite) = self.relations().objects().composite_named(name) {
             return Some(ExprType::of_composite(&composite, self.enums()));
+        }
+        if self.relations().objects().finds_citext(name) {
+            return Some(CITEXT);
         }
         let (name, fields) = match self.find(name).ok()? {
             ResolvedRelation::Table(table) => (table.name, table.columns),

@@ -126,7 +126,7 @@ pub fn columns() -> Vec<(String, SqlType)> {
 
 /// All types, and arrays of some of them.
 #[must_use]
-pub fn types() -> [SqlType; 32] {
+pub fn types() -> [SqlType; 33] {
     let array = |element: SqlType| SqlType::Array(Box::new(element));
     [
         SqlType::Bool,
@@ -161,5 +161,6 @@ pub fn types() -> [SqlType; 32] {
         SqlType::Packed(PackedType::TstzRange),
         SqlType::Packed(PackedType::Bit(Some(4))),
         SqlType::Packed(PackedType::Varbit(None)),
+        SqlType::Packed(PackedType::Citext),
     ]
 }

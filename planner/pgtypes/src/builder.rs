@@ -13,8 +13,8 @@ use arrow::datatypes::{DataType, Field, Fields, IntervalMonthDayNano};
 use meridian_proto::SqlType;
 use meridian_proto::modifier::TypeModifier;
 use meridian_proto::nan::CanonicalNan;
-use meridian_proto::packed::PackedType;
 use meridian_proto::packed::zoned_time::ZonedTime;
+use meridian_proto::packed::{PackedType, citext};
 use meridian_proto::sqlstate::INVALID_TIME_ZONE_DISPLACEMENT_VALUE;
 use meridian_proto::sqlstate::{DATETIME_FIELD_OVERFLOW, PROGRAM_LIMIT_EXCEEDED};
 use meridian_proto::time::{POSTGRES_EPOCH_DAYS, POSTGRES_EPOCH_US, US_PER_DAY};
@@ -502,6 +502,7 @@ fn packed_of_text(packed_type: PackedType, text: &[u8], format: &FormatSettings)
         }
         None if packed_type == PackedType::Timetz => datetime::parse_timetz(text, format)?.encode(),
         None if packed_type.is_bits() => bits::parse(text, packed_type)?,
+        None if packed_type == PackedType::Citext => citext::encode(string::check(text)?),
         None => network::parse(text, packed_type)?.encode(),
     })
 }
@@ -516,6 +517,7 @@ fn packed_of_binary(packed_type: PackedType, bytes: &[u8]) -> Result<Vec<u8>, Va
         }
         None if packed_type == PackedType::Timetz => timetz_of_binary(bytes)?.encode(),
         None if packed_type.is_bits() => bits::parse_binary(bytes, packed_type)?,
+        None if packed_type == PackedType::Citext => citext::encode(string::check(bytes)?),
         None => network::parse_binary(bytes, packed_type)?.encode(),
     })
 }

@@ -8,7 +8,7 @@ use meridian_pgtypes::arbitrary::{copy_arbitrary, types, value_arbitrary};
 use meridian_pgtypes::{FormatSettings, ValueEncoder, from_text};
 
 /// A text for each of [`types`].
-const TEXTS: [&str; 32] = [
+const TEXTS: [&str; 33] = [
     "true",
     "-32768",
     "2147483647",
@@ -41,6 +41,7 @@ const TEXTS: [&str; 32] = [
     r#"["2024-02-29 12:34:56+05:30",)"#,
     "xA",
     "101001011",
+    "İstanbul ΟΔΟΣ",
 ];
 
 const COPIES: [(&str, u8, &[u8]); 5] = [

@@ -17,7 +17,6 @@ use datafusion::physical_plan::filter::FilterExecBuilder;
 use meridian_fragment::{ALTERNATIVES_MAX, numeric_key};
 use meridian_proto::catalog::Table;
 use meridian_proto::key_hash::with_short_numbers;
-use meridian_proto::packed::PackedType;
 use meridian_proto::{SqlType, numeric};
 
 use crate::remote_scan::RemoteScanExec;
@@ -40,11 +39,11 @@ pub fn rows_like(
     let schema = table.schema.arrow();
     let mut predicates = Vec::new();
     for (position, values) in positions.iter().zip(values) {
-        // A jsonb or a numrange with 1 equals one with 1.0.
+        // A jsonb or a numrange with 1 equals one with 1.0, and a citext equals its other spellings.
         let has_numbers = || values.as_string::<i32>().iter().flatten().any(|text| with_short_numbers(text).is_some());
         let is_written_freely = match table.schema.columns[*position].sql_type {
             SqlType::Jsonb => has_numbers(),
-            SqlType::Packed(PackedType::NumRange | PackedType::NumMultirange) => true,
+            SqlType::Packed(packed) => !packed.has_one_spelling(),
             ref arrays @ SqlType::Array(_) => !meridian_proto::key_hash::has_one_spelling(arrays),
             _ => false,
         };

@@ -166,6 +166,10 @@ fn custom(name: &str, arguments: &[String]) -> Result<SqlType, SqlError> {
         return Err(SqlError::unsupported(format!("type {folded} is not supported"))
             .with_hint("Sequences are not supported; use an integer type, and a time column as the key."));
     }
+    // Only the catalog knows whether the name means the extension's type or a user's.
+    if SqlType::parse(folded.trim_start_matches('_')).is_some_and(|sql_type| sql_type.has_citext()) {
+        return Err(unknown_type(name));
+    }
     let element = folded.strip_prefix('_');
     if let Some(element) = element.and_then(SqlType::parse) {
         return Ok(SqlType::Array(Box::new(custom(&folded[1..], arguments).unwrap_or(element))));

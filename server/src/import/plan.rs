@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use meridian_proto::chosen_slots::LARGE_CHUNK_ROWS;
+use meridian_proto::collation::Collation;
+use meridian_proto::packed::citext;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio_postgres::{Client, Error, Row};
@@ -267,6 +269,8 @@ impl<'a> Catalog<'a> {
         let ImportSelection { schema, exclude, hypertable, aggregate, no_owner, no_roles, .. } = choice;
         let copies_roles = target.is_superuser && !no_roles;
         let collations = read_kept_collations(source).await?;
+        let takes_citext =
+            Collation::of_database(target.locale.clone()).is_ok_and(|own| own.letters() == citext::LETTERS);
         let choice = json!({
             "schemas": schema,
             "excluded": exclude,
@@ -279,6 +283,7 @@ impl<'a> Catalog<'a> {
             "target_roles": target.roles,
             "weak_target_roles": target.weak_roles,
             "collations": collations,
+            "takes_citext": takes_citext,
             "chunk_rows_max": LARGE_CHUNK_ROWS,
         });
         let mut query = format!("SELECT {}::jsonb", literal(&choice.to_string()));

@@ -81,6 +81,23 @@ async fn an_import_is_resumed_catches_up_and_checks_its_rows() {
 
 #[tokio::test]
 #[ignore = "second suite: needs PostgreSQL"]
+async fn citext_comes_with_its_extension() {
+    let (postgres, node) = (PostgresServer::start(), ServerNode::start());
+    let (source, target) = (postgres.connect().await, node.connect().await);
+    let schema = "CREATE EXTENSION citext;
+        CREATE DOMAIN email AS citext CHECK (VALUE LIKE '%@EXAMPLE.%');
+        CREATE TABLE users (name citext PRIMARY KEY DEFAULT 'Nobody', mail email, tags citext[]);
+        CREATE VIEW admins AS SELECT name FROM users WHERE 'admin' = ANY (tags);
+        INSERT INTO users VALUES ('Ada', 'Ada@example.org', '{ADMIN}'), ('bo', NULL, NULL), ('Cy', NULL, '{}')";
+    source.run(schema).await;
+
+    check(&import(&postgres, &url(node.sql_port(), "meridian"), ""), 0, &[]);
+    compare(&source, &target, &["SELECT *, pg_typeof(name) FROM users ORDER BY name", "SELECT * FROM admins"]).await;
+    assert_eq!(target.fail("INSERT INTO users VALUES ('ADA')").await.0, "23505");
+}
+
+#[tokio::test]
+#[ignore = "second suite: needs PostgreSQL"]
 async fn hypertables_come_with_their_settings_aggregates_and_policies() {
     let (postgres, node) = (PostgresServer::start(), ServerNode::start());
     let (source, target) = (postgres.connect().await, node.connect().await);

@@ -9,7 +9,7 @@ use crate::common::{
 const REGISTRY: &str = "planner/binder/src/registry";
 
 /// The tables of the registry with their headings, in the order of the page. The operators are left out.
-const TOPICS: [(&str, &str); 16] = [
+const TOPICS: [(&str, &str); 17] = [
     ("timescale", "Time series and administration"),
     ("toolkit", "The toolkit"),
     ("aggregates", "Aggregates and windows"),
@@ -25,6 +25,7 @@ const TOPICS: [(&str, &str); 16] = [
     ("system", "Sessions and catalogs"),
     ("descriptions", "Counters and properties of objects"),
     ("contrib", "pg_stat_statements, pgcrypto, tablefunc and uuid-ossp"),
+    ("citext", "citext"),
     ("extensions", "Functions of DataFusion"),
 ];
 

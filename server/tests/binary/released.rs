@@ -169,7 +169,7 @@ async fn transition_tables_and_tables_without_columns_wait_for_the_finalized_upg
 }
 
 #[tokio::test]
-async fn stored_bit_strings_wait_for_the_finalized_upgrade() {
+async fn bit_strings_and_citext_wait_for_the_finalized_upgrade() {
     let (_directory, node) = open(&releases().join("cf528f7c/data.tar.zst"));
     let sql = node.connect().await;
     sql.run("CREATE TABLE switches (n int)").await;
@@ -182,6 +182,8 @@ async fn stored_bit_strings_wait_for_the_finalized_upgrade() {
         "CREATE VIEW switch_bits AS SELECT n::bit(4) FROM switches",
         "CREATE DOMAIN nibble AS bit(4)",
         "CREATE FUNCTION flip(bit) RETURNS bit LANGUAGE sql AS 'SELECT ~ $1'",
+        "CREATE TABLE logins (name public.citext)",
+        "CREATE EXTENSION citext",
     ];
     for statement in statements {
         assert_eq!(sql.fail(statement).await.0, "55000", "{statement}");

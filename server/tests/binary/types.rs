@@ -89,6 +89,46 @@ async fn copy_out_bytes(client: &tokio_postgres::Client, statement: &str) -> Vec
     pieces.concat()
 }
 
+/// A driver looks the type up in the catalog, and then sends and reads texts.
+#[tokio::test]
+async fn a_driver_takes_citext_for_a_string() {
+    let node = ServerNode::start();
+    let sql = node.connect().await;
+    sql.run("CREATE EXTENSION citext; CREATE TABLE users (name citext PRIMARY KEY)").await;
+    sql.client.execute("INSERT INTO users VALUES ($1), ($2)", &[&"Ada", &"Bo"]).await.unwrap();
+
+    // The later runs find a cached plan.
+    let by_name = sql.client.prepare("SELECT name FROM users WHERE name = $1").await.unwrap();
+    for (sought, found) in [("ADA", "Ada"), ("bo", "Bo"), ("ada", "Ada"), ("BO", "Bo")] {
+        assert_eq!(sql.client.query_one(&by_name, &[&sought]).await.unwrap().get::<_, String>(0), found);
+    }
+    let listed = sql.client.query("SELECT FROM users WHERE name = ANY ($1)", &[&vec!["ADA", "cy"]]).await.unwrap();
+    assert_eq!(listed.len(), 1);
+}
+
+#[tokio::test]
+async fn citext_needs_a_free_name_and_the_letters_of_unicode() {
+    let node = ServerNode::start();
+    let sql = node.connect().await;
+    sql.run("CREATE DOMAIN citext AS text").await;
+    assert_eq!(sql.one("SELECT 'a'::citext = 'A', 'a'::public.citext = 'A'").await, "f|f");
+    assert_eq!(sql.fail("CREATE EXTENSION citext").await.0, "42710");
+
+    sql.run("CREATE DATABASE turkish TEMPLATE template0 LOCALE 'tr_TR.UTF-8'").await;
+    let turkish = SqlClient::connect_to(node.sql_port(), "turkish").await;
+    assert_eq!(turkish.fail("CREATE EXTENSION citext").await.0, "0A000");
+
+    sql.run("CREATE DATABASE german TEMPLATE template0 LOCALE 'de_DE.UTF-8'").await;
+    let german = SqlClient::connect_to(node.sql_port(), "german").await;
+    german.run("CREATE EXTENSION citext; CREATE TABLE words (word citext)").await;
+    german.run("INSERT INTO words VALUES ('Zug'), ('Äpfel'), ('birne')").await;
+    assert_eq!(german.rows("SELECT word FROM words ORDER BY word").await, ["Äpfel", "birne", "Zug"]);
+    assert_eq!(
+        german.one("SELECT min(word), max(word), count(*) FILTER (WHERE word < 'C') FROM words").await,
+        "Äpfel|Zug|2"
+    );
+}
+
 /// The binary form of any type's value.
 #[derive(Debug)]
 struct Raw(Vec<u8>);

@@ -7,7 +7,7 @@ use arrow::compute::cast;
 use arrow::datatypes::{DataType, Decimal128Type, Float64Type, Int64Type};
 use arrow::error::ArrowError;
 use meridian_proto::key_hash::with_short_numbers;
-use meridian_proto::packed::PackedType;
+use meridian_proto::packed::{PackedType, citext};
 use meridian_proto::{SqlType, numeric};
 
 use crate::index::hash_of;
@@ -32,6 +32,9 @@ impl ColumnPoints {
                 // The scale follows the key of a numeric.
                 (Some(ZoneValue::Bytes(key)), SqlType::Numeric(None)) => {
                     Some(ZoneValue::Bytes([key, &[u8::MAX; 8][..]].concat()))
+                }
+                (Some(ZoneValue::Bytes(least)), SqlType::Packed(PackedType::Citext)) => {
+                    Some(ZoneValue::Bytes(citext::upper_bound(least)))
                 }
                 _ => min.clone(),
             };
@@ -67,6 +70,10 @@ fn stored_values(values: &ArrayRef, sql_type: &SqlType) -> Result<Vec<Option<Zon
         DataType::Utf8 => {
             let has_one_form = |text: &&str| *sql_type != SqlType::Jsonb || with_short_numbers(text).is_none();
             values.as_string::<i32>().iter().map(|text| bytes(text.filter(has_one_form).map(str::as_bytes))).collect()
+        }
+        DataType::Binary if *sql_type == SqlType::Packed(PackedType::Citext) => {
+            let least = |value: &[u8]| ZoneValue::Bytes(citext::lower_bound(value));
+            values.as_binary::<i32>().iter().map(|value| value.map(least)).collect()
         }
         DataType::Binary if !matches!(sql_type, SqlType::Packed(PackedType::NumRange | PackedType::NumMultirange)) => {
             values.as_binary::<i32>().iter().map(bytes).collect()

@@ -10,10 +10,11 @@ use super::conditions::tested;
 use super::errors::{foreign_syntax, syntax};
 use super::scope::EnclosingCall;
 use crate::Result;
+use crate::casts::CastContext;
 use crate::overloads::OverloadArguments;
 use crate::registry::{self, FunctionKind, TypePattern, Volatility};
 use crate::tree::{BoundAggregate, BoundExpr, ExprKind, IsTest, OrderKey, ResolvedCall};
-use crate::types::ExprType;
+use crate::types::{CITEXT, ExprType};
 
 /// The clauses within the parentheses of a call.
 #[derive(Default)]
@@ -101,6 +102,8 @@ impl Binder<'_> {
         }
         if clauses.is_distinct {
             order_by_arguments(self, &mut order, call)?;
+        } else {
+            order_citexts_as_arguments(&mut order, call);
         }
         let mut filter =
             written.filter.as_ref().map(|filter| self.condition(filter, ClauseKind::Filter)).transpose()?;
@@ -221,6 +224,20 @@ fn treats_nulls(call: &ResolvedCall, ignores_nulls: bool) -> bool {
 fn registry_has_ordered_set(name: &ast::ObjectName) -> bool {
     let name = meridian_planner_syntax::calls::function_name(name).unwrap_or_default();
     registry::find(&name).iter().any(|function| function.kind == FunctionKind::OrderedSet)
+}
+
+/// In PostgreSQL, a sort key that is also an argument gets the argument's implicit cast. So `string_agg` sorts its
+/// own citexts as texts.
+fn order_citexts_as_arguments(order: &mut [OrderKey<BoundExpr>], call: &ResolvedCall) {
+    for sorted in order.iter_mut().filter(|sorted| sorted.by.value_type == CITEXT) {
+        let is_converted_key = |argument: &&BoundExpr| match &argument.node {
+            ExprKind::Cast(inner, CastContext::Implicit) => **inner == sorted.by,
+            _ => false,
+        };
+        if let Some(argument) = call.arguments.iter().find(is_converted_key) {
+            sorted.by = argument.clone();
+        }
+    }
 }
 
 /// The levels up to the innermost query whose columns an aggregate reads; 0 if it reads none.

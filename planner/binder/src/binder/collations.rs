@@ -13,10 +13,14 @@ use super::Binder;
 use super::errors::place_of_name;
 use crate::Result;
 use crate::tree::{BoundExpr, ExprKind};
+use crate::types::CITEXT;
 
 impl Binder<'_> {
     pub(super) fn collate(&mut self, value: &ast::Expr, written: &ast::ObjectName) -> Result<BoundExpr> {
         let value = self.expr(value)?;
+        if *value.value_type.innermost() == CITEXT {
+            return Err(SqlError::unsupported("COLLATE is not supported for type citext").at(place_of_name(written)));
+        }
         if !value.value_type.is_collatable() {
             // Released versions take the collations of bytes after any value.
             if is_bytewise(written) {

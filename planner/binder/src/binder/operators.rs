@@ -11,9 +11,9 @@ use super::Binder;
 use super::errors::{before, no_operator, syntax};
 use crate::Result;
 use crate::overloads::{CastLeniency, OverloadArguments, OverloadCandidate, OverloadChoice, ResolvedSignature, choose};
-use crate::registry::{self, ComparisonOp, Volatility};
+use crate::registry::{self, ComparisonOp, OverloadParameter, TypePattern, Volatility};
 use crate::tree::{BoundExpr, ColumnRef, ExprKind, RelationSource, ResolvedCall};
-use crate::types::{BoundField, ExprType};
+use crate::types::{BoundField, CITEXT, ExprType};
 
 /// The operator of text search, which we have only for JSON paths.
 const TEXT_SEARCH: &str = "@@";
@@ -284,11 +284,18 @@ pub(super) fn symbol_of(op: &BinaryOperator) -> String {
     let symbol = match op {
         BinaryOperator::PGCustomBinaryOperator(parts) => match parts.as_slice() {
             [schema, symbol] if schema.eq_ignore_ascii_case("pg_catalog") => symbol.clone(),
+            // Dumps name the operators of citext with the schema of their extension.
+            [schema, symbol] if schema.eq_ignore_ascii_case("public") && is_of_citext(symbol) => symbol.clone(),
             parts => parts.join("."),
         },
         other => other.to_string(),
     };
     if symbol == "!=" { "<>".to_owned() } else { symbol }
+}
+
+fn is_of_citext(symbol: &str) -> bool {
+    let takes_citext = |parameter: &OverloadParameter| parameter.value_type == TypePattern::Exact(CITEXT);
+    registry::find(symbol).iter().any(|operator| operator.parameters.iter().any(takes_citext))
 }
 
 /// Whether both values are written as rows. Other records are compared as wholes, with NULLs equal.

@@ -265,12 +265,16 @@ impl StatementCatalog {
                 return Ok(DeclarationType::Value(DatumType::of_labels(&enum_type)));
             }
             let named = element.clone().or_else(|| QualifiedName::parse(text).ok());
-            if let Some(name) = named
+            if let Some(name) = &named
                 && let Some(object) = self
-                    .object(&name)
+                    .object(name)
                     .filter(|object| matches!(object.kind, ObjectKind::Domain(_) | ObjectKind::Composite(_)))
             {
-                return self.declared_by_users(&object, &name, element.is_some()).map(DeclarationType::Value);
+                return self.declared_by_users(&object, name, element.is_some()).map(DeclarationType::Value);
+            }
+            if named.is_some_and(|name| self.finds_citext(&name) && self.object(&name).is_none()) {
+                let citext = if element.is_some() { types::CITEXT.array() } else { types::CITEXT };
+                return Ok(DeclarationType::Value(DatumType::of_bound(&citext, None)));
             }
             let summary = |name: &QualifiedName| {
                 let summary = types::ExprType::Summary(SummaryType::find(name.schema.as_deref(), &name.name)?);

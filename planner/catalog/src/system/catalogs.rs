@@ -54,15 +54,22 @@ pub(super) fn rows(catalog: &StatementCatalog, relation: &str) -> Option<Vec<Nam
         "pg_namespace" => schemas(catalog).iter().map(|schema| namespace(catalog, schema)).collect(),
         "pg_extension" => extensions::installed(catalog),
         "pg_description" => extensions::comments(catalog).map(comment).chain(comments::rows(catalog)).collect(),
-        "pg_type" => {
-            [enums::types(catalog), domains::types(catalog), domains::summary_types(), row_types::rows(catalog)]
-                .concat()
-        }
+        "pg_type" => [
+            enums::types(catalog),
+            domains::types(catalog),
+            domains::summary_types(),
+            enums::citext_types(catalog),
+            row_types::rows(catalog),
+        ]
+        .concat(),
         "pg_constraint" => [constraints::rows(catalog, relation)?, domains::constraints(catalog)].concat(),
         "pg_enum" => enums::labels(catalog),
-        "pg_depend" => {
-            members(catalog).into_iter().chain(sequences::owners(catalog)).chain(enums::dependencies(catalog)).collect()
-        }
+        "pg_depend" => members(catalog)
+            .into_iter()
+            .chain(extensions::member_types(catalog))
+            .chain(sequences::owners(catalog))
+            .chain(enums::dependencies(catalog))
+            .collect(),
         _ => {
             return constraints::rows(catalog, relation)
                 .or_else(|| sequences::rows(catalog, relation))

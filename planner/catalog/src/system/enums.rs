@@ -9,19 +9,22 @@ use meridian_planner_syntax::name::QualifiedName;
 use meridian_planner_syntax::routines::qualified;
 use meridian_proto::modifier::ARRAY_OID_BIT;
 use meridian_proto::object::{ObjectKind, SchemaObject};
+use meridian_proto::packed::citext;
+use meridian_proto::role::{BOOTSTRAP, PUBLIC_SCHEMA_OID};
 use meridian_proto::{RoleId, SqlType};
 
 use super::relations::schemas;
-use super::types::type_row;
+use super::types::{is_citext, type_row};
 use super::values::NamedRow;
-use crate::statement_catalog::StatementCatalog;
+use crate::statement_catalog::{PUBLIC, StatementCatalog};
 
-const PG_TYPE: u32 = 1247;
+pub(super) const PG_TYPE: u32 = 1247;
 const PG_CLASS: u32 = 1259;
 pub(super) const ARRAY_SUBSCRIPT_HANDLER: u32 = 6179;
 /// OIDs of the functions for input, output, receiving and sending.
 pub(super) const RECORD_FUNCTIONS: [u32; 4] = [2290, 2291, 2402, 2403];
 pub(super) const ARRAY_FUNCTIONS: [u32; 4] = [750, 751, 2400, 2401];
+const TEXT_FUNCTIONS: [u32; 4] = [46, 47, 2414, 2415];
 
 /// Length, passing by value, alignment, storage and collation.
 type Layout = (i16, bool, &'static str, &'static str, u32);
@@ -47,6 +50,25 @@ pub(super) fn types(catalog: &StatementCatalog) -> Vec<NamedRow> {
         vec![own, array_row(catalog, object, schema, 0)]
     };
     catalog.objects().iter().flat_map(rows).collect()
+}
+
+/// The rows of citext and of its arrays, if the database has their extension.
+pub(super) fn citext_types(catalog: &StatementCatalog) -> Vec<NamedRow> {
+    if !catalog.has_citext() {
+        return Vec::new();
+    }
+
+    let mut own = type_columns(BOOTSTRAP, PUBLIC_SCHEMA_OID, ["b", "S"], TEXT_FUNCTIONS, layout(citext::OID, &[]));
+    own.extend([("oid", citext::OID.into()), ("typname", citext::NAME.into()), ("typarray", citext::ARRAY_OID.into())]);
+
+    let mut array = type_columns(BOOTSTRAP, PUBLIC_SCHEMA_OID, ["b", "A"], ARRAY_FUNCTIONS, layout(citext::OID, &[]));
+    array.extend([
+        ("oid", citext::ARRAY_OID.into()),
+        ("typname", "_citext".into()),
+        ("typelem", citext::OID.into()),
+        ("typsubscript", ARRAY_SUBSCRIPT_HANDLER.into()),
+    ]);
+    vec![own, array]
 }
 
 pub(super) fn array_row(catalog: &StatementCatalog, object: &SchemaObject, schema: u32, collation: u32) -> NamedRow {
@@ -162,6 +184,10 @@ pub(super) fn user_type(catalog: &StatementCatalog, oid: u32) -> Option<&Arc<Sch
 pub(super) fn oid_of(catalog: &StatementCatalog, name: &str) -> Option<u32> {
     let (element, bit) = name.strip_suffix("[]").map_or((name, 0), |element| (element, ARRAY_OID_BIT));
     let name = QualifiedName::parse(element).ok()?;
+    if catalog.finds_citext(&name) && catalog.object(&name).is_none() {
+        return Some(if bit == 0 { citext::OID } else { citext::ARRAY_OID });
+    }
+
     let summary = SummaryType::find(name.schema.as_deref(), &name.name).filter(|_| catalog.resolve(&name).is_none());
     let of_summary =
         summary.map(|summary| if bit == 0 { summary.oid() } else { SqlType::Array(SqlType::Bytea.into()).oid() });
@@ -169,6 +195,10 @@ pub(super) fn oid_of(catalog: &StatementCatalog, name: &str) -> Option<u32> {
 }
 
 pub(super) fn name_of(catalog: &StatementCatalog, oid: u32) -> Option<String> {
+    if is_citext(oid) {
+        let shown = if is_citext_visible(catalog) { citext::NAME.to_owned() } else { qualified(PUBLIC, citext::NAME) };
+        return Some(shown + if oid == citext::OID { "" } else { "[]" });
+    }
     if let Some(summary) = SummaryType::of_oid(oid) {
         let is_hidden =
             catalog.namespace_of(&QualifiedName { schema: None, name: summary.name().to_owned() }).is_some();
@@ -180,7 +210,15 @@ pub(super) fn name_of(catalog: &StatementCatalog, oid: u32) -> Option<String> {
 }
 
 pub(super) fn is_visible(catalog: &StatementCatalog, oid: u32) -> Option<bool> {
+    if is_citext(oid) {
+        return Some(is_citext_visible(catalog));
+    }
     user_type(catalog, oid)
         .map(|object| catalog.finds(&object.namespace, &object.name))
         .or(SummaryType::of_oid(oid).map(|_| true))
+}
+
+fn is_citext_visible(catalog: &StatementCatalog) -> bool {
+    let name = QualifiedName { schema: None, name: citext::NAME.to_owned() };
+    catalog.searches(PUBLIC) && catalog.finds_citext(&name) && catalog.namespace_of(&name).is_none()
 }

@@ -10,7 +10,7 @@ use meridian_planner_binder::catalog::{BinderCatalog, ResolvedRelation, TablePol
 use meridian_planner_binder::print::{ExprDeparser, relation_constants, time_constants};
 use meridian_planner_binder::registry::{FunctionKind, FunctionOverload};
 use meridian_planner_binder::tree::{BoundExpr, BoundQuery, ExprKind};
-use meridian_planner_binder::types::{BoundField, DomainType, EnumTypes, ExprType};
+use meridian_planner_binder::types::{BoundField, CITEXT, DomainType, EnumTypes, ExprType};
 use meridian_planner_logical::relations::RelationProvider;
 use meridian_planner_syntax::literals::is_cast_to_text;
 use meridian_planner_syntax::name::QualifiedName;
@@ -131,7 +131,11 @@ impl BinderCatalog for ExpressionDeparser<'_> {
     }
 
     fn user_type(&self, name: &QualifiedName) -> Option<ExprType> {
-        self.enums.by_name(name).cloned().map(ExprType::Enum)
+        match self.enums.by_name(name) {
+            Some(enum_type) => Some(ExprType::Enum(Arc::clone(enum_type))),
+            None if self.catalog.finds_citext(name) && self.catalog.object(name).is_none() => Some(CITEXT),
+            None => None,
+        }
     }
 
     fn domain(&self, _name: &QualifiedName) -> Option<(Arc<DomainType>, BoundField)> {

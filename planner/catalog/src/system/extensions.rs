@@ -1,8 +1,10 @@
 //! Extensions. All their functions are built in, so CREATE EXTENSION only lists one for programs that look for it.
 
+use meridian_proto::packed::citext;
 use meridian_proto::role::{BOOTSTRAP, PUBLIC_SCHEMA_OID};
 
-use super::constants::{EXTENSION, EXTENSION_ABOUT, EXTENSION_OID, EXTENSION_VERSION, PG_CATALOG_OID};
+use super::constants::{EXTENSION, EXTENSION_ABOUT, EXTENSION_OID, EXTENSION_VERSION, PG_CATALOG_OID, PG_EXTENSION};
+use super::enums::PG_TYPE;
 use super::values::NamedRow;
 use crate::statement_catalog::StatementCatalog;
 
@@ -18,7 +20,7 @@ struct Extension {
 const UNUSED_OID: u32 = u32::MAX / 2;
 
 /// Every database has the first one.
-const EXTENSIONS: [Extension; 8] = [
+const EXTENSIONS: [Extension; 9] = [
     Extension { oid: EXTENSION_OID, name: EXTENSION, version: EXTENSION_VERSION, about: EXTENSION_ABOUT },
     Extension { oid: UNUSED_OID, name: "pgcrypto", version: "1.3", about: "Hashes and random bytes" },
     Extension { oid: UNUSED_OID + 1, name: "uuid-ossp", version: "1.1", about: "UUIDs of versions 1, 3, 4 and 5" },
@@ -27,7 +29,11 @@ const EXTENSIONS: [Extension; 8] = [
     Extension { oid: UNUSED_OID + 4, name: "btree_gist", version: "1.7", about: "GiST indexes on scalar columns" },
     Extension { oid: UNUSED_OID + 5, name: "pg_trgm", version: "1.6", about: "Operator classes for text indexes" },
     Extension { oid: UNUSED_OID + 6, name: "tablefunc", version: "1.0", about: "Pivot tables by crosstab" },
+    CITEXT,
 ];
+
+const CITEXT: Extension =
+    Extension { oid: UNUSED_OID + 7, name: citext::NAME, version: "1.6", about: "Texts that compare in any case" };
 
 /// The language of routines, which PostgreSQL lists as an extension in `pg_catalog`.
 const PLPGSQL: Extension =
@@ -70,6 +76,20 @@ pub(super) fn available(catalog: &StatementCatalog) -> Vec<NamedRow> {
 /// The OID and the comment of each installed extension.
 pub(super) fn comments(catalog: &StatementCatalog) -> impl Iterator<Item = (u32, &'static str)> {
     all().filter(|extension| is_installed(catalog, extension)).map(|extension| (extension.oid, extension.about))
+}
+
+/// The rows of `pg_depend` that make types the members of their extension. pg_dump would otherwise define them.
+pub(super) fn member_types(catalog: &StatementCatalog) -> Vec<NamedRow> {
+    let member = |oid: u32| -> NamedRow {
+        vec![
+            ("classid", PG_TYPE.into()),
+            ("objid", oid.into()),
+            ("refclassid", PG_EXTENSION.into()),
+            ("refobjid", CITEXT.oid.into()),
+            ("deptype", "e".into()),
+        ]
+    };
+    if is_installed(catalog, &CITEXT) { vec![member(citext::OID), member(citext::ARRAY_OID)] } else { Vec::new() }
 }
 
 fn all<'a>() -> impl Iterator<Item = &'a Extension> {

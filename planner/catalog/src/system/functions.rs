@@ -197,7 +197,7 @@ static FUNCTIONS: &[SystemFunction] = &[
             let relation = context.objects.relation(arguments.oid(0)? & !ARRAY_OID_BIT)?;
             relation.has_row_type().then(|| context.objects.is_visible(relation))
         };
-        Ok(arguments.oid(0).and_then(type_row).map(|_| true).or_else(own).or_else(of_rows).into())
+        Ok(own().or_else(|| arguments.oid(0).and_then(type_row).map(|_| true)).or_else(of_rows).into())
     }),
     visible("pg_function_is_visible", |context, arguments| {
         let own = || user_routines::is_visible(&context.objects.catalog, arguments.oid(0)?);
@@ -389,8 +389,8 @@ fn format_type(context: &SystemCallContext, arguments: &RowArguments) -> Result<
     }
     let typmod = arguments.number(1).and_then(|typmod| i32::try_from(typmod).ok());
     let name = u32::try_from(oid).ok().and_then(|oid| {
-        type_name(oid, typmod)
-            .or_else(|| enums::name_of(&context.objects.catalog, oid))
+        enums::name_of(&context.objects.catalog, oid)
+            .or_else(|| type_name(oid, typmod))
             .or_else(|| context.objects.row_type_name(oid))
     });
     Ok(name.unwrap_or_else(|| "???".to_owned()).into())

@@ -18,7 +18,7 @@ use super::collations;
 use super::domains;
 use super::enums::user_type;
 use super::relations::{ColumnRow, RelationRow, built_in, of_statement, schemas};
-use super::types::{type_name, type_row};
+use super::types::{is_array, is_citext, type_name, type_row};
 use super::values::{CatalogValue, NamedRow, yes_or_no};
 use super::views::{updatable_columns, view_query};
 use super::{cached, constraints, roles, sequences};
@@ -284,6 +284,10 @@ pub(super) fn described(catalog: &StatementCatalog, column: &ColumnRow, below: O
             ("USER-DEFINED".to_owned(), object.namespace.as_str(), object.name.clone())
         }
         Some(object) => ("ARRAY".to_owned(), object.namespace.as_str(), format!("_{}", object.name)),
+        None if is_citext(oid) => {
+            let data_type = if is_array(oid) { "ARRAY" } else { "USER-DEFINED" };
+            (data_type.to_owned(), PUBLIC, short_name(column).to_owned())
+        }
         None => (data_type(column), "pg_catalog", short_name(column).to_owned()),
     };
     let (precision, radix, scale) = numeric(column);

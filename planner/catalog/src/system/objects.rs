@@ -112,6 +112,10 @@ impl ObjectLookup for StatementObjects {
         self.catalog.composite(self.catalog.object(name)?.oid)
     }
 
+    fn finds_citext(&self, name: &QualifiedName) -> bool {
+        self.catalog.finds_citext(name)
+    }
+
     fn check_relation_name(&self, text: &str) -> Result<(), SqlError> {
         self.catalog.check_relation_name(text)
     }
@@ -153,7 +157,7 @@ impl ObjectLookup for StatementObjects {
         Ok(match catalog_type {
             CatalogType::Regclass => self.relation_name(oid),
             CatalogType::Regtype => {
-                type_name(oid, None).or_else(|| enums::name_of(&self.catalog, oid)).or_else(|| self.row_type_name(oid))
+                enums::name_of(&self.catalog, oid).or_else(|| type_name(oid, None)).or_else(|| self.row_type_name(oid))
             }
             CatalogType::Regproc | CatalogType::Regprocedure => function_by_oid(oid)
                 .map(shown_function)

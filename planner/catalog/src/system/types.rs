@@ -7,16 +7,50 @@ use meridian_planner_base::missing::unknown_type;
 use meridian_planner_syntax::trees::parse_expression;
 use meridian_planner_syntax::types::sql_type;
 use meridian_proto::SqlType;
+use meridian_proto::collation::DEFAULT_COLLATION_OID;
 use meridian_proto::modifier::ARRAY_OID_BIT;
 use meridian_proto::modifier::TypeModifier;
 use meridian_proto::modifier::numeric_limits;
-use meridian_proto::packed::PackedType;
+use meridian_proto::packed::{PackedType, citext};
 
 use super::fixed::{TypeRow, types};
 
+/// citext has the functions of text.
+const CITEXT_ROW: TypeRow = TypeRow {
+    oid: citext::OID,
+    name: citext::NAME,
+    length: -1,
+    by_value: false,
+    element: 0,
+    align: "i",
+    storage: "x",
+    collation: DEFAULT_COLLATION_OID,
+    category: "S",
+    output: 47,
+    send: 2415,
+};
+const CITEXT_ARRAY_ROW: TypeRow = TypeRow {
+    oid: citext::ARRAY_OID,
+    name: "_citext",
+    element: citext::OID,
+    category: "A",
+    output: 751,
+    send: 2401,
+    ..CITEXT_ROW
+};
+
 /// The row of a type in `pg_type`.
 pub(super) fn type_row(oid: u32) -> Option<&'static TypeRow> {
-    types().binary_search_by_key(&oid, |row| row.oid).ok().and_then(|index| types().get(index))
+    match oid {
+        citext::OID => Some(&CITEXT_ROW),
+        citext::ARRAY_OID => Some(&CITEXT_ARRAY_ROW),
+        _ => types().binary_search_by_key(&oid, |row| row.oid).ok().and_then(|index| types().get(index)),
+    }
+}
+
+/// Whether this is citext or the type of its arrays, which belong to an extension.
+pub(super) fn is_citext(oid: u32) -> bool {
+    matches!(oid, citext::OID | citext::ARRAY_OID)
 }
 
 /// Whether a built-in type or an enum type is an array.

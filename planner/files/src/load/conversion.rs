@@ -64,7 +64,9 @@ impl ColumnConversion {
             _ if kind == CellKind::Null || kind == CellKind::Trimmed && value.is_empty() => return Ok(false),
             _ if self.is_verbatim => out.extend_from_slice(value),
             _ if options.is_null(value) => return Ok(false),
-            SqlType::Text | SqlType::Varchar(_) | SqlType::Char(_) => out.extend_from_slice(value),
+            SqlType::Text | SqlType::Varchar(_) | SqlType::Char(_) | SqlType::Packed(PackedType::Citext) => {
+                out.extend_from_slice(value)
+            }
             SqlType::Json | SqlType::Jsonb if kind == CellKind::String => {
                 serde_json::to_writer(out, &String::from_utf8_lossy(value)).map_err(|error| error.to_string())?;
             }

@@ -25,7 +25,7 @@ pub(super) fn convert(
 ) -> Result<ArrayRef, SqlError> {
     use {DataType as Arrow, SqlType as Sql};
     let again = |array: ArrayRef| convert(name, &array, own, wanted, format);
-    let is_string = matches!(wanted, Sql::Text | Sql::Varchar(_) | Sql::Char(_));
+    let is_string = matches!(wanted, Sql::Text | Sql::Varchar(_) | Sql::Char(_) | Sql::Packed(PackedType::Citext));
     let through_text = || from_strings(&to_strings(&convert(name, array, own, own, format)?, own), wanted, format);
     match (array.data_type(), wanted) {
         (Arrow::Dictionary(_, values), _) => again(cast(array, values)?),

@@ -37,6 +37,7 @@ impl StringLayout {
         match sql_type {
             _ if !is_binary => Self::Whole,
             SqlType::Text | SqlType::Varchar(_) | SqlType::Char(_) | SqlType::Json | SqlType::Jsonb => Self::Whole,
+            SqlType::Packed(_) if sql_type.has_citext() => Self::Whole,
             SqlType::Array(element) => Self::Array(Box::new(Self::of_type(element, true))),
             SqlType::Record(record) => {
                 Self::Record(record.fields.iter().map(|field| Self::of_type(&field.sql_type, true)).collect())

@@ -38,6 +38,9 @@ pub trait ObjectLookup: fmt::Debug + Send + Sync {
     fn composite(&self, oid: u32) -> Option<Arc<RecordType>>;
 
     fn composite_named(&self, name: &QualifiedName) -> Option<Arc<RecordType>>;
+
+    /// Whether the name of a type means citext, unless a user's type has it.
+    fn finds_citext(&self, name: &QualifiedName) -> bool;
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

@@ -21,7 +21,7 @@ use meridian_proto::packed::PackedType;
 use super::calls::pair;
 use super::collations::TextOrder;
 use super::keys::KeyPurpose;
-use super::value::{DeclaredType, flat_case};
+use super::value::{DeclaredType, flat_case, reject_citext};
 use super::verbatim::AGGREGATED;
 use super::{LoweredExpr, QueryLowering, Result, lost};
 use crate::functions::distinct_by::distinct_by;
@@ -113,6 +113,11 @@ impl QueryLowering<'_> {
         over: Option<OverClause>,
     ) -> Result<LoweredExpr> {
         let call = &aggregate.call;
+        let is_summary = call.function.schema.is_none() && aggregate.result.summary_type().is_some();
+        if is_summary || call.function.kind == FunctionKind::OrderedSet {
+            reject_citext(call.arguments.iter().map(|argument| &argument.value_type), &call.function.name)?;
+        }
+
         let mut values =
             call.arguments.iter().map(|argument| self.ordered_value(argument)).collect::<Result<Vec<_>>>()?;
         self.align_polymorphic(call, &mut values)?;
@@ -184,6 +189,7 @@ impl QueryLowering<'_> {
                 values[1] = self.collated(values[1].clone(), &call.arguments[1])?;
                 if matches!(argument_type.innermost(), ExprType::Enum(_) | ExprType::Record(_))
                     || has_keyed_elements(argument_type)
+                    || argument_type.has_citext()
                 {
                     values[1] = self.key(values[1].clone(), argument_type, KeyPurpose::Order)?;
                 }
@@ -362,7 +368,7 @@ impl QueryLowering<'_> {
     ) -> Result<LoweredExpr> {
         let value_type = &argument.value_type;
         let order = self.text_order([argument])?;
-        if has_keyed_elements(value_type) {
+        if has_keyed_elements(value_type) || value_type.has_citext() {
             let key = self.with_sort_keys(value.clone(), &order)?;
             let key = self.key(key, value_type, KeyPurpose::Order)?;
             let clauses = AggregateClauses { is_distinct: false, order: Vec::new(), ..clauses };
@@ -402,6 +408,7 @@ impl QueryLowering<'_> {
         }
         let value_type = &argument.value_type;
         if matches!(value_type.innermost(), ExprType::Interval | ExprType::Jsonb | ExprType::Record(_))
+            || value_type.has_citext()
             || value.data_type == UNLIMITED
             || self.text_order([argument])? != TextOrder::Bytes
         {

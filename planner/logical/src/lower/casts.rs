@@ -8,7 +8,7 @@ use datafusion::logical_expr::{Expr, Operator};
 use meridian_hyperfunctions::numerics::UNLIMITED;
 use meridian_planner_binder::registry::Volatility;
 use meridian_planner_binder::tree::{self, ExprKind};
-use meridian_planner_binder::types::{ExprType, TypeCategory, Typmod};
+use meridian_planner_binder::types::{CITEXT, ExprType, TypeCategory, Typmod};
 use meridian_proto::packed::PackedType;
 use meridian_proto::types::UTC;
 
@@ -31,6 +31,15 @@ impl QueryLowering<'_> {
         if from.value_type == to.value_type && (from.typmod == to.typmod || to.typmod.is_none()) {
             return Ok(value);
         }
+        if *from.value_type == CITEXT {
+            let text = self.kernel("citext_text", vec![value])?;
+            return self.cast(text, DeclaredType::TEXT, to);
+        }
+        if *to.value_type == CITEXT {
+            let text = self.cast(value, from, DeclaredType::TEXT)?;
+            return self.input(text, to);
+        }
+
         let converted = match (from.value_type, to.value_type) {
             (from, _)
                 if is_number(from) && is_number(to.value_type) && !matches!(to.typmod, Some(Typmod::Modifier(_))) =>

@@ -65,6 +65,7 @@ impl QueryLowering<'_> {
                 | ExprType::Array(_)
                 | ExprType::Record(_)
         );
+        let is_keyed = is_keyed || value_type.has_citext();
         if choice != ConditionalKind::Coalesce {
             let is_greatest = choice == ConditionalKind::Greatest;
             let order = self.text_order(arguments)?;

@@ -13,6 +13,7 @@ use meridian_planner_binder::types::ExprType;
 use meridian_proto::collation::{Collation, Letters};
 use meridian_proto::sqlstate::DATATYPE_MISMATCH;
 
+use super::value::reject_citext;
 use super::{LoweredExpr, QueryLowering, Result};
 
 /// The kernels that change the case of their only argument.
@@ -144,7 +145,10 @@ impl QueryLowering<'_> {
             FunctionImpl::Compare(comparison) if comparison.orders() => {
                 return self.collated_together(values, &call.arguments);
             }
-            FunctionImpl::Kernel("width_bucket") => return self.collated_together(values, &call.arguments),
+            FunctionImpl::Kernel("width_bucket") => {
+                reject_citext(call.arguments.iter().map(|argument| &argument.value_type), "width_bucket")?;
+                return self.collated_together(values, &call.arguments);
+            }
             FunctionImpl::Kernel(name) if CASE_KERNELS.contains(name) => {
                 values.extend(self.letters_argument(call, &format!("{name}() function"))?);
                 return Ok(values);

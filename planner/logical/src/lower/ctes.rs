@@ -17,7 +17,7 @@ use meridian_planner_binder::tree::{BoundCte, BoundQuery, COPIED_RELATIONS_MAX, 
 use meridian_planner_binder::types::BoundField;
 
 use super::subqueries::is_correlated;
-use super::value::DeclaredType;
+use super::value::{DeclaredType, reject_citext};
 use super::{LoweredQuery, QueryLowering, Result, lost};
 use crate::functions::typed::same_fields;
 use crate::rules::decorrelate::has_subquery;
@@ -116,6 +116,10 @@ impl QueryLowering<'_> {
 
     /// The numerics of a recursion have no limits, since each step may need more digits.
     fn recursion(&mut self, cte: &BoundCte, step: &RecursiveTerm, index: usize) -> Result<LoweredQuery> {
+        if !step.is_all {
+            reject_citext(cte.columns.iter().map(|column| &column.value_type), "UNION in a recursive query")?;
+        }
+
         let name = self.name(&cte.name);
         let first = self.term(&cte.query, &cte.columns)?;
         let field = |field: &Arc<ArrowField>| ArrowField::new(field.name(), field.data_type().clone(), true);

@@ -1,6 +1,6 @@
 //! Values may be equal although their bytes differ: the intervals `1 mon` and `30 days`, the jsonb `1` and `1.0`, the
-//! numerics `1.5` and `1.50`, zero and minus zero, and arrays and records of these. Enums have an order of their own.
-//! All of them are compared, grouped and sorted by keys.
+//! numerics `1.5` and `1.50`, the citexts `a` and `A`, zero and minus zero, and arrays and records of these. Enums have
+//! an order of their own. All of them are compared, grouped and sorted by keys.
 
 use arrow::datatypes::DataType;
 use datafusion::common::ScalarValue;
@@ -50,6 +50,7 @@ impl QueryLowering<'_> {
                 .input(value, DeclaredType::plain(&ExprType::Jsonb))
                 .and_then(|jsonb| self.key(jsonb, &ExprType::Jsonb, usage)),
             ExprType::Packed(PackedType::NumRange | PackedType::NumMultirange) => self.kernel("range_key", vec![value]),
+            ExprType::Packed(PackedType::Citext) => self.citext_key(value, usage),
             ExprType::Numeric if value.data_type == UNLIMITED || usage == KeyPurpose::Part => {
                 self.kernel("numeric_key", vec![value])
             }
@@ -79,6 +80,20 @@ impl QueryLowering<'_> {
                 if usage == KeyPurpose::Order { self.bytes_of(keys) } else { Ok(keys) }
             }
             _ => Ok(value),
+        }
+    }
+
+    /// A citext is ordered as its lower case is in the database's collation.
+    fn citext_key(&mut self, value: LoweredExpr, usage: KeyPurpose) -> Result<LoweredExpr> {
+        let lower = self.kernel("citext_key", vec![value])?;
+        if matches!(usage, KeyPurpose::Equality | KeyPurpose::Hash) {
+            return Ok(lower);
+        }
+
+        let collation = self.catalog().default_collation();
+        match collation.as_ref().and_then(|collation| collation.order()) {
+            Some(tag) => self.kernel("collation_key", vec![lower, LoweredExpr::constant(tag)]),
+            None => Ok(lower),
         }
     }
 

@@ -6,6 +6,7 @@ use arrow::datatypes::{DataType, Field, FieldRef};
 use datafusion::common::ScalarValue;
 use datafusion::logical_expr::expr::{Case, Cast};
 use datafusion::logical_expr::{Expr, Operator, binary_expr};
+use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::tree;
 use meridian_planner_binder::types::{self, ExprType, Typmod};
 use meridian_proto::SqlType;
@@ -130,6 +131,15 @@ impl<'a> From<&'a types::BoundField> for DeclaredType<'a> {
     fn from(field: &'a types::BoundField) -> Self {
         Self { value_type: &field.value_type, typmod: field.typmod }
     }
+}
+
+/// Rejects a use of citexts that would compare their spellings.
+pub(super) fn reject_citext<'t>(types: impl IntoIterator<Item = &'t ExprType>, usage: &str) -> Result<()> {
+    if types.into_iter().any(ExprType::has_citext) {
+        return Err(SqlError::unsupported(format!("{usage} is not supported for type citext"))
+            .with_hint("Convert the values by lower()."));
+    }
+    Ok(())
 }
 
 /// A CASE that takes over the branches of a CASE in its ELSE, since each level is costly in DataFusion.

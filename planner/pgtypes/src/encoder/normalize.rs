@@ -20,11 +20,11 @@ use arrow::datatypes::{
     UInt32Type,
 };
 use meridian_proto::SqlType;
-use meridian_proto::packed::PackedType;
 use meridian_proto::packed::multirange::Multirange;
 use meridian_proto::packed::network::NetworkAddress;
 use meridian_proto::packed::range::{RangeBound, RangePoint, RangeValue};
 use meridian_proto::packed::zoned_time::ZonedTime;
+use meridian_proto::packed::{PackedType, citext};
 use meridian_proto::time::US_PER_DAY;
 use meridian_proto::types::NUMERIC_UNLIMITED;
 use meridian_proto::types::{ARRAY_OID_BIT, RecordField};
@@ -130,6 +130,10 @@ fn packed(packed_type: PackedType, values: &BinaryArray, format: &FormatSettings
         return Some(match packed_type {
             _ if let Some(range) = packed_type.range() => multiranges(range, values, format),
             PackedType::Bit(_) | PackedType::Varbit(_) => EncoderColumn::Bits(values.clone()),
+            PackedType::Citext => {
+                let texts = values.iter().map(|bytes| bytes.map(citext::spelling).map(String::from_utf8_lossy));
+                EncoderColumn::Text(texts.collect())
+            }
             PackedType::Timetz => EncoderColumn::Timetz(values.iter().map(|bytes| ZonedTime::decode(bytes?)).collect()),
             _ => EncoderColumn::Network(
                 values.iter().map(|bytes| NetworkAddress::decode(bytes?)).collect(),

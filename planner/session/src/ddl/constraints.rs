@@ -186,6 +186,9 @@ fn check_comparable(
     for (from, to) in pairs {
         let (from_type, to_type) = (catalog.type_of(from), catalog.type_of(to));
         let families = (family(&from_type), family(&to_type));
+        if families == (SqlType::Packed(PackedType::Citext), SqlType::Text) {
+            return Err(SqlError::unsupported("a foreign key from citext to text is not supported"));
+        }
         if families.0 != families.1 && families != (SqlType::Int8, SqlType::Numeric(None)) {
             let detail = format!(
                 "Key columns \"{}\" and \"{}\" are of incompatible types: {from_type} and {to_type}.",

@@ -5,11 +5,16 @@ use meridian_planner_base::missing::missing_extension;
 use meridian_planner_base::outcome::StatementOutcome;
 use meridian_planner_catalog::statement_catalog::{PUBLIC, StatementCatalog};
 use meridian_planner_catalog::system::{EXTENSION, is_optional_extension};
+use meridian_planner_syntax::type_names::types_in;
+use meridian_proto::SqlType;
 use meridian_proto::command::MetaCommand;
 use meridian_proto::database::DatabaseChange;
+use meridian_proto::object::{ObjectKind, SchemaObject};
+use meridian_proto::packed::citext;
 use meridian_proto::release::ClusterVersion;
 use meridian_proto::role::Privileges;
-use meridian_proto::sqlstate::{DUPLICATE_OBJECT, UNDEFINED_OBJECT};
+use meridian_proto::schema::Column;
+use meridian_proto::sqlstate::{DEPENDENT_OBJECTS_STILL_EXIST, DUPLICATE_OBJECT, UNDEFINED_OBJECT};
 use tokio_util::sync::CancellationToken;
 
 use super::DdlExecutor;
@@ -47,6 +52,9 @@ impl DdlExecutor<'_> {
         if name == "tablefunc" {
             catalog.view.cluster_version().require(ClusterVersion::THIRD, "extension \"tablefunc\"")?;
         }
+        if name == citext::NAME {
+            catalog.check_takes_citext()?;
+        }
         self.list_extension(name, true, cancel).await.map(|()| done(tag))
     }
 
@@ -64,6 +72,9 @@ impl DdlExecutor<'_> {
                 return Err(SqlError::unsupported(format!("extension \"{name}\" is built in, and cannot be dropped")));
             } else if has_extension(&catalog, name) {
                 catalog.check_database(Privileges::CREATE)?;
+                if name == citext::NAME {
+                    check_citext_unused(&catalog)?;
+                }
                 dropped.push(name);
             } else {
                 self.session.skip_if(
@@ -95,6 +106,28 @@ impl DdlExecutor<'_> {
         })
         .await
     }
+}
+
+/// Routines keep working without the extension, since their signatures have the type with its schema.
+fn check_citext_unused(catalog: &StatementCatalog) -> Result<(), SqlError> {
+    let has_citext = |columns: &[Column]| columns.iter().any(|column| column.sql_type.has_citext());
+    let uses_citext = |object: &SchemaObject| match &object.kind {
+        ObjectKind::View(view) => {
+            view.types.iter().any(SqlType::has_citext)
+                || types_in(&view.query).iter().any(|name| name.name == citext::NAME && catalog.object(name).is_none())
+        }
+        _ => has_citext(object.parts()),
+    };
+
+    let table = catalog.tables().into_iter().find(|table| has_citext(&table.schema.columns));
+    let object = catalog.objects().into_iter().find(|object| uses_citext(object));
+    let Some(user) = table.map(|table| table.name.clone()).or(object.map(|object| object.name.clone())) else {
+        return Ok(());
+    };
+    let message = "cannot drop extension citext because other objects depend on it";
+    Err(SqlError::new(DEPENDENT_OBJECTS_STILL_EXIST, message)
+        .with_detail(format!("\"{user}\" depends on type citext."))
+        .with_hint("Drop or change these objects first. CASCADE does not drop them."))
 }
 
 fn has_extension(catalog: &StatementCatalog, name: &str) -> bool {

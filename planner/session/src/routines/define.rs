@@ -213,10 +213,11 @@ fn resolved(mut routine: RoutineDefinition, catalog: &StatementCatalog) -> Resul
     check_parameters(&routine.parameters)?;
     routine.name.schema = Some(catalog.namespace_for_new(&routine.name)?);
     for name in routine.type_names_mut() {
-        *name = catalog.stored_type_name(name)?;
-        if SqlType::parse(name).is_some_and(|sql_type| sql_type.has_bits()) {
-            catalog.view.cluster_version().require(ClusterVersion::THIRD, "a routine with a bit string")?;
+        let is_new = |own: &datum::DatumType| own.sql.has_bits() || own.sql.has_citext();
+        if matches!(catalog.declared(name)?, DeclarationType::Value(own) if is_new(&own)) {
+            catalog.view.cluster_version().require(ClusterVersion::THIRD, &format!("type {name} in a routine"))?;
         }
+        *name = catalog.stored_type_name(name)?;
     }
     catalog.complete_aggregate(&mut routine)?;
     let implied =

@@ -110,8 +110,8 @@ impl ValuesList {
         for (column, cast) in columns.iter().zip(&mut values.casts) {
             if let Some(name) = column.cast.filter(|name| !name.is_empty()) {
                 let sql_type = SqlType::parse(name)?;
-                // A cast to `char` or `bit` cuts a value that the column would reject.
-                if matches!(sql_type.innermost(), SqlType::Char(_)) || sql_type.has_bits() {
+                // A cast to `char` or `bit` cuts a value that the column would reject. `citext` may name a user's type.
+                if matches!(sql_type.innermost(), SqlType::Char(_)) || sql_type.has_bits() || sql_type.has_citext() {
                     return None;
                 }
                 *cast = Some(sql_type);

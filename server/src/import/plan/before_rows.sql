@@ -24,6 +24,8 @@ SELECT statement, is_required, '{}'::text[] AS referenced,
 FROM (
     SELECT 0, oid::bigint, format('CREATE SCHEMA IF NOT EXISTS %I', nspname), true FROM schemas WHERE nspname <> 'public'
     UNION ALL
+    SELECT 0, oid::bigint, 'CREATE EXTENSION IF NOT EXISTS citext', false FROM kept_citext
+    UNION ALL
     SELECT 1, oid::bigint, format('CREATE COLLATION %s (%s)', name, options), true FROM collations WHERE is_created
     UNION ALL
     SELECT 2, t.oid::bigint,

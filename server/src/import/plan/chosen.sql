@@ -113,10 +113,16 @@ own_types AS (
     WHERE typnamespace IN (SELECT oid FROM schemas) AND t.oid NOT IN (TABLE of_extensions)
       AND (typtype = 'd' OR relkind = 'c')
 ),
+-- The target can have citext only in public, and the source's expressions name it with its own schema.
+kept_citext AS (
+    SELECT oid FROM pg_type, given
+    WHERE typname = 'citext' AND typtype = 'b' AND typnamespace = to_regnamespace('public')
+      AND input->'takes_citext' = 'true'
+),
 -- The types that the target has or gets. Its arrays have one dimension, and their elements keep all digits.
 kept_types AS (
     SELECT oid, true AS has_arrays FROM pg_type
-    WHERE typtype = 'e' OR oid IN (SELECT oid FROM own_types WHERE typtype = 'c')
+    WHERE typtype = 'e' OR oid IN (SELECT oid FROM own_types WHERE typtype = 'c') OR oid IN (TABLE kept_citext)
        OR typnamespace = 'pg_catalog'::regnamespace AND typname IN (
            'bool', 'int2', 'int4', 'int8', 'float4', 'float8', 'numeric', 'text', 'varchar', 'bpchar', 'name',
            'timestamptz', 'timestamp', 'date', 'time', 'timetz', 'interval', 'uuid', 'bytea', 'json', 'jsonb', 'inet',
@@ -147,6 +153,8 @@ mapped_attributes AS (
            CASE WHEN atttypmod >= 0 AND (t.typname IN ('_timestamptz', '_timestamp', '_time', '_timetz', '_interval')
                                          OR t.typname = '_numeric' AND (atttypmod - 4) >> 16 > 38)
                 THEN format_type(type_id, NULL)
+                -- A citext of the target has no collation but the database's.
+                WHEN type_id IN (TABLE kept_citext) AND attcollation <> 100 THEN 'text'
                 WHEN atttypid IN (SELECT oid FROM kept_types) THEN format_type(atttypid, atttypmod)
                 WHEN type_id IN (SELECT oid FROM kept_types) THEN format_type(type_id, modifier)
                 WHEN t.typcategory = 'A' AND t.typdelim = ',' THEN 'text[]'

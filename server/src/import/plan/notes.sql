@@ -73,5 +73,6 @@ SELECT format('the functions of extension %I are called without the schema %s', 
 FROM pg_extension
 WHERE extname ~ '^(timescaledb|uuid-ossp$|pgcrypto$)' AND extnamespace::regnamespace::text <> 'public'
 UNION ALL
-SELECT format('extension %I is not copied', extname) FROM pg_extension WHERE extname !~ '^(plpgsql$|timescaledb)'
+SELECT format('extension %I is not copied', extname) FROM pg_extension
+WHERE extname !~ '^(plpgsql$|timescaledb)' AND NOT (extname = 'citext' AND EXISTS (TABLE kept_citext))
 ORDER BY 1

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use arrow::array::{ArrayRef, BooleanArray, RecordBatch};
+use arrow::array::{ArrayRef, AsArray, BooleanArray, RecordBatch};
 use arrow::compute::filter;
 use meridian_pgtypes::FormatSettings;
 use meridian_planner_base::error::SqlError;
@@ -11,6 +11,7 @@ use meridian_proto::SqlType;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::{Constraint, ConstraintTiming, ForeignKey, ReferenceAction};
 use meridian_proto::key_hash::key_hashes;
+use meridian_proto::packed::PackedType;
 use meridian_proto::sqlstate::FOREIGN_KEY_VIOLATION;
 
 use crate::executors::constraint_checker::conversion::equal_values;
@@ -90,9 +91,21 @@ impl ResolvedForeignKey {
     /// The keys that rows of the referenced table no longer have, each with the number of its row.
     pub fn find_lost_keys(&self, rows: &ChangedRows) -> Result<HashMap<u128, usize>, SqlError> {
         let new = self.hash_keys(&rows.inserted)?;
-        let changed =
-            self.hash_keys(&rows.deleted)?.into_iter().enumerate().filter(|(row, hash)| new.get(*row) != Some(hash));
+        let changed = self
+            .hash_keys(&rows.deleted)?
+            .into_iter()
+            .enumerate()
+            .filter(|(row, hash)| new.get(*row) != Some(hash) || self.is_respelled(rows, *row));
         Ok(changed.filter_map(|(row, hash)| Some((hash?, row))).collect())
+    }
+
+    /// Whether an update has changed the case of a citext in the key. As in PostgreSQL, the actions follow that too.
+    fn is_respelled(&self, rows: &ChangedRows, row: usize) -> bool {
+        self.referred.iter().zip(&self.types).any(|(position, sql_type)| {
+            let (old, new) = (rows.deleted.column(*position), rows.inserted.column(*position));
+            *sql_type == SqlType::Packed(PackedType::Citext)
+                && old.as_binary::<i32>().value(row) != new.as_binary::<i32>().value(row)
+        })
     }
 
     /// The columns that an action sets. `inserted` has the new rows of the referenced table.
