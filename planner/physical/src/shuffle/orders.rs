@@ -17,15 +17,18 @@ use crate::remote_scan::RemoteScanExec;
 
 /// All that is known about the order of a plan's rows. Fails if they are in an order that no sort could restore.
 pub(super) fn order_of(plan: &ExecPlanRef) -> Result<Option<&LexOrdering>> {
-    // DataFusion does not sort by a key that has one value in each partition, although it merges by that key.
-    let constants = plan.equivalence_properties().constants();
-    let has_own_values = plan.output_partitioning().partition_count() > 1
-        && constants.iter().any(|constant| constant.across_partitions == AcrossPartitions::Heterogeneous);
-
-    if has_own_values || has_lost_keys(plan) {
+    if has_own_values(plan) || has_lost_keys(plan) {
         return plan_err!("the rows of {} are sorted by keys that they do not have", plan.name());
     }
     Ok(plan.output_ordering())
+}
+
+/// Whether a column has one value in each partition, as the label of a union's branch has. DataFusion merges by such a
+/// key without sorting by it, so the partitions must stay apart until they are merged.
+pub(super) fn has_own_values(plan: &ExecPlanRef) -> bool {
+    let constants = plan.equivalence_properties().constants();
+    plan.output_partitioning().partition_count() > 1
+        && constants.iter().any(|constant| constant.across_partitions == AcrossPartitions::Heterogeneous)
 }
 
 /// Whether the rows are sorted by more keys than the plan reports, since an operator has dropped their columns.

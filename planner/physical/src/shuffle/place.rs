@@ -17,7 +17,7 @@ use tracing::debug;
 
 use super::gather::GatherExec;
 use super::nodes::ShuffleNodes;
-use super::orders::{has_lost_keys, order_of};
+use super::orders::{has_lost_keys, has_own_values, order_of};
 use super::sink::{RowSink, without_portions};
 use super::sizes::{await_statistics_below, is_large, is_worth_it, rows_of, rows_with_groups};
 use super::spread::{is_union, last_step, only_arranges, side_below, spread};
@@ -90,7 +90,8 @@ pub(crate) fn pick_left_rows_max(plan: &ExecPlanRef, join: &InMemoryJoin, thresh
     ShuffleNodes::pick(right)?;
 
     let has_keys = !join.on.is_empty() && join.null_aware_keys.is_none();
-    let hides_order = plan.output_partitioning().partition_count() == 1 && has_lost_keys(plan);
+    let is_one_partition = plan.output_partitioning().partition_count() == 1;
+    let hides_order = if is_one_partition { has_lost_keys(plan) } else { has_own_values(plan) };
     if !has_keys || hides_order || join.expressions().any(is_volatile) {
         return None;
     }
@@ -135,8 +136,11 @@ impl Placer<'_> {
             Err(error) => debug!(%error, operator = plan.name(), "an operator stays at the gateway"),
         }
 
-        let needs = needs.below(&plan);
-        plan.map_children(|input| self.rewrite(input, needs))
+        // Such a sort leaves a part of the order to the partitions of its input.
+        let passes_order_on = needs.order && plan.is::<SortExec>() && has_own_values(&plan);
+        let below = needs.below(&plan);
+        let below = InputRequirements { order: below.order || passes_order_on, ..below };
+        plan.map_children(|input| self.rewrite(input, below))
     }
 
     fn move_to_stages(&self, plan: &ExecPlanRef, needs: InputRequirements) -> Result<Option<ExecPlanRef>> {
