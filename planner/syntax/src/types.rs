@@ -184,7 +184,13 @@ fn custom(name: &str, arguments: &[String]) -> Result<SqlType, SqlError> {
     }
     // Users' types have no arguments, so a name with some cannot be one of theirs.
     let missing = || missing_type(folded.rsplit('.').next()?).filter(|_| !arguments.is_empty());
-    SqlType::parse(&text).ok_or_else(|| missing().unwrap_or_else(|| unknown_type(name)))
+    match SqlType::parse(&text) {
+        Some(SqlType::Packed(packed)) if packed.is_bits() => {
+            bits(packed.with_length(None), packed.length().map(u64::from))
+        }
+        Some(found) => Ok(found),
+        None => Err(missing().unwrap_or_else(|| unknown_type(name))),
+    }
 }
 
 fn float(precision: ExactNumberInfo) -> Result<SqlType, SqlError> {
