@@ -102,7 +102,8 @@ async fn a_driver_takes_citext_for_a_string() {
     for (sought, found) in [("ADA", "Ada"), ("bo", "Bo"), ("ada", "Ada"), ("BO", "Bo")] {
         assert_eq!(sql.client.query_one(&by_name, &[&sought]).await.unwrap().get::<_, String>(0), found);
     }
-    let listed = sql.client.query("SELECT FROM users WHERE name = ANY ($1)", &[&vec!["ADA", "cy"]]).await.unwrap();
+    let names: &[&str] = &["ADA", "cy"];
+    let listed = sql.client.query("SELECT name FROM users WHERE name = ANY ($1)", &[&names]).await.unwrap();
     assert_eq!(listed.len(), 1);
 }
 

@@ -1,5 +1,5 @@
-//! citext, a text that is compared in lower case. The value keeps that form as its key, so a data node needs no rules of
-//! case, and later versions of Unicode change nothing that is stored.
+//! citext, a text that is compared in lower case. The value keeps that form as its key, so a data node needs no rules
+//! of case, and later versions of Unicode change nothing that is stored.
 //!
 //! ```text
 //! | key | 0 | spelling, unless it equals the key |

@@ -178,6 +178,10 @@ pub(super) fn dependencies(catalog: &StatementCatalog) -> Vec<NamedRow> {
 
 /// A user's type by its own OID, or by that of its arrays.
 pub(super) fn user_type(catalog: &StatementCatalog, oid: u32) -> Option<&Arc<SchemaObject>> {
+    // Most columns have a built-in type, which needs no search through all objects.
+    if oid < meridian_proto::FIRST_OID {
+        return None;
+    }
     catalog.object_by_oid(oid & !ARRAY_OID_BIT).filter(|object| object.is_type())
 }
 
