@@ -114,7 +114,7 @@ SELECT * FROM uses;
 
 -- Views, routines, domains and composite types.
 CREATE VIEW masked AS SELECT time, b & B'0110' AS middle, v::bit(2) AS head, bit '11' AS fixed FROM m;
-SELECT * FROM masked ORDER BY time, middle;
+SELECT * FROM masked ORDER BY time, head;
 CREATE FUNCTION flip(given bit) RETURNS bit LANGUAGE sql AS 'SELECT ~ given';
 CREATE FUNCTION keep(given varbit) RETURNS text LANGUAGE plpgsql AS $$
 DECLARE kept bit(3) := given; BEGIN RETURN kept | B'001'; END $$;
