@@ -310,9 +310,10 @@ fn is_comparison_with_array(parser: &Parser) -> bool {
 
 /// The operator that comes next, if ANY, SOME or ALL follows it. sqlparser allows only a few operators there.
 fn quantified_operator(parser: &mut Parser) -> Option<BinaryOperator> {
-    // pg_dump and psql write `OPERATOR(pg_catalog.=)`.
+    // pg_dump and psql write `OPERATOR(pg_catalog.=)`, and `OPERATOR(public.=)` for citext.
+    let has_operators = |schema: &str| matches!(schema, "pg_catalog" | "public");
     let is_qualified = keyword_at(parser, 0) == Keyword::OPERATOR
-        && matches!(&parser.peek_nth_token_ref(2).token, Token::Word(schema) if schema.value == "pg_catalog")
+        && matches!(&parser.peek_nth_token_ref(2).token, Token::Word(schema) if has_operators(&schema.value))
         && [(1, Token::LParen), (3, Token::Period), (5, Token::RParen)]
             .iter()
             .all(|(ahead, token)| parser.peek_nth_token_ref(*ahead).token == *token);

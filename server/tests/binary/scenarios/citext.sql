@@ -72,7 +72,8 @@ SELECT count(*) OVER (PARTITION BY name), rank() OVER (ORDER BY name) FROM m ORD
 
 -- Patterns and functions.
 SELECT name LIKE 'a%', name NOT LIKE '%O', name LIKE '!_X' ESCAPE '!', name ~ '^[ab]', name !~ 'D', name SIMILAR TO '(c|D)%',
-    name LIKE ANY (ARRAY['B%', 'c%']), note LIKE name, name OPERATOR(public.=) 'ada' FROM m ORDER BY time, name;
+    name LIKE ANY (ARRAY['B%', 'c%']), note LIKE name, name OPERATOR(public.=) 'ada',
+    name OPERATOR(public.=) ANY ('{BO}') FROM m ORDER BY time, name;
 SELECT strpos(c, 'B.'), position('B' IN c), replace(c, 'B.', '-'), translate(c, 'ab', 'xy'), split_part(c, 'B.', 2),
     regexp_match(c, '(B).'), regexp_match(c, '(B).', 'c'), regexp_replace(c, 'a', '-'), regexp_replace(c, 'a', '-', 'g'),
     regexp_split_to_array(c, 'b'), c || '!', length(c), upper(c), concat(c, 1), to_json(c) FROM (SELECT 'Ab.aB.Abc'::citext c) v;
