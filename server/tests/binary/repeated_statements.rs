@@ -111,6 +111,32 @@ async fn a_look_up_follows_the_write_that_waits_for_a_lock() {
 }
 
 #[tokio::test]
+async fn a_joined_change_finds_the_rows_that_were_written_during_its_wait() {
+    let node = ServerNode::start();
+    let (sql, holder, watcher) = (node.connect().await, node.connect().await, node.connect().await);
+    sql.run(SCHEMA).await;
+    sql.run("INSERT INTO latest SELECT n, (n <> 17)::int, 0 FROM generate_series(1, 20) n WHERE n <> 15").await;
+
+    holder
+        .run(
+            "BEGIN; SELECT 1 FROM latest WHERE device = 10 FOR UPDATE;
+             INSERT INTO latest VALUES (15, 1, 0); UPDATE latest SET value = 1 WHERE device = 17",
+        )
+        .await;
+    let commit = async {
+        watcher.wait_for("SELECT count(*) FROM pg_stat_activity WHERE pg_blocking_pids(pid) <> '{}'", &["1"]).await;
+        holder.run("COMMIT").await;
+    };
+    let count_up = sql.run(
+        "DO $$ BEGIN
+             FOR i IN 1..20 LOOP UPDATE latest SET updates = updates + 1 WHERE device = i AND value > 0; END LOOP;
+         END $$",
+    );
+    tokio::join!(count_up, commit);
+    assert_eq!(sql.one("SELECT count(*), min(updates), max(updates) FROM latest").await, "20|1|1");
+}
+
+#[tokio::test]
 async fn conditions_and_joined_keys_reach_the_scans() {
     let node = ServerNode::start();
     let sql = node.connect().await;

@@ -14,6 +14,7 @@ use meridian_proto::key_hash::PrehashedState;
 
 use super::ConstraintChecker;
 use super::conflicts::{KeyProbe, StoredMatches};
+use crate::parts::row_identity::hashes_of_rows;
 use crate::parts::upsert::CompiledUpsert;
 use crate::parts::writer::KeyTracker;
 use crate::statement_snapshot::StatementSnapshot;
@@ -101,7 +102,32 @@ impl ConstraintChecker {
         let last = self.follow_histories(executions, &histories, &[&stored.rows]).await?;
         let (deleted, changed) = last.pair_with(&histories, &stored.rows)?;
         let inserted = if deletes { changed.slice(0, 0) } else { changed };
+
+        // An execution follows the waits of the earlier ones. So it must find a row that a lock's holder has written.
+        let has_missed = deleted.num_rows() < hashes.iter().flatten().count();
+        if has_missed && deleted.num_rows() > 0 {
+            Box::pin(self.lock_change(table, &deleted, &inserted, snapshot)).await?;
+            Box::pin(self.check_same_rows(probe, &stored.rows, snapshot)).await?;
+        }
         self.replace_if_any(table, &deleted, &inserted, snapshot).await
+    }
+
+    /// It is a conflict if a new snapshot has other rows with these keys than `first` had.
+    async fn check_same_rows(
+        &mut self,
+        probe: KeyProbe<'_>,
+        earlier: &RecordBatch,
+        first: &StatementSnapshot,
+    ) -> Result<(), SqlError> {
+        let now = self.renew_snapshot(first).await?;
+        let found = self.find_by_scan(&now, probe).await?;
+        let present = RecordBatch::try_new(earlier.schema(), found.rows.columns().to_vec())?;
+
+        let mut earlier_hashes = hashes_of_rows(probe.table, earlier)?;
+        let mut present_hashes = hashes_of_rows(probe.table, &present)?;
+        earlier_hashes.sort_unstable();
+        present_hashes.sort_unstable();
+        if earlier_hashes == present_hashes { Ok(()) } else { Err(SqlError::changed_rows()) }
     }
 
     /// Each round applies the next execution to every row that has one. Those rows are the first of `histories`.
