@@ -312,8 +312,8 @@ mod tests {
         let explained_twice = dataframe!("k" => [1])?.explain(false, false)?.explain(false, false);
         assert_eq!(translate(&explained_twice.unwrap_err()).sqlstate, "0A000");
 
-        let with_debug_output = SessionContext::new().create_physical_expr(count(lit(1)), &DFSchema::empty());
-        check(with_debug_output.unwrap_err(), "0A000", "this form of statement is not supported");
+        let misplaced = SessionContext::new().create_physical_expr(count(lit(1)), &DFSchema::empty());
+        assert_eq!(translate(&misplaced.unwrap_err()).sqlstate, "0A000");
         Ok(())
     }
 

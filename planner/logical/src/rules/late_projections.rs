@@ -58,14 +58,18 @@ pub(crate) fn has_indivisible_join(plan: &Arc<dyn ExecutionPlan>) -> Result<bool
 
 #[cfg(test)]
 mod tests {
-    use datafusion::prelude::{JoinType, col, dataframe, lit, when};
+    use datafusion::prelude::{JoinType, SessionConfig, SessionContext, col, dataframe, lit, when};
     use meridian_planner_base::errors::translate;
 
     use super::*;
 
     #[tokio::test]
     async fn datafusion_still_needs_computations_kept_above_filters() -> Result<()> {
-        let rows = dataframe!("id" => [1, 2], "a" => [1, 4], "b" => [0, 2])?;
+        let batches = dataframe!("id" => [1, 2], "a" => [1, 4], "b" => [0, 2])?.collect().await?;
+
+        // With more partitions, an exchange would stand between the filter and the projection.
+        let context = SessionContext::new_with_config(SessionConfig::new().with_target_partitions(1));
+        let rows = context.read_batches(batches)?;
         let query = rows.filter(col("id").eq(lit(2)))?.select([col("id"), col("a") / col("b")])?;
 
         let error = query.collect().await.expect_err("the removed row is not divided: delete `computes_earlier`");

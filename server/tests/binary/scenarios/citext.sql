@@ -22,7 +22,7 @@ UPDATE m SET time = 1 WHERE time = 2;
 --> error 23505
 UPDATE m SET name = 'CY' WHERE name = 'cy' RETURNING *;
 CREATE TABLE users (name citext PRIMARY KEY, mail text);
-CREATE UNIQUE INDEX ON users ((mail::citext));
+CREATE UNIQUE INDEX users_mail_idx ON users ((mail::citext));
 CREATE TABLE logins (name citext REFERENCES users ON UPDATE CASCADE ON DELETE CASCADE, n int);
 INSERT INTO users VALUES ('Ada', 'A@x'), ('Bo', 'b@x');
 INSERT INTO users VALUES ('Cy', 'a@X');
@@ -85,10 +85,8 @@ SELECT 12::citext, true::citext, '12'::citext::int, 'Ab'::citext::varchar(1), 'a
 CREATE VIEW adas AS SELECT time, name FROM m WHERE name = 'ADA' OR name LIKE 'c%';
 SELECT * FROM adas WHERE name <> 'cy' ORDER BY time;
 CREATE FUNCTION tally(sought citext, exact text) RETURNS text LANGUAGE plpgsql AS $$
-DECLARE other citext := upper(sought);
-BEGIN
-    RETURN concat_ws(' ', other = sought, (SELECT count(*) FROM m WHERE name = other), (SELECT count(*) FROM m WHERE name = exact));
-END $$;
+DECLARE other citext := upper(sought); BEGIN
+    RETURN concat_ws(' ', other = sought, (SELECT count(*) FROM m WHERE name = other), (SELECT count(*) FROM m WHERE name = exact)); END $$;
 SELECT tally('Ada', 'Ada');
 CREATE DOMAIN email AS citext CHECK (VALUE ~ '^[a-z]+@');
 CREATE TYPE contact AS (name citext, n int);

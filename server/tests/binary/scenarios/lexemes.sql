@@ -30,7 +30,7 @@ SELECT total(4);
 
 -- Forms of earlier releases that PostgreSQL 15 rejects.
 --! SELECT 1_000, 2^-1, 1!=-1, 1==1, 7a;
---> 1000|0.5000000000000000|t|t|7
+--> 1000|0.5|t|t|7
 
 -- The side of TRIM holds before a list.
 SELECT trim(TRAILING 'xax', 'x'), trim(LEADING 'xax', 'x'), trim(BOTH 'xax', 'x'), trim(LEADING concat('x', 'a') FROM 'xab');

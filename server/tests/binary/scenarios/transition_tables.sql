@@ -120,8 +120,8 @@ DROP ROLE transition_writer;
 -- A cached plan gets the rows of each statement, and follows a change of their columns.
 CREATE TABLE recurring (n int, label text);
 CREATE FUNCTION list_rows() RETURNS trigger LANGUAGE plpgsql AS $$ DECLARE known int8; BEGIN FOR attempt IN 1..3 LOOP
-  SELECT count(*) INTO known FROM fresh JOIN devices ON id = n; INSERT INTO log SELECT format('%s %s %s', attempt, known, f) FROM fresh f;
-  END LOOP; RETURN NULL; END $$;
+  SELECT count(*) INTO known FROM fresh JOIN devices ON id = n; INSERT INTO log SELECT format('%s %s %s', attempt, known, f)
+  FROM fresh f; END LOOP; RETURN NULL; END $$;
 CREATE TRIGGER i AFTER INSERT ON recurring REFERENCING NEW TABLE AS fresh EXECUTE FUNCTION list_rows();
 CREATE TRIGGER plain AFTER UPDATE ON recurring EXECUTE FUNCTION list_rows();
 INSERT INTO recurring VALUES (1, 'a'), (2, 'b');
