@@ -109,14 +109,10 @@ async fn shuffled_queries_have_the_answers_of_the_access_node() {
 async fn the_branches_of_a_union_stay_sorted_by_their_labels() {
     let (cluster, sql) = start(&[]).await;
     let rows = "SELECT 'x' AS label, job, v FROM a UNION ALL SELECT 'w', job, v + 1 FROM a";
-    let groups =
-        "SELECT 'x' AS label, job, sum(v) FROM a GROUP BY 2 UNION ALL SELECT 'w', job, sum(v) FROM b GROUP BY 2";
+    let sorted = format!("SELECT label, u.v + b.v FROM ({rows}) u JOIN b USING (job) ORDER BY 1, 2");
 
-    for query in [
-        format!("SELECT label, u.v + b.v FROM ({rows}) u JOIN b USING (job) ORDER BY 1, 2"),
-        format!("SELECT label FROM ({rows}) u JOIN b USING (job) ORDER BY 1"),
-        format!("SELECT label, job % 7 + sum FROM ({groups}) u ORDER BY 1, 2"),
-    ] {
+    // With an OFFSET the access node merges, so no stage sorts by the labels.
+    for query in [format!("{sorted} OFFSET 1"), sorted] {
         assert!(sql.rows(&query).await == unshuffled_rows(&sql, &query).await, "{query}");
     }
     cluster.assert_no_shuffle_failed();
