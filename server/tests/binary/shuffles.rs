@@ -158,6 +158,21 @@ async fn a_join_spills_within_the_limit_of_its_role() {
 }
 
 #[tokio::test]
+async fn a_join_that_spills_on_the_access_node_keeps_the_order_of_labels() {
+    let (cluster, sql) = start(&[]).await;
+    sql.run("CREATE ROLE small LOGIN SUPERUSER; ALTER ROLE small SET meridian.role_memory = '20MB'").await;
+    let small = SqlClient::try_connect_as(cluster.access[0].sql_port(), "small", "meridian").await.unwrap();
+    small.run("SET meridian.enable_shuffle = off").await;
+
+    let query = "SELECT label, length(z.long || u.tag)
+        FROM (SELECT 'x' AS label, time, tag FROM a UNION ALL SELECT 'w', time, tag || '.' FROM a) u
+        JOIN (SELECT time, repeat(tag, 100) AS long FROM a GROUP BY time, tag) z USING (time) ORDER BY 1, 2";
+    let plan = plan_of(&small, query).await;
+    assert!(plan.contains("Merge Join"), "{plan}");
+    assert!(small.rows(query).await == unshuffled_rows(&sql, query).await);
+}
+
+#[tokio::test]
 async fn a_timeout_ends_the_tasks_on_all_nodes() {
     let (mut cluster, sql) = start(&["--set", "sql.threads=1"]).await;
     sql.run("SET statement_timeout = '1s'").await;
