@@ -8,7 +8,7 @@ use arrow::compute::concat;
 use arrow::datatypes::Field;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_catalog::routines::callee::DeclarationType;
-use meridian_planner_catalog::routines::datum::Datum;
+use meridian_planner_catalog::routines::datum::{Datum, DatumType};
 use meridian_planner_syntax::routines::plpgsql::variable_of_type;
 use meridian_planner_syntax::routines::program::{EmbeddedSql, PlTarget};
 use meridian_proto::SqlType;
@@ -101,7 +101,8 @@ impl RoutineInterpreter<'_> {
         let (position, old) = variable.field(field)?;
         let new = self.convert_scalar(value.into_scalar()?, &old.value_type())?;
         if let VariableValue::Record(record) = &mut variable.value {
-            (record.values[position], record.is_null) = (new, false);
+            record.values[position] = self.round(new, &record.fields[position].1)?;
+            record.is_null = false;
         }
         Ok(())
     }
@@ -112,8 +113,33 @@ impl RoutineInterpreter<'_> {
                 format!("null value cannot be assigned to variable \"{}\" declared NOT NULL", variable.names[0]);
             return Err(SqlError::new(NULL_VALUE_NOT_ALLOWED, message));
         }
-        variable.value = self.coerce(value, &variable.declared)?;
+
+        variable.value = match (self.coerce(value, &variable.declared)?, &variable.declared) {
+            (VariableValue::Scalar(value), DeclarationType::Value(declared)) => {
+                VariableValue::Scalar(self.round(value, declared)?)
+            }
+            (VariableValue::Record(record), DeclarationType::Row(_) | DeclarationType::Value(_)) => {
+                VariableValue::Record(self.round_fields(record)?)
+            }
+            (other, _) => other,
+        };
         Ok(())
+    }
+
+    /// Applies the modifier of the type, which the value must have already.
+    fn round(&mut self, value: Scalar, declared: &DatumType) -> Result<Scalar, SqlError> {
+        let Some(rounding) = declared.rounding_type() else { return Ok(value) };
+        let rounded = self.convert(value.to_datum(), &rounding)?;
+        Ok(Datum { values: rounded.values, value_type: declared.clone() }.into())
+    }
+
+    fn round_fields(&mut self, mut record: RecordValue) -> Result<RecordValue, SqlError> {
+        for (value, (_, declared)) in record.values.iter_mut().zip(record.fields.iter()) {
+            if declared.modifier.is_some() {
+                *value = self.round(value.clone(), declared)?;
+            }
+        }
+        Ok(record)
     }
 
     /// Assigns a row to one record, or its fields to several variables.

@@ -71,7 +71,7 @@ impl RoutineInterpreter<'_> {
         let variable = &frame.variables[position];
         let DeclarationType::Value(declared) = &variable.declared else { return None };
         let wanted = PlainType::of(declared)?;
-        if variable.is_constant || variable.not_null {
+        if variable.is_constant || variable.not_null || declared.modifier.is_some() {
             return None;
         }
 

@@ -194,5 +194,5 @@ impl PlainElements {
 
 fn element_type_of(array_type: &DatumType) -> Option<PlainType> {
     let (SqlType::Array(element), None) = (&array_type.sql, &array_type.name) else { return None };
-    PlainType::of(&DatumType { sql: SqlType::clone(element), name: None, collation: None })
+    PlainType::of(&DatumType { sql: SqlType::clone(element), name: None, collation: None, modifier: None })
 }

@@ -33,9 +33,11 @@ pub struct DatumType {
     pub name: Option<Arc<str>>,
     /// That of a variable or a field with this type; `None` for that of the call.
     pub collation: Option<Arc<Collation>>,
+    /// The digits of a variable or a field with this type, as in `timestamp(3)`. Only assignments apply them.
+    pub modifier: Option<TypeModifier>,
 }
 
-/// A value needs no conversion for another collation.
+/// A value needs no conversion for another collation or modifier.
 impl PartialEq for DatumType {
     fn eq(&self, other: &Self) -> bool {
         self.sql == other.sql && self.name == other.name
@@ -66,19 +68,20 @@ impl From<SqlType> for DatumType {
             name: named.map(|record| (qualified(&record.namespace, &record.name) + brackets).into()),
             sql,
             collation: None,
+            modifier: None,
         }
     }
 }
 
 impl DatumType {
     pub fn named(name: &str) -> Self {
-        Self { sql: SqlType::Text, name: Some(name.into()), collation: None }
+        Self { sql: SqlType::Text, name: Some(name.into()), collation: None, modifier: None }
     }
 
     pub fn of_bound(bound: &types::ExprType, typmod: Option<Typmod>) -> Self {
         match bound.in_routines(typmod) {
             (sql, None) => sql.into(),
-            (sql, name) => Self { sql, name: name.map(Arc::from), collation: None },
+            (sql, name) => Self { sql, name: name.map(Arc::from), collation: None, modifier: None },
         }
     }
 
@@ -147,7 +150,7 @@ impl DatumType {
     /// An array of an enum type.
     pub(crate) fn of_labels(enum_type: &EnumType) -> Self {
         let name = format!("{}[]", qualified(&enum_type.namespace, &enum_type.name));
-        Self { sql: SqlType::Array(Box::new(SqlType::Text)), name: Some(name.into()), collation: None }
+        Self { sql: SqlType::Array(Box::new(SqlType::Text)), name: Some(name.into()), collation: None, modifier: None }
     }
 
     pub fn of_field(field: &Field, enums: &EnumTypes) -> Result<Self, SqlError> {
@@ -170,7 +173,18 @@ impl DatumType {
         }
         let unknown = || SqlError::unsupported(format!("routines cannot use values of type {}", field.data_type()));
         let plain = SqlType::of_field(field).map(Self::from).ok_or_else(unknown)?;
-        Ok(Self { collation: Collation::of_field(field), ..plain })
+        Ok(Self { collation: Collation::of_field(field), modifier: TypeModifier::of_field(field), ..plain })
+    }
+
+    /// The type whose cast applies the modifier; `None` if an assignment changes no value of this type.
+    pub fn rounding_type(&self) -> Option<Self> {
+        let modifier = self.modifier?;
+        let rounds =
+            matches!(modifier, TypeModifier::Digits(_) | TypeModifier::Interval { .. } | TypeModifier::Numeric { .. });
+        if !rounds || self.name.is_some() {
+            return None;
+        }
+        Some(Self { name: Some(modifier.type_name(&self.sql).into()), ..self.clone() })
     }
 
     /// The fields of a composite type; `None` for any other.
@@ -179,7 +193,8 @@ impl DatumType {
         let field = |field: &RecordField| {
             let plain = Self::from(field.sql_type.clone());
             let name = field.path.as_deref().map(Arc::from).or(plain.name);
-            (field.name.clone(), Self { name, sql: plain.sql, collation: field.collation.clone() })
+            let modifier = field.typmod.and_then(|typmod| TypeModifier::of_typmod(&field.sql_type, typmod));
+            (field.name.clone(), Self { name, sql: plain.sql, collation: field.collation.clone(), modifier })
         };
         Some(record.fields.iter().map(field).collect())
     }

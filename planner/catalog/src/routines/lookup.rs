@@ -148,7 +148,7 @@ impl StatementCatalog {
     pub(super) fn parameter_type(&self, name: &str) -> Result<DatumType, SqlError> {
         let declared = self.declared(name)?;
         match (declared, QualifiedName::parse(name).ok().and_then(|name| self.resolve(&name))) {
-            (DeclarationType::Value(value_type), _) => Ok(value_type),
+            (DeclarationType::Value(value_type), _) => Ok(DatumType { modifier: None, ..value_type }),
             (DeclarationType::Row(_), Some(table)) => {
                 Ok(SqlType::Record(self.record_type(0, &table.namespace, &table.name, &table.schema.columns)).into())
             }
@@ -251,11 +251,15 @@ impl StatementCatalog {
                     sql: SqlType::Numeric(None),
                     name: Some(data_type.to_string().to_lowercase().into()),
                     collation: None,
+                    modifier: None,
                 })
             }
             Ok(ast::Expr::Cast { data_type, kind: _, expr: _, format: _ }) => match CatalogType::of_cast(&data_type) {
                 Some(enum_type) => Ok(DatumType::named(enum_type.name())),
-                None => sql_type(&data_type).map(DatumType::from),
+                None => {
+                    let modifier = modifier(&data_type)?;
+                    sql_type(&data_type).map(|sql| DatumType { modifier, ..sql.into() })
+                }
             },
             _ => Err(unknown_type(text)),
         };
@@ -327,6 +331,7 @@ impl StatementCatalog {
             sql,
             name: Some((qualified(&object.namespace, &object.name) + brackets).into()),
             collation: column.collation,
+            modifier: None,
         })
     }
 
