@@ -56,8 +56,8 @@ pub use scan::ScanStream;
 pub use seal::SealOutcome;
 pub use shared_scans::SharedScans;
 pub use transaction::{
-    BlindBasis, ChunkLockSet, CommitError, HeldPortion, HeldRows, LockMark, PendingDdlGuard, PortionGuard,
-    SingleChange, TableRows, Transaction, TransactionClient, names_successors, rows_to_lock,
+    BlindBasis, ChunkLockSet, CommitError, HeldPortion, HeldRows, IncomingGuard, LockMark, PendingDdlGuard,
+    PortionGuard, SingleChange, TableRows, Transaction, TransactionClient, names_successors, rows_to_lock,
 };
 pub use view::{CatalogView, DefinitionsVersion, sequence_reached};
 pub use wait_for_graph::WaitForGraph;

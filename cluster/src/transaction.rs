@@ -3,6 +3,7 @@
 
 mod blind;
 mod allocation;
+mod incoming;
 
 mod change;
 mod late_releases;
@@ -45,6 +46,7 @@ pub use blind::BlindBasis;
 pub use change::names_successors;
 use futures::future::join_all;
 pub use held_rows::{HeldPortion, HeldRows, PortionGuard};
+pub use incoming::IncomingGuard;
 pub use lock_marks::LockMark;
 pub use locks::{ChunkLockSet, rows_to_lock};
 use meridian_proto::catalog::{Chunk, Table};
@@ -69,6 +71,7 @@ use super::coordinator::{BatchHeader, CommitCoordinator, DecisionRequest};
 use super::data::SendError;
 use super::open::OpenTransactions;
 use super::period_loads::PeriodLoads;
+use super::rounds::IncomingNumber;
 use super::view::CatalogView;
 use super::{Cluster, buffered_changes};
 
@@ -157,6 +160,8 @@ pub struct Transaction {
     locked_by_read: Option<(ChunkId, u64, Ts)>,
     /// The round of an insert that commits alone. Others form a group behind it.
     round: Option<commit_queues::RoundGuard<group_commit::Member>>,
+    /// The announced batch that rounds wait for, as long as the transaction lacks its rows.
+    incoming: Option<IncomingNumber>,
     /// Set if the transaction commits a group.
     progress: Option<Arc<group_progress::GroupProgress>>,
     /// The first rejection of a write batch. After it the transaction can only be aborted.
@@ -218,6 +223,7 @@ impl TransactionClient {
             expects_commit: false,
             locked_by_read: None,
             round: None,
+            incoming: None,
             progress: None,
             failed: None,
             record_chunk: None,

@@ -14,6 +14,9 @@ const PACED_DURATION_MIN: Duration = Duration::from_millis(2);
 /// Longest time for which a round holds back the next one, so that a commit that hangs stops no others. With a shorter
 /// one, groups would shrink just when an overloaded cluster needs them most.
 pub const PATIENCE_MAX: Duration = Duration::from_secs(2);
+/// Age up to which a batch that is being decoded is awaited, in durations of a round. A gateway with so much to decode
+/// is the bottleneck, and loses no time by waiting.
+const INCOMING_AGE_ROUNDS: u32 = 3;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RoundNumber(u64);
@@ -48,6 +51,15 @@ struct ExpectedMembers {
     until: Instant,
 }
 
+#[derive(Clone, Copy)]
+pub struct QueuedInsert {
+    pub bytes: usize,
+    /// The time for which it holds back others, if it runs alone.
+    pub patience: Duration,
+    /// Whether several other batches are being decoded, with which it could share a round.
+    pub has_followers: bool,
+}
+
 #[derive(Debug, PartialEq, Eq)]
 pub enum QueueEntry {
     /// The insert commits by itself at once. With a number it counts as a round, whose end must be noted.
@@ -73,10 +85,10 @@ impl<M> RoundQueue<M> {
         }
     }
 
-    /// Takes an insert of this size. If it runs alone, it holds back others as a round does.
-    pub fn enter(&mut self, member: impl FnOnce() -> M, bytes: usize, patience: Duration, now: Instant) -> QueueEntry {
+    pub fn enter(&mut self, member: impl FnOnce() -> M, insert: QueuedInsert, now: Instant) -> QueueEntry {
+        let QueuedInsert { bytes, patience, has_followers } = insert;
         self.forget_past(now);
-        if self.waiting.is_empty() && self.has_room_for_one() {
+        if self.waiting.is_empty() && !has_followers && self.has_room_for_one() {
             return QueueEntry::Alone(Some(self.begin(1, patience, now)));
         }
         if self.waiting_bytes + bytes > ROUND_BYTES_MAX {
@@ -131,6 +143,15 @@ impl<M> RoundQueue<M> {
     #[must_use]
     pub fn hold(&self) -> Duration {
         if self.is_paced() { self.last_duration / 2 } else { Duration::ZERO }
+    }
+
+    /// The age up to which the next round waits for a batch that is being decoded.
+    #[must_use]
+    pub fn incoming_age_max(&self) -> Duration {
+        if !self.is_paced() || self.is_full() {
+            return Duration::ZERO;
+        }
+        (self.last_duration * INCOMING_AGE_ROUNDS).min(PATIENCE_MAX)
     }
 
     #[must_use]
@@ -192,9 +213,10 @@ mod tests {
     use super::*;
 
     const PATIENCE: Duration = Duration::from_millis(200);
+    const INSERT: QueuedInsert = QueuedInsert { bytes: 100, patience: PATIENCE, has_followers: false };
 
     fn enter_alone(queue: &mut RoundQueue<()>, now: Instant) -> RoundNumber {
-        match queue.enter(|| (), 100, PATIENCE, now) {
+        match queue.enter(|| (), INSERT, now) {
             QueueEntry::Alone(Some(number)) => number,
             other => panic!("the insert is no round of its own: {other:?}"),
         }
@@ -208,7 +230,7 @@ mod tests {
 
         let now = start + PATIENCE * 5;
         queue.end(numbers[0], now);
-        assert_eq!(queue.enter(|| (), 100, PATIENCE, now), QueueEntry::First);
+        assert_eq!(queue.enter(|| (), INSERT, now), QueueEntry::First);
         assert_eq!(queue.wait_until(now), Some(now + PATIENCE * 5 / 2));
     }
 

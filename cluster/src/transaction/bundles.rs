@@ -58,6 +58,7 @@ impl Transaction {
         batches: Vec<TableBatch>,
         stamp: StatementStamp,
     ) -> Result<(), Rejection> {
+        self.end_incoming();
         if self.has_buffered {
             // A write batch may delete the rows of an earlier one without reading them.
             let is_written = |chunk| batches.iter().any(|batch| batch.write.chunk == chunk);

@@ -8,13 +8,17 @@ use meridian_proto::{DatabaseId, NodeId, ShardId, TableId};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
-use crate::rounds::{LateChunks, PATIENCE_MAX, QueueEntry, RoundNumber, RoundQueue, Suspects};
+use super::incoming::IncomingList;
+use crate::rounds::{
+    IncomingNumber, LateChunks, PATIENCE_MAX, QueueEntry, QueuedInsert, RoundNumber, RoundQueue, Suspects,
+};
 
 /// Time for which a sender writes alone after one of its keys was taken.
 const ALONE_FOR: Duration = Duration::from_secs(5);
 
 pub(super) struct CommitQueues<M> {
     queues: Mutex<HashMap<QueueKey, Arc<CommitQueue<M>>>>,
+    pub incoming: IncomingList,
     late_chunks: Mutex<LateChunks>,
     /// Hashes of the first series of inserts whose keys were taken. A sender mostly begins with the same series.
     repeating_senders: Mutex<Suspects<u128>>,
@@ -51,6 +55,7 @@ impl<M> Default for CommitQueues<M> {
     fn default() -> Self {
         Self {
             queues: Mutex::default(),
+            incoming: IncomingList::default(),
             late_chunks: Mutex::default(),
             repeating_senders: Mutex::new(Suspects::new(ALONE_FOR)),
         }
@@ -58,13 +63,20 @@ impl<M> Default for CommitQueues<M> {
 }
 
 impl<M> CommitQueues<M> {
-    pub fn enter(&self, key: QueueKey, bytes: usize, member: impl FnOnce() -> M) -> QueuePlace<M> {
+    pub fn enter(
+        &self,
+        key: QueueKey,
+        bytes: usize,
+        incoming: Option<IncomingNumber>,
+        member: impl FnOnce() -> M,
+    ) -> QueuePlace<M> {
         let queue = Arc::clone(self.queues.lock().entry(key).or_insert_with(|| Arc::new(CommitQueue::new(key))));
         let patience = self.patience_of(key);
 
         let mut core = queue.core.lock();
         let now = Instant::now();
-        let entry = core.enter(member, bytes, patience, now);
+        let has_followers = self.incoming.has_followers(incoming, core.incoming_age_max(), now);
+        let entry = core.enter(member, QueuedInsert { bytes, patience, has_followers }, now);
         let is_due = entry == QueueEntry::Joined && core.wait_until(now).is_none();
         drop(core);
 
@@ -81,6 +93,7 @@ impl<M> CommitQueues<M> {
     /// Waits until the queue's next round is due, and takes its members.
     pub async fn start_round(&self, queue: Arc<CommitQueue<M>>) -> (RoundGuard<M>, Vec<M>) {
         queue.wait_until_due().await;
+        self.incoming.wait_for_present(|| queue.core.lock().incoming_age_max()).await;
         queue.let_ready_sessions_join().await;
 
         let patience = self.patience_of(queue.key);

@@ -71,7 +71,10 @@ impl Transaction {
 
         let (answer, answered) = oneshot::channel();
         let member = || Member { parts: Arc::clone(parts), bytes, stamp, basis: self.blind_basis().cloned(), answer };
-        match self.inner.queues.enter(key, bytes, member) {
+        let place = self.inner.queues.enter(key, bytes, self.incoming, member);
+        self.end_incoming();
+
+        match place {
             QueuePlace::Alone(round) => {
                 self.round = round;
                 return Ok(None);

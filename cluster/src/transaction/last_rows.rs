@@ -19,6 +19,7 @@ impl Transaction {
         bytes: usize,
         stamp: StatementStamp,
     ) -> Result<(), Rejection> {
+        self.end_incoming();
         self.core.note_snapshot(stamp.snapshot);
         if let [only] = &batches[..]
             && !self.core.has_writes()

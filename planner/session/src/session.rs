@@ -88,6 +88,8 @@ pub struct Session {
     pub(crate) notifications: Arc<SessionNotifications>,
     pub(crate) transaction: Option<OpenTransaction>,
     pub(crate) copy: Option<CopyState>,
+    /// The last batch that the front end has announced to the gateway's rounds (R65).
+    pub incoming_batch: Option<IncomingNumber>,
     /// Tables that the statement has used; in REPEATABLE READ those of the whole transaction.
     pub(crate) named: NamedTables,
     pub(crate) temporary: Option<TemporaryTables>,
@@ -174,6 +176,7 @@ impl Session {
             notices: SharedNotices::default(),
             transaction: None,
             copy: None,
+            incoming_batch: None,
             named: NamedTables::default(),
             temporary: None,
             is_abandoned: false,
