@@ -9,7 +9,8 @@ use std::time::Duration;
 use futures::channel::oneshot;
 use futures::future::join_all;
 use meridian_cluster::rounds::{
-    GroupFailure, LateChunks, PATIENCE_MAX, QueueEntry, RecordNodes, RoundNumber, RoundQueue, Verdict,
+    GroupFailure, IncomingBatches, IncomingNumber, LateChunks, PATIENCE_MAX, QueueEntry, QueuedInsert, RecordNodes,
+    RoundNumber, RoundQueue, Verdict,
 };
 use meridian_engine::pace::executor::{TaskQueue, now, simulate, sleep};
 use meridian_engine::pace::{ShardSignal, wait_at_most};
@@ -25,6 +26,8 @@ const ATTEMPTS_MAX: usize = 3;
 const FAULTY_CHUNK: ChunkId = ChunkId(0);
 const SLOW_ANSWER: Duration = Duration::from_millis(400);
 const CRAWLING_WRITERS: usize = 6;
+/// Longest time for decoding a batch on a busy gateway: somewhat less than three rounds.
+const DECODING_US_MAX: u64 = 20_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RoundBug {
@@ -34,6 +37,10 @@ pub enum RoundBug {
     AnswerBeforeCommit,
     /// R65: a round does not wait for the members of the last one.
     Unpaced,
+    /// R65: a round does not wait for the batches that are being decoded.
+    IncomingIgnored,
+    /// R65: a round waits for a batch however long its sender takes.
+    IncomingAwaitedForever,
     /// R65: every insert waits for a round.
     LoneWriterQueues,
     /// R66: members are sent again although their group may have been applied.
@@ -57,6 +64,10 @@ pub enum RoundLoad {
     Overloaded,
     /// A few writers arrive far apart, and each insert takes longer than any patience for a late chunk.
     Crawling,
+    /// Decoding a batch takes longer than a round.
+    BusyGateway,
+    /// One writer takes long to send each batch.
+    SlowSender,
     SlowChunk,
     /// One writer's keys are always taken.
     RepeatingWriter,
@@ -66,11 +77,13 @@ pub enum RoundLoad {
     Unreplicated,
 }
 
-const LOADS: [RoundLoad; 8] = [
+const LOADS: [RoundLoad; 10] = [
     RoundLoad::LoneWriter,
     RoundLoad::Healthy,
     RoundLoad::Overloaded,
     RoundLoad::Crawling,
+    RoundLoad::BusyGateway,
+    RoundLoad::SlowSender,
     RoundLoad::SlowChunk,
     RoundLoad::RepeatingWriter,
     RoundLoad::Faults,
@@ -114,6 +127,8 @@ struct SimWorld {
     oracle: Cell<u64>,
     /// The queues of inserts without and with a late chunk.
     queues: [SimQueue; 2],
+    incoming: RefCell<IncomingBatches>,
+    incoming_ended: ShardSignal,
     late_chunks: RefCell<LateChunks>,
     transaction_count: Cell<usize>,
 }
@@ -128,6 +143,8 @@ pub fn run(seed: u64, bug: Option<RoundBug>) -> Result<RoundLoad, String> {
         random: RefCell::new(ChaCha8Rng::seed_from_u64(seed)),
         oracle: Cell::new(0),
         queues: [queue(), queue()],
+        incoming: RefCell::default(),
+        incoming_ended: ShardSignal::default(),
         late_chunks: RefCell::default(),
         transaction_count: Cell::new(0),
     });
@@ -142,9 +159,13 @@ pub fn run(seed: u64, bug: Option<RoundBug>) -> Result<RoundLoad, String> {
 
     // Writers need a few rounds to find one another, and more while the limit for late answers adapts to an overload.
     let transactions_max = match load {
-        RoundLoad::Healthy => INSERTS_EACH * 3 / 2,
+        RoundLoad::Healthy | RoundLoad::BusyGateway => INSERTS_EACH * 3 / 2,
         RoundLoad::Overloaded | RoundLoad::Crawling | RoundLoad::RepeatingWriter => INSERTS_EACH * 3,
-        RoundLoad::LoneWriter | RoundLoad::SlowChunk | RoundLoad::Faults | RoundLoad::Unreplicated => usize::MAX,
+        RoundLoad::LoneWriter
+        | RoundLoad::SlowSender
+        | RoundLoad::SlowChunk
+        | RoundLoad::Faults
+        | RoundLoad::Unreplicated => usize::MAX,
     };
     let count = world.transaction_count.get();
     if count > transactions_max {
@@ -162,9 +183,10 @@ impl SimWorld {
         let mut slow_count = 0;
         for _ in 0..INSERTS_EACH {
             sleep(Duration::from_micros(self.below(2000))).await;
+            let incoming = self.decode(writer).await;
             let insert = Rc::new(self.make_insert(writer));
             let started = now();
-            let answer = self.insert(&insert).await;
+            let answer = self.insert(&insert, incoming).await;
             check_answer(&insert, &answer)?;
             if self.load == RoundLoad::Unreplicated && writer.is_multiple_of(2) && answer.is_err() {
                 return Err(format!("writer {writer} has failed with a node that it does not need: {answer:?}"));
@@ -174,6 +196,9 @@ impl SimWorld {
             if self.load == RoundLoad::LoneWriter && duration > 2 * self.answer_time_max() {
                 return Err(format!("a lone writer has waited: {duration:?}"));
             }
+            if self.load == RoundLoad::SlowSender && duration >= SLOW_ANSWER / 2 {
+                return Err(format!("writer {writer} has waited for a slow sender: {duration:?}"));
+            }
             slow_count += usize::from(duration >= SLOW_ANSWER);
         }
 
@@ -182,6 +207,38 @@ impl SimWorld {
             return Err(format!("writer {writer} has waited {slow_count} times for a chunk that it does not need"));
         }
         Ok(())
+    }
+
+    /// Receives a batch. Returns `None` for an INSERT, which is not announced.
+    async fn decode(&self, writer: usize) -> Option<IncomingNumber> {
+        let duration = match self.load {
+            RoundLoad::BusyGateway => Duration::from_micros(self.below(DECODING_US_MAX)),
+            RoundLoad::SlowSender if writer == 0 => SLOW_ANSWER,
+            RoundLoad::LoneWriter | RoundLoad::SlowSender | RoundLoad::Faults => Duration::from_millis(1),
+            _ => return None,
+        };
+
+        let number = self.incoming.borrow_mut().begin(now());
+        sleep(duration).await;
+        Some(number)
+    }
+
+    async fn wait_for_incoming(&self, queue: &SimQueue) {
+        let upto = self.incoming.borrow().last_number();
+        loop {
+            let ended = self.incoming_ended.next();
+            let until = self.incoming.borrow().wait_until(upto, self.incoming_age_max(queue), now());
+            let Some(until) = until else { return };
+            wait_at_most(ended, until - now()).await;
+        }
+    }
+
+    fn incoming_age_max(&self, queue: &SimQueue) -> Duration {
+        match self.bug {
+            Some(RoundBug::IncomingIgnored) => Duration::ZERO,
+            Some(RoundBug::IncomingAwaitedForever) => PATIENCE_MAX,
+            _ => queue.core.borrow().incoming_age_max(),
+        }
     }
 
     fn make_insert(&self, writer: usize) -> SimInsert {
@@ -197,7 +254,11 @@ impl SimWorld {
         SimInsert { chunks, has_taken_key, seen: self.take_timestamp(), applied_count: Cell::new(0) }
     }
 
-    async fn insert(self: &Rc<Self>, insert: &Rc<SimInsert>) -> Result<u64, Rejection> {
+    async fn insert(
+        self: &Rc<Self>,
+        insert: &Rc<SimInsert>,
+        incoming: Option<IncomingNumber>,
+    ) -> Result<u64, Rejection> {
         if self.bug == Some(RoundBug::LoneWriterQueues) {
             sleep(self.answer_time_max()).await;
         }
@@ -206,8 +267,14 @@ impl SimWorld {
         let queue = &self.queues[usize::from(is_late)];
         let (answer, answered) = oneshot::channel();
         let member = || SimMember { insert: Rc::clone(insert), answer };
-        let entry = queue.core.borrow_mut().enter(member, INSERT_BYTES, self.patience(is_late), now());
+        let has_followers = self.incoming.borrow().has_followers(incoming, self.incoming_age_max(queue), now());
+        let queued = QueuedInsert { bytes: INSERT_BYTES, patience: self.patience(is_late), has_followers };
+        let entry = queue.core.borrow_mut().enter(member, queued, now());
         queue.changed.raise();
+        if let Some(number) = incoming {
+            self.incoming.borrow_mut().end(number);
+            self.incoming_ended.raise();
+        }
 
         let mut _round = None;
         if let QueueEntry::Alone(number) = entry {
@@ -237,6 +304,7 @@ impl SimWorld {
             }
             wait_at_most(changed, until - now()).await;
         }
+        self.wait_for_incoming(queue).await;
 
         let (number, members) = queue.core.borrow_mut().start(self.patience(is_late), now());
         let mut groups = BTreeMap::<GroupKind, Vec<SimMember>>::new();

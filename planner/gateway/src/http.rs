@@ -182,6 +182,8 @@ async fn write(
     options_of: impl Fn(&SessionPermit) -> PointWriteOptions + Send,
     decode: impl FnOnce(Vec<u8>) -> Result<DecodedPoints, SqlError> + Send + 'static,
 ) -> Result<StatusCode, SqlError> {
+    let incoming = caller.front_end.context.transactions.announce_batch();
+    let number = incoming.number;
     let decoded = read_points(&caller, request, decode).await.map(Arc::new);
 
     if let (Some(assumed), Ok(points)) = (&caller.assumed_login, &decoded) {
@@ -189,7 +191,10 @@ async fn write(
         let options = options_of(&permit);
         let view = assumed.view.of_database(permit.database.id);
         let points = Arc::clone(points);
-        let written = Arc::clone(&caller).run_as(permit, |call| Box::pin(write_assuming(call, options, points, view)));
+        let written = Arc::clone(&caller).run_as(permit, move |call| {
+            call.session.incoming_batch = Some(number);
+            Box::pin(write_assuming(call, options, points, view))
+        });
         if written.await? {
             return Ok(StatusCode::NO_CONTENT);
         }
@@ -199,7 +204,11 @@ async fn write(
     let permit = caller.confirm_login().await?;
     let options = options_of(&permit);
     let points = decoded?;
-    caller.run_as(permit, |call| Box::pin(write::write(call, options, points))).await?;
+    let written = caller.run_as(permit, move |call| {
+        call.session.incoming_batch = Some(number);
+        Box::pin(write::write(call, options, points))
+    });
+    written.await?;
     Ok(StatusCode::NO_CONTENT)
 }
 

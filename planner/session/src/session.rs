@@ -13,6 +13,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use datafusion::execution::memory_pool::MemoryPool;
+use meridian_cluster::rounds::IncomingNumber;
 use meridian_pgtypes::{FormatSettings, TextEncoding};
 use meridian_planner_base::activity::{ClientRegistration, ConnectionLink, ListedStatement, ListedStatementKind};
 use meridian_planner_base::error::SqlError;

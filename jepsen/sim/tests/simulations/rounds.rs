@@ -20,6 +20,8 @@ fn each_planted_fault_of_rounds_is_caught() {
         (FloorBeforeLastMember, "below an earlier timestamp"),
         (AnswerBeforeCommit, "is not committed"),
         (Unpaced, "too many transactions"),
+        (IncomingIgnored, "too many transactions"),
+        (IncomingAwaitedForever, "waited for a slow sender"),
         (LoneWriterQueues, "a lone writer has waited"),
         (UnknownOutcomeRepeated, "applied twice"),
         (ErrorShared, "the error of another"),

@@ -48,6 +48,9 @@ pub async fn receive(
     let PgConnection { wire, session, front_end, .. } = connection;
     let is_binary = copy.is_parquet || copy.options.format == CopyFormat::Binary;
     session.dml().check_copy_as_whole();
+    let incoming = (!session.is_in_transaction()).then(|| front_end.context.transactions.announce_batch());
+    session.incoming_batch = incoming.as_ref().map(|incoming| incoming.number);
+
     backend::copy_in_response(wire.output(), is_binary, copy.columns.len());
     let transferred = match wire.flush().await {
         Ok(()) => transfer(wire, session, running, copy, Arc::clone(&front_end.budget)).await,

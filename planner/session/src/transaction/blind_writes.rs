@@ -136,6 +136,8 @@ impl Session {
     /// Begins a transaction on the data nodes, which is blind if its statement is.
     pub(crate) fn begin_statement_writes(&self) -> Transaction {
         let mut writes = self.gateway.begin(self.pid);
+        writes.expect_batch(self.incoming_batch);
+
         // R4: the snapshot is no floor for a statement that may have waited since.
         if let BlindStage::Bound(basis) = &self.routine_state.running.blind
             && !(basis.is_confirmed() && self.evaluation.get().may_wait)
