@@ -31,7 +31,7 @@ use crate::timed::in_place_of;
 use crate::walk::TreeWalk;
 
 /// Operators that return a part of their right result if an input ends early. Some belong to other crates.
-const STREAMING: [&str; 14] = [
+const STREAMING: [&str; 15] = [
     "BarrierExec",
     "BroadcastHashJoin",
     "CoalescePartitionsExec",
@@ -40,6 +40,7 @@ const STREAMING: [&str; 14] = [
     "GatherRowsExec",
     "GlobalLimitExec",
     "LocalLimitExec",
+    "MixingExec",
     "ProjectionExec",
     "RepartitionExec",
     "RowByRowExec",

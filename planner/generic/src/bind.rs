@@ -34,7 +34,7 @@ use meridian_planner_base::error::SqlError;
 use meridian_planner_logical::functions::is_lasting;
 use meridian_planner_logical::serial::SerialExec;
 use meridian_planner_physical::aggregates::{rebuilt, with_expressions};
-use meridian_planner_physical::joins::has_joins;
+use meridian_planner_physical::joins::{MixingExec, has_joins};
 use meridian_planner_physical::keyed::KeyedExec;
 use meridian_planner_physical::remote_scan::RemoteScanExec;
 use meridian_planner_physical::rules::after_push_down;
@@ -216,6 +216,7 @@ fn is_known(plan: &Arc<dyn ExecutionPlan>) -> bool {
         || plan.is::<SortPreservingMergeExec>()
         || plan.is::<SerialExec>()
         || plan.is::<BarrierExec>()
+        || plan.is::<MixingExec>()
         || plan.is::<UnionExec>()
         || plan.is::<InterleaveExec>();
     let gathers = plan.is::<AggregateExec>()

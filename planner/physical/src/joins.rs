@@ -12,6 +12,7 @@ use meridian_fragment::{BroadcastHashJoinExec, SeriesJoinExec};
 use crate::side::JoinLeftInputExec;
 use crate::spilling_join::SpillingJoinExec;
 
+mod mixing;
 mod order;
 mod restrict;
 mod ranges;
@@ -19,6 +20,7 @@ mod constants;
 mod stage;
 mod staged;
 
+pub use self::mixing::MixingExec;
 pub use self::order::OrderJoins;
 pub use self::restrict::scan_for_keys;
 pub use self::stage::JoinStageOptions;

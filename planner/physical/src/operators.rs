@@ -63,7 +63,7 @@ pub fn facts_of(plan: &dyn ExecutionPlan) -> OperatorTraits {
         "FirstRows" => PLAIN.pushed("first rows"),
         "GapFillExec" => OperatorTraits { strings: StringLength::Short, ..HEAVY.pushed("gap filling") },
         "GatherExec" => HEAVY,
-        "GatherRowsExec" => EXCHANGE,
+        "GatherRowsExec" | "MixingExec" => EXCHANGE,
         "GlobalLimitExec" | "LocalLimitExec" => PLAIN.titled("Limit").pushed("limit"),
         "HashJoinExec" => BUFFERING.titled("Hash Join"),
         "LastPointScan" => PLAIN.titled("Last Point Scan").pushed("series ends"),

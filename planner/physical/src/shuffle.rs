@@ -25,7 +25,6 @@ pub(crate) use self::gather::GatherExec;
 pub(crate) use self::input::{InputKind, StageInputExec};
 pub use self::lanes::stage_service;
 pub use self::nodes::can_shuffle;
-pub(crate) use self::orders::has_own_values;
 pub use self::place::reads_many_rows;
 pub(crate) use self::place::{may_spread, pick_left_rows_max, shuffled, shuffled_into};
 pub use self::sink::{RowSink, separate_portions};

@@ -111,8 +111,8 @@ async fn the_branches_of_a_union_stay_sorted_by_their_labels() {
     let rows = "SELECT 'x' AS label, job, v FROM a UNION ALL SELECT 'w', job, v + 1 FROM a";
     let sorted = format!("SELECT label, u.v + b.v FROM ({rows}) u JOIN b USING (job) ORDER BY 1, 2");
 
-    // With an OFFSET the access node merges, so no stage sorts by the labels.
-    for query in [format!("{sorted} OFFSET 1"), sorted] {
+    for query in [format!("{sorted} OFFSET 1"), format!("{sorted} LIMIT 5"), sorted] {
+        shuffled_plan_of(&sql, &query).await;
         assert!(sql.rows(&query).await == unshuffled_rows(&sql, &query).await, "{query}");
     }
     cluster.assert_no_shuffle_failed();
@@ -164,12 +164,19 @@ async fn a_join_that_spills_on_the_access_node_keeps_the_order_of_labels() {
     let small = SqlClient::try_connect_as(cluster.access[0].sql_port(), "small", "meridian").await.unwrap();
     small.run("SET meridian.enable_shuffle = off").await;
 
-    let query = "SELECT label, length(z.long || u.tag)
-        FROM (SELECT 'x' AS label, time, tag FROM a UNION ALL SELECT 'w', time, tag || '.' FROM a) u
-        JOIN (SELECT time, repeat(tag, 100) AS long FROM a GROUP BY time, tag) z USING (time) ORDER BY 1, 2";
-    let plan = plan_of(&small, query).await;
-    assert!(plan.contains("Merge Join"), "{plan}");
-    assert!(small.rows(query).await == unshuffled_rows(&sql, query).await);
+    let joined = "FROM (SELECT 'x' AS label, time, tag FROM a UNION ALL SELECT 'w', time, tag || '.' FROM a) u
+        JOIN (SELECT time, repeat(tag, 100) AS long FROM a GROUP BY time, tag) z USING (time)";
+    for query in [
+        format!("SELECT label, length(z.long || u.tag) {joined} ORDER BY 1, 2"),
+        format!("SELECT label, length(z.long || u.tag) {joined} ORDER BY 1, 2 LIMIT 5"),
+        format!("SELECT label {joined} WHERE z.long <> u.tag ORDER BY 1 LIMIT 15000"),
+        format!("SELECT DISTINCT ON (time) label, length(z.long || u.tag) {joined} ORDER BY time, label"),
+        format!("SELECT string_agg(label, '' ORDER BY label) {joined} WHERE z.long <> u.tag"),
+    ] {
+        let plan = plan_of(&small, &query).await;
+        assert!(plan.contains("Merge Join"), "{plan}");
+        assert!(small.rows(&query).await == unshuffled_rows(&sql, &query).await, "{query}");
+    }
 }
 
 #[tokio::test]

@@ -19,6 +19,7 @@ use meridian_fragment::join::{
     ExecPlanRef, InMemoryJoin, JoinExprRef, column, columns_read, is_volatile, join_filter, position_of, substituted,
 };
 
+use super::mixing::allow_mixing;
 use crate::estimate::{CardinalityEstimate, CardinalityEstimator, ScanEstimator, inner_rows, matched_share};
 
 /// Relations that are ordered together. The search is cubic, and a set of them is one word.
@@ -43,7 +44,7 @@ impl PhysicalOptimizerRule for OrderJoins {
     }
 
     fn optimize(&self, plan: ExecPlanRef, _config: &ConfigOptions) -> Result<ExecPlanRef> {
-        ordered(plan, CardinalityEstimator::with(self.0)).data()
+        allow_mixing(ordered(plan, CardinalityEstimator::with(self.0))?.data).data()
     }
 }
 

@@ -26,8 +26,6 @@ use datafusion::physical_plan::joins::{HashJoinExec, PartitionMode};
 use datafusion::physical_plan::limit::LocalLimitExec;
 use datafusion::physical_plan::materialized_cte::MaterializedCteExec;
 use datafusion::physical_plan::repartition::RepartitionExec;
-use datafusion::physical_plan::sorts::sort::SortExec;
-use datafusion::physical_plan::sorts::sort_preserving_merge::SortPreservingMergeExec;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use meridian_fragment::join::{ExecPlanRef, InMemoryJoin, JoinExprRef, column, is_volatile};
@@ -38,6 +36,7 @@ use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use super::constants::WithConstants;
+use super::mixing::MixingExec;
 use super::ranges::find_range_key;
 use super::restrict::to_ends;
 use super::restrict::{partners_max, to_keys};
@@ -50,7 +49,7 @@ use crate::rules::distribute;
 use crate::rules::push_down::{absorbed, push_down};
 use crate::rules::series_joins::as_series_join;
 use crate::shuffle::{
-    RowSink, has_own_values, may_spread, pick_left_rows_max, shuffled, shuffled_into, threshold_of, without_portions,
+    RowSink, may_spread, pick_left_rows_max, shuffled, shuffled_into, threshold_of, without_portions,
 };
 use crate::side::{BROADCAST_BYTES_MAX, BROADCAST_ROWS_MAX, JoinLeftInputExec, SideLimits};
 use crate::sort_merge::{arranged_like, sort_merge};
@@ -222,6 +221,9 @@ impl JoinStager {
 
     fn staged(&self, plan: ExecPlanRef) -> BoxFuture<'_, Result<ExecPlanRef>> {
         async move {
+            if let Some(mixing) = plan.downcast_ref::<MixingExec>() {
+                return self.staged(Arc::clone(mixing.input())).await;
+            }
             if !has_joins(&plan) {
                 return Ok(plan);
             }
@@ -236,18 +238,9 @@ impl JoinStager {
                     .fetch()
                     .map_or(Arc::clone(&joined), |rows| Arc::new(LocalLimitExec::new(joined, rows))));
             }
-            let mut inputs: Vec<ExecPlanRef> = Vec::new();
+            let mut inputs = Vec::new();
             for input in plan.children() {
                 inputs.push(self.staged(Arc::clone(input)).await?);
-            }
-
-            // A join that spills mixes the partitions, whose own values no sort has covered.
-            if let Some(merge) = plan.downcast_ref::<SortPreservingMergeExec>()
-                && has_own_values(merge.input())
-                && !has_own_values(&inputs[0])
-            {
-                let sort = SortExec::new(merge.expr().clone(), Arc::clone(&inputs[0]));
-                inputs[0] = Arc::new(sort.with_preserve_partitioning(true));
             }
             over(&plan, inputs)
         }

@@ -25,7 +25,7 @@ pub(super) fn order_of(plan: &ExecPlanRef) -> Result<Option<&LexOrdering>> {
 
 /// Whether a column has one value in each partition, as the label of a union's branch has. DataFusion merges by such a
 /// key without sorting by it, so the partitions must stay apart until they are merged.
-pub(crate) fn has_own_values(plan: &ExecPlanRef) -> bool {
+pub(super) fn has_own_values(plan: &ExecPlanRef) -> bool {
     let constants = plan.equivalence_properties().constants();
     plan.output_partitioning().partition_count() > 1
         && constants.iter().any(|constant| constant.across_partitions == AcrossPartitions::Heterogeneous)

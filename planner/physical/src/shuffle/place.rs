@@ -90,8 +90,7 @@ pub(crate) fn pick_left_rows_max(plan: &ExecPlanRef, join: &InMemoryJoin, thresh
     ShuffleNodes::pick(right)?;
 
     let has_keys = !join.on.is_empty() && join.null_aware_keys.is_none();
-    let is_one_partition = plan.output_partitioning().partition_count() == 1;
-    let hides_order = if is_one_partition { has_lost_keys(plan) } else { has_own_values(plan) };
+    let hides_order = plan.output_partitioning().partition_count() == 1 && has_lost_keys(plan);
     if !has_keys || hides_order || join.expressions().any(is_volatile) {
         return None;
     }

@@ -70,7 +70,7 @@ pub(super) fn spread(plan: &ExecPlanRef) -> Result<Spread> {
 
 /// Whether an operator returns the rows of its input, in another order or in other partitions at most.
 pub(super) fn only_arranges(plan: &ExecPlanRef) -> bool {
-    let names = ["BarrierExec", "CoalescePartitionsExec", "CooperativeExec", "RepartitionExec"];
+    let names = ["BarrierExec", "CoalescePartitionsExec", "CooperativeExec", "MixingExec", "RepartitionExec"];
     names.contains(&plan.name()) || plan.name() == "SortPreservingMergeExec" || plan.is::<SortExec>()
 }
 
