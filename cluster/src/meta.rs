@@ -31,6 +31,9 @@ use super::data::SendError;
 
 /// Longest wait for one member's answer before the next is asked.
 const CALL_TIMEOUT: Duration = Duration::from_millis(1500);
+/// Multiple of a call's timeout for a member that was too slow for its last attempt. That attempt has cost the
+/// connection, so the next one needs handshakes too. A leader behind a slow link would otherwise never be in time.
+const SLOW_MEMBER_FACTOR: u32 = 4;
 /// Pause before each question to the other members while the leader is silent. An election takes over a second.
 const SUCCESSOR_PAUSE: Duration = Duration::from_millis(250);
 const BACKOFF_MIN: Duration = Duration::from_millis(10);
@@ -463,13 +466,16 @@ impl MetaClient {
     {
         let mut sent = false;
         let mut is_anybody_there = false;
+        let mut slow_member = None;
         let mut backoff = BACKOFF_MIN;
         loop {
             let unavailable = |reason: &str| Rejection::Unavailable(reason.to_owned());
             let Some(address) = self.pick_member() else {
                 return Err(SendError { rejection: unavailable("no access node is known"), sent });
             };
-            let call_deadline = deadline.min(Instant::now() + call_timeout);
+
+            let factor = if slow_member.as_ref() == Some(&address) { SLOW_MEMBER_FACTOR } else { 1 };
+            let call_deadline = deadline.min(Instant::now() + call_timeout * factor);
             let answer = tokio::select! {
                 biased;
                 answer = tokio::time::timeout_at(call_deadline, call(self.client(&address))) => answer.map_err(drop),
@@ -497,6 +503,7 @@ impl MetaClient {
                 // The call may have timed out before it was connected, but this cannot be told here.
                 Err(()) => {
                     self.forget_leader(&address);
+                    slow_member = Some(address);
                     sent = true;
                 }
             }

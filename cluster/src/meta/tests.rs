@@ -19,6 +19,8 @@ type Treat = fn(usize) -> Treatment;
 #[derive(Clone, Copy)]
 enum Treatment {
     Answer,
+    /// The member answers after the first timeout.
+    AnswerLate,
     /// The member takes the proposal but never answers.
     Swallow,
     /// The member takes the proposal and answers that its outcome is unknown.
@@ -58,7 +60,7 @@ impl Meta for Member {
             self.taken.lock().push((request.producer, request.sequence));
         }
         let outcome = match treatment {
-            Treatment::Answer => Outcome::Reply(CommandReply::Done.into()),
+            Treatment::Answer | Treatment::AnswerLate => Outcome::Reply(CommandReply::Done.into()),
             Treatment::Swallow => std::future::pending().await,
             Treatment::Unknown => return Err(Rejection::OutcomeUnknown("no quorum".to_owned()).into()),
             Treatment::NotLeader => Outcome::NotLeader(wire::NotLeader::default()),
@@ -74,7 +76,12 @@ impl Meta for Member {
 
     async fn timestamp(&self, _: Request<wire::TimestampRequest>) -> Answered<wire::TimestampResponse> {
         let number = self.request_count.fetch_add(1, Ordering::Relaxed);
-        let leads = matches!((self.treat)(number), Treatment::Answer);
+        let treatment = (self.treat)(number);
+        if matches!(treatment, Treatment::AnswerLate) {
+            tokio::time::sleep(CALL_TIMEOUT + SHORT).await;
+        }
+
+        let leads = matches!(treatment, Treatment::Answer | Treatment::AnswerLate);
         let not_leader = if leads { None } else { Some(wire::NotLeader::default()) };
         Ok(Response::new(wire::TimestampResponse { not_leader, ..Default::default() }))
     }
@@ -217,4 +224,18 @@ async fn waiting_calls_share_their_search_for_a_successor() {
 
     assert_eq!(member.request_count.load(Ordering::Relaxed), 3);
     assert_eq!(client.pick_member().as_deref(), Some(ADDRESS));
+}
+
+#[tokio::test]
+async fn a_leader_that_is_always_late_gives_timestamps() {
+    let member = Member { treat: |_| Treatment::AnswerLate, taken: Arc::default(), request_count: Arc::default() };
+    let channels = ChannelPool::new();
+    let served = channels.listen_local(ADDRESS);
+    let server = Server::builder().add_service(MetaServer::new(member));
+    let server = tokio::spawn(server.serve_with_incoming(served));
+    let client = MetaClient::new(channels, vec![ADDRESS.to_owned()]);
+
+    let answer = client.timestamp(Instant::now() + LONG).await;
+    server.abort();
+    assert!(answer.is_ok(), "{answer:?}");
 }
