@@ -9,6 +9,7 @@ mod network;
 mod replication;
 mod pre_vote;
 mod transfer;
+mod unconfirmed;
 mod votes;
 #[cfg(test)]
 mod tests;
@@ -29,12 +30,13 @@ use messages::{EnvelopeMessage, IncomingSnapshot};
 use network::{ExpulsionSignal, RaftTransport};
 use openraft::error::{CheckIsLeaderError, ClientWriteError, RaftError};
 use openraft::{BasicNode, ChangeMembers, Config, Raft, ServerState, SnapshotPolicy};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use prost::Message;
 use slices::IncomingSlices;
 use storage::RaftStorage;
 use tokio::sync::{RwLock, watch};
 use tokio::time::Instant;
+use unconfirmed::FailedConfirmations;
 pub use votes::LeaderClaim;
 
 use crate::catalog::{CommandProposal, LeaderNonce, ProposalResult};
@@ -160,6 +162,7 @@ struct Inner {
     is_paused: Arc<AtomicBool>,
     /// Whether this member believes that it leads, while another one may have been elected.
     is_doubted: AtomicBool,
+    failed_confirmations: Mutex<FailedConfirmations>,
     /// Whether this leader is about to stop, and accepts no more commands. It stands in no further election.
     is_handing_over: AtomicBool,
     /// Held shared by each proposal in flight, so that a handover can wait for them.
@@ -213,6 +216,7 @@ impl RaftGroup {
             heard_leader: Mutex::new(None),
             is_paused,
             is_doubted: AtomicBool::new(false),
+            failed_confirmations: Mutex::default(),
             is_handing_over: AtomicBool::new(false),
             proposals: RwLock::default(),
             network,
@@ -319,13 +323,24 @@ impl RaftGroup {
         if self.is_paused() {
             return Err(self.not_leader());
         }
-        match self.0.raft.get_read_log_id().await {
+
+        let confirmed = self.0.raft.get_read_log_id().await;
+        match confirmed {
+            Ok(_) => self.failed_confirmations().forget(),
+            Err(_) => self.failed_confirmations().note_failure(Instant::now()),
+        }
+
+        match confirmed {
             // A leader reads at least at its own first entry, so this entry's term is its own.
             Ok((Some(read), _)) => Ok(ReadIndex { leadership: leadership_of(&read), index: read.index }),
             Ok((None, _)) => Err(RaftFailure::Unavailable("the leader has just been elected".to_owned())),
             Err(RaftError::APIError(CheckIsLeaderError::ForwardToLeader(_))) => Err(self.not_leader()),
             Err(error) => Err(RaftFailure::Unavailable(error.to_string())),
         }
+    }
+
+    pub(crate) fn failed_confirmations(&self) -> MutexGuard<'_, FailedConfirmations> {
+        self.0.failed_confirmations.lock()
     }
 
     /// Waits until the entry at `index` is applied here.

@@ -1,6 +1,6 @@
-//! Lets a leader step down when it should not lead: it has lost its quorum, or its disk is full. It then pauses: it
-//! sends the other members nothing until they have elected another leader. A leader that may have been replaced is
-//! doubted, and sends the nodes away to look for its successor.
+//! Lets a leader step down when it should not lead: it has lost its quorum, that quorum answers too late for
+//! timestamps, or its disk is full. It then pauses: it sends the other members nothing until they have elected another
+//! leader. A leader that may have been replaced is doubted, and sends the nodes away to look for its successor.
 
 use std::time::Duration;
 
@@ -33,7 +33,14 @@ pub async fn hold(group: &RaftGroup, is_unfit: impl Fn() -> bool) {
         let silence = group.quorum_silence();
         group.set_doubted(silence.is_some_and(|silence| silence + (now - ran_at) > doubt_after));
         let has_lease = lease.step(silence, now);
-        let hands_over = handover.step(is_unfit(), now);
+
+        // The lease deals with a quorum that does not answer at all.
+        if silence.is_none() || (!has_lease && !handover.is_paused()) {
+            group.failed_confirmations().forget();
+        }
+        let is_unconfirmed = group.failed_confirmations().duration() > lease_length * 2;
+        let hands_over = handover.step(is_unconfirmed || is_unfit(), now);
+
         let is_resting = !has_lease || hands_over;
         // A leader without a quorum pauses and resumes in turns, which is one state.
         let has_quorum = silence.is_none_or(|silence| silence <= lease_length);
@@ -81,8 +88,8 @@ impl Lease {
     }
 }
 
-/// Handover of a leader whose disk is full. It pauses, so that the others elect a leader that can accept new data. This
-/// version of Raft has no transfer of leadership.
+/// Handover of a leader that is unfit. It pauses, so that the others elect a better one. This version of Raft has no
+/// transfer of leadership.
 struct Handover {
     /// Length of one pause: the time of an election.
     length: Duration,

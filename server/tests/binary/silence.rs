@@ -56,6 +56,27 @@ async fn leader_without_inbound_traffic_is_replaced() {
     cluster.assert_no_panic();
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_whose_quorum_answers_too_late_for_timestamps_is_replaced() {
+    let (mut cluster, proxies) = behind_proxies();
+    cluster.connect().await.run("CREATE TABLE t (v int)").await;
+    let clients: Vec<_> =
+        cluster.access.iter().map(|node| tokio::spawn(write_until_stopped(node.sql_port()))).collect();
+
+    // A round trip takes longer than a heartbeat interval, and less than an election's timeout.
+    let slow = cluster.access[0].process_id();
+    proxies.iter().for_each(|proxy| proxy.delay_process(slow, Duration::from_millis(150)));
+    let started = Instant::now();
+    while leader_by(&cluster.access[1]).0 <= 1 {
+        assert!(started.elapsed() < PATIENCE, "still led by a node without timestamps: {}", cluster.access[0].log());
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+
+    clients.iter().for_each(tokio::task::JoinHandle::abort);
+    cluster.access[2].connect().await.run("INSERT INTO t VALUES (-1)").await;
+    cluster.assert_no_panic();
+}
+
 /// 25 routines of 20 kB. As one query they are one transaction, and one entry of the log.
 fn long_routines(prefix: &str) -> String {
     let body = format!("SELECT $${}$$", "x".repeat(20_000));

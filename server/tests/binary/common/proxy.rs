@@ -35,6 +35,8 @@ struct TcpProxyState {
     bytes_per_second: AtomicU32,
     /// Least time that bytes take in each direction.
     delay: Mutex<Duration>,
+    /// The only process whose connections are delayed; 0: all.
+    delayed: AtomicU32,
 }
 
 impl TcpProxy {
@@ -85,6 +87,11 @@ impl TcpProxy {
         *self.shared.delay.lock() = delay;
     }
 
+    pub fn delay_process(&self, process: u32, delay: Duration) {
+        self.shared.delayed.store(process, Ordering::Release);
+        self.delay_each_direction(delay);
+    }
+
     /// Bytes that have passed, in both directions.
     pub fn bytes(&self) -> usize {
         self.shared.bytes.load(Ordering::Acquire)
@@ -110,23 +117,24 @@ impl TcpProxyState {
         let upstream = Arc::clone(self);
         std::thread::spawn(move || {
             let is_held = || requests.load(Ordering::Acquire) || upstream.mute.load(Ordering::Acquire) == owner;
-            pump(client, server, &upstream, is_held);
+            pump(client, server, &upstream, owner, is_held);
         });
         std::thread::spawn(move || {
             let is_held = || answers.load(Ordering::Acquire) || shared.deaf.load(Ordering::Acquire) == owner;
-            pump(server_too, client_too, &shared, is_held);
+            pump(server_too, client_too, &shared, owner, is_held);
         });
     }
 }
 
 /// Copies bytes until one side ends, but none while `is_held`.
-fn pump(mut from: TcpStream, mut to: TcpStream, state: &TcpProxyState, is_held: impl Fn() -> bool) {
+fn pump(mut from: TcpStream, mut to: TcpStream, state: &TcpProxyState, owner: u32, is_held: impl Fn() -> bool) {
     let mut buffer = vec![0; BUFFER_BYTES];
     loop {
         let count = from.read(&mut buffer).unwrap_or(0);
         state.bytes.fetch_add(count, Ordering::Release);
         let rate = state.bytes_per_second.load(Ordering::Acquire);
-        let delay = *state.delay.lock();
+        let is_delayed = [0, owner].contains(&state.delayed.load(Ordering::Acquire));
+        let delay = if is_delayed { *state.delay.lock() } else { Duration::ZERO };
         std::thread::sleep(delay + Duration::from_secs(count as u64).checked_div(rate).unwrap_or_default());
         while is_held() {
             std::thread::sleep(POLL_INTERVAL);
