@@ -7,6 +7,7 @@
 
 pub mod batch;
 pub mod header;
+mod reach;
 pub mod recovery;
 
 use std::cell::{Cell, RefCell};
@@ -21,6 +22,7 @@ use tracing::debug;
 
 use self::batch::{KIND_CHUNKS, KIND_MARKER, KIND_START, RecordParts};
 use self::header::{HEADER_BYTES, WAL_FORMAT_VERSION};
+use self::reach::WalReach;
 use self::recovery::{FileState, WalFileEntry};
 use crate::disk::{self, AlignedBuffer, BLOCK_BYTES, Disk, DiskFile};
 use crate::error::EngineError;
@@ -72,6 +74,7 @@ pub struct Wal<D: Disk> {
     /// Files with records, the active one included, with their sizes.
     begun: RefCell<BTreeMap<u64, u64>>,
     sequence_next: Cell<u64>,
+    reach: WalReach<D>,
     /// Locked while a file is created, renamed or deleted.
     shape: Mutex<()>,
     /// Lists the chunks that have a manifest, for the first batch of a file.
@@ -110,6 +113,7 @@ impl<D: Disk> Wal<D> {
             disk.sync_directory(parent).await?;
         }
         let (wal, report) = recovery::recover(disk, options, visit).await?;
+        wal.reach.cover(wal.written_end()).await?;
         match wal.make_ready().await {
             // With a full disk the log can still be read; writes will be rejected.
             Err(error) if error.is_disk_full() => {}
@@ -121,6 +125,7 @@ impl<D: Disk> Wal<D> {
     /// Continues with the files that recovery found; `ends` holds the position of the next batch in each.
     async fn resume(disk: D, options: WalOptions, files: Vec<WalFileEntry>, ends: &[u64]) -> Result<Self, EngineError> {
         let wal = Self {
+            reach: WalReach::new(disk.clone(), options.clone()),
             disk,
             options,
             active: RefCell::new(None),
@@ -200,6 +205,7 @@ impl<D: Disk> Wal<D> {
         assert!(start.is_multiple_of(BLOCK_BYTES as u64), "a batch at {start} would rewrite a synced block");
         let room = active.bytes.get().next_multiple_of(BLOCK_BYTES as u64);
         assert!(end <= room || start == HEADER_BYTES as u64, "only a file's first batch makes it longer");
+        self.reach.cover((active.sequence, end).into()).await?;
         active.file.write_at(start, buffer).await?;
         active.file.sync().await?;
         assert_eq!(self.end(), (active.sequence, start).into(), "one batch is in flight at a time");
@@ -354,6 +360,14 @@ impl<D: Disk> Wal<D> {
     #[must_use]
     pub fn end(&self) -> WalPosition {
         self.active.borrow().as_ref().map_or((0, 0), |active| (active.sequence, active.position.get())).into()
+    }
+
+    /// Like [`Self::end`], but also behind the remains of a file's first batch, by which recovery knows the file as begun.
+    fn written_end(&self) -> WalPosition {
+        match self.active.borrow().as_ref() {
+            Some(active) if active.position.get() == HEADER_BYTES as u64 => (active.sequence, active.bytes.get()).into(),
+            _ => self.end(),
+        }
     }
 
     /// Bytes of the files that have records.

@@ -63,6 +63,7 @@ struct State {
     directories: BTreeSet<PathBuf>,
     directories_synced: BTreeSet<PathBuf>,
     operations: u64,
+    bytes_read: u64,
     faults: Faults,
     faulty_writes: Vec<FaultyWrite>,
     /// Range of the last write of records into the log.
@@ -150,6 +151,7 @@ impl SimulatedDisk {
             directories: BTreeSet::new(),
             directories_synced: BTreeSet::new(),
             operations: 0,
+            bytes_read: 0,
             faults: Faults::default(),
             faulty_writes: Vec::new(),
             log_end: None,
@@ -181,6 +183,7 @@ impl SimulatedDisk {
             directories: directories.clone(),
             directories_synced: directories,
             operations: 0,
+            bytes_read: 0,
             faults: state.faults.planted(),
             faulty_writes: state.faulty_writes.clone(),
             log_end: state.log_end.clone(),
@@ -323,6 +326,12 @@ impl SimulatedDisk {
     #[must_use]
     pub fn operations(&self) -> u64 {
         self.0.borrow().operations
+    }
+
+    /// Bytes read since the start or the last crash.
+    #[must_use]
+    pub fn bytes_read(&self) -> u64 {
+        self.0.borrow().bytes_read
     }
 
     /// Checksum of all names and contents, to tell two disks apart.
@@ -731,6 +740,7 @@ impl DiskFile for SimulatedFile {
         let contents = self.contents.borrow();
         let start = usize::try_from(position).map_or(usize::MAX, |start| start).min(contents.bytes.len());
         let end = start.saturating_add(length).min(contents.bytes.len());
+        self.disk.0.borrow_mut().bytes_read += (end - start) as u64;
         Ok(ReadBuffer::Heap(contents.bytes[start..end].to_vec()))
     }
 

@@ -12,15 +12,18 @@
 //! | F | no readable header, or that of the previous use | no valid record | no | never used: made ready again |
 //! | G | no readable header, or that of the previous use | a valid record | | damage |
 //! | H | a file between two others is missing | | yes | damage |
+//!
+//! The search for valid records stops at the log's [reach](super::reach), since none was written beyond it.
 
+use std::cmp::Ordering;
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use meridian_proto::ChunkId;
 
 use super::batch::{self, KIND_CHUNKS, KIND_MARKER, KIND_START, UnreadableBatch};
 use super::header::{self, HEADER_BYTES, WAL_FORMAT_VERSION, WalOwner};
-use super::{Wal, WalOptions, WalPosition};
+use super::{Wal, WalOptions, WalPosition, reach};
 use crate::disk::simulated::{SkippedCheck, overlooks};
 use crate::disk::{BLOCK_BYTES, Disk, DiskFile};
 use crate::error::EngineError;
@@ -75,7 +78,8 @@ pub async fn recover<D: Disk>(
     options: &WalOptions,
     mut visit: impl FnMut(WalPosition, LogRecord) -> Result<(), EngineError>,
 ) -> Result<(Wal<D>, WalReport), EngineError> {
-    let files = list(disk, options).await?;
+    let reach = reach::load(disk, options).await;
+    let files = list(disk, options, reach).await?;
     check_sequences(&files)?;
     let mut report = WalReport { file_count: files.len(), ..WalReport::default() };
     let mut ends = Vec::with_capacity(files.len());
@@ -91,9 +95,13 @@ pub async fn recover<D: Disk>(
         let end = match file.state {
             FileState::Begun { .. } => {
                 report.is_old |= file.version < WAL_FORMAT_VERSION;
-                disk.open(&file.path).await?.sync().await?;
-                let bytes = read_all(disk, &file.path).await?;
-                read_file(file, &bytes, until, &mut report, &mut visit)?
+                let opened = disk.open(&file.path).await?;
+                opened.sync().await?;
+
+                let mut bytes = Vec::new();
+                let limit = until.flatten().unwrap_or_else(|| search_limit(reach, file.sequence));
+                read_upto(&opened, limit, &mut bytes).await?;
+                read_file((file, &opened), bytes, until, &mut report, &mut visit).await?
             }
             FileState::Ready | FileState::Raw => HEADER_BYTES as u64,
         };
@@ -102,11 +110,21 @@ pub async fn recover<D: Disk>(
     Ok((Wal::resume(disk.clone(), options.clone(), files, &ends).await?, report))
 }
 
-async fn read_all<D: Disk>(disk: &D, path: &Path) -> Result<Vec<u8>, EngineError> {
+/// The offset in a file from which on it has no record.
+fn search_limit(reach: Option<WalPosition>, sequence: u64) -> u64 {
+    let Some(reach) = reach else { return u64::MAX };
+    match sequence.cmp(&reach.file) {
+        Ordering::Less => u64::MAX,
+        Ordering::Equal => reach.offset,
+        Ordering::Greater => 0,
+    }
+}
+
+/// Extends `bytes`, which are the beginning of the file, up to an offset or the file's end.
+async fn read_upto(file: &impl DiskFile, limit: u64, bytes: &mut Vec<u8>) -> Result<(), EngineError> {
     const STEP_BYTES: usize = 4 << 20;
-    let file = disk.open(path).await?;
-    let size = usize::try_from(file.size().await?).unwrap_or(usize::MAX);
-    let mut bytes = Vec::with_capacity(size);
+    let size = usize::try_from(file.size().await?.min(limit)).unwrap_or(usize::MAX);
+    bytes.reserve_exact(size.saturating_sub(bytes.len()));
     while bytes.len() < size {
         let read = file.read_at(bytes.len() as u64, STEP_BYTES.min(size - bytes.len())).await?;
         if read.is_empty() {
@@ -114,15 +132,15 @@ async fn read_all<D: Disk>(disk: &D, path: &Path) -> Result<Vec<u8>, EngineError
         }
         bytes.extend_from_slice(&read);
     }
-    Ok(bytes)
+    Ok(())
 }
 
-async fn list<D: Disk>(disk: &D, options: &WalOptions) -> Result<Vec<WalFileEntry>, EngineError> {
+async fn list<D: Disk>(disk: &D, options: &WalOptions, reach: Option<WalPosition>) -> Result<Vec<WalFileEntry>, EngineError> {
     let mut files = Vec::new();
     for name in disk.list(&options.directory).await? {
         let path = options.directory.join(&name);
         if let Some(sequence) = layout::wal_sequence(&name) {
-            files.push(examine(disk, options.owner, sequence, path).await?);
+            files.push(examine(disk, options.owner, sequence, path, search_limit(reach, sequence)).await?);
         }
     }
     // Only after every header was found to be ours: nothing in a foreign directory may be touched.
@@ -141,6 +159,7 @@ async fn examine<D: Disk>(
     owner: WalOwner,
     sequence: u64,
     path: PathBuf,
+    limit: u64,
 ) -> Result<WalFileEntry, EngineError> {
     let file = disk.open(&path).await?;
     let bytes = file.size().await?;
@@ -157,8 +176,9 @@ async fn examine<D: Disk>(
         .and_then(|first| first.payload.first_chunk().map(|end| u64::from_le_bytes(*end)));
     drop(head);
     let has_records = previous_end.is_some() || {
-        let all = read_all(disk, &path).await?;
-        batch::later_batch(&all, sequence, 0).is_some()
+        let mut searched = Vec::new();
+        read_upto(&file, limit, &mut searched).await?;
+        batch::later_batch(&searched, sequence, 0).is_some()
     };
     let state = match (named, has_records) {
         (Some(found), true) if found == sequence => FileState::Begun { previous_end },
@@ -186,20 +206,21 @@ fn check_sequences(files: &[WalFileEntry]) -> Result<(), EngineError> {
 }
 
 /// Rows A to E. `until` is `Some` when the next file has records, and holds the end of this file if the next one names
-/// it. Returns the position of the next batch.
-fn read_file(
-    file: &WalFileEntry,
-    bytes: &[u8],
+/// it. `bytes` are the part of the file in which records are expected. Returns the position of the next batch.
+async fn read_file(
+    (file, opened): (&WalFileEntry, &impl DiskFile),
+    mut bytes: Vec<u8>,
     until: Option<Option<u64>>,
     report: &mut WalReport,
     visit: &mut impl FnMut(WalPosition, LogRecord) -> Result<(), EngineError>,
 ) -> Result<u64, EngineError> {
     let mut start = HEADER_BYTES;
+    let mut is_whole = false;
     loop {
         if until.flatten() == Some(start as u64) {
             return Ok(start as u64);
         }
-        match batch::batch_at(bytes, file.sequence, start) {
+        match batch::batch_at(&bytes, file.sequence, start) {
             Ok(records) => {
                 for record in &records {
                     report.records += 1;
@@ -210,7 +231,12 @@ fn read_file(
                 report.bytes += batch_bytes as u64;
                 start = batch::next_start(start, batch_bytes);
             }
-            Err(unreadable) => return end_of(file, bytes, start, until, unreadable, report),
+            // A batch is never cut on the word of the reach, nor does the log end where the read has stopped.
+            Err(_) if !is_whole && (start >= bytes.len() || batch::begins_at(&bytes, file.sequence, start)) => {
+                read_upto(opened, u64::MAX, &mut bytes).await?;
+                is_whole = true;
+            }
+            Err(unreadable) => return end_of(file, &bytes, start, until, unreadable, report),
         }
     }
 }

@@ -95,6 +95,7 @@ fn a_torn_batch_is_cut_and_its_place_used_again() {
         for seed in 0..60 {
             let disk = SimulatedDisk::new(seed);
             let wal = filled(&disk, 3, 300).await;
+            wal.reach.cover((1, 32 << 10).into()).await.unwrap();
             disk.fail_sync(1);
             let batch: Vec<_> = (4..=9).map(|lsn| entry(lsn, 200)).collect();
             assert!(wal.commit(&batch).await.is_err());
@@ -156,6 +157,89 @@ fn a_corrupt_batch_before_a_marker_is_damage() {
         filled(&disk, 3, 10).await.write_marker().await.unwrap();
         disk.flip_bit(&name(1), 3 * BLOCK_BYTES as u64 + 100, 2);
         assert!(matches!(open(&disk.crash(), &directory()).await, Err(EngineError::Corruption { .. })));
+    });
+}
+
+fn reach_path() -> PathBuf {
+    directory().join(reach::REACH_NAME)
+}
+
+#[test]
+fn a_start_does_not_read_the_empty_part_of_the_log() {
+    run(async {
+        let options = WalOptions { file_bytes: 4 << 20, ..options(&directory()) };
+        let mut disk = SimulatedDisk::new(1);
+        for life in 0..4 {
+            let (wal, report) = Wal::open(&disk, &options, |_, _| Ok(())).await.unwrap();
+            assert!(disk.bytes_read() < 256 << 10, "life {life}: {} bytes", disk.bytes_read());
+            assert_eq!(report.file_count, life.min(2));
+            if life == 1 {
+                for lsn in 1..=20 {
+                    wal.commit(&[entry(lsn, 10)]).await.unwrap();
+                }
+                wal.make_ready().await.unwrap();
+            }
+            disk = disk.crash();
+        }
+        assert_eq!(open(&disk, &directory()).await.unwrap().1, up_to(20));
+    });
+}
+
+#[test]
+fn any_run_of_lost_blocks_before_the_last_batch_is_damage() {
+    run(async {
+        // The last batch lies in the first file, or in the second.
+        for (records, file, last) in [(14, 1, 14), (15 + 9, 2, 9)] {
+            let disk = SimulatedDisk::new(2);
+            filled(&disk, records, 10).await;
+            for (first, end) in (0..last).flat_map(|first| (first + 1..=last).map(move |end| (first, end))) {
+                let damaged = disk.crash();
+                let mut bytes = damaged.bytes(&name(file)).unwrap();
+                bytes[first * BLOCK_BYTES..end * BLOCK_BYTES].fill(0);
+                damaged.place(&name(file), &bytes);
+
+                let opened = open(&damaged, &directory()).await.map(|(_, found, _)| found);
+                assert!(matches!(opened, Err(EngineError::Corruption { .. })), "{first}..{end}: {opened:?}");
+            }
+        }
+    });
+}
+
+#[test]
+fn a_lost_write_of_the_reach_hides_no_damage() {
+    run(async {
+        let disk = SimulatedDisk::new(3);
+        let wal = filled(&disk, 1, 10).await;
+        disk.lose_write(1);
+        wal.commit(&[entry(2, 3000)]).await.unwrap();
+        wal.commit(&[entry(3, 10)]).await.unwrap();
+        assert_eq!(disk.faulty_writes()[0].path, reach_path());
+        assert_eq!(disk.crash().bytes(&reach_path()), None);
+
+        let mut bytes = disk.bytes(&name(1)).unwrap();
+        bytes[2 * BLOCK_BYTES..8 * BLOCK_BYTES].fill(0);
+        disk.place(&name(1), &bytes);
+        assert!(matches!(open(&disk.crash(), &directory()).await, Err(EngineError::Corruption { .. })));
+    });
+}
+
+#[test]
+fn a_stale_or_damaged_reach_loses_no_record() {
+    run(async {
+        let disk = SimulatedDisk::new(4);
+        let wal = filled(&disk, 0, 0).await;
+        let mut reaches = vec![Vec::new(), vec![7; BLOCK_BYTES]];
+        for lsn in 1..=12 {
+            reaches.push(disk.bytes(&reach_path()).unwrap());
+            wal.commit(&[entry(lsn, lsn as usize * 150)]).await.unwrap();
+        }
+
+        for reach in reaches {
+            let after = disk.crash();
+            after.place(&reach_path(), &reach);
+            let (_, found, report) = open(&after, &directory()).await.unwrap();
+            assert_eq!((found, report.cut), (up_to(12), None));
+        }
     });
 }
 
