@@ -365,6 +365,18 @@ impl Cluster {
         })
     }
 
+    pub(super) fn erase_log(
+        &self,
+        node: NodeId,
+        request: wire::EraseLogRequest,
+        deadline: Instant,
+    ) -> BoxFuture<'_, Result<wire::EraseLogResponse, SendError>> {
+        Box::pin(async move {
+            let mut client = self.data_node(node).map_err(SendError::unsent)?;
+            self.in_time(node, deadline, client.erase_log(request)).await.map_err(SendError::not_applied)
+        })
+    }
+
     pub fn chunk_sizes(
         &self,
         node: NodeId,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::try_join_all;
+use futures::future::{join_all, try_join_all};
 use meridian_proto::catalog::{Chunk, ChunkState};
 use meridian_proto::compression::Compression;
 use meridian_proto::{ChunkId, ColumnId, NodeId, Rejection, Ts, WIRE_VERSION, wire};
@@ -152,10 +152,41 @@ impl Cluster {
         }
     }
 
-    /// Each replica purges by itself (R24). One that does not answer fails the call, since its disk keeps the rows.
-    async fn purge_chunk(&self, id: ChunkId) -> Result<Option<MaintenanceOutcome>, Rejection> {
+    /// Erases the WALs of all data nodes, since any of them may once have had a replica of a purged chunk. One that
+    /// does not answer fails the call, but does not stop the others.
+    pub async fn erase_logs(&self) -> Result<(), Rejection> {
         let view = self.catalog.current();
-        let Some(chunk) = view.chunk(id) else { return Ok(None) };
+        let deadline = Instant::now() + MAINTAIN_WAIT;
+        let erase = |node| self.erase_log(node, wire::EraseLogRequest { wire_version: WIRE_VERSION }, deadline);
+        let erasures: Vec<_> = view.data_nodes().map(|node| erase(node.id)).collect();
+        join_all(erasures).await.into_iter().try_for_each(|erased| erased.map(drop).map_err(|error| error.rejection))
+    }
+
+    /// Each replica purges by itself (R24). A lagging one may lack the tombstones, so the purge is repeated until all
+    /// replicas were in sync throughout.
+    async fn purge_chunk(&self, id: ChunkId) -> Result<Option<MaintenanceOutcome>, Rejection> {
+        let mut routing = RouteRetry::default();
+        let mut changed = false;
+        loop {
+            let view = self.catalog.current();
+            let Some(chunk) = view.chunk(id) else { return Ok(None) };
+            match self.purge_in_sync(&view, chunk).await {
+                Ok(had_deleted_rows) => changed |= had_deleted_rows,
+                Err(_) if self.is_dropped(id).await => return Ok(None),
+                Err(rejection) => return Err(rejection),
+            }
+
+            let is_unmoved = self.catalog.current().chunk(id).is_none_or(|now| now.epoch == chunk.epoch);
+            if is_unmoved && chunk.lagging.is_empty() {
+                return Ok(Some(MaintenanceOutcome { changed, was_compressed: false }));
+            }
+            let reason = format!("a replica of chunk {id} is not in sync, and may still have the deleted rows");
+            routing.again(Rejection::Unavailable(reason)).await?;
+        }
+    }
+
+    /// Whether a replica had deleted rows. One that does not answer fails the call, since its disk keeps the rows.
+    async fn purge_in_sync(&self, view: &CatalogView, chunk: &Chunk) -> Result<bool, Rejection> {
         let request = wire::MaintainRequest {
             wire_version: WIRE_VERSION,
             catalog_version: view.version().0,
@@ -165,15 +196,9 @@ impl Cluster {
         };
 
         let deadline = Instant::now() + MAINTAIN_WAIT;
-        let replicas = chunk.in_sync.iter().chain(&chunk.lagging);
-        match try_join_all(replicas.map(|node| self.maintain(*node, request.clone(), deadline))).await {
-            Ok(responses) => {
-                let changed = responses.iter().any(|response| response.changed);
-                Ok(Some(MaintenanceOutcome { changed, was_compressed: false }))
-            }
-            Err(_) if self.is_dropped(id).await => Ok(None),
-            Err(error) => Err(error.rejection),
-        }
+        let purges: Vec<_> = chunk.in_sync.iter().map(|node| self.maintain(*node, request.clone(), deadline)).collect();
+        let responses = try_join_all(purges).await.map_err(|error| error.rejection)?;
+        Ok(responses.iter().any(|response| response.changed))
     }
 
     /// A drop takes files, objects and replicas away from a running rewrite, which may then fail with any error. The

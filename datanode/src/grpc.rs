@@ -155,6 +155,15 @@ impl DataNodeService for DataService {
         Ok(Response::new(self.0.maintain(call).await?))
     }
 
+    async fn erase_log(
+        &self,
+        request: Request<wire::EraseLogRequest>,
+    ) -> Result<Response<wire::EraseLogResponse>, Status> {
+        check_wire_version(request.into_inner().wire_version)?;
+        self.0.erase_logs().await?;
+        Ok(Response::new(wire::EraseLogResponse {}))
+    }
+
     async fn invalidations(
         &self,
         request: Request<wire::InvalidationsRequest>,

@@ -254,6 +254,17 @@ impl DataServiceState {
         local.shard.call(ShardLane::Scan, move |shard: Shard| async move { shard.purge_acknowledged(id).await }).await
     }
 
+    /// Erases the WAL of every shard.
+    pub(crate) async fn erase_logs(&self) -> Result<(), Rejection> {
+        self.admit()?;
+        for (handle, rewrites) in self.roles.shards().iter().zip(&self.rewrites) {
+            let permit = rewrites.acquire().await;
+            let _permit = permit.map_err(|_| Rejection::Unavailable(format!("node {} is stopping", self.node)))?;
+            handle.call(ShardLane::Scan, |shard: Shard| async move { shard.erase_log().await }).await?;
+        }
+        Ok(())
+    }
+
     /// A snapshot that is at least as old as the history of commits; 0 if the meta group tells none (R38).
     pub(crate) async fn commit_floor(&self) -> Ts {
         let since_epoch = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().saturating_sub(self.commit_history);

@@ -46,6 +46,7 @@ mod compact;
 mod compress;
 mod dead_rows;
 mod purge;
+mod erase;
 mod indexing;
 mod restamp;
 

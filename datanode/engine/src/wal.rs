@@ -74,6 +74,8 @@ pub struct Wal<D: Disk> {
     /// Files with records, the active one included, with their sizes.
     begun: RefCell<BTreeMap<u64, u64>>,
     sequence_next: Cell<u64>,
+    /// Files up to this sequence are left as soon as possible, and are deleted instead of reused.
+    retired_upto: Cell<u64>,
     reach: WalReach<D>,
     /// Locked while a file is created, renamed or deleted.
     shape: Mutex<()>,
@@ -133,6 +135,7 @@ impl<D: Disk> Wal<D> {
             unfinished: RefCell::default(),
             begun: RefCell::new(BTreeMap::new()),
             sequence_next: Cell::new(files.last().map_or(1, |file| file.sequence + 1)),
+            retired_upto: Cell::new(0),
             shape: Mutex::new(()),
             inventory: RefCell::new(Box::new(Vec::new)),
         };
@@ -224,18 +227,33 @@ impl<D: Disk> Wal<D> {
         fits || !self.ready.borrow().is_empty()
     }
 
-    /// The file for a batch of this size: the active one, unless it has records already and too little space.
+    /// The file for a batch of this size: the active one, unless it has records already and too little space, or is
+    /// retired.
     async fn room_for(&self, batch_bytes: usize) -> Result<Rc<ActiveFile<D>>, EngineError> {
         let active = self.active.borrow().clone();
         match active {
             Some(active)
                 if active.position.get() == HEADER_BYTES as u64
-                    || active.position.get() + batch_bytes as u64 <= active.bytes.get() =>
+                    || (active.position.get() + batch_bytes as u64 <= active.bytes.get()
+                        && !self.may_leave(&active)) =>
             {
                 Ok(active)
             }
             _ => self.switch().await,
         }
+    }
+
+    /// A retired file stays in use until another one is ready, so that no commit waits or fails for an erasure.
+    fn may_leave(&self, active: &ActiveFile<D>) -> bool {
+        active.sequence <= self.retired_upto.get() && !self.wants_ready()
+    }
+
+    /// Retires all files that exist, since even a ready one has the records of its previous use. Returns the last
+    /// one's sequence. No later file will hold any bytes of these.
+    pub async fn retire_files(&self) -> u64 {
+        let _shape = self.shape.lock().await;
+        self.retired_upto.set(self.sequence_next.get() - 1);
+        self.retired_upto.get()
     }
 
     /// Makes the next ready file the active one.
@@ -325,7 +343,8 @@ impl<D: Disk> Wal<D> {
             let Some((oldest, bytes)) = oldest.filter(|(oldest, _)| *oldest < before) else {
                 return Ok(());
             };
-            if self.ready.borrow().len() < READY_FILES_MAX && bytes == self.options.file_bytes {
+            let is_reusable = bytes == self.options.file_bytes && oldest > self.retired_upto.get();
+            if is_reusable && self.ready.borrow().len() < READY_FILES_MAX {
                 self.recycle(oldest, bytes).await?;
                 debug!(task = "log recycling", file = oldest, "recycled a log file");
             } else {
@@ -362,10 +381,12 @@ impl<D: Disk> Wal<D> {
         self.active.borrow().as_ref().map_or((0, 0), |active| (active.sequence, active.position.get())).into()
     }
 
-    /// Like [`Self::end`], but also behind the remains of a file's first batch, by which recovery knows the file as begun.
+    /// Like [`Self::end`], but also behind the remains of a file's first batch. They make the file count as begun.
     fn written_end(&self) -> WalPosition {
         match self.active.borrow().as_ref() {
-            Some(active) if active.position.get() == HEADER_BYTES as u64 => (active.sequence, active.bytes.get()).into(),
+            Some(active) if active.position.get() == HEADER_BYTES as u64 => {
+                (active.sequence, active.bytes.get()).into()
+            }
             _ => self.end(),
         }
     }

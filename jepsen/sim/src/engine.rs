@@ -1,6 +1,6 @@
-//! Simulates a shard on a bad disk. Clients write rows and intents, commit, flush, compact, compress and read. The
-//! power can fail at any disk operation, writes can fail or be lost, the disk can be full, and stored bits can rot.
-//! Then the shard is opened again. Either every acknowledged row is there exactly once, or damage is reported.
+//! Simulates a shard on a bad disk. Clients write rows and intents, commit, flush, erase the log, compact, compress and
+//! read. The power can fail at any disk operation, writes can fail or be lost, the disk can be full, and stored bits
+//! can rot. Then the shard is opened again. Either every acknowledged row is there exactly once, or damage is reported.
 //!
 //! Some damage cannot be noticed and is not checked: if the last write to the log is lost, the log looks as if it ended
 //! before that write.
@@ -479,6 +479,7 @@ impl World {
             match self.random(20) {
                 0..=7 => self.write(client, shard, chunk).await?,
                 8..=10 => self.transact(client, shard, chunk).await?,
+                11 if self.random(2) == 0 => drop(shard.erase_log().await),
                 11..=12 => drop(shard.flush().await),
                 13..=14 => self.check(shard, chunk).await?,
                 15 => self.check_again(shard).await?,

@@ -375,6 +375,9 @@ impl Call {
             let outcome = self.catalog.maintenance.maintain(*chunk, MaintenanceKind::Purge, None).await?;
             count += u64::from(outcome.is_some_and(|outcome| outcome.changed));
         }
+
+        // Also without deleted rows: an earlier purge has left its rows in the logs.
+        self.catalog.maintenance.cluster()?.erase_logs().await?;
         Ok(Answer::Count(count))
     }
 

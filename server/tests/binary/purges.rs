@@ -1,6 +1,6 @@
 //! The purge of deleted rows, with a short history: it takes no committed row, and ends no snapshot early.
 
-use crate::common::{ServerCluster, ServerNode, until};
+use crate::common::{ServerCluster, ServerNode, snapshot, until};
 
 fn start(history: &str) -> ServerNode {
     ServerNode::start_with(&["--set", &format!("data.history={history}")])
@@ -103,6 +103,38 @@ async fn a_few_deleted_rows_stay_until_a_purge_is_forced_on_every_replica() {
     }
     assert_eq!(sql.one("SELECT purge_deleted_rows(c) FROM show_chunks('t') c").await, "0");
     assert_eq!(sql.one("SELECT count(*), approximate_row_count('t') FROM t").await, "29998|29998");
+}
+
+#[tokio::test]
+async fn a_forced_purge_leaves_the_deleted_values_in_no_file_of_any_node() {
+    const SECRET: &str = "q7-Zx9_kW2";
+    let has_secret = |node: &ServerNode| {
+        let is_secret = |window: &[u8]| window == SECRET.as_bytes();
+        snapshot(node.directory()).iter().any(|(_, bytes)| bytes.windows(SECRET.len()).any(is_secret))
+    };
+    let mut cluster = ServerCluster::start_with(1, 2, &["--set=data.wal_file=1MiB"]);
+    let sql = cluster.connect().await;
+    sql.run(
+        "CREATE TABLE t (id int NOT NULL, note text); CREATE TABLE other AS SELECT 1 AS id;
+         SELECT create_distributed_hypertable('t', 'id', chunk_time_interval => 10, replication_factor => 2)",
+    )
+    .await;
+    sql.run(&format!("INSERT INTO t VALUES (1, '{SECRET}'), (2, 'kept'), (11, '{SECRET}'), (12, '{SECRET}')")).await;
+    sql.run("DELETE FROM t WHERE id IN (1, 11)").await;
+    sql.run("UPDATE t SET note = 'replaced' WHERE id = 12").await;
+    cluster.kill_all();
+    assert!(cluster.data.iter().all(has_secret));
+
+    cluster.run_all();
+    let sql = cluster.connect().await;
+    assert_eq!(sql.one("SELECT purge_deleted_rows('t')").await, "2");
+    cluster.kill_all();
+    assert!(!cluster.nodes().any(|node| has_secret(node)));
+
+    cluster.run_all();
+    let sql = cluster.connect().await;
+    assert_eq!(sql.rows("SELECT * FROM t ORDER BY id").await, ["2|kept", "12|replaced"]);
+    assert_eq!(sql.one("SELECT count(*) FROM other").await, "1");
 }
 
 #[tokio::test]

@@ -34,7 +34,10 @@ pub struct CommitQueue<D: Disk> {
     deferred_until: Cell<Option<Instant>>,
     /// Whether the log ends with a marker.
     pub is_marked: Cell<bool>,
-    pub marker_wanted: Cell<bool>,
+    marker_wanted: Cell<bool>,
+    /// Number of batches with records that this process has written, and that number before the log's last erasure.
+    pub batch_count: Cell<u64>,
+    pub erased_batch_count: Cell<Option<u64>>,
     /// Raised when no log file is ready to follow the active one.
     pub ready_wanted: ShardSignal,
     /// Times that batches took to be written and synced.
@@ -57,6 +60,8 @@ impl<D: Disk> Default for CommitQueue<D> {
             deferred_until: Cell::new(None),
             is_marked: Cell::new(false),
             marker_wanted: Cell::new(false),
+            batch_count: Cell::new(0),
+            erased_batch_count: Cell::new(None),
             ready_wanted: ShardSignal::default(),
             syncs: RefCell::default(),
         }
@@ -69,6 +74,13 @@ impl<D: Disk> CommitQueue<D> {
         if !self.is_deferring.get() && self.deferred_until.take().is_some() {
             self.filled.raise();
         }
+    }
+
+    /// Has a marker written, even if the log ends with one.
+    pub fn request_marker(&self) {
+        self.is_marked.set(false);
+        self.marker_wanted.set(true);
+        self.filled.raise();
     }
 
     fn deferral_left(&self) -> Option<Duration> {
@@ -171,6 +183,7 @@ impl<D: Disk> Inner<D> {
     fn report_durable(&self, records: &[LogRecord], authors: Vec<RecordAuthor<D>>, file: u64) {
         assert_eq!(records.len(), authors.len(), "each record has one author");
         self.commits.is_marked.set(false);
+        self.commits.batch_count.update(|count| count + 1);
 
         let mut chunks = Vec::with_capacity(records.len());
         for (record, author) in records.iter().zip(authors) {

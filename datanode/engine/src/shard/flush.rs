@@ -128,8 +128,7 @@ impl<D: Disk> Inner<D> {
     /// Requests a marker in the log after a tick without writes. Each marker costs a sync, so there are no more.
     fn request_marker_if_quiet(&self) {
         if !self.commits.is_marked.get() && self.flushes.is_quiet.replace(true) {
-            self.commits.marker_wanted.set(true);
-            self.commits.filled.raise();
+            self.commits.request_marker();
         }
     }
 

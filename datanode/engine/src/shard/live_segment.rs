@@ -195,6 +195,11 @@ impl ObsoleteFiles {
         Rc::new(Self { chunk, segments: RefCell::default(), due: Rc::clone(due) })
     }
 
+    /// Whether a segment that has left the chunk's list still has a reader. Only these and the chunk share the list.
+    pub fn are_read(self: &Rc<Self>) -> bool {
+        Rc::strong_count(self) > 1
+    }
+
     pub fn take(&self) -> Vec<SegmentId> {
         self.segments.take()
     }

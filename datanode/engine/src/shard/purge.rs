@@ -50,7 +50,7 @@ impl<D: Disk> Shard<D> {
     }
 
     /// Like [`Self::purge`], also for the deletions that were acknowledged a moment ago. A replica learns of a commit
-    /// after its client does. False if there were no deleted rows.
+    /// after its client does. No segment has the rows when this returns. False if there were no deleted rows.
     pub async fn purge_acknowledged(&self, id: ChunkId) -> Result<bool, Rejection> {
         let Ok(chunk) = self.inner().chunk(id) else { return Ok(false) };
         let appended = chunk.state.borrow().replica.appended();
@@ -69,6 +69,7 @@ impl<D: Disk> Shard<D> {
 
         let has_deleted_rows = chunk.state.borrow().replica.state().tombstones.has_committed();
         self.purge(id).await?;
+        self.erase_replaced_segments(id).await?;
         Ok(has_deleted_rows)
     }
 }

@@ -3,6 +3,7 @@
 mod compaction;
 mod compression;
 mod corpora;
+mod erasures;
 mod tombstones;
 mod invalidations;
 mod faults;

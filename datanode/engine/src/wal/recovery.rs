@@ -135,7 +135,11 @@ async fn read_upto(file: &impl DiskFile, limit: u64, bytes: &mut Vec<u8>) -> Res
     Ok(())
 }
 
-async fn list<D: Disk>(disk: &D, options: &WalOptions, reach: Option<WalPosition>) -> Result<Vec<WalFileEntry>, EngineError> {
+async fn list<D: Disk>(
+    disk: &D,
+    options: &WalOptions,
+    reach: Option<WalPosition>,
+) -> Result<Vec<WalFileEntry>, EngineError> {
     let mut files = Vec::new();
     for name in disk.list(&options.directory).await? {
         let path = options.directory.join(&name);

@@ -288,6 +288,8 @@ impl<'a> Life<'a> {
             executor::sleep(Duration::from_millis(world.random(1500))).await;
             let chunk = world.pick(&world.chunks);
             let done = match world.random(8) {
+                // An erasure fails while a record waits for the other replica.
+                0 if world.forces_purges => shard.erase_log().await.or(Ok(())),
                 0..=2 => shard.flush().await.map_err(Rejection::from),
                 3 => shard.compact().await.map(drop).map_err(Rejection::from),
                 4 if world.forces_purges => shard.purge(chunk).await,
