@@ -30,14 +30,9 @@ pub fn row_hashes(columns: &[Column], arrays: &[ArrayRef], rows: usize) -> Resul
         }
     }
     let mut hashes = vec![start; rows];
-    for (Column { id, .. }, column) in columns.iter().zip(arrays) {
-        let nulls = column.logical_nulls();
-        let mut add = |row: usize, hash: u128| {
-            if nulls.as_ref().is_none_or(|nulls| nulls.is_valid(row)) {
-                hashes[row] = hashes[row].wrapping_add(hash);
-            }
-        };
-        each_value(column, u64::from(id.0), &mut add)?;
+    let filled = columns.iter().zip(arrays).filter(|(_, column)| column.null_count() < column.len());
+    for (Column { id, .. }, column) in filled {
+        each_value(column, u64::from(id.0), &mut |row, hash| hashes[row] = hashes[row].wrapping_add(hash))?;
     }
     Ok(hashes)
 }
@@ -59,29 +54,29 @@ pub fn value_hashes(values: &ArrayRef, seed: u64) -> Result<Vec<u128>, Unhashabl
     Ok(hashes)
 }
 
-/// Calls `add` with the hash of each value. Slots of NULLs are included; the caller skips them.
+/// Calls `add` with the hash of each value. NULLs are skipped.
 fn each_value(array: &ArrayRef, seed: u64, add: &mut dyn FnMut(usize, u128)) -> Result<(), UnhashableType> {
     let hash = |bytes: &[u8]| xxh3_128_with_seed(bytes, seed);
     match array.data_type() {
         DataType::Boolean => {
             let values = array.as_boolean().values();
-            (0..array.len()).for_each(|row| add(row, hash(&[u8::from(values.value(row))])));
+            each_valid_row(array, |row| add(row, hash(&[u8::from(values.value(row))])));
         }
         DataType::Utf8 => {
             let texts = array.as_string::<i32>();
-            (0..array.len()).for_each(|row| add(row, hash(texts.value(row).as_bytes())));
+            each_valid_row(array, |row| add(row, hash(texts.value(row).as_bytes())));
         }
         DataType::Binary => {
             let bytes = array.as_binary::<i32>();
-            (0..array.len()).for_each(|row| add(row, hash(bytes.value(row))));
+            each_valid_row(array, |row| add(row, hash(bytes.value(row))));
         }
         DataType::LargeBinary => {
             let bytes = array.as_binary::<i64>();
-            (0..array.len()).for_each(|row| add(row, hash(bytes.value(row))));
+            each_valid_row(array, |row| add(row, hash(bytes.value(row))));
         }
         DataType::FixedSizeBinary(_) => {
             let bytes = array.as_fixed_size_binary();
-            (0..array.len()).for_each(|row| add(row, hash(bytes.value(row))));
+            each_valid_row(array, |row| add(row, hash(bytes.value(row))));
         }
         DataType::List(_) => {
             let lists = array.as_list::<i32>();
@@ -89,38 +84,40 @@ fn each_value(array: &ArrayRef, seed: u64, add: &mut dyn FnMut(usize, u128)) -> 
             let offsets = lists.value_offsets();
             let first = offsets[0] as usize;
             let elements = element_hashes(&lists.values().slice(first, offsets[array.len()] as usize - first))?;
-            for row in 0..array.len() {
+            each_valid_row(array, |row| {
                 let (start, end) = (offsets[row] as usize - first, offsets[row + 1] as usize - first);
                 let bytes: Vec<u8> = elements[start..end].iter().flat_map(|element| element.to_le_bytes()).collect();
                 add(row, hash(&bytes));
-            }
+            });
         }
         // Storage has records as bytes, but `ctid` and samples hash them as a query sees them.
         DataType::Struct(_) => {
             let fields = array.as_struct().columns().iter().map(element_hashes).collect::<Result<Vec<_>, _>>()?;
-            for row in 0..array.len() {
+            each_valid_row(array, |row| {
                 let bytes: Vec<u8> = fields.iter().flat_map(|field| field[row].to_le_bytes()).collect();
                 add(row, hash(&bytes));
-            }
+            });
         }
         fixed => {
             let width = fixed.primitive_width().ok_or_else(|| UnhashableType(fixed.clone()))?;
             let data = array.to_data();
             let bytes = &data.buffers()[0].as_slice()[data.offset() * width..];
-            bytes.chunks_exact(width).take(array.len()).enumerate().for_each(|(row, value)| add(row, hash(value)));
+            each_valid_row(array, |row| add(row, hash(&bytes[row * width..][..width])));
         }
     }
     Ok(())
 }
 
+fn each_valid_row(array: &ArrayRef, mut visit: impl FnMut(usize)) {
+    match array.nulls() {
+        Some(nulls) => nulls.valid_indices().for_each(&mut visit),
+        None => (0..array.len()).for_each(&mut visit),
+    }
+}
+
 fn element_hashes(elements: &ArrayRef) -> Result<Vec<u128>, UnhashableType> {
     let mut hashes = vec![NULL_ELEMENT; elements.len()];
-    let nulls = elements.logical_nulls();
-    each_value(&make_array(elements.to_data()), 0, &mut |row, hash| {
-        if nulls.as_ref().is_none_or(|nulls| nulls.is_valid(row)) {
-            hashes[row] = hash;
-        }
-    })?;
+    each_value(&make_array(elements.to_data()), 0, &mut |row, hash| hashes[row] = hash)?;
     Ok(hashes)
 }
 

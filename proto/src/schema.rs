@@ -127,7 +127,7 @@ impl TableSchema {
 
     #[must_use]
     pub fn column(&self, id: ColumnId) -> Option<&Column> {
-        self.columns.iter().find(|column| column.id == id)
+        self.position_of(id).map(|position| &self.columns[position])
     }
 
     /// Whether rows of this schema may not fit the next one: a column was removed, or no longer accepts NULL.
@@ -170,7 +170,9 @@ impl TableSchema {
     /// Position of the column with this id.
     #[must_use]
     pub fn position_of(&self, id: ColumnId) -> Option<usize> {
-        self.columns.iter().position(|column| column.id == id)
+        // Ids ascend, unless a column was replaced.
+        let sorted = self.columns.binary_search_by_key(&id, |column| column.id).ok();
+        sorted.or_else(|| self.columns.iter().position(|column| column.id == id))
     }
 }
 

@@ -12,6 +12,8 @@ pub mod layout;
 
 pub mod error;
 
+mod nulls;
+
 pub mod objects;
 pub mod scan;
 pub mod statistics;

@@ -17,7 +17,7 @@ use std::rc::Rc;
 
 use arrow::array::{BooleanArray, RecordBatch};
 use arrow::buffer::BooleanBuffer;
-use arrow::compute::{concat_batches, filter_record_batch};
+use arrow::compute::filter_record_batch;
 use arrow::error::ArrowError;
 use meridian_proto::schema::TableSchema;
 use meridian_proto::{CommandId, TransactionId, Ts};
@@ -30,6 +30,7 @@ pub(crate) use self::look_up::MemoryMatches;
 use self::look_up::{HashIndexes, RowNumbering};
 pub use self::series::MemoryRows;
 use self::series::SharedIndex;
+use crate::nulls::concat_rows;
 use crate::replica::ANY_TIME;
 use crate::tombstone::RowOrigin;
 use crate::tombstone_list::TombstoneFilter;
@@ -299,10 +300,10 @@ impl Memtable {
     fn merge_small_tail(&mut self) -> Result<(), ArrowError> {
         let committed = &mut self.contents.committed;
         let tail = &committed[committed.len() - self.small_tail..];
-        let batch = concat_batches(&tail[0].batch.schema(), tail.iter().map(|rows| &rows.batch))?;
+        let (batch, bytes) = concat_rows(&tail.iter().map(|rows| &rows.batch).collect::<Vec<_>>())?;
         let commits: Rc<[u64]> = tail.iter().flat_map(CommittedRows::each_commit).collect();
         let before: usize = tail.iter().map(|rows| rows.bytes).sum();
-        let bytes = batch.get_array_memory_size().min(before);
+        let bytes = bytes.min(before);
         committed.truncate(committed.len() - self.small_tail);
         self.bytes -= before - bytes;
         self.small_tail = 0;
@@ -325,9 +326,9 @@ fn merge_small_intent_batches(intent: &mut Vec<IntentRows>) -> Result<usize, Arr
         return Ok(0);
     }
     let tail = intent.split_off(intent.len() - small);
-    let batch = concat_batches(&tail[0].batch.schema(), tail.iter().map(|rows| &rows.batch))?;
+    let (batch, bytes) = concat_rows(&tail.iter().map(|rows| &rows.batch).collect::<Vec<_>>())?;
     let before: usize = tail.iter().map(|rows| rows.bytes).sum();
-    let bytes = batch.get_array_memory_size().min(before);
+    let bytes = bytes.min(before);
     push_intent_rows(intent, batch, command, bytes);
     Ok(before - bytes)
 }

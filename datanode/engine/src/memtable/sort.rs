@@ -14,6 +14,7 @@ use meridian_proto::schema::TableSchema;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::BatchCommits;
+use crate::nulls::NullColumns;
 use crate::order::{RowOrder, SortKeyEncoder, sorted_rows};
 use crate::pace::breathe;
 use crate::scan::SortKey;
@@ -98,10 +99,11 @@ impl SortedBatches {
         let indices: Vec<(usize, usize)> =
             order.iter().map(|(batch, row)| (slot_of[*batch as usize], *row as usize)).collect();
         let mut columns: Vec<ArrayRef> = Vec::with_capacity(self.rows.schema.fields().len());
+        let mut nulls = NullColumns::new(indices.len());
         for column in 0..self.rows.schema.fields().len() {
             let arrays: Vec<&dyn Array> =
                 used.iter().map(|batch| self.rows.batches[*batch as usize].column(column).as_ref()).collect();
-            columns.push(interleave(&arrays, &indices)?);
+            columns.push(nulls.combine(&arrays, |arrays| interleave(arrays, &indices))?);
             breathe().await;
         }
         let commits = (!self.rows.commits.is_empty()).then(|| {

@@ -47,6 +47,11 @@ pub fn decode_rows(page: &[u8], sql_type: &SqlType, selection: &PageSelection<'_
         return lists(&mut input, selection, element, nulls.map(NullBuffer::new));
     }
     let nulls = nulls.map(|nulls| NullBuffer::new(selection.pick_bits(nulls)));
+    // Most series of a sparse table have no value in a column.
+    if !selection.is_whole() && nulls.as_ref().is_some_and(|nulls| nulls.null_count() == nulls.len()) {
+        check_decoded_bytes(selection.count(), 16)?;
+        return Ok(new_null_array(&sql_type.arrow(), selection.count()));
+    }
     let mut page = Page { encoding, selection, nulls, input };
     let array = page.array(sql_type)?;
     page.input.finish()?;

@@ -143,6 +143,13 @@ pub struct SegmentFooter {
     columns: Vec<(ColumnId, SqlType)>,
 }
 
+impl ArchivedFooterPage {
+    /// Whether all rows are NULL, so that the page need not be read.
+    pub fn is_empty(&self) -> bool {
+        self.encoding == PageEncoding::Null.code()
+    }
+}
+
 impl FooterV6 {
     /// The bytes of the footer, in version 5 if there are no filters.
     pub fn encode(&self) -> Result<AlignedVec, rkyv::rancor::Error> {

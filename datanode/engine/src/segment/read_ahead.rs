@@ -43,7 +43,8 @@ impl<F: DiskFile> SegmentReader<F> {
         let group = &self.footer().get().row_groups[row_group];
         let place = |column: &Column| {
             let what = PageKind::Column { row_group, column: column.id };
-            Some(PagePlace::of_page(&group.pages[self.position_of(column.id)?], what))
+            let page = &group.pages[self.position_of(column.id)?];
+            (!page.is_empty()).then(|| PagePlace::of_page(page, what))
         };
         self.uncached(columns.iter().filter_map(place))
     }

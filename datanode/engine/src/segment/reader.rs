@@ -29,6 +29,7 @@ use crate::disk::simulated::{SkippedCheck, overlooks};
 use crate::disk::{Disk, DiskFile, ReadBuffer};
 use crate::error::EngineError;
 use crate::layout;
+use crate::nulls::NullColumns;
 use crate::objects::SegmentFile;
 use crate::scan::ValueBound;
 
@@ -290,7 +291,10 @@ impl<F: DiskFile> SegmentReader<F> {
     }
 
     pub(super) fn position_of(&self, id: ColumnId) -> Option<usize> {
-        self.footer.columns().iter().position(|(column, _)| *column == id)
+        // Ids ascend, unless a column was replaced.
+        let columns = self.footer.columns();
+        let sorted = columns.binary_search_by_key(&id, |(column, _)| *column).ok();
+        sorted.or_else(|| columns.iter().position(|(column, _)| *column == id))
     }
 
     /// Reads columns of a row group. Columns that the file lacks have their missing values. Neighbouring pages are read
@@ -383,12 +387,16 @@ impl<F: DiskFile> SegmentReader<F> {
         let commits = group.commits.as_ref().filter(|_| reading.has_commits);
         let commit_page = commits.and_then(|commits| commits.page.as_ref());
         let commit_page = commit_page.map(|page| PagePlace::of_page(page, PageKind::Commits { row_group }));
-        let pages = positions.iter().flatten().map(|at| place(*at)).chain(commit_page);
+        let is_empty = |at: usize| group.pages[at].is_empty();
+        let pages = positions.iter().flatten().filter(|at| !is_empty(**at)).map(|at| place(*at)).chain(commit_page);
         let stored = self.load(pages.collect(), reading.is_cached).await?;
 
         let mut arrays = Vec::with_capacity(columns.len());
+        let mut nulls = NullColumns::new(selection.count());
         for (column, position) in columns.iter().zip(positions) {
             arrays.push(match position {
+                Some(at) if is_empty(*at) => nulls.of_type(&column.sql_type.arrow()),
+                None if column.missing.is_none() => nulls.of_type(&column.sql_type.arrow()),
                 Some(at) => self.decode(place(*at), &self.footer.columns()[*at].1, selection, &stored)?,
                 None => {
                     column.missing_values(selection.count()).map_err(|error| EngineError::Rows(error.to_string()))?
@@ -454,7 +462,7 @@ impl<F: DiskFile> SegmentReader<F> {
         let position = |column: &Column| {
             let Some(at) = self.position_of(column.id) else { return Ok(None) };
             let stored = &self.footer.columns()[at].1;
-            if stored.arrow() == column.sql_type.arrow() {
+            if *stored == column.sql_type || stored.arrow() == column.sql_type.arrow() {
                 return Ok(Some(at));
             }
             let (path, wanted) = (self.path().display(), &column.sql_type);
@@ -550,7 +558,8 @@ impl<F: DiskFile> SegmentReader<F> {
     pub fn page_size(&self, row_group: usize, column: ColumnId) -> (usize, bool) {
         let Some(at) = self.position_of(column) else { return (0, true) };
         let page = &self.footer.get().row_groups[row_group].pages[at];
-        (page.bytes.to_native() as usize, self.cache.as_ref().is_some_and(|cache| cache.has(page.offset.to_native())))
+        let is_cached = self.cache.as_ref().is_some_and(|cache| cache.has(page.offset.to_native()));
+        (page.bytes.to_native() as usize, is_cached || page.is_empty())
     }
 
     /// Verifies the page that begins at `start` of the bytes; returns where its contents end and its checksum begins.

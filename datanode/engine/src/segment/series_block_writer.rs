@@ -14,6 +14,7 @@ use arrow::datatypes::{
     TimestampMicrosecondType,
 };
 use arrow::error::ArrowError;
+use arrow::util::bit_iterator::BitIndexIterator;
 use meridian_proto::types::SqlType;
 
 use super::encoding::decimal::ScalableFloat;
@@ -223,8 +224,8 @@ fn for_each_value<T: ArrowPrimitiveType>(
         }
         Some(nulls) => {
             let mut count = 0;
-            for row in rows.clone().filter(|row| nulls.is_valid(*row)) {
-                call(values[row - rows.start]);
+            for row in BitIndexIterator::new(nulls.validity(), nulls.offset() + rows.start, rows.len()) {
+                call(values[row]);
                 count += 1;
             }
             count

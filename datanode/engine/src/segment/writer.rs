@@ -26,6 +26,7 @@ use crate::disk::{AlignedBuffer, BLOCK_BYTES, Disk, DiskError, DiskFile};
 use crate::error::EngineError;
 use crate::index::has_hashes;
 use crate::layout;
+use crate::nulls::NullColumns;
 use crate::scan::SortKey;
 
 /// Bytes of one write, about.
@@ -414,8 +415,9 @@ impl<'a, F: DiskFile> SegmentWriter<'a, F> {
         let (mut statistics, mut parts) = (Vec::new(), Vec::new());
         let mut pages = Vec::with_capacity(self.spec.schema.columns.len());
         let mut time = None;
+        let mut nulls = NullColumns::new(rows);
         for at in 0..self.spec.schema.columns.len() {
-            let column = whole(&group, at)?;
+            let column = whole_among(&group, at, &mut nulls)?;
             let page = self.write_page(at, &column)?;
             if self.time_column == Some(at) {
                 time = time_range(&page.zone, &column);
@@ -588,11 +590,16 @@ impl<'a, F: DiskFile> SegmentWriter<'a, F> {
 
 /// One column of all rows.
 fn whole(group: &[SegmentRows], at: usize) -> Result<ArrayRef, EngineError> {
+    whole_among(group, at, &mut NullColumns::new(group.iter().map(|rows| rows.batch.num_rows()).sum()))
+}
+
+/// The same, with the group's empty columns so far.
+fn whole_among(group: &[SegmentRows], at: usize, nulls: &mut NullColumns) -> Result<ArrayRef, EngineError> {
     match group {
         [only] => Ok(ArrayRef::clone(only.batch.column(at))),
         parts => {
             let parts: Vec<&dyn Array> = parts.iter().map(|rows| rows.batch.column(at).as_ref()).collect();
-            arrow::compute::concat(&parts).map_err(|error| EngineError::Rows(error.to_string()))
+            nulls.combine(&parts, arrow::compute::concat).map_err(|error| EngineError::Rows(error.to_string()))
         }
     }
 }

@@ -6,8 +6,8 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use arrow::array::{Array, ArrayRef, BooleanArray, RecordBatch};
-use arrow::compute::{filter_record_batch, interleave};
+use arrow::array::{BooleanArray, RecordBatch};
+use arrow::compute::filter_record_batch;
 use arrow::datatypes::{Field, Schema, SchemaRef};
 use arrow::error::ArrowError;
 use meridian_proto::Ts;
@@ -15,6 +15,7 @@ use meridian_proto::schema::TableSchema;
 
 use crate::disk::DiskFile;
 use crate::error::EngineError;
+use crate::nulls::interleave_rows;
 use crate::order::{KeyRows, SortKeyEncoder};
 use crate::pace::breathe;
 use crate::segment::{SegmentReader, SegmentRows};
@@ -316,7 +317,7 @@ fn interleaved(
     for stretch in stretches {
         if let (usize::MAX, Some(group)) = (places[stretch.cursor], groups[stretch.cursor]) {
             places[stretch.cursor] = used.len();
-            used.push(group);
+            used.push(&group.batch);
         }
     }
     let rows = |stretch: &Stretch| {
@@ -324,24 +325,15 @@ fn interleaved(
         stretch.rows.clone().map(move |row| (place, row))
     };
     let indices: Vec<(usize, usize)> = stretches.iter().flat_map(rows).collect();
-    let column = |column: usize| {
-        let arrays: Vec<&dyn Array> = used.iter().map(|group| group.batch.column(column).as_ref()).collect();
-        interleave(&arrays, &indices)
-    };
-    let columns = (0..arrow.fields().len()).map(column).collect::<Result<Vec<ArrayRef>, _>>()?;
-    RecordBatch::try_new(Arc::clone(arrow), columns)
+    interleave_rows(arrow, &used, &indices)
 }
 
 /// The rows (number of the group, row within it) as one batch.
 pub fn gathered(arrow: &SchemaRef, groups: &[GroupRows], rows: &[(u32, u32)]) -> Result<SegmentRows, ArrowError> {
     let indices: Vec<(usize, usize)> = rows.iter().map(|(group, row)| (*group as usize, *row as usize)).collect();
-    let column = |column: usize| {
-        let arrays: Vec<&dyn Array> = groups.iter().map(|group| group.batch.column(column).as_ref()).collect();
-        interleave(&arrays, &indices)
-    };
-    let columns = (0..arrow.fields().len()).map(column).collect::<Result<Vec<ArrayRef>, _>>()?;
+    let batches: Vec<&RecordBatch> = groups.iter().map(|group| &group.batch).collect();
     let commits = indices.iter().map(|(group, row)| groups[*group].commits[*row]).collect();
-    Ok(SegmentRows { batch: RecordBatch::try_new(Arc::clone(arrow), columns)?, commits: Some(commits) })
+    Ok(SegmentRows { batch: interleave_rows(arrow, &batches, &indices)?, commits: Some(commits) })
 }
 
 fn arrow(error: ArrowError) -> EngineError {

@@ -3,7 +3,7 @@
 //! the rows are visible (R30). The cache is bounded in bytes; the least recently used entries are evicted.
 
 use std::cell::{Cell, RefCell};
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::rc::{Rc, Weak};
 
 use arrow::array::{Array, ArrayRef, UInt32Array};
@@ -72,7 +72,7 @@ pub(super) struct DecodedWindow {
     /// The range, with both ends.
     pub times: (i64, i64),
     pub rows: RowRanges,
-    pub columns: Vec<(ColumnId, ArrayRef)>,
+    pub columns: BTreeMap<ColumnId, ArrayRef>,
 }
 
 impl DecodedWindow {
@@ -87,13 +87,13 @@ pub(super) struct EndRows {
     pub rows: UInt32Array,
     /// Number of each row's run.
     pub run_of: UInt32Array,
-    columns: Vec<(ColumnId, ArrayRef)>,
+    columns: BTreeMap<ColumnId, ArrayRef>,
 }
 
 impl EndRows {
     pub fn new(rows: UInt32Array, runs: &SeriesRuns) -> Self {
         let run_of = runs.runs_of(rows.values().iter().map(|row| *row as usize));
-        Self { rows, run_of, columns: Vec::new() }
+        Self { rows, run_of, columns: BTreeMap::new() }
     }
 
     /// `None` if the column was not read, or was read as another type.
@@ -102,15 +102,14 @@ impl EndRows {
     }
 
     pub fn with_columns(&self, added: Vec<(ColumnId, ArrayRef)>) -> Self {
-        let is_replaced = |id: ColumnId| added.iter().any(|(other, _)| *other == id);
-        let mut columns: Vec<_> = self.columns.iter().filter(|(id, _)| !is_replaced(*id)).cloned().collect();
+        let mut columns = self.columns.clone();
         columns.extend(added);
         Self { rows: self.rows.clone(), run_of: self.run_of.clone(), columns }
     }
 
     fn memory_bytes(&self) -> usize {
         let numbers = self.rows.get_array_memory_size() + self.run_of.get_array_memory_size();
-        numbers + self.columns.iter().map(|(_, array)| array.get_array_memory_size()).sum::<usize>()
+        numbers + self.columns.values().map(|array| array.get_array_memory_size()).sum::<usize>()
     }
 }
 
@@ -217,7 +216,7 @@ impl<F: DiskFile> ScanCache<F> {
 
     pub(super) fn put_window(&self, reader: &Rc<SegmentReader<F>>, row_group: usize, window: &Rc<DecodedWindow>) {
         let kind = if window.times.1 == i64::MAX { WindowKind::Tail } else { WindowKind::Earlier };
-        let values: usize = window.columns.iter().map(|(_, array)| array.get_array_memory_size()).sum();
+        let values: usize = window.columns.values().map(|array| array.get_array_memory_size()).sum();
         let bytes = values + size_of_val(window.rows.as_slice());
         self.put(reader, row_group, ScanCacheKind::Window(kind), ScanCacheValue::Window(Rc::clone(window)), bytes);
     }
@@ -307,7 +306,7 @@ fn key<F: DiskFile>(reader: &Rc<SegmentReader<F>>, row_group: usize, kind: ScanC
     (Rc::as_ptr(reader).addr(), row_group, kind)
 }
 
-fn cached_column<'a>(columns: &'a [(ColumnId, ArrayRef)], column: &Column) -> Option<&'a ArrayRef> {
-    let (_, array) = columns.iter().find(|(id, _)| *id == column.id)?;
+fn cached_column<'a>(columns: &'a BTreeMap<ColumnId, ArrayRef>, column: &Column) -> Option<&'a ArrayRef> {
+    let array = columns.get(&column.id)?;
     (*array.data_type() == column.sql_type.arrow()).then_some(array)
 }

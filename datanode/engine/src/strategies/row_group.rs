@@ -3,13 +3,14 @@
 //! apart.
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::rc::Rc;
 
 use arrow::array::AsArray;
 use arrow::array::{Array, ArrayRef, BooleanArray, RecordBatch, UInt32Array, new_empty_array};
 use arrow::buffer::BooleanBuffer;
-use arrow::compute::{filter, take};
+use arrow::compute::{FilterBuilder, filter, take};
 use meridian_proto::rows::bits_of;
 use meridian_proto::schema::{Column, TableSchema};
 use meridian_proto::{ColumnId, Ts};
@@ -25,6 +26,7 @@ use super::within::within;
 use crate::disk::DiskFile;
 use crate::error::{EngineError, flaw};
 use crate::index::{IndexLookup, hashes_of};
+use crate::nulls::NullColumns;
 use crate::pace::breathe;
 use crate::scan::{SeriesEndSelection, SeriesEndsQuery, ValueBound, ZoneValue};
 use crate::segment::{RowGroupRows, SegmentReader};
@@ -60,13 +62,13 @@ pub struct MatchedRows {
 /// Columns that were read, and the number of bytes read for them.
 #[derive(Default)]
 pub(super) struct LoadedColumns {
-    arrays: Vec<(ColumnId, ArrayRef)>,
+    arrays: BTreeMap<ColumnId, ArrayRef>,
     pub(super) bytes_read: u64,
 }
 
 impl LoadedColumns {
     pub(super) fn get(&self, id: ColumnId) -> Option<&ArrayRef> {
-        self.arrays.iter().find(|(known, _)| *known == id).map(|(_, array)| array)
+        self.arrays.get(&id)
     }
 }
 
@@ -89,7 +91,7 @@ impl NarrowedRows {
         }
         self.rows = self.rows.keep(bits);
         let bits = BooleanArray::new(bits.clone(), None);
-        for (_, array) in &mut self.columns.arrays {
+        for array in self.columns.arrays.values_mut() {
             *array = filter(array, &bits).map_err(flaw)?;
         }
         Ok(())
@@ -520,8 +522,11 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         }
         let known = self.with_end_columns(known, &wanted, search, &runs, &mut loaded).await?;
         let mut held = Vec::with_capacity(wanted.len());
+        let mut nulls = NullColumns::new(is_selected.true_count());
+        let selection = FilterBuilder::new(&is_selected).optimize().build();
         for column in wanted {
-            held.push(filter(known.column(column).ok_or_else(|| missing_column(column))?, &is_selected).map_err(flaw)?);
+            let ends = known.column(column).ok_or_else(|| missing_column(column))?;
+            held.push(nulls.combine(&[ends.as_ref()], |ends| selection.filter(ends[0])).map_err(flaw)?);
         }
         if let Some(times) = held.get(columns.len()).filter(|_| ends.last) {
             let keys = search.keys(&runs, filter(&known.run_of, &is_selected).map_err(flaw)?.as_primitive())?;
@@ -542,13 +547,10 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
     ) -> Result<Rc<EndRows>, EngineError> {
         let mut added: Vec<(ColumnId, ArrayRef)> = Vec::new();
         let mut missing: Vec<Column> = Vec::new();
-        for column in columns.iter().filter(|column| known.column(column).is_none()) {
-            if added.iter().any(|(id, _)| *id == column.id) || missing.iter().any(|other| other.id == column.id) {
-                continue;
-            }
-            match self.key_of(Some(runs), column) {
+        for column in each_once(columns.iter().copied().filter(|column| known.column(column).is_none())) {
+            match self.key_of(Some(runs), &column) {
                 Some(key) => added.push((column.id, take(key, &known.run_of, None).map_err(flaw)?)),
-                None => missing.push((*column).clone()),
+                None => missing.push(column),
             }
         }
         if !missing.is_empty() {
@@ -685,8 +687,9 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
 
     /// The column's values in the directory, if it is a segment-by column.
     fn key_of<'r>(&self, runs: Option<&'r SeriesRuns>, column: &Column) -> Option<&'r ArrayRef> {
+        let runs = runs?;
         let position = self.reader.segment_by().iter().position(|id| *id == column.id)?;
-        runs.map(|runs| runs.keys(position)).filter(|key| *key.data_type() == column.sql_type.arrow())
+        Some(runs.keys(position)).filter(|key| *key.data_type() == column.sql_type.arrow())
     }
 
     /// Reads the columns that were not read yet, for all rows.
@@ -705,12 +708,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         rows: &RowRanges,
         loaded: &mut LoadedColumns,
     ) -> Result<(), EngineError> {
-        let mut missing: Vec<Column> = Vec::new();
-        for column in columns {
-            if loaded.get(column.id).is_none() && missing.iter().all(|known| known.id != column.id) {
-                missing.push(column.clone());
-            }
-        }
+        let missing = each_once(columns.iter().filter(|column| loaded.get(column.id).is_none()));
         if missing.is_empty() {
             return Ok(());
         }
@@ -805,6 +803,14 @@ pub(super) fn ends_of(bound: &ValueBound) -> Option<(i64, i64)> {
         Some(_) => None,
     };
     Some((end(&bound.min, i64::MIN)?, end(&bound.max, i64::MAX)?))
+}
+
+/// The columns without repetitions, in the order of their ids.
+fn each_once<'a>(columns: impl Iterator<Item = &'a Column>) -> Vec<Column> {
+    let mut columns: Vec<Column> = columns.cloned().collect();
+    columns.sort_unstable_by_key(|column| column.id);
+    columns.dedup_by_key(|column| column.id);
+    columns
 }
 
 fn missing_column(column: &Column) -> EngineError {

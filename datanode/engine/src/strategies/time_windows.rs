@@ -123,7 +123,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         let Some(is_within) = times_within(&decoded, times) else { return Ok(None) };
         let rows = near.keep(&is_within);
         let decoded = filter(&decoded, &BooleanArray::new(is_within, None)).map_err(flaw)?;
-        let window = Rc::new(DecodedWindow { times, rows, columns: vec![(time.id, decoded)] });
+        let window = Rc::new(DecodedWindow { times, rows, columns: [(time.id, decoded)].into() });
         // One row with a distant time makes the range of all others look short.
         if window.rows.count() * 2 <= self.row_count() {
             self.cache.put_window(self.reader, self.row_group, &window);

@@ -5,8 +5,9 @@ use meridian_proto::Rejection;
 
 use super::super::stream::rows as flaw;
 use super::SortedContext;
-use super::stretch::{SortKeyBytes, SortedStretch, interleaved};
+use super::stretch::{SortKeyBytes, SortedStretch};
 use crate::disk::Disk;
+use crate::nulls::interleave_rows;
 use crate::order::sorted_rows;
 use crate::scan::BATCH_ROWS_MAX;
 
@@ -50,7 +51,7 @@ impl MemtableSource {
             return Ok(Vec::new());
         }
         let batches: Vec<&RecordBatch> = self.batches.iter().collect();
-        let batch = interleaved(&reading.projected, &batches, &rows).map_err(flaw)?;
+        let batch = interleave_rows(&reading.projected, &batches, &rows).map_err(flaw)?;
         let all = 0..batch.num_rows();
         let stretches = SortedStretch::of(batch, &[all], keys).map_err(flaw)?;
         if let Some(last) = stretches.last() {

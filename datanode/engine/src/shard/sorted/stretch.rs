@@ -3,11 +3,12 @@
 use std::ops::Range;
 use std::rc::Rc;
 
-use arrow::array::{Array, ArrayRef, RecordBatch, UInt32Array};
-use arrow::compute::{concat_batches, interleave};
+use arrow::array::{RecordBatch, UInt32Array};
+use arrow::compute::concat_batches;
 use arrow::datatypes::SchemaRef;
 use arrow::error::ArrowError;
 
+use crate::nulls::interleave_rows;
 use crate::order::{KeyRows, SortKeyEncoder};
 
 /// Average length from which on stretches are passed on as slices. Shorter ones are copied together, since a plan works
@@ -132,19 +133,5 @@ pub(super) fn gathered(schema: &SchemaRef, taken: &[OutputSlice]) -> Result<Vec<
         rows.extend(range.clone().map(|row| (place, row)));
     }
     let batches: Vec<&RecordBatch> = batches.into_iter().map(AsRef::as_ref).collect();
-    Ok(vec![interleaved(schema, &batches, &rows)?])
-}
-
-/// The rows (number of the batch, row within it) as one batch.
-pub(super) fn interleaved(
-    schema: &SchemaRef,
-    batches: &[&RecordBatch],
-    rows: &[(usize, usize)],
-) -> Result<RecordBatch, ArrowError> {
-    let column = |column: usize| {
-        let arrays: Vec<&dyn Array> = batches.iter().map(|batch| batch.column(column).as_ref()).collect();
-        interleave(&arrays, rows)
-    };
-    let columns = (0..schema.fields().len()).map(column).collect::<Result<Vec<ArrayRef>, _>>()?;
-    RecordBatch::try_new(schema.clone(), columns)
+    Ok(vec![interleave_rows(schema, &batches, &rows)?])
 }
