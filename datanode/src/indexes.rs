@@ -1,4 +1,5 @@
-//! Tells the shards which keys and indexes the catalog's tables have. Every replica builds its own.
+//! Tells the shards which keys and indexes the catalog's tables have, and the cluster's version. Every replica builds
+//! its own indexes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,15 +13,18 @@ use meridian_proto::{SqlType, TableId};
 
 use crate::bridge::{ShardHandle, ShardLane};
 
-/// Passes changes of indexes on, for as long as the node runs.
+/// Passes changes of indexes and of the version on, for as long as the node runs.
 pub async fn follow(catalog: &CatalogWatch, shards: &[ShardHandle<Shard>]) {
     let (mut views, mut older) = (catalog.subscribe(), Arc::<CatalogView>::default());
     loop {
         let view = Arc::clone(&views.borrow_and_update());
         let changed = Arc::new(changes(&view, &older));
-        for shard in shards.iter().filter(|_| !changed.is_empty()) {
+        let version = view.cluster_version();
+        let is_news = !changed.is_empty() || version != older.cluster_version();
+        for shard in shards.iter().filter(|_| is_news) {
             let changed = Arc::clone(&changed);
             let set = move |shard: Shard| async move {
+                shard.set_cluster_version(version);
                 shard.set_indexes(&changed);
                 Ok(())
             };

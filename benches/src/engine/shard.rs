@@ -14,6 +14,7 @@ use meridian_engine::{
     ChunkSpec, CompressOutcome, CompressionOrder, OrderBy, ReplicaWrite, ResolvedSequences, ScanSpec, Shard,
     ShardOptions, SortKey, ValueBound, WriteMode, ZoneValue,
 };
+use meridian_proto::release::ClusterVersion;
 use meridian_proto::replicas::ReplicaSet;
 use meridian_proto::rows::encode_rows;
 use meridian_proto::schema::TableSchema;
@@ -166,7 +167,7 @@ fn log_figures(workload: TsbsWorkload) -> Result<Vec<BenchFigure>, BenchError> {
     let (rows, mut bytes, mut seconds) = (workload.rows() as f64, 0, 0.0);
     for batch in batches(workload, WRITE_ROWS) {
         let (wire, started) = (encode_rows(&batch)?, Instant::now());
-        bytes += AddedRows::encode(&batch, &wire, None).bytes.len();
+        bytes += AddedRows::encode(&batch, &wire, None, ClusterVersion::CURRENT).bytes.len();
         seconds += started.elapsed().as_secs_f64();
     }
     Ok(vec![

@@ -12,21 +12,24 @@ use std::sync::Arc;
 use arrow::array::Array;
 use arrow::datatypes::{DataType, Field, Schema, SchemaRef, TimeUnit};
 use bytes::Bytes;
+use meridian_proto::release::ClusterVersion;
 use meridian_proto::rows::{decode_rows, encode_rows};
 
-use crate::record::{AddedRows, columns};
+use crate::record::{AddedRows, columns, sparse};
 
 /// Decodes the bytes as rows of the wire and the log. Decoded rows must be valid, and the same after another round
 /// trip.
 pub fn rows_arbitrary(bytes: &[u8]) {
     let schema = rows_schema();
-    let light = || columns::decode(bytes, &schema).map(|(batch, _)| batch);
+    let decode = if sparse::is_marked(bytes) { sparse::decode } else { columns::decode };
+    let light = || decode(bytes, &schema).map(|(batch, _)| batch);
     let Ok(batch) = decode_rows(&Bytes::copy_from_slice(bytes), &schema).or_else(|_| light()) else { return };
     for column in batch.columns() {
         column.to_data().validate_full().expect("what decodes is sound");
     }
     let again = encode_rows(&batch).expect("what decodes is encoded");
-    let (again, _) = AddedRows::encode(&batch, &again, None).decode(&schema).expect("what was encoded decodes");
+    let added = AddedRows::encode(&batch, &again, None, ClusterVersion::CURRENT);
+    let (again, _) = added.decode(&schema).expect("what was encoded decodes");
     assert!(batch.columns().iter().zip(again.columns()).all(|(a, b)| a.to_data() == b.to_data()), "{batch:?}");
 }
 

@@ -1,6 +1,7 @@
 //! One entry of a chunk's log. docs/internals/format/shard.md describes its bytes.
 
 pub mod columns;
+pub mod sparse;
 
 mod binary;
 
@@ -9,6 +10,7 @@ use std::sync::Arc;
 use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use bytes::Bytes;
+use meridian_proto::release::ClusterVersion;
 use meridian_proto::replicas::LogPosition;
 use meridian_proto::rows::decode_rows;
 use meridian_proto::schema::TableSchema;
@@ -93,7 +95,7 @@ pub struct AddedRows {
     pub time: Option<(i64, i64)>,
     /// Narrower ranges within `time`, for invalidations. They are not logged; empty if unknown.
     pub cover: TimeCover,
-    /// Whether `bytes` are light [`columns`] instead of the wire's Arrow batch.
+    /// Whether `bytes` are light [`columns`] or [`sparse`] ones instead of the wire's Arrow batch.
     pub is_light: bool,
     pub bytes: Bytes,
 }
@@ -198,18 +200,27 @@ impl CommitState {
 }
 
 impl AddedRows {
-    /// The rows in the smaller of their two forms; `wire` is the batch as it arrived.
+    /// The rows in the smallest form that all nodes can read; `wire` is the batch as it arrived.
     #[must_use]
-    pub fn encode(batch: &RecordBatch, wire: &Bytes, time: Option<(i64, i64)>) -> Self {
-        let light = columns::encode(batch).filter(|light| light.len() < wire.len());
+    pub fn encode(batch: &RecordBatch, wire: &Bytes, time: Option<(i64, i64)>, version: ClusterVersion) -> Self {
+        let is_sparse = version >= ClusterVersion::THIRD && sparse::fits(batch);
+        let light = if is_sparse { sparse::encode(batch) } else { columns::encode(batch) };
+        let light = light.filter(|light| light.len() < wire.len());
         let is_light = light.is_some();
         let bytes = light.map_or_else(|| wire.clone(), Bytes::from);
         Self { count: batch.num_rows() as u64, time, cover: TimeCover::default(), is_light, bytes }
     }
 
+    #[must_use]
+    pub fn is_sparse(&self) -> bool {
+        self.is_light && sparse::is_marked(&self.bytes)
+    }
+
     /// The rows, and the bytes of their values in memory.
     pub fn decode(&self, schema: &SchemaRef) -> Result<(RecordBatch, usize), String> {
-        let (batch, bytes) = if self.is_light {
+        let (batch, bytes) = if self.is_sparse() {
+            sparse::decode(&self.bytes, schema)?
+        } else if self.is_light {
             columns::decode(&self.bytes, schema)?
         } else {
             (decode_rows(&self.bytes, schema).map_err(|error| error.to_string())?, self.bytes.len())

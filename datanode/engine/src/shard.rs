@@ -74,6 +74,7 @@ use std::rc::Rc;
 use futures::FutureExt;
 use futures::channel::oneshot;
 use futures::future::LocalBoxFuture;
+use meridian_proto::release::ClusterVersion;
 use meridian_proto::schema::TableSchema;
 use meridian_proto::{CatalogVersion, ChunkId, Epoch, Lsn, Rejection, TableId, TransactionId, Ts};
 use tracing::{Instrument, info_span};
@@ -155,6 +156,7 @@ struct Inner<D: Disk> {
     chunks: RefCell<BTreeMap<ChunkId, Rc<ShardChunk<D>>>>,
     /// The tables that have keys or indexes.
     indexes: RefCell<BTreeMap<TableId, Rc<IndexedColumns>>>,
+    cluster_version: Cell<ClusterVersion>,
     life: ShardLifecycle,
     /// Whether the disk was full at the last try.
     is_disk_full: Cell<bool>,
@@ -197,6 +199,7 @@ impl<D: Disk> Shard<D> {
             intents: IntentIndex::new(recovered.past, recovered.chunks.values()),
             chunks: RefCell::new(recovered.chunks),
             indexes: RefCell::default(),
+            cluster_version: Cell::default(),
             life: ShardLifecycle::default(),
             commits: CommitQueue::default(),
             outbox: ShardOutbox::default(),

@@ -12,6 +12,8 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
 
+use arrow::array::{RecordBatch, new_null_array};
+use arrow::datatypes::DataType;
 use futures::future::{Either, join_all, select};
 use futures::{FutureExt, pin_mut};
 use meridian_engine::disk::simulated::{self, DiskOmission, FaultyWrite, SkippedCheck};
@@ -21,8 +23,10 @@ use meridian_engine::{
     OutcomeQuery, RecoveryReport, ReplicaWrite, ResolvedSequences, ScanSpec, Shard, ShardOptions, SimulatedDisk,
     SortKey, TransactionOutcome, WriteMode,
 };
+use meridian_proto::release::ClusterVersion;
 use meridian_proto::replicas::ReplicaSet;
 use meridian_proto::rows::encode_rows;
+use meridian_proto::schema::{Column, TableSchema};
 use meridian_proto::{
     ChunkId, ClusterId, ColumnId, CommandId, Epoch, NodeId, ProducerId, Rejection, SchemaVersion, Sequence, ShardId,
     TableId, TransactionId, Ts,
@@ -34,6 +38,8 @@ use crate::ledger::{self, LedgerGroup, LedgerState, RowLedger, ScannedRowNumbers
 use crate::seeds::panic_text;
 
 const CHUNKS: [ChunkId; 2] = [ChunkId(7), ChunkId(8)];
+/// Columns without values that the second chunk has beside those of the ledger, so that its rows are sparse.
+const EMPTY_COLUMNS: u16 = 12;
 const CLIENTS: u64 = 3;
 const LIVES: u64 = 4;
 const CLIENT_STEPS: u32 = 14;
@@ -282,6 +288,9 @@ impl World {
             // This damage cannot be distinguished from a torn last write. The recovery report names it.
             return Err(LifeEnd::Reported);
         }
+        if self.random(2) == 0 {
+            shard.set_cluster_version(ClusterVersion::CURRENT);
+        }
         self.promote(&shard).await?;
         for chunk in CHUNKS {
             self.check(&shard, chunk).await?;
@@ -370,7 +379,7 @@ impl World {
                 chunk,
                 table: TableId(16_400),
                 replicas: ReplicaSet::alone(options().node, epoch),
-                schema: ledger::schema(),
+                schema: schema_of(chunk),
                 sort,
                 max_read,
             };
@@ -719,7 +728,7 @@ impl World {
             snapshot: Ts(self.tick()),
             schema_version: SchemaVersion(1),
             mode,
-            rows: encode_rows(&ledger::rows(first, count)).expect("rows of the schema"),
+            rows: encode_rows(&rows_of(chunk, first, count)).expect("rows of the schema"),
             deleted: None,
         }
     }
@@ -768,6 +777,23 @@ impl World {
         change(&mut summary);
         self.summary.set(summary);
     }
+}
+
+fn schema_of(chunk: ChunkId) -> TableSchema {
+    let mut schema = ledger::schema();
+    if chunk == CHUNKS[1] {
+        let number = schema.columns[2].clone();
+        let empty = |id| Column { id: ColumnId(100 + id), name: format!("empty_{id}"), ..number.clone() };
+        schema.columns.extend((0..EMPTY_COLUMNS).map(empty));
+    }
+    schema
+}
+
+fn rows_of(chunk: ChunkId, first: i64, count: i64) -> RecordBatch {
+    let schema = schema_of(chunk).arrow();
+    let mut columns = ledger::rows(first, count).columns().to_vec();
+    columns.resize(schema.fields().len(), new_null_array(&DataType::Int64, count as usize));
+    RecordBatch::try_new(schema, columns).expect("the columns are those of the schema")
 }
 
 /// Whether damage to the log can look like a log that ended earlier. This is so if no later record proves that there

@@ -12,7 +12,7 @@ use meridian_proto::rows::{decode_rows, encode_rows};
 use xxhash_rust::xxh3::xxh3_128;
 
 /// Most bytes of decoded values: twice the largest write, so that a damaged count cannot exhaust memory.
-const DECODED_BYTES_MAX: usize = 128 << 20;
+pub(super) const DECODED_BYTES_MAX: usize = 128 << 20;
 /// Most entries of a dictionary. Its hash table, twice as long, then takes 32 KiB and stays in the first-level cache.
 const ENTRIES_MAX: usize = 8192;
 /// Most slots that one look-up visits, so that colliding values cannot make a write quadratic.

@@ -12,7 +12,7 @@ use super::live_segment::LiveSegment;
 use crate::disk::Disk;
 use crate::memtable;
 use crate::pace::executor;
-use crate::record::{CommitState, DecisionBody, LogRecord, RecordBody, RowsBody, SpecBody, TierV1};
+use crate::record::{AddedRows, CommitState, DecisionBody, LogRecord, RecordBody, RowsBody, SpecBody, TierV1, sparse};
 use crate::tombstone_list::TombstoneFilter;
 use crate::visibility::IntentOutcome;
 
@@ -142,8 +142,14 @@ impl<D: Disk> ChunkState<D> {
             return Err(format!("rows of schema version {} instead of {}", rows.schema_version, self.schema.version));
         }
 
-        let (batch, bytes) = rows.added.decode(&self.arrow)?;
-        Ok((batch, memtable::memory_bytes(bytes, self.schema.columns.len())))
+        self.decode_added(&rows.added)
+    }
+
+    /// Rows of the present schema, with their memory.
+    pub fn decode_added(&self, added: &AddedRows) -> Result<(RecordBatch, usize), String> {
+        let (batch, bytes) = added.decode(&self.arrow)?;
+        let array_count = if added.is_sparse() { sparse::count_filled(&batch) } else { batch.num_columns() };
+        Ok((batch, memtable::memory_bytes(bytes, array_count)))
     }
 
     fn apply_outcome(&mut self, transaction: TransactionId, commit: Option<Ts>) -> Result<(), ArrowError> {

@@ -17,6 +17,7 @@ mod reads;
 mod recovery;
 mod replicas;
 mod sorted;
+mod wide;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

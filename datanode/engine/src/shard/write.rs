@@ -4,6 +4,7 @@ use std::rc::Rc;
 
 use arrow::array::RecordBatch;
 use meridian_proto::Rejection;
+use meridian_proto::release::ClusterVersion;
 use meridian_proto::row_hash::numbers_of_times;
 use meridian_proto::rows::decode_rows;
 use meridian_proto::sqlstate::PROGRAM_LIMIT_EXCEEDED;
@@ -16,7 +17,7 @@ use super::pending::StartedRequest;
 use super::space::read_only;
 use crate::disk::Disk;
 use crate::memtable;
-use crate::record::AddedRows;
+use crate::record::{AddedRows, sparse};
 use crate::replica::{ReplicaReply, ReplicaWrite, WriteAnswer};
 
 /// Most bytes of rows in one write: what fits into a log record beside its head, and the wire's limit.
@@ -32,6 +33,11 @@ impl<D: Disk> Shard<D> {
     /// Appends rows; they are acknowledged when it returns. A repeated write gets the answer of its original (R10).
     pub async fn write(&self, write: ReplicaWrite) -> Result<WriteAck, Rejection> {
         self.append(write).await?.acknowledged().await
+    }
+
+    /// Lets the shard write the formats of this version. Until the first call it writes only the oldest ones (R43).
+    pub fn set_cluster_version(&self, version: ClusterVersion) {
+        self.inner().cluster_version.set(version);
     }
 
     /// Whether the log has this write already (R10).
@@ -73,7 +79,8 @@ impl<D: Disk> Shard<D> {
     /// Appends a write after [`Self::wait_for_room`]. In `kept_columns` each deleted row equals an added one.
     pub fn append_now(&self, write: &ReplicaWrite, kept_columns: &[u32]) -> Result<AppendedWrite<D>, Rejection> {
         let chunk = self.inner().chunk(write.chunk)?;
-        let started = self.inner().start(&chunk, |state| state.write(write, kept_columns))?;
+        let version = self.inner().cluster_version.get();
+        let started = self.inner().start(&chunk, |state| state.write(write, kept_columns, version))?;
         Ok(AppendedWrite { chunk, started })
     }
 }
@@ -94,7 +101,12 @@ impl<D: Disk> AppendedWrite<D> {
 }
 
 impl<D: Disk> ChunkState<D> {
-    fn write(&mut self, write: &ReplicaWrite, kept_columns: &[u32]) -> Result<ReplicaReply<WriteAnswer>, Rejection> {
+    fn write(
+        &mut self,
+        write: &ReplicaWrite,
+        kept_columns: &[u32],
+        version: ClusterVersion,
+    ) -> Result<ReplicaReply<WriteAnswer>, Rejection> {
         // While the write waited for memory, its original or a new schema may have arrived.
         if let Some(step) = self.replica.known(write)? {
             return Ok(step);
@@ -105,11 +117,17 @@ impl<D: Disk> ChunkState<D> {
 
         let batch = decode_rows(&write.rows, &self.arrow)?;
         let cover = self.time_cover(&batch).unwrap_or_default();
-        let added = AddedRows::encode(&batch, &write.rows, cover.hull());
+        let added = AddedRows::encode(&batch, &write.rows, cover.hull(), version);
+        let (batch, bytes) = if added.is_sparse() && 2 * sparse::count_filled(&batch) <= batch.num_columns() {
+            // The arrays of the wire's batch would keep all its bytes, which are mostly those of empty columns.
+            self.decode_added(&added).map_err(Rejection::Protocol)?
+        } else {
+            let bytes = memtable::memory_bytes(write.rows.len(), batch.num_columns());
+            (batch, bytes)
+        };
         let step = self.replica.write(write, AddedRows { cover, ..added })?;
 
         self.note_newest_times(&batch);
-        let bytes = memtable::memory_bytes(write.rows.len(), batch.num_columns());
         self.footprints.note(write, &batch, kept_columns);
         self.pending.hold_rows(self.replica.appended(), Some(batch), bytes);
         Ok(step)
