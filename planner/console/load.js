@@ -34,9 +34,11 @@ const OPTIONS = {
   "skip-footer": "rows",
   rows: "a path in JSON",
   "whole-objects": ["yes"],
+  unpivot: ["yes"],
+  allow: "rounding; totals",
 };
 /** Options that take several values, with semicolons between them. */
-const LISTS = new Set(["type", "null"]);
+const LISTS = new Set(["type", "null", "allow"]);
 /** Widths of a first chart's buckets, with their seconds. */
 const WIDTHS = {
   "1 second": 1,

@@ -2,6 +2,7 @@
 //!
 //! Modules in order; each uses only those before it.
 
+mod kept_flags;
 mod arguments;
 mod report;
 mod sources;

@@ -1,7 +1,8 @@
 //! Infers a table from files as people save them, and turns them into COPY data. All calls block.
 //!
 //! A file is read three times: `input` hashes it and finds its encoding, `profile` sees every value, and `rows`
-//! sends them. Whatever has two readings ends the load with the flag that decides it. Other choices become notes.
+//! sends them. Whatever has two readings, or would lose a value, ends the load with the flag that decides it. Other
+//! choices become notes.
 //!
 //! Modules in order; each uses only those above it.
 
@@ -15,7 +16,9 @@ mod parquet_records;
 mod numbers;
 mod machine_times;
 mod dates;
+mod time_text;
 mod labels;
+mod wide_tables;
 mod json_document;
 mod json;
 mod prometheus_dump;
@@ -35,6 +38,7 @@ mod row_hashes;
 mod inference;
 mod derived_time;
 mod nanoseconds;
+mod losses;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -42,7 +46,7 @@ mod tests;
 pub use clock_changes::{ClockChanges, EarlierRows};
 pub use file::LoadFile;
 pub use input::{FilePrefix, InputFile};
-pub use options::{ClockChoice, EpochUnit, LoadOptions, TextDialect, parse_zone};
+pub use options::{AllowedLoss, ClockChoice, EpochUnit, LoadOptions, TextDialect, parse_zone};
 pub use row_hashes::{RowHashes, RowOverlap};
 pub use rows::{FileCopy, write_escaped};
 pub use table::{TablePlan, pick_chunk_days, quoted, table_name};

@@ -6,8 +6,10 @@ use clap::Args;
 use clap::builder::{BoolishValueParser, PossibleValuesParser, TypedValueParser};
 use meridian_pgtypes::date_style::DateOrder;
 use meridian_pgtypes::{FormatSettings, TimeZone};
-use meridian_planner_files::load::{ClockChoice, EpochUnit, LoadOptions, TextDialect, parse_zone};
+use meridian_planner_files::load::{AllowedLoss, ClockChoice, EpochUnit, LoadOptions, TextDialect, parse_zone};
 use meridian_proto::SqlType;
+
+use super::kept_flags::KeptFlags;
 
 const MARKS: [(&str, u8); 2] = [("point", b'.'), ("comma", b',')];
 const ORDERS: [(&str, DateOrder); 3] = [("dmy", DateOrder::Dmy), ("mdy", DateOrder::Mdy), ("ymd", DateOrder::Ymd)];
@@ -88,9 +90,9 @@ pub struct LoadArgs {
     /// The unit of times that are numbers
     #[arg(long, value_name = "UNIT", value_parser = one_of(&UNITS))]
     epoch: Option<EpochUnit>,
-    /// The zone of times that name none: a name, or an offset such as -04:00
-    #[arg(long, value_name = "ZONE", default_value = "UTC", allow_hyphen_values = true, value_parser = parse_time_zone)]
-    timezone: TimeZone,
+    /// The zone of times that name none: a name, or an offset such as -04:00 [default: UTC]
+    #[arg(long, value_name = "ZONE", allow_hyphen_values = true, value_parser = parse_time_zone)]
+    timezone: Option<(String, TimeZone)>,
     /// The reading of a time that a change of clocks repeats or skips, where the order of the rows does not tell
     #[arg(long, value_name = "READING", value_parser = one_of(&CHOICES))]
     clock_change: Option<ClockChoice>,
@@ -127,6 +129,15 @@ pub struct LoadArgs {
     /// Make no columns of directories like pump=p1
     #[arg(long)]
     pub(super) no_path_keys: bool,
+    /// Make a row of each value in the columns that are named by dates, years, periods, months or hours
+    #[arg(long)]
+    unpivot: bool,
+    /// Go on in spite of this difference between the file and the table; may be repeated
+    #[arg(long, value_name = "LOSS", value_delimiter = ',', value_parser = one_of(&AllowedLoss::NAMES))]
+    allow: Vec<AllowedLoss>,
+    /// Go on although an earlier load of the table had other flags, such as --timezone
+    #[arg(long)]
+    pub(super) new_flags: bool,
 }
 
 impl LoadArgs {
@@ -139,12 +150,44 @@ impl LoadArgs {
             (!self.types.is_empty(), "--type"),
             (!self.nulls.is_empty(), "--null"),
             (self.missing, "--missing"),
+            (self.unpivot, "--unpivot"),
             (self.epoch == Some(EpochUnit::SpreadsheetDays), "--epoch spreadsheet"),
         ];
         flags.into_iter().find(|(is_given, _)| *is_given).map(|(_, flag)| flag)
     }
 
+    /// The given flags without which a later run could read the same rows in another way.
+    pub(super) fn kept_flags(&self) -> KeptFlags {
+        let mut flags = KeptFlags::default();
+        flags.add("--timezone", self.timezone.as_ref().map(|(name, _)| name));
+        flags.add("--datestyle", name_of(&ORDERS, self.datestyle));
+        flags.add("--decimal", name_of(&MARKS, self.decimal));
+        flags.add("--first-year", self.first_year);
+        flags.add("--epoch", name_of(&UNITS, self.epoch));
+        flags.add("--time-expression", self.time_expression.as_ref());
+        for null in &self.nulls {
+            flags.add("--null", Some(null));
+        }
+
+        flags.add("--encoding", self.encoding.as_ref());
+        flags.add("--delimiter", self.delimiter.map(char::from));
+        flags.add("--dialect", name_of(&DIALECTS, self.dialect));
+        flags.add("--header", self.header.map(|has_header| if has_header { "yes" } else { "no" }));
+        flags.add("--skip", self.skip);
+        flags.add("--skip-after-header", Some(self.skip_after_header).filter(|count| *count > 0));
+        flags.add("--skip-footer", Some(self.skip_footer).filter(|count| *count > 0));
+        flags.add("--rows", self.rows.as_ref());
+        flags.add("--no-quotes", self.no_quotes.then_some(""));
+        flags.add("--trim", self.trim.then_some(""));
+        flags.add("--no-path-keys", self.no_path_keys.then_some(""));
+        flags
+    }
+
     pub(super) fn options(&self) -> LoadOptions {
+        let mut format = FormatSettings::default();
+        if let Some((_, zone)) = &self.timezone {
+            format.time_zone = zone.clone();
+        }
         LoadOptions {
             time_column: self.time.clone(),
             time_expression: self.time_expression.clone(),
@@ -168,7 +211,9 @@ impl LoadArgs {
             footer_rows: self.skip_footer.into(),
             rows_path: self.rows.clone(),
             has_whole_objects: self.whole_objects,
-            format: FormatSettings { time_zone: self.timezone.clone(), ..FormatSettings::default() },
+            unpivots: self.unpivot,
+            allowed_losses: self.allow.clone(),
+            format,
         }
     }
 }
@@ -177,6 +222,10 @@ fn one_of<T: Copy + Send + Sync + 'static>(choices: &'static [(&'static str, T)]
     PossibleValuesParser::new(choices.iter().map(|(name, _)| *name)).try_map(move |given| {
         choices.iter().find(|(name, _)| name.eq_ignore_ascii_case(&given)).map(|(_, value)| *value).ok_or("unknown")
     })
+}
+
+fn name_of<T: Copy + PartialEq>(choices: &[(&'static str, T)], given: Option<T>) -> Option<&'static str> {
+    choices.iter().find(|(_, value)| Some(*value) == given).map(|(name, _)| *name)
 }
 
 fn parse_type(text: &str) -> Result<(String, SqlType), &'static str> {
@@ -192,6 +241,8 @@ fn parse_delimiter(text: &str) -> Result<u8, &'static str> {
     }
 }
 
-fn parse_time_zone(text: &str) -> Result<TimeZone, &'static str> {
-    parse_zone(text).ok_or("expected a name such as Europe/Berlin, or an offset such as -04:00")
+/// Also returns the text, since the zone's own name of an offset has SQL's sign.
+fn parse_time_zone(text: &str) -> Result<(String, TimeZone), &'static str> {
+    let zone = parse_zone(text).ok_or("expected a name such as Europe/Berlin, or an offset such as -04:00")?;
+    Ok((text.to_owned(), zone))
 }

@@ -8,6 +8,7 @@ use meridian_planner_files::load::{InputFile, RowHashes};
 use meridian_planner_files::path_keys::PathKey;
 use tokio_postgres::Client;
 
+use super::kept_flags::KeptFlags;
 use super::sources::{identity, plain_path};
 use crate::import::connection::literal;
 
@@ -15,10 +16,10 @@ use crate::import::connection::literal;
 const NAME: &str = "SELECT format('%I.%I', coalesce(current_schema(), 'public'), '_loaded_by_' || current_user)";
 const FIRST_COLUMNS: &str = "table_oid bigint, hash text, file text, loaded_at timestamptz";
 /// The columns that version 0.3.0 has not made.
-const LATER_COLUMNS: [&str; 5] =
-    ["table_name text", "size_bytes bigint", "row_count bigint", "row_hashes text", "path text"];
+const LATER_COLUMNS: [&str; 6] =
+    ["table_name text", "size_bytes bigint", "row_count bigint", "row_hashes text", "path text", "flags text"];
 const HAS_LATER_COLUMNS: &str =
-    "SELECT count(*) > 0 FROM pg_attribute WHERE attrelid = to_regclass($1::text) AND attname = 'row_hashes'";
+    "SELECT count(*) > 0 FROM pg_attribute WHERE attrelid = to_regclass($1::text) AND attname = 'flags'";
 /// Hex digits of the hash with which an identity begins.
 const HASH_DIGITS: usize = 32;
 
@@ -26,6 +27,8 @@ pub(super) struct Ledger {
     name: String,
     /// The name of the table, as a literal.
     table: String,
+    /// The flags of this run.
+    flags: KeptFlags,
     entries: Vec<LedgerEntry>,
 }
 
@@ -40,6 +43,8 @@ struct LedgerEntry {
     size: Option<(u64, u64)>,
     /// Noted only by a role that cannot compare a file with the table.
     row_hashes: Option<RowHashes>,
+    /// The flags of its load. Version 0.3.0 has noted none.
+    flags: Option<KeptFlags>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -75,7 +80,7 @@ pub(super) enum FileHistory {
 
 impl Ledger {
     /// Creates the list if it is missing. It has no entries until [`Self::read`].
-    pub(super) async fn open(client: &Client, table: &str) -> Result<Self, tokio_postgres::Error> {
+    pub(super) async fn open(client: &Client, table: &str, flags: KeptFlags) -> Result<Self, tokio_postgres::Error> {
         let name: String = client.query_one(NAME, &[]).await?.get(0);
         let columns = format!("{FIRST_COLUMNS}, {}, PRIMARY KEY (table_oid, hash)", LATER_COLUMNS.join(", "));
         client.batch_execute(&format!("CREATE TABLE IF NOT EXISTS {name} ({columns})")).await?;
@@ -83,7 +88,7 @@ impl Ledger {
             let actions = LATER_COLUMNS.map(|column| format!("ADD COLUMN IF NOT EXISTS {column}"));
             client.batch_execute(&format!("ALTER TABLE {name} {}", actions.join(", "))).await?;
         }
-        Ok(Self { name, table: literal(table), entries: Vec::new() })
+        Ok(Self { name, table: literal(table), flags, entries: Vec::new() })
     }
 
     /// Forgets the files of an emptied table.
@@ -93,10 +98,10 @@ impl Ledger {
     }
 
     pub(super) async fn read(&mut self, client: &Client) -> Result<(), tokio_postgres::Error> {
-        let Self { name, table, entries } = self;
+        let Self { name, table, entries, .. } = self;
         let query = format!(
             "SELECT table_oid = {table}::regclass::oid::bigint, coalesce(table_name = {table}::regclass::text, false),
-                hash, file, size_bytes, row_count, row_hashes, path FROM {name} ORDER BY loaded_at"
+                hash, file, size_bytes, row_count, row_hashes, path, flags FROM {name} ORDER BY loaded_at"
         );
         for row in client.query(&query, &[]).await? {
             let origin = match (row.get(0), row.get(1)) {
@@ -114,6 +119,7 @@ impl Ledger {
                 path: row.get(7),
                 size,
                 row_hashes,
+                flags: row.get::<_, Option<&str>>(8).and_then(|text| serde_json::from_str(text).ok()),
             });
         }
         Ok(())
@@ -140,6 +146,20 @@ impl Ledger {
         Ok(histories)
     }
 
+    /// The name and the flags of an earlier load that this run lacks. That load is the last one of this file, or else of
+    /// the table. Pipes share their name, and a file that is loaded `again` may correct a flag.
+    pub(super) fn find_lacking_flags(&self, input: &InputFile, again: bool) -> Option<(&str, Vec<String>)> {
+        let is_restored = self.entries.iter().all(|entry| entry.origin != EntryOrigin::Own);
+        let origin = if is_restored { EntryOrigin::Namesake } else { EntryOrigin::Own };
+        let latest_first = || self.entries.iter().rev().filter(move |entry| entry.origin == origin);
+
+        let path = plain_path(input);
+        let same = latest_first().find(|entry| entry.path.as_ref() == Some(&path));
+        let entry = same.or_else(|| latest_first().next())?;
+        let lacking = self.flags.find_lacking(entry.flags.as_ref()?, same.is_some() && !input.is_pipe() && !again);
+        (!lacking.is_empty()).then_some((entry.file.as_str(), lacking))
+    }
+
     /// Notes a file within the transaction of its rows. The key stops another load of it that runs at the same time.
     pub(super) async fn note(
         &self,
@@ -148,17 +168,16 @@ impl Ledger {
         row_count: u64,
         row_hashes: Option<RowHashes>,
     ) -> Result<(), tokio_postgres::Error> {
-        let Self { name, table, entries } = self;
+        let Self { name, table, flags, entries } = self;
         if entries.iter().any(|entry| entry.origin == EntryOrigin::Own && entry.identity == input.identity) {
             return Ok(());
         }
         let file = [&input.identity, &input.name, &plain_path(input)].map(|text| literal(text)).join(", ");
         let row_hashes = row_hashes.map_or("NULL".to_owned(), |hashes| literal(&hashes.to_string()));
-        let values = format!(
-            "{table}::regclass::oid::bigint, {file}, now(), {table}::regclass::text, {}, {row_count}, {row_hashes}",
-            input.size_bytes
-        );
-        let columns = "table_oid, hash, file, path, loaded_at, table_name, size_bytes, row_count, row_hashes";
+        let flags = literal(&serde_json::json!(flags).to_string());
+        let contents = format!("{}, {row_count}, {row_hashes}, {flags}", input.size_bytes);
+        let values = format!("{table}::regclass::oid::bigint, {file}, now(), {table}::regclass::text, {contents}");
+        let columns = "table_oid, hash, file, path, loaded_at, table_name, size_bytes, row_count, row_hashes, flags";
         client.batch_execute(&format!("INSERT INTO {name} ({columns}) VALUES ({values})")).await
     }
 

@@ -4,12 +4,12 @@
 use bytes::Bytes;
 use futures::SinkExt;
 use meridian_planner::line_file::{LineFile, Measurement, PointColumn, PointRole};
-use meridian_planner_files::load::{InputFile, LoadOptions, quoted};
+use meridian_planner_files::load::{AllowedLoss, InputFile, LoadOptions, quoted};
 use tokio::runtime::Handle;
 use tokio_postgres::Client;
 
 use super::arguments::{ConflictAction, LoadArgs};
-use super::report::{comment, gauge, with_progress};
+use super::report::{comment, counted, gauge, with_progress};
 use super::target::{failed, find_key, read_columns};
 use crate::failure::CommandFailure;
 use crate::import::connection::FailureContext;
@@ -34,7 +34,8 @@ pub(super) async fn load_points(
         return Err(CommandFailure::usage(format!("{name} has line protocol, to which {flag} does not apply")));
     }
     // The points of files with different keys would merge.
-    if let Some(key) = input.keys.iter().find(|key| !input.common_keys.contains(key)) {
+    let may_drop = options.allows(AllowedLoss::DroppedColumns);
+    if let Some(key) = input.keys.iter().find(|key| !may_drop || !input.common_keys.contains(key)) {
         return Err(CommandFailure::failed(format!(
             "the path {name} has a key \"{}\", which line protocol cannot take: use --no-path-keys if its points \
              have that tag",
@@ -46,7 +47,7 @@ pub(super) async fn load_points(
     let file =
         with_progress("reading", progress.clone(), async { LineFile::read(input, options) }).await.map_err(failed)?;
     let measurement_count = file.measurements.len();
-    comment(&format!("{name}: line protocol, {measurement_count} measurements"))?;
+    comment(&format!("{name}: line protocol, {}", counted(measurement_count as u64, "measurement")))?;
     if args.table.is_some() && measurement_count > 1 {
         return Err(CommandFailure::failed(format!(
             "{name} has {measurement_count} measurements, each for a table of its own: leave out --table"
@@ -72,8 +73,9 @@ pub(super) async fn load_points(
     let mut reports = Vec::new();
     for (table, merge) in tables.iter().zip(merges) {
         let row_count = client.execute(&merge, &[]).await.tried(&format!("load {name} into {}", table.name))?;
-        let line_count = table.measurement.line_count;
-        reports.push(format!("{name}: {row_count} rows loaded into {}, from {line_count} lines", table.name));
+        let rows = counted(row_count, "row");
+        let lines = counted(table.measurement.line_count, "line");
+        reports.push(format!("{name}: {rows} loaded into {}, from {lines}", table.name));
     }
     client.batch_execute("COMMIT").await.tried(&format!("commit the rows of {name}"))?;
     reports.iter().try_for_each(|report| comment(report))

@@ -50,3 +50,8 @@ pub(super) async fn with_progress<T>(
 pub(super) fn comment(text: &str) -> Result<(), CommandFailure> {
     print_line(&format!("-- {}", text.replace(char::is_control, " ")))
 }
+
+/// `1 row` or `2 rows`.
+pub(super) fn counted(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}

@@ -12,7 +12,7 @@ use tokio_postgres::Client;
 use super::arguments::LoadArgs;
 use super::early_copy::EarlyCopy;
 use super::ledger::FileHistory;
-use super::report::{comment, gauge, with_progress};
+use super::report::{comment, counted, gauge, with_progress};
 use super::sources::is_second_of_equals;
 use super::staging::{RowFilter, StagedFile};
 use super::target::{TargetTable, failed};
@@ -34,7 +34,7 @@ pub(super) async fn load_table(
     inputs: Vec<InputFile>,
     args: &LoadArgs,
 ) -> Result<(), CommandFailure> {
-    let target = TargetTable::open(client, table).await?;
+    let target = TargetTable::open(client, table, args.kept_flags()).await?;
     let histories = find_histories(&target, &inputs, args)?;
 
     let mut seen = HashSet::new();
@@ -51,6 +51,7 @@ pub(super) async fn load_table(
     if due.is_empty() {
         return Ok(());
     }
+    due.iter().try_for_each(|input| check_same_flags(&target, input, args))?;
 
     let options = args.options().for_table(target.columns.as_deref());
     let mut load = TableLoad { is_new: target.columns.is_none(), target, args, options };
@@ -189,10 +190,27 @@ fn find_histories(
     if target.can_compare && !inputs.iter().any(is_second_of_equals) {
         return Ok(vec![FileHistory::Unknown; inputs.len()]);
     }
-    if !args.missing && args.on_conflict.is_none() {
-        comment("the role lacks CREATE, so a second run will load these files again (--on-conflict)")?;
+    if target.columns.is_some() && !args.missing && args.on_conflict.is_none() {
+        return Err(CommandFailure::failed(format!(
+            "this role cannot tell whether {} has these files, since it lacks CREATE for a list of them: \
+             grant that, or use --on-conflict, or --again to load all",
+            target.name
+        )));
     }
     Ok(vec![FileHistory::New; inputs.len()])
+}
+
+fn check_same_flags(target: &TargetTable<'_>, input: &InputFile, args: &LoadArgs) -> Result<(), CommandFailure> {
+    let lacking = target.ledger.as_ref().and_then(|ledger| ledger.find_lacking_flags(input, args.again));
+    match lacking {
+        Some((file, flags)) if !args.new_flags => Err(CommandFailure::failed(format!(
+            "{}: {} got {file} with {}: give that again, or use --new-flags if these rows are to be read otherwise",
+            input.name,
+            target.name,
+            flags.join(" ")
+        ))),
+        _ => Ok(()),
+    }
 }
 
 /// Rejects a comparison that has found some rows of a file in the table, unless the file's history explains them. They
@@ -253,7 +271,7 @@ fn report(file: &LoadFile, row_count: u64, table: &str) -> Result<(), CommandFai
         0 => String::new(),
         count => format!(", and {count} skipped"),
     };
-    comment(&format!("{}: {row_count} rows loaded into {table}{others}", file.input.name))
+    comment(&format!("{}: {} loaded into {table}{others}", file.input.name, counted(row_count, "row")))
 }
 
 /// Reads the files, and prints what was chosen.
@@ -267,7 +285,7 @@ async fn plan(
     let mut files = Vec::new();
     for input in inputs {
         let file = read(input, options).await.map_err(failed)?;
-        comment(&format!("{}: {}, {} rows", file.input.name, file.description(), file.row_count))?;
+        comment(&format!("{}: {}, {}", file.input.name, file.description(), counted(file.row_count, "row")))?;
         files.push(file);
     }
     // A load that resumes must read its files as an uninterrupted one does.

@@ -11,6 +11,7 @@ use tokio::runtime::Handle;
 use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
 
+use super::kept_flags::KeptFlags;
 use super::ledger::Ledger;
 use super::violations::{self, is_of_row};
 use crate::failure::CommandFailure;
@@ -39,12 +40,12 @@ pub(super) struct TargetTable<'a> {
 }
 
 impl<'a> TargetTable<'a> {
-    pub(super) async fn open(client: &'a Client, name: &'a str) -> Result<Self, CommandFailure> {
+    pub(super) async fn open(client: &'a Client, name: &'a str, flags: KeptFlags) -> Result<Self, CommandFailure> {
         let columns = read_columns(client, name).await?;
         let enums = client.query(ENUM_LABELS, &[&name]).await.tried(&format!("look up the enums of {name}"))?;
         let enum_labels = enums.iter().map(|row| (row.get(0), row.get(1))).collect();
         let mut table = Self { client, name, ledger: None, columns, can_compare: false, enum_labels };
-        match table.open_ledger().await {
+        match table.open_ledger(flags).await {
             Err(error) if error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE) => Ok(table),
             opened => opened.tried("read the list of loaded files").map(|()| table),
         }
@@ -143,7 +144,7 @@ impl<'a> TargetTable<'a> {
         })
     }
 
-    async fn open_ledger(&mut self) -> Result<(), tokio_postgres::Error> {
+    async fn open_ledger(&mut self, flags: KeptFlags) -> Result<(), tokio_postgres::Error> {
         let mut is_empty = self.columns.is_none();
         let mut sees_all_rows = false;
         if self.columns.is_some() {
@@ -152,7 +153,7 @@ impl<'a> TargetTable<'a> {
             self.can_compare = sees_all_rows && access.get(1);
         }
 
-        let mut ledger = Ledger::open(self.client, self.name).await?;
+        let mut ledger = Ledger::open(self.client, self.name, flags).await?;
         // Under a policy, a full table can look empty.
         if sees_all_rows {
             is_empty = self.client.query(&format!("SELECT 1 FROM {} LIMIT 1", self.name), &[]).await?.is_empty();

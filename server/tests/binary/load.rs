@@ -1,8 +1,10 @@
 //! `meridian load`: files as people save them, ambiguous and bad files, and loads that resume.
 
 mod formats;
+mod losses;
 mod second_runs;
 mod times;
+mod wide_tables;
 
 use std::io::Write;
 use std::process::Command;
@@ -94,9 +96,6 @@ async fn no_value_changes_silently() {
             "2024-01-31 13:00:00+00|12|1|DE|192.168.100.201|-|"
         ]
     );
-    site.write("codes.csv", "part,prefix\n12E3,+49\n7E1,+1\n");
-    let said = site.load("codes.csv").stdout;
-    assert!(said.contains("part: values like 12E3") && said.contains("prefix: values like +49"), "{said}");
     site.write("both.json", r#"{"t": 1, "T": 2.50, "tags": {"a": [0.10]}}"#);
     site.write("one.json", r#"{"T": 3}"#);
     site.load("both.json one.json --table j");
@@ -234,7 +233,8 @@ async fn the_keys_of_directories_become_columns() {
 
     site.sql.run("CREATE TABLE narrow (n int, pump text, twice int GENERATED ALWAYS AS (n * 2) STORED)").await;
     site.assert_fails("typed --table narrow", "has a key \"day\", which the table lacks");
-    assert!(site.load("typed/day=2024-05-02 --table narrow").stdout.contains("day=2024-05-02: left out"));
+    site.assert_fails("typed/day=2024-05-02 --table narrow", "--allow dropped-columns");
+    site.load("typed/day=2024-05-02 --table narrow --allow dropped-columns");
     assert_eq!(site.sql.one("SELECT * FROM narrow").await, "7|p1|14");
     site.load("plain --table bare --no-path-keys");
     assert_eq!(site.sql.rows("SELECT * FROM bare").await, ["7"; 5]);
@@ -286,7 +286,7 @@ async fn late_digits_clock_changes_and_containers_change_nothing_silently() {
         site.assert_fails("t.csv --datestyle dmy", message);
     }
     site.write("t.csv", "parts\n{1.234}\n");
-    assert!(site.load("t.csv").stdout.contains("parts: the column's type rounds"));
+    site.assert_fails("t.csv", "would round \"{1.234}\"");
 }
 
 #[tokio::test]
@@ -341,14 +341,12 @@ async fn existing_column_types_change_no_value_silently() {
     let columns = "d workday, p price, r real, t timestamptz(0), c time, g real GENERATED ALWAYS AS (r * 2) STORED";
     site.sql.run(&format!("CREATE TABLE t ({columns})")).await;
     site.write("a.csv", "d;p;r;t;g\n01/02/2024;1.234;1;2024-01-01 10:00:00.7;9\n");
-    let said = site.load("a.csv --table t --datestyle dmy --decimal comma").stdout;
-    for note in ["r: the type real rounds", "t: the column's type rounds", "g: left out"] {
-        assert!(said.contains(note), "{note}: {said}");
-    }
+    site.assert_fails("a.csv --table t --datestyle dmy --decimal comma", "--allow dropped-columns");
+    site.load("a.csv --table t --datestyle dmy --decimal comma --allow dropped-columns,rounding");
     assert_eq!(site.sql.one("SELECT d, p, g FROM t").await, "2024-02-01|1234.00|2");
     for (column, value) in [("p", "1.2345"), ("c", "10:00:00+02"), ("t", "2024-01-31 00:15 - 00:30")] {
         site.write("b.csv", format!("{column},r\n{value},1\n"));
-        site.assert_fails("b.csv --table t", &format!("b.csv, line 2, column {column}: "));
+        site.assert_fails("b.csv --table t --new-flags", &format!("b.csv, line 2, column {column}: "));
     }
 
     // The file that is skipped still shows the decimal mark.
@@ -367,9 +365,12 @@ async fn an_ambiguous_file_stops_and_names_the_flag_that_decides() {
         ("time,n\n2024-01-01 10:00 IST,1\n", "--timezone Asia/Kolkata", "2024-01-01 04:30:00+00|1"),
         ("day,n\n7/31/62,1\n", "--first-year 1950", "1962-07-31|1"),
         ("day,n\n31-Jul-49,1\n", "--first-year 1950", "2049-07-31|1"),
+        ("part\n12E3\n", "--type part=text", "12E3"),
+        ("prefix\n+49\n", "--type prefix=bigint", "49"),
         ("a;n\nx;1.234\n", "--decimal comma", "x|1234"),
         ("day,n\n45296,1\n", "--epoch spreadsheet", "2024-01-05|1"),
         ("time,n\n45296.4166666667,1\n", "--epoch spreadsheet", "2024-01-05 10:00:00+00|1"),
+        ("time,n\n45296.4166695602,1\n", "--epoch spreadsheet", "2024-01-05 10:00:00.25+00|1"),
         ("day,n\n,-\n2024-01-05,1\n", "--skip-after-header 1", "2024-01-05|1"),
         ("day,n\nUTC,m/s\n2024-01-05,1\n2024-01-05,1\n", "--skip-after-header 1", "2024-01-05|1"),
         ("a,n\n\"x,1\n", "--no-quotes", "\"x|1"),

@@ -1,4 +1,4 @@
-//! Turns the values of one column into SQL's spelling for their type. A value that the type would change is an error.
+//! Turns the values of one column into SQL's spelling for their type.
 
 use std::borrow::Cow;
 
@@ -16,13 +16,14 @@ use super::dates::{
     with_shared_zone, write_compact, write_reordered,
 };
 use super::file::is_instant;
-use super::numbers::{parse, split_digits, write_number};
+use super::numbers::{count_decimals, parse, split_digits, write_number};
 use super::options::{EpochUnit, LoadOptions, is_missing, show_value};
 use super::record::{CellKind, TextRecord};
 use super::target::TargetColumn;
 use crate::path_keys::PathKey;
 
 /// The conversion of one column's values.
+#[derive(Clone)]
 pub(super) struct ColumnConversion {
     pub position: usize,
     /// The key that has the value of all rows, in place of a position.
@@ -72,9 +73,8 @@ impl ColumnConversion {
             }
             SqlType::Json | SqlType::Jsonb if value == b"null" => out.extend_from_slice(value),
             _ if !value.first().is_some_and(u8::is_ascii_digit) && is_missing(value) => return Ok(false),
-            SqlType::Int2 | SqlType::Int4 | SqlType::Int8 => self.write_scaled(value, Some(0), out)?,
-            SqlType::Numeric(Some((_, scale))) => self.write_scaled(value, usize::try_from(*scale).ok(), out)?,
-            SqlType::Float4 | SqlType::Float8 | SqlType::Numeric(None) => self.write_scaled(value, None, out)?,
+            SqlType::Int2 | SqlType::Int4 | SqlType::Int8 => self.write_integer(value, out)?,
+            SqlType::Float4 | SqlType::Float8 | SqlType::Numeric(_) => self.write_decimal(value, out)?,
             SqlType::Date => {
                 let start = out.len();
                 self.write_instant(value.trim_ascii(), options, out)?;
@@ -100,9 +100,23 @@ impl ColumnConversion {
         Ok(true)
     }
 
-    /// Only zeros may follow `scale` decimals.
-    fn write_scaled(&self, value: &[u8], scale: Option<usize>, out: &mut Vec<u8>) -> Result<(), String> {
+    /// Only zeros may follow the point of an integer.
+    fn write_integer(&self, value: &[u8], out: &mut Vec<u8>) -> Result<(), String> {
         let start = out.len();
+        self.write_decimal(value, out)?;
+        let number = &out[start..];
+        if count_decimals(number).is_some_and(|count| count > 0) {
+            return Err(format!("type {} would round {}", self.target.sql_type, show_value(value)));
+        }
+
+        let point = number.iter().position(|byte| *byte == b'.');
+        if let Some(point) = point.filter(|point| split_digits(&number[point + 1..]).1.is_empty()) {
+            out.truncate(start + point);
+        }
+        Ok(())
+    }
+
+    fn write_decimal(&self, value: &[u8], out: &mut Vec<u8>) -> Result<(), String> {
         match split_digits(value).1 {
             [] => out.extend_from_slice(value),
             [b'.', fraction @ ..] if self.mark == b'.' && split_digits(fraction).1.is_empty() => {
@@ -110,19 +124,6 @@ impl ColumnConversion {
             }
             _ if write_number(value.trim_ascii(), self.mark, out).is_some() => {}
             _ => return Err(format!("{} is not a number; --null reads it as NULL", show_value(value))),
-        }
-        let Some(scale) = scale else { return Ok(()) };
-        let number = &out[start..];
-        let sign_count = usize::from(number.starts_with(b"-"));
-        let (whole, rest) = split_digits(&number[sign_count..]);
-        let (fraction, exponent) = split_digits(rest.strip_prefix(b".").unwrap_or(rest));
-        let power: i64 = exponent.get(1..).and_then(parse).unwrap_or(0);
-        let kept_count = usize::try_from((whole.len() + scale) as i64 + power).unwrap_or(0);
-        if whole.iter().chain(fraction).skip(kept_count).any(|digit| *digit != b'0') {
-            return Err(format!("type {} would round {}", self.target.sql_type, show_value(value)));
-        }
-        if scale == 0 && exponent.is_empty() {
-            out.truncate(start + sign_count + whole.len());
         }
         Ok(())
     }

@@ -315,7 +315,7 @@ impl EpochUnit {
             Self::Milliseconds => "milliseconds since 1970",
             Self::Microseconds => "microseconds since 1970",
             Self::Nanoseconds => "nanoseconds since 1970",
-            Self::SpreadsheetDays => "days of a spreadsheet, rounded to seconds",
+            Self::SpreadsheetDays => "days of a spreadsheet",
         }
     }
 
@@ -334,9 +334,7 @@ impl EpochUnit {
     pub(super) fn write_time(self, number: &[u8], keeps_nanos: bool, out: &mut Vec<u8>) -> Option<()> {
         let ns = self.count_ns(number)?;
         let (us, nanos, zone) = match self {
-            Self::SpreadsheetDays => {
-                ((ns - 25_569 * self.ns() + 500_000_000).div_euclid(1_000_000_000) * 1_000_000, 0, "")
-            }
+            Self::SpreadsheetDays => (round_spreadsheet_ns(ns - 25_569 * self.ns(), number) / 1000, 0, ""),
             _ if keeps_nanos => (ns.div_euclid(1000), ns.rem_euclid(1000), "Z"),
             _ => ((ns + 500).div_euclid(1000), 0, "Z"),
         };
@@ -359,6 +357,16 @@ impl EpochUnit {
         let fraction_ns = parse::<i128>(decimals).unwrap_or(0) * self.ns() / 10i128.pow(decimals.len() as u32);
         Some(if number.starts_with(b"-") { -(whole_ns + fraction_ns) } else { whole_ns + fraction_ns })
     }
+}
+
+/// A fraction of a day only comes close to its time. That is a whole second if the decimals of `number` allow it, and
+/// else a millisecond, the finest unit of spreadsheets.
+fn round_spreadsheet_ns(ns: i128, number: &[u8]) -> i128 {
+    let round = |unit_ns: i128| (ns + unit_ns / 2).div_euclid(unit_ns) * unit_ns;
+    let decimals = split_plain(number).map_or(0, |(_, fraction)| fraction.len().min(18) as u32);
+    let error_ns = EpochUnit::SpreadsheetDays.ns() / 10i128.pow(decimals);
+    let second_ns = round(1_000_000_000);
+    if (ns - second_ns).abs() <= error_ns { second_ns } else { round(1_000_000) }
 }
 
 #[inline]

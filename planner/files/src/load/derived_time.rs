@@ -11,7 +11,8 @@ use super::options::{EpochUnit, LoadOptions, bad_file};
 use super::profile::{ValueClass, widen};
 use super::rows::FileCopy;
 use super::target::TargetColumn;
-use super::time_parts::{DerivedTime, TimePart, TimeParts, parse_clock_us, parse_period_us, parse_span_us};
+use super::time_parts::{DerivedTime, TimePart, TimeParts, parse_span_us};
+use super::time_text::{parse_clock_us, parse_period_us};
 
 const YEAR: &[&str] = &["year", "yr", "yyyy", "yy", "jahr", "año", "ano", "anno", "année", "annee"];
 const QUARTER: &[&str] = &["quarter", "qtr", "quartal", "trimestre"];

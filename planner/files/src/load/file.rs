@@ -10,7 +10,7 @@ use meridian_proto::modifier::cut_name;
 use super::input::InputFile;
 use super::labels::{is_time_label, sql_name};
 use super::layout::{TextFormat, TextLayout, TextSummary};
-use super::options::{LoadOptions, TextDialect, bad_file};
+use super::options::{AllowedLoss, LoadOptions, TextDialect, bad_file};
 use super::other_layouts::{find_other_layout, find_sections};
 use super::parquet_records::for_records;
 use super::profile::{ColumnProfile, ValueClass, ValueSpelling};
@@ -30,8 +30,8 @@ pub struct LoadFile {
     /// `None` for Parquet.
     pub(super) layout: Option<TextLayout>,
     pub(super) columns: Vec<FileColumn>,
-    /// The line of a last row that looks like the totals of the others.
-    pub(super) totals_line: Option<u64>,
+    /// The line and the first word of a last row that looks like the totals of the others.
+    totals: Option<(u64, Vec<u8>)>,
     /// The number of fields in each row, if COPY's CSV format gives the same cells.
     pub(super) standard_width: Option<usize>,
     budget: MemoryBudget,
@@ -77,7 +77,7 @@ impl LoadFile {
             row_count: 0,
             layout: None,
             columns: Vec::new(),
-            totals_line: None,
+            totals: None,
             standard_width: None,
             budget,
         };
@@ -87,6 +87,10 @@ impl LoadFile {
         }
         if file.columns.is_empty() {
             return Err(bad_file(format!("{} has no columns", file.input.name)));
+        }
+        let is_delimited = file.layout.as_ref().is_some_and(|layout| matches!(layout.format, TextFormat::Delimited(_)));
+        if options.unpivots && !is_delimited {
+            return Err(bad_file(format!("--unpivot needs CSV or TSV with one header, unlike {}", file.input.name)));
         }
         file.add_keys(options);
         file.separate_names();
@@ -114,6 +118,7 @@ impl LoadFile {
         };
         let footer = match layout.footer_rows {
             0 => String::new(),
+            1 => ", without the last row".to_owned(),
             count => format!(", without the last {count} rows"),
         };
         format!("{encoding}, delimiter {:?}{escapes}, {top} line {line}{footer}", char::from(dialect.delimiter))
@@ -123,6 +128,23 @@ impl LoadFile {
     #[must_use]
     pub fn is_ambiguous(&self) -> bool {
         self.columns.iter().any(|column| column.profile.is_ambiguous())
+    }
+
+    /// Rejects a last row of totals, which would double every sum. A word that begins other rows too is a category.
+    pub(super) fn check_no_totals(&self, options: &LoadOptions) -> Result<(), SqlError> {
+        let (Some((line, word)), Some(layout)) = (&self.totals, &self.layout) else { return Ok(()) };
+        if options.allows(AllowedLoss::Totals) || layout.dialect().is_none() || self.row_count == 1 {
+            return Ok(());
+        }
+        if layout.repeats_word(&self.input, options, word, *line).map_err(|error| self.input.unreadable(&error))? {
+            return Ok(());
+        }
+        Err(bad_file(format!(
+            "{}: this row looks like totals: use --skip-footer {} to leave it out, or {} to load it",
+            self.place(*line),
+            layout.footer_rows + 1,
+            AllowedLoss::Totals.flag()
+        )))
     }
 
     pub(super) fn lacks_header(&self) -> bool {
@@ -186,7 +208,7 @@ impl LoadFile {
         let (summary, mut profiles) = profile_rows(options, |profile| {
             layout.for_batches(&self.input, options, |batch| {
                 self.row_count += batch.rows.len() as u64;
-                self.totals_line = batch.rows.last().filter(|row| is_totals(&batch, row)).map(|row| row.line);
+                self.totals = batch.rows.last().and_then(|row| Some((row.line, find_totals_word(&batch, row)?.to_vec())));
                 profile(batch);
                 batches_left -= 1;
                 batches_left > 0
@@ -228,7 +250,6 @@ impl LoadFile {
             let name = if own.name.is_empty() { format!("column{}", position + 1) } else { own.name.to_lowercase() };
             let (label, declared) = (own.name.clone(), Some(own.sql_type.clone()));
             let mut column = FileColumn { position, label, name, declared, ..FileColumn::default() };
-            column.profile.add_spelling(ValueSpelling::Nanoseconds, own.has_nanoseconds);
             column.profile.add_spelling(ValueSpelling::Zone, own.sql_type == SqlType::Timestamptz);
             let lacks_zone = matches!(own.sql_type, SqlType::Timestamp | SqlType::Date);
             column.profile.add_spelling(ValueSpelling::NoZone, lacks_zone);
@@ -241,12 +262,15 @@ impl LoadFile {
                 || column.given_type(options).is_some_and(is_instant);
             if is_instant(&own.sql_type) {
                 read.push((position, SqlType::Timestamptz));
-            } else if may_have_times && may_spell_times(&own.sql_type) {
+            } else if may_have_times && may_spell_times(&own.sql_type)
+                || own.has_nanoseconds && own.sql_type.innermost().arrow().is_temporal()
+            {
                 read.push((position, own.sql_type.clone()));
             }
             self.columns.push(column);
         }
-        let (times, spelled): (Vec<_>, Vec<_>) = (0..read.len()).partition(|index| is_instant(&read[*index].1));
+        let (times, others): (Vec<_>, Vec<_>) = (0..read.len()).partition(|index| is_instant(&read[*index].1));
+        let spelled: Vec<_> = others.into_iter().filter(|index| may_spell_times(&read[*index].1)).collect();
         let types: Vec<_> = spelled.iter().map(|index| read[*index].clone()).collect();
         let (mut rows, mut record) = (file.rows(read.clone(), options.format.clone()), TextRecord::default());
         while !read.is_empty()
@@ -353,11 +377,10 @@ pub(super) fn may_spell_times(sql_type: &SqlType) -> bool {
     matches!(sql_type, SqlType::Int4 | SqlType::Int8 | SqlType::Float8 | SqlType::Numeric(_) | SqlType::Text)
 }
 
-fn is_totals(batch: &RowBatch, row: &RowSpan) -> bool {
-    let first = batch.cells[row.cells.clone()]
-        .iter()
-        .map(|cell| batch.value(*cell))
-        .find(|value| !value.is_empty())
-        .unwrap_or_default();
-    ["total", "totals", "grand total", "sum"].iter().any(|word| word.as_bytes().eq_ignore_ascii_case(first))
+/// The first value of a row, if it is a word like `Total:`.
+fn find_totals_word<'a>(batch: &'a RowBatch, row: &RowSpan) -> Option<&'a [u8]> {
+    const WORDS: [&str; 8] = ["total", "totals", "grand total", "sum", "summe", "gesamt", "totale", "totaal"];
+    let first = batch.cells[row.cells.clone()].iter().map(|cell| batch.value(*cell)).find(|value| !value.is_empty())?;
+    let bare = first.strip_suffix(b":").unwrap_or(first);
+    WORDS.iter().any(|word| word.as_bytes().eq_ignore_ascii_case(bare)).then_some(first)
 }

@@ -12,10 +12,10 @@ use super::dates::{DATE_ORDERS, LIKELY_SPREADSHEET_DAYS};
 use super::file::{FileColumn, LoadFile, is_instant, may_spell_times};
 use super::labels::{is_id_label, is_time_label, order_of, unit_of};
 use super::numbers::NumberKind;
-use super::options::{EpochUnit, LoadOptions, show_value};
+use super::options::{AllowedLoss, EpochUnit, LoadOptions, show_value};
 use super::profile::{DECIMAL_MARKS, ExampleValue, PossibleReadings, ValueClass, ValueSpelling};
 use super::target::TargetColumn;
-use super::time_parts::YEARS;
+use super::time_text::YEARS;
 
 /// The readings that the columns of numbers and of dates exclude.
 #[derive(Clone, Copy, Default)]
@@ -78,7 +78,11 @@ impl ColumnInference<'_> {
         }
         Ok(Some(match class {
             ValueClass::Boolean => SqlType::Bool,
-            ValueClass::Number => self.number_type()?,
+            ValueClass::Number => {
+                let number = self.number_type()?;
+                self.check_no_codes(&number)?;
+                number
+            }
             ValueClass::QuotedNumber if self.has_quoted_times() => {
                 Some(self.number_type()?).filter(is_instant).unwrap_or(SqlType::Text)
             }
@@ -104,6 +108,7 @@ impl ColumnInference<'_> {
             mark = DECIMAL_MARKS[self.mark()?];
         }
         if is_instant(&target.sql_type) && !is_verbatim {
+            self.check_no_periods()?;
             (order, epoch) = (self.order()?, self.epoch());
             match (profile.first_number(), epoch) {
                 (None, _) => {}
@@ -171,10 +176,7 @@ impl ColumnInference<'_> {
         let is_grouped = has(other_mark) || has(ValueSpelling::GroupedOtherwise);
         let notes = [
             ((lacks_zone || has(ValueSpelling::NoZone)) && *sql_type == SqlType::Timestamptz, zone.as_str()),
-            (
-                (has_zone || has(ValueSpelling::Zone)) && *sql_type == SqlType::Timestamp,
-                "the type timestamp drops the zones of the times",
-            ),
+            (has_zone && *sql_type == SqlType::Timestamp, "the type timestamp gets these times in UTC"),
             (conversion.spans_clock_change, "clocks change within these times, so the order of the rows counts"),
             (
                 has(ValueSpelling::Abbreviation) && is_time,
@@ -191,12 +193,9 @@ impl ColumnInference<'_> {
                 has(ValueSpelling::ShortYear) && is_time && self.options.first_year.is_none(),
                 "years of two digits begin with 1970 (--first-year)",
             ),
-            (has(ValueSpelling::Period) && is_time, "in times like 08:00-09:00, the second part is read as the zone"),
+            (profile.first_period.is_some() && is_time, "in times like 08:00-09:00, the second part is read as the zone"),
             (has(ValueSpelling::AccountantMinus) && is_number, "numbers like (5) and 5- are negative"),
-            (has(ValueSpelling::PlusSign) && is_number, "values like +49 are numbers, and lose their sign (--type)"),
-            (has(ValueSpelling::BareExponent) && is_number, "values like 12E3 are numbers with an exponent (--type)"),
         ];
-        self.note_rounding(&conversion.target);
         notes.into_iter().filter(|(applies, _)| *applies).for_each(|(_, note)| self.note(note));
         for marker in profile.markers.iter().filter(|_| !conversion.is_verbatim) {
             let is_json = matches!(sql_type, SqlType::Json | SqlType::Jsonb);
@@ -228,37 +227,27 @@ impl ColumnInference<'_> {
             && (first..last).step_by(7).take(STEPS_MAX).chain([last]).any(|day| offset(day) != offset(first))
     }
 
-    /// Tells where the type of a column keeps fewer digits than the values may have.
-    fn note_rounding(&mut self, target: &TargetColumn) {
-        let FileColumn { declared, profile, .. } = self.column;
-        let exact = (1 << NumberKind::WideInteger as u8) | (1 << NumberKind::Numeric as u8);
-        let note = match (target.sql_type.innermost(), declared.as_ref().map(SqlType::innermost)) {
-            (SqlType::Timestamptz | SqlType::Timestamp | SqlType::Time | SqlType::Interval, _)
-                if target.has_modifier =>
-            {
-                "the column's type rounds the fractions of seconds".to_owned()
-            }
-            // The loader itself checks only plain decimals against a scale.
-            (SqlType::Numeric(digits), _)
-                if target.has_modifier && (digits.is_none() || matches!(target.sql_type, SqlType::Array(_))) =>
-            {
-                "the column's type rounds to its scale".to_owned()
-            }
-            (wanted, Some(own)) if wanted == own || *own == SqlType::Int2 => return,
-            (SqlType::Float4, _) => "the type real rounds to about 7 digits".to_owned(),
-            (SqlType::Float8, own)
-                if matches!(own, Some(SqlType::Int8 | SqlType::Numeric(_)))
-                    || profile.number_kinds.iter().any(|kinds| kinds & exact != 0) =>
-            {
-                "the type double precision rounds to about 16 digits".to_owned()
-            }
-            (SqlType::Numeric(Some((_, scale))), Some(SqlType::Numeric(Some((_, own))))) if own <= scale => return,
-            (SqlType::Numeric(Some((_, scale))), Some(own)) if !own.arrow().is_integer() => {
-                format!("the column's type rounds to {scale} decimals")
-            }
-            _ => return,
-        };
-        self.note(&note);
+    /// Rejects times like `08:00-09:00`, unless other values of the column show that their end is an offset.
+    fn check_no_periods(&self) -> Result<(), SqlError> {
+        let profile = &self.column.profile;
+        let Some(period) = &profile.first_period else { return Ok(()) };
+        if profile.has_offsets_like_periods() || self.options.allows(AllowedLoss::Offsets) {
+            return Ok(());
+        }
+        let flags = format!("use --time-expression, or {} if it ends with a zone", AllowedLoss::Offsets.flag());
+        Err(self.reject(period, &format!("may be a period: {flags}")))
+    }
+
+    /// Rejects numbers that may be codes, such as `+49` and `12E3`. A minus or a fraction shows that they are none.
+    fn check_no_codes(&self, number: &SqlType) -> Result<(), SqlError> {
+        let FileColumn { name, profile, declared, .. } = self.column;
+        let Some(code) = &profile.first_possible_code else { return Ok(()) };
+        let has_minus = profile.number_range.is_some_and(|(min, _)| min < 0);
+        if declared.is_some() || is_instant(number) || has_minus || profile.marks.first.is_some() {
+            return Ok(());
+        }
+        let flags = format!("use --type {name}=text or --type {name}={}", spell_type(number));
+        Err(self.reject(code, &format!("may be a code or a number: {flags}")))
     }
 
     /// Whether strings of digits are the times of a column.
@@ -328,8 +317,7 @@ impl ColumnInference<'_> {
             None if YEARS.contains(&min) && YEARS.contains(&max) => Ok(plain),
             _ if is_chosen || self.likely_epoch().is_some() => Ok(SqlType::Timestamptz),
             None if may_be_days && self.column.declared.is_none() && !self.has_other_time() => {
-                let number = if plain == SqlType::Float8 { "float8".to_owned() } else { plain.to_string() };
-                let flags = format!("use --epoch spreadsheet, or --type {name}={number}");
+                let flags = format!("use --epoch spreadsheet, or --type {name}={}", spell_type(&plain));
                 Err(self.reject(&profile.classes[0].2, &format!("may be a date of a spreadsheet: {flags}")))
             }
             _ => Ok(plain),
@@ -422,4 +410,9 @@ impl ColumnInference<'_> {
     fn reject(&self, ExampleValue { line, value }: &ExampleValue, reason: &str) -> SqlError {
         self.file.bad_value(*line, &self.column.name, &format!("{value} {reason}"))
     }
+}
+
+/// The type of a number in one word, for a flag.
+fn spell_type(number: &SqlType) -> String {
+    if *number == SqlType::Float8 { "float8".to_owned() } else { number.to_string() }
 }

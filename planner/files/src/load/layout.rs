@@ -18,6 +18,7 @@ use super::prometheus_dump::{DUMP_COLUMNS, for_samples, is_dump};
 use super::record::{CellKind, CsvDialect, CsvSyntax, TextRecord, malformed};
 use super::row_batch::RowBatch;
 use super::sections::{SectionReader, is_annotated};
+use super::wide_tables::WideColumns;
 
 /// In rising order of preference: commas also occur within numbers and sentences.
 const DELIMITERS: [u8; 4] = *b",|;\t";
@@ -45,6 +46,8 @@ pub(super) struct TextLayout {
     names: Vec<String>,
     /// The path of the time within each row of JSON, if it lies in a nested object.
     time_path: Option<String>,
+    /// The columns that become rows.
+    wide: Option<WideColumns>,
 }
 
 #[derive(Clone)]
@@ -122,6 +125,7 @@ impl TextLayout {
             footer_rows: 0,
             names: Vec::new(),
             time_path: None,
+            wide: None,
         }
     }
 
@@ -179,11 +183,13 @@ impl TextLayout {
             |value: &[u8]| if has_header { String::from_utf8_lossy(value).trim().to_owned() } else { String::new() };
         // COPY quotes no header, not even with FORCE_QUOTE.
         let has_quoted_nulls = has_header && is_all_quoted(top) && !dialect.keeps_blank_rows;
+        let names: Vec<String> = top.values().map(name).collect();
         Ok(Self {
             has_header,
             has_padded_header: has_header && top.cells.iter().any(|(_, kind)| *kind == CellKind::Trimmed),
             footer_rows: options.footer_rows,
-            names: top.values().map(name).collect(),
+            wide: if options.unpivots { Some(WideColumns::find(&names)?) } else { None },
+            names,
             ..Self::new(encoding, TextFormat::Delimited(CsvDialect { has_quoted_nulls, ..dialect }), top.line - 1)
         })
     }
@@ -197,6 +203,11 @@ impl TextLayout {
 
     pub(super) fn delimiter(&self) -> Option<u8> {
         self.dialect().map(|dialect| dialect.delimiter)
+    }
+
+    /// Whether the header has times that `--unpivot` would turn into rows.
+    pub(super) fn has_times_as_labels(&self) -> bool {
+        self.wide.is_none() && WideColumns::find(&self.names).is_ok()
     }
 
     pub(super) fn rows_path(&self) -> Option<&String> {
@@ -215,8 +226,12 @@ impl TextLayout {
         let mut summary = TextSummary::default();
         match &self.format {
             TextFormat::Delimited(dialect) => {
-                self.for_delimited_rows(self.open_rows(text, *dialect, options)?, visit)?;
-                summary.names.clone_from(&self.names);
+                let reader = self.open_rows(text, *dialect, options)?;
+                match &self.wide {
+                    Some(wide) => self.for_delimited_rows(reader, |row| wide.for_rows(row, &mut visit))?,
+                    None => self.for_delimited_rows(reader, visit)?,
+                }
+                summary.names.clone_from(self.wide.as_ref().map_or(&self.names, |wide| &wide.names));
             }
             TextFormat::Sections { dialect, is_annotated } => {
                 let lines = DelimitedReader::open(text, *dialect, self.skipped_lines)?;
@@ -239,6 +254,16 @@ impl TextLayout {
             }
         }
         Ok(summary)
+    }
+
+    /// Whether a row above `line` begins with this word too.
+    pub(super) fn repeats_word(&self, input: &InputFile, options: &LoadOptions, word: &[u8], line: u64) -> io::Result<bool> {
+        let mut is_found = false;
+        self.for_rows(input, options, |row| {
+            is_found = row.line < line && row.values().find(|value| !value.is_empty()) == Some(word);
+            !is_found
+        })?;
+        Ok(is_found)
     }
 
     /// The number of rows from the first that does not fit on, if they are only remarks: a blank line or `#` sets them
@@ -299,7 +324,7 @@ impl TextLayout {
             is_wanted
         };
         let summary = match self.format {
-            TextFormat::Delimited(dialect) if self.footer_rows == 0 => {
+            TextFormat::Delimited(dialect) if self.footer_rows == 0 && self.wide.is_none() => {
                 let reader = self.open_rows(input.text(self.encoding)?, dialect, options)?;
                 // In a single column, the value `\.` would end COPY's data.
                 let suits_copy = DELIMITERS.contains(&dialect.delimiter)
@@ -592,13 +617,17 @@ fn find_top<'a>(
         |value: &[u8]| options.table_columns.iter().any(|(name, _)| name.as_bytes().eq_ignore_ascii_case(value));
     let has_header = match options.has_header {
         Some(given) => given,
+        None if options.unpivots => true,
         // A row of data may lack all its numbers. A header leaves at most the first column without a name.
         None if !has_data(top) && (label_count(top) > 0 || typed.iter().all(|index| *index == 0)) => true,
         None if counts_columns(top) && !rows.get(index + 1).is_some_and(counts_columns) => true,
         None if has_data(top) && label_count(top) == 0 && is_like_data => false,
         None if top.values().all(is_column) => true,
         None if has_data(top) && width == options.table_columns.len() && !top.values().any(is_column) => false,
-        None => return Err(malformed(top.line, "this row may be the header or data: use --header yes or --header no")),
+        None => {
+            let flags = "use --header yes or --header no, or --unpivot if its times name the columns";
+            return Err(malformed(top.line, &format!("this row may be the header or data: {flags}")));
+        }
     };
     let below = rows[index + 1..].get(options.rows_after_header..).unwrap_or_default();
     // A dash is the unit of a plain number. It stands for a missing value if later rows lack all values too.

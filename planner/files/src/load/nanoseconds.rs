@@ -14,7 +14,7 @@ use super::profile::ValueSpelling;
 use super::rows::FileCopy;
 use super::target::TargetColumn;
 
-/// The columns that a new table needs for the nanoseconds of its times. A type from `--type` rounds them instead.
+/// The columns that a new table needs for the nanoseconds of its times.
 pub(super) fn find_nanos_columns(
     copies: &mut [FileCopy],
     columns: &[TargetColumn],
@@ -27,7 +27,7 @@ pub(super) fn find_nanos_columns(
             let conversion = &copy.conversions[index];
             let Some(name) = nanos_name(&conversion.target) else { continue };
             let is_taken = columns.iter().chain(&added).any(|other| other.name == name);
-            if is_taken || column.given_type(options).is_some() || !may_have_nanos(column, conversion) {
+            if is_taken || !may_have_nanos(column, conversion) {
                 continue;
             }
 
@@ -54,12 +54,8 @@ pub(super) fn assign_nanos_columns(copy: &mut FileCopy, columns: &[TargetColumn]
             conversion.nanos = columns.iter().find(fits).cloned();
         }
 
-        let is_time = conversion.target.sql_type.innermost().arrow().is_temporal();
-        let is_fine = column.profile.has_spelling(ValueSpelling::Nanoseconds) && conversion.epoch.is_none();
         if let Some(nanos) = &conversion.nanos {
             notes.insert(format!("{}: digits beyond microseconds are kept in {}", column.name, nanos.name));
-        } else if is_time && (is_fine || may_have_nanos(column, conversion)) {
-            notes.insert(format!("{}: times are rounded to microseconds", column.name));
         }
     }
     notes
@@ -73,7 +69,7 @@ fn nanos_name(time: &TargetColumn) -> Option<String> {
     (is_timestamp && has_room).then_some(name)
 }
 
-fn may_have_nanos(column: &FileColumn, conversion: &ColumnConversion) -> bool {
+pub(super) fn may_have_nanos(column: &FileColumn, conversion: &ColumnConversion) -> bool {
     let profile = &column.profile;
     match conversion.epoch {
         _ if conversion.is_verbatim => profile.has_spelling(ValueSpelling::StoredNanoseconds),

@@ -105,7 +105,18 @@ pub(super) fn is_kept_by_float(number: &[u8]) -> bool {
     if is_printed_float(number) {
         return true;
     }
-    let Some(float) = parse::<f64>(number).filter(|float| float.is_normal()) else { return true };
+    parse::<f64>(number).is_none_or(|float| !float.is_normal() || has_digits_of(number, float))
+}
+
+/// Like [`is_kept_by_float`], for a float4.
+pub(super) fn is_kept_by_real(number: &[u8]) -> bool {
+    /// A float4 keeps every number of this length.
+    const SHORT_BYTES_MAX: usize = 6;
+    number.len() <= SHORT_BYTES_MAX
+        || parse::<f32>(number).is_none_or(|float| !float.is_normal() || has_digits_of(number, float))
+}
+
+fn has_digits_of(number: &[u8], float: impl std::fmt::LowerExp) -> bool {
     let digits = |text: &[u8]| {
         let mantissa = text.iter().take_while(|byte| !byte.eq_ignore_ascii_case(&b'e'));
         let all: String = mantissa.filter(|byte| byte.is_ascii_digit()).map(|byte| char::from(*byte)).collect();
@@ -115,6 +126,15 @@ pub(super) fn is_kept_by_float(number: &[u8]) -> bool {
     let decimals = written.len().saturating_sub(1);
     // Programs print the shortest digits that tell a float apart, or a fixed number of them.
     written == digits(format!("{float:e}").as_bytes()) || written == digits(format!("{float:.decimals$e}").as_bytes())
+}
+
+/// The place of the last digit that is not zero in a number of SQL's spelling: 2 for `0.250`, and -2 for `300`.
+pub(super) fn count_decimals(number: &[u8]) -> Option<i32> {
+    let (whole, rest) = split_digits(number.strip_prefix(b"-").unwrap_or(number));
+    let (fraction, exponent) = split_digits(rest.strip_prefix(b".").unwrap_or(rest));
+    let power: i16 = exponent.get(1..).and_then(parse).unwrap_or(0);
+    let zero_count = whole.iter().chain(fraction).rev().position(|digit| *digit != b'0')?;
+    Some(fraction.len() as i32 - zero_count as i32 - i32::from(power))
 }
 
 /// The fast path of [`is_kept_by_float`]: whether a plain decimal is its nearest float, rounded to its own decimals.

@@ -35,12 +35,30 @@ pub struct LoadOptions {
     pub rows_path: Option<String>,
     /// Whether a single outermost object is a row, even if it holds a table.
     pub has_whole_objects: bool,
+    /// Whether the columns whose labels are times become rows.
+    pub unpivots: bool,
+    pub allowed_losses: Vec<AllowedLoss>,
     /// Has the zone of times that name none.
     pub format: FormatSettings,
     /// The reading of a local time that a change of clocks leaves open.
     pub clock_choice: Option<ClockChoice>,
     /// The columns of the table, if it exists. They tell a header from a row of data, and times from numbers.
     pub table_columns: Vec<(String, SqlType)>,
+}
+
+/// A difference between a file and its table, which stops a load unless `--allow` names it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AllowedLoss {
+    /// A column's type has fewer digits than a value.
+    Rounding,
+    /// A time with an offset enters a timestamp.
+    DroppedZones,
+    /// The table generates a column of the file, or lacks a key that all paths share.
+    DroppedColumns,
+    /// The last row may be the totals of the others.
+    Totals,
+    /// The end of `08:00-09:00` is read as a zone.
+    Offsets,
 }
 
 /// The meaning of quotes and backslashes in a delimited file.
@@ -71,7 +89,29 @@ pub enum EpochUnit {
     SpreadsheetDays,
 }
 
+impl AllowedLoss {
+    pub const NAMES: [(&'static str, Self); 5] = [
+        ("rounding", Self::Rounding),
+        ("dropped-zones", Self::DroppedZones),
+        ("dropped-columns", Self::DroppedColumns),
+        ("totals", Self::Totals),
+        ("offsets", Self::Offsets),
+    ];
+
+    /// The flag that allows it.
+    #[must_use]
+    pub fn flag(self) -> String {
+        let (name, _) = Self::NAMES.iter().find(|(_, loss)| *loss == self).expect("each loss has a name");
+        format!("--allow {name}")
+    }
+}
+
 impl LoadOptions {
+    #[must_use]
+    pub fn allows(&self, loss: AllowedLoss) -> bool {
+        self.allowed_losses.contains(&loss)
+    }
+
     #[inline]
     pub(super) fn is_null(&self, value: &[u8]) -> bool {
         self.nulls.iter().any(|null| null.as_bytes() == value)

@@ -28,7 +28,8 @@ pub(super) fn find_other_layout(input: &InputFile, options: &LoadOptions) -> io:
 
 /// The layout of a file with several headers. Fails if it has some, but they do not explain all rows.
 pub(super) fn find_sections(input: &InputFile, options: &LoadOptions) -> io::Result<Option<TextLayout>> {
-    if options.has_header == Some(false) || options.footer_rows > 0 || options.rows_after_header > 0 {
+    let skips_rows = options.footer_rows > 0 || options.rows_after_header > 0;
+    if options.has_header == Some(false) || options.unpivots || skips_rows {
         return Ok(None);
     }
     let Ok(Some(layout)) = TextLayout::detect_sections(input, options) else { return Ok(None) };

@@ -50,9 +50,9 @@ pub(super) enum ValueSpelling {
     Clock,
     Zone,
     NoZone,
-    /// More than six decimals, or a type of Parquet that may have them.
+    /// More than six decimals.
     Nanoseconds,
-    /// A timestamp of Parquet that is no whole number of microseconds.
+    /// A time of Parquet that is no whole number of microseconds.
     StoredNanoseconds,
     ShortYear,
     /// A number that is no time like 20240131.
@@ -61,13 +61,7 @@ pub(super) enum ValueSpelling {
     NotPlain,
     /// `(5)` or `5-`.
     AccountantMinus,
-    /// `+49`, which may be a code.
-    PlusSign,
-    /// `12E3`, which may be a code.
-    BareExponent,
     Trimmed,
-    /// `08:00-09:00`, whose end can be read as a zone.
-    Period,
     /// `IST`, which stands for several zones.
     Abbreviation,
     /// `1,234`, `1.234` and `1 234`.
@@ -113,6 +107,10 @@ pub(super) struct ColumnProfile {
     pub number_range: Option<(i64, i64)>,
     /// Earliest and latest time, to within a day.
     pub time_range_us: Option<(i64, i64)>,
+    /// The first value like `08:00-09:00`, whose end can be read as a zone.
+    pub first_period: Option<ExampleValue>,
+    /// The first number like `+49` or `12E3`, which may be a code.
+    pub first_possible_code: Option<ExampleValue>,
     /// A bit for each [`ValueSpelling`].
     spellings: u32,
     /// Number of the values like `08:00-09:00`, and their first few different ends.
@@ -246,7 +244,7 @@ impl ColumnProfile {
             CellKind::String if self.try_number(value, line) => ValueClass::QuotedNumber,
             _ if value.len() < 5 => ValueClass::Text,
             _ if is_period(value) => {
-                self.add_spelling(ValueSpelling::Period, true);
+                self.first_period.get_or_insert_with(|| ExampleValue { line, value: show_value(value) });
                 self.periods.0 += 1;
                 if self.periods.1.len() <= OFFSETS_MAX {
                     self.periods.1.insert(value[value.len() - "-00:00".len()..].to_vec());
@@ -259,7 +257,10 @@ impl ColumnProfile {
                 self.last_date.extend_from_slice(value);
                 ValueClass::Date
             }
-            _ if is_time_of_day(value) && self.parses_as_time(value, options) => ValueClass::Time,
+            _ if is_time_of_day(value) && self.parses_as_time(value, options) => {
+                self.add_spelling(ValueSpelling::Nanoseconds, has_nanoseconds(value));
+                ValueClass::Time
+            }
             _ if is_uuid(value) => ValueClass::Uuid,
             _ => ValueClass::Text,
         }
@@ -317,8 +318,10 @@ impl ColumnProfile {
             self.add_spelling(ValueSpelling::NotCompact, !is_compact(value));
         }
         self.add_spelling(ValueSpelling::AccountantMinus, matches!(rest, [.., b')' | b'-']));
-        self.add_spelling(ValueSpelling::PlusSign, value[0] == b'+' && split_digits(&value[1..]).1.is_empty());
-        self.add_spelling(ValueSpelling::BareExponent, matches!(rest, [b'e' | b'E', b'0'..=b'9', ..]));
+        let has_plus = value[0] == b'+' && split_digits(&value[1..]).1.is_empty();
+        if has_plus || matches!(rest, [b'e' | b'E', b'0'..=b'9', ..]) {
+            self.first_possible_code.get_or_insert_with(|| ExampleValue { line, value: show_value(value) });
+        }
         self.add_spelling(ValueSpelling::Nanoseconds, rest.len() > ".123456".len());
         match rest {
             [b',', ..] => self.add_spelling(ValueSpelling::GroupedByComma, true),
@@ -371,11 +374,10 @@ impl ColumnProfile {
             self.finish();
         }
         if is_date {
-            let is_fine = |part: &[u8]| split_digits(part).0.len() > 6;
             self.add_spelling(ValueSpelling::Clock, has_clock(value));
             self.add_spelling(ValueSpelling::Abbreviation, has_abbreviation(value));
             self.add_spelling(if has_zone(value) { ValueSpelling::Zone } else { ValueSpelling::NoZone }, true);
-            self.add_spelling(ValueSpelling::Nanoseconds, value.split(|byte| *byte == b'.').skip(1).any(is_fine));
+            self.add_spelling(ValueSpelling::Nanoseconds, has_nanoseconds(value));
         }
         is_date
     }
@@ -398,6 +400,10 @@ impl PossibleReadings {
             self.conflict.get_or_insert_with(example);
         }
     }
+}
+
+fn has_nanoseconds(time: &[u8]) -> bool {
+    time.split(|byte| *byte == b'.').skip(1).any(|part| split_digits(part).0.len() > 6)
 }
 
 #[inline]

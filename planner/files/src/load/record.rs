@@ -57,6 +57,20 @@ impl TextRecord {
         self.bytes.extend_from_slice(value);
     }
 
+    /// Appends a cell of another row, with the spaces that were around it.
+    pub(super) fn push_from(&mut self, other: &Self, index: usize) {
+        let (value, kind) = other.cell(index);
+        let (padded, _) = other.padded_cell(index);
+        let space_count = padded.iter().take_while(|byte| **byte == b' ').count().min(padded.len() - value.len());
+
+        // The commas keep the spaces of two cells apart.
+        self.bytes.push(b',');
+        let start = self.bytes.len() + space_count;
+        self.cells.push((start..start + value.len(), kind));
+        self.bytes.extend_from_slice(padded);
+        self.bytes.push(b',');
+    }
+
     pub(super) fn values(&self) -> impl Iterator<Item = &[u8]> {
         (0..self.cells.len()).map(|index| self.cell(index).0)
     }

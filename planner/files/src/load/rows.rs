@@ -366,6 +366,17 @@ impl FileCopy {
         &self,
         columns: &[usize],
         options: &LoadOptions,
+        visit: impl FnMut(u64, &TextRecord) -> Result<bool, SqlError>,
+    ) -> Result<(), SqlError> {
+        let conversions: Vec<_> = columns.iter().map(|index| &self.conversions[*index]).collect();
+        self.for_cells(&conversions, options, visit)
+    }
+
+    /// Like [`Self::for_records`], for any conversions of the file's columns.
+    pub(super) fn for_cells(
+        &self,
+        conversions: &[&ColumnConversion],
+        options: &LoadOptions,
         mut visit: impl FnMut(u64, &TextRecord) -> Result<bool, SqlError>,
     ) -> Result<(), SqlError> {
         let input = &self.file.input;
@@ -377,21 +388,20 @@ impl FileCopy {
         };
         match &self.file.layout {
             Some(layout) => drop(layout.for_rows(input, options, visit).map_err(|error| input.unreadable(&error))?),
-            None => self.for_parquet_rows(columns, options, visit)?,
+            None => self.for_parquet_rows(conversions, options, visit)?,
         }
         failure.map_or(Ok(()), Err)
     }
 
     fn for_parquet_rows(
         &self,
-        columns: &[usize],
+        conversions: &[&ColumnConversion],
         options: &LoadOptions,
         mut visit: impl FnMut(&TextRecord) -> bool,
     ) -> Result<(), SqlError> {
         let changed = || self.file.input.unreadable(&io::Error::other("it has changed since the load began"));
         let file = self.file.open_parquet()?.ok_or_else(changed)?;
-        let conversions = columns.iter().map(|index| &self.conversions[*index]);
-        let types = conversions.filter(|conversion| conversion.key.is_none()).map(|conversion| {
+        let types = conversions.iter().filter(|conversion| conversion.key.is_none()).map(|conversion| {
             let own = file.columns.get(conversion.position)?;
             // Only a text has room for the nanoseconds of a timestamp.
             if conversion.is_verbatim && conversion.nanos.is_some() {
@@ -403,6 +413,7 @@ impl FileCopy {
         });
         let mut types = types.collect::<Option<Vec<_>>>().ok_or_else(changed)?;
         types.sort_by_key(|(position, _)| *position);
+        types.dedup();
         let (mut rows, mut record) = (file.rows(types.clone(), options.format.clone()), TextRecord::default());
         while let Some(batch) = rows.next_batch()?
             && for_records(&batch, &types, &mut record, &mut visit)

@@ -15,9 +15,10 @@ use super::inference::{ColumnInference, ReadingEvidence};
 use super::json_document::WHOLE_HINT;
 use super::labels::sql_name;
 use super::layout::TextFormat;
+use super::losses::check_losses;
 use super::nanoseconds::{assign_nanos_columns, find_nanos_columns};
 use super::numbers::NumberKind;
-use super::options::{LoadOptions, TextDialect, bad_file};
+use super::options::{AllowedLoss, LoadOptions, TextDialect, bad_file};
 use super::profile::{ValueSpelling, widen};
 use super::rows::FileCopy;
 use super::target::TargetColumn;
@@ -48,6 +49,7 @@ impl TablePlan {
         options: &LoadOptions,
     ) -> Result<Self, SqlError> {
         check_read_alike(&files)?;
+        files.iter().try_for_each(|file| file.check_no_totals(options))?;
         keep_labels(&mut files);
         if existing.is_none() {
             check_has_rows(&files, options)?;
@@ -64,12 +66,12 @@ impl TablePlan {
             (BTreeSet::new(), ReadingEvidence::of(files.iter().chain(loaded)), existing.is_none());
         let columns = existing.map_or_else(|| infer_columns(&files, overall, options, &mut notes), Ok)?;
         if !is_new {
-            notes.extend(drop_common_keys(&mut files, &columns)?);
+            notes.extend(drop_common_keys(&mut files, &columns, options)?);
             files.iter().try_for_each(|file| check_rows_path(file, &columns, options))?;
         }
         let mut copies = Vec::new();
         for mut file in files {
-            notes.extend(drop_generated(&mut file, &columns));
+            notes.extend(drop_generated(&mut file, &columns, options)?);
             let (evidence, mut conversions) = ([ReadingEvidence::of(from_ref(&file)), overall], Vec::new());
             for column in &file.columns {
                 let mut target = find_target(&file, column, &columns, is_new)?.clone();
@@ -80,9 +82,6 @@ impl TablePlan {
                 conversions.push(inference.conversion(target)?);
             }
             notes.extend(keep_spaces(&file, &mut conversions, options));
-            notes.extend(file.totals_line.map(|line| {
-                format!("{}: line {line} looks like totals, and is loaded as a row (--skip-footer 1)", file.input.name)
-            }));
             if file.layout.is_none() && !options.nulls.is_empty() {
                 notes.insert("--null has no effect on Parquet, except on times that are numbers or strings".to_owned());
             }
@@ -101,6 +100,7 @@ impl TablePlan {
             plan.partition(options)?;
         }
         plan.keep_nanoseconds(is_new, options)?;
+        plan.copies.iter().try_for_each(|copy| check_losses(copy, options))?;
         plan.copies.iter_mut().try_for_each(|copy| copy.resolve_clock_changes(options))?;
         Ok(plan)
     }
@@ -125,6 +125,11 @@ impl TablePlan {
     }
 
     fn partition(&mut self, options: &LoadOptions) -> Result<(), SqlError> {
+        let mut layouts = self.copies.iter().filter_map(|copy| copy.file.layout.as_ref());
+        if layouts.any(|layout| layout.has_times_as_labels()) {
+            self.notes.insert("the header has times, which --unpivot turns into rows".to_owned());
+        }
+
         let own = self.pick_time_column(options).cloned();
         let is_final = |own: &TargetColumn| own.sql_type != SqlType::Date || options.time_column.is_some();
         let derived = if own.as_ref().is_some_and(is_final) { None } else { self.derive_new_time(options) };
@@ -230,7 +235,7 @@ impl TablePlan {
     }
 
     fn keep_nanoseconds(&mut self, is_new: bool, options: &LoadOptions) -> Result<(), SqlError> {
-        if is_new {
+        if is_new && !options.allows(AllowedLoss::Rounding) {
             let added = find_nanos_columns(&mut self.copies, &self.columns, options)?;
             self.columns.extend(added);
         }
@@ -419,16 +424,18 @@ fn share_header(files: &mut [LoadFile]) {
     }
 }
 
-/// Leaves out the keys that the table lacks, if they only name the place of all files. Returns the notes.
-fn drop_common_keys(files: &mut [LoadFile], targets: &[TargetColumn]) -> Result<Vec<String>, SqlError> {
+/// Leaves out the keys that the table lacks, if all files share them and the user allows it. Returns the notes.
+fn drop_common_keys(files: &mut [LoadFile], targets: &[TargetColumn], options: &LoadOptions) -> Result<Vec<String>, SqlError> {
     let mut notes = Vec::new();
     for file in files {
         let is_unknown = |column: &&FileColumn| find_target(file, column, targets, false).is_err();
         let unknown: Vec<_> = file.columns.iter().filter(is_unknown).filter_map(|column| column.key.clone()).collect();
         for key in &unknown {
-            if !file.input.common_keys.contains(key) {
+            let is_common = file.input.common_keys.contains(key);
+            if !is_common || !options.allows(AllowedLoss::DroppedColumns) {
+                let flag = if is_common { AllowedLoss::DroppedColumns.flag() } else { "--no-path-keys".to_owned() };
                 return Err(bad_file(format!(
-                    "the path {} has a key \"{}\", which the table lacks: add that column, or use --no-path-keys",
+                    "the path {} has a key \"{}\", which the table lacks: add that column, or use {flag}",
                     file.input.name, key.name
                 )));
             }
@@ -484,15 +491,24 @@ fn check_rows_path(file: &LoadFile, targets: &[TargetColumn], options: &LoadOpti
     Ok(())
 }
 
-/// Leaves out the values that the table computes itself, as COPY does for Parquet. Returns the notes.
-fn drop_generated(file: &mut LoadFile, targets: &[TargetColumn]) -> Vec<String> {
+/// Leaves out the values that the table computes itself, if the user allows it. Returns the notes.
+fn drop_generated(file: &mut LoadFile, targets: &[TargetColumn], options: &LoadOptions) -> Result<Vec<String>, SqlError> {
     let is_generated =
         |column: &&FileColumn| find_target(file, column, targets, false).is_ok_and(|target| target.is_generated);
     let generated: Vec<_> = file.columns.iter().filter(is_generated).map(|column| column.name.clone()).collect();
+    if let Some(name) = generated.first()
+        && !options.allows(AllowedLoss::DroppedColumns)
+    {
+        return Err(bad_file(format!(
+            "{} has a column \"{name}\", which the table generates: use {} to leave it out",
+            file.input.name,
+            AllowedLoss::DroppedColumns.flag()
+        )));
+    }
     if generated.len() < file.columns.len() {
         file.columns.retain(|column| !generated.contains(&column.name));
     }
-    generated.iter().map(|name| format!("{name}: left out, since the table generates it")).collect()
+    Ok(generated.iter().map(|name| format!("{name}: left out, since the table generates it")).collect())
 }
 
 fn infer_columns(

@@ -31,6 +31,8 @@ pub struct TargetColumn {
     pub(super) is_generated: bool,
     /// Whether the type has a length, a scale or digits of the second.
     pub(super) has_modifier: bool,
+    /// The last number of the modifier.
+    last_modifier: Option<i32>,
 }
 
 impl TargetColumn {
@@ -43,6 +45,7 @@ impl TargetColumn {
             has_default: false,
             is_generated: false,
             has_modifier: false,
+            last_modifier: None,
         }
     }
 
@@ -63,6 +66,15 @@ impl TargetColumn {
             has_default: has_default == "true",
             is_generated: generated == "true",
             has_modifier: base != plain,
+            last_modifier: base.split_once(')').and_then(|(start, _)| start.rsplit(['(', ',']).next()?.parse().ok()),
+        }
+    }
+
+    /// The scale of a numeric, or the decimals of a time's seconds, if the type limits them.
+    pub(super) fn decimals(&self) -> Option<i32> {
+        match self.sql_type.innermost() {
+            SqlType::Numeric(Some((_, scale))) => Some(i32::from(*scale)),
+            _ => self.last_modifier,
         }
     }
 }

@@ -2,8 +2,8 @@
 
 use std::ops::Range;
 
-use chrono::{Datelike, Month, NaiveDate, NaiveTime, Weekday};
-use meridian_proto::time::{US_PER_DAY, US_PER_SECOND};
+use chrono::{Datelike, NaiveDate};
+use meridian_proto::time::US_PER_DAY;
 
 use super::clock_changes::EarlierRows;
 use super::conversion::{ColumnConversion, parse_local_us};
@@ -11,9 +11,8 @@ use super::dates::has_zone;
 use super::options::{EpochUnit, LoadOptions, show_value};
 use super::record::TextRecord;
 use super::target::TargetColumn;
+use super::time_text::{clock_us, first_month_of, midnight_us, parse_clock_us, parse_month, parse_period_us, parse_seconds_us, parse_whole, parse_year};
 
-/// The numbers that count as years.
-pub(super) const YEARS: Range<i64> = 1000..2300;
 /// The times from the year 1 to 9999.
 pub(super) const TIMES_US: Range<i64> = -719_162 * US_PER_DAY..2_932_897 * US_PER_DAY;
 
@@ -152,79 +151,4 @@ fn parse_epoch_us(text: &str) -> Option<i64> {
     let count: f64 = text.parse().ok()?;
     let ns = EpochUnit::of_range(count, count)?.count_ns(text.as_bytes())?;
     i64::try_from(ns / 1000).ok()
-}
-
-/// The start of a value of [`TimePart::Period`].
-pub(super) fn parse_period_us(text: &str) -> Option<i64> {
-    if let Some((name, year)) = text.split_once([' ', '-'])
-        && let Ok(month) = name.parse::<Month>()
-    {
-        return NaiveDate::from_ymd_opt(parse_year(year)?, month.number_from_month(), 1).map(midnight_us);
-    }
-
-    let (year, rest) = text.split_at_checked(4)?;
-    let year = parse_year(year)?;
-    let rest = rest.strip_prefix(['-', '/', ' ']).unwrap_or(rest);
-    let start = match rest.split_at_checked(1) {
-        None if text.len() == 4 => NaiveDate::from_ymd_opt(year, 1, 1),
-        Some(("Q", quarter)) => NaiveDate::from_ymd_opt(year, first_month_of(quarter)?, 1),
-        Some(("W", week)) => NaiveDate::from_isoywd_opt(year, parse_whole(week)?, Weekday::Mon),
-        Some(("M", month)) => NaiveDate::from_ymd_opt(year, parse_whole(month)?, 1),
-        _ => NaiveDate::from_ymd_opt(year, parse_month(rest)?, 1),
-    };
-    start.map(midnight_us)
-}
-
-/// Reads a value of [`TimePart::Clock`].
-pub(super) fn parse_clock_us(text: &str) -> Option<i64> {
-    let lower = text.to_ascii_lowercase();
-    let (digits, half) = match (lower.strip_suffix("am"), lower.strip_suffix("pm")) {
-        (Some(digits), _) => (digits.trim_end(), Some(0)),
-        (_, Some(digits)) => (digits.trim_end(), Some(12)),
-        _ => (lower.as_str(), None),
-    };
-    // Points stand between all three numbers, since `9.30` is a decimal.
-    let mark = if digits.contains(':') { ':' } else { '.' };
-    let (hour, rest) = digits.split_once(mark)?;
-    let (minute, seconds) = rest.split_once(mark).or((mark == ':').then_some((rest, "0")))?;
-
-    let mut hour = parse_whole(hour)?;
-    if let Some(half) = half {
-        hour = (1..=12).contains(&hour).then_some(hour % 12 + half)?;
-    }
-    Some(clock_us(hour, parse_whole(minute)?, 0)? + parse_seconds_us(seconds)?)
-}
-
-/// The hour 24 ends a day, as in the files of weather stations and meters.
-fn clock_us(hour: u32, minute: u32, second: u32) -> Option<i64> {
-    let is_valid = hour < 24 && minute < 60 && second < 60 || (hour, minute, second) == (24, 0, 0);
-    is_valid.then(|| i64::from(hour * 3600 + minute * 60 + second) * US_PER_SECOND)
-}
-
-fn parse_seconds_us(text: &str) -> Option<i64> {
-    let seconds: f64 = text.replace(',', ".").parse().ok()?;
-    (0.0..61.0).contains(&seconds).then(|| (seconds * US_PER_SECOND as f64).round() as i64)
-}
-
-fn parse_year(text: &str) -> Option<i32> {
-    let year = parse_whole(text)?;
-    YEARS.contains(&year.into()).then_some(year as i32)
-}
-
-fn first_month_of(quarter: &str) -> Option<u32> {
-    let quarter = parse_whole(quarter)?;
-    (1..=4).contains(&quarter).then(|| quarter * 3 - 2)
-}
-
-fn parse_month(text: &str) -> Option<u32> {
-    parse_whole(text).or_else(|| text.parse::<Month>().ok().map(|month| month.number_from_month()))
-}
-
-/// pandas writes the integers of a column with gaps as `3.0`.
-fn parse_whole(text: &str) -> Option<u32> {
-    text.strip_suffix(".0").unwrap_or(text).parse().ok()
-}
-
-fn midnight_us(date: NaiveDate) -> i64 {
-    date.and_time(NaiveTime::MIN).and_utc().timestamp_micros()
 }

@@ -72,7 +72,7 @@ pub struct ParquetRows {
     /// Decoded rows, the next ones last.
     pending: Vec<RecordBatch>,
     row_count: usize,
-    /// Positions of the timestamps that were finer than microseconds in a row so far.
+    /// Positions of the times that were finer than microseconds in a row so far.
     pub(crate) finer_columns: BTreeSet<usize>,
 }
 

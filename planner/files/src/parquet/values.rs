@@ -86,10 +86,17 @@ fn map_counts(array: &ArrayRef, wanted: &DataType, map: impl Fn(i64) -> i64) -> 
     Ok(cast(&counts, wanted)?)
 }
 
-/// Whether an array has timestamps that microseconds cannot hold.
+/// Whether an array has times that microseconds cannot hold.
 pub(super) fn has_finer_times(array: &ArrayRef) -> bool {
-    let times = array.as_primitive_opt::<TimestampNanosecondType>();
-    times.is_some_and(|times| times.iter().flatten().any(|ns| ns % 1000 != 0))
+    match array.data_type() {
+        DataType::List(_) => has_finer_times(array.as_list::<i32>().values()),
+        DataType::LargeList(_) => has_finer_times(array.as_list::<i64>().values()),
+        DataType::Timestamp(TimeUnit::Nanosecond, _)
+        | DataType::Time64(TimeUnit::Nanosecond)
+        | DataType::Duration(TimeUnit::Nanosecond) => cast(array, &DataType::Int64)
+            .is_ok_and(|counts| counts.as_primitive::<Int64Type>().iter().flatten().any(|ns| ns % 1000 != 0)),
+        _ => false,
+    }
 }
 
 /// Spells timestamps as SQL does, but with up to nine decimals.

@@ -2,7 +2,7 @@
 
 use meridian_pgtypes::date_style::DateOrder;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_files::load::{ClockChoice, EpochUnit, LoadOptions, TextDialect, parse_zone, table_name};
+use meridian_planner_files::load::{AllowedLoss, ClockChoice, EpochUnit, LoadOptions, TextDialect, parse_zone, table_name};
 use meridian_planner_syntax::name::QualifiedName;
 use meridian_proto::SqlType;
 use meridian_proto::sqlstate::INVALID_PARAMETER_VALUE;
@@ -77,6 +77,8 @@ impl LoadRequest {
             "skip-footer" => options.footer_rows = value.parse::<u16>().ok()?.into(),
             "rows" => options.rows_path = Some(value.to_owned()),
             "whole-objects" => options.has_whole_objects = one_of(&ANSWERS, value)?,
+            "unpivot" => options.unpivots = one_of(&ANSWERS, value)?,
+            "allow" => options.allowed_losses.push(one_of(&AllowedLoss::NAMES, value)?),
             _ => return None,
         }
         Some(())

@@ -174,6 +174,41 @@ async fn a_role_without_a_list_of_files_compares_rows() {
 }
 
 #[tokio::test]
+async fn a_role_that_can_neither_list_nor_compare_stops() {
+    let site = LoadSite::start().await;
+    site.sql.run("CREATE ROLE blind LOGIN; REVOKE CREATE ON SCHEMA public FROM PUBLIC").await;
+    site.sql.run("CREATE TABLE log (day date, n int); GRANT INSERT ON log TO blind").await;
+    site.write("log", days(1..=2));
+    assert!(run(site.command("blind", "log")).stderr.contains("--again"));
+    assert_eq!(run(site.command("blind", "log --again")).code, Some(0));
+    assert_eq!(numbers(&site, "log").await, "1 2");
+}
+
+#[tokio::test]
+async fn a_run_that_lacks_an_earlier_flag_stops() {
+    let site = LoadSite::start().await;
+    site.write("log", "day,n\n2024-01-01 01:00,1\n");
+    assert!(site.load("log --timezone -04:00 --null 2").stdout.contains(": 1 row loaded"));
+    site.write("log", "day,n\n2024-01-01 01:00,1\n2024-01-01 02:00,2\n");
+    site.assert_fails("log", "got log with --timezone -04:00 --null 2");
+    site.assert_fails("log --timezone UTC --null 2", "got log with --timezone -04:00:");
+    site.load("log --timezone -04:00 --null 2");
+    assert_eq!(site.sql.rows("SELECT day::time, n FROM log ORDER BY 1").await, ["05:00:00|1", "06:00:00|-"]);
+
+    // Another file may have another zone, if the command says so.
+    site.write("other", "day,n\n2024-01-02 01:00,3\n");
+    site.assert_fails("other --table log --null 2", "--timezone -04:00");
+    site.load("other --table log --null 2 --timezone UTC");
+    site.write("third", "day,n\n2024-01-03 01:00,2\n");
+    site.load("third --table log --new-flags");
+    assert_eq!(site.sql.one("SELECT count(n) FROM log WHERE day::time = '01:00'").await, "2");
+
+    // In another zone, the rows of a rewritten file would all be new.
+    site.write("third", "day,n\n2024-01-03 00:00,1\n2024-01-03 01:00,2\n");
+    site.assert_fails("third --table log --timezone Asia/Tokyo", "--timezone UTC");
+}
+
+#[tokio::test]
 async fn rows_with_a_known_key_are_skipped_or_updated() {
     let site = LoadSite::start().await;
     site.sql.run("CREATE TABLE t (day date PRIMARY KEY, n int); INSERT INTO t VALUES ('2024-01-01', 0)").await;
@@ -192,7 +227,7 @@ async fn the_list_of_version_0_3_0_still_counts() {
     let site = LoadSite::start().await;
     site.write("log", days(1..=2));
     site.load("log");
-    let actions = "DROP table_name, DROP size_bytes, DROP row_count, DROP row_hashes, DROP path";
+    let actions = "DROP table_name, DROP size_bytes, DROP row_count, DROP row_hashes, DROP path, DROP flags";
     site.sql.run(&format!("ALTER TABLE _loaded_by_meridian {actions}")).await;
     assert!(site.load("log").stdout.contains("skipped"));
     site.write("log", days(1..=3));

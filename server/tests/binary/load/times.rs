@@ -69,7 +69,7 @@ async fn nanoseconds_get_a_column_of_their_own() {
         ("time,n\n1700000000.123456789,1\n", "", "20.123456+00|1|789"),
         ("time,n\n1700000000123.4567,1\n", "", "20.123456+00|1|700"),
         ("time,n\n2023-11-14T22:13:20.123456000Z,1\n", "", "20.123456+00|1"),
-        ("time,n\n1700000000123456789,1\n", "--type time=timestamptz", "20.123457+00|1"),
+        ("time,n\n1700000000123456789,1\n", "--allow rounding", "20.123457+00|1"),
     ];
     for (index, (contents, flags, row)) in cases.into_iter().enumerate() {
         let rows = site.rows_of(&format!("f{index}"), contents, flags).await;

@@ -1,0 +1,61 @@
+//! A load that would change or leave out a value stops, unless `--allow` names that loss.
+
+use super::LoadSite;
+use crate::parquet::copy_out;
+
+#[tokio::test]
+async fn a_value_that_its_column_would_change_stops_the_load() {
+    let site = LoadSite::start().await;
+    // Each case has a type, a value that it keeps, one that it changes, and what becomes of that one.
+    let cases = [
+        ("real", "0.100000001", "16777217", "rounding", "1.6777216e+07"),
+        ("real[]", "{0.1,2}", "{1,1.23456789}", "rounding", "{1,1.2345679}"),
+        ("float8", "9007199254740994", "9007199254740993", "rounding", "9.007199254740992e+15"),
+        ("numeric(5,1)", "1.50", "125e-2", "rounding", "1.3"),
+        ("numeric(50,1)", "1.50", "1.25", "rounding", "1.3"),
+        ("time", "10:00:00.123456000", "10:00:00.1234567", "rounding", "10:00:00.123457"),
+        ("interval(1)", "01:00:00.5", "01:00:00.56", "rounding", "01:00:00.6"),
+        ("timestamp(0)", "2024-01-01 10:00:00.0", "2024-01-01 10:00:00.7", "rounding", "2024-01-01 10:00:01"),
+        ("timestamptz", "1700000000000001000", "1700000000000001900", "rounding", "2023-11-14 22:13:20.000002+00"),
+        ("timestamp", "2024-01-01T10:00:00Z", "2024-01-01T10:00:00+02", "dropped-zones", "2024-01-01 10:00:00"),
+        ("timestamptz", "2024-01-01 07:00", "2024-01-01 08:00-09:00", "offsets", "2024-01-01 17:00:00+00"),
+    ];
+    for (index, (sql_type, kept, changed, loss, stored)) in cases.into_iter().enumerate() {
+        let table = format!("t{index}");
+        site.sql.run(&format!("CREATE TABLE {table} (n int, v {sql_type})")).await;
+        site.write(&table, format!("n\tv\n1\t{kept}\n"));
+        site.load(&format!("{table} --header yes"));
+
+        site.write(&table, format!("n\tv\n1\t{kept}\n2\t{changed}\n"));
+        site.assert_fails(&format!("{table} --header yes"), "line 3, column v: ");
+        site.assert_fails(&format!("{table} --header yes"), &format!("--allow {loss}"));
+        site.load(&format!("{table} --header yes --allow {loss}"));
+        assert_eq!(site.sql.one(&format!("SELECT v FROM {table} WHERE n = 2")).await, stored, "{sql_type}");
+    }
+}
+
+#[tokio::test]
+async fn the_values_of_parquet_are_not_rounded_either() {
+    let site = LoadSite::start().await;
+    site.sql.run("CREATE TABLE times (at timestamptz, whole timestamptz); CREATE TABLE reals (v real)").await;
+    site.write("times", include_bytes!("nanoseconds.parquet"));
+    site.assert_fails("times", "row 1, column at: ");
+    site.sql.run("ALTER TABLE times ADD at_nanos smallint").await;
+    site.load("times");
+    assert_eq!(site.sql.one("SELECT sum(at_nanos) FROM times").await, "789");
+
+    let query = "COPY (SELECT unnest('{0.1, 0.123456789}'::float8[]) AS v) TO STDOUT (FORMAT parquet)";
+    site.write("reals", copy_out(&site.sql, query).await);
+    site.assert_fails("reals", "row 2, column v: type real would round");
+}
+
+#[tokio::test]
+async fn a_row_of_totals_is_left_out_or_loaded_on_request() {
+    let site = LoadSite::start().await;
+    site.write("sales", "shop,n\nnorth,1\nsouth,2\nTotal:,3\n");
+    site.assert_fails("sales", "line 4: this row looks like totals: use --skip-footer 1 to leave it out, or --allow totals");
+    site.load("sales --skip-footer 1");
+    site.load("sales --allow totals --table whole");
+    assert_eq!(site.sql.one("SELECT sum(n), (SELECT sum(n) FROM whole) FROM sales").await, "3|6");
+    assert_eq!(site.rows_of("figures", "kind,n\nsum,1\nmax,2\nsum,3\n", "").await.len(), 3);
+}
