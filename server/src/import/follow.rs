@@ -10,6 +10,7 @@ mod times;
 mod decoding;
 mod replication;
 mod tables;
+mod chunk_names;
 mod chunks;
 mod spool;
 mod apply;

@@ -326,9 +326,19 @@ impl<'a> Catalog<'a> {
     async fn aggregates_and_jobs(&self) -> Result<ImportPlan, Error> {
         let aggregates = self.query(include_str!("plan/aggregates.sql")).await?.iter().map(aggregate).collect();
         let mut plan = ImportPlan { aggregates, ..ImportPlan::default() };
-        for ImportAggregate { name, .. } in plan.aggregates.iter().filter(|aggregate| aggregate.is_compressed) {
-            let step =
-                ImportStep::optional(format!("ALTER MATERIALIZED VIEW {name} SET (timescaledb.compress = true)"));
+        for ImportAggregate { name, is_compressed, .. } in &plan.aggregates {
+            let mut statement = format!("ALTER MATERIALIZED VIEW {name} SET (timescaledb.compress = {is_compressed})");
+            match (*is_compressed, self.purpose) {
+                (true, _) => {}
+                // The source may turn compression off while it is followed.
+                (false, PlanPurpose::Follow) => {
+                    let chunks = format!("show_chunks({}) chunk", literal(name));
+                    statement =
+                        format!("SELECT decompress_chunk(chunk, if_compressed => true) FROM {chunks}; {statement}");
+                }
+                (false, _) => continue,
+            }
+            let step = ImportStep::optional(statement);
             plan.jobs.push(ImportStep { kind: StepKind::HarmlessJob, relation: Some(name.clone()), ..step });
         }
         for row in self.query(include_str!("plan/jobs.sql")).await? {

@@ -72,15 +72,8 @@ impl LoadFile {
         budget: MemoryBudget,
         batches_max: usize,
     ) -> Result<Self, SqlError> {
-        let mut file = Self {
-            input,
-            row_count: 0,
-            layout: None,
-            columns: Vec::new(),
-            totals: None,
-            standard_width: None,
-            budget,
-        };
+        let mut file =
+            Self { input, row_count: 0, layout: None, columns: Vec::new(), totals: None, standard_width: None, budget };
         match file.open_parquet()? {
             Some(parquet) => file.read_parquet(parquet, options)?,
             None => file.read_text(options, batches_max).map_err(|error| file.input.unreadable(&error))?,
@@ -208,7 +201,8 @@ impl LoadFile {
         let (summary, mut profiles) = profile_rows(options, |profile| {
             layout.for_batches(&self.input, options, |batch| {
                 self.row_count += batch.rows.len() as u64;
-                self.totals = batch.rows.last().and_then(|row| Some((row.line, find_totals_word(&batch, row)?.to_vec())));
+                self.totals =
+                    batch.rows.last().and_then(|row| Some((row.line, find_totals_word(&batch, row)?.to_vec())));
                 profile(batch);
                 batches_left -= 1;
                 batches_left > 0

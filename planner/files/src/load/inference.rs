@@ -193,7 +193,10 @@ impl ColumnInference<'_> {
                 has(ValueSpelling::ShortYear) && is_time && self.options.first_year.is_none(),
                 "years of two digits begin with 1970 (--first-year)",
             ),
-            (profile.first_period.is_some() && is_time, "in times like 08:00-09:00, the second part is read as the zone"),
+            (
+                profile.first_period.is_some() && is_time,
+                "in times like 08:00-09:00, the second part is read as the zone",
+            ),
             (has(ValueSpelling::AccountantMinus) && is_number, "numbers like (5) and 5- are negative"),
         ];
         notes.into_iter().filter(|(applies, _)| *applies).for_each(|(_, note)| self.note(note));

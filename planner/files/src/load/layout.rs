@@ -257,7 +257,13 @@ impl TextLayout {
     }
 
     /// Whether a row above `line` begins with this word too.
-    pub(super) fn repeats_word(&self, input: &InputFile, options: &LoadOptions, word: &[u8], line: u64) -> io::Result<bool> {
+    pub(super) fn repeats_word(
+        &self,
+        input: &InputFile,
+        options: &LoadOptions,
+        word: &[u8],
+        line: u64,
+    ) -> io::Result<bool> {
         let mut is_found = false;
         self.for_rows(input, options, |row| {
             is_found = row.line < line && row.values().find(|value| !value.is_empty()) == Some(word);

@@ -85,7 +85,9 @@ fn find_digit_limit(column: &FileColumn, conversion: &ColumnConversion) -> Optio
         (wanted, _) if wanted.arrow().is_temporal() && *wanted != SqlType::Date && conversion.nanos.is_none() => {
             // No profile knows the digits within the text of an array or an interval.
             let is_unseen = own.is_none_or(|own| *own == SqlType::Text) && (is_array || *wanted == SqlType::Interval);
-            let may_be_finer = is_unseen || own == Some(&SqlType::Text) && *wanted == SqlType::Time || may_have_nanos(column, conversion);
+            let may_be_finer = is_unseen
+                || own == Some(&SqlType::Text) && *wanted == SqlType::Time
+                || may_have_nanos(column, conversion);
             target.decimals().or(may_be_finer.then_some(TIME_DECIMALS)).map(TypeLimit::Fraction)
         }
         _ => None,

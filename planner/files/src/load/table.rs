@@ -425,7 +425,11 @@ fn share_header(files: &mut [LoadFile]) {
 }
 
 /// Leaves out the keys that the table lacks, if all files share them and the user allows it. Returns the notes.
-fn drop_common_keys(files: &mut [LoadFile], targets: &[TargetColumn], options: &LoadOptions) -> Result<Vec<String>, SqlError> {
+fn drop_common_keys(
+    files: &mut [LoadFile],
+    targets: &[TargetColumn],
+    options: &LoadOptions,
+) -> Result<Vec<String>, SqlError> {
     let mut notes = Vec::new();
     for file in files {
         let is_unknown = |column: &&FileColumn| find_target(file, column, targets, false).is_err();
@@ -492,7 +496,11 @@ fn check_rows_path(file: &LoadFile, targets: &[TargetColumn], options: &LoadOpti
 }
 
 /// Leaves out the values that the table computes itself, if the user allows it. Returns the notes.
-fn drop_generated(file: &mut LoadFile, targets: &[TargetColumn], options: &LoadOptions) -> Result<Vec<String>, SqlError> {
+fn drop_generated(
+    file: &mut LoadFile,
+    targets: &[TargetColumn],
+    options: &LoadOptions,
+) -> Result<Vec<String>, SqlError> {
     let is_generated =
         |column: &&FileColumn| find_target(file, column, targets, false).is_ok_and(|target| target.is_generated);
     let generated: Vec<_> = file.columns.iter().filter(is_generated).map(|column| column.name.clone()).collect();

@@ -11,7 +11,10 @@ use super::dates::has_zone;
 use super::options::{EpochUnit, LoadOptions, show_value};
 use super::record::TextRecord;
 use super::target::TargetColumn;
-use super::time_text::{clock_us, first_month_of, midnight_us, parse_clock_us, parse_month, parse_period_us, parse_seconds_us, parse_whole, parse_year};
+use super::time_text::{
+    clock_us, first_month_of, midnight_us, parse_clock_us, parse_month, parse_period_us, parse_seconds_us, parse_whole,
+    parse_year,
+};
 
 /// The times from the year 1 to 9999.
 pub(super) const TIMES_US: Range<i64> = -719_162 * US_PER_DAY..2_932_897 * US_PER_DAY;

@@ -2,7 +2,9 @@
 
 use meridian_pgtypes::date_style::DateOrder;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_files::load::{AllowedLoss, ClockChoice, EpochUnit, LoadOptions, TextDialect, parse_zone, table_name};
+use meridian_planner_files::load::{
+    AllowedLoss, ClockChoice, EpochUnit, LoadOptions, TextDialect, parse_zone, table_name,
+};
 use meridian_planner_syntax::name::QualifiedName;
 use meridian_proto::SqlType;
 use meridian_proto::sqlstate::INVALID_PARAMETER_VALUE;

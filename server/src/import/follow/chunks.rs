@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use tokio_postgres::{Client, Error};
 
+use super::chunk_names::NamedRelation;
 use super::decoding::{RelationName, parse_name};
 use crate::import::connection::first_row;
 
@@ -20,11 +21,6 @@ pub const DEFINING_TABLES: [&str; 4] = [
     "_timescaledb_config.bgw_job",
 ];
 const CATALOG_TABLES: [&str; 4] = ["chunk", "dimension_slice", "chunk_constraint", "compression_settings"];
-const HAS_RELID: &str =
-    "SELECT 1 FROM pg_attribute WHERE attrelid = to_regclass('_timescaledb_catalog.chunk') AND attname = 'relid'";
-const NAMES: &str = "
-    SELECT id::bigint, nspname::text, relname::text FROM _timescaledb_catalog.chunk
-    JOIN pg_class c ON c.oid = relid JOIN pg_namespace n ON n.oid = relnamespace";
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum ChunkFact {
@@ -60,6 +56,8 @@ pub enum ChunkFact {
         chunk: RelationName,
         compressed: RelationName,
     },
+    /// One of [`NamedRelation::versions`]. The ranges of its chunks have been copied since, or wait for that.
+    NameVersion(String),
 }
 
 #[derive(Default)]
@@ -77,7 +75,8 @@ pub struct ChunkMap {
 
 impl ChunkMap {
     pub fn restore(&mut self, fact: ChunkFact) {
-        if !self.facts.insert(fact.clone()) {
+        // A chunk can get an earlier name back.
+        if !self.facts.insert(fact.clone()) && !matches!(fact, ChunkFact::Chunk { .. }) {
             return;
         }
         match fact {
@@ -85,7 +84,7 @@ impl ChunkMap {
                 self.ids.entry(name.clone()).or_default().insert(id);
                 self.chunks.insert(id, (hypertable, name));
             }
-            ChunkFact::Gone { .. } | ChunkFact::Written { .. } => {}
+            ChunkFact::Gone { .. } | ChunkFact::Written { .. } | ChunkFact::NameVersion(_) => {}
             ChunkFact::Slice { id, dimension, start, end } => {
                 self.slices.entry(id).or_default().push((dimension, start, end));
             }
@@ -98,8 +97,8 @@ impl ChunkMap {
     pub fn add(&mut self, fact: ChunkFact) {
         if !self.facts.contains(&fact) {
             self.unrecorded.push(fact.clone());
-            self.restore(fact);
         }
+        self.restore(fact);
     }
 
     /// Learns from a row of a table of the catalog. `field` gives the values that are not NULL.
@@ -149,30 +148,25 @@ impl ChunkMap {
         Ok(())
     }
 
-    /// Learns the new names of known chunks, and returns those chunks.
-    ///
-    /// From TimescaleDB 2.29 on, the catalog has only a chunk's OID. So the stream does not show a new name or schema.
-    pub async fn learn_renames(&mut self, source: &Client) -> Result<Vec<i64>, Error> {
-        let mut renamed = Vec::new();
-        if first_row(source, HAS_RELID).await?.is_empty() {
-            return Ok(renamed);
-        }
-
-        for row in source.query(NAMES, &[]).await? {
-            let id: i64 = row.get(0);
-            let name: RelationName = (row.get(1), row.get(2));
-            let Some((hypertable, known)) = self.chunks.get(&id) else { continue };
-            if *known == name {
-                continue;
+    /// Learns the present names. Returns the chunks that may have had an unknown one since the last call.
+    pub fn learn_names(&mut self, present: Vec<NamedRelation>) -> BTreeSet<i64> {
+        let mut renamed = BTreeSet::new();
+        let mut new_versions = Vec::new();
+        for NamedRelation { chunk: id, is_chunk, name, versions } in present {
+            for fact in versions.into_iter().map(ChunkFact::NameVersion).filter(|fact| !self.facts.contains(fact)) {
+                renamed.insert(id);
+                new_versions.push(fact);
             }
-            let fact = ChunkFact::Chunk { id, hypertable: *hypertable, name: name.clone() };
-            if !self.facts.contains(&fact) {
-                renamed.push(id);
+            if let Some(&(hypertable, ref known)) = self.chunks.get(&id)
+                && is_chunk
+                && *known != name
+            {
+                renamed.insert(id);
+                self.add(ChunkFact::Chunk { id, hypertable, name });
             }
-            self.chunks.insert(id, (*hypertable, name));
-            self.add(fact);
         }
-        Ok(renamed)
+        new_versions.into_iter().for_each(|fact| self.add(fact));
+        renamed
     }
 
     pub fn take_unrecorded(&mut self) -> Vec<ChunkFact> {
@@ -183,9 +177,9 @@ impl ChunkMap {
         !self.unrecorded.is_empty()
     }
 
-    /// The chunk that has this name at the stream's position.
+    /// The chunk that was last seen with this name. A former name may belong to another table by now.
     pub fn find(&self, name: &RelationName) -> Option<i64> {
-        self.ids.get(name)?.iter().copied().find(|id| !self.is_gone(*id))
+        self.ids.get(name)?.iter().copied().find(|id| !self.is_gone(*id) && self.chunks[id].1 == *name)
     }
 
     /// The chunks whose compressed rows a relation of this name has held.

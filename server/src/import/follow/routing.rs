@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use tokio_postgres::Client;
 
+use super::chunk_names::read_names;
 use super::chunks::{ChunkFact, ChunkMap};
 use super::decoding::{ChangedRows, DecodedValue, RelationName, RowAction, parse_name};
 use super::positions::SourceXid;
@@ -20,10 +21,13 @@ use crate::import::progress::print_once;
 const ROOT: &str = "
     SELECT coalesce(pg_partition_root(c.oid)::oid, c.oid) FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
     WHERE nspname = $1::text::name AND relname = $2::text::name";
-/// The transactions that have last changed the names of these tables or their partitions, among other things.
+/// The transactions that have last changed the names of these tables, their partitions or schemas, among other things.
 const RENAMERS: &str = "
-    SELECT root, c.xmin::text::bigint FROM unnest($1::oid[]) root
-    JOIN pg_class c ON c.oid = ANY (ARRAY(SELECT relid::oid FROM pg_partition_tree(root)) || root)";
+    SELECT root, renamer::text::bigint FROM unnest($1::oid[]) root
+    JOIN pg_class c ON c.oid = ANY (ARRAY(SELECT relid::oid FROM pg_partition_tree(root)) || root)
+    JOIN pg_namespace n ON n.oid = relnamespace, unnest(ARRAY[c.xmin, n.xmin]) renamer
+    -- The id of a frozen row can wrap around into the future.
+    WHERE age(renamer) >= 0";
 
 /// What a relation of the stream is.
 #[derive(Clone, Copy)]
@@ -266,14 +270,15 @@ impl ChangeRouter {
     /// Has the ranges of renamed chunks copied, since changes under a name that was not known have been dropped.
     pub async fn follow_renames(&mut self, source: &Client) -> Result<(), CommandFailure> {
         let what = "read the source's chunks";
-        let renamed = self.chunks.learn_renames(source).await.tried(what)?;
+        let renamed = self.chunks.learn_names(read_names(source).await.tried(what)?);
         if renamed.is_empty() {
             return Ok(());
         }
         self.chunks.learn_present(source).await.tried(what)?;
         self.forget_relations();
 
-        for chunk in renamed {
+        for id in renamed {
+            let chunk = self.chunks.owner_of(id);
             let Some(table) = self.table_of_chunk(chunk) else { continue };
             for range in self.ranges_of(table, Some(chunk)) {
                 self.core.require_copy(range);

@@ -110,6 +110,12 @@ FROM (
             orderby_column_index integer, orderby_asc boolean, orderby_nullsfirst boolean)
         WHERE (s.hypertable_schema, s.hypertable_name) = (h.hypertable_schema, h.hypertable_name)) settings
     WHERE compression_enabled
+    UNION ALL
+    -- The source may turn compression off while it is followed.
+    SELECT 101, rel::oid::bigint,
+           format('SELECT decompress_chunk(chunk, if_compressed => true) FROM show_chunks(%L) chunk; '
+                  'ALTER TABLE %1$s SET (timescaledb.compress = false)', rel), false
+    FROM given, hypertables WHERE input->'follows' = 'true' AND compression_enabled IS NOT TRUE
 ) steps (stage, place, statement, is_required)
 LEFT JOIN accesses a ON a.oid::bigint = place AND (stage, class) IN ((4, 'pg_proc'::regclass), (6, 'pg_class'::regclass))
 LEFT JOIN new_labels ON stage = 2 AND enumtypid::bigint = place

@@ -29,6 +29,11 @@ traces AS (
     LEFT JOIN pg_inherits i ON inhrelid = part AND relispartition
     WHERE part = rel OR relispartition
     UNION ALL
+    -- A table that has got its name back has had changes under another one, which may be a different table's by now.
+    SELECT rel, format('name %s %s', part, t.xmin), true
+    FROM parts JOIN pg_class c ON c.oid = part JOIN pg_type t ON t.oid = reltype
+    WHERE part = rel OR relispartition
+    UNION ALL
     SELECT rel, format('label %s %s', e.oid, enumlabel), true
     FROM columns JOIN pg_enum e ON enumtypid IN (type_id, element_id)
 )

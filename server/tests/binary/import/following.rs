@@ -15,6 +15,11 @@ const TABLES: [&str; 4] = [
     "SELECT * FROM twins ORDER BY 1",
     "SELECT * FROM readings ORDER BY 1, 2",
 ];
+/// From TimescaleDB 2.29 on, the catalog has the OID of a chunk in the place of its name.
+const CHUNKS_BY_OID: &str = "
+    ALTER TABLE _timescaledb_catalog.chunk ADD relid regclass;
+    UPDATE _timescaledb_catalog.chunk SET relid = format('%I.%I', schema_name, table_name)::regclass;
+    ALTER TABLE _timescaledb_catalog.chunk DROP schema_name, DROP table_name";
 
 /// A running `--follow`, which is killed with this value.
 struct Follower {
@@ -278,14 +283,7 @@ async fn a_chunk_is_followed_under_a_name_that_the_stream_does_not_announce() {
     let (source, target) = (postgres.connect().await, node.connect().await);
     source.run(include_str!("timescaledb.sql")).await;
     source.run(include_str!("live_chunks.sql")).await;
-    // From TimescaleDB 2.29 on, the catalog has the OID of a chunk in the place of its name.
-    source
-        .run(
-            "ALTER TABLE _timescaledb_catalog.chunk ADD relid regclass;
-             UPDATE _timescaledb_catalog.chunk SET relid = format('%I.%I', schema_name, table_name)::regclass;
-             ALTER TABLE _timescaledb_catalog.chunk DROP schema_name, DROP table_name",
-        )
-        .await;
+    source.run(CHUNKS_BY_OID).await;
     let _follower = Follower::start(&postgres, &node, "--exclude tops --exclude spread");
     await_filled(&target).await;
 
@@ -300,6 +298,45 @@ async fn a_chunk_is_followed_under_a_name_that_the_stream_does_not_announce() {
     target.wait_for("SELECT count(*) FROM conditions WHERE temperature = 64", &["1"]).await;
     check(&import(&postgres, &url(node.sql_port(), "meridian"), "--finish"), 0, &["The import is finished."]);
     compare(&source, &target, &["SELECT * FROM conditions ORDER BY 1"]).await;
+}
+
+#[tokio::test]
+#[ignore = "second suite: needs PostgreSQL"]
+async fn a_name_that_is_taken_back_hides_no_change_and_compression_can_end() {
+    let (postgres, node) = (PostgresServer::start_with(&LOGICAL), ServerNode::start());
+    let (source, target) = (postgres.connect().await, node.connect().await);
+    source.run(include_str!("timescaledb.sql")).await;
+    source.run(include_str!("live_chunks.sql")).await;
+    source.run(CHUNKS_BY_OID).await;
+    source.run("CREATE TABLE plain (n int); CREATE SCHEMA own; CREATE TABLE own.moved (n int)").await;
+    let _follower = Follower::start(&postgres, &node, "--exclude tops --exclude spread");
+    await_filled(&target).await;
+    let compressed = "SELECT (SELECT bool_or(compression_enabled) FROM timescaledb_information.hypertables),
+                             (SELECT bool_or(compression_enabled) FROM timescaledb_information.continuous_aggregates),
+                             (SELECT bool_or(is_compressed) FROM timescaledb_information.chunks)";
+    assert_eq!(target.one(compressed).await, "t|t|t");
+
+    source
+        .run(
+            "ALTER TABLE _timescaledb_internal._hyper_1_1_chunk RENAME TO away;
+             INSERT INTO _timescaledb_internal.away VALUES ('2024-01-01 07:00Z', 'c', 32);
+             ALTER TABLE _timescaledb_internal.away RENAME TO _hyper_1_1_chunk;
+             ALTER SCHEMA public RENAME TO aside;
+             INSERT INTO aside._hyper_1_2_chunk VALUES ('2024-01-02 07:00Z', 'c', 64);
+             ALTER SCHEMA aside RENAME TO public;
+             ALTER SCHEMA own RENAME TO lent; INSERT INTO lent.moved VALUES (1); ALTER SCHEMA lent RENAME TO own;
+             ALTER TABLE plain RENAME TO reused; INSERT INTO reused VALUES (1); ALTER TABLE reused RENAME TO plain;
+             CREATE TABLE reused (n int);
+             UPDATE timescaledb_information.hypertables SET compression_enabled = false;
+             UPDATE timescaledb_information.continuous_aggregates SET compression_enabled = false;
+             UPDATE timescaledb_information.chunks SET is_compressed = false;
+             DELETE FROM timescaledb_information.jobs WHERE proc_name = 'policy_compression'",
+        )
+        .await;
+    check(&import(&postgres, &url(node.sql_port(), "meridian"), "--finish"), 0, &["The import is finished."]);
+    compare(&source, &target, &["SELECT * FROM conditions ORDER BY 1"]).await;
+    compare(&source, &target, &["TABLE plain", "TABLE reused", "TABLE own.moved"]).await;
+    assert_eq!(target.one(compressed).await, "f|f|f");
 }
 
 #[tokio::test]

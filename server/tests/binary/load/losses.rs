@@ -53,7 +53,10 @@ async fn the_values_of_parquet_are_not_rounded_either() {
 async fn a_row_of_totals_is_left_out_or_loaded_on_request() {
     let site = LoadSite::start().await;
     site.write("sales", "shop,n\nnorth,1\nsouth,2\nTotal:,3\n");
-    site.assert_fails("sales", "line 4: this row looks like totals: use --skip-footer 1 to leave it out, or --allow totals");
+    site.assert_fails(
+        "sales",
+        "line 4: this row looks like totals: use --skip-footer 1 to leave it out, or --allow totals",
+    );
     site.load("sales --skip-footer 1");
     site.load("sales --allow totals --table whole");
     assert_eq!(site.sql.one("SELECT sum(n), (SELECT sum(n) FROM whole) FROM sales").await, "3|6");
