@@ -4,7 +4,8 @@
 use bytes::Bytes;
 use futures::SinkExt;
 use meridian_planner::line_file::{LineFile, Measurement, PointColumn, PointRole};
-use meridian_planner_files::load::{AllowedLoss, InputFile, LoadOptions, quoted};
+use meridian_planner_files::load::{AllowedLoss, InputFile, LoadOptions, TargetColumn, quoted};
+use meridian_proto::SqlType;
 use tokio::runtime::Handle;
 use tokio_postgres::Client;
 
@@ -20,6 +21,13 @@ struct PointTable<'a> {
     measurement: &'a Measurement,
     name: String,
     stage: String,
+}
+
+/// The statements that follow the lines of a measurement.
+struct PointMerge {
+    /// The name of each column that may round, and the condition for a line whose value it does round.
+    roundings: Vec<(String, String)>,
+    insert: String,
 }
 
 /// Without a client, it only prints the tables.
@@ -66,13 +74,14 @@ pub(super) async fn load_points(
     client.batch_execute("BEGIN").await.tried("begin a transaction")?;
     let mut merges = Vec::new();
     for table in &tables {
-        merges.push(table.prepare(client, args.on_conflict).await?);
+        merges.push(table.prepare(client, args.on_conflict, options).await?);
     }
     with_progress("loading", progress, send_lines(client, &file, &tables)).await?;
 
     let mut reports = Vec::new();
     for (table, merge) in tables.iter().zip(merges) {
-        let row_count = client.execute(&merge, &[]).await.tried(&format!("load {name} into {}", table.name))?;
+        table.check_no_rounding(client, &name, &merge.roundings).await?;
+        let row_count = client.execute(&merge.insert, &[]).await.tried(&format!("load {name} into {}", table.name))?;
         let rows = counted(row_count, "row");
         let lines = counted(table.measurement.line_count, "line");
         reports.push(format!("{name}: {rows} loaded into {}, from {lines}", table.name));
@@ -103,18 +112,30 @@ impl PointTable<'_> {
         Ok(format!("{};", self.measurement.create_table(&self.name).map_err(failed)?))
     }
 
-    /// Creates or widens the table, and creates the temporary one. Returns the statement that moves its rows.
-    async fn prepare(&self, client: &Client, action: Option<ConflictAction>) -> Result<String, CommandFailure> {
+    /// Creates or widens the table, and creates the temporary one.
+    async fn prepare(
+        &self,
+        client: &Client,
+        action: Option<ConflictAction>,
+        options: &LoadOptions,
+    ) -> Result<PointMerge, CommandFailure> {
         let Self { name, stage, .. } = self;
         let existing = read_columns(client, name).await?;
-        let declared = |column: &PointColumn| {
-            existing.iter().flatten().find(|own| own.name == column.name).map(|own| own.declared.clone())
-        };
-        let definition = |column: &PointColumn| {
-            format!("{} {}", quoted(&column.name), declared(column).unwrap_or_else(|| column.sql_type.to_string()))
-        };
-
+        let declared = |column: &PointColumn| existing.iter().flatten().find(|own| own.name == column.name);
         let mut columns = self.measurement.columns();
+        let mut roundings = Vec::new();
+        if existing.is_some() && !options.allows(AllowedLoss::Rounding) {
+            roundings.extend(columns.iter().filter_map(|column| find_rounding(column, declared(column))));
+        }
+
+        // A value that may be rounded keeps its own type until it is checked.
+        let is_checked = |column: &PointColumn| roundings.iter().any(|(name, _)| *name == column.name);
+        let definition = |column: &PointColumn| match declared(column) {
+            Some(own) if !is_checked(column) => {
+                format!("{} {}", quoted(&column.name), own.declared)
+            }
+            _ => format!("{} {}", quoted(&column.name), column.sql_type),
+        };
         let staged: Vec<_> = columns.iter().map(definition).collect();
         let create_stage =
             format!("CREATE TEMPORARY TABLE {stage} (_load_line bigint, {}) ON COMMIT DROP", staged.join(", "));
@@ -135,16 +156,64 @@ impl PointTable<'_> {
         }
 
         let names: Vec<_> = columns.iter().map(|column| quoted(&column.name)).collect();
-        let values: Vec<_> = columns.iter().map(last_value).collect();
+        let value = |column: &PointColumn| match declared(column) {
+            Some(own) if column.role == PointRole::Field && is_checked(column) => {
+                format!("({})::text::{}", last_value(column), own.declared)
+            }
+            _ => last_value(column),
+        };
+        let values: Vec<_> = columns.iter().map(value).collect();
         let key = find_key(client, name, &names).await?.join(", ");
         let effect = if action == Some(ConflictAction::Skip) { "NOTHING".to_owned() } else { update_fields(&columns) };
-        Ok(format!(
+        let insert = format!(
             "INSERT INTO {name} AS stored ({}) SELECT {} FROM {stage} GROUP BY {identity}
              ON CONFLICT ({key}) DO {effect}",
             names.join(", "),
             values.join(", ")
-        ))
+        );
+        Ok(PointMerge { roundings, insert })
     }
+
+    async fn check_no_rounding(
+        &self,
+        client: &Client,
+        file: &str,
+        roundings: &[(String, String)],
+    ) -> Result<(), CommandFailure> {
+        for (column, condition) in roundings {
+            let query = format!("SELECT min(_load_line) FROM {} WHERE {condition}", self.stage);
+            let found = client.query_one(&query, &[]).await.tried(&format!("load {file} into {}", self.name))?;
+            if let Some(line) = found.get::<_, Option<i64>>(0) {
+                return Err(CommandFailure::failed(format!(
+                    "{file}, line {line}, column {column}: {} would lose digits of this point: use {}",
+                    self.name,
+                    AllowedLoss::Rounding.flag()
+                )));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// An item of [`PointMerge::roundings`], if the column of an existing table may not keep all digits.
+fn find_rounding(column: &PointColumn, target: Option<&TargetColumn>) -> Option<(String, String)> {
+    let name = quoted(&column.name);
+    let condition = match (&column.sql_type, target) {
+        // The only smallint has the nanoseconds.
+        (SqlType::Int2, None) => format!("{name} <> 0"),
+        (SqlType::Timestamptz, Some(target)) if target.decimals().is_some() => {
+            format!("{name}::{} <> {name}", target.declared)
+        }
+        (SqlType::Int8 | SqlType::Float8 | SqlType::Numeric(_), Some(target))
+            if matches!(target.sql_type, SqlType::Float4 | SqlType::Float8 | SqlType::Numeric(_))
+                && (target.sql_type != column.sql_type || target.decimals().is_some()) =>
+        {
+            // Unlike its text, a float's cast to numeric has only 15 digits.
+            format!("{name}::text::{}::text::numeric <> {name}::text::numeric", target.declared)
+        }
+        _ => return None,
+    };
+    Some((column.name.clone(), condition))
 }
 
 /// A field has the value of the last line that names it.

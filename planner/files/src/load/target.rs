@@ -71,7 +71,8 @@ impl TargetColumn {
     }
 
     /// The scale of a numeric, or the decimals of a time's seconds, if the type limits them.
-    pub(super) fn decimals(&self) -> Option<i32> {
+    #[must_use]
+    pub fn decimals(&self) -> Option<i32> {
         match self.sql_type.innermost() {
             SqlType::Numeric(Some((_, scale))) => Some(i32::from(*scale)),
             _ => self.last_modifier,

@@ -62,3 +62,19 @@ async fn a_row_of_totals_is_left_out_or_loaded_on_request() {
     assert_eq!(site.sql.one("SELECT sum(n), (SELECT sum(n) FROM whole) FROM sales").await, "3|6");
     assert_eq!(site.rows_of("figures", "kind,n\nsum,1\nmax,2\nsum,3\n", "").await.len(), 3);
 }
+
+#[tokio::test]
+async fn points_are_not_rounded_either() {
+    let site = LoadSite::start().await;
+    site.sql.run("CREATE TABLE m (time timestamptz PRIMARY KEY, r real, n numeric)").await;
+    site.write("kept", "m r=0.1,n=0.30000000000000004 1700000000000000000\n");
+    site.load("kept");
+    assert_eq!(site.sql.one("SELECT r, n FROM m").await, "0.1|0.30000000000000004");
+
+    for (point, column) in [("r=0.123456789 1700000001000000000", "r"), ("r=1 1700000002000000001", "_nanos")] {
+        site.write("changed", format!("m {point}\n"));
+        site.assert_fails("changed", &format!("line 1, column {column}: "));
+        site.load("changed --allow rounding");
+    }
+    assert_eq!(site.sql.one("SELECT count(*) FROM m").await, "3");
+}
