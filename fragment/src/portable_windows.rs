@@ -8,7 +8,7 @@ use datafusion::physical_plan::{ExecutionPlan, InputOrderMode, WindowExpr};
 
 use crate::frames::plain_aggregate;
 use crate::functions::is_known_window;
-use crate::windows::growing_aggregate;
+use crate::window_memory::growing_aggregate;
 
 /// Whether the operator is a window over sorted rows, with functions that reach a shard as they are.
 pub(crate) fn is_portable_window(node: &dyn ExecutionPlan) -> bool {

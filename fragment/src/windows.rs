@@ -1,23 +1,23 @@
 //! Runs windows within the memory of statements. DataFusion's operators for them reserve none.
 //!
-//! A window that needs whole partitions holds one of them at a time. So do the common aggregates and the functions
-//! without a frame while their partitions are short, since DataFusion computes a stream value by value. Any other
-//! window with a moving frame is DataFusion's, and reserves what the allocator has charged to it.
+//! The common moving aggregates, and all frames with a distance of time, are a [`FrameStream`]. A window that needs whole
+//! partitions holds one of them at a time. So do running aggregates and the functions without a frame while their
+//! partitions are short, since DataFusion computes a stream value by value. Any other window is DataFusion's, and
+//! reserves what the allocator has charged to it.
 
 use std::fmt;
 use std::sync::Arc;
 use std::task::{Poll, ready};
 
-use arrow::array::{Array, ArrayData, ArrayRef, RecordBatch};
-use arrow::compute::{concat, concat_batches};
-use arrow::datatypes::{DataType, SchemaRef};
+use arrow::array::{Array, ArrayData, RecordBatch};
+use arrow::compute::concat_batches;
+use arrow::datatypes::SchemaRef;
 use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::common::utils::evaluate_partition_ranges;
 use datafusion::common::{Result, internal_datafusion_err};
 use datafusion::execution::memory_pool::{MemoryConsumer, MemoryLimit, MemoryReservation};
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
-use datafusion::physical_expr::aggregate::AggregateFunctionExpr;
-use datafusion::physical_expr::window::{PlainAggregateWindowExpr, SlidingAggregateWindowExpr, StandardWindowExpr};
+use datafusion::physical_expr::window::StandardWindowExpr;
 use datafusion::physical_expr::{PhysicalExpr, PhysicalSortExpr};
 use datafusion::physical_plan::metrics::{BaselineMetrics, ExecutionPlanMetricsSet, MetricsSet};
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
@@ -31,12 +31,12 @@ use futures::{Stream, StreamExt, TryStreamExt};
 use meridian_proto::rows::batch_bytes;
 use parking_lot::Mutex;
 
+use crate::frame_kernels::StreamedFunction;
+use crate::frame_stream::FrameStream;
 use crate::frames::FramedFunction;
 use crate::operator_methods;
+use crate::window_memory::{FRAME_ROWS, GROWING_ROWS, UNRESERVED_BYTES, compute_each, growing_aggregate, reserve};
 use meridian_account::{MemoryAccount, charged};
-
-/// Memory that a window holds without a reservation, so that small partitions pass beside a sort that fills the pool.
-const UNRESERVED_BYTES: usize = 4 << 20;
 
 /// Most memory for a partition that is taken whole although it could be streamed. 64 MiB are 600,000 rows of three
 /// numbers, which take some tens of milliseconds without a pause.
@@ -45,12 +45,6 @@ const WHOLE_BYTES_MAX: usize = 64 << 20;
 const WHOLE_PART: usize = 8;
 /// Memory for one result of a window function, with its frame.
 const RESULT_BYTES: usize = 32;
-
-/// Rows whose results a growing aggregate computes between two reservations. Each result may hold the whole partition.
-const GROWING_ROWS: usize = 32;
-
-/// Rows for which a shard computes moving frames in one step. Each takes about a quarter of a microsecond.
-const FRAME_ROWS: usize = 1024;
 
 /// Ratio of a window's memory to its next batch. DataFusion copies all rows of the frame for each batch, so with
 /// batches of one size a long frame would take quadratic time.
@@ -131,6 +125,13 @@ impl CountedExec {
             return rows.ok_or_else(|| internal_datafusion_err!("the rest of a window was executed twice"));
         }
         let memory = MemoryConsumer::new("window").register(context.memory_pool());
+        if let Some((input, keys, functions)) = sorted_window(self.operator.as_ref())?
+            && let Some(functions) = StreamedFunction::all_of(functions, &input.schema())
+        {
+            let input = input.execute(partition, context)?;
+            return Ok(FrameStream::new(input, keys, functions, self.schema(), memory).into_rows());
+        }
+
         if let Some(window) = self.operator.downcast_ref::<WindowAggExec>() {
             let (input, keys) = (window.input().execute(partition, context)?, window.partition_by_sort_keys()?);
             let functions = PartitionFunction::all_of(window.window_expr(), window.input());
@@ -175,6 +176,22 @@ impl CountedExec {
         let functions = PartitionFunction::all_of(window.window_expr(), window.input());
         let is_faster = |function: &PartitionFunction| function.framed.is_some() || has_no_frame(&function.general);
         functions.iter().all(is_faster).then_some(functions)
+    }
+}
+
+/// The input of a window, the keys of its partitions, and its functions.
+type WindowParts<'a> = (&'a Arc<dyn ExecutionPlan>, Vec<PhysicalSortExpr>, &'a [Arc<dyn WindowExpr>]);
+
+/// `None` unless the input is sorted by the partitions.
+fn sorted_window(operator: &dyn ExecutionPlan) -> Result<Option<WindowParts<'_>>> {
+    if let Some(window) = operator.downcast_ref::<WindowAggExec>() {
+        return Ok(Some((window.input(), window.partition_by_sort_keys()?, window.window_expr())));
+    }
+    match operator.downcast_ref::<BoundedWindowAggExec>() {
+        Some(window) if window.input_order_mode == InputOrderMode::Sorted => {
+            Ok(Some((window.input(), window.partition_by_sort_keys()?, window.window_expr())))
+        }
+        _ => Ok(None),
     }
 }
 
@@ -231,30 +248,6 @@ fn hand_up(account: &MemoryAccount, column: &ArrayData) {
     let nulls = column.nulls().map(|nulls| nulls.buffer());
     column.buffers().iter().chain(nulls).for_each(|buffer| account.hand_up(buffer));
     column.child_data().iter().for_each(|child| hand_up(account, child));
-}
-
-fn reserve(memory: &MemoryReservation, bytes: usize) -> Result<()> {
-    memory.try_resize(bytes.saturating_sub(UNRESERVED_BYTES))
-}
-
-/// The aggregate of a window function whose result may be as large as its partition, such as a list of all values.
-pub(crate) fn growing_aggregate(function: &dyn WindowExpr) -> Option<&AggregateFunctionExpr> {
-    let (any, frame) = (function.as_any(), function.get_window_frame());
-    let plain = any.downcast_ref::<PlainAggregateWindowExpr>().map(PlainAggregateWindowExpr::get_aggregate_expr);
-    let sliding = any.downcast_ref::<SlidingAggregateWindowExpr>().map(SlidingAggregateWindowExpr::get_aggregate_expr);
-    let is_unbounded = frame.start_bound.is_unbounded() || frame.end_bound.is_unbounded();
-    let has_any_size = |data_type: &DataType| data_type.primitive_width().is_none() && *data_type != DataType::Boolean;
-    plain.or(sliding).filter(|aggregate| is_unbounded && has_any_size(aggregate.field().data_type()))
-}
-
-/// Estimated bytes of the results of a growing aggregate, from its value over the whole partition. DataFusion makes
-/// all of them in one step, which nothing could stop. An error is left to that step, which also knows the FILTER.
-fn growing_result_bytes(function: &dyn WindowExpr, partition: &RecordBatch) -> Option<usize> {
-    let aggregate = growing_aggregate(function).filter(|_| partition.num_rows() > GROWING_ROWS)?;
-    let mut accumulator = aggregate.create_accumulator().ok()?;
-    accumulator.update_batch(&function.evaluate_args(partition).ok()?).ok()?;
-    let bytes = accumulator.evaluate().ok()?.to_array().ok()?.to_data().get_slice_memory_size().ok()?;
-    Some(bytes.saturating_mul(partition.num_rows()))
 }
 
 fn has_no_frame(function: &Arc<dyn WindowExpr>) -> bool {
@@ -444,9 +437,10 @@ impl Partitions {
         let mut columns = rows.columns().to_vec();
         for (function, field) in self.functions.iter().zip(&self.schema.fields()[rows.num_columns()..]) {
             self.reserve_step(bytes + rows.num_rows() * field.data_type().primitive_width().unwrap_or(8))?;
+            let general = function.general.as_ref();
             let results = match &function.framed {
-                Some(framed) => framed.compute(&rows, &partitions)?,
-                None => self.compute_each(function.general.as_ref(), &rows, &partitions, bytes)?,
+                Some(framed) => framed.compute(general, &rows, &partitions)?,
+                None => compute_each(general, &rows, &partitions, &|more| self.reserve_step(bytes.saturating_add(more)))?,
             };
             bytes += results.to_data().get_slice_memory_size()?;
             columns.push(results);
@@ -454,26 +448,6 @@ impl Partitions {
 
         self.reserve_step(bytes)?;
         Ok(Some(RecordBatch::try_new(Arc::clone(&self.schema), columns)?))
-    }
-
-    /// Lets DataFusion compute a function for one partition after the other. `held_bytes` are in use already.
-    fn compute_each(
-        &self,
-        function: &dyn WindowExpr,
-        rows: &RecordBatch,
-        partitions: &[std::ops::Range<usize>],
-        mut held_bytes: usize,
-    ) -> Result<ArrayRef> {
-        let mut parts = Vec::with_capacity(partitions.len());
-        for range in partitions {
-            let partition = rows.slice(range.start, range.len());
-            if let Some(more) = growing_result_bytes(function, &partition) {
-                held_bytes = held_bytes.saturating_add(more);
-                self.reserve_step(held_bytes)?;
-            }
-            parts.push(function.evaluate(&partition)?);
-        }
-        Ok(concat(&parts.iter().map(AsRef::as_ref).collect::<Vec<_>>())?)
     }
 }
 

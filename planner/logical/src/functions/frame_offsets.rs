@@ -3,12 +3,13 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use arrow::array::ArrayRef;
-use arrow::compute::SortOptions;
+use arrow::array::{Array, ArrayRef};
+use arrow::compute::{SortColumn, SortOptions};
 use arrow::datatypes::DataType;
 use datafusion::common::ScalarValue;
 use datafusion::logical_expr::window_state::WindowFrameContext;
 use datafusion::logical_expr::{SortExpr, WindowFrame, WindowFrameBound, WindowFrameUnits};
+use meridian_fragment::{FrameEdges, ZonedOffset, has_time_offset};
 use meridian_planner_base::error::SqlError;
 use meridian_proto::sqlstate::{INVALID_PRECEDING_OR_FOLLOWING_SIZE, NULL_VALUE_NOT_ALLOWED};
 use meridian_proto::types::NUMERIC_DIGITS_MAX;
@@ -44,9 +45,24 @@ impl ComputedFrame {
                 && !offset.is_null()
                 && let Some(values) = offsets.next().filter(|_| rows > 0)
             {
-                *offset = checked_offset(&ScalarValue::try_from_array(values, 0)?, frame.units, side)?;
+                let computed = checked_offset(&ScalarValue::try_from_array(values, 0)?, frame.units, side)?;
+                *offset = match (ZonedOffset::of(offset), computed) {
+                    (Some(zoned), ScalarValue::IntervalMonthDayNano(Some(interval))) => {
+                        ZonedOffset { interval, ..zoned }.to_scalar()?
+                    }
+                    (_, computed) => computed,
+                };
             }
         }
+
+        if let [key] = keys
+            && has_time_offset(&frame, key.data_type())
+            && let Some(edges) = FrameEdges::of(&frame, Some(key.data_type()))
+        {
+            let key = SortColumn { values: Arc::clone(key), options: Some(self.directions[0]) };
+            return Ok(edges.locate(&[key], std::slice::from_ref(&(0..rows)))?);
+        }
+
         let mut context = WindowFrameContext::new(Arc::new(frame), self.directions.clone());
         let mut ranges = Vec::with_capacity(rows);
         for row in 0..rows {
@@ -54,6 +70,27 @@ impl ComputedFrame {
         }
         Ok(ranges)
     }
+}
+
+/// Whether an offset has days or months, whose lengths depend on the time zone.
+pub(crate) fn has_calendar_offset(frame: &WindowFrame) -> bool {
+    [&frame.start_bound, &frame.end_bound].into_iter().any(|bound| match bound {
+        WindowFrameBound::Preceding(offset) | WindowFrameBound::Following(offset) => {
+            matches!(offset, ScalarValue::IntervalMonthDayNano(Some(span)) if span.months != 0 || span.days != 0)
+        }
+        WindowFrameBound::CurrentRow => false,
+    })
+}
+
+pub(crate) fn count_in_zone(frame: &mut WindowFrame, zone: &str) -> Result<(), SqlError> {
+    for bound in [&mut frame.start_bound, &mut frame.end_bound] {
+        if let WindowFrameBound::Preceding(offset) | WindowFrameBound::Following(offset) = bound
+            && let ScalarValue::IntervalMonthDayNano(Some(interval)) = *offset
+        {
+            *offset = ZonedOffset { interval, zone: zone.to_owned() }.to_scalar()?;
+        }
+    }
+    Ok(())
 }
 
 /// Whether a frame may start after its end. Such a frame is empty, and DataFusion's own operators reject it.

@@ -38,12 +38,24 @@ const ENDS: [&str; 2] = ["first", "last"];
 /// can forget a row.
 const REVERSIBLE: [&str; 5] = ["count", "sum", "avg", "min", "max"];
 
+/// DataFusion's kernels that pick a row of the frame, and ours for a frame with an exclusion.
+pub(super) const OF_FRAMES: [(&str, FrameKernel); 3] =
+    [("first_value", FrameKernel::Nth), ("nth_value", FrameKernel::Nth), ("last_value", FrameKernel::Last)];
+
+/// The kernels that skip a row whose first argument is NULL.
+const SKIPPING_NULLS: [&str; 12] = [
+    "count", "sum", "avg", "min", "max", "var_pop", "var_samp", "stddev_pop", "stddev_samp", "bool_and", "bool_or",
+    "string_agg",
+];
+
 /// The calls of one aggregate or window operator.
 #[derive(Default)]
 pub(super) struct AggregateCalls {
     /// Volatile filters, and then volatile arguments. They become columns of the input, since kernels repeat them.
     pub volatile: [Vec<Expr>; 2],
     pub calls: Vec<Expr>,
+    /// The window functions over frames with a distance of time. They stream only in an operator of their own.
+    pub calls_over_time: Vec<Expr>,
     /// Whether the calls need several orders. DataFusion sorts for each `array_agg`, but once for the others.
     pub has_several_orders: bool,
     /// Whether the calls without an order may get that of their input, beside calls that have their own.
@@ -96,6 +108,8 @@ pub(super) struct OverClause {
     pub exclusion: Option<tree::FrameExclusion>,
     /// The frame's offsets, if they are known only when the query runs, or may put its start after its end.
     pub computed_offsets: Vec<LoweredExpr>,
+    /// Whether the frame reaches a distance of time from its row.
+    pub has_time_offset: bool,
 }
 
 impl OverClause {
@@ -573,9 +587,17 @@ impl QueryLowering<'_> {
         let fields: Vec<FieldRef> = values.iter().map(LoweredExpr::field).collect();
         let data_type = function.return_field(&fields)?.data_type().clone();
         if let Some(over) = &clauses.over {
-            let values =
+            let mut values: Vec<LoweredExpr> =
                 values.into_iter().map(|value| LoweredExpr { expr: clauses.guarded(value.expr), ..value }).collect();
-            if over.has_own_frames() {
+            // Only a call without FILTER reaches a shard, or works on vectors.
+            let clauses = &match &clauses.filter {
+                Some(filter) if SKIPPING_NULLS.contains(&name) && !filter.is_volatile() && !has_subquery(filter) => {
+                    values[0] = values[0].clone().when(filter.clone(), None);
+                    AggregateClauses { filter: None, ..clauses.clone() }
+                }
+                _ => clauses.clone(),
+            };
+            if over.has_own_frames() || over.has_time_offset && clauses.filter.is_some() {
                 let kernel = FrameKernel::Aggregate { function, is_distinct: clauses.is_distinct };
                 return Ok(self.add_framed(sink, kernel, values, data_type, clauses));
             }
@@ -667,6 +689,8 @@ impl QueryLowering<'_> {
         clauses: &AggregateClauses,
     ) -> LoweredExpr {
         let label = fun.name().to_owned();
+        let reads_frame = matches!(fun, WindowFunctionDefinition::AggregateUDF(_)) || picks_from_frame(&label);
+        let is_over_time = reads_frame && clauses.over.as_ref().is_some_and(|over| over.has_time_offset);
         let (partition_by, order_by, window_frame) = match clauses.over.clone() {
             Some(over) => (over.partition, over.order, over.frame),
             None => (Vec::new(), Vec::new(), WindowFrame::new(None)),
@@ -682,9 +706,14 @@ impl QueryLowering<'_> {
         };
         let (item, column) =
             self.named(&label, LoweredExpr::new(Expr::from(WindowFunction { fun, params }), data_type));
-        sink.calls.push(item);
+        let calls = if is_over_time { &mut sink.calls_over_time } else { &mut sink.calls };
+        calls.push(item);
         column
     }
+}
+
+fn picks_from_frame(name: &str) -> bool {
+    OF_FRAMES.iter().any(|(kernel, _)| *kernel == name)
 }
 
 /// Whether the type is that of arrays whose elements sort otherwise than they are held. Enums have their ranks.

@@ -46,6 +46,7 @@ impl QueryLowering<'_> {
             frame: WindowFrame::new(None),
             exclusion: None,
             computed_offsets: Vec::new(),
+            has_time_offset: false,
         };
         let (mut sink, clauses) =
             (AggregateCalls::default(), AggregateClauses { over: Some(over), ..AggregateClauses::default() });

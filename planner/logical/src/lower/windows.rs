@@ -9,6 +9,7 @@ use datafusion::logical_expr::{
     LogicalPlan, LogicalPlanBuilder, WindowFrame, WindowFrameBound, WindowFrameUnits, WindowFunctionDefinition,
     WindowUDF,
 };
+use meridian_fragment::has_time_offset;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::registry::SpecialFunction;
 use meridian_planner_binder::tree::{self, BoundQuery, FrameBound, FrameUnits};
@@ -16,20 +17,16 @@ use meridian_planner_binder::types::ExprType;
 use meridian_proto::sqlstate::INVALID_ARGUMENT_FOR_NTH_VALUE_FUNCTION;
 use meridian_proto::types::{NUMERIC_DIGITS_MAX, NUMERIC_UNLIMITED};
 
-use super::aggregates::{AggregateCalls, AggregateClauses, OverClause};
+use super::aggregates::{AggregateCalls, AggregateClauses, OF_FRAMES, OverClause};
 use super::keys::KeyPurpose;
 use super::numbers::as_decimals;
 use super::{LoweredExpr, QueryLowering, Result, lost};
-use crate::functions::frame_offsets::{checked_offset, may_be_inverted};
+use crate::functions::frame_offsets::{checked_offset, count_in_zone, has_calendar_offset, may_be_inverted};
 use crate::functions::frames::FrameKernel;
 use crate::functions::shift::shift;
 use crate::functions::tiles::computed_ntile;
 use crate::rules::decorrelate::has_subquery;
 use crate::rules::sorted_inputs::keep_order;
-
-/// DataFusion's kernels that pick a row of the frame, and ours for a frame with an exclusion.
-const OF_FRAMES: [(&str, FrameKernel); 3] =
-    [("first_value", FrameKernel::Nth), ("nth_value", FrameKernel::Nth), ("last_value", FrameKernel::Last)];
 
 impl QueryLowering<'_> {
     pub(super) fn windows(&mut self, plan: LogicalPlan, query: &BoundQuery) -> Result<LogicalPlan> {
@@ -61,6 +58,7 @@ impl QueryLowering<'_> {
             offsets = self.measurable(offsets, &window.order[0].by.value_type)?;
             keys.push(offsets.remove(0));
         }
+        let key_type = keys.first().map(|key| key.data_type.clone());
         let mut order = Vec::with_capacity(keys.len());
         for (key, sorted) in keys.into_iter().zip(&window.order) {
             let order_type = &sorted.by.value_type;
@@ -78,16 +76,26 @@ impl QueryLowering<'_> {
         for offset in offsets.iter_mut().take(computed_offsets.len()) {
             *offset = LoweredExpr::constant(ScalarValue::new_zero(&offset.data_type)?);
         }
-        let frame = match &window.frame {
+        let mut frame = match &window.frame {
             // Without an order all rows are peers.
             Some(frame) if frame.units != FrameUnits::Range || !order.is_empty() => self.frame_of(frame, offsets)?,
             _ => WindowFrame::new((!order.is_empty()).then_some(false)),
         };
+
+        let has_time_offset = key_type.is_some_and(|key_type| has_time_offset(&frame, &key_type));
+        if has_time_offset
+            && window.order[0].by.value_type == ExprType::Timestamptz
+            && (needs_own_frames || has_calendar_offset(&frame))
+            && let Some(zone) = self.statement.environment.zone()
+        {
+            count_in_zone(&mut frame, &zone)?;
+        }
         Ok(OverClause {
             partition,
             order,
             frame,
             computed_offsets,
+            has_time_offset,
             exclusion: window.frame.as_ref().and_then(|frame| frame.exclusion),
         })
     }
@@ -230,7 +238,8 @@ impl QueryLowering<'_> {
 }
 
 pub(super) fn windowed(plan: LogicalPlan, sink: AggregateCalls) -> Result<LogicalPlan> {
-    Ok(keep_order(LogicalPlanBuilder::window_plan(plan, sink.calls)?)?)
+    let plan = if sink.calls.is_empty() { plan } else { keep_order(LogicalPlanBuilder::window_plan(plan, sink.calls)?)? };
+    Ok(LogicalPlanBuilder::window_plan(plan, sink.calls_over_time)?)
 }
 
 fn is_computed(value: &LoweredExpr) -> bool {

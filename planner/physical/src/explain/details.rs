@@ -7,7 +7,7 @@ use std::sync::Arc;
 use arrow::datatypes::FieldRef;
 use arrow::datatypes::Schema;
 use datafusion::common::tree_node::TreeNodeRecursion;
-use datafusion::common::{JoinSide, JoinType, NullEquality};
+use datafusion::common::{JoinSide, JoinType, NullEquality, ScalarValue};
 use datafusion::logical_expr::{WindowFrame, WindowFrameBound, WindowFrameUnits};
 use datafusion::physical_expr::PhysicalExpr;
 use datafusion::physical_expr::window::{PlainAggregateWindowExpr, SlidingAggregateWindowExpr, StandardWindowExpr};
@@ -24,7 +24,7 @@ use datafusion::physical_plan::{DisplayFormatType, ExecutionPlan, WindowExpr};
 use meridian_fragment::BroadcastHashJoinExec;
 use meridian_fragment::gap_fill::GapFillExec;
 use meridian_fragment::{FirstRowsExec, FirstRowsMode, KeySort};
-use meridian_fragment::{PartnerChoice, SeriesJoinExec};
+use meridian_fragment::{PartnerChoice, SeriesJoinExec, ZonedOffset};
 
 use super::node::{ColumnLabel, ExplainNode};
 use super::sql::{ExprPrinter, name_of, shortened, sorted};
@@ -308,9 +308,13 @@ fn frame(frame: &WindowFrame, is_ordered: bool, sql: &ExprPrinter<'_>) -> Option
         true => frame.units == WindowFrameUnits::Range && frame.end_bound == WindowFrameBound::CurrentRow,
         false => frame.end_bound.is_unbounded(),
     };
+    let offset = |distance: &ScalarValue| match ZonedOffset::of(distance) {
+        Some(zoned) => sql.constant(&ScalarValue::IntervalMonthDayNano(Some(zoned.interval))),
+        None => sql.constant(distance),
+    };
     let bound = |bound: &WindowFrameBound| match bound {
-        WindowFrameBound::Preceding(distance) if !distance.is_null() => format!("{} PRECEDING", sql.constant(distance)),
-        WindowFrameBound::Following(distance) if !distance.is_null() => format!("{} FOLLOWING", sql.constant(distance)),
+        WindowFrameBound::Preceding(distance) if !distance.is_null() => format!("{} PRECEDING", offset(distance)),
+        WindowFrameBound::Following(distance) if !distance.is_null() => format!("{} FOLLOWING", offset(distance)),
         other => other.to_string(),
     };
     (!frame.start_bound.is_unbounded() || !is_default_end)
