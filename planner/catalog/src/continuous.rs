@@ -107,22 +107,22 @@ impl ResolvedAggregate {
     /// The query that reads the view.
     pub(crate) fn shown_rows(&self, catalog: &StatementCatalog) -> Result<ast::Query, SqlError> {
         let stored = self.live_range().map_or(TimeRange::ALL, |live| TimeRange { end: live.start, ..TimeRange::ALL });
-        let mut query = Arc::unwrap_or_clone(parse_query_text(&self.stored_rows(stored)?)?);
+        let mut query = Arc::unwrap_or_clone(parse_query_text(&self.stored_rows(&TimeSet::from_iter([stored]))?)?);
         if let Some(live) = self.live_range() {
             query.body = Box::new(ast::SetExpr::SetOperation {
                 left: query.body,
                 op: ast::SetOperator::Union,
                 set_quantifier: ast::SetQuantifier::All,
-                right: self.computed_rows(live, &self.owners_catalog(catalog))?.body,
+                right: self.computed_rows(&TimeSet::from_iter([live]), &self.owners_catalog(catalog))?.body,
             });
         }
         query.order_by.clone_from(&parse_query_text(&self.query)?.order_by);
         Ok(query)
     }
 
-    pub fn stored_rows(&self, range: TimeRange) -> Result<String, SqlError> {
+    pub fn stored_rows(&self, buckets: &TimeSet) -> Result<String, SqlError> {
         let table = &self.materialization;
-        rows_within(&table.namespace, &table.name, time_column(table)?, &TimeSet::from_iter([range]))
+        rows_within(&table.namespace, &table.name, time_column(table)?, buckets)
     }
 
     /// The rows of the source that belong to a range of whole buckets.
@@ -131,15 +131,16 @@ impl ResolvedAggregate {
         rows_within(&table.namespace, &table.name, time_column(table)?, &self.grid()?.times_of(range))
     }
 
-    /// The defining query over a range of whole buckets.
-    pub fn computed_rows(&self, range: TimeRange, owners: &StatementCatalog) -> Result<ast::Query, SqlError> {
+    /// The defining query over whole buckets.
+    pub fn computed_rows(&self, buckets: &TimeSet, owners: &StatementCatalog) -> Result<ast::Query, SqlError> {
         let mut query = Arc::unwrap_or_clone(parse_query_text(&self.query)?);
         query.order_by = None;
         let is_source = |name: &QualifiedName| owners.storage(name).is_some_and(|table| table.id == self.source.id);
         let source = self.relations()?.into_iter().find(is_source);
         let source = source
             .ok_or_else(|| SqlError::new(UNDEFINED_TABLE, format!("the source of \"{}\" is gone", self.object.name)))?;
-        let (namespace, times) = (source.schema.as_deref().unwrap_or(PUBLIC), self.grid()?.times_of(range));
+        let namespace = source.schema.as_deref().unwrap_or(PUBLIC);
+        let times = times_of(buckets, &self.grid()?);
         let rows = rows_within(namespace, &source.name, time_column(&self.source)?, &times)?;
         replace_relations(&mut query, &mut |name| (*name == source).then(|| format!("({rows})")))?;
         Ok(query)
@@ -165,22 +166,32 @@ pub fn range_of(min: i64, max: i64, time: &SqlType) -> TimeRange {
     TimeRange { start: TimeUs(us(min).min(i64::MAX - 1)), end: TimeUs(us(max).saturating_add(1)) }
 }
 
+/// The times of the rows that belong to some buckets.
+pub fn times_of(buckets: &TimeSet, grid: &BucketGrid) -> TimeSet {
+    buckets.ranges().flat_map(|range| grid.times_of(range).ranges().collect::<Vec<_>>()).collect()
+}
+
 /// The outer bounds of the times are conditions of their own, by which chunks are pruned.
 fn rows_within(namespace: &str, name: &str, time: &Column, times: &TimeSet) -> Result<String, SqlError> {
     let mut text = format!("SELECT * FROM {}.{}", quote_identifier(namespace), quote_identifier(name));
     let ranges: Vec<TimeRange> = times.ranges().collect();
     let Some((first, last)) = ranges.first().zip(ranges.last()) else { return Ok(text + " WHERE false") };
-    let condition = |operator: &str, bound: TimeUs| {
-        time_literal(bound, &time.sql_type).map(|bound| format!("{} {operator} {bound}", quote_identifier(&time.name)))
-    };
-    text += " WHERE true";
-    for (operator, bound) in [(">=", first.start), ("<", last.end)].into_iter().filter(|(_, at)| at.is_finite()) {
-        text += &format!(" AND {}", condition(operator, bound)?);
-    }
-    for pair in ranges.windows(2) {
-        text += &format!(" AND ({} OR {})", condition("<", pair[0].end)?, condition(">=", pair[1].start)?);
+    text += &format!(" WHERE {}", condition_of(time, TimeRange { start: first.start, end: last.end })?);
+
+    // Row groups are pruned by a list of alternatives.
+    if ranges.len() > 1 {
+        let alternatives = ranges.iter().map(|range| condition_of(time, *range)).collect::<Result<Vec<_>, _>>()?;
+        text += &format!(" AND ({})", alternatives.join(" OR "));
     }
     Ok(text)
+}
+
+fn condition_of(time: &Column, range: TimeRange) -> Result<String, SqlError> {
+    let mut terms = Vec::new();
+    for (operator, bound) in [(">=", range.start), ("<", range.end)].into_iter().filter(|(_, at)| at.is_finite()) {
+        terms.push(format!("{} {operator} {}", quote_identifier(&time.name), time_literal(bound, &time.sql_type)?));
+    }
+    Ok(if terms.is_empty() { "true".to_owned() } else { terms.join(" AND ") })
 }
 
 fn time_literal(time: TimeUs, sql_type: &SqlType) -> Result<String, SqlError> {

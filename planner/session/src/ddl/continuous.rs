@@ -4,6 +4,7 @@
 
 mod difference;
 mod shuffled_difference;
+mod portions;
 mod refresh;
 mod batches;
 mod create;

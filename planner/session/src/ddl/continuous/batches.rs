@@ -7,6 +7,7 @@ use meridian_planner_base::outcome::StatementOutcome;
 use meridian_planner_catalog::continuous::{ResolvedAggregate, range_of, time_column};
 use meridian_planner_syntax::statement::Statement;
 use meridian_planner_syntax::statements::continuous::{ContinuousStatement, RefreshBatching, RefreshCall};
+use meridian_proto::continuous::TimeSet;
 use meridian_proto::row_hash::numbers_of_times;
 use meridian_proto::{SqlType, TimeRange, TimeUs};
 use tokio_util::sync::CancellationToken;
@@ -86,7 +87,7 @@ impl DdlExecutor<'_> {
         let (function, mut found) = (if is_newest { "max" } else { "min" }, Vec::new());
         for (table, rows) in [
             (&aggregate.source, aggregate.source_rows(buckets)?),
-            (&aggregate.materialization, aggregate.stored_rows(buckets)?),
+            (&aggregate.materialization, aggregate.stored_rows(&TimeSet::from_iter([buckets]))?),
         ] {
             let time = time_column(table)?;
             let reader = if time.sql_type == SqlType::Uuid { "uuid_timestamp" } else { "" };

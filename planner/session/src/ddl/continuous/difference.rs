@@ -19,8 +19,8 @@ use meridian_planner_logical::plan::AssignmentContext;
 use meridian_planner_physical::joins::{prepare, prepare_with_sink};
 use meridian_planner_physical::shuffle::{RowSink, reads_many_rows, separate_portions};
 use meridian_planner_syntax::trees::parse_query_text;
-use meridian_proto::TimeRange;
 use meridian_proto::catalog::Table;
+use meridian_proto::continuous::TimeSet;
 use sqlparser::ast;
 use tokio_util::sync::CancellationToken;
 
@@ -48,12 +48,12 @@ impl DdlExecutor<'_> {
     pub(super) async fn write_difference(
         &mut self,
         aggregate: &ResolvedAggregate,
-        range: TimeRange,
+        buckets: &TimeSet,
         catalog: &StatementCatalog,
         stamp: StatementStamp,
         cancel: &CancellationToken,
     ) -> Result<RefreshCounts, SqlError> {
-        let (table, stored_rows) = (&aggregate.materialization, parse_query_text(&aggregate.stored_rows(range)?)?);
+        let (table, stored_rows) = (&aggregate.materialization, parse_query_text(&aggregate.stored_rows(buckets)?)?);
         let memory = MemoryConsumer::new("refresh").register(&self.session.gateway.runtime.memory_pool);
         let (mut stored, mut written) = (HashMap::<u128, DuplicateCounts>::new(), RefreshCounts::default());
         let mut rows = self.rows_for(table, &stored_rows, catalog, cancel).await?;
@@ -62,7 +62,7 @@ impl DdlExecutor<'_> {
             memory.try_resize(stored.capacity() * size_of::<(u128, DuplicateCounts)>())?;
         }
 
-        let computed = self.plan_for(table, &aggregate.computed_rows(range, catalog)?, catalog)?;
+        let computed = self.plan_for(table, &aggregate.computed_rows(buckets, catalog)?, catalog)?;
         let mut rows = self.start_computing(table, &computed, stored.is_empty(), cancel).await?;
         loop {
             let next = self.open_writes()?.unless_failed(rows.try_next()).await?;

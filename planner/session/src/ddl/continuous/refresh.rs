@@ -1,13 +1,13 @@
 //! Refreshes an aggregate. The source's changes and its rows are read at one snapshot. The new rows and the new
 //! watermark are one commit, so a refresh that fails has done nothing.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use datafusion::scalar::ScalarValue;
 use meridian_hyperfunctions::{BucketGrid, quote_identifier};
 use meridian_planner_base::error::SqlError;
-use meridian_planner_catalog::continuous::{ResolvedAggregate, range_of, time_column};
+use meridian_planner_catalog::continuous::{ResolvedAggregate, range_of, time_column, times_of};
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_catalog::timescale::catalog_functions::{batches_of, refresh_of_job, time_bound};
 use meridian_planner_syntax::calls::{REFRESH, REFRESH_POLICY, called_procedure};
@@ -107,11 +107,12 @@ impl DdlExecutor<'_> {
             return Ok(());
         }
         let stamp = snapshot.stamp();
-        for range in portions(&due, &aggregate, &grid, &catalog, self.shuffle_threshold().is_some()) {
-            let shuffled = Box::pin(self.write_shuffled_difference(&aggregate, range, &catalog, stamp, cancel)).await?;
+        let portions = cancellable(cancel, self.portions(&due, &aggregate, &grid, &catalog)).await?;
+        for buckets in &portions {
+            let shuffled = Box::pin(self.write_shuffled_difference(&aggregate, buckets, &catalog, stamp, cancel)).await?;
             let written = match shuffled {
                 Some(written) => written,
-                None => Box::pin(self.write_difference(&aggregate, range, &catalog, stamp, cancel)).await?,
+                None => Box::pin(self.write_difference(&aggregate, buckets, &catalog, stamp, cancel)).await?,
             };
             let RefreshCounts { computed, deleted, inserted } = written;
             self.session.notice(
@@ -209,35 +210,4 @@ pub(super) fn find(catalog: &StatementCatalog, view: u32) -> Result<ResolvedAggr
     catalog
         .aggregate_by_oid(view)
         .ok_or_else(|| Rejection::catalog(UNDEFINED_TABLE, "the continuous aggregate was dropped"))
-}
-
-fn times_of(buckets: &TimeSet, grid: &BucketGrid) -> TimeSet {
-    buckets.ranges().flat_map(|range| grid.times_of(range).ranges().collect::<Vec<_>>()).collect()
-}
-
-/// Cuts ranges where chunks of the materialization begin, since a portion's stored rows take memory.
-fn portions(
-    due: &TimeSet,
-    aggregate: &ResolvedAggregate,
-    grid: &BucketGrid,
-    catalog: &StatementCatalog,
-    is_shuffling: bool,
-) -> Vec<TimeRange> {
-    let chunks = catalog.view.chunks_of(aggregate.materialization.id);
-    let mut cuts: BTreeSet<TimeUs> = chunks.map(|chunk| grid.ceil(chunk.range.start)).collect();
-
-    // Data nodes insert the rows of a portion themselves only if it has no stored rows.
-    let watermark = aggregate.continuous.refresh_state.watermark;
-    if is_shuffling && watermark != TimeUs::NEG_INFINITY {
-        cuts.insert(grid.ceil(watermark));
-    }
-
-    let mut portions = Vec::new();
-    for TimeRange { mut start, end } in due.ranges() {
-        for cut in cuts.range(start..end).copied().chain([end]) {
-            portions.extend((start < cut).then_some(TimeRange { start, end: cut }));
-            start = cut;
-        }
-    }
-    portions
 }

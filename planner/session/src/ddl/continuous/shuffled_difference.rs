@@ -20,8 +20,8 @@ use meridian_planner_physical::joins::{JoinStageOptions, prepare};
 use meridian_planner_physical::shuffle::{can_shuffle, threshold_of};
 use meridian_planner_syntax::trees::parse_query_text;
 use meridian_planner_write::parts::row_identity::whole_rows;
-use meridian_proto::TimeRange;
 use meridian_proto::catalog::Table;
+use meridian_proto::continuous::TimeSet;
 use tokio_util::sync::CancellationToken;
 
 use super::difference::RefreshCounts;
@@ -35,21 +35,21 @@ impl DdlExecutor<'_> {
         if can_shuffle(&self.session.gateway.cluster) { threshold_of(&self.session.settings()) } else { None }
     }
 
-    /// Like [`Self::write_difference`], but returns `None` unless the range has enough stored rows for a shuffle.
+    /// Like [`Self::write_difference`], but returns `None` unless the buckets have enough stored rows for a shuffle.
     pub(super) async fn write_shuffled_difference(
         &mut self,
         aggregate: &ResolvedAggregate,
-        range: TimeRange,
+        buckets: &TimeSet,
         catalog: &StatementCatalog,
         stamp: StatementStamp,
         cancel: &CancellationToken,
     ) -> Result<Option<RefreshCounts>, SqlError> {
         let Some(threshold) = self.shuffle_threshold() else { return Ok(None) };
-        if range.start >= aggregate.continuous.refresh_state.watermark {
+        if buckets.ranges().all(|range| range.start >= aggregate.continuous.refresh_state.watermark) {
             return Ok(None);
         }
 
-        let counting = self.plan_stored_count(aggregate, range, catalog)?;
+        let counting = self.plan_stored_count(aggregate, buckets, catalog)?;
         let counted = self.session.all_rows(self.session.physical(&counting, cancel).await?, cancel).await?;
         let stored_count = counted.column(0).as_primitive::<Int64Type>().value(0) as usize;
         if stored_count <= threshold {
@@ -58,7 +58,7 @@ impl DdlExecutor<'_> {
 
         // The count has shown that a shuffle pays, whatever the estimates say.
         let options = JoinStageOptions { shuffle_threshold: Some(0), ..self.session.join_options(cancel) };
-        let comparison = self.plan_comparison(aggregate, range, catalog)?;
+        let comparison = self.plan_comparison(aggregate, buckets, catalog)?;
         let comparison = uncut_plan_in(&self.session.gateway.base, &comparison, cancel).await?;
         let mut changes = start(prepare(comparison, options)?, &self.session.gateway, cancel)?;
 
@@ -74,12 +74,12 @@ impl DdlExecutor<'_> {
     fn plan_stored_count(
         &self,
         aggregate: &ResolvedAggregate,
-        range: TimeRange,
+        buckets: &TimeSet,
         catalog: &StatementCatalog,
     ) -> Result<LogicalPlan, SqlError> {
         let planning = self.session.planning(catalog);
         let columns = Vec::from_iter(&aggregate.materialization.schema.columns);
-        let query = parse_query_text(&aggregate.stored_rows(range)?)?;
+        let query = parse_query_text(&aggregate.stored_rows(buckets)?)?;
 
         let mut stored = planning.assigned(&query, AssignmentContext::to(ClauseKind::Select, &columns))?;
         stored.plan = LogicalPlanBuilder::from(stored.plan).aggregate(Vec::<Expr>::new(), [count(lit(1))])?.build()?;
@@ -89,16 +89,16 @@ impl DdlExecutor<'_> {
     fn plan_comparison(
         &self,
         aggregate: &ResolvedAggregate,
-        range: TimeRange,
+        buckets: &TimeSet,
         catalog: &StatementCatalog,
     ) -> Result<LogicalPlan, SqlError> {
         let planning = self.session.planning(catalog);
         let columns = Vec::from_iter(&aggregate.materialization.schema.columns);
         let assignment = AssignmentContext::to(ClauseKind::Select, &columns);
-        let stored_query = parse_query_text(&aggregate.stored_rows(range)?)?;
+        let stored_query = parse_query_text(&aggregate.stored_rows(buckets)?)?;
 
         let stored = planning.assigned(&stored_query, assignment)?;
-        let mut computed = planning.assigned(&aggregate.computed_rows(range, catalog)?, assignment)?;
+        let mut computed = planning.assigned(&aggregate.computed_rows(buckets, catalog)?, assignment)?;
         computed.plan = compare(stored.plan, computed.plan)?;
         planning.optimize(computed)
     }
