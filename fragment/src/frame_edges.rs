@@ -42,7 +42,11 @@ enum FrameEdge {
 enum KeyDistance {
     Fixed(i128),
     /// An interval whose length depends on the time at which it begins.
-    Calendar { interval: IntervalMonthDayNano, zone: ZoneRules, is_following: bool },
+    Calendar {
+        interval: IntervalMonthDayNano,
+        zone: ZoneRules,
+        is_following: bool,
+    },
 }
 
 /// The one sort key of a frame with distances.

@@ -206,7 +206,10 @@ impl StreamKernel {
 
         let call = Arc::clone(function.as_any().downcast_ref::<StandardWindowExpr>()?.get_standard_func_expr());
         let evaluator = call.create_evaluator().ok().filter(|evaluator| evaluator.uses_window_frame())?;
-        Some((edges, if evaluator.supports_bounded_execution() { Self::Picking(call) } else { Self::OfPartition(call) }))
+        Some((
+            edges,
+            if evaluator.supports_bounded_execution() { Self::Picking(call) } else { Self::OfPartition(call) },
+        ))
     }
 }
 
@@ -247,7 +250,8 @@ fn evaluate_partitions(
     let mut parts = Vec::with_capacity(partitions.len());
     for partition in partitions {
         let (own, later) = frames.split_at(partition.len());
-        let own: Vec<Rows> = own.iter().map(|frame| frame.start - partition.start..frame.end - partition.start).collect();
+        let own: Vec<Rows> =
+            own.iter().map(|frame| frame.start - partition.start..frame.end - partition.start).collect();
         parts.push(function.create_evaluator()?.evaluate_ranges(&slices_of(values, partition), &own)?);
         frames = later;
     }

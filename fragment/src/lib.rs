@@ -49,13 +49,13 @@ mod portable_windows;
 mod distinct_groups;
 mod paced_exec;
 mod each_slot;
+mod sorted;
+mod choose;
 mod series_join;
 mod deferred_errors;
 mod paced;
 mod broadcast_hash;
 mod allowed;
-mod sorted;
-mod choose;
 mod states_first;
 mod schemas;
 mod codec;
@@ -63,6 +63,7 @@ mod largest;
 mod shared;
 mod thread_split;
 mod top_rows;
+mod wanted_end;
 
 use meridian_proto::release::{ClusterVersion, Release};
 
@@ -98,8 +99,8 @@ pub use scan_strategy::{
     TimeGrid,
 };
 pub use schemas::{decode_schema, encode_schema};
-pub use series_join::{NarrowFn, PartnerChoice, SeriesCondition, SeriesJoinExec, TimeEdge};
-pub use series_join::{is_series_key, is_series_time, with_condition};
+pub use series_join::{FragmentRewrite, NarrowFn, PartnerChoice, SeriesCondition, SeriesJoinExec, TimeEdge};
+pub use series_join::{is_series_key, is_series_time};
 pub use shared::SharedFragment;
 pub use sorted::{sorted_groups, sorted_rows};
 pub use states_first::states_first;
@@ -108,6 +109,7 @@ pub use timed::{OperatorTiming, measured, timed};
 pub use top_rows::{TopRows, top_rows};
 pub use vector::{EncodedColumns, RowVector, SLICE_BYTES, VectorStream, decode_vectors, split_long_rows};
 pub use walk::{PlanWalk, TreeWalk};
+pub use wanted_end::{WantedEnd, wanted_end};
 pub use windows::{counted, is_window};
 
 /// Version of the plan language. The bytes of a plan fit one major version of DataFusion only, so this number changes

@@ -5,6 +5,7 @@
 mod condition;
 mod sides;
 mod narrow;
+mod ends;
 mod stream;
 
 use std::fmt;
@@ -27,7 +28,7 @@ use datafusion::physical_plan::{
 use futures::TryStreamExt;
 
 pub use self::condition::{PartnerChoice, SeriesCondition, TimeEdge, is_series_key, is_series_time};
-pub use self::narrow::{NarrowFn, with_condition};
+pub use self::narrow::{FragmentRewrite, NarrowFn};
 use self::stream::SeriesJoinStream;
 use crate::operator_methods;
 

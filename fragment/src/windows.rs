@@ -440,7 +440,9 @@ impl Partitions {
             let general = function.general.as_ref();
             let results = match &function.framed {
                 Some(framed) => framed.compute(general, &rows, &partitions)?,
-                None => compute_each(general, &rows, &partitions, &|more| self.reserve_step(bytes.saturating_add(more)))?,
+                None => {
+                    compute_each(general, &rows, &partitions, &|more| self.reserve_step(bytes.saturating_add(more)))?
+                }
             };
             bytes += results.to_data().get_slice_memory_size()?;
             columns.push(results);

@@ -14,7 +14,7 @@ use datafusion::physical_expr::{PhysicalExpr, conjunction_opt};
 use datafusion::physical_plan::filter::FilterExec;
 use datafusion::physical_plan::{ChildrenPropertiesMode, ExecutionPlan, ReplaceChildrenOptions};
 
-use super::condition::{SeriesCondition, TimeEdge};
+use super::condition::{PartnerChoice, SeriesCondition, TimeEdge};
 use super::sides::OuterRows;
 use crate::bound::{ScanBound, bounds_of};
 use crate::scan_strategy::is_exact;
@@ -23,8 +23,10 @@ use crate::trace::{derived, trace, with_leaf};
 type Plan = Arc<dyn ExecutionPlan>;
 type Expression = Arc<dyn PhysicalExpr>;
 
-/// Gives an inner side a condition over its columns. The side may leave out the rows that fail it.
-pub type NarrowFn = fn(&Plan, &Expression) -> Result<Plan>;
+/// Gives the scan of an inner side another fragment, with the same columns and order. `None` if there is no such scan,
+/// or no other fragment.
+pub type NarrowFn = fn(&Plan, FragmentRewrite<'_>) -> Result<Option<Plan>>;
+pub type FragmentRewrite<'a> = &'a dyn Fn(&Plan) -> Result<Option<Plan>>;
 
 /// Most keys that a condition lists. Each row group's directory of series is tested against the list.
 const KEYS_MAX: usize = 1024;
@@ -55,13 +57,8 @@ pub(super) fn condition_of(
 
 /// A condition that the partners of all rows of `outer` satisfy, known from its filters alone.
 pub(super) fn condition_of_filters(on: &SeriesCondition, outer: &Plan) -> Option<Expression> {
-    if let Some(input) = sorted_input(outer) {
-        return condition_of_filters(on, input);
-    }
     let time = on.time.as_ref().filter(|time| time.is::<Column>())?;
-    let predicates = trace(outer)?.predicates;
-    let bounds: Vec<ScanBound> =
-        predicates.iter().flat_map(|(predicate, columns)| bounds_of(predicate, &positions_of(columns))).collect();
+    let (outer, bounds) = filter_bounds(outer)?;
     let mut terms = Vec::new();
     for ScanBound { column, min, max } in &bounds {
         for (edge, op, end) in [(&on.from, Operator::GtEq, min), (&on.to, Operator::LtEq, max)] {
@@ -70,6 +67,37 @@ pub(super) fn condition_of_filters(on: &SeriesCondition, outer: &Plan) -> Option
         }
     }
     conjunction_opt(terms)
+}
+
+/// For an as-of join: the least upper edge of the outer rows, or for earliest partners their greatest lower edge.
+pub(super) fn border_of(on: &SeriesCondition, outer: &VecDeque<OuterRows>, inner: &Schema) -> Option<ScalarValue> {
+    let ranges = outer.iter().flat_map(|rows| rows.from.iter().zip(&rows.to)).filter(|(from, to)| from <= to);
+    let border = match on.partners {
+        PartnerChoice::All => return None,
+        PartnerChoice::Latest => ranges.map(|(_, to)| *to).min()?,
+        PartnerChoice::Earliest => ranges.map(|(from, _)| *from).max()?,
+    };
+    ScalarValue::Int64(Some(border)).cast_to(&on.time.as_ref()?.data_type(inner).ok()?).ok()
+}
+
+/// The same, known from the filters of `outer` alone.
+pub(super) fn border_of_filters(on: &SeriesCondition, outer: &Plan) -> Option<ScalarValue> {
+    let (outer, bounds) = filter_bounds(outer)?;
+    bounds.iter().find_map(|bound| match on.partners {
+        PartnerChoice::All => None,
+        PartnerChoice::Latest => edge_at(on.to.as_ref()?, outer, bound.column, bound.min.as_ref()?),
+        PartnerChoice::Earliest => edge_at(on.from.as_ref()?, outer, bound.column, bound.max.as_ref()?),
+    })
+}
+
+/// The scan below the sorts of `outer`, and the bounds of its filters.
+fn filter_bounds(outer: &Plan) -> Option<(&Plan, Vec<ScanBound>)> {
+    if let Some(input) = sorted_input(outer) {
+        return filter_bounds(input);
+    }
+    let predicates = trace(outer)?.predicates;
+    let bounds = predicates.iter().flat_map(|(predicate, columns)| bounds_of(predicate, &positions_of(columns)));
+    Some((outer, bounds.collect()))
 }
 
 /// The edge of a row that has `value` in this column of the table. `None` unless the edge depends on that column alone,
@@ -117,7 +145,7 @@ fn compared(column: &Expression, op: Operator, value: ScalarValue) -> Expression
 
 /// A part of a fragment with the bounds of `condition` in its leaf, and the same with the condition as a filter. `None`
 /// if the part does more than to select and to sort rows.
-pub fn with_condition(plan: &Plan, condition: &Expression) -> Result<Option<(Plan, Plan)>> {
+pub(super) fn with_condition(plan: &Plan, condition: &Expression) -> Result<Option<(Plan, Plan)>> {
     if let Some(trace) = trace(plan) {
         let positions = positions_of(&trace.columns);
         let bounds = bounds_of(condition, &positions).into_iter().filter(|bound| trace.leaf.fits(bound)).collect();

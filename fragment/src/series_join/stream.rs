@@ -13,18 +13,22 @@ use datafusion::common::cast::as_boolean_array;
 use datafusion::common::{JoinType, Result};
 use datafusion::execution::memory_pool::{MemoryConsumer, MemoryLimit, MemoryReservation};
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
+use datafusion::physical_expr::PhysicalExpr;
 use datafusion::physical_plan::ExecutionPlan;
-use futures::TryStreamExt;
+use futures::stream::Fuse;
+use futures::{StreamExt, TryStreamExt};
 use meridian_proto::rows::batch_bytes;
 
 use super::condition::SeriesCondition;
+use super::ends::{InnerParts, SeriesEnds, plan_ends};
 use super::joined_schema;
-use super::narrow::{NarrowFn, condition_of, condition_of_filters, with_condition};
+use super::narrow::{NarrowFn, border_of, border_of_filters, condition_of, condition_of_filters, with_condition};
 use super::sides::{InnerRows, JoinKeyReader, OuterRows};
 use crate::leaf::{PART_BATCH_ROWS, context_of_part, pause};
 use crate::memory_pool::SERIES_JOIN;
 
 type Plan = Arc<dyn ExecutionPlan>;
+type Expression = Arc<dyn PhysicalExpr>;
 
 /// Most bytes of outer rows that are read before the inner scan begins. 32 MiB are 700,000 rows of four numbers.
 const AHEAD_BYTES_MAX: usize = 32 << 20;
@@ -69,7 +73,9 @@ struct PairCursor {
 
 struct Inner {
     /// `None` before the first and after the last rows.
-    input: Option<SendableRecordBatchStream>,
+    input: Option<Fuse<SendableRecordBatchStream>>,
+    /// The rows that stand for those which the input leaves out.
+    ends: Option<SeriesEnds>,
     /// Complete series, all before the open one.
     complete: InnerRows,
     /// The first of the complete series that an outer row may still need.
@@ -104,6 +110,7 @@ impl SeriesJoinStream {
         let inner_plan = Some((Arc::clone(inner), narrow));
         let inner = Inner {
             input: None,
+            ends: None,
             complete: reader.inner(RecordBatch::new_empty(inner.schema()))?,
             series: 0,
             open_key: None,
@@ -126,7 +133,7 @@ impl SeriesJoinStream {
             };
             self.outer.read_ahead(&self.reader, bytes_max).await?;
             if !self.outer.batches.is_empty() {
-                self.inner.input = Some(self.begin_inner(&plan, narrow)?);
+                self.begin_inner(&plan, narrow).await?;
             }
         }
         while self.outer.advance(&self.reader).await? {
@@ -148,19 +155,61 @@ impl SeriesJoinStream {
         Ok(None)
     }
 
-    fn begin_inner(&self, plan: &Plan, narrow: Option<NarrowFn>) -> Result<SendableRecordBatchStream> {
-        let condition = match self.outer.input {
-            None => condition_of(&self.reader.on, &self.outer.batches, &plan.schema())?,
-            Some(_) => condition_of_filters(&self.reader.on, &self.outer.plan),
+    async fn begin_inner(&mut self, plan: &Plan, narrow: Option<NarrowFn>) -> Result<()> {
+        let (on, outer, schema) = (&self.reader.on, &self.outer, plan.schema());
+        let (mut condition, border) = match outer.input {
+            None => (condition_of(on, &outer.batches, &schema)?, border_of(on, &outer.batches, &schema)),
+            Some(_) => (condition_of_filters(on, &outer.plan), border_of_filters(on, &outer.plan)),
         };
-        // A shard skips series by the filter. The filter need not run there, since the join drops the same rows.
+
+        if let Some(parts) = border.and_then(|border| InnerParts::new(on, border, condition.as_ref()))
+            && let Some(ends) = self.open_ends(plan, narrow, &parts.distant)?
+        {
+            // The ends of very many series may not fit into memory. The whole scan meets any other error again.
+            self.inner.ends = SeriesEnds::read(ends, &self.reader, self.inner.memory.new_empty()).await.ok();
+            if self.inner.ends.is_some() {
+                condition = Some(parts.near);
+            }
+        }
+
+        self.inner.input = Some(self.open_inner(plan, narrow, condition.as_ref())?.fuse());
+        Ok(())
+    }
+
+    fn open_ends(
+        &self,
+        plan: &Plan,
+        narrow: Option<NarrowFn>,
+        distant: &Expression,
+    ) -> Result<Option<SendableRecordBatchStream>> {
+        let rewrite = |fragment: &Plan| plan_ends(fragment, &self.reader.on, distant);
+        let ends = match narrow {
+            Some(narrow) => narrow(plan, &rewrite)?,
+            None => rewrite(plan)?,
+        };
+        ends.map(|ends| ends.execute(0, context_of_part(&self.context, &ends, None))).transpose()
+    }
+
+    fn open_inner(
+        &self,
+        plan: &Plan,
+        narrow: Option<NarrowFn>,
+        condition: Option<&Expression>,
+    ) -> Result<SendableRecordBatchStream> {
         let narrowed = match (condition, narrow) {
-            (Some(condition), Some(narrow)) => return narrow(plan, &condition)?.execute(0, Arc::clone(&self.context)),
-            (Some(condition), None) => with_condition(plan, &condition)?,
+            (Some(condition), Some(narrow)) => {
+                let filtered = narrow(plan, &|fragment| Ok(with_condition(fragment, condition)?.map(|both| both.1)))?;
+                return filtered.as_ref().unwrap_or(plan).execute(0, Arc::clone(&self.context));
+            }
+            (Some(condition), None) => with_condition(plan, condition)?,
             (None, _) => None,
         };
+
+        // A shard skips series by the filter. The filter need not run there, since the join drops the same rows. But a
+        // distant row would be out of order among the ends.
         let (bounded, filtered) = narrowed.as_ref().map_or((plan, plan), |(bounded, filtered)| (bounded, filtered));
-        bounded.execute(0, context_of_part(&self.context, filtered, None))
+        let rows = if self.inner.ends.is_some() { filtered } else { bounded };
+        rows.execute(0, context_of_part(&self.context, filtered, None))
     }
 
     /// The next pairs of the first outer batch, as far as the complete inner series reach.
@@ -314,7 +363,11 @@ impl Inner {
     /// Reads one batch. Series before `key` have no partners left, and are dropped.
     async fn read_towards(&mut self, key: Row<'_>, reader: &JoinKeyReader) -> Result<()> {
         let Some(input) = &mut self.input else { return Ok(()) };
-        let batch = input.try_next().await?;
+        let batch = match (input.try_next().await?, &mut self.ends) {
+            (Some(near), Some(ends)) => Some(ends.merge(near, reader)?),
+            (None, Some(ends)) => ends.take_rest(),
+            (batch, None) => batch,
+        };
         if !self.is_open(key) {
             self.take_open();
         }

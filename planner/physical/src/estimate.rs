@@ -11,6 +11,7 @@ use meridian_fragment::join::{ExecPlanRef, InMemoryJoin, JoinExprRef, columns_re
 use meridian_fragment::{BroadcastHashJoinExec, ChunkScanExec, FirstRowsExec};
 use meridian_fragment::{PartnerChoice, SeriesJoinExec};
 
+use crate::range_join::RangeJoinExec;
 use crate::remote_scan::RemoteScanExec;
 use crate::side::JoinLeftInputExec;
 use crate::spilling_join::SpillingJoinExec;
@@ -81,7 +82,8 @@ impl<'a> CardinalityEstimator<'a> {
             return self.of_series(join);
         }
         let spilling = plan.downcast_ref::<SpillingJoinExec>().map(|join| join.join().clone());
-        match (spilling.or_else(|| InMemoryJoin::of(plan)), &plan.children()[..]) {
+        let indexed = plan.downcast_ref::<RangeJoinExec>().map(|join| join.join().clone());
+        match (spilling.or(indexed).or_else(|| InMemoryJoin::of(plan)), &plan.children()[..]) {
             (Some(join), [left, right]) => {
                 joined(&join, &self.of(left), &self.of(right), &join.columns(&left.schema(), &right.schema()))
             }

@@ -31,6 +31,7 @@ pub use self::sql::ValueFormatter;
 use crate::estimate::CardinalityEstimator;
 use crate::joins::placement_of;
 use crate::operators::facts_of;
+use crate::range_join::RangeJoinExec;
 use crate::remote_scan::RemoteScanExec;
 use crate::shuffle::{GatherExec, InputKind, StageInputExec};
 use crate::spilling_join::SpillingJoinExec;
@@ -212,7 +213,7 @@ impl<'a> ExplainBuilder<'a> {
 
 /// PostgreSQL shows the side that a join keeps in memory last, below a node that says so. DataFusion has it first.
 fn in_postgresqls_order(plan: &Plan, mut children: Vec<ExplainNode>) -> Vec<ExplainNode> {
-    let is_loop = plan.is::<NestedLoopJoinExec>() || plan.is::<CrossJoinExec>();
+    let is_loop = plan.is::<NestedLoopJoinExec>() || plan.is::<CrossJoinExec>() || plan.is::<RangeJoinExec>();
     let is_broadcast = plan.is::<BroadcastHashJoinExec>() && children.len() == 2;
     if is_loop || is_broadcast || plan.is::<HashJoinExec>() || plan.is::<SpillingJoinExec>() {
         let what = if is_loop {

@@ -73,6 +73,7 @@ pub fn facts_of(plan: &dyn ExecutionPlan) -> OperatorTraits {
         "MergeScan" => PLAIN.titled("Merge Scan").pushed("order"),
         "MetadataAggregate" => PLAIN.titled("Metadata Aggregate").pushed("metadata"),
         "ProjectionExec" => PLAIN.titled("Result").pushed("projection"),
+        "RangeJoinExec" => BUFFERING.titled("Range Join"),
         "RecursiveQueryExec" => HEAVY.titled("Recursive Union").silent(),
         "RepartitionExec" => OperatorTraits { strings: StringLength::Short, ..EXCHANGE },
         "RowByRowExec" => PLAIN.titled("Row By Row").silent(),

@@ -51,6 +51,12 @@ impl ScanTarget {
         if target.chunks.is_empty() { None } else { Some(target) }
     }
 
+    /// The target with the chunks at these positions; `None` without any.
+    pub(crate) fn at_positions(&self, positions: &[usize]) -> Option<Self> {
+        let entries = positions.iter().map(|position| (self.chunks[*position], self.cells[*position]));
+        if positions.is_empty() { None } else { Some(Self::new(self.node, self.shard, entries)) }
+    }
+
     pub(crate) fn entries(&self) -> impl Iterator<Item = ((ChunkId, Epoch), (TableId, Slot))> {
         self.chunks.iter().copied().zip(self.cells.iter().copied())
     }

@@ -20,6 +20,7 @@ use meridian_proto::{ColumnId, Rejection};
 use crate::later_schemas::planned_table;
 use crate::prune::ScanTarget;
 use crate::source::{ClusterSource, FragmentSource, PartitionTraffic, PlannedFragment};
+use crate::waves::ChunkWaves;
 
 #[derive(Clone)]
 pub struct QuerySource {
@@ -48,7 +49,15 @@ impl FragmentSource for QuerySource {
         if let Err(rejection) = self.check(&fragment) {
             return stream::iter([Err(external(rejection))]).boxed();
         }
-        self.source.run(target, fragment, schema, traffic, context, Some(Arc::clone(&self.view)))
+        let Some(waves) = ChunkWaves::plan(fragment.plan(), &target, &self.view) else {
+            return self.source.run(target, fragment, schema, traffic, context, Some(Arc::clone(&self.view)));
+        };
+
+        let Self { source, view, .. } = self.clone();
+        waves.run(move |wave| {
+            let (fragment, schema) = (Arc::clone(&fragment), Arc::clone(&schema));
+            source.run(wave, fragment, schema, Arc::clone(&traffic), Arc::clone(&context), Some(Arc::clone(&view)))
+        })
     }
 
     fn cluster_source(&self, fragment: &PlannedFragment) -> Option<&ClusterSource> {

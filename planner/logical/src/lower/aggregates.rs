@@ -44,7 +44,17 @@ pub(super) const OF_FRAMES: [(&str, FrameKernel); 3] =
 
 /// The kernels that skip a row whose first argument is NULL.
 const SKIPPING_NULLS: [&str; 12] = [
-    "count", "sum", "avg", "min", "max", "var_pop", "var_samp", "stddev_pop", "stddev_samp", "bool_and", "bool_or",
+    "count",
+    "sum",
+    "avg",
+    "min",
+    "max",
+    "var_pop",
+    "var_samp",
+    "stddev_pop",
+    "stddev_samp",
+    "bool_and",
+    "bool_or",
     "string_agg",
 ];
 

@@ -238,7 +238,8 @@ impl QueryLowering<'_> {
 }
 
 pub(super) fn windowed(plan: LogicalPlan, sink: AggregateCalls) -> Result<LogicalPlan> {
-    let plan = if sink.calls.is_empty() { plan } else { keep_order(LogicalPlanBuilder::window_plan(plan, sink.calls)?)? };
+    let plan =
+        if sink.calls.is_empty() { plan } else { keep_order(LogicalPlanBuilder::window_plan(plan, sink.calls)?)? };
     Ok(LogicalPlanBuilder::window_plan(plan, sink.calls_over_time)?)
 }
 

@@ -29,6 +29,7 @@ use meridian_fragment::{PartnerChoice, SeriesJoinExec, ZonedOffset};
 use super::node::{ColumnLabel, ExplainNode};
 use super::sql::{ExprPrinter, name_of, shortened, sorted};
 use crate::operators::facts_of;
+use crate::range_join::RangeJoinExec;
 use crate::spilling_join::SpillingJoinExec;
 
 type Plan = Arc<dyn ExecutionPlan>;
@@ -192,6 +193,9 @@ impl<'a> Join<'a> {
                 filter,
                 projection,
             })
+        } else if let Some(join) = plan.downcast_ref().map(RangeJoinExec::join) {
+            let (filter, projection) = (join.filter.as_ref(), join.projection.as_deref());
+            Some(Self { node_type: "Range Join", join_type: join.kind, filter, projection, ..cross })
         } else if let Some(join) = plan.downcast_ref::<SortMergeJoinExec>() {
             let (join_type, nulls, filter) = (join.join_type(), join.null_equality(), join.filter().as_ref());
             let projection = join.projection.as_deref();

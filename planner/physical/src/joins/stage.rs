@@ -37,12 +37,13 @@ use tokio_util::sync::CancellationToken;
 
 use super::constants::WithConstants;
 use super::mixing::MixingExec;
-use super::ranges::find_range_key;
+use super::ranges::{INDEXED_ROWS_MIN, find_range_key, index_ranges};
 use super::restrict::to_ends;
 use super::restrict::{partners_max, to_keys};
 use super::{has_joins, over};
 use crate::estimate::CardinalityEstimator;
 use crate::heavy::stoppable;
+use crate::range_join::RangeJoinExec;
 use crate::remote_scan::RemoteScanExec;
 use crate::rules::cte_inputs::for_buffer;
 use crate::rules::distribute;
@@ -269,6 +270,7 @@ impl JoinStager {
                 None => join.over(side, right, PartitionMode::CollectLeft),
             };
         };
+        let has_no_key = join.on.is_empty();
         if may_push && let Some(key) = find_range_key(&join, &rows, &right.schema())? {
             join.on.push(key);
         }
@@ -294,13 +296,21 @@ impl JoinStager {
         let reason = match self.broadcast(
             &join,
             &side,
-            (rows, &keys),
+            (rows.clone(), &keys),
             if is_partitioned { without_exchanges(&right) } else { &right },
         )? {
             Ok(pushed) if is_partitioned => return arranged_like(plan, pushed),
             Ok(pushed) => return Ok(pushed),
             Err(reason) => reason,
         };
+        if may_push
+            && has_no_key
+            && partners_max(&keys, rows.num_rows())? >= INDEXED_ROWS_MIN
+            && let Some(indexed) = index_ranges(&join, &rows, &right.schema())?
+        {
+            let joined = RangeJoinExec::new(side.because(reason), right, Arc::new(indexed), plan.schema());
+            return arranged_like(plan, Arc::new(joined));
+        }
         if is_partitioned {
             return join.over(arranged_like(left, side.because(reason))?, right, PartitionMode::Partitioned);
         }

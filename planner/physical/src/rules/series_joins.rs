@@ -14,7 +14,7 @@ use datafusion::physical_plan::sorts::sort::SortExec;
 use datafusion::physical_plan::sorts::sort_preserving_merge::SortPreservingMergeExec;
 use datafusion::physical_plan::{ExecutionPlan, ExecutionPlanProperties};
 use meridian_fragment::{EachSlotExec, SeriesCondition, SeriesJoinExec, TreeWalk};
-use meridian_fragment::{SeriesOrder, check_allowed, encode, sorted_rows, with_condition};
+use meridian_fragment::{FragmentRewrite, SeriesOrder, check_allowed, encode, sorted_rows};
 use meridian_proto::SqlType;
 use meridian_proto::catalog::SpaceDimension;
 
@@ -232,18 +232,16 @@ fn in_one_partition(parts: Plan, order: Option<&LexOrdering>) -> Plan {
     }
 }
 
-/// The inner side of a join at the gateway, whose shards send only the rows that satisfy a condition.
-fn narrowed(plan: &Plan, condition: &Arc<dyn PhysicalExpr>) -> Result<Plan> {
+/// The inner side of a join at the gateway, whose shards run another fragment.
+fn narrowed(plan: &Plan, rewrite: FragmentRewrite<'_>) -> Result<Option<Plan>> {
     if let Some(scan) = plan.downcast_ref::<RemoteScanExec>() {
-        return Ok(match with_condition(scan.fragment(), condition)? {
-            Some((_, filtered)) => Arc::new(scan.in_place(for_shards(&filtered)?)?),
-            None => Arc::clone(plan),
-        });
+        let Some(fragment) = rewrite(scan.fragment())? else { return Ok(None) };
+        return Ok(Some(Arc::new(scan.in_place(for_shards(&fragment)?)?)));
     }
     match (&plan.children()[..], plan.name(), plan.fetch()) {
         ([input], "SortPreservingMergeExec" | "SortExec" | "CoalescePartitionsExec", None) => {
-            over(plan, narrowed(input, condition)?)
+            narrowed(input, rewrite)?.map(|input| over(plan, input)).transpose()
         }
-        _ => Ok(Arc::clone(plan)),
+        _ => Ok(None),
     }
 }

@@ -132,7 +132,7 @@ pub(crate) fn find_edges(filter: &JoinFilter, outer: JoinSide, time: usize) -> R
 
 /// Adds terms that are all true exactly if the condition and the earlier terms are. The planner has put terms that may
 /// fail into a CASE, in one of the two forms of `guards.rs`.
-fn add_terms<'a>(condition: &'a Expression, terms: &mut Vec<&'a Expression>) {
+pub(crate) fn add_terms<'a>(condition: &'a Expression, terms: &mut Vec<&'a Expression>) {
     for term in split_conjunction(condition) {
         let case = term.downcast_ref::<CaseExpr>();
         match case.map(|case| (case.expr(), case.when_then_expr(), case.else_expr())) {

@@ -109,7 +109,8 @@ impl DdlExecutor<'_> {
         let stamp = snapshot.stamp();
         let portions = cancellable(cancel, self.portions(&due, &aggregate, &grid, &catalog)).await?;
         for buckets in &portions {
-            let shuffled = Box::pin(self.write_shuffled_difference(&aggregate, buckets, &catalog, stamp, cancel)).await?;
+            let shuffled =
+                Box::pin(self.write_shuffled_difference(&aggregate, buckets, &catalog, stamp, cancel)).await?;
             let written = match shuffled {
                 Some(written) => written,
                 None => Box::pin(self.write_difference(&aggregate, buckets, &catalog, stamp, cancel)).await?,
