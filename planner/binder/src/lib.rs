@@ -10,6 +10,7 @@ pub mod types;
 pub mod casts;
 pub mod registry;
 pub mod tree;
+pub mod sources;
 mod rewrite;
 mod repeatable;
 pub mod side_effects;

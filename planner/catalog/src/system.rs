@@ -40,6 +40,7 @@ mod notifications;
 
 mod objects;
 
+mod view_sources;
 mod dependencies;
 mod standard_usage;
 

@@ -7,12 +7,12 @@ use arrow::datatypes::FieldRef;
 use datafusion::catalog::TableProvider;
 use meridian_pgtypes::FormatSettings;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_binder::binder::{Binder, QueryParameters};
+use meridian_planner_binder::binder::{Binder, QueryParameters, QueryPurpose};
 use meridian_planner_binder::catalog::{
     BinderCatalog, CheckOption, ResolvedRelation, ResolvedView, TablePolicies, TargetCatalog,
 };
 use meridian_planner_binder::registry::{FunctionKind, FunctionOverload, OpaqueHandle};
-use meridian_planner_binder::tree::{BoundExpr, BoundTable};
+use meridian_planner_binder::tree::{BoundExpr, BoundQuery, BoundTable};
 use meridian_planner_binder::types::DomainType;
 use meridian_planner_binder::types::{BoundField, BoundRecord, CITEXT, EnumTypes, ExprType};
 use meridian_planner_syntax::name::QualifiedName;
@@ -21,6 +21,7 @@ use meridian_proto::catalog::Table as TableDefinition;
 use meridian_proto::collation::Collation;
 use meridian_proto::modifier::DOMAIN_KEY;
 use meridian_proto::schema::Column;
+use sqlparser::ast;
 
 use crate::lower::{LoweringContext, derive};
 use crate::relations::{AppliedPolicies, RelationMetadata, RelationProvider, UncheckedRelations};
@@ -225,4 +226,11 @@ pub fn updatable_columns(relations: &UncheckedRelations, view: &QualifiedName) -
     let names = NameResolver { relations: &*relations.0, statement: None, owner: None, enums: OnceCell::new() };
     Binder::new(&names, &FormatSettings::default(), &mut QueryParameters::default())
         .bind_updatable_columns(&names, view)
+}
+
+/// Binds a view's stored query only to describe it. `None` if that takes a planner, or if the query is no longer valid.
+pub fn described_query(relations: &UncheckedRelations, query: &ast::Query) -> Option<BoundQuery> {
+    let names = NameResolver { relations: &*relations.0, statement: None, owner: None, enums: OnceCell::new() };
+    let format = FormatSettings::default();
+    Binder::new(&names, &format, &mut QueryParameters::default()).bind_query(query, QueryPurpose::default()).ok()
 }

@@ -1,6 +1,7 @@
 //! DDL statements. A [`DdlExecutor`] runs them within the transaction of a session. It writes rows through `dml`, and
 //! knows routines only as objects of the catalog.
 
+mod default_names;
 mod constraints;
 mod in_sync_min;
 mod collations;

@@ -4,6 +4,7 @@
 use sqlparser::ast::{self, AccessExpr, CastKind, DataType, Expr, Query, SelectItem, SetExpr, TimezoneInfo, Value};
 
 use crate::name::identifier;
+use crate::trees::parse_expression;
 use crate::types::element_type;
 
 /// First character of the hidden part of a name. No client can write it.
@@ -17,6 +18,27 @@ pub fn shown(name: &str) -> &str {
 /// PostgreSQL's name for an expression without an alias.
 pub fn column_name(expr: &Expr) -> String {
     figure(expr).map_or_else(|| "?column?".to_owned(), |(name, _)| name)
+}
+
+/// PostgreSQL's names for the columns of an index: those of its values, which are SQL, and then the included ones. A
+/// repeated name gets a number.
+pub fn index_column_names(values: &[String], included: &[String]) -> Vec<String> {
+    let name_of = |value: &String| {
+        let figured = parse_expression(value).ok().and_then(|expr| figure(&expr));
+        figured.map_or_else(|| "expr".to_owned(), |(name, _)| name)
+    };
+
+    let mut names: Vec<String> = Vec::new();
+    for base in values.iter().map(name_of).chain(included.iter().cloned()) {
+        let mut name = base.clone();
+        let mut number = 0;
+        while names.contains(&name) {
+            number += 1;
+            name = format!("{base}{number}");
+        }
+        names.push(name);
+    }
+    names
 }
 
 /// The name and its strength, as in PostgreSQL: 2 for the name of a column or function, 1 for a type or `case`. A cast
@@ -115,7 +137,6 @@ fn type_name(data_type: &DataType) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::trees::parse_expression;
 
     #[test]
     fn names_are_postgresqls() {

@@ -18,7 +18,7 @@ use crate::statement_catalog::StatementCatalog;
 /// Most combinations of role and settings that are cached. The oldest one is evicted.
 const ENTRIES_MAX: usize = 16;
 /// Relations of `pg_catalog` that grow with the tables, and follow from [`Inputs`] alone.
-const CACHED: [&str; 10] = [
+const CACHED: [&str; 11] = [
     "pg_attrdef",
     "pg_attribute",
     "pg_class",
@@ -26,6 +26,7 @@ const CACHED: [&str; 10] = [
     "pg_depend",
     "pg_index",
     "pg_indexes",
+    "pg_rewrite",
     "pg_tables",
     "pg_type",
     "pg_views",

@@ -24,6 +24,7 @@ use super::relations::{built_in, of_statement, relation_of};
 use super::row_policies::PG_POLICY;
 use super::user_routines::{PG_PROC, PG_TRIGGER};
 use super::values::NamedRow;
+use super::view_sources::{self, ViewSources};
 use crate::routines::lookup::definition_of;
 use crate::statement_catalog::{PUBLIC, StatementCatalog};
 
@@ -36,7 +37,9 @@ pub(super) fn rows(catalog: &StatementCatalog, relation: &str) -> Vec<NamedRow> 
         "pg_rewrite" => {
             let views = catalog.objects().into_iter().filter(|object| matches!(object.kind, ObjectKind::View(_)));
             let built_in = built_in().iter().filter(|relation| relation.is_view()).map(|view| view.oid);
-            let rules = built_in.chain(views.map(|view| relation_of(&view))).map(rule);
+            let mut sources = view_sources::of_all_views(catalog);
+            let views = built_in.chain(views.map(|view| relation_of(&view)));
+            let rules = views.map(|view| rule(view, &sources.remove(&view).unwrap_or_default()));
             rules.chain(policy_rules::all(catalog).iter().map(policy_rule)).collect()
         }
         "pg_depend" => {
@@ -57,7 +60,7 @@ pub(super) fn rows(catalog: &StatementCatalog, relation: &str) -> Vec<NamedRow> 
     }
 }
 
-fn rule(view: u32) -> NamedRow {
+fn rule(view: u32, sources: &ViewSources) -> NamedRow {
     vec![
         ("oid", view.into()),
         ("rulename", "_RETURN".into()),
@@ -66,8 +69,7 @@ fn rule(view: u32) -> NamedRow {
         ("ev_enabled", "O".into()),
         ("is_instead", true.into()),
         ("ev_qual", "<>".into()),
-        // Tools parse this as a tree of nodes, and the empty tree is a valid one.
-        ("ev_action", "<>".into()),
+        ("ev_action", sources.node_tree().into()),
     ]
 }
 
@@ -97,7 +99,9 @@ fn of_policies(catalog: &StatementCatalog) -> Vec<NamedRow> {
     rows
 }
 
+/// A view depends on the columns that it reads, and on a whole relation only if it reads none of them.
 fn of_views(objects: &StatementObjects) -> Vec<NamedRow> {
+    let mut sources = view_sources::of_all_views(&objects.catalog);
     let mut rows = Vec::new();
     for object in objects.catalog.objects() {
         let ObjectKind::View(view) = &object.kind else { continue };
@@ -105,6 +109,13 @@ fn of_views(objects: &StatementObjects) -> Vec<NamedRow> {
         used.extend(named_by(objects, &view.query));
         let oid = relation_of(&object);
         rows.push(dependency(PG_REWRITE, oid, oid, "i"));
+
+        for column in sources.remove(&oid).unwrap_or_default().read {
+            used.remove(&column.relation);
+            let mut row = dependency(PG_REWRITE, oid, column.relation, "n");
+            row.push(("refobjsubid", column.number.into()));
+            rows.push(row);
+        }
         rows.extend(used.into_iter().map(|relation: u32| dependency(PG_REWRITE, oid, relation, "n")));
     }
     rows

@@ -2,7 +2,7 @@
 
 use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_binder::types::{ExprType, TypeCategory};
-use meridian_planner_syntax::output_names::column_name;
+use meridian_planner_syntax::output_names::index_column_names;
 use meridian_planner_syntax::printing::sql_text;
 use meridian_planner_syntax::statements::indexes::{IndexPart, IndexShape};
 use meridian_planner_syntax::trees::bare;
@@ -159,14 +159,16 @@ pub(super) fn attributes(catalog: &StatementCatalog, table: &Table, constraint: 
     let named = |name: &String| table.schema.columns.iter().find(|column| column.name == *name).cloned();
     let part = |part: &IndexPart| {
         part.column.as_ref().and_then(named).or_else(|| {
-            let name = parse_expression(&part.value).ok().map(|value| column_name(&value));
-            let name = name.filter(|name| name != "?column?").unwrap_or_else(|| "expr".to_owned());
             let sql_type = index.spelling.type_of(&part.value).unwrap_or(ExprType::Text).sql_type(None);
             let collation = index.spelling.collation_of(&part.value);
-            Some(Column { name, sql_type, modifier: None, collation, ..table.schema.columns.first()?.clone() })
+            Some(Column { sql_type, modifier: None, collation, ..table.schema.columns.first()?.clone() })
         })
     };
-    index.shape.parts.iter().filter_map(part).chain(index.shape.included.iter().filter_map(named)).collect()
+    let columns = index.shape.parts.iter().filter_map(part).chain(index.shape.included.iter().filter_map(named));
+
+    let values: Vec<String> = index.shape.parts.iter().map(|part| part.value.clone()).collect();
+    let names = index_column_names(&values, &index.shape.included);
+    columns.zip(names).map(|(column, name)| Column { name, ..column }).collect()
 }
 
 /// The OID of an index's access method.

@@ -16,6 +16,7 @@ use super::roles::{grants, may_see, owner_name};
 use super::types::type_row;
 use super::user_routines::{result_type, routines, type_oid};
 use super::values::{CatalogValue, NamedRow, yes_or_no};
+use super::view_sources;
 use crate::statement_catalog::StatementCatalog;
 
 /// The columns that name an object.
@@ -62,6 +63,7 @@ pub(super) fn rows(catalog: &StatementCatalog, view: &str) -> Option<Vec<NamedRo
         "domain_udt_usage" => part_of("domains", &["domain_catalog", "domain_schema", "domain_name", "udt_"]),
         "column_column_usage" => relations().flat_map(|relation| generated_from(catalog, &relation)).collect(),
         "view_table_usage" => view_tables(catalog, &relations().filter(RelationRow::has_rows).collect::<Vec<_>>()),
+        "view_column_usage" => view_columns(catalog, &relations().collect::<Vec<_>>()),
         "routine_privileges" | "role_routine_grants" => {
             let of_routine = |object: &SchemaObject, routine: &RoutineDefinition| {
                 let row = [
@@ -237,6 +239,23 @@ fn view_tables(catalog: &StatementCatalog, relations: &[RelationRow]) -> Vec<Nam
         let used = read_by(&objects, view);
         let tables = relations.iter().filter(|relation| used.contains(&relation.oid));
         rows.extend(tables.map(|table| [own.clone(), named(&catalog.database, table)].concat()));
+    }
+    rows
+}
+
+fn view_columns(catalog: &StatementCatalog, relations: &[RelationRow]) -> Vec<NamedRow> {
+    let mut sources = view_sources::of_all_views(catalog);
+    let mut rows = Vec::new();
+    for view in catalog.objects().iter().filter(|object| object.materialized().is_none()) {
+        for read in sources.remove(&view.oid).unwrap_or_default().read {
+            let Some(table) = relations.iter().find(|relation| relation.oid == read.relation) else { continue };
+            let Some(column) = table.columns.iter().find(|column| column.number == read.number) else { continue };
+
+            let mut row = place(catalog, ["view_catalog", "view_schema", "view_name"], &view.namespace, &view.name);
+            row.extend(named(&catalog.database, table));
+            row.push(("column_name", column.name.as_str().into()));
+            rows.push(row);
+        }
     }
     rows
 }

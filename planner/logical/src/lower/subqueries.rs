@@ -7,7 +7,7 @@ use datafusion::common::{ScalarValue, Spans};
 use datafusion::functions::core::r#struct;
 use datafusion::logical_expr::expr::{Exists, InSubquery, SetComparison, SetQuantifier};
 use datafusion::logical_expr::{Aggregate, Expr, LogicalPlan, LogicalPlanBuilder, SortExpr, Subquery, lit};
-use meridian_planner_binder::registry::{ComparisonOp, FunctionImpl, Volatility};
+use meridian_planner_binder::registry::{ComparisonOp, FunctionImpl, SpecialFunction, Volatility};
 use meridian_planner_binder::tree::{self, BoundQuery, ExprKind, ResolvedCall, SublinkKind};
 use meridian_planner_binder::types::ExprType;
 
@@ -219,13 +219,20 @@ fn without_targets(query: &BoundQuery) -> Option<BoundQuery> {
     let is_simple = query.groups.is_none() && query.sets.is_empty() && query.offset.is_none() && !query.with_ties;
     let computes =
         query.targets.iter().any(|target| !matches!(target.node, ExprKind::Column(_) | ExprKind::Constant(_)));
-    (is_simple && computes && query.inline_lock.is_none()).then(|| BoundQuery {
+    // A column that the role may not read fails only where it is lowered.
+    let is_denied = query.targets.iter().any(|target| target.any(&mut |part, _| is_denied_column(part)));
+    (is_simple && computes && !is_denied && query.inline_lock.is_none()).then(|| BoundQuery {
         targets: Vec::new(),
         names: Vec::new(),
         order: Vec::new(),
         distinct: None,
         ..query.clone()
     })
+}
+
+fn is_denied_column(expr: &tree::BoundExpr) -> bool {
+    let ExprKind::Call(call) = &expr.node else { return false };
+    matches!(call.function.implementation, FunctionImpl::Special(SpecialFunction::Denied))
 }
 
 pub(super) fn subquery(plan: LogicalPlan) -> Subquery {

@@ -22,8 +22,7 @@ use meridian_proto::{ColumnId, SqlType, TableId};
 
 use meridian_planner_write::parts::table_keys::check_one_spelling;
 
-/// Maximum length of a name in bytes, as in PostgreSQL.
-const NAME_BYTES_MAX: usize = 63;
+use super::default_names::{default_name, name_parts};
 
 /// Adds constraints to a table whose columns are complete.
 pub(crate) fn add_constraints(
@@ -107,7 +106,7 @@ fn constraint(table: &Table, spec: &ConstraintSpec, catalog: &StatementCatalog) 
     };
     let name = match &spec.name {
         Some(name) => name.clone(),
-        None => default_name(table, &columns, label, &taken),
+        None => default_name(&table.name, &name_parts(spec), label, &taken),
     };
     let made = Constraint { oid: 0, name, columns, kind };
     if has_index(&made) && all.iter().any(|other| has_index(other) && other.name == made.name) {
@@ -259,29 +258,4 @@ fn referred(
         return Err(SqlError::new(UNDEFINED_OBJECT, message));
     };
     Ok((id, key.columns.clone()))
-}
-
-/// The default name `table_column_label`, with a number if it is taken.
-pub(crate) fn default_name(table: &Table, columns: &[ColumnId], label: &str, taken: &BTreeSet<&str>) -> String {
-    let named = columns.iter().filter_map(|id| table.schema.column(*id)).map(|column| column.name.as_str());
-    let columns = match label {
-        "pkey" => String::new(),
-        // A condition over several columns is named after the table alone.
-        "check" if columns.len() != 1 => String::new(),
-        _ => named.collect::<Vec<_>>().join("_"),
-    };
-    let base = if columns.is_empty() { table.name.clone() } else { format!("{}_{columns}", table.name) };
-    let made = |number: Option<u32>| {
-        let label = number.map_or_else(|| label.to_owned(), |number| format!("{label}{number}"));
-        let mut end = base.len().min(NAME_BYTES_MAX - 1 - label.len());
-        while !base.is_char_boundary(end) {
-            end -= 1;
-        }
-        format!("{}_{label}", &base[..end])
-    };
-    let first = made(None);
-    if !taken.contains(first.as_str()) {
-        return first;
-    }
-    (1..).map(|number| made(Some(number))).find(|name| !taken.contains(name.as_str())).unwrap_or(first)
 }

@@ -22,8 +22,8 @@ use meridian_proto::table_lock::LockMode;
 use tokio_util::sync::CancellationToken;
 
 use super::DdlExecutor;
-use super::constraints::default_name;
 use super::create_table::defined;
+use super::default_names::default_name;
 use super::table_expressions::all_expressions;
 
 impl DdlExecutor<'_> {
@@ -87,7 +87,7 @@ impl DdlExecutor<'_> {
         let spec = DefinitionPrinter::new(&self.session.planning(catalog), catalog).constraint(written, table)?;
         let SpecKind::Check(condition) = &spec.kind else { return Ok(()) };
         let taken = table.constraints.iter().map(|check| check.name.as_str()).collect();
-        let name = spec.name.clone().unwrap_or_else(|| default_name(table, &[], "check", &taken));
+        let name = spec.name.clone().unwrap_or_else(|| default_name(&table.name, &[], "check", &taken));
         check_free(table, &name)?;
         let (oid, kind) = (self.session.allocate_oids(1).await?, ConstraintKind::Check(condition.clone()));
         table.constraints.push(Constraint { oid, name, columns: Vec::new(), kind });
