@@ -1,9 +1,12 @@
-//! Functions of arrays.
+//! Functions of arrays. `meridian_types::arrays` describes how an array holds its dimensions.
 //!
 //! Modules in order; each uses only those above it.
 
 pub(crate) mod arrays;
+mod subscripts;
+mod order;
 pub(crate) mod array_parts;
+mod concatenation;
 pub mod bounded;
 mod filling;
 
@@ -12,5 +15,6 @@ use std::sync::Arc;
 use datafusion::logical_expr::ScalarUDF;
 
 pub fn functions() -> Vec<Arc<ScalarUDF>> {
-    [array_parts::functions(), arrays::functions(), bounded::functions(), filling::functions()].concat()
+    [array_parts::functions(), arrays::functions(), bounded::functions(), filling::functions(), order::functions()]
+        .concat()
 }

@@ -9,6 +9,7 @@ use std::fmt;
 use arrow::datatypes::DataType;
 use arrow::error::ArrowError;
 use datafusion::common::DataFusionError;
+use meridian_types::arrays::ArrayError;
 use meridian_types::sqlstate::{
     DIVISION_BY_ZERO, INVALID_ARGUMENT_FOR_NTILE_FUNCTION, INVALID_DATETIME_FORMAT, INVALID_PARAMETER_VALUE,
     INVALID_REGULAR_EXPRESSION, INVALID_TEXT_REPRESENTATION, NUMERIC_VALUE_OUT_OF_RANGE, OUT_OF_MEMORY,
@@ -33,6 +34,10 @@ impl Error for Failure {}
 /// A function's error, which keeps its SQLSTATE on its way through DataFusion.
 pub fn function_error(sqlstate: &'static str, message: impl Into<String>) -> DataFusionError {
     DataFusionError::External(Box::new(failure(sqlstate, message)))
+}
+
+pub(crate) fn array_error(error: ArrayError) -> DataFusionError {
+    function_error(error.sqlstate, error.message)
 }
 
 /// The name under which programs outside this workspace know [`function_error`].

@@ -12,9 +12,11 @@ use datafusion::logical_expr::{
     ColumnarValue, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, TypeSignature, Volatility,
 };
 use meridian_types::SqlType;
+use meridian_types::arrays::{flat, has_several_dimensions, has_shapes};
+use meridian_types::sqlstate::ARRAY_SUBSCRIPT_ERROR;
 
 use crate::distinct_strings::by_distinct_strings;
-use crate::failures::no_such_function;
+use crate::failures::{function_error, no_such_function};
 use crate::properties::Properties;
 use crate::string_budget::{check_spread, column_of};
 
@@ -71,6 +73,16 @@ pub enum FormType {
     Any,
 }
 
+/// How an implementation gets the arrays that are not plain.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum ArrayPassing {
+    /// As plain arrays of their elements.
+    Elements,
+    /// Likewise, but several dimensions are an error.
+    OneDimension,
+    WithShapes,
+}
+
 pub struct FunctionForm {
     pub takes: &'static [FormType],
     /// Whether the last argument may be repeated.
@@ -80,11 +92,12 @@ pub struct FunctionForm {
     pub is_total: bool,
     /// The implementation. It gets columns of equal length and returns one of the same length.
     pub run: fn(&[ArrayRef]) -> Result<ArrayRef>,
+    arrays: ArrayPassing,
 }
 
 impl FunctionForm {
     pub const fn new(takes: &'static [FormType], gives: FormType, run: fn(&[ArrayRef]) -> Result<ArrayRef>) -> Self {
-        Self { takes, repeats: false, gives, is_total: false, run }
+        Self { takes, repeats: false, gives, is_total: false, run, arrays: ArrayPassing::Elements }
     }
 
     pub const fn repeated(
@@ -92,12 +105,44 @@ impl FunctionForm {
         gives: FormType,
         run: fn(&[ArrayRef]) -> Result<ArrayRef>,
     ) -> Self {
-        Self { takes, repeats: true, gives, is_total: false, run }
+        Self { takes, repeats: true, gives, is_total: false, run, arrays: ArrayPassing::Elements }
     }
 
     /// Marks a form that fails on no value.
     pub const fn total(self) -> Self {
         Self { is_total: true, ..self }
+    }
+
+    /// Marks a form that reads the shapes of arrays. Others get only their elements.
+    pub const fn with_shapes(self) -> Self {
+        Self { arrays: ArrayPassing::WithShapes, ..self }
+    }
+
+    /// Marks a form that rejects arrays of several dimensions.
+    pub const fn with_one_dimension(self) -> Self {
+        Self { arrays: ArrayPassing::OneDimension, ..self }
+    }
+
+    /// The argument as the implementation gets it.
+    fn passed(&self, argument: ColumnarValue) -> Result<ColumnarValue> {
+        let lists = match &argument {
+            ColumnarValue::Array(column) => column.as_list_opt::<i32>(),
+            ColumnarValue::Scalar(ScalarValue::List(list)) => Some(list.as_ref()),
+            ColumnarValue::Scalar(_) => None,
+        };
+        let Some(lists) = lists else { return Ok(argument) };
+        if self.arrays == ArrayPassing::WithShapes || !has_shapes(lists) {
+            return Ok(argument);
+        }
+        if self.arrays == ArrayPassing::OneDimension && has_several_dimensions(lists) {
+            return Err(function_error(ARRAY_SUBSCRIPT_ERROR, "wrong number of array subscripts"));
+        }
+
+        let elements = Arc::new(flat(lists)?);
+        Ok(match argument {
+            ColumnarValue::Array(_) => ColumnarValue::Array(elements),
+            ColumnarValue::Scalar(_) => ColumnarValue::Scalar(ScalarValue::List(elements)),
+        })
     }
 
     /// The types to which arguments are converted for this form; `None` if the form does not fit.
@@ -318,9 +363,10 @@ impl ScalarUDFImpl for OverloadedFunction {
         let rows = if whole { 1 } else { args.number_rows };
         let types: Vec<_> = args.args.iter().map(ColumnarValue::data_type).collect();
         let Some((form, _)) = self.form(&types) else { return internal_err!("{} of {types:?}", self.name) };
-        let result = match by_distinct_strings(&args.args, form.run)? {
+        let arguments = args.args.into_iter().map(|argument| form.passed(argument)).collect::<Result<Vec<_>>>()?;
+        let result = match by_distinct_strings(&arguments, form.run)? {
             Some(result) => result,
-            None => (form.run)(&args.args.iter().map(|arg| column_of(arg, rows)).collect::<Result<Vec<_>>>()?)?,
+            None => (form.run)(&arguments.iter().map(|arg| column_of(arg, rows)).collect::<Result<Vec<_>>>()?)?,
         };
         if whole {
             let value = ScalarValue::try_from_array(&result, 0)?;

@@ -80,7 +80,7 @@ pub mod wire {
 
 pub use ids::*;
 pub use meridian_types::{
-    bytea, calendar, collation, modifier, nan, numeric, packed, slices, sqlstate, time, types, zone,
+    arrays, bytea, calendar, collation, modifier, nan, numeric, packed, slices, sqlstate, time, types, zone,
 };
 pub use rejection::Rejection;
 pub use time::{TimeRange, TimeUs};

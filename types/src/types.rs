@@ -17,7 +17,7 @@
 //! | jsonb | Utf8 | PostgreSQL's normal form |
 //! | json | Utf8 | as it was written |
 //! | inet, cidr, timetz, ranges, bit strings, citext | Binary | as [`crate::packed`] writes them |
-//! | T[] | List(T) | one dimension |
+//! | T[] | List(T) | with any dimensions, as [`crate::arrays`] describes |
 //! | composite types | Utf8 | PostgreSQL's text form under the default settings |
 
 use std::fmt;

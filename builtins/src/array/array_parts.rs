@@ -1,36 +1,36 @@
-//! Elements of arrays and their positions: subscripts and slices, `@>` and `&&`, `array_position`, `array_positions`,
-//! `array_remove`, `array_replace`, `trim_array` and `generate_subscripts`. Arrays have one dimension and begin at 1. A
-//! subscript outside of an array gives NULL.
+//! The functions whose types follow from those of an array's elements. This file also has those that search for
+//! elements: `@>` and `&&`, `array_position`, `array_positions`, `array_remove` and `array_replace`.
 
-use std::ops::Range;
 use std::sync::Arc;
 
 use arrow::array::{
-    Array, ArrayRef, AsArray, BooleanArray, DynComparator, Int32Array, Int32Builder, ListArray, ListBuilder,
-    UInt32Array, make_comparator,
+    Array, ArrayRef, AsArray, BooleanArray, DynComparator, Int32Array, Int32Builder, Int64Builder, ListArray,
+    ListBuilder, make_comparator,
 };
-use arrow::buffer::OffsetBuffer;
-use arrow::compute::{SortOptions, cast, interleave, take};
-use arrow::datatypes::{DataType, Field, FieldRef, Int32Type, Int64Type};
+use arrow::compute::SortOptions;
+use arrow::datatypes::{DataType, Field, FieldRef, Int32Type};
 use datafusion::common::{Result, ScalarValue, internal_err};
 use datafusion::logical_expr::type_coercion::binary::comparison_coercion;
 use datafusion::logical_expr::{
     ColumnarValue, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility,
 };
 use meridian_types::SqlType;
-use meridian_types::sqlstate::{ARRAY_SUBSCRIPT_ERROR, NULL_VALUE_NOT_ALLOWED};
+use meridian_types::arrays::{
+    ArrayDimension, ArrayLayout, ArrayShape, ArraysBuilder, StackingRules, flat, has_shapes, stack,
+};
+use meridian_types::sqlstate::{FEATURE_NOT_SUPPORTED, NULL_VALUE_NOT_ALLOWED};
 
-use crate::array::arrays::shapes;
-use crate::failures::{function_error, no_such_function};
+use super::subscripts;
+use crate::failures::{array_error, function_error, no_such_function};
 use crate::number::numerics::{UNLIMITED, keys};
 use crate::properties::Properties;
 use crate::string_budget::column_of;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum ArrayOperation {
-    /// `array_subscript(array, n)` is `array[n]`.
+    /// `array_subscript(array, m, n)` is `array[m][n]`.
     Subscript,
-    /// `array_range(array, from, to)` is `array[from:to]`.
+    /// `array_range(array, from, to)` is `array[from:to]`. Each further dimension has two more bounds.
     Range,
     /// `array_contains(array, array)` is `@>`.
     Contains,
@@ -45,10 +45,16 @@ enum ArrayOperation {
     Places,
     /// `array_subscripts(array, dimension)`, which `generate_subscripts` turns into rows.
     Subscripts,
+    /// `array_elements(array)` is a plain array of the elements.
+    Elements,
+    /// `array_plain(array)` is its argument, and fails unless that is plain.
+    Plain,
+    /// `array_stack(arrays)` and `array_accumulate(arrays)` make one array of a list of them.
+    Stack(StackingRules),
 }
 
 impl ArrayOperation {
-    const ALL: [Self; 11] = [
+    const ALL: [Self; 15] = [
         Self::Subscript,
         Self::Range,
         Self::Contains,
@@ -60,6 +66,10 @@ impl ArrayOperation {
         Self::Trim,
         Self::Places,
         Self::Subscripts,
+        Self::Elements,
+        Self::Plain,
+        Self::Stack(StackingRules::Constructor),
+        Self::Stack(StackingRules::Aggregate),
     ];
 }
 
@@ -96,9 +106,8 @@ impl Properties for PartFunction {
             self.kind,
             ArrayOperation::Contains
                 | ArrayOperation::Overlaps
-                | ArrayOperation::Positions
+                | ArrayOperation::Elements
                 | ArrayOperation::Range
-                | ArrayOperation::Remove
                 | ArrayOperation::Replace
                 | ArrayOperation::Subscript
         )
@@ -119,6 +128,10 @@ impl ScalarUDFImpl for PartFunction {
             ArrayOperation::Trim => "trim_array",
             ArrayOperation::Places => "array_places",
             ArrayOperation::Subscripts => "array_subscripts",
+            ArrayOperation::Elements => "array_elements",
+            ArrayOperation::Plain => "array_plain",
+            ArrayOperation::Stack(StackingRules::Constructor) => "array_stack",
+            ArrayOperation::Stack(StackingRules::Aggregate) => "array_accumulate",
         }
     }
 
@@ -136,6 +149,9 @@ impl ScalarUDFImpl for PartFunction {
     fn return_type(&self, types: &[DataType]) -> Result<DataType> {
         Ok(match (self.kind, types) {
             (ArrayOperation::Subscript, [DataType::List(item), ..]) => item.data_type().clone(),
+            (ArrayOperation::Stack(_), [DataType::List(member)]) if let DataType::List(item) = member.data_type() => {
+                list_of(item.data_type().clone())
+            }
             (ArrayOperation::Contains | ArrayOperation::Overlaps, _) => DataType::Boolean,
             (ArrayOperation::Position, _) => DataType::Int32,
             (ArrayOperation::Positions | ArrayOperation::Subscripts, _) => list_of(DataType::Int32),
@@ -154,9 +170,15 @@ impl ScalarUDFImpl for PartFunction {
             (ArrayOperation::Subscript, Some(SqlType::Array(element))) if element.arrow() == *field.data_type() => {
                 element.field(self.name(), true)
             }
-            (ArrayOperation::Range | ArrayOperation::Remove | ArrayOperation::Replace | ArrayOperation::Trim, _) => {
-                field.with_metadata(array.metadata().clone())
-            }
+            (
+                ArrayOperation::Range
+                | ArrayOperation::Remove
+                | ArrayOperation::Replace
+                | ArrayOperation::Trim
+                | ArrayOperation::Elements
+                | ArrayOperation::Plain,
+                _,
+            ) => field.with_metadata(array.metadata().clone()),
             _ => field,
         }))
     }
@@ -175,8 +197,11 @@ impl ScalarUDFImpl for PartFunction {
 
 /// Splits off the keys by which the first two arguments are compared. They are the last two, if there are any.
 fn without_keys<T>(kind: ArrayOperation, arguments: &[T]) -> (&[T], Option<&[T; 2]>) {
-    let own_max =
-        if matches!(kind, ArrayOperation::Position | ArrayOperation::Range | ArrayOperation::Replace) { 3 } else { 2 };
+    let own_max = match kind {
+        ArrayOperation::Subscript | ArrayOperation::Range => usize::MAX,
+        ArrayOperation::Position | ArrayOperation::Replace => 3,
+        _ => 2,
+    };
     let split = arguments.split_last_chunk().filter(|_| arguments.len() > own_max);
     split.map_or((arguments, None), |(own, keys)| (own, Some(keys)))
 }
@@ -189,14 +214,14 @@ fn coerce(kind: ArrayOperation, types: &[DataType]) -> Option<Vec<DataType>> {
     let is_integer = |data_type: &DataType| data_type.is_integer() || data_type.is_null();
     let list = || types[0].clone();
     match (kind, &types[1..]) {
-        (ArrayOperation::Subscript, [place]) if is_integer(place) => Some(vec![list(), DataType::Int64]),
+        (ArrayOperation::Subscript | ArrayOperation::Range, places @ [_, ..]) if places.iter().all(is_integer) => {
+            Some([vec![list()], vec![DataType::Int64; places.len()]].concat())
+        }
         (ArrayOperation::Trim | ArrayOperation::Subscripts, [count]) if is_integer(count) => {
             Some(vec![list(), DataType::Int64])
         }
-        (ArrayOperation::Places, []) => Some(vec![list()]),
-        (ArrayOperation::Range, [from, to]) if is_integer(from) && is_integer(to) => {
-            Some(vec![list(), DataType::Int64, DataType::Int64])
-        }
+        (ArrayOperation::Places | ArrayOperation::Elements | ArrayOperation::Plain, []) => Some(vec![list()]),
+        (ArrayOperation::Stack(_), []) if matches!(item.data_type(), DataType::List(_)) => Some(vec![list()]),
         (ArrayOperation::Contains | ArrayOperation::Overlaps, [other]) => {
             let element = match other {
                 DataType::List(other) => common_type(item.data_type(), other.data_type())?,
@@ -231,11 +256,18 @@ fn run(kind: ArrayOperation, columns: &[ArrayRef]) -> Result<ArrayRef> {
     let (searched, wanted) =
         keys.map_or((lists, &columns[columns.len().min(2) - 1]), |[all, one]| (all.as_list(), one));
     match (kind, &columns[1..]) {
-        (ArrayOperation::Subscript, [places]) => subscripts(lists, places),
-        (ArrayOperation::Range, [from, to]) => ranges(lists, from, to),
-        (ArrayOperation::Trim, [counts]) => trimmed(lists, counts),
-        (ArrayOperation::Places, []) => Ok(cast(&places(lists, None)?, &list_of(DataType::Int64))?),
-        (ArrayOperation::Subscripts, [dimensions]) => places(lists, Some(dimensions)),
+        (ArrayOperation::Subscript, places) => subscripts::elements(lists, places),
+        (ArrayOperation::Range, bounds) => subscripts::slices(lists, bounds),
+        (ArrayOperation::Trim, [counts]) => subscripts::trimmed(lists, counts),
+        (ArrayOperation::Places, []) => Ok(places(lists)),
+        (ArrayOperation::Subscripts, [dimensions]) => Ok(subscripts::of_dimension(lists, dimensions)),
+        (ArrayOperation::Elements, []) if has_shapes(lists) => Ok(Arc::new(flat(lists)?)),
+        (ArrayOperation::Plain, []) if has_shapes(lists) => {
+            let message = "this function supports only arrays of one dimension that begin at 1";
+            Err(function_error(FEATURE_NOT_SUPPORTED, message))
+        }
+        (ArrayOperation::Elements | ArrayOperation::Plain, []) => Ok(Arc::clone(&columns[0])),
+        (ArrayOperation::Stack(rules), []) => Ok(Arc::new(stack(lists, rules).map_err(array_error)?)),
         (ArrayOperation::Contains | ArrayOperation::Overlaps, [_]) => {
             compared(searched, wanted, kind == ArrayOperation::Contains)
         }
@@ -249,13 +281,6 @@ fn run(kind: ArrayOperation, columns: &[ArrayRef]) -> Result<ArrayRef> {
     }
 }
 
-/// The range of a row's elements within the elements of all rows. Empty if the array is NULL.
-fn elements_of(lists: &ListArray, row: usize) -> Range<usize> {
-    let start = lists.value_offsets()[row] as usize;
-    let length = if lists.is_valid(row) { lists.value_length(row) as usize } else { 0 };
-    start..start + length
-}
-
 /// A comparator for elements, in which NULL equals NULL.
 fn comparator(left: &ArrayRef, right: &ArrayRef) -> Result<DynComparator> {
     if *left.data_type() == UNLIMITED {
@@ -264,81 +289,24 @@ fn comparator(left: &ArrayRef, right: &ArrayRef) -> Result<DynComparator> {
     Ok(make_comparator(left, right, SortOptions::default())?)
 }
 
-fn subscripts(lists: &ListArray, places: &ArrayRef) -> Result<ArrayRef> {
-    let places = places.as_primitive::<Int64Type>();
-    let index = |row: usize| {
-        let place = usize::try_from(places.is_valid(row).then(|| places.value(row))?).ok()?.checked_sub(1)?;
-        // Offsets are below 2^31, so the index fits.
-        elements_of(lists, row).nth(place).map(|index| index as u32)
-    };
-    let indices: UInt32Array = (0..lists.len()).map(index).collect();
-    Ok(take(lists.values(), &indices, None)?)
-}
-
-/// Arrays of the elements that `choose` selects. If it returns `None`, the array is NULL.
-fn chosen(lists: &ListArray, choose: impl Fn(usize) -> Result<Option<Vec<usize>>>) -> Result<ArrayRef> {
-    let (mut indices, mut lengths, mut valid) = (Vec::new(), Vec::new(), Vec::new());
+/// Numbers the rows of a set, which are all slots of its list.
+fn places(lists: &ListArray) -> ArrayRef {
+    let mut places = ListBuilder::new(Int64Builder::new());
     for row in 0..lists.len() {
-        let kept = choose(row)?;
-        valid.push(kept.is_some());
-        let kept = kept.unwrap_or_default();
-        lengths.push(kept.len());
-        indices.extend(kept.into_iter().map(|index| index as u32));
-    }
-    let values = take(lists.values(), &UInt32Array::from(indices), None)?;
-    rebuilt(lists, values, lengths, valid)
-}
-
-fn rebuilt(lists: &ListArray, values: ArrayRef, lengths: Vec<usize>, valid: Vec<bool>) -> Result<ArrayRef> {
-    let DataType::List(item) = lists.data_type() else { return internal_err!("an array was expected") };
-    let offsets = OffsetBuffer::from_lengths(lengths);
-    Ok(Arc::new(ListArray::try_new(Arc::clone(item), offsets, values, Some(valid.into()))?))
-}
-
-fn ranges(lists: &ListArray, from: &ArrayRef, to: &ArrayRef) -> Result<ArrayRef> {
-    let (from, to) = (from.as_primitive::<Int64Type>(), to.as_primitive::<Int64Type>());
-    chosen(lists, |row| {
-        if lists.is_null(row) || from.is_null(row) || to.is_null(row) {
-            return Ok(None);
-        }
-        let count = |number: i64| usize::try_from(number.max(0)).unwrap_or(usize::MAX);
-        let (skipped, end) = (count(from.value(row).saturating_sub(1)), count(to.value(row)));
-        Ok(Some(elements_of(lists, row).take(end).skip(skipped).collect()))
-    })
-}
-
-fn trimmed(lists: &ListArray, counts: &ArrayRef) -> Result<ArrayRef> {
-    let counts = counts.as_primitive::<Int64Type>();
-    chosen(lists, |row| {
-        if lists.is_null(row) || counts.is_null(row) {
-            return Ok(None);
-        }
-        let elements = elements_of(lists, row);
-        let kept = usize::try_from(counts.value(row)).ok().and_then(|count| elements.len().checked_sub(count));
-        match kept {
-            Some(kept) => Ok(Some(elements.take(kept).collect())),
-            None => {
-                let message = format!("number of elements to trim must be between 0 and {}", elements.len());
-                Err(function_error(ARRAY_SUBSCRIPT_ERROR, message))
-            }
-        }
-    })
-}
-
-/// The subscripts of a dimension, or else of the first.
-fn places(lists: &ListArray, dimensions: Option<&ArrayRef>) -> Result<ArrayRef> {
-    let dimensions = dimensions.map(|dimensions| dimensions.as_primitive::<Int64Type>());
-    let mut places = ListBuilder::new(Int32Builder::new());
-    for (row, shape) in shapes(&(Arc::new(lists.clone()) as ArrayRef)).enumerate() {
-        let length = |dimension: i64| shape?.get(usize::try_from(dimension).ok()?.checked_sub(1)?).copied();
-        let count = match dimensions {
-            None => elements_of(lists, row).len() as i32,
-            Some(dimensions) => dimensions.is_valid(row).then(|| dimensions.value(row)).and_then(length).unwrap_or(0),
-        };
-        (1..=count).for_each(|place| places.values().append_value(place));
+        let count = if lists.is_valid(row) { i64::from(lists.value_length(row)) } else { 0 };
+        places.values().extend((1..=count).map(Some));
         places.append(lists.is_valid(row));
     }
-    Ok(Arc::new(places.finish()))
+    Arc::new(places.finish())
+}
+
+/// The first subscript of an array that must not have several dimensions for an `action`.
+fn lower_bound(layout: &ArrayLayout, action: &str) -> Result<i64> {
+    match layout.shape.dimensions() {
+        [] => Ok(1),
+        [only] => Ok(only.lower),
+        _ => Err(function_error(FEATURE_NOT_SUPPORTED, format!("{action} multidimensional arrays is not supported"))),
+    }
 }
 
 /// Whether the first array contains all elements of the second, or any of them. A NULL element never matches.
@@ -348,10 +316,11 @@ fn compared(lists: &ListArray, others: &ArrayRef, all: bool) -> Result<ArrayRef>
     let compare = comparator(elements, wanted)?;
     let holds = |row: usize, wanted_place: usize| {
         wanted.is_valid(wanted_place)
-            && elements_of(lists, row).any(|place| elements.is_valid(place) && compare(place, wanted_place).is_eq())
+            && ArrayLayout::elements_of(lists, row)
+                .any(|place| elements.is_valid(place) && compare(place, wanted_place).is_eq())
     };
     let one = |row: usize| {
-        let mut places = elements_of(others, row);
+        let mut places = ArrayLayout::elements_of(others, row);
         (lists.is_valid(row) && others.is_valid(row))
             .then(|| if all { places.all(|place| holds(row, place)) } else { places.any(|place| holds(row, place)) })
     };
@@ -362,17 +331,19 @@ fn positions_of_first(lists: &ListArray, values: &ArrayRef, starts: Option<&Arra
     let compare = comparator(lists.values(), values)?;
     let starts = starts.map(|starts| starts.as_primitive::<Int32Type>());
     let one = |row: usize| -> Result<Option<i32>> {
-        let skipped = match starts {
+        let layout = ArrayLayout::of_row(lists, row);
+        let lower = lower_bound(&layout, "searching for elements in")?;
+        let start = match starts {
             _ if lists.is_null(row) => return Ok(None),
             Some(starts) if starts.is_null(row) => {
                 return Err(function_error(NULL_VALUE_NOT_ALLOWED, "initial position must not be null"));
             }
-            Some(starts) => usize::try_from(starts.value(row).saturating_sub(1)).unwrap_or(0),
-            None => 0,
+            Some(starts) => i64::from(starts.value(row)),
+            None => lower,
         };
-        let mut elements = elements_of(lists, row).enumerate().skip(skipped);
+        let mut elements = (lower..).zip(layout.elements).skip(usize::try_from(start - lower).unwrap_or(0));
         let found = elements.find(|(_, element)| compare(*element, row).is_eq());
-        Ok(found.map(|(place, _)| place as i32 + 1))
+        Ok(found.map(|(subscript, _)| subscript as i32))
     };
     Ok(Arc::new((0..lists.len()).map(one).collect::<Result<Int32Array>>()?))
 }
@@ -381,9 +352,11 @@ fn positions(lists: &ListArray, values: &ArrayRef) -> Result<ArrayRef> {
     let compare = comparator(lists.values(), values)?;
     let mut found = ListBuilder::new(Int32Builder::new());
     for row in 0..lists.len() {
-        for (place, element) in elements_of(lists, row).enumerate() {
+        let layout = ArrayLayout::of_row(lists, row);
+        let lower = lower_bound(&layout, "searching for elements in")?;
+        for (subscript, element) in (lower..).zip(layout.elements) {
             if compare(element, row).is_eq() {
-                found.values().append_value(place as i32 + 1);
+                found.values().append_value(subscript as i32);
             }
         }
         found.append(lists.is_valid(row));
@@ -399,21 +372,38 @@ fn matcher(lists: &ListArray, searched: &ListArray, wanted: &ArrayRef) -> Result
 }
 
 fn removed(lists: &ListArray, is_wanted: &dyn Fn(usize, usize) -> bool) -> Result<ArrayRef> {
-    chosen(lists, |row| {
-        let kept = || elements_of(lists, row).filter(|element| !is_wanted(*element, row)).collect();
-        Ok(lists.is_valid(row).then(kept))
-    })
+    let mut builder = ArraysBuilder::new(&[lists.values().as_ref()]);
+    for row in 0..lists.len() {
+        if lists.is_null(row) {
+            builder.push_null();
+            continue;
+        }
+
+        let layout = ArrayLayout::of_row(lists, row);
+        let lower = lower_bound(&layout, "removing elements from")?;
+        let start = builder.slot_count();
+        builder.extend(0, layout.elements.filter(|element| !is_wanted(*element, row)));
+        let length = (builder.slot_count() - start) as i64;
+        builder.finish_array(&ArrayShape::try_new(&[ArrayDimension { lower, length }]).map_err(array_error)?);
+    }
+    Ok(Arc::new(builder.finish()?))
 }
 
 fn replaced(lists: &ListArray, is_wanted: &dyn Fn(usize, usize) -> bool, replacements: &ArrayRef) -> Result<ArrayRef> {
-    let place = |row: usize, element: usize| if is_wanted(element, row) { (1, row) } else { (0, element) };
-    let places: Vec<(usize, usize)> = (0..lists.len())
-        .flat_map(|row| elements_of(lists, row).map(move |element| (row, element)))
-        .map(|(row, element)| place(row, element))
-        .collect();
-    let elements = interleave(&[lists.values().as_ref(), replacements.as_ref()], &places)?;
-    let lengths = (0..lists.len()).map(|row| elements_of(lists, row).len()).collect();
-    rebuilt(lists, elements, lengths, (0..lists.len()).map(|row| lists.is_valid(row)).collect())
+    let mut builder = ArraysBuilder::new(&[lists.values().as_ref(), replacements.as_ref()]);
+    for row in 0..lists.len() {
+        if lists.is_null(row) {
+            builder.push_null();
+            continue;
+        }
+
+        let layout = ArrayLayout::of_row(lists, row);
+        for element in layout.elements {
+            if is_wanted(element, row) { builder.extend(1, [row]) } else { builder.extend(0, [element]) }
+        }
+        builder.finish_array(&layout.shape);
+    }
+    Ok(Arc::new(builder.finish()?))
 }
 
 #[cfg(test)]

@@ -3,10 +3,11 @@
 
 use std::sync::Arc;
 
-use arrow::array::{Array, ArrayRef, AsArray, Int32Array, ListArray, StringArray};
+use arrow::array::{Array, ArrayRef, AsArray, Int32Array, StringArray};
 use arrow::datatypes::{DataType, Int64Type};
 use datafusion::common::{Result, ScalarValue, internal_err};
 use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility};
+use meridian_types::arrays::{ArrayLayout, ArrayShape};
 
 use crate::failures::no_such_function;
 use crate::form::{FormType as Type, FunctionForm, functions as of_forms};
@@ -16,7 +17,6 @@ use crate::string_budget::column_of;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum ArrayProperty {
     Length,
-    /// The same as the length, since arrays begin at 1.
     Upper,
     Lower,
     Cardinality,
@@ -35,28 +35,26 @@ pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
         let signature = Signature::user_defined(Volatility::Immutable);
         Arc::new(ScalarUDF::from(ArrayFunction { kind, signature }))
     };
-    static DIMENSIONS: &[FunctionForm] = &[FunctionForm::new(&[Type::Array], Type::Text, dimensions)];
+    static DIMENSIONS: &[FunctionForm] = &[FunctionForm::new(&[Type::Array], Type::Text, dimensions).with_shapes()];
     let mut functions: Vec<_> =
         [ArrayProperty::Length, ArrayProperty::Upper, ArrayProperty::Lower, ArrayProperty::Cardinality]
             .into_iter()
             .map(function)
             .collect();
-    static COUNT: &[FunctionForm] = &[FunctionForm::new(&[Type::Array], Type::Integer, dimension_counts).total()];
+    static COUNT: &[FunctionForm] =
+        &[FunctionForm::new(&[Type::Array], Type::Integer, dimension_counts).with_shapes().total()];
     functions.extend(of_forms(&[("array_dims", DIMENSIONS), ("array_ndims", COUNT)]));
     functions
 }
 
 /// The dimensions as text, such as `[1:3]`.
 fn dimensions(columns: &[ArrayRef]) -> Result<ArrayRef> {
-    let one = |shape: Option<Vec<i32>>| {
-        let bounds = shape.filter(|shape| !shape.is_empty())?.into_iter().map(|length| format!("[1:{length}]"));
-        Some(bounds.collect::<String>())
-    };
+    let one = |shape: Option<ArrayShape>| shape.filter(|shape| !shape.is_empty()).map(|shape| shape.to_string());
     Ok(Arc::new(shapes(&columns[0]).map(one).collect::<StringArray>()))
 }
 
 fn dimension_counts(columns: &[ArrayRef]) -> Result<ArrayRef> {
-    let one = |shape: Option<Vec<i32>>| i32::try_from(shape?.len()).ok().filter(|count| *count > 0);
+    let one = |shape: Option<ArrayShape>| i32::try_from(shape?.dimensions().len()).ok().filter(|count| *count > 0);
     Ok(Arc::new(shapes(&columns[0]).map(one).collect::<Int32Array>()))
 }
 
@@ -104,16 +102,18 @@ impl ScalarUDFImpl for ArrayFunction {
         let lengths = match (self.kind, args.args.as_slice()) {
             (ArrayProperty::Cardinality, [array]) => {
                 let arrays = column_of(array, rows)?;
-                let count = |shape: Vec<i32>| shape.into_iter().reduce(i32::saturating_mul).unwrap_or(0);
-                shapes(&arrays).map(|shape| shape.map(count)).collect::<Int32Array>()
+                shapes(&arrays).map(|shape| Some(shape?.element_count() as i32)).collect::<Int32Array>()
             }
             (_, [array, dimension]) => {
                 let (arrays, dimensions) = (column_of(array, rows)?, dimension.to_array(rows)?);
                 let dimensions = dimensions.as_primitive::<Int64Type>().iter();
-                let is_lower = self.kind == ArrayProperty::Lower;
-                let length = |(shape, dimension): (Option<Vec<i32>>, Option<i64>)| {
-                    let length = *shape?.get(usize::try_from(dimension?).ok()?.checked_sub(1)?)?;
-                    Some(if is_lower { 1 } else { length })
+                let length = |(shape, number): (Option<ArrayShape>, Option<i64>)| {
+                    let dimension = shape?.dimension(number?)?;
+                    Some(match self.kind {
+                        ArrayProperty::Lower => dimension.lower as i32,
+                        ArrayProperty::Upper => dimension.upper() as i32,
+                        ArrayProperty::Length | ArrayProperty::Cardinality => dimension.length as i32,
+                    })
                 };
                 shapes(&arrays).zip(dimensions).map(length).collect()
             }
@@ -127,29 +127,8 @@ impl ScalarUDFImpl for ArrayFunction {
     }
 }
 
-/// The length of each dimension of each array. An empty array has no dimension.
-pub(super) fn shapes(arrays: &ArrayRef) -> impl Iterator<Item = Option<Vec<i32>>> {
-    let shape = |mut list: &ListArray, mut row: usize| {
-        let mut shape = Vec::new();
-        while list.is_valid(row) && list.value_length(row) > 0 {
-            shape.push(list.value_length(row));
-            let Some(inner) = list.values().as_list_opt::<i32>() else { return shape };
-            (list, row) = (inner, list.value_offsets()[row] as usize);
-        }
-        Vec::new()
-    };
-    let list = arrays.as_list::<i32>();
-    (0..list.len()).map(move |row| list.is_valid(row).then(|| shape(list, row)))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_existing_dimensions_have_lengths() {
-        let values = vec![Some(vec![Some(1), None]), Some(vec![]), None];
-        let arrays: ArrayRef = Arc::new(ListArray::from_iter_primitive::<Int64Type, _, _>(values));
-        assert_eq!(shapes(&arrays).collect::<Vec<_>>(), [Some(vec![2]), Some(vec![]), None]);
-    }
+/// The shape of each array that is not NULL.
+fn shapes(arrays: &ArrayRef) -> impl Iterator<Item = Option<ArrayShape>> {
+    let lists = arrays.as_list::<i32>();
+    (0..lists.len()).map(move |row| lists.is_valid(row).then(|| ArrayLayout::of_row(lists, row).shape))
 }

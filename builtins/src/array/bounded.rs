@@ -1,17 +1,20 @@
 //! DataFusion's functions that concatenate arrays, with a limit on the size of their results. An array that is repeated
-//! for every row of a batch, or is concatenated with itself again and again, would soon exceed the memory.
+//! for every row of a batch, or is concatenated with itself again and again, would soon exceed the memory. They know
+//! only plain arrays.
 
 use std::sync::Arc;
 
 use arrow::datatypes::{DataType, FieldRef};
-use datafusion::common::Result;
+use datafusion::common::{Result, ScalarValue, internal_err};
 use datafusion::functions_nested::all_default_nested_functions;
 use datafusion::logical_expr::{
     ColumnarValue, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature,
 };
+use meridian_types::arrays::has_shapes;
 use meridian_types::slices::own_bytes;
 
-use crate::string_budget::check_bytes;
+use super::concatenation::{add_element, concatenate};
+use crate::string_budget::{check_bytes, column_of};
 
 /// Whether a function of DataFusion is called with this limit.
 #[must_use]
@@ -61,6 +64,23 @@ impl ScalarUDFImpl for BoundedFunction {
         };
         // The result is at most as large as all arguments together.
         check_bytes(args.args.iter().map(bytes).fold(0, usize::saturating_add), args.number_rows)?;
-        self.inner.inner().invoke_with_args(args)
+
+        let is_plain = |argument: &ColumnarValue| match argument {
+            ColumnarValue::Array(array) => !has_shapes(array),
+            ColumnarValue::Scalar(ScalarValue::List(list)) => !has_shapes(list.as_ref()),
+            ColumnarValue::Scalar(_) => true,
+        };
+        if args.args.iter().all(is_plain) {
+            return self.inner.inner().invoke_with_args(args);
+        }
+
+        let [left, right] = args.args.as_slice() else { return internal_err!("{} takes two arguments", self.name()) };
+        let (left, right) = (column_of(left, args.number_rows)?, column_of(right, args.number_rows)?);
+        let result = match self.name() {
+            "array_append" => add_element(&left, &right, false)?,
+            "array_prepend" => add_element(&right, &left, true)?,
+            _ => concatenate(&left, &right)?,
+        };
+        Ok(ColumnarValue::Array(result))
     }
 }

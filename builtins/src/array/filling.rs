@@ -1,33 +1,27 @@
 //! Arrays with given elements at given places: `array_fill`, and the assignments `SET a[2] = ...` and
-//! `SET a[2:3] = ...`. Each result has one dimension and begins at 1; any other is rejected.
+//! `SET a[2:3] = ...`.
 
-use std::ops::Range;
 use std::sync::Arc;
 
-use arrow::array::{Array, ArrayRef, AsArray, ListArray, new_null_array};
-use arrow::buffer::OffsetBuffer;
-use arrow::compute::interleave;
-use arrow::datatypes::{DataType, Field, Int32Type};
-use datafusion::common::{DataFusionError, Result, ScalarValue};
+use arrow::array::{Array, ArrayRef, AsArray};
+use arrow::datatypes::{DataType, Int32Type};
+use datafusion::common::{Result, ScalarValue};
 use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility};
+use meridian_types::arrays::{ArrayAssignment, ArrayDimension, ArrayLayout, ArrayShape, ArraysBuilder, OPEN_END};
 use meridian_types::slices::own_bytes;
-use meridian_types::sqlstate::{
-    ARRAY_SUBSCRIPT_ERROR, FEATURE_NOT_SUPPORTED, NULL_VALUE_NOT_ALLOWED, PROGRAM_LIMIT_EXCEEDED,
-};
+use meridian_types::sqlstate::{ARRAY_SUBSCRIPT_ERROR, NULL_VALUE_NOT_ALLOWED};
 
-use crate::failures::function_error;
+use crate::failures::{array_error, function_error};
+use crate::form::all_valid;
 use crate::string_budget::{check_bytes, column_of};
-
-/// PostgreSQL's limit for the elements of an array.
-const ELEMENTS_MAX: usize = 134_217_727;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum ArrayFillKind {
     /// `array_fill(value, lengths, lower bounds)`
     Fill,
-    /// `array_assign(array, value, subscript)`
+    /// `array_assign(array, value, subscripts...)`
     Element,
-    /// `array_assign_slice(array, values, first, last)`. Without `last` the slice ends with the array.
+    /// `array_assign_slice(array, values, first, last, ...)`, with two bounds for each dimension.
     Slice,
 }
 
@@ -36,12 +30,6 @@ struct ArrayFillFunction {
     kind: ArrayFillKind,
     signature: Signature,
 }
-
-/// The index of a source of elements, and a position in it.
-type ElementRef = (usize, usize);
-const OLD: usize = 0;
-const NEW: usize = 1;
-const NULL: ElementRef = (2, 0);
 
 pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
     let function = |kind| ArrayFillFunction { kind, signature: Signature::variadic_any(Volatility::Immutable) };
@@ -74,116 +62,99 @@ impl ScalarUDFImpl for ArrayFillFunction {
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
         let whole = args.args.iter().all(|arg| matches!(arg, ColumnarValue::Scalar(_)));
         let rows = if whole { 1 } else { args.number_rows };
-        let result = self.arrays(&args.args.iter().map(|arg| column_of(arg, rows)).collect::<Result<Vec<_>>>()?)?;
+        let columns = args.args.iter().map(|arg| column_of(arg, rows)).collect::<Result<Vec<_>>>()?;
+        let result = match self.kind {
+            ArrayFillKind::Fill => fill(&columns[0], &columns[1..])?,
+            ArrayFillKind::Element => assign_elements(&columns[0], &columns[1], &columns[2..])?,
+            ArrayFillKind::Slice => assign_slices(&columns[0], &columns[1], &columns[2..])?,
+        };
         Ok(if whole { ScalarValue::try_from_array(&result, 0)?.into() } else { result.into() })
     }
 }
 
-impl ArrayFillFunction {
-    fn arrays(&self, columns: &[ArrayRef]) -> Result<ArrayRef> {
-        let elements = |at: usize| columns[at].as_list::<i32>().values();
-        let (old, new) = match self.kind {
-            ArrayFillKind::Fill => (&columns[0], &columns[0]),
-            ArrayFillKind::Element => (elements(0), &columns[1]),
-            ArrayFillKind::Slice => (elements(0), elements(1)),
-        };
-        let repeated_bytes = if self.kind == ArrayFillKind::Fill { own_bytes(new) } else { 0 };
-        let mut picks =
-            ElementRefs { all: Vec::new(), bytes: size_of::<ElementRef>() + repeated_bytes / new.len().max(1) };
-        let (mut lengths, mut valid) = (Vec::new(), Vec::new());
-        for row in 0..columns[0].len() {
-            let start = picks.all.len();
-            match self.kind {
-                ArrayFillKind::Fill => picks.grow(start, length_of(&columns[1..], row)?, (NEW, row))?,
-                _ => self.assign(columns, row, &mut picks)?,
+fn fill(values: &ArrayRef, dimensions: &[ArrayRef]) -> Result<ArrayRef> {
+    let value_bytes = own_bytes(values) / values.len().max(1);
+    let mut builder = ArraysBuilder::new(&[values.as_ref()]);
+    for row in 0..values.len() {
+        let shape = shape_of(dimensions, row)?;
+        check_room(&builder, &shape, value_bytes)?;
+        builder.extend(0, std::iter::repeat_n(row, shape.element_count()));
+        builder.finish_array(&shape);
+    }
+    Ok(Arc::new(builder.finish()?))
+}
+
+fn assign_elements(arrays: &ArrayRef, values: &ArrayRef, subscripts: &[ArrayRef]) -> Result<ArrayRef> {
+    let lists = arrays.as_list::<i32>();
+    let mut builder = ArraysBuilder::new(&[lists.values().as_ref(), values.as_ref()]);
+    for row in 0..lists.len() {
+        let assignment = ArrayAssignment::to_element(ArrayLayout::of_row(lists, row), &subscripts_of(subscripts, row)?);
+        let assignment = assignment.map_err(array_error)?;
+        check_room(&builder, &assignment.shape, 0)?;
+        assignment.push_to(&mut builder, row..row + 1).map_err(array_error)?;
+    }
+    Ok(Arc::new(builder.finish()?))
+}
+
+fn assign_slices(arrays: &ArrayRef, values: &ArrayRef, bounds: &[ArrayRef]) -> Result<ArrayRef> {
+    let (lists, values) = (arrays.as_list::<i32>(), values.as_list::<i32>());
+    let mut builder = ArraysBuilder::new(&[lists.values().as_ref(), values.values().as_ref()]);
+    for row in 0..lists.len() {
+        let bounds = subscripts_of(bounds, row)?;
+        let old = ArrayLayout::of_row(lists, row);
+        // To assign NULL to a slice changes nothing.
+        if values.is_null(row) {
+            if lists.is_null(row) {
+                builder.push_null()
+            } else {
+                builder.push(0, old.elements, &old.shape)
             }
-            lengths.push(picks.all.len() - start);
-            valid.push(self.kind != ArrayFillKind::Slice || columns[0].is_valid(row) || columns[1].is_valid(row));
+            continue;
         }
-        let values = interleave(&[old, new, &new_null_array(old.data_type(), 1)], &picks.all)?;
-        let item = Arc::new(Field::new_list_field(old.data_type().clone(), true));
-        Ok(Arc::new(ListArray::try_new(item, OffsetBuffer::from_lengths(lengths), values, Some(valid.into()))?))
+
+        let pairs: Vec<_> = bounds.chunks(2).map(|pair| [pair[0], pair.get(1).copied().unwrap_or(OPEN_END)]).collect();
+        let assignment = ArrayAssignment::to_slice(old, &pairs).map_err(array_error)?;
+        check_room(&builder, &assignment.shape, 0)?;
+        assignment.push_to(&mut builder, ArrayLayout::elements_of(values, row)).map_err(array_error)?;
+    }
+    Ok(Arc::new(builder.finish()?))
+}
+
+/// Checks the memory for one more array, in which each element is a new copy of `value_bytes`.
+fn check_room(builder: &ArraysBuilder<'_>, shape: &ArrayShape, value_bytes: usize) -> Result<()> {
+    let slot_count = builder.slot_count() + shape.element_count();
+    check_bytes(slot_count.saturating_mul(ArraysBuilder::SLOT_BYTES + value_bytes), 1)
+}
+
+fn subscripts_of(columns: &[ArrayRef], row: usize) -> Result<Vec<i32>> {
+    if !all_valid(columns, row) {
+        return Err(function_error(NULL_VALUE_NOT_ALLOWED, "array subscript in assignment must not be null"));
+    }
+    Ok(columns.iter().map(|column| column.as_primitive::<Int32Type>().value(row)).collect())
+}
+
+/// The shape that the lengths and lower bounds of `array_fill` ask for.
+fn shape_of(columns: &[ArrayRef], row: usize) -> Result<ArrayShape> {
+    let lengths = numbers_of(&columns[0], row)?;
+    let lowers = columns.get(1).map_or_else(|| Ok(vec![1; lengths.len()]), |lowers| numbers_of(lowers, row))?;
+    if lowers.len() != lengths.len() {
+        return Err(function_error(ARRAY_SUBSCRIPT_ERROR, "wrong number of array subscripts"));
     }
 
-    fn assign(&self, columns: &[ArrayRef], row: usize, picks: &mut ElementRefs) -> Result<()> {
-        let (start, old) = (picks.all.len(), span_of(&columns[0], row));
-        picks.all.extend(old.clone().map(|at| (OLD, at)));
-        if columns[2..].iter().any(|bound| bound.is_null(row)) {
-            return Err(function_error(NULL_VALUE_NOT_ALLOWED, "array subscript in assignment must not be null"));
-        }
-        let bound = |at: usize| i64::from(columns[at].as_primitive::<Int32Type>().value(row));
-        let (first, last, new) = match self.kind {
-            ArrayFillKind::Element => (bound(2), bound(2), row..row + 1),
-            _ if columns[1].is_null(row) => return Ok(()),
-            _ if columns.len() > 3 => (bound(2), bound(3), span_of(&columns[1], row)),
-            _ if old.is_empty() => return Err(wrong("array slice subscript must provide both boundaries")),
-            _ => (bound(2), old.len() as i64, span_of(&columns[1], row)),
-        };
-        if first > last {
-            return Err(wrong("upper bound cannot be less than lower bound"));
-        }
-        if (new.len() as i64) <= last - first {
-            return Err(wrong("source array too small"));
-        }
-        if first < 1 || (first > 1 && old.is_empty()) {
-            return Err(other_start());
-        }
-        picks.grow(start, old.len().max(last as usize), NULL)?;
-        let slice = &mut picks.all[start..][first as usize - 1..last as usize];
-        slice.iter_mut().zip(new).for_each(|(pick, at)| *pick = (NEW, at));
-        Ok(())
+    let dimensions = lowers.into_iter().zip(lengths).map(|(lower, length)| ArrayDimension { lower, length });
+    ArrayShape::try_new(&dimensions.collect::<Vec<_>>()).map_err(array_error)
+}
+
+fn numbers_of(arrays: &ArrayRef, row: usize) -> Result<Vec<i64>> {
+    let lists = arrays.as_list::<i32>();
+    let layout = ArrayLayout::of_row(lists, row);
+    if layout.shape.dimensions().len() > 1 {
+        return Err(function_error(ARRAY_SUBSCRIPT_ERROR, "wrong number of array subscripts"));
     }
-}
 
-/// The elements of all results.
-struct ElementRefs {
-    all: Vec<ElementRef>,
-    /// The memory that one element takes.
-    bytes: usize,
-}
-
-impl ElementRefs {
-    /// Fills the array that begins at `start` up to a length.
-    fn grow(&mut self, start: usize, length: usize, with: ElementRef) -> Result<()> {
-        if length > ELEMENTS_MAX {
-            let message = format!("array size exceeds the maximum allowed ({ELEMENTS_MAX})");
-            return Err(function_error(PROGRAM_LIMIT_EXCEEDED, message));
-        }
-        check_bytes((start + length).saturating_mul(self.bytes), 1)?;
-        self.all.resize(start + length, with);
-        Ok(())
+    let numbers = lists.values().as_primitive::<Int32Type>();
+    if lists.is_null(row) || layout.elements.clone().any(|slot| numbers.is_null(slot)) {
+        return Err(function_error(NULL_VALUE_NOT_ALLOWED, "dimensions and lower bounds cannot be null"));
     }
-}
-
-fn span_of(arrays: &ArrayRef, row: usize) -> Range<usize> {
-    let offsets = arrays.as_list::<i32>().value_offsets();
-    if arrays.is_null(row) { 0..0 } else { offsets[row] as usize..offsets[row + 1] as usize }
-}
-
-/// The length that the lengths and lower bounds of `array_fill` ask for.
-fn length_of(columns: &[ArrayRef], row: usize) -> Result<usize> {
-    let numbers = |column: &ArrayRef| {
-        let list = column.is_valid(row).then(|| column.as_list::<i32>().value(row));
-        if list.as_ref().is_some_and(|list| list.data_type().is_nested()) {
-            return Err(wrong("wrong number of array subscripts"));
-        }
-        let numbers = list.and_then(|list| list.as_primitive::<Int32Type>().iter().collect::<Option<Vec<_>>>());
-        numbers.ok_or_else(|| function_error(NULL_VALUE_NOT_ALLOWED, "dimensions and lower bounds cannot be null"))
-    };
-    let (lengths, starts) = (numbers(&columns[0])?, columns.get(1).map(numbers).transpose()?);
-    match (lengths.as_slice(), starts.as_deref()) {
-        (_, Some(starts)) if starts.len() != lengths.len() => Err(wrong("wrong number of array subscripts")),
-        _ if lengths.is_empty() || lengths.contains(&0) => Ok(0),
-        ([length], None | Some([1])) => Ok(usize::try_from(*length).unwrap_or(usize::MAX)),
-        ([_], _) => Err(other_start()),
-        _ => Err(function_error(FEATURE_NOT_SUPPORTED, "arrays of several dimensions are not supported")),
-    }
-}
-
-fn wrong(message: &str) -> DataFusionError {
-    function_error(ARRAY_SUBSCRIPT_ERROR, message)
-}
-
-fn other_start() -> DataFusionError {
-    function_error(FEATURE_NOT_SUPPORTED, "arrays that do not start at index 1 are not supported")
+    Ok(layout.elements.map(|slot| i64::from(numbers.value(slot))).collect())
 }

@@ -5,9 +5,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use arrow::array::{Array, ArrayRef, AsArray, StringArray};
+use arrow::array::{Array, ArrayRef, AsArray, ListArray, StringArray};
 use datafusion::common::Result;
 use datafusion::logical_expr::ScalarUDF;
+use meridian_types::arrays::ArrayLayout;
 use meridian_types::sqlstate::{ARRAY_SUBSCRIPT_ERROR, INVALID_PARAMETER_VALUE, NULL_VALUE_NOT_ALLOWED};
 
 use super::value::write_string;
@@ -21,8 +22,10 @@ pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
         &[FunctionForm::new(&[], Jsonb, |_| constant("[]")), FunctionForm::repeated(&[Any], Jsonb, arrays)];
     static OBJECT: &[FunctionForm] =
         &[FunctionForm::new(&[], Jsonb, |_| constant("{}")), FunctionForm::repeated(&[Any], Jsonb, objects)];
-    static OF_STRINGS: &[FunctionForm] =
-        &[FunctionForm::new(&[Texts], Jsonb, of_pairs), FunctionForm::new(&[Texts, Texts], Jsonb, of_keys_and_strings)];
+    static OF_STRINGS: &[FunctionForm] = &[
+        FunctionForm::new(&[Texts], Jsonb, of_pairs).with_shapes(),
+        FunctionForm::new(&[Texts, Texts], Jsonb, of_keys_and_strings).with_one_dimension(),
+    ];
     static OF_LISTS: &[FunctionForm] = &[FunctionForm::new(&[Texts, Jsonbs], Jsonb, of_lists)];
     // The planner replaces the call by its converted argument.
     static VALUE: &[FunctionForm] = &[FunctionForm::new(&[Any], Jsonb, |columns| Ok(Arc::clone(&columns[0])))];
@@ -122,16 +125,27 @@ fn null_key() -> datafusion::common::DataFusionError {
 fn of_pairs(columns: &[ArrayRef]) -> Result<ArrayRef> {
     let lists = columns[0].as_list::<i32>();
     each_object(columns, |row, object| {
-        let texts = lists.value(row);
-        let texts: Vec<_> = strings_of(&texts).iter().collect();
-        if !texts.len().is_multiple_of(2) {
-            return Err(function_error(ARRAY_SUBSCRIPT_ERROR, "array must have even number of elements"));
-        }
+        let texts = keys_and_values(lists, row)?;
         for pair in texts.chunks_exact(2) {
             object.insert(pair[0].ok_or_else(null_key)?, string_of(pair[1]));
         }
         Ok(())
     })
+}
+
+/// Keys and values in turn, from an array of one dimension or of two columns.
+pub(super) fn keys_and_values(lists: &ListArray, row: usize) -> Result<Vec<Option<&str>>> {
+    let ArrayLayout { shape, elements } = ArrayLayout::of_row(lists, row);
+    let message = match shape.dimensions() {
+        [all] if all.length % 2 != 0 => "array must have even number of elements",
+        [_, columns] if columns.length != 2 => "array must have two columns",
+        [_, _, _, ..] => "wrong number of array subscripts",
+        _ => {
+            let texts = strings_of(lists.values());
+            return Ok(elements.map(|slot| texts.is_valid(slot).then(|| texts.value(slot))).collect());
+        }
+    };
+    Err(function_error(ARRAY_SUBSCRIPT_ERROR, message))
 }
 
 fn of_keys_and_strings(columns: &[ArrayRef]) -> Result<ArrayRef> {

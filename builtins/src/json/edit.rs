@@ -19,7 +19,7 @@ pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
     static DELETE: &[FunctionForm] = &[
         FunctionForm::new(&[Jsonb, Integer], Jsonb, without_element),
         FunctionForm::new(&[Jsonb, Text], Jsonb, without_key),
-        FunctionForm::new(&[Jsonb, Texts], Jsonb, without_keys),
+        FunctionForm::new(&[Jsonb, Texts], Jsonb, without_keys).with_one_dimension(),
     ];
     static STRIP: &[FunctionForm] =
         &[FunctionForm::new(&[Jsonb], Jsonb, |columns| edited(columns, |value, _| Ok(Some(without_nulls(value)))))];

@@ -15,16 +15,17 @@ use crate::form::{FormType, FunctionForm, functions as of_forms, strings_of};
 
 pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
     use FormType::{Bool, Jsonb, Text, Texts};
-    static SET_LAX: &[FunctionForm] = &[FunctionForm::new(&[Jsonb, Texts, Jsonb, Bool, Text], Jsonb, set_lax)];
+    static SET_LAX: &[FunctionForm] =
+        &[FunctionForm::new(&[Jsonb, Texts, Jsonb, Bool, Text], Jsonb, set_lax).with_one_dimension()];
     static SET: &[FunctionForm] = &[
-        FunctionForm::new(&[Jsonb, Texts, Jsonb], Jsonb, set),
-        FunctionForm::new(&[Jsonb, Texts, Jsonb, Bool], Jsonb, set),
+        FunctionForm::new(&[Jsonb, Texts, Jsonb], Jsonb, set).with_one_dimension(),
+        FunctionForm::new(&[Jsonb, Texts, Jsonb, Bool], Jsonb, set).with_one_dimension(),
     ];
     static INSERT: &[FunctionForm] = &[
-        FunctionForm::new(&[Jsonb, Texts, Jsonb], Jsonb, insert),
-        FunctionForm::new(&[Jsonb, Texts, Jsonb, Bool], Jsonb, insert),
+        FunctionForm::new(&[Jsonb, Texts, Jsonb], Jsonb, insert).with_one_dimension(),
+        FunctionForm::new(&[Jsonb, Texts, Jsonb, Bool], Jsonb, insert).with_one_dimension(),
     ];
-    static DELETE: &[FunctionForm] = &[FunctionForm::new(&[Jsonb, Texts], Jsonb, delete)];
+    static DELETE: &[FunctionForm] = &[FunctionForm::new(&[Jsonb, Texts], Jsonb, delete).with_one_dimension()];
     of_forms(&[("jsonb_set", SET), ("jsonb_set_lax", SET_LAX), ("jsonb_insert", INSERT), ("jsonb_delete_path", DELETE)])
 }
 

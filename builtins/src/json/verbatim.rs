@@ -8,14 +8,16 @@ use arrow::array::{Array, ArrayRef, AsArray, Int32Array, ListBuilder, StringArra
 use arrow::datatypes::Int64Type;
 use datafusion::common::Result;
 use datafusion::logical_expr::ScalarUDF;
+use meridian_types::arrays::{ArrayDimension, ArrayLayout, ArrayShape, with_shapes};
 use meridian_types::sqlstate::{
     ARRAY_SUBSCRIPT_ERROR, INVALID_PARAMETER_VALUE, INVALID_TEXT_REPRESENTATION, NULL_VALUE_NOT_ALLOWED,
     UNTRANSLATABLE_CHARACTER,
 };
 
+use super::build::keys_and_values;
 use super::get::{split_top_level, string_end};
 use super::value::write_string;
-use crate::failures::function_error;
+use crate::failures::{array_error, function_error};
 use crate::form::{FormType, FunctionForm, all_valid, functions as of_forms, strings_of};
 use crate::string_budget::BudgetedStringBuilder;
 
@@ -40,15 +42,18 @@ pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
     static ELEMENTS: &[FunctionForm] = &[FunctionForm::new(&[Text], Texts, |columns| lists(columns, as_is, elements))];
     static ELEMENT_TEXTS: &[FunctionForm] =
         &[FunctionForm::new(&[Text], Texts, |columns| lists(columns, text_of, elements))];
+    static NESTED: &[FunctionForm] = &[FunctionForm::new(&[Text], Texts, nested_elements)];
     static KEYS: &[FunctionForm] = &[FunctionForm::new(&[Text], Texts, |columns| lists(columns, text_of, keys))];
     static VALUES: &[FunctionForm] = &[FunctionForm::new(&[Text], Texts, |columns| lists(columns, as_is, values))];
     static VALUE_TEXTS: &[FunctionForm] =
         &[FunctionForm::new(&[Text], Texts, |columns| lists(columns, text_of, values))];
     static STRIP: &[FunctionForm] = &[FunctionForm::new(&[Text], Text, without_nulls)];
-    static ARRAY: &[FunctionForm] = &[FunctionForm::new(&[Texts, Text, Text], Text, arrays)];
+    static ARRAY: &[FunctionForm] = &[FunctionForm::new(&[Texts, Text, Text], Text, arrays).with_shapes()];
     static OBJECT: &[FunctionForm] = &[FunctionForm::new(&[Texts, Texts, Text, Text, Text], Text, objects)];
-    static OF_STRINGS: &[FunctionForm] =
-        &[FunctionForm::new(&[Texts], Text, of_strings), FunctionForm::new(&[Texts, Texts], Text, of_strings)];
+    static OF_STRINGS: &[FunctionForm] = &[
+        FunctionForm::new(&[Texts], Text, of_strings).with_shapes(),
+        FunctionForm::new(&[Texts, Texts], Text, of_strings).with_one_dimension(),
+    ];
     of_forms(&[
         ("verbatim_get", GET),
         ("verbatim_get_text", GET_TEXT),
@@ -57,6 +62,7 @@ pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
         ("json_array_length", LENGTH),
         ("verbatim_elements", ELEMENTS),
         ("verbatim_element_texts", ELEMENT_TEXTS),
+        ("verbatim_nested_elements", NESTED),
         ("verbatim_keys", KEYS),
         ("verbatim_values", VALUES),
         ("verbatim_value_texts", VALUE_TEXTS),
@@ -200,6 +206,34 @@ fn lists(columns: &[ArrayRef], show: JsonFormatter, parts: fn(&str) -> Result<Ve
     Ok(Arc::new(lists.finish()))
 }
 
+/// The innermost elements of JSON arrays, in an array with a dimension for each level. The first elements of each level
+/// tell the dimensions.
+fn nested_elements(columns: &[ArrayRef]) -> Result<ArrayRef> {
+    let mut lists = ListBuilder::new(StringBuilder::new());
+    let mut shapes = Vec::with_capacity(columns[0].len());
+    for text in strings_of(&columns[0]) {
+        let mut level = text.map(|text| elements(text.trim_ascii())).transpose()?.unwrap_or_default();
+        let mut dimensions = vec![ArrayDimension::from_one(level.len() as i64)];
+        while level.first().is_some_and(|first| first.starts_with('[')) {
+            ArrayShape::check_dimension_count(dimensions.len() + 1).map_err(array_error)?;
+            let members = level.iter().map(|member| parts(member, '[').map(Iterator::collect::<Vec<_>>));
+            let Some(members) = members.collect::<Option<Vec<_>>>() else {
+                return Err(function_error(INVALID_TEXT_REPRESENTATION, "expected JSON array"));
+            };
+            if members.iter().any(|member| member.len() != members[0].len()) {
+                return Err(function_error(INVALID_TEXT_REPRESENTATION, "malformed JSON array"));
+            }
+            dimensions.push(ArrayDimension::from_one(members[0].len() as i64));
+            level = members.concat();
+        }
+
+        shapes.push(ArrayShape::try_new(&dimensions).map_err(array_error)?);
+        lists.values().extend(level.into_iter().map(Some));
+        lists.append(text.is_some());
+    }
+    Ok(Arc::new(with_shapes(&lists.finish(), |row| shapes[row])?))
+}
+
 fn lengths(columns: &[ArrayRef]) -> Result<ArrayRef> {
     let one = |text: &str| {
         let what = if text.starts_with('{') { "a non-array" } else { "a scalar" };
@@ -251,16 +285,28 @@ fn without_nulls(columns: &[ArrayRef]) -> Result<ArrayRef> {
     })
 }
 
-/// `verbatim_array(elements, comma, line_break)`. No line break stands before a NULL.
+/// `verbatim_array(elements, comma, line_break)`. No line break stands before a NULL. The members of
+/// inner dimensions have bare commas.
 fn arrays(columns: &[ArrayRef]) -> Result<ArrayRef> {
     written(columns, |row, out| {
         let [comma, line_break] = [1, 2].map(|at| strings_of(&columns[at]).value(row));
-        out.push("[")?;
-        for (place, element) in strings_of(&columns[0].as_list::<i32>().value(row)).iter().enumerate() {
-            let before = if place == 0 { ["", ""] } else { [comma, element.map_or("", |_| line_break)] };
-            before.into_iter().chain([element.unwrap_or("null")]).try_for_each(|text| out.push(text))?;
+        let lists = columns[0].as_list::<i32>();
+        let texts = strings_of(lists.values());
+        let ArrayLayout { shape, elements } = ArrayLayout::of_row(lists, row);
+
+        (0..shape.depth()).try_for_each(|_| out.push("["))?;
+        for (position, slot) in elements.enumerate() {
+            let element = texts.is_valid(slot).then(|| texts.value(slot));
+            if position > 0 {
+                let brackets = shape.brackets_before(position);
+                (0..brackets).try_for_each(|_| out.push("]"))?;
+                out.push(if brackets + 1 == shape.depth() { comma } else { "," })?;
+                out.push(element.map_or("", |_| line_break))?;
+                (0..brackets).try_for_each(|_| out.push("["))?;
+            }
+            out.push(element.unwrap_or("null"))?;
         }
-        out.push("]")
+        (0..shape.depth()).try_for_each(|_| out.push("]"))
     })
 }
 
@@ -285,11 +331,10 @@ fn of_strings(columns: &[ArrayRef]) -> Result<ArrayRef> {
     written(columns, |row, out| {
         let lists: Vec<ArrayRef> = columns.iter().map(|column| column.as_list::<i32>().value(row)).collect();
         let texts: Vec<Option<&str>> = match lists.as_slice() {
-            [all] if all.len().is_multiple_of(2) => strings_of(all).iter().collect(),
+            [_] => keys_and_values(columns[0].as_list(), row)?,
             [keys, values] if keys.len() == values.len() => {
                 strings_of(keys).iter().zip(strings_of(values)).flat_map(<[_; 2]>::from).collect()
             }
-            [_] => return Err(function_error(ARRAY_SUBSCRIPT_ERROR, "array must have even number of elements")),
             _ => return Err(function_error(ARRAY_SUBSCRIPT_ERROR, "mismatched array dimensions")),
         };
         out.push("{")?;

@@ -32,7 +32,7 @@ pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
     ];
     static KEY: &[FunctionForm] = &[FunctionForm::new(&[Exact], Bytes, |columns| keys(&columns[0])).total()];
     static KEYS: &[FunctionForm] =
-        &[FunctionForm::new(&[FormType::Array], FormType::Keys, |columns| keys_of_lists(&columns[0]))];
+        &[FunctionForm::new(&[FormType::Array], FormType::Keys, |columns| keys_of_lists(&columns[0])).with_shapes()];
     static NEGATE: &[FunctionForm] =
         &[FunctionForm::new(&[Exact], Unlimited, |columns| each(&columns[0], |value| Ok(value.negated()))).total()];
     static VALUE: &[FunctionForm] = &[FunctionForm::new(&[Exact], Unlimited, |columns| each(&columns[0], Ok)).total()];

@@ -29,7 +29,7 @@ pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
             FormType::Integer,
             double_buckets,
         ),
-        FunctionForm::new(&[FormType::Any, FormType::Array], FormType::Integer, listed_buckets),
+        FunctionForm::new(&[FormType::Any, FormType::Array], FormType::Integer, listed_buckets).with_one_dimension(),
     ];
     of_forms(&[("width_bucket", FORMS)])
 }

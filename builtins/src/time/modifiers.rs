@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, LazyLock};
 
-use arrow::array::{Array, BinaryArray, ListArray, StringArray};
+use arrow::array::{Array, BinaryArray, StringArray};
 use arrow::array::{ArrayRef, AsArray, IntervalMonthDayNanoArray, Time64MicrosecondArray, TimestampMicrosecondArray};
 use arrow::datatypes::{
     DataType, FieldRef, IntervalMonthDayNanoType, Time64MicrosecondType, TimeUnit, TimestampMicrosecondType,
@@ -12,6 +12,7 @@ use datafusion::logical_expr::{
     ColumnarValue, Expr, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility, lit,
 };
 use meridian_types::SqlType;
+use meridian_types::arrays::map_elements;
 use meridian_types::modifier::TypeModifier;
 use meridian_types::modifier::cut_name;
 use meridian_types::numeric::{Numeric, round};
@@ -74,10 +75,7 @@ pub fn round_array(times: &ArrayRef, modifier: TypeModifier) -> Result<ArrayRef>
         DataType::Utf8 => {
             Arc::new(times.as_string::<i32>().iter().map(|text| text.map(cut_name)).collect::<StringArray>())
         }
-        DataType::List(_) => {
-            let (item, offsets, elements, nulls) = times.as_list::<i32>().clone().into_parts();
-            Arc::new(ListArray::try_new(item, offsets, round_array(&elements, modifier)?, nulls)?)
-        }
+        DataType::List(_) => Arc::new(map_elements(times.as_list(), |elements| round_array(elements, modifier))?),
         other => return internal_err!("rounding of {other}"),
     })
 }

@@ -116,7 +116,10 @@ static ACCESSORS: &[(&str, &[FunctionForm])] = &[
     time!("gauge_zero_time", Counter(agg) => zero_time(&agg)?),
     ("approx_percentile", &[FunctionForm::new(&[Double, Bytes], Double, percentile)]),
     ("approx_percentile_rank", &[FunctionForm::new(&[Double, Bytes], Double, percentile_rank)]),
-    ("approx_percentile_array", &[FunctionForm::new(&[FormType::Array, Bytes], FormType::Doubles, percentiles)]),
+    (
+        "approx_percentile_array",
+        &[FunctionForm::new(&[FormType::Array, Bytes], FormType::Doubles, percentiles).with_one_dimension()],
+    ),
     number!("mean", Sketch(agg) => agg.mean(), Digest(agg) => agg.sum / agg.count() as f64),
     number!("total", Sketch(agg) => agg.sum, Digest(agg) => agg.sum),
     number!("min_val", Digest(agg) => agg.min),

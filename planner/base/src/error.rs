@@ -3,6 +3,7 @@
 use meridian_pgtypes::ValueError;
 use meridian_pgtypes::copy::CopyError;
 use meridian_proto::Rejection;
+use meridian_proto::arrays::ArrayError;
 use meridian_proto::catalog::Table;
 use meridian_proto::compression::CompressionError;
 use meridian_proto::sqlstate::{FEATURE_NOT_SUPPORTED, OUT_OF_MEMORY, SERIALIZATION_FAILURE};
@@ -200,6 +201,12 @@ impl From<ValueError> for SqlError {
         rejected.hint = error.hint;
         rejected.context = error.context;
         rejected
+    }
+}
+
+impl From<ArrayError> for SqlError {
+    fn from(error: ArrayError) -> Self {
+        Self::new(error.sqlstate, error.message)
     }
 }
 

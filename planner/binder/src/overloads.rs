@@ -378,9 +378,9 @@ fn result_type(
     Some(match pattern {
         TypePattern::Exact(result) => result.clone(),
         TypePattern::Element | TypePattern::NonArray | TypePattern::Enum => element,
-        TypePattern::Array => element.array(),
+        TypePattern::Array => element.stacked(),
         TypePattern::Compatible | TypePattern::CompatibleNonArray => compatible,
-        TypePattern::CompatibleArray => compatible.array(),
+        TypePattern::CompatibleArray => compatible.stacked(),
         TypePattern::Range | TypePattern::Multirange => pattern.instance(&element)?,
         TypePattern::CompatibleRange | TypePattern::CompatibleMultirange => pattern.instance(&compatible)?,
         TypePattern::Widest => common_type(arguments).ok()?,

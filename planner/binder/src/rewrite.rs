@@ -134,12 +134,14 @@ pub(crate) fn operands(node: &mut ExprKind) -> Vec<&mut BoundExpr> {
         | ExprKind::Or(all)
         | ExprKind::In(all)
         | ExprKind::Choice(_, all)
-        | ExprKind::Array(all) => all.iter_mut().collect(),
+        | ExprKind::Array(all)
+        | ExprKind::Subscript(all)
+        | ExprKind::Slice(all) => all.iter_mut().collect(),
         ExprKind::Grouping(all) | ExprKind::Subquery(SublinkKind::Quantified { values: all, .. }, _) => {
             all.iter_mut().collect()
         }
-        ExprKind::IsDistinct(pair) | ExprKind::Subscript(pair) => pair.iter_mut().collect(),
-        ExprKind::Slice(parts) | ExprKind::Between { parts, .. } => parts.iter_mut().collect(),
+        ExprKind::IsDistinct(pair) => pair.iter_mut().collect(),
+        ExprKind::Between { parts, .. } => parts.iter_mut().collect(),
         ExprKind::Row { fields, marker } => fields.iter_mut().chain(marker.as_deref_mut()).collect(),
         ExprKind::Case(case) => {
             let branches = case.branches.iter_mut().flat_map(|(when, then)| [when, then]);

@@ -20,6 +20,9 @@ use crate::derivation::DerivedCollation;
 use crate::registry::{ComparisonOp, FunctionOverload, OpaqueHandle, Volatility};
 use crate::types::{BoundField, ExprType, Typmod};
 
+/// The least and the greatest subscript that an element can have.
+pub const OMITTED_BOUNDS: [i32; 2] = [i32::MIN, i32::MAX - 1];
+
 /// Most relations that the copies of one CTE add to a query. CTEs that each read the one before twice double a plan.
 pub const COPIED_RELATIONS_MAX: usize = 32;
 
@@ -369,10 +372,10 @@ pub enum ExprKind {
         marker: Option<Box<BoundExpr>>,
     },
     Field(Box<BoundExpr>, usize),
-    /// An array or a jsonb, and the subscript.
-    Subscript(Box<[BoundExpr; 2]>),
-    /// An array, and the first and last subscript.
-    Slice(Box<[BoundExpr; 3]>),
+    /// An array and a subscript for each dimension, or a jsonb and one subscript.
+    Subscript(Vec<BoundExpr>),
+    /// An array, and the first and last subscript in each dimension. [`OMITTED_BOUNDS`] stand for omitted ones.
+    Slice(Vec<BoundExpr>),
     Subquery(SublinkKind, Arc<BoundQuery>),
     Aggregate {
         up: usize,
@@ -524,12 +527,14 @@ impl BoundExpr {
             | ExprKind::Or(all)
             | ExprKind::In(all)
             | ExprKind::Choice(_, all)
-            | ExprKind::Array(all) => all.iter().collect(),
+            | ExprKind::Array(all)
+            | ExprKind::Subscript(all)
+            | ExprKind::Slice(all) => all.iter().collect(),
             ExprKind::Grouping(all) | ExprKind::Subquery(SublinkKind::Quantified { values: all, .. }, _) => {
                 all.iter().collect()
             }
-            ExprKind::IsDistinct(pair) | ExprKind::Subscript(pair) => pair.iter().collect(),
-            ExprKind::Slice(parts) | ExprKind::Between { parts, .. } => parts.iter().collect(),
+            ExprKind::IsDistinct(pair) => pair.iter().collect(),
+            ExprKind::Between { parts, .. } => parts.iter().collect(),
             ExprKind::Row { fields, marker } => fields.iter().chain(marker.as_deref()).collect(),
             ExprKind::Case(case) => {
                 let branches = case.branches.iter().flat_map(|(when, then)| [when, then]);

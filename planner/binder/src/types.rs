@@ -5,7 +5,7 @@ use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 use arrow::array::AsArray;
-use arrow::array::{ArrayRef, as_string_array};
+use arrow::array::{Array, ArrayRef, as_string_array};
 use arrow::datatypes::{DataType, Field as ArrowField};
 use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::catalog_types::CatalogType;
@@ -14,6 +14,7 @@ use meridian_planner_base::summary_types::SummaryType;
 use meridian_planner_syntax::name::QualifiedName;
 use meridian_planner_syntax::routines::qualified;
 use meridian_proto::SqlType;
+use meridian_proto::arrays::ArrayLayout;
 use meridian_proto::collation::Collation;
 use meridian_proto::modifier::ARRAY_OID_BIT;
 use meridian_proto::modifier::TypeModifier;
@@ -171,6 +172,13 @@ impl ExprType {
     #[must_use]
     pub fn array(self) -> Self {
         Self::Array(Arc::new(self))
+    }
+
+    /// The type of an array that SQL makes of such values. Arrays get another dimension, and keep their type. Only the
+    /// inside of a plan has arrays of arrays.
+    #[must_use]
+    pub fn stacked(self) -> Self {
+        if let Self::Array(_) = self { self } else { self.array() }
     }
 
     #[must_use]
@@ -614,7 +622,8 @@ impl EnumType {
     /// Fails with 22P02 unless all strings are labels, also those within arrays.
     pub fn check(&self, texts: &ArrayRef) -> Result<()> {
         if let Some(lists) = texts.as_list_opt::<i32>() {
-            return lists.iter().flatten().try_for_each(|list| self.check(&list));
+            let mut all = (0..lists.len()).map(|row| ArrayLayout::elements_of(lists, row));
+            return all.try_for_each(|slots| self.check(&lists.values().slice(slots.start, slots.len())));
         }
         as_string_array(texts).iter().flatten().try_for_each(|text| self.check_label(text))
     }

@@ -21,6 +21,7 @@ use meridian_proto::catalog::Table;
 use meridian_proto::collation::Collation;
 use meridian_proto::constraint::ConstraintKind;
 use meridian_proto::object::{ObjectKind, SchemaObject, View};
+use meridian_proto::release::ClusterVersion;
 use meridian_proto::role::Privileges;
 use meridian_proto::sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE;
 use sqlparser::ast;
@@ -38,6 +39,10 @@ use crate::virtual_table::VirtualTable;
 use crate::{chunk_oids, sequence_functions, system};
 
 impl RelationProvider for StatementCatalog {
+    fn cluster_version(&self) -> ClusterVersion {
+        self.view.cluster_version()
+    }
+
     fn may_read(&self, schema: Option<&str>, name: &str) -> Result<(), SqlError> {
         if self.transition_table(schema, name).is_some() {
             return Ok(());

@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
-use arrow::array::{ArrayRef, RecordBatch, RecordBatchOptions};
+use arrow::array::{ArrayRef, AsArray, RecordBatch, RecordBatchOptions};
 use arrow::datatypes::{Field, Schema, SchemaRef};
 use meridian_pgtypes::FormatSettings;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::OutputColumn;
 use meridian_proto::SqlType;
+use meridian_proto::arrays::{flat, has_several_dimensions, has_shapes};
 
 use crate::import::{exactly, from_strings, to_strings};
 
@@ -42,6 +43,7 @@ pub(crate) fn sent_as(sql_type: &SqlType) -> SqlType {
 }
 
 pub(crate) fn export_as(array: &ArrayRef, sql_type: &SqlType, sent: &SqlType) -> Result<ArrayRef, SqlError> {
+    let array = &without_bounds(array)?;
     let (given, wanted) = (array.data_type(), sent.arrow());
     if given.equals_datatype(&wanted)
         || (given.is_string() && wanted.is_string())
@@ -50,4 +52,13 @@ pub(crate) fn export_as(array: &ArrayRef, sql_type: &SqlType, sent: &SqlType) ->
         return exactly(array, sent);
     }
     from_strings(&to_strings(array, sql_type), sent, &FormatSettings::default())
+}
+
+/// Arrow's lists have no lower bounds, and their type fixes the number of their dimensions.
+pub(crate) fn without_bounds(array: &ArrayRef) -> Result<ArrayRef, SqlError> {
+    if has_several_dimensions(array) {
+        return Err(SqlError::unsupported("an array of several dimensions cannot be sent as Arrow or Parquet")
+            .with_hint("Cast it to text, or convert it by to_jsonb()."));
+    }
+    Ok(if has_shapes(array) { Arc::new(flat(array.as_list())?) } else { Arc::clone(array) })
 }

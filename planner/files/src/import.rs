@@ -3,8 +3,7 @@
 
 use std::sync::Arc;
 
-use arrow::array::{Array, ArrayRef, AsArray, Int64Array, ListArray, RecordBatch, StringBuilder, new_null_array};
-use arrow::buffer::OffsetBuffer;
+use arrow::array::{Array, ArrayRef, AsArray, Int64Array, RecordBatch, StringBuilder, new_null_array};
 use arrow::compute::{CastOptions, cast, cast_with_options, max, min};
 use arrow::datatypes::{
     ArrowNativeType, DataType, Field, Float64Type, Int64Type, IntervalMonthDayNano, IntervalMonthDayNanoType, TimeUnit,
@@ -14,6 +13,7 @@ use meridian_pgtypes::calendar::{DATE_DAYS_MAX, DATE_INFINITY, DATE_NEG_INFINITY
 use meridian_pgtypes::{ColumnBuilder, FormatSettings, ValueEncoder};
 use meridian_planner_base::error::SqlError;
 use meridian_proto::SqlType;
+use meridian_proto::arrays::{StackingRules, map_elements, stack};
 use meridian_proto::nan::CanonicalNan;
 use meridian_proto::sqlstate::{DATATYPE_MISMATCH, DATETIME_FIELD_OVERFLOW, NUMERIC_VALUE_OUT_OF_RANGE};
 use meridian_proto::time::US_PER_DAY;
@@ -78,7 +78,7 @@ pub fn import(name: &str, array: &ArrayRef, wanted: &SqlType, format: &FormatSet
         (Arrow::Date32 | Arrow::Date64, Sql::Date) => dates(array),
         (Arrow::Duration(_) | Arrow::Interval(_), Sql::Interval) => intervals(array),
         (Arrow::List(_) | Arrow::LargeList(_), Sql::Array(element)) => {
-            lists(array, element, &|values| import(name, values, element, format))
+            lists(array, &|values| import(name, values, element, format))
         }
         (given, _) => Err(SqlError::new(
             DATATYPE_MISMATCH,
@@ -192,23 +192,24 @@ fn intervals(array: &ArrayRef) -> Result<ArrayRef, SqlError> {
     Ok(Arc::new(intervals.as_primitive::<IntervalMonthDayNanoType>().unary::<_, IntervalMonthDayNanoType>(whole_us)))
 }
 
-/// `convert` gives the elements their type.
+/// `convert` gives the elements their type. Lists within lists become further dimensions.
 pub(crate) fn lists(
     array: &ArrayRef,
-    element: &SqlType,
     convert: &dyn Fn(&ArrayRef) -> Result<ArrayRef, SqlError>,
 ) -> Result<ArrayRef, SqlError> {
     let array = match array.data_type() {
-        DataType::LargeList(item) => &cast(array, &DataType::List(Arc::clone(item)))?,
+        DataType::LargeList(item) | DataType::FixedSizeList(item, _) => {
+            &cast(array, &DataType::List(Arc::clone(item)))?
+        }
         _ => array,
     };
-    let lists = array.as_list::<i32>();
-    // A slice must not fail for the elements of other rows.
-    let (start, end) = (lists.offsets()[0].as_usize(), lists.offsets()[lists.len()].as_usize());
-    let values = convert(&lists.values().slice(start, end - start))?;
-    let item = Arc::new(Field::new_list_field(element.arrow(), true));
-    let offsets = OffsetBuffer::from_lengths(lists.offsets().lengths());
-    Ok(Arc::new(ListArray::try_new(item, offsets, values, lists.nulls().cloned())?))
+    let outer = array.as_list::<i32>();
+    if !matches!(outer.value_type(), DataType::List(_) | DataType::LargeList(_) | DataType::FixedSizeList(..)) {
+        return Ok(Arc::new(map_elements(outer, convert)?));
+    }
+
+    let members = map_elements(outer, |inner| lists(inner, convert))?;
+    Ok(Arc::new(stack(&members, StackingRules::Constructor)?))
 }
 
 fn out_of_range(wanted: &SqlType) -> SqlError {

@@ -24,6 +24,7 @@ use meridian_planner_syntax::name::QualifiedName;
 use meridian_proto::catalog::Table;
 use meridian_proto::collation::Collation;
 use meridian_proto::object::View;
+use meridian_proto::release::ClusterVersion;
 use meridian_proto::sqlstate::INTERNAL_ERROR;
 use meridian_proto::types::RecordType;
 use parking_lot::{Mutex, MutexGuard};
@@ -136,6 +137,10 @@ impl GenericCatalog {
 }
 
 impl RelationProvider for GenericCatalog {
+    fn cluster_version(&self) -> ClusterVersion {
+        self.catalog.cluster_version()
+    }
+
     fn may_read(&self, schema: Option<&str>, name: &str) -> Result<(), SqlError> {
         self.record(Question::MayRead(qualified(schema, name)));
         self.catalog.may_read(schema, name)

@@ -19,6 +19,7 @@ mod verbatim;
 mod domains;
 mod infinities;
 mod inlining;
+mod arrays;
 mod calls;
 mod choices;
 mod aggregates;

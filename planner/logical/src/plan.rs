@@ -26,6 +26,7 @@ use meridian_planner_binder::types::{BoundField, EnumTypes, ExprType};
 use meridian_planner_binder::variables::{StatementVariables, VariableScope};
 use meridian_proto::SqlType;
 use meridian_proto::modifier::{ARRAY_OID_BIT, TypeModifier};
+use meridian_proto::release::ClusterVersion;
 use meridian_proto::schema::Column;
 use parking_lot::Mutex;
 use sqlparser::ast;
@@ -146,6 +147,10 @@ impl<'a> StatementPlanner<'a> {
 
     pub fn environment(&self) -> &Arc<StatementEnvironment> {
         &self.environment
+    }
+
+    pub fn cluster_version(&self) -> ClusterVersion {
+        self.relations.cluster_version()
     }
 
     pub fn enums(&self) -> EnumTypes {

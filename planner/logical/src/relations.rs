@@ -14,6 +14,7 @@ use meridian_planner_syntax::name::QualifiedName;
 use meridian_proto::catalog::Table;
 use meridian_proto::collation::Collation;
 use meridian_proto::object::View;
+use meridian_proto::release::ClusterVersion;
 use meridian_proto::row_security::Policy;
 use sqlparser::ast;
 
@@ -24,6 +25,8 @@ use crate::subplan::SubplanRunner;
 pub trait RelationProvider: Send + Sync {
     /// Fails with 42501 if the statement's role may not read the relation.
     fn may_read(&self, schema: Option<&str>, name: &str) -> Result<(), SqlError>;
+
+    fn cluster_version(&self) -> ClusterVersion;
 
     /// For each column, whether the role may read it; `None` if it may read none. No cached plan relies on this.
     fn readable_columns(&self, _name: &QualifiedName) -> Option<Vec<bool>> {

@@ -1,6 +1,7 @@
 //! Reads values in text or binary form into one Arrow array.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use arrow::array::{
@@ -11,6 +12,7 @@ use arrow::array::{
 use arrow::buffer::{BooleanBuffer, NullBuffer, OffsetBuffer};
 use arrow::datatypes::{DataType, Field, Fields, IntervalMonthDayNano};
 use meridian_proto::SqlType;
+use meridian_proto::arrays::{ArrayShape, TRAILER_SLOTS_MAX, with_shapes};
 use meridian_proto::modifier::TypeModifier;
 use meridian_proto::nan::CanonicalNan;
 use meridian_proto::packed::zoned_time::ZonedTime;
@@ -81,6 +83,8 @@ struct ArrayValues {
     elements: ColumnBuilder,
     /// End of each array within the elements.
     ends: Vec<i32>,
+    /// The arrays that are not plain, by their rows.
+    shapes: BTreeMap<usize, ArrayShape>,
     is_valid: Vec<bool>,
 }
 
@@ -143,6 +147,7 @@ impl ColumnBuilder {
                 element_type: (**element_type).clone(),
                 elements: Self::of(element_type, capacity, may_be_short),
                 ends: Vec::with_capacity(capacity),
+                shapes: BTreeMap::new(),
                 is_valid: Vec::with_capacity(capacity),
             })),
         };
@@ -232,13 +237,14 @@ impl ColumnBuilder {
                 append_bytes(builder, &packed_of_text(*packed, text, format)?, &mut self.byte_count)?
             }
             Values::Array(values) => {
-                for element in array::parse(text)? {
+                let (shape, elements) = array::parse(text)?;
+                for element in elements {
                     match element {
                         Some(element) => values.elements.push_text(&element, format)?,
                         None => values.elements.push_null(),
                     }
                 }
-                values.finish_array(true)?;
+                values.finish_array(&shape)?;
                 self.byte_count = values.byte_count();
             }
             Values::Record(values) => {
@@ -290,13 +296,14 @@ impl ColumnBuilder {
                 values.push(record::parse_binary(bytes, &values.record_type.fields)?, Self::push_binary)?;
             }
             Values::Array(values) => {
-                for element in array::parse_binary(bytes, values.element_type.oid())? {
+                let (shape, elements) = array::parse_binary(bytes, values.element_type.oid())?;
+                for element in elements {
                     match element {
                         Some(element) => values.elements.push_binary(element)?,
                         None => values.elements.push_null(),
                     }
                 }
-                values.finish_array(true)?;
+                values.finish_array(&shape)?;
                 self.byte_count = values.byte_count();
             }
         }
@@ -327,8 +334,7 @@ impl ColumnBuilder {
                 values.fields.iter_mut().for_each(Self::push_null);
                 values.is_valid.push(false);
             }
-            // Finishing an array with `false` adds no elements, so it cannot fail.
-            Values::Array(values) => drop(values.finish_array(false)),
+            Values::Array(values) => values.push_null(),
         }
     }
 
@@ -412,15 +418,30 @@ impl ColumnBuilder {
 
 impl ArrayValues {
     /// Ends an array. It consists of the elements that were pushed since the last one.
-    fn finish_array(&mut self, is_valid: bool) -> Result<(), ValueError> {
-        self.ends.push(i32::try_from(self.elements.len()).map_err(|_| too_large())?);
-        self.is_valid.push(is_valid);
+    fn finish_array(&mut self, shape: &ArrayShape) -> Result<(), ValueError> {
+        if !shape.is_plain() {
+            self.shapes.insert(self.ends.len(), *shape);
+        }
+        if i32::try_from(self.slots_max()).is_err() {
+            return Err(too_large());
+        }
+        self.ends.push(self.elements.len() as i32);
+        self.is_valid.push(true);
         Ok(())
     }
 
+    fn push_null(&mut self) {
+        self.ends.push(self.ends.last().copied().unwrap_or(0));
+        self.is_valid.push(false);
+    }
+
+    fn slots_max(&self) -> usize {
+        self.elements.len() + self.shapes.len() * TRAILER_SLOTS_MAX
+    }
+
     fn byte_count(&self) -> usize {
-        // Elements of a fixed size count as 16 bytes, the largest such size.
-        self.elements.byte_count() + self.elements.len() * 16
+        // Elements of a fixed size count as 16 bytes, the largest such size. Most trailers take less than 1 KiB.
+        self.elements.byte_count() + self.elements.len() * 16 + self.shapes.len() * 1024
     }
 
     fn finish(&mut self) -> ListArray {
@@ -429,7 +450,15 @@ impl ArrayValues {
         let offsets: Vec<i32> = std::iter::once(0).chain(self.ends.drain(..)).collect();
         let is_valid = std::mem::take(&mut self.is_valid);
         let nulls = is_valid.contains(&false).then(|| NullBuffer::new(BooleanBuffer::from(is_valid)));
-        ListArray::new(field, OffsetBuffer::new(offsets.into()), elements, nulls)
+        let lists = ListArray::new(field, OffsetBuffer::new(offsets.into()), elements, nulls);
+        if self.shapes.is_empty() {
+            return lists;
+        }
+
+        let shapes = std::mem::take(&mut self.shapes);
+        let plain = |row: usize| ArrayShape::plain(lists.value_length(row) as usize);
+        let shaped = with_shapes(&lists, |row| shapes.get(&row).copied().unwrap_or_else(|| plain(row)));
+        shaped.expect("the slots were counted, and each SQL type has a zero")
     }
 }
 

@@ -5,16 +5,17 @@ mod short;
 
 use std::sync::Arc;
 
+use arrow::array::AsArray;
 use arrow::array::{
     Array, ArrayRef, BinaryArray, BooleanArray, Date32Array, Decimal128Array, FixedSizeBinaryArray, Float32Array,
     Float64Array, Int16Array, Int32Array, Int64Array, IntervalMonthDayNanoArray, LargeBinaryArray, LargeStringArray,
     StringArray, StringViewArray, Time64MicrosecondArray, TimestampMicrosecondArray, UInt32Array,
 };
-use arrow::array::{AsArray, ListArray};
 use arrow::buffer::{NullBuffer, OffsetBuffer};
-use arrow::datatypes::Field;
+use arrow::error::ArrowError;
 use bytes::{BufMut, BytesMut};
 use meridian_proto::SqlType;
+use meridian_proto::arrays::{ArrayLayout, map_elements};
 use meridian_proto::packed::network::NetworkAddress;
 use meridian_proto::packed::range::RangeValue;
 use meridian_proto::packed::zoned_time::ZonedTime;
@@ -292,12 +293,22 @@ impl ValueEncoder {
         }
     }
 
-    fn array_text(&self, rows: std::ops::Range<usize>, out: &mut BytesMut) {
-        out.put_u8(b'{');
+    fn array_text(&self, slots: std::ops::Range<usize>, out: &mut BytesMut) {
+        let ArrayLayout { shape, elements: rows } = ArrayLayout::of_slots(slots, self.nulls.as_ref());
+        if !shape.begins_at_one() {
+            out.put_slice(format!("{shape}=").as_bytes());
+        }
+
+        out.put_bytes(b'{', shape.depth());
         let mut element = BytesMut::new();
-        for row in rows.clone() {
-            if row > rows.start {
+        for (position, row) in rows.enumerate() {
+            if position > 0 && shape.depth() == 1 {
                 out.put_u8(b',');
+            } else if position > 0 {
+                let brackets = shape.brackets_before(position);
+                out.put_bytes(b'}', brackets);
+                out.put_u8(b',');
+                out.put_bytes(b'{', brackets);
             }
             if self.is_null(row) {
                 out.put_slice(b"NULL");
@@ -315,19 +326,13 @@ impl ValueEncoder {
                 }
             }
         }
-        out.put_u8(b'}');
+        out.put_bytes(b'}', shape.depth());
     }
 
-    fn array_binary(&self, rows: std::ops::Range<usize>, element_oid: u32, out: &mut BytesMut) {
+    fn array_binary(&self, slots: std::ops::Range<usize>, element_oid: u32, out: &mut BytesMut) {
+        let ArrayLayout { shape, elements: rows } = ArrayLayout::of_slots(slots, self.nulls.as_ref());
         let has_null = rows.clone().any(|row| self.is_null(row));
-        out.put_i32(i32::from(!rows.is_empty()));
-        out.put_i32(i32::from(has_null));
-        out.put_u32(element_oid);
-        if rows.is_empty() {
-            return;
-        }
-        out.put_i32(i32::try_from(rows.len()).unwrap_or(i32::MAX));
-        out.put_i32(1);
+        array::write_binary_head(shape.dimensions(), has_null, element_oid, out);
         for row in rows {
             self.binary_field(row, out);
         }
@@ -358,7 +363,8 @@ fn range(offsets: &OffsetBuffer<i32>, row: usize) -> std::ops::Range<usize> {
 pub fn pack(sql_type: &SqlType, values: &ArrayRef) -> ArrayRef {
     match (sql_type, values.as_list_opt::<i32>()) {
         (SqlType::Array(element), Some(lists)) if sql_type.record().is_some() => {
-            with_elements(lists, pack(element, lists.values()))
+            let packed = map_elements(lists, |records| Ok::<_, ArrowError>(pack(element, records)));
+            Arc::new(packed.expect("the arrays keep their lengths"))
         }
         (SqlType::Record(record), _) if values.as_struct_opt().is_some() => {
             let (mut encoder, mut out) =
@@ -376,11 +382,4 @@ pub fn pack(sql_type: &SqlType, values: &ArrayRef) -> ArrayRef {
         }
         _ => Arc::clone(values),
     }
-}
-
-/// The same lists over other elements.
-#[must_use]
-pub fn with_elements(lists: &ListArray, elements: ArrayRef) -> ArrayRef {
-    let item = Arc::new(Field::new_list_field(elements.data_type().clone(), true));
-    Arc::new(ListArray::new(item, lists.offsets().clone(), elements, lists.nulls().cloned()))
 }

@@ -1,5 +1,7 @@
 //! Errors of values, with PostgreSQL's messages.
 
+use arrow::error::ArrowError;
+use meridian_proto::arrays::ArrayError;
 use meridian_proto::sqlstate::{
     INVALID_BINARY_REPRESENTATION, INVALID_TEXT_REPRESENTATION, NUMERIC_VALUE_OUT_OF_RANGE, PROTOCOL_VIOLATION,
 };
@@ -13,6 +15,18 @@ pub struct ValueError {
     pub detail: Option<String>,
     pub hint: Option<String>,
     pub context: Option<String>,
+}
+
+impl From<ArrayError> for ValueError {
+    fn from(error: ArrayError) -> Self {
+        Self::new(error.sqlstate, error.message)
+    }
+}
+
+impl From<ArrowError> for ValueError {
+    fn from(error: ArrowError) -> Self {
+        ArrayError::from(error).into()
+    }
 }
 
 impl ValueError {

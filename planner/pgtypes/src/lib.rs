@@ -44,7 +44,7 @@ pub use format::{ByteaOutput, FormatSettings};
 pub use interval_style::IntervalStyle;
 pub use meridian_proto::zone::TimeZone;
 pub use records::to_text;
-pub use types::array::parse as split_array;
+pub use types::array::{parse as split_array, write_binary_head as write_array_head};
 pub use types::bits::check_length as check_bit_length;
 pub use types::jsonb::write_string as write_json_string;
 pub use types::numeric::rescale as rescale_numeric;

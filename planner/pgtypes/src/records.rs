@@ -6,15 +6,15 @@
 
 use std::sync::Arc;
 
-use arrow::array::{Array, ArrayRef, AsArray, ListArray};
-use arrow::buffer::OffsetBuffer;
-use arrow::datatypes::{DataType, Field};
+use arrow::array::{Array, ArrayRef, AsArray};
+use arrow::datatypes::DataType;
 use bytes::BytesMut;
 use meridian_proto::SqlType;
+use meridian_proto::arrays::map_elements;
 
 use crate::builder::{ColumnBuilder, record_fields};
 use crate::encoder::ValueEncoder;
-pub use crate::encoder::{pack, with_elements};
+pub use crate::encoder::pack;
 use crate::error::ValueError;
 use crate::format::FormatSettings;
 
@@ -34,12 +34,7 @@ pub fn unpacked_type(sql_type: &SqlType) -> DataType {
 pub fn unpack(sql_type: &SqlType, values: &ArrayRef) -> Result<ArrayRef, ValueError> {
     match (sql_type, values.as_list_opt::<i32>(), values.as_string_opt::<i32>()) {
         (SqlType::Array(element), Some(lists), _) if sql_type.record().is_some() => {
-            // A slice of the lists still has the elements of all others.
-            let (first, last) = (lists.offsets()[0], lists.offsets()[lists.len()]);
-            let elements = unpack(element, &lists.values().slice(first as usize, (last - first) as usize))?;
-            let item = Arc::new(Field::new_list_field(elements.data_type().clone(), true));
-            let offsets = OffsetBuffer::from_lengths(lists.offsets().lengths());
-            Ok(Arc::new(ListArray::new(item, offsets, elements, lists.nulls().cloned())))
+            Ok(Arc::new(map_elements(lists, |records| unpack(element, records))?))
         }
         (SqlType::Record(_), _, Some(texts)) => {
             let (mut builder, format) = (ColumnBuilder::of(sql_type, texts.len(), true), FormatSettings::default());

@@ -2,16 +2,14 @@
 
 use std::sync::Arc;
 
-use arrow::array::{Array, ListArray, new_null_array};
-use arrow::buffer::OffsetBuffer;
-use arrow::compute::concat;
-use arrow::datatypes::Field;
+use arrow::array::AsArray;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_catalog::routines::callee::DeclarationType;
 use meridian_planner_catalog::routines::datum::{Datum, DatumType};
 use meridian_planner_syntax::routines::plpgsql::variable_of_type;
 use meridian_planner_syntax::routines::program::{EmbeddedSql, PlTarget};
 use meridian_proto::SqlType;
+use meridian_proto::arrays::{ArrayAssignment, ArrayLayout, ArraysBuilder, unstack};
 use meridian_proto::sqlstate::{DATATYPE_MISMATCH, ERROR_IN_ASSIGNMENT, NULL_VALUE_NOT_ALLOWED};
 
 use crate::executor::RoutineInterpreter;
@@ -166,15 +164,42 @@ pub(crate) fn elements_of(array: &Datum) -> Result<Datum, SqlError> {
         .ok_or_else(|| SqlError::new(DATATYPE_MISMATCH, format!("type {} is not an array", array.value_type.shown())))
 }
 
-fn with_element(array: Datum, index: i32, element: &Datum) -> Result<Datum, SqlError> {
-    if !(1..=SUBSCRIPT_MAX).contains(&index) {
-        return Err(SqlError::unsupported(format!("subscripts of assignments must be between 1 and {SUBSCRIPT_MAX}")));
+/// The slices of an array that have its last `depth` dimensions, each as a row.
+pub(crate) fn slices_of(array: Datum, depth: usize) -> Result<Datum, SqlError> {
+    elements_of(&array)?;
+    Ok(Datum { values: Arc::new(unstack(array.values.as_list(), 0, depth)?), value_type: array.value_type })
+}
+
+/// The variable of FOREACH is an array if it gets slices, and only then.
+pub(crate) fn check_loop_variable(frame: &CallFrame, targets: &[PlTarget], depth: usize) -> Result<(), SqlError> {
+    let is_array = match targets {
+        [target] => match frame.value(&frame.target(target)?) {
+            Ok(VariableValue::Scalar(value)) => matches!(value.value_type().sql, SqlType::Array(_)),
+            _ => false,
+        },
+        _ => false,
+    };
+    match (depth, is_array) {
+        (0, true) => Err(SqlError::new(DATATYPE_MISMATCH, "FOREACH loop variable must not be of an array type")),
+        (1.., false) => {
+            Err(SqlError::new(DATATYPE_MISMATCH, "FOREACH ... SLICE loop variable must be of an array type"))
+        }
+        _ => Ok(()),
     }
-    let (old, index) = (elements_of(&array)?.values, index as usize);
-    let (before, behind) = ((index - 1).min(old.len()), index.min(old.len()));
-    let gap = new_null_array(old.data_type(), index - 1 - before);
-    let values = concat(&[&old.slice(0, before), &gap, &element.values, &old.slice(behind, old.len() - behind)])?;
-    let item = Arc::new(Field::new_list_field(values.data_type().clone(), true));
-    let list = ListArray::try_new(item, OffsetBuffer::from_lengths([values.len()]), values, None)?;
-    Ok(Datum { values: Arc::new(list), value_type: array.value_type })
+}
+
+fn with_element(array: Datum, index: i32, element: &Datum) -> Result<Datum, SqlError> {
+    let lists = array.values.as_list::<i32>();
+    let old = ArrayLayout::of_row(lists, 0);
+    let count_max = old.elements.len() + SUBSCRIPT_MAX as usize;
+    let assignment = ArrayAssignment::to_element(old, &[index])?;
+    if assignment.shape.element_count() > count_max {
+        return Err(SqlError::unsupported(format!(
+            "an assignment may add at most {SUBSCRIPT_MAX} elements to an array"
+        )));
+    }
+
+    let mut builder = ArraysBuilder::new(&[lists.values().as_ref(), element.values.as_ref()]);
+    assignment.push_to(&mut builder, 0..1)?;
+    Ok(Datum { values: Arc::new(builder.finish()?), value_type: array.value_type })
 }

@@ -20,7 +20,7 @@ use meridian_proto::sqlstate::{
     SYNTAX_ERROR, TOO_MANY_ROWS,
 };
 
-use crate::assign::elements_of;
+use crate::assign::{check_loop_variable, elements_of, slices_of};
 use crate::cursors::refcursor;
 use crate::executor::{BlockEnd, BlockKind, ProcedureOutput, RoutineInterpreter, with_stack};
 use crate::frame::{CallFrame, FrameVariable, ResultRows, VariableValue};
@@ -377,12 +377,14 @@ impl RoutineInterpreter<'_> {
                 });
                 LoopIterations::Cursor(name)
             }
-            LoopKind::Elements { targets, array } => {
+            LoopKind::Elements { targets, slice_depth, array } => {
                 let array = self.evaluate_scalar(frame, array).await?;
                 if array.is_null() {
                     return Err(SqlError::new(NULL_VALUE_NOT_ALLOWED, "FOREACH expression must not be null"));
                 }
-                LoopIterations::Elements(targets, elements_of(&array)?)
+                let values = if *slice_depth == 0 { elements_of(&array)? } else { slices_of(array, *slice_depth)? };
+                check_loop_variable(frame, targets, *slice_depth)?;
+                LoopIterations::Elements(targets, values)
             }
             LoopKind::Range { name, is_reverse, from, to, by } => {
                 let from = i64::from(self.evaluate_integer(frame, from, "lower bound of FOR loop").await?);

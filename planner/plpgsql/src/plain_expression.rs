@@ -74,7 +74,7 @@ impl PlainExpression {
             Self::Input(index) => input(*index)?.to_plain(),
             Self::Element(array, subscript) => match subscript.evaluate(input)? {
                 Integer(subscript @ 1..) => input(*array)?.element(usize::try_from(subscript - 1).ok()?),
-                _ => Some(Null),
+                _ => input(*array)?.element_count().map(|_| Null),
             },
             Self::ElementCount(array, if_empty) => {
                 let array = input(*array)?;
@@ -187,7 +187,7 @@ impl Compiler<'_> {
             ExprKind::Choice(ConditionalKind::Least, all) if own_type != PlainType::Text => {
                 PlainExpression::Extreme(Ordering::Less, self.all(all)?)
             }
-            ExprKind::Subscript(parts) if parts[1].value_type.is_integer() => {
+            ExprKind::Subscript(parts) if parts.len() == 2 && parts[1].value_type.is_integer() => {
                 PlainExpression::Element(array_input(&parts[0])?, self.boxed(&parts[1])?)
             }
             _ => return None,
@@ -287,7 +287,7 @@ impl UnaryFunction {
     }
 }
 
-/// The input that is a whole array of one dimension.
+/// The input that is a whole array.
 fn array_input(array: &BoundExpr) -> Option<usize> {
     let ExprKind::Column(column) = &array.node else { return None };
     PlainType::of_bound(array.value_type.element()?).map(|_| column.position)

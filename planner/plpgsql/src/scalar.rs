@@ -9,6 +9,7 @@ use arrow::datatypes::Field;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_catalog::routines::datum::{Datum, DatumType};
 use meridian_proto::SqlType;
+use meridian_proto::arrays::has_shapes;
 use meridian_proto::slices::own_bytes;
 
 use crate::plain::{PlainType, PlainValue};
@@ -130,11 +131,12 @@ impl Scalar {
         if let Self::Plain(_, value) = self { Some(value) } else { None }
     }
 
-    /// The number of elements of an array, of which a NULL has none. `None` for other types.
+    /// The number of elements of an array, of which a NULL has none. `None` unless it is a plain array.
     pub(crate) fn element_count(&self) -> Option<usize> {
         match self {
             Self::Plain(..) => None,
             Self::Boxed(datum) if datum.is_null() => Some(0),
+            Self::Boxed(datum) if has_shapes(&datum.values) => None,
             Self::Boxed(datum) => datum.values.as_list_opt::<i32>()?.value_length(0).try_into().ok(),
             Self::Elements(array) => Some(array.values.len()),
         }
@@ -164,7 +166,8 @@ impl Scalar {
             Self::Boxed(datum) => element_type_of(&datum.value_type)?,
             Self::Elements(array) => array.element_type,
         };
-        if !given_type.casts_to(element_type) {
+        // The first element of an array gives its lower bound.
+        if !given_type.casts_to(element_type) || (index > 0 && self.element_count()? == 0) {
             return None;
         }
         let value = value.clone().cast(*given_type, element_type)?;

@@ -444,10 +444,27 @@ pub enum PlStatement {
 #[derive(Debug)]
 pub enum LoopKind {
     While(Option<EmbeddedSql>),
-    Range { name: String, is_reverse: bool, from: EmbeddedSql, to: EmbeddedSql, by: Option<EmbeddedSql> },
-    Rows { targets: Vec<PlTarget>, source: PlQuery },
-    Elements { targets: Vec<PlTarget>, array: EmbeddedSql },
-    Cursor { record: String, open: OpenCursor },
+    Range {
+        name: String,
+        is_reverse: bool,
+        from: EmbeddedSql,
+        to: EmbeddedSql,
+        by: Option<EmbeddedSql>,
+    },
+    Rows {
+        targets: Vec<PlTarget>,
+        source: PlQuery,
+    },
+    /// `slice_depth` is the number of dimensions of each value, or 0 for single elements.
+    Elements {
+        targets: Vec<PlTarget>,
+        slice_depth: usize,
+        array: EmbeddedSql,
+    },
+    Cursor {
+        record: String,
+        open: OpenCursor,
+    },
 }
 
 #[derive(Debug)]

@@ -69,12 +69,7 @@ pub fn sql_type(data_type: &DataType) -> Result<SqlType, SqlError> {
             return Err(SqlError::unsupported(format!("arrays of type {element} are not supported"))
                 .with_hint("Leave out the digits: arrays then keep all of them."));
         }
-        _ if let Some(element) = element_type(data_type) => match sql_type(element)? {
-            // PostgreSQL does not distinguish int[][] from int[] either, but its values may have any number of
-            // dimensions.
-            SqlType::Array(_) => return Err(SqlError::unsupported("arrays of several dimensions are not supported")),
-            element => SqlType::Array(Box::new(element)),
-        },
+        _ if let Some(element) = element_type(data_type) => SqlType::Array(Box::new(sql_type(element)?)),
         DataType::Custom(..) if let Some(spelled) = keyword_form(data_type) => sql_type(&spelled)?,
         DataType::Custom(name, arguments) => custom(&unquoted(name), arguments)?,
         other => {
@@ -106,7 +101,8 @@ fn keyword_form(data_type: &DataType) -> Option<DataType> {
 pub fn element_type(data_type: &DataType) -> Option<&DataType> {
     match data_type {
         DataType::Array(ArrayElemTypeDef::SquareBracket(element, _) | ArrayElemTypeDef::Qualified(element, _)) => {
-            Some(element)
+            // The dimensions belong to the values, so `int[][]` is `int[]`.
+            element_type(element).or(Some(element))
         }
         _ => None,
     }

@@ -3,13 +3,14 @@
 use meridian_planner_base::error::SqlError;
 use meridian_planner_syntax::name::identifier;
 use meridian_planner_syntax::routines::program::ASSIGNED;
+use meridian_proto::arrays::{OPEN_END, OPEN_START};
 use meridian_proto::sqlstate::{DATATYPE_MISMATCH, UNDEFINED_COLUMN};
 use sqlparser::ast::{self, AccessExpr, Subscript};
 
 use super::Binder;
-use super::containers::{field_at, no_subscripts};
+use super::containers::{field_at, is_slice, no_subscripts, subscripts_of};
 use super::errors::foreign_syntax;
-use super::literals::{integer, literal};
+use super::literals::literal;
 use crate::Result;
 use crate::casts::{CastContext, is_allowed};
 use crate::tree::{BoundExpr, ConditionalKind, ExprKind};
@@ -32,28 +33,7 @@ impl Binder<'_> {
             [AccessExpr::Subscript(_), ..] if whole.value_type == ExprType::Jsonb => {
                 self.assign_jsonb(whole, name, path, value)
             }
-            [AccessExpr::Subscript(_), ..] if whole.value_type.element().is_none() => Err(no_subscripts(&whole)),
-            [AccessExpr::Subscript(_), AccessExpr::Subscript(_), ..] => {
-                Err(SqlError::unsupported("arrays of several dimensions are not supported"))
-            }
-            [AccessExpr::Subscript(Subscript::Index { index }), rest @ ..] => {
-                let (element_type, typmod) =
-                    (whole.value_type.element().ok_or_else(|| no_subscripts(&whole))?.clone(), whole.typmod);
-                let index = self.bound(index)?;
-                let old = BoundExpr::new(ExprKind::Subscript(Box::new([whole.clone(), index.clone()])), element_type);
-                let element = self.assign(BoundExpr { typmod, ..old }, name, rest, value)?;
-                Ok(BoundExpr { typmod, ..self.built_in("_assign_element", vec![whole, element, index])? })
-            }
-            [AccessExpr::Subscript(Subscript::Slice { lower_bound, upper_bound, stride: None })] => {
-                let (elements, typmod) = (self.part(&whole.field(name), value)?, whole.typmod);
-                let first = lower_bound.as_ref().map_or_else(|| Ok(integer(1)), |first| self.bound(first))?;
-                let mut arguments = vec![whole, elements, first];
-                arguments.extend(upper_bound.as_ref().map(|last| self.bound(last)).transpose()?);
-                Ok(BoundExpr { typmod, ..self.built_in("_assign_slice", arguments)? })
-            }
-            [AccessExpr::Subscript(_), ..] => {
-                Err(SqlError::unsupported("an assignment to a field of a slice is not supported"))
-            }
+            [AccessExpr::Subscript(_), ..] => self.assign_in_array(whole, name, path, value),
             [other, ..] => Err(foreign_syntax(other)),
         }
     }
@@ -73,8 +53,29 @@ impl Binder<'_> {
         }
     }
 
-    fn bound(&mut self, written: &ast::Expr) -> Result<BoundExpr> {
-        self.expr(written).and_then(|bound| self.position(bound))
+    fn assign_in_array(
+        &mut self,
+        whole: BoundExpr,
+        name: &str,
+        path: &[AccessExpr],
+        value: BoundExpr,
+    ) -> Result<BoundExpr> {
+        let element_type = whole.value_type.element().ok_or_else(|| no_subscripts(&whole))?.clone();
+        let typmod = whole.typmod;
+        let written = subscripts_of(&whole.value_type, path);
+        let rest = &path[written.len()..];
+        let subscripts = self.subscripts(&written, [OPEN_START, OPEN_END])?;
+
+        let (function, new) = if !is_slice(&written) {
+            let parts = [vec![whole.clone()], subscripts.clone()].concat();
+            let old = BoundExpr { typmod, ..BoundExpr::new(ExprKind::Subscript(parts), element_type) };
+            ("_assign_element", self.assign(old, name, rest, value)?)
+        } else if rest.is_empty() {
+            ("_assign_slice", self.part(&whole.field(name), value)?)
+        } else {
+            return Err(SqlError::unsupported("an assignment to a field of a slice is not supported"));
+        };
+        Ok(BoundExpr { typmod, ..self.built_in(function, [vec![whole, new], subscripts].concat())? })
     }
 
     fn assign_jsonb(

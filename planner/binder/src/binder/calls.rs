@@ -10,6 +10,7 @@ use meridian_planner_syntax::name::{QualifiedName, identifier, object_name};
 use meridian_planner_syntax::output_names::HIDDEN;
 use meridian_planner_syntax::spellings::VARIADIC;
 use meridian_planner_syntax::trees::parse_expression;
+use meridian_proto::arrays::ArrayLayout;
 use meridian_proto::sqlstate::{AMBIGUOUS_FUNCTION, INTERNAL_ERROR, WRONG_OBJECT_TYPE};
 use sqlparser::ast::{self, FunctionArg, FunctionArgExpr};
 
@@ -428,13 +429,18 @@ fn elements_of(array: BoundExpr) -> Result<Vec<BoundExpr>> {
     let element_type =
         array.value_type.element().cloned().ok_or_else(|| SqlError::new(INTERNAL_ERROR, "VARIADIC has no array"))?;
     match array.node {
+        ExprKind::Array(members) if members.first().is_some_and(|first| first.value_type == array.value_type) => {
+            Ok(members.into_iter().map(elements_of).collect::<Result<Vec<_>>>()?.concat())
+        }
         ExprKind::Array(elements) => Ok(elements),
         ExprKind::Constant(ScalarValue::List(list)) if !array.is_null() => {
-            let values = list.value(0);
             let element = |at| {
-                Ok(BoundExpr::new(ExprKind::Constant(ScalarValue::try_from_array(&values, at)?), element_type.clone()))
+                Ok(BoundExpr::new(
+                    ExprKind::Constant(ScalarValue::try_from_array(list.values(), at)?),
+                    element_type.clone(),
+                ))
             };
-            (0..values.len()).map(element).collect()
+            ArrayLayout::elements_of(&list, 0).map(element).collect()
         }
         _ => Err(foreign_syntax(&"VARIADIC with an array that is computed").at(array.place)),
     }

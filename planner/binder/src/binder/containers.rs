@@ -4,6 +4,7 @@ use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_syntax::name::identifier;
 use meridian_planner_syntax::routines::names::is_star;
+use meridian_proto::arrays::ArrayShape;
 use meridian_proto::sqlstate::{AMBIGUOUS_COLUMN, DATATYPE_MISMATCH, UNDEFINED_COLUMN, WRONG_OBJECT_TYPE};
 use sqlparser::ast::{self, AccessExpr, Subscript};
 
@@ -12,7 +13,7 @@ use super::errors::{foreign_syntax, place_of};
 use super::literals::integer;
 use crate::Result;
 use crate::casts::{CastContext, is_allowed};
-use crate::tree::{BoundExpr, ExprKind};
+use crate::tree::{BoundExpr, ExprKind, OMITTED_BOUNDS};
 use crate::types::{BoundField, ExprType, NAME};
 
 impl Binder<'_> {
@@ -41,7 +42,7 @@ impl Binder<'_> {
             _ => self.unify_with_strings(&mut values.iter_mut().collect::<Vec<_>>(), "ARRAY", false)?,
         };
         let typmod = element.map_or(common.typmod, |element| element.typmod);
-        Ok(BoundExpr { typmod, ..BoundExpr::new(ExprKind::Array(values), common.value_type.array()) })
+        Ok(BoundExpr { typmod, ..BoundExpr::new(ExprKind::Array(values), common.value_type.stacked()) })
     }
 
     /// `ROW(...)`. Its literals stay unknown until the row is compared, cast or returned.
@@ -138,16 +139,21 @@ impl Binder<'_> {
         if let Some(assigned) = self.assigned_variable(&value, chain)? {
             return Ok(assigned);
         }
-        for access in chain {
+        while let [access, ..] = chain {
+            let subscripts = subscripts_of(&value.value_type, chain);
+            chain = &chain[subscripts.len().max(1)..];
+
             let place = value.place;
             let is_zero_based = self.parameter_of(&value).is_some_and(|parameter| parameter.is_zero_based);
             value = match access {
                 AccessExpr::Dot(ast::Expr::Identifier(name)) if is_star(name) => self.fields(&value).map(|_| value)?,
                 AccessExpr::Dot(ast::Expr::Identifier(name)) => self.field(value, &identifier(name))?,
+                AccessExpr::Subscript(_) if !subscripts.is_empty() => self.part_of_array(value, &subscripts)?,
                 AccessExpr::Subscript(Subscript::Index { index }) => self.subscript(value, index)?,
-                AccessExpr::Subscript(Subscript::Slice { lower_bound, upper_bound, stride: None }) => {
-                    self.slice(value, lower_bound.as_ref(), upper_bound.as_ref())?
+                AccessExpr::Subscript(_) if value.value_type == ExprType::Jsonb => {
+                    return Err(SqlError::new(DATATYPE_MISMATCH, "jsonb subscript does not support slices").at(place));
                 }
+                AccessExpr::Subscript(_) => return Err(no_subscripts(&value)),
                 other => return Err(foreign_syntax(other)),
             };
             if is_zero_based {
@@ -164,12 +170,9 @@ impl Binder<'_> {
         let (result_type, index) = match &value.value_type {
             ExprType::Jsonb => (ExprType::Jsonb, self.json_subscript(index)?),
             other if *other == NAME => (ExprType::Catalog(CatalogType::Char), self.position(index)?),
-            other => (other.element().ok_or_else(|| no_subscripts(&value))?.clone(), self.position(index)?),
+            _ => return Err(no_subscripts(&value)),
         };
-        Ok(BoundExpr {
-            typmod: value.typmod,
-            ..BoundExpr::new(ExprKind::Subscript(Box::new([value, index])), result_type)
-        })
+        Ok(BoundExpr { typmod: value.typmod, ..BoundExpr::new(ExprKind::Subscript(vec![value, index]), result_type) })
     }
 
     pub(super) fn json_subscript(&mut self, index: BoundExpr) -> Result<BoundExpr> {
@@ -183,20 +186,41 @@ impl Binder<'_> {
         self.implicit(index, &ExprType::Text)
     }
 
-    fn slice(&mut self, value: BoundExpr, first: Option<&ast::Expr>, last: Option<&ast::Expr>) -> Result<BoundExpr> {
-        if value.value_type == ExprType::Jsonb {
-            return Err(SqlError::new(DATATYPE_MISMATCH, "jsonb subscript does not support slices").at(value.place));
-        }
-        let array_type = value.value_type.element().ok_or_else(|| no_subscripts(&value))?.clone().array();
-        let mut bound = |written: Option<&ast::Expr>, open: i32| match written {
-            Some(written) => self.expr(written).and_then(|bound| self.position(bound)),
-            None => Ok(integer(open)),
+    fn part_of_array(&mut self, array: BoundExpr, subscripts: &[&Subscript]) -> Result<BoundExpr> {
+        let element_type = array.value_type.element().ok_or_else(|| no_subscripts(&array))?.clone();
+        let typmod = array.typmod;
+        let parts = [vec![array], self.subscripts(subscripts, OMITTED_BOUNDS)?].concat();
+        let part = if is_slice(subscripts) {
+            BoundExpr::new(ExprKind::Slice(parts), element_type.array())
+        } else {
+            BoundExpr::new(ExprKind::Subscript(parts), element_type)
         };
-        let (first, last) = (bound(first, 0)?, bound(last, i32::MAX - 1)?);
-        Ok(BoundExpr {
-            typmod: value.typmod,
-            ..BoundExpr::new(ExprKind::Slice(Box::new([value, first, last])), array_type)
-        })
+        Ok(BoundExpr { typmod, ..part })
+    }
+
+    /// One value for each dimension, or two if any of them is a slice. A single subscript then is an upper bound.
+    pub(super) fn subscripts(&mut self, subscripts: &[&Subscript], omitted: [i32; 2]) -> Result<Vec<BoundExpr>> {
+        ArrayShape::check_dimension_count(subscripts.len())?;
+        let mut values = Vec::with_capacity(2 * subscripts.len());
+        for subscript in subscripts {
+            match subscript {
+                Subscript::Index { index } => {
+                    values.extend(is_slice(subscripts).then(|| integer(1)));
+                    values.push(self.bound(index)?);
+                }
+                Subscript::Slice { lower_bound, upper_bound, stride: None } => {
+                    for (written, omitted) in [lower_bound, upper_bound].into_iter().zip(omitted) {
+                        values.push(written.as_ref().map_or_else(|| Ok(integer(omitted)), |bound| self.bound(bound))?);
+                    }
+                }
+                other => return Err(foreign_syntax(other)),
+            }
+        }
+        Ok(values)
+    }
+
+    fn bound(&mut self, written: &ast::Expr) -> Result<BoundExpr> {
+        self.expr(written).and_then(|bound| self.position(bound))
     }
 
     pub(super) fn position(&mut self, index: BoundExpr) -> Result<BoundExpr> {
@@ -205,6 +229,26 @@ impl Binder<'_> {
         }
         self.convert(index, &ExprType::Int4, None, CastContext::Assignment)
     }
+}
+
+/// The subscripts at the start of `chain` that belong to the dimensions of an array; none for another type. Released
+/// versions take a string after the subscript of a `jsonb[]` for a key.
+pub(super) fn subscripts_of<'c>(value_type: &ExprType, chain: &'c [AccessExpr]) -> Vec<&'c Subscript> {
+    let Some(element) = value_type.element() else { return Vec::new() };
+    let has_keys = matches!(element, ExprType::Json | ExprType::Jsonb);
+    let is_key = |subscript: &Subscript| {
+        matches!(subscript, Subscript::Index { index: ast::Expr::Value(value) }
+            if matches!(value.value, ast::Value::SingleQuotedString(_)))
+    };
+    let of_dimension = |(position, access): (usize, &'c AccessExpr)| match access {
+        AccessExpr::Subscript(subscript) if !(position > 0 && has_keys && is_key(subscript)) => Some(subscript),
+        _ => None,
+    };
+    chain.iter().enumerate().map_while(of_dimension).collect()
+}
+
+pub(super) fn is_slice(subscripts: &[&Subscript]) -> bool {
+    subscripts.iter().any(|subscript| matches!(subscript, Subscript::Slice { .. }))
 }
 
 pub(super) fn no_subscripts(value: &BoundExpr) -> SqlError {

@@ -170,7 +170,7 @@ impl Binder<'_> {
 pub(super) fn linked(sublink: SublinkKind, query: BoundQuery) -> BoundExpr {
     let (result_type, typmod) = match (&sublink, query.targets.first()) {
         (SublinkKind::Value, Some(column)) => (column.value_type.clone(), column.typmod),
-        (SublinkKind::Array, Some(column)) => (column.value_type.clone().array(), column.typmod),
+        (SublinkKind::Array, Some(column)) => (column.value_type.clone().stacked(), column.typmod),
         _ => (ExprType::Bool, None),
     };
     BoundExpr { typmod, ..BoundExpr::new(ExprKind::Subquery(sublink, Arc::new(query)), result_type) }

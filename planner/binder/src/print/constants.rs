@@ -108,6 +108,7 @@ pub fn renamed_labels(query: &BoundQuery, rename: LabelRename<'_>) -> Vec<(Sourc
 fn with_element_renamed(array: &str, rename: LabelRename<'_>) -> Option<String> {
     let (sql_type, format) = (SqlType::Array(Box::new(SqlType::Text)), FormatSettings::default());
     let list = from_text(&sql_type, array.as_bytes(), &format).ok()?;
+    // The shape stays, since the NULLs stay where they are.
     let labels = list.as_list_opt::<i32>()?.values().as_string_opt::<i32>()?;
     if labels.iter().all(|label| label != Some(rename.from)) {
         return None;

@@ -71,8 +71,12 @@ impl ExprDeparser<'_> {
             ExprKind::Choice(choice, values) => format!("{}({})", name_of(*choice), self.list(values)?),
             ExprKind::Array(values) if values.is_empty() => format!("ARRAY[]::{}", type_name(value)?),
             ExprKind::Array(values) => format!("ARRAY[{}]", self.list(values)?),
-            ExprKind::Subscript(pair) if matches!(pair[0].node, ExprKind::Column(_)) => {
-                format!("{}[{}]", self.expr(&pair[0])?, self.expr(written(&pair[1]))?)
+            ExprKind::Subscript(parts) if matches!(parts[0].node, ExprKind::Column(_)) => {
+                let mut text = self.expr(&parts[0])?;
+                for subscript in &parts[1..] {
+                    text += &format!("[{}]", self.expr(written(subscript))?);
+                }
+                text
             }
             _ => return None,
         })

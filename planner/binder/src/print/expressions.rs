@@ -9,7 +9,8 @@ use crate::casts::CastContext;
 use crate::deeper;
 use crate::registry::ComparisonOp;
 use crate::tree::{
-    BoundCase, BoundExpr, BoundQuery, ColumnRef, ConditionalKind, ExprKind, IsTest, SublinkKind, collation_path,
+    BoundCase, BoundExpr, BoundQuery, ColumnRef, ConditionalKind, ExprKind, IsTest, OMITTED_BOUNDS, SublinkKind,
+    collation_path,
 };
 use crate::types::ExprType;
 
@@ -68,9 +69,18 @@ impl<'a> Printer<'a> {
                 let name = self.field(record_type, *position);
                 format!("({}).{}", self.expr(record), quote_identifier(&name))
             }
-            ExprKind::Subscript(pair) => format!("{}[{}]", self.container(&pair[0]), self.expr(&pair[1])),
+            ExprKind::Subscript(parts) => {
+                let mut text = self.container(&parts[0]);
+                text.extend(parts[1..].iter().map(|subscript| format!("[{}]", self.expr(subscript))));
+                text
+            }
             ExprKind::Slice(parts) => {
-                format!("{}[{}:{}]", self.container(&parts[0]), self.atom(&parts[1]), self.atom(&parts[2]))
+                let mut text = self.container(&parts[0]);
+                for pair in parts[1..].chunks_exact(2) {
+                    let [first, last] = [0, 1].map(|end| self.slice_bound(&pair[end], OMITTED_BOUNDS[end]));
+                    text += &format!("[{first}:{last}]");
+                }
+                text
             }
             ExprKind::Subquery(sublink, query) => self.subquery(sublink, query),
             ExprKind::Aggregate { up, index } => self.aggregate_at(*up, *index),
@@ -116,8 +126,17 @@ impl<'a> Printer<'a> {
         if is_bare { text } else { format!("({text})") }
     }
 
+    fn slice_bound(&mut self, bound: &'a BoundExpr, omitted: i32) -> String {
+        let is_omitted = matches!(&bound.node, ExprKind::Constant(value) if *value == ScalarValue::from(omitted));
+        if is_omitted { String::new() } else { self.atom(bound) }
+    }
+
+    /// Without parentheses, further subscripts after those of an array would stand for further dimensions.
     fn container(&mut self, value: &'a BoundExpr) -> String {
-        let is_bare = matches!(value.node, ExprKind::Column(_) | ExprKind::Subscript(_) | ExprKind::Slice(_));
+        let is_bare = match &value.node {
+            ExprKind::Subscript(parts) => parts[0].value_type.element().is_none(),
+            node => matches!(node, ExprKind::Column(_)),
+        };
         if is_bare { self.expr(value) } else { format!("({})", self.expr(value)) }
     }
 

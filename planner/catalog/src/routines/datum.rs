@@ -19,6 +19,7 @@ use meridian_planner_binder::registry::TypePattern;
 use meridian_planner_binder::types::{self, EnumType, EnumTypes, Typmod, anonymous_record};
 use meridian_planner_syntax::routines::qualified;
 use meridian_proto::SqlType;
+use meridian_proto::arrays::ArrayLayout;
 use meridian_proto::collation::Collation;
 use meridian_proto::modifier::ARRAY_OID_BIT;
 use meridian_proto::modifier::TypeModifier;
@@ -311,11 +312,10 @@ impl Datum {
 
     /// The elements of an array; `None` for other types.
     pub fn elements(&self) -> Option<Self> {
-        let values = self.values.as_list_opt::<i32>()?.value(0);
-        Some(Self {
-            values: if self.is_null() { values.slice(0, 0) } else { values },
-            value_type: self.value_type.element()?,
-        })
+        let lists = self.values.as_list_opt::<i32>()?;
+        let elements = ArrayLayout::elements_of(lists, 0);
+        let values = lists.values().slice(elements.start, elements.len());
+        Some(Self { values, value_type: self.value_type.element()? })
     }
 }
 

@@ -264,7 +264,8 @@ impl StatementCatalog {
             _ => Err(unknown_type(text)),
         };
         built_in.map(DeclarationType::Value).or_else(|error| {
-            let element = text.strip_suffix("[]").and_then(|element| QualifiedName::parse(element).ok());
+            let element =
+                text.strip_suffix("[]").and_then(|rest| QualifiedName::parse(rest.trim_end_matches("[]")).ok());
             if let Some(enum_type) = element.as_ref().and_then(|name| self.enums().by_name(name).cloned()) {
                 return Ok(DeclarationType::Value(DatumType::of_labels(&enum_type)));
             }

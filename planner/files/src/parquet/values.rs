@@ -46,7 +46,7 @@ pub(super) fn convert(
             again(map_counts(array, &Arrow::Duration(TimeUnit::Microsecond), round_ns)?)
         }
         (Arrow::List(_) | Arrow::LargeList(_), Sql::Array(element)) => {
-            lists(array, element, &|values| convert(name, values, own.innermost(), element, format))
+            lists(array, &|values| convert(name, values, own.innermost(), element, format))
         }
         (Arrow::Timestamp(_, None), Sql::Timestamptz) if !format.time_zone.rules().is_utc() && own != wanted => {
             through_text()

@@ -21,7 +21,7 @@ use super::numerics::{convert_numerics, pick_decimal};
 use super::pages::MemoryBudget;
 use super::schema::{annotate, map_columns};
 use super::values::with_negative_infinity;
-use crate::export::{export_as, sent_as};
+use crate::export::{export_as, sent_as, without_bounds};
 use crate::import::{from_strings, to_strings};
 
 /// Memory at which a row group ends. Its encoded copy doubles that for a moment.
@@ -122,7 +122,7 @@ fn file_values(array: &ArrayRef, column: &OutputColumn, written: &SqlType) -> Re
     let sql_type = &column.sql_type;
     // A stored composite lacks the NULL fields at its end, and could not be read back without them.
     if sql_type.record().is_some() {
-        return from_strings(&to_strings(array, sql_type), written, &FormatSettings::default());
+        return from_strings(&to_strings(&without_bounds(array)?, sql_type), written, &FormatSettings::default());
     }
     if has_free_numerics(sql_type) {
         return convert_numerics(&column.name, array, sql_type, written);

@@ -22,6 +22,7 @@ use meridian_hyperfunctions::string_budget::column_of;
 use meridian_planner_base::errors::external;
 use meridian_planner_base::supervision::block_on;
 use meridian_planner_binder::deeper;
+use meridian_proto::arrays::{ArrayLayout, has_shapes, with_shapes};
 use meridian_proto::slices::single_row;
 use tokio::sync::Mutex;
 
@@ -37,7 +38,7 @@ pub(crate) enum ClosureMode {
     Rows,
     /// Like `Value`, but the operator of the call is to get one row at a time.
     SingleRows,
-    /// The elements of the outermost dimension. Each further dimension has a closure within the body.
+    /// The elements of an array, which keeps its shape.
     Elements,
 }
 
@@ -122,11 +123,10 @@ impl ClosureFunction {
         let Some(lists) = arrays.as_list_opt::<i32>() else {
             return Ok(new_null_array(&DataType::List(item), arrays.len()));
         };
-        // Arrow may store elements below a NULL list, or outside of a slice. The body must not fail on those.
-        let offsets = lists.value_offsets();
-        let span = |row: usize| if lists.is_null(row) { 0..0 } else { offsets[row] as u64..offsets[row + 1] as u64 };
-        let lengths: Vec<usize> = (0..lists.len()).map(|row| span(row).count()).collect();
-        let places = UInt64Array::from_iter_values((0..lists.len()).flat_map(span));
+        // The body must not fail on a trailer, nor on what Arrow stores below a NULL list or outside of a slice.
+        let spans: Vec<_> = (0..lists.len()).map(|row| ArrayLayout::elements_of(lists, row)).collect();
+        let lengths: Vec<usize> = spans.iter().map(ExactSizeIterator::len).collect();
+        let places = UInt64Array::from_iter_values(spans.into_iter().flatten().map(|slot| slot as u64));
         let mut columns = vec![take(lists.values(), &places, None)?];
         for other in others {
             columns.push(match other {
@@ -138,7 +138,11 @@ impl ClosureFunction {
             });
         }
         let (offsets, elements) = (OffsetBuffer::from_lengths(lengths), self.evaluate(&columns)?);
-        Ok(Arc::new(ListArray::try_new(item, offsets, elements, lists.nulls().cloned())?))
+        let results = ListArray::try_new(item, offsets, elements, lists.nulls().cloned())?;
+        if !has_shapes(lists) {
+            return Ok(Arc::new(results));
+        }
+        Ok(Arc::new(with_shapes(&results, |row| ArrayLayout::of_row(lists, row).shape)?))
     }
 }
 

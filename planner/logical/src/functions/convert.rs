@@ -17,6 +17,7 @@ use meridian_planner_base::errors::external;
 use meridian_planner_base::typed_values::{needs_type, without_type};
 use meridian_planner_binder::types::ExprType;
 use meridian_proto::SqlType;
+use meridian_proto::arrays::has_shapes;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Direction {
@@ -84,7 +85,9 @@ pub fn cast_value(value: &ScalarValue, wanted: &SqlType, format: &FormatSettings
         matches!(sql_type, SqlType::Numeric(_)) || needs_type(sql_type) || sql_type.record().is_some()
     };
     let is_read = |sql_type: &SqlType| *sql_type.innermost() == SqlType::Text && *wanted != SqlType::Bytea;
-    let Some(given) = given.filter(|given| needs_text(given) || needs_text(wanted) || is_read(given)) else {
+    let has_shape = matches!(&value, ScalarValue::List(list) if has_shapes(list.as_ref()));
+    let Some(given) = given.filter(|given| needs_text(given) || needs_text(wanted) || is_read(given) || has_shape)
+    else {
         return value.cast_to(&wanted.arrow());
     };
     match meridian_pgtypes::to_text(&given, &value.to_array()?, 0, format) {

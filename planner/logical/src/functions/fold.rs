@@ -14,6 +14,7 @@ use datafusion::logical_expr::{
     Signature, Volatility,
 };
 use meridian_hyperfunctions::string_budget::column_of;
+use meridian_proto::arrays::has_shapes;
 use meridian_proto::slices::{own_bytes, single_row};
 
 use super::closure::ClosureFunction;
@@ -111,7 +112,7 @@ impl Accumulator for FoldState {
     fn update_batch(&mut self, columns: &[ArrayRef]) -> Result<()> {
         // An aggregate without arguments gets a constant, which tells the number of rows.
         let (row_count, arguments) = (columns[0].len(), &columns[..self.steps.argument_count]);
-        if self.steps.appends && row_count > 0 {
+        if self.steps.appends && row_count > 0 && !has_shapes(&self.state) {
             return self.append(&arguments[0]);
         }
         for row in 0..row_count {

@@ -4,9 +4,9 @@ use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-use arrow::array::{Array, ArrayRef, AsArray, Int64Array, ListArray, StringArray, UInt32Array};
+use arrow::array::{ArrayRef, AsArray, Int64Array, StringArray, UInt32Array};
 use arrow::compute::cast;
-use arrow::datatypes::{DataType, Field, Int64Type, UInt32Type};
+use arrow::datatypes::{DataType, Int64Type, UInt32Type};
 use datafusion::common::{Result, ScalarValue, internal_err};
 use datafusion::logical_expr::{
     ColumnarValue, Expr, LogicalPlan, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility,
@@ -16,6 +16,7 @@ use meridian_planner_base::error::SqlError;
 use meridian_planner_base::errors::external;
 use meridian_planner_binder::types::DomainTypes;
 use meridian_planner_syntax::name::QualifiedName;
+use meridian_proto::arrays::map_elements;
 use meridian_proto::types::RecordType;
 
 /// Looks up catalog objects for a statement.
@@ -139,9 +140,7 @@ impl OidConversion {
 
     fn of_arrays(&self, values: ArrayRef) -> Result<ArrayRef> {
         let Some(lists) = values.as_list_opt::<i32>() else { return internal_err!("{} takes arrays", self.name()) };
-        let elements = self.of_values(lists.values())?;
-        let item = Arc::new(Field::new_list_field(elements.data_type().clone(), true));
-        Ok(Arc::new(ListArray::try_new(item, lists.offsets().clone(), elements, lists.nulls().cloned())?))
+        Ok(Arc::new(map_elements(lists, |elements| self.of_values(elements))?))
     }
 
     fn kind_of_object(&self) -> CatalogType {

@@ -2,10 +2,10 @@
 //! written as in XML Schema. All other values become strings of their usual text.
 
 use std::hash::{Hash, Hasher};
+use std::iter::repeat_n;
 use std::sync::Arc;
 
-use arrow::array::{Array, ArrayRef, AsArray};
-use arrow::buffer::OffsetBuffer;
+use arrow::array::{Array, ArrayRef, AsArray, ListArray};
 use arrow::datatypes::{DataType, FieldRef};
 use bytes::BytesMut;
 use datafusion::common::{Result, ScalarValue, internal_err};
@@ -16,6 +16,7 @@ use meridian_hyperfunctions::properties::Properties;
 use meridian_pgtypes::{ColumnBuilder, DateStyle, FormatSettings, ValueEncoder};
 use meridian_planner_base::errors::external;
 use meridian_proto::SqlType;
+use meridian_proto::arrays::ArrayLayout;
 
 /// A value of `sql_type` as a `result`, which is jsonb or json.
 pub(crate) fn to_json(value: Expr, sql_type: SqlType, result: SqlType, format: &Arc<FormatSettings>) -> Expr {
@@ -105,14 +106,14 @@ enum Values {
     Booleans(ValueEncoder),
     Strings(ValueEncoder),
     Times(ValueEncoder),
-    Lists(OffsetBuffer<i32>, Box<Values>),
+    Lists(ListArray, Box<Values>),
 }
 
 impl Values {
     fn new(sql_type: &SqlType, array: &ArrayRef, format: &FormatSettings) -> Self {
         use SqlType::{Array, Bool, Float4, Float8, Int2, Int4, Int8, Jsonb, Numeric, Timestamp, Timestamptz};
         if let (Array(element), Some(lists)) = (sql_type, array.as_list_opt::<i32>()) {
-            return Self::Lists(lists.offsets().clone(), Box::new(Self::new(element, lists.values(), format)));
+            return Self::Lists(lists.clone(), Box::new(Self::new(element, lists.values(), format)));
         }
         let encoder = ValueEncoder::new(sql_type, array, format);
         match sql_type {
@@ -143,13 +144,23 @@ impl Values {
     }
 
     fn write_list(&self, row: usize, out: &mut String) {
-        let Self::Lists(offsets, elements) = self else { return };
-        out.push('[');
-        for (place, element) in (offsets[row]..offsets[row + 1]).enumerate() {
-            out.push_str(if place > 0 { ", " } else { "" });
-            elements.write(element as usize, out);
+        let Self::Lists(lists, values) = self else { return };
+        if lists.is_null(row) {
+            return out.push_str("null");
         }
-        out.push(']');
+
+        let ArrayLayout { shape, elements } = ArrayLayout::of_row(lists, row);
+        out.extend(repeat_n('[', shape.depth()));
+        for (position, element) in elements.enumerate() {
+            if position > 0 {
+                let brackets = shape.brackets_before(position);
+                out.extend(repeat_n(']', brackets));
+                out.push_str(", ");
+                out.extend(repeat_n('[', brackets));
+            }
+            values.write(element, out);
+        }
+        out.extend(repeat_n(']', shape.depth()));
     }
 }
 
@@ -170,7 +181,7 @@ fn xml_time(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use arrow::array::{Float64Array, ListArray, StringArray};
+    use arrow::array::{Float64Array, StringArray};
     use arrow::datatypes::Int32Type;
 
     use super::*;

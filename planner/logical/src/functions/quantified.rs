@@ -16,6 +16,7 @@ use datafusion::logical_expr::{
 use meridian_hyperfunctions::properties::Properties;
 use meridian_hyperfunctions::string_budget::column_of;
 use meridian_planner_binder::registry::ComparisonOp;
+use meridian_proto::arrays::ArrayLayout;
 
 fn holds(comparison: ComparisonOp, order: Ordering) -> bool {
     match comparison {
@@ -87,12 +88,12 @@ impl ScalarUDFImpl for QuantifiedComparison {
         if array.is_null(0) {
             return Ok(ExprSimplifyResult::Simplified(lit(ScalarValue::Boolean(None))));
         }
-        let elements = array.value(0);
+        let elements = ArrayLayout::elements_of(array, 0);
         if elements.is_empty() {
             return Ok(ExprSimplifyResult::Simplified(lit(negated)));
         }
-        let literal = |row: usize| Ok(Expr::Literal(ScalarValue::try_from_array(&elements, row)?, None));
-        let list = (0..elements.len()).map(literal).collect::<Result<_>>()?;
+        let literal = |row: usize| Ok(Expr::Literal(ScalarValue::try_from_array(array.values(), row)?, None));
+        let list = elements.map(literal).collect::<Result<_>>()?;
         let list = InList { expr: Box::new(value.clone()), list, negated };
         Ok(ExprSimplifyResult::Simplified(Expr::InList(list)))
     }
@@ -107,8 +108,8 @@ impl QuantifiedComparison {
             if lists.is_null(row) {
                 return None;
             }
-            let (mut unknown, start) = (false, lists.value_offsets()[row] as usize);
-            for element in start..start + lists.value_length(row) as usize {
+            let mut unknown = false;
+            for element in ArrayLayout::elements_of(lists, row) {
                 if values.is_null(row) || elements.is_null(element) {
                     unknown = true;
                 } else if holds(self.comparison, compare(row, element)) != self.all {

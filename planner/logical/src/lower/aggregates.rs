@@ -16,7 +16,6 @@ use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::registry::{FunctionImpl, FunctionKind, SpecialFunction};
 use meridian_planner_binder::tree;
 use meridian_planner_binder::types::ExprType;
-use meridian_proto::packed::PackedType;
 
 use super::calls::pair;
 use super::collations::TextOrder;
@@ -182,8 +181,12 @@ impl QueryLowering<'_> {
             FunctionImpl::Kernel(name)
                 if call.function.kind == FunctionKind::OrderedSet && !clauses.order.is_empty() =>
             {
-                if values.len() > 1 && matches!(values[0].element(), DataType::List(_)) {
-                    return Err(SqlError::unsupported("arrays of several dimensions are not supported"));
+                // These kernels know only plain arrays, both of fractions and as sorted values.
+                for value in &mut values {
+                    let checked = self.plain(value.clone())?;
+                    let sorts = clauses.order.iter_mut().filter(|sort| sort.expr == value.expr);
+                    sorts.for_each(|sort| sort.expr = checked.expr.clone());
+                    *value = checked;
                 }
                 // DataFusion wants the sorted value first.
                 values.rotate_right(1);
@@ -197,6 +200,7 @@ impl QueryLowering<'_> {
                 let name = if *order_type == ExprType::Jsonb { format!("jsonb_{name}") } else { name.to_owned() };
                 let picked = self.emit(sink, &name, values, &clauses)?;
                 let picked = self.without_sort_keys(picked, &order)?;
+                let picked = self.stacked(picked, &aggregate.result)?;
                 self.labels(picked, &aggregate.result)?
             }
             // Among rows of one time, the first in the given order wins.
@@ -212,7 +216,7 @@ impl QueryLowering<'_> {
                 let argument_type = &call.arguments[1].value_type;
                 values[1] = self.collated(values[1].clone(), &call.arguments[1])?;
                 if matches!(argument_type.innermost(), ExprType::Enum(_) | ExprType::Record(_))
-                    || has_keyed_elements(argument_type)
+                    || matches!(argument_type, ExprType::Array(_))
                     || argument_type.has_citext()
                 {
                     values[1] = self.key(values[1].clone(), argument_type, KeyPurpose::Order)?;
@@ -392,7 +396,7 @@ impl QueryLowering<'_> {
     ) -> Result<LoweredExpr> {
         let value_type = &argument.value_type;
         let order = self.text_order([argument])?;
-        if has_keyed_elements(value_type) || value_type.has_citext() {
+        if matches!(value_type, ExprType::Array(_)) || value_type.has_citext() {
             let key = self.with_sort_keys(value.clone(), &order)?;
             let key = self.key(key, value_type, KeyPurpose::Order)?;
             let clauses = AggregateClauses { is_distinct: false, order: Vec::new(), ..clauses };
@@ -432,6 +436,7 @@ impl QueryLowering<'_> {
         }
         let value_type = &argument.value_type;
         if matches!(value_type.innermost(), ExprType::Interval | ExprType::Jsonb | ExprType::Record(_))
+            || matches!(value_type, ExprType::Array(_))
             || value_type.has_citext()
             || value.data_type == UNLIMITED
             || self.text_order([argument])? != TextOrder::Bytes
@@ -441,7 +446,9 @@ impl QueryLowering<'_> {
             let gathered = self.gather(sink, value, clauses)?;
             let keys = self.each(gathered.clone(), |lowering, value| {
                 let value = lowering.collated(value, argument)?;
-                lowering.key(value, value_type, KeyPurpose::Part).and_then(|key| lowering.bytes_of(key))
+                lowering
+                    .key(value, value_type, KeyPurpose::within_row(value_type))
+                    .and_then(|key| lowering.bytes_of(key))
             })?;
             let order = SortOptions::new(order[0], order[1]);
             return self.invoke(&distinct_by(Some(order)), vec![gathered, keys]);
@@ -464,7 +471,7 @@ impl QueryLowering<'_> {
             for sort in clauses.order.iter_mut().filter(|sort| sort.expr == value.expr) {
                 sort.expr = collated.expr.clone();
             }
-            parts.push(self.key(collated, &argument.value_type, KeyPurpose::Part)?);
+            parts.push(self.key(collated, &argument.value_type, KeyPurpose::within_row(&argument.value_type))?);
         }
         let key = self.invoke(&row_key(), parts)?;
         clauses.order.push(key.expr.clone().sort(true, false));
@@ -724,13 +731,4 @@ impl QueryLowering<'_> {
 
 fn picks_from_frame(name: &str) -> bool {
     OF_FRAMES.iter().any(|(kernel, _)| *kernel == name)
-}
-
-/// Whether the type is that of arrays whose elements sort otherwise than they are held. Enums have their ranks.
-fn has_keyed_elements(value_type: &ExprType) -> bool {
-    use ExprType::{Interval, Json, Jsonb, Record};
-    matches!(
-        value_type.element(),
-        Some(Interval | Json | Jsonb | Record(_) | ExprType::Packed(PackedType::NumRange | PackedType::NumMultirange))
-    )
 }

@@ -116,6 +116,9 @@ impl QueryLowering<'_> {
             FunctionImpl::Kernel(name) if function.kind == FunctionKind::Procedure => {
                 self.kernel(&hidden_name(name), values)?
             }
+            FunctionImpl::Kernel(name) if function.result == TypePattern::Derived => {
+                self.extension_call(name, values)?
+            }
             // The scale of a numeric result may follow from a constant.
             FunctionImpl::Kernel(name) if *result == ExprType::Numeric => {
                 let fold = |(position, value): (usize, LoweredExpr)| {
@@ -154,9 +157,9 @@ impl QueryLowering<'_> {
             }
             FunctionImpl::Sql(..) => return self.body(call, values),
             FunctionImpl::Special(SpecialFunction::Numbered) => {
-                let places = self.kernel("array_places", values.clone())?;
-                values.push(self.represent(places, &ExprType::Int4.array().arrow(None))?);
-                return Ok(values);
+                let elements = self.kernel("array_elements", values)?;
+                let places = self.kernel("array_places", vec![elements.clone()])?;
+                return Ok(vec![elements, self.represent(places, &ExprType::Int4.array().arrow(None))?]);
             }
             FunctionImpl::Special(special) => self.special(*special, call, values, result)?,
             FunctionImpl::Routine(_) => self.routine(call, values, &whole)?,
@@ -275,7 +278,7 @@ impl QueryLowering<'_> {
             }
             SpecialFunction::JoinArray => {
                 let texts = self.outputs(values.remove(0), typed(0))?;
-                values.insert(0, self.flattened(texts)?);
+                values.insert(0, texts);
                 self.kernel("array_to_string", values)
             }
             SpecialFunction::Frequency => {
@@ -346,14 +349,6 @@ impl QueryLowering<'_> {
         let flags = LoweredExpr::constant(if ignores_case { "i" } else { "" });
         let found = self.kernel("regexp_like", vec![text, pattern, flags])?.expr;
         Ok(LoweredExpr::flag(if is_negated { !found } else { found }))
-    }
-
-    /// The elements of an array of any dimensions, in one.
-    pub(super) fn flattened(&mut self, mut array: LoweredExpr) -> Result<LoweredExpr> {
-        while matches!(array.element(), DataType::List(_)) {
-            array = self.kernel("flatten", vec![array])?;
-        }
-        Ok(array)
     }
 
     /// The fields of a point in time are those of its local time, except for the epoch and the zone's offset.

@@ -143,7 +143,7 @@ impl QueryLowering<'_> {
 
     fn cast_array(&mut self, array: LoweredExpr, from: DeclaredType<'_>, to: DeclaredType<'_>) -> Result<LoweredExpr> {
         let (Some(from), Some(element)) = (from.element(), to.element()) else { return Ok(array) };
-        // An array keeps its dimensions, whatever the cast's type says.
+        // An array of the catalogs' vectors keeps them, whatever the cast's type says.
         let element = if from.element().is_some() && element.element().is_none() { to } else { element };
         if from.value_type.is_integer() && (element.value_type.is_integer() || *element.value_type == ExprType::Float8)
         {
@@ -189,6 +189,7 @@ impl QueryLowering<'_> {
 
     /// Holds a kernel's result as values of its SQL type are held.
     pub(super) fn conform(&mut self, value: LoweredExpr, value_type: &ExprType) -> Result<LoweredExpr> {
+        let value = self.stacked(value, value_type)?;
         let wanted = held_like(value_type, &value.data_type);
         self.represent(value, &wanted)
     }

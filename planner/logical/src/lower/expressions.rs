@@ -95,8 +95,9 @@ impl QueryLowering<'_> {
             ExprKind::Collate(value, _) => self.value(value),
             ExprKind::TryCast(value) => {
                 let data_type = DeclaredType::from(expr).arrow();
+                let value = self.value(value)?;
                 Ok(LoweredExpr::new(
-                    Expr::TryCast(TryCast::new(Box::new(self.value(value)?.expr), data_type.clone())),
+                    Expr::TryCast(TryCast::new(Box::new(self.plain(value)?.expr), data_type.clone())),
                     data_type,
                 ))
             }
@@ -122,14 +123,16 @@ impl QueryLowering<'_> {
                 self.row(is_there.map_or_else(|| lit(true), |marker| marker.expr.is_not_null()), fields)
             }
             ExprKind::Field(record, position) => self.value(record).and_then(|record| self.field(record, *position)),
-            ExprKind::Subscript(parts) => self.subscript(parts.as_slice()),
-            ExprKind::Slice(parts) => self.subscript(parts.as_slice()),
+            ExprKind::Subscript(parts) => self.subscript(parts, "array_subscript"),
+            ExprKind::Slice(parts) => self.subscript(parts, "array_range"),
             ExprKind::Subquery(SublinkKind::Value, query)
                 if (query.may_vary || self.is_last_attempt()) && matches!(expr.value_type, ExprType::Record(_)) =>
             {
                 self.row_subquery(query)
             }
-            ExprKind::Subquery(sublink, query) => self.sublink(sublink, query),
+            ExprKind::Subquery(sublink, query) => {
+                self.sublink(sublink, query).and_then(|value| self.stacked(value, &expr.value_type))
+            }
             ExprKind::Grouping(keys) => self.grouping(keys, expr.grouping_level().unwrap_or(0)),
             _ => self.value(expr),
         }
@@ -195,23 +198,8 @@ impl QueryLowering<'_> {
         }))
     }
 
-    fn array(&mut self, elements: &[tree::BoundExpr], declared: DeclaredType<'_>) -> Result<LoweredExpr> {
-        let values = self.values(elements)?;
-        let values = self.align(values)?;
-        let element = values.first().map_or_else(
-            || declared.element().map_or(DataType::Null, DeclaredType::arrow),
-            |first| first.data_type.clone(),
-        );
-        match values.iter().map(|value| value.literal().cloned()).collect::<Option<Vec<_>>>() {
-            Some(constants) => {
-                Ok(LoweredExpr::constant(ScalarValue::List(ScalarValue::new_list(&constants, &element, true))))
-            }
-            None => self.kernel("make_array", values),
-        }
-    }
-
     /// A subscript or a slice. The vectors and names of the catalogs count from 0.
-    fn subscript(&mut self, parts: &[tree::BoundExpr]) -> Result<LoweredExpr> {
+    fn subscript(&mut self, parts: &[tree::BoundExpr], array_kernel: &str) -> Result<LoweredExpr> {
         let mut values = self.values(parts)?;
         if let ExprType::Catalog(_) = parts[0].value_type {
             for place in &mut values[1..] {
@@ -227,7 +215,7 @@ impl QueryLowering<'_> {
             ExprType::Catalog(CatalogType::Name) => {
                 self.kernel("substring", [values, vec![LoweredExpr::constant(1)]].concat())
             }
-            _ => self.kernel(if parts.len() == 2 { "array_subscript" } else { "array_range" }, values),
+            _ => self.kernel(array_kernel, values),
         }
     }
 }

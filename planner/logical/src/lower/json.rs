@@ -120,7 +120,7 @@ impl QueryLowering<'_> {
             (ExprType::Json | ExprType::Jsonb, _) => self.input(json.when(!is("null"), None), to),
             (ExprType::Record(_), _) => self.record_of_json(json.when(!is("null"), None), None, to.value_type),
             (_, Some(element)) => {
-                let elements = self.kernel("verbatim_elements", vec![json])?;
+                let elements = self.kernel("verbatim_nested_elements", vec![json])?;
                 let listed = self.each(elements, |lowering, member| lowering.value_of_json(member, element))?;
                 let read = self.input(text, to)?;
                 let read = self.represent(read, &listed.data_type)?;

@@ -172,7 +172,7 @@ pub(crate) fn derive(
     };
     let mut samples: Vec<LoweredExpr> = arguments.iter().map(&mut sample).collect();
     if kind == FunctionKind::Scalar {
-        return lowering.kernel(name, samples).ok().map(|result| ExprType::of_arrow(&result.data_type));
+        return lowering.extension_call(name, samples).ok().map(|result| sql_type_of(&result.data_type));
     }
     let function = lowering.find_aggregate(name).ok()?;
     if kind == FunctionKind::OrderedSet
@@ -182,5 +182,13 @@ pub(crate) fn derive(
     }
     let fields: Vec<FieldRef> =
         lowering.fitted(function.as_ref(), samples).ok()?.iter().map(LoweredExpr::field).collect();
-    function.return_field(&fields).ok().map(|result| ExprType::of_arrow(result.data_type()))
+    function.return_field(&fields).ok().map(|result| sql_type_of(result.data_type()))
+}
+
+/// SQL sees a list of arrays as one array with a further dimension.
+fn sql_type_of(data_type: &DataType) -> ExprType {
+    match data_type {
+        DataType::List(item) if matches!(item.data_type(), DataType::List(_)) => sql_type_of(item.data_type()),
+        other => ExprType::of_arrow(other),
+    }
 }

@@ -26,17 +26,16 @@ pub(super) enum KeyPurpose {
     Equality,
     /// Groups, partitions and DISTINCT.
     Hash,
-    Sort,
-    /// The other comparisons.
+    /// Sorts, and the other comparisons.
     Order,
     /// A part of the key of an array or a record. It does not depend on how the value is held.
     Part,
 }
 
 impl KeyPurpose {
-    /// Arrow puts NULL elements where it puts NULL arrays. In SQL they are always greater than other elements.
-    pub(super) fn of_sort<T>(order: &OrderKey<T>) -> Self {
-        if order.nulls_first == order.is_descending { Self::Sort } else { Self::Order }
+    /// The use for a value whose key becomes a part of a row's key.
+    pub(super) fn within_row(value_type: &ExprType) -> Self {
+        if matches!(value_type, ExprType::Array(_)) { Self::Order } else { Self::Part }
     }
 }
 
@@ -63,10 +62,9 @@ impl QueryLowering<'_> {
                 Ok(rank(value, enum_type))
             }
             ExprType::Record(record) => self.with_fields(value, |lowering, is_there, fields| {
-                let keys = fields
-                    .into_iter()
-                    .zip(&record.fields)
-                    .map(|(value, field)| lowering.key(value, &field.value_type, KeyPurpose::Part));
+                let keys = fields.into_iter().zip(&record.fields).map(|(value, field)| {
+                    lowering.key(value, &field.value_type, KeyPurpose::within_row(&field.value_type))
+                });
                 let keys = keys.collect::<Result<Vec<_>>>()?;
                 lowering.invoke(&row_key(), [vec![LoweredExpr::flag(is_there)], keys].concat())
             }),
@@ -76,8 +74,8 @@ impl QueryLowering<'_> {
                     ExprType::Enum(_) if matches!(usage, KeyPurpose::Equality | KeyPurpose::Hash) => value,
                     _ => self.each(value, |lowering, value| lowering.key(value, element, KeyPurpose::Part))?,
                 };
-                // Arrow's comparisons put a NULL element before the others.
-                if usage == KeyPurpose::Order { self.bytes_of(keys) } else { Ok(keys) }
+                // Arrow's comparisons put a NULL element before the others, and know no dimensions.
+                if usage == KeyPurpose::Order { self.kernel("array_order", vec![keys]) } else { Ok(keys) }
             }
             _ => Ok(value),
         }
@@ -214,7 +212,7 @@ impl QueryLowering<'_> {
         value_type: &ExprType,
         order: &OrderKey<T>,
     ) -> Result<SortExpr> {
-        Ok(self.key(value, value_type, KeyPurpose::of_sort(order))?.expr.sort(!order.is_descending, order.nulls_first))
+        Ok(self.key(value, value_type, KeyPurpose::Order)?.expr.sort(!order.is_descending, order.nulls_first))
     }
 }
 

@@ -5,7 +5,6 @@ use std::collections::HashSet;
 use arrow::datatypes::DataType;
 use datafusion::common::DFSchema;
 use datafusion::logical_expr::{Expr, LogicalPlan};
-use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::OutputColumn;
 use meridian_planner_binder::binder::QueryPurpose;
 use meridian_planner_binder::derivation::DerivedCollation;
@@ -95,7 +94,6 @@ impl QueryLowering<'_> {
         from: &BoundField,
         column: &BoundField,
     ) -> Result<LoweredExpr> {
-        check_dimensions(&value.data_type)?;
         if column.value_type.composite().is_some() {
             return self.assigned_record(value, from, &column.value_type);
         }
@@ -138,27 +136,15 @@ impl QueryLowering<'_> {
             other => matches!(other, ExprType::Record(_) | ExprType::Foreign(_)),
         };
         let value = match &field.value_type {
-            other
-                if other.composite().is_some() && other.element().is_none_or(|element| element.element().is_none()) =>
-            {
-                self.packed(value, other)?
+            other if other.composite().is_some() => self.packed(value, other)?,
+            ExprType::Array(element) if is_written(element) || is_written(element.innermost()) => {
+                self.outputs(value, field.into())?
             }
-            ExprType::Array(element) if is_written(element.innermost()) => self.outputs(value, field.into())?,
             other if is_written(other) => self.output(value, field.into())?,
             _ => value,
         };
-        check_dimensions(&value.data_type)?;
         let column = column_of(field, &value.data_type);
         Ok((value, column))
-    }
-}
-
-fn check_dimensions(data_type: &DataType) -> Result<()> {
-    match data_type {
-        DataType::List(item) if matches!(item.data_type(), DataType::List(_)) => {
-            Err(SqlError::unsupported("arrays of several dimensions are not supported"))
-        }
-        _ => Ok(()),
     }
 }
 

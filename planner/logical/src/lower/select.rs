@@ -365,13 +365,11 @@ impl QueryLowering<'_> {
         }
         let mut key = |target: usize| {
             let target_type = &query.targets[target].value_type;
-            let usage =
-                query.order.iter().find(|order| order.by == target).map_or(KeyPurpose::Sort, KeyPurpose::of_sort);
             let mut value = values[target].clone();
             if !on.contains(&target) {
                 value = self.collated(value, &query.targets[target])?;
             }
-            self.key(value, target_type, if target_type.is_float() { KeyPurpose::Hash } else { usage })
+            self.key(value, target_type, if target_type.is_float() { KeyPurpose::Hash } else { KeyPurpose::Order })
                 .map(|key| key.expr)
         };
         let keys = on.iter().map(|target| key(*target)).collect::<Result<Vec<Expr>>>()?;

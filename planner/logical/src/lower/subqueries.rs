@@ -10,6 +10,7 @@ use datafusion::logical_expr::{Aggregate, Expr, LogicalPlan, LogicalPlanBuilder,
 use meridian_planner_binder::registry::{ComparisonOp, FunctionImpl, SpecialFunction, Volatility};
 use meridian_planner_binder::tree::{self, BoundQuery, ExprKind, ResolvedCall, SublinkKind};
 use meridian_planner_binder::types::ExprType;
+use meridian_proto::arrays::ArrayLayout;
 
 use super::aggregates::{AggregateCalls, AggregateClauses};
 use super::calls::pair;
@@ -140,7 +141,7 @@ impl QueryLowering<'_> {
     /// An operator between a value and each element of an array.
     pub(super) fn quantified(&mut self, call: &ResolvedCall, is_all: bool) -> Result<LoweredExpr> {
         let [value, array] = pair(self.values(&call.arguments)?)?;
-        let (array, value_type) = (self.flattened(array)?, &call.arguments[0].value_type);
+        let (array, value_type) = (self.without_vectors(array)?, &call.arguments[0].value_type);
         let FunctionImpl::Compare(comparison) = call.function.implementation else {
             let answers = self.once(value, |lowering, value| {
                 lowering.each(array, |lowering, element| {
@@ -157,11 +158,10 @@ impl QueryLowering<'_> {
         let is_membership = matches!((comparison, is_all), (ComparisonOp::Eq, false) | (ComparisonOp::NotEq, true));
         let array = if is_membership { self.folded(array) } else { self.folded_if_known(array) };
         if let Some(ScalarValue::List(list)) = array.literal().filter(|list| is_membership && !list.is_null())
-            && let elements = list.value(0)
+            && let elements = ArrayLayout::elements_of(list, 0)
             && !elements.is_empty()
         {
-            let items =
-                (0..elements.len()).map(|at| Ok(LoweredExpr::constant(ScalarValue::try_from_array(&elements, at)?)));
+            let items = elements.map(|at| Ok(LoweredExpr::constant(ScalarValue::try_from_array(list.values(), at)?)));
             return self.is_among([Ok(value)].into_iter().chain(items).collect::<Result<_>>()?, value_type, is_all);
         }
         let mut sides = vec![value, array];

@@ -1,10 +1,11 @@
-//! Arrays of one dimension: `{1,2,NULL,"a b"}`.
+//! Arrays: `{1,2,NULL,"a b"}`, `{{1,2},{3,4}}` and `[0:1]={1,2}`.
 
 use bytes::{BufMut, BytesMut};
+use meridian_proto::arrays::{ArrayDimension, ArrayShape};
 use meridian_proto::packed::PackedType;
 use meridian_proto::sqlstate::{
-    ARRAY_SUBSCRIPT_ERROR, DATATYPE_MISMATCH, FEATURE_NOT_SUPPORTED, INVALID_BINARY_REPRESENTATION,
-    INVALID_TEXT_REPRESENTATION, PROGRAM_LIMIT_EXCEEDED, PROTOCOL_VIOLATION,
+    ARRAY_SUBSCRIPT_ERROR, DATATYPE_MISMATCH, INVALID_BINARY_REPRESENTATION, INVALID_TEXT_REPRESENTATION,
+    PROTOCOL_VIOLATION,
 };
 use meridian_proto::{FIRST_OID, SqlType};
 
@@ -14,35 +15,40 @@ use crate::types::is_space;
 /// An element of an array literal, without quotes and escapes; `None` for NULL.
 pub(crate) type LiteralElement = Option<Vec<u8>>;
 
-/// Splits an array literal into its elements.
-pub fn parse(input: &[u8]) -> Result<Vec<LiteralElement>, ValueError> {
-    let mut reader = Reader { input, place: 0 };
+/// Splits an array literal into its shape and its elements.
+pub fn parse(input: &[u8]) -> Result<(ArrayShape, Vec<LiteralElement>), ValueError> {
+    let mut reader = Reader { input, place: 0, elements: Vec::new(), lengths: Vec::new() };
     reader.skip_spaces();
-    let dimension = reader.dimension()?;
+    let declared = reader.dimensions()?;
     if reader.peek() != Some(b'{') {
-        let detail = if dimension.is_some() {
-            "Array contents must start with \"{\"."
-        } else {
+        let detail = if declared.is_empty() {
             "Array value must start with \"{\" or dimension information."
+        } else {
+            "Array contents must start with \"{\"."
         };
         return Err(reader.malformed(detail));
     }
-    reader.place += 1;
-    let elements = reader.elements()?;
+
+    reader.braces(0)?;
     reader.skip_spaces();
     if reader.peek().is_some() {
         return Err(reader.malformed("Junk after closing right brace."));
     }
-    let Some((low, length)) = dimension else { return Ok(elements) };
-    if length != elements.len() as i64 {
+
+    let lengths = reader.lengths.iter().copied();
+    if !declared.is_empty() && !lengths.clone().eq(declared.iter().map(|dimension| dimension.length)) {
         return Err(reader.malformed("Specified array dimensions do not match array contents."));
     }
-    if low == 1 { Ok(elements) } else { Err(other_start()) }
+    let dimensions = if declared.is_empty() { lengths.map(ArrayDimension::from_one).collect() } else { declared };
+    Ok((ArrayShape::try_new(&dimensions)?, reader.elements))
 }
 
 struct Reader<'a> {
     input: &'a [u8],
     place: usize,
+    elements: Vec<LiteralElement>,
+    /// One length for each brace before the first element. It is 0 until that brace is closed.
+    lengths: Vec<i64>,
 }
 
 impl Reader<'_> {
@@ -61,11 +67,27 @@ impl Reader<'_> {
             .with_detail(detail)
     }
 
-    /// Reads a dimension such as `[2:4]=` before the elements. Returns the first index and the length.
-    fn dimension(&mut self) -> Result<Option<(i64, i64)>, ValueError> {
-        if self.peek() != Some(b'[') {
-            return Ok(None);
+    /// Reads the bounds such as `[2:4][1:2]=` before the elements, if there are any.
+    fn dimensions(&mut self) -> Result<Vec<ArrayDimension>, ValueError> {
+        let mut dimensions = Vec::new();
+        while self.peek() == Some(b'[') {
+            ArrayShape::check_dimension_count(dimensions.len() + 1)?;
+            dimensions.push(self.dimension()?);
+            self.skip_spaces();
         }
+        if dimensions.is_empty() {
+            return Ok(dimensions);
+        }
+
+        if self.peek() != Some(b'=') {
+            return Err(self.malformed("Missing \"=\" after array dimensions."));
+        }
+        self.place += 1;
+        self.skip_spaces();
+        Ok(dimensions)
+    }
+
+    fn dimension(&mut self) -> Result<ArrayDimension, ValueError> {
         let rest = &self.input[self.place + 1..];
         let missing = || self.malformed("Missing \"]\" after array dimensions.");
         let end = rest.iter().position(|b| *b == b']').ok_or_else(missing)?;
@@ -79,47 +101,64 @@ impl Reader<'_> {
             return Err(ValueError::new(ARRAY_SUBSCRIPT_ERROR, "upper bound cannot be less than lower bound"));
         }
         self.place += end + 2;
-        self.skip_spaces();
-        if self.peek() == Some(b'[') {
-            return Err(several_dimensions());
-        }
-        if self.peek() != Some(b'=') {
-            return Err(self.malformed("Missing \"=\" after array dimensions."));
-        }
-        self.place += 1;
-        self.skip_spaces();
-        Ok(Some((low, high - low + 1)))
+        Ok(ArrayDimension::between(low, high))
     }
 
-    fn elements(&mut self) -> Result<Vec<LiteralElement>, ValueError> {
-        let mut elements = Vec::new();
+    /// Reads a pair of braces with all that is in it. `depth` is the number of braces around it.
+    fn braces(&mut self, depth: usize) -> Result<(), ValueError> {
+        self.place += 1;
         self.skip_spaces();
-        if self.peek() == Some(b'}') {
+        if depth == 0 && self.peek() == Some(b'}') {
             self.place += 1;
-            return Ok(elements);
+            return Ok(());
         }
+        if self.elements.is_empty() {
+            self.lengths.push(0);
+            ArrayShape::check_dimension_count(self.lengths.len())?;
+        }
+
+        let mut length = 0;
         loop {
             self.skip_spaces();
-            elements.push(self.element()?);
+            self.member(depth)?;
+            length += 1;
             self.skip_spaces();
             match self.peek() {
                 Some(b',') => self.place += 1,
-                Some(b'}') => {
-                    self.place += 1;
-                    return Ok(elements);
-                }
+                Some(b'}') => break,
                 Some(b'{') => return Err(self.malformed("Unexpected \"{\" character.")),
                 Some(_) => return Err(self.malformed("Unexpected array element.")),
                 None => return Err(self.malformed("Unexpected end of input.")),
             }
         }
+        self.place += 1;
+
+        if ![0, length].contains(&self.lengths[depth]) {
+            return Err(self.malformed("Multidimensional arrays must have sub-arrays with matching dimensions."));
+        }
+        self.lengths[depth] = length;
+        Ok(())
+    }
+
+    /// Reads an element or an inner pair of braces. All elements must lie as deep as the first.
+    fn member(&mut self, depth: usize) -> Result<(), ValueError> {
+        let is_innermost = depth + 1 == self.lengths.len();
+        if self.peek() == Some(b'{') && (self.elements.is_empty() || !is_innermost) {
+            return self.braces(depth + 1);
+        }
+
+        let element = self.element()?;
+        if !is_innermost {
+            return Err(self.malformed("Unexpected array element."));
+        }
+        self.elements.push(element);
+        Ok(())
     }
 
     fn element(&mut self) -> Result<LiteralElement, ValueError> {
         match self.peek() {
             Some(b'"') => self.quoted().map(Some),
-            Some(b'{') => Err(several_dimensions()),
-            Some(other @ (b',' | b'}')) => {
+            Some(other @ (b',' | b'{' | b'}')) => {
                 Err(self.malformed(&format!("Unexpected \"{}\" character.", char::from(other))))
             }
             None => Err(self.malformed("Unexpected end of input.")),
@@ -181,16 +220,6 @@ impl Reader<'_> {
     }
 }
 
-/// The error for an array that does not begin at 1. Its first index could not be stored, so accepting it would renumber
-/// the elements.
-fn other_start() -> ValueError {
-    ValueError::new(FEATURE_NOT_SUPPORTED, "arrays that do not start at index 1 are not supported")
-}
-
-fn several_dimensions() -> ValueError {
-    ValueError::new(FEATURE_NOT_SUPPORTED, "arrays of more than one dimension are not supported")
-}
-
 /// Appends an element's text, with quotes if it could be misread otherwise.
 pub(crate) fn write_element(text: &[u8], out: &mut BytesMut) {
     let is_special = |b: &u8| matches!(b, b'"' | b'\\' | b'{' | b'}' | b',') || is_space(*b);
@@ -207,26 +236,23 @@ pub(crate) fn write_element(text: &[u8], out: &mut BytesMut) {
     out.put_u8(b'"');
 }
 
-/// Splits the binary form of an array into those of its elements.
+/// The binary form of an element; `None` for NULL.
+type BinaryElement<'a> = Option<&'a [u8]>;
+
+/// Splits the binary form of an array into its shape and its elements.
 ///
 /// Layout, all big-endian `i32`: number of dimensions, flags, OID of the element type; for each dimension its length
 /// and first index; for each element its length in bytes (-1 for NULL) and the bytes.
-pub(crate) fn parse_binary(bytes: &[u8], element_oid: u32) -> Result<Vec<Option<&[u8]>>, ValueError> {
+pub(crate) fn parse_binary(bytes: &[u8], element_oid: u32) -> Result<(ArrayShape, Vec<BinaryElement<'_>>), ValueError> {
     let mut rest = bytes;
     let dimensions = take_i32(&mut rest)?;
     let flags = take_i32(&mut rest)?;
     let oid = take_i32(&mut rest)?.cast_unsigned();
-    if dimensions > DIMENSIONS_MAX {
-        let message =
-            format!("number of array dimensions ({dimensions}) exceeds the maximum allowed ({DIMENSIONS_MAX})");
-        return Err(ValueError::new(PROGRAM_LIMIT_EXCEEDED, message));
-    }
-    if dimensions < 0 {
-        return Err(ValueError::new(
-            INVALID_BINARY_REPRESENTATION,
-            format!("invalid number of dimensions: {dimensions}"),
-        ));
-    }
+    let Ok(dimension_count) = usize::try_from(dimensions) else {
+        let message = format!("invalid number of dimensions: {dimensions}");
+        return Err(ValueError::new(INVALID_BINARY_REPRESENTATION, message));
+    };
+    ArrayShape::check_dimension_count(dimension_count)?;
     if !(0..=1).contains(&flags) {
         return Err(ValueError::new(INVALID_BINARY_REPRESENTATION, "invalid array flags"));
     }
@@ -239,19 +265,22 @@ pub(crate) fn parse_binary(bytes: &[u8], element_oid: u32) -> Result<Vec<Option<
         );
         return Err(ValueError::new(DATATYPE_MISMATCH, message));
     }
-    if dimensions == 0 {
-        return if rest.is_empty() { Ok(Vec::new()) } else { Err(ValueError::binary_length(bytes.len(), 12)) };
+    if dimensions == 0 && !rest.is_empty() {
+        return Err(ValueError::binary_length(bytes.len(), 12));
     }
-    if dimensions > 1 {
-        return Err(several_dimensions());
+
+    let mut dimensions = Vec::with_capacity(dimension_count);
+    for _ in 0..dimension_count {
+        let length = i64::from(take_i32(&mut rest)?);
+        dimensions.push(ArrayDimension { lower: i64::from(take_i32(&mut rest)?), length });
     }
-    let length = take_i32(&mut rest)?;
-    if take_i32(&mut rest)? != 1 {
-        return Err(other_start());
-    }
+    let shape = ArrayShape::try_new(&dimensions)?;
+
     // Every element takes at least 4 bytes. A greater length is an error, and must not make us reserve memory.
-    let length = usize::try_from(length).ok().filter(|length| *length <= rest.len() / 4);
-    let length = length.ok_or_else(insufficient)?;
+    let length = shape.element_count();
+    if length > rest.len() / 4 {
+        return Err(insufficient());
+    }
     let mut elements = Vec::with_capacity(length);
     for _ in 0..length {
         let size = take_i32(&mut rest)?;
@@ -266,9 +295,20 @@ pub(crate) fn parse_binary(bytes: &[u8], element_oid: u32) -> Result<Vec<Option<
         rest = after;
     }
     if rest.is_empty() {
-        Ok(elements)
+        Ok((shape, elements))
     } else {
         Err(ValueError::new(INVALID_BINARY_REPRESENTATION, "incorrect binary data format"))
+    }
+}
+
+/// Appends the part of the binary form that comes before the elements.
+pub fn write_binary_head(dimensions: &[ArrayDimension], has_null: bool, element_oid: u32, out: &mut BytesMut) {
+    out.put_i32(dimensions.len() as i32);
+    out.put_i32(has_null.into());
+    out.put_u32(element_oid);
+    for dimension in dimensions {
+        out.put_i32(dimension.length as i32);
+        out.put_i32(dimension.lower as i32);
     }
 }
 
@@ -301,8 +341,6 @@ pub(super) fn type_name(oid: u32) -> &'static str {
 }
 
 pub(crate) const NAME_OID: u32 = 19;
-/// Most dimensions of an array in PostgreSQL.
-const DIMENSIONS_MAX: i32 = 6;
 
 fn insufficient() -> ValueError {
     ValueError::new(PROTOCOL_VIOLATION, "insufficient data left in message")

@@ -13,10 +13,6 @@ use crate::{cases, text, unescape};
 /// Known differences from PostgreSQL, with their reasons.
 fn is_known_difference(sql_type: &str, literal: &str) -> Option<&'static str> {
     match (sql_type, literal) {
-        ("integer[]", "[2:4]={1,2,3}" | "[2:3]={1,2,3}") | ("text[]", "[0:1]={a,b}") => {
-            Some("arrays that do not start at 1 are refused")
-        }
-        ("integer[]", "{{}") => Some("several dimensions are refused as such"),
         ("interval", "9223372036854775807 us" | "100000000 hours" | "PT9223372036854S") => {
             Some("Arrow counts an interval's time in nanoseconds")
         }
@@ -62,15 +58,15 @@ fn values_are_read_and_printed_as_postgresql_does() {
 }
 
 #[test]
-fn an_array_that_does_not_start_at_1_is_rejected() {
-    let integers = SqlType::parse("integer[]").expect("type");
-    let rejected = from_text(&integers, b"[2:3]={1,2}", &FormatSettings::default()).expect_err("text");
-    assert_eq!(rejected.sqlstate, "0A000");
-    assert_eq!(printed(&integers, "[1:2]={1,2}", &FormatSettings::default()), "{1,2}");
-    // One dimension, no NULL, OID of integer; length, first index; the element with its length.
-    let binary = |first: i32| [1, 0, 23, 1, first, 4, 7].map(i32::to_be_bytes).concat();
-    assert_eq!(from_binary(&integers, &binary(2)).expect_err("binary").sqlstate, "0A000");
-    assert!(from_binary(&integers, &binary(1)).is_ok());
+fn an_array_keeps_its_bounds() {
+    let (integers, format) = (SqlType::parse("integer[]").expect("type"), FormatSettings::default());
+    assert_eq!(printed(&integers, "[2:3]={1,2}", &format), "[2:3]={1,2}");
+    assert_eq!(printed(&integers, "[1:2]={1,2}", &format), "{1,2}");
+
+    // Two dimensions, no NULL, OID of integer; length and first index of each; each element with its length.
+    let binary = [2, 0, 23, 2, 0, 1, 1, 4, 7, 4, 8].map(i32::to_be_bytes).concat();
+    let array = from_binary(&integers, &binary).expect("binary");
+    assert_eq!(to_text(&integers, &array, 0, &format).expect("not null"), "[0:1][1:1]={{7},{8}}");
 }
 
 fn printed(sql_type: &SqlType, literal: &str, format: &FormatSettings) -> String {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use arrow::array::{ArrayRef, BinaryBuilder, RecordBatch};
 use bytes::{BufMut, BytesMut};
 use futures::StreamExt;
-use meridian_pgtypes::{FormatSettings, ValueEncoder, from_text, split_array, split_record, to_text};
+use meridian_pgtypes::{FormatSettings, ValueEncoder, from_text, split_array, split_record, to_text, write_array_head};
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::{OutputColumn, RowStream};
@@ -13,6 +13,7 @@ use meridian_planner_base::wire_type::{WireLayout, WireType};
 use meridian_planner_logical::functions::identifiers::ObjectLookup;
 use meridian_planner_logical::relations::RelationProvider;
 use meridian_proto::SqlType;
+use meridian_proto::arrays::ArrayDimension;
 
 use crate::session::Session;
 
@@ -83,7 +84,10 @@ impl BinaryWriter {
                 out.put_u32(self.objects.find(*own, &String::from_utf8_lossy(text))?);
             }
             WireLayout::Catalog(_) => out.put_slice(text),
-            WireLayout::Array(element) => self.array(&split_array(text)?, element, 1, out)?,
+            WireLayout::Array(element) => {
+                let (shape, texts) = split_array(text)?;
+                self.array(shape.dimensions(), &texts, element, out)?;
+            }
             WireLayout::Record(fields) => {
                 out.put_i32(count(fields.len()));
                 for (text, field) in split_record(text, fields.len(), false)?.iter().zip(fields) {
@@ -97,25 +101,19 @@ impl BinaryWriter {
 
     fn vector(&self, text: &[u8], element: &WireType, out: &mut BytesMut) -> Result<(), SqlError> {
         let numbers = text.split(|byte| *byte == b' ').filter(|number| !number.is_empty());
-        self.array(&numbers.map(|number| Some(number.to_vec())).collect::<Vec<_>>(), element, 0, out)
+        let texts: Vec<_> = numbers.map(|number| Some(number.to_vec())).collect();
+        // An empty array has no dimension, but an empty vector has one.
+        self.array(&[ArrayDimension { lower: 0, length: texts.len() as i64 }], &texts, element, out)
     }
 
-    /// An empty array has no dimension, but an empty vector has one.
     fn array(
         &self,
+        dimensions: &[ArrayDimension],
         texts: &[Option<Vec<u8>>],
         element: &WireType,
-        lower_bound: i32,
         out: &mut BytesMut,
     ) -> Result<(), SqlError> {
-        let has_dimension = !texts.is_empty() || lower_bound == 0;
-        out.put_i32(has_dimension.into());
-        out.put_i32(texts.contains(&None).into());
-        out.put_u32(element.oid);
-        if has_dimension {
-            out.put_i32(count(texts.len()));
-            out.put_i32(lower_bound);
-        }
+        write_array_head(dimensions, texts.contains(&None), element.oid, out);
         texts.iter().try_for_each(|text| self.field(text.as_deref(), element, out))
     }
 

@@ -304,15 +304,17 @@ fn legacy_row(cursor: &mut TokenCursor) -> Option<EmbeddedSql> {
     (fields.len() > 1 && ahead(cursor, 0) == ";").then(|| EmbeddedSql::expression(&fields.join(", ")))
 }
 
+fn slice_depth(cursor: &mut TokenCursor) -> Result<usize, SqlError> {
+    text_until(cursor, &["in"])?.parse().map_err(|_| syntax("SLICE needs a number of dimensions"))
+}
+
 fn iteration(cursor: &mut TokenCursor) -> Result<LoopKind, SqlError> {
     if cursor.eat_word("foreach") {
         let targets = list(cursor, target)?;
-        if cursor.is_word("slice") {
-            return Err(SqlError::unsupported("FOREACH with SLICE is not supported"));
-        }
+        let slice_depth = if cursor.eat_word("slice") { slice_depth(cursor)? } else { 0 };
         cursor.expect_word("in")?;
         cursor.expect_word("array")?;
-        return Ok(LoopKind::Elements { targets, array: expression(cursor, &["loop"])? });
+        return Ok(LoopKind::Elements { targets, slice_depth, array: expression(cursor, &["loop"])? });
     }
     if !cursor.eat_word("for") {
         return clause(cursor, "while", &["loop"]).map(LoopKind::While);

@@ -13,7 +13,7 @@ use arrow::compute::concat;
 use arrow::datatypes::{Schema, SchemaRef};
 use datafusion::physical_expr::PhysicalExpr;
 use meridian_hyperfunctions::modifiers::round_array;
-use meridian_pgtypes::records::{pack, unpack, with_elements};
+use meridian_pgtypes::records::{pack, unpack};
 use meridian_pgtypes::{FormatSettings, check_bit_length, fit_length, to_text};
 use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_base::error::SqlError;
@@ -25,9 +25,11 @@ use meridian_planner_generic::clocks::ClockParameters;
 use meridian_planner_logical::checks::RowCheck;
 use meridian_planner_logical::plan::StatementPlanner;
 use meridian_planner_logical::row_expressions::{compile_default, compile_generated, loose_columns};
+use meridian_proto::arrays::{has_shapes, map_elements};
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::GeneratedKind;
 use meridian_proto::modifier::{ARRAY_OID_BIT, TypeModifier};
+use meridian_proto::release::ClusterVersion;
 use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::{CHECK_VIOLATION, NOT_NULL_VIOLATION};
 use meridian_proto::types::RecordField;
@@ -63,6 +65,7 @@ pub struct RowMaker {
     accesses: Arc<[StateAccess]>,
     /// Whether a default or a check is compiled for one statement only.
     is_tied_to_statement: bool,
+    cluster_version: ClusterVersion,
 }
 
 #[derive(Clone)]
@@ -123,6 +126,7 @@ impl RowMaker {
             defaults_interfere: StateAccess::interfere(&accesses),
             accesses: accesses.into(),
             is_tied_to_statement: planning.is_tied_to_statement(),
+            cluster_version: planning.cluster_version(),
         })
     }
 
@@ -195,7 +199,13 @@ impl RowMaker {
         };
         self.checks.is_empty()
             && self.uuid_time().is_none()
+            && !self.may_reject_shapes()
             && self.sources.iter().zip(&self.table.schema.columns).all(is_free)
+    }
+
+    fn may_reject_shapes(&self) -> bool {
+        self.cluster_version < ClusterVersion::THIRD
+            && self.types.iter().any(|sql_type| matches!(sql_type, SqlType::Array(_)))
     }
 
     /// The position of the time column, if it is a uuid.
@@ -279,6 +289,11 @@ impl RowMaker {
             None => (arrays, rows),
         };
 
+        // R43: an older node would take a trailer for elements.
+        if self.may_reject_shapes() && arrays.iter().any(|array| has_shapes(array)) {
+            self.cluster_version.require(ClusterVersion::THIRD, "an array with several dimensions or a lower bound")?;
+        }
+
         self.enums.iter().try_for_each(|(position, column_enum)| column_enum.check(&arrays[*position]))?;
         if self.is_draft {
             return Ok(RecordBatch::try_new(loose_columns(&self.table)?.1, arrays)?);
@@ -319,7 +334,7 @@ impl RowMaker {
     /// Rounds the fields of records as [`fit`] rounds columns, and checks their labels.
     fn fit_fields(&self, values: &ArrayRef, sql_type: &SqlType) -> Result<ArrayRef, SqlError> {
         if let Some(lists) = values.as_list_opt::<i32>() {
-            return Ok(with_elements(lists, self.fit_fields(lists.values(), sql_type)?));
+            return Ok(Arc::new(map_elements(lists, |elements| self.fit_fields(elements, sql_type))?));
         }
 
         let (Some(records), Some(record_type)) = (values.as_struct_opt(), sql_type.record()) else {
