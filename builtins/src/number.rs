@@ -3,9 +3,11 @@
 //! Modules in order; each uses only those above it.
 
 pub mod arithmetic;
+mod numeric_column;
 pub mod numerics;
 pub mod decimals;
 mod approximations;
+mod short_logarithms;
 mod powers;
 pub(crate) mod mathematics;
 pub(crate) mod numbers;

@@ -8,7 +8,7 @@ use datafusion::common::cast::as_large_binary_array;
 use datafusion::common::{Result, internal_err, plan_err};
 use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility};
 use meridian_hyperfunctions::failures::function_error;
-use meridian_proto::numeric::{Numeric, decode, round};
+use meridian_proto::numeric::{Numeric, RoundingMode, ShortNumeric, decode, round};
 use meridian_proto::sqlstate::NUMERIC_VALUE_OUT_OF_RANGE;
 
 /// Rounds its first argument to the type of its second, whose scale must not be negative.
@@ -50,7 +50,12 @@ impl ScalarUDFImpl for FitNumeric {
 }
 
 fn fit(bytes: &[u8], precision: u8, scale: i8) -> Option<i128> {
-    let Numeric::Finite(rounded) = round(&decode(bytes)?, scale.into()).ok()? else { return None };
-    let limit = 10_u128.checked_pow(precision.into())?;
-    rounded.to_i128().filter(|digits| digits.unsigned_abs() < limit)
+    let digits = match ShortNumeric::decode(bytes).and_then(|value| value.rounded(scale.into(), RoundingMode::Nearest)) {
+        Some(rounded) => rounded.digits(),
+        None => match round(&decode(bytes)?, scale.into()).ok()? {
+            Numeric::Finite(rounded) => rounded.to_i128()?,
+            _ => return None,
+        },
+    };
+    (digits.unsigned_abs() < 10_u128.checked_pow(precision.into())?).then_some(digits)
 }

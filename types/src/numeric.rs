@@ -1,7 +1,7 @@
 //! SQL's numeric without precision and scale: any number of digits, the zeros that were written, NaN and the
 //! infinities.
 //!
-//! A value is sent and stored as a byte string (`bytes`) in an Arrow LargeBinary. No other SQL type uses LargeBinary,
+//! A value is sent and stored as a byte string (`layout`) in an Arrow LargeBinary. No other SQL type uses LargeBinary,
 //! so a plan recognizes a numeric by its type alone, without metadata. The string has two parts:
 //!
 //! ```text
@@ -14,13 +14,18 @@
 //! Numerics with precision and scale stay decimals of 128 bits, and so do constants. A result is such a byte string if
 //! it does not fit a decimal, or if PostgreSQL gives each row its own scale (quotients and averages).
 
-mod arithmetic;
-mod bytes;
 mod natural;
+mod arithmetic;
+mod short;
+mod layout;
+mod short_bytes;
+mod bytes;
 
 pub use arithmetic::{NumericError, ceiling, floor, round, truncate};
-pub use bytes::{decode, decode_small, encode, encode_digits, encode_small, key, split_key, write_text};
+pub use bytes::{decode, encode, encode_digits, key, split_key, write_text};
 pub use natural::BigNatural;
+pub use short::{RoundingMode, ShortNumeric};
+pub use short_bytes::key_within;
 
 /// Most digits behind the point that are kept and shown.
 pub const SCALE_MAX: u32 = 16_383;

@@ -2,24 +2,24 @@
 //! here, with PostgreSQL's digits.
 
 use arrow::array::{Array, ArrayRef, AsArray, BooleanArray};
+use arrow::buffer::NullBuffer;
 use arrow::datatypes::UInt64Type;
 use datafusion::common::{Result, ScalarValue, internal_err};
 use datafusion::logical_expr::{Accumulator, EmitTo, GroupsAccumulator};
-use meridian_types::numeric::Numeric;
+use meridian_types::numeric::{Numeric, ShortNumeric};
 
-use crate::number::numerics::{NumericColumn, collect, numeric_error};
+use crate::number::numerics::{NumericColumn, compute, numeric_error};
 
 /// Averages from the states of DataFusion's aggregate: counts and sums.
 pub(crate) fn averages(state: &[ArrayRef]) -> Result<ArrayRef> {
     let [counts, sums] = state else { return internal_err!("an average of {} states", state.len()) };
     let (counts, numbers) = (counts.as_primitive::<UInt64Type>(), NumericColumn::of(sums)?);
-    collect((0..sums.len()).map(|row| {
-        let count = if counts.is_valid(row) { counts.value(row) } else { 0 };
-        if count == 0 || sums.is_null(row) {
-            return Ok(None);
-        }
-        numbers.value(row)?.divided_by(&Numeric::of_integer(count.into())).map(Some).map_err(numeric_error)
-    }))
+    let has_values = |row| counts.is_valid(row) && counts.value(row) > 0 && sums.is_valid(row);
+    let nulls: NullBuffer = (0..sums.len()).map(has_values).collect();
+
+    let short = |row| numbers.short(row)?.divided_by(ShortNumeric::new(counts.value(row).into(), 0)?);
+    let general = |row| numbers.value(row)?.divided_by(&Numeric::of_integer(counts.value(row).into())).map_err(numeric_error);
+    compute(sums.len(), Some(nulls), short, &general)
 }
 
 /// The average of all rows.

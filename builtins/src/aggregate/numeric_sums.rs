@@ -9,72 +9,116 @@ use arrow::compute::nullif;
 use arrow::datatypes::UInt64Type;
 use datafusion::common::{Result, ScalarValue, internal_err};
 use datafusion::logical_expr::{Accumulator, EmitTo, GroupsAccumulator};
-use meridian_types::numeric::{Numeric, decode_small, encode, round};
+use meridian_types::numeric::{Numeric, ShortNumeric, encode, round};
 
 use crate::number::numerics::{NumericColumn, collect, numeric_error};
 
-/// The sum of all rows. NaN and infinities are only counted, so that they can be removed again from the frame of a
-/// window.
+/// The sum of all rows.
 #[derive(Clone, Debug)]
 pub(crate) struct NumericSum {
-    finite: Numeric,
+    /// The sum of the short values since it last overflowed.
+    short: ShortNumeric,
+    /// All other values; `None` until there is one.
+    long: Option<Box<LongSum>>,
     /// Number of values that are not NULL.
     count: u64,
-    nans: u64,
-    infinities: u64,
-    negative_infinities: u64,
     is_average: bool,
+}
+
+/// NaN and infinities are only counted, so that they can be removed again from the frame of a window.
+#[derive(Clone, Debug)]
+struct LongSum {
+    finite: Numeric,
+    nans: i64,
+    infinities: i64,
+    negative_infinities: i64,
 }
 
 impl NumericSum {
     pub(crate) fn new(is_average: bool) -> Self {
-        let finite = Numeric::of_integer(0);
-        Self { finite, count: 0, nans: 0, infinities: 0, negative_infinities: 0, is_average }
+        Self { short: ShortNumeric::default(), long: None, count: 0, is_average }
     }
 
-    fn add(&mut self, value: &Numeric) -> Result<()> {
-        match value {
-            Numeric::NaN => self.nans += 1,
-            Numeric::Infinity => self.infinities += 1,
-            Numeric::NegInfinity => self.negative_infinities += 1,
-            Numeric::Finite(_) => self.finite = self.finite.plus(value).map_err(numeric_error)?,
+    #[inline(always)]
+    fn add(&mut self, numbers: &NumericColumn, row: usize) -> Result<()> {
+        match numbers.short(row).and_then(|value| self.short.plus(value)) {
+            Some(sum) => {
+                self.short = sum;
+                Ok(())
+            }
+            None => self.add_long(numbers, row, 1),
+        }
+    }
+
+    fn remove(&mut self, numbers: &NumericColumn, row: usize) -> Result<()> {
+        match numbers.short(row).and_then(|value| self.short.minus(value)) {
+            Some(sum) => {
+                self.short = sum;
+                Ok(())
+            }
+            None => self.add_long(numbers, row, -1),
+        }
+    }
+
+    /// Adds a value with the sign 1 or -1. The short sum moves along with it, which makes room for further values.
+    #[cold]
+    fn add_long(&mut self, numbers: &NumericColumn, row: usize, sign: i64) -> Result<()> {
+        let empty = || LongSum { finite: Numeric::of_integer(0), nans: 0, infinities: 0, negative_infinities: 0 };
+        let long = self.long.get_or_insert_with(|| Box::new(empty()));
+
+        match numbers.value(row)? {
+            Numeric::NaN => long.nans += sign,
+            Numeric::Infinity => long.infinities += sign,
+            Numeric::NegInfinity => long.negative_infinities += sign,
+            value => {
+                let value = if sign < 0 { value.negated() } else { value };
+                let earlier = long.finite.plus(&std::mem::take(&mut self.short).into()).map_err(numeric_error)?;
+                long.finite = earlier.plus(&value).map_err(numeric_error)?;
+            }
         }
         Ok(())
     }
 
-    fn remove(&mut self, value: &Numeric) -> Result<()> {
-        match value {
-            Numeric::NaN => self.nans -= 1,
-            Numeric::Infinity => self.infinities -= 1,
-            Numeric::NegInfinity => self.negative_infinities -= 1,
-            Numeric::Finite(_) => self.finite = self.finite.minus(value).map_err(numeric_error)?,
+    /// `None` if there are no values.
+    fn sum(&self) -> Result<Option<Numeric>> {
+        if self.count == 0 {
+            return Ok(None);
         }
-        Ok(())
-    }
 
-    fn sum(&self) -> Numeric {
-        match (self.nans, self.infinities, self.negative_infinities) {
-            (0, 0, 0) => self.finite.clone(),
+        let Some(long) = &self.long else { return Ok(Some(self.short.into())) };
+        Ok(Some(match (long.nans, long.infinities, long.negative_infinities) {
+            (0, 0, 0) => long.finite.plus(&self.short.into()).map_err(numeric_error)?,
             (0, _, 0) => Numeric::Infinity,
             (0, 0, _) => Numeric::NegInfinity,
             _ => Numeric::NaN,
-        }
+        }))
     }
 
     /// The sum or average; `None` if there are no values.
     fn result(&self) -> Result<Option<Numeric>> {
-        if self.count == 0 {
-            return Ok(None);
-        }
-        if !self.is_average {
-            return Ok(Some(self.sum()));
-        }
-        self.sum().divided_by(&Numeric::of_integer(self.count.into())).map(Some).map_err(numeric_error)
+        self.sum()?.map(|sum| self.finish(sum)).transpose()
     }
 
-    fn each(&mut self, values: &ArrayRef, change: fn(&mut Self, &Numeric) -> Result<()>) -> Result<()> {
+    fn finish(&self, sum: Numeric) -> Result<Numeric> {
+        if !self.is_average {
+            return Ok(sum);
+        }
+
+        if let Numeric::Finite(sum) = &sum
+            && let Some((sum, count)) = ShortNumeric::of_decimal(sum).zip(ShortNumeric::new(self.count.into(), 0))
+            && let Some(average) = sum.divided_by(count)
+        {
+            return Ok(average.into());
+        }
+        sum.divided_by(&Numeric::of_integer(self.count.into())).map_err(numeric_error)
+    }
+
+    fn add_all(&mut self, values: &ArrayRef) -> Result<()> {
         let numbers = NumericColumn::of(values)?;
-        (0..values.len()).filter(|row| values.is_valid(*row)).try_for_each(|row| change(self, &numbers.value(row)?))
+        match values.nulls() {
+            Some(nulls) => nulls.valid_indices().try_for_each(|row| self.add(&numbers, row)),
+            None => (0..values.len()).try_for_each(|row| self.add(&numbers, row)),
+        }
     }
 }
 
@@ -89,22 +133,7 @@ pub(crate) fn scalar(value: Option<&Numeric>) -> ScalarValue {
 impl Accumulator for NumericSum {
     fn update_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
         self.count += (values[0].len() - values[0].null_count()) as u64;
-        let Some(strings) = values[0].as_binary_opt::<i64>() else { return self.each(&values[0], Self::add) };
-        let numbers = NumericColumn::Unlimited(strings);
-        // Numbers of few digits are added up as integers, one sum for each scale.
-        let mut sums = [None::<i128>; 24];
-        for row in (0..strings.len()).filter(|row| strings.is_valid(*row)) {
-            match decode_small(strings.value(row))
-                .and_then(|(digits, scale)| Some((digits, sums.get_mut(scale as usize)?)))
-            {
-                Some((digits, sum)) => *sum.get_or_insert(0) += i128::from(digits),
-                None => self.add(&numbers.value(row)?)?,
-            }
-        }
-        (0..)
-            .zip(sums)
-            .filter_map(|(scale, sum)| Some(Numeric::of_decimal(sum?, scale)))
-            .try_for_each(|sum| self.add(&sum))
+        self.add_all(&values[0])
     }
 
     fn evaluate(&mut self) -> Result<ScalarValue> {
@@ -116,18 +145,19 @@ impl Accumulator for NumericSum {
     }
 
     fn state(&mut self) -> Result<Vec<ScalarValue>> {
-        let sum = (self.count > 0).then(|| self.sum());
+        let sum = self.sum()?;
         Ok(vec![ScalarValue::UInt64(Some(self.count)), scalar(sum.as_ref())])
     }
 
     fn merge_batch(&mut self, states: &[ArrayRef]) -> Result<()> {
         self.count += states[0].as_primitive::<UInt64Type>().iter().flatten().sum::<u64>();
-        self.each(&states[1], Self::add)
+        self.add_all(&states[1])
     }
 
     fn retract_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
         self.count -= (values[0].len() - values[0].null_count()) as u64;
-        self.each(&values[0], Self::remove)
+        let numbers = NumericColumn::of(&values[0])?;
+        (0..values[0].len()).filter(|row| values[0].is_valid(*row)).try_for_each(|row| self.remove(&numbers, row))
     }
 }
 
@@ -178,8 +208,10 @@ impl Accumulator for SlidingSum {
 
     fn evaluate(&mut self) -> Result<ScalarValue> {
         let scale = self.scales.last_key_value().map_or(0, |(scale, _)| *scale);
-        self.sum.finite = round(&self.sum.finite, scale.into()).map_err(numeric_error)?;
-        self.sum.evaluate()
+        let Some(sum) = self.sum.sum()? else { return Ok(scalar(None)) };
+
+        let sum = round(&sum, scale.into()).map_err(numeric_error)?;
+        Ok(scalar(Some(&self.sum.finish(sum)?)))
     }
 
     fn state(&mut self) -> Result<Vec<ScalarValue>> {
@@ -217,11 +249,13 @@ impl GroupsAccumulator for NumericSums {
     ) -> Result<()> {
         self.sums.resize(total_num_groups, self.none.clone());
         let numbers = NumericColumn::of(&values[0])?;
+        let has_all = values[0].null_count() == 0 && filter.is_none();
+
         for (row, group) in group_indices.iter().enumerate() {
-            if is_counted(&values[0], filter, row) {
+            if has_all || is_counted(&values[0], filter, row) {
                 let sum = &mut self.sums[*group];
                 sum.count += 1;
-                sum.add(&numbers.value(row)?)?;
+                sum.add(&numbers, row)?;
             }
         }
         Ok(())
@@ -234,7 +268,7 @@ impl GroupsAccumulator for NumericSums {
         for (row, group) in group_indices.iter().enumerate().filter(|(row, _)| sums.is_valid(*row)) {
             let sum = &mut self.sums[*group];
             sum.count += counts.value(row);
-            sum.add(&numbers.value(row)?)?;
+            sum.add(&numbers, row)?;
         }
         Ok(())
     }
@@ -246,7 +280,7 @@ impl GroupsAccumulator for NumericSums {
     fn state(&mut self, emit_to: EmitTo) -> Result<Vec<ArrayRef>> {
         let sums = emit_to.take_needed(&mut self.sums);
         let counts = UInt64Array::from_iter_values(sums.iter().map(|sum| sum.count));
-        Ok(vec![Arc::new(counts), collect(sums.iter().map(|sum| Ok((sum.count > 0).then(|| sum.sum()))))?])
+        Ok(vec![Arc::new(counts), collect(sums.iter().map(NumericSum::sum))?])
     }
 
     fn convert_to_state(&self, values: &[ArrayRef], filter: Option<&BooleanArray>) -> Result<Vec<ArrayRef>> {
@@ -268,11 +302,35 @@ fn is_counted(values: &ArrayRef, filter: Option<&BooleanArray>, row: usize) -> b
 
 #[cfg(test)]
 mod tests {
+    use rand_chacha::ChaCha8Rng;
+    use rand_chacha::rand_core::{RngCore, SeedableRng};
+
     use super::*;
 
     fn column(values: &[Numeric]) -> Vec<ArrayRef> {
         let rows = values.iter().map(|value| Ok(Some(value.clone()))).collect::<Vec<_>>();
         vec![crate::number::numerics::collect(rows.into_iter()).unwrap()]
+    }
+
+    #[test]
+    fn sums_that_outgrow_128_bits_equal_those_of_any_length() {
+        let mut random = ChaCha8Rng::seed_from_u64(1);
+        for _ in 0..200 {
+            let scale_max = 1 + random.next_u32() % 70;
+            let mut draw = |_| {
+                let digits = (i128::from(random.next_u64() as i64) << 64) >> (random.next_u32() % 128);
+                Numeric::of_decimal(digits, (random.next_u32() % scale_max) as i8)
+            };
+            let values: Vec<Numeric> = (0..40).map(&mut draw).collect();
+            let total = |values: &[Numeric]| values.iter().fold(Numeric::of_integer(0), |sum, value| sum.plus(value).unwrap());
+
+            let mut frame = SlidingSum::new(false);
+            frame.update_batch(&column(&values)).unwrap();
+            assert_eq!(frame.evaluate().unwrap(), scalar(Some(&total(&values))));
+
+            frame.retract_batch(&column(&values[..30])).unwrap();
+            assert_eq!(frame.evaluate().unwrap(), scalar(Some(&total(&values[30..]))));
+        }
     }
 
     #[test]

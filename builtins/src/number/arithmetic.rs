@@ -10,7 +10,7 @@ use arrow::datatypes::{ArrowPrimitiveType, DataType, Decimal128Type, Float32Type
 use datafusion::common::{Result, ScalarValue, internal_err};
 use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility};
 use meridian_types::nan::CanonicalNan;
-use meridian_types::numeric::write_text;
+use meridian_types::numeric::{ShortNumeric, write_text};
 use meridian_types::sqlstate::{DIVISION_BY_ZERO, NUMERIC_VALUE_OUT_OF_RANGE};
 
 use crate::failures::{function_error, no_such_function};
@@ -246,22 +246,35 @@ where
     Ok(result.with_one_nan())
 }
 
-/// The nearest doubles of numerics without limits, found by parsing their text.
+/// The nearest doubles of numerics without limits. Those of many digits are found by parsing their text.
 fn doubles_of_unlimited(values: &LargeBinaryArray) -> Result<ArrayRef> {
-    let double = |bytes: &[u8]| {
-        let mut text = Vec::new();
-        write_text(bytes, &mut text);
-        let text = String::from_utf8_lossy(&text);
-        match text.parse::<f64>() {
-            Ok(double) if double.is_infinite() && !text.ends_with("Infinity") => Err(function_error(
-                NUMERIC_VALUE_OUT_OF_RANGE,
-                format!("\"{text}\" is out of range for type double precision"),
-            )),
-            Ok(double) => Ok(double),
-            Err(_) => internal_err!("malformed numeric value"),
-        }
-    };
-    Ok(Arc::new(values.iter().map(|value| value.map(double).transpose()).collect::<Result<Float64Array>>()?))
+    let offsets = values.value_offsets();
+    let mut doubles = vec![0.0; values.len()];
+    let mut text = Vec::new();
+
+    for (row, double) in doubles.iter_mut().enumerate().filter(|(row, _)| values.is_valid(*row)) {
+        let short = ShortNumeric::decode_within(values.value_data(), offsets[row] as usize..offsets[row + 1] as usize);
+        *double = match short.and_then(ShortNumeric::to_double) {
+            Some(double) => double,
+            None => {
+                text.clear();
+                write_text(values.value(row), &mut text);
+                parse_double(&String::from_utf8_lossy(&text))?
+            }
+        };
+    }
+    Ok(Arc::new(Float64Array::new(doubles.into(), values.nulls().cloned())))
+}
+
+fn parse_double(text: &str) -> Result<f64> {
+    match text.parse::<f64>() {
+        Ok(double) if double.is_infinite() && !text.ends_with("Infinity") => Err(function_error(
+            NUMERIC_VALUE_OUT_OF_RANGE,
+            format!("\"{text}\" is out of range for type double precision"),
+        )),
+        Ok(double) => Ok(double),
+        Err(_) => internal_err!("malformed numeric value"),
+    }
 }
 
 /// The nearest doubles of numerics.
@@ -295,15 +308,10 @@ fn reals(values: &ArrayRef) -> Result<ArrayRef> {
 
 /// The double nearest to `value` x 10^-`scale`, the same as from parsing its digits.
 #[must_use]
+#[inline]
 pub fn decimal_to_double(value: i128, scale: i8) -> f64 {
-    /// Up to these limits, every integer and every power of ten is exact as a double.
-    const INTEGER_MAX: u128 = 1 << 53;
-    const POWER_MAX: i8 = 22;
-    if value.unsigned_abs() <= INTEGER_MAX && (0..=POWER_MAX).contains(&scale) {
-        // The quotient of two exact numbers is rounded only once.
-        return value as f64 / 10_f64.powi(scale.into());
-    }
-    format!("{value}e{}", -i32::from(scale)).parse().unwrap_or(f64::NAN)
+    let short = u32::try_from(scale).ok().and_then(|scale| ShortNumeric::new(value, scale)?.to_double());
+    short.unwrap_or_else(|| format!("{value}e{}", -i32::from(scale)).parse().unwrap_or(f64::NAN))
 }
 
 fn divide_floats(left: &ColumnarValue, right: &ColumnarValue, rows: usize) -> Result<ArrayRef> {

@@ -8,7 +8,7 @@ use arrow::datatypes::{
 };
 use datafusion::common::{DataFusionError, Result, internal_err};
 use datafusion::logical_expr::ScalarUDF;
-use meridian_types::numeric::{ceiling, floor};
+use meridian_types::numeric::{RoundingMode, ShortNumeric, ceiling, floor};
 use meridian_types::sqlstate::{DIVISION_BY_ZERO, NUMERIC_VALUE_OUT_OF_RANGE};
 
 use crate::failures::function_error;
@@ -25,24 +25,24 @@ pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
         // An integer is converted to double precision here, as in PostgreSQL.
         FunctionForm::new(&[BigInt], Double, |columns| signs_of(&columns[0])),
         FunctionForm::new(&[Numeric], Whole, |columns| whole(&columns[0], |value, _| value.signum())),
-        FunctionForm::new(&[Unlimited], Unlimited, |columns| each(&columns[0], |value| Ok(value.signum()))),
+        FunctionForm::new(&[Unlimited], Unlimited, |columns| each(&columns[0], |value| ShortNumeric::new(value.digits().signum(), 0), |value| Ok(value.signum()))),
         FunctionForm::new(&[Double], Double, |columns| doubles(&columns[0], sign)),
     ];
     static CEIL: &[FunctionForm] = &[
         FunctionForm::new(&[BigInt], Double, |columns| signs_or_values(&columns[0])),
         FunctionForm::new(&[Numeric], Whole, |columns| whole(&columns[0], |value, unit| divided(value, unit, 1))),
-        FunctionForm::new(&[Unlimited], Unlimited, |columns| each(&columns[0], |value| ceiling(&value))),
+        FunctionForm::new(&[Unlimited], Unlimited, |columns| each(&columns[0], |value| value.rounded(0, RoundingMode::Up), |value| ceiling(&value))),
         FunctionForm::new(&[Double], Double, |columns| doubles(&columns[0], f64::ceil)),
     ];
     static FLOOR: &[FunctionForm] = &[
         FunctionForm::new(&[BigInt], Double, |columns| signs_or_values(&columns[0])),
         FunctionForm::new(&[Numeric], Whole, |columns| whole(&columns[0], |value, unit| divided(value, unit, -1))),
-        FunctionForm::new(&[Unlimited], Unlimited, |columns| each(&columns[0], |value| floor(&value))),
+        FunctionForm::new(&[Unlimited], Unlimited, |columns| each(&columns[0], |value| value.rounded(0, RoundingMode::Down), |value| floor(&value))),
         FunctionForm::new(&[Double], Double, |columns| doubles(&columns[0], f64::floor)),
     ];
     static DIV: &[FunctionForm] = &[
         FunctionForm::new(&[Numeric, Numeric], Whole, quotients),
-        FunctionForm::new(&[Exact, Exact], Unlimited, |columns| pairs_of_numerics(columns, |a, b| a.whole_quotient(b))),
+        FunctionForm::new(&[Exact, Exact], Unlimited, |columns| pairs_of_numerics(columns, ShortNumeric::whole_quotient, |a, b| a.whole_quotient(b))),
     ];
     static GCD: &[FunctionForm] = &[
         FunctionForm::new(&[Integer, Integer], Integer, |columns| pairs::<Int32Type>(columns, "integer", gcd)),

@@ -3,29 +3,31 @@
 
 use std::sync::{Arc, LazyLock};
 
-use arrow::array::{Array, ArrayRef, AsArray, BinaryBuilder, LargeBinaryArray, LargeBinaryBuilder, ListArray};
-use arrow::datatypes::{DataType, Decimal128Type, Decimal256Type, Field, Int16Type, Int32Type, Int64Type};
+use arrow::array::{Array, ArrayRef, AsArray, BinaryArray, LargeBinaryArray, LargeBinaryBuilder, ListArray};
+use arrow::buffer::{NullBuffer, OffsetBuffer};
+use arrow::datatypes::{DataType, Field};
 use datafusion::common::{DataFusionError, Result, ScalarValue, internal_err};
 use datafusion::logical_expr::ScalarUDF;
-use meridian_types::numeric::{BigNatural, Decimal, Numeric, NumericError, decode, encode, encode_small, key};
+use meridian_types::numeric::{Decimal, Numeric, NumericError, ShortNumeric, decode, encode, key, key_within};
 use meridian_types::sqlstate::{DIVISION_BY_ZERO, INVALID_ARGUMENT_FOR_POWER_FUNCTION, NUMERIC_VALUE_OUT_OF_RANGE};
-use meridian_types::types::{NUMERIC_DIGITS_MAX, NUMERIC_UNLIMITED, SqlType};
+use meridian_types::types::NUMERIC_DIGITS_MAX;
 
 use crate::failures::function_error;
 use crate::form::{FormType, FunctionForm, functions as of_forms};
 use crate::number::arithmetic::doubles;
+pub(crate) use crate::number::numeric_column::NumericColumn;
 
 pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
     use FormType::{Bytes, Exact, Unlimited};
     macro_rules! of_two {
-        ($operation:expr) => {{
+        ($short:expr, $general:expr) => {{
             static FORMS: &[FunctionForm] =
-                &[FunctionForm::new(&[Exact, Exact], Unlimited, |columns| pairs(columns, $operation))];
+                &[FunctionForm::new(&[Exact, Exact], Unlimited, |columns| pairs(columns, $short, $general))];
             FORMS
         }};
     }
     static ABSOLUTE: &[FunctionForm] =
-        &[FunctionForm::new(&[Exact], Unlimited, |columns| each(&columns[0], |value| Ok(absolute(value)))).total()];
+        &[FunctionForm::new(&[Exact], Unlimited, |columns| each(&columns[0], |value| Some(value.absolute()), |value| Ok(absolute(value)))).total()];
     static DOUBLE: &[FunctionForm] = &[
         FunctionForm::new(&[Unlimited], FormType::Double, |columns| doubles(&columns[0])),
         FunctionForm::new(&[FormType::Double], FormType::Double, |columns| Ok(Arc::clone(&columns[0]))),
@@ -34,21 +36,21 @@ pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
     static KEYS: &[FunctionForm] =
         &[FunctionForm::new(&[FormType::Array], FormType::Keys, |columns| keys_of_lists(&columns[0])).with_shapes()];
     static NEGATE: &[FunctionForm] =
-        &[FunctionForm::new(&[Exact], Unlimited, |columns| each(&columns[0], |value| Ok(value.negated()))).total()];
-    static VALUE: &[FunctionForm] = &[FunctionForm::new(&[Exact], Unlimited, |columns| each(&columns[0], Ok)).total()];
+        &[FunctionForm::new(&[Exact], Unlimited, |columns| each(&columns[0], |value| Some(value.negated()), |value| Ok(value.negated()))).total()];
+    static VALUE: &[FunctionForm] = &[FunctionForm::new(&[Exact], Unlimited, |columns| each(&columns[0], Some, Ok)).total()];
     of_forms(&[
         ("double_of", DOUBLE),
         ("numeric_absolute", ABSOLUTE),
-        ("numeric_add", of_two!(Numeric::plus)),
-        ("numeric_divide", of_two!(Numeric::divided_by)),
-        ("numeric_gcd", of_two!(common_divisor)),
+        ("numeric_add", of_two!(ShortNumeric::plus, Numeric::plus)),
+        ("numeric_divide", of_two!(ShortNumeric::divided_by, Numeric::divided_by)),
+        ("numeric_gcd", of_two!(|_, _| None, common_divisor)),
         ("numeric_key", KEY),
         ("numeric_keys", KEYS),
-        ("numeric_lcm", of_two!(common_multiple)),
-        ("numeric_modulo", of_two!(Numeric::modulo)),
-        ("numeric_multiply", of_two!(Numeric::times)),
+        ("numeric_lcm", of_two!(|_, _| None, common_multiple)),
+        ("numeric_modulo", of_two!(ShortNumeric::modulo, Numeric::modulo)),
+        ("numeric_multiply", of_two!(ShortNumeric::times, Numeric::times)),
         ("numeric_negate", NEGATE),
-        ("numeric_subtract", of_two!(Numeric::minus)),
+        ("numeric_subtract", of_two!(ShortNumeric::minus, Numeric::minus)),
         ("numeric_value", VALUE),
     ])
 }
@@ -95,79 +97,6 @@ pub(crate) fn numeric_error(fault: NumericError) -> DataFusionError {
     function_error(sqlstate, fault.to_string())
 }
 
-/// A column of exact numbers.
-pub(crate) enum NumericColumn<'a> {
-    Integers(ArrayRef),
-    Decimals(&'a ArrayRef, i8),
-    WideDecimals(&'a ArrayRef, i8),
-    Unlimited(&'a LargeBinaryArray),
-}
-
-impl<'a> NumericColumn<'a> {
-    pub(crate) fn of(column: &'a ArrayRef) -> Result<Self> {
-        Ok(match column.data_type() {
-            DataType::Decimal128(_, scale) => Self::Decimals(column, *scale),
-            DataType::Decimal256(_, scale) => Self::WideDecimals(column, *scale),
-            &UNLIMITED => Self::Unlimited(column.as_binary::<i64>()),
-            integer if integer.is_integer() => Self::Integers(Arc::clone(column)),
-            other => return internal_err!("expected a numeric, got {other}"),
-        })
-    }
-
-    /// The digits and the scale of a decimal, if they fit.
-    fn small(&self, row: usize) -> Option<(i64, u32)> {
-        let (digits, scale) = match self {
-            Self::Decimals(column, scale) => (column.as_primitive::<Decimal128Type>().value(row), scale),
-            Self::WideDecimals(column, scale) => (column.as_primitive::<Decimal256Type>().value(row).to_i128()?, scale),
-            Self::Integers(_) | Self::Unlimited(_) => return None,
-        };
-        Some((digits.try_into().ok()?, (*scale).try_into().ok()?))
-    }
-
-    fn is_older(&self) -> bool {
-        let older = SqlType::Numeric(Some(NUMERIC_UNLIMITED)).arrow();
-        matches!(self, Self::Decimals(column, _) if *column.data_type() == older)
-    }
-
-    /// The number in a row, which must not be NULL.
-    pub(crate) fn value(&self, row: usize) -> Result<Numeric> {
-        Ok(match self {
-            Self::Integers(column) => Numeric::of_integer(match column.data_type() {
-                DataType::Int16 => column.as_primitive::<Int16Type>().value(row).into(),
-                DataType::Int32 => column.as_primitive::<Int32Type>().value(row).into(),
-                DataType::Int64 => column.as_primitive::<Int64Type>().value(row).into(),
-                other => return internal_err!("a numeric of {other}"),
-            }),
-            Self::Decimals(column, scale) => {
-                let mut value = column.as_primitive::<Decimal128Type>().value(row);
-                let mut scale = *scale;
-                // Older columns without limits do not store how many trailing zeros were written.
-                let is_older = scale == NUMERIC_UNLIMITED.1 && self.is_older();
-                while is_older && scale > 0 && value % 10 == 0 {
-                    (value, scale) = (value / 10, scale - 1);
-                }
-                Numeric::of_decimal(value, scale)
-            }
-            Self::WideDecimals(column, scale) => {
-                let value = column.as_primitive::<Decimal256Type>().value(row);
-                let wide = || of_text(&value.to_string(), *scale);
-                value.to_i128().map_or_else(wide, |narrow| Numeric::of_decimal(narrow, *scale))
-            }
-            Self::Unlimited(column) => match decode(column.value(row)) {
-                Some(value) => value,
-                None => return internal_err!("malformed numeric value"),
-            },
-        })
-    }
-}
-
-/// Parses the digits of a decimal of 256 bits.
-fn of_text(digits: &str, scale: i8) -> Numeric {
-    let (is_negative, digits) = digits.strip_prefix('-').map_or((false, digits), |digits| (true, digits));
-    let digits: Vec<u8> = digits.bytes().map(|byte| byte.wrapping_sub(b'0')).collect();
-    Numeric::Finite(Decimal::new(is_negative, BigNatural::of_digits(&digits), u32::try_from(scale).unwrap_or(0)))
-}
-
 /// Builds a column of numerics without limits from rows.
 pub(crate) fn collect(rows: impl ExactSizeIterator<Item = Result<Option<Numeric>>>) -> Result<ArrayRef> {
     let mut builder = LargeBinaryBuilder::with_capacity(rows.len(), rows.len() * 8);
@@ -185,29 +114,53 @@ pub(crate) fn collect(rows: impl ExactSizeIterator<Item = Result<Option<Numeric>
     Ok(Arc::new(builder.finish()))
 }
 
-pub(crate) fn each(
-    column: &ArrayRef,
-    function: impl Fn(Numeric) -> std::result::Result<Numeric, NumericError>,
+/// Builds a column of numerics without limits. `general` computes the rows that `short` declines.
+#[inline(always)]
+pub(crate) fn compute(
+    row_count: usize,
+    nulls: Option<NullBuffer>,
+    short: impl Fn(usize) -> Option<ShortNumeric>,
+    general: &dyn Fn(usize) -> Result<Numeric>,
 ) -> Result<ArrayRef> {
-    let numbers = NumericColumn::of(column)?;
-    collect((0..column.len()).map(|row| {
-        let value = column.is_valid(row).then(|| numbers.value(row)).transpose()?;
-        value.map(&function).transpose().map_err(numeric_error)
-    }))
+    let mut bytes = Vec::with_capacity(row_count * 8 + 16);
+    let mut offsets = Vec::with_capacity(row_count + 1);
+    offsets.push(0);
+
+    for row in 0..row_count {
+        if nulls.as_ref().is_none_or(|nulls| nulls.is_valid(row)) {
+            match short(row) {
+                Some(value) => value.encode(&mut bytes),
+                None => encode(&general(row)?, &mut bytes),
+            }
+        }
+        offsets.push(bytes.len() as i64);
+    }
+    Ok(Arc::new(LargeBinaryArray::try_new(OffsetBuffer::new(offsets.into()), bytes.into(), nulls)?))
 }
 
+/// Applies a function to each number: `short` where it answers, and otherwise `general`.
+pub(crate) fn each(
+    column: &ArrayRef,
+    short: impl Fn(ShortNumeric) -> Option<ShortNumeric>,
+    general: impl Fn(Numeric) -> std::result::Result<Numeric, NumericError>,
+) -> Result<ArrayRef> {
+    let numbers = NumericColumn::of(column)?;
+    let general = |row| general(numbers.value(row)?).map_err(numeric_error);
+    compute(column.len(), column.nulls().cloned(), |row| short(numbers.short(row)?), &general)
+}
+
+/// Like [`each`], for two columns.
 pub(crate) fn pairs(
     columns: &[ArrayRef],
-    operation: fn(&Numeric, &Numeric) -> std::result::Result<Numeric, NumericError>,
+    short: impl Fn(ShortNumeric, ShortNumeric) -> Option<ShortNumeric>,
+    general: fn(&Numeric, &Numeric) -> std::result::Result<Numeric, NumericError>,
 ) -> Result<ArrayRef> {
     let [left, right] = columns else { return internal_err!("an operator of two numerics") };
+    let nulls = NullBuffer::union(left.nulls(), right.nulls());
     let (a, b) = (NumericColumn::of(left)?, NumericColumn::of(right)?);
-    collect((0..left.len()).map(|row| {
-        if left.is_null(row) || right.is_null(row) {
-            return Ok(None);
-        }
-        operation(&a.value(row)?, &b.value(row)?).map(Some).map_err(numeric_error)
-    }))
+
+    let general = |row| general(&a.value(row)?, &b.value(row)?).map_err(numeric_error);
+    compute(left.len(), nulls, |row| short(a.short(row)?, b.short(row)?), &general)
 }
 
 /// Euclid's algorithm. The result has the larger scale of the two numbers.
@@ -238,22 +191,49 @@ fn absolute(value: Numeric) -> Numeric {
 /// The comparison keys of numbers, as bytes.
 pub fn keys(column: &ArrayRef) -> Result<ArrayRef> {
     let numbers = NumericColumn::of(column)?;
-    let mut builder = BinaryBuilder::with_capacity(column.len(), column.len() * 8);
-    let mut bytes = Vec::new();
+    let strings = column.as_binary_opt::<i64>();
+    let nulls = column.nulls();
+
+    let mut bytes = Vec::with_capacity(column.len() * 8 + 16);
+    let mut offsets = Vec::with_capacity(column.len() + 1);
+    offsets.push(0);
+
     for row in 0..column.len() {
-        match &numbers {
-            _ if column.is_null(row) => builder.append_null(),
-            NumericColumn::Unlimited(values) => builder.append_value(key(values.value(row))),
-            numbers => {
-                bytes.clear();
-                if !numbers.small(row).is_some_and(|(digits, scale)| encode_small(digits, scale, &mut bytes)) {
-                    encode(&numbers.value(row)?, &mut bytes);
-                }
-                builder.append_value(key(&bytes));
+        if nulls.is_none_or(|nulls| nulls.is_valid(row)) {
+            match strings {
+                Some(strings) => append_key(strings, row, &mut bytes),
+                None => encode_key(&numbers, row, &mut bytes)?,
             }
         }
+        let Ok(end) = i32::try_from(bytes.len()) else { return internal_err!("keys of numerics exceed an array") };
+        offsets.push(end);
     }
-    Ok(Arc::new(builder.finish()))
+    Ok(Arc::new(BinaryArray::try_new(OffsetBuffer::new(offsets.into()), bytes.into(), nulls.cloned())?))
+}
+
+#[inline(always)]
+fn append_key(strings: &LargeBinaryArray, row: usize, out: &mut Vec<u8>) {
+    let start = strings.value_offsets()[row] as usize;
+    let Some((window, length)) = key_within(&strings.value_data()[start..]) else {
+        return out.extend_from_slice(key(strings.value(row)));
+    };
+
+    // A copy of a fixed length needs no call.
+    let end = out.len() + length;
+    out.extend_from_slice(window);
+    out.truncate(end);
+}
+
+fn encode_key(numbers: &NumericColumn, row: usize, out: &mut Vec<u8>) -> Result<()> {
+    if let Some(short) = numbers.short(row) {
+        short.encode_key(out);
+        return Ok(());
+    }
+
+    let start = out.len();
+    encode(&numbers.value(row)?, out);
+    out.truncate(start + key(&out[start..]).len());
+    Ok(())
 }
 
 fn keys_of_lists(column: &ArrayRef) -> Result<ArrayRef> {
@@ -280,14 +260,13 @@ mod tests {
         let integers: ArrayRef = Arc::new(Int32Array::from(vec![Some(1), None, Some(-7)]));
         let decimals = Decimal128Array::from(vec![30, 5, 20]).with_precision_and_scale(5, 1).unwrap();
         let columns = [integers, Arc::new(decimals) as ArrayRef];
-        let quotients = pairs(&columns, Numeric::divided_by).unwrap();
+        let quotients = pairs(&columns, ShortNumeric::divided_by, Numeric::divided_by).unwrap();
         assert_eq!(shown(&quotients), ["0.33333333333333333333", "NULL", "-3.5000000000000000"]);
-        let sums = pairs(&[quotients, Arc::clone(&columns[1])], Numeric::plus).unwrap();
+        let sums = pairs(&[quotients, Arc::clone(&columns[1])], ShortNumeric::plus, Numeric::plus).unwrap();
         assert_eq!(shown(&sums), ["3.33333333333333333333", "NULL", "-1.5000000000000000"]);
-        let (a, b) = (keys(&columns[0]).unwrap(), keys(&each(&columns[0], Ok).unwrap()).unwrap());
+        let (a, b) = (keys(&columns[0]).unwrap(), keys(&each(&columns[0], Some, Ok).unwrap()).unwrap());
         assert_eq!(&a, &b);
-        assert!(
-            pairs(&[Arc::clone(&columns[1]), Arc::new(Int32Array::from(vec![0, 1, 1]))], Numeric::divided_by).is_err()
-        );
+        let by_zero = [Arc::clone(&columns[1]), Arc::new(Int32Array::from(vec![0, 1, 1]))];
+        assert!(pairs(&by_zero, ShortNumeric::divided_by, Numeric::divided_by).is_err());
     }
 }

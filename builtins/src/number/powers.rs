@@ -2,15 +2,16 @@
 
 use std::f64::consts::{LN_10, LOG10_E};
 
-use arrow::array::ArrayRef;
+use arrow::array::{Array, ArrayRef};
+use arrow::buffer::NullBuffer;
 use datafusion::common::Result;
-use meridian_types::numeric::{BigNatural, Decimal, Numeric, NumericError, WHOLE_DIGITS_MAX, round};
+use meridian_types::numeric::{BigNatural, Decimal, Numeric, NumericError, ShortNumeric, WHOLE_DIGITS_MAX, round};
 use meridian_types::sqlstate::{INVALID_ARGUMENT_FOR_LOGARITHM, INVALID_ARGUMENT_FOR_POWER_FUNCTION};
 
 use crate::failures::function_error;
-use crate::form::all_valid;
 use crate::number::approximations::{self, ApproximateDecimal};
-use crate::number::numerics::{NumericColumn, collect, numeric_error};
+use crate::number::numerics::{NumericColumn, compute, numeric_error};
+use crate::number::short_logarithms;
 
 /// Fewest significant digits of a result.
 const DIGITS_MIN: i64 = 16;
@@ -25,13 +26,16 @@ pub(crate) fn rows<const N: usize>(
     function: fn([&Numeric; N]) -> Result<Numeric>,
 ) -> Result<ArrayRef> {
     let numbers = columns.iter().map(NumericColumn::of).collect::<Result<Vec<_>>>()?;
-    collect((0..columns[0].len()).map(|row| {
-        if !all_valid(columns, row) {
-            return Ok(None);
+    let nulls = columns.iter().fold(None, |nulls: Option<NullBuffer>, column| NullBuffer::union(nulls.as_ref(), column.nulls()));
+
+    let general = |row: usize| {
+        let mut values = [const { Numeric::NaN }; N];
+        for (value, column) in values.iter_mut().zip(&numbers) {
+            *value = column.value(row)?;
         }
-        let values = numbers.iter().map(|column| column.value(row)).collect::<Result<Vec<_>>>()?;
-        function(std::array::from_fn(|at| &values[at])).map(Some)
-    }))
+        function(values.each_ref())
+    };
+    compute(columns[0].len(), nulls, |_| None, &general)
 }
 
 pub(crate) fn exponential([value]: [&Numeric; 1]) -> Result<Numeric> {
@@ -46,6 +50,9 @@ pub(crate) fn natural_logarithm([value]: [&Numeric; 1]) -> Result<Numeric> {
     check_logarithms(&[value])?;
     let Numeric::Finite(value) = value else { return Ok(value.clone()) };
     let scale = result_scale(logarithm_weight(value), value.scale);
+    if let Some(short) = ShortNumeric::of_decimal(value).and_then(|value| short_logarithms::natural(value, scale)) {
+        return Ok(short.into());
+    }
     finished(approximations::logarithm(value, scale), scale)
 }
 
@@ -67,6 +74,12 @@ pub(crate) fn logarithm([base, value]: [&Numeric; 2]) -> Result<Numeric> {
     let base_weight = logarithm_weight(base);
     let weight = logarithm_weight(value) - base_weight;
     let scale = result_scale(weight, base.scale.max(value.scale));
+    if ShortNumeric::of_decimal(base) == Some(ShortNumeric::of_integer(10))
+        && let Some(short) = ShortNumeric::of_decimal(value).and_then(|value| short_logarithms::common(value, scale))
+    {
+        return Ok(short.into());
+    }
+
     // A small divisor magnifies the errors of both logarithms.
     let places = scale + (weight.max(0) - base_weight.min(0)) as u32;
     let [dividend, divisor] = [value, base].map(|number| approximations::logarithm(number, places));
@@ -130,6 +143,10 @@ fn whole_power(base: &Decimal, exponent: i32, is_negative: bool) -> Result<Numer
     if base.digits.is_zero() {
         return finished(Decimal::new(false, BigNatural::from(u128::from(exponent == 0)), 0), scale);
     }
+    if let Some(exact) = exact_power(base, exponent) {
+        return round(&exact.into(), scale.into()).map_err(numeric_error);
+    }
+
     // The estimate decides the extremes, which would take billions of digits to calculate.
     let weight = f64::from(exponent) * magnitude(base);
     if weight > WHOLE_DIGITS_MAX as f64 + 1.0 {
@@ -139,6 +156,12 @@ fn whole_power(base: &Decimal, exponent: i32, is_negative: bool) -> Result<Numer
         return Ok(zero(scale));
     }
     finished(ApproximateDecimal::power(base, exponent, scale + weight as u32).rounded(is_negative, scale), scale)
+}
+
+/// A power with all its digits, if they are few.
+fn exact_power(base: &Decimal, exponent: i32) -> Option<ShortNumeric> {
+    let exponent = u32::try_from(exponent).ok()?;
+    ShortNumeric::new(base.to_i128()?.checked_pow(exponent)?, base.scale.checked_mul(exponent)?)
 }
 
 fn real_power(base: &Decimal, exponent: &Decimal, is_negative: bool) -> Result<Numeric> {
@@ -198,9 +221,9 @@ fn logarithm_weight(value: &Decimal) -> i64 {
 
 /// The first 17 digits as a double, and the power of ten that they are multiplied by.
 fn leading(value: &Decimal) -> (f64, i32) {
-    let digits = value.digits.to_digits();
-    let first = digits.iter().take(17).fold(0_u64, |first, digit| first * 10 + u64::from(*digit));
-    (first as f64, digits.len().saturating_sub(17) as i32 - value.scale as i32)
+    let dropped = value.digits.digit_count().saturating_sub(17) as u32;
+    let first = value.digits.divided_by(&BigNatural::power_of_ten(dropped)).0.to_u128().unwrap_or(0);
+    (first as u64 as f64, dropped as i32 - value.scale as i32)
 }
 
 /// Approximately log10 |`value`|.

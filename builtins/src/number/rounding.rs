@@ -5,16 +5,17 @@
 use std::sync::Arc;
 
 use arrow::array::{Array, ArrayRef, AsArray, Decimal128Array, Float64Array};
+use arrow::buffer::NullBuffer;
 use arrow::datatypes::{DataType, Field, FieldRef, Float64Type, Int64Type};
 use datafusion::common::{Result, ScalarValue, internal_err};
 use datafusion::logical_expr::{
     ColumnarValue, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility,
 };
-use meridian_types::numeric;
+use meridian_types::numeric::{self, RoundingMode};
 use meridian_types::sqlstate::NUMERIC_VALUE_OUT_OF_RANGE;
 
 use crate::failures::{function_error, no_such_function};
-use crate::number::numerics::{NumericColumn, UNLIMITED, collect, each, numeric_error};
+use crate::number::numerics::{NumericColumn, UNLIMITED, compute, each, numeric_error};
 
 const DIGITS_MAX: i64 = 38;
 
@@ -113,14 +114,17 @@ impl ScalarUDFImpl for Rounding {
 impl Rounding {
     fn unlimited(&self, values: &ArrayRef, digits: Option<&ArrayRef>) -> Result<ArrayRef> {
         let round = if self.truncates { numeric::truncate } else { numeric::round };
-        let Some(digits) = digits else { return each(values, |value| round(&value, 0)) };
-        let (numbers, digits) = (NumericColumn::of(values)?, digits.as_primitive::<Int64Type>());
-        collect((0..values.len()).map(|row| {
-            if values.is_null(row) || digits.is_null(row) {
-                return Ok(None);
-            }
-            round(&numbers.value(row)?, digits.value(row)).map(Some).map_err(numeric_error)
-        }))
+        let mode = if self.truncates { RoundingMode::TowardsZero } else { RoundingMode::Nearest };
+        let Some(digits) = digits else {
+            return each(values, |value| value.rounded(0, mode), |value| round(&value, 0));
+        };
+
+        let nulls = NullBuffer::union(values.nulls(), digits.nulls());
+        let numbers = NumericColumn::of(values)?;
+        let digits = digits.as_primitive::<Int64Type>().values();
+
+        let general = |row: usize| round(&numbers.value(row)?, digits[row]).map_err(numeric_error);
+        compute(values.len(), nulls, |row| numbers.short(row)?.rounded(digits[row], mode), &general)
     }
 
     fn decimals(&self, values: &Decimal128Array, digits: Option<&ArrayRef>, scale: i8) -> Result<Decimal128Array> {

@@ -17,7 +17,7 @@ pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
     static LEAST: &[FunctionForm] =
         &[FunctionForm::new(&[Exact], Integer, |columns| scales(&columns[0], scale_min)).total()];
     static TRIM: &[FunctionForm] =
-        &[FunctionForm::new(&[Exact], Unlimited, |columns| each(&columns[0], trimmed)).total()];
+        &[FunctionForm::new(&[Exact], Unlimited, |columns| each(&columns[0], |_| None, trimmed)).total()];
     of_forms(&[("scale", SCALE), ("min_scale", LEAST), ("trim_scale", TRIM)])
 }
 

@@ -148,9 +148,7 @@ impl Numeric {
             return Err(NumericError::RootOfNegative);
         }
         let Self::Finite(value) = self else { return Ok(self.clone()) };
-        let (weight, _) = leading_group(value);
-        let whole_digits = (weight + 1) * GROUP_DIGITS / 2 - 1;
-        let scale = result_scale(SIGNIFICANT_DIGITS_MIN - whole_digits, value.scale, 0);
+        let scale = root_scale(leading_group(value).0, value.scale);
         // The root is calculated with one digit more than is shown. That digit decides the rounding, since the root is
         // never exactly halfway unless it ends there.
         let digits = value.digits.times_power(2 * (scale + 1) - value.scale);
@@ -188,9 +186,20 @@ fn result_scale(wanted: i64, left: u32, right: u32) -> u32 {
 
 /// `select_div_scale`: at least 16 significant digits, and at least as many behind the point as either number has.
 fn quotient_scale(dividend: &Decimal, divisor: &Decimal) -> u32 {
-    let ((left, first), (right, second)) = (leading_group(dividend), leading_group(divisor));
+    let wanted = quotient_scale_of_groups(leading_group(dividend), leading_group(divisor));
+    result_scale(wanted.into(), dividend.scale, divisor.scale)
+}
+
+/// The scale that gives a quotient 16 significant digits, from the leading groups of the dividend and the divisor.
+pub(super) fn quotient_scale_of_groups((left, first): (i64, u32), (right, second): (i64, u32)) -> u32 {
     let weight = left - right - i64::from(first <= second);
-    result_scale(SIGNIFICANT_DIGITS_MIN - weight * GROUP_DIGITS, dividend.scale, divisor.scale)
+    result_scale(SIGNIFICANT_DIGITS_MIN - weight * GROUP_DIGITS, 0, 0)
+}
+
+/// The scale of the root of a number whose leading group has the place `weight`.
+pub(super) fn root_scale(weight: i64, scale: u32) -> u32 {
+    let whole_digits = (weight + 1) * GROUP_DIGITS / 2 - 1;
+    result_scale(SIGNIFICANT_DIGITS_MIN - whole_digits, scale, 0)
 }
 
 fn quotient(dividend: &Decimal, divisor: &Decimal, scale: u32) -> Decimal {

@@ -1,28 +1,8 @@
-//! The byte string of a numeric. It begins with a key, whose bytes are inverted for a negative number:
-//!
-//! ```text
-//! 0x80                                     zero
-//! | head | exponent | pairs ... | 0 |      other numbers: 0.`pairs` x 100^exponent, the first and last pair not 0
-//! ```
-//!
-//! A pair is two decimal digits, plus 1. The head encodes an exponent from -31 to 91. A smaller exponent follows the
-//! head 0x81 in two bytes, a greater one follows 0xfd in three. 0xfe is infinity, 0xff NaN. After the key comes the
-//! number of zeros that are shown behind the last digit, if there are any. It takes one byte, or 0xff and two bytes.
+//! Reads and writes the byte strings of numerics of any length. `layout` describes them.
 
-use super::{BigNatural, Decimal, Numeric};
+use super::layout::{EXPONENT_MAX, EXPONENT_MIN, HUGE, INFINITY, MANY_ZEROS, NAN, TINY, TINY_BIAS, ZERO};
+use super::{BigNatural, Decimal, Numeric, ShortNumeric};
 
-const ZERO: u8 = 0x80;
-const TINY: u8 = 0x81;
-const HUGE: u8 = 0xfd;
-const INFINITY: u8 = 0xfe;
-const NAN: u8 = 0xff;
-/// Exponent of the first head after [`TINY`].
-const EXPONENT_MIN: i64 = -31;
-const EXPONENT_MAX: i64 = EXPONENT_MIN + (HUGE - TINY) as i64 - 2;
-/// Bias of smaller exponents. None of them is below -8192.
-const TINY_BIAS: i64 = 0x8000;
-/// Marks that two bytes with the number of zeros follow.
-const MANY_ZEROS: u8 = 0xff;
 /// Most pairs whose value fits a `u128`.
 const SMALL_PAIRS: usize = 19;
 
@@ -34,46 +14,10 @@ pub fn encode(value: &Numeric, out: &mut Vec<u8>) {
         Numeric::NaN => return out.push(NAN),
         Numeric::Finite(decimal) => decimal,
     };
-    match decimal.to_i128().map(i64::try_from) {
-        Some(Ok(digits)) if encode_small(digits, decimal.scale, out) => {}
-        _ => encode_digits(decimal.is_negative, decimal.digits.to_digits(), decimal.scale, out),
+    match ShortNumeric::of_decimal(decimal) {
+        Some(short) => short.encode(out),
+        None => encode_digits(decimal.is_negative, decimal.digits.to_digits(), decimal.scale, out),
     }
-}
-
-/// The fast path of [`encode`] for `digits` x 10^-`scale`. False: it does not apply, and nothing was appended.
-pub fn encode_small(digits: i64, scale: u32, out: &mut Vec<u8>) -> bool {
-    let paired = digits.unsigned_abs().checked_mul(if scale % 2 == 1 { 10 } else { 1 });
-    let Some(mut rest) = paired.filter(|paired| *paired > 0) else { return false };
-    let mut pairs_behind = i64::from(scale.div_ceil(2));
-    while rest % 100 == 0 {
-        (rest, pairs_behind) = (rest / 100, pairs_behind - 1);
-    }
-    let shown = u32::try_from(2 * pairs_behind - i64::from(rest % 10 == 0)).unwrap_or(0);
-    let (mut pairs, mut first) = ([0; 11], 10);
-    while rest > 0 {
-        first -= 1;
-        (pairs[first], rest) = ((rest % 100) as u8 + 1, rest / 100);
-    }
-    let start = out.len();
-    encode_exponent(10 - first as i64 - pairs_behind, out);
-    out.extend_from_slice(&pairs[first..]);
-    if digits < 0 {
-        out[start..].iter_mut().for_each(|byte| *byte = !*byte);
-    }
-    encode_zeros(scale - shown, out);
-    true
-}
-
-/// The fast path of [`decode`]: the digits and the scale of a finite number, if it has few digits.
-#[must_use]
-pub fn decode_small(bytes: &[u8]) -> Option<(i64, u32)> {
-    let view = EncodedNumeric::of(bytes).filter(|view| view.kind == NumericClass::Finite && view.pairs.len() <= 9)?;
-    let (digits, scale) = (view.pairs().fold(0, |value, pair| value * 100 + i64::from(pair)), view.scale());
-    let digits = match i64::from(scale) - 2 * (view.pairs.len() as i64 - view.exponent) {
-        -1 => digits / 10,
-        shift => digits.checked_mul(10_i64.checked_pow(shift.try_into().ok()?)?)?,
-    };
-    Some((if view.mask == 0 { digits } else { -digits }, scale))
 }
 
 /// Appends the byte string of `digits` x 10^-`scale`. Digits are values from 0 to 9, the first one not 0; zero has
@@ -208,6 +152,10 @@ pub fn split_key(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
 /// Decodes a byte string; `None` if it is not one of a numeric.
 #[must_use]
 pub fn decode(bytes: &[u8]) -> Option<Numeric> {
+    if let Some(short) = ShortNumeric::decode(bytes) {
+        return Some(short.into());
+    }
+
     let view = EncodedNumeric::of(bytes)?;
     match (view.kind, view.mask) {
         (NumericClass::NaN, _) => return Some(Numeric::NaN),
@@ -257,27 +205,5 @@ pub fn write_text(bytes: &[u8], out: &mut Vec<u8>) {
         out.push(b'.');
         let leading = std::iter::repeat_n(b'0', 2 * view.exponent.min(0).unsigned_abs() as usize);
         out.extend(leading.chain(digits).chain(std::iter::repeat(b'0')).take(scale));
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn fast_paths_agree_with_the_general_ones() {
-        let powers = (0..19).map(|exponent| 10_i64.pow(exponent));
-        let large = powers.flat_map(|power| [power - 1, power, -power - 1, 7 * power]);
-        for digits in (-1200..1200).chain(large).chain([i64::MIN, i64::MAX]) {
-            for scale in (0..8).chain([19, 20, 70, 301, 16_383]) {
-                let decimal = Decimal::new(digits < 0, u128::from(digits.unsigned_abs()).into(), scale);
-                let (mut fast, mut general) = (Vec::new(), Vec::new());
-                encode_digits(digits < 0, decimal.digits.to_digits(), scale, &mut general);
-                encode(&Numeric::Finite(decimal), &mut fast);
-                assert_eq!(fast, general, "{digits} {scale}");
-                let may_decline = digits.unsigned_abs() > 1 << 53 || scale > 18;
-                assert!(decode_small(&fast).map_or(may_decline, |small| small == (digits, scale)), "{digits} {scale}");
-            }
-        }
     }
 }

@@ -233,10 +233,14 @@ impl BigNatural {
     /// The whole part of the square root, by Newton's method from above.
     #[must_use]
     pub fn square_root(&self) -> Self {
-        if self.is_zero() {
-            return Self::zero();
+        if let Size::Small(value) = self.0 {
+            return Self::from(value.isqrt());
         }
-        let mut root = Self::power_of_ten(u32::try_from(self.digit_count().div_ceil(2)).unwrap_or(u32::MAX));
+
+        // The root of the leading digits has 18 correct ones, and each step doubles them.
+        let zeros = (self.digit_count() as u32 - POWER_MAX).div_ceil(2);
+        let leading = self.divided_by(&Self::power_of_ten(2 * zeros)).0;
+        let mut root = leading.square_root().plus(&Self::from(1)).times_power(zeros);
         loop {
             let next = root.plus(&self.divided_by(&root).0).divided_by(&Self::from(2)).0;
             if next >= root {

@@ -9,6 +9,7 @@ use arrow::datatypes::{DataType, Field};
 use datafusion::common::{Column, DFSchema, ScalarValue};
 use datafusion::logical_expr::type_coercion::binary::BinaryTypeCoercer;
 use datafusion::logical_expr::{Expr, ExprSchemable, Operator, binary_expr};
+use meridian_fragment::FIT_NUMERIC;
 use meridian_hyperfunctions::SUMMED_DIGITS_MAX;
 use meridian_hyperfunctions::arithmetic::decimal_to_double;
 use meridian_hyperfunctions::decimals::result_type;
@@ -138,7 +139,8 @@ impl QueryLowering<'_> {
             _ if !to.value_type.is_integer() => value.arrow_cast(&wanted.arrow()),
             _ if from.is_floating() => self.kernel("round_half_even", vec![value])?.arrow_cast(&wanted.arrow()),
             _ if from == UNLIMITED => {
-                self.by_digits(value, SqlType::Numeric(Some((NUMERIC_DIGITS_MAX, 0)))).arrow_cast(&wanted.arrow())
+                let whole = LoweredExpr::constant(ScalarValue::Decimal128(None, NUMERIC_DIGITS_MAX, 0));
+                self.invoke(&FIT_NUMERIC, vec![value, whole])?.arrow_cast(&wanted.arrow())
             }
             // Arrow cuts fractions off. A cast to a decimal without them rounds.
             _ if is_fraction => {

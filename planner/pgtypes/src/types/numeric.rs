@@ -5,7 +5,7 @@
 //! there, since PostgreSQL would keep all its digits.
 
 use bytes::{BufMut, BytesMut};
-use meridian_proto::numeric::{Numeric, SCALE_MAX, WHOLE_DIGITS_MAX, decode, encode, encode_digits, write_text};
+use meridian_proto::numeric::{Numeric, SCALE_MAX, ShortNumeric, WHOLE_DIGITS_MAX, decode, encode, encode_digits, write_text};
 use meridian_proto::sqlstate::{INVALID_BINARY_REPRESENTATION, NUMERIC_VALUE_OUT_OF_RANGE};
 use meridian_proto::types::{NUMERIC_DIGITS_MAX, NUMERIC_UNLIMITED};
 
@@ -125,6 +125,11 @@ fn exponent(text: &[u8]) -> Option<i64> {
 
 /// Parses a literal and appends its byte string.
 pub(crate) fn parse_unlimited(input: &[u8], out: &mut Vec<u8>) -> Result<(), ValueError> {
+    if let Some(short) = ShortNumeric::parse(input) {
+        short.encode(out);
+        return Ok(());
+    }
+
     let trimmed = trim(input);
     let word = trimmed.strip_prefix(b"-").or_else(|| trimmed.strip_prefix(b"+")).unwrap_or(trimmed);
     if is_word(word, word.len() != trimmed.len()) {
