@@ -2,7 +2,7 @@
 //! `jsonb_object_agg` from its arrays of keys and values. The planner has already converted each value to jsonb, and
 //! each key to text.
 
-use std::collections::BTreeMap;
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use arrow::array::{Array, ArrayRef, AsArray, ListArray, StringArray};
@@ -11,7 +11,8 @@ use datafusion::logical_expr::ScalarUDF;
 use meridian_types::arrays::ArrayLayout;
 use meridian_types::sqlstate::{ARRAY_SUBSCRIPT_ERROR, INVALID_PARAMETER_VALUE, NULL_VALUE_NOT_ALLOWED};
 
-use super::value::write_string;
+use super::get::strings_in;
+use super::value::{needs_escapes, write_string};
 use crate::failures::function_error;
 use crate::form::{FormType, FunctionForm, functions as of_forms, strings_of};
 use crate::string_budget::BudgetedStringBuilder;
@@ -68,8 +69,8 @@ fn objects(columns: &[ArrayRef]) -> Result<ArrayRef> {
     }
     let values: Vec<_> = columns.iter().map(strings_of).collect();
     let mut made = BudgetedStringBuilder::with_rows(columns[0].len());
+    let mut object = Object::default();
     for row in 0..columns[0].len() {
-        let mut object = Object::default();
         for (place, pair) in values.chunks_exact(2).enumerate() {
             if pair[0].is_null(row) {
                 return Err(function_error(
@@ -77,34 +78,42 @@ fn objects(columns: &[ArrayRef]) -> Result<ArrayRef> {
                     format!("argument {}: key must not be null", place * 2 + 1),
                 ));
             }
-            object.insert(pair[0].value(row), value_of(pair[1], row).to_owned());
+            object.insert(pair[0].value(row), value_of(pair[1], row));
         }
         object.write(&mut made)?;
     }
     made.finish()
 }
 
-/// The members in the order of the normal form. Among equal keys, the last one wins.
+/// The keys and values of an object, in the order of their arrival.
 #[derive(Default)]
-struct Object(BTreeMap<(usize, String), String>);
+struct Object<'a>(Vec<(&'a str, Cow<'a, str>)>);
 
-impl Object {
-    fn insert(&mut self, key: &str, value: String) {
-        self.0.insert((key.len(), key.to_owned()), value);
+impl<'a> Object<'a> {
+    fn insert(&mut self, key: &'a str, value: impl Into<Cow<'a, str>>) {
+        self.0.push((key, value.into()));
     }
 
-    fn write(&self, out: &mut BudgetedStringBuilder) -> Result<()> {
+    /// Writes the normal form, and leaves the object empty. Among equal keys, the last one wins.
+    fn write(&mut self, out: &mut BudgetedStringBuilder) -> Result<()> {
+        self.0.sort_by_key(|(key, _)| (key.len(), *key));
+
         out.push("{")?;
-        let mut quoted = String::new();
-        for (place, ((_, key), value)) in self.0.iter().enumerate() {
-            quoted.clear();
-            write_string(key, &mut quoted);
-            for part in [if place > 0 { ", " } else { "" }, &quoted, ": ", value] {
-                out.push(part)?;
+        for (place, equal) in self.0.chunk_by(|one, other| one.0 == other.0).enumerate() {
+            let (key, ref value) = equal[equal.len() - 1];
+            out.push(if place > 0 { ", " } else { "" })?;
+            if needs_escapes(key) {
+                out.push(&string_of(Some(key)))?;
+            } else {
+                ["\"", key, "\""].into_iter().try_for_each(|part| out.push(part))?;
             }
+            out.push(": ")?;
+            out.push(value)?;
         }
         out.push("}")?;
+
         out.end_value();
+        self.0.clear();
         Ok(())
     }
 }
@@ -151,11 +160,11 @@ pub(super) fn keys_and_values(lists: &ListArray, row: usize) -> Result<Vec<Optio
 fn of_keys_and_strings(columns: &[ArrayRef]) -> Result<ArrayRef> {
     let (keys, values) = (columns[0].as_list::<i32>(), columns[1].as_list::<i32>());
     each_object(columns, |row, object| {
-        let (keys, values) = (keys.value(row), values.value(row));
+        let (keys, values) = (strings_in(keys, row), strings_in(values, row));
         if keys.len() != values.len() {
             return Err(function_error(ARRAY_SUBSCRIPT_ERROR, "mismatched array dimensions"));
         }
-        for (key, value) in strings_of(&keys).iter().zip(strings_of(&values)) {
+        for (key, value) in keys.zip(values) {
             object.insert(key.ok_or_else(null_key)?, string_of(value));
         }
         Ok(())
@@ -166,23 +175,23 @@ fn of_keys_and_strings(columns: &[ArrayRef]) -> Result<ArrayRef> {
 fn of_lists(columns: &[ArrayRef]) -> Result<ArrayRef> {
     let (keys, values) = (columns[0].as_list::<i32>(), columns[1].as_list::<i32>());
     each_object(columns, |row, object| {
-        let (keys, values) = (keys.value(row), values.value(row));
-        for (key, value) in strings_of(&keys).iter().zip(strings_of(&values)) {
+        let (keys, values) = (strings_in(keys, row), strings_in(values, row));
+        for (key, value) in keys.zip(values) {
             let key = key.ok_or_else(|| function_error(INVALID_PARAMETER_VALUE, "field name must not be null"))?;
-            object.insert(key, value.unwrap_or("null").to_owned());
+            object.insert(key, value.unwrap_or("null"));
         }
         Ok(())
     })
 }
 
-fn each_object(columns: &[ArrayRef], fill: impl Fn(usize, &mut Object) -> Result<()>) -> Result<ArrayRef> {
+fn each_object<'a>(columns: &'a [ArrayRef], fill: impl Fn(usize, &mut Object<'a>) -> Result<()>) -> Result<ArrayRef> {
     let mut made = BudgetedStringBuilder::with_rows(columns[0].len());
+    let mut object = Object::default();
     for row in 0..columns[0].len() {
         if columns.iter().any(|column| column.is_null(row)) {
             made.push_null();
             continue;
         }
-        let mut object = Object::default();
         fill(row, &mut object)?;
         object.write(&mut made)?;
     }

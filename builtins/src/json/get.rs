@@ -6,13 +6,14 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use arrow::array::{Array, ArrayRef, AsArray, Int32Array, ListBuilder, StringArray, StringBuilder};
+use arrow::array::{Array, ArrayRef, AsArray, Int32Array, ListArray, ListBuilder, StringArray, StringBuilder};
 use arrow::datatypes::Int64Type;
-use datafusion::common::{DataFusionError, Result};
+use datafusion::common::Result;
 use datafusion::logical_expr::ScalarUDF;
 use meridian_types::sqlstate::INVALID_PARAMETER_VALUE;
 
-use super::value::{JsonTree, QuotedString, parse, unquoted};
+use super::scan::{self, KeySearch, split_top_level};
+use super::value::unquoted;
 use crate::failures::function_error;
 use crate::form::{FormType, FunctionForm, all_valid, functions as of_forms, strings_of};
 
@@ -20,18 +21,18 @@ pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
     use FormType::{BigInt, Integer, Jsonb, Jsonbs, Text, Texts};
     static GET: &[FunctionForm] = &[
         FunctionForm::new(&[Jsonb, Text], Jsonb, |columns| members_by_key(columns, as_is)).total(),
-        FunctionForm::new(&[Jsonb, BigInt], Jsonb, |columns| found(columns, as_is, by_index)).total(),
-        FunctionForm::new(&[Jsonb, Texts], Jsonb, |columns| found(columns, as_is, by_path)).total(),
+        FunctionForm::new(&[Jsonb, BigInt], Jsonb, |columns| elements_by_index(columns, as_is)).total(),
+        FunctionForm::new(&[Jsonb, Texts], Jsonb, |columns| values_by_path(columns, as_is)).total(),
     ];
     static GET_TEXT: &[FunctionForm] = &[
         FunctionForm::new(&[Jsonb, Text], Text, |columns| members_by_key(columns, text_of)).total(),
-        FunctionForm::new(&[Jsonb, BigInt], Text, |columns| found(columns, text_of, by_index)).total(),
-        FunctionForm::new(&[Jsonb, Texts], Text, |columns| found(columns, text_of, by_path)).total(),
+        FunctionForm::new(&[Jsonb, BigInt], Text, |columns| elements_by_index(columns, text_of)).total(),
+        FunctionForm::new(&[Jsonb, Texts], Text, |columns| values_by_path(columns, text_of)).total(),
     ];
     static STEPS: &[FunctionForm] =
-        &[FunctionForm::repeated(&[Jsonb, Text], Jsonb, |columns| found(columns, as_is, by_steps)).total()];
+        &[FunctionForm::repeated(&[Jsonb, Text], Jsonb, |columns| values_by_steps(columns, as_is)).total()];
     static STEPS_TEXT: &[FunctionForm] =
-        &[FunctionForm::repeated(&[Jsonb, Text], Text, |columns| found(columns, text_of, by_steps)).total()];
+        &[FunctionForm::repeated(&[Jsonb, Text], Text, |columns| values_by_steps(columns, text_of)).total()];
     static TYPE: &[FunctionForm] = &[FunctionForm::new(&[Jsonb], Text, types).total()];
     static LENGTH: &[FunctionForm] = &[FunctionForm::new(&[Jsonb], Integer, lengths)];
     static ELEMENTS: &[FunctionForm] =
@@ -73,72 +74,56 @@ fn text_of(value: &str) -> Option<Cow<'_, str>> {
     }
 }
 
-fn found(
-    columns: &[ArrayRef],
+/// Calls `find` with the jsonb of each row without NULL.
+fn found<'a>(
+    columns: &'a [ArrayRef],
     show: JsonbFormatter,
-    find: for<'a> fn(&'a str, &[ArrayRef], usize) -> Option<&'a str>,
+    find: impl Fn(&'a str, usize) -> Option<&'a str>,
 ) -> Result<ArrayRef> {
     let texts = strings_of(&columns[0]);
-    let one = |row: usize| {
-        if all_valid(columns, row) { find(texts.value(row), &columns[1..], row).and_then(show) } else { None }
-    };
+    let has_nulls = columns.iter().any(|column| column.null_count() > 0);
+
+    let one = |row: usize| if has_nulls && !all_valid(columns, row) { None } else { show(find(texts.value(row), row)?) };
     Ok(Arc::new((0..texts.len()).map(one).collect::<StringArray>()))
 }
 
+/// The search for the first of these keys. A constant is the key of all rows.
+pub(super) fn search_for(keys: &StringArray) -> KeySearch {
+    KeySearch::new(keys.iter().flatten().next().unwrap_or_default())
+}
+
 fn members_by_key(columns: &[ArrayRef], show: JsonbFormatter) -> Result<ArrayRef> {
-    let rows = strings_of(&columns[0]).iter().zip(strings_of(&columns[1]));
-    Ok(Arc::new(rows.map(|(text, key)| show(member(text?, key?)?)).collect::<StringArray>()))
+    let keys = strings_of(&columns[1]);
+    let search = search_for(keys);
+    found(columns, show, |text, row| search.member(text, keys.value(row)))
 }
 
-fn by_index<'a>(text: &'a str, places: &[ArrayRef], row: usize) -> Option<&'a str> {
-    element(text, places[0].as_primitive::<Int64Type>().value(row))
+fn elements_by_index(columns: &[ArrayRef], show: JsonbFormatter) -> Result<ArrayRef> {
+    let indexes = columns[1].as_primitive::<Int64Type>();
+    found(columns, show, |text, row| element(text, indexes.value(row)))
 }
 
-fn by_path<'a>(text: &'a str, places: &[ArrayRef], row: usize) -> Option<&'a str> {
-    let steps = places[0].as_list::<i32>().value(row);
-    strings_of(&steps).iter().try_fold(text, |text, step| step_into(text, step?))
+fn values_by_path(columns: &[ArrayRef], show: JsonbFormatter) -> Result<ArrayRef> {
+    let paths = columns[1].as_list::<i32>();
+    let search = search_for(strings_of(paths.values()));
+    found(columns, show, |text, row| strings_in(paths, row).try_fold(text, |text, step| step_into(text, step?, &search)))
 }
 
-fn by_steps<'a>(text: &'a str, places: &[ArrayRef], row: usize) -> Option<&'a str> {
-    places.iter().try_fold(text, |text, step| step_into(text, strings_of(step).value(row)))
+fn values_by_steps(columns: &[ArrayRef], show: JsonbFormatter) -> Result<ArrayRef> {
+    let steps: Vec<_> = columns[1..].iter().map(strings_of).collect();
+    let search = search_for(steps[0]);
+    found(columns, show, |text, row| steps.iter().try_fold(text, |text, step| step_into(text, step.value(row), &search)))
 }
 
-fn step_into<'a>(text: &'a str, step: &str) -> Option<&'a str> {
-    if text.starts_with('[') { element(text, step.trim().parse().ok()?) } else { member(text, step) }
+fn step_into<'a>(text: &'a str, step: &str, search: &KeySearch) -> Option<&'a str> {
+    if text.starts_with('[') { element(text, step.trim().parse().ok()?) } else { search.member(text, step) }
 }
 
-/// The value of a key in an object.
-pub(super) fn member<'a>(text: &'a str, key: &str) -> Option<&'a str> {
-    let is_plain = key.bytes().all(|byte| byte >= b' ' && byte != b'"' && byte != b'\\');
-    let quoted = (!is_plain).then(|| QuotedString::new(key));
-    let key = quoted.as_ref().map_or(key, |quoted| &quoted.0[1..quoted.0.len() - 1]).as_bytes();
-    let (bytes, mut start) = (text.as_bytes(), 1);
-    while bytes.first() == Some(&b'{') && bytes.get(start) == Some(&b'"') {
-        let key_end = closing_quote(bytes, start)?;
-        let value_start = key_end + "\": ".len();
-        let value_end = end_of_value(bytes, value_start)?;
-        if bytes[start + 1..key_end] == *key {
-            return text.get(value_start..value_end);
-        }
-        start = value_end + ", ".len();
-    }
-    None
-}
-
-/// The position of the comma or bracket that ends the value at `place`.
-#[inline(always)]
-fn end_of_value(bytes: &[u8], mut place: usize) -> Option<usize> {
-    let mut depth = 0_usize;
-    loop {
-        match bytes.get(place)? {
-            b'"' => place = closing_quote(bytes, place)?,
-            b',' | b'}' | b']' if depth == 0 => return Some(place),
-            b'{' | b'[' => depth += 1,
-            b'}' | b']' => depth -= 1,
-            _ => {}
-        }
-        place += 1;
-    }
+/// The elements of the text[] in a row, without an array of their own.
+pub(super) fn strings_in(lists: &ListArray, row: usize) -> impl ExactSizeIterator<Item = Option<&str>> {
+    let strings = strings_of(lists.values());
+    let offsets = lists.value_offsets();
+    (offsets[row] as usize..offsets[row + 1] as usize).map(move |at| strings.is_valid(at).then(|| strings.value(at)))
 }
 
 /// An element of an array, counted from 0, or from the end if negative. A single value counts as its own first element.
@@ -149,69 +134,6 @@ fn element(text: &str, index: i64) -> Option<&str> {
     let inside = text.strip_prefix('[')?.strip_suffix(']')?;
     let index = if index < 0 { i64::try_from(split_top_level(inside).count()).ok()? + index } else { index };
     split_top_level(inside).nth(usize::try_from(index).ok()?)
-}
-
-/// Splits at commas that are neither in a string nor in a nested value.
-pub(super) fn split_top_level(text: &str) -> impl Iterator<Item = &str> {
-    let mut rest = Some(text).filter(|text| !text.is_empty());
-    std::iter::from_fn(move || {
-        let text = rest?;
-        let (mut depth, mut place) = (0_usize, 0);
-        while place < text.len() {
-            match text.as_bytes()[place] {
-                b'"' => {
-                    place += string_end(&text[place..])?;
-                    continue;
-                }
-                b'{' | b'[' => depth += 1,
-                b'}' | b']' => depth = depth.saturating_sub(1),
-                b',' if depth == 0 => {
-                    rest = Some(&text[place + 1..]);
-                    return Some(text[..place].trim_start());
-                }
-                _ => {}
-            }
-            place += 1;
-        }
-        rest = None;
-        Some(text.trim_start())
-    })
-}
-
-/// The position after the string at the start of a text.
-pub(super) fn string_end(text: &str) -> Option<usize> {
-    closing_quote(text.as_bytes(), 0).map(|quote| quote + 1)
-}
-
-#[inline(always)]
-fn closing_quote(bytes: &[u8], opening: usize) -> Option<usize> {
-    let mut place = opening + 1;
-    while place < bytes.len() {
-        if let Some(eight) = bytes[place..].first_chunk() {
-            let plain = plain_bytes(u64::from_le_bytes(*eight));
-            place += plain;
-            if plain == eight.len() {
-                continue;
-            }
-        }
-        match bytes[place] {
-            b'\\' => place += 2,
-            b'"' => return Some(place),
-            _ => place += 1,
-        }
-    }
-    None
-}
-
-/// The number of bytes in a word before the first quote or backslash. Most strings are too short for a call of memchr.
-fn plain_bytes(word: u64) -> usize {
-    const ONES: u64 = u64::MAX / 255;
-    // The lowest bit of the result lies in the first byte that equals `byte`.
-    let matches = |byte: u8| {
-        let differences = word ^ (ONES * u64::from(byte));
-        differences.wrapping_sub(ONES) & !differences & (ONES << 7)
-    };
-    (matches(b'"') | matches(b'\\')).trailing_zeros() as usize / 8
 }
 
 fn types(columns: &[ArrayRef]) -> Result<ArrayRef> {
@@ -267,35 +189,25 @@ fn elements(text: &str, take: &mut dyn FnMut(&str)) -> Result<()> {
 }
 
 fn keys(text: &str, take: &mut dyn FnMut(&str)) -> Result<()> {
-    let what = if text.starts_with('[') { "an array" } else { "a scalar" };
-    members(
-        text,
-        || function_error(INVALID_PARAMETER_VALUE, format!("cannot call jsonb_object_keys on {what}")),
-        |key, _| take(key),
-    )
+    let Some(members) = scan::members(text) else {
+        let what = if text.starts_with('[') { "an array" } else { "a scalar" };
+        return Err(function_error(INVALID_PARAMETER_VALUE, format!("cannot call jsonb_object_keys on {what}")));
+    };
+    members.for_each(|(key, _)| take(key));
+    Ok(())
 }
 
 fn values(text: &str, take: &mut dyn FnMut(&str)) -> Result<()> {
-    members(
-        text,
-        || function_error(INVALID_PARAMETER_VALUE, "cannot call jsonb_each on a non-object"),
-        |_, value| take(value),
-    )
-}
-
-fn members(text: &str, rejected: impl Fn() -> DataFusionError, mut take: impl FnMut(&str, &str)) -> Result<()> {
-    let JsonTree::Object(members) = parse(text)? else { return Err(rejected()) };
-    let mut written = String::new();
-    for (key, value) in members {
-        written.clear();
-        value.write(&mut written);
-        take(&key.0, &written);
-    }
+    let Some(members) = scan::members(text) else {
+        return Err(function_error(INVALID_PARAMETER_VALUE, "cannot call jsonb_each on a non-object"));
+    };
+    members.for_each(|(_, value)| take(value));
     Ok(())
 }
 
 #[cfg(test)]
 mod tests {
+    use super::scan::member;
     use super::*;
 
     const TEXT: &str = r#"{"a": [1, {"b": "x, \"}"}, null, 1.50], "é": {"": true}}"#;

@@ -2,6 +2,7 @@
 //! (<https://www.postgresql.org/docs/15/functions-json.html#FUNCTIONS-SQLJSON-PATH>). A path is given as a text.
 
 mod item;
+mod reach;
 mod parse;
 mod evaluate;
 
@@ -57,10 +58,12 @@ fn each<T>(
         if !all_valid(columns, row) {
             return Ok(None);
         }
-        let known = last.take().filter(|(text, _)| *text == paths.value(row));
-        let path = known.map_or_else(|| parse::parse(paths.value(row)), |(_, path)| Ok(path))?;
-        let path = &last.insert((paths.value(row), path)).1;
-        let (value, JsonTree::Object(variables)) = (parse(values.value(row))?, parse(variables.value(row))?) else {
+        let path = match &mut last {
+            Some((text, path)) if *text == paths.value(row) => &*path,
+            last => &last.insert((paths.value(row), parse::parse(paths.value(row))?)).1,
+        };
+        let value = path.reach.parse(values.value(row))?;
+        let JsonTree::Object(variables) = parse(variables.value(row))? else {
             return Err(function_error(INVALID_PARAMETER_VALUE, "\"vars\" argument is not an object"));
         };
         let (mut items, is_silent) = (Vec::new(), columns[3].as_boolean().value(row));

@@ -76,9 +76,18 @@ pub(super) fn unquoted(quoted: &str) -> Cow<'_, str> {
     Cow::Owned(text)
 }
 
+pub(super) fn needs_escapes(text: &str) -> bool {
+    text.bytes().any(|byte| byte < b' ' || byte == b'"' || byte == b'\\')
+}
+
 /// Writes a string in the normal form of jsonb.
 pub(crate) fn write_string(text: &str, out: &mut String) {
     out.push('"');
+    if !needs_escapes(text) {
+        out.push_str(text);
+        return out.push('"');
+    }
+
     for character in text.chars() {
         match character {
             '"' => out.push_str("\\\""),
@@ -98,14 +107,6 @@ pub(crate) fn write_string(text: &str, out: &mut String) {
 impl<'a> JsonTree<'a> {
     pub(crate) fn is_scalar(&self) -> bool {
         !matches!(self, Self::Array(_) | Self::Object(_))
-    }
-
-    /// Whether two scalars are equal. Numbers are compared by value.
-    pub(crate) fn equals_scalar(&self, other: &Self) -> bool {
-        match (self, other) {
-            (Self::Number(left), Self::Number(right)) => trimmed(left) == trimmed(right),
-            (left, right) => left == right,
-        }
     }
 
     pub(crate) fn write(&self, out: &mut String) {
@@ -287,8 +288,6 @@ mod tests {
 
     #[test]
     fn numbers_are_equal_by_value() {
-        assert!(JsonTree::Number("1.00").equals_scalar(&JsonTree::Number("1")));
-        assert!(!JsonTree::Number("10").equals_scalar(&JsonTree::Number("1")));
-        assert!(JsonTree::Number("0.0").equals_scalar(&JsonTree::Number("0")));
+        assert_eq!(["1.00", "10", "0.0", "-2.50"].map(trimmed), ["1", "10", "0", "-2.5"]);
     }
 }

@@ -15,7 +15,8 @@ use meridian_types::sqlstate::{
 };
 
 use super::build::keys_and_values;
-use super::get::{split_top_level, string_end};
+use super::get::strings_in;
+use super::scan::{split_top_level, string_end};
 use super::value::write_string;
 use crate::failures::{array_error, function_error};
 use crate::form::{FormType, FunctionForm, all_valid, functions as of_forms, strings_of};
@@ -148,7 +149,7 @@ fn by_index<'a>(text: &'a str, places: &[ArrayRef], row: usize) -> Result<Option
 }
 
 fn by_path<'a>(text: &'a str, places: &[ArrayRef], row: usize) -> Result<Option<&'a str>> {
-    strings_of(&places[0].as_list::<i32>().value(row)).iter().try_fold(Some(text), step_into)
+    strings_in(places[0].as_list(), row).try_fold(Some(text), step_into)
 }
 
 fn by_steps<'a>(text: &'a str, places: &[ArrayRef], row: usize) -> Result<Option<&'a str>> {

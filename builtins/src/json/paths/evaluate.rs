@@ -116,7 +116,10 @@ impl<'a> Scope<'_, 'a> {
     fn all(self, value: &PathExpr, unwraps: bool) -> Outcome<Vec<JsonItem<'a>>> {
         let mut items = Vec::new();
         self.value(value, &mut |item| {
-            items.extend(if unwraps && item.elements().is_some() { item.parts() } else { vec![item] });
+            match item.elements() {
+                Some(elements) if unwraps => items.extend(elements.iter().map(JsonItem::of)),
+                _ => items.push(item),
+            }
             Ok(())
         })?;
         Ok(items)
@@ -147,7 +150,7 @@ impl<'a> Scope<'_, 'a> {
         let is_array = item.elements().is_some();
         match (step, &item) {
             (PathAccessor::Descendants(levels), _) => self.descend(item, levels, out),
-            (PathAccessor::Method(PathMethod::Type, _), _) => out(JsonItem::Text(item.kind().to_owned())),
+            (PathAccessor::Method(PathMethod::Type, _), _) => out(JsonItem::Text(item.kind().into())),
             (PathAccessor::Method(PathMethod::Size, _), _) if is_array || self.is_lax => {
                 out(JsonItem::Number(Numeric::of_integer(item.elements().map_or(1, <[_]>::len) as i128)))
             }
@@ -163,7 +166,8 @@ impl<'a> Scope<'_, 'a> {
             _ if is_array && unwraps => item.parts().into_iter().try_for_each(|part| self.step(step, part, false, out)),
             (PathAccessor::Member(key), JsonItem::Nested(JsonTree::Object(members))) => match find_key(members, key) {
                 Ok(place) => out(JsonItem::of(&members[place].1)),
-                Err(_) => self.lacks(MEMBER_NOT_FOUND, &format!("JSON object does not contain key {}", key.0)),
+                Err(_) if self.is_lenient => Ok(()),
+                Err(_) => wrong(MEMBER_NOT_FOUND, format!("JSON object does not contain key {}", key.0)),
             },
             (PathAccessor::Member(_), _) => {
                 self.lacks(MEMBER_NOT_FOUND, "jsonpath member accessor can only be applied to an object")
@@ -242,16 +246,20 @@ impl<'a> Scope<'_, 'a> {
             },
             PathPredicate::Exists(value) => unless_wrong(self.all(value, false).map(|items| !items.is_empty())),
             PathPredicate::Compare([left, right], orders) => {
-                self.for_any(left, self.operands(right), &|left, right| Ok(compared(left, right, orders)))
+                let test = |left: &JsonItem, right: &JsonItem| Ok(compared(left, right, orders));
+                match right {
+                    PathExpr::Constant(item) => self.for_any(left, Ok(std::slice::from_ref(item)), &test),
+                    _ => self.for_any(left, self.operands(right), &test),
+                }
             }
             PathPredicate::StartsWith([text, start]) => {
                 self.for_any(text, self.all(start, false), &|text, start| match (text, start) {
-                    (JsonItem::Text(text), JsonItem::Text(start)) => Ok(Some(text.starts_with(start))),
+                    (JsonItem::Text(text), JsonItem::Text(start)) => Ok(Some(text.starts_with(&**start))),
                     _ => Ok(None),
                 })
             }
             PathPredicate::LikeRegex(text, regex) => {
-                self.for_any(text, Ok(vec![JsonItem::Null]), &|text, _| match text {
+                self.for_any(text, Ok([JsonItem::Null]), &|text, _| match text {
                     JsonItem::Text(text) => regex.is_match(text).map(Some).map_err(JsonPathError::Other),
                     _ => Ok(None),
                 })
@@ -263,12 +271,13 @@ impl<'a> Scope<'_, 'a> {
     fn for_any(
         self,
         left: &PathExpr,
-        right: Outcome<Vec<JsonItem<'a>>>,
+        right: Outcome<impl AsRef<[JsonItem<'a>]>>,
         test: &dyn Fn(&JsonItem, &JsonItem) -> Outcome<Option<bool>>,
     ) -> Outcome<Option<bool>> {
         let (Some(left), Some(right)) = (unless_wrong(self.operands(left))?, unless_wrong(right)?) else {
             return Ok(None);
         };
+        let right = right.as_ref();
         let (decisive, mut result) = (self.is_lax.then_some(true), Some(false));
         for (left, right) in left.iter().flat_map(|left| right.iter().map(move |right| (left, right))) {
             self.count()?;

@@ -1,8 +1,9 @@
 //! A value that a path has found or computed.
 
+use std::borrow::Cow;
 use std::cmp::Ordering;
 
-use meridian_types::numeric::{BigNatural, Decimal, Numeric, encode, key, write_text};
+use meridian_types::numeric::{BigNatural, Decimal, Numeric, ShortNumeric, encode, key, write_text};
 
 use crate::json::value::{JsonTree, write_string};
 
@@ -14,7 +15,7 @@ pub(super) enum JsonItem<'a> {
     Null,
     Bool(bool),
     Number(Numeric),
-    Text(String),
+    Text(Cow<'a, str>),
     /// An array or an object.
     Nested(&'a JsonTree<'a>),
 }
@@ -25,7 +26,7 @@ impl<'a> JsonItem<'a> {
             JsonTree::Null => Self::Null,
             JsonTree::Bool(value) => Self::Bool(*value),
             JsonTree::Number(digits) => number(digits).map_or(Self::Null, Self::Number),
-            JsonTree::String(text) => Self::Text(text.text().into_owned()),
+            JsonTree::String(text) => Self::Text(text.text()),
             nested => Self::Nested(nested),
         }
     }
@@ -58,7 +59,7 @@ impl<'a> JsonItem<'a> {
         match (self, other) {
             (Self::Null, Self::Null) => Some(Ordering::Equal),
             (Self::Bool(left), Self::Bool(right)) => Some(left.cmp(right)),
-            (Self::Number(left), Self::Number(right)) => Some(key(&encoded(left)).cmp(key(&encoded(right)))),
+            (Self::Number(left), Self::Number(right)) => Some(compare_numbers(left, right)),
             (Self::Text(left), Self::Text(right)) => Some(left.cmp(right)),
             _ => None,
         }
@@ -82,6 +83,16 @@ impl<'a> JsonItem<'a> {
     }
 }
 
+fn compare_numbers(left: &Numeric, right: &Numeric) -> Ordering {
+    if let (Numeric::Finite(left), Numeric::Finite(right)) = (left, right)
+        && let Some((left, right)) = ShortNumeric::of_decimal(left).zip(ShortNumeric::of_decimal(right))
+        && let Some(difference) = left.minus(right)
+    {
+        return difference.digits().cmp(&0);
+    }
+    key(&encoded(left)).cmp(key(&encoded(right)))
+}
+
 fn encoded(value: &Numeric) -> Vec<u8> {
     let mut bytes = Vec::new();
     encode(value, &mut bytes);
@@ -90,6 +101,10 @@ fn encoded(value: &Numeric) -> Vec<u8> {
 
 /// Reads digits with an optional sign, point and exponent.
 pub(super) fn number(text: &str) -> Option<Numeric> {
+    if let Some(short) = ShortNumeric::parse(text.as_bytes()) {
+        return Some(short.into());
+    }
+
     let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
     let exponent = exponent.parse::<i64>().ok().filter(|exponent| (-EXPONENT_MAX..EXPONENT_MAX).contains(exponent))?;
     let unsigned = mantissa.strip_prefix('-').unwrap_or(mantissa);

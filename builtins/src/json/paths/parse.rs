@@ -10,6 +10,7 @@ use meridian_types::sqlstate::{
 };
 
 use super::item::{JsonItem, number};
+use super::reach::PathReach;
 use crate::failures::function_error;
 use crate::json::value::QuotedString;
 use crate::text::regexp::{PgRegex, RegexOptions};
@@ -22,6 +23,7 @@ pub(super) const LAST_LEVEL: usize = usize::MAX;
 pub(super) struct ParsedJsonPath {
     pub is_strict: bool,
     pub value: PathExpr,
+    pub reach: PathReach,
 }
 
 pub(super) enum PathExpr {
@@ -99,10 +101,10 @@ pub(super) fn parse(text: &str) -> Result<ParsedJsonPath> {
             format!("invalid input syntax for type jsonpath: \"{text}\""),
         ));
     }
-    let mut parser = Parser { rest: text.trim_start(), depth: 0, is_in_filter: false, is_in_subscript: false };
+    let mut parser = Parser { rest: text.trim_start(), depth: 0, is_in_filter: false, is_in_subscript: false, reach: PathReach::Members(Vec::new()) };
     let is_strict = !parser.eat_word("lax") && parser.eat_word("strict");
     let value = parser.disjunction()?;
-    if parser.rest.is_empty() { Ok(ParsedJsonPath { is_strict, value }) } else { Err(parser.error()) }
+    if parser.rest.is_empty() { Ok(ParsedJsonPath { is_strict, value, reach: parser.reach }) } else { Err(parser.error()) }
 }
 
 struct Parser<'a> {
@@ -111,6 +113,7 @@ struct Parser<'a> {
     depth: usize,
     is_in_filter: bool,
     is_in_subscript: bool,
+    reach: PathReach,
 }
 
 impl<'a> Parser<'a> {
@@ -241,9 +244,19 @@ impl<'a> Parser<'a> {
             return Ok(PathExpr::Signed(Box::new(self.signed()?), sign));
         }
         let mut value = self.primary()?;
+        // The keys that follow a `$`, until another step comes.
+        let mut keys = matches!(value, PathExpr::Root).then(Vec::new);
         while let Some(step) = self.step()? {
             self.deepen()?;
+            match (&mut keys, &step) {
+                (Some(keys), PathAccessor::Member(key)) => keys.push(key.clone()),
+                (keys, _) => keys.take().into_iter().for_each(|keys| self.reach.add(&keys)),
+            }
             value = PathExpr::Step(Box::new(value), step);
+        }
+
+        if let Some(keys) = keys {
+            self.reach.add(&keys);
         }
         Ok(value)
     }
@@ -252,7 +265,7 @@ impl<'a> Parser<'a> {
         let misplaced = |message: &str| Err(function_error(SYNTAX_ERROR, message));
         Ok(match self.rest.as_bytes() {
             [b'(', ..] => self.parenthesized()?,
-            [b'"', ..] => PathExpr::Constant(JsonItem::Text(self.string()?)),
+            [b'"', ..] => PathExpr::Constant(JsonItem::Text(self.string()?.into())),
             [b'0'..=b'9', ..] | [b'.', b'0'..=b'9', ..] => self.number()?,
             [b'$', ..] => self.variable()?,
             [b'@', ..] if !self.is_in_filter => return misplaced("@ is not allowed in root expressions"),

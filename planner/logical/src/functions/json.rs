@@ -5,7 +5,7 @@ use std::hash::{Hash, Hasher};
 use std::iter::repeat_n;
 use std::sync::Arc;
 
-use arrow::array::{Array, ArrayRef, AsArray, ListArray};
+use arrow::array::{Array, ArrayRef, AsArray, ListArray, StringBuilder};
 use arrow::datatypes::{DataType, FieldRef};
 use bytes::BytesMut;
 use datafusion::common::{Result, ScalarValue, internal_err};
@@ -13,7 +13,7 @@ use datafusion::logical_expr::{
     ColumnarValue, Expr, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility,
 };
 use meridian_hyperfunctions::properties::Properties;
-use meridian_pgtypes::{ColumnBuilder, DateStyle, FormatSettings, ValueEncoder};
+use meridian_pgtypes::{DateStyle, FormatSettings, ValueEncoder, from_text, write_json_string};
 use meridian_planner_base::errors::external;
 use meridian_proto::SqlType;
 use meridian_proto::arrays::ArrayLayout;
@@ -79,23 +79,41 @@ impl ScalarUDFImpl for ToJson {
         let whole = matches!(argument, ColumnarValue::Scalar(_));
         let array = argument.to_array(if whole { 1 } else { args.number_rows })?;
         let values = Values::new(&self.sql_type, &array, &self.format);
-        let mut builder = ColumnBuilder::new(&self.result, array.len());
+        let mut builder = StringBuilder::new();
         let mut text = String::new();
+        let mut scratch = BytesMut::new();
         for row in 0..array.len() {
             if array.is_null(row) {
-                builder.push_null();
+                builder.append_null();
                 continue;
             }
+
             text.clear();
-            values.write(row, &mut text);
-            // `push_text` normalizes a jsonb, since a float may have an exponent.
-            builder.push_text(text.as_bytes(), &self.format).map_err(external)?;
+            values.write(row, &mut scratch, &mut text);
+            if self.needs_reading(&text) {
+                let read = from_text(&self.result, text.as_bytes(), &self.format).map_err(external)?;
+                builder.append_value(read.as_string::<i32>().value(0));
+            } else {
+                builder.append_value(&text);
+            }
         }
-        let result = builder.finish();
+
+        let result: ArrayRef = Arc::new(builder.finish());
         if whole {
             return Ok(ColumnarValue::Scalar(ScalarValue::try_from_array(&result, 0)?));
         }
         Ok(ColumnarValue::Array(result))
+    }
+}
+
+impl ToJson {
+    /// Whether a written value may lack the normal form of a jsonb.
+    fn needs_reading(&self, text: &str) -> bool {
+        match self.sql_type.innermost() {
+            SqlType::Float4 | SqlType::Float8 => text.contains('e') || text.split(['[', ']', ' ', ',']).any(|number| number == "-0"),
+            SqlType::Json => true,
+            _ => false,
+        }
     }
 }
 
@@ -124,26 +142,26 @@ impl Values {
         }
     }
 
-    fn write(&self, row: usize, out: &mut String) {
+    fn write(&self, row: usize, scratch: &mut BytesMut, out: &mut String) {
         let (Self::Plain(encoder) | Self::Booleans(encoder) | Self::Strings(encoder) | Self::Times(encoder)) = self
         else {
-            return self.write_list(row, out);
+            return self.write_list(row, scratch, out);
         };
         if encoder.is_null(row) {
             return out.push_str("null");
         }
-        let mut bytes = BytesMut::new();
-        encoder.text(row, &mut bytes);
-        let text = String::from_utf8_lossy(&bytes);
+        scratch.clear();
+        encoder.text(row, scratch);
+        let text = String::from_utf8_lossy(scratch);
         match self {
             Self::Booleans(_) => out.push_str(if text == "t" { "true" } else { "false" }),
             Self::Plain(_) if !matches!(&*text, "NaN" | "Infinity" | "-Infinity") => out.push_str(&text),
-            Self::Times(_) => out.push_str(&quoted(&xml_time(&text))),
-            _ => out.push_str(&quoted(&text)),
+            Self::Times(_) => write_time(&text, out),
+            _ => write_json_string(&text, out),
         }
     }
 
-    fn write_list(&self, row: usize, out: &mut String) {
+    fn write_list(&self, row: usize, scratch: &mut BytesMut, out: &mut String) {
         let Self::Lists(lists, values) = self else { return };
         if lists.is_null(row) {
             return out.push_str("null");
@@ -158,25 +176,22 @@ impl Values {
                 out.push_str(", ");
                 out.extend(repeat_n('[', brackets));
             }
-            values.write(element, out);
+            values.write(element, scratch, out);
         }
         out.extend(repeat_n(']', shape.depth()));
     }
 }
 
-fn quoted(text: &str) -> String {
-    serde_json::Value::from(text).to_string()
-}
-
-/// Writes a time as in XML Schema: `2024-01-02 03:04:05+01` becomes `2024-01-02T03:04:05+01:00`.
-fn xml_time(text: &str) -> String {
+/// Writes a time as a string of XML Schema: `2024-01-02 03:04:05+01` becomes `2024-01-02T03:04:05+01:00`.
+fn write_time(text: &str, out: &mut String) {
     let (time, era) = match text.strip_suffix(" BC") {
         Some(time) => (time, " BC"),
         None => (text, ""),
     };
-    let Some((date, clock)) = time.split_once(' ') else { return text.to_owned() };
+    let Some((date, clock)) = time.split_once(' ') else { return write_json_string(text, out) };
+
     let has_hours_only = clock.rfind(['+', '-']).is_some_and(|sign| clock.len() - sign == 3);
-    format!("{date}T{clock}{}{era}", if has_hours_only { ":00" } else { "" })
+    out.extend(["\"", date, "T", clock, if has_hours_only { ":00" } else { "" }, era, "\""]);
 }
 
 #[cfg(test)]
@@ -190,7 +205,7 @@ mod tests {
         let values = Values::new(sql_type, &array, &FormatSettings::default());
         let one = |row| {
             let mut text = String::new();
-            values.write(row, &mut text);
+            values.write(row, &mut BytesMut::new(), &mut text);
             text
         };
         (0..array.len()).map(one).collect()
@@ -207,6 +222,11 @@ mod tests {
 
     #[test]
     fn times_use_the_xsd_format() {
+        let xml_time = |text| {
+            let mut written = String::new();
+            write_time(text, &mut written);
+            written.trim_matches('"').to_owned()
+        };
         assert_eq!(xml_time("2024-01-02 03:04:05.6+01"), "2024-01-02T03:04:05.6+01:00");
         assert_eq!(xml_time("2024-01-02 03:04:05-05:30"), "2024-01-02T03:04:05-05:30");
         assert_eq!(xml_time("0044-03-15 00:00:00 BC"), "0044-03-15T00:00:00 BC");

@@ -320,12 +320,14 @@ impl QueryLowering<'_> {
             }
             SpecialFunction::RecordOfJson => {
                 let json = values.pop().ok_or_else(|| lost("an argument"))?;
-                self.record_of_json(json, values.first(), result)
+                let is_jsonb = call.arguments.last().is_some_and(|json| json.value_type == ExprType::Jsonb);
+self.record_of_json(json, is_jsonb, values.first(), result)
             }
             SpecialFunction::RecordsOfJson => {
                 let json = values.split_off(values.len() - 1);
                 let objects = self.kernel("verbatim_elements", json)?;
-                self.each(objects, |lowering, object| lowering.record_of_json(object, values.first(), result))
+                let is_jsonb = call.arguments.last().is_some_and(|json| json.value_type == ExprType::Jsonb);
+self.each(objects, |lowering, object| lowering.record_of_json(object, is_jsonb, values.first(), result))
             }
             SpecialFunction::Series => self.series(values, result),
             SpecialFunction::GapFill => {

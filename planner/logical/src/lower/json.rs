@@ -75,6 +75,7 @@ impl QueryLowering<'_> {
     pub(super) fn record_of_json(
         &mut self,
         json: LoweredExpr,
+        is_jsonb: bool,
         base: Option<&LoweredExpr>,
         value_type: &ExprType,
     ) -> Result<LoweredExpr> {
@@ -84,21 +85,22 @@ impl QueryLowering<'_> {
         if record.fields.is_empty() {
             return Err(SqlError::unsupported("could not determine row type for a record without fields"));
         }
-        self.once(json, |lowering, json| lowering.populate(&json, base.filter(|base| !base.is_null()), record))
+        self.once(json, |lowering, json| lowering.populate(&json, is_jsonb, base.filter(|base| !base.is_null()), record))
     }
 
     fn populate(
         &mut self,
         json: &LoweredExpr,
+        is_jsonb: bool,
         base: Option<&LoweredExpr>,
         record: &BoundRecord,
     ) -> Result<LoweredExpr> {
         let mut fields = Vec::with_capacity(record.fields.len());
         for (position, field) in record.fields.iter().enumerate() {
             let key = LoweredExpr::constant(field.name.as_str());
-            let member = self.kernel("verbatim_get", vec![json.clone(), key])?;
+            let member = self.kernel(if is_jsonb { "json_get" } else { "verbatim_get" }, vec![json.clone(), key])?;
             let is_given = member.expr.clone().is_not_null();
-            let mut value = self.value_of_json(member, field.into())?;
+            let mut value = self.value_of_json(member, is_jsonb, field.into())?;
             if let Some(base) = base {
                 let kept = self.field(base.clone(), position)?;
                 let kept = self.represent(kept, &value.data_type)?;
@@ -106,22 +108,24 @@ impl QueryLowering<'_> {
             }
             fields.push(value);
         }
-        // The keys of anything but an object are an error.
-        let is_there = self.kernel("verbatim_keys", vec![json.clone()])?.expr.is_not_null();
+        // The keys of anything but an object are an error. Unlike an OR, the comparison always asks for them.
+        let is_other = self.kernel("jsonb_typeof", vec![json.clone()])?.expr.not_eq(lit("object"));
+        let keys = self.kernel("verbatim_keys", vec![json.clone().when(is_other, None)])?;
+        let is_there = keys.expr.is_null().eq(json.expr.clone().is_not_null());
         self.row(is_there.or(lit(base.is_some())), fields)
     }
 
-    fn value_of_json(&mut self, json: LoweredExpr, to: DeclaredType<'_>) -> Result<LoweredExpr> {
+    fn value_of_json(&mut self, json: LoweredExpr, is_jsonb: bool, to: DeclaredType<'_>) -> Result<LoweredExpr> {
         let kind = self.kernel("jsonb_typeof", vec![json.clone()])?.expr;
         let is = |name: &str| kind.clone().eq(lit(name));
         let no_path = LoweredExpr::constant(ScalarValue::List(ScalarValue::new_list(&[], &DataType::Utf8, true)));
         let text = self.kernel("verbatim_get_text", vec![json.clone(), no_path])?;
         match (to.value_type, to.element()) {
             (ExprType::Json | ExprType::Jsonb, _) => self.input(json.when(!is("null"), None), to),
-            (ExprType::Record(_), _) => self.record_of_json(json.when(!is("null"), None), None, to.value_type),
+            (ExprType::Record(_), _) => self.record_of_json(json.when(!is("null"), None), is_jsonb, None, to.value_type),
             (_, Some(element)) => {
                 let elements = self.kernel("verbatim_nested_elements", vec![json])?;
-                let listed = self.each(elements, |lowering, member| lowering.value_of_json(member, element))?;
+                let listed = self.each(elements, |lowering, member| lowering.value_of_json(member, is_jsonb, element))?;
                 let read = self.input(text, to)?;
                 let read = self.represent(read, &listed.data_type)?;
                 Ok(listed.when(is("array"), Some(read)))
