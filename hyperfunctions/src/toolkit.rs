@@ -12,6 +12,7 @@ mod hyperloglog;
 mod sketch;
 mod tdigest;
 mod states;
+mod state_rows;
 mod heartbeats;
 mod extremes;
 mod frequencies;
@@ -23,7 +24,9 @@ mod edges;
 mod timelines;
 mod liveness;
 mod rankings;
+mod batch;
 mod makers;
+mod accumulators;
 mod aggregates;
 
 use std::sync::Arc;

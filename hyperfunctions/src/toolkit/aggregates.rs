@@ -1,20 +1,18 @@
-//! The aggregates that make summaries. The state that data nodes send is itself a list of summaries.
+//! The aggregates that make summaries.
 
 use std::sync::Arc;
 
-use arrow::array::{Array, ArrayRef, AsArray};
 use arrow::datatypes::{DataType, Field, FieldRef};
-use datafusion::common::{Result, ScalarValue, not_impl_err};
+use datafusion::common::{Result, not_impl_err};
 use datafusion::logical_expr::function::{AccumulatorArgs, StateFieldsArgs};
 use datafusion::logical_expr::utils::{AggregateOrderSensitivity, format_state_name};
-use datafusion::logical_expr::{Accumulator, AggregateUDF, AggregateUDFImpl, Signature, Volatility};
+use datafusion::logical_expr::{Accumulator, AggregateUDF, AggregateUDFImpl, GroupsAccumulator, Signature, Volatility};
 use meridian_builtins::failures::no_such_function;
 use meridian_builtins::form::FormType::{self, Any, BigInt, Bytes, Double, Interval, Text, Timestamptz};
 use meridian_builtins::number::numerics::UNLIMITED;
 
+use super::accumulators::{GroupedSummaries, SummaryAccumulator};
 use super::makers::SummaryKind;
-use super::states::StateTimeline;
-use super::summary::ToolkitSummary;
 
 /// The arguments of each form of an aggregate.
 type Forms = &'static [&'static [FormType]];
@@ -104,84 +102,18 @@ impl AggregateUDFImpl for ToolkitAggregate {
         if args.is_distinct {
             return not_impl_err!("DISTINCT in {}", self.name);
         }
-        Ok(Box::new(SummaryAccumulator { maker: self.maker, parts: Vec::new(), timeline_bytes: 0 }))
+        Ok(Box::new(SummaryAccumulator::new(self.maker)))
+    }
+
+    fn groups_accumulator_supported(&self, args: AccumulatorArgs) -> bool {
+        !args.is_distinct && (self.maker == SummaryKind::Rollup || self.maker.grows_in_place(args.exprs.len()))
+    }
+
+    fn create_groups_accumulator(&self, _args: AccumulatorArgs) -> Result<Box<dyn GroupsAccumulator>> {
+        Ok(Box::new(GroupedSummaries::new(self.maker)))
     }
 
     fn order_sensitivity(&self) -> AggregateOrderSensitivity {
         AggregateOrderSensitivity::Insensitive
     }
-}
-
-#[derive(Debug)]
-struct SummaryAccumulator {
-    maker: SummaryKind,
-    /// One summary, or several that wait to be joined in the order of time.
-    parts: Vec<ToolkitSummary>,
-    /// Memory of the periods in all parts.
-    timeline_bytes: usize,
-}
-
-impl SummaryAccumulator {
-    fn add(&mut self, summary: ToolkitSummary) -> Result<()> {
-        if let ToolkitSummary::Timeline(timeline) | ToolkitSummary::StateRows(timeline) = &summary {
-            self.timeline_bytes += timeline.heap_bytes();
-        }
-        match self.parts.last_mut().filter(|_| summary.ends().is_none()) {
-            Some(last) => last.join(summary)?,
-            None => self.parts.push(summary),
-        }
-        Ok(())
-    }
-}
-
-impl Accumulator for SummaryAccumulator {
-    fn update_batch(&mut self, columns: &[ArrayRef]) -> Result<()> {
-        match self.maker {
-            SummaryKind::Rollup => self.merge_batch(columns),
-            _ if columns.iter().any(|column| column.is_empty()) => Ok(()),
-            maker => maker.summarize(columns)?.map_or(Ok(()), |summary| self.add(summary)),
-        }
-    }
-
-    fn merge_batch(&mut self, states: &[ArrayRef]) -> Result<()> {
-        for mut bytes in states[0].as_binary::<i32>().iter().flatten() {
-            while !bytes.is_empty() {
-                self.add(ToolkitSummary::read(&mut bytes)?)?;
-            }
-        }
-        Ok(())
-    }
-
-    fn state(&mut self) -> Result<Vec<ScalarValue>> {
-        Ok(vec![encoded(&self.parts)])
-    }
-
-    /// Keeps the state, since a window evaluates it for each row.
-    fn evaluate(&mut self) -> Result<ScalarValue> {
-        match self.parts.as_mut_slice() {
-            [ToolkitSummary::Points(points)] => return Ok(encoded(self.maker.finish(points)?.as_slice())),
-            [ToolkitSummary::StateRows(rows)] => {
-                return Ok(encoded(&[ToolkitSummary::Timeline(StateTimeline::of_rows(&mut rows.periods)?)]));
-            }
-            _ => self.parts.sort_by_key(ToolkitSummary::ends),
-        }
-        let mut parts = self.parts.iter().cloned();
-        let Some(mut whole) = parts.next() else { return Ok(ScalarValue::Binary(None)) };
-        parts.try_for_each(|part| whole.join(part))?;
-        whole.compact();
-        Ok(encoded(&[whole]))
-    }
-
-    fn size(&self) -> usize {
-        size_of_val(self)
-            + self.parts.capacity() * size_of::<ToolkitSummary>()
-            + self.timeline_bytes
-            + self.parts.first().map_or(0, ToolkitSummary::heap_bytes)
-    }
-}
-
-fn encoded(summaries: &[ToolkitSummary]) -> ScalarValue {
-    let mut bytes = Vec::new();
-    summaries.iter().for_each(|summary| summary.write(&mut bytes));
-    ScalarValue::Binary(Some(bytes))
 }

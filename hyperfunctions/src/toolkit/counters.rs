@@ -7,7 +7,7 @@ use meridian_proto::sqlstate::INVALID_PARAMETER_VALUE;
 use prost::Message;
 
 use super::points::{SummaryBounds, TimePoint, US_PER_SECOND};
-use super::statistics::{BivariateStats, UnivariateStats};
+use super::statistics::{BivariateStats, TWO_PASS_VALUES_MIN, UnivariateStats};
 
 /// The time from which a trend counts its seconds: the year 2000, as in the toolkit.
 pub(super) const TREND_ORIGIN: TimePoint = TimePoint { time: 946_684_800_000_000, value: 0.0 };
@@ -61,6 +61,41 @@ impl CounterAgg {
         let [y, x] = [point.value, TREND_ORIGIN.seconds_to(point)].map(UnivariateStats::without_shape);
         let (first, trend) = (point, Some(BivariateStats::of(y, x)));
         Self { first, second: point, penultimate: point, last: point, elements: 1, trend, is_gauge, ..Self::default() }
+    }
+
+    /// The summary of points with ascending times; `None` if there are none.
+    pub(super) fn of_points(points: &[TimePoint], is_gauge: bool) -> Option<Self> {
+        Self::in_two_passes(points, is_gauge).or_else(|| Self::point_by_point(points, is_gauge))
+    }
+
+    fn point_by_point(points: &[TimePoint], is_gauge: bool) -> Option<Self> {
+        points.iter().map(|point| Self::of(*point, is_gauge)).reduce(|own, later| own.followed_by(&later))
+    }
+
+    /// `None` for few points, and if a sum of the trend is not finite.
+    fn in_two_passes(points: &[TimePoint], is_gauge: bool) -> Option<Self> {
+        let (&[first, second, .., penultimate, last], true) = (points, points.len() >= TWO_PASS_VALUES_MIN) else {
+            return None;
+        };
+        let elements = points.len() as i64;
+        let mut counter = Self { first, second, penultimate, last, elements, is_gauge, ..Self::default() };
+
+        let mut raised = Vec::with_capacity(points.len());
+        raised.push(first.value);
+        for (before, point) in points.iter().zip(&points[1..]) {
+            if counter.is_reset(*before, *point) {
+                counter.reset_sum += before.value;
+                counter.resets += 1;
+            }
+            counter.changes += i64::from(point.value != before.value);
+            raised.push(point.value + counter.reset_sum);
+        }
+
+        let seconds: Vec<f64> = points.iter().map(|point| TREND_ORIGIN.seconds_to(*point)).collect();
+        let mut trend = BivariateStats::in_two_passes(&raised, &seconds)?;
+        trend.x.shape = None;
+        trend.y.shape = None;
+        Some(Self { trend: Some(trend), ..counter })
     }
 
     pub(super) fn followed_by(&self, later: &Self) -> Self {
@@ -145,4 +180,28 @@ impl TimeWeightAgg {
 
 fn per_second(amount: f64, first: TimePoint, last: TimePoint) -> Option<f64> {
     (first.time < last.time).then(|| amount / first.seconds_to(last))
+}
+
+#[cfg(test)]
+mod tests {
+    use rand_chacha::ChaCha8Rng;
+    use rand_chacha::rand_core::{RngCore, SeedableRng};
+
+    use super::*;
+
+    #[test]
+    fn two_passes_give_the_counter_of_single_points() {
+        let mut random = ChaCha8Rng::seed_from_u64(1);
+        for count in TWO_PASS_VALUES_MIN as i64..150 {
+            let point = |at: i64| TimePoint { time: at * 60_000_000, value: (at + i64::from(random.next_u32() % 4)) as f64 };
+            let points: Vec<TimePoint> = (0..count).map(point).collect();
+
+            let is_gauge = count % 2 == 0;
+            let mut found = CounterAgg::in_two_passes(&points, is_gauge).unwrap();
+            let mut expected = CounterAgg::point_by_point(&points, is_gauge).unwrap();
+            let slopes = [&mut found, &mut expected].map(|counter| counter.trend.take().unwrap().slope().unwrap());
+            assert_eq!(found, expected);
+            assert!((slopes[0] / slopes[1] - 1.0).abs() < 1e-6, "{slopes:?}");
+        }
+    }
 }

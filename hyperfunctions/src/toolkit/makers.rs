@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::hash::Hash;
+use std::ops::Range;
 use std::sync::Arc;
 
 use arrow::array::{Array, ArrayRef, AsArray};
@@ -15,7 +16,7 @@ use meridian_builtins::number::numerics::{UNLIMITED, keys};
 use meridian_proto::row_hash::value_hashes;
 use meridian_proto::sqlstate::{FEATURE_NOT_SUPPORTED, INVALID_PARAMETER_VALUE, NULL_VALUE_NOT_ALLOWED};
 
-use super::candle::CandlestickSummary;
+use super::batch::SummaryBatch;
 use super::counters::{CounterAgg, TimeWeightAgg};
 use super::extremes::{ExtremeEntry, ExtremeValues, ValueType, float_key};
 use super::frequencies::{FrequencySketch, SKEW_DEFAULT};
@@ -25,11 +26,10 @@ use super::points::{LTTB_POINTS_MIN, PointSeries, SummaryBounds, TimePoint};
 use super::reading::span_at;
 use super::sketch::{BUCKETS_DEFAULT, ERROR_DEFAULT, PercentileSketch};
 use super::smoothing::smoothed;
-use super::states::{StatePeriod, StateTimeline};
+use super::state_rows::StateRows;
 use super::statistics::{BivariateStats, UnivariateStats};
 use super::summary::ToolkitSummary;
 use super::tdigest::TDigestSketch;
-use super::timelines::state_in;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum SummaryKind {
@@ -53,33 +53,105 @@ pub(super) enum SummaryKind {
 }
 
 impl SummaryKind {
-    /// The summary of some rows; `None` if they give nothing to keep. Parameters are taken from the first row.
-    pub(super) fn summarize(self, columns: &[ArrayRef]) -> Result<Option<ToolkitSummary>> {
+    /// The arguments with doubles in place of numerics without limits, which Arrow cannot cast.
+    pub(super) fn convert(self, columns: &[ArrayRef]) -> Result<Vec<ArrayRef>> {
         let converted = |column: &ArrayRef| match column.data_type() {
             &UNLIMITED if self != Self::Distinct => doubles(column),
             _ => Ok(Arc::clone(column)),
         };
-        let columns = columns.iter().map(converted).collect::<Result<Vec<_>>>()?;
-        Ok(match (self, columns.as_slice()) {
-            (Self::Counter | Self::Gauge, [times, values]) => gathered(times, values, PointSeries::default()),
-            (Self::Counter | Self::Gauge, [times, values, ranges]) => {
+        columns.iter().map(converted).collect()
+    }
+
+    /// Whether the form with so many arguments adds single rows to its summary cheaply. A counter's bounds may differ
+    /// between rows, and a sketch of a chosen size may have too many buckets to move them for each row.
+    pub(super) fn grows_in_place(self, argument_count: usize) -> bool {
+        match self {
+            Self::Counter | Self::Gauge => argument_count == 2,
+            Self::Sketch => argument_count == 1,
+            Self::States | Self::TimeWeight | Self::Lttb | Self::Smooth | Self::Candle | Self::Statistics => true,
+            _ => false,
+        }
+    }
+
+    /// The converted arguments of an aggregate whose summary grows in place.
+    pub(super) fn read_batch(self, columns: &[ArrayRef]) -> Option<SummaryBatch<'_>> {
+        Some(match (self, columns) {
+            (Self::Counter | Self::Gauge, [times, values, ..])
+            | (Self::TimeWeight, [_, times, values])
+            | (Self::Lttb | Self::Smooth, [times, values, _]) => SummaryBatch::of_points(times, values),
+            (Self::States, [times, states]) => SummaryBatch::of_states(times, states),
+            (Self::Candle, [times, prices, volumes]) => SummaryBatch::of_trades(times, prices, volumes),
+            (Self::Statistics, [ys, xs]) => SummaryBatch::of_pairs(ys, xs),
+            (Self::Statistics | Self::Sketch, [.., values]) => SummaryBatch::of_values(values),
+            _ => return None,
+        })
+    }
+
+    /// The summary of a range of rows, to which later ones can be added; `None` if they give nothing to keep.
+    pub(super) fn begin(
+        self,
+        columns: &[ArrayRef],
+        batch: &SummaryBatch,
+        rows: Range<usize>,
+    ) -> Result<Option<ToolkitSummary>> {
+        let first = batch.find_counted(rows.clone());
+        let rest = first.map_or(rows.end, |first| first + usize::from(self == Self::Candle))..rows.end;
+        let empty = match first.and_then(|first| batch.trade(first)) {
+            Some(trade) => Some(ToolkitSummary::Candle(trade)),
+            None => self.make_empty(columns, rows)?,
+        };
+
+        // Statistics of only NULLs are a summary, too.
+        let Some(mut summary) = empty.filter(|empty| first.is_some() || empty.has_only_nulls()) else { return Ok(None) };
+        batch.add_to(&mut summary, rest)?;
+        Ok(Some(summary))
+    }
+
+    /// A summary without rows, whose parameters are those of the first of these rows. A candlestick has none.
+    fn make_empty(self, columns: &[ArrayRef], rows: Range<usize>) -> Result<Option<ToolkitSummary>> {
+        let parameter = |column: &ArrayRef| column.slice(rows.start, rows.len());
+        Ok(Some(match (self, columns) {
+            (Self::Counter | Self::Gauge, [_, _]) => ToolkitSummary::Points(PointSeries::default()),
+            (Self::Counter | Self::Gauge, [_, _, ranges]) => {
+                let ranges = parameter(ranges);
                 let range = ranges.as_binary::<i32>().iter().flatten().next();
-                gathered(
-                    times,
-                    values,
-                    PointSeries { bounds: range.map_or(Ok(None), SummaryBounds::of_range)?, ..PointSeries::default() },
-                )
+                let bounds = range.map_or(Ok(None), SummaryBounds::of_range)?;
+                ToolkitSummary::Points(PointSeries { bounds, ..PointSeries::default() })
             }
-            (Self::States, [times, states]) => state_rows(times, states),
+            (Self::TimeWeight, [method, ..]) => {
+                let is_linear = is_linear(strings_of(method).value(rows.start))?;
+                ToolkitSummary::Points(PointSeries { is_linear, ..PointSeries::default() })
+            }
+            (Self::Lttb, [.., resolution]) => {
+                ToolkitSummary::Points(PointSeries::with_resolution(integer(&parameter(resolution)), LTTB_POINTS_MIN)?)
+            }
+            (Self::Smooth, [.., resolution]) => {
+                ToolkitSummary::Points(PointSeries::with_resolution(integer(&parameter(resolution)), 1)?)
+            }
+            (Self::States, _) => ToolkitSummary::StateRows(StateRows::default()),
+            (Self::Statistics, [_]) => ToolkitSummary::Statistics(UnivariateStats::default()),
+            (Self::Statistics, _) => ToolkitSummary::Pairs(BivariateStats::default()),
+            (Self::Sketch, [size, error, _]) => {
+                let error = numbers(&parameter(error)).flatten().next().unwrap_or(0.0);
+                ToolkitSummary::Sketch(PercentileSketch::try_new(integer(&parameter(size)), error)?)
+            }
+            (Self::Sketch, _) => ToolkitSummary::Sketch(PercentileSketch::try_new(BUCKETS_DEFAULT, ERROR_DEFAULT)?),
+            _ => return Ok(None),
+        }))
+    }
+
+    /// The summary of some rows; `None` if they give nothing to keep. Parameters are taken from the first row.
+    pub(super) fn summarize(self, columns: &[ArrayRef]) -> Result<Option<ToolkitSummary>> {
+        let columns = self.convert(columns)?;
+        if let Some(batch) = self.read_batch(&columns) {
+            return self.begin(&columns, &batch, 0..columns[0].len());
+        }
+
+        Ok(match (self, columns.as_slice()) {
             (Self::Digest, [size, values]) => match integer(size) {
                 0 => return Err(function_error(INVALID_PARAMETER_VALUE, "the size of a tdigest must be positive")),
                 size => TDigestSketch::of(size, numbers(values).flatten()).map(ToolkitSummary::Digest),
             },
-            (Self::TimeWeight, [method, times, values]) => gathered(
-                times,
-                values,
-                PointSeries { is_linear: is_linear(method.as_string::<i32>().value(0))?, ..PointSeries::default() },
-            ),
             (Self::Series, [times, values]) => {
                 let rows = times.as_primitive::<TimestampMicrosecondType>().iter().zip(numbers(values));
                 let point = |(time, value): (Option<i64>, Option<f64>)| {
@@ -87,12 +159,6 @@ impl SummaryKind {
                 };
                 let points: Vec<TimePoint> = rows.filter_map(point).collect();
                 (!points.is_empty()).then(|| ToolkitSummary::Points(PointSeries { points, ..PointSeries::default() }))
-            }
-            (Self::Lttb, [times, values, resolution]) => {
-                gathered(times, values, PointSeries::with_resolution(integer(resolution), LTTB_POINTS_MIN)?)
-            }
-            (Self::Smooth, [times, values, resolution]) => {
-                gathered(times, values, PointSeries::with_resolution(integer(resolution), 1)?)
             }
             (Self::Heartbeats, [times, parameters @ ..]) => heartbeats(times, parameters)?,
             (Self::Least | Self::Greatest, [values, data @ .., capacity]) => {
@@ -107,29 +173,6 @@ impl SummaryKind {
                 let frequencies = FrequencySketch::try_new(integer(count), skew, counts.into_iter())?;
                 (frequencies.total > 0).then_some(ToolkitSummary::Frequencies(frequencies))
             }
-            (Self::Candle, [times, prices, volumes]) => {
-                let trades = points(times, prices).zip(numbers(volumes));
-                trades
-                    .filter_map(|(price, volume)| Some(CandlestickSummary::of(price?, volume)))
-                    .reduce(CandlestickSummary::merged)
-                    .map(ToolkitSummary::Candle)
-            }
-            (Self::Statistics, [values]) => {
-                let mut all = numbers(values).flatten().map(UnivariateStats::of);
-                Some(ToolkitSummary::Statistics(all.try_fold(UnivariateStats::default(), UnivariateStats::merged)?))
-            }
-            (Self::Statistics, [ys, xs]) => {
-                let pair = |(y, x): (Option<f64>, Option<f64>)| {
-                    Some(BivariateStats::of(UnivariateStats::of(y?), UnivariateStats::of(x?)))
-                };
-                let mut all = numbers(ys).zip(numbers(xs)).filter_map(pair);
-                Some(ToolkitSummary::Pairs(all.try_fold(BivariateStats::default(), BivariateStats::merged)?))
-            }
-            (Self::Sketch, [values]) => sketched(PercentileSketch::try_new(BUCKETS_DEFAULT, ERROR_DEFAULT)?, values),
-            (Self::Sketch, [size, error, values]) => sketched(
-                PercentileSketch::try_new(integer(size), numbers(error).flatten().next().unwrap_or(0.0))?,
-                values,
-            ),
             (Self::Distinct, [values]) => counted(PRECISION_DEFAULT, values)?,
             (Self::Distinct, [size, values]) => counted(integer(size).next_power_of_two().ilog2(), values)?,
             _ => return internal_err!("{self:?} of {} arguments", columns.len()),
@@ -145,8 +188,7 @@ impl SummaryKind {
         let points = all.points.iter().copied();
         Ok(match self {
             Self::Counter | Self::Gauge => {
-                let counters = points.map(|point| CounterAgg::of(point, self == Self::Gauge));
-                let Some(mut counter) = counters.reduce(|own, later| own.followed_by(&later)) else { return Ok(None) };
+                let Some(mut counter) = CounterAgg::of_points(&all.points, self == Self::Gauge) else { return Ok(None) };
                 counter.bounds = all.bounds;
                 counter.check_bounds()?;
                 Some(ToolkitSummary::Counter(counter))
@@ -207,29 +249,6 @@ fn counts_of<T: Eq + Hash + ToString>(values: impl Iterator<Item = Option<T>>) -
     counts.into_iter().map(|(value, count)| (value.to_string(), count)).collect()
 }
 
-fn state_rows(times: &ArrayRef, states: &ArrayRef) -> Option<ToolkitSummary> {
-    let times = times.as_primitive::<TimestampMicrosecondType>().iter().enumerate();
-    let period = |(row, time): (usize, Option<i64>)| {
-        time.filter(|_| states.is_valid(row)).map(|start| StatePeriod {
-            start,
-            end: start,
-            state: state_in(states, row),
-        })
-    };
-    let periods: Vec<StatePeriod> = times.filter_map(period).collect();
-    (!periods.is_empty()).then_some(ToolkitSummary::StateRows(StateTimeline { periods }))
-}
-
-fn gathered(times: &ArrayRef, values: &ArrayRef, parameters: PointSeries) -> Option<ToolkitSummary> {
-    let points: Vec<TimePoint> = points(times, values).flatten().collect();
-    (!points.is_empty()).then_some(ToolkitSummary::Points(PointSeries { points, ..parameters }))
-}
-
-fn sketched(mut sketch: PercentileSketch, values: &ArrayRef) -> Option<ToolkitSummary> {
-    numbers(values).flatten().for_each(|value| sketch.add(value));
-    (sketch.count() > 0).then_some(ToolkitSummary::Sketch(sketch))
-}
-
 fn counted(precision: u32, values: &ArrayRef) -> Result<Option<ToolkitSummary>> {
     if !PRECISIONS.contains(&precision) {
         return Err(function_error(INVALID_PARAMETER_VALUE, "the size of a hyperloglog must be between 16 and 262144"));
@@ -259,11 +278,6 @@ fn is_linear(method: &str) -> Result<bool> {
             format!("time_weight takes the method Linear or LOCF, not \"{method}\""),
         )),
     }
-}
-
-fn points(times: &ArrayRef, values: &ArrayRef) -> impl Iterator<Item = Option<TimePoint>> {
-    let rows = times.as_primitive::<TimestampMicrosecondType>().iter().zip(numbers(values));
-    rows.map(|(time, value)| Some(TimePoint { time: time?, value: value? }))
 }
 
 fn numbers(column: &ArrayRef) -> impl Iterator<Item = Option<f64>> {

@@ -74,7 +74,8 @@ impl SummaryBounds {
 
 impl TimePoint {
     pub(super) fn seconds_to(self, later: Self) -> f64 {
-        (i128::from(later.time) - i128::from(self.time)) as f64 / US_PER_SECOND
+        let seconds = later.time.abs_diff(self.time) as f64 / US_PER_SECOND;
+        if later.time < self.time { -seconds } else { seconds }
     }
 
     /// The point at a time on the straight line to a later point.
@@ -103,7 +104,8 @@ impl PointSeries {
 
     /// Sorts by time, and keeps the least value of each time. A value's course cannot have two.
     pub(super) fn sort_distinct(&mut self) {
-        self.points.sort_unstable_by(|a, b| a.time.cmp(&b.time).then(a.value.total_cmp(&b.value)));
+        // The stable sort only merges the ascending runs of chunks.
+        self.points.sort_by(|a, b| a.time.cmp(&b.time).then(a.value.total_cmp(&b.value)));
         self.points.dedup_by_key(|point| point.time);
     }
 

@@ -2,8 +2,6 @@
 //! grow with their values, so that each percentile has the same relative error. If there are too many buckets, each two
 //! neighbours become one (Epicoco et al., "UDDSketch: Accurate Tracking of Quantiles in Data Streams", 2020).
 
-use std::collections::BTreeMap;
-
 use datafusion::common::Result;
 use meridian_builtins::failures::function_error;
 use meridian_proto::sqlstate::INVALID_PARAMETER_VALUE;
@@ -18,6 +16,10 @@ const MIDDLE: i64 = 1 << 50;
 /// Buckets of the infinity and of NaN, which is greater.
 const INFINITY: i64 = i64::MAX - 1;
 const NAN: i64 = i64::MAX;
+/// Values that are counted at once. The buckets grow wider in between, so that later values lie close together.
+const ADDED_VALUES_MAX: usize = 1024;
+/// Most buckets between the least and the greatest value, for each value, with which an array is quicker than a sort.
+const PLACES_PER_VALUE_MAX: usize = 8;
 
 /// Counts of values by buckets. The order of the buckets' numbers is that of the values.
 #[derive(Clone, PartialEq, Message)]
@@ -29,10 +31,19 @@ pub(super) struct PercentileSketch {
     /// How often neighbours became one bucket.
     #[prost(uint32, tag = "3")]
     merges: u32,
-    #[prost(btree_map = "sint64, int64", tag = "4")]
-    counts: BTreeMap<i64, i64>,
+    /// In ascending order. The bytes are those of a map from the number to the count.
+    #[prost(message, repeated, tag = "4")]
+    buckets: Vec<SketchBucket>,
     #[prost(double, tag = "5")]
     pub sum: f64,
+}
+
+#[derive(Clone, Copy, PartialEq, Message)]
+struct SketchBucket {
+    #[prost(sint64, tag = "1")]
+    number: i64,
+    #[prost(int64, tag = "2")]
+    count: i64,
 }
 
 impl PercentileSketch {
@@ -50,7 +61,8 @@ impl PercentileSketch {
         self.buckets_max >= 8
             && (1e-12..1.0).contains(&self.first_error)
             && self.merges <= 64
-            && self.counts.iter().all(|(bucket, count)| *bucket >= -INFINITY && *count > 0)
+            && self.buckets.iter().all(|bucket| bucket.number >= -INFINITY && bucket.count > 0)
+ && self.buckets.is_sorted_by(|one, next| one.number < next.number)
     }
 
     pub(super) fn has_parameters_of(&self, other: &Self) -> bool {
@@ -60,17 +72,6 @@ impl PercentileSketch {
     /// Ratio of the bounds of a bucket.
     fn growth(&self) -> f64 {
         ((1.0 + self.first_error) / (1.0 - self.first_error)).powf(f64::from(self.merges).exp2())
-    }
-
-    fn bucket(&self, value: f64) -> i64 {
-        let bucket = match value.abs() {
-            0.0 => 0,
-            size if size.is_nan() => return NAN,
-            size if size.is_infinite() => INFINITY,
-            // Exponents of doubles lie far below `MIDDLE`.
-            size => MIDDLE + (size.ln() / self.growth().ln()).ceil() as i64,
-        };
-        if value < 0.0 { -bucket } else { bucket }
     }
 
     fn value(&self, bucket: i64) -> f64 {
@@ -87,32 +88,56 @@ impl PercentileSketch {
         if bucket < 0 { -size } else { size }
     }
 
-    pub(super) fn add(&mut self, value: f64) {
-        self.sum += value;
-        self.fill(self.bucket(value), 1);
-        self.limit();
+    pub(super) fn add(&mut self, values: &[f64]) {
+        for values in values.chunks(ADDED_VALUES_MAX) {
+            self.sum = values.iter().fold(self.sum, |sum, value| sum + value);
+
+            let width = self.growth().ln();
+            match values {
+                [value] => self.fill(&[SketchBucket { number: find_bucket(*value, width), count: 1 }]),
+                _ => self.fill(&count_buckets(values.iter().map(|value| find_bucket(*value, width)).collect())),
+            }
+        }
     }
 
-    fn fill(&mut self, bucket: i64, more: i64) {
-        let count = self.counts.entry(bucket).or_default();
-        *count = count.saturating_add(more);
-    }
+    /// Adds ascending buckets that have seen as many merges.
+    fn fill(&mut self, more: &[SketchBucket]) {
+        let known = self.buckets.len();
+        let mut place = 0;
+        for bucket in more {
+            place += self.buckets[place..known].partition_point(|own| own.number < bucket.number);
+            match self.buckets[..known].get_mut(place) {
+                Some(own) if own.number == bucket.number => own.count = own.count.saturating_add(bucket.count),
+                _ => self.buckets.push(*bucket),
+            }
+        }
 
-    fn limit(&mut self) {
-        while self.counts.len() as u64 > self.buckets_max {
+        // The stable sort merges the two ascending runs in one pass.
+        if self.buckets.len() > known {
+            self.buckets.sort_by_key(|bucket| bucket.number);
+        }
+        while self.buckets.len() as u64 > self.buckets_max {
             self.merge_neighbours();
         }
     }
 
     fn merge_neighbours(&mut self) {
         self.merges += 1;
-        for (bucket, count) in std::mem::take(&mut self.counts) {
-            let merged = match bucket.abs() {
+        for bucket in &mut self.buckets {
+            let merged = match bucket.number.abs() {
                 size @ (0 | INFINITY | NAN) => size,
                 size => MIDDLE + (size - MIDDLE + 1).div_euclid(2),
             };
-            self.fill(if bucket < 0 { -merged } else { merged }, count);
+            bucket.number = if bucket.number < 0 { -merged } else { merged };
         }
+
+        self.buckets.dedup_by(|next, kept| {
+            let is_same = next.number == kept.number;
+            if is_same {
+                kept.count = kept.count.saturating_add(next.count);
+            }
+            is_same
+        });
     }
 
     pub(super) fn join(&mut self, mut other: Self) {
@@ -123,33 +148,30 @@ impl PercentileSketch {
         while other.merges < self.merges {
             other.merge_neighbours();
         }
-        for (bucket, count) in other.counts {
-            self.fill(bucket, count);
-        }
-        self.limit();
+        self.fill(&other.buckets);
     }
 
     pub(super) fn percentile(&self, fraction: f64) -> Option<f64> {
         let mut left = ((fraction * self.count() as f64) as i64).min(self.count() - 1);
-        for (bucket, count) in &self.counts {
-            if left < *count {
-                return Some(self.value(*bucket));
+        for bucket in &self.buckets {
+            if left < bucket.count {
+                return Some(self.value(bucket.number));
             }
-            left -= count;
+            left -= bucket.count;
         }
         None
     }
 
     /// The share of the values below this one. Its own bucket counts half.
     pub(super) fn rank(&self, value: f64) -> f64 {
-        let own = self.bucket(value);
-        let below =
-            self.counts.range(..=own).map(|(bucket, count)| *count as f64 * if *bucket == own { 0.5 } else { 1.0 });
+        let own = find_bucket(value, self.growth().ln());
+        let share = |bucket: &SketchBucket| bucket.count as f64 * if bucket.number == own { 0.5 } else { 1.0 };
+        let below = self.buckets.iter().take_while(|bucket| bucket.number <= own).map(share);
         below.fold(0.0, |sum, count| sum + count) / self.count() as f64
     }
 
     pub(super) fn count(&self) -> i64 {
-        self.counts.values().copied().fold(0, i64::saturating_add)
+        self.buckets.iter().map(|bucket| bucket.count).fold(0, i64::saturating_add)
     }
 
     pub(super) fn mean(&self) -> f64 {
@@ -162,17 +184,59 @@ impl PercentileSketch {
     }
 
     pub(super) fn heap_bytes(&self) -> usize {
-        self.counts.len() * 2 * size_of::<(i64, i64)>()
+        self.buckets.capacity() * size_of::<SketchBucket>()
     }
+}
+
+/// The number of a value's bucket. `width` is the logarithm of the growth.
+fn find_bucket(value: f64, width: f64) -> i64 {
+    let bucket = match value.abs() {
+        0.0 => 0,
+        size if size.is_nan() => return NAN,
+        size if size.is_infinite() => INFINITY,
+        size => {
+            // Exponents of doubles lie far below `MIDDLE`. `ceil` would be a call on processors without SSE4.
+            let exponent = size.ln() / width;
+            let whole = exponent as i64;
+            MIDDLE + whole + i64::from((whole as f64) < exponent)
+        }
+    };
+    if value < 0.0 { -bucket } else { bucket }
+}
+
+/// How often each number occurs, in ascending order. Numbers that lie close together are counted without a sort.
+fn count_buckets(mut numbers: Vec<i64>) -> Vec<SketchBucket> {
+    let (least, greatest) = numbers.iter().fold((i64::MAX, i64::MIN), |(min, max), at| (min.min(*at), max.max(*at)));
+    let span = greatest.abs_diff(least);
+    if span > (PLACES_PER_VALUE_MAX * numbers.len()) as u64 {
+        numbers.sort_unstable();
+        let runs = numbers.chunk_by(|one, next| one == next);
+        return runs.map(|run| SketchBucket { number: run[0], count: run.len() as i64 }).collect();
+    }
+
+    let mut counts = vec![0; span as usize + 1];
+    for number in &numbers {
+        counts[(number - least) as usize] += 1;
+    }
+
+    let mut buckets = Vec::with_capacity(counts.len().min(numbers.len()));
+    let all = (least..=greatest).zip(counts).map(|(number, count)| SketchBucket { number, count });
+    buckets.extend(all.filter(|bucket| bucket.count > 0));
+    buckets
 }
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
+    use rand_chacha::ChaCha8Rng;
+    use rand_chacha::rand_core::{RngCore, SeedableRng};
+
     use super::*;
 
     fn sketch(values: impl IntoIterator<Item = f64>) -> PercentileSketch {
         let mut sketch = PercentileSketch::try_new(BUCKETS_DEFAULT, ERROR_DEFAULT).unwrap();
-        values.into_iter().for_each(|value| sketch.add(value));
+        sketch.add(&Vec::from_iter(values));
         sketch
     }
 
@@ -189,11 +253,39 @@ mod tests {
             near(few.percentile(fraction), expected, ERROR_DEFAULT * 1.01);
         }
         let many = sketch((1..=100_000).map(f64::from));
-        assert!(many.counts.len() as u64 <= BUCKETS_DEFAULT && many.merges > 0);
+        assert!(many.buckets.len() as u64 <= BUCKETS_DEFAULT && many.merges > 0);
         for fraction in [0.01, 0.5, 0.99] {
             near(many.percentile(fraction), fraction * 1e5, 0.04);
         }
         assert_eq!(PercentileSketch::default().percentile(0.5), None);
+    }
+
+    #[test]
+    fn values_at_once_give_the_buckets_of_single_values() {
+        /// The buckets as stored summaries have them.
+        #[derive(Clone, PartialEq, Message)]
+        struct Stored {
+            #[prost(btree_map = "sint64, int64", tag = "4")]
+            counts: BTreeMap<i64, i64>,
+        }
+
+        let mut random = ChaCha8Rng::seed_from_u64(1);
+        for spread in [0.1, 3.0, 1e3, 1e9].repeat(5) {
+            let count = 1 + random.next_u32() % 1500;
+            let draw = |_| f64::from(random.next_u32() % 1000) / 1000.0 * spread - 1.0;
+            let values: Vec<f64> = (0..count).map(draw).collect();
+
+            let mut one_by_one = sketch([]);
+            values.iter().for_each(|value| one_by_one.add(&[*value]));
+            assert_eq!(sketch(values.clone()), one_by_one);
+
+            let mut stored = Stored::default();
+            for value in values {
+                *stored.counts.entry(find_bucket(value, one_by_one.growth().ln())).or_default() += 1;
+            }
+            let only_buckets = PercentileSketch { buckets: one_by_one.buckets, ..PercentileSketch::default() };
+            assert_eq!(only_buckets.encode_to_vec(), stored.encode_to_vec());
+        }
     }
 
     #[test]

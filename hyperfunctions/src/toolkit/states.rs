@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use datafusion::common::Result;
 use meridian_builtins::failures::function_error;
-use meridian_proto::sqlstate::{DATA_EXCEPTION, INVALID_PARAMETER_VALUE};
+use meridian_proto::sqlstate::INVALID_PARAMETER_VALUE;
 use prost::Message;
 
 /// At least one period. A period lasts until the next one starts, and the last one until the last row.
@@ -34,17 +34,6 @@ pub(super) struct StateValue {
 }
 
 impl StateTimeline {
-    /// The timeline of single rows, each of which is a period without length.
-    pub(super) fn of_rows(rows: &mut [StatePeriod]) -> Result<Self> {
-        rows.sort_unstable_by_key(|row| row.start);
-        if rows.windows(2).any(|pair| pair[0].start == pair[1].start && pair[0].state != pair[1].state) {
-            return Err(function_error(DATA_EXCEPTION, "state_agg has two different states at one time"));
-        }
-        let mut timeline = Self::default();
-        timeline.extend(rows.iter().cloned());
-        Ok(timeline)
-    }
-
     /// Appends later periods. The last state lasts until the first of them.
     pub(super) fn extend(&mut self, later: impl IntoIterator<Item = StatePeriod>) {
         for next in later {

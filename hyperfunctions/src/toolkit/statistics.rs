@@ -6,6 +6,11 @@ use datafusion::common::Result;
 use meridian_builtins::aggregate::deviations::VarianceMoments;
 use prost::Message;
 
+/// Fewest values that are summarized in two passes. Fewer are added one by one, which gives the toolkit's last digits.
+pub(super) const TWO_PASS_VALUES_MIN: usize = 32;
+/// Sums that are computed side by side, so that the compiler uses vector instructions.
+const LANES: usize = 4;
+
 /// The moments of some values. The default is that of only NULLs.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(super) struct UnivariateStats {
@@ -50,6 +55,36 @@ impl UnivariateStats {
         Self { count: 1.0, sum: value, squares: if value.is_finite() { 0.0 } else { f64::NAN }, shape: None }
     }
 
+    /// The moments with some more values.
+    pub(super) fn with_values(self, values: &[f64]) -> Result<Self> {
+        match Self::in_two_passes(values) {
+            Some((more, _)) => self.merged(more),
+            None => values.iter().copied().map(Self::of).try_fold(self, Self::merged),
+        }
+    }
+
+    /// Finds the mean, and then sums the powers of the distances from it, without a division for each value. Also
+    /// returns the mean's distance from the first value. `None` for few values, and if a sum is not finite.
+    fn in_two_passes(values: &[f64]) -> Option<(Self, f64)> {
+        if values.len() < TWO_PASS_VALUES_MIN {
+            return None;
+        }
+
+        // Distances from the first value are exact for equal values, whose variance must be 0.
+        let count = values.len() as f64;
+        let first = values[0];
+        let [sum, shifted] = add_up(values, values, |value, _| [value, value - first]);
+        let offset = shifted / count;
+
+        let [squares, cubes, fourths] = add_up(values, values, |value, _| {
+            let distance = value - first - offset;
+            let square = distance * distance;
+            [square, square * distance, square * square]
+        });
+        let moments = Self { count, sum, squares, shape: Some(HigherMoments { cubes, fourths }) };
+        (sum.is_finite() && fourths.is_finite()).then_some((moments, offset))
+    }
+
     pub(super) fn merged(self, other: Self) -> Result<Self> {
         if self.count == 0.0 || other.count == 0.0 {
             return Ok(if self.count == 0.0 { other } else { self });
@@ -83,6 +118,25 @@ impl UnivariateStats {
 impl BivariateStats {
     pub(super) fn of(y: UnivariateStats, x: UnivariateStats) -> Self {
         Self { x, y, products: x.squares * y.squares }
+    }
+
+    /// The moments with some more pairs.
+    pub(super) fn with_values(self, ys: &[f64], xs: &[f64]) -> Result<Self> {
+        let pair = |(y, x): (&f64, &f64)| Self::of(UnivariateStats::of(*y), UnivariateStats::of(*x));
+        match Self::in_two_passes(ys, xs) {
+            Some(more) => self.merged(more),
+            None => ys.iter().zip(xs).map(pair).try_fold(self, Self::merged),
+        }
+    }
+
+    /// `None` for few pairs, and if a sum is not finite.
+    pub(super) fn in_two_passes(ys: &[f64], xs: &[f64]) -> Option<Self> {
+        let (y, y_offset) = UnivariateStats::in_two_passes(ys)?;
+        let (x, x_offset) = UnivariateStats::in_two_passes(xs)?;
+
+        let (y_first, x_first) = (ys[0], xs[0]);
+        let [products] = add_up(ys, xs, |y, x| [(y - y_first - y_offset) * (x - x_first - x_offset)]);
+        Some(Self { x, y, products })
     }
 
     pub(super) fn merged(self, other: Self) -> Result<Self> {
@@ -125,5 +179,65 @@ impl BivariateStats {
     pub(super) fn determination(self) -> Option<f64> {
         let slope = self.slope()?;
         Some(if self.y.squares == 0.0 { 1.0 } else { slope * self.products / self.y.squares })
+    }
+}
+
+/// The sums of `N` terms over the pairs of two equally long columns.
+#[inline(always)]
+fn add_up<const N: usize>(left: &[f64], right: &[f64], terms: impl Fn(f64, f64) -> [f64; N]) -> [f64; N] {
+    let mut sums = [[0.0; LANES]; N];
+    let mut add = |lane: usize, left: f64, right: f64| {
+        for (sums, term) in sums.iter_mut().zip(terms(left, right)) {
+            sums[lane] += term;
+        }
+    };
+
+    let (left_chunks, left_rest) = left.as_chunks::<LANES>();
+    let (right_chunks, right_rest) = right.as_chunks::<LANES>();
+    for (left, right) in left_chunks.iter().zip(right_chunks) {
+        (0..LANES).for_each(|lane| add(lane, left[lane], right[lane]));
+    }
+    left_rest.iter().zip(right_rest).for_each(|(left, right)| add(0, *left, *right));
+    sums.map(|lanes| lanes.iter().sum())
+}
+
+#[cfg(test)]
+mod tests {
+    use rand_chacha::ChaCha8Rng;
+    use rand_chacha::rand_core::{RngCore, SeedableRng};
+
+    use super::*;
+
+    fn moments(pairs: BivariateStats) -> Vec<f64> {
+        let of_one = |one: UnivariateStats| {
+            let shape = one.shape.unwrap();
+            [one.count, one.sum, one.squares, shape.cubes, shape.fourths]
+        };
+        [&of_one(pairs.x)[..], &of_one(pairs.y)[..], &[pairs.products][..]].concat()
+    }
+
+    #[test]
+    fn two_passes_give_the_moments_of_single_values() {
+        let mut random = ChaCha8Rng::seed_from_u64(1);
+        for count in TWO_PASS_VALUES_MIN..200 {
+            let mut draw = |_| 1000.0 + f64::from(random.next_u32() % 100).powi(2) / 7.0;
+            let xs: Vec<f64> = (0..count).map(&mut draw).collect();
+            let ys: Vec<f64> = (0..count).map(|at| draw(at) - 3.0 * xs[at]).collect();
+
+            let add = |pairs: BivariateStats, at: usize| pairs.with_values(&ys[at..=at], &xs[at..=at]).unwrap();
+            let one_by_one = (0..count).fold(BivariateStats::default(), add);
+            let at_once = BivariateStats::in_two_passes(&ys, &xs).unwrap();
+            for (found, expected) in moments(at_once).into_iter().zip(moments(one_by_one)) {
+                assert!((found - expected).abs() <= 1e-9 * expected.abs(), "{found}, not {expected}");
+            }
+        }
+    }
+
+    #[test]
+    fn many_values_keep_exact_zeros_and_overflows() {
+        let of = |values: &[f64]| UnivariateStats::default().with_values(values);
+        assert_eq!(of(&[0.1; 77]).unwrap().squares, 0.0);
+        assert!(of(&[f64::INFINITY; 77]).unwrap().squares.is_nan());
+        assert!(of(&[1e308; 77]).is_err());
     }
 }

@@ -15,6 +15,7 @@ use super::heartbeats::{HeartbeatSummary, LiveRange};
 use super::hyperloglog::HllSketch;
 use super::points::{PointSeries, SummaryBounds, TimePoint};
 use super::sketch::PercentileSketch;
+use super::state_rows::StateRows;
 use super::states::StateTimeline;
 use super::statistics::{BivariateStats, UnivariateStats};
 use super::tdigest::TDigestSketch;
@@ -46,7 +47,7 @@ pub(super) enum ToolkitSummary {
     Timeline(StateTimeline),
     /// The unsorted rows of an unfinished `state_agg`.
     #[prost(message, tag = "11")]
-    StateRows(StateTimeline),
+    StateRows(StateRows),
     #[prost(message, tag = "12")]
     Heartbeats(HeartbeatSummary),
     #[prost(message, tag = "13")]
@@ -84,7 +85,8 @@ impl ToolkitSummary {
             Self::Sketch(sketch) => sketch.is_valid(),
             Self::Distinct(distinct) => distinct.is_valid(),
             Self::Digest(digest) => digest.is_valid(),
-            Self::Timeline(timeline) | Self::StateRows(timeline) => !timeline.periods.is_empty(),
+            Self::Timeline(timeline) => !timeline.periods.is_empty(),
+Self::StateRows(rows) => !rows.is_empty(),
             Self::Heartbeats(heartbeats) => heartbeats.live.windows(2).all(|pair| pair[0].end < pair[1].start),
             _ => true,
         };
@@ -131,7 +133,7 @@ impl ToolkitSummary {
             (Self::Timeline(own), Self::Timeline(next)) if own.has_integers() == next.has_integers() => {
                 own.extend(next.periods)
             }
-            (Self::StateRows(own), Self::StateRows(next)) => own.periods.extend(next.periods),
+            (Self::StateRows(own), Self::StateRows(next)) => own.join(next),
             (Self::Sketch(own), Self::Sketch(next)) if own.has_parameters_of(&next) => own.join(next),
             (Self::Distinct(own), Self::Distinct(next)) if own.has_parameters_of(&next) => own.join(next),
             (Self::Heartbeats(own), Self::Heartbeats(next)) if own.liveness == next.liveness => own.join(next),
@@ -178,6 +180,7 @@ impl ToolkitSummary {
             Self::Frequencies(frequencies) => frequencies.heap_bytes(),
             Self::Points(all) => all.points.capacity() * size_of::<TimePoint>(),
             Self::Digest(digest) => digest.heap_bytes(),
+            Self::StateRows(rows) => rows.heap_bytes(),
             _ => 0,
         }
     }

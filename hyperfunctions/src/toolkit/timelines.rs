@@ -73,7 +73,7 @@ fn timeline(summary: ToolkitSummary, accessor: &str) -> Result<StateTimeline> {
 }
 
 /// The state in a text or bigint column.
-pub(super) fn state_in(column: &ArrayRef, row: usize) -> StateValue {
+fn state_in(column: &ArrayRef, row: usize) -> StateValue {
     match column.as_primitive_opt::<Int64Type>() {
         Some(numbers) => StateValue { text: String::new(), number: Some(numbers.value(row)) },
         None => StateValue { text: strings_of(column).value(row).to_owned(), number: None },
