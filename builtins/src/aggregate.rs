@@ -12,6 +12,7 @@ pub(crate) mod distinct_sums;
 mod interval_extremes;
 pub(crate) mod extremes;
 mod float_sums;
+mod ordered_arrays;
 pub(crate) mod gathered;
 pub(crate) mod interval_sums;
 mod frame_blocks;

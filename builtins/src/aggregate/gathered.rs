@@ -13,6 +13,8 @@ use datafusion::logical_expr::{
 };
 use meridian_types::SqlType;
 
+use super::ordered_arrays::OrderedArrays;
+
 #[derive(Debug, PartialEq, Eq, Hash)]
 pub(crate) struct ArrayAgg {
     inner: AggregateUDF,
@@ -56,10 +58,13 @@ impl AggregateUDFImpl for ArrayAgg {
     }
 
     fn groups_accumulator_supported(&self, args: AccumulatorArgs) -> bool {
-        self.inner.groups_accumulator_supported(args)
+        OrderedArrays::supports(&args) || self.inner.groups_accumulator_supported(args)
     }
 
     fn create_groups_accumulator(&self, args: AccumulatorArgs) -> Result<Box<dyn GroupsAccumulator>> {
+        if OrderedArrays::supports(&args) {
+            return Ok(Box::new(OrderedArrays::try_new(&args)?));
+        }
         self.inner.create_groups_accumulator(args)
     }
 
